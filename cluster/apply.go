@@ -83,6 +83,18 @@ func (s *State) apply(index uint64, c Command) (kind string, rule RuleID, detail
 	case c.MoveArchive != nil:
 		detail, err = s.applyMoveArchive(*c.MoveArchive)
 		return "move_archive", "", detail, err
+	case c.ChangeConfig != nil:
+		detail, err = s.applyChangeConfig(c.At, *c.ChangeConfig)
+		return "change_config", "", detail, err
+	case c.Restart != nil:
+		detail, err = s.applyRestartStep(index, *c.Restart)
+		return "restart", "", detail, err
+	case c.Schedule != nil:
+		detail, err = s.applySchedule(index, *c.Schedule)
+		return "schedule", "", detail, err
+	case c.RotateKeys != nil:
+		detail, err = s.applyRotateKeys(index, *c.RotateKeys)
+		return "rotate_keys", "", detail, err
 	}
 	return "unknown", "", "", fmt.Errorf("no command of this version")
 }

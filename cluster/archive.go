@@ -101,6 +101,7 @@ type Archive struct {
 	Answered     int          `json:"answered,omitempty"`      // value of Asked when the last finished requested backup began
 	Failure      string       `json:"failure,omitempty"`       // why that backup cannot be restored; empty: it can
 	TrialOverdue bool         `json:"trial_overdue,omitempty"` // the last restore test failed, or is too old
+	TrialSkipped string       `json:"trial_skipped,omitempty"` // why the restore test that is due was skipped
 	Claim        ClaimArchive `json:"claim,omitzero"`          // the claim that the agent is to propose
 
 	// Set by every node.

@@ -27,6 +27,10 @@ type Command struct {
 	FinishUpgrade *FinishUpgrade `json:"finish_upgrade,omitempty"`
 	ClaimArchive  *ClaimArchive  `json:"claim_archive,omitempty"`
 	MoveArchive   *MoveArchive   `json:"move_archive,omitempty"`
+	ChangeConfig  *ChangeConfig  `json:"change_config,omitempty"`
+	Restart       *RestartStep   `json:"restart,omitempty"`
+	Schedule      *Schedule      `json:"schedule,omitempty"`
+	RotateKeys    *RotateKeys    `json:"rotate_keys,omitempty"`
 
 	At int64 `json:"at,omitempty"` // when it was proposed, in Unix ms; informational, as node clocks may differ
 }

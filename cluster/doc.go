@@ -11,6 +11,7 @@
 //     (who wins), membership.go, reconcile.go (a node's own Postgres), readonly.go (when a primary refuses writes).
 //   - Protocol arithmetic: durability.go (quorums), lease.go, lineage.go (timelines), boot.go (rolled-back volumes),
 //     slots.go, space.go (disk space).
-//   - Procedures: formation.go (bootstrap), upgrade.go, recover.go, archive.go (backups).
+//   - Procedures: formation.go (bootstrap), upgrade.go, recover.go, archive.go (backups), config.go (Postgres'
+//     configuration), restart.go (rolling restart), schedule.go (scheduled switchover), keys.go (key rotation).
 //   - Messages: message.go, status.go, report.go, operation.go (operators' requests), xact.go.
 package cluster

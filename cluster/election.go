@@ -335,7 +335,7 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 	{
 		"F240", "5.3.d", "a short wait for a better position costs less than a rewind",
 		func(t *Tally) bool {
-			return t.EnoughFor < t.betterWait() && t.mayImprove() || t.EnoughFor < TargetWait && t.awaitsTarget()
+			return t.EnoughFor < t.betterWait() && t.mayImprove() || t.EnoughFor < TargetWait+t.Doubt && t.awaitsTarget()
 		},
 		func(t *Tally) LeaderOutcome {
 			return wait(fmt.Sprintf("waiting up to %d ms for reports of linked members", t.betterWait().Milliseconds()))

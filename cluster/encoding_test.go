@@ -136,6 +136,10 @@ func samples() map[string]interface{ Encode() []byte } {
 		"finish_upgrade": Command{FinishUpgrade: &FinishUpgrade{System: 9}},
 		"claim_archive":  Command{ClaimArchive: &ClaimArchive{Epoch: 3, Claim: Claim{Target: "9f2c", Token: "B"}, Stored: "A"}},
 		"move_archive":   Command{MoveArchive: &MoveArchive{Epoch: 3, From: "00c0ffee", To: "0badcafe"}},
+		"change_config":  Command{ChangeConfig: &ChangeConfig{From: 1, ID: 7, By: "a", How: "ALTER SYSTEM", Edits: ConfigEdits{FileAuto.Key("work_mem"): new("37MB"), FileAuto.Key("jit"): nil}}},
+		"restart":        Command{Restart: &RestartStep{After: 40, Begin: true, Node: 2, Failure: "why"}},
+		"schedule":       Command{Schedule: &Schedule{Was: 6, Next: &ScheduledSwitchover{ID: 7, At: 1766511120000, From: 1, Target: "b", MayLoseSlots: true}, Outcome: "why"}},
+		"rotate_keys":    Command{RotateKeys: &RotateKeys{After: 2, Next: "5eed"}},
 		"promoted":       Command{Promoted: &Promoted{Epoch: 3, From: 2, Timeline: 3, Switch: 0x3000, NextXID: 700}},
 		"admitted":       Command{Admitted: &Admitted{Epoch: 3, From: 2, Timings: []NamedDuration{{"gate", 3}}}, At: 1766511120000},
 		"change_d":       Command{ChangeD: &ChangeD{Epoch: 3, D: d, Rule: "M320"}},
@@ -216,6 +220,10 @@ func TestEncoding(t *testing.T) {
 	s.Pending = &Durability{Set: incs([]string{"a", "b"}), K: 1, Mode: ModeQuorum}
 	s.Names = []NameRequest{{Name: "c", Out: true}, {Name: "d"}}
 	s.Election.Down = 1766511110000
+	s.ConfigVersions = []ConfigVersion{{Version: 1, ID: 7, At: 1766511120000, By: "a", How: "why", Values: ConfigValues{FileAuto.Key("work_mem"): "37MB", FileHBA.Key(""): "host all all all md5\n"}}}
+	s.Restart = &RollingRestart{Index: 40, Step: 42, Only: 2, Turns: []RestartTurn{{Node: 2, Index: 41}}, Ended: true, Failure: "why"}
+	s.Scheduled = &ScheduledSwitchover{ID: 7, At: 1766511120000, From: 1, Target: "b", MayLoseSlots: true}
+	s.Keys = &KeyRotation{Generation: 2, Next: "5eed", Former: []KeySeed{{Generation: 1, Seed: "01d"}}}
 	s.Replaced = []SystemID{6}
 	s.Claims, s.ArchiveFolder = []Claim{{Target: "9f2c", Token: "A"}}, "00c0ffee"
 	s.WayBack = &UpgradeRollback{Keeper: 3, System: 6, End: Position{1, 0x900}, Lineage: History{{1, 0x800}}, Major: 18, Next: 7, At: 1766511120000}

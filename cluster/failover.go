@@ -26,7 +26,7 @@ type LeaderView struct {
 
 	PhaseAge time.Duration // since this leader saw the phase begin, or became leader
 	EpochAge time.Duration // since this leader saw the epoch begin, or became leader
-	Replayed time.Duration // epoch age at the last progress of a WAL replay that its primary waits for
+	Replayed time.Duration // epoch age at the last progress of anything that its primary waits for
 	Backoff  time.Duration // how old the epoch must be before it can fail by a timeout
 	Served   bool          // the primary has served in this epoch
 	Down     *PgDown       // the primary has resigned this epoch; nil: it has not
@@ -35,7 +35,10 @@ type LeaderView struct {
 	Degrade  time.Duration // PGQUORUM_DEGRADE: how long to wait with too few standbys; zero: forever
 	ShortFor time.Duration // how long LacksSyncStandbys has been true
 
+	Doubt time.Duration // how much longer this leader waits, because its own timers ran late (5.10)
+
 	BlockedFor time.Duration // how long Blocked has been true
+	RestartAge time.Duration // since the last step of a rolling restart
 
 	// While an election is open:
 	Reports      []TimedReport // sorted by incarnation
@@ -163,7 +166,7 @@ var causeRules = []Rule[LeaderView, LeaderOutcome]{
 	},
 	{
 		"F360", "5.1.e", "the primary runs but cannot serve clients, although others could",
-		func(v *LeaderView) bool { return v.Stuck() && v.StuckFor >= StatusFresh },
+		func(v *LeaderView) bool { return v.Stuck() && v.StuckFor >= StatusFresh+v.Doubt },
 		func(v *LeaderView) LeaderOutcome {
 			if p := v.peer(v.State.Primary()); p != nil && p.hasFreshStatus() && p.Status.StuckWhy != "" {
 				return v.proposeElection("F360", CauseNoProgress, v.primaryName()+": "+p.Status.StuckWhy)
@@ -233,7 +236,7 @@ func (v *LeaderView) leaseLapsed() bool {
 		if !q.hasFreshStatus() || q.Status.Epoch != v.epoch() {
 			continue
 		}
-		age := time.Duration(q.Status.GrantAgeMS)*time.Millisecond + q.StatusAge
+		age := time.Duration(q.Status.GrantAgeMS)*time.Millisecond + max(0, q.StatusAge-v.Doubt) // a newer status may be unread
 		if q.Status.GrantAgeMS < 0 || age >= v.State.Lease() {
 			lapsed = append(lapsed, q.Inc)
 		}
@@ -271,14 +274,14 @@ func (v *LeaderView) PrimaryPartitioned() bool {
 
 // promotionTimedOut reports whether the primary has failed to promote or to serve within the deadline and the back-off
 // (PROTOCOL 5.1.f). One that still sends its status gets longer: under load, or during WAL replay, another election
-// would only add delay.
+// would only add delay, and each attempt gets more than the last.
 func (v *LeaderView) promotionTimedOut() bool {
 	p := v.peer(v.State.Primary())
-	age, limit := v.EpochAge-v.Replayed, StuckDeadline
-	if p == nil || p.Status == nil || p.StatusAge >= PromoteDeadline {
+	age, limit := v.EpochAge-v.Replayed, StuckDeadline+min(5*v.Backoff, BackoffMax)
+	if p == nil || p.Status == nil || p.StatusAge >= PromoteDeadline+v.Doubt {
 		age, limit = v.EpochAge, PromoteDeadline
 	}
-	if v.Served || age < max(limit, v.Backoff) {
+	if v.Served || age < max(limit, v.Backoff)+v.Doubt {
 		return false
 	}
 	serving := p != nil && p.Status != nil && p.Status.Serving

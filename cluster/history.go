@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 )
@@ -35,14 +36,25 @@ func (s *State) appendHistory(d DecisionRecord) {
 // PrimaryOf returns the name of an epoch's primary. Once its incarnation has left the cluster, the name is only in the
 // history.
 func (s *State) PrimaryOf(e EpochRecord) NodeName {
+	if s.Member(e.Primary) != nil {
+		return s.NameOf(e.Primary)
+	}
+	return cmp.Or(s.FormerName(e.Primary), s.NameOf(e.Primary))
+}
+
+// FormerName returns the name of an incarnation that the history still has as the primary of any epoch, or "".
+func (s *State) FormerName(inc Incarnation) NodeName {
+	texts := map[string]string{"initialized": " founds the cluster ", "elect": " leads epoch ", "promoted": " on timeline "}
 	for _, d := range s.History {
-		for _, text := range []string{" leads epoch ", " founds the cluster "} {
-			if name, _, found := strings.Cut(d.Detail, text); found && d.Epoch == e.Epoch && s.Member(e.Primary) == nil {
-				return NodeName(name)
-			}
+		text, names := texts[d.What]
+		if !names || !slices.ContainsFunc(s.Epochs, func(e EpochRecord) bool { return e.Epoch == d.Epoch && e.Primary == inc }) {
+			continue
+		}
+		if name, _, found := strings.Cut(d.Detail, text); found {
+			return NodeName(name)
 		}
 	}
-	return s.NameOf(e.Primary)
+	return ""
 }
 
 // Describe describes why an election was held; before is the previous primary.

@@ -9,9 +9,13 @@ import (
 	"time"
 )
 
-// KillMargin is how long before the end of its lease a primary closes its gate and kills Postgres (PROTOCOL 4.5.a). It
-// is twice the slowest kill that was measured.
+// KillMargin is how long before the end of its lease a primary suspends Postgres (PROTOCOL 4.5.a). It is twice the
+// slowest kill that was measured.
 const KillMargin = 150 * time.Millisecond
+
+// SuspendLimit is how long a suspended Postgres waits for a new lease before it is killed (PROTOCOL 4.5.d). Clients
+// without a gateway hang meanwhile.
+const SuspendLimit = 10 * time.Second
 
 // RenewEvery is the interval between renewals of a lease of length l.
 func RenewEvery(l time.Duration) time.Duration { return l / 5 }
@@ -67,7 +71,7 @@ func (l *Lease) Ends(voters []Incarnation) time.Duration {
 	return ends[need-1]
 }
 
-// Valid reports whether the primary may serve at now. It must have enough time left to kill Postgres.
+// Valid reports whether the primary may serve at now. It must have enough time left to suspend Postgres.
 func (l *Lease) Valid(voters []Incarnation, now time.Duration) bool {
 	e := l.Ends(voters)
 	return e != 0 && now < e-KillMargin

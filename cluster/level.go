@@ -22,7 +22,12 @@ import (
 //	6  there is a store beside the state: Store in Command, and its part of a snapshot
 //	7  data can be upgraded: Upgrade and Back in Elect, FinishUpgrade, and Replaced and WayBack in State
 //	8  the cluster remembers which backups are its own: ClaimArchive, MoveArchive, and Claims and ArchiveFolder in State
-const Level = 8
+//	9  ChangeConfig, RestartStep, Schedule and RotateKeys, and ConfigVersions, Restart, Scheduled and Keys in State
+const Level = 9
+
+// LevelConfig is the level from which the configuration is replicated, and restarts, switchovers and key rotations can
+// be planned.
+const LevelConfig = 9
 
 // LevelClaims is the level from which a cluster can tell its own backups from those of a copy of its volumes.
 const LevelClaims = 8
@@ -47,7 +52,10 @@ const LevelNames = 4
 
 // commandLevels maps the event kind of a command or membership change to the level from which it has an effect.
 // Unlisted kinds have one at every level.
-var commandLevels = map[string]int{"order_name": LevelNames, "finish_upgrade": LevelUpgrade, "claim_archive": LevelClaims, "move_archive": LevelClaims}
+var commandLevels = map[string]int{
+	"order_name": LevelNames, "finish_upgrade": LevelUpgrade, "claim_archive": LevelClaims, "move_archive": LevelClaims,
+	"change_config": LevelConfig, "restart": LevelConfig, "schedule": LevelConfig, "rotate_keys": LevelConfig,
+}
 
 // Program is the build that a node runs.
 type Program struct {

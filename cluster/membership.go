@@ -22,7 +22,10 @@ const (
 // evaluated when the primary needs no attention (PROTOCOL 3.3, 7, 9.4 to 9.8).
 func MembershipTable() []Rule[LeaderView, LeaderOutcome] { return membershipTable }
 
-var membershipTable = slices.Concat(membershipPreconditions(), membershipSteps())
+var membershipTable = slices.Concat(membershipPreconditions(), membershipSteps(), restartSteps(), []Rule[LeaderView, LeaderOutcome]{{
+	"M999", "", "nothing to do", func(*LeaderView) bool { return true },
+	func(*LeaderView) LeaderOutcome { return LeaderOutcome{} },
+}})
 
 // membershipPreconditions are the rows that take precedence over any membership change.
 func membershipPreconditions() []Rule[LeaderView, LeaderOutcome] {
@@ -117,10 +120,6 @@ func membershipSteps() []Rule[LeaderView, LeaderOutcome] {
 				return v.proposeDurability("M330", v.State.D.Without(v.nonStreamingMember()))
 			},
 		},
-		{
-			"M999", "", "nothing to do", func(*LeaderView) bool { return true },
-			func(*LeaderView) LeaderOutcome { return LeaderOutcome{} },
-		},
 	}
 }
 
@@ -144,10 +143,25 @@ func (v *LeaderView) requestedLease() int64 {
 func (v *LeaderView) epoch() Epoch { return v.State.Epoch().Epoch }
 
 func (v *LeaderView) proposeDurability(rule RuleID, d Durability) LeaderOutcome {
+	if v.replayDelaysCommits(d) {
+		return wait("a change of the durability set waits until the standbys have replayed their WAL")
+	}
 	return LeaderOutcome{
 		Command: &Command{ChangeD: &ChangeD{Epoch: v.epoch(), D: d, Rule: rule}},
 		Why:     fmt.Sprintf("durability set changes to %d nodes, %d acknowledgements", len(d.Set), d.K),
 	}
+}
+
+// replayDelaysCommits reports whether changing to d would stop commits that complete now. The change ends all WAL
+// senders, and a standby reconnects only when its replay has caught up (PROTOCOL 3.3.g).
+func (v *LeaderView) replayDelaysCommits(d Durability) bool {
+	quick := 0
+	for _, inc := range d.Set {
+		if q := v.peer(inc); inc != v.State.Primary() && v.streams(inc) && (q == nil || q.Status == nil || q.Status.Backlog <= SegmentBytes) {
+			quick++
+		}
+	}
+	return !v.State.Async() && quick < d.K && v.liveCopies(d) > d.K && v.liveCopies(v.State.D) > v.State.D.K
 }
 
 func (v *LeaderView) proposeMemberChange(rule RuleID, kind ChangeKind, m Member) LeaderOutcome {

@@ -116,7 +116,7 @@ const freeSpaceHint = "enlarge the volume, or delete data. `SET default_transact
 	"then TRUNCATE or DROP a table"
 
 func (v *WritesView) diskFullMessage() string {
-	return fmt.Sprintf("%s of the disk of %s are free. Writes resume automatically at %s: %s", v.Space.DescribeFree(), v.Name, ApproxSize(v.Space.ResumeThreshold()), freeSpaceHint)
+	return fmt.Sprintf("%s of the disk of %s are free. Writes resume automatically at %s: %s", v.Space.DescribeFree(), v.Name, v.Space.describeResumeThreshold(), freeSpaceHint)
 }
 
 // sessionsToTerminate selects the sessions to terminate before a disk fills up. For a standby's disk that is earlier:
@@ -170,9 +170,17 @@ func (v *WritesView) switchoverTarget() (best *OtherMember) {
 		}
 	}
 	for i := range v.Others {
-		if o := &v.Others[i]; able > v.K && o.Fit && o.Room < PressureSwitchover && v.Space.WorthSwitchover(o.Free) && (best == nil || o.Free > best.Free) {
+		if o := &v.Others[i]; able > v.K && o.Fit && v.hasClearlyMore(o) && (best == nil || o.Free > best.Free) {
 			best = o
 		}
 	}
 	return best
+}
+
+// hasClearlyMore reports whether a member has so much more of what the primary lacks that a switchover is worth it.
+func (v *WritesView) hasClearlyMore(o *OtherMember) bool {
+	if v.Space.inodesAreScarcer() {
+		return o.Room == PressureNone
+	}
+	return o.Room < PressureSwitchover && v.Space.WorthSwitchover(o.Free)
 }

@@ -80,6 +80,9 @@ type NodeView struct {
 
 	Beside         SystemID // of the alternate data directory of an upgrade; zero: there is none
 	UpgradeOrdered bool     // an upgrade request of the raft leader is outstanding
+
+	RestartDue     bool // it is this node's turn in a rolling restart
+	StoppedInPlace bool // the primary has stopped its Postgres for that, and keeps its epoch
 }
 
 // NodeAct is what a node does next to its Postgres.
@@ -345,9 +348,9 @@ func primaryRules() []Rule[NodeView, NodeOutcome] {
 func restartRules() []Rule[NodeView, NodeOutcome] {
 	return []Rule[NodeView, NodeOutcome]{
 		{
-			"R370", "5.1.b", "with a covering set connected a crash is always a failover, unless failover is paused",
+			"R370", "5.1.b, 22.3", "with a covering set connected a crash is always a failover, unless failover is paused",
 			func(v *NodeView) bool {
-				return v.primary() && !v.Running && !v.NeverRan && v.CouldFailover && !v.State.Paused
+				return v.primary() && !v.Running && !v.NeverRan && v.CouldFailover && !v.State.Paused && !v.StoppedInPlace
 			}, act(ActResign, "postgres is down"),
 		},
 		{
@@ -444,6 +447,10 @@ func standbyRules() []Rule[NodeView, NodeOutcome] {
 		{
 			"R530", "8.5", "no usable data and no node to clone from",
 			(*NodeView).needsClone, act(ActRequestAttach, "waiting for a source to clone from"),
+		},
+		{
+			"R535", "22.1", "its turn in a rolling restart: stop, and the rows below start it again",
+			func(v *NodeView) bool { return v.RestartDue && v.Running }, act(ActStop, "stopping Postgres for a rolling restart"),
 		},
 		{
 			"R540", "5.2.f", "the node reads its position first",

@@ -113,6 +113,7 @@ func (s *State) Recover(survivor Incarnation, id string) *State {
 	n := s.Clone()
 	n.Former, n.ClusterID = append(slices.Clone(s.Former), s.ClusterID), id
 	n.Recovery++
+	n.Restart, n.Scheduled = nil, nil // they name entries and members of the old cluster
 	me := *s.Member(survivor)
 	me.Voter = true
 	for _, m := range s.Members {

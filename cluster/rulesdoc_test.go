@@ -49,7 +49,7 @@ func tables() []table {
 		},
 		{
 			"MembershipTable", "The raft leader: members, durability, placement (`membership.go`)\n\nEvaluated only when the first table has nothing to do (F399).",
-			rows(MembershipTable()), map[string]string{"M0": "the lease", "M1": "what goes first", "M2": "replacing and adding", "M3": "more and fewer copies", "M9": "otherwise"},
+			rows(MembershipTable()), map[string]string{"M0": "the lease", "M1": "what goes first", "M2": "replacing and adding", "M3": "more and fewer copies", "M4": "rolling restart", "M9": "otherwise"},
 		},
 		{
 			"NodeTable", "Each node: its own Postgres (`reconcile.go`)", rows(NodeTable()),

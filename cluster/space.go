@@ -18,6 +18,10 @@ type Space struct {
 	Apart   bool   // the state directory is on another device, where a ballast would not help
 
 	DataSize, DataFree uint64 // of the device of the data directory, if pg_wal is on another one
+
+	Inodes     Quota      // of that one of the two devices that has fewer free
+	Tablespace FileSystem // the other volume that is under most pressure; zero: none is
+	DataBytes  uint64     // the size of the data directory, if a clone beside it may not fit; otherwise zero
 }
 
 // Disk space thresholds.
@@ -71,22 +75,16 @@ func (s Space) minFree() uint64 {
 // ResumeThreshold is the free space at which writes resume.
 func (s Space) ResumeThreshold() uint64 { return 2 * s.minFree() }
 
-// Pressure grades the free space. was is the previous result, for hysteresis.
+// Pressure grades the free bytes and inodes of the WAL and data devices. was is the previous result, for hysteresis.
 func (s Space) Pressure(was DiskPressure) DiskPressure {
 	size, free := s.fullerDevice()
-	switch least := s.minFree(); {
+	switch {
 	case !s.Known:
 		return PressureNone
-	case free < least/2, free < min(s.ResumeThreshold(), s.Taken):
+	case free < min(s.ResumeThreshold(), s.Taken):
 		return PressureCritical
-	case free < least, free < s.ResumeThreshold() && was >= PressureReadOnly:
-		return PressureReadOnly
-	case free < s.ResumeThreshold():
-		return PressureSwitchover
-	case free < max(3*least, min(size/lowSpaceDivisor, lowSpaceMax)):
-		return PressureWarning
 	}
-	return PressureNone
+	return max(s.bytePressure(Quota{size, free}, was), s.Inodes.inodePressure(was))
 }
 
 // WorthSwitchover reports whether a node with this much free space has so much more that a switchover is worth it.
@@ -97,8 +95,19 @@ func (s Space) WorthSwitchover(free uint64) bool {
 
 // DescribeFree formats the free space for messages.
 func (s Space) DescribeFree() string {
+	if s.inodesAreScarcer() {
+		return s.Inodes.describeInodes()
+	}
 	size, free := s.fullerDevice()
-	return ApproxSize(free) + " of " + ApproxSize(size)
+	return Quota{size, free}.describeBytes()
+}
+
+// describeResumeThreshold formats, in the unit of DescribeFree, how much must be free for writes to resume.
+func (s Space) describeResumeThreshold() string {
+	if s.inodesAreScarcer() {
+		return fmt.Sprintf("%d inodes", 2*min(minFreeInodes, s.Inodes.Total/minFreeDivisor))
+	}
+	return ApproxSize(s.ResumeThreshold())
 }
 
 // PromotionReserve is the free space that a promotion may need: the first two segments of the new timeline, and a
@@ -112,8 +121,11 @@ func (s Space) Tight() bool { return s.Known && s.Free < s.PromotionReserve() }
 // not flap.
 func (s Space) ShortageOver() bool { return s.Known && s.Free >= 2*s.PromotionReserve() }
 
-// MayPromote reports whether there is enough space for a promotion once the ballast is deleted.
-func (s Space) MayPromote() bool { return !s.Known || s.Free+s.Ballast >= s.PromotionReserve() }
+// MayPromote reports whether there is enough space for a promotion once the ballast is deleted. That also frees
+// inodes on a file system that makes them from free blocks, such as XFS.
+func (s Space) MayPromote() bool {
+	return !s.Known || s.Free+s.Ballast >= s.PromotionReserve() && (!s.outOfInodes() || s.MustReleaseBallast())
+}
 
 // MustReleaseBallast reports whether the ballast must be deleted before Postgres becomes read-write (PROTOCOL 5.6.a).
 func (s Space) MustReleaseBallast() bool { return s.Tight() && s.Ballast > 0 }

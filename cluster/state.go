@@ -63,6 +63,11 @@ type State struct {
 
 	Claims        []Claim `json:"claims,omitempty"`         // on the backup repository, oldest first; bounded (19.12)
 	ArchiveFolder string  `json:"archive_folder,omitempty"` // suffix of the backup folder since the last takeover (19.13)
+
+	ConfigVersions []ConfigVersion      `json:"config,omitempty"`    // of Postgres' configuration, oldest first; bounded (21.1)
+	Restart        *RollingRestart      `json:"restart,omitempty"`   // the last rolling restart (22)
+	Scheduled      *ScheduledSwitchover `json:"scheduled,omitempty"` // (10.6)
+	Keys           *KeyRotation         `json:"keys,omitempty"`      // (9.14)
 }
 
 // Member is one incarnation of a node.

@@ -22,7 +22,7 @@ type Status struct {
 	Position    Position      `json:"position"`
 	Known       bool          `json:"known"`
 	Streaming   bool          `json:"streaming"`
-	GrantAgeMS  int64         `json:"grant_age_ms"` // since the last grant for Epoch; -1: there was none
+	GrantAgeMS  int64         `json:"grant_age_ms"` // since the last grant for Epoch, less its own doubt (5.10); -1: there was none
 	Evidence    *Evidence     `json:"evidence,omitempty"`
 	Backlog     uint64        `json:"backlog"`
 	ReplayLSN   LSN           `json:"replay_lsn"`
@@ -41,13 +41,14 @@ type Status struct {
 	OtherSystem bool          `json:"foreign,omitempty"`    // its data has another system identifier, so it takes no part
 	Senders     []Sender      `json:"senders,omitempty"`    // as primary: its WAL senders
 	StuckMS     int64         `json:"stuck_ms,omitempty"`   // as primary: how long commits have been blocked, or Postgres unresponsive
+	SlowMS      int64         `json:"slow_ms,omitempty"`    // how long its fence took in this outage, if that was slow (5.13)
 	ShutMS      int64         `json:"shut_ms,omitempty"`    // as primary: how long the postmaster has accepted no new connection
 	StuckWhy    string        `json:"stuck_why,omitempty"`  // why, if the reason is on this node
 	RaftMatch   uint64        `json:"raft_match,omitempty"` // the last index that it has applied
 	Port        int           `json:"port,omitempty"`       // of its Postgres
 	Image       int           `json:"image,omitempty"`      // the major version of Postgres in its image; zero: its Postgres does not run
 	Data        int           `json:"data,omitempty"`       // and that of its data (20.3)
-	Upgrading   string        `json:"upgrading,omitempty"`  // as primary: progress of a major upgrade
+	Upgrading   string        `json:"upgrading,omitempty"`  // progress of a major upgrade, or as standby of its dry run
 	HeldTwice   bool          `json:"held_twice"`
 	DiskFree    uint64        `json:"disk_free,omitempty"` // bytes on the device of the WAL; zero: not known, or none
 	Ballast     uint64        `json:"ballast,omitempty"`
@@ -73,14 +74,27 @@ type Status struct {
 	Archive     *Archive      `json:"archive,omitempty"`    // the backups; nil: this node makes none
 	Archived    *Archived     `json:"archived,omitempty"`   // the archive of the user's archive_command; nil: this node has none
 
+	Disk DiskBudget `json:"disk,omitzero"` // its verdict on all its volumes (12.14)
+
 	BackupsExpected bool `json:"backups_expected,omitempty"` // it makes backups, or should (19.15)
+
+	Config     *ConfigStatus `json:"config,omitempty"`     // nil: not known, or not replicated yet (21)
+	Keys       uint64        `json:"keys,omitempty"`       // the generation of the passwords in its data; zero: not known, or never rotated (9.14)
+	Started    uint64        `json:"started,omitempty"`    // its applied index when Postgres was last started (22)
+	Switchover string        `json:"switchover,omitempty"` // as primary: the phase of a switchover in progress, human-readable
 }
 
 // NotCompared begins the Advice of a node that could not compare its image with the data (PROTOCOL 5.4.e).
 const NotCompared = "could not compare this image with the data"
 
 // CandidatePenalty counts the ways in which this node would be a worse primary than the last one (PROTOCOL 5.4.e).
-func (s *Status) CandidatePenalty() int { return len(s.Differs) + len(s.Unready) }
+func (s *Status) CandidatePenalty() int {
+	n := len(s.Differs) + len(s.Unready)
+	if s.Disk.Short != "" {
+		n++
+	}
+	return n
+}
 
 // IndexCheck is the result of checking the indexes on collatable columns against the collations of a node's image
 // (PROTOCOL 5.4.g).

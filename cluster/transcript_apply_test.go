@@ -106,6 +106,9 @@ func (l *transcript) apply(d *datadriven.TestData) string {
 		c.Pause = &Pause{Paused: a.text("on", "yes") == "yes"}
 	case "add", "remove": // an operator's request
 		c.OrderName = &NameRequest{Name: NodeName(a.text("name", "")), Out: what == "remove"}
+	case "restart":
+		c = l.s.NextRestartStep(RestartStep{Begin: !d.HasArg("step"), Node: inc(a.text("node", ""))})
+		c.Restart.After = a.num("after", c.Restart.After)
 	case "nothing":
 	default:
 		l.t.Fatalf("%s: apply does not know %s", d.Pos, what)

@@ -325,10 +325,14 @@ func (l *transcript) leader(d *datadriven.TestData) string {
 			l.v.ShortFor = l.dur(a)
 		case "enough":
 			l.v.EnoughFor = l.dur(a)
+		case "restart_age":
+			l.v.RestartAge = l.dur(a)
 		case "cut":
 			l.v.CutFor = l.dur(a)
 		case "stuck":
 			l.v.StuckFor = l.dur(a)
+		case "doubt":
+			l.v.Doubt = l.dur(a)
 		case "backoff":
 			l.v.Backoff = l.dur(a)
 		case "caught_up":
@@ -425,6 +429,8 @@ func (l *transcript) commandText(c Command) string {
 		return fmt.Sprintf("-> begin election of epoch %d, cause %s, target %s\n", c.BeginElection.Epoch, c.BeginElection.Cause, l.s.NameOf(c.BeginElection.Target))
 	case c.ChangeD != nil:
 		return fmt.Sprintf("-> change D to %s/%d\n", letters(c.ChangeD.D.Set), c.ChangeD.D.K)
+	case c.Restart != nil:
+		return ""
 	case c.RevertD != nil:
 		return "-> revert the change\n"
 	}

@@ -68,6 +68,8 @@ func (l *transcript) peer(d *datadriven.TestData) string {
 			}
 		case "pos":
 			st.Position = l.pos(firstValue(a))
+		case "started", "down", "pending", "held", "invalid", "version", "limit":
+			l.restartStatus(st, a)
 		default:
 			l.unknownArg(d, a)
 		}
@@ -163,7 +165,7 @@ func nodeFlags(n *NodeView) map[string]*bool {
 		"catch_up": &n.CatchUp, "donor": &n.Donor, "catch_up_ok": &n.CatchUpOK, "catching_up": &n.CatchingUp, "lease": &n.LeaseValid, "promoted_here": &n.PromotedHere,
 		"tried": &n.PromoteTried, "serving": &n.Serving, "flushed": &n.FlushQuorum, "margin": &n.MarginOver, "settled": &n.Settled,
 		"same_kernel": &n.SameKernel, "crashed": &n.Crashed, "nobody_may_win": &n.NobodyMayWin, "could_failover": &n.CouldFailover, "spare": &n.Spare, "fresh": &n.NeverRan, "gave_up": &n.GaveUp,
-		"upgrade_ordered": &n.UpgradeOrdered, "bar_rewind": &n.Rejoin.NoRewind, "bar_clone": &n.Rejoin.NoClone,
+		"restart_due": &n.RestartDue, "in_place": &n.StoppedInPlace, "upgrade_ordered": &n.UpgradeOrdered, "bar_rewind": &n.Rejoin.NoRewind, "bar_clone": &n.Rejoin.NoClone,
 	}
 }
 

@@ -32,4 +32,5 @@ type Service struct {
 	Holds    bool          `json:"holds,omitempty"`     // a switchover is imminent: open transactions continue, new ones wait
 	KeptFrom cluster.Epoch `json:"kept_from,omitempty"` // no acknowledged commit was lost since this epoch, so its sessions may resume here
 	Port     int           `json:"port,omitempty"`      // of its Postgres
+	Keys     uint64        `json:"keys,omitempty"`      // the step of key rotation that its Postgres has reached
 }

@@ -43,6 +43,15 @@ func (v *View) Stalled() bool {
 	return p != nil && p.K > 0 && !slices.ContainsFunc(p.Set, v.Streaming)
 }
 
+// Reconnecting reports whether a healthy standby does not stream during a durability change. That is expected for a
+// moment, because the primary ends all WAL senders (PROTOCOL 3.3.a).
+func (v *View) Reconnecting(inc cluster.Incarnation) bool {
+	p := v.State.Pending
+	s, _ := v.StatusOf(inc)
+	return p != nil && slices.Contains(p.Set, inc) && slices.Contains(v.State.D.Set, inc) && v.Linked(inc) && !v.Streaming(inc) &&
+		s != nil && s.Role == cluster.RoleFollowing && s.Trouble == ""
+}
+
 // Sync reports whether the primary's Postgres counts a node as a synchronous standby.
 func (v *View) Sync(inc cluster.Incarnation) bool {
 	if v.State == nil || !slices.Contains(v.State.D.Set, inc) {
