@@ -74,6 +74,8 @@ func fiveNodes(w *World) { w.Name, w.Nodes, w.Epochs, w.Crashes = "five, set of 
 
 func withEvidence(w *World) { w.Name, w.Evidence, w.Epochs = "evidence", true, 2 }
 
+func suspends(w *World) { w.Name, w.Suspend, w.Epochs = "suspension", true, 2 }
+
 func withRollback(w *World) { w.Name, w.Rollbacks, w.Crashes, w.Epochs = "volume set back", 1, 2, 2 }
 
 // Mutants are those that must yield a counterexample.
@@ -108,7 +110,8 @@ func Mutants() []Row {
 		{JointSwap, "joint swap, and a majority of the new voters alone", "4.6.b, 9.7", world(replacesNode), i2},
 		{VotersConfirmedAtOnce, "second step before the barrier", "4.6.a, 9.8", world(replacesNodeLagging), i2},
 		{LearnerCounted, "learner counted", "4.6.c", world(addsNode), i2},
-		{NoKill, "no kill at the end of the lease", "4.5", world(twoEpochs), i2},
+		{NoKill, "no suspension at the end of the lease", "4.5", world(twoEpochs), i2},
+		{ResumedByOneGrant, "continued by one grant", "4.5.d", world(suspends), violationSet(brokenLease)},
 		{OwnFenceBeforeKill, "own fence reported before the kill", "5.2.a", world(twoEpochs), all},
 		{TimeoutIsEvidence, "a time-out is evidence", "6.3", world(withEvidence), i2},
 		{EvidenceOutlivesGrant, "evidence of another boot counts, and outlives a grant", "6.4", world(withEvidence), i2},
@@ -130,7 +133,7 @@ func Mutants() []Row {
 // Held are mutants that break nothing, because another guard prevents the same fault in every state within the bounds. Their
 // names say which guard that is.
 func Held() []Row {
-	safe := violationSet(brokenI1, brokenI2, brokenI5, brokenI12)
+	safe := violationSet(brokenI1, brokenI2, brokenI5, brokenI12, brokenLease)
 	return []Row{
 		{PromiseNotDurable, "promise not durable: a boot is registered before it acts (1.13)", "1.7", world(twoEpochs), safe},
 		{AdmittedEarly, "admission before Promoted: the lease and the flush quorum are there", "5.7.b", world(threeEpochs), safe},
@@ -150,11 +153,12 @@ func Worlds() []World {
 		{Name: "three", Nodes: 3, Set: 7, Epochs: 3, Lag: 4, Crashes: 1, Writes: 1},
 		{Name: "set of two", Nodes: 3, Set: 3, Epochs: 3, Lag: 4, Crashes: 1, Writes: 1},
 		{Name: "evidence", Nodes: 3, Set: 7, Epochs: 2, Lag: 4, Crashes: 1, Writes: 1, Evidence: true},
+		{Name: "suspension", Nodes: 3, Set: 7, Epochs: 2, Lag: 4, Crashes: 1, Writes: 1, Evidence: true, Suspend: true},
 		{Name: "set of one grows", Nodes: 3, Set: 1, Epochs: 2, Lag: 4, Crashes: 1, Writes: 1, Changes: 1},
 		{Name: "set of two changes", Nodes: 3, Set: 3, Epochs: 2, Lag: 3, Crashes: 0, Writes: 1, Changes: 1, Reverts: 1},
 		{Name: "set of two changes, and a crash", Nodes: 3, Set: 3, Epochs: 2, Lag: 3, Crashes: 1, Writes: 1, Changes: 1},
 		{Name: "two and a witness", Nodes: 3, Set: 3, Witness: 4, Epochs: 2, Lag: 3, Crashes: 1, Writes: 1, Changes: 1, Reverts: 1},
-		{Name: "third node replaced", Nodes: 3, Set: 3, Epochs: 2, Lag: 3, Crashes: 0, Writes: 1, Wipes: 1, Conf: 1},
+		{Name: "third node replaced", Nodes: 3, Set: 3, Epochs: 2, Lag: 3, Crashes: 0, Writes: 1, Wipes: 1, Conf: 1, Suspend: true},
 		{Name: "volume set back", Nodes: 3, Set: 7, Epochs: 2, Lag: 3, Crashes: 2, Writes: 1, Rollbacks: 1},
 		{Name: "five", Nodes: 5, Set: 31, Epochs: 2, Lag: 3, Crashes: 0, Writes: 1},
 		{Name: "five, set of three", Nodes: 5, Set: 7, Epochs: 2, Lag: 2, Crashes: 0, Writes: 1},

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
 // Package model checks the protocol by trying everything that can happen in a small cluster. It visits every state that
-// nodes can reach by applying entries, fencing, reporting, attaching, streaming, promoting, admitting clients, dying and
-// coming back, in any sequence, within stated bounds. Only tests use it.
+// nodes can reach by applying entries, fencing, reporting, attaching, streaming, promoting, admitting clients,
+// suspending Postgres, dying and coming back, in any sequence, within stated bounds. Only tests use it.
 //
 // Wherever the product decides, the model asks the product. The replicated state is a real *cluster.State, changed by
 // Genesis, Apply and ApplyConf. Failover decides each election, for every set of nodes whose reports can have arrived.
@@ -38,6 +38,8 @@
 // entries that a node may be behind. States that differ only in node names count once, and entries that only permit
 // more (a boot, the end of a promotion) are applied immediately. States are identified by a 64-bit hash: the chance of a
 // collision is 3 in a million for ten million states, and 1 in 7,500 for seventy million.
+//
+// Only some worlds have suspension (4.5.d). `go test ./model -run TestWorlds -args -suspend` adds it to all.
 //
 // I1 and I5 are checked record by record at each election, acknowledgement and admission. I4 is recomputed without the
 // product's arithmetic. The worlds "third node replaced" and "volume set back" cover I6.

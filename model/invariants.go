@@ -18,6 +18,7 @@ const (
 	brokenI13                         // a report claims more than the node has
 	brokenI14                         // a change began before the last one was finished
 	brokenSwitch                      // the winner is not at the position at which it was elected
+	brokenLease                       // clients read or commit outside a lease
 	violations
 )
 
@@ -33,6 +34,7 @@ func (v violation) String() string {
 		"I13: a report claims what is not held, or less than the floor",
 		"I14: a step of membership before the barrier of the one before",
 		"5.6.c: the winner's WAL is not the one that was elected",
+		"4.5.a: a primary serves clients without a lease",
 	}[v]
 }
 
@@ -145,8 +147,11 @@ func (m *Model) afterAction(was, s *state) {
 		if n.grants|n.oldGrants != 0 && m.leased(s, i) {
 			holders++
 		}
-		if n.pg == pgReadWrite && n.gate == 1 {
+		if n.pg == pgReadWrite && n.gate == 1 && n.suspended == 0 {
 			serving++
+			if !m.leased(s, i) {
+				m.fail(s, brokenLease)
+			}
 			if x := n.acknowledged(m, s, i); x > 0 {
 				m.recordObserved(s, i, x, true)
 			}

@@ -18,6 +18,9 @@ func (m *Model) renew(s *state, p, v int) bool {
 		return false
 	}
 	n.grants |= s.id(v).set()
+	if n.suspended == 1 && (m.leased(s, p) || m.mut == ResumedByOneGrant) { // 4.5.d
+		n.suspended = 0
+	}
 	if w.deadID == uint8(s.id(p))+1 && m.mut != EvidenceKept && m.mut != EvidenceOutlivesGrant {
 		w.deadID, w.deadBoot = 0, 0 // 6.4
 	}
@@ -81,15 +84,30 @@ func (m *Model) leased(s *state, p int) bool {
 	return false
 }
 
-// expire ends a grant. If the primary has no lease without it, it kills its Postgres in time (4.5.a).
+// expire ends a grant. If the primary has no lease without it, it suspends its Postgres in time (4.5.a).
 func (m *Model) expire(s *state, p int, v id) bool {
 	n := &s.nodes[p]
 	n.grants &^= v.set()
 	n.oldGrants &^= v.set()
 	n.forgottenGrants &^= v.set()
-	if n.pg == pgReadWrite && !m.leased(s, p) && m.mut != NoKill {
+	m.suspendUnleased(s, p)
+	return true
+}
+
+// suspendUnleased suspends a read-write Postgres that has no lease (4.5.a), or in most worlds kills it at once.
+func (m *Model) suspendUnleased(s *state, p int) {
+	switch n := &s.nodes[p]; {
+	case n.pg != pgReadWrite || m.leased(s, p) || m.mut == NoKill:
+	case m.Suspend:
+		n.suspended = 1
+	default:
 		n.stop()
 	}
+}
+
+// giveUp kills a suspended Postgres, at any time (4.5.d). Right after expire, it is what older releases do.
+func (m *Model) giveUp(s *state, p int) bool {
+	s.nodes[p].stop()
 	return true
 }
 

@@ -36,6 +36,7 @@ func TestWorlds(t *testing.T) {
 		worlds = LargeWorlds()
 	}
 	for _, w := range worlds {
+		w.Suspend = w.Suspend || *suspend
 		t.Run(strings.ReplaceAll(w.Name, " ", "_"), func(t *testing.T) {
 			r := explore(t, w, Sound)
 			t.Logf("%s\n%s", w, r)
@@ -112,7 +113,7 @@ func TestRows(t *testing.T) {
 
 // TestDocs checks that testdata/figures.md has the figures of this commit.
 func TestDocs(t *testing.T) {
-	if *large || len(worldsDone) != len(Worlds()) || len(mutantsDone) != len(Mutants()) || len(heldDone) != len(Held()) {
+	if *large || *suspend || len(worldsDone) != len(Worlds()) || len(mutantsDone) != len(Mutants()) || len(heldDone) != len(Held()) {
 		t.Log("not all of the others ran, or not all passed: nothing to compare")
 		return
 	}

@@ -45,6 +45,7 @@ const (
 	JointSwap
 	LearnerCounted
 	NoKill
+	ResumedByOneGrant
 	OwnFenceBeforeKill
 	TimeoutIsEvidence
 	EvidenceOfOtherBoot

@@ -198,7 +198,7 @@ func (m *Model) openGate(s *state, i int) bool {
 // write has a client write one record.
 func (m *Model) write(s *state, i int) bool {
 	n := &s.nodes[i]
-	if n.gate == 0 || s.left.writes == 0 || n.n >= maxWAL {
+	if n.gate == 0 || n.suspended == 1 || s.left.writes == 0 || n.n >= maxWAL {
 		return false
 	}
 	v := m.view(s, i)

@@ -98,7 +98,7 @@ type node struct {
 	repFlags      uint8
 	ack           [maxNodes]uint8 // as primary: how many records each container has acknowledged
 	wal           [maxWAL]record  // durable
-	_             [1]uint8
+	suspended     uint8           // its Postgres is stopped for lack of a lease (4.5.a)
 }
 
 const (
@@ -134,6 +134,7 @@ func samePrefix(a, b *[maxWAL]record, n uint8) bool {
 // stop ends Postgres, and with it everything that only a primary has.
 func (n *node) stop() {
 	n.pg, n.gate, n.list, n.k, n.barrier, n.restored, n.flushed, n.ack = pgDown, 0, 0, 0, 0, 0, 0, [maxNodes]uint8{}
+	n.suspended = 0
 }
 
 // die ends PID 1. Everything that is not durable is lost.

@@ -14,6 +14,7 @@ const (
 	doCatchUp              // with the reports of the nodes in mask a, a node takes the last WAL from another one
 	doRenew                // b grants a its lease
 	doExpire               // the grant of incarnation b to a ends
+	doGiveUp               // a kills its suspended Postgres
 	doAttach               // a follows the primary
 	doStream               // a receives one record
 	doPromote              // a leaves recovery
@@ -117,6 +118,9 @@ func (m *Model) nodeSuccessors(s *state, i int) {
 	(n.grants | n.oldGrants).each(func(v id) {
 		m.try(s, act(doExpire, i, int(v)), func(t *state) bool { return m.expire(t, i, v) })
 	})
+	if n.suspended == 1 {
+		one(doGiveUp, m.giveUp)
+	}
 	if m.Evidence {
 		one(doSawDeath, m.sawDeath)
 	}
@@ -191,9 +195,7 @@ func (m *Model) react(s *state, i int, old *cachedState) {
 	}
 	if v.confirmed && m.mut != GrantsOfOldVoters {
 		n.oldGrants = 0
-		if n.pg == pgReadWrite && !m.leased(s, i) && m.mut != NoKill { // in time, because the earlier voters still remember their grants (4.5.a)
-			n.stop()
-		}
+		m.suspendUnleased(s, i) // in time, because the earlier voters still remember their grants
 	}
 	if v.phase == cluster.PhaseElecting {
 		m.fence(s, i)

@@ -77,9 +77,13 @@ func (m *Model) describeStep(was, s *state, a action) string {
 		text = fmt.Sprintf("%s grants %s its lease of epoch %d", s.id(b), who, m.view(s, i).epoch)
 	case k == doExpire:
 		text = fmt.Sprintf("the grant of %s to %s ends", id(b), who)
-		if was.nodes[i].pg == pgReadWrite && s.nodes[i].pg == pgDown {
+		if s.nodes[i].suspended > was.nodes[i].suspended {
+			text += fmt.Sprintf("; without a majority %s suspends its Postgres", who)
+		} else if was.nodes[i].pg == pgReadWrite && s.nodes[i].pg == pgDown {
 			text += fmt.Sprintf("; without a majority %s kills its Postgres", who)
 		}
+	case k == doGiveUp:
+		text = fmt.Sprintf("%s kills its suspended Postgres", who)
 	default:
 		text = m.describeNodeStep(was, s, k, i)
 	}

@@ -28,6 +28,7 @@ type World struct {
 	Rollbacks int    // how often a volume is set back to an older copy
 	SameBoot  bool   // that copy may have been made in the node's current boot
 	Evidence  bool   // nodes can have evidence of a death
+	Suspend   bool   // a lapsed lease suspends Postgres, which doubles the states; otherwise it is killed at once
 	Skip      uint32 // kinds of actions that never happen, which makes the search for a known counterexample shorter
 }
 
@@ -48,6 +49,9 @@ func (w World) bounds() string {
 	}
 	if w.Evidence {
 		s += ", evidence"
+	}
+	if w.Suspend {
+		s += ", suspension"
 	}
 	return s
 }
