@@ -36,6 +36,10 @@ type authority struct {
 }
 
 func newAuthority(purpose string, root []byte) (*authority, error) {
+	return newNamedAuthority(purpose, purpose, root)
+}
+
+func newNamedAuthority(purpose, name string, root []byte) (*authority, error) {
 	key, err := authorityKey(purpose, root)
 	if err != nil {
 		return nil, err
@@ -45,7 +49,7 @@ func newAuthority(purpose string, root []byte) (*authority, error) {
 		return nil, fmt.Errorf("encode the authority's key: %w", err)
 	}
 	sum := sha256.Sum256(point)
-	t := template("pgquorum " + purpose)
+	t := template("pgquorum " + name)
 	// The serial number and the key id depend on the key only, so that two nodes' copies are interchangeable.
 	t.SerialNumber = new(big.Int).SetBytes(sum[:15])
 	t.SubjectKeyId = sum[:20]

@@ -13,7 +13,7 @@
 //     cluster was formed and is a part of the replicated state. So a new PGQUORUM_SECRET changes nothing for clients, and
 //     the certificate reveals nothing about the secret.
 //
-// Passwords inside Postgres come from the seed too (Password).
+// Passwords inside Postgres come from the seed too (Password). `pgquorum rotate-keys` replaces the seed (PROTOCOL 9.14).
 //
 // To change the secret without an outage, a node trusts a second one: New takes both, signs with the first and accepts
 // members of either.

@@ -73,7 +73,7 @@ func (c Config) missingFiles(readFile func(string) ([]byte, error)) []Problem {
 		named["config_file"] = s
 	}
 	var missing []Problem
-	for _, name := range []string{"config_file", "ident_file"} {
+	for _, name := range []string{"config_file", "hba_file", "ident_file"} {
 		s := named[name]
 		if s.Value == "" || Inside(s.Value, c.Postgres.DataDir) {
 			continue

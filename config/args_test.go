@@ -52,6 +52,14 @@ func TestArguments(t *testing.T) {
 	}
 }
 
+// TestHBAFile: a missing hba_file is reported like a missing ident_file.
+func TestHBAFile(t *testing.T) {
+	cfg := Config{Args: []string{"-c", "hba_file=/gone/x"}, Postgres: Postgres{DataDir: "/data"}}
+	if err := cfg.CheckFiles(noFiles); err == nil || !strings.Contains(err.Error(), "argument -c hba_file=/gone/x: /gone/x cannot be read") {
+		t.Errorf("got %v", err)
+	}
+}
+
 // A configuration file that the command line names must be there: without it Postgres would run with other settings.
 func TestNamedFiles(t *testing.T) {
 	files := func(name string) ([]byte, error) {
@@ -69,6 +77,7 @@ func TestNamedFiles(t *testing.T) {
 		{"-c|config_file=/gone/postgresql.conf", "argument -c config_file=/gone/postgresql.conf: /gone/postgresql.conf cannot be read: file does not exist"},
 		{"--config-file=/gone/x", "argument --config-file=/gone/x: /gone/x cannot be read"},
 		{"-c|ident_file=/gone/x", "argument -c ident_file=/gone/x: /gone/x cannot be read"},
+		{"-c|hba_file=/there/pg_hba.conf", ""},
 		{"-D/gone", "argument -D/gone: /gone/postgresql.conf cannot be read"},
 	} {
 		_, _, err := Parse(baseEnv, strings.Split(c.args, "|"), "pg2", files)

@@ -59,9 +59,7 @@ files from the node that it clones.
 
 ## PostgreSQL settings
 
-[Set them on the command line](../guides/operate.md#change-postgresql-settings) of every node. **'ALTER SYSTEM' and files
-such as 'pg_hba.conf' affect only one node**; 'pgquorum doctor' reports differences. A rolling restart cannot lower
-'max_connections', 'max_worker_processes', 'max_prepared_transactions' or 'max_locks_per_transaction'.
+'ALTER SYSTEM' and edits of 'pg_hba.conf' on the primary [configure the whole cluster](../guides/configure.md).
 
 A cluster changes a few defaults, which you may override. Clients notice 'authentication_timeout=5s',
 'tcp_user_timeout=2min', 'tcp_keepalives_idle=10' and 'superuser_reserved_connections=5'.

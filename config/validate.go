@@ -40,6 +40,7 @@ func (p *parser) validate() {
 	p.requireIntRange("PGQUORUM_REJOIN_KEEP", p.cfg.RejoinKeep, 0, 9)
 	p.validateTimeouts()
 	p.validateBackup()
+	p.validateNotify()
 	p.validatePaths()
 	if !cluster.NodeName(p.cfg.Cluster).Valid() {
 		p.fail("PGQUORUM_CLUSTER", "", "%s", cluster.NodeNameRule)

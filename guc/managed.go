@@ -38,7 +38,6 @@ var Table = []Managed{
 	{Name: ReadOnly, InFiles: true, Allow: isOff, why: whyNeeded, Fix: fixSession},
 	{Name: "fsync", Allow: On, why: whyNeeded, Fix: "remove it (also -F)"},
 	{Name: "full_page_writes", Allow: On, why: whyNeeded, Fix: fixRemove},
-	{Name: "hba_file", why: whyPinned, Fix: "put the rules into pg_hba.conf of the data directory"},
 	{Name: "hot_standby", Allow: On, why: whyNeeded, Fix: fixRemove},
 	{Name: "max_replication_slots", InFiles: true, Allow: notZero, why: whyNeeded, Fix: fixRemove},
 	{Name: "max_wal_senders", InFiles: true, Allow: notZero, why: whyNeeded, Fix: fixRemove},
@@ -63,7 +62,7 @@ var Table = []Managed{
 }
 
 // locationSettings point to the user's files. The server's command line has ours instead.
-var locationSettings = []string{"config_file", "data_directory", "ident_file"}
+var locationSettings = []string{"config_file", "data_directory", "hba_file", "ident_file"}
 
 // IsManaged reports whether pgquorum always owns a setting, so that the user's value is removed from
 // postgresql.auto.conf.
@@ -76,6 +75,19 @@ func IsManaged(name string) bool {
 func BlocksReplication(name, value string) bool {
 	m, ok := findManaged(name)
 	return ok && m.InFiles && m.Allow != nil && !m.Allow(value) && name != ReadOnly
+}
+
+// ManagedReason completes a sentence about a setting that the cluster's configuration cannot have with this value. It
+// returns "" for any other.
+func ManagedReason(name, value string) string {
+	m, ok := findManaged(name)
+	if !ok || m.InFiles && (value == "" || !BlocksReplication(name, value)) {
+		return ""
+	}
+	if m.Fix == fixSession {
+		return m.why + "; roles, databases and sessions may set it for themselves"
+	}
+	return m.why
 }
 
 func findManaged(name string) (Managed, bool) {

@@ -22,7 +22,7 @@ const Protocol = "pgquorum-format1"
 // reads.
 func OnVolume(stateDir string) (found bool, err error) {
 	err = editStates(stateDir, func(s *cluster.State) (bool, error) {
-		_, migrated := PasswordsOf(s.Seed)
+		_, migrated := PasswordsOf(s.FirstSeed())
 		found = found || migrated || s.Seed == ""
 		return false, nil
 	})

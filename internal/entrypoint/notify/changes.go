@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package notify
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// recordChanges queues a message for each new primary that has accepted clients. Failed attempts on the way to it are
+// part of the same event.
+func (l *ledger) recordChanges(m moment) {
+	epochs := m.State.Epochs
+	from := slices.IndexFunc(epochs, func(e cluster.EpochRecord) bool { return e.Epoch == l.Epoch })
+	if from < 0 { // the ledger is new
+		from = len(epochs) - 1
+		for from > 0 && isNews(epochs[from], m.time) {
+			from--
+		}
+		if from < 0 {
+			return
+		}
+		l.Epoch = epochs[from].Epoch
+	}
+	for i := from + 1; i < len(epochs); i++ {
+		e := epochs[i]
+		if e.Served == 0 && (i < len(epochs)-1 || m.ServingPrimary() == 0) {
+			continue
+		}
+		// An old one is from a time without PGQUORUM_NOTIFY.
+		if msg := change(m, epochs[from], epochs[from+1:i+1]); m.time.Sub(msg.Time) <= maxAge {
+			l.Queue = append(l.Queue, msg)
+		}
+		from, l.Epoch = i, e.Epoch
+	}
+}
+
+// isNews reports whether an epoch is so young that a new ledger reports it: the first leader may have died before it
+// wrote one. An epoch without a cause predates the recording of times.
+func isNews(e cluster.EpochRecord, now time.Time) bool {
+	return e.Cause != "" && (e.Served == 0 || now.Sub(time.UnixMilli(e.Served)) < time.Minute)
+}
+
+// change describes how the primary of the last of attempts replaced that of old.
+func change(m moment, old cluster.EpochRecord, attempts []cluster.EpochRecord) Message {
+	e := attempts[len(attempts)-1]
+	before, after := m.State.PrimaryOf(old), m.State.PrimaryOf(e)
+	event, text := Switchover, "Switchover"
+	if slices.ContainsFunc(attempts, func(a cluster.EpochRecord) bool { return !a.Cause.ByOperator() }) {
+		event, text = Failover, "Failover"
+	}
+	if before == after {
+		text = fmt.Sprintf("%s is the primary again", after)
+	} else {
+		text += fmt.Sprintf(" from %s to %s", before, after)
+	}
+	// Not State.WhyElected: a primary's own reason may quote an error.
+	if why := attempts[0].Cause.Describe(before); why != "" {
+		text += ", because " + why
+	}
+	text += "."
+	if e.Down > 0 && e.Served >= e.Down {
+		text += fmt.Sprintf(" Writes were interrupted for about %s.", (time.Duration(e.Served-e.Down) * time.Millisecond).Round(100*time.Millisecond))
+	}
+	if slices.ContainsFunc(attempts, func(a cluster.EpochRecord) bool { return a.Lossy }) {
+		text += " Acknowledged commits may be lost: see `pgquorum explain`."
+	}
+	msg := m.message(event, fmt.Sprint(uint64(e.Epoch)), text)
+	msg.Primary, msg.Epoch = after, e.Epoch
+	if e.Served > 0 {
+		msg.Time = time.UnixMilli(e.Served).UTC().Truncate(time.Second)
+	}
+	return msg
+}
