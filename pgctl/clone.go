@@ -34,7 +34,7 @@ var ErrOldDataKept = errors.New("this node's old data occupies the space")
 // Free space to leave beside a clone: when it begins, including the WAL that arrives meanwhile; and at all times, for
 // the node itself.
 const (
-	cloneReserve = 256 << 20
+	cloneReserve = cluster.CloneReserve
 	cloneMinFree = 64 << 20
 )
 

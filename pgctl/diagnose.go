@@ -24,7 +24,7 @@ WITH s AS (SELECT * FROM pg_file_settings) SELECT sourcefile, sourceline, error 
 // ReplicationBlocker explains why a member could not follow this server if it were the primary (PROTOCOL 12.2.d), or
 // returns "".
 func (p *Postgres) ReplicationBlocker(ctx context.Context, members []cluster.SlotTarget) (string, error) {
-	out, err := p.queryPooled(ctx, forMonitoring, blockerSQL)
+	out, err := p.queryPeriodic(ctx, forMonitoring, splitScript(blockerSQL)...)
 	if err != nil {
 		return "", fmt.Errorf("check slots and settings: %w", err)
 	}
@@ -62,13 +62,15 @@ SELECT count(*) * pg_size_bytes(current_setting('wal_segment_size')) FROM pg_ls_
 // RetainedWALReason names the inactive slot or failing archiver that prevents WAL removal and will fill the disk, or
 // returns "". It ignores the members' slots (see EnsureSlots) and synchronized slots, which the primary reports.
 func (p *Postgres) RetainedWALReason(ctx context.Context) (string, error) {
-	out, err := p.queryPooled(ctx, forMonitoring, retainedWALSQL)
+	out, err := p.queryPeriodic(ctx, forMonitoring, splitScript(retainedWALSQL)...)
 	if err != nil {
 		return "", fmt.Errorf("check for retained wal: %w", err)
 	}
 	free := uint64(math.MaxUint64)
-	if space, err := p.Space(); err == nil && space.Known {
-		free = space.Free
+	if slices.ContainsFunc(out[0], func(r row) bool { return !cluster.IsSlotName(r[0]) }) {
+		if space, err := p.Space(); err == nil && space.Known {
+			free = space.Free
+		}
 	}
 	return explainRetainedWAL(out, free), nil
 }
@@ -104,7 +106,7 @@ func (p *Postgres) ConnectionExhaustion(ctx context.Context) (full, holder strin
 	if full, holder, err = p.loginsBlockedByLock(ctx); full != "" || err != nil {
 		return full, holder, err
 	}
-	out, err := p.queryPooled(ctx, forMonitoring, connectionsSQL)
+	out, err := p.queryPeriodic(ctx, forMonitoring, connectionsSQL)
 	if err != nil {
 		return "", "", fmt.Errorf("count connections: %w", err)
 	}
@@ -133,7 +135,7 @@ const loginLockSQL = `SELECT pid, coalesce(host(client_addr), 'a unix socket'), 
 
 // loginsBlockedByLock reports a catalog lock that blocks every login, and its holder.
 func (p *Postgres) loginsBlockedByLock(ctx context.Context) (blocked, holder string, err error) {
-	out, err := p.queryPooled(ctx, forMonitoring, loginLockSQL)
+	out, err := p.queryPeriodic(ctx, forMonitoring, loginLockSQL)
 	for _, r := range lastResult(out) {
 		blocked = "nobody can log in: a session locks " + r[2] + ", or is waiting for that lock"
 		holder = fmt.Sprintf("it is process %s, from %s. To terminate it, run this on the primary's host: docker exec -u postgres CONTAINER sh -c 'kill %[1]s'", r[0], r[1])

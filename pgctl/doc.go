@@ -8,6 +8,7 @@
 //   - Process: start.go, stop.go, server.go, exit.go, serverlog.go, foreign.go (another postmaster on our data).
 //   - Failover: fence.go, gate.go, promote.go, timeline.go, syncrep.go.
 //   - Configuration: settings.go, userconfig.go, hba.go, trust.go, tls.go, roles.go, passwords.go.
+//   - The cluster's configuration: clusterconfig.go, configfiles.go, configcheck.go, configstatus.go.
 //   - Replication: replication.go, slots.go, logical.go, walarchive.go.
 //   - Monitoring: status.go, diagnose.go, compat.go (does the data fit this image?).
 //   - Full disk: space.go, readonly.go.

@@ -99,7 +99,7 @@ func (p *Postgres) SetUpstream(addr string, port int, app string) error {
 // must already be durable. After an error the node is not fenced: it may still acknowledge commits.
 func (p *Postgres) Fence(ctx context.Context) (Fenced, error) {
 	begin := time.Now()
-	limited, cancel := context.WithTimeout(ctx, fenceLimit)
+	limited, cancel := context.WithTimeout(ctx, fenceLimit+p.doubt()/2)
 	defer cancel()
 	receivers, err := upstream.Fence(limited, p.fencer.file, p.Pid())
 	if err = p.killOverdueReceivers(begin, receivers, err); err != nil {
@@ -113,7 +113,7 @@ func (p *Postgres) Fence(ctx context.Context) (Fenced, error) {
 func (p *Postgres) killOverdueReceivers(begin time.Time, receivers *procfs.Terminator, fenced error) error {
 	since := p.fencer.recordAttempt(begin, fenced)
 	waited := time.Since(since)
-	if since.IsZero() || waited < p.fencer.killAfter {
+	if since.IsZero() || waited < p.fencer.killAfter+2*p.doubt() {
 		return fenced
 	}
 	p.opt.Log.Warn("killing a wal receiver that does not exit, which crashes postgres", "reason", fenced.Error())

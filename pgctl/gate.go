@@ -76,6 +76,7 @@ func (p *Postgres) runningGate() (*gate.Gate, int, error) {
 	return gate.New(gate.Options{
 		HBAFile: p.confFile("pg_hba.conf"), Socket: upstream.SocketPath(dir, port),
 		LocalRole: conf.LocalRole, ReplicationRole: p.opt.ReplUser, ClusterName: s.clusterName, Standby: exists(p.dataFile("standby.signal")),
+		Doubt: p.doubt(),
 	}), s.child.Pid(), nil
 }
 

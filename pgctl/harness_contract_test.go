@@ -31,6 +31,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
@@ -79,7 +80,7 @@ func (o *scopedChildren) KillAll() error {
 }
 
 func (o *scopedChildren) Gone(ctx context.Context) error {
-	return poll(ctx, time.Millisecond, func() (bool, error) {
+	return poll.Until(ctx, time.Millisecond, func() (bool, error) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		list, err := procfs.List()
@@ -213,7 +214,7 @@ func (w *testCluster) waitFor(what string, f func() bool) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.ctx, 20*time.Second)
 	defer cancel()
-	if err := poll(ctx, 5*time.Millisecond, func() (bool, error) { return f(), nil }); err != nil {
+	if err := poll.Until(ctx, 5*time.Millisecond, func() (bool, error) { return f(), nil }); err != nil {
 		w.t.Fatalf("%s: %v", what, err)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"sync"
 
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/gate"
 )
@@ -31,11 +32,20 @@ func (p *Postgres) HBAText(closed bool) []byte {
 
 func (p *Postgres) hbaText(closed bool, from []string, user func() map[string]string) []byte {
 	file := p.userFileFrom("pg_hba.conf", user)
-	text := p.hba.effective(file, p.lastValidHBAFile())
-	return []byte(conf.HBA(conf.HBAParams{
+	return p.renderHBA(closed, from, string(p.hba.effective(file, p.lastValidHBAFile())), file)
+}
+
+// renderHBA is the generated pg_hba.conf if the user's file has this text.
+func (p *Postgres) renderHBA(closed bool, from []string, text, file string) []byte {
+	return []byte(confsync.SealRules(conf.HBA(conf.HBAParams{
 		ReplUser: p.opt.ReplUser, ReplTLS: p.opt.ReplTLS, LocalPassword: p.opt.OSUser == "", From: from,
-		Closed: closed, Probe: gate.ProbeLine, User: string(text), UserFile: file, HostNetwork: hostNetwork(),
-	}))
+		Closed: closed, Probe: gate.ProbeLine, User: strings.TrimPrefix(text, confsync.BOM), UserFile: file, HostNetwork: hostNetwork(),
+	}), file))
+}
+
+// renderIdent is the same for pg_ident.conf.
+func (p *Postgres) renderIdent(text, file string) []byte {
+	return []byte(confsync.SealRules(conf.Ident(p.opt.OSUser, strings.TrimPrefix(text, confsync.BOM), file), file))
 }
 
 // replicationAddrs are the addresses from which the replication role may connect.
@@ -87,6 +97,9 @@ func (p *Postgres) regenerateHBA() (changed bool, err error) {
 func (p *Postgres) writeHBA() (changed bool, err error) {
 	p.managed.writeMu.Lock() // Start does not hold the gate lock: keep it from being overwritten with older content
 	defer p.managed.writeMu.Unlock()
+	if err := p.importRules(); err != nil { // the members' addresses must be written all the same
+		p.opt.Log.Warn("an edit of a generated file is lost", "err", err)
+	}
 	closed := p.gate.snapshot().closed
 	from, user := p.replicationAddrs(), sync.OnceValue(p.userSettings) // called every second, so the user's files are read only once
 	hba, err := writeIfChanged(p.confFile("pg_hba.conf"), p.hbaText(closed, from, user), durable.Replace)
@@ -95,7 +108,7 @@ func (p *Postgres) writeHBA() (changed bool, err error) {
 	}
 	file := p.userFileFrom("pg_ident.conf", user)
 	text, _ := os.ReadFile(file)
-	ident, err := writeIfChanged(p.confFile("pg_ident.conf"), []byte(conf.Ident(p.opt.OSUser, string(text), file)), durable.Replace)
+	ident, err := writeIfChanged(p.confFile("pg_ident.conf"), p.renderIdent(string(text), file), durable.Replace)
 	// A postmaster without a PID file has yet to read these files, and a SIGHUP could kill it.
 	if changed = hba || ident; changed && exists(p.dataFile("postmaster.pid")) {
 		err = errors.Join(err, p.signalReload())
@@ -139,7 +152,7 @@ func (r *userHBA) effective(file, good string) []byte {
 
 // noteFailedStart marks the file as invalid if it caused a failed start. With logging_collector the reason goes to a
 // file, so content that Postgres has rejected before is blamed too.
-func (r *userHBA) noteFailedStart(file, refused string, logLines []string) {
+func (r *userHBA) noteFailedStart(file, refused string, logLines []string) (blamed bool) {
 	text, _ := os.ReadFile(file)
 	old, err := os.ReadFile(refused)
 	if err == nil && bytes.Equal(old, text) || slices.ContainsFunc(logLines, func(line string) bool {
@@ -148,7 +161,9 @@ func (r *userHBA) noteFailedStart(file, refused string, logLines []string) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.invalid, r.checked, r.why = text, text, file+" has an error"+lastValidRulesApply+"see the log"
+		return true
 	}
+	return false
 }
 
 // recheck forgets the verdict: the error may have been in an included file.

@@ -53,8 +53,11 @@ func TestContractTrustedUntilReload(t *testing.T) {
 		if err == nil {
 			_ = c.Close(w.ctx)
 		}
-		if why := n.TrustRule(w.ctx, netip.MustParseAddr("127.0.0.2")); (why != "") != step.open {
-			t.Errorf("%s: Postgres trusts the address: %v, TrustRule returns %q", step.name, step.open, why)
+		trusted := func() bool { return n.TrustRule(w.ctx, netip.MustParseAddr("127.0.0.2")) != "" }
+		if !step.open { // the old verdict stands while Postgres is too slow to confirm the new rules
+			w.waitFor(step.name+" ends the trust", func() bool { return !trusted() })
+		} else if !trusted() {
+			t.Errorf("%s: Postgres trusts the address, and TrustRule finds no rule", step.name)
 		}
 	}
 }

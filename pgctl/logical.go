@@ -42,7 +42,7 @@ func (p *Postgres) MaintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) 
 }
 
 func (p *Postgres) maintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) (out LogicalSlotStatus, err error) {
-	rows, err := p.queryPooled(ctx, forMonitoring, slots.LogicalSQL+"; SHOW wal_level")
+	rows, err := p.queryPeriodic(ctx, forMonitoring, slots.LogicalSQL, "SHOW wal_level")
 	if err != nil {
 		return out, err
 	}

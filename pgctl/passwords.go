@@ -53,7 +53,7 @@ func (p *Postgres) Verifier(ctx context.Context, user string) (string, error) {
 	case <-ctx.Done():
 		return "", fmt.Errorf("wait to look up the password of a user: %w", ctx.Err())
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), connectTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.loginTimeout())
 	defer cancel()
 	out, err := p.queryPooled(ctx, forPasswords, "SELECT rolpassword FROM pg_authid WHERE rolcanlogin AND rolpassword LIKE 'SCRAM-SHA-256$%' AND rolname = "+conf.QuoteLiteral(user)+
 		" AND rolname NOT IN ("+conf.QuoteLiteral(p.opt.ReplUser)+", "+conf.QuoteLiteral(conf.LocalRole)+")")

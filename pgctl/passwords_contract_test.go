@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // checkPassword: a wrong password is detected against both SCRAM verifiers and MD5 hashes.
@@ -43,7 +45,7 @@ func TestContractSlowLogins(t *testing.T) {
 	w.exec(c, "CREATE ROLE app LOGIN PASSWORD 'secret'")
 	w.exec(c, "ALTER SYSTEM SET post_auth_delay = 2")
 	w.exec(c, "SELECT pg_reload_conf()")
-	w.must(poll(w.ctx, 10*time.Millisecond, func() (bool, error) { return w.sql(a, "SHOW post_auth_delay")[0][0] == "2s", nil }))
+	w.must(poll.Until(w.ctx, 10*time.Millisecond, func() (bool, error) { return w.sql(a, "SHOW post_auth_delay")[0][0] == "2s", nil }))
 	ask := func() (string, error) {
 		ctx, cancel := context.WithTimeout(w.ctx, time.Second)
 		defer cancel()

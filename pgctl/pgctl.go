@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
@@ -54,6 +55,9 @@ type Credentials struct {
 	Local       Secret // for our local role, if peer authentication fails (docker run --user 1234)
 	Cert, Key   []byte // PEM; empty: the user configures TLS
 	Root        []byte // PEM of the authority that signed Cert
+
+	// Generations are all passwords that a node's data may have, oldest first, including those above.
+	Generations []Passwords
 }
 
 // Options is what New needs. Children, DataDir, StateDir, BinDir, Incarnation and ReplUser are required.
@@ -65,6 +69,9 @@ type Options struct {
 	ServerArgs []string // the user's arguments after "postgres"
 	Env        []string // the user's environment, with the HOME of OSUser; Postgres gets a part of it
 	OSUser     string   // the name of the OS user that runs Postgres; empty: the UID has none
+
+	// Tuned are defaults that fit the container (PGQUORUM_TUNE). They also replace the values that initdb wrote.
+	Tuned []guc.Setting
 
 	// ReservedPorts are the ports on which pgquorum itself listens, each with the variable that sets it.
 	ReservedPorts map[int]string
@@ -78,6 +85,8 @@ type Options struct {
 	// Linked returns the addresses of the members that are connected now; their standbys come from there. Default:
 	// none.
 	Linked func() []netip.Addr
+	// Doubt returns how much longer than usual Postgres may take, because this machine is starved. Default: zero.
+	Doubt func() time.Duration
 
 	Superuser  string // default postgres
 	EnsureInit string // default docker-ensure-initdb.sh
@@ -96,7 +105,7 @@ type Options struct {
 // The mutable state is in parts, each declared with its mutex in the file of its job. The methods of Postgres
 // coordinate them. Locks are taken in this order:
 //
-//	lifecycleMu, promoter.mu, gate.switchMu, managed.writeMu, writer.mu, supervisor.mu, sessions.mu
+//	lifecycleMu, config.mu, promoter.mu, gate.switchMu, managed.writeMu, writer.mu, supervisor.mu, sessions.mu
 //
 // slotLock.mu, trust.mu and databases.surveyMu are held across SQL statements, and come before writer.mu. Every other
 // mutex is a leaf: no lock of this package is taken while it is held.
@@ -113,10 +122,13 @@ type Postgres struct {
 	credentials atomic.Pointer[Credentials] // nil: not set yet
 	lifecycleMu sync.Mutex                  // serializes changes of the data directory and of the process
 
+	keys       keyState           // passwords_rotation.go
 	supervisor supervisor         // server.go
 	sessions   sessionPool        // sessionpool.go
 	databases  databaseChooser    // sessiondb.go
 	managed    managedConfig      // settings.go
+	userFiles  conf.Cache         // userconfig.go
+	config     configSync         // clusterconfig.go
 	gate       gateKeeper         // gate.go
 	hba        userHBA            // hba.go
 	trust      trustCache         // trust.go

@@ -35,7 +35,12 @@ func (c *kitCache) put(major int, programs kit.Programs) {
 }
 
 // dataMajor is the major version of the data; 0: there is none.
-func (p *Postgres) dataMajor() int { return kit.DataMajor(p.opt.DataDir) }
+func (p *Postgres) dataMajor() int {
+	if s, started, stopRequested := p.supervisor.state(); started && !stopRequested {
+		return s.major
+	}
+	return kit.DataMajor(p.opt.DataDir)
+}
 
 // major is the version of the server that runs on the data, or will. It can change while we run: an upgrade replaces
 // the data.

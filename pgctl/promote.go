@@ -16,12 +16,17 @@ import (
 
 // promoter keeps the stub history files from changing during a promotion, which picks its timeline by them.
 type promoter struct {
-	mu sync.Mutex // held while stubs are written, and during a promotion
+	mu sync.RWMutex // locked while stubs are written, and read-locked during a promotion
 }
 
 // AddStubs writes stub history files for the timeline numbers between own and next, so that a promotion of this
-// Postgres can only take next (PROTOCOL 5.6.b).
+// Postgres can only take next (PROTOCOL 5.6.b). If they exist, it does not wait for a promotion: standbys attach meanwhile.
 func (p *Postgres) AddStubs(own, next cluster.Timeline) error {
+	p.promoter.mu.RLock()
+	exist := wal.HasStubs(p.dataFile("pg_wal"), own, next)
+	if p.promoter.mu.RUnlock(); exist {
+		return nil
+	}
 	p.promoter.mu.Lock()
 	defer p.promoter.mu.Unlock()
 	if err := wal.WriteStubs(p.dataFile("pg_wal"), own, next); err != nil {
@@ -37,8 +42,8 @@ func (p *Postgres) Promote(ctx context.Context, t cluster.Timeline, elected clus
 	if pid == 0 {
 		return promote.Result{}, fmt.Errorf("promote: %w", ErrNotRunning)
 	}
-	p.promoter.mu.Lock()
-	defer p.promoter.mu.Unlock()
+	p.promoter.mu.RLock()
+	defer p.promoter.mu.RUnlock()
 	unproved := p.gate.snapshot().unproved
 	if before, _ := p.managed.setSlotSync(false, false); before.syncSlots {
 		// Promotion waits for the slot sync worker to exit, and older minor versions cannot stop it while it waits for

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
@@ -25,7 +26,7 @@ func (p *Postgres) senderPID(ctx context.Context, slot string) int {
 // LSN, or zero in recovery. It also creates the slot if it is missing: the member is about to stream, and EnsureSlots
 // may not know a new member yet.
 func (p *Postgres) TerminateSender(ctx context.Context, slot string) (flush cluster.LSN, err error) {
-	err = poll(ctx, 2*time.Millisecond, func() (bool, error) {
+	err = poll.Until(ctx, 2*time.Millisecond, func() (bool, error) {
 		p.slotLock.mu.Lock()
 		out, err := p.queryPooled(ctx, forUrgent, `SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots
 			WHERE active_pid IS NOT NULL AND slot_name = `+conf.QuoteLiteral(slot)+`;
@@ -85,7 +86,7 @@ func (p *Postgres) ResumeReplay(ctx context.Context) (ended int, err error) {
 // AwaitReplay waits until a standby has replayed all WAL that it has received. It returns at once if Postgres is not
 // running.
 func (p *Postgres) AwaitReplay(ctx context.Context) error {
-	err := poll(ctx, 5*time.Millisecond, func() (bool, error) {
+	err := poll.Until(ctx, 5*time.Millisecond, func() (bool, error) {
 		if !p.Running() {
 			return true, nil
 		}

@@ -39,7 +39,7 @@ func (p *Postgres) Restore(ctx context.Context, fetch FetchBackup) error {
 	})
 	var output string
 	if err == nil {
-		if err = p.moveWAL(); err == nil {
+		if err = errors.Join(p.moveWAL(), p.applyRestoredConfig()); err == nil {
 			output, err = p.runSingleUser(ctx, disableSubscriptionsSQL, settings...)
 		}
 		err = errors.Join(err, done())

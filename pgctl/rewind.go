@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
@@ -188,7 +189,7 @@ const grantsWait = 15 * time.Second
 func (p *Postgres) awaitGrants(ctx context.Context, env []string) {
 	ctx, cancel := context.WithTimeout(ctx, grantsWait)
 	defer cancel()
-	_ = poll(ctx, 250*time.Millisecond, func() (done bool, err error) {
+	_ = poll.Until(ctx, 250*time.Millisecond, func() (done bool, err error) {
 		answered := false
 		for _, db := range []string{mainDB, templateDB} {
 			out, err := p.querySource(ctx, db, env, "SELECT bool_and(has_function_privilege(f, 'EXECUTE')) FROM "+rewindFunctions)

@@ -50,7 +50,7 @@ func (p *Postgres) EnsureRoles(ctx context.Context) (changed bool, err error) {
 // ensureConnectableDatabase allows connections to postgres or template1 again if both are closed: other nodes can log
 // in to no other database (PROTOCOL 12.6).
 func (p *Postgres) ensureConnectableDatabase(ctx context.Context, s *session) error {
-	out, err := s.query(ctx, "SELECT datname, datallowconn FROM pg_database WHERE datname IN ('"+mainDB+"', '"+templateDB+"') AND datconnlimit <> -2 ORDER BY 2 DESC, 1")
+	out, err := s.queryPrepared(ctx, "SELECT datname, datallowconn FROM pg_database WHERE datname IN ('"+mainDB+"', '"+templateDB+"') AND datconnlimit <> -2 ORDER BY 2 DESC, 1")
 	if err != nil || len(out[0]) == 0 || out[0][0][1] == "t" {
 		return err
 	}
@@ -99,19 +99,20 @@ func roleSettingsSQL(role string, found []row, defaults map[string]string) (sql 
 func (p *Postgres) repairRoles(ctx context.Context, s *session) (bool, error) {
 	name, lit, local := conf.QuoteIdent(p.opt.ReplUser), conf.QuoteLiteral(p.opt.ReplUser), conf.QuoteLiteral(conf.LocalRole)
 	const logsIn = "SELECT coalesce(rolpassword, ''), rolcanlogin AND rolreplication AND rolconnlimit = -1 AND coalesce(rolvaliduntil, 'infinity') = 'infinity'"
-	out, err := s.query(ctx, logsIn+` AND NOT (rolsuper OR rolcreaterole OR rolcreatedb OR rolbypassrls) FROM pg_authid WHERE rolname = `+lit+`;
-		`+logsIn+` FROM pg_authid WHERE rolname = `+local+`;
-		SELECT coalesce(' IN DATABASE ' || quote_ident(d.datname), ''), array_to_string(setconfig, ',')
+	out, err := s.queryPrepared(ctx, logsIn+` AND NOT (rolsuper OR rolcreaterole OR rolcreatedb OR rolbypassrls) FROM pg_authid WHERE rolname = `+lit,
+		logsIn+` FROM pg_authid WHERE rolname = `+local,
+		`SELECT coalesce(' IN DATABASE ' || quote_ident(d.datname), ''), array_to_string(setconfig, ',')
 		FROM pg_db_role_setting JOIN pg_authid a ON a.oid = setrole
-		LEFT JOIN pg_database d ON d.oid = setdatabase WHERE a.rolname = `+lit+`;
-		SELECT r.rolname, m.rolname, g.rolname FROM pg_auth_members x JOIN pg_authid r ON r.oid = x.roleid JOIN pg_authid m ON m.oid = x.member
-		LEFT JOIN pg_authid g ON g.oid = x.grantor WHERE m.rolname = `+lit+` OR r.rolname IN (`+lit+`, `+local+`);
-		SELECT DISTINCT split_part(setting, '=', 1) FROM pg_db_role_setting, unnest(setconfig) setting WHERE setrole = 0`)
+		LEFT JOIN pg_database d ON d.oid = setdatabase WHERE a.rolname = `+lit,
+		`SELECT r.rolname, m.rolname, g.rolname FROM pg_auth_members x JOIN pg_authid r ON r.oid = x.roleid JOIN pg_authid m ON m.oid = x.member
+		LEFT JOIN pg_authid g ON g.oid = x.grantor WHERE m.rolname = `+lit+` OR r.rolname IN (`+lit+`, `+local+`)`,
+		`SELECT DISTINCT split_part(setting, '=', 1) FROM pg_db_role_setting, unnest(setconfig) setting WHERE setrole = 0`)
 	if err != nil {
 		return false, err
 	}
-	sql := repairRoleSQL(name, replAttributes, p.creds().Replication, out[0])
-	sql = append(sql, repairRoleSQL(conf.LocalRole, localAttributes, p.creds().Local, out[1])...) // our session outlives a change of its role
+	c := p.creds() // once, so that a rotation changes both roles in one transaction
+	sql := repairRoleSQL(name, replAttributes, c.Replication, out[0])
+	sql = append(sql, repairRoleSQL(conf.LocalRole, localAttributes, c.Local, out[1])...) // our session outlives a change of its role
 	defaults := p.userSettings()
 	for _, r := range out[4] {
 		defaults[r[0]] = "set for a database"
@@ -141,7 +142,7 @@ func (p *Postgres) repairGrants(ctx context.Context, s *session) (bool, error) {
 	if p.databases.mainGone() {
 		here = "current_database() IN ('" + mainDB + "', '" + templateDB + "')"
 	}
-	out, err := s.query(ctx, `SELECT 'CONNECT ON DATABASE template0', rolname FROM pg_database d, pg_authid a WHERE datname = 'template0' AND datconnlimit <> -2
+	out, err := s.queryPrepared(ctx, `SELECT 'CONNECT ON DATABASE template0', rolname FROM pg_database d, pg_authid a WHERE datname = 'template0' AND datconnlimit <> -2
 			AND rolname IN (`+role+`, '`+conf.LocalRole+`') AND NOT EXISTS (SELECT FROM aclexplode(datacl) WHERE grantee = a.oid)
 		UNION ALL SELECT what, `+role+` FROM (
 			SELECT 'CONNECT ON DATABASE ' || current_database() WHERE NOT has_database_privilege(`+role+`, current_database(), 'CONNECT')

@@ -106,6 +106,8 @@ func (v *supervisor) whileServing(s *server, f func()) {
 type server struct {
 	child        *proc.Child
 	dataDir      string
+	major        int // of its data, which cannot change while it runs
+	began        time.Time
 	clusterName  string // its cluster_name, which only a start changes
 	preload      string // its shared_preload_libraries
 	tail         *logTail
@@ -195,7 +197,7 @@ func (p *Postgres) Local() basebackup.Server {
 	if err != nil {
 		return basebackup.Server{}
 	}
-	return basebackup.Server{Dir: dir, Port: port, Password: string(p.creds().Local)}
+	return basebackup.Server{Dir: dir, Port: port, Password: string(p.localPassword())}
 }
 
 func (p *Postgres) watchExit(s *server) {

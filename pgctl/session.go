@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -45,6 +46,7 @@ const (
 	codeConflict           = "40001" // a conflict with recovery, on a standby
 	codeDropped            = "57P04" // replay has dropped or moved the session's database
 	codeTerminated         = "57P01"
+	codeInvalidPassword    = "28P01"
 )
 
 // sqlState is the SQLSTATE of an error that Postgres sent, or "".
@@ -68,6 +70,17 @@ func IsOutOfMemory(err error) bool { return sqlState(err) == "53200" }
 // connectTimeout bounds a connection attempt over the Unix socket, unless ctx expires earlier.
 const connectTimeout = 5 * time.Second
 
+// doubt is what timeouts grow by on a starved machine (PROTOCOL 5.10).
+func (p *Postgres) doubt() time.Duration {
+	if p.opt.Doubt == nil {
+		return 0
+	}
+	return p.opt.Doubt()
+}
+
+// loginTimeout is connectTimeout, adapted to the machine.
+func (p *Postgres) loginTimeout() time.Duration { return connectTimeout + 4*p.doubt() }
+
 // session is a connection of the local role. It is used by one goroutine at a time.
 type session struct {
 	busy    chan struct{} // semaphore: held while conn is in use
@@ -75,6 +88,11 @@ type session struct {
 	ended   atomic.Bool            // the connection is unusable
 	warning atomic.Pointer[string] // the first WARNING that Postgres sent
 	users   int                    // reference count of a pooled session; guarded by sessionPool.mu
+	grace   func() time.Duration   // see outliveDeadline; nil: none
+
+	// Guarded by busy.
+	prepared        map[string]string // the names of prepared statements, by their text
+	prepareAttempts int
 }
 
 // execInTx runs statements, if there are any, in one transaction. An error leaves none open.
@@ -92,17 +110,32 @@ func (s *session) pid() string { return strconv.FormatUint(uint64(s.conn.PID()),
 
 // query runs one or more statements and returns the rows of each.
 func (s *session) query(ctx context.Context, sql string) ([][]row, error) {
+	if err := s.lock(ctx); err != nil {
+		return nil, err
+	}
+	defer s.unlock()
+	return s.rows(s.conn.Exec(ctx, sql).ReadAll())
+}
+
+// lock waits until the caller has the connection to itself, and checks that it is still open.
+func (s *session) lock(ctx context.Context) error {
 	select {
 	case s.busy <- struct{}{}:
 	case <-ctx.Done():
-		return nil, fmt.Errorf("wait for another statement of ours: %w", ctx.Err())
+		return fmt.Errorf("wait for another statement of ours: %w", ctx.Err())
 	}
-	defer func() { <-s.busy }()
 	if s.ended.Load() || proc.PeerClosed(s.conn.Conn()) { // idle sessions may have been terminated long ago
 		s.ended.Store(true)
-		return nil, errClosed
+		s.unlock()
+		return errClosed
 	}
-	results, err := s.conn.Exec(ctx, sql).ReadAll()
+	return nil
+}
+
+func (s *session) unlock() { <-s.busy }
+
+// rows returns the rows of each statement. The caller holds the session's lock.
+func (s *session) rows(results []*pgconn.Result, err error) ([][]row, error) {
 	if err != nil {
 		s.ended.CompareAndSwap(false, s.conn.IsClosed()) // cancelling a statement closes its connection
 		return nil, err
@@ -130,7 +163,7 @@ func (s *session) close() {
 		_ = s.conn.Conn().Close()
 		return
 	}
-	defer func() { <-s.busy }()
+	defer s.unlock()
 	s.ended.Store(true)
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
@@ -158,10 +191,12 @@ func (p *Postgres) sessionSettings() map[string]string {
 	return out
 }
 
+const applicationPrefix = "pgquorum_"
+
 func (p *Postgres) startupParams(name string, other map[string]string) map[string]string {
 	params := p.sessionSettings()
 	maps.Copy(params, other)
-	params["application_name"] = "pgquorum_" + name
+	params["application_name"] = applicationPrefix + name
 	return params
 }
 
@@ -233,7 +268,7 @@ func (p *Postgres) login(ctx context.Context, db string, params map[string]strin
 		return nil, errLoginsBlocked
 	default:
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, connectTimeout)
+		ctx, cancel = context.WithTimeout(ctx, p.loginTimeout())
 		defer cancel()
 	}
 	var conn *session
@@ -255,7 +290,8 @@ func (p *Postgres) login(ctx context.Context, db string, params map[string]strin
 	s.countAbandoned(db, 1)
 	go func() {
 		defer s.countAbandoned(db, -1)
-		if <-opened == nil {
+		// A session in template1 would block CREATE DATABASE, and was late because of one.
+		if <-opened == nil && (db == templateDB || !p.poolLateLogin(s, params["application_name"], conn)) {
 			conn.close()
 		}
 	}()
@@ -275,23 +311,45 @@ func (p *Postgres) dial(ctx context.Context, s *server, db string, params map[st
 	}
 	cfg.Fallbacks, cfg.TLSConfig, cfg.ValidateConnect = nil, nil, nil
 	cfg.Database = db
-	cfg.Password = string(p.creds().Local)
 	cfg.ConnectTimeout = 0 // see login
 	if db == templateDB {
 		cfg.ConnectTimeout = time.Hour // every later one waits for it
 	}
 	cfg.RuntimeParams = params
-	out := &session{busy: make(chan struct{}, 1)}
+	out := &session{busy: make(chan struct{}, 1), grace: p.loginTimeout, prepared: map[string]string{}}
 	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
 		if n.SeverityUnlocalized == "WARNING" {
 			out.warning.CompareAndSwap(nil, &n.Message)
 		}
 	}
-	if out.conn, err = pgconn.ConnectConfig(ctx, cfg); err != nil {
+	if out.conn, err = p.connectLocal(ctx, cfg); err != nil {
 		return nil, fmt.Errorf("connect to postgres: %w", err)
 	}
 	out.warning.Store(nil) // a login warning (collation mismatch) is not about our statements
 	return out, nil
+}
+
+// connectLocal logs in as the local role. Where that takes a password, the data may have one of any generation: it
+// changes through WAL, and a node must log in before it can stream.
+func (p *Postgres) connectLocal(ctx context.Context, cfg *pgconn.Config) (conn *pgconn.PgConn, err error) {
+	c := p.creds()
+	candidates := []Secret{p.localPassword(), c.Local}
+	for _, g := range slices.Backward(c.Generations) {
+		candidates = append(candidates, g.Local)
+	}
+	for i, password := range candidates {
+		if slices.Contains(candidates[:i], password) {
+			continue
+		}
+		cfg.Password = string(password)
+		if conn, err = pgconn.ConnectConfig(ctx, cfg); sqlState(err) != codeInvalidPassword {
+			if err == nil && i > 0 {
+				p.keys.local.Store(&password)
+			}
+			break
+		}
+	}
+	return conn, err
 }
 
 // execFresh runs statements in a new session and returns the rows of the last one. If superusers hold all connection

@@ -289,7 +289,7 @@ func TestContractMembersAreAdmitted(t *testing.T) {
 	linked = append(linked, netip.MustParseAddr("127.0.0.3"))
 	w.must(n.AdmitMembers())
 	from("a link while it is closed", "127.0.0.3", asked)
-	if text, err := os.ReadFile(n.confFile("pg_hba.conf")); err != nil || !bytes.HasSuffix(text, []byte("host all,replication all all reject\n")) {
+	if text, err := os.ReadFile(n.confFile("pg_hba.conf")); err != nil || !bytes.Contains(text, []byte("\nhost all,replication all all reject # pgquorum\n# End of")) {
 		t.Errorf("the gate is open: %s, %v", text, err)
 	}
 	w.must(n.OpenGate(w.ctx))

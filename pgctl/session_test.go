@@ -33,7 +33,7 @@ func pipeSession(t *testing.T) (*session, net.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &session{conn: conn, busy: make(chan struct{}, 1)}, theirs
+	return &session{conn: conn, busy: make(chan struct{}, 1), prepared: map[string]string{}}, theirs
 }
 
 // A Postgres that exits closes the pooled sessions, also during a query: that is an error for the caller, and must not
@@ -101,27 +101,10 @@ func TestReceivedIsTimelineAndFlush(t *testing.T) {
 	p := &Postgres{}
 	p.sessions.pooled[forUrgent] = s
 	asked := make(chan string, 1)
-	go func() {
-		server := pgproto3.NewBackend(theirs, theirs)
-		m, err := server.Receive()
-		q, ok := m.(*pgproto3.Query)
-		if err != nil || !ok {
-			asked <- fmt.Sprintf("%T %v", m, err)
-			return
-		}
-		asked <- q.String
-		var fields []pgproto3.FieldDescription
-		var row [][]byte
-		for _, v := range []string{"streaming", "4", "0/3000148"} {
-			fields = append(fields, pgproto3.FieldDescription{Name: []byte("x"), DataTypeOID: 25})
-			row = append(row, []byte(v))
-		}
-		server.Send(&pgproto3.RowDescription{Fields: fields})
-		server.Send(&pgproto3.DataRow{Values: row})
-		server.Send(&pgproto3.CommandComplete{CommandTag: []byte("SELECT 1")})
-		server.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
-		_ = server.Flush()
-	}()
+	go answerStatements(pgproto3.NewBackend(theirs, theirs), func(sql string) []pgproto3.BackendMessage {
+		asked <- sql
+		return oneRow("streaming", "4", "0/3000148")
+	})
 	r, err := p.ReceiverStatus(t.Context())
 	if err != nil || r.Timeline != 4 || r.Flushed != 0x3000148 || r.State != "streaming" {
 		t.Errorf("%+v, %v", r, err)
@@ -149,19 +132,12 @@ func fakeServer(t *testing.T, answer func(sql string) []pgproto3.BackendMessage,
 		b := pgproto3.NewBackend(c, c)
 		_, _ = b.ReceiveStartupMessage()
 		b.Send(&pgproto3.AuthenticationOk{})
-		for reply := atLogin; ; {
-			for _, m := range reply {
-				b.Send(m)
-			}
-			b.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
-			_ = b.Flush()
-			m, _ := b.Receive()
-			q, ok := m.(*pgproto3.Query)
-			if !ok {
-				return
-			}
-			reply = answer(q.String)
+		for _, m := range atLogin {
+			b.Send(m)
 		}
+		b.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
+		_ = b.Flush()
+		answerStatements(b, answer)
 	}
 	go func() {
 		for c, err := ln.Accept(); err == nil; c, err = ln.Accept() {
@@ -175,6 +151,37 @@ func fakeServer(t *testing.T, answer func(sql string) []pgproto3.BackendMessage,
 		closeSessions(p.sessions.pooled)
 	})
 	return p
+}
+
+// answerStatements serves simple and prepared statements until the connection ends.
+func answerStatements(b *pgproto3.Backend, answer func(sql string) []pgproto3.BackendMessage) {
+	prepared := map[string]string{}
+	for {
+		m, err := b.Receive()
+		if err != nil {
+			return
+		}
+		var reply []pgproto3.BackendMessage
+		ready := false
+		switch m := m.(type) {
+		case *pgproto3.Query:
+			reply, ready = answer(m.String), true
+		case *pgproto3.Parse:
+			prepared[m.Name] = m.Query
+			reply = append(reply, &pgproto3.ParseComplete{})
+		case *pgproto3.Bind:
+			reply = append(append(reply, &pgproto3.BindComplete{}), answer(prepared[m.PreparedStatement])...)
+		case *pgproto3.Sync:
+			ready = true
+		}
+		for _, m := range reply {
+			b.Send(m)
+		}
+		if ready {
+			b.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
+			_ = b.Flush()
+		}
+	}
 }
 
 // oneRow is the answer to a statement that finds one row.
@@ -237,5 +244,43 @@ func TestPasswordLookupDoesNotBlockMonitoring(t *testing.T) {
 	close(unlocked)
 	if err := <-found; err != nil {
 		t.Error(err)
+	}
+}
+
+// TestSlowAnswerKeepsSession: a statement that outlasts its caller's deadline costs no new login.
+func TestSlowAnswerKeepsSession(t *testing.T) {
+	answer := make(chan struct{})
+	p := fakeServer(t, func(string) []pgproto3.BackendMessage {
+		<-answer
+		return oneRow("streaming", "4", "0/3000148")
+	})
+	first, err := p.acquireSession(t.Context(), forUrgent)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+	defer cancel()
+	if _, err := p.ReceiverStatus(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		t.Fatalf("without an answer: %v", err)
+	}
+	close(answer)
+	if r, err := p.ReceiverStatus(t.Context()); err != nil || r.Timeline != 4 || p.sessions.snapshot()[forUrgent] != first {
+		t.Errorf("afterwards: %+v, %v; the same session: %t", r, err, p.sessions.snapshot()[forUrgent] == first)
+	}
+}
+
+// TestLateLoginIsPooled: a login that outlasts its caller fills an empty slot of the pool, and no other.
+func TestLateLoginIsPooled(t *testing.T) {
+	p := fakeServer(t, func(string) []pgproto3.BackendMessage { return oneRow() })
+	late, _ := pipeSession(t)
+	server, name := p.supervisor.current(), applicationPrefix+forMonitoring.name()
+	if p.poolLateLogin(server, applicationPrefix+"check", late) || p.poolLateLogin(nil, name, late) {
+		t.Error("the session of another purpose, or of an earlier server, is pooled")
+	}
+	if !p.poolLateLogin(server, name, late) || p.sessions.snapshot()[forMonitoring] != late {
+		t.Error("the session is not pooled")
+	}
+	if second, _ := pipeSession(t); p.poolLateLogin(server, name, second) {
+		t.Error("a working session is replaced")
 	}
 }

@@ -150,10 +150,10 @@ func (p *Postgres) surveyIfDue(ctx context.Context) {
 		h.surveyMu.Unlock()
 		return
 	}
-	h.nextSurvey = time.Now().Add(surveyInterval)
+	h.nextSurvey = time.Now().Add(surveyInterval + p.doubt()/4)
 	go func() {
 		defer h.surveyMu.Unlock()
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*connectTimeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*p.loginTimeout())
 		defer cancel()
 		if err := p.vacateClaimedDatabases(ctx, srv, pooled); err != nil {
 			p.opt.Log.Debug("our sessions stay where they are", "err", err)
@@ -164,7 +164,7 @@ func (p *Postgres) surveyIfDue(ctx context.Context) {
 // vacateClaimedDatabases moves the pooled sessions to the best database, and terminates the cluster's sessions in
 // claimed databases.
 func (p *Postgres) vacateClaimedDatabases(ctx context.Context, srv *server, pooled [poolSize]*session) error {
-	out, err := pooled[forMonitoring].query(ctx, home.SQL)
+	out, err := pooled[forMonitoring].queryPrepared(ctx, splitScript(home.SQL)...)
 	if err != nil {
 		return fmt.Errorf("survey the databases: %w", err)
 	}
@@ -204,7 +204,7 @@ func (p *Postgres) movePooledSessions(ctx context.Context, srv *server, s home.S
 	if !ok {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, moveLimit)
+	ctx, cancel := context.WithTimeout(ctx, moveLimit+p.doubt())
 	defer cancel()
 	for i, old := range pooled {
 		as := poolSlot(i)

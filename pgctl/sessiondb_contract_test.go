@@ -18,6 +18,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/slots"
 )
 
@@ -27,7 +28,7 @@ func (w *testCluster) observeInBackground(n *node) (stop func()) {
 	ctx, cancel := context.WithCancel(w.ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		_ = poll(ctx, 50*time.Millisecond, func() (bool, error) {
+		_ = poll.Until(ctx, 50*time.Millisecond, func() (bool, error) {
 			attempt, done := context.WithTimeout(w.ctx, 10*time.Second)
 			defer done()
 			if _, err := n.Observe(attempt); errors.Is(err, context.DeadlineExceeded) {
@@ -246,8 +247,10 @@ func TestContractRestoreClean(t *testing.T) {
 			_, err := a.querySource(w.ctx, mainDB, env, "SELECT pg_read_binary_file('PG_VERSION')")
 			return err == nil
 		})
-		if got := w.sql(a, "SELECT count(*), ("+roles+") FROM items")[0]; got[0] != "1000" || got[1] != before {
-			t.Errorf("%s: %s rows, and the roles %s were %s", path, got[0], got[1], before)
+		// As a client: our own sessions stay in template1 until their next survey.
+		got, _ := w.runClient(a, "psql", "--no-align", "--tuples-only", "--command=SELECT count(*), ("+roles+") FROM items")
+		if want := "1000|" + before; strings.TrimSpace(got) != want {
+			t.Errorf("%s: rows and roles are %q, want %q", path, got, want)
 		}
 	}
 	if out, _ := w.runClient(a, "pg_dump", "template1"); strings.Contains(out, "pgquorum") {
@@ -312,7 +315,7 @@ func TestContractSlotSyncVacatesDatabase(t *testing.T) {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(w.ctx, time.Minute) // Postgres starts a worker every 10 s at most
 		defer cancel()
-		if err := poll(ctx, 50*time.Millisecond, func() (bool, error) {
+		if err := poll.Until(ctx, 50*time.Millisecond, func() (bool, error) {
 			w.exec(user, "SELECT pg_log_standby_snapshot(); SELECT count(*) FROM pg_logical_slot_get_changes('cdc', NULL, NULL)")
 			l, err := b.MaintainLogicalSlots(w.ctx, LogicalSlotSpec{Slots: []string{"cdc"}})
 			return err == nil && len(l.Unready) == 0 && w.value(user, "SELECT count(*) FROM pg_stat_activity WHERE usename = 'pgquorum' AND datname = '"+db+"'") == "1", nil

@@ -5,6 +5,7 @@ package pgctl
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -155,15 +156,74 @@ func (p *Postgres) acquireSession(ctx context.Context, slot poolSlot) (*session,
 	return pooled, nil
 }
 
+// poolLateLogin keeps a session whose login has outlasted its caller, if the pool still lacks it. On a starved machine
+// every login may take that long.
+func (p *Postgres) poolLateLogin(of *server, applicationName string, opened *session) bool {
+	if s, _, stopRequested := p.supervisor.state(); s != of || stopRequested {
+		return false
+	}
+	for slot, lost := range p.sessions.snapshot() {
+		if applicationName != applicationPrefix+poolSlot(slot).name() || lost != nil && !lost.ended.Load() {
+			continue
+		}
+		swapped, unused := p.sessions.compareAndSwap(poolSlot(slot), lost, opened)
+		if swapped && unused != nil {
+			unused.close()
+		}
+		return swapped
+	}
+	return false
+}
+
+// queryPatiently is query for a pooled session.
+func (s *session) queryPatiently(ctx context.Context, sql string) ([][]row, error) {
+	return s.outliveDeadline(ctx, func(ctx context.Context) ([][]row, error) { return s.rows(s.conn.Exec(ctx, sql).ReadAll()) })
+}
+
+// outliveDeadline runs statements that get the time of a login to finish unheard, once the caller's deadline has passed.
+// Cancelling them would end the session, and on a slow server each new login would keep it slow.
+func (s *session) outliveDeadline(ctx context.Context, run func(context.Context) ([][]row, error)) ([][]row, error) {
+	if err := s.lock(ctx); err != nil {
+		return nil, err
+	}
+	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	var out [][]row
+	done := make(chan error, 1)
+	go func() {
+		defer cancel()
+		var err error
+		out, err = run(running)
+		s.unlock()
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return out, err
+	case <-ctx.Done():
+	}
+	if !errors.Is(ctx.Err(), context.DeadlineExceeded) || s.grace == nil {
+		cancel()
+		err := <-done
+		return out, err
+	}
+	time.AfterFunc(s.grace(), cancel)
+	return nil, fmt.Errorf("wait for postgres: %w", ctx.Err())
+}
+
 // queryPooled runs statements in a pooled session.
 func (p *Postgres) queryPooled(ctx context.Context, slot poolSlot, sql string) ([][]row, error) {
+	return p.inPooledSession(ctx, slot, func(s *session) ([][]row, error) { return s.queryPatiently(ctx, sql) })
+}
+
+// inPooledSession runs query in a pooled session, and again in a new one if that session was lost.
+func (p *Postgres) inPooledSession(ctx context.Context, slot poolSlot, query func(*session) ([][]row, error)) ([][]row, error) {
 	for {
 		s, err := p.acquireSession(ctx, slot)
 		if err != nil {
 			return nil, err
 		}
 		before := p.sessions.evictions.Load()
-		out, err := s.query(ctx, sql)
+		out, err := query(s)
 		p.sessions.release(slot, s)
 		if !errors.Is(err, errClosed) && sqlState(err) != codeConflict && !p.sessions.wasEvicted(err, before) {
 			return out, err

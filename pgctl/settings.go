@@ -15,7 +15,9 @@ import (
 
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
 	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
@@ -142,6 +144,7 @@ type managedState struct {
 	userAtStart  map[string]string // the user's settings at the last start
 	limits       map[string]int    // max_connections and the like from pg_control, at the last start in recovery
 	raised       []guc.Setting     // command-line overrides: corrections, and limits that the user sets too low
+	main         string            // the generated postgresql.conf
 	autoConfSeen fileStamp         // postgresql.auto.conf, when it last had no override
 }
 
@@ -167,20 +170,41 @@ func (p *Postgres) writeConfigFiles(spec StartSpec) error {
 	if err := p.writeTLS(user); err != nil {
 		return err
 	}
-	space, _ := p.Space() // without it, the volume counts as a large one
-	main := conf.Main(conf.MainParams{
-		Disk: space.Size, HostNetwork: hostNetwork(),
-		UserFile: p.userConf(), ManagedFile: p.confFile("managed.conf"), User: user,
-		Cert: p.certFile("server.crt"), Key: p.certFile("server.key"), CertInData: exists(p.dataFile("server.crt")),
-		CommandLine: slices.Concat(p.locationOverrides(user), p.args.Settings, raised), Environment: upstream.Settings(p.opt.Env),
-	})
-	if _, err := writeIfChanged(p.confFile("postgresql.conf"), []byte(main), p.writer.save); err != nil {
+	if err := p.writeMain(); err != nil {
 		return err
 	}
 	if _, err := p.writeManaged(spec.Settings, true); err != nil {
 		return err
 	}
 	_, err := p.writeHBA()
+	return err
+}
+
+// mainParams are those of the generated postgresql.conf, for a server with these overrides on its command line.
+func (p *Postgres) mainParams(user map[string]string, overrides []guc.Setting) conf.MainParams {
+	space, _ := p.Space() // without it, the volume counts as a large one
+	return conf.MainParams{
+		Disk: space.Size, HostNetwork: hostNetwork(), Tuned: p.opt.Tuned,
+		UserFile: p.userConf(), ManagedFile: p.confFile("managed.conf"), User: user,
+		Cert: p.certFile("server.crt"), Key: p.certFile("server.key"), CertInData: exists(p.dataFile("server.crt")),
+		CommandLine: slices.Concat(p.locationOverrides(user), p.args.Settings, overrides), Environment: upstream.Settings(p.opt.Env),
+	}
+}
+
+// writeMain generates postgresql.conf, whose defaults depend on the user's settings.
+func (p *Postgres) writeMain() error {
+	p.managed.writeMu.Lock()
+	defer p.managed.writeMu.Unlock()
+	if err := p.importSettingsLocked(); err != nil {
+		p.opt.Log.Warn("an edit of a generated file is lost", "err", err)
+	}
+	user, overrides := p.userSettings(), p.managed.snapshot().raised
+	for _, s := range overrides {
+		user[s.Name] = s.Value
+	}
+	main := confsync.SealSettings(conf.Main(p.mainParams(user, overrides)), p.userFile("postgresql.conf"))
+	p.managed.update(func(s *managedState) { s.main = main })
+	_, err := writeIfChanged(p.confFile("postgresql.conf"), []byte(main), p.writer.save)
 	return err
 }
 
@@ -261,8 +285,10 @@ func (p *Postgres) SkipWALInitZero(on bool) error {
 // Reload regenerates our files, because the user's may have changed, and reloads Postgres.
 func (p *Postgres) Reload() error {
 	p.hba.recheck()
-	if err := p.regenerateManaged(); err != nil {
-		return fmt.Errorf("reload postgres: %w", err)
+	if p.Running() {
+		if err := errors.Join(p.writeMain(), p.regenerateManaged()); err != nil {
+			return fmt.Errorf("reload postgres: %w", err)
+		}
 	}
 	if _, err := p.regenerateHBA(); err != nil {
 		return fmt.Errorf("reload postgres: %w", err)
@@ -295,7 +321,7 @@ func (p *Postgres) AwaitSettings(ctx context.Context) error {
 }
 
 func (p *Postgres) awaitSettings(ctx context.Context) (loaded string, err error) {
-	err = poll(ctx, 5*time.Millisecond, func() (done bool, err error) {
+	err = poll.Until(ctx, 5*time.Millisecond, func() (done bool, err error) {
 		if loaded, err = p.checkSettings(ctx); err != nil {
 			if errors.Is(err, errNotInEffect) {
 				return false, nil

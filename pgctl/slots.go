@@ -47,9 +47,9 @@ func (p *Postgres) ensureSlots(ctx context.Context, members []cluster.SlotTarget
 		return nil, err
 	}
 	defer p.sessions.release(forMonitoring, s)
-	out, err := s.query(ctx, `SELECT slot_name, active, restart_lsn, wal_status = 'lost'
-		FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary;
-		SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END`)
+	out, err := s.queryPrepared(ctx, `SELECT slot_name, active, restart_lsn, wal_status = 'lost'
+		FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary`,
+		`SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END`)
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +92,7 @@ const absentXminRetention = 10 * time.Minute
 // no dead rows: an xmin from its time as primary would reach the new primary by hot standby feedback, forever (PROTOCOL
 // 12.4).
 func (p *Postgres) releaseSlotXmin(ctx context.Context, absence time.Duration) error {
-	out, err := p.queryPooled(ctx, forMonitoring, fmt.Sprintf(`SELECT slot_name, CASE WHEN r THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END
+	out, err := p.queryPeriodic(ctx, forMonitoring, fmt.Sprintf(`SELECT slot_name, CASE WHEN r THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END
 		FROM pg_replication_slots s, pg_is_in_recovery() r WHERE slot_type = 'physical' AND NOT active AND coalesce(s.xmin, catalog_xmin) IS NOT NULL
 		AND (r OR (to_jsonb(s)->>'inactive_since')::timestamptz < now() - interval '%d ms')`, absence.Milliseconds()))
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -13,10 +14,12 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 // StartSpec holds the parameters of Start.
@@ -53,6 +56,28 @@ func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
 	if err := p.checkNoForeignPostmaster(); err != nil {
 		return fmt.Errorf("start postgres: %w", err)
 	}
+	p.syncBeforeStart(ctx)
+	before, _ := wal.ReadControl(p.opt.DataDir)
+	start := func() error { return p.start(ctx, spec, kills) }
+	err := start()
+	if x, ended := errors.AsType[Exit](err); ended {
+		badRules := p.hba.noteFailedStart(p.userFile("pg_hba.conf"), p.invalidHBAFile(), x.Tail)
+		after, _ := wal.ReadControl(p.opt.DataDir)
+		// In these cases the next start succeeds with the same settings.
+		if !badRules && x.Status.Signal == 0 && maps.Equal(before.Limits, after.Limits) {
+			if tried, again := p.startWithFormerSettings(ctx, x, start); tried {
+				err = again
+			}
+		}
+	}
+	if err == nil {
+		p.recordStart()
+	}
+	return err
+}
+
+// start is one attempt. kills is the counter of the supervisor when Start was called.
+func (p *Postgres) start(ctx context.Context, spec StartSpec, kills uint64) error {
 	if err := p.prepareStart(spec); err != nil {
 		return fmt.Errorf("start postgres: %w", err)
 	}
@@ -62,7 +87,7 @@ func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("start postgres: %w", err)
 	}
-	s := &server{unregistered: make(chan struct{}), dataDir: p.opt.DataDir, tail: &logTail{out: p.opt.Stderr}, oomKills: oomKills()}
+	s := &server{unregistered: make(chan struct{}), dataDir: p.opt.DataDir, major: p.dataMajor(), began: time.Now(), tail: &logTail{out: p.opt.Stderr}, oomKills: oomKills()}
 	child, err := p.spawnPostmaster(s)
 	if err != nil {
 		return fmt.Errorf("start postgres: %w", err)
@@ -74,8 +99,7 @@ func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
 		return fmt.Errorf("start postgres: %w", errors.Join(proc.ErrKilled, child.Kill()))
 	}
 	if err := p.awaitReady(ctx, s, spec.Elected); err != nil {
-		if x, ended := errors.AsType[Exit](err); ended {
-			p.hba.noteFailedStart(p.userFileFrom("pg_hba.conf", p.userSettings), p.invalidHBAFile(), x.Tail)
+		if _, ended := errors.AsType[Exit](err); ended {
 			<-s.unregistered // so that Running is false when the caller gets this error
 		}
 		return fmt.Errorf("start postgres: %w", err)
@@ -185,7 +209,7 @@ func (p *Postgres) awaitReady(ctx context.Context, s *server, elected bool) erro
 	wait := starvationDetector{next: time.Now().Add(time.Second)}
 	var failing time.Time // since when logins fail without an answer from Postgres
 	warn := sync.OnceFunc(func() { p.opt.Log.Warn("postgres is ready, but our login is blocked, perhaps by a lock") })
-	return poll(ctx, startPoll, func() (bool, error) {
+	return poll.Until(ctx, startPoll, func() (bool, error) {
 		select {
 		case <-s.child.Done():
 			return false, s.exit()
@@ -197,7 +221,7 @@ func (p *Postgres) awaitReady(ctx context.Context, s *server, elected bool) erro
 			}
 			return s.finishUnopened(elected)
 		}
-		login, cancel := context.WithTimeout(ctx, connectTimeout)
+		login, cancel := context.WithTimeout(ctx, p.loginTimeout())
 		defer cancel()
 		k, err := p.acquireSession(login, forUrgent) // opened now, because later there may be no time
 		if err == nil {

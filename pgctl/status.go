@@ -28,6 +28,7 @@ type Status struct {
 
 	Backlog     uint64 // bytes received and not replayed
 	Senders     []Sender
+	Sessions    int // of clients, ours included
 	SyncWaiting int // sessions whose commit waits for standbys
 
 	Shut        time.Duration // how long the postmaster has hung: sessions continue, but no new one can connect
@@ -70,14 +71,15 @@ const observeSQL = `SELECT r, CASE WHEN r THEN
 			FROM pg_control_checkpoint() c, pg_control_recovery() v)
 		ELSE ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int END,
 	CASE WHEN NOT r THEN pg_current_wal_flush_lsn() END, pg_last_wal_replay_lsn(), pg_last_wal_receive_lsn(),
-	sync, r AND pause > 0, wal, concat_ws(' ', tables, array_to_string(pg_blocking_pids(extends), ' ')), starved > 0, hidden > 0
+	sync, r AND pause > 0, wal, concat_ws(' ', tables, array_to_string(pg_blocking_pids(extends), ' ')), starved > 0, hidden > 0, sessions
 	FROM (SELECT CASE WHEN pg_is_in_recovery() THEN true ELSE false END AS r) x,
 		(SELECT count(*) FILTER (WHERE wait_event = 'SyncRep') AS sync, count(*) FILTER (WHERE wait_event = 'RecoveryPause') AS pause,
 			count(*) FILTER (WHERE wait_event IN ('RecoveryWalStream', 'RecoveryRetrieveRetryInterval')) AS starved,
 			string_agg(pid::text, ' ') FILTER (WHERE wait_event_type = 'IO' AND lower(wait_event) IN ('walwrite', 'walsync', 'walinitwrite', 'walinitsync')) AS wal,
 			string_agg(pid::text, ' ') FILTER (WHERE wait_event_type = 'IO' AND ` + tableWait + `) AS tables,
 			min(pid) FILTER (WHERE wait_event_type = 'Lock' AND wait_event = 'extend') AS extends,
-			count(*) FILTER (WHERE backend_type IS NULL AND query = '<insufficient privilege>') AS hidden
+			count(*) FILTER (WHERE backend_type IS NULL AND query = '<insufficient privilege>') AS hidden,
+			count(*) FILTER (WHERE backend_type = 'client backend') AS sessions
 			FROM pg_stat_get_activity(NULL)) y;
 ` + receiverSQL + `;
 SELECT pid, application_name, s.state, sync_state, client_addr, pg_get_userbyid(usesysid), flush_lsn, replay_lsn
@@ -109,7 +111,7 @@ func (h *hangDetector) measure(postmaster int, walEnd cluster.LSN, walWaiters, t
 func (p *Postgres) Observe(ctx context.Context) (Status, error) {
 	p.supervisor.escalateShutdown()
 	cancelled, pid := p.cancelledWaits() // read first, so that the cancelled commits precede the end of WAL read below
-	out, err := p.queryPooled(ctx, forMonitoring, observeSQL)
+	out, err := p.queryPeriodic(ctx, forMonitoring, splitScript(observeSQL)...)
 	p.surveyIfDue(ctx)
 	if err != nil && ctx.Err() != nil && p.databases.loginsMayBlock() && p.postmasterResponds(context.WithoutCancel(ctx)) {
 		err = ErrTemplateBusy
@@ -143,7 +145,7 @@ func readStatus(out [][]row) Status {
 	f := out[0][0]
 	s := Status{
 		InRecovery: f[0] == "t", Timeline: parseTimeline(f[1]), Flush: parseLSN(f[2]), Replay: parseLSN(f[3]), Receive: parseLSN(f[4]),
-		SyncWaiting: int(parseUint(f[5])), Paused: f[6] == "t", Starved: f[9] == "t",
+		SyncWaiting: int(parseUint(f[5])), Paused: f[6] == "t", Starved: f[9] == "t", Sessions: int(parseUint(f[11])),
 	}
 	if s.InRecovery && s.Receive > s.Replay {
 		s.Backlog = uint64(s.Receive - s.Replay)
@@ -183,7 +185,7 @@ func (p *Postgres) postmasterResponds(ctx context.Context) bool {
 // ReceiverStatus reads only the row that admission depends on (PROTOCOL 5.7.c), because it is called every 2 ms. Its
 // timeline and LSN are consistent with each other.
 func (p *Postgres) ReceiverStatus(ctx context.Context) (Receiver, error) {
-	out, err := p.queryPooled(ctx, forUrgent, receiverSQL)
+	out, err := p.queryPeriodic(ctx, forUrgent, receiverSQL)
 	if err != nil {
 		return Receiver{}, fmt.Errorf("observe wal receiver: %w", err)
 	}

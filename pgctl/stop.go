@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
@@ -24,6 +25,13 @@ type StopSpec struct {
 	KeepSlots []string      // the slots whose WAL senders still send the shutdown record; see Stop
 	Patience  time.Duration // duration of a smart shutdown before the fast one
 	Timeout   time.Duration // after this every process is killed; default 2 s
+	Idle      time.Duration // but not while the shutdown has advanced within this time,
+	Longest   time.Duration // up to this in all
+}
+
+// exceeded reports whether a shutdown is to be ended that has taken this long, and has not advanced for idle.
+func (s StopSpec) exceeded(taken, idle time.Duration) bool {
+	return taken >= s.Timeout && (idle >= s.Idle || taken >= s.Longest)
 }
 
 // Stopped is the result of a stop.
@@ -61,11 +69,25 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 	if err := s.child.Signal(syscall.SIGINT); err != nil {
 		return Stopped{}, fmt.Errorf("stop postgres: %w", err)
 	}
-	limit, cancel := context.WithTimeout(ctx, spec.Timeout)
-	defer cancel()
+	if err := p.awaitShutdown(ctx, s, keep, spec); err != nil {
+		if kerr := p.Kill(); kerr != nil {
+			return Stopped{}, fmt.Errorf("stop postgres: %w", kerr)
+		}
+		if gerr := p.Gone(ctx); gerr != nil {
+			return Stopped{}, fmt.Errorf("stop postgres: %w", gerr)
+		}
+		return p.stoppedState(false)
+	}
+	return p.stoppedState(true)
+}
+
+// awaitShutdown waits for the end of a fast shutdown, within the limits of spec.
+func (p *Postgres) awaitShutdown(ctx context.Context, s *server, keep []int, spec StopSpec) error {
 	processes := procfs.NewReader()
-	var lastScan time.Time
-	err := poll(limit, stopPoll, func() (bool, error) {
+	var watch procfs.ShutdownWatch
+	var lastScan, advanced time.Time
+	began := time.Now()
+	return poll.Until(ctx, stopPoll, func() (bool, error) {
 		select {
 		case <-s.child.Ended():
 			return true, nil
@@ -77,21 +99,19 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 		if time.Since(lastScan) < sendersPoll {
 			return false, nil
 		}
-		// A standby that does not answer would delay the stop by wal_sender_timeout.
-		err := terminateSendersExcept(processes, s.child.Pid(), keep)
-		lastScan = time.Now()
-		return false, err
+		children, err := processes.Children(s.child.Pid())
+		if err != nil {
+			return false, fmt.Errorf("list the processes of postgres: %w", err)
+		}
+		terminateSendersExcept(processes, children, keep) // a standby that does not answer would delay the stop by wal_sender_timeout
+		if lastScan = time.Now(); watch.Advances(children) {
+			advanced = lastScan
+		}
+		if spec.exceeded(lastScan.Sub(began), lastScan.Sub(advanced)) {
+			return false, context.DeadlineExceeded
+		}
+		return false, nil
 	})
-	if err != nil {
-		if kerr := p.Kill(); kerr != nil {
-			return Stopped{}, fmt.Errorf("stop postgres: %w", kerr)
-		}
-		if gerr := p.Gone(ctx); gerr != nil {
-			return Stopped{}, fmt.Errorf("stop postgres: %w", gerr)
-		}
-		return p.stoppedState(false)
-	}
-	return p.stoppedState(true)
 }
 
 // smartShutdown begins a smart shutdown and waits a limited time for the clients to disconnect. Our own sessions are
@@ -122,17 +142,12 @@ func (p *Postgres) shutdownRecordSent(senders []int) bool {
 
 // terminateSendersExcept terminates the postmaster's WAL senders, except those in keep. It finds them by process title,
 // because no session can be opened during a shutdown.
-func terminateSendersExcept(r *procfs.Reader, postmaster int, keep []int) error {
-	children, err := r.Children(postmaster)
-	if err != nil {
-		return fmt.Errorf("terminate wal senders: %w", err)
-	}
+func terminateSendersExcept(r *procfs.Reader, children []procfs.Process, keep []int) {
 	for _, c := range children {
 		if !slices.Contains(keep, c.PID) && !c.Dead() && procfs.Classify(c.Title) == procfs.KindSender {
 			_ = r.Signal(c, syscall.SIGTERM)
 		}
 	}
-	return nil
 }
 
 // awaitPreviousExit waits for an earlier server whose stop was requested and that is still shutting down.
@@ -237,7 +252,7 @@ func (p *Postgres) Gone(ctx context.Context) error {
 	if _, err := s.child.Wait(ctx); err != nil {
 		return err
 	}
-	return poll(ctx, time.Millisecond, func() (bool, error) { // until watchExit has noticed it too
+	return poll.Until(ctx, time.Millisecond, func() (bool, error) { // until watchExit has noticed it too
 		return p.supervisor.current() != s, nil
 	})
 }

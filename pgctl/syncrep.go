@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/pgctl/xactstatus"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
@@ -55,7 +56,7 @@ func (p *Postgres) Settle(ctx context.Context, spec SettleSpec) (cluster.LSN, er
 // terminateStaleSenders terminates every WAL sender that is older than the reload, because each has its own copy of
 // synchronous_standby_names. Those of a base backup have a name that is in no list, and may stay.
 func terminateStaleSenders(ctx context.Context, s *session, loaded string) error {
-	return poll(ctx, 2*time.Millisecond, func() (bool, error) {
+	return poll.Until(ctx, 2*time.Millisecond, func() (bool, error) {
 		out, err := s.query(ctx, `SELECT pg_terminate_backend(pid) FROM pg_stat_replication
 			WHERE backend_start < '`+loaded+`'::timestamptz AND state <> 'backup'
 			AND NOT (application_name = 'pg_basebackup' AND sync_priority = 0)`)
@@ -64,7 +65,7 @@ func terminateStaleSenders(ctx context.Context, s *session, loaded string) error
 }
 
 func awaitStatements(ctx context.Context, s *session, loaded string) error {
-	return poll(ctx, 20*time.Millisecond, func() (bool, error) {
+	return poll.Until(ctx, 20*time.Millisecond, func() (bool, error) {
 		out, err := s.query(ctx, `SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'
 			AND state IN ('active', 'fastpath function call') AND query_start < '`+loaded+`'::timestamptz
 			AND pid <> pg_backend_pid() AND usename <> '`+conf.LocalRole+`'`)

@@ -19,19 +19,29 @@ func (p *Postgres) certFile(name string) string {
 	return p.confFile(name)
 }
 
-// writeTLS writes our certificate, and refuses TLS settings with which replication could not work.
-func (p *Postgres) writeTLS(user map[string]string) error {
-	if p.opt.ReplTLS {
-		if v, set := user["ssl"]; set && !guc.On(v) {
-			return fmt.Errorf("write settings: ssl is %s, but replication uses TLS: set PGQUORUM_REPLICATION_TLS=off", v)
-		}
-		if file := user["ssl_cert_file"]; file != "" {
-			if err := checkCertificate(p.resolveInDataDir(file)); err != nil {
-				return err
-			}
-		}
+// checkTLS refuses TLS settings with which replication could not work.
+func (p *Postgres) checkTLS(user map[string]string) error {
+	if !p.opt.ReplTLS {
+		return nil
 	}
-	c := p.creds()
+	if v, set := user["ssl"]; set && !guc.On(v) {
+		return fmt.Errorf("write settings: ssl is %s, but replication uses TLS: set PGQUORUM_REPLICATION_TLS=off", v)
+	}
+	if file := user["ssl_cert_file"]; file != "" {
+		return checkCertificate(p.resolveInDataDir(file))
+	}
+	return nil
+}
+
+// writeTLS checks the TLS settings and writes our certificate.
+func (p *Postgres) writeTLS(user map[string]string) error {
+	if err := p.checkTLS(user); err != nil {
+		return err
+	}
+	return p.writeCertificate(p.creds())
+}
+
+func (p *Postgres) writeCertificate(c Credentials) error {
 	for name, data := range map[string][]byte{"server.crt": c.Cert, "server.key": c.Key, "root.crt": c.Root} {
 		if len(data) == 0 {
 			continue

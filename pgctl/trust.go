@@ -142,7 +142,7 @@ func (p *Postgres) hbaLoaded(ctx context.Context, files map[string]fileStamp) bo
 	if p.Pid() == 0 {
 		return true // Postgres does not start on invalid rules
 	}
-	ctx, cancel := context.WithTimeout(ctx, trustLookupLimit)
+	ctx, cancel := context.WithTimeout(ctx, trustLookupLimit+p.doubt())
 	defer cancel()
 	out, err := p.execFresh(ctx, "rules", "SELECT extract(epoch FROM pg_conf_load_time()) WHERE NOT EXISTS (SELECT 1 FROM pg_hba_file_rules WHERE error IS NOT NULL AND type IS NULL)")
 	if err != nil || len(out) == 0 {
@@ -173,4 +173,13 @@ func ownAddresses() []netip.Prefix {
 		}
 	}
 	return out
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
 }

@@ -187,12 +187,12 @@ func (p *Postgres) PackUpgraded(w io.Writer) error {
 
 // ReceiveUpgrade builds the upgraded data directory from another node's PackUpgraded stream. The current data is left
 // unchanged.
-func (p *Postgres) ReceiveUpgrade(_ context.Context, r io.Reader) (cluster.Upgraded, error) {
+func (p *Postgres) ReceiveUpgrade(ctx context.Context, r io.Reader) (cluster.Upgraded, error) {
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
 	err := p.dir.DropAlternate()
 	if err == nil {
-		err = major.Unpack(r, p.opt.DataDir, p.upgradeDir())
+		err = major.UnpackCounting(r, p.opt.DataDir, p.upgradeDir(), upgradeSteps(ctx).Begin("receiving the upgraded data"))
 	}
 	if err != nil {
 		return cluster.Upgraded{}, errors.Join(err, os.RemoveAll(p.upgradeDir()))

@@ -33,6 +33,7 @@ func (p *Postgres) DryRunUpgrade(ctx context.Context) (note string, err error) {
 	if err := p.copyCatalogs(ctx, copied); err != nil {
 		return "", fmt.Errorf("copy the catalogs: %w", err)
 	}
+	upgradeSteps(ctx).Begin("starting the copy")
 	u, err := p.newUpgrade(copied, upgraded, user)
 	if err != nil {
 		return "", err
@@ -43,6 +44,7 @@ func (p *Postgres) DryRunUpgrade(ctx context.Context) (note string, err error) {
 	if err := u.Recover(ctx); err != nil {
 		return "", fmt.Errorf("start the copy: %w", err)
 	}
+	upgradeSteps(ctx).Begin("running pg_upgrade")
 	began := time.Now()
 	if err := u.Link(ctx, 1); err != nil {
 		return "", err
@@ -72,6 +74,7 @@ func (p *Postgres) removeDryRunDirs() error {
 
 // copyCatalogs copies the running server's data without the content of large tables.
 func (p *Postgres) copyCatalogs(ctx context.Context, dir string) error {
+	count := upgradeSteps(ctx).Begin("reading the data")
 	whole := map[string]bool{}
 	out, err := p.queryPooled(ctx, forUrgent, "SELECT datname, oid FROM pg_database WHERE datallowconn AND datconnlimit <> -2")
 	if err != nil {
@@ -97,7 +100,7 @@ func (p *Postgres) copyCatalogs(ctx context.Context, dir string) error {
 	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o700)); err != nil {
 		return err
 	}
-	_, _, _, err = basebackup.Run(ctx, p.Local(), true, &catalogExtractor{dir: dir, copyWhole: whole})
+	_, _, _, err = basebackup.Run(ctx, p.Local(), true, &catalogExtractor{dir: dir, copyWhole: whole, count: count})
 	return err
 }
 
@@ -107,9 +110,12 @@ const largeTable = 1 << 20
 type catalogExtractor struct {
 	dir       string
 	copyWhole map[string]bool // files of relations that are copied with their content
+	count     func(done, total int64)
+	estimate  int64
 }
 
-func (s *catalogExtractor) Progress(int64)                    {}
+func (s *catalogExtractor) Estimate(bytes int64)              { s.estimate = bytes }
+func (s *catalogExtractor) Progress(bytes int64)              { s.count(bytes, s.estimate) }
 func (s *catalogExtractor) Manifest() (io.WriteCloser, error) { return discardWriter{}, nil }
 
 func (s *catalogExtractor) Archive(a basebackup.Archive) (io.WriteCloser, error) {

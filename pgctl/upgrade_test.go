@@ -29,33 +29,20 @@ import (
 func scriptedSession(t *testing.T, results func(sql string) []row) *session {
 	t.Helper()
 	s, theirs := pipeSession(t)
-	go func() {
-		server := pgproto3.NewBackend(theirs, theirs)
-		for {
-			m, err := server.Receive()
-			q, ok := m.(*pgproto3.Query)
-			if err != nil || !ok {
-				return
-			}
-			all := results(q.String)
-			if len(all) == 0 {
-				server.Send(&pgproto3.ErrorResponse{Severity: "ERROR", Code: "XX000", Message: "the test has no answer"})
-			}
-			for _, r := range all {
-				server.Send(&pgproto3.RowDescription{Fields: make([]pgproto3.FieldDescription, max(1, len(r)))})
-				var values [][]byte
-				for _, v := range r {
-					values = append(values, []byte(v))
-				}
-				if r != nil {
-					server.Send(&pgproto3.DataRow{Values: values})
-				}
-				server.Send(&pgproto3.CommandComplete{CommandTag: []byte("SELECT")})
-			}
-			server.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
-			_ = server.Flush()
+	go answerStatements(pgproto3.NewBackend(theirs, theirs), func(sql string) (reply []pgproto3.BackendMessage) {
+		all := results(sql)
+		if len(all) == 0 {
+			reply = append(reply, &pgproto3.ErrorResponse{Severity: "ERROR", Code: "XX000", Message: "the test has no answer"})
 		}
-	}()
+		for _, r := range all {
+			if r == nil {
+				reply = append(reply, &pgproto3.CommandComplete{CommandTag: []byte("SELECT 0")})
+			} else {
+				reply = append(reply, oneRow(r...)...)
+			}
+		}
+		return reply
+	})
 	return s
 }
 
@@ -86,12 +73,15 @@ func TestAwaitReplay(t *testing.T) {
 	p := &Postgres{supervisor: supervisor{server: &server{child: postmaster, tail: &logTail{out: io.Discard}}}}
 	replayed := []string{"0/1000", "0/2000", "0/3000"}
 	var polls atomic.Int32
-	p.sessions.pooled[forMonitoring] = scriptedSession(t, func(string) []row {
+	p.sessions.pooled[forMonitoring] = scriptedSession(t, func(sql string) []row {
+		if sql != splitScript(observeSQL)[0] {
+			return []row{nil}
+		}
 		i := int(polls.Add(1)) - 1
 		if i >= len(replayed) {
 			return nil
 		}
-		return []row{{"t", "1", "", replayed[i], "0/3000", "0", "f", "", "", "f", "f"}, nil, nil}
+		return []row{{"t", "1", "", replayed[i], "0/3000", "0", "f", "", "", "f", "f", "2"}}
 	})
 	if err := p.AwaitReplay(t.Context()); err != nil || int(polls.Load()) != len(replayed) {
 		t.Errorf("the wait ended at poll %d, and replay at poll %d: %v", polls.Load(), len(replayed), err)

@@ -31,6 +31,9 @@ func (p *Postgres) userFileFrom(name string, user func() map[string]string) stri
 			return p.args.ConfigFile
 		}
 	case "pg_hba.conf":
+		if p.args.HBAFile != "" {
+			return p.args.HBAFile
+		}
 		if f := user()["hba_file"]; f != "" {
 			return f
 		}
@@ -51,11 +54,11 @@ func (p *Postgres) userSettings() map[string]string { return p.settingsIn(p.opt.
 
 // settingsIn is userSettings for another data directory.
 func (p *Postgres) settingsIn(dir string) map[string]string {
-	out, err := conf.Load(conf.Disk{}, cmp.Or(p.args.ConfigFile, filepath.Join(dir, "postgresql.conf")))
+	out, err := p.userFiles.Load(cmp.Or(p.args.ConfigFile, filepath.Join(dir, "postgresql.conf")))
 	if err != nil {
 		out = map[string]string{}
 	}
-	if auto, err := conf.Load(conf.Disk{}, filepath.Join(dir, "postgresql.auto.conf")); err == nil {
+	if auto, err := p.userFiles.Load(filepath.Join(dir, "postgresql.auto.conf")); err == nil {
 		for k, v := range auto {
 			out[k] = v
 		}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/pgctl/walarchive"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -116,7 +117,7 @@ func (a *archiveCluster) write() string {
 func (a *archiveCluster) awaitComplete() {
 	a.t.Helper()
 	deadline := time.Now().Add(time.Minute)
-	a.must(poll(a.ctx, 50*time.Millisecond, func() (bool, error) {
+	a.must(poll.Until(a.ctx, 50*time.Millisecond, func() (bool, error) {
 		a.maintainOnce()
 		s, err := archiveServer{a.nodes[0].Postgres}.State(a.ctx)
 		r := a.reports[a.nodes[0]]

@@ -39,6 +39,11 @@ type Sink interface {
 	Progress(bytes int64)
 }
 
+// Estimator is a Sink that wants to know the server's estimate of the total size, before the first archive.
+type Estimator interface {
+	Estimate(bytes int64)
+}
+
 // Run takes a base backup, optionally with its WAL. It returns the WAL range that recovery needs to reach consistency,
 // and the server's shared_preload_libraries.
 func Run(ctx context.Context, s Server, withWAL bool, to Sink) (start, end cluster.Position, libraries string, err error) {
@@ -97,6 +102,7 @@ func streamBackup(ctx context.Context, conn *pgconn.PgConn, withWAL bool, to Sin
 type responseReader struct {
 	to        Sink
 	results   int
+	estimate  int64
 	positions []cluster.Position
 	file      io.WriteCloser
 }
@@ -109,6 +115,7 @@ func (r *responseReader) handleMessage(m pgproto3.BackendMessage) (done bool, er
 		r.results++
 	case *pgproto3.DataRow:
 		if r.results == 2 { // the tablespaces, which the COPY stream names too
+			r.addEstimate(m.Values)
 			return false, nil
 		}
 		p, err := parsePosition(m.Values)
@@ -125,6 +132,18 @@ func (r *responseReader) handleMessage(m pgproto3.BackendMessage) (done bool, er
 		return true, nil
 	}
 	return false, nil
+}
+
+// addEstimate takes the row of a tablespace, whose third column is its size in kB.
+func (r *responseReader) addEstimate(row [][]byte) {
+	to, wanted := r.to.(Estimator)
+	if !wanted || len(row) < 3 {
+		return
+	}
+	if kB, err := strconv.ParseInt(string(row[2]), 10, 64); err == nil {
+		r.estimate += kB << 10
+		to.Estimate(r.estimate)
+	}
 }
 
 func parsePosition(row [][]byte) (p cluster.Position, err error) {

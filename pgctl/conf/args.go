@@ -13,7 +13,7 @@ type Args struct {
 	Keep     []string      // the arguments to pass on
 	Settings []guc.Setting // the settings that they make, in order
 	// The locations of the user's files; empty when not given. They are not passed on, because the server gets ours.
-	DataDir, ConfigFile, IdentFile string
+	DataDir, ConfigFile, HBAFile, IdentFile string
 }
 
 // ParseArgs parses the server's arguments, and rejects those that a cluster member cannot run with. An allowed managed
@@ -27,6 +27,8 @@ func ParseArgs(args []string) (Args, error) {
 		switch {
 		case o.Name == "config_file":
 			out.ConfigFile = o.Value
+		case o.Name == "hba_file":
+			out.HBAFile = o.Value
 		case o.Name == "ident_file":
 			out.IdentFile = o.Value
 		case o.Name == "data_directory":

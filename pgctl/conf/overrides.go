@@ -112,6 +112,15 @@ var limits = map[string]struct{ preset, least int }{ // preset: Postgres' defaul
 	"max_locks_per_transaction": {64, 0},
 }
 
+// Limit is the value that a primary takes for a limit that postgresql.conf sets to value, or that is not set.
+func Limit(name, value string) int {
+	n, ok := guc.Int(value)
+	if !ok {
+		n = limits[name].preset
+	}
+	return max(n, limits[name].least)
+}
+
 // minWALSenders is enough for the eight standbys of the largest cluster, plus clones and backups. Do not raise it: a
 // higher value on the primary pauses replay on standbys whose release predates PROTOCOL 12.3.
 const minWALSenders = 14

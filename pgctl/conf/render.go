@@ -22,6 +22,7 @@ type MainParams struct {
 	CertInData  bool              // the data directory has a server.crt, which is where Postgres looks by default
 	Disk        uint64            // the size of the device of the WAL; zero: not known
 	User        map[string]string // what the user's files, command line and ALTER SYSTEM set
+	Tuned       []guc.Setting     // defaults that fit the container
 	// Environment are settings that the server would have read from environment variables, which it does not get.
 	Environment map[string]string
 	// CommandLine are the settings in the server's arguments. They take precedence anyway, but are repeated at the end
@@ -66,6 +67,12 @@ func Main(p MainParams) string {
 	if limit := maxWALSize(p.Disk); limit != "" && (p.User["max_wal_size"] == "" || p.User["max_wal_size"] == "1GB") { // initdb writes 1GB into the user's file
 		b.WriteString("\n# The volume is small. Any value but 1GB wins over this one.\n" + Line("max_wal_size", limit))
 	}
+	if tuned := TunedFor(p.Tuned, p.User); len(tuned) > 0 {
+		b.WriteString("\n# PGQUORUM_TUNE. Any value but initdb's wins over these.\n")
+		for _, s := range tuned {
+			b.WriteString(Line(s.Name, s.Value))
+		}
+	}
 	b.WriteString("\n# What failover depends on.\ninclude " + Quote(p.ManagedFile) + "\n")
 	if len(p.CommandLine) > 0 {
 		b.WriteString("\n# As on the command line.\n")
@@ -76,6 +83,13 @@ func Main(p MainParams) string {
 		}
 	}
 	return b.String()
+}
+
+// TunedFor returns the tuned settings that the user has not set. initdb writes its shared_buffers into the user's file.
+func TunedFor(tuned []guc.Setting, user map[string]string) []guc.Setting {
+	return slices.DeleteFunc(slices.Clone(tuned), func(s guc.Setting) bool {
+		return user[s.Name] != "" && (s.Name != "shared_buffers" || user[s.Name] != "128MB")
+	})
 }
 
 // walKeepSize is the default wal_keep_size, reduced on a small volume.

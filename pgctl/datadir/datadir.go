@@ -32,7 +32,8 @@ type Options struct {
 type Dir struct {
 	opt       Options
 	ballast   sync.Mutex // held while the ballast file is created or deleted
-	*syscalls            // a pointer, so that a Dir stays comparable
+	measured  measurement
+	*syscalls // a pointer, so that a Dir stays comparable
 }
 
 // syscalls holds the system calls that tests replace.

@@ -39,7 +39,15 @@ func isData(name string) bool {
 func isOwn(name string) bool { return !isData(name) }
 
 // configFiles are the node's own files that a server needs. pgquorum.hba is the last valid pg_hba.conf.
-var configFiles = []string{"postgresql.conf", autoFile, "pg_hba.conf", "pg_ident.conf", "pgquorum.hba"}
+var configFiles = []string{"postgresql.conf", autoFile, "pg_hba.conf", "pg_ident.conf", "pgquorum.hba", ConfigRecordFile}
+
+const (
+	// ConfigRecordFile says which version of the cluster's configuration those files are based on (PROTOCOL 21.2).
+	ConfigRecordFile = "pgquorum.config"
+	// RestoredConfigFile holds a cluster.ConfigVersion as JSON. A restore leaves it beside the unpacked base backup, whose
+	// files are older (PROTOCOL 21.8).
+	RestoredConfigFile = "pgquorum.restored"
+)
 
 func isConfig(name string) bool { return slices.Contains(configFiles, name) }
 

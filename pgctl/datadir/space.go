@@ -8,17 +8,21 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"sync"
 	"syscall"
+	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 // ballastFile is the reserve that a promotion on a full disk deletes (PROTOCOL 5.6.a).
 func (d *Dir) ballastFile() string { return d.stateFile("ballast") }
 
-// Space reports the size and free space of the WAL's file system. Without a data directory it returns the zero value.
+// Space reports the free bytes and inodes of the volumes that hold the WAL, the data and the tablespaces. Without a data
+// directory it returns the zero value.
 func (d *Dir) Space() (cluster.Space, error) {
 	s, err := d.space()
 	if errors.Is(err, fs.ErrNotExist) {
@@ -36,10 +40,12 @@ func (d *Dir) space() (s cluster.Space, err error) {
 		return s, err
 	}
 	s = cluster.Space{Known: true, Segment: uint64(c.WALSegmentSize)}
-	if s.Size, s.Free, err = diskUsage(d.WALDir()); err != nil {
+	vol, err := readFileSystem(d.file("pg_wal"))
+	if err != nil {
 		return s, err
 	}
-	of, err := os.Stat(d.WALDir())
+	s.Size, s.Free, s.Inodes = vol.Bytes.Total, vol.Bytes.Free, vol.Inodes
+	of, err := os.Stat(d.file("pg_wal"))
 	if err != nil {
 		return s, err
 	}
@@ -48,9 +54,15 @@ func (d *Dir) space() (s cluster.Space, err error) {
 		return s, err
 	}
 	if s.Apart = of.Sys().(*syscall.Stat_t).Dev != ours.Sys().(*syscall.Stat_t).Dev; s.Apart {
-		if s.DataSize, s.DataFree, err = diskUsage(d.opt.Path); err != nil {
+		if vol, err = readFileSystem(d.opt.Path); err != nil {
 			return s, err
 		}
+		s.DataSize, s.DataFree = vol.Bytes.Total, vol.Bytes.Free
+		s = s.WithInodes(vol.Inodes)
+	}
+	s = d.withTablespaces(s, ours)
+	if dev := s.DataDevice(); dev.Total+cluster.CloneReserve > 2*dev.Free { // otherwise a copy of the whole volume would fit
+		s.DataBytes = d.recentSize()
 	}
 	ballast, err := os.Lstat(d.ballastFile())
 	switch {
@@ -64,12 +76,60 @@ func (d *Dir) space() (s cluster.Space, err error) {
 	return s, nil
 }
 
-// diskUsage returns the size and free space of the file system that holds path.
-func diskUsage(path string) (size, free uint64, err error) {
+// withTablespaces adds the tablespaces that are not on the volume of ours. One that cannot be read is left to the
+// tablespace manager, which reports it.
+func (d *Dir) withTablespaces(s cluster.Space, ours fs.FileInfo) cluster.Space {
+	links, _ := tablespace.Links(d.opt.Path)
+	for _, l := range links {
+		info, err := os.Stat(l.Path)
+		if err != nil || info.Sys().(*syscall.Stat_t).Dev == ours.Sys().(*syscall.Stat_t).Dev {
+			continue
+		}
+		if vol, err := readFileSystem(l.Path); err == nil {
+			s = s.WithTablespace(vol)
+		}
+	}
+	return s
+}
+
+// readFileSystem returns the bytes and inodes of the file system that holds path.
+func readFileSystem(path string) (cluster.FileSystem, error) {
 	var vol syscall.Statfs_t
-	err = syscall.Statfs(path, &vol)
+	err := syscall.Statfs(path, &vol)
 	block := uint64(max(vol.Frsize, 1))
-	return vol.Blocks * block, vol.Bavail * block, err
+	return cluster.FileSystem{
+		Path:   path,
+		Bytes:  cluster.Quota{Total: vol.Blocks * block, Free: vol.Bavail * block},
+		Inodes: cluster.Quota{Total: vol.Files, Free: vol.Ffree},
+	}, err
+}
+
+const measureInterval = 5 * time.Minute
+
+// measurement is the last result of Size.
+type measurement struct {
+	mu    sync.Mutex
+	bytes uint64
+	next  time.Time
+	busy  bool
+}
+
+// recentSize returns the size that the data directory had some minutes ago, or zero. It measures in the background,
+// because that reads every directory.
+func (d *Dir) recentSize() uint64 {
+	m := &d.measured
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.busy && !time.Now().Before(m.next) {
+		m.busy = true
+		go func() {
+			bytes, _ := d.Size() // what it found before an error is a lower bound
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			m.bytes, m.next, m.busy = uint64(bytes), time.Now().Add(measureInterval), false
+		}()
+	}
+	return m.bytes
 }
 
 // MakeBallast creates the ballast file durably and completely, or not at all.

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
@@ -29,6 +30,8 @@ type Options struct {
 	ReplicationRole string // our WAL senders
 	ClusterName     string // the effective cluster_name, part of every process title
 	Standby         bool   // replay may hold a lock that keeps every probe waiting until the promotion
+
+	Doubt time.Duration // added to timeouts, on a starved machine
 }
 
 // Gate closes and opens one Postgres. It is used by one goroutine at a time.
@@ -75,7 +78,7 @@ func (g *Gate) Close(ctx context.Context, postmaster int, closed []byte) (*procf
 	}
 	probing, cancel := ctx, func() {}
 	if g.opt.Standby {
-		probing, cancel = context.WithTimeout(ctx, responseTimeout)
+		probing, cancel = context.WithTimeout(ctx, responseTimeout+g.opt.Doubt)
 	}
 	defer cancel()
 	open := false // a probe was not refused
@@ -125,7 +128,7 @@ func (g *Gate) Responds(ctx context.Context) bool {
 // probeUntil probes until the answer is as wanted.
 func (g *Gate) probeUntil(ctx context.Context, want func(probeResponse) (bool, error)) error {
 	var last error
-	for {
+	for pace := poll.Begin(probeInterval); ; {
 		a, err := g.probe(ctx)
 		if err != nil {
 			last = err
@@ -136,10 +139,8 @@ func (g *Gate) probeUntil(ctx context.Context, want func(probeResponse) (bool, e
 			}
 			last = fmt.Errorf("probe answered %c %s %q", a.kind, a.refusal.Code, a.refusal.Message)
 		}
-		select {
-		case <-ctx.Done():
+		if !pace.Next(ctx) {
 			return fmt.Errorf("%w; %w", last, ctx.Err())
-		case <-time.After(probeInterval):
 		}
 	}
 }

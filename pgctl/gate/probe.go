@@ -44,7 +44,7 @@ func (a probeResponse) rejectedByHBA() bool {
 // probe sends a startup packet, reads the server's pg_hba.conf decision, and disconnects. It parses the response
 // itself, because a pgproto3.Frontend would allocate 9 kB each time.
 func (g *Gate) probe(ctx context.Context) (a probeResponse, err error) {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout+g.opt.Doubt)
 	defer cancel()
 	hello := pgproto3.StartupMessage{
 		ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: map[string]string{"user": ProbeRole, "database": "postgres"},

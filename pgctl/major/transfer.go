@@ -11,35 +11,41 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/progress"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 // checkpointFile is the first entry of the tar stream. It holds the LSN of the old directory's last checkpoint.
 const checkpointFile = "pgquorum.checkpoint"
 
+// sizeRecord in the header of checkpointFile is the size of the entries that follow. Release 0.1.0 neither sends nor
+// reads it.
+const sizeRecord = "PGQUORUM.size"
+
 // Pack writes an upgraded data directory as a tar stream, for a node that has the same old data. Files hard-linked to
 // the old directory are sent by name only: pg_upgrade keeps the content and paths of relation files. checkpoint is the
 // old directory's shutdown checkpoint.
 func Pack(w io.Writer, old, dir, checkpoint string) error {
+	const block = 512 // of a tar stream
+	var size int64
+	err := walkEntries(old, dir, func(h *tar.Header, _ string) error {
+		size += block + (h.Size+block-1)/block*block
+		return nil
+	})
 	t := tar.NewWriter(w)
-	err := t.WriteHeader(&tar.Header{Name: checkpointFile, Mode: 0o600, Size: int64(len(checkpoint))})
+	if err == nil {
+		err = t.WriteHeader(&tar.Header{Name: checkpointFile, Mode: 0o600, Size: int64(len(checkpoint)),
+			PAXRecords: map[string]string{sizeRecord: strconv.FormatInt(size, 10)}})
+	}
 	if err == nil {
 		_, err = io.WriteString(t, checkpoint)
 	}
 	if err == nil {
-		err = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-			if err != nil || path == dir {
-				return err
-			}
-			name, err := filepath.Rel(dir, path)
-			if err != nil {
-				return err
-			}
-			return packEntry(t, old, path, name)
-		})
+		err = walkEntries(old, dir, func(h *tar.Header, path string) error { return packEntry(t, h, path) })
 	}
 	if err == nil {
 		err = t.Close()
@@ -50,19 +56,31 @@ func Pack(w io.Writer, old, dir, checkpoint string) error {
 	return nil
 }
 
-func packEntry(t *tar.Writer, old, path, name string) error {
-	info, err := os.Lstat(path)
-	if err != nil {
-		return err
-	}
-	h, err := tar.FileInfoHeader(info, "")
-	if err != nil {
-		return err
-	}
-	h.Name = name
-	if was, err := os.Lstat(filepath.Join(old, name)); err == nil && info.Mode().IsRegular() && os.SameFile(was, info) {
-		h.Typeflag, h.Linkname, h.Size = tar.TypeLink, name, 0
-	}
+// walkEntries visits all that is below dir, with its tar header.
+func walkEntries(old, dir string, visit func(h *tar.Header, path string) error) error {
+	return filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || path == dir {
+			return err
+		}
+		info, err := d.Info()
+		if err != nil {
+			return err
+		}
+		h, err := tar.FileInfoHeader(info, "")
+		if err != nil {
+			return err
+		}
+		if h.Name, err = filepath.Rel(dir, path); err != nil {
+			return err
+		}
+		if was, err := os.Lstat(filepath.Join(old, h.Name)); err == nil && info.Mode().IsRegular() && os.SameFile(was, info) {
+			h.Typeflag, h.Linkname, h.Size = tar.TypeLink, h.Name, 0
+		}
+		return visit(h, path)
+	})
+}
+
+func packEntry(t *tar.Writer, h *tar.Header, path string) error {
 	if err := t.WriteHeader(h); err != nil || h.Typeflag != tar.TypeReg {
 		return err
 	}
@@ -77,10 +95,16 @@ func packEntry(t *tar.Writer, old, path, name string) error {
 // Unpack rebuilds another node's upgraded data directory from its stream and this node's old directory. That must be
 // stopped, with a restartpoint at the same shutdown checkpoint.
 func Unpack(r io.Reader, old, dir string) error {
+	return UnpackCounting(r, old, dir, func(int64, int64) {})
+}
+
+// UnpackCounting is Unpack that reports the bytes received, and their total or zero.
+func UnpackCounting(r io.Reader, old, dir string, count func(done, total int64)) error {
 	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o700)); err != nil {
 		return err
 	}
-	t := tar.NewReader(r)
+	counted := &progress.Reader{From: r, Tell: func(int64) {}}
+	t := tar.NewReader(counted)
 	h, err := t.Next()
 	var checkpoint []byte
 	if err == nil && h.Name == checkpointFile {
@@ -96,6 +120,17 @@ func Unpack(r io.Reader, old, dir string) error {
 	if got := c.Checkpoint.String(); got != string(checkpoint) || c.State != wal.StateShutDownInRecovery {
 		return fmt.Errorf("the local data ends at checkpoint %s (%s), but the upgraded data was built from checkpoint %s", got, c.State, checkpoint)
 	}
+	total, _ := strconv.ParseInt(h.PAXRecords[sizeRecord], 10, 64)
+	counted.Done, counted.Tell = 0, func(done int64) {
+		if total > 0 { // the padding and the end of the stream are not counted in it
+			done = min(done, total)
+		}
+		count(done, total)
+	}
+	return unpackEntries(t, old, dir)
+}
+
+func unpackEntries(t *tar.Reader, old, dir string) error {
 	var missing []string // files of tables that this node does not have
 	unlogged := map[string]bool{}
 	for {

@@ -66,8 +66,14 @@ func TestUnpack(t *testing.T) {
 	if err := Unpack(pack("0/2000098"), mine, made); err == nil || !strings.Contains(err.Error(), "0/2000028") {
 		t.Errorf("other old data: %v", err)
 	}
-	if err := Unpack(pack("0/2000028"), mine, made); err != nil {
+	stream := pack("0/2000028")
+	var last [2]int64
+	want := int64(stream.Len()) - 6*512 // without the first entry, which has four blocks, and the two that end the stream
+	if err := UnpackCounting(stream, mine, made, func(done, total int64) { last = [2]int64{done, total} }); err != nil {
 		t.Fatal(err)
+	}
+	if last != [2]int64{want, want} {
+		t.Errorf("the last count is %d, want %d", last, want)
 	}
 	for name, want := range map[string]string{
 		"base/5/16385": mine + "base/5/16385", "base/5/1259": upgraded + "base/5/1259", "global/pg_control": upgraded + "global/pg_control",

@@ -76,6 +76,8 @@ type Children struct {
 	started atomic.Uint64
 	reaped  atomic.Uint64
 
+	suspended atomic.Bool // see SuspendAll
+
 	spawn chan func()   // runs on a thread that never exits
 	wake  chan struct{} // reap orphans now
 	stop  chan struct{}
@@ -210,6 +212,8 @@ func (c *Children) fork(path, name string, spec Spec, pipes *pipes) (child *Chil
 	c.own[p.Pid] = child
 	if spec.Aside {
 		c.aside[p.Pid] = true
+	} else {
+		c.suspendNew(p)
 	}
 	c.started.Add(1)
 	if c.gen.Load() != gen {

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"sync"
 	"syscall"
-	"time"
 
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
@@ -76,6 +76,7 @@ func (c *Children) Scope() Scope { return c.scope }
 // It takes no lock and starts nothing, because a fence must not block.
 func (c *Children) KillAll() error {
 	c.gen.Add(1)
+	defer c.EndSuspension()
 	if c.scope.Own {
 		return KillNamespace()
 	}
@@ -147,7 +148,7 @@ func KillDescendants(root int) error {
 // users' processes, such as an operator's shell, do not count.
 func (c *Children) Gone(ctx context.Context) error {
 	self := os.Getpid()
-	for {
+	for pace := poll.Begin(exitPollInterval); ; {
 		all, err := procfs.List()
 		if err != nil {
 			return err
@@ -163,11 +164,9 @@ func (c *Children) Gone(ctx context.Context) error {
 		if len(left) == 0 {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if !pace.Next(ctx) {
 			return fmt.Errorf("wait for %d processes to exit, first %s (pid %d): %w",
 				len(left), left[0].Comm(), left[0].PID, ctx.Err())
-		case <-time.After(exitPollInterval):
 		}
 	}
 }

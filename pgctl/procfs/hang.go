@@ -46,6 +46,9 @@ func (h *HangDetector) Poll(progress uint64, pids ...int) time.Duration {
 // told from slow I/O and does not count.
 func (h *HangDetector) isBlocked(pid int) (ran uint64, hangs bool) {
 	p, ok := h.reader.Stat(pid)
+	if !ok || p.State != 'T' && p.State != 't' && p.State != 'D' {
+		return 0, false
+	}
 	ran = h.reader.cpuTime(pid)
-	return ran, ok && (p.State == 'T' || p.State == 't' || p.State == 'D' && ran != 0)
+	return ran, p.State != 'D' || ran != 0
 }

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 const (
@@ -101,7 +103,7 @@ func (e *Terminator) WaitExited(ctx context.Context) error {
 
 // waitUntil polls until every remaining target satisfies fine.
 func (e *Terminator) waitUntil(ctx context.Context, done func(target) bool) error {
-	for {
+	for pace := poll.Begin(pollInterval); ; {
 		if err := e.step(); err != nil {
 			return err
 		}
@@ -109,9 +111,7 @@ func (e *Terminator) waitUntil(ctx context.Context, done func(target) bool) erro
 		if i < 0 {
 			return nil
 		}
-		select {
-		case <-time.After(pollInterval):
-		case <-ctx.Done():
+		if !pace.Next(ctx) {
 			return fmt.Errorf("process %d %q: %w", e.targets[i].PID, e.targets[i].Title, ctx.Err())
 		}
 	}

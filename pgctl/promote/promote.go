@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/pgctl/walarchive"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
@@ -81,7 +82,7 @@ func Promote(ctx context.Context, p Params) (Result, error) {
 	if err := unix.Kill(p.PostmasterPID, unix.SIGUSR1); err != nil {
 		return res, fmt.Errorf("signal promotion: %w", err)
 	}
-	if err := waitReadWrite(ctx, p.Ask, p.Unopened); err != nil {
+	if err := waitReadWrite(ctx, p); err != nil {
 		return res, fmt.Errorf("promote to timeline %d: %w", p.Timeline, err)
 	}
 	if err := verify(ctx, p, dir, &res); err != nil {
@@ -90,27 +91,27 @@ func Promote(ctx context.Context, p Params) (Result, error) {
 	return res, nil
 }
 
-func waitReadWrite(ctx context.Context, ask upstream.QueryFunc, unopened bool) error {
+// waitReadWrite waits for the end of recovery. Postgres removes standby.signal shortly before, and until then queries
+// would only take CPU from it.
+func waitReadWrite(ctx context.Context, p Params) error {
 	every := pollInterval
-	if unopened { // each poll is a new connection
+	if p.Unopened { // each poll is a new connection
 		every = 20 * time.Millisecond
 	}
-	tick := time.NewTicker(every)
-	defer tick.Stop()
-	for {
-		row, err := queryRow(ctx, ask, "select pg_is_in_recovery()", 1)
+	var hint poll.Hint
+	for pace := poll.Begin(every); pace.Next(ctx); {
+		if _, err := os.Lstat(filepath.Join(p.PGDATA, "standby.signal")); !hint.Due(err != nil) {
+			continue
+		}
+		row, err := queryRow(ctx, p.Ask, "select pg_is_in_recovery()", 1)
 		switch {
-		case err != nil && !unopened:
+		case err != nil && !p.Unopened:
 			return err
 		case err == nil && row[0] == "f":
 			return nil
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return fmt.Errorf("wait for the end of recovery: %w", ctx.Err())
-		}
 	}
+	return fmt.Errorf("wait for the end of recovery: %w", ctx.Err())
 }
 
 // verify reads the timeline from the server and the switch point from the history file that it wrote. The control

@@ -3,6 +3,7 @@
 package upstream
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -45,6 +46,9 @@ type File struct {
 	mu     sync.Mutex
 	parked bool
 	last   *string // the user's groups, as they could last be read
+
+	target   *Target // nil: the file is parked, or should be
+	password string  // if set, it replaces that of every Target
 }
 
 // NewFile returns the file, parked.
@@ -61,7 +65,7 @@ func NewFile(o FileOptions) (*File, error) {
 func (f *File) Park() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.parked = false
+	f.parked, f.target = false, nil
 	if f.opt.Parking != nil {
 		f.opt.Parking.Hold()
 	}
@@ -95,6 +99,18 @@ func (f *File) setTarget(o Target) error {
 	if !f.parked {
 		return fmt.Errorf("set upstream %s: %w", o.Addr, ErrNotParked)
 	}
+	if err := f.writeTarget(o); err != nil {
+		return err
+	}
+	f.parked, f.target = false, &o
+	if f.opt.Parking != nil {
+		f.opt.Parking.Release()
+	}
+	return nil
+}
+
+// writeTarget writes the file with an upstream. The caller holds f.mu.
+func (f *File) writeTarget(o Target) error {
 	ssl, binding := "require", "require"
 	if f.opt.Insecure {
 		ssl, binding = "disable", "disable"
@@ -107,7 +123,7 @@ func (f *File) setTarget(o Target) error {
 		{"hostaddr", o.Addr},
 		{"port", strconv.Itoa(o.Port)},
 		{"user", f.opt.User},
-		{"password", o.Password},
+		{"password", cmp.Or(f.password, o.Password)},
 		{"application_name", o.AppName},
 		{"sslmode", ssl},
 		{"channel_binding", binding},
@@ -119,10 +135,6 @@ func (f *File) setTarget(o Target) error {
 	})
 	if err != nil {
 		return fmt.Errorf("set upstream %s: %w", o.Addr, err)
-	}
-	f.parked = false
-	if f.opt.Parking != nil {
-		f.opt.Parking.Release()
 	}
 	return nil
 }

@@ -127,6 +127,16 @@ func WriteStubs(dir string, own, next cluster.Timeline) error {
 	return durable.SyncDir(dir)
 }
 
+// HasStubs reports whether WriteStubs has nothing to write.
+func HasStubs(dir string, own, next cluster.Timeline) bool {
+	for t := own + 1; t < next; t++ {
+		if _, err := os.Lstat(filepath.Join(dir, HistoryName(t))); err != nil {
+			return false
+		}
+	}
+	return true
+}
+
 // SetStubs writes the stubs that a start needs and removes all others. Recovery finds its newest timeline by counting
 // up from that of the control file, and stops at the first number without a history file. So every number below
 // newest needs one. Above newest there must be none: a node that crashed after writing stubs and before its promotion

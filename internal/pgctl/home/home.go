@@ -17,7 +17,7 @@ const (
 //
 // The oldest few user databases are enough. A name with a space would make our session unrecognisable by its process
 // title.
-const SQL = `SET LOCAL lock_timeout = '50ms';
+const SQL = `SELECT set_config('lock_timeout', '50ms', true);
 SELECT oid, datname, datallowconn AND datconnlimit <> -2 FROM pg_database
 	WHERE datname IN ('` + Main + `', '` + Template + `') OR datallowconn AND datconnlimit <> -2 AND datname <> 'template0' AND strpos(datname, ' ') = 0
 	ORDER BY datname <> '` + Main + `', datname <> '` + Template + `', oid LIMIT 5;

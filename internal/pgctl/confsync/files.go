@@ -1,0 +1,318 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package confsync
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+)
+
+// Files are a node's configuration files, with changes that exist only in memory.
+type Files struct {
+	Source conf.Source
+	Paths  map[cluster.ConfigFile]string // of the files in use
+	Shared func(path string) bool        // it is in the data directory, and no mount or link
+
+	Changed map[string]string // new content by path
+}
+
+// Copy returns files that can be changed independently.
+func (f *Files) Copy() *Files {
+	c := *f
+	c.Changed = maps.Clone(f.Changed)
+	return &c
+}
+
+// ReadFile implements conf.Source.
+func (f *Files) ReadFile(path string) ([]byte, error) {
+	if text, ok := f.Changed[path]; ok {
+		return []byte(text), nil
+	}
+	return f.Source.ReadFile(path)
+}
+
+// List implements conf.Source.
+func (f *Files) List(dir string) ([]string, error) { return f.Source.List(dir) }
+
+func (f *Files) change(path, text string) {
+	if f.Changed == nil {
+		f.Changed = map[string]string{}
+	}
+	f.Changed[path] = text
+}
+
+// Line is a line of postgresql.conf or postgresql.auto.conf that has an effect.
+type Line struct {
+	guc.Setting        // for an include that stays one, Name is the whole directive
+	Path        string // of its file
+	Number      int    // from 1
+	Text        string
+	Shared      bool
+	Directive   bool
+	Invalid     bool  // a syntax error
+	Missing     error // the directive names a file that cannot be read
+}
+
+// BOM is the byte order mark that some editors put at the start of a file. Postgres takes it for an error.
+const BOM = "\xef\xbb\xbf"
+
+// Lines lists the lines of a settings file in the order in which Postgres reads them. Included files in the data
+// directory count as a part of the file. Other includes are the node's own, and only their directive is replicated.
+func (f *Files) Lines(file cluster.ConfigFile) ([]Line, error) {
+	path := f.Paths[file]
+	lines, err := f.linesOf(path, f.Shared(path), 0)
+	if file == cluster.FileAuto && errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return lines, err
+}
+
+func (f *Files) linesOf(path string, shared bool, depth int) (lines []Line, err error) {
+	const maxDepth = 10 // as in Postgres
+	if depth > maxDepth {
+		return nil, fmt.Errorf("read %s: includes nest deeper than %d", path, maxDepth)
+	}
+	content, err := f.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	for i, text := range strings.Split(string(content), "\n") {
+		l := Line{Path: path, Number: i + 1, Text: text, Shared: shared}
+		switch settings, bad := conf.Parse(text); {
+		case len(bad) > 0:
+			l.Invalid = true
+			lines = append(lines, l)
+		case len(settings) == 0:
+		case IsDirective(settings[0].Name):
+			l.Setting = settings[0]
+			lines = append(lines, f.included(l, depth)...)
+		default:
+			l.Setting = settings[0]
+			lines = append(lines, l)
+		}
+	}
+	return lines, nil
+}
+
+// IsDirective reports whether a name, or the name of a key, is that of an include directive.
+func IsDirective(name string) bool {
+	first, _, _ := strings.Cut(name, " ")
+	return first == "include" || first == "include_if_exists" || first == "include_dir"
+}
+
+// included returns the lines that a directive stands for.
+func (f *Files) included(l Line, depth int) (lines []Line) {
+	target := l.Value
+	if !filepath.IsAbs(target) {
+		target = filepath.Join(filepath.Dir(l.Path), target)
+	}
+	paths, shared := []string{target}, l.Shared && f.Shared(target)
+	var err error
+	if l.Name == "include_dir" {
+		paths, err = f.List(target)
+		paths = slices.DeleteFunc(paths, func(name string) bool { return strings.HasPrefix(name, ".") || !strings.HasSuffix(name, ".conf") })
+		slices.Sort(paths)
+		for i := range paths {
+			paths[i] = filepath.Join(target, paths[i])
+		}
+	}
+	for _, path := range paths {
+		more, failed := f.linesOf(path, shared && f.Shared(path), depth+1)
+		lines, err = append(lines, more...), errors.Join(err, failed)
+	}
+	if l.Name == "include_if_exists" {
+		err = nil
+	}
+	if shared && err == nil {
+		return lines
+	}
+	l.Setting, l.Directive, l.Missing = guc.Setting{Name: l.Name + " " + conf.Quote(l.Value)}, true, err
+	return append([]Line{l}, lines...)
+}
+
+// replicated reports whether a line belongs to the cluster's configuration.
+func (l *Line) replicated(file cluster.ConfigFile) bool {
+	return l.Shared && !l.Invalid && guc.IsReplicated(l.Name) && (file != cluster.FileAuto || !guc.BlocksReplication(l.Name, l.Value))
+}
+
+// Mounted lists the files that are the node's own as a whole.
+func (f *Files) Mounted() []cluster.ConfigFile {
+	return slices.DeleteFunc(slices.Clone(allFiles), func(file cluster.ConfigFile) bool { return f.Shared(f.Paths[file]) })
+}
+
+// Values reads what is replicated of the files. A pg_hba.conf or pg_ident.conf that cannot be read is left out.
+func (f *Files) Values() (cluster.ConfigValues, error) {
+	values := cluster.ConfigValues{}
+	for _, file := range allFiles {
+		switch {
+		case !f.Shared(f.Paths[file]):
+		case file == cluster.FileHBA || file == cluster.FileIdent:
+			if text, err := f.Text(file); err == nil {
+				values[file.Key("")] = text
+			}
+		default:
+			lines, err := f.Lines(file)
+			if err != nil {
+				return nil, err
+			}
+			for _, l := range lines {
+				if l.replicated(file) {
+					values[file.Key(ToText(l.Name))] = ToText(l.Value)
+				}
+			}
+		}
+	}
+	return values, nil
+}
+
+// Text reads a whole file.
+func (f *Files) Text(file cluster.ConfigFile) (string, error) {
+	content, err := f.ReadFile(f.Paths[file])
+	return ToText(strings.TrimPrefix(string(content), BOM)), err
+}
+
+// TakenBackMark begins a line that was commented out because Postgres refused it.
+const TakenBackMark = "# taken back by pgquorum: "
+
+// Apply changes the files, and as little of them as it can. keep: what it replaces stays as a comment.
+func (f *Files) Apply(edits cluster.ConfigEdits, keep bool) error {
+	for _, k := range slices.Sorted(maps.Keys(edits)) {
+		switch value := edits[k]; {
+		case k.IsSetting():
+			if err := f.set(k, value, keep); err != nil {
+				return err
+			}
+		case value != nil:
+			f.change(f.Paths[k.File()], FromText(*value))
+		}
+	}
+	return nil
+}
+
+func (f *Files) set(k cluster.ConfigKey, value *string, keep bool) error {
+	file, name := k.File(), FromText(k.Name())
+	lines, err := f.Lines(file)
+	if err != nil {
+		return err
+	}
+	line := ""
+	switch {
+	case value != nil && IsDirective(name):
+		line = name + "\n"
+	case value != nil:
+		line = conf.Line(name, FromText(*value))
+	}
+	// From the end: the last line counts, and line numbers before it stay valid.
+	for _, l := range slices.Backward(lines) {
+		if l.Name != name || !l.Shared {
+			continue
+		}
+		old := ""
+		switch {
+		case file == cluster.FileAuto: // the next ALTER SYSTEM would drop a comment
+		case keep:
+			old = TakenBackMark + l.Text + "\n"
+		case value == nil:
+			old = "#" + l.Text + "\n"
+		}
+		if f.replaceLine(l, old+line); value != nil {
+			return nil
+		}
+	}
+	if value != nil {
+		f.add(file, lines, line)
+	}
+	return nil
+}
+
+// add adds a line at the end of a file, but before the node's own includes, which thus take precedence.
+func (f *Files) add(file cluster.ConfigFile, lines []Line, line string) {
+	path := f.Paths[file]
+	if i := slices.IndexFunc(lines, func(l Line) bool { return l.Directive && l.Path == path }); i >= 0 && !IsDirective(line) {
+		f.replaceLine(lines[i], line+lines[i].Text+"\n")
+		return
+	}
+	f.Append(file, line)
+}
+
+// Append adds text to the end of a file.
+func (f *Files) Append(file cluster.ConfigFile, text string) {
+	content, _ := f.ReadFile(f.Paths[file]) // only postgresql.auto.conf can be missing
+	if len(content) > 0 && !strings.HasSuffix(string(content), "\n") {
+		text = "\n" + text
+	}
+	f.change(f.Paths[file], string(content)+text)
+}
+
+func (f *Files) replaceLine(l Line, with string) {
+	content, _ := f.ReadFile(l.Path) // it has just been read
+	lines := strings.SplitAfter(string(content), "\n")
+	if l.Number <= len(lines) {
+		lines[l.Number-1] = with
+		f.change(l.Path, strings.Join(lines, ""))
+	}
+}
+
+// Repair removes a byte order mark from the shared settings files, and comments out their lines with syntax errors. It
+// returns those lines.
+func (f *Files) Repair() (invalid []Line) {
+	for _, file := range []cluster.ConfigFile{cluster.FileConf, cluster.FileAuto} {
+		lines, _ := f.Lines(file) // Values reports that
+		for _, l := range lines {
+			if text, found := strings.CutPrefix(l.Text, BOM); found && l.Shared {
+				f.replaceLine(l, text+"\n")
+			}
+		}
+		lines, _ = f.Lines(file)
+		for _, l := range lines {
+			if l.Invalid && l.Shared {
+				f.replaceLine(l, TakenBackMark+l.Text+"\n")
+				invalid = append(invalid, l)
+			}
+		}
+	}
+	return invalid
+}
+
+// byteRunes is a block of Unicode's private use area, which stands for bytes that are not UTF-8. JSON would replace them.
+const byteRunes = 0x10ff00
+
+// ToText makes the content of a file valid UTF-8, reversibly.
+func ToText(raw string) string {
+	if utf8.ValidString(raw) {
+		return raw
+	}
+	var b strings.Builder
+	for raw != "" {
+		r, size := utf8.DecodeRuneInString(raw)
+		if r == utf8.RuneError && size == 1 {
+			r = byteRunes + rune(raw[0])
+		}
+		b.WriteRune(r)
+		raw = raw[size:]
+	}
+	return b.String()
+}
+
+// FromText reverses ToText.
+func FromText(text string) string {
+	var b strings.Builder
+	for _, r := range text {
+		if r >= byteRunes+utf8.RuneSelf {
+			b.WriteByte(byte(r - byteRunes))
+		} else {
+			b.WriteRune(r)
+		}
+	}
+	return b.String()
+}

@@ -1,0 +1,442 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
+	"github.com/pgquorum/pgquorum/pgctl/datadir"
+)
+
+// configSync keeps the user's configuration files in step with the cluster's configuration (PROTOCOL 21).
+type configSync struct {
+	cluster atomic.Pointer[confsync.Cluster] // nil: the files are left alone
+
+	mu       sync.Mutex
+	record   confsync.Record
+	retried  bool              // held values were tried again since PID 1 started
+	last     *confsync.Cluster // what the last round saw; nil: the next one is due
+	watched  watchedFiles      // what it read
+	unread   bool              // Postgres has not reloaded since the last change of a file
+	loaded   string            // pg_conf_load_time when that was noticed
+	probed   bool              // Postgres was asked whether it would reject them
+	retryAt  time.Time         // of a round that failed or could not ask Postgres; zero: none is needed
+	invalid  string            // see cluster.ConfigStatus
+	failures int               // consecutive rounds that failed
+
+	refusedAt time.Time // when the refusal in the record was logged
+
+	checker configChecker   // configcheck.go
+	running runningSettings // configstatus.go
+	status  *cluster.ConfigStatus
+	blamed  cluster.ConfigEdits // taking these back did not help a start
+}
+
+// configRetry is how soon a round is repeated if Postgres could not be asked, or would not start.
+const configRetry = 2 * time.Second
+
+// refusalExpired reports whether the status has shown an edit that was taken back for long enough.
+func (c *configSync) refusalExpired() bool {
+	return c.record.Refused != "" && time.Since(c.refusedAt) > time.Hour
+}
+
+// refusalOutdated reports whether a record has the refusal of an earlier run of PID 1, or one that a later change has
+// followed. The good lines of the same edit make a version too, but at once.
+func (c *configSync) refusalOutdated(old *confsync.Record, now confsync.Record) bool {
+	return old != nil && old.Refused == now.Refused && (!c.retried || now.Version > old.Version && time.Since(c.refusedAt) > 10*time.Second)
+}
+
+// SetClusterConfig passes on the replicated state, and reports whether that concerns the files.
+func (p *Postgres) SetClusterConfig(c confsync.Cluster) (changed bool) {
+	if old := p.config.cluster.Load(); old != nil && old.Primary == c.Primary && old.Current.Version == c.Current.Version {
+		return false
+	}
+	p.config.cluster.Store(&c)
+	return true
+}
+
+// SyncConfig takes up edits of the files, and writes the cluster's configuration into them. It returns the node's
+// status, nil if there is none yet, and the change to propose. Call it several times a second: unless something has
+// changed, it costs a stat of each file.
+func (p *Postgres) SyncConfig(ctx context.Context) (*cluster.ConfigStatus, *cluster.ChangeConfig) {
+	c := &p.config
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s, started, stopping := p.supervisor.state(); started && !stopping && c.cluster.Load() != nil {
+		p.logConfigFailure(p.syncRunning(ctx, s, nil))
+	}
+	return c.status, c.record.Proposal
+}
+
+// DropOwnConfig gives up this node's own values of the named settings and files, or of all, for the cluster's.
+func (p *Postgres) DropOwnConfig(ctx context.Context, names []string) error {
+	return p.syncNow(ctx, func(k cluster.ConfigKey) bool { return len(names) == 0 || slices.Contains(names, k.Name()) })
+}
+
+// ReloadConfig reloads Postgres, and returns when edits of its files have been taken up.
+func (p *Postgres) ReloadConfig(ctx context.Context) error {
+	if err := p.reloadAndWait(ctx); err != nil {
+		return err
+	}
+	return p.syncNow(ctx, nil)
+}
+
+func (p *Postgres) syncNow(ctx context.Context, drop func(cluster.ConfigKey) bool) error {
+	c := &p.config
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s, started, _ := p.supervisor.state()
+	if !started || c.cluster.Load() == nil {
+		return ErrNotRunning
+	}
+	c.last, c.running.checked = nil, false
+	return p.syncRunning(ctx, s, drop)
+}
+
+func (p *Postgres) logConfigFailure(err error) {
+	c := &p.config
+	if err == nil {
+		return
+	}
+	c.retryAt = time.Now().Add(configRetry)
+	if c.failures++; c.failures == 3 { // one is normal while Postgres stops
+		p.opt.Log.Warn("the configuration files cannot be synchronized with the cluster's", "err", err)
+	}
+}
+
+// syncRunning is one round while Postgres runs.
+func (p *Postgres) syncRunning(ctx context.Context, s *server, drop func(cluster.ConfigKey) bool) error {
+	c := &p.config
+	if c.watched.generatedChanged() {
+		if err := p.importGenerated(ctx); err != nil {
+			return err
+		}
+	}
+	edited := c.watched.userChanged()
+	due := edited || c.last != c.cluster.Load() || c.refusalExpired() || !c.retryAt.IsZero() && time.Now().After(c.retryAt)
+	if edited || c.unread {
+		reloaded, err := p.noticeReload(ctx, edited)
+		if err != nil {
+			return err
+		}
+		due = due || reloaded
+	}
+	if due {
+		plan, err := p.mergeConfig(ctx, !c.unread, drop)
+		if err != nil {
+			p.updateConfigStatus()
+			return err
+		}
+		if plan.Reload {
+			if err := p.reloadAndWait(ctx); err != nil {
+				return err
+			}
+		}
+	}
+	p.calibrateCheck(ctx, s)
+	if !due && !p.runningSettingsStale(s) {
+		return nil
+	}
+	err := p.readRunningSettings(ctx, s)
+	p.updateConfigStatus()
+	return err
+}
+
+// noticeReload finds out whether Postgres has read the files since they last changed. Files that it would reject as
+// a whole count as read: it does not record such a reload, and they would keep the managed settings from changing.
+func (p *Postgres) noticeReload(ctx context.Context, edited bool) (bool, error) {
+	c := &p.config
+	loaded, at, err := p.configLoadTime(ctx)
+	if err != nil {
+		return false, err
+	}
+	if edited {
+		c.loaded, c.probed = loaded, false
+	}
+	c.unread = loaded == c.loaded && at.Before(c.watched.lastChange()) // the comparison of times fails if the clock was set back
+	if c.unread && !edited && !c.probed {                              // not while a file may be half written
+		c.probed, c.unread = true, !p.rejectsFiles(ctx)
+	}
+	return !c.unread, nil
+}
+
+// mergeConfig merges the files with the cluster's configuration, and writes the result.
+func (p *Postgres) mergeConfig(ctx context.Context, reloaded bool, drop func(cluster.ConfigKey) bool) (confsync.Plan, error) {
+	c := &p.config
+	c.last, c.retryAt, c.checker.verdicts = c.cluster.Load(), time.Time{}, nil
+	old, err := p.loadConfigRecord()
+	if err != nil {
+		return confsync.Plan{}, err
+	}
+	files := p.watchConfigFiles()
+	var repaired []confsync.Line
+	if reloaded {
+		repaired = files.Repair()
+	}
+	found, err := files.Values()
+	if err != nil {
+		c.invalid = err.Error()
+		return confsync.Plan{}, err
+	}
+	plan := confsync.Merge(old, confsync.Input{
+		Cluster: *c.last, Node: p.opt.Incarnation, Name: p.opt.Node, ID: rand.Uint64(),
+		Found: found, Mounted: files.Mounted(), Reloaded: reloaded, Retry: !c.retried, Drop: drop,
+		Check: func(base cluster.ConfigValues, edits cluster.ConfigEdits) error {
+			return p.checkConfig(ctx, files, base, edits)
+		},
+	})
+	if len(plan.TakeBack) == 0 && (c.refusalExpired() || c.refusalOutdated(old, plan.Record)) {
+		plan.Record.Refused = ""
+	}
+	for _, l := range repaired {
+		plan.Record.Refused = fmt.Sprintf("line %d of %s: syntax error", l.Number, l.Path)
+	}
+	plan.Reload = plan.Reload || len(files.Changed) > 0
+	if err := errors.Join(files.Apply(plan.TakeBack, true), p.keepReplacedRules(files, plan.Write, old), files.Apply(plan.Write, false)); err != nil {
+		return plan, err
+	}
+	before := c.record
+	if err := p.commitConfig(old, plan.Record, files, plan.Write); err != nil {
+		return plan, err
+	}
+	p.logConfigChanges(before, plan)
+	if c.retried, c.failures = true, 0; p.Running() {
+		p.judgeFiles(ctx, files)
+	}
+	if plan.Again || c.invalid != "" {
+		c.retryAt = time.Now().Add(configRetry)
+	}
+	return plan, nil
+}
+
+// keepReplacedRules saves a pg_hba.conf or pg_ident.conf with content that the cluster never had, before it is replaced.
+func (p *Postgres) keepReplacedRules(files *confsync.Files, write cluster.ConfigEdits, old *confsync.Record) error {
+	for k := range write {
+		if k.IsSetting() || old == nil || old.Node != p.opt.Incarnation {
+			continue
+		}
+		if text, err := files.Text(k.File()); err == nil && !cluster.SameValue(k, &text, old.Base.Get(k)) && !cluster.SameValue(k, &text, write[k]) {
+			path := files.Paths[k.File()] + ".replaced"
+			p.opt.Log.Warn("a file of this node is replaced by the cluster's", "copy", path)
+			if err := p.writer.save(path, []byte(confsync.FromText(text))); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (p *Postgres) logConfigChanges(before confsync.Record, plan confsync.Plan) {
+	now, log := plan.Record, p.opt.Log
+	if len(plan.Write) > 0 {
+		log.Info("the cluster's configuration is applied", "version", now.Version, "changed", plan.Write.Names())
+	}
+	if now.Refused != "" && (now.Refused != before.Refused || len(plan.TakeBack) > 0) {
+		p.config.refusedAt = time.Now()
+		log.Warn("a change of the configuration was taken back", "reason", now.Refused)
+	}
+	for k, why := range now.Held {
+		if before.Held[k] != why {
+			log.Warn("this node does not use a value of the cluster's configuration", "name", k.Name(), "reason", why)
+		}
+	}
+}
+
+// loadConfigRecord reads the record, nil if there is none, and completes a write that a crash has interrupted.
+func (p *Postgres) loadConfigRecord() (*confsync.Record, error) {
+	var r confsync.Record
+	text, err := os.ReadFile(p.dataFile(datadir.ConfigRecordFile))
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case json.Unmarshal(text, &r) != nil:
+		p.opt.Log.Warn("a damaged file is ignored: this node keeps the values in which it differs from the cluster", "path", p.dataFile(datadir.ConfigRecordFile))
+		return nil, nil //nolint:nilerr // like a missing record, which the next round writes
+	case len(r.Writing) > 0 && r.Node == p.opt.Incarnation:
+		files := p.configFiles()
+		if err := files.Apply(r.Writing, false); err != nil {
+			return nil, err
+		}
+		if err := p.writeUserFiles(files); err != nil {
+			return nil, err
+		}
+	}
+	return &r, nil
+}
+
+// commitConfig stores a record and the changed files. The record comes first and names the edits, so that after a crash
+// they are not mistaken for a user's (PROTOCOL 21.2).
+func (p *Postgres) commitConfig(old *confsync.Record, r confsync.Record, files *confsync.Files, edits cluster.ConfigEdits) error {
+	if len(edits) > 0 {
+		intent := r
+		intent.Writing = edits
+		if err := p.saveConfigRecord(intent); err != nil {
+			return err
+		}
+	}
+	if err := p.writeUserFiles(files); err != nil {
+		return err
+	}
+	if len(edits) > 0 || old == nil || encodeRecord(*old) != encodeRecord(r) {
+		if err := p.saveConfigRecord(r); err != nil {
+			return err
+		}
+	}
+	p.config.record = r
+	return nil
+}
+
+// encodeRecord is the record as it is stored, where empty and absent are the same.
+func encodeRecord(r confsync.Record) string {
+	text, _ := json.Marshal(r) // plain values: it cannot fail
+	return string(text)
+}
+
+func (p *Postgres) saveConfigRecord(r confsync.Record) error {
+	return p.writer.save(p.dataFile(datadir.ConfigRecordFile), []byte(encodeRecord(r)))
+}
+
+// errEditedMeanwhile means that a file was not written, because somebody else is changing it.
+var errEditedMeanwhile = errors.New("it is being edited")
+
+// writeUserFiles writes the changes of files. ALTER SYSTEM holds a lock that we cannot take, so a file that has changed
+// since it was read is left to the next round.
+func (p *Postgres) writeUserFiles(files *confsync.Files) error {
+	source, watching := files.Source.(*watchedFiles)
+	for _, path := range slices.Sorted(maps.Keys(files.Changed)) {
+		staged := path + ".pgquorum" // ALTER SYSTEM uses .tmp
+		if err := p.writer.save(staged, []byte(files.Changed[path])); err != nil {
+			return err
+		}
+		altering := time.Since(stampOf(path+".tmp").modified) < configRetry && filepath.Base(path) == string(cluster.FileAuto)
+		if altering || watching && source.changedSinceRead(path) {
+			return errors.Join(fmt.Errorf("write %s: %w", path, errEditedMeanwhile), os.Remove(staged))
+		}
+		if err := durable.Rename(staged, path); err != nil {
+			return err
+		}
+		if watching {
+			source.stamp(path)
+		}
+	}
+	files.Changed = nil
+	return nil
+}
+
+// syncBeforeStart is the round before a start. A failure must not prevent that.
+func (p *Postgres) syncBeforeStart(ctx context.Context) {
+	c := &p.config
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.cluster.Load() == nil {
+		return
+	}
+	err := errors.Join(p.importSettings(), p.importRules())
+	if err == nil {
+		_, err = p.mergeConfig(ctx, true, nil)
+	}
+	if c.unread = false; err != nil {
+		p.opt.Log.Warn("postgres starts without the cluster's newest configuration", "err", err)
+		c.last = nil
+	}
+}
+
+// recordStart remembers the settings with which Postgres has started.
+func (p *Postgres) recordStart() {
+	c := &p.config
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.invalid, c.blamed, c.running = "", nil, runningSettings{checked: true}
+	if c.record.Node == 0 {
+		return
+	}
+	if settings := c.record.Settings(); !maps.Equal(settings, c.record.Started) {
+		c.record.Started = settings
+		p.logConfigFailure(p.saveConfigRecord(c.record))
+	}
+}
+
+// startWithFormerSettings follows a failed start. If settings have changed since the last one, it takes them back and
+// calls start. If that fails too, they were not the cause, and are restored (PROTOCOL 21.6).
+func (p *Postgres) startWithFormerSettings(ctx context.Context, failure Exit, start func() error) (tried bool, err error) {
+	c := &p.config
+	c.mu.Lock()
+	before := c.record
+	var edits cluster.ConfigEdits
+	if len(before.SinceStart(func(string) bool { return true })) > 0 {
+		edits = before.SinceStart(p.restartOnlyNames(ctx))
+	}
+	tried = len(edits) > 0 && !reflect.DeepEqual(edits, c.blamed)
+	if tried {
+		c.refusedAt = time.Now()
+		tried = p.editConfig(before.TakenBack(edits, cmp.Or(fatalLogLine(failure.Tail), failure.Error())), edits) == nil
+	}
+	c.mu.Unlock()
+	if !tried {
+		return false, nil
+	}
+	err = start()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if x, exited := errors.AsType[Exit](err); exited && x.Status.Signal == 0 {
+		c.blamed = edits
+		return true, errors.Join(err, p.editConfig(before, c.record.Seen.EditsTo(before.Seen)))
+	}
+	p.opt.Log.Warn("postgres did not start with changed settings, which were taken back on this node", "names", edits.Names(), "reason", fatalLogLine(failure.Tail))
+	return true, err
+}
+
+// editConfig changes the files outside of a merge.
+func (p *Postgres) editConfig(r confsync.Record, edits cluster.ConfigEdits) error {
+	files := p.configFiles()
+	if err := files.Apply(edits, true); err != nil {
+		return err
+	}
+	return p.commitConfig(nil, r, files, edits)
+}
+
+// applyRestoredConfig gives a restored data directory the cluster's configuration at the time of the target. Its files
+// are older, and may have the own values of the node that made the backup (PROTOCOL 21.8).
+func (p *Postgres) applyRestoredConfig() error {
+	var restored cluster.ConfigVersion
+	path := p.dataFile(datadir.RestoredConfigFile)
+	record, err := p.loadConfigRecord()
+	if err != nil {
+		return err
+	}
+	if text, err := os.ReadFile(path); err == nil && json.Unmarshal(text, &restored) != nil {
+		return fmt.Errorf("read %s: it is damaged", path)
+	}
+	if record != nil && record.Version > restored.Version {
+		restored = cluster.ConfigVersion{Version: record.Version, Values: record.Base}
+	}
+	files := p.configFiles()
+	if found, err := files.Values(); restored.Version > 0 && err == nil {
+		if err := files.Apply(confsync.Adopt(found, restored.Values, files.Mounted()), false); err != nil {
+			return err
+		}
+	}
+	if err := p.writeUserFiles(files); err != nil {
+		return err
+	}
+	return durable.Remove(path)
+}

@@ -1,0 +1,380 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/cgroup"
+	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
+	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+)
+
+// configChecker has Postgres check a configuration before it counts (PROTOCOL 21.7). It is guarded by configSync.mu.
+type configChecker struct {
+	verdicts   map[string]checkVerdict // of this round, by the content of the files
+	calibrated bool
+	valuesOnly bool // a preloaded library works only in a real server, so the check loads none
+}
+
+type checkVerdict struct {
+	sharedMB uint64
+	err      error
+}
+
+const (
+	checkLimit = 20 * time.Second
+	// calibrateAfter keeps the first check after a start away from a failover.
+	calibrateAfter = 5 * time.Second
+)
+
+// CheckConfig returns why Postgres would not accept these changes of the cluster's configuration on this node.
+func (p *Postgres) CheckConfig(ctx context.Context, edits cluster.ConfigEdits) error {
+	c := &p.config
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.checker.verdicts = nil
+	files, settings := p.configFiles(), cluster.ConfigEdits{}
+	for k, value := range edits {
+		if k.IsSetting() {
+			settings[k] = value
+			continue
+		}
+		if path := files.Paths[k.File()]; !files.Shared(path) {
+			return fmt.Errorf("%s uses the mounted file %s, which is its own: edit that on each node", p.opt.Node, path)
+		}
+		if err := p.checkConfig(ctx, files, c.record.Seen, cluster.ConfigEdits{k: value}); err != nil {
+			return err
+		}
+	}
+	if len(settings) == 0 {
+		return nil
+	}
+	for k, value := range settings { // in a file, such a value is overridden with a warning instead
+		if value == nil {
+			continue
+		}
+		if all := conf.Corrections(map[string]string{k.Name(): *value}, p.opt.RunDir); len(all) > 0 {
+			return unworkable(all[0], *value)
+		}
+	}
+	return p.checkConfig(ctx, files, c.record.Seen, settings)
+}
+
+func unworkable(c conf.Correction, value string) error {
+	return fmt.Errorf("a cluster cannot work with %s = %s: %s", c.Name, value, c.Why)
+}
+
+// checkConfig is confsync.Input.Check.
+func (p *Postgres) checkConfig(ctx context.Context, files *confsync.Files, base cluster.ConfigValues, edits cluster.ConfigEdits) error {
+	ctx, cancel := context.WithTimeout(ctx, checkLimit)
+	defer cancel()
+	for k, text := range edits {
+		if !k.IsSetting() && text != nil {
+			return p.checkRules(ctx, k.File(), confsync.FromText(*text))
+		}
+	}
+	files = files.Copy()
+	found, err := files.Values()
+	if err == nil {
+		changes := found.EditsTo(base.With(edits))
+		maps.DeleteFunc(changes, func(k cluster.ConfigKey, _ *string) bool {
+			return !k.IsSetting() || !files.Shared(files.Paths[k.File()])
+		})
+		err = files.Apply(changes, false)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", confsync.ErrUnchecked, err)
+	}
+	return p.checkSettingsFiles(ctx, files, edits.Names())
+}
+
+// checkSettingsFiles checks files in which the named settings have changed.
+func (p *Postgres) checkSettingsFiles(ctx context.Context, files *confsync.Files, changed []string) error {
+	lines, user, err := p.allSettings(files)
+	if err != nil {
+		return err
+	}
+	if err := p.checkForCluster(user, changed); err != nil {
+		return err
+	}
+	v := p.dryStart(ctx, lines, user)
+	if limit := memoryLimit(); v.err == nil && slices.Contains(changed, "shared_buffers") && limit > 0 && v.sharedMB > limit>>20 {
+		return fmt.Errorf("that needs %d MB of shared memory, and %s has %d MB of memory", v.sharedMB, p.opt.Node, limit>>20)
+	}
+	if v.err != nil {
+		return v.err
+	}
+	return p.checkSessionLibraries(ctx, user, changed)
+}
+
+// allSettings returns the lines of both settings files, and the values that result with the command line.
+func (p *Postgres) allSettings(files *confsync.Files) (lines []confsync.Line, user map[string]string, err error) {
+	user = map[string]string{}
+	for _, file := range []cluster.ConfigFile{cluster.FileConf, cluster.FileAuto} {
+		if files.Paths[file] == "" {
+			continue
+		}
+		more, err := files.Lines(file)
+		if err != nil {
+			return nil, nil, err
+		}
+		for _, l := range more {
+			switch {
+			case l.Missing != nil:
+				return nil, nil, fmt.Errorf("line %d of %s: %w", l.Number, l.Path, l.Missing)
+			case l.Directive, guc.IsManaged(l.Name), file == cluster.FileAuto && guc.BlocksReplication(l.Name, l.Value):
+			default:
+				lines, user[l.Name] = append(lines, l), l.Value
+			}
+		}
+	}
+	for _, s := range p.args.Settings {
+		user[s.Name] = s.Value
+	}
+	return lines, user, nil
+}
+
+// reloadedCorrections are the settings that conf.Corrections overrides at a start, and that a reload would apply before.
+var reloadedCorrections = []string{
+	"wal_sender_timeout", "wal_receiver_timeout", "transaction_timeout", "pre_auth_delay", "post_auth_delay", "db_user_namespace", "ssl_max_protocol_version",
+}
+
+// checkForCluster refuses values that suit a single server, but not a cluster.
+func (p *Postgres) checkForCluster(user map[string]string, changed []string) error {
+	for _, c := range conf.Corrections(user, p.opt.RunDir) {
+		if slices.Contains(changed, c.Name) && slices.Contains(reloadedCorrections, c.Name) {
+			return unworkable(c, user[c.Name])
+		}
+	}
+	if slices.Contains(changed, "wal_level") && !strings.EqualFold(user["wal_level"], "logical") && hacleanup.HasLogicalSlots(p.opt.DataDir) {
+		return errors.New("logical replication slots need wal_level = logical: drop them first")
+	}
+	return p.checkTLS(user)
+}
+
+// dryStart runs `postgres -C shared_memory_size` in a directory of its own. That does all that a start does before it
+// allocates memory: it parses the settings, checks them against each other, and loads libraries and certificates.
+func (p *Postgres) dryStart(ctx context.Context, lines []confsync.Line, user map[string]string) checkVerdict {
+	k := &p.config.checker
+	var text strings.Builder
+	for _, l := range lines {
+		text.WriteString(l.Text + "\n")
+	}
+	if v, known := k.verdicts[text.String()]; known {
+		return v
+	}
+	dir := filepath.Join(p.opt.RunDir, "check")
+	defer func() { _ = os.RemoveAll(dir) }()
+	args, err := p.prepareDryStart(dir, text.String(), user)
+	if err != nil {
+		return checkVerdict{err: fmt.Errorf("%w: %w", confsync.ErrUnchecked, err)}
+	}
+	var messages []string
+	out, err := p.runTool(ctx, toolSpec{name: "postgres", args: args, env: p.envWithUserName(), stderr: func(line string) { messages = append(messages, line) }})
+	v := checkVerdict{sharedMB: parseUint(strings.TrimSpace(out))}
+	if e, refused := errors.AsType[*toolError](err); refused && e.exit.Signal == 0 {
+		v.err = errors.New(describeRefusal(messages, filepath.Join(dir, "user.conf"), lines))
+	} else if err != nil { // perhaps a fence has killed it
+		return checkVerdict{err: fmt.Errorf("%w: %w", confsync.ErrUnchecked, err)}
+	}
+	if k.verdicts == nil {
+		k.verdicts = map[string]checkVerdict{}
+	}
+	k.verdicts[text.String()] = v
+	return v
+}
+
+func (p *Postgres) prepareDryStart(dir, settings string, user map[string]string) (args []string, err error) {
+	user = maps.Clone(user)
+	var overrides []guc.Setting
+	for _, c := range conf.Corrections(user, p.opt.RunDir) {
+		user[c.Name], overrides = c.Value, append(overrides, c.Setting)
+	}
+	for _, name := range []string{"ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file", "ssl_crl_dir", "ssl_dh_params_file"} {
+		if user[name] != "" {
+			overrides = append(overrides, guc.Setting{Name: name, Value: p.resolveInDataDir(user[name])})
+		}
+	}
+	managed, err := conf.Managed(conf.ManagedParams{Version: p.major(), SyncCommit: "on", User: user})
+	if err != nil {
+		return nil, err
+	}
+	params := p.mainParams(user, overrides)
+	params.UserFile, params.ManagedFile = filepath.Join(dir, "user.conf"), filepath.Join(dir, "managed.conf")
+	params.CommandLine = slices.DeleteFunc(params.CommandLine, func(s guc.Setting) bool { return s.Name == "data_directory" })
+	err = errors.Join(os.RemoveAll(dir), os.MkdirAll(filepath.Join(dir, "global"), 0o700))
+	for name, text := range map[string]string{"postgresql.conf": conf.Main(params), "user.conf": settings, "managed.conf": managed, "postgresql.auto.conf": ""} {
+		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+	}
+	for _, name := range []string{"PG_VERSION", "global/pg_control", "server.crt", "server.key"} {
+		err = errors.Join(err, os.Symlink(p.dataFile(name), filepath.Join(dir, name)))
+	}
+	ask := "shared_memory_size"
+	if p.config.checker.valuesOnly {
+		ask = "max_connections"
+	}
+	args = append([]string{"-C", ask, "-D", dir}, p.args.Keep...)
+	for _, s := range append(overrides, guc.Setting{Name: "log_destination", Value: "stderr"}, guc.Setting{Name: "log_line_prefix"}) {
+		args = append(args, "-c", s.Name+"="+s.Value)
+	}
+	return args, err
+}
+
+// describeRefusal joins the messages of a failed check, with the places of the user's files instead of the check's.
+func describeRefusal(messages []string, file string, lines []confsync.Line) string {
+	place := regexp.MustCompile(`(?:file )?"` + regexp.QuoteMeta(file) + `",? line (\d+)`)
+	var parts []string
+	for _, m := range messages {
+		if _, text, found := strings.Cut(m, ":  "); found { // after the severity
+			m = text
+		}
+		if m = strings.TrimPrefix(m, "postgres: "); m == "" || strings.Contains(m, filepath.Dir(file)) && !place.MatchString(m) {
+			continue
+		}
+		parts = append(parts, place.ReplaceAllStringFunc(m, func(at string) string {
+			if n, _ := strconv.Atoi(place.FindStringSubmatch(at)[1]); n >= 1 && n <= len(lines) {
+				return lines[n-1].Path
+			}
+			return at
+		}))
+	}
+	return fmt.Sprintf("%.600s", cmp.Or(strings.Join(parts, ". "), "postgres exited without a message"))
+}
+
+// checkSessionLibraries loads the libraries without which no client could log in.
+func (p *Postgres) checkSessionLibraries(ctx context.Context, user map[string]string, changed []string) error {
+	for name, dir := range map[string]string{"session_preload_libraries": "", "local_preload_libraries": "$libdir/plugins/"} {
+		if !slices.Contains(changed, name) || !p.Running() {
+			continue
+		}
+		for library := range strings.SplitSeq(user[name], ",") {
+			if library = strings.Trim(library, "\t \""); library == "" {
+				continue
+			}
+			if !strings.Contains(library, "/") {
+				library = dir + library
+			}
+			if _, err := p.execFresh(ctx, "check", "LOAD "+conf.QuoteLiteral(library)); sqlState(err) == codeUndefinedFile {
+				return fmt.Errorf("no client could log in: %w", err)
+			}
+		}
+	}
+	return nil
+}
+
+const codeUndefinedFile = "58P01"
+
+// memoryLimit is the memory of the container or else the machine, in bytes; zero: unknown.
+func memoryLimit() uint64 {
+	var info unix.Sysinfo_t
+	if unix.Sysinfo(&info) != nil {
+		return 0
+	}
+	self, _ := os.ReadFile(cgroup.Self) // without it, the root of the hierarchy counts
+	if limit := cgroup.MemoryLimit(cgroup.Dir, string(self)); limit > 0 {
+		return uint64(limit)
+	}
+	return info.Totalram * uint64(info.Unit)
+}
+
+// judgeFiles records whether Postgres would start with the files as they are. Edits that wait for a reload are checked
+// before the start, and taken back if need be.
+func (p *Postgres) judgeFiles(ctx context.Context, files *confsync.Files) {
+	c := &p.config
+	lines, _, err := p.allSettings(files)
+	own := slices.DeleteFunc(lines, func(l confsync.Line) bool { return l.Shared })
+	if err == nil && c.invalid == "" && c.running.checked && slices.Equal(own, c.running.ownLines) && len(c.checker.verdicts) == 0 {
+		return // nothing has changed since the start, or the last check
+	}
+	c.running.ownLines, c.running.checked = own, true
+	switch err = p.checkConfig(ctx, files, c.record.Seen, nil); {
+	case err == nil:
+		c.invalid = ""
+	case !errors.Is(err, confsync.ErrUnchecked):
+		c.invalid = err.Error()
+	}
+}
+
+// calibrateCheck checks the files with which Postgres is running. If that fails, the check is at fault.
+func (p *Postgres) calibrateCheck(ctx context.Context, s *server) {
+	c := &p.config
+	if c.checker.calibrated || time.Since(s.began) < calibrateAfter && c.invalid == "" {
+		return
+	}
+	c.checker.calibrated, c.checker.verdicts = true, nil
+	files := p.configFiles()
+	if _, user, err := p.allSettings(files); err != nil || user["shared_preload_libraries"] == "" || user["shared_preload_libraries"] != s.preload {
+		return
+	}
+	if err := p.checkConfig(ctx, files, c.record.Started, nil); err != nil && !errors.Is(err, confsync.ErrUnchecked) {
+		p.opt.Log.Info("changed settings are checked without loading libraries", "reason", err.Error())
+		c.checker.valuesOnly, c.last = true, nil
+	}
+}
+
+// restartOnlyNames returns a test for the settings that only a start puts into effect. It holds for those of libraries
+// too, which Postgres does not list.
+func (p *Postgres) restartOnlyNames(ctx context.Context) func(name string) bool {
+	reloadable := map[string]bool{}
+	out, _ := p.runTool(ctx, toolSpec{name: "postgres", args: []string{"--describe-config"}}) // without the list, all count
+	for line := range strings.Lines(out) {
+		if f := strings.Split(line, "\t"); len(f) > 1 {
+			reloadable[strings.ToLower(f[0])] = f[1] != "postmaster"
+		}
+	}
+	return func(name string) bool { return !reloadable[name] }
+}
+
+// checkRules has the running Postgres parse a pg_hba.conf or pg_ident.conf. Its views read only the file in use, so the
+// text takes that place for a moment, without a reload.
+func (p *Postgres) checkRules(ctx context.Context, file cluster.ConfigFile, text string) error {
+	name, path := string(file), p.userFile(string(file))
+	if file == cluster.FileHBA && !conf.AdmitsClients(conf.ReadHBA(hbaOverlay{path, []byte(text)}, path)) {
+		return errors.New("with these rules no client could connect over the network")
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // a failover may be waiting for the gate
+	defer cancel()
+	p.gate.switchMu.Lock()
+	defer p.gate.switchMu.Unlock()
+	gate := p.gate.snapshot()
+	if _, started, _ := p.supervisor.state(); !started || gate.closed {
+		return confsync.ErrUnchecked
+	}
+	candidate, sql := p.renderIdent(text, path), "SELECT error FROM pg_ident_file_mappings WHERE error IS NOT NULL LIMIT 1"
+	if file == cluster.FileHBA {
+		candidate, sql = p.renderHBA(false, gate.admitted, text, path), "SELECT error FROM pg_hba_file_rules WHERE error IS NOT NULL AND type IS NULL LIMIT 1"
+	}
+	_, err := p.writeHBA() // it takes up an edit of the generated file
+	if err == nil {
+		_, err = writeIfChanged(p.confFile(name), candidate, durable.Replace)
+	}
+	var out [][]row
+	if err == nil {
+		out, err = p.queryPooled(ctx, forMonitoring, sql)
+	}
+	if _, restoreErr := p.writeHBA(); err != nil || restoreErr != nil {
+		return fmt.Errorf("%w: %w", confsync.ErrUnchecked, errors.Join(err, restoreErr))
+	}
+	if len(out[0]) > 0 {
+		return errors.New(name + ": " + out[0][0][0])
+	}
+	return nil
+}
