@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/progress"
 )
 
 // BaseBackup is the metadata of a base backup. It is written last, after verification: without it the backup does not count
@@ -100,22 +101,19 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 			err = errors.Join(err, repo.deleteIncomplete(ctx, baseID(a.Node, when)))
 		}
 	}()
-	var estimate int64
-	if last := state.Told.Last; last != nil {
-		estimate = last.Bytes
-	}
-	b, err := repo.uploadBaseBackup(ctx, a.Node, state.Server, when, progressReporter(doing, "copying the data", estimate))
+	steps := progress.Report(time.Now, doing, a.Log)
+	b, err := repo.uploadBaseBackup(ctx, a.Node, state.Server, when, steps.Begin("copying the data"))
 	if err != nil {
 		return err
 	}
-	doing("waiting for the WAL of the base backup (" + cluster.ApproxSize(uint64(b.Bytes)) + " copied)")
+	doing("waiting for the WAL of the base backup (" + progress.Size(b.Bytes) + " copied)")
 	if err := a.awaitWAL(ctx, b.End.LSN); err != nil {
 		return err
 	}
 	now, _ := a.currentState()
 	lin := now.lineage(repo)
-	if err := repo.commitBaseBackup(ctx, &b, lin, progressReporter(doing, "verifying the base backup",
-		b.Bytes)); err != nil {
+	verified := steps.Begin("verifying the base backup")
+	if err := repo.commitBaseBackup(ctx, &b, lin, func(bytes int64) { verified(bytes, b.Bytes) }); err != nil {
 		return err
 	}
 	a.Log.Info("base backup completed and verified", "id", b.ID, "data", cluster.ApproxSize(uint64(b.Bytes)),
@@ -129,24 +127,6 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 		a.Log.Warn("old backups are not deleted", "err", err)
 	}
 	return nil
-}
-
-// progressReporter reports a step immediately, and then its byte count once a second. total is an estimate, or zero.
-func progressReporter(doing func(string), step string, total int64) func(bytes int64) {
-	var reportedAt time.Time
-	report := func(bytes int64) {
-		if time.Since(reportedAt) < time.Second {
-			return
-		}
-		reportedAt = time.Now()
-		text := step + ": " + cluster.ApproxSize(uint64(bytes))
-		if total > 0 && total >= bytes {
-			text += " of about " + cluster.ApproxSize(uint64(total))
-		}
-		doing(text)
-	}
-	report(0)
-	return report
 }
 
 // awaitWAL waits until all WAL before end is archived.

@@ -48,7 +48,7 @@ func asDamage(err error) (d *DamageError) {
 	return d
 }
 
-// readWAL decompresses a segment or history file, passes it to use, and verifies it even if use stops early. It
+// readWAL decompresses a segment or other small object, passes it to use, and verifies it even if use stops early. It
 // distinguishes a corrupt object from a failing bucket.
 func (repo *Repository) readWAL(object io.Reader, key, sum string, size int64, use func(io.Reader) error) error {
 	from := &trackingReader{Reader: object}

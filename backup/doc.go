@@ -11,6 +11,7 @@
 //   - WAL archiving: walarchiving.go is the loop, shipper.go uploads segments, shutdown.go the last ones.
 //   - Base backups: schedule.go decides when and where, basebackup.go takes one (upload.go, verify.go),
 //     restoretest.go tests it, and retention.go deletes what has expired.
+//   - The cluster's configuration: config.go stores and picks its versions, configarchiving.go decides when.
 //   - One writer per repository: probe.go, claim.go and volume.go keep a copy of the cluster from writing to it.
 //   - Restore: target.go parses the recovery target, plan.go picks the base backup, restore.go extracts it, fetch.go
 //     serves restore_command, and damage.go detects corrupt WAL.

@@ -37,11 +37,15 @@ type fetcher struct {
 	toEnd   bool                        // recovery must reach the end of the archive
 	next    atomic.Uint64               // the segment after the last one delivered
 	damaged atomic.Pointer[DamageError] // the first corrupt segment that Postgres requested
+
+	until    cluster.LSN // where recovery will end at the latest
+	reached  cluster.LSN // the start of the highest segment that Postgres has requested; guarded by mu
+	replayed func(done, total int64)
 }
 
 func newFetcher(repo *Repository, lin lineage, spool string) *fetcher {
 	return &fetcher{repo: repo, lineage: lin, spool: spool, downloads: map[string]*download{},
-		edits: map[uint64][]wal.Edit{}}
+		edits: map[uint64][]wal.Edit{}, replayed: func(int64, int64) {}}
 }
 
 // download is a running or finished download of a segment.
@@ -130,6 +134,7 @@ func (f *fetcher) deliver(ctx context.Context, name, to string) error {
 	if _, left := f.lineage.switchpointIn(t, n); f.lineage.segmentName(n) != name && !left {
 		return errAbsent
 	}
+	f.reportReplay(n)
 	got, err := f.await(ctx, name, n)
 	if err != nil {
 		return err
@@ -151,6 +156,16 @@ func (f *fetcher) deliver(ctx context.Context, name, to string) error {
 		f.next.Store(max(f.next.Load(), n+1)) // Postgres asks for one file at a time
 	}
 	return err
+}
+
+// reportReplay takes a request for segment n as a sign that the WAL before it is replayed. Postgres also requests
+// earlier ones again.
+func (f *fetcher) reportReplay(n uint64) {
+	f.mu.Lock()
+	f.reached = max(f.reached, f.from, min(f.lineage.segmentStart(n), f.until))
+	done := f.reached - f.from
+	f.mu.Unlock()
+	f.replayed(int64(done), int64(max(f.until, f.from)-f.from))
 }
 
 // await waits until a segment is spooled or has failed, and starts prefetching the following ones.

@@ -5,6 +5,7 @@ package backup
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -123,5 +124,20 @@ func TestCompletedMeanwhile(t *testing.T) {
 	delete(w.bucket.objects, key)
 	if _, err := newFetcher(w.repo, w.lineage, t.TempDir()).fetchOnce(t.Context(), name, filepath.Join(t.TempDir(), "got")); err != nil {
 		t.Error(err)
+	}
+}
+
+// TestReplayProgress: the count follows the requests of Postgres, never goes back, and ends at its total.
+func TestReplayProgress(t *testing.T) {
+	w := newWALSim(t, 1)
+	f, got := newFetcher(w.repo, w.lineage, t.TempDir()), ""
+	f.from, f.until, f.replayed = tinySegment+4, 4*tinySegment, func(done, total int64) { got += fmt.Sprintf(" %d/%d", done, total) }
+	for _, n := range []uint64{1, 2, 3, 2, 5} {
+		if err := f.deliver(t.Context(), w.lineage.segmentName(n), filepath.Join(f.spool, "out")); !errors.Is(err, errAbsent) {
+			t.Fatal(err)
+		}
+	}
+	if got != " 0/188 60/188 124/188 124/188 188/188" {
+		t.Error(got)
 	}
 }

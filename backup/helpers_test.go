@@ -49,7 +49,7 @@ func uploadSmallBase(t *testing.T, repo *Repository, text, listed string) BaseBa
 func uploadBaseWithFile(t *testing.T, repo *Repository, name, text, listed string) BaseBackup {
 	t.Helper()
 	b := BaseBackup{ID: "b", Start: cluster.Position{Timeline: 1, LSN: tinySegment}, End: cluster.Position{Timeline: 1, LSN: tinySegment + 8}}
-	to := &uploader{ctx: t.Context(), repo: repo, base: &b, progress: func(int64) {}}
+	to := &uploader{ctx: t.Context(), repo: repo, base: &b, progress: func(int64, int64) {}}
 	file, err := to.Archive(basebackup.Archive{Name: "base.tar"})
 	if err != nil {
 		t.Fatal(err)

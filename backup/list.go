@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
@@ -13,23 +14,86 @@ import (
 
 const listTimeLayout = "2006-01-02 15:04:05Z07:00"
 
+// Catalog is what can be restored from a bucket. Its JSON is output of pgquorum backups --json, so keys are only added.
+type Catalog struct {
+	Address string        `json:"address"`
+	Lines   []CatalogLine `json:"lines"` // oldest first
+}
+
+// CatalogLine is what can be restored from one repository.
+type CatalogLine struct {
+	ID       string    `json:"id"` // as in PGQUORUM_RESTORE=<id>@latest
+	Cluster  string    `json:"cluster"`
+	Postgres int       `json:"postgres"`
+	Since    time.Time `json:"since"`
+
+	// The window for point-in-time recovery. It is absent without a base backup, or if an object is missing.
+	From    time.Time `json:"restorable_from,omitzero"`
+	To      time.Time `json:"restorable_to,omitzero"`
+	Missing string    `json:"missing_object,omitempty"` // nothing after it can be restored
+
+	Bases []CatalogBase `json:"base_backups"` // oldest first
+}
+
+// CatalogBase is one base backup.
+type CatalogBase struct {
+	ID     string    `json:"id"`
+	Node   string    `json:"node"`
+	Began  time.Time `json:"began"`
+	Bytes  int64     `json:"bytes"`
+	Stored int64     `json:"stored_bytes"`
+}
+
+// ReadCatalog lists what can be restored from a bucket.
+func ReadCatalog(ctx context.Context, b bucket.Bucket) (Catalog, error) {
+	c := Catalog{Address: b.String(), Lines: []CatalogLine{}}
+	lines, err := Repositories(ctx, b)
+	if err != nil {
+		return c, err
+	}
+	for _, repo := range lines {
+		s, err := repo.loadInventory(ctx)
+		if err != nil {
+			return c, err
+		}
+		c.Lines = append(c.Lines, repo.catalogLine(s))
+	}
+	return c, nil
+}
+
+func (repo *Repository) catalogLine(s inventory) CatalogLine {
+	second := func(t time.Time) time.Time { return t.UTC().Truncate(time.Second) }
+	line := CatalogLine{ID: repo.ID, Cluster: repo.Cluster, Postgres: repo.Postgres, Since: second(repo.Began),
+		Bases: []CatalogBase{}}
+	for _, b := range s.bases {
+		line.Bases = append(line.Bases, CatalogBase{b.ID, b.Node, second(b.Began), b.Bytes, b.Stored})
+	}
+	if name := s.firstMissing(); name != "" {
+		line.Missing = repo.walKey(name)
+	} else if len(s.bases) > 0 {
+		line.From = second(nextSecond(recoverableSince(s.names, s.lineage, s.bases, s.lineage.endOf(s.names))))
+		if line.To = second(s.last); line.To.Before(line.From) { // no writes since
+			line.To = line.From
+		}
+	}
+	return line
+}
+
 // PrintCatalog writes a list of what can be restored from a bucket.
 func PrintCatalog(ctx context.Context, w io.Writer, b bucket.Bucket) error {
-	lines, err := Repositories(ctx, b)
+	c, err := ReadCatalog(ctx, b)
+	for _, line := range c.Lines { // also those before a damaged one
+		line.print(w)
+	}
 	if err != nil {
 		return err
 	}
-	if len(lines) == 0 {
+	if len(c.Lines) == 0 {
 		_, err = fmt.Fprintf(w, "There are no backups in %s.\n", b)
 		return err
 	}
-	for _, repo := range lines {
-		if err := repo.print(ctx, w); err != nil {
-			return err
-		}
-	}
 	which := ""
-	if len(lines) > 1 {
+	if len(c.Lines) > 1 {
 		which = "<id>@"
 	}
 	_, err = fmt.Fprintf(w, "\nTo restore, start the nodes with empty volumes and PGQUORUM_RESTORE=%slatest, "+
@@ -37,30 +101,18 @@ func PrintCatalog(ctx context.Context, w io.Writer, b bucket.Bucket) error {
 	return err
 }
 
-func (repo *Repository) print(ctx context.Context, w io.Writer) error {
-	s, err := repo.loadInventory(ctx)
-	if err != nil {
-		return err
-	}
-	fmt.Fprintf(w, "%s: cluster %s, Postgres %d, since %s\n", repo.ID, repo.Cluster, repo.Postgres,
-		repo.Began.Format(listTimeLayout))
-	if len(s.bases) == 0 {
+func (l CatalogLine) print(w io.Writer) {
+	fmt.Fprintf(w, "%s: cluster %s, Postgres %d, since %s\n", l.ID, l.Cluster, l.Postgres, l.Since.Format(listTimeLayout))
+	switch {
+	case len(l.Bases) == 0:
 		fmt.Fprintln(w, "  no complete base backup yet: nothing can be restored")
-		return nil
+	case l.Missing != "":
+		fmt.Fprintf(w, "  the object %s is missing: nothing after it can be restored\n", l.Missing)
+	default:
+		fmt.Fprintf(w, "  restorable from %s to %s\n", l.From.Format(listTimeLayout), l.To.Format(listTimeLayout))
 	}
-	first, at := nextSecond(recoverableSince(s.names, s.lineage, s.bases, s.lineage.endOf(s.names))), s.last
-	if at.Before(first) { // no writes since
-		at = first
-	}
-	if name := s.firstMissing(); name != "" {
-		fmt.Fprintf(w, "  the object %s is missing: nothing after it can be restored\n", repo.walKey(name))
-	} else {
-		fmt.Fprintf(w, "  restorable from %s to %s\n", first.Format(listTimeLayout),
-			at.UTC().Format(listTimeLayout))
-	}
-	for _, b := range s.bases {
+	for _, b := range l.Bases {
 		fmt.Fprintf(w, "  base backup of %s by %s: %s, %s stored\n", b.Began.Format(listTimeLayout), b.Node,
 			cluster.ApproxSize(uint64(b.Bytes)), cluster.ApproxSize(uint64(b.Stored)))
 	}
-	return nil
 }

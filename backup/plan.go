@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/progress"
 )
 
 // RestorePlan is the base backup and the WAL that lead to a recovery target.
@@ -19,6 +20,7 @@ type RestorePlan struct {
 	Line    *Repository
 	Base    BaseBackup
 	Time    time.Time
+	Steps   progress.Steps // gets the progress of recovery; may be nil
 	lineage lineage
 	toEnd   bool        // recovery must reach the end of the archive
 	end     cluster.LSN // end of the last archived segment when the plan was made

@@ -46,13 +46,9 @@ func (p *RestorePlan) Extract(ctx context.Context, dir string, mapTablespace Tab
 		roots[a.Path] = at
 		spaces += fmt.Sprintf("%d %s\n", oid, strings.NewReplacer(`\`, `\\`, "\n", "\\\n", "\r", "\\\r").Replace(at))
 	}
-	var done int64
-	err := p.Line.walkBaseBackup(ctx, p.Base, func(a Archive, h *tar.Header, body io.Reader) error {
+	err := p.Line.walkBaseBackup(ctx, p.Base, progress, func(a Archive, h *tar.Header, body io.Reader) error {
 		if a.Path == "" && slices.Contains(notRestored, filepath.Clean(h.Name)) {
 			return nil
-		}
-		if progress(done); body != nil {
-			done += h.Size
 		}
 		return extractEntry(roots[a.Path], h, body)
 	})
@@ -105,12 +101,13 @@ func (p *RestorePlan) StartRecovery(ctx context.Context, dir, program string) (s
 	ctx, cancel := context.WithCancel(ctx)
 	f := newFetcher(p.Line, p.lineage, spool)
 	f.from, f.toEnd = p.Base.Start.LSN, p.toEnd
-	go f.serve(ctx, ln)
-	target, err := p.targetSettings(ctx, f)
+	target, until, err := p.targetSettings(ctx, f)
 	if err != nil {
 		cancel()
-		return nil, nil, err
+		return nil, nil, errors.Join(err, ln.Close())
 	}
+	f.until, f.replayed = until, p.Steps.Begin("replaying WAL")
+	go f.serve(ctx, ln)
 	settings = []string{
 		"restore_command='" + program + "' wal-get " + spoolDir + `/s %f "%p"`,
 		"recovery_target_timeline=" + strconv.FormatUint(uint64(p.lineage.Timeline), 10),

@@ -15,6 +15,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -48,8 +49,9 @@ type labArchiver struct {
 	clusterState ClusterState
 	stop         func()
 
-	mu   sync.Mutex
-	last cluster.Archive
+	mu     sync.Mutex
+	last   cluster.Archive
+	doings string // all activities that it has reported, one a line
 }
 
 func startArchiver(t *testing.T, s *pgtest.Server, b bucket.Bucket, timeline cluster.Timeline, before cluster.History) *labArchiver {
@@ -65,7 +67,7 @@ func startArchiver(t *testing.T, s *pgtest.Server, b bucket.Bucket, timeline clu
 	a.Archiver = &Archiver{
 		Setup:  Setup{Keep: 24 * time.Hour, Cluster: "lab", Node: s.Name, DataDir: s.Data, TrialDir: s.Data + ".trial", Program: self},
 		Bucket: b, Log: slog.New(slog.NewTextHandler(t.Output(), nil)), Run: postgresRunner(s.Lab),
-		Tell: func(c cluster.Archive) { a.mu.Lock(); a.last = c; a.mu.Unlock() },
+		Tell: func(c cluster.Archive) { a.mu.Lock(); a.last, a.doings = c, a.doings+c.Doing+"\n"; a.mu.Unlock() },
 	}
 	var done sync.WaitGroup
 	done.Go(func() { a.Serve(ctx) })
@@ -188,6 +190,13 @@ func TestContractRestore(t *testing.T) {
 		if x := a.lastStatus(); x.Trouble != "" || x.Doing != "" {
 			t.Fatalf("%+v", x)
 		}
+		a.mu.Lock()
+		for _, step := range []string{"copying the data", "verifying the base backup", "restore test, downloading", "restore test, replaying WAL"} {
+			if !regexp.MustCompile(step + `: \d+ of \d+ [kM]B`).MatchString(a.doings) {
+				t.Errorf("no bytes were shown for %q:\n%s", step, a.doings)
+			}
+		}
+		a.mu.Unlock()
 		p.One("insert into t (what) values ('second'); select pg_switch_wal()")
 		moment := serverTime(p)
 		p.One("insert into t (what) select 'third' from pg_sleep(0.01); select 1")

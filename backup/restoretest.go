@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
-	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/progress"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -81,12 +81,12 @@ func (a *Archiver) testRestoreIfDue(ctx context.Context, repo *Repository, doing
 		t.Base, err = p.Base.ID, a.checkFreeSpace(p.Base.Bytes)
 	}
 	if err == nil {
-		doing("running a restore test of " + cluster.ApproxSize(uint64(p.Base.Bytes)))
+		p.Steps = progress.Report(time.Now, func(note string) { doing("running a restore test, " + note) }, a.Log)
 		err = a.whileSpaceLasts(ctx, func(ctx context.Context) error { return a.restoreAndQuery(ctx, p) })
 	}
 	if errors.Is(err, errNoSpace) {
 		a.Log.Warn("restore test skipped", "reason", err.Error())
-		last.Skipped = a.Node + " has too little free space for a second copy of the data"
+		last.Skipped = a.Node + " has " + err.Error()
 		if err := repo.writeJSON(ctx, repo.restoreTestKey(), last, false); err != nil { // the previous result is still there
 			a.Log.Warn("could not store the reason for the skipped restore test", "err", err)
 		}
@@ -102,22 +102,34 @@ func (a *Archiver) testRestoreIfDue(ctx context.Context, repo *Repository, doing
 	return repo.writeJSON(ctx, repo.restoreTestKey(), t, false)
 }
 
-var errNoSpace = errors.New("not enough free disk space for a second copy of the data")
+var errNoSpace = errors.New("too little free space for a second copy of the data")
 
-// checkFreeSpace fails unless a fifth of the volume stays free after writing so many bytes.
+// maxTestReserve is where the nodes begin to warn of a full disk, however large it is.
+const maxTestReserve = 10 << 30
+
+// checkReserve fails unless a fifth of a volume, or maxTestReserve, stays free after writing so many bytes.
+func checkReserve(size, free, bytes int64) error {
+	reserve := min(size/5, maxTestReserve)
+	switch {
+	case free-bytes >= reserve:
+		return nil
+	case bytes == 0:
+		return fmt.Errorf("%w (during the test, less than the reserve of %s was left)", errNoSpace, progress.Size(reserve))
+	}
+	return fmt.Errorf("%w (%s free; the test needs %s and a reserve of %s)", errNoSpace, progress.Size(free),
+		progress.Size(bytes), progress.Size(reserve))
+}
+
+// checkFreeSpace is checkReserve for the data volume.
 func (a *Archiver) checkFreeSpace(bytes int64) error {
 	var vol syscall.Statfs_t
 	if err := syscall.Statfs(filepath.Dir(a.TrialDir), &vol); err != nil {
 		return err
 	}
-	free, size := int64(vol.Bavail)*vol.Frsize, int64(vol.Blocks)*vol.Frsize
-	if free-bytes < size/5 {
-		return errNoSpace
-	}
-	return nil
+	return checkReserve(int64(vol.Blocks)*vol.Frsize, int64(vol.Bavail)*vol.Frsize, bytes)
 }
 
-// whileSpaceLasts cancels work when less than a fifth of the volume is free. How much space WAL replay needs is not
+// whileSpaceLasts cancels work when less than the reserve is free. How much space WAL replay needs is not
 // known in advance, and others write to the volume too.
 func (a *Archiver) whileSpaceLasts(ctx context.Context, work func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -147,7 +159,8 @@ func (a *Archiver) restoreAndQuery(ctx context.Context, p *RestorePlan) (err err
 		at := filepath.Join(dir, "pgquorum_tablespaces", strconv.FormatUint(uint64(oid), 10))
 		return at, os.MkdirAll(at, 0o700)
 	}
-	if err := p.Extract(ctx, dir, spaces, func(int64) {}); err != nil {
+	count := p.Steps.Begin("downloading")
+	if err := p.Extract(ctx, dir, spaces, func(bytes int64) { count(bytes, p.Base.Bytes) }); err != nil {
 		return err
 	}
 	settings, done, err := p.StartRecovery(ctx, dir, a.Program)
@@ -162,6 +175,7 @@ func (a *Archiver) restoreAndQuery(ctx context.Context, p *RestorePlan) (err err
 	if len(names) == 0 {
 		return fmt.Errorf("the restored server lists no databases: %q", out)
 	}
+	p.Steps.Begin("opening the databases")
 	for _, name := range names {
 		db, err := hex.DecodeString(name[1])
 		if err == nil {

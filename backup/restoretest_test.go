@@ -100,7 +100,7 @@ func TestRestoreTestOverdue(t *testing.T) {
 		{"never made", ago(10), restoreTest{Skipped: "full"}, false, ": full. Enlarge"},
 		{"made in time", ago(99), restoreTest{At: ago(8)}, false, ""},
 		{"not any more", ago(99), restoreTest{At: ago(10)}, false, "no restore test since"},
-		{"switched off", ago(99), restoreTest{}, true, ""},
+		{"switched off", ago(99), restoreTest{Skipped: "full"}, true, ""},
 	} {
 		a, repo, state := newSchedulingPrimary(t, c.began)
 		a.NoTrial = c.off
@@ -111,6 +111,9 @@ func TestRestoreTestOverdue(t *testing.T) {
 		var ch baseScheduler
 		if a.reportSchedule(&ch, a.schedule(t.Context(), &ch, state)); !strings.Contains(a.published.Trouble, c.want) || a.published.TrialOverdue != (c.want != "") {
 			t.Errorf("%s: %+v", c.name, a.published)
+		}
+		if got := a.published.TrialSkipped; (got == "full") != (c.last.Skipped != "" && !c.off) {
+			t.Errorf("%s: skipped because of %q", c.name, got)
 		}
 	}
 }
@@ -152,6 +155,26 @@ func TestRestoreTestWithoutTemplate1(t *testing.T) {
 		}
 		if got != cmp.Or(c.wantErr, "listed") || strings.Join(tried, " ") != c.wantTried {
 			t.Errorf("%+v: %q after trying %s", c, got, tried)
+		}
+	}
+}
+
+// TestRestoreTestReserve: a fifth of a small volume stays free, and 10 GB of a large one (PROTOCOL 19.6).
+func TestRestoreTestReserve(t *testing.T) {
+	const mb, gb = 1 << 20, 1 << 30
+	for _, c := range []struct {
+		size, free, bytes int64
+		want              string
+	}{
+		{500 * gb, 50 * gb, 321 * mb, ""},
+		{500 * gb, 50 * gb, 40 * gb, ""},
+		{500 * gb, 50 * gb, 41 * gb, "(50.0 GB free; the test needs 41.0 GB and a reserve of 10.0 GB)"},
+		{1000 * mb, 521 * mb, 321 * mb, ""},
+		{1000 * mb, 520 * mb, 321 * mb, "(520 MB free; the test needs 321 MB and a reserve of 200 MB)"},
+		{1000 * mb, 199 * mb, 0, "less than the reserve of 200 MB was left)"},
+	} {
+		if err := checkReserve(c.size, c.free, c.bytes); errors.Is(err, errNoSpace) != (c.want != "") || !strings.HasSuffix(fmt.Sprint(err), c.want) {
+			t.Errorf("%+v: %v", c, err)
 		}
 	}
 }

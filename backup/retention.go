@@ -48,8 +48,8 @@ func longestRetention(own time.Duration, others []StandbyInfo) time.Duration {
 }
 
 // expiredKeys lists the objects not needed for point-in-time recovery within keep: base backups with their files, and
-// WAL before the oldest remaining one. The newest base backup from before the window stays, because the start of the
-// window is restored from it (PROTOCOL 19.7).
+// the WAL and configuration before the oldest remaining one. The newest base backup from before the window stays,
+// because the start of the window is restored from it (PROTOCOL 19.7).
 func expiredKeys(now time.Time, keep time.Duration, repo *Repository, lin lineage, bases []BaseBackup, objects []bucket.Info) (keys []string) {
 	// The clock may have jumped: the next backup will show.
 	if n := len(bases); n > 1 && now.Sub(bases[n-2].Ended) > 2*baseInterval {
@@ -86,5 +86,5 @@ func expiredKeys(now time.Time, keep time.Duration, repo *Repository, lin lineag
 			}
 		}
 	}
-	return keys
+	return append(keys, repo.expiredConfigKeys(bases[first:], objects)...)
 }

@@ -230,6 +230,9 @@ func (a *Archiver) refreshCatalog(ctx context.Context, sched *baseScheduler, sta
 		if tr.restoreTest = t.failureProblem(); tr.restoreTest == "" && !a.NoTrial && len(bases) > 0 {
 			tr.restoreTest = t.overdueProblem(time.Now(), repo.Began)
 		}
+		if out.TrialSkipped = t.Skipped; a.NoTrial {
+			out.TrialSkipped = ""
+		}
 		if out.TrialOverdue = tr.restoreTest != ""; !t.At.IsZero() && t.Error == "" {
 			out.Tried, out.TriedS = t.At.Unix(), int64(t.Took.Seconds())
 		}

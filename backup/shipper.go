@@ -35,6 +35,8 @@ type shipper struct {
 
 	sent      cluster.LSN // all WAL before this is archived
 	partialAt time.Time   // when a partial segment was last uploaded
+
+	config configProgress
 }
 
 // lsnRange is a range of WAL.

@@ -83,6 +83,9 @@ func (a *Archiver) ArchiveFinalWAL(ctx context.Context) error {
 		return err
 	}
 	a.Log.Info("all wal is archived", "timeline", state.Timeline, "lsn", state.End.String())
+	if err := repo.storeConfigs(ctx, last.Config); err != nil {
+		a.Log.Warn("the last changes of the configuration may not be archived until a primary runs again", "err", err)
+	}
 	return nil
 }
 

@@ -28,6 +28,9 @@ type ClusterState struct {
 	Claiming bool     // every node supports claims
 	Claims   []string // the claim tokens committed through raft
 
+	// Config holds the versions of the cluster's configuration, oldest first. They are large, so nil means unchanged.
+	Config []cluster.ConfigVersion `json:",omitempty"`
+
 	// Stopped marks the final state, sent at shutdown. Timeline and Before are then those of the last promotion, and
 	// End is zero unless the next timeline was to begin there.
 	Stopped bool
@@ -72,6 +75,9 @@ func (s ClusterState) lineage(repo *Repository) lineage {
 func (a *Archiver) SetState(s ClusterState) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if s.Config == nil {
+		s.Config = a.state.Config
+	}
 	if s.Primary && !a.state.Primary {
 		a.caughtUpAt = time.Now().Add(-time.Duration(a.status.AgeS) * time.Second)
 	}

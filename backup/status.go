@@ -11,12 +11,12 @@ import (
 
 // problems are the conditions to report to an operator, by source.
 type problems struct {
-	walArchiving, baseBackup, restoreTest string
-	walError, listError                   string // reported without delay, for backup --wait
+	walArchiving, baseBackup, restoreTest, config string
+	walError, listError                           string // reported without delay, for backup --wait
 }
 
 func (t problems) String() string {
-	for _, s := range []string{t.walArchiving, t.baseBackup, t.restoreTest} {
+	for _, s := range []string{t.walArchiving, t.baseBackup, t.restoreTest, t.config} {
 		if s != "" {
 			return "backups: " + s
 		}
@@ -57,6 +57,6 @@ func nodeStatus(s cluster.Archive) cluster.Archive {
 // withBucketStatus returns s with the fields of other that describe the bucket. They stay valid across a failover.
 func withBucketStatus(s, other cluster.Archive) cluster.Archive {
 	s.AgeS, s.Last, s.Since, s.Tried, s.TriedS = other.AgeS, other.Last, other.Since, other.Tried, other.TriedS
-	s.TrialOverdue = other.TrialOverdue
+	s.TrialOverdue, s.TrialSkipped = other.TrialOverdue, other.TrialSkipped
 	return s
 }

@@ -127,7 +127,7 @@ func TestContractTablespaceDuringBackup(t *testing.T) {
 		space := filepath.Join(l.Dir, "late")
 		must(os.Mkdir(space, 0o700))
 		base := BaseBackup{ID: "during", Node: "p", Began: time.Now().UTC()}
-		to := hookedUploader{&uploader{ctx: t.Context(), repo: repo, base: &base, progress: func(int64) {}}, func() {
+		to := hookedUploader{&uploader{ctx: t.Context(), repo: repo, base: &base, progress: func(int64, int64) {}}, func() {
 			pgtest.Query(t, p.Conn(), "create tablespace late location '"+space+"'")
 		}}
 		base.Start, base.End, base.Libraries, err = basebackup.Run(t.Context(), a.clusterState.Server, false, to)

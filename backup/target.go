@@ -45,28 +45,31 @@ func ParseRecoveryTarget(text string) (m RecoveryTarget, err error) {
 	return m, errors.New("must be latest, partial, or a time with its zone, such as 2026-12-17T05:59:00+01:00")
 }
 
-// targetSettings returns the recovery_target settings for a point-in-time recovery (PROTOCOL 19.9).
+// targetSettings returns the recovery_target settings for a point-in-time recovery (PROTOCOL 19.9), and where
+// recovery will end at the latest.
 //
 // With recovery_target_time, Postgres replays everything up to the first commit after that time. But DROP DATABASE
 // deletes its files before it commits. So the WAL is scanned first, and recovery stops at the LSN right after the last
 // transaction that had ended by then.
-func (p *RestorePlan) targetSettings(ctx context.Context, f *fetcher) ([]string, error) {
+func (p *RestorePlan) targetSettings(ctx context.Context, f *fetcher) ([]string, cluster.LSN, error) {
 	if p.Time.IsZero() {
-		return nil, nil
+		return nil, p.end, nil
 	}
 	stop, err := p.targetLSN(ctx, f)
 	if stop == 0 { // Postgres replays what it can, and fails if it misses the target
 		return []string{"recovery_target_inclusive=on", "recovery_target_time=" +
-			p.Time.Format("2006-01-02 15:04:05.999999-07:00")}, err
+			p.Time.Format("2006-01-02 15:04:05.999999-07:00")}, p.end, err
 	}
-	return []string{"recovery_target_inclusive=off", "recovery_target_lsn=" + stop.String()}, nil
+	return []string{"recovery_target_inclusive=off", "recovery_target_lsn=" + stop.String()}, stop, nil
 }
 
 // targetLSN returns the end of the last transaction before the target time, or of the base backup if that is later. It
 // returns zero if the WAL is corrupt, ends before a later transaction, or has one within the base backup.
 func (p *RestorePlan) targetLSN(ctx context.Context, f *fetcher) (cluster.LSN, error) {
-	stop := p.Base.End.LSN
-	for n := p.lineage.segmentNo(p.Base.Start.LSN); ; n++ {
+	stop, first := p.Base.End.LSN, p.lineage.segmentNo(p.Base.Start.LSN)
+	scanned := p.Steps.Begin("searching the WAL for the target")
+	for n := first; ; n++ {
+		scanned(int64((n-first)*p.lineage.segmentSize), 0) // how far it is, only the search will show
 		name := p.lineage.segmentName(n)
 		got, err := f.await(ctx, name, n)
 		if err != nil {

@@ -16,7 +16,7 @@ import (
 )
 
 // uploadBaseBackup runs BASE_BACKUP and streams the result to the bucket.
-func (repo *Repository) uploadBaseBackup(ctx context.Context, node string, from basebackup.Server, at time.Time, progress func(bytes int64)) (BaseBackup, error) {
+func (repo *Repository) uploadBaseBackup(ctx context.Context, node string, from basebackup.Server, at time.Time, progress func(done, total int64)) (BaseBackup, error) {
 	b := BaseBackup{ID: baseID(node, at), Node: node, Began: at.UTC()}
 	t := &uploader{ctx: bucket.WithLongRetry(ctx), repo: repo, base: &b, progress: progress}
 	var err error
@@ -30,7 +30,8 @@ type uploader struct {
 	ctx      context.Context
 	repo     *Repository
 	base     *BaseBackup
-	progress func(int64)
+	progress func(done, total int64)
+	estimate int64
 	stored   atomic.Int64
 }
 
@@ -49,8 +50,10 @@ func (t *uploader) Manifest() (io.WriteCloser, error) {
 
 func (t *uploader) Progress(bytes int64) {
 	t.base.Bytes = bytes
-	t.progress(bytes)
+	t.progress(bytes, t.estimate)
 }
+
+func (t *uploader) Estimate(bytes int64) { t.estimate = bytes }
 
 func (t *uploader) newFile(next func() (key string, limit int64)) (io.WriteCloser, error) {
 	s := &splitWriter{uploader: t, next: next}

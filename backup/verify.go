@@ -17,14 +17,16 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/internal/progress"
 )
 
 // tarVisitor is called for each tar entry. body is the content of a regular file, and nil otherwise.
 type tarVisitor func(a Archive, h *tar.Header, body io.Reader) error
 
 // walkBaseBackup reads a whole base backup and checks each file against the backup manifest. Postgres lists the files
-// there in the order in which it sent them, so both can be streamed.
-func (repo *Repository) walkBaseBackup(ctx context.Context, b BaseBackup, visit tarVisitor) error {
+// there in the order in which it sent them, so both can be streamed. tell gets the bytes read, as BaseBackup.Bytes
+// counts them.
+func (repo *Repository) walkBaseBackup(ctx context.Context, b BaseBackup, tell func(bytes int64), visit tarVisitor) error {
 	ctx = bucket.WithLongRetry(ctx)
 	m, err := repo.openCompressed(ctx, repo.baseKey(b.ID, manifestFile))
 	if err != nil {
@@ -33,8 +35,9 @@ func (repo *Repository) walkBaseBackup(ctx context.Context, b BaseBackup, visit 
 	defer m.Close()
 	next, stop := iter.Pull2(manifestEntries(m))
 	defer stop()
+	counted := &progress.Reader{Tell: tell}
 	for _, a := range b.Archives {
-		if err := repo.walkArchive(ctx, b, a, next, visit); err != nil {
+		if err := repo.walkArchive(ctx, b, a, counted, next, visit); err != nil {
 			return fmt.Errorf("base backup %s, %s: %w", b.ID, a.Name, err)
 		}
 	}
@@ -44,7 +47,7 @@ func (repo *Repository) walkBaseBackup(ctx context.Context, b BaseBackup, visit 
 	return nil
 }
 
-func (repo *Repository) walkArchive(ctx context.Context, b BaseBackup, a Archive, next func() (manifestEntry, error, bool), visit tarVisitor) error {
+func (repo *Repository) walkArchive(ctx context.Context, b BaseBackup, a Archive, counted *progress.Reader, next func() (manifestEntry, error, bool), visit tarVisitor) error {
 	parts := &multiObjectReader{open: func(n int) (io.ReadCloser, error) {
 		if n == a.Parts {
 			return nil, io.EOF
@@ -57,7 +60,8 @@ func (repo *Repository) walkArchive(ctx context.Context, b BaseBackup, a Archive
 		return err
 	}
 	defer r.Close()
-	for t := tar.NewReader(r); ; {
+	counted.From = r
+	for t := tar.NewReader(counted); ; {
 		h, err := t.Next()
 		if errors.Is(err, io.EOF) {
 			return nil
@@ -187,12 +191,7 @@ func (p *multiObjectReader) Close() error {
 
 // verifyBaseBackup reads a base backup as a restore would, and checks that its WAL is archived.
 func (repo *Repository) verifyBaseBackup(ctx context.Context, b BaseBackup, lin lineage, progress func(bytes int64)) error {
-	var done int64
-	if err := repo.walkBaseBackup(ctx, b, func(_ Archive, h *tar.Header, _ io.Reader) error {
-		progress(done)
-		done += h.Size
-		return nil
-	}); err != nil {
+	if err := repo.walkBaseBackup(ctx, b, progress, func(Archive, *tar.Header, io.Reader) error { return nil }); err != nil {
 		return err
 	}
 	for n := lin.segmentNo(b.Start.LSN); n <= lin.segmentNo(b.End.LSN-1); n++ {

@@ -90,11 +90,7 @@ func (a *Archiver) shipOne(ctx context.Context, s **shipper, state ClusterState)
 		*s = &shipper{repo: repo, dir: filepath.Join(a.DataDir, "pg_wal"), lineage: state.lineage(repo), now: time.Now}
 	}
 	if state.Primary {
-		var others []cluster.LSN
-		for _, o := range state.Standbys {
-			others = append(others, o.Oldest)
-		}
-		return (*s).step(ctx, state.End, others...)
+		return a.shipAsWriter(ctx, *s, state)
 	}
 	oldest, err := wal.Oldest((*s).dir, (*s).repo.Segment)
 	if err != nil {

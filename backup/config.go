@@ -1,0 +1,169 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// The configuration files in a base backup are older than later changes, and may have a standby's own values. So a
+// repository also holds each version of the cluster's configuration (PROTOCOL 21.8), in a folder that release 0.1.0
+// does not look at.
+
+const (
+	configFolder     = "config"
+	configSuffix     = ".json" + zstdSuffix
+	configTimeLayout = "20060102T150405.000Z"
+	maxConfigJSON    = 32 * cluster.ConfigBytesMax // JSON may need six bytes for one
+)
+
+// storedConfig is what the key of a stored version says. Choosing one thus needs no reads, and works with damaged ones.
+type storedConfig struct {
+	version uint64
+	at      int64 // Unix ms
+}
+
+func (repo *Repository) configKey(c storedConfig) string {
+	return repo.key(configFolder, fmt.Sprintf("%010d-%s%s", c.version, time.UnixMilli(c.at).UTC().Format(configTimeLayout), configSuffix))
+}
+
+// configsAmong returns the versions among some objects, oldest first.
+func (repo *Repository) configsAmong(objects []bucket.Info) (all []storedConfig) {
+	for _, o := range objects {
+		number, when, _ := strings.Cut(strings.TrimSuffix(path.Base(o.Key), configSuffix), "-")
+		version, err := strconv.ParseUint(number, 10, 64)
+		if err != nil {
+			continue
+		}
+		at, err := time.Parse(configTimeLayout, when)
+		if c := (storedConfig{version, at.UnixMilli()}); err == nil && repo.configKey(c) == o.Key {
+			all = append(all, c)
+		}
+	}
+	slices.SortFunc(all, func(a, b storedConfig) int { return cmp.Compare(a.version, b.version) })
+	return all
+}
+
+func (repo *Repository) listConfigs(ctx context.Context) ([]storedConfig, error) {
+	objects, err := repo.bucket.List(ctx, repo.key(configFolder)+"/")
+	return repo.configsAmong(objects), err
+}
+
+// configInForce returns the index of the highest version that was made by a time, or -1. The zero time means the end.
+// Clocks differ, so the times need not ascend.
+func configInForce(all []storedConfig, at time.Time) int {
+	i := len(all) - 1
+	for i >= 0 && !at.IsZero() && all[i].at > at.UnixMilli() {
+		i--
+	}
+	return i
+}
+
+// expiredConfigKeys lists the versions that were replaced before any of the remaining base backups began.
+func (repo *Repository) expiredConfigKeys(remaining []BaseBackup, objects []bucket.Info) (keys []string) {
+	all := repo.configsAmong(objects)
+	first := len(all)
+	for _, b := range remaining {
+		first = min(first, configInForce(all, b.Began))
+	}
+	for _, c := range all[:max(first, 0)] {
+		keys = append(keys, repo.configKey(c))
+	}
+	return keys
+}
+
+// storeConfigs stores those of the cluster's versions that the repository lacks. It goes from old to new, so any that
+// precede the oldest stored one have expired.
+func (repo *Repository) storeConfigs(ctx context.Context, versions []cluster.ConfigVersion) error {
+	if len(versions) == 0 {
+		return nil
+	}
+	stored, err := repo.listConfigs(ctx)
+	if err != nil {
+		return err
+	}
+	for _, v := range versions {
+		c := storedConfig{v.Version, v.At}
+		if slices.Contains(stored, c) || len(stored) > 0 && v.Version < stored[0].version {
+			continue
+		}
+		if i := slices.IndexFunc(stored, func(s storedConfig) bool { return s.version == v.Version }); i >= 0 {
+			return fmt.Errorf("%s in %s: %w", repo.configKey(stored[i]), repo.bucket, errForeignWriter)
+		}
+		text, err := json.Marshal(v)
+		if err != nil {
+			return err
+		}
+		if err := repo.putCompressed(ctx, repo.configKey(c), bytes.NewReader(text), bucket.Options{Once: true, Sum: checksum(text)}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readConfig reads a stored version. damage says why that will never succeed, and err why it failed this time.
+func (repo *Repository) readConfig(ctx context.Context, c storedConfig) (v cluster.ConfigVersion, damage string, err error) {
+	key := repo.configKey(c)
+	r, info, err := repo.bucket.Get(ctx, key)
+	if errors.Is(err, bucket.ErrNotFound) {
+		return v, "it has disappeared", nil
+	}
+	if err != nil {
+		return v, "", err
+	}
+	defer r.Close()
+	var text []byte
+	err = repo.readWAL(r, key, info.Sum, 0, func(r io.Reader) (err error) {
+		text, err = io.ReadAll(io.LimitReader(r, maxConfigJSON))
+		return err
+	})
+	if d := asDamage(err); d != nil {
+		return v, d.How, nil
+	}
+	// The error of the decoder could quote a secret.
+	if valid := json.Unmarshal(text, &v) == nil && v.Version == c.version && v.Values != nil; err == nil && !valid {
+		damage = "it does not hold that version of the configuration"
+	}
+	return v, damage, err
+}
+
+// Config returns the version of the cluster's configuration that was in force at the target time, or else the newest.
+// It returns nil if the files of the base backup are the best there is. A damaged or missing version is no error, because
+// the data matters more: warnings names it.
+func (p *RestorePlan) Config(ctx context.Context) (v *cluster.ConfigVersion, warnings []string, err error) {
+	all, err := p.Line.listConfigs(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	i := configInForce(all, p.Time)
+	if i >= 0 && i+1 < len(all) && all[i+1].version > all[i].version+1 {
+		warnings = append(warnings, fmt.Sprintf("%s lacks the versions of the configuration between %d and %d, one of which may have been in force",
+			p.Line.bucket, all[i].version, all[i+1].version))
+	}
+	// Versions from before the base backup are older than its files.
+	for oldest := max(0, min(i, configInForce(all, p.Base.Began))); i >= oldest; i-- {
+		got, damage, err := p.Line.readConfig(ctx, all[i])
+		if err != nil {
+			return nil, nil, err
+		}
+		if damage == "" {
+			return &got, warnings, nil
+		}
+		warnings = append(warnings, fmt.Sprintf("the object %s in %s is damaged (%s)", p.Line.configKey(all[i]), p.Line.bucket, damage))
+	}
+	return nil, warnings, nil
+}

@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// configProgress is how far a writer has stored the cluster's configuration (PROTOCOL 21.8).
+type configProgress struct {
+	stored   uint64 // the repository has this version, and those before it
+	asked    int    // ClusterState.Asked at the last attempt
+	conflict error  // another cluster has stored a version
+
+	failedSince, retryAt time.Time
+	backoff              time.Duration
+}
+
+// shipAsWriter archives the next WAL, and then new versions of the configuration.
+func (a *Archiver) shipAsWriter(ctx context.Context, s *shipper, state ClusterState) (more bool, err error) {
+	if s.config.asked != state.Asked { // the operator may have removed the cause of an error, or a damaged object
+		s.config = configProgress{asked: state.Asked, failedSince: s.config.failedSince}
+	}
+	if s.config.conflict != nil {
+		return false, s.config.conflict
+	}
+	var others []cluster.LSN
+	for _, o := range state.Standbys {
+		others = append(others, o.Oldest)
+	}
+	if more, err = s.step(ctx, state.End, others...); err != nil {
+		return more, err
+	}
+	a.archiveConfig(ctx, s, state.Config)
+	return more, s.config.conflict
+}
+
+// archiveConfig makes no request unless there is a new version. It has its own backoff, so that its errors do not hold
+// up the WAL.
+func (a *Archiver) archiveConfig(ctx context.Context, s *shipper, versions []cluster.ConfigVersion) {
+	c := &s.config
+	if len(versions) == 0 || versions[len(versions)-1].Version == c.stored || s.now().Before(c.retryAt) {
+		return
+	}
+	problem := ""
+	switch err := s.repo.storeConfigs(ctx, versions); {
+	case err == nil:
+		*c = configProgress{stored: versions[len(versions)-1].Version, asked: c.asked}
+	case errors.Is(err, errForeignWriter):
+		c.conflict = err
+	case ctx.Err() != nil:
+	default:
+		if c.failedSince.IsZero() {
+			c.failedSince = s.now()
+			a.Log.Warn("the configuration is not archived, will retry", "err", err)
+		}
+		c.backoff = min(max(2*c.backoff, minBackoff), maxBackoff)
+		if c.retryAt = s.now().Add(c.backoff); s.now().Sub(c.failedSince) > maxLagOnError {
+			problem = "the configuration is not archived, so a restore would get an older one: " + err.Error()
+		}
+	}
+	a.updateStatus(func(_ *cluster.Archive, t *problems) { t.config = problem })
+}
