@@ -34,7 +34,8 @@ type (
 	Run struct{ Task Task }
 	// Cancel ends a task early. Its Done still follows.
 	Cancel struct{ ID uint64 }
-	// Deadline is when the watchdog kills Postgres, unless it gets a later deadline first. Zero disarms it.
+	// Deadline is when the watchdog suspends Postgres. If it has passed, the shell does so at once. Only a deadline in
+	// the future continues Postgres. Zero disarms the watchdog, which kills what is still suspended.
 	Deadline struct{ At time.Duration }
 	// Answer answers an operator's request that was made on this node.
 	Answer struct{ Response cluster.Response }

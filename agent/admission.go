@@ -88,7 +88,7 @@ func (m *Machine) onAdmitted() {
 	m.leader.markServed()
 	m.emit(Propose{Command: cluster.Command{Admitted: &cluster.Admitted{
 		Epoch: m.epoch(), From: m.opt.Self,
-		Timings: slices.Clone(m.node.timings),
+		Timings: m.timeline.timings(m.now),
 	}}})
 }
 

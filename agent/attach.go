@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"slices"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -12,6 +13,8 @@ const (
 	minAttachInterval = 6 * time.Millisecond   // between the first attach requests
 	maxAttachInterval = 500 * time.Millisecond // between later ones
 	attachTimeout     = 400 * time.Millisecond // a later answer counts as lost
+
+	attachCheckTimeout = 2 * time.Second
 )
 
 // mayAttach reports whether the end of WAL is known well enough to ask an upstream for what follows. A new clone that
@@ -60,17 +63,32 @@ func (m *Machine) onAttach(p *peer, a cluster.Attach) {
 			m.node.donor = true
 		}
 		refuse("postgres is not running")
+	case m.suspended():
+		refuse("postgres is suspended")
 	case m.deferAttach(p, a):
 	case m.electing() && a.Election == m.st.Election.Index && m.node.end.known() && m.fencedEpoch() >= m.st.Election.Epoch:
-		m.runTask(Task{Kind: TaskCheckAttach, Limit: 2 * time.Second, Slot: cluster.SlotName(p.inc), Peer: p.inc, Claim: a.Claim, CatchUp: true})
+		m.checkAttach(Task{Kind: TaskCheckAttach, Slot: cluster.SlotName(p.inc), Peer: p.inc, Claim: a.Claim, CatchUp: true})
 	case a.Epoch != m.epoch() || !m.isPrimary() || m.promise.durable > m.epoch() || m.switchover.phase == switchoverStopping:
 		refuse("not the primary of that epoch")
 	default:
-		t := Task{Kind: TaskCheckAttach, Limit: 2 * time.Second, Slot: cluster.SlotName(p.inc), Peer: p.inc, Claim: a.Claim}
+		t := Task{Kind: TaskCheckAttach, Slot: cluster.SlotName(p.inc), Peer: p.inc, Claim: a.Claim}
 		if !m.pg.ReadWrite {
 			m.addStubs(&t)
 			t.Fork = m.st.Epoch().Elected.LSN
 		}
+		m.checkAttach(t)
+	}
+}
+
+// checkAttach starts the check of a request, unless the same one is being checked, or that peer's checks keep failing.
+// A standby repeats its request until it has an answer, and on a slow machine the checks would pile up.
+func (m *Machine) checkAttach(t Task) {
+	retry := m.retryOf(t.Kind, t.Peer)
+	running := slices.ContainsFunc(m.tasks.background, func(r *runningTask) bool {
+		return r.Kind == t.Kind && r.Peer == t.Peer && r.Claim == t.Claim && r.CatchUp == t.CatchUp && r.Fork == t.Fork && r.Epoch == m.epoch()
+	})
+	if !running && !retry.waits(m.now, maxUrgentDelay) {
+		t.Limit = attachCheckTimeout
 		m.runTask(t)
 	}
 }

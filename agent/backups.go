@@ -99,8 +99,9 @@ func (m *Machine) backupStep() {
 	}
 }
 
-// addBackupStatus adds what concerns backups and restores to a status.
+// addBackupStatus adds what concerns backups, restores and the copies for an upgrade to a status.
 func (m *Machine) addBackupStatus(s *cluster.Status) {
+	m.addUpgradeCopyStatus(s)
 	if m.restoreIgnored() {
 		s.Advice = append(s.Advice, "PGQUORUM_RESTORE has no effect on this node, because the cluster already had data. If you expected a restore now, "+
 			"this is the old data: start over with new volumes for all nodes. If it was done earlier, remove the setting")
@@ -109,6 +110,9 @@ func (m *Machine) addBackupStatus(s *cluster.Status) {
 		a := m.backups.archive
 		a.Asked, a.Answers, a.Claim = m.backups.asked, true, cluster.ClaimArchive{}
 		s.Archive, s.BackupsExpected = &a, true
+		if a.TrialSkipped != "" && !strings.Contains(s.Trouble, a.TrialSkipped) {
+			s.Advice = append(s.Advice, "the restore test was skipped: "+a.TrialSkipped+". It is tried again after the next base backup")
+		}
 		return
 	}
 	if why := m.backupsMissing(); why != "" {

@@ -86,3 +86,16 @@ func TestBackupRequest(t *testing.T) {
 		t.Errorf("%+v, folder %q", r, l.st.ArchiveFolder)
 	}
 }
+
+// TestSkippedRestoreTestIsShown: the reason is advice at once, and is not repeated when it has become trouble.
+func TestSkippedRestoreTestIsShown(t *testing.T) {
+	const why = "b has too little free space"
+	l := newPrimary(t)
+	l.m.opt.Archive = true
+	for trouble, want := range map[string]bool{"": true, "no restore test since May: " + why: false} {
+		l.step(ArchiveSeen{Archive: cluster.Archive{TrialSkipped: why, Trouble: trouble}})
+		if s := l.m.Status(); strings.Contains(strings.Join(s.Advice, "\n"), "the restore test was skipped: "+why) != want {
+			t.Errorf("with the trouble %q: %q", trouble, s.Advice)
+		}
+	}
+}

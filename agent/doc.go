@@ -27,9 +27,15 @@
 //	leader.go              runs the raft leader's tables                leaderState
 //	peers.go               links, messages, evidence of death           peerSet
 //	status.go              what the node publishes                      statusState, problems
+//	pace.go                when the next tick and poll are due          paceState
+//	timeline.go            where the time of an outage goes             timeline
 //	log.go                 log lines                                    statuslog.Tracker
 //
 //	lease.go               renews and grants leases, arms the watchdog  primaryLease, voterState, watchdogState
+//	suspend.go             Postgres waits for a lease that has lapsed   suspension
+//	doubt.go               this node's own stalls lengthen timeouts     doubtState
+//	slowness.go            a slow fence lengthens those of a failover   slownessState
+//	patience.go            timeouts that grow, and count from progress  headway
 //	fence.go               promises, fencing, killing Postgres          promiseState
 //	stepdown.go            a primary gives up its epoch                 stepDownState
 //	election.go            eligibility, the report to the raft leader
@@ -58,6 +64,10 @@
 //	switchover*.go         planned change of primary                    switchoverState
 //	failover.go            failover on request                          switchoverState
 //	stop.go, stopguard.go  planned stop                                 stopState, stopGuardState
+//	restart.go             rolling restart                              restartState
+//	schedule.go            scheduled switchover                         scheduleState
+//	reinit.go              a new clone on request                       incompatibility
+//	keys.go                rotation of certificates and passwords       keysState
 //	upgrade*.go            major upgrade and its rollback               upgradeState, electionUpgrade
 //
 // Package form bootstraps the cluster before there is a Machine, and package statuslog words the changes of role.

@@ -72,8 +72,7 @@ func TestReportAfterThePromise(t *testing.T) {
 // does not count. The files are read again first (PROTOCOL 5.2.f).
 func TestKilledPromotionHasNoPosition(t *testing.T) {
 	l, _ := newPromotingStandby(t, SpaceSeen{})
-	l.now += 3 * time.Second // the lease ends meanwhile
-	l.step(Tick{})
+	l.outlastSuspension()
 	kill := l.latestTask(TaskKill)
 	if kill == nil {
 		t.Fatal("not killed")

@@ -15,6 +15,8 @@ type Event interface{ event() }
 type (
 	// Tick comes every few milliseconds.
 	Tick struct{}
+	// Stalled: the machine was not stepped for StallThreshold or more, until now. It precedes the event that was due.
+	Stalled struct{ For time.Duration }
 	// Applied: a log entry or a snapshot has changed the replicated state.
 	Applied struct {
 		Index  uint64
@@ -100,6 +102,10 @@ type (
 	OpenTransactions struct{ Transactions int }
 	// ArchiveSeen reports the progress of WAL archiving and base backups on this node.
 	ArchiveSeen struct{ Archive cluster.Archive }
+	// ConfigSeen reports how this node's configuration relates to the cluster's.
+	ConfigSeen struct{ Status *cluster.ConfigStatus }
+	// WallClock is the time of day. It comes several times a second while a switchover is scheduled.
+	WallClock struct{ UnixMS int64 }
 	// WatchdogChanged: the watchdog has died, or a new one has started.
 	WatchdogChanged struct{ Alive bool }
 	// Requested is an operator's request that was made on this node.
@@ -109,6 +115,7 @@ type (
 )
 
 func (Tick) event()             {}
+func (Stalled) event()          {}
 func (Applied) event()          {}
 func (Killed) event()           {}
 func (Unanswered) event()       {}
@@ -129,6 +136,8 @@ func (Done) event()             {}
 func (Progress) event()         {}
 func (OpenTransactions) event() {}
 func (ArchiveSeen) event()      {}
+func (ConfigSeen) event()       {}
+func (WallClock) event()        {}
 func (WatchdogChanged) event()  {}
 func (Requested) event()        {}
 func (StopRequested) event()    {}
@@ -144,6 +153,7 @@ type Facts struct {
 	Backlog   uint64
 	Paused    bool // somebody has paused replay
 	Senders   []cluster.Sender
+	Sessions  int           // of clients
 	Stuck     time.Duration // how long commits have waited without progress
 	Mute      time.Duration // how long it has not answered a poll
 	Hung      time.Duration // how long its disk has not responded

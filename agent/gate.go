@@ -58,7 +58,8 @@ func (m *Machine) blockReaders() {
 // openGate lets clients of a standby in again, after another node was elected or after blockReaders.
 func (m *Machine) openGate() {
 	n := &m.node
-	if (n.gate == gateClosed || n.gate == gateUnknown) && m.now >= n.readersBlockedUntil && !m.electing() && !m.isPrimary() && m.pg.Running && m.due("open gate", statusInterval) {
+	if (n.gate == gateClosed || n.gate == gateUnknown) && m.now >= n.readersBlockedUntil && !m.electing() && !m.isPrimary() && m.pg.Running &&
+		!m.retryOf(TaskOpenGate, 0).waits(m.now, maxUrgentDelay) && m.due("open gate", statusInterval) {
 		n.gate = gateOpening
 		m.runTask(Task{Kind: TaskOpenGate, Limit: gateTimeout})
 		n.gateTask = m.tasks.lastID

@@ -129,12 +129,18 @@ func (l *harness) beginElection(c cluster.Cause) {
 func newStandby(t *testing.T) *harness {
 	t.Helper()
 	l := newHarness(t, 2, healthyState(), nil)
+	l.followA()
+	return l
+}
+
+// followA starts Postgres, and has it stream from a.
+func (l *harness) followA() {
+	l.t.Helper()
 	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
 	l.finishTask(TaskStartStandby, Result{})
 	l.receive(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
 	l.finishTask(TaskSetUpstream, Result{})
 	l.step(Observed{PG: Facts{Running: true, Streaming: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}}})
-	return l
 }
 
 // latestTaskID is the id of the latest task.

@@ -32,13 +32,15 @@ type imageState struct {
 }
 
 const (
-	imageCheckDelay       = 2 * time.Second // after an epoch has begun
-	imageCheckInterval    = 5 * time.Minute
-	imageRecheckInterval  = 15 * time.Second // while there are differences, or after a failure
-	imageCheckPauseFactor = 100              // a check may take a hundredth of the time: with many databases it is slow
-	imageRetryPauseFactor = 10               // and a tenth while it fails: a node that was slow at its start is not blind for long
-	imageCheckTimeout     = 24 * time.Hour   // checking and rebuilding large indexes takes hours
-	maxStatusItems        = 5                // how many items of a list a status carries
+	imageCheckDelay = 2 * time.Second // after an epoch has begun
+
+	starvedImageCheckDelay = 5 * time.Minute
+	imageCheckInterval     = 5 * time.Minute
+	imageRecheckInterval   = 15 * time.Second // while there are differences, or after a failure
+	imageCheckPauseFactor  = 100              // a check may take a hundredth of the time: with many databases it is slow
+	imageRetryPauseFactor  = 10               // and a tenth while it fails: a node that was slow at its start is not blind for long
+	imageCheckTimeout      = 24 * time.Hour   // checking and rebuilding large indexes takes hours
+	maxStatusItems         = 5                // how many items of a list a status carries
 )
 
 // differences lists the differences for the status.
@@ -69,10 +71,18 @@ func (m *Machine) startImageCheck() {
 	d, up := &m.image, m.node.serving || m.following() && m.pg.Streaming
 	checks := m.indexCheckPending()
 	due := m.now >= d.next || d.reindexRequested || checks != d.checks
-	if up && due && m.tasks.foreground == nil && !m.switchover.active() && !m.tasks.inBackground(TaskCheckImage) && m.now >= m.epochAt+imageCheckDelay {
+	if up && due && m.tasks.foreground == nil && !m.switchover.active() && !m.tasks.inBackground(TaskCheckImage) && m.now >= m.epochAt+m.imageCheckDelay() {
 		m.runTask(Task{Kind: TaskCheckImage, Limit: imageCheckTimeout, Primary: m.node.serving, Checks: checks, Rebuild: d.reindexRequested && m.node.serving})
 		d.checks, d.reindexRequested = checks, false
 	}
+}
+
+// imageCheckDelay is how long after the start of an epoch the check waits. On a starving node the clients log in first.
+func (m *Machine) imageCheckDelay() time.Duration {
+	if m.starving() {
+		return starvedImageCheckDelay
+	}
+	return imageCheckDelay
 }
 
 // indexCheckPending reports, on a primary, whether a standby has to check its indexes, and on a standby, whether the

@@ -5,6 +5,7 @@ package agent
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -24,7 +25,8 @@ type leaderState struct {
 	shortAt  time.Duration // since when commits have had too few standbys
 
 	replays  map[cluster.Incarnation]cluster.LSN // each node's replay LSN at the last step
-	replayAt time.Duration                       // when a replay that the new primary waits for last advanced
+	headways map[cluster.Incarnation]headway
+	replayAt time.Duration // when anything that the new primary waits for last advanced
 
 	attempts  int // epochs in a row whose primary never served
 	hasServed bool
@@ -56,7 +58,9 @@ func (l *leaderState) becomeLeader(now time.Duration) {
 	*l = leaderState{since: now, attempts: l.attempts, hasServed: l.hasServed, seenAt: l.seenAt, rule: l.rule, why: l.why}
 }
 
-func (l *leaderState) newEpoch() { l.attempts, l.hasServed, l.down = l.attempts+1, false, nil }
+func (l *leaderState) newEpoch() {
+	l.attempts, l.hasServed, l.down, l.headways = l.attempts+1, false, nil, nil
+}
 
 func (l *leaderState) markServed() { l.attempts, l.hasServed = 0, true }
 
@@ -108,10 +112,14 @@ func (m *Machine) decideLeader() {
 	}
 	v := m.leaderView()
 	d := cluster.Failover(v)
-	if d.Rule == "F399" && m.due("membership", statusInterval) {
+	switch {
+	case d.Rule != "F399":
+	case m.due("membership", statusInterval):
 		if mem := cluster.Decide(cluster.MembershipTable(), v); mem.Rule != "M999" {
 			d = mem
 		}
+	case strings.HasPrefix(string(m.leader.rule), "M"): // that decision stands until the table is asked again
+		return
 	}
 	if d.Rule != m.leader.rule && d.Outcome.Why != "" {
 		m.logDecision(d.Outcome.Trouble, "leader", d.Rule, d.Outcome.Why)
@@ -156,9 +164,11 @@ func (m *Machine) decideLeader() {
 // leaderView is the input of the raft leader's tables.
 func (m *Machine) leaderView() *cluster.LeaderView {
 	since := func(at time.Duration) time.Duration { return m.now - max(at, m.leader.since) }
+	watched := func(at time.Duration) time.Duration { return m.watched(max(at, m.leader.since)) }
 	v := &cluster.LeaderView{
-		State: m.st, Self: m.opt.Self, PhaseAge: since(m.phaseAt), EpochAge: since(m.epochAt),
+		State: m.st, Self: m.opt.Self, PhaseAge: since(m.phaseAt), EpochAge: watched(m.epochAt), Doubt: m.allowance(),
 		Backoff: cluster.NextBackoff(m.leader.attempts - 1), Served: m.leader.hasServed, LeaderAge: m.now - m.leader.since,
+		RestartAge: since(m.restart.stepAt),
 	}
 	if m.now < m.leader.takerAt+catchUpTimeout+time.Second { // after that the catch-up is requested again
 		v.LastTaker = m.leader.taker
@@ -188,13 +198,21 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 	i, _ := slices.BinarySearchFunc(v.Peers, m.opt.Self, func(p cluster.PeerView, i cluster.Incarnation) int { return cmp.Compare(p.Inc, i) })
 	v.Peers = slices.Insert(v.Peers, i, me)
 	m.trackReplayProgress(v.Peers)
-	v.Replayed = max(0, v.EpochAge-since(m.leader.replayAt))
+	v.Replayed = max(0, v.EpochAge-watched(m.leader.replayAt))
 	v.EnoughFor = m.heldFor(&m.leader.enoughAt, v.Enough())
-	v.CutFor = m.heldFor(&m.leader.cutAt, v.PrimaryPartitioned())
-	v.StuckFor = m.heldFor(&m.leader.stuckAt, v.Stuck())
+	v.CutFor = m.watched(m.now - m.heldFor(&m.leader.cutAt, v.PrimaryPartitioned()))
+	v.StuckFor = m.watched(m.now - m.heldFor(&m.leader.stuckAt, v.Stuck()))
 	v.BlockedFor = m.heldFor(&m.leader.blockAt, v.Blocked())
 	v.Degrade, v.ShortFor = m.opt.Degrade, m.heldFor(&m.leader.shortAt, m.opt.Degrade != 0 && v.LacksSyncStandbys())
 	return v
+}
+
+// recordServiceEnd is called when a peer dies or reports that it does not serve. If it is the primary and its reports
+// were on time, the outage begins now, and not with the last of them.
+func (m *Machine) recordServiceEnd(p *peer) {
+	if p.inc == m.st.Primary() && p.status != nil && p.status.Serving && p.ownEvidence == nil && m.now < m.leader.seenAt+leaderLate {
+		m.leader.seenAt = m.now
+	}
 }
 
 // outageMS is how long no primary has served, as far as the raft leader can tell when it opens an election. It is only
@@ -227,6 +245,9 @@ func (m *Machine) trackReplayProgress(peers []cluster.PeerView) {
 	if l.replays == nil {
 		l.replays = map[cluster.Incarnation]cluster.LSN{}
 	}
+	if m.slowNodeNeedsTime(peers) {
+		l.replayAt = m.now
+	}
 	for _, q := range peers {
 		s := q.Status
 		if s == nil || q.StatusAge > cluster.StatusFresh {
@@ -240,7 +261,7 @@ func (m *Machine) trackReplayProgress(peers []cluster.PeerView) {
 		} else {
 			further = (further || s.Task == string(TaskStartStandby) && !s.Copying) && m.st.Phase == cluster.PhasePromoted && s.Eligible && !s.Streaming && m.st.InSets(q.Inc)
 		}
-		if further {
+		if m.advances(q.Inc, s) || further {
 			l.replayAt = m.now
 		}
 	}

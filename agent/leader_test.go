@@ -14,8 +14,7 @@ import (
 func TestOutageWithoutAMajority(t *testing.T) {
 	const away = 25 * time.Second
 	l := newPrimary(t)
-	l.now += 3 * time.Second
-	l.step(Tick{})
+	l.outlastSuspension()
 	l.finishTask(TaskKill, Result{})
 	l.now += away
 	l.step(RaftChanged{Term: 3, Leader: 1})

@@ -18,7 +18,7 @@ type voterState struct {
 	joined bool // this boot has been registered, so grants holds every grant from now on
 }
 
-// watchdogState is what is known about the process that kills Postgres when the lease expires (PROTOCOL 4.5).
+// watchdogState is what is known about the process that suspends Postgres when the lease expires (PROTOCOL 4.5).
 type watchdogState struct {
 	alive    bool
 	deadline time.Duration // the last one sent to it; zero: disarmed
@@ -46,27 +46,33 @@ func (m *Machine) resetLease(before time.Duration) {
 	m.lease.Reset(m.epoch(), newestConfig(m.st))
 }
 
-// maintainLease renews the lease of a primary, tells the watchdog the deadline, and kills Postgres when the lease is
+// maintainLease renews the lease of a primary, tells the watchdog the deadline, and suspends Postgres when the lease is
 // about to end (PROTOCOL 4).
 func (m *Machine) maintainLease() {
-	if m.mayServe() && (m.lease.renewedAt == 0 || m.now >= m.lease.renewedAt+m.renewInterval()) {
+	if m.mayServe() && (m.lease.renewedAt == 0 || m.now >= m.lease.renewedAt+m.renewInterval()-m.beatSlack()) {
 		m.renewLease()
+	}
+	if m.suspended() { // the deadline stays in the past, or the watchdog would continue Postgres
+		m.endSuspension()
+		return
 	}
 	// The deadline remains through an election and after it, because a planned stop may take longer.
 	if !m.mayWrite() || m.st.Primary() != m.opt.Self && !m.stop.begun {
 		m.setDeadline(0)
 		return
 	}
+	if m.tasks.inForeground(TaskKill) && m.watchdog.deadline != 0 {
+		return
+	}
 	m.armWatchdog()
-	if m.now >= m.watchdog.deadline && !m.tasks.inForeground(TaskKill) {
-		m.loseLease("killing postgres")
-		m.killPostgres()
+	if m.noticeLapse(); m.suspended() {
+		m.endSuspension()
 	}
 }
 
 // loseLease records why Postgres is killed: the election that follows should name the cause.
 func (m *Machine) loseLease(how string) {
-	m.node.leaseLost = cmp.Or(m.node.leaseLost, m.now)
+	m.node.leaseLost = cmp.Or(m.node.leaseLost, m.node.suspendedAt, m.now)
 	m.log(true, "lease lost", "", "no majority of voters renewed it: "+how)
 }
 

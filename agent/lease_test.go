@@ -96,11 +96,11 @@ func TestLeaseCountsFromTheRequest(t *testing.T) {
 		t.Fatalf("kills at %s, not at %s", l.m.watchdog.deadline, ends)
 	}
 	l.now = ends - 2*time.Millisecond
-	if l.step(Tick{}); l.latestTask(TaskKill) != nil {
-		t.Fatal("killed too early")
+	if l.step(Tick{}); l.m.suspended() {
+		t.Fatal("suspended too early")
 	}
-	if l.step(Tick{}); l.latestTask(TaskKill) == nil {
-		t.Fatal("not killed")
+	if l.step(Tick{}); !l.m.suspended() {
+		t.Fatal("not suspended")
 	}
 }
 
@@ -132,13 +132,13 @@ func TestLeaseExpiryIsNotTrouble(t *testing.T) {
 	}
 }
 
-// TestPauseSuspendsNothing: while failover is paused, a primary without a lease is still killed, a new primary still
+// TestPauseSuspendsNothing: while failover is paused, a primary without a lease is still stopped, a new primary still
 // waits for the quorum's flush, and an operator's election still fences (PROTOCOL 4.8).
 func TestPauseSuspendsNothing(t *testing.T) {
 	l := newPrimary(t)
 	l.apply(cluster.Command{Pause: &cluster.Pause{Paused: true}})
 	l.now += 2 * time.Second
-	if l.step(Tick{}); l.latestTask(TaskKill) == nil {
+	if l.step(Tick{}); !l.m.suspended() {
 		t.Error("a paused primary keeps running without a lease")
 	}
 
@@ -196,21 +196,21 @@ func TestNoWatchdogNoLease(t *testing.T) {
 }
 
 // TestLeaseOfPreviousVoters: the lease that the previous voters granted counts until the newest voters are confirmed.
-// After that, a primary without a lease from the newest ones is killed at once (PROTOCOL 4.6.a).
+// After that, a primary without a lease from the newest ones is suspended at once (PROTOCOL 4.6.a).
 func TestLeaseOfPreviousVoters(t *testing.T) {
 	l := newPrimary(t)
 	ends := l.m.watchdog.deadline
 	st := l.m.st.Clone()
 	st.Configs = append(st.Configs, cluster.VoterConfig{Index: 90, Voters: []cluster.Incarnation{1, 2}})
 	l.step(Applied{Index: 90, State: st})
-	if l.step(Tick{}); l.m.watchdog.deadline != ends || l.latestTask(TaskKill) != nil {
+	if l.step(Tick{}); l.m.watchdog.deadline != ends || l.m.suspended() {
 		t.Fatalf("kills at %s, not at %s", l.m.watchdog.deadline, ends)
 	}
 	st = st.Clone()
 	st.Configs = st.Configs[1:]
 	l.step(Applied{Index: 91, State: st})
-	if l.latestTask(TaskKill) == nil {
-		t.Fatal("not killed")
+	if !l.m.suspended() {
+		t.Fatal("not suspended")
 	}
 }
 
@@ -247,7 +247,7 @@ func TestLongerLease(t *testing.T) {
 		l.step(Tick{})
 		l.grantLeases()
 	}
-	if l.latestTask(TaskKill) != nil {
+	if len(l.m.doubts.pauses) != 0 || l.m.suspended() {
 		t.Error("it has lost its lease")
 	}
 }

@@ -26,7 +26,7 @@ type Shell interface {
 	Answer(r cluster.Response)
 	// Recover makes a state durable with which the next start begins a new cluster, answers, and ends PID 1.
 	Recover(s *cluster.State, r cluster.Response)
-	// Calm is called when the machine becomes idle or busy.
+	// Calm is called when one CPU begins or ceases to be enough: while the machine is idle, or gets less than that.
 	Calm(yes bool)
 	// Service is called when what this node does for clients changes.
 	Service(now view.Service)
@@ -39,12 +39,13 @@ type LoopOptions struct {
 	Machine Options
 	Shell   Shell
 	Clock   func() time.Duration // CLOCK_BOOTTIME
-	Beat    <-chan struct{}      // a value each Beat
+	Beat    <-chan struct{}      // a value each Beat, or at the pace that Paced was told last
+	Paced   func(Pace)           // called when the pace changes; may be nil
 	Log     *slog.Logger
 	Decided func(cluster.RuleID) // called for each new decision; may be nil
 }
 
-// A machine is stepped at least at each Beat, and unless it is idle also when nothing has happened for a BusyTick.
+// A machine is stepped at each Beat, or SlowBeat. During a change it is stepped after a BusyTick, at first: see NextTick.
 const (
 	Beat     = 50 * time.Millisecond
 	BusyTick = 4 * time.Millisecond
@@ -107,9 +108,9 @@ func (l *Loop) Run(ctx context.Context) int {
 	defer stop()
 	timer := time.NewTimer(BusyTick)
 	defer timer.Stop()
-	idle := false
+	idle, pace := false, Pace{Beat: Beat}
 	var lastService view.Service
-	var at time.Duration // of the last step
+	at := l.opt.Machine.Start // of the last step
 	for {
 		var e Event
 		var query func(*Machine)
@@ -129,8 +130,9 @@ func (l *Loop) Run(ctx context.Context) int {
 		if d, ok := e.(Done); ok {
 			delete(l.cancel, d.ID)
 		}
+		last := at
 		at = l.opt.Clock()
-		for _, a := range l.m.Step(at, e) {
+		for _, a := range l.m.StepAfter(at, at-last, e) {
 			if x, ok := a.(Exit); ok {
 				return x.Code
 			}
@@ -139,20 +141,30 @@ func (l *Loop) Run(ctx context.Context) int {
 		if query != nil {
 			query(l.m)
 		}
-		if was := idle; was != l.m.Idle() {
-			idle = !was
+		if now := l.m.Idle() || l.m.starving(); now != idle {
+			idle = now
 			l.opt.Shell.Calm(idle)
 		}
+		pace = l.reportPace(pace)
 		if now := l.m.Service(); now != lastService {
 			lastService = now
 			l.opt.Shell.Service(now)
 		}
-		if idle {
-			timer.Stop()
+		if needed, after := l.m.NextTick(); needed {
+			timer.Reset(after)
 		} else {
-			timer.Reset(BusyTick)
+			timer.Stop()
 		}
 	}
+}
+
+// reportPace returns the pace, and reports it if it differs from the last one.
+func (l *Loop) reportPace(last Pace) Pace {
+	now := l.m.Pace()
+	if now != last && l.opt.Paced != nil {
+		l.opt.Paced(now)
+	}
+	return now
 }
 
 func (l *Loop) execute(ctx context.Context, a Action) {

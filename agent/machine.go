@@ -43,7 +43,7 @@ type Options struct {
 	Start      time.Duration // when the machine is made
 }
 
-// Machine is the state machine of one node. Step is its only entry point. It is not safe for concurrent use.
+// Machine is the state machine of one node. Every event goes through Step. It is not safe for concurrent use.
 type Machine struct {
 	opt      Options
 	now      time.Duration
@@ -72,6 +72,10 @@ type Machine struct {
 	lease       primaryLease
 	voter       voterState
 	watchdog    watchdogState
+	doubts      doubtState
+	slow        slownessState
+	pace        paceState
+	timeline    timeline
 	leader      leaderState
 	status      statusState
 	statusLog   statuslog.Tracker
@@ -86,6 +90,9 @@ type Machine struct {
 	stop        stopState
 	upgrade     upgradeState
 	backups     backupState
+	restart     restartState
+	schedule    scheduleState
+	keys        keysState
 }
 
 // proposeInterval is how often a proposal is repeated until it has an effect.
@@ -95,6 +102,7 @@ const proposeInterval = 300 * time.Millisecond
 func New(opt Options) *Machine {
 	m := &Machine{
 		opt: opt, now: opt.Start, lastDone: map[string]time.Duration{},
+		tasks:      taskState{timeouts: map[TaskKind]int{}},
 		promise:    promiseState{durable: opt.Promise, inMemory: opt.Promise},
 		watchdog:   watchdogState{alive: opt.Watchdog},
 		membership: membershipState{mismatches: map[cluster.NodeName]cluster.Mismatch{}},
@@ -110,16 +118,34 @@ func New(opt Options) *Machine {
 func (m *Machine) Step(now time.Duration, e Event) []Action {
 	m.now = max(m.now, now)
 	m.out = nil
+	m.recordActivity(e)
+	m.noticeLapse()
 	m.handle(e)
 	m.advance()
+	m.timeline.advance(m.now, m.outageStep())
+	m.expireSlowness()
+	m.chooseBeat()
 	out := m.out
 	m.out = nil
 	return out
 }
 
+// StepAfter is Step for a shell that steps the machine at least at each beat of its Pace. gap is the time since the last
+// step.
+func (m *Machine) StepAfter(now, gap time.Duration, e Event) []Action {
+	late := gap - m.beat()
+	if late < StallThreshold-Beat {
+		return m.Step(now, e)
+	}
+	out := m.Step(now, Stalled{For: late})
+	return append(out, m.Step(now, e)...)
+}
+
 func (m *Machine) handle(e Event) {
 	switch e := e.(type) {
 	case Tick:
+	case Stalled:
+		m.onStalled(e.For)
 	case Applied:
 		m.applied = e.Index
 		m.setState(e.State)
@@ -140,8 +166,8 @@ func (m *Machine) handle(e Event) {
 		m.onObserved(e.PG)
 		m.logUnresponsive()
 	case Unanswered:
-		if m.pg.Running {
-			m.pg.Mute = e.For
+		if m.pg.Running && !m.suspended() {
+			m.pg.Mute = m.watched(m.now - e.For)
 			m.logUnresponsive()
 		}
 	case PostgresAbsent:
@@ -172,6 +198,11 @@ func (m *Machine) handle(e Event) {
 		m.backups.walArchive = e
 	case BackupSettings:
 		m.backups.BackupSettings = e
+	case ConfigSeen:
+		m.restart.config = e.Status
+		m.status.expedite()
+	case WallClock:
+		m.onWallClock(e)
 	case WatchdogChanged:
 		m.watchdog.alive = e.Alive
 		if e.Alive && m.watchdog.deadline != 0 { // a new watchdog does not know the deadline
@@ -197,6 +228,11 @@ func (m *Machine) advance() {
 	m.membershipStep()
 	m.upgradeStep()
 	m.upgradeFinishStep()
+	m.scheduleStep()
+	m.keysStep()
+	m.restartRequestStep()
+	m.restartPrimaryStep()
+	m.cloneFullStandby()
 	m.reconcileNode()
 	m.backupStep()
 	m.decideReadOnly()
@@ -222,6 +258,9 @@ func (m *Machine) setState(s *cluster.State) {
 	}
 	if old == nil || old.Epoch().Epoch != s.Epoch().Epoch {
 		m.newEpoch()
+	}
+	if s.Restart != nil && (old == nil || old.Restart == nil || old.Restart.Step != s.Restart.Step) {
+		m.restart.stepAt = m.now
 	}
 	if old != nil && old.NeedsCopy && !s.NeedsCopy { // the primary of a new cluster may serve from now on, so the time of 5.1.f begins here
 		m.epochAt = m.now
@@ -301,7 +340,7 @@ func (m *Machine) send(to cluster.Incarnation, env cluster.Envelope) {
 }
 
 func (m *Machine) propose(what string, c cluster.Command) {
-	if m.due(what, proposeInterval) {
+	if m.due(what, proposeInterval+m.allowance()/4) {
 		m.emit(Propose{Command: c})
 	}
 }

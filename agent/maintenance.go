@@ -31,18 +31,11 @@ func (m *Machine) startBackgroundTasks() {
 	if !m.pg.Running {
 		return
 	}
-	m.startMaintenance()
-	if m.isPrimary() && m.pg.ReadWrite && !n.hasCheckpoint && !m.tasks.inBackground(TaskFirstCheckpoint) &&
-		(n.serving || m.now > m.phaseAt+minRetryDelay) && m.st.Phase == cluster.PhasePromoted {
-		m.runTask(Task{Kind: TaskFirstCheckpoint, Limit: 10 * time.Minute})
-	}
 	m.openGate()
-	m.dropAlternate()
-	m.analyzeAfterUpgrade()
-	m.makeBallast()
-	m.reclaimWAL()
-	m.startImageCheck()
-	if m.following() && !m.isPrimary() && !m.tasks.inBackground(TaskWatchFlush) && !m.otherServes() && m.due("watch", statusInterval) {
+	if !m.yields() {
+		m.startHousekeeping()
+	}
+	if m.following() && !m.isPrimary() && m.mayStart(TaskWatchFlush, maxUrgentDelay) && !m.otherServes() && m.due("watch", statusInterval) {
 		m.runTask(Task{Kind: TaskWatchFlush, Limit: 10 * time.Second, Timeline: m.st.Epoch().Timeline})
 	}
 	if n.sentFlush.LSN != 0 && m.tasks.inBackground(TaskWatchFlush) && m.due("flushed", statusInterval) {
@@ -50,17 +43,36 @@ func (m *Machine) startBackgroundTasks() {
 	}
 	// Postgres starts no WAL receiver while replay is paused or waits for a query (PROTOCOL 5.5.g).
 	if m.following() && !m.isPrimary() && !m.pg.Streaming && !m.pg.WantsWAL && m.st.Member(m.opt.Self) != nil &&
-		!m.tasks.inBackground(TaskResume) && m.due("resume", 2*statusInterval) {
+		m.mayStart(TaskResume, maxUrgentDelay) && m.due("resume", 2*statusInterval) {
 		m.runTask(Task{Kind: TaskResume, Limit: 5 * time.Second})
 	}
-	if m.pg.Streaming && m.following() && n.copy != copyConfirmed && !m.tasks.inBackground(TaskConfirmClone) && m.due("confirm", maintenanceInterval) {
+	if m.pg.Streaming && m.following() && n.copy != copyConfirmed && m.mayStart(TaskConfirmClone, maxBackgroundDelay) && m.due("confirm", maintenanceInterval) {
 		m.runTask(Task{Kind: TaskConfirmClone, Limit: time.Hour})
 	}
 }
 
-// startMaintenance starts the task that maintains slots, roles and settings, if it is due.
+// startHousekeeping starts the background tasks that no client waits for.
+func (m *Machine) startHousekeeping() {
+	m.startMaintenance()
+	if m.isPrimary() && m.pg.ReadWrite && !m.node.hasCheckpoint && m.st.Phase == cluster.PhasePromoted && m.mayStart(TaskFirstCheckpoint, maxBackgroundDelay) {
+		m.runTask(Task{Kind: TaskFirstCheckpoint, Limit: 10 * time.Minute})
+	}
+	m.dropAlternate()
+	m.analyzeAfterUpgrade()
+	m.makeBallast()
+	m.reclaimWAL()
+	m.startImageCheck()
+}
+
+// startMaintenance starts the task that maintains slots, roles and settings, if it is due. A starved or unused node leaves
+// more time between the rounds.
 func (m *Machine) startMaintenance() {
-	if m.now >= m.maintenance.startedAt+maintenanceInterval && !m.tasks.inBackground(TaskMaintenance) && (m.pg.ReadWrite || m.following()) {
+	every := maintenanceInterval + 2*m.doubt()
+	if m.unused() {
+		every = unusedMaintenanceInterval
+	}
+	due := m.maintenance.startedAt == 0 || m.now >= m.maintenance.startedAt+every
+	if due && !m.tasks.inBackground(TaskMaintenance) && (m.pg.ReadWrite || m.following()) {
 		m.maintenance.startedAt = m.now
 		primary := m.pg.ReadWrite && m.isPrimary()
 		s := m.settings()

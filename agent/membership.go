@@ -64,7 +64,7 @@ func (m *Machine) handleMemberChange(from cluster.Incarnation, r cluster.Request
 	case !n.Valid():
 		why = fmt.Sprintf("%q is not a valid node name: it %s", n, cluster.NodeNameRule)
 	case m.st.Level < cluster.LevelNames:
-		why = "some nodes run an older version, which does not support this command: update them first"
+		why = msgUpdateFirst
 	case r.Op == cluster.OpAdd && mb != nil && !m.st.Dismissed(n):
 		why = string(n) + " is a member already; to replace it, start a container with its name and an empty volume"
 	case r.Op == cluster.OpAdd && len(m.namesWith(n)) > cluster.MaxNodes:

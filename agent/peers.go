@@ -49,6 +49,7 @@ type peer struct {
 
 	status           *cluster.Status
 	statusAt         time.Duration
+	streamedAt       time.Duration     // when it was last seen to stream from this node; zero: never
 	reportedEvidence *cluster.Evidence // of the primary's death, seen by this peer
 	ownEvidence      *cluster.Evidence // of this peer's own death, seen by this node
 	evidenceAt       time.Duration
@@ -127,6 +128,7 @@ func (m *Machine) onLinkDown(e LinkDown) {
 		return
 	}
 	ev := *e.Evidence
+	m.recordServiceEnd(p)
 	p.ownEvidence, p.evidenceAt = &ev, m.now
 	p.out, p.in = false, false
 	m.logInfo(m.statusLog.PeerDown(p.name, "'s container died")...)
@@ -159,6 +161,7 @@ func (m *Machine) evidence() *cluster.Evidence {
 }
 
 func (m *Machine) onReceived(e Received) {
+	m.recordHeard()
 	p := m.peers.add(e.From, m.now)
 	if p.boot != (cluster.Boot{}) && p.boot != e.Boot {
 		return // it comes from another boot than the link
@@ -185,7 +188,7 @@ func (m *Machine) onReceived(e Received) {
 	case env.Grant != nil:
 		m.lease.Granted(p.inc, *env.Grant)
 	case env.Refuse != nil:
-		// that node has promised a newer epoch, which the log will show
+		m.onRefuse(*env.Refuse)
 	case env.Status != nil:
 		m.onStatus(p, *env.Status)
 	case env.Evidence != nil:
@@ -225,6 +228,9 @@ func (m *Machine) onReceived(e Received) {
 
 func (m *Machine) onStatus(p *peer, s cluster.Status) {
 	was := p.status != nil && p.status.Serving
+	if !s.Serving {
+		m.recordServiceEnd(p)
+	}
 	p.status, p.statusAt = &s, m.now
 	p.leaving = s.Leaving
 	if s.Evidence != nil {

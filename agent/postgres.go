@@ -32,6 +32,7 @@ func (m *Machine) onObserved(f Facts) {
 	if !m.pg.Running || m.tasks.foreground != nil && m.tasks.inForeground(TaskKill) {
 		return // the poll predates the exit of Postgres
 	}
+	m.discountPauses(&f)
 	f.Running = true
 	f.ReadWrite = f.ReadWrite || m.pg.ReadWrite
 	if was := m.pg.Position; was.LSN == f.Position.LSN { // without a WAL receiver, Postgres names the timeline of its last checkpoint
@@ -40,6 +41,7 @@ func (m *Machine) onObserved(f Facts) {
 	m.pg = f
 	if m.node.serving {
 		m.node.cancelled.update(f, m.st.D.K, m.now)
+		m.recordStreams()
 		if !slices.Equal(m.settings().Awaited, m.slots.awaited) {
 			m.maintenance.startedAt = 0 // a standby has come or gone: consumers wait for the change
 		}
@@ -61,7 +63,7 @@ func (m *Machine) onExited(e Exited) {
 	case m.tasks.inForeground(TaskKill):
 		e.Why = "" // the reason for the kill is known
 	case m.watchdog.deadline != 0 && m.now >= m.watchdog.deadline:
-		m.loseLease("the watchdog has killed postgres")
+		m.loseLease("postgres has exited meanwhile")
 		e.Why = ""
 	default:
 		m.log(true, "postgres exited", "", e.Why)
@@ -99,7 +101,7 @@ func (m *Machine) resetRunState() {
 // slowStart reports whether the primary's Postgres has been starting for so long that another node should take over, if
 // one can (PROTOCOL 5.1.b).
 func (m *Machine) slowStart() bool {
-	return m.tasks.inForeground(TaskStartPrimary) && m.now > m.tasks.foreground.began+cluster.StuckDeadline
+	return m.tasks.inForeground(TaskStartPrimary) && m.overdue(m.tasks.foreground.began, cluster.StuckDeadline)
 }
 
 // unresponsiveReason returns why a running Postgres is unresponsive, if the cause is on this node (PROTOCOL 5.1.e), or

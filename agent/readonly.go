@@ -72,7 +72,7 @@ func (m *Machine) decideReadOnly() {
 	if o.Refuse {
 		w.why = o.Why
 	}
-	if (o.Refuse != w.refuses || w.unsure || o.End != "") && !m.tasks.inBackground(TaskSetReadOnly) && m.due("writes", readOnlyInterval) {
+	if (o.Refuse != w.refuses || w.unsure || o.End != "") && m.mayStart(TaskSetReadOnly, maxUrgentDelay) && m.due("writes", readOnlyInterval) {
 		since := m.now - w.since
 		if !w.refuses { // every transaction predates the change; short ones get time to finish
 			since = readOnlyInterval

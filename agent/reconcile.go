@@ -10,9 +10,6 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// maxStartDelay is how long a start of Postgres waits for another node's promotion.
-const maxStartDelay = 500 * time.Millisecond
-
 // nodeDecision is the last decision of the node table.
 type nodeDecision struct {
 	cluster.NodeOutcome
@@ -29,6 +26,9 @@ func (m *Machine) reconcileNode() {
 		m.beginStop()
 	}
 	if m.stop.begun && m.stopStep() {
+		return
+	}
+	if m.suspended() && !m.tasks.inForeground(TaskKill) { // no task could succeed
 		return
 	}
 	if m.switchover.active() {
@@ -72,8 +72,8 @@ func (m *Machine) nodeView() *cluster.NodeView {
 	n, u := &m.node, &m.node.upstream
 	agreed := u.state == upAgreed
 	noReplay := n.refusedRecord || m.now < n.mayDeleteUntil
-	onlyClone := n.walGone || m.walLost() || noReplay && (n.end.known() || n.end.quality == endClaimed) // the floor of the clone is read first
-	lastCopy := m.commitsMayBeLost() && !m.st.Async()                                                   // a clone keeps the old data, and a rewind does not (PROTOCOL 5.9.c)
+	onlyClone := n.walGone || n.reinit || m.walLost() || noReplay && (n.end.known() || n.end.quality == endClaimed) // the floor of the clone is read first
+	lastCopy := m.commitsMayBeLost() && !m.st.Async()                                                               // a clone keeps the old data, and a rewind does not (PROTOCOL 5.9.c)
 	return &cluster.NodeView{
 		State: m.st, Self: m.opt.Self, Registered: m.registered(), Removed: m.removalReason(), Promise: m.promise.durable, FencedFor: m.fencedEpoch(),
 
@@ -96,6 +96,7 @@ func (m *Machine) nodeView() *cluster.NodeView {
 		FlushQuorum: m.flushQuorum(), MarginOver: m.peers.marginOver(m.now), Settled: n.settled != nil && m.st.Pending != nil,
 		Spare: m.promotionCanSpareSelf(), NobodyMayWin: m.nobodyMayWin(), CouldFailover: m.couldFailover(),
 		Beside: n.alternate.System, UpgradeOrdered: n.upgrade != nil && n.upgraded == nil && n.notUpgraded == "",
+		RestartDue: m.restartDue(), StoppedInPlace: n.stoppedInPlace,
 	}
 }
 
@@ -109,7 +110,8 @@ func (m *Machine) applyNodeAction(a cluster.NodeAct) {
 	case cluster.ActNone, cluster.ActFence:
 	case cluster.ActStop:
 		if m.pg.Running {
-			m.runTask(Task{Kind: TaskStop, Limit: 20 * time.Second})
+			m.cancelBackground(TaskMaintenance) // or its failure would be logged
+			m.runTask(m.whileAdvancing(Task{Kind: TaskStop}))
 		}
 	case cluster.ActInit:
 		m.runTask(Task{Kind: TaskInit, Limit: copyTimeout})
@@ -126,7 +128,9 @@ func (m *Machine) applyNodeAction(a cluster.NodeAct) {
 	case cluster.ActStartPrimary:
 		m.startPrimary()
 	case cluster.ActStartRecovery:
-		m.startStandby()
+		if m.mayStartStandby() {
+			m.startStandby()
+		}
 	case cluster.ActAdmit:
 		m.runTask(Task{Kind: TaskAdmit, Limit: 5 * time.Second, Settings: m.settings()})
 	case cluster.ActSettle:
@@ -178,19 +182,15 @@ func (m *Machine) repeatProposals() {
 // promotionCanSpareSelf reports whether the promotion in progress can do without this node: enough other standbys are
 // linked to acknowledge commits.
 func (m *Machine) promotionCanSpareSelf() bool {
-	if m.electing() || m.isPrimary() || m.st.Primary() == 0 || m.now > m.epochAt+maxStartDelay {
+	if m.isPrimary() || !m.yields() {
 		return false
 	}
 	d, _ := m.st.ListedD()
-	n, promoting := 0, false
+	n := 0
 	for _, p := range m.peers {
-		switch {
-		case !m.present(p) || p.leaving:
-		case p.inc == m.st.Primary():
-			promoting = !m.otherServes()
-		case slices.Contains(d.Set, p.inc):
+		if m.present(p) && !p.leaving && p.inc != m.st.Primary() && slices.Contains(d.Set, p.inc) {
 			n++
 		}
 	}
-	return promoting && n >= max(d.K, 1)
+	return n >= max(d.K, 1)
 }

@@ -18,6 +18,7 @@ const (
 type incompatibility struct {
 	diverged bool // the primary refused our position
 	walGone  bool // the primary does not keep the WAL that this node needs next
+	reinit   bool // an operator wants a new clone
 	// refusedRecord: Postgres exits at a record that no standby can replay (PROTOCOL 8.6).
 	refusedRecord   bool
 	noRewind        bool          // a rewind has failed

@@ -37,11 +37,19 @@ type forwardedRequest struct {
 	to cluster.Incarnation
 }
 
-// handleRequest dispatches an operator's request. Each row of cluster.Operations has its case.
+// handleRequest dispatches an operator's request. The shell itself handles those that change the configuration.
 func (m *Machine) handleRequest(from cluster.Incarnation, r cluster.Request) {
 	switch {
 	case m.st == nil:
 		m.refuse(from, r, "this node has not joined a cluster yet: pgquorum status shows why")
+	case r.Op == cluster.OpSwitchover && (r.At != 0 || r.Cancel):
+		m.handleSchedule(from, r)
+	case r.Op == cluster.OpRestart:
+		m.handleRestart(from, r)
+	case r.Op == cluster.OpReinit:
+		m.handleReinit(from, r)
+	case r.Op == cluster.OpRotateKeys:
+		m.handleRotateKeys(from, r)
 	case r.Op == cluster.OpSwitchover:
 		m.handleSwitchover(from, r)
 	case r.Op == cluster.OpPause, r.Op == cluster.OpResume:
@@ -72,11 +80,14 @@ func (m *Machine) handleRequest(from cluster.Incarnation, r cluster.Request) {
 }
 
 func (m *Machine) answer(to cluster.Incarnation, r cluster.Response) {
-	if to == m.opt.Self {
+	switch to {
+	case nobody:
+		m.onScheduledAnswer(r)
+	case m.opt.Self:
 		m.emit(Answer{Response: r})
-		return
+	default:
+		m.send(to, cluster.Envelope{Response: &r})
 	}
-	m.send(to, cluster.Envelope{Response: &r})
 }
 
 func (m *Machine) refuse(from cluster.Incarnation, r cluster.Request, why string) {

@@ -21,8 +21,9 @@ type taskState struct {
 	foreground *runningTask   // the only one that may change Postgres
 	background []*runningTask // the others, and cancelled foreground tasks that have not ended yet
 	lastID     uint64
-	note       string // progress of the foreground task
-	killSent   bool   // the foreground task is a TaskKill that has signalled every process, and waits for them to exit
+	note       string           // progress of the foreground task
+	timeouts   map[TaskKind]int // since the last success of that kind
+	killSent   bool             // the foreground task is a TaskKill that has signalled every process, and waits for them to exit
 }
 
 // inForeground reports whether the foreground task is of this kind.
@@ -39,7 +40,6 @@ func (s *taskState) inBackground(k TaskKind) bool {
 type retryState struct {
 	failures int           // consecutive ones
 	retryAt  time.Duration // the node table's decisions wait until then
-	timings  []cluster.NamedDuration
 }
 
 // backoff counts a failure, and doubles the delay before the next attempt.
@@ -64,8 +64,11 @@ func (m *Machine) runTask(t Task) {
 
 func (m *Machine) startTask(t Task) {
 	m.tasks.lastID++
-	t.ID, t.Epoch = m.tasks.lastID, m.epoch()
+	t.ID, t.Epoch, t.Limit = m.tasks.lastID, m.epoch(), m.taskLimit(t)
 	r := &runningTask{Task: t, began: m.now}
+	if t.Kind == TaskStartStandby || t.Kind == TaskStartPrimary {
+		m.restart.recordStart(m.applied)
+	}
 	if t.Kind.isBackground() {
 		m.tasks.background = append(m.tasks.background, r)
 	} else {
@@ -90,6 +93,9 @@ func (m *Machine) onProgress(e Progress) {
 	i := slices.IndexFunc(m.tasks.background, func(r *runningTask) bool { return r.ID == e.ID && r.Kind == TaskCheckImage })
 	if i < 0 {
 		m.tasks.note = e.Note
+		if m.tasks.inForeground(TaskCheckpoint) {
+			m.extendStop()
+		}
 		if m.tasks.inForeground(TaskClone) { // it makes progress, so its last failure is obsolete
 			m.node.taskFailure, m.node.trouble, m.node.cloneLacksSpace = "", m.node.exitReason, false
 		}
@@ -116,6 +122,9 @@ func (m *Machine) onTaskDone(e Done) {
 	if m.tasks.foreground != nil && m.tasks.foreground.ID == e.ID {
 		t := m.tasks.foreground
 		m.tasks.foreground, m.tasks.note = nil, ""
+		if m.countTimeout(t, e.Err); t.Kind == TaskFence {
+			m.measureFence(t.began, e.Err == nil)
+		}
 		m.onForegroundDone(t, e)
 		return
 	}
@@ -126,6 +135,7 @@ func (m *Machine) onTaskDone(e Done) {
 	t := m.tasks.background[i]
 	m.tasks.background = slices.Delete(m.tasks.background, i, i+1)
 	if t.Kind.isBackground() {
+		m.countTimeout(t, e.Err)
 		m.onBackgroundDone(t, e)
 	}
 }
@@ -135,15 +145,11 @@ var longTaskMessages = map[TaskKind]string{
 	TaskInit: "the new database is initialised", TaskClone: "the data is copied", TaskRewind: "the data is rewound", TaskUpgrade: "the data is upgraded",
 }
 
-// recordSuccess resets the retry delay, and records and logs the task's duration.
+// recordSuccess resets the retry delay, and logs the task's duration.
 func (m *Machine) recordSuccess(t *runningTask) {
 	n := &m.node
 	if t.Kind != TaskInspect && t.Kind != TaskKill {
 		n.failures, n.retryAt, n.taskFailure = 0, 0, ""
-	}
-	n.timings = append(n.timings, cluster.NamedDuration{Name: string(t.Kind), MS: (m.now - t.began).Milliseconds()})
-	if len(n.timings) > 16 {
-		n.timings = n.timings[1:]
 	}
 	m.log(false, "task done", m.decision.rule, string(t.Kind)+" in "+(m.now-t.began).String())
 	if what := longTaskMessages[t.Kind]; what != "" {
@@ -286,6 +292,7 @@ func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
 
 // onBackgroundDone passes the result of a background task to its job.
 func (m *Machine) onBackgroundDone(t *runningTask, e Done) {
+	m.countBackgroundFailure(t, e.Err)
 	if e.Err != nil && !t.canceled && t.Kind != TaskWatchFlush {
 		m.log(t.Kind != TaskCheckImage, "task failed", "", string(t.Kind)+": "+e.Err.Error()) // Postgres may just be starting: it compares again
 	}
@@ -306,6 +313,8 @@ func (m *Machine) onBackgroundDone(t *runningTask, e Done) {
 	case TaskCheckImage:
 		m.recordImageCheckError(t, e.Err)
 		m.onImageChecked(t, e)
+	case TaskKeys:
+		m.onKeysDone(t, e)
 	case TaskXactStatus:
 		m.onXactStatusDone(t, e)
 	case TaskSetReadOnly:

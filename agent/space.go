@@ -24,6 +24,7 @@ type spaceState struct {
 	pressure        cluster.DiskPressure
 	ballastTriedAt  time.Duration // when a ballast was last begun
 	switchedOverAt  time.Duration // when this node last switched over to one with more free space
+	full            fullStandby
 	samples         []spaceSample // those of the last cluster.SpaceWindow
 }
 
@@ -33,6 +34,9 @@ type spaceSample struct {
 }
 
 func (s *spaceState) shortage() string {
+	if !s.Tight() {
+		return "disk: only " + s.DescribeFree() + " are free"
+	}
 	return fmt.Sprintf("disk: %d MB free for WAL, a promotion may need %d", s.Free>>20, s.PromotionReserve()>>20)
 }
 
@@ -59,6 +63,17 @@ func (m *Machine) onSpaceSeen(seen cluster.Space) {
 	case s.ShortageOver() && s.loggedShortage:
 		s.loggedShortage = false
 		m.logInfo(fmt.Sprintf("the disk has enough free space again: %d MB free for WAL", s.Free>>20))
+	}
+}
+
+// addSpaceStatus adds this node's budget of disk space to its status (PROTOCOL 12.14).
+func (m *Machine) addSpaceStatus(s *cluster.Status) {
+	s.Disk = m.space.Budget(m.space.pressure)
+	if m.space.pressure != cluster.PressureNone {
+		s.DiskLeft = m.space.DescribeFree()
+	}
+	if why := m.space.TablespaceWarning(); why != "" {
+		s.Advice = append(s.Advice, why+": enlarge that volume, or move tables off it")
 	}
 }
 

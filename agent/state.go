@@ -28,6 +28,7 @@ type epochState struct {
 	syncRepState
 	stepDownState
 	deferredAttaches []deferredAttach // attach requests that wait until the gate is closed
+	lateTargets      int              // switchovers whose target did not catch up
 	analyzed         cluster.Epoch    // of the upgrade after which ANALYZE has run
 
 	// Of a standby.
@@ -43,7 +44,9 @@ type electionState struct {
 
 // runState is reset when Postgres exits.
 type runState struct {
+	suspension
 	gateControl
 	diagnosis
+	backgroundRetries  backgroundRetries
 	loggedUnresponsive bool
 }

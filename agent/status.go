@@ -40,18 +40,18 @@ type problems struct {
 	noLogin            string // why pg_hba.conf rejects every client
 }
 
-// sendStatus sends this node's status to its peers, every 100 ms and at once after an important change. While the node
-// is idle a status may wait to be batched with other messages, and only the raft leader gets each one: the others get
+// sendStatus sends this node's status to its peers, every 100 ms or slow beat, and at once after an important change.
+// While the node is idle a status may wait to be batched with other messages, and only the raft leader gets each one: the others get
 // enough to satisfy StatusFresh.
 func (m *Machine) sendStatus() {
-	urgent := m.status.sentAt == 0
-	if !urgent && m.now < m.status.sentAt+statusInterval-statusSlack {
+	urgent, slack := m.status.sentAt == 0, max(statusSlack, m.beatSlack())
+	if !urgent && m.now < m.status.sentAt+max(statusInterval, m.beat())-slack {
 		return
 	}
 	m.status.sentAt = m.now
 	idle := m.Idle() && !m.st.Async() && m.now < m.voter.grants.Last+cluster.RenewEvery(m.st.Lease())*3/2
 	batch := idle && m.status.wasIdle && !urgent
-	all := !batch || m.raftLeader == 0 || m.now >= m.status.broadcastAt+idleStatusInterval-statusSlack
+	all := !batch || m.raftLeader == 0 || m.now >= m.status.broadcastAt+idleStatusInterval-slack
 	if all {
 		m.status.broadcastAt = m.now
 	}
@@ -88,9 +88,6 @@ func (m *Machine) Status() cluster.Status {
 	}
 	s.Trouble = cmp.Or(s.Trouble, m.node.connExhaustion, m.node.replicationBlocker, m.node.retentionReason, m.backups.archive.Trouble)
 	s.Archived, s.Trouble = m.backups.walArchive.Archived, cmp.Or(s.Trouble, m.backups.walArchive.Trouble)
-	if m.space.pressure != cluster.PressureNone {
-		s.DiskLeft = m.space.DescribeFree()
-	}
 	s.Known = s.Known && !m.otherSystem()
 	s.Eligible, s.WhyNot = m.eligible()
 	s.Differs, s.Lacks, s.Texts, s.Advice = m.image.differences(), m.image.lacks, m.image.indexCheck, m.image.advice(m.node.serving)
@@ -99,8 +96,10 @@ func (m *Machine) Status() cluster.Status {
 	}
 	m.addBackupStatus(&s)
 	m.addReplayAdvice(&s)
+	m.addSpaceStatus(&s)
+	m.addKeysStatus(&s)
 	s.Altered, s.Barred = m.maintenance.altered, m.node.replicationBlocker != ""
-	s.NoLogin = m.node.noLogin
+	s.NoLogin, s.Config, s.Started = m.node.noLogin, m.restart.config, m.restart.started
 	m.addSlotStatus(&s)
 	if m.st == nil {
 		return s
@@ -109,7 +108,7 @@ func (m *Machine) Status() cluster.Status {
 		s.Eligible, s.WhyNot = false, "its postgres exited, and has not streamed since"
 	}
 	s.OtherSystem, s.Guarded = m.otherSystem() && !m.outdated(), m.stop.guard.on
-	s.GrantAgeMS = (m.now - m.voter.grants.Last).Milliseconds()
+	s.GrantAgeMS, s.SlowMS = m.primarySilence().Milliseconds(), m.slow.took.Milliseconds()
 	s.Evidence = m.evidence()
 	if m.isPrimary() {
 		if m.node.connHolder != "" {
@@ -118,6 +117,7 @@ func (m *Machine) Status() cluster.Status {
 		if why := m.upgrade.attempt.failed; why != "" {
 			s.Advice = append(s.Advice, fmt.Sprintf("the last `pgquorum upgrade` failed, and the data is unchanged: %.1000s", why))
 		}
+		s.Switchover = m.switchoverProgress()
 		s.Checks, s.Upgrading, s.Weak = m.image.amcheckCreated, m.upgradeProgress(), m.image.weakCommitSettings
 		if text := m.node.cancelled.advice(m.now); text != "" {
 			s.Advice = append(s.Advice, text)
@@ -125,6 +125,10 @@ func (m *Machine) Status() cluster.Status {
 		s.Senders, s.NotCopied = m.pg.Senders, m.image.notReplicated[:min(maxStatusItems, len(m.image.notReplicated))]
 		s.LeaseLeftMS = max(0, m.leaseEnds()-m.now).Milliseconds()
 		s.StuckMS, s.ShutMS, s.Refuses = m.commitsStalledFor().Milliseconds(), m.pg.Shut.Milliseconds(), m.readOnly.why
+		if m.suspended() { // Postgres does not hang, and its lease is of no more use
+			s.LeaseLeftMS, s.StuckMS, s.ShutMS, s.StuckWhy = 0, 0, 0, ""
+			s.Trouble = "postgres is suspended until a majority renews the lease"
+		}
 		if m.pg.ReadWrite {
 			s.Position, s.Known = m.pg.Position, true
 		}
@@ -150,6 +154,9 @@ func (m *Machine) role() cluster.Role {
 }
 
 func (m *Machine) currentActivity() string {
+	if m.suspended() && m.tasks.foreground == nil {
+		return "suspended until a majority renews the lease"
+	}
 	if m.tasks.foreground != nil {
 		return string(m.tasks.foreground.Kind)
 	}
@@ -181,18 +188,6 @@ func (m *Machine) addReplayAdvice(s *cluster.Status) {
 	}
 }
 
-// Idle reports whether the machine is idle: it waits for nothing that should happen within milliseconds.
-func (m *Machine) Idle() bool {
-	if m.st == nil || m.tasks.foreground != nil || m.electing() || m.st.Phase != cluster.PhasePromoted {
-		return false
-	}
-	if m.isPrimary() {
-		return m.node.serving && m.st.Pending == nil
-	}
-	p := m.peers.get(m.st.Primary())
-	return m.following() && m.pg.Streaming && p != nil && p.linked() && p.status != nil && p.status.Serving
-}
-
 // View is what this node publishes.
 func (m *Machine) View() *view.View {
 	v := &view.View{
@@ -204,6 +199,10 @@ func (m *Machine) View() *view.View {
 	}
 	if m.isRaftLeader() && m.leader.why != "" {
 		v.Decision, v.Rule = m.leader.why, m.leader.rule
+	} else if m.Idle() && m.st.Restarting() { // the operator may be watching on any node
+		if why := m.leaderView().RestartWait(); why != "" {
+			v.Decision, v.Rule = cluster.RestartWaits+why, "M420"
+		}
 	}
 	for _, p := range m.peers {
 		v.Peers = append(v.Peers, view.Peer{
@@ -219,7 +218,7 @@ func (m *Machine) Service() view.Service {
 	if m.st == nil {
 		return view.Service{}
 	}
-	s := view.Service{Cluster: m.st.ClusterID, Former: strings.Join(m.st.Former, " "), Epoch: m.epoch(), Port: m.opt.Port}
+	s := view.Service{Cluster: m.st.ClusterID, Former: strings.Join(m.st.Former, " "), Epoch: m.epoch(), Port: m.opt.Port, Keys: m.keys.done.Step}
 	if m.electing() {
 		s.Epoch = m.st.Election.Epoch
 		return s
@@ -229,15 +228,4 @@ func (m *Machine) Service() view.Service {
 	s.KeptFrom = m.st.LosslessSince()
 	s.Reads = m.following() && m.pg.Streaming && m.node.gate == gateOpen && !m.stop.begun && !m.image.indexCheck.MissesRows()
 	return s
-}
-
-// PollInterval reports whether Postgres should be polled, and at what interval.
-func (m *Machine) PollInterval() (bool, time.Duration) {
-	if !m.pg.Running {
-		return false, 0
-	}
-	if m.Idle() {
-		return true, 200 * time.Millisecond
-	}
-	return true, 50 * time.Millisecond
 }

@@ -10,10 +10,11 @@ import (
 
 // stepDownState is how far a primary is in giving up its epoch.
 type stepDownState struct {
-	leaseLost time.Duration   // when Postgres was killed because the lease expired; zero: it was not, or has restarted
-	killed    bool            // a kill of Postgres has returned
-	down      *cluster.PgDown // why this primary steps down; Killed: it has done so
-	downAt    time.Duration   // when that was last sent to the raft leader
+	leaseLost      time.Duration   // when Postgres was killed because the lease expired; zero: it was not, or has restarted
+	stoppedInPlace bool            // Postgres was stopped for a restart in this epoch, and has not been started since
+	killed         bool            // a kill of Postgres has returned
+	down           *cluster.PgDown // why this primary steps down; Killed: it has done so
+	downAt         time.Duration   // when that was last sent to the raft leader
 }
 
 // gaveUp reports whether this primary has stepped down, as opposed to only having a reason to.

@@ -100,8 +100,7 @@ func TestHistoryNamesOOMKill(t *testing.T) {
 // TestLostLeaseIsNamed: the election after a lost lease reports that, and not just that Postgres is down.
 func TestLostLeaseIsNamed(t *testing.T) {
 	l := newPrimary(t)
-	l.now += 3 * time.Second
-	l.step(Tick{})
+	l.outlastSuspension()
 	for _, i := range []cluster.Incarnation{2, 3} {
 		l.receive(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Known: true}})
 	}

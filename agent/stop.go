@@ -13,7 +13,7 @@ import (
 type stopState struct {
 	guard  stopGuardState // the wait for the other nodes, before the stop begins
 	begun  bool
-	at     time.Duration // when it began
+	at     time.Duration // when it began; later, if its switchover has needed more time
 	forced bool          // a second signal has come
 	exited bool
 }
@@ -23,9 +23,21 @@ const (
 	standbyWaitForPrimary = 3 * time.Second        // the same if the primary stops as well (10.3)
 )
 
-// ShutdownLimit is how long Postgres may take to shut down, unless a planned stop has more time left. Then it is
-// killed.
+// ShutdownLimit is how long Postgres may take to shut down, unless a planned stop has more time left, or the shutdown
+// still advances. Then it is killed.
 const ShutdownLimit = 8 * time.Second
+
+const (
+	shutdownIdle = 2 * time.Second  // a shutdown that has not advanced for this long is stuck
+	maxShutdown  = 10 * time.Minute // for one that advances; the container's grace period usually ends first
+)
+
+// whileAdvancing lets a shutdown go on for as long as it advances: a kill would only add crash recovery.
+func (m *Machine) whileAdvancing(t Task) Task {
+	t.Idle, t.Longest = shutdownIdle+m.doubt(), max(maxShutdown, t.Shutdown)
+	t.Limit = max(t.Limit, t.Patience+t.Longest+2*time.Second)
+	return t
+}
 
 // onStopRequested begins a planned stop. A second signal skips the wait and the switchover.
 func (m *Machine) onStopRequested() {
@@ -71,6 +83,9 @@ func (m *Machine) stopStep() bool {
 	if m.stop.exited {
 		return true
 	}
+	if h.active() && h.phase != switchoverCheckpoint { // these phases end by themselves when they do not advance
+		m.extendStop()
+	}
 	late := m.stop.forced || m.now > m.stop.at+m.opt.StopTimeout
 	switch {
 	case m.tasks.inForeground(TaskStop) && m.tasks.foreground.Patience > 0 && late:
@@ -95,15 +110,8 @@ func (m *Machine) stopStep() bool {
 	if m.tasks.foreground != nil && !late {
 		return true
 	}
-	if m.pg.Running {
-		if late && (m.tasks.foreground != nil || m.switchover.active()) {
-			if m.switchover.active() {
-				m.failoverFromSwitchover("it had to stop before the switchover was complete")
-			}
-			m.killPostgres()
-		} else {
-			m.runTask(m.shutdownTask(late))
-		}
+	if m.postgresMayRun() {
+		m.endPostgres(late)
 		return true
 	}
 	if d := m.node.down; d != nil && !d.Killed && m.voterRemains() && !m.stop.forced && m.now < m.stop.at+m.opt.StopTimeout+time.Second {
@@ -113,9 +121,34 @@ func (m *Machine) stopStep() bool {
 	return true
 }
 
+// postgresMayRun also counts a start in progress, and a switchover's shutdown, whose backends can outlive the postmaster.
+func (m *Machine) postgresMayRun() bool {
+	return m.pg.Running || m.tasks.inForeground(TaskStartStandby) || m.tasks.inForeground(TaskStartPrimary) || m.tasks.inForeground(TaskSwitchover)
+}
+
+// endPostgres shuts Postgres down, or kills it if time is up and something else is still under way.
+func (m *Machine) endPostgres(late bool) {
+	if !late || m.tasks.foreground == nil && !m.switchover.active() {
+		m.runTask(m.shutdownTask(late))
+		return
+	}
+	if m.switchover.active() {
+		m.failoverFromSwitchover("it had to stop before the switchover was complete")
+	}
+	m.killPostgres()
+}
+
+// extendStop keeps a planned stop from cutting short a switchover that advances (PROTOCOL 10.2). If the container's grace
+// period ends first, that is no worse than a kill by this node.
+func (m *Machine) extendStop() {
+	if m.stop.begun {
+		m.stop.at = max(m.stop.at, m.now+shutdownIdle+m.doubt()-m.opt.StopTimeout)
+	}
+}
+
 // shutdownCutShort reports whether a second signal ends a shutdown that had more time than usual.
 func (m *Machine) shutdownCutShort() bool {
-	return m.tasks.inForeground(TaskStop) && m.tasks.foreground.Shutdown > 0 && m.stop.forced && m.now > m.tasks.foreground.began+ShutdownLimit
+	return m.tasks.inForeground(TaskStop) && m.tasks.foreground.Longest > 0 && m.stop.forced && m.now > m.tasks.foreground.began+ShutdownLimit
 }
 
 // shutdownTask is the task that stops Postgres at the end of a planned stop (PROTOCOL 10.3.a). It may take the time
@@ -123,16 +156,20 @@ func (m *Machine) shutdownCutShort() bool {
 // themselves.
 func (m *Machine) shutdownTask(late bool) Task {
 	t := Task{Kind: TaskStop, Limit: ShutdownLimit + 2*time.Second}
+	awaited := m.isPrimary() && !m.st.Paused && m.voterRemains() // the others wait to take over
 	switch left := m.stop.at + m.opt.StopTimeout - m.now - time.Second; {
 	case late:
 	case m.opt.StopSmart && left > 0:
 		t.Patience = left
 		t.Limit += left
-	case left > ShutdownLimit && (!m.isPrimary() || m.st.Paused || !m.voterRemains()): // or the others would wait to take over
+	case left > ShutdownLimit && !awaited:
 		t.Shutdown = left
 		t.Limit += left - ShutdownLimit
 	}
-	return t
+	if awaited || m.stop.forced {
+		return t
+	}
+	return m.whileAdvancing(t)
 }
 
 // voterRemains reports whether a linked voter does not stop. Without one there will be no election (PROTOCOL 10.3).

@@ -101,6 +101,20 @@ func TestGoodbyeAfterPostgres(t *testing.T) {
 	}
 }
 
+// TestGoodbyeAfterStart: a Postgres that is still starting counts as running.
+func TestGoodbyeAfterStart(t *testing.T) {
+	l := newHarness(t, 2, healthyState(), nil)
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	l.step(StopRequested{})
+	l.step(StopRequested{})
+	if l.latestTask(TaskStartStandby) == nil || l.latestTask(TaskKill) == nil || l.m.stop.exited {
+		t.Fatalf("start %+v, kill %+v, leaves: %v", l.latestTask(TaskStartStandby), l.latestTask(TaskKill), l.m.stop.exited)
+	}
+	if l.finishTask(TaskKill, Result{}); !l.m.stop.exited {
+		t.Fatal("stays")
+	}
+}
+
 // TestLongShutdown: a large Postgres needs long for its last checkpoint. It gets the time that PGQUORUM_STOP_TIMEOUT
 // leaves, unless others wait to take over.
 func TestLongShutdown(t *testing.T) {
@@ -140,5 +154,22 @@ func TestLateStop(t *testing.T) {
 	}
 	if l.step(Tick{}); !exited() {
 		t.Error("it stays")
+	}
+}
+
+// TestForcedStopKillsOrphans: the postmaster dies during a switchover's shutdown, and a second signal follows. Its
+// backends may live on, so they are killed before PID 1 says goodbye (PROTOCOL 6.1).
+func TestForcedStopKillsOrphans(t *testing.T) {
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
+	l.step(StopRequested{})
+	l.finishTask(TaskCheckpoint, Result{})
+	l.passClientHold()
+	if !l.m.tasks.inForeground(TaskSwitchover) {
+		t.Fatal("the shutdown has not begun")
+	}
+	l.step(Exited{Why: "postmaster killed"})
+	if l.step(StopRequested{}); l.m.stop.exited || !l.m.tasks.inForeground(TaskKill) {
+		t.Errorf("exited: %t, task %+v", l.m.stop.exited, l.m.tasks.foreground)
 	}
 }

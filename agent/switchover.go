@@ -13,6 +13,9 @@ const (
 	targetCatchUpTimeout = 5 * time.Second // PROTOCOL 10.1.b
 	minClientHold        = Beat            // how long before the shutdown gateways queue new clients (10.1.c)
 	maxClientHold        = time.Second     // the same, while sessions that they keep are in a transaction
+
+	maxSwitchoverShutdown   = 30 * time.Second // 10.1.e
+	switchoverAnswerTimeout = 24 * time.Hour
 )
 
 // switchoverState is a planned change of primary (PROTOCOL 10.1).
@@ -20,7 +23,8 @@ type switchoverState struct {
 	phase   switchoverPhase
 	target  cluster.Incarnation
 	why     string        // for the history
-	began   time.Duration // and again when the checkpoint is done
+	began   time.Duration // and again when the checkpoint is done, and whenever the target gains
+	lag     cluster.LSN   // the least by which the target has been behind; zero: not known
 	held    time.Duration // when gateways were told to queue new clients
 	epoch   cluster.Epoch
 	upgrade bool             // the primary stops in order to upgrade the data during the election (20.5)
@@ -81,16 +85,23 @@ func (m *Machine) handleSwitchover(from cluster.Incarnation, r cluster.Request) 
 // switchoverOnPrimary validates an operator's request on the primary, and begins the switchover.
 func (m *Machine) switchoverOnPrimary(from cluster.Incarnation, r cluster.Request) {
 	target, why := m.chooseTarget(r.Target)
+	if target == 0 {
+		target = m.reconnectingTarget(r.Target)
+	}
 	switch {
 	case m.switchover.phase != switchoverNone && m.switchover.epoch == m.epoch():
 		why = "a switchover is in progress" + cluster.NothingDoneSuffix
 	case !m.node.serving:
 		why = "the primary is not serving yet" + cluster.NothingDoneSuffix
 	case target != 0:
-		m.beginSwitchover(target, "an operator requested it")
+		reason := "an operator requested it"
+		if r.At != 0 {
+			reason = "an operator scheduled it"
+		}
+		m.beginSwitchover(target, reason)
 		m.switchover.request, m.switchover.from, m.switchover.requestedAt = &r, from, m.now
 		if m.slots.logicalDecoding {
-			m.maintenance.startedAt = m.now - maintenanceInterval // list the slots now: one may be new
+			m.maintenance.startedAt = 0 // list the slots now: one may be new
 			m.startMaintenance()
 		}
 		return
@@ -129,6 +140,32 @@ func (m *Machine) chooseTarget(name cluster.NodeName) (cluster.Incarnation, stri
 	return 0, "no standby can take over" + cluster.NothingDoneSuffix
 }
 
+// reconnectingTarget returns a standby that could take over but for a stream that ended a moment ago, or 0. Each change
+// of the durability set ends all WAL senders (PROTOCOL 3.3.a), so an operator's switchover waits for such a standby.
+func (m *Machine) reconnectingTarget(name cluster.NodeName) cluster.Incarnation {
+	for _, p := range m.peers {
+		mb := m.st.Member(p.inc)
+		if mb == nil || name != "" && mb.Name != name || p.streamedAt == 0 || m.overdue(p.streamedAt, targetCatchUpTimeout) {
+			continue
+		}
+		if why, _ := m.whyNotTarget(p, mb); why == notStreaming {
+			return p.inc
+		}
+	}
+	return 0
+}
+
+// recordStreams notes which members stream from this primary.
+func (m *Machine) recordStreams() {
+	for _, p := range m.peers {
+		if mb := m.st.Member(p.inc); mb != nil {
+			if _, streams := m.walSenderOf(mb); streams {
+				p.streamedAt = m.now
+			}
+		}
+	}
+}
+
 // compareStandbys compares two standbys. If both have almost all WAL, it compares their replay positions; otherwise
 // their flush positions.
 func (f *Facts) compareStandbys(a, b cluster.Sender) int {
@@ -165,8 +202,10 @@ func (m *Machine) whyNotTarget(p *peer, mb *cluster.Member) (string, cluster.Sen
 	if has, streams := m.walSenderOf(mb); streams {
 		return "", has
 	}
-	return "not streaming", none
+	return notStreaming, none
 }
+
+const notStreaming = "not streaming"
 
 // walSenderOf returns a member's WAL sender, if the member streams from this primary.
 func (m *Machine) walSenderOf(mb *cluster.Member) (has cluster.Sender, streams bool) {
@@ -182,12 +221,16 @@ func (m *Machine) walSenderOf(mb *cluster.Member) (has cluster.Sender, streams b
 const upgradeStopReason = "stopped for an upgrade"
 
 // beginSwitchover begins a planned change of primary. For an upgrade, the target is the standby that has to be close.
+// If it is this node, Postgres restarts in place.
 func (m *Machine) beginSwitchover(target cluster.Incarnation, why string) {
 	m.switchover = switchoverState{phase: switchoverCheckpoint, target: target, why: why, began: m.now, epoch: m.epoch(), upgrade: why == upgradeStopReason}
-	if m.switchover.upgrade {
+	switch {
+	case m.switchover.upgrade:
 		m.switchover.system, m.node.upgradeError = m.st.System, ""
 		m.logInfo("stopping for the upgrade")
-	} else {
+	case m.inPlace():
+		m.logInfo("restarting Postgres in place: " + why)
+	default:
 		m.logInfo("switching over to " + string(m.st.NameOf(target)) + ": " + why)
 	}
 	m.cancelBackground(TaskCheckImage) // it may be rebuilding an index, which takes long to end by itself
@@ -203,7 +246,7 @@ func (m *Machine) switchoverStep() {
 		return
 	}
 	if m.tasks.foreground != nil {
-		if h.phase == switchoverCheckpoint && !m.tasks.inForeground(TaskCheckpoint) && m.now > h.began+targetCatchUpTimeout {
+		if h.phase == switchoverCheckpoint && !m.tasks.inForeground(TaskCheckpoint) && m.overdue(h.began, targetCatchUpTimeout) {
 			m.abortSwitchover("the primary is busy: " + string(m.tasks.foreground.Kind))
 		}
 		return
@@ -212,6 +255,10 @@ func (m *Machine) switchoverStep() {
 	case switchoverCheckpoint: // the checkpoint has not begun, because another task was in progress
 		m.runTask(Task{Kind: TaskCheckpoint, Limit: time.Minute})
 	case switchoverCatchUp, switchoverHold:
+		if m.inPlace() {
+			m.holdClients(m.stopInPlace)
+			return
+		}
 		mb := m.st.Member(h.target)
 		q := m.peers.get(h.target)
 		if mb == nil || q == nil {
@@ -219,17 +266,17 @@ func (m *Machine) switchoverStep() {
 			return
 		}
 		why, has := m.whyNotTarget(q, mb)
+		if lag := m.targetLag(has); why == "" && lag >= cluster.SegmentBytes {
+			h.recordLag(lag, m.now)
+		}
 		switch {
 		case why == "" && !m.slotsAllowSwitchover(q):
-		case why == "" && m.targetCaughtUp(has):
-			if h.phase == switchoverCatchUp {
-				h.phase, h.held = switchoverHold, m.now
-			} else if m.now >= h.held+minClientHold && m.openTransactions == 0 || m.now >= h.held+maxClientHold {
-				m.stopForTarget()
-			}
+		case why == "" && m.targetLag(has) < cluster.SegmentBytes:
+			m.holdClients(m.stopForTarget)
 		case q.leaving: // if all nodes stop, the others would be gone before the end of the wait, and the lease with them (10.3)
 			m.abortSwitchover("the target is stopping too")
-		case m.now > h.began+targetCatchUpTimeout:
+		case m.overdue(h.began, doubled(targetCatchUpTimeout, m.node.lateTargets)):
+			m.node.lateTargets++
 			m.abortSwitchover("the target does not catch up: " + cmp.Or(why, "it is more than 16 MB behind"))
 		default:
 			h.phase = switchoverCatchUp // new clients need not wait for the target
@@ -238,14 +285,54 @@ func (m *Machine) switchoverStep() {
 	}
 }
 
-// targetCaughtUp reports whether the target is near enough for the shutdown (PROTOCOL 10.1.b). Clients wait while it
-// replays the rest, so a switchover that an operator requested, and can request again, also waits for its replay.
-func (m *Machine) targetCaughtUp(has cluster.Sender) bool {
+// inPlace reports whether the planned change is a restart of this primary in its epoch (PROTOCOL 22.3).
+func (m *Machine) inPlace() bool {
+	return m.switchover.why == restartReason && m.switchover.target == m.opt.Self
+}
+
+// holdClients has the gateways queue new clients, and calls stop when open transactions have had their time.
+func (m *Machine) holdClients(stop func()) {
+	if h := &m.switchover; h.phase == switchoverCatchUp {
+		h.phase, h.held = switchoverHold, m.now
+	} else if m.now >= h.held+minClientHold && m.openTransactions == 0 || m.now >= h.held+maxClientHold {
+		stop()
+	}
+}
+
+// switchoverProgress describes the phase of a switchover in progress, or returns "".
+func (m *Machine) switchoverProgress() string {
+	switch h := &m.switchover; h.phase {
+	case switchoverCheckpoint:
+		return "writing a checkpoint"
+	case switchoverCatchUp:
+		return "waiting for " + string(m.st.NameOf(h.target)) + " to catch up"
+	case switchoverHold:
+		return "waiting for open transactions"
+	case switchoverStopping:
+		return "stopping Postgres"
+	default:
+		return ""
+	}
+}
+
+// recordLag restarts the wait for a target that is closer than ever. One that only keeps pace would never arrive.
+func (h *switchoverState) recordLag(lag cluster.LSN, now time.Duration) {
+	switch {
+	case h.lag == 0:
+		h.lag = lag
+	case lag < h.lag:
+		h.lag, h.began = lag, now
+	}
+}
+
+// targetLag is how far the target is behind (PROTOCOL 10.1.b). Clients wait while it replays the rest, so a switchover
+// that an operator requested, and can request again, also waits for its replay.
+func (m *Machine) targetLag(has cluster.Sender) cluster.LSN {
 	at := has.Flush
 	if m.switchover.request != nil {
 		at = has.Replay
 	}
-	return at+cluster.SegmentBytes > m.pg.Position.LSN
+	return m.pg.Position.LSN - min(at, m.pg.Position.LSN)
 }
 
 // stopForTarget stops Postgres so that the target gets all WAL (PROTOCOL 10.1.c to e).
@@ -262,7 +349,12 @@ func (m *Machine) stopForTarget() {
 			m.send(q.inc, cluster.Envelope{Detach: &cluster.Detach{Epoch: m.epoch(), Why: "switchover"}})
 		}
 	}
-	m.runTask(Task{Kind: TaskSwitchover, Limit: 6 * time.Second, Slots: slots})
+	m.runTask(m.switchoverTask(slots))
+}
+
+// switchoverTask is the shutdown of a planned change of primary. Clients wait meanwhile, so even one that advances ends.
+func (m *Machine) switchoverTask(slots []string) Task {
+	return Task{Kind: TaskSwitchover, Limit: maxSwitchoverShutdown + 4*time.Second, Slots: slots, Idle: shutdownIdle + m.doubt(), Longest: maxSwitchoverShutdown}
 }
 
 // onSwitchoverTaskDone handles the successful end of a task of the switchover.
@@ -274,9 +366,12 @@ func (m *Machine) onSwitchoverTaskDone(t *runningTask, r Result) {
 		}
 	case TaskSwitchover:
 		m.resetRunState()
-		m.node.killed = true
 		m.recordWALEnd(r)
-		m.switchover.phase = switchoverElection
+		if m.inPlace() {
+			m.switchover.phase, m.node.stoppedInPlace = switchoverNone, true
+			return
+		}
+		m.node.killed, m.switchover.phase = true, switchoverElection
 		m.node.down = &cluster.PgDown{Epoch: t.Epoch, Why: cluster.HandedOver + m.switchover.why, Cause: cluster.CauseSwitchover, Target: m.switchover.target}
 		if m.switchover.upgrade {
 			m.node.down = &cluster.PgDown{Epoch: t.Epoch, Why: upgradeStopReason, Cause: cluster.CauseUpgrade, Target: m.opt.Self}
@@ -347,8 +442,11 @@ func (m *Machine) advancePrimaryChange() {
 		}
 	}
 	timeout := requestTimeout
-	if h.upgrade {
+	switch {
+	case h.upgrade:
 		timeout = 3 * cluster.UpgradeLimit
+	case h.request != nil && h.request.Op == cluster.OpSwitchover && (m.electing() || m.epoch() > h.epoch):
+		timeout = switchoverAnswerTimeout // it cannot be taken back, so the operator decides how long to wait
 	}
 	if m.now > h.began+timeout {
 		h.phase = switchoverNone

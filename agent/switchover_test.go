@@ -32,6 +32,31 @@ func TestSwitchoverWaitsForReplay(t *testing.T) {
 	}
 }
 
+// TestSwitchoverToAReconnectingStandby: a change of the durability set ends all WAL senders. A switchover that is
+// requested just then waits for the standby. One that has not streamed for longer is refused at once.
+func TestSwitchoverToAReconnectingStandby(t *testing.T) {
+	for _, target := range []cluster.NodeName{"b", ""} {
+		l := newPrimary(t)
+		l.observeSenders(2, 3)
+		l.observeSenders()
+		l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: target}})
+		l.finishTask(TaskCheckpoint, Result{})
+		if l.step(Tick{}); l.m.switchover.phase != switchoverCatchUp {
+			t.Fatalf("to %q: phase %d without a stream", target, l.m.switchover.phase)
+		}
+		if l.observeSenders(2); l.m.switchover.phase != switchoverHold {
+			t.Errorf("to %q: phase %d with one", target, l.m.switchover.phase)
+		}
+	}
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
+	l.observeSenders(3)
+	l.m.peers.get(2).streamedAt -= 2 * targetCatchUpTimeout
+	if l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b"}}); l.m.switchover.phase != switchoverNone {
+		t.Errorf("phase %d for a standby that stopped streaming long ago", l.m.switchover.phase)
+	}
+}
+
 // TestNoSwitchoverToAStart: a standby that streams but accepts no connections would have to restart.
 func TestNoSwitchoverToAStart(t *testing.T) {
 	l := newPrimary(t)
@@ -106,8 +131,7 @@ func TestLeaseLostInSwitchover(t *testing.T) {
 	if l.latestTask(TaskSwitchover) == nil {
 		t.Fatal("no switchover began")
 	}
-	l.now += 5 * time.Second
-	l.step(Tick{})
+	l.outlastSuspension()
 	l.finishTask(TaskKill, Result{})
 	l.grantLeases()
 	l.step(PromiseSaved{Epoch: 3})
@@ -129,8 +153,7 @@ func TestOutageOfHungSwitchover(t *testing.T) {
 	if l.latestTask(TaskSwitchover) == nil || l.m.Service().Writes {
 		t.Fatal("no switchover began")
 	}
-	l.now += 5 * time.Second
-	l.step(Tick{})
+	l.outlastSuspension()
 	l.finishTask(TaskKill, Result{})
 	l.grantLeases()
 	l.step(PromiseSaved{Epoch: 3})
@@ -140,7 +163,7 @@ func TestOutageOfHungSwitchover(t *testing.T) {
 		t.Fatalf("no election begins: rule %s: %s", l.m.leader.rule, l.m.leader.why)
 	}
 	c.At = l.now.Milliseconds()
-	if l.apply(*c); c.At-l.st.Election.Down > 100 { // its lease has ended just before
+	if l.apply(*c); c.At-l.st.Election.Down > cluster.SuspendLimit.Milliseconds()+100 { // since the end of its lease
 		t.Errorf("the outage counts from %d ms before the election", c.At-l.st.Election.Down)
 	}
 }

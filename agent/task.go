@@ -50,6 +50,7 @@ const (
 	TaskDryRunUpgrade     TaskKind = "rehearse"         // upgrade a copy of this node's data (20.4)
 	TaskDropAlternate     TaskKind = "drop_other"       // delete the data directory beside the one in use, which nobody needs any more (20.7)
 	TaskAnalyze           TaskKind = "analyze"          // collect the statistics that pg_upgrade did not transfer
+	TaskKeys              TaskKind = "keys"             // put rotated certificates and passwords into force (9.14)
 	TaskInitUpgradeTarget TaskKind = "make_new"         // initialise an empty data directory for an upgrade (20.4)
 )
 
@@ -67,7 +68,7 @@ var taskDescriptions = map[TaskKind]string{
 // isBackground reports whether a task of this kind may run concurrently with others.
 func (k TaskKind) isBackground() bool {
 	switch k {
-	case TaskCheckAttach, TaskWatchFlush, TaskMaintenance, TaskFirstCheckpoint, TaskConfirmClone, TaskResume, TaskCloseGate, TaskOpenGate, TaskMakeBallast, TaskReclaimWAL, TaskSetReadOnly, TaskCheckImage, TaskXactStatus, TaskDryRunUpgrade, TaskInitUpgradeTarget, TaskDropAlternate, TaskAnalyze:
+	case TaskCheckAttach, TaskWatchFlush, TaskMaintenance, TaskFirstCheckpoint, TaskConfirmClone, TaskResume, TaskCloseGate, TaskOpenGate, TaskMakeBallast, TaskReclaimWAL, TaskSetReadOnly, TaskCheckImage, TaskXactStatus, TaskDryRunUpgrade, TaskInitUpgradeTarget, TaskDropAlternate, TaskKeys, TaskAnalyze:
 		return true
 	default:
 		return false
@@ -116,6 +117,8 @@ type Task struct {
 	Primary   bool          // TaskMaintenance, TaskCheckImage: this is the primary; TaskStartStandby: it is promoted next
 	Patience  time.Duration // TaskStop: how long a smart shutdown waits for sessions to end
 	Shutdown  time.Duration // TaskStop: how long Postgres may take after that, if it is more than ShutdownLimit
+	Idle      time.Duration // TaskStop, TaskSwitchover: a shutdown that is due goes on, unless it has not advanced for this long
+	Longest   time.Duration // likewise: but no longer than this in all
 	LetGo     bool          // TaskPromote, TaskStartPrimary, TaskSetUpstream: delete the ballast first (12.5)
 	Tight     bool          // TaskSetUpstream, TaskMaintenance: free space is below the limit (12.2.b)
 	Checks    bool          // TaskCheckImage: a standby has to check its indexes, so the primary creates amcheck
@@ -128,6 +131,8 @@ type Task struct {
 
 	Request     cluster.Request // TaskXactStatus: it is answered to Peer
 	Transaction cluster.TransactionID
+
+	Keys KeysTask // TaskKeys; with Primary it also sets the passwords
 }
 
 // Result is what a task has found. Every task that inspects the data directory fills in the first fields.
@@ -171,6 +176,7 @@ type Result struct {
 	Advice     []string              // TaskCheckImage, TaskMaintenance: what could be done for the data
 	Weak       int                   // TaskCheckImage: how many roles, databases and functions lower synchronous_commit
 	NotCopied  []string              // TaskCheckImage: what is not replicated to standbys
+	Keys       KeysResult            // TaskKeys
 	Fate       cluster.XactStatus    // TaskXactStatus
 	Beside     cluster.Upgraded      // the alternate data directory, if it is complete; zero: none
 	Note       string                // TaskDryRunUpgrade: the summary of the dry run

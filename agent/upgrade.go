@@ -159,6 +159,9 @@ func (m *Machine) onDryRunDone(t *runningTask, e Done) {
 		a.Msg = e.Err.Error()
 	}
 	m.upgrade.dryRunAnswer = a
+	if m.tasks.foreground == nil {
+		m.tasks.note = ""
+	}
 	m.answer(t.Peer, a)
 }
 
@@ -211,11 +214,26 @@ func (m *Machine) upgradeProgress() string {
 	case m.upgrade.attempt.phase == upgradeInitTarget: // before and after the dry run
 		return "a new data directory is being initialised"
 	case m.upgrade.attempt.phase == upgradeDryRun:
-		return string(m.st.NameOf(m.upgrade.attempt.dryRunNode)) + " does a dry run on a copy of its data"
+		text := string(m.st.NameOf(m.upgrade.attempt.dryRunNode)) + " does a dry run on a copy of its data"
+		if p := m.peers.get(m.upgrade.attempt.dryRunNode); m.present(p) && p.status.Upgrading != "" {
+			text += "; " + p.status.Upgrading
+		}
+		return text
 	case m.switchover.upgrade && m.switchover.active():
 		return "the database is stopping for it"
 	}
 	return ""
+}
+
+// addUpgradeCopyStatus adds the progress of this node's part in an upgrade.
+func (m *Machine) addUpgradeCopyStatus(s *cluster.Status) {
+	switch note := m.tasks.note; {
+	case note == "":
+	case m.tasks.inForeground(TaskUpgrade): // in an election, the status does not print TaskNote
+		s.Advice = append(s.Advice, note)
+	case m.tasks.foreground == nil && m.tasks.inBackground(TaskDryRunUpgrade): // otherwise the note may be another task's
+		s.Upgrading = note // the primary shows it
+	}
 }
 
 // sendUpgradeOrder sends the raft leader's instruction to upgrade.

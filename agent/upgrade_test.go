@@ -158,3 +158,26 @@ func TestRollbackTooLate(t *testing.T) {
 		t.Errorf("the leader decides by %s", l.m.leader.rule)
 	}
 }
+
+// TestUpgradeShowsBytes: the primary shows how far the dry run has come, and a node how much upgraded data it has received.
+func TestUpgradeShowsBytes(t *testing.T) {
+	const note = "reading the data: 281 of 321 MB, 45 MB/s, 1 s left"
+	standby := newStandby(t)
+	standby.receive(1, cluster.Envelope{Request: &cluster.Request{ID: 1, Op: cluster.OpDryRunUpgrade}})
+	standby.step(Progress{ID: standby.latestTask(TaskDryRunUpgrade).ID, Note: note})
+	l := newPrimary(t)
+	l.m.upgrade.attempt = upgradeAttempt{request: &pendingRequest{began: l.now}, phase: upgradeDryRun, dryRunNode: 2, boot: l.m.peers.get(2).boot}
+	l.receive(2, cluster.Envelope{Status: new(standby.m.Status())})
+	if got := l.m.Status().Upgrading; got != "b does a dry run on a copy of its data; "+note {
+		t.Errorf("the primary shows %q", got)
+	}
+	standby.finishTask(TaskDryRunUpgrade, Result{})
+	if got := standby.m.Status().Upgrading; got != "" {
+		t.Errorf("after the dry run: %q", got)
+	}
+	standby.m.tasks.foreground = &runningTask{Task: Task{ID: 99, Kind: TaskUpgrade}}
+	standby.step(Progress{ID: 99, Note: "receiving"})
+	if got := standby.m.Status().Advice; !slices.Contains(got, "receiving") {
+		t.Errorf("while it receives the data: %q", got)
+	}
+}

@@ -183,7 +183,11 @@ func (m *Machine) checkUpstream() {
 		u.silentAt = m.now
 	}
 	timeout := max(minSilenceTimeout, 2*n.fenceTook) // reattaching costs a fence
-	if m.now >= u.silentAt+min(timeout<<min(u.silentAttempts, 10), maxSilenceTimeout) && u.state == upSet && p != nil && p.linked() {
+	if m.starving() {                                // and a login, which may be what takes so long
+		timeout = maxSilenceTimeout
+	}
+	timeout = min(timeout<<min(u.silentAttempts, 10), maxSilenceTimeout) + slowLogin*m.slow.took
+	if m.overdue(u.silentAt, timeout) && u.state == upSet && p != nil && p.linked() {
 		u.fail()
 		u.silentAttempts++
 		u.silentAt = 0

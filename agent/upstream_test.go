@@ -146,6 +146,7 @@ func TestUpstreamTimeout(t *testing.T) {
 	after := func(want, fence time.Duration) {
 		t.Helper()
 		seen(false)
+		l.m.doubts = doubtState{} // no peer sends its status here
 		began := l.now
 		for l.m.node.upstream.state == upSet && l.now < began+time.Minute {
 			l.step(Tick{})

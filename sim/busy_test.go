@@ -40,10 +40,10 @@ func TestBusyMachine(t *testing.T) {
 	}
 }
 
-// TestOverload: on machines that are slower still, nobody serves. Nothing is lost, and the cluster comes back by itself
-// when the load is gone.
+// TestOverload: on machines that are slower still, clients are served in about six of seven runs. Nothing is lost, and
+// the cluster is healthy again when the load is gone.
 func TestOverload(t *testing.T) {
-	const runs = 10
+	const runs, unlucky = 100, 22
 	unserved := 0
 	for seed := range uint64(runs) {
 		w := busyWorld(t, seed+1, 1000)
@@ -52,9 +52,9 @@ func TestOverload(t *testing.T) {
 			unserved++
 		}
 		w.busy = 0
-		healthy(t, w, 3*time.Minute)
+		healthy(t, w, 11*time.Minute) // a simulated checkpoint that began under load stays slow, until its limit of ten minutes
 	}
-	if unserved < runs/2 {
-		t.Errorf("the load stopped the service in only %d of %d runs", unserved, runs)
+	if unserved > unlucky {
+		t.Errorf("the load stopped the service in %d of %d runs", unserved, runs)
 	}
 }

@@ -162,10 +162,13 @@ func (c *checker) command(l *container, index uint64, old, s *cluster.State, cmd
 func (c *checker) checkElection(l *container, old, s *cluster.State, e cluster.Elect) {
 	known := map[cluster.Incarnation]bool{}
 	var who []cluster.Incarnation
-	var best cluster.Position
+	var best, offered cluster.Position // offered: by a donor that may have withdrawn its report since
 	for _, r := range e.Reports {
-		if r.Position.Compare(best) > 0 {
+		if r.Known && r.Position.Compare(best) > 0 {
 			best = r.Position
+		}
+		if sent := c.reported[r.Inc]; sent.epoch == e.Epoch && sent.pos.Compare(offered) > 0 {
+			offered = sent.pos
 		}
 	}
 	for _, r := range e.Reports {
@@ -175,7 +178,8 @@ func (c *checker) checkElection(l *container, old, s *cluster.State, e cluster.E
 		// A node may have more WAL than it reported, if somebody has promoted it manually since then, or if it has
 		// caught up while this command was on its way. A catch-up takes it no further than the best position.
 		v := c.w.volume(r.Inc)
-		if r.Known && v != nil && old.Assigned(v.pg.end().Timeline) && v.pg.end().Compare(r.Position) > 0 && v.pg.end().Compare(best) > 0 && c.reported[r.Inc] != (reported{e.Epoch, r.Position}) {
+		if r.Known && v != nil && old.Assigned(v.pg.end().Timeline) && v.pg.end().Compare(r.Position) > 0 && v.pg.end().Compare(best) > 0 &&
+			v.pg.end().Compare(offered) > 0 && c.reported[r.Inc] != (reported{e.Epoch, r.Position}) {
 			c.fail("I4", "epoch %d elected by a report of %s that it did not make: %s", e.Epoch, c.w.nameOf(r.Inc), r.Position)
 		}
 		who = append(who, r.Inc)
@@ -262,7 +266,7 @@ func (c *checker) checkLeaseExpired(old *cluster.State, e cluster.Elect) {
 		left := l.deadline + cluster.KillMargin - l.localTime()
 		if left > 0 {
 			c.fail("I2", "epoch %d elected (%s) while the lease of %s runs for %s more", e.Epoch, e.Wait, n.name, left)
-		} else if !l.frozen && !l.justThawed() {
+		} else if !l.frozen && !l.suspended && !l.justThawed() {
 			c.fail("I2", "epoch %d elected (%s) and postgres of %s still runs", e.Epoch, e.Wait, n.name)
 		}
 	}
@@ -328,6 +332,7 @@ func idsOf(d *dataDir) map[uint64]bool {
 
 // acked is called when a client is told that its transaction is safe.
 func (c *checker) acked(p *postgres, t *commit) {
+	c.underLease(p, "acknowledges a commit")
 	c.acks = append(c.acks, t.id)
 	c.lastAck = c.w.now
 	if !c.isSynchronous() {
@@ -339,6 +344,22 @@ func (c *checker) acked(p *postgres, t *commit) {
 	if !c.electedXacts[t.id] {
 		c.fail("I1", "%s acknowledges transaction %d as primary of epoch %d, and epoch %d does not have it",
 			p.l.n.name, t.id, p.epoch, c.newest.Epoch().Epoch)
+	}
+}
+
+// underLease checks that a primary reads and commits for clients only during its lease (4.5.a, except 15.c). Without a
+// deadline it is being killed already.
+func (c *checker) underLease(p *postgres, what string) {
+	l := p.l
+	if over := l.localTime() - l.deadline - cluster.KillMargin; l.suspended || l.deadline != 0 && over >= 0 && !l.justThawed() {
+		c.fail("4.5.a", "%s %s, %s after the end of its lease", l.n.name, what, over)
+	}
+}
+
+// resumed checks that a suspended Postgres goes on only if no other has been elected (I2).
+func (c *checker) resumed(l *container) {
+	if p := l.pg; p != nil && p.gate && !c.forged[p.epoch] && c.newest != nil && c.newest.Epoch().Epoch > p.epoch {
+		c.fail("I2", "postgres of %s goes on in epoch %d, and epoch %d is elected", l.n.name, p.epoch, c.newest.Epoch().Epoch)
 	}
 }
 
@@ -366,7 +387,7 @@ func (c *checker) admitted(p *postgres) {
 	c.root = p.began
 	c.checkRecoveredWALReplicated(p)
 	for _, n := range c.w.nodes {
-		if o := n.life; o != nil && o != p.l && !c.forged[o.pgEpoch()] && o.pg != nil && o.pg.gate && !o.frozen && !o.justThawed() {
+		if o := n.life; o != nil && o != p.l && !c.forged[o.pgEpoch()] && o.pg != nil && o.pg.gate && !o.frozen && !o.suspended && !o.justThawed() {
 			c.fail("I2", "%s is admitted in epoch %d while %s serves epoch %d", p.l.n.name, p.epoch, n.name, o.pg.epoch)
 		}
 	}

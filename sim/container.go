@@ -16,19 +16,22 @@ import (
 
 // container is one run of a container: PID 1, its machine, its raft node and its Postgres.
 type container struct {
-	w       *World
-	n       *node
-	vol     *volume
-	boot    cluster.Boot
-	boots   []cluster.Boot // what its volume listed when it began
-	program cluster.Program
-	m       *agent.Machine
-	core    *raft.Core
-	fsm     fsm.FSM
-	dead    bool
-	frozen  bool          // all processes are stopped
-	stopped [3]bool       // the processes of one class are stopped
-	thawed  time.Duration // when it was thawed last, and everything that was due had run
+	w           *World
+	n           *node
+	vol         *volume
+	boot        cluster.Boot
+	boots       []cluster.Boot // what its volume listed when it began
+	program     cluster.Program
+	m           *agent.Machine
+	core        *raft.Core
+	fsm         fsm.FSM
+	dead        bool
+	frozen      bool    // all processes are stopped
+	starved     bool    // but only briefly, so that its connections stay alive
+	stopped     [3]bool // the processes of one class are stopped
+	suspended   bool    // Postgres is stopped for lack of a lease
+	suspensions int
+	thawed      time.Duration // when it was thawed last, and everything that was due had run
 
 	forming     *forming // until there is a machine
 	events      []agent.Event
@@ -37,7 +40,9 @@ type container struct {
 	saving      bool          // a write of raft's log is in progress
 	ticked      bool          // raft has a tick that waits for the end of it
 	tickAt      time.Duration // when the machine gets a tick if nothing happens before; zero: at the next beat
-	ticking     bool          // a timer for that runs
+	steppedAt   time.Duration // the machine's last step, local clock
+	beatAt      time.Duration // of the next beat
+	timerAt     time.Duration // when the timer for that fires; zero: none runs
 	jobs        map[uint64]*job
 	deadline    time.Duration // watchdog, local clock
 	watchdogGen uint64
@@ -45,6 +50,7 @@ type container struct {
 	upstreamConf upstreamFile
 	pg           *postgres
 	pgGen        uint64
+	config       runningConfig
 	lastService  view.Service // the last one sent to the gateway
 	mutantState  mutantState
 }
@@ -58,7 +64,7 @@ const (
 	byWatchdog
 )
 
-// justThawed reports whether PID 1 has not yet had time to kill a Postgres whose lease has expired (PROTOCOL 15.c).
+// justThawed reports whether PID 1 has not yet had time to suspend a Postgres whose lease has expired (PROTOCOL 15.c).
 func (l *container) justThawed() bool {
 	return l.n.w.now <= l.thawed+time.Duration(max(l.n.w.busy, 1)*float64(20*time.Millisecond))
 }
@@ -74,7 +80,7 @@ func (l *container) after(c processClass, d time.Duration, fn func()) {
 func (l *container) runOrDefer(c processClass, fn func()) {
 	switch {
 	case l.dead:
-	case l.frozen || l.stopped[c]:
+	case l.frozen || l.stopped[c] || c == byPostgres && l.suspended:
 		l.deferred[c] = append(l.deferred[c], fn)
 	default:
 		fn()
@@ -117,6 +123,7 @@ func (l *container) startAgent() {
 		Self: v.inc, Name: n.name, Program: l.program, Boot: l.boot, Boots: l.boots, Witness: n.witness, Learner: n.learner, Priority: n.priority(), Port: pgPort, Degrade: n.w.opt.Degrade,
 		Promise: v.promise, Floor: v.floor, LastServed: v.served || n.w.opt.Mutant == MutantReboot, Watchdog: true, LeaseMS: n.w.leaseMS, StopTimeout: 8 * time.Second, Start: l.localTime(),
 	})
+	l.steppedAt = l.localTime()
 	if err := l.fsm.ReadLog(v.store); err != nil {
 		n.w.check.fail("raft", "%s: %v", n.name, err)
 		return
@@ -140,11 +147,14 @@ func (l *container) startAgent() {
 		l.draining = true
 		l.after(byAgent, n.w.us(10, 100), l.drain)
 	}
-	l.after(byAgent, n.w.us(100, 50000), l.beat)
+	l.scheduleBeat(n.w.us(100, 50000))
 	l.awaitTick()
 	l.after(byAgent, 20*time.Millisecond, l.observe)
 	if !n.witness {
 		l.after(byAgent, 10*time.Millisecond, l.watchSpace)
+	}
+	if !n.witness && n.w.hasConfig() {
+		l.after(byAgent, 30*time.Millisecond, l.watchConfig)
 	}
 }
 
@@ -183,7 +193,10 @@ func (l *container) recover(s *cluster.State) {
 }
 
 // silent reports whether PID 1 answers nobody.
-func (l *container) silent() bool { return l.frozen || l.stopped[byAgent] }
+func (l *container) silent() bool { return l.paused() || l.stopped[byAgent] }
+
+// paused reports whether the container is frozen, and does not just wait for the CPU.
+func (l *container) paused() bool { return l.frozen && !l.starved }
 
 // post hands an event to the machine.
 func (l *container) post(e agent.Event) {
@@ -217,7 +230,9 @@ func (l *container) step(e agent.Event) {
 			return
 		}
 	}
-	for _, a := range l.m.Step(l.localTime(), e) {
+	last := l.steppedAt
+	l.steppedAt = l.localTime()
+	for _, a := range l.m.StepAfter(l.steppedAt, l.steppedAt-last, e) {
 		if m != MutantNone {
 			a = m.action(l, a)
 		}
@@ -230,25 +245,32 @@ func (l *container) step(e agent.Event) {
 		l.lastService = l.m.Service()
 		e.onServiceChanged(l)
 	}
+	if every := l.m.Pace().Beat; l.beatAt > l.w.now+every {
+		l.scheduleBeat(every)
+	}
 	l.awaitTick()
 	l.w.check.stepped(l)
 }
 
-// awaitTick is the timer of the agent's loop: it runs unless the machine is idle, and each event resets it.
+// awaitTick is the timer of the agent's loop, which each event resets.
 func (l *container) awaitTick() {
-	if l.tickAt = 0; l.m.Idle() {
+	needed, after := l.m.NextTick()
+	if l.tickAt = 0; !needed {
 		return
 	}
-	l.tickAt = l.w.now + agent.BusyTick
-	if !l.ticking {
+	if l.tickAt = l.w.now + after; l.timerAt == 0 || l.tickAt < l.timerAt {
 		l.startTick()
 	}
 }
 
 func (l *container) startTick() {
-	l.ticking = true
-	l.after(byAgent, l.tickAt-l.w.now, func() {
-		l.ticking = false
+	at := l.tickAt
+	l.timerAt = at
+	l.after(byAgent, at-l.w.now, func() {
+		if l.timerAt != at { // an earlier timer has replaced this one
+			return
+		}
+		l.timerAt = 0
 		switch {
 		case l.tickAt == 0:
 		case l.w.now < l.tickAt: // reset meanwhile
@@ -259,9 +281,20 @@ func (l *container) startTick() {
 	})
 }
 
+// scheduleBeat replaces the time of the next beat.
+func (l *container) scheduleBeat(after time.Duration) {
+	at := l.w.now + after
+	l.beatAt = at
+	l.after(byAgent, after, func() {
+		if l.beatAt == at {
+			l.beat()
+		}
+	})
+}
+
 // beat is the container's periodic tick, also while it is idle.
 func (l *container) beat() {
-	l.after(byAgent, agent.Beat, l.beat)
+	l.scheduleBeat(l.m.Pace().Beat)
 	if !l.saving || !l.ticked { // while raft's loop waits for the disk, only one tick waits for it
 		l.core.Tick()
 	}

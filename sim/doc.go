@@ -13,6 +13,7 @@
 //   - network.go: the links between the PID 1s, and which end of a link is evidence of death.
 //   - postgres.go, stream.go: a model of Postgres, whose WAL is a list of records with unique ids, and of streaming
 //     replication. tasks.go, upstream.go, upgrade.go: what the agent's tasks do to it.
+//   - config.go: the configuration files, and an operator who changes settings and restarts Postgres.
 //   - gateway.go, keptsession.go: a gateway with clients of its own, in some worlds.
 //   - faults.go: the kinds of fault. plan.go draws a plan of them from the seed, and shrinks one that fails.
 //     nemesis.go carries it out.

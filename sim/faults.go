@@ -20,6 +20,9 @@ var faultKinds = []faultKind{
 	{name: "kill and restart at once", do: (*nemesis).bounce},
 	{name: "kill postgres", do: (*nemesis).killPostgres},
 	{name: "freeze", do: (*nemesis).freeze},
+	{name: "stall all", do: (*nemesis).stallAll},
+	{name: "stall the others", do: (*nemesis).stallOthers},
+	{name: "starve", do: (*nemesis).starveAll},
 	{name: "stop pid 1", do: (*nemesis).stopPID1},
 	{name: "hang postgres", do: (*nemesis).hangPostgres},
 	{name: "stop postmaster", do: (*nemesis).stopPostmaster},
@@ -452,7 +455,7 @@ func (d *dataDir) oldest() cluster.LSN {
 // promote is a pg_promote() that somebody calls. Like a wipe, it takes a copy away, so it happens only if the others
 // cover.
 func (m *nemesis) promote(n *node) {
-	if l := n.life; l != nil && l.pg != nil && !l.stopped[byPostgres] && m.w.coveredWithout(n) {
+	if l := n.life; l != nil && l.pg != nil && !l.postgresHalted() && m.w.coveredWithout(n) {
 		p := l.pg
 		l.runOrDefer(byPostgres, func() { // now, while the others cover, and not when a reader ends
 			if !p.dead {

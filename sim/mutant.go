@@ -56,6 +56,8 @@ const (
 	MutantNoKill   Mutant = "neither pid 1 nor watchdog kills"  // 4.5
 	MutantPostm    Mutant = "kill of the postmaster alone"      // 4.5.b
 	MutantWatchdog Mutant = "watchdog absent"                   // 4.5.c
+	MutantResume   Mutant = "continued without a new deadline"  // 4.5.d
+	MutantRevive   Mutant = "a refusal continues postgres"      // 4.5.d
 	MutantShorter  Mutant = "smaller lease at once"             // 4.7
 	MutantFsync    Mutant = "promise fsync error survived"      // 4.9
 
@@ -108,7 +110,7 @@ func faultsDuringGrowth(o *Options) { o.Early, o.Founded = true, true }
 
 var mutants = []mutantSpec{
 	{name: MutantCoverage, maxSeeds: 40},
-	{name: MutantUnknown, maxSeeds: 100, with: []string{"kill all"}},
+	{name: MutantUnknown, maxSeeds: 100, scenario: "promoted-with-the-only-copy.txt"},
 	{name: MutantReport, maxSeeds: 200, with: []string{"forge resets"}},
 	{name: MutantEarly, maxSeeds: 200, with: []string{"forge resets"}},
 	{name: MutantConninfo, maxSeeds: 200, with: []string{"forge resets", "block replay"}},
@@ -141,6 +143,8 @@ var mutants = []mutantSpec{
 	{name: MutantNoKill, maxSeeds: 80},
 	{name: MutantPostm, maxSeeds: 100},
 	{name: MutantWatchdog, maxSeeds: 100, with: []string{"stop pid 1"}},
+	{name: MutantResume, maxSeeds: 100, with: []string{"stall the others", "stop pid 1"}},
+	{name: MutantRevive, maxSeeds: 100, with: []string{"isolate", "cut links only"}},
 	{name: MutantFsync, maxSeeds: 200, with: []string{"full disk", "kill"}},
 	{name: MutantEvidence, maxSeeds: 80},
 	{name: MutantOwnClose, maxSeeds: 200, with: []string{"close a link"}},
@@ -352,6 +356,10 @@ func (m Mutant) received(l *container, x *agent.Received) {
 			r.LeaseMS = 0
 			env.Renew = &r
 		}
+	case env.Refuse != nil && m == MutantRevive && l.suspended:
+		s := l.fsm.State()
+		env.Grant = &cluster.Grant{Epoch: env.Refuse.Epoch, T0: int64(l.localTime()), LeaseMS: s.LeaseMS, Config: s.Configs[len(s.Configs)-1].Index}
+		env.Refuse = nil
 	case env.Grant != nil && m == MutantReceipt:
 		g := *env.Grant
 		g.T0 = int64(l.localTime())

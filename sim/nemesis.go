@@ -37,7 +37,7 @@ func (m *nemesis) inject(f Fault) {
 		n = p
 	}
 	m.rng = rand.New(rand.NewPCG(f.Seed, 1))
-	for _, k := range faultKinds {
+	for _, k := range slices.Concat(faultKinds, operatorKinds) {
 		if k.name == f.Kind {
 			m.w.note("nemesis", "%s %s", f.Kind, n.name)
 			k.do(m, n)

@@ -47,6 +47,7 @@ type volume struct {
 	pg        *dataDir
 	alternate *dataDir // another complete data directory (PROTOCOL 20.7); nil: there is none
 	disk      disk
+	config    configFiles
 	alone     bool // by the last state that it applied, it is a majority by itself
 }
 
@@ -122,8 +123,8 @@ func (n *node) wipe() {
 }
 
 func (n *node) freeze() {
-	if l := n.life; l != nil && !l.frozen {
-		l.frozen = true
+	if l := n.life; l != nil && !l.paused() {
+		l.frozen, l.starved = true, false
 		l.note("frozen")
 	}
 }
@@ -137,17 +138,28 @@ func (n *node) thaw() {
 		return
 	}
 	l.note("thawed")
-	l.frozen, l.stopped, l.thawed = false, [3]bool{}, n.w.now
+	l.stopped = [3]bool{}
+	l.resume()
+}
+
+// resume ends a freeze.
+func (l *container) resume() {
+	l.frozen, l.starved, l.thawed = false, false, l.w.now
 	for c := range l.deferred {
-		todo := l.deferred[c]
-		l.deferred[c] = nil
-		d := n.w.us(0, 4000)
-		for _, fn := range todo {
-			d += n.w.us(0, 5)
-			l.after(processClass(c), d, fn)
-		}
-		l.thawed = max(l.thawed, n.w.now+d)
+		l.thawed = max(l.thawed, l.w.now+l.runDeferred(processClass(c)))
 	}
+}
+
+// runDeferred has processes catch up with what was due while they were stopped. It returns how long that takes.
+func (l *container) runDeferred(c processClass) time.Duration {
+	todo := l.deferred[c]
+	l.deferred[c] = nil
+	d := l.w.us(0, 4000)
+	for _, fn := range todo {
+		d += l.w.us(0, 5)
+		l.after(c, d, fn)
+	}
+	return d
 }
 
 // stopProcess stops one class of a container's processes.

@@ -58,6 +58,11 @@ func DrawPlan(opt Options) Plan {
 			kinds = append(kinds, k.name)
 		}
 	}
+	for _, k := range operatorKinds {
+		if slices.Contains(opt.With, k.name) {
+			kinds = append(kinds, k.name, k.name, k.name) // or few of them would fall between two faults
+		}
+	}
 	if len(kinds) == 0 {
 		kinds = []string{"kill"}
 	}

@@ -281,6 +281,7 @@ func (p *postgres) commit(id uint64, done func(acked bool)) bool {
 	if p.dead || !p.rw || p.stop || p.refuses {
 		return false
 	}
+	p.w.check.underLease(p, "runs a statement")
 	r := p.write(p.timeline(), id)
 	p.waiting = append(p.waiting, &commit{id: id, lsn: r.end, n: len(p.d.recs), free: !p.syncRepActive || p.async, done: done})
 	return true
@@ -445,10 +446,10 @@ func (p *postgres) postmasterStoppedFor() time.Duration {
 // observe imitates the observer of the real node.
 func (l *container) observe() {
 	on, every := l.m.PollInterval()
-	if on && l.pg != nil && l.stopped[byPostgres] { // the observer gives up after a second
+	if on && l.pg != nil && l.postgresHalted() { // the observer gives up after a second
 		p := l.pg
 		l.after(byAgent, time.Second, func() {
-			if l.pg == p && l.stopped[byPostgres] {
+			if l.pg == p && l.postgresHalted() {
 				p.unresponsiveFor += time.Second
 				l.post(agent.Unanswered{For: p.unresponsiveFor})
 			}

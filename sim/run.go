@@ -124,7 +124,7 @@ func (w *World) Healthy() string {
 			if l != nil && l.pg != nil {
 				return string(n.name) + " is not a member, and runs postgres"
 			}
-		case l == nil || l.frozen:
+		case l == nil || l.frozen || l.suspended:
 			return string(n.name) + " is down"
 		case s.Level != n.program.Level:
 			return fmt.Sprintf("%s runs a program of level %d, level %d is in force", n.name, n.program.Level, s.Level)
@@ -145,7 +145,7 @@ func (w *World) Healthy() string {
 			return string(n.name) + " does not stream from the primary"
 		}
 	}
-	return ""
+	return w.configDifference(s)
 }
 
 // traceNodeStates writes the state of every node to the trace.

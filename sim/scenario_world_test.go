@@ -141,7 +141,7 @@ func (s *scenarioWorld) names() []string {
 func (s *scenarioWorld) newestServing() *node {
 	st := s.check.newest
 	for _, n := range s.nodes {
-		if l := n.life; st != nil && l != nil && !l.frozen && l.pg != nil && l.pg.gate && l.pg.epoch == st.Epoch().Epoch {
+		if l := n.life; st != nil && l != nil && !l.frozen && !l.suspended && l.pg != nil && l.pg.gate && l.pg.epoch == st.Epoch().Epoch {
 			return n
 		}
 	}
@@ -369,7 +369,7 @@ func (s *scenarioWorld) OnePrimary(ctx context.Context) error {
 		return err
 	}
 	for _, n := range s.nodes {
-		if l := n.life; string(n.name) != p && l != nil && !l.frozen && l.pg != nil && l.pg.gate {
+		if l := n.life; string(n.name) != p && l != nil && !l.frozen && !l.suspended && l.pg != nil && l.pg.gate {
 			return fmt.Errorf("%s is primary, and %s admits clients", p, n.name)
 		}
 	}

@@ -56,7 +56,7 @@ func (p *postgres) asksForWAL() bool { return !p.paused && p.replayed == len(p.d
 // upstream is the Postgres at the other end of a name, if packets get there.
 func (l *container) upstream(host string) *postgres {
 	o := l.w.nodeNamed(host)
-	if o == nil || o.life == nil || o.life.pg == nil || o.life.frozen || o.life.stopped[byPostgres] ||
+	if o == nil || o.life == nil || o.life.pg == nil || o.life.paused() || o.life.postgresHalted() ||
 		l.w.net.cutPG[o.idx][l.n.idx] || l.w.net.cutPG[l.n.idx][o.idx] {
 		return nil
 	}
@@ -130,7 +130,7 @@ func (s *stream) watch() {
 			return
 		}
 		i, j := s.up.l.n.idx, s.down.l.n.idx
-		cut := s.w.net.cutPG[i][j] || s.w.net.cutPG[j][i] || s.up.l.frozen || s.down.l.frozen || s.up.l.stopped[byPostgres] || s.down.l.stopped[byPostgres]
+		cut := s.w.net.cutPG[i][j] || s.w.net.cutPG[j][i] || s.up.l.paused() || s.down.l.paused() || s.up.l.postgresHalted() || s.down.l.postgresHalted()
 		switch {
 		case !cut:
 			s.stuck = 0

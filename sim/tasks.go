@@ -74,7 +74,7 @@ func (j *job) later(from, to int64, fn func()) {
 	j.l.after(byAgent, j.l.w.us(from, to), func() {
 		switch {
 		case j.ended:
-		case j.l.stopped[byPostgres] && j.l.pg != nil && j.t.Kind != agent.TaskKill: // it does not answer
+		case j.l.postgresHalted() && j.l.pg != nil && j.t.Kind != agent.TaskKill: // it does not answer
 			j.later(1000, 20000, fn)
 		default:
 			fn()
@@ -138,7 +138,7 @@ func (j *job) begin() {
 		j.l.after(byAgent, time.Millisecond, func() { j.finish(agent.Result{Differs: l.n.differs}, nil) })
 	case agent.TaskSetReadOnly:
 		j.later(500, 5000, j.setReadOnly)
-	case agent.TaskMaintenance, agent.TaskConfirmClone, agent.TaskCloseGate, agent.TaskOpenGate, agent.TaskXactStatus, agent.TaskReclaimWAL:
+	case agent.TaskMaintenance, agent.TaskConfirmClone, agent.TaskCloseGate, agent.TaskOpenGate, agent.TaskXactStatus, agent.TaskKeys, agent.TaskReclaimWAL:
 		j.later(500, 5000, func() { j.finish(agent.Result{}, nil) })
 	}
 }
@@ -220,6 +220,7 @@ func (j *job) start(rw bool) {
 			d.stubsBelow = 0
 		}
 	}
+	l.syncConfig()
 	p := l.pgStart(rw)
 	if !rw {
 		j.addStubs()

@@ -97,7 +97,7 @@ func (j *job) kill() {
 		j.later(30000, 80000, func() { j.finish(agent.Result{}, nil) })
 		return
 	}
-	if p := l.pg; p != nil && (l.w.opt.Mutant == MutantFiles || l.w.opt.Mutant == MutantPostm) {
+	if p := l.pg; p != nil && !l.suspended && (l.w.opt.Mutant == MutantFiles || l.w.opt.Mutant == MutantPostm) {
 		d := 60 * time.Millisecond
 		if l.w.opt.Mutant == MutantPostm {
 			d = 2 * time.Second
@@ -112,6 +112,7 @@ func (j *job) kill() {
 	}
 	j.later(100, 1500, func() {
 		l.terminatePostgres("killed")
+		l.releasePostgres()
 		l.post(agent.Killed{ID: j.t.ID})
 		j.later(30000, 80000, func() { j.finish(agent.Result{}, nil) })
 	})
@@ -234,7 +235,7 @@ func (j *job) switchover() {
 			}
 		}
 		last := p.beginFastShutdown()
-		until := l.w.now + 2*time.Second
+		until := l.w.now + j.t.Idle
 		var wait func()
 		wait = func() {
 			if (!p.drained(last) || p.postmasterStoppedAt != 0) && l.w.now < until && !p.dead {

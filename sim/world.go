@@ -112,7 +112,7 @@ func New(opt Options) *World {
 // serving returns a node whose Postgres admits clients, or nil.
 func (w *World) serving() *node {
 	for _, n := range w.nodes {
-		if n.life != nil && n.life.pg != nil && n.life.pg.gate && !n.life.frozen {
+		if n.life != nil && n.life.pg != nil && n.life.pg.gate && !n.life.frozen && !n.life.suspended {
 			return n
 		}
 	}

@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import "github.com/pgquorum/pgquorum/cluster"
+
+// handleReinit has a standby cloned again. Its old data stays until the clone streams (PROTOCOL 8.11).
+func (m *Machine) handleReinit(from cluster.Incarnation, r cluster.Request) {
+	name, mb := string(r.Target), m.st.MemberNamed(r.Target)
+	switch {
+	case mb == nil || mb.Witness:
+		m.refuse(from, r, name+" is not a member of this cluster that runs Postgres")
+	case mb.Inc == m.st.Primary():
+		m.refuse(from, r, name+" is the primary: run pgquorum switchover first")
+	case mb.Inc != m.opt.Self && from == m.opt.Self && m.present(m.peers.get(mb.Inc)):
+		m.forward(mb.Inc, r)
+	case mb.Inc != m.opt.Self:
+		m.refuse(from, r, name+" is not reachable")
+	default:
+		if why := m.whyNotReinit(r); why != "" {
+			m.refuse(from, r, why)
+			return
+		}
+		m.node.reinit, m.node.retryAt = true, 0
+		if m.tasks.inForeground(TaskStartStandby) { // it may never finish
+			m.killPostgres()
+		}
+		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: name + " is being cloned again, and keeps its old data until the clone streams"})
+	}
+}
+
+func (m *Machine) whyNotReinit(r cluster.Request) string {
+	switch name := string(m.opt.Name); {
+	case m.opt.Rejoin.NoClone:
+		return "PGQUORUM_REJOIN does not allow a clone on " + name
+	case m.tasks.inForeground(TaskClone):
+		return name + " is being cloned already"
+	case m.decision.Trouble || !m.registered():
+		return name + " cannot be cloned now: " + m.decision.Why
+	case !m.present(m.rewindSource()):
+		return "there is no primary to clone"
+	case !m.leaderView().CommitsContinueWithout(m.opt.Self):
+		return "commits would wait until " + name + " is cloned, because another standby does not stream: bring that one back first"
+	case !r.MayLose && !m.pg.Streaming && m.mayBeAheadOfPrimary():
+		return "the data of " + name + " may have commits that no other node has: copy its volume if you want them (docs/guides/disaster-recovery.md#inspect-an-old-volume), and add --may-lose-commits"
+	}
+	return ""
+}

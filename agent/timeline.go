@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// What a future primary waits for between its tasks. With the kinds of those, they are the names of the history's
+// timings.
+const (
+	waitPromise   = "storing_the_promise"
+	waitElection  = "waiting_for_the_election"
+	waitCandidate = "waiting_for_another_candidate"
+	waitLease     = "waiting_for_the_lease"
+	waitPromoted  = "recording_the_promotion"
+	waitStandby   = "waiting_for_a_standby"
+	waitOther     = "waiting"
+)
+
+// timeline divides the time in which no primary serves into steps, without gaps, for `pgquorum explain`.
+type timeline struct {
+	steps []timedStep // in the order of their first beginning
+	doing string      // since the last step of the machine; empty: a primary serves
+	at    time.Duration
+}
+
+type timedStep struct {
+	name string
+	took time.Duration
+}
+
+// advance counts the time up to now, and begins next. An empty one drops all steps.
+func (t *timeline) advance(now time.Duration, next string) {
+	i := slices.IndexFunc(t.steps, func(s timedStep) bool { return s.name == t.doing })
+	switch {
+	case next == "":
+		t.steps = nil
+	case i >= 0:
+		t.steps[i].took += now - t.at
+	case t.doing != "":
+		t.steps = append(t.steps, timedStep{t.doing, now - t.at})
+	}
+	t.doing, t.at = next, now
+}
+
+// timings lists the steps up to now. They are rounded so that their sum is exact.
+func (t *timeline) timings(now time.Duration) (list []cluster.NamedDuration) {
+	t.advance(now, t.doing)
+	var sum time.Duration
+	for _, s := range t.steps {
+		list = append(list, cluster.NamedDuration{Name: s.name, MS: (sum + s.took).Milliseconds() - sum.Milliseconds()})
+		sum += s.took
+	}
+	return list
+}
+
+// outageStep names what keeps this node from serving as the primary, or returns "" if there is no outage.
+func (m *Machine) outageStep() string {
+	switch {
+	case m.st == nil, m.isPrimary() && m.node.serving:
+		return ""
+	case !m.electing() && !m.isPrimary():
+		if m.timeline.doing == "" || m.otherServes() {
+			return ""
+		}
+		return waitCandidate
+	case m.tasks.foreground != nil:
+		return string(m.tasks.foreground.Kind)
+	case m.electing() && m.promise.durable < m.st.Election.Epoch:
+		return waitPromise
+	case m.electing():
+		return waitElection
+	case !m.leaseValid():
+		return waitLease
+	case m.node.gate == gateClosing:
+		return string(TaskCloseGate)
+	case m.st.Phase == cluster.PhasePromoting && m.node.promotedHere:
+		return waitPromoted
+	case m.pg.ReadWrite && !m.flushQuorum():
+		return waitStandby
+	}
+	return waitOther
+}
