@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	startupTimeout    = time.Minute            // for the startup packet, like authentication_timeout
-	serverDialTimeout = time.Second            // to connect to Postgres
-	loginSlotTimeout  = 100 * time.Millisecond // after this, a login no longer counts against the limit
-	flushGrace        = 50 * time.Millisecond  // to deliver pending responses when a connection ends
-	retryDelay        = 20 * time.Millisecond  // before an unreachable server is dialled again
-	minCountedWait    = 5 * time.Millisecond   // a shorter wait is not counted
+	startupTimeout    = time.Minute           // for the startup packet, like authentication_timeout
+	serverDialTimeout = time.Second           // to connect to Postgres
+	leftCheckInterval = time.Second           // between checks whether a waiting client has left
+	flushGrace        = 50 * time.Millisecond // to deliver pending responses when a connection ends
+	retryDelay        = 20 * time.Millisecond // before an unreachable server is dialled again
+	minCountedWait    = 5 * time.Millisecond  // a shorter wait is not counted
 
 	loginResponses = 5 // server responses in a login with TLS and a password
 
@@ -38,6 +38,14 @@ const (
 	reasonTooMany     = "too many"
 	reasonBlocked     = "shut"
 )
+
+// noServerMessage tells a client why it is rejected. It has not logged in, so details stay in the log.
+func (g *Gateway) noServerMessage(why string) string {
+	if why == reasonBlocked {
+		why += ", because of the nodes' pg_hba.conf: see the gateway's log"
+	}
+	return "the gateway found no server within " + g.opt.Wait.String() + ": " + why
+}
 
 // keepAlive detects dead peers.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 30 * time.Second, Interval: 10 * time.Second, Count: 3}
@@ -81,38 +89,12 @@ func (g *Gateway) accept(ctx context.Context, ln net.Listener, d PortKind, runni
 	}
 }
 
-// serveClient handles one client connection from its first byte to its end.
+// serveClient handles one client connection from its first byte to its end. Its frame stays on the stack of a relayed
+// connection, which shrinks to 4 kB only while the frames are small.
 func (g *Gateway) serveClient(ctx context.Context, client *net.TCPConn, d PortKind) {
 	defer func() { _ = client.Close() }()
-	_ = client.SetKeepAliveConfig(keepAlive) // on failure, a dead peer is just detected later
-	first := g.readStartupPacket(ctx, client)
-	if first == nil {
-		return // a TCP health check costs the server nothing
-	}
-	if g.opt.TLSOnly {
-		if first = g.requireTLS(ctx, client, first); first == nil {
-			return
-		}
-	}
-	until := time.Now().Add(g.opt.Wait)
-	if d == ToPrimary && g.preservesSessions(ctx, client, until) {
-		g.serveSession(ctx, client, first)
-		return
-	}
-	s := g.register(client, d)
+	s, first := g.routeClient(ctx, client, d)
 	if s == nil {
-		g.countRejection(d, reasonTooMany)
-		g.refuse(client, first, codeTooManyConnections, "the gateway has too many clients")
-		return
-	}
-	s.isCancelRequest = binary.BigEndian.Uint32(first[4:]) == pgsession.CancelRequest
-	if why := g.acquireServer(ctx, s, d, until); why != "" {
-		g.unregister(s) // before the client is told: it may be slow, and others wait for its slot
-		s.closeServer()
-		if ctx.Err() == nil {
-			g.countRejection(d, why)
-			g.refuse(client, first, codeCannotConnectNow, "the gateway found no server within "+g.opt.Wait.String()+": "+why)
-		}
 		return
 	}
 	defer g.unregister(s)
@@ -121,6 +103,43 @@ func (g *Gateway) serveClient(ctx context.Context, client *net.TCPConn, d PortKi
 	if _, err := s.server.Write(first); err == nil {
 		g.relay(s)
 	}
+}
+
+// routeClient returns the connection to relay, and the client's first packet. It returns nil once it has rejected the
+// client, or served it as a preserved session.
+func (g *Gateway) routeClient(ctx context.Context, client *net.TCPConn, d PortKind) (s *proxyConn, first []byte) {
+	_ = client.SetKeepAliveConfig(keepAlive) // on failure, a dead peer is just detected later
+	first = g.readStartupPacket(ctx, client)
+	if first == nil {
+		return nil, nil // a TCP health check costs the server nothing
+	}
+	if g.opt.TLSOnly {
+		if first = g.requireTLS(ctx, client, first); first == nil {
+			return nil, nil
+		}
+	}
+	until := time.Now().Add(g.opt.Wait)
+	if d == ToPrimary && g.preservesSessions(ctx, client, until) {
+		g.serveSession(ctx, client, first)
+		return nil, nil
+	}
+	s = g.register(client, d)
+	if s == nil {
+		g.countRejection(d, reasonTooMany)
+		g.refuse(client, first, codeTooManyConnections, "the gateway has too many clients")
+		return nil, nil
+	}
+	s.isCancelRequest = binary.BigEndian.Uint32(first[4:]) == pgsession.CancelRequest
+	if why := g.acquireServer(ctx, s, d, until); why != "" {
+		g.unregister(s) // before the client is told: it may be slow, and others wait for its slot
+		s.closeServer()
+		if ctx.Err() == nil {
+			g.countRejection(d, why)
+			g.refuse(client, first, codeCannotConnectNow, g.noServerMessage(why))
+		}
+		return nil, nil
+	}
+	return s, first
 }
 
 // readStartupPacket reads exactly the client's first packet, or returns nil if it is invalid. No server is dialled

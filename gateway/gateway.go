@@ -64,6 +64,7 @@ type Gateway struct {
 
 	sessions        map[string]*clientSession // preserved sessions, by cancel key
 	clientTLS       *tls.Config               // presented to their clients; nil: not fetched yet
+	keyChanges      uint64                    // how often clientTLS was dropped for a key rotation
 	mockSecret      [32]byte                  // for mock authentication of unknown roles
 	orphans         map[cluster.NodeName][]orphan
 	pendingLookups  map[uint64]chan LoginInfo

@@ -53,7 +53,7 @@ func (f faultLab) backend(condition string) (pid int) {
 // changeAfter injects a fault while no node serves, and then promotes the other node.
 func (f faultLab) changeAfter(fault func()) {
 	f.t.Helper()
-	[]*fakeNode{f.a, f.b}[f.epoch%2].publish(view.Service{Epoch: f.epoch})
+	f.primary().publish(view.Service{Epoch: f.epoch})
 	f.waitPrimary("")
 	fault()
 	f.failover()

@@ -135,11 +135,16 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 		}
 	}()
 	var nodes []Node
+	var keys uint64
 	since := time.Now()
-	return readLines(idleTimeoutReader{c}, func(m NodeUpdate, _ int) {
+	return readLines(&idleTimeoutReader{conn: c}, func(m NodeUpdate, _ int) {
 		if m.Login != nil {
 			g.deliverLoginInfo(*m.Login)
 			return
+		}
+		if m.Keys != keys {
+			keys = m.Keys
+			g.dropCertificate()
 		}
 		if len(m.Nodes) > 0 {
 			nodes = m.Nodes

@@ -55,7 +55,6 @@ type LinkRequest struct {
 
 const (
 	heartbeatInterval = 500 * time.Millisecond // in both directions
-	linkIdleTimeout   = 3 * heartbeatInterval  // a link without traffic for this long is dead
 	linkWriteTimeout  = 3 * time.Second        // per line
 	maxLineBytes      = 16 << 10               // bytes
 	// Concurrent lookups per gateway; must exceed concurrent logins, or they fall back to a standby with a stale
@@ -103,14 +102,4 @@ func readLines[M any](r io.Reader, each func(m M, size int)) error {
 		return fmt.Errorf("read from the gateway's link: %w", err)
 	}
 	return io.EOF
-}
-
-// idleTimeoutReader fails a read after linkIdleTimeout without data.
-type idleTimeoutReader struct{ net.Conn }
-
-func (p idleTimeoutReader) Read(b []byte) (int, error) {
-	if err := p.SetReadDeadline(time.Now().Add(linkIdleTimeout)); err != nil {
-		return 0, err
-	}
-	return p.Conn.Read(b)
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
+	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
 // readStartup negotiates TLS and reads the StartupMessage. It returns false if there is no session to serve, as for a
@@ -31,7 +32,7 @@ func (cs *clientSession) readStartup(ctx context.Context, first []byte) bool {
 		cs.g.refuse(cs.raw, first, codeCannotConnectNow, "the gateway cannot accept logins now, try again: "+err.Error())
 		return false
 	}
-	if cs.client, err = pgsession.ReadStartup(ctx, cs.raw, first, conf); err != nil {
+	if cs.client, err = pgsession.ReadStartup(ctx, rawconn.New(cs.raw), first, conf); err != nil {
 		return false
 	}
 	if cs.client.Cancel != nil {
@@ -39,13 +40,19 @@ func (cs *clientSession) readStartup(ctx context.Context, first []byte) bool {
 		_ = cs.client.Close() // sends close_notify, which libpq waits for
 		return false
 	}
+	cs.client.CurrentCA = func() *x509.CertPool {
+		if now, err := cs.g.clientTLSConfig(ctx); err == nil {
+			conf = now
+		}
+		return conf.RootCAs
+	}
 	return true
 }
 
 // loginAtPrimary connects to the primary and runs login there, with a timeout for each attempt. It retries for up to
 // Options.Wait.
 func (cs *clientSession) loginAtPrimary(ctx context.Context, timeout time.Duration, login func(net.Conn) (*pgsession.Server, error)) (*backend, error) {
-	for limit := time.Now().Add(cs.g.opt.Wait); ; {
+	for limit, attempt := time.Now().Add(cs.g.opt.Wait), 1; ; attempt++ {
 		s := cs.g.register(cs.raw, ToPrimary)
 		if s == nil {
 			return nil, rejectReason(reasonTooMany)
@@ -66,13 +73,15 @@ func (cs *clientSession) loginAtPrimary(ctx context.Context, timeout time.Durati
 				limit = time.Now().Add(cs.g.opt.Wait) // time spent waiting for the client does not count
 			}
 		}
-		late := time.AfterFunc(loginSlotTimeout, func() { cs.g.handleClientEvent(LoginFinished{Client: s.id}) })
-		done := closeAfter(s, timeout)
-		server, err := login(s.server)
-		done()
-		if late.Stop() {
-			cs.g.handleClientEvent(LoginFinished{Client: s.id})
+		slot := cs.g.beginLogin(s)
+		cs.client.Responded = func() error {
+			slot.serverResponded()
+			return cs.checkPresent()
 		}
+		done := closeAfter(s, timeout)
+		server, err := login(rawconn.New(s.server))
+		done()
+		slot.finish()
 		if err == nil {
 			cs.g.mu.Lock()
 			s.cancelKey = server.Key
@@ -84,8 +93,18 @@ func (cs *clientSession) loginAtPrimary(ctx context.Context, timeout time.Durati
 		if !cs.client.MayRetry(err, cs.lastTarget != Target{}) || ctx.Err() != nil || time.Now().After(limit) || peerClosed(cs.raw) {
 			return nil, err
 		}
-		time.Sleep(retryDelay)
+		time.Sleep(retryDelayAfter(attempt))
 	}
+}
+
+var errClientLeft = errors.New("the client has left")
+
+// checkPresent fails if the client has left, to spare the server the rest of its login.
+func (cs *clientSession) checkPresent() error {
+	if peerClosed(cs.raw) {
+		return errClientLeft
+	}
+	return nil
 }
 
 // closeAfter closes the server connection unless done is called within limit. A deadline would be overwritten when the
@@ -115,13 +134,13 @@ func (cs *clientSession) rejectLogin(err error) {
 	why := rejectReason(reasonUnreachable)
 	errors.As(err, &why)
 	cs.g.countRejection(ToPrimary, string(why))
-	cs.client.Fail(codeCannotConnectNow, "the gateway found no server within "+cs.g.opt.Wait.String()+": "+err.Error())
+	cs.client.Fail(codeCannotConnectNow, cs.g.noServerMessage(err.Error()))
 }
 
 // clientTLSConfig returns the TLS configuration for preserved sessions. Its RootCAs verify the cluster's servers.
 func (g *Gateway) clientTLSConfig(ctx context.Context) (*tls.Config, error) {
 	g.mu.Lock()
-	conf := g.clientTLS
+	conf, changes := g.clientTLS, g.keyChanges
 	g.mu.Unlock()
 	if conf != nil {
 		return conf, nil
@@ -137,9 +156,19 @@ func (g *Gateway) clientTLSConfig(ctx context.Context) (*tls.Config, error) {
 	conf = &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12, NextProtos: []string{"postgresql"}, RootCAs: x509.NewCertPool()}
 	conf.RootCAs.AppendCertsFromPEM([]byte(a.CA))
 	g.mu.Lock()
-	g.clientTLS = conf
+	if g.keyChanges == changes { // else the answer may be from before the change
+		g.clientTLS = conf
+	}
 	g.mu.Unlock()
 	return conf, nil
+}
+
+// dropCertificate makes the next client fetch the certificate and the CAs again (PROTOCOL 9.14).
+func (g *Gateway) dropCertificate() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.clientTLS = nil
+	g.keyChanges++
 }
 
 // verifierLookup returns a function that fetches a role's SCRAM verifier, or a mock one if the role has none.
@@ -157,7 +186,7 @@ func (g *Gateway) verifierLookup(ctx context.Context) func(string) (pgsession.Ve
 }
 
 // lookupLogin fetches a role's credentials from the nodes. It tries the primary first: a standby may not have replayed
-// a password change yet.
+// a password change yet. A late answer still counts.
 func (g *Gateway) lookupLogin(ctx context.Context, user string) (LoginInfo, error) {
 	answer := make(chan LoginInfo, 1)
 	g.mu.Lock()
@@ -177,21 +206,31 @@ func (g *Gateway) lookupLogin(ctx context.Context, user string) (LoginInfo, erro
 		delete(g.pendingLookups, id)
 		g.mu.Unlock()
 	}()
-	err := errors.New("no node is linked")
+	err, unanswered := errors.New("no node is linked"), 0
+	await := func(limit time.Duration) (a LoginInfo, ok bool) {
+		select {
+		case a = <-answer:
+			unanswered, err = unanswered-1, errors.New(a.Error)
+			return a, a.Error == ""
+		case <-time.After(limit):
+			err = errors.New("a node did not answer")
+		case <-ctx.Done():
+			err = ctx.Err()
+		}
+		return a, false
+	}
 	for _, c := range links {
 		if err = writeLine(c, LinkRequest{Login: &LoginLookup{Ticket: id, User: user}}); err != nil {
 			continue
 		}
-		select {
-		case a := <-answer:
-			if a.Error == "" {
-				return a, nil
-			}
-			err = errors.New(a.Error)
-		case <-time.After(lookupTimeout):
-			err = errors.New("a node did not answer")
-		case <-ctx.Done():
-			return LoginInfo{}, ctx.Err()
+		unanswered++
+		if a, ok := await(lookupTimeout); ok {
+			return a, nil
+		}
+	}
+	for end := time.Now().Add(g.opt.Wait / 2); unanswered > 0 && ctx.Err() == nil && time.Now().Before(end); { // all may be slow
+		if a, ok := await(time.Until(end)); ok {
+			return a, nil
 		}
 	}
 	return LoginInfo{}, err

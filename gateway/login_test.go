@@ -84,3 +84,18 @@ func TestLongUserName(t *testing.T) {
 		t.Error("the link to the primary was cut")
 	}
 }
+
+// TestSlowLoginLookup: a login waits for a node that answers late, if no other one is quicker.
+func TestSlowLoginLookup(t *testing.T) {
+	l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
+	seen, _ := l.a.server.Login(t.Context(), "")
+	l.login() // the gateway is linked, and has the certificate
+	l.a.server.Login = func(context.Context, string) (LoginInfo, error) {
+		time.Sleep(lookupTimeout * 6 / 5) // the slowness itself
+		return seen, nil
+	}
+	l.b.server.Login = func(context.Context, string) (LoginInfo, error) { return LoginInfo{}, errors.New("not running") }
+	if got, err := l.g.lookupLogin(t.Context(), "app"); err != nil || got.Verifier != seen.Verifier {
+		t.Errorf("%+v, %v", got, err)
+	}
+}

@@ -16,6 +16,7 @@ type Machine struct {
 	clients    map[ClientID]*clientState
 	queues     [numPorts]waitQueue // clients waiting for a server
 	backlog    map[PortKind]bool   // a backlog built up while no server was available
+	starved    [numPorts]bool      // the latest login found its server slow
 	connecting map[ClientID]bool   // clients that are connecting or logging in
 }
 
@@ -46,7 +47,7 @@ const (
 // once after a failover, even the first client would be served late, and so would the cluster's own connections.
 const (
 	maxConnecting          = 32
-	maxConnectingInBacklog = 6 // until the backlog is cleared
+	maxConnectingInBacklog = 6 // until the backlog is cleared, and while the server is starved
 )
 
 // Event is an input of a Machine.
@@ -96,23 +97,29 @@ type (
 		Client ClientID
 		Try    int
 	}
+	// ServerResponded reports the server's first response to a forwarded client.
+	ServerResponded struct {
+		Client  ClientID
+		Starved bool // it took so long that the server must be short of CPU
+	}
 	// LoginFinished reports that a forwarded client has probably logged in, or is taking too long.
 	LoginFinished struct{ Client ClientID }
 	// ClientLeft reports a client that has disconnected or timed out.
 	ClientLeft struct{ Client ClientID }
 )
 
-func (NodeKnown) event()      {}
-func (NodeRemoved) event()    {}
-func (LinkUp) event()         {}
-func (LinkDown) event()       {}
-func (NodeTimedOut) event()   {}
-func (UpdateReceived) event() {}
-func (ClientArrived) event()  {}
-func (Connected) event()      {}
-func (DialFailed) event()     {}
-func (LoginFinished) event()  {}
-func (ClientLeft) event()     {}
+func (NodeKnown) event()       {}
+func (NodeRemoved) event()     {}
+func (LinkUp) event()          {}
+func (LinkDown) event()        {}
+func (NodeTimedOut) event()    {}
+func (UpdateReceived) event()  {}
+func (ClientArrived) event()   {}
+func (Connected) event()       {}
+func (DialFailed) event()      {}
+func (ServerResponded) event() {}
+func (LoginFinished) event()   {}
+func (ClientLeft) event()      {}
 
 // Action is an output of a Machine.
 type Action interface{ action() }
@@ -209,6 +216,10 @@ func (m *Machine) clientStep(out []Action, e Event) []Action {
 			c.failedNode = c.to.Node
 			m.requeue(e.Client, c)
 		}
+	case ServerResponded:
+		if c := m.clients[e.Client]; c != nil {
+			m.starved[c.port] = e.Starved
+		}
 	case LoginFinished:
 		if c := m.clients[e.Client]; c != nil && c.phase == phaseForwarding {
 			delete(m.connecting, e.Client)
@@ -280,7 +291,7 @@ func (m *Machine) numConnecting(d PortKind) (n int) {
 }
 
 func (m *Machine) connectingLimit(d PortKind) int {
-	if m.backlog[d] {
+	if m.backlog[d] || m.starved[d] {
 		return maxConnectingInBacklog
 	}
 	return maxConnecting

@@ -169,7 +169,7 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 // readMessages handles a gateway's messages until the link ends.
 func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGateway, from string) error {
 	logins := make(chan struct{}, maxLookups)
-	return readLines(idleTimeoutReader{c}, func(q LinkRequest, size int) {
+	return readLines(&idleTimeoutReader{conn: c}, func(q LinkRequest, size int) {
 		defer h.throttle(size)
 		if q.Login != nil { // the lookup queries Postgres, and must not delay probes
 			select {
@@ -207,7 +207,7 @@ func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup) *LoginInfo 
 	var a LoginInfo
 	err := errors.New("this node does not allow gateways to preserve sessions")
 	if h.Login != nil {
-		ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+		ctx, cancel := context.WithTimeout(ctx, reauthTimeout)
 		defer cancel()
 		a, err = h.Login(ctx, r.User)
 	}

@@ -18,6 +18,8 @@ type proxyConn struct {
 	to              Target
 	commands        chan connCommand // the machine's latest command
 	cancelDial      context.CancelFunc
+	dialTook        time.Duration // of the connection to the server: one round trip
+	dialFailures    int
 	cancelKey       []byte // the backend's cancel key, in a preserved session; guarded by Gateway.mu
 	isCancelRequest bool   // it is a CancelRequest, after which some drivers disconnect at once
 	preserved       bool   // the client stays connected when the server connection ends
@@ -64,11 +66,17 @@ func (g *Gateway) acquireServer(ctx context.Context, s *proxyConn, d PortKind, u
 	began := time.Now()
 	limit := time.NewTimer(time.Until(until))
 	defer limit.Stop()
+	check := time.NewTicker(leftCheckInterval)
+	defer check.Stop()
 	why = reasonNoPrimary
 	for {
 		select {
 		case <-ctx.Done():
 			return why
+		case <-check.C:
+			if s.clientLeft() {
+				return why
+			}
 		case <-limit.C:
 			switch {
 			case why == reasonNoPrimary && g.Primary() != "": // there is a primary, and the client is still in the backlog
@@ -87,15 +95,11 @@ func (g *Gateway) acquireServer(ctx context.Context, s *proxyConn, d PortKind, u
 				return ""
 			case Dial:
 				s.closeServer()
-				if !s.isCancelRequest && peerClosed(s.client) { // spare the new primary a useless connection
+				if s.clientLeft() { // spare the new primary a useless connection
 					return why
 				}
-				if err := s.dial(o.ctx, a.To); err != nil {
+				if !g.executeDial(o.ctx, s, a) {
 					why = reasonUnreachable
-					g.opt.Log.Debug("could not connect to a server", "peer", string(a.To.Node), "err", err)
-					g.handleClientEvent(DialFailed{Client: s.id, Try: a.Try})
-				} else {
-					g.handleClientEvent(Connected{Client: s.id, Try: a.Try})
 				}
 			default:
 				s.closeServer()
@@ -103,6 +107,20 @@ func (g *Gateway) acquireServer(ctx context.Context, s *proxyConn, d PortKind, u
 		}
 	}
 }
+
+// executeDial dials a server, and reports the result to the machine and the caller.
+func (g *Gateway) executeDial(ctx context.Context, s *proxyConn, a Dial) bool {
+	if err := s.dial(ctx, a.To); err != nil {
+		g.opt.Log.Debug("could not connect to a server", "peer", string(a.To.Node), "err", err)
+		g.handleClientEvent(DialFailed{Client: s.id, Try: a.Try})
+		return false
+	}
+	g.handleClientEvent(Connected{Client: s.id, Try: a.Try})
+	return true
+}
+
+// clientLeft reports whether nobody waits for this connection any more.
+func (s *proxyConn) clientLeft() bool { return !s.isCancelRequest && peerClosed(s.client) }
 
 func (s *proxyConn) closeServer() {
 	if s.server != nil {
@@ -114,16 +132,17 @@ func (s *proxyConn) closeServer() {
 // dial connects to a server. The machine's next command aborts it, because a dead container's address drops packets.
 // After a failure it pauses, so that retries do not spin.
 func (s *proxyConn) dial(ctx context.Context, to Target) error {
-	dialer := net.Dialer{KeepAliveConfig: keepAlive}
+	dialer, began := net.Dialer{KeepAliveConfig: keepAlive}, time.Now()
 	c, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(to.Host, strconv.Itoa(to.Port)))
 	if err != nil {
+		s.dialFailures++
 		select {
 		case <-ctx.Done():
-		case <-time.After(retryDelay):
+		case <-time.After(retryDelayAfter(s.dialFailures)):
 		}
 		return err
 	}
-	s.server, s.to = c.(*net.TCPConn), to
+	s.server, s.to, s.dialTook = c.(*net.TCPConn), to, time.Since(began)
 	return nil
 }
 

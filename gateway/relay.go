@@ -3,41 +3,34 @@
 package gateway
 
 import (
-	"errors"
-	"io"
-	"net"
-	"sync"
-	"syscall"
 	"time"
-)
 
-// buffers are held only while data is in flight, so that an idle connection has none.
-var buffers = sync.Pool{New: func() any { return new([32 << 10]byte) }}
+	"github.com/pgquorum/pgquorum/internal/rawconn"
+)
 
 // relay copies bytes in both directions until the server's side ends. A client's EOF is passed on after a short delay,
 // because a server that got Terminate closes by itself. The side that closes first keeps the port in TIME_WAIT, and the
 // gateway has one address for all clients.
 func (g *Gateway) relay(s *proxyConn) {
+	client, server := rawconn.New(s.client), rawconn.New(s.server)
 	done, closed := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
-		pump(s.server, s.client, nil)
+		pump(server, client, nil)
 		select {
 		case <-closed:
 		case <-time.After(flushGrace):
 		}
 		_ = s.server.CloseWrite()
 	}()
-	answered := func() { g.handleClientEvent(LoginFinished{Client: s.id}) }
-	late := time.AfterFunc(loginSlotTimeout, answered)
-	answers := 0
-	pump(s.client, s.server, func() bool {
+	slot, answers := g.beginLogin(s), 0
+	defer slot.finish()
+	pump(client, server, func() bool {
+		slot.serverResponded()
 		if answers++; answers < loginResponses {
 			return true
 		}
-		if late.Stop() {
-			answered()
-		}
+		slot.finish()
 		return false
 	})
 	close(closed)
@@ -49,42 +42,18 @@ func (g *Gateway) relay(s *proxyConn) {
 
 // pump copies until EOF or an error, and holds no buffer while it waits. It calls more, if set, after each chunk until
 // more returns false.
-func pump(to, from *net.TCPConn, more func() bool) {
-	raw, err := from.SyscallConn()
-	if err != nil {
-		return
-	}
+func pump(to, from *rawconn.Conn, more func() bool) {
 	for {
-		var b *[32 << 10]byte
-		var n int
-		var failed error
-		err := raw.Read(func(fd uintptr) bool {
-			b = buffers.Get().(*[32 << 10]byte)
-			for {
-				if n, failed = syscall.Read(int(fd), b[:]); !errors.Is(failed, syscall.EINTR) {
-					break
-				}
-			}
-			if errors.Is(failed, syscall.EAGAIN) {
-				buffers.Put(b)
-				return false
-			}
-			return true
-		})
-		if err != nil { // a deadline has passed, or the connection is closed
+		b, n, err := from.ReadBuffer()
+		if err != nil {
 			return
 		}
-		if failed == nil && n == 0 {
-			failed = io.EOF
-		}
-		if failed == nil {
-			_, failed = to.Write(b[:n])
-		}
-		buffers.Put(b)
+		_, err = to.Write(b[:n])
+		b.Release()
 		if more != nil && !more() {
 			more = nil
 		}
-		if failed != nil {
+		if err != nil {
 			return
 		}
 	}

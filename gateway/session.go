@@ -20,7 +20,7 @@ const (
 	reauthTimeout        = 5 * time.Second        // for the gateway's login on the client's behalf
 	terminateProbeWindow = 500 * time.Millisecond // a primary that still serves this long after 57P01 is not shutting down
 	drainTimeout         = 8 * time.Second        // for open transactions when the gateway stops
-	lookupTimeout        = time.Second            // for a node's response to a login lookup
+	lookupTimeout        = time.Second            // for a node's response to a login lookup, before the next one is asked
 )
 
 // clientSession is a preserved session: the client stays connected when the primary changes (PROTOCOL 16.10).

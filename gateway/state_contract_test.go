@@ -144,10 +144,13 @@ type failoverLab struct {
 func (c *failoverLab) failover() {
 	c.t.Helper()
 	c.epoch++
-	n := []*fakeNode{c.a, c.b}[c.epoch%2]
+	n := c.primary()
 	n.publish(view.Service{Epoch: c.epoch, Writes: true})
 	c.waitPrimary(cluster.NodeName(n.name))
 }
+
+// primary differs in each epoch, the first included, so that its name tells when the gateway knows of a failover.
+func (c *failoverLab) primary() *fakeNode { return []*fakeNode{c.b, c.a}[c.epoch%2] }
 
 // play runs statements, fails over, and then runs a query.
 func (c *failoverLab) play(did, ask string) (string, error) {

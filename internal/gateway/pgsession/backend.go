@@ -123,9 +123,8 @@ func (s *Session) realignBatches(got, asked byte, dropped int) bool {
 // skipToSync handles an error in the extended query protocol: the server discards the oldest batch up to the next Sync.
 func (s *Session) skipToSync(asked byte, dropped int) bool {
 	bt, last := s.batches[0], min(dropped, len(s.batches)-1)
-	if bt.failedAt = asked; asked == 'P' && !slices.ContainsFunc(bt.statements, func(p preparedStatement) bool { return p.position == bt.confirmed+1 && p.name != "" }) {
-		bt.dropsUnnamed = true // Postgres drops the old unnamed statement before it parses the new one
-	}
+	bt.failedAt = asked
+	bt.dropsUnnamed = bt.dropsUnnamed || bt.failureDropsUnnamed(asked)
 	unmade := slices.ContainsFunc(s.batches[:last+1], func(bt *batch) bool { return bt.confirmed < bt.requested })
 	s.dropBatches(last)
 	bt.statements = slices.DeleteFunc(bt.statements, func(p preparedStatement) bool { return p.position > bt.confirmed })
@@ -188,7 +187,7 @@ func (s *Session) finishBatch(bt *batch, state byte) {
 	}
 	// It is just a BEGIN.
 	if before == txIdle && state == txOpen && len(bt.effects) == 1 && !bt.preparesNamed() && !slices.ContainsFunc(bt.statements, preparedStatement.isNotBegin) {
-		s.begin = bt.retryBytes
+		s.begin = copyTo(&s.spare.begin, bt.retryBytes)
 	}
 	s.batches = s.batches[1:]
 	s.pendingBytes -= bt.pendingBytes
@@ -203,7 +202,7 @@ func (s *Session) finishBatch(bt *batch, state byte) {
 		}
 	}
 	if bt.preparesNamed() && slices.ContainsFunc(bt.effects, func(e effect) bool {
-		return e.resets > resetStatement || e.resets == resetStatement && findStatement(bt.statements, e.name) != nil
+		return e.resets > resetStatement || e.resets == resetStatement && findStatement(bt.statements, []byte(e.name)) != nil
 	}) {
 		s.pin("DEALLOCATE in a pipeline") // which statements remain depends on their order
 	}
@@ -215,4 +214,5 @@ func (s *Session) finishBatch(bt *batch, state byte) {
 	if state != txOpen && len(s.batches) == 0 {
 		clear(s.portals)
 	}
+	bt.reset()
 }

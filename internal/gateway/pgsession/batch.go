@@ -8,6 +8,7 @@ import "slices"
 type batch struct {
 	effects          []effect
 	retryBytes       []byte // its messages, while they can be retried
+	parses           []byte // see holdParse
 	begun            bool   // only a BEGIN precedes it in its transaction
 	noRetry          bool   // it may have had an effect, is too long, or was retried already
 	end              byte   // type of its last message; zero: not sent yet
@@ -46,7 +47,9 @@ func (bt *batch) saveForRetry(m message) {
 	bt.retryBytes = append(bt.retryBytes, m.all...)
 }
 
-func (bt *batch) forbidRetry() { bt.noRetry, bt.retryBytes = true, nil }
+func (bt *batch) forbidRetry() {
+	bt.noRetry, bt.retryBytes = true, emptied(bt.retryBytes, maxSpareBytes)
+}
 
 // currentBatch returns the batch that the client's next message belongs to.
 func (s *Session) currentBatch() *batch {
@@ -54,8 +57,13 @@ func (s *Session) currentBatch() *batch {
 	if n > 0 && !s.batches[n-1].isComplete() {
 		return s.batches[n-1]
 	}
-	bt := &batch{begun: n == 0 && s.begin != nil}
-	if 0 < n && n < maxRetryBatches {
+	if n == 0 {
+		s.batches = s.spare.firstBatch()
+		s.batches[0].begun = s.begin != nil
+		return s.batches[0]
+	}
+	bt := &batch{}
+	if n < maxRetryBatches {
 		_, bt.begun = s.batches[n-1].isRetrySafe(s.batches[n-1].begun)
 	}
 	s.batches = append(s.batches, bt)

@@ -7,45 +7,41 @@ import (
 	"errors"
 	"io"
 	"net"
-	"sync"
+
+	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
 const (
-	bufferSize = 32 << 10
+	bufferSize = rawconn.BufferSize
 	headerSize = 5 // message type and length
 )
-
-// buffers are held only while data is in flight, so that an idle session has none.
-var buffers = sync.Pool{New: func() any { return new([bufferSize]byte) }}
 
 var errProtocol = errors.New("invalid PostgreSQL protocol message")
 
 // Conn frames incoming bytes into protocol messages. Writes pass through.
 type Conn struct {
 	net.Conn
-	buffer *[bufferSize]byte // nil while idle
-	from   int               // buffer[from:to] was not returned yet
+	buffer *rawconn.Buffer // nil while idle
+	from   int             // buffer[from:to] was not returned yet
 	to     int
-	rest   int // bytes still to come of a message longer than the buffer
-	head   [headerSize]byte
+	rest   int                  // bytes still to come of a message longer than the buffer
+	head   [headerSize - 1]byte // too short for a message, which would be returned without those that came with it
 }
 
 // Next waits for data, and returns all complete messages, or the first chunk of one that is longer than the buffer.
 // part is true for its later chunks. The bytes are valid until the next call.
 func (c *Conn) Next() (b []byte, part bool, err error) {
 	if c.buffer != nil && c.from == c.to {
-		buffers.Put(c.buffer)
+		c.buffer.Release()
 		c.buffer = nil
 	}
 	if c.rest > 0 {
 		return c.nextChunk()
 	}
 	if c.buffer == nil {
-		if _, err := io.ReadFull(c.Conn, c.head[:]); err != nil {
+		if err := c.await(); err != nil {
 			return nil, false, err
 		}
-		c.buffer = buffers.Get().(*[bufferSize]byte)
-		c.from, c.to = 0, copy(c.buffer[:], c.head[:])
 	} else if c.from > 0 {
 		c.to = copy(c.buffer[:], c.buffer[c.from:c.to])
 		c.from = 0
@@ -69,13 +65,29 @@ func (c *Conn) Next() (b []byte, part bool, err error) {
 	}
 }
 
+// await waits for data without holding a buffer, and then fills one. TLS needs somewhere to read to while it waits, and
+// then has the rest of the record without another system call.
+func (c *Conn) await() (err error) {
+	c.from = 0
+	if raw, ok := c.Conn.(*rawconn.Conn); ok {
+		c.buffer, c.to, err = raw.ReadBuffer()
+		return err
+	}
+	if _, err := io.ReadFull(c.Conn, c.head[:]); err != nil {
+		return err
+	}
+	c.buffer = rawconn.GetBuffer()
+	c.to = copy(c.buffer[:], c.head[:])
+	return nil
+}
+
 // nextChunk returns the next chunk of a long message.
 func (c *Conn) nextChunk() ([]byte, bool, error) {
 	if c.buffer == nil {
-		b := buffers.Get().(*[bufferSize]byte)
+		b := rawconn.GetBuffer()
 		n, err := c.Read(b[:min(bufferSize, c.rest)])
 		if n == 0 && err != nil {
-			buffers.Put(b)
+			b.Release()
 			return nil, false, err
 		}
 		c.buffer, c.from, c.to = b, 0, n

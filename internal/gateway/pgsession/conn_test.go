@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"testing"
 )
 
@@ -52,5 +53,31 @@ func TestConn(t *testing.T) {
 	}
 	if c.buffer != nil {
 		t.Error("an idle connection holds a buffer")
+	}
+}
+
+// TestOneWriteIsOneRead: a stopping Postgres sends its confirmations and its FATAL error in one write. If the client got
+// the former alone, the statement could not be retried.
+func TestOneWriteIsOneRead(t *testing.T) {
+	for _, description := range []int{0, 100, 8000} {
+		response := slices.Concat(encode('1', nil), encode('2', nil))
+		if description > 0 {
+			response = append(response, encode('T', make([]byte, description))...)
+		}
+		response = append(response, parseMessage("FATAL 57P01")...)
+		near, far := net.Pipe()
+		go func() {
+			_, _ = far.Write(response)
+			_ = far.Close()
+		}()
+		s, c := NewSession(), &Conn{Conn: near}
+		play(s, "Q begin | > C | > Z T | P - select | B - | D P | E | S")
+		var toClient []byte
+		for b, _, err := c.Next(); err == nil; b, _, err = c.Next() {
+			toClient = append(toClient, s.TrackBackend(b)...)
+		}
+		if v := s.ServerLost(); v.Again == nil || len(toClient) > 0 {
+			t.Errorf("with a description of %d bytes, the client gets %d bytes and %q", description, len(toClient), summarize(v.Tell))
+		}
 	}
 }

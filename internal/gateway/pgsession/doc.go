@@ -7,6 +7,7 @@
 //   - conn.go and message.go frame and encode protocol messages.
 //   - frontend.go and backend.go track the two directions; pipeline.go and batch.go match responses to requests.
 //   - scanner.go, classify.go and classify_set.go find out what a statement does to its session.
+//   - classify_plain.go and reuse.go spare a plain statement all allocation.
 //   - settings.go, prepared.go and signature.go hold the state to restore; pin.go is state that cannot be restored.
 //   - failover.go handles the loss of the server, using outcome.go (rolled back or in doubt), crash.go and script.go.
 //   - intercept.go tells the client of a lost transaction, and restore.go recreates the session on the new server.

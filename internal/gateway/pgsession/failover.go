@@ -104,7 +104,6 @@ func (s *Session) answerAll(crashed bool) (v Verdict) {
 	certain := true // what the last error claimed
 	for i, o := range s.batchOutcomes() {
 		bt, begun, asked := s.batches[i], s.txStatus != txIdle, s.pipe.abandonBatch()
-		s.recordPrepared(bt)
 		if s.txStatus != txFailed || len(bt.effects) > 0 {
 			s.txStatus = o.reportedStatus(begun, bt)
 		}
@@ -120,13 +119,24 @@ func (s *Session) answerAll(crashed bool) (v Verdict) {
 				break
 			}
 			v.Tell, s.skipping, certain = append(v.Tell, why...), oneOf(asked, extendedTypes), o.certain
+			bt.dropsUnnamed = bt.dropsUnnamed || bt.failureDropsUnnamed(asked)
 		}
-		if s.skipping = s.skipping && bt.end != 'S'; bt.isComplete() && !s.skipping {
-			v.Tell = s.appendReady(v.Tell)
-		}
+		v.Tell = s.endAbandoned(bt, v.Tell)
 	}
 	s.batches, s.pipe, s.pendingBytes = nil, pipeline{}, 0
 	return v
+}
+
+// endAbandoned ends a batch that the gateway has answered. Like Postgres, it lets a simple query drop the unnamed
+// statement, unless the query is skipped.
+func (s *Session) endAbandoned(bt *batch, toClient []byte) []byte {
+	s.skipping = s.skipping && bt.end != 'S'
+	bt.dropsUnnamed = bt.dropsUnnamed || bt.end == 'Q' && !s.skipping
+	s.recordPrepared(bt)
+	if bt.isComplete() && !s.skipping {
+		return s.appendReady(toClient)
+	}
+	return toClient
 }
 
 // saveCommitError saves a batch's error for a later COMMIT. An earlier in-doubt error is not downgraded.
@@ -181,7 +191,7 @@ func (s *Session) closePrepareOnlyBatch() {
 	if len(s.batches) != 1 || !s.batches[0].isPrepareOnly() || s.pipe.next() != 0 {
 		return
 	}
-	if s.recordPrepared(s.batches[0]); findStatement(s.batches[0].statements, "") != nil {
+	if s.recordPrepared(s.batches[0]); findStatement(s.batches[0].statements, nil) != nil {
 		s.begin = nil // replaying BEGIN would destroy the unnamed statement, so the client retries the transaction
 	}
 	s.batches, s.pipe, s.pendingBytes = nil, pipeline{}, 0

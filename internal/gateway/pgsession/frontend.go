@@ -64,7 +64,7 @@ func (s *Session) trackRequest(m message) {
 	case 'D':
 		s.trackDescribe(bt, m.body)
 	case 'E':
-		bt.effects, bt.executes = append(bt.effects, s.portalEffects(bt, cString(m.body))...), true
+		bt.effects, bt.executes = append(bt.effects, s.portalEffects(bt, cBytes(m.body))...), true
 	case 'C':
 		bt.requested++
 		if len(m.body) > 1 && m.body[0] == 'S' {
@@ -101,13 +101,16 @@ func (s *Session) trackParse(bt *batch, m message) bool {
 	if bt.doesWork = bt.doesWork || doesWork(p.effects); name != "" {
 		p.signature = &statementSignature{}
 	}
-	if m.long { // truncated, so it cannot be prepared again
+	switch {
+	case m.long: // truncated, so it cannot be prepared again
 		bt.effects = append(bt.effects, p.effects...)
-	} else {
+	case name == "":
+		p.message = bt.holdParse(m.all)
+	default:
 		p.message = bytes.Clone(m.all)
 	}
 	// This Parse will fail, and the old statement may run.
-	if old := s.lookupStatement(name); name != "" && old != nil && old.message != nil {
+	if old := s.lookupStatement(cBytes(m.body)); name != "" && old != nil && old.message != nil {
 		p.effects = slices.Concat(p.effects, old.effects, []effect{{kind: txUnknown}})
 	}
 	if len(p.effects) > maxEffects {
@@ -119,35 +122,39 @@ func (s *Session) trackParse(bt *batch, m message) bool {
 
 // trackBind tracks a Bind message. It returns false if tracking has stopped.
 func (s *Session) trackBind(bt *batch, m message) bool {
-	portal, rest := cutCString(m.body)
+	portal, rest := cutCBytes(m.body)
 	if len(portal) > NameMax || len(s.portals) >= maxBatches {
 		s.stopTracking(bt, "too many portals")
 		return false
 	}
-	p := s.lookupStatement(cString(rest))
-	if s.lastPortal, s.lastSignature = portal, nil; p != nil {
+	if s.lastPortal != string(portal) { // the comparison allocates nothing
+		s.lastPortal = string(portal)
+	}
+	name := cBytes(rest)
+	p := s.lookupStatement(name)
+	if s.lastSignature = nil; p != nil {
 		s.lastSignature = p.signature
 	}
 	all := p.executionEffects()
 	bt.doesWork = bt.doesWork || doesWork(all)
-	bt.bindsUnconfirmed = bt.bindsUnconfirmed || len(s.batches) > 1 && p != s.lookupConfirmed(cString(rest)) && findStatement(bt.statements, cString(rest)) == nil
+	bt.bindsUnconfirmed = bt.bindsUnconfirmed || len(s.batches) > 1 && p != s.lookupConfirmed(name) && findStatement(bt.statements, name) == nil
 	if slices.ContainsFunc(all, func(e effect) bool { return len(e.sql) > NameMax*16 }) { // a portal lives as long as its transaction
 		all = []effect{{kind: txUnknown, pins: "a very long setting"}}
 	}
-	if slices.Equal(all, []effect{{}}) {
-		delete(s.portals, portal)
+	if slices.Equal(all, plainEffects) {
+		delete(s.portals, s.lastPortal)
 	} else {
-		s.portals[portal] = all
+		s.portals[s.lastPortal] = all
 	}
 	return true
 }
 
 // portalEffects returns the effects of executing a portal.
-func (s *Session) portalEffects(bt *batch, portal string) []effect {
-	all := s.portals[portal]
+func (s *Session) portalEffects(bt *batch, portal []byte) []effect {
+	all := s.portals[string(portal)]
 	switch {
 	case all == nil:
-		return []effect{{}}
+		return plainEffects
 	// If that Parse fails, the BEGIN is skipped.
 	case all[0].kind == txBegin && slices.ContainsFunc(bt.statements, preparedStatement.isNotBegin):
 		return []effect{{kind: txUnknown}}
@@ -168,5 +175,9 @@ func classifyMessage(m message, body []byte) []effect {
 	if m.long {
 		return []effect{{kind: txUnknown, pins: "a very long statement"}}
 	}
-	return classify(cString(body))
+	sql := cBytes(body)
+	if all := classifyPlain(sql); all != nil {
+		return all
+	}
+	return classify(string(sql))
 }

@@ -26,7 +26,7 @@ func (s *Session) Intercept(b []byte) (left, toClient []byte) {
 			toClient = s.appendReady(toClient)
 		case m.kind == 'C': // some drivers send this before a ROLLBACK
 			if toClient = append(toClient, encode('3', nil)...); len(m.body) > 1 && m.body[0] == 'S' {
-				s.deallocate(cString(m.body[1:]))
+				s.closeStatement(cString(m.body[1:]))
 			}
 		default:
 			s.txLost, s.txStatus = false, txFailed
@@ -40,6 +40,9 @@ func (s *Session) Intercept(b []byte) (left, toClient []byte) {
 func (s *Session) answerWithError(toClient []byte, m message, why []byte) []byte {
 	if k := s.kindOf(m); k == txCommit || k == txRollback {
 		s.txStatus = txIdle
+	}
+	if m.kind == 'Q' || m.kind == 'P' && cString(m.body) == "" { // these drop the unnamed statement even if they fail
+		s.closeStatement("")
 	}
 	if toClient, s.skipping = append(toClient, why...), !oneOf(m.kind, readyTypes); s.skipping {
 		return toClient
@@ -60,7 +63,7 @@ func (s *Session) kindOf(m message) txKind {
 		all = classify(cString(rest))
 	case 'B':
 		_, rest := cutCString(m.body)
-		all = s.lookupStatement(cString(rest)).executionEffects()
+		all = s.lookupStatement(cBytes(rest)).executionEffects()
 	}
 	if len(all) != 1 {
 		return txNone

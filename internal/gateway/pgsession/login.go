@@ -74,7 +74,7 @@ func (c *Client) login(ctx context.Context, raw net.Conn, fl *firstLogin) (*Serv
 	l := &SCRAMClient{Verifier: c.verifier, Key: c.clientKey}
 	if c.usesTLS {
 		var err error
-		if l.Binding, err = s.startTLS(ctx, raw); err != nil {
+		if l.Binding, err = s.startTLS(ctx, raw, c); err != nil {
 			return nil, err
 		}
 	}
@@ -85,6 +85,9 @@ func (c *Client) login(ctx context.Context, raw net.Conn, fl *firstLogin) (*Serv
 		b, part, err := s.Next()
 		if err != nil || part {
 			return nil, errors.Join(err, errProtocol)
+		}
+		if err := c.serverResponded(); err != nil {
+			return nil, err
 		}
 		ready := false
 		eachMessage(b, func(m message) {
@@ -98,14 +101,24 @@ func (c *Client) login(ctx context.Context, raw net.Conn, fl *firstLogin) (*Serv
 	}
 }
 
+func (c *Client) serverResponded() error {
+	if c.Responded == nil {
+		return nil
+	}
+	return c.Responded()
+}
+
 // startTLS starts TLS with any certificate that supports channel binding. verifyIdentity authenticates the server
 // during the login.
-func (s *Server) startTLS(ctx context.Context, raw net.Conn) (binding []byte, err error) {
+func (s *Server) startTLS(ctx context.Context, raw net.Conn, c *Client) (binding []byte, err error) {
 	if _, err := raw.Write(binary.BigEndian.AppendUint32([]byte{0, 0, 0, 8}, TLSRequest)); err != nil {
 		return nil, err
 	}
 	var yes [1]byte
 	if _, err := io.ReadFull(raw, yes[:]); err != nil {
+		return nil, err
+	}
+	if err := c.serverResponded(); err != nil {
 		return nil, err
 	}
 	if yes[0] != 'S' {
@@ -134,7 +147,11 @@ func (s *Server) verifyIdentity(l *SCRAMClient, c *Client) error {
 	if l.Key != nil || s.cert == nil {
 		return nil
 	}
-	if _, err := s.cert.Verify(x509.VerifyOptions{Roots: c.clusterCA, CurrentTime: s.cert.NotBefore}); err != nil {
+	roots := c.clusterCA
+	if c.CurrentCA != nil {
+		roots = c.CurrentCA()
+	}
+	if _, err := s.cert.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: s.cert.NotBefore}); err != nil {
 		return authError("", errors.New("the server's certificate is not signed by the cluster's CA, so this gateway port requires SCRAM; "+
 			"the passthrough port (5434) allows every authentication method"))
 	}

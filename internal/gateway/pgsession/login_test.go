@@ -115,7 +115,7 @@ func TestCertificateWithoutDigest(t *testing.T) {
 		_, _ = far.Write([]byte{'S'})
 		_, _ = io.Copy(io.Discard, tls.Server(far, &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}))
 	}()
-	_, err = (&Server{Conn: &Conn{Conn: near}}).startTLS(t.Context(), near)
+	_, err = (&Server{Conn: &Conn{Conn: near}}).startTLS(t.Context(), near, &Client{})
 	if _, refused := errors.AsType[*RefusedError](err); !refused {
 		t.Errorf("the login continues: %v", err)
 	}
@@ -138,7 +138,7 @@ func TestNegotiatedOnce(t *testing.T) {
 
 func TestServerWithoutTLS(t *testing.T) {
 	near := impostor(t, "", []byte("N"))
-	_, err := (&Server{Conn: &Conn{Conn: near}}).startTLS(t.Context(), near)
+	_, err := (&Server{Conn: &Conn{Conn: near}}).startTLS(t.Context(), near, &Client{})
 	if no, ok := errors.AsType[*RefusedError](err); !ok || no.Code() != "28000" {
 		t.Errorf("drivers would not try it without: %v", err)
 	}

@@ -14,8 +14,16 @@ func cString(body []byte) string { s, _ := cutCString(body); return s }
 
 // cutCString splits a message body after its first NUL-terminated string.
 func cutCString(body []byte) (string, []byte) {
-	text, rest, _ := bytes.Cut(body, []byte{0})
+	text, rest := cutCBytes(body)
 	return string(text), rest
+}
+
+// cBytes and cutCBytes are cString and cutCString without a copy.
+func cBytes(body []byte) []byte { b, _ := cutCBytes(body); return b }
+
+func cutCBytes(body []byte) (text, rest []byte) {
+	text, rest, _ = bytes.Cut(body, []byte{0})
+	return text, rest
 }
 
 // errorField returns a field of an ErrorResponse or NoticeResponse.

@@ -26,6 +26,8 @@ type pipeline struct {
 	copying   bool // the oldest is a COPY FROM STDIN in progress
 	copyEnded bool // the client has sent all of its data
 	copySyncs bool // a Sync was among the data; COPY ignores it if it reads that far
+
+	short [16]byte // backs a short queue
 }
 
 // trackRequest tracks a frontend message. ignored means that it has no response and no effect. sure is false if that is
@@ -39,6 +41,9 @@ func (p *pipeline) trackRequest(kind byte) (ignored, sure bool) {
 		return true, p.copyEnded || kind == 'S'
 	case p.skipping && kind != 'S', oneOf(kind, copyEndTypes) && len(p.queue) == 0:
 		return true, true
+	}
+	if len(p.queue) == 0 {
+		p.queue = p.short[:0]
 	}
 	p.skipping, p.queue = false, append(p.queue, kind)
 	return false, oneOf(kind, extendedTypes+readyTypes+copyEndTypes)

@@ -15,7 +15,7 @@ type preparedStatement struct {
 
 // lookupStatement finds a statement by name, including those that unanswered batches prepare or close. It returns nil
 // for unknown names and for SQL PREPARE.
-func (s *Session) lookupStatement(name string) *preparedStatement {
+func (s *Session) lookupStatement(name []byte) *preparedStatement {
 	for _, bt := range slices.Backward(s.batches) {
 		if p := findStatement(bt.statements, name); p != nil {
 			return p
@@ -25,8 +25,8 @@ func (s *Session) lookupStatement(name string) *preparedStatement {
 }
 
 // lookupConfirmed is lookupStatement without the unanswered batches.
-func (s *Session) lookupConfirmed(name string) *preparedStatement {
-	if name == "" {
+func (s *Session) lookupConfirmed(name []byte) *preparedStatement {
+	if len(name) == 0 {
 		return &s.unnamed
 	}
 	return findStatement(s.prepared, name)
@@ -40,13 +40,19 @@ func (p *preparedStatement) executionEffects() []effect {
 	return []effect{{kind: txUnknown}}
 }
 
-func findStatement(all []preparedStatement, name string) *preparedStatement {
-	for i, p := range slices.Backward(all) {
-		if p.name == name {
+func findStatement(all []preparedStatement, name []byte) *preparedStatement {
+	for i := len(all) - 1; i >= 0; i-- {
+		if all[i].name == string(name) {
 			return &all[i]
 		}
 	}
 	return nil
+}
+
+// failureDropsUnnamed reports whether the first unanswered message, of type asked, is a Parse of the unnamed statement.
+// Postgres drops the old one before it parses the new one.
+func (bt *batch) failureDropsUnnamed(asked byte) bool {
+	return asked == 'P' && !slices.ContainsFunc(bt.statements, func(p preparedStatement) bool { return p.position == bt.confirmed+1 && p.name != "" })
 }
 
 // recordPrepared records the Parse and Close messages of a batch that the server has confirmed.
@@ -56,6 +62,7 @@ func (s *Session) recordPrepared(bt *batch) {
 			break
 		}
 		if p.name == "" {
+			p.message = copyTo(&s.spare.unnamed, p.message)
 			s.unnamed = p
 			continue
 		}
@@ -84,6 +91,15 @@ func (s *Session) recordPrepared(bt *batch) {
 		s.pin("too many prepared statements")
 		s.prepared = s.prepared[:maxBatches] // an unknown statement may do anything
 	}
+}
+
+// closeStatement does what a Close message does.
+func (s *Session) closeStatement(name string) {
+	if name == "" {
+		s.unnamed = preparedStatement{}
+		return
+	}
+	s.deallocate(name)
 }
 
 func (s *Session) deallocate(name string) {

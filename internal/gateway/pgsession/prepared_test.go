@@ -38,3 +38,34 @@ func TestManyArePrepared(t *testing.T) {
 		t.Errorf("the session continues with %d of %d statements", again, maxBatches+1)
 	}
 }
+
+// TestUnnamedAfterOurError: an error of the gateway leaves the unnamed statement as an error of Postgres would.
+func TestUnnamedAfterOurError(t *testing.T) {
+	const prepared, inTransaction = "P - select 42 | S | > 1 | > Z I | ", "Q begin | > C | > Z T | Q x | > C | > Z T | P - select 42 | S | > 1 | > Z T"
+	for _, c := range []struct {
+		before, after string // the server's loss
+		kept          bool
+	}{
+		{prepared + "Q insert", "", false},
+		{prepared + "P - insert | B - | E | S", "", false},
+		{prepared + "P named insert | B named | E | S", "", true},
+		{prepared + "B - | E | Q skipped | S", "", true},
+		{inTransaction, "Q insert", false},
+		{inTransaction, "P - insert", false},
+		{inTransaction, "C-S", false},
+		{inTransaction, "B -", true},
+	} {
+		s := NewSession()
+		play(s, c.before+thenShutdown)
+		if v := s.ServerLost(); v.Over != "" || v.Again != nil {
+			t.Fatalf("%s: %+v", c.before, v)
+		}
+		if c.after != "" {
+			s.Intercept(parseMessage(c.after))
+		}
+		steps, _ := s.RestoreSteps()
+		if got := summarize(slices.Concat(steps...)); strings.Contains(got, "select 42") != c.kept {
+			t.Errorf("%s, and then %s: the next server gets %s", c.before, c.after, got)
+		}
+	}
+}

@@ -43,7 +43,7 @@ func (p *clientProgram) observe(m message) {
 	case p.ended: // psql --single-transaction sends nothing after its COMMIT
 		p.maybe = false
 	case m.kind == 'P': // psql's \bind uses the unnamed statement
-		p.maybe = p.semicolons && cString(m.body) == ""
+		p.maybe = p.semicolons && len(cBytes(m.body)) == 0
 	case m.kind == 'Q' && !m.long:
 		sql := bytes.TrimRight(m.body, spaces+"\x00")
 		switch {

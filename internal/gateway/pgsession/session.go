@@ -55,6 +55,8 @@ type Session struct {
 
 	lastPortal    string              // the portal of the latest Bind
 	lastSignature *statementSignature // the signature of its statement
+
+	spare spares
 }
 
 // NewSession returns the state of a client that is logging in.

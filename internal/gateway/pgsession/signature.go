@@ -32,13 +32,13 @@ func (s *Session) trackDescribe(bt *batch, body []byte) {
 		return
 	}
 	if body[0] == 'S' {
-		if p := s.lookupStatement(cString(body[1:])); p != nil && p.signature != nil && p.signature.parameters == 0 {
+		if p := s.lookupStatement(cBytes(body[1:])); p != nil && p.signature != nil && p.signature.parameters == 0 {
 			bt.pendingDescribes = append(bt.pendingDescribes, pendingDescribe{bt.describesSent, p.signature})
 		}
 		return
 	}
 	about := s.lastSignature
-	if about != nil && !about.answered && cString(body[1:]) == s.lastPortal && !slices.ContainsFunc(bt.pendingDescribes, func(q pendingDescribe) bool { return q.signature == about }) {
+	if about != nil && !about.answered && string(cBytes(body[1:])) == s.lastPortal && !slices.ContainsFunc(bt.pendingDescribes, func(q pendingDescribe) bool { return q.signature == about }) {
 		bt.pendingDescribes = append(bt.pendingDescribes, pendingDescribe{bt.describesSent, about})
 	}
 }

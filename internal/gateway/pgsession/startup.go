@@ -34,6 +34,11 @@ type Client struct {
 	// Asked, if set, is called when the client is asked for its password. Its result is called once the password
 	// arrives.
 	Asked func() (answered func())
+	// Responded, if set, is called after each response of a server during a login. An error ends the login.
+	Responded func() error
+	// CurrentCA, if set, returns the cluster's CAs whenever a server is verified: a session may outlive those of its
+	// handshake.
+	CurrentCA func() *x509.CertPool
 
 	startupMessage []byte // the StartupMessage, replayed to every server
 	usesTLS        bool   // the client uses TLS, so server connections must too

@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgquorum/pgquorum/certs"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
+)
+
+// TestRotatedCertificate: new clients get the new certificate without a new link. An open session continues, and
+// verifies its next server with the new CA.
+func TestRotatedCertificate(t *testing.T) {
+	l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
+	first, _ := l.a.server.Login(t.Context(), "")
+	var info atomic.Pointer[LoginInfo]
+	info.Store(&first)
+	l.a.server.Login = func(context.Context, string) (LoginInfo, error) { return *info.Load(), nil }
+	l.waitPrimary("a")
+	open := l.login()
+	var roots func() *x509.CertPool
+	l.waitSession(func(cs *clientSession) bool { roots = cs.client.CurrentCA; return true })
+
+	files, err := certs.PostgresOf(cluster.KeySeed{Generation: 2, Seed: "next"}, "127.0.0.1")
+	ca := filepath.Join(t.TempDir(), "ca.pem")
+	if err = errors.Join(err, os.WriteFile(ca, files.CA, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	info.Store(&LoginInfo{Verifier: first.Verifier, Cert: string(files.Cert), Key: string(files.Key), CA: string(files.CA)})
+	verify := func() error {
+		c, err := pgconn.Connect(t.Context(), "postgres://app:secret@"+l.address+"/app?sslmode=verify-full&sslrootcert="+ca)
+		if err != nil {
+			return err
+		}
+		return c.Close(t.Context())
+	}
+	l.a.publish(view.Service{Epoch: 1, Writes: true, Keys: 2})
+	for end := time.Now().Add(testTimeout); verify() != nil; time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("with the new CA: %v", verify())
+		}
+	}
+	query(open, "select 1")
+	if code := readUntilReady(t, open); code != "" {
+		t.Errorf("the open session gets %s", code)
+	}
+	want := x509.NewCertPool()
+	if want.AppendCertsFromPEM(files.CA); !roots().Equal(want) {
+		t.Error("the open session still trusts the old CA")
+	}
+}
