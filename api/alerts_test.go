@@ -46,6 +46,10 @@ var alerts = []alert{
 		"Node {{ $labels.instance }} needs an operator.", "`pgquorum status` shows the problem.",
 	},
 	{
+		"ConfigUnusable", `pgquorum_config_held + pgquorum_config_invalid > 0`, "5m", false,
+		"Postgres does not start on {{ $labels.instance }} with the current configuration.", "`pgquorum status` shows the error. Correct the value, or run `pgquorum config rollback`.",
+	},
+	{
 		"StandbyBehind", `max by (cluster, peer) (pgquorum_replication_lag_bytes) > 256e6`, "5m", false,
 		"{{ $labels.peer }} is more than 256 MB behind the primary.", "Check whether its disk or network is slower than the primary's.",
 	},
@@ -60,6 +64,14 @@ var alerts = []alert{
 	{
 		"DiskAlmostFull", `pgquorum_wal_disk_free_bytes < 1e9 and pgquorum_wal_position_bytes > 0`, "5m", true,
 		"Node {{ $labels.instance }} has less than 1 GB of free space for WAL.", "Enlarge the volume or delete data. If an inactive replication slot is the cause, `pgquorum status` names it.",
+	},
+	{
+		"DiskLow", `pgquorum_disk_low == 1`, "5m", false,
+		"Node {{ $labels.instance }} is running out of disk space or inodes.", "`pgquorum status` shows what is left.",
+	},
+	{
+		"NoSpaceForClone", `pgquorum_clone_space_missing_bytes > 0`, "1h", false,
+		"A clone would not fit beside the data of {{ $labels.instance }}.", "Enlarge the volume.",
 	},
 	{
 		"WritesRefused", `max by (cluster) (pgquorum_writes_refused) == 1`, "30s", true,

@@ -168,9 +168,9 @@ func TestSecretsStayLocal(t *testing.T) {
 
 // TestUnknownOutage: the history gives no length for an outage whose start was not observed.
 func TestUnknownOutage(t *testing.T) {
-	s := state()
-	s.Epochs[1].Down -= cluster.SilentUnknown
-	if got := primaryChanges(s)[1]; got.OutageMS != nil || got.Down != "" {
+	v := onPrimary()
+	v.State.Epochs[1].Down -= cluster.SilentUnknown
+	if got := primaryChanges(v)[1]; got.OutageMS != nil || got.Down != "" {
 		t.Errorf("%+v", got)
 	}
 }
@@ -181,10 +181,18 @@ func TestNewcomer(t *testing.T) {
 	v.Peers = []view.Peer{peerOf("pg2", pg2, standbyStatus()), {Name: "pg3", Inc: 0x4444, Linked: true}}
 	without := v.State.D.Without(pg3)
 	v.State.Pending = &without
-	for _, want := range []string{"waiting to join", "only when another standby streams"} {
-		if m := members(v)[2]; m.State != "waiting" || !strings.Contains(m.WhyNot, want) {
-			t.Errorf("not %q: %+v", want, m)
+	check := func(newcomer, standby string) {
+		t.Helper()
+		if m := members(v); m[2].State != "waiting" || !strings.Contains(m[2].WhyNot, newcomer) || m[1].WhyNot != standby {
+			t.Errorf("not %q and %q: %+v", newcomer, standby, m[1:])
 		}
-		v.Local.Senders = nil
 	}
+	const waits, blocked, reconnects = "waiting to join", "only when another standby streams", "reconnects, because the durability set changes"
+	check(waits, "")
+	v.Local.Senders = nil // the primary has ended them for the change
+	check(waits, reconnects)
+	v.Peers[1].LinkAge = time.Minute
+	check(blocked, reconnects)
+	v.Peers[1].LinkAge, v.Peers[0].Status.Trouble = time.Second, "it has diverged"
+	check(blocked, "following")
 }

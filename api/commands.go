@@ -3,13 +3,9 @@
 package api
 
 import (
-	"bytes"
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -24,59 +20,69 @@ import (
 // switchover.
 const maxConcurrentCommands = 4
 
-// CommandBody is the body of a command over HTTP. The first three fields are Patroni's.
-type CommandBody struct {
-	Leader      string `json:"leader,omitempty"`       // The current primary. If another node is primary, nothing is done.
-	Candidate   string `json:"candidate,omitempty"`    // The new primary. Default: the best standby.
-	ScheduledAt string `json:"scheduled_at,omitempty"` // Rejected: commands cannot be scheduled.
-	Node        string `json:"node,omitempty"`         // The node to add or remove.
-	MayLose     *bool  `json:"may_lose_commits,omitempty"`
-
-	MayLoseSlots bool `json:"may_lose_slots,omitempty"` // Allow a switchover that loses logical replication slots.
-}
-
-// patroniAlternatives names the alternative to each Patroni endpoint that is not offered.
-var patroniAlternatives = map[string]string{
-	"/switchover":   "switchovers cannot be scheduled, so there is none to cancel",
-	"/restart":      "restart the container",
-	"/reload":       "run SELECT pg_reload_conf()",
-	"/reinitialize": "nodes repair themselves; to force a new clone, restart the node with an empty volume",
-	"/config":       "use the containers' environment variables, Postgres arguments, or ALTER SYSTEM",
-}
-
-// serveCommand executes a command over HTTP. The status codes are Patroni's: 400 if it is malformed or not offered, 412
-// if it is not possible now, 503 if it failed.
+// serveCommand executes a command over HTTP. The status codes are Patroni's: 202 if it is scheduled, 400 if it is
+// malformed or not offered, 404 if there is nothing to cancel, 412 if it is not possible now, 503 if it failed.
 func (f *httpHandler) serveCommand(w http.ResponseWriter, r *http.Request, path string) {
-	end := func(code int, why string) { writeJSON(w, code, status.Outcome{Message: why}) }
 	if code, why := f.authorize(r); code != 0 {
-		end(code, why)
+		writeJSON(w, code, status.Outcome{Message: why})
 		return
 	}
+	if path == "/config" && r.Method == http.MethodPatch {
+		f.servePatch(w, r)
+		return
+	}
+	request, code, why := parseCommand(w, r, path, f.opt.Node.View())
+	if code != 0 {
+		writeJSON(w, code, status.Outcome{Message: why})
+		return
+	}
+	code, out := f.execute(w, r, request)
+	switch {
+	case code == http.StatusOK && request.At != 0:
+		code = http.StatusAccepted
+	case code == http.StatusPreconditionFailed && request.Cancel && nothingToCancel(f.opt.Node.View().State, request.Op):
+		code = http.StatusNotFound
+	}
+	writeJSON(w, code, out)
+}
+
+func nothingToCancel(s *cluster.State, op cluster.Op) bool {
+	return s != nil && (op == cluster.OpRestart && !s.Restarting() || op == cluster.OpSwitchover && s.Scheduled == nil)
+}
+
+// parseCommand converts an HTTP request to a cluster.Request. Otherwise it returns an HTTP status and a reason.
+func parseCommand(w http.ResponseWriter, r *http.Request, path string, v *view.View) (request cluster.Request, code int, why string) {
 	all := cluster.Operations()
 	i := slices.IndexFunc(all, func(o cluster.Operation) bool { return o.HTTP == path && !o.Asks })
-	if i < 0 || r.Method != http.MethodPost {
-		end(http.StatusBadRequest, cmp.Or(patroniAlternatives[path], "unknown command "+r.Method+" "+path))
-		return
+	switch {
+	case path == "/config":
+		return badRequest("use PATCH /config, in which null resets a setting")
+	case i >= 0 && r.Method == http.MethodDelete && all[i].Cancels:
+		return cluster.Request{Op: all[i].Op, Cancel: true}, 0, ""
+	case i < 0 || r.Method != http.MethodPost:
+		return badRequest("unknown command " + r.Method + " " + path)
 	}
-	body, err := readCommandBody(w, r)
-	if err != nil {
-		end(http.StatusBadRequest, err.Error())
-		return
+	body := bodyOf(all[i].Op)
+	if err := readBody(w, r, maxRequestBytes, body); err != nil {
+		return badRequest(err.Error())
 	}
-	request, code, why := body.request(all[i], f.opt.Node.View())
-	if code != 0 {
-		end(code, why)
-		return
+	return body.request(all[i], v)
+}
+
+// execute executes a request for an HTTP client, and returns 200, 412 or 503.
+func (f *httpHandler) execute(w http.ResponseWriter, r *http.Request, request cluster.Request) (int, status.Outcome) {
+	slots := f.commandSlots
+	if request.Op == cluster.OpRestart && !request.Cancel { // those who wait for a restart must not keep others from cancelling it
+		slots = f.restartSlots
 	}
 	select {
-	case f.commandSlots <- struct{}{}:
-		defer func() { <-f.commandSlots }()
+	case slots <- struct{}{}:
+		defer func() { <-slots }()
 	default:
-		end(http.StatusServiceUnavailable, fmt.Sprintf("%d commands are already in progress", maxConcurrentCommands))
-		return
+		return http.StatusServiceUnavailable, status.Outcome{Message: fmt.Sprintf("%d commands are already in progress", maxConcurrentCommands)}
 	}
 	c := http.NewResponseController(w) // the default deadlines assume an immediate response
-	_ = errors.Join(c.SetReadDeadline(time.Time{}), c.SetWriteDeadline(time.Now().Add(commandTimeout+writeTimeout)))
+	_ = errors.Join(c.SetReadDeadline(time.Time{}), c.SetWriteDeadline(time.Now().Add(timeoutFor(request)+writeTimeout)))
 	code, out := executeRequest(r.Context(), f.opt, request)
 	switch {
 	case code == http.StatusConflict && strings.HasSuffix(out.Message, cluster.NothingDoneSuffix):
@@ -84,61 +90,13 @@ func (f *httpHandler) serveCommand(w http.ResponseWriter, r *http.Request, path 
 	case code != http.StatusOK:
 		code = http.StatusServiceUnavailable
 	}
-	writeJSON(w, code, out)
-}
-
-// readCommandBody parses a body, which may be empty. It rejects unknown fields: a misspelt candidate must not promote
-// an arbitrary node.
-func readCommandBody(w http.ResponseWriter, r *http.Request) (o CommandBody, err error) {
-	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequestBytes))
-	if err != nil || len(bytes.TrimSpace(b)) == 0 {
-		return o, err
-	}
-	d := json.NewDecoder(bytes.NewReader(b))
-	d.DisallowUnknownFields()
-	if err = d.Decode(&o); err != nil {
-		err = fmt.Errorf("parse the request: %w", err)
-	}
-	return o, err
-}
-
-// request validates the body and converts it to a cluster.Request. Otherwise it returns an HTTP status and a reason.
-func (o CommandBody) request(op cluster.Operation, v *view.View) (r cluster.Request, code int, why string) {
-	bad := func(why string) (cluster.Request, int, string) { return r, http.StatusBadRequest, why }
-	primary := ""
-	if v.State != nil {
-		primary = string(v.State.NameOf(v.State.Primary()))
-	}
-	r = cluster.Request{Op: op.Op, Target: cluster.NameOf(cmp.Or(o.Candidate, o.Node)), MayLoseSlots: o.MayLoseSlots}
-	switch {
-	case o.ScheduledAt != "":
-		return bad("scheduled_at is not supported: send the command when it is due, from cron for example")
-	case o.Leader != "" && o.Leader == o.Candidate:
-		return bad(o.Leader + " cannot switch over to itself")
-	case o.Node != "" && !op.Names, o.Candidate != "" && !op.Target && !op.Loses, o.MayLose != nil && (!op.Loses || o.Candidate != ""),
-		o.MayLoseSlots && !op.Slots && o.Candidate == "":
-		return bad("invalid combination of fields for " + op.HTTP + ": see docs/reference/api.md")
-	case op.Names && o.Node == "":
-		return bad(`name the node: {"node": "pg4"}`)
-	case op.Op == cluster.OpSwitchover && o.Leader == "": // so that a duplicate request does not switch over twice
-		return bad(`name the current primary: {"leader": "pg1"}`)
-	case op.Op == cluster.OpFailover && o.Candidate != "":
-		r.Op = cluster.OpSwitchover // as with Patroni
-	case op.Op == cluster.OpFailover && o.MayLose == nil:
-		return bad(`name the candidate, or say whether acknowledged commits may be lost: {"may_lose_commits": false}`)
-	case op.Loses:
-		r.MayLose = *o.MayLose
-	}
-	if o.Leader != "" && o.Leader != primary {
-		return r, http.StatusPreconditionFailed, fmt.Sprintf("the primary is %s, not %s%s", cmp.Or(primary, "nobody"), o.Leader, cluster.NothingDoneSuffix)
-	}
-	return r, 0, ""
+	return code, out
 }
 
 // timeoutFor returns how long to wait for a request's result.
 func timeoutFor(o cluster.Request) time.Duration {
-	if o.Op == cluster.OpUpgrade {
-		return upgradeTimeout
+	if slices.Contains([]cluster.Op{cluster.OpUpgrade, cluster.OpRestart, cluster.OpSwitchover, cluster.OpRotateKeys}, o.Op) {
+		return longCommandTimeout
 	}
 	return commandTimeout
 }
@@ -163,6 +121,10 @@ func executeRequest(ctx context.Context, opt Options, o cluster.Request) (code i
 		code, result = http.StatusConflict, "refused"
 	}
 	opt.Counters.request(o.Op, result)
-	opt.Log.Info("command finished", "action", o.Op, "result", result, "reason", out.Message, "duration_ms", out.DurationMS)
+	reason := out.Message
+	if o.Config != nil && err == nil { // the answer may quote a value or a rule with a password
+		reason = ""
+	}
+	opt.Log.Info("command finished", "action", o.Op, "result", result, "reason", reason, "duration_ms", out.DurationMS)
 	return code, out
 }

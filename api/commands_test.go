@@ -7,15 +7,65 @@ import (
 	"crypto/tls"
 	"net/http"
 	"net/http/httptest"
+	"reflect"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// asOperator serves a request, such as "POST /pause", that has TLS and the token.
+func asOperator(t *testing.T, h http.Handler, call, body string) *httptest.ResponseRecorder {
+	t.Helper()
+	method, path, _ := strings.Cut(call, " ")
+	r := httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body))
+	r.TLS = &tls.ConnectionState{}
+	r.Header.Set("Authorization", "Bearer "+apiToken)
+	w := httptest.NewRecorder()
+	h.ServeHTTP(w, r)
+	return w
+}
+
+// TestRestartCanBeCancelled: clients that wait for a restart do not block its cancellation.
+func TestRestartCanBeCancelled(t *testing.T) {
+	begun, cancelled := make(chan struct{}), make(chan struct{})
+	h := NewHTTP(Options{Node: &fakeNode{view: onPrimary(), request: func(ctx context.Context, r cluster.Request) (cluster.Response, error) {
+		if r.Cancel {
+			close(cancelled)
+			return cluster.Response{OK: true}, nil
+		}
+		if deadline, _ := ctx.Deadline(); time.Until(deadline) < time.Hour {
+			t.Errorf("a rolling restart may take only %s", time.Until(deadline))
+		}
+		begun <- struct{}{}
+		<-cancelled
+		return cluster.Response{Msg: "cancelled"}, nil
+	}}, Token: apiToken})
+	var waiting sync.WaitGroup
+	for range maxConcurrentCommands {
+		waiting.Go(func() { asOperator(t, h, "POST /restart", `{"all":true}`) })
+		<-begun
+	}
+	if w := asOperator(t, h, "DELETE /restart", ""); w.Code != http.StatusOK {
+		t.Fatalf("%d %s", w.Code, w.Body)
+	}
+	waiting.Wait()
+}
+
+func TestParseSchedule(t *testing.T) {
+	for _, text := range []string{"2027-01-31T02:00Z", "2027-01-31T03:00+01", "2027-01-31 03:00:00+0100", "2027-01-30T21:00:00.000400-05:00"} {
+		if at, err := ParseSchedule(text); at != 1801360800000 || err != nil {
+			t.Errorf("%s: %d, %v", text, at, err)
+		}
+	}
+}
+
 // TestPatroniCommands: the requests that Patroni documents, and our additions. pg1 is the primary.
 func TestPatroniCommands(t *testing.T) {
 	undone := cluster.Response{Msg: "pg3 cannot take over" + cluster.NothingDoneSuffix}
+	done := cluster.Response{OK: true}
 	failed := cluster.Response{Msg: "pg2 did not take over"}
 	for _, c := range []struct {
 		call, body string
@@ -30,11 +80,17 @@ func TestPatroniCommands(t *testing.T) {
 		{"POST /switchover", `{"leader":"pg1","candidate":"pg2"}`, failed, 503, "did not", cluster.Request{Op: "switchover", Target: "pg2"}},
 		{"POST /switchover", `{"leader":"pg2"}`, failed, 412, "the primary is pg1, not pg2", cluster.Request{}},
 		{"POST /switchover", `{"leader":"pg1","candidate":"pg1"}`, failed, 400, "itself", cluster.Request{}},
-		{"POST /switchover", `{"leader":"pg1","scheduled_at":"2026-12-24T00:00+00:00"}`, failed, 400, "not supported", cluster.Request{}},
+		{"POST /switchover", `{"leader":"pg1","scheduled_at":"2027-01-31T03:00+01"}`, done, 202, "", cluster.Request{Op: "switchover", At: 1801360800000}},
+		{"POST /switchover", `{"leader":"pg2","scheduled_at":"2027-01-31T03:00+01"}`, done, 412, "not pg2", cluster.Request{}},
+		{"POST /switchover", `{"leader":"pg1","scheduled_at":"2027-01-31T03:00"}`, done, 400, "time zone", cluster.Request{}},
+		{"POST /switchover", `{"leader":"pg1","scheduled_at":"1970-01-01T00:00Z"}`, done, 400, "in the past", cluster.Request{}},
+		{"POST /failover", `{"candidate":"pg2","scheduled_at":"2027-01-31T03:00Z"}`, done, 400, "only /switchover", cluster.Request{}},
 		{"POST /switchover", `{"leader":"pg1","canidate":"pg2"}`, failed, 400, "canidate", cluster.Request{}},
 		{"POST /switchover", `{"leader":"` + strings.Repeat("x", maxRequestBytes) + `"}`, failed, 400, "too large", cluster.Request{}},
 		{"POST /switchover", ``, failed, 400, "name the current primary", cluster.Request{}},
-		{"DELETE /switchover", ``, failed, 400, "none to cancel", cluster.Request{}},
+		{"DELETE /switchover", ``, done, 200, "", cluster.Request{Op: "switchover", Cancel: true}},
+		{"DELETE /switchover", ``, undone, 404, "", cluster.Request{Op: "switchover", Cancel: true}},
+		{"DELETE /pause", ``, done, 400, "unknown command", cluster.Request{}},
 		{"POST /failover", `{"candidate":"pg2"}`, cluster.Response{OK: true}, 200, "", cluster.Request{Op: "switchover", Target: "pg2"}},
 		{"POST /failover", `{"leader":"pg3","candidate":"pg2"}`, failed, 412, "not pg3", cluster.Request{}},
 		{"POST /failover", `{}`, failed, 400, "name the candidate", cluster.Request{}},
@@ -46,23 +102,46 @@ func TestPatroniCommands(t *testing.T) {
 		{"POST /resume", `{}`, cluster.Response{OK: true}, 200, "", cluster.Request{Op: "resume"}},
 		{"POST /member/add", `{"node":"pg4"}`, cluster.Response{OK: true}, 200, "", cluster.Request{Op: "member add", Target: "pg4"}},
 		{"POST /member/remove", ``, failed, 400, "name the node", cluster.Request{}},
-		{"POST /restart", `{}`, failed, 400, "restart the container", cluster.Request{}},
-		{"PATCH /config", `{"ttl":30}`, failed, 400, "ALTER SYSTEM", cluster.Request{}},
+		{"POST /restart", ``, done, 200, "", cluster.Request{Op: "restart", Target: "pg1"}},
+		{"POST /restart", `{"node":"PG2","role":"replica"}`, done, 200, "", cluster.Request{Op: "restart", Target: "pg2"}},
+		{"POST /restart", `{"all":true}`, done, 200, "", cluster.Request{Op: "restart"}},
+		{"POST /restart", `{"all":true,"restart_pending":true}`, done, 200, "", cluster.Request{Op: "restart"}},
+		{"POST /restart", `{"restart_pending":true,"role":"master"}`, done, 200, "", cluster.Request{Op: "restart", Target: "pg1"}},
+		{"POST /restart", `{"restart_pending":true,"node":"pg2"}`, done, 412, "no restart is pending on pg2", cluster.Request{}},
+		{"POST /restart", `{"role":"replica"}`, done, 412, "does not have the role", cluster.Request{}},
+		{"POST /restart", `{"role":"boss"}`, done, 400, "primary or replica", cluster.Request{}},
+		{"POST /restart", `{"all":true,"node":"pg2"}`, done, 400, "excludes", cluster.Request{}},
+		{"POST /restart", `{"schedule":"2027-01-31T03:00Z"}`, done, 400, "schedule is not supported", cluster.Request{}},
+		{"DELETE /restart", ``, done, 200, "", cluster.Request{Op: "restart", Cancel: true}},
+		{"POST /reload", ``, done, 200, "", cluster.Request{Op: "reload", Target: "pg1"}},
+		{"POST /reload", `{"all":true}`, done, 200, "", cluster.Request{Op: "reload"}},
+		{"POST /reload", `{"all":true,"node":"pg2"}`, done, 400, "excludes", cluster.Request{}},
+		{"POST /reinitialize", `{"force":true}`, undone, 412, "", cluster.Request{Op: "reinit", Target: "pg1"}},
+		{"POST /reinitialize", `{"node":"pg3","may_lose_commits":true}`, done, 200, "", cluster.Request{Op: "reinit", Target: "pg3", MayLose: true}},
+		{"POST /rotate-keys", `{"finish":true}`, done, 200, "", cluster.Request{Op: "rotate-keys", Finish: true}},
+		{"POST /config/reset", `{"names":["jit"],"node":"pg2"}`, done, 200, "", cluster.Request{Op: "config reset", Target: "pg2", Config: &cluster.ConfigRequest{Reset: []string{"jit"}}}},
+		{"POST /config/reset", `{}`, done, 400, "name the settings", cluster.Request{}},
+		{"POST /config/rollback", ``, done, 200, "", cluster.Request{Op: "config rollback", Config: &cluster.ConfigRequest{}}},
+		{"POST /config/rollback", `{"version":3}`, done, 200, "", cluster.Request{Op: "config rollback", Config: &cluster.ConfigRequest{Version: 3}}},
+		{"POST /config/rollback", `{"version":0}`, done, 400, "begin with 1", cluster.Request{}},
+		{"POST /hba/add", `{"rule":"local all all peer","number":2}`, done, 200, "", cluster.Request{Op: "hba add", Config: &cluster.ConfigRequest{Rule: "local all all peer", Number: 2}}},
+		{"POST /hba/add", `{}`, done, 400, "give the rule", cluster.Request{}},
+		{"POST /hba/remove", `{"number":2}`, done, 200, "", cluster.Request{Op: "hba remove", Config: &cluster.ConfigRequest{Number: 2}}},
+		{"POST /hba/remove", `{"number":0}`, done, 400, "from 1", cluster.Request{}},
+		{"POST /hba/remove", `{"rule":"local all all peer","number":2}`, done, 400, "either", cluster.Request{}},
+		{"PUT /config", `{}`, done, 400, "use PATCH", cluster.Request{}},
 		{"POST /recover", `{}`, failed, 400, "unknown command POST /recover", cluster.Request{}},
 		{"POST /transaction/ID", ``, failed, 400, "unknown command", cluster.Request{}},
 	} {
 		var did cluster.Request
-		h := NewHTTP(Options{Node: &fakeNode{view: onPrimary(), request: func(_ context.Context, r cluster.Request) (cluster.Response, error) {
+		v := configured()
+		v.State.Scheduled = nil
+		h := NewHTTP(Options{Node: &fakeNode{view: v, request: func(_ context.Context, r cluster.Request) (cluster.Response, error) {
 			did = r
 			return c.answer, nil
 		}}, Token: apiToken})
-		method, path, _ := strings.Cut(c.call, " ")
-		r := httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(c.body))
-		r.TLS = &tls.ConnectionState{}
-		r.Header.Set("Authorization", "Bearer "+apiToken)
-		w := httptest.NewRecorder()
-		h.ServeHTTP(w, r)
-		if w.Code != c.code || !strings.Contains(w.Body.String(), c.wantText) || did != c.does {
+		w := asOperator(t, h, c.call, c.body)
+		if w.Code != c.code || !strings.Contains(w.Body.String(), c.wantText) || !reflect.DeepEqual(did, c.does) {
 			t.Errorf("%s %.80s: code %d, want %d: %s requested %+v, want %+v", c.call, c.body, w.Code, c.code, w.Body, did, c.does)
 		}
 	}

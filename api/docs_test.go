@@ -3,7 +3,9 @@
 package api
 
 import (
+	"cmp"
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -30,14 +32,30 @@ func TestMetricsDoc(t *testing.T) {
 	manual.Table(t, page, b.String(), *rewrite)
 }
 
+// sharedFields says which fields of CommandBody each command takes.
+var sharedFields = map[cluster.Op]string{
+	cluster.OpSwitchover: "`leader` (the current primary, not the Raft leader); optionally `candidate`, `scheduled_at` and `may_lose_slots`",
+	cluster.OpFailover:   "`may_lose_commits` (true or false), or `candidate` for a switchover",
+	cluster.OpAdd:        "`node`",
+	cluster.OpRemove:     "`node`",
+}
+
 // TestOperationsDoc writes the tables of commands and store operations in docs/reference/api.md.
 func TestOperationsDoc(t *testing.T) {
 	const page = "../docs/reference/api.md"
 	var b strings.Builder
-	b.WriteString("| POST to | Equivalent command |\n|---|---|\n")
+	b.WriteString("| POST to | Equivalent command | JSON body |\n|---|---|---|\n")
 	for _, o := range cluster.Operations() {
 		if o.HTTP != "" && !o.Asks {
-			fmt.Fprintf(&b, "| `%s` | `pgquorum %s` |\n", o.HTTP, o.Op)
+			var fields []string
+			if _, shared := bodyOf(o.Op).(*CommandBody); !shared {
+				for f := range reflect.TypeOf(bodyOf(o.Op)).Elem().Fields() {
+					if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); f.Type.Kind() != reflect.Interface { // those are rejected
+						fields = append(fields, "`"+name+"`")
+					}
+				}
+			}
+			fmt.Fprintf(&b, "| `%s` | `pgquorum %s` | %s |\n", o.HTTP, o.Op, cmp.Or(strings.Join(fields, ", "), sharedFields[o.Op]))
 		}
 	}
 	manual.Table(t, page, b.String(), *rewrite)

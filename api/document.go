@@ -53,7 +53,11 @@ func Status(v *view.View) status.Doc {
 	}
 	d.Backups = backupStatus(v)
 	d.Redundant, d.OneCopy, d.Update, d.Upgrade, d.Waits = redundant(v), v.OneCopy(), updateStatus(s), upgradeStatus(v), commitWait(v)
-	d.History, d.Changes, d.Refuses = history(s), primaryChanges(s), readOnlyReason(v)
+	d.History, d.Changes, d.Refuses = history(s), primaryChanges(v), readOnlyReason(v)
+	d.ClusterName, d.Config, d.Restart, d.Scheduled = clusterName(v), configStatus(v), restartStatus(v), scheduledStatus(v)
+	if p, _ := v.PrimaryStatus(); p != nil {
+		d.Switchover = p.Switchover
+	}
 	return d
 }
 
@@ -78,6 +82,7 @@ func redact(d status.Doc) status.Doc {
 	for i := range d.Gateways {
 		d.Gateways[i].Address = ""
 	}
+	redactConfig(&d)
 	return d
 }
 
@@ -191,13 +196,14 @@ func history(s *cluster.State) []status.Event {
 }
 
 // primaryChanges lists the past and present primaries.
-func primaryChanges(s *cluster.State) []status.Change {
+func primaryChanges(v *view.View) []status.Change {
+	s := v.State
 	out := make([]status.Change, 0, len(s.Epochs))
 	for i, e := range s.Epochs {
-		c := status.Change{Epoch: uint64(e.Epoch), Primary: string(s.PrimaryOf(e)), Down: formatTime(e.Down), Served: formatTime(e.Served), MayLack: e.Lossy}
+		c := status.Change{Epoch: uint64(e.Epoch), Primary: v.Label(e.Primary), Down: formatTime(e.Down), Served: formatTime(e.Served), MayLack: e.Lossy}
 		if i > 0 {
-			before := s.PrimaryOf(s.Epochs[i-1])
-			c.Before, c.Why = string(before), s.WhyElected(e.Epoch, e.Cause, before)
+			before := s.Epochs[i-1].Primary
+			c.Before, c.Why = v.Label(before), s.WhyElected(e.Epoch, e.Cause, v.NameOf(before))
 		}
 		if e.Down > 0 && e.Served != 0 {
 			ms := max(0, e.Served-e.Down)
@@ -216,12 +222,22 @@ func formatTime(ms int64) string {
 	return time.UnixMilli(ms).UTC().Format("2006-01-02T15:04:05.000Z")
 }
 
+// shortOfSpace reports whether a node would refuse writes as the primary, or is about to stop for lack of disk space
+// (PROTOCOL 12.14). Older versions report only their pressure.
+func shortOfSpace(v *view.View, inc cluster.Incarnation) bool {
+	s, _ := v.StatusOf(inc)
+	return s != nil && (s.Disk.Short != "" || s.Room >= cluster.PressureReadOnly)
+}
+
 // redundant reports whether any one node can be lost without losing a commit or availability. That needs three voters;
-// every data node voting, streaming, eligible and in the durability set; no change of these in progress; and no node
-// waiting to join.
+// every data node voting, streaming, eligible, able to restart, with enough disk space and in the durability set; no
+// change of these in progress; and no node waiting to join.
 func redundant(v *view.View) bool {
 	s := v.State
 	if v.ServingPrimary() == 0 || s.Phase != cluster.PhasePromoted || s.Pending != nil || !s.VotersConfirmed() || len(s.Voters()) < 3 || len(s.D.Set) < 2 {
+		return false
+	}
+	if slices.ContainsFunc(s.D.Set, func(inc cluster.Incarnation) bool { return shortOfSpace(v, inc) }) {
 		return false
 	}
 	for i := range s.Members {
@@ -233,7 +249,7 @@ func redundant(v *view.View) bool {
 		if m.Witness || m.Learner {
 			continue
 		}
-		if reported != nil && reported.Barred || !s.IsVoter(m.Inc) || !slices.Contains(s.D.Set, m.Inc) || m.Inc != s.Primary() && !v.Streaming(m.Inc) {
+		if reported != nil && reported.Barred || cannotRestart(reported) || !s.IsVoter(m.Inc) || !slices.Contains(s.D.Set, m.Inc) || m.Inc != s.Primary() && !v.Streaming(m.Inc) {
 			return false
 		}
 	}

@@ -83,3 +83,20 @@ func TestTwoAreNotRedundant(t *testing.T) {
 		t.Error("two are redundant")
 	}
 }
+
+// TestRedundancyNeedsDiskSpace: a node that is short of space ends redundancy, and the status says why. One that is only
+// low does not (PROTOCOL 12.14).
+func TestRedundancyNeedsDiskSpace(t *testing.T) {
+	v := onPrimary()
+	standby := v.Peers[0].Status
+	if standby.Disk = (cluster.DiskBudget{Low: true, CloneLacks: 1}); !redundant(v) {
+		t.Error("a warning ends redundancy")
+	}
+	standby.Disk.Short = "only 3 of 65536 inodes are free"
+	if d := Status(v); d.Redundant || d.Members[1].Trouble != "disk space is short: "+standby.Disk.Short {
+		t.Errorf("redundant: %t, %+v", d.Redundant, d.Members[1])
+	}
+	if standby.Disk, standby.Room = (cluster.DiskBudget{}), cluster.PressureReadOnly; redundant(v) {
+		t.Error("the full disk of an older version is ignored")
+	}
+}

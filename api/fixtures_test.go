@@ -206,6 +206,7 @@ func healthySituations() []situation {
 		{"one copy", change(onPrimary(), func(v *view.View) {
 			v.State.D = cluster.Durability{Set: []cluster.Incarnation{pg1}, Mode: cluster.ModeQuorum}
 		})},
+		{"configured", configured()},
 		{"change pending", change(onPrimary(), func(v *view.View) {
 			v.State.Pending = &cluster.Durability{Set: []cluster.Incarnation{pg1, pg2}, K: 1, Mode: cluster.ModeQuorum}
 		})},
@@ -267,6 +268,29 @@ func badSituations() []situation {
 			v.Local = cluster.Status{Role: cluster.RoleDown, Trouble: "PGDATA belongs to another Postgres cluster", WhyNot: "no data"}
 		})},
 	}
+}
+
+// configured is the view of the primary in a rolling restart, with a scheduled switchover and nodes that differ. Each
+// secret begins with "hunter".
+func configured() *view.View {
+	first := cluster.ConfigValues{
+		cluster.FileConf.Key("work_mem"): "4MB", cluster.FileConf.Key("cluster_name"): "orders", cluster.FileIdent.Key(""): "# none\n",
+		cluster.FileHBA.Key(""): "local all all trust # ours\nhost all all all ldap ldapbindpasswd=hunter1\n",
+	}
+	second := first.With(cluster.ConfigEdits{cluster.FileAuto.Key("work_mem"): new("37MB"), cluster.FileAuto.Key("archive_command"): new("send hunter2")})
+	return change(onPrimary(), func(v *view.View) {
+		v.State.ConfigVersions = []cluster.ConfigVersion{{Version: 1, By: "pg2", How: "first", Values: first}, {Version: 2, At: 1766509600000, By: "pg1", How: "ALTER SYSTEM", Values: second}}
+		v.State.Restart = &cluster.RollingRestart{Index: 12, Turns: []cluster.RestartTurn{{Node: pg3}, {Node: pg2}}}
+		v.State.Scheduled = &cluster.ScheduledSwitchover{ID: 1, At: 1801360800000, From: pg1, Target: "pg3"}
+		v.Local.Switchover = "writing a checkpoint"
+		v.Local.Config = &cluster.ConfigStatus{Version: 2, Pending: []string{"max_connections"}, Limits: map[string]int{"max_connections": 200}, Own: map[string]string{"jit": "off"}}
+		v.Peers[0].Status.Config = &cluster.ConfigStatus{Version: 2, Limits: map[string]int{"max_connections": 200}, Refused: "bad value hunter3", Own: map[string]string{
+			"jit": "off", "work_mem": "1MB", "wal_level": "logical", "pg_hba.conf": cluster.ShownFile("local all all peer"),
+		}}
+		v.Peers[1].Status.Config = &cluster.ConfigStatus{Version: 2, Held: []string{"archive_command"}, HeldWhy: "bad value hunter4", Own: map[string]string{
+			"jit": "off", "archive_command": "", "pg_ident.conf": cluster.ShownFile("# empty too"),
+		}}
+	})
 }
 
 // partitionedStandby is a standby that reaches no other node.

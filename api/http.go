@@ -34,10 +34,11 @@ type Node interface {
 type Options struct {
 	Node     Node
 	Log      *slog.Logger
-	Port     int                                                          // of the HTTP API on every node; 0: omit the other nodes' URLs
-	CA       func() []byte                                                // the PEM certificate that verifies Postgres; empty: not known yet
-	Facts    func(ctx context.Context, node string) (status.Facts, error) // node "" is this node
-	Counters *Counters                                                    // nil: export only the metrics computed from the View
+	Port     int                                                                // of the HTTP API on every node; 0: omit the other nodes' URLs
+	CA       func() []byte                                                      // the PEM certificate that verifies Postgres; empty: not known yet
+	Facts    func(ctx context.Context, node string) (status.Facts, error)       // node "" is this node
+	Config   func(ctx context.Context, node string) (cluster.NodeConfig, error) // likewise; it has secrets
+	Counters *Counters                                                          // nil: export only the metrics computed from the View
 	Store    *store.Service
 	Token    string // authorizes commands over TLS; empty: none are allowed
 
@@ -75,6 +76,7 @@ type httpHandler struct {
 	metrics      http.Handler
 	lookupSlot   chan struct{} // semaphore: one transaction lookup at a time
 	commandSlots chan struct{}
+	restartSlots chan struct{}
 }
 
 // NewHTTP returns the handler of the HTTP port: the status page, Patroni's endpoints, metrics, commands and the
@@ -82,9 +84,11 @@ type httpHandler struct {
 func NewHTTP(o Options) http.Handler {
 	o.Log = orDiscard(o.Log)
 	gather := prometheus.Gatherers{NewRegistry(o.Node, o.Counters), prometheus.DefaultGatherer}
-	return &httpHandler{opt: o, checks: checks(), lookupSlot: make(chan struct{}, 1), commandSlots: make(chan struct{}, maxConcurrentCommands), metrics: promhttp.HandlerFor(gather, promhttp.HandlerOpts{
-		ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: 4, Timeout: 5 * time.Second,
-	})}
+	return &httpHandler{
+		opt: o, checks: checks(), lookupSlot: make(chan struct{}, 1),
+		commandSlots: make(chan struct{}, maxConcurrentCommands), restartSlots: make(chan struct{}, maxConcurrentCommands),
+		metrics: promhttp.HandlerFor(gather, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: 4, Timeout: 5 * time.Second}),
+	}
 }
 
 func orDiscard(l *slog.Logger) *slog.Logger {
@@ -141,6 +145,10 @@ func (f *httpHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, http.StatusOK, patroniCluster(v, f.opt.Port))
 	case "/history":
 		writeJSON(w, http.StatusOK, patroniHistory(v))
+	case "/config":
+		f.serveConfig(w, operator)
+	case "/config/show", "/config/diff", "/config/history", "/hba/list":
+		f.serveConfigDetails(w, r, path)
 	case "/status":
 		if operator {
 			writeJSON(w, http.StatusOK, Status(v))

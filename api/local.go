@@ -17,11 +17,13 @@ import (
 
 const (
 	maxRequestBytes = 4 << 10
-	// commandTimeout bounds the wait for a command's result. A switchover waits for a checkpoint, which can take
-	// minutes.
+	// maxConfigRequestBytes fits the largest configuration, even if JSON needs six bytes for each of its own.
+	maxConfigRequestBytes = 6*cluster.ConfigBytesMax + maxRequestBytes
+	// commandTimeout bounds the wait for a command's result.
 	commandTimeout = 10 * time.Minute
-	// upgradeTimeout is the same for an upgrade, which reads all data first.
-	upgradeTimeout = 25 * time.Hour
+	// longCommandTimeout is the same for commands whose duration depends on the amount of data or WAL. The client
+	// decides how long it waits for them.
+	longCommandTimeout = 25 * time.Hour
 )
 
 // localHandler serves the local socket.
@@ -39,6 +41,8 @@ func NewLocal(o Options) http.Handler {
 	mux.HandleFunc("GET "+status.PathHealth, l.health)
 	mux.HandleFunc("GET "+status.PathCA, l.ca)
 	mux.HandleFunc("GET "+status.PathFacts, l.facts)
+	mux.HandleFunc("GET "+status.PathConfig, l.config)
+	mux.HandleFunc("GET "+status.PathConfigHistory, l.configHistory)
 	mux.HandleFunc("POST "+status.PathRequest, l.request)
 	mux.Handle(status.PathStore, storeHandler(o.Store))
 	return mux
@@ -63,6 +67,19 @@ func (l *localHandler) facts(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	writeJSON(w, http.StatusOK, f)
+}
+
+func (l *localHandler) config(w http.ResponseWriter, r *http.Request) {
+	c, err := NodeConfig(r.Context(), l.opt, r.URL.Query().Get("node"))
+	if err != nil {
+		writeJSON(w, http.StatusConflict, status.Outcome{Message: err.Error()})
+		return
+	}
+	writeJSON(w, http.StatusOK, c)
+}
+
+func (l *localHandler) configHistory(w http.ResponseWriter, _ *http.Request) {
+	writeJSON(w, http.StatusOK, ConfigHistory(l.opt.Node.View()))
 }
 
 // health serves the container's health check. The node is healthy while its loop runs, even if it waits for other
@@ -125,7 +142,7 @@ func inService(v *view.View) checkResult {
 
 func (l *localHandler) request(w http.ResponseWriter, r *http.Request) {
 	var o cluster.Request
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequestBytes))
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxConfigRequestBytes))
 	if err == nil {
 		err = json.Unmarshal(body, &o)
 	}

@@ -62,11 +62,17 @@ func member(v *view.View, name cluster.NodeName, inc cluster.Incarnation) status
 	if s != nil && inc != 0 {
 		m.Epoch, m.Trouble, m.Differs, m.NotCopied, m.Advice = uint64(s.Epoch), s.Trouble, s.Differs, s.NotCopied, s.Advice
 		m.Image, m.Data, m.DiskLeft = s.Image, s.Data, s.DiskLeft
+		if m.Trouble == "" && s.Disk.Short != "" {
+			m.Trouble = "disk space is short: " + s.Disk.Short
+		}
 		// Otherwise the position predates the last run of Postgres.
 		if s.Position.LSN != 0 && (s.Known || s.Role != cluster.RoleDown) {
 			m.Timeline, m.LSN = uint32(s.Position.Timeline), s.Position.LSN.String()
 		}
 		m.Task = strings.TrimSuffix(s.Task+": "+s.TaskNote, ": ")
+		if m.Config = memberConfig(s.Config, inc == v.Primary()); cannotRestart(s) {
+			m.Trouble = cmp.Or(m.Trouble, invalidConfigTrouble)
+		}
 		if inc == v.Primary() {
 			m.LeaseMS, m.Advice = v.LeaseLeft().Milliseconds(), slices.Concat(m.Advice, alterSystemWarnings(v, s))
 		}
@@ -80,9 +86,12 @@ func member(v *view.View, name cluster.NodeName, inc cluster.Incarnation) status
 	return m
 }
 
-// alterSystemWarnings warns of ALTER SYSTEM settings that differ between the primary and a standby. Postgres does not
-// replicate them.
+// alterSystemWarnings warns of ALTER SYSTEM settings that differ between the primary and a standby. Nothing replicates
+// them until the cluster has a configuration.
 func alterSystemWarnings(v *view.View, primary *cluster.Status) []string {
+	if v.State.Config().Version > 0 {
+		return nil
+	}
 	var names []string
 	for _, m := range v.State.Members {
 		s, _ := v.StatusOf(m.Inc)
@@ -199,12 +208,20 @@ func stateOf(v *view.View, inc cluster.Incarnation) string {
 	return status.StateDown
 }
 
+// reconnectPatience is how long a new node waits for a standby that reconnects, before the status asks for a repair.
+const reconnectPatience = 30 * time.Second
+
+// joinIsBlocked reports whether a joining node cannot join until an operator repairs a standby.
+func joinIsBlocked(v *view.View, inc cluster.Incarnation) bool {
+	return v.Stalled() && (!slices.ContainsFunc(v.State.Pending.Set, v.Reconnecting) || v.Peer(inc).LinkAge > reconnectPatience)
+}
+
 // whyNot explains why a node cannot be promoted or does not stream.
 func whyNot(v *view.View, name cluster.NodeName, inc cluster.Incarnation, s *cluster.Status, m status.Member) string {
 	if inc == 0 {
 		return strings.TrimSuffix("never seen: "+v.Unreached[name], ": ")
 	}
-	if isJoining(v, inc) && v.Stalled() {
+	if isJoining(v, inc) && joinIsBlocked(v, inc) {
 		return "new, and can join only when another standby streams: fix that one first (docs/guides/troubleshooting.md#no-standby-can-be-repaired)"
 	}
 	if isJoining(v, inc) {
@@ -234,7 +251,9 @@ func whyNot(v *view.View, name cluster.NodeName, inc cluster.Incarnation, s *clu
 	addIf(!mb.Learner && !s.Eligible, cmp.Or(s.WhyNot, "not eligible"))
 	addIf(!mb.Learner && !v.State.IsVoter(inc), "does not vote yet")
 	addIf(!mb.Learner && !v.State.InSets(inc), "not in the durability set")
-	if p := v.Primary(); p != 0 && !m.Streaming {
+	if v.Reconnecting(inc) {
+		addIf(true, cmp.Or(s.TaskNote, "reconnects, because the durability set changes"))
+	} else if p := v.Primary(); p != 0 && !m.Streaming {
 		addIf(true, cmp.Or(s.TaskNote, m.Task, "not streaming"))
 	}
 	return strings.Join(slices.Compact(why), "; ")

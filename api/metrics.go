@@ -41,7 +41,7 @@ func boolSeries(f func(*view.View) bool) func(*view.View, func(float64, ...strin
 
 // viewMetrics returns the metrics that are computed from the View at each scrape.
 func viewMetrics() []metric {
-	return slices.Concat(clusterGauges(), changeGauges(), commitGauges(), nodeGauges(), diskGauges(), backupGauges(), gatewayMetrics())
+	return slices.Concat(clusterGauges(), changeGauges(), commitGauges(), nodeGauges(), configGauges(), diskGauges(), backupGauges(), gatewayMetrics())
 }
 
 func clusterGauges() []metric {
@@ -107,7 +107,7 @@ func changeGauges() []metric {
 				if v.State == nil {
 					return 0
 				}
-				if all := primaryChanges(v.State); len(all) > 0 && all[len(all)-1].OutageMS != nil {
+				if all := primaryChanges(v); len(all) > 0 && all[len(all)-1].OutageMS != nil {
 					return float64(*all[len(all)-1].OutageMS) / 1000
 				}
 				return 0
@@ -185,7 +185,7 @@ func nodeGauges() []metric {
 			emitLags, kindGauge,
 		},
 		{
-			"pgquorum_redundant", nil, "1 while any one node can be lost: at least three nodes vote, all data nodes except learners vote and replicate, and the witness is up. With only two data nodes, writes may wait for a lost one.",
+			"pgquorum_redundant", nil, "1 while any one node can be lost: at least three nodes vote, all data nodes except learners vote, replicate and could restart, and the witness is up. With only two data nodes, writes may wait for a lost one.",
 			boolSeries(redundant), kindGauge,
 		},
 		{
@@ -221,11 +221,52 @@ func nodeGauges() []metric {
 	}
 }
 
+func configGauges() []metric {
+	of := func(f func(*cluster.ConfigStatus) float64) func(*view.View, func(float64, ...string)) {
+		return singleSeries(func(v *view.View) float64 {
+			if v.Local.Config == nil {
+				return 0
+			}
+			return f(v.Local.Config)
+		})
+	}
+	return []metric{
+		{
+			"pgquorum_config_version", nil, "Version of the cluster's configuration in this node's files; 0 if there is none.",
+			of(func(c *cluster.ConfigStatus) float64 { return float64(c.Version) }), kindGauge,
+		},
+		{
+			"pgquorum_config_pending_restart", nil, "Settings that wait for a restart of this node's Postgres.",
+			of(func(c *cluster.ConfigStatus) float64 { return float64(len(c.Pending)) }), kindGauge,
+		},
+		{
+			"pgquorum_config_held", nil, "Settings and files of the cluster that this node holds back, because Postgres did not start with them.",
+			of(func(c *cluster.ConfigStatus) float64 { return float64(len(c.Held)) }), kindGauge,
+		},
+		{
+			"pgquorum_config_invalid", nil, "1 while Postgres would not start with this node's configuration files.",
+			boolSeries(func(v *view.View) bool { return cannotRestart(&v.Local) }), kindGauge,
+		},
+		{
+			"pgquorum_restarting", nil, "1 during a rolling restart.",
+			boolSeries(func(v *view.View) bool { return v.State != nil && v.State.Restarting() }), kindGauge,
+		},
+	}
+}
+
 func diskGauges() []metric {
 	return []metric{
 		{
 			"pgquorum_wal_disk_free_bytes", nil, "Free space on the WAL disk; 0 if unknown.",
 			singleSeries(func(v *view.View) float64 { return float64(v.Local.DiskFree) }), kindGauge,
+		},
+		{
+			"pgquorum_disk_low", nil, "1 while space or inodes are low for this node's WAL, data or tablespaces.",
+			boolSeries(func(v *view.View) bool { return v.Local.Disk.Low }), kindGauge,
+		},
+		{
+			"pgquorum_clone_space_missing_bytes", nil, "Space that this node lacks for a clone beside its data.",
+			singleSeries(func(v *view.View) float64 { return float64(v.Local.Disk.CloneLacks) }), kindGauge,
 		},
 		{
 			"pgquorum_wal_kept_bytes",

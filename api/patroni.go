@@ -18,24 +18,26 @@ import (
 
 // patroniNode is the body of every health check and of /patroni.
 type patroniNode struct {
-	State            string          `json:"state"` // State of Postgres: running, starting or stopped.
-	Role             string          `json:"role"`
-	Why              string          `json:"why,omitempty"` // Why the check failed. Not in Patroni.
-	XLog             patroniXLog     `json:"xlog"`
-	Timeline         uint32          `json:"timeline,omitempty"`
-	ReplicationState string          `json:"replication_state,omitempty"`
-	Replication      []patroniSender `json:"replication,omitempty"`
-	SyncStandby      bool            `json:"sync_standby,omitempty"`
-	QuorumStandby    bool            `json:"quorum_standby,omitempty"`
-	ClusterUnlocked  bool            `json:"cluster_unlocked,omitempty"`
-	Pause            bool            `json:"pause,omitempty"`
-	System           string          `json:"database_system_identifier,omitempty"`
-	Patroni          patroniSelf     `json:"patroni"`
-	Epoch            cluster.Epoch   `json:"epoch"` // Not in Patroni.
-	LeaseMS          int64           `json:"lease_ms,omitempty"`
-	Waits            *status.Wait    `json:"waits,omitempty"`
-	Decision         string          `json:"decision,omitempty"`
-	Forming          string          `json:"forming,omitempty"`
+	State            string            `json:"state"` // State of Postgres: running, starting or stopped.
+	Role             string            `json:"role"`
+	Why              string            `json:"why,omitempty"` // Why the check failed. Not in Patroni.
+	XLog             patroniXLog       `json:"xlog"`
+	Timeline         uint32            `json:"timeline,omitempty"`
+	ReplicationState string            `json:"replication_state,omitempty"`
+	Replication      []patroniSender   `json:"replication,omitempty"`
+	SyncStandby      bool              `json:"sync_standby,omitempty"`
+	QuorumStandby    bool              `json:"quorum_standby,omitempty"`
+	ClusterUnlocked  bool              `json:"cluster_unlocked,omitempty"`
+	Pause            bool              `json:"pause,omitempty"`
+	PendingRestart   bool              `json:"pending_restart,omitempty"`
+	Scheduled        *status.Scheduled `json:"scheduled_switchover,omitempty"`
+	System           string            `json:"database_system_identifier,omitempty"`
+	Patroni          patroniSelf       `json:"patroni"`
+	Epoch            cluster.Epoch     `json:"epoch"` // Not in Patroni.
+	LeaseMS          int64             `json:"lease_ms,omitempty"`
+	Waits            *status.Wait      `json:"waits,omitempty"`
+	Decision         string            `json:"decision,omitempty"`
+	Forming          string            `json:"forming,omitempty"`
 }
 
 type patroniXLog struct {
@@ -73,6 +75,7 @@ func patroniStatus(v *view.View, why string) patroniNode {
 		return n
 	}
 	n.Patroni.Scope, n.Pause = v.State.ClusterID, v.State.Paused
+	n.PendingRestart, n.Scheduled = restartPending(&v.Local), scheduledStatus(v)
 	if v.State.System != 0 {
 		n.System = strconv.FormatUint(uint64(v.State.System), 10)
 	}
@@ -97,6 +100,8 @@ type patroniMembers struct {
 	Members []patroniMember `json:"members"`
 	Scope   string          `json:"scope"`
 	Pause   bool            `json:"pause,omitempty"`
+
+	Scheduled *status.Scheduled `json:"scheduled_switchover,omitempty"`
 }
 
 type patroniMember struct {
@@ -109,10 +114,12 @@ type patroniMember struct {
 	Timeline uint32 `json:"timeline,omitempty"`
 	LSN      string `json:"lsn,omitempty"`
 	Lag      any    `json:"lag,omitempty"` // In bytes, or "unknown". Absent for the primary.
+
+	PendingRestart bool `json:"pending_restart,omitempty"`
 }
 
 func patroniCluster(v *view.View, port int) patroniMembers {
-	doc := patroniMembers{Members: []patroniMember{}}
+	doc := patroniMembers{Members: []patroniMember{}, Scheduled: scheduledStatus(v)}
 	if v.State != nil {
 		doc.Scope, doc.Pause = v.State.ClusterID, v.State.Paused
 	}
@@ -121,6 +128,7 @@ func patroniCluster(v *view.View, port int) patroniMembers {
 			continue
 		}
 		pm := patroniMember{Name: m.Name, Role: patroniRole(m), State: patroniState(m), Timeline: m.Timeline, LSN: m.LSN}
+		pm.PendingRestart = m.Config != nil && len(m.Config.PendingRestart) > 0
 		if m.Role != status.RolePrimary {
 			pm.Lag = "unknown"
 			if m.LagBytes != nil {
@@ -187,7 +195,7 @@ func patroniHistory(v *view.View) [][]any {
 			continue // the first epoch left no timeline
 		}
 		at := cmp.Or(e.Switch, e.Elected.LSN)
-		rows = append(rows, []any{e.Elected.Timeline, uint64(at), fmt.Sprintf("epoch %d", e.Epoch), cmp.Or(formatTime(e.Down), formatTime(e.Served)), v.State.NameOf(e.Primary)})
+		rows = append(rows, []any{e.Elected.Timeline, uint64(at), fmt.Sprintf("epoch %d", e.Epoch), cmp.Or(formatTime(e.Down), formatTime(e.Served)), v.NameOf(e.Primary)})
 	}
 	return rows
 }

@@ -39,7 +39,62 @@ var documents = map[string]struct {
 	"/patroni":          {patroniNode{}, "This node, in Patroni's format."},
 	"/cluster":          {patroniMembers{}, "The members, in Patroni's format."},
 	"/history":          {[][]any{}, "Timeline switches, in Patroni's format: timeline, LSN, reason, time, new primary."},
+	"/config":           {patroniConfig{}, "The cluster's configuration, in Patroni's format. 503 and an Outcome until it is replicated."},
 	"/transaction/{id}": {transactionStatus{}, "Whether a transaction was committed."},
+}
+
+// privateDocuments are those that need the token. byNode: they take ?node=.
+var privateDocuments = map[string]struct {
+	is     any
+	byNode bool
+	says   string
+}{
+	"/config/show":    {cluster.NodeConfig{}, true, "The configuration of a node, with the source of each value."},
+	"/config/diff":    {[]status.Difference{}, false, "What differs between the data nodes."},
+	"/config/history": {[]status.ConfigVersion{}, false, "The versions of the configuration, oldest first."},
+	"/hba/list":       {cluster.NodeFile{}, true, "The rules in a node's pg_hba.conf."},
+}
+
+// patchSchema describes what parseConfigPatch accepts.
+func patchSchema() object {
+	closed := func(properties object) object {
+		return object{"type": "object", "properties": properties, "additionalProperties": false}
+	}
+	lines := object{"type": "string"}
+	return closed(object{"pause": object{"type": []string{"boolean", "null"}}, "postgresql": closed(object{
+		"parameters": object{"type": "object", "description": "Null resets a setting.", "additionalProperties": object{"type": []string{"string", "number", "boolean", "null"}}},
+		"pg_hba":     object{"type": "array", "items": lines, "description": "Replaces all rules."},
+		"pg_ident":   object{"type": []string{"array", "null"}, "items": lines, "description": "Replaces all rules."},
+	})})
+}
+
+// addOperatorPaths adds what needs the token.
+func (m schemaBuilder) addOperatorPaths(paths object) {
+	private := func(says string, answer any, body object) object {
+		o := object{"description": says, "security": []any{object{"token": []any{}}}, "responses": m.answer(answer)}
+		if body != nil {
+			o["requestBody"] = object{"content": object{"application/json": object{"schema": body}}}
+		}
+		return o
+	}
+	for path, d := range privateDocuments {
+		get := private(d.says, d.is, nil)
+		if d.byNode {
+			get["parameters"] = []any{object{"name": "node", "in": "query", "description": "Default: the node that is asked.", "schema": object{"type": "string"}}}
+		}
+		paths[path] = object{"get": get}
+	}
+	paths["/config"].(object)["patch"] = private("Change the configuration in one version, and return it. A failure returns an Outcome.", patroniConfig{}, patchSchema())
+	for _, o := range cluster.Operations() {
+		if o.HTTP == "" || o.Asks {
+			continue
+		}
+		item := object{"post": private("Command: "+o.Help+".", status.Outcome{}, m.schema(reflect.TypeOf(bodyOf(o.Op)).Elem()))}
+		if o.Cancels {
+			item["delete"] = private("Command: pgquorum "+string(o.Op)+" --cancel.", status.Outcome{}, nil)
+		}
+		paths[o.HTTP] = item
+	}
 }
 
 // TestSchema writes docs/reference/openapi.json from the Go types and their comments, and validates real responses against it.
@@ -52,14 +107,7 @@ func TestSchema(t *testing.T) {
 	for path := range checks() {
 		paths[path] = object{"get": object{"description": "Health check: 200 if it passes, 503 if not.", "responses": m.answer(patroniNode{})}}
 	}
-	for _, o := range cluster.Operations() {
-		if o.HTTP != "" && !o.Asks {
-			paths[o.HTTP] = object{"post": object{
-				"description": "Command: " + o.Help + ".", "security": []any{object{"token": []any{}}}, "responses": m.answer(status.Outcome{}),
-				"requestBody": object{"content": object{"application/json": object{"schema": m.schema(reflect.TypeFor[CommandBody]())}}},
-			}}
-		}
-	}
+	m.addOperatorPaths(paths)
 	paths["/store"] = m.storePaths(t)
 	paths["/transaction/{id}"].(object)["parameters"] = []any{object{"name": "id", "in": "path", "required": true, "schema": object{"type": "string"}}}
 	golden(t, schemaFile, indented(t, object{
@@ -87,15 +135,18 @@ func TestSchema(t *testing.T) {
 	for _, s := range situations() {
 		h := NewHTTP(Options{Node: &fakeNode{view: s.view, request: func(context.Context, cluster.Request) (cluster.Response, error) {
 			return cluster.Response{OK: true, Msg: "committed"}, nil
-		}}, Port: 8008})
+		}}, Port: 8008, Token: apiToken, Config: nodeConfig})
 		for path, item := range file.Paths {
 			get, ok := item["get"].(object)
-			if !ok {
+			if !ok || path == "/config" && Status(s.view).Config == nil {
 				continue
 			}
 			var got any
-			body := serveRequest(h, http.MethodGet, strings.ReplaceAll(path, "{id}", someTransaction)).Body.Bytes()
-			if err := json.Unmarshal(body, &got); err != nil {
+			w := serveRequest(h, http.MethodGet, strings.ReplaceAll(path, "{id}", someTransaction))
+			if _, private := privateDocuments[path]; private {
+				w = asOperator(t, h, "GET "+path, "")
+			}
+			if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil {
 				t.Fatalf("%s: %s: %v", s.name, path, err)
 			}
 			want := get["responses"].(object)["default"].(object)["content"].(object)["application/json"].(object)["schema"].(object)

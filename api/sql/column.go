@@ -24,10 +24,13 @@ type column struct {
 var oids = map[string]uint32{"text": 25, "boolean": 16, "bigint": 20, "timestamptz": 1184, "pg_lsn": 3220, "jsonb": 3802}
 
 // columnTypeOverrides are the columns whose SQL type does not follow from their Go type.
-var columnTypeOverrides = map[string]string{"lsn": "pg_lsn", "at": "timestamptz", "down": "timestamptz", "served": "timestamptz", "begun": "timestamptz"}
+var columnTypeOverrides = map[string]string{"lsn": "pg_lsn", "at": "timestamptz", "down": "timestamptz", "served": "timestamptz", "begun": "timestamptz", "scheduled_at": "timestamptz"}
 
-// omittedFields have their own functions, or are visible only on the local socket (api.Public).
-var omittedFields = []string{"members", "gateways", "changes", "history", "said", "differs", "not_copied", "advice"}
+// omittedFields have their own functions, or are visible only on the local socket (api.Public). A new column takes the
+// grants from a function when the extension is updated, and the update fails if a view uses it.
+var omittedFields = []string{
+	"members", "gateways", "changes", "history", "said", "differs", "not_copied", "advice", "cluster_name", "config", "restart", "scheduled_switchover", "switchover",
+}
 
 func columns(t reflect.Type) []column {
 	var out []column
@@ -47,7 +50,7 @@ func columns(t reflect.Type) []column {
 				c.kind = "text"
 			case reflect.Bool:
 				c.kind = "boolean"
-			case reflect.Struct, reflect.Slice:
+			case reflect.Struct, reflect.Slice, reflect.Map:
 				c.kind = "jsonb"
 			default:
 				c.kind = "bigint"
@@ -69,7 +72,7 @@ var pgEpoch = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 // value encodes the column of a row. It returns nil for NULL, which stands for whatever the status document omits.
 func (c column) value(row reflect.Value, binaryFormat bool) []byte {
 	v := row.Field(c.field)
-	if v.Kind() == reflect.Pointer || v.Kind() == reflect.Slice || v.Kind() == reflect.String {
+	if v.Kind() == reflect.Pointer || v.Kind() == reflect.Slice || v.Kind() == reflect.Map || v.Kind() == reflect.String {
 		if v.IsZero() {
 			return nil
 		}

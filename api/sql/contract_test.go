@@ -5,6 +5,7 @@
 package sql
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -53,7 +54,8 @@ func follow(s *pgtest.Server) string {
 // call is each function with values that it takes.
 func call(f function) string {
 	needed := slices.DeleteFunc(slices.Clone(f.arguments), func(a argument) bool { return a.defaultValue != "" })
-	return "select * from pgquorum." + f.name + "(" + strings.TrimSuffix(strings.Repeat("'pg3', ", len(needed)), ", ") + ")"
+	special := map[string]string{"switchover_at": "'2027-01-31 03:00+01'", "config_reset": "'jit'", "hba_remove": "null, 1"}
+	return "select * from pgquorum." + f.name + "(" + cmp.Or(special[f.name], strings.TrimSuffix(strings.Repeat("'pg3', ", len(needed)), ", ")) + ")"
 }
 
 // trap is what a role with CREATE on public can plant. It matches pg_sleep(0.001) better than the built-in function,
@@ -116,7 +118,7 @@ func TestContractFunctions(t *testing.T) {
 				}
 			}
 		}
-		if want := 4 * 8; len(n.took) != want {
+		if want := 4 * 20; len(n.took) != want {
 			t.Errorf("%d orders arrived, not %d: %v", len(n.took), want, n.took)
 		}
 		pgtest.Query(t, reading, "commit")
@@ -134,6 +136,27 @@ func TestContractFunctions(t *testing.T) {
 			pgtest.Query(t, primary, "select * from pgquorum.members()")
 		}
 		t.Logf("a call takes %s", time.Since(begun)/200)
+	})
+}
+
+// A time means the same in any DateStyle and time zone, and a refused setting is an error.
+func TestContractConfig(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
+		s, n := install(t, l)
+		c := s.Conn()
+		pgtest.Query(t, c, "set datestyle = 'SQL, DMY'; set timezone = 'Asia/Kolkata'; select pgquorum.switchover_at('31/01/2027 07:30:00.25', 'pg2')")
+		if want := (cluster.Request{Op: cluster.OpSwitchover, Target: "pg2", At: 1801360800250}); len(n.took) != 1 || n.took[0] != want {
+			t.Errorf("%+v", n.took)
+		}
+		for query, why := range map[string]string{
+			"select pgquorum.config_set('slow', '1')":   "Postgres refuses the value",
+			"select pgquorum.switchover_at(null)":       "must not be null",
+			"select pgquorum.switchover_at('infinity')": "is not a time",
+		} {
+			if rows, err := pgtest.TryQuery(c, query); err == nil || !strings.Contains(err.Error(), why) {
+				t.Errorf("%s: %q, %v, want %q", query, rows, err, why)
+			}
+		}
 	})
 }
 

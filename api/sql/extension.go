@@ -13,7 +13,7 @@ import (
 
 // version is the extension's version. Increase it with the first change to the script after a release, so that ALTER
 // EXTENSION pgquorum UPDATE applies it.
-const version = 2
+const version = 3
 
 //go:embed extension/pgquorum.sql
 var script []byte
@@ -25,7 +25,9 @@ func files() map[string][]byte {
 		"default_version = '%d'\nschema = pg_catalog\nrelocatable = false\n", version)}
 	for old := 1; old < version; old++ {
 		all[fmt.Sprintf("pgquorum--%d.sql", old)] = script
-		all[fmt.Sprintf("pgquorum--%d--%d.sql", old, version)] = script
+		for next := old + 1; next <= version; next++ {
+			all[fmt.Sprintf("pgquorum--%d--%d.sql", old, next)] = script
+		}
 	}
 	all[fmt.Sprintf("pgquorum--%d.sql", version)] = script
 	return all

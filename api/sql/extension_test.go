@@ -113,8 +113,11 @@ func (f function) definition() string {
 			text += " DEFAULT " + a.defaultValue
 		}
 		value := fmt.Sprintf("$%d", i+1)
-		if a.kind == "interval" {
+		switch a.kind { // the session's IntervalStyle and DateStyle must not matter
+		case "interval":
 			value = "extract(epoch FROM " + value + ") || 's'"
+		case "timestamptz":
+			value = "to_json(" + value + " AT TIME ZONE 'UTC') #>> '{}' || 'Z'"
 		}
 		arguments, values = append(arguments, text), append(values, value)
 	}
@@ -134,7 +137,7 @@ CREATE OR REPLACE FUNCTION pgquorum.%s(%s)
         AS t (%s)
 $$;
 COMMENT ON FUNCTION pgquorum.%[1]s IS '%[6]s';
-`, f.name, strings.Join(arguments, ", "), strings.Join(typed, ", "), ask, strings.Join(typed, ", "), f.help)
+`, f.name, strings.Join(arguments, ", "), strings.Join(typed, ", "), ask, strings.Join(typed, ", "), strings.ReplaceAll(f.help, "'", "''"))
 }
 
 func TestInstall(t *testing.T) {
@@ -161,7 +164,7 @@ func TestInstall(t *testing.T) {
 		if err := Install(bin, filepath.Join(root, "usr/share")); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
-		for _, f := range []string{"pgquorum.control", "pgquorum--1.sql", "pgquorum--1--2.sql", "pgquorum--2.sql"} {
+		for _, f := range []string{"pgquorum.control", "pgquorum--1.sql", "pgquorum--1--2.sql", "pgquorum--2.sql", "pgquorum--1--3.sql", "pgquorum--2--3.sql", "pgquorum--3.sql"} {
 			if info, err := os.Stat(filepath.Join(dir, f)); err != nil || info.Mode() != 0o644 {
 				t.Errorf("%s: %v, %v", name, info, err)
 			}

@@ -18,7 +18,9 @@ import (
 const (
 	// initialWait is how long a call waits for a command's result: enough for a refusal or an instant command, but less
 	// than a switchover takes to terminate the calling session.
-	initialWait   = 30 * time.Millisecond
+	initialWait = 30 * time.Millisecond
+	// resultWait is the same for commands that leave the session alone, so that a refusal is an error.
+	resultWait    = time.Minute
 	maxOperations = 100
 	peerTimeout   = 2 * time.Second // for another node's response
 )
@@ -47,7 +49,15 @@ type operationLog struct {
 	list []*Operation // oldest first
 }
 
-// startOperation starts a command, and returns when it has finished or after initialWait.
+// waitFor returns how long a call waits for the result of a request.
+func waitFor(r cluster.Request) time.Duration {
+	if r.Config != nil || r.At != 0 || r.Cancel || r.Op == cluster.OpReload {
+		return resultWait
+	}
+	return initialWait
+}
+
+// startOperation starts a command, and returns when it has finished or after waitFor.
 func (s *Server) startOperation(who string, r cluster.Request) ([]Operation, error) {
 	o := &Operation{
 		ID: string(s.opt.Node.View().Name) + "-" + strings.ToLower(rand.Text()[:12]), What: string(r.Op), Target: string(r.Target), State: running,
@@ -72,7 +82,7 @@ func (s *Server) startOperation(who string, r cluster.Request) ([]Operation, err
 	}()
 	select {
 	case <-ended:
-	case <-time.After(initialWait):
+	case <-time.After(waitFor(r)):
 	}
 	now, err := s.Operation(o.ID)
 	if err == nil && now.State == failed {

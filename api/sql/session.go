@@ -85,7 +85,7 @@ func (n *session) startup(c net.Conn, welcome bool) bool {
 			}
 			n.setEncoding(m.Parameters["client_encoding"])
 			return n.ready() == nil
-		default: // a CancelRequest: no statement takes long
+		default: // a CancelRequest: a command cannot be taken back, and nothing else takes long
 			return false
 		}
 	}

@@ -50,9 +50,10 @@ var functions = sync.OnceValue(func() []function {
 			rows: func(s *Server, _ string, values []value) (any, error) { return s.findOperation(values[0].text) },
 		},
 	}
+	list = append(list, configFunctions()...)
 	for _, o := range cluster.Operations() {
 		if o.SQL {
-			list = append(list, commandFunction(o))
+			list = append(list, commandFunctions(o)...)
 		}
 	}
 	for _, o := range cluster.StoreOperations() {
@@ -80,41 +81,13 @@ func viewFunction[T any](name, help string, arguments []argument, rows func(v *v
 }
 
 // nameOf returns the SQL name of an operation.
-func nameOf(o cluster.Operation) string { return strings.ReplaceAll(string(o.Op), " ", "_") }
+func nameOf(o cluster.Operation) string {
+	return strings.NewReplacer(" ", "_", "-", "_").Replace(string(o.Op))
+}
 
 // helpOf returns an operation's help, with the command line's placeholders in lower case.
 func helpOf(o cluster.Operation) string {
 	return regexp.MustCompile(`[A-Z]{2,}`).ReplaceAllStringFunc(o.Help, strings.ToLower)
-}
-
-// commandFunction builds the function for an operator command.
-func commandFunction(o cluster.Operation) function {
-	f := function{name: nameOf(o), help: helpOf(o), columns: columns(reflect.TypeFor[Operation]())}
-	switch {
-	case o.Target:
-		f.arguments = []argument{{"node", "text", "NULL"}}
-	case o.Names:
-		f.arguments = []argument{{name: "node", kind: "text"}}
-	case o.Asks:
-		f.arguments = []argument{{name: "id", kind: "text"}}
-	case o.Loses:
-		f.arguments = []argument{{"may_lose_commits", "boolean", "false"}}
-	}
-	f.rows = func(s *Server, who string, values []value) (any, error) {
-		r := cluster.Request{Op: o.Op}
-		if len(values) > 0 && !values[0].null {
-			switch text := values[0].text; {
-			case o.Target, o.Names:
-				r.Target = cluster.NodeName(text)
-			case o.Asks:
-				r.Transaction = text
-			default:
-				r.MayLose = values[0].isTrue()
-			}
-		}
-		return s.startOperation(who, r)
-	}
-	return f
 }
 
 // resolveFunction resolves a statement's function and select list.

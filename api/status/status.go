@@ -30,6 +30,13 @@ type Doc struct {
 	Backups    *Backups   `json:"backups,omitempty"` // Absent if backups are off, or the primary does not report them.
 	Upgrade    string     `json:"upgrade,omitempty"` // Progress of a major upgrade, or which node keeps its rollback copy.
 	Update     string     `json:"update,omitempty"`  // The nodes that still run an older pgquorum version.
+
+	ClusterName string `json:"cluster_name,omitempty"` // The Postgres setting. Absent if it is not set.
+
+	Config     *Config    `json:"config,omitempty"`  // Absent until the configuration is replicated.
+	Restart    *Restart   `json:"restart,omitempty"` // Absent if there has been no rolling restart.
+	Scheduled  *Scheduled `json:"scheduled_switchover,omitempty"`
+	Switchover string     `json:"switchover,omitempty"` // The phase of a switchover, until the old primary has stopped.
 }
 
 // Backups is the backup status as the primary knows it. Times look like 2026-12-23T17:05:12.345Z.
@@ -104,6 +111,8 @@ type Member struct {
 	// Host and Port are where the answering node reaches its Postgres. Absent if unknown.
 	Host string `json:"host,omitempty"`
 	Port int    `json:"port,omitempty"`
+
+	Config *MemberConfig `json:"config,omitempty"` // Absent if unknown.
 }
 
 // Kept is the WAL that the primary retains so that an absent node can catch up.
@@ -181,7 +190,7 @@ type Event struct {
 // Change is a change of primary. The times come from different nodes' clocks, so the outage is approximate.
 type Change struct {
 	Epoch    uint64 `json:"epoch"`
-	Primary  string `json:"primary"`
+	Primary  string `json:"primary"`          // Ends in " (former)" if its volume has left the cluster.
 	Before   string `json:"before,omitempty"` // The previous primary.
 	Why      string `json:"why,omitempty"`
 	Down     string `json:"down,omitempty"`      // When the previous primary was last seen. Absent if unknown.

@@ -67,14 +67,32 @@ BEGIN
         ('explain', '{epoch,at,what,detail,rule,timings,reports}'),
         ('log_stats', '{node,leads,votes,term,applied}'),
         ('operation', '{id,operation,what,target,state,message,begun,duration_ms}'),
+        ('config_status', '{node,version,pending_restart,raised,held,refused,invalid}'),
+        ('maintenance', '{restarting,restart_turns,restart_failure,switchover_phase,scheduled_at,scheduled_to}'),
+        ('config_show', '{node,name,value,source,pending_restart,in_effect}'),
+        ('config_diff', '{name,node,value}'),
+        ('config_history', '{version,at,node,how,file,name,old_value,new_value}'),
+        ('hba_list', '{node,number,rule,source}'),
         ('switchover', '{node,operation,what,target,state,message,begun,duration_ms}'),
+        ('switchover_at', '{at,node,may_lose_slots,operation,what,target,state,message,begun,duration_ms}'),
+        ('switchover_cancel', '{operation,what,target,state,message,begun,duration_ms}'),
         ('failover', '{may_lose_commits,operation,what,target,state,message,begun,duration_ms}'),
         ('pause', '{operation,what,target,state,message,begun,duration_ms}'),
         ('resume', '{operation,what,target,state,message,begun,duration_ms}'),
+        ('restart', '{node,operation,what,target,state,message,begun,duration_ms}'),
+        ('restart_cancel', '{operation,what,target,state,message,begun,duration_ms}'),
+        ('reload', '{operation,what,target,state,message,begun,duration_ms}'),
+        ('reinit', '{node,may_lose_commits,operation,what,target,state,message,begun,duration_ms}'),
+        ('rotate_keys', '{finish,operation,what,target,state,message,begun,duration_ms}'),
         ('member_add', '{node,operation,what,target,state,message,begun,duration_ms}'),
         ('member_remove', '{node,operation,what,target,state,message,begun,duration_ms}'),
         ('backup', '{operation,what,target,state,message,begun,duration_ms}'),
         ('transaction', '{id,operation,what,target,state,message,begun,duration_ms}'),
+        ('config_set', '{name,value,operation,what,target,state,message,begun,duration_ms}'),
+        ('config_reset', '{name,node,operation,what,target,state,message,begun,duration_ms}'),
+        ('config_rollback', '{version,operation,what,target,state,message,begun,duration_ms}'),
+        ('hba_add', '{rule,number,operation,what,target,state,message,begun,duration_ms}'),
+        ('hba_remove', '{rule,number,operation,what,target,state,message,begun,duration_ms}'),
         ('store_put', '{key,value,if_version,ttl,version}'),
         ('store_get', '{key,linearizable,value,version,ttl_ms}'),
         ('store_delete', '{key,if_version,version}'),
@@ -158,6 +176,54 @@ CREATE OR REPLACE FUNCTION pgquorum.operation(id text)
 $$;
 COMMENT ON FUNCTION pgquorum.operation IS 'the state of a command';
 
+CREATE OR REPLACE FUNCTION pgquorum.config_status()
+    RETURNS TABLE (node text, version bigint, pending_restart jsonb, raised jsonb, held jsonb, refused boolean, invalid boolean)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT node, version, pending_restart, raised, held, refused, invalid FROM config_status()')
+        AS t (node text, version bigint, pending_restart jsonb, raised jsonb, held jsonb, refused boolean, invalid boolean)
+$$;
+COMMENT ON FUNCTION pgquorum.config_status IS 'the configuration version and pending restarts of each node';
+
+CREATE OR REPLACE FUNCTION pgquorum.maintenance()
+    RETURNS TABLE (restarting boolean, restart_turns jsonb, restart_failure text, switchover_phase text, scheduled_at timestamptz, scheduled_to text)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT restarting, restart_turns, restart_failure, switchover_phase, scheduled_at, scheduled_to FROM maintenance()')
+        AS t (restarting boolean, restart_turns jsonb, restart_failure text, switchover_phase text, scheduled_at timestamptz, scheduled_to text)
+$$;
+COMMENT ON FUNCTION pgquorum.maintenance IS 'the rolling restart, and the scheduled or running switchover';
+
+CREATE OR REPLACE FUNCTION pgquorum.config_show(node text DEFAULT NULL)
+    RETURNS TABLE (name text, value text, source text, pending_restart boolean, in_effect text)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT name, value, source, pending_restart, in_effect FROM config_show(%L)', $1))
+        AS t (name text, value text, source text, pending_restart boolean, in_effect text)
+$$;
+COMMENT ON FUNCTION pgquorum.config_show IS 'the settings of this or another node, with their sources';
+
+CREATE OR REPLACE FUNCTION pgquorum.config_diff()
+    RETURNS TABLE (name text, node text, value text)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT name, node, value FROM config_diff()')
+        AS t (name text, node text, value text)
+$$;
+COMMENT ON FUNCTION pgquorum.config_diff IS 'the settings and files that differ between nodes';
+
+CREATE OR REPLACE FUNCTION pgquorum.config_history()
+    RETURNS TABLE (version bigint, at timestamptz, node text, how text, file text, name text, old_value text, new_value text)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT version, at, node, how, file, name, old_value, new_value FROM config_history()')
+        AS t (version bigint, at timestamptz, node text, how text, file text, name text, old_value text, new_value text)
+$$;
+COMMENT ON FUNCTION pgquorum.config_history IS 'the changes in each version of the configuration';
+
+CREATE OR REPLACE FUNCTION pgquorum.hba_list(node text DEFAULT NULL)
+    RETURNS TABLE (number bigint, rule text, source text)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT number, rule, source FROM hba_list(%L)', $1))
+        AS t (number bigint, rule text, source text)
+$$;
+COMMENT ON FUNCTION pgquorum.hba_list IS 'the rules in pg_hba.conf of this or another node';
+
 CREATE OR REPLACE FUNCTION pgquorum.switchover(node text DEFAULT NULL)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -165,6 +231,22 @@ CREATE OR REPLACE FUNCTION pgquorum.switchover(node text DEFAULT NULL)
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.switchover IS 'switch over to node, or to the best standby';
+
+CREATE OR REPLACE FUNCTION pgquorum.switchover_at(at timestamptz, node text DEFAULT NULL, may_lose_slots boolean DEFAULT false)
+    RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM switchover_at(%L, %L, %L)', to_json($1 AT TIME ZONE 'UTC') #>> '{}' || 'Z', $2, $3))
+        AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+$$;
+COMMENT ON FUNCTION pgquorum.switchover_at IS 'schedule a switchover';
+
+CREATE OR REPLACE FUNCTION pgquorum.switchover_cancel()
+    RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT operation, what, target, state, message, begun, duration_ms FROM switchover_cancel()')
+        AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+$$;
+COMMENT ON FUNCTION pgquorum.switchover_cancel IS 'cancel the scheduled switchover';
 
 CREATE OR REPLACE FUNCTION pgquorum.failover(may_lose_commits boolean DEFAULT false)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
@@ -189,6 +271,46 @@ CREATE OR REPLACE FUNCTION pgquorum.resume()
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.resume IS 'resume automatic failover';
+
+CREATE OR REPLACE FUNCTION pgquorum.restart(node text DEFAULT NULL)
+    RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM restart(%L)', $1))
+        AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+$$;
+COMMENT ON FUNCTION pgquorum.restart IS 'restart Postgres on all nodes, standbys first, or only on node';
+
+CREATE OR REPLACE FUNCTION pgquorum.restart_cancel()
+    RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT operation, what, target, state, message, begun, duration_ms FROM restart_cancel()')
+        AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+$$;
+COMMENT ON FUNCTION pgquorum.restart_cancel IS 'cancel the running restart';
+
+CREATE OR REPLACE FUNCTION pgquorum.reload()
+    RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT operation, what, target, state, message, begun, duration_ms FROM reload()')
+        AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+$$;
+COMMENT ON FUNCTION pgquorum.reload IS 'reload the configuration files of Postgres on all nodes';
+
+CREATE OR REPLACE FUNCTION pgquorum.reinit(node text, may_lose_commits boolean DEFAULT false)
+    RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM reinit(%L, %L)', $1, $2))
+        AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+$$;
+COMMENT ON FUNCTION pgquorum.reinit IS 'clone the standby node again';
+
+CREATE OR REPLACE FUNCTION pgquorum.rotate_keys(finish boolean DEFAULT false)
+    RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM rotate_keys(%L)', $1))
+        AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+$$;
+COMMENT ON FUNCTION pgquorum.rotate_keys IS 'replace the cluster''s certificates and keys without an outage';
 
 CREATE OR REPLACE FUNCTION pgquorum.member_add(node text)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
@@ -221,6 +343,46 @@ CREATE OR REPLACE FUNCTION pgquorum.transaction(id text)
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.transaction IS 'show whether transaction id committed, even across a failover';
+
+CREATE OR REPLACE FUNCTION pgquorum.config_set(name text, value text)
+    RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM config_set(%L, %L)', $1, $2))
+        AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+$$;
+COMMENT ON FUNCTION pgquorum.config_set IS 'change settings on all nodes';
+
+CREATE OR REPLACE FUNCTION pgquorum.config_reset(name text DEFAULT NULL, node text DEFAULT NULL)
+    RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM config_reset(%L, %L)', $1, $2))
+        AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+$$;
+COMMENT ON FUNCTION pgquorum.config_reset IS 'remove settings from the cluster''s configuration, or drop a node''s own values';
+
+CREATE OR REPLACE FUNCTION pgquorum.config_rollback(version bigint DEFAULT NULL)
+    RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM config_rollback(%L)', $1))
+        AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+$$;
+COMMENT ON FUNCTION pgquorum.config_rollback IS 'return to the previous version of the configuration, or to version';
+
+CREATE OR REPLACE FUNCTION pgquorum.hba_add(rule text, number bigint DEFAULT NULL)
+    RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM hba_add(%L, %L)', $1, $2))
+        AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+$$;
+COMMENT ON FUNCTION pgquorum.hba_add IS 'add a rule to pg_hba.conf on all nodes';
+
+CREATE OR REPLACE FUNCTION pgquorum.hba_remove(rule text DEFAULT NULL, number bigint DEFAULT NULL)
+    RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM hba_remove(%L, %L)', $1, $2))
+        AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+$$;
+COMMENT ON FUNCTION pgquorum.hba_remove IS 'remove a rule from pg_hba.conf on all nodes';
 
 CREATE OR REPLACE FUNCTION pgquorum.store_put(key text, value text, if_version bigint DEFAULT -1, ttl interval DEFAULT NULL)
     RETURNS TABLE (version bigint)
@@ -259,7 +421,7 @@ DECLARE
     made record;
     whom regrole;
 BEGIN
-    FOR made IN SELECT oid::regprocedure AS f, proname = ANY ('{status,members,leader,health,history,events,explain,log_stats,operation}') AS shows FROM pg_proc
+    FOR made IN SELECT oid::regprocedure AS f, proname = ANY ('{status,members,leader,health,history,events,explain,log_stats,operation,config_status,maintenance}') AS shows FROM pg_proc
         WHERE pronamespace = 'pgquorum'::regnamespace AND prokind = 'f' AND oid <> ALL (current_setting('pgquorum.had')::oid[])
     LOOP
         EXECUTE format('REVOKE ALL ON FUNCTION %s FROM PUBLIC', made.f);

@@ -1,0 +1,103 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package api
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
+)
+
+// nodeConfigTimeout bounds the wait for a node's configuration. It is below writeTimeout, so that the client learns why.
+const nodeConfigTimeout = 8 * time.Second
+
+// NodeConfig returns the configuration of a node, or of this one if node is empty. It has secrets.
+func NodeConfig(ctx context.Context, o Options, node string) (cluster.NodeConfig, error) {
+	if o.Config == nil {
+		return cluster.NodeConfig{}, errors.New("this node does not run Postgres: ask another one")
+	}
+	ctx, cancel := context.WithTimeout(ctx, nodeConfigTimeout)
+	defer cancel()
+	return o.Config(ctx, string(cluster.NameOf(node)))
+}
+
+// ConfigHistory lists the versions of the configuration that are kept, oldest first. It has secrets.
+func ConfigHistory(v *view.View) []status.ConfigVersion {
+	out := []status.ConfigVersion{}
+	if v.State == nil {
+		return out
+	}
+	for i, c := range v.State.ConfigVersions {
+		changes := []status.ConfigChange{}
+		if i > 0 {
+			changes = configChanges(v.State.ConfigVersions[i-1].Values, c.Values)
+		}
+		out = append(out, status.ConfigVersion{Version: c.Version, At: formatTime(c.At), By: string(c.By), How: c.How, Changes: changes})
+	}
+	return out
+}
+
+func configChanges(from, to cluster.ConfigValues) []status.ConfigChange {
+	out := []status.ConfigChange{}
+	for _, k := range slices.Sorted(maps.Keys(from.EditsTo(to))) {
+		if k.IsSetting() {
+			out = append(out, status.ConfigChange{File: string(k.File()), Name: k.Name(), Old: from.Get(k), New: to.Get(k)})
+		} else {
+			out = append(out, ruleChanges(k.File(), cluster.ConfigRules(from[k]), cluster.ConfigRules(to[k]))...)
+		}
+	}
+	return out
+}
+
+// ruleChanges lists the rules that were removed and added, in the order of the file. The first rule that matches a
+// connection decides, so a rule that has moved is both.
+func ruleChanges(file cluster.ConfigFile, from, to []string) (out []status.ConfigChange) {
+	i, j := 0, 0
+	for _, kept := range append(keptRules(from, to), [2]int{len(from), len(to)}) {
+		for ; i < kept[0]; i++ {
+			out = append(out, status.ConfigChange{File: string(file), Old: &from[i]})
+		}
+		for ; j < kept[1]; j++ {
+			out = append(out, status.ConfigChange{File: string(file), New: &to[j]})
+		}
+		i, j = i+1, j+1
+	}
+	return out
+}
+
+// keptRules returns the positions in from and to of the rules that have kept their order. Equal rules are paired in
+// order, which makes this a longest increasing subsequence.
+func keptRules(from, to []string) (kept [][2]int) {
+	positions := map[string][]int{}
+	for i, rule := range from {
+		positions[rule] = append(positions[rule], i)
+	}
+	type link struct {
+		from, to int
+		before   *link
+	}
+	ends := []*link{nil} // ends[n] ends the best sequence of n rules
+	for j, rule := range to {
+		left := positions[rule]
+		if len(left) == 0 {
+			continue
+		}
+		positions[rule] = left[1:]
+		n, _ := slices.BinarySearchFunc(ends[1:], left[0], func(l *link, i int) int { return l.from - i })
+		if n+1 == len(ends) {
+			ends = append(ends, nil)
+		}
+		ends[n+1] = &link{left[0], j, ends[n]}
+	}
+	for l := ends[len(ends)-1]; l != nil; l = l.before {
+		kept = append(kept, [2]int{l.from, l.to})
+	}
+	slices.Reverse(kept)
+	return kept
+}
