@@ -15,7 +15,6 @@ import (
 )
 
 const (
-	backupPoll = 250 * time.Millisecond
 	// backupGrace is how long an error may persist before the wait fails: storage may fail once, and a status may be
 	// stale.
 	backupGrace = 15 * time.Second
@@ -40,11 +39,9 @@ func (c Call) backup(ctx context.Context) int {
 	}
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	flags.Visit(func(f *flag.Flag) {
-		if f.Name == "timeout" {
-			ctx = limited
-		}
-	})
+	if wasGiven(flags, "timeout") {
+		ctx = limited
+	}
 	text, err := c.sendRequest(limited, r, timeout)
 	if err == nil && wait {
 		if r.TakeOver {
@@ -63,7 +60,7 @@ func (c Call) backup(ctx context.Context) int {
 
 // awaitBackup polls the backup that was just requested.
 func (c Call) awaitBackup(ctx context.Context) (string, error) {
-	node, w, shown := c.client(), backupWait{}, ""
+	node, w, printer := c.client(), backupWait{}, c.progressPrinter()
 	for {
 		d, err := node.status(ctx)
 		if err != nil {
@@ -75,14 +72,10 @@ func (c Call) awaitBackup(ctx context.Context) (string, error) {
 			return "", fmt.Errorf("backup: %w", err)
 		case complete:
 			return text, nil
-		case text != shown:
-			shown = text
-			fmt.Fprintln(c.Stderr, text)
 		}
-		select {
-		case <-ctx.Done():
+		printer.show(text, time.Now())
+		if !sleep(ctx, progressPoll) {
 			return "", ctx.Err()
-		case <-time.After(backupPoll):
 		}
 	}
 }

@@ -5,7 +5,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"net/http"
 
@@ -14,7 +13,8 @@ import (
 
 // CA prints the CA certificate that signs every node's Postgres certificate. Clients use it as sslrootcert.
 func CA(ctx context.Context, c Call) int {
-	if _, code, done := c.parse("ca", 0, func(*flag.FlagSet) {}); done {
+	var asJSON bool
+	if _, code, done := c.parse("ca", 0, jsonFlag(&asJSON)); done {
 		return code
 	}
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
@@ -26,6 +26,8 @@ func CA(ctx context.Context, c Call) int {
 		return c.fail(err)
 	case code != http.StatusOK:
 		return c.fail(errors.New(out.Message))
+	case asJSON:
+		return printJSON(c, map[string]string{"certificate": out.Message}, exitOK)
 	}
 	fmt.Fprint(c.Stdout, out.Message)
 	return exitOK

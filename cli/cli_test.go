@@ -213,6 +213,7 @@ func removed() status.Doc {
 
 func TestStatusTable(t *testing.T) {
 	all := docs()
+	maps.Copy(all, withConfig())
 	maps.Copy(all, withGateways(all["healthy"]))
 	for name, d := range all {
 		t.Run(name, func(t *testing.T) {
@@ -272,7 +273,7 @@ func TestStatusWatch(t *testing.T) {
 		}
 		answer(http.StatusOK, docs()["healthy"])(w, r)
 	})
-	c, out := call(env, "--watch", "--every", "100ms")
+	c, out := call(env, "-w", "--every", "100ms")
 	Status(ctx, c)
 	if strings.Count(out.String(), "primary   pg1") < 2 {
 		t.Fatalf("printed once only:\n%s", out)
@@ -289,6 +290,9 @@ func TestSwitchover(t *testing.T) {
 	reply := status.Outcome{OK: true, Message: "pg2 is the primary", DurationMS: 123}
 	code := http.StatusOK
 	env := node(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != status.PathRequest { // a poll for the progress
+			return
+		}
 		asked = cluster.Request{}
 		_ = json.NewDecoder(r.Body).Decode(&asked)
 		answer(code, reply)(w, r)

@@ -45,13 +45,14 @@ const (
 type Call struct {
 	Args           []string            // after the command's name
 	Help           string              // the command's summary
+	Examples       string              // the text that ends its --help
 	Getenv         func(string) string // as os.Getenv
 	Stdout, Stderr io.Writer
 	Version        string
 	Settings       []string // our environment as NAME=value, without secrets
 	Env            []string // for a program that replaces this process
 
-	redact bool // redact Postgres' error messages, which may quote data
+	redact bool // remove what may quote data or secrets from the status
 }
 
 func (c Call) fail(err error) int {
@@ -194,7 +195,7 @@ func (c *client) status(ctx context.Context) (d status.Doc, err error) {
 		return d, errGateway
 	}
 	if c.redact {
-		d = status.Quiet(d)
+		d = withoutSecrets(d)
 	}
 	return d, err
 }

@@ -6,8 +6,10 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 )
@@ -41,11 +43,15 @@ func Completion(commands map[string]func(context.Context, Call) int) func(contex
 	}
 }
 
-// flagName finds the flags in the text of --help.
-var flagName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)^  --([a-z-]+)`) })
+// flagName finds the flags in the text of --help, and the value that each takes.
+var flagName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)^  (--[a-z-]+) ?(.*)`) })
 
 // completeWord returns the completions of the last, unfinished word.
 func (c Call) completeWord(ctx context.Context, commands map[string]func(context.Context, Call) int, typed []string) []string {
+	namesOnly := len(typed) > 1 && typed[0] == "help"
+	if namesOnly {
+		typed = typed[1:]
+	}
 	last := typed[len(typed)-1]
 	line := strings.Join(typed[:len(typed)-1], " ")
 	var all []string
@@ -53,30 +59,54 @@ func (c Call) completeWord(ctx context.Context, commands map[string]func(context
 		switch {
 		case line == "" || strings.HasPrefix(name, line+" "):
 			all = append(all, strings.Fields(strings.TrimPrefix(name, line))[0])
+		case namesOnly:
+		case line == name && name == "completion":
+			all = slices.AppendSeq(all, maps.Keys(shells))
 		case ask != nil && (line == name || strings.HasPrefix(line, name+" ")):
 			var b bytes.Buffer
 			help := c
-			help.Args, help.Stdout = []string{"--help"}, &b
+			help.Args, help.Help, help.Stdout = []string{"--help"}, "", &b
 			ask(ctx, help)
-			all = append(all, c.completeArguments(ctx, b.String(), strings.HasPrefix(last, "-"))...)
+			all = append(all, c.completeArguments(ctx, b.String(), typed[len(typed)-2], last)...)
 		}
 	}
 	slices.Sort(all)
 	return slices.DeleteFunc(slices.Compact(all), func(w string) bool { return !strings.HasPrefix(w, last) })
 }
 
-// completeArguments returns a command's flags or the node names, according to its --help.
-func (c Call) completeArguments(ctx context.Context, help string, flags bool) (all []string) {
+// completeArguments returns a command's flags, or the values for an argument or a flag, according to its --help.
+func (c Call) completeArguments(ctx context.Context, help, previous, last string) []string {
 	usage, _, _ := strings.Cut(help, "\n")
-	switch {
-	case flags:
-		for _, f := range flagName().FindAllStringSubmatch(help, -1) {
-			all = append(all, "--"+f[1])
+	arguments, _, _ := strings.Cut(usage, "[--")
+	var flags []string
+	for _, f := range flagName().FindAllStringSubmatch(help, -1) {
+		if flags = append(flags, f[1]); f[1] == previous && f[2] != "" {
+			return c.completeValues(ctx, f[2])
 		}
-	case strings.Contains(usage, "NODE"):
-		d, _ := c.client().status(ctx) // without a status there are no names
+	}
+	if strings.HasPrefix(last, "-") {
+		return flags
+	}
+	return c.completeValues(ctx, arguments)
+}
+
+// completeValues returns the values for a placeholder. If the node does not answer, there are none.
+func (c Call) completeValues(ctx context.Context, placeholder string) (all []string) {
+	switch {
+	case strings.Contains(placeholder, "NODE"):
+		d, _ := c.client().status(ctx)
 		for _, m := range d.Members {
 			all = append(all, m.Name)
+		}
+	case strings.Contains(placeholder, "NAME"):
+		config, _ := c.client().nodeConfig(ctx, "")
+		for _, s := range config.Settings {
+			all = append(all, s.Name)
+		}
+	case strings.Contains(placeholder, "VERSION"):
+		versions, _ := c.client().configHistory(ctx)
+		for _, v := range versions {
+			all = append(all, strconv.FormatUint(v.Version, 10))
 		}
 	}
 	return all

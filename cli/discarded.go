@@ -5,7 +5,6 @@ package cli
 import (
 	"cmp"
 	"context"
-	"flag"
 	"fmt"
 	"slices"
 	"strings"
@@ -19,7 +18,8 @@ const discardedKept = 5
 
 // Discarded lists the transactions that nodes discarded when they rejoined.
 func Discarded(ctx context.Context, c Call) int {
-	if _, code, done := c.parse("discarded", 0, func(*flag.FlagSet) {}); done {
+	var asJSON bool
+	if _, code, done := c.parse("discarded", 0, jsonFlag(&asJSON)); done {
 		return code
 	}
 	cl := c.client()
@@ -28,6 +28,19 @@ func Discarded(ctx context.Context, c Call) int {
 		return c.fail(err)
 	}
 	all, silent := cl.fetchDiscarded(ctx, d)
+	code := exitOK
+	if asJSON {
+		code = printJSON(c, orEmpty(all), exitOK)
+	} else {
+		c.printDiscarded(d, all, silent)
+	}
+	if len(silent) > 0 {
+		return c.fail(fmt.Errorf("could not query: %s", strings.Join(silent, ", ")))
+	}
+	return code
+}
+
+func (c Call) printDiscarded(d status.Doc, all []discardedBy, silent []string) {
 	for _, x := range all {
 		fmt.Fprintln(c.Stdout, x.describe())
 	}
@@ -43,16 +56,12 @@ func Discarded(ctx context.Context, c Call) int {
 			break
 		}
 	}
-	if len(silent) > 0 {
-		return c.fail(fmt.Errorf("could not query: %s", strings.Join(silent, ", ")))
-	}
-	return exitOK
 }
 
 // discardedBy is one set of transactions that a node discarded.
 type discardedBy struct {
-	node  string
-	newer int // sets that this node has discarded since
+	Node  string `json:"node"`
+	newer int    // sets that this node has discarded since
 	status.Discarded
 }
 
@@ -67,7 +76,7 @@ func (c *client) fetchDiscarded(ctx context.Context, d status.Doc) (all []discar
 		}
 	}
 	slices.Sort(silent)
-	slices.SortFunc(all, func(a, b discardedBy) int { return cmp.Or(cmp.Compare(a.At, b.At), cmp.Compare(a.node, b.node)) })
+	slices.SortFunc(all, func(a, b discardedBy) int { return cmp.Or(cmp.Compare(a.At, b.At), cmp.Compare(a.Node, b.Node)) })
 	return all, silent
 }
 
@@ -80,7 +89,7 @@ func (x discardedBy) summary() string {
 	case x.Transactions == 0 && x.Why != "":
 		n = "an unknown number of transactions"
 	}
-	return n + " of " + x.node
+	return n + " of " + x.Node
 }
 
 // describe returns the full report.
@@ -99,7 +108,7 @@ func (x discardedBy) describe() string {
 			"a standby: with a lower synchronous_commit, or by cancelling the wait")
 	}
 	if x.First != "" {
-		head("committed", "on "+x.node+" from "+x.First+" until "+x.Last)
+		head("committed", "on "+x.Node+" from "+x.First+" until "+x.Last)
 	}
 	rows := false
 	for _, t := range x.Tables {
@@ -115,14 +124,14 @@ func (x discardedBy) describe() string {
 	if x.Why != "" {
 		head("unknown", "the analysis is incomplete: "+x.Why)
 	}
-	text := fmt.Sprintf("on %s in %s: %s of WAL", x.node, x.Dir, formatSize(uint64(x.Bytes)))
+	text := fmt.Sprintf("on %s in %s: %s of WAL", x.Node, x.Dir, formatSize(uint64(x.Bytes)))
 	if x.Left > 0 {
 		text += fmt.Sprintf(", without the last %d files", x.Left)
 	}
 	if rows {
 		text += ", and the final state of the rows as CSV files"
 	}
-	head("kept", fmt.Sprintf("%s. It is kept until %s has discarded transactions %s", text, x.node, pluralize(max(1, discardedKept-x.newer), "more time")))
+	head("kept", fmt.Sprintf("%s. It is kept until %s has discarded transactions %s", text, x.Node, pluralize(max(1, discardedKept-x.newer), "more time")))
 	return b.String()
 }
 

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"net"
 	"net/http"
@@ -27,13 +26,21 @@ const exitUnknown = 2
 
 // Doctor checks the cluster and its containers. It exits with 1 if a check fails, and with 2 if one could not run.
 func Doctor(ctx context.Context, c Call) int {
-	if _, code, done := c.parse("doctor", 0, func(*flag.FlagSet) {}); done {
+	var asJSON bool
+	if _, code, done := c.parse("doctor", 0, jsonFlag(&asJSON)); done {
 		return code
 	}
 	x := c.diagnose(ctx)
+	if asJSON {
+		return printJSON(c, x.checks, doctorExitCode(x.checks))
+	}
 	fmt.Fprint(c.Stdout, renderChecks(x.checks))
+	return doctorExitCode(x.checks)
+}
+
+func doctorExitCode(checks []status.Check) int {
 	worst := exitOK
-	for _, check := range x.checks {
+	for _, check := range checks {
 		switch {
 		case check.State == doctor.Trouble:
 			return exitFailure

@@ -28,17 +28,24 @@ const healthTimeout = 2 * time.Second
 // unhealthy container no DNS name, and its peers could never find it. With --ready the node must serve or stream. A
 // standalone server has no socket, so Postgres is checked directly.
 func Health(ctx context.Context, c Call) int {
-	var ready bool
+	var ready, asJSON bool
 	_, code, done := c.parse("health", 0, func(f *flag.FlagSet) {
 		f.BoolVar(&ready, "ready", false, "succeed only while the node serves or streams")
+		jsonFlag(&asJSON)(f)
 	})
 	if done {
 		return code
 	}
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
+	begun := time.Now()
 	text, err := c.health(ctx, ready)
-	if err != nil {
+	switch took := time.Since(begun).Milliseconds(); {
+	case asJSON && err != nil:
+		return printJSON(c, status.Outcome{Message: err.Error(), DurationMS: took}, exitFailure)
+	case asJSON:
+		return printJSON(c, status.Outcome{OK: true, Message: text, DurationMS: took}, exitOK)
+	case err != nil:
 		return c.fail(err)
 	}
 	fmt.Fprintln(c.Stdout, text)

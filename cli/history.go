@@ -5,11 +5,11 @@ package cli
 import (
 	"cmp"
 	"context"
-	"flag"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/pgquorum/pgquorum/api/status"
@@ -19,12 +19,16 @@ import (
 
 // History lists the changes of primary.
 func History(ctx context.Context, c Call) int {
-	if _, code, done := c.parse("history", 0, func(*flag.FlagSet) {}); done {
+	var asJSON bool
+	if _, code, done := c.parse("history", 0, jsonFlag(&asJSON)); done {
 		return code
 	}
 	d, err := c.client().status(ctx)
 	if err != nil {
 		return c.fail(err)
+	}
+	if asJSON {
+		return printJSON(c, orEmpty(d.Changes), exitOK)
 	}
 	fmt.Fprint(c.Stdout, renderChanges(d.Changes))
 	return exitOK
@@ -32,7 +36,8 @@ func History(ctx context.Context, c Call) int {
 
 // Explain explains the last change of primary, or that of the given epoch.
 func Explain(ctx context.Context, c Call) int {
-	rest, code, done := c.parse("explain [EPOCH]", 1, func(*flag.FlagSet) {})
+	var asJSON bool
+	rest, code, done := c.parse("explain [EPOCH]", 1, jsonFlag(&asJSON))
 	if done {
 		return code
 	}
@@ -53,17 +58,30 @@ func Explain(ctx context.Context, c Call) int {
 		return c.fail(fmt.Errorf("nothing is known of epoch %d: pgquorum history lists the others", epoch))
 	}
 	var without []string
+	var discarded []discardedBy
 	all, _ := cl.fetchDiscarded(ctx, d) // the status already shows unreachable nodes
 	for _, x := range all {
 		if x.Epoch == epoch && (x.Transactions > 0 || x.Why != "") {
-			without = append(without, x.summary())
+			without, discarded = append(without, x.summary()), append(discarded, x)
 		}
+	}
+	if asJSON {
+		events := slices.DeleteFunc(d.History, func(e status.Event) bool { return e.Epoch != epoch })
+		return printJSON(c, explanation{d.Changes[i], describeOutageLoss(d.Changes, d.Changes[i]), orEmpty(events), orEmpty(discarded)}, exitOK)
 	}
 	if d.Primary == "" && len(rest) == 0 {
 		fmt.Fprint(c.Stdout, wrap("now       ", "there is no primary: "+doctor.NoPrimary(d))+"\nThe last change of the primary:\n\n")
 	}
 	fmt.Fprint(c.Stdout, renderExplanation(d, d.Changes[i], without...))
 	return exitOK
+}
+
+// explanation is the output of explain --json.
+type explanation struct {
+	status.Change
+	Lost      string         `json:"lost,omitempty"`
+	Events    []status.Event `json:"events"`
+	Discarded []discardedBy  `json:"discarded"`
 }
 
 // reasonMin is the minimum width of the reason column. Longer reasons wrap.
@@ -140,6 +158,50 @@ func describeOutageLoss(all []status.Change, h status.Change) string {
 	return describeLoss(h)
 }
 
+// outageSteps divides an outage: the time until the election began, the steps of the new primary, and the rest.
+func outageSteps(d status.Doc, h status.Change) (steps []status.Timing) {
+	retried := slices.ContainsFunc(d.Changes, func(c status.Change) bool { return c.Epoch < h.Epoch && c.Down == h.Down })
+	down, errDown := time.Parse(time.RFC3339, h.Down)
+	for _, e := range d.History {
+		if e.Epoch != h.Epoch {
+			continue
+		}
+		at, errAt := time.Parse(time.RFC3339, e.At)
+		if e.What == "begin_election" && len(steps) == 0 && !retried && errDown == nil && errAt == nil && !at.Before(down) {
+			name := "detection"
+			if strings.HasPrefix(e.Detail, string(cluster.CauseSwitchover)) {
+				name = "stopping the old primary"
+			}
+			steps = append(steps, status.Timing{Name: name, MS: at.Sub(down).Milliseconds()})
+		}
+		if e.What == "admitted" { // a later one belongs to a restart
+			return withRest(append(steps, e.Timings...), h.OutageMS)
+		}
+	}
+	return steps
+}
+
+// withRest adds what the steps leave of the outage: mostly the time that raft takes to commit the election's beginning.
+func withRest(steps []status.Timing, outageMS *int64) []status.Timing {
+	if outageMS == nil {
+		return steps
+	}
+	rest := *outageMS
+	for _, t := range steps {
+		rest -= t.MS
+	}
+	if rest <= 0 {
+		return steps
+	}
+	return append(steps, status.Timing{Name: "the rest", MS: rest})
+}
+
+// stepNames has plainer words for the tasks of a change of primary.
+var stepNames = map[string]string{
+	"fence": "leaving the old primary", "close_gate": "blocking clients", "promote": "promotion", "admit": "admitting clients",
+	"storing_the_promise": "storing the new epoch",
+}
+
 // renderExplanation renders one change with its decisions and discarded transactions.
 func renderExplanation(d status.Doc, h status.Change, without ...string) string {
 	var b strings.Builder
@@ -184,8 +246,11 @@ func renderExplanation(d status.Doc, h status.Change, without ...string) string 
 		for _, r := range e.Reports {
 			b.WriteString(wrap(strings.Repeat(" ", len(label)+2), r))
 		}
-		for _, t := range e.Timings {
-			b.WriteString(wrap(strings.Repeat(" ", len(label)+2), fmt.Sprintf("%s took %s", strings.ReplaceAll(t.Name, "_", " "), seconds(t.MS))))
+	}
+	if steps := outageSteps(d, h); len(steps) > 0 {
+		b.WriteString("\n")
+		for _, t := range steps {
+			fmt.Fprintf(&b, "%s took %.3f s\n", cmp.Or(stepNames[t.Name], strings.ReplaceAll(t.Name, "_", " ")), float64(t.MS)/1000)
 		}
 	}
 	if !known {

@@ -53,7 +53,10 @@ lost      possibly the last commits, because PGQUORUM_DURABILITY was async, or
                pg2 had 1:0/300, and could not win: its priority is 0
                pg3 had 1:0/300
 03:05:12.345 admitted
-               promote took 0.08 s
+
+detection took 0.012 s
+promotion took 0.080 s
+the rest took 0.253 s
 `},
 		{Explain, []string{"2"}, exitOK, `primary   pg2, in epoch 2
 before    pg1

@@ -14,6 +14,14 @@ import (
 	"github.com/pgquorum/pgquorum/cli/doctor"
 )
 
+// commandLine is a heading line whose text may have a command to copy, or "" without text.
+func commandLine(label, text string) string {
+	if text == "" {
+		return ""
+	}
+	return wrapWhole(label, strings.Repeat(" ", len(label)), text)
+}
+
 // Render formats the status as text, at most 80 columns wide.
 func Render(d status.Doc) string {
 	var b strings.Builder
@@ -53,6 +61,8 @@ func Render(d status.Doc) string {
 	}
 	head("upgrade", d.Upgrade)
 	head("update", d.Update)
+	head("switching", d.Switchover)
+	b.WriteString(commandLine("restart   ", describeRestart(d)) + commandLine("scheduled ", describeScheduled(d.Scheduled)))
 	b.WriteString("\n" + renderTable(memberRows(d.Members), widthMax) + renderGateways(d.Gateways))
 	notes := strings.Builder{}
 	for _, m := range d.Members {
@@ -60,7 +70,7 @@ func Render(d status.Doc) string {
 			notes.WriteString(wrap(m.Name+": ", text))
 		}
 	}
-	notes.WriteString(differences(d.Members))
+	notes.WriteString(differences(d.Members) + renderConfigNotes(d))
 	if d.Decision != "" {
 		rule := ""
 		if d.Rule != "" {
@@ -251,8 +261,11 @@ func describeRedundancy(d status.Doc) string {
 		return "no, there is no primary"
 	}
 	streaming, data, voters := 0, 0, 0
-	for _, m := range d.Members {
-		if m.Role != status.RoleLearner {
+	for i, m := range d.Members {
+		if slices.ContainsFunc(d.Members[:i], func(o status.Member) bool { return o.Name == m.Name }) {
+			continue // a replaced volume and its successor are one node
+		}
+		if m = memberNamed(d, m.Name); m.Role != status.RoleLearner {
 			voters++
 		}
 		if m.Role == status.RoleWitness && !m.Linked {
@@ -270,6 +283,10 @@ func describeRedundancy(d status.Doc) string {
 	}
 	if streaming == data && slices.ContainsFunc(d.Members, func(m status.Member) bool { return m.Trouble != "" }) {
 		return "no, see TROUBLE below"
+	}
+	impaired := slices.ContainsFunc(d.Members, func(m status.Member) bool { return !m.Linked || m.Trouble != "" })
+	if d.Durability.Pending != nil && !impaired { // its standbys reconnect for that
+		return "no, the synchronous standbys are being changed"
 	}
 	return fmt.Sprintf("no, %d of %d standbys stream", streaming, data)
 }

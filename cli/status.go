@@ -5,7 +5,6 @@ package cli
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"flag"
 	"fmt"
 	"io"
@@ -16,8 +15,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/pgquorum/pgquorum/api/status"
 )
 
 const watchEvery = time.Second
@@ -29,6 +26,7 @@ func Status(ctx context.Context, c Call) int {
 	_, code, done := c.parse("status", 0, func(f *flag.FlagSet) {
 		f.BoolVar(&asJSON, "json", false, "print the status as JSON, with stable fields")
 		f.BoolVar(&watch, "watch", false, "repeat until interrupted")
+		f.BoolVar(&watch, "w", false, "short for --watch")
 		f.DurationVar(&every, "every", watchEvery, "interval for --watch")
 	})
 	if done {
@@ -46,18 +44,17 @@ func (c Call) show(ctx context.Context, cl *client, asJSON bool) int {
 	if err != nil {
 		return c.fail(err)
 	}
+	code := exitOK
+	if d.Primary == "" {
+		code = exitNoPrimary
+	}
 	if asJSON {
-		err = writeJSON(c.Stdout, d)
-	} else {
-		_, err = io.WriteString(c.Stdout, Render(d))
+		return printJSON(c, d, code)
 	}
-	switch {
-	case err != nil:
+	if _, err := io.WriteString(c.Stdout, Render(d)); err != nil {
 		return c.fail(fmt.Errorf("print the status: %w", err))
-	case d.Primary == "":
-		return exitNoPrimary
 	}
-	return exitOK
+	return code
 }
 
 // watch repeats the status until interrupted. A terminal is redrawn in place; other outputs get each status under a
@@ -115,12 +112,6 @@ func redraw(text string, above, rows, columns int) (drawn string, lines int) {
 		drawn += fmt.Sprintf("\x1b[%dA", above)
 	}
 	return drawn + strings.Join(all, restOfLine+"\n") + restOfLine + restOfScreen, len(all) - 1
-}
-
-func writeJSON(w io.Writer, d status.Doc) error {
-	e := json.NewEncoder(w)
-	e.SetIndent("", "  ")
-	return e.Encode(d)
 }
 
 // terminal returns the size of a terminal, which may be zero if unknown.

@@ -73,27 +73,23 @@ func storeDelete(ctx context.Context, c Call) int {
 
 // storeGet prints a value.
 func storeGet(ctx context.Context, c Call) int {
-	var e store.Entry
-	code := c.readStore(ctx, "store get KEY", "key", &e)
-	if code == exitOK && e.Version != 0 {
-		fmt.Fprintln(c.Stdout, e.Value)
-	}
-	return code
+	return readStore(ctx, c, "store get KEY", "key", store.Entry{}, func(e store.Entry) { fmt.Fprintln(c.Stdout, e.Value) })
 }
 
 // storeList lists keys.
 func storeList(ctx context.Context, c Call) int {
-	var all []store.Entry
-	code := c.readStore(ctx, "store list PREFIX", "prefix", &all)
-	for _, e := range all {
-		c.printEntry(e)
-	}
-	return code
+	return readStore(ctx, c, "store list PREFIX", "prefix", []store.Entry{}, func(all []store.Entry) {
+		for _, e := range all {
+			c.printEntry(e)
+		}
+	})
 }
 
-func (c Call) readStore(ctx context.Context, usage, name string, out any) int {
-	q, newest := url.Values{}, false
+// readStore runs a command that reads into out. name is the parameter that its argument becomes.
+func readStore[T any](ctx context.Context, c Call, usage, name string, out T, show func(T)) int {
+	q, newest, asJSON := url.Values{}, false, false
 	rest, code, done := c.parseRequired(usage, 1, func(fs *flag.FlagSet) {
+		jsonFlag(&asJSON)(fs)
 		fs.BoolVar(&newest, "linearizable", false, "read the cluster's current state, not this node's possibly stale copy")
 	})
 	if done {
@@ -103,15 +99,22 @@ func (c Call) readStore(ctx context.Context, usage, name string, out any) int {
 		q.Set("linearizable", "1")
 	}
 	q.Set(name, rest[0])
-	if err := c.store(ctx, http.MethodGet, q, nil, out); err != nil {
+	if err := c.store(ctx, http.MethodGet, q, nil, &out); err != nil {
 		return c.fail(err)
 	}
+	if asJSON {
+		return printJSON(c, out, exitOK)
+	}
+	show(out)
 	return exitOK
 }
 
 // storeWatch lists keys, and then each one that changes.
 func storeWatch(ctx context.Context, c Call) int {
-	rest, code, done := c.parseRequired("store watch PREFIX", 1, func(*flag.FlagSet) {})
+	var asJSON bool
+	rest, code, done := c.parseRequired("store watch PREFIX", 1, func(fs *flag.FlagSet) {
+		fs.BoolVar(&asJSON, "json", false, "print one line of JSON for each key")
+	})
 	if done {
 		return code
 	}
@@ -136,7 +139,11 @@ func storeWatch(ctx context.Context, c Call) int {
 		case err != nil:
 			return c.fail(client.describeError(err))
 		}
-		c.printEntry(e)
+		if !asJSON {
+			c.printEntry(e)
+		} else if err := json.NewEncoder(c.Stdout).Encode(e); err != nil {
+			return c.fail(fmt.Errorf("print JSON: %w", err))
+		}
 	}
 }
 

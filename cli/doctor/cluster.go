@@ -208,6 +208,9 @@ func checkVersions(d status.Doc) status.Check {
 }
 
 func checkSettings(d status.Doc, answers map[string]NodeFacts) status.Check {
+	if d.Config != nil && d.Config.Version > 0 {
+		return checkReplicatedSettings(d, answers)
+	}
 	known := map[string]map[string]string{}
 	var missing []string
 	for _, m := range d.Members {

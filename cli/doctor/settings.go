@@ -8,38 +8,19 @@ import (
 	"encoding/hex"
 	"maps"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
-// harmlessValue matches values that hold no secret: numbers with a unit, and booleans.
-var harmlessValue = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^(-?[0-9.]+ ?(B|kB|MB|GB|TB|us|ms|s|min|h|d)?|(?i:on|off|true|false|yes|no))$`)
-})
-
-// publicSettings are the other settings whose values may be shown. Any other could hold a password, as archive_command
-// does.
-var publicSettings = []string{
-	"archive_mode", "client_encoding", "datestyle", "default_text_search_config", "default_toast_compression", "default_transaction_isolation",
-	"dynamic_shared_memory_type", "huge_pages", "intervalstyle", "io_method", "lc_messages", "lc_monetary", "lc_numeric", "lc_time", "listen_addresses",
-	"log_destination", "log_error_verbosity", "log_min_error_statement", "log_min_messages", "log_statement", "log_timezone", "password_encryption",
-	"recovery_prefetch", "shared_memory_type", "shared_preload_libraries", "synchronous_commit", "synchronous_standby_names", "timezone",
-	"wal_compression", "wal_level", "wal_sync_method",
-}
-
 // hashPrefix marks the hash of a hidden value. Hashes still let nodes be compared.
 const hashPrefix = "sha256:"
 
 func redactValue(name, value string) string {
-	name = strings.ToLower(name)
-	// Users choose the names with a dot themselves.
-	if value == "" || slices.Contains(publicSettings, name) || harmlessValue().MatchString(value) && !strings.Contains(name, ".") {
+	if guc.IsPublic(name, value) {
 		return value
 	}
 	sum := sha256.Sum256([]byte(value))

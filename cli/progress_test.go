@@ -1,0 +1,121 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"bytes"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// TestProgress runs commands against a node that goes through a series of statuses. It answers the request when the
+// last one was printed, except that of reinit.
+func TestProgress(t *testing.T) {
+	type change = func(*status.Doc)
+	turns := func(names ...string) *status.Restart { return &status.Restart{Running: true, Turns: names} }
+	for _, x := range []struct {
+		op             cluster.Op
+		args           string
+		statuses       []change
+		stderr, stdout string
+	}{
+		{"switchover", "", []change{
+			func(d *status.Doc) { d.Switchover = "writing a checkpoint" },
+			func(d *status.Doc) { d.Switchover = "writing a checkpoint" },
+			func(d *status.Doc) { d.Phase = "electing" },
+			func(d *status.Doc) {
+				d.Phase, d.Members = "promoting", members(status.Member{Name: "pg2", Role: status.RolePrimary})
+			},
+		}, "pg1: writing a checkpoint\nelecting the next primary\npg2: being promoted\n", "answer\n"},
+		{"restart", "", []change{
+			func(d *status.Doc) { d.Restart = &status.Restart{Turns: []string{"earlier"}} },
+			func(d *status.Doc) { d.Restart, d.Members[1].State = turns("pg2"), status.StateStarting },
+			func(d *status.Doc) {
+				d.Restart, d.Decision = turns("pg2"), "the rolling restart waits: no primary is serving"
+			},
+			func(d *status.Doc) { d.Restart, d.Switchover = turns("pg2", "pg3", "pg1"), "stopping Postgres" },
+		}, "pg2: its turn to restart Postgres\npg2: starting\nwaiting: no primary is serving\npg3: its turn to restart Postgres\n" +
+			"pg1: its turn to restart Postgres\npg1: stopping Postgres\n", "answer\n"},
+		{"upgrade", "", []change{
+			func(d *status.Doc) { d.Upgrade, d.Members[1].Task = "under way: a dry run", "rehearse: 281 of 321 MB" },
+		}, "If an upgrade can begin, a standby does a dry run first. `pgquorum status` shows the progress.\na dry run; pg2: 281 of 321 MB\n", "answer\n"},
+		{"reinit", "pg3", []change{
+			func(*status.Doc) {}, // with its old data
+			func(d *status.Doc) {
+				d.Members[2].State, d.Members[2].Task = status.StateCloning, "clone: 281 of 321 MB, 45 MB/s, 1 s left"
+			},
+		}, "answer\npg3: about to stop\npg3: cloning: 281 of 321 MB, 45 MB/s, 1 s left\n", "pg3 was cloned again, and streams\n"},
+	} {
+		t.Run(string(x.op), func(t *testing.T) {
+			t.Parallel()
+			var mu sync.Mutex
+			polls, printed := 0, make(chan struct{})
+			env := node(t, func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == status.PathRequest {
+					if x.op != cluster.OpReinit {
+						<-printed
+					}
+					answer(http.StatusOK, status.Outcome{OK: true, Message: "answer"})(w, r)
+					return
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				d := docs()["healthy"]
+				if polls < len(x.statuses) {
+					x.statuses[polls](&d)
+				} else if polls == len(x.statuses) {
+					close(printed)
+				}
+				polls++
+				answer(http.StatusOK, d)(w, r)
+			})
+			c, stdout := call(env, strings.Fields(x.args+" --timeout 30s")...)
+			var stderr bytes.Buffer
+			c.Stderr = &stderr
+			if code := OperationCommand(operationOf(x.op))(t.Context(), c); code != exitOK || stderr.String() != x.stderr || stdout.String() != x.stdout {
+				t.Errorf("code %d, stdout %q, stderr:\n%s", code, stdout, &stderr)
+			}
+		})
+	}
+}
+
+// TestAmountsDoNotFlood: a terminal has one line for the amounts of a step, and a log gets one now and then.
+func TestAmountsDoNotFlood(t *testing.T) {
+	const up = "\x1b[A\r\x1b[K"
+	const throttled = "pg1: 1 MB\npg1: 4 MB\npg2: 4 MB\n"
+	for columns, want := range map[int]string{0: throttled, 5: throttled, 80: "pg1: 1 MB\n" + up + "pg1: 2 MB\n" + up + "pg1: 4 MB\npg2: 4 MB\n"} {
+		var b bytes.Buffer
+		p := progressPrinter{w: &b, columns: columns}
+		for i, text := range []string{"pg1: 1 MB", "pg1: 2 MB", "pg1: 4 MB", "pg2: 4 MB"} {
+			p.show(text, time.Unix(1e9, 0).Add(time.Duration(i)*amountsEvery/2))
+		}
+		if b.String() != want {
+			t.Errorf("%d columns: %q", columns, &b)
+		}
+	}
+}
+
+// TestCloneWait: reinit fails if nothing moves for reinitGrace, and waits for a clone of any length.
+func TestCloneWait(t *testing.T) {
+	for want, m := range map[string]status.Member{
+		"":                                  {State: status.StateCloning, Trouble: "of the old data"},
+		"no space":                          {State: status.StateDown, Trouble: "no space"},
+		"it is not reachable":               {State: status.StateUnreachable},
+		"it streams, but no clone was seen": {State: status.StateStreaming},
+	} {
+		var w cloneWait
+		begun := time.Unix(1e9, 0)
+		if _, streams, err := w.observe(m, begun); streams || err != nil {
+			t.Errorf("%s: it ends at once: %v", m.State, err)
+		}
+		if _, streams, err := w.observe(m, begun.Add(reinitGrace)); streams || (err == nil) != (want == "") || err != nil && err.Error() != want {
+			t.Errorf("%s: %v, want %q", m.State, err, want)
+		}
+	}
+}

@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// reinitGrace is how long a clone may be held up before the wait for it fails. The node keeps trying.
+const reinitGrace = 30 * time.Second
+
+// reinit has a standby cloned again, and follows it until it streams.
+func (c Call) reinit(ctx context.Context) int {
+	const usage = "reinit NODE"
+	r := cluster.Request{Op: cluster.OpReinit}
+	var noWait bool
+	var timeout time.Duration
+	var flags *flag.FlagSet
+	rest, code, done := c.parseRequired(usage, 1, func(fs *flag.FlagSet) {
+		flags = fs
+		fs.BoolVar(&noWait, "no-wait", false, "exit as soon as the clone begins")
+		fs.BoolVar(&r.MayLose, "may-lose-commits", false, lossFlagHelp(r.Op))
+		fs.DurationVar(&timeout, "timeout", requestTimeout, "how long to wait for the result; the clone has no limit unless this is given")
+	})
+	if done {
+		return code
+	}
+	if r.Target = cluster.NameOf(rest[0]); r.Target == "" {
+		return c.usageError(usage, errNoNodeName)
+	}
+	limited, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if wasGiven(flags, "timeout") {
+		ctx = limited
+	}
+	text, err := c.sendRequest(limited, r, timeout)
+	if err == nil && !noWait {
+		fmt.Fprintln(c.Stderr, text)
+		text, err = string(r.Target)+" was cloned again, and streams", c.awaitClone(ctx, string(r.Target))
+	}
+	if err != nil {
+		return c.fail(err)
+	}
+	fmt.Fprintln(c.Stdout, text)
+	return exitOK
+}
+
+func (c Call) awaitClone(ctx context.Context, name string) error {
+	node, printer, w := c.client(), c.progressPrinter(), cloneWait{}
+	for sleep(ctx, progressPoll) {
+		d, err := node.status(ctx)
+		if ctx.Err() != nil {
+			break
+		}
+		if err != nil {
+			return fmt.Errorf("reinit: its outcome is not known (run pgquorum status on another node): %w", err)
+		}
+		text, streams, err := w.observe(memberNamed(d, name), time.Now())
+		switch {
+		case err != nil:
+			return fmt.Errorf("reinit: %s: %w. See pgquorum status", name, err)
+		case streams:
+			return nil
+		}
+		printer.show(name+": "+text, time.Now())
+	}
+	return fmt.Errorf("reinit: %s does not stream yet; the clone continues: see pgquorum status", name)
+}
+
+// cloneWait is the state of reinit between polls.
+type cloneWait struct {
+	begun        bool // until then, the node may stream with its old data
+	blockedSince time.Time
+}
+
+// observe processes the node's status from after the request. text is the progress.
+func (w *cloneWait) observe(m status.Member, now time.Time) (text string, streams bool, err error) {
+	var obstacle string
+	switch text = m.State; {
+	case m.State == status.StateStreaming && w.begun:
+		return "", true, nil
+	case m.State == status.StateStreaming:
+		text, obstacle = "about to stop", "it streams, but no clone was seen"
+	case m.State == status.StateUnreachable:
+		obstacle = strings.TrimSuffix("it is not reachable: "+m.WhyNot, ": ")
+	case m.State == status.StateCloning, m.State == status.StateStarting:
+		w.begun, text = true, strings.TrimSuffix(text+": "+taskNote(m), ": ")
+	default:
+		w.begun, obstacle = w.begun || m.State != status.StateCatchingUp, m.Trouble
+		text = cmp.Or(m.Trouble, text)
+	}
+	if obstacle == "" {
+		w.blockedSince = time.Time{}
+	} else if w.blockedSince = cmp.Or(w.blockedSince, now); now.Sub(w.blockedSince) >= reinitGrace {
+		return "", false, errors.New(obstacle)
+	}
+	return text, false, nil
+}

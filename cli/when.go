@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// parseWhen parses the time of --at. Without a zone it is in UTC, like all times that pgquorum prints: the container
+// does not know the operator's zone. A time of day means its next occurrence.
+func parseWhen(text string, now time.Time) (time.Time, error) {
+	at, ok := parseTime(strings.TrimSpace(text), now)
+	switch {
+	case !ok:
+		return at, errors.New(`give a time such as 03:00, "2027-01-30 03:00" (both in UTC), 2027-01-30T03:00:00+01:00 or +2h`)
+	case !at.After(now):
+		return at, fmt.Errorf("%s UTC has passed: it is %s UTC now", at.UTC().Format(time.DateTime), now.UTC().Format(time.DateTime))
+	}
+	return at, nil
+}
+
+func parseTime(text string, now time.Time) (time.Time, bool) {
+	if strings.HasPrefix(text, "+") {
+		d, err := time.ParseDuration(text)
+		return now.Add(d), err == nil
+	}
+	text = strings.ToUpper(text)
+	// Abbreviations other than UTC are ambiguous, and package time would take them for UTC.
+	for _, zone := range []string{"", " UTC", "Z07:00", " Z07:00", "Z0700", " Z0700", "Z07", " Z07"} {
+		for _, clock := range []string{"15:04", "15:04:05"} {
+			for _, date := range []string{"2006-01-02T", "2006-01-02 "} {
+				if at, err := time.Parse(date+clock+zone, text); err == nil {
+					return at, true
+				}
+			}
+			if at, err := time.Parse(clock+zone, text); err == nil {
+				return nextOccurrence(at, now), true
+			}
+		}
+	}
+	return time.Time{}, false
+}
+
+func nextOccurrence(clock, now time.Time) time.Time {
+	_, offset := clock.Zone()
+	zone := time.FixedZone("", offset)
+	year, month, day := now.In(zone).Date()
+	at := time.Date(year, month, day, clock.Hour(), clock.Minute(), clock.Second(), 0, zone)
+	if !at.After(now) {
+		at = at.AddDate(0, 0, 1)
+	}
+	return at
+}
