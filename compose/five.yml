@@ -36,7 +36,8 @@ x-node: &node # as in docker-compose.yml: make your changes in both
   tmpfs: [/tmp, /run]
   healthcheck:
     test: ["CMD", "pgquorum", "health"]
-    interval: 10s
+    interval: 30s # each check starts a process, which costs more than the idle node
+    retries: 2
     timeout: 5s
     start_period: 30s
 

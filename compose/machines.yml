@@ -42,7 +42,8 @@ services:
     tmpfs: [/tmp, /run]
     healthcheck:
       test: ["CMD", "pgquorum", "health"]
-      interval: 10s
+      interval: 30s # each check starts a process, which costs more than the idle node
+      retries: 2
       timeout: 5s
       start_period: 30s
 
@@ -68,7 +69,7 @@ services:
     tmpfs: [/var/lib/postgresql] # prevents an anonymous volume
     healthcheck:
       test: ["CMD", "pgquorum", "health", "--ready"]
-      interval: 5s
+      interval: 10s
       timeout: 5s
       start_period: 5m # the first start of the nodes may take a while
 

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,7 +17,9 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/archive"
 	"github.com/pgquorum/pgquorum/entrypoint/node"
+	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/internal/entrypoint/signals"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/tune"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
@@ -47,7 +50,9 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 	}
 	lines := &logQueue{out: in.stderr}
 	defer lines.flush(logExitWait)
-	m := &member{cfg: cfg, in: in, log: newLogger(cfg, lines)}
+	log, flush := newLogger(cfg, lines)
+	defer flush()
+	m := &member{cfg: cfg, in: in, log: log}
 	for _, w := range warnings {
 		m.log.Warn("configuration", "reason", string(w))
 	}
@@ -123,6 +128,7 @@ func (m *member) run(ctx context.Context, signals <-chan os.Signal) int {
 	if opt.Agent.Advice = ignoredRestoreWarning(m.cfg.Restore, m.stateDir, m.dataDir); opt.Agent.Advice != "" {
 		m.log.Warn("configuration", "reason", opt.Agent.Advice)
 	}
+	opt.Postgres.Tuned = tunedSettings(m.cfg, m.log)
 	opt.Stop, opt.Reload = stop, reload
 	return node.Run(ctx, opt)
 }
@@ -165,6 +171,21 @@ func (m *member) options() node.Options {
 		Registered: m.id.markRegistered, KernelBoot: m.id.kernelBootID, PID1: children.Scope().Own,
 		Children: children, Log: m.log,
 	}
+}
+
+// tunedSettings returns the defaults of PGQUORUM_TUNE, and logs them.
+func tunedSettings(cfg config.Config, log *slog.Logger) []guc.Setting {
+	if !cfg.Tune || cfg.Witness() {
+		return nil
+	}
+	helpers := 0
+	if cfg.GatewayPort != 0 {
+		helpers++
+	}
+	if cfg.Backup != "" {
+		helpers++
+	}
+	return tune.Settings(helpers, cfg.Args, log)
 }
 
 // reservedPorts are those of our own listeners. config has compared them with Postgres' command line, but not with its files.

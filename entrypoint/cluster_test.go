@@ -6,11 +6,13 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 
@@ -25,6 +27,18 @@ func TestConfigurationErrorsExit78(t *testing.T) {
 	}
 	if code != exitConfig || out.Len() > 0 {
 		t.Errorf("code %d, output %q", code, out.String())
+	}
+}
+
+// TestTunedSettings: only a node with PGQUORUM_TUNE and a Postgres is tuned, and it logs the values.
+func TestTunedSettings(t *testing.T) {
+	var out strings.Builder
+	log := slog.New(slog.NewTextHandler(&out, nil))
+	if tunedSettings(config.Config{}, log) != nil || tunedSettings(config.Config{Tune: true, Role: config.RoleWitness}, log) != nil || out.Len() > 0 {
+		t.Errorf("tuned without need: %s", &out)
+	}
+	if got := tunedSettings(config.Config{Tune: true}, log); len(got) == 0 || !strings.Contains(out.String(), "shared_buffers="+got[0].Value) {
+		t.Errorf("got %v, and logged %s", got, &out)
 	}
 }
 

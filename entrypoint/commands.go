@@ -5,6 +5,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -39,6 +40,8 @@ type command struct {
 	run        func(ctx context.Context, in invocation) int
 	argsUsage  string                                    // synopsis; empty: no arguments
 	callNode   func(ctx context.Context, c cli.Call) int // replaces run for commands of package cli
+
+	print func(ctx context.Context, in invocation, asJSON bool) int // replaces run for commands that only take --json
 }
 
 // section is a group of commands in the help output.
@@ -50,9 +53,21 @@ type section struct {
 // sections returns all commands. The cluster operations come from package cluster.
 func sections() []section {
 	var operations []command
-	for _, o := range cluster.Operations() {
-		operations = append(operations, command{name: string(o.Op), help: o.Help, callNode: cli.OperationCommand(o)})
+	configuration := []command{
+		{name: "config show", help: "show the settings of a node, with their sources and pending restarts", callNode: cli.ConfigShow},
+		{name: "config diff", help: "show how the nodes differ, or two versions of the configuration", callNode: cli.ConfigDiff},
+		{name: "config history", help: "list the versions of the configuration, with their changes", callNode: cli.ConfigHistory},
+		{name: "hba list", help: "list the rules of pg_hba.conf, with their numbers", callNode: cli.HBAList},
 	}
+	for _, o := range cluster.Operations() {
+		c := command{name: string(o.Op), help: o.Help, callNode: cli.OperationCommand(o)}
+		if o.Configures {
+			configuration = append(configuration, c)
+		} else {
+			operations = append(operations, c)
+		}
+	}
+	slices.SortStableFunc(configuration, func(a, b command) int { return cmp.Compare(strings.Fields(a.name)[0], strings.Fields(b.name)[0]) })
 	var onStore []command
 	for _, o := range cluster.StoreOperations() {
 		onStore = append(onStore, command{name: string(o.Op), help: o.Help, callNode: cli.Store(o)})
@@ -64,11 +79,12 @@ func sections() []section {
 			{name: "history", help: "list failovers and switchovers with their outage and cause", callNode: cli.History},
 			{name: "explain", help: "explain the last failover or switchover, or that of EPOCH", callNode: cli.Explain},
 			{name: "discarded", help: "list transactions discarded after a failover, and where their rows are saved", callNode: cli.Discarded},
-			{name: "backups", help: "list what can be restored from PGQUORUM_BACKUP", run: backupsCommand},
+			{name: "backups", help: "list what can be restored from PGQUORUM_BACKUP", print: backupsCommand},
 			{name: "report", help: "print status, history and settings for a bug report, without secrets", callNode: cli.Report},
-			{name: "psql", help: "connect psql to the primary, from any node", argsUsage: "[ARGUMENTS OF psql]", run: operatorCommand(cli.Psql, "")},
+			{name: "psql", help: "connect psql to the primary, from any node", argsUsage: "[ARGUMENTS OF psql]", run: operatorCommand(cli.Psql)},
 		}},
 		{"Manage the cluster", operations},
+		{"Configure Postgres", configuration},
 		{"Key-value store (works while Postgres is down)", onStore},
 		{"For containers and scripts", []command{
 			{name: "init", help: scaffold.Help, run: initCommand},
@@ -80,7 +96,7 @@ func sections() []section {
 			{name: "completion", help: "print the completion script for bash or zsh", argsUsage: "bash|zsh", run: completionCommand},
 			{name: "kit", help: "save this image's Postgres binaries to the volume now, for a major upgrade", run: kitCommand},
 			{name: "extension", help: "in a Dockerfile: install the files for CREATE EXTENSION pgquorum", run: extensionCommand},
-			{name: "version", help: "print the version", run: versionCommand},
+			{name: "version", help: "print the version", print: versionCommand},
 			{name: "watchdog", run: watchdogCommand},
 			{name: "archive", run: archiveCommand},
 			{name: "wal-get", run: walGetCommand},
@@ -97,125 +113,86 @@ func run(ctx context.Context, args, env []string, stdin io.Reader, stdout, stder
 		usage(stderr)
 		return exitUsage
 	}
-	if slices.Contains([]string{"help", "-h", "--help"}, args[0]) {
-		usage(stdout)
-		return exitOK
+	if asksForUsage(args[0]) {
+		in.args = args[1:]
+		return helpCommand(ctx, in)
 	}
 	if args[0] == "--version" {
 		args[0] = "version"
 	}
+	c, rest, found := findCommand(args)
+	if !found {
+		return unknownCommand(args, in)
+	}
+	in.args = rest
+	return c.start(ctx, in)
+}
+
+// findCommand returns the command that args begin with, and its arguments.
+func findCommand(args []string) (c command, rest []string, found bool) {
 	for _, s := range sections() {
 		for _, c := range s.commands {
 			if n := len(strings.Fields(c.name)); len(args) >= n && strings.Join(args[:n], " ") == c.name {
-				in.args = args[n:]
-				return c.start(ctx, in)
+				return c, args[n:], true
 			}
 		}
 	}
-	return unknownCommand(args, in)
+	return command{}, nil, false
 }
 
 // start runs a command or prints its usage. "run" passes all arguments, even --help, to the image's entrypoint.
 func (c command) start(ctx context.Context, in invocation) int {
 	switch {
 	case c.callNode != nil:
-		return operatorCommand(c.callNode, c.help)(ctx, in)
-	case c.help == "" || c.name == "run" || c.name == "init" || len(in.args) == 0:
+		return operatorCommand(c.described(c.callNode))(ctx, in)
+	case c.print != nil:
+		return c.described(c.printer(in))(ctx, cli.Call{Args: in.args, Stdout: in.stdout, Stderr: in.stderr})
+	case c.help == "" || c.name == "run" || len(in.args) == 0:
+	case in.args[0] == "--help" && c.name == "init": // it describes its own flags
+		code := c.run(ctx, in)
+		fmt.Fprint(in.stdout, examplesOf(c.name))
+		return code
 	case in.args[0] == "--help":
-		fmt.Fprint(in.stdout, cli.Help(c.help, strings.TrimSpace(c.name+" "+c.argsUsage)))
+		fmt.Fprint(in.stdout, cli.Help(c.help, strings.TrimSpace(c.name+" "+c.argsUsage)), examplesOf(c.name))
 		return exitOK
-	case c.argsUsage == "":
+	case c.argsUsage == "" && c.name != "init":
 		fmt.Fprintf(in.stderr, "pgquorum: unexpected argument %q\nusage: pgquorum %s\n", in.args[0], c.name)
 		return exitUsage
 	}
 	return c.run(ctx, in)
 }
 
-func usage(w io.Writer) {
-	fmt.Fprint(w, "usage: pgquorum COMMAND [ARGUMENTS]\n")
-	for _, s := range sections() {
-		fmt.Fprintf(w, "\n%s:\n", s.title)
-		listCommands(w, s.commands)
+// described gives a command of package cli the texts for its --help.
+func (c command) described(f func(context.Context, cli.Call) int) func(context.Context, cli.Call) int {
+	return func(ctx context.Context, call cli.Call) int {
+		call.Help, call.Examples = c.help, examplesOf(c.name)
+		return f(ctx, call)
 	}
 }
 
-func listCommands(w io.Writer, commands []command) {
-	for _, c := range commands {
-		if c.help != "" {
-			fmt.Fprintf(w, "  %-13s %s\n", c.name, c.help)
-		}
-	}
-}
-
-// unknownCommand handles a command group such as "member" without a subcommand, and typos.
-func unknownCommand(args []string, in invocation) int {
-	var all, below []command
-	for _, s := range sections() {
-		for _, c := range s.commands {
-			if all = append(all, c); strings.HasPrefix(c.name, args[0]+" ") && c.help != "" {
-				below = append(below, c)
-			}
-		}
-	}
-	typed := args[0]
-	if len(below) > 0 {
-		w, code := in.stdout, exitOK
-		if len(args) == 1 {
-			w, code = in.stderr, exitUsage
-		}
-		if len(args) == 1 || args[1] == "--help" {
-			fmt.Fprintf(w, "usage: pgquorum %s COMMAND [ARGUMENTS]\n\n", typed)
-			listCommands(w, below)
-			return code
-		}
-		typed += " " + args[1]
-	}
-	fmt.Fprintf(in.stderr, "pgquorum: unknown command %q\n", typed)
-	near := func(c command) int { return editDistance(typed, c.name) }
-	all = slices.DeleteFunc(all, func(c command) bool { return c.help == "" || near(c) > max(1, len(typed)/3) })
-	if len(all) > 0 {
-		fmt.Fprintf(in.stderr, "Did you mean: pgquorum %s\n", slices.MinFunc(all, func(a, b command) int { return near(a) - near(b) }).name)
-	}
-	fmt.Fprintln(in.stderr, "All commands: pgquorum help")
-	return exitUsage
-}
-
-// editDistance is the Levenshtein distance between a and b.
-func editDistance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		left := row[0]
-		row[0] = i + 1
-		for j := range len(b) {
-			change := left
-			if a[i] != b[j] {
-				change++
-			}
-			left = row[j+1]
-			row[j+1] = min(change, left+1, row[j]+1)
-		}
-	}
-	return row[len(b)]
+// printer returns c.print as a command of package cli, which parses --json.
+func (c command) printer(in invocation) func(context.Context, cli.Call) int {
+	return cli.WithJSONFlag(c.name, func(ctx context.Context, asJSON bool) int { return c.print(ctx, in, asJSON) })
 }
 
 // completionCommand prints the shell completion script.
 func completionCommand(ctx context.Context, in invocation) int {
-	commands := map[string]func(context.Context, cli.Call) int{}
-	for _, s := range sections() {
-		for _, c := range s.commands {
-			if c.help != "" {
-				commands[c.name] = c.callNode
-			}
+	commands := map[string]func(context.Context, cli.Call) int{"help": nil}
+	for _, c := range listedCommands() {
+		if commands[c.name] = c.callNode; c.print != nil {
+			commands[c.name] = c.printer(in)
 		}
 	}
-	return operatorCommand(cli.Completion(commands), "")(ctx, in)
+	return operatorCommand(cli.Completion(commands))(ctx, in)
 }
 
-func versionCommand(_ context.Context, in invocation) int {
-	fmt.Fprintln(in.stdout, "pgquorum "+version)
+func versionCommand(_ context.Context, in invocation, asJSON bool) int {
+	if !asJSON {
+		fmt.Fprintln(in.stdout, "pgquorum "+version)
+	} else if err := json.NewEncoder(in.stdout).Encode(map[string]string{"version": version}); err != nil {
+		fmt.Fprintln(in.stderr, "pgquorum: print JSON:", err)
+		return exitFailure
+	}
 	return exitOK
 }
 
@@ -227,8 +204,11 @@ func archiveCommand(ctx context.Context, in invocation) int {
 	signals, release := signals.Signals()
 	defer release()
 	_, err := untilStop(ctx, signals, func(ctx context.Context) error {
-		return archive.Serve(ctx, in.env, func(level, format string) *slog.Logger {
-			return newLogger(config.Config{LogLevel: level, LogFormat: format}, in.stderr)
+		flush := func() {}
+		defer func() { flush() }()
+		return archive.Serve(ctx, in.env, func(level, format string) (log *slog.Logger) {
+			log, flush = newLogger(config.Config{LogLevel: level, LogFormat: format}, in.stderr)
+			return log
 		})
 	})
 	if err != nil {
@@ -252,8 +232,12 @@ func walGetCommand(ctx context.Context, in invocation) int {
 }
 
 // backupsCommand lists the backups. It reads the repository directly, so it needs no cluster.
-func backupsCommand(ctx context.Context, in invocation) int {
-	if err := archive.ListBackups(ctx, in.env, in.stdout); err != nil {
+func backupsCommand(ctx context.Context, in invocation, asJSON bool) int {
+	list := archive.ListBackups
+	if asJSON {
+		list = archive.BackupsJSON
+	}
+	if err := list(ctx, in.env, in.stdout); err != nil {
 		fmt.Fprintln(in.stderr, err)
 		return exitFailure
 	}
@@ -297,10 +281,10 @@ func initCommand(_ context.Context, in invocation) int {
 }
 
 // operatorCommand adapts a command of package cli, which talks to the node in this container.
-func operatorCommand(f func(context.Context, cli.Call) int, help string) func(context.Context, invocation) int {
+func operatorCommand(f func(context.Context, cli.Call) int) func(context.Context, invocation) int {
 	return func(ctx context.Context, in invocation) int {
 		call := cli.Call{
-			Args: in.args, Help: help, Stdout: in.stdout, Stderr: in.stderr, Version: version,
+			Args: in.args, Stdout: in.stdout, Stderr: in.stderr, Version: version,
 			Settings: config.RedactedEnv(in.env), Env: config.ClientEnv(in.env),
 			Getenv: func(name string) string { return config.Setting(in.env, name, os.ReadFile) },
 		}

@@ -24,9 +24,10 @@ var rewrite = flag.Bool("rewrite", false, "write the output of the commands into
 // commandBlock matches a code block that shows a command and its output.
 var commandBlock = regexp.MustCompile("(?s)```console\n\\$ pgquorum ([^\n]+)\n(.*?)```")
 
-// TestCommandsPage: what docs/reference/cli.md shows is what the commands print, given the answers of a real cluster whose
-// primary was killed before. They are in testdata/cluster.json.
-func TestCommandsPage(t *testing.T) {
+// serveRecordedCluster gives the answers of a real cluster whose primary was killed before, and returns what runs the
+// program beside it. They are in testdata/cluster.json.
+func serveRecordedCluster(t *testing.T) func(args ...string) (code int, out string) {
+	t.Helper()
 	var cluster struct {
 		Status status.Doc
 		Facts  map[string]status.Facts
@@ -42,7 +43,7 @@ func TestCommandsPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer os.RemoveAll(dir)
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	if err := os.Mkdir(filepath.Join(dir, "run"), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -60,8 +61,17 @@ func TestCommandsPage(t *testing.T) {
 		_ = json.NewEncoder(w).Encode(doc)
 	})}
 	go s.Serve(ln)
-	defer s.Close()
+	t.Cleanup(func() { _ = s.Close() })
+	return func(args ...string) (int, string) {
+		var b bytes.Buffer
+		code := run(t.Context(), args, []string{"PGQUORUM_PEERS=pg1", "PGQUORUM_STATE_DIR=" + dir}, strings.NewReader(""), &b, &b)
+		return code, b.String()
+	}
+}
 
+// TestCommandsPage: what docs/reference/cli.md shows is what the commands print.
+func TestCommandsPage(t *testing.T) {
+	recorded := serveRecordedCluster(t)
 	const page = "../docs/reference/cli.md"
 	before, err := os.ReadFile(page)
 	if err != nil {
@@ -69,9 +79,8 @@ func TestCommandsPage(t *testing.T) {
 	}
 	after := commandBlock.ReplaceAllStringFunc(string(before), func(block string) string {
 		command := commandBlock.FindStringSubmatch(block)[1]
-		var b bytes.Buffer
-		run(t.Context(), strings.Fields(command), []string{"PGQUORUM_PEERS=pg1", "PGQUORUM_STATE_DIR=" + dir}, strings.NewReader(""), &b, &b)
-		return "```console\n$ pgquorum " + command + "\n" + b.String() + "```"
+		_, out := recorded(strings.Fields(command)...)
+		return "```console\n$ pgquorum " + command + "\n" + out + "```"
 	})
 	if after == string(before) && strings.Count(after, "```console\n$ pgquorum ") > 4 {
 		return

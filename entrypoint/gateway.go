@@ -10,12 +10,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"net"
 	"net/http"
 	"os"
-	"runtime"
-	"runtime/debug"
 	"strings"
 	"time"
 
@@ -49,16 +46,12 @@ func gatewayCommand(ctx context.Context, in invocation) int {
 	}
 	lines := &logQueue{out: in.stderr}
 	defer lines.flush(logExitWait)
-	log := newLogger(cfg, lines)
+	log, flush := newLogger(cfg, lines)
+	defer flush()
 	for _, w := range warnings {
 		log.Warn("configuration", "reason", string(w))
 	}
-	if config.Lookup(in.env, "GOMAXPROCS") == "" { // waking another CPU for a few bytes costs more than it gains
-		runtime.GOMAXPROCS((runtime.GOMAXPROCS(0) + 1) / 2)
-	}
-	if config.Lookup(in.env, "GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(math.MaxInt64) // memory grows with the clients, and no Postgres competes for it
-	}
+	tuneGateway(in.env)
 	if _, err := untilStop(ctx, signals, func(ctx context.Context) error { return runGateway(ctx, cfg, log) }); err != nil {
 		fmt.Fprintf(in.stderr, "error: %v\n", err)
 		if errors.Is(err, errNoGateway) {
@@ -77,8 +70,9 @@ func nodeGatewayCommand(ctx context.Context, in invocation) int {
 	defer lines.flush(logExitWait)
 	_, err := untilStop(ctx, signals, func(ctx context.Context) error {
 		return gatewayproc.Serve(ctx, func(ctx context.Context, o gatewayproc.ChildConfig, ports map[gateway.PortKind]net.Listener) error {
-			log := newLogger(config.Config{LogLevel: o.LogLevel, LogFormat: o.LogFormat}, lines).With("process", "gateway")
-			g, err := newGateway(o, log)
+			log, flush := newLogger(config.Config{LogLevel: o.LogLevel, LogFormat: o.LogFormat}, lines)
+			defer flush()
+			g, err := newGateway(o, log.With("process", "gateway"))
 			if err != nil {
 				return err
 			}

@@ -14,17 +14,23 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/logrepeat"
 )
 
 // newLogger returns the logger of a cluster member: coloured on a terminal, plain text or JSON otherwise. Postgres' own
-// lines do not pass through it.
-func newLogger(cfg config.Config, w io.Writer) *slog.Logger {
+// lines do not pass through it. It counts repeated lines, and flush writes the counts that are still due.
+func newLogger(cfg config.Config, w io.Writer) (log *slog.Logger, flush func()) {
+	h := logrepeat.New(newLogHandler(cfg, w))
+	return slog.New(h), h.Flush
+}
+
+func newLogHandler(cfg config.Config, w io.Writer) slog.Handler {
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(cfg.LogLevel)) // config has checked it
 	if cfg.LogFormat == "json" {
-		return slog.New(slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level}))
+		return slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level})
 	}
-	return slog.New(tint.NewTextHandler(w, &tint.Options{Level: level, TimeFormat: time.DateTime + ".000", NoColor: !isTerminal(w)}))
+	return tint.NewTextHandler(w, &tint.Options{Level: level, TimeFormat: time.DateTime + ".000", NoColor: !isTerminal(w)})
 }
 
 func isTerminal(w io.Writer) bool {

@@ -7,8 +7,11 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/pgquorum/pgquorum/config"
 )
 
 // TestBlockedLogOutput: logging does not block. Queued lines come out in order, and dropped ones are counted.
@@ -33,5 +36,20 @@ func TestBlockedLogOutput(t *testing.T) {
 	}
 	if next != lines || dropped == 0 {
 		t.Errorf("%d lines are accounted for, %d were left out", next, dropped)
+	}
+}
+
+// TestLoggerCountsRepeats: in both formats, a flood of one line ends with its count.
+func TestLoggerCountsRepeats(t *testing.T) {
+	for format, want := range map[string]string{"text": "repeated=95", "json": `"repeated":95`} {
+		var out strings.Builder
+		log, flush := newLogger(config.Config{LogLevel: "info", LogFormat: format}, &out)
+		for range 100 {
+			log.Warn("task failed")
+		}
+		flush()
+		if got := out.String(); strings.Count(got, "\n") != 6 || !strings.Contains(got, want) {
+			t.Errorf("%s:\n%s", format, got)
+		}
 	}
 }

@@ -22,6 +22,13 @@ type singleNode struct {
 	took []cluster.Op
 }
 
+func newSingleAgent() *agent.Machine {
+	return agent.New(agent.Options{Self: 1, Name: "a", State: &cluster.State{
+		Level: cluster.Level, Phase: cluster.PhasePromoted, Members: []cluster.Member{{Inc: 1, Name: "a", Voter: true}},
+		Configs: []cluster.VoterConfig{{Index: 1, Voters: []cluster.Incarnation{1}}}, Epochs: []cluster.EpochRecord{{Epoch: 1, Primary: 1, Timeline: 1}},
+	}})
+}
+
 func (*singleNode) View() *view.View { return &view.View{Now: 1} }
 
 func (n *singleNode) Request(_ context.Context, r cluster.Request) (cluster.Response, error) {
@@ -68,10 +75,7 @@ func serveLocalSocket(t *testing.T, o api.Options) func(args ...string) (code in
 // TestOperations runs each operation from the command line, through the real socket, against a real agent: it has a
 // command, and the agent knows it. The other commands that query the node use the same socket.
 func TestOperations(t *testing.T) {
-	n := &singleNode{m: agent.New(agent.Options{Self: 1, Name: "a", State: &cluster.State{
-		Level: cluster.Level, Phase: cluster.PhasePromoted, Members: []cluster.Member{{Inc: 1, Name: "a", Voter: true}},
-		Configs: []cluster.VoterConfig{{Index: 1, Voters: []cluster.Incarnation{1}}}, Epochs: []cluster.EpochRecord{{Epoch: 1, Primary: 1, Timeline: 1}},
-	}})}
+	n := &singleNode{m: newSingleAgent()}
 	command := serveLocalSocket(t, api.Options{Node: n, CA: func() []byte { return []byte("certificate") }})
 	const unknown = "does not support the command"
 	if r, _ := n.Request(t.Context(), cluster.Request{Op: "nonsense"}); !strings.Contains(r.Msg, unknown) {
@@ -86,7 +90,9 @@ func TestOperations(t *testing.T) {
 			}
 			line += " b"
 		}
-		if _, out := command(strings.Fields(line)...); len(n.took) != 1 || n.took[0] != o.Op || strings.Contains(out, unknown) {
+		line += map[cluster.Op]string{cluster.OpConfigSet: " a=b", cluster.OpConfigReset: " a", cluster.OpHBAAdd: " local all all peer", cluster.OpHBARemove: " 1"}[o.Op]
+		byShell := o.Configures || o.Op == cluster.OpReload // these never reach the agent of a real node
+		if _, out := command(strings.Fields(line)...); len(n.took) != 1 || n.took[0] != o.Op || strings.Contains(out, unknown) && !byShell {
 			t.Errorf("pgquorum %s: the agent received %v: %s", o.Op, n.took, out)
 		}
 	}

@@ -59,6 +59,14 @@ groups:
           summary: "Node {{ $labels.instance }} needs an operator."
           description: "`pgquorum status` shows the problem."
           runbook: docs/guides/troubleshooting.md#pgquorumnodeintrouble
+      - alert: PgquorumConfigUnusable
+        expr: pgquorum_config_held + pgquorum_config_invalid > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Postgres does not start on {{ $labels.instance }} with the current configuration."
+          description: "`pgquorum status` shows the error. Correct the value, or run `pgquorum config rollback`."
+          runbook: docs/guides/troubleshooting.md#pgquorumconfigunusable
       - alert: PgquorumStandbyBehind
         expr: max by (cluster, peer) (pgquorum_replication_lag_bytes) > 256e6
         for: 5m
@@ -91,6 +99,22 @@ groups:
           summary: "Node {{ $labels.instance }} has less than 1 GB of free space for WAL."
           description: "Enlarge the volume or delete data. If an inactive replication slot is the cause, `pgquorum status` names it."
           runbook: docs/guides/troubleshooting.md#pgquorumdiskalmostfull
+      - alert: PgquorumDiskLow
+        expr: pgquorum_disk_low == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} is running out of disk space or inodes."
+          description: "`pgquorum status` shows what is left."
+          runbook: docs/guides/troubleshooting.md#pgquorumdisklow
+      - alert: PgquorumNoSpaceForClone
+        expr: pgquorum_clone_space_missing_bytes > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "A clone would not fit beside the data of {{ $labels.instance }}."
+          description: "Enlarge the volume."
+          runbook: docs/guides/troubleshooting.md#pgquorumnospaceforclone
       - alert: PgquorumWritesRefused
         expr: max by (cluster) (pgquorum_writes_refused) == 1
         for: 30s

@@ -31,6 +31,9 @@ const finalArchiveTimeout = 15 * time.Second
 // notArchived is the warning when that fails.
 const notArchived = "the last wal before the stop is not archived: it is on the volumes only, until a primary runs again"
 
+// maxStateBytes allows for all versions of the configuration, even if JSON escapes each of their bytes.
+const maxStateBytes = 64 * cluster.ConfigBytesMax
+
 // nice gives Postgres priority for the CPU.
 const nice = 10
 
@@ -73,7 +76,7 @@ func Serve(ctx context.Context, env []string, logger func(level, format string) 
 		defer close(inputDone)
 		defer cancel()
 		lines := bufio.NewScanner(r)
-		lines.Buffer(nil, 1<<20)
+		lines.Buffer(nil, maxStateBytes)
 		for lines.Scan() {
 			var s backup.ClusterState
 			if err := json.Unmarshal(lines.Bytes(), &s); err != nil {

@@ -5,23 +5,28 @@ package archive
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/progress"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 
 // RestoreDataDir returns the function that restores a new cluster's data directory to the target in PGQUORUM_RESTORE (PROTOCOL
 // 19.9).
-func RestoreDataDir(cfg *config.Config, log *slog.Logger, progress func(string)) pgctl.FetchBackup {
+func RestoreDataDir(cfg *config.Config, log *slog.Logger, show func(string)) pgctl.FetchBackup {
 	return func(ctx context.Context, dir string, mapTablespace backup.TablespaceMapper) ([]string, func() error, error) {
 		p, err := planRestore(ctx, cfg)
 		if err != nil {
@@ -32,17 +37,54 @@ func RestoreDataDir(cfg *config.Config, log *slog.Logger, progress func(string))
 		if err != nil {
 			return nil, nil, err
 		}
+		version, err := chooseConfig(ctx, p, log)
+		if err != nil {
+			return nil, nil, err
+		}
 		of := "restoring the backup of " + p.Base.Began.Format(time.RFC3339) + ": "
+		p.Steps = progress.Report(time.Now, func(note string) { show(of + note) }, log)
+		count := p.Steps.Begin("downloading")
 		if err := datadir.Unpack(dir, func(into string) error {
-			return p.Extract(ctx, into, mapTablespace, func(bytes int64) {
-				progress(of + fmt.Sprintf("%d of %d MB", bytes>>20, p.Base.Bytes>>20))
-			})
+			return p.Extract(ctx, into, mapTablespace, func(bytes int64) { count(bytes, p.Base.Bytes) })
 		}); err != nil {
 			return nil, nil, err
 		}
-		progress(of + "replaying WAL")
+		if err := leaveConfig(dir, version); err != nil {
+			return nil, nil, fmt.Errorf("write the restored configuration: %w", err)
+		}
 		return p.StartRecovery(ctx, dir, program)
 	}
+}
+
+// chooseConfig returns the version of the cluster's configuration to restore, or nil (PROTOCOL 21.8).
+func chooseConfig(ctx context.Context, p *backup.RestorePlan, log *slog.Logger) (*cluster.ConfigVersion, error) {
+	v, warnings, err := p.Config(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("read the configuration of the backup: %w", err)
+	}
+	for _, text := range warnings {
+		log.Warn("the restored configuration may be older than the data: check the settings, pg_hba.conf and pg_ident.conf", "reason", text)
+	}
+	if v == nil {
+		log.Info("restoring the configuration files of the base backup")
+	} else {
+		log.Info("restoring the configuration", "version", v.Version, "made", time.UnixMilli(v.At).UTC().Format(time.RFC3339))
+	}
+	return v, nil
+}
+
+// leaveConfig leaves a version in the data directory, for pgctl to apply. Without one, it removes what the base backup
+// or an earlier attempt may have left.
+func leaveConfig(dir string, v *cluster.ConfigVersion) error {
+	file := filepath.Join(dir, datadir.RestoredConfigFile)
+	if v == nil {
+		return durable.Remove(file)
+	}
+	text, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	return durable.WriteFile(file, text)
 }
 
 func planRestore(ctx context.Context, cfg *config.Config) (*backup.RestorePlan, error) {

@@ -20,6 +20,9 @@ func ClusterState(v *view.View, server basebackup.Server) backup.ClusterState {
 	s.Cluster, s.Timeline, s.Before, s.End = v.State.ClusterID, v.Epoch().Timeline, v.State.Lineage(), v.Local.Position.LSN
 	setClaims(&s, v.State)
 	s.Primary = v.Serving()
+	if s.Primary {
+		s.Config = v.State.ConfigVersions
+	}
 	s.Follows = !s.Primary && v.Streaming(v.Self)
 	if p, _ := v.PrimaryStatus(); p != nil && p.Archive != nil {
 		s.Told = *p.Archive
@@ -53,6 +56,7 @@ func FinalClusterState(st *cluster.State, self cluster.Incarnation) backup.Clust
 	e := st.Epoch()
 	s.Cluster, s.Timeline, s.Before, s.Elected = st.ClusterID, e.Timeline, st.Lineage(), e.Primary == self
 	setClaims(&s, st)
+	s.Config = st.ConfigVersions
 	switch {
 	case e.Promoted:
 	case e.Root || len(s.Before) == 0: // upgraded data has no WAL before its promotion
@@ -77,6 +81,7 @@ func lastAsWriter(before *backup.ClusterState, now backup.ClusterState) *backup.
 	case now.Follows, now.Primary && now.Told.Doubt:
 		return nil
 	case now.Primary && now.Told.Sent != 0:
+		now.Config = nil // the final state has it
 		return &now
 	}
 	return before

@@ -14,7 +14,7 @@ import (
 func TestClusterState(t *testing.T) {
 	s := &cluster.State{
 		ClusterID: "c", Phase: cluster.PhasePromoted, Members: []cluster.Member{{Inc: 1, Name: "pg1"}, {Inc: 2, Name: "pg2"}, {Inc: 3, Name: "w", Witness: true}},
-		Epochs: []cluster.EpochRecord{{Epoch: 1, Primary: 1, Timeline: 1, Promoted: true}},
+		Epochs: []cluster.EpochRecord{{Epoch: 1, Primary: 1, Timeline: 1, Promoted: true}}, ConfigVersions: []cluster.ConfigVersion{{Version: 1}},
 	}
 	v := &view.View{Self: 1, State: s, Local: cluster.Status{
 		Role: cluster.RoleServing, Epoch: 1, Serving: true, LeaseLeftMS: 900, Position: cluster.Position{Timeline: 1, LSN: 0x500}, Archive: &cluster.Archive{Asked: 2, Sent: 0x400},
@@ -22,6 +22,9 @@ func TestClusterState(t *testing.T) {
 	got := ClusterState(v, basebackup.Server{})
 	if !got.Primary || got.Follows || got.End != 0x500 || got.Told.Sent != 0x400 || got.Asked != 2 || len(got.Standbys) != 1 || got.Standbys[0].ID != 2 {
 		t.Errorf("it serves: %+v", got)
+	}
+	if final := FinalClusterState(s, 1); len(got.Config) != 1 || len(final.Config) != 1 {
+		t.Errorf("the configuration is %v, and at shutdown %v", got.Config, final.Config)
 	}
 	v.Local.LeaseLeftMS = 0
 	if got := ClusterState(v, basebackup.Server{}); got.Primary {

@@ -52,7 +52,8 @@ type Supervisor struct {
 	control *os.File
 	child   *proc.Child
 	kill    func() error // kills the child
-	sent    []byte       // the last state sent; nil: the child has just started
+	sent    []byte       // the last state sent, without its Config; nil: the child has just started
+	config  uint64       // the newest version of the configuration that the child has
 
 	statusMu sync.Mutex // serialises the calls of Tell
 	status   cluster.Archive
@@ -60,6 +61,10 @@ type Supervisor struct {
 }
 
 const stateInterval = time.Second
+
+// configWriteTimeout is longer than stateInterval: the configuration may not fit into the socket's buffer, and a child
+// that has just started is not reading yet.
+const configWriteTimeout = 5 * time.Second
 
 // Run returns when ctx has ended, and the child has archived the last WAL or given up.
 func (k *Supervisor) Run(ctx context.Context) {
@@ -102,7 +107,7 @@ const killMargin = 2 * time.Second
 // archiveFinalWAL ensures that a child receives the final state and exits by itself, having logged the result. A
 // switchover or an expired lease kills the child along with Postgres, so a new one may be needed.
 func (k *Supervisor) archiveFinalWAL(last backup.ClusterState, deadline time.Time) error {
-	text, err := json.Marshal(last)
+	text, err := marshalWithoutConfig(last)
 	if err != nil {
 		return err
 	}
@@ -167,7 +172,7 @@ func (k *Supervisor) startChild() (*proc.Child, error) {
 	}
 	k.mu.Lock()
 	_ = k.control.Close() // of the previous child
-	k.control, k.child, k.kill, k.sent = ours, child, child.Kill, nil
+	k.control, k.child, k.kill, k.sent, k.config = ours, child, child.Kill, nil, 0
 	k.mu.Unlock()
 	go k.relayStatus(ours)
 	return child, nil
@@ -190,22 +195,39 @@ func (k *Supervisor) setStatus(status cluster.Archive) {
 	k.Tell(k.stall.amend(status))
 }
 
-// sendState sends the cluster state to the child if it has changed.
+func marshalWithoutConfig(state backup.ClusterState) ([]byte, error) {
+	state.Config = nil
+	return json.Marshal(state)
+}
+
+// sendState sends the cluster state to the child if it has changed. The configuration is large and rarely changes, so
+// it is encoded only if the child lacks its newest version.
 func (k *Supervisor) sendState(state backup.ClusterState) {
-	text, err := json.Marshal(state)
+	text, err := marshalWithoutConfig(state)
 	if err != nil {
 		return
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.control == nil || bytes.Equal(text, k.sent) {
+	config := k.config
+	if n := len(state.Config); n > 0 {
+		config = state.Config[n-1].Version
+	}
+	if k.control == nil || bytes.Equal(text, k.sent) && config == k.config {
 		return
 	}
-	_ = k.control.SetWriteDeadline(time.Now().Add(stateInterval))
-	if _, err := k.control.Write(append(text, '\n')); err != nil { // the child is dead or not reading: replace it
+	line, limit := text, stateInterval
+	if config != k.config {
+		if line, err = json.Marshal(state); err != nil {
+			return
+		}
+		limit = configWriteTimeout
+	}
+	_ = k.control.SetWriteDeadline(time.Now().Add(limit))
+	if _, err := k.control.Write(append(line, '\n')); err != nil { // the child is dead or not reading: replace it
 		_, _ = k.kill(), k.control.Close()
 		k.control = nil
 		return
 	}
-	k.sent = text
+	k.sent, k.config = text, config
 }

@@ -85,7 +85,13 @@ func (a apiNode) Request(ctx context.Context, r cluster.Request) (cluster.Respon
 	if a.n.shell == nil { // the node is inactive
 		return cluster.Response{}, errNotReady
 	}
-	res, err := a.n.shell.request(ctx, r)
+	if err := checkSchedule(r, time.Now()); err != nil {
+		return refusal(err), nil
+	}
+	if isConfigOp(r.Op) {
+		return a.n.routeConfigRequest(ctx, r), nil
+	}
+	res, err := a.n.shell.request(ctx, a.n.prepareKeyRequest(r))
 	res.Msg = a.lossNotes(ctx, r, res) + res.Msg
 	return res, err
 }

@@ -49,7 +49,7 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 	cfg := &n.opt.Config
 	o := api.Options{
 		Node: apiNode{n}, CA: n.caCertificate, Facts: n.facts, Log: n.log, Port: cfg.APIPort, Counters: n.counters,
-		Store: n.kv, Token: cfg.APIToken.Reveal(),
+		Store: n.kv, Token: cfg.APIToken.Reveal(), Config: n.nodeConfig,
 	}
 	o.VerbatimToken = cfg.Verbatim.APIToken.Reveal()
 	sock, err := api.ListenSocket(n.opt.Postgres.RunDir, -1, -1)
@@ -84,12 +84,17 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 
 // watchers returns the components that feed events to the agent's loop.
 func (n *node) watchers() []component {
+	configTicks := n.ticker.subscribe()
 	list := []component{
 		{"signals", infallible(n.forwardEvents)},
 		{"cpu limiter", infallible(n.shell.procs.run)},
 		{"ticker", func(ctx context.Context) error { return n.ticker.run(ctx, n.tr.Load().Flush) }},
 		{"raft", n.watchRaftFailure},
 		{"store", infallible(n.kv.Run)},
+		{"configuration", infallible(func(ctx context.Context) { n.replicateConfig(ctx, configTicks) })},
+	}
+	if !n.opt.Config.Notify.Empty() {
+		list = append(list, component{"notifications", n.notify})
 	}
 	if !n.opt.Agent.Witness {
 		observed := n.ticker.subscribe()

@@ -3,7 +3,9 @@
 package node
 
 import (
+	"crypto/rand"
 	"crypto/tls"
+	"encoding/hex"
 	"errors"
 	"slices"
 	"sync"
@@ -12,6 +14,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/gateway"
 	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/raft/fsm"
 )
 
 // memberIdentity derives this node's certificate and the verification of its peers from the secret.
@@ -67,28 +70,68 @@ func (n *node) serverTLS(members *certs.Identity) (*tls.Config, error) {
 	return conf, nil
 }
 
+// applyCredentials gives Postgres the credentials of a new state. It runs on raft's goroutine, so it leaves
+// all I/O to refreshKeys.
+func (n *node) applyCredentials(c fsm.Change) error {
+	if c.Old != nil && c.Old.KeyStep() == c.State.KeyStep() {
+		return nil
+	}
+	credentials, err := n.credentials(c.State)
+	if err != nil {
+		return err
+	}
+	n.pg.auth.SetCredentials(credentials)
+	return nil
+}
+
+// prepareKeyRequest adds the new seed to a request for a key rotation: the agent has no randomness. A client cannot
+// choose it.
+func (n *node) prepareKeyRequest(r cluster.Request) cluster.Request {
+	r.Seed = ""
+	if r.Op == cluster.OpRotateKeys && !r.Finish {
+		seed := make([]byte, 32)
+		_, _ = rand.Read(seed) // it never fails
+		r.Seed = hex.EncodeToString(seed)
+	}
+	return r
+}
+
 // credentials derives the passwords and certificates of Postgres from the cluster's seed.
 func (n *node) credentials(s *cluster.State) (pgctl.Credentials, error) {
 	if s.Seed == "" {
 		// migrateFormat1 adds one to old states.
 		return pgctl.Credentials{}, errors.New("the replicated state has no seed" + damagedFix)
 	}
-	seed := []byte(s.Seed)
-	replication, err := certs.Password(seed, "replication")
+	current := s.CurrentSeed()
+	files, err := certs.PostgresOf(current, n.certificateNames()...)
 	if err != nil {
 		return pgctl.Credentials{}, err
 	}
-	local, err := certs.Password(seed, "local")
-	if err != nil {
-		return pgctl.Credentials{}, err
+	c := pgctl.Credentials{Cert: files.Cert, Key: files.Key}
+	for _, seed := range s.Seeds(0) {
+		p, err := n.passwords(seed)
+		if err != nil {
+			return pgctl.Credentials{}, err
+		}
+		if c.Generations = append(c.Generations, p); seed == current {
+			c.Replication, c.Local = p.Replication, p.Local
+		}
 	}
-	files, err := certs.Postgres(seed, n.certificateNames()...)
-	if err != nil {
-		return pgctl.Credentials{}, err
+	c.Root, err = certs.PostgresCAs(s.Seeds(current.Generation))
+	return c, err
+}
+
+// passwords derives the passwords of our roles in one generation.
+func (n *node) passwords(k cluster.KeySeed) (pgctl.Passwords, error) {
+	if p, migrated := n.format1Passwords(k); migrated {
+		return p, nil
 	}
-	return pgctl.Credentials{
-		Replication: pgctl.Secret(replication), Local: pgctl.Secret(local), Cert: files.Cert, Key: files.Key, Root: files.CA,
-	}, nil
+	replication, err := certs.Password([]byte(k.Seed), "replication")
+	if err != nil {
+		return pgctl.Passwords{}, err
+	}
+	local, err := certs.Password([]byte(k.Seed), "local")
+	return pgctl.Passwords{Generation: k.Generation, Replication: pgctl.Secret(replication), Local: pgctl.Secret(local)}, err
 }
 
 // httpTLS returns the TLS configuration of the HTTP API. Its certificate has the same CA as that of Postgres, so
@@ -107,7 +150,7 @@ func (n *node) httpTLS() *tls.Config {
 		case st.Seed == seed:
 			return cert, nil
 		}
-		files, err := certs.Postgres([]byte(st.Seed), n.certificateNames()...)
+		files, err := certs.PostgresOf(st.CurrentSeed(), n.certificateNames()...)
 		if err != nil {
 			return nil, err
 		}
@@ -131,7 +174,8 @@ func (n *node) certificateNames() []string {
 	return names
 }
 
-// caCertificate returns the certificate with which clients verify Postgres, or nil before bootstrap.
+// caCertificate returns the certificate with which clients verify Postgres, or nil before bootstrap. During a
+// rotation the next one follows it.
 func (n *node) caCertificate() []byte {
 	if s := n.fsm.State(); s != nil {
 		if c, err := n.credentials(s); err == nil {

@@ -40,3 +40,34 @@ func TestNoSeed(t *testing.T) {
 		t.Errorf("a node continues without a seed: %v", err)
 	}
 }
+
+// TestRotatedCredentials: the passwords of format 1 end with the first rotation, and stay known for old data. Gateways
+// trust the old CA until Postgres has left it.
+func TestRotatedCredentials(t *testing.T) {
+	n := &node{opt: Options{Agent: agent.Options{Name: "a"}, Config: config.Config{ReplicationPassword: "mine", CertNames: config.List{"db"}}}}
+	st := &cluster.State{Level: cluster.Level, Seed: "format1:aa:bb:cc"}
+	seed := n.prepareKeyRequest(cluster.Request{Op: cluster.OpRotateKeys, Seed: "chosen"}).Seed
+	if len(seed) != 64 || n.prepareKeyRequest(cluster.Request{Op: cluster.OpRotateKeys, Finish: true, Seed: "chosen"}).Seed != "" {
+		t.Fatalf("a client can choose the seed: %q", seed)
+	}
+	const begin = "BEGIN CERTIFICATE"
+	for i, step := range []cluster.RotateKeys{{Next: seed}, {After: 1}} {
+		st, _ = cluster.Apply(st, 1, cluster.Command{RotateKeys: &step})
+		c, err := n.credentials(st)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if len(c.Generations) != 2 || c.Generations[0].Replication != "mine" || c.Generations[1].Replication == "mine" ||
+			c.Replication != c.Generations[i].Replication || c.Local != c.Generations[i].Local {
+			t.Errorf("step %d has the wrong passwords", i+1)
+		}
+		if got := strings.Count(string(c.Root), begin); got != 2-i {
+			t.Errorf("step %d: %d CAs", i+1, got)
+		}
+	}
+	for step, want := range []int{1, 2, 1} { // 0: the node has just started
+		if info, err := n.gatewayCertificate(st, uint64(step)); err != nil || strings.Count(info.CA, begin) != want {
+			t.Errorf("Postgres at step %d: gateways get %d CAs, want %d: %v", step, strings.Count(info.CA, begin), want, err)
+		}
+	}
+}

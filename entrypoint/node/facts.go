@@ -124,7 +124,11 @@ func (n *node) queryPeer(ctx context.Context, name string, r cluster.Request, in
 
 // answerPeer answers a peer's queryPeer.
 func (n *node) answerPeer(to cluster.NodeName, r cluster.Request) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*dialTimeout)
+	limit := 2 * dialTimeout
+	if isConfigOp(r.Op) {
+		limit = configRequestWait
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	var found any
 	var err error
@@ -133,8 +137,14 @@ func (n *node) answerPeer(to cluster.NodeName, r cluster.Request) {
 		found, err = n.facts(ctx, "")
 	case n.links.loop() == nil: // there may be no server yet
 		err = errNotReady
-	default:
+	case r.Op == cluster.OpRequestResult:
 		found, err = n.sqlServer.Operation(r.Transaction)
+	case n.opt.Agent.Witness:
+		err = errWitness
+	case r.Op == cluster.OpNodeConfig:
+		found = n.pg.config.DescribeConfig()
+	default:
+		found = n.executeConfigRequest(ctx, r)
 	}
 	a := cluster.Response{ID: r.ID, OK: err == nil}
 	if err != nil {

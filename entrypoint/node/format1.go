@@ -23,13 +23,11 @@ func (n *node) migrateFormat1() error {
 	return err
 }
 
-// withFormat1Passwords keeps the passwords that the roles of a migrated cluster already have, instead of deriving new
-// ones.
-func (n *node) withFormat1Passwords(s *cluster.State, c pgctl.Credentials) pgctl.Credentials {
-	if old, migrated := format1.PasswordsOf(s.Seed); migrated {
-		c.Replication, c.Local = pgctl.Secret(cmp.Or(n.opt.Config.ReplicationPassword.Reveal(), old.Replication)), pgctl.Secret(old.Local)
-	}
-	return c
+// format1Passwords are those that the roles of a migrated cluster already have. They apply until its first key rotation.
+func (n *node) format1Passwords(k cluster.KeySeed) (p pgctl.Passwords, migrated bool) {
+	old, migrated := format1.PasswordsOf(k.Seed)
+	replication := cmp.Or(n.opt.Config.ReplicationPassword.Reveal(), old.Replication)
+	return pgctl.Passwords{Generation: k.Generation, Replication: pgctl.Secret(replication), Local: pgctl.Secret(old.Local)}, migrated
 }
 
 // announceFormat1 lets a node with an empty volume find out whether this cluster was migrated. It returns the handler
@@ -37,7 +35,7 @@ func (n *node) withFormat1Passwords(s *cluster.State, c pgctl.Credentials) pgctl
 func (n *node) announceFormat1(server *tls.Config) func(context.Context, *tls.Conn) {
 	format1.Announce(server, func() string {
 		if s := n.fsm.State(); s != nil {
-			return s.Seed
+			return s.FirstSeed()
 		}
 		return ""
 	})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/certs"
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/gateway"
@@ -66,8 +67,26 @@ func (n *node) gatewayLogin(ctx context.Context, user string) (gateway.LoginInfo
 		v, err := n.pg.auth.Verifier(ctx, user)
 		return gateway.LoginInfo{Verifier: v}, err
 	}
-	files, err := certs.Postgres([]byte(st.Seed), n.opt.Config.CertNames...)
-	return gateway.LoginInfo{Cert: string(files.Cert), Key: string(files.Key), CA: string(files.CA)}, err
+	service, err := n.service(ctx)
+	if err != nil {
+		return gateway.LoginInfo{}, err
+	}
+	return n.gatewayCertificate(st, service.Keys)
+}
+
+// gatewayCertificate issues a gateway's certificate. The CAs include the one that this node's Postgres still uses, at
+// its step of the key rotation.
+func (n *node) gatewayCertificate(st *cluster.State, step uint64) (gateway.LoginInfo, error) {
+	files, err := certs.PostgresOf(st.CurrentSeed(), n.opt.Config.CertNames...)
+	if err != nil {
+		return gateway.LoginInfo{}, err
+	}
+	oldest := st.CurrentSeed().Generation
+	if step == st.KeyStep()-1 {
+		oldest = cluster.KeyGenerationAt(step)
+	}
+	cas, err := certs.PostgresCAs(st.Seeds(oldest))
+	return gateway.LoginInfo{Cert: string(files.Cert), Key: string(files.Key), CA: string(cas)}, err
 }
 
 const maxRuleLength = 200 // bytes

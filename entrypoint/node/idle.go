@@ -31,12 +31,58 @@ func newSharedTicker() (*sharedTicker, error) {
 		return nil, fmt.Errorf("make timer: %w", err)
 	}
 	b := &sharedTicker{file: os.NewFile(uintptr(fd), "beat")}
-	every := unix.NsecToTimespec(int64(agent.Beat))
-	if err := unix.TimerfdSettime(fd, 0, &unix.ItimerSpec{Interval: every, Value: every}, nil); err != nil {
+	if err := b.setInterval(agent.Beat); err != nil {
 		_ = b.file.Close()
-		return nil, fmt.Errorf("start timer: %w", err)
+		return nil, err
 	}
 	return b, nil
+}
+
+// setInterval changes the time between ticks. A tick that is due sooner than that still comes on time, so that changes
+// in quick succession delay none.
+func (b *sharedTicker) setInterval(d time.Duration) error {
+	conn, err := b.file.SyscallConn()
+	if err != nil {
+		return fmt.Errorf("set timer: %w", err)
+	}
+	closed := conn.Control(func(fd uintptr) {
+		var spec unix.ItimerSpec
+		if err = unix.TimerfdGettime(int(fd), &spec); err != nil || spec.Interval.Nano() == int64(d) {
+			return
+		}
+		spec.Interval, spec.Value = unix.NsecToTimespec(int64(d)), unix.NsecToTimespec(min(max(spec.Value.Nano(), 1), int64(d)))
+		err = unix.TimerfdSettime(int(fd), 0, &spec, nil)
+	})
+	if closed == nil && err != nil { // a closed ticker has nobody left to wake
+		return fmt.Errorf("set timer: %w", err)
+	}
+	return nil
+}
+
+// setPace follows the agent's pace.
+func (n *node) setPace(p agent.Pace) {
+	n.doubt.Store(int64(p.Doubt))
+	n.unused.Store(p.Unused)
+	if err := n.ticker.setInterval(p.Beat); err != nil {
+		n.fail(err)
+	}
+}
+
+// currentDoubt is what this node adds to its timeouts now (PROTOCOL 5.10).
+func (n *node) currentDoubt() time.Duration { return time.Duration(n.doubt.Load()) }
+
+// awaitTicks waits for the first tick at about until, or later. It returns false if ctx ends first.
+func awaitTicks(ctx context.Context, ticks <-chan struct{}, until time.Duration) bool {
+	for {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-ticks:
+			if Now() >= until-agent.Beat/2 {
+				return true
+			}
+		}
+	}
 }
 
 // subscribe returns a channel that receives every tick. A slow reader misses some. Call it before run.

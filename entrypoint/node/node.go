@@ -38,7 +38,7 @@ import (
 // Options configure a node. The caller has validated them.
 type Options struct {
 	Agent    agent.Options // the node adds the persisted state
-	Postgres pgctl.Options // without Linked
+	Postgres pgctl.Options // without Linked and Doubt
 
 	Config config.Config // for peers, secrets, ports and timeouts
 	Formed cluster.FormationSettings
@@ -78,6 +78,10 @@ type node struct {
 	watchdog  atomic.Pointer[watchdog.Client]
 	fatal     chan error
 	ticker    *sharedTicker
+	doubt     atomic.Int64 // a time.Duration
+	unused    atomic.Bool  // see agent.Pace
+
+	configChanged chan struct{} // wakes replicateConfig
 
 	finishBackups func() // waits until the last WAL is archived
 
@@ -114,7 +118,7 @@ func Now() time.Duration {
 func Run(ctx context.Context, opt Options) int {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	n := &node{opt: opt, log: opt.Log, fatal: make(chan error, 8)}
+	n := &node{opt: opt, log: opt.Log, fatal: make(chan error, 8), configChanged: make(chan struct{}, 1)}
 	n.counters = api.NewCounters(n.refusedLinks)
 	n.fsm.Program, n.fsm.Changed, n.fsm.Log = opt.Agent.Program, n.stateChanged, n.log
 	n.startStoreService()
@@ -256,6 +260,7 @@ func (n *node) prepare(ctx context.Context) error {
 		Self: o.Agent.Name, Listen: net.JoinHostPort(o.Config.Listen, strconv.Itoa(o.Config.Self.Port)), Peers: n.links.peers,
 		ServerTLS: server, ClientTLS: id.ClientTLS(""), Hello: n.hello, Accept: n.acceptLink,
 		Handler: n.links, Mismatch: n.links.mismatch, Holder: holder, Guest: n.announceFormat1(server), Logger: n.log,
+		Doubt: n.currentDoubt,
 	})
 	if err != nil {
 		return fmt.Errorf("listen for peers: %w", err)

@@ -9,6 +9,8 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
@@ -37,6 +39,10 @@ func (noPostgres) Reload() error                                    { return err
 func (noPostgres) AdmitMembers() error                              { return nil }
 func (noPostgres) TrustRule(context.Context, netip.Addr) string     { return "" }
 func (noPostgres) Verifier(context.Context, string) (string, error) { return "", errWitness }
+func (noPostgres) SetClusterConfig(confsync.Cluster) bool           { return false }
+func (noPostgres) SyncConfig(context.Context) (*cluster.ConfigStatus, *cluster.ChangeConfig) {
+	return nil, nil
+}
 
 // inactivePostgres stands in for Postgres on an inactive node. It reports what is known without a server.
 type inactivePostgres struct {

@@ -33,17 +33,43 @@ func (n *node) observe(ctx context.Context, ticks <-chan struct{}) {
 		} else {
 			k.unresponsive, k.absent = 0, 0
 		}
-		for ; every > 0; every -= agent.Beat {
-			select {
-			case <-ctx.Done():
-				return
-			case <-ticks:
-			}
+		if !n.awaitNextPoll(ctx, ticks, every) {
+			return
 		}
 	}
 }
 
+// awaitNextPoll waits for the given time. The long wait of an unused Postgres ends when anything happens.
+func (n *node) awaitNextPoll(ctx context.Context, ticks <-chan struct{}, every time.Duration) bool {
+	due := Now() + every
+	if !n.unused.Load() {
+		return awaitTicks(ctx, ticks, due)
+	}
+	for awaitTicks(ctx, ticks, 0) {
+		if !n.unused.Load() || Now() >= due-agent.Beat/2 {
+			return true
+		}
+	}
+	return false
+}
+
 const absentPolls = 20
+
+// A poll that times out loses its session, and the next one must log in too. With a fixed timeout, a Postgres that is
+// only slow would never answer again. The timeouts of the first four add up to the 10 s of PROTOCOL 5.1.e.
+const (
+	pollTimeout  = time.Second
+	maxPollExtra = 3 * time.Second
+)
+
+// adapt sets the timeout of the next poll by the last one.
+func (k *pollState) adapt(took time.Duration, timedOut bool) {
+	if timedOut {
+		k.extra = min(k.extra+pollTimeout, maxPollExtra)
+		return
+	}
+	k.extra = min(max(0, 4*took-pollTimeout), maxPollExtra)
+}
 
 // clientRetryWindow is how soon a client that gave up has usually begun its next commit.
 const clientRetryWindow = 3 * time.Second
@@ -55,6 +81,7 @@ type pollState struct {
 	flush        cluster.LSN
 	lastWaiter   time.Duration // when a client was last seen to wait
 	unresponsive time.Duration // how long Postgres has not answered
+	extra        time.Duration // how much longer than pollTimeout the next poll may take
 	absent       int           // consecutive polls that found no Postgres
 	lastPIDCheck time.Duration // last check for a foreign postmaster
 
@@ -98,10 +125,11 @@ func (n *node) syncStandbysNeeded() int {
 }
 
 func (n *node) observeOnce(ctx context.Context, k *pollState) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout+k.extra+n.currentDoubt())
 	defer cancel()
 	from := Now()
 	st, err := n.pg.monitor.Observe(ctx)
+	k.adapt(Now()-from, ctx.Err() != nil && !errors.Is(err, pgctl.ErrTemplateBusy))
 	if errors.Is(err, pgctl.ErrFull) && k.unresponsive != 0 {
 		k.unresponsive = 0
 		n.loop.Post(agent.Unanswered{})
@@ -127,7 +155,7 @@ func (n *node) observeOnce(ctx context.Context, k *pollState) {
 	}
 	f := agent.Facts{
 		Running: true, ReadWrite: !st.InRecovery, Replay: st.Replay, Backlog: st.Backlog, Paused: st.Paused,
-		Hung: st.Hung, Shut: st.Shut,
+		Hung: st.Hung, Shut: st.Shut, Sessions: st.Sessions,
 	}
 	f.Image, f.Data = n.pg.monitor.Majors()
 	if st.InRecovery {

@@ -112,3 +112,22 @@ func TestDetectsForeignPostmaster(t *testing.T) {
 		t.Error("a second after the last check, postgres still runs beside another server")
 	}
 }
+
+// TestPollTimeoutAdapts: a Postgres that needs 3 s to answer is heard, and one that hangs is reported in time.
+func TestPollTimeoutAdapts(t *testing.T) {
+	var k pollState
+	var silent time.Duration
+	for range 4 {
+		silent += pollTimeout + k.extra
+		k.adapt(pollTimeout+k.extra, true)
+	}
+	if silent != cluster.StuckDeadline {
+		t.Errorf("four polls time out in %s", silent)
+	}
+	if k.adapt(3*time.Second, false); pollTimeout+k.extra <= 3*time.Second {
+		t.Errorf("after a slow answer the timeout is %s", pollTimeout+k.extra)
+	}
+	if k.adapt(time.Millisecond, false); k.extra != 0 {
+		t.Errorf("after a fast answer it is %s longer", k.extra)
+	}
+}

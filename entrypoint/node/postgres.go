@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
 	"github.com/pgquorum/pgquorum/internal/pgctl/indexcheck"
 	"github.com/pgquorum/pgquorum/internal/pgctl/walarchive"
 	"github.com/pgquorum/pgquorum/pgctl"
@@ -30,6 +31,7 @@ type postgres struct {
 	promotion   pgPromotion
 	gate        pgGate
 	settings    pgSettings
+	config      pgConfig
 	maintenance pgMaintenance
 	rejoin      pgRejoin
 	upgrade     pgUpgrade
@@ -48,6 +50,7 @@ type pgInstance interface {
 	pgPromotion
 	pgGate
 	pgSettings
+	pgConfig
 	pgMaintenance
 	pgRejoin
 	pgUpgrade
@@ -59,7 +62,7 @@ type pgInstance interface {
 
 func splitByJob(p pgInstance) postgres {
 	return postgres{
-		lifecycle: p, fencing: p, inspect: p, standby: p, promotion: p, gate: p, settings: p,
+		lifecycle: p, fencing: p, inspect: p, standby: p, promotion: p, gate: p, settings: p, config: p,
 		maintenance: p, rejoin: p, upgrade: p, monitor: p, bootstrap: p, auth: p, backup: p,
 	}
 }
@@ -74,6 +77,7 @@ type pgLifecycle interface {
 	Stop(ctx context.Context, spec pgctl.StopSpec) (pgctl.Stopped, error)
 	Kill() error
 	Running() bool
+	Pid() int
 	Port() int
 	Exits() <-chan pgctl.Exit
 	HighestTimeline() (cluster.Timeline, error)
@@ -148,6 +152,16 @@ type pgSettings interface {
 	TerminateSessions(ctx context.Context, which cluster.Sessions, since time.Duration) (int, error)
 }
 
+// pgConfig replicates the user's configuration files (config.go, configrequest.go).
+type pgConfig interface {
+	SetClusterConfig(c confsync.Cluster) (changed bool)
+	SyncConfig(ctx context.Context) (*cluster.ConfigStatus, *cluster.ChangeConfig)
+	CheckConfig(ctx context.Context, edits cluster.ConfigEdits) error
+	DropOwnConfig(ctx context.Context, names []string) error
+	ReloadConfig(ctx context.Context) error
+	DescribeConfig() cluster.NodeConfig
+}
+
 // pgMaintenance is the periodic upkeep of slots, roles, settings and the ballast (task_maintenance.go).
 type pgMaintenance interface {
 	ReceiverStatus(ctx context.Context) (pgctl.Receiver, error)
@@ -213,6 +227,7 @@ type pgBootstrap interface {
 
 // pgAuth handles credentials and pg_hba.conf (credentials.go, gateway.go, state.go).
 type pgAuth interface {
+	pgKeys
 	SetCredentials(c pgctl.Credentials)
 	AdmitMembers() error
 	TrustRule(ctx context.Context, from netip.Addr) string
@@ -231,7 +246,7 @@ func (n *node) newPostgres() (postgres, error) {
 		return splitByJob(noPostgres{}), nil
 	}
 	o := n.opt.Postgres
-	o.Linked = n.links.memberSourceAddrs
+	o.Linked, o.Doubt = n.links.memberSourceAddrs, n.currentDoubt
 	p, err := pgctl.New(o)
 	return splitByJob(p), err
 }

@@ -35,7 +35,8 @@ func (n *node) startRaft() error {
 		ticks = n.ticker.subscribe()
 	}
 	n.loop = agent.NewLoop(agent.LoopOptions{
-		Machine: n.machineOptions(), Shell: n.shell, Clock: Now, Beat: n.ticker.subscribe(), Log: n.log, Decided: n.counters.Decision,
+		Machine: n.machineOptions(), Shell: n.shell, Clock: Now, Beat: n.ticker.subscribe(), Paced: n.setPace,
+		Log: n.log, Decided: n.counters.Decision,
 	})
 	n.raft, err = raft.Start(raft.NodeOptions{
 		Core: raft.Options{

@@ -16,12 +16,8 @@ type persistedState struct {
 
 // stateChanged acts on a new state of the cluster. It runs on raft's goroutine.
 func (n *node) stateChanged(c fsm.Change) error {
-	if c.Old == nil { // before the agent sees the state and starts Postgres
-		credentials, err := n.credentials(c.State)
-		if err != nil {
-			return err
-		}
-		n.pg.auth.SetCredentials(n.withFormat1Passwords(c.State, credentials))
+	if err := n.applyCredentials(c); err != nil { // before the agent sees the state and starts Postgres
+		return err
 	}
 	// Entries before this boot's registration are replayed history.
 	if c.Command != nil && c.Command.BeginElection != nil && c.State != c.Old && n.persisted.registered {
@@ -29,6 +25,7 @@ func (n *node) stateChanged(c fsm.Change) error {
 	}
 	n.persistRegistration(c.State)
 	n.persistLevel(c.State)
+	n.passOnConfig(c.State)
 	n.loop.Post(agent.Applied{Index: c.Index, State: c.State, Events: c.Events})
 	if c.Command == nil || c.Command.Register != nil {
 		n.tr.Load().PeersChanged()

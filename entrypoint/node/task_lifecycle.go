@@ -11,6 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/entrypoint/archive"
 	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/procfs"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -41,16 +42,39 @@ func (s *shell) prepareFounder(ctx context.Context) (agent.Result, error) {
 }
 
 func (s *shell) stop(ctx context.Context, t agent.Task) (agent.Result, error) {
-	spec := pgctl.StopSpec{Patience: t.Patience, Timeout: max(t.Shutdown, agent.ShutdownLimit)}
+	spec := pgctl.StopSpec{Patience: t.Patience, Timeout: max(t.Shutdown, agent.ShutdownLimit), Idle: t.Idle, Longest: t.Longest}
 	if _, err := s.n.pg.lifecycle.Stop(ctx, spec); err != nil {
 		return agent.Result{}, err
 	}
 	return s.inspect(context.WithoutCancel(ctx)) // cancellation only cuts a smart shutdown short: Postgres has stopped
 }
 
+// checkpointPoll is how often a switchover looks whether its checkpoint advances.
+const checkpointPoll = 500 * time.Millisecond
+
+// checkpointForSwitchover writes the two checkpoints of PROTOCOL 10.1.a, and reports while the checkpointer works.
+func (s *shell) checkpointForSwitchover(ctx context.Context, progress func(string)) error {
+	done := make(chan error, 1)
+	go func() { done <- errors.Join(s.checkpoint(ctx), s.checkpoint(ctx)) }()
+	tick := time.NewTicker(checkpointPoll)
+	defer tick.Stop()
+	var watch procfs.ShutdownWatch
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-tick.C:
+			if children, err := procfs.NewReader().Children(s.n.pg.lifecycle.Pid()); err == nil && watch.Advances(children) {
+				progress("")
+			}
+		}
+	}
+}
+
 // stopForSwitchover shuts the primary down and returns its final WAL position (PROTOCOL 10.1).
 func (s *shell) stopForSwitchover(ctx context.Context, t agent.Task) (agent.Result, error) {
-	stopped, err := s.n.pg.lifecycle.Stop(ctx, pgctl.StopSpec{KeepSlots: t.Slots, Timeout: 2 * time.Second})
+	spec := pgctl.StopSpec{KeepSlots: t.Slots, Timeout: max(t.Shutdown, 2*time.Second), Idle: t.Idle, Longest: t.Longest}
+	stopped, err := s.n.pg.lifecycle.Stop(ctx, spec)
 	if err != nil {
 		return agent.Result{}, err
 	}

@@ -15,7 +15,10 @@ import (
 
 // maintain is the periodic check of slots, settings, pg_hba.conf and whatever blocks clients or replication.
 func (s *shell) maintain(ctx context.Context, t agent.Task) (agent.Result, error) {
-	r := agent.Result{Altered: s.n.pg.maintenance.AlterSystemDigest(), Barred: s.n.pg.maintenance.BlockingSetting()}
+	r := agent.Result{Barred: s.n.pg.maintenance.BlockingSetting()}
+	if st := s.n.fsm.State(); st == nil || st.Config().Version == 0 { // later, ConfigStatus has the differences
+		r.Altered = s.n.pg.maintenance.AlterSystemDigest()
+	}
 	var crowdErr error
 	if t.Primary { // first: connection exhaustion may make the next steps fail
 		r.Full, r.Holder, crowdErr = s.n.pg.maintenance.ConnectionExhaustion(ctx)
@@ -65,7 +68,11 @@ func (s *shell) maintainSettings(ctx context.Context, t agent.Task) error {
 	if over, err := pg.UndoOverrides(ctx); err != nil {
 		return err
 	} else if len(over) > 0 {
-		s.n.log.Warn("managed settings were changed and have been restored", "count", len(over))
+		var names []string
+		for _, o := range over {
+			names = append(names, o.Name)
+		}
+		s.n.log.Warn("managed settings were changed and have been restored", "count", len(over), "name", strings.Join(names, ", "))
 		s.n.counters.OverrideRepairs(len(over))
 	}
 	if !t.Primary {

@@ -6,15 +6,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/internal/progress"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
 )
 
 // rejoin rewinds or clones the data directory. The floor is durable before any WAL is replaced (PROTOCOL 8.4).
-func (s *shell) rejoin(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
+func (s *shell) rejoin(ctx context.Context, t agent.Task, show func(string)) (agent.Result, error) {
 	if err := s.n.files.saveFloor(t.Floor); err != nil {
 		return agent.Result{}, err
 	}
@@ -33,9 +35,9 @@ func (s *shell) rejoin(ctx context.Context, t agent.Task, progress func(string))
 		}
 		return s.inspect(ctx)
 	}
-	err := s.n.pg.rejoin.Clone(ctx, src, t.System, func(done, total int64) {
-		progress(fmt.Sprintf("%d of %d MB", done>>20, total>>20))
-	})
+	// The step begins with the first report, because the agent takes any note for the end of the last failure.
+	count := sync.OnceValue(func() progress.Count { return progress.Report(time.Now, show, s.n.log).Begin("copying the data") })
+	err := s.n.pg.rejoin.Clone(ctx, src, t.System, func(done, total int64) { count()(done, total) })
 	if errors.Is(err, pgctl.ErrOldDataKept) {
 		err = fmt.Errorf("%w; %w", err, agent.ErrOldDataKept)
 	} else if errors.Is(err, pgctl.ErrNoSpace) {

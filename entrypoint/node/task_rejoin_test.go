@@ -3,7 +3,9 @@
 package node
 
 import (
+	"context"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/pgquorum/pgquorum/agent"
@@ -29,5 +31,24 @@ func TestFloorBeforeRejoin(t *testing.T) {
 		if again, err := openStateFiles(dir, "kernel"); err != nil || again.floor != floor {
 			t.Errorf("%s: the floor is %s after a restart: %v", kind, again.floor, err)
 		}
+	}
+}
+
+// cloningPG is a node whose clone reports its progress.
+type cloningPG struct{ fakePG }
+
+func (p *cloningPG) Clone(_ context.Context, _ pgctl.Source, _ cluster.SystemID, count func(done, total int64)) error {
+	count(1<<30, 3<<30)
+	return nil
+}
+
+func TestCloneShowsBytes(t *testing.T) {
+	p := &cloningPG{fakePG{disk: pgctl.Disk{Kind: pgctl.Empty}}}
+	s := newTestShell(t, &p.fakePG)
+	s.n.pg = splitByJob(p)
+	var notes []string
+	_, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskClone}, func(note string) { notes = append(notes, note) })
+	if err != nil || !slices.Contains(notes, "copying the data: 1.0 of 3.0 GB") {
+		t.Errorf("%q, %v", notes, err)
 	}
 }

@@ -11,7 +11,9 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 // startStandby starts Postgres in recovery and creates the members' slots.
@@ -66,15 +68,11 @@ func (s *shell) setUpstream(ctx context.Context, t agent.Task) error {
 // setUpstreamEarly sets the upstream of a new clone as soon as the postmaster runs. It cannot wait for startup to
 // finish, because the clone may need the upstream's WAL to become consistent.
 func (s *shell) setUpstreamEarly(ctx context.Context, t agent.Task) {
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
 	// The postmaster has its signal handlers once postmaster.pid exists. Before that, a SIGHUP could kill it.
 	pidFile := filepath.Join(s.n.opt.Postgres.DataDir, "postmaster.pid")
-	for !s.n.pg.standby.Running() || !exists(pidFile) {
-		select {
-		case <-ctx.Done():
+	for pace := poll.Begin(2 * time.Millisecond); !s.n.pg.standby.Running() || !exists(pidFile); {
+		if !pace.Next(ctx) {
 			return
-		case <-tick.C:
 		}
 	}
 	if err := s.n.pg.standby.SetUpstream(t.Host, t.Port, t.App); err != nil {
@@ -146,14 +144,12 @@ func (s *shell) watchFlush(ctx context.Context, t agent.Task) error {
 		}
 		return err
 	}
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
 	var last cluster.Position
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
+	var hint poll.Hint
+	history := filepath.Join(s.n.opt.Postgres.DataDir, "pg_wal", wal.HistoryName(t.Timeline)) // a receiver fetches it before it streams
+	for pace := poll.Begin(2 * time.Millisecond); pace.Next(ctx); {
+		if !hint.Due(t.Timeline == 1 || exists(history)) {
+			continue
 		}
 		rec, err := s.n.pg.standby.ReceiverStatus(ctx)
 		if err != nil {
@@ -165,6 +161,7 @@ func (s *shell) watchFlush(ctx context.Context, t agent.Task) error {
 			s.n.loop.Post(agent.FlushSeen{Position: p})
 		}
 	}
+	return nil
 }
 
 func (s *shell) resumeReplay(ctx context.Context) error {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/progress"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
@@ -40,7 +41,8 @@ func (n *node) serveNonLink(ctx context.Context, c *tls.Conn) {
 }
 
 // upgrade does the tasks of an upgrade to another major version (PROTOCOL 20).
-func (s *shell) upgrade(ctx context.Context, t agent.Task) (r agent.Result, err error) {
+func (s *shell) upgrade(ctx context.Context, t agent.Task, show func(string)) (r agent.Result, err error) {
+	ctx = pgctl.WithUpgradeSteps(ctx, progress.Report(time.Now, show, s.n.log))
 	pg := s.n.pg.upgrade
 	switch t.Kind {
 	case agent.TaskDryRunUpgrade:

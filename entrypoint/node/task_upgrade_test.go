@@ -25,7 +25,7 @@ func TestReceiveUpgradeReplaysFirst(t *testing.T) {
 		p := &replayingPG{fakePG{running: true, fails: fails}}
 		s := newTestShell(t, &p.fakePG)
 		s.n.pg = splitByJob(p)
-		_, err := s.upgrade(t.Context(), agent.Task{Kind: agent.TaskUpgrade, Peer: 2})
+		_, err := s.upgrade(t.Context(), agent.Task{Kind: agent.TaskUpgrade, Peer: 2}, nil)
 		if !errors.Is(err, errFake) || !slices.Equal(p.calls, steps[:i+1]) {
 			t.Fatalf("%s fails: it did %q, %v", fails, p.calls, err)
 		}

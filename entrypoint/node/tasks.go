@@ -68,9 +68,9 @@ func (s *shell) dispatchTask(ctx context.Context, t agent.Task, progress func(st
 	case agent.TaskSwitchover:
 		return s.stopForSwitchover(ctx, t)
 	case agent.TaskDryRunUpgrade, agent.TaskInitUpgradeTarget, agent.TaskUpgrade, agent.TaskInstall, agent.TaskDropAlternate, agent.TaskAnalyze:
-		return s.upgrade(ctx, t)
+		return s.upgrade(ctx, t, progress)
 	case agent.TaskCheckpoint:
-		return agent.Result{}, errors.Join(s.checkpoint(ctx), s.checkpoint(ctx))
+		return agent.Result{}, s.checkpointForSwitchover(ctx, progress)
 	case agent.TaskCheckAttach:
 		return s.checkAttach(ctx, t)
 	case agent.TaskWatchFlush:
@@ -93,6 +93,8 @@ func (s *shell) dispatchTask(ctx context.Context, t agent.Task, progress func(st
 		return agent.Result{}, s.makeBallast(ctx)
 	case agent.TaskCheckImage:
 		return s.checkVersions(ctx, t, progress)
+	case agent.TaskKeys:
+		return s.refreshKeys(ctx, t)
 	case agent.TaskXactStatus:
 		return s.xactStatus(ctx, t)
 	}

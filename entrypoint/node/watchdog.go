@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // startWatchdog keeps a watchdog running, and tells the agent whenever there is none.
@@ -54,7 +55,7 @@ func (n *node) Hold(c *net.TCPConn) (func(), error) {
 // Deadline moves the watchdog's deadline.
 func (s *shell) Deadline(at time.Duration) {
 	d := s.n.watchdog.Load()
-	if d == nil {
+	if d == nil { // without a watchdog there is no next lease, so the agent kills Postgres at the deadline
 		return
 	}
 	var err error
@@ -68,8 +69,8 @@ func (s *shell) Deadline(at time.Duration) {
 	}
 }
 
-// watchdogArmTimeout is how long waitWatchdogArmed waits for a new watchdog.
-const watchdogArmTimeout = time.Second
+// watchdogArmTimeout is how long waitWatchdogArmed waits for a new watchdog, whose start may be slow too.
+const watchdogArmTimeout = 10 * time.Second
 
 // waitWatchdogArmed waits until the watchdog has confirmed the deadline of this lease (PROTOCOL 4.5.c). After a crash
 // of Postgres the watchdog is a new one too, which may not have heard of the lease yet.
@@ -87,17 +88,9 @@ func (s *shell) waitWatchdogArmed(ctx context.Context) error {
 
 // pollUntil calls ask until it returns nil or ctx ends. It returns the last error.
 func pollUntil(ctx context.Context, ask func() error) error {
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := ask()
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
+	for pace := poll.Begin(5 * time.Millisecond); ; {
+		if err := ask(); err == nil || !pace.Next(ctx) {
 			return err
-		case <-tick.C:
 		}
 	}
 }

@@ -3,6 +3,7 @@
 package watchdog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -14,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
@@ -27,15 +29,26 @@ type child struct {
 	parent        int
 	ownsNamespace bool // it may kill every process, because our parent is PID 1 of a namespace of its own
 	deadline      time.Duration
+	killAt        time.Duration // while the others are suspended: when they are killed; zero: they are not suspended
+	lapsed        bool          // they were suspended for the present deadline
+	limit         time.Duration // of a suspension
 	held          map[uint64]int
 }
 
 // Main is the watchdog process. It returns an exit code only when told to quit or when it cannot work.
-func Main() int {
+func Main() int { return run(suspendLimit) }
+
+// suspendLimit leaves the kill to PID 1, if that runs.
+const suspendLimit = cluster.SuspendLimit + time.Second
+
+// sweepInterval is how often processes are suspended again, if that must be done one by one.
+const sweepInterval = cluster.KillMargin / 3
+
+func run(limit time.Duration) int {
 	runtime.LockOSThread()
 	// Ctrl-C and the like are for PID 1. We start no programs that could inherit the ignored signals.
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
-	c := &child{socket: socketFD, parent: os.Getppid(), held: make(map[uint64]int)}
+	c := &child{socket: socketFD, parent: os.Getppid(), limit: limit, held: make(map[uint64]int)}
 	c.ownsNamespace = c.parent == 1 && proc.OwnNamespace() == nil
 	timer, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_CLOEXEC|unix.TFD_NONBLOCK)
 	if err != nil {
@@ -70,8 +83,9 @@ func (c *child) loop() int {
 		if quit {
 			return 0
 		}
-		if c.deadline != 0 && Now() >= c.deadline {
-			c.fire()
+		if err := c.setTimer(c.enforce()); err != nil {
+			fmt.Fprintf(os.Stderr, "pgquorum watchdog: set timer: %v\n", err)
+			return 1
 		}
 	}
 }
@@ -121,10 +135,15 @@ func (c *child) handle(m message, fds []int) bool {
 		_ = unix.Close(fd)
 	}
 	switch m.kind {
+	case kindResume:
+		c.killAt = cmp.Or(c.killAt, Now()+c.limit)
+		fallthrough
 	case kindDeadline:
-		return c.setDeadline(time.Duration(m.arg))
+		c.deadline = time.Duration(m.arg)
+		return true
 	case kindDisarm:
-		return c.setDeadline(0)
+		c.deadline = 0
+		return true
 	case kindPing:
 		return true
 	case kindRelease:
@@ -137,23 +156,53 @@ func (c *child) handle(m message, fds []int) bool {
 	return false
 }
 
-func (c *child) setDeadline(deadline time.Duration) bool {
-	c.deadline = deadline
-	spec := unix.ItimerSpec{Value: unix.NsecToTimespec(int64(deadline))} // zero disarms; the past fires at once
-	return unix.TimerfdSettime(c.timer, unix.TFD_TIMER_ABSTIME, &spec, nil) == nil
+// setTimer wakes the loop at a time. Zero disarms the timer, and the past fires at once.
+func (c *child) setTimer(at time.Duration) error {
+	return unix.TimerfdSettime(c.timer, unix.TFD_TIMER_ABSTIME, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(at))}, nil)
 }
 
-// fire kills everything but PID 1 and the watchdog, then reports it.
-func (c *child) fire() {
+// enforce suspends, continues or kills the other processes, and returns when to look again (PROTOCOL 4.5). Only this
+// thread ever continues them, and only before a deadline, which it then checks again.
+func (c *child) enforce() (next time.Duration) {
+	now := Now()
+	switch {
+	case c.killAt == 0 && (c.deadline == 0 || now < c.deadline):
+	case now < c.deadline:
+		c.killAt, c.lapsed = 0, false
+		c.signal(proc.ContinueNamespace, proc.ContinueDescendants)
+	case c.deadline == 0 || c.killAt != 0 && now >= c.killAt:
+		c.deadline, c.killAt, c.lapsed = 0, 0, false
+		c.signal(proc.KillNamespace, proc.KillDescendants)
+		fmt.Fprintln(os.Stderr, "pgquorum watchdog: the lease was not renewed: killed every process")
+	default:
+		return c.suspend(now)
+	}
+	return c.deadline
+}
+
+// suspend stops the other processes, and returns when to look again. It writes no log line, which could block.
+func (c *child) suspend(now time.Duration) (next time.Duration) {
+	if !c.lapsed || !c.ownsNamespace {
+		c.signal(func() error { return proc.SuspendNamespace(0) }, func(root int) error { return proc.SuspendDescendants(root, 0) })
+	}
+	if !c.lapsed {
+		c.killAt, c.lapsed = cmp.Or(c.killAt, now+c.limit), true
+		c.send(message{kind: kindFired})
+	}
+	if c.ownsNamespace {
+		return c.killAt
+	}
+	return min(c.killAt, now+sweepInterval)
+}
+
+// signal acts on everything but PID 1 and the watchdog.
+func (c *child) signal(namespace func() error, descendants func(root int) error) {
 	var err error
 	if c.ownsNamespace {
-		err = proc.KillNamespace()
+		err = namespace()
 	} else {
-		err = proc.KillDescendants(c.parent)
+		err = descendants(c.parent)
 	}
-	c.setDeadline(0)
-	c.send(message{kind: kindFired})
-	fmt.Fprintln(os.Stderr, "pgquorum watchdog: lease deadline passed without renewal by PID 1: killed every process")
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "pgquorum watchdog: %v\n", err)
 	}

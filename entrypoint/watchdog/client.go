@@ -39,12 +39,14 @@ type Options struct {
 
 // Client is PID 1's end of one watchdog process. It is safe for concurrent use.
 type Client struct {
+	children      *proc.Children
 	child         *proc.Child
 	conn          *net.UnixConn
 	ownsNamespace bool
 
 	confirmed atomic.Int64 // the deadline that the child has confirmed; 0 when disarmed
 	fired     atomic.Uint64
+	untold    atomic.Bool // we have suspended everything, and the child does not know yet
 
 	mu      sync.Mutex // also serialises the packets
 	seq     uint64
@@ -90,7 +92,7 @@ func Start(ctx context.Context, opt Options) (*Client, error) {
 		_ = ours.Close()
 		return nil, fmt.Errorf("start watchdog: %w", err)
 	}
-	c := &Client{child: child, conn: ours, waiting: make(map[uint64]waiter)}
+	c := &Client{children: opt.Children, child: child, conn: ours, waiting: make(map[uint64]waiter)}
 	if err := c.awaitReady(ctx); err != nil {
 		c.Close()
 		return nil, fmt.Errorf("start watchdog: %w", err)
@@ -228,13 +230,32 @@ func (c *Client) Armed(ctx context.Context) error {
 }
 
 // Extend sets the deadline, a time of Now's clock. It does not wait for the answer: if the message is lost, the
-// watchdog keeps the earlier deadline, which is safe.
+// watchdog keeps the earlier deadline, which is safe. If the deadline has passed, the caller suspends the other
+// processes itself, in case the watchdog is late. Calls of Extend and Disarm must not overlap.
 func (c *Client) Extend(deadline time.Duration) error {
-	return c.send(kindDeadline, uint64(deadline), waiter{deadline: int64(deadline), arms: true}, -1)
+	var failed error
+	if deadline <= Now() {
+		c.untold.Store(true)
+		failed = c.children.SuspendAll(c.child.Pid())
+	} else {
+		c.children.EndSuspension()
+	}
+	kind := kindDeadline
+	if c.untold.Load() {
+		kind = kindResume
+	}
+	err := c.send(kind, uint64(deadline), waiter{deadline: int64(deadline), arms: true}, -1)
+	if err == nil {
+		c.untold.Store(false)
+	}
+	return errors.Join(failed, err)
 }
 
-// Disarm removes the deadline, because Postgres is stopped or in recovery.
-func (c *Client) Disarm() error { return c.send(kindDisarm, 0, waiter{arms: true}, -1) }
+// Disarm removes the deadline, because Postgres is stopped or in recovery. What is still suspended is killed.
+func (c *Client) Disarm() error {
+	c.children.EndSuspension()
+	return c.send(kindDisarm, 0, waiter{arms: true}, -1)
+}
 
 // Confirmed is the deadline that the watchdog has confirmed last, 0 when there is none.
 func (c *Client) Confirmed() time.Duration { return time.Duration(c.confirmed.Load()) }

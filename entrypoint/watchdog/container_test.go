@@ -6,10 +6,12 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -230,6 +232,9 @@ func namespaceInit() error {
 		if err := arm(ctx, c, Now()+100*time.Millisecond); err != nil {
 			return err
 		}
+		if err := suspendsAll(ctx, c); err != nil {
+			return err
+		}
 		if err := awaitFire(ctx, children, c); err != nil {
 			return err
 		}
@@ -237,6 +242,21 @@ func namespaceInit() error {
 		return nil
 	}
 	return link(ctx, c)
+}
+
+// suspendsAll checks that the busy processes stand still after the deadline, and go on at a later one. Then PID 1
+// suspends them itself.
+func suspendsAll(ctx context.Context, c *Client) error {
+	await := func(want int) error {
+		for ; ctx.Err() == nil; time.Sleep(time.Millisecond) {
+			all, err := procfs.List()
+			if err != nil || len(slices.DeleteFunc(all, func(p procfs.Process) bool { return p.State != 'T' })) == want {
+				return err
+			}
+		}
+		return fmt.Errorf("wait for %d stopped processes: %w", want, ctx.Err())
+	}
+	return errors.Join(await(busyProcesses), c.Extend(Now()+time.Hour), await(0), c.Extend(Now()), await(busyProcesses))
 }
 
 func awaitFire(ctx context.Context, children *proc.Children, c *Client) error {

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package watchdog is a small child of PID 1 that kills every process in the container if PID 1 does not extend the
-// lease deadline in time (PROTOCOL 4.5.c). It also holds a copy of every link's socket, so that a peer reads EOF only
+// Package watchdog is a small child of PID 1 that suspends the other processes in the container if PID 1 does not
+// extend the lease deadline in time (PROTOCOL 4.5.c). It continues them at a later deadline, and kills them if none
+// comes. It also holds a copy of every link's socket, so that a peer reads EOF only
 // after the whole container is dead (PROTOCOL 6.2.b).
 //
 // Start with child.go: one thread that polls a socket and a timer. client.go is PID 1's end, and message.go the

@@ -22,7 +22,8 @@ const (
 	kindAck    // child: done
 	kindRefuse // child: not done (too many held, no descriptor)
 	kindReady  // child: runs; argument: 1 when it may kill the whole namespace
-	kindFired  // child: the deadline passed and everything was killed
+	kindFired  // child: the deadline passed and everything was suspended
+	kindResume // a deadline after PID 1 has suspended everything itself
 )
 
 const messageSize = 1 + 8 + 8

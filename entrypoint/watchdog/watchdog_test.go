@@ -14,14 +14,18 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
 const roleVar = "WATCHDOG_TEST_ROLE"
 
+// testLimit is how long a suspension lasts in these tests.
+const testLimit = 2 * time.Second
+
 func TestMain(m *testing.M) {
 	switch os.Getenv(roleVar) {
 	case "child":
-		os.Exit(Main())
+		os.Exit(run(testLimit))
 	case "init":
 		os.Exit(initMain())
 	case "busy":
@@ -103,7 +107,7 @@ func TestDeadlineKills(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-victim.Done()
-	if at := Now(); at < later || victim.Exit().Signal != syscall.SIGKILL {
+	if at := Now(); at < later+testLimit || victim.Exit().Signal != syscall.SIGKILL {
 		t.Errorf("%s, %s after the deadline", victim.Exit(), at-later)
 	} else {
 		t.Logf("killed and reaped %s after the deadline", at-later)
@@ -117,6 +121,57 @@ func TestDeadlineKills(t *testing.T) {
 	if !c.Alive() {
 		t.Error("killed itself")
 	}
+}
+
+// TestSuspension: whoever has suspended the processes, only a deadline in the future continues them (PROTOCOL 4.5).
+func TestSuspension(t *testing.T) {
+	children, c := start(t)
+	sleeper := func() *proc.Child {
+		t.Helper()
+		victim, err := children.Start(proc.Spec{Path: "sleep", Args: []string{"3600"}, Env: os.Environ()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return victim
+	}
+	stopped := func(victim *proc.Child) bool {
+		p, _ := procfs.NewReader().Stat(victim.Pid())
+		return p.State == 'T'
+	}
+	extend := func(by time.Duration) {
+		t.Helper()
+		if err := errors.Join(c.Extend(Now()+by), c.call(t.Context(), kindPing, 0, waiter{}, -1)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	victim := sleeper()
+	extend(100 * time.Millisecond)
+	eventually(t, "the watchdog suspends it", func() bool { return stopped(victim) })
+	if extend(-time.Millisecond); !stopped(victim) {
+		t.Fatal("continued by a deadline that has passed")
+	}
+	extend(time.Hour)
+	eventually(t, "it goes on", func() bool { return !stopped(victim) })
+
+	// The watchdog has not seen the deadline pass.
+	c.untold.Store(true)
+	if err := children.SuspendAll(c.child.Pid()); err != nil {
+		t.Fatal(err)
+	}
+	late := sleeper()
+	eventually(t, "PID 1 suspends it, and a new child", func() bool { return stopped(victim) && stopped(late) })
+	extend(time.Hour)
+	eventually(t, "both go on", func() bool { return !stopped(victim) && !stopped(late) })
+
+	extend(-time.Millisecond)
+	disarmed := Now()
+	if err := c.Disarm(); err != nil {
+		t.Fatal(err)
+	}
+	if <-victim.Done(); Now() > disarmed+testLimit/2 {
+		t.Error("what is suspended is not killed when the watchdog is disarmed")
+	}
+	<-late.Done()
 }
 
 func TestDisarm(t *testing.T) {

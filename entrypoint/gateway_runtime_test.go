@@ -1,0 +1,36 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"os"
+	"strconv"
+	"syscall"
+	"testing"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// TestScheduleAsBatch: the policy belongs to a thread, and any of them may forward a message.
+func TestScheduleAsBatch(t *testing.T) {
+	setNormal := func() syscall.Errno {
+		_, _, errno := syscall.AllThreadsSyscall(unix.SYS_SCHED_SETSCHEDULER, 0, unix.SCHED_NORMAL, uintptr(unsafe.Pointer(new(int32))))
+		return errno
+	}
+	if errno := setNormal(); errno != 0 { // as with cgo
+		t.Skip("the scheduling policy cannot be set:", errno)
+	}
+	defer setNormal()
+	scheduleAsBatch()
+	threads, err := os.ReadDir("/proc/self/task")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, thread := range threads {
+		id, _ := strconv.Atoi(thread.Name())
+		if policy, _, errno := unix.RawSyscall(unix.SYS_SCHED_GETSCHEDULER, uintptr(id), 0, 0); errno == 0 && policy != unix.SCHED_BATCH {
+			t.Errorf("thread %d has policy %d", id, policy)
+		}
+	}
+}

@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
+)
+
+// configInterval is how often the configuration files are looked at, and a proposal is repeated. At rest it is
+// two slow beats.
+const configInterval = 250 * time.Millisecond
+
+// passOnConfig gives Postgres the cluster's configuration. Entries before this boot's registration are replayed
+// history, which must not reach the files.
+func (n *node) passOnConfig(s *cluster.State) {
+	if n.persisted.registered && n.pg.config.SetClusterConfig(confsync.ClusterFor(s, n.opt.Agent.Self)) {
+		n.wakeConfig()
+	}
+}
+
+func (n *node) wakeConfig() {
+	select {
+	case n.configChanged <- struct{}{}:
+	default:
+	}
+}
+
+// replicateConfig keeps the configuration files in step with the cluster (PROTOCOL 21). It also tells the agent the time
+// of day while a switchover is scheduled.
+func (n *node) replicateConfig(ctx context.Context, ticks <-chan struct{}) {
+	var last *cluster.ConfigStatus
+	for due := Now(); ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticks:
+			if Now() < due {
+				continue
+			}
+		case <-n.configChanged:
+		}
+		due = Now() + configInterval - agent.Beat/2 + n.currentDoubt()/4
+		s := n.fsm.State()
+		if s == nil {
+			continue
+		}
+		if s.Scheduled != nil {
+			n.loop.Post(agent.WallClock{UnixMS: time.Now().UnixMilli()})
+		}
+		status, proposal := n.pg.config.SyncConfig(ctx)
+		if s = n.fsm.State(); proposal != nil && proposal.From == s.Config().Version && s.Level >= cluster.LevelConfig {
+			n.shell.Propose(cluster.Command{ChangeConfig: proposal})
+		}
+		if status != last {
+			n.loop.Post(agent.ConfigSeen{Status: status})
+		}
+		last = status
+	}
+}
+
+// nodeConfig returns the configuration of this node, or of a linked peer. A witness answers with the primary's.
+func (n *node) nodeConfig(ctx context.Context, name string) (c cluster.NodeConfig, err error) {
+	s := n.fsm.State()
+	if s == nil {
+		return c, errNotReady
+	}
+	if name == "" && n.opt.Agent.Witness {
+		name = string(s.NameOf(s.Primary()))
+	}
+	if name == "" || name == string(n.opt.Agent.Name) && !n.opt.Agent.Witness {
+		return n.pg.config.DescribeConfig(), nil
+	}
+	if err := checkDataNode(s, cluster.NodeName(name)); err != nil {
+		return c, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, configWait)
+	defer cancel()
+	err = n.queryPeer(ctx, name, cluster.Request{Op: cluster.OpNodeConfig}, &c)
+	return c, err
+}

@@ -1,0 +1,37 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"errors"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/pgctl"
+)
+
+// pgKeys follows a rotation of certificates and passwords.
+type pgKeys interface {
+	UseUpstreamKeys(generation uint64) error
+	ReloadCertificate() error
+	KeysInData(ctx context.Context) (uint64, error)
+}
+
+// refreshKeys puts the credentials that applyCredentials has set into force (PROTOCOL 9.14).
+func (s *shell) refreshKeys(ctx context.Context, t agent.Task) (r agent.Result, err error) {
+	pg := s.n.pg.auth
+	if err := pg.UseUpstreamKeys(t.Keys.Upstream); err != nil || !t.Keys.Running {
+		return r, err
+	}
+	err = pg.ReloadCertificate()
+	if r.Keys.Busy = errors.Is(err, pgctl.ErrBusy); r.Keys.Busy {
+		return r, nil
+	}
+	if err == nil && t.Primary {
+		_, err = s.n.pg.maintenance.EnsureRoles(ctx)
+	}
+	if err == nil {
+		r.Keys.InData, err = pg.KeysInData(ctx)
+	}
+	return r, err
+}
