@@ -22,7 +22,7 @@ STACK      := go run ./e2e/cmd/stack
 
 .DEFAULT_GOAL := help
 .PHONY: help build images image gateway-image release up down destroy status logs kill-primary test test-slow unit lint sim sim-seed sim-soak model model-large contract \
-	e2e scenarios machines variants monitoring official other-backups regress chaos soak-sessions power-cuts bench bench-failover bench-throughput bench-gateway bench-store bench-backup pictures size rss fuzz mutants mutants-containers fmt clean needs
+	e2e scenarios machines variants monitoring official other-backups regress chaos soak-sessions power-cuts bench bench-goals bench-failover bench-release bench-stalls bench-starvation bench-throughput bench-gateway bench-store bench-backup pictures size rss fuzz mutants mutants-containers fmt clean needs
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -142,6 +142,21 @@ bench: gateway-image ## beside Patroni and pg_auto_failover: writes docs/referen
 bench-failover: image ## the outages of every fault, or of FAULT='killed, stays down', in ROUNDS=10; p99 from 100 on. Under CPU saturation: LOAD=writers, or logins
 	PGQ_BENCH_ROUNDS=$(ROUNDS) PGQ_BENCH_LOAD=$(LOAD) PGQ_BENCH_FAULT='$(FAULT)' go test -tags e2e,bench -count=1 -timeout 0 -run TestBenchFailover -v ./e2e
 
+bench-goals: ROUNDS := 20
+bench-goals: image gateway-image ## the goals for speed with the figures reached; parts of it: PART='gateway commits idle outage'
+	PGQ_BENCH_ROUNDS=$(ROUNDS) PGQ_BENCH_PART='$(PART)' go test -tags e2e,bench -count=1 -timeout 0 -run '^TestBenchGoals$$' -v ./e2e
+
+bench-release: ROUNDS := 20
+bench-release: image ## outages through the gateway beside release 0.1.0, ROUNDS=20, of FAULT='frozen, cut off, killed, switchover'
+	PGQ_BENCH_ROUNDS=$(ROUNDS) PGQ_BENCH_FAULT='$(FAULT)' go test -tags e2e,bench -count=1 -timeout 0 -run '^TestBenchRelease$$' -v ./e2e
+
+bench-stalls: image ## ROUNDS=100 stalls of 1 to 8 s, of the standbys or all nodes: no election, and no session ends
+	PGQ_BENCH_ROUNDS=$(if $(filter file,$(origin ROUNDS)),100,$(ROUNDS)) go test -tags e2e,bench -count=1 -timeout 0 -run '^TestBenchStalls$$' -v ./e2e
+
+bench-starvation: image ## beside a single server for LENGTH=10m, then ROUNDS=20 kills; under each of PART=neighbours (LOAD=100), quota and fsync
+	PGQ_BENCH_ROUNDS=$(if $(filter file,$(origin ROUNDS)),20,$(ROUNDS)) PGQ_BENCH_LENGTH=$(LENGTH) PGQ_BENCH_LOAD=$(LOAD) PGQ_BENCH_PART='$(PART)' \
+		go test -tags e2e,bench -count=1 -timeout 0 -run '^TestBenchStarvation$$' -v ./e2e
+
 bench-throughput: image ## quorum commits a second beside plain Postgres with the same settings, ROUNDS=10 of 5 s for each of 6 cases
 	PGQ_BENCH_ROUNDS=$(ROUNDS) go test -tags e2e,bench -count=1 -timeout 60m -run TestBenchThroughput -v ./e2e
 
@@ -164,7 +179,7 @@ size: ## the binary's size against its limit
 	@.ci/suite image size
 
 rss: image ## memory of an idle node's processes against its limits
-	go test -tags e2e,bench -count=1 -timeout 20m -run '^TestIdle$$' -v ./e2e
+	go test -tags e2e -count=1 -timeout 20m -run '^TestIdleMemory$$' -v ./e2e
 
 fuzz: ## every fuzz target for FUZZ_TIME=30s
 	@set -e; for dir in $$(grep -l '^func Fuzz' $(filter %_test.go,$(GO_FILES)) /dev/null | xargs -rn1 dirname | sort -u); do \

@@ -6,6 +6,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -44,10 +45,10 @@ func TestLastWALAtStop(t *testing.T) {
 			tc.stopNode(n)
 		}
 	}
-	tc.must(docker.Wait(deadline(t, time.Minute), "the end of the lease", func(ctx context.Context) error {
-		_, err := tc.sql(ctx, last, "SELECT 1")
-		return errorIf(err == nil, "postgres answers")
-	}))
+	tc.eventually("the end of the lease", func(ctx context.Context) error {
+		log, err := tc.container(last).Logs(ctx)
+		return errors.Join(err, errorIf(strings.Count(log, "postgres is suspended") <= strings.Count(log, "postgres goes on"), "postgres runs"))
+	})
 	tc.must(s.Fault("away", 0))
 	if log := tc.stopNode(last); !strings.Contains(log, "all wal is archived") {
 		t.Errorf("the log of the last primary ends:\n%s", log[max(0, len(log)-3000):])

@@ -39,17 +39,13 @@ func checkCommands(tc *testCluster) {
 		_, err := tc.exec(ctx, primary, `! pgquorum doctor | grep -v "^TROUBLE  load" | grep -E "^(TROUBLE|unknown)"`) // tests may load the machine
 		return err
 	}))
-	key := `'push --key ` + secretInSetting + `'`
-	if _, err := tc.sql(tc.ctx, primary, "alter system set archive_command = "+key); err != nil {
-		tc.t.Fatal(err)
-	}
+	standby := tc.otherNode(primary) // there the value stays its own
+	tc.mustSQL(standby, "alter system set archive_command = 'push --key "+secretInSetting+"'")
 	for _, n := range tc.Nodes() {
-		tc.checkOutput(n, 1, "pgquorum doctor", "archive_command is")
+		tc.waitOutput(n, "pgquorum doctor || true", "values of their own for archive_command", 0)
 		tc.checkReport(n, "== status\n", "== history\n", "== explain ", "== settings of Postgres on ", "archive_command = (set")
 	}
-	if _, err := tc.sql(tc.ctx, primary, "alter system reset archive_command"); err != nil {
-		tc.t.Fatal(err)
-	}
+	tc.mustSQL(standby, "alter system reset archive_command")
 }
 
 // checkCommandsWithoutPostgres runs them on a node where Postgres is down.

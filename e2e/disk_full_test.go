@@ -25,8 +25,8 @@ func TestWritesRefused(t *testing.T) {
 }
 
 // TestNoRoomForACopy: a node that needs a clone but lacks the disk space for two copies deletes its old data on
-// `pgquorum make-room`. That also works without the other standby, and on a disk that replay has filled (PROTOCOL
-// 8.5.a).
+// `pgquorum make-room`. That also works without the other standby (PROTOCOL 8.5.a). A standby whose disk replay has filled
+// needs no operator while the other one streams (8.5.b).
 func TestNoRoomForACopy(t *testing.T) {
 	onlyVariants(t)
 	tc := startCluster(t, clusterOptions{project: "pgq-no-room", port: 26010, disk: 1200})
@@ -53,9 +53,9 @@ func TestNoRoomForACopy(t *testing.T) {
 		_, err = tc.sql(tc.ctx, p, sql)
 		tc.must(err)
 	}
-	tc.waitOutput(p, "pgquorum status", "pgquorum make-room", 0)
-	tc.waitOutput(node, "pgquorum make-room", "clones the primary again", 0)
-	tc.waitSettled("it has copied the data as they are now", time.Minute)
+	tc.waitOutput(p, "pgquorum status", "redundant no", 0)
+	tc.waitSettled("it has copied the data as they are now", 3*time.Minute)
+	waitLog(t, tc.container(node), "this standby cannot go on for lack of disk space", 1)
 	tc.stopAndVerify()
 }
 

@@ -28,10 +28,9 @@ type gatewayBench struct {
 	sharedGateway docker.Container // their gateway
 }
 
-// TestBenchGateway prints the outages that clients see through a gateway, and its overhead (see docs/internals/testing.md). It
-// fails only if something does not recover or an acknowledged row is lost.
-func TestBenchGateway(t *testing.T) {
-	b := &gatewayBench{t: t, rounds: envInt(t, "PGQ_BENCH_ROUNDS", 4), key: rand.Text() + rand.Text()}
+// newGatewayBench builds the image and the program of the clients.
+func newGatewayBench(t *testing.T, rounds int) *gatewayBench {
+	b := &gatewayBench{t: t, rounds: rounds, key: rand.Text() + rand.Text()}
 	res, err := docker.Run(deadline(t, 15*time.Minute), nil, "docker", "build", "-q", "-t", "pgquorum-pools", "--build-arg", "BASE="+officialImage(t, "18"), "pools")
 	if err != nil {
 		t.Fatal(err)
@@ -46,11 +45,18 @@ func TestBenchGateway(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.mounts = []string{"-v", sources + ":/pools:ro", "-v", program + ":/go:ro"}
+	return b
+}
+
+// TestBenchGateway prints the outages that clients see through a gateway, and its overhead (see docs/internals/testing.md). It
+// fails only if something does not recover or an acknowledged row is lost.
+func TestBenchGateway(t *testing.T) {
+	b := newGatewayBench(t, envInt(t, "PGQ_BENCH_ROUNDS", 4))
 	parts := []struct {
 		name string
 		run  func() string
 	}{
-		{"pools", func() string { return b.pools(poolPaths...) }}, {"kept", func() string { return b.pools("kept") }}, {"clients", b.clients}, {"logins", b.logins}, {"throughput", b.throughput}, {"memory", b.memory},
+		{"pools", func() string { return b.pools(poolPaths...) }}, {"kept", func() string { return b.pools("kept") }}, {"clients", b.clients}, {"logins", b.logins}, {"throughput", b.throughput}, {"crowd", b.crowd}, {"memory", b.memory},
 	}
 	only, known := strings.Fields(os.Getenv("PGQ_BENCH_PART")), 0
 	for _, p := range parts {
@@ -88,6 +94,19 @@ func (b *gatewayBench) startTool(network, name string, env []string, args ...str
 		Image: b.image, Args: args, Env: env,
 		Flags: append([]string{"--init", "--network", network, "--network-alias", name}, b.mounts...),
 	})
+}
+
+// startNodeAndGateway starts a cluster of one node, which commits as plain Postgres does, and a gateway to it. args are
+// for Postgres.
+func (b *gatewayBench) startNodeAndGateway(args ...string) (where string, node, gateway docker.Container) {
+	b.t.Helper()
+	where = newNetwork(b.t)
+	node = startServer(b.t, docker.Options{
+		Env:   []string{"PGQUORUM_PEERS=pg1", "PGQUORUM_SECRET=" + rand.Text() + rand.Text(), "PGQUORUM_GATEWAY_KEY=" + b.key},
+		Flags: []string{"--network", where, "-h", "pg1", "--network-alias", "pg1", "--shm-size", "256m", "-v", newVolume(b.t) + ":/var/lib/postgresql"},
+		Args:  slices.Concat([]string{"postgres"}, sameSettings, args),
+	})
+	return where, node, b.startGateway(where, "pg1")
 }
 
 // startGateway starts a gateway, which has the name "gateway" in the network of its nodes.

@@ -104,10 +104,7 @@ func TestGatewayOfNode(t *testing.T) {
 func (tc *testCluster) checkTrustedNetworkRefused() {
 	tc.t.Helper()
 	const line = "host all all samenet trust"
-	for _, n := range tc.Nodes() {
-		_, err := tc.exec(tc.ctx, n, "sed -i '1i "+line+"' $PGDATA/pg_hba.conf")
-		tc.must(err)
-	}
+	tc.execOnPrimary("pgquorum hba add " + line)
 	from, primary := tc.otherNode(tc.primary()), tc.primary()
 	ctx, cancel := tc.withTimeout(30 * time.Second)
 	defer cancel()
@@ -122,10 +119,7 @@ func (tc *testCluster) checkTrustedNetworkRefused() {
 	if log := tc.Logs(tc.ctx); !strings.Contains(log, "a node blocks this gateway") || !strings.Contains(log, "not everybody: "+line) {
 		tc.t.Error("the gateways do not log why they refuse to route clients")
 	}
-	for _, n := range tc.Nodes() {
-		_, err := tc.exec(tc.ctx, n, "sed -i 1d $PGDATA/pg_hba.conf")
-		tc.must(err)
-	}
+	tc.execOnPrimary("pgquorum hba remove " + line)
 	tc.must(docker.Wait(ctx, "the gateways to route to the primary again", func(context.Context) error {
 		_, err := tc.queryViaNodeGateway(ctx, from, primary, "6432", "select 1")
 		return err

@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
@@ -81,6 +83,13 @@ func (p cpuTimes) busy(t *testing.T) float64 {
 	t.Helper()
 	now := readCPUTimes(t)
 	return 100 - 100*float64(now.idle-p.idle+now.stolen-p.stolen)/float64(max(now.all-p.all, 1))
+}
+
+// processCPUTime reads the CPU clock of a process. The ticks of /proc are too coarse.
+func processCPUTime(p docker.Process) (time.Duration, error) {
+	var used unix.Timespec
+	err := unix.ClockGettime(int32(^p.Pid<<3|2), &used) // as clock_getcpuclockid computes it
+	return time.Duration(used.Nano()), err
 }
 
 // runPGTool runs a PostgreSQL client program in a container, over the Unix socket.

@@ -34,7 +34,7 @@ func gatewayImage() string { return cmp.Or(os.Getenv("PGQUORUM_GATEWAY_IMAGE"), 
 // officialImage is the official postgres image, or its local stand-in.
 func officialImage(t *testing.T, major string) string {
 	t.Helper()
-	res, err := docker.Run(deadline(t, time.Minute), nil, "../images/build", "postgres:"+major)
+	res, err := docker.Run(deadline(t, 10*time.Minute), nil, "../images/build", "postgres:"+major)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -37,9 +37,9 @@ echo "host replication replicator all scram-sha-256" >> "$PGDATA/pg_hba.conf"
 echo "ssl = on" >> "$PGDATA/postgresql.conf"
 `
 
-// startPlain starts a primary and two standbys with synchronous replication (ANY 1), and returns the primary. Volumes,
-// network and shared memory match the shipped compose file.
-func startPlain(t *testing.T, o plainSetup) docker.Container {
+// startPlainCluster starts a primary and two standbys with synchronous replication (ANY 1), and returns them in this
+// order. Volumes, network and shared memory match the shipped compose file.
+func startPlainCluster(t *testing.T, o plainSetup) []docker.Container {
 	t.Helper()
 	dir := t.TempDir()
 	writeCertificate(t, dir)
@@ -62,14 +62,15 @@ func startPlain(t *testing.T, o plainSetup) docker.Container {
 		Flags: append(flags("primary"), "-v", dir+":/docker-entrypoint-initdb.d:ro", "-p", "127.0.0.1::5432"), Args: o.args,
 	})
 	waitServing(t, primary)
+	all := []docker.Container{primary}
 	for _, name := range []string{"s1", "s2"} {
 		line := fmt.Sprintf(`mkdir -p -m 700 "$PGDATA" && pg_basebackup -D "$PGDATA" -X stream -R -C -S %s `+
 			`-d "host=primary user=replicator password='%s' application_name=%s %s" && exec postgres "$@"`, name, password, name, mode)
-		startContainer(t, docker.Options{
+		all = append(all, startContainer(t, docker.Options{
 			Image: o.image, Name: uniqueName(t),
 			Flags: append(flags(name), "-u", "postgres", "--entrypoint", "bash"),
 			Args:  append([]string{"-c", line, "standby"}, o.args...),
-		})
+		}))
 	}
 	ctx := deadline(t, time.Minute)
 	if _, err := runPGTool(ctx, primary, "psql", "-c", "alter system set synchronous_standby_names = 'ANY 1 (s1, s2)'", "-c", "select pg_reload_conf()"); err != nil {
@@ -84,7 +85,7 @@ func startPlain(t *testing.T, o plainSetup) docker.Container {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	return primary
+	return all
 }
 
 // writeCertificate makes a certificate for P-256, as the nodes of a cluster derive theirs.

@@ -36,13 +36,14 @@ func checkKVStore(tc *testCluster) {
 	defer cancel()
 	ended := make(chan string, 1)
 	go func() {
-		res, err := c.Exec(ctx, "env", "WORK=2", "sh", "-c", string(job))
+		// Its work lasts until it is thawed, however long the freeze takes to begin.
+		res, err := c.Exec(ctx, "sh", "-c", "sleep() { until [ -e /tmp/thawed ]; do command sleep 0.1; done; }\n"+string(job))
 		ended <- fmt.Sprint(res.Stdout, res.Stderr, err)
 	}()
 	holder := func(want string) {
 		tc.t.Helper()
 		tc.must(docker.Wait(ctx, fmt.Sprintf("the lock to be held by %q", want), func(ctx context.Context) error {
-			got, err := tc.exec(ctx, "pg1", "pgquorum store list lock/ --linearizable | cut -f 3")
+			got, err := tc.exec(ctx, "pg1", `locks="$(pgquorum store list lock/ --linearizable)" && echo "$locks" | cut -f 3`)
 			if err == nil && got != want {
 				err = fmt.Errorf("it is held by %q", got)
 			}
@@ -56,6 +57,8 @@ func checkKVStore(tc *testCluster) {
 		tc.t.Errorf("the next holder prints %q", output)
 	}
 	tc.must(c.Unpause(ctx))
+	_, err = tc.exec(ctx, frozen, "touch /tmp/thawed")
+	tc.must(err)
 	if output := <-ended; !strings.HasPrefix(output, "UPDATE 0\n") {
 		tc.t.Errorf("the frozen holder prints %q", output)
 	}

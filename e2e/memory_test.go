@@ -31,7 +31,6 @@ type footprint struct {
 	rss, pss int // kB
 	gateway  int // kB resident
 	ticks    int // CPU time since they started
-	wakes    int // voluntary context switches since they started
 }
 
 // measureFootprint reads /proc on the host: inside the container, the maps of a process that dropped privileges are
@@ -65,7 +64,6 @@ func measureFootprint(t *testing.T, s *stack.Stack, node string) footprint {
 			t.Fatalf("%s: %v", node, err)
 		}
 		f.processN++
-		f.wakes += readWakeups(pid)
 		f.pss += pss
 		f.ticks += ticks
 		if pid == strconv.Itoa(state.Pid) {

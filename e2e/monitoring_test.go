@@ -56,6 +56,8 @@ func TestMonitoring(t *testing.T) {
 	page, err := browser.Open(tc.ctx, "http://pg3:8008/", "docker", "exec", "-i", eyes.ID)
 	tc.must(err)
 	tc.waitPageShows(page, `document.querySelector("h1").innerText`, "^pg2 is the primary$")
+	tc.waitPageShows(page, `document.querySelector("#cluster").innerText`, `^cluster \w+ · configuration \d+$`)
+	tc.waitPageShows(page, `document.querySelector("#gateways").innerText`, `primary: \d+ client`)
 	_, err = page.Eval("window.opened = 'once'")
 	tc.must(err)
 	tc.waitAlerts(prom)
@@ -313,10 +315,14 @@ const hours = `
   pgquorum_one_copy{cluster="c"} 0 1
   pgquorum_last_loss_timestamp_seconds{cluster="c"} -86400 3600
   pgquorum_redundant{cluster="c"} 1 0
+  pgquorum_config_held{cluster="c"} 0 1
+  pgquorum_config_invalid{cluster="c"} 0 0
   pgquorum_trouble{cluster="c"} 0 1
   pgquorum_replication_lag_bytes{cluster="c", peer="pg2"} 1e6 1e9
   pgquorum_wal_kept_bytes{cluster="c", peer="pg2"} 0 1e6
   pgquorum_wal_disk_free_bytes{cluster="c"} 1e10 0
+  pgquorum_disk_low{cluster="c"} 0 1
+  pgquorum_clone_space_missing_bytes{cluster="c"} 0 1e9
   pgquorum_wal_position_bytes{cluster="c"} 1e6 1e9
   pgquorum_replay_position_bytes{cluster="c"} 1e6 1e6
   pgquorum_backup_expected{cluster="c"} 1 1

@@ -54,11 +54,6 @@ func TestBenchPeers(t *testing.T) {
 		b.file = "../docs/reference/benchmarks/run.json"
 	}
 	b.build()
-	t.Cleanup(func() {
-		if err := peers.Down(context.Background()); err != nil {
-			t.Error(err)
-		}
-	})
 	if b.run.Began.IsZero() {
 		b.run.Began = time.Now()
 	}
@@ -116,6 +111,7 @@ func (b *peersBench) build() {
 		`$(awk '/MemTotal/ {printf "%.0f", $2 / 1e6}' /proc/meminfo) GB of memory, Linux $(uname -r), Docker $(docker version -f '{{.Server.Version}}')"`)
 	b.must(err)
 	b.run.Machine = strings.TrimSpace(machine.Stdout)
+	b.t.Cleanup(func() { b.must(peers.Down(context.Background())) })
 }
 
 // measureSystem measures one round of one system. A system that does not start, or does not recover, is a result.
@@ -280,23 +276,58 @@ func (b *peersBench) measureCosts(c *peers.Cluster) {
 	idle := (b.cpuSeconds(ctx, c) - before) / time.Since(began).Seconds()
 	b.run.Add(peers.Costs, "idle CPU of all containers, % of one core", c.Name, 100*idle)
 	b.run.Add(peers.Costs, "memory excluding the three database servers, MB", c.Name, b.memory(ctx, c))
-	_, err := c.Sh(ctx, peers.Clients, fmt.Sprintf("pgbench -iqs 10 '%s'", c.Entry()))
-	b.must(err)
-	primary, err := c.WaitRedundant(ctx)
-	b.must(err)
+	primary := b.initPgbench(ctx, c)
 	for _, load := range []struct{ row, address string }{
 		{"synchronous", c.Entry()},
 		{"local commit", c.Entry() + "&options=-c%20synchronous_commit%3Dlocal"},
 		{"synchronous, direct", peers.Direct(primary)},
 	} {
-		text, err := c.Sh(ctx, peers.Clients, fmt.Sprintf("pgbench -nNM prepared -c 16 -j 2 -T %d '%s'", peerLoad, load.address))
-		b.must(err)
-		tps, err := parseTPS("\n" + text)
-		b.must(err)
+		tps := b.commitRate(ctx, c, load.address)
 		b.run.Add(peers.Commits, load.row, c.Name, tps)
 		b.t.Logf("%s: %.0f commits per second, %s", c.Name, tps, load.row)
 	}
 	b.save()
+}
+
+// initPgbench fills the tables of pgbench, and returns the primary.
+func (b *peersBench) initPgbench(ctx context.Context, c *peers.Cluster) string {
+	b.t.Helper()
+	_, err := c.Sh(ctx, peers.Clients, fmt.Sprintf("pgbench -iqs 10 '%s'", c.Entry()))
+	b.must(err)
+	primary, err := c.WaitRedundant(ctx)
+	b.must(err)
+	return primary
+}
+
+func (b *peersBench) commitRate(ctx context.Context, c *peers.Cluster, address string) float64 {
+	b.t.Helper()
+	text, err := c.Sh(ctx, peers.Clients, fmt.Sprintf("pgbench -nNM prepared -c 16 -j 2 -T %d '%s'", peerLoad, address))
+	b.must(err)
+	tps, err := parseTPS("\n" + text)
+	b.must(err)
+	return tps
+}
+
+// commitGoals measures the synchronous commits of TestBenchPeers alone, for pgquorum and Patroni.
+func commitGoals(t *testing.T) []goal {
+	b := &peersBench{t: t, run: &peers.Run{}}
+	b.build()
+	rates := map[string][]float64{}
+	order := slices.DeleteFunc(slices.Clone(peers.Systems), func(s peers.System) bool { return s.Name != peers.Ours && s.Name != "Patroni" })
+	for range 3 {
+		for _, s := range order {
+			b.must(peers.Down(t.Context()))
+			c, ctx := b.up(s), deadline(t, 3*time.Minute)
+			if c == nil {
+				t.FailNow()
+			}
+			b.initPgbench(ctx, c)
+			rates[s.Name] = append(rates[s.Name], b.commitRate(ctx, c, c.Entry()), b.commitRate(ctx, c, c.Entry()))
+		}
+		slices.Reverse(order)
+	}
+	t.Logf("commits per second: %.0f, and with Patroni %.0f", rates[peers.Ours], rates["Patroni"])
+	return []goal{{"commits per second, to Patroni behind HAProxy", median(rates[peers.Ours]) / median(rates["Patroni"]), 1, true}}
 }
 
 // cpuSeconds is the CPU time used by all containers.

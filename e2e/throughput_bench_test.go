@@ -87,7 +87,7 @@ func startComparison(t *testing.T, tls bool) *comparison {
 	tc.ledger.Stop()
 	_, tag, _ := strings.Cut(image(), ":")
 	s := &comparison{cluster: tc, ours: tc.container(tc.primary())}
-	s.theirs = startPlain(t, plainSetup{image: officialImage(t, tag), tls: tls, args: slices.Concat(sameSettings, ourSettings)})
+	s.theirs = startPlainCluster(t, plainSetup{image: officialImage(t, tag), tls: tls, args: slices.Concat(sameSettings, ourSettings)})[0]
 	ctx := deadline(t, 2*time.Minute)
 	hz, err := s.ours.Exec(ctx, "getconf", "CLK_TCK")
 	tc.must(err)

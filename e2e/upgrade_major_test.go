@@ -148,6 +148,7 @@ func TestLostInUpgrade(t *testing.T) {
 // TestUpgradeCutOff kills the primary during pg_upgrade. The others continue on the old data, and the next upgrade
 // works.
 func TestUpgradeCutOff(t *testing.T) {
+	onlyVariants(t)
 	tc, p, ended := startUpgrade(t, "pgq-cutoff", 25491)
 	tc.must(tc.container(p).KillInit(tc.ctx))
 	tc.waitRedundant(3 * time.Minute)

@@ -11,8 +11,8 @@ cat >pgbouncer.ini <<END
 listen_addr = *
 listen_port = 5432
 pool_mode = session
-default_pool_size = 100
-max_client_conn = 1000
+default_pool_size = 1100
+max_client_conn = 1100
 auth_type = scram-sha-256
 auth_file = /tmp/users
 client_tls_sslmode = require

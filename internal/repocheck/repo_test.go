@@ -24,7 +24,7 @@ const (
 // levels: an area imports only areas of a lower level, never one of its own. Areas that are not listed may be
 // imported by tests only.
 var levels = map[string]int{
-	"cgroup": 0, "cluster": 0, "connlimit": 0, "durable": 0, "guc": 0, "lookup": 0,
+	"cgroup": 0, "cluster": 0, "connlimit": 0, "durable": 0, "guc": 0, "lookup": 0, "poll": 0, "progress": 0, "rawconn": 0,
 	"config": 1, "scaffold": 1, "store": 1,
 	"raft": 2, "pgctl": 2, "certs": 2,
 	"agent": 4, "api": 4, "gateway": 4, "cli": 4, "backup": 4,
@@ -55,6 +55,7 @@ var forbidden = []struct {
 // sessions are the files that open a session with Postgres, or have another program do it, and why the owner of the database
 // cannot make it run his code. All but these go through connect in pgctl/session.go.
 var sessions = map[string]string{
+	"pgctl/prepared.go":                     "opens none: it uses those of session.go",
 	"pgctl/session.go":                      "the one way to a session of ours: its first packet pins all that an owner may set",
 	"pgctl/source.go":                       "psql on the source: the service file pins the search path, and the role is no superuser",
 	"pgctl/singleuser.go":                   "the single-user server: its first statements pin the same",
@@ -72,6 +73,7 @@ var sessions = map[string]string{
 	"cli/health.go":                         "it asks nothing",
 	"cli/psql.go":                           "the operator's own: it becomes psql, as his user",
 	"entrypoint/commands.go":                "opens none: it lists the command psql",
+	"entrypoint/examples.go":                "opens none: it has the examples of pgquorum psql",
 	"gateway/refuse.go":                     "opens none: it answers a client for which there is no server",
 	"api/sql/session.go":                    "opens none: it is the server",
 	"internal/gateway/pgsession/login.go":   "it is the client's own session",

@@ -1,1 +1,0 @@
-insert into pool_rows values ('pgbench', :client_id, 1);
