@@ -88,7 +88,7 @@ func (s *State) apply(index uint64, c Command) (kind string, rule RuleID, detail
 		return "change_config", "", detail, err
 	case c.Restart != nil:
 		detail, err = s.applyRestartStep(index, *c.Restart)
-		return "restart", "", detail, err
+		return "restart", c.Restart.Rule, detail, err
 	case c.Schedule != nil:
 		detail, err = s.applySchedule(index, *c.Schedule)
 		return "schedule", "", detail, err

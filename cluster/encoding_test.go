@@ -137,7 +137,7 @@ func samples() map[string]interface{ Encode() []byte } {
 		"claim_archive":  Command{ClaimArchive: &ClaimArchive{Epoch: 3, Claim: Claim{Target: "9f2c", Token: "B"}, Stored: "A"}},
 		"move_archive":   Command{MoveArchive: &MoveArchive{Epoch: 3, From: "00c0ffee", To: "0badcafe"}},
 		"change_config":  Command{ChangeConfig: &ChangeConfig{From: 1, ID: 7, By: "a", How: "ALTER SYSTEM", Edits: ConfigEdits{FileAuto.Key("work_mem"): new("37MB"), FileAuto.Key("jit"): nil}}},
-		"restart":        Command{Restart: &RestartStep{After: 40, Begin: true, Node: 2, Failure: "why"}},
+		"restart":        Command{Restart: &RestartStep{After: 40, Begin: true, Node: 2, Failure: "why", Rule: "M410"}},
 		"schedule":       Command{Schedule: &Schedule{Was: 6, Next: &ScheduledSwitchover{ID: 7, At: 1766511120000, From: 1, Target: "b", MayLoseSlots: true}, Outcome: "why"}},
 		"rotate_keys":    Command{RotateKeys: &RotateKeys{After: 2, Next: "5eed"}},
 		"promoted":       Command{Promoted: &Promoted{Epoch: 3, From: 2, Timeline: 3, Switch: 0x3000, NextXID: 700}},

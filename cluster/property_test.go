@@ -303,11 +303,13 @@ func leaseMayRun(before *State, c *Elect) string {
 func TestApply(t *testing.T)  { checkRepeatedly(t, applyRandom) }
 func TestDecide(t *testing.T) { checkRepeatedly(t, decideRandom) }
 
-// checkRepeatedly checks a property five times as often as one check does.
+// checkRepeatedly checks a property five times as often as one check does. With a fixed seed, five checks would be alike.
 func checkRepeatedly(t *testing.T, property func(*rapid.T)) {
-	for range 5 {
-		rapid.Check(t, property)
-	}
+	rapid.Check(t, func(t *rapid.T) {
+		for range 5 {
+			property(t)
+		}
+	})
 }
 
 // TestDecideElects checks that random views lead to enough different rules. Otherwise decideRandom would prove little.
@@ -347,6 +349,9 @@ func decideRandom(t *rapid.T) {
 	s := drawGenesis(t)
 	for i := range rapid.IntRange(0, 12).Draw(t, "steps") {
 		s, _ = drawEntry(t, s, uint64(100+i)).apply(s)
+	}
+	if rapid.IntRange(0, 3).Draw(t, "restarting") == 0 { // which random entries hardly ever begin
+		s, _ = Apply(s, 200, s.NextRestartStep(RestartStep{Begin: true}))
 	}
 	v := drawLeaderView(t, s)
 	n := draw[NodeView](t)

@@ -31,6 +31,7 @@ type RestartStep struct {
 	Begin   bool        `json:"begin,omitempty"`
 	Node    Incarnation `json:"node,omitempty"` // whose turn it is; with Begin: the only one. Zero without Begin: the end
 	Failure string      `json:"failure,omitempty"`
+	Rule    RuleID      `json:"rule,omitempty"` // empty for an operator's step
 }
 
 // Bounds of a rolling restart.
@@ -84,7 +85,7 @@ func (s *State) applyRestartStep(index uint64, c RestartStep) (string, error) {
 	}
 	r.Step, s.Restart = index, &r
 	if c.Begin || r.Ended {
-		s.appendHistory(DecisionRecord{Index: index, Epoch: s.Epoch().Epoch, What: "restart", Detail: detail})
+		s.appendHistory(DecisionRecord{Index: index, Epoch: s.Epoch().Epoch, What: "restart", Rule: c.Rule, Detail: detail})
 	}
 	return detail, nil
 }
@@ -96,7 +97,7 @@ func restartSteps() []Rule[LeaderView, LeaderOutcome] {
 			"M410", "22.4", "a rolling restart stops when Postgres does not start on a node, or would not",
 			func(v *LeaderView) bool { return v.State.Restarting() && v.restartFailure() != "" },
 			func(v *LeaderView) LeaderOutcome {
-				return v.proposeRestartStep(RestartStep{Failure: v.restartFailure()}, "the rolling restart stops: "+v.restartFailure())
+				return v.proposeRestartStep(RestartStep{Rule: "M410", Failure: v.restartFailure()}, "the rolling restart stops: "+v.restartFailure())
 			},
 		},
 		{
@@ -108,14 +109,14 @@ func restartSteps() []Rule[LeaderView, LeaderOutcome] {
 			"M430", "22.1", "the next node restarts Postgres: standbys first",
 			func(v *LeaderView) bool { return v.State.Restarting() && v.nextToRestart() != 0 },
 			func(v *LeaderView) LeaderOutcome {
-				return v.proposeRestartStep(RestartStep{Node: v.nextToRestart()}, string(v.State.NameOf(v.nextToRestart()))+" restarts Postgres")
+				return v.proposeRestartStep(RestartStep{Rule: "M430", Node: v.nextToRestart()}, string(v.State.NameOf(v.nextToRestart()))+" restarts Postgres")
 			},
 		},
 		{
 			"M440", "22.1", "no node is left",
 			func(v *LeaderView) bool { return v.State.Restarting() },
 			func(v *LeaderView) LeaderOutcome {
-				return v.proposeRestartStep(RestartStep{}, "the rolling restart is complete")
+				return v.proposeRestartStep(RestartStep{Rule: "M440"}, "the rolling restart is complete")
 			},
 		},
 	}
