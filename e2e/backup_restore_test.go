@@ -46,10 +46,7 @@ func TestBackups(t *testing.T) {
 	tc.must(tc.container(primary).Restart(ctx))
 	tc.must(s.Fault("away", 0))
 	h := tc.ledger.Stop()
-	end, err := tc.sql(ctx, tc.primary(), "SELECT pg_switch_wal()")
-	tc.must(err)
-	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, " 0 s behind") })
-	t.Logf("the archive has everything up to %s; it is killed now", end)
+	tc.waitArchived(s.local)
 
 	if output, folder := p.run("backup-list"), s.originalFolder(tc); !strings.Contains(output, folder) {
 		t.Errorf("the list of backups lacks %s:\n%s", folder, output)
@@ -114,8 +111,7 @@ func TestTableBack(t *testing.T) {
 	moment := ask("SELECT clock_timestamp()")
 	ask("DROP TABLE invoices")
 	all := tc.addNote("after the drop")
-	ask("SELECT pg_switch_wal()")
-	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, " 0 s behind") })
+	tc.waitArchived(s.local)
 
 	p := newDocShell(t, append(tc.Environ(), "BACKUP="+s.address, "AWS_ACCESS_KEY_ID="+s3KeyID, "AWS_SECRET_ACCESS_KEY="+s3Secret, "MOMENT="+moment,
 		"IMAGE="+tc.image, "PRIMARY="+tc.primary(), "OWNER=shop", "DATABASE=postgres", "TABLE=invoices"))

@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -142,6 +143,23 @@ func (tc *testCluster) waitBackupStatus(good func(string) bool) {
 		}
 		return nil
 	}))
+}
+
+// waitArchived ends the current WAL segment, and waits until the bucket has it. The status alone may say "0 s behind" of
+// an earlier moment.
+func (tc *testCluster) waitArchived(b bucket.Bucket) {
+	tc.t.Helper()
+	segment := tc.switchWAL()
+	ctx, cancel := tc.withTimeout(2 * time.Minute)
+	defer cancel()
+	tc.must(docker.Wait(ctx, segment+" to be archived", func(ctx context.Context) error {
+		objects, err := b.List(ctx, "")
+		if err == nil && !slices.ContainsFunc(objects, func(o bucket.Info) bool { return strings.Contains(o.Key, "/wal/"+segment) }) {
+			err = errors.New("the bucket lacks it")
+		}
+		return err
+	}))
+	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, " 0 s behind") })
 }
 
 // restoreInto calls up to restore into a second project, and checks the notes there.

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
@@ -63,9 +64,9 @@ func TestOwnFilesInRestore(t *testing.T) {
 	_, err := tc.sql(tc.ctx, tc.primary(), "create table saved as select 7")
 	tc.must(err)
 	h := tc.mountOwnFiles()
-	_, err = tc.sql(tc.ctx, tc.primary(), "select pg_switch_wal()")
+	backups, err := bucket.Open("file://"+share, bucket.Credentials{})
 	tc.must(err)
-	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, " 0 s behind") })
+	tc.waitArchived(backups)
 	tc.must(tc.Down(tc.ctx, true))
 	tc.editOverride("PGQUORUM_BACKUP:", "PGQUORUM_RESTORE: latest\n      PGQUORUM_RESTORE_FROM:")
 	tc.editOverride("    volumes:\n", "    volumes:\n      - "+h.pgdata+"/pg_wal\n")

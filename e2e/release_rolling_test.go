@@ -46,6 +46,7 @@ func rollFrom(t *testing.T, r release.Release) {
 	tc.must(err)
 	tc.execOnPrimary(`psql -XqU postgres -c "CREATE EXTENSION pgquorum" && pgquorum store put lock held`)
 	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, "; restored as a trial on ") })
+	baseBackup := tc.statusDoc().Backups.Last // a new primary may not know it at once
 	tc.addNote("old")
 	tc.checkSessionSurvives("a new gateway, old nodes", func() { tc.execOnPrimary("pgquorum switchover") })
 	tc.waitRedundant(3 * time.Minute)
@@ -69,10 +70,9 @@ func rollFrom(t *testing.T, r release.Release) {
 
 	notes := tc.addNote("new")
 	tc.stopAndVerify()
-	tc.execOnPrimary(`psql -XqU postgres -c "SELECT pg_switch_wal()"`)
-	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, " 0 s behind") })
-	if last := tc.statusDoc().Backups.Last; last != before.doc.Backups.Last {
-		t.Fatalf("the newest base backup is of %s, and not the release's, of %s", last, before.doc.Backups.Last)
+	tc.waitArchived(bucket.local)
+	if last := tc.statusDoc().Backups.Last; last != baseBackup {
+		t.Fatalf("the newest base backup is of %s, and not the release's, of %s", last, baseBackup)
 	}
 	tc.must(tc.Down(tc.ctx, true))
 	env := bucket.env()
