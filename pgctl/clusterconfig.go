@@ -74,7 +74,7 @@ func (p *Postgres) SetClusterConfig(c confsync.Cluster) (changed bool) {
 
 // SyncConfig takes up edits of the files, and writes the cluster's configuration into them. It returns the node's
 // status, nil if there is none yet, and the change to propose. Call it several times a second: unless something has
-// changed, it costs a stat of each file.
+// changed, it costs one system call.
 func (p *Postgres) SyncConfig(ctx context.Context) (*cluster.ConfigStatus, *cluster.ChangeConfig) {
 	c := &p.config
 	c.mu.Lock()
@@ -124,12 +124,13 @@ func (p *Postgres) logConfigFailure(err error) {
 // syncRunning is one round while Postgres runs.
 func (p *Postgres) syncRunning(ctx context.Context, s *server, drop func(cluster.ConfigKey) bool) error {
 	c := &p.config
-	if c.watched.generatedChanged() {
+	unchanged := c.watched.unchanged()
+	if !unchanged && c.watched.generatedChanged() {
 		if err := p.importGenerated(ctx); err != nil {
 			return err
 		}
 	}
-	edited := c.watched.userChanged()
+	edited := !unchanged && c.watched.userChanged()
 	due := edited || c.last != c.cluster.Load() || c.refusalExpired() || !c.retryAt.IsZero() && time.Now().After(c.retryAt)
 	if edited || c.unread {
 		reloaded, err := p.noticeReload(ctx, edited)

@@ -5,6 +5,7 @@ package pgctl
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/fswatch"
 	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
 	"github.com/pgquorum/pgquorum/internal/pgctl/mounts"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
@@ -47,7 +49,7 @@ func (p *Postgres) configFiles() *confsync.Files {
 // watchConfigFiles is configFiles, and has the next round notice a change of any file that is read.
 func (p *Postgres) watchConfigFiles() *confsync.Files {
 	w, files := &p.config.watched, p.configFiles()
-	w.user, files.Source = map[string]fileStamp{}, w
+	w.user, w.compareAt, files.Source = map[string]fileStamp{}, time.Time{}, w
 	for file, path := range files.Paths {
 		w.stamp(path)
 		if file == cluster.FileConf {
@@ -61,6 +63,38 @@ func (p *Postgres) watchConfigFiles() *confsync.Files {
 // watchedFiles is a conf.Source that remembers how the files were when they were first read.
 type watchedFiles struct {
 	user, generated map[string]fileStamp
+
+	events    *fswatch.Watcher
+	compareAt time.Time // until then the files are as stamped, unless there is an event
+}
+
+// unreportedEditDelay is how late an edit may be noticed that inotify does not report, as on a network file system.
+const unreportedEditDelay = 5 * time.Second
+
+// unchanged reports whether all files are as stamped.
+func (w *watchedFiles) unchanged() bool {
+	if !w.events.Changed() && time.Now().Before(w.compareAt) {
+		return true
+	}
+	w.compareAt = time.Time{}
+	watched := w.watch(w.user) && w.watch(w.generated) // first, so that no edit falls between the two
+	if w.generatedChanged() || w.userChanged() {
+		return false
+	}
+	if watched {
+		w.compareAt = time.Now().Add(unreportedEditDelay)
+	}
+	return true
+}
+
+// watch reports whether an edit of any of these paths will be an event. A mounted file's directory does not get it.
+func (w *watchedFiles) watch(stamps map[string]fileStamp) bool {
+	for path := range stamps {
+		if err := w.events.Add(path); err != nil && !errors.Is(err, fs.ErrNotExist) || w.events.Add(filepath.Dir(path)) != nil {
+			return false
+		}
+	}
+	return true
 }
 
 func (w *watchedFiles) stamp(path string) { w.user[path] = stampOf(path) }

@@ -18,6 +18,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/fswatch"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
@@ -95,6 +97,7 @@ type Options struct {
 	// Lost explains why files at a path are lost with the container; empty: they are on a volume. Default: empty for
 	// every path.
 	Lost           func(path string) string
+	Pulse          *poll.Pulse // paces periodic work; may be nil
 	Log            *slog.Logger
 	Stdout, Stderr io.Writer // of Postgres; default: ours
 }
@@ -167,12 +170,13 @@ func New(opt Options) (*Postgres, error) {
 		// As in the images of Supabase: -D names the directory of the configuration, which says where the data is.
 		p.args.ConfigFile = filepath.Join(args.DataDir, "postgresql.conf")
 	}
-	p.tablespaces = tablespace.New(tablespace.Options{DataDir: opt.DataDir, Node: opt.Node, Incarnation: opt.Incarnation, Lost: opt.Lost})
+	p.tablespaces = tablespace.New(tablespace.Options{DataDir: opt.DataDir, Node: opt.Node, Incarnation: opt.Incarnation, Lost: opt.Lost, Pulse: opt.Pulse})
 	p.dir = datadir.New(datadir.Options{Path: opt.DataDir, State: opt.StateDir, KeepOld: opt.KeepOld, Spaces: p.tablespaces, Log: opt.Log})
 	if p.imageMajor, err = p.probeMajor(kit.Programs{Bin: opt.BinDir}); err != nil {
 		return nil, err
 	}
 	p.databases.load(p.databasesFile())
+	p.config.watched.events = fswatch.New()
 	p.env = serverEnv(opt.Env, p.serviceFile())
 	for _, dir := range []string{opt.StateDir, p.confDir(), opt.RunDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -220,4 +224,7 @@ func (p *Postgres) creds() Credentials {
 }
 
 // Close closes what New has opened. Postgres must have exited.
-func (p *Postgres) Close() error { return p.fencer.parking.Close() }
+func (p *Postgres) Close() error {
+	p.config.watched.events.Close()
+	return p.fencer.parking.Close()
+}

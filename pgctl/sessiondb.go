@@ -27,6 +27,8 @@ const (
 	// surveyInterval is how often we poll for claims while our sessions are in database postgres and nobody has made
 	// one.
 	surveyInterval = 500 * time.Millisecond
+	// quietSurveyDelay is added to that while nothing happens in Postgres.
+	quietSurveyDelay = 10 * time.Second
 	// moveLimit bounds the logins in another database, well within the 5 s for which a claim waits.
 	moveLimit = 2 * time.Second
 	// goneAfter is when database postgres counts as gone for good. A restore drops it and creates it again at once.
@@ -44,10 +46,11 @@ type databaseChooser struct {
 	allClaimed bool          // no database was free, and some were claimed
 	mainSeen   time.Time     // when a survey has last found it
 
-	surveyMu   sync.Mutex // held during a survey; guards the rest
-	nextSurvey time.Time
-	claims     []home.Claim // of the last survey
-	saved      []string     // what the file holds
+	surveyMu      sync.Mutex // held during a survey; guards the rest
+	nextSurvey    time.Time
+	surveyedQuiet string       // quietAt before the last survey
+	claims        []home.Claim // of the last survey
+	saved         []string     // what the file holds
 }
 
 // candidates returns the databases that a login tries, in order. The channel is closed when it should start over.
@@ -137,8 +140,8 @@ func (p *Postgres) saveDatabases(s home.Survey) error {
 }
 
 // surveyIfDue starts a survey of the databases if one is due. It does not wait: a slow login must not make Postgres
-// seem unresponsive.
-func (p *Postgres) surveyIfDue(ctx context.Context) {
+// seem unresponsive. quiet is the result of quietAt: a claim or a lock takes a session at work, or WAL.
+func (p *Postgres) surveyIfDue(ctx context.Context, quiet string) {
 	h := &p.databases
 	if !h.surveyMu.TryLock() {
 		return
@@ -146,16 +149,22 @@ func (p *Postgres) surveyIfDue(ctx context.Context) {
 	srv, started, stopRequested := p.supervisor.state()
 	pooled := p.sessions.snapshot()
 	up := started && !stopRequested && pooled[forMonitoring] != nil && !pooled[forMonitoring].ended.Load()
-	if !up || time.Now().Before(h.nextSurvey) && len(h.claims) == 0 && !h.isOffMain() {
+	next := h.nextSurvey
+	lacking := pooled[forUrgent] == nil || slices.ContainsFunc(pooled[:], func(s *session) bool { return s != nil && s.ended.Load() })
+	if quiet != "" && quiet == h.surveyedQuiet && !lacking {
+		next = next.Add(quietSurveyDelay)
+	}
+	if !up || time.Now().Before(next) && len(h.claims) == 0 && !h.isOffMain() {
 		h.surveyMu.Unlock()
 		return
 	}
-	h.nextSurvey = time.Now().Add(surveyInterval + p.doubt()/4)
+	h.nextSurvey, h.surveyedQuiet = time.Now().Add(surveyInterval+p.doubt()/4), quiet
 	go func() {
 		defer h.surveyMu.Unlock()
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*p.loginTimeout())
 		defer cancel()
 		if err := p.vacateClaimedDatabases(ctx, srv, pooled); err != nil {
+			h.surveyedQuiet = ""
 			p.opt.Log.Debug("our sessions stay where they are", "err", err)
 		}
 	}()

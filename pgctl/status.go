@@ -71,7 +71,7 @@ const observeSQL = `SELECT r, CASE WHEN r THEN
 			FROM pg_control_checkpoint() c, pg_control_recovery() v)
 		ELSE ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int END,
 	CASE WHEN NOT r THEN pg_current_wal_flush_lsn() END, pg_last_wal_replay_lsn(), pg_last_wal_receive_lsn(),
-	sync, r AND pause > 0, wal, concat_ws(' ', tables, array_to_string(pg_blocking_pids(extends), ' ')), starved > 0, hidden > 0, sessions
+	sync, r AND pause > 0, wal, concat_ws(' ', tables, array_to_string(pg_blocking_pids(extends), ' ')), starved > 0, hidden > 0, sessions, working > 0
 	FROM (SELECT CASE WHEN pg_is_in_recovery() THEN true ELSE false END AS r) x,
 		(SELECT count(*) FILTER (WHERE wait_event = 'SyncRep') AS sync, count(*) FILTER (WHERE wait_event = 'RecoveryPause') AS pause,
 			count(*) FILTER (WHERE wait_event IN ('RecoveryWalStream', 'RecoveryRetrieveRetryInterval')) AS starved,
@@ -79,7 +79,8 @@ const observeSQL = `SELECT r, CASE WHEN r THEN
 			string_agg(pid::text, ' ') FILTER (WHERE wait_event_type = 'IO' AND ` + tableWait + `) AS tables,
 			min(pid) FILTER (WHERE wait_event_type = 'Lock' AND wait_event = 'extend') AS extends,
 			count(*) FILTER (WHERE backend_type IS NULL AND query = '<insufficient privilege>') AS hidden,
-			count(*) FILTER (WHERE backend_type = 'client backend') AS sessions
+			count(*) FILTER (WHERE backend_type = 'client backend') AS sessions,
+			count(*) FILTER (WHERE datid IS NOT NULL AND state IS DISTINCT FROM 'idle' AND pid <> pg_backend_pid()) AS working
 			FROM pg_stat_get_activity(NULL)) y;
 ` + receiverSQL + `;
 SELECT pid, application_name, s.state, sync_state, client_addr, pg_get_userbyid(usesysid), flush_lsn, replay_lsn
@@ -112,7 +113,7 @@ func (p *Postgres) Observe(ctx context.Context) (Status, error) {
 	p.supervisor.escalateShutdown()
 	cancelled, pid := p.cancelledWaits() // read first, so that the cancelled commits precede the end of WAL read below
 	out, err := p.queryPeriodic(ctx, forMonitoring, splitScript(observeSQL)...)
-	p.surveyIfDue(ctx)
+	p.surveyIfDue(ctx, quietAt(out))
 	if err != nil && ctx.Err() != nil && p.databases.loginsMayBlock() && p.postmasterResponds(context.WithoutCancel(ctx)) {
 		err = ErrTemplateBusy
 	}
@@ -139,6 +140,14 @@ func (p *Postgres) Observe(ctx context.Context) (Status, error) {
 		}
 	}
 	return s, nil
+}
+
+// quietAt returns the WAL position if no other session is in a statement or transaction. Otherwise it returns "".
+func quietAt(out [][]row) string {
+	if len(out) == 0 || len(out[0]) != 1 || out[0][0][12] != "f" {
+		return ""
+	}
+	return strings.Join(out[0][0][2:5], " ")
 }
 
 func readStatus(out [][]row) Status {

@@ -14,6 +14,7 @@ import (
 	"sync"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -25,6 +26,8 @@ type Options struct {
 	// Lost explains why files at a path would be lost with the container, or returns "" if they are on a volume. Nil
 	// means that every path is on a volume.
 	Lost func(path string) string
+
+	Pulse *poll.Pulse // paces Watch; may be nil
 }
 
 // Manager manages the tablespaces of one node. It is safe for concurrent use.
