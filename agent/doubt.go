@@ -8,7 +8,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// StallThreshold is the shortest time between two steps that the machine is told of, as Stalled. At a SlowBeat it is
+// StallThreshold is the shortest time between two steps that the machine is told of, as Stalled. At a slower beat it is
 // longer by the difference.
 const StallThreshold = 4 * Beat
 

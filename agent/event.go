@@ -14,7 +14,9 @@ type Event interface{ event() }
 // The events.
 type (
 	// Tick comes every few milliseconds.
-	Tick struct{}
+	Tick struct {
+		Beat bool // it is the periodic one, at the machine's Pace
+	}
 	// Stalled: the machine was not stepped for StallThreshold or more, until now. It precedes the event that was due.
 	Stalled struct{ For time.Duration }
 	// Applied: a log entry or a snapshot has changed the replicated state.

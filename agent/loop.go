@@ -45,7 +45,7 @@ type LoopOptions struct {
 	Decided func(cluster.RuleID) // called for each new decision; may be nil
 }
 
-// A machine is stepped at each Beat, or SlowBeat. During a change it is stepped after a BusyTick, at first: see NextTick.
+// A machine is stepped at each Beat, or as its Pace says. During a change it is stepped after a BusyTick, at first: see NextTick.
 const (
 	Beat     = 50 * time.Millisecond
 	BusyTick = 4 * time.Millisecond
@@ -125,7 +125,7 @@ func (l *Loop) Run(ctx context.Context) int {
 		case <-timer.C:
 			e = Tick{}
 		case <-l.opt.Beat:
-			e = Tick{}
+			e = Tick{Beat: true}
 		}
 		if d, ok := e.(Done); ok {
 			delete(l.cancel, d.ID)

@@ -14,6 +14,13 @@ import (
 // heartbeats must still come well within the ten fast ticks of its followers.
 const SlowBeat = 4 * Beat
 
+// While the whole cluster is unused, the raft leader's beat is the pulse of all nodes, so that each link carries one packet
+// in each direction (PROTOCOL 5.12).
+const (
+	PulseBeat  = 8 * Beat
+	PulseSlack = Beat / 2 // a follower's own beat comes this long after the pulse was due
+)
+
 const (
 	idlePollInterval = 200 * time.Millisecond
 	restDelay        = 30 * time.Second              // after the last change
@@ -41,7 +48,9 @@ type paceState struct {
 	waitingSince time.Duration // the last such event, or step that found the machine idle
 	usedAt       time.Duration // the last sign that anything happens in Postgres
 	yieldUntil   time.Duration // see yields
-	slow         bool          // as of the last step
+	pulseAt      time.Duration // the last status of the raft leader that was a pulse
+	slow, pulse  bool          // as of the last step
+	onBeat       bool          // this step is the periodic one
 }
 
 // Pace is how fast the shell should run.
@@ -49,25 +58,34 @@ type Pace struct {
 	Beat  time.Duration // between two ticks of the machine and of raft
 	Doubt time.Duration // what to add to timeouts that guess at liveness (PROTOCOL 5.10), in whole slow beats
 
+	// PulseAt is when the last pulse came. When it changes, a beat is due at once, and the next one after Beat and PulseSlack.
+	PulseAt time.Duration
+
 	Unused bool // polls of Postgres are rare; when this ends, one is due
 }
 
 // Pace is the pace after the last step.
 func (m *Machine) Pace() Pace {
-	return Pace{Beat: m.beat(), Doubt: m.allowance().Truncate(SlowBeat), Unused: m.unused()}
+	return Pace{Beat: m.beat(), Doubt: m.allowance().Truncate(SlowBeat), PulseAt: m.pace.pulseAt, Unused: m.unused()}
 }
 
 func (m *Machine) beat() time.Duration {
-	if m.pace.slow {
+	switch {
+	case m.pace.pulse:
+		return PulseBeat
+	case m.pace.slow:
 		return SlowBeat
 	}
 	return Beat
 }
 
 // beatSlack is how early periodic work may be done. Otherwise a slow beat that comes a moment too soon would delay it by
-// a whole one.
+// a whole one. A pulse draws all such work to itself.
 func (m *Machine) beatSlack() time.Duration {
-	if m.pace.slow {
+	switch {
+	case m.pace.pulse && m.pace.onBeat:
+		return PulseBeat * 3 / 4
+	case m.pace.slow && !m.pace.pulse:
 		return Beat / 2
 	}
 	return 0
@@ -80,6 +98,24 @@ func (m *Machine) chooseBeat() {
 		m.pace.changedAt = m.now
 	}
 	m.pace.slow = m.now >= m.pace.changedAt+restDelay || m.starving()
+	m.pace.pulse = m.unused() && !m.starving() && !slices.ContainsFunc(m.peers, m.needsFasterBeat)
+}
+
+// needsFasterBeat reports whether a peer keeps this node off the pulse: its raft may tick fast, or it is the leader and
+// the pulse has not come.
+func (m *Machine) needsFasterBeat(p *peer) bool {
+	if !p.in && !p.out {
+		return false
+	}
+	return p.status == nil || !p.status.Unused || p.inc == m.raftLeader && m.now >= p.statusAt+PulseBeat+PulseSlack/2
+}
+
+// recordPulse is called before a peer's status is stored. One that follows the last too closely is no pulse: that leader
+// still beats faster.
+func (m *Machine) recordPulse(p *peer) {
+	if p.inc == m.raftLeader && m.pace.pulse && m.now >= p.statusAt+PulseBeat*3/4 {
+		m.pace.pulseAt = m.now
+	}
 }
 
 // calm reports whether nothing is under way, and the lease and the raft leader are on time. Whatever is late shows here
@@ -100,7 +136,7 @@ func (m *Machine) calm() bool {
 // replicated configuration no event tells of edited files.
 func (m *Machine) unused() bool {
 	return m.pace.slow && m.now >= m.pace.changedAt+restDelay && m.now >= m.pace.usedAt+unusedDelay &&
-		m.restart.config != nil && !m.slots.logicalDecoding
+		(m.restart.config != nil || m.opt.Witness) && !m.slots.logicalDecoding
 }
 
 // showsUse reports whether an event shows that anything happens in Postgres.
@@ -140,6 +176,8 @@ func (m *Machine) starving() bool {
 
 // recordActivity is called before an event is handled.
 func (m *Machine) recordActivity(e Event) {
+	tick, _ := e.(Tick)
+	m.pace.onBeat = tick.Beat
 	if m.awaitsNewPrimary() { // this event may end that
 		m.pace.yieldUntil = m.now + yieldToClients + slowLogin*m.slow.took
 	}
@@ -162,7 +200,7 @@ func (m *Machine) Idle() bool {
 		return m.node.serving && m.st.Pending == nil
 	}
 	p := m.peers.get(m.st.Primary())
-	return m.following() && m.pg.Streaming && p != nil && p.linked() && p.status != nil && p.status.Serving
+	return (m.opt.Witness || m.following() && m.pg.Streaming) && p != nil && p.linked() && p.status != nil && p.status.Serving
 }
 
 // beginsWait reports whether the next step of a change may follow an event within milliseconds.

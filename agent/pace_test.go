@@ -29,7 +29,7 @@ func (l *harness) beats(d time.Duration, grants, statuses bool) {
 	for end := l.now + d; l.now < end; {
 		gap := l.m.Pace().Beat
 		l.now += gap
-		l.m.StepAfter(l.now, gap, Tick{})
+		l.m.StepAfter(l.now, gap, Tick{Beat: true})
 		if grants {
 			l.receive(2, cluster.Envelope{Grant: &cluster.Grant{Epoch: 2, T0: int64(l.m.lease.renewedAt), LeaseMS: l.st.LeaseMS, Config: newestConfig(l.st)}})
 		}

@@ -231,6 +231,7 @@ func (m *Machine) onStatus(p *peer, s cluster.Status) {
 	if !s.Serving {
 		m.recordServiceEnd(p)
 	}
+	m.recordPulse(p)
 	p.status, p.statusAt = &s, m.now
 	p.leaving = s.Leaving
 	if s.Evidence != nil {

@@ -23,6 +23,7 @@ type statusState struct {
 	sentAt      time.Duration // zero: the next one goes out at once
 	broadcastAt time.Duration // the last one that went to every peer
 	wasIdle     bool          // the node was idle at the last one
+	wasUnused   bool          // and unused: its peers may be on the pulse
 }
 
 // expedite has the next status go out in this step.
@@ -44,8 +45,12 @@ type problems struct {
 // While the node is idle a status may wait to be batched with other messages, and only the raft leader gets each one: the others get
 // enough to satisfy StatusFresh.
 func (m *Machine) sendStatus() {
-	urgent, slack := m.status.sentAt == 0, max(statusSlack, m.beatSlack())
-	if !urgent && m.now < m.status.sentAt+max(statusInterval, m.beat())-slack {
+	urgent, slack := m.status.sentAt == 0 || m.status.wasUnused && !m.unused(), max(statusSlack, m.beatSlack())
+	last := m.status.sentAt
+	if m.pace.pulse { // each one goes to every peer, but the last one before the pulse may not have
+		last = m.status.broadcastAt
+	}
+	if !urgent && m.now < last+max(statusInterval, m.beat())-slack {
 		return
 	}
 	m.status.sentAt = m.now
@@ -55,11 +60,11 @@ func (m *Machine) sendStatus() {
 	if all {
 		m.status.broadcastAt = m.now
 	}
-	m.status.wasIdle = idle
+	m.status.wasIdle, m.status.wasUnused = idle, m.unused()
 	s := m.Status()
 	for _, p := range m.peers {
 		if p.out && (all || p.inc == m.raftLeader) {
-			m.emit(Send{To: p.inc, Env: cluster.Envelope{Status: &s}, Later: batch})
+			m.emit(Send{To: p.inc, Env: cluster.Envelope{Status: &s}, Later: batch && !m.pace.pulse})
 		}
 	}
 	if m.st.Member(m.opt.Self) == nil && m.removalReason() == "" {
@@ -75,7 +80,7 @@ func (m *Machine) Status() cluster.Status {
 		Serving: m.node.serving, Checkpoint: m.node.hasCheckpoint, Task: m.currentActivity(), TaskNote: m.taskProgress(),
 		Trouble: cmp.Or(m.node.trouble, m.opt.Trouble), Said: m.node.initFailed, Leaving: m.stop.begun, RaftMatch: m.applied, Port: m.opt.Port,
 		LeaseMS: m.opt.LeaseMS, DiskFree: m.space.Free, Ballast: m.space.Ballast, Room: m.space.pressure, Kept: m.node.retainedWAL,
-		Image: m.pg.Image, Data: m.pg.Data,
+		Image: m.pg.Image, Data: m.pg.Data, Unused: m.unused(),
 		Copying: m.node.copying() || m.tasks.inForeground(TaskClone) || m.tasks.inForeground(TaskRewind),
 	}
 	if m.pg.Running && !m.node.end.known() && m.node.end.quality != endForeign {

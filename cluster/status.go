@@ -42,6 +42,7 @@ type Status struct {
 	Senders     []Sender      `json:"senders,omitempty"`    // as primary: its WAL senders
 	StuckMS     int64         `json:"stuck_ms,omitempty"`   // as primary: how long commits have been blocked, or Postgres unresponsive
 	SlowMS      int64         `json:"slow_ms,omitempty"`    // how long its fence took in this outage, if that was slow (5.13)
+	Unused      bool          `json:"unused,omitempty"`     // it rests, and nothing happens in its Postgres (5.12)
 	ShutMS      int64         `json:"shut_ms,omitempty"`    // as primary: how long the postmaster has accepted no new connection
 	StuckWhy    string        `json:"stuck_why,omitempty"`  // why, if the reason is on this node
 	RaftMatch   uint64        `json:"raft_match,omitempty"` // the last index that it has applied

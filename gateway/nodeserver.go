@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/connlimit"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // These limits keep a holder of the gateway key from exhausting the CPU or memory of PID 1 (PROTOCOL 16.1).
@@ -42,6 +43,8 @@ type NodeServer struct {
 
 	// Open, if set, is called when the number of open transactions in preserved sessions changes.
 	Open func(int)
+	// Pulse, if set, paces the heartbeats.
+	Pulse *poll.Pulse
 
 	service func(context.Context) (view.Service, error)
 	log     *slog.Logger
@@ -54,7 +57,8 @@ type NodeServer struct {
 	openMu sync.Mutex // guards open, and is held while Open is called
 	open   int
 
-	sampleMu sync.Mutex // held during a sample and the pause after it
+	sampleMu  sync.Mutex // held during a sample and the pause before it
+	sampledAt time.Time
 }
 
 // serviceSample is one reading of the node's service state, shared by all links that were waiting when it started.
@@ -136,6 +140,7 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 	from := at.Addr().Unmap().WithZone("")
 	go func() { cancel(h.readMessages(ctx, c, l, from.String())) }()
 	var sent []Node
+	heartbeat := h.Pulse.After(heartbeatInterval)
 	for heartbeatDue := true; ; {
 		// Read the probe first, so that the sample is newer than it.
 		n := NodeUpdate{Answer: l.lastProbe.Load(), Logins: h.Login != nil}
@@ -160,8 +165,8 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 			return context.Cause(ctx)
 		case <-l.due:
 			heartbeatDue = false
-		case <-time.After(untilHeartbeat(time.Now())):
-			heartbeatDue = true
+		case <-heartbeat:
+			heartbeatDue, heartbeat = true, h.Pulse.After(heartbeatInterval)
 		}
 	}
 }
@@ -169,8 +174,10 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 // readMessages handles a gateway's messages until the link ends.
 func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGateway, from string) error {
 	logins := make(chan struct{}, maxLookups)
+	var next time.Time // the earliest time for the next line
 	return readLines(&idleTimeoutReader{conn: c}, func(q LinkRequest, size int) {
-		defer h.throttle(size)
+		time.Sleep(time.Until(next))
+		defer func() { next = time.Now().Add(h.lineDelay(size)) }()
 		if q.Login != nil { // the lookup queries Postgres, and must not delay probes
 			select {
 			case logins <- struct{}{}:
@@ -195,12 +202,12 @@ func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGate
 	})
 }
 
-// throttle delays a link after each line, so that the CPU share of all links together is bounded.
-func (h *NodeServer) throttle(size int) {
+// lineDelay is the least time from one line of a link to the next, so that the CPU share of all links together is bounded.
+func (h *NodeServer) lineDelay(size int) time.Duration {
 	h.mu.Lock()
 	links := max(1, len(h.links))
 	h.mu.Unlock()
-	time.Sleep(time.Duration(links) * (lineCost + time.Duration(size)*byteCost))
+	return time.Duration(links) * (lineCost + time.Duration(size)*byteCost)
 }
 
 func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup) *LoginInfo {
@@ -239,6 +246,7 @@ func (h *NodeServer) sampleService(ctx context.Context) (view.Service, error) {
 func (h *NodeServer) runSample(ctx context.Context, l *serviceSample) {
 	h.sampleMu.Lock()
 	defer h.sampleMu.Unlock()
+	time.Sleep(minPollInterval - time.Since(h.sampledAt))
 	ctx, cancel := context.WithTimeout(ctx, linkWriteTimeout)
 	defer cancel()
 	h.mu.Lock()
@@ -246,7 +254,7 @@ func (h *NodeServer) runSample(ctx context.Context, l *serviceSample) {
 	h.mu.Unlock()
 	l.Service, l.err = h.service(ctx)
 	close(l.done)
-	time.Sleep(minPollInterval)
+	h.sampledAt = time.Now()
 }
 
 // Gateways returns the statistics of the linked gateways, sorted by name.

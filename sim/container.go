@@ -42,6 +42,8 @@ type container struct {
 	tickAt      time.Duration // when the machine gets a tick if nothing happens before; zero: at the next beat
 	steppedAt   time.Duration // the machine's last step, local clock
 	beatAt      time.Duration // of the next beat
+	pulseAt     time.Duration // see agent.Pace
+	pulsed      bool          // the next beat is due to a pulse
 	timerAt     time.Duration // when the timer for that fires; zero: none runs
 	jobs        map[uint64]*job
 	deadline    time.Duration // watchdog, local clock
@@ -245,8 +247,12 @@ func (l *container) step(e agent.Event) {
 		l.lastService = l.m.Service()
 		e.onServiceChanged(l)
 	}
-	if every := l.m.Pace().Beat; l.beatAt > l.w.now+every {
-		l.scheduleBeat(every)
+	if pace := l.m.Pace(); pace.PulseAt != l.pulseAt {
+		l.pulseAt = pace.PulseAt
+		l.scheduleBeat(0)
+		l.pulsed = true
+	} else if l.beatAt > l.w.now+pace.Beat+l.pulseSlack() {
+		l.scheduleBeat(pace.Beat)
 	}
 	l.awaitTick()
 	l.w.check.stepped(l)
@@ -294,14 +300,26 @@ func (l *container) scheduleBeat(after time.Duration) {
 
 // beat is the container's periodic tick, also while it is idle.
 func (l *container) beat() {
-	l.scheduleBeat(l.m.Pace().Beat)
+	next := l.m.Pace().Beat
+	if l.pulsed {
+		next += l.pulseSlack()
+	}
+	l.pulsed = false
+	l.scheduleBeat(next)
 	if !l.saving || !l.ticked { // while raft's loop waits for the disk, only one tick waits for it
 		l.core.Tick()
 	}
 	l.ticked = l.saving
 	if l.pumpRaft(); !l.dead {
-		l.step(agent.Tick{})
+		l.step(agent.Tick{Beat: true})
 	}
+}
+
+func (l *container) pulseSlack() time.Duration {
+	if l.m.Pace().Beat == agent.PulseBeat {
+		return agent.PulseSlack
+	}
+	return 0
 }
 
 // execute carries out an action of the machine.

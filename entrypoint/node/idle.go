@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/internal/entrypoint/subprocess"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // sharedTicker drives all periodic work, so that an idle node wakes once per tick. It is a timerfd, because each Go
@@ -23,14 +24,16 @@ import (
 type sharedTicker struct {
 	file        *os.File
 	subscribers []chan struct{}
+	pulse       *poll.Pulse
+	interval    atomic.Int64 // a time.Duration
 }
 
-func newSharedTicker() (*sharedTicker, error) {
+func newSharedTicker(pulse *poll.Pulse) (*sharedTicker, error) {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_CLOEXEC|unix.TFD_NONBLOCK)
 	if err != nil {
 		return nil, fmt.Errorf("make timer: %w", err)
 	}
-	b := &sharedTicker{file: os.NewFile(uintptr(fd), "beat")}
+	b := &sharedTicker{file: os.NewFile(uintptr(fd), "beat"), pulse: pulse}
 	if err := b.setInterval(agent.Beat); err != nil {
 		_ = b.file.Close()
 		return nil, err
@@ -41,20 +44,35 @@ func newSharedTicker() (*sharedTicker, error) {
 // setInterval changes the time between ticks. A tick that is due sooner than that still comes on time, so that changes
 // in quick succession delay none.
 func (b *sharedTicker) setInterval(d time.Duration) error {
+	if b.interval.Swap(int64(d)) == int64(d) {
+		return nil
+	}
+	return b.setTimer(func(left time.Duration) time.Duration { return min(max(left, 1), d) })
+}
+
+// follow ticks at once, and puts off the next tick so that it comes only if the next pulse does not.
+func (b *sharedTicker) follow() error {
+	b.tick()
+	return b.setTimer(func(time.Duration) time.Duration { return time.Duration(b.interval.Load()) + agent.PulseSlack })
+}
+
+// setTimer sets the interval, and the time until the next tick. Its system calls are raw, because they never block.
+func (b *sharedTicker) setTimer(next func(left time.Duration) time.Duration) error {
 	conn, err := b.file.SyscallConn()
 	if err != nil {
 		return fmt.Errorf("set timer: %w", err)
 	}
+	var errno syscall.Errno
 	closed := conn.Control(func(fd uintptr) {
 		var spec unix.ItimerSpec
-		if err = unix.TimerfdGettime(int(fd), &spec); err != nil || spec.Interval.Nano() == int64(d) {
+		if _, _, errno = syscall.RawSyscall(unix.SYS_TIMERFD_GETTIME, fd, uintptr(unsafe.Pointer(&spec)), 0); errno != 0 {
 			return
 		}
-		spec.Interval, spec.Value = unix.NsecToTimespec(int64(d)), unix.NsecToTimespec(min(max(spec.Value.Nano(), 1), int64(d)))
-		err = unix.TimerfdSettime(int(fd), 0, &spec, nil)
+		spec.Interval, spec.Value = unix.NsecToTimespec(b.interval.Load()), unix.NsecToTimespec(int64(next(time.Duration(spec.Value.Nano()))))
+		_, _, errno = syscall.RawSyscall6(unix.SYS_TIMERFD_SETTIME, fd, 0, uintptr(unsafe.Pointer(&spec)), 0, 0, 0)
 	})
-	if closed == nil && err != nil { // a closed ticker has nobody left to wake
-		return fmt.Errorf("set timer: %w", err)
+	if closed == nil && errno != 0 { // a closed ticker has nobody left to wake
+		return fmt.Errorf("set timer: %w", errno)
 	}
 	return nil
 }
@@ -63,7 +81,11 @@ func (b *sharedTicker) setInterval(d time.Duration) error {
 func (n *node) setPace(p agent.Pace) {
 	n.doubt.Store(int64(p.Doubt))
 	n.unused.Store(p.Unused)
-	if err := n.ticker.setInterval(p.Beat); err != nil {
+	err := n.ticker.setInterval(p.Beat)
+	if err == nil && p.PulseAt != n.pulseAt {
+		n.pulseAt, err = p.PulseAt, n.ticker.follow()
+	}
+	if err != nil {
 		n.fail(err)
 	}
 }
@@ -92,8 +114,9 @@ func (b *sharedTicker) subscribe() <-chan struct{} {
 	return c
 }
 
-// run ticks until ctx is cancelled, and calls each at every tick.
+// run ticks until ctx is cancelled, and calls each at every tick of the timer.
 func (b *sharedTicker) run(ctx context.Context, each func()) error {
+	defer b.pulse.Beat(0)
 	defer context.AfterFunc(ctx, func() { _ = b.file.Close() })()
 	conn, err := b.file.SyscallConn()
 	if err != nil {
@@ -119,11 +142,16 @@ func (b *sharedTicker) run(ctx context.Context, each func()) error {
 			return fmt.Errorf("wait for the timer: %w", err)
 		}
 		each()
-		for _, c := range b.subscribers {
-			select {
-			case c <- struct{}{}:
-			default:
-			}
+		b.tick()
+	}
+}
+
+func (b *sharedTicker) tick() {
+	b.pulse.Beat(time.Duration(b.interval.Load()))
+	for _, c := range b.subscribers {
+		select {
+		case c <- struct{}{}:
+		default:
 		}
 	}
 }

@@ -8,11 +8,12 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // A tick reaches all subscribers, and one that does not read blocks nobody.
 func TestSharedTicker(t *testing.T) {
-	b, err := newSharedTicker()
+	b, err := newSharedTicker(new(poll.Pulse))
 	if err != nil {
 		t.Fatal(err)
 	}

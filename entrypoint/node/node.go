@@ -26,6 +26,7 @@ import (
 	"github.com/pgquorum/pgquorum/gateway"
 	"github.com/pgquorum/pgquorum/internal/entrypoint/format1"
 	"github.com/pgquorum/pgquorum/internal/entrypoint/gatewayproc"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
@@ -78,8 +79,10 @@ type node struct {
 	watchdog  atomic.Pointer[watchdog.Client]
 	fatal     chan error
 	ticker    *sharedTicker
-	doubt     atomic.Int64 // a time.Duration
-	unused    atomic.Bool  // see agent.Pace
+	pulse     poll.Pulse    // of the ticker
+	pulseAt   time.Duration // see agent.Pace; only for the agent's loop
+	doubt     atomic.Int64  // a time.Duration
+	unused    atomic.Bool   // see agent.Pace
 
 	configChanged chan struct{} // wakes replicateConfig
 
@@ -145,7 +148,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 	dogCtx, stopDog := context.WithCancel(ctx)
 	defer stopDog()
 	n.links, n.gateways = newLinks(n), gateway.NewNodeServer(n.service, n.log)
-	n.gateways.Shut, n.gateways.Nodes = n.gatewayTrustProblem, n.links.gatewayNodes
+	n.gateways.Shut, n.gateways.Nodes, n.gateways.Pulse = n.gatewayTrustProblem, n.links.gatewayNodes, &n.pulse
 	if n.opt.Config.GatewayKeep {
 		n.gateways.Login = n.gatewayLogin
 		n.gateways.Open = func(transactions int) {
@@ -260,7 +263,7 @@ func (n *node) prepare(ctx context.Context) error {
 		Self: o.Agent.Name, Listen: net.JoinHostPort(o.Config.Listen, strconv.Itoa(o.Config.Self.Port)), Peers: n.links.peers,
 		ServerTLS: server, ClientTLS: id.ClientTLS(""), Hello: n.hello, Accept: n.acceptLink,
 		Handler: n.links, Mismatch: n.links.mismatch, Holder: holder, Guest: n.announceFormat1(server), Logger: n.log,
-		Doubt: n.currentDoubt,
+		Doubt: n.currentDoubt, Pulse: &n.pulse,
 	})
 	if err != nil {
 		return fmt.Errorf("listen for peers: %w", err)

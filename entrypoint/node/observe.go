@@ -46,7 +46,7 @@ func (n *node) awaitNextPoll(ctx context.Context, ticks <-chan struct{}, every t
 		return awaitTicks(ctx, ticks, due)
 	}
 	for awaitTicks(ctx, ticks, 0) {
-		if !n.unused.Load() || Now() >= due-agent.Beat/2 {
+		if !n.unused.Load() || Now() >= due-agent.SlowBeat/2 {
 			return true
 		}
 	}
@@ -226,7 +226,7 @@ func (n *node) watchSpace(ctx context.Context) {
 		n.loop.Post(agent.SpaceSeen{Space: s}) // after an error s is empty, because old figures would mislead
 		select {
 		case <-ctx.Done():
-		case <-time.After(s.PollInterval()):
+		case <-n.pulse.After(s.PollInterval()):
 		}
 	}
 }

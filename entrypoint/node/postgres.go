@@ -246,7 +246,7 @@ func (n *node) newPostgres() (postgres, error) {
 		return splitByJob(noPostgres{}), nil
 	}
 	o := n.opt.Postgres
-	o.Linked, o.Doubt = n.links.memberSourceAddrs, n.currentDoubt
+	o.Linked, o.Doubt, o.Pulse = n.links.memberSourceAddrs, n.currentDoubt, &n.pulse
 	p, err := pgctl.New(o)
 	return splitByJob(p), err
 }

@@ -27,7 +27,7 @@ func (n *node) startRaft() error {
 	if err := n.fsm.ReadLog(w); err != nil {
 		return err
 	}
-	if n.ticker, err = newSharedTicker(); err != nil {
+	if n.ticker, err = newSharedTicker(&n.pulse); err != nil {
 		return err
 	}
 	var ticks <-chan struct{}

@@ -34,14 +34,14 @@ func (n *node) maintainWALArchive(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(wait):
+		case <-n.pulse.After(wait):
 		}
 		v := apiNode{n}.View()
 		if !v.PostgresUp() || v.ServingPrimary() == 0 {
 			quietSince = time.Now()
 			continue
 		}
-		if v.Epoch().Epoch == epoch && time.Now().Before(due) {
+		if wait < archiveInterval && v.Epoch().Epoch == epoch && time.Now().Before(due) {
 			continue
 		}
 		r, err := keeper.Reconcile(ctx, archiveCluster(v))

@@ -17,8 +17,6 @@ import (
 func (t *Transport) reconcileDialers() {
 	defer t.wg.Done()
 	running := map[Peer]context.CancelFunc{}
-	ticker := time.NewTicker(peersInterval)
-	defer ticker.Stop()
 	for {
 		wanted := map[Peer]bool{}
 		for _, p := range t.opts.Peers() {
@@ -47,7 +45,7 @@ func (t *Transport) reconcileDialers() {
 			}
 			return
 		case <-t.peersDue:
-		case <-ticker.C:
+		case <-t.opts.Pulse.After(peersInterval):
 		}
 	}
 }

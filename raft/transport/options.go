@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // Peer is the configured address of a node. Host is an IP address, or a name that is resolved at every dial.
@@ -53,6 +54,8 @@ type Options struct {
 	// Doubt returns how much is added to Silence and to the time for a handshake, because this machine is starved. It may
 	// be nil.
 	Doubt func() time.Duration
+	// Pulse paces the periodic work. It may be nil.
+	Pulse *poll.Pulse
 
 	BackoffMin time.Duration // 20 ms
 	BackoffMax time.Duration // 500 ms

@@ -4,19 +4,17 @@ package transport
 
 import (
 	"bufio"
-	"time"
+	"runtime"
 )
 
 // pingLoop sends pings on silent links. One timer serves all of them, so that they cost one wake-up.
 func (t *Transport) pingLoop() {
 	defer t.wg.Done()
-	ticker := time.NewTicker(t.opts.Ping)
-	defer ticker.Stop()
 	for {
 		select {
 		case <-t.ctx.Done():
 			return
-		case <-ticker.C:
+		case <-t.opts.Pulse.After(t.opts.Ping):
 		}
 		for _, l := range t.snapshotLinks() {
 			if !l.wrote.Swap(false) {
@@ -73,6 +71,9 @@ func (l *link) writeLoop() {
 			l.sendGoodbye(w)
 			return
 		case <-l.wake:
+		}
+		if runtime.GOMAXPROCS(0) == 1 { // whatever else this wake-up sends shares the packet
+			runtime.Gosched()
 		}
 		f, ok := l.nextFrame()
 		if !ok {
