@@ -73,9 +73,9 @@ func (w *Watcher) drain(fd uintptr) (found bool) {
 	}
 }
 
-// Close ends all watches.
+// Close ends all watches, if w is not nil.
 func (w *Watcher) Close() {
-	if w.file != nil {
+	if w != nil && w.file != nil {
 		_ = w.file.Close() // nothing was written
 	}
 }

@@ -211,7 +211,7 @@ func (m *member) leads() bool { return raft.Role(m.role.Load()) == raft.Leader }
 func (a *testCluster) leader() *member {
 	a.t.Helper()
 	var found *member
-	poll(a.t, "a leader", func() bool {
+	eventually(a.t, "a leader", func() bool {
 		for _, m := range a.running() {
 			if m.leads() {
 				found = m
@@ -229,7 +229,7 @@ func (a *testCluster) propose(m *member, tag string, n int) {
 	a.t.Helper()
 	want := len(m.list()) + n
 	for i := range n {
-		poll(a.t, "room for a proposal", func() bool {
+		eventually(a.t, "room for a proposal", func() bool {
 			return m.node.Propose(fmt.Appendf(nil, "%s-%d", tag, i)) == nil
 		})
 	}
@@ -238,7 +238,7 @@ func (a *testCluster) propose(m *member, tag string, n int) {
 
 func (a *testCluster) settle(m *member, want int) {
 	a.t.Helper()
-	poll(a.t, fmt.Sprintf("%d items everywhere", want), func() bool {
+	eventually(a.t, fmt.Sprintf("%d items everywhere", want), func() bool {
 		for _, o := range a.running() {
 			if len(o.list()) != want {
 				return false
@@ -273,9 +273,9 @@ func TestThreeMembersLive(t *testing.T) {
 
 	a.create("pg4", 1004, nil)
 	a.change(raft.ConfChange{Type: raft.AddLearner, ID: 1004})
-	poll(t, "the learner has everything", func() bool { return len(a.members["pg4"].list()) == len(second.list()) })
+	eventually(t, "the learner has everything", func() bool { return len(a.members["pg4"].list()) == len(second.list()) })
 	a.change(raft.ConfChange{Type: raft.AddVoter, ID: 1004})
-	poll(t, "the learner votes", func() bool { return a.members["pg4"].changed(raft.ConfChange{Type: raft.AddVoter, ID: 1004}) })
+	eventually(t, "the learner votes", func() bool { return a.members["pg4"].changed(raft.ConfChange{Type: raft.AddVoter, ID: 1004}) })
 
 	gone := a.leader()
 	a.change(raft.ConfChange{Type: raft.Remove, ID: gone.id})
@@ -317,7 +317,7 @@ func TestElectionAfterEvidence(t *testing.T) {
 	if err := a.running()[0].node.Campaign(); err != nil {
 		t.Fatal(err)
 	}
-	poll(t, "a new leader", a.running()[0].leads)
+	eventually(t, "a new leader", a.running()[0].leads)
 	t.Logf("election took %s", time.Since(start))
 }
 
@@ -332,7 +332,7 @@ func TestCommitLatency(t *testing.T) {
 		if err := lead.node.Propose(fmt.Appendf(nil, "c%d", i)); err != nil {
 			t.Fatal(err)
 		}
-		poll(t, "commit", func() bool { return len(lead.list()) > n })
+		eventually(t, "commit", func() bool { return len(lead.list()) > n })
 		took = append(took, time.Since(start))
 	}
 	slices.Sort(took)

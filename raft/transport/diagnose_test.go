@@ -64,7 +64,7 @@ func TestUnreachedReportsCause(t *testing.T) {
 		"pg12": "is not a pgquorum node",
 	}
 	matches := func(name cluster.NodeName, got string) bool { return strings.Contains(got, want[name]) }
-	poll(t, "a reason for each peer", func() bool { return len(a.Unreached()) == len(want) })
+	eventually(t, "a reason for each peer", func() bool { return len(a.Unreached()) == len(want) })
 	for name, got := range a.Unreached() {
 		if !matches(name, got) {
 			t.Errorf("%s: %q, want %q", name, got, want[name])
@@ -99,10 +99,10 @@ func TestStartingPeersAreNotLogged(t *testing.T) {
 			o.Patience, o.Logger = c.grace, slog.New(slog.NewTextHandler(&logged, nil))
 		})
 		a.setPeers(late, secret.peer("pg3"))
-		poll(t, "a reason for each peer", func() bool { return len(a.Unreached()) == 2 })
-		poll(t, "the warning about the secret", func() bool { return strings.Contains(logged.String(), "peer=pg3") })
+		eventually(t, "a reason for each peer", func() bool { return len(a.Unreached()) == 2 })
+		eventually(t, "the warning about the secret", func() bool { return strings.Contains(logged.String(), "peer=pg3") })
 		if c.warns {
-			poll(t, "the warning about the peer that never comes", func() bool { return strings.Contains(logged.String(), "peer=pg2") })
+			eventually(t, "the warning about the peer that never comes", func() bool { return strings.Contains(logged.String(), "peer=pg2") })
 		} else if strings.Contains(logged.String(), "peer=pg2") {
 			t.Errorf("a peer that has just been started is a warning:\n%s", logged.String())
 		}
@@ -130,13 +130,13 @@ func TestOnlyMembersAreHeld(t *testing.T) {
 	})
 	outsider := startNode(t, other, "pg2", nil)
 	a.setPeers(outsider.peer("pg2"))
-	poll(t, "a dial that failed", func() bool { return a.Unreached()["pg2"] != "" })
+	eventually(t, "a dial that failed", func() bool { return a.Unreached()["pg2"] != "" })
 	if len(slow.asked) != 0 || strings.Contains(logged.String(), "not held twice") {
 		t.Fatalf("the watchdog was asked to hold the socket of an outsider:\n%s", logged.String())
 	}
 	b := startNode(t, auth, "pg3", nil)
 	a.setPeers(b.peer("pg3"))
-	poll(t, "the line about a good link", func() bool { return strings.Contains(logged.String(), "not held twice") })
+	eventually(t, "the line about a good link", func() bool { return strings.Contains(logged.String(), "not held twice") })
 }
 
 // endedHolder answers like a watchdog that is asked late: a link that has ended meanwhile cannot be held.

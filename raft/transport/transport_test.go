@@ -78,11 +78,11 @@ func TestHeldTwiceIsConfirmedAndWithdrawn(t *testing.T) {
 			return len(links) == 2 && !slices.ContainsFunc(links, func(l LinkInfo) bool { return l.Peer.HeldTwice != want })
 		}
 	}
-	poll(t, "both links held twice", held(true))
+	eventually(t, "both links held twice", held(true))
 	a.Withdraw()
-	poll(t, "withdrawn", held(false))
+	eventually(t, "withdrawn", held(false))
 	a.Rehold()
-	poll(t, "held again", held(true))
+	eventually(t, "held again", held(true))
 	await(t, b.inbox, "changed hello", func(e HelloChanged) bool { return !e.Peer.HeldTwice })
 	h := a.opts.Holder.(*fakeHolder)
 	if err := a.Close(false); err != nil {
@@ -95,7 +95,7 @@ func TestHeldTwiceIsConfirmedAndWithdrawn(t *testing.T) {
 	}
 }
 
-func poll(t *testing.T, what string, f func() bool) {
+func eventually(t *testing.T, what string, f func() bool) {
 	t.Helper()
 	deadline := time.Now().Add(10 * time.Second)
 	for !f() {
@@ -149,7 +149,7 @@ func TestKilledProcessIsEvidence(t *testing.T) {
 		c := startChild(t, auth, "pg2", 0)
 		a.setPeers(c.peer("pg2"))
 		u := await(t, a.inbox, "link up", up("pg2", true))
-		poll(t, "held", func() bool { return len(a.Links()) == 1 && a.Links()[0].Peer.HeldTwice })
+		eventually(t, "held", func() bool { return len(a.Links()) == 1 && a.Links()[0].Peer.HeldTwice })
 		start := time.Now()
 		if err := c.cmd.Process.Kill(); err != nil {
 			t.Fatal(err)
@@ -270,7 +270,7 @@ func TestResetOfLiveNodeIsSameBoot(t *testing.T) {
 	}
 	// Frames are lost with the link that they were queued on, and the old accepted link may be ending still: senders
 	// repeat what matters.
-	poll(t, "a frame over the redial's link", func() bool {
+	eventually(t, "a frame over the redial's link", func() bool {
 		a.SendName("pg2", []byte("x"))
 		_, ok := find(b.inbox, func(m Message) bool { return string(m.Payload) == "x" })
 		return ok
@@ -340,7 +340,7 @@ func TestUnauthenticatedPeersAreRefusedAndLoggedOnce(t *testing.T) {
 	await(t, a.inbox, "link up", up("pg2", true))
 	outsider := startNode(t, other, "pg3", nil)
 	outsider.setPeers(a.peer("pg1"))
-	poll(t, "five refusals", func() bool { return a.Refused() >= 5 })
+	eventually(t, "five refusals", func() bool { return a.Refused() >= 5 })
 	plain, err := net.Dial("tcp", a.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -375,11 +375,11 @@ func TestOwnerRefusesAndRechecks(t *testing.T) {
 	b := startNode(t, auth, "pg2", nil)
 	b.setPeers(a.peer("pg1"))
 	a.setPeers(b.peer("pg2"))
-	poll(t, "refusals", func() bool { return a.Refused() >= 3 })
+	eventually(t, "refusals", func() bool { return a.Refused() >= 3 })
 	if len(a.Links()) != 0 {
 		t.Fatalf("links %+v", a.Links())
 	}
-	poll(t, "the reason at the other end", func() bool { return b.Unreached()["pg1"] == "boot number is too low" })
+	eventually(t, "the reason at the other end", func() bool { return b.Unreached()["pg1"] == "boot number is too low" })
 	refuse.Store(false)
 	await(t, a.inbox, "link up", up("pg2", true))
 	refuse.Store(true)
@@ -455,7 +455,7 @@ func TestNameMustMatchCertificate(t *testing.T) {
 	a.setPeers(b.peer("pg3"))
 	liar := startNode(t, auth, "pg4", func(o *Options) { o.ServerTLS, o.ClientTLS = auth.configs("pg5") })
 	liar.setPeers(a.peer("pg1"))
-	poll(t, "refusals", func() bool { return a.Refused() >= 2 && b.Refused() >= 2 })
+	eventually(t, "refusals", func() bool { return a.Refused() >= 2 && b.Refused() >= 2 })
 	if len(a.Links())+len(b.Links()) != 0 {
 		t.Fatal("a link under a wrong name is up")
 	}
