@@ -69,7 +69,7 @@ func (b *gatewayBench) crowd() string {
 	arena := b.startArena(3200, "-S")
 	var all []turnsByRoute
 	for _, load := range loads {
-		all = append(all, arena.takeTurns(load, routes, b.rounds+1, time.Second))
+		all = append(all, arena.takeTurns(load, routes, b.rounds, time.Second+time.Duration(load.clients)*4*time.Millisecond))
 	}
 	return turnsTable(loads, routes, all)
 }

@@ -271,6 +271,7 @@ func (b *peersBench) measureCosts(c *peers.Cluster) {
 	b.t.Helper()
 	ctx := deadline(b.t, 3*time.Minute)
 	b.settings(ctx, c)
+	<-time.After(restAfter)
 	before, began := b.cpuSeconds(ctx, c), time.Now()
 	<-time.After(peerIdle) // the measured time itself
 	idle := (b.cpuSeconds(ctx, c) - before) / time.Since(began).Seconds()
