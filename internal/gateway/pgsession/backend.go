@@ -22,7 +22,7 @@ func (s *Session) TrackBackend(b []byte) []byte {
 			s.lastFatal = bytes.Clone(m.all)
 			break // nothing follows
 		}
-		if instead := s.trackResponse(m); instead != nil {
+		if instead := s.trackMessage(m); instead != nil {
 			if out = slices.Concat(out, b[from:at], instead); s.ended {
 				return out
 			}
@@ -30,7 +30,7 @@ func (s *Session) TrackBackend(b []byte) []byte {
 		}
 		at += len(m.all)
 	}
-	if out == nil {
+	if from == 0 {
 		return b[:at]
 	}
 	return append(out, b[from:at]...)
@@ -40,7 +40,21 @@ func isFatal(m message) bool {
 	return m.kind == 'E' && slices.Contains([]string{"FATAL", "PANIC"}, errorField(m.body, 'V'))
 }
 
-// trackResponse tracks one message. It returns an error to send in its place, or nil.
+// trackMessage tracks one message. It returns what to send in its place, which may be empty, or nil.
+func (s *Session) trackMessage(m message) []byte {
+	if s.trackOwn(m) {
+		return []byte{}
+	}
+	if s.rereading {
+		if instead := s.trackReread(m); instead != nil {
+			s.trackResponse(firstMessage(instead))
+			return instead
+		}
+	}
+	return s.trackResponse(m)
+}
+
+// trackResponse tracks a response to the client. It returns an error to send in its place, or nil.
 func (s *Session) trackResponse(m message) (instead []byte) {
 	if !s.outOfSync {
 		asked := s.pipe.next()
@@ -60,7 +74,9 @@ func (s *Session) trackResponse(m message) (instead []byte) {
 		s.recordParameter(name, cString(rest))
 		return nil
 	case 'A': // a function may have run LISTEN
-		s.pin("LISTEN")
+		if !slices.ContainsFunc(s.holds, func(h hold) bool { return h.why == pinListen }) {
+			s.pin(pinListen)
+		}
 		return nil
 	case 'N':
 		return nil
@@ -75,7 +91,7 @@ func (s *Session) trackResponse(m message) (instead []byte) {
 	case 'E':
 		bt.failed = true
 	case 'C':
-		instead, bt.ran = s.lostCommitError(bt), true
+		instead, bt.ran, bt.completed = s.lostCommitError(bt), true, bt.completed+1
 	case '1', '3':
 		bt.confirmed++
 	case 't', 'T', 'n':
@@ -158,7 +174,7 @@ func (s *Session) recordParameter(name, value string) {
 	if _, known := s.reportedBeforeTx[name]; !known {
 		s.reportedBeforeTx[name] = s.reported[name]
 	}
-	s.reported[name] = value
+	s.reported[name], s.context = value, ""
 }
 
 // trailingFatal returns the server's session-ending message if only ParseComplete, BindComplete and descriptions
@@ -186,21 +202,14 @@ func (s *Session) finishBatch(bt *batch, state byte) {
 		s.commitError = nil
 	}
 	// It is just a BEGIN.
-	if before == txIdle && state == txOpen && len(bt.effects) == 1 && !bt.preparesNamed() && !slices.ContainsFunc(bt.statements, preparedStatement.isNotBegin) {
+	if before == txIdle && state == txOpen && slices.Equal(bt.effects, beginEffects) && !bt.preparesNamed() && !slices.ContainsFunc(bt.statements, preparedStatement.isNotBegin) {
 		s.begin = copyTo(&s.spare.begin, bt.retryBytes)
 	}
 	s.batches = s.batches[1:]
 	s.pendingBytes -= bt.pendingBytes
 	bt.dropsUnnamed = bt.dropsUnnamed || bt.end == 'Q'
 	s.recordPrepared(bt)
-	for _, e := range bt.effects {
-		if e.resets == resetEverything && !bt.failed && !s.pinnedForever {
-			s.pinnedBy = ""
-		}
-		if e.pins != "" {
-			s.pin(e.pins)
-		}
-	}
+	s.recordHolds(bt, before)
 	if bt.preparesNamed() && slices.ContainsFunc(bt.effects, func(e effect) bool {
 		return e.resets > resetStatement || e.resets == resetStatement && findStatement(bt.statements, []byte(e.name)) != nil
 	}) {

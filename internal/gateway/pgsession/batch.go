@@ -16,6 +16,8 @@ type batch struct {
 	failed           bool   // the response includes an error
 	failedAt         byte   // type of the failed message, if the rest was discarded
 	ran              bool   // a CommandComplete has arrived
+	completed        int    // how many have
+	onlyReads        bool   // a server has proved that it cannot have written
 	refused          bool   // it is a COMMIT that the gateway answered with an error
 	runs             bool   // it does more than prepare and describe statements
 	doesWork         bool   // it involves a statement other than BEGIN and ROLLBACK
@@ -40,7 +42,7 @@ func (bt *batch) size() int        { return len(bt.statements) + len(bt.effects)
 // saveForRetry saves a message of a batch that can be retried.
 func (bt *batch) saveForRetry(m message) {
 	harmless, _ := bt.isRetrySafe(bt.begun)
-	if bt.noRetry || m.long || len(bt.retryBytes)+len(m.all) > maxRetryBytes || !harmless {
+	if bt.noRetry || m.long || len(bt.retryBytes)+len(m.all) > maxRetryBytes || !harmless && !bt.mayOnlyRead() {
 		bt.forbidRetry()
 		return
 	}
@@ -70,8 +72,8 @@ func (s *Session) currentBatch() *batch {
 	return bt
 }
 
-// isRetrySafe reports whether a batch has no effect without a later COMMIT: it is a ROLLBACK, or runs entirely inside a
-// transaction. open reports whether that transaction is open after it.
+// isRetrySafe reports whether a batch has no effect without a later COMMIT: it is a ROLLBACK or DISCARD ALL, or runs
+// entirely inside a transaction. open reports whether that transaction is open after it.
 func (bt *batch) isRetrySafe(begun bool) (harmless, open bool) {
 	for i, e := range bt.effects {
 		switch {
@@ -79,7 +81,7 @@ func (bt *batch) isRetrySafe(begun bool) (harmless, open bool) {
 			begun = true
 		case e.kind == txRollback && i == 0:
 			begun = false
-		case e.kind == txNone && begun:
+		case e.kind == txNone && begun, e.resets == resetEverything && len(bt.effects) == 1:
 		default:
 			return false, false
 		}

@@ -27,7 +27,9 @@ type effect struct {
 	setting            string // the setting that it changes
 	sql                string // the SQL that repeats the change
 	resets             resetScope
-	name               string // of the deallocated statement
+	releases           string // the reason for pinning that it may end
+	name               string // of what it deallocates, holds, releases or executes; empty: unknown, but all if it releases
+	mayChange          string // settings that it may change to values that only the server knows, separated by spaces
 	startsWithRollback bool   // txUnknown, but starts with ROLLBACK
 	toSavepoint        bool   // it is ROLLBACK TO SAVEPOINT
 }
@@ -45,38 +47,12 @@ const (
 
 const beginMode = `(isolation\s+level\s+(serializable|repeatable\s+read|read\s+(un)?committed)|read\s+(only|write)|(not\s+)?deferrable)`
 
-// Words that create session state which no other server has. Those of pinningCommands count only at the start of a
-// statement.
-var (
-	pinningWords = map[string]string{
-		"setseed": "setseed", "currval": "currval", "lastval": "lastval", "pg_temp": "a temporary table",
-		"pg_advisory_lock": "an advisory lock", "pg_advisory_lock_shared": "an advisory lock",
-		"pg_try_advisory_lock": "an advisory lock", "pg_try_advisory_lock_shared": "an advisory lock",
-		"dblink_connect": "dblink_connect", "dblink_connect_u": "dblink_connect", "pg_replication_origin_session_setup": "a replication origin",
-	}
-	pinningCommands = map[string]string{"listen": "LISTEN", "load": "LOAD", "do": "DO", "call": "CALL"}
-	temporary       = []string{"temp", "temporary"}
-	beforeTemp      = []string{"into", "local", "global"}
-	// afterExecute are the words before which EXECUTE runs nothing, as in GRANT EXECUTE ON.
-	afterExecute = []string{"on", "function", "procedure"}
-	// Not even DISCARD ALL undoes them.
-	permanentPins = []string{"LOAD", "setseed", "dblink_connect", "a replication origin", "synchronous_commit"}
-)
-
 var (
 	// beginPattern matches a BEGIN that Postgres accepts. After an invalid one, the next statement would autocommit.
 	beginPattern = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`(?i)^(begin(\s+(work|transaction))?|start\s+transaction)(\s+` + beginMode + `((\s*,\s*|\s+)` + beginMode + `)*)?$`)
 	})
 	endPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(commit|end|rollback|abort)( work| transaction)?$`) })
-	// localConfigPattern matches a transaction-local set_config call.
-	localConfigPattern = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`(?i)\bset_config\s*\((?:[^()']|'[^']*')*,\s*(true|'t'|'true')\s*\)`)
-	})
-	// jitConfigPattern matches a set_config call that affects only planning.
-	jitConfigPattern = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`(?i)\bset_config\s*\(\s*'jit'\s*,\s*('\w+'|\$1)\s*,\s*false\s*\)`)
-	})
 	// setConfigPattern matches a set_config call that is equivalent to SET.
 	setConfigPattern = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`(?i)^select\s+(?:pg_catalog\.)?set_config\s*\(\s*'([a-z_][a-z0-9_.]*)'\s*,\s*'[\w/+:. -]*'\s*,\s*false\s*\)\s*$`)
@@ -109,15 +85,16 @@ func classify(text string) []effect {
 
 // classifyStatement classifies one statement. body is its SQL without comments.
 func classifyStatement(text, body string) effect {
-	w := words(body)
+	masked := maskLiterals(body)
+	w := words(masked.text)
 	if len(w) == 0 {
 		return effect{}
 	}
 	if set := setConfigPattern().FindStringSubmatch(body); set != nil && !slices.Contains([]string{"synchronous_commit", "seed"}, strings.ToLower(set[1])) &&
-		!slices.Contains(w, "pg_temp") {
+		!strings.Contains(strings.ToLower(body), "pg_temp") {
 		return effect{setting: strings.ToLower(set[1]), sql: text}
 	}
-	e := effect{pins: pinReasonOf(body, w)}
+	e := classifyHolds(body, masked, w)
 	switch w[0] {
 	case "begin", "start":
 		if e.kind = txUnknown; beginPattern().MatchString(body) {
@@ -127,12 +104,10 @@ func classifyStatement(text, body string) effect {
 		e = classifyTxEnd(w, body, e)
 	case "prepare":
 		if len(w) > 1 && w[1] == "transaction" { // it ends the transaction, whatever the outcome
-			e.kind = txCommit
-		} else {
-			e.pins = "PREPARE"
+			e = effect{kind: txCommit}
 		}
 	case "set", "reset", "discard", "deallocate":
-		e = classifySet(w, body, text, e.pins)
+		e = classifySet(words(body), body, text, e.pins)
 	default:
 		if callsPgquorumCommand(w) {
 			e.kind = txUnknown
@@ -150,38 +125,6 @@ func callsPgquorumCommand(w []string) bool {
 		}
 	}
 	return false
-}
-
-// pinReasonOf returns why a statement pins its session, or "".
-func pinReasonOf(text string, w []string) string {
-	if why := pinningCommands[w[0]]; why != "" {
-		return why
-	}
-	if strings.Contains(text, `U&"`) || strings.Contains(text, `u&"`) {
-		return "a name in Unicode escapes"
-	}
-	if slices.Contains(w, "set_config") && slices.Contains(w, "synchronous_commit") {
-		return "synchronous_commit"
-	}
-	if slices.Contains(w, "set_config") && len(localConfigPattern().FindAllString(text, -1))+len(jitConfigPattern().FindAllString(text, -1)) != strings.Count(strings.ToLower(text), "set_config") {
-		return "set_config"
-	}
-	for i, word := range w {
-		if why := pinningWords[word]; why != "" {
-			return why
-		}
-		switch {
-		case word == "pg_settings" && slices.Contains(w[:i], "update"):
-			return word
-		case slices.Contains(temporary, word) && (slices.Contains(w[:i], "create") || i > 0 && slices.Contains(beforeTemp, w[i-1])):
-			return "a temporary table"
-		case word == "hold" && w[0] == "declare" && w[i-1] != "without":
-			return "a cursor WITH HOLD"
-		case word == "execute" && (i == 0 || w[0] == "explain" || w[0] == "create") && !slices.Contains(afterExecute, strings.Join(w[i+1:min(i+2, len(w))], "")):
-			return "EXECUTE" // of a statement prepared with Parse
-		}
-	}
-	return ""
 }
 
 // classifyTxEnd classifies COMMIT and ROLLBACK.

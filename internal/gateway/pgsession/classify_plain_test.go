@@ -46,8 +46,9 @@ func TestClassifyPlain(t *testing.T) {
 // TestPlainKnowsAllWords: a word that is added to classify is not overlooked by the shortcut.
 func TestPlainKnowsAllWords(t *testing.T) {
 	source, err := os.ReadFile("classify.go")
-	if err != nil {
-		t.Fatal(err)
+	more, errMore := os.ReadFile("classify_holds.go")
+	if source = append(source, more...); err != nil || errMore != nil {
+		t.Fatal(err, errMore)
 	}
 	all := words(strings.Join(regexp.MustCompile(`"\w+"`).FindAllString(string(source), -1), " "))
 	slices.Sort(all)

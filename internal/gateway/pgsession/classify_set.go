@@ -3,7 +3,6 @@
 package pgsession
 
 import (
-	"cmp"
 	"regexp"
 	"slices"
 	"strings"
@@ -41,12 +40,17 @@ var setForms = sync.OnceValue(func() []setForm {
 		// It may set several parameters, so only an identical statement replaces it.
 		of(`(set\s+session\s+characteristics\s+as\s+transaction[a-z\s,]+)$`, named),
 		of(`discard\s+all$`, is(effect{resets: resetEverything})),
-		of(`discard\s+(?:plans|sequences|temp|temporary)$`, is(effect{})),
-		of(`deallocate\s+(?:prepare\s+)?all$`, is(effect{resets: resetStatements})),
-		of(`deallocate\s+(?:prepare\s+)?([a-z_][\w$]*)$`, func(name string) effect { return effect{resets: resetStatement, name: strings.ToLower(name)} }),
-		of(`deallocate\s+(?:prepare\s+)?"([^"]+)"$`, func(name string) effect { return effect{resets: resetStatement, name: name} }),
+		of(`discard\s+(?:plans|sequences)$`, is(effect{})),
+		of(`discard\s+(?:temp|temporary)$`, is(effect{releases: pinTemporary, name: someObject})),
+		of(`deallocate\s+(?:prepare\s+)?all$`, is(effect{resets: resetStatements, releases: pinPrepare})),
+		of(`deallocate\s+(?:prepare\s+)?([a-z_][\w$]*)$`, func(name string) effect { return deallocation(strings.ToLower(name)) }),
+		of(`deallocate\s+(?:prepare\s+)?"([^"]+)"$`, deallocation),
 	}
 })
+
+func deallocation(name string) effect {
+	return effect{resets: resetStatement, releases: pinPrepare, name: name}
+}
 
 // classifySet classifies SET, RESET, DISCARD and DEALLOCATE. body is the statement without comments, and w its words.
 // pin is a reason for pinning that applies in any case.
@@ -65,11 +69,16 @@ func classifySet(w []string, body, text, pin string) effect {
 		return !slices.Contains([]string{"to", "on", "remote_apply", "default", "true"}, word)
 	}
 	if i := slices.Index(w, "synchronous_commit"); w[0] == "set" && i >= 0 && slices.ContainsFunc(w[i+1:], lower) {
-		pin = "synchronous_commit" // its commits may be lost with the server
+		pin = pinWeakCommit // its commits may be lost with the server
+	}
+	if i := slices.Index(w, "pg_temp"); i > 0 && (pin == "" || pin == pinTemporary) {
+		if pin = ""; w[i-1] == "to" || w[i-1] == "schema" || w[i-1] == "search_path" || i < len(w)-1 { // see createsTemporary
+			pin = pinTemporary
+		}
 	}
 	if e.setting == "seed" {
 		pin = "setseed"
 	}
-	e.pins = cmp.Or(pin, e.pins)
+	e.pins = strongerPin(pin, e.pins)
 	return e
 }

@@ -42,13 +42,21 @@ func serverLostError(severity string, certain, crashed bool) []byte {
 type Verdict struct {
 	Tell  []byte // to send to the client at once
 	Again []byte // to resend to the next server at once: it had no effect
+	Proof []byte // for ProveRead at the next server, at once: ReadChecked then decides
 	Over  string // why the session ends, as a direct connection would; empty: it continues
+}
+
+// InDoubt reports whether the client is told that a statement may have committed.
+func (v Verdict) InDoubt() (yes bool) {
+	eachMessage(v.Tell, func(m message) { yes = yes || m.kind == 'E' && errorField(m.body, 'C') == "08007" })
+	return yes
 }
 
 // ServerLost handles the loss of the server, and decides the outcome of the unanswered batches.
 func (s *Session) ServerLost() Verdict {
 	crashed := s.mayHaveCrashed()
 	s.lastFatal, s.reset = nil, false
+	s.own, s.inspecting, s.rereading, s.hidesRest = exchange{}, notInspecting, false, false
 	if s.clientLeft && !s.Waiting() {
 		return Verdict{Over: "the client has disconnected"}
 	}
@@ -67,6 +75,16 @@ func (s *Session) ServerLost() Verdict {
 	if !crashed {
 		again = s.retryMessages()
 	}
+	if proof := s.readProof(); again == nil && proof != nil {
+		s.readCrashed = crashed
+		return Verdict{Proof: proof}
+	}
+	return s.decideBatches(crashed, again)
+}
+
+// decideBatches decides about the unanswered batches of a session that can be resumed. again is the result of
+// retryMessages.
+func (s *Session) decideBatches(crashed bool, again []byte) Verdict {
 	if s.runsScript() && (s.txStatus != txIdle && s.begin == nil || again == nil && len(s.batches) > 0) {
 		return Verdict{Tell: serverLostError("FATAL", !s.InDoubt(), crashed), Over: "the client would continue after an error"}
 	}
@@ -178,7 +196,7 @@ func (s *Session) appendReady(toClient []byte) []byte {
 
 // appendParameter appends a ParameterStatus message.
 func (s *Session) appendParameter(toClient []byte, name, value string) []byte {
-	s.reported[name] = value
+	s.reported[name], s.context = value, ""
 	return append(toClient, encode('S', []byte(name+"\x00"+value+"\x00"))...)
 }
 

@@ -11,7 +11,9 @@ import (
 // before CopyInResponse or after an error, and the server ignores it then.
 func (s *Session) TrackFrontend(b []byte) {
 	s.countWrite(len(b), s.pipe.next() == 0)
+	s.uninspected, s.listener.snapshot = true, ""
 	eachMessage(b, func(m message) {
+		s.sendsRest = m.long && isCopyMessage(m)
 		if m.kind == 'X' { // the server answers the earlier messages, and exits
 			s.clientLeft = true
 		}
@@ -50,13 +52,13 @@ func (s *Session) trackRequest(m message) {
 	was := bt.size() + len(s.portals)
 	switch m.kind {
 	case 'Q':
+		from := len(bt.effects)
 		bt.effects = append(bt.effects, classifyMessage(m, m.body)...)
+		s.resolveExecutes(bt.effects[from:])
 	case 'F':
 		bt.effects = append(bt.effects, effect{})
 	case 'P':
-		if !s.trackParse(bt, m) {
-			return
-		}
+		s.trackParse(bt, m)
 	case 'B':
 		if !s.trackBind(bt, m) {
 			return
@@ -68,7 +70,7 @@ func (s *Session) trackRequest(m message) {
 	case 'C':
 		bt.requested++
 		if len(m.body) > 1 && m.body[0] == 'S' {
-			bt.statements = append(bt.statements, preparedStatement{name: cString(m.body[1:]), position: bt.requested})
+			bt.statements = append(bt.statements, preparedStatement{name: string(statementName(cBytes(m.body[1:]))), position: bt.requested})
 		}
 	}
 	bt.doesWork = bt.doesWork || doesWork(bt.effects)
@@ -86,20 +88,32 @@ func (s *Session) trackRequest(m message) {
 	}
 }
 
-// trackParse tracks a Parse message. It returns false if tracking has stopped.
-func (s *Session) trackParse(bt *batch, m message) bool {
-	name, rest := cutCString(m.body)
-	if len(name) > NameMax {
-		s.stopTracking(bt, "a very long name")
-		return false
+// resolveExecutes dismisses the pin of each EXECUTE whose statement only reads or writes rows.
+func (s *Session) resolveExecutes(all []effect) {
+	for i, e := range all {
+		if e.pins != pinExecute || e.name == "" {
+			continue
+		}
+		p, bySQL := s.lookupStatement([]byte(e.name)), func(h hold) bool { return h == hold{pinPrepare, e.name} }
+		if p != nil && slices.Equal(p.effects, plainEffects) || p == nil && slices.ContainsFunc(s.holds, bySQL) {
+			all[i] = effect{kind: e.kind}
+		}
 	}
+}
+
+// trackParse tracks a Parse message.
+func (s *Session) trackParse(bt *batch, m message) {
+	full, rest := cutCBytes(m.body)
+	name := string(statementName(full))
 	bt.requested++
 	if last := len(bt.statements) - 1; name == "" && last >= 0 && bytes.Equal(bt.statements[last].message, m.all) {
-		return true // drivers prepare the same statement again for each row
+		return // drivers prepare the same statement again for each row
 	}
 	p := preparedStatement{name: name, effects: classifyMessage(m, rest), position: bt.requested}
 	if bt.doesWork = bt.doesWork || doesWork(p.effects); name != "" {
 		p.signature = &statementSignature{}
+	} else {
+		s.resolveExecutes(p.effects) // it is run at once
 	}
 	switch {
 	case m.long: // truncated, so it cannot be prepared again
@@ -117,7 +131,6 @@ func (s *Session) trackParse(bt *batch, m message) bool {
 		p.effects = []effect{{kind: txUnknown, pins: "a prepared statement with too many commands"}}
 	}
 	bt.statements = append(bt.statements, p)
-	return true
 }
 
 // trackBind tracks a Bind message. It returns false if tracking has stopped.
@@ -130,7 +143,7 @@ func (s *Session) trackBind(bt *batch, m message) bool {
 	if s.lastPortal != string(portal) { // the comparison allocates nothing
 		s.lastPortal = string(portal)
 	}
-	name := cBytes(rest)
+	name := statementName(cBytes(rest))
 	p := s.lookupStatement(name)
 	if s.lastSignature = nil; p != nil {
 		s.lastSignature = p.signature
@@ -172,10 +185,13 @@ func (s *Session) stopTracking(bt *batch, why string) {
 
 // classifyMessage is classify for a message that may be truncated.
 func classifyMessage(m message, body []byte) []effect {
-	if m.long {
-		return []effect{{kind: txUnknown, pins: "a very long statement"}}
-	}
 	sql := cBytes(body)
+	if m.long {
+		if classifyPlain(sql) == nil { // it may be anything
+			return []effect{{kind: txUnknown, pins: "a very long query string"}}
+		}
+		return []effect{{kind: txUnknown, pins: pinLongStatement}}
+	}
 	if all := classifyPlain(sql); all != nil {
 		return all
 	}

@@ -5,25 +5,157 @@ package pgsession
 import (
 	"cmp"
 	"slices"
+	"strings"
 )
 
-const pinUncertainSetting = "a setting that may have been rolled back"
+// Reasons for pinning that an inspection can confirm or dismiss (PROTOCOL 16.19).
+const (
+	pinListen           = "LISTEN"
+	pinCursor           = "a cursor WITH HOLD"
+	pinLock             = "an advisory lock"
+	pinTemporary        = "a temporary table"
+	pinPrepare          = "PREPARE"
+	pinManyStatements   = "too many prepared statements"
+	pinSetConfig        = "set_config"
+	pinUncertainSetting = "a setting that may have been rolled back"
+	pinEncoding         = "a setting in an earlier encoding"
+	pinLongStatement    = "a very long statement"
+)
 
-const pinUnknownTxStatus = "statements that leave the transaction status unknown"
+var inspectablePins = []string{
+	pinListen, pinCursor, pinLock, pinTemporary, pinPrepare, pinManyStatements, pinSetConfig, pinUncertainSetting, pinEncoding, pinLongStatement,
+	"DO", "CALL", "pg_settings",
+}
+
+const (
+	pinUnknownTxStatus = "statements that leave the transaction status unknown"
+	pinHiddenSetting   = "a setting whose name the gateway cannot see"
+	pinWeakCommit      = "synchronous_commit"
+	pinManySettings    = "too many settings"
+	pinExecute         = "EXECUTE"
+)
+
+// PinLogin is the reason for pinning a session that cannot log in again.
+const PinLogin = "an authentication method that the gateway cannot repeat"
+
+// maxHolds limits Session.holds and Session.customSettings.
+const maxHolds = 64
+
+// hold is something that the session may have on its server.
+type hold struct {
+	why  string // one of inspectablePins
+	name string // of the cursor, channel or statement; empty: unknown
+}
 
 // Pin pins the session to its server for good: it can never be resumed on another.
 func (s *Session) Pin(why string) { s.pinnedBy, s.pinnedForever = why, true }
 
 // pin ties the session to its server. DISCARD ALL undoes that, except for permanentPins.
-func (s *Session) pin(why string) {
-	if !s.pinnedForever {
+func (s *Session) pin(why string) { s.pinFor(why, "") }
+
+// pinFor is pin for an object that the client may release by its name.
+func (s *Session) pinFor(why, name string) {
+	switch {
+	case s.pinnedForever:
+	case !slices.Contains(inspectablePins, why):
 		s.pinnedBy, s.pinnedForever = why, slices.Contains(permanentPins, why)
+	default:
+		if s.doubtsHolds = true; len(s.holds) >= maxHolds {
+			name = ""
+		}
+		if !slices.Contains(s.holds, hold{why, name}) {
+			s.holds = append(s.holds, hold{why, strings.Clone(name)})
+		}
 	}
+}
+
+// recordHolds records what a batch has acquired and released. before is the transaction status before it.
+func (s *Session) recordHolds(bt *batch, before byte) {
+	for _, e := range bt.effects {
+		if e.resets == resetEverything && !bt.failed && !s.pinnedForever {
+			s.pinnedBy, s.holds = "", nil
+		}
+		if e.releases != "" {
+			s.doubtsHolds = true
+			// Only UNLISTEN can be rolled back.
+			if !bt.failed && (e.releases != pinListen || before == txIdle && s.txStatus == txIdle && !bt.controlsTransaction()) {
+				s.release(e)
+			}
+		}
+		if e.pins != "" {
+			s.pinFor(e.pins, e.name)
+		}
+		if e.pins == pinLongStatement && bt.completed > len(bt.effects) { // the rest of it had more statements
+			s.pin(pinHiddenSetting)
+		}
+		if (e.setting != "" || e.mayChange != "") && (bt.ran || !bt.failed) {
+			s.noteCustomSettings(e.setting + " " + e.mayChange)
+		}
+	}
+}
+
+// release forgets the holds that a statement has surely released.
+func (s *Session) release(e effect) {
+	if e.name != someObject {
+		s.holds = slices.DeleteFunc(s.holds, func(h hold) bool { return h.why == e.releases && (e.name == "" || e.name == h.name) })
+	}
+}
+
+func (bt *batch) controlsTransaction() bool {
+	return slices.ContainsFunc(bt.effects, func(e effect) bool { return e.kind != txNone || e.toSavepoint })
+}
+
+// noteCustomSettings remembers those of the names that have a dot. Postgres does not list such settings, so an inspection
+// asks for each.
+func (s *Session) noteCustomSettings(names string) {
+	for name := range strings.FieldsSeq(names) {
+		switch {
+		case !strings.Contains(name, ".") || slices.Contains(s.customSettings, name):
+		case len(s.customSettings) == maxHolds || len(name) > 2*NameMax:
+			s.uninspectable = true
+		default:
+			s.customSettings = append(s.customSettings, strings.Clone(name))
+		}
+	}
+}
+
+// PinnedBy returns why a failover would end the session if it were idle, or "".
+func (s *Session) PinnedBy() string {
+	if s.pinnedBy != "" || len(s.holds) == 0 {
+		return s.pinnedBy
+	}
+	return s.holds[0].why
+}
+
+// PinLabel returns the one of view.PinLabels that a reason for pinning falls under.
+func PinLabel(why string) string {
+	switch why {
+	case pinListen:
+		return "listen"
+	case pinCursor:
+		return "cursor"
+	case pinLock:
+		return "advisory lock"
+	case pinTemporary:
+		return "temporary table"
+	case pinPrepare, pinManyStatements, pinExecute:
+		return "prepared statement"
+	case pinSetConfig, pinUncertainSetting, pinEncoding, pinHiddenSetting, pinWeakCommit, pinManySettings:
+		return "setting"
+	case "currval", "lastval":
+		return "sequence"
+	case PinLogin:
+		return "login method"
+	}
+	return "other"
 }
 
 // pinReason returns why the session cannot move to another server, counting unanswered batches too.
 func (s *Session) pinReason() string {
-	why := s.pinnedBy
+	why := s.PinnedBy()
+	if s.MovesListener() {
+		why = ""
+	}
 	for _, bt := range s.batches {
 		for _, e := range bt.effects {
 			why = cmp.Or(why, e.pins)

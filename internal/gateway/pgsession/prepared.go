@@ -2,7 +2,10 @@
 
 package pgsession
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 // preparedStatement is a statement prepared with a Parse message.
 type preparedStatement struct {
@@ -10,12 +13,14 @@ type preparedStatement struct {
 	effects   []effect
 	message   []byte              // the Parse message; nil: closed
 	signature *statementSignature // nil for the unnamed statement
+	context   string              // see parseContext
 	position  int                 // position among its batch's Parse and Close messages
 }
 
 // lookupStatement finds a statement by name, including those that unanswered batches prepare or close. It returns nil
-// for unknown names and for SQL PREPARE.
+// for unknown names, as after SQL PREPARE until the next inspection.
 func (s *Session) lookupStatement(name []byte) *preparedStatement {
+	name = statementName(name)
 	for _, bt := range slices.Backward(s.batches) {
 		if p := findStatement(bt.statements, name); p != nil {
 			return p
@@ -23,6 +28,9 @@ func (s *Session) lookupStatement(name []byte) *preparedStatement {
 	}
 	return s.lookupConfirmed(name)
 }
+
+// statementName truncates a name as Postgres does.
+func statementName(name []byte) []byte { return name[:min(len(name), NameMax)] }
 
 // lookupConfirmed is lookupStatement without the unanswered batches.
 func (s *Session) lookupConfirmed(name []byte) *preparedStatement {
@@ -67,20 +75,24 @@ func (s *Session) recordPrepared(bt *batch) {
 			continue
 		}
 		s.deallocate(p.name)
-		if p.message != nil {
+		if p.context = s.parseContext(); p.message != nil {
 			s.prepared = append(s.prepared, p)
 		}
 	}
 	if bt.dropsUnnamed {
 		s.unnamed = preparedStatement{}
 	}
-	if len(bt.statements) == 0 {
-		return
+	if len(bt.statements) > 0 {
+		s.limitPrepared()
 	}
+}
+
+// limitPrepared bounds the memory of the prepared statements.
+func (s *Session) limitPrepared() {
 	size := 0
 	for i := range s.prepared {
 		if size += len(s.prepared[i].message); size > maxPreparedBytes {
-			s.pin("too many prepared statements")
+			s.pin(pinManyStatements)
 			s.prepared[i].message = nil
 			if sizeOf(s.prepared[i].effects) > 1<<10 { // they hold the SQL too
 				s.prepared[i].effects = []effect{{kind: txUnknown}}
@@ -88,7 +100,7 @@ func (s *Session) recordPrepared(bt *batch) {
 		}
 	}
 	if len(s.prepared) > maxBatches {
-		s.pin("too many prepared statements")
+		s.pin(pinManyStatements)
 		s.prepared = s.prepared[:maxBatches] // an unknown statement may do anything
 	}
 }
@@ -103,8 +115,27 @@ func (s *Session) closeStatement(name string) {
 }
 
 func (s *Session) deallocate(name string) {
+	name = name[:min(len(name), NameMax)]
+	s.doubtsHolds = s.doubtsHolds || slices.Contains(s.holds, hold{why: pinManyStatements})
 	s.prepared = slices.DeleteFunc(s.prepared, func(p preparedStatement) bool { return p.name == name })
 }
 
 // isNotBegin reports whether the statement is anything but BEGIN.
 func (p preparedStatement) isNotBegin() bool { return p.effects != nil && p.effects[0].kind != txBegin }
+
+// parseSettings are the reported settings by which Postgres reads the text of a statement.
+var parseSettings = []string{"client_encoding", "standard_conforming_strings", "DateStyle", "IntervalStyle", "TimeZone"}
+
+// parseContext returns a query that gives parseSettings their current values until the end of its transaction.
+func (s *Session) parseContext() string {
+	if s.context == "" {
+		var calls []string
+		for _, name := range parseSettings {
+			if value, known := s.reported[name]; known {
+				calls = append(calls, "pg_catalog.set_config('"+name+"', "+quoteLiteral(value)+", true)")
+			}
+		}
+		s.context = "SELECT " + strings.Join(calls, ", ")
+	}
+	return s.context
+}

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 )
 
 // RestoreSteps returns the messages that recreate the session on a new server. One ReadyForQuery answers each step. If fails
@@ -17,13 +18,26 @@ func (s *Session) RestoreSteps() (steps [][]byte, fails bool) {
 		steps = append(steps, encodeQuery(e.sql))
 	}
 	var parses []byte
+	context := s.parseContext()
+	if len(s.reportedBeforeTx) > 0 { // the values are those of a lost transaction
+		context = ""
+	}
 	for _, p := range s.prepared {
+		if p.context != context && len(s.reported) > 0 {
+			context, parses = p.context, append(parses, encodeRun("", p.context, nil, nil)...)
+		}
 		if parses = append(parses, p.message...); p.signature.isKnown() {
 			parses = append(parses, encode('D', []byte("S"+p.name+"\x00"))...)
 		}
 	}
+	if bytes.Contains(parses, executeUnnamed) { // encodeRun has left the unnamed statement behind
+		parses = append(parses, encode('C', []byte("S\x00"))...)
+	}
 	if parses != nil {
 		steps = append(steps, append(parses, encode('S', nil)...))
+	}
+	if s.MovesListener() {
+		steps = append(steps, encodeQuery("LISTEN "+strings.Join(s.listener.channels, "; LISTEN ")))
 	}
 	if s.txStatus == txFailed { // not with a simple query, which would destroy the unnamed statement
 		return append(steps, encodeQuery("BEGIN"), slices.Concat(s.unnamed.message, encode('D', []byte("Pthe_primary_has_ended\x00")), encode('S', nil))), true
@@ -70,6 +84,8 @@ func (s *Session) Replay(b *Server) error {
 				err = cmp.Or(err, same(m))
 			case 'Z':
 				left--
+			case 'A':
+				err = cmp.Or(err, errMissedNotifications)
 			case 'S':
 				name, rest := cutCString(m.body)
 				b.Reported[name] = cString(rest)
@@ -84,6 +100,21 @@ func (s *Session) Replay(b *Server) error {
 		}
 	}
 	return nil
+}
+
+var errMissedNotifications = errors.New("it used LISTEN, and may have missed notifications")
+
+// CheckListener fails if the restored session listens, and a transaction has ended since it last did. Any that notifies
+// has an ID, so it changes the snapshot (PROTOCOL 16.20).
+func (s *Session) CheckListener(b *Server) error {
+	if !s.MovesListener() {
+		return nil
+	}
+	x, err := runOwn(b, encodeOwn("SELECT pg_catalog.pg_current_snapshot()", nil, nil), ownReadies)
+	if err == nil && (len(x.rows) != 1 || !slices.Equal(x.rows[0], []string{s.listener.snapshot})) {
+		err = errMissedNotifications
+	}
+	return err
 }
 
 // mayDiffer are the reported parameters that may differ on the new server; the client is notified. Drivers rely on all

@@ -24,7 +24,7 @@ const (
 type Session struct {
 	txStatus      byte     // transaction status, as the client knows it
 	batches       []*batch // sent and not fully answered, oldest first
-	pinnedBy      string   // why it cannot move to another server; empty: it can
+	pinnedBy      string   // why it cannot move to another server, besides holds
 	pinnedForever bool     // not even DISCARD ALL unpins it
 	txLost        bool     // the transaction died with its server, and the client does not know yet
 	skipping      bool     // messages are discarded until the next Sync, as after any error
@@ -37,6 +37,21 @@ type Session struct {
 	lastFatal     []byte   // the server's session-ending message, if any
 	deferredError []byte   // the error for the client's next message: it was mid-batch, awaiting nothing
 
+	holds          []hold   // they pin it too
+	doubtsHolds    bool     // an inspection may find fewer
+	uninspected    bool     // it has sent statements since the last inspection
+	uninspectable  bool     // it has used more custom settings than are tracked
+	customSettings []string // names
+	loginUser      string   // session_authorization at the login
+	listener       listenerMove
+
+	own         exchange
+	inspecting  inspectionKind
+	rereading   bool // the only batch runs in a transaction of the gateway
+	readCrashed bool // the read that is being checked may have crashed its server
+	hidesRest   bool // see HidesRest
+	sendsRest   bool // the client may be in the middle of a message that gets no response
+
 	pipe      pipeline
 	outOfSync bool // responses can no longer be matched to requests
 	program   clientProgram
@@ -47,6 +62,7 @@ type Session struct {
 
 	reported         map[string]string   // ParameterStatus values, as the client knows them
 	reportedBeforeTx map[string]string   // their values before the open transaction, where different
+	context          string              // see parseContext; empty: not computed
 	settings         []effect            // committed SET statements, oldest first
 	pendingSettings  []effect            // those of the open transaction
 	prepared         []preparedStatement // oldest first
@@ -65,7 +81,9 @@ func NewSession() *Session {
 }
 
 // SetParameters records the first server's ParameterStatus values.
-func (s *Session) SetParameters(reported map[string]string) { s.reported = reported }
+func (s *Session) SetParameters(reported map[string]string) {
+	s.reported, s.loginUser = reported, reported["session_authorization"]
+}
 
 // Full reports whether the client must wait for responses before more messages are forwarded.
 func (s *Session) Full() bool { return len(s.batches) >= maxBatches }

@@ -3,8 +3,9 @@
 package pgsession
 
 import (
-	"cmp"
 	"slices"
+	"strings"
+	"unicode/utf8"
 )
 
 // recordSettings collects the settings that a batch changed. They take effect when their transaction commits.
@@ -24,7 +25,7 @@ func (s *Session) recordSettings(bt *batch, before byte) {
 		case s.pinnedForever: // no other server will need it
 		case e.setting != "" || e.resets != resetNothing:
 			if s.pendingSettings = withChange(s.pendingSettings, e); sizeOf(s.pendingSettings) > maxSettingsBytes {
-				s.Pin("too many settings")
+				s.Pin(pinManySettings)
 				s.pendingSettings = nil
 			}
 		case e.toSavepoint && len(s.pendingSettings) > 0:
@@ -38,7 +39,7 @@ func (s *Session) recordSettings(bt *batch, before byte) {
 	switch {
 	case len(s.pendingSettings) == 0:
 	case !alone && slices.ContainsFunc(bt.effects, func(e effect) bool { return e.resets == resetEverything }): // DISCARD ALL commits at once
-		s.pin(cmp.Or(s.pinnedBy, pinUncertainSetting))
+		s.pin(pinUncertainSetting)
 	case is(txUnknown), !alone && (is(txRollback) || (undone || s.txStatus != txIdle) && is(txCommit)):
 		s.pin(pinUncertainSetting)
 	case s.txStatus == txIdle && !undone && !is(txRollback):
@@ -67,11 +68,18 @@ func (s *Session) commitChange(e effect) {
 	case resetStatement:
 		s.deallocate(e.name)
 	case resetNothing:
+		if (e.setting == "client_encoding" || e.setting == "standard_conforming_strings") && slices.ContainsFunc(s.settings, dependsOnLexer) {
+			s.pin(pinEncoding) // they would be replayed before any change of it
+		}
 		s.settings = withChange(s.settings, e)
 	}
-	if sizeOf(s.settings) > maxSettingsBytes {
-		s.pin("too many settings")
+	if sizeOf(s.settings) > 2*maxSettingsBytes { // see finishInspection
+		s.pin(pinManySettings)
 	}
+}
+
+func dependsOnLexer(e effect) bool {
+	return strings.ContainsFunc(e.sql, func(r rune) bool { return r == '\\' || r >= utf8.RuneSelf })
 }
 
 // withChange appends a change, and removes an older one of the same setting.

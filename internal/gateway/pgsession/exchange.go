@@ -1,0 +1,106 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"encoding/binary"
+	"slices"
+	"strings"
+)
+
+// ownStatement is the name under which the gateway prepares its own SQL. A simple query would destroy the client's unnamed
+// statement.
+const ownStatement = "pgquorum_gateway"
+
+// ownReadies is how many ReadyForQuery messages answer the result of encodeOwn.
+const ownReadies = 2
+
+var executeUnnamed = encode('E', make([]byte, 5))
+
+// encodeRun encodes the execution of sql as a statement of this name. types and values are as in Parse and Bind;
+// nil: there are none.
+func encodeRun(name, sql string, types, values []byte) []byte {
+	if types == nil {
+		types, values = make([]byte, 2), make([]byte, 4)
+	}
+	return slices.Concat(encode('P', slices.Concat([]byte(name+"\x00"+sql+"\x00"), types)),
+		encode('B', slices.Concat([]byte("\x00"+name+"\x00"), values, make([]byte, 2))), executeUnnamed)
+}
+
+// encodeOwn encodes a statement of the gateway that leaves nothing behind, even if it fails.
+func encodeOwn(sql string, types, values []byte) []byte {
+	return slices.Concat(encodeRun(ownStatement, sql, types, values), encode('S', nil), encode('C', []byte("S"+ownStatement+"\x00")), encode('S', nil))
+}
+
+func quoteLiteral(ascii string) string { return "'" + strings.ReplaceAll(ascii, "'", "''") + "'" }
+
+// exchange is the gateway's own statements on a client's connection. The client gets none of their responses.
+type exchange struct {
+	readies int        // ReadyForQuery messages still to come
+	rows    [][]string // so far
+	bytes   int        // in rows
+	failed  bool       // there was an error, or too much data
+}
+
+// track takes a response.
+func (x *exchange) track(m message) {
+	switch m.kind {
+	case 'Z':
+		x.readies--
+	case 'E':
+		x.failed = true
+	case 'D':
+		x.bytes += len(m.all)
+		if x.failed = x.failed || m.long || x.bytes > maxPreparedBytes; !x.failed {
+			x.rows = append(x.rows, decodeRow(m.body))
+		}
+	}
+}
+
+// runOwn runs statements of the gateway on a server that no client uses yet. The client would miss a notification, so
+// that is an error.
+func runOwn(b *Server, messages []byte, readies int) (exchange, error) {
+	x := exchange{readies: readies}
+	_, err := b.Write(messages)
+	for err == nil && x.readies > 0 {
+		msgs, part, readErr := b.Next()
+		if err = readErr; err == nil && !part {
+			eachMessage(msgs, func(m message) {
+				if x.track(m); m.kind == 'A' {
+					err = errMissedNotifications
+				}
+			})
+		}
+	}
+	return x, err
+}
+
+// decodeRow decodes a DataRow. NULL is the empty string.
+func decodeRow(body []byte) (columns []string) {
+	for rest := body[min(2, len(body)):]; len(rest) >= 4; {
+		n := min(max(0, int(int32(binary.BigEndian.Uint32(rest)))), len(rest)-4)
+		columns, rest = append(columns, string(rest[4:4+n])), rest[4+n:]
+	}
+	return columns
+}
+
+// Busy reports whether the client's messages must wait for a statement of the gateway.
+func (s *Session) Busy() bool { return s.own.readies > 0 || s.rereading }
+
+// HidesRest reports whether the remaining parts of a long backend message are not for the client.
+func (s *Session) HidesRest() bool { return s.hidesRest }
+
+// trackOwn reports whether a message answers a statement of the gateway, and takes it if so.
+func (s *Session) trackOwn(m message) bool {
+	own := s.own.readies > 0 && m.kind != 'S' && m.kind != 'A'
+	if s.hidesRest = own && m.long; !own {
+		return false
+	}
+	if s.own.track(m); s.own.readies == 0 {
+		if s.inspecting != notInspecting {
+			s.finishInspection()
+		}
+		s.own = exchange{}
+	}
+	return true
+}

@@ -1,0 +1,155 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"slices"
+	"strings"
+)
+
+// inspectionSQL lists what a session has on its server (PROTOCOL 16.19). It calls functions instead of reading their views,
+// which a backend would first have to load. Its operators are qualified, because search_path is the client's.
+const inspectionSQL = `SELECT 'hold', '` + pinCursor + `', name FROM pg_catalog.pg_cursor() WHERE is_holdable
+UNION ALL (SELECT 'hold', '` + pinLock + `', '' FROM pg_catalog.pg_lock_status()
+	WHERE locktype OPERATOR(pg_catalog.=) 'advisory' AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() LIMIT 1)
+UNION ALL (SELECT 'hold', '` + pinTemporary + `', '' FROM pg_catalog.pg_depend
+	WHERE refclassid OPERATOR(pg_catalog.=) '2615' AND refobjid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema() LIMIT 1)
+UNION ALL SELECT 'channel', c, pg_catalog.quote_ident(c) FROM pg_catalog.pg_listening_channels() c
+UNION ALL SELECT 'statement', name, CASE WHEN from_sql THEN statement END FROM pg_catalog.pg_prepared_statement()
+UNION ALL SELECT 'snapshot', '', pg_catalog.pg_current_snapshot()::pg_catalog.text
+UNION ALL SELECT 'setting', n, pg_catalog.quote_literal(v) FROM (
+	SELECT name FROM pg_catalog.pg_show_all_settings() WHERE source OPERATOR(pg_catalog.=) 'session'
+	UNION ALL SELECT pg_catalog.unnest(pg_catalog.string_to_array(:names, ' '))) s (n), pg_catalog.current_setting(n, true) v
+	WHERE v IS NOT NULL`
+
+// inspectionKind is why a session is inspected.
+type inspectionKind uint8
+
+const (
+	notInspecting inspectionKind = iota
+	toUnpin
+	beforeSwitchover
+)
+
+// listenerMove is what lets a listener move to the next primary without missing a notification (PROTOCOL 16.20).
+type listenerMove struct {
+	channels []string // quoted
+	snapshot string   // empty: the session has sent something since, so it cannot move
+}
+
+// inspectable reports whether an inspection could change what becomes of the session.
+func (s *Session) inspectable() bool { return s.pinnedBy == "" && !s.uninspectable }
+
+// WantsInspection reports whether the session is pinned by something that it may not hold, or that could be carried over.
+func (s *Session) WantsInspection() bool { return s.doubtsHolds && len(s.holds) > 0 && s.inspectable() }
+
+// Uninspected reports whether the session has run statements since its last inspection. Functions may have changed its state.
+func (s *Session) Uninspected() bool { return s.uninspected && s.inspectable() }
+
+// Listens reports whether nothing but LISTEN pins the session.
+func (s *Session) Listens() bool {
+	return len(s.holds) > 0 && s.inspectable() && !slices.ContainsFunc(s.holds, func(h hold) bool { return h.why != pinListen })
+}
+
+// MovesListener reports whether the session listens, and is to be resumed before anybody writes.
+func (s *Session) MovesListener() bool { return s.listener.snapshot != "" && s.Listens() }
+
+// ListenerMoved records that the session has been resumed. It moves again only after another inspection.
+func (s *Session) ListenerMoved() { s.listener = listenerMove{} }
+
+// Inspect returns the messages that ask the server for the session's state, or nil unless the session is idle. planned
+// means that a switchover is imminent.
+func (s *Session) Inspect(planned bool) []byte {
+	if s.InTransaction() || s.Busy() || s.MustIntercept() || s.pipe.skipping || s.sendsRest || s.clientLeft {
+		return nil
+	}
+	if s.own.readies, s.inspecting = ownReadies, toUnpin; planned {
+		s.inspecting = beforeSwitchover
+	}
+	s.doubtsHolds, s.uninspected = false, false
+	names := append([]string{"session_authorization", "role"}, s.customSettings...)
+	return encodeOwn(strings.Replace(inspectionSQL, ":names", quoteLiteral(strings.Join(names, " ")), 1), nil, nil)
+}
+
+// finishInspection replaces what the text of statements has suggested by what the server has reported. After an error
+// the former stays.
+func (s *Session) finishInspection() {
+	planned := s.inspecting == beforeSwitchover
+	s.inspecting, s.listener = notInspecting, listenerMove{}
+	if s.own.failed || slices.ContainsFunc(s.own.rows, func(r []string) bool { return len(r) != 3 }) ||
+		!slices.ContainsFunc(s.own.rows, func(r []string) bool { return r[0] == "snapshot" }) {
+		return
+	}
+	known := s.prepared
+	s.holds, s.settings, s.prepared = nil, nil, nil
+	for _, r := range s.own.rows {
+		switch kind, name, value := r[0], r[1], r[2]; kind {
+		case "hold":
+			s.pinFor(name, value)
+		case "channel":
+			s.pinFor(pinListen, name)
+			s.listener.channels = append(s.listener.channels, value)
+		case "statement":
+			s.adoptStatement(name, value, findStatement(known, []byte(name)))
+		case "setting":
+			s.adoptSetting(name, value)
+		case "snapshot":
+			if planned {
+				s.listener.snapshot = value
+			}
+		}
+	}
+	// The encoding applies to the other values, and a role may not be allowed to set them.
+	order := map[string]int{"client_encoding": -1, "session_authorization": 1, "role": 2}
+	slices.SortStableFunc(s.settings, func(a, b effect) int { return order[a.setting] - order[b.setting] })
+	if sizeOf(s.settings) > 2*maxSettingsBytes { // set_config is longer than SET
+		s.Pin(pinManySettings)
+		s.settings = nil
+	}
+	s.limitPrepared()
+	s.doubtsHolds = false
+}
+
+// adoptStatement keeps a prepared statement that the server has. text is the query string that had its PREPARE, if any.
+func (s *Session) adoptStatement(name, text string, known *preparedStatement) {
+	if name == ownStatement {
+		return
+	}
+	if text == "" {
+		if known == nil || known.message == nil {
+			s.pin(pinManyStatements)
+		}
+		if known != nil {
+			s.prepared = append(s.prepared, *known)
+		}
+		return
+	}
+	parts, _ := splitStatements(text)
+	parts = slices.DeleteFunc(parts, func(p rawStatement) bool {
+		return classifyStatement(p.text, p.bare) != effect{pins: pinPrepare, name: name}
+	})
+	if len(parts) != 1 {
+		s.pinFor(pinPrepare, name)
+		return
+	}
+	p := preparedStatement{name: name, effects: plainEffects, message: encodeRun("", parts[0].text, nil, nil), context: s.parseContext()}
+	if known != nil && slices.Equal(known.message, p.message) {
+		p.context = known.context
+	}
+	s.prepared = append(s.prepared, p)
+}
+
+// adoptSetting keeps the value of a setting, given as a literal.
+func (s *Session) adoptSetting(name, literal string) {
+	switch name = strings.ToLower(name); {
+	case strings.HasPrefix(name, "transaction_") && name != "transaction_timeout":
+		return
+	case name == "session_authorization" && s.reported[name] == s.loginUser: // only a superuser may set it
+		return
+	case name == "synchronous_commit" && literal != "'on'" && literal != "'remote_apply'":
+		s.pin(pinWeakCommit)
+	case name == "search_path" && createsTemporary(literal):
+		s.pin(pinTemporary)
+	}
+	s.settings = withChange(s.settings, effect{setting: name, sql: "SELECT pg_catalog.set_config(" + quoteLiteral(name) + ", " + literal + ", false)"})
+}
