@@ -63,13 +63,14 @@ type Config struct {
 	S3Secret    Secret        `env:"AWS_SECRET_ACCESS_KEY" type:"secret" scope:"C" doc:"The S3 secret key. In a cluster with PGQUORUM_BACKUP, PostgreSQL does not inherit these three variables."`
 	S3Token     Secret        `env:"AWS_SESSION_TOKEN" type:"secret" scope:"C" doc:"The token of temporary S3 credentials."`
 
-	ReplicationUser string `env:"PGQUORUM_REPLICATION_USER" envDefault:"pgquorum" type:"role name" scope:"C" doc:"The role that standbys use, for replication only."`
-	HBAReplication  List   `env:"PGQUORUM_HBA_REPLICATION" type:"list of addresses" scope:"C" doc:"Further addresses from which the replication role may connect, in pg_hba.conf syntax. Members need no entry."`
-	CertNames       List   `env:"PGQUORUM_CERT_NAMES" envDefault:"db" type:"list of hosts" scope:"N" doc:"Further names and addresses in the server certificate, such as gateways', for sslmode=verify-full. Use the same list on all nodes; it applies at the next start."`
-	ReplicationTLS  bool   `env:"PGQUORUM_REPLICATION_TLS" envDefault:"on" type:"boolean" scope:"C" doc:"Encrypt replication. Raft traffic is always encrypted."`
-	GatewayPort     int    `env:"PGQUORUM_GATEWAY_PORT" envDefault:"0" type:"port, 0 = off" scope:"N" doc:"Runs a [gateway](../guides/connect.md) in this node: this port (usually 6432) for the primary, the next two for standbys and passthrough. Needs PGQUORUM_GATEWAY_KEY."`
-	GatewayKeep     bool   `env:"PGQUORUM_GATEWAY_KEEP" envDefault:"on" type:"boolean" scope:"C" doc:"Gateways [keep sessions across a failover](../guides/connect.md#errors-at-a-failover), for which nodes send them password verifiers. off: they only forward bytes."`
-	GatewayTLS      string `env:"PGQUORUM_GATEWAY_TLS" envDefault:"allow" type:"allow or require" scope:"N" doc:"require: a gateway, standalone or in a node, refuses clients without TLS on all its ports."`
+	ReplicationUser string        `env:"PGQUORUM_REPLICATION_USER" envDefault:"pgquorum" type:"role name" scope:"C" doc:"The role that standbys use, for replication only."`
+	HBAReplication  List          `env:"PGQUORUM_HBA_REPLICATION" type:"list of addresses" scope:"C" doc:"Further addresses from which the replication role may connect, in pg_hba.conf syntax. Members need no entry."`
+	CertNames       List          `env:"PGQUORUM_CERT_NAMES" envDefault:"db" type:"list of hosts" scope:"N" doc:"Further names and addresses in the server certificate, such as gateways', for sslmode=verify-full. Use the same list on all nodes; it applies at the next start."`
+	ReplicationTLS  bool          `env:"PGQUORUM_REPLICATION_TLS" envDefault:"on" type:"boolean" scope:"C" doc:"Encrypt replication. Raft traffic is always encrypted."`
+	GatewayPort     int           `env:"PGQUORUM_GATEWAY_PORT" envDefault:"0" type:"port, 0 = off" scope:"N" doc:"Runs a [gateway](../guides/connect.md) in this node: this port (usually 6432) for the primary, the next two for standbys and passthrough. Needs PGQUORUM_GATEWAY_KEY."`
+	GatewayKeep     bool          `env:"PGQUORUM_GATEWAY_KEEP" envDefault:"on" type:"boolean" scope:"C" doc:"Gateways [keep sessions across a failover](../guides/connect.md#errors-at-a-failover), for which nodes send them password verifiers. off: they only forward bytes."`
+	GatewayWait     time.Duration `env:"PGQUORUM_GATEWAY_WAIT" envDefault:"10s" type:"duration" scope:"N" doc:"How long a gateway's clients wait for a primary before they get an error, 1s to 10m."`
+	GatewayTLS      string        `env:"PGQUORUM_GATEWAY_TLS" envDefault:"allow" type:"allow or require" scope:"N" doc:"require: a gateway, standalone or in a node, refuses clients without TLS on all its ports."`
 
 	ReplicationPassword Secret `env:"PGQUORUM_REPLICATION_PASSWORD" type:"secret" scope:"C" doc:"Deprecated. The password of PGQUORUM_REPLICATION_USER, only in a cluster [created by release 950565f](../../CHANGELOG.md)."`
 

@@ -2,13 +2,16 @@
 
 package config
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // TLSRequire is the value of PGQUORUM_GATEWAY_TLS with which a gateway refuses clients without TLS.
 const TLSRequire = "require"
 
 // gatewayVars are the variables that a gateway reads. It ignores the others, so that it can share a node's environment.
-var gatewayVars = []string{peersVar, gatewayKeyVar, "PGQUORUM_GATEWAY_TLS", "PGQUORUM_RAFT_PORT", "PGQUORUM_LOG_LEVEL", "PGQUORUM_LOG_FORMAT"}
+var gatewayVars = []string{peersVar, gatewayKeyVar, "PGQUORUM_GATEWAY_TLS", "PGQUORUM_GATEWAY_WAIT", "PGQUORUM_RAFT_PORT", "PGQUORUM_LOG_LEVEL", "PGQUORUM_LOG_FORMAT"}
 
 // ParseGateway is Parse for a gateway. Only the fields that a gateway needs are set.
 func ParseGateway(environ []string, readFile func(string) ([]byte, error)) (Config, []Warning, error) {
@@ -25,7 +28,7 @@ func ParseGateway(environ []string, readFile func(string) ([]byte, error)) (Conf
 		p.fail(gatewayKeyVar, "give it the value that the nodes have", "is missing; the nodes need it to authenticate gateways")
 	}
 	p.validateGatewayKey()
-	p.requireOneOf("PGQUORUM_GATEWAY_TLS", p.cfg.GatewayTLS, "allow", TLSRequire)
+	p.validateGatewayOptions()
 	p.requireOneOf("PGQUORUM_LOG_LEVEL", p.cfg.LogLevel, "debug", "info", "warn", "error")
 	p.requireOneOf("PGQUORUM_LOG_FORMAT", p.cfg.LogFormat, "text", "json")
 	p.requireIntRange("PGQUORUM_RAFT_PORT", p.cfg.RaftPort, 1, 65535)
@@ -34,4 +37,9 @@ func ParseGateway(environ []string, readFile func(string) ([]byte, error)) (Conf
 		return Config{}, p.warnings, &Error{p.problems}
 	}
 	return p.cfg, p.warnings, nil
+}
+
+func (p *parser) validateGatewayOptions() {
+	p.requireOneOf("PGQUORUM_GATEWAY_TLS", p.cfg.GatewayTLS, "allow", TLSRequire)
+	p.requireDurationRange("PGQUORUM_GATEWAY_WAIT", p.cfg.GatewayWait, time.Second, 10*time.Minute)
 }

@@ -14,7 +14,6 @@ import (
 	"net/http"
 	"os"
 	"strings"
-	"time"
 
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/api/status"
@@ -25,9 +24,6 @@ import (
 	"github.com/pgquorum/pgquorum/internal/entrypoint/gatewayproc"
 	"github.com/pgquorum/pgquorum/internal/entrypoint/signals"
 )
-
-// gatewayWait is how long a client waits for a server before it gets an error.
-const gatewayWait = 10 * time.Second
 
 // gatewayPorts are where a gateway listens.
 var gatewayPorts = map[gateway.PortKind]string{gateway.ToPrimary: ":5432", gateway.ToStandby: ":5433", gateway.Passthrough: ":5434"}
@@ -96,7 +92,7 @@ func newGateway(o gatewayproc.ChildConfig, log *slog.Logger) (*gateway.Gateway, 
 		return nil, fmt.Errorf("read the hostname: %w", err)
 	}
 	return gateway.New(gateway.Options{
-		Name: name, Nodes: o.Nodes, Wait: gatewayWait, Log: log, TLSOnly: o.TLSOnly, TLS: func(n cluster.NodeName) *tls.Config { return id.ClientTLS(n) },
+		Name: name, Nodes: o.Nodes, Wait: o.Wait, Log: log, TLSOnly: o.TLSOnly, TLS: func(n cluster.NodeName) *tls.Config { return id.ClientTLS(n) },
 	}), nil
 }
 
@@ -105,7 +101,8 @@ func runGateway(ctx context.Context, cfg config.Config, log *slog.Logger) error 
 	if err != nil {
 		return err
 	}
-	g, err := newGateway(gatewayproc.ChildConfig{Nodes: gatewayproc.Nodes(cfg.Members), Key: key.Clean, VerbatimKey: key.Verbatim, TLSOnly: cfg.GatewayTLS == config.TLSRequire}, log)
+	g, err := newGateway(gatewayproc.ChildConfig{Nodes: gatewayproc.Nodes(cfg.Members), Key: key.Clean, VerbatimKey: key.Verbatim, Wait: cfg.GatewayWait,
+		TLSOnly: cfg.GatewayTLS == config.TLSRequire}, log)
 	if err != nil {
 		return err
 	}

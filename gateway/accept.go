@@ -126,7 +126,7 @@ func (g *Gateway) routeClient(ctx context.Context, client *net.TCPConn, d PortKi
 	s = g.register(client, d)
 	if s == nil {
 		g.countRejection(d, reasonTooMany)
-		g.refuse(client, first, codeTooManyConnections, "the gateway has too many clients")
+		g.refuse(ctx, client, first, codeTooManyConnections, "the gateway has too many clients")
 		return nil, nil
 	}
 	s.isCancelRequest = binary.BigEndian.Uint32(first[4:]) == pgsession.CancelRequest
@@ -135,7 +135,7 @@ func (g *Gateway) routeClient(ctx context.Context, client *net.TCPConn, d PortKi
 		s.closeServer()
 		if ctx.Err() == nil {
 			g.countRejection(d, why)
-			g.refuse(client, first, codeCannotConnectNow, g.noServerMessage(why))
+			g.refuse(ctx, client, first, codeCannotConnectNow, g.noServerMessage(why))
 		}
 		return nil, nil
 	}

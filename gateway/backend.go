@@ -37,7 +37,7 @@ func (cs *clientSession) attachBackend(ctx context.Context, b *backend) {
 // to the client, and reconnects if statements can be retried.
 func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
 	defer cs.recoverPanic()
-	reset := false
+	reset, hidden := false, false
 	for {
 		msgs, part, err := b.Next()
 		if err != nil {
@@ -45,21 +45,27 @@ func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
 			break
 		}
 		ended := false
+		if part && hidden {
+			continue
+		}
 		if !part {
 			var open bool
-			msgs, open, ended = cs.trackBackend(msgs)
+			msgs, open, ended, hidden = cs.trackBackend(msgs)
 			if cs.inTransaction.Swap(open) && !open && cs.g.primaryDraining.Load() {
 				cs.g.mu.Lock()
 				cs.g.requestStatsReport()
 				cs.g.mu.Unlock()
 			}
 		}
-		if _, err := cs.client.Write(msgs); err != nil || ended {
+		if len(msgs) > 0 {
+			_, err = cs.client.Write(msgs)
+		}
+		if err != nil || ended {
 			cs.stop()
 			break
 		}
 	}
-	if b.MidMessage() { // the client would read anything else as the rest of the message
+	if b.MidMessage() && !hidden { // the client would read anything else as the rest of the message
 		cs.stop()
 	}
 	cs.g.unregister(b.proxyConn)
@@ -74,33 +80,71 @@ func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
 		cs.stop()
 		return
 	}
-	v := cs.judgeServerLoss(reset)
-	if _, err := cs.client.Write(v.Tell); err != nil || v.Over != "" {
-		cs.stop()
+	cs.followVerdict(ctx, reset)
+}
+
+// followVerdict tells the client what the loss of its server means, and reconnects if that cannot wait for the client's
+// next message.
+func (cs *clientSession) followVerdict(ctx context.Context, reset bool) {
+	cs.mu.Lock()
+	if reset {
+		cs.state.MarkConnReset()
+	}
+	v := cs.state.ServerLost()
+	listens := v.Over == "" && cs.state.MovesListener()
+	cs.mu.Unlock()
+	if v.Proof == nil && !cs.tell(v) {
 		return
 	}
-	if v.Again != nil {
-		cs.reconnect(ctx, v.Again)
+	if listens {
+		defer cs.g.holdForListener()()
+	}
+	if v.Again != nil || v.Proof != nil || listens {
+		cs.reconnect(ctx, v)
 		return
 	}
+	cs.awaitClient()
+}
+
+// awaitClient leaves the session without a server until the client's next message.
+func (cs *clientSession) awaitClient() {
 	cs.mu.Lock()
 	cs.busy = false
 	cs.mu.Unlock()
 	notify(cs.wake)
 }
 
-// trackBackend tracks backend messages. It returns the bytes for the client, whether a transaction is open, and whether
-// the session must end.
-func (cs *clientSession) trackBackend(b []byte) (msgs []byte, open, ended bool) {
+// tell counts a verdict and sends the client its part. It reports whether the session goes on.
+func (cs *clientSession) tell(v pgsession.Verdict) bool {
+	cs.g.countVerdict(v)
+	cs.mu.Lock()
+	failed := cs.failed
+	cs.failed = failed || v.Over != ""
+	cs.mu.Unlock()
+	if !failed {
+		if _, err := cs.client.Write(v.Tell); err == nil && v.Over == "" {
+			return true
+		}
+	}
+	cs.stop()
+	return false
+}
+
+// trackBackend tracks backend messages. It returns the bytes for the client, whether a transaction is open, whether
+// the session must end, and whether the rest of a long message is not for the client.
+func (cs *clientSession) trackBackend(b []byte) (msgs []byte, open, ended, hidden bool) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	full := cs.state.Full()
+	held := cs.state.Full() || cs.state.Busy()
 	msgs = cs.state.TrackBackend(b)
-	if full && !cs.state.Full() {
+	if held && !cs.state.Full() && !cs.state.Busy() {
 		notify(cs.wake)
 	}
-	open = cs.state.InTransaction()
-	return msgs, open, cs.draining && !open || cs.state.Ended()
+	if open = cs.state.InTransaction(); !open {
+		cs.publishPin()
+		cs.scheduleInspection()
+	}
+	return msgs, open, cs.draining && !open || cs.state.Ended(), cs.state.HidesRest()
 }
 
 // detachBackend records that the server connection has ended, and returns its final FATAL message, if any.
@@ -110,15 +154,6 @@ func (cs *clientSession) detachBackend() (last []byte, stopped bool) {
 	cs.server, cs.busy = nil, true
 	cs.detached.Store(true)
 	return cs.state.LastFatal(), cs.stopped
-}
-
-func (cs *clientSession) judgeServerLoss(reset bool) pgsession.Verdict {
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	if reset {
-		cs.state.MarkConnReset()
-	}
-	return cs.state.ServerLost()
 }
 
 // wasTerminated reports whether a healthy server ended the session, as with pg_terminate_backend or an idle timeout.

@@ -22,8 +22,13 @@ func (g *Gateway) forwardCancel(ctx context.Context, key []byte) {
 	cs := g.sessions[string(key)]
 	g.mu.Unlock()
 	if cs == nil {
+		g.relayCancel(ctx, key)
 		return
 	}
+	cs.cancel(ctx)
+}
+
+func (cs *clientSession) cancel(ctx context.Context) {
 	cs.mu.Lock()
 	b, runs := cs.server, cs.state.Waiting()
 	cs.state.Cancel()

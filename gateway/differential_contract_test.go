@@ -18,6 +18,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -101,6 +102,7 @@ func newBench(t *testing.T, pg *pgtest.Server) *bench {
 	t.Helper()
 	p := &tap{t: t}
 	b := &bench{failoverLab: &failoverLab{lab: newSessionLab(t, 3*testTimeout, p.serve, p.serve), epoch: 1}, tap: p, user: filepath.Base(t.Name())}
+	b.g.inspectionDelay.Store(int64(time.Hour)) // a seed decides when sessions are inspected
 	b.addRole(pg, b.user)
 	address := "127.0.0.1:" + strconv.Itoa(pg.Port)
 	b.direct, p.backend = b.connect(address, "direct", ""), &pgsession.Conn{Conn: b.connect(address, "gateway", "").Conn}
@@ -212,7 +214,11 @@ func (r *sequenceRun) fail(takes bool) {
 	if r.s.rng.IntN(3) > 0 {
 		last, _ = (&pgproto3.ErrorResponse{Severity: "FATAL", SeverityUnlocalized: "FATAL", Code: "57P01"}).Encode(nil)
 	}
-	r.trace = append(r.trace, fmt.Sprintf("the primary changes, with a final message: %t", last != nil))
+	planned := last != nil && !takes && r.s.rng.IntN(4) > 0
+	if planned {
+		r.announce()
+	}
+	r.trace = append(r.trace, fmt.Sprintf("the primary changes, with a final message: %t, planned: %t", last != nil, planned))
 	old := r.tap.current()
 	r.failover()
 	r.tap.end(old, last)
@@ -225,12 +231,13 @@ func (r *sequenceRun) fail(takes bool) {
 func (r *sequenceRun) compare(batch []request, cut bool) error {
 	for _, m := range batch {
 		b, _ := json.Marshal(m.FrontendMessage)
-		r.trace, r.sets = append(r.trace, "  "+string(b)), r.sets || strings.Contains(string(b), "set test") || strings.Contains(string(b), `"Execute"`)
+		r.trace, r.sets = append(r.trace, "  "+string(b)), r.sets || strings.Contains(string(b), "test.value") || strings.Contains(string(b), `"Execute"`)
 	}
 	if err := r.want.exchange(batch); err != nil {
 		return fmt.Errorf("the direct client, after %q: %v", r.want.responses, err) //nolint:errorlint // its end is never in order
 	}
-	if cut && r.served && len(r.want.responses) > 0 {
+	detached := slices.ContainsFunc(r.g.allSessions(), func(cs *clientSession) bool { return cs.detached.Load() }) // it was answered by the gateway
+	if cut && r.served && !detached && len(r.want.responses) > 0 {
 		r.cutOff(len(encodeAll(batch)))
 	}
 	err := r.got.exchange(batch)
@@ -317,7 +324,7 @@ func (r *sequenceRun) recover(batch []request) error {
 			r.s.add(m)
 		}
 	}
-	if r.s.add(&pgproto3.Sync{}); r.sets {
+	if r.s.add(&pgproto3.Close{ObjectType: 'S', Name: "s"}, &pgproto3.Sync{}, &pgproto3.Query{String: releaseHeld}); r.sets {
 		r.s.add(&pgproto3.Query{String: "set test.value = 'again'"})
 	}
 	if err := r.want.exchange(r.s.batch); err != nil {

@@ -6,6 +6,8 @@ import (
 	"context"
 	"net"
 	"time"
+
+	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
 )
 
 // forwardFrontend forwards the client's messages until it disconnects.
@@ -45,7 +47,7 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 			return nil, nil, net.ErrClosed
 		case cs.cancelPending || cs.queued && peerClosed(cs.raw): // it must not run after the client has moved on (PROTOCOL 16.11)
 			return nil, nil, cs.failQueued(codeQueryCanceled, "the client cancelled while waiting for a primary")
-		case cs.busy:
+		case cs.busy, cs.state.Busy():
 		case cs.state.MustIntercept():
 			var toClient []byte
 			b, toClient = cs.state.Intercept(b)
@@ -59,8 +61,10 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 			continue
 		case cs.server == nil:
 			cs.busy = true
-			go cs.reconnect(ctx, nil)
-		case cs.g.withTable(func(t *routingTable) bool { return t.Serves(cs.server.to, cs.state.InTransaction()) }):
+			go cs.reconnect(ctx, pgsession.Verdict{})
+		case cs.g.withTable(func(t *routingTable) bool {
+			return t.Serves(cs.server.to, cs.state.InTransaction()) && (cs.g.primaryDraining.Load() || !cs.g.awaitsListeners())
+		}):
 			cs.queued = false
 			cs.state.TrackFrontend(b)
 			cs.inTransaction.Store(cs.state.InTransaction())
@@ -79,7 +83,7 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 				break
 			}
 			cs.mu.Lock()
-			return nil, nil, cs.failQueued(codeCannotConnectNow, "the gateway has reached no primary for "+cs.g.opt.Wait.String())
+			return nil, nil, cs.failQueued(codeCannotConnectNow, cs.g.noPrimaryMessage())
 		}
 		cs.mu.Lock()
 	}
@@ -87,14 +91,18 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 
 const codeQueryCanceled = "57014"
 
+func (g *Gateway) noPrimaryMessage() string {
+	return "the gateway has reached no primary for " + g.opt.Wait.String()
+}
+
 // failQueued ends the session with an error for a queued message. The caller holds cs.mu.
 func (cs *clientSession) failQueued(code, why string) error {
 	end := "; the statement was not sent"
 	if cs.state.InDoubt() { // the client takes this as the response to an earlier statement, which was sent
 		code, end = "08007", ": check whether your change was committed before you retry it"
 	}
-	cs.mu.Unlock() // the write may block
+	cs.mu.Unlock()
 	defer cs.mu.Lock()
-	cs.client.Fail(code, why+end)
+	cs.fail(code, why+end)
 	return net.ErrClosed
 }

@@ -70,6 +70,15 @@ type Gateway struct {
 	pendingLookups  map[uint64]chan LoginInfo
 	lastTicket      uint64
 	primaryDraining atomic.Bool // the primary waits for open transactions to finish
+
+	relayedCancels  map[string]chan struct{} // that await their confirmation, by ID
+	refusalTLS      *tls.Config              // the last clientTLS
+	inspectionDelay atomic.Int64             // the constant, but for tests
+	preparing       int                      // runs of prepareSwitchover
+	movingListeners atomic.Int32             // see holdForListener
+	primarySince    time.Time                // when loggedPrimary appeared
+	losses          sessionLosses            // since the start
+	loggedLosses    sessionLosses
 }
 
 // New returns a gateway. Run connects it to the nodes.
@@ -78,7 +87,8 @@ func New(opt Options) *Gateway {
 	g := &Gateway{opt: opt, preStartup: connlimit.New(preStartup), preAuth: connlimit.New(maxPreAuth), maxClients: maxClients, m: NewMachine(), links: map[uint64]*link{}, conns: map[ClientID]*proxyConn{}}
 	g.linkCancels, g.addresses = map[cluster.NodeName]context.CancelFunc{}, map[cluster.NodeName][]string{}
 	g.linkErrors, g.sessions, g.pendingLookups = map[cluster.NodeName]string{}, map[string]*clientSession{}, map[uint64]chan LoginInfo{}
-	g.orphans = map[cluster.NodeName][]orphan{}
+	g.orphans, g.relayedCancels = map[cluster.NodeName][]orphan{}, map[string]chan struct{}{}
+	g.inspectionDelay.Store(int64(inspectionDelay))
 	_, _ = rand.Read(g.mockSecret[:])
 	for d, to := range [numPorts]string{ToPrimary: "primary", ToStandby: "standby", Passthrough: "passthrough"} {
 		g.ports[d] = view.GatewayPort{Leads: to, Refused: map[string]uint64{}}
@@ -165,7 +175,10 @@ func (g *Gateway) handleNodeEvent(e Event) {
 		g.opt.Log.Info("disconnecting sessions from a server that lost its role", "sessions", ended)
 	}
 	if _, update := e.(UpdateReceived); update {
-		g.primaryDraining.Store(g.m.primaryDraining())
+		if now := g.m.primaryDraining(); g.primaryDraining.Swap(now) != now && now && len(g.sessions) > 0 {
+			g.preparing++
+			go g.prepareSwitchover()
+		}
 		g.requestStatsReport()
 	}
 	if _, linked := e.(LinkUp); linked || len(g.m.nodes) == 0 || g.m.chosen != ours {
@@ -180,7 +193,11 @@ func (g *Gateway) handleNodeEvent(e Event) {
 	switch to, ok := g.m.primary(); {
 	case ok && (to.Node != g.loggedPrimary.Node || to.epoch != g.loggedPrimary.epoch):
 		g.opt.Log.Info("routing clients to the primary", "peer", string(to.Node), "epoch", uint64(to.epoch))
-		g.loggedPrimary = to
+		g.loggedPrimary, g.primarySince = to, time.Now()
+		time.AfterFunc(maxListenerWait, func() {
+			g.wakeSessions()
+			g.logLosses()
+		})
 	case !ok && g.loggedPrimary.Node != "":
 		g.opt.Log.Info("no primary available: new clients wait")
 		g.loggedPrimary = Target{}

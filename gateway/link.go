@@ -24,6 +24,7 @@ const (
 	unlinkedWarnDelay    = 10 * time.Second // a node may take this long to start before a missing link is logged
 	clusterReportTimeout = 30 * time.Second // and this long to report its cluster before the others decide without it
 	unlinkedWarnInterval = time.Minute
+	maxUnlinked          = 10 * time.Second // then sessions on that node are reset
 )
 
 // errLoopback rejects a node whose Postgres would see every client at a loopback address. The official image's
@@ -57,7 +58,7 @@ func (g *Gateway) maintainLink(ctx context.Context, n Node) {
 				warned = now
 			}
 			// There may be no node left to report a later epoch (PROTOCOL 16.5).
-			if !away && time.Since(since) > g.opt.Wait {
+			if !away && time.Since(since) > min(g.opt.Wait, maxUnlinked) {
 				away = true
 				g.handleNodeEvent(NodeTimedOut{Node: n.Name})
 			}
@@ -142,6 +143,9 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 			g.deliverLoginInfo(*m.Login)
 			return
 		}
+		for _, c := range m.Cancels {
+			g.onRelayedCancel(ctx, l, c)
+		}
 		if m.Keys != keys {
 			keys = m.Keys
 			g.dropCertificate()
@@ -163,9 +167,10 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 // link is the gateway's end of a link to a node.
 type link struct {
 	conn     net.Conn
-	probe    uint64        // the latest probe
-	statsDue bool          // the node is waiting for the gateway's statistics
-	due      chan struct{} // signalled when a message is due
+	probe    uint64          // the latest probe
+	statsDue bool            // the node is waiting for the gateway's statistics
+	cancels  []RelayedCancel // for the next message
+	due      chan struct{}   // signalled when a message is due
 }
 
 func (g *Gateway) addLink(n cluster.NodeName, host string, l *link) uint64 {
@@ -191,7 +196,7 @@ func (g *Gateway) sendProbes(c net.Conn, l *link, ended <-chan struct{}) error {
 	q := LinkRequest{Self: g.stats()}
 	for {
 		g.mu.Lock()
-		q.Ask = l.probe
+		q.Ask, q.Cancel = l.probe, l.nextCancel()
 		report := l.statsDue
 		l.statsDue = false
 		g.mu.Unlock()

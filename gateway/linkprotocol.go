@@ -26,6 +26,8 @@ type NodeUpdate struct {
 	Logins bool   `json:"logins"`          // login lookups are served, so sessions can be preserved
 	Nodes  []Node `json:"nodes,omitempty"` // all known nodes; absent: unchanged
 
+	Cancels []RelayedCancel `json:"cancels,omitempty"` // from other gateways
+
 	Login *LoginInfo `json:"login,omitempty"` // response to a login lookup; the other fields are unset
 }
 
@@ -49,6 +51,8 @@ type LoginInfo struct {
 type LinkRequest struct {
 	Ask  uint64        `json:"ask"`            // sequence number of the latest probe
 	Self *view.Gateway `json:"self,omitempty"` // the gateway's statistics
+
+	Cancel *RelayedCancel `json:"cancel,omitempty"` // for other gateways
 
 	Login *LoginLookup `json:"login,omitempty"` // if set, the other fields are unset
 }

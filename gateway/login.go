@@ -29,7 +29,7 @@ func (cs *clientSession) readStartup(ctx context.Context, first []byte) bool {
 	}
 	if err != nil {
 		cs.g.countRejection(ToPrimary, reasonNoPrimary)
-		cs.g.refuse(cs.raw, first, codeCannotConnectNow, "the gateway cannot accept logins now, try again: "+err.Error())
+		cs.g.refuse(ctx, cs.raw, first, codeCannotConnectNow, "the gateway cannot accept logins now, try again: "+err.Error())
 		return false
 	}
 	if cs.client, err = pgsession.ReadStartup(ctx, rawconn.New(cs.raw), first, conf); err != nil {
@@ -157,7 +157,7 @@ func (g *Gateway) clientTLSConfig(ctx context.Context) (*tls.Config, error) {
 	conf.RootCAs.AppendCertsFromPEM([]byte(a.CA))
 	g.mu.Lock()
 	if g.keyChanges == changes { // else the answer may be from before the change
-		g.clientTLS = conf
+		g.clientTLS, g.refusalTLS = conf, conf
 	}
 	g.mu.Unlock()
 	return conf, nil

@@ -73,6 +73,7 @@ type linkedGateway struct {
 	due       chan struct{} // signalled when an update is due
 	lastProbe atomic.Uint64 // the latest probe
 	stats     atomic.Pointer[view.Gateway]
+	cancels   []RelayedCancel // for the next update; guarded by NodeServer.mu
 }
 
 // NewNodeServer returns the node's end of the links. service must return the current state, never a cached one.
@@ -143,7 +144,7 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 	heartbeat := h.Pulse.After(heartbeatInterval)
 	for heartbeatDue := true; ; {
 		// Read the probe first, so that the sample is newer than it.
-		n := NodeUpdate{Answer: l.lastProbe.Load(), Logins: h.Login != nil}
+		n := NodeUpdate{Answer: l.lastProbe.Load(), Logins: h.Login != nil, Cancels: h.takeCancels(l)}
 		var err error
 		if n.Service, err = h.sampleService(ctx); err == nil {
 			if h.Shut != nil {
@@ -195,6 +196,7 @@ func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGate
 			l.stats.Store(q.Self)
 			h.reportOpenTransactions()
 		}
+		h.relayCancel(l, q.Cancel)
 		if l.lastProbe.Swap(q.Ask) != q.Ask {
 			notify(l.due)
 			time.Sleep(minPollInterval) // rate limit

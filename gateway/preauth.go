@@ -29,10 +29,13 @@ func (g *Gateway) limitPreAuth(client net.Conn, s *proxyConn) (answered func()) 
 	}}
 	g.preStartup.Add(client)
 	g.preAuth.Add(p)
-	late := time.AfterFunc(g.opt.Wait/2, p.release) // shorter than the wait of queued clients
+	late := time.AfterFunc(min(g.opt.Wait/2, maxPreAuthHold), p.release) // shorter than the wait of queued clients
 	return func() {
 		late.Stop()
 		g.preAuth.Remove(p)
 		g.preStartup.Remove(client)
 	}
 }
+
+// maxPreAuthHold is how long a client that has not authenticated may hold a server connection (PROTOCOL 16.14).
+const maxPreAuthHold = 5 * time.Second

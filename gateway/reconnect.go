@@ -12,53 +12,89 @@ import (
 
 // reconnect logs in at the current primary, restores the session state there, and resends the messages that are safe to
 // retry.
-func (cs *clientSession) reconnect(ctx context.Context, again []byte) {
+func (cs *clientSession) reconnect(ctx context.Context, v pgsession.Verdict) {
 	defer cs.recoverPanic()
+	retries := v.Again != nil || v.Proof != nil
 	cs.mu.Lock()
-	cs.retrying = len(again) > 0
+	cs.retrying = retries
 	cs.mu.Unlock()
 	b, err := cs.loginAtPrimary(ctx, min(reauthTimeout, cs.g.opt.Wait), func(c net.Conn) (*pgsession.Server, error) { return cs.client.Reauthenticate(ctx, c) })
+	onlyReads := false
 	if err == nil {
-		err = cs.restoreState(b)
+		onlyReads, err = cs.restoreState(b, v.Proof)
 	}
-	code := "57P01"
 	cs.mu.Lock()
-	if cs.retrying = false; cs.cancelPending && len(again) > 0 {
-		code, err = codeQueryCanceled, errors.New("the client has cancelled meanwhile")
+	cs.state.ListenerMoved()
+	if cs.retrying = false; cs.cancelPending && retries {
+		err = errCancelled
+	}
+	checked := v.Proof != nil
+	if err == nil && checked {
+		v = cs.state.ReadChecked(onlyReads)
 	}
 	cs.mu.Unlock()
 	if err != nil {
-		cs.g.opt.Log.Debug("could not resume a session on the new primary", "reason", err.Error())
-		cs.client.Fail(code, "the primary is down or unreachable, and this session cannot be resumed: "+err.Error())
+		cs.failResume(err, checked)
+	}
+	if err != nil || checked && v.Again == nil { // an error of ours changes the session, so it is restored again
 		if b != nil {
 			cs.g.unregister(b.proxyConn)
 			b.closeServer()
 		}
-		cs.stop()
+		if err == nil && cs.tell(v) {
+			cs.awaitClient()
+		}
 		return
 	}
-	if len(again) > 0 {
-		_, _ = b.Write(again)
+	if checked {
+		cs.g.countVerdict(v)
+	}
+	if len(v.Again) > 0 {
+		_, _ = b.Write(v.Again)
 	}
 	cs.attachBackend(ctx, b)
+}
+
+var errCancelled = errors.New("the client has cancelled meanwhile")
+
+// failResume ends a session that could not be resumed. undecided means that its verdict is still open.
+func (cs *clientSession) failResume(err error, undecided bool) {
+	defer cs.stop()
+	cs.g.opt.Log.Info("could not resume a session on the new primary", "reason", err.Error())
+	cs.g.countEnded(undecided)
+	code, why := "57P01", "the primary is down or unreachable, and this session cannot be resumed: "+err.Error()
+	switch {
+	case undecided:
+		code, why = "08007", why+": check whether your change was committed before you retry it"
+	case errors.Is(err, errCancelled):
+		code = codeQueryCanceled
+	case errors.Is(err, rejectReason(reasonNoPrimary)):
+		code, why = codeCannotConnectNow, cs.g.noPrimaryMessage()
+	}
+	cs.fail(code, why)
 }
 
 var errCommitsMayBeLost = errors.New("this change of primary may have lost acknowledged commits")
 
 // restoreState replays the session state on a new backend, and compares the reported parameters. cs.busy keeps the
-// state from changing meanwhile.
-func (cs *clientSession) restoreState(b *backend) error {
+// state from changing meanwhile. onlyReads is the result of a proof, if there is one.
+func (cs *clientSession) restoreState(b *backend, proof []byte) (onlyReads bool, err error) {
 	if b.to.cluster != cs.lastTarget.cluster || cs.lastTarget.epoch < b.to.keptFrom {
-		return errCommitsMayBeLost
+		return false, errCommitsMayBeLost
 	}
 	defer closeAfter(b.proxyConn, reauthTimeout)()
 	if err := cs.state.Replay(b.Server); err != nil {
-		return err
+		return false, err
+	}
+	if err := cs.state.CheckListener(b.Server); err != nil {
+		return false, err
 	}
 	toClient, differs := cs.state.CompareParameters(b.Reported)
 	if differs != "" {
-		return errors.New("the new server has a different " + differs)
+		return false, errors.New("the new server has a different " + differs)
 	}
-	_, err := cs.client.Write(toClient)
-	return err
+	if _, err := cs.client.Write(toClient); err != nil || proof == nil {
+		return false, err
+	}
+	return pgsession.ProveRead(b.Server, proof)
 }

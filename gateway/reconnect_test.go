@@ -3,6 +3,7 @@
 package gateway
 
 import (
+	"maps"
 	"net"
 	"testing"
 	"time"
@@ -78,5 +79,41 @@ func TestSilentServer(t *testing.T) {
 		if time.Now().After(end) {
 			t.Fatalf("%d sessions are left", n)
 		}
+	}
+}
+
+// TestOneFatal: a statement that finds no primary gets one error, and then the connection ends.
+func TestOneFatal(t *testing.T) {
+	l := newSessionLab(t, time.Second, answerQueries, answerQueries)
+	l.waitPrimary("a")
+	c := l.login()
+	l.b.publish(view.Service{Epoch: 2})
+	l.waitSession(func(cs *clientSession) bool { return cs.server == nil && !cs.busy })
+	query(c, "insert")
+	if code := firstErrorCode(t, c); code != codeCannotConnectNow {
+		t.Errorf("the client gets %q", code)
+	}
+	if m, err := c.Frontend.Receive(); err == nil {
+		t.Errorf("and then %+v", m)
+	}
+}
+
+// TestPinnedAreCounted: the statistics tell which sessions a failover would end, for as long as it would.
+func TestPinnedAreCounted(t *testing.T) {
+	l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
+	l.g.inspectionDelay.Store(int64(time.Hour))
+	c := l.login("&replication=false")
+	for _, step := range []struct {
+		sql  string
+		want map[string]int
+	}{{"select 1", nil}, {"listen a", map[string]int{"listen": 1}}, {"unlisten a", nil}, {"load 'a'", map[string]int{"other": 1}}} {
+		query(c, step.sql)
+		if readUntilReady(t, c); !maps.Equal(l.g.stats().Pinned, step.want) {
+			t.Errorf("after %s: %v", step.sql, l.g.stats().Pinned)
+		}
+	}
+	l.b.publish(view.Service{Epoch: 2, Writes: true})
+	if code := firstErrorCode(t, c); code != "57P01" || !l.g.withTable(func(*routingTable) bool { return l.g.losses == sessionLosses{all: 1, ended: 1} }) {
+		t.Errorf("the client gets %q, and the gateway counts %+v", code, l.g.losses)
 	}
 }

@@ -3,14 +3,17 @@
 package gateway
 
 import (
-	"bytes"
 	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/binary"
-	"io"
 	"net"
+	"sync"
 	"time"
-
-	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
 )
@@ -20,40 +23,53 @@ const (
 	codeTooManyConnections   = "53300" // too_many_connections
 	codeInvalidAuthorization = "28000" // invalid_authorization_specification
 	refuseTimeout            = 2 * time.Second
-	maxStartupRequests       = 3 // GSSENCRequest, SSLRequest, StartupMessage
 )
 
-// refuse sends a FATAL error to a client whose first packet was already read. It declines TLS, because a client reads
-// an error only after that: by default it continues in plaintext, sending just its startup parameters. Meanwhile the
-// client counts against the preStartup limit.
-func (g *Gateway) refuse(client net.Conn, first []byte, code, message string) {
+// refuse sends a FATAL error to a client whose first packet was already read. Like Postgres, it first accepts TLS.
+// Meanwhile the client counts against the preStartup limit.
+func (g *Gateway) refuse(ctx context.Context, client net.Conn, first []byte, code, message string) {
 	g.preStartup.Add(client)
 	defer g.preStartup.Remove(client)
-	if client.SetDeadline(time.Now().Add(refuseTimeout)) != nil {
+	conf, err := g.refusalTLSConfig(ctx)
+	if err != nil || client.SetDeadline(time.Now().Add(refuseTimeout)) != nil {
 		return
 	}
-	b := pgproto3.NewBackend(io.MultiReader(bytes.NewReader(first), client), client)
-	for range maxStartupRequests {
-		m, err := b.ReceiveStartupMessage()
-		if err != nil {
-			return
-		}
-		switch m.(type) {
-		case *pgproto3.SSLRequest, *pgproto3.GSSEncRequest:
-			if _, err := client.Write([]byte{'N'}); err != nil {
-				return
-			}
-		case *pgproto3.StartupMessage:
-			b.Send(&pgproto3.ErrorResponse{
-				Severity: "FATAL", SeverityUnlocalized: "FATAL", Code: code, Message: message,
-			})
-			_ = b.Flush() // best effort
-			return
-		default: // a CancelRequest has no response
-			return
-		}
+	if c, err := pgsession.ReadStartup(ctx, client, first, conf); err == nil && c.Cancel == nil { // a CancelRequest has no response
+		c.Fail(code, message)
 	}
 }
+
+// refusalTLSConfig returns the cluster's certificate for clients if the gateway has ever had it. Otherwise it makes one up,
+// which is enough for clients that do not verify it.
+func (g *Gateway) refusalTLSConfig(ctx context.Context) (*tls.Config, error) {
+	g.mu.Lock()
+	_, known := g.m.preservesSessions()
+	conf := g.refusalTLS
+	g.mu.Unlock()
+	if known {
+		ctx, cancel := context.WithTimeout(ctx, refuseTimeout/10)
+		defer cancel()
+		if current, err := g.clientTLSConfig(ctx); err == nil {
+			return current, nil
+		}
+	}
+	if conf != nil {
+		return conf, nil
+	}
+	return selfSignedTLSConfig()
+}
+
+var selfSignedTLSConfig = sync.OnceValues(func() (*tls.Config, error) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, err
+	}
+	cert := &x509.Certificate{Subject: pkix.Name{CommonName: "pgquorum gateway without a server"}, NotAfter: time.Now().AddDate(100, 0, 0)}
+	der, err := x509.CreateCertificate(rand.Reader, cert, cert, key.Public(), key)
+	return &tls.Config{
+		Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}, MinVersion: tls.VersionTLS12, NextProtos: []string{"postgresql"},
+	}, err
+})
 
 // requireTLS returns the client's first packet if it starts TLS. Otherwise it rejects the client, and returns nil. A
 // CancelRequest may be plaintext, as most drivers send it.
@@ -70,6 +86,6 @@ func (g *Gateway) requireTLS(ctx context.Context, client *net.TCPConn, first []b
 		return first
 	}
 	g.opt.Log.Info("client rejected", "address", client.RemoteAddr().String(), "reason", "it does not use TLS")
-	g.refuse(client, first, codeInvalidAuthorization, "this gateway requires TLS: connect with sslmode=require")
+	g.refuse(ctx, client, first, codeInvalidAuthorization, "this gateway requires TLS: connect with sslmode=require")
 	return nil
 }

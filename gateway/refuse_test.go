@@ -17,10 +17,10 @@ import (
 	"github.com/pgquorum/pgquorum/connlimit"
 )
 
-// TestNoPrimary: after the timeout a real driver gets an explanatory error, even if it prefers TLS.
+// TestNoPrimary: after the timeout a real driver gets an explanatory error, also within TLS.
 func TestNoPrimary(t *testing.T) {
 	l := newLab(t, 50*time.Millisecond)
-	for _, mode := range []string{"disable", "prefer"} {
+	for _, mode := range []string{"disable", "prefer", "require", "require&sslnegotiation=direct"} {
 		_, err := pgconn.Connect(t.Context(), "postgres://app@"+l.address+"/app?sslmode="+mode)
 		if pg := (*pgconn.PgError)(nil); !errors.As(err, &pg) || pg.Code != codeCannotConnectNow {
 			t.Errorf("sslmode=%s: %v", mode, err)
@@ -35,7 +35,7 @@ func TestSlowRefusal(t *testing.T) {
 	for range maxConnecting {
 		c := l.client()
 		l.send(c, "\x00\x00\x00\x08\x04\xd2\x16\x2f") // asks for TLS
-		defer l.expect(c, "N")
+		defer l.expect(c, "S")
 	}
 	time.Sleep(wait + 100*time.Millisecond)
 	l.a.publish(view.Service{Epoch: 1, Writes: true})

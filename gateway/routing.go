@@ -163,7 +163,7 @@ func (t *routingTable) blockedReason() string {
 // primaryDraining reports whether a primary is waiting for open transactions to finish.
 func (t *routingTable) primaryDraining() bool {
 	for _, e := range t.nodes {
-		if e.service.Holds {
+		if e.service.Holds && e.service.Epoch == t.latestEpoch[e.service.Cluster] {
 			return true
 		}
 	}

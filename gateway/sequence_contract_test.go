@@ -45,7 +45,24 @@ var statements = []struct {
 	{1, "release s"},
 	{1, "set test.value = 'v#'"},
 	{2, "show test.value"},
+	{3, held},
 }
+
+// held stands for one of heldStatements. They make, show and release state that a new server lacks. A number in a result would be taken for a token.
+const held = "held"
+
+var heldStatements = []string{
+	"declare c cursor with hold for select 'n' || generate_series(1, 9)", "fetch c", "close c", "close all",
+	"prepare s as select 'seven'", "execute s", "deallocate s",
+	"listen l", "unlisten *", "select 'n' || count(*) from pg_listening_channels()",
+	"select pg_advisory_lock_shared(1)", "select pg_advisory_unlock_all()",
+	"select 'n' || count(*) from pg_locks where locktype = 'advisory' and pid = pg_backend_pid()",
+	"create temp table t ()", "select 'n' || count(*) from t", "drop table t",
+	"select set_config('test.value', 'v' || #, false)", "select 'create temp table', lower('LISTEN')",
+}
+
+// releaseHeld releases whatever heldStatements hold, except for the prepared statement.
+const releaseHeld = "close all; unlisten *; select pg_advisory_unlock_all(); discard temp"
 
 // request is a client's message.
 type request struct {
@@ -76,7 +93,11 @@ func (s *sequence) statement() string {
 	}
 	for i, n := 0, s.rng.IntN(sum); ; i++ {
 		if n -= statements[i].weight; n < 0 {
-			return strings.ReplaceAll(statements[i].sql, "#", strconv.Itoa(s.token))
+			sql := statements[i].sql
+			if sql == held {
+				sql = pick(s.rng, heldStatements...)
+			}
+			return strings.ReplaceAll(sql, "#", strconv.Itoa(s.token))
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -28,9 +29,10 @@ type clientSession struct {
 	g             *Gateway
 	raw           *net.TCPConn
 	client        *pgsession.Client
-	inTransaction atomic.Bool   // in a transaction, or awaiting a response
-	detached      atomic.Bool   // without a backend until its next message
-	wake          chan struct{} // signalled on any change that a queued message may wait for
+	inTransaction atomic.Bool            // in a transaction, or awaiting a response
+	detached      atomic.Bool            // without a backend until its next message
+	pinnedBy      atomic.Pointer[string] // for the statistics, which cannot take mu; nil: nothing
+	wake          chan struct{}          // signalled on any change that a queued message may wait for
 
 	mu            sync.Mutex
 	state         *pgsession.Session
@@ -43,6 +45,9 @@ type clientSession struct {
 	queued        bool // a client message is queued for a primary
 	retrying      bool // an unanswered message awaits its retry
 	cancelPending bool // the client has cancelled the queued or retried message
+	failed        bool // the client was sent a FATAL error
+
+	inspectionScheduled, inspectionDue bool // see scheduleInspection
 }
 
 // serveSession runs a preserved session from its startup packet to its end.
@@ -65,14 +70,15 @@ func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, first []by
 	_ = raw.SetDeadline(time.Time{})
 	switch {
 	case !cs.client.CanReauthenticate():
-		cs.state.Pin("an authentication method that the gateway cannot repeat")
-	case cs.client.Parameter("replication") != "":
+		cs.state.Pin(pgsession.PinLogin)
+	case !slices.Contains([]string{"", "false", "off", "no", "0"}, strings.ToLower(cs.client.Parameter("replication"))):
 		cs.state.Pin("replication")
 	case strings.Contains(strings.ReplaceAll(cs.client.Parameter("options"), "-", "_"), "synchronous_commit"), cs.client.Parameter("synchronous_commit") != "":
 		cs.state.Pin("synchronous_commit")
 	}
 	cs.state.SetParameters(b.Reported)
 	cs.state.IdentifyClient(cs.client)
+	cs.publishPin()
 	g.mu.Lock()
 	g.sessions[string(cs.client.CancelKey)] = cs
 	g.mu.Unlock()
@@ -92,6 +98,17 @@ func (cs *clientSession) drain() {
 		cs.stop()
 	} else {
 		time.AfterFunc(drainTimeout, cs.stop)
+	}
+}
+
+// fail sends the client a FATAL error, unless it has had one. The caller does not hold cs.mu: the write may block.
+func (cs *clientSession) fail(code, message string) {
+	cs.mu.Lock()
+	failed := cs.failed
+	cs.failed = true
+	cs.mu.Unlock()
+	if !failed {
+		cs.client.Fail(code, message)
 	}
 }
 

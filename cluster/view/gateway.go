@@ -10,7 +10,12 @@ type Gateway struct {
 	Address string        `json:"-"`    // from which it is linked, as the node sees it
 	Ports   []GatewayPort `json:"ports"`
 	Open    int           `json:"open,omitempty"` // failover-safe sessions that are in a transaction
+
+	Pinned map[string]int `json:"pinned,omitempty"` // failover-safe sessions that a failover would end, by one of PinLabels
 }
+
+// PinLabels are the reasons why a failover would end a session.
+var PinLabels = []string{"listen", "cursor", "advisory lock", "temporary table", "prepared statement", "setting", "sequence", "login method", "other"}
 
 // GatewayPort is one port of a gateway. The fields after Waiting are counters since the gateway started.
 type GatewayPort struct {

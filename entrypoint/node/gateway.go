@@ -30,7 +30,7 @@ func (n *node) openGatewayPorts(ctx context.Context) error {
 	n.gatewayProc, err = gatewayproc.New(gatewayproc.Options{
 		Order: gatewayproc.ChildConfig{
 			Nodes: gatewayproc.Nodes(cfg.Members), Key: n.gatewayKey, VerbatimKey: n.verbatimGatewayKey,
-			TLSOnly: cfg.GatewayTLS == config.TLSRequire, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat,
+			TLSOnly: cfg.GatewayTLS == config.TLSRequire, Wait: cfg.GatewayWait, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat,
 		},
 		Children: n.opt.Children, Log: n.log,
 		// For log timestamps.

@@ -74,7 +74,6 @@ var sessions = map[string]string{
 	"cli/psql.go":                           "the operator's own: it becomes psql, as his user",
 	"entrypoint/commands.go":                "opens none: it lists the command psql",
 	"entrypoint/examples.go":                "opens none: it has the examples of pgquorum psql",
-	"gateway/refuse.go":                     "opens none: it answers a client for which there is no server",
 	"api/sql/session.go":                    "opens none: it is the server",
 	"internal/gateway/pgsession/login.go":   "it is the client's own session",
 	"internal/gateway/pgsession/message.go": "likewise",

@@ -27,9 +27,10 @@ var Args = []string{"gateway", "--of-this-node"}
 // ChildConfig is the configuration that PID 1 sends to the child.
 type ChildConfig struct {
 	Nodes               []gateway.Node
-	Key                 []byte // the gateway key, stretched
-	VerbatimKey         []byte // see certs.Key
-	TLSOnly             bool   // as in gateway.Options
+	Key                 []byte        // the gateway key, stretched
+	VerbatimKey         []byte        // see certs.Key
+	TLSOnly             bool          // as in gateway.Options
+	Wait                time.Duration // likewise
 	LogLevel, LogFormat string
 }
 

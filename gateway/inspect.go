@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+const (
+	// inspectionDelay is how long a session may be pinned on suspicion. It also limits what inspections cost the server.
+	inspectionDelay = time.Second
+	// listenerDelay is how long listeners wait for open transactions in a switchover. The primary waits a second.
+	listenerDelay = 800 * time.Millisecond
+	// maxListenerWait is how long after a change of primary other sessions wait for the listeners.
+	maxListenerWait = time.Second
+)
+
+// scheduleInspection inspects a session that may be pinned for nothing, after a while and when it is idle
+// (PROTOCOL 16.19). The caller holds cs.mu.
+func (cs *clientSession) scheduleInspection() {
+	switch {
+	case !cs.state.WantsInspection():
+		cs.inspectionDue = false
+	case cs.inspectionDue:
+		cs.inspectionDue = !cs.inspect(false)
+	case !cs.inspectionScheduled:
+		cs.inspectionScheduled = true
+		time.AfterFunc(time.Duration(cs.g.inspectionDelay.Load()), func() {
+			cs.mu.Lock()
+			defer cs.mu.Unlock()
+			cs.inspectionScheduled, cs.inspectionDue = false, true
+			cs.scheduleInspection()
+		})
+	}
+}
+
+// inspect begins an inspection, and reports whether it could. The caller holds cs.mu.
+func (cs *clientSession) inspect(planned bool) bool {
+	if cs.server == nil || cs.busy || cs.stopped {
+		return false
+	}
+	b := cs.state.Inspect(planned)
+	if b != nil {
+		_, _ = cs.server.Write(b) // an idle connection has room for it; forwardBackend handles a broken one
+	}
+	return b != nil
+}
+
+func (g *Gateway) allSessions() []*clientSession {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return slices.Collect(maps.Values(g.sessions))
+}
+
+// prepareSwitchover inspects each session once its transaction has ended. Listeners come last: a commit after their
+// inspection would end them (PROTOCOL 16.20). Until then the gateway reports an open transaction.
+func (g *Gateway) prepareSwitchover() {
+	all := g.allSessions()
+	g.awaitSessions(slices.Clone(all), listenerDelay, func(cs *clientSession) bool {
+		if cs.state.Uninspected() {
+			cs.inspect(false)
+		}
+		return !cs.state.InTransaction() && !cs.state.Busy()
+	})
+	asked := map[*clientSession]bool{}
+	g.awaitSessions(all, inspectionDelay, func(cs *clientSession) bool {
+		if !asked[cs] && cs.state.Listens() {
+			asked[cs] = cs.inspect(true)
+		}
+		return !cs.state.Busy()
+	})
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.preparing--
+	g.requestStatsReport()
+}
+
+// awaitSessions calls done for each session that has a server, under its lock, until it returns true, the time is up or
+// the primary no longer waits.
+func (g *Gateway) awaitSessions(pending []*clientSession, limit time.Duration, done func(*clientSession) bool) {
+	for end := time.Now().Add(limit); g.primaryDraining.Load() && time.Now().Before(end); time.Sleep(minPollInterval) {
+		pending = slices.DeleteFunc(pending, func(cs *clientSession) bool {
+			cs.mu.Lock()
+			defer cs.mu.Unlock()
+			return cs.server == nil || cs.stopped || done(cs)
+		})
+		if len(pending) == 0 {
+			return
+		}
+	}
+}
+
+// holdForListener keeps the other sessions from writing until a listener is resumed. Its result ends that.
+func (g *Gateway) holdForListener() (release func()) {
+	g.movingListeners.Add(1)
+	return func() {
+		if g.movingListeners.Add(-1) == 0 {
+			g.wakeSessions()
+		}
+	}
+}
+
+// awaitsListeners reports whether clients must still wait for listeners. The caller holds g.mu.
+func (g *Gateway) awaitsListeners() bool {
+	return g.movingListeners.Load() > 0 && time.Since(g.primarySince) < maxListenerWait
+}
+
+func (g *Gateway) wakeSessions() {
+	for _, cs := range g.allSessions() {
+		notify(cs.wake)
+	}
+}
