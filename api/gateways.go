@@ -45,6 +45,12 @@ func gateways(v *view.View) []status.Gateway {
 			p.Leads, p.Refused = knownLabel(p.Leads, gatewayPortLabels), refused
 			to.Ports = append(to.Ports, status.GatewayPort(p))
 		}
+		for why, n := range g.Pinned {
+			if to.Pinned == nil {
+				to.Pinned = map[string]int{}
+			}
+			to.Pinned[knownLabel(why, view.PinLabels)] += n
+		}
 		out = append(out, to)
 	}
 	return out
@@ -83,6 +89,10 @@ func gatewayMetrics() []metric {
 			"pgquorum_gateway_refused_total", append(labels, "reason"), "Clients rejected by a gateway, by reason (" + strings.Join(gatewayReasonLabels, ", ") + ").",
 			emitRejections, kindCounter,
 		},
+		{
+			"pgquorum_gateway_pinned", []string{"gateway", "reason"}, "Sessions that a failover would end, by reason (" + strings.Join(view.PinLabels, ", ") + ").",
+			emitPinned, kindGauge,
+		},
 	}
 }
 
@@ -108,5 +118,18 @@ func emitRejections(v *view.View, emit func(float64, ...string)) {
 		perPort(func(p status.GatewayPort) float64 { return float64(p.Refused[why]) })(v, func(x float64, labels ...string) {
 			emit(x, append(labels, why)...)
 		})
+	}
+}
+
+// emitPinned sums gateways that share a name, like perPort.
+func emitPinned(v *view.View, emit func(float64, ...string)) {
+	sums := map[[2]string]int{}
+	for _, g := range gateways(v) {
+		for _, why := range view.PinLabels {
+			sums[[2]string{g.Name, why}] += g.Pinned[why]
+		}
+	}
+	for of, sum := range sums {
+		emit(float64(sum), of[0], of[1])
 	}
 }

@@ -21,6 +21,12 @@ func renderGateways(all []status.Gateway) string {
 	if len(all) == 0 {
 		return ""
 	}
+	pinned := map[string]uint64{}
+	for _, g := range all {
+		for why, n := range g.Pinned {
+			pinned[why] += uint64(max(n, 0))
+		}
+	}
 	if len(all) > gatewayRows {
 		all = slices.SortedStableFunc(slices.Values(all), func(a, b status.Gateway) int {
 			return cmp.Compare(total(b.Ports).Waiting, total(a.Ports).Waiting)
@@ -37,16 +43,21 @@ func renderGateways(all []status.Gateway) string {
 		}
 		rows = append(rows, []string{g.Name, cmp.Or(g.Address, none), strconv.Itoa(t.Clients), strconv.Itoa(t.Waiting), strconv.FormatUint(refused, 10)})
 	}
-	text := "\n" + renderTable(rows, widthMax)
+	return "\n" + renderTable(rows, widthMax) + renderCounts("refused so far: ", total(ports(all)).Refused) +
+		renderCounts("sessions that a failover would end: ", pinned)
+}
+
+// renderCounts renders a line of counts by reason, or "" if there are none.
+func renderCounts(title string, counts map[string]uint64) string {
 	var reasons []string
-	for why, n := range total(ports(all)).Refused {
+	for why, n := range counts {
 		reasons = append(reasons, fmt.Sprintf("%s %d", why, n))
 	}
-	if len(reasons) > 0 {
-		slices.Sort(reasons)
-		text += wrap("refused so far: ", strings.Join(reasons, ", "))
+	if len(reasons) == 0 {
+		return ""
 	}
-	return text
+	slices.Sort(reasons)
+	return wrap(title, strings.Join(reasons, ", "))
 }
 
 func ports(of []status.Gateway) []status.GatewayPort {

@@ -127,6 +127,8 @@ type Gateway struct {
 	Name    string        `json:"name"`              // The container's hostname. Not unique.
 	Address string        `json:"address,omitempty"` // The address that it connects from. Local socket only.
 	Ports   []GatewayPort `json:"ports"`
+
+	Pinned map[string]int `json:"pinned,omitempty"` // Sessions on the primary port that a failover would end, by reason.
 }
 
 // GatewayPort is one port of a gateway. The fields after Waiting count since the gateway started.
