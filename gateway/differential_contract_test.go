@@ -39,7 +39,7 @@ const tokens = 1000
 func TestContractDifferential(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, lab *pgtest.Lab) {
 		first, _ := strconv.Atoi(os.Getenv("PGQ_CONTRACT_SEED"))
-		rounds := pgtest.Rounds(300)
+		rounds := pgtest.Rounds(600)
 		pg := startPostgres(t, lab)
 		pgtest.Query(t, pg.Conn(), sequenceTables)
 		var (
@@ -54,6 +54,7 @@ func TestContractDifferential(t *testing.T) {
 					b := newBench(t, pg)
 					for n := int(next.Add(1)) - 1; n < rounds; n = int(next.Add(1)) - 1 {
 						r := &sequenceRun{bench: b, runStats: &all, seed: first + n, s: &sequence{rng: rand.New(rand.NewPCG(uint64(first+n), 1)), token: n * tokens}}
+						r.s.holds = r.seed%4 == 0
 						if err := r.run(); err != nil {
 							t.Fatalf("seed %d: %v\n%s", r.seed, err, strings.Join(r.trace, "\n"))
 						}
@@ -68,16 +69,17 @@ func TestContractDifferential(t *testing.T) {
 		}
 		compareRows(t, pg, runs)
 		t.Logf("%d sequences from seed %d, %d messages, %d equal answers; %d changes of the primary, %d of them within an answer; "+
-			"%d sessions continued after one and %d after all, %d batches got an error for one; %d rows", rounds, first, all.messages.Load(), all.answers.Load(),
-			all.changes.Load(), all.cuts.Load(), all.survived.Load(), all.finished.Load(), all.errors.Load(), all.rows.Load())
-		if n := int64(rounds); n >= 100 && (all.finished.Load() < n*6/10 || all.errors.Load() < n/4 || all.cuts.Load() < n/4) {
+			"%d sessions continued after one and %d after all (and %d that held state), %d batches got an error for one; %d rows",
+			rounds, first, all.messages.Load(), all.answers.Load(),
+			all.changes.Load(), all.cuts.Load(), all.survived.Load(), all.finished.Load(), all.finishedHolding.Load(), all.errors.Load(), all.rows.Load())
+		if n := int64(rounds) * 3 / 4; n >= 100 && (all.finished.Load() < n*6/10 || all.finishedHolding.Load() < n/10 || all.errors.Load() < n/4 || all.cuts.Load() < n/4) {
 			t.Error("too few sessions were kept, or hurt, to show anything")
 		}
 	})
 }
 
 // runStats counts what all runs have done.
-type runStats struct{ messages, answers, changes, cuts, survived, finished, errors, rows atomic.Int64 }
+type runStats struct{ messages, answers, changes, cuts, survived, finished, finishedHolding, errors, rows atomic.Int64 }
 
 // startPostgres starts a server that asks for passwords.
 func startPostgres(t *testing.T, lab *pgtest.Lab) *pgtest.Server {
@@ -204,7 +206,7 @@ func (r *sequenceRun) batches() error {
 	if m, _, err := r.got.receive(); !errors.Is(err, io.ErrUnexpectedEOF) {
 		return fmt.Errorf("after all answers the client gets %+v (%v)", m, err) //nolint:errorlint // errFatal would pass for an end by a change
 	}
-	r.finished.Add(1)
+	map[bool]*atomic.Int64{false: &r.finished, true: &r.finishedHolding}[r.s.holds].Add(1)
 	return nil
 }
 
@@ -240,6 +242,7 @@ func (r *sequenceRun) compare(batch []request, cut bool) error {
 	if cut && r.served && !detached && len(r.want.responses) > 0 {
 		r.cutOff(len(encodeAll(batch)))
 	}
+	changes := r.got.changes
 	err := r.got.exchange(batch)
 	want, got := r.want.responses, r.got.responses
 	r.trace = append(r.trace, fmt.Sprintf("direct:  %.40q\ngateway: %.40q", want, got))
@@ -258,6 +261,7 @@ func (r *sequenceRun) compare(batch []request, cut bool) error {
 		return err
 	case same == len(want) && same == len(got):
 		r.equal()
+		r.moved = r.moved || r.got.changes > changes // all answers may have come before the change
 		return nil
 	case !r.exposed || r.script || same == len(got) || !isLoss(got[same]) && !lostPortal(want[same:], got[same]):
 		return fmt.Errorf("answer %d differs", same)

@@ -45,12 +45,9 @@ var statements = []struct {
 	{1, "release s"},
 	{1, "set test.value = 'v#'"},
 	{2, "show test.value"},
-	{3, held},
 }
 
-// held stands for one of heldStatements. They make, show and release state that a new server lacks. A number in a result would be taken for a token.
-const held = "held"
-
+// heldStatements make, show and release state that a new server lacks. A number in a result would be taken for a token.
 var heldStatements = []string{
 	"declare c cursor with hold for select 'n' || generate_series(1, 9)", "fetch c", "close c", "close all",
 	"prepare s as select 'seven'", "execute s", "deallocate s",
@@ -73,6 +70,7 @@ type request struct {
 // sequence generates random batches of messages. It does not know the responses, so many are invalid in context.
 type sequence struct {
 	rng   *rand.Rand
+	holds bool      // it draws heldStatements too
 	token int       // the last one
 	batch []request // that is being made
 	rest  []request // the data of a COPY, which begin the next batch
@@ -87,17 +85,16 @@ func (s *sequence) add(all ...pgproto3.FrontendMessage) {
 }
 
 func (s *sequence) statement() string {
+	if s.holds && s.rng.IntN(10) == 0 {
+		return strings.ReplaceAll(pick(s.rng, heldStatements...), "#", strconv.Itoa(s.token))
+	}
 	sum := 0
 	for _, st := range statements {
 		sum += st.weight
 	}
 	for i, n := 0, s.rng.IntN(sum); ; i++ {
 		if n -= statements[i].weight; n < 0 {
-			sql := statements[i].sql
-			if sql == held {
-				sql = pick(s.rng, heldStatements...)
-			}
-			return strings.ReplaceAll(sql, "#", strconv.Itoa(s.token))
+			return strings.ReplaceAll(statements[i].sql, "#", strconv.Itoa(s.token))
 		}
 	}
 }

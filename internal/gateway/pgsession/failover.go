@@ -119,7 +119,7 @@ func (s *Session) answerAll(crashed bool) (v Verdict) {
 	if crashed && bytes.Equal(s.commitError, rolledBackError) {
 		s.commitError = serverLostError("ERROR", true, crashed)
 	}
-	certain := true // what the last error claimed
+	certain, told := true, false // what the last error claimed, and whether there is one
 	for i, o := range s.batchOutcomes() {
 		bt, begun, asked := s.batches[i], s.txStatus != txIdle, s.pipe.abandonBatch()
 		if s.txStatus != txFailed || len(bt.effects) > 0 {
@@ -132,6 +132,7 @@ func (s *Session) answerAll(crashed bool) (v Verdict) {
 		case s.skipping, bt.failed, bt.onlySync() && (i > 0 || !begun): // the client has its error, or has lost nothing
 		default:
 			why := serverLostError("ERROR", o.certain, crashed)
+			told = true
 			if s.saveCommitError(bt, o, begun, why); asked == 0 {
 				s.deferredError = why
 				break
@@ -142,6 +143,7 @@ func (s *Session) answerAll(crashed bool) (v Verdict) {
 		v.Tell = s.endAbandoned(bt, v.Tell)
 	}
 	s.batches, s.pipe, s.pendingBytes = nil, pipeline{}, 0
+	s.txLost = !told && s.txStatus != txIdle // an error of the server has not told it that its savepoints are gone
 	return v
 }
 

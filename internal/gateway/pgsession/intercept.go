@@ -10,7 +10,7 @@ func (s *Session) MustIntercept() bool { return s.txLost || s.skipping || s.defe
 func (s *Session) Intercept(b []byte) (left, toClient []byte) {
 	for len(b) > 0 && s.MustIntercept() {
 		m := firstMessage(b)
-		if s.txLost && s.isRollback(m) {
+		if s.txLost && !s.skipping && s.isRollback(m) {
 			s.txLost, s.txStatus = false, txFailed
 			break // the next server is put into a failed transaction, and answers ROLLBACK itself
 		}

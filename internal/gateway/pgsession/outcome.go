@@ -24,7 +24,8 @@ func (o batchOutcome) reportedStatus(begun bool, bt *batch) byte {
 	alone := len(bt.effects) == 1 && bt.effects[0].kind == txCommit
 	// Possibly including the end of the transaction.
 	discarded := bt.failedAt != 0 && (bt.failedAt != 'E' || len(bt.effects) > 1)
-	if o.state == txOpen || begun && (discarded || !o.certain && !alone) {
+	begins := bt.ran && len(bt.effects) > 0 && bt.effects[0].kind == txBegin
+	if o.state == txOpen || (begun || begins) && discarded || begun && !o.certain && !alone {
 		return txFailed
 	}
 	return o.state

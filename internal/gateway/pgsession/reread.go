@@ -68,7 +68,8 @@ func (s *Session) queryOf(bt *batch) (sql string, types, values []byte) {
 			values = bindParameters(rest)
 		}
 	})
-	if runs != "Q" && (runs != "BE" || len(types) < 2 || values == nil) {
+	// After an error in a message before a simple query, the server would discard ours too.
+	if (runs != "Q" || bt.messages > 1) && (runs != "BE" || len(types) < 2 || values == nil) {
 		return "", nil, nil
 	}
 	return sql, types, values
