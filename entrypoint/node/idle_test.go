@@ -13,6 +13,7 @@ import (
 
 // A tick reaches all subscribers, and one that does not read blocks nobody.
 func TestSharedTicker(t *testing.T) {
+	began := time.Now() // the timer runs from its creation
 	b, err := newSharedTicker(new(poll.Pulse))
 	if err != nil {
 		t.Fatal(err)
@@ -21,7 +22,6 @@ func TestSharedTicker(t *testing.T) {
 	each := make(chan struct{}, 100)
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	began := time.Now()
 	go func() { ended <- b.run(ctx, func() { each <- struct{}{} }) }()
 	const numTicks = 4
 	for range numTicks {
