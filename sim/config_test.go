@@ -44,7 +44,7 @@ func TestRollingRestart(t *testing.T) {
 		epochs      cluster.Epoch
 	}{"switchover": {epochs: 1}, "in place": {lower: true}, "the primary dies": {kill: true, epochs: 1}} {
 		t.Run(name, func(t *testing.T) {
-			w := New(Options{Seed: 1, Data: 3, Clients: 4, With: []string{alterSystem}})
+			w := newWorld(t, Options{Seed: 1, Data: 3, Clients: 4, With: []string{alterSystem}})
 			w.startAll()
 			if err := w.awaitHealthy(recoveryTimeout); err != nil {
 				t.Fatal(err)
@@ -55,6 +55,7 @@ func TestRollingRestart(t *testing.T) {
 			}
 			if files := &primary.vol.config; c.lower {
 				files.values = files.values.With(cluster.ConfigEdits{cluster.FileAuto.Key(limitName): new("60")})
+				primary.life.syncConfig() // or the first standby may restart before the change, and again for it
 			}
 			(&nemesis{w: w}).request(primary, cluster.Request{Op: cluster.OpRestart})
 			until := func(what string, done func(*cluster.State) bool) {
