@@ -74,6 +74,7 @@ type Gateway struct {
 	relayedCancels  map[string]chan struct{} // that await their confirmation, by ID
 	refusalTLS      *tls.Config              // the last clientTLS
 	inspectionDelay atomic.Int64             // the constant, but for tests
+	finishTimeout   atomic.Int64             // likewise
 	preparing       int                      // runs of prepareSwitchover
 	movingListeners atomic.Int32             // see holdForListener
 	primarySince    time.Time                // when loggedPrimary appeared
@@ -89,6 +90,7 @@ func New(opt Options) *Gateway {
 	g.linkErrors, g.sessions, g.pendingLookups = map[cluster.NodeName]string{}, map[string]*clientSession{}, map[uint64]chan LoginInfo{}
 	g.orphans, g.relayedCancels = map[cluster.NodeName][]orphan{}, map[string]chan struct{}{}
 	g.inspectionDelay.Store(int64(inspectionDelay))
+	g.finishTimeout.Store(int64(finishTimeout))
 	_, _ = rand.Read(g.mockSecret[:])
 	for d, to := range [numPorts]string{ToPrimary: "primary", ToStandby: "standby", Passthrough: "passthrough"} {
 		g.ports[d] = view.GatewayPort{Leads: to, Refused: map[string]uint64{}}

@@ -11,8 +11,8 @@ import (
 const (
 	// inspectionDelay is how long a session may be pinned on suspicion. It also limits what inspections cost the server.
 	inspectionDelay = time.Second
-	// listenerDelay is how long listeners wait for open transactions in a switchover. The primary waits a second.
-	listenerDelay = 800 * time.Millisecond
+	// finishTimeout is how long sessions may work on in a switchover before listeners are inspected. The primary waits a second.
+	finishTimeout = 800 * time.Millisecond
 	// maxListenerWait is how long after a change of primary other sessions wait for the listeners.
 	maxListenerWait = time.Second
 )
@@ -54,16 +54,31 @@ func (g *Gateway) allSessions() []*clientSession {
 	return slices.Collect(maps.Values(g.sessions))
 }
 
-// prepareSwitchover inspects each session once its transaction has ended. Listeners come last: a commit after their
+// unprepared reports whether a switchover would have to wait for prepareSwitchover. The caller holds g.mu.
+func (g *Gateway) unprepared() bool {
+	return len(g.sessions) > 0 && (g.preparing > 0 || !g.primaryDraining.Load())
+}
+
+// prepareSwitchover inspects each session once its work has ended. Listeners come last: a commit after their
 // inspection would end them (PROTOCOL 16.20). Until then the gateway reports an open transaction.
 func (g *Gateway) prepareSwitchover() {
 	all := g.allSessions()
-	g.awaitSessions(slices.Clone(all), listenerDelay, func(cs *clientSession) bool {
+	g.awaitSessions(slices.Clone(all), time.Duration(g.finishTimeout.Load()), func(cs *clientSession) bool {
+		holds, recently := cs.state.HoldsWork()
+		if holds && recently && !cs.finishing {
+			notify(cs.wake)
+		}
+		cs.finishing = holds && (recently || cs.finishing)
 		if cs.state.Uninspected() {
 			cs.inspect(false)
 		}
-		return !cs.state.InTransaction() && !cs.state.Busy()
+		return !cs.finishing && !cs.state.InTransaction() && !cs.state.Busy()
 	})
+	for _, cs := range all {
+		cs.mu.Lock()
+		cs.finishing = false
+		cs.mu.Unlock()
+	}
 	asked := map[*clientSession]bool{}
 	g.awaitSessions(all, inspectionDelay, func(cs *clientSession) bool {
 		if !asked[cs] && cs.state.Listens() {

@@ -25,6 +25,11 @@ import (
 func (c *failoverLab) announce() {
 	c.t.Helper()
 	c.primary().publish(view.Service{Epoch: c.epoch, Holds: true})
+	c.waitPrepared()
+}
+
+func (c *failoverLab) waitPrepared() {
+	c.t.Helper()
 	pgtest.Wait(c.t, "the gateway is ready for a switchover", testTimeout, func() bool {
 		return c.g.withTable(func(t *routingTable) bool { return t.primaryDraining() && c.g.preparing == 0 })
 	})
@@ -110,6 +115,32 @@ func TestContractInspection(t *testing.T) {
 			}
 		}
 		f.oldTimeZone()
+	})
+}
+
+// TestContractFinishing: a switchover lets a client finish with what it has just acquired, and then keeps its session
+// (PROTOCOL 16.11).
+func TestContractFinishing(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, lab *pgtest.Lab) {
+		f, ctx := newFailing(t, lab), t.Context()
+		f.g.inspectionDelay.Store(int64(time.Hour))
+		f.g.finishTimeout.Store(int64(testTimeout))
+		for begin, finish := range map[string]string{
+			"declare c cursor with hold for select 1": "fetch c|close c",
+			"select pg_advisory_lock(1)":              "select 1|select pg_advisory_unlock(1)",
+			"create temp table t ()":                  "table t|drop table t",
+		} {
+			conn := f.execAll(f.login(ctx), begin)
+			f.primary().publish(view.Service{Epoch: f.epoch, Holds: true})
+			pgtest.Wait(t, "the gateway knows of the switchover", testTimeout, f.g.primaryDraining.Load)
+			f.execAll(conn, finish)
+			f.waitPrepared()
+			f.failover()
+			if got := ask(ctx, conn, "select 1"); got != "1" {
+				t.Errorf("%s, and %s during a switchover: then %s", begin, finish, got)
+			}
+			_ = conn.Close(ctx)
+		}
 	})
 }
 

@@ -44,6 +44,7 @@ type fakeNode struct {
 	links    *blockableListener
 	conns    atomic.Int64 // accepted by Postgres
 	received atomic.Int64 // bytes received by Postgres
+	open     atomic.Int64 // transactions for which a switchover would wait
 }
 
 // publish changes the node's service state, and notifies the gateways.
@@ -80,6 +81,7 @@ func startNode(t *testing.T, name string, key []byte) (*fakeNode, Node) {
 	n := &fakeNode{name: name, links: links, port: postgres.Addr().(*net.TCPAddr).Port}
 	n.setService(view.Service{})
 	n.server = NewNodeServer(func(context.Context) (view.Service, error) { return *n.now.Load(), nil }, slog.New(slog.DiscardHandler))
+	n.server.Open = func(transactions int) { n.open.Store(int64(transactions)) }
 	n.nodes.Store(&[]Node{})
 	n.server.Nodes = func() []Node { return *n.nodes.Load() }
 	go acceptEach(links, func(c net.Conn) { n.server.Serve(t.Context(), tls.Server(c, conf)) })

@@ -193,12 +193,11 @@ func (g *Gateway) removeLink(n cluster.NodeName, id uint64) {
 
 // sendProbes sends a node probes as they are due, and the gateway's statistics at each heartbeat.
 func (g *Gateway) sendProbes(c net.Conn, l *link, ended <-chan struct{}) error {
-	q := LinkRequest{Self: g.stats()}
-	for {
+	for heartbeat := true; ; {
 		g.mu.Lock()
-		q.Ask, q.Cancel = l.probe, l.nextCancel()
-		report := l.statsDue
-		l.statsDue = false
+		q := LinkRequest{Ask: l.probe, Cancel: l.nextCancel()}
+		report := heartbeat || l.statsDue
+		l.statsDue, q.Unprepared = false, report && g.unprepared()
 		g.mu.Unlock()
 		if report {
 			q.Self = g.stats()
@@ -206,13 +205,13 @@ func (g *Gateway) sendProbes(c net.Conn, l *link, ended <-chan struct{}) error {
 		if err := writeLine(c, q); err != nil {
 			return err
 		}
-		q.Self = nil
 		select {
 		case <-ended:
 			return nil
 		case <-l.due:
+			heartbeat = false
 		case <-time.After(untilHeartbeat(time.Now())):
-			q.Self = g.stats()
+			heartbeat = true
 		}
 	}
 }

@@ -51,6 +51,9 @@ type LoginInfo struct {
 type LinkRequest struct {
 	Ask  uint64        `json:"ask"`            // sequence number of the latest probe
 	Self *view.Gateway `json:"self,omitempty"` // the gateway's statistics
+	// Unprepared comes with Self: the gateway has sessions that it has not prepared for a switchover. It says so before any
+	// is announced, because on a busy machine an answer to the announcement may come too late.
+	Unprepared bool `json:"unprepared,omitempty"`
 
 	Cancel *RelayedCancel `json:"cancel,omitempty"` // for other gateways
 

@@ -41,7 +41,8 @@ type NodeServer struct {
 	// Login looks up a role's credentials. If nil, gateways do not preserve sessions.
 	Login func(ctx context.Context, user string) (LoginInfo, error)
 
-	// Open, if set, is called when the number of open transactions in preserved sessions changes.
+	// Open, if set, is called when the number of open transactions in preserved sessions changes. A gateway that has yet
+	// to prepare its sessions for a switchover counts as one.
 	Open func(int)
 	// Pulse, if set, paces the heartbeats.
 	Pulse *poll.Pulse
@@ -74,6 +75,7 @@ type linkedGateway struct {
 	lastProbe atomic.Uint64 // the latest probe
 	stats     atomic.Pointer[view.Gateway]
 	cancels   []RelayedCancel // for the next update; guarded by NodeServer.mu
+	open      atomic.Int64    // its share of NodeServer.open
 }
 
 // NewNodeServer returns the node's end of the links. service must return the current state, never a cached one.
@@ -118,9 +120,7 @@ func (h *NodeServer) reportOpenTransactions() {
 	n := 0
 	h.mu.Lock()
 	for l := range h.links {
-		if v := l.stats.Load(); v != nil {
-			n += v.Open
-		}
+		n += int(l.open.Load())
 	}
 	h.mu.Unlock()
 	if n != h.open {
@@ -194,6 +194,11 @@ func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGate
 		if q.Self != nil && size <= maxStatsBytes && len(q.Self.Ports) <= maxStatsPorts {
 			q.Self.Address = from
 			l.stats.Store(q.Self)
+			open := q.Self.Open
+			if q.Unprepared {
+				open = max(open, 1)
+			}
+			l.open.Store(int64(open))
 			h.reportOpenTransactions()
 		}
 		h.relayCancel(l, q.Cancel)

@@ -19,6 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/lookup"
 )
 
@@ -48,6 +49,24 @@ func TestSlowLogins(t *testing.T) {
 	})
 	if !answered {
 		t.Error("the node does not report whether it serves")
+	}
+}
+
+// TestUnpreparedGateway: the primary knows beforehand that a switchover must wait for a gateway with sessions, however
+// late that gateway answers the announcement (PROTOCOL 10.1.c).
+func TestUnpreparedGateway(t *testing.T) {
+	l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
+	l.login()
+	for _, c := range []struct {
+		service view.Service
+		open    int64
+	}{{view.Service{Epoch: 1, Writes: true}, 1}, {view.Service{Epoch: 1, Holds: true}, 0}, {view.Service{Epoch: 1, Writes: true}, 1}} {
+		l.a.publish(c.service)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+		defer cancel()
+		if err := poll.Until(ctx, time.Millisecond, func() (bool, error) { return l.a.open.Load() == c.open, nil }); err != nil {
+			t.Fatalf("with %+v the primary waits for %d transactions, want %d", c.service, l.a.open.Load(), c.open)
+		}
 	}
 }
 

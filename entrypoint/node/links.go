@@ -29,6 +29,7 @@ type links struct {
 	mismatches      map[cluster.NodeName]cluster.Mismatch
 	count           map[linkKey]int // a new link may come up before the old one's end is seen
 	formationEvents chan formationEvent
+	open            agent.OpenTransactions
 
 	warnedJoiners map[cluster.NodeName]bool           // nodes whose refused join was logged
 	advertised    map[cluster.NodeName]transport.Peer // addresses that inbound peers advertise
@@ -88,11 +89,21 @@ func (k *links) attach(l *agent.Loop) {
 	defer k.mu.Unlock()
 	k.agentLoop = l
 	l.Post(agent.WatchdogChanged{Alive: k.n.watchdog.Load() != nil}) // it may have changed since the loop was made
+	l.Post(k.open)
 	for _, e := range k.up {
 		l.Post(e)
 	}
 	for name, m := range k.mismatches {
 		l.Post(agent.Mismatched{Name: name, Mismatch: m})
+	}
+}
+
+// setOpenTransactions is called by the gateways' links.
+func (k *links) setOpenTransactions(n int) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.open.Transactions = n; k.agentLoop != nil {
+		k.agentLoop.Post(k.open)
 	}
 }
 

@@ -151,11 +151,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 	n.gateways.Shut, n.gateways.Nodes, n.gateways.Pulse = n.gatewayTrustProblem, n.links.gatewayNodes, &n.pulse
 	if n.opt.Config.GatewayKeep {
 		n.gateways.Login = n.gatewayLogin
-		n.gateways.Open = func(transactions int) {
-			if l := n.links.loop(); l != nil {
-				l.Post(agent.OpenTransactions{Transactions: transactions})
-			}
-		}
+		n.gateways.Open = n.links.setOpenTransactions
 	}
 	if n.opt.Old.Member {
 		return n.runInactive(ctx)

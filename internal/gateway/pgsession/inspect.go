@@ -51,6 +51,14 @@ func (s *Session) Listens() bool {
 	return len(s.holds) > 0 && s.inspectable() && !slices.ContainsFunc(s.holds, func(h hold) bool { return h.why != pinListen })
 }
 
+// HoldsWork reports whether the session may hold a cursor, a lock or a temporary table, which clients often keep only for one
+// request, and whether it has acquired or released something since its last inspection.
+func (s *Session) HoldsWork() (holds, recently bool) {
+	return s.inspectable() && slices.ContainsFunc(s.holds, func(h hold) bool {
+		return h.why == pinCursor || h.why == pinLock || h.why == pinTemporary
+	}), s.doubtsHolds
+}
+
 // MovesListener reports whether the session listens, and is to be resumed before anybody writes.
 func (s *Session) MovesListener() bool { return s.listener.snapshot != "" && s.Listens() }
 
