@@ -123,7 +123,7 @@ func (g *Gateway) routeClient(ctx context.Context, client *net.TCPConn, d PortKi
 		g.serveSession(ctx, client, first)
 		return nil, nil
 	}
-	s = g.register(client, d)
+	s = g.register(client, d, false)
 	if s == nil {
 		g.countRejection(d, reasonTooMany)
 		g.refuse(ctx, client, first, codeTooManyConnections, "the gateway has too many clients")

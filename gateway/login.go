@@ -52,8 +52,11 @@ func (cs *clientSession) readStartup(ctx context.Context, first []byte) bool {
 // loginAtPrimary connects to the primary and runs login there, with a timeout for each attempt. It retries for up to
 // Options.Wait.
 func (cs *clientSession) loginAtPrimary(ctx context.Context, timeout time.Duration, login func(net.Conn) (*pgsession.Server, error)) (*backend, error) {
+	cs.mu.Lock()
+	listens := cs.state.MovesListener()
+	cs.mu.Unlock()
 	for limit, attempt := time.Now().Add(cs.g.opt.Wait), 1; ; attempt++ {
-		s := cs.g.register(cs.raw, ToPrimary)
+		s := cs.g.register(cs.raw, ToPrimary, listens)
 		if s == nil {
 			return nil, rejectReason(reasonTooMany)
 		}

@@ -161,7 +161,7 @@ func peerClosed(client *net.TCPConn) bool {
 }
 
 // register assigns an ID to a client and queues it for a server. It returns nil at the client limit.
-func (g *Gateway) register(client *net.TCPConn, d PortKind) *proxyConn {
+func (g *Gateway) register(client *net.TCPConn, d PortKind, listens bool) *proxyConn {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(g.conns) >= g.maxClients {
@@ -171,6 +171,9 @@ func (g *Gateway) register(client *net.TCPConn, d PortKind) *proxyConn {
 	s := &proxyConn{id: g.lastID, client: client, commands: make(chan connCommand, 1)}
 	g.conns[s.id] = s
 	from, _, _ := net.SplitHostPort(client.RemoteAddr().String()) // always an address
+	if listens {
+		from = fromListeners
+	}
 	g.execute(g.m.Step(ClientArrived{Client: s.id, Door: d, From: from}))
 	return s
 }

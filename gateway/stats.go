@@ -83,6 +83,9 @@ type sessionLosses struct{ all, ended, inDoubt int }
 func (g *Gateway) countVerdict(v pgsession.Verdict) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if v.Over != "" && v.Tell == nil { // its client has left
+		return
+	}
 	g.losses.all++
 	if v.Over != "" {
 		g.losses.ended++

@@ -33,6 +33,19 @@ func TestQueue(t *testing.T) {
 	}
 }
 
+// TestListenersFirst: listeners pass a backlog, because the others write after a second (PROTOCOL 16.20).
+func TestListenersFirst(t *testing.T) {
+	m := newMachine()
+	events, want := []Event{LinkDown{Node: "a", Link: 1}}, []string{"dial 101 b", "dial 102 b"}
+	for id := range ClientID(2 * maxConnectingInBacklog) {
+		if events = append(events, ClientArrived{Client: id + 1}); len(want) < maxConnectingInBacklog {
+			want = append(want, fmt.Sprintf("dial %d b", id+1))
+		}
+	}
+	expectActions(t, m, "a backlog", append(events, ClientArrived{Client: 101, From: fromListeners}, ClientArrived{Client: 102, From: fromListeners}))
+	expectActions(t, m, "b takes over", []Event{update("b", 2, primary(5), 0)}, want...)
+}
+
 // TestRoundRobin: an application that wants many connections does not keep another one waiting for its first.
 func TestRoundRobin(t *testing.T) {
 	m := newMachine()
