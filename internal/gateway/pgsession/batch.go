@@ -72,7 +72,14 @@ func (s *Session) currentBatch() *batch {
 	return bt
 }
 
-// isRetrySafe reports whether a batch has no effect without a later COMMIT: it is a ROLLBACK or DISCARD ALL, or runs
+// onlyResets reports whether a batch is the reset of a connection pool, which writes nothing. DISCARD ALL must stand alone.
+func (bt *batch) onlyResets() bool {
+	return len(bt.effects) > 0 && !slices.ContainsFunc(bt.effects, func(e effect) bool {
+		return !e.isReset() || e.resets == resetEverything && len(bt.effects) > 1
+	})
+}
+
+// isRetrySafe reports whether a batch has no effect without a later COMMIT: it is a ROLLBACK or a reset, or runs
 // entirely inside a transaction. open reports whether that transaction is open after it.
 func (bt *batch) isRetrySafe(begun bool) (harmless, open bool) {
 	for i, e := range bt.effects {
@@ -81,7 +88,7 @@ func (bt *batch) isRetrySafe(begun bool) (harmless, open bool) {
 			begun = true
 		case e.kind == txRollback && i == 0:
 			begun = false
-		case e.kind == txNone && begun, e.resets == resetEverything && len(bt.effects) == 1:
+		case e.kind == txNone && begun, bt.onlyResets():
 		default:
 			return false, false
 		}

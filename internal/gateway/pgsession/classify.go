@@ -34,6 +34,11 @@ type effect struct {
 	toSavepoint        bool   // it is ROLLBACK TO SAVEPOINT
 }
 
+// isReset reports whether the statement is DISCARD ALL, RESET ALL, CLOSE ALL, UNLISTEN * or pg_advisory_unlock_all().
+func (e effect) isReset() bool {
+	return e.resets == resetEverything || e.resets == resetSettings || e.releases != "" && e.name == "" && e.pins == ""
+}
+
 // resetScope is the session state that a statement resets.
 type resetScope uint8
 

@@ -34,7 +34,7 @@ func (s *Session) countWrite(bytes int, fresh bool) {
 	s.writes, s.written = s.writes+1, s.written+bytes
 }
 
-// doesWork reports whether any statement does more than BEGIN, ROLLBACK or DISCARD ALL.
+// doesWork reports whether any statement does more than BEGIN, ROLLBACK or a reset.
 func doesWork(all []effect) bool {
-	return slices.ContainsFunc(all, func(e effect) bool { return e.kind != txBegin && e.kind != txRollback && e.resets != resetEverything })
+	return slices.ContainsFunc(all, func(e effect) bool { return e.kind != txBegin && e.kind != txRollback && !e.isReset() })
 }

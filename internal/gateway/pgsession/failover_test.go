@@ -187,6 +187,8 @@ var serverLossCases = []struct {
 	{"a query behind a message whose error would discard it", "D | Q select 1", "08007", "", "", ""},
 	{"a COMMIT that is discarded behind its BEGIN", "P - begin | B - | E | B x | E | P - commit | B - | E | S | > 1 | > 2 | > C | > E 26000", "ZE", "", "",
 		"Q BEGIN, P begin, D Pthe_primary_has_ended, S "},
+	{"asyncpg's reset", "Q set a = 1 | > C | > Z I | Q " + asyncpgReset, "", "Q " + asyncpgReset, "", "Q set a = 1"},
+	{"a reset and a write", "Q close all; insert", "08007, ZI", "", "", ""},
 	{"DISCARD ALL before a write", "Q discard all | Q insert", "08007", "", "it used " + pinUncertainSetting, ""},
 	{"a BEGIN in one query string with the first statement", "Q begin; update debit", "08007", "", "it used " + pinUnknownTxStatus, ""},
 	{"the same, with an error", "Q begin; update debit | > C | > E 1", "57P01", "", "it used " + pinUnknownTxStatus, ""},
@@ -198,6 +200,8 @@ var serverLossCases = []struct {
 	{"EXECUTE of what the protocol has prepared", "P a select pg_advisory_lock(1) | S | > 1 | > Z I | Q execute a | > C | > Z I", "57P01", "", "it used EXECUTE", ""},
 	{"a statement that could not be prepared", "P a select 1 | P b x | S | > 1 | > E 1 | > Z I", "", "", "", "P a select 1, S "},
 }
+
+const asyncpgReset = "SELECT pg_advisory_unlock_all(); CLOSE ALL; UNLISTEN *; RESET ALL;"
 
 // TestServerLost: what a client gets when its server is lost, and what the new server gets first. Nothing that may have
 // committed is retried, and no lost transaction ends with success.

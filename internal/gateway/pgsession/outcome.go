@@ -67,7 +67,7 @@ func (bt *batch) outcome(state byte) batchOutcome {
 		}
 	}
 	switch {
-	case !begun && (len(bt.effects) == 0 || bt.onlyReads || len(bt.effects) == 1 && bt.effects[0].resets == resetEverything): // nothing was written
+	case !begun && (len(bt.effects) == 0 || bt.onlyReads || bt.onlyResets()): // nothing was written
 		return batchOutcome{true, txIdle}
 	case begun && ends == txNone && (state == txFailed || bt.failed):
 		return batchOutcome{true, txFailed}
