@@ -22,7 +22,7 @@ STACK      := go run ./e2e/cmd/stack
 
 .DEFAULT_GOAL := help
 .PHONY: help build images image gateway-image release up down destroy status logs kill-primary test test-slow unit lint sim sim-seed sim-soak model model-large contract \
-	e2e scenarios machines variants monitoring official other-backups regress chaos soak-sessions power-cuts bench bench-goals bench-failover bench-release bench-stalls bench-starvation bench-throughput bench-gateway bench-store bench-backup pictures size rss fuzz mutants mutants-containers fmt clean needs
+	e2e scenarios machines variants monitoring official other-backups regress chaos soak-sessions apps power-cuts bench bench-goals bench-failover bench-release bench-stalls bench-starvation bench-throughput bench-gateway bench-store bench-backup pictures size rss fuzz mutants mutants-containers fmt clean needs
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -134,6 +134,9 @@ power-cuts: image ## all nodes lose their power at once, and what was not synced
 
 soak-sessions: image ## ROUNDS=200 failovers and switchovers under clients of a gateway; every answer is checked
 	PGQ_BENCH_ROUNDS=$(if $(filter file,$(origin ROUNDS)),200,$(ROUNDS)) go test -tags e2e,bench -count=1 -timeout 0 -run '^TestSoakSessions$$' -v ./e2e
+
+apps: image gateway-image ## real applications behind a gateway, in ROUNDS=10 switchovers and kills; one of them: APP=Redmine
+	PGQ_BENCH_ROUNDS=$(ROUNDS) PGQ_BENCH_PART='$(APP)' go test -tags e2e,bench -count=1 -timeout 0 -run '^TestApps$$' -v ./e2e
 
 bench: ROUNDS := 3
 bench: gateway-image ## beside Patroni and pg_auto_failover: writes docs/reference/benchmarks.md, ROUNDS=3. Parts are only printed: SYSTEM=Patroni, FAULT=frozen
