@@ -171,7 +171,7 @@ bench-backup: image ## time and memory of a backup and a restore of a small data
 	PGQ_BENCH_GB='$(SIZE)' PGQ_BENCH_ROUNDS=$(ROUNDS) go test -tags e2e,bench -count=1 -timeout 0 -run '^TestBenchBackup$$' -v ./e2e
 
 bench-gateway: ROUNDS := 4
-bench-gateway: image ## what clients feel through a gateway, and what it costs, ROUNDS=4; parts of it: PART=pools, see docs/internals/testing.md
+bench-gateway: image ## what clients feel through a gateway, and what it costs, ROUNDS=4; parts of it: PART='pools kept clients logins throughput crowd memory'
 	PGQ_BENCH_ROUNDS=$(ROUNDS) PGQ_BENCH_PART='$(PART)' go test -tags e2e,bench -count=1 -timeout 60m -run '^TestBenchGateway$$' -v ./e2e
 
 pictures: image ## the manual's pictures of the status page, in docs/pictures

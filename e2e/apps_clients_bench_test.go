@@ -87,15 +87,15 @@ func (a *runningApp) newClient(ctx context.Context) (*http.Client, error) {
 	if a.login != nil {
 		first = appRequest{path: a.login.path}
 	}
+	ctx, giveUp := context.WithCancel(ctx)
+	defer giveUp()
 	var ended error
 	err = docker.Wait(ctx, a.name+" to answer", func(ctx context.Context) error {
 		_, err := a.send(ctx, c, first, "first")
-		if err == nil {
-			return nil
-		}
-		ended = a.awaitExit(ctx, time.Second)
-		if ended != nil {
-			return nil
+		if err != nil {
+			if ended = a.awaitExit(ctx, time.Second); ended != nil {
+				giveUp()
+			}
 		}
 		return err
 	})

@@ -48,7 +48,7 @@ func newGatewayBench(t *testing.T, rounds int) *gatewayBench {
 	return b
 }
 
-// TestBenchGateway prints the outages that clients see through a gateway, and its overhead (see docs/internals/testing.md). It
+// TestBenchGateway prints the outages that clients see through a gateway, and its overhead. It
 // fails only if something does not recover or an acknowledged row is lost.
 func TestBenchGateway(t *testing.T) {
 	b := newGatewayBench(t, envInt(t, "PGQ_BENCH_ROUNDS", 4))
