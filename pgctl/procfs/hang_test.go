@@ -3,6 +3,7 @@
 package procfs_test
 
 import (
+	"fmt"
 	"os"
 	"testing"
 	"time"
@@ -34,6 +35,15 @@ func TestHang(t *testing.T) {
 	}
 	if !grows(1, idle.PID) {
 		t.Fatal("the hung process is not tracked once it is no longer listed")
+	}
+	for range 2 { // the kernel accounts for a run only after it
+		f.Continue()
+		f.Hold()
+	}
+	if stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/schedstat", f.PID)); len(stat) > 0 && stat[0] != '0' { // not every kernel has it
+		if d := h.Poll(1, f.PID); d != 0 {
+			t.Fatalf("a slow process has run between two polls, and has hung for %s", d)
+		}
 	}
 	f.Continue()
 	if grows(1, f.PID) {
