@@ -35,7 +35,7 @@ func TestVariants(t *testing.T) {
 		if want := "-f docker-compose.yml -f " + file + " up -d"; command != want {
 			t.Fatalf("the head of %s has the command %q, not %q", file, command, want)
 		}
-		_, err = docker.RunIn(tc.ctx, compose, env, "bash", "-c", composeShim()+"docker compose "+command)
+		_, err = docker.RunIn(tc.ctx, compose, env, "bash", "-c", "docker compose "+command)
 		tc.must(err)
 	}
 	up("haproxy.yml")

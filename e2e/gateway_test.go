@@ -36,7 +36,7 @@ func (tc *testCluster) startSidecarGateway() docker.Container {
 	}
 	tc.t.Setenv("PGQUORUM_GATEWAY_KEY", tc.gatewayKey())
 	file := filepath.Join(tc.t.TempDir(), "application.yml")
-	tc.must(os.WriteFile(file, []byte("version: \"3.8\"\n"+text), 0o644))
+	tc.must(os.WriteFile(file, []byte(text), 0o644))
 	_, err := tc.Compose(tc.ctx, "-f", file, "up", "-d", "beside")
 	tc.must(err)
 	return tc.container("beside")

@@ -85,7 +85,7 @@ func (s clusterOptions) writeOverride(dir string) (string, error) {
 		}
 	}
 	var text strings.Builder
-	text.WriteString("version: \"3.8\"\nservices:\n")
+	text.WriteString("services:\n")
 	// Most tests need more privileges in the containers than the shipped file grants.
 	rights := "    read_only: false\n    cap_add: [DAC_OVERRIDE, KILL]\n"
 	if s.shippedCaps {

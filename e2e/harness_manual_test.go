@@ -6,9 +6,7 @@ package e2e
 
 import (
 	"context"
-	"os/exec"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -21,6 +19,7 @@ type docShell struct {
 	t       *testing.T
 	env     []string
 	dir     string // working directory; blocks leave files there, and variables in exportedVariables
+	prelude string // run before every block
 	pending string // run before the next block
 }
 
@@ -30,13 +29,8 @@ func newDocShell(t *testing.T, env []string) *docShell {
 	return &docShell{t: t, env: env, dir: t.TempDir()}
 }
 
-// composeShim is shell code that makes `docker compose` work where only the v1 client is installed.
-var composeShim = sync.OnceValue(func() string {
-	if _, err := exec.LookPath("docker-compose"); err != nil || exec.Command("docker", "compose", "version").Run() == nil {
-		return ""
-	}
-	return `docker() { if [ "$1" = compose ]; then shift; docker-compose "$@"; else command docker "$@"; fi; }` + "\n"
-})
+// composeV1 is shell code that turns `docker compose` into the v1 client.
+const composeV1 = `docker() { if [ "$1" = compose ]; then shift; docker-compose "$@"; else command docker "$@"; fi; }` + "\n"
 
 // setEnv exports a variable, in place of any value that earlier blocks have given it.
 func (s *docShell) setEnv(name, value string) {
@@ -70,7 +64,7 @@ func (s *docShell) runScript(id, script string) string {
 		script = strings.ReplaceAll(script, official, " "+officialImage(s.t, "18"))
 	}
 	script = strings.ReplaceAll(script, " pgquorum:18 init", " "+image()+" init")
-	prelude := "set -eo pipefail; [ ! -f " + exportedVariables + " ] || . ./" + exportedVariables + "\n" + composeShim() + s.pending
+	prelude := "set -eo pipefail; [ ! -f " + exportedVariables + " ] || . ./" + exportedVariables + "\n" + s.prelude + s.pending
 	s.pending = ""
 	ctx, cancel := context.WithTimeout(s.t.Context(), 2*time.Minute)
 	defer cancel()

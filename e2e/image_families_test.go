@@ -110,7 +110,7 @@ func (f family) buildOverride(t *testing.T, dir string) string {
 	}
 
 	var out strings.Builder
-	fmt.Fprintf(&out, "version: \"3.8\"\nx-node: &node\n  image: %s\n", name)
+	fmt.Fprintf(&out, "x-node: &node\n  image: %s\n", name)
 	if writes {
 		fmt.Fprintf(&out, "  %s\n", manual.Block(t, "prestart-tmpfs"))
 	}

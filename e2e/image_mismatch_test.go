@@ -40,7 +40,7 @@ func TestOddImage(t *testing.T) {
 	}
 	tc.stopAndVerify()
 	never := filepath.Join(t.TempDir(), "never.yml")
-	tc.must(os.WriteFile(never, fmt.Appendf(nil, "version: \"3.8\"\nservices: {%s: {environment: {PGQUORUM_PRIORITY: \"0\"}}}\n", first), 0o644))
+	tc.must(os.WriteFile(never, fmt.Appendf(nil, "services: {%s: {environment: {PGQUORUM_PRIORITY: \"0\"}}}\n", first), 0o644))
 	_, err = tc.Compose(tc.ctx, "-f", never, "up", "-d", first)
 	tc.must(err)
 	tc.waitRedundant(60 * time.Second)

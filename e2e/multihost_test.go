@@ -200,11 +200,7 @@ func (c *composeSite) compose(machine, image string, args ...string) {
 }
 
 func (c *composeSite) tryCompose(machine, image string, args ...string) error {
-	client := append([]string{"docker-compose"}, args...)
-	if _, err := docker.Command(c.ctx, "compose", "version"); err == nil {
-		client = append([]string{"docker", "compose"}, args...)
-	}
-	_, err := docker.RunIn(c.ctx, c.home(machine), append(c.lab.Docker(machine), "PGQUORUM_IMAGE="+image), client[0], client[1:]...)
+	_, err := docker.RunIn(c.ctx, c.home(machine), append(c.lab.Docker(machine), "PGQUORUM_IMAGE="+image), "docker", append([]string{"compose"}, args...)...)
 	return err
 }
 

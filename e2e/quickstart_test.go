@@ -134,12 +134,32 @@ func (tc *testCluster) checkShortStartupLog() {
 }
 
 // TestTutorial: the commands of docs/tutorial.md start a cluster and fail it over, with nothing but Docker and the image.
-func TestTutorial(t *testing.T) {
-	env := []string{"PGQUORUM_IMAGE=" + image(), "PGQUORUM_PORT=25541", "PGQUORUM_READ_PORT=25545",
-		"PGQUORUM_PORT1=25542", "PGQUORUM_PORT2=25543", "PGQUORUM_PORT3=25544"}
+func TestTutorial(t *testing.T) { followTutorial(t, 25541, "") }
+
+// TestComposeV1: docker-compose 1.29, which Debian 12 and Ubuntu 22.04 have, reads the shipped files and runs the tutorial.
+func TestComposeV1(t *testing.T) {
+	ctx := deadline(t, 2*time.Minute)
+	if res, err := docker.Run(ctx, nil, "docker-compose", "version", "--short"); err != nil || !strings.HasPrefix(res.Stdout, "1.") {
+		t.Skipf("docker-compose 1 is not installed: %s %v", res.Stdout, err)
+	}
+	for _, files := range []string{"machines.yml", "docker-compose.yml:witness.yml:five.yml:haproxy.yml:monitoring/compose.yml"} {
+		if _, err := docker.RunIn(ctx, "../compose", []string{"COMPOSE_FILE=" + files}, "docker-compose", "config", "-q"); err != nil {
+			t.Error(err)
+		}
+	}
+	followTutorial(t, 25271, composeV1)
+}
+
+// followTutorial publishes five ports from port on. prelude is shell code that chooses the Compose client.
+func followTutorial(t *testing.T, port int, prelude string) {
+	env := []string{"PGQUORUM_IMAGE=" + image()}
+	for i, name := range []string{"PORT", "PORT1", "PORT2", "PORT3", "READ_PORT"} {
+		env = append(env, fmt.Sprintf("PGQUORUM_%s=%d", name, port+i))
+	}
 	p := newDocShell(t, env)
+	p.prelude = prelude
 	compose := func(ctx context.Context, args string) (docker.Result, error) {
-		return docker.RunIn(ctx, p.dir, env, "bash", "-c", composeShim()+"docker compose "+args)
+		return docker.RunIn(ctx, p.dir, env, "bash", "-c", prelude+"docker compose "+args)
 	}
 	defer func() {
 		if _, err := compose(context.WithoutCancel(t.Context()), "down -v -t 5"); err != nil {
@@ -193,5 +213,27 @@ func TestTutorial(t *testing.T) {
 		t.Errorf("the failover from %s is explained as\n%s", primary[1], output)
 	}
 	p.run("tutorial-rejoin")
+	checkVolumeGuard(p)
+}
+
+// checkVolumeGuard ends the tutorial twice: with the guard of docs/guides/migrate.md, which saves the volumes, and without.
+func checkVolumeGuard(p *docShell) {
+	t := p.t
+	guard := "guard-" + t.Name() + "-"
+	p.runScript("find the volumes", `export VOLUMES="$(docker inspect -f '{{range .Mounts}}{{.Name}} {{end}}' $(docker compose ps -q))"`)
+	volumes := func() int {
+		return len(strings.Fields(p.runScript("list the volumes", `docker volume ls -q | grep -Fx "$(printf '%s\n' $VOLUMES)" || true`)))
+	}
+	p.run("migrate-guard", "guard-", guard, " pgquorum:18", " "+image())
+	func() {
+		defer p.runScript("remove the guard", "docker rm -v $(docker ps -aqf name="+guard+")")
+		output := p.runScript("down -v", "docker compose down -v || true") // only 1.29 fails
+		if n := volumes(); n != 3 || !strings.Contains(output, "in use") {
+			t.Errorf("the guard has saved %d volumes:\n%s", n, output)
+		}
+	}()
 	p.run("tutorial-delete")
+	if n := volumes(); n != 0 {
+		t.Errorf("%d volumes are left without the guard", n)
+	}
 }

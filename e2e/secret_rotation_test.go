@@ -63,7 +63,7 @@ func TestNewSecret(t *testing.T) {
 func (tc *testCluster) recreateWithSecrets(node, secret, also string) {
 	tc.t.Helper()
 	file := filepath.Join(tc.t.TempDir(), "secrets.yml")
-	tc.must(os.WriteFile(file, fmt.Appendf(nil, "version: \"3.8\"\nservices: {%s: {environment: {PGQUORUM_SECRET: %q, PGQUORUM_SECRET_ALSO: %q}}}\n", node, secret, also), 0o600))
+	tc.must(os.WriteFile(file, fmt.Appendf(nil, "services: {%s: {environment: {PGQUORUM_SECRET: %q, PGQUORUM_SECRET_ALSO: %q}}}\n", node, secret, also), 0o600))
 	_, err := tc.Compose(tc.ctx, "-f", file, "up", "-d", node)
 	tc.must(err)
 }
