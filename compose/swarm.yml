@@ -28,6 +28,7 @@ services:
       PGQUORUM_RESTORE_FROM: ${PGQUORUM_RESTORE_FROM:-}
       AWS_ACCESS_KEY_ID: ${AWS_ACCESS_KEY_ID:-}
       AWS_SECRET_ACCESS_KEY: ${AWS_SECRET_ACCESS_KEY:-}
+      SSL_CERT_FILE: ${SSL_CERT_FILE:-}
     secrets:
       - {source: pgquorum_gateway_key, mode: 0400}
       - {source: pgquorum_secret, mode: 0400}

@@ -26,6 +26,7 @@ x-node: &node
     PGQUORUM_RESTORE_FROM: ${PGQUORUM_RESTORE_FROM:-}
     AWS_ACCESS_KEY_ID: ${AWS_ACCESS_KEY_ID:-}
     AWS_SECRET_ACCESS_KEY: ${AWS_SECRET_ACCESS_KEY:-}
+    SSL_CERT_FILE: ${SSL_CERT_FILE:-}
   secrets: [pgquorum_gateway_key, pgquorum_secret, postgres_password]
   restart: unless-stopped
   stop_grace_period: 2m

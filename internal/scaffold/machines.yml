@@ -28,6 +28,7 @@ services:
       PGQUORUM_RESTORE_FROM: ${PGQUORUM_RESTORE_FROM:-}
       AWS_ACCESS_KEY_ID: ${AWS_ACCESS_KEY_ID:-}
       AWS_SECRET_ACCESS_KEY: ${AWS_SECRET_ACCESS_KEY:-}
+      SSL_CERT_FILE: ${SSL_CERT_FILE:-}
     secrets: [pgquorum_gateway_key, pgquorum_secret, postgres_password]
     volumes: ["data:/var/lib/postgresql"]
     restart: unless-stopped
