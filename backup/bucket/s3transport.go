@@ -161,5 +161,6 @@ func (c stallConn) Write(p []byte) (int, error) {
 		}
 		p = p[n:]
 	}
-	return written, c.SetReadDeadline(time.Now().Add(c.timeout))
+	_ = c.SetReadDeadline(time.Now().Add(c.timeout)) // fails if the reader has closed the connection, and knows why
+	return written, nil
 }
