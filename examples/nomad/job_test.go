@@ -25,7 +25,7 @@ func TestJob(t *testing.T) {
 		t.Error(wrong)
 	}
 	for _, c := range []struct{ old, new string }{
-		{"max_parallel ", "max_parallels "}, {"update {", "updates {"}, {"count = 3", "count { }"}, {"lost_after", "after_loss"}, {"port \"raft\" {", "prot \"raft\" {"},
+		{"max_parallel ", "max_parallels "}, {"update {", "updates {"}, {"count          = 3", "count { }"}, {"lost_after", "after_loss"}, {"port \"raft\" {", "prot \"raft\" {"},
 	} {
 		broken := strings.Replace(string(src), c.old, c.new, 1)
 		if broken == string(src) || len(check(t, name, broken)) == 0 {

@@ -1,10 +1,9 @@
-# Untested on a real Nomad cluster. `make lint` checks it against the public types of Nomad's API.
+# Untested on a real Nomad cluster. `make nomad` checks it against the types of Nomad's API, and runs its tasks in Docker.
 #
 # Three nodes on three machines, and two gateways. Before you run the job (Nomad 1.10 or newer):
 #
-#   1. Write the hostnames and addresses of the three machines into the next lines.
-#   2. On each of these machines make a host volume with the name pgquorum and the access mode single-node-single-writer. The job
-#      runs a node where such a volume is.
+#   1. Write the hostnames and addresses of the three machines into the next lines, and the hostnames into pgquorum.volume.hcl.
+#   2. Run `nomad volume create pgquorum.volume.hcl` three times. The job runs a node where such a volume is.
 #   3. Allow a stop to take two minutes: max_kill_timeout = "2m" in the configuration of the clients.
 #   4. nomad var put nomad/jobs/pgquorum password=... secret=... gateway_key=...     with three values of `openssl rand -hex 24`
 #
@@ -19,7 +18,8 @@ locals {
 job "pgquorum" {
   # One group for all nodes: Nomad updates a job's groups concurrently, but rolls through a group's allocations.
   group "pg" {
-    count = 3
+    count          = 3
+    shutdown_delay = "5s" # between leaving the service catalog and the stop signal
 
     constraint {
       operator = "distinct_hosts"
@@ -126,7 +126,8 @@ job "pgquorum" {
   }
 
   group "db" {
-    count = 2
+    count          = 2
+    shutdown_delay = "5s"
 
     constraint {
       operator = "distinct_hosts"
@@ -156,9 +157,11 @@ job "pgquorum" {
     }
 
     task "gateway" {
-      driver = "docker"
+      driver       = "docker"
+      kill_timeout = "15s" # open transactions get 8 s to finish; Nomad's default is 5 s
       config {
         image       = local.image
+        hostname    = "db-${attr.unique.hostname}" # its name in `pgquorum status`
         command     = "pgquorum"
         args        = ["gateway"]
         ports       = ["primary", "standby"]
