@@ -22,7 +22,7 @@ STACK      := go run ./e2e/cmd/stack
 
 .DEFAULT_GOAL := help
 .PHONY: help build images image gateway-image release up down destroy status logs kill-primary test test-slow unit lint sim sim-seed sim-soak model model-large contract \
-	e2e scenarios machines variants monitoring official other-backups regress chaos soak-sessions apps power-cuts bench bench-goals bench-failover bench-release bench-stalls bench-starvation bench-throughput bench-gateway bench-store bench-backup pictures size rss fuzz mutants mutants-containers fmt clean needs
+	e2e scenarios machines variants monitoring official podman nomad other-backups regress chaos soak-sessions apps power-cuts bench bench-goals bench-failover bench-release bench-stalls bench-starvation bench-throughput bench-gateway bench-store bench-backup pictures size rss fuzz mutants mutants-containers fmt clean needs
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -117,6 +117,13 @@ official: ## a single server on ours and on the image it was made from, started 
 	@images/prepare go docker
 	PGQ_OFFICIAL='$(if $(filter file,$(origin BASE)),postgres:18 postgres:17 postgres:15,$(BASE))' \
 		go test -tags e2e -count=1 -timeout 90m -parallel 4 -run '^TestOfficial$$' -v ./e2e
+
+podman: image ## the tutorial and a reboot on Podman, rootful and rootless, with both Compose providers. As root, on Linux
+	@e2e/podman/image >/dev/null
+	PGQ_PODMAN=1 go test -tags e2e -count=1 -timeout 40m -run '^TestPodman$$' -v ./e2e
+
+nomad: image ## the tasks of the Nomad job in Docker, with its capabilities, volumes and timeouts
+	go -C examples/nomad test -tags e2e -count=1 -v .
 
 other-backups: image ## pgBackRest beside a cluster, as docs/guides/backup.md says: it restores everything after a failover
 	PGQ_OTHER_BACKUPS=1 go test -tags e2e -count=1 -timeout 20m -run '^TestOtherBackups$$' -v ./e2e

@@ -26,7 +26,7 @@ x-node: &node # as in docker-compose.yml: make your changes in both
     AWS_SECRET_ACCESS_KEY: ${AWS_SECRET_ACCESS_KEY:-}
     SSL_CERT_FILE: ${SSL_CERT_FILE:-}
   secrets: [pgquorum_gateway_key, pgquorum_secret, postgres_password]
-  restart: unless-stopped
+  restart: ${PGQUORUM_RESTART:-unless-stopped}
   stop_grace_period: 2m
   shm_size: 256m
   init: false # pgquorum must be PID 1, even if the daemon adds an init by default

@@ -14,7 +14,7 @@ services:
     command: ["haproxy", "-W", "-db", "-f", "/etc/haproxy.cfg"] # without -W, PID 1 ignores the stop signal
     volumes: ["./haproxy.cfg:/etc/haproxy.cfg:ro"]
     ports: ["127.0.0.1:${HAPROXY_PORT:-25435}:5432", "127.0.0.1:${HAPROXY_READ_PORT:-25436}:5433"]
-    restart: unless-stopped
+    restart: ${PGQUORUM_RESTART:-unless-stopped}
     stop_signal: SIGTERM # the image's default signal waits until the last client has disconnected
     user: "65534"
     cap_drop: [ALL]

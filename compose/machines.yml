@@ -31,7 +31,7 @@ services:
       SSL_CERT_FILE: ${SSL_CERT_FILE:-}
     secrets: [pgquorum_gateway_key, pgquorum_secret, postgres_password]
     volumes: ["data:/var/lib/postgresql"]
-    restart: unless-stopped
+    restart: ${PGQUORUM_RESTART:-unless-stopped}
     stop_grace_period: 2m
     shm_size: 256m
     init: false # pgquorum must be PID 1, even if the daemon adds an init by default
@@ -61,7 +61,7 @@ services:
     secrets: [pgquorum_gateway_key]
     # For clients on this host outside Docker. The host's port 5432 is its own node, which may be a standby.
     ports: ["127.0.0.1:${PGQUORUM_PORT:-25430}:5432", "127.0.0.1:${PGQUORUM_READ_PORT:-25434}:5433"]
-    restart: unless-stopped
+    restart: ${PGQUORUM_RESTART:-unless-stopped}
     # It starts as root to read the key, then drops all privileges.
     cap_drop: [ALL]
     cap_add: [DAC_READ_SEARCH, SETGID, SETUID]

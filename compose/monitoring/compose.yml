@@ -6,7 +6,7 @@ services:
     command: ["--config.file=/etc/pgquorum/prometheus.yml", "--storage.tsdb.path=/prometheus"]
     volumes: ["./monitoring:/etc/pgquorum:ro", "prometheus:/prometheus"]
     ports: ["127.0.0.1:${PROMETHEUS_PORT:-9090}:9090"]
-    restart: unless-stopped
+    restart: ${PGQUORUM_RESTART:-unless-stopped}
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
     read_only: true

@@ -22,7 +22,16 @@ var ErrUsage = errors.New("see pgquorum init --help")
 
 // Run implements the command. image is the default for --image, because a container cannot find its own image's name.
 func Run(args []string, image string, stdout io.Writer) error {
+	_, err := os.Stat(podmanMarker)
+	return runUnder(err == nil, args, image, stdout)
+}
+
+// podmanMarker is a file that Podman puts into every container.
+const podmanMarker = "/run/.containerenv"
+
+func runUnder(podman bool, args []string, image string, stdout io.Writer) error {
 	p, dir, err := parseArgs(args, image, stdout)
+	p.podman = podman
 	if errors.Is(err, flag.ErrHelp) {
 		return nil
 	}
@@ -96,17 +105,25 @@ func parseArgs(args []string, image string, stdout io.Writer) (p project, dir st
 
 func (p project) nextSteps() string {
 	var b strings.Builder
+	runtime := "Docker"
+	if p.podman {
+		runtime = "Podman"
+	}
+	up := strings.ToLower(runtime) + " compose up -d"
 	if len(p.hosts) == 0 {
-		fmt.Fprintf(&b, "Wrote %s, .env and %s/, for the image %s. Start the cluster:\n\n  docker compose up -d\n", composeFile, secretsDir, p.image)
+		fmt.Fprintf(&b, "Wrote %s, .env and %s/, for the image %s. Start the cluster:\n\n  %s\n", composeFile, secretsDir, p.image, up)
 	} else {
-		fmt.Fprintf(&b, "Wrote a directory for each machine. Each needs Docker and the image %s. Copy it there, and start its node:\n\n", p.image)
+		fmt.Fprintf(&b, "Wrote a directory for each machine. Each needs %s and the image %s. Copy it there, and start its node:\n\n", runtime, p.image)
 	}
 	for _, h := range p.hosts {
 		target := h.addr.String()
 		if h.addr.Is6() {
 			target = "[" + target + "]"
 		}
-		fmt.Fprintf(&b, "  scp -rp %s %s: && ssh %s 'cd %[1]s && docker compose up -d'\n", h.name, target, h.addr)
+		fmt.Fprintf(&b, "  scp -rp %s %s: && ssh %s 'cd %[1]s && %[4]s'\n", h.name, target, h.addr, up)
+	}
+	if p.podman {
+		b.WriteString("\nThe nodes return after a reboot only if podman-restart.service is enabled: see Podman in docs/guides/install.md.\n")
 	}
 	fmt.Fprintf(&b, "\nThe password of the user postgres is in %s.\n", p.files()[0].path)
 	return b.String()

@@ -28,7 +28,7 @@ x-node: &node
     AWS_SECRET_ACCESS_KEY: ${AWS_SECRET_ACCESS_KEY:-}
     SSL_CERT_FILE: ${SSL_CERT_FILE:-}
   secrets: [pgquorum_gateway_key, pgquorum_secret, postgres_password]
-  restart: unless-stopped
+  restart: ${PGQUORUM_RESTART:-unless-stopped}
   stop_grace_period: 2m
   shm_size: 256m
   init: false # pgquorum must be PID 1, even if the daemon adds an init by default
@@ -58,7 +58,7 @@ services:
     secrets: [pgquorum_gateway_key]
     ports: ["127.0.0.1:${PGQUORUM_PORT:-25430}:5432", "127.0.0.1:${PGQUORUM_READ_PORT:-25434}:5433"]
     depends_on: [pg1, pg2, pg3] # so that starting an application also starts the nodes
-    restart: unless-stopped
+    restart: ${PGQUORUM_RESTART:-unless-stopped}
     # It starts as root to read the key, then drops all privileges.
     cap_drop: [ALL]
     cap_add: [DAC_READ_SEARCH, SETGID, SETUID]

@@ -39,6 +39,7 @@ type host struct {
 // project is what is to be written.
 type project struct {
 	name, image string
+	podman      bool              // init runs under Podman, and so will the cluster
 	hosts       []host            // none: all nodes run on one machine
 	secrets     map[string]string // the content of each file
 }
@@ -68,6 +69,9 @@ func (p project) directory(dir, compose, own string) []file {
 	}
 	env := fmt.Sprintf("# The volumes are named after the project. With another name, the nodes start with empty ones.\n"+
 		"COMPOSE_PROJECT_NAME=%s\nPGQUORUM_IMAGE=%s\n%s", p.name, p.image, own)
+	if p.podman {
+		env += "# After a reboot, Podman starts only containers with this policy. With Docker, delete the line.\nPGQUORUM_RESTART=always\n"
+	}
 	return append(files, file{path.Join(dir, ".env"), env, 0o600}, file{path.Join(dir, composeFile), compose, 0o644}) // keys of backups go into .env
 }
 

@@ -27,7 +27,7 @@ func must(t *testing.T, err error) {
 
 func run(dir string, args ...string) (string, error) {
 	var out strings.Builder
-	err := Run(append([]string{"--dir", dir}, args...), "pgquorum:18", &out)
+	err := runUnder(false, append([]string{"--dir", dir}, args...), "pgquorum:18", &out)
 	return out.String(), err
 }
 
@@ -78,6 +78,23 @@ func TestEachProjectIsItsOwn(t *testing.T) {
 	}
 	if env := written(t, "--name", "Shop", "--image", "example/pg:17")[".env"]; !strings.Contains(env, "\nCOMPOSE_PROJECT_NAME=shop\nPGQUORUM_IMAGE=example/pg:17\n") {
 		t.Errorf(".env is %q", env)
+	}
+}
+
+// TestPodman: only Podman gets the policy always, with which Docker would start nodes that were stopped on purpose.
+func TestPodman(t *testing.T) {
+	for env, args := range map[string][]string{".env": nil, "pg3/.env": {"--hosts", shippedHosts}} {
+		for podman, up := range map[bool]string{false: "docker compose up -d", true: "podman compose up -d"} {
+			var out strings.Builder
+			dir := t.TempDir()
+			must(t, runUnder(podman, append([]string{"--dir", dir}, args...), "pgquorum:18", &out))
+			if text := contents(t, dir)[env]; strings.Contains(text, "\nPGQUORUM_RESTART=always\n") != podman {
+				t.Errorf("Podman %t: %s is %q", podman, env, text)
+			}
+			if text := out.String(); !strings.Contains(text, up) || strings.Contains(text, "podman-restart") != podman {
+				t.Errorf("Podman %t: init prints\n%s", podman, text)
+			}
+		}
 	}
 }
 
