@@ -253,7 +253,7 @@ func (r *sequenceRun) compare(batch []request, cut bool) error {
 	r.messages.Add(int64(len(batch)))
 	r.answers.Add(int64(same))
 	switch {
-	case errors.Is(err, errFatal) && !r.moved:
+	case errors.Is(err, errFatal) && !r.moved && (r.got.changes == 0 || !strings.HasSuffix(got[len(got)-1], "lastval")):
 		return fmt.Errorf("the session ends without a change: %s", got[len(got)-1])
 	case err != nil && !errors.Is(err, errFatal):
 		return err

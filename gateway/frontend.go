@@ -63,7 +63,9 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 			cs.busy = true
 			go cs.reconnect(ctx, pgsession.Verdict{})
 		case cs.g.withTable(func(t *routingTable) bool {
-			return t.Serves(cs.server.to, cs.state.InTransaction() || cs.finishing) && (cs.g.primaryDraining.Load() || !cs.g.awaitsListeners())
+			draining := cs.g.primaryDraining.Load()
+			finishes := cs.state.InTransaction() || cs.finishing || draining && pgsession.MayReadSequence(b)
+			return t.Serves(cs.server.to, finishes) && (draining || !cs.g.awaitsListeners())
 		}):
 			cs.queued = false
 			cs.state.TrackFrontend(b)

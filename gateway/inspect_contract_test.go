@@ -76,6 +76,10 @@ var sessionStates = []struct{ did, ask, planned, crash, laterCrash string }{
 	{"create temp table t ()", "select 1", ends, "", ""},
 	{"do 'begin end'", "select 1", "1", ends, "1"},
 	{"select length('" + strings.Repeat("long ", 8000) + "')", "select 1", "1", ends, "1"},
+	{"select nextval('s')|select currval('s'), lastval()", "select nextval('s') = lastval()", "t", "", ""},
+	// It misses a value of the old server.
+	{"select nextval('s')", "select lastval()", ends, "", ""},
+	{"select nextval('s')", "select run('select currval(''s'')')", ends, "", ""},
 	// Words in literals.
 	{"select 'create a temp file', $$pg_advisory_lock(1); set_config($$", "select 1", "1", "", ""},
 	{"set search_path = public, pg_temp", "show search_path", "public, pg_temp", "", ""},
@@ -102,7 +106,7 @@ var sessionStates = []struct{ did, ask, planned, crash, laterCrash string }{
 func TestContractInspection(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, lab *pgtest.Lab) {
 		f := newFailing(t, lab)
-		pgtest.Query(t, f.pg.Conn(), runFunction)
+		pgtest.Query(t, f.pg.Conn(), runFunction+"; create sequence s")
 		for _, c := range sessionStates {
 			want := ""
 			for i, result := range []string{c.planned, c.crash, c.laterCrash} {
@@ -125,10 +129,12 @@ func TestContractFinishing(t *testing.T) {
 		f, ctx := newFailing(t, lab), t.Context()
 		f.g.inspectionDelay.Store(int64(time.Hour))
 		f.g.finishTimeout.Store(int64(testTimeout))
+		pgtest.Query(t, f.pg.Conn(), "create sequence s")
 		for begin, finish := range map[string]string{
 			"declare c cursor with hold for select 1": "fetch c|close c",
 			"select pg_advisory_lock(1)":              "select 1|select pg_advisory_unlock(1)",
 			"create temp table t ()":                  "table t|drop table t",
+			"select nextval('s')":                     "SELECT LASTVAL()",
 		} {
 			conn := f.execAll(f.login(ctx), begin)
 			f.primary().publish(view.Service{Epoch: f.epoch, Holds: true})
@@ -193,6 +199,9 @@ func TestContractListener(t *testing.T) {
 			queued := writer.Exec(ctx, `notify "Jobs"`) // it must wait for the listener
 			f.changeAfter(func() {
 				f.pg.One("select pg_terminate_backend(" + strconv.Itoa(int(listener.PID())) + ", 10000)")
+				pgtest.Wait(t, "the listener is first in the queue", testTimeout, func() bool {
+					return f.g.withTable(func(*routingTable) bool { return len(f.g.m.queues[ToPrimary].byAddress[fromListeners]) == 1 })
+				})
 				if missed {
 					pgtest.Query(t, f.pg.Conn(), `notify "Jobs"`)
 				}

@@ -17,6 +17,7 @@ import (
 const sequenceTables = `
 	create table rows (token int, side text default current_setting('test.side'));
 	create view sums as select sum(token) from rows;
+	create sequence numbers;
 	create table checked (token int);
 	create function refuse() returns trigger language plpgsql as 'begin raise ''refused''; end';
 	create constraint trigger refuse after insert on checked initially deferred for each row execute function refuse()`
@@ -56,6 +57,8 @@ var heldStatements = []string{
 	"select 'n' || count(*) from pg_locks where locktype = 'advisory' and pid = pg_backend_pid()",
 	"create temp table t ()", "select 'n' || count(*) from t", "drop table t",
 	"select set_config('test.value', 'v' || #, false)", "select 'create temp table', lower('LISTEN')",
+	"select nextval('numbers') > 0", "select lastval() > 0",
+	"select pg_advisory_unlock_all(); close all; unlisten *; reset all", // asyncpg's pool
 }
 
 // releaseHeld releases whatever heldStatements hold, except for the prepared statement.

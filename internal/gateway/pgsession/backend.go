@@ -90,6 +90,7 @@ func (s *Session) trackResponse(m message) (instead []byte) {
 		}
 	case 'E':
 		bt.failed = true
+		instead = s.endForSequence(m)
 	case 'C':
 		instead, bt.ran, bt.completed = s.lostCommitError(bt), true, bt.completed+1
 	case '1', '3':

@@ -16,7 +16,7 @@ const someObject = "\x00"
 // Words that create session state which no other server has.
 var (
 	pinningWords = map[string]string{
-		"setseed": "setseed", "currval": "currval", "lastval": "lastval", "pg_temp": pinTemporary,
+		"setseed": "setseed", "pg_temp": pinTemporary,
 		"pg_advisory_lock": pinLock, "pg_advisory_lock_shared": pinLock, "pg_try_advisory_lock": pinLock, "pg_try_advisory_lock_shared": pinLock,
 		"dblink_connect": "dblink_connect", "dblink_connect_u": "dblink_connect", "pg_replication_origin_session_setup": "a replication origin",
 	}

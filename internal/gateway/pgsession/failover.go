@@ -55,7 +55,7 @@ func (v Verdict) InDoubt() (yes bool) {
 // ServerLost handles the loss of the server, and decides the outcome of the unanswered batches.
 func (s *Session) ServerLost() Verdict {
 	crashed := s.mayHaveCrashed()
-	s.lastFatal, s.reset = nil, false
+	s.lastFatal, s.reset, s.lostServer = nil, false, true
 	s.own, s.inspecting, s.rereading, s.hidesRest = exchange{}, notInspecting, false, false
 	if s.clientLeft && !s.Waiting() {
 		return Verdict{Over: "the client has disconnected"}

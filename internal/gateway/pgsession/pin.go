@@ -142,8 +142,6 @@ func PinLabel(why string) string {
 		return "prepared statement"
 	case pinSetConfig, pinUncertainSetting, pinEncoding, pinHiddenSetting, pinWeakCommit, pinManySettings:
 		return "setting"
-	case "currval", "lastval":
-		return "sequence"
 	case PinLogin:
 		return "login method"
 	}

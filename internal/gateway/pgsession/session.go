@@ -33,6 +33,7 @@ type Session struct {
 	untracked     bool     // a limit was exceeded: statements are no longer tracked
 	begin         []byte   // the BEGIN of an open transaction in which nothing else was answered
 	commitError   []byte   // the error for a COMMIT of a lost transaction; nil: there is none
+	lostServer    bool     // it is not on its first server
 	ended         bool     // the client was sent a FATAL error
 	lastFatal     []byte   // the server's session-ending message, if any
 	deferredError []byte   // the error for the client's next message: it was mid-batch, awaiting nothing
