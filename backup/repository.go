@@ -162,6 +162,9 @@ func (repo *Repository) putCompressed(ctx context.Context, key string, r io.Read
 	compressed := compress(r)
 	defer compressed.Close()
 	err := repo.bucket.Put(ctx, key, compressed, o)
+	if errors.Is(err, bucket.ErrContended) {
+		return fmt.Errorf("%w: %w", err, errForeignWriter)
+	}
 	if !errors.Is(err, bucket.ErrExists) {
 		return err
 	}

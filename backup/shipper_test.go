@@ -3,11 +3,15 @@
 package backup
 
 import (
+	"context"
+	"errors"
+	"io"
 	"log/slog"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
@@ -52,5 +56,22 @@ func TestSegmentMissingEverywhere(t *testing.T) {
 		if a.reportProgress(r, p.s, state, err); a.newGap || !strings.Contains(reported.Trouble, w.lineage.segmentName(3)) {
 			t.Errorf("%s, later: given up: %t, %q, %v", c.what, a.newGap, reported.Trouble, err)
 		}
+	}
+}
+
+// contendedBucket has another writer for every key.
+type contendedBucket struct{ *memBucket }
+
+func (contendedBucket) Put(context.Context, string, io.Reader, bucket.Options) error {
+	return bucket.ErrContended
+}
+
+// TestContendedSegment: an unfinished write of other content stops archiving like a finished one, which allows a takeover.
+func TestContendedSegment(t *testing.T) {
+	w := newWALSim(t, 1)
+	w.write(w.nodes[0], 2*tinySegment)
+	w.repo.bucket = contendedBucket{w.bucket}
+	if err := w.repo.archiveSegment(t.Context(), w.nodes[0].dir, w.lineage.segmentName(1)); !errors.Is(err, errForeignWriter) {
+		t.Error(err)
 	}
 }

@@ -23,7 +23,7 @@ type Info struct {
 
 // Options control a Put.
 type Options struct {
-	Once bool   // fail with ErrExists rather than overwrite
+	Once bool   // fail with ErrExists rather than overwrite; simultaneous writers may all succeed only if they have one Sum, or none
 	Sum  string // an opaque checksum, stored with the object and returned by Head and Get
 	Size int64  // the exact length, or 0 if not known
 }
@@ -50,6 +50,7 @@ var (
 	ErrNotFound  = errors.New("no such object")
 	ErrExists    = errors.New("the object exists already")
 	ErrForbidden = errors.New("not allowed")
+	ErrContended = errors.New("another writer has begun to store different content") // with Options.Once
 )
 
 // Credentials are an S3 access key. If empty, the IAM role of the instance, task or pod is used.

@@ -17,9 +17,10 @@ import (
 
 // backends open an empty bucket of each kind. All must behave alike.
 var backends = map[string]func(t *testing.T) Bucket{
-	"directory":          func(t *testing.T) Bucket { return open(t, "file://"+t.TempDir(), Credentials{}) },
-	"s3":                 func(t *testing.T) Bucket { b, _ := newTestStore(t, "region=fsn1"); return b },
-	"s3, another region": func(t *testing.T) Bucket { b, _ := newTestStore(t, ""); return b },
+	"directory":                      func(t *testing.T) Bucket { return open(t, "file://"+t.TempDir(), Credentials{}) },
+	"s3":                             func(t *testing.T) Bucket { b, _ := newTestStore(t, "region=fsn1"); return b },
+	"s3, another region":             func(t *testing.T) Bucket { b, _ := newTestStore(t, ""); return b },
+	"s3, TLS and ignored conditions": func(t *testing.T) Bucket { b, _ := newLaxStore(t); return b },
 	"s3, no conditions": func(t *testing.T) Bucket {
 		b, server := newTestStore(t, "list=1")
 		injectFault(t, server, "refuse-conditions", -1)
@@ -140,12 +141,10 @@ func TestOnce(t *testing.T) {
 	})
 }
 
-// TestConcurrentPutOnce: of many concurrent writers of one key, one wins, and the object has that writer's checksum.
+// TestConcurrentPutOnce: of many concurrent writers of one key, one wins, and the object has that writer's checksum,
+// whatever the server makes of If-None-Match (PROTOCOL 19.4).
 func TestConcurrentPutOnce(t *testing.T) {
 	forEachBackend(t, func(t *testing.T, b Bucket) {
-		if strings.HasSuffix(t.Name(), "no_conditions") {
-			return // impossible without conditional writes
-		}
 		for round := range 10 {
 			key := fmt.Sprint("wal/", round)
 			errs := make([]error, 8)

@@ -110,6 +110,7 @@ func (s *s3Bucket) List(ctx context.Context, prefix string) ([]Info, error) {
 	if err != nil {
 		return nil, s.wrapError("list", cmp.Or(prefix, "all"), err)
 	}
+	out = slices.DeleteFunc(out, func(o Info) bool { return checkKey(o.Key) != nil }) // intents, or the folder markers of web consoles
 	slices.SortFunc(out, func(a, b Info) int { return strings.Compare(a.Key, b.Key) })
 	return out, nil
 }
@@ -134,7 +135,7 @@ func (s *s3Bucket) list(ctx context.Context, prefix string) ([]Info, error) {
 				return object.Err
 			}
 			opts.StartAfter, a.progressed = object.Key, true
-			if key, ours := s.keyOf(object.Key); ours {
+			if key, ours := strings.CutPrefix(object.Key, s.objectName("")); ours {
 				out = append(out, Info{Key: key, Size: object.Size, Modified: object.LastModified})
 			}
 		}

@@ -5,7 +5,9 @@ package bucket
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
@@ -46,6 +48,29 @@ func newTestStore(t *testing.T, options string) (*s3Bucket, *s3.Server) {
 	opened := b.(*s3Bucket)
 	opened.minPartSize = testPart
 	return opened, server
+}
+
+// newLaxStore is a server with TLS that ignores If-None-Match, like a bucket of Ceph with an object lock.
+func newLaxStore(t *testing.T) (*s3Bucket, *s3.Server) {
+	t.Helper()
+	server, err := s3.New(s3.Options{Bucket: "backups", KeyID: "AKIA", Secret: secret})
+	if err != nil {
+		t.Fatal(err)
+	}
+	injectFault(t, server, "ignore-conditions", -1)
+	listener := httptest.NewTLSServer(server)
+	t.Cleanup(listener.Close)
+	b := open(t, "s3://backups/p?endpoint="+listener.Listener.Addr().String(), Credentials{KeyID: "AKIA", Secret: secret}).(*s3Bucket)
+	b.minPartSize = testPart
+	trust(b, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: listener.Certificate().Raw}))
+	return b, server
+}
+
+// trust makes a bucket accept one certificate, in PEM.
+func trust(b *s3Bucket, certificate []byte) {
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(certificate)
+	b.transport.(*http.Transport).TLSClientConfig = &tls.Config{RootCAs: roots}
 }
 
 func injectFault(t *testing.T, server *s3.Server, fault string, times int) {
@@ -98,7 +123,7 @@ func TestLarge(t *testing.T) {
 				injectFault(t, server, fault, times)
 			}
 			want := content(size)
-			if err := b.Put(t.Context(), "a", bytes.NewReader(want), Options{Once: true, Sum: "1", Size: int64(size)}); err != nil {
+			if err := b.Put(t.Context(), "a", bytes.NewReader(want), Options{Sum: "1", Size: int64(size)}); err != nil {
 				t.Errorf("%d bytes, %s: %v", size, fault, err)
 				continue
 			}
@@ -145,7 +170,7 @@ func TestFaults(t *testing.T) {
 		"away":      "connection reset by peer",
 		"cut-write": "",
 		"slow-down": "SlowDown on PutObject: Please reduce your request rate",
-		"read-only": "AccessDenied on PutObject: Access Denied (the key needs permission to get, put, list and delete objects)",
+		"read-only": "AccessDenied on PutObject: Access Denied (the key needs permission to get, put and list objects)",
 		"clock":     "RequestTimeTooSkewed on PutObject: The difference between the request time and the current time is too large (this machine's clock is 17 min behind)",
 	} {
 		for _, size := range []int{100, testPart + 100} {
@@ -169,16 +194,27 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-func TestObjectsAreKept(t *testing.T) {
-	b, server := newTestStore(t, "region=fsn1")
-	put(t, b, "a", "x", Options{})
-	injectFault(t, server, "keep", -1)
-	if err := b.Delete(t.Context(), "a"); !errors.Is(err, ErrForbidden) || !strings.Contains(err.Error(), "AccessDenied on DeleteObject") {
+// checkWithoutDeleting: a key that may not delete is good enough, and the error says so.
+func checkWithoutDeleting(t *testing.T, b Bucket) {
+	t.Helper()
+	put(t, b, "a", "x", Options{Once: true, Sum: "1"})
+	if got := listKeys(t, b, ""); got != "a" {
+		t.Errorf("there is now: %s", got)
+	}
+	err := b.Delete(t.Context(), "a")
+	if !errors.Is(err, ErrForbidden) || !strings.Contains(err.Error(), "AccessDenied on DeleteObject") ||
+		!strings.Contains(err.Error(), "backups work without the permission to delete") {
 		t.Error(err)
 	}
 	if err := Probe(t.Context(), b, "probe"); !errors.Is(err, ErrForbidden) {
 		t.Error(err)
 	}
+}
+
+func TestObjectsAreKept(t *testing.T) {
+	b, server := newTestStore(t, "region=fsn1")
+	injectFault(t, server, "keep", -1)
+	checkWithoutDeleting(t, b)
 	injectFault(t, server, "keep", 0)
 	injectFault(t, server, "read-only", -1)
 	if err := Probe(t.Context(), b, "probe"); err == nil || errors.Is(err, ErrForbidden) || !strings.Contains(err.Error(), "AccessDenied on PutObject") {

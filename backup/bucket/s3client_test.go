@@ -29,7 +29,11 @@ func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		r.Body = http.NoBody
 	}
 	h(w, r)
-	return w.Result(), nil
+	response := w.Result()
+	for name, values := range maps.Clone(response.Header) { // as net/http's client does
+		response.Header[http.CanonicalHeaderKey(name)] = values
+	}
+	return response, nil
 }
 
 // mockBucket opens an address whose requests go to a handler, and never to the network.
@@ -71,10 +75,11 @@ func TestPlainRequests(t *testing.T) {
 		b.minPartSize, b.cleanedAt = testPart, time.Now()
 		put(t, b, "small", "x", Options{Once: true, Sum: "1"})
 		put(t, b, "large", string(content(testPart+1)), Options{Once: true, Sum: "1"})
+		const list = "GET delimiter encoding-type list-type prefix"
 		want := []string{
-			"HEAD", "PUT If-None-Match X-Amz-Meta-Sum X-Amz-Meta-Writer",
+			"HEAD", "PUT", list, "HEAD", "PUT If-None-Match X-Amz-Meta-Sum X-Amz-Meta-Writer", "DELETE",
 			"HEAD", "POST uploads X-Amz-Meta-Sum X-Amz-Meta-Writer", "PUT partNumber uploadId", "PUT partNumber uploadId",
-			"HEAD", "POST uploadId If-None-Match",
+			"PUT", list, "HEAD", "POST uploadId If-None-Match", "DELETE",
 		}
 		if !slices.Equal(requests, want) {
 			t.Errorf("tls=%s:\n%s", tls, strings.Join(requests, "\n"))

@@ -83,7 +83,10 @@ func (s *s3Bucket) advise(f *responseError, date string) string {
 	case "ExpiredToken", "InvalidToken":
 		return "the temporary credentials have expired"
 	case "AccessDenied", "403 Forbidden":
-		return "the key needs permission to get, put, list and delete objects"
+		if f.op == "DeleteObject" {
+			return "backups work without the permission to delete, but expired objects then stay in the bucket"
+		}
+		return "the key needs permission to get, put and list objects"
 	case "NoSuchBucket":
 		return fmt.Sprintf("create bucket %s on %s first", s.loc.bucket, host)
 	case "RequestTimeTooSkewed":

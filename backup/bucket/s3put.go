@@ -45,7 +45,7 @@ func (s *s3Bucket) Put(ctx context.Context, key string, r io.Reader, o Options) 
 }
 
 func (s *s3Bucket) put(ctx context.Context, key string, r io.Reader, o Options) error {
-	// Some servers reject If-None-Match and some ignore it, so always check first.
+	// An object that exists is not sent at all.
 	if err := s.checkAbsent(ctx, key, o.Once); err != nil {
 		return err
 	}
@@ -66,14 +66,18 @@ func (s *s3Bucket) put(ctx context.Context, key string, r io.Reader, o Options) 
 	if !last {
 		return s.putMultipart(ctx, u, in, buffer)
 	}
-	md5Sum, shaSum := payloadHashes(part)
-	return s.commit(ctx, u, "PutObject", func(ctx context.Context, a *attempt, opts minio.PutObjectOptions) error {
+	return s.commitOnce(ctx, u, "PutObject", s.putObject(u, part))
+}
+
+func (s *s3Bucket) putObject(u upload, payload []byte) commitFunc {
+	md5Sum, shaSum := payloadHashes(payload)
+	return func(ctx context.Context, a *attempt, opts minio.PutObjectOptions) error {
 		// Despite its name, DisableContentSha256 only turns off the streaming signature: shaSum is signed.
 		opts.UserMetadata, opts.DisableContentSha256 = u.metadata, true
-		_, err := a.core.PutObject(ctx, s.loc.bucket, s.objectName(key), bytes.NewReader(part), int64(len(part)),
+		_, err := a.core.PutObject(ctx, s.loc.bucket, s.objectName(u.key), bytes.NewReader(payload), int64(len(payload)),
 			md5Sum, shaSum, opts)
 		return err
-	})
+	}
 }
 
 // payloadHashes returns the values of Content-MD5, which a bucket with object lock requires, and X-Amz-Content-Sha256.
@@ -155,12 +159,15 @@ func (s *s3Bucket) commit(ctx context.Context, u upload, op string, send commitF
 	switch {
 	case !ok:
 		return err
-	case conditional && e.status == http.StatusNotImplemented:
+	case conditional && (e.status == http.StatusNotImplemented || e.Code == minio.NotImplemented): // Google: 400
 		s.noConditionals.Store(true)
 		return s.commit(ctx, u, op, send)
 	case e.status == http.StatusPreconditionFailed || e.status == http.StatusNotModified:
 		err = ErrExists
 	case e.Code != "NoSuchUpload":
+		if conditional && e.advice == "" && !isRetryable(e) {
+			e.advice = "if the server does not support If-None-Match, write &conditional=off in the address"
+		}
 		return err
 	}
 	// An earlier attempt may have succeeded although its response was lost.
@@ -206,14 +213,11 @@ func (s *s3Bucket) putMultipart(ctx context.Context, u upload, in *partReader, b
 			return err
 		}
 	}
-	if err := s.checkAbsent(ctx, u.key, u.once); err != nil {
-		return err
-	}
 	complete := func(ctx context.Context, a *attempt, opts minio.PutObjectOptions) error {
 		_, err := a.core.CompleteMultipartUpload(ctx, s.loc.bucket, name, id, parts, opts)
 		return err
 	}
-	return s.commit(ctx, u, "CompleteMultipartUpload", complete)
+	return s.commitOnce(ctx, u, "CompleteMultipartUpload", complete)
 }
 
 func (s *s3Bucket) putPart(ctx context.Context, name, id string, number int, payload []byte) (minio.CompletePart, error) {
