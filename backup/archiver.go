@@ -68,8 +68,9 @@ func (a *Archiver) Serve(ctx context.Context) {
 		}
 	})
 	all.Go(func() {
-		for last := ""; ctx.Err() == nil; wait(ctx, nil, probePollInterval) {
-			a.answerProbe(ctx, &last)
+		var w probeWatch
+		for ; ctx.Err() == nil; wait(ctx, nil, probePollInterval) {
+			a.watchProbes(ctx, &w, time.Now())
 		}
 	})
 	all.Go(func() {

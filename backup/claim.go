@@ -80,8 +80,11 @@ func (a *Archiver) renewClaim(ctx context.Context, c *claimRenewal, now time.Tim
 	if c.key != state.shipperKey() {
 		*c = claimRenewal{key: state.shipperKey()}
 	}
-	committed := slices.Contains(state.Claims, c.token)
-	if !committed && (c.token != "" || now.Sub(c.written) < claimInterval) {
+	committed, interval := slices.Contains(state.Claims, c.token), claimInterval
+	if a.isResting() {
+		interval = restClaimInterval
+	}
+	if !committed && (c.token != "" || now.Sub(c.written) < interval) {
 		return
 	}
 	stored, err := probe.repo.checkClaim(ctx, state)

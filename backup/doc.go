@@ -12,7 +12,8 @@
 //   - Base backups: schedule.go decides when and where, basebackup.go takes one (upload.go, verify.go),
 //     restoretest.go tests it, and retention.go deletes what has expired.
 //   - The cluster's configuration: config.go stores and picks its versions, configarchiving.go decides when.
-//   - One writer per repository: probe.go, claim.go and volume.go keep a copy of the cluster from writing to it.
+//   - One writer per repository: probe.go, claim.go and volume.go keep a copy of the cluster from writing to it, and
+//     rest.go makes that cheap for an idle one.
 //   - Restore: target.go parses the recovery target, plan.go picks the base backup, restore.go extracts it, fetch.go
 //     serves restore_command, and damage.go detects corrupt WAL.
 package backup

@@ -87,6 +87,15 @@ func newIdleArchiver(t *testing.T) *Archiver {
 	return &Archiver{Setup: Setup{Cluster: "shop", Node: "pg2", DataDir: dir}, Bucket: newMemBucket(), Log: slog.New(slog.DiscardHandler), Tell: func(cluster.Archive) {}}
 }
 
+// writeFirstSegment gives the data of newIdleArchiver one byte of WAL.
+func writeFirstSegment(t *testing.T, dataDir string) {
+	t.Helper()
+	dir := filepath.Join(dataDir, "pg_wal")
+	if err := errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(dir, "000000010000000000000000"), []byte{1}, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // memBucket is an in-memory bucket that can be made unreachable.
 type memBucket struct {
 	mu          sync.Mutex
@@ -123,6 +132,8 @@ func (m *memBucket) Get(ctx context.Context, key string) (io.ReadCloser, bucket.
 	if err != nil {
 		return nil, i, err
 	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	return io.NopCloser(bytes.NewReader(m.objects[key])), i, nil
 }
 

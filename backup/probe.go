@@ -34,6 +34,8 @@ type writerProbe struct {
 	sentAt   time.Time
 	objected bool // one objection was received
 	began    time.Time
+
+	foundRest bool // the repository announces a resting writer
 }
 
 // acquireWriter advances the probe by one step, and reports whether this node may write. Only the second objection
@@ -68,20 +70,27 @@ func (a *Archiver) acquireWriter(ctx context.Context, probe *writerProbe, state 
 		return false, nil
 	}
 	question, errQuestion := probe.repo.readToken(ctx, "question.json")
-	objection, err := probe.repo.readToken(ctx, "objection.json")
+	found, err := probe.repo.readObjection(ctx)
 	if err = errors.Join(errQuestion, err); err != nil {
 		return false, err
 	}
+	limit := a.waitFor(found, state)
+	if limit > probeWait && !probe.foundRest {
+		a.Log.Info("archiving waits for an objection from the last writer, which was idle", "wait", limit.String())
+	}
+	probe.foundRest = found.PollS != 0
 	switch {
-	case objection == probe.nonce && probe.objected:
+	case found.Nonce == probe.nonce && probe.objected:
 		return false, errors.Join(errObjection, a.markCopy(state))
-	case objection == probe.nonce:
+	case found.Nonce == probe.nonce:
 		probe.nonce, probe.objected = "", true
 		return false, nil
 	case question != probe.nonce: // another node is probing too, and goes first
-		if now.Sub(probe.sentAt) >= 2*probeWait {
+		if now.Sub(probe.sentAt) >= 2*limit {
 			probe.nonce = ""
 		}
+		return false, nil
+	case now.Sub(probe.sentAt) < limit:
 		return false, nil
 	}
 	if err := probe.repo.checkNoLaterTimeline(ctx, state.Timeline); err != nil {
@@ -90,7 +99,7 @@ func (a *Archiver) acquireWriter(ctx context.Context, probe *writerProbe, state 
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.writer = activeWriter{state.shipperKey(), *probe}
+	a.writer = activeWriter{key: state.shipperKey(), writerProbe: *probe}
 	*probe = writerProbe{}
 	return true, nil
 }
@@ -121,6 +130,7 @@ func (repo *Repository) checkNoLaterTimeline(ctx context.Context, own cluster.Ti
 type activeWriter struct {
 	key shipperKey
 	writerProbe
+	resting bool
 }
 
 // writerFor returns the probe that allowed this node to write in the given state, or nil if it may not.
@@ -134,19 +144,26 @@ func (a *Archiver) writerFor(state ClusterState) *writerProbe {
 }
 
 // answerProbe objects to another primary's probe while this node is the writer. last is the nonce answered last.
-func (a *Archiver) answerProbe(ctx context.Context, last *string) {
+func (a *Archiver) answerProbe(ctx context.Context, last *string) error {
 	state, _ := a.currentState()
 	probe := a.writerFor(state)
 	if probe == nil {
-		return
+		return errNotWriter
 	}
-	nonce, err := probe.repo.readToken(ctx, "question.json") // the shipper reports bucket errors
-	if err == nil && nonce != "" && nonce != probe.nonce && nonce != *last && probe.repo.writeJSON(ctx,
-		probe.repo.key("objection.json"), nonce, false) == nil {
-		*last = nonce
-		a.Log.Warn("another primary wants to write to the same backups, and is refused: was a volume copied?")
+	nonce, err := probe.repo.readToken(ctx, "question.json")
+	if err != nil || nonce == "" || nonce == probe.nonce || nonce == *last {
+		return err
 	}
+	a.setResting(false) // also if the write seems to fail: it may have replaced the announcement
+	if err := probe.repo.writeObjection(ctx, objection{Nonce: nonce}); err != nil {
+		return err
+	}
+	*last = nonce
+	a.Log.Warn("another primary wants to write to the same backups, and is refused: was a volume copied?")
+	return nil
 }
+
+var errNotWriter = errors.New("this node does not write to the repository")
 
 func (repo *Repository) readToken(ctx context.Context, name string) (token string, err error) {
 	if err = readJSON(ctx, repo.bucket, repo.key(name), &token); errors.Is(err, bucket.ErrNotFound) {
@@ -163,6 +180,11 @@ func (a *Archiver) destination(state ClusterState) string {
 	return a.Address + " " + state.Folder
 }
 
+// destinationSum names the destination to the other nodes.
+func (a *Archiver) destinationSum(state ClusterState) string {
+	return checksum([]byte(a.destination(state)))
+}
+
 // markCopy records on the volume that the destination belongs to another cluster, which may be down at the next probe.
 func (a *Archiver) markCopy(state ClusterState) error {
 	if a.isCopy(state) {
@@ -176,12 +198,15 @@ func (a *Archiver) isCopy(state ClusterState) bool {
 	return err == nil && string(text) == a.destination(state)
 }
 
-// reportRefusal tells the standbys that the primary was refused. It names the destination, because they may have a new
-// one already.
-func (a *Archiver) reportRefusal(state ClusterState, err error) {
+// reportProbe tells the standbys that the primary writes, or was refused. It names the destination, because they may
+// have another one.
+func (a *Archiver) reportProbe(state ClusterState, writes bool, err error) {
 	a.updateStatus(func(out *cluster.Archive, _ *problems) {
+		if out.Writes = ""; writes {
+			out.Writes = a.destinationSum(state)
+		}
 		if out.Refused = ""; errors.Is(err, errObjection) {
-			out.Refused = checksum([]byte(a.destination(state)))
+			out.Refused = a.destinationSum(state)
 		}
 	})
 }

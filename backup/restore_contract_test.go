@@ -29,6 +29,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+var shippedPartialInterval, shippedProbeWait = partialInterval, probeWait
+
 // TestMain is restore_command too.
 func TestMain(m *testing.M) {
 	if len(os.Args) == 5 && os.Args[1] == "wal-get" {

@@ -86,7 +86,11 @@ func (a *Archiver) testRestoreIfDue(ctx context.Context, repo *Repository, doing
 	}
 	if errors.Is(err, errNoSpace) {
 		a.Log.Warn("restore test skipped", "reason", err.Error())
-		last.Skipped = a.Node + " has " + err.Error()
+		reason := a.Node + " has " + err.Error()
+		if last.Skipped == reason {
+			return nil
+		}
+		last.Skipped = reason
 		if err := repo.writeJSON(ctx, repo.restoreTestKey(), last, false); err != nil { // the previous result is still there
 			a.Log.Warn("could not store the reason for the skipped restore test", "err", err)
 		}

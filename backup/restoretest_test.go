@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
@@ -175,6 +176,25 @@ func TestRestoreTestReserve(t *testing.T) {
 	} {
 		if err := checkReserve(c.size, c.free, c.bytes); errors.Is(err, errNoSpace) != (c.want != "") || !strings.HasSuffix(fmt.Sprint(err), c.want) {
 			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
+// TestRestoreTestSkippedAgain: the same reason is not written twice.
+func TestRestoreTestSkippedAgain(t *testing.T) {
+	a, repo, _ := newSchedulingPrimary(t, time.Now())
+	a.TrialDir = "/proc/trial" // its free space is always zero
+	b := BaseBackup{ID: "b", Began: time.Now(), End: cluster.Position{Timeline: 1}, Bytes: 1}
+	if err := repo.writeJSON(t.Context(), repo.baseMetadataKey(b.ID), b, false); err != nil {
+		t.Fatal(err)
+	}
+	stored := a.Bucket.(*memBucket)
+	for _, wantWrite := range []bool{true, false} {
+		stored.sums[repo.restoreTestKey()] = "untouched"
+		err := a.testRestoreIfDue(t.Context(), repo, func(string) {})
+		last, _ := repo.lastRestoreTest(t.Context())
+		if wrote := stored.sums[repo.restoreTestKey()] == ""; err != nil || last.Skipped == "" || wrote != wantWrite {
+			t.Errorf("written: %t, want %t: %+v, %v", wrote, wantWrite, last, err)
 		}
 	}
 }

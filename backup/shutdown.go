@@ -83,11 +83,16 @@ func (a *Archiver) ArchiveFinalWAL(ctx context.Context) error {
 		return err
 	}
 	a.Log.Info("all wal is archived", "timeline", state.Timeline, "lsn", state.End.String())
+	if last.Elected { // otherwise the announcement may be a successor's
+		_ = repo.endRest(ctx) // the next start only takes longer
+	}
 	if err := repo.storeConfigs(ctx, last.Config); err != nil {
 		a.Log.Warn("the last changes of the configuration may not be archived until a primary runs again", "err", err)
 	}
 	return nil
 }
+
+var errUnanswered = errors.New("the last writer was idle, and has not had the time to object")
 
 // acquireForShutdown is acquireWriter for a stopping node. It cannot wait for other probes, and an objection may come
 // from its own successor, so it never marks the volume as a copy.
@@ -107,11 +112,14 @@ func (a *Archiver) acquireForShutdown(ctx context.Context, probe *writerProbe, s
 		}
 		wait(ctx, nil, probeWait-time.Since(probe.sentAt))
 		question, errQuestion := probe.repo.readToken(ctx, "question.json")
-		objection, err := probe.repo.readToken(ctx, "objection.json")
+		found, err := probe.repo.readObjection(ctx)
 		if err = errors.Join(errQuestion, err, ctx.Err()); err != nil {
 			return err
 		}
-		if objection != probe.nonce && objection != question {
+		if found.Nonce != probe.nonce && found.Nonce != question {
+			if a.waitFor(found, state) > max(probeWait, time.Since(probe.sentAt)) {
+				return errUnanswered
+			}
 			return nil
 		}
 		probe.nonce = ""

@@ -31,11 +31,11 @@ func (a *Archiver) runShipper(ctx context.Context) {
 	defer func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		a.pendingProbe = activeWriter{key, probe}
+		a.pendingProbe = activeWriter{key: key, writerProbe: probe}
 	}()
 	for ctx.Err() == nil {
 		state, changed := a.currentState()
-		if !state.Primary && state.Told.Refused == checksum([]byte(a.destination(state))) {
+		if !state.Primary && state.Told.Refused == a.destinationSum(state) {
 			_ = a.markCopy(state) // retried with the next state
 		}
 		if state.Cluster == "" || !state.Primary && (!state.Follows || state.Told.LackTo == 0) {
@@ -49,7 +49,7 @@ func (a *Archiver) runShipper(ctx context.Context) {
 		allowed, more, err := true, false, error(nil)
 		if state.Primary {
 			allowed, err = a.acquireWriter(ctx, &probe, state, time.Now())
-			a.reportRefusal(state, err)
+			a.reportProbe(state, allowed, err)
 		}
 		if allowed {
 			more, err = a.shipOne(ctx, &s, state)

@@ -94,6 +94,7 @@ type Archive struct {
 	Tried    int64       `json:"tried,omitempty"`     // time of the last restore test
 	TriedS   int64       `json:"tried_s,omitempty"`   // its duration
 	Refused  string      `json:"refused,omitempty"`   // checksum of the address, if another cluster owns it (PROTOCOL 19.10)
+	Writes   string      `json:"writes,omitempty"`    // the same checksum, while this node is the writer there
 
 	Doubt        bool         `json:"doubt,omitempty"`         // another cluster may own the folder, so nothing is written (19.13)
 	Blocked      string       `json:"blocked,omitempty"`       // the error that currently prevents any backup

@@ -23,6 +23,7 @@ type Options struct {
 	Dir           string // directory for the objects; empty: in memory
 	KeyID, Secret string // empty: no authentication
 	Region        string // the region that signatures must name; empty: any
+	AnyClock      bool   // accept requests of any date, as from a simulated clock
 }
 
 // Server is an S3 server with one bucket.
@@ -53,8 +54,11 @@ func New(o Options) (*Server, error) {
 	if err := backend.CreateBucket(o.Bucket); err != nil && !gofakes3.IsAlreadyExists(err) {
 		return nil, fmt.Errorf("make bucket %s: %w", o.Bucket, err)
 	}
-	return &Server{Options: o, store: gofakes3.New(backend, gofakes3.WithoutVersioning()).Server(),
-		faults: make(map[string]int)}, nil
+	options := []gofakes3.Option{gofakes3.WithoutVersioning()}
+	if o.AnyClock {
+		options = append(options, gofakes3.WithTimeSkewLimit(0))
+	}
+	return &Server{Options: o, store: gofakes3.New(backend, options...).Server(), faults: make(map[string]int)}, nil
 }
 
 // Requests returns the requests since the last call, as "PUT /bucket/key".

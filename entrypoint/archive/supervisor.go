@@ -5,6 +5,7 @@ package archive
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -76,8 +77,11 @@ func (k *Supervisor) Run(ctx context.Context) {
 		tick := time.NewTicker(stateInterval)
 		defer tick.Stop()
 		var wrote *backup.ClusterState
+		sawWriter := "" // kept here, because a fence may kill the child
 		for ctx.Err() == nil {
 			state := k.Look()
+			sawWriter = cmp.Or(state.Told.Writes, sawWriter)
+			state.SawWriter = sawWriter
 			k.sendState(state)
 			k.checkStall(state, time.Now())
 			wrote = lastAsWriter(wrote, state)
@@ -88,7 +92,7 @@ func (k *Supervisor) Run(ctx context.Context) {
 		}
 		if k.Last != nil {
 			last, deadline = k.Last(), time.Now().Add(k.finalArchiveTimeout()+killMargin)
-			last.Wrote = wrote
+			last.Wrote, last.SawWriter = wrote, sawWriter
 			k.sendState(last)
 		}
 	}()
