@@ -22,7 +22,7 @@ STACK      := go run ./e2e/cmd/stack
 
 .DEFAULT_GOAL := help
 .PHONY: help build images image gateway-image release up down destroy status logs kill-primary test test-slow unit lint sim sim-seed sim-soak model model-large contract \
-	e2e scenarios machines variants monitoring official podman nomad other-backups regress chaos soak-sessions apps power-cuts bench bench-goals bench-failover bench-release bench-stalls bench-starvation bench-throughput bench-gateway bench-store bench-backup pictures size rss fuzz mutants mutants-containers fmt clean needs
+	e2e scenarios machines variants monitoring official podman nomad other-backups ceph regress chaos soak-sessions apps power-cuts bench bench-goals bench-failover bench-release bench-stalls bench-starvation bench-throughput bench-gateway bench-store bench-backup pictures size rss fuzz mutants mutants-containers fmt clean needs
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -127,6 +127,10 @@ nomad: image ## the tasks of the Nomad job in Docker, with its capabilities, vol
 
 other-backups: image ## pgBackRest beside a cluster, as docs/guides/backup.md says: it restores everything after a failover
 	PGQ_OTHER_BACKUPS=1 go test -tags e2e -count=1 -timeout 20m -run '^TestOtherBackups$$' -v ./e2e
+
+ceph: image ## Ceph's S3 gateway, also with TLS and an object lock: the bucket's tests, and a cluster's backup and restore
+	PGQ_CEPH="$$(images/ceph)" && export PGQ_CEPH && go test -count=1 -v ./backup/bucket && \
+		go test -tags e2e -count=1 -timeout 30m -run '^TestCeph$$' -v ./e2e
 
 regress: image ## the tests of Postgres itself and of two drivers, without and through a gateway; one of them: SUITE=pgx, or postgres, isolation, libpq, node
 	go test -tags e2e,bench -count=1 -timeout 90m -run '^TestRegress$$/$(SUITE)' -v ./e2e
