@@ -4,21 +4,26 @@
 #   docker build -t pgquorum:17 --build-arg BASE=postgres:17 .
 #   docker build -t pgquorum-gateway --target gateway .            the program alone, for gateways
 #
-# Nothing here needs BuildKit.
-ARG BASE=postgres:18
+# Nothing here needs BuildKit. images/release builds the published images from this file.
+
+# Podman does not resolve the short name postgres.
+ARG BASE=docker.io/library/postgres:18
 ARG GO_IMAGE=golang:1.26-bookworm
 
-FROM ${GO_IMAGE} AS build
+# The compiler runs natively, whatever the target. The classic builder sets neither variable, and builds for its own machine.
+FROM --platform=${BUILDPLATFORM:-linux} ${GO_IMAGE} AS build
+ARG TARGETARCH
 ARG GOPROXY
 WORKDIR /src
 # Dependencies first, in a layer of their own.
 COPY go.mod go.sum ./
 COPY images/deps ./images/deps
 COPY images/compile ./images/
-RUN sh images/compile /dev/null ./images/deps
+RUN GOARCH=$TARGETARCH sh images/compile /dev/null ./images/deps
 COPY . .
 ARG VERSION
-RUN sh images/compile /out/pgquorum
+ARG IMAGE_PREFIX
+RUN GOARCH=$TARGETARCH sh images/compile /out/pgquorum
 RUN mkdir -p /out/volume/postgresql
 
 # A gateway needs nothing but the program, and neither does a witness. UID 65534 is nobody on most systems.

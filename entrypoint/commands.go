@@ -269,7 +269,7 @@ func extensionCommand(_ context.Context, in invocation) int {
 
 // initCommand writes the files of a new cluster.
 func initCommand(_ context.Context, in invocation) int {
-	err := scaffold.Run(in.args, "pgquorum:"+cmp.Or(config.Lookup(in.env, "PG_MAJOR"), "18"), in.stdout)
+	err := scaffold.Run(in.args, imagePrefix+cmp.Or(config.Lookup(in.env, "PG_MAJOR"), "18"), in.stdout)
 	if err == nil {
 		return exitOK
 	}
