@@ -50,7 +50,7 @@ func TestSuiteInParallel(t *testing.T) {
 
 // TestSuiteNamesTests: a test that the suite names and that is gone would pass by not running.
 func TestSuiteNamesTests(t *testing.T) {
-	out, err := suiteShell(t, `echo "$failover_test" "${untimed_tests[@]}" "${long_contract_tests[@]}"`)
+	out, err := suiteShell(t, `echo "$failover_test" "${untimed_tests[@]}" "${long_contract_tests[@]}" "${unemulated_tests[@]}"`)
 	if err != nil {
 		t.Fatal(err, out)
 	}
