@@ -21,7 +21,7 @@ export PGQUORUM_GATEWAY_IMAGE = $(GATEWAY)
 STACK      := go run ./e2e/cmd/stack
 
 .DEFAULT_GOAL := help
-.PHONY: help build images image gateway-image release up down destroy status logs kill-primary test test-slow unit lint sim sim-seed sim-soak model model-large contract \
+.PHONY: help build images image gateway-image release release-trial workflows unit-arm64 up down destroy status logs kill-primary test test-slow unit lint sim sim-seed sim-soak model model-large contract \
 	e2e scenarios machines variants monitoring official podman nomad other-backups ceph regress chaos soak-sessions apps power-cuts bench bench-goals bench-failover bench-release bench-stalls bench-starvation bench-throughput bench-gateway bench-store bench-backup pictures size rss fuzz mutants mutants-containers fmt clean needs
 
 help: ## this list
@@ -42,10 +42,14 @@ image: needs ## the image pgquorum:18 (PG=17, PG=15)
 gateway-image: needs ## the image pgquorum-gateway: the program alone, for gateways beside applications
 	@images/product $(BASE) $(GATEWAY) '$(VERSION)' gateway
 
-release: needs ## both images to be published: of a commit, on the registry's bases by their digests, with labels that say so
-	@[ -z "$$(git status --porcelain)" ] || { git status --short; echo "release: commit this first"; exit 1; }
-	@PGQ_RELEASE=1 images/product $(BASE) $(IMAGE) $(VERSION)
-	@PGQ_RELEASE=1 images/product $(BASE) $(GATEWAY) '$(VERSION)' gateway
+release: ## publish the tagged commit for amd64 and arm64 to REGISTRY=, with its files in bin/release; images/release lists the options
+	@images/release
+
+release-trial: needs ## a release to a registry on loopback, of stand-ins for MAJORS='15 17 18': pulled, compared, verified and run. As root, on amd64
+	PGQ_PUBLISH='$(or $(MAJORS),15 17 18)' go test -tags e2e -count=1 -timeout 90m -run '^TestPublish$$' -v ./e2e
+
+workflows: ## check .github/workflows with actionlint
+	go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
 
 up: image ## build, start three nodes, wait until they replicate, print the connection string
 	@$(STACK) up
@@ -75,6 +79,9 @@ test-slow: ## the rest of CI: govulncheck, simulation, model check, mutants, old
 
 unit: ## tests that need nothing but Go
 	@.ci/suite unit
+
+unit-arm64: ## the program's unit tests, compiled for arm64, under qemu-user
+	@.ci/suite unit-arm64
 
 lint: ## go vet, golangci-lint, govulncheck
 	@.ci/suite lint vulnerabilities

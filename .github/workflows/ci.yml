@@ -1,0 +1,80 @@
+# Tests every change, and publishes a tag vVERSION whose tests pass.
+# Publishing needs the repository variables REGISTRY (HOST/PATH) and REGISTRY_USER, and the secret REGISTRY_PASSWORD.
+name: ci
+
+on:
+  push:
+    branches: [main]
+    tags: ["v[0-9]*"]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - {runner: ubuntu-24.04, target: test}
+          - {runner: ubuntu-24.04, target: test-slow}
+          - {runner: ubuntu-24.04, target: workflows}
+          - {runner: ubuntu-24.04-arm, target: unit}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the compatibility tests build earlier releases
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: go.mod
+          cache: false
+      # As root: the container tests signal processes of containers, and build root file systems.
+      - run: sudo env "PATH=$PATH" CI=true make "$TARGET"
+        env:
+          TARGET: ${{ matrix.target }}
+
+  release:
+    if: github.ref_type == 'tag'
+    needs: test
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    concurrency: release
+    permissions:
+      contents: write # the release's page
+      id-token: write # the identity that cosign signs with
+    env:
+      REGISTRY: ${{ vars.REGISTRY }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # all tags: the short image tags follow the newest
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: go.mod
+          cache: false
+      - uses: sigstore/cosign-installer@v3
+        with:
+          cosign-release: v2.5.0 # the version of `make release-trial`
+      - name: Log in
+        run: |
+          : "${REGISTRY:?set the repository variable REGISTRY}"
+          docker login "${REGISTRY%%/*}" --username "$REGISTRY_USER" --password-stdin <<<"$REGISTRY_PASSWORD"
+        env:
+          REGISTRY_USER: ${{ vars.REGISTRY_USER }}
+          REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
+      - run: make release SIGN=keyless SOURCE="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
+      - name: Publish the files
+        run: |
+          candidate=false
+          if [[ "$GITHUB_REF_NAME" == *-* ]]; then candidate=true; fi
+          gh release view "$GITHUB_REF_NAME" >/dev/null 2>&1 ||
+            gh release create "$GITHUB_REF_NAME" --verify-tag --prerelease="$candidate" \
+              --notes "See the [changelog]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md)."
+          gh release upload "$GITHUB_REF_NAME" --clobber bin/release/*
+        env:
+          GH_TOKEN: ${{ github.token }}
