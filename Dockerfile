@@ -29,6 +29,8 @@ RUN mkdir -p /out/volume/postgresql
 # A gateway needs nothing but the program, and neither does a witness. UID 65534 is nobody on most systems.
 FROM scratch AS gateway
 COPY --from=build /out/pgquorum /usr/local/bin/pgquorum
+# An empty /var of root's. Builders differ in whom they give the parents that the next COPY would make.
+COPY --from=build /out/volume/postgresql /var
 # A new volume for a witness takes its owner from here.
 COPY --from=build --chown=65534:65534 /out/volume /var/lib
 ENV PATH=/usr/local/bin
