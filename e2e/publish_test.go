@@ -255,6 +255,9 @@ func (r trialRelease) checkSameAsDockerfile(t *testing.T) {
 		for key := range strings.FieldsSeq("User Env Entrypoint Cmd Volumes ExposedPorts StopSignal Healthcheck WorkingDir") {
 			all[key] = r.sh(t, fmt.Sprintf(`docker image inspect -f '{{json (index .Config "%s")}}' %s`, key, image))
 		}
+		if all["WorkingDir"] == `""` { // BuildKit spells the default out
+			all["WorkingDir"] = `"/"`
+		}
 		return all
 	}
 	pull := func(image string) string { return r.sh(t, "docker pull -q "+image) }
