@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -22,10 +23,11 @@ esac`
 
 // TestBaseImage: only upstream's image gets upstream's name.
 func TestBaseImage(t *testing.T) {
+	hash := regexp.MustCompile(`[0-9a-f]{16}`)
 	for _, c := range []struct{ name, here, digest, release, prints, makes string }{
 		{"it is here", "postgres:18", "", "", "postgres:18", ""},
 		{"a registry has it", "", "sha256:1", "", "postgres:18", "hello-world postgres:18"},
-		{"no registry answers", "", "", "", "localhost/postgres:18", "localhost/postgres:18 localhost/postgres:18"},
+		{"no registry answers", "", "", "", "localhost/postgres:18-HASH", "localhost/postgres:18-HASH-imported localhost/postgres:18-HASH"},
 		{"release", "postgres:18", "sha256:1", "1", "postgres:18@sha256:1", "postgres:18"},
 		{"release without a registry", "postgres:18", "", "1", "", ""},
 	} {
@@ -39,11 +41,11 @@ func TestBaseImage(t *testing.T) {
 			cmd := exec.Command("./build", "postgres:18")
 			cmd.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), "HERE="+c.here, "DIGEST="+c.digest, "PGQ_RELEASE="+c.release, "NEW="+filepath.Join(dir, "new"))
 			out, err := cmd.Output()
-			if got := strings.TrimSpace(string(out)); got != c.prints || (err == nil) != (c.prints != "") {
+			if got := hash.ReplaceAllString(strings.TrimSpace(string(out)), "HASH"); got != c.prints || (err == nil) != (c.prints != "") {
 				t.Errorf("it prints %q and ends with %v, want %q", got, err, c.prints)
 			}
 			made, _ := os.ReadFile(filepath.Join(dir, "new"))
-			if got := strings.Join(strings.Fields(string(made)), " "); got != c.makes {
+			if got := hash.ReplaceAllString(strings.Join(strings.Fields(string(made)), " "), "HASH"); got != c.makes {
 				t.Errorf("new images are %q, want %q", got, c.makes)
 			}
 		})
