@@ -128,7 +128,7 @@ case "$PGDATA" in */docker) stat -c '%g' "$PGDATA"; stat -c '%A %u:%g' "$PGDATA/
 grep -E '^(Name|Umask|Uid|Gid|Groups|Cap|NoNewPrivs|Seccomp:|SigBlk|SigIgn|SigCgt|CoreDumping)' /proc/$server/status
 readlink /proc/$server/cwd /proc/$server/exe; tr '\0' ' ' </proc/$server/cmdline; cat /proc/$server/oom_score_adj /proc/$server/limits`)},
 	{"the files that the server has open, by kind", "pipe", runScript(`for f in /proc/$server/fd/*; do readlink "$f" | sed 's/[0-9][0-9]*/N/g'; done | sort`)},
-	{"the server's environment", "POSTGRES_PASSWORD=s3cret", runScript(`tr '\0' '\n' </proc/$server/environ | sort`)},
+	{"the server's environment", "PG_MAJOR=", runScript(`tr '\0' '\n' </proc/$server/environ | sort`)},
 	{"the processes of the container, with their users", "postgres 999", runScript(`for p in /proc/[0-9]*; do
 	[ "${p#/proc/}" = $$ ] || awk -v me=$$ '/^Name:/ {n = $2} /^PPid:/ {p = $2} /^Uid:/ {if (p != me) print n == "pgquorum" ? n : n " " $2}' $p/status 2>/dev/null
 done | sort`)},
@@ -167,7 +167,7 @@ var names = Scene{Name: "names and places", Rows: []Row{
 	{"the password without the ends of lines in its file", "in\n", runScript(`PGPASSWORD='a pass word' sql -h "$(hostname -i)" -d 'a database' -c "select 'in'"`)},
 	{"pg_hba.conf follows password_encryption", "host all all all md5", runScript(`tail -n 2 "$PGDATA/pg_hba.conf"`)},
 	{"where the data and the WAL are", "-> '/wal/sub'", runScript(`stat -c '%A %u:%g %N' /data /data/sub /data/sub/pg_wal /wal /wal/sub`)},
-	{"the server's environment with them", "POSTGRES_USER=a user", runScript(`tr '\0' '\n' </proc/$server/environ | sort`)},
+	{"the server's environment with them", "PGPORT=5433", runScript(`tr '\0' '\n' </proc/$server/environ | sort`)},
 }}
 
 var trust = Scene{Name: "without a password", Rows: []Row{

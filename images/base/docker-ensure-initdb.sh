@@ -3,7 +3,7 @@
 #
 # Makes the database as docker-entrypoint.sh would, without starting the server afterwards.
 # As docker-ensure-initdb.sh an existing database is fine; as docker-enforce-initdb.sh it is an error.
-set -Eeo pipefail # no -u: the functions treat unset as empty
+set -Eeuo pipefail # as in the official image, -u holds for sourced init scripts too
 
 # shellcheck source=docker-entrypoint.sh
 source /usr/local/bin/docker-entrypoint.sh
@@ -27,8 +27,12 @@ _ensure() {
 			printf >&2 "%s: error: (unexpected) database found in '%s'!\n" "$self" "$PGDATA"
 			exit 1
 			;;
-		*)
+		docker-ensure-initdb.sh)
 			printf >&2 "%s: note: database already initialized in '%s'!\n" "$self" "$PGDATA"
+			;;
+		*)
+			printf >&2 '%s: error: this script has no meaning under that name\n' "$self"
+			exit 99
 			;;
 	esac
 }

@@ -27,7 +27,7 @@ file_env() {
 
 # _is_sourced tells "source docker-entrypoint.sh" from running it.
 _is_sourced() {
-	[ "${BASH_SOURCE[0]}" != "$0" ]
+	[ "${FUNCNAME[1]:-}" = source ]
 }
 
 # docker_create_db_directories makes the directories and, as root, hands them to the postgres user. Only the owner is
@@ -62,7 +62,7 @@ docker_init_database_dir() {
 	uid="$(id -u)"
 	if ! getent passwd "$uid" >/dev/null 2>&1; then
 		gid="$(id -g)"
-		for lib in /usr/lib/*/libnss_wrapper.so /usr/lib/libnss_wrapper.so; do
+		for lib in /usr/lib/*/libnss_wrapper.so /usr/lib/libnss_wrapper.so /lib/*/libnss_wrapper.so /lib/libnss_wrapper.so; do
 			[ -s "$lib" ] || continue
 			NSS_WRAPPER_PASSWD="$(mktemp)"
 			NSS_WRAPPER_GROUP="$(mktemp)"
@@ -197,6 +197,11 @@ docker_setup_db() {
 	fi
 }
 
+# _pg_is_mounted DIR asks the kernel too, because the mountpoint of Alpine does not see bind mounts.
+_pg_is_mounted() {
+	mountpoint -q "$1" || grep -qE "^([^ ]+ ){4}$1 " /proc/self/mountinfo
+}
+
 # docker_setup_env reads the environment, and says whether there is a database already and where an old one lies.
 docker_setup_env() {
 	file_env POSTGRES_PASSWORD
@@ -220,7 +225,7 @@ docker_setup_env() {
 			OLD_DATABASES+=("$d")
 		fi
 	done
-	if [ "${#OLD_DATABASES[@]}" -eq 0 ] && [ "$PG_MAJOR" -ge 18 ] && mountpoint -q /var/lib/postgresql/data; then
+	if [ "${#OLD_DATABASES[@]}" -eq 0 ] && [ "$PG_MAJOR" -ge 18 ] && _pg_is_mounted /var/lib/postgresql/data; then
 		OLD_DATABASES+=('/var/lib/postgresql/data (unused mount/volume)')
 	fi
 }
@@ -288,8 +293,6 @@ _pg_first_start() {
 	docker_process_init_files /docker-entrypoint-initdb.d/*
 	docker_temp_server_stop
 	unset PGPASSWORD
-
-	printf '\nPostgreSQL init process complete; ready for start up.\n\n'
 }
 
 _main() {
@@ -304,9 +307,13 @@ _main() {
 		fi
 		if [ -z "$DATABASE_ALREADY_EXISTS" ]; then
 			_pg_first_start "$@"
+			printf '\nPostgreSQL init process complete; ready for start up.\n\n'
 		else
 			printf '\nPostgreSQL Database directory appears to contain a database; Skipping initialization\n\n'
 		fi
+		# The server gets neither the password nor any other of these variables.
+		local name
+		for name in $(compgen -v POSTGRES_); do unset "$name"; done
 	fi
 	exec "$@"
 }
