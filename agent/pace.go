@@ -136,7 +136,7 @@ func (m *Machine) calm() bool {
 // replicated configuration no event tells of edited files.
 func (m *Machine) unused() bool {
 	return m.pace.slow && m.now >= m.pace.changedAt+restDelay && m.now >= m.pace.usedAt+unusedDelay &&
-		(m.restart.config != nil || m.opt.Witness) && !m.slots.logicalDecoding
+		(m.restart.config != nil || m.opt.Witness) && (!m.slots.logicalDecoding || m.slots.dormant)
 }
 
 // showsUse reports whether an event shows that anything happens in Postgres.

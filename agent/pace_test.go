@@ -144,3 +144,16 @@ func TestHousekeepingYields(t *testing.T) {
 		}
 	}
 }
+
+// TestUnusedWithLogicalDecoding: a logical slot may appear without a sign, unless the first one writes WAL.
+func TestUnusedWithLogicalDecoding(t *testing.T) {
+	for _, dormant := range []bool{false, true} {
+		l := restingPrimary(t)
+		l.step(ConfigSeen{Status: &cluster.ConfigStatus{Version: 1}})
+		l.beats(unusedDelay, true, true)
+		l.finishTask(TaskMaintenance, Result{Decoding: true, Dormant: dormant})
+		if got := l.m.unused(); got != dormant {
+			t.Errorf("dormant %t: unused %t", dormant, got)
+		}
+	}
+}

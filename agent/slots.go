@@ -25,6 +25,7 @@ type slotState struct {
 	awaited    []string // as a primary: for whose slots consumers wait
 
 	logicalDecoding bool          // wal_level allows logical slots
+	dormant         bool          // but there is none, and the first one will write WAL
 	listedAt        time.Duration // when the last listing began
 }
 
@@ -94,7 +95,7 @@ func (m *Machine) slotsToCheck(primary bool) (names []string) {
 // recordSlots records the slots that a TaskMaintenance found.
 func (m *Machine) recordSlots(primary bool, r Result) {
 	s := &m.slots
-	s.advice, s.unready, s.logicalDecoding = r.Advice, r.Unready, r.Decoding
+	s.advice, s.unready, s.logicalDecoding, s.dormant = r.Advice, r.Unready, r.Decoding, r.Dormant
 	if !primary {
 		return
 	}

@@ -181,7 +181,11 @@ func TestContractRestore(t *testing.T) {
 		p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
 		c := p.Conn()
 		pgtest.Query(t, c, "create tablespace elsewhere location '"+space+"'")
-		pgtest.Query(t, c, "create database "+conf.QuoteIdent("a\n\"name nowhere end\"b"))
+		odd := "a\n\"name nowhere end\"b"
+		if l.Version >= 19 { // which refuses a line break
+			odd = strings.ReplaceAll(odd, "\n", " ")
+		}
+		pgtest.Query(t, c, "create database "+conf.QuoteIdent(odd))
 		p.One("create table t (n serial, what text) tablespace elsewhere; insert into t (what) values ('first'); select 1")
 		a := startArchiver(t, p, b, 1, nil)
 		a.ship(t)

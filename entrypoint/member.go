@@ -16,6 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/node"
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
@@ -54,6 +56,9 @@ func (m *member) prepare(ctx context.Context) error {
 	if m.binDir, err = binDir(m.in.env); err != nil {
 		return err
 	}
+	if err := m.checkMajor(ctx); err != nil {
+		return err
+	}
 	if err := m.locateDataDir(ctx); err != nil {
 		return err
 	}
@@ -76,6 +81,27 @@ func (m *member) prepare(ctx context.Context) error {
 		return err
 	}
 	return volume.Layout{DataDir: m.dataDir, StateDir: m.stateDir}.RecordDataDir()
+}
+
+// checkMajor refuses an image with a Postgres whose files and settings we do not know, before the volume is touched.
+func (m *member) checkMajor(ctx context.Context) error {
+	var out strings.Builder
+	program := filepath.Join(m.binDir, "postgres")
+	err := m.children.Run(ctx, proc.Spec{Path: program, Args: []string{"--version"}, Env: config.ClientEnv(m.in.env), Dir: "/", Stdout: &out, Stderr: m.in.stderr})
+	if err != nil {
+		return fmt.Errorf("run %s --version: %w", program, err)
+	}
+	major, err := kit.ParseMajor(out.String())
+	if err == nil {
+		err = majors.Check(major)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", errEnvironment, err)
+	}
+	if major < majors.Oldest {
+		m.log.Warn("configuration", "reason", fmt.Sprintf("this image has Postgres %d, which is not supported: use %s", major, majors.Supported()))
+	}
+	return nil
 }
 
 // prepareWitness prepares a node without Postgres. Its image may have nothing but this program.

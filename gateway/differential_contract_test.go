@@ -72,6 +72,9 @@ func TestContractDifferential(t *testing.T) {
 			"%d sessions continued after one and %d after all (and %d that held state), %d batches got an error for one; %d rows",
 			rounds, first, all.messages.Load(), all.answers.Load(),
 			all.changes.Load(), all.cuts.Load(), all.survived.Load(), all.finished.Load(), all.finishedHolding.Load(), all.errors.Load(), all.rows.Load())
+		if lab.Version < 14 { // it reports is_superuser again when the tap renews its backend, which ends many sessions
+			return
+		}
 		if n := int64(rounds) * 3 / 4; n >= 100 && (all.finished.Load() < n*6/10 || all.finishedHolding.Load() < n/10 || all.errors.Load() < n/4 || all.cuts.Load() < n/4) {
 			t.Error("too few sessions were kept, or hurt, to show anything")
 		}

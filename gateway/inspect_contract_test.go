@@ -9,7 +9,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -198,7 +197,7 @@ func TestContractListener(t *testing.T) {
 			f.announce()
 			queued := writer.Exec(ctx, `notify "Jobs"`) // it must wait for the listener
 			f.changeAfter(func() {
-				f.pg.One("select pg_terminate_backend(" + strconv.Itoa(int(listener.PID())) + ", 10000)")
+				f.pg.One(pgtest.TerminateSQL(f.pg.Lab.Version, int(listener.PID())))
 				pgtest.Wait(t, "the listener is first in the queue", testTimeout, func() bool {
 					return f.g.withTable(func(*routingTable) bool { return len(f.g.m.queues[ToPrimary].byAddress[fromListeners]) == 1 })
 				})

@@ -63,7 +63,7 @@ func (f faultLab) changeAfter(fault func()) {
 func (f faultLab) switchover(pid int) {
 	f.t.Helper()
 	f.changeAfter(func() {
-		if f.pg.One("select pg_terminate_backend("+strconv.Itoa(pid)+", 10000)") != "t" {
+		if f.pg.One(pgtest.TerminateSQL(f.pg.Lab.Version, pid)) != "t" {
 			f.t.Fatal("the backend has not ended")
 		}
 	})

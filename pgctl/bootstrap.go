@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,6 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
 	"github.com/pgquorum/pgquorum/internal/pgctl/initdb"
 	"github.com/pgquorum/pgquorum/internal/pgctl/libpq"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
@@ -67,8 +69,9 @@ func (p *Postgres) cleanUpFailedInit(ctx context.Context) error {
 	return p.dir.FailInit()
 }
 
-// runInit creates the database with the image's script for that, else with the functions of its entrypoint if that is
-// the official one, else with our own code.
+// runInit creates the database with the functions of the image's entrypoint if that is the official one, else with the
+// image's script for that, else with our own code. The official script comes second because it sets -u, which the
+// entrypoint does not: init scripts that it sources would fail on unset variables.
 func (p *Postgres) runInit(ctx context.Context) error {
 	var env []string
 	for _, kv := range libpq.ForSocket(p.opt.Env) {
@@ -85,26 +88,34 @@ func (p *Postgres) runInit(ctx context.Context) error {
 		server = append(server, "-c", "data_directory="+p.opt.DataDir)
 	}
 	args := append([]string{"postgres"}, server...)
-	if path, err := proc.Lookup(p.opt.EnsureInit, env); err == nil {
-		run.name, run.args = path, args
-	} else if path, ours := initdb.FindEntrypoint(p.opt.Entrypoint, env); !ours {
-		run.name, run.searchPath, run.args = "bash", true, append([]string{"-c", sourcedInit, "init", path}, args...)
-	} else {
-		if path != "" {
-			p.opt.Log.Info("the image's entrypoint is not derived from the official one, and is not used", "path", path)
+	script, ours := initdb.FindEntrypoint(p.opt.Entrypoint, env)
+	ensure, err := proc.Lookup(p.opt.EnsureInit, env)
+	if ours && err == nil { // PGQUORUM_ENTRYPOINT may name a wrapper
+		script, ours = initdb.FindEntrypoint(filepath.Join(filepath.Dir(ensure), officialEntrypoint), env)
+	}
+	switch {
+	case !ours:
+		run.name, run.searchPath, run.args = "bash", true, append([]string{"-c", sourcedInit, "init", script}, args...)
+	case err == nil:
+		script, run.name, run.args = ensure, ensure, args
+	default:
+		if script != "" {
+			p.opt.Log.Info("the image's entrypoint is not derived from the official one, and is not used", "path", script)
 		}
 		return p.runBuiltinInit(ctx, env, server, &out)
 	}
-	_, err := p.runTool(ctx, run)
+	_, err = p.runTool(ctx, run)
 	if e, ok := errors.AsType[*toolError](err); ok {
-		return fmt.Errorf("%s (%s failed: %v)", out.reason(), e.name, e.exit)
+		return fmt.Errorf("%s (%s failed: %v)", out.reason(), filepath.Base(script), e.exit)
 	}
 	return err
 }
 
+const officialEntrypoint = "docker-entrypoint.sh"
+
 func (p *Postgres) runBuiltinInit(ctx context.Context, env, args []string, out *initOutput) error {
 	err := initdb.Run(ctx, initdb.Options{
-		DataDir: p.opt.DataDir, BinDir: p.opt.BinDir, Env: env, Args: args, User: p.opt.OSUser, Start: p.opt.Children.Start,
+		DataDir: p.opt.DataDir, BinDir: p.opt.BinDir, Major: p.imageMajor, Env: env, Args: args, User: p.opt.OSUser, Start: p.opt.Children.Start,
 		Stdout: &outputBuffer{tee: p.opt.Stdout, line: out.stdout}, Stderr: &outputBuffer{tee: p.opt.Stderr, line: out.stderr},
 	})
 	if e, ok := errors.AsType[*initdb.ExitError](err); ok {
@@ -113,13 +124,14 @@ func (p *Postgres) runBuiltinInit(ctx context.Context, env, args []string, out *
 	return err
 }
 
-// sourcedInit does the same as docker-ensure-initdb.sh, for images without that script. The path of the entrypoint is
-// an argument and not $0, because some entrypoints check $0 to find out whether they were called directly.
+// sourcedInit does what the entrypoint does at a first start. The path of the entrypoint is an argument and not $0,
+// because some entrypoints check $0 to find out whether they were called directly.
 const sourcedInit = `set -Eeo pipefail; entrypoint="$1"; shift; source "$entrypoint"
 docker_setup_env
 docker_create_db_directories
 [ -z "$DATABASE_ALREADY_EXISTS" ] || exit 0
 docker_verify_minimum_env
+if declare -F docker_error_old_databases > /dev/null; then docker_error_old_databases; fi
 ls /docker-entrypoint-initdb.d/ > /dev/null
 docker_init_database_dir
 pg_setup_hba_conf "$@"
@@ -143,7 +155,7 @@ func (p *Postgres) initArgs() string {
 		}
 	}
 	ours := ""
-	if p.imageMajor >= 16 && !strings.Contains(args, "--wal-") { // initdb has -c since 16
+	if majors.InitdbSettings.In(p.imageMajor) && !strings.Contains(args, "--wal-") {
 		ours = smallSegments
 	}
 	if !strings.Contains(args, "data-checksums") && !slices.Contains(strings.Fields(args), "-k") {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
@@ -294,11 +295,14 @@ func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.S
 func (p *Postgres) measureSource(ctx context.Context, env []string) int64 {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	target := []string{"--target=blackhole"}
+	if !majors.BackupTargets.In(p.major()) {
+		target = []string{"--format=tar", "--pgdata=-"} // which fails if the source has tablespaces
+	}
 	var size atomic.Int64
 	_, _ = p.runTool(ctx, toolSpec{
-		name: "pg_basebackup", env: env, args: []string{
-			"--target=blackhole", "--dbname=service=" + sourceService, "--wal-method=none", "--checkpoint=fast", "--progress", "--no-password", "--no-manifest",
-		},
+		name: "pg_basebackup", env: env,
+		args: append(target, "--dbname=service="+sourceService, "--wal-method=none", "--checkpoint=fast", "--progress", "--no-password", "--no-manifest"),
 		stderr: onProgress(func(_, total int64) {
 			size.Store(total)
 			cancel()

@@ -41,6 +41,7 @@ func TestCloneOutOfSpace(t *testing.T) {
 // separately.
 func TestCloneFillsTheDisk(t *testing.T) {
 	p, plan := withFakeBaseBackup(t, `case "$*" in *blackhole*) echo '1/9000000000000 kB' >&2 ;; *) echo 'No space left on device' >&2 ;; esac; exit 1`)
+	p.imageMajor = 18
 	if err := p.runBaseBackup(t.Context(), nil, 0, plan, nil, nil); !errors.Is(err, ErrNoSpace) {
 		t.Errorf("the clone: %v", err)
 	}

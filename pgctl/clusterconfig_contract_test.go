@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 
@@ -73,12 +74,15 @@ func (l *configLab) append(path, text string) {
 func (l *configLab) value(k cluster.ConfigKey) string { return l.state.Config().Values[k] }
 
 func TestContractConfigCheck(t *testing.T) {
-	l := newConfigLab(t)
+	l, noLibrary := newConfigLab(t), `could not access file "nope"`
+	if !majors.SharedMemorySize.In(l.n.major()) {
+		noLibrary = "lacks the library nope"
+	}
 	for edit, want := range map[string]string{
 		"work_mem=37MB": "", "shared_preload_libraries=pg_stat_statements": "", "app.anything=it's": "",
 		"work_mem=banana":                    `invalid value for parameter "work_mem"`,
 		"work_ram=1MB":                       `unrecognized configuration parameter "work_ram"`,
-		"shared_preload_libraries=nope":      `could not access file "nope"`,
+		"shared_preload_libraries=nope":      noLibrary,
 		"session_preload_libraries=nope":     "no client could log in",
 		"superuser_reserved_connections=100": "max_connections",
 		"ssl_cert_file=missing.crt":          "missing.crt",

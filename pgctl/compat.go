@@ -24,12 +24,14 @@ func (p *Postgres) CollationMismatch(ctx context.Context, dir string) (string, e
 }
 
 // MissingLibraries names the shared_preload_libraries of a data directory that this image lacks, or returns "".
-func (p *Postgres) MissingLibraries(dir string) string {
+func (p *Postgres) MissingLibraries(dir string) string { return p.missingLibraries(p.settingsIn(dir)) }
+
+func (p *Postgres) missingLibraries(set map[string]string) string {
 	_, programs, err := p.findProgram("postgres")
 	if err != nil {
 		return ""
 	}
-	lib, set := kit.LibDir(programs.Bin), p.settingsIn(dir)
+	lib := kit.LibDir(programs.Bin)
 	if lib == "" || set["dynamic_library_path"] != "" { // Postgres itself will report it
 		return ""
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/cgroup"
 	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
 	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
@@ -116,6 +117,9 @@ func (p *Postgres) checkSettingsFiles(ctx context.Context, files *confsync.Files
 		return err
 	}
 	v := p.dryStart(ctx, lines, user)
+	if v.err == nil && !majors.SharedMemorySize.In(p.major()) {
+		v.err = p.checkBeyondParsing(user, changed)
+	}
 	if limit := memoryLimit(); v.err == nil && slices.Contains(changed, "shared_buffers") && limit > 0 && v.sharedMB > limit>>20 {
 		return fmt.Errorf("that needs %d MB of shared memory, and %s has %d MB of memory", v.sharedMB, p.opt.Node, limit>>20)
 	}
@@ -164,7 +168,7 @@ func (p *Postgres) checkForCluster(user map[string]string, changed []string) err
 			return unworkable(c, user[c.Name])
 		}
 	}
-	if slices.Contains(changed, "wal_level") && !strings.EqualFold(user["wal_level"], "logical") && hacleanup.HasLogicalSlots(p.opt.DataDir) {
+	if slices.Contains(changed, "wal_level") && !conf.AllowsLogicalSlots(p.major(), user["wal_level"]) && hacleanup.HasLogicalSlots(p.opt.DataDir) {
 		return errors.New("logical replication slots need wal_level = logical: drop them first")
 	}
 	return p.checkTLS(user)
@@ -172,6 +176,7 @@ func (p *Postgres) checkForCluster(user map[string]string, changed []string) err
 
 // dryStart runs `postgres -C shared_memory_size` in a directory of its own. That does all that a start does before it
 // allocates memory: it parses the settings, checks them against each other, and loads libraries and certificates.
+// Postgres 14 only parses them.
 func (p *Postgres) dryStart(ctx context.Context, lines []confsync.Line, user map[string]string) checkVerdict {
 	k := &p.config.checker
 	var text strings.Builder
@@ -190,6 +195,9 @@ func (p *Postgres) dryStart(ctx context.Context, lines []confsync.Line, user map
 	var messages []string
 	out, err := p.runTool(ctx, toolSpec{name: "postgres", args: args, env: p.envWithUserName(), stderr: func(line string) { messages = append(messages, line) }})
 	v := checkVerdict{sharedMB: parseUint(strings.TrimSpace(out))}
+	if args[1] == "shared_buffers" { // in blocks of 8 kB
+		v.sharedMB >>= 7
+	}
 	if e, refused := errors.AsType[*toolError](err); refused && e.exit.Signal == 0 {
 		v.err = errors.New(describeRefusal(messages, filepath.Join(dir, "user.conf"), lines))
 	} else if err != nil { // perhaps a fence has killed it
@@ -202,13 +210,15 @@ func (p *Postgres) dryStart(ctx context.Context, lines []confsync.Line, user map
 	return v
 }
 
+var tlsFileSettings = []string{"ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file", "ssl_crl_dir", "ssl_dh_params_file"}
+
 func (p *Postgres) prepareDryStart(dir, settings string, user map[string]string) (args []string, err error) {
 	user = maps.Clone(user)
 	var overrides []guc.Setting
 	for _, c := range conf.Corrections(user, p.opt.RunDir) {
 		user[c.Name], overrides = c.Value, append(overrides, c.Setting)
 	}
-	for _, name := range []string{"ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file", "ssl_crl_dir", "ssl_dh_params_file"} {
+	for _, name := range tlsFileSettings {
 		if user[name] != "" {
 			overrides = append(overrides, guc.Setting{Name: name, Value: p.resolveInDataDir(user[name])})
 		}
@@ -228,8 +238,8 @@ func (p *Postgres) prepareDryStart(dir, settings string, user map[string]string)
 		err = errors.Join(err, os.Symlink(p.dataFile(name), filepath.Join(dir, name)))
 	}
 	ask := "shared_memory_size"
-	if p.config.checker.valuesOnly {
-		ask = "max_connections"
+	if p.config.checker.valuesOnly || !majors.SharedMemorySize.In(p.major()) {
+		ask = "shared_buffers" // which Postgres prints before it loads anything
 	}
 	args = append([]string{"-C", ask, "-D", dir}, p.args.Keep...)
 	for _, s := range append(overrides, guc.Setting{Name: "log_destination", Value: "stderr"}, guc.Setting{Name: "log_line_prefix"}) {
@@ -349,6 +359,9 @@ func (p *Postgres) checkRules(ctx context.Context, file cluster.ConfigFile, text
 	name, path := string(file), p.userFile(string(file))
 	if file == cluster.FileHBA && !conf.AdmitsClients(conf.ReadHBA(hbaOverlay{path, []byte(text)}, path)) {
 		return errors.New("with these rules no client could connect over the network")
+	}
+	if file != cluster.FileHBA && !majors.IdentView.In(p.major()) {
+		return nil // a reload ignores a pg_ident.conf with errors, and a start only logs them
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // a failover may be waiting for the gate
 	defer cancel()

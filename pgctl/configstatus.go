@@ -22,6 +22,7 @@ import (
 
 // runningSettings is what the running Postgres has reported of its settings. It is guarded by configSync.mu.
 type runningSettings struct {
+	major    int
 	server   *server
 	recovery bool
 	pending  map[string]string // the values in effect of the settings that wait for a restart
@@ -93,6 +94,7 @@ func (p *Postgres) readRunningSettings(ctx context.Context, s *server) error {
 	}
 	r := &p.config.running
 	r.server, r.pending, r.fromFile, r.limits, r.required = s, map[string]string{}, map[string]bool{}, map[string]int{}, c.Limits
+	r.major = s.major
 	// The elected node reports as the primary: nothing else would make it look again after its promotion.
 	r.recovery = exists(p.dataFile("standby.signal")) && !p.config.cluster.Load().Primary
 	for _, f := range out[0] {
@@ -167,7 +169,7 @@ func sourceOf(file cluster.ConfigFile, l confsync.Line, base cluster.ConfigValue
 func (r *runningSettings) describeLimits(all map[string]cluster.NodeSetting) {
 	for name, now := range r.limits {
 		s := cmp.Or(all[name], cluster.NodeSetting{Name: name, Source: cluster.SourceDefault})
-		next := wantedLimit(s)
+		next := r.wantedLimit(s)
 		if now == next {
 			continue
 		}
@@ -179,12 +181,12 @@ func (r *runningSettings) describeLimits(all map[string]cluster.NodeSetting) {
 	}
 }
 
-func wantedLimit(s cluster.NodeSetting) int {
+func (r *runningSettings) wantedLimit(s cluster.NodeSetting) int {
 	overridesManaged := s.Source == cluster.SourceCommandLine || s.Source == cluster.SourceClusterAuto || s.Source == cluster.SourceNodeAuto
 	if n, ok := guc.Int(s.Value); ok && overridesManaged {
 		return n
 	}
-	return conf.Limit(s.Name, s.Value)
+	return conf.LimitOn(r.major, s.Name, s.Value)
 }
 
 // ownMax bounds ConfigStatus.Own, which is sent ten times a second. The rest is one entry.
@@ -211,7 +213,7 @@ func (p *Postgres) updateConfigStatus() {
 	}
 	s.Limits = map[string]int{}
 	for name, now := range c.running.limits {
-		raised := settings[name].InEffect != "" && wantedLimit(settings[name]) < now
+		raised := settings[name].InEffect != "" && c.running.wantedLimit(settings[name]) < now
 		if raised || !c.running.recovery {
 			s.Limits[name] = now
 		}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
@@ -123,7 +124,9 @@ func checkPause(w *testCluster, a, b *node) {
 	sees("b has replayed everything", wants)
 	_, err := b.execFresh(w.ctx, "test", "SELECT pg_wal_replay_pause()")
 	w.must(err)
-	sees("the pause is seen", func(s Status) bool { return s.Paused && !s.WantsWAL() && s.Replay >= s.Receive })
+	if b.major() >= majors.Oldest { // 13 pauses only at the next record
+		sees("the pause is seen", func(s Status) bool { return s.Paused && !s.WantsWAL() && s.Replay >= s.Receive })
+	}
 	_, err = b.Fence(w.ctx)
 	w.must(err)
 	w.must(b.SetUpstream("127.0.0.1", a.port, "b.e1"))

@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/slots"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
@@ -29,6 +30,7 @@ type LogicalSlotStatus struct {
 	Unready   []string // on a standby: those that would not survive if it won
 	Advice    []string
 	Decoding  bool // wal_level allows logical slots
+	Dormant   bool // but there is none, and the first one will write WAL to turn logical decoding on
 }
 
 // MaintainLogicalSlots maintains the users' logical slots, so that their consumers continue after a failover (PROTOCOL
@@ -46,11 +48,13 @@ func (p *Postgres) maintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) 
 	if err != nil {
 		return out, err
 	}
-	out.Decoding = rows[1][0][0] == "logical"
+	level := rows[1][0][0]
+	out.Decoding = conf.AllowsLogicalSlots(p.major(), level)
 	var have []slots.Logical
 	for _, r := range rows[0] {
 		have = append(have, slots.ParseLogical(r))
 	}
+	out.Dormant = out.Decoding && level != "logical" && !slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Lost == "" })
 	if c.Primary {
 		if err := p.applyLogicalSettings(c, false); err != nil {
 			return out, err
@@ -61,7 +65,7 @@ func (p *Postgres) maintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) 
 			// A synchronized slot starts at a running-transactions record, and Postgres writes one only every 15 s.
 			_, err = p.queryPooled(ctx, forMonitoring, "SELECT pg_log_standby_snapshot()")
 		}
-		if err == nil && p.major() >= slots.FirstWithFailover {
+		if err == nil && majors.FailoverSlots.In(p.major()) {
 			err = p.releaseSlotXmin(ctx, absentXminRetention)
 		}
 		return out, err
@@ -74,8 +78,10 @@ func (p *Postgres) maintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) 
 	}
 	out.Unready, out.Advice = slots.NotFailoverReady(c.Slots, have)
 	// Only now: a slot of the same name would make the slot sync worker exit, and Postgres starts the next one 10 s
-	// later. Only that worker can drop a synchronized slot, so it runs until the last one is gone.
-	copies := p.major() >= slots.FirstWithFailover && (len(c.Slots) > 0 || slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Copy }))
+	// later. Only that worker can drop a synchronized slot, so it runs until the last one is gone. But it cannot run once
+	// the primary has turned logical decoding off; the copies are then invalid, and hold nothing back.
+	needsWorker := func(s slots.Logical) bool { return s.Copy && s.Lost != "wal_level_insufficient" }
+	copies := majors.FailoverSlots.In(p.major()) && (len(c.Slots) > 0 || slices.ContainsFunc(have, needsWorker))
 	if err = p.applyLogicalSettings(c, copies); err == nil && copies {
 		err = p.wakeSlotSync(ctx)
 	}

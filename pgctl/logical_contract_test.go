@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgquorum/pgquorum/pgctl/slots"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 )
 
 // TestContractLogicalSlots takes a logical slot from one primary to the next and back. Versions before 17 report that
@@ -20,12 +20,18 @@ import (
 func TestContractLogicalSlots(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
-	_, err := a.execFresh(w.ctx, "test", "ALTER SYSTEM SET wal_level = logical")
-	w.must(err)
-	_, err = a.Stop(w.ctx, StopSpec{})
+	if majors.DecodingOnDemand.In(a.major()) {
+		if got := w.maintainLogical(a, LogicalSlotSpec{Primary: true}); !got.Decoding || !got.Dormant {
+			t.Errorf("with wal_level=replica and no slot: %+v", got)
+		}
+	} else {
+		_, err := a.execFresh(w.ctx, "test", "ALTER SYSTEM SET wal_level = logical")
+		w.must(err)
+	}
+	_, err := a.Stop(w.ctx, StopSpec{})
 	w.must(err)
 	w.must(a.Start(w.ctx, StartSpec{Settings: Settings{SyncNames: []string{"b.e1"}, SyncK: 1}}))
-	able := a.major() >= slots.FirstWithFailover
+	able := majors.FailoverSlots.In(a.major())
 	failover := ""
 	if able {
 		failover = ", failover => true"
@@ -54,7 +60,9 @@ func TestContractLogicalSlots(t *testing.T) {
 		t.Errorf("a consumer sees %v and waits for nobody", rows)
 	}
 	first := LogicalSlotSpec{Primary: true, Names: []string{"b.e1"}, Awaited: []string{SlotName(b.inc)}}
-	w.maintainLogical(a, first)
+	if got := w.maintainLogical(a, first); !got.Decoding || got.Dormant {
+		t.Errorf("with a slot: %+v", got)
+	}
 	if rows := w.sql(a, read); len(rows) != 1 {
 		t.Errorf("the consumer reads %v", rows)
 	}
@@ -90,10 +98,15 @@ func (w *testCluster) checkLastSyncedSlotDropped(primary, standby *node) {
 	w.must(standby.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.maintainLogical(standby, LogicalSlotSpec{})
 	w.follow(standby, primary, "a.e2")
-	w.waitFor("the copy is gone", func() bool {
+	w.waitFor("the copy is gone, or invalid because the primary no longer decodes", func() bool {
 		w.maintainLogical(standby, LogicalSlotSpec{})
-		return w.sql(standby, "SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'logical'")[0][0] == "0"
+		return w.sql(standby, `SELECT count(*) = 0 AND NOT current_setting('sync_replication_slots')::bool FROM pg_replication_slots
+			WHERE slot_type = 'logical' AND invalidation_reason IS DISTINCT FROM 'wal_level_insufficient'`)[0][0] == "t"
 	})
+	if majors.DecodingOnDemand.In(primary.major()) { // an invalid copy must not be in the way of a new one
+		w.sql(primary, "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding', failover => true)")
+		w.awaitSlotSynced(primary, standby)
+	}
 }
 
 // maintainLogical runs one round of housekeeping.

@@ -200,7 +200,7 @@ func setDefaults(o *Options) {
 		o.EnsureInit = "docker-ensure-initdb.sh"
 	}
 	if o.Entrypoint == "" {
-		o.Entrypoint = "docker-entrypoint.sh"
+		o.Entrypoint = officialEntrypoint
 	}
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)

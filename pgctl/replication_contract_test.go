@@ -6,12 +6,14 @@ package pgctl
 
 import (
 	"fmt"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
@@ -68,7 +70,7 @@ func TestContractSlotsExhausted(t *testing.T) {
 func TestContractBlockingQueryIsTerminated(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
-	w.sql(a, "CREATE ROLE u LOGIN SUPERUSER; CREATE TABLE t (x int)")
+	w.sql(a, "CREATE ROLE u LOGIN SUPERUSER; CREATE TABLE t (x int); CREATE TABLE public.t2 (x int); CREATE TABLE public.pinned WITH (autovacuum_enabled = off) AS SELECT generate_series(1, 10) x")
 	w.alterSystem(a, "max_standby_streaming_delay = -1") // the copy has it too
 	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
@@ -84,11 +86,27 @@ func TestContractBlockingQueryIsTerminated(t *testing.T) {
 			})
 		},
 		func() {
+			// The row is dead for all, so that the cursor's snapshot does not conflict with its removal.
+			w.sql(a, "BEGIN; INSERT INTO public.pinned VALUES (0); ROLLBACK; INSERT INTO public.t2 VALUES (1)")
+			w.waitFor("the standby has the row", func() bool {
+				rows, err := b.execFresh(w.ctx, "test", "SELECT count(*) FROM public.t2")
+				return err == nil && rows[0][0] == "1"
+			})
+			w.exec(w.connectUser(b), "BEGIN; DECLARE c CURSOR FOR SELECT * FROM public.pinned; FETCH c")
+			_, err := a.execFresh(w.ctx, "test", "VACUUM public.pinned")
+			w.must(err)
+			w.sql(a, "INSERT INTO public.t2 VALUES (2)") // which flushes the WAL
+			w.waitFor("replay waits for the cursor's pin", func() bool {
+				rows, err := b.execFresh(w.ctx, "test", "SELECT wait_event_type FROM pg_stat_activity WHERE backend_type = 'startup'")
+				return err == nil && strings.HasPrefix(rows[0][0], "Buffer")
+			})
+		},
+		func() {
 			_, err := b.execFresh(w.ctx, "test", "SELECT pg_wal_replay_pause()")
 			w.must(err)
 			w.waitFor("replay is paused", func() bool {
 				w.sql(a, "CREATE TABLE IF NOT EXISTS more (x int); INSERT INTO more VALUES (1)")
-				rows, err := b.execFresh(w.ctx, "test", "SELECT pg_get_wal_replay_pause_state(), pg_last_wal_receive_lsn() > pg_last_wal_replay_lsn()")
+				rows, err := b.execFresh(w.ctx, "test", "SELECT "+pgtest.PauseStateSQL(b.major())+", pg_last_wal_receive_lsn() > pg_last_wal_replay_lsn()")
 				return err == nil && rows[0][0] == "paused" && rows[0][1] == "t"
 			})
 		},
@@ -101,7 +119,7 @@ func TestContractBlockingQueryIsTerminated(t *testing.T) {
 		if r, err := b.ReceiverStatus(w.ctx); err != nil || r.State == "streaming" {
 			t.Fatalf("it streams although replay is blocked: %+v %v", r, err)
 		}
-		if ended, err := b.ResumeReplay(w.ctx); err != nil || ended != 1-i {
+		if ended, err := b.ResumeReplay(w.ctx); err != nil || ended != []int{1, 1, 0}[i] {
 			t.Fatalf("case %d: %d sessions terminated: %v", i, ended, err)
 		}
 		w.waitFor("it streams", func() bool {

@@ -8,11 +8,12 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
 // scramIterations is 1. Our passwords are 256 random bits, so more iterations would add no security and cost time at
-// each connection. Server and libpq of 15 to 18 accept it.
+// each connection. Server and libpq of all versions accept it.
 const scramIterations = 1
 
 // rewindFunctions is a table f of the functions that pg_rewind calls on its source.
@@ -120,7 +121,7 @@ func (p *Postgres) repairRoles(ctx context.Context, s *session) (bool, error) {
 	sql = append(sql, roleSettingsSQL(name, out[2], defaults)...)
 	for _, m := range out[3] {
 		revoke := "REVOKE " + conf.QuoteIdent(m[0]) + " FROM " + conf.QuoteIdent(m[1])
-		if p.major() >= 16 { // each grantor's grant is one of its own
+		if majors.GrantsByGrantor.In(p.major()) {
 			revoke += " GRANTED BY " + conf.QuoteIdent(m[2]) + " CASCADE"
 		}
 		sql = append(sql, revoke)

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
 // TestContractChangedRoles: what somebody changes in the cluster's roles is repaired, at the first try. Without LOGIN,
@@ -40,7 +42,7 @@ func TestContractPlantedRoles(t *testing.T) {
 	n := w.node("a", 0xa)
 	w.must(n.Init(w.ctx))
 	_, err := n.runSingleUserIn(w.ctx, mainDB, "CREATE ROLE eve\nCREATE ROLE pgquorum ROLE eve\nCREATE ROLE pgquorum_local ROLE eve\n"+
-		"CREATE FUNCTION public.bait() RETURNS int SECURITY DEFINER RETURN 1\nALTER FUNCTION public.bait OWNER TO pgquorum_local\n")
+		"CREATE FUNCTION public.bait() RETURNS int SECURITY DEFINER LANGUAGE sql AS 'SELECT 1'\nALTER FUNCTION public.bait OWNER TO pgquorum_local\n")
 	w.must(err)
 	w.must(n.Prepare(w.ctx))
 	w.must(n.Prepare(w.ctx)) // our own role stays
@@ -130,7 +132,7 @@ func TestContractIdleSessionsTerminated(t *testing.T) {
 	a := w.initPrimary("a", 0xa)
 	out, err := a.queryPooled(w.ctx, forUrgent, "SELECT pg_backend_pid()")
 	w.must(err)
-	_, err = a.execFresh(w.ctx, "test", "SELECT pg_terminate_backend("+out[0][0][0]+", 10000)")
+	_, err = a.execFresh(w.ctx, "test", pgtest.TerminateSQL(a.major(), int(parseUint(out[0][0][0]))))
 	w.must(err)
 	_, err = a.queryPooled(w.ctx, forUrgent, "SELECT 1")
 	w.must(err)

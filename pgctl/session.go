@@ -15,6 +15,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
@@ -180,13 +181,20 @@ func (p *Postgres) sessionSettings() map[string]string {
 		"synchronous_commit": "local", "default_transaction_read_only": "off", "default_transaction_deferrable": "off",
 		"default_transaction_isolation": "read committed", "row_security": "on", "exit_on_error": "off",
 		"statement_timeout": "0", "lock_timeout": "0", "idle_in_transaction_session_timeout": "0",
-		"idle_session_timeout": "0", "client_min_messages": "error", "log_statement": "none",
+		"client_min_messages": "error", "log_statement": "none",
 		"log_min_duration_statement": "-1", "log_min_error_statement": "panic", "jit": "off", "geqo": "off",
 		"max_parallel_workers_per_gather": "0", // a worker starts with the database owner's defaults
 		"client_encoding":                 "SQL_ASCII", "standard_conforming_strings": "on", "DateStyle": "ISO", "TimeZone": "UTC",
 	}
-	if p.major() >= 17 {
-		out["event_triggers"], out["transaction_timeout"] = "off", "0" // a user's login trigger may hang
+	major := p.major()
+	if majors.IdleSessionTimeout.In(major) {
+		out["idle_session_timeout"] = "0"
+	}
+	if majors.TransactionTimeout.In(major) {
+		out["transaction_timeout"] = "0"
+	}
+	if majors.LoginTriggers.In(major) {
+		out["event_triggers"] = "off" // a user's login trigger may hang
 	}
 	return out
 }

@@ -18,8 +18,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 	"github.com/pgquorum/pgquorum/internal/poll"
-	"github.com/pgquorum/pgquorum/pgctl/slots"
 )
 
 // observeInBackground observes a node as its agent does, until the returned function is called. A server that seems
@@ -299,7 +299,7 @@ func TestContractRewindAwaitsGrants(t *testing.T) {
 // continues without it.
 func TestContractSlotSyncVacatesDatabase(t *testing.T) {
 	w := newTestCluster(t)
-	if w.node("probe", 0xc).major() < slots.FirstWithFailover {
+	if !majors.FailoverSlots.In(w.node("probe", 0xc).major()) {
 		t.Log("this version has no slot sync worker")
 		return
 	}

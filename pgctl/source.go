@@ -48,7 +48,7 @@ func (p *Postgres) sourceEnv(src Source, app string) ([]string, error) {
 		{"user", p.opt.ReplUser},
 		{"password", string(p.creds().Replication)},
 		{"application_name", app},
-		{"options", conf.PeerOptions},
+		{"options", conf.OptionsOn(p.major(), conf.PeerOptions)},
 		{"sslmode", mode},
 		{"channel_binding", binding},
 		{"connect_timeout", "5"},

@@ -56,6 +56,10 @@ func TestContractSettleFromAsync(t *testing.T) {
 func TestContractSettleFromZero(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("n", 0x12)
+	if n.major() < 15 { // where it is not the default
+		w.alterSystem(n, "log_checkpoints = on")
+		w.restartPrimary(n)
+	}
 	logged := func(word string) int {
 		text, err := os.ReadFile(filepath.Join(w.dir, "n", "log"))
 		w.must(err)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/major"
@@ -66,7 +67,7 @@ func (p *Postgres) newUpgrade(old, to, user string) (*major.Upgrade, error) {
 			u.Settings = append(u.Settings, guc.Setting{Name: name, Value: value})
 		}
 	}
-	env := append(from.Environ(p.envWithUserName()), plainSessionEnv)
+	env := append(from.Environ(p.envWithUserName()), p.plainSessionEnv())
 	u.Run = func(ctx context.Context, path string, args []string) (string, error) {
 		return p.runTool(ctx, toolSpec{name: path, args: args, env: env, dir: u.Work, input: "\n"})
 	}
@@ -74,7 +75,9 @@ func (p *Postgres) newUpgrade(old, to, user string) (*major.Upgrade, error) {
 }
 
 // plainSessionEnv undoes what the owner of a database may have set for every session there.
-const plainSessionEnv = "PGOPTIONS=" + conf.PlainOptions
+func (p *Postgres) plainSessionEnv() string {
+	return "PGOPTIONS=" + conf.OptionsOn(p.major(), conf.PlainOptions)
+}
 
 // bootstrapSuperuser is the role that initdb created. pg_upgrade requires the same in both data directories.
 func (p *Postgres) bootstrapSuperuser(ctx context.Context) (string, error) {
@@ -109,7 +112,7 @@ func (p *Postgres) prepareUpgrade(ctx context.Context) error {
 	if len(out[0]) > 0 {
 		return fmt.Errorf("the logical replication slot %s would be lost: drop it, and resynchronize its consumer afterwards", out[0][0][0])
 	}
-	if p.dataMajor() < 17 { // since 17, pg_upgrade preserves their state
+	if !majors.UpgradeKeepsSubscriptions.In(p.dataMajor()) {
 		out, err := p.queryPooled(ctx, forUrgent, "SELECT quote_ident(subname) FROM pg_subscription")
 		if err != nil {
 			return err
@@ -252,10 +255,10 @@ func (p *Postgres) describeIfKept(keep bool) (*cluster.Upgraded, error) {
 func (p *Postgres) Analyze(ctx context.Context) error {
 	s := p.Local()
 	args := []string{"--host=" + s.Dir, "--port=" + strconv.Itoa(s.Port), "--username=" + conf.LocalRole, "--no-password", "--all", "--analyze-in-stages"}
-	if p.dataMajor() >= 18 {
+	if majors.UpgradeKeepsStatistics.In(p.dataMajor()) {
 		args = append(args, "--missing-stats-only")
 	}
-	env := append(slices.Clone(p.env), plainSessionEnv)
+	env := append(slices.Clone(p.env), p.plainSessionEnv())
 	if p.opt.OSUser == "" { // otherwise peer authentication works
 		env = append(env, "PGPASSWORD="+s.Password)
 	}

@@ -17,7 +17,10 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/major"
 )
 
@@ -60,7 +63,16 @@ func (p *Postgres) DryRunUpgrade(ctx context.Context) (note string, err error) {
 	if err := u.StartAndStop(ctx, args); err != nil {
 		return "", fmt.Errorf("postgres %d does not start with your settings: %w", p.imageMajor, err)
 	}
-	return fmt.Sprintf("pg_upgrade took %.1f s on a copy", took.Seconds()), nil
+	return fmt.Sprintf("pg_upgrade took %.1f s on a copy", took.Seconds()) + locksAdvice(p.userSettings()[conf.MaxLocks], p.dataMajor(), p.imageMajor), nil
+}
+
+// locksAdvice continues the note of a dry run if the user's max_locks_per_transaction holds fewer locks afterwards.
+func locksAdvice(value string, from, to int) string {
+	n, set := guc.Int(value)
+	if same := majors.SameLocks(n, from, to); set && same > n {
+		return fmt.Sprintf("; Postgres %d needs %s = %d for as many locks as %d holds now, so raise it", to, conf.MaxLocks, same, n)
+	}
+	return ""
 }
 
 func (p *Postgres) dryRunDirs() (copied, upgraded string) {

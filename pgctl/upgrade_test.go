@@ -172,3 +172,13 @@ func TestCatalogExtractorLeavesHoles(t *testing.T) {
 		t.Errorf("%d bytes in %d blocks, %v", got.Size, got.Blocks, err)
 	}
 }
+
+// TestLocksAdvice: in Postgres 19 the same max_locks_per_transaction holds half as many locks.
+func TestLocksAdvice(t *testing.T) {
+	if got := locksAdvice("100", 18, 19); !strings.Contains(got, "max_locks_per_transaction = 200") {
+		t.Errorf("from 18 to 19: %q", got)
+	}
+	if got := locksAdvice("", 18, 19) + locksAdvice("100", 14, 18); got != "" {
+		t.Errorf("with the default, or before 19: %q", got)
+	}
+}

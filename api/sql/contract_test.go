@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -128,7 +129,7 @@ func TestContractFunctions(t *testing.T) {
 		pgtest.Query(t, replica, "call pgquorum.wait_for_lsn('"+lsn+"')")
 		pgtest.Query(t, replica, "select * from t")
 		pgtest.Query(t, replica, "call pgquorum.wait_for_primary()")
-		if _, err := pgtest.TryQuery(replica, "call pgquorum.wait_for_lsn('FF/0', '50 ms')"); err == nil || !strings.Contains(err.Error(), "has not replayed FF/0 after 00:00:00.05") {
+		if _, err := pgtest.TryQuery(replica, "call pgquorum.wait_for_lsn('FF/0', '50 ms')"); err == nil || !regexp.MustCompile(`has not replayed FF/0+ after 00:00:00\.05`).MatchString(err.Error()) {
 			t.Errorf("a wait in vain: %v", err)
 		}
 		begun := time.Now()
@@ -170,7 +171,7 @@ func TestContractWaiterDoesNotStopReplay(t *testing.T) {
 		standby.Start()
 		replica, waits := standby.Conn(), standby.Conn()
 		pgtest.Query(t, replica, "select pg_wal_replay_pause()")
-		pgtest.Wait(t, "replay is paused", 10*time.Second, func() bool { return pgtest.Query(t, replica, "select pg_get_wal_replay_pause_state()")[0] == "paused" })
+		pgtest.Wait(t, "replay is paused", 10*time.Second, func() bool { return pgtest.Query(t, replica, "select "+pgtest.PauseStateSQL(l.Version))[0] == "paused" })
 		for range 300 {
 			pgtest.Query(t, primary, "update t set n = n + 1")
 		}
@@ -298,7 +299,10 @@ func TestContractAttacks(t *testing.T) {
 		// Its own objects in place of the built-in ones.
 		c := s.ConnAs("watcher")
 		pgtest.Query(t, c, `create function public.concat(text, uuid) returns text language sql as 'select ''host=/tmp'''; create function public.format(text, bigint) returns text language sql as
-			'select ''select * from pause()'''; create temp table t (a text); set search_path = public, pg_temp, pg_catalog; set standard_conforming_strings = off`)
+			'select ''select * from pause()'''; create temp table t (a text); set search_path = public, pg_temp, pg_catalog`)
+		if l.Version < 19 { // which refuses it
+			pgtest.Query(t, c, "set standard_conforming_strings = off")
+		}
 		if rows := pgtest.Query(t, c, "select index from pgquorum.events(3)"); !slices.Equal(rows, []string{"9"}) {
 			t.Errorf("with another search path: %q", rows)
 		}

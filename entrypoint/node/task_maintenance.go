@@ -51,6 +51,7 @@ func (s *shell) maintain(ctx context.Context, t agent.Task) (agent.Result, error
 func (s *shell) maintainLogicalSlots(ctx context.Context, t agent.Task, r *agent.Result) error {
 	l, err := s.n.pg.maintenance.MaintainLogicalSlots(ctx, pgctl.LogicalSlotSpec{Primary: t.Primary, Slots: t.Slots, Names: t.Settings.Names, Awaited: t.Settings.Awaited})
 	r.Slots, r.Ending, r.Unready, r.Advice, r.Decoding = l.Keep, l.End, l.Unready, l.Advice, l.Decoding
+	r.Dormant = l.Dormant
 	return err
 }
 

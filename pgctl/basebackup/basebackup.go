@@ -15,7 +15,9 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/kit"
 )
 
 // Server is how to connect to this node's Postgres.
@@ -77,17 +79,25 @@ func connect(ctx context.Context, s Server) (*pgconn.PgConn, error) {
 }
 
 func streamBackup(ctx context.Context, conn *pgconn.PgConn, withWAL bool, to Sink) (start, end cluster.Position, err error) {
-	conn.Frontend().SendQuery(&pgproto3.Query{String: fmt.Sprintf(
-		"BASE_BACKUP (LABEL 'pgquorum', CHECKPOINT 'fast', WAIT false, MANIFEST 'yes', TABLESPACE_MAP true, PROGRESS true, WAL %t)", withWAL)})
+	r := responseReader{to: to}
+	handle, command := r.handleMessage, fmt.Sprintf(
+		"BASE_BACKUP (LABEL 'pgquorum', CHECKPOINT 'fast', WAIT false, MANIFEST 'yes', TABLESPACE_MAP true, PROGRESS true, WAL %t)", withWAL)
+	major, err := kit.ParseMajor(" " + conn.ParameterStatus("server_version"))
+	if err != nil {
+		return start, end, err
+	}
+	if !majors.BackupTargets.In(major) {
+		handle, command = (&legacyReader{responseReader: &r}).handleMessage, legacyCommand(withWAL)
+	}
+	conn.Frontend().SendQuery(&pgproto3.Query{String: command})
 	if err := conn.Frontend().Flush(); err != nil {
 		return start, end, err
 	}
-	r := responseReader{to: to}
 	for {
 		m, err := conn.ReceiveMessage(ctx)
 		if err == nil {
 			var done bool
-			if done, err = r.handleMessage(m); done {
+			if done, err = handle(m); done {
 				return r.positions[0], r.positions[1], nil
 			}
 		}
@@ -166,11 +176,7 @@ func (r *responseReader) handleCopyData(b []byte) error {
 	kind, b := b[0], b[1:]
 	switch kind {
 	case 'd':
-		if r.file == nil {
-			return errors.New("CopyData before any archive or manifest")
-		}
-		_, err := r.file.Write(b)
-		return err
+		return r.write(b)
 	case 'n':
 		name, rest, ok := bytes.Cut(b, []byte{0})
 		path, _, okPath := bytes.Cut(rest, []byte{0})
@@ -196,6 +202,14 @@ func (r *responseReader) handleCopyData(b []byte) error {
 		}
 	}
 	return nil
+}
+
+func (r *responseReader) write(b []byte) error {
+	if r.file == nil {
+		return errors.New("CopyData before any archive or manifest")
+	}
+	_, err := r.file.Write(b)
+	return err
 }
 
 func (r *responseReader) close() error {

@@ -25,6 +25,9 @@ func ReleaseSlotXmin(ctx context.Context, s Server, slot string, end cluster.LSN
 		return fmt.Errorf("release the xmin of slot %s: %w", slot, err)
 	}
 	defer func() { _ = conn.Conn().Close() }()
+	if _, err := conn.Exec(ctx, "IDENTIFY_SYSTEM").ReadAll(); err != nil { // without it, a standby on Postgres 14 refuses to stream
+		return fmt.Errorf("release the xmin of slot %s: %w", slot, err)
+	}
 	conn.Frontend().SendQuery(&pgproto3.Query{String: fmt.Sprintf("START_REPLICATION SLOT %s PHYSICAL %s", slot, end)})
 	if err := conn.Frontend().Flush(); err != nil {
 		return fmt.Errorf("release the xmin of slot %s: %w", slot, err)

@@ -11,31 +11,51 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 // Run runs the image's postgres with arguments and standard input, and returns its output.
 type Run func(args []string, input string) (string, error)
 
-// template0 is the database that is copied and opened. It always exists, is small, and has had OID 4 since Postgres 15.
-const template0 = "base/4"
+// TwinSQL is the OID of the twin of the default collation of d, a row of pg_database: the collation that initdb has
+// imported for the same locale. Postgres 14 records a version for the twin, and none for the database.
+const TwinSQL = `(SELECT min(t.oid) FROM pg_collation t WHERE t.collnamespace = 'pg_catalog'::regnamespace AND t.collprovider = 'c' ` +
+	`AND t.collversion IS NOT NULL AND t.collcollate !~* '^c[.]' AND lower(replace(t.collcollate, '-', '')) = lower(replace(d.datcollate, '-', '')))`
 
-const (
-	begin, end = "pgquorum_begin ", " pgquorum_end"
-	query      = "SELECT '" + begin + "' || datname || ' has ' || coalesce(datcollversion, 'none') || ', here it is ' || " +
-		"coalesce(pg_catalog.pg_database_collation_actual_version(oid), 'none') || '" + end + "' FROM pg_catalog.pg_database " +
-		"WHERE datallowconn AND datcollversion IS DISTINCT FROM pg_catalog.pg_database_collation_actual_version(oid) " +
-		"UNION ALL SELECT '" + begin + end + "'\n"
+const begin, end = "pgquorum_begin ", " pgquorum_end"
+
+// probe is a small database that is copied and opened, and a query for name, recorded and actual version of all.
+type probe struct{ database, dir, versions string }
+
+var (
+	byDatabase = probe{"template0", "base/4", "SELECT datname, datcollversion, pg_database_collation_actual_version(oid) FROM pg_database WHERE datallowconn"}
+	// Nobody could refresh a twin in template0.
+	byTwin = probe{"template1", "base/1", "SELECT DISTINCT 'collation ' || c.oid::regcollation || ' in template1', collversion, pg_collation_actual_version(c.oid) " +
+		"FROM pg_database d JOIN pg_collation c ON c.oid = " + TwinSQL + " WHERE datallowconn"}
 )
+
+func (p probe) query() string {
+	return "SELECT '" + begin + "' || name || ' has ' || coalesce(recorded, 'none') || ', here it is ' || coalesce(actual, 'none') || '" + end + "' " +
+		"FROM (" + p.versions + ") v (name, recorded, actual) WHERE recorded IS DISTINCT FROM actual UNION ALL SELECT '" + begin + end + "'\n"
+}
 
 // Mismatches describes the databases of a stopped data directory whose recorded collation version differs from this
 // image's, or returns "". work is a scratch directory, removed afterwards.
 func Mismatches(data, work string, run Run) (differ string, err error) {
+	p := byDatabase
+	if major := kit.DataMajor(data); major != 0 && !majors.DatabaseCollationVersion.In(major) {
+		p = byTwin
+		if _, err := os.Stat(filepath.Join(data, p.dir)); errors.Is(err, fs.ErrNotExist) {
+			return "", nil // template1 was dropped; the running server compares the versions in each database
+		}
+	}
 	if err := os.RemoveAll(work); err != nil {
 		return "", fmt.Errorf("compare collations: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(work)) }()
-	if err := copyCatalog(data, work); err != nil {
+	if err := copyCatalog(data, work, p.dir); err != nil {
 		return "", fmt.Errorf("compare collations: copy the catalog: %w", err)
 	}
 	c, err := wal.ReadControl(data)
@@ -49,7 +69,7 @@ func Mismatches(data, work string, run Run) (differ string, err error) {
 	for _, s := range c.WALSizeSettings() {
 		args = append(args, "-c", s)
 	}
-	out, err := run(append(args, "template0"), query)
+	out, err := run(append(args, p.database), p.query())
 	if err != nil {
 		return "", fmt.Errorf("compare collations: %w", err)
 	}
@@ -68,7 +88,7 @@ func Mismatches(data, work string, run Run) (differ string, err error) {
 }
 
 // copyCatalog copies the files that a single-user server needs to read pg_database.
-func copyCatalog(data, work string) error {
+func copyCatalog(data, work, database string) error {
 	for _, dir := range []string{
 		"base", "pg_commit_ts", "pg_dynshmem", "pg_logical/mappings", "pg_logical/snapshots", "pg_notify", "pg_replslot", "pg_serial", "pg_snapshots",
 		"pg_stat", "pg_stat_tmp", "pg_subtrans", "pg_tblspc", "pg_twophase", "pg_wal/archive_status", "pg_wal/summaries",
@@ -77,7 +97,7 @@ func copyCatalog(data, work string) error {
 			return err
 		}
 	}
-	for _, dir := range []string{"global", "pg_xact", "pg_multixact", template0} {
+	for _, dir := range []string{"global", "pg_xact", "pg_multixact", database} {
 		if err := os.CopyFS(filepath.Join(work, dir), os.DirFS(filepath.Join(data, dir))); err != nil {
 			return err
 		}

@@ -9,9 +9,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 	"github.com/pgquorum/pgquorum/pgctl/collate"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
@@ -42,9 +44,21 @@ func TestContractMismatches(t *testing.T) {
 		}
 		differ("")
 		s.Start()
-		s.One("update pg_database set datcollversion = '1.5' where datname = 'postgres'; select 1")
-		s.Stop()
-		differ("postgres has 1.5, here it is ")
+		if majors.DatabaseCollationVersion.In(l.Version) {
+			s.One("update pg_database set datcollversion = '1.5' where datname = 'postgres'; select 1")
+			s.Stop()
+			differ("postgres has 1.5, here it is ")
+			return
+		}
+		inTemplate := func(sql string) {
+			l.Run("psql", "-h", l.Dir, "-p", strconv.Itoa(s.Port), "-U", pgtest.User, "-d", "template1", "-c", sql)
+			s.Stop()
+		}
+		inTemplate("update pg_collation set collversion = '1.5' where collprovider = 'c' and collversion is not null")
+		differ(`collation "en_US.utf8" in template1 has 1.5, here it is `)
+		s.Start()
+		inTemplate(`alter collation "en_US.utf8" refresh version`)
+		differ("")
 	})
 }
 

@@ -37,3 +37,6 @@ func Trusted(rules []HBARule, v RemoteClient) string { return FindTrustRule(rule
 
 // Deprecated: Use [RemoteClient].
 type Visitor = RemoteClient
+
+// Deprecated: Use [LimitOn]. This has the defaults of Postgres 18.
+func Limit(name, value string) int { return LimitOn(18, name, value) }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 )
 
 // PlaceholderStandby is the only standby in synchronous_standby_names of a node that is not the primary. No standby has
@@ -99,14 +100,14 @@ func Managed(p ManagedParams) (string, error) {
 }
 
 func conditionalSettings(p ManagedParams) (lines [][2]string) {
-	if p.Version > 0 && p.Version < 16 {
+	if p.Version > 0 && !majors.NoTriggerFile.In(p.Version) {
 		lines = append(lines, [2]string{"promote_trigger_file", ""})
 	}
 	if strings.EqualFold(p.User["wal_level"], "minimal") {
 		lines = append(lines, [2]string{"wal_level", "replica"})
 	}
 	for _, n := range slices.Sorted(maps.Keys(limits)) {
-		need, have := max(p.Limits[n], limits[n].least), limits[n].preset
+		need, have := max(p.Limits[n], limits[n].least), presetLimit(p.Version, n)
 		if v, ok := guc.Int(p.User[n]); ok {
 			have = v
 		}
@@ -125,7 +126,7 @@ func conditionalSettings(p ManagedParams) (lines [][2]string) {
 	if p.Recovery && p.User["wal_receiver_timeout"] == "" { // on a primary it would disconnect subscriptions whose publisher works through a large transaction
 		lines = append(lines, [2]string{"wal_receiver_timeout", "5s"})
 	}
-	if p.Version >= 17 && strings.EqualFold(p.User["wal_level"], "logical") {
+	if majors.FailoverSlots.In(p.Version) && AllowsLogicalSlots(p.Version, p.User["wal_level"]) {
 		lines = append(lines, logicalSlotSettings(p)...)
 	}
 	if p.WALInitZero != nil {
@@ -138,8 +139,13 @@ func conditionalSettings(p ManagedParams) (lines [][2]string) {
 	return lines
 }
 
-// logicalSlotSettings returns the settings that make logical slots survive a failover. They matter only with
-// wal_level=logical.
+// AllowsLogicalSlots reports whether there can be logical slots with the user's wal_level, which is never minimal in
+// effect.
+func AllowsLogicalSlots(major int, walLevel string) bool {
+	return strings.EqualFold(walLevel, "logical") || majors.DecodingOnDemand.In(major)
+}
+
+// logicalSlotSettings returns the settings that make logical slots survive a failover.
 func logicalSlotSettings(p ManagedParams) [][2]string {
 	awaited, copies := strings.Join(p.Awaited, ","), "off"
 	// A node that is neither primary nor candidate has no consumers. Before 17.7 and 18.1, parallel queries fail if a

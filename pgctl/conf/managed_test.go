@@ -92,3 +92,13 @@ func TestReceiverTimeout(t *testing.T) {
 		}
 	}
 }
+
+// TestManagedByVersion: Postgres 19 has logical slots with any wal_level, and twice the default of locks.
+func TestManagedByVersion(t *testing.T) {
+	for version, on19 := range map[int]bool{18: false, 19: true} {
+		text, err := Managed(ManagedParams{Version: version, SyncCommit: "on", Limits: map[string]int{MaxLocks: 100}})
+		if err != nil || strings.Contains(text, "synchronized_standby_slots") != on19 || strings.Contains(text, MaxLocks) == on19 {
+			t.Errorf("on %d: %v\n%s", version, err, text)
+		}
+	}
+}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 )
 
 // Correction overrides a user's setting with which a cluster cannot work (PROTOCOL 12.2.e). It goes at the end of the
@@ -109,14 +110,25 @@ var limits = map[string]struct{ preset, least int }{ // preset: Postgres' defaul
 	"max_wal_senders":           {10, minWALSenders},
 	"max_replication_slots":     {10, minWALSenders},
 	"max_prepared_transactions": {0, 0},
-	"max_locks_per_transaction": {64, 0},
+	MaxLocks:                    {}, // see presetLimit
 }
 
-// Limit is the value that a primary takes for a limit that postgresql.conf sets to value, or that is not set.
-func Limit(name, value string) int {
+// MaxLocks is the limit whose default and capacity depend on the version.
+const MaxLocks = "max_locks_per_transaction"
+
+func presetLimit(major int, name string) int {
+	if name == MaxLocks {
+		return majors.Nearest(major).Locks
+	}
+	return limits[name].preset
+}
+
+// LimitOn is the value that a primary of a major version takes for a limit that postgresql.conf sets to value, or that
+// is not set.
+func LimitOn(major int, name, value string) int {
 	n, ok := guc.Int(value)
 	if !ok {
-		n = limits[name].preset
+		n = presetLimit(major, name)
 	}
 	return max(n, limits[name].least)
 }

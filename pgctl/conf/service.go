@@ -5,6 +5,8 @@ package conf
 import (
 	"fmt"
 	"strings"
+
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 )
 
 // ConnInfo is the value of primary_conninfo. It is the same for every upstream, which the section Service of our
@@ -20,12 +22,22 @@ const (
 const SearchPath = "pg_catalog,pg_temp"
 
 // PlainOptions reset, for Postgres' client programs, what a database owner may have set with ALTER DATABASE (PROTOCOL
-// 12.6). Every version knows these settings, and any role may set them.
+// 12.6). Every supported version knows these settings, and any role may set them.
 const PlainOptions = "-c search_path=" + SearchPath + " -c role=none -c local_preload_libraries= -c statement_timeout=0 -c lock_timeout=0" +
 	" -c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0 -c default_transaction_read_only=off -c exit_on_error=off -c geqo=off"
 
 // PeerOptions are those for a session on another node.
 const PeerOptions = PlainOptions + " -c client_encoding=SQL_ASCII -c max_parallel_workers_per_gather=0"
+
+// OptionsOn returns PlainOptions or PeerOptions as a major version takes them. Postgres 13 lacks one setting, and its
+// libpq reads only 255 bytes of a line of a service file.
+func OptionsOn(major int, options string) string {
+	if majors.IdleSessionTimeout.In(major) {
+		return options
+	}
+	return strings.NewReplacer(" -c idle_session_timeout=0", "", " -c idle_in_transaction_session_timeout=0", "", " -c geqo=off", "",
+		" -c max_parallel_workers_per_gather=0", "").Replace(options)
+}
 
 // maxLine is how much libpq 15 reads of one line of a service file.
 const maxLine = 1000

@@ -15,6 +15,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
@@ -50,7 +51,7 @@ func (u *Upgrade) InitNew(ctx context.Context) error {
 	switch without := strings.Contains(strings.Join(strings.Fields(output), " "), "checksum version: 0"); {
 	case !without:
 		args = append(args, "--data-checksums")
-	case u.Major >= 18: // which enables them by default
+	case majors.ChecksumsByDefault.In(u.Major):
 		args = append(args, "--no-data-checksums")
 	}
 	if _, err = u.Run(ctx, filepath.Join(u.NewBin, "initdb"), args); err != nil {
@@ -89,12 +90,21 @@ func (u *Upgrade) link(ctx context.Context, t cluster.Timeline) error {
 	if err := u.configure(c); err != nil {
 		return err
 	}
-	options := "-c config_file=" + u.file("server.conf")
-	_, err = u.Run(ctx, filepath.Join(u.NewBin, "pg_upgrade"), []string{
-		"--link", "--no-sync", "--username=" + u.User, "--socketdir=" + u.Sockets, "--old-bindir=" + u.OldBin, "--new-bindir=" + u.NewBin,
-		"--old-datadir=" + u.Old, "--new-datadir=" + u.New, "--old-options=" + options, "--new-options=" + options,
-	})
+	old, err := readMajor(u.Old)
 	if err != nil {
+		return err
+	}
+	options := "-c config_file=" + u.file("server.conf")
+	// Only for the restore of the schema: what StartAndStop leaves in pg_control becomes the minimum of every standby.
+	locks := fmt.Sprintf(" -c %s=%d", conf.MaxLocks, majors.SameLocks(c.Limits[conf.MaxLocks], old, u.Major))
+	args := []string{
+		"--link", "--username=" + u.User, "--socketdir=" + u.Sockets, "--old-bindir=" + u.OldBin, "--new-bindir=" + u.NewBin,
+		"--old-datadir=" + u.Old, "--new-datadir=" + u.New, "--old-options=" + options, "--new-options=" + options + locks,
+	}
+	if majors.UpgradeNoSync.In(u.Major) {
+		args = append(args, "--no-sync")
+	}
+	if _, err = u.Run(ctx, filepath.Join(u.NewBin, "pg_upgrade"), args); err != nil {
 		return fmt.Errorf("%w%s", err, u.failureReason())
 	}
 	if c, err = wal.ReadControl(u.New); err != nil {
@@ -162,7 +172,7 @@ func (u *Upgrade) configure(c wal.Control) error {
 	}
 	if old, err := readMajor(u.Old); err != nil {
 		return err
-	} else if old >= 17 { // a login event trigger might write
+	} else if majors.LoginTriggers.In(old) { // one might write
 		set = append(set, guc.Setting{Name: "event_triggers", Value: "off"})
 	}
 	for name, n := range c.Limits { // standbys compare them with their own

@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-const oldestMajor = 15
+const oldestMajor = 13
 
 // Lab is a directory with servers of one Postgres version.
 type Lab struct {
@@ -37,7 +37,7 @@ func Each(t *testing.T, f func(t *testing.T, l *Lab)) {
 	}
 	found := Versions()
 	if len(found) == 0 {
-		t.Fatal("no Postgres 15 or later under /usr/lib/postgresql")
+		t.Fatal("no Postgres 13 or later under /usr/lib/postgresql")
 	}
 	for _, v := range found {
 		t.Run(strconv.Itoa(v), func(t *testing.T) { f(t, New(t, v)) })

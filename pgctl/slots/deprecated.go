@@ -30,3 +30,6 @@ const SomeWAL = RetainedWALLow
 func Unready(wanted []string, have []Logical) ([]string, []string) {
 	return NotFailoverReady(wanted, have)
 }
+
+// Deprecated: It is the first version of Postgres with failover slots, which the functions here take into account.
+const FirstWithFailover = 17

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
@@ -34,12 +35,6 @@ func ParseLogical(r []string) Logical {
 	return Logical{Name: r[0], Database: r[1], Active: yes(2), Subscription: yes(3), Temporary: yes(4), Failover: yes(5), Copy: yes(6), Lost: r[7]}
 }
 
-// FirstWithFailover is the first version of Postgres with failover slots.
-const FirstWithFailover = 17
-
-// firstOnStandbys is the first version in which users can have logical slots on a standby.
-const firstOnStandbys = 16
-
 // tableSyncSlot matches a subscription's table synchronisation slots, which last only for the initial copy.
 var tableSyncSlot = regexp.MustCompile(`^pg_[0-9]+_sync_[0-9]+_[0-9]+$`)
 
@@ -64,8 +59,8 @@ func ClassifyOnPrimary(have []Logical, version int) (keep, end, advice []string)
 // remedy explains how to turn a slot into a failover slot.
 func (s Logical) remedy(version int) string {
 	switch {
-	case version < FirstWithFailover:
-		return fmt.Sprintf("Postgres %d has no failover slots, %d has (docs/guides/logical-replication.md)", version, FirstWithFailover)
+	case !majors.FailoverSlots.In(version):
+		return fmt.Sprintf("Postgres %d has no failover slots, %d has (docs/guides/logical-replication.md)", version, majors.FailoverSlots.Since())
 	case s.Subscription:
 		name := conf.QuoteIdent(s.Name)
 		return fmt.Sprintf("run ALTER SUBSCRIPTION %s DISABLE; ALTER SUBSCRIPTION %s SET (failover = true); ALTER SUBSCRIPTION %s ENABLE where the subscription is", name, name, name)
@@ -113,7 +108,7 @@ func NotFailoverReady(wanted []string, have []Logical) (names, why []string) {
 // removed meanwhile.
 func StaleOnStandby(wanted []string, have []Logical, version int) (names []string) {
 	for _, s := range have {
-		if !s.Active && !s.Copy && (s.Failover || slices.Contains(wanted, s.Name) || version < firstOnStandbys) {
+		if !s.Active && !s.Copy && (s.Failover || slices.Contains(wanted, s.Name) || !majors.DecodingOnStandby.In(version)) {
 			names = append(names, s.Name)
 		}
 	}

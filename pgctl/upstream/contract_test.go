@@ -254,7 +254,7 @@ func TestContractFenceControls(t *testing.T) {
 		pgtest.Query(t, a.sc, "select pg_wal_replay_pause()")
 		at := pgtest.LSN(t, a.pc, "select pg_current_wal_insert_lsn()")
 		pgtest.Wait(t, "replay is paused", 5*time.Second, func() bool {
-			return pgtest.Query(t, a.sc, "select pg_get_wal_replay_pause_state()")[0] == "paused" && pgtest.LSN(t, a.sc, "select pg_last_wal_receive_lsn()") > at
+			return pgtest.Query(t, a.sc, "select "+pgtest.PauseStateSQL(l.Version))[0] == "paused" && pgtest.LSN(t, a.sc, "select pg_last_wal_receive_lsn()") > at
 		})
 		pgtest.Query(t, a.sc, "alter system set primary_conninfo=''")
 		pgtest.Query(t, a.sc, "select pg_reload_conf()")

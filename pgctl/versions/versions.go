@@ -8,8 +8,11 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/pgctl/collate"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
@@ -21,6 +24,9 @@ type QueryFunc func(ctx context.Context, db, sql string) ([][]string, error)
 // normally records no version.
 const databasesSQL = `SELECT datname, coalesce(left(datcollversion, 100), ''), coalesce(pg_database_collation_actual_version(oid), '')
 	FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND (datname <> 'template0' OR datcollversion IS NOT NULL) ORDER BY oid`
+
+// unversionedDatabasesSQL is databasesSQL for a Postgres that records no collation version of a database.
+const unversionedDatabasesSQL = `SELECT datname, '', '' FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND datname <> 'template0' ORDER BY oid`
 
 // unversionedLocales matches the libc locales that are unversioned in every image. If a user gives one a version, that
 // must not look like an image without collation versions, in which nothing is checked.
@@ -51,7 +57,12 @@ const usedSQL = `SELECT 'extension', extname, extversion, (pg_get_userbyid(extow
 		FROM unnest(ARRAY['pgroonga.enable_wal', 'pgroonga.enable_wal_resource_manager']) name
 	UNION ALL ` + functionSettingsSQL
 
-const preloadSQL = `SELECT current_setting('shared_preload_libraries')`
+const preloadSQL = `SELECT current_setting('shared_preload_libraries'), current_setting('server_version_num')::int / 10000`
+
+// twinSQL continues usedSQL for such a Postgres: the twin of the database's default collation counts as used.
+const twinSQL = `
+	UNION SELECT 'collation', oid::regcollation::text, left(collversion, 100), coalesce(pg_collation_actual_version(oid), '')
+		FROM pg_collation WHERE oid = (SELECT ` + collate.TwinSQL + ` FROM pg_database d WHERE datname = current_database())`
 
 // preloaded are extensions whose library must be loaded when the server starts. Without it the server runs, but the
 // first query that uses the extension fails.
@@ -79,6 +90,7 @@ type Findings struct {
 	Collations []Collation // those with a version mismatch
 	Sorted     []string    // the same as messages, for when the indexes are unverified
 	Checkers   []string    // databases in which package indexcheck has created amcheck
+	ByTwin     bool        // the version of a default collation is that of its twin; see collate.TwinSQL
 }
 
 // Collation is a collation whose recorded version differs from this image's.
@@ -202,10 +214,6 @@ func orNone(version string) string {
 
 // Compare compares the catalogs with this image, and finds indexes that standbys lack.
 func Compare(ctx context.Context, ask QueryFunc) (Findings, error) {
-	databases, err := ask(ctx, "", databasesSQL)
-	if err != nil {
-		return Findings{}, fmt.Errorf("list databases: %w", err)
-	}
 	extensions, err := ask(ctx, "", extensionsSQL)
 	if err != nil {
 		return Findings{}, fmt.Errorf("list extensions: %w", err)
@@ -217,6 +225,15 @@ func Compare(ctx context.Context, ask QueryFunc) (Findings, error) {
 	if err != nil {
 		return Findings{}, fmt.Errorf("read shared_preload_libraries: %w", err)
 	}
+	major, _ := strconv.Atoi(preload[0][1])
+	byTwin, listDatabases, listUsed := !majors.DatabaseCollationVersion.In(major), databasesSQL, usedSQL
+	if byTwin {
+		listDatabases, listUsed = unversionedDatabasesSQL, usedSQL+twinSQL
+	}
+	databases, err := ask(ctx, "", listDatabases)
+	if err != nil {
+		return Findings{}, fmt.Errorf("list databases: %w", err)
+	}
 	lowered, err := ask(ctx, "", roleSettingsSQL)
 	if err != nil {
 		return Findings{}, fmt.Errorf("list overrides of synchronous_commit: %w", err)
@@ -225,6 +242,7 @@ func Compare(ctx context.Context, ask QueryFunc) (Findings, error) {
 	for _, e := range extensions {
 		c.has[[2]string{e[0], e[1]}], c.installs[e[0]] = true, e[2]
 	}
+	c.found.ByTwin = byTwin
 	c.found.Lowered.addRoleSettings(lowered)
 	if c.installs[pgSearch] != "" {
 		if c.stopsStandbys, err = pgSearchStopsStandbys(ctx, ask); err != nil {
@@ -235,7 +253,7 @@ func Compare(ctx context.Context, ask QueryFunc) (Findings, error) {
 		db := d[0]
 		c.found.Databases = append(c.found.Databases, db)
 		c.compareCollation(db, "", d[1], d[2])
-		used, err := ask(ctx, db, usedSQL)
+		used, err := ask(ctx, db, listUsed)
 		if err != nil {
 			return Findings{}, fmt.Errorf("inspect database %s: %w", db, err)
 		}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
@@ -108,7 +109,12 @@ func TestContractCompare(t *testing.T) {
 		}
 		p.One(`drop extension citext; update pg_extension set extversion = '0.9'; select 1`)
 		compare("extension plpgsql is 1.0 in this image, and 0.9 in the data")
-		p.One(`update pg_extension set extname = 'gone'; update pg_database set datcollversion = '1.0'; select 1`)
+		p.One(`update pg_extension set extname = 'gone'; select 1`)
+		if !majors.DatabaseCollationVersion.In(l.Version) {
+			compare("extension gone is not in this image")
+			return
+		}
+		p.One(`update pg_database set datcollversion = '1.0'; select 1`)
 		compare("the collation of databases has version ", "extension gone is not in this image")
 		p.One(`update pg_database set datcollversion = repeat('9', 100000); select 1`) // so much fits into its row
 		wantShortFindings(t, ask, 1)

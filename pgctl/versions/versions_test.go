@@ -29,7 +29,7 @@ func (i image) ask(_ context.Context, db, sql string) ([][]string, error) {
 	case sql == extensionsSQL:
 		return i.extensions, nil
 	case sql == preloadSQL:
-		return [][]string{{i.preload}}, nil
+		return [][]string{{i.preload, "18"}}, nil
 	case sql == librarySQL:
 		return [][]string{{i.libraries}}, nil
 	case db == "broken":

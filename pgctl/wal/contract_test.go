@@ -51,6 +51,9 @@ func compareControl(t *testing.T, l *pgtest.Lab, data string) {
 	for line := range strings.Lines(l.Run("pg_controldata", "-D", data)) {
 		k, v, _ := strings.Cut(line, ":")
 		get[k] = strings.TrimSpace(v)
+		if lsn, err := cluster.ParseLSN(get[k]); err == nil { // 19 pads it with zeros
+			get[k] = lsn.String()
+		}
 	}
 	for k, v := range map[string]string{
 		"Database system identifier":         fmt.Sprint(uint64(c.SystemID)),

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 )
 
 // DBState is the state field of pg_control.
@@ -72,11 +73,9 @@ func (c Control) WALSizeSettings() []string {
 // ErrControlChecksum means that pg_control does not match its own checksum.
 var ErrControlChecksum = errors.New("pg_control does not match its checksum")
 
-// Where pg_control has its checksum. 13 to 17 share one layout; 18 added a byte before the nonce.
 const (
-	controlCRC1300 = 288
-	controlCRC1800 = 292
-	controlReads   = 20 // a running server may write the file while we read it
+	controlHeader = 16 // the same in all versions: system identifier, version of the file, version of the catalog
+	controlReads  = 20 // a running server may write the file while we read it
 )
 
 // ReadControl reads and checks pg_control of a data directory. A server may run on it.
@@ -97,35 +96,35 @@ func ReadControl(pgdata string) (Control, error) {
 
 // ParseControl parses the bytes of pg_control.
 func ParseControl(b []byte) (Control, error) {
-	if len(b) < controlCRC1800+4 {
+	if len(b) < controlHeader {
 		return Control{}, fmt.Errorf("parse control file: %d bytes are too few", len(b))
 	}
 	le := binary.LittleEndian
 	c := Control{SystemID: cluster.SystemID(le.Uint64(b)), CatalogVersion: le.Uint32(b[12:])}
-	var at int
-	switch version := le.Uint32(b[8:]); version { // pg_control_version
-	case 1300, 1700:
-		at = controlCRC1300
-	case 1800:
-		at = controlCRC1800
-	default:
-		return Control{}, fmt.Errorf("parse control file: unknown version %d", version)
+	version := le.Uint32(b[8:])
+	m, known := majors.ByControlVersion(version)
+	if !known {
+		return Control{}, fmt.Errorf("parse control file: unknown version %d: the file is damaged, or not from a release of %s", version, majors.Supported())
 	}
-	if crc32.Checksum(b[:at], castagnoli) != le.Uint32(b[at:]) {
+	at := m.Control
+	if len(b) < at.CRC+4 {
+		return Control{}, fmt.Errorf("parse control file: %d bytes are too few", len(b))
+	}
+	if crc32.Checksum(b[:at.CRC], castagnoli) != le.Uint32(b[at.CRC:]) {
 		return Control{}, fmt.Errorf("parse control file: %w", ErrControlChecksum)
 	}
 	c.State = DBState(le.Uint32(b[16:]))
 	c.Checkpoint = cluster.LSN(le.Uint64(b[32:]))
 	c.Redo = cluster.LSN(le.Uint64(b[40:]))
 	c.CheckpointTimeline = cluster.Timeline(le.Uint32(b[48:]))
-	c.CheckpointTime = time.Unix(int64(le.Uint64(b[104:])), 0) //nolint:gosec // it is a signed number there
-	c.MinRecoveryPoint = cluster.LSN(le.Uint64(b[136:]))
-	c.MinRecoveryTimeline = cluster.Timeline(le.Uint32(b[144:]))
-	c.WALBlockSize = le.Uint32(b[224:])
-	c.WALSegmentSize = le.Uint32(b[228:])
+	c.CheckpointTime = time.Unix(int64(le.Uint64(b[at.CheckpointTime:])), 0) //nolint:gosec // it is a signed number there
+	c.MinRecoveryPoint = cluster.LSN(le.Uint64(b[at.MinRecoveryPoint:]))
+	c.MinRecoveryTimeline = cluster.Timeline(le.Uint32(b[at.MinRecoveryPoint+8:]))
+	c.WALBlockSize = le.Uint32(b[at.WALBlockSize:])
+	c.WALSegmentSize = le.Uint32(b[at.WALBlockSize+4:])
 	c.Limits = map[string]int{}
 	for i, name := range []string{"max_connections", "max_worker_processes", "max_wal_senders", "max_prepared_transactions", "max_locks_per_transaction"} {
-		c.Limits[name] = int(int32(le.Uint32(b[180+4*i:])))
+		c.Limits[name] = int(int32(le.Uint32(b[at.MaxConnections+4*i:])))
 	}
 	if n := c.WALSegmentSize; n < 1<<20 || n > 1<<30 || n&(n-1) != 0 {
 		return Control{}, fmt.Errorf("parse control file: wal segments of %d bytes", n)

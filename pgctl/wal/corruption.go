@@ -15,7 +15,7 @@ import (
 // may then continue in the next one, which must be in p.Dir if it exists.
 func FindCorruption(p EndParams, whole bool) (cluster.LSN, error) {
 	size := cluster.LSN(p.SegmentSize)
-	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(size), keepRmgr: rmgrTablespace}
+	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(size), keepRmgr: rmgrTablespace, asRecovery: true}
 	defer r.close()
 	newest, end := len(r.chain.timelines)-1, p.Start-p.Start%size+size
 	at, err := r.skipContinuation(p.Start, end, newest)

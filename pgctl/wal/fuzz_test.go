@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 )
 
 // FuzzControlFields: bytes with a right checksum are read without a panic, and what is read can be worked with.
@@ -20,12 +21,10 @@ func FuzzControlFields(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte, version uint8) {
 		b = append(b, make([]byte, max(0, 8192-len(b)))...)
-		v := []uint32{1300, 1700, 1800, 1900}[version%4]
+		v := []uint32{1300, 1700, 1800, 1905}[version%4]
 		binary.LittleEndian.PutUint32(b[8:], v)
-		at := controlCRC1300
-		if v == 1800 {
-			at = controlCRC1800
-		}
+		m, _ := majors.ByControlVersion(v)
+		at := m.Control.CRC
 		binary.LittleEndian.PutUint32(b[at:], crc32.Checksum(b[:at], castagnoli))
 		c, err := ParseControl(b)
 		if err != nil {

@@ -12,6 +12,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// The format that logBuilder writes, of Postgres 15.
+const magic15, flagOverwrite = 0xD110, 0x0008
+
 // logBuilder builds segments for unit tests: records of given sizes, from the start of a segment.
 type logBuilder struct {
 	dir  string
@@ -35,7 +38,7 @@ func (l *logBuilder) pageHeader(rem int) {
 	}
 	b := make([]byte, size)
 	le := binary.LittleEndian
-	le.PutUint16(b, 0xD110)
+	le.PutUint16(b, magic15)
 	le.PutUint16(b[2:], info)
 	le.PutUint32(b[4:], uint32(l.tli))
 	le.PutUint64(b[8:], uint64(at))

@@ -13,9 +13,10 @@ import (
 	"path/filepath"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 )
 
-// The physical format of WAL, the same from 13 to 18 but for the magic number.
+// The physical format of WAL, as far as it is the same in all versions. Package majors has the rest.
 const (
 	pageSize        = 8192 // XLOG_BLCKSZ of every packaged Postgres; ReadControl reports the actual size
 	shortHeader     = 24
@@ -26,8 +27,8 @@ const (
 	windowSize      = 16 * pageSize
 	flagContRecord  = 0x0001
 	flagLongHeader  = 0x0002
-	flagAllKnown    = 0x000F
-	flagOverwrite   = 0x0008
+	magicMask       = 0xF000
+	magicFamily     = 0xD000 // the magic numbers of all versions count up from here
 	infoSwitch      = 0x40
 	infoMask        = 0xF0
 	rmgrXLOG        = 0
@@ -41,8 +42,9 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// magics are the page magic numbers of 13 to 18.
-var magics = [...]uint16{0xD106, 0xD10D, 0xD110, 0xD113, 0xD116, 0xD118}
+// ErrUnknownPage means that a page is where it belongs, but in a format that this package does not know. The WAL may
+// well go on there, so that is not its end.
+var ErrUnknownPage = errors.New("unknown wal format")
 
 // errEnd means that there is no complete record here. Every WAL ends this way.
 var errEnd = errors.New("no valid record")
@@ -55,6 +57,9 @@ type reader struct {
 	system      cluster.SystemID
 	exact       bool // only the limit's own segments
 	keepRmgr    byte // the resource manager whose record bodies are kept
+	asRecovery  bool // once the format is known, a page of another is damage, at which recovery stops
+
+	format majors.Major // of the last valid page
 
 	lastPage cluster.LSN // the page that was asked for last
 	file     *os.File
@@ -119,26 +124,51 @@ func (r *reader) page(lsn cluster.LSN, limit int) ([]byte, int, error) {
 		return nil, 0, errEnd
 	}
 	b := r.window[off-r.at:][:pageSize]
-	size, ok := r.checkPage(b, lsn)
+	if !r.belongsAt(b, lsn) {
+		return nil, 0, errEnd
+	}
+	if err := r.checkFormat(binary.LittleEndian.Uint16(b), lsn); err != nil {
+		return nil, 0, err
+	}
+	size, ok := r.checkHeader(b, lsn)
 	if !ok {
 		return nil, 0, errEnd
 	}
 	return b, size, nil
 }
 
-// checkPage checks that a page belongs where it is: a recycled segment still holds old pages of other positions.
-func (r *reader) checkPage(b []byte, lsn cluster.LSN) (int, bool) {
+// belongsAt checks a page's address and timeline. Neither zeros nor garbage have the right ones, nor the old pages
+// that a recycled segment still holds.
+func (r *reader) belongsAt(b []byte, lsn cluster.LSN) bool {
 	le := binary.LittleEndian
-	magic, info := le.Uint16(b), le.Uint16(b[2:])
-	known := false
-	for _, m := range magics {
-		known = known || m == magic
-	}
-	if !known || info&^flagAllKnown != 0 || cluster.LSN(le.Uint64(b[8:])) != lsn {
-		return 0, false
-	}
 	i := r.chain.index(cluster.Timeline(le.Uint32(b[4:])))
-	if i < 0 || i > r.fileIdx {
+	return cluster.LSN(le.Uint64(b[8:])) == lsn && i >= 0 && i <= r.fileIdx
+}
+
+// checkFormat sets r.format from the magic number of a page that belongs where it is.
+func (r *reader) checkFormat(magic uint16, lsn cluster.LSN) error {
+	if magic&magicMask != magicFamily {
+		return errEnd
+	}
+	if magic == r.format.WALMagic {
+		return nil
+	}
+	if r.asRecovery && r.format.WALMagic != 0 {
+		return errEnd
+	}
+	m, known := majors.ByWALMagic(magic)
+	if !known {
+		return fmt.Errorf("%w: the page at %s has the magic number %04X, which no release of %s writes", ErrUnknownPage, lsn, magic, majors.Supported())
+	}
+	r.format = m
+	return nil
+}
+
+// checkHeader checks the rest of a page's header, and returns its size.
+func (r *reader) checkHeader(b []byte, lsn cluster.LSN) (int, bool) {
+	le := binary.LittleEndian
+	info := le.Uint16(b[2:])
+	if info >= r.format.WALOverwrite<<1 {
 		return 0, false
 	}
 	first := uint64(lsn)%r.segmentSize == 0
@@ -208,7 +238,7 @@ restart:
 			return record{}, err
 		}
 		flags := binary.LittleEndian.Uint16(page[2:])
-		if flags&flagOverwrite != 0 {
+		if flags&r.format.WALOverwrite != 0 {
 			// A crash tore the record here; recovery skipped it and continued at this page.
 			lsn = pageAt
 			goto restart

@@ -17,12 +17,16 @@ import (
 // runs, or reports that it cannot.
 func TestContractSplit(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
-		s := l.Init("p", "escape_string_warning=off\nlog_min_messages=fatal\n")
+		conf, conforming := "escape_string_warning=off\n", []string{"on", "off"}
+		if l.Version >= 19 { // which has only standard strings
+			conf, conforming = "", conforming[:1]
+		}
+		s := l.Init("p", conf+"log_min_messages=fatal\n")
 		s.Start()
 		c, rng := s.Conn(), rand.New(rand.NewPCG(1, uint64(l.Version)))
 		compared := 0
 		for i := range 6000 {
-			pgtest.Query(t, c, "set standard_conforming_strings="+[]string{"on", "off"}[i%2])
+			pgtest.Query(t, c, "set standard_conforming_strings="+conforming[i%len(conforming)])
 			text := randomText(rng)
 			results, err := c.Exec(t.Context(), text).ReadAll()
 			parts, ok := splitStatements(text)

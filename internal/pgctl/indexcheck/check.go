@@ -9,10 +9,12 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/pgctl/collate"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
@@ -54,16 +56,18 @@ const mixedMarker = "texts were written by several versions of the collations"
 // such keys are listed. OID 100 is the database's default collation, whose version Postgres 15 reports through another
 // function.
 const listIndexesSQL = `SELECT 'checker', coalesce((SELECT quote_ident(nspname) FROM pg_extension JOIN pg_namespace n ON n.oid = extnamespace
-		JOIN pg_authid r ON r.oid = CASE nspowner WHEN 'pg_database_owner'::regrole THEN datdba ELSE nspowner END
+		JOIN pg_authid r ON r.oid = CASE nspowner WHEN to_regrole('pg_database_owner') THEN datdba ELSE nspowner END
 		WHERE extname = '` + versions.AmcheckExtension + `' AND rolsuper), ''), '', '', '', '', '' FROM pg_database WHERE datname = current_database()
 	UNION ALL SELECT amname, c.oid::text, c.oid::regclass::text, pg_relation_filepath(c.oid), pg_relation_size(c.oid)::text, indisunique::text, concat(v, ' ', dv)
 		FROM pg_index i JOIN pg_class c ON c.oid = indexrelid AND relkind = 'i' AND relpersistence <> 't' JOIN pg_am a ON a.oid = relam,
-		(SELECT pg_database_collation_actual_version(oid) dv FROM pg_database WHERE datname = current_database()) d,
+		(SELECT ` + defaultVersionSQL + ` dv FROM pg_database d WHERE datname = current_database()) d,
 		LATERAL (SELECT string_agg(DISTINCT CASE o WHEN 100 THEN dv ELSE pg_collation_actual_version(o) END, ' ') v FROM unnest(indcollation::oid[]) o WHERE o <> 0) x,
 		LATERAL (SELECT bool_or(typcollation <> 0 OR typname IN ('anyelement', 'gbtreekey_var')) texts,
 				bool_or(typname = 'jsonb' OR typtype = 'p' AND typname NOT IN ('anyenum', 'cstring') OR t.oid >= 16384) inside
 			FROM pg_opclass o JOIN pg_type t ON t.oid = coalesce(nullif(opckeytype, 0), opcintype) WHERE o.oid = ANY (indclass::oid[])) k
 		WHERE indisvalid AND (amname = 'btree' AND (v IS NOT NULL OR inside) OR amname IN ('gin', 'gist', 'brin') AND v IS NOT NULL AND texts)`
+
+const defaultVersionSQL = "pg_database_collation_actual_version(oid)"
 
 // index is an index whose order depends on a collation.
 type index struct {
@@ -75,6 +79,7 @@ type index struct {
 // check is one pass over all databases.
 type check struct {
 	Params
+	listSQL         string
 	cached, current verdicts
 	suspect         []index // out of order, or unverifiable
 	rebuildErr      string  // the last error of a rebuild
@@ -92,7 +97,10 @@ func Check(ctx context.Context, p Params, found *versions.Findings) (Result, err
 		return Result{}, fmt.Errorf("read the marker of mixed collation versions: %w", err)
 	}
 	mixed := len(rows) > 0 && rows[0][0] == mixedMarker
-	c := check{Params: p, current: verdicts{}, saved: time.Now()}
+	c := check{Params: p, listSQL: listIndexesSQL, current: verdicts{}, saved: time.Now()}
+	if found.ByTwin {
+		c.listSQL = strings.Replace(listIndexesSQL, defaultVersionSQL, "pg_collation_actual_version("+collate.TwinSQL+")", 1)
+	}
 	switch primary := p.Epoch != 0; {
 	case len(found.Collations) > 0 || mixed:
 	case primary && p.Needed:
@@ -150,7 +158,7 @@ func (c *check) saveVerdicts(partial bool) error {
 // listIndexes lists the indexes of a database, and on a primary creates amcheck there if needed. answered is false if
 // the database was dropped or closed to connections meanwhile.
 func (c *check) listIndexes(ctx context.Context, db string) (list []index, schema string, answered bool, err error) {
-	rows, err := c.Ask(ctx, db, listIndexesSQL)
+	rows, err := c.Ask(ctx, db, c.listSQL)
 	if err != nil {
 		return nil, "", false, fmt.Errorf("list the indexes of database %s: %w", db, err)
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/pgctl/indexcheck"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
@@ -90,8 +91,11 @@ func TestContractCollationUpdate(t *testing.T) {
 			}
 		}
 		locale := "colliculocale"
-		if l.Version >= 17 {
+		switch {
+		case l.Version >= 17:
 			locale = "colllocale"
+		case l.Version < 15:
+			locale = "collctype = 'et', collcollate"
 		}
 		records := func(old bool) {
 			t.Helper()
@@ -210,6 +214,10 @@ func interruptReindex(t *testing.T, p *pgtest.Server) {
 // affects the default collation, and so strings inside other types too.
 func TestContractNoVersion(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
+		if !majors.DatabaseCollationVersion.In(l.Version) {
+			checkTwin(t, l)
+			return
+		}
 		p := l.Init("p", "autovacuum=off\n", "--locale=C.UTF-8", "--encoding=UTF8", "--locale-provider=icu", "--icu-locale=en")
 		p.Start()
 		locale := "daticulocale"
@@ -237,4 +245,24 @@ func TestContractNoVersion(t *testing.T) {
 			}
 		}
 	})
+}
+
+// checkTwin: where a database records no collation version, that of the imported collation of its locale counts.
+func checkTwin(t *testing.T, l *pgtest.Lab) {
+	p := l.Init("p", "autovacuum=off\n", "--locale=C")
+	p.Start()
+	p.One(`create role repl; create table t (x text primary key);
+		insert into t select chr(65 + i % 2 * 32 + i % 25) || i from generate_series(1, 5000) i; select 1`)
+	if r := check(t, p, indexcheck.Job{Epoch: 1}); r.Texts != cluster.IndexCheckNotNeeded {
+		t.Fatalf("in the C locale: %+v", r)
+	}
+	p.One(`update pg_database set datcollate = 'en_US.UTF-8', encoding = pg_char_to_encoding('UTF8') where datname = 'postgres';
+		update pg_collation set collversion = '1.0' where collname like 'en\_US%' and collprovider = 'c'; select 1`)
+	if r := check(t, p, indexcheck.Job{Epoch: 1}); r.Texts != cluster.IndexCheckFailed || !strings.Contains(r.Rebuild, "t_pkey") {
+		t.Fatalf("in another order: %+v", r)
+	}
+	check(t, p, indexcheck.Job{Epoch: 1, Rebuild: true})
+	if found, err := versions.Compare(t.Context(), queryFunc(p)); err != nil || len(found.Collations) > 0 {
+		t.Errorf("after a rebuild: %+v, %v", found.Collations, err)
+	}
 }

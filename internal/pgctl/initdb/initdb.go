@@ -11,10 +11,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
@@ -22,6 +24,7 @@ import (
 type Options struct {
 	DataDir string
 	BinDir  string   // where postgres and its tools are
+	Major   int      // of those; 0: any supported version
 	Env     []string // with the variables of the official image, and none of ours
 	Args    []string // for postgres
 	User    string   // our OS user name; empty if the UID has no passwd entry
@@ -171,6 +174,9 @@ func (m *initializer) initdb(ctx context.Context) error {
 	}
 	spec.Env = append(spec.Env, "PGDATA="+m.DataDir)
 	spec.Args = m.initdbArgs(m.bin("initdb"), from)
+	if m.Major != 0 && !majors.QuietInitdb.In(m.Major) {
+		spec.Args = slices.DeleteFunc(spec.Args, func(arg string) bool { return arg == noInstructions })
+	}
 	err := m.run(ctx, "initdb", spec)
 	if errors.Is(err, fs.ErrNotExist) {
 		return errors.New("initdb needs a shell, and this image has no /bin/sh: initialise the cluster, or the volume, with an image that has one")

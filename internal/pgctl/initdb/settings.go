@@ -16,7 +16,10 @@ type settings struct {
 	password, user, db, args, walDir, method string
 }
 
-const trust = "trust"
+const (
+	trust          = "trust"
+	noInstructions = "--no-instructions"
+)
 
 // errNoPassword begins with the official image's sentence, because tools match on it.
 var errNoPassword = errors.New("Database is uninitialized and superuser password is not specified.\n" + //nolint:staticcheck // see above
@@ -43,7 +46,7 @@ func readSettings(env []string) (settings, error) {
 // initdbArgs returns the arguments of a shell that runs initdb: POSTGRES_INITDB_ARGS is shell syntax and may contain
 // quotes. passwordFile is empty if there is no password.
 func (s settings) initdbArgs(program, passwordFile string) []string {
-	line := []string{"-c", `exec "$0" "$@" ` + s.args, program, "--username=" + s.user, "--no-instructions"}
+	line := []string{"-c", `exec "$0" "$@" ` + s.args, program, "--username=" + s.user, noInstructions}
 	if passwordFile != "" {
 		line = append(line, "--pwfile="+passwordFile)
 	}

@@ -143,14 +143,18 @@ func rewindNeedsCheckpoint(s *stage) {
 	p := s.Primary("p")
 	b := s.follow(p, "b")
 	s.catchUp(p, b)
-	b.HoldCheckpointer()
+	if s.Version() < 19 { // whose promotion waits for an answer of every process
+		b.HoldCheckpointer()
+	}
 	s.promote(b)
 	lost := s.write(p)
 	p.Stop()
-	if s.Version() == 15 {
+	if s.Version() <= 15 {
 		s.must(!p.Rewind(b), "15 rewinds before the checkpoint now: 8.3.c may rest")
 	}
-	b.FreeCheckpointer()
+	if s.Version() < 19 {
+		b.FreeCheckpointer()
+	}
 	b.Checkpoint()
 	s.must(p.Rewind(b), "not rewound after the checkpoint")
 	p.Order(b, "p")

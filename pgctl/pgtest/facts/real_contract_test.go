@@ -268,7 +268,7 @@ func (s *server) EndReceiver() {
 // PauseReplay implements facts.Server.
 func (s *server) PauseReplay() {
 	s.do("select pg_wal_replay_pause()")
-	s.wait("replay is paused", func() bool { return s.do("select pg_get_wal_replay_pause_state()") == "paused" })
+	s.wait("replay is paused", func() bool { return s.do("select "+pgtest.PauseStateSQL(s.Lab.Version)) == "paused" })
 }
 
 // ResumeReplay implements facts.Server.
