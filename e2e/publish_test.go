@@ -251,8 +251,8 @@ func (r trialRelease) checkSameAsDockerfile(t *testing.T) {
 		}
 	}
 	configuration := func(image string) map[string]string {
-		all := map[string]string{}
-		for key := range strings.FieldsSeq("User Env Entrypoint Cmd Volumes ExposedPorts StopSignal Healthcheck WorkingDir") {
+		all := map[string]string{"Env": r.sh(t, `docker image inspect -f '{{join .Config.Env "\n"}}' `+image+" | sort")}
+		for key := range strings.FieldsSeq("User Entrypoint Cmd Volumes ExposedPorts StopSignal Healthcheck WorkingDir") {
 			all[key] = r.sh(t, fmt.Sprintf(`docker image inspect -f '{{json (index .Config "%s")}}' %s`, key, image))
 		}
 		if all["WorkingDir"] == `""` { // BuildKit spells the default out
