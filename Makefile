@@ -21,7 +21,7 @@ export PGQUORUM_GATEWAY_IMAGE = $(GATEWAY)
 STACK      := go run ./e2e/cmd/stack
 
 .DEFAULT_GOAL := help
-.PHONY: help build images image gateway-image release release-trial workflows unit-arm64 up down destroy status logs kill-primary test test-slow unit lint sim sim-seed sim-soak model model-large contract \
+.PHONY: help build images image gateway-image release release-trial workflows unit-arm64 up down destroy status logs kill-primary test test-slow unit lint sim sim-seed sim-soak model model-large contract majors \
 	e2e scenarios machines variants monitoring official podman nomad other-backups ceph regress chaos soak-sessions apps power-cuts bench bench-goals bench-failover bench-release bench-stalls bench-starvation bench-throughput bench-gateway bench-store bench-backup pictures size rss fuzz mutants mutants-containers fmt clean needs
 
 help: ## this list
@@ -103,6 +103,11 @@ model-large: ## the same with larger bounds: half an hour, 6 GB of memory
 
 contract: ## the tests against real Postgres 15, 17 and 18; CI runs only a part of them on 17
 	@PGQ_CONTRACT=all .ci/suite images contract contract-rest
+
+majors: MAJORS := 19 18-19 13 13-18
+majors: ## contract tests, failover, backup and restore on Postgres 19, and on 13 for 14, and their upgrades; with a registry also MAJORS='14 14-18'
+	@images/prepare go
+	@PGQ_MAJORS='$(MAJORS)' .ci/suite majors
 
 e2e: ## the tests on containers; one of them: RUN=TestName
 	@PGQ_E2E_RUN='$(RUN)' .ci/suite images containers

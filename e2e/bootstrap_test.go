@@ -6,6 +6,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -220,5 +221,32 @@ func TestFormationGivesUp(t *testing.T) {
 	const want = "the cluster was not formed in time (PGQUORUM_BOOTSTRAP_TIMEOUT) after 3s: form a cluster: waiting for pg2 ("
 	if res.Code != 75 || !strings.Contains(res.Stderr, want) {
 		t.Fatalf("code %d, stderr\n%s\nwant code 75 and %q", res.Code, res.Stderr, want)
+	}
+}
+
+// TestSourcedInitScript: the official entrypoint lets a script that it sources read unset variables, and so does a
+// cluster. The official docker-ensure-initdb.sh does not.
+func TestSourcedInitScript(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	script := filepath.Join(dir, "50_optional.sh")
+	const text = `if [ -z "$EXTRA_DB" ]; then docker_process_sql -c 'CREATE DATABASE no_extra'; fi`
+	if err := errors.Join(os.WriteFile(script, []byte(text), 0o600), os.Chmod(script, 0o644), os.Chmod(dir, 0o755)); err != nil {
+		t.Fatal(err)
+	}
+	ctx, flags := deadline(t, 2*time.Minute), []string{"-e", "POSTGRES_PASSWORD=" + password, "-v", dir + ":/docker-entrypoint-initdb.d:ro"}
+	res, _ := docker.Command(ctx, slices.Concat([]string{"run", "--rm", "--entrypoint", "docker-ensure-initdb.sh"}, flags, []string{image()})...)
+	if !strings.Contains(res.Stderr, "EXTRA_DB: unbound variable") {
+		t.Fatalf("docker-ensure-initdb.sh does not set -u:\n%s", res.Stderr)
+	}
+	c := startContainer(t, docker.Options{Name: uniqueName(t), Flags: memberFlags("pg1", "pg1", append(flags, "-v", newVolume(t)+":/var/lib/postgresql")...)})
+	if err := docker.Wait(ctx, "the script's database", func(ctx context.Context) error {
+		if res, err := c.Exec(ctx, "pgquorum", "health", "--ready"); err != nil || res.Code != 0 {
+			return fmt.Errorf("not ready: %s%s, %v", res.Stdout, res.Stderr, err)
+		}
+		res, err := c.Exec(ctx, "pgquorum", "psql", "-d", "no_extra", "-c", "SELECT")
+		return errors.Join(err, errorIf(res.Code != 0, res.Stderr))
+	}); err != nil {
+		t.Fatal(err)
 	}
 }
