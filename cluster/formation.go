@@ -28,6 +28,8 @@ type Offer struct {
 
 	Waits string `json:"waits,omitempty"` // why the sender cannot take part yet; while set, it blocks the bootstrap
 
+	Follow *FollowStatus `json:"follow,omitempty"` // only in a standby cluster
+
 	Seen []Incarnation `json:"seen,omitempty"` // whose offers the sender has, sorted; not a part of the genesis
 }
 
@@ -160,6 +162,17 @@ func Genesis(offers []Offer) (*State, error) {
 	}
 	if m := f.Missing(offers); len(m) > 0 || len(offers) != len(f.Peers) {
 		return nil, &WaitingError{For: m}
+	}
+	promoted, copies, err := promotedFounder(offers)
+	switch {
+	case err != nil:
+		return nil, err
+	case promoted != nil && founder != nil:
+		return nil, fmt.Errorf("form a cluster: %s has other data than the promoted %s: empty its volume", founder.Name, promoted.Name)
+	case promoted != nil:
+		s := genesisState(offers, promoted, f)
+		s.NeedsCopy = copies > 1 // a second copy attaches in a moment, but a clone would prolong the outage
+		return s, nil
 	}
 	if founder == nil { // nobody has data: take the first data node by name
 		i := slices.IndexFunc(offers, func(o Offer) bool { return !o.Witness && !o.Learner })

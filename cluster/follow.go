@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cluster
+
+import (
+	"errors"
+	"fmt"
+)
+
+// FollowSlotPrefix begins the names of a standby cluster's replication slots on its source.
+const FollowSlotPrefix = "pgquorum_follow_"
+
+// FollowState is what a node of a standby cluster is doing.
+type FollowState string
+
+// The states of a node of a standby cluster.
+const (
+	FollowUnreachable FollowState = "unreachable"
+	FollowWaiting     FollowState = "waiting" // it has no data yet
+	FollowCloning     FollowState = "cloning"
+	FollowStarting    FollowState = "starting"
+	FollowStreaming   FollowState = "streaming"
+	FollowDetached    FollowState = "detached" // it serves reads, and gets no WAL
+	FollowPromoting   FollowState = "promoting"
+)
+
+// FollowStatus is the part of an Offer that a node of a standby cluster makes (PROTOCOL 23).
+type FollowStatus struct {
+	Promoted bool     `json:"promoted,omitempty"`
+	End      Position `json:"end,omitzero"` // of its WAL, once it is promoted; zero: it has no usable data
+
+	// The rest is for operators, and is empty in a final offer.
+	State    FollowState `json:"state,omitempty"`
+	Source   string      `json:"source,omitempty"` // without secrets
+	Note     string      `json:"note,omitempty"`   // progress
+	Trouble  string      `json:"trouble,omitempty"`
+	Received LSN         `json:"received,omitempty"`
+	Replayed LSN         `json:"replayed,omitempty"`
+	LagKnown bool        `json:"lag_known,omitempty"` // the source answers
+	LagBytes uint64      `json:"lag_bytes,omitempty"`
+	LagMS    int64       `json:"lag_ms,omitempty"`
+	Retained uint64      `json:"retained,omitempty"` // bytes of WAL that slots hold on the source
+}
+
+// Reads reports whether the node's Postgres accepts connections.
+func (f *FollowStatus) Reads() bool { return f.State == FollowStreaming || f.State == FollowDetached }
+
+// promotedFounder returns the data node with the most WAL if the offers are those of a standby cluster, and else nil
+// (PROTOCOL 23.5). copies counts the data nodes that have a copy of the source.
+func promotedFounder(offers []Offer) (founder *Offer, copies int, err error) {
+	promoted := false
+	for i := range offers {
+		o := &offers[i]
+		if promoted = promoted || o.Follow != nil; o.Follow == nil || o.Follow.End == (Position{}) {
+			continue
+		}
+		if founder != nil && founder.System != o.System {
+			return nil, 0, fmt.Errorf("form a cluster: %s and %s have followed different servers: empty the volume of one", founder.Name, o.Name)
+		}
+		if copies++; founder == nil || o.Follow.End.Compare(founder.Follow.End) > 0 {
+			founder = o
+		}
+	}
+	if promoted && founder == nil { // I7
+		return nil, 0, errors.New("form a cluster: no node has a complete copy of the server in PGQUORUM_FOLLOW")
+	}
+	return founder, copies, nil
+}
