@@ -16,7 +16,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
 	"github.com/pgquorum/pgquorum/internal/pgctl/initdb"
 	"github.com/pgquorum/pgquorum/internal/pgctl/libpq"
 	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
@@ -243,12 +242,8 @@ func (p *Postgres) prepare(ctx context.Context) error {
 	if exists(p.dataFile("standby.signal")) || exists(p.dataFile("recovery.signal")) {
 		return errors.New("it belongs to a standby: promote it, or take the primary's")
 	}
-	changes, err := hacleanup.Clear(p.opt.DataDir)
-	for _, what := range changes {
-		p.opt.Log.Warn("data of another cluster", "changed", what)
-	}
-	if err != nil {
-		return fmt.Errorf("remove the leftovers of another cluster manager: %w", err)
+	if err := p.clearLeftovers(); err != nil {
+		return err
 	}
 	out, err := p.runSingleUser(ctx, p.localRoleSQL())
 	if err != nil {
@@ -260,7 +255,7 @@ func (p *Postgres) prepare(ctx context.Context) error {
 	if err := os.Remove(p.dataFile(postmasterOpts)); err != nil && !errors.Is(err, fs.ErrNotExist) { // from here on the data belongs to this cluster
 		return err
 	}
-	return nil
+	return p.returnRole()
 }
 
 // localRoleSQL creates our local role. It always has a password: peer authentication needs an OS user name, and on

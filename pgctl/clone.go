@@ -82,6 +82,9 @@ func (p *Postgres) Clone(ctx context.Context, src Source, id cluster.SystemID, p
 		return fmt.Errorf("clone from %s: %w", src.Host, err)
 	}
 	p.shortfall = spaceShortfall{}
+	if src.External == nil {
+		return p.returnRole()
+	}
 	return nil
 }
 
@@ -109,14 +112,7 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	if err := p.dir.PruneReplaced(); err != nil {
 		return err
 	}
-	older := plan.Older
-	if plan.Old != "" { // the clone before this one never streamed, so what it has replaced may be the better copy
-		older = append(older, plan.Old)
-	}
-	plan = datadir.Plan{
-		Kind: datadir.PlanClone, Step: datadir.StepBackup, Garbage: plan.Garbage, Clone: p.dir.UnusedSiblingPath("clone"),
-		Old: p.dir.UnusedSiblingPath("old"), Older: older, Intact: plan.Intact || !plan.Garbage,
-	}
+	plan = p.planClone(plan)
 	env, err := p.sourceEnv(src, "pg_basebackup")
 	if err != nil {
 		return err
@@ -131,6 +127,9 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 		return err
 	}
 	mapping, err := p.mapTablespaces(ctx, env, &plan)
+	if src.External != nil && src.External.Slot != "" {
+		mapping = append(mapping, "--slot="+src.External.Slot)
+	}
 	if err == nil {
 		err = p.runBaseBackup(ctx, env, id, plan, mapping, progress)
 	}
@@ -150,6 +149,18 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 		return err
 	}
 	return p.dir.Swap(plan)
+}
+
+// planClone returns the plan of a new clone, given the last one.
+func (p *Postgres) planClone(last datadir.Plan) datadir.Plan {
+	older := last.Older
+	if last.Old != "" { // the clone before this one never streamed, so what it has replaced may be the better copy
+		older = append(older, last.Old)
+	}
+	return datadir.Plan{
+		Kind: datadir.PlanClone, Step: datadir.StepBackup, Garbage: last.Garbage, Clone: p.dir.UnusedSiblingPath("clone"),
+		Old: p.dir.UnusedSiblingPath("old"), Older: older, Intact: last.Intact || !last.Garbage,
+	}
 }
 
 // ConfirmStreaming records that the current data directory streams. If a clone put it there, the replaced ones may be

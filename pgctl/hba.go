@@ -38,14 +38,14 @@ func (p *Postgres) hbaText(closed bool, from []string, user func() map[string]st
 // renderHBA is the generated pg_hba.conf if the user's file has this text.
 func (p *Postgres) renderHBA(closed bool, from []string, text, file string) []byte {
 	return []byte(confsync.SealRules(conf.HBA(conf.HBAParams{
-		ReplUser: p.opt.ReplUser, ReplTLS: p.opt.ReplTLS, LocalPassword: p.opt.OSUser == "", From: from,
+		ReplUser: p.opt.ReplUser, ReplTLS: p.opt.ReplTLS, LocalPassword: p.opt.OSUser == "", From: from, Borrowed: p.borrowedRole(),
 		Closed: closed, Probe: gate.ProbeLine, User: strings.TrimPrefix(text, confsync.BOM), UserFile: file, HostNetwork: hostNetwork(),
 	}), file))
 }
 
 // renderIdent is the same for pg_ident.conf.
 func (p *Postgres) renderIdent(text, file string) []byte {
-	return []byte(confsync.SealRules(conf.Ident(p.opt.OSUser, strings.TrimPrefix(text, confsync.BOM), file), file))
+	return []byte(confsync.SealRules(conf.IdentBorrowing(p.opt.OSUser, p.borrowedRole(), strings.TrimPrefix(text, confsync.BOM), file), file))
 }
 
 // replicationAddrs are the addresses from which the replication role may connect.

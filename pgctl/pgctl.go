@@ -123,6 +123,7 @@ type Postgres struct {
 	rowsLimit   time.Duration // time limit for exporting discarded rows; tests raise it
 
 	credentials atomic.Pointer[Credentials] // nil: not set yet
+	borrowed    atomic.Pointer[string]      // borrowedrole.go
 	lifecycleMu sync.Mutex                  // serializes changes of the data directory and of the process
 
 	keys       keyState           // passwords_rotation.go
@@ -143,6 +144,7 @@ type Postgres struct {
 	writer     fileWriter         // files.go
 	pending    pendingTablespaces // tablespaces.go
 	upgrade    upgradeState       // upgrade.go
+	surveyed   imageAnswer        // imagesurvey.go; guarded by lifecycleMu
 	shortfall  spaceShortfall     // clone.go; guarded by lifecycleMu
 }
 
@@ -176,6 +178,7 @@ func New(opt Options) (*Postgres, error) {
 		return nil, err
 	}
 	p.databases.load(p.databasesFile())
+	p.loadBorrowedRole()
 	p.config.watched.events = fswatch.New()
 	p.env = serverEnv(opt.Env, p.serviceFile())
 	for _, dir := range []string{opt.StateDir, p.confDir(), opt.RunDir} {

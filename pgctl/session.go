@@ -3,6 +3,7 @@
 package pgctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -318,7 +319,7 @@ func (p *Postgres) dial(ctx context.Context, s *server, db string, params map[st
 		return nil, fmt.Errorf("connect to postgres: %w", err)
 	}
 	cfg.Fallbacks, cfg.TLSConfig, cfg.ValidateConnect = nil, nil, nil
-	cfg.Database = db
+	cfg.Database, cfg.User = db, cmp.Or(p.borrowedRole(), conf.LocalRole)
 	cfg.ConnectTimeout = 0 // see login
 	if db == templateDB {
 		cfg.ConnectTimeout = time.Hour // every later one waits for it

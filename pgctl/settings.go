@@ -153,7 +153,7 @@ const keepAllWAL = "2147483647"
 
 // writeConfigFiles writes all generated files before a start.
 func (p *Postgres) writeConfigFiles(spec StartSpec) error {
-	var extra []guc.Setting
+	extra := spec.following
 	if spec.KeepWAL {
 		extra = append(extra, guc.Setting{Name: "wal_keep_size", Value: keepAllWAL},
 			guc.Setting{Name: "max_slot_wal_keep_size", Value: "-1"})

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -25,7 +26,15 @@ type Source struct {
 
 	GivenUp bool // a clone may delete the old data first, if both do not fit (PROTOCOL 8.5.a)
 
+	External *ExternalSource // nil: it is a member
+
 	Fork discarded.Fork // what this node wrote after it is saved for the operator
+}
+
+// ExternalSource is a server outside the cluster.
+type ExternalSource struct {
+	Options [][2]string // of libpq
+	Slot    string      // retains the WAL for the clone; empty: a temporary one
 }
 
 const sourceService = "pgquorum_source"
@@ -41,16 +50,23 @@ func (p *Postgres) sourceEnv(src Source, app string) ([]string, error) {
 	if addr == "" {
 		addr = src.Host
 	}
-	text, err := conf.ServiceGroup(sourceService, p.confFile("none"), [][2]string{
-		{"host", src.Host},
-		{"hostaddr", addr},
-		{"port", strconv.Itoa(src.Port)},
-		{"user", p.opt.ReplUser},
-		{"password", string(p.creds().Replication)},
+	var login [][2]string
+	if src.External != nil {
+		login = src.External.Options
+	} else {
+		login = [][2]string{
+			{"host", src.Host},
+			{"hostaddr", addr},
+			{"port", strconv.Itoa(src.Port)},
+			{"user", p.opt.ReplUser},
+			{"password", string(p.creds().Replication)},
+			{"sslmode", mode},
+			{"channel_binding", binding},
+		}
+	}
+	text, err := conf.ServiceGroup(sourceService, p.confFile("none"), slices.Concat(login, [][2]string{
 		{"application_name", app},
 		{"options", conf.OptionsOn(p.major(), conf.PeerOptions)},
-		{"sslmode", mode},
-		{"channel_binding", binding},
 		{"connect_timeout", "5"},
 		// A host that loses power closes no connection. The program would wait for its answer for hours (PROTOCOL
 		// 8.3.f).
@@ -58,7 +74,7 @@ func (p *Postgres) sourceEnv(src Source, app string) ([]string, error) {
 		{"keepalives_interval", "5"},
 		{"keepalives_count", "4"},
 		{"tcp_user_timeout", "30000"},
-	})
+	}))
 	if err == nil {
 		err = p.writer.save(p.confFile("source.conf"), []byte(text))
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
@@ -32,6 +33,8 @@ type StartSpec struct {
 	// Timeline and History define which WAL this node may hold (PROTOCOL 5.5.f). Zero: not known.
 	Timeline cluster.Timeline
 	History  cluster.History
+
+	following []guc.Setting // see Following
 }
 
 // Start writes all configuration files and starts Postgres. It returns once our role can connect; in recovery, that is

@@ -66,10 +66,14 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 	for _, slot := range spec.KeepSlots {
 		keep = append(keep, p.senderPID(ctx, slot))
 	}
+	var followers []int
+	if keep == nil { // after a switchover they get the rest from the next primary
+		followers = p.followerSenders(ctx)
+	}
 	if err := s.child.Signal(syscall.SIGINT); err != nil {
 		return Stopped{}, fmt.Errorf("stop postgres: %w", err)
 	}
-	if err := p.awaitShutdown(ctx, s, keep, spec); err != nil {
+	if err := p.awaitShutdown(ctx, s, keep, followers, spec); err != nil {
 		if kerr := p.Kill(); kerr != nil {
 			return Stopped{}, fmt.Errorf("stop postgres: %w", kerr)
 		}
@@ -82,10 +86,10 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 }
 
 // awaitShutdown waits for the end of a fast shutdown, within the limits of spec.
-func (p *Postgres) awaitShutdown(ctx context.Context, s *server, keep []int, spec StopSpec) error {
+func (p *Postgres) awaitShutdown(ctx context.Context, s *server, keep, followers []int, spec StopSpec) error {
 	processes := procfs.NewReader()
 	var watch procfs.ShutdownWatch
-	var lastScan, advanced time.Time
+	var lastScan, advanced, unwritten time.Time
 	began := time.Now()
 	return poll.Until(ctx, stopPoll, func() (bool, error) {
 		select {
@@ -103,7 +107,12 @@ func (p *Postgres) awaitShutdown(ctx context.Context, s *server, keep []int, spe
 		if err != nil {
 			return false, fmt.Errorf("list the processes of postgres: %w", err)
 		}
-		terminateSendersExcept(processes, children, keep) // a standby that does not answer would delay the stop by wal_sender_timeout
+		if len(followers) > 0 && !p.shutdownRecordSent(nil) {
+			unwritten = time.Now()
+		} else if time.Since(unwritten) > followerGrace {
+			followers = nil
+		}
+		terminateSendersExcept(processes, children, slices.Concat(keep, followers)) // a standby that does not answer would delay the stop by wal_sender_timeout
 		if lastScan = time.Now(); watch.Advances(children) {
 			advanced = lastScan
 		}

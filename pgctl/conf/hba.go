@@ -20,6 +20,8 @@ type HBAParams struct {
 	ReplTLS  bool
 	// LocalPassword: the local role uses a password instead of peer authentication, because the OS user has no name.
 	LocalPassword bool
+	// Borrowed is a superuser that stands in for the local role; empty: none.
+	Borrowed string
 	// From are the addresses (CIDR, or a pg_hba.conf keyword) from which the replication role may connect. All others
 	// are rejected before authentication. Postgres takes a WAL sender slot before it asks for a password, so idle
 	// unauthenticated clients could otherwise exhaust max_wal_senders.
@@ -44,6 +46,9 @@ func HBA(p HBAParams) string {
 		b.WriteString("local all,replication " + LocalRole + " scram-sha-256\n")
 	} else {
 		b.WriteString("local all,replication " + LocalRole + " peer map=" + identMap + "\n")
+	}
+	if p.Borrowed != "" {
+		b.WriteString("local all " + HBAQuote(p.Borrowed) + " peer map=" + identMap + "\n")
 	}
 	b.WriteString("host all,replication " + LocalRole + " all reject\n")
 	conn := "hostssl"
@@ -88,11 +93,17 @@ func withoutLoopback(text string) string {
 func HBAQuote(s string) string { return `"` + strings.ReplaceAll(s, `"`, `""`) + `"` }
 
 // Ident renders pg_ident.conf: our map, then a copy of the user's.
-func Ident(osUser, user, userFile string) string {
+func Ident(osUser, user, userFile string) string { return IdentBorrowing(osUser, "", user, userFile) }
+
+// IdentBorrowing is Ident with HBAParams.Borrowed. That role stays open to root, as which `docker exec` runs.
+func IdentBorrowing(osUser, borrowed, user, userFile string) string {
 	var b strings.Builder
 	b.WriteString(header)
 	if osUser != "" {
 		b.WriteString(identMap + " " + HBAQuote(osUser) + " " + LocalRole + "\n")
+	}
+	if borrowed != "" {
+		b.WriteString(identMap + " " + HBAQuote(osUser) + " " + HBAQuote(borrowed) + "\n" + identMap + " root " + HBAQuote(borrowed) + "\n")
 	}
 	b.WriteString("\n# A copy of " + strings.ReplaceAll(userFile, "\n", " ") + "\n")
 	b.WriteString(absoluteNames(user, filepath.Dir(userFile)))

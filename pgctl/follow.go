@@ -1,0 +1,161 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
+	"github.com/pgquorum/pgquorum/pgctl/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// Following is how a node of a standby cluster gets its WAL (PROTOCOL 23.3).
+type Following struct {
+	ConnInfo string // with the password; empty: WAL appears in pg_wal, if at all
+	Slot     string
+	Delay    time.Duration
+}
+
+// settings take the place of managed ones.
+func (f Following) settings() []guc.Setting {
+	return []guc.Setting{
+		{Name: "primary_conninfo", Value: f.ConnInfo},
+		{Name: "primary_slot_name", Value: f.Slot},
+		{Name: "recovery_min_apply_delay", Value: strconv.FormatInt(f.Delay.Milliseconds(), 10)},
+		{Name: "wal_retrieve_retry_interval", Value: "1s"},
+		{Name: "wal_recycle", Value: "off"},  // a recycled segment could replace one that has just been downloaded
+		{Name: "archive_mode", Value: "off"}, // with "always", it would write to the source's archive
+	}
+}
+
+// StartFollowing starts the copy of another server as a standby. It may return before Postgres accepts connections.
+func (p *Postgres) StartFollowing(ctx context.Context, f Following) error {
+	if err := p.clearLeftovers(); err != nil {
+		return err
+	}
+	p.Position(ctx) // finds the tablespaces that replay will need
+	err := p.Start(ctx, StartSpec{Recovery: true, Settings: StandbySettings(), following: f.settings()})
+	if errors.Is(err, ErrNeedsWAL) {
+		return nil
+	}
+	return err
+}
+
+func (p *Postgres) clearLeftovers() error {
+	changes, err := hacleanup.Clear(p.opt.DataDir)
+	for _, what := range changes {
+		p.opt.Log.Warn("data of another cluster", "changed", what)
+	}
+	if err != nil {
+		return fmt.Errorf("remove the leftovers of another cluster manager: %w", err)
+	}
+	return nil
+}
+
+// Follow changes the source of a running standby.
+func (p *Postgres) Follow(f Following) error {
+	if before := p.managed.update(func(s *managedState) { s.extra = f.settings() }); slices.Equal(before.extra, f.settings()) {
+		return nil
+	}
+	return p.Reload()
+}
+
+// followerGrace is how long a stopping primary waits for standby clusters, before and after its shutdown checkpoint.
+const followerGrace = time.Second
+
+// followerSenders returns the WAL senders of standby clusters. Those need the shutdown checkpoint to be promoted without
+// doubt (PROTOCOL 23.5).
+func (p *Postgres) followerSenders(ctx context.Context) (pids []int) {
+	if exists(p.dataFile("standby.signal")) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, followerGrace)
+	defer cancel()
+	slots, _ := os.ReadDir(p.dataFile("pg_replslot"))
+	for _, s := range slots {
+		if strings.HasPrefix(s.Name(), cluster.FollowSlotPrefix) {
+			pids = append(pids, p.senderPID(ctx, s.Name()))
+		}
+	}
+	return pids
+}
+
+// LastReplayedCommit returns when the last transaction ended that this standby has replayed since its start, or zero.
+func (p *Postgres) LastReplayedCommit(ctx context.Context) (time.Time, error) {
+	out, err := p.queryPooled(ctx, forMonitoring, "SELECT (extract(epoch FROM pg_last_xact_replay_timestamp()) * 1000)::int8")
+	if err != nil || out[0][0][0] == "" {
+		return time.Time{}, err
+	}
+	ms, err := strconv.ParseInt(out[0][0][0], 10, 64)
+	return time.UnixMilli(ms), err
+}
+
+// CloneFrom is Clone from a base backup, which extract writes into an empty directory.
+func (p *Postgres) CloneFrom(id cluster.SystemID, extract func(dir string, place func(oid uint32, source string) (string, error)) error) error {
+	p.lifecycleMu.Lock()
+	defer p.lifecycleMu.Unlock()
+	plan, err := p.dir.FinishSwap()
+	if err != nil {
+		return err
+	}
+	plan = p.planClone(plan)
+	if err := errors.Join(p.dir.SetPlan(plan), os.MkdirAll(plan.Clone, 0o700)); err != nil {
+		return err
+	}
+	err = extract(plan.Clone, func(oid uint32, source string) (string, error) {
+		dir, err := p.tablespaces.CreateCloneDir(oid, source)
+		if err != nil {
+			return "", err
+		}
+		plan.Tablespaces = append(plan.Tablespaces, dir)
+		return dir, p.dir.SetPlan(plan)
+	})
+	if err == nil {
+		err = p.finishClone(plan.Clone, id)
+	}
+	if err != nil {
+		return errors.Join(err, p.dir.DropClone(plan))
+	}
+	plan.Step = datadir.StepSwap
+	if err := p.dir.SetPlan(plan); err != nil {
+		return err
+	}
+	return p.dir.Swap(plan)
+}
+
+// EndRecovery replays all WAL of a stopped standby, and makes it a stopped primary on a new timeline (PROTOCOL 23.5). It
+// can be repeated after a kill.
+func (p *Postgres) EndRecovery(ctx context.Context) error {
+	p.lifecycleMu.Lock()
+	defer p.lifecycleMu.Unlock()
+	if err := os.Rename(p.dataFile("standby.signal"), p.dataFile("recovery.signal")); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("end recovery: %w", err)
+	}
+	if !exists(p.dataFile("recovery.signal")) { // Postgres removes it once the new timeline has begun
+		return nil
+	}
+	c, err := wal.ReadControl(p.opt.DataDir)
+	if err == nil {
+		p.Position(ctx)
+		err = errors.Join(durable.SyncDir(p.opt.DataDir), p.prepareTablespaces(true), p.dir.SetStubs())
+	}
+	if err == nil {
+		_, err = p.runSingleUser(ctx, "", append(c.WALSizeSettings(), "restore_command=exit 1", "hot_standby=off")...)
+	}
+	if err != nil {
+		return fmt.Errorf("end recovery: %w", err)
+	}
+	return nil
+}

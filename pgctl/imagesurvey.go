@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
+	"github.com/pgquorum/pgquorum/internal/pgctl/remote"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/kit"
+)
+
+var surveyAnswer = regexp.MustCompile(`= "pgquorum (extension|\d+) ([^"]*)"`)
+
+// imageAnswer is what an empty database has answered.
+type imageAnswer struct{ script, output string }
+
+// SurveyImage finds out what this image has of the things that another server needs. It asks an empty database, which it
+// deletes afterwards.
+func (p *Postgres) SurveyImage(ctx context.Context, of remote.Survey) (remote.Image, error) {
+	p.lifecycleMu.Lock()
+	defer p.lifecycleMu.Unlock()
+	here := remote.Image{Major: p.imageMajor, Collations: map[remote.Locale]string{}}
+	if of.Major != here.Major {
+		return here, nil
+	}
+	if lib := kit.LibDir(p.opt.BinDir); lib != "" {
+		preload := cmp.Or(p.userSettings()["shared_preload_libraries"], of.Libraries)
+		here.MissingLibraries = hacleanup.MissingLibraries(preload, func(name string) bool { return exists(filepath.Join(lib, name+".so")) })
+	}
+	script := "SELECT 'pgquorum extension ' || name FROM pg_available_extensions\n"
+	for i, c := range of.Collations {
+		provider := map[string]string{"c": "libc", "i": "icu", "b": "builtin"}[c.Provider]
+		script += fmt.Sprintf("CREATE COLLATION c%d (provider = %s, locale = %s)\n", i, provider, conf.QuoteLiteral(strings.ReplaceAll(c.Name, "\n", " "))) +
+			fmt.Sprintf("SELECT concat('pgquorum %d ', collversion) FROM pg_collation WHERE collname = 'c%[1]d'\n", i)
+	}
+	if p.surveyed.script != script { // a node asks again and again while its source is being corrected
+		out, err := p.askEmptyDatabase(ctx, script)
+		if err != nil {
+			return here, fmt.Errorf("examine this image: %w", err)
+		}
+		p.surveyed = imageAnswer{script, out}
+	}
+	for _, m := range surveyAnswer.FindAllStringSubmatch(p.surveyed.output, -1) {
+		if i, err := strconv.Atoi(m[1]); err == nil && i < len(of.Collations) {
+			here.Collations[of.Collations[i].Locale] = m[2]
+		} else {
+			here.Extensions = append(here.Extensions, m[2])
+		}
+	}
+	return here, nil
+}
+
+// askEmptyDatabase runs one statement per line, and goes on after errors.
+func (p *Postgres) askEmptyDatabase(ctx context.Context, script string) (out string, err error) {
+	dir := p.stateFile("compare")
+	if err := os.RemoveAll(dir); err != nil {
+		return "", err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	if _, err := p.runTool(ctx, toolSpec{name: "initdb", args: []string{"--no-sync", "--no-locale", "--encoding=UTF8", "--auth=reject", dir}}); err != nil {
+		return "", err
+	}
+	return p.runTool(ctx, toolSpec{name: "postgres", args: []string{"--single", "-F", "-D", dir, "template1"}, input: script})
+}
