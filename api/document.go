@@ -31,6 +31,9 @@ func Status(v *view.View) status.Doc {
 		if v.Aside {
 			d.Phase = status.PhaseWaiting
 		}
+		if d.Followers = followers(v); d.Followers != nil {
+			d.Phase = status.PhaseFollowing
+		}
 		return d
 	}
 	e := s.Epoch()

@@ -139,7 +139,22 @@ func change(v *view.View, f func(*view.View)) *view.View {
 
 // situations are the views of the golden tests, in order.
 func situations() []situation {
-	return append(healthySituations(), badSituations()...)
+	return append(append(healthySituations(), badSituations()...), situation{"the standby leader", following("pg2")}, situation{"a follower without its source", following("pg1")})
+}
+
+// following is a standby cluster, in which pg1 is cut off from the source and pg3 is new.
+func following(self cluster.NodeName) *view.View {
+	return &view.View{
+		Name: self, Self: pg1, Version: "0.1", Now: time.Second, Forming: "it belongs to a standby cluster",
+		Local: cluster.Status{Role: cluster.RoleFollowing, Streaming: self == "pg2", Position: cluster.Position{LSN: end}, ReplayLSN: end},
+		Followers: []view.Follower{
+			{Name: "pg1", FollowStatus: cluster.FollowStatus{State: cluster.FollowDetached, Source: "old:5432", Replayed: end, Trouble: "old:5432 does not answer"}},
+			{Name: "pg2", FollowStatus: cluster.FollowStatus{
+				State: cluster.FollowStreaming, Source: "old:5432", Replayed: end, LagKnown: true, LagBytes: 2 << 20, LagMS: 1500, Retained: 3 << 20,
+			}},
+			{Name: "pg3", FollowStatus: cluster.FollowStatus{State: cluster.FollowCloning, Source: "old:5432", Note: "copying: 12 of 23 MB"}},
+		},
+	}
 }
 
 func healthySituations() []situation {

@@ -47,13 +47,11 @@ func isPrimary(v *view.View, _ url.Values) checkResult {
 	return checkFailed("the primary's lease has expired")
 }
 
-// isStandbyLeader always fails: there are no standby clusters.
-func isStandbyLeader(*view.View, url.Values) checkResult { return checkFailed("not a standby cluster") }
-
 // isReplica answers /replica: a standby that serves reads, within ?lag= (PROTOCOL 5.4.g). During an election every node
 // is fenced, and readers may stay. Afterwards a node without an upstream fails the check, because it may have diverged.
 func isReplica(v *view.View, q url.Values) checkResult {
 	switch {
+	case v.OwnFollower() != nil && v.OwnFollower().Reads():
 	case v.State == nil:
 		return checkFailed("not part of a cluster yet")
 	case v.Primary() == v.Self:
@@ -99,6 +97,9 @@ func checkLag(v *view.View, q url.Values, limit uint64, at cluster.LSN) checkRes
 
 // highestLSN returns the highest LSN that this node has, or that the primary has reported.
 func highestLSN(v *view.View) (lsn cluster.LSN, known bool) {
+	if f := v.OwnFollower(); f != nil {
+		return f.Replayed + cluster.LSN(f.LagBytes), f.LagKnown
+	}
 	inc := cluster.Incarnation(0)
 	if v.State != nil {
 		inc = v.State.Primary() // during an election: the last one

@@ -111,6 +111,9 @@ func healthOutcome(v *view.View, a checkResult) status.Outcome {
 // notFormed describes a node that is in no cluster yet, and what it waits for, if known.
 func notFormed(v *view.View) string {
 	const text = "not part of a cluster yet"
+	if f := v.OwnFollower(); f != nil {
+		return followerHealth(f)
+	}
 	if why := cmp.Or(v.Forming, v.Decision); why != "" {
 		return text + ": " + why
 	}
@@ -130,8 +133,10 @@ func inService(v *view.View) checkResult {
 			return checkFailed(why)
 		}
 		return checkPassed
-	case v.State == nil:
+	case v.State == nil && !v.Local.Streaming:
 		return checkFailed(notFormed(v))
+	case v.State == nil: // a standby cluster
+		return checkPassed
 	case role(v, v.Self) == status.RoleWitness && v.Registered:
 		return checkPassed
 	case v.Local.Role == cluster.RoleFollowing && v.Local.Streaming:

@@ -41,7 +41,7 @@ func boolSeries(f func(*view.View) bool) func(*view.View, func(float64, ...strin
 
 // viewMetrics returns the metrics that are computed from the View at each scrape.
 func viewMetrics() []metric {
-	return slices.Concat(clusterGauges(), changeGauges(), commitGauges(), nodeGauges(), configGauges(), diskGauges(), backupGauges(), gatewayMetrics())
+	return slices.Concat(clusterGauges(), changeGauges(), commitGauges(), nodeGauges(), configGauges(), diskGauges(), backupGauges(), gatewayMetrics(), followGauges())
 }
 
 func clusterGauges() []metric {

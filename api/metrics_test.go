@@ -40,6 +40,11 @@ func TestMetrics(t *testing.T) {
 	c.Discarded(3)
 	c.request("switchover", "ok")
 	text := scrape(t, onPrimary(), c)
+	for line := range strings.Lines(scrape(t, following("pg2"), nil)) {
+		if strings.Contains(line, "pgquorum_follow_") {
+			text += line
+		}
+	}
 	golden(t, "testdata/metrics.txt", text)
 	described := map[string]bool{}
 	for _, m := range append(viewMetrics(), counters()...) {

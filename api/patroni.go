@@ -70,6 +70,12 @@ func patroniStatus(v *view.View, why string) patroniNode {
 	case v.Local.Role != cluster.RoleDown && v.Local.Role != "":
 		n.State = "starting"
 	}
+	if f := v.OwnFollower(); f != nil && f.Reads() {
+		if n.XLog.Received, n.XLog.Replayed = uint64(f.Received), uint64(f.Replayed); v.StandbyLeader() == v.Name {
+			n.Role = "standby_leader"
+		}
+		return n
+	}
 	if v.State == nil {
 		n.Role = "uninitialized"
 		return n

@@ -142,7 +142,15 @@ func docs() map[string]status.Doc {
 	waiting := healthy
 	waiting.Redundant, waiting.Members = false, members(primary, lost)
 	waiting.Waits = &status.Wait{MS: 12345, For: []string{"pg2", "pg3"}, Why: "no standby acknowledges; pg2: postgres cannot replay a record of Tablespace: FATAL:  directory \"/ts\" does not exist; pg3: no link for 1.2s"}
-	return map[string]status.Doc{"async": async(healthy), "no-witness": noWitness(healthy), "healthy": healthy, "waiting": waiting, "degraded": degraded, "one-copy": oneCopy(healthy), "read-only": readOnly(healthy), "electing": electing, "updating": updating, "not-copied": notCopied(healthy), "newer-images": newerImages(healthy, 3), "newer-image": newerImages(healthy, 1), "paused": paused, "alone": alone, "forming": forming, "making": bootstrapping(), "chosen": chosen(healthy), "removed": removed(), "widest": widest}
+	return map[string]status.Doc{"async": async(healthy), "no-witness": noWitness(healthy), "healthy": healthy, "waiting": waiting, "degraded": degraded, "one-copy": oneCopy(healthy), "read-only": readOnly(healthy), "electing": electing, "updating": updating, "not-copied": notCopied(healthy), "newer-images": newerImages(healthy, 3), "newer-image": newerImages(healthy, 1), "paused": paused, "alone": alone, "forming": forming, "making": bootstrapping(), "chosen": chosen(healthy), "removed": removed(), "widest": widest, "following": following()}
+}
+
+func following() status.Doc {
+	return status.Doc{Node: "pg1", Version: "0.2.0", Phase: status.PhaseFollowing, Followers: []status.Follower{
+		{Name: "pg1", State: "detached", Source: "old:5432", LSN: "0/5000000", Trouble: "old:5432 does not answer (connection refused)"},
+		{Name: "pg2", State: "streaming", Source: "old:5432", LSN: "0/5000100", LagBytes: bytesBehind(2 << 20), LagMS: new(int64(1500))},
+		{Name: "pg3", State: "cloning", Source: "old:5432", Task: "copying: 12 of 23 MB"},
+	}}
 }
 
 func async(d status.Doc) status.Doc {

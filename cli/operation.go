@@ -196,6 +196,8 @@ func lossFlagHelp(op cluster.Op) string {
 	switch op {
 	case cluster.OpUpgrade:
 		return "with --undo: discard everything written since the upgrade"
+	case cluster.OpPromote:
+		return "the source is lost: give up the commits that have not arrived here"
 	case cluster.OpMakeRoom, cluster.OpReinit:
 		return "delete the data even if it may hold commits that no other node has"
 	default:

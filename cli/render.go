@@ -24,6 +24,9 @@ func commandLine(label, text string) string {
 
 // Render formats the status as text, at most 80 columns wide.
 func Render(d status.Doc) string {
+	if d.Phase == status.PhaseFollowing {
+		return renderStandbyCluster(d)
+	}
 	var b strings.Builder
 	head := func(key, text string) {
 		if text != "" {

@@ -18,6 +18,7 @@ const (
 	OpMakeRoom    Op = "make-room"
 
 	OpFailover Op = "failover"
+	OpPromote  Op = "promote"
 	OpRecover  Op = "recover"
 	OpAdd      Op = "member add"
 	OpRemove   Op = "member remove"
@@ -80,6 +81,7 @@ func Operations() []Operation {
 		{Op: OpMakeRoom, Loses: true, Help: "on a standby that is down for lack of disk space: delete its data and clone it again"},
 		{Op: OpTransaction, SQL: true, HTTP: "/transaction/ID", Asks: true, Help: "show whether transaction ID committed, even across a failover"},
 		{Op: OpRecover, Old: true, Help: "continue with this node alone, when the others are permanently lost"},
+		{Op: OpPromote, Loses: true, Help: "stop following the server in PGQUORUM_FOLLOW, and take writes"},
 		{Op: OpConfigSet, SQL: true, Configures: true, Help: "change settings on all nodes"},
 		{Op: OpConfigReset, SQL: true, HTTP: "/config/reset", Configures: true, Help: "remove settings from the cluster's configuration, or drop a node's own values"},
 		{Op: OpConfigRollback, SQL: true, HTTP: "/config/rollback", Configures: true, Help: "return to the previous version of the configuration, or to VERSION"},
@@ -107,7 +109,7 @@ type Request struct {
 	Target NodeName `json:"target,omitempty"` // empty: the operator named no node
 
 	Transaction string `json:"transaction,omitempty"` // OpTransaction: see TransactionID; OpRequestResult: the id of the request
-	MayLose     bool   `json:"may_lose,omitempty"`    // OpFailover, OpUpgrade, OpMakeRoom, OpReinit: acknowledged commits may be lost
+	MayLose     bool   `json:"may_lose,omitempty"`    // OpFailover, OpUpgrade, OpMakeRoom, OpReinit, OpPromote: acknowledged commits may be lost
 	Undo        bool   `json:"undo,omitempty"`        // OpUpgrade: roll back the last upgrade
 	Finish      bool   `json:"finish,omitempty"`      // OpUpgrade: delete the data that is kept for a rollback; OpRotateKeys: stop trusting the old CA
 	Old         string `json:"old,omitempty"`         // OpRecover: the id of the cluster that it replaces; empty: a dry run

@@ -18,6 +18,8 @@ x-node: &node
     PGQUORUM_SECRET_FILE: /run/secrets/pgquorum_secret
     PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
     PGQUORUM_PEERS: pg1,pg2,pg3
+    PGQUORUM_FOLLOW: ${PGQUORUM_FOLLOW:-}
+    PGQUORUM_FOLLOW_DELAY: ${PGQUORUM_FOLLOW_DELAY:-}
     # Backups: set these in the file .env (docs/guides/backup.md).
     PGQUORUM_BACKUP: ${PGQUORUM_BACKUP:-}
     PGQUORUM_BACKUP_KEEP: ${PGQUORUM_BACKUP_KEEP:-}

@@ -9,6 +9,8 @@
 x-peers: &peers
   environment:
     PGQUORUM_PEERS: pg1,pg2,pg3,pg4,pg5
+    PGQUORUM_FOLLOW: ${PGQUORUM_FOLLOW:-}
+    PGQUORUM_FOLLOW_DELAY: ${PGQUORUM_FOLLOW_DELAY:-}
 
 x-node: &node # as in docker-compose.yml: make your changes in both
   image: ${PGQUORUM_IMAGE:-pgquorum:18}

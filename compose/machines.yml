@@ -19,6 +19,8 @@ services:
       PGQUORUM_SECRET_FILE: /run/secrets/pgquorum_secret
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
       PGQUORUM_PEERS: *nodes
+      PGQUORUM_FOLLOW: ${PGQUORUM_FOLLOW:-}
+      PGQUORUM_FOLLOW_DELAY: ${PGQUORUM_FOLLOW_DELAY:-}
       PGQUORUM_NODE: ${PGQUORUM_NODE:-} # empty: the host's name
       # Backups: set these in the file .env (docs/guides/backup.md).
       PGQUORUM_BACKUP: ${PGQUORUM_BACKUP:-}

@@ -19,6 +19,8 @@ services:
       PGQUORUM_SECRET_FILE: /run/secrets/pgquorum_secret
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
       PGQUORUM_PEERS: *nodes
+      PGQUORUM_FOLLOW: ${PGQUORUM_FOLLOW:-}
+      PGQUORUM_FOLLOW_DELAY: ${PGQUORUM_FOLLOW_DELAY:-}
       PGQUORUM_STOP_GUARD: 90s # a stop waits until the previous node has rejoined, which Swarm does not check
       # Backups: Swarm takes these from the shell that runs `docker stack deploy` (docs/guides/backup.md).
       PGQUORUM_BACKUP: ${PGQUORUM_BACKUP:-}

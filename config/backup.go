@@ -48,10 +48,11 @@ func (p *parser) validateBackup() {
 	if p.cfg.Restore != "" && p.cfg.Backup == "" && p.cfg.RestoreFrom == "" && !p.hasProblem(backupVar) {
 		p.fail("PGQUORUM_RESTORE", "set PGQUORUM_BACKUP, or PGQUORUM_RESTORE_FROM for backups that this cluster is not to continue", "is set, but no backup location is")
 	}
+	p.requireDurationRange("PGQUORUM_FOLLOW_DELAY", p.cfg.FollowDelay, 0, 24*24*time.Hour) // Postgres counts milliseconds in 31 bits
 }
 
 // isBackupCredential reports whether a variable is a credential for the backup bucket. Postgres must not inherit it: an
 // attacker in the database could delete the backups.
 func (c Config) isBackupCredential(name string) bool {
-	return (c.Backup != "" || c.BackupOff || c.RestoreFrom != "") && slices.Contains(backupSecrets, strings.TrimSuffix(name, fileSuffix))
+	return (c.Backup != "" || c.BackupOff || c.RestoreFrom != "" || strings.Contains(c.Follow.Reveal(), "s3://")) && slices.Contains(backupSecrets, strings.TrimSuffix(name, fileSuffix))
 }

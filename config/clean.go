@@ -59,7 +59,9 @@ func (v variable) isKeywordValue() bool {
 }
 
 // isBackupURL reports whether the value is the URL of a backup repository.
-func (v variable) isBackupURL() bool { return v.name == backupVar || v.name == restoreFromVar }
+func (v variable) isBackupURL() bool {
+	return v.name == backupVar || v.name == restoreFromVar || v.name == "PGQUORUM_FOLLOW"
+}
 
 var (
 	commentPattern = regexp.MustCompile(`(?m)(^|[ \t])#.*$`)

@@ -17,6 +17,7 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/entrypoint/node"
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/follow"
 )
 
 // locateDataDir finds this member's data and state directories, and any data that other images left on its volume
@@ -66,6 +67,9 @@ func (m *member) locateDataDir(ctx context.Context) error {
 func (m *member) planAdoption(asked volume.Request, facts volume.Facts, l volume.Layout) {
 	member := exists(m.statePath("raft"))
 	if member && (len(l.Old) == 0 || exists(m.statePath("plan.json"))) { // an interrupted clone or rewind resumes
+		return
+	}
+	if !member && exists(m.statePath(follow.RecordFile)) { // the data is a standby cluster's own
 		return
 	}
 	offered := slices.ContainsFunc(facts.Data, func(d volume.Data) bool { return m.alreadyOffered(d.SystemID) })

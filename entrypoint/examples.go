@@ -42,6 +42,7 @@ func examples() map[string][]example {
 		"rotate-keys":   {{"rotate-keys", "begin; then give clients the new output of pgquorum ca"}, {"rotate-keys --finish", "stop trusting the old CA"}},
 		"member add":    {{"member add pg4", "allow pg4 to join, and then start its container"}},
 		"member remove": {{"member remove pg4", "remove pg4, and then its container"}},
+		"promote":       {{"promote", "after a clean shutdown of the source"}, {"promote --may-lose-commits", "when the source is lost"}},
 		"backup":        {{"backup --wait", "before a risky change: succeeds once the backup can be restored"}},
 		"upgrade": {
 			{"upgrade --timeout 3h", "after all nodes were started with the new image"},

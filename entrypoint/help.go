@@ -118,7 +118,7 @@ func verbHint(verb string) string {
 		return "To list the rules: pgquorum hba list"
 	case "hba delete", "hba rm":
 		return "To remove a rule: pgquorum hba remove N"
-	case "promote", "demote":
+	case "demote":
 		return "To make another node the primary: pgquorum switchover NODE"
 	case "restore":
 		return "To restore a backup, start a new cluster with PGQUORUM_RESTORE (docs/guides/backup.md). To see what can be restored: pgquorum backups"

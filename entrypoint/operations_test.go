@@ -91,7 +91,7 @@ func TestOperations(t *testing.T) {
 			line += " b"
 		}
 		line += map[cluster.Op]string{cluster.OpConfigSet: " a=b", cluster.OpConfigReset: " a", cluster.OpHBAAdd: " local all all peer", cluster.OpHBARemove: " 1"}[o.Op]
-		byShell := o.Configures || o.Op == cluster.OpReload // these never reach the agent of a real node
+		byShell := o.Configures || o.Op == cluster.OpReload || o.Op == cluster.OpPromote // these never reach the agent of a real node
 		if _, out := command(strings.Fields(line)...); len(n.took) != 1 || n.took[0] != o.Op || strings.Contains(out, unknown) && !byShell {
 			t.Errorf("pgquorum %s: the agent received %v: %s", o.Op, n.took, out)
 		}

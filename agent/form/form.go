@@ -51,9 +51,9 @@ const (
 	offerInterval = 300 * time.Millisecond
 	// offerTTL is how long an offer counts after it was last repeated: only nodes that are present form a cluster.
 	offerTTL = 10 * offerInterval
-	// singleNodeWait is how long a node that lists nobody else waits for others. The members of a cluster that has
+	// SingleNodeWait is how long a node that lists nobody else waits for others. The members of a cluster that has
 	// grown dial this node within that time, if it is one of them and has lost its volume (I7).
-	singleNodeWait = 3 * time.Second
+	SingleNodeWait = 3 * time.Second
 )
 
 // New begins with this node's durable offer. The Former gives up after limit, unless that is zero.
@@ -77,7 +77,7 @@ func (f *Former) TimedOut(now time.Duration) bool {
 // WaitReason reports what the formation waits for. unreached holds why a peer cannot be reached, where that is known.
 func (f *Former) WaitReason(unreached map[cluster.NodeName]string) string {
 	var waiting *cluster.WaitingError
-	_, err := cluster.Genesis(f.offers())
+	_, err := cluster.Genesis(f.Offers())
 	switch {
 	case f.genesisError != "":
 		return f.genesisError
@@ -93,7 +93,7 @@ func (f *Former) WaitReason(unreached map[cluster.NodeName]string) string {
 
 // waitingForUnlisted reports whether this node lists nobody else, and has not waited for long enough yet.
 func (f *Former) waitingForUnlisted() bool {
-	return len(f.own.Settings.Peers) == 1 && f.now < f.began+singleNodeWait
+	return len(f.own.Settings.Peers) == 1 && f.now < f.began+SingleNodeWait
 }
 
 // seen lists the nodes whose offers this node holds, itself among them.
@@ -117,7 +117,7 @@ func (f *Former) disagreement() string {
 			continue
 		}
 		var lacks []cluster.NodeName
-		for _, o := range f.offers() {
+		for _, o := range f.Offers() {
 			if !slices.Contains(p.seen, o.Inc) {
 				lacks = append(lacks, o.Name)
 			}
@@ -186,7 +186,8 @@ func (f *Former) RemovePeer(inc cluster.Incarnation) {
 	f.peers = slices.DeleteFunc(f.peers, func(p peerOffer) bool { return p.offer.Inc == inc })
 }
 
-func (f *Former) offers() []cluster.Offer {
+// Offers returns the offers that this node holds, its own first.
+func (f *Former) Offers() []cluster.Offer {
 	all := []cluster.Offer{f.own}
 	for _, p := range f.peers {
 		all = append(all, p.offer)
@@ -200,7 +201,7 @@ func (f *Former) Result() *Formation {
 	if f.result != nil {
 		return f.result
 	}
-	s, err := cluster.Genesis(f.offers())
+	s, err := cluster.Genesis(f.Offers())
 	if err != nil || f.disagreement() != "" || f.waitingForUnlisted() {
 		return nil
 	}

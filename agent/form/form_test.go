@@ -66,7 +66,7 @@ func TestAlone(t *testing.T) {
 		t.Errorf("it joins %+v", r)
 	}
 	f = former("pg1")
-	f.Offer(time.Second + singleNodeWait)
+	f.Offer(time.Second + SingleNodeWait)
 	if r := f.Result(); r == nil || r.State == nil {
 		t.Error("it never founds a cluster of its own: " + f.WaitReason(nil))
 	}

@@ -9,7 +9,7 @@ type Doc struct {
 	Version    string     `json:"version"`
 	Primary    string     `json:"primary"` // The node that accepts writes. Empty if this node knows of none.
 	Epoch      uint64     `json:"epoch"`
-	Phase      string     `json:"phase"` // blank, electing, promoting or promoted; outside a cluster: forming, waiting or removed.
+	Phase      string     `json:"phase"` // blank, electing, promoting or promoted; outside a cluster: forming, following, waiting or removed.
 	Timeline   uint32     `json:"timeline"`
 	Leader     string     `json:"leader"` // The raft leader. Empty if unknown.
 	Paused     bool       `json:"paused"`
@@ -37,6 +37,22 @@ type Doc struct {
 	Restart    *Restart   `json:"restart,omitempty"` // Absent if there has been no rolling restart.
 	Scheduled  *Scheduled `json:"scheduled_switchover,omitempty"`
 	Switchover string     `json:"switchover,omitempty"` // The phase of a switchover, until the old primary has stopped.
+
+	Followers []Follower `json:"followers,omitempty"` // The nodes of a standby cluster, sorted by name.
+}
+
+// Follower is a node of a standby cluster.
+type Follower struct {
+	Name          string  `json:"name"`
+	State         string  `json:"state"`                    // unreachable, waiting, cloning, starting, streaming, detached (it serves reads, and gets no WAL) or promoting.
+	Source        string  `json:"source"`                   // The server or bucket that it follows.
+	Leader        bool    `json:"leader"`                   // It passes /standby-leader.
+	LSN           string  `json:"lsn,omitempty"`            // Its replay position.
+	LagBytes      *uint64 `json:"lag_bytes,omitempty"`      // Absent while the source does not answer.
+	LagMS         *int64  `json:"lag_ms,omitempty"`         // Likewise.
+	RetainedBytes uint64  `json:"retained_bytes,omitempty"` // WAL that the nodes' replication slots hold on its source.
+	Task          string  `json:"task,omitempty"`
+	Trouble       string  `json:"trouble,omitempty"`
 }
 
 // Backups is the backup status as the primary knows it. Times look like 2026-12-23T17:05:12.345Z.
@@ -143,9 +159,10 @@ type GatewayPort struct {
 
 // The phases of a node that is not part of a cluster.
 const (
-	PhaseForming = "forming" // bootstrapping or joining a cluster
-	PhaseWaiting = "waiting" // inactive until an operator decides about its volume
-	PhaseRemoved = "removed" // removed from the cluster; Forming explains how to rejoin
+	PhaseForming   = "forming"   // bootstrapping or joining a cluster
+	PhaseFollowing = "following" // part of a standby cluster
+	PhaseWaiting   = "waiting"   // inactive until an operator decides about its volume
+	PhaseRemoved   = "removed"   // removed from the cluster; Forming explains how to rejoin
 )
 
 // The roles of a member.

@@ -24,6 +24,9 @@ type NodeFacts struct {
 
 // Cluster checks a cluster, given its status and the answers of its members.
 func Cluster(d status.Doc, answers map[string]NodeFacts) []status.Check {
+	if d.Phase == status.PhaseFollowing {
+		return append([]status.Check{checkFollowers(d)}, mergeNodeChecks(answers)...)
+	}
 	checks := []status.Check{checkService(d), checkMembers(d), checkLinks(d)}
 	checks = append(checks, mergeNodeChecks(answers)...)
 	return append(checks, checkClocks(d.Node, answers), checkVersions(d), checkSettings(d, answers))
@@ -83,6 +86,16 @@ func checkService(d status.Doc) status.Check {
 		return trouble(name, "%s is the primary, but the cluster is not redundant: pgquorum status shows why", d.Primary)
 	}
 	return ok(name, "%s is the primary", d.Primary)
+}
+
+// checkFollowers checks that all nodes of a standby cluster stream.
+func checkFollowers(d status.Doc) status.Check {
+	for _, f := range d.Followers {
+		if f.Trouble != "" || f.State != string(cluster.FollowStreaming) {
+			return trouble("cluster", "%s of this standby cluster is %s: %s", f.Name, f.State, cmp.Or(f.Trouble, f.Task, "see pgquorum status"))
+		}
+	}
+	return ok("cluster", "a standby cluster, with %d nodes that stream", len(d.Followers))
 }
 
 // NoPrimary explains why there is no primary, with the remedy if one is known.

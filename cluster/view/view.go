@@ -18,6 +18,8 @@ type View struct {
 	Forming string // what the node waits for before it is part of a cluster
 	Aside   bool   // it takes no part in a bootstrap until an operator decides about its volume
 
+	Followers []Follower // the nodes of a standby cluster, sorted by name
+
 	Removed string // why it was removed from the cluster
 
 	Apart map[cluster.NodeName]cluster.Mismatch // reachable nodes that do not belong to this node's cluster

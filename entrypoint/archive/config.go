@@ -11,6 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/follow"
 )
 
 // BackupSettingMissing records on the volume whether backups are expected. It reports whether they are although PGQUORUM_BACKUP
@@ -34,7 +35,7 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// CheckConfig rejects settings with which no backup could ever be taken or restored.
+// CheckConfig rejects settings with which no backup could ever be taken or restored, or no source followed.
 func CheckConfig(cfg *config.Config) error {
 	var bad []config.Problem
 	for _, v := range [][2]string{{"PGQUORUM_BACKUP", cfg.Backup}, {"PGQUORUM_RESTORE_FROM", cfg.RestoreFrom}} {
@@ -48,6 +49,11 @@ func CheckConfig(cfg *config.Config) error {
 	if cfg.Restore != "" {
 		if _, err := backup.ParseRecoveryTarget(cfg.Restore); err != nil {
 			bad = append(bad, config.Problem{Variable: "PGQUORUM_RESTORE", Value: cfg.Restore, Rule: err.Error()})
+		}
+	}
+	if !cfg.Follow.Empty() {
+		if err := follow.CheckAddress(cfg.Follow.Reveal(), credentials(cfg)); err != nil {
+			bad = append(bad, config.Problem{Variable: "PGQUORUM_FOLLOW", Rule: err.Error()})
 		}
 	}
 	if len(bad) > 0 {

@@ -25,6 +25,10 @@ func (a apiNode) View() *view.View {
 		v.Forming, v.Aside = f.why, f.inactive
 	}
 	l := n.links.loop()
+	if s := n.standby.Load(); s != nil {
+		s.describe(v)
+		v.Gateways = n.gateways.Gateways()
+	}
 	if l == nil {
 		return v
 	}
@@ -84,6 +88,12 @@ func (r *cachedAPINode) Request(ctx context.Context, o cluster.Request) (cluster
 func (a apiNode) Request(ctx context.Context, r cluster.Request) (cluster.Response, error) {
 	if a.n.shell == nil { // the node is inactive
 		return cluster.Response{}, errNotReady
+	}
+	if r.Op == cluster.OpPromote {
+		return a.n.promote(ctx, r), nil
+	}
+	if a.n.standby.Load() != nil {
+		return cluster.Response{Msg: "a standby cluster has no primary, and takes no command but pgquorum promote"}, nil
 	}
 	if err := checkSchedule(r, time.Now()); err != nil {
 		return refusal(err), nil

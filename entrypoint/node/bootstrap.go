@@ -34,11 +34,38 @@ func (n *node) bootstrap(ctx context.Context) (stopped bool, err error) {
 	if g, err := n.files.genesis(); err == nil { // the last start ended between writing this file and raft's state
 		return n.applyGenesis(ctx, g)
 	}
+	if n.follower != nil {
+		found, stopped, err := n.followSource(ctx)
+		if stopped || err != nil {
+			return stopped, err
+		}
+		if found != nil {
+			return n.enter(ctx, found)
+		}
+	}
 	offer, err := n.makeOffer(ctx)
 	if err != nil {
 		return false, err
 	}
 	return n.exchangeOffers(ctx, offer)
+}
+
+// enter stores a genesis, and applies it.
+func (n *node) enter(ctx context.Context, r *form.Formation) (stopped bool, err error) {
+	c := r.Genesis()
+	g := genesisFile{ClusterID: c.ClusterID, State: c.State}
+	if err := n.files.saveGenesis(g); err != nil {
+		return false, err
+	}
+	return n.applyGenesis(ctx, g)
+}
+
+func (e formationEvent) applyTo(f *form.Former) {
+	if e.gone != 0 {
+		f.RemovePeer(e.gone)
+	} else {
+		f.Received(e.env)
+	}
 }
 
 // exchangeOffers exchanges offers until there is a genesis, and applies it.
@@ -55,12 +82,7 @@ func (n *node) exchangeOffers(ctx context.Context, offer cluster.Offer) (stopped
 			why = n.joinBlocker(r, offer)
 		}
 		if r != nil && why == "" {
-			c := r.Genesis()
-			g := genesisFile{ClusterID: c.ClusterID, State: c.State}
-			if err := n.files.saveGenesis(g); err != nil {
-				return false, err
-			}
-			return n.applyGenesis(ctx, g)
+			return n.enter(ctx, r)
 		}
 		n.reportWaiting(&logged, why, r != nil)
 		if f.TimedOut(Now()) {
@@ -83,11 +105,7 @@ func (n *node) exchangeOffers(ctx context.Context, offer cluster.Offer) (stopped
 				f.ReplaceOffer(offer)
 			}
 		case e := <-n.links.formationEvents:
-			if e.gone != 0 {
-				f.RemovePeer(e.gone)
-			} else {
-				f.Received(e.env)
-			}
+			e.applyTo(f)
 		}
 	}
 }
@@ -163,9 +181,9 @@ func (n *node) makeOffer(ctx context.Context) (cluster.Offer, error) {
 	if err != nil {
 		return cluster.Offer{}, err
 	}
-	o := cluster.Offer{
-		Name: n.opt.Agent.Name, Inc: n.opt.Agent.Self, Witness: n.opt.Agent.Witness, Learner: n.opt.Agent.Learner,
-		Priority: n.opt.Agent.Priority, Settings: n.opt.Formed, Program: n.opt.Agent.Program, Seed: n.files.seed(),
+	o := n.baseOffer()
+	if o.Seed = n.files.seed(); n.follower != nil {
+		return n.promotedOffer(ctx, o)
 	}
 	if o.Waits = n.adoptionBlocker(ctx); o.Waits != "" {
 		return o, nil // peers do not count such an offer, so it need not be durable
@@ -184,6 +202,12 @@ func (n *node) makeOffer(ctx context.Context) (cluster.Offer, error) {
 		o.HasData, o.System = n.opt.Old.Adopt != "", n.opt.Old.System
 	}
 	return o, n.files.saveOffer(o)
+}
+
+// baseOffer is the part of an offer that does not depend on the volume.
+func (n *node) baseOffer() cluster.Offer {
+	a := &n.opt.Agent
+	return cluster.Offer{Name: a.Name, Inc: a.Self, Witness: a.Witness, Learner: a.Learner, Priority: a.Priority, Settings: n.opt.Formed, Program: a.Program}
 }
 
 // missingOffers returns, for each peer, why its offer may be missing.

@@ -93,6 +93,9 @@ func (n *node) watchers() []component {
 		{"store", infallible(n.kv.Run)},
 		{"configuration", infallible(func(ctx context.Context) { n.replicateConfig(ctx, configTicks) })},
 	}
+	if n.follower != nil {
+		list = append(list, component{"former source", infallible(n.follower.DropSlot)})
+	}
 	if !n.opt.Config.Notify.Empty() {
 		list = append(list, component{"notifications", n.notify})
 	}

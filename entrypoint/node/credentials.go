@@ -24,6 +24,9 @@ func (n *node) memberIdentity() (*certs.Identity, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := n.deriveFollowSeed(secret); err != nil {
+		return nil, err
+	}
 	if cfg.SecretAlso.Empty() {
 		return secret.Member(n.opt.Agent.Name)
 	}
@@ -143,7 +146,7 @@ func (n *node) httpTLS() *tls.Config {
 	return &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		mu.Lock()
 		defer mu.Unlock()
-		st := n.fsm.State()
+		st := n.keyState()
 		switch {
 		case st == nil || st.Seed == "":
 			return nil, errors.New("the cluster is not formed yet")
@@ -177,7 +180,7 @@ func (n *node) certificateNames() []string {
 // caCertificate returns the certificate with which clients verify Postgres, or nil before bootstrap. During a
 // rotation the next one follows it.
 func (n *node) caCertificate() []byte {
-	if s := n.fsm.State(); s != nil {
+	if s := n.keyState(); s != nil {
 		if c, err := n.credentials(s); err == nil {
 			return c.Root
 		}

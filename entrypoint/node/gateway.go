@@ -51,6 +51,9 @@ func (k *links) gatewayNodes() []gateway.Node {
 
 // service reports to gateways what this node currently offers clients.
 func (n *node) service(ctx context.Context) (s view.Service, err error) {
+	if standby := n.standby.Load(); standby != nil {
+		return view.Service{Reads: standby.offers[0].Follow.Reads(), Port: n.opt.Agent.Port}, nil
+	}
 	if l := n.links.loop(); l != nil { // else it is not part of a cluster yet
 		err = l.Query(ctx, func(m *agent.Machine) { s = m.Service() })
 	}
@@ -59,6 +62,9 @@ func (n *node) service(ctx context.Context) (s view.Service, err error) {
 
 // gatewayLogin gives a gateway a role's SCRAM verifier or, without a user, the server certificate.
 func (n *node) gatewayLogin(ctx context.Context, user string) (gateway.LoginInfo, error) {
+	if n.standby.Load() != nil {
+		return gateway.LoginInfo{}, errors.New("a standby cluster serves only the read port, until pgquorum promote")
+	}
 	st := n.fsm.State()
 	if st == nil || st.Seed == "" {
 		return gateway.LoginInfo{}, errors.New("the cluster is not formed yet")

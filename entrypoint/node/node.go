@@ -24,6 +24,7 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
 	"github.com/pgquorum/pgquorum/gateway"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/follow"
 	"github.com/pgquorum/pgquorum/internal/entrypoint/format1"
 	"github.com/pgquorum/pgquorum/internal/entrypoint/gatewayproc"
 	"github.com/pgquorum/pgquorum/internal/poll"
@@ -70,6 +71,10 @@ type node struct {
 	gatewayProc        *gatewayproc.Supervisor // nil: this node has no gateway
 
 	collations collationCheck
+
+	follower   *follow.Follower // nil: this node neither follows another server nor has done so
+	followSeed string
+	standby    atomic.Pointer[standbyCluster] // nil: it is not following now
 
 	raft      *raft.Node
 	fsm       fsm.FSM
@@ -133,7 +138,7 @@ func Run(ctx context.Context, opt Options) int {
 		n.log.Error("node exiting", "err", err)
 		var outdated *cluster.OutdatedError
 		switch {
-		case errors.As(err, &outdated), errors.Is(err, format1.ErrSecret):
+		case errors.As(err, &outdated), errors.Is(err, format1.ErrSecret), errors.Is(err, errTwoOrigins):
 			code = exitConfig
 		case errors.Is(err, errNotFormed):
 			code = exitTemp

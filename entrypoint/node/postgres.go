@@ -71,6 +71,7 @@ func splitByJob(p pgInstance) postgres {
 type pgLifecycle interface {
 	Init(ctx context.Context) error
 	Restore(ctx context.Context, fill pgctl.FetchBackup) error
+	EndRecovery(ctx context.Context) error
 	Prepare(ctx context.Context) error
 	Recover(ctx context.Context) error
 	Disk(ctx context.Context) (pgctl.Disk, error)
@@ -166,6 +167,7 @@ type pgConfig interface {
 type pgMaintenance interface {
 	ReceiverStatus(ctx context.Context) (pgctl.Receiver, error)
 	SkipWALInitZero(on bool) error
+	ReturnBorrowedRole(ctx context.Context) error
 	RefreshHBA() (changed bool, err error)
 	CheckHBA(ctx context.Context) (string, error)
 	AlterSystemDigest() []string
@@ -248,5 +250,8 @@ func (n *node) newPostgres() (postgres, error) {
 	o := n.opt.Postgres
 	o.Linked, o.Doubt, o.Pulse = n.links.memberSourceAddrs, n.currentDoubt, &n.pulse
 	p, err := pgctl.New(o)
+	if err == nil {
+		err = n.openFollower(p)
+	}
 	return splitByJob(p), err
 }

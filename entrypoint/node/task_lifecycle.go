@@ -19,6 +19,9 @@ import (
 // initialisation.
 func (s *shell) initDataDir(ctx context.Context, progress func(string)) error {
 	cfg := &s.n.opt.Config
+	if s.n.hasFollowed() { // I7
+		return errors.New("the copy of the followed server is gone from this volume: give all nodes empty volumes, and follow it again")
+	}
 	if cfg.Restore == "" {
 		return s.n.pg.lifecycle.Init(ctx)
 	}
@@ -26,6 +29,11 @@ func (s *shell) initDataDir(ctx context.Context, progress func(string)) error {
 }
 
 func (s *shell) prepareFounder(ctx context.Context) (agent.Result, error) {
+	if s.n.hasFollowed() {
+		if err := s.n.pg.lifecycle.EndRecovery(ctx); err != nil {
+			return agent.Result{}, err
+		}
+	}
 	if err := s.n.pg.lifecycle.Prepare(ctx); err != nil {
 		return agent.Result{}, err
 	}

@@ -57,6 +57,11 @@ func (s *shell) maintainLogicalSlots(ctx context.Context, t agent.Task, r *agent
 
 func (s *shell) maintainSettings(ctx context.Context, t agent.Task) error {
 	pg := s.n.pg.maintenance
+	if s.n.follower != nil {
+		if err := pg.ReturnBorrowedRole(ctx); err != nil {
+			return err
+		}
+	}
 	if changed, err := pg.RefreshHBA(); err != nil {
 		return err
 	} else if changed {

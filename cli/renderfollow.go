@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/api/status"
+)
+
+// renderStandbyCluster is Render for a cluster that follows another server.
+func renderStandbyCluster(d status.Doc) string {
+	rows := [][]string{{"NODE", "STATE", "SOURCE", "REPLAYED", "LAG"}}
+	var notes strings.Builder
+	for _, f := range d.Followers {
+		lag := "-"
+		if f.LagBytes != nil && f.LagMS != nil {
+			lag = formatSize(*f.LagBytes) + ", " + seconds(*f.LagMS)
+		}
+		rows = append(rows, []string{f.Name, f.State, cmp.Or(f.Source, "-"), cmp.Or(f.LSN, "-"), lag})
+		if f.Trouble != "" {
+			notes.WriteString(wrap(f.Name+": ", "TROUBLE: "+f.Trouble))
+		} else if f.Task != "" {
+			notes.WriteString(wrap(f.Name+": ", f.Task))
+		}
+	}
+	text := wrap("primary   ", "none: this standby cluster serves only reads until pgquorum promote") +
+		wrap("node      ", d.Node) + wrap("version   ", d.Version) + "\n" + renderTable(rows, widthMax) + renderGateways(d.Gateways)
+	if notes.Len() > 0 {
+		text += "\n" + notes.String()
+	}
+	return text
+}

@@ -1,0 +1,202 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pgquorum/pgquorum/agent/form"
+	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/certs"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/follow"
+	"github.com/pgquorum/pgquorum/internal/poll"
+	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/raft"
+)
+
+// followsSource is the Offer.Waits of a node of a standby cluster.
+const followsSource = "it belongs to a standby cluster, which takes no writes until pgquorum promote"
+
+var errTwoOrigins = errors.New("PGQUORUM_FOLLOW is set together with PGQUORUM_RESTORE or PGQUORUM_ADOPT: remove all but one")
+
+// standbyCluster is what a node knows while it follows another server.
+type standbyCluster struct {
+	offers []cluster.Offer // its own first
+	keys   *cluster.State  // only a seed, for certificates
+}
+
+// openFollower sets n.follower if this node follows another server, or has done so (PROTOCOL 23.1).
+func (n *node) openFollower(p *pgctl.Postgres) (err error) {
+	cfg := &n.opt.Config
+	address := cfg.Follow.Reveal()
+	if address != "" && (cfg.Restore != "" || cfg.Adopt) && !raft.Exists(n.raftDir()) {
+		return errTwoOrigins
+	}
+	if n.opt.Agent.Learner || n.opt.Old.Waits != "" || n.opt.Old.Adopt != "" {
+		address = ""
+	}
+	n.follower, err = follow.Open(follow.Options{
+		Address: address, Delay: cfg.FollowDelay, Postgres: p, DataDir: n.opt.Postgres.DataDir, StateDir: n.opt.Postgres.StateDir, Log: n.log,
+		Credentials: bucket.Credentials{KeyID: cfg.S3KeyID, Secret: cfg.S3Secret.Reveal(), Token: cfg.S3Token.Reveal()},
+		Slot:        follow.SlotName(n.followSeed, n.opt.Agent.Name),
+	})
+	return err
+}
+
+// hasFollowed reports whether this volume was part of a standby cluster.
+func (n *node) hasFollowed() bool { return n.follower != nil && n.follower.Begun() }
+
+// deriveFollowSeed makes what stands for the cluster's seed until there is a cluster.
+func (n *node) deriveFollowSeed(secret certs.Key) (err error) {
+	n.followSeed, err = certs.Password(secret.Clean, "standby cluster")
+	return err
+}
+
+// followSource runs this node as part of a standby cluster. It returns at the promotion, with a cluster that exists
+// already, or at a stop.
+func (n *node) followSource(ctx context.Context) (found *form.Formation, stopped bool, err error) {
+	if status, _ := n.follower.Status(); status.Promoted { // its WAL must stay as it was offered
+		return nil, false, nil
+	}
+	keys := &cluster.State{Seed: n.followSeed}
+	credentials, err := n.credentials(keys)
+	if err != nil {
+		return nil, false, err
+	}
+	n.pg.auth.SetCredentials(credentials)
+	f := form.New(n.followerOffer(), Now(), 0)
+	n.standby.Store(&standbyCluster{f.Offers(), keys})
+	n.forming.Store(&waitReason{why: followsSource})
+	working, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { n.follower.Run(working, n.mayBeginFollowing(Now())) })
+	found, stopped, err = n.exchangeFollowers(ctx, f, keys)
+	cancel()
+	running.Wait()
+	n.standby.Store(nil)
+	n.forming.Store(nil)
+	n.gateways.Changed()
+	return found, stopped, errors.Join(err, n.follower.Stop(context.WithoutCancel(ctx)))
+}
+
+// exchangeFollowers tells the peers how this node is doing, and learns the same of them.
+func (n *node) exchangeFollowers(ctx context.Context, f *form.Former, keys *cluster.State) (found *form.Formation, stopped bool, err error) {
+	tick := time.NewTicker(100 * time.Millisecond)
+	defer tick.Stop()
+	for f.Result() == nil {
+		own := n.followerOffer()
+		before := f.Offers()[0].Follow
+		if *before != *own.Follow {
+			f.ReplaceOffer(own)
+		}
+		n.sendOffer(f)
+		if n.standby.Store(&standbyCluster{f.Offers(), keys}); before.Reads() != own.Follow.Reads() {
+			n.gateways.Changed()
+		}
+		if slices.ContainsFunc(f.Offers(), func(o cluster.Offer) bool { return o.Follow != nil && o.Follow.Promoted }) {
+			return nil, false, n.follower.RecordPromotion()
+		}
+		select {
+		case <-ctx.Done():
+			return nil, true, nil
+		case <-n.opt.Stop:
+			return nil, true, nil
+		case err := <-n.fatal:
+			return nil, false, err
+		case <-n.opt.Reload:
+			n.reload()
+		case <-tick.C:
+		case e := <-n.links.formationEvents:
+			e.applyTo(f)
+		}
+	}
+	return f.Result(), false, nil
+}
+
+func (n *node) followerOffer() cluster.Offer {
+	o := n.baseOffer()
+	status, system := n.follower.Status()
+	o.Waits, o.Follow, o.System = followsSource, &status, system
+	return o
+}
+
+// promotedOffer completes an offer with the end of this node's WAL, and stores it.
+func (n *node) promotedOffer(ctx context.Context, o cluster.Offer) (_ cluster.Offer, err error) {
+	if o.Follow, err = n.follower.FinalOffer(ctx); err != nil {
+		return o, err
+	}
+	_, o.System = n.follower.Status()
+	return o, n.files.saveOffer(o)
+}
+
+// mayBeginFollowing keeps a node with a leftover PGQUORUM_FOLLOW and a new volume from touching the former source: a member
+// of a cluster answers an offer with something else than its own.
+func (n *node) mayBeginFollowing(began time.Duration) func() error {
+	return func() error {
+		offers := n.standby.Load().offers
+		if missing := n.opt.Formed.Missing(offers); len(missing) > 0 {
+			return errors.New("waiting for " + cluster.JoinNames(missing, ", "))
+		}
+		if len(offers) == 1 && Now() < began+form.SingleNodeWait {
+			return errors.New("waiting briefly, in case this node belongs to an existing cluster")
+		}
+		return nil
+	}
+}
+
+// promote executes `pgquorum promote`, and waits until the cluster takes writes.
+func (n *node) promote(ctx context.Context, r cluster.Request) cluster.Response {
+	notes := ""
+	if s := n.standby.Load(); s != nil {
+		var err error
+		if notes, err = n.follower.Promote(ctx, s.offers, r.MayLose); err != nil {
+			return cluster.Response{Msg: err.Error() + cluster.NothingDoneSuffix}
+		}
+	} else if !n.hasFollowed() {
+		return cluster.Response{Msg: "this node follows no other server. To make another node the primary: pgquorum switchover NODE"}
+	}
+	var primary cluster.NodeName
+	if err := poll.Until(ctx, 20*time.Millisecond, func() (bool, error) {
+		if v := (apiNode{n}).View(); v.ServingPrimary() != 0 {
+			primary = v.State.NameOf(v.ServingPrimary())
+		}
+		return primary != "", nil
+	}); err != nil {
+		return cluster.Response{Msg: "the promotion is final, but there is no primary yet: see pgquorum status" + notes}
+	}
+	return cluster.Response{OK: true, Msg: fmt.Sprintf("the cluster is promoted, and %s is the primary", primary) + strings.TrimSuffix(notes, ".")}
+}
+
+// describe adds the nodes of the standby cluster to a view.
+func (s *standbyCluster) describe(v *view.View) {
+	for _, o := range s.offers {
+		if o.Follow != nil {
+			v.Followers = append(v.Followers, view.Follower{Name: o.Name, FollowStatus: *o.Follow})
+		}
+	}
+	for _, name := range s.offers[0].Settings.Missing(s.offers) {
+		v.Followers = append(v.Followers, view.Follower{Name: name, FollowStatus: cluster.FollowStatus{State: cluster.FollowUnreachable}})
+	}
+	slices.SortFunc(v.Followers, func(a, b view.Follower) int { return cmp.Compare(a.Name, b.Name) })
+	if own := s.offers[0].Follow; own.Reads() {
+		v.Local.Role, v.Local.Streaming = cluster.RoleFollowing, own.State == cluster.FollowStreaming
+		v.Local.Position.LSN, v.Local.ReplayLSN = own.Received, own.Replayed
+	}
+}
+
+// keyState returns the state from whose seed certificates are made, or nil.
+func (n *node) keyState() *cluster.State {
+	if s := n.standby.Load(); s != nil {
+		return s.keys
+	}
+	return n.fsm.State()
+}

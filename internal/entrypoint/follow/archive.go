@@ -1,0 +1,123 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package follow
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/pgquorum/pgquorum/backup"
+	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/progress"
+)
+
+const (
+	// archiveInterval is how often a cluster archives its unfinished segment.
+	archiveInterval = 10 * time.Second
+	bucketTimeout   = time.Minute
+	// maxReadAhead bounds the WAL on disk that replay has not reached, unless it is delayed on purpose.
+	maxReadAhead = 512 << 20
+)
+
+// archive is a source that consists of the backups of a pgquorum cluster.
+type archive struct {
+	opt    Options
+	bucket bucket.Bucket
+	line   string // which cluster's; empty: the only one
+
+	repo   *backup.Repository
+	mirror *backup.Mirror
+	asked  time.Time
+	failed error
+}
+
+func (a *archive) String() string { return a.bucket.String() }
+func (a *archive) close()         {}
+
+func (a *archive) ask(ctx context.Context, fresh bool) []answer {
+	if fresh || time.Since(a.asked) >= archiveInterval {
+		a.asked, a.failed = time.Now(), a.refresh(ctx)
+	}
+	out := answer{name: a.String(), err: a.failed}
+	if out.err == nil {
+		out.System = a.repo.System
+		out.End, out.History = a.mirror.End()
+	}
+	return []answer{out}
+}
+
+func (a *archive) refresh(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, bucketTimeout)
+	defer cancel()
+	if a.repo == nil {
+		p, err := a.plan(ctx)
+		if err != nil {
+			return err
+		}
+		a.repo, a.line, a.mirror = p.Line, p.Line.ID, backup.NewMirror(p.Line)
+	}
+	return a.mirror.Refresh(ctx)
+}
+
+func (a *archive) plan(ctx context.Context) (*backup.RestorePlan, error) {
+	p, err := backup.PlanRestore(ctx, a.bucket, backup.RecoveryTarget{Line: a.line, Partial: true})
+	if err != nil {
+		advice := strings.NewReplacer("PGQUORUM_RESTORE=<id>@<time> or <id>@latest", "PGQUORUM_FOLLOW=<id>@<address>", "PGQUORUM_RESTORE", "PGQUORUM_FOLLOW")
+		return nil, fmt.Errorf("read the backups: %s", advice.Replace(err.Error()))
+	}
+	return p, nil
+}
+
+func (a *archive) check(context.Context, int) error {
+	if image, _ := a.opt.Postgres.Majors(); image != a.repo.Postgres {
+		return fmt.Errorf("%s has backups of Postgres %d, and this image has %d: use an image with %[2]d", a, a.repo.Postgres, image)
+	}
+	return nil
+}
+
+func (a *archive) clone(ctx context.Context, _ int, system cluster.SystemID, report func(done, total int64)) error {
+	p, err := a.plan(ctx)
+	if err != nil {
+		return err
+	}
+	var volume unix.Statfs_t
+	if err := unix.Statfs(filepath.Dir(a.opt.DataDir), &volume); err == nil {
+		if free := int64(volume.Bavail) * volume.Frsize; free < p.Base.Bytes+cluster.CloneReserve {
+			return fmt.Errorf("the base backup needs %s of disk space, and %s are free: enlarge the volume", progress.Size(p.Base.Bytes+cluster.CloneReserve), progress.Size(free))
+		}
+	}
+	a.mirror.Rewind()
+	return a.opt.Postgres.CloneFrom(system, func(dir string, place backup.TablespaceMapper) error {
+		if err := p.Extract(ctx, dir, place, func(done int64) { report(done, p.Base.Bytes) }); err != nil {
+			return err
+		}
+		return a.copy(ctx, dir, p.Base.Start.LSN, uint64(p.Base.End.LSN-p.Base.Start.LSN))
+	})
+}
+
+func (a *archive) supply(ctx context.Context, _ int, from cluster.LSN) (supply, error) {
+	if a.opt.Delay > 0 {
+		return supply{}, a.copyAll(ctx, from)
+	}
+	return supply{}, a.copy(ctx, a.opt.DataDir, from, maxReadAhead)
+}
+
+func (a *archive) copyAll(ctx context.Context, from cluster.LSN) error {
+	return a.copy(ctx, a.opt.DataDir, from, math.MaxUint64)
+}
+
+func (a *archive) copy(ctx context.Context, dataDir string, from cluster.LSN, ahead uint64) error {
+	err := a.mirror.Copy(ctx, filepath.Join(dataDir, "pg_wal"), from, ahead)
+	if errors.Is(err, backup.ErrWALGone) {
+		return fmt.Errorf("%w. This copy is kept, and falls behind: to begin with the newest base backup, give this node an empty volume", err)
+	}
+	return err
+}
