@@ -242,7 +242,7 @@ func TestSourcedInitScript(t *testing.T) {
 	c := startContainer(t, docker.Options{Name: uniqueName(t), Flags: memberFlags("pg1", "pg1", append(flags, "-v", newVolume(t)+":/var/lib/postgresql")...)})
 	if err := docker.Wait(ctx, "the script's database", func(ctx context.Context) error {
 		if res, err := c.Exec(ctx, "pgquorum", "health", "--ready"); err != nil || res.Code != 0 {
-			return fmt.Errorf("not ready: %s%s, %v", res.Stdout, res.Stderr, err)
+			return errors.Join(err, errors.New("not ready: "+res.Stdout+res.Stderr))
 		}
 		res, err := c.Exec(ctx, "pgquorum", "psql", "-d", "no_extra", "-c", "SELECT")
 		return errors.Join(err, errorIf(res.Code != 0, res.Stderr))
