@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -201,6 +202,10 @@ func TestStandbyClusterOfPatroni(t *testing.T) {
 		name string
 		to   docker.Container
 	}{{"shop-db-2", second}, {"shop-db-1", first}} {
+		c.eventually("Patroni has a candidate", func(context.Context) error {
+			list := execIn(c.testCluster, first, "patronictl -c /tmp/patroni.yml list")
+			return errorIf(!regexp.MustCompile(step.name+` \| Sync Standby \| (running|streaming)`).MatchString(list), list)
+		})
 		execIn(c.testCluster, first, "patronictl -c /tmp/patroni.yml switchover --force --candidate "+step.name+" 2>&1")
 		c.waitFollowers("pg1", 3, "streaming "+step.name+":5432: .")
 		c.waitSQL(step.to, synchronous, "1")
@@ -290,6 +295,8 @@ func TestStandbyClusterLosesWAL(t *testing.T) {
 	c.follow("postgresql://postgres:" + url.QueryEscape(c.password) + "@old")
 	c.waitFollowers("pg1", 3, "streaming")
 	c.waitSQL(old, "alter system set max_connections = 150", "")
+	_, err := old.Stop(c.ctx, time.Minute)
+	c.must(err)
 	c.must(old.Restart(c.ctx))
 	for _, n := range c.Nodes() {
 		c.waitSQL(c.container(n), "show max_connections", "150")
@@ -298,6 +305,7 @@ func TestStandbyClusterLosesWAL(t *testing.T) {
 	t.Setenv("PGQUORUM_FOLLOW_DELAY", "1h")
 	c.must(c.Up(c.ctx, c.Nodes()...))
 	c.waitFollowers("pg1", 3, "streaming")
+	c.waitSQL(old, "insert into kept values (8) returning 1", "1") // only commits are delayed, and not the lock of DROP
 	c.waitSQL(old, "drop table kept; select 1", "1")
 	c.waitSQL(old, "select count(*) from pg_stat_replication where flush_lsn >= pg_current_wal_flush_lsn() and replay_lsn < flush_lsn", "3")
 	c.waitSQL(c.container("pg1"), "table kept", "7")
