@@ -47,7 +47,7 @@ type Options struct {
 // Follower keeps this node's data directory a copy of the source.
 type Follower struct {
 	opt  Options
-	turn chan struct{} // held by a step or a promotion; it guards what follows
+	turn chan struct{} // held while the source is used; it guards what follows
 
 	source    source
 	chosen    int // the server that is followed; -1: none yet

@@ -33,14 +33,20 @@ func (f *Follower) Promote(ctx context.Context, offers []cluster.Offer, mayLose 
 	if err := checkPeers(offers); err != nil {
 		return "", err
 	}
-	select {
-	case f.turn <- struct{}{}:
-		defer func() { <-f.turn }()
-	case <-ctx.Done():
-		return "", ctx.Err()
+	from := f.source
+	if all, ok := from.(*servers); ok { // clients wait by now, so this must not queue behind a step that asks a dead server
+		from = newServers(f.opt, all.url)
+		defer from.close()
+	} else {
+		select {
+		case f.turn <- struct{}{}:
+			defer func() { <-f.turn }()
+		case <-ctx.Done():
+			return "", ctx.Err()
+		}
 	}
-	loss, err := f.checkSource(ctx, mayLose)
-	for limit := time.Now().Add(lastWALWait); errors.Is(err, errIncomplete) && time.Now().Before(limit); loss, err = f.checkSource(ctx, mayLose) {
+	loss, err := f.checkSource(ctx, from, mayLose)
+	for limit := time.Now().Add(lastWALWait); errors.Is(err, errIncomplete) && time.Now().Before(limit); loss, err = f.checkSource(ctx, from, mayLose) {
 		time.Sleep(lastWALPoll)
 	}
 	if err != nil {
@@ -56,10 +62,10 @@ func (f *Follower) Promote(ctx context.Context, offers []cluster.Offer, mayLose 
 	return notes, f.RecordPromotion()
 }
 
-func (f *Follower) checkSource(ctx context.Context, mayLose bool) (loss string, err error) {
-	p := promotion{source: f.source.ask(ctx, true), system: f.recorded().System, mayLose: mayLose}
+func (f *Follower) checkSource(ctx context.Context, from source, mayLose bool) (loss string, err error) {
+	p := promotion{source: from.ask(ctx, true), system: f.recorded().System, mayLose: mayLose}
 	end := f.opt.Postgres.Position(ctx)
-	if backups, isBucket := f.source.(*archive); isBucket && end.Known && p.source[0].err == nil {
+	if backups, isBucket := from.(*archive); isBucket && end.Known && p.source[0].err == nil {
 		p.isBucket, p.source[0].err = true, backups.copyAll(ctx, end.Position.LSN)
 		end = f.opt.Postgres.Position(ctx)
 	}
