@@ -246,6 +246,9 @@ func TestSecondSite(t *testing.T) {
 			c.waitForWrite()
 			c.waitReads(c.ledger.Snapshot())
 			c.waitFollowers("pg1", 3, "streaming")
+			if strings.Contains(logs(t, c.container("pg1")), "change-me") {
+				t.Error("the log has the source's password")
+			}
 			arrived := c.ledger.Snapshot()
 			c.waitReads(arrived)
 			for _, n := range site[1:] {

@@ -17,19 +17,28 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
+	"github.com/pgquorum/pgquorum/internal/pgctl/remote"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 // Following is how a node of a standby cluster gets its WAL (PROTOCOL 23.3).
 type Following struct {
-	ConnInfo string // with the password; empty: WAL appears in pg_wal, if at all
+	ConnInfo string // empty: WAL appears in pg_wal, if at all
+	Password Secret // it is not in primary_conninfo, whose changes Postgres logs
 	Slot     string
 	Delay    time.Duration
 }
 
-// settings take the place of managed ones.
-func (f Following) settings() []guc.Setting {
+const followPasswordFile = "source.pgpass"
+
+// followSettings writes the password file, and returns the settings that take the place of managed ones.
+func (p *Postgres) followSettings(f Following) (_ []guc.Setting, err error) {
+	if f.ConnInfo != "" {
+		f.ConnInfo += " " + remote.ConnInfo([][2]string{{"passfile", p.confFile(followPasswordFile)}})
+		line := "*:*:*:*:" + strings.NewReplacer(`\`, `\\`, ":", `\:`).Replace(string(f.Password)) + "\n"
+		_, err = writeIfChanged(p.confFile(followPasswordFile), []byte(line), p.writer.save)
+	}
 	return []guc.Setting{
 		{Name: "primary_conninfo", Value: f.ConnInfo},
 		{Name: "primary_slot_name", Value: f.Slot},
@@ -37,16 +46,22 @@ func (f Following) settings() []guc.Setting {
 		{Name: "wal_retrieve_retry_interval", Value: "1s"},
 		{Name: "wal_recycle", Value: "off"},  // a recycled segment could replace one that has just been downloaded
 		{Name: "archive_mode", Value: "off"}, // with "always", it would write to the source's archive
-	}
+	}, err
+}
+
+// ForgetSource deletes the password of the server that this node has followed.
+func (p *Postgres) ForgetSource() error {
+	return durable.Remove(p.confFile(followPasswordFile), p.confFile("source.conf"))
 }
 
 // StartFollowing starts the copy of another server as a standby. It may return before Postgres accepts connections.
 func (p *Postgres) StartFollowing(ctx context.Context, f Following) error {
-	if err := p.clearLeftovers(); err != nil {
+	settings, err := p.followSettings(f)
+	if err = errors.Join(err, p.clearLeftovers()); err != nil {
 		return err
 	}
 	p.Position(ctx) // finds the tablespaces that replay will need
-	err := p.Start(ctx, StartSpec{Recovery: true, Settings: StandbySettings(), following: f.settings()})
+	err = p.Start(ctx, StartSpec{Recovery: true, Settings: StandbySettings(), following: settings})
 	if errors.Is(err, ErrNeedsWAL) {
 		return nil
 	}
@@ -66,7 +81,11 @@ func (p *Postgres) clearLeftovers() error {
 
 // Follow changes the source of a running standby.
 func (p *Postgres) Follow(f Following) error {
-	if before := p.managed.update(func(s *managedState) { s.extra = f.settings() }); slices.Equal(before.extra, f.settings()) {
+	settings, err := p.followSettings(f)
+	if err != nil {
+		return err
+	}
+	if before := p.managed.update(func(s *managedState) { s.extra = settings }); slices.Equal(before.extra, settings) {
 		return nil
 	}
 	return p.Reload()

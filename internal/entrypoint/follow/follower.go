@@ -369,5 +369,5 @@ func (f *Follower) Stop(ctx context.Context) error {
 	f.turn <- struct{}{}
 	defer func() { <-f.turn }()
 	f.source.close()
-	return f.stopPostgres(ctx)
+	return errors.Join(f.stopPostgres(ctx), f.opt.Postgres.ForgetSource())
 }

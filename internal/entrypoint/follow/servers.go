@@ -128,7 +128,7 @@ func (s *servers) clone(ctx context.Context, i int, system cluster.SystemID, pro
 		return err
 	}
 	h := s.hosts[i].Host
-	from := pgctl.Source{Host: h.String(), External: &pgctl.ExternalSource{Options: s.url.Options(h), Slot: s.opt.Slot}}
+	from := pgctl.Source{Host: h.String(), External: &pgctl.ExternalSource{Options: s.url.Login(h), Slot: s.opt.Slot}}
 	err := s.opt.Postgres.Clone(ctx, from, system, progress)
 	if err != nil && ctx.Err() == nil && strings.Contains(err.Error(), "replication slot") { // Patroni has dropped it during the checkpoint
 		from.External.Slot = ""
@@ -154,7 +154,7 @@ func (s *servers) supply(ctx context.Context, i int, _ cluster.LSN) (supply, err
 		}
 	}
 	options := append(s.url.Options(h.Host), [2]string{"application_name", s.opt.Slot}, [2]string{"connect_timeout", "5"})
-	return supply{pgctl.Following{ConnInfo: remote.ConnInfo(options), Slot: s.opt.Slot}, h.oldest}, nil
+	return supply{pgctl.Following{ConnInfo: remote.ConnInfo(options), Password: pgctl.Secret(s.url.Password()), Slot: s.opt.Slot}, h.oldest}, nil
 }
 
 // ensureSlot looks often while our slot is unused, because Patroni drops such a slot.

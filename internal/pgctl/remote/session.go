@@ -21,7 +21,7 @@ type Session struct{ conn *pgconn.PgConn }
 
 // connect opens a session in a database, or a replication connection if that is empty.
 func (u URL) connect(ctx context.Context, h Host, database string) (*Session, error) {
-	options := append(u.Options(h), [2]string{"passfile", "/dev/null"}, [2]string{"application_name", "pgquorum_follow"})
+	options := append(u.Login(h), [2]string{"passfile", "/dev/null"}, [2]string{"application_name", "pgquorum_follow"})
 	if database == "" {
 		options = append(options, [2]string{"replication", "true"})
 	} else {

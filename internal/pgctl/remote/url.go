@@ -110,9 +110,17 @@ func (u URL) String() string {
 	return strings.Join(names, ", ")
 }
 
-// Options are libpq's options for one of the servers. They include the password.
+// Password is the decoded password.
+func (u URL) Password() string { return u.password }
+
+// Login is Options with the password.
+func (u URL) Login(h Host) [][2]string {
+	return append(u.Options(h), [2]string{"password", u.password})
+}
+
+// Options are libpq's options for one of the servers.
 func (u URL) Options(h Host) [][2]string {
-	all := [][2]string{{"host", h.Name}, {"port", strconv.Itoa(h.Port)}, {"user", u.User}, {"password", u.password}}
+	all := [][2]string{{"host", h.Name}, {"port", strconv.Itoa(h.Port)}, {"user", u.User}}
 	for _, name := range slices.Sorted(maps.Keys(u.tls)) {
 		all = append(all, [2]string{name, u.tls[name]})
 	}

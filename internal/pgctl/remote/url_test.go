@@ -14,13 +14,13 @@ func TestParse(t *testing.T) {
 	for text, want := range map[string]string{
 		"postgresql://u:p@a":                      "a:5432 postgres host='a' port='5432' user='u' password='p'",
 		"postgres://u@a:1, [::1],[::2]:65535/app": "a:1, [::1]:5432, [::2]:65535 app host='a' port='1' user='u' password=''",
-		`postgresql://a%40b:p@s:s%2F'\@h?sslmode=verify-full&sslrootcert=/ca&target_session_attrs=any`: `h:5432 postgres host='h' port='5432' user='a@b' password='p@s:s/\'\\' sslmode='verify-full' sslrootcert='/ca'`,
+		`postgresql://a%40b:p@s:s%2F'\@h?sslmode=verify-full&sslrootcert=/ca&target_session_attrs=any`: `h:5432 postgres host='h' port='5432' user='a@b' sslmode='verify-full' sslrootcert='/ca' password='p@s:s/\'\\'`,
 	} {
 		u, err := Parse(text)
 		if err != nil {
 			t.Fatalf("%s: %v", text, err)
 		}
-		if got := u.String() + " " + u.Database + " " + ConnInfo(u.Options(u.Hosts[0])); got != want {
+		if got := u.String() + " " + u.Database + " " + ConnInfo(u.Login(u.Hosts[0])); got != want {
 			t.Errorf("%s\n got %s\nwant %s", text, got, want)
 		}
 	}
