@@ -18,7 +18,7 @@ type alert struct {
 // alerts are ordered by importance. The strings may use Prometheus' {{ $labels }}.
 var alerts = []alert{
 	{
-		"NoPrimary", `max by (cluster) (pgquorum_serving or 0 * up{job="pgquorum"}) == 0`, "30s", true,
+		"NoPrimary", `max by (cluster) (pgquorum_serving or 0 * up{job="pgquorum"}) == 0 unless on (cluster) pgquorum_following * pgquorum_streaming == 1`, "30s", true,
 		"No primary accepts writes.", "Run `pgquorum status` on any node for the cause and the fix.",
 	},
 	{
@@ -38,7 +38,7 @@ var alerts = []alert{
 		"Node {{ $labels.instance }} is unreachable.", "Start its container. If its machine is lost, start it on another one, with an empty volume.",
 	},
 	{
-		"NotRedundant", `max by (cluster) (pgquorum_redundant) == 0`, "10m", false,
+		"NotRedundant", `max by (cluster) (pgquorum_redundant) == 0 unless on (cluster) pgquorum_following * pgquorum_streaming == 1`, "10m", false,
 		"The next node failure may cause an outage.", "`pgquorum status` shows which node is missing, and why.",
 	},
 	{

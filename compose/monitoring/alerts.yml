@@ -4,7 +4,7 @@ groups:
   - name: pgquorum
     rules:
       - alert: PgquorumNoPrimary
-        expr: max by (cluster) (pgquorum_serving or 0 * up{job="pgquorum"}) == 0
+        expr: max by (cluster) (pgquorum_serving or 0 * up{job="pgquorum"}) == 0 unless on (cluster) pgquorum_following * pgquorum_streaming == 1
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -44,7 +44,7 @@ groups:
           description: "Start its container. If its machine is lost, start it on another one, with an empty volume."
           runbook: docs/guides/troubleshooting.md#pgquorumnodemissing
       - alert: PgquorumNotRedundant
-        expr: max by (cluster) (pgquorum_redundant) == 0
+        expr: max by (cluster) (pgquorum_redundant) == 0 unless on (cluster) pgquorum_following * pgquorum_streaming == 1
         for: 10m
         labels: {severity: warning}
         annotations:
