@@ -28,7 +28,9 @@ func (n *node) facts(ctx context.Context, name string) (f status.Facts, err erro
 		v := apiNode{n}.View()
 		pg := n.opt.Postgres
 		f = doctor.Inspect(doctor.DataLocation{DataDir: pg.DataDir, StateDir: pg.StateDir, Args: n.pg.inspect.Args(), User: pg.Superuser})
-		f.Checks = append(f.Checks, checkPeerPorts(ctx, v))
+		if v.OwnFollower() == nil { // the nodes of a standby cluster do not connect to each other's Postgres
+			f.Checks = append(f.Checks, checkPeerPorts(ctx, v))
+		}
 		for _, d := range n.pg.inspect.Discarded() {
 			f.Discarded = append(f.Discarded, toStatusDiscarded(d))
 		}

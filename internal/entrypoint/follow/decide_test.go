@@ -159,7 +159,7 @@ func TestSlotName(t *testing.T) {
 func TestCheckAddress(t *testing.T) {
 	for address, want := range map[string]string{
 		"postgresql://u:p@h": "=true.", "file:///backup": "=true.", "3f9a2c1b-18@file:///backup": "=true.",
-		"host=old user=mover": "must begin with postgresql://", "postgresql://old": "names no user",
+		"host=old user=mover": "must begin with postgresql://", "postgresql://old": "has no USER@",
 	} {
 		if got := outcome(true, CheckAddress(address, bucket.Credentials{})); !strings.Contains(got, want) {
 			t.Errorf("%s: %s", address, got)

@@ -47,7 +47,7 @@ func Parse(text string) (URL, error) {
 	rest, database, _ := strings.Cut(rest, "/")
 	at := strings.LastIndexByte(rest, '@')
 	if at < 1 {
-		return URL{}, errors.New("names no user" + encode)
+		return URL{}, errors.New("has no USER@ before the server" + encode)
 	}
 	user, password, _ := strings.Cut(rest[:at], ":")
 	u := URL{tls: map[string]string{}}

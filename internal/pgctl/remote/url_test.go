@@ -29,7 +29,7 @@ func TestParse(t *testing.T) {
 // TestParseErrors: an error names the cause, and never shows the password.
 func TestParseErrors(t *testing.T) {
 	for text, want := range map[string]string{
-		"host":                             "names no user",
+		"host":                             "has no USER@",
 		"u:hunter2/x@host":                 "%2F",
 		"u:hunter2?x@host":                 "%3F",
 		"u:hunter2%@host":                  "%25",
