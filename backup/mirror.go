@@ -62,7 +62,7 @@ func (m *Mirror) End() (cluster.Position, cluster.History) {
 	return cluster.Position{Timeline: m.lineage.Timeline, LSN: max(m.end, m.lineage.segmentStart(m.last))}, m.lineage.Before
 }
 
-// Rewind makes the next Copy begin anew, for another data directory.
+// Rewind makes the next Copy begin again, for another data directory.
 func (m *Mirror) Rewind() { m.next, m.current = 0, false }
 
 // Copy downloads the WAL from a position on, up to about so many bytes beyond it.

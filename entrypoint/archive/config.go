@@ -42,7 +42,7 @@ func CheckConfig(cfg *config.Config) error {
 		if v[1] == "" {
 			continue
 		}
-		if _, err := bucket.Open(v[1], credentials(cfg)); err != nil {
+		if _, err := bucket.Open(v[1], Credentials(cfg)); err != nil {
 			bad = append(bad, config.Problem{Variable: v[0], Rule: err.Error()})
 		}
 	}
@@ -52,7 +52,7 @@ func CheckConfig(cfg *config.Config) error {
 		}
 	}
 	if !cfg.Follow.Empty() {
-		if err := follow.CheckAddress(cfg.Follow.Reveal(), credentials(cfg)); err != nil {
+		if err := follow.CheckAddress(cfg.Follow.Reveal(), Credentials(cfg)); err != nil {
 			bad = append(bad, config.Problem{Variable: "PGQUORUM_FOLLOW", Rule: err.Error()})
 		}
 	}
@@ -62,6 +62,7 @@ func CheckConfig(cfg *config.Config) error {
 	return nil
 }
 
-func credentials(cfg *config.Config) bucket.Credentials {
+// Credentials are those for every bucket in the configuration.
+func Credentials(cfg *config.Config) bucket.Credentials {
 	return bucket.Credentials{KeyID: cfg.S3KeyID, Secret: cfg.S3Secret.Reveal(), Token: cfg.S3Token.Reveal()}
 }

@@ -45,7 +45,7 @@ func eachBucket(env []string, visit func(bucket.Bucket) error) error {
 		if address == "" {
 			continue
 		}
-		b, err := bucket.Open(address, credentials(&cfg))
+		b, err := bucket.Open(address, Credentials(&cfg))
 		if err != nil {
 			return err
 		}

@@ -92,7 +92,7 @@ func planRestore(ctx context.Context, cfg *config.Config) (*backup.RestorePlan, 
 	if err != nil {
 		return nil, err
 	}
-	b, err := bucket.Open(cmp.Or(cfg.RestoreFrom, cfg.Backup), credentials(cfg))
+	b, err := bucket.Open(cmp.Or(cfg.RestoreFrom, cfg.Backup), Credentials(cfg))
 	if err != nil {
 		return nil, err
 	}

@@ -146,7 +146,7 @@ func (k *Supervisor) startChild() (*proc.Child, error) {
 	cfg, pg := k.Config, k.Postgres
 	ours, theirs, err := subprocess.ControlPair(childConfig{
 		Setup: backup.Setup{
-			Address: cfg.Backup, Credentials: credentials(cfg), Keep: cfg.BackupKeep, Cluster: cfg.Cluster,
+			Address: cfg.Backup, Credentials: Credentials(cfg), Keep: cfg.BackupKeep, Cluster: cfg.Cluster,
 			Node:    string(pg.Node),
 			DataDir: pg.DataDir, TrialDir: filepath.Join(pg.StateDir, "trial"),
 			CopyFile: filepath.Join(pg.StateDir, "backups-refused"), Program: program,

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/agent/form"
-	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/entrypoint/archive"
 	"github.com/pgquorum/pgquorum/internal/entrypoint/follow"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl"
@@ -46,7 +46,7 @@ func (n *node) openFollower(p *pgctl.Postgres) (err error) {
 	}
 	n.follower, err = follow.Open(follow.Options{
 		Address: address, Delay: cfg.FollowDelay, Postgres: p, DataDir: n.opt.Postgres.DataDir, StateDir: n.opt.Postgres.StateDir, Log: n.log,
-		Credentials: bucket.Credentials{KeyID: cfg.S3KeyID, Secret: cfg.S3Secret.Reveal(), Token: cfg.S3Token.Reveal()},
+		Credentials: archive.Credentials(cfg),
 		Slot:        follow.SlotName(n.followSeed, n.opt.Agent.Name),
 	})
 	return err
