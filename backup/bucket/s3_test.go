@@ -167,7 +167,7 @@ func TestLongRetry(t *testing.T) {
 func TestFaults(t *testing.T) {
 	shortenRetries(t)
 	for fault, want := range map[string]string{
-		"away":      "connection reset by peer",
+		"away":      " closed the connection: ",
 		"cut-write": "",
 		"slow-down": "SlowDown on PutObject: Please reduce your request rate",
 		"read-only": "AccessDenied on PutObject: Access Denied (the key needs permission to get, put and list objects)",

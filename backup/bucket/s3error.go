@@ -9,10 +9,14 @@ import (
 	"encoding/xml"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/minio/minio-go/v7"
@@ -124,8 +128,18 @@ func (s *s3Bucket) explainNetworkError(err error) error {
 			"mount its certificate, and name the file in SSL_CERT_FILE: %w", s.loc.host(""), err)
 	case string(record.RecordHeader[:]) == "HTTP/":
 		return fmt.Errorf("%s has no TLS: write &tls=off in the address: %w", s.loc.host(""), err)
+	case isConnectionLost(err):
+		return fmt.Errorf("%s closed the connection: %w", s.loc.host(""), err)
 	}
 	return err
+}
+
+// isConnectionLost knows the several errors of one event. Which one is returned depends on whether net/http's reader or
+// its writer notices first.
+func isConnectionLost(err error) bool {
+	return slices.ContainsFunc([]error{syscall.ECONNRESET, syscall.EPIPE, net.ErrClosed, io.EOF, io.ErrUnexpectedEOF},
+		func(kind error) bool { return errors.Is(err, kind) }) ||
+		strings.Contains(err.Error(), "server closed idle connection") // net/http does not export it
 }
 
 // isRetryable reports whether the same request may succeed shortly.
