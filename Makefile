@@ -22,7 +22,7 @@ STACK      := go run ./e2e/cmd/stack
 
 .DEFAULT_GOAL := help
 .PHONY: help build images image gateway-image release release-trial workflows unit-arm64 up down destroy status logs kill-primary test test-slow unit lint sim sim-seed sim-soak model model-large contract majors \
-	e2e scenarios machines variants monitoring official podman nomad other-backups ceph regress chaos soak-sessions apps power-cuts bench bench-goals bench-failover bench-release bench-stalls bench-starvation bench-throughput bench-gateway bench-store bench-backup pictures size rss fuzz mutants mutants-containers fmt clean needs
+	e2e scenarios machines variants monitoring official podman nomad other-backups ceph idle-requests regress chaos soak-sessions apps power-cuts bench bench-goals bench-failover bench-release bench-stalls bench-starvation bench-throughput bench-gateway bench-store bench-backup pictures size rss fuzz mutants mutants-containers fmt clean needs
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -143,6 +143,9 @@ other-backups: image ## pgBackRest beside a cluster, as docs/guides/backup.md sa
 ceph: image ## Ceph's S3 gateway, also with TLS and an object lock: the bucket's tests, and a cluster's backup and restore
 	PGQ_CEPH="$$(images/ceph)" && export PGQ_CEPH && go test -count=1 -v ./backup/bucket && \
 		go test -tags e2e -count=1 -timeout 30m -run '^TestCeph$$' -v ./e2e
+
+idle-requests: image ## what an idle cluster asks of its bucket in LENGTH=1h, against the limit for a day
+	PGQ_BENCH_LENGTH=$(LENGTH) go test -tags e2e,bench -count=1 -timeout 0 -run '^TestIdleRequests$$' -v ./e2e
 
 regress: image ## the tests of Postgres itself and of two drivers, without and through a gateway; one of them: SUITE=pgx, or postgres, isolation, libpq, node
 	go test -tags e2e,bench -count=1 -timeout 90m -run '^TestRegress$$/$(SUITE)' -v ./e2e

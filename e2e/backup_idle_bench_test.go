@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build e2e && bench
+
+package e2e
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"strings"
+	"testing"
+	"time"
+)
+
+// TestIdleRequests counts what an idle cluster asks of its bucket during PGQ_BENCH_LENGTH. TestContractIdleDay does that
+// for a simulated day, in which Postgres writes no WAL of its own.
+func TestIdleRequests(t *testing.T) {
+	const perDay = 2000
+	length, err := time.ParseDuration(cmp.Or(os.Getenv("PGQ_BENCH_LENGTH"), "1h"))
+	if err != nil {
+		t.Fatalf("PGQ_BENCH_LENGTH: %v", err)
+	}
+	s := startS3(t, "")
+	tc := startIdleCluster(t, clusterOptions{project: "pgq-idle-requests", port: 27141, env: s.env(), minutes: int(length.Minutes()) + 15})
+	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, "; restore test passed on ") })
+	objection := s.folders(tc)[0] + "/objection.json"
+	tc.eventually("the writer rests", func(context.Context) error {
+		return containsAll(s.readObject(tc, objection), []string{"poll_s"})
+	})
+	s.Requests()
+	time.Sleep(length)
+	requests, counts := s.Requests(), map[string]int{}
+	for _, r := range requests {
+		counts[r]++
+	}
+	rate := float64(len(requests)) * float64(24*time.Hour) / float64(length)
+	if t.Logf("%d requests in %s, or %.0f a day: %v", len(requests), length, rate, counts); rate > perDay {
+		t.Errorf("that is over %d a day", perDay)
+	}
+}
