@@ -122,7 +122,9 @@ func (tc *testCluster) waitNotesOnAllNodes(want string) {
 // switchWAL switches the primary to a new WAL segment and returns the name of the finished one.
 func (tc *testCluster) switchWAL() string {
 	tc.t.Helper()
-	name, err := tc.sql(tc.ctx, tc.primary(), "SELECT pg_walfile_name(pg_switch_wal() - 1)")
+	// Postgres 13 cannot subtract a number from an LSN.
+	name, err := tc.sql(tc.ctx, tc.primary(), `SELECT pg_walfile_name((to_hex(n >> 32) || '/' || to_hex(n & 4294967295))::pg_lsn)
+		FROM (SELECT (pg_switch_wal() - '0/1')::bigint AS n) AS last_byte`)
 	tc.must(err)
 	return name
 }
