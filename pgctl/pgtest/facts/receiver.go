@@ -157,9 +157,14 @@ func noReceiverBehindBacklog(s *stage) {
 func noReceiverBehindPause(s *stage) {
 	p := s.Primary("p")
 	b := s.follow(p, "b")
-	s.catchUp(p, b)
-	b.PauseReplay()
-	s.must(b.Replayed() >= b.Received().LSN, "there is something left to replay")
+	for try := 0; ; try++ { // an idle primary still logs a record every 15 s
+		s.catchUp(p, b)
+		if b.PauseReplay(); b.Replayed() >= b.Received().LSN {
+			break
+		}
+		s.must(try < 2, "there is something left to replay")
+		b.ResumeReplay()
+	}
 	b.EndReceiver()
 	s.stays("no receiver behind a pause", noReceiver(b))
 	b.ResumeReplay()
