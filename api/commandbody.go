@@ -49,7 +49,7 @@ func bodyOf(op cluster.Op) commandBody {
 // readBody parses a body, which may be empty. It rejects unknown fields: a misspelt candidate must not promote an
 // arbitrary node.
 func readBody(w http.ResponseWriter, r *http.Request, limit int64, into any) error {
-	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
+	b, err := readAtMost(w, r, limit)
 	if err != nil || len(bytes.TrimSpace(b)) == 0 {
 		return err
 	}
@@ -59,6 +59,14 @@ func readBody(w http.ResponseWriter, r *http.Request, limit int64, into any) err
 		return fmt.Errorf("parse the request: %w", err)
 	}
 	return nil
+}
+
+func readAtMost(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, error) {
+	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
+	if _, large := errors.AsType[*http.MaxBytesError](err); large {
+		err = fmt.Errorf("%w: the limit is %d kB", err, limit>>10)
+	}
+	return b, err
 }
 
 func badRequest(why string) (cluster.Request, int, string) {

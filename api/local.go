@@ -5,7 +5,6 @@ package api
 import (
 	"cmp"
 	"encoding/json"
-	"io"
 	"net/http"
 	"slices"
 	"time"
@@ -147,7 +146,7 @@ func inService(v *view.View) checkResult {
 
 func (l *localHandler) request(w http.ResponseWriter, r *http.Request) {
 	var o cluster.Request
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxConfigRequestBytes))
+	body, err := readAtMost(w, r, maxConfigRequestBytes)
 	if err == nil {
 		err = json.Unmarshal(body, &o)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cli/doctor"
+	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/internal/pgctl/libpq"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
@@ -82,7 +83,7 @@ func (c Call) psqlEnv(to []string) []string {
 
 // envOrFile returns a variable, or the content of the file that NAME_FILE names. An unreadable file counts as empty.
 func (c Call) envOrFile(name string) string {
-	text, _ := os.ReadFile(c.Getenv(name + "_FILE"))
+	text, _ := bounded.ReadSettingFile(c.Getenv(name + "_FILE"))
 	return cmp.Or(c.Getenv(name), strings.TrimSpace(string(text)))
 }
 

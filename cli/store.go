@@ -11,7 +11,10 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"strconv"
+	"strings"
 	"time"
+	"unicode"
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
@@ -148,7 +151,20 @@ func storeWatch(ctx context.Context, c Call) int {
 }
 
 func (c Call) printEntry(e store.Entry) {
-	fmt.Fprintf(c.Stdout, "%d\t%s\t%s\n", e.Version, e.Key, e.Value)
+	fmt.Fprintf(c.Stdout, "%d\t%s\t%s\n", e.Version, escapeControls(e.Key), escapeControls(e.Value))
+}
+
+// escapeControls keeps an entry on its line, and its text from driving the terminal. --json and store get are exact.
+func escapeControls(text string) string {
+	var out strings.Builder
+	for _, r := range text {
+		if quoted := strconv.QuoteRune(r); unicode.In(r, unicode.Cc, unicode.Bidi_Control, unicode.Zl, unicode.Zp) {
+			out.WriteString(quoted[1 : len(quoted)-1])
+		} else {
+			out.WriteRune(r)
+		}
+	}
+	return out.String()
 }
 
 // parseRequired is parse for a command whose positional arguments are all required.

@@ -11,6 +11,7 @@ import (
 	"strconv"
 
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/bounded"
 )
 
 // validateArgs checks the arguments for the server.
@@ -78,7 +79,7 @@ func (c Config) missingFiles(readFile func(string) ([]byte, error)) []Problem {
 		if s.Value == "" || Inside(s.Value, c.Postgres.DataDir) {
 			continue
 		}
-		if _, err := readFile(s.Value); err != nil {
+		if _, err := readFile(s.Value); err != nil && !errors.Is(err, bounded.ErrTooLarge) {
 			missing = append(missing, Problem{
 				Variable: "argument " + s.Form, Rule: fmt.Sprintf("%s cannot be read: %v", s.Value, withoutPath(err)),
 				Fix: "mount it, or build it into the image; if the base image's entrypoint writes it at each start, have PGQUORUM_PRESTART do that" +

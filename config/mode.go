@@ -3,9 +3,10 @@
 package config
 
 import (
-	"os"
 	"slices"
 	"strings"
+
+	"github.com/pgquorum/pgquorum/internal/bounded"
 )
 
 // Names that are needed before there is a Config, or without one.
@@ -38,7 +39,7 @@ func EntrypointPath(environ []string) (name string, chosen bool) {
 }
 
 // Prestart is the command to run before each start, for a container without a Config.
-func Prestart(environ []string) string { return Setting(environ, prestartVar, os.ReadFile) }
+func Prestart(environ []string) string { return Setting(environ, prestartVar, bounded.ReadSettingFile) }
 
 // Lookup returns the value of a variable; if it is there twice, the last one. Empty means unset.
 func Lookup(environ []string, name string) string {

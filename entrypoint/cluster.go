@@ -18,6 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/archive"
 	"github.com/pgquorum/pgquorum/entrypoint/node"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/internal/entrypoint/signals"
 	"github.com/pgquorum/pgquorum/internal/entrypoint/tune"
 	"github.com/pgquorum/pgquorum/pgctl"
@@ -98,7 +99,7 @@ func secretExposure(env []string, asRoot bool) string {
 		return "PGQUORUM_SECRET" + who + "start the container as root, without --user; Postgres never runs as root"
 	}
 	for _, name := range []string{"PGQUORUM_SECRET_FILE", "PGQUORUM_SECRET_ALSO_FILE"} {
-		path := config.Setting(env, name, os.ReadFile)
+		path := config.Setting(env, name, bounded.ReadSettingFile)
 		if f, err := os.Open(path); err == nil {
 			_ = f.Close()
 			return path + " (" + name + ")" + who + "let only root read it (chmod 0400; for a secret of Swarm, mode: 0400)"

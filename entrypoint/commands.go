@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
 	"slices"
 	"strings"
 
@@ -21,6 +20,7 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/archive"
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
+	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/internal/entrypoint/gatewayproc"
 	"github.com/pgquorum/pgquorum/internal/entrypoint/signals"
 	"github.com/pgquorum/pgquorum/internal/scaffold"
@@ -286,7 +286,7 @@ func operatorCommand(f func(context.Context, cli.Call) int) func(context.Context
 		call := cli.Call{
 			Args: in.args, Stdout: in.stdout, Stderr: in.stderr, Version: version,
 			Settings: config.RedactedEnv(in.env), Env: config.ClientEnv(in.env),
-			Getenv: func(name string) string { return config.Setting(in.env, name, os.ReadFile) },
+			Getenv: func(name string) string { return config.Setting(in.env, name, bounded.ReadSettingFile) },
 		}
 		if !maySwitchUser {
 			return f(ctx, call)

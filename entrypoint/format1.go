@@ -5,12 +5,12 @@ package main
 import (
 	"cmp"
 	"context"
-	"os"
 	"time"
 
 	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
+	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/internal/entrypoint/format1"
 )
 
@@ -21,11 +21,11 @@ const format1ProbeTimeout = 3 * time.Second
 // parseMember reads a member's configuration. It accepts the settings of release 950565f if that release formed the
 // cluster (PROTOCOL 2.5.f). It changes nothing on the volume.
 func parseMember(ctx context.Context, env, args []string, hostname string) (config.Config, []config.Warning, error) {
-	cfg, warnings, err := config.Parse(env, args, hostname, os.ReadFile)
+	cfg, warnings, err := config.Parse(env, args, hostname, bounded.ReadSettingFile)
 	if err == nil {
 		return cfg, warnings, nil
 	}
-	if old, oldWarnings, oldErr := config.ParseFormat1(env, args, hostname, os.ReadFile); oldErr == nil && (hasFormat1Volume(old, env) || hasFormat1Peer(ctx, old)) {
+	if old, oldWarnings, oldErr := config.ParseFormat1(env, args, hostname, bounded.ReadSettingFile); oldErr == nil && (hasFormat1Volume(old, env) || hasFormat1Peer(ctx, old)) {
 		return old, oldWarnings, nil
 	}
 	return cfg, warnings, err

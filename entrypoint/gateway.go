@@ -21,6 +21,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/gateway"
+	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/internal/entrypoint/gatewayproc"
 	"github.com/pgquorum/pgquorum/internal/entrypoint/signals"
 )
@@ -35,7 +36,7 @@ var errNoGateway = errors.New("the container cannot be a gateway")
 func gatewayCommand(ctx context.Context, in invocation) int {
 	signals, release := signals.Signals()
 	defer release()
-	cfg, warnings, err := config.ParseGateway(in.env, os.ReadFile)
+	cfg, warnings, err := config.ParseGateway(in.env, bounded.ReadSettingFile)
 	if err != nil {
 		fmt.Fprintln(in.stderr, err)
 		return exitConfig

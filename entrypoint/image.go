@@ -15,6 +15,7 @@ import (
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/internal/pgctl/initdb"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
@@ -57,7 +58,7 @@ func (e imageEntrypoint) emulateGosu(spec *proc.Spec, dataDir string) error {
 			return nil
 		}
 	}
-	env, err := config.ResolveFileVariables(spec.Env, os.ReadFile)
+	env, err := config.ResolveFileVariables(spec.Env, bounded.ReadSettingFile)
 	if err != nil {
 		return err
 	}
@@ -89,7 +90,7 @@ func entrypointCommand(ctx context.Context, in invocation) int {
 	}
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT)
 	defer stop()
-	env, err := config.ResolveFileVariables(in.env, os.ReadFile) // they may be readable by root only
+	env, err := config.ResolveFileVariables(in.env, bounded.ReadSettingFile) // they may be readable by root only
 	if err == nil {
 		env, err = ensureDatabase(ctx, args[1:], env, in)
 	}

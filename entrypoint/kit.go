@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
+	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
@@ -49,7 +50,7 @@ func saveKit(ctx context.Context, in invocation) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	setting := func(name string) string { return config.Setting(in.env, name, os.ReadFile) }
+	setting := func(name string) string { return config.Setting(in.env, name, bounded.ReadSettingFile) }
 	asked := volume.Request{DataDir: setting("PGDATA"), StateDir: setting("PGQUORUM_STATE_DIR"), Major: imageMajor(in.env, bin)}
 	facts, err := volume.Inspect(asked)
 	if err != nil {

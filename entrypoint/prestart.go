@@ -4,11 +4,11 @@ package main
 
 import (
 	"context"
-	"os"
 	"slices"
 	"strings"
 
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
@@ -45,5 +45,5 @@ func (m *member) runPrestart(ctx context.Context) error {
 	if err := runPrestart(ctx, m.children, m.cfg.Prestart, m.in, m.dataDir); err != nil {
 		return err
 	}
-	return m.cfg.CheckFiles(os.ReadFile)
+	return m.cfg.CheckFiles(bounded.ReadSettingFile)
 }

@@ -3,13 +3,17 @@
 package sql
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"reflect"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/pgquorum/pgquorum/store"
 )
 
 const bytesMax = 40 << 10 // must fit a store value with every quote and backslash doubled
@@ -48,10 +52,27 @@ func (s *Server) serve(c net.Conn) {
 	}
 	for {
 		m, err := n.b.Receive()
+		if _, large := errors.AsType[*pgproto3.ExceededMaxBodyLenErr](err); large {
+			why := fmt.Sprintf("the request is too large: the limit is %d kB, and %d kB for a value in the store", bytesMax>>10, store.MaxValue>>10)
+			n.b.Send(&pgproto3.ErrorResponse{Severity: "FATAL", SeverityUnlocalized: "FATAL", Code: "54000", Message: why})
+			_ = n.b.Flush()
+			discardInput(c)
+		}
 		if err != nil {
 			return
 		}
 		if _, ends := m.(*pgproto3.Terminate); ends || n.handleMessage(m) != nil {
+			return
+		}
+	}
+}
+
+// discardInput reads until the client pauses. libpq would report a failed write, and not the error that came before.
+func discardInput(c net.Conn) {
+	buffer := make([]byte, 32<<10)
+	for end := time.Now().Add(5 * time.Second); time.Now().Before(end); {
+		_ = c.SetReadDeadline(time.Now().Add(250 * time.Millisecond))
+		if _, err := c.Read(buffer); err != nil {
 			return
 		}
 	}

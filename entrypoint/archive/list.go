@@ -6,11 +6,11 @@ import (
 	"context"
 	"encoding/json"
 	"io"
-	"os"
 
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/bounded"
 )
 
 // ListBackups writes what can be restored, for pgquorum backups.
@@ -37,7 +37,7 @@ func BackupsJSON(ctx context.Context, env []string, w io.Writer) error {
 
 // eachBucket visits PGQUORUM_BACKUP and then PGQUORUM_RESTORE_FROM, where they are set.
 func eachBucket(env []string, visit func(bucket.Bucket) error) error {
-	cfg, err := config.ParseBackup(env, os.ReadFile)
+	cfg, err := config.ParseBackup(env, bounded.ReadSettingFile)
 	if err != nil {
 		return err
 	}
