@@ -37,6 +37,7 @@ type Setup struct {
 type Archiver struct {
 	Setup
 	Bucket bucket.Bucket
+	Daily  DailyTime
 	Log    *slog.Logger
 	Tell   func(cluster.Archive)                                                  // reports a changed status; must not block
 	Run    func(ctx context.Context, args []string, input string) (string, error) // runs the image's postgres

@@ -96,6 +96,9 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 		return fmt.Errorf("the base backup was scheduled for %s, but this node's clock shows %s: is a clock wrong, "+
 			"or was an earlier attempt interrupted?", when.UTC().Format(time.RFC3339), time.Now().UTC().Format(time.RFC3339))
 	}
+	if err := repo.useKey(ctx, when); err != nil {
+		return err
+	}
 	defer func() {
 		if err != nil { // repeated attempts would fill the bucket
 			err = errors.Join(err, repo.deleteIncomplete(ctx, baseID(a.Node, when)))
@@ -106,14 +109,14 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 	if err != nil {
 		return err
 	}
-	doing("waiting for the WAL of the base backup (" + progress.Size(b.Bytes) + " copied)")
-	if err := a.awaitWAL(ctx, b.End.LSN); err != nil {
-		return err
+	archived := func() (lineage, error) {
+		doing("waiting for the WAL of the base backup (" + progress.Size(b.Bytes) + " copied)")
+		err := a.awaitWAL(ctx, b.End.LSN)
+		state, _ = a.currentState()
+		return state.lineage(repo), err
 	}
-	now, _ := a.currentState()
-	lin := now.lineage(repo)
 	verified := steps.Begin("verifying the base backup")
-	if err := repo.commitBaseBackup(ctx, &b, lin, func(bytes int64) { verified(bytes, b.Bytes) }); err != nil {
+	if err := repo.commitBaseBackup(ctx, &b, archived, func(bytes int64) { verified(bytes, b.Bytes) }); err != nil {
 		return err
 	}
 	a.Log.Info("base backup completed and verified", "id", b.ID, "data", cluster.ApproxSize(uint64(b.Bytes)),
@@ -123,15 +126,15 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 		return nil
 	}
 	doing("deleting old backups")
-	if err := repo.applyRetention(ctx, lin, longestRetention(a.Keep, now.Standbys)); err != nil {
+	if err := repo.applyRetention(ctx, state.lineage(repo), longestRetention(a.Keep, state.Standbys)); err != nil {
 		a.Log.Warn("old backups are not deleted", "err", err)
 	}
 	return nil
 }
 
-// awaitWAL waits until all WAL before end is archived.
+// awaitWAL waits until all WAL before end is archived, as long as the archive advances.
 func (a *Archiver) awaitWAL(ctx context.Context, end cluster.LSN) error {
-	limit := time.Now().Add(baseWALTimeout)
+	limit, reached := time.Now().Add(baseWALTimeout), cluster.LSN(0)
 	for {
 		state, changed := a.currentState()
 		sent := state.Told.Sent
@@ -146,16 +149,18 @@ func (a *Archiver) awaitWAL(ctx context.Context, end cluster.LSN) error {
 			return nil
 		case ctx.Err() != nil:
 			return ctx.Err()
+		case sent > reached:
+			limit, reached = time.Now().Add(baseWALTimeout), sent
 		case time.Now().After(limit):
-			return fmt.Errorf("WAL up to %s was not archived within %s", end, baseWALTimeout)
+			return fmt.Errorf("WAL up to %s is not archived, and the archive has not advanced for %s", end, baseWALTimeout)
 		}
 		wait(ctx, changed, time.Second)
 	}
 }
 
 // commitBaseBackup verifies a base backup, and only then writes its metadata.
-func (repo *Repository) commitBaseBackup(ctx context.Context, b *BaseBackup, lin lineage, progress func(bytes int64)) error {
-	if err := repo.verifyBaseBackup(ctx, *b, lin, progress); err != nil {
+func (repo *Repository) commitBaseBackup(ctx context.Context, b *BaseBackup, archived walWait, progress func(bytes int64)) error {
+	if err := repo.verifyBaseBackup(ctx, *b, archived, progress); err != nil {
 		return err
 	}
 	b.Ended = time.Now().UTC()

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"runtime"
 
 	"github.com/klauspost/compress/zstd"
 )
@@ -14,7 +15,7 @@ import (
 func compress(r io.Reader) io.ReadCloser {
 	out, in := io.Pipe()
 	go func() {
-		z, err := newEncoder(in)
+		z, err := newEncoder(in, 1)
 		if err == nil {
 			_, err = io.Copy(z, r)
 			err = errors.Join(err, z.Close())
@@ -24,10 +25,17 @@ func compress(r io.Reader) io.ReadCloser {
 	return out
 }
 
+// maxEncoderThreads bounds the memory of a base backup, and leaves a large machine's CPUs to the database.
+const maxEncoderThreads = 4
+
+func newParallelEncoder(w io.Writer) (*zstd.Encoder, error) {
+	return newEncoder(w, min(runtime.GOMAXPROCS(0), maxEncoderThreads))
+}
+
 // newEncoder returns an encoder that uses little memory: this process shares the machine with a database.
-func newEncoder(w io.Writer) (*zstd.Encoder, error) {
-	return zstd.NewWriter(w, zstd.WithEncoderConcurrency(1), zstd.WithLowerEncoderMem(true),
-		zstd.WithWindowSize(1<<20), zstd.WithEncoderLevel(zstd.SpeedFastest))
+func newEncoder(w io.Writer, threads int) (*zstd.Encoder, error) {
+	return zstd.NewWriter(w, zstd.WithEncoderConcurrency(threads), zstd.WithConcurrentBlocks(threads > 1),
+		zstd.WithLowerEncoderMem(true), zstd.WithWindowSize(512<<10), zstd.WithEncoderLevel(zstd.SpeedFastest))
 }
 
 // decompressor reads a compressed object.
@@ -41,8 +49,9 @@ func (u decompressor) Close() error {
 	return u.from.Close()
 }
 
-func decompress(r io.ReadCloser) (io.ReadCloser, error) {
-	z, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true))
+// decompress reads so many blocks at once. With more than one it reads r in the background.
+func decompress(r io.ReadCloser, blocks int) (io.ReadCloser, error) {
+	z, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(blocks), zstd.WithDecoderLowmem(blocks == 1))
 	if err != nil {
 		return nil, errors.Join(err, r.Close())
 	}
@@ -55,5 +64,5 @@ func (repo *Repository) openCompressed(ctx context.Context, key string) (io.Read
 	if err != nil {
 		return nil, err
 	}
-	return decompress(r)
+	return decompress(r, 1)
 }

@@ -108,7 +108,7 @@ func (repo *Repository) storeConfigs(ctx context.Context, versions []cluster.Con
 		if err != nil {
 			return err
 		}
-		if err := repo.putCompressed(ctx, repo.configKey(c), bytes.NewReader(text), bucket.Options{Once: true, Sum: checksum(text)}); err != nil {
+		if err := repo.putCompressed(ctx, repo.configKey(c), bytes.NewReader(text), bucket.Options{Once: true, Sum: checksum(text), Private: true}); err != nil {
 			return err
 		}
 	}

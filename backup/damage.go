@@ -9,6 +9,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -52,7 +53,7 @@ func asDamage(err error) (d *DamageError) {
 // distinguishes a corrupt object from a failing bucket.
 func (repo *Repository) readWAL(object io.Reader, key, sum string, size int64, use func(io.Reader) error) error {
 	from := &trackingReader{Reader: object}
-	z, err := decompress(io.NopCloser(from))
+	z, err := decompress(io.NopCloser(from), 1)
 	if err != nil {
 		return err
 	}
@@ -63,6 +64,8 @@ func (repo *Repository) readWAL(object io.Reader, key, sum string, size int64, u
 		_, err = io.Copy(io.Discard, text)
 	}
 	switch {
+	case errors.Is(from.err, bucket.ErrCorrupt):
+		return repo.newDamageError(key, from.err.Error())
 	case from.err != nil:
 		return from.err
 	case text.err != nil:

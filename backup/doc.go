@@ -8,10 +8,11 @@
 // Start with archiver.go, which runs the loops of the backup child process, and repository.go, the layout of a
 // cluster's objects in a bucket.
 //
-//   - WAL archiving: walarchiving.go is the loop, shipper.go uploads segments, shutdown.go the last ones.
+//   - WAL archiving: walarchiving.go is the loop, shipper.go finds what to upload, segments.go does so, shutdown.go at the end.
 //   - Base backups: schedule.go decides when and where, basebackup.go takes one (upload.go, verify.go),
 //     restoretest.go tests it, and retention.go deletes what has expired.
 //   - The cluster's configuration: config.go stores and picks its versions, configarchiving.go decides when.
+//   - Encryption is done by package bucket; encryption.go keeps a node without the key from writing.
 //   - One writer per repository: probe.go, claim.go and volume.go keep a copy of the cluster from writing to it, and
 //     rest.go makes that cheap for an idle one.
 //   - Restore: target.go parses the recovery target, plan.go picks the base backup, restore.go extracts it, fetch.go

@@ -255,7 +255,7 @@ func (f *fetcher) prefetch(ctx context.Context, name string) *download {
 func (f *fetcher) fetch(ctx context.Context, name, to string) (key string, err error) {
 	for try := 1; ; try++ {
 		key, err := f.fetchOnce(ctx, name, to)
-		if isFinal(err) || ctx.Err() != nil || try == fetchAttempts {
+		if isFinal(err) || errors.Is(err, bucket.ErrNoKey) || ctx.Err() != nil || try == fetchAttempts {
 			return key, err
 		}
 		select {

@@ -141,3 +141,24 @@ func TestReplayProgress(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+// TestSearchedSegmentsAreKept: recovery does not download again what the search for its target has, while there is space.
+func TestSearchedSegmentsAreKept(t *testing.T) {
+	w := newWALSim(t, 1)
+	w.write(w.nodes[0], 3*tinySegment)
+	w.ship()
+	f, left := newFetcher(w.repo, w.lineage, t.TempDir()), int64(tinySegment)
+	for n := uint64(1); n <= 2; n++ {
+		name := w.lineage.segmentName(n)
+		got := f.prefetch(t.Context(), name)
+		<-got.done
+		delete(f.downloads, name)
+		if err := errors.Join(got.err, f.keepOrRemove(name, got, &left)); err != nil {
+			t.Fatal(err)
+		}
+		_, err := os.Stat(filepath.Join(f.spool, name))
+		if kept := n == 1; (err == nil) != kept || (f.downloads[name] == got) != kept {
+			t.Errorf("segment %d: %v, %v", n, err, f.downloads)
+		}
+	}
+}

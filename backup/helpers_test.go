@@ -39,6 +39,8 @@ func basesFromDaysAgo(days ...int) (out []BaseBackup) {
 	return out
 }
 
+func archivedIn(lin lineage) walWait { return func() (lineage, error) { return lin, nil } }
+
 // uploadSmallBase uploads a base backup with one file.
 func uploadSmallBase(t *testing.T, repo *Repository, text, listed string) BaseBackup {
 	t.Helper()
@@ -111,8 +113,11 @@ func newMemBucket() *memBucket {
 	return &memBucket{objects: map[string][]byte{}, sums: map[string]string{}}
 }
 
-func (m *memBucket) Put(_ context.Context, key string, r io.Reader, o bucket.Options) error {
+func (m *memBucket) Put(ctx context.Context, key string, r io.Reader, o bucket.Options) error {
 	text, err := io.ReadAll(r)
+	if err == nil {
+		err = o.Turn.Wait(ctx)
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -106,7 +107,7 @@ func (repo *Repository) latestLineage(ctx context.Context, names []string) (line
 	if err != nil {
 		return h, err
 	}
-	text, err := io.ReadAll(r)
+	text, err := bounded.ReadAll(r, maxMetadata)
 	if err = errors.Join(err, r.Close()); err == nil {
 		h.Before, err = wal.ParseHistory(h.Timeline, text)
 	}

@@ -125,6 +125,9 @@ func (repo *Repository) planRestore(ctx context.Context, m RecoveryTarget) (*Res
 	if err != nil {
 		return nil, err
 	}
+	if err := repo.checkKeyFor(ctx, m.Time); err != nil {
+		return nil, err
+	}
 	at, bases := m.Time, s.bases
 	if len(bases) == 0 {
 		return nil, fmt.Errorf("%s in %s has no complete base backup", repo.ID, repo.bucket)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/bounded"
 )
 
 // Facts are the metadata of a repository. They are written once, with its first WAL.
@@ -99,12 +100,15 @@ func (repo *Repository) readMetadata(ctx context.Context, key string) error {
 	return err
 }
 
+// maxMetadata bounds a JSON or history file in a bucket, which others may have written.
+const maxMetadata = 16 << 20
+
 func readJSON(ctx context.Context, b bucket.Bucket, key string, into any) error {
 	r, _, err := b.Get(ctx, key)
 	if err != nil {
 		return err
 	}
-	text, err := io.ReadAll(r)
+	text, err := bounded.ReadAll(r, maxMetadata)
 	if err = errors.Join(err, r.Close()); err != nil {
 		return fmt.Errorf("read %s in %s: %w", key, b, err)
 	}

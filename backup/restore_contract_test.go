@@ -21,6 +21,8 @@ import (
 	"testing"
 	"time"
 
+	"filippo.io/age"
+
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
@@ -255,6 +257,36 @@ func TestContractBeforeDropDatabase(t *testing.T) {
 			if got := mustRestore(t, l, b, RecoveryTarget{Time: moment}); got != want {
 				t.Errorf("%s: %q, want %q", moment, got, want)
 			}
+		}
+	})
+}
+
+// TestContractPreparedTransaction: one that was prepared by the target time is restored, although no commit followed it by
+// then. The backups are encrypted.
+func TestContractPreparedTransaction(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
+		key, _ := age.GenerateX25519Identity()
+		b, err := bucket.Open("file://"+t.TempDir(), bucket.Credentials{AgeKeys: key.String()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		p := l.Init("p", "full_page_writes=on\nautovacuum=off\nmax_prepared_transactions=2\n", "--wal-segsize=1")
+		p.Start()
+		p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
+		c := p.Conn()
+		pgtest.Query(t, c, "create view t as select prepared as n, gid as what from pg_prepared_xacts")
+		a := startArchiver(t, p, b, 1, nil)
+		pgtest.Wait(t, "a base backup was taken", 2*time.Minute, func() bool {
+			a.ship(t)
+			return a.lastStatus().Last != nil
+		})
+		pgtest.Query(t, c, "begin; create table first (); prepare transaction 'first'")
+		moment := serverTime(p)
+		pgtest.Query(t, c, "begin; create table second (); prepare transaction 'second'")
+		pgtest.Query(t, c, "commit prepared 'first'")
+		a.ship(t)
+		if got := mustRestore(t, l, b, RecoveryTarget{Time: moment}); got != "first" {
+			t.Errorf("prepared at %s: %q", moment, got)
 		}
 	})
 }

@@ -17,7 +17,7 @@ const (
 	standbyWait     = 10 * time.Minute // how long to wait for a standby before the primary takes the backup itself
 	jobStallTimeout = time.Minute      // a job whose node shows no progress for so long is reassigned
 	maxBaseAge      = 36 * time.Hour   // age of the newest base backup at which a problem is reported
-	baseWALTimeout  = 30 * time.Minute // how long a base backup waits for its WAL to be archived
+	baseWALTimeout  = 30 * time.Minute // how long a base backup waits for an archive that does not advance
 )
 
 // baseScheduler is the primary's state for scheduling base backups.
@@ -28,6 +28,7 @@ type baseScheduler struct {
 	listedAt  time.Time
 	bases     []BaseBackup
 	gap       cluster.LSN // the first missing WAL after the newest base backup; zero: none
+	keySince  time.Time   // when the repository got its present key
 
 	job        int64 // ID of the running job: when it was assigned, in Unix milliseconds
 	assignee   cluster.Incarnation
@@ -103,7 +104,7 @@ func (a *Archiver) schedule(ctx context.Context, sched *baseScheduler, state Clu
 		}
 		sched.job, sched.assignee = 0, 0
 	}
-	why := baseBackupDue(now, sched.bases, sched.gap)
+	why := baseBackupDue(now, a.Daily, sched.bases, sched.gap, sched.keySince)
 	if state.Asked > sched.requested {
 		why = "requested by an operator"
 		clear(sched.failedAt) // the cause of the last failures may be gone
@@ -214,7 +215,11 @@ func (a *Archiver) refreshCatalog(ctx context.Context, sched *baseScheduler, sta
 	if err != nil {
 		return err
 	}
-	bases = lin.filterBases(bases)
+	key, err := repo.readKeyRecord(ctx)
+	if err != nil {
+		return err
+	}
+	bases, sched.keySince = lin.filterBases(bases), key.Since
 	sched.bases, sched.gap, sched.lastTest, sched.listedAt = bases, 0, t, time.Now()
 	if len(bases) > 0 {
 		sched.gap = firstGap(names, lin, bases[len(bases)-1].Start.LSN, sent)
@@ -268,7 +273,7 @@ const baseInterval = 24 * time.Hour
 
 // baseBackupDue returns why a base backup is due, or "". gap is the start of the first missing segment that the newest
 // backup needs, which may be the segment it begins in.
-func baseBackupDue(now time.Time, bases []BaseBackup, gap cluster.LSN) string {
+func baseBackupDue(now time.Time, daily DailyTime, bases []BaseBackup, gap cluster.LSN, keySince time.Time) string {
 	if len(bases) == 0 {
 		return "there is none yet"
 	}
@@ -276,8 +281,10 @@ func baseBackupDue(now time.Time, bases []BaseBackup, gap cluster.LSN) string {
 	switch {
 	case gap != 0:
 		return "WAL is missing after the last one"
-	case now.Sub(last.Began) >= baseInterval:
-		return "the last one is a day old"
+	case !now.Before(daily.after(last.Began)):
+		return "the daily one is due"
+	case last.Began.Before(keySince) && now.After(keySince):
+		return "the encryption key has changed"
 	case last.isFutureDated(now):
 		return "the date of the last one is in the future"
 	}

@@ -104,7 +104,7 @@ func TestBaseBackupDue(t *testing.T) {
 		{"WAL is missing behind the last", basesFromDaysAgo(3, 0), 101 * tinySegment, true},
 		{"the file is missing in which the last begins", basesFromDaysAgo(3, 0), 100 * tinySegment, true},
 	} {
-		if why := baseBackupDue(noon, c.bases, c.hole); (why != "") != c.want {
+		if why := baseBackupDue(noon, DailyTime{}, c.bases, c.hole, time.Time{}); (why != "") != c.want {
 			t.Errorf("%s: %q", c.what, why)
 		}
 	}

@@ -6,8 +6,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"hash/crc32"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -36,7 +34,8 @@ type shipper struct {
 	sent      cluster.LSN // all WAL before this is archived
 	partialAt time.Time   // when a partial segment was last uploaded
 
-	config configProgress
+	slowdown int // see nextSlowdown
+	config   configProgress
 }
 
 // lsnRange is a range of WAL.
@@ -57,7 +56,7 @@ var errRecycled = errors.New("the WAL segment was recycled")
 // errForeignWriter means that another cluster writes to this repository.
 var errForeignWriter = errors.New("another cluster has written here: was a volume copied?")
 
-// step archives the next segment, or its flushed part if it is not complete at end. others are the start LSNs of the
+// step archives the next segments, or the flushed part of one that is not complete at end. others are the start LSNs of the
 // standbys' pg_wal, zero where not known. more reports whether to call again immediately.
 func (s *shipper) step(ctx context.Context, end cluster.LSN, others ...cluster.LSN) (more bool, err error) {
 	if !s.initialized {
@@ -69,14 +68,17 @@ func (s *shipper) step(ctx context.Context, end cluster.LSN, others ...cluster.L
 	if s.next >= s.lineage.segmentNo(end) {
 		return false, s.archivePartial(ctx, end)
 	}
-	err = s.repo.archiveSegment(ctx, s.dir, s.lineage.segmentName(s.next))
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errRecycled) {
-		return s.awaitStandbys(ctx, end, others)
-	}
-	if err == nil {
+	archived, err := s.archiveSegments(ctx, s.lineage.segmentNo(end))
+	for range archived {
 		s.advance()
 	}
-	return true, err
+	switch {
+	case !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, errRecycled):
+		return true, err
+	case archived > 0:
+		return true, nil
+	}
+	return s.awaitStandbys(ctx, end, others)
 }
 
 // advance records that the next segment is archived.
@@ -187,7 +189,7 @@ func (s *shipper) shipForPrimary(ctx context.Context, missing lsnRange, end clus
 	if s.next >= s.lineage.segmentNo(min(missing.To, end)) {
 		return false, nil
 	}
-	err = s.repo.archiveSegment(ctx, s.dir, s.lineage.segmentName(s.next))
+	err = s.repo.archiveSegment(ctx, s.dir, s.lineage.segmentName(s.next), nil)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errRecycled) {
 		return false, nil
 	}
@@ -209,58 +211,9 @@ func (s *shipper) archivePartial(ctx context.Context, end cluster.LSN) error {
 	}
 	defer f.Close()
 	if err := s.repo.putCompressed(ctx, s.repo.partialKey(name), s.lineage.zeroPadded(f, s.next, end),
-		bucket.Options{}); err != nil {
+		bucket.Options{Private: true}); err != nil {
 		return err
 	}
 	s.sent, s.partialAt = end, s.now()
 	return nil
 }
-
-// archiveSegment uploads a complete segment and deletes its partial predecessor.
-func (repo *Repository) archiveSegment(ctx context.Context, dir, name string) error {
-	path := filepath.Join(dir, name)
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	sum := crc32.New(castagnoli)
-	if _, err := io.Copy(sum, f); err != nil {
-		return err
-	}
-	if _, err := f.Seek(0, io.SeekStart); err != nil {
-		return err
-	}
-	err = repo.putCompressed(ctx, repo.walKey(name), segmentReader{f, path}, bucket.Options{Once: true,
-		Sum: hexSum(sum.Sum32())})
-	if err == nil {
-		err = repo.bucket.Delete(ctx, repo.partialKey(name))
-		if errors.Is(err, bucket.ErrForbidden) {
-			err = nil
-		}
-	}
-	return err
-}
-
-// segmentReader reads a segment, and fails at EOF if Postgres has renamed the file meanwhile: a recycled segment may
-// have been overwritten.
-type segmentReader struct {
-	*os.File
-	path string
-}
-
-func (k segmentReader) Read(b []byte) (int, error) {
-	n, err := k.File.Read(b)
-	if !errors.Is(err, io.EOF) {
-		return n, err
-	}
-	mine, errMine := k.Stat()
-	now, errNow := os.Stat(k.path)
-	if errMine != nil || errNow != nil || !os.SameFile(mine, now) {
-		return n, errRecycled
-	}
-	return n, io.EOF
-}
-
-// WriteTo hides the file's own WriteTo, which would bypass Read.
-func (k segmentReader) WriteTo(w io.Writer) (int64, error) { return io.Copy(w, struct{ io.Reader }{k}) }

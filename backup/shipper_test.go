@@ -71,7 +71,7 @@ func TestContendedSegment(t *testing.T) {
 	w := newWALSim(t, 1)
 	w.write(w.nodes[0], 2*tinySegment)
 	w.repo.bucket = contendedBucket{w.bucket}
-	if err := w.repo.archiveSegment(t.Context(), w.nodes[0].dir, w.lineage.segmentName(1)); !errors.Is(err, errForeignWriter) {
+	if err := w.repo.archiveSegment(t.Context(), w.nodes[0].dir, w.lineage.segmentName(1), nil); !errors.Is(err, errForeignWriter) {
 		t.Error(err)
 	}
 }

@@ -76,6 +76,9 @@ func (a *Archiver) ArchiveFinalWAL(ctx context.Context) error {
 		}
 		err = a.acquireForShutdown(ctx, &probe, state)
 	}
+	if err == nil {
+		err = repo.useKey(ctx, time.Now())
+	}
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -67,6 +68,7 @@ func (p *RestorePlan) targetSettings(ctx context.Context, f *fetcher) ([]string,
 // returns zero if the WAL is corrupt, ends before a later transaction, or has one within the base backup.
 func (p *RestorePlan) targetLSN(ctx context.Context, f *fetcher) (cluster.LSN, error) {
 	stop, first := p.Base.End.LSN, p.lineage.segmentNo(p.Base.Start.LSN)
+	keep := freeBytes(f.spool) / 2 // replay needs the rest
 	scanned := p.Steps.Begin("searching the WAL for the target")
 	for n := first; ; n++ {
 		scanned(int64((n-first)*p.lineage.segmentSize), 0) // how far it is, only the search will show
@@ -90,7 +92,7 @@ func (p *RestorePlan) targetLSN(ctx context.Context, f *fetcher) (cluster.LSN, e
 			last, later, err = wal.FindTargetTime(file, p.Time)
 		}
 		if err == nil {
-			err = os.Remove(filepath.Join(f.spool, name))
+			err = f.keepOrRemove(name, got, &keep)
 		}
 		switch stop = max(stop, last); {
 		case err != nil || later != 0 && later < stop:
@@ -101,4 +103,24 @@ func (p *RestorePlan) targetLSN(ctx context.Context, f *fetcher) (cluster.LSN, e
 			return 0, nil
 		}
 	}
+}
+
+// keepOrRemove leaves a searched segment in the spool for recovery, as long as there are bytes left to keep it in.
+func (f *fetcher) keepOrRemove(name string, got *download, left *int64) error {
+	if *left -= int64(f.lineage.segmentSize); *left < 0 {
+		return os.Remove(filepath.Join(f.spool, name))
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.downloads[name] = got
+	return nil
+}
+
+// freeBytes is zero if it cannot be told.
+func freeBytes(dir string) int64 {
+	var volume syscall.Statfs_t
+	if syscall.Statfs(dir, &volume) != nil {
+		return 0
+	}
+	return int64(volume.Bavail) * volume.Frsize
 }

@@ -57,7 +57,7 @@ func (t *uploader) Estimate(bytes int64) { t.estimate = bytes }
 
 func (t *uploader) newFile(next func() (key string, limit int64)) (io.WriteCloser, error) {
 	s := &splitWriter{uploader: t, next: next}
-	z, err := newEncoder(s)
+	z, err := newParallelEncoder(s)
 	return &compressedFile{z, s}, err
 }
 
@@ -84,7 +84,7 @@ func (s *splitWriter) Write(b []byte) (int, error) {
 		out, in := io.Pipe()
 		s.pipe, s.remaining, s.done = in, limit, make(chan error, 1)
 		go func() {
-			err := s.repo.bucket.Put(s.ctx, key, out, bucket.Options{})
+			err := s.repo.bucket.Put(s.ctx, key, out, bucket.Options{Private: true})
 			_ = out.CloseWithError(errors.Join(err, io.ErrClosedPipe)) // Write fails from now on
 			s.done <- err
 		}()

@@ -14,6 +14,7 @@ import (
 	"io"
 	"iter"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
@@ -48,6 +49,7 @@ func (repo *Repository) walkBaseBackup(ctx context.Context, b BaseBackup, tell f
 }
 
 func (repo *Repository) walkArchive(ctx context.Context, b BaseBackup, a Archive, counted *progress.Reader, next func() (manifestEntry, error, bool), visit tarVisitor) error {
+	ctx, cancel := context.WithCancel(ctx)
 	parts := &multiObjectReader{open: func(n int) (io.ReadCloser, error) {
 		if n == a.Parts {
 			return nil, io.EOF
@@ -55,11 +57,13 @@ func (repo *Repository) walkArchive(ctx context.Context, b BaseBackup, a Archive
 		r, _, err := repo.bucket.Get(ctx, repo.tarKey(b.ID, a.Name, n))
 		return r, err
 	}}
-	r, err := decompress(parts)
+	r, err := decompress(parts, 4)
 	if err != nil {
+		cancel()
 		return err
 	}
 	defer r.Close()
+	defer cancel() // first: closing waits for the reader in the background
 	counted.From = r
 	for t := tar.NewReader(counted); ; {
 		h, err := t.Next()
@@ -189,12 +193,26 @@ func (p *multiObjectReader) Close() error {
 	return r.Close()
 }
 
+// walWait waits until the WAL of a base backup should be archived, and returns the lineage to look for it in.
+type walWait func() (lineage, error)
+
 // verifyBaseBackup reads a base backup as a restore would, and checks that its WAL is archived.
-func (repo *Repository) verifyBaseBackup(ctx context.Context, b BaseBackup, lin lineage, progress func(bytes int64)) error {
+func (repo *Repository) verifyBaseBackup(ctx context.Context, b BaseBackup, archived walWait, progress func(bytes int64)) error {
 	if err := repo.walkBaseBackup(ctx, b, progress, func(Archive, *tar.Header, io.Reader) error { return nil }); err != nil {
 		return err
 	}
+	lin, err := archived()
+	if err != nil {
+		return err
+	}
+	names, err := repo.listWAL(ctx) // a busy database has too many segments for a request each
+	if err != nil {
+		return err
+	}
 	for n := lin.segmentNo(b.Start.LSN); n <= lin.segmentNo(b.End.LSN-1); n++ {
+		if _, listed := slices.BinarySearch(names, lin.segmentName(n)); listed {
+			continue
+		}
 		if err := repo.requireSegment(ctx, lin, n); err != nil {
 			return fmt.Errorf("base backup %s: %w", b.ID, err)
 		}

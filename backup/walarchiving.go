@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
@@ -84,6 +85,9 @@ func (a *Archiver) backOff(ctx context.Context, state ClusterState, limit time.D
 func (a *Archiver) shipOne(ctx context.Context, s **shipper, state ClusterState) (more bool, err error) {
 	if *s == nil {
 		repo, err := a.openRepository(ctx, state)
+		if err == nil {
+			err = repo.useKey(ctx, time.Now())
+		}
 		if err != nil {
 			return false, err
 		}
@@ -137,8 +141,9 @@ func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state ClusterStat
 	if err != nil {
 		message = err.Error()
 	}
-	if errors.Is(err, errForeignWriter) {
-		message += " " + takeOverHint
+	hint := takeOverHintFor(err)
+	if hint != "" {
+		message += hint
 		problem = message
 	}
 	if message != r.loggedError {
@@ -152,7 +157,7 @@ func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state ClusterStat
 		a.Log.Warn("the wal archive has a permanent gap that recovery cannot cross: a new base backup starts")
 	}
 	a.updateStatus(func(out *cluster.Archive, t *problems) {
-		t.walArchiving, t.walError, out.Doubt = problem, message, errors.Is(err, errForeignWriter)
+		t.walArchiving, t.walError, out.Doubt = problem, message, hint != ""
 		out.LackFrom, out.LackTo = 0, 0
 		if s != nil && s.initialized {
 			a.newGap, s.skipped = a.newGap || s.skipped, false // together with Sent, up to which refreshCatalog searches for gaps
@@ -160,4 +165,15 @@ func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state ClusterStat
 			out.LackFrom, out.LackTo = s.missing.From, s.missing.To
 		}
 	})
+}
+
+// takeOverHintFor returns what to append to an error that a takeover would end, or "" for any other.
+func takeOverHintFor(err error) string {
+	switch {
+	case errors.Is(err, errForeignWriter):
+		return " " + takeOverHint
+	case errors.Is(err, bucket.ErrNoKey):
+		return ". " + lostKeyHint
+	}
+	return ""
 }

@@ -25,6 +25,8 @@ services:
       # Backups: Swarm takes these from the shell that runs `docker stack deploy` (docs/guides/backup.md).
       PGQUORUM_BACKUP: ${PGQUORUM_BACKUP:-}
       PGQUORUM_BACKUP_KEEP: ${PGQUORUM_BACKUP_KEEP:-}
+      PGQUORUM_BACKUP_KEY: ${PGQUORUM_BACKUP_KEY:-}
+      PGQUORUM_BACKUP_TIME: ${PGQUORUM_BACKUP_TIME:-}
       PGQUORUM_BACKUP_TRIAL: ${PGQUORUM_BACKUP_TRIAL:-}
       PGQUORUM_RESTORE: ${PGQUORUM_RESTORE:-}
       PGQUORUM_RESTORE_FROM: ${PGQUORUM_RESTORE_FROM:-}

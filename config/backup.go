@@ -10,6 +10,7 @@ import (
 
 const (
 	backupVar      = "PGQUORUM_BACKUP"
+	backupKeyVar   = "PGQUORUM_BACKUP_KEY"
 	restoreFromVar = "PGQUORUM_RESTORE_FROM"
 )
 
@@ -21,7 +22,7 @@ func ParseBackup(environ []string, readFile func(string) ([]byte, error)) (Confi
 	p := &parser{vars: variables(), values: make(map[string]string), readFile: readFile}
 	p.cfg.resolved = make(map[string]bool)
 	p.vars = slices.DeleteFunc(p.vars, func(v variable) bool {
-		return v.name != backupVar && v.name != restoreFromVar && !slices.Contains(backupSecrets, v.name)
+		return v.name != backupVar && v.name != restoreFromVar && v.name != backupKeyVar && !slices.Contains(backupSecrets, v.name)
 	})
 	p.readEnvironment(environ)
 	p.decodeValues()

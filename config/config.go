@@ -55,6 +55,8 @@ type Config struct {
 
 	Backup      string        `env:"PGQUORUM_BACKUP" type:"address of a bucket or directory" scope:"C" doc:"Enables [WAL archiving and point-in-time recovery](../guides/backup.md#enable-backups): s3://BUCKET/PREFIX?endpoint=HOST, or file:///DIRECTORY for a mounted share. To disable backups, set off: a node that had them reports trouble if it is unset."`
 	BackupKeep  time.Duration `env:"PGQUORUM_BACKUP_KEEP" envDefault:"14d" type:"duration, at least 1d" scope:"C" doc:"Backup retention: how far back the cluster can be restored."`
+	BackupTime  string        `env:"PGQUORUM_BACKUP_TIME" type:"HH:MM, or HH:MM ZONE" scope:"C" doc:"When the daily base backup begins: 03:00 (UTC) or 03:00 Europe/Berlin. Default: a day after the last one."`
+	BackupKey   Secret        `env:"PGQUORUM_BACKUP_KEY" type:"secret" scope:"C" doc:"[Encrypts backups](../guides/backup.md#encrypt-backups) with a key from age-keygen. Further keys, after commas, only decrypt."`
 	BackupTrial bool          `env:"PGQUORUM_BACKUP_TRIAL" envDefault:"yes" type:"boolean" scope:"C" doc:"Run a weekly restore test next to the data, and report trouble after 9 days without one. Set no if you test restores elsewhere."`
 	BackupOff   bool          // PGQUORUM_BACKUP is off; Backup is empty then
 	Restore     string        `env:"PGQUORUM_RESTORE" type:"latest, partial, or time" scope:"C" doc:"Bootstrap from a backup, if no node has data: latest, or a time such as 2026-12-17T05:59:00+01:00. At a missing or damaged WAL file, latest fails and partial stops. If the bucket holds several clusters, prefix the ID: 3f9a2c1b-18@latest."`

@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"filippo.io/age"
+
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
@@ -24,6 +26,7 @@ import (
 // throughput with and without WAL archiving.
 func TestBenchBackup(t *testing.T) {
 	t.Run("sizes", benchSizes)
+	t.Run("archive", benchArchive)
 	t.Run("commits", func(t *testing.T) {
 		rounds := envInt(t, "PGQ_BENCH_ROUNDS", 5)
 		st := startS3(t, t.TempDir())
@@ -44,6 +47,44 @@ func TestBenchBackup(t *testing.T) {
 			t.Logf("%d clients\n rounds    with tps without tps ratio min/median/max     busy %%     idle %%\n%s", clients, summary(got))
 		}
 	})
+}
+
+// benchArchive prints how fast a backlog of WAL, which compresses to half, is encrypted and sent to a store 50 ms away.
+func benchArchive(t *testing.T) {
+	st, ctx := startS3(t, t.TempDir()), deadline(t, 20*time.Minute)
+	key, _ := age.GenerateX25519Identity()
+	c := st.startOneNodeCluster(t, "PGQUORUM_BACKUP_KEY="+key.String(), "PGQUORUM_BACKUP_TRIAL=no")
+	if _, err := st.waitBaseBackups(ctx, 1); err != nil {
+		t.Fatal(err)
+	}
+	_, archive := findBackupProcesses(t, c)
+	run := func(args ...string) string {
+		res, err := docker.Run(ctx, nil, args[0], args[1:]...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.TrimSpace(res.Stdout)
+	}
+	sql := func(text string) string { return run("docker", "exec", c.ID, "psql", "-XAtU", "postgres", "-c", text) }
+	run("kill", "-STOP", string(archive))
+	began := time.Now()
+	sql(`SELECT count(pg_logical_emit_message(false, 'bench', x)) FROM generate_series(1, 1000),
+		(SELECT string_agg(md5(i::text), '') x FROM generate_series(1, 32768) i) megabyte`)
+	last, written := sql("SELECT pg_walfile_name(pg_switch_wal())"), time.Since(began)
+	repositories, err := backup.Repositories(ctx, st.local)
+	if err = errors.Join(err, st.Fault("distant", -1)); err != nil {
+		t.Fatal(err)
+	}
+	began = time.Now()
+	run("kill", "-CONT", string(archive))
+	if err := docker.Wait(ctx, "the last segment", func(ctx context.Context) error {
+		_, err := st.local.Head(ctx, repositories[0].ID+"/wal/"+last+".zst")
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	t.Logf("1000 MB of WAL: written at %.0f MB/s, archived at %.0f MB/s; the archive's process at most %d MB",
+		1000/written.Seconds(), 1000/time.Since(began).Seconds(), archive.peakRSS(t))
 }
 
 // benchSizes backs up and restores a one-node cluster. The data is hexadecimal digits, which compress to half.

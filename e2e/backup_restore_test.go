@@ -61,7 +61,7 @@ func TestBackups(t *testing.T) {
 	t.Logf("%d acknowledged rows are in the restored cluster", rep.Acknowledged)
 	tc.must(second.Down(tc.ctx, true))
 	tc.restoreInto(func() { p.run("restore-start", exampleTarget, "'"+s.originalFolder(tc)+"@"+moment+"'") }, "before away failover")
-	s.restoreByHand(tc, all)
+	s.restoreByHand(tc, s.originalFolder(tc), all, func(string) {})
 }
 
 // exampleTarget is the recovery target that the guide shows.
@@ -147,20 +147,20 @@ func (s *s3Store) originalFolder(tc *testCluster) string {
 	return ""
 }
 
-// restoreByHand restores with plain Postgres on a copy of the bucket.
-func (s *s3Store) restoreByHand(tc *testCluster, notes string) {
+// restoreByHand restores a folder with plain Postgres on a copy of the bucket, which prepare gets first.
+func (s *s3Store) restoreByHand(tc *testCluster, line, notes string, prepare func(copied string)) {
 	dir := tc.t.TempDir()
 	objects, err := s.local.List(tc.ctx, "")
 	tc.must(err)
 	for _, o := range objects {
-		tc.must(s.download(tc.ctx, o.Key, filepath.Join(dir, o.Key)))
+		tc.must(s.download(o.Key, filepath.Join(dir, o.Key)))
 	}
+	prepare(dir)
 	_, err = docker.Command(tc.ctx, "run", "--rm", "-v", dir+":/backup", "--entrypoint", "chown", tc.image, "-R", "postgres", "/backup")
 	tc.must(err)
-	line := s.originalFolder(tc)
 	files, err := s.local.List(tc.ctx, line+"/backups/")
 	tc.must(err)
-	base := strings.TrimSuffix(filepath.Base(files[0].Key), ".json")
+	base := strings.TrimSuffix(filepath.Base(files[len(files)-1].Key), ".json")
 	block := manual.Block(tc.t, "restore-by-hand")
 	c := startContainer(tc.t, docker.Options{
 		Image: tc.image, Env: []string{"LINE=" + line, "BACKUP=" + base},

@@ -68,23 +68,15 @@ func (s *s3Store) env() map[string]string {
 	return map[string]string{"PGQUORUM_BACKUP": s.address, "AWS_ACCESS_KEY_ID": s3KeyID, "AWS_SECRET_ACCESS_KEY": s3Secret}
 }
 
-func (s *s3Store) download(ctx context.Context, key, to string) error {
-	r, _, err := s.local.Get(ctx, key)
+func (s *s3Store) download(key, to string) error {
+	stored, err := s.Object("shop/" + key)
+	if err == nil {
+		err = os.MkdirAll(filepath.Dir(to), 0o755)
+	}
 	if err != nil {
-		return err
-	}
-	defer r.Close()
-	if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
-		return err
-	}
-	f, err := os.Create(to)
-	if err != nil {
-		return err
-	}
-	if _, err := io.Copy(f, r); err != nil {
 		return fmt.Errorf("copy %s: %w", key, err)
 	}
-	return f.Close()
+	return os.WriteFile(to, stored, 0o644)
 }
 
 // folders lists the backup folders, one for each cluster.

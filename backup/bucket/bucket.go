@@ -26,6 +26,9 @@ type Options struct {
 	Once bool   // fail with ErrExists rather than overwrite; simultaneous writers may all succeed only if they have one Sum, or none
 	Sum  string // an opaque checksum, stored with the object and returned by Head and Get
 	Size int64  // the exact length, or 0 if not known
+
+	Private bool  // encrypt it, if the bucket has a key
+	Turn    *Turn // the object does not appear before those of earlier turns
 }
 
 // Bucket is an object store. It is safe for concurrent use.
@@ -53,11 +56,26 @@ var (
 	ErrContended = errors.New("another writer has begun to store different content") // with Options.Once
 )
 
-// Credentials are an S3 access key. If empty, the IAM role of the instance, task or pod is used.
-type Credentials struct{ KeyID, Secret, Token string }
+// Credentials give access to a bucket and its objects.
+type Credentials struct {
+	KeyID, Secret, Token string // the S3 access key; if empty, the IAM role of the instance, task or pod is used
+	AgeKeys              string // see parseKeys; if empty, nothing is encrypted
+}
 
 // Open parses an address, s3://BUCKET/PREFIX?endpoint=HOST or file:///DIRECTORY. It does not connect.
 func Open(address string, c Credentials) (Bucket, error) {
+	keys, err := parseKeys(c.AgeKeys)
+	if err != nil {
+		return nil, fmt.Errorf("PGQUORUM_BACKUP_KEY %w", err)
+	}
+	b, err := openStore(address, c)
+	if err != nil {
+		return nil, err
+	}
+	return encrypted{b, keys}, nil
+}
+
+func openStore(address string, c Credentials) (Bucket, error) {
 	p, err := parseAddress(address)
 	if err != nil {
 		return nil, err

@@ -30,7 +30,7 @@ var backends = map[string]func(t *testing.T) Bucket{
 
 func open(t *testing.T, address string, c Credentials) Bucket {
 	t.Helper()
-	b, err := Open(address, c)
+	b, err := openStore(address, c)
 	if err != nil {
 		t.Fatal(err)
 	}

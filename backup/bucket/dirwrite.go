@@ -36,6 +36,9 @@ func (d *dirBucket) put(ctx context.Context, key string, r io.Reader, o Options)
 	}
 	defer func() { _ = os.Remove(temp) }() // gone already after a rename
 	info, err := os.Lstat(temp)
+	if err == nil {
+		err = o.Turn.Wait(ctx)
+	}
 	if err != nil {
 		return err
 	}

@@ -19,6 +19,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -469,16 +470,16 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-// TestMemory: a large object passes through one buffer.
+// TestMemory: a large object passes through a few buffers.
 func TestMemory(t *testing.T) {
-	var received int64
+	var received atomic.Int64
 	sink := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		n, _ := io.Copy(io.Discard, r.Body)
 		switch {
 		case r.URL.Query().Has("uploads"):
 			io.WriteString(w, "<InitiateMultipartUploadResult><UploadId>1</UploadId></InitiateMultipartUploadResult>")
 		case r.Method == http.MethodPut:
-			received += n
+			received.Add(n)
 		default:
 			io.WriteString(w, "<CompleteMultipartUploadResult><Bucket>backups</Bucket></CompleteMultipartUploadResult>")
 		}
@@ -489,11 +490,11 @@ func TestMemory(t *testing.T) {
 	zeros := readerFunc(func(p []byte) (int, error) { clear(p); return len(p), nil })
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	if err := b.Put(t.Context(), "a", io.LimitReader(zeros, size), Options{}); err != nil || received != size {
-		t.Fatalf("%d bytes came: %v", received, err)
+	if err := b.Put(t.Context(), "a", io.LimitReader(zeros, size), Options{}); err != nil || received.Load() != size {
+		t.Fatalf("%d bytes came: %v", received.Load(), err)
 	}
 	runtime.ReadMemStats(&after)
-	if used := after.TotalAlloc - before.TotalAlloc; used > 3*partSize {
+	if used := after.TotalAlloc - before.TotalAlloc; used > (partsAtOnce+2)*partSize {
 		t.Errorf("%d MB were allocated for an object of %d MB", used>>20, size>>20)
 	}
 	const many = 40

@@ -15,6 +15,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/minio/minio-go/v7"
@@ -24,8 +25,9 @@ const (
 	sumHeader    = "X-Amz-Meta-Sum"
 	writerHeader = "X-Amz-Meta-Writer" // a random ID, by which a Put recognises its own object after a lost response
 
-	partSize = 8 << 20 // the memory that a Put takes; S3 requires at least 5 MB
-	maxParts = 10_000  // the limit of S3
+	partSize    = 8 << 20 // S3 requires at least 5 MB
+	maxParts    = 10_000  // the limit of S3
+	partsAtOnce = 4       // times partSize, the memory that a large Put takes
 )
 
 // partSizeFor returns the part size for an object. Some servers require all parts but the last to be equal.
@@ -49,17 +51,14 @@ func (s *s3Bucket) put(ctx context.Context, key string, r io.Reader, o Options) 
 	if err := s.checkAbsent(ctx, key, o.Once); err != nil {
 		return err
 	}
-	buffer, _ := s.buffers.Get().([]byte)
-	if size := partSizeFor(o.Size, s.minPartSize); int64(len(buffer)) != size {
-		buffer = make([]byte, size)
-	}
-	defer s.buffers.Put(buffer) //nolint:staticcheck // a slice's header costs nothing beside 8 MB
+	buffer := s.takeBuffer(partSizeFor(o.Size, s.minPartSize))
+	defer s.returnBuffer(buffer)
 	in := &partReader{r: bufio.NewReader(contextReader{ctx, r}), size: o.Size}
 	part, last, err := in.next(buffer)
 	if err != nil {
 		return err
 	}
-	u := upload{key: key, once: o.Once, metadata: map[string]string{writerHeader: rand.Text()}}
+	u := upload{key: key, once: o.Once, turn: o.Turn, metadata: map[string]string{writerHeader: rand.Text()}}
 	if o.Sum != "" {
 		u.metadata[sumHeader] = o.Sum
 	}
@@ -69,12 +68,23 @@ func (s *s3Bucket) put(ctx context.Context, key string, r io.Reader, o Options) 
 	return s.commitOnce(ctx, u, "PutObject", s.putObject(u, part))
 }
 
+func (s *s3Bucket) takeBuffer(size int64) []byte {
+	if buffer, _ := s.buffers.Get().([]byte); int64(len(buffer)) == size {
+		return buffer
+	}
+	return make([]byte, size)
+}
+
+func (s *s3Bucket) returnBuffer(buffer []byte) {
+	s.buffers.Put(buffer) //nolint:staticcheck // a slice's header costs nothing beside 8 MB
+}
+
 func (s *s3Bucket) putObject(u upload, payload []byte) commitFunc {
 	md5Sum, shaSum := payloadHashes(payload)
 	return func(ctx context.Context, a *attempt, opts minio.PutObjectOptions) error {
 		// Despite its name, DisableContentSha256 only turns off the streaming signature: shaSum is signed.
 		opts.UserMetadata, opts.DisableContentSha256 = u.metadata, true
-		_, err := a.core.PutObject(ctx, s.loc.bucket, s.objectName(u.key), bytes.NewReader(payload), int64(len(payload)),
+		_, err := a.core.PutObject(ctx, s.loc.bucket, s.objectName(u.key), u.turn.hold(ctx, payload), int64(len(payload)),
 			md5Sum, shaSum, opts)
 		return err
 	}
@@ -141,6 +151,7 @@ func (s *partReader) next(buffer []byte) ([]byte, bool, error) {
 type upload struct {
 	key      string
 	once     bool
+	turn     *Turn
 	metadata map[string]string
 }
 
@@ -157,6 +168,9 @@ func (s *s3Bucket) commit(ctx context.Context, u upload, op string, send commitF
 	err := s.do(ctx, op, func(ctx context.Context, a *attempt) error { return send(ctx, a, opts) })
 	e, ok := errors.AsType[*responseError](err)
 	switch {
+	case err == nil:
+		u.turn.Done() // the next need not wait for the intent's deletion
+		return nil
 	case !ok:
 		return err
 	case conditional && (e.status == http.StatusNotImplemented || e.Code == minio.NotImplemented): // Google: 400
@@ -197,27 +211,63 @@ func (s *s3Bucket) putMultipart(ctx context.Context, u upload, in *partReader, b
 			s.abortUpload(ctx, u.key, id)
 		}
 	}()
-	var parts []minio.CompletePart
-	for payload, last := buffer, false; ; {
-		if len(parts) == maxParts {
-			return fmt.Errorf("the object is larger than %d GB: Put needs its size", int64(len(buffer))*maxParts>>30)
-		}
-		part, err := s.putPart(ctx, name, id, len(parts)+1, payload)
-		if err != nil {
-			return err
-		}
-		if parts = append(parts, part); last {
-			break
-		}
-		if payload, last, err = in.next(buffer); err != nil {
-			return err
-		}
+	parts, err := s.putParts(ctx, name, id, in, buffer)
+	if err == nil {
+		err = u.turn.Wait(ctx)
+	}
+	if err != nil {
+		return err
 	}
 	complete := func(ctx context.Context, a *attempt, opts minio.PutObjectOptions) error {
 		_, err := a.core.CompleteMultipartUpload(ctx, s.loc.bucket, name, id, parts, opts)
 		return err
 	}
 	return s.commitOnce(ctx, u, "CompleteMultipartUpload", complete)
+}
+
+// putParts uploads the first part, and those that it reads meanwhile, several at a time.
+func (s *s3Bucket) putParts(ctx context.Context, name, id string, in *partReader, first []byte) ([]minio.CompletePart, error) {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	free := make(chan []byte, partsAtOnce)
+	var uploads sync.WaitGroup
+	var results []*minio.CompletePart
+	start := func(payload []byte) {
+		part := &minio.CompletePart{}
+		results = append(results, part)
+		number := len(results)
+		uploads.Go(func() {
+			var err error
+			if *part, err = s.putPart(ctx, name, id, number, payload); err != nil {
+				fail(err)
+			}
+			free <- payload[:len(first)]
+		})
+	}
+	start(first)
+	for buffers, last := 1, false; !last && ctx.Err() == nil; {
+		if len(free) == 0 && buffers < partsAtOnce { // only a store that is slower than the source costs memory
+			extra := s.takeBuffer(int64(len(first)))
+			defer s.returnBuffer(extra)
+			buffers++
+			free <- extra
+		}
+		payload, end, err := in.next(<-free)
+		switch last = end; {
+		case err != nil:
+			fail(err)
+		case len(results) == maxParts:
+			fail(fmt.Errorf("the object is larger than %d GB: Put needs its size", int64(len(first))*maxParts>>30))
+		default:
+			start(payload)
+		}
+	}
+	uploads.Wait()
+	parts := make([]minio.CompletePart, len(results))
+	for i, part := range results {
+		parts[i] = *part
+	}
+	return parts, context.Cause(ctx)
 }
 
 func (s *s3Bucket) putPart(ctx context.Context, name, id string, number int, payload []byte) (minio.CompletePart, error) {

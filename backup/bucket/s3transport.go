@@ -26,6 +26,7 @@ func newTransport(loc location) *http.Transport {
 	transport := &http.Transport{
 		Proxy: http.ProxyFromEnvironment, DialContext: stallDialer(stallTimeout), TLSHandshakeTimeout: stallTimeout,
 		ExpectContinueTimeout: time.Second, IdleConnTimeout: time.Minute, DisableCompression: true,
+		MaxIdleConnsPerHost: 16, // for parallel uploads
 	}
 	if system, err := x509.SystemCertPool(); err == nil && !loc.noTLS {
 		transport.TLSClientConfig = &tls.Config{RootCAs: rootCAs(system)}

@@ -3,6 +3,8 @@
 package s3
 
 import (
+	"bytes"
+	"io"
 	"maps"
 	"net"
 	"net/http"
@@ -65,6 +67,22 @@ var faults = map[string]*fault{
 			_, _ = w.Write(answer.Body.Bytes()[:answer.Body.Len()/2])
 			_ = http.NewResponseController(w).Flush()
 			resetConnection(w)
+		})
+	}},
+	// The server is 50 ms away. It acts only when it has the whole request.
+	"distant": {anyRequest, func(next http.Handler) http.Handler {
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			const roundTrip = 50 * time.Millisecond
+			if r.Header.Get("Expect") != "" {
+				time.Sleep(roundTrip)
+			}
+			body, err := io.ReadAll(r.Body)
+			if err != nil {
+				return
+			}
+			r.Body = io.NopCloser(bytes.NewReader(body))
+			time.Sleep(roundTrip)
+			next.ServeHTTP(w, r)
 		})
 	}},
 	"slow-down": {anyRequest, respondWithError(http.StatusServiceUnavailable, "SlowDown",

@@ -29,7 +29,8 @@ type Options struct {
 // Server is an S3 server with one bucket.
 type Server struct {
 	Options
-	store http.Handler
+	backend gofakes3.Backend
+	store   http.Handler
 
 	mu     sync.Mutex
 	faults map[string]int // how many more requests each affects; negative: all
@@ -58,7 +59,17 @@ func New(o Options) (*Server, error) {
 	if o.AnyClock {
 		options = append(options, gofakes3.WithTimeSkewLimit(0))
 	}
-	return &Server{Options: o, store: gofakes3.New(backend, options...).Server(), faults: make(map[string]int)}, nil
+	return &Server{Options: o, backend: backend, store: gofakes3.New(backend, options...).Server(), faults: make(map[string]int)}, nil
+}
+
+// Object returns an object as it is stored.
+func (s *Server) Object(key string) ([]byte, error) {
+	o, err := s.backend.GetObject(s.Bucket, key, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer o.Contents.Close()
+	return io.ReadAll(o.Contents)
 }
 
 // Requests returns the requests since the last call, as "PUT /bucket/key".

@@ -52,6 +52,10 @@ func Serve(ctx context.Context, env []string, logger func(level, format string) 
 	if err != nil {
 		return err
 	}
+	daily, err := backup.ParseDailyTime(cfg.DailyTime)
+	if err != nil {
+		return err
+	}
 	children, err := proc.New(proc.Options{Logger: log})
 	if err != nil {
 		return err
@@ -61,7 +65,7 @@ func Serve(ctx context.Context, env []string, logger func(level, format string) 
 	defer cancel()
 	var writeMu sync.Mutex
 	a := &backup.Archiver{
-		Setup: cfg.Setup, Bucket: b, Log: log,
+		Setup: cfg.Setup, Bucket: b, Daily: daily, Log: log,
 		Tell: func(s cluster.Archive) {
 			writeMu.Lock()
 			defer writeMu.Unlock()

@@ -37,7 +37,13 @@ func exists(path string) bool {
 
 // CheckConfig rejects settings with which no backup could ever be taken or restored, or no source followed.
 func CheckConfig(cfg *config.Config) error {
+	if err := bucket.CheckKeys(cfg.BackupKey.Reveal()); err != nil { // every address would fail too
+		return &config.Error{Problems: []config.Problem{{Variable: "PGQUORUM_BACKUP_KEY", Rule: err.Error()}}}
+	}
 	var bad []config.Problem
+	if _, err := backup.ParseDailyTime(cfg.BackupTime); err != nil {
+		bad = append(bad, config.Problem{Variable: "PGQUORUM_BACKUP_TIME", Value: cfg.BackupTime, Rule: err.Error()})
+	}
 	for _, v := range [][2]string{{"PGQUORUM_BACKUP", cfg.Backup}, {"PGQUORUM_RESTORE_FROM", cfg.RestoreFrom}} {
 		if v[1] == "" {
 			continue
@@ -64,5 +70,5 @@ func CheckConfig(cfg *config.Config) error {
 
 // Credentials are those for every bucket in the configuration.
 func Credentials(cfg *config.Config) bucket.Credentials {
-	return bucket.Credentials{KeyID: cfg.S3KeyID, Secret: cfg.S3Secret.Reveal(), Token: cfg.S3Token.Reveal()}
+	return bucket.Credentials{KeyID: cfg.S3KeyID, Secret: cfg.S3Secret.Reveal(), Token: cfg.S3Token.Reveal(), AgeKeys: cfg.BackupKey.Reveal()}
 }

@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup"
@@ -36,6 +37,7 @@ type childConfig struct {
 	Major               int // of the programs in BinDir
 	LogLevel, LogFormat string
 	EndLimit            time.Duration
+	DailyTime           string
 }
 
 // Supervisor supervises the backup child process. Look returns the current cluster state.
@@ -55,6 +57,8 @@ type Supervisor struct {
 	kill    func() error // kills the child
 	sent    []byte       // the last state sent, without its Config; nil: the child has just started
 	config  uint64       // the newest version of the configuration that the child has
+
+	wrote atomic.Pointer[backup.ClusterState] // see lastAsWriter
 
 	statusMu sync.Mutex // serialises the calls of Tell
 	status   cluster.Archive
@@ -76,7 +80,6 @@ func (k *Supervisor) Run(ctx context.Context) {
 		defer end()
 		tick := time.NewTicker(stateInterval)
 		defer tick.Stop()
-		var wrote *backup.ClusterState
 		sawWriter := "" // kept here, because a fence may kill the child
 		for ctx.Err() == nil {
 			state := k.Look()
@@ -84,7 +87,7 @@ func (k *Supervisor) Run(ctx context.Context) {
 			state.SawWriter = sawWriter
 			k.sendState(state)
 			k.checkStall(state, time.Now())
-			wrote = lastAsWriter(wrote, state)
+			k.wrote.Store(lastAsWriter(k.wrote.Load(), state))
 			select {
 			case <-ctx.Done():
 			case <-tick.C:
@@ -92,7 +95,7 @@ func (k *Supervisor) Run(ctx context.Context) {
 		}
 		if k.Last != nil {
 			last, deadline = k.Last(), time.Now().Add(k.finalArchiveTimeout()+killMargin)
-			last.Wrote, last.SawWriter = wrote, sawWriter
+			last.Wrote, last.SawWriter = k.wrote.Load(), sawWriter
 			k.sendState(last)
 		}
 	}()
@@ -134,14 +137,40 @@ func (k *Supervisor) archiveFinalWAL(last backup.ClusterState, deadline time.Tim
 	return nil
 }
 
+// lastWALTimeout is how much an unreachable bucket may prolong the outage of an upgrade.
+const lastWALTimeout = 5 * time.Second
+
+// ArchiveLastWAL archives the rest of the WAL of a primary that has shut down, while the node keeps running. It starts a
+// child for that alone.
+func (k *Supervisor) ArchiveLastWAL(ctx context.Context) {
+	last := k.Last()
+	if last.Wrote = k.wrote.Load(); last.Wrote == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, lastWALTimeout)
+	defer cancel()
+	child, control, err := k.spawn()
+	if err == nil {
+		defer control.Close()
+		_ = control.SetWriteDeadline(time.Now().Add(lastWALTimeout))
+		err = json.NewEncoder(control).Encode(last)
+		_, ended := child.Finish(ctx)
+		err = errors.Join(err, ended)
+	}
+	if err != nil {
+		k.Log.Warn("the backups of the old version lack its last wal", "err", err)
+	}
+}
+
 func (k *Supervisor) finalArchiveTimeout() time.Duration {
 	return max(finalArchiveTimeout, k.Config.StopTimeout)
 }
 
-func (k *Supervisor) startChild() (*proc.Child, error) {
+// spawn starts a child, and returns its control socket.
+func (k *Supervisor) spawn() (*proc.Child, *os.File, error) {
 	program, err := os.Executable()
 	if err != nil {
-		return nil, fmt.Errorf("start the backups: %w", err)
+		return nil, nil, fmt.Errorf("start the backups: %w", err)
 	}
 	cfg, pg := k.Config, k.Postgres
 	ours, theirs, err := subprocess.ControlPair(childConfig{
@@ -153,10 +182,10 @@ func (k *Supervisor) startChild() (*proc.Child, error) {
 			VolumeFile: filepath.Join(pg.StateDir, "backups-volume"), NoTrial: !cfg.BackupTrial,
 		},
 		StateDir: pg.StateDir, BinDir: pg.BinDir, Major: k.Major, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat,
-		EndLimit: k.finalArchiveTimeout(),
+		EndLimit: k.finalArchiveTimeout(), DailyTime: cfg.BackupTime,
 	})
 	if err != nil {
-		return nil, fmt.Errorf("start the backups: %w", err)
+		return nil, nil, fmt.Errorf("start the backups: %w", err)
 	}
 	defer theirs.Close()
 	var env []string
@@ -167,11 +196,19 @@ func (k *Supervisor) startChild() (*proc.Child, error) {
 	}
 	spec, err := subprocess.Spec(Args, env, theirs)
 	if err != nil {
-		return nil, fmt.Errorf("start the backups: %w", err)
+		return nil, nil, fmt.Errorf("start the backups: %w", err)
 	}
 	child, err := k.Children.Start(spec)
 	if err != nil {
 		_ = ours.Close()
+		return nil, nil, err
+	}
+	return child, ours, nil
+}
+
+func (k *Supervisor) startChild() (*proc.Child, error) {
+	child, ours, err := k.spawn()
+	if err != nil {
 		return nil, err
 	}
 	k.mu.Lock()

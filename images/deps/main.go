@@ -8,6 +8,7 @@ package main
 import (
 	_ "net/http"
 
+	_ "filippo.io/age"
 	_ "github.com/jackc/pgx/v5"
 	_ "github.com/klauspost/compress/zstd"
 	_ "github.com/lmittmann/tint"

@@ -15,6 +15,7 @@ const (
 	rmgrTransaction    = 1
 	infoXactOpMask     = 0x70
 	infoCommit         = 0x00
+	infoPrepare        = 0x10
 	infoAbort          = 0x20
 	infoCommitPrepared = 0x30
 	infoAbortPrepared  = 0x40
@@ -24,15 +25,15 @@ const (
 const postgresEpoch = 946_684_800_000_000
 
 // FindTargetTime reads the records that begin in the segment at p.Start, up to the first commit or abort after moment,
-// as recovery_target_time would. later is the start of that record, and last the end of the previous commit or abort;
-// each is zero if the segment has none. A record may continue in the next segment, which must be in p.Dir too.
+// as recovery_target_time would. later is the start of that record, and last the end of the last commit, abort or
+// PREPARE TRANSACTION by then; each is zero if the segment has none. A record may continue in the next segment, which must be in p.Dir too.
 func FindTargetTime(p EndParams, moment time.Time) (last, later cluster.LSN, err error) {
 	err = eachRecord(p, rmgrTransaction, func(r *reader, rec record) bool {
 		at, ends := xactEndTime(r.head[16], r.body)
 		switch {
 		case ends && at.After(moment):
 			later = rec.start
-		case ends:
+		case ends, isPreparedBy(r.head[16], r.body, moment):
 			last = rec.next
 		}
 		return later == 0
@@ -46,10 +47,21 @@ func xactEndTime(info byte, body []byte) (time.Time, bool) {
 	switch data := mainData(body); info & infoXactOpMask {
 	case infoCommit, infoAbort, infoCommitPrepared, infoAbortPrepared:
 		if len(data) >= 8 {
-			return time.UnixMicro(postgresEpoch + int64(binary.LittleEndian.Uint64(data))), true //nolint:gosec // Postgres wrote a signed number
+			return timestamp(data), true
 		}
 	}
 	return time.Time{}, false
+}
+
+// isPreparedBy reports whether a record is a PREPARE TRANSACTION from no later than moment.
+func isPreparedBy(info byte, body []byte, moment time.Time) bool {
+	const preparedAt = 16 // after the magic number, the length, the XID and the database
+	data := mainData(body)
+	return info&infoXactOpMask == infoPrepare && len(data) >= preparedAt+8 && !timestamp(data[preparedAt:]).After(moment)
+}
+
+func timestamp(data []byte) time.Time {
+	return time.UnixMicro(postgresEpoch + int64(binary.LittleEndian.Uint64(data))) //nolint:gosec // Postgres wrote a signed number
 }
 
 // LastCommit is the time of the last commit that ends at or before p.Limit; zero: the WAL in p.Dir has none. It reads

@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup/bucket"
+)
+
+// A repository names the key that encrypts it. A node that lacks this key would write what a restore cannot read, or what
+// anyone can, so it writes nothing (PROTOCOL 19.16).
+
+const keyFile = "key.json"
+
+// lostKeyHint follows a writer's bucket.ErrNoKey.
+const lostKeyHint = "If it is lost, or to stop encrypting, run pgquorum backup --take-over, which starts a new folder"
+
+// keyRecord is the content of keyFile.
+type keyRecord struct {
+	ID    string    `json:"public_key_ends_with"`
+	Since time.Time `json:"since"`
+}
+
+// readKeyRecord returns the zero value for a repository that was never encrypted.
+func (repo *Repository) readKeyRecord(ctx context.Context) (k keyRecord, err error) {
+	if err = readJSON(ctx, repo.bucket, repo.key(keyFile), &k); errors.Is(err, bucket.ErrNotFound) {
+		err = nil
+	}
+	return k, err
+}
+
+func (repo *Repository) requireKey(k keyRecord) error {
+	if k.ID == "" || slices.Contains(bucket.KeyIDs(repo.bucket), k.ID) {
+		return nil
+	}
+	return fmt.Errorf("%w with which %s in %s is encrypted, whose public key ends with %s: add it on every node, "+
+		"after a comma if there is another", bucket.ErrNoKey, repo.ID, repo.bucket, k.ID)
+}
+
+// useKey precedes a node's writes. It requires the repository's key, and records a newer one.
+func (repo *Repository) useKey(ctx context.Context, now time.Time) error {
+	k, err := repo.readKeyRecord(ctx)
+	if err == nil {
+		err = repo.requireKey(k)
+	}
+	own := bucket.KeyIDs(repo.bucket)
+	if err != nil || len(own) == 0 || own[0] == k.ID {
+		return err
+	}
+	return repo.writeJSON(ctx, repo.key(keyFile), keyRecord{own[0], now.UTC()}, false)
+}
+
+// checkKeyFor fails before a restore has downloaded anything, if its last WAL could not be read. The zero time means
+// the end.
+func (repo *Repository) checkKeyFor(ctx context.Context, target time.Time) error {
+	k, err := repo.readKeyRecord(ctx)
+	if err != nil || !target.IsZero() && target.Before(k.Since) {
+		return err
+	}
+	return repo.requireKey(k)
+}
