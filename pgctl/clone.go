@@ -131,7 +131,7 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 		mapping = append(mapping, "--slot="+src.External.Slot)
 	}
 	if err == nil {
-		err = p.runBaseBackup(ctx, env, id, plan, mapping, progress)
+		err = p.runBaseBackup(ctx, env, id, plan, mapping, src.External == nil, progress)
 	}
 	if err != nil {
 		return errors.Join(err, p.dir.DropClone(plan))
@@ -252,11 +252,12 @@ func (p *Postgres) mapTablespaces(ctx context.Context, env []string, plan *datad
 	return args, p.dir.SetPlan(*plan)
 }
 
-func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.SystemID, plan datadir.Plan, mapping []string, progress func(done, total int64)) error {
+// runBaseBackup copies the source. With trim, the primary retains the WAL that does not fit here.
+func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.SystemID, plan datadir.Plan, mapping []string, trim bool, progress func(done, total int64)) error {
 	dir := plan.Clone
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	reserve, dirs := int64(cloneReserve), []string{filepath.Dir(dir)}
+	dirs := []string{filepath.Dir(dir)}
 	for _, d := range plan.Tablespaces {
 		dirs = append(dirs, filepath.Dir(d))
 	}
@@ -265,21 +266,28 @@ func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.S
 		return err
 	}
 	var totalSize atomic.Int64
+	streamed := &cloneWAL{dir: dir, free: func() (int64, error) { return freeSpace(dirs) }}
+	if trim {
+		go streamed.watch(ctx)
+	}
+	report := onProgress(func(done, total int64) {
+		tooLarge := totalSize.Swap(total) == 0 && total+cloneReserve > freeAtStart
+		if trim {
+			streamed.makeRoom(total - done)
+		}
+		if free, err := freeSpace(dirs); err != nil || tooLarge || free < total-done+cloneMinFree {
+			cancel(cmp.Or(err, ErrNoSpace))
+		}
+		if progress != nil {
+			progress(done, total)
+		}
+	})
 	_, err = p.runTool(ctx, toolSpec{
 		name: "pg_basebackup", env: env, args: append(mapping,
 			"--pgdata="+dir, "--dbname=service="+sourceService, "--wal-method=stream", "--checkpoint=fast",
-			"--progress", "--no-password", "--label=pgquorum", "--no-manifest",
+			"--progress", "--verbose", "--no-password", "--label=pgquorum", "--no-manifest",
 		),
-		stderr: onProgress(func(done, total int64) {
-			totalSize.Store(total)
-			if free, err := freeSpace(dirs); err != nil || free < total-done+reserve {
-				cancel(cmp.Or(err, ErrNoSpace))
-			}
-			reserve = cloneMinFree
-			if progress != nil {
-				progress(done, total)
-			}
-		}),
+		stderr: func(line string) { streamed.readLine(line); report(line) },
 	})
 	if strings.Contains(fmt.Sprint(err), "No space left on device") && ctx.Err() == nil { // before any progress report, or on the source
 		if totalSize.Store(p.measureSource(ctx, env)); totalSize.Load() > 0 && totalSize.Load()+cloneReserve > freeAtStart {
@@ -297,6 +305,11 @@ func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.S
 	}
 	if err != nil {
 		return err
+	}
+	if trimmed, err := streamed.finish(); err != nil {
+		return err
+	} else if trimmed {
+		p.opt.Log.Info("the wal of the copy does not fit: its rest will be streamed from the primary")
 	}
 	return p.finishClone(dir, id)
 }

@@ -24,7 +24,7 @@ func TestCloneOutOfSpace(t *testing.T) {
 	p, plan := withFakeBaseBackup(t, `printf '0/9 kB\n1/9 kB\n2/9000000000000 kB\n' >&2; exec sleep 600`)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	err := p.runBaseBackup(ctx, []string{"PATH=" + os.Getenv("PATH")}, 0, plan, nil, nil)
+	err := p.runBaseBackup(ctx, []string{"PATH=" + os.Getenv("PATH")}, 0, plan, nil, false, nil)
 	if !errors.Is(err, ErrNoSpace) || ctx.Err() != nil {
 		t.Errorf("the clone was not aborted: %v", err)
 	}
@@ -42,7 +42,7 @@ func TestCloneOutOfSpace(t *testing.T) {
 func TestCloneFillsTheDisk(t *testing.T) {
 	p, plan := withFakeBaseBackup(t, `case "$*" in *blackhole*) echo '1/9000000000000 kB' >&2 ;; *) echo 'No space left on device' >&2 ;; esac; exit 1`)
 	p.imageMajor = 18
-	if err := p.runBaseBackup(t.Context(), nil, 0, plan, nil, nil); !errors.Is(err, ErrNoSpace) {
+	if err := p.runBaseBackup(t.Context(), nil, 0, plan, nil, false, nil); !errors.Is(err, ErrNoSpace) {
 		t.Errorf("the clone: %v", err)
 	}
 	if p.shortfall.bytes != 9000000000000<<10+cloneReserve {
@@ -53,7 +53,7 @@ func TestCloneFillsTheDisk(t *testing.T) {
 // TestSourceIsFull: pg_basebackup reports the same error for the source's disk. That must not delete anything here.
 func TestSourceIsFull(t *testing.T) {
 	p, plan := withFakeBaseBackup(t, `case "$*" in *blackhole*) echo '1/9 kB' >&2 ;; esac; echo 'No space left on device' >&2; exit 1`)
-	if err := p.runBaseBackup(t.Context(), nil, 0, plan, nil, nil); err == nil || errors.Is(err, ErrNoSpace) || p.shortfall.bytes != 0 {
+	if err := p.runBaseBackup(t.Context(), nil, 0, plan, nil, false, nil); err == nil || errors.Is(err, ErrNoSpace) || p.shortfall.bytes != 0 {
 		t.Errorf("it lacks %d bytes: %v", p.shortfall.bytes, err)
 	}
 }

@@ -98,6 +98,7 @@ func (p *Postgres) start(ctx context.Context, spec StartSpec, kills uint64) erro
 	s.child = child
 	late := p.supervisor.register(s, kills)
 	go p.watchExit(s)
+	go p.paceReceiver(s)
 	if late { // Kill ran before this server was registered
 		return fmt.Errorf("start postgres: %w", errors.Join(proc.ErrKilled, child.Kill()))
 	}

@@ -195,8 +195,8 @@ func EndOfDirectory(pgdata string) (EndResult, Control, error) {
 	if res.LSN <= c.Checkpoint {
 		return res, c, fmt.Errorf("walk wal: log ends at %s, before checkpoint %s: %w", res.LSN, c.Checkpoint, ErrStart)
 	}
-	if res.LSN < c.MinRecoveryPoint {
-		return res, c, fmt.Errorf("walk wal: log ends at %s, before the minimum recovery point %s: %w", res.LSN, c.MinRecoveryPoint, ErrInconsistent)
+	if needed := max(c.MinRecoveryPoint, neededEnd(dir)); res.LSN < needed {
+		return res, c, fmt.Errorf("walk wal: log ends at %s, before the minimum recovery point %s: %w", res.LSN, needed, ErrInconsistent)
 	}
 	return res, c, nil
 }
