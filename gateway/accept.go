@@ -167,13 +167,23 @@ func (g *Gateway) readStartupPacket(ctx context.Context, client *net.TCPConn) []
 	return first
 }
 
-// preservesSessions reports whether the nodes allow preserved sessions. It waits for the first node's update.
+// preservesSessions reports whether the nodes allow preserved sessions. It waits for the first node's update,
+// unless the gateway has such sessions: the client may come to cancel a statement that waits for a node too.
 func (g *Gateway) preservesSessions(ctx context.Context, client *net.TCPConn, until time.Time) (yes bool) {
 	known := false
 	for {
 		if g.withTable(func(t *routingTable) bool { yes, known = t.preservesSessions(); return known }) || time.Now().After(until) || ctx.Err() != nil || peerClosed(client) {
 			return yes
 		}
+		if g.hasSessions() {
+			return true
+		}
 		time.Sleep(retryDelay)
 	}
+}
+
+func (g *Gateway) hasSessions() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.sessions) > 0
 }

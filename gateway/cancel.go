@@ -36,14 +36,15 @@ func (cs *clientSession) cancel(ctx context.Context) {
 	cs.mu.Unlock()
 	notify(cs.wake)
 	if b != nil && runs {
-		_ = sendCancel(ctx, b.to, b.Key) // a CancelRequest has no response
+		_ = sendCancel(ctx, b.to, b.Key, b.Encrypted()) // a CancelRequest has no response
 	}
 }
 
 // orphan is a backend whose session the gateway ended while its node was unreachable. It may still run a statement.
 type orphan struct {
-	to  Target
-	key []byte
+	to        Target
+	key       []byte
+	encrypted bool
 }
 
 // abortServerConn resets the connection to an unreachable server, and records its backend as an orphan. The caller
@@ -51,7 +52,7 @@ type orphan struct {
 func (g *Gateway) abortServerConn(s *proxyConn) {
 	_ = s.server.SetLinger(0) // otherwise the kernel keeps retransmitting after Close
 	if s.cancelKey != nil {
-		g.orphans[s.to.Node] = append(g.orphans[s.to.Node], orphan{s.to, s.cancelKey})
+		g.orphans[s.to.Node] = append(g.orphans[s.to.Node], orphan{s.to, s.cancelKey, s.encrypted})
 	}
 }
 
@@ -63,7 +64,7 @@ func (g *Gateway) cancelOrphans(ctx context.Context, n cluster.NodeName) {
 	delete(g.orphans, n)
 	g.mu.Unlock()
 	for missed := 0; len(all) > 0; {
-		err := sendCancel(ctx, all[0].to, all[0].key)
+		err := sendCancel(ctx, all[0].to, all[0].key, all[0].encrypted)
 		switch {
 		case err == nil:
 			all = all[1:]
@@ -82,14 +83,22 @@ func (g *Gateway) cancelOrphans(ctx context.Context, n cluster.NodeName) {
 // may have changed.
 const maxCancelAttempts = 3
 
-// sendCancel sends a CancelRequest, and waits until the server has processed it.
-func sendCancel(ctx context.Context, to Target, key []byte) error {
+// sendCancel sends a CancelRequest, and waits until the server has processed it. The key of an encrypted session is
+// sent encrypted.
+func sendCancel(ctx context.Context, to Target, key []byte, encrypted bool) error {
 	c, err := (&net.Dialer{Timeout: serverDialTimeout}).DialContext(ctx, "tcp", net.JoinHostPort(to.Host, strconv.Itoa(to.Port)))
 	if err != nil {
 		return err
 	}
 	defer func() { _ = c.Close() }()
 	_ = c.SetDeadline(time.Now().Add(serverDialTimeout))
+	if encrypted {
+		secure, err := pgsession.StartTLS(ctx, c)
+		if err != nil {
+			return err
+		}
+		c = secure
+	}
 	m := binary.BigEndian.AppendUint32(nil, uint32(8+len(key)))
 	m = binary.BigEndian.AppendUint32(m, pgsession.CancelRequest)
 	if _, err = c.Write(append(m, key...)); err == nil {

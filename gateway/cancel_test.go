@@ -5,12 +5,16 @@ package gateway
 import (
 	"crypto/tls"
 	"encoding/binary"
+	"fmt"
 	"io"
 	"net"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
 )
@@ -68,5 +72,53 @@ func TestCancelOverTLS(t *testing.T) {
 	ask(c, pgsession.CancelRequest, []byte("an unknown cancel key")...)
 	if last, err := io.ReadAll(raw); err != nil || len(last) == 0 || last[0] != alert {
 		t.Errorf("the connection ends with %x, %v", last, err)
+	}
+}
+
+// TestCancelWithoutNodes: a statement that waits while the gateway reaches no node is cancelled at once, and never sent.
+func TestCancelWithoutNodes(t *testing.T) {
+	l := newSessionLab(t, testTimeout, answerQueries, nil)
+	l.waitPrimary("a")
+	c := l.login()
+	l.b.links.blocked.Store(true)
+	l.closeLink("b")
+	l.cutOff()
+	for end := time.Now().Add(testTimeout); l.g.withTable(func(t *routingTable) bool { _, known := t.preservesSessions(); return known }); time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatal("a node is still linked")
+		}
+	}
+	query(c, "insert into t values (1)")
+	l.waitSession(func(k *clientSession) bool { return k.queued })
+	request, _ := (&pgproto3.CancelRequest{ProcessID: c.PID, SecretKey: c.SecretKey}).Encode(nil)
+	l.send(l.client(), string(request))
+	_ = c.Conn.SetDeadline(time.Now().Add(testTimeout / 2))
+	m, err := c.Frontend.Receive()
+	if e, ok := m.(*pgproto3.ErrorResponse); !ok || e.Code != codeQueryCanceled {
+		t.Errorf("the client receives %+v, %v", m, err)
+	}
+}
+
+// TestCancelKeyIsEncrypted: the key of a session with TLS does not travel to the server without.
+func TestCancelKeyIsEncrypted(t *testing.T) {
+	postgres := listen(t)
+	go func() {
+		_ = sendCancel(t.Context(), Target{Host: "127.0.0.1", Port: postgres.Addr().(*net.TCPAddr).Port}, []byte("process+"), true)
+	}()
+	c, err := postgres.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if m, err := pgproto3.NewBackend(c, c).ReceiveStartupMessage(); err != nil || fmt.Sprintf("%T", m) != "*pgproto3.SSLRequest" {
+		t.Fatalf("the server gets %+v, %v", m, err)
+	}
+	seen, _ := certs.Postgres(labKey, "localhost")
+	pair, _ := tls.X509KeyPair(seen.Cert, seen.Key)
+	_, _ = c.Write([]byte{'S'})
+	c = tls.Server(c, &tls.Config{Certificates: []tls.Certificate{pair}})
+	m, err := pgproto3.NewBackend(c, c).ReceiveStartupMessage()
+	if r, ok := m.(*pgproto3.CancelRequest); !ok || string(r.SecretKey) != "ess+" {
+		t.Errorf("inside TLS the server gets %+v, %v", m, err)
 	}
 }

@@ -41,6 +41,7 @@ type LoginLookup struct {
 type LoginInfo struct {
 	Ticket   uint64 `json:"ticket"`
 	Verifier string `json:"verifier,omitempty"` // the role's SCRAM verifier; empty: it has none
+	Salt     string `json:"salt,omitempty"`     // "iterations:salt", as Postgres shows them even then
 	Cert     string `json:"cert,omitempty"`     // the certificate presented to clients
 	Key      string `json:"key,omitempty"`
 	CA       string `json:"ca,omitempty"` // signs Cert and the certificates of the nodes' Postgres

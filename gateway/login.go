@@ -87,7 +87,7 @@ func (cs *clientSession) loginAtPrimary(ctx context.Context, timeout time.Durati
 		slot.finish()
 		if err == nil {
 			cs.g.mu.Lock()
-			s.cancelKey = server.Key
+			s.cancelKey, s.encrypted = server.Key, server.Encrypted()
 			cs.g.mu.Unlock()
 			return &backend{proxyConn: s, Server: server, to: s.to}, nil
 		}
@@ -144,6 +144,9 @@ func (cs *clientSession) rejectLogin(err error) {
 func (g *Gateway) clientTLSConfig(ctx context.Context) (*tls.Config, error) {
 	g.mu.Lock()
 	conf, changes := g.clientTLS, g.keyChanges
+	if _, linked := g.m.preservesSessions(); conf == nil && !linked && len(g.sessions) > 0 {
+		conf = g.refusalTLS // nobody can be asked, and a cancel request must not wait
+	}
 	g.mu.Unlock()
 	if conf != nil {
 		return conf, nil
@@ -182,7 +185,7 @@ func (g *Gateway) verifierLookup(ctx context.Context) func(string) (pgsession.Ve
 			return pgsession.Verifier{}, err
 		}
 		if a.Verifier == "" {
-			return pgsession.MockVerifier(user, g.mockSecret[:]), nil
+			return pgsession.MockVerifier(user, g.mockSecret[:]).WithSalt(a.Salt), nil
 		}
 		return pgsession.ParseVerifier(a.Verifier)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
@@ -38,9 +39,13 @@ func (g *blockableListener) Accept() (net.Conn, error) {
 // cutOff cuts the link to node a. No node reports a later epoch, as when a majority is down.
 func (l *lab) cutOff() {
 	l.a.links.blocked.Store(true)
+	l.closeLink("a")
+}
+
+func (l *lab) closeLink(node cluster.NodeName) {
 	l.g.mu.Lock()
 	defer l.g.mu.Unlock()
-	if a := l.g.m.nodes["a"]; a != nil && l.g.links[a.link] != nil {
+	if a := l.g.m.nodes[node]; a != nil && l.g.links[a.link] != nil {
 		_ = l.g.links[a.link].conn.(*tls.Conn).NetConn().Close()
 	}
 }

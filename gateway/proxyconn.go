@@ -21,6 +21,7 @@ type proxyConn struct {
 	dialTook        time.Duration // of the connection to the server: one round trip
 	dialFailures    int
 	cancelKey       []byte // the backend's cancel key, in a preserved session; guarded by Gateway.mu
+	encrypted       bool   // with cancelKey: that session uses TLS
 	isCancelRequest bool   // it is a CancelRequest, after which some drivers disconnect at once
 	preserved       bool   // the client stays connected when the server connection ends
 }

@@ -4,12 +4,15 @@ package pgctl
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/base64"
 	"fmt"
 	"strings"
 
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/password"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 // scramVerifier is the form in which Postgres stores a password of ours.
@@ -47,21 +50,36 @@ func (p *Postgres) SuperuserMismatch(ctx context.Context) (string, error) {
 // Lookups run one at a time, and ctx only bounds the wait for the turn. Cancelling a running query would end the
 // session; on a slow server each client would then cause another login of ours, and these would keep the server slow.
 func (p *Postgres) Verifier(ctx context.Context, user string) (string, error) {
+	verifier, _, err := p.LoginSecret(ctx, user)
+	return verifier, err
+}
+
+// LoginSecret is Verifier, and also returns the "iterations:salt" that Postgres shows to that role's clients, whether or
+// not it exists. A gateway that showed another would reveal which roles do.
+func (p *Postgres) LoginSecret(ctx context.Context, user string) (verifier, salt string, err error) {
 	select {
 	case p.sessions.passwordLookup <- struct{}{}:
 		defer func() { <-p.sessions.passwordLookup }()
 	case <-ctx.Done():
-		return "", fmt.Errorf("wait to look up the password of a user: %w", ctx.Err())
+		return "", "", fmt.Errorf("wait to look up the password of a user: %w", ctx.Err())
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.loginTimeout())
 	defer cancel()
-	out, err := p.queryPooled(ctx, forPasswords, "SELECT rolpassword FROM pg_authid WHERE rolcanlogin AND rolpassword LIKE 'SCRAM-SHA-256$%' AND rolname = "+conf.QuoteLiteral(user)+
-		" AND rolname NOT IN ("+conf.QuoteLiteral(p.opt.ReplUser)+", "+conf.QuoteLiteral(conf.LocalRole)+")")
+	out, err := p.queryPooled(ctx, forPasswords, "SELECT rolpassword, rolcanlogin AND rolname NOT IN ("+conf.QuoteLiteral(p.opt.ReplUser)+", "+conf.QuoteLiteral(conf.LocalRole)+
+		"), rolvaliduntil < now() FROM pg_authid WHERE rolpassword LIKE 'SCRAM-SHA-256$%$%' AND rolname = "+conf.QuoteLiteral(user))
 	if err != nil {
-		return "", fmt.Errorf("look up the password of a user: %w", err)
+		return "", "", fmt.Errorf("look up the password of a user: %w", err)
 	}
-	if len(out[0]) == 0 {
-		return "", nil
+	if len(out[0]) == 0 || out[0][0][2] == "t" {
+		c, err := wal.ReadControl(p.opt.DataDir)
+		if err != nil {
+			return "", "", err
+		}
+		mock := sha256.Sum256(append([]byte(user), c.MockNonce[:]...))
+		return "", "4096:" + base64.StdEncoding.EncodeToString(mock[:16]), nil
 	}
-	return out[0][0][0], nil
+	if out[0][0][1] == "t" {
+		verifier = out[0][0][0]
+	}
+	return verifier, strings.Split(out[0][0][0], "$")[1], nil
 }

@@ -222,7 +222,7 @@ func TestPasswordLookupDoesNotBlockMonitoring(t *testing.T) {
 		if strings.Contains(sql, "rolpassword") {
 			close(waits)
 			<-unlocked
-			return oneRow("stored")
+			return oneRow("SCRAM-SHA-256$4096:salt$keys", "t", "f")
 		}
 		return []pgproto3.BackendMessage{&pgproto3.ErrorResponse{Severity: "ERROR", Code: "XX000"}} // any answer will do
 	})

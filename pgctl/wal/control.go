@@ -57,6 +57,8 @@ type Control struct {
 	WALBlockSize   uint32
 	WALSegmentSize uint32
 
+	MockNonce [32]byte // from which Postgres derives the SCRAM salt of a role that has none
+
 	Limits map[string]int // the parameters that a hot standby needs at least as high as its primary
 }
 
@@ -122,6 +124,7 @@ func ParseControl(b []byte) (Control, error) {
 	c.MinRecoveryTimeline = cluster.Timeline(le.Uint32(b[at.MinRecoveryPoint+8:]))
 	c.WALBlockSize = le.Uint32(b[at.WALBlockSize:])
 	c.WALSegmentSize = le.Uint32(b[at.WALBlockSize+4:])
+	copy(c.MockNonce[:], b[at.MockNonce:])
 	c.Limits = map[string]int{}
 	for i, name := range []string{"max_connections", "max_worker_processes", "max_wal_senders", "max_prepared_transactions", "max_locks_per_transaction"} {
 		c.Limits[name] = int(int32(le.Uint32(b[at.MaxConnections+4*i:])))

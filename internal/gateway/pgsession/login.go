@@ -30,6 +30,9 @@ type Server struct {
 	authenticated bool              // it is verified, and has sent AuthenticationOk
 }
 
+// Encrypted reports whether the connection uses TLS.
+func (s *Server) Encrypted() bool { return s.cert != nil }
+
 // RefusedError is an ErrorResponse that rejects a login or the restore of a session.
 type RefusedError struct{ Message []byte }
 
@@ -108,9 +111,12 @@ func (c *Client) serverResponded() error {
 	return c.Responded()
 }
 
-// startTLS starts TLS with any certificate that supports channel binding. verifyIdentity authenticates the server
-// during the login.
-func (s *Server) startTLS(ctx context.Context, raw net.Conn, c *Client) (binding []byte, err error) {
+// StartTLS starts TLS on a new connection to Postgres, whatever its certificate.
+func StartTLS(ctx context.Context, raw net.Conn) (*tls.Conn, error) {
+	return requestTLS(ctx, raw, func() error { return nil })
+}
+
+func requestTLS(ctx context.Context, raw net.Conn, responded func() error) (*tls.Conn, error) {
 	if _, err := raw.Write(binary.BigEndian.AppendUint32([]byte{0, 0, 0, 8}, TLSRequest)); err != nil {
 		return nil, err
 	}
@@ -118,7 +124,7 @@ func (s *Server) startTLS(ctx context.Context, raw net.Conn, c *Client) (binding
 	if _, err := io.ReadFull(raw, yes[:]); err != nil {
 		return nil, err
 	}
-	if err := c.serverResponded(); err != nil {
+	if err := responded(); err != nil {
 		return nil, err
 	}
 	if yes[0] != 'S' {
@@ -126,7 +132,14 @@ func (s *Server) startTLS(ctx context.Context, raw net.Conn, c *Client) (binding
 		return nil, &RefusedError{encodeError("FATAL", "28000", "the client uses TLS, but the server does not support it")}
 	}
 	t := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12}) //nolint:gosec // see verifyIdentity
-	if err := t.HandshakeContext(ctx); err != nil {
+	return t, t.HandshakeContext(ctx)
+}
+
+// startTLS starts TLS with any certificate that supports channel binding. verifyIdentity authenticates the server
+// during the login.
+func (s *Server) startTLS(ctx context.Context, raw net.Conn, c *Client) (binding []byte, err error) {
+	t, err := requestTLS(ctx, raw, c.serverResponded)
+	if err != nil {
 		return nil, err
 	}
 	s.Conn.Conn, s.cert = t, t.ConnectionState().PeerCertificates[0]

@@ -65,6 +65,14 @@ func MockVerifier(user string, secret []byte) Verifier {
 	}
 }
 
+// WithSalt returns the verifier with another "iterations:salt", unless that is empty.
+func (v Verifier) WithSalt(text string) Verifier {
+	if iterations, salt, ok := strings.Cut(text, ":"); ok {
+		v.iterations, v.salt = iterations, salt
+	}
+	return v
+}
+
 // challenge builds the server-first-message. It and the client-final-message must have exactly this form, without
 // extensions. Only a comma separates them in the AuthMessage, so an attacker who can append to them could disguise the
 // channel binding as an extension.
