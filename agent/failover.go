@@ -19,11 +19,12 @@ func (m *Machine) handleFailover(from cluster.Incarnation, r cluster.Request) {
 		m.forward(m.raftLeader, r)
 	case !m.isRaftLeader():
 		refuse(cmp.Or(m.View().QuorumAdvice(), "no majority of the nodes is reachable from "+string(m.opt.Name)))
-	case m.switchover.request != nil:
+	case m.switchover.request != nil && (!m.switchover.upgrade || !m.electing()):
 		refuse("a change of primary is in progress")
 	case serves && !m.leaderView().OthersCouldServe():
 		refuse("no other node can take over from " + string(m.st.NameOf(m.st.Primary())) + ", which is serving")
 	case m.electing():
+		m.answerSwitchover(false, "an operator has requested a failover meanwhile: see pgquorum status") // of an upgrade
 		m.switchover = switchoverState{phase: switchoverElection, began: m.now, epoch: m.epoch(), request: &r, from: from}
 	default:
 		m.requestElection(from, r)

@@ -72,7 +72,8 @@ func (m *Machine) startImageCheck() {
 	checks := m.indexCheckPending()
 	due := m.now >= d.next || d.reindexRequested || checks != d.checks
 	if up && due && m.tasks.foreground == nil && !m.switchover.active() && !m.tasks.inBackground(TaskCheckImage) && m.now >= m.epochAt+m.imageCheckDelay() {
-		m.runTask(Task{Kind: TaskCheckImage, Limit: imageCheckTimeout, Primary: m.node.serving, Checks: checks, Rebuild: d.reindexRequested && m.node.serving})
+		m.runTask(Task{Kind: TaskCheckImage, Limit: imageCheckTimeout, Primary: m.node.serving, Checks: checks, Rebuild: d.reindexRequested && m.node.serving,
+			Upgraded: m.node.serving && !m.node.imageChecked && m.firstSinceUpgrade()})
 		d.checks, d.reindexRequested = checks, false
 	}
 }
@@ -121,6 +122,7 @@ func (m *Machine) onImageChecked(t *runningTask, e Done) {
 	}
 	d.progress = ""
 	if e.Err == nil {
+		m.node.imageChecked = t.Primary && t.Epoch == m.epoch()
 		m.logIndexCheck(e.Result.Texts)
 		d.amcheckCreated = t.Primary && t.Checks
 		d.lacks, d.indexCheck, d.rebuild, d.updates = e.Result.Lacks, e.Result.Texts, e.Result.Rebuild, e.Result.Advice

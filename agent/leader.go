@@ -203,7 +203,7 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 	v.CutFor = m.watched(m.now - m.heldFor(&m.leader.cutAt, v.PrimaryPartitioned()))
 	v.StuckFor = m.watched(m.now - m.heldFor(&m.leader.stuckAt, v.Stuck()))
 	v.BlockedFor = m.heldFor(&m.leader.blockAt, v.Blocked())
-	v.Degrade, v.ShortFor = m.opt.Degrade, m.heldFor(&m.leader.shortAt, m.opt.Degrade != 0 && v.LacksSyncStandbys())
+	v.Degrade, v.ShortFor = m.opt.Degrade, m.heldFor(&m.leader.shortAt, v.LacksSyncStandbys())
 	return v
 }
 

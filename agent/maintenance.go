@@ -62,6 +62,7 @@ func (m *Machine) startHousekeeping() {
 	m.makeBallast()
 	m.reclaimWAL()
 	m.startImageCheck()
+	m.probeCommits()
 }
 
 // startMaintenance starts the task that maintains slots, roles and settings, if it is due. A starved or unused node leaves

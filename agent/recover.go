@@ -18,7 +18,7 @@ func (m *Machine) recoverStep() {
 	if o == nil {
 		return
 	}
-	if s := m.Status(); s.Known || m.now > o.began+requestTimeout {
+	if s := m.Status(); s.Known || m.otherDataToRecover() != "" || m.now > o.began+requestTimeout {
 		m.requests.recovery = nil
 		m.handleRecover(o.from, o.Request, &s)
 	} else if m.tasks.foreground == nil && !m.pg.Running {
@@ -29,6 +29,10 @@ func (m *Machine) recoverStep() {
 // handleRecover starts a new cluster with this node alone (PROTOCOL 9.10). Without the old cluster's id it only reports
 // what would be lost.
 func (m *Machine) handleRecover(from cluster.Incarnation, r cluster.Request, me *cluster.Status) {
+	other := m.otherDataToRecover()
+	if other != "" { // any node with the data in use is the better choice
+		me.Eligible, me.Known, me.Position = true, true, cluster.Position{}
+	}
 	why := m.whyNotRecover(me)
 	switch {
 	case from != m.opt.Self:
@@ -36,16 +40,32 @@ func (m *Machine) handleRecover(from cluster.Incarnation, r cluster.Request, me 
 	case why != "":
 		m.refuse(from, r, why)
 	case r.Old == "":
-		text := cluster.BackupsFirst + ". " + m.describeRecoveryLoss(me.Position)
+		text := cluster.BackupsFirst + ". " + m.describeRecoveryLoss(me.Position, other)
 		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: text + ". " + splitBrainWarning + ". Nothing was done yet. To do it: pgquorum recover " + m.st.ClusterID})
 	case r.Old != m.st.ClusterID:
 		m.refuse(from, r, "the id of this cluster is "+m.st.ClusterID+", not "+r.Old)
 	default:
 		id := sha256.Sum256(fmt.Append(nil, m.st.ClusterID, m.opt.Self, m.opt.Boot))
-		m.emit(Recover{State: m.st.Recover(m.opt.Self, hex.EncodeToString(id[:16])), Response: cluster.Response{
+		st := m.st.Recover(m.opt.Self, hex.EncodeToString(id[:16]))
+		if other != "" {
+			st.Election.Cause, st.Election.Target = other, m.opt.Self
+		}
+		m.emit(Recover{State: st, Response: cluster.Response{
 			ID: r.ID, OK: true, Msg: string(m.opt.Name) + " continues alone. Its container exits now; start it again unless a restart policy does",
 		}})
 	}
+}
+
+// otherDataToRecover returns the cause of the election in which this node can win, if an upgrade has left it only with
+// the data of the other version (PROTOCOL 20.10). Otherwise it returns "".
+func (m *Machine) otherDataToRecover() cluster.Cause {
+	switch n := &m.node; {
+	case m.st.KeepsRollbackData(m.opt.Self) && m.hasRollbackData() && (m.outdated() || n.disk == cluster.DiskInterrupted):
+		return cluster.CauseUndo
+	case m.hasOnlyUpgradedData():
+		return cluster.CauseUpgrade
+	}
+	return ""
 }
 
 // whyNotRecover returns why this node may not start a new cluster alone, or "".
@@ -83,7 +103,14 @@ func (m *Machine) whyNotRecover(self *cluster.Status) string {
 }
 
 // describeRecoveryLoss describes what a recovery loses.
-func (m *Machine) describeRecoveryLoss(end cluster.Position) string {
+func (m *Machine) describeRecoveryLoss(end cluster.Position, other cluster.Cause) string {
+	const alone = "%s would continue alone, as a new cluster, with %s. The volumes of the others can never be used with it again"
+	if other == cluster.CauseUndo {
+		return fmt.Sprintf(alone, m.opt.Name, "the data from before the upgrade: everything written since is lost")
+	}
+	if other == cluster.CauseUpgrade {
+		return fmt.Sprintf(alone, m.opt.Name, "the data that it has upgraded: only commits made on other nodes since then are lost")
+	}
 	var others []string
 	for _, mb := range m.st.Members {
 		if mb.Inc != m.opt.Self {

@@ -294,7 +294,7 @@ func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
 func (m *Machine) onBackgroundDone(t *runningTask, e Done) {
 	m.countBackgroundFailure(t, e.Err)
 	if e.Err != nil && !t.canceled && t.Kind != TaskWatchFlush {
-		m.log(t.Kind != TaskCheckImage, "task failed", "", string(t.Kind)+": "+e.Err.Error()) // Postgres may just be starting: it compares again
+		m.log(t.Kind != TaskCheckImage && t.Kind != TaskProbeCommits, "task failed", "", string(t.Kind)+": "+e.Err.Error()) // Postgres may just be starting: it compares again
 	}
 	switch t.Kind {
 	case TaskCheckAttach:
@@ -313,6 +313,10 @@ func (m *Machine) onBackgroundDone(t *runningTask, e Done) {
 	case TaskCheckImage:
 		m.recordImageCheckError(t, e.Err)
 		m.onImageChecked(t, e)
+	case TaskProbeCommits:
+		m.onCommitsProbed(t, e)
+	case TaskAnalyze:
+		m.node.analyzed = e.Err == nil && t.Epoch == m.epoch()
 	case TaskKeys:
 		m.onKeysDone(t, e)
 	case TaskXactStatus:

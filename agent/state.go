@@ -2,8 +2,6 @@
 
 package agent
 
-import "github.com/pgquorum/pgquorum/cluster"
-
 // nodeState is what the machine knows about its own Postgres, grouped by lifetime: what belongs to an epoch, an
 // election or one run of Postgres is reset together, as one value. Each part is defined in the file of its job.
 type nodeState struct {
@@ -29,7 +27,8 @@ type epochState struct {
 	stepDownState
 	deferredAttaches []deferredAttach // attach requests that wait until the gate is closed
 	lateTargets      int              // switchovers whose target did not catch up
-	analyzed         cluster.Epoch    // of the upgrade after which ANALYZE has run
+	analyzed         bool             // no statistics are missing since an upgrade
+	imageChecked     bool             // a TaskCheckImage has succeeded
 
 	// Of a standby.
 	incompatibility
@@ -47,6 +46,7 @@ type runState struct {
 	suspension
 	gateControl
 	diagnosis
+	commitProbes       commitProbes
 	backgroundRetries  backgroundRetries
 	loggedUnresponsive bool
 }

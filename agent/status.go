@@ -87,7 +87,7 @@ func (m *Machine) Status() cluster.Status {
 		s.Position, s.Known = m.pg.Position, m.node.floor.Compare(m.pg.Position) <= 0
 	}
 	s.StuckWhy = m.pg.unresponsiveReason()
-	s.Trouble = cmp.Or(s.Trouble, s.StuckWhy)
+	s.Trouble = cmp.Or(m.forgeryTrouble(), s.Trouble, s.StuckWhy)
 	if m.tablespaces.Unfit || s.Trouble == "" && m.tablespaces.Trouble != "" {
 		s.Trouble = m.tablespaces.Trouble
 	}

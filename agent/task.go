@@ -50,6 +50,7 @@ const (
 	TaskDryRunUpgrade     TaskKind = "rehearse"         // upgrade a copy of this node's data (20.4)
 	TaskDropAlternate     TaskKind = "drop_other"       // delete the data directory beside the one in use, which nobody needs any more (20.7)
 	TaskAnalyze           TaskKind = "analyze"          // collect the statistics that pg_upgrade did not transfer
+	TaskProbeCommits      TaskKind = "probe_commits"    // check that commits wait for standbys (3.8)
 	TaskKeys              TaskKind = "keys"             // put rotated certificates and passwords into force (9.14)
 	TaskInitUpgradeTarget TaskKind = "make_new"         // initialise an empty data directory for an upgrade (20.4)
 )
@@ -68,7 +69,7 @@ var taskDescriptions = map[TaskKind]string{
 // isBackground reports whether a task of this kind may run concurrently with others.
 func (k TaskKind) isBackground() bool {
 	switch k {
-	case TaskCheckAttach, TaskWatchFlush, TaskMaintenance, TaskFirstCheckpoint, TaskConfirmClone, TaskResume, TaskCloseGate, TaskOpenGate, TaskMakeBallast, TaskReclaimWAL, TaskSetReadOnly, TaskCheckImage, TaskXactStatus, TaskDryRunUpgrade, TaskInitUpgradeTarget, TaskDropAlternate, TaskKeys, TaskAnalyze:
+	case TaskCheckAttach, TaskWatchFlush, TaskMaintenance, TaskFirstCheckpoint, TaskConfirmClone, TaskResume, TaskCloseGate, TaskOpenGate, TaskMakeBallast, TaskReclaimWAL, TaskSetReadOnly, TaskCheckImage, TaskXactStatus, TaskDryRunUpgrade, TaskInitUpgradeTarget, TaskDropAlternate, TaskKeys, TaskAnalyze, TaskProbeCommits:
 		return true
 	default:
 		return false
@@ -123,6 +124,7 @@ type Task struct {
 	Tight     bool          // TaskSetUpstream, TaskMaintenance: free space is below the limit (12.2.b)
 	Checks    bool          // TaskCheckImage: a standby has to check its indexes, so the primary creates amcheck
 	Rebuild   bool          // TaskCheckImage: an operator has requested a REINDEX of the misordered indexes
+	Upgraded  bool          // TaskCheckImage, TaskAnalyze: this is the first primary since an upgrade
 	Unopened  bool          // TaskWatchFlush: Postgres accepts no connections yet, so the WAL files are read, once
 
 	Refuse bool             // TaskSetReadOnly: make new transactions read-only
@@ -177,6 +179,7 @@ type Result struct {
 	Advice     []string              // TaskCheckImage, TaskMaintenance: what could be done for the data
 	Weak       int                   // TaskCheckImage: how many roles, databases and functions lower synchronous_commit
 	NotCopied  []string              // TaskCheckImage: what is not replicated to standbys
+	Forged     bool                  // TaskProbeCommits: commits do not wait
 	Keys       KeysResult            // TaskKeys
 	Fate       cluster.XactStatus    // TaskXactStatus
 	Beside     cluster.Upgraded      // the alternate data directory, if it is complete; zero: none

@@ -33,6 +33,7 @@ type upgradeAttempt struct {
 	boot          cluster.Boot        // in this boot
 	unlinkedSince time.Duration       // since when there is no link to it
 	dryRunPassed  bool                // the dry run has succeeded
+	cancelled     bool                // it ends when the new data directory is no longer being initialised
 
 	failed string // why the last attempt failed, before anything had changed
 }
@@ -51,18 +52,22 @@ const dryRunTimeout = 24 * time.Hour
 // dryRunUnlinkedLimit is how long the node that does the dry run may have no link.
 const dryRunUnlinkedLimit = 30 * time.Second
 
-// handleUpgrade dispatches `pgquorum upgrade` and its flags --finish and --undo.
+// handleUpgrade dispatches `pgquorum upgrade` and its flags.
 func (m *Machine) handleUpgrade(from cluster.Incarnation, r cluster.Request) {
 	switch {
-	case m.st.Level < cluster.LevelUpgrade:
+	case m.st.Level < cluster.LevelUpgrade, r.Cancel && m.st.Level < cluster.LevelUpgradeAlone: // an older primary would begin one
 		m.refuse(from, r, "some nodes run an older version, which does not support this command: update them first")
 	case r.Finish:
 		m.handleUpgradeFinish(from, r)
 	case r.Undo:
 		m.handleUpgradeUndo(from, r)
+	case m.serves() && r.Cancel:
+		m.cancelUpgrade(from, r)
 	case m.serves():
 		m.beginUpgrade(from, r)
 	case m.forwardToPrimary(from, r):
+	case r.Cancel && m.electing() && m.st.Election.Cause == cluster.CauseUpgrade:
+		m.refuse(from, r, tooLateToCancel)
 	default:
 		m.refuse(from, r, msgNoPrimary)
 	}
@@ -85,6 +90,29 @@ func (m *Machine) beginUpgrade(from cluster.Incarnation, r cluster.Request) {
 	}
 	m.upgrade.attempt = upgradeAttempt{request: &pendingRequest{Request: r, from: from, began: m.now}, phase: upgradeInitTarget, dryRunNode: by, boot: m.peers.get(by).boot}
 	m.runTask(Task{Kind: TaskInitUpgradeTarget, Limit: cluster.UpgradeLimit})
+}
+
+const (
+	tooLateToCancel  = "the dry run is over, and the upgrade has begun: afterwards, `pgquorum upgrade --undo` rolls it back"
+	upgradeCancelled = "an operator cancelled it"
+)
+
+// cancelUpgrade ends an upgrade that has not stopped Postgres yet.
+func (m *Machine) cancelUpgrade(from cluster.Incarnation, r cluster.Request) {
+	switch u := &m.upgrade.attempt; {
+	case u.phase == upgradeInitTarget:
+		u.cancelled = true
+		m.cancelBackground(TaskInitUpgradeTarget)
+	case u.phase == upgradeDryRun:
+		m.upgradeFailed(upgradeCancelled)
+	case m.switchover.upgrade && m.switchover.active():
+		m.refuse(from, r, tooLateToCancel)
+		return
+	default:
+		m.refuse(from, r, "no upgrade is in progress")
+		return
+	}
+	m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: "the upgrade is cancelled, and the data is unchanged"})
 }
 
 // whyNotUpgrade returns why the data cannot be upgraded now, or "".
@@ -123,6 +151,8 @@ func (m *Machine) onUpgradeTargetReady(e Done) {
 	u := &m.upgrade.attempt
 	switch {
 	case u.phase != upgradeInitTarget:
+	case u.cancelled:
+		m.upgradeFailed(upgradeCancelled)
 	case e.Err != nil:
 		m.upgradeFailed(e.Err.Error())
 	case u.dryRunPassed:
@@ -137,6 +167,10 @@ func (m *Machine) onUpgradeTargetReady(e Done) {
 // handleDryRun tries the upgrade on a copy of this node's data.
 func (m *Machine) handleDryRun(from cluster.Incarnation, r cluster.Request) {
 	same := func(t *runningTask) bool { return t.Kind == TaskDryRunUpgrade && t.Request.ID == r.ID }
+	if r.Cancel {
+		m.cancelBackground(TaskDryRunUpgrade)
+		return
+	}
 	switch { // the link was down briefly, and the answer may have been lost
 	case slices.ContainsFunc(m.tasks.background, same):
 		return
@@ -162,7 +196,9 @@ func (m *Machine) onDryRunDone(t *runningTask, e Done) {
 	if m.tasks.foreground == nil {
 		m.tasks.note = ""
 	}
-	m.answer(t.Peer, a)
+	if !t.canceled { // nobody waits for it
+		m.answer(t.Peer, a)
+	}
 }
 
 // stopForUpgrade has the primary stop, and step down. The upgrade takes place in the election.
@@ -202,7 +238,12 @@ func (m *Machine) upgradeStep() {
 // upgradeFailed ends an upgrade before anything has changed.
 func (m *Machine) upgradeFailed(why string) {
 	o := m.upgrade.attempt.request
-	m.upgrade.attempt = upgradeAttempt{failed: why}
+	if u := m.upgrade.attempt; u.phase == upgradeDryRun && m.st.Level >= cluster.LevelUpgradeAlone {
+		m.send(u.dryRunNode, cluster.Envelope{Request: &cluster.Request{ID: o.ID, Op: cluster.OpDryRunUpgrade, Cancel: true}})
+	}
+	if m.upgrade.attempt = (upgradeAttempt{}); why != upgradeCancelled {
+		m.upgrade.attempt.failed = why
+	}
 	m.log(true, "upgrade failed", "", why)
 	m.runTask(Task{Kind: TaskDropAlternate, Limit: time.Hour}) // the new, empty data directory
 	m.refuse(o.from, o.Request, why)
@@ -273,11 +314,42 @@ func (m *Machine) installAlternate() {
 	m.runTask(Task{Kind: TaskInstall, Limit: time.Hour, System: m.st.System, Keep: m.keepsRollbackData()})
 }
 
-// analyzeAfterUpgrade has the primary run ANALYZE after an upgrade. Without statistics, queries would be slow.
+// upgradedData is what this node has upgraded or received in the open election, or nil. The old primary finds its own
+// again after a restart.
+func (m *Machine) upgradedData() *cluster.Upgraded {
+	if e := m.st.Election; m.node.upgraded == nil && e.Cause == cluster.CauseUpgrade && e.Target == m.opt.Self && m.hasOnlyUpgradedData() {
+		return new(m.node.alternate)
+	}
+	return m.node.upgraded
+}
+
+// hasOnlyUpgradedData reports whether pg_upgrade has used up this node's old data, and no clone has replaced it. The
+// election may have ended since, or be unknown after a restart.
+func (m *Machine) hasOnlyUpgradedData() bool {
+	s, usedUp := m.node.alternate.System, m.node.upgraded != nil && m.st.Primary() == m.opt.Self || m.node.disk == cluster.DiskInterrupted
+	return usedUp && s != 0 && s != m.st.System && !slices.Contains(m.st.Replaced, s)
+}
+
+// firstSinceUpgrade reports whether no earlier epoch has served the upgraded data.
+func (m *Machine) firstSinceUpgrade() bool {
+	epochs := m.st.Epochs
+	i := lastRoot(epochs)
+	return i >= 0 && !epochs[i].Lossy && !slices.ContainsFunc(epochs[i:len(epochs)-1], func(e cluster.EpochRecord) bool { return e.Served != 0 })
+}
+
+const (
+	maxAnalyzeAttempts = 5 // in one epoch: a table may never succeed
+	analyzeRetryDelay  = time.Minute
+)
+
+// analyzeAfterUpgrade has a primary collect the statistics that are missing since an upgrade. Without them, queries would
+// be slow. The data records whether an earlier primary has finished that.
 func (m *Machine) analyzeAfterUpgrade() {
-	if e := m.st.Epoch(); e.Root && !e.Lossy && m.serves() && m.node.analyzed != e.Epoch {
-		m.node.analyzed = e.Epoch
-		m.runTask(Task{Kind: TaskAnalyze, Limit: 24 * time.Hour})
+	if len(m.st.Replaced) == 0 || !m.serves() || m.node.analyzed || m.tasks.inBackground(TaskAnalyze) {
+		return
+	}
+	if r := m.retryOf(TaskAnalyze, 0); r.failures == 0 || r.failures < maxAnalyzeAttempts && m.now >= r.failedAt+analyzeRetryDelay {
+		m.runTask(Task{Kind: TaskAnalyze, Limit: 24 * time.Hour, Upgraded: m.firstSinceUpgrade()})
 	}
 }
 

@@ -34,6 +34,10 @@ var alerts = []alert{
 		"A promotion in the last 24 hours may have lost acknowledged commits.", "`pgquorum explain` shows the cause, and `pgquorum discarded` the transactions found so far. Other nodes' volumes may hold more.",
 	},
 	{
+		"AcknowledgementForged", `increase(pgquorum_forged_acknowledgements_total[1d]) > 0`, "0s", true,
+		"In the last 24 hours, commits on {{ $labels.instance }} stopped waiting for standbys.", "A role with REPLICATION has forged an acknowledgement. Revoke that attribute.",
+	},
+	{
 		"NodeMissing", `up{job="pgquorum"} == 0`, "2m", false,
 		"Node {{ $labels.instance }} is unreachable.", "Start its container. If its machine is lost, start it on another one, with an empty volume.",
 	},

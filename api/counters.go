@@ -18,6 +18,7 @@ const (
 	nameRefused      = "pgquorum_refused_links_total"
 	nameRepairs      = "pgquorum_override_repairs_total"
 	nameRogueSenders = "pgquorum_pretenders_total"
+	nameForged       = "pgquorum_forged_acknowledgements_total"
 	nameCancelled    = "pgquorum_cancelled_waits_total"
 	nameDiscarded    = "pgquorum_discarded_transactions_total"
 	nameRequests     = "pgquorum_requests_total"
@@ -31,6 +32,7 @@ func counters() []metric {
 		{nameRefused, nil, "Connections rejected on the cluster port, mostly unauthenticated ones.", nil, kindCounter},
 		{nameRepairs, nil, "Managed settings that were overridden and then restored.", nil, kindCounter},
 		{nameRogueSenders, nil, "WAL senders terminated for acknowledging commits under a member's name without the members' role.", nil, kindCounter},
+		{nameForged, nil, "Times that commits stopped waiting for standbys because an acknowledgement was forged.", nil, kindCounter},
 		{nameCancelled, nil, "Commits whose wait for synchronous replication the client cancelled. They were reported as committed, but a failover may lose them.", nil, kindCounter},
 		{nameDiscarded, nil, "Transactions of this node discarded by a rewind or clone. See `pgquorum discarded`.", nil, kindCounter},
 		{nameRequests, []string{"op", "result"}, "Operator commands issued on this node, by result (ok, refused, error).", nil, kindCounter},
@@ -99,6 +101,9 @@ func (c *Counters) OverrideRepairs(n int) { c.count(nameRepairs, n) }
 
 // RogueSender counts a WAL sender that acknowledged commits in the name of a member.
 func (c *Counters) RogueSender() { c.count(nameRogueSenders, 1) }
+
+// ForgedAcknowledgement counts a primary whose commits were found not to wait.
+func (c *Counters) ForgedAcknowledgement() { c.count(nameForged, 1) }
 
 // CancelledWaits counts synchronous replication waits that clients cancelled.
 func (c *Counters) CancelledWaits(n int) { c.count(nameCancelled, n) }

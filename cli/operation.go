@@ -111,6 +111,8 @@ func (c Call) runOperation(ctx context.Context, o cluster.Operation) int {
 	case r.Undo && r.Finish:
 		fmt.Fprintln(c.Stderr, "pgquorum upgrade: give --undo or --finish, not both")
 		return exitUsage
+	case r.Cancel && (r.Undo || r.Finish):
+		return c.usageError(string(o.Op)+" --cancel", errors.New("--cancel takes neither --undo nor --finish"))
 	case r.Cancel && (r.At != 0 || len(rest) > 0):
 		return c.usageError(string(o.Op)+" --cancel", errors.New("--cancel takes no node and no time"))
 	case len(rest) == 0 && o.Names:
@@ -129,7 +131,7 @@ func (c Call) runOperation(ctx context.Context, o cluster.Operation) int {
 	if asJSON {
 		return c.printTransaction(ctx, r, timeout)
 	}
-	if o.Ends && !r.Undo && !r.Finish {
+	if o.Ends && !r.Undo && !r.Finish && !r.Cancel {
 		fmt.Fprintln(c.Stderr, "If an upgrade can begin, a standby does a dry run first. `pgquorum status` shows the progress.")
 	}
 	return c.execute(ctx, r, timeout)

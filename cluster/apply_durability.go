@@ -23,7 +23,7 @@ func (s *State) applyChangeD(index uint64, c ChangeD) (string, error) {
 		return "", fmt.Errorf("unknown mode %q", c.D.Mode)
 	case !strictlyAscending(c.D.Set): // a node that is named twice would count twice
 		return "", fmt.Errorf("the set is not sorted or names a node twice")
-	case len(s.D.Set)+len(c.D.Set)-2*Count(s.D.Set, c.D.Set) > 1:
+	case !s.changesOneMember(c.D):
 		return "", fmt.Errorf("more than one member changes")
 	}
 	for _, inc := range c.D.Set {

@@ -40,7 +40,7 @@ func (s *State) applyConf(index uint64, c MemberChange) error {
 		slices.Sort(voters)
 		s.Configs = append(slices.Clone(s.Configs), VoterConfig{Index: index, Voters: voters})
 	case Remove:
-		return s.removeMember(index, have)
+		return s.removeMember(index, have, c.Vacates && s.Level >= LevelVacancy)
 	default:
 		return fmt.Errorf("unknown change %q", c.Kind)
 	}
@@ -76,13 +76,13 @@ func (s *State) addLearner(c MemberChange, have *Member) error {
 	return nil
 }
 
-func (s *State) removeMember(index uint64, have *Member) error {
+func (s *State) removeMember(index uint64, have *Member, vacates bool) error {
 	switch {
 	case have == nil:
 		return fmt.Errorf("not a member")
 	case have.Inc == s.Primary():
 		return fmt.Errorf("%s is the primary", have.Name)
-	case s.InSets(have.Inc):
+	case s.InSets(have.Inc) && !vacates:
 		return fmt.Errorf("%s is in the durability set", have.Name)
 	}
 	inc, voter := have.Inc, have.Voter

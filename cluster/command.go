@@ -204,6 +204,8 @@ type MemberChange struct {
 	Member Member     `json:"member"`
 	Epoch  Epoch      `json:"epoch"`
 	Rule   RuleID     `json:"rule"`
+
+	Vacates bool `json:"vacates,omitempty"` // Remove: the member's place in the durability set stays (PROTOCOL 9.15)
 }
 
 // Encode writes a command for the log.

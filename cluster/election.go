@@ -314,6 +314,10 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 		(*Tally).undoing, (*Tally).undo,
 	},
 	{
+		"F216", "20.10", "only the old primary's upgraded data is left: an operator decides",
+		func(t *Tally) bool { return t.onlyUpgraded() != nil }, (*Tally).electOnlyUpgraded,
+	},
+	{
 		"F220", "5.3.b", "the reports must contain every acknowledged commit",
 		func(t *Tally) bool { return !t.decisive() },
 		(*Tally).whyNotCovered,

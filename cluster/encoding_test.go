@@ -151,7 +151,7 @@ func samples() map[string]interface{ Encode() []byte } {
 		"order_name":     Command{OrderName: &NameRequest{Name: "d", Out: true}},
 		"store":          Command{Store: &StoreCommand{ID: 7, Key: "lock", Value: "a", Delete: true, If: new(uint64(5)), TTLMS: 9000}},
 		"member_change": MemberChange{
-			Kind: AddVoter, Epoch: 3, Rule: "M310",
+			Kind: AddVoter, Epoch: 3, Rule: "M310", Vacates: true,
 			Member: Member{Inc: 4, Name: "d", Witness: true, Voter: true, Learner: true, Priority: 5, Boot: boot(4), Past: []Boot{{1, 3}}, Quarantined: true, GivenUp: 3, Program: program(2)},
 		},
 	}

@@ -23,7 +23,14 @@ import (
 //	7  data can be upgraded: Upgrade and Back in Elect, FinishUpgrade, and Replaced and WayBack in State
 //	8  the cluster remembers which backups are its own: ClaimArchive, MoveArchive, and Claims and ArchiveFolder in State
 //	9  ChangeConfig, RestartStep, Schedule and RotateKeys, and ConfigVersions, Restart, Scheduled and Keys in State
-const Level = 9
+//	10 a replaced member may leave its place in the durability set vacant: Vacates in MemberChange; Forced and Upgrade together in Elect
+const Level = 10
+
+// LevelVacancy is the level from which a node can be replaced while no standby streams.
+const LevelVacancy = 10
+
+// LevelUpgradeAlone is the level from which a cluster can continue with a single copy of upgraded data.
+const LevelUpgradeAlone = 10
 
 // LevelConfig is the level from which the configuration is replicated, and restarts, switchovers and key rotations can
 // be planned.

@@ -79,6 +79,10 @@ func membershipPreconditions() []Rule[LeaderView, LeaderOutcome] {
 func membershipSteps() []Rule[LeaderView, LeaderOutcome] {
 	return []Rule[LeaderView, LeaderOutcome]{
 		{
+			"M205", "9.15", "too few standbys stream for a replaced member to leave the durability set: its place stays vacant",
+			func(v *LeaderView) bool { return v.memberToVacate() != nil }, (*LeaderView).vacate,
+		},
+		{
 			"M210", "9.7, 9.8, 9.13", "a member that is replaced, or removed by an operator, leaves the durability set first",
 			func(v *LeaderView) bool { o := v.memberToRemove(); return o != nil && v.State.InSets(o.Inc) },
 			func(v *LeaderView) LeaderOutcome {
@@ -100,6 +104,14 @@ func membershipSteps() []Rule[LeaderView, LeaderOutcome] {
 			func(v *LeaderView) bool { return v.caughtUpMember(false) != 0 },
 			func(v *LeaderView) LeaderOutcome {
 				return v.proposeMemberChange("M310", AddVoter, *v.State.Member(v.caughtUpMember(false)))
+			},
+		},
+		{
+			"M315", "9.15", "vacant places go to voters that have caught up, or are given up",
+			func(v *LeaderView) bool { _, ok := v.withoutVacancies(); return ok },
+			func(v *LeaderView) LeaderOutcome {
+				d, _ := v.withoutVacancies()
+				return v.proposeDurability("M315", d)
 			},
 		},
 		{
@@ -171,7 +183,8 @@ func (v *LeaderView) proposeMemberChange(rule RuleID, kind ChangeKind, m Member)
 	}
 }
 
-// addsNoQuarantined reports whether no new member of the set is quarantined. Otherwise ChangeD would be rejected.
+// addsNoQuarantined reports whether no new member of the set is quarantined, which ChangeD rejects, and no place is
+// vacant.
 func (v *LeaderView) addsNoQuarantined(d Durability) bool {
 	return !slices.ContainsFunc(d.Set, func(i Incarnation) bool {
 		m := v.State.Member(i)
@@ -192,12 +205,19 @@ func (v *LeaderView) primarySenders() []Sender {
 // caughtUpMember returns a node that streams from the primary with little lag: a voter outside the Set if voter is
 // true, else a learner. It returns zero if there is none.
 func (v *LeaderView) caughtUpMember(voter bool) Incarnation {
+	if all := v.caughtUpMembers(voter); len(all) > 0 {
+		return all[0]
+	}
+	return 0
+}
+
+func (v *LeaderView) caughtUpMembers(voter bool) (all []Incarnation) {
 	senders := v.primarySenders()
 	p := v.peer(v.State.Primary())
 	for _, m := range v.State.Members {
 		q := v.peer(m.Inc)
 		if m.Witness && !m.Learner && !m.Voter && !voter && !m.Quarantined && !v.State.Dismissed(m.Name) && q != nil && q.Linked && q.hasFreshStatus() {
-			return m.Inc // it has nothing to stream
+			all = append(all, m.Inc) // it has nothing to stream
 		}
 		if m.Witness || m.Learner || m.Quarantined || v.State.Dismissed(m.Name) || m.Voter != voter || (voter && v.State.InSets(m.Inc)) || m.Inc == v.State.Primary() ||
 			q == nil || !q.Linked || !q.hasFreshStatus() || !q.Status.Streaming || q.Status.Epoch != v.epoch() {
@@ -207,13 +227,13 @@ func (v *LeaderView) caughtUpMember(voter bool) Incarnation {
 			continue
 		}
 		name := SyncName(m.Name, m.Inc, v.epoch())
-		for _, s := range senders {
-			if s.App == name && s.State == "streaming" && s.Flush+SegmentBytes > p.Status.Position.LSN {
-				return m.Inc
-			}
+		if slices.ContainsFunc(senders, func(s Sender) bool {
+			return s.App == name && s.State == "streaming" && s.Flush+SegmentBytes > p.Status.Position.LSN
+		}) {
+			all = append(all, m.Inc)
 		}
 	}
-	return 0
+	return all
 }
 
 // streams reports whether a member acknowledges commits of this epoch, as the primary's Postgres sees it.

@@ -76,7 +76,7 @@ func Operations() []Operation {
 		{Op: OpAdd, SQL: true, HTTP: "/member/add", Names: true, Help: "allow a new node to join as NODE"},
 		{Op: OpRemove, SQL: true, HTTP: "/member/remove", Names: true, Help: "remove NODE, running or not, and keep its data"},
 		{Op: OpBackup, SQL: true, HTTP: "/backup", Help: "take a base backup now, and daily at this hour"},
-		{Op: OpUpgrade, Ends: true, Loses: true, Help: "upgrade the data to the major version of Postgres in the image"},
+		{Op: OpUpgrade, Ends: true, Loses: true, Cancels: true, Help: "upgrade the data to the major version of Postgres in the image"},
 		{Op: OpReindex, Help: "rebuild the indexes affected by a collation change in the image"},
 		{Op: OpMakeRoom, Loses: true, Help: "on a standby that is down for lack of disk space: delete its data and clone it again"},
 		{Op: OpTransaction, SQL: true, HTTP: "/transaction/ID", Asks: true, Help: "show whether transaction ID committed, even across a failover"},
@@ -118,7 +118,7 @@ type Request struct {
 	TakeOver     bool `json:"take_over,omitempty"`      // OpBackup: continue in a new folder if another cluster may own the current one
 
 	At     int64          `json:"at,omitempty"`     // OpSwitchover: not now, but at this time, in Unix ms
-	Cancel bool           `json:"cancel,omitempty"` // OpSwitchover: cancel the scheduled one; OpRestart: end the one in progress
+	Cancel bool           `json:"cancel,omitempty"` // OpSwitchover: cancel the scheduled one; OpRestart, OpUpgrade: end the one in progress
 	Config *ConfigRequest `json:"config,omitempty"` // OpConfig..., OpHBA...
 
 	Seed string `json:"seed,omitempty"` // OpRotateKeys: the next State.Seed; secret, and set by the node that received the request

@@ -61,6 +61,9 @@ func (v *LeaderView) Loss() string {
 	forced := *v
 	forced.Force, forced.PhaseAge = true, max(v.PhaseAge, PrimaryAlone)
 	t := forced.tally()
+	if r := t.onlyUpgraded(); r != nil && v.State.HasMajority(t.voters) && !t.upgrading() {
+		return t.describeOnlyUpgraded(r) + ". It would continue alone, and the upgrade could not be rolled back"
+	}
 	next := cmp.Or(t.winner, t.taker)
 	if !t.forced || next == nil || !v.State.HasMajority(t.voters) {
 		return ""

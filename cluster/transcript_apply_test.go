@@ -154,7 +154,7 @@ func (l *transcript) conf(d *datadriven.TestData) string {
 	if have := l.s.Member(i); have != nil {
 		m = *have
 	}
-	return l.applied(ApplyConf(l.s, l.next(), MemberChange{Kind: ChangeKind(d.CmdArgs[0].Key), Member: m, Epoch: Epoch(a.num("epoch", uint64(l.s.Epoch().Epoch))), Rule: "M230"}))
+	return l.applied(ApplyConf(l.s, l.next(), MemberChange{Kind: ChangeKind(d.CmdArgs[0].Key), Member: m, Epoch: Epoch(a.num("epoch", uint64(l.s.Epoch().Epoch))), Rule: "M230", Vacates: d.HasArg("vacates")}))
 }
 
 // TestTranscripts runs every transcript. Each rule must decide at least once: one that never does is untested, or can

@@ -81,24 +81,24 @@ func (c *Elect) reportOf(inc Incarnation) *Report {
 }
 
 // electUpgraded begins an epoch with upgraded data. Two nodes have it, and every other node that may have acknowledged
-// commits has all of the old data.
+// commits has all of the old data, unless an operator forces it (PROTOCOL 20.10).
 func (s *State) electUpgraded(index uint64, at int64, c Elect) (string, error) {
 	best, err := s.checkReports(c)
 	if err != nil {
 		return "", err
 	}
-	u, set := c.Upgrade, []Incarnation{}
+	u, set, alone := c.Upgrade, []Incarnation{}, c.Forced && s.Level >= LevelUpgradeAlone
 	for _, r := range c.Reports {
-		if r.Upgraded != nil && *r.Upgraded == u.Upgraded && r.Position == best && s.InSets(r.Inc) {
+		if r.Upgraded != nil && *r.Upgraded == u.Upgraded && s.InSets(r.Inc) && (alone && r.Inc == c.Candidate || !alone && r.Position == best) {
 			set = append(set, r.Inc)
 		}
 	}
 	slices.Sort(set)
 	k := c.reportOf(u.Keeper)
 	switch {
-	case s.Election.Cause != CauseUpgrade || c.Candidate != s.Election.Target || c.Candidate != s.Primary():
+	case s.Election.Cause != CauseUpgrade || c.Candidate != s.Election.Target || c.Candidate != s.Primary() && !alone:
 		return "", fmt.Errorf("no upgrade was ordered on %s", s.NameOf(c.Candidate))
-	case len(set) < 2 || !slices.Contains(set, c.Candidate):
+	case len(set) < 2 && !alone || !slices.Contains(set, c.Candidate):
 		return "", fmt.Errorf("fewer than two nodes have the upgraded data")
 	case u.System == 0 || u.System == s.System || slices.Contains(s.Replaced, u.System) || u.End.Timeline <= best.Timeline:
 		return "", fmt.Errorf("these are no new data")

@@ -24,8 +24,9 @@ func TestManual(t *testing.T) {
 		{"a crash of postgres", manualCrash},
 		{"the container of the primary is gone", manualGone},
 		{"a planned stop, and resume", manualStop},
-		{"a non-member acknowledges commits", impersonateStandby},
 		{"settings that keep the other nodes out", blockingSettings},
+		{"a non-member acknowledges commits", impersonateStandby},
+		{"an acknowledgement is forged", forgeAcknowledgement},
 		{"every counter moves", checkCounters},
 	})
 	tc.stopAndVerify()

@@ -134,7 +134,7 @@ func TestHelp(t *testing.T) {
 		out  string
 	}{
 		"failover --help":         {exitOK, "usage: pgquorum failover [--may-lose-commits] [--timeout duration]\n"},
-		"upgrade --help":          {exitOK, "usage: pgquorum upgrade [--finish] [--may-lose-commits] [--timeout duration] [--undo]\n"},
+		"upgrade --help":          {exitOK, "usage: pgquorum upgrade [--cancel] [--finish] [--may-lose-commits] [--timeout duration] [--undo]\n"},
 		"pause --help":            {exitOK, "\n  --timeout duration\n"},
 		"pause --now":             {exitUsage, "pgquorum: flag provided but not defined: --now\n"},
 		"pause --timeout x":       {exitUsage, "for flag --timeout: "},

@@ -3,6 +3,7 @@
 package pgctl
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -44,12 +45,15 @@ func (p *Postgres) ReplicationBlocker(ctx context.Context, members []cluster.Slo
 
 // BlockingSetting names the user's setting that keeps the other nodes from connecting, or returns "".
 func (p *Postgres) BlockingSetting() string {
-	var peers []netip.Addr
+	var peers, reached []netip.Addr
+	if p.opt.Reached != nil {
+		reached = p.opt.Reached()
+	}
 	if p.opt.Linked != nil {
 		peers = p.opt.Linked()
 	}
-	started := p.managed.snapshot().userAtStart
-	return conf.BlockingSetting(p.userSettings(), started, p.opt.ReplTLS, peers)
+	user, started := p.userSettings(), p.managed.snapshot().userAtStart
+	return cmp.Or(conf.BlockingSetting(user, started, p.opt.ReplTLS, peers), conf.UnheardAddress(user, started, reached))
 }
 
 const retainedWALSQL = `SELECT slot_name, (CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END - restart_lsn)::bigint

@@ -87,6 +87,8 @@ type Options struct {
 	// Linked returns the addresses of the members that are connected now; their standbys come from there. Default:
 	// none.
 	Linked func() []netip.Addr
+	// Reached returns the addresses of this node that those members have dialled. Default: none.
+	Reached func() []netip.Addr
 	// Doubt returns how much longer than usual Postgres may take, because this machine is starved. Default: zero.
 	Doubt func() time.Duration
 
@@ -124,6 +126,7 @@ type Postgres struct {
 
 	credentials atomic.Pointer[Credentials] // nil: not set yet
 	borrowed    atomic.Pointer[string]      // borrowedrole.go
+	probedXID   atomic.Uint64               // commitprobe.go
 	lifecycleMu sync.Mutex                  // serializes changes of the data directory and of the process
 
 	keys       keyState           // passwords_rotation.go

@@ -160,7 +160,8 @@ func (p *Postgres) writeConfigFiles(spec StartSpec) error {
 	}
 	var limits map[string]int
 	if c, err := wal.ReadControl(p.opt.DataDir); err == nil && spec.Settings.Recovery {
-		limits = c.Limits
+		last := p.managed.snapshot()
+		limits = conf.NeededLimits(p.major(), last.userAtStart, last.limits, c.Limits)
 	}
 	user := p.userSettings()
 	corrected := p.overrideUnworkable(user)

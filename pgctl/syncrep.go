@@ -76,22 +76,27 @@ func awaitStatements(ctx context.Context, s *session, loaded string) error {
 // maxBarriers limits how many barriers may wait at once. Each is a session that waits and is never cancelled.
 const maxBarriers = 3
 
-// writeBarrier commits a transaction that waits for the synchronous standbys. It emits a transactional logical message,
-// which takes a transaction ID and writes WAL; an ID alone would not wait. maxBarriers applies to each name.
-func (p *Postgres) writeBarrier(ctx context.Context, name, commit string) (cluster.LSN, error) {
+// openBarrierSession opens a session whose commits may wait forever. maxBarriers applies to each name.
+func (p *Postgres) openBarrierSession(ctx context.Context, name, commit string) (*session, error) {
 	out, err := p.queryPooled(ctx, forMonitoring, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgquorum_"+name+"' AND usename = '"+conf.LocalRole+"'")
 	if err != nil {
-		return 0, fmt.Errorf("write barrier: %w", err)
+		return nil, err
 	}
 	if n := out[0][0][0]; len(n) > 1 || n > fmt.Sprint(maxBarriers) {
-		return 0, fmt.Errorf("write barrier: %s earlier ones still wait for standbys", n)
+		return nil, fmt.Errorf("%s earlier ones still wait for standbys", n)
 	}
-	b, err := p.connect(ctx, name, map[string]string{"synchronous_commit": commit, "client_min_messages": "warning"})
+	return p.connect(ctx, name, map[string]string{"synchronous_commit": commit, "client_min_messages": "warning"})
+}
+
+// writeBarrier commits a transaction that waits for the synchronous standbys. It emits a transactional logical message,
+// which takes a transaction ID and writes WAL; an ID alone would not wait.
+func (p *Postgres) writeBarrier(ctx context.Context, name, commit string) (cluster.LSN, error) {
+	b, err := p.openBarrierSession(ctx, name, commit)
 	if err != nil {
 		return 0, fmt.Errorf("write barrier: %w", err)
 	}
 	defer b.close()
-	out, err = b.query(ctx, "SELECT pg_logical_emit_message(true, '"+cluster.MessagePrefix+"', 'barrier')")
+	out, err := b.query(ctx, "SELECT pg_logical_emit_message(true, '"+cluster.MessagePrefix+"', 'barrier')")
 	if err != nil {
 		return 0, fmt.Errorf("write barrier: %w", err)
 	}

@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
-	"strconv"
 	"strings"
 	"sync"
 
@@ -242,6 +240,24 @@ func (p *Postgres) installAlternate(keep bool) error {
 	return p.dir.Replace(o.Path, was)
 }
 
+// ResumeInstall completes an InstallAlternateDataDir that has failed midway, if there is one. The data may be the only
+// copy, so no clone could replace it.
+func (p *Postgres) ResumeInstall() error {
+	unfinished := func() bool {
+		plan, err := p.dir.Plan()
+		return err == nil && plan.Apart && plan.Step != datadir.StepSwapped
+	}
+	if !unfinished() {
+		return nil
+	}
+	p.lifecycleMu.Lock()
+	defer p.lifecycleMu.Unlock()
+	if !unfinished() || p.Running() {
+		return nil
+	}
+	return p.dir.Recover()
+}
+
 // describeIfKept describes the current data if it is to be kept.
 func (p *Postgres) describeIfKept(keep bool) (*cluster.Upgraded, error) {
 	if !keep {
@@ -249,27 +265,4 @@ func (p *Postgres) describeIfKept(keep bool) (*cluster.Upgraded, error) {
 	}
 	d, err := major.Describe(p.opt.DataDir)
 	return &d, err
-}
-
-// Analyze collects the statistics that pg_upgrade did not carry over: all of them before Postgres 18, and few since.
-func (p *Postgres) Analyze(ctx context.Context) error {
-	s := p.Local()
-	args := []string{"--host=" + s.Dir, "--port=" + strconv.Itoa(s.Port), "--username=" + conf.LocalRole, "--no-password", "--all", "--analyze-in-stages"}
-	if majors.UpgradeKeepsStatistics.In(p.dataMajor()) {
-		args = append(args, "--missing-stats-only")
-	}
-	env := append(slices.Clone(p.env), p.plainSessionEnv())
-	if p.opt.OSUser == "" { // otherwise peer authentication works
-		env = append(env, "PGPASSWORD="+s.Password)
-	}
-	for {
-		before := p.sessions.evictions.Load()
-		_, err := p.runTool(ctx, toolSpec{name: "vacuumdb", args: args, env: env})
-		if err == nil {
-			return nil
-		}
-		if ctx.Err() != nil || p.sessions.evictions.Load() == before { // otherwise it was evicted, and must be run again
-			return fmt.Errorf("collect statistics: %w", err)
-		}
-	}
 }

@@ -112,6 +112,13 @@ func (p *Postgres) copyCatalogs(ctx context.Context, dir string) error {
 	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o700)); err != nil {
 		return err
 	}
+	// The backup ends with its WAL. Without a free slot, wal_keep_size may do.
+	slot, err := p.connect(ctx, "rehearsal", nil)
+	if err != nil {
+		return err
+	}
+	defer slot.close()
+	_, _ = slot.query(ctx, "SELECT pg_create_physical_replication_slot('pgquorum_rehearsal', true, true)")
 	_, _, _, err = basebackup.Run(ctx, p.Local(), true, &catalogExtractor{dir: dir, copyWhole: whole, count: count})
 	return err
 }

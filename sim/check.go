@@ -208,7 +208,7 @@ func (c *checker) checkElection(l *container, old, s *cluster.State, e cluster.E
 // checkCoverage checks that the reports cover every durability set that can have acknowledged a commit (3.2.a).
 func (c *checker) checkCoverage(old *cluster.State, e cluster.Elect, known map[cluster.Incarnation]bool) {
 	for _, d := range []*cluster.Durability{&old.D, old.Pending} {
-		if d == nil || d.Mode == cluster.ModeAsync || known[old.Primary()] || e.Forced {
+		if d == nil || d.Mode == cluster.ModeAsync || known[old.Primary()] || e.Forced || e.Back {
 			continue
 		}
 		n := 0

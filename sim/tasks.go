@@ -39,7 +39,7 @@ func describeResult(r agent.Result) string {
 }
 
 func isUntraced(k agent.TaskKind) bool {
-	return k == agent.TaskMaintenance || k == agent.TaskCheckAttach || k == agent.TaskWatchFlush || k == agent.TaskCheckImage
+	return k == agent.TaskMaintenance || k == agent.TaskCheckAttach || k == agent.TaskWatchFlush || k == agent.TaskCheckImage || k == agent.TaskProbeCommits
 }
 
 // flushWatchers lists the jobs that watch how much WAL is flushed, in their order.
@@ -138,7 +138,8 @@ func (j *job) begin() {
 		j.l.after(byAgent, time.Millisecond, func() { j.finish(agent.Result{Differs: l.n.differs}, nil) })
 	case agent.TaskSetReadOnly:
 		j.later(500, 5000, j.setReadOnly)
-	case agent.TaskMaintenance, agent.TaskConfirmClone, agent.TaskCloseGate, agent.TaskOpenGate, agent.TaskXactStatus, agent.TaskKeys, agent.TaskReclaimWAL:
+	case agent.TaskMaintenance, agent.TaskConfirmClone, agent.TaskCloseGate, agent.TaskOpenGate, agent.TaskXactStatus, agent.TaskKeys, agent.TaskReclaimWAL,
+		agent.TaskProbeCommits:
 		j.later(500, 5000, func() { j.finish(agent.Result{}, nil) })
 	}
 }

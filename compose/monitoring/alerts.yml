@@ -35,6 +35,14 @@ groups:
           summary: "A promotion in the last 24 hours may have lost acknowledged commits."
           description: "`pgquorum explain` shows the cause, and `pgquorum discarded` the transactions found so far. Other nodes' volumes may hold more."
           runbook: docs/guides/troubleshooting.md#pgquorumcommitsmaybelost
+      - alert: PgquorumAcknowledgementForged
+        expr: increase(pgquorum_forged_acknowledgements_total[1d]) > 0
+        for: 0s
+        labels: {severity: critical}
+        annotations:
+          summary: "In the last 24 hours, commits on {{ $labels.instance }} stopped waiting for standbys."
+          description: "A role with REPLICATION has forged an acknowledgement. Revoke that attribute."
+          runbook: docs/guides/troubleshooting.md#pgquorumacknowledgementforged
       - alert: PgquorumNodeMissing
         expr: up{job="pgquorum"} == 0
         for: 2m

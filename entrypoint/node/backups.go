@@ -18,7 +18,8 @@ func (n *node) backupComponents() []component {
 	}
 	list := []component{{"backup settings", infallible(n.reportBackupSettings)}}
 	if n.opt.Config.Backup != "" {
-		list = append(list, component{"backups", infallible(n.backupSupervisor().Run)})
+		n.backups.Store(n.backupSupervisor())
+		list = append(list, component{"backups", infallible(n.backups.Load().Run)})
 	}
 	return list
 }
@@ -32,6 +33,13 @@ func (n *node) reportBackupSettings(context.Context) {
 		n.log.Warn("configuration", "reason", "PGQUORUM_BACKUP was set on this node and is missing now: set it again, or set it to off")
 	}
 	n.loop.Post(agent.BackupSettings{Lost: lost, Restore: n.opt.Config.Restore != ""})
+}
+
+// archiveLastWAL completes the backups of data that is about to be upgraded.
+func (n *node) archiveLastWAL(ctx context.Context) {
+	if k := n.backups.Load(); k != nil {
+		k.ArchiveLastWAL(ctx)
+	}
 }
 
 // backupSupervisor configures the supervisor of this node's backup process.

@@ -70,8 +70,8 @@ func (n *node) gatewayLogin(ctx context.Context, user string) (gateway.LoginInfo
 		return gateway.LoginInfo{}, errors.New("the cluster is not formed yet")
 	}
 	if user != "" {
-		v, err := n.pg.auth.Verifier(ctx, user)
-		return gateway.LoginInfo{Verifier: v}, err
+		v, salt, err := n.pg.auth.LoginSecret(ctx, user)
+		return gateway.LoginInfo{Verifier: v, Salt: salt}, err
 	}
 	service, err := n.service(ctx)
 	if err != nil {

@@ -189,6 +189,18 @@ func (k *links) memberSourceAddrs() []netip.Addr {
 	return k.sources.refresh(up, Now())
 }
 
+// reachedAddrs returns this node's addresses at which members have reached it. They look for its Postgres there.
+func (k *links) reachedAddrs() (all []netip.Addr) {
+	if tr := k.n.tr.Load(); tr != nil {
+		for _, l := range tr.Links() {
+			if at, err := netip.ParseAddrPort(l.LocalAddress); err == nil && !l.Dialled {
+				all = append(all, at.Addr().Unmap().WithZone(""))
+			}
+		}
+	}
+	return all
+}
+
 // HelloChanged is called by the transport.
 func (k *links) HelloChanged(e transport.HelloChanged) { k.recordLink(e.Peer, e.Dialled, 0) }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/pgquorum/pgquorum/api/sql"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/archive"
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
 	"github.com/pgquorum/pgquorum/gateway"
 	"github.com/pgquorum/pgquorum/internal/entrypoint/follow"
@@ -91,7 +92,8 @@ type node struct {
 
 	configChanged chan struct{} // wakes replicateConfig
 
-	finishBackups func() // waits until the last WAL is archived
+	backups       atomic.Pointer[archive.Supervisor] // nil: there are none
+	finishBackups func()                             // waits until the last WAL is archived
 
 	counters  *api.Counters
 	kv        *keys.Service

@@ -28,18 +28,20 @@ func (noPostgres) Recover(context.Context) error    { return nil }
 func (noPostgres) Disk(context.Context) (pgctl.Disk, error) {
 	return pgctl.Disk{Kind: pgctl.Empty}, nil
 }
-func (noPostgres) PackUpgraded(io.Writer) error                     { return errWitness }
-func (noPostgres) Discarded() []discarded.Summary                   { return nil }
-func (noPostgres) Args() []string                                   { return nil }
-func (noPostgres) Running() bool                                    { return false }
-func (noPostgres) Port() int                                        { return 0 }
-func (noPostgres) Exits() <-chan pgctl.Exit                         { return nil }
-func (noPostgres) KillIfForeignPostmaster() bool                    { return false }
-func (noPostgres) Reload() error                                    { return errWitness }
-func (noPostgres) AdmitMembers() error                              { return nil }
-func (noPostgres) TrustRule(context.Context, netip.Addr) string     { return "" }
-func (noPostgres) Verifier(context.Context, string) (string, error) { return "", errWitness }
-func (noPostgres) SetClusterConfig(confsync.Cluster) bool           { return false }
+func (noPostgres) PackUpgraded(io.Writer) error                 { return errWitness }
+func (noPostgres) Discarded() []discarded.Summary               { return nil }
+func (noPostgres) Args() []string                               { return nil }
+func (noPostgres) Running() bool                                { return false }
+func (noPostgres) Port() int                                    { return 0 }
+func (noPostgres) Exits() <-chan pgctl.Exit                     { return nil }
+func (noPostgres) KillIfForeignPostmaster() bool                { return false }
+func (noPostgres) Reload() error                                { return errWitness }
+func (noPostgres) AdmitMembers() error                          { return nil }
+func (noPostgres) TrustRule(context.Context, netip.Addr) string { return "" }
+func (noPostgres) LoginSecret(context.Context, string) (string, string, error) {
+	return "", "", errWitness
+}
+func (noPostgres) SetClusterConfig(confsync.Cluster) bool { return false }
 func (noPostgres) SyncConfig(context.Context) (*cluster.ConfigStatus, *cluster.ChangeConfig) {
 	return nil, nil
 }

@@ -197,7 +197,7 @@ func (n *node) memberSenders(ctx context.Context, k *pollState, senders []pgctl.
 		}
 		if found = append(found, x.Pid); !slices.Contains(k.rogueSenders, x.Pid) {
 			n.log.Warn("terminating a wal sender: it acknowledges commits under the name of a member, for a role that is not the members'. "+
-				"Commits may not wait for standbys any more: take REPLICATION from that role, and run pgquorum switchover",
+				"Take REPLICATION from that role",
 				"role", x.User, "address", x.Addr, "name", x.App)
 			n.counters.RogueSender()
 		}

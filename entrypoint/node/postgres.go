@@ -102,6 +102,7 @@ type pgInspector interface {
 	Discarded() []discarded.Summary
 	Args() []string
 	AlternateDataDir() (cluster.Upgraded, error)
+	ResumeInstall() error
 }
 
 // pgStandby starts a standby, sets its upstream, and lets other standbys attach (task_standby.go).
@@ -149,6 +150,7 @@ type pgGate interface {
 type pgSettings interface {
 	Apply(ctx context.Context, s pgctl.Settings) error
 	Settle(ctx context.Context, spec pgctl.SettleSpec) (cluster.LSN, error)
+	ProbeCommits(ctx context.Context, k int) (forged bool, err error)
 	RefuseWrites(ctx context.Context, refuse bool) error
 	TerminateSessions(ctx context.Context, which cluster.Sessions, since time.Duration) (int, error)
 }
@@ -206,7 +208,7 @@ type pgUpgrade interface {
 	AwaitReplay(ctx context.Context) error
 	ReceiveUpgrade(ctx context.Context, r io.Reader) (cluster.Upgraded, error)
 	DropAlternateDataDir() error
-	Analyze(ctx context.Context) error
+	CollectStatistics(ctx context.Context, upgraded bool) error
 	InstallAlternateDataDir(ctx context.Context, keep bool) error
 }
 
@@ -233,7 +235,7 @@ type pgAuth interface {
 	SetCredentials(c pgctl.Credentials)
 	AdmitMembers() error
 	TrustRule(ctx context.Context, from netip.Addr) string
-	Verifier(ctx context.Context, user string) (string, error)
+	LoginSecret(ctx context.Context, user string) (verifier, salt string, err error)
 }
 
 // pgBackup gives backups and WAL archiving access to the server (backups.go, walarchive.go).
@@ -248,6 +250,7 @@ func (n *node) newPostgres() (postgres, error) {
 		return splitByJob(noPostgres{}), nil
 	}
 	o := n.opt.Postgres
+	o.Reached = n.links.reachedAddrs
 	o.Linked, o.Doubt, o.Pulse = n.links.memberSourceAddrs, n.currentDoubt, &n.pulse
 	p, err := pgctl.New(o)
 	if err == nil {

@@ -30,6 +30,7 @@ type fakePG struct {
 }
 
 func (*fakePG) AlternateDataDir() (cluster.Upgraded, error) { return cluster.Upgraded{}, nil }
+func (*fakePG) ResumeInstall() error                        { return nil }
 func (*fakePG) Discarded() []discarded.Summary              { return nil }
 
 var errFake = errors.New("as the test wants it")

@@ -19,6 +19,9 @@ const orphanLimit = 500 * time.Millisecond
 
 // inspect reads the state of the data directory and, if Postgres is down, the end of its WAL.
 func (s *shell) inspect(ctx context.Context) (agent.Result, error) {
+	if err := s.n.pg.inspect.ResumeInstall(); err != nil {
+		return agent.Result{}, err
+	}
 	r, err := s.inspectDataDir(ctx)
 	if err == nil {
 		r.Beside, err = s.n.pg.inspect.AlternateDataDir()

@@ -123,7 +123,7 @@ func (s *shell) comparePassword(ctx context.Context) error {
 
 // checkVersions checks collation and extension versions, and the indexes that depend on them.
 func (s *shell) checkVersions(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
-	job := indexcheck.Job{Needed: t.Checks, Rebuild: t.Rebuild}
+	job := indexcheck.Job{Needed: t.Checks, Rebuild: t.Rebuild, Upgraded: t.Upgraded}
 	if t.Primary {
 		job.Epoch = t.Epoch
 	}

@@ -46,3 +46,11 @@ func (s *shell) setReadOnly(ctx context.Context, t agent.Task) error {
 	}
 	return err
 }
+
+func (s *shell) probeCommits(ctx context.Context, t agent.Task) (agent.Result, error) {
+	forged, err := s.n.pg.settings.ProbeCommits(ctx, t.Settings.K)
+	if forged {
+		s.n.counters.ForgedAcknowledgement()
+	}
+	return agent.Result{Forged: forged}, err
+}

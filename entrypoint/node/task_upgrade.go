@@ -50,7 +50,7 @@ func (s *shell) upgrade(ctx context.Context, t agent.Task, show func(string)) (r
 	case agent.TaskInitUpgradeTarget:
 		err = pg.PrepareUpgrade(ctx)
 	case agent.TaskAnalyze:
-		err = pg.Analyze(ctx)
+		err = pg.CollectStatistics(ctx, t.Upgraded)
 	case agent.TaskDropAlternate:
 		err = pg.DropAlternateDataDir()
 	case agent.TaskInstall:
@@ -62,6 +62,7 @@ func (s *shell) upgrade(ctx context.Context, t agent.Task, show func(string)) (r
 		if t.Peer != 0 {
 			r.Beside, err = s.receiveUpgrade(ctx, t)
 		} else {
+			s.n.archiveLastWAL(ctx)
 			r.Beside, err = pg.Upgrade(ctx, t.Timeline)
 		}
 	}

@@ -77,6 +77,8 @@ func (s *shell) dispatchTask(ctx context.Context, t agent.Task, progress func(st
 		return agent.Result{}, s.watchFlush(ctx, t)
 	case agent.TaskMaintenance:
 		return s.maintain(ctx, t)
+	case agent.TaskProbeCommits:
+		return s.probeCommits(ctx, t)
 	case agent.TaskSetReadOnly:
 		return agent.Result{}, s.setReadOnly(ctx, t)
 	case agent.TaskFirstCheckpoint, agent.TaskReclaimWAL:

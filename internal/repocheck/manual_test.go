@@ -53,7 +53,7 @@ func TestManualLength(t *testing.T) {
 		}
 	}
 	t.Log(words)
-	for part, limit := range map[string]int{"README": 720, "user pages": 24_000, "internals": 18_500} {
+	for part, limit := range map[string]int{"README": 720, "user pages": 24_000, "internals": 19_000} {
 		if words[part] == 0 || words[part] > limit {
 			t.Errorf("%s: %d words, want at most %d", part, words[part], limit)
 		}

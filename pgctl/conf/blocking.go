@@ -42,3 +42,32 @@ func onlyLoopback(settings map[string]string) bool {
 	}
 	return set
 }
+
+// UnheardAddress describes a listen_addresses that leaves out an address at which the other nodes reach this one, with the
+// remedy; it returns "" if there is none. A host name may stand for any address.
+func UnheardAddress(user, started map[string]string, reached []netip.Addr) string {
+	for _, at := range reached {
+		const text = "the %ssetting listen_addresses = '%.60s' leaves out %s, where the other nodes look for this Postgres. %s"
+		if !listensOn(user, at) {
+			return fmt.Sprintf(text, "", user["listen_addresses"], at, "Add it, or remove the setting")
+		}
+		if !listensOn(started, at) {
+			return fmt.Sprintf(text, "former ", started["listen_addresses"], at, "Restart this container")
+		}
+	}
+	return ""
+}
+
+func listensOn(settings map[string]string, at netip.Addr) bool {
+	list, set := settings["listen_addresses"]
+	for host := range strings.SplitSeq(list, ",") {
+		host = strings.Trim(host, "\t \"")
+		a, err := netip.ParseAddr(host)
+		switch {
+		case host == "" || strings.EqualFold(host, "localhost"):
+		case err != nil, a.WithZone("") == at, a.IsUnspecified() && a.Is4() == at.Is4():
+			return true
+		}
+	}
+	return !set || at.IsLoopback()
+}

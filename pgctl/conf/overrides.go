@@ -137,6 +137,21 @@ func LimitOn(major int, name, value string) int {
 // higher value on the primary pauses replay on standbys whose release predates PROTOCOL 12.3.
 const minWALSenders = 14
 
+// NeededLimits returns the limits for a start in recovery, given those in the control file, and the user's settings and the
+// limits of the last start. If those were too low, none of them is lowered: replay begins again at a restartpoint, and
+// may pass WAL that needs them (PROTOCOL 12.3).
+func NeededLimits(major int, user map[string]string, last, control map[string]int) map[string]int {
+	highest, tooLow := maps.Clone(control), false
+	for name, had := range last {
+		highest[name] = max(control[name], had)
+		tooLow = tooLow || control[name] > max(had, LimitOn(major, name, user[name]))
+	}
+	if tooLow {
+		return highest
+	}
+	return control
+}
+
 // RaisedLimits returns the limits that the user has set below what recovery needs (PROTOCOL 12.3). They go on the
 // command line, because the user's command line and ALTER SYSTEM override the managed file.
 func RaisedLimits(user map[string]string, need map[string]int) (out []guc.Setting) {

@@ -42,6 +42,7 @@ type LinkInfo struct {
 	Peer          Hello
 	Dialled       bool
 	RemoteAddress string
+	LocalAddress  string
 }
 
 // New listens, and starts to dial every peer.
@@ -138,7 +139,7 @@ func (t *Transport) Links() []LinkInfo {
 	var out []LinkInfo
 	for _, l := range t.snapshotLinks() {
 		l.mu.Lock()
-		out = append(out, LinkInfo{Peer: l.hello, Dialled: l.dialled, RemoteAddress: l.raw.RemoteAddr().String()})
+		out = append(out, LinkInfo{Peer: l.hello, Dialled: l.dialled, RemoteAddress: l.raw.RemoteAddr().String(), LocalAddress: l.raw.LocalAddr().String()})
 		l.mu.Unlock()
 	}
 	return out

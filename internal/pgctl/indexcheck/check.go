@@ -33,6 +33,8 @@ type Job struct {
 	Epoch   cluster.Epoch // in which this node is the primary; zero on a standby
 	Needed  bool          // another node must check its indexes, so the primary creates amcheck
 	Rebuild bool          // an operator has requested pgquorum reindex
+
+	Upgraded bool // this is the first check since a major upgrade
 }
 
 // Result is the state of the indexes. Its strings are messages for operators.
@@ -101,8 +103,12 @@ func Check(ctx context.Context, p Params, found *versions.Findings) (Result, err
 	if found.ByTwin {
 		c.listSQL = strings.Replace(listIndexesSQL, defaultVersionSQL, "pg_collation_actual_version("+collate.TwinSQL+")", 1)
 	}
+	unrecorded, err := c.versionsWereLost(ctx, found.Databases)
+	if err != nil {
+		return Result{}, err
+	}
 	switch primary := p.Epoch != 0; {
-	case len(found.Collations) > 0 || mixed:
+	case len(found.Collations) > 0 || mixed || unrecorded:
 	case primary && p.Needed:
 		err := c.createAmcheck(ctx, found.Databases)
 		return Result{Advice: c.advice()}, err
@@ -137,6 +143,23 @@ func Check(ctx context.Context, p Params, found *versions.Findings) (Result, err
 		return Result{}, c.refreshVersions(ctx, found.Collations)
 	}
 	return c.result(found), nil
+}
+
+// builtinCollationsSQL finds an index with one of initdb's ICU collations.
+const builtinCollationsSQL = `SELECT 1 FROM pg_index, pg_collation c WHERE c.oid = ANY (indcollation::oid[]) AND collprovider = 'i' AND c.oid < 16384 LIMIT 1`
+
+// versionsWereLost reports whether an upgrade may hide another ICU version: initdb has recorded that of the new binaries for
+// its collations, whatever built the indexes.
+func (c *check) versionsWereLost(ctx context.Context, databases []string) (bool, error) {
+	if !c.Upgraded {
+		return false, nil
+	}
+	for _, db := range databases {
+		if rows, err := c.Ask(ctx, db, builtinCollationsSQL); err != nil || len(rows) > 0 {
+			return true, err
+		}
+	}
+	return false, nil
 }
 
 // proved reports whether every index is known to be in order.

@@ -266,3 +266,22 @@ func checkTwin(t *testing.T, l *pgtest.Lab) {
 		t.Errorf("after a rebuild: %+v, %v", found.Collations, err)
 	}
 }
+
+// TestContractAfterUpgrade: pg_upgrade leaves this image's versions on initdb's ICU collations, so the first check verifies
+// their indexes although nothing differs.
+func TestContractAfterUpgrade(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
+		p := l.Init("p", "autovacuum=off\n", "--locale=C.UTF-8", "--encoding=UTF8")
+		p.Start()
+		p.One(`create role repl; create table t (x text collate "et-x-icu" primary key); insert into t select chr(97 + i % 26) || i from generate_series(1, 5000) i;
+			update pg_index set indcollation = (select oid::text::oidvector from pg_collation where collname = 'en-x-icu') where indrelid = 't'::regclass; select 1`)
+		if r := check(t, p, indexcheck.Job{Epoch: 1}); r.Texts != cluster.IndexCheckNotNeeded {
+			t.Fatalf("the versions differ: %+v", r)
+		}
+		for _, job := range []indexcheck.Job{{Epoch: 1, Upgraded: true}, {Epoch: 2}} {
+			if r := check(t, p, job); r.Texts != cluster.IndexCheckFailed {
+				t.Errorf("%+v: %+v", job, r)
+			}
+		}
+	})
+}

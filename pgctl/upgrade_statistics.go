@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+)
+
+// statisticsMarker is the comment on our role from an upgrade until its statistics are collected, so that the next
+// primary knows too. It is stored in the catalog, so it must not change.
+const statisticsMarker = "statistics are missing since an upgrade"
+
+// CollectStatistics collects those that pg_upgrade did not carry over, if they are still missing. upgraded says that they
+// are, whatever the data records.
+func (p *Postgres) CollectStatistics(ctx context.Context, upgraded bool) error {
+	rows, err := p.queryDatabase(ctx, "", "SELECT coalesce(shobj_description('"+conf.LocalRole+"'::regrole, 'pg_authid'), '')")
+	mark := func(comment string) error {
+		_, err := p.queryDatabase(ctx, "", "COMMENT ON ROLE "+conf.LocalRole+" IS "+comment)
+		return err
+	}
+	switch {
+	case err != nil:
+	case len(rows) > 0 && rows[0][0] == statisticsMarker:
+		err = p.vacuumdb(ctx, "--analyze-only") // the first stages would replace good statistics by coarse ones
+	case !upgraded:
+		return nil
+	default:
+		if err = mark(conf.QuoteLiteral(statisticsMarker)); err == nil {
+			err = p.Analyze(ctx)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return mark("NULL")
+}
+
+// Analyze collects the statistics that pg_upgrade did not carry over: all of them before Postgres 18, and few since.
+func (p *Postgres) Analyze(ctx context.Context) error { return p.vacuumdb(ctx, "--analyze-in-stages") }
+
+func (p *Postgres) vacuumdb(ctx context.Context, mode string) error {
+	s := p.Local()
+	args := []string{"--host=" + s.Dir, "--port=" + strconv.Itoa(s.Port), "--username=" + conf.LocalRole, "--no-password", "--all", mode}
+	if majors.UpgradeKeepsStatistics.In(p.dataMajor()) {
+		args = append(args, "--missing-stats-only")
+	}
+	env := append(slices.Clone(p.env), p.plainSessionEnv())
+	if p.opt.OSUser == "" { // otherwise peer authentication works
+		env = append(env, "PGPASSWORD="+s.Password)
+	}
+	for {
+		before := p.sessions.evictions.Load()
+		_, err := p.runTool(ctx, toolSpec{name: "vacuumdb", args: args, env: env})
+		if err == nil {
+			return nil
+		}
+		if ctx.Err() != nil || p.sessions.evictions.Load() == before { // otherwise it was evicted, and must be run again
+			return fmt.Errorf("collect statistics: %w", err)
+		}
+	}
+}
