@@ -117,7 +117,7 @@ func (r trialRelease) pushBases(t *testing.T) {
 			amd64="$(images/build "postgres:$major")" arm64="localhost/postgres:$major-arm64"
 			if ! docker image inspect "$arm64" >/dev/null 2>&1; then
 				images/rootfs-arm64 "$major" "$WORK/$major/root"
-				docker image inspect "$amd64" -f 'FROM scratch{{println}}COPY root /{{println}}CMD ["postgres"]{{println}}{{range .Config.Env}}ENV {{println .}}{{end}}' |
+				docker image inspect "$amd64" -f 'FROM scratch{{println}}COPY root /{{println}}CMD ["postgres"]{{println}}{{range .Config.Env}}ENV {{println .}}{{end}}{{range $path, $_ := .Config.Volumes}}VOLUME {{println $path}}{{end}}' |
 					"$buildx" build -q --platform linux/arm64 -t "$arm64" -f - "$WORK/$major"
 			fi
 			push "$amd64" "postgres:$major-amd64"
