@@ -29,7 +29,7 @@ func forgeAcknowledgement(tc *testCluster) {
 			return err
 		}
 		// Its WAL senders are stopped for this one commit, which would otherwise wait.
-		_, err := tc.exec(ctx, p, `pkill -STOP -f 'walsende[r] pgquorum'; timeout 2 psql -XqU postgres -c "select pg_logical_emit_message(true, 'test', '')"
+		_, err := tc.exec(ctx, p, `pkill -STOP -f 'walsende[r] pgquorum' && timeout 2 psql -XqU postgres -c "select pg_logical_emit_message(true, 'test', '')"
 			code=$?; pkill -CONT -f 'walsende[r] pgquorum'; exit $code`)
 		return err
 	})
