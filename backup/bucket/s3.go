@@ -25,8 +25,9 @@ type s3Bucket struct {
 	creds          *credentials.Credentials
 	transport      http.RoundTripper
 	minPartSize    int64
-	buffers        sync.Pool   // part buffers for Put
-	noConditionals atomic.Bool // the server rejects If-None-Match
+	buffers        sync.Pool                 // part buffers for Put
+	noConditionals atomic.Bool               // the server rejects If-None-Match
+	heldTooLongAt  atomic.Pointer[time.Time] // see holdLimit
 
 	mu        sync.Mutex
 	region    string      // as configured, or as the server has named it

@@ -84,8 +84,10 @@ func (s *s3Bucket) putObject(u upload, payload []byte) commitFunc {
 	return func(ctx context.Context, a *attempt, opts minio.PutObjectOptions) error {
 		// Despite its name, DisableContentSha256 only turns off the streaming signature: shaSum is signed.
 		opts.UserMetadata, opts.DisableContentSha256 = u.metadata, true
-		_, err := a.core.PutObject(ctx, s.loc.bucket, s.objectName(u.key), u.turn.hold(ctx, payload), int64(len(payload)),
-			md5Sum, shaSum, opts)
+		body, err := s.bodyInTurn(ctx, u.turn, payload)
+		if err == nil {
+			_, err = a.core.PutObject(ctx, s.loc.bucket, s.objectName(u.key), body, int64(len(payload)), md5Sum, shaSum, opts)
+		}
 		return err
 	}
 }

@@ -5,8 +5,10 @@ package bucket
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"sync"
+	"time"
 )
 
 // Turn is a place in a sequence of concurrent Puts, whose objects appear in that order. A nil Turn waits for nothing.
@@ -46,17 +48,32 @@ func (t *Turn) Done() {
 	}
 }
 
-// hold returns a request body that keeps back its last byte until the turn has come. A server stores no object before it
-// has the whole body, so all that remains to be done in sequence is one round trip.
-func (t *Turn) hold(ctx context.Context, payload []byte) io.Reader {
-	if t == nil || len(payload) == 0 {
-		return bytes.NewReader(payload)
+const (
+	// holdLimit ends a request that waits for its turn. A server that takes one upload at a time may be reading it, and so
+	// keep the earlier one out.
+	holdLimit = 2 * time.Second
+	// holdPause is how long requests then begin only in their turn.
+	holdPause = 10 * time.Minute
+)
+
+var errHeldTooLong = errors.New("an earlier object is still being written")
+
+// bodyInTurn returns a request body that keeps back its last byte until the turn has come. A server stores no object before
+// it has the whole body, so all that remains to be done in sequence is one round trip.
+func (s *s3Bucket) bodyInTurn(ctx context.Context, t *Turn, payload []byte) (io.Reader, error) {
+	if at := s.heldTooLongAt.Load(); t == nil || len(payload) == 0 || at != nil && time.Since(*at) < holdPause {
+		return bytes.NewReader(payload), t.Wait(ctx)
 	}
 	last := bytes.NewReader(payload[len(payload)-1:])
 	return io.MultiReader(bytes.NewReader(payload[:len(payload)-1]), readFunc(func(p []byte) (int, error) {
-		if err := t.Wait(ctx); err != nil {
+		held, cancel := context.WithTimeoutCause(ctx, holdLimit, errHeldTooLong)
+		defer cancel()
+		if err := t.Wait(held); err != nil {
+			if errors.Is(err, errHeldTooLong) { // the request is retried
+				s.heldTooLongAt.Store(new(time.Now()))
+			}
 			return 0, err
 		}
 		return last.Read(p)
-	}))
+	})), nil
 }

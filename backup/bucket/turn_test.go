@@ -6,6 +6,11 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"path"
+	"sync"
 	"testing"
 )
 
@@ -42,4 +47,32 @@ func TestTurns(t *testing.T) {
 			}
 		}
 	})
+}
+
+// TestTurnsAtASerialServer: a later object must not block a server that takes one upload at a time.
+func TestTurnsAtASerialServer(t *testing.T) {
+	var busy sync.Mutex
+	reading, stored := make(chan struct{}, 8), make(chan string, 8)
+	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		busy.Lock()
+		defer busy.Unlock()
+		reading <- struct{}{}
+		if _, err := io.Copy(io.Discard, r.Body); err == nil {
+			stored <- path.Base(r.URL.Path)
+		}
+	}))
+	defer server.Close()
+	b := open(t, "s3://backups?tls=off&region=here&endpoint="+server.Listener.Addr().String(), Credentials{KeyID: "AKIA", Secret: secret})
+	ctx, cancel := context.WithTimeout(t.Context(), stallTimeout*2/3)
+	defer cancel()
+	first := (*Turn)(nil).Next()
+	second := make(chan error)
+	go func() { second <- b.Put(ctx, "second", bytes.NewReader(content(1<<20)), Options{Turn: first.Next()}) }()
+	<-reading
+	if err := errors.Join(b.Put(ctx, "first", bytes.NewReader(content(100)), Options{Turn: first}), <-second); err != nil {
+		t.Fatal(err)
+	}
+	if got := <-stored + " " + <-stored; got != "first second" {
+		t.Errorf("stored: %s", got)
+	}
 }
