@@ -49,3 +49,33 @@ func TestRepositoryKey(t *testing.T) {
 		}
 	}
 }
+
+// TestCatalogShowsKey: the list is where an operator sees that a key has reached the nodes, and which one a restore needs.
+func TestCatalogShowsKey(t *testing.T) {
+	dir := t.TempDir()
+	key, _ := age.GenerateX25519Identity()
+	with := func(keys string) *Repository {
+		b, err := bucket.Open("file://"+dir, bucket.Credentials{AgeKeys: keys})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return &Repository{Facts{ID: "l", Postgres: 18, Segment: 1 << 20}, b}
+	}
+	check := func(keys, want string) {
+		t.Helper()
+		var list strings.Builder
+		if err := PrintCatalog(t.Context(), &list, with(keys).bucket); err != nil || !strings.Contains(list.String(), want) {
+			t.Errorf("%v: %q is not in:\n%s", err, want, &list)
+		}
+	}
+	repo := with("")
+	if _, err := openOrCreateRepository(t.Context(), repo.bucket, repo.Facts); err != nil {
+		t.Fatal(err)
+	}
+	check(key.String(), "  not encrypted\n")
+	if err := with(key.String()).useKey(t.Context(), noon); err != nil {
+		t.Fatal(err)
+	}
+	check(key.String(), "  encrypted since 2026-12-24 12:00:00Z")
+	check("", "LACKS THE KEY")
+}

@@ -32,6 +32,11 @@ type CatalogLine struct {
 	To      time.Time `json:"restorable_to,omitzero"`
 	Missing string    `json:"missing_object,omitempty"` // nothing after it can be restored
 
+	// The current key, by the end of its public key. Both are absent if the line is not encrypted.
+	Key            string    `json:"key,omitempty"`
+	EncryptedSince time.Time `json:"encrypted_since,omitzero"`
+	KeyMissing     bool      `json:"key_missing,omitempty"` // PGQUORUM_BACKUP_KEY lacks it
+
 	Bases []CatalogBase `json:"base_backups"` // oldest first
 }
 
@@ -56,7 +61,13 @@ func ReadCatalog(ctx context.Context, b bucket.Bucket) (Catalog, error) {
 		if err != nil {
 			return c, err
 		}
-		c.Lines = append(c.Lines, repo.catalogLine(s))
+		k, err := repo.readKeyRecord(ctx)
+		if err != nil {
+			return c, err
+		}
+		line := repo.catalogLine(s)
+		line.Key, line.EncryptedSince, line.KeyMissing = k.ID, k.Since.Truncate(time.Second), repo.requireKey(k) != nil
+		c.Lines = append(c.Lines, line)
 	}
 	return c, nil
 }
@@ -114,5 +125,13 @@ func (l CatalogLine) print(w io.Writer) {
 	for _, b := range l.Bases {
 		fmt.Fprintf(w, "  base backup of %s by %s: %s, %s stored\n", b.Began.Format(listTimeLayout), b.Node,
 			cluster.ApproxSize(uint64(b.Bytes)), cluster.ApproxSize(uint64(b.Stored)))
+	}
+	switch {
+	case l.Key == "":
+		fmt.Fprintln(w, "  not encrypted")
+	case l.KeyMissing:
+		fmt.Fprintf(w, "  encrypted, and PGQUORUM_BACKUP_KEY LACKS THE KEY: a restore needs the one whose public key ends with %s\n", l.Key)
+	default:
+		fmt.Fprintf(w, "  encrypted since %s, with the key whose public key ends with %s\n", l.EncryptedSince.Format(listTimeLayout), l.Key)
 	}
 }

@@ -113,7 +113,7 @@ func primaryLine(d status.Doc) (key, text string) {
 func describeBackups(b status.Backups) string {
 	at := func(clock string) string { return strings.Replace(clock[:min(16, len(clock))], "T", " ", 1) }
 	since := strings.Replace(b.Since[:min(19, len(b.Since))], "T", " ", 1) // the minute alone would be too early to restore
-	text := "not known yet: the bucket is being read, or the first base backup is being taken and tested"
+	text := "not known yet: the bucket is being read, or the first base backup is being taken and tested, unless a problem is named below"
 	if b.Last == "" && b.Lacking != "" {
 		return b.Lacking
 	}

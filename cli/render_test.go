@@ -14,7 +14,7 @@ func TestBackups(t *testing.T) {
 	lacking := taken
 	lacking.Lacking = "PGQUORUM_BACKUP is missing on pg3"
 	for want, b := range map[string]status.Backups{
-		"not known yet: the bucket is being read, or the first base backup is being taken and tested": {}, text: taken, text + ". " + lacking.Lacking: lacking,
+		"not known yet: the bucket is being read, or the first base backup is being taken and tested, unless a problem is named below": {}, text: taken, text + ". " + lacking.Lacking: lacking,
 		lacking.Lacking: {Lacking: lacking.Lacking}, // the primary says nothing
 	} {
 		if got := describeBackups(b); got != want {

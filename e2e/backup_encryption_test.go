@@ -38,7 +38,7 @@ func TestEncryptedBackups(t *testing.T) {
 	s.checkEncrypted(tc)
 
 	p.setEnv("PGQUORUM_BACKUP_KEY", "")
-	if out := p.run("backup-list"); !strings.Contains(out, "restorable from") {
+	if out := p.run("backup-list"); containsAll(out, []string{"restorable from", "LACKS THE KEY"}) != nil {
 		t.Errorf("the list, without the key:\n%s", out)
 	}
 	second := tc.restoreInto(func() {
