@@ -29,13 +29,19 @@ func TestIdleRequests(t *testing.T) {
 		return containsAll(s.readObject(tc, objection), []string{"poll_s"})
 	})
 	s.Requests()
-	time.Sleep(length)
-	requests, counts := s.Requests(), map[string]int{}
-	for _, r := range requests {
-		counts[r]++
+	var halves [2]int
+	for i := range halves {
+		time.Sleep(length / 2)
+		counts := map[string]int{}
+		for _, r := range s.Requests() {
+			counts[r]++
+			halves[i]++
+		}
+		t.Logf("%d requests in %s: %v", halves[i], length/2, counts)
 	}
-	rate := float64(len(requests)) * float64(24*time.Hour) / float64(length)
-	if t.Logf("%d requests in %s, or %.0f a day: %v", len(requests), length, rate, counts); rate > perDay {
-		t.Errorf("that is over %d a day", perDay)
+	// After the last transaction, autovacuum and checkpoints write WAL for ten minutes. A day has that once.
+	day := float64(halves[0]) + float64(halves[1])*float64(24*time.Hour-length/2)/float64(length/2)
+	if t.Logf("%.0f requests in the first day", day); day > perDay {
+		t.Errorf("that is over %d", perDay)
 	}
 }
