@@ -22,7 +22,7 @@ STACK      := go run ./e2e/cmd/stack
 
 .DEFAULT_GOAL := help
 .PHONY: help build images image gateway-image release release-trial workflows unit-arm64 up down destroy status logs kill-primary test test-slow unit lint sim sim-seed sim-soak model model-large contract majors \
-	e2e scenarios machines variants monitoring official podman nomad other-backups ceph idle-requests regress chaos soak-sessions apps power-cuts bench bench-goals bench-failover bench-release bench-stalls bench-starvation bench-throughput bench-gateway bench-store bench-backup pictures size rss fuzz mutants mutants-containers fmt clean needs
+	e2e scenarios machines variants monitoring official podman nomad other-backups ceph idle-requests regress chaos soak-sessions apps power-cuts bench bench-goals bench-failover bench-release bench-stalls bench-starvation bench-throughput bench-gateway bench-store bench-backup bench-growth pictures size rss fuzz mutants mutants-containers fmt clean needs
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -195,6 +195,10 @@ bench-store: image ## puts and gets a second of `pgquorum store`, and what a flo
 
 bench-backup: image ## time and memory of a backup and a restore of a small database and one of SIZE=10 GB, and what commits pay, ROUNDS=10
 	PGQ_BENCH_GB='$(SIZE)' PGQ_BENCH_ROUNDS=$(ROUNDS) go test -tags e2e,bench -count=1 -timeout 0 -run '^TestBenchBackup$$' -v ./e2e
+
+bench-growth: image ## clone, failover, rewind, backup, restore and upgrade beside the plain tools, with MB='1000 10000' and TABLES='1000 10000'
+	@images/product postgres:15 $(firstword $(subst :, ,$(IMAGE))):15 $(VERSION)
+	PGQ_BENCH_MB='$(MB)' PGQ_BENCH_TABLES='$(TABLES)' go test -tags e2e,bench -count=1 -timeout 0 -run '^TestBenchGrowth$$' -v ./e2e
 
 bench-gateway: ROUNDS := 4
 bench-gateway: image ## what clients feel through a gateway, and what it costs, ROUNDS=4; parts of it: PART='pools kept clients logins throughput crowd memory'
