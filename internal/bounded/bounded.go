@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package bounded reads input whose size somebody else decides.
 package bounded
 
 import (
