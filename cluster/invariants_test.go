@@ -55,7 +55,8 @@ func drawProgram(t *rapid.T) Program {
 func drawConf(t *rapid.T, s *State) MemberChange {
 	i := drawInc(t)
 	m := Member{Inc: i, Name: NodeName('a' + byte(i) - 1), Program: drawProgram(t)}
-	return MemberChange{Kind: rapid.SampledFrom([]ChangeKind{AddLearner, AddVoter, Remove}).Draw(t, "change"), Member: m, Epoch: s.Epoch().Epoch}
+	return MemberChange{Kind: rapid.SampledFrom([]ChangeKind{AddLearner, AddVoter, Remove}).Draw(t, "change"), Member: m, Epoch: s.Epoch().Epoch,
+		Vacates: rapid.Bool().Draw(t, "vacates")}
 }
 
 func drawReport(t *rapid.T, s *State, i Incarnation) Report {
@@ -151,7 +152,11 @@ func brokenInvariant(before, s *State) string {
 			continue
 		}
 		for _, i := range d.Set {
-			if m := s.Member(i); m == nil || m.Witness || !s.IsVoter(i) {
+			m := s.Member(i)
+			if m == nil && s.Level >= LevelVacancy && before.InSets(i) { // a place may become vacant, but none is made so (9.15)
+				continue
+			}
+			if m == nil || m.Witness || !s.IsVoter(i) {
 				return fmt.Sprintf("%s is in a set and is not a data voter (9.8)", i)
 			}
 		}

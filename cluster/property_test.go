@@ -188,7 +188,7 @@ func illegalTransition(before, s *State, e logEntry, ev Event) string {
 		if n != nil && (m.Quarantined && !n.Quarantined || n.Boot.Number < m.Boot.Number || n.Witness != m.Witness || n.Name != m.Name) {
 			return fmt.Sprintf("member %s got back what it lost (I6, 1.13)", m.Name)
 		}
-		if n == nil && (ev.Kind != string(Remove) || m.Inc == before.Primary() || before.InSets(m.Inc)) {
+		if n == nil && (ev.Kind != string(Remove) || m.Inc == before.Primary() || before.InSets(m.Inc) && (!e.conf.Vacates || before.Level < LevelVacancy)) {
 			return fmt.Sprintf("member %s vanished (9.8)", m.Name)
 		}
 	}
