@@ -36,6 +36,7 @@ func TestSecondContainerOnVolumeWaits(t *testing.T) {
 // TestSecondContainerOnVolumeGivesUp: whether a member or a single server holds the volume, a second container of
 // either kind gives up after a minute, and explains how to find the first.
 func TestSecondContainerOnVolumeGivesUp(t *testing.T) {
+	onlyVariants(t)
 	t.Parallel()
 	const data, lock = "/var/lib/postgresql/18/docker", "/var/lib/postgresql/pgquorum/lock"
 	single := []string{"-e", "POSTGRES_PASSWORD=" + password}
