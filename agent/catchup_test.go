@@ -10,7 +10,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestUnopenedDonor shows a known defect, and is to be inverted when that is fixed. A node that may not win has the
+// TestUnopenedDonor shows a limit (docs/limits.md). A node that may not win has the
 // last WAL, and its Postgres accepts no connections without more WAL (PROTOCOL 5.6.g). It restarts repeatedly, and
 // never serves its WAL.
 func TestUnopenedDonor(t *testing.T) {

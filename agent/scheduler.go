@@ -197,7 +197,7 @@ func (m *Machine) onForegroundDone(t *runningTask, e Done) {
 		m.onAdmitted()
 	case TaskSettle:
 		d, _ := m.st.ListedD()
-		if t.Epoch == m.epoch() && m.st.Pending != nil && slices.Equal(t.Settings.Names, m.settings().Names) {
+		if t.Epoch == m.epoch() && m.st.Pending != nil && t.Settings.listsAs(m.settings()) {
 			n.settled = &cluster.SettleD{Epoch: t.Epoch, From: m.opt.Self, X: d, Barrier: r.Barrier}
 		}
 	case TaskSetUpstream:

@@ -4,6 +4,7 @@ package agent
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -26,6 +27,9 @@ func (m *Machine) settingsIn(st *cluster.State, serving bool) Settings {
 	}
 	return s
 }
+
+// listsAs reports whether commits wait for the same standbys under both settings.
+func (s Settings) listsAs(o Settings) bool { return s.K == o.K && slices.Equal(s.Names, o.Names) }
 
 // cancelledCommits are commits whose clients cancelled the wait for synchronous replication. Each was reported as
 // committed (PROTOCOL 3.7.a).

@@ -191,7 +191,9 @@ func TestNewcomer(t *testing.T) {
 	check(waits, "")
 	v.Local.Senders = nil // the primary has ended them for the change
 	check(waits, reconnects)
-	v.Peers[1].LinkAge = time.Minute
+	v.Peers[1].LinkAge, v.State.Level = time.Minute, cluster.LevelMerge
+	check(waits, reconnects)
+	v.State.Level--
 	check(blocked, reconnects)
 	v.Peers[1].LinkAge, v.Peers[0].Status.Trouble = time.Second, "it has diverged"
 	check(blocked, "following")

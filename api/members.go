@@ -211,9 +211,10 @@ func stateOf(v *view.View, inc cluster.Incarnation) string {
 // reconnectPatience is how long a new node waits for a standby that reconnects, before the status asks for a repair.
 const reconnectPatience = 30 * time.Second
 
-// joinIsBlocked reports whether a joining node cannot join until an operator repairs a standby.
+// joinIsBlocked reports whether a joining node cannot join until an operator repairs a standby. Later levels
+// merge the change that it waits for (PROTOCOL 3.3.h).
 func joinIsBlocked(v *view.View, inc cluster.Incarnation) bool {
-	return v.Stalled() && (!slices.ContainsFunc(v.State.Pending.Set, v.Reconnecting) || v.Peer(inc).LinkAge > reconnectPatience)
+	return v.State.Level < cluster.LevelMerge && v.Stalled() && (!slices.ContainsFunc(v.State.Pending.Set, v.Reconnecting) || v.Peer(inc).LinkAge > reconnectPatience)
 }
 
 // whyNot explains why a node cannot be promoted or does not stream.

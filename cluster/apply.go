@@ -60,6 +60,9 @@ func (s *State) apply(index uint64, c Command) (kind string, rule RuleID, detail
 	case c.RevertD != nil:
 		detail, err = s.applyRevertD(*c.RevertD)
 		return "revert_d", c.RevertD.Rule, detail, err
+	case c.MergeD != nil:
+		detail, err = s.applyMergeD(index, *c.MergeD)
+		return "merge_d", c.MergeD.Rule, detail, err
 	case c.SettleD != nil:
 		detail, err = s.applySettleD(index, *c.SettleD)
 		return "settle_d", "", detail, err

@@ -18,6 +18,7 @@ type Command struct {
 	Admitted      *Admitted      `json:"admitted,omitempty"`
 	ChangeD       *ChangeD       `json:"change_d,omitempty"`
 	RevertD       *RevertD       `json:"revert_d,omitempty"`
+	MergeD        *MergeD        `json:"merge_d,omitempty"`
 	SettleD       *SettleD       `json:"settle_d,omitempty"`
 	ConfirmVoters *ConfirmVoters `json:"confirm_voters,omitempty"`
 	SetLease      *SetLease      `json:"set_lease,omitempty"`
@@ -139,6 +140,12 @@ type ChangeD struct {
 
 // RevertD reverts a pending change of durability (PROTOCOL 3.3.d).
 type RevertD struct {
+	Epoch Epoch  `json:"epoch"`
+	Rule  RuleID `json:"rule"`
+}
+
+// MergeD ends a pending change of durability without a barrier (PROTOCOL 3.3.h).
+type MergeD struct {
 	Epoch Epoch  `json:"epoch"`
 	Rule  RuleID `json:"rule"`
 }

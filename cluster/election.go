@@ -425,12 +425,22 @@ func (t *Tally) mayReplaceWinner() bool {
 func (t *Tally) catchUp() LeaderOutcome {
 	taker := t.State.NameOf(t.taker.Inc)
 	if t.LastTaker == t.taker.Inc {
-		return wait(fmt.Sprintf("waiting for %s to catch up to %s", taker, t.best))
+		return wait(fmt.Sprintf("waiting for %s to catch up to %s", taker, t.best) + t.donorAdvice())
 	}
 	return LeaderOutcome{
 		To: t.taker.Inc, CatchUp: &CatchUp{Election: t.State.Election.Index, Donor: t.donor, End: t.best},
 		Why: fmt.Sprintf("%s catches up from %s", taker, t.State.NameOf(t.donor)),
 	}
+}
+
+// donorAdvice names the way out if the only node with the best position has priority 0 and sends no WAL. A standby that
+// starts during some transactions accepts no connection before its promotion (PROTOCOL 5.6.g).
+func (t *Tally) donorAdvice() string {
+	barred := slices.ContainsFunc(t.reports, func(r Report) bool { return r.Inc == t.donor && r.Priority == 0 && t.State.InSets(r.Inc) })
+	if !barred || t.winner != nil || !slices.Contains(t.FailedDonors, t.donor) {
+		return ""
+	}
+	return fmt.Sprintf("; %s cannot send that WAL, and could be promoted instead if it were started with PGQUORUM_PRIORITY=1", t.State.NameOf(t.donor))
 }
 
 func (t *Tally) electWinner() LeaderOutcome {

@@ -143,6 +143,7 @@ func samples() map[string]interface{ Encode() []byte } {
 		"promoted":       Command{Promoted: &Promoted{Epoch: 3, From: 2, Timeline: 3, Switch: 0x3000, NextXID: 700}},
 		"admitted":       Command{Admitted: &Admitted{Epoch: 3, From: 2, Timings: []NamedDuration{{"gate", 3}}}, At: 1766511120000},
 		"change_d":       Command{ChangeD: &ChangeD{Epoch: 3, D: d, Rule: "M320"}},
+		"merge_d":        Command{MergeD: &MergeD{Epoch: 3, Rule: "M125"}},
 		"revert_d":       Command{RevertD: &RevertD{Epoch: 3, Rule: "M120"}},
 		"settle_d":       Command{SettleD: &SettleD{Epoch: 3, From: 2, X: d, Barrier: 0x4000}},
 		"confirm_voters": Command{ConfirmVoters: &ConfirmVoters{Epoch: 3, From: 2, Config: 60}},

@@ -90,6 +90,9 @@ func drawCommand(t *rapid.T, s *State) Command {
 	case 5:
 		return Command{ChangeD: &ChangeD{Epoch: e.Epoch, D: s.D.Without(drawInc(t))}}
 	case 6:
+		if rapid.Bool().Draw(t, "merge") {
+			return Command{MergeD: &MergeD{Epoch: e.Epoch}}
+		}
 		return Command{RevertD: &RevertD{Epoch: e.Epoch}}
 	case 7:
 		d, _ := s.ListedD()

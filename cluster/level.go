@@ -24,7 +24,11 @@ import (
 //	8  the cluster remembers which backups are its own: ClaimArchive, MoveArchive, and Claims and ArchiveFolder in State
 //	9  ChangeConfig, RestartStep, Schedule and RotateKeys, and ConfigVersions, Restart, Scheduled and Keys in State
 //	10 a replaced member may leave its place in the durability set vacant: Vacates in MemberChange; Forced and Upgrade together in Elect
-const Level = 10
+//	11 a pending change of durability may end without a barrier: MergeD
+const Level = 11
+
+// LevelMerge is the level from which a node can be replaced while a change of durability lacks its standbys.
+const LevelMerge = 11
 
 // LevelVacancy is the level from which a node can be replaced while no standby streams.
 const LevelVacancy = 10
@@ -62,6 +66,7 @@ const LevelNames = 4
 var commandLevels = map[string]int{
 	"order_name": LevelNames, "finish_upgrade": LevelUpgrade, "claim_archive": LevelClaims, "move_archive": LevelClaims,
 	"change_config": LevelConfig, "restart": LevelConfig, "schedule": LevelConfig, "rotate_keys": LevelConfig,
+	"merge_d": LevelMerge,
 }
 
 // Program is the build that a node runs.

@@ -68,6 +68,13 @@ func membershipPreconditions() []Rule[LeaderView, LeaderOutcome] {
 			},
 		},
 		{
+			"M125", "3.3.h", "too few standbys stream to end a pending change, and a node waits to join: merge the two durability sets",
+			(*LeaderView).mustMerge,
+			func(v *LeaderView) LeaderOutcome {
+				return LeaderOutcome{Why: "a change of the durability set lacks its standbys", Command: &Command{MergeD: &MergeD{Epoch: v.epoch(), Rule: "M125"}}}
+			},
+		},
+		{
 			"M130", "9.8", "a step starts only when the one before is settled and confirmed",
 			func(v *LeaderView) bool { return v.State.Pending != nil || !v.State.VotersConfirmed() },
 			func(*LeaderView) LeaderOutcome { return wait("a change is being settled") },
@@ -122,6 +129,14 @@ func membershipSteps() []Rule[LeaderView, LeaderOutcome] {
 			func(v *LeaderView) LeaderOutcome {
 				return v.proposeDurability("M320", v.State.D.With(v.caughtUpMember(true)))
 			},
+		},
+		{
+			"M325", "3.3.h", "enough standbys stream again to raise the k that a merge has lowered",
+			func(v *LeaderView) bool {
+				d := v.State.D.withQuorumK()
+				return d.K > v.State.D.K && v.liveCopies(d) > d.K
+			},
+			func(v *LeaderView) LeaderOutcome { return v.proposeDurability("M325", v.State.D.withQuorumK()) },
 		},
 		{
 			"M330", "3.4", "a pair has had one copy for PGQUORUM_DEGRADE: the one that does not stream leaves the durability set",

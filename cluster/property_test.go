@@ -160,6 +160,8 @@ func illegalTransition(before, s *State, e logEntry, ev Event) string {
 		return fmt.Sprintf("level %d after %d (2.5.b)", s.Level, before.Level)
 	case len(s.History) > historyMax || len(s.Epochs) > epochsMax:
 		return "unbounded"
+	case ev.Kind == "merge_d":
+		return wronglyMerged(before, s)
 	case ev.Kind != "settle_d" && !before.D.Equal(s.D):
 		return "durability changed without its barrier (3.3)"
 	case ev.Kind != "settle_d" && before.Pending != nil && (s.Pending == nil || !before.Pending.Equal(*s.Pending)):
@@ -403,4 +405,23 @@ func checkProposal(t *rapid.T, s *State, d Decision[LeaderOutcome]) {
 	if ev[0].Rule != d.Rule {
 		t.Fatalf("%s proposes, the event says %q (I10)", d.Rule, ev[0].Rule)
 	}
+}
+
+// wronglyMerged checks that whoever covers the merged durability also covers both that it replaces (3.3.h).
+func wronglyMerged(before, s *State) string {
+	if before.Phase != PhasePromoted || s.Pending != nil || s.D.K == 0 {
+		return "a merge outside the settled phase, or to no standby"
+	}
+	for subset := range 1 << len(s.D.Set) {
+		var who []Incarnation
+		for i, inc := range s.D.Set {
+			if subset>>i&1 == 1 {
+				who = append(who, inc)
+			}
+		}
+		if s.Covered(who) && !before.Covered(who) {
+			return fmt.Sprintf("%v covers only after the merge", who)
+		}
+	}
+	return ""
 }

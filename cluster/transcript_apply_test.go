@@ -96,6 +96,8 @@ func (l *transcript) apply(d *datadriven.TestData) string {
 		c.ChangeD = &ChangeD{Epoch: epoch, D: a.durability(), Rule: "M320"}
 	case "revert":
 		c.RevertD = &RevertD{Epoch: epoch, Rule: "M120"}
+	case "merge":
+		c.MergeD = &MergeD{Epoch: epoch, Rule: "M125"}
 	case "settle":
 		c.SettleD = &SettleD{Epoch: epoch, From: from, X: a.durability(), Barrier: 0x4000}
 	case "confirm":

@@ -433,6 +433,8 @@ func (l *transcript) commandText(c Command) string {
 		return ""
 	case c.RevertD != nil:
 		return "-> revert the change\n"
+	case c.MergeD != nil:
+		return "-> merge the change\n"
 	}
 	return string(c.Encode()) + "\n"
 }

@@ -20,6 +20,7 @@ func (m *Model) changes(s *state) {
 	}
 	if s.left.reverts > 0 {
 		m.try(s, act(doRevert, 0, 0), m.revert)
+		m.try(s, act(doMerge, 0, 0), m.merge)
 	}
 	if m.Conf == 0 {
 		return
@@ -55,6 +56,12 @@ func (m *Model) revert(s *state) bool {
 	s.left.reverts--
 	c := cluster.RevertD{Epoch: cluster.Epoch(m.newest(s).epoch), Rule: "M120"}
 	return m.propose(s, applyKey{kind: uint8(doRevert)}, cluster.Command{RevertD: &c}, 0)
+}
+
+func (m *Model) merge(s *state) bool {
+	s.left.reverts--
+	c := cluster.MergeD{Epoch: cluster.Epoch(m.newest(s).epoch), Rule: "M125"}
+	return m.propose(s, applyKey{kind: uint8(doMerge)}, cluster.Command{MergeD: &c}, 0)
 }
 
 // reload has the primary list the standbys that its applied state demands (3.3.a). Commits from here on wait for them. The

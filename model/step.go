@@ -28,6 +28,7 @@ const (
 	doRewind               // a rejoins by a rewind or a clone
 	doChange               // incarnation b is to join or leave the durability set
 	doRevert               // that change is to be taken back
+	doMerge                // that change ends without a barrier
 	doReload               // a lists the synchronous standbys that its applied state demands
 	doSettle               // a settles the change
 	doWipe                 // a loses its volume and comes back as a new incarnation

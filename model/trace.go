@@ -189,6 +189,8 @@ func (m *Model) describeChangeStep(was, s *state, k kind, i, b int) string {
 		return fmt.Sprintf("the set is to become {%s} with k = %d", m.names(setOf(p.target.Set)), p.target.K)
 	case doRevert:
 		return "that change is to be taken back"
+	case doMerge:
+		return fmt.Sprintf("that change is merged: the set is {%s} with k = %d", m.names(setOf(p.state.D.Set)), p.state.D.K)
 	case doReload:
 		n := &s.nodes[i]
 		return fmt.Sprintf("%s reloads: commits after record %d wait for %d of %s", who, n.barrier, n.k, m.names(n.list))

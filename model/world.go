@@ -22,7 +22,7 @@ type World struct {
 	Crashes   int    // how often a PID 1 dies, in all
 	Writes    int    // how often a client writes, in all
 	Changes   int    // how often the durability set changes
-	Reverts   int    // how often such a change is taken back
+	Reverts   int    // how often such a change is taken back or merged
 	Wipes     int    // how often a volume is lost
 	Conf      int    // how many members are removed; zero: members never change
 	Rollbacks int    // how often a volume is set back to an older copy

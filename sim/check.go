@@ -148,7 +148,7 @@ func (c *checker) command(l *container, index uint64, old, s *cluster.State, cmd
 		return
 	}
 	c.checked[index] = true
-	if cmd.BeginElection == nil && cmd.Elect == nil && cmd.ChangeD == nil && cmd.SettleD == nil && cmd.RevertD == nil {
+	if cmd.BeginElection == nil && cmd.Elect == nil && cmd.ChangeD == nil && cmd.SettleD == nil && cmd.RevertD == nil && cmd.MergeD == nil {
 		return
 	}
 	c.w.note("log", "%d %s", index, cmd.Encode())
