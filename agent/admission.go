@@ -86,6 +86,7 @@ func (m *Machine) onAdmitted() {
 	m.image.next = 0 // a new primary reports what its standbys do not have
 	m.status.expedite()
 	m.leader.markServed()
+	m.leader.outageClock = outageClock{seenAt: m.now}
 	m.emit(Propose{Command: cluster.Command{Admitted: &cluster.Admitted{
 		Epoch: m.epoch(), From: m.opt.Self,
 		Timings: m.timeline.timings(m.now),

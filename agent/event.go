@@ -74,7 +74,8 @@ type (
 		Why     string
 		Refused bool // no standby with this image can replay the next record: only a clone that starts after it helps (PROTOCOL 8.6)
 
-		OutOfMemory bool // the kernel's OOM killer ended one of its processes
+		OutOfMemory bool          // the kernel's OOM killer ended one of its processes
+		Shutdown    time.Duration // how long it had been shutting down
 	}
 	// SpaceSeen is the free space for WAL.
 	SpaceSeen struct{ Space cluster.Space }

@@ -30,7 +30,7 @@ type leaderState struct {
 
 	attempts  int // epochs in a row whose primary never served
 	hasServed bool
-	seenAt    time.Duration // when another node last reported that it serves
+	outageClock
 
 	rule cluster.RuleID // the last decision of the raft leader's tables
 	why  string
@@ -55,7 +55,7 @@ type timedReport struct {
 }
 
 func (l *leaderState) becomeLeader(now time.Duration) {
-	*l = leaderState{since: now, attempts: l.attempts, hasServed: l.hasServed, seenAt: l.seenAt, rule: l.rule, why: l.why}
+	*l = leaderState{since: now, attempts: l.attempts, hasServed: l.hasServed, outageClock: l.outageClock, rule: l.rule, why: l.why}
 }
 
 func (l *leaderState) newEpoch() {
@@ -64,9 +64,9 @@ func (l *leaderState) newEpoch() {
 
 func (l *leaderState) markServed() { l.attempts, l.hasServed = 0, true }
 
-// recordServing records that the primary reports that it serves. again: its previous status did too.
-func (l *leaderState) recordServing(now time.Duration, again bool) {
-	if l.seenAt = now; !again {
+// recordServing records a status in which the primary serves. again: its previous status did too.
+func (l *leaderState) recordServing(now time.Duration, s *cluster.Status, again bool) {
+	if l.observe(now, s); !again {
 		l.markServed()
 	}
 }
@@ -186,6 +186,9 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 		v.Reports = append(v.Reports, cluster.TimedReport{Report: r.Report, Age: m.now - r.at})
 	}
 	self := m.Status()
+	if self.Serving {
+		m.leader.observe(m.now, &self)
+	}
 	v.Peers = make([]cluster.PeerView, 0, len(m.peers)+1)
 	for _, p := range m.peers {
 		q := cluster.PeerView{
@@ -205,32 +208,6 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 	v.BlockedFor = m.heldFor(&m.leader.blockAt, v.Blocked())
 	v.Degrade, v.ShortFor = m.opt.Degrade, m.heldFor(&m.leader.shortAt, v.LacksSyncStandbys())
 	return v
-}
-
-// recordServiceEnd is called when a peer dies or reports that it does not serve. If it is the primary and its reports
-// were on time, the outage begins now, and not with the last of them.
-func (m *Machine) recordServiceEnd(p *peer) {
-	if p.inc == m.st.Primary() && p.status != nil && p.status.Serving && p.ownEvidence == nil && m.now < m.leader.seenAt+leaderLate {
-		m.leader.seenAt = m.now
-	}
-}
-
-// outageMS is how long no primary has served, as far as the raft leader can tell when it opens an election. It is only
-// for the history.
-func (m *Machine) outageMS(down *cluster.PgDown) (ms int64) {
-	if !m.leader.hasServed { // this node has not seen the primary serve
-		return cluster.SilentUnknown
-	}
-	if p := m.peers.get(m.st.Primary()); p != nil {
-		ms = (m.now - m.leader.seenAt).Milliseconds()
-		if p.status != nil && p.status.StuckMS >= cluster.StuckDeadline.Milliseconds() { // it ran, but nobody could commit
-			ms += p.status.StuckMS
-		}
-	}
-	if down != nil {
-		ms = max(ms, down.ForMS)
-	}
-	return ms
 }
 
 // trackReplayProgress records the last progress of the replays that a new primary waits for (PROTOCOL 5.1.f). Before

@@ -53,6 +53,46 @@ func TestOutageOfAHungPostgres(t *testing.T) {
 	}
 }
 
+// TestOutageCountsEveryHang: also one of the postmaster, one whose measure lags, and one that a command cuts short. One
+// that has ended does not count.
+func TestOutageCountsEveryHang(t *testing.T) {
+	for name, c := range map[string]struct {
+		statuses []cluster.Status // a second apart
+		want     int64
+	}{
+		"postmaster": {[]cluster.Status{{ShutMS: 9000}, {ShutMS: 10_000}}, 10_000},
+		"slow polls": {[]cluster.Status{{StuckMS: 6000}, {StuckMS: 6000}, {StuckMS: 6000}}, 8000},
+		"short":      {[]cluster.Status{{StuckMS: 2000}}, 2000},
+		"over":       {[]cluster.Status{{StuckMS: 5000}, {StuckMS: 20}}, 0},
+	} {
+		l := newStandby(t)
+		l.now += time.Minute
+		for _, s := range c.statuses {
+			s.Role, s.Serving, s.Epoch, s.LeaseLeftMS = cluster.RoleServing, true, 2, 1500
+			l.now += time.Second - time.Millisecond // a step of the harness takes the rest
+			l.receive(1, cluster.Envelope{Status: &s})
+		}
+		if got := l.m.outageMS(nil); got != c.want {
+			t.Errorf("%s: the outage is %d ms, want %d", name, got, c.want)
+		}
+	}
+}
+
+// TestOutageCountsAShutdown: nobody can log in from the moment at which somebody signals the postmaster.
+func TestOutageCountsAShutdown(t *testing.T) {
+	l := newPrimary(t)
+	l.now += 5 * time.Second
+	l.m.node.down = &cluster.PgDown{Epoch: 2, Cause: cluster.CausePgDown, Killed: true}
+	l.m.watchdog.deadline = 0
+	l.m.onExited(Exited{Why: "postgres exited", Shutdown: 3 * time.Second})
+	l.m.now += time.Second
+	l.m.raftLeader = l.m.opt.Self
+	l.m.reportPrimaryDown()
+	if d := l.m.leader.down; d == nil || d.ForMS != 4000 {
+		t.Errorf("the primary reports %+v", d)
+	}
+}
+
 // TestLongReplay: a new primary does not time out until 10 s after the last progress of a replay that it waits for
 // (PROTOCOL 5.1.f).
 func TestLongReplay(t *testing.T) {

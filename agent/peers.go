@@ -241,7 +241,7 @@ func (m *Machine) onStatus(p *peer, s cluster.Status) {
 		m.node.primaryEnd = s.Position
 	}
 	if s.Serving && p.inc == m.st.Primary() {
-		m.leader.recordServing(m.now, was)
+		m.leader.recordServing(m.now, &s, was)
 	}
 	if s.Serving && s.Epoch == m.epoch() && p.inc == m.st.Primary() {
 		m.cancelBackground(TaskWatchFlush) // a primary that serves does not wait for flushes any more

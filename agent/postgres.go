@@ -76,7 +76,9 @@ func (m *Machine) onExited(e Exited) {
 		if m.switchover.active() {
 			m.abortSwitchover("postgres exited")
 		}
-		m.node.retryAt = 0
+		if m.node.retryAt = 0; e.Shutdown > 0 {
+			m.node.shutdownAt = m.now - e.Shutdown
+		}
 		m.killPostgres() // backends can outlive the postmaster (PROTOCOL 4.5.b)
 	}
 }

@@ -36,7 +36,7 @@ func (m *Machine) promote() {
 // startPrimary starts Postgres read-write in this node's own epoch, with its gate closed (PROTOCOL 5.8).
 func (m *Machine) startPrimary() {
 	n := &m.node
-	n.flushed, n.leaseLost, n.stoppedInPlace = nil, 0, false
+	n.flushed, n.leaseLost, n.shutdownAt, n.stoppedInPlace = nil, 0, 0, false
 	m.armWatchdog()
 	e := m.st.Epoch()
 	m.runTask(Task{Kind: TaskStartPrimary, Limit: time.Hour, Timeline: e.Timeline, Settings: m.settings(), Members: m.slotTargets(), LetGo: m.releaseBallast()})

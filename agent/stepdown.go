@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -11,6 +12,7 @@ import (
 // stepDownState is how far a primary is in giving up its epoch.
 type stepDownState struct {
 	leaseLost      time.Duration   // when Postgres was killed because the lease expired; zero: it was not, or has restarted
+	shutdownAt     time.Duration   // when somebody else began to shut Postgres down; zero: nobody did, or it has restarted
 	stoppedInPlace bool            // Postgres was stopped for a restart in this epoch, and has not been started since
 	killed         bool            // a kill of Postgres has returned
 	down           *cluster.PgDown // why this primary steps down; Killed: it has done so
@@ -55,8 +57,8 @@ func (m *Machine) reportPrimaryDown() {
 	n := &m.node
 	if n.gaveUp() && !m.electing() && m.dueSince(&n.downAt, statusInterval) {
 		down := *n.down
-		if n.leaseLost != 0 {
-			down.ForMS = (m.now - n.leaseLost).Milliseconds()
+		if since := cmp.Or(n.shutdownAt, n.leaseLost); since != 0 {
+			down.ForMS = (m.now - since).Milliseconds()
 		}
 		if m.isRaftLeader() {
 			m.leader.recordPrimaryDown(&down)

@@ -141,8 +141,7 @@ func TestLeaseLostInSwitchover(t *testing.T) {
 	}
 }
 
-// TestOutageOfHungSwitchover shows a known defect: the history counts an outage from the election, although clients have
-// waited since the switchover began. Invert this test when it is fixed.
+// TestOutageOfHungSwitchover: the history counts the outage from when clients began to wait, long before the election.
 func TestOutageOfHungSwitchover(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
@@ -153,6 +152,7 @@ func TestOutageOfHungSwitchover(t *testing.T) {
 	if l.latestTask(TaskSwitchover) == nil || l.m.Service().Writes {
 		t.Fatal("no switchover began")
 	}
+	began := l.now
 	l.outlastSuspension()
 	l.finishTask(TaskKill, Result{})
 	l.grantLeases()
@@ -163,8 +163,8 @@ func TestOutageOfHungSwitchover(t *testing.T) {
 		t.Fatalf("no election begins: rule %s: %s", l.m.leader.rule, l.m.leader.why)
 	}
 	c.At = l.now.Milliseconds()
-	if l.apply(*c); c.At-l.st.Election.Down > cluster.SuspendLimit.Milliseconds()+100 { // since the end of its lease
-		t.Errorf("the outage counts from %d ms before the election", c.At-l.st.Election.Down)
+	if l.apply(*c); (time.Duration(l.st.Election.Down)*time.Millisecond - began).Abs() > 100*time.Millisecond {
+		t.Errorf("the outage counts from %d ms, and the switchover began at %s", l.st.Election.Down, began)
 	}
 }
 

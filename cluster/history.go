@@ -104,7 +104,12 @@ func (s *State) WhyElected(epoch Epoch, c Cause, before NodeName) string {
 			return string(before) + " ran " + OutOfMemory
 		case reason == LostLease:
 			return string(before) + " had lost the majority, or was overloaded"
+		default:
+			return c.Describe(before)
 		}
+	}
+	if c == CausePgDown { // the cause does not tell a crash from a lost lease or a restart of the node
+		return "Postgres was down on " + string(before)
 	}
 	return c.Describe(before)
 }

@@ -82,8 +82,9 @@ func TestWhyElected(t *testing.T) {
 		if got := s.WhyElected(2, c.cause, "pg2"); got != c.want {
 			t.Errorf("%q, not %q", got, c.want)
 		}
-		if got := s.WhyElected(3, c.cause, "pg2"); got != c.cause.Describe("pg2") {
-			t.Errorf("of another epoch: %q", got)
+		want := map[Cause]string{CauseSwitchover: "pg2 handed over", CausePgDown: "Postgres was down on pg2"}[c.cause]
+		if got := s.WhyElected(3, c.cause, "pg2"); got != want {
+			t.Errorf("of an epoch whose reason is forgotten: %q", got)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/cgroup"
@@ -22,6 +23,8 @@ type Exit struct {
 
 	MayRefuse   bool // it had preloaded an extension that may refuse replay: see ReplicasRefused
 	OutOfMemory bool // the kernel's OOM killer killed one of its processes
+
+	Shutdown time.Duration // how long it had been shutting down
 }
 
 func (e Exit) Error() string {
@@ -79,5 +82,8 @@ func (p *Postgres) Exits() <-chan Exit { return p.supervisor.exits }
 func (s *server) exit() Exit {
 	e := Exit{Status: s.child.Exit(), Tail: s.tail.lines(), MayRefuse: versions.PreloadsPgSearch(s.preload)}
 	e.OutOfMemory = oomKills() > s.oomKills && e.killedForMemory()
+	if since := s.stoppingSince.Load(); since != nil {
+		e.Shutdown = time.Since(*since)
+	}
 	return e
 }

@@ -30,7 +30,7 @@ type supervisor struct {
 	exits chan Exit
 	kills atomic.Uint64 // counts calls of Kill, so that a Start that began earlier starts nothing after it
 
-	mu     sync.Mutex // also guards stopRequested, started and stoppingSince of every server
+	mu     sync.Mutex // also guards stopRequested and started of every server
 	server *server    // nil: not running
 }
 
@@ -116,9 +116,9 @@ type server struct {
 	unopened     atomic.Bool   // it was elected, and accepted no connections yet when Start returned
 
 	// Guarded by supervisor.mu.
-	stopRequested bool      // its exit is expected
-	started       bool      // Start has returned without an error
-	stoppingSince time.Time // when a shutdown was first seen
+	stopRequested bool                      // its exit is expected
+	started       bool                      // Start has returned without an error
+	stoppingSince atomic.Pointer[time.Time] // when a shutdown was first seen
 
 	mu   sync.Mutex
 	dir  string

@@ -230,11 +230,9 @@ func (v *supervisor) escalateShutdown() {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if s.stoppingSince.IsZero() {
-		s.stoppingSince = time.Now()
-	}
+	s.stoppingSince.CompareAndSwap(nil, new(time.Now()))
 	signal := syscall.SIGINT
-	if time.Since(s.stoppingSince) > externalShutdownLimit {
+	if time.Since(*s.stoppingSince.Load()) > externalShutdownLimit {
 		signal = syscall.SIGQUIT
 	}
 	if !s.stopRequested {
