@@ -46,6 +46,8 @@ type LoginInfo struct {
 	Key      string `json:"key,omitempty"`
 	CA       string `json:"ca,omitempty"` // signs Cert and the certificates of the nodes' Postgres
 	Error    string `json:"error,omitempty"`
+
+	OwnCerts string `json:"own_certs,omitempty"` // SHA-256, in hex, of each certificate of the user's that this node's Postgres may present
 }
 
 // LinkRequest is a gateway's message to a node.

@@ -4,12 +4,15 @@ package gateway
 
 import (
 	"context"
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"maps"
 	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -45,6 +48,10 @@ func (cs *clientSession) readStartup(ctx context.Context, first []byte) bool {
 			conf = now
 		}
 		return conf.RootCAs
+	}
+	cs.client.NodeVouches = func(cert *x509.Certificate) bool {
+		a, err := cs.g.lookupLogin(ctx, "")
+		return err == nil && slices.Contains(strings.Fields(a.OwnCerts), fmt.Sprintf("%x", sha256.Sum256(cert.Raw)))
 	}
 	return true
 }

@@ -116,8 +116,8 @@ func TestContractState(t *testing.T) {
 	})
 }
 
-// tableIsGone shows a known defect: a statement that cannot be prepared again ends its session, even if it is never
-// executed. Invert this check when that is fixed.
+// tableIsGone shows a limit (docs/limits.md): a statement that cannot be prepared again ends its session, even if it is
+// never executed.
 func (c *failoverLab) tableIsGone(pg *pgtest.Server) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), testTimeout)

@@ -30,6 +30,10 @@ var setForms = sync.OnceValue(func() []setForm {
 	return []setForm{
 		of(`set\s+(?:local|transaction|constraints)\s+[a-z_"]`, is(effect{})), // transaction-scoped
 		of(`reset\s+all$`, is(effect{resets: resetSettings})),
+		of(set+setting+`\s+from\s+current$`, func(name string) effect { // it may keep the value of a SET LOCAL
+			return effect{pins: pinUncertainSetting, mayChange: named(name).setting}
+		}),
+		of(set+`xml\s+option\s`, is(effect{setting: "xmloption"})),
 		of(set+setting+`(?:\s*=|\s+to[\s'"])`, named),
 		of(`reset\s+`+setting+`$`, named),
 		of(set+`role\s+[\w'"]`, is(effect{setting: "role"})),

@@ -26,6 +26,7 @@ type Server struct {
 	Reported map[string]string // ParameterStatus values
 
 	cert          *x509.Certificate // nil: no TLS
+	vouched       bool              // a node has vouched for cert
 	negotiated    bool              // it has sent NegotiateProtocolVersion
 	authenticated bool              // it is verified, and has sent AuthenticationOk
 }
@@ -152,21 +153,24 @@ func (s *Server) startTLS(ctx context.Context, raw net.Conn, c *Client) (binding
 
 // verifyIdentity fails if the server must not get the client's password or session (PROTOCOL 16.10). A SCRAM login is
 // bound to the server's certificate, and proves that the server has the verifier. Other methods require a certificate
-// of the cluster's CA.
+// of the cluster's CA, or one that a node names.
 func (s *Server) verifyIdentity(l *SCRAMClient, c *Client) error {
 	if l.Key != nil && !l.proved {
 		return authError("", errors.New("the server has not proved that it knows the password"))
 	}
-	if l.Key != nil || s.cert == nil {
+	if l.Key != nil || s.cert == nil || s.vouched {
 		return nil
 	}
 	roots := c.clusterCA
 	if c.CurrentCA != nil {
 		roots = c.CurrentCA()
 	}
-	if _, err := s.cert.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: s.cert.NotBefore}); err != nil {
-		return authError("", errors.New("the server's certificate is not signed by the cluster's CA, so this gateway port requires SCRAM; "+
-			"the passthrough port (5434) allows every authentication method"))
+	if _, err := s.cert.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: s.cert.NotBefore}); err == nil {
+		return nil
+	}
+	if s.vouched = c.NodeVouches != nil && c.NodeVouches(s.cert); !s.vouched {
+		return authError("", errors.New("the server's certificate is neither signed by the cluster's CA nor the one in the primary's ssl_cert_file, "+
+			"so this gateway port requires SCRAM: run pgquorum reload, or use the passthrough port (5434)"))
 	}
 	return nil
 }

@@ -70,10 +70,10 @@ func TestImpostor(t *testing.T) {
 }
 
 // TestFalseCertificate: a TLS client verifies only the gateway. So the gateway forwards nothing from a server that has
-// neither the cluster's certificate nor the role's verifier (PROTOCOL 16.10).
+// neither a certificate that the cluster knows nor the role's verifier (PROTOCOL 16.10).
 func TestFalseCertificate(t *testing.T) {
 	for _, sends := range [][][]byte{{cleartext, authOK, readyForQuery}, {authOK, readyForQuery}} {
-		for _, cluster := range []string{"ours", "other"} {
+		for _, cluster := range []string{"ours", "other", "the user's"} {
 			near, far := net.Pipe()
 			received := make(chan []byte)
 			go func() {
@@ -87,10 +87,11 @@ func TestFalseCertificate(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			c.NodeVouches = func(*x509.Certificate) bool { return cluster == "the user's" }
 			_, err = c.Authenticate(t.Context(), impostor(t, cluster, sends...), nil)
 			_ = near.Close()
 			all := <-received
-			if cluster == "ours" && !bytes.HasSuffix(all, readyForQuery) || cluster != "ours" && (err == nil || len(all) > 0) {
+			if cluster != "other" && !bytes.HasSuffix(all, readyForQuery) || cluster == "other" && (err == nil || len(all) > 0) {
 				t.Errorf("the certificate is %s, the server sends %q: the client receives %q, error %v", cluster, sends, all, err)
 			}
 		}

@@ -4,7 +4,9 @@ package pgsession
 
 import (
 	"bytes"
+	"regexp"
 	"strings"
+	"sync"
 )
 
 // Frontend message types, grouped by how Postgres treats them.
@@ -26,6 +28,8 @@ type pipeline struct {
 	copying   bool // the oldest is a COPY FROM STDIN in progress
 	copyEnded bool // the client has sent all of its data
 	copySyncs bool // a Sync was among the data; COPY ignores it if it reads that far
+	inData    bool // the last messages were COPY data and Syncs
+	lateSync  bool // a Sync has followed such data, since the queue was last empty
 
 	short [16]byte // backs a short queue
 }
@@ -33,6 +37,10 @@ type pipeline struct {
 // trackRequest tracks a frontend message. ignored means that it has no response and no effect. sure is false if that is
 // unknown.
 func (p *pipeline) trackRequest(kind byte) (ignored, sure bool) {
+	if kind != 'H' {
+		p.lateSync = len(p.queue) > 0 && (p.lateSync || p.inData && kind == 'S')
+		p.inData = kind == 'd' || p.inData && kind == 'S'
+	}
 	switch {
 	case kind == 'd', kind == 'H':
 		return p.skipping, true
@@ -108,7 +116,7 @@ func (p *pipeline) trackResponse(m message) (dropped int, sure bool) {
 // trackError tracks an ErrorResponse.
 func (p *pipeline) trackError(m message) (dropped int, sure bool) {
 	kind := p.next()
-	if kind == 0 || p.copying && p.copySyncs {
+	if kind == 0 || p.copying && p.copySyncs && (p.lateSync || !failedInCopyLine(m)) {
 		return 0, false
 	}
 	// A cancel may hit the previous message just after its response, and then this one is discarded.
@@ -127,6 +135,13 @@ func (p *pipeline) trackError(m message) (dropped int, sure bool) {
 	p.skipping = len(p.queue) == 0
 	return dropped, true
 }
+
+// copyLinePattern matches the context of an error in a line of a COPY, in English and most translations.
+var copyLinePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)^COPY [^\n,]+, [^\s,]+ [1-9]`) })
+
+// failedInCopyLine reports whether a COPY has read data before its error, and so every Sync that preceded the data. libpq
+// sends one.
+func failedInCopyLine(m message) bool { return copyLinePattern().MatchString(errorField(m.body, 'W')) }
 
 // trackCopyIn tracks a CopyInResponse. Until the data ends, Postgres ignores Sync, and ends the session on any other
 // message.

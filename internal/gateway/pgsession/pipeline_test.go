@@ -51,6 +51,31 @@ func TestResponseMatching(t *testing.T) {
 	}
 }
 
+// TestFailedCopy: a COPY that fails in a line has read the Sync before its data, but perhaps not one among them.
+func TestFailedCopy(t *testing.T) {
+	const begun = "P - copy t from stdin | B - | E | S | > 1 | > 2 | > G"
+	for _, c := range []struct {
+		before, context, after string
+		pinned                 bool
+	}{
+		{begun + " | d x | c | S", `COPY t, line 1, column a: "x"`, "> Z I", false},
+		{begun + " | d x", "COPY t, Zeile 12", "d x | c | S | > Z I", false},
+		{begun + " | f x | S", "COPY t, line 1", "> Z I", false},
+		{begun + " | d x | c | S", "COPY t, line 0", "> Z I", true},
+		{begun + " | d x | c | S", "PL/pgSQL function f() line 3 at RAISE", "> Z I", true},
+		{begun + " | d x | S | d x | c | S", "COPY t, line 1", "> Z I", true},
+		{"P - copy t from stdin | B - | E | d x | S | c | S | > 1 | > 2 | > G", "COPY t, line 1", "> Z I", true},
+	} {
+		s := NewSession()
+		play(s, c.before)
+		s.TrackBackend(encode('E', []byte("VERROR\x00C22P02\x00W"+c.context+"\x00\x00")))
+		play(s, c.after+" | Q select | > C | > Z I")
+		if why := s.PinnedBy(); (why != "") != c.pinned || !c.pinned && s.InTransaction() {
+			t.Errorf("%s, %s: pinned by %q", c.before, c.context, why)
+		}
+	}
+}
+
 // TestManyErrors: discarded queries do not accumulate until the client blocks forever.
 func TestManyErrors(t *testing.T) {
 	for _, before := range []string{"", "> Z I | "} { // also if the gateway has lost count

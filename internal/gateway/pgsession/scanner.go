@@ -16,6 +16,10 @@ const spaces = " \t\r\n\f\v"
 // boundaries are ambiguous.
 func splitStatements(text string) (parts []rawStatement, ok bool) {
 	text = strings.TrimRight(text, ";"+spaces)
+	lexed := text // the same length, and the same boundaries
+	if strings.Contains(text, `\'`) && strings.Contains(text, ";") {
+		lexed = withoutEscapedQuotes(text)
+	}
 	var bare strings.Builder
 	from, copied := 0, 0 // start of the statement, and how much of it is in bare
 	end := func(at int) {
@@ -30,7 +34,7 @@ func splitStatements(text string) (parts []rawStatement, ok bool) {
 		from, copied = at+1, at+1
 	}
 	for i := 0; i < len(text); {
-		n, comment := scanToken(text[i:])
+		n, comment := scanToken(lexed[i:])
 		switch {
 		case n < 0 && (comment || strings.Contains(text[i:], ";")):
 			return nil, false

@@ -39,6 +39,8 @@ type Client struct {
 	// CurrentCA, if set, returns the cluster's CAs whenever a server is verified: a session may outlive those of its
 	// handshake.
 	CurrentCA func() *x509.CertPool
+	// NodeVouches, if set, reports whether a node says that its Postgres has this certificate, which is the user's own.
+	NodeVouches func(*x509.Certificate) bool
 
 	startupMessage []byte // the StartupMessage, replayed to every server
 	usesTLS        bool   // the client uses TLS, so server connections must too
