@@ -135,6 +135,8 @@ func (m *Machine) onResponse(from cluster.Incarnation, a cluster.Response) {
 		m.upgradeFailed("the dry run on " + string(m.st.NameOf(from)) + " failed: " + a.Msg)
 	case why != "":
 		m.upgradeFailed(why)
+	case len(u.next) > 0:
+		m.nextDryRun()
 	default:
 		m.logInfo("the dry run succeeded: " + a.Msg)
 		m.upgrade.attempt.phase, m.upgrade.attempt.dryRunPassed = upgradeInitTarget, true

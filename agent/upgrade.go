@@ -29,11 +29,12 @@ type electionUpgrade struct {
 type upgradeAttempt struct {
 	request       *pendingRequest
 	phase         upgradePhase
-	dryRunNode    cluster.Incarnation // the standby that does the dry run
-	boot          cluster.Boot        // in this boot
-	unlinkedSince time.Duration       // since when there is no link to it
-	dryRunPassed  bool                // the dry run has succeeded
-	cancelled     bool                // it ends when the new data directory is no longer being initialised
+	dryRunNode    cluster.Incarnation   // the standby that does the dry run, or checks its settings
+	boot          cluster.Boot          // in this boot
+	next          []cluster.Incarnation // the standbys after it; the last one does the dry run
+	unlinkedSince time.Duration         // since when there is no link to it
+	dryRunPassed  bool                  // the dry run has succeeded
+	cancelled     bool                  // it ends when the new data directory is no longer being initialised
 
 	failed string // why the last attempt failed, before anything had changed
 }
@@ -88,7 +89,13 @@ func (m *Machine) beginUpgrade(from cluster.Incarnation, r cluster.Request) {
 		m.answer(from, cluster.Response{ID: r.ID, Msg: why})
 		return
 	}
-	m.upgrade.attempt = upgradeAttempt{request: &pendingRequest{Request: r, from: from, began: m.now}, phase: upgradeInitTarget, dryRunNode: by, boot: m.peers.get(by).boot}
+	m.upgrade.attempt = upgradeAttempt{request: &pendingRequest{Request: r, from: from, began: m.now}, phase: upgradeInitTarget}
+	for _, mb := range m.st.Members {
+		if !mb.Witness && mb.Inc != m.opt.Self && mb.Inc != by {
+			m.upgrade.attempt.next = append(m.upgrade.attempt.next, mb.Inc)
+		}
+	}
+	m.upgrade.attempt.next = append(m.upgrade.attempt.next, by)
 	m.runTask(Task{Kind: TaskInitUpgradeTarget, Limit: cluster.UpgradeLimit})
 }
 
@@ -158,10 +165,26 @@ func (m *Machine) onUpgradeTargetReady(e Done) {
 	case u.dryRunPassed:
 		m.stopForUpgrade()
 	default:
-		u.phase = upgradeDryRun
-		m.logInfo(fmt.Sprintf("%s does a dry run of the upgrade on a copy of its data; the cluster keeps serving", m.st.NameOf(u.dryRunNode)))
-		m.send(u.dryRunNode, cluster.Envelope{Request: &cluster.Request{ID: u.request.ID, Op: cluster.OpDryRunUpgrade}})
+		m.nextDryRun()
 	}
+}
+
+// nextDryRun asks the next standby. Each may have settings of its own, but one copy of the data is enough.
+func (m *Machine) nextDryRun() {
+	u := &m.upgrade.attempt
+	u.phase, u.dryRunNode, u.next, u.unlinkedSince = upgradeDryRun, u.next[0], u.next[1:], 0
+	if p := m.peers.get(u.dryRunNode); p != nil {
+		u.boot = p.boot
+	}
+	if len(u.next) == 0 {
+		m.logInfo(fmt.Sprintf("%s does a dry run of the upgrade on a copy of its data; the cluster keeps serving", m.st.NameOf(u.dryRunNode)))
+	}
+	m.requestDryRun()
+}
+
+func (m *Machine) requestDryRun() {
+	u := &m.upgrade.attempt
+	m.send(u.dryRunNode, cluster.Envelope{Request: &cluster.Request{ID: u.request.ID, Op: cluster.OpDryRunUpgrade, SettingsOnly: len(u.next) > 0}})
 }
 
 // handleDryRun tries the upgrade on a copy of this node's data.
@@ -223,7 +246,7 @@ func (m *Machine) upgradeStep() {
 	p, back := m.peers.get(u.dryRunNode), u.unlinkedSince != 0
 	away := m.heldFor(&u.unlinkedSince, p == nil || !p.linked())
 	if u.phase == upgradeDryRun && back && u.unlinkedSince == 0 {
-		m.send(u.dryRunNode, cluster.Envelope{Request: &cluster.Request{ID: u.request.ID, Op: cluster.OpDryRunUpgrade}})
+		m.requestDryRun()
 	}
 	switch {
 	case !m.serves():
@@ -254,6 +277,8 @@ func (m *Machine) upgradeProgress() string {
 	switch {
 	case m.upgrade.attempt.phase == upgradeInitTarget: // before and after the dry run
 		return "a new data directory is being initialised"
+	case m.upgrade.attempt.phase == upgradeDryRun && len(m.upgrade.attempt.next) > 0:
+		return string(m.st.NameOf(m.upgrade.attempt.dryRunNode)) + " checks its settings"
 	case m.upgrade.attempt.phase == upgradeDryRun:
 		text := string(m.st.NameOf(m.upgrade.attempt.dryRunNode)) + " does a dry run on a copy of its data"
 		if p := m.peers.get(m.upgrade.attempt.dryRunNode); m.present(p) && p.status.Upgrading != "" {

@@ -39,6 +39,11 @@ func TestLongUpgradeDryRun(t *testing.T) {
 	second()
 	l.step(Requested{Request: cluster.Request{ID: ask.ID, Op: cluster.OpUpgrade}})
 	l.finishTask(TaskInitUpgradeTarget, Result{})
+	checker := l.m.upgrade.attempt.dryRunNode
+	l.receive(checker, cluster.Envelope{Response: &cluster.Response{ID: ask.ID, OK: true}})
+	if l.m.upgrade.attempt.dryRunNode == checker || l.m.upgrade.attempt.phase != upgradeDryRun {
+		t.Fatal("only one standby is asked")
+	}
 	for began := l.now; l.now < began+takes; second() {
 		if l.m.upgradeProgress() == "" {
 			t.Fatalf("the primary has given up after %s: %s", l.now-began, l.m.upgrade.attempt.failed)

@@ -115,6 +115,7 @@ type Request struct {
 	Old         string `json:"old,omitempty"`         // OpRecover: the id of the cluster that it replaces; empty: a dry run
 
 	MayLoseSlots bool `json:"may_lose_slots,omitempty"` // OpSwitchover: logical slots may be lost
+	SettingsOnly bool `json:"settings_only,omitempty"`  // OpDryRunUpgrade: only check this node's settings
 	TakeOver     bool `json:"take_over,omitempty"`      // OpBackup: continue in a new folder if another cluster may own the current one
 
 	At     int64          `json:"at,omitempty"`     // OpSwitchover: not now, but at this time, in Unix ms

@@ -97,7 +97,7 @@ type Postgres struct {
 	User           string `env:"POSTGRES_USER" envDefault:"postgres" type:"role name" scope:"C" doc:"The superuser's name."`
 	DB             string `env:"POSTGRES_DB" type:"name" scope:"C" doc:"The database to create. Default: the superuser's name."`
 	InitdbArgs     string `env:"POSTGRES_INITDB_ARGS" type:"arguments" scope:"C" doc:"Arguments for initdb. From PostgreSQL 16 on, a new cluster has 4 MB WAL segments unless you pass --wal-segsize."`
-	InitdbWALDir   string `env:"POSTGRES_INITDB_WALDIR" type:"path" scope:"N" file:"no" doc:"A separate WAL directory. In a cluster only the node that runs initdb uses it; clones keep WAL in PGDATA."`
+	InitdbWALDir   string `env:"POSTGRES_INITDB_WALDIR" type:"path" scope:"N" file:"no" doc:"A separate WAL directory, which starts empty. A clone uses it only if it is on a volume."`
 	HostAuthMethod string `env:"POSTGRES_HOST_AUTH_METHOD" type:"method" scope:"C" file:"no" doc:"The authentication method for remote clients, in the last line of a new pg_hba.conf."`
 	DataDir        string `env:"PGDATA" type:"path" scope:"N" file:"no" doc:"The data directory."`
 	Port           int    `env:"PGPORT" type:"port" scope:"N" file:"no" doc:"The port of PostgreSQL, unless an argument or configuration file sets it. Default: 5432."`

@@ -31,7 +31,7 @@ func TestStuck(t *testing.T) {
 // TestStuckDisks: a hung WAL disk alone causes a failover, and an unkillable process does not prevent one.
 func TestStuckDisks(t *testing.T) {
 	onlyVariants(t)
-	tc, disks := startClusterOnDisks(t, clusterOptions{project: "pgq-stuck-disks", port: 26106, env: map[string]string{"POSTGRES_INITDB_WALDIR": "/wal/pg_wal"}}, "/var/lib/postgresql", "/wal")
+	tc, disks := startClusterOnDisks(t, clusterOptions{project: "pgq-stuck-disks", port: 26106, env: map[string]string{"POSTGRES_INITDB_WALDIR": "/wal/pg_wal"}}, "/var/lib/postgresql", "/wal", "/spare")
 	tc.runSteps([]step{
 		{"the write-ahead log hangs", func(tc *testCluster) {
 			tc.checkSeparateWALDisk()
@@ -48,11 +48,11 @@ func (d disks) unkillable(tc *testCluster) {
 	before := tc.waitRedundant(time.Minute)
 	ctx, cancel := tc.withTimeout(2 * time.Minute)
 	defer cancel()
-	_, err := tc.exec(ctx, before.Primary, `[ $(stat -Lc %d /wal) != $(stat -Lc %d $PGDATA/pg_wal/.) ] && install -o postgres /dev/null /wal/file`)
+	_, err := tc.exec(ctx, before.Primary, `[ $(stat -Lc %d /spare) != $(stat -Lc %d $PGDATA/pg_wal/.) ] && install -o postgres /dev/null /spare/file`)
 	tc.must(err)
-	thaw, err := d.hang("/wal")(ctx, tc, before.Primary)
+	thaw, err := d.hang("/spare")(ctx, tc, before.Primary)
 	tc.must(err)
-	_, err = tc.exec(ctx, before.Primary, `psql -XAtqU postgres -c "select pg_backend_pid()" -c "copy (select 1) to '/wal/file'" >/tmp/session 2>&1 &
+	_, err = tc.exec(ctx, before.Primary, `psql -XAtqU postgres -c "select pg_backend_pid()" -c "copy (select 1) to '/spare/file'" >/tmp/session 2>&1 &
 		until grep -qs "^State:.D" /proc/$(head -1 /tmp/session)/status; do sleep 0.01; done; kill -9 $(head -1 $PGDATA/postmaster.pid)`)
 	tc.must(err)
 	tc.waitReplaced(ctx, before, time.Now())
@@ -74,11 +74,13 @@ func (tc *testCluster) waitReplaced(ctx context.Context, before stack.Status, fa
 	tc.t.Logf("another node serves after %s; outage %s", time.Since(fault).Round(time.Millisecond), outage.Round(time.Millisecond))
 }
 
-// checkSeparateWALDisk checks that the initial primary has its WAL on a separate disk. A clone keeps it in PGDATA.
+// checkSeparateWALDisk checks that every node has its WAL on a separate disk.
 func (tc *testCluster) checkSeparateWALDisk() {
 	tc.t.Helper()
-	_, err := tc.exec(tc.ctx, tc.primary(), `[ $(stat -Lc %d $PGDATA/base) != $(stat -Lc %d $PGDATA/pg_wal/.) ]`)
-	tc.must(err)
+	for _, n := range tc.Nodes() {
+		_, err := tc.exec(tc.ctx, n, `[ $(stat -Lc %d $PGDATA/base) != $(stat -Lc %d $PGDATA/pg_wal/.) ]`)
+		tc.must(err)
+	}
 }
 
 // disks maps "pg1:/mount/point" to a node's disk.

@@ -24,8 +24,8 @@ func TestOnlyUpgradedDataLeft(t *testing.T) {
 	tc.stopAndVerify()
 }
 
-// TestUpgradeWithBackups cancels a dry run, and then upgrades. The backups of the old version have its last commit, and the
-// statistics are collected.
+// TestUpgradeWithBackups fails at each standby's own setting, cancels a dry run, and then upgrades. The backups of the old
+// version have its last commit, and the statistics are collected.
 func TestUpgradeWithBackups(t *testing.T) {
 	onlyVariants(t)
 	s := startS3(t, "")
@@ -39,6 +39,14 @@ func TestUpgradeWithBackups(t *testing.T) {
 	tc.waitRedundant(90 * time.Second)
 	p, old := tc.primary(), s.folders(tc)[0]
 	tc.waitOutput(p, "pgquorum upgrade --cancel", "no upgrade is in progress", 1)
+	for _, n := range tc.standbys(p) { // only one of them copies its data
+		_, err := tc.sql(tc.ctx, n, "alter system set vacuum_defer_cleanup_age = 1") // it is gone since 16
+		tc.must(err)
+		tc.checkOutput(p, 1, "pgquorum upgrade", "does not start with your settings on "+n)
+		_, err = tc.sql(tc.ctx, n, "alter system reset vacuum_defer_cleanup_age")
+		tc.must(err)
+		tc.waitOutput(p, `ls -d "$PGDATA".* | wc -l | grep -x 0`, "0", 0)
+	}
 	ended := make(chan error, 1)
 	go func() {
 		_, err := tc.exec(tc.ctx, p, "pgquorum upgrade")

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
@@ -29,6 +30,15 @@ type cloneWAL struct {
 	remaining int64       // bytes of data still to come
 	cut       string      // no segment from this one on is kept; see wal.Segments
 	end       cluster.LSN // of the backup, once pg_basebackup has named it
+}
+
+// separateWALDir is where a clone puts its WAL: in POSTGRES_INITDB_WALDIR, unless that would be lost with the container.
+func (o *Options) separateWALDir() string {
+	dir := proc.Getenv(o.Env, "POSTGRES_INITDB_WALDIR")
+	if !filepath.IsAbs(dir) || o.Lost != nil && o.Lost(dir) != "" {
+		return ""
+	}
+	return filepath.Clean(dir)
 }
 
 const spacePollInterval = 100 * time.Millisecond

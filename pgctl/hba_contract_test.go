@@ -164,7 +164,7 @@ func TestContractInvalidIncludedHBA(t *testing.T) {
 }
 
 // TestContractUnauthenticatedSenders shows a limit (docs/limits.md): Postgres assigns a WAL sender slot before
-// it asks for a password, so unauthenticated clients can keep standbys out. Invert this when it is fixed.
+// it asks for a password, so unauthenticated clients can keep standbys out.
 func TestContractUnauthenticatedSenders(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)

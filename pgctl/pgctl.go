@@ -138,6 +138,7 @@ type Postgres struct {
 	config     configSync         // clusterconfig.go
 	gate       gateKeeper         // gate.go
 	hba        userHBA            // hba.go
+	ownCerts   ownCertificates    // tls.go
 	trust      trustCache         // trust.go
 	fencer     fencer             // fence.go
 	promoter   promoter           // promote.go
@@ -176,7 +177,9 @@ func New(opt Options) (*Postgres, error) {
 		p.args.ConfigFile = filepath.Join(args.DataDir, "postgresql.conf")
 	}
 	p.tablespaces = tablespace.New(tablespace.Options{DataDir: opt.DataDir, Node: opt.Node, Incarnation: opt.Incarnation, Lost: opt.Lost, Pulse: opt.Pulse})
-	p.dir = datadir.New(datadir.Options{Path: opt.DataDir, State: opt.StateDir, KeepOld: opt.KeepOld, Spaces: p.tablespaces, Log: opt.Log})
+	p.dir = datadir.New(datadir.Options{
+		Path: opt.DataDir, State: opt.StateDir, KeepOld: opt.KeepOld, WALDir: opt.separateWALDir(), Node: string(opt.Node), Spaces: p.tablespaces, Log: opt.Log,
+	})
 	if p.imageMajor, err = p.probeMajor(kit.Programs{Bin: opt.BinDir}); err != nil {
 		return nil, err
 	}

@@ -236,9 +236,9 @@ func (w *testCluster) standbyPastFork() (b, c *node, src Source, want RewindTarg
 	return b, c, src, RewindTarget{SystemID: d.SystemID, Timeline: 3}
 }
 
-// TestContractCloneIgnoresWALDir shows a known defect: only the initial primary puts its WAL where
-// POSTGRES_INITDB_WALDIR says. Invert it when that is fixed.
-func TestContractCloneIgnoresWALDir(t *testing.T) {
+// TestContractCloneUsesWALDir: like the initial primary, a clone puts its WAL where POSTGRES_INITDB_WALDIR says, also if
+// it replaces a database that has its own there.
+func TestContractCloneUsesWALDir(t *testing.T) {
 	w := newTestCluster(t)
 	t.Setenv("POSTGRES_INITDB_WALDIR", filepath.Join(w.dir, "wal-a"))
 	a := w.initPrimary("a", 0xa)
@@ -246,7 +246,10 @@ func TestContractCloneIgnoresWALDir(t *testing.T) {
 	b := w.node("b", 0xb)
 	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
-	for n, want := range map[*node]string{a: filepath.Join(w.dir, "wal-a"), b: b.dataFile("pg_wal")} {
+	w.must(b.Clone(w.ctx, a.source(), 0, nil))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
+	w.follow(b, a, "b.e1")
+	for n, want := range map[*node]string{a: filepath.Join(w.dir, "wal-a"), b: filepath.Join(w.dir, "wal-b")} {
 		if got, err := filepath.EvalSymlinks(n.dataFile("pg_wal")); err != nil || got != want {
 			t.Errorf("%s has its WAL in %s, not in %s: %v", n.name, got, want, err)
 		}

@@ -3,11 +3,16 @@
 package pgctl
 
 import (
+	"cmp"
+	"crypto/sha256"
 	"crypto/x509/pkix"
 	"encoding/asn1"
 	"encoding/pem"
 	"fmt"
 	"os"
+	"slices"
+	"strings"
+	"sync"
 
 	"github.com/pgquorum/pgquorum/guc"
 )
@@ -38,7 +43,42 @@ func (p *Postgres) writeTLS(user map[string]string) error {
 	if err := p.checkTLS(user); err != nil {
 		return err
 	}
+	p.noteOwnCertificate(user)
 	return p.writeCertificate(p.creds())
+}
+
+// ownCertificates are the fingerprints of what ssl_cert_file has held, newest last. Postgres keeps a certificate until it
+// reloads, however the file changes.
+type ownCertificates struct {
+	mu   sync.Mutex
+	seen []string
+}
+
+const maxOwnCertificates = 8
+
+// OwnCertificates lists the SHA-256 of each certificate of the user's that Postgres may present (PROTOCOL 16.10).
+func (p *Postgres) OwnCertificates() string { return p.noteOwnCertificate(p.userSettings()) }
+
+func (p *Postgres) noteOwnCertificate(user map[string]string) string {
+	cert := firstCertificate(p.resolveInDataDir(cmp.Or(user["ssl_cert_file"], "server.crt")))
+	c := &p.ownCerts
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if sum := fmt.Sprintf("%x", sha256.Sum256(cert)); cert != nil && !slices.Contains(c.seen, sum) {
+		c.seen = append(c.seen[max(0, len(c.seen)+1-maxOwnCertificates):], sum)
+	}
+	return strings.Join(c.seen, " ")
+}
+
+// firstCertificate returns the server's certificate in a PEM file, which may also hold its key and its chain, or nil.
+func firstCertificate(path string) []byte {
+	text, _ := os.ReadFile(path) // Postgres reports an error better when it starts
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if block.Type == "CERTIFICATE" {
+			return block.Bytes
+		}
+	}
+	return nil
 }
 
 func (p *Postgres) writeCertificate(c Credentials) error {
@@ -59,18 +99,10 @@ var digestlessAlgorithms = map[string]string{"1.3.101.112": "Ed25519", "1.3.101.
 // checkCertificate refuses a server certificate whose signature algorithm has no digest: channel binding does not
 // work with it (PROTOCOL 12.2.c).
 func checkCertificate(path string) error {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil //nolint:nilerr // Postgres reports it better when it starts
-	}
-	block, _ := pem.Decode(text)
-	if block == nil {
-		return nil
-	}
 	var cert struct{ Signed, Algorithm, Signature asn1.RawValue }
 	var algorithm pkix.AlgorithmIdentifier
-	if _, err := asn1.Unmarshal(block.Bytes, &cert); err != nil {
-		return nil //nolint:nilerr // as above
+	if _, err := asn1.Unmarshal(firstCertificate(path), &cert); err != nil {
+		return nil //nolint:nilerr // Postgres reports it better when it starts
 	}
 	if _, err := asn1.Unmarshal(cert.Algorithm.FullBytes, &algorithm); err != nil {
 		return nil //nolint:nilerr // as above

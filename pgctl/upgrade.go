@@ -123,6 +123,9 @@ func (p *Postgres) prepareUpgrade(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := p.CheckUpgradeSettings(ctx); err != nil {
+		return err
+	}
 	if err := p.dir.DropAlternate(); err != nil {
 		return err
 	}

@@ -59,11 +59,28 @@ func (p *Postgres) DryRunUpgrade(ctx context.Context) (note string, err error) {
 	if err := major.LinkUserFiles(copied, upgraded); err != nil {
 		return "", err
 	}
-	args := append(slices.Clone(p.args.Keep), "-c", "config_file="+cmp.Or(p.args.ConfigFile, p.dataFile("postgresql.conf")), "-c", "logging_collector=off")
-	if err := u.StartAndStop(ctx, args); err != nil {
+	if err := u.StartAndStop(ctx, append(p.userArgs(), "-c", "logging_collector=off")); err != nil {
 		return "", fmt.Errorf("postgres %d does not start with your settings: %w", p.imageMajor, err)
 	}
 	return fmt.Sprintf("pg_upgrade took %.1f s on a copy", took.Seconds()) + locksAdvice(p.userSettings()[conf.MaxLocks], p.dataMajor(), p.imageMajor), nil
+}
+
+// CheckUpgradeSettings fails if this image's version rejects a setting of this node. It reads no data.
+func (p *Postgres) CheckUpgradeSettings(ctx context.Context) error {
+	own, err := p.programsFor(p.imageMajor)
+	if err != nil {
+		return err
+	}
+	args := append([]string{"-C", "port", "-D", p.opt.DataDir}, p.userArgs()...)
+	if _, err := p.runTool(ctx, toolSpec{name: filepath.Join(own.Bin, "postgres"), args: args, env: own.Environ(p.env)}); err != nil {
+		return fmt.Errorf("postgres %d does not start with your settings on %s: %w", p.imageMajor, p.opt.Node, err)
+	}
+	return nil
+}
+
+// userArgs give a server the user's configuration without ours.
+func (p *Postgres) userArgs() []string {
+	return append(slices.Clone(p.args.Keep), "-c", "config_file="+cmp.Or(p.args.ConfigFile, p.dataFile("postgresql.conf")))
 }
 
 // locksAdvice continues the note of a dry run if the user's max_locks_per_transaction holds fewer locks afterwards.

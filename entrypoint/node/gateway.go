@@ -77,7 +77,9 @@ func (n *node) gatewayLogin(ctx context.Context, user string) (gateway.LoginInfo
 	if err != nil {
 		return gateway.LoginInfo{}, err
 	}
-	return n.gatewayCertificate(st, service.Keys)
+	info, err := n.gatewayCertificate(st, service.Keys)
+	info.OwnCerts = n.pg.auth.OwnCertificates()
+	return info, err
 }
 
 // gatewayCertificate issues a gateway's certificate. The CAs include the one that this node's Postgres still uses, at

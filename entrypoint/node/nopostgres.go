@@ -38,6 +38,7 @@ func (noPostgres) KillIfForeignPostmaster() bool                { return false }
 func (noPostgres) Reload() error                                { return errWitness }
 func (noPostgres) AdmitMembers() error                          { return nil }
 func (noPostgres) TrustRule(context.Context, netip.Addr) string { return "" }
+func (noPostgres) OwnCertificates() string                      { return "" }
 func (noPostgres) LoginSecret(context.Context, string) (string, string, error) {
 	return "", "", errWitness
 }

@@ -202,6 +202,7 @@ type pgUpgrade interface {
 	Running() bool
 	ResumeReplay(ctx context.Context) (ended int, err error)
 	DryRunUpgrade(ctx context.Context) (note string, err error)
+	CheckUpgradeSettings(ctx context.Context) error
 	PrepareUpgrade(ctx context.Context) error
 	Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upgraded, error)
 	PackUpgraded(w io.Writer) error
@@ -235,6 +236,7 @@ type pgAuth interface {
 	SetCredentials(c pgctl.Credentials)
 	AdmitMembers() error
 	TrustRule(ctx context.Context, from netip.Addr) string
+	OwnCertificates() string
 	LoginSecret(ctx context.Context, user string) (verifier, salt string, err error)
 }
 

@@ -46,7 +46,9 @@ func (s *shell) upgrade(ctx context.Context, t agent.Task, show func(string)) (r
 	pg := s.n.pg.upgrade
 	switch t.Kind {
 	case agent.TaskDryRunUpgrade:
-		r.Note, err = pg.DryRunUpgrade(ctx)
+		if err = pg.CheckUpgradeSettings(ctx); err == nil && !t.Request.SettingsOnly {
+			r.Note, err = pg.DryRunUpgrade(ctx)
+		}
 	case agent.TaskInitUpgradeTarget:
 		err = pg.PrepareUpgrade(ctx)
 	case agent.TaskAnalyze:

@@ -3,7 +3,9 @@
 package basebackup
 
 import (
+	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -75,6 +77,9 @@ func connect(ctx context.Context, s Server) (*pgconn.PgConn, error) {
 	cfg.Fallbacks, cfg.TLSConfig, cfg.ValidateConnect = nil, nil, nil
 	cfg.Database, cfg.Password = "", s.Password
 	cfg.RuntimeParams = map[string]string{"replication": "true", "application_name": "pgquorum_backup"}
+	cfg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend { // a read for each message would cost more than its checksum
+		return pgproto3.NewFrontend(bufio.NewReaderSize(r, 256<<10), w)
+	}
 	return pgconn.ConnectConfig(ctx, cfg)
 }
 
@@ -93,9 +98,12 @@ func streamBackup(ctx context.Context, conn *pgconn.PgConn, withWAL bool, to Sin
 	if err := conn.Frontend().Flush(); err != nil {
 		return start, end, err
 	}
+	defer context.AfterFunc(ctx, func() { _ = conn.Conn().Close() })()
 	for {
-		m, err := conn.ReceiveMessage(ctx)
-		if err == nil {
+		m, err := conn.Frontend().Receive()
+		if err != nil {
+			err = cmp.Or(context.Cause(ctx), err)
+		} else {
 			var done bool
 			if done, err = handle(m); done {
 				return r.positions[0], r.positions[1], nil

@@ -23,6 +23,8 @@ type Options struct {
 	Path    string // PGDATA
 	State   string // the directory of our own files, on the same volume
 	KeepOld int    // how many replaced data directories are kept
+	WALDir  string // where the WAL of a new database goes; empty: it stays inside
+	Node    string // tells this node from others that may have the same WALDir
 	Spaces  *tablespace.Manager
 	Log     *slog.Logger
 }

@@ -19,6 +19,8 @@ const (
 	rewindDir = "pgquorum.rewind"
 	// stageDir stages a base backup that must not be unpacked among the node's own files.
 	stageDir = "pgquorum.unpack"
+	// otherWAL is what is about to replace pg_wal, or what that has replaced.
+	otherWAL = "pgquorum.wal"
 )
 
 var dataEntries = []string{
@@ -26,7 +28,7 @@ var dataEntries = []string{
 	"pg_snapshots", "pg_stat", "pg_stat_tmp", "pg_subtrans", "pg_tblspc", "pg_twophase", walDir, "pg_xact",
 	"postmaster.pid", "postmaster.opts", "backup_label", "backup_label.old", "backup_manifest", "tablespace_map", "tablespace_map.old",
 	"standby.signal", "recovery.signal", "promote", "logrotate", "current_logfiles", "current_logfiles.tmp", "pg_upgrade_output.d",
-	"pgquorum.usurped", "pgquorum.unfinished", "pgquorum_restore", rewindDir, stageDir,
+	"pgquorum.usurped", "pgquorum.unfinished", "pgquorum_restore", rewindDir, stageDir, otherWAL,
 }
 
 // extensionEntries hold tables, indexes or their keys, and must be consistent with the rest of the database.

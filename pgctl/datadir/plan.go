@@ -150,6 +150,7 @@ func (d *Dir) DropClone(plan Plan) error {
 	if plan.Discard {
 		m, err := d.mover()
 		if err == nil {
+			_ = d.claimWALDir(d.opt.Path) // otherwise the clone keeps its WAL inside
 			err = m.remove(func(name string) bool { return isData(name) && name != versionFile })
 		}
 		if err != nil {

@@ -43,6 +43,9 @@ func (d *Dir) Swap(plan Plan) error {
 	if _, err := wal.ReadControl(d.opt.Path); err != nil {
 		return err
 	}
+	if err := d.moveWALOut(m, plan); err != nil {
+		d.opt.Log.Warn("the wal stays in the data directory, and not in POSTGRES_INITDB_WALDIR: fix the cause, and run pgquorum reinit", "err", err)
+	}
 	// What an unfinished initialisation has left is in the old directory now.
 	if unfinished, err := d.InitUnfinished(); err == nil && unfinished {
 		if err := durable.Remove(d.stateFile(initFile)); err != nil {
