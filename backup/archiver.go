@@ -28,6 +28,7 @@ type Setup struct {
 	TrialDir      string // scratch directory for restore tests, on the data volume
 	CopyFile      string // marker on the data volume: Address belongs to another cluster
 	VolumeFile    string // marker on the data volume: tells a copied volume from the original
+	StoreFile     string // PID 1's copy of the key-value store
 	Program       string // path of the pgquorum binary
 	NoTrial       bool   // restore tests are neither run nor expected
 }

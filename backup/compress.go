@@ -35,7 +35,8 @@ func newParallelEncoder(w io.Writer) (*zstd.Encoder, error) {
 // newEncoder returns an encoder that uses little memory: this process shares the machine with a database.
 func newEncoder(w io.Writer, threads int) (*zstd.Encoder, error) {
 	return zstd.NewWriter(w, zstd.WithEncoderConcurrency(threads), zstd.WithConcurrentBlocks(threads > 1),
-		zstd.WithLowerEncoderMem(true), zstd.WithWindowSize(512<<10), zstd.WithEncoderLevel(zstd.SpeedFastest))
+		zstd.WithLowerEncoderMem(true), zstd.WithWindowSize(512<<10), zstd.WithEncoderLevel(zstd.SpeedFastest),
+		zstd.WithAllLitEntropyCompression(true)) // or text without repetitions, such as hashes, would stay as it is
 }
 
 // decompressor reads a compressed object.

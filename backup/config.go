@@ -37,12 +37,14 @@ type storedConfig struct {
 	at      int64 // Unix ms
 }
 
-func (repo *Repository) configKey(c storedConfig) string {
-	return repo.key(configFolder, fmt.Sprintf("%010d-%s%s", c.version, time.UnixMilli(c.at).UTC().Format(configTimeLayout), configSuffix))
+func (repo *Repository) configKey(c storedConfig) string { return repo.versionKey(configFolder, c) }
+
+func (repo *Repository) versionKey(folder string, c storedConfig) string {
+	return repo.key(folder, fmt.Sprintf("%010d-%s%s", c.version, time.UnixMilli(c.at).UTC().Format(configTimeLayout), configSuffix))
 }
 
-// configsAmong returns the versions among some objects, oldest first.
-func (repo *Repository) configsAmong(objects []bucket.Info) (all []storedConfig) {
+// versionsAmong returns the versions of a folder among some objects, oldest first.
+func (repo *Repository) versionsAmong(folder string, objects []bucket.Info) (all []storedConfig) {
 	for _, o := range objects {
 		number, when, _ := strings.Cut(strings.TrimSuffix(path.Base(o.Key), configSuffix), "-")
 		version, err := strconv.ParseUint(number, 10, 64)
@@ -50,7 +52,7 @@ func (repo *Repository) configsAmong(objects []bucket.Info) (all []storedConfig)
 			continue
 		}
 		at, err := time.Parse(configTimeLayout, when)
-		if c := (storedConfig{version, at.UnixMilli()}); err == nil && repo.configKey(c) == o.Key {
+		if c := (storedConfig{version, at.UnixMilli()}); err == nil && repo.versionKey(folder, c) == o.Key {
 			all = append(all, c)
 		}
 	}
@@ -59,8 +61,12 @@ func (repo *Repository) configsAmong(objects []bucket.Info) (all []storedConfig)
 }
 
 func (repo *Repository) listConfigs(ctx context.Context) ([]storedConfig, error) {
-	objects, err := repo.bucket.List(ctx, repo.key(configFolder)+"/")
-	return repo.configsAmong(objects), err
+	return repo.listVersions(ctx, configFolder)
+}
+
+func (repo *Repository) listVersions(ctx context.Context, folder string) ([]storedConfig, error) {
+	objects, err := repo.bucket.List(ctx, repo.key(folder)+"/")
+	return repo.versionsAmong(folder, objects), err
 }
 
 // configInForce returns the index of the highest version that was made by a time, or -1. The zero time means the end.
@@ -73,15 +79,15 @@ func configInForce(all []storedConfig, at time.Time) int {
 	return i
 }
 
-// expiredConfigKeys lists the versions that were replaced before any of the remaining base backups began.
-func (repo *Repository) expiredConfigKeys(remaining []BaseBackup, objects []bucket.Info) (keys []string) {
-	all := repo.configsAmong(objects)
+// expiredVersionKeys lists the versions that were replaced before any of the remaining base backups began.
+func (repo *Repository) expiredVersionKeys(folder string, remaining []BaseBackup, objects []bucket.Info) (keys []string) {
+	all := repo.versionsAmong(folder, objects)
 	first := len(all)
 	for _, b := range remaining {
 		first = min(first, configInForce(all, b.Began))
 	}
 	for _, c := range all[:max(first, 0)] {
-		keys = append(keys, repo.configKey(c))
+		keys = append(keys, repo.versionKey(folder, c))
 	}
 	return keys
 }
@@ -115,27 +121,30 @@ func (repo *Repository) storeConfigs(ctx context.Context, versions []cluster.Con
 	return nil
 }
 
-// readConfig reads a stored version. damage says why that will never succeed, and err why it failed this time.
-func (repo *Repository) readConfig(ctx context.Context, c storedConfig) (v cluster.ConfigVersion, damage string, err error) {
-	key := repo.configKey(c)
+// readVersion reads a stored version. damage says why that will never succeed, and err why it failed this time.
+func (repo *Repository) readVersion(ctx context.Context, key string, limit int64) (text []byte, damage string, err error) {
 	r, info, err := repo.bucket.Get(ctx, key)
 	if errors.Is(err, bucket.ErrNotFound) {
-		return v, "it has disappeared", nil
+		return nil, "it has disappeared", nil
 	}
 	if err != nil {
-		return v, "", err
+		return nil, "", err
 	}
 	defer r.Close()
-	var text []byte
 	err = repo.readWAL(r, key, info.Sum, 0, func(r io.Reader) (err error) {
-		text, err = io.ReadAll(io.LimitReader(r, maxConfigJSON))
+		text, err = io.ReadAll(io.LimitReader(r, limit))
 		return err
 	})
 	if d := asDamage(err); d != nil {
-		return v, d.How, nil
+		return nil, d.How, nil
 	}
+	return text, "", err
+}
+
+func (repo *Repository) readConfig(ctx context.Context, c storedConfig) (v cluster.ConfigVersion, damage string, err error) {
+	text, damage, err := repo.readVersion(ctx, repo.configKey(c), maxConfigJSON)
 	// The error of the decoder could quote a secret.
-	if valid := json.Unmarshal(text, &v) == nil && v.Version == c.version && v.Values != nil; err == nil && !valid {
+	if valid := json.Unmarshal(text, &v) == nil && v.Version == c.version && v.Values != nil; err == nil && damage == "" && !valid {
 		damage = "it does not hold that version of the configuration"
 	}
 	return v, damage, err

@@ -20,7 +20,7 @@ type configProgress struct {
 	backoff              time.Duration
 }
 
-// shipAsWriter archives the next WAL, and then new versions of the configuration.
+// shipAsWriter archives the next WAL, and then new versions of the configuration and the key-value store.
 func (a *Archiver) shipAsWriter(ctx context.Context, s *shipper, state ClusterState) (more bool, err error) {
 	if s.config.asked != state.Asked { // the operator may have removed the cause of an error, or a damaged object
 		s.config = configProgress{asked: state.Asked, failedSince: s.config.failedSince}
@@ -36,6 +36,7 @@ func (a *Archiver) shipAsWriter(ctx context.Context, s *shipper, state ClusterSt
 		return more, err
 	}
 	a.archiveConfig(ctx, s, state.Config)
+	a.archiveStore(ctx, s, state.StoreCopy)
 	return more, s.config.conflict
 }
 

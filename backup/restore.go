@@ -15,6 +15,8 @@ import (
 	"strconv"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/pgquorum/pgquorum/durable"
 )
 
@@ -46,11 +48,12 @@ func (p *RestorePlan) Extract(ctx context.Context, dir string, mapTablespace Tab
 		roots[a.Path] = at
 		spaces += fmt.Sprintf("%d %s\n", oid, strings.NewReplacer(`\`, `\\`, "\n", "\\\n", "\r", "\\\r").Replace(at))
 	}
+	buffer := make([]byte, 256<<10)
 	err := p.Line.walkBaseBackup(ctx, p.Base, progress, func(a Archive, h *tar.Header, body io.Reader) error {
 		if a.Path == "" && slices.Contains(notRestored, filepath.Clean(h.Name)) {
 			return nil
 		}
-		return extractEntry(roots[a.Path], h, body)
+		return extractEntry(roots[a.Path], h, body, buffer)
 	})
 	if err == nil && spaces != "" {
 		err = os.WriteFile(filepath.Join(dir, "tablespace_map"), []byte(spaces), 0o600)
@@ -65,7 +68,7 @@ func (p *RestorePlan) Extract(ctx context.Context, dir string, mapTablespace Tab
 }
 
 // extractEntry extracts one tar entry, which must stay inside root.
-func extractEntry(root string, h *tar.Header, body io.Reader) error {
+func extractEntry(root string, h *tar.Header, body io.Reader, buffer []byte) error {
 	if !filepath.IsLocal(h.Name) {
 		return fmt.Errorf("%s is outside the data directory", h.Name)
 	}
@@ -79,12 +82,24 @@ func extractEntry(root string, h *tar.Header, body io.Reader) error {
 		if err != nil {
 			return err
 		}
-		_, err = io.Copy(f, body)
-		return errors.Join(err, f.Close())
+		return errors.Join(copyWithWriteback(f, body, buffer), f.Close())
 	case h.Typeflag == tar.TypeDir:
 		return os.MkdirAll(path, 0o700)
 	}
 	return nil // a tablespace link: Postgres creates it from tablespace_map
+}
+
+// copyWithWriteback has the disk work during the extraction, and not only in the sync after it. A large file
+// reuses its pages, instead of displacing the page cache.
+func copyWithWriteback(f *os.File, body io.Reader, buffer []byte) error {
+	const step = 16 << 20
+	for at := int64(0); ; at += step {
+		n, err := io.CopyBuffer(struct{ io.Writer }{f}, io.LimitReader(body, step), buffer)
+		if err != nil || n < step {
+			return err
+		}
+		_ = unix.Fadvise(int(f.Fd()), 0, at+step, unix.FADV_DONTNEED) // it starts the writes, and frees the pages that are written
+	}
 }
 
 // StartRecovery returns the settings with which Postgres recovers dir to the target, and serves it the WAL until done is

@@ -48,7 +48,7 @@ func longestRetention(own time.Duration, others []StandbyInfo) time.Duration {
 }
 
 // expiredKeys lists the objects not needed for point-in-time recovery within keep: base backups with their files, and
-// the WAL and configuration before the oldest remaining one. The newest base backup from before the window stays,
+// the WAL, configuration and key-value store before the oldest remaining one. The newest base backup from before the window stays,
 // because the start of the window is restored from it (PROTOCOL 19.7).
 func expiredKeys(now time.Time, keep time.Duration, repo *Repository, lin lineage, bases []BaseBackup, objects []bucket.Info) (keys []string) {
 	// The clock may have jumped: the next backup will show.
@@ -86,5 +86,5 @@ func expiredKeys(now time.Time, keep time.Duration, repo *Repository, lin lineag
 			}
 		}
 	}
-	return append(keys, repo.expiredConfigKeys(bases[first:], objects)...)
+	return slices.Concat(keys, repo.expiredVersionKeys(configFolder, bases[first:], objects), repo.expiredVersionKeys(storeFolder, bases[first:], objects))
 }

@@ -18,8 +18,11 @@ const (
 	// A segment takes about eight round trips, so several are uploaded at once. Each needs memory.
 	maxUploads     = 8
 	maxUploadBytes = 64 << 20
-	// batchTime is how long further uploads begin, before the shipper reports its progress.
-	batchTime = 3 * time.Second
+	// batchTime is how long further uploads begin, before the shipper reports its progress. Each batch
+	// loses half a second to its first and last round trips.
+	batchTime = 15 * time.Second
+	// Its last uploads should end within drainTime.
+	drainTime = 3 * time.Second
 )
 
 // archiveSegments uploads the next segments before number end, and returns how many of them are archived. They appear in
@@ -57,9 +60,9 @@ func (s *shipper) archiveSegments(ctx context.Context, end uint64) (archived int
 // only share the bandwidth, and those that wait for their turn would time out.
 func nextSlowdown(halvings int, took time.Duration) int {
 	switch {
-	case took > 5*batchTime:
+	case took > batchTime+4*drainTime:
 		return min(halvings+1, 3)
-	case took < 2*batchTime:
+	case took < batchTime+drainTime:
 		return max(halvings-1, 0)
 	}
 	return halvings

@@ -36,6 +36,7 @@ type shipper struct {
 
 	slowdown int // see nextSlowdown
 	config   configProgress
+	store    storeProgress
 }
 
 // lsnRange is a range of WAL.

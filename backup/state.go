@@ -33,6 +33,8 @@ type ClusterState struct {
 	// Config holds the versions of the cluster's configuration, oldest first. They are large, so nil means unchanged.
 	Config []cluster.ConfigVersion `json:",omitempty"`
 
+	StoreCopy uint64 // counts the changes of Setup.StoreFile; zero: there is none
+
 	// Stopped marks the final state, sent at shutdown. Timeline and Before are then those of the last promotion, and
 	// End is zero unless the next timeline was to begin there.
 	Stopped bool

@@ -11,12 +11,12 @@ import (
 
 // problems are the conditions to report to an operator, by source.
 type problems struct {
-	walArchiving, baseBackup, restoreTest, config string
-	walError, listError                           string // reported without delay, for backup --wait
+	walArchiving, baseBackup, restoreTest, config, store string
+	walError, listError                                  string // reported without delay, for backup --wait
 }
 
 func (t problems) String() string {
-	for _, s := range []string{t.walArchiving, t.baseBackup, t.restoreTest, t.config} {
+	for _, s := range []string{t.walArchiving, t.baseBackup, t.restoreTest, t.config, t.store} {
 		if s != "" {
 			return "backups: " + s
 		}

@@ -51,7 +51,7 @@ func TestBenchBackup(t *testing.T) {
 
 // benchArchive prints how fast a backlog of WAL, which compresses to half, is encrypted and sent to a store 50 ms away.
 func benchArchive(t *testing.T) {
-	st, ctx := startS3(t, t.TempDir()), deadline(t, 20*time.Minute)
+	st, ctx := startS3(t, ""), deadline(t, 20*time.Minute) // on disk, the simulated store serves one request at a time
 	key, _ := age.GenerateX25519Identity()
 	c := st.startOneNodeCluster(t, "PGQUORUM_BACKUP_KEY="+key.String(), "PGQUORUM_BACKUP_TRIAL=no")
 	if _, err := st.waitBaseBackups(ctx, 1); err != nil {

@@ -74,7 +74,7 @@ func restoreLatest(p *docShell) {
 	p.run("restore-start", exampleTarget, "latest")
 }
 
-// TestLastChanges: a restore includes what was committed just before `docker compose down`.
+// TestLastChanges: a restore includes what was committed, or put into the store, just before `docker compose down`.
 func TestLastChanges(t *testing.T) {
 	onlyVariants(t)
 	s := startS3(t, "")
@@ -92,7 +92,10 @@ func TestLastChanges(t *testing.T) {
 		return errorIf(objects() == old, "the bucket is as it was")
 	}))
 	all := tc.addNote("last")
-	tc.restoreInto(func() { restoreLatest(p) }, all)
+	tc.execOnPrimary("pgquorum store put colour blue && pgquorum store put lock held --ttl 1h")
+	second := tc.restoreInto(func() { restoreLatest(p) }, all)
+	second.waitOutput(second.otherNode(second.primary()), "pgquorum store get colour", "blue", 0)
+	second.checkOutput(second.primary(), 0, "pgquorum store list '' | grep -c .", "1")
 }
 
 // TestTableBack restores a dropped table through a temporary node, keeping what was written after the drop.

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"time"
@@ -64,11 +65,13 @@ func Serve(ctx context.Context, env []string, logger func(level, format string) 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var writeMu sync.Mutex
+	var cpus cpuShare
 	a := &backup.Archiver{
 		Setup: cfg.Setup, Bucket: b, Daily: daily, Log: log,
 		Tell: func(s cluster.Archive) {
 			writeMu.Lock()
 			defer writeMu.Unlock()
+			cpus.use(s.Doing != "" || s.AgeS > 0 && s.Sent == s.Until)
 			if text, err := json.Marshal(s); err == nil {
 				_, _ = control.Write(append(text, '\n')) // if PID 1 is gone, this process ends too
 			}
@@ -103,6 +106,21 @@ func Serve(ctx context.Context, env []string, logger func(level, format string) 
 		log.Warn(notArchived, "err", err)
 	}
 	return nil
+}
+
+// cpuShare gives the process all CPUs during a base backup or a backlog of whole segments. Otherwise it has the one that
+// it was started with, which costs less when idle.
+type cpuShare struct{ idle int } // GOMAXPROCS to return to; zero: it is in force
+
+func (c *cpuShare) use(all bool) {
+	switch {
+	case all && c.idle == 0:
+		c.idle = runtime.GOMAXPROCS(0)
+		runtime.SetDefaultGOMAXPROCS()
+	case !all && c.idle != 0:
+		runtime.GOMAXPROCS(c.idle)
+		c.idle = 0
+	}
 }
 
 // postgresRunner runs the postgres binary that matches this node's data, for restore tests.

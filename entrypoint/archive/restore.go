@@ -27,6 +27,11 @@ import (
 // RestoreDataDir returns the function that restores a new cluster's data directory to the target in PGQUORUM_RESTORE (PROTOCOL
 // 19.9).
 func RestoreDataDir(cfg *config.Config, log *slog.Logger, show func(string)) pgctl.FetchBackup {
+	return RestoreWithStore(cfg, log, show, "")
+}
+
+// RestoreWithStore is RestoreDataDir that also writes the key-value store to a file, if one is named (PROTOCOL 18.8).
+func RestoreWithStore(cfg *config.Config, log *slog.Logger, show func(string), storeFile string) pgctl.FetchBackup {
 	return func(ctx context.Context, dir string, mapTablespace backup.TablespaceMapper) ([]string, func() error, error) {
 		p, err := planRestore(ctx, cfg)
 		if err != nil {
@@ -40,6 +45,9 @@ func RestoreDataDir(cfg *config.Config, log *slog.Logger, show func(string)) pgc
 		version, err := chooseConfig(ctx, p, log)
 		if err != nil {
 			return nil, nil, err
+		}
+		if err := leaveStore(ctx, p, log, storeFile); err != nil {
+			return nil, nil, fmt.Errorf("read the key-value store of the backup: %w", err)
 		}
 		of := "restoring the backup of " + p.Base.Began.Format(time.RFC3339) + ": "
 		p.Steps = progress.Report(time.Now, func(note string) { show(of + note) }, log)
@@ -83,6 +91,20 @@ func leaveConfig(dir string, v *cluster.ConfigVersion) error {
 	text, err := json.Marshal(v)
 	if err != nil {
 		return err
+	}
+	return durable.WriteFile(file, text)
+}
+
+func leaveStore(ctx context.Context, p *backup.RestorePlan, log *slog.Logger, file string) error {
+	if file == "" {
+		return nil
+	}
+	text, warnings, err := p.Store(ctx)
+	if err != nil {
+		return err
+	}
+	for _, text := range warnings {
+		log.Warn("the restored key-value store may be older than the data", "reason", text)
 	}
 	return durable.WriteFile(file, text)
 }

@@ -51,6 +51,8 @@ type Supervisor struct {
 	Last     func() backup.ClusterState // the final state, after the node has stopped; may be nil
 	Tell     func(cluster.Archive)      // receives the child's status, corrected for stalls
 
+	StoreFile string // see backup.Setup
+
 	mu      sync.Mutex
 	control *os.File
 	child   *proc.Child
@@ -179,7 +181,7 @@ func (k *Supervisor) spawn() (*proc.Child, *os.File, error) {
 			Node:    string(pg.Node),
 			DataDir: pg.DataDir, TrialDir: filepath.Join(pg.StateDir, "trial"),
 			CopyFile: filepath.Join(pg.StateDir, "backups-refused"), Program: program,
-			VolumeFile: filepath.Join(pg.StateDir, "backups-volume"), NoTrial: !cfg.BackupTrial,
+			VolumeFile: filepath.Join(pg.StateDir, "backups-volume"), NoTrial: !cfg.BackupTrial, StoreFile: k.StoreFile,
 		},
 		StateDir: pg.StateDir, BinDir: pg.BinDir, Major: k.Major, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat,
 		EndLimit: k.finalArchiveTimeout(), DailyTime: cfg.BackupTime,

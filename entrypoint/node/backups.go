@@ -4,6 +4,8 @@ package node
 
 import (
 	"context"
+	"path/filepath"
+	"time"
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/backup"
@@ -45,10 +47,22 @@ func (n *node) archiveLastWAL(ctx context.Context) {
 // backupSupervisor configures the supervisor of this node's backup process.
 func (n *node) backupSupervisor() *archive.Supervisor {
 	image, _ := n.pg.backup.Majors()
+	store := &storeCopy{store: &n.fsm.Store, file: filepath.Join(n.opt.Postgres.RunDir, "store.json"), log: n.log}
 	return &archive.Supervisor{
 		Config: &n.opt.Config, Postgres: &n.opt.Postgres, Major: image, Children: n.opt.Children, Log: n.log,
-		Look: func() backup.ClusterState { return archive.ClusterState(apiNode{n}.View(), n.pg.backup.Local()) },
-		Last: func() backup.ClusterState { return archive.FinalClusterState(n.fsm.State(), n.opt.Agent.Self) },
+		StoreFile: store.file,
+		Look: func() backup.ClusterState {
+			s := archive.ClusterState(apiNode{n}.View(), n.pg.backup.Local())
+			if s.Primary {
+				s.StoreCopy = store.refresh(time.Now(), storeCopyInterval)
+			}
+			return s
+		},
+		Last: func() backup.ClusterState {
+			s := archive.FinalClusterState(n.fsm.State(), n.opt.Agent.Self)
+			s.StoreCopy = store.refresh(time.Now(), 0)
+			return s
+		},
 		Tell: func(a cluster.Archive) { n.loop.Post(agent.ArchiveSeen{Archive: a}) },
 	}
 }

@@ -5,6 +5,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"os"
 	"sync"
 
 	"github.com/pgquorum/pgquorum/api"
@@ -92,6 +93,9 @@ func (n *node) watchers() []component {
 		{"raft", n.watchRaftFailure},
 		{"store", infallible(n.kv.Run)},
 		{"configuration", infallible(func(ctx context.Context) { n.replicateConfig(ctx, configTicks) })},
+	}
+	if _, err := os.Stat(n.restoredStoreFile()); err == nil || n.opt.Config.Restore != "" {
+		list = append(list, component{"restored store", infallible(n.restoreStore)})
 	}
 	if n.follower != nil {
 		list = append(list, component{"former source", infallible(n.follower.DropSlot)})

@@ -25,7 +25,7 @@ func (s *shell) initDataDir(ctx context.Context, progress func(string)) error {
 	if cfg.Restore == "" {
 		return s.n.pg.lifecycle.Init(ctx)
 	}
-	return archive.ExplainRestoreError(s.n.pg.lifecycle.Restore(ctx, archive.RestoreDataDir(cfg, s.n.log, progress)))
+	return archive.ExplainRestoreError(s.n.pg.lifecycle.Restore(ctx, archive.RestoreWithStore(cfg, s.n.log, progress, s.n.restoredStoreFile())))
 }
 
 func (s *shell) prepareFounder(ctx context.Context) (agent.Result, error) {
@@ -107,7 +107,7 @@ func exitCause(err error) agent.Exited {
 }
 
 func exitEvent(x pgctl.Exit) agent.Exited {
-	return agent.Exited{Why: x.Error(), Refused: x.ReplicasRefused(), OutOfMemory: x.OutOfMemory}
+	return agent.Exited{Why: x.Error(), Refused: x.ReplicasRefused(), OutOfMemory: x.OutOfMemory, Shutdown: x.Shutdown}
 }
 
 // reload handles SIGHUP: it regenerates our configuration files from the user's and reloads Postgres.
