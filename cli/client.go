@@ -92,6 +92,7 @@ func reachable(dir string) bool {
 // client talks to the node over its local socket.
 type client struct {
 	path       string
+	procDir    string
 	standalone bool // this container is a standalone server
 	redact     bool // see Call
 	http       *http.Client
@@ -103,7 +104,7 @@ func (c Call) client() *client {
 		var d net.Dialer
 		return d.DialContext(ctx, "unix", path)
 	}
-	return &client{path: path, redact: c.redact, standalone: !clustered(c.Getenv), http: &http.Client{Transport: &http.Transport{DialContext: dial, MaxIdleConns: 1}}}
+	return &client{path: path, procDir: "/proc", redact: c.redact, standalone: !clustered(c.Getenv), http: &http.Client{Transport: &http.Transport{DialContext: dial, MaxIdleConns: 1}}}
 }
 
 // do sends in, as JSON unless it is a string, and decodes the response into out, whatever the status code.
@@ -159,6 +160,9 @@ func (c *client) describeError(err error) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && c.standalone:
 		return errors.New("this is a single server, not a member of a cluster: PGQUORUM_PEERS is not set in this container")
+	case errors.Is(err, fs.ErrNotExist) && c.serverBypassesNode():
+		return errors.New("this container's command has started a Postgres outside the cluster: begin the command with the word postgres, " +
+			"and put what has to run before it into PGQUORUM_PRESTART")
 	case errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("the node is starting or stopping: try again in a moment, and if this persists, read its container's log (there is no socket %s)", c.path)
 	case errors.Is(err, fs.ErrPermission):
@@ -169,6 +173,21 @@ func (c *client) describeError(err error) error {
 		return fmt.Errorf("the node does not answer on %s in time", c.path)
 	}
 	return fmt.Errorf("ask the node on %s: %w", c.path, err)
+}
+
+// serverBypassesNode reports whether a Postgres runs in this container, and no node does.
+func (c *client) serverBypassesNode() bool {
+	files, _ := filepath.Glob(filepath.Join(c.procDir, "[0-9]*", "cmdline"))
+	server := false
+	for _, file := range files {
+		text, _ := os.ReadFile(file)
+		program, args, _ := strings.Cut(string(text), "\x00")
+		if filepath.Base(program) == "pgquorum" && strings.HasPrefix(args, "run\x00") {
+			return false
+		}
+		server = server || strings.HasPrefix(program, "postgres: ") && strings.Contains(program, "checkpointer")
+	}
+	return server
 }
 
 var errGateway = errors.New("this container is a gateway: run the command on a node")

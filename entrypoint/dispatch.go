@@ -15,6 +15,7 @@ import (
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
 // runMode is what the arguments of "pgquorum run" ask for.
@@ -61,7 +62,7 @@ func runCommand(ctx context.Context, in invocation) int {
 			return exitSignal + int(sig)
 		}
 		calls := func(arg string) bool { return strings.Contains(arg+readScript(arg), "docker-entrypoint.sh") }
-		if config.ClusterMode(in.env) && startsServer(args) {
+		if config.ClusterMode(in.env) && startsServer(args, in.env) {
 			fmt.Fprintf(in.stderr, "error: command %q: would start a Postgres outside the cluster, although PGQUORUM_PEERS is set: "+
 				"begin the command with the word postgres, and put what has to run before it into PGQUORUM_PRESTART\n", args[0])
 			return exitConfig
@@ -81,12 +82,42 @@ func runCommand(ctx context.Context, in invocation) int {
 const serverCall = `(?m)^([^#\n]*[^\w#-])?(docker-entrypoint\.sh|((exec|(gosu|su-exec) +\S+) +(\S*/)?postgres([^\w/.-]|$)))|(^|&&|;) *postgres +-`
 
 // startsServer reports whether a command that does not begin with the word postgres starts a server all the same.
-func startsServer(args []string) bool {
+func startsServer(args, env []string) bool {
 	if filepath.Base(args[0]) == "postgres" {
 		return !asksForHelp(args)
 	}
 	calls := regexp.MustCompile(serverCall).MatchString // compiled late: most starts never need it
-	return calls(strings.Join(args, " ")) || slices.ContainsFunc(args, func(a string) bool { return calls(a + "\n" + readScript(a)) })
+	return calls(strings.Join(args, " ")) || slices.ContainsFunc(args, calls) || slices.ContainsFunc(scriptsOf(args, env), calls)
+}
+
+// scriptCall captures a word that may name another script: a path, a name that ends in .sh, or what exec runs.
+const scriptCall = `(?m)^[^#\n]*?(?:exec +([\w./-]+)|([\w.-]*/[\w./-]+|[\w.-]+\.sh\b))`
+
+const maxScripts = 32
+
+// scriptsOf returns the text of the files that a command names, and of the scripts that those call.
+func scriptsOf(args, env []string) (texts []string) {
+	call := regexp.MustCompile(scriptCall)
+	names := slices.Clone(args)
+	follow := func(text string) {
+		for _, found := range call.FindAllStringSubmatch(text, -1) {
+			if name := found[1] + found[2]; !slices.Contains(names, name) {
+				names = append(names, name)
+			}
+		}
+	}
+	follow(strings.Join(args, "\n"))
+	for i := 0; i < len(names) && len(texts) < maxScripts; i++ {
+		text := readScript(names[i])
+		if path, err := proc.Lookup(names[i], env); err == nil && text == "" && (i == 0 || i >= len(args)) {
+			text = readScript(path)
+		}
+		if i < len(args) || strings.HasPrefix(text, "#!") {
+			texts = append(texts, text)
+			follow(text)
+		}
+	}
+	return texts
 }
 
 // readScript returns the contents of a small regular file, or "". It does not consume a pipe, which is meant for the

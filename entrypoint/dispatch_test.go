@@ -3,6 +3,8 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -16,7 +18,27 @@ func TestStartsServer(t *testing.T) {
 		"gosu|postgres|postgres": true, "sh|-c|su-exec postgres psql": false, "sh|-c|exec /opt/postgres/bin/psql": false,
 		"postgres|--version": false, "bash": false, "psql|-U|postgres": false, "sh|-c|exec psql postgres": false, "sh|-c|exec gosu postgres psql": false,
 	} {
-		if got := startsServer(strings.Split(line, "|")); got != want {
+		if got := startsServer(strings.Split(line, "|"), nil); got != want {
+			t.Errorf("%s: %t", line, got)
+		}
+	}
+}
+
+// TestScriptStartsServer: the script may be on PATH, or be called by another.
+func TestScriptStartsServer(t *testing.T) {
+	dir := t.TempDir()
+	for name, text := range map[string]string{
+		"inner": "exec gosu postgres postgres", "outer.sh": "set -e\nexec inner \"$@\"", "by-path": "cp a b\n" + dir + "/outer.sh",
+		"dump": "# unlike outer.sh\nexec pg_dump", "loop.sh": "loop.sh",
+	} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+text+"\n"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for line, want := range map[string]bool{
+		"inner": true, "outer.sh": true, "by-path": true, "sh|-c|sleep 1; outer.sh": true, "dump": false, "loop.sh": false, "psql|-d|inner": false,
+	} {
+		if got := startsServer(strings.Split(line, "|"), []string{"PATH=" + dir}); got != want {
 			t.Errorf("%s: %t", line, got)
 		}
 	}
