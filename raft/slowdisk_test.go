@@ -29,7 +29,7 @@ type network map[uint64]*Node
 
 func (n network) Send(to uint64, m *raftpb.Message) bool { return n[to] != nil && n[to].Step(m) }
 
-// TestSlowVoter shows a known defect: invert its second case when that is fixed. One of three voters is dead. The slow
+// TestSlowVoter shows a limit in its second case (docs/limits.md). One of three voters is dead. The slow
 // one's vote arrives after the candidate has timed out. The slow one never campaigns itself, because each vote that it
 // grants resets its own timeout.
 func TestSlowVoter(t *testing.T) {

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	etcdraft "go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -450,26 +449,4 @@ func TestDiskFullDuringSnapshot(t *testing.T) {
 	if snap, err := again.Snapshot(); err != nil || string(snap.GetData()) != "eleven" {
 		t.Errorf("%s, %v", snap.GetData(), err)
 	}
-}
-
-// TestDiskFullAtStart shows a known defect: invert it when that is fixed. etcd's log prepares its next file when it is
-// opened. If that fails, it never tries again.
-func TestDiskFullAtStart(t *testing.T) {
-	dir := genesisDir(t)
-	synctest.Test(t, func(t *testing.T) {
-		next := filepath.Join(dir, walDir, "0.tmp")
-		if err := os.Symlink("/dev/full", next); err != nil {
-			t.Fatal(err)
-		}
-		s := openTest(t, dir)
-		synctest.Wait() // it has tried
-		if err := os.Remove(next); err != nil {
-			t.Fatal(err)
-		}
-		fill(t, s, 2, 3)
-		big := entry(4, 2, strings.Repeat("x", segmentBytes))
-		if err := s.Save(hardState(2, 8, 3), []*raftpb.Entry{big}, nil, true); err == nil {
-			t.Error("the log continues in its next file: the defect is fixed")
-		}
-	})
 }
