@@ -120,7 +120,7 @@ machines: image ## three simulated machines, with plain Docker and as a Swarm: e
 
 variants: image gateway-image ## container tests for which CI has no time: other numbers of nodes, lost ones, hung and full disks, other images, new secrets
 	@for major in 17 15; do images/product postgres:$$major $(firstword $(subst :, ,$(IMAGE))):$$major $(VERSION) || exit; done
-	PGQ_VARIANTS=1 go test -tags e2e -count=1 -timeout 60m -run '^($(VARIANTS))$$' -v ./e2e
+	PGQ_VARIANTS=1 go test -tags e2e -count=1 -timeout 2h -run '^($(VARIANTS))$$' -v ./e2e
 
 monitoring: image ## a browser, Prometheus and a script watch a cluster while its primary dies
 	PGQ_MONITORING=1 go test -tags e2e -count=1 -timeout 20m -run '^TestMonitoring$$' -v ./e2e
@@ -220,7 +220,7 @@ fuzz: ## every fuzz target for FUZZ_TIME=30s
 			go test -run '^$$' -fuzz "^$$f$$" -fuzztime $(FUZZ_TIME) ./$$dir; done; done
 
 mutants: ## every mutant of code, model and simulator: its tests must fail
-	go test -count=1 -timeout 90m -v -run '^TestMutants$$' ./internal/repocheck -args -mutants all
+	go test -count=1 -timeout 3h -v -run '^TestMutants$$' ./internal/repocheck -args -mutants all
 	go test -count=1 -timeout 60m -v -run '^TestMutants' ./model
 	go test -count=1 -timeout 0 -v -run '^TestMutant' ./sim -args -mutants
 

@@ -81,7 +81,8 @@ func (repo *Repository) putStore(ctx context.Context, file string, now time.Time
 func (p *RestorePlan) Store(ctx context.Context) (text []byte, warnings []string, err error) {
 	all, err := p.Line.listVersions(ctx, storeFolder)
 	for i := configInForce(all, p.Time); i >= 0 && err == nil; i-- {
-		key, damage := p.Line.versionKey(storeFolder, all[i]), ""
+		var damage string
+		key := p.Line.versionKey(storeFolder, all[i])
 		if text, damage, err = p.Line.readVersion(ctx, key, maxStoreJSON); err == nil && json.Unmarshal(text, new(map[string]string)) == nil {
 			return text, warnings, nil
 		}

@@ -89,7 +89,7 @@ var sessionStates = []struct{ did, ask, planned, crash, laterCrash string }{
 	{"begin|set app.a = '1'|savepoint a|set app.a = '2'|rollback to a|commit", "show app.a", "1", ends, "1"},
 	{`set app.a = 'é\'|set names 'latin1'`, "select encode(convert_to(current_setting('app.a'), 'utf8'), 'hex')", "c3a95c", ends, "c3a95c"},
 	{"begin|set local app.a = '7'|set app.a from current|commit", "show app.a", "7", ends, "7"},
-	{`select E'it\'s'; set app.a = 'c:\'; select 1`, "show app.a", `c:\`, "", ""},
+	{`simple: select E'it\'s'; set app.a = 'c:\'; select 1`, "show app.a", `c:\`, "", ""},
 	{"select set_config(lower('app.a'), '1', false)", "select 1", ends, "", ""},
 	{"do 'begin set app.a = 1; end'", "select 1", ends, "", ""},
 	// What only a function has done.

@@ -212,6 +212,8 @@ func (c *failoverLab) execAll(conn *pgconn.PgConn, all string) *pgconn.PgConn {
 		var err error
 		if strings.HasPrefix(sql, "copy") { // pgx sends the rows at once
 			_, err = conn.CopyFrom(ctx, strings.NewReader(strings.Repeat("a row\n", 50000)), sql)
+		} else if simple, ok := strings.CutPrefix(sql, "simple: "); ok {
+			err = conn.Exec(ctx, simple).Close()
 		} else {
 			err = conn.ExecParams(ctx, sql, nil, nil, nil, nil).Read().Err
 		}
