@@ -41,7 +41,7 @@ func TestLostNodes(t *testing.T) {
 	}
 	page.run("failover-forced")
 	tc.waitPrimaryWithNotes(left, "both")
-	tc.checkStaysInactive(first)
+	tc.checkStaysInactive(first, "forced the cluster to continue without "+first)
 	tc.must(tc.Wipe(tc.ctx, first))
 	tc.must(tc.Up(tc.ctx))
 	tc.waitRedundant(90 * time.Second)
@@ -59,7 +59,7 @@ func TestLostNodes(t *testing.T) {
 	page.run("recover-confirm")
 	tc.waitPrimaryWithNotes(first, "both")
 	for _, n := range []string{left, "pg3"} {
-		tc.checkStaysInactive(n)
+		tc.checkStaysInactive(n, "as a new cluster, without this node")
 	}
 	for _, n := range []string{left, "pg3"} {
 		tc.must(tc.Wipe(tc.ctx, n))
@@ -94,10 +94,10 @@ func (tc *testCluster) checkNotesOnDataNodes(want string) {
 }
 
 // checkStaysInactive starts a node on its old volume. It must report why it is inactive, and not start Postgres.
-func (tc *testCluster) checkStaysInactive(node string) {
+func (tc *testCluster) checkStaysInactive(node, why string) {
 	tc.t.Helper()
 	tc.must(tc.container(node).Restart(tc.ctx))
-	tc.waitOutput(node, "pgquorum status", "as a new cluster, without this node", 2)
+	tc.waitOutput(node, "pgquorum status", why, 2)
 	if got, err := tc.exec(tc.ctx, node, "pgrep -c postgres || true"); err != nil || got != "0" {
 		tc.t.Errorf("%s: %s processes of Postgres, %v", node, got, err)
 	}

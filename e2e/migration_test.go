@@ -152,6 +152,8 @@ func (o origin) migrate(t *testing.T) {
 	tc.switchOverTo("pg1")
 	if o.remove != "" {
 		shell.run(o.remove)
+		// Until a node has compared its image with the data again, no switchover goes there.
+		tc.waitOutput("pg1", "pgquorum status --json | grep -c 'is not in this image'", "0", 1)
 	}
 	tc.checkMigrated(o)
 	tc.switchOverTo("pg2") // with the settings of the old primary

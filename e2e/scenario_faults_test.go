@@ -67,7 +67,7 @@ func (c *scenarioCluster) Bounce(ctx context.Context, nodes ...string) error {
 		if err := box.KillInit(ctx); err != nil {
 			return err
 		}
-		return docker.Wait(ctx, n+" to be started again", func(context.Context) error {
+		return c.poll(ctx, n+" to be started again", func(context.Context) error {
 			// PID 1 is the container runtime's at first, and a signal sent to that is lost.
 			all, err := box.Processes()
 			if err == nil && !slices.ContainsFunc(all, func(p docker.Process) bool { return p.Inner == 1 && p.Name == "pgquorum" }) {
@@ -144,9 +144,9 @@ func (c *scenarioCluster) Freeze(ctx context.Context, part, node string) error {
 			return fmt.Errorf("stop process %d of %s: %w", pid, node, err)
 		}
 	}
-	return docker.Wait(ctx, part+" of "+node+" to be stopped", func(context.Context) error {
+	return c.poll(ctx, part+" of "+node+" to be stopped", func(context.Context) error {
 		for _, pid := range pids {
-			if s := processState(pid); s != "T" && s != "" {
+			if s := processState(pid); s != "T" && s != "Z" && s != "" { // a stopped postmaster reaps no child
 				return fmt.Errorf("process %d is in state %s", pid, s)
 			}
 		}
