@@ -137,7 +137,6 @@ var mutants = []mutantSpec{
 	{name: MutantClock, maxSeeds: 80},
 	{name: MutantNoWait, maxSeeds: 400, with: []string{"hung disk", "cut replication", "cut one way"}},
 	{name: MutantLeader, maxSeeds: 1000, with: []string{"split"}, opt: fiveDataNodes},
-	{name: MutantReceipt, maxSeeds: 200, with: []string{"slow link", "isolate"}},
 	{name: MutantForgets, maxSeeds: 1000, with: []string{"kill", "kill and restart at once", "cut one way"}},
 	{name: MutantGrants, maxSeeds: 200, with: []string{"hung disk", "cut one way"}},
 	{name: MutantNoKill, maxSeeds: 80},

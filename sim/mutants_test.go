@@ -107,3 +107,29 @@ func TestMutantLSN(t *testing.T) {
 		t.Error("not caught")
 	}
 }
+
+// TestMutantReceipt plays another: grants are still on their slow way when the primary's requests stop arriving. A lease that
+// counted from their receipt would outlast the voters' wait (PROTOCOL 4.1).
+func TestMutantReceipt(t *testing.T) {
+	run := func(m Mutant) error {
+		w := newWorld(t, Options{Seed: 1, Data: 3, Clients: 2, Mutant: m})
+		w.startAll()
+		healthy(t, w, 30*time.Second)
+		w.mustRun(t, 5*time.Second) // raft leadership leaves the primary
+		p := w.serving().idx
+		for i := range w.nodes {
+			w.net.delay[i][p] = 900 * time.Millisecond
+		}
+		w.mustRun(t, 3*time.Second)
+		for i := range w.nodes {
+			w.net.cut[p][i] = true
+		}
+		return w.Run(10 * time.Second)
+	}
+	if err := run(MutantNone); err != nil {
+		t.Fatalf("the unmutated build: %v", err)
+	}
+	if err := run(MutantReceipt); ViolatedRule(err) != "I2" {
+		t.Errorf("not caught: %v", err)
+	}
+}

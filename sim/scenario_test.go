@@ -180,7 +180,7 @@ func knownMutant(m Mutant) bool {
 			return true
 		}
 	}
-	return m == MutantLSN
+	return m == MutantLSN || m == MutantReceipt
 }
 
 // draft writes a plan as a scenario. A seed draws other faults at another commit; a scenario keeps them.
