@@ -39,11 +39,19 @@ func TestUpgradeCommand(t *testing.T) {
 	tc.must(tc.WithImage(imageOf("18")).Up(tc.ctx, tc.Nodes()...))
 	tc.waitRedundant(90 * time.Second)
 	tc.checkMajorVersion("17")
+	tc.eventually("the indexes are checked against the new image's collations", func(ctx context.Context) error {
+		stale, err := tc.sql(ctx, tc.primary(), "SELECT count(*) FROM pg_database WHERE datcollversion <> pg_database_collation_actual_version(oid)")
+		return errorIf(err != nil || stale != "0", "the old versions are still recorded")
+	})
+	tc.waitOutput(tc.primary(), "pgquorum status --json | grep -c 'being checked'", "0", 1)
 
 	output, err := tc.exec(tc.ctx, tc.Nodes()[0], "pgquorum upgrade")
-	if err == nil || !strings.Contains(err.Error(), "pg_attver") {
-		t.Logf("the upgrade did not fail as it does from 17.12 to 18.6: %s, %v", output, err)
-	} else {
+	switch {
+	case err == nil:
+		t.Logf("the upgrade did not fail as it does from 17.12 to 18.6: %s", output)
+	case !strings.Contains(err.Error(), "pg_attver"):
+		t.Fatal(err)
+	default:
 		tc.checkMajorVersion("17")
 		_, err = tc.sql(tc.ctx, tc.primary(), clearAttverSQL)
 		tc.must(err)
