@@ -32,7 +32,7 @@ func TestRotatedCertificate(t *testing.T) {
 	var roots func() *x509.CertPool
 	l.waitSession(func(cs *clientSession) bool { roots = cs.client.CurrentCA; return true })
 
-	files, err := certs.PostgresOf(cluster.KeySeed{Generation: 2, Seed: "next"}, "127.0.0.1")
+	files, err := certs.PostgresOf(cluster.KeySeed{Generation: 2, Seed: "next"}, labHost)
 	ca := filepath.Join(t.TempDir(), "ca.pem")
 	if err = errors.Join(err, os.WriteFile(ca, files.CA, 0o600)); err != nil {
 		t.Fatal(err)

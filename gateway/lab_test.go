@@ -9,8 +9,10 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"os"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -59,9 +61,13 @@ func (n *fakeNode) setService(s view.Service) {
 	n.now.Store(&s)
 }
 
+// labHost is a loopback address of this process alone. Tests count connections, and the tests of other packages redial
+// ports of 127.0.0.1 that they have closed.
+var labHost = net.IPv4(127, byte(1+os.Getpid()>>16), byte(os.Getpid()>>8), byte(os.Getpid())).String()
+
 func listen(t *testing.T) net.Listener {
 	t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	ln, err := net.Listen("tcp", labHost+":0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -156,8 +162,8 @@ func (l *lab) run(opt Options) {
 	ended := make(chan error, 1)
 	l.g = New(opt)
 	go func() { ended <- l.g.Run(ctx, map[PortKind]net.Listener{ToPrimary: ln}) }()
-	l.stop = func() error { cancel(); return <-ended }
-	l.t.Cleanup(cancel)
+	l.stop = sync.OnceValue(func() error { cancel(); return <-ended })
+	l.t.Cleanup(func() { _ = l.stop() }) // a draining gateway redials its nodes, whose ports the next test may get
 }
 
 func (l *lab) client() net.Conn {
