@@ -38,7 +38,7 @@ const (
 	imageCheckInterval     = 5 * time.Minute
 	imageRecheckInterval   = 15 * time.Second // while there are differences, or after a failure
 	imageCheckPauseFactor  = 100              // a check may take a hundredth of the time: with many databases it is slow
-	imageRetryPauseFactor  = 10               // and a tenth while it fails: a node that was slow at its start is not blind for long
+	imageRetryPauseFactor  = 10               // and a tenth while it fails, or finds what bars switchovers: a slow start must not prolong that
 	imageCheckTimeout      = 24 * time.Hour   // checking and rebuilding large indexes takes hours
 	maxStatusItems         = 5                // how many items of a list a status carries
 )
@@ -147,7 +147,7 @@ func (m *Machine) onImageChecked(t *runningTask, e Done) {
 	pause := imageCheckPauseFactor * took
 	if e.Err != nil && d.failure == "" { // the failure is not reported yet
 		pause = 0
-	} else if e.Err != nil {
+	} else if e.Err != nil || d.lacks {
 		pause = imageRetryPauseFactor * took
 	}
 	d.next = m.now + max(every, pause)

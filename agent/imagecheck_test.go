@@ -121,6 +121,19 @@ func TestSlowImageCheckBacksOff(t *testing.T) {
 	}
 }
 
+// TestMissingExtensionIsRecheckedSoon: it bars switchovers to this node, so one slow comparison on a busy machine must not
+// hide for minutes that the extension was dropped.
+func TestMissingExtensionIsRecheckedSoon(t *testing.T) {
+	l := newStandby(t)
+	l.now += imageCheckDelay
+	l.step(Tick{})
+	l.now += time.Second
+	l.finishTask(TaskCheckImage, Result{Differs: []string{"extension repmgr is not in this image"}, Lacks: true})
+	if next := l.m.image.next - l.now; next > imageRecheckInterval {
+		t.Errorf("again after %s", next)
+	}
+}
+
 // TestImageCheckFails: a node that cannot compare reports that, until it can. One quick failure is not reported: Postgres
 // may just be starting.
 func TestImageCheckFails(t *testing.T) {
