@@ -31,20 +31,20 @@ const (
 	maxConfigJSON    = 32 * cluster.ConfigBytesMax // JSON may need six bytes for one
 )
 
-// storedConfig is what the key of a stored version says. Choosing one thus needs no reads, and works with damaged ones.
-type storedConfig struct {
+// storedVersion is what the key of a stored version says. Choosing one thus needs no reads, and works with damaged ones.
+type storedVersion struct {
 	version uint64
 	at      int64 // Unix ms
 }
 
-func (repo *Repository) configKey(c storedConfig) string { return repo.versionKey(configFolder, c) }
+func (repo *Repository) configKey(c storedVersion) string { return repo.versionKey(configFolder, c) }
 
-func (repo *Repository) versionKey(folder string, c storedConfig) string {
+func (repo *Repository) versionKey(folder string, c storedVersion) string {
 	return repo.key(folder, fmt.Sprintf("%010d-%s%s", c.version, time.UnixMilli(c.at).UTC().Format(configTimeLayout), configSuffix))
 }
 
 // versionsAmong returns the versions of a folder among some objects, oldest first.
-func (repo *Repository) versionsAmong(folder string, objects []bucket.Info) (all []storedConfig) {
+func (repo *Repository) versionsAmong(folder string, objects []bucket.Info) (all []storedVersion) {
 	for _, o := range objects {
 		number, when, _ := strings.Cut(strings.TrimSuffix(path.Base(o.Key), configSuffix), "-")
 		version, err := strconv.ParseUint(number, 10, 64)
@@ -52,26 +52,26 @@ func (repo *Repository) versionsAmong(folder string, objects []bucket.Info) (all
 			continue
 		}
 		at, err := time.Parse(configTimeLayout, when)
-		if c := (storedConfig{version, at.UnixMilli()}); err == nil && repo.versionKey(folder, c) == o.Key {
+		if c := (storedVersion{version, at.UnixMilli()}); err == nil && repo.versionKey(folder, c) == o.Key {
 			all = append(all, c)
 		}
 	}
-	slices.SortFunc(all, func(a, b storedConfig) int { return cmp.Compare(a.version, b.version) })
+	slices.SortFunc(all, func(a, b storedVersion) int { return cmp.Compare(a.version, b.version) })
 	return all
 }
 
-func (repo *Repository) listConfigs(ctx context.Context) ([]storedConfig, error) {
+func (repo *Repository) listConfigs(ctx context.Context) ([]storedVersion, error) {
 	return repo.listVersions(ctx, configFolder)
 }
 
-func (repo *Repository) listVersions(ctx context.Context, folder string) ([]storedConfig, error) {
+func (repo *Repository) listVersions(ctx context.Context, folder string) ([]storedVersion, error) {
 	objects, err := repo.bucket.List(ctx, repo.key(folder)+"/")
 	return repo.versionsAmong(folder, objects), err
 }
 
-// configInForce returns the index of the highest version that was made by a time, or -1. The zero time means the end.
+// versionInForce returns the index of the highest version that was made by a time, or -1. The zero time means the end.
 // Clocks differ, so the times need not ascend.
-func configInForce(all []storedConfig, at time.Time) int {
+func versionInForce(all []storedVersion, at time.Time) int {
 	i := len(all) - 1
 	for i >= 0 && !at.IsZero() && all[i].at > at.UnixMilli() {
 		i--
@@ -84,7 +84,7 @@ func (repo *Repository) expiredVersionKeys(folder string, remaining []BaseBackup
 	all := repo.versionsAmong(folder, objects)
 	first := len(all)
 	for _, b := range remaining {
-		first = min(first, configInForce(all, b.Began))
+		first = min(first, versionInForce(all, b.Began))
 	}
 	for _, c := range all[:max(first, 0)] {
 		keys = append(keys, repo.versionKey(folder, c))
@@ -103,11 +103,11 @@ func (repo *Repository) storeConfigs(ctx context.Context, versions []cluster.Con
 		return err
 	}
 	for _, v := range versions {
-		c := storedConfig{v.Version, v.At}
+		c := storedVersion{v.Version, v.At}
 		if slices.Contains(stored, c) || len(stored) > 0 && v.Version < stored[0].version {
 			continue
 		}
-		if i := slices.IndexFunc(stored, func(s storedConfig) bool { return s.version == v.Version }); i >= 0 {
+		if i := slices.IndexFunc(stored, func(s storedVersion) bool { return s.version == v.Version }); i >= 0 {
 			return fmt.Errorf("%s in %s: %w", repo.configKey(stored[i]), repo.bucket, errForeignWriter)
 		}
 		text, err := json.Marshal(v)
@@ -141,7 +141,7 @@ func (repo *Repository) readVersion(ctx context.Context, key string, limit int64
 	return text, "", err
 }
 
-func (repo *Repository) readConfig(ctx context.Context, c storedConfig) (v cluster.ConfigVersion, damage string, err error) {
+func (repo *Repository) readConfig(ctx context.Context, c storedVersion) (v cluster.ConfigVersion, damage string, err error) {
 	text, damage, err := repo.readVersion(ctx, repo.configKey(c), maxConfigJSON)
 	// The error of the decoder could quote a secret.
 	if valid := json.Unmarshal(text, &v) == nil && v.Version == c.version && v.Values != nil; err == nil && damage == "" && !valid {
@@ -158,13 +158,13 @@ func (p *RestorePlan) Config(ctx context.Context) (v *cluster.ConfigVersion, war
 	if err != nil {
 		return nil, nil, err
 	}
-	i := configInForce(all, p.Time)
+	i := versionInForce(all, p.Time)
 	if i >= 0 && i+1 < len(all) && all[i+1].version > all[i].version+1 {
 		warnings = append(warnings, fmt.Sprintf("%s lacks the versions of the configuration between %d and %d, one of which may have been in force",
 			p.Line.bucket, all[i].version, all[i+1].version))
 	}
 	// Versions from before the base backup are older than its files.
-	for oldest := max(0, min(i, configInForce(all, p.Base.Began))); i >= oldest; i-- {
+	for oldest := max(0, min(i, versionInForce(all, p.Base.Began))); i >= oldest; i-- {
 		got, damage, err := p.Line.readConfig(ctx, all[i])
 		if err != nil {
 			return nil, nil, err

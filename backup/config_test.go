@@ -152,7 +152,7 @@ func TestConfigIsArchived(t *testing.T) {
 		}
 		l.state.Primary = false
 		l.run(a, configVersions(1, 2, 3, 4, 5), "[1 2 3 4]")
-		if err := l.bucket.Delete(t.Context(), l.repo.configKey(storedConfig{1, hoursAfterNoon(1).UnixMilli()})); err != nil { // as retention does
+		if err := l.bucket.Delete(t.Context(), l.repo.configKey(storedVersion{1, hoursAfterNoon(1).UnixMilli()})); err != nil { // as retention does
 			t.Fatal(err)
 		}
 		l.state.Primary = true
@@ -242,7 +242,7 @@ func TestRestoredConfig(t *testing.T) {
 		}
 		if c.damage != nil {
 			last := versions[len(versions)-1]
-			key := p.Line.configKey(storedConfig{last.Version, last.At})
+			key := p.Line.configKey(storedVersion{last.Version, last.At})
 			b.objects[key], b.sums[key] = c.damage(bytes.Clone(b.objects[key])), ""
 		}
 		var want *cluster.ConfigVersion

@@ -65,7 +65,7 @@ func (repo *Repository) putStore(ctx context.Context, file string, now time.Time
 	if err != nil {
 		return err
 	}
-	last, next := []byte(EmptyStore), storedConfig{1, now.UnixMilli()}
+	last, next := []byte(EmptyStore), storedVersion{1, now.UnixMilli()}
 	if n := len(all); n > 0 {
 		next.version = all[n-1].version + 1
 		last, _, _ = repo.readVersion(ctx, repo.versionKey(storeFolder, all[n-1]), maxStoreJSON) // one that is unreadable is replaced
@@ -80,7 +80,7 @@ func (repo *Repository) putStore(ctx context.Context, file string, now time.Time
 // keys and values. A damaged copy is no error, because the data matters more: warnings names it.
 func (p *RestorePlan) Store(ctx context.Context) (text []byte, warnings []string, err error) {
 	all, err := p.Line.listVersions(ctx, storeFolder)
-	for i := configInForce(all, p.Time); i >= 0 && err == nil; i-- {
+	for i := versionInForce(all, p.Time); i >= 0 && err == nil; i-- {
 		var damage string
 		key := p.Line.versionKey(storeFolder, all[i])
 		if text, damage, err = p.Line.readVersion(ctx, key, maxStoreJSON); err == nil && json.Unmarshal(text, new(map[string]string)) == nil {

@@ -115,10 +115,11 @@ type server struct {
 	unregistered chan struct{} // closed once it has exited and the supervisor has forgotten it
 	unopened     atomic.Bool   // it was elected, and accepted no connections yet when Start returned
 
-	// Guarded by supervisor.mu.
-	stopRequested bool                      // its exit is expected
-	started       bool                      // Start has returned without an error
 	stoppingSince atomic.Pointer[time.Time] // when a shutdown was first seen
+
+	// Guarded by supervisor.mu.
+	stopRequested bool // its exit is expected
+	started       bool // Start has returned without an error
 
 	mu   sync.Mutex
 	dir  string
