@@ -46,6 +46,7 @@ func TestLostNodes(t *testing.T) {
 	tc.must(tc.Up(tc.ctx))
 	tc.waitRedundant(90 * time.Second)
 
+	notes := tc.addNote("cloned") // the dry run dates only commits since the last checkpoint, which the clone has forced
 	tc.must(tc.container(left).Kill(tc.ctx))
 	tc.must(tc.container("pg3").Kill(tc.ctx))
 	page.setEnv("NODE", first)
@@ -57,7 +58,7 @@ func TestLostNodes(t *testing.T) {
 	}
 	page.setEnv("CLUSTER", output[strings.LastIndex(output, "recover ")+len("recover "):][:32])
 	page.run("recover-confirm")
-	tc.waitPrimaryWithNotes(first, "both")
+	tc.waitPrimaryWithNotes(first, notes)
 	for _, n := range []string{left, "pg3"} {
 		tc.checkStaysInactive(n, "as a new cluster, without this node")
 	}
@@ -66,7 +67,7 @@ func TestLostNodes(t *testing.T) {
 	}
 	tc.must(tc.Up(tc.ctx))
 	tc.waitRedundant(90 * time.Second)
-	tc.checkNotesOnDataNodes("both")
+	tc.checkNotesOnDataNodes(notes)
 }
 
 // waitPrimaryWithNotes waits until a node is the primary, and compares its notes.
