@@ -92,7 +92,7 @@ func PowerCut(volumes ...*Volume) (time.Duration, error) {
 	began := time.Now()
 	for i, v := range volumes {
 		wg.Go(func() {
-			errs[i] = errors.Join(os.WriteFile(filepath.Join(v.path, unsynced), nil, 0o600),
+			errs[i] = errors.Join(os.WriteFile(filepath.Join(v.path, unsynced), []byte(unsynced), 0o600),
 				unix.IoctlSetPointerInt(int(roots[i].Fd()), shutdown, noLogFlush), roots[i].Close())
 		})
 	}
@@ -158,13 +158,18 @@ func (v *Volume) Mount(ctx context.Context) error {
 	return v.verifyPowerCut()
 }
 
-// verifyPowerCut checks that the synced marker survived and the unsynced one did not.
+// verifyPowerCut checks that the synced marker survived and the content of the unsynced one did not. Its name may: any
+// fsync of another file commits the whole journal.
 func (v *Volume) verifyPowerCut() error {
 	if _, err := os.Stat(filepath.Join(v.path, synced)); err != nil {
 		return fmt.Errorf("the power cut took what was synced: %w", err)
 	}
-	if _, err := os.Stat(filepath.Join(v.path, unsynced)); !errors.Is(err, fs.ErrNotExist) {
-		return errors.Join(err, errors.New("the power cut left what was not synced"))
+	text, err := os.ReadFile(filepath.Join(v.path, unsynced))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if string(text) == unsynced {
+		return errors.New("the power cut left what was not synced")
 	}
 	return nil
 }
