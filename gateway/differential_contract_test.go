@@ -84,6 +84,9 @@ func TestContractDifferential(t *testing.T) {
 // runStats counts what all runs have done.
 type runStats struct{ messages, answers, changes, cuts, survived, finished, finishedHolding, errors, rows atomic.Int64 }
 
+// labHost is where Postgres listens: a gateway dials it at its node's address. These tests have a container of their own.
+const labHost = "127.0.0.1"
+
 // startPostgres starts a server that asks for passwords.
 func startPostgres(t *testing.T, lab *pgtest.Lab) *pgtest.Server {
 	t.Helper()

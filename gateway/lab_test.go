@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"maps"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -60,10 +59,6 @@ func (n *fakeNode) setService(s view.Service) {
 	s.Port = n.port
 	n.now.Store(&s)
 }
-
-// labHost is a loopback address of this process alone. Tests count connections, and the tests of other packages redial
-// ports of 127.0.0.1 that they have closed.
-var labHost = net.IPv4(127, byte(1+os.Getpid()>>16), byte(os.Getpid()>>8), byte(os.Getpid())).String()
 
 func listen(t *testing.T) net.Listener {
 	t.Helper()
