@@ -50,6 +50,15 @@ func (u decompressor) Close() error {
 	return u.from.Close()
 }
 
+// decoderBlocks is how many blocks of a base backup to read at once. The decoder's pipeline doubles its CPU time, which
+// two CPUs do not make up for.
+func decoderBlocks() int {
+	if runtime.GOMAXPROCS(0) <= 2 {
+		return 1
+	}
+	return 4
+}
+
 // decompress reads so many blocks at once. With more than one it reads r in the background.
 func decompress(r io.ReadCloser, blocks int) (io.ReadCloser, error) {
 	z, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(blocks), zstd.WithDecoderLowmem(blocks == 1))

@@ -57,7 +57,7 @@ func (repo *Repository) walkArchive(ctx context.Context, b BaseBackup, a Archive
 		r, _, err := repo.bucket.Get(ctx, repo.tarKey(b.ID, a.Name, n))
 		return r, err
 	}}
-	r, err := decompress(parts, 4)
+	r, err := decompress(parts, decoderBlocks())
 	if err != nil {
 		cancel()
 		return err
