@@ -157,3 +157,27 @@ func (m *Machine) archivedUpTo() cluster.LSN {
 	}
 	return 0
 }
+
+// backupStage changes whenever one node's step in a base backup lets another take the next.
+type backupStage struct {
+	asked              int
+	assigned, finished int64
+	awaited            cluster.LSN
+	archived           bool // up to awaited
+}
+
+func (m *Machine) backupStage() backupStage {
+	s, sent := backupStage{asked: m.backups.asked}, cluster.LSN(0)
+	add := func(a *cluster.Archive) {
+		s.assigned, s.finished = max(s.assigned, a.Order), max(s.finished, a.Made)
+		s.awaited, sent = max(s.awaited, a.Awaits), max(sent, a.Sent)
+	}
+	add(&m.backups.archive)
+	for _, p := range m.peers {
+		if m.present(p) && p.status.Archive != nil {
+			add(p.status.Archive)
+		}
+	}
+	s.archived = s.awaited != 0 && sent >= s.awaited
+	return s
+}

@@ -99,3 +99,30 @@ func TestSkippedRestoreTestIsShown(t *testing.T) {
 		}
 	}
 }
+
+// TestBackupAdvanced: the backup process is woken for each step of a base backup, and not for ordinary archiving.
+func TestBackupAdvanced(t *testing.T) {
+	p, advanced := newPrimary(t), make(chan struct{}, 1)
+	loop := &Loop{m: p.m, opt: LoopOptions{BackupAdvanced: advanced}}
+	for _, c := range []struct {
+		what             string
+		primary, standby cluster.Archive
+		want             bool
+	}{
+		{"WAL is archived", cluster.Archive{Sent: 10}, cluster.Archive{}, false},
+		{"it is assigned", cluster.Archive{Sent: 10, Order: 1}, cluster.Archive{}, true},
+		{"it copies", cluster.Archive{Sent: 20, Order: 1}, cluster.Archive{Doing: "copying"}, false},
+		{"it needs WAL", cluster.Archive{Sent: 20, Order: 1}, cluster.Archive{Awaits: 30}, true},
+		{"that is archived", cluster.Archive{Sent: 30, Order: 1}, cluster.Archive{Awaits: 30}, true},
+		{"it is finished", cluster.Archive{Sent: 30, Order: 1}, cluster.Archive{Awaits: 30, Made: 1}, true},
+	} {
+		p.step(ArchiveSeen{Archive: c.primary})
+		p.receive(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Streaming: true, Known: true, Archive: &c.standby}})
+		loop.reportBackup()
+		if woken := len(advanced) > 0; woken != c.want {
+			t.Fatalf("%s: woken: %t", c.what, woken)
+		} else if woken {
+			<-advanced
+		}
+	}
+}

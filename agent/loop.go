@@ -43,6 +43,9 @@ type LoopOptions struct {
 	Paced   func(Pace)           // called when the pace changes; may be nil
 	Log     *slog.Logger
 	Decided func(cluster.RuleID) // called for each new decision; may be nil
+
+	// BackupAdvanced gets a value, if it has room, when a base backup is ready for its next step. It may be nil.
+	BackupAdvanced chan<- struct{}
 }
 
 // A machine is stepped at each Beat, or as its Pace says. During a change it is stepped after a BusyTick, at first: see NextTick.
@@ -61,6 +64,7 @@ type Loop struct {
 	queries chan func(*Machine)
 	cancel  map[uint64]context.CancelFunc
 	done    chan struct{}
+	backup  backupStage
 }
 
 // NewLoop makes a loop. Run runs it.
@@ -146,6 +150,7 @@ func (l *Loop) Run(ctx context.Context) int {
 			l.opt.Shell.Calm(idle)
 		}
 		pace = l.reportPace(pace)
+		l.reportBackup()
 		if now := l.m.Service(); now != lastService {
 			lastService = now
 			l.opt.Shell.Service(now)
@@ -165,6 +170,16 @@ func (l *Loop) reportPace(last Pace) Pace {
 		l.opt.Paced(now)
 	}
 	return now
+}
+
+func (l *Loop) reportBackup() {
+	if now := l.m.backupStage(); now != l.backup {
+		l.backup = now
+		select {
+		case l.opt.BackupAdvanced <- struct{}{}:
+		default:
+		}
+	}
 }
 
 func (l *Loop) execute(ctx context.Context, a Action) {

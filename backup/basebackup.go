@@ -109,9 +109,13 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 	if err != nil {
 		return err
 	}
+	// On a standby, b.End may precede commits that were made before the backup began.
+	copied, _ := a.currentState()
+	a.requestWAL(max(b.End.LSN, copied.End))
+	defer a.requestWAL(0)
 	archived := func() (lineage, error) {
 		doing("waiting for the WAL of the base backup (" + progress.Size(b.Bytes) + " copied)")
-		err := a.awaitWAL(ctx, b.End.LSN)
+		err := a.awaitWAL(ctx, b.End.LSN, copied.End)
 		state, _ = a.currentState()
 		return state.lineage(repo), err
 	}
@@ -132,17 +136,22 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 	return nil
 }
 
-// awaitWAL waits until all WAL before end is archived, as long as the archive advances.
-func (a *Archiver) awaitWAL(ctx context.Context, end cluster.LSN) error {
+// requestWAL asks the primary to archive the WAL before end without waiting for partialInterval.
+func (a *Archiver) requestWAL(end cluster.LSN) {
+	a.updateStatus(func(out *cluster.Archive, _ *problems) { out.Awaits = end })
+}
+
+// awaitWAL waits, as long as the archive advances, for the WAL that makes a base backup consistent and for what this
+// node had flushed by then. A rewind may take back the latter.
+func (a *Archiver) awaitWAL(ctx context.Context, consistent, flushed cluster.LSN) error {
 	limit, reached := time.Now().Add(baseWALTimeout), cluster.LSN(0)
 	for {
 		state, changed := a.currentState()
-		sent := state.Told.Sent
+		sent, end := state.Told.Sent, max(consistent, min(flushed, state.End))
 		if state.Primary {
 			a.mu.Lock()
 			sent = a.status.Sent
 			a.mu.Unlock()
-			changed = nil
 		}
 		switch {
 		case sent >= end:

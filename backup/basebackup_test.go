@@ -3,10 +3,12 @@
 package backup
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 )
 
@@ -65,5 +67,28 @@ func TestBaseBackupIsTakenOnce(t *testing.T) {
 	}
 	if err = errors.Join(err, a.takeBaseBackup(t.Context(), state, noon)); err != nil {
 		t.Errorf("the backup is taken again: %v", err)
+	}
+}
+
+// TestBackupAwaitsFlushedWAL: a standby's backup is consistent long before the commits that preceded it (PROTOCOL 19.5).
+func TestBackupAwaitsFlushedWAL(t *testing.T) {
+	const consistent, flushed = 100, 200
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	for _, c := range []struct {
+		what      string
+		end, sent cluster.LSN
+		waits     bool
+	}{
+		{"consistent, without the last commits", 300, 150, true},
+		{"with them", 300, 200, false},
+		{"they were rewound", 150, 150, false},
+		{"not consistent", 0, 50, true},
+	} {
+		a := newIdleArchiver(t)
+		a.SetState(ClusterState{End: c.end, Told: cluster.Archive{Sent: c.sent}})
+		if err := a.awaitWAL(ctx, consistent, flushed); errors.Is(err, context.Canceled) != c.waits {
+			t.Errorf("%s: %v", c.what, err)
+		}
 	}
 }

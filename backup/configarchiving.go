@@ -32,6 +32,7 @@ func (a *Archiver) shipAsWriter(ctx context.Context, s *shipper, state ClusterSt
 	for _, o := range state.Standbys {
 		others = append(others, o.Oldest)
 	}
+	s.awaited = state.Awaited
 	if more, err = s.step(ctx, state.End, others...); err != nil {
 		return more, err
 	}

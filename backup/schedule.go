@@ -64,7 +64,7 @@ func (a *Archiver) runBaseBackups(ctx context.Context) {
 			job, assignee = sched.job, sched.assignee
 		}
 		if assignee != state.Self || job == finished {
-			wait(ctx, changed, 10*time.Second)
+			wait(ctx, changed, sched.recheckAfter(time.Now()))
 			continue
 		}
 		err := a.takeBaseBackup(ctx, state, time.UnixMilli(job))
@@ -76,6 +76,14 @@ func (a *Archiver) runBaseBackups(ctx context.Context) {
 		finished = job
 		a.updateStatus(func(out *cluster.Archive, _ *problems) { out.Made, out.Failed, out.Doing = job, failed, "" })
 	}
+}
+
+// recheckAfter is short just after a base backup has begun: a request in the same second waits for an ID of its own.
+func (sched *baseScheduler) recheckAfter(now time.Time) time.Duration {
+	if n := len(sched.bases); n > 0 && now.Sub(sched.bases[n-1].Began).Abs() < 2*time.Second {
+		return time.Second
+	}
+	return 10 * time.Second
 }
 
 // schedule concludes a finished job, and assigns a new one when a base backup is due.

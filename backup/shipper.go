@@ -33,6 +33,7 @@ type shipper struct {
 
 	sent      cluster.LSN // all WAL before this is archived
 	partialAt time.Time   // when a partial segment was last uploaded
+	awaited   cluster.LSN // see ClusterState.Awaited
 
 	slowdown int // see nextSlowdown
 	config   configProgress
@@ -202,7 +203,8 @@ func (s *shipper) shipForPrimary(ctx context.Context, missing lsnRange, end clus
 
 // archivePartial uploads the current segment up to end.
 func (s *shipper) archivePartial(ctx context.Context, end cluster.LSN) error {
-	if end <= s.sent || s.now().Sub(s.partialAt) < partialInterval {
+	completesBackup := s.sent < s.awaited && s.awaited <= end
+	if end <= s.sent || !completesBackup && s.now().Sub(s.partialAt) < partialInterval {
 		return nil
 	}
 	name := s.lineage.segmentName(s.next)

@@ -75,3 +75,15 @@ func TestContendedSegment(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// TestAwaitedWAL: a base backup does not wait for partialInterval, and costs one more upload (PROTOCOL 19.5).
+func TestAwaitedWAL(t *testing.T) {
+	w := newWALSim(t, 1)
+	p, a := w.nodes[0], &Archiver{Log: slog.New(slog.DiscardHandler), Tell: func(cluster.Archive) {}}
+	for _, c := range []struct{ end, awaited, sent cluster.LSN }{{70, 0, 70}, {80, 0, 70}, {85, 90, 70}, {95, 90, 95}, {99, 90, 95}} {
+		w.write(p, c.end)
+		if _, err := a.shipAsWriter(t.Context(), w.shipper(p), ClusterState{Primary: true, End: c.end, Awaited: c.awaited}); err != nil || p.s.sent != c.sent {
+			t.Errorf("%+v: archived up to %s: %v", c, p.s.sent, err)
+		}
+	}
+}

@@ -3,6 +3,7 @@
 package backup
 
 import (
+	"context"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -21,7 +22,8 @@ type ClusterState struct {
 	Told     cluster.Archive // the archive status that the primary reports
 	Standbys []StandbyInfo   // the other data nodes
 	Server   basebackup.Server
-	Asked    int // number of base backups that operators have requested
+	Asked    int         // number of base backups that operators have requested
+	Awaited  cluster.LSN // a base backup on any node needs the WAL before this in the archive
 
 	Epoch    cluster.Epoch
 	Folder   string   // suffix of the repository ID since a takeover
@@ -111,4 +113,17 @@ func (a *Archiver) currentState() (ClusterState, <-chan struct{}) {
 		a.changed = make(chan struct{})
 	}
 	return a.state, a.changed
+}
+
+// waitForState returns when the cluster state is as wanted, the limit has passed or ctx ends.
+func (a *Archiver) waitForState(ctx context.Context, limit time.Duration, wanted func(ClusterState) bool) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for ctx.Err() == nil {
+		now, changed := a.currentState()
+		if wanted(now) {
+			return
+		}
+		wait(ctx, changed, limit)
+	}
 }

@@ -64,22 +64,16 @@ func (a *Archiver) runShipper(ctx context.Context) {
 			a.backOff(ctx, state, progress.backoff)
 		case !more:
 			progress.backoff = 0
-			wait(ctx, nil, pollInterval)
+			a.waitForState(ctx, pollInterval, func(now ClusterState) bool { return now.Awaited > state.Awaited })
 		}
 	}
 }
 
 // backOff waits after an error. An operator's request or a new shipperKey ends the wait: the cause may be gone.
 func (a *Archiver) backOff(ctx context.Context, state ClusterState, limit time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	for ctx.Err() == nil {
-		now, changed := a.currentState()
-		if now.Asked != state.Asked || now.shipperKey() != state.shipperKey() {
-			return
-		}
-		wait(ctx, changed, limit)
-	}
+	a.waitForState(ctx, limit, func(now ClusterState) bool {
+		return now.Asked != state.Asked || now.shipperKey() != state.shipperKey()
+	})
 }
 
 func (a *Archiver) shipOne(ctx context.Context, s **shipper, state ClusterState) (more bool, err error) {

@@ -111,6 +111,7 @@ type Archive struct {
 	Oldest  LSN    `json:"oldest,omitempty"` // start of its WAL; set only while the primary reports a gap
 	KeepS   int64  `json:"keep_s,omitempty"` // its backup retention
 	Made    int64  `json:"made,omitempty"`   // the last request that it completed or abandoned
+	Awaits  LSN    `json:"awaits,omitempty"` // its base backup needs the WAL before this in the archive
 	Doing   string `json:"doing,omitempty"`  // current activity, human-readable
 	Trouble string `json:"trouble,omitempty"`
 }

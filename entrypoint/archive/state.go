@@ -28,7 +28,7 @@ func ClusterState(v *view.View, server basebackup.Server) backup.ClusterState {
 		s.Told = *p.Archive
 	}
 	if v.Local.Archive != nil {
-		s.Asked = v.Local.Archive.Asked
+		s.Asked, s.Awaited = v.Local.Archive.Asked, v.Local.Archive.Awaits
 	}
 	for i := range v.State.Members {
 		m := &v.State.Members[i]
@@ -40,6 +40,7 @@ func ClusterState(v *view.View, server basebackup.Server) backup.ClusterState {
 			c.Backlog, c.Archives, c.Oldest, c.Made, c.Doing = st.Backlog, true, st.Archive.Oldest, st.Archive.Made, st.Archive.Doing
 			c.Failed, c.Volume = st.Archive.Failed, st.Archive.Volume
 			c.Keep = time.Duration(st.Archive.KeepS) * time.Second
+			s.Awaited = max(s.Awaited, st.Archive.Awaits)
 		}
 		s.Standbys = append(s.Standbys, c)
 	}

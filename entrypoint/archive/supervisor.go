@@ -51,7 +51,8 @@ type Supervisor struct {
 	Last     func() backup.ClusterState // the final state, after the node has stopped; may be nil
 	Tell     func(cluster.Archive)      // receives the child's status, corrected for stalls
 
-	StoreFile string // see backup.Setup
+	StoreFile string          // see backup.Setup
+	Changed   <-chan struct{} // has the state sent before the next stateInterval; may be nil
 
 	mu      sync.Mutex
 	control *os.File
@@ -93,6 +94,7 @@ func (k *Supervisor) Run(ctx context.Context) {
 			select {
 			case <-ctx.Done():
 			case <-tick.C:
+			case <-k.Changed:
 			}
 		}
 		if k.Last != nil {

@@ -50,7 +50,7 @@ func (n *node) backupSupervisor() *archive.Supervisor {
 	store := &storeCopy{store: &n.fsm.Store, file: filepath.Join(n.opt.Postgres.RunDir, "store.json"), log: n.log}
 	return &archive.Supervisor{
 		Config: &n.opt.Config, Postgres: &n.opt.Postgres, Major: image, Children: n.opt.Children, Log: n.log,
-		StoreFile: store.file,
+		StoreFile: store.file, Changed: n.backupAdvanced,
 		Look: func() backup.ClusterState {
 			s := archive.ClusterState(apiNode{n}.View(), n.pg.backup.Local())
 			if s.Primary {

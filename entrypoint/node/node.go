@@ -92,8 +92,9 @@ type node struct {
 
 	configChanged chan struct{} // wakes replicateConfig
 
-	backups       atomic.Pointer[archive.Supervisor] // nil: there are none
-	finishBackups func()                             // waits until the last WAL is archived
+	backups        atomic.Pointer[archive.Supervisor] // nil: there are none
+	finishBackups  func()                             // waits until the last WAL is archived
+	backupAdvanced chan struct{}                      // from the agent to the supervisor
 
 	counters  *api.Counters
 	kv        *keys.Service
@@ -128,7 +129,8 @@ func Now() time.Duration {
 func Run(ctx context.Context, opt Options) int {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	n := &node{opt: opt, log: opt.Log, fatal: make(chan error, 8), configChanged: make(chan struct{}, 1)}
+	n := &node{opt: opt, log: opt.Log, fatal: make(chan error, 8), configChanged: make(chan struct{}, 1),
+		backupAdvanced: make(chan struct{}, 1)}
 	n.counters = api.NewCounters(n.refusedLinks)
 	n.fsm.Program, n.fsm.Changed, n.fsm.Log = opt.Agent.Program, n.stateChanged, n.log
 	n.startStoreService()

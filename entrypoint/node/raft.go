@@ -36,7 +36,7 @@ func (n *node) startRaft() error {
 	}
 	n.loop = agent.NewLoop(agent.LoopOptions{
 		Machine: n.machineOptions(), Shell: n.shell, Clock: Now, Beat: n.ticker.subscribe(), Paced: n.setPace,
-		Log: n.log, Decided: n.counters.Decision,
+		Log: n.log, Decided: n.counters.Decision, BackupAdvanced: n.backupAdvanced,
 	})
 	n.raft, err = raft.Start(raft.NodeOptions{
 		Core: raft.Options{
