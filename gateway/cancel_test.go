@@ -80,7 +80,7 @@ func TestCancelWithoutNodes(t *testing.T) {
 	l := newSessionLab(t, testTimeout, answerQueries, nil)
 	l.waitPrimary("a")
 	c := l.login()
-	l.b.links.blocked.Store(true)
+	l.b.links.setBlocked(true)
 	l.closeLink("b")
 	l.cutOff()
 	for end := time.Now().Add(testTimeout); l.g.withTable(func(t *routingTable) bool { _, known := t.preservesSessions(); return known }); time.Sleep(time.Millisecond) {

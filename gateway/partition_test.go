@@ -7,7 +7,7 @@ import (
 	"errors"
 	"io"
 	"net"
-	"sync/atomic"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -22,23 +22,41 @@ import (
 // awayAfter is Options.Wait in these tests, and thus how long a node may be unlinked.
 const awayAfter = 2 * time.Second
 
-// blockableListener is a listener that can drop all new connections.
+// blockableListener is a listener that can drop all connections.
 type blockableListener struct {
 	net.Listener
-	blocked atomic.Bool
+	mu       sync.Mutex
+	blocked  bool
+	accepted []net.Conn
 }
 
 func (g *blockableListener) Accept() (net.Conn, error) {
 	c, err := g.Listener.Accept()
-	if err == nil && g.blocked.Load() {
+	if err != nil {
+		return nil, err
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.accepted = append(g.accepted, c); g.blocked {
 		_ = c.Close()
 	}
-	return c, err
+	return c, nil
+}
+
+// setBlocked also drops a link that is still in its handshake, which closeLink cannot find.
+func (g *blockableListener) setBlocked(blocked bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.blocked = blocked; blocked {
+		for _, c := range g.accepted {
+			_ = c.Close()
+		}
+	}
 }
 
 // cutOff cuts the link to node a. No node reports a later epoch, as when a majority is down.
 func (l *lab) cutOff() {
-	l.a.links.blocked.Store(true)
+	l.a.links.setBlocked(true)
 	l.closeLink("a")
 }
 
@@ -77,7 +95,7 @@ func TestOrphansAreCancelled(t *testing.T) {
 	l.g.mu.Unlock()
 	l.cutOff()
 	l.waitSession(func(k *clientSession) bool { return k.server == nil })
-	l.a.links.blocked.Store(false)
+	l.a.links.setBlocked(false)
 	_ = postgres.(*net.TCPListener).SetDeadline(time.Now().Add(testTimeout))
 	c, err := postgres.Accept()
 	if err != nil {
