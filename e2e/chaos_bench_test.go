@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -99,6 +100,8 @@ type chaos struct {
 	events []timelineEvent // what was done to it
 	dir    string          // for the logs, if they are needed
 	where  string
+
+	changes atomic.Int64 // of primary, as last seen: in a fault no node may answer
 }
 
 // startChaos starts a cluster with the topology that its seed selects.

@@ -102,8 +102,9 @@ func (c *chaos) counts() counts {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	if e, err := c.Epoch(ctx); err == nil {
-		n.changes = int(e) - 1
+		c.changes.Store(int64(e) - 1)
 	}
+	n.changes = int(c.changes.Load())
 	return n
 }
 
