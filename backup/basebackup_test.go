@@ -5,6 +5,8 @@ package backup
 import (
 	"context"
 	"errors"
+	"fmt"
+	"runtime"
 	"testing"
 	"time"
 
@@ -14,6 +16,14 @@ import (
 
 // TestCommitBaseBackup: a base backup counts only if every file matches its checksum and its WAL is archived (PROTOCOL 19.5).
 func TestCommitBaseBackup(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
+	for _, cpus := range []int{2, 4} { // see decoderBlocks
+		runtime.GOMAXPROCS(cpus)
+		t.Run(fmt.Sprint(cpus, " CPUs"), testCommitBaseBackup)
+	}
+}
+
+func testCommitBaseBackup(t *testing.T) {
 	for _, c := range []struct {
 		what, text, listed string
 		wal, want          bool

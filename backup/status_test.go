@@ -83,3 +83,13 @@ func TestInheritedAgeIsTrouble(t *testing.T) {
 		t.Errorf("told: %+v", a.published)
 	}
 }
+
+// TestStandbyRequestsWAL: only the primary can archive the WAL that a standby's base backup needs (PROTOCOL 19.5).
+func TestStandbyRequestsWAL(t *testing.T) {
+	var reported cluster.Archive
+	a := &Archiver{Tell: func(now cluster.Archive) { reported = now }}
+	a.SetState(ClusterState{Follows: true})
+	if a.requestWAL(0x500); reported.Awaits != 0x500 {
+		t.Errorf("it reports %+v", reported)
+	}
+}

@@ -53,3 +53,20 @@ func TestFinalClusterState(t *testing.T) {
 		t.Errorf("the one before: %+v", got)
 	}
 }
+
+// TestAwaitedByAnyNode: the primary learns which WAL a base backup needs, wherever that is taken (PROTOCOL 19.5).
+func TestAwaitedByAnyNode(t *testing.T) {
+	s := &cluster.State{
+		Phase: cluster.PhasePromoted, Members: []cluster.Member{{Inc: 1}, {Inc: 2}},
+		Epochs: []cluster.EpochRecord{{Epoch: 1, Primary: 1, Timeline: 1, Promoted: true}},
+	}
+	for _, c := range []struct{ primary, standby cluster.LSN }{{0x500, 0}, {0, 0x500}} {
+		v := &view.View{
+			Self: 1, State: s, Local: cluster.Status{Archive: &cluster.Archive{Awaits: c.primary}},
+			Peers: []view.Peer{{Inc: 2, Status: &cluster.Status{Archive: &cluster.Archive{Awaits: c.standby}}}},
+		}
+		if got := ClusterState(v, basebackup.Server{}).Awaited; got != 0x500 {
+			t.Errorf("%+v: %s is awaited", c, got)
+		}
+	}
+}
