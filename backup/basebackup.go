@@ -169,6 +169,9 @@ func (a *Archiver) awaitWAL(ctx context.Context, consistent, flushed cluster.LSN
 
 // commitBaseBackup verifies a base backup, and only then writes its metadata.
 func (repo *Repository) commitBaseBackup(ctx context.Context, b *BaseBackup, archived walWait, progress func(bytes int64)) error {
+	if err := repo.reencryptVersions(ctx, b.Began); err != nil {
+		return err
+	}
 	if err := repo.verifyBaseBackup(ctx, *b, archived, progress); err != nil {
 		return err
 	}

@@ -34,7 +34,7 @@ const (
 // storedVersion is what the key of a stored version says. Choosing one thus needs no reads, and works with damaged ones.
 type storedVersion struct {
 	version uint64
-	at      int64 // Unix ms
+	at      int64 // Unix ms: when it was made, or copied by reencryptVersions
 }
 
 func (repo *Repository) configKey(c storedVersion) string { return repo.versionKey(configFolder, c) }
@@ -56,7 +56,9 @@ func (repo *Repository) versionsAmong(folder string, objects []bucket.Info) (all
 			all = append(all, c)
 		}
 	}
-	slices.SortFunc(all, func(a, b storedVersion) int { return cmp.Compare(a.version, b.version) })
+	slices.SortFunc(all, func(a, b storedVersion) int {
+		return cmp.Or(cmp.Compare(a.version, b.version), cmp.Compare(a.at, b.at))
+	})
 	return all
 }
 
@@ -108,7 +110,10 @@ func (repo *Repository) storeConfigs(ctx context.Context, versions []cluster.Con
 			continue
 		}
 		if i := slices.IndexFunc(stored, func(s storedVersion) bool { return s.version == v.Version }); i >= 0 {
-			return fmt.Errorf("%s in %s: %w", repo.configKey(stored[i]), repo.bucket, errForeignWriter)
+			if err := repo.requireCopy(ctx, stored[i], v); err != nil {
+				return err
+			}
+			continue
 		}
 		text, err := json.Marshal(v)
 		if err != nil {
@@ -121,7 +126,16 @@ func (repo *Repository) storeConfigs(ctx context.Context, versions []cluster.Con
 	return nil
 }
 
-// readVersion reads a stored version. damage says why that will never succeed, and err why it failed this time.
+// requireCopy tells a copy of v, whose original has expired, from another cluster's version of that number.
+func (repo *Repository) requireCopy(ctx context.Context, c storedVersion, v cluster.ConfigVersion) error {
+	got, damage, err := repo.readConfig(ctx, c)
+	if err == nil && damage == "" && (got.ID != v.ID || got.At != v.At) {
+		return fmt.Errorf("%s in %s: %w", repo.configKey(c), repo.bucket, errForeignWriter)
+	}
+	return err
+}
+
+// readVersion reads a stored version. damage says why a retry would not help, and err why it failed this time.
 func (repo *Repository) readVersion(ctx context.Context, key string, limit int64) (text []byte, damage string, err error) {
 	r, info, err := repo.bucket.Get(ctx, key)
 	if errors.Is(err, bucket.ErrNotFound) {
@@ -137,6 +151,9 @@ func (repo *Repository) readVersion(ctx context.Context, key string, limit int64
 	})
 	if d := asDamage(err); d != nil {
 		return nil, d.How, nil
+	}
+	if errors.Is(err, bucket.ErrNoKey) {
+		return nil, bucket.ErrNoKey.Error(), nil
 	}
 	return text, "", err
 }
@@ -172,7 +189,7 @@ func (p *RestorePlan) Config(ctx context.Context) (v *cluster.ConfigVersion, war
 		if damage == "" {
 			return &got, warnings, nil
 		}
-		warnings = append(warnings, fmt.Sprintf("the object %s in %s is damaged (%s)", p.Line.configKey(all[i]), p.Line.bucket, damage))
+		warnings = append(warnings, fmt.Sprintf("the object %s in %s is damaged or unreadable (%s)", p.Line.configKey(all[i]), p.Line.bucket, damage))
 	}
 	return nil, warnings, nil
 }

@@ -3,6 +3,7 @@
 package backup
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -53,6 +54,31 @@ func (repo *Repository) useKey(ctx context.Context, now time.Time) error {
 		return err
 	}
 	return repo.writeJSON(ctx, repo.key(keyFile), keyRecord{own[0], now.UTC()}, false)
+}
+
+// reencryptVersions copies the configuration and key-value store that are in force when a base backup begins, with that
+// backup's key. Unchanged, they would never expire, and need an old key or stay unencrypted for good. The originals remain
+// for earlier backups.
+func (repo *Repository) reencryptVersions(ctx context.Context, began time.Time) error {
+	if len(bucket.KeyIDs(repo.bucket)) == 0 {
+		return nil
+	}
+	return errors.Join(repo.copyVersion(ctx, configFolder, maxConfigJSON, began), repo.copyVersion(ctx, storeFolder, maxStoreJSON, began))
+}
+
+// copyVersion keeps the version's number, so that it cannot hide one that the primary stores meanwhile.
+func (repo *Repository) copyVersion(ctx context.Context, folder string, limit int64, at time.Time) error {
+	all, err := repo.listVersions(ctx, folder)
+	i := versionInForce(all, at)
+	if err != nil || i < 0 {
+		return err
+	}
+	text, damage, err := repo.readVersion(ctx, repo.versionKey(folder, all[i]), limit)
+	if err != nil || damage != "" { // a restore does without it
+		return err
+	}
+	return repo.putCompressed(ctx, repo.versionKey(folder, storedVersion{all[i].version, at.UnixMilli()}),
+		bytes.NewReader(text), bucket.Options{Sum: checksum(text), Private: true})
 }
 
 // checkKeyFor fails before a restore has downloaded anything, if its last WAL could not be read. The zero time means

@@ -4,6 +4,8 @@ package backup
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -13,19 +15,24 @@ import (
 	"github.com/pgquorum/pgquorum/backup/bucket"
 )
 
-// TestRepositoryKey: once a repository has a key, only nodes that know it write there, and a restore asks for it before it
-// begins (PROTOCOL 19.16).
-func TestRepositoryKey(t *testing.T) {
+// repositoryWithKeys returns a function that opens one directory with different keys.
+func repositoryWithKeys(t *testing.T) func(keys string) *Repository {
 	dir := t.TempDir()
-	old, _ := age.GenerateX25519Identity()
-	next, _ := age.GenerateX25519Identity()
-	with := func(keys string) *Repository {
+	return func(keys string) *Repository {
 		b, err := bucket.Open("file://"+dir, bucket.Credentials{AgeKeys: keys})
 		if err != nil {
 			t.Fatal(err)
 		}
-		return &Repository{Facts{ID: "l"}, b}
+		return &Repository{Facts{ID: "l", Postgres: 18, Segment: 1 << 20}, b}
 	}
+}
+
+// TestRepositoryKey: once a repository has a key, only nodes that know it write there, and a restore asks for it before it
+// begins (PROTOCOL 19.16).
+func TestRepositoryKey(t *testing.T) {
+	old, _ := age.GenerateX25519Identity()
+	next, _ := age.GenerateX25519Identity()
+	with := repositoryWithKeys(t)
 	for i, c := range []struct {
 		keys  string
 		lacks *age.X25519Identity
@@ -52,15 +59,8 @@ func TestRepositoryKey(t *testing.T) {
 
 // TestCatalogShowsKey: the list is where an operator sees that a key has reached the nodes, and which one a restore needs.
 func TestCatalogShowsKey(t *testing.T) {
-	dir := t.TempDir()
 	key, _ := age.GenerateX25519Identity()
-	with := func(keys string) *Repository {
-		b, err := bucket.Open("file://"+dir, bucket.Credentials{AgeKeys: keys})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return &Repository{Facts{ID: "l", Postgres: 18, Segment: 1 << 20}, b}
-	}
+	with := repositoryWithKeys(t)
 	check := func(keys, want string) {
 		t.Helper()
 		var list strings.Builder
@@ -78,4 +78,77 @@ func TestCatalogShowsKey(t *testing.T) {
 	}
 	check(key.String(), "  encrypted since 2026-12-24 12:00:00Z")
 	check("", "LACKS THE KEY")
+}
+
+const oneKeyStore = `{"a":"1"}`
+
+// storeFirstVersions stores a configuration and a key-value store an hour after noon.
+func storeFirstVersions(t *testing.T, repo *Repository) {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "store.json")
+	if err := errors.Join(os.WriteFile(file, []byte(oneKeyStore), 0o600), repo.putStore(t.Context(), file, hoursAfterNoon(1)),
+		repo.storeConfigs(t.Context(), configVersions(1))); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// restoreVersions reports whether a restore gets what storeFirstVersions has stored.
+func restoreVersions(t *testing.T, repo *Repository, base, target time.Time) (whole bool, warnings []string) {
+	t.Helper()
+	p := &RestorePlan{Line: repo, Base: BaseBackup{Began: base}, Time: target}
+	config, warnings, errConfig := p.Config(t.Context())
+	store, more, errStore := p.Store(t.Context())
+	if err := errors.Join(errConfig, errStore); err != nil {
+		t.Fatal(err)
+	}
+	return config != nil && config.Version == 1 && string(store) == oneKeyStore, append(warnings, more...)
+}
+
+// TestKeyRotation: the configuration and the key-value store need only the key of the base backup, and what an old key
+// can read expires (PROTOCOL 19.16).
+func TestKeyRotation(t *testing.T) {
+	first, _ := age.GenerateX25519Identity()
+	next, _ := age.GenerateX25519Identity()
+	for name, old := range map[string]string{"another key": first.String(), "the first key": ""} {
+		t.Run(name, func(t *testing.T) {
+			with, base := repositoryWithKeys(t), BaseBackup{Began: hoursAfterNoon(5)}
+			storeFirstVersions(t, with(old))
+			if err := with(next.String()+","+old).reencryptVersions(t.Context(), base.Began); err != nil {
+				t.Fatal(err)
+			}
+			if whole, warnings := restoreVersions(t, with(old), hoursAfterNoon(2), hoursAfterNoon(3)); !whole || warnings != nil {
+				t.Errorf("an earlier backup, without the new key: %t, %q", whole, warnings)
+			}
+			repo := with(next.String())
+			objects, err := repo.bucket.List(t.Context(), "l/")
+			expired := expiredKeys(base.Began, 0, repo, lineage{Timeline: 1, segmentSize: tinySegment}, []BaseBackup{base}, objects)
+			if err = errors.Join(err, repo.bucket.Delete(t.Context(), expired...)); err != nil || len(expired) != 2 {
+				t.Errorf("retention deletes %q: %v", expired, err)
+			}
+			if whole, warnings := restoreVersions(t, repo, base.Began, time.Time{}); !whole || warnings != nil {
+				t.Errorf("without the old key: %t, %q", whole, warnings)
+			}
+			if _, warnings := restoreVersions(t, with(old), base.Began, time.Time{}); len(warnings) != 2 {
+				t.Errorf("the copies can be read without the new key: %q", warnings)
+			}
+			if err := repo.storeConfigs(t.Context(), configVersions(1, 2)); err != nil || storedVersions(t, repo) != "[1 2]" {
+				t.Errorf("the next primary stores %s: %v", storedVersions(t, repo), err)
+			}
+		})
+	}
+}
+
+// TestOldKeyRemovedEarly: versions that no node can read any more prevent neither base backups nor their restore.
+func TestOldKeyRemovedEarly(t *testing.T) {
+	old, _ := age.GenerateX25519Identity()
+	next, _ := age.GenerateX25519Identity()
+	with := repositoryWithKeys(t)
+	storeFirstVersions(t, with(old.String()))
+	if err := with(next.String()).reencryptVersions(t.Context(), hoursAfterNoon(5)); err != nil {
+		t.Fatal(err)
+	}
+	_, warnings := restoreVersions(t, with(next.String()), hoursAfterNoon(5), time.Time{})
+	if strings.Count(strings.Join(warnings, "\n"), bucket.ErrNoKey.Error()) != 2 {
+		t.Errorf("it warns: %q", warnings)
+	}
 }

@@ -86,7 +86,7 @@ func (p *RestorePlan) Store(ctx context.Context) (text []byte, warnings []string
 		if text, damage, err = p.Line.readVersion(ctx, key, maxStoreJSON); err == nil && json.Unmarshal(text, new(map[string]string)) == nil {
 			return text, warnings, nil
 		}
-		warnings = append(warnings, fmt.Sprintf("the object %s in %s is damaged (%s)", key, p.Line.bucket, cmp.Or(damage, "it holds no keys and values")))
+		warnings = append(warnings, fmt.Sprintf("the object %s in %s is damaged or unreadable (%s)", key, p.Line.bucket, cmp.Or(damage, "it holds no keys and values")))
 	}
 	return []byte(EmptyStore), warnings, err
 }

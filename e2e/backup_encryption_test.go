@@ -13,8 +13,8 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// TestEncryptedBackups follows the guide with Debian's age: no object shows the data, a restore names a missing key, and
-// the backups can be read without pgquorum.
+// TestEncryptedBackups follows the guide with Debian's age: no object shows the data, a restore names a missing key and
+// needs no replaced one, and the backups can be read without pgquorum.
 func TestEncryptedBackups(t *testing.T) {
 	onlyVariants(t)
 	s := startS3(t, "")
@@ -33,6 +33,8 @@ func TestEncryptedBackups(t *testing.T) {
 		bases, err := s.local.List(ctx, folder+"/backups/")
 		return errorIf(err != nil || len(bases) < 2, "there is one")
 	})
+	tc.execOnPrimary("pgquorum store put colour blue")
+	key = rotateBackupKey(tc, p, key)
 	all := tc.addNote("encrypted")
 	tc.waitArchived(s.local)
 	s.checkEncrypted(tc)
@@ -49,23 +51,37 @@ func TestEncryptedBackups(t *testing.T) {
 		p.setEnv("PGQUORUM_BACKUP_KEY", key)
 		p.run("restore-start", exampleTarget, "latest")
 	}, all)
+	second.waitOutput("pg1", "pgquorum store get colour --linearizable", "blue", 0)
 	tc.must(second.Down(tc.ctx, true))
 	s.restoreByHand(tc, folder, all, func(copied string) { p.run("backup-decrypt", "/backup", copied) })
 }
 
-// checkEncrypted requires that the newest base backup and the newest segment are age files.
+// rotateBackupKey returns the new key, once there is a base backup whose WAL was all written with it.
+func rotateBackupKey(tc *testCluster, p *docShell, old string) string {
+	key := strings.TrimSpace(p.runScript("another key", "age-keygen 2>/dev/null | grep -v '^#' | tee -a backup.key"))
+	p.setEnv("PGQUORUM_BACKUP_KEY", key+","+old)
+	p.run("backup-enable")
+	tc.waitRedundant(2 * time.Minute)
+	_, err := tc.sql(tc.ctx, tc.primary(), "CHECKPOINT")
+	tc.must(err)
+	tc.waitNotesOnAllNodes(tc.addNote("rotated"))
+	tc.execOnPrimary("pgquorum backup --wait")
+	return key
+}
+
+// checkEncrypted requires that the newest object of each kind is an age file.
 func (s *s3Store) checkEncrypted(tc *testCluster) {
 	objects, err := s.local.List(tc.ctx, "")
 	tc.must(err)
 	newest := map[string]string{}
 	for _, o := range objects {
-		for _, kind := range []string{"/base.tar", "/backup_manifest", "/wal/"} {
+		for _, kind := range []string{"/base.tar", "/backup_manifest", "/wal/", "/config/", "/store/"} {
 			if strings.Contains(o.Key, kind) {
 				newest[kind] = o.Key
 			}
 		}
 	}
-	if len(newest) != 3 {
+	if len(newest) != 5 {
 		tc.t.Fatalf("the bucket has only %v", newest)
 	}
 	for _, key := range newest {
