@@ -74,3 +74,18 @@ func TestRestoreByHand(t *testing.T) {
 		t.Errorf("it touches the data that are there: %q", did)
 	}
 }
+
+// TestRestoreByHandTimeline: a young cluster has only an unfinished segment, and a new timeline perhaps only its history.
+func TestRestoreByHandTimeline(t *testing.T) {
+	const programs = `cd() { :; }; zstd() { :; }; tar() { :; }; postgres() { echo "$4"; }; `
+	for files, want := range map[string]string{
+		"part/000000010000000000000001.zst":                          "0x00000001",
+		"part/000000090000000000000001.zst wal/0000000A.history.zst": "0x0000000A",
+	} {
+		cmd := exec.Command("bash", "-c", "for f in "+files+"; do install -D /dev/null $f; done; "+programs+manual.Block(t, "restore-by-hand"))
+		cmd.Dir, cmd.Env = t.TempDir(), append(os.Environ(), "PGDATA=18/docker")
+		if out, err := cmd.Output(); err != nil || string(out) != "recovery_target_timeline="+want+"\n" {
+			t.Errorf("%s: %q, %v", files, out, err)
+		}
+	}
+}
