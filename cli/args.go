@@ -48,7 +48,7 @@ func (c Call) parse(usage string, most int, define func(*flag.FlagSet)) (rest []
 			err = fmt.Errorf("unexpected argument %q", args[0])
 		case err == nil:
 			rest, args = append(rest, args[0]), args[1:]
-		case most == anyNumber && strings.Contains(err.Error(), "not defined: -") && len(read) > 0 && isNegative(read[len(read)-1]):
+		case len(rest) != most && strings.Contains(err.Error(), "not defined: -") && endsInValue(c.Args[:len(c.Args)-len(args)], most):
 			rest, err = append(rest, read[len(read)-1]), nil
 		default:
 			err = flagError(err, read, fs)
@@ -58,6 +58,12 @@ func (c Call) parse(usage string, most int, define func(*flag.FlagSet)) (rest []
 			return nil, exitUsage, true
 		}
 	}
+}
+
+// endsInValue reports whether the last argument, which is no known flag, is meant as a value despite its dash.
+func endsInValue(read []string, most int) bool {
+	takesValues := most == anyNumber || most > 1
+	return slices.Contains(read, "--") || takesValues && isNegative(read[len(read)-1])
 }
 
 func isNegative(arg string) bool { return strings.HasPrefix(arg, "-") && beginsWithDigit(arg[1:]) }

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/internal/bounded"
 )
 
 // Exit codes.
@@ -37,7 +38,7 @@ const (
 	otherStateDir   = "/var/lib/postgresql/data/pgquorum" // with the mount point of images before Postgres 18
 	waitingDir      = "/var/run/postgresql/pgquorum"      // when the node must not touch its volume
 	gatewayDir      = "/dev/shm/pgquorum"                 // when a gateway has no other writable directory
-	answerBytesMax  = 4 << 20
+	answerBytesMax  = 16 << 20                            // holds a full key-value store, although JSON may need six bytes for one
 	statusTimeout   = 5 * time.Second
 )
 
@@ -128,7 +129,7 @@ func (c *client) do(ctx context.Context, method, path string, in, out any) (code
 		return 0, c.describeError(err)
 	}
 	defer res.Body.Close()
-	b, err := io.ReadAll(io.LimitReader(res.Body, answerBytesMax))
+	b, err := bounded.ReadAll(res.Body, answerBytesMax)
 	if err != nil {
 		return res.StatusCode, c.describeError(err)
 	}
