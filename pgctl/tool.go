@@ -77,7 +77,9 @@ type toolError struct {
 	stderr string
 }
 
-func (e *toolError) Error() string { return fmt.Sprintf("run %s: %v: %s", e.name, e.exit, e.stderr) }
+func (e *toolError) Error() string {
+	return strings.TrimSuffix(fmt.Sprintf("run %s: %v: %s", e.name, e.exit, e.stderr), ": ")
+}
 
 // lastLines joins the last lines of a program's output.
 func lastLines(s string) string {
