@@ -75,7 +75,7 @@ func Operations() []Operation {
 		{Op: OpRotateKeys, SQL: true, HTTP: "/rotate-keys", Finishes: true, Help: "replace the cluster's certificates and keys without an outage"},
 		{Op: OpAdd, SQL: true, HTTP: "/member/add", Names: true, Help: "allow a new node to join as NODE"},
 		{Op: OpRemove, SQL: true, HTTP: "/member/remove", Names: true, Help: "remove NODE, running or not, and keep its data"},
-		{Op: OpBackup, SQL: true, HTTP: "/backup", Help: "take a base backup now, and daily at this hour"},
+		{Op: OpBackup, SQL: true, HTTP: "/backup", Help: "take a base backup now"},
 		{Op: OpUpgrade, Ends: true, Loses: true, Cancels: true, Help: "upgrade the data to the major version of Postgres in the image"},
 		{Op: OpReindex, Help: "rebuild the indexes affected by a collation change in the image"},
 		{Op: OpMakeRoom, Loses: true, Help: "on a standby that is down for lack of disk space: delete its data and clone it again"},

@@ -334,7 +334,7 @@ CREATE OR REPLACE FUNCTION pgquorum.backup()
     SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT operation, what, target, state, message, begun, duration_ms FROM backup()')
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
-COMMENT ON FUNCTION pgquorum.backup IS 'take a base backup now, and daily at this hour';
+COMMENT ON FUNCTION pgquorum.backup IS 'take a base backup now';
 
 CREATE OR REPLACE FUNCTION pgquorum.transaction(id text)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
