@@ -15,8 +15,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
@@ -35,9 +33,6 @@ const notArchived = "the last wal before the stop is not archived: it is on the 
 // maxStateBytes allows for all versions of the configuration, even if JSON escapes each of their bytes.
 const maxStateBytes = 64 * cluster.ConfigBytesMax
 
-// nice gives Postgres priority for the CPU.
-const nice = 10
-
 // Serve is the main function of the child process. It takes backups until ctx ends or PID 1 closes the control socket.
 // env is for the programs that it starts.
 func Serve(ctx context.Context, env []string, logger func(level, format string) *slog.Logger) error {
@@ -47,7 +42,6 @@ func Serve(ctx context.Context, env []string, logger func(level, format string) 
 		return err
 	}
 	defer control.Close()
-	_ = unix.Setpriority(unix.PRIO_PROCESS, 0, nice)
 	log := logger(cfg.LogLevel, cfg.LogFormat).With("process", "backups")
 	b, err := bucket.Open(cfg.Address, cfg.Credentials)
 	if err != nil {
