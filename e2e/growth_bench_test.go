@@ -20,7 +20,8 @@ import (
 )
 
 // growthSteps are the rows of the table. Each is ours, or the plain tool with which the one before it is compared.
-var growthSteps = []string{"clone", "pg_basebackup", "failover", "rewind", "backup", "pgBackRest backup", "restore", "pgBackRest restore", "upgrade", "upgrade outage"}
+var growthSteps = []string{"clone", "pg_basebackup", "failover", "rewind", "backup", "pgBackRest backup",
+	"backup again", "pgBackRest backup again", "restore", "pgBackRest restore", "upgrade", "upgrade outage"}
 
 type growthCost struct {
 	took   time.Duration
@@ -92,7 +93,7 @@ func measureGrowth(t *testing.T, image string, mb, tables int) map[string]growth
 	load := g.startLoad()
 	g.measureClone()
 	g.measureFailoverAndRewind()
-	g.measure("backup", func() { g.execOnPrimary("pgquorum backup --wait") })
+	g.measureBackups()
 	g.must(load.Kill(g.ctx))
 	g.measureRestore()
 	g.startLoad()
@@ -183,6 +184,21 @@ func (g growthRun) measureFailoverAndRewind() {
 	g.takeFrom("rewind", `the data is rewound \(([0-9.]+) s\)`, logs(g.t, g.container(old)))
 }
 
+// evictData drops a server's large files from the page cache. Otherwise the preceding steps would decide which tool
+// reads from memory.
+const evictData = `sync -f $PGDATA && find $PGDATA/base -size +1M -exec dd if={} iflag=nocache count=0 status=none ';'`
+
+// measureBackups takes one base backup from disk, and another with whatever the page cache has kept.
+func (g growthRun) measureBackups() {
+	for _, n := range g.Nodes() {
+		execIn(g.testCluster, g.container(n), evictData)
+	}
+	primary := g.container(g.primary())
+	for _, step := range []string{"backup", "backup again"} {
+		g.measure(step, func() { execIn(g.testCluster, primary, "pgquorum backup --wait 2>&1") })
+	}
+}
+
 // measureRestore restores into a cluster of one node, until that accepts writes.
 func (g growthRun) measureRestore() {
 	g.t.Run("restore", func(t *testing.T) {
@@ -230,7 +246,10 @@ func (g growthRun) measurePlainTools() {
 	run("pg_basebackup", "pg_basebackup -h 127.0.0.1 -c fast --no-manifest -D $PGDATA")
 	g.must(load.Kill(g.ctx))
 	run("", start+" && pgbackrest stanza-create && { setsid sh -c '"+steadyLoad+"' postgres </dev/null >/dev/null 2>&1 & }")
-	run("pgBackRest backup", "pgbackrest --type=full --start-fast --repo1-retention-full=1 backup")
+	run("", evictData)
+	for _, step := range []string{"pgBackRest backup", "pgBackRest backup again"} {
+		run(step, "pgbackrest --type=full --start-fast --repo1-retention-full=2 backup")
+	}
 	run("", "touch /tmp/stop; pg_ctl -s -m fast -t 3600 stop && rm -r $PGDATA")
 	run("pgBackRest restore", "pgbackrest restore && "+start+` && until [ "$(psql -XAtc 'SELECT pg_is_in_recovery()')" = f ]; do sleep 0.2; done`)
 }
