@@ -48,7 +48,7 @@ func (c Call) parse(usage string, most int, define func(*flag.FlagSet)) (rest []
 			err = fmt.Errorf("unexpected argument %q", args[0])
 		case err == nil:
 			rest, args = append(rest, args[0]), args[1:]
-		case len(rest) != most && strings.Contains(err.Error(), "not defined: -") && endsInValue(c.Args[:len(c.Args)-len(args)], most):
+		case len(rest) != most && strings.Contains(err.Error(), "not defined: -") && len(read) > 0 && endsInValue(c.Args[:len(c.Args)-len(args)], most):
 			rest, err = append(rest, read[len(read)-1]), nil
 		default:
 			err = flagError(err, read, fs)

@@ -32,6 +32,14 @@ func TestListFullStore(t *testing.T) {
 	}
 }
 
+// TestMalformedFlag: the error quotes the argument, which must not make it pass for that of an unknown flag.
+func TestMalformedFlag(t *testing.T) {
+	c, out := call(nil, "---not defined: -")
+	if code := storePut(t.Context(), c); code != exitUsage {
+		t.Errorf("exit code %d: %s", code, out)
+	}
+}
+
 func TestPutValueWithDash(t *testing.T) {
 	puts := make(chan string, 1)
 	env := node(t, func(w http.ResponseWriter, r *http.Request) {
