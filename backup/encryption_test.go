@@ -92,6 +92,18 @@ func storeFirstVersions(t *testing.T, repo *Repository) {
 	}
 }
 
+// commitSmallBase completes a base backup with one file and one WAL segment.
+func commitSmallBase(t *testing.T, repo *Repository, began time.Time) BaseBackup {
+	t.Helper()
+	b, lin := uploadSmallBase(t, repo, "18\n", "18\n"), lineage{Timeline: 1, segmentSize: tinySegment}
+	b.Began = began
+	if err := errors.Join(repo.putCompressed(t.Context(), repo.walKey(lin.segmentName(1)), strings.NewReader("WAL"), bucket.Options{}),
+		repo.commitBaseBackup(t.Context(), &b, archivedIn(lin), func(int64) {})); err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
 // restoreVersions reports whether a restore gets what storeFirstVersions has stored.
 func restoreVersions(t *testing.T, repo *Repository, base, target time.Time) (whole bool, warnings []string) {
 	t.Helper()
@@ -111,11 +123,9 @@ func TestKeyRotation(t *testing.T) {
 	next, _ := age.GenerateX25519Identity()
 	for name, old := range map[string]string{"another key": first.String(), "the first key": ""} {
 		t.Run(name, func(t *testing.T) {
-			with, base := repositoryWithKeys(t), BaseBackup{Began: hoursAfterNoon(5)}
+			with := repositoryWithKeys(t)
 			storeFirstVersions(t, with(old))
-			if err := with(next.String()+","+old).reencryptVersions(t.Context(), base.Began); err != nil {
-				t.Fatal(err)
-			}
+			base := commitSmallBase(t, with(next.String()+","+old), hoursAfterNoon(5))
 			if whole, warnings := restoreVersions(t, with(old), hoursAfterNoon(2), hoursAfterNoon(3)); !whole || warnings != nil {
 				t.Errorf("an earlier backup, without the new key: %t, %q", whole, warnings)
 			}
@@ -144,9 +154,7 @@ func TestOldKeyRemovedEarly(t *testing.T) {
 	next, _ := age.GenerateX25519Identity()
 	with := repositoryWithKeys(t)
 	storeFirstVersions(t, with(old.String()))
-	if err := with(next.String()).reencryptVersions(t.Context(), hoursAfterNoon(5)); err != nil {
-		t.Fatal(err)
-	}
+	commitSmallBase(t, with(next.String()), hoursAfterNoon(5))
 	_, warnings := restoreVersions(t, with(next.String()), hoursAfterNoon(5), time.Time{})
 	if strings.Count(strings.Join(warnings, "\n"), bucket.ErrNoKey.Error()) != 2 {
 		t.Errorf("it warns: %q", warnings)
