@@ -82,3 +82,14 @@ func (tc *testCluster) signalChild(node, kind, signal string) error {
 	}
 	return err
 }
+
+// isBehind reports whether a standby has received less WAL than another.
+func (tc *testCluster) isBehind(ctx context.Context, standby, other string) (bool, error) {
+	const end = `select coalesce(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) - '0/0'`
+	has, err := tc.sql(ctx, standby, end)
+	if err != nil {
+		return false, err
+	}
+	ahead, err := tc.sql(ctx, other, end+" > "+has)
+	return ahead == "t", err
+}

@@ -55,10 +55,8 @@ func manualGone(tc *testCluster) {
 		tc.t.Fatalf("it failed over by itself: primary %q in epoch %d after %d, %v", now.Primary, now.Epoch, before.Epoch, err)
 	}
 	// The kill may leave one standby a commit ahead, and the operator's choice only breaks a tie (PROTOCOL 5.4.b).
-	received, err := tc.sql(tc.ctx, left[0], "SELECT pg_last_wal_receive_lsn()")
-	tc.must(err)
-	behind, err := tc.sql(tc.ctx, left[1], "SELECT pg_last_wal_receive_lsn() < '"+received+"'")
-	if tc.must(err); behind == "t" {
+	behind, err := tc.isBehind(tc.ctx, left[1], left[0])
+	if tc.must(err); behind {
 		left[0], left[1] = left[1], left[0]
 	}
 	for i, n := range left { // the second is refused: the target is already the primary

@@ -62,14 +62,8 @@ func (tc *testCluster) lagStandbyAndKillPrimary(ctx context.Context, late string
 	if err := tc.ledger.WaitAck(ctx); err != nil { // by the other one alone
 		return nil, err
 	}
-	const end = `select coalesce(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) - '0/0'`
-	behind, err := tc.sql(ctx, late, end)
-	if err != nil {
-		return nil, err
-	}
-	ahead, err := tc.sql(ctx, other, end+" > "+behind)
-	if err != nil || ahead != "t" {
-		return nil, errors.Join(err, fmt.Errorf("%s is not behind %s: %s", late, other, ahead))
+	if behind, err := tc.isBehind(ctx, late, other); err != nil || !behind {
+		return nil, errors.Join(err, fmt.Errorf("%s is not behind %s", late, other))
 	}
 	c := tc.container(p)
 	return func(ctx context.Context) error {
