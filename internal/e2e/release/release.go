@@ -25,10 +25,11 @@ type Release struct {
 var (
 	Format1 = Release{Commit: "950565f", Level: 1}
 	V010    = Release{Commit: "31dd362", Level: 7, GoAPI: true}
+	V020    = Release{Commit: "9d837dcc", Level: 11, GoAPI: true}
 )
 
 // All are the releases, oldest first.
-func All() []Release { return []Release{Format1, V010} }
+func All() []Release { return []Release{Format1, V010, V020} }
 
 // The files of a release in testdata.
 const (

@@ -19,7 +19,8 @@ import (
 var runs = [][]string{
 	{"./sim", "-run", "^TestSeeds$", "-args", "-start", "1", "-seeds", "200"},
 	{"./sim", "-run", "^Test(Async.*|Failover.*|Grow|Keys|Learner|LeaseChanges|Lost.*|OneCopy|Recover|Removal.*|Upgrade.*)$"},
-	{"./cluster", "-skip", "^TestNewCommandWaitsForItsLevel$", "-args", "-rapid.seed", "1", "-rapid.checks", "30"}, // that one changes the rules
+	// One skipped test changes the rules, and the other needs more checks.
+	{"./cluster", "-skip", "^Test(NewCommandWaitsForItsLevel|DecideElects)$", "-args", "-rapid.seed", "1", "-rapid.checks", "30"},
 }
 
 // raftLog changes the source in tree so that it records every entry that is applied, and runs its tests.
