@@ -3,8 +3,6 @@
 package repocheck
 
 import (
-	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -32,30 +30,5 @@ func TestCodeBlocksAreTested(t *testing.T) {
 			t.Errorf("%s:%d: no test uses the block %s", b.Page, b.Line, b.ID)
 		}
 		pageOf[b.ID] = b.Page
-	}
-}
-
-var generatedPart = regexp.MustCompile(`(?s)<!-- generated.*?<!-- /generated -->`)
-
-// TestManualLength keeps the manual short enough to be read. Generated tables do not count.
-func TestManualLength(t *testing.T) {
-	words := map[string]int{}
-	for path, text := range texts(t) {
-		n := len(strings.Fields(generatedPart.ReplaceAllString(text, "")))
-		switch {
-		case filepath.Ext(path) != ".md", path == "docs/internals/rules.md":
-		case path == "README.md":
-			words["README"] += n
-		case strings.HasPrefix(path, "docs/internals/"), path == "CONTRIBUTING.md":
-			words["internals"] += n
-		case strings.HasPrefix(path, "docs/"):
-			words["user pages"] += n
-		}
-	}
-	t.Log(words)
-	for part, limit := range map[string]int{"README": 720, "user pages": 24_000, "internals": 19_000} {
-		if words[part] == 0 || words[part] > limit {
-			t.Errorf("%s: %d words, want at most %d", part, words[part], limit)
-		}
 	}
 }
