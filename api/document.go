@@ -19,7 +19,7 @@ func Status(v *view.View) status.Doc {
 	d := status.Doc{
 		Node: string(v.Name), Version: v.Version, Phase: status.PhaseForming, Forming: v.Forming,
 		Decision: v.Decision, Rule: string(v.Rule), Members: members(v), Gateways: gateways(v), History: []status.Event{}, Changes: []status.Change{},
-		Durability: status.Durability{Set: []string{}},
+		Durability: status.Durability{Set: []string{}}, MissedRules: v.MissedRules,
 	}
 	s := v.State
 	if v.Removed != "" { // its copy of the cluster state is stale
@@ -85,6 +85,7 @@ func redact(d status.Doc) status.Doc {
 	for i := range d.Gateways {
 		d.Gateways[i].Address = ""
 	}
+	d.MissedRules = nil
 	redactConfig(&d)
 	return d
 }

@@ -100,3 +100,11 @@ func TestRedundancyNeedsDiskSpace(t *testing.T) {
 		t.Error("the full disk of an older version is ignored")
 	}
 }
+
+// TestMissedRulesArePrivate: they name users, databases and networks.
+func TestMissedRulesArePrivate(t *testing.T) {
+	v := &view.View{MissedRules: []string{"host shop app 10.0.0.0/8 md5"}}
+	if own, public := Status(v).MissedRules, Public(v).MissedRules; len(own) != 1 || public != nil {
+		t.Errorf("the operator sees %q, and everybody %q", own, public)
+	}
+}

@@ -34,11 +34,12 @@ type Node interface {
 type Options struct {
 	Node     Node
 	Log      *slog.Logger
-	Port     int                                                                // of the HTTP API on every node; 0: omit the other nodes' URLs
-	CA       func() []byte                                                      // the PEM certificate that verifies Postgres; empty: not known yet
-	Facts    func(ctx context.Context, node string) (status.Facts, error)       // node "" is this node
-	Config   func(ctx context.Context, node string) (cluster.NodeConfig, error) // likewise; it has secrets
-	Counters *Counters                                                          // nil: export only the metrics computed from the View
+	Port     int                                                                       // of the HTTP API on every node; 0: omit the other nodes' URLs
+	CA       func() []byte                                                             // the PEM certificate that verifies Postgres; empty: not known yet
+	Client   func(ctx context.Context, node string, pid uint32) (status.Client, error) // node "" is the primary
+	Facts    func(ctx context.Context, node string) (status.Facts, error)              // node "" is this node
+	Config   func(ctx context.Context, node string) (cluster.NodeConfig, error)        // likewise; it has secrets
+	Counters *Counters                                                                 // nil: export only the metrics computed from the View
 	Store    *store.Service
 	Token    string // authorizes commands over TLS; empty: none are allowed
 

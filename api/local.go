@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
@@ -42,6 +43,7 @@ func NewLocal(o Options) http.Handler {
 	mux.HandleFunc("GET "+status.PathFacts, l.facts)
 	mux.HandleFunc("GET "+status.PathConfig, l.config)
 	mux.HandleFunc("GET "+status.PathConfigHistory, l.configHistory)
+	mux.HandleFunc("GET "+status.PathClient, l.client)
 	mux.HandleFunc("POST "+status.PathRequest, l.request)
 	mux.Handle(status.PathStore, storeHandler(o.Store))
 	return mux
@@ -70,6 +72,24 @@ func (l *localHandler) facts(w http.ResponseWriter, r *http.Request) {
 
 func (l *localHandler) config(w http.ResponseWriter, r *http.Request) {
 	c, err := NodeConfig(r.Context(), l.opt, r.URL.Query().Get("node"))
+	if err != nil {
+		writeJSON(w, http.StatusConflict, status.Outcome{Message: err.Error()})
+		return
+	}
+	writeJSON(w, http.StatusOK, c)
+}
+
+func (l *localHandler) client(w http.ResponseWriter, r *http.Request) {
+	pid, err := strconv.ParseUint(r.URL.Query().Get("pid"), 10, 31)
+	switch {
+	case err != nil:
+		writeJSON(w, http.StatusBadRequest, status.Outcome{Message: "pid must be the process ID of a backend"})
+		return
+	case l.opt.Client == nil:
+		writeJSON(w, http.StatusConflict, status.Outcome{Message: "this node runs no Postgres"})
+		return
+	}
+	c, err := l.opt.Client(r.Context(), r.URL.Query().Get("node"), uint32(pid))
 	if err != nil {
 		writeJSON(w, http.StatusConflict, status.Outcome{Message: err.Error()})
 		return

@@ -47,6 +47,13 @@ func renderGateways(all []status.Gateway) string {
 		renderCounts("sessions that a failover would end: ", pinned)
 }
 
+func renderMissedRules(rules []string) string {
+	if len(rules) == 0 {
+		return ""
+	}
+	return wrap("", sentence(status.DescribeMissedRules(rules)))
+}
+
 // renderCounts renders a line of counts by reason, or "" if there are none.
 func renderCounts(title string, counts map[string]uint64) string {
 	var reasons []string

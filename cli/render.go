@@ -66,7 +66,7 @@ func Render(d status.Doc) string {
 	head("update", d.Update)
 	head("switching", d.Switchover)
 	b.WriteString(commandLine("restart   ", describeRestart(d)) + commandLine("scheduled ", describeScheduled(d.Scheduled)))
-	b.WriteString("\n" + renderTable(memberRows(d.Members), widthMax) + renderGateways(d.Gateways))
+	b.WriteString("\n" + renderTable(memberRows(d.Members), widthMax) + renderGateways(d.Gateways) + renderMissedRules(d.MissedRules))
 	notes := strings.Builder{}
 	for _, m := range d.Members {
 		for _, text := range notesOn(m) {

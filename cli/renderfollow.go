@@ -26,7 +26,8 @@ func renderStandbyCluster(d status.Doc) string {
 		}
 	}
 	text := wrap("primary   ", "none: this standby cluster serves only reads until pgquorum promote") +
-		wrap("node      ", d.Node) + wrap("version   ", d.Version) + "\n" + renderTable(rows, widthMax) + renderGateways(d.Gateways)
+		wrap("node      ", d.Node) + wrap("version   ", d.Version) + "\n" + renderTable(rows, widthMax) + renderGateways(d.Gateways) +
+		renderMissedRules(d.MissedRules)
 	if notes.Len() > 0 {
 		text += "\n" + notes.String()
 	}

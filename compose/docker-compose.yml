@@ -17,6 +17,7 @@ x-node: &node
     POSTGRES_PASSWORD_FILE: /run/secrets/postgres_password
     PGQUORUM_SECRET_FILE: /run/secrets/pgquorum_secret
     PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
+    PGQUORUM_GATEWAY_HBA: ${PGQUORUM_GATEWAY_HBA:-}
     PGQUORUM_PEERS: pg1,pg2,pg3
     PGQUORUM_FOLLOW: ${PGQUORUM_FOLLOW:-}
     PGQUORUM_FOLLOW_DELAY: ${PGQUORUM_FOLLOW_DELAY:-}
@@ -58,6 +59,7 @@ services:
     environment:
       PGQUORUM_PEERS: pg1,pg2,pg3
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
+      PGQUORUM_GATEWAY_HBA: ${PGQUORUM_GATEWAY_HBA:-}
       PGHOST: localhost # for `docker compose exec db psql -U postgres`
     secrets: [pgquorum_gateway_key]
     ports: ["127.0.0.1:${PGQUORUM_PORT:-25430}:5432", "127.0.0.1:${PGQUORUM_READ_PORT:-25434}:5433"]

@@ -18,6 +18,7 @@ services:
       POSTGRES_PASSWORD_FILE: /run/secrets/postgres_password
       PGQUORUM_SECRET_FILE: /run/secrets/pgquorum_secret
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
+      PGQUORUM_GATEWAY_HBA: ${PGQUORUM_GATEWAY_HBA:-}
       PGQUORUM_PEERS: *nodes
       PGQUORUM_FOLLOW: ${PGQUORUM_FOLLOW:-}
       PGQUORUM_FOLLOW_DELAY: ${PGQUORUM_FOLLOW_DELAY:-}
@@ -65,6 +66,7 @@ services:
     environment:
       PGQUORUM_PEERS: *nodes
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
+      PGQUORUM_GATEWAY_HBA: ${PGQUORUM_GATEWAY_HBA:-}
     secrets: [{source: pgquorum_gateway_key, mode: 0400}]
     volumes: [{type: tmpfs, target: /var/lib/postgresql}] # prevents an anonymous volume
     # It starts as root to read the key, then drops all privileges.

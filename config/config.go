@@ -74,6 +74,7 @@ type Config struct {
 	GatewayPort     int           `env:"PGQUORUM_GATEWAY_PORT" envDefault:"0" type:"port, 0 = off" scope:"N" doc:"Runs a [gateway](../guides/connect.md) in this node: this port (usually 6432) for the primary, the next two for standbys and passthrough. Needs PGQUORUM_GATEWAY_KEY."`
 	GatewayKeep     bool          `env:"PGQUORUM_GATEWAY_KEEP" envDefault:"on" type:"boolean" scope:"C" doc:"Gateways [keep sessions across a failover](../guides/connect.md#errors-at-a-failover), for which nodes send them password verifiers. off: they only forward bytes."`
 	GatewayWait     time.Duration `env:"PGQUORUM_GATEWAY_WAIT" envDefault:"10s" type:"duration" scope:"N" doc:"How long a gateway's clients wait for a primary before they get an error, 1s to 10m."`
+	GatewayHBA      bool          `env:"PGQUORUM_GATEWAY_HBA" envDefault:"off" type:"boolean" scope:"N" doc:"Gateways [apply pg_hba.conf to each client's own address](../guides/security.md#restrict-clients-by-address). On a node, it binds every gateway that routes there. pgquorum init turns it on."`
 	GatewayTLS      string        `env:"PGQUORUM_GATEWAY_TLS" envDefault:"allow" type:"allow or require" scope:"N" doc:"require: a gateway, standalone or in a node, refuses clients without TLS on all its ports."`
 
 	ReplicationPassword Secret `env:"PGQUORUM_REPLICATION_PASSWORD" type:"secret" scope:"C" doc:"Deprecated. The password of PGQUORUM_REPLICATION_USER, only in a cluster [created by release 950565f](../../CHANGELOG.md)."`

@@ -104,7 +104,8 @@ func TestGatewayOfNode(t *testing.T) {
 func (tc *testCluster) checkTrustedNetworkRefused() {
 	tc.t.Helper()
 	const line = "host all all samenet trust"
-	tc.execOnPrimary("pgquorum hba add " + line)
+	tc.checkOutput(tc.otherNode(tc.primary()), 0, "pgquorum hba add "+line, "PGQUORUM_GATEWAY_HBA=on") // it is off
+	tc.checkOutput(tc.primary(), 0, "pgquorum status", "miss a gateway's clients")
 	from, primary := tc.otherNode(tc.primary()), tc.primary()
 	ctx, cancel := tc.withTimeout(30 * time.Second)
 	defer cancel()

@@ -79,6 +79,7 @@ func sections() []section {
 			{name: "history", help: "list failovers and switchovers with their outage and cause", callNode: cli.History},
 			{name: "explain", help: "explain the last failover or switchover, or that of EPOCH", callNode: cli.Explain},
 			{name: "discarded", help: "list transactions discarded after a failover, and where their rows are saved", callNode: cli.Discarded},
+			{name: "client", help: "show the address of the client of backend PID, even behind a gateway", callNode: cli.BackendClient},
 			{name: "backups", help: "list what can be restored from PGQUORUM_BACKUP", print: backupsCommand},
 			{name: "report", help: "print status, history and settings for a bug report, without secrets", callNode: cli.Report},
 			{name: "psql", help: "connect psql to the primary, from any node", argsUsage: "[ARGUMENTS OF psql]", run: operatorCommand(cli.Psql)},

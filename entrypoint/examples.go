@@ -18,6 +18,7 @@ func examples() map[string][]example {
 		"history":   {{"history", "one line for each change of primary"}},
 		"explain":   {{"explain", "the last change of primary"}, {"explain 2", "the one that began epoch 2"}},
 		"discarded": {{"discarded", "after a failover, see what the old primary gave up"}},
+		"client":    {{"client 4711", "for a pid in pg_stat_activity on the primary"}, {"client 4711 --node pg2", "for one on a standby"}},
 		"backups":   {{"backups", "list the base backups and the times that can be restored"}},
 		"report":    {{"report > report.txt", "save it, to attach it to a bug report"}},
 		"psql":      {{"psql", "an interactive session"}, {"psql -d shop -c 'SELECT count(*) FROM orders'", "one statement"}},

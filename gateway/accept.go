@@ -100,8 +100,10 @@ func (g *Gateway) serveClient(ctx context.Context, client *net.TCPConn, d PortKi
 	defer g.unregister(s)
 	defer func() { _ = s.server.Close() }()
 	defer context.AfterFunc(ctx, s.interrupt)()
-	if _, err := s.server.Write(first); err == nil {
-		g.relay(s)
+	slot := g.beginLogin(s)
+	defer slot.finish()
+	if h := g.hbaCheckOf(s); h == nil && s.forward(first) || h != nil && h.negotiate(ctx, first, slot) {
+		s.relay(slot)
 	}
 }
 

@@ -79,7 +79,7 @@ func TestPlainQueriesAllocateNothing(t *testing.T) {
 
 	clientEnd, client := connPair(t)
 	serverEnd, server := connPair(t)
-	go New(Options{}).relay(&proxyConn{client: clientEnd, server: serverEnd})
+	go relayAlone(&proxyConn{client: clientEnd, server: serverEnd})
 	check("relayed", client, server)
 
 	loggedIn := make(chan net.Conn, 1)

@@ -13,6 +13,9 @@
 //   - frontend.go forwards the client's messages, backend.go the server's, cancel.go a CancelRequest.
 //   - reconnect.go resumes it on the new primary.
 //
+// On both paths hba.go applies pg_hba.conf to the client's address; hbarelay.go reads as much of a relayed connection as
+// that needs. locate.go finds the client of a backend.
+//
 // Routing is a pure state machine, which the simulator runs too:
 //
 //   - machine.go decides, from routing.go (node states), clusterchoice.go and waitqueue.go.

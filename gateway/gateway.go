@@ -37,6 +37,7 @@ type Options struct {
 	Log   *slog.Logger
 
 	TLSOnly  bool // reject clients without TLS
+	HBA      bool // apply pg_hba.conf to the clients' addresses, even if a node does not require it
 	Loopback bool // allow nodes at loopback addresses: for tests only
 }
 

@@ -123,6 +123,7 @@ type lab struct {
 	a, b    *fakeNode
 	g       *Gateway
 	address string
+	port    PortKind // at address
 	stop    func() error
 }
 
@@ -156,7 +157,7 @@ func (l *lab) run(opt Options) {
 	ctx, cancel := context.WithCancel(l.t.Context())
 	ended := make(chan error, 1)
 	l.g = New(opt)
-	go func() { ended <- l.g.Run(ctx, map[PortKind]net.Listener{ToPrimary: ln}) }()
+	go func() { ended <- l.g.Run(ctx, map[PortKind]net.Listener{l.port: ln}) }()
 	l.stop = sync.OnceValue(func() error { cancel(); return <-ended })
 	l.t.Cleanup(func() { _ = l.stop() }) // a draining gateway redials its nodes, whose ports the next test may get
 }
@@ -207,7 +208,7 @@ func connPair(t *testing.T) (near, far *net.TCPConn) {
 type fakeBackend func(*pgproto3.Backend, net.Conn)
 
 // newSessionLab returns a lab that preserves sessions. a is the primary.
-func newSessionLab(t *testing.T, wait time.Duration, a, b fakeBackend) *lab {
+func newSessionLab(t *testing.T, wait time.Duration, a, b fakeBackend, prepare ...func(*lab, *Options)) *lab {
 	t.Helper()
 	stored := password.Verifier("secret", 1)
 	l, opt := labNodes(t, wait)
@@ -232,6 +233,9 @@ func newSessionLab(t *testing.T, wait time.Duration, a, b fakeBackend) *lab {
 		}
 	}
 	l.a.setService(view.Service{Epoch: 1, Writes: true})
+	for _, f := range prepare {
+		f(l, &opt)
+	}
 	l.run(opt)
 	return l
 }

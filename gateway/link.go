@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -124,14 +125,13 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 	if err != nil {
 		return err
 	}
-	l := &link{conn: c, due: make(chan struct{}, 1)}
+	l := &link{conn: c, due: make(chan struct{}, 1), ended: make(chan struct{})}
 	id := g.addLink(n.Name, host, l)
 	defer g.removeLink(n.Name, id)
-	ended := make(chan struct{})
-	defer close(ended)
+	defer close(l.ended)
 	defer func() { _ = c.Close() }()
 	go func() {
-		if g.sendProbes(c, l, ended) != nil {
+		if g.sendProbes(c, l) != nil {
 			_ = c.Close() // the reader reports the error
 		}
 	}()
@@ -143,6 +143,12 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 			g.deliverLoginInfo(*m.Login)
 			return
 		}
+		if m.Find != nil {
+			_ = writeLine(c, LinkRequest{Found: g.findClient(n.Name, m.Find.Backend)}) // the next probe notices a failure
+			return
+		}
+		l.checksHBA.Store(m.ChecksHBA)
+		l.requiresHBA.Store(m.RequiresHBA)
 		for _, c := range m.Cancels {
 			g.onRelayedCancel(ctx, l, c)
 		}
@@ -171,6 +177,9 @@ type link struct {
 	statsDue bool            // the node is waiting for the gateway's statistics
 	cancels  []RelayedCancel // for the next message
 	due      chan struct{}   // signalled when a message is due
+	ended    chan struct{}   // closed with the link
+
+	checksHBA, requiresHBA atomic.Bool // as in the last NodeUpdate
 }
 
 func (g *Gateway) addLink(n cluster.NodeName, host string, l *link) uint64 {
@@ -192,7 +201,7 @@ func (g *Gateway) removeLink(n cluster.NodeName, id uint64) {
 }
 
 // sendProbes sends a node probes as they are due, and the gateway's statistics at each heartbeat.
-func (g *Gateway) sendProbes(c net.Conn, l *link, ended <-chan struct{}) error {
+func (g *Gateway) sendProbes(c net.Conn, l *link) error {
 	for heartbeat := true; ; {
 		g.mu.Lock()
 		q := LinkRequest{Ask: l.probe, Cancel: l.nextCancel()}
@@ -200,13 +209,13 @@ func (g *Gateway) sendProbes(c net.Conn, l *link, ended <-chan struct{}) error {
 		l.statsDue, q.Unprepared = false, report && g.unprepared()
 		g.mu.Unlock()
 		if report {
-			q.Self = g.stats()
+			q.Self, q.KnowsClients = g.stats(), true
 		}
 		if err := writeLine(c, q); err != nil {
 			return err
 		}
 		select {
-		case <-ended:
+		case <-l.ended:
 			return nil
 		case <-l.due:
 			heartbeat = false

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/clientauth"
 )
 
 // Protocol is the ALPN name of the links between gateways and nodes. Each message is one line of JSON. Unknown fields
@@ -26,15 +27,21 @@ type NodeUpdate struct {
 	Logins bool   `json:"logins"`          // login lookups are served, so sessions can be preserved
 	Nodes  []Node `json:"nodes,omitempty"` // all known nodes; absent: unchanged
 
+	ChecksHBA   bool `json:"checks_hba,omitempty"`   // LoginLookup.Check is served
+	RequiresHBA bool `json:"requires_hba,omitempty"` // and has to precede every login here
+
 	Cancels []RelayedCancel `json:"cancels,omitempty"` // from other gateways
 
-	Login *LoginInfo `json:"login,omitempty"` // response to a login lookup; the other fields are unset
+	Login *LoginInfo    `json:"login,omitempty"` // response to a login lookup; the other fields are unset
+	Find  *clientLookup `json:"find,omitempty"`  // if set, the other fields are unset
 }
 
 // LoginLookup asks a node for a role's credentials. A gateway that preserves sessions authenticates clients itself.
 type LoginLookup struct {
 	Ticket uint64 `json:"ticket"`
 	User   string `json:"user"` // empty: only the certificate is wanted
+
+	Check *clientauth.Request `json:"check,omitempty"` // if set, only the Verdict is wanted
 }
 
 // LoginInfo is a node's response to a login lookup.
@@ -48,6 +55,8 @@ type LoginInfo struct {
 	Error    string `json:"error,omitempty"`
 
 	OwnCerts string `json:"own_certs,omitempty"` // SHA-256, in hex, of each certificate of the user's that this node's Postgres may present
+
+	Verdict clientauth.Verdict `json:"verdict,omitempty"`
 }
 
 // LinkRequest is a gateway's message to a node.
@@ -57,10 +66,13 @@ type LinkRequest struct {
 	// Unprepared comes with Self: the gateway has sessions that it has not prepared for a switchover. It says so before any
 	// is announced, because on a busy machine an answer to the announcement may come too late.
 	Unprepared bool `json:"unprepared,omitempty"`
+	// KnowsClients comes with Self: the gateway obeys RequiresHBA, and answers Find.
+	KnowsClients bool `json:"knows_clients,omitempty"`
 
 	Cancel *RelayedCancel `json:"cancel,omitempty"` // for other gateways
 
-	Login *LoginLookup `json:"login,omitempty"` // if set, the other fields are unset
+	Login *LoginLookup  `json:"login,omitempty"` // if set, the other fields are unset
+	Found *clientLookup `json:"found,omitempty"` // likewise
 }
 
 const (
@@ -69,7 +81,7 @@ const (
 	maxLineBytes      = 16 << 10               // bytes
 	// Concurrent lookups per gateway; must exceed concurrent logins, or they fall back to a standby with a stale
 	// password.
-	maxLookups      = 64
+	maxLookups      = 128
 	minPollInterval = time.Millisecond // between samples: probes must not keep the agent from renewing the lease
 )
 

@@ -43,17 +43,22 @@ func (cs *clientSession) readStartup(ctx context.Context, first []byte) bool {
 		_ = cs.client.Close() // sends close_notify, which libpq waits for
 		return false
 	}
-	cs.client.CurrentCA = func() *x509.CertPool {
-		if now, err := cs.g.clientTLSConfig(ctx); err == nil {
+	cs.g.verifyServers(ctx, cs.client, conf)
+	return true
+}
+
+// verifyServers gives a client's logins the means to verify a server's certificate.
+func (g *Gateway) verifyServers(ctx context.Context, c *pgsession.Client, conf *tls.Config) {
+	c.CurrentCA = func() *x509.CertPool {
+		if now, err := g.clientTLSConfig(ctx); err == nil {
 			conf = now
 		}
 		return conf.RootCAs
 	}
-	cs.client.NodeVouches = func(cert *x509.Certificate) bool {
-		a, err := cs.g.lookupLogin(ctx, "")
+	c.NodeVouches = func(cert *x509.Certificate) bool {
+		a, err := g.lookupLogin(ctx, "")
 		return err == nil && slices.Contains(strings.Fields(a.OwnCerts), fmt.Sprintf("%x", sha256.Sum256(cert.Raw)))
 	}
-	return true
 }
 
 // loginAtPrimary connects to the primary and runs login there, with a timeout for each attempt. It retries for up to
@@ -89,7 +94,11 @@ func (cs *clientSession) loginAtPrimary(ctx context.Context, timeout time.Durati
 			return cs.checkPresent()
 		}
 		done := closeAfter(s, timeout)
-		server, err := login(rawconn.New(s.server))
+		var server *pgsession.Server
+		err := cs.g.hbaCheckOf(s).admit(ctx, cs.client)
+		if err == nil {
+			server, err = login(rawconn.New(s.server))
+		}
 		done()
 		slot.finish()
 		if err == nil {
@@ -131,10 +140,7 @@ func (u rejectReason) Error() string { return string(u) }
 
 // rejectLogin reports a failed login to the client.
 func (cs *clientSession) rejectLogin(err error) {
-	var refused *pgsession.RefusedError
-	if errors.As(err, &refused) {
-		cs.g.opt.Log.Info("client rejected", "address", cs.raw.RemoteAddr().String(), "reason", refused.Error())
-		_, _ = cs.client.Write(refused.Message)
+	if cs.g.sendRefusal(cs.client, err) {
 		return
 	}
 	cs.g.opt.Log.Debug("client login failed", "err", err)
@@ -201,11 +207,9 @@ func (g *Gateway) verifierLookup(ctx context.Context) func(string) (pgsession.Ve
 // lookupLogin fetches a role's credentials from the nodes. It tries the primary first: a standby may not have replayed
 // a password change yet. A late answer still counts.
 func (g *Gateway) lookupLogin(ctx context.Context, user string) (LoginInfo, error) {
-	answer := make(chan LoginInfo, 1)
+	id, answer, done := g.newLookup()
+	defer done()
 	g.mu.Lock()
-	g.lastTicket++
-	id := g.lastTicket
-	g.pendingLookups[id] = answer
 	var links []net.Conn
 	primary, _ := g.m.primary()
 	for _, n := range append([]cluster.NodeName{primary.Node}, slices.Sorted(maps.Keys(g.m.nodes))...) {
@@ -214,11 +218,6 @@ func (g *Gateway) lookupLogin(ctx context.Context, user string) (LoginInfo, erro
 		}
 	}
 	g.mu.Unlock()
-	defer func() {
-		g.mu.Lock()
-		delete(g.pendingLookups, id)
-		g.mu.Unlock()
-	}()
 	err, unanswered := errors.New("no node is linked"), 0
 	await := func(limit time.Duration) (a LoginInfo, ok bool) {
 		select {
@@ -247,6 +246,20 @@ func (g *Gateway) lookupLogin(ctx context.Context, user string) (LoginInfo, erro
 		}
 	}
 	return LoginInfo{}, err
+}
+
+// newLookup returns a ticket for a LoginLookup, and where its answers arrive until done is called.
+func (g *Gateway) newLookup() (ticket uint64, answer chan LoginInfo, done func()) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.lastTicket++
+	ticket, answer = g.lastTicket, make(chan LoginInfo, 1)
+	g.pendingLookups[ticket] = answer
+	return ticket, answer, func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		delete(g.pendingLookups, ticket)
+	}
 }
 
 // deliverLoginInfo hands a node's response to the login that waits for it.

@@ -39,7 +39,7 @@ type loginSlot struct {
 	g         *Gateway
 	conn      *proxyConn
 	began     time.Time
-	responded bool
+	responses int
 	late      *time.Timer
 	free      func()
 }
@@ -54,13 +54,18 @@ func (g *Gateway) beginLogin(s *proxyConn) *loginSlot {
 
 // serverResponded is called for each response of the server.
 func (l *loginSlot) serverResponded() {
-	if l.responded {
+	if l.responses++; l.responses > 1 {
 		return
 	}
-	l.responded = true
 	starved, rest := judgeFirstResponse(time.Since(l.began), l.conn.dialTook)
 	l.g.handleClientEvent(ServerResponded{Client: l.conn.id, Starved: starved})
 	l.late.Reset(rest)
+}
+
+// awaitClient is called when the gateway responds in the server's place. From then on, delays may be the client's.
+func (l *loginSlot) awaitClient() {
+	l.responses++
+	l.late.Reset(loginSlotTimeout)
 }
 
 // finish frees the slot.

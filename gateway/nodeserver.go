@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/connlimit"
+	"github.com/pgquorum/pgquorum/internal/clientauth"
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
@@ -40,6 +41,10 @@ type NodeServer struct {
 	Nodes func() []Node
 	// Login looks up a role's credentials. If nil, gateways do not preserve sessions.
 	Login func(ctx context.Context, user string) (LoginInfo, error)
+	// Check applies pg_hba.conf to a gateway's client. If nil, gateways that want that refuse their clients.
+	Check func(context.Context, clientauth.Request) (clientauth.Verdict, error)
+	// RequireCheck makes every gateway use Check, and blocks those that are too old for it.
+	RequireCheck bool
 
 	// Open, if set, is called when the number of open transactions in preserved sessions changes. A gateway that has yet
 	// to prepare its sessions for a switchover counts as one.
@@ -54,6 +59,8 @@ type NodeServer struct {
 	mu         sync.Mutex
 	links      map[*linkedGateway]bool
 	nextSample *serviceSample // the next sample, which has not started yet
+
+	findMu sync.Mutex // held during FindClient
 
 	openMu sync.Mutex // guards open, and is held while Open is called
 	open   int
@@ -76,6 +83,11 @@ type linkedGateway struct {
 	stats     atomic.Pointer[view.Gateway]
 	cancels   []RelayedCancel // for the next update; guarded by NodeServer.mu
 	open      atomic.Int64    // its share of NodeServer.open
+
+	conn         net.Conn
+	introduced   chan struct{} // signalled once knowsClients is set
+	knowsClients atomic.Bool   // see LinkRequest
+	found        chan clientLookup
 }
 
 // NewNodeServer returns the node's end of the links. service must return the current state, never a cached one.
@@ -96,7 +108,7 @@ func (h *NodeServer) Changed() {
 func (h *NodeServer) Serve(ctx context.Context, c *tls.Conn) {
 	h.limit.Add(c.NetConn())
 	defer h.limit.Remove(c.NetConn())
-	l := &linkedGateway{due: make(chan struct{}, 1)}
+	l := &linkedGateway{due: make(chan struct{}, 1), conn: c, introduced: make(chan struct{}, 1), found: make(chan clientLookup, 2)}
 	h.mu.Lock()
 	h.links[l] = true
 	h.mu.Unlock()
@@ -139,18 +151,22 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 		return fmt.Errorf("find the gateway's address: %w", err)
 	}
 	from := at.Addr().Unmap().WithZone("")
-	go func() { cancel(h.readMessages(ctx, c, l, from.String())) }()
+	go func() { cancel(h.readMessages(ctx, c, l, from)) }()
+	if h.RequireCheck { // the first update says whether the gateway is too old
+		select {
+		case <-l.introduced:
+		case <-ctx.Done():
+		}
+	}
 	var sent []Node
 	heartbeat := h.Pulse.After(heartbeatInterval)
 	for heartbeatDue := true; ; {
 		// Read the probe first, so that the sample is newer than it.
-		n := NodeUpdate{Answer: l.lastProbe.Load(), Logins: h.Login != nil, Cancels: h.takeCancels(l)}
+		n := NodeUpdate{Answer: l.lastProbe.Load(), Logins: h.Login != nil, Cancels: h.takeCancels(l), ChecksHBA: h.Check != nil, RequiresHBA: h.RequireCheck}
 		var err error
 		if n.Service, err = h.sampleService(ctx); err == nil {
-			if h.Shut != nil {
-				// After the sample: a serving node has already applied its current pg_hba.conf.
-				n.Shut = h.Shut(ctx, from)
-			}
+			// After the sample: a serving node has already applied its current pg_hba.conf.
+			n.Shut = h.blockedReason(ctx, l, from)
 			if heartbeatDue && h.Nodes != nil {
 				if now := h.Nodes(); !slices.Equal(now, sent) {
 					n.Nodes, sent = now, now
@@ -172,8 +188,19 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 	}
 }
 
+// blockedReason returns why a gateway must not route clients here, or "".
+func (h *NodeServer) blockedReason(ctx context.Context, l *linkedGateway, from netip.Addr) string {
+	switch {
+	case h.RequireCheck && !l.knowsClients.Load():
+		return "the node has PGQUORUM_GATEWAY_HBA=on, and this gateway is too old to apply pg_hba.conf to its clients: update the gateway"
+	case h.Shut != nil:
+		return h.Shut(ctx, from)
+	}
+	return ""
+}
+
 // readMessages handles a gateway's messages until the link ends.
-func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGateway, from string) error {
+func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGateway, from netip.Addr) error {
 	logins := make(chan struct{}, maxLookups)
 	var next time.Time // the earliest time for the next line
 	return readLines(&idleTimeoutReader{conn: c}, func(q LinkRequest, size int) {
@@ -184,15 +211,26 @@ func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGate
 			case logins <- struct{}{}:
 				go func() {
 					defer func() { <-logins }()
-					_ = writeLine(c, NodeUpdate{Login: h.lookupLogin(ctx, *q.Login)})
+					_ = writeLine(c, NodeUpdate{Login: h.lookupLogin(ctx, *q.Login, from)})
 				}()
 			default:
 				_ = writeLine(c, NodeUpdate{Login: &LoginInfo{Ticket: q.Login.Ticket, Error: "too many concurrent logins"}})
 			}
 			return
 		}
+		if q.Found != nil {
+			select {
+			case l.found <- *q.Found:
+			default: // nobody has asked
+			}
+			return
+		}
+		if q.KnowsClients {
+			l.knowsClients.Store(true)
+		}
+		notify(l.introduced)
 		if q.Self != nil && size <= maxStatsBytes && len(q.Self.Ports) <= maxStatsPorts {
-			q.Self.Address = from
+			q.Self.Address, q.Self.HBA = from.String(), q.Self.HBA || h.RequireCheck
 			l.stats.Store(q.Self)
 			open := q.Self.Open
 			if q.Unprepared {
@@ -217,12 +255,16 @@ func (h *NodeServer) lineDelay(size int) time.Duration {
 	return time.Duration(links) * (lineCost + time.Duration(size)*byteCost)
 }
 
-func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup) *LoginInfo {
+func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup, from netip.Addr) *LoginInfo {
 	var a LoginInfo
 	err := errors.New("this node does not allow gateways to preserve sessions")
-	if h.Login != nil {
-		ctx, cancel := context.WithTimeout(ctx, reauthTimeout)
-		defer cancel()
+	ctx, cancel := context.WithTimeout(ctx, reauthTimeout)
+	defer cancel()
+	switch {
+	case r.Check != nil && h.Check != nil:
+		r.Check.Gateway = from
+		a.Verdict, err = h.Check(ctx, *r.Check)
+	case h.Login != nil:
 		a, err = h.Login(ctx, r.User)
 	}
 	if err != nil {

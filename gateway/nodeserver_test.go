@@ -89,7 +89,7 @@ func TestFlood(t *testing.T) {
 			_ = far.Close()
 		}()
 		began := time.Now()
-		_ = h.readMessages(t.Context(), near, l, "10.0.0.1")
+		_ = h.readMessages(t.Context(), near, l, netip.MustParseAddr("10.0.0.1"))
 		if took := time.Since(began); took < many*maxGateways*lineCost {
 			t.Errorf("%d lines are read in %s", many, took)
 		}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"net"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -24,6 +25,8 @@ type proxyConn struct {
 	encrypted       bool   // with cancelKey: that session uses TLS
 	isCancelRequest bool   // it is a CancelRequest, after which some drivers disconnect at once
 	preserved       bool   // the client stays connected when the server connection ends
+
+	end atomic.Pointer[serverEnd] // of server, for other goroutines
 }
 
 // connCommand is a machine action addressed to one connection.
@@ -127,6 +130,7 @@ func (s *proxyConn) closeServer() {
 	if s.server != nil {
 		_ = s.server.Close()
 		s.server = nil
+		s.end.Store(nil)
 	}
 }
 
@@ -144,6 +148,7 @@ func (s *proxyConn) dial(ctx context.Context, to Target) error {
 		return err
 	}
 	s.server, s.to, s.dialTook = c.(*net.TCPConn), to, time.Since(began)
+	s.end.Store(&serverEnd{to.Node, c.LocalAddr().(*net.TCPAddr).AddrPort().Port()})
 	return nil
 }
 

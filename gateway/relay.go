@@ -8,31 +8,41 @@ import (
 	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
-// relay copies bytes in both directions until the server's side ends. A client's EOF is passed on after a short delay,
-// because a server that got Terminate closes by itself. The side that closes first keeps the port in TIME_WAIT, and the
-// gateway has one address for all clients.
-func (g *Gateway) relay(s *proxyConn) {
+// forward sends a packet to the server, and reports whether that worked.
+func (s *proxyConn) forward(packet []byte) bool {
+	_, err := s.server.Write(packet)
+	return err == nil
+}
+
+// relay copies bytes in both directions.
+func (s *proxyConn) relay(slot *loginSlot) {
 	client, server := rawconn.New(s.client), rawconn.New(s.server)
+	s.duplex(func() { pump(server, client, nil) }, func() {
+		pump(client, server, func() bool {
+			if slot.serverResponded(); slot.responses < loginResponses {
+				return true
+			}
+			slot.finish()
+			return false
+		})
+	})
+}
+
+// duplex runs both directions until the server's side ends. A client's EOF is passed on after a short delay, because a
+// server that got Terminate closes by itself. The side that closes first keeps the port in TIME_WAIT, and the
+// gateway has one address for all clients.
+func (s *proxyConn) duplex(toServer, toClient func()) {
 	done, closed := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
-		pump(server, client, nil)
+		toServer()
 		select {
 		case <-closed:
 		case <-time.After(flushGrace):
 		}
 		_ = s.server.CloseWrite()
 	}()
-	slot, answers := g.beginLogin(s), 0
-	defer slot.finish()
-	pump(client, server, func() bool {
-		slot.serverResponded()
-		if answers++; answers < loginResponses {
-			return true
-		}
-		slot.finish()
-		return false
-	})
+	toClient()
 	close(closed)
 	_ = s.client.CloseWrite()
 	_ = s.client.SetReadDeadline(time.Now())

@@ -47,7 +47,7 @@ func TestPendingResponseIsDelivered(t *testing.T) {
 	if _, err := s.server.Write([]byte("hello")); err == nil { // the startup packet, if the session ends just before it
 		t.Error("the old primary still receives client data")
 	}
-	New(Options{}).relay(s)
+	relayAlone(s)
 	_ = clientEnd.Close()
 	_ = client.SetDeadline(time.Now().Add(testTimeout))
 	if got, _ := io.ReadAll(client); string(got) != "COMMIT" {
@@ -62,7 +62,7 @@ func TestPendingResponseIsDelivered(t *testing.T) {
 func TestSlowClient(t *testing.T) {
 	clientEnd, _ := connPair(t)
 	serverEnd, server := connPair(t)
-	go New(Options{}).relay(&proxyConn{client: clientEnd, server: serverEnd})
+	go relayAlone(&proxyConn{client: clientEnd, server: serverEnd})
 	const much = 64 << 20 // the kernel keeps less
 	block := make([]byte, 1<<20)
 	for sent := 0; ; sent += len(block) {
@@ -73,4 +73,10 @@ func TestSlowClient(t *testing.T) {
 			t.Fatalf("the server could send %d bytes (%v)", sent, err)
 		}
 	}
+}
+
+func relayAlone(s *proxyConn) {
+	slot := New(Options{}).beginLogin(s)
+	defer slot.finish()
+	s.relay(slot)
 }

@@ -29,7 +29,7 @@ func (g *Gateway) countRejection(d PortKind, why string) {
 func (g *Gateway) stats() *view.Gateway {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	v, alone := &view.Gateway{Name: g.opt.Name, Open: g.preparing}, 0
+	v, alone := &view.Gateway{Name: g.opt.Name, Open: g.preparing, HBA: g.opt.HBA}, 0
 	pinned := map[string]int{}
 	for _, cs := range g.sessions {
 		if cs.inTransaction.Load() {

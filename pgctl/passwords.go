@@ -57,15 +57,7 @@ func (p *Postgres) Verifier(ctx context.Context, user string) (string, error) {
 // LoginSecret is Verifier, and also returns the "iterations:salt" that Postgres shows to that role's clients, whether or
 // not it exists. A gateway that showed another would reveal which roles do.
 func (p *Postgres) LoginSecret(ctx context.Context, user string) (verifier, salt string, err error) {
-	select {
-	case p.sessions.passwordLookup <- struct{}{}:
-		defer func() { <-p.sessions.passwordLookup }()
-	case <-ctx.Done():
-		return "", "", fmt.Errorf("wait to look up the password of a user: %w", ctx.Err())
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.loginTimeout())
-	defer cancel()
-	out, err := p.queryPooled(ctx, forPasswords, "SELECT rolpassword, rolcanlogin AND rolname NOT IN ("+conf.QuoteLiteral(p.opt.ReplUser)+", "+conf.QuoteLiteral(conf.LocalRole)+
+	out, err := p.queryForGateway(ctx, "SELECT rolpassword, rolcanlogin AND rolname NOT IN ("+conf.QuoteLiteral(p.opt.ReplUser)+", "+conf.QuoteLiteral(conf.LocalRole)+
 		"), rolvaliduntil < now() FROM pg_authid WHERE rolpassword LIKE 'SCRAM-SHA-256$%$%' AND rolname = "+conf.QuoteLiteral(user))
 	if err != nil {
 		return "", "", fmt.Errorf("look up the password of a user: %w", err)
@@ -82,4 +74,17 @@ func (p *Postgres) LoginSecret(ctx context.Context, user string) (verifier, salt
 		verifier = out[0][0][0]
 	}
 	return verifier, strings.Split(out[0][0][0], "$")[1], nil
+}
+
+// queryForGateway runs a query for a gateway's client. A caller that gives up does not end the session.
+func (p *Postgres) queryForGateway(ctx context.Context, sql string) ([][]row, error) {
+	select {
+	case p.sessions.passwordLookup <- struct{}{}:
+		defer func() { <-p.sessions.passwordLookup }()
+	case <-ctx.Done():
+		return nil, fmt.Errorf("wait for other lookups: %w", ctx.Err())
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.loginTimeout())
+	defer cancel()
+	return p.queryPooled(ctx, forPasswords, sql)
 }

@@ -23,7 +23,7 @@ const (
 // trustCache caches which addresses pg_hba.conf trusts, as long as its files do not change.
 type trustCache struct {
 	mu    sync.Mutex
-	files map[string]fileStamp // that were read
+	files stampedFiles
 	rules []conf.HBARule
 	known map[netip.Addr]trustVerdict
 	names map[netip.Addr]*dnsLookup
@@ -47,25 +47,28 @@ func (t *trustCache) reverseLookup(a netip.Addr) *dnsLookup {
 	return l
 }
 
-// filesChanged reports whether a file has changed since it was read.
-func (t *trustCache) filesChanged() bool {
-	for path, old := range t.files {
+// stampedFiles are the files that were read through it.
+type stampedFiles map[string]fileStamp
+
+// changed reports whether a file has changed since it was read.
+func (f stampedFiles) changed() bool {
+	for path, old := range f {
 		if stampOf(path) != old {
 			return true
 		}
 	}
-	return len(t.files) == 0
+	return len(f) == 0
 }
 
 // ReadFile reads a file and records its stamp.
-func (t *trustCache) ReadFile(path string) ([]byte, error) {
-	t.files[path] = stampOf(path)
+func (f stampedFiles) ReadFile(path string) ([]byte, error) {
+	f[path] = stampOf(path)
 	return conf.Disk{}.ReadFile(path)
 }
 
 // List lists a directory and records its stamp.
-func (t *trustCache) List(dir string) ([]string, error) {
-	t.files[dir] = stampOf(dir)
+func (f stampedFiles) List(dir string) ([]string, error) {
+	f[dir] = stampOf(dir)
 	return conf.Disk{}.List(dir)
 }
 
@@ -102,13 +105,13 @@ func (p *Postgres) findTrustRule(ctx context.Context, from netip.Addr) (rule str
 	t := &p.trust
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.filesChanged() {
+	if t.files.changed() {
 		old := t.known
-		t.files, t.known = map[string]fileStamp{}, map[netip.Addr]trustVerdict{}
+		t.files, t.known = stampedFiles{}, map[netip.Addr]trustVerdict{}
 		for a, j := range old {
 			t.known[a] = trustVerdict{rule: j.rule} // must be evaluated again
 		}
-		t.rules = conf.ReadHBA(t, p.confFile("pg_hba.conf"))
+		t.rules = conf.ReadHBA(t.files, p.confFile("pg_hba.conf"))
 	}
 	j := t.known[from]
 	if time.Since(j.at) <= trustCacheTTL {
@@ -138,23 +141,39 @@ func (p *Postgres) findTrustRule(ctx context.Context, from netip.Addr) (rule str
 
 // hbaLoaded reports whether the rules that we have read are in effect. Postgres keeps the old ones while pg_hba.conf is
 // invalid, and reads an included file only at a reload.
-func (p *Postgres) hbaLoaded(ctx context.Context, files map[string]fileStamp) bool {
+func (p *Postgres) hbaLoaded(ctx context.Context, files stampedFiles) bool {
 	if p.Pid() == 0 {
 		return true // Postgres does not start on invalid rules
 	}
 	ctx, cancel := context.WithTimeout(ctx, trustLookupLimit+p.doubt())
 	defer cancel()
-	out, err := p.execFresh(ctx, "rules", "SELECT extract(epoch FROM pg_conf_load_time()) WHERE NOT EXISTS (SELECT 1 FROM pg_hba_file_rules WHERE error IS NOT NULL AND type IS NULL)")
-	if err != nil || len(out) == 0 {
-		return false
+	return p.hbaStateOf(ctx, files) == hbaInForce
+}
+
+// hbaState is what a running Postgres has made of the files of pg_hba.conf.
+type hbaState int
+
+const (
+	hbaUnconfirmed hbaState = iota
+	hbaInvalid
+	hbaInForce
+)
+
+func (p *Postgres) hbaStateOf(ctx context.Context, files stampedFiles) hbaState {
+	out, err := p.execFresh(ctx, "rules", "SELECT extract(epoch FROM pg_conf_load_time()) WHERE NOT EXISTS (SELECT 1 FROM pg_hba_file_rules WHERE type IS NULL)")
+	if err != nil {
+		return hbaUnconfirmed
+	}
+	if len(out) == 0 {
+		return hbaInvalid
 	}
 	loaded, err := strconv.ParseFloat(out[0][0], 64)
 	for _, f := range files {
 		if err != nil || f.modified.UnixMicro() > int64(loaded*1e6) {
-			return false
+			return hbaUnconfirmed
 		}
 	}
-	return true
+	return hbaInForce
 }
 
 // hostMatches reports whether the host field of a rule matches a name. A leading dot matches a whole domain.

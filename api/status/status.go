@@ -39,6 +39,8 @@ type Doc struct {
 	Switchover string     `json:"switchover,omitempty"` // The phase of a switchover, until the old primary has stopped.
 
 	Followers []Follower `json:"followers,omitempty"` // The nodes of a standby cluster, sorted by name.
+
+	MissedRules []string `json:"missed_rules,omitempty"` // Rules of pg_hba.conf that a gateway without PGQUORUM_GATEWAY_HBA does not apply to its clients. Local socket only.
 }
 
 // Follower is a node of a standby cluster.

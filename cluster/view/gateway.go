@@ -10,6 +10,7 @@ type Gateway struct {
 	Address string        `json:"-"`    // from which it is linked, as the node sees it
 	Ports   []GatewayPort `json:"ports"`
 	Open    int           `json:"open,omitempty"` // failover-safe sessions that are in a transaction
+	HBA     bool          `json:"hba,omitempty"`  // it applies pg_hba.conf to its clients' addresses
 
 	Pinned map[string]int `json:"pinned,omitempty"` // failover-safe sessions that a failover would end, by one of PinLabels
 }

@@ -39,6 +39,8 @@ type View struct {
 	Decision  string                      // the last decision, human-readable
 	Rule      cluster.RuleID              // that made it
 	Now       time.Duration               // the node's clock at the last step of its loop; zero: the loop did not answer
+
+	MissedRules []string // of pg_hba.conf, which some of Gateways do not apply to their clients
 }
 
 // Peer is what a node knows of another one.

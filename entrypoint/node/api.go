@@ -28,6 +28,7 @@ func (a apiNode) View() *view.View {
 	if s := n.standby.Load(); s != nil {
 		s.describe(v)
 		v.Gateways = n.gateways.Gateways()
+		v.MissedRules = gatewayClients(a).missedRules(v.Gateways)
 	}
 	if l == nil {
 		return v
@@ -50,6 +51,7 @@ func (a apiNode) View() *view.View {
 	}
 	v.Applied = n.fsm.Applied() // the agent does not see the key-value store's entries
 	v.Unreached, v.Gateways = n.tr.Load().Unreached(), n.gateways.Gateways()
+	v.MissedRules = gatewayClients(a).missedRules(v.Gateways)
 	return v
 }
 

@@ -49,7 +49,7 @@ func (n *node) fail(err error) {
 func (n *node) servers(ctx context.Context) ([]component, error) {
 	cfg := &n.opt.Config
 	o := api.Options{
-		Node: apiNode{n}, CA: n.caCertificate, Facts: n.facts, Log: n.log, Port: cfg.APIPort, Counters: n.counters,
+		Node: apiNode{n}, CA: n.caCertificate, Facts: n.facts, Client: gatewayClients{n}.find, Log: n.log, Port: cfg.APIPort, Counters: n.counters,
 		Store: n.kv, Token: cfg.APIToken.Reveal(), Config: n.nodeConfig,
 	}
 	o.VerbatimToken = cfg.Verbatim.APIToken.Reveal()

@@ -132,7 +132,7 @@ func (n *node) executeConfigRequest(ctx context.Context, r cluster.Request) clus
 	case r.Target != "":
 		return refusal(fmt.Errorf("%s changes the whole cluster; for one standby, use ALTER SYSTEM or edit its files", r.Op))
 	}
-	return n.changeConfig(ctx, r.Op, c)
+	return gatewayClients{n}.warn(ctx, r.Op, n.changeConfig(ctx, r.Op, c))
 }
 
 func (n *node) configStatus(ctx context.Context) cluster.ConfigStatus {

@@ -143,6 +143,8 @@ func (n *node) answerPeer(to cluster.NodeName, r cluster.Request) {
 		found, err = n.sqlServer.Operation(r.Transaction)
 	case n.opt.Agent.Witness:
 		err = errWitness
+	case r.Op == opClient:
+		found, err = gatewayClients{n}.findHere(ctx, r.PID)
 	case r.Op == cluster.OpNodeConfig:
 		found = n.pg.config.DescribeConfig()
 	default:

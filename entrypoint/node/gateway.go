@@ -30,7 +30,7 @@ func (n *node) openGatewayPorts(ctx context.Context) error {
 	n.gatewayProc, err = gatewayproc.New(gatewayproc.Options{
 		Order: gatewayproc.ChildConfig{
 			Nodes: gatewayproc.Nodes(cfg.Members), Key: n.gatewayKey, VerbatimKey: n.verbatimGatewayKey,
-			TLSOnly: cfg.GatewayTLS == config.TLSRequire, Wait: cfg.GatewayWait, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat,
+			HBA: cfg.GatewayHBA, TLSOnly: cfg.GatewayTLS == config.TLSRequire, Wait: cfg.GatewayWait, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat,
 		},
 		Children: n.opt.Children, Log: n.log,
 		// For log timestamps.
@@ -101,6 +101,7 @@ const maxRuleLength = 200 // bytes
 
 // gatewayTrustProblem returns why a gateway at this address must not route clients to this node (PROTOCOL 16.9), or "".
 func (n *node) gatewayTrustProblem(ctx context.Context, from netip.Addr) string {
+	n.pg.clients.Refresh(ctx)
 	rule := n.pg.auth.TrustRule(ctx, from)
 	if rule == "" {
 		return ""

@@ -296,7 +296,7 @@ func (k *links) handleEnvelope(from transport.Hello, env cluster.Envelope) {
 	if id := *k.n.clusterID.Load(); id == "" || env.ClusterID != id {
 		return
 	}
-	if r := env.Request; r != nil && (r.Op == cluster.OpFacts || r.Op == cluster.OpRequestResult || r.Op == cluster.OpNodeConfig || isConfigOp(r.Op)) {
+	if r := env.Request; r != nil && (r.Op == cluster.OpFacts || r.Op == cluster.OpRequestResult || r.Op == cluster.OpNodeConfig || r.Op == opClient || isConfigOp(r.Op)) {
 		go k.n.answerPeer(from.Name, *r)
 		return
 	}

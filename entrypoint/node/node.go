@@ -158,6 +158,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 	defer stopDog()
 	n.links, n.gateways = newLinks(n), gateway.NewNodeServer(n.service, n.log)
 	n.gateways.Shut, n.gateways.Nodes, n.gateways.Pulse = n.gatewayTrustProblem, n.links.gatewayNodes, &n.pulse
+	n.gateways.Check, n.gateways.RequireCheck = gatewayClients{n}.check, n.opt.Config.GatewayHBA
 	if n.opt.Config.GatewayKeep {
 		n.gateways.Login = n.gatewayLogin
 		n.gateways.Open = n.links.setOpenTransactions

@@ -39,6 +39,8 @@ type postgres struct {
 	bootstrap   pgBootstrap
 	auth        pgAuth
 	backup      pgBackup
+
+	clients *pgctl.GatewayClients
 }
 
 // pgInstance can do every job: *pgctl.Postgres, a stand-in on a node without Postgres, or a test's fake.
@@ -258,5 +260,7 @@ func (n *node) newPostgres() (postgres, error) {
 	if err == nil {
 		err = n.openFollower(p)
 	}
-	return splitByJob(p), err
+	jobs := splitByJob(p)
+	jobs.clients = pgctl.NewGatewayClients(p)
+	return jobs, err
 }

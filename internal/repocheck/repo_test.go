@@ -24,7 +24,7 @@ const (
 // levels: an area imports only areas of a lower level, never one of its own. Areas that are not listed may be
 // imported by tests only.
 var levels = map[string]int{
-	"bounded": 0, "cgroup": 0, "cluster": 0, "connlimit": 0, "durable": 0, "fswatch": 0, "guc": 0, "lookup": 0, "poll": 0, "progress": 0, "rawconn": 0,
+	"bounded": 0, "cgroup": 0, "clientauth": 0, "cluster": 0, "connlimit": 0, "durable": 0, "fswatch": 0, "guc": 0, "lookup": 0, "poll": 0, "progress": 0, "rawconn": 0,
 	"config": 1, "scaffold": 1, "store": 1,
 	"raft": 2, "pgctl": 2, "certs": 2,
 	"agent": 4, "api": 4, "gateway": 4, "cli": 4, "backup": 4,
@@ -80,6 +80,7 @@ var sessions = map[string]string{
 	"entrypoint/examples.go":                "opens none: it has the examples of pgquorum psql",
 	"api/sql/session.go":                    "opens none: it is the server",
 	"internal/gateway/pgsession/login.go":   "it is the client's own session",
+	"internal/gateway/pgsession/startup.go": "likewise",
 	"internal/gateway/pgsession/message.go": "likewise",
 	"internal/gateway/pgsession/script.go":  "opens none: it tells from a client's login whether that is psql",
 	"config/args.go":                        "opens none: it knows with which arguments postgres is no server",

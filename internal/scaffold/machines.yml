@@ -18,6 +18,7 @@ services:
       POSTGRES_PASSWORD_FILE: /run/secrets/postgres_password
       PGQUORUM_SECRET_FILE: /run/secrets/pgquorum_secret
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
+      PGQUORUM_GATEWAY_HBA: ${PGQUORUM_GATEWAY_HBA:-}
       PGQUORUM_PEERS: *nodes
       PGQUORUM_FOLLOW: ${PGQUORUM_FOLLOW:-}
       PGQUORUM_FOLLOW_DELAY: ${PGQUORUM_FOLLOW_DELAY:-}
@@ -61,6 +62,7 @@ services:
     environment:
       PGQUORUM_PEERS: *nodes
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
+      PGQUORUM_GATEWAY_HBA: ${PGQUORUM_GATEWAY_HBA:-}
       PGHOST: localhost # for `docker compose exec db psql -U postgres`
     secrets: [pgquorum_gateway_key]
     # For clients on this host outside Docker. The host's port 5432 is its own node, which may be a standby.

@@ -128,7 +128,7 @@ func TestHosts(t *testing.T) {
 		if files[n+"/.secrets/postgres_password"] != "old" || files[n+"/.secrets/pgquorum_secret"] != files["a/.secrets/pgquorum_secret"] {
 			t.Errorf("%s has other secrets", n)
 		}
-		if env := files[n+"/.env"]; !strings.HasSuffix(env, "PGQUORUM_NODE="+n+"\nPGQUORUM_GATEWAY_NAME=db-"+n+"\n") {
+		if env := files[n+"/.env"]; !strings.Contains(env, "\nPGQUORUM_GATEWAY_HBA=on\n") || !strings.HasSuffix(env, "PGQUORUM_NODE="+n+"\nPGQUORUM_GATEWAY_NAME=db-"+n+"\n") {
 			t.Errorf("%s/.env is %q", n, env)
 		}
 		if !strings.Contains(files[n+"/"+composeFile], `&nodes "a,b,c"`+"\n"+`x-addresses: &addresses ["a:192.168.1.5", "b:fd00::2", "c:192.168.1.7"]`) {

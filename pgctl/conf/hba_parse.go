@@ -21,7 +21,10 @@ type HBARule struct {
 	all              bool         // for all addresses
 	net              netip.Prefix // for this network
 	host             string       // samehost, samenet or a host name
+	quoted           bool         // host is a name, even if it looks like a keyword
+	mask             netip.Addr   // replaces the length of net if its bits are not contiguous
 	method           string
+	options          string // they may be secret
 }
 
 // String is the rule as written in the file.
@@ -179,20 +182,20 @@ func parseRule(f fields) (r HBARule, ok bool) {
 	for _, t := range f[2] {
 		r.users = append(r.users, parseUser(t))
 	}
-	at, method := f[3][0], f[4][0]
+	at, method, options := f[3][0], f[4][0], f[5:]
 	text, size, short := strings.Cut(at.text, "/")
 	if ip, ok := parseAddress(text); ok {
 		bits, err := strconv.Atoi(size)
 		if !short { // the mask is a separate field
 			mask, ok := parseAddress(method.text)
-			if !ok || len(f) < 6 {
+			if !ok || len(f) < 6 || mask.BitLen() != ip.BitLen() {
 				return r, false
 			}
 			var of int
-			if bits, of = net.IPMask(mask.AsSlice()).Size(); of != ip.BitLen() {
-				return r, false
+			if bits, of = net.IPMask(mask.AsSlice()).Size(); of == 0 {
+				bits, r.mask = ip.BitLen(), mask
 			}
-			err, method = nil, f[5][0]
+			err, method, options = nil, f[5][0], f[6:]
 		}
 		if r.net = netip.PrefixFrom(ip, bits); err != nil || !r.net.IsValid() {
 			return r, false
@@ -200,9 +203,9 @@ func parseRule(f fields) (r HBARule, ok bool) {
 	} else if at.text == "all" && !at.quoted {
 		r.all = true
 	} else {
-		r.host = at.text
+		r.host, r.quoted = at.text, at.quoted
 	}
-	r.method, r.text = method.text, formatFields(f)
+	r.method, r.options, r.text = method.text, formatFields(options), formatFields(f)
 	return r, true
 }
 

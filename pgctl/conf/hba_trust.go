@@ -58,7 +58,9 @@ func firstMatch(rules []HBARule, v RemoteClient, a access) int {
 	})
 }
 
-func (r HBARule) byName() bool { return r.host != "" && r.host != "samehost" && r.host != "samenet" }
+func (r HBARule) byName() bool {
+	return r.host != "" && (r.quoted || r.host != "samehost" && r.host != "samenet")
+}
 
 // trustsAll reports whether a trust rule for all addresses applies, with no earlier rule that might restrict it.
 func trustsAll(rules []HBARule, family netip.Addr, a access) bool {
@@ -83,12 +85,18 @@ func (r HBARule) matchesAddress(v RemoteClient) bool {
 	switch {
 	case r.all:
 		return true
+	case r.byName():
+		return v.Named(r.host)
 	case r.host == "samehost":
 		return slices.ContainsFunc(v.Own, func(p netip.Prefix) bool { return p.Addr() == v.Addr })
 	case r.host == "samenet":
 		return slices.ContainsFunc(v.Own, func(p netip.Prefix) bool { return p.Contains(v.Addr) })
-	case r.host != "":
-		return v.Named(r.host)
+	case r.mask.IsValid() && r.mask.BitLen() == v.Addr.BitLen():
+		a, b := r.net.Addr().As16(), v.Addr.As16()
+		for i, m := range r.mask.As16() {
+			a[i], b[i] = a[i]&m, b[i]&m
+		}
+		return a == b
 	}
 	return r.net.Contains(v.Addr)
 }

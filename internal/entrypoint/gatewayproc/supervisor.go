@@ -29,7 +29,7 @@ type ChildConfig struct {
 	Nodes               []gateway.Node
 	Key                 []byte        // the gateway key, stretched
 	VerbatimKey         []byte        // see certs.Key
-	TLSOnly             bool          // as in gateway.Options
+	TLSOnly, HBA        bool          // as in gateway.Options
 	Wait                time.Duration // likewise
 	LogLevel, LogFormat string
 }

@@ -39,6 +39,9 @@ type RefusedError struct{ Message []byte }
 
 func (r *RefusedError) Error() string { return errorField(r.Message[headerSize:], 'M') }
 
+// Refusal returns a RefusedError of the gateway's own.
+func Refusal(code, message string) error { return &RefusedError{encodeError("FATAL", code, message)} }
+
 // Code returns the SQLSTATE.
 func (r *RefusedError) Code() string { return errorField(r.Message[headerSize:], 'C') }
 
@@ -192,7 +195,7 @@ func (s *Server) handleStartupMessage(all []byte, l *SCRAMClient, c *Client, fl 
 	}
 	switch all[0] {
 	case 'K':
-		if s.Key = body; fl != nil {
+		if s.Key = body; fl != nil && !c.Relayed {
 			c.CancelKey = slices.Clone(body)
 			_, _ = rand.Read(c.CancelKey[min(4, len(body)):])
 			all = encode('K', c.CancelKey)

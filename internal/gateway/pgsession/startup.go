@@ -3,13 +3,17 @@
 package pgsession
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/binary"
 	"io"
 	"net"
+	"slices"
 	"strings"
+
+	"github.com/pgquorum/pgquorum/internal/clientauth"
 )
 
 // Request codes that take the place of the protocol version in a startup packet.
@@ -31,6 +35,8 @@ type Client struct {
 	// CancelKey is the BackendKeyData given to the client: the PID of its first backend, by which clients recognise
 	// their own notifications, and a random secret as long as that backend's.
 	CancelKey []byte
+	// Relayed gives the client its backend's own key instead, because its CancelRequests go straight to the server.
+	Relayed bool
 	// Asked, if set, is called when the client is asked for its password. Its result is called once the password
 	// arrives.
 	Asked func() (answered func())
@@ -146,4 +152,28 @@ func (c *Client) Parameter(name string) string {
 		}
 	}
 	return ""
+}
+
+// HBARequest returns what Postgres will match against pg_hba.conf, except for the address. It refuses a StartupMessage
+// that Postgres might read differently.
+func (c *Client) HBARequest() (clientauth.Request, error) {
+	r := clientauth.Request{Encryption: clientauth.Plain}
+	if c.usesTLS {
+		r.Encryption = clientauth.TLS
+	}
+	if binary.BigEndian.Uint16(c.startupMessage[4:]) != 3 {
+		return r, Refusal("0A000", "unsupported frontend protocol: the gateway supports version 3")
+	}
+	names := []string{"user", "database", "replication"}
+	user, database, replication := c.Parameter(names[0]), c.Parameter(names[1]), c.Parameter(names[2])
+	for pair := range slices.Chunk(strings.Split(string(c.startupMessage[8:]), "\x00"), 2) {
+		if i := slices.Index(names, pair[0]); i >= 0 && pair[len(pair)-1] != []string{user, database, replication}[i] {
+			return r, Refusal("08P01", "invalid startup packet: it has two values for "+pair[0])
+		}
+	}
+	truncated := func(name string) []byte { return []byte(name[:min(len(name), NameMax)]) }
+	flag := strings.ToLower(replication) // Postgres takes any prefix of a boolean, and refuses what is none
+	physical := flag == "1" || flag == "on" || flag != "" && (strings.HasPrefix("true", flag) || strings.HasPrefix("yes", flag))
+	r.Login = &clientauth.Login{User: truncated(user), Database: truncated(cmp.Or(database, user)), Physical: physical}
+	return r, nil
 }

@@ -1,0 +1,49 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package clientauth
+
+import "net/netip"
+
+// Encryption is how a connection is encrypted, in the words of Postgres' errors.
+type Encryption string
+
+// The kinds of encryption.
+const (
+	Plain Encryption = "no"
+	TLS   Encryption = "SSL"
+	GSS   Encryption = "GSS"
+)
+
+// Request asks whether a client may try to log in through a gateway.
+type Request struct {
+	Client     netip.Addr `json:"client"`
+	Gateway    netip.Addr `json:"-"` // as the node sees it
+	Encryption Encryption `json:"encryption"`
+	Login      *Login     `json:"login,omitempty"` // nil: the encryption hides it
+}
+
+// Login is what pg_hba.conf matches of a StartupMessage. Names are bytes, because JSON would alter all but UTF-8.
+type Login struct {
+	User     []byte `json:"user"`
+	Database []byte `json:"dbname"`
+	Physical bool   `json:"physical,omitempty"` // replication, in no database
+}
+
+// Verdict answers a Request. Only Admitted lets the client go on.
+type Verdict string
+
+// The verdicts.
+const (
+	Admitted        Verdict = "admitted"         // Postgres will demand at least what the client's own rule does
+	Rejected        Verdict = "rejected"         // by a rule for the client's address
+	NoEntry         Verdict = "no entry"         // for the client's address
+	GatewayRejected Verdict = "gateway rejected" // Postgres would admit the client, but not the gateway
+	OtherMethod     Verdict = "other method"     // Postgres would not demand what the client's own rule does
+	NeedsLogin      Verdict = "needs login"      // it depends on the hidden Login
+)
+
+// Backend is a server process, as pg_stat_activity shows it.
+type Backend struct {
+	PID  uint32         `json:"pid"`
+	From netip.AddrPort `json:"from"`
+}

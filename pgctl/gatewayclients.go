@@ -1,0 +1,216 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unicode"
+
+	"github.com/pgquorum/pgquorum/internal/clientauth"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/gate"
+)
+
+// GatewayClients answers questions about clients that Postgres sees at a gateway's address (PROTOCOL 16.23, 16.24). A nil
+// one belongs to a node without Postgres.
+type GatewayClients struct {
+	p            *Postgres
+	addressRules atomic.Pointer[[]string]
+	confirming   atomic.Bool // in the background
+
+	mu      sync.Mutex
+	written *hbaVersion // what the files say
+	loaded  *hbaVersion // the last that Postgres was seen to have loaded; nil: none yet
+}
+
+// hbaVersion is one reading of the generated pg_hba.conf and its includes.
+type hbaVersion struct {
+	files stampedFiles
+	rules []conf.HBARule
+	open  bool // the gate
+}
+
+// ReadFile reads a file, and notes from the same bytes whether the gate is open.
+func (v *hbaVersion) ReadFile(path string) ([]byte, error) {
+	text, err := v.files.ReadFile(path)
+	v.open = v.open || bytes.Contains(text, []byte(strings.TrimSpace(gate.ProbeLine)))
+	return text, err
+}
+
+// List lists a directory.
+func (v *hbaVersion) List(dir string) ([]string, error) { return v.files.List(dir) }
+
+// NewGatewayClients returns the GatewayClients of a server.
+func NewGatewayClients(p *Postgres) *GatewayClients { return &GatewayClients{p: p} }
+
+// versions reads the files again if they have changed.
+func (c *GatewayClients) versions() (written, loaded *hbaVersion) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.written == nil || c.written.files.changed() {
+		v := &hbaVersion{files: stampedFiles{}}
+		v.rules = conf.ReadHBA(v, c.p.confFile("pg_hba.conf"))
+		if c.loaded != nil && slices.EqualFunc(v.rules, c.loaded.rules, func(a, b conf.HBARule) bool { return a.String() == b.String() }) {
+			c.loaded = v
+		}
+		c.written = v
+		c.addressRules.Store(new(conf.AddressRules(v.rules, c.p.opt.ReplUser)))
+	}
+	return c.written, c.loaded
+}
+
+// confirm asks Postgres what became of a version.
+func (c *GatewayClients) confirm(ctx context.Context, v *hbaVersion) hbaState {
+	state := c.p.hbaStateOf(ctx, v.files)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if v.files.changed() { // the answer may be about other files
+		return hbaUnconfirmed
+	}
+	if state == hbaInForce {
+		c.loaded = v
+	}
+	return state
+}
+
+// Refresh follows the files, so that the rules in force are known when an invalid edit replaces them. It does not wait
+// for Postgres.
+func (c *GatewayClients) Refresh(ctx context.Context) {
+	if c == nil {
+		return
+	}
+	if written, loaded := c.versions(); written != loaded && written.open && c.confirming.CompareAndSwap(false, true) {
+		go func() {
+			ctx, cancel := context.WithTimeout(ctx, c.p.loginTimeout())
+			defer cancel()
+			c.confirm(ctx, written)
+			time.AfterFunc(time.Second, func() { c.confirming.Store(false) }) // each attempt costs a session
+		}()
+	}
+}
+
+// AddressRules returns the rules that tell clients apart by address, as of the last Refresh. It does no I/O.
+func (c *GatewayClients) AddressRules() []string {
+	if c == nil || c.addressRules.Load() == nil {
+		return nil
+	}
+	return *c.addressRules.Load()
+}
+
+// Check applies the rules in force to a client. Until Postgres confirms an edit, the client has to pass both versions.
+func (c *GatewayClients) Check(ctx context.Context, r clientauth.Request) (clientauth.Verdict, error) {
+	if c == nil {
+		return "", ErrNotRunning
+	}
+	written, loaded := c.versions()
+	if !written.open {
+		return "", errors.New("check a client: the server accepts none now")
+	}
+	if loaded == nil && c.confirm(ctx, written) == hbaInvalid {
+		return "", errors.New("check a client: pg_hba.conf has an error, and the rules in force are unknown: see pgquorum status")
+	}
+	facts := &loginFacts{p: c.p, known: map[string]bool{}}
+	login := facts.login(ctx, r)
+	verdict := login.Judge(written.rules)
+	if loaded != nil && loaded != written {
+		if old := login.Judge(loaded.rules); old != verdict {
+			if state := c.confirm(ctx, written); state == hbaInvalid || state == hbaUnconfirmed && verdict == clientauth.Admitted {
+				verdict = old
+			}
+		}
+	}
+	if end, ok := ctx.Deadline(); ok && !time.Now().Before(end) { // a DNS lookup may give up before ctx says so
+		facts.err = context.DeadlineExceeded
+	}
+	if err := cmp.Or(facts.err, ctx.Err()); err != nil {
+		return "", fmt.Errorf("check a client: %w", err)
+	}
+	return verdict, nil
+}
+
+// Backend returns from where a backend's client has connected.
+func (c *GatewayClients) Backend(ctx context.Context, pid uint32) (b clientauth.Backend, err error) {
+	if c == nil {
+		return b, ErrNotRunning
+	}
+	rows, err := c.p.execFresh(ctx, "client", fmt.Sprintf("SELECT host(client_addr), client_port FROM pg_stat_activity WHERE pid = %d", pid))
+	switch {
+	case err != nil:
+		return b, fmt.Errorf("look up backend %d: %w", pid, err)
+	case len(rows) == 0:
+		return b, fmt.Errorf("no backend has PID %d: see pg_stat_activity, or name another node with --node", pid)
+	case rows[0][0] == "":
+		return b, fmt.Errorf("process %d has no client address: it is a background process, or uses the Unix socket", pid)
+	}
+	from, err := netip.ParseAddrPort(net.JoinHostPort(rows[0][0], rows[0][1]))
+	return clientauth.Backend{PID: pid, From: from}, err
+}
+
+// loginFacts looks up what the rules ask about one login, and only that. After an error its answers are void.
+type loginFacts struct {
+	p     *Postgres
+	known map[string]bool // by query
+	err   error
+}
+
+func (f *loginFacts) login(ctx context.Context, r clientauth.Request) conf.GatewayLogin {
+	own := ownAddresses()
+	at := func(a netip.Addr) conf.RemoteClient {
+		name := sync.OnceValue(func() string { return verifiedName(ctx, a) })
+		return conf.RemoteClient{Addr: a, Own: own, Named: func(host string) bool { return hostMatches(name(), host) }}
+	}
+	l := conf.GatewayLogin{Client: at(r.Client), Gateway: at(r.Gateway), Encryption: r.Encryption, Login: r.Login, ReplUser: f.p.opt.ReplUser}
+	l.MemberOf = func(role string) bool { // not pg_has_role, for which a superuser is a member of every role
+		return f.holds(ctx, "WITH RECURSIVE r(oid) AS (SELECT oid FROM pg_authid WHERE rolname = "+conf.QuoteLiteral(string(r.Login.User))+
+			" UNION SELECT roleid FROM pg_auth_members, r WHERE member = r.oid) SELECT 1 FROM r JOIN pg_authid USING (oid) WHERE rolname = "+conf.QuoteLiteral(role))
+	}
+	if majors.HBARegex.In(f.p.major()) {
+		l.Matches = func(name, pattern string) bool {
+			return f.holds(ctx, "SELECT 1 WHERE "+bytewise(name)+` COLLATE "C" ~ `+bytewise(pattern))
+		}
+	}
+	return l
+}
+
+// holds reports whether a query returns a row.
+func (f *loginFacts) holds(ctx context.Context, query string) bool {
+	if _, asked := f.known[query]; !asked && f.err == nil {
+		var out [][]row
+		out, f.err = f.p.queryForGateway(ctx, query)
+		f.known[query] = len(lastResult(out)) > 0
+	}
+	return f.known[query]
+}
+
+// bytewise is SQL for a text with one character for each byte of s. Postgres matches pg_hba.conf before it knows an
+// encoding.
+func bytewise(s string) string {
+	if strings.ContainsFunc(s, func(r rune) bool { return r > unicode.MaxASCII }) {
+		return fmt.Sprintf("convert_from(decode('%x', 'hex'), 'LATIN1')", s)
+	}
+	return conf.QuoteLiteral(s)
+}
+
+// verifiedName returns the name of an address if that resolves to the address again. As in Postgres, a failed lookup
+// means no name.
+func verifiedName(ctx context.Context, a netip.Addr) string {
+	if names, _ := net.DefaultResolver.LookupAddr(ctx, a.String()); len(names) > 0 {
+		found, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", names[0])
+		if slices.ContainsFunc(found, func(b netip.Addr) bool { return b.Unmap() == a }) {
+			return names[0]
+		}
+	}
+	return ""
+}
