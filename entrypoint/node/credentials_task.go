@@ -19,7 +19,7 @@ type pgKeys interface {
 
 // refreshKeys puts the credentials that applyCredentials has set into force (PROTOCOL 9.14).
 func (s *shell) refreshKeys(ctx context.Context, t agent.Task) (r agent.Result, err error) {
-	pg := s.n.pg.auth
+	pg := s.n.pg.keys
 	if err := pg.UseUpstreamKeys(t.Keys.Upstream); err != nil || !t.Keys.Running {
 		return r, err
 	}

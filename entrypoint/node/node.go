@@ -204,7 +204,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 	code, err := n.runAgent(ctx)
 	// The watchdog is about to exit, and this process may still block on its log.
 	if err != nil && !errors.Is(err, errRecover) {
-		_ = n.pg.lifecycle.Kill()
+		_ = n.pg.process.Kill()
 	}
 	_ = n.tr.Load().Close(err == nil) // goodbye only after a planned stop (PROTOCOL 6.1)
 	_ = n.raft.Close()
@@ -276,7 +276,7 @@ func (n *node) prepare(ctx context.Context) error {
 	}
 	n.tr.Store(tr)
 	tr.Rehold()
-	return n.pg.lifecycle.Recover(ctx)
+	return n.pg.process.Recover(ctx)
 }
 
 // machineOptions adds the persisted state to the agent's options.
@@ -284,7 +284,7 @@ func (n *node) machineOptions() agent.Options {
 	o := n.opt.Agent
 	o.Promise, o.Floor, o.LastServed = n.files.promise, n.files.floor, n.files.servedHere
 	// An error is reported by whoever needs the data.
-	if d, err := n.pg.lifecycle.Disk(context.Background()); err == nil {
+	if d, err := n.pg.process.Disk(context.Background()); err == nil {
 		o.HasData = d.Kind == pgctl.Present
 	}
 	o.Watchdog = n.watchdog.Load() != nil
@@ -321,7 +321,7 @@ func (n *node) forwardEvents(ctx context.Context) {
 			n.loop.Post(agent.StopRequested{})
 		case <-n.opt.Reload:
 			n.reload()
-		case x := <-n.pg.lifecycle.Exits():
+		case x := <-n.pg.process.Exits():
 			n.loop.Post(exitEvent(x))
 		}
 	}

@@ -19,9 +19,31 @@ import (
 // errWitness is returned for anything that needs Postgres.
 var errWitness = errors.New("a witness has no Postgres")
 
-// noPostgres stands in for Postgres on a witness. It implements only the methods that are called outside tasks:
-// shell.Work rejects all tasks.
-type noPostgres struct{ pgInstance }
+// pgOutsideTasks are the jobs that every node calls on. The others belong to tasks, which shell.Work rejects on a
+// witness, and to components that do not run there.
+type pgOutsideTasks interface {
+	pgProcess
+	pgFacts
+	pgConfig
+	pgBootstrap
+	pgAuth
+	pgUpgradeSource
+}
+
+func withoutTasks(p pgOutsideTasks) postgres {
+	return postgres{process: p, facts: p, config: p, bootstrap: p, auth: p, upgradeSource: p}
+}
+
+// noPostgres stands in for Postgres on a witness. It embeds no interface, so that the compiler finds a missing method.
+type noPostgres struct{}
+
+func (noPostgres) Kill() error                                               { return nil }
+func (noPostgres) MissingLibraries(string) string                            { return "" }
+func (noPostgres) CollationMismatch(context.Context, string) (string, error) { return "", errWitness }
+func (noPostgres) CheckConfig(context.Context, cluster.ConfigEdits) error    { return errWitness }
+func (noPostgres) DropOwnConfig(context.Context, []string) error             { return errWitness }
+func (noPostgres) ReloadConfig(context.Context) error                        { return errWitness }
+func (noPostgres) DescribeConfig() cluster.NodeConfig                        { return cluster.NodeConfig{} }
 
 func (noPostgres) SetCredentials(pgctl.Credentials) {}
 func (noPostgres) Recover(context.Context) error    { return nil }
@@ -32,9 +54,7 @@ func (noPostgres) PackUpgraded(io.Writer) error                 { return errWitn
 func (noPostgres) Discarded() []discarded.Summary               { return nil }
 func (noPostgres) Args() []string                               { return nil }
 func (noPostgres) Running() bool                                { return false }
-func (noPostgres) Port() int                                    { return 0 }
 func (noPostgres) Exits() <-chan pgctl.Exit                     { return nil }
-func (noPostgres) KillIfForeignPostmaster() bool                { return false }
 func (noPostgres) Reload() error                                { return errWitness }
 func (noPostgres) AdmitMembers() error                          { return nil }
 func (noPostgres) TrustRule(context.Context, netip.Addr) string { return "" }
@@ -64,7 +84,7 @@ func (u inactivePostgres) Discarded() []discarded.Summary {
 func (n *node) runInactive(ctx context.Context) (int, error) {
 	empty := ""
 	n.clusterID.Store(&empty)
-	n.pg = splitByJob(inactivePostgres{opt: n.opt.Postgres})
+	n.pg = withoutTasks(inactivePostgres{opt: n.opt.Postgres})
 	servers, err := n.servers(ctx)
 	if err != nil {
 		return exitFailure, err

@@ -4,6 +4,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"net/netip"
 	"os"
 	"testing"
@@ -14,7 +15,9 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/gateway"
+	"github.com/pgquorum/pgquorum/raft"
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
@@ -156,5 +159,24 @@ func TestInactiveNode(t *testing.T) {
 	cancel()
 	if err := <-ended; err != nil {
 		t.Error(err)
+	}
+}
+
+// TestWitnessExitsWithItsError: the error carries the remedy, which a panic would replace.
+func TestWitnessExitsWithItsError(t *testing.T) {
+	n := newTestShell(t, nil).n
+	t.Chdir(t.TempDir()) // the absolute path is too long for a socket
+	n.opt.Postgres.StateDir, n.opt.Postgres.RunDir, n.opt.Log = ".", ".", n.log
+	n.opt.Agent = agent.Options{Self: 1, Name: "w", Witness: true, Program: cluster.Program{Level: cluster.Level}}
+	n.opt.Config = config.Config{Listen: "127.0.0.1", Secret: "secret", Heartbeat: agent.Beat, ElectionTimeout: time.Second}
+	n.fsm.Program, n.fsm.Changed, n.fsm.Log = n.opt.Agent.Program, n.stateChanged, n.log
+	if err := raft.CreateEmpty(raft.WALOptions{Dir: "raft", ID: 1, Logger: n.log}); err != nil {
+		t.Fatal(err)
+	}
+	n.startStoreService()
+	n.fatal = make(chan error, 1)
+	n.fail(errFake)
+	if _, err := n.run(t.Context()); !errors.Is(err, errFake) || n.loop == nil {
+		t.Errorf("the agent has run: %t; the error is %v", n.loop != nil, err)
 	}
 }

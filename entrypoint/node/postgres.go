@@ -39,11 +39,16 @@ type postgres struct {
 	bootstrap   pgBootstrap
 	auth        pgAuth
 	backup      pgBackup
+	keys        pgKeys
+
+	process       pgProcess
+	facts         pgFacts
+	upgradeSource pgUpgradeSource
 
 	clients *pgctl.GatewayClients
 }
 
-// pgInstance can do every job: *pgctl.Postgres, a stand-in on a node without Postgres, or a test's fake.
+// pgInstance can do every job: *pgctl.Postgres, or a test's fake.
 type pgInstance interface {
 	pgLifecycle
 	pgFencing
@@ -52,39 +57,54 @@ type pgInstance interface {
 	pgPromotion
 	pgGate
 	pgSettings
-	pgConfig
 	pgMaintenance
 	pgRejoin
 	pgUpgrade
 	pgMonitor
-	pgBootstrap
-	pgAuth
 	pgBackup
+	pgKeys
+	pgOutsideTasks
 }
 
 func splitByJob(p pgInstance) postgres {
 	return postgres{
 		lifecycle: p, fencing: p, inspect: p, standby: p, promotion: p, gate: p, settings: p, config: p,
 		maintenance: p, rejoin: p, upgrade: p, monitor: p, bootstrap: p, auth: p, backup: p,
+		keys: p, process: p, facts: p, upgradeSource: p,
 	}
 }
 
-// pgLifecycle initializes, reloads and stops the server (task_lifecycle.go, node.go, tasks.go).
+// pgProcess is what PID 1 needs at its start, on a signal and at its exit (node.go, task_lifecycle.go).
+type pgProcess interface {
+	Recover(ctx context.Context) error
+	Disk(ctx context.Context) (pgctl.Disk, error)
+	Running() bool
+	Exits() <-chan pgctl.Exit
+	Reload() error
+	Kill() error
+}
+
+// pgFacts answers an operator's questions (facts.go).
+type pgFacts interface {
+	Discarded() []discarded.Summary
+	Args() []string
+}
+
+// pgUpgradeSource sends upgraded data to a peer that asks for it (task_upgrade.go).
+type pgUpgradeSource interface {
+	PackUpgraded(w io.Writer) error
+}
+
+// pgLifecycle initializes and stops the server (task_lifecycle.go, tasks.go).
 type pgLifecycle interface {
 	Init(ctx context.Context) error
 	Restore(ctx context.Context, fill pgctl.FetchBackup) error
 	EndRecovery(ctx context.Context) error
 	Prepare(ctx context.Context) error
-	Recover(ctx context.Context) error
-	Disk(ctx context.Context) (pgctl.Disk, error)
 	Stop(ctx context.Context, spec pgctl.StopSpec) (pgctl.Stopped, error)
-	Kill() error
-	Running() bool
 	Pid() int
 	Port() int
-	Exits() <-chan pgctl.Exit
 	HighestTimeline() (cluster.Timeline, error)
-	Reload() error
 }
 
 // pgFencing fences and kills the server (task_fence.go).
@@ -94,15 +114,13 @@ type pgFencing interface {
 	Fence(ctx context.Context) (pgctl.Fenced, error)
 }
 
-// pgInspector reports on the data directory, the end of WAL and past transactions (task_inspect.go, facts.go).
+// pgInspector reports on the data directory, the end of WAL and past transactions (task_inspect.go).
 type pgInspector interface {
 	Disk(ctx context.Context) (pgctl.Disk, error)
 	Gone(ctx context.Context) error
 	Running() bool
 	Position(ctx context.Context) pgctl.Fenced
 	XactStatus(ctx context.Context, id cluster.TransactionID) (cluster.XactStatus, error)
-	Discarded() []discarded.Summary
-	Args() []string
 	AlternateDataDir() (cluster.Upgraded, error)
 	ResumeInstall() error
 }
@@ -207,7 +225,6 @@ type pgUpgrade interface {
 	CheckUpgradeSettings(ctx context.Context) error
 	PrepareUpgrade(ctx context.Context) error
 	Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upgraded, error)
-	PackUpgraded(w io.Writer) error
 	AwaitReplay(ctx context.Context) error
 	ReceiveUpgrade(ctx context.Context, r io.Reader) (cluster.Upgraded, error)
 	DropAlternateDataDir() error
@@ -234,7 +251,6 @@ type pgBootstrap interface {
 
 // pgAuth handles credentials and pg_hba.conf (credentials.go, gateway.go, state.go).
 type pgAuth interface {
-	pgKeys
 	SetCredentials(c pgctl.Credentials)
 	AdmitMembers() error
 	TrustRule(ctx context.Context, from netip.Addr) string
@@ -251,7 +267,7 @@ type pgBackup interface {
 
 func (n *node) newPostgres() (postgres, error) {
 	if n.opt.Agent.Witness {
-		return splitByJob(noPostgres{}), nil
+		return withoutTasks(noPostgres{}), nil
 	}
 	o := n.opt.Postgres
 	o.Reached = n.links.reachedAddrs

@@ -112,9 +112,9 @@ func exitEvent(x pgctl.Exit) agent.Exited {
 
 // reload handles SIGHUP: it regenerates our configuration files from the user's and reloads Postgres.
 func (n *node) reload() {
-	if err := n.pg.lifecycle.Reload(); err != nil {
+	if err := n.pg.process.Reload(); err != nil {
 		n.log.Warn("could not reload the configuration", "err", err)
 		return
 	}
-	n.log.Info("configuration reloaded", "running", n.pg.lifecycle.Running())
+	n.log.Info("configuration reloaded", "running", n.pg.process.Running())
 }

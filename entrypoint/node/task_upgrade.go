@@ -35,7 +35,7 @@ func (n *node) serveNonLink(ctx context.Context, c *tls.Conn) {
 	}
 	defer context.AfterFunc(ctx, func() { _ = c.NetConn().Close() })()
 	w := bufio.NewWriterSize(c, 1<<18)
-	if err := errors.Join(n.pg.upgrade.PackUpgraded(w), w.Flush(), c.Close()); err != nil {
+	if err := errors.Join(n.pg.upgradeSource.PackUpgraded(w), w.Flush(), c.Close()); err != nil {
 		n.log.Warn("send the upgraded data", "err", err)
 	}
 }
