@@ -11,7 +11,7 @@ import (
 
 const (
 	copyTimeout       = 7 * 24 * time.Hour // for all data to be restored, cloned or rewound, or all WAL to be replayed
-	maxRewindAttempts = 20                 // while the source has no free connection; then another node is cloned
+	maxRewindAttempts = 20                 // while the source cannot be reached; then another node is cloned
 )
 
 // incompatibility is why a standby's data cannot follow the primary. A rewind or clone resets it.

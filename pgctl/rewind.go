@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -15,9 +16,13 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
+	"github.com/pgquorum/pgquorum/pgctl/internal/rewindrelay"
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
+
+// rewindApp and the incarnation are the application_name of a rewind.
+const rewindApp = "pgq_rewind_"
 
 // RewindTarget is what the data directory must be after a rewind.
 type RewindTarget struct {
@@ -44,7 +49,9 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want RewindTarget) er
 	if err := p.dir.CheckRewind(); err != nil {
 		return err
 	}
-	env, err := p.sourceEnv(src, "pgq_rewind_"+p.opt.Incarnation.String())
+	app := rewindApp + p.opt.Incarnation.String()
+	login := p.sourceLogin(src, app)
+	env, err := p.sourceEnv(src, app)
 	if err != nil {
 		return err
 	}
@@ -83,9 +90,9 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want RewindTarget) er
 		}
 		return errors.Join(err, p.dir.SetPlan(ifFails))
 	}
-	stderr, err := p.runRewind(ctx, target, mainDB, env)
+	stderr, err := p.runRewind(ctx, target, mainDB, env, login)
 	if err != nil && ctx.Err() == nil && !mayHaveModified(stderr) && !connectionLost(stderr) { // the source may have no database postgres
-		if again, other := p.runRewind(ctx, target, templateDB, env); mayHaveModified(again) || !strings.Contains(again, libpqConnectFailure) {
+		if again, other := p.runRewind(ctx, target, templateDB, env, login); mayHaveModified(again) || !strings.Contains(again, libpqConnectFailure) {
 			stderr, err = again, other
 		}
 	}
@@ -202,12 +209,28 @@ func (p *Postgres) awaitGrants(ctx context.Context, env []string) {
 	})
 }
 
-func (p *Postgres) runRewind(ctx context.Context, target, db string, env []string) (stderr string, err error) {
+// runRewind runs pg_rewind, through a WAL sender if its login is refused (PROTOCOL 8.12).
+func (p *Postgres) runRewind(ctx context.Context, target, db string, env []string, login [][2]string) (stderr string, err error) {
 	var b strings.Builder
-	_, err = p.runTool(ctx, toolSpec{name: "pg_rewind", env: env, stderr: func(l string) { b.WriteString(l + "\n") }, args: []string{
-		"--target-pgdata=" + target, "--no-ensure-shutdown",
-		"--source-server=service=" + sourceService + " dbname=" + db,
-	}})
+	run := func(source string, env []string) error {
+		b.Reset()
+		_, err := p.runTool(ctx, toolSpec{name: "pg_rewind", env: env, stderr: func(l string) { b.WriteString(l + "\n") }, args: []string{
+			"--target-pgdata=" + target, "--no-ensure-shutdown", "--source-server=" + source,
+		}})
+		return err
+	}
+	if err = run("service="+sourceService+" dbname="+db, env); loginRefused(err) && !mayHaveModified(b.String()) {
+		relay, relayErr := rewindrelay.Open(ctx, filepath.Join(p.opt.RunDir, "rewind"), db, login)
+		if relayErr == nil {
+			p.opt.Log.Info("rewinding through a wal sender", "reason", err.Error())
+			// The user's libpq variables may demand a password or encryption, which the relay's socket lacks.
+			err = run(relay.ConnInfo(), slices.DeleteFunc(slices.Clone(env), func(kv string) bool { return strings.HasPrefix(kv, "PG") }))
+			relayErr = relay.Close()
+		}
+		if err != nil && relayErr != nil {
+			err = fmt.Errorf("%w; %w", err, relayErr)
+		}
+	}
 	if err == nil {
 		p.forceWALRecord(ctx, db, env)
 	}

@@ -220,6 +220,23 @@ func (p *Postgres) connect(ctx context.Context, name string, other map[string]st
 	}
 }
 
+// connectFunc is Postgres.connect.
+type connectFunc func(ctx context.Context, name string, other map[string]string) (*session, error)
+
+// evenIfFull returns a connectFunc that takes a WAL sender if no connection slot is free (PROTOCOL 8.12). Such a session
+// cannot use queryPrepared. Standbys need WAL senders too, so this is only for what restores redundancy.
+func evenIfFull(connect connectFunc) connectFunc {
+	return func(ctx context.Context, name string, other map[string]string) (*session, error) {
+		s, err := connect(ctx, name, other)
+		if sqlState(err) != codeTooManyConnections {
+			return s, err
+		}
+		params := map[string]string{"replication": "database"}
+		maps.Copy(params, other)
+		return connect(ctx, name, params)
+	}
+}
+
 // connectAnyDatabase logs in to the first candidate database that accepts the connection.
 func (p *Postgres) connectAnyDatabase(ctx context.Context, params map[string]string) (*session, error) {
 	choices, moved := p.databases.candidates()

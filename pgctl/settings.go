@@ -341,7 +341,7 @@ func (p *Postgres) checkSettings(ctx context.Context) (loaded string, err error)
 	if err != nil {
 		return "", err
 	}
-	s, err := p.connect(ctx, "check", nil)
+	s, err := evenIfFull(p.connect)(ctx, "check", nil)
 	if err != nil {
 		return "", err
 	}

@@ -39,9 +39,8 @@ type ExternalSource struct {
 
 const sourceService = "pgquorum_source"
 
-// sourceEnv writes a service file for a program that connects to the source, and returns the environment that names
-// it. A password on the command line could be read by everybody.
-func (p *Postgres) sourceEnv(src Source, app string) ([]string, error) {
+// sourceLogin returns the libpq options with which this node logs in to the source.
+func (p *Postgres) sourceLogin(src Source, app string) [][2]string {
 	mode, binding := "require", "require"
 	if !p.opt.ReplTLS {
 		mode, binding = "prefer", "prefer"
@@ -64,10 +63,17 @@ func (p *Postgres) sourceEnv(src Source, app string) ([]string, error) {
 			{"channel_binding", binding},
 		}
 	}
-	text, err := conf.ServiceGroup(sourceService, p.confFile("none"), slices.Concat(login, [][2]string{
+	return slices.Concat(login, [][2]string{
 		{"application_name", app},
 		{"options", conf.OptionsOn(p.major(), conf.PeerOptions)},
 		{"connect_timeout", "5"},
+	})
+}
+
+// sourceEnv writes a service file for a program that connects to the source, and returns the environment that names
+// it. A password on the command line could be read by everybody.
+func (p *Postgres) sourceEnv(src Source, app string) ([]string, error) {
+	text, err := conf.ServiceGroup(sourceService, p.confFile("none"), slices.Concat(p.sourceLogin(src, app), [][2]string{
 		// A host that loses power closes no connection. The program would wait for its answer for hours (PROTOCOL
 		// 8.3.f).
 		{"keepalives_idle", "10"},
@@ -90,11 +96,24 @@ func (p *Postgres) sourceEnv(src Source, app string) ([]string, error) {
 	return append(env, "PGSERVICEFILE="+p.confFile("source.conf"), "LC_ALL=C"), nil
 }
 
-// querySource runs a statement on the source.
+// querySource runs a statement on the source, as a WAL sender if its login is refused (PROTOCOL 8.12).
 func (p *Postgres) querySource(ctx context.Context, db string, env []string, sql string) (string, error) {
-	return p.runTool(ctx, toolSpec{name: "psql", env: env, args: []string{
-		"--no-psqlrc", "--no-password", "--quiet", "--tuples-only", "--no-align", "--dbname=service=" + sourceService + " dbname=" + db, "--command=" + sql,
-	}})
+	run := func(options string) (string, error) {
+		return p.runTool(ctx, toolSpec{name: "psql", env: env, args: []string{
+			"--no-psqlrc", "--no-password", "--quiet", "--tuples-only", "--no-align", "--dbname=service=" + sourceService + " dbname=" + db + options, "--command=" + sql,
+		}})
+	}
+	out, err := run("")
+	if loginRefused(err) {
+		return run(" replication=database")
+	}
+	return out, err
+}
+
+// loginRefused reports whether a program may have found no free connection slot. libpq shows no SQLSTATE for a login,
+// and the server's message may be in any language.
+func loginRefused(err error) bool {
+	return err != nil && strings.Contains(err.Error(), libpqConnectFailure) && !strings.Contains(err.Error(), "timeout expired")
 }
 
 // querySourceAnyDB is querySource in database postgres, or else in template1.

@@ -28,7 +28,7 @@ func (p *Postgres) Settle(ctx context.Context, spec SettleSpec) (cluster.LSN, er
 	if err != nil {
 		return 0, fmt.Errorf("settle: %w", err)
 	}
-	s, err := p.connect(ctx, "settle", nil)
+	s, err := evenIfFull(p.connect)(ctx, "settle", nil)
 	if err != nil {
 		return 0, fmt.Errorf("settle: %w", err)
 	}
@@ -50,16 +50,17 @@ func (p *Postgres) Settle(ctx context.Context, spec SettleSpec) (cluster.LSN, er
 	if spec.NoBarrier {
 		commit = "local"
 	}
-	return p.writeBarrier(ctx, "barrier", commit)
+	return p.writeBarrier(ctx, settleBarrier, commit)
 }
 
 // terminateStaleSenders terminates every WAL sender that is older than the reload, because each has its own copy of
-// synchronous_standby_names. Those of a base backup have a name that is in no list, and may stay.
+// synchronous_standby_names. Those of a base backup or a rewind have a name that is in no list, and may stay.
 func terminateStaleSenders(ctx context.Context, s *session, loaded string) error {
 	return poll.Until(ctx, 2*time.Millisecond, func() (bool, error) {
 		out, err := s.query(ctx, `SELECT pg_terminate_backend(pid) FROM pg_stat_replication
 			WHERE backend_start < '`+loaded+`'::timestamptz AND state <> 'backup'
-			AND NOT (application_name = 'pg_basebackup' AND sync_priority = 0)`)
+			AND NOT (application_name = 'pg_basebackup' AND sync_priority = 0)
+			AND NOT (application_name ~ '^`+rewindApp+`[0-9a-f]+$' AND state = 'startup')`)
 		return err == nil && len(out[0]) == 0, err
 	})
 }
@@ -73,6 +74,9 @@ func awaitStatements(ctx context.Context, s *session, loaded string) error {
 	})
 }
 
+// settleBarrier names the session of Settle's barrier.
+const settleBarrier = "barrier"
+
 // maxBarriers limits how many barriers may wait at once. Each is a session that waits and is never cancelled.
 const maxBarriers = 3
 
@@ -85,7 +89,11 @@ func (p *Postgres) openBarrierSession(ctx context.Context, name, commit string) 
 	if n := out[0][0][0]; len(n) > 1 || n > fmt.Sprint(maxBarriers) {
 		return nil, fmt.Errorf("%s earlier ones still wait for standbys", n)
 	}
-	return p.connect(ctx, name, map[string]string{"synchronous_commit": commit, "client_min_messages": "warning"})
+	connect := p.connect
+	if name == settleBarrier {
+		connect = evenIfFull(connect)
+	}
+	return connect(ctx, name, map[string]string{"synchronous_commit": commit, "client_min_messages": "warning"})
 }
 
 // writeBarrier commits a transaction that waits for the synchronous standbys. It emits a transactional logical message,

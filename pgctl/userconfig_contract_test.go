@@ -64,7 +64,8 @@ func TestContractSessionDefaults(t *testing.T) {
 	env, err := b.sourceEnv(a.source(), "test")
 	w.must(err)
 	const timeout = "SELECT coalesce(current_setting('transaction_timeout', true), '0')"
-	if _, err := b.querySource(w.ctx, mainDB, env, timeout); err == nil {
+	ordinary := toolSpec{name: "psql", env: env, args: []string{"-Xc", timeout, "service=" + sourceService + " dbname=" + mainDB}}
+	if _, err := b.runTool(w.ctx, ordinary); err == nil || !strings.Contains(err.Error(), "missing") { // a WAL sender may load no library
 		t.Fatal("the settings do no harm")
 	}
 	for _, want := range []bool{true, false} {

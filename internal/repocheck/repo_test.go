@@ -84,6 +84,9 @@ var sessions = map[string]string{
 	"internal/gateway/pgsession/message.go": "likewise",
 	"internal/gateway/pgsession/script.go":  "opens none: it tells from a client's login whether that is psql",
 	"config/args.go":                        "opens none: it knows with which arguments postgres is no server",
+
+	"pgctl/internal/rewindrelay/relay.go":     "the session of pg_rewind, with the same options and role",
+	"pgctl/internal/rewindrelay/translate.go": "opens none: it uses that one",
 }
 
 // opens says whether a text is one without which no session is opened: in a connection string, a command line, a first packet.

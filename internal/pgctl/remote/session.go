@@ -32,6 +32,10 @@ func (u URL) connect(ctx context.Context, h Host, database string) (*Session, er
 		return nil, fmt.Errorf("the TLS options of PGQUORUM_FOLLOW cannot be used: %w", errors.Unwrap(err))
 	}
 	conn, err := pgconn.ConnectConfig(ctx, cfg)
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Code == "53300" && database != "" { // a WAL sender needs no connection slot
+		cfg.RuntimeParams["replication"] = "database"
+		conn, err = pgconn.ConnectConfig(ctx, cfg)
+	}
 	if err != nil {
 		return nil, u.explain(h, database, err)
 	}
