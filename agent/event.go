@@ -85,6 +85,8 @@ type (
 		Trouble string
 		Unfit   bool
 	}
+	// FilesSeen lists files whose permissions would make a rewind, clone or base backup fail (PROTOCOL 8.13).
+	FilesSeen struct{ Denied []string }
 	// Killed: a TaskKill has killed every process of Postgres. They no longer execute, but may take a while to exit.
 	Killed struct{ ID uint64 }
 	// PromiseSaved: a promise is durable.
@@ -134,6 +136,7 @@ func (FlushSeen) event()        {}
 func (Exited) event()           {}
 func (SpaceSeen) event()        {}
 func (TablespacesSeen) event()  {}
+func (FilesSeen) event()        {}
 func (PromiseSaved) event()     {}
 func (Done) event()             {}
 func (Progress) event()         {}

@@ -61,6 +61,7 @@ type Machine struct {
 	// The latest reports of the shell.
 	pg               Facts
 	tablespaces      TablespacesSeen
+	fileTrouble      string
 	openTransactions int // of sessions that gateways keep
 
 	// The state of each job. The package comment maps them to files.
@@ -180,6 +181,8 @@ func (m *Machine) handle(e Event) {
 		m.onSpaceSeen(e.Space)
 	case TablespacesSeen:
 		m.onTablespacesSeen(e)
+	case FilesSeen:
+		m.onFilesSeen(e)
 	case Exited:
 		m.onExited(e)
 	case Killed:

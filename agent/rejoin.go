@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -22,6 +23,7 @@ type incompatibility struct {
 	// refusedRecord: Postgres exits at a record that no standby can replay (PROTOCOL 8.6).
 	refusedRecord   bool
 	noRewind        bool          // a rewind has failed
+	rewindBlocked   bool          // by the permissions of a file, so it is tried again if a clone fails too
 	cloneFailed     bool          // the last clone has failed, so the next one takes another source
 	notCloned       bool          // a clone has failed
 	cloneLacksSpace bool          // it failed for lack of disk space (PROTOCOL 8.5.a)
@@ -74,6 +76,15 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 		m.logInfo("copying the data of " + string(m.st.NameOf(p.inc)))
 	}
 	m.runTask(t)
+}
+
+// retriesRewind reports whether a failed rewind is followed by another one, rather than by a clone. A file that blocks
+// the rewind may not block a clone, whose source can be another node, so one is tried now and then (PROTOCOL 8.13).
+func retriesRewind(err error, failures int, cloneFailed bool) bool {
+	if errors.Is(err, ErrFileAccess) {
+		return cloneFailed && failures%maxRewindAttempts != 0
+	}
+	return errors.Is(err, ErrSourceUnreachable) && failures <= maxRewindAttempts
 }
 
 // rewindSource is the primary, if this node can be rewound to it. For that it must have made a checkpoint on its

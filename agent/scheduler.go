@@ -266,11 +266,13 @@ func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
 			m.killPostgres()
 		}
 	case TaskRewind:
-		if t.Epoch == m.epoch() && (!errors.Is(e.Err, ErrSourceUnreachable) || n.failures > maxRewindAttempts) {
+		n.rewindBlocked = errors.Is(e.Err, ErrFileAccess)
+		if t.Epoch == m.epoch() && !retriesRewind(e.Err, n.failures, n.notCloned) {
 			n.noRewind = !m.opt.Rejoin.NoClone // without a clone, all that is left is to try again
 		}
 		n.requireInspection()
 	case TaskClone, TaskPrepare, TaskInspect:
+		n.noRewind = n.noRewind && (t.Kind != TaskClone || !n.rewindBlocked || errors.Is(e.Err, ErrOldDataKept))
 		n.cloneFailed = t.Kind == TaskClone && !n.cloneFailed
 		n.notCloned, n.cloneLacksSpace = t.Kind == TaskClone, errors.Is(e.Err, ErrOldDataKept) || errors.Is(e.Err, ErrNoSpace)
 		n.requireInspection()

@@ -100,6 +100,7 @@ func (m *Machine) Status() cluster.Status {
 		s.Advice = append([]string{m.opt.Advice}, s.Advice...)
 	}
 	m.addBackupStatus(&s)
+	m.addFileTrouble(&s)
 	m.addReplayAdvice(&s)
 	m.addSpaceStatus(&s)
 	m.addKeysStatus(&s)

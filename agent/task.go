@@ -196,6 +196,9 @@ var ErrNeedsWAL = errors.New("it needs WAL from the primary first")
 // intact.
 var ErrSourceUnreachable = errors.New("it will be retried")
 
+// ErrFileAccess is the error of a rewind that has not begun, because Postgres lacks access to a file (PROTOCOL 8.13).
+var ErrFileAccess = errors.New("this node's data is unchanged")
+
 // ErrOldDataKept is the error of a clone that would fit if the old data was deleted.
 var ErrOldDataKept = errors.New("enlarge the volume, or delete them with `pgquorum make-room` on this node (docs/guides/troubleshooting.md#free-space-for-a-clone)")
 

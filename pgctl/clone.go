@@ -120,6 +120,11 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	if err := p.ensureSourcePrograms(ctx, env); err != nil {
 		return err
 	}
+	if src.GivenUp {
+		if err := checkCopy(ctx, p, env, datadir.DeleteData); err != nil {
+			return err
+		}
+	}
 	if err := p.resolveShortfall(&plan, src.GivenUp, freeSpace); err != nil {
 		return err
 	}

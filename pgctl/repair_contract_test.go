@@ -7,10 +7,14 @@ package pgctl
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -82,4 +86,52 @@ func TestContractRepairWithoutSlots(t *testing.T) {
 	_, err = b.Settle(w.ctx, SettleSpec{FromZero: true})
 	w.must(err)
 	w.exec(rewinding, "SELECT")
+}
+
+// TestContractInaccessibleFiles: no data is given up for a copy that cannot succeed (PROTOCOL 8.13).
+func TestContractInaccessibleFiles(t *testing.T) {
+	w := newTestCluster(t)
+	b, c, src, want := w.standbyPastFork()
+	rewind := func() error { return c.Rewind(w.ctx, src, want) }
+	makeRoom := func() error {
+		dirs := []string{c.opt.DataDir}
+		free, err := freeSpace(dirs)
+		w.must(err)
+		c.shortfall = spaceShortfall{free + 20<<20, time.Now(), dirs}
+		from := b.source()
+		from.GivenUp = true
+		return c.clone(w.ctx, from, want.SystemID, nil)
+	}
+	for _, x := range []struct {
+		on     *node
+		name   string
+		mode   os.FileMode
+		repair func() error
+	}{
+		{b, "postgresql.conf.bak", 0, rewind},
+		{b, "base/1/dump", 0, rewind},
+		{b, "keys", os.ModeDir, rewind},
+		{c, "global/copy", 0o400, rewind},
+		{c, "base/saved", os.ModeDir, rewind},
+		{b, "postgresql.conf.bak", 0, makeRoom},
+		{c, "base/saved", os.ModeDir, makeRoom},
+	} {
+		path := x.on.dataFile(x.name)
+		if x.mode.IsDir() {
+			w.must(os.Mkdir(path, 0))
+		} else {
+			w.must(os.WriteFile(path, nil, x.mode))
+		}
+		if found := FileCheckOf(x.on.Postgres).Run(time.Now()); !slices.Equal(found, []string{path}) {
+			t.Errorf("%s on %s: the check finds %q", x.name, x.on.name, found)
+		}
+		if err := x.repair(); !errors.Is(err, ErrFileAccess) || !strings.Contains(err.Error(), x.name) {
+			t.Errorf("%s on %s is not named: %v", x.name, x.on.name, err)
+		}
+		if d, err := c.Disk(w.ctx); err != nil || d.Kind != Present {
+			t.Fatalf("%s on %s: the data is %s: %v", x.name, x.on.name, d.Kind, err)
+		}
+		w.must(os.Remove(path))
+	}
+	w.must(errors.Join(os.WriteFile(c.dataFile("own.bak"), nil, 0), rewind())) // a rewind leaves the node's own files alone
 }

@@ -55,13 +55,14 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want RewindTarget) er
 	if err != nil {
 		return err
 	}
+	p.awaitGrants(ctx, env)
+	if err := checkCopy(ctx, p, env, datadir.RewindData); err != nil {
+		return err
+	}
 	// ifFails is the plan that is left if pg_rewind changes nothing.
 	first, ifFails := datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRecover}, datadir.Plan{}
 	garbage := datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRewind, Garbage: true, Intact: true}
 	if p.recoveryTaintsWAL(src.Fork.LSN) {
-		if _, err := p.querySourceAnyDB(ctx, env, "SELECT 1"); err != nil { // a briefly unavailable source must not force a clone
-			return wrapUnreachable(err, "")
-		}
 		first, ifFails = garbage, garbage
 	}
 	if err := p.dir.SetPlan(first); err != nil {
@@ -77,7 +78,6 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want RewindTarget) er
 	if err := p.checkRewindTablespaces(ctx, env); err != nil {
 		return errors.Join(wrapUnreachable(err, ""), p.dir.SetPlan(ifFails))
 	}
-	p.awaitGrants(ctx, env)
 	if err := p.dir.SetPlan(garbage); err != nil {
 		return err
 	}
@@ -192,7 +192,7 @@ func (p *Postgres) recoveryTaintsWAL(fork cluster.LSN) bool {
 const grantsWait = 15 * time.Second
 
 // awaitGrants waits until pg_rewind has its privileges in a database of the source, because a failed rewind forces a
-// clone. If they do not come, or the source does not respond, pg_rewind is left to report that.
+// clone. If they do not come, or the source does not respond, the next steps report that.
 func (p *Postgres) awaitGrants(ctx context.Context, env []string) {
 	ctx, cancel := context.WithTimeout(ctx, grantsWait)
 	defer cancel()

@@ -108,6 +108,7 @@ func (n *node) watchers() []component {
 		list = append(list, component{"postgres", infallible(func(ctx context.Context) { n.observe(ctx, observed) })})
 		list = append(list, component{"disk space", infallible(n.watchSpace)}, component{"tablespaces", infallible(n.watchTablespaces)},
 			component{"kit", infallible(n.saveKit)}, component{"wal archive", infallible(n.maintainWALArchive)})
+		list = append(list, component{"file access", infallible(fileWatcher{n.pg.files, n.pulse.After, n.loop.Post}.run)})
 	}
 	return list
 }

@@ -44,8 +44,8 @@ type postgres struct {
 	process       pgProcess
 	facts         pgFacts
 	upgradeSource pgUpgradeSource
-
-	clients *pgctl.GatewayClients
+	clients       *pgctl.GatewayClients
+	files         *pgctl.FileCheck
 }
 
 // pgInstance can do every job: *pgctl.Postgres, or a test's fake.
@@ -273,10 +273,11 @@ func (n *node) newPostgres() (postgres, error) {
 	o.Reached = n.links.reachedAddrs
 	o.Linked, o.Doubt, o.Pulse = n.links.memberSourceAddrs, n.currentDoubt, &n.pulse
 	p, err := pgctl.New(o)
-	if err == nil {
-		err = n.openFollower(p)
+	if err != nil {
+		return postgres{}, err
 	}
-	jobs := splitByJob(p)
-	jobs.clients = pgctl.NewGatewayClients(p)
-	return jobs, err
+	pg := splitByJob(p)
+	pg.clients = pgctl.NewGatewayClients(p)
+	pg.files = pgctl.FileCheckOf(p)
+	return pg, n.openFollower(p)
 }

@@ -29,6 +29,8 @@ func (s *shell) rejoin(ctx context.Context, t agent.Task, show func(string)) (ag
 		err := s.n.pg.rejoin.Rewind(ctx, src, pgctl.RewindTarget{SystemID: t.System, Timeline: t.Timeline})
 		if errors.Is(err, pgctl.ErrSourceUnreachable) {
 			err = fmt.Errorf("%w: %w", agent.ErrSourceUnreachable, err)
+		} else if errors.Is(err, pgctl.ErrFileAccess) {
+			err = fmt.Errorf("%w; %w", err, agent.ErrFileAccess)
 		}
 		if err != nil {
 			return agent.Result{}, err

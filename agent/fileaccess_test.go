@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestStatusNamesDeniedFiles(t *testing.T) {
+	l := newPrimary(t)
+	l.step(FilesSeen{Denied: []string{"/data/a\x1b.bak"}})
+	const want = `"/data/a\x1b.bak"`
+	if got := l.m.Status().Trouble; !strings.Contains(got, want) {
+		t.Errorf("the trouble is %q", got)
+	}
+	l.step(ArchivedSeen{Trouble: "a gap"})
+	if s := l.m.Status(); s.Trouble != "a gap" || !strings.Contains(strings.Join(s.Advice, ""), want) {
+		t.Errorf("with another trouble: %q, %q", s.Trouble, s.Advice)
+	}
+	l.step(FilesSeen{})
+	if got := l.m.Status().Advice; len(got) > 0 {
+		t.Errorf("without the file: %q", got)
+	}
+}
+
+// TestBlockedRewind: if a clone does not get around the file either, removing it costs only a rewind.
+func TestBlockedRewind(t *testing.T) {
+	l := newStandby(t)
+	other := errors.New("something else")
+	for i, c := range []struct {
+		kind   TaskKind
+		err    error
+		clones bool
+	}{
+		{TaskRewind, ErrFileAccess, true}, {TaskClone, other, false}, {TaskRewind, ErrFileAccess, false},
+		{TaskRewind, other, true}, {TaskClone, other, true},
+	} {
+		l.m.onForegroundFailed(&runningTask{Task: Task{Kind: c.kind, Epoch: l.m.epoch(), Limit: time.Hour}}, Done{Err: c.err})
+		if l.m.node.noRewind != c.clones {
+			t.Fatalf("after failure %d, a clone is next: %t", i+1, l.m.node.noRewind)
+		}
+	}
+}

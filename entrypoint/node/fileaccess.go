@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/pgctl"
+)
+
+const fileCheckInterval = 10 * time.Second
+
+// fileWatcher tells the agent whenever other files lack permissions than before (PROTOCOL 8.13).
+type fileWatcher struct {
+	check *pgctl.FileCheck
+	after func(time.Duration) <-chan time.Time
+	post  func(agent.Event)
+}
+
+func (w fileWatcher) run(ctx context.Context) {
+	var last []string
+	for ctx.Err() == nil {
+		if denied := w.check.Run(time.Now()); !slices.Equal(denied, last) {
+			last = denied
+			w.post(agent.FilesSeen{Denied: denied})
+		}
+		select {
+		case <-ctx.Done():
+		case <-w.after(fileCheckInterval):
+		}
+	}
+}
