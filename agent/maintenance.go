@@ -93,6 +93,9 @@ func (m *Machine) onMaintenanceDone(t *runningTask, e Done) {
 		r.Full, r.Holder = "no client can log in: Postgres is out of shared memory", "usually one session holds too many locks, and the Postgres log shows its statement. "+
 			"Stop that application, or run `pgquorum failover`"
 	}
+	if r.Raised && m.image.weakCommitSettings > 0 { // the status may name that subscription
+		m.image.next = m.now
+	}
 	if r.Hoard != "" && n.retentionReason == "" {
 		m.log(true, "wal is retained", "", r.Hoard)
 	}

@@ -168,6 +168,7 @@ type Result struct {
 	Unready    []string              // TaskMaintenance: on a standby, the primary's slots that would not survive if it won
 	Decoding   bool                  // TaskMaintenance: wal_level allows logical slots
 	Dormant    bool                  // TaskMaintenance: but there is none, and the first one will write WAL
+	Raised     bool                  // TaskMaintenance: a subscription's synchronous_commit was raised
 	Full       string                // TaskMaintenance: why connection slots are exhausted
 	Holder     string                // TaskMaintenance: the client that holds most of them
 	Ended      Exited                // of a task that failed: why Postgres exited meanwhile

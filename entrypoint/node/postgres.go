@@ -46,6 +46,7 @@ type postgres struct {
 	upgradeSource pgUpgradeSource
 	clients       *pgctl.GatewayClients
 	files         *pgctl.FileCheck
+	subscriptions pgSubscriptions
 }
 
 // pgInstance can do every job: *pgctl.Postgres, or a test's fake.
@@ -208,6 +209,11 @@ type pgMaintenance interface {
 	DropBallast() error
 }
 
+// pgSubscriptions keeps subscriptions from losing rows (task_maintenance.go).
+type pgSubscriptions interface {
+	RaiseSyncCommit(ctx context.Context) (changed bool, err error)
+}
+
 // pgRejoin rewinds or clones a diverged node (task_rejoin.go).
 type pgRejoin interface {
 	Rewind(ctx context.Context, src pgctl.Source, want pgctl.RewindTarget) error
@@ -278,6 +284,6 @@ func (n *node) newPostgres() (postgres, error) {
 	}
 	pg := splitByJob(p)
 	pg.clients = pgctl.NewGatewayClients(p)
-	pg.files = pgctl.FileCheckOf(p)
+	pg.files, pg.subscriptions = pgctl.FileCheckOf(p), pgctl.SubscriptionsOf(p)
 	return pg, n.openFollower(p)
 }

@@ -23,7 +23,10 @@ func (s *shell) maintain(ctx context.Context, t agent.Task) (agent.Result, error
 	if t.Primary { // first: connection exhaustion may make the next steps fail
 		r.Full, r.Holder, crowdErr = s.n.pg.maintenance.ConnectionExhaustion(ctx)
 	}
-	var err error
+	var err, raiseErr error
+	if t.Primary && !t.Settings.Async {
+		r.Raised, raiseErr = s.n.pg.subscriptions.RaiseSyncCommit(ctx)
+	}
 	if r.Kept, err = s.n.pg.maintenance.EnsureSlots(ctx, t.Members); err == nil {
 		err = s.maintainSettings(ctx, t)
 	}
@@ -44,7 +47,7 @@ func (s *shell) maintain(ctx context.Context, t agent.Task) (agent.Result, error
 	if err == nil {
 		err = s.maintainLogicalSlots(ctx, t, &r)
 	}
-	return r, cmp.Or(err, crowdErr)
+	return r, cmp.Or(err, crowdErr, raiseErr)
 }
 
 // maintainLogicalSlots maintains users' logical replication slots (PROTOCOL 12.7).

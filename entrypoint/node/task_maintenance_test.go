@@ -51,3 +51,26 @@ func TestNoClientRuleIsTrouble(t *testing.T) {
 		t.Errorf("%+v, %v", r, err)
 	}
 }
+
+// subscriberPG has a subscription to raise, and fails at the next step of maintenance.
+type subscriberPG struct{ badHBAPG }
+
+func (*subscriberPG) RaiseSyncCommit(context.Context) (bool, error) { return true, nil }
+func (*subscriberPG) ConnectionExhaustion(context.Context) (string, string, error) {
+	return "", "", nil
+}
+func (*subscriberPG) EnsureSlots(context.Context, []cluster.SlotTarget) ([]cluster.RetainedWAL, error) {
+	return nil, errFake
+}
+
+// TestWhoRaisesSubscriptions: only a primary in quorum mode does (PROTOCOL 3.7.c).
+func TestWhoRaisesSubscriptions(t *testing.T) {
+	s := newTestShell(t, &fakePG{})
+	s.n.pg = splitByJob(&subscriberPG{})
+	s.n.pg.subscriptions = &subscriberPG{}
+	for _, c := range []struct{ primary, async, want bool }{{true, false, true}, {true, true, false}, {false, false, false}} {
+		if r, _ := s.maintain(t.Context(), agent.Task{Primary: c.primary, Settings: agent.Settings{Async: c.async}}); r.Raised != c.want {
+			t.Errorf("%+v: raised: %t", c, r.Raised)
+		}
+	}
+}

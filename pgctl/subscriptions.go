@@ -1,0 +1,37 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"fmt"
+)
+
+// Subscriptions are those of all databases of a server.
+type Subscriptions struct{ p *Postgres }
+
+// SubscriptionsOf returns the subscriptions of a server.
+func SubscriptionsOf(p *Postgres) Subscriptions { return Subscriptions{p} }
+
+const asyncSubscriptionsSQL = `SELECT oid FROM pg_subscription WHERE lower(subsynccommit) IN ('off', 'false', 'no', '0')`
+
+// raiseSubscriptionsSQL updates the shared catalog, which apply workers watch. ALTER SUBSCRIPTION would need a free
+// connection to each database, fire its event triggers, and might overwrite a value that the user has just set.
+const raiseSubscriptionsSQL = `UPDATE pg_subscription SET subsynccommit = 'on' WHERE oid IN (` + asyncSubscriptionsSQL + ` FOR UPDATE SKIP LOCKED)
+	RETURNING subname, (SELECT datname FROM pg_database d WHERE d.oid = subdbid)`
+
+// RaiseSyncCommit changes their synchronous_commit from off to on, so that they confirm nothing to a publisher that a
+// failover could lose (PROTOCOL 3.7.c). Call it on a primary only.
+func (s Subscriptions) RaiseSyncCommit(ctx context.Context) (changed bool, err error) {
+	out, err := s.p.queryPeriodic(ctx, forMonitoring, asyncSubscriptionsSQL)
+	if err == nil && len(out[0]) > 0 {
+		out, err = s.p.queryPooled(ctx, forMonitoring, raiseSubscriptionsSQL)
+	}
+	if err != nil {
+		return false, fmt.Errorf("raise synchronous_commit of subscriptions: %w", err)
+	}
+	for _, r := range out[0] {
+		s.p.opt.Log.Warn("synchronous_commit of a subscription was raised from off to on: set it to local if a failover may lose its rows", "name", r[0], "db", r[1])
+	}
+	return len(out[0]) > 0, nil
+}
