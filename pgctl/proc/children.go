@@ -51,7 +51,7 @@ type Spec struct {
 	Setpgid    bool                // a process group of its own
 	Foreground bool                // with Setpgid: the new group becomes the terminal's foreground group; Stdin must be the terminal
 
-	// KeepAfterUs: the child outlives this process. Otherwise PR_SET_PDEATHSIG kills it, unless it changes its user.
+	// KeepAfterUs: the child outlives this process. Otherwise it gets Scope.deathSignal, unless it changes its user.
 	KeepAfterUs bool
 
 	// Aside: Gone ignores this child. KillAll may still kill it, and it may be restarted while Gone
@@ -195,7 +195,7 @@ func (c *Children) fork(path, name string, spec Spec, pipes *pipes) (child *Chil
 		attr.Env = []string{} // nil would mean ours
 	}
 	if !spec.KeepAfterUs {
-		attr.Sys.Pdeathsig = syscall.SIGKILL
+		attr.Sys.Pdeathsig = c.scope.deathSignal()
 	}
 	gen := c.gen.Load()
 	c.mu.Lock()

@@ -27,6 +27,16 @@ type Scope struct {
 	Why string // when not Own
 }
 
+// deathSignal is what a child gets when this program begins to die. The kernel kills a whole namespace a moment later,
+// and the postmaster must not die before that: an apply worker would stop waiting for standbys, and confirm rows to
+// its publisher that none of them has (PROTOCOL 3.7.c).
+func (s Scope) deathSignal() syscall.Signal {
+	if s.Own {
+		return syscall.SIGSTOP
+	}
+	return syscall.SIGKILL
+}
+
 // FindScope finds out whether this program owns its PID namespace. When in doubt, it does not.
 func FindScope() Scope {
 	if pid := os.Getpid(); pid != 1 {

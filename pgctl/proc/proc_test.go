@@ -317,6 +317,13 @@ func TestDeathOfParent(t *testing.T) {
 	})
 }
 
+// TestNamespaceDiesTogether: a postmaster's children must not see it die (PROTOCOL 3.7.c).
+func TestNamespaceDiesTogether(t *testing.T) {
+	if got := (Scope{Own: true}).deathSignal(); got != syscall.SIGSTOP {
+		t.Errorf("a child of PID 1 gets the signal %q", got)
+	}
+}
+
 func parentMain() int {
 	c, err := New(Options{})
 	if err != nil {
