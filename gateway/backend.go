@@ -48,14 +48,14 @@ func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
 		if part && hidden {
 			continue
 		}
+		if !part && !cs.confirmCommits(ctx, b.to, msgs) {
+			cs.stop()
+			break
+		}
 		if !part {
 			var open bool
 			msgs, open, ended, hidden = cs.trackBackend(msgs)
-			if cs.inTransaction.Swap(open) && !open && cs.g.primaryDraining.Load() {
-				cs.g.mu.Lock()
-				cs.g.requestStatsReport()
-				cs.g.mu.Unlock()
-			}
+			cs.publishTransaction(open)
 		}
 		if len(msgs) > 0 {
 			_, err = cs.client.Write(msgs)
@@ -83,6 +83,15 @@ func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
 	cs.followVerdict(ctx, reset)
 }
 
+// publishTransaction records whether a transaction is open, and tells a primary that waits for its end.
+func (cs *clientSession) publishTransaction(open bool) {
+	if cs.inTransaction.Swap(open) && !open && cs.g.primaryDraining.Load() {
+		cs.g.mu.Lock()
+		cs.g.requestStatsReport()
+		cs.g.mu.Unlock()
+	}
+}
+
 // followVerdict tells the client what the loss of its server means, and reconnects if that cannot wait for the client's
 // next message.
 func (cs *clientSession) followVerdict(ctx context.Context, reset bool) {
@@ -90,6 +99,10 @@ func (cs *clientSession) followVerdict(ctx context.Context, reset bool) {
 	if reset {
 		cs.state.MarkConnReset()
 	}
+	if cs.state.Waiting() {
+		cs.routines.active(time.Now())
+	}
+	cs.routines.update()
 	v := cs.state.ServerLost()
 	listens := v.Over == "" && cs.state.MovesListener()
 	cs.mu.Unlock()
@@ -135,6 +148,9 @@ func (cs *clientSession) tell(v pgsession.Verdict) bool {
 func (cs *clientSession) trackBackend(b []byte) (msgs []byte, open, ended, hidden bool) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
+	if cs.silentSince = time.Now(); cs.state.Waiting() {
+		cs.routines.active(cs.silentSince)
+	}
 	held := cs.state.Full() || cs.state.Busy()
 	msgs = cs.state.TrackBackend(b)
 	if held && !cs.state.Full() && !cs.state.Busy() {
@@ -143,6 +159,7 @@ func (cs *clientSession) trackBackend(b []byte) (msgs []byte, open, ended, hidde
 	if open = cs.state.InTransaction(); !open {
 		cs.publishPin()
 		cs.scheduleInspection()
+		cs.routines.idle()
 	}
 	return msgs, open, cs.draining && !open || cs.state.Ended(), cs.state.HidesRest()
 }

@@ -33,10 +33,23 @@ func (cs *clientSession) cancel(ctx context.Context) {
 	b, runs := cs.server, cs.state.Waiting()
 	cs.state.Cancel()
 	cs.cancelPending = cs.cancelPending || cs.queued || cs.retrying
-	cs.mu.Unlock()
 	notify(cs.wake)
-	if b != nil && runs {
-		_ = sendCancel(ctx, b.to, b.Key, b.Encrypted()) // a CancelRequest has no response
+	if b == nil || !runs {
+		cs.mu.Unlock()
+		return
+	}
+	delivered, done := cs.state.CancelSent(), make(chan struct{})
+	cs.mu.Unlock()
+	go func() { // a starved server may act on it long after the client has stopped waiting
+		defer close(done)
+		_ = sendCancel(ctx, b.to, b.Key, b.Encrypted(), authTimeout) // a CancelRequest has no response
+		cs.mu.Lock()
+		defer cs.mu.Unlock()
+		delivered()
+	}()
+	select {
+	case <-done:
+	case <-time.After(2 * serverDialTimeout):
 	}
 }
 
@@ -64,7 +77,7 @@ func (g *Gateway) cancelOrphans(ctx context.Context, n cluster.NodeName) {
 	delete(g.orphans, n)
 	g.mu.Unlock()
 	for missed := 0; len(all) > 0; {
-		err := sendCancel(ctx, all[0].to, all[0].key, all[0].encrypted)
+		err := sendCancel(ctx, all[0].to, all[0].key, all[0].encrypted, serverDialTimeout)
 		switch {
 		case err == nil:
 			all = all[1:]
@@ -85,7 +98,7 @@ const maxCancelAttempts = 3
 
 // sendCancel sends a CancelRequest, and waits until the server has processed it. The key of an encrypted session is
 // sent encrypted.
-func sendCancel(ctx context.Context, to Target, key []byte, encrypted bool) error {
+func sendCancel(ctx context.Context, to Target, key []byte, encrypted bool, wait time.Duration) error {
 	c, err := (&net.Dialer{Timeout: serverDialTimeout}).DialContext(ctx, "tcp", net.JoinHostPort(to.Host, strconv.Itoa(to.Port)))
 	if err != nil {
 		return err
@@ -102,6 +115,7 @@ func sendCancel(ctx context.Context, to Target, key []byte, encrypted bool) erro
 	m := binary.BigEndian.AppendUint32(nil, uint32(8+len(key)))
 	m = binary.BigEndian.AppendUint32(m, pgsession.CancelRequest)
 	if _, err = c.Write(append(m, key...)); err == nil {
+		_ = c.SetDeadline(time.Now().Add(wait))
 		_, _ = c.Read(make([]byte, 1)) // wait for EOF
 	}
 	return err

@@ -103,7 +103,7 @@ func TestCancelWithoutNodes(t *testing.T) {
 func TestCancelKeyIsEncrypted(t *testing.T) {
 	postgres := listen(t)
 	go func() {
-		_ = sendCancel(t.Context(), Target{Host: labHost, Port: postgres.Addr().(*net.TCPAddr).Port}, []byte("process+"), true)
+		_ = sendCancel(t.Context(), Target{Host: labHost, Port: postgres.Addr().(*net.TCPAddr).Port}, []byte("process+"), true, testTimeout)
 	}()
 	c, err := postgres.Accept()
 	if err != nil {

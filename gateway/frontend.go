@@ -18,10 +18,12 @@ func (cs *clientSession) forwardFrontend(ctx context.Context) {
 		if err != nil || !part && b[0] == 'X' {
 			return
 		}
-		if !part {
-			if to, b, err = cs.awaitBackend(ctx, b); err != nil {
-				return
-			}
+		if part {
+			cs.mu.Lock()
+			cs.state.TrackFrontendPart(b)
+			cs.mu.Unlock()
+		} else if to, b, err = cs.awaitBackend(ctx, b); err != nil {
+			return
 		}
 		if to != nil && len(b) > 0 {
 			_, _ = to.Write(b) // forwardBackend handles a broken connection
@@ -67,9 +69,7 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 			finishes := cs.state.InTransaction() || cs.finishing || draining && pgsession.MayReadSequence(b)
 			return t.Serves(cs.server.to, finishes) && (draining || !cs.g.awaitsListeners())
 		}):
-			cs.queued = false
-			cs.state.TrackFrontend(b)
-			cs.inTransaction.Store(cs.state.InTransaction())
+			cs.trackFrontend(b)
 			return cs.server, b, nil
 		}
 		cs.queued = true
@@ -89,6 +89,15 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 		}
 		cs.mu.Lock()
 	}
+}
+
+// trackFrontend tracks messages that go to the server now. The caller holds cs.mu.
+func (cs *clientSession) trackFrontend(b []byte) {
+	if cs.queued = false; !cs.state.Waiting() {
+		cs.silentSince = time.Now()
+	}
+	cs.state.TrackFrontend(b)
+	cs.inTransaction.Store(cs.state.InTransaction())
 }
 
 const codeQueryCanceled = "57014"

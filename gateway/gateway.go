@@ -81,6 +81,10 @@ type Gateway struct {
 	primarySince    time.Time                // when loggedPrimary appeared
 	losses          sessionLosses            // since the start
 	loggedLosses    sessionLosses
+
+	catalogs            catalogCache
+	replication         replicationPoller
+	cancelledCommitWait atomic.Int64 // the constant, but for tests
 }
 
 // New returns a gateway. Run connects it to the nodes.
@@ -92,6 +96,7 @@ func New(opt Options) *Gateway {
 	g.orphans, g.relayedCancels = map[cluster.NodeName][]orphan{}, map[string]chan struct{}{}
 	g.inspectionDelay.Store(int64(inspectionDelay))
 	g.finishTimeout.Store(int64(finishTimeout))
+	g.cancelledCommitWait.Store(int64(cancelledCommitWait))
 	_, _ = rand.Read(g.mockSecret[:])
 	for d, to := range [numPorts]string{ToPrimary: "primary", ToStandby: "standby", Passthrough: "passthrough"} {
 		g.ports[d] = view.GatewayPort{Leads: to, Refused: map[string]uint64{}}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"time"
 
 	"github.com/pgquorum/pgquorum/internal/clientauth"
 	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
@@ -59,19 +58,7 @@ func (h *hbaCheck) ask(ctx context.Context, r clientauth.Request) (clientauth.Ve
 			"update it, or set PGQUORUM_GATEWAY_HBA=off on the gateway")
 	}
 	r.Client = remoteAddress(h.conn.client).Addr()
-	ticket, answer, done := h.g.newLookup()
-	defer done()
-	a := LoginInfo{Error: "the link has ended"}
-	if h.link != nil && writeLine(h.link.conn, LinkRequest{Login: &LoginLookup{Ticket: ticket, Check: &r}}) == nil {
-		select {
-		case a = <-answer:
-		case <-h.link.ended:
-		case <-time.After(reauthTimeout + lookupTimeout):
-			a.Error = "the node did not answer"
-		case <-ctx.Done():
-			return "", ctx.Err()
-		}
-	}
+	a := h.g.lookupOn(ctx, h.link, LoginLookup{Check: &r}, reauthTimeout+lookupTimeout)
 	if a.Error != "" {
 		h.g.opt.Log.Info("could not apply pg_hba.conf to a client", "peer", string(h.conn.to.Node), "reason", a.Error)
 		return "", errUnchecked

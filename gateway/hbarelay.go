@@ -96,7 +96,7 @@ func (h *hbaCheck) terminateTLS(ctx context.Context, first []byte, slot *loginSl
 	}
 	defer func() { _ = c.Close() }()
 	if c.Cancel != nil {
-		_ = sendCancel(ctx, s.to, c.Cancel, true) // a CancelRequest has no response
+		_ = sendCancel(ctx, s.to, c.Cancel, true, serverDialTimeout) // a CancelRequest has no response
 		return
 	}
 	if refused == nil {

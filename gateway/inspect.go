@@ -38,7 +38,7 @@ func (cs *clientSession) scheduleInspection() {
 
 // inspect begins an inspection, and reports whether it could. The caller holds cs.mu.
 func (cs *clientSession) inspect(planned bool) bool {
-	if cs.server == nil || cs.busy || cs.stopped {
+	if !cs.attached() {
 		return false
 	}
 	b := cs.state.Inspect(planned)
@@ -62,14 +62,15 @@ func (g *Gateway) unprepared() bool {
 // prepareSwitchover inspects each session once its work has ended. Listeners come last: a commit after their
 // inspection would end them (PROTOCOL 16.20). Until then the gateway reports an open transaction.
 func (g *Gateway) prepareSwitchover() {
-	all := g.allSessions()
+	all, began := g.allSessions(), time.Now()
 	g.awaitSessions(slices.Clone(all), time.Duration(g.finishTimeout.Load()), func(cs *clientSession) bool {
 		holds, recently := cs.state.HoldsWork()
 		if holds && recently && !cs.finishing {
 			notify(cs.wake)
 		}
 		cs.finishing = holds && (recently || cs.finishing)
-		if cs.state.Uninspected() {
+		cs.routines.refresh(began)
+		if cs.routines.update(); cs.state.Uninspected() {
 			cs.inspect(false)
 		}
 		return !cs.finishing && !cs.state.InTransaction() && !cs.state.Busy()
@@ -81,10 +82,12 @@ func (g *Gateway) prepareSwitchover() {
 	}
 	asked := map[*clientSession]bool{}
 	g.awaitSessions(all, inspectionDelay, func(cs *clientSession) bool {
-		if !asked[cs] && cs.state.Listens() {
+		if cs.routines.update(); !asked[cs] && cs.state.Listens() {
 			asked[cs] = cs.inspect(true)
+		} else if cs.state.MayHideState() { // the new catalog names more settings, or its work has ended late
+			cs.inspect(false)
 		}
-		return !cs.state.Busy()
+		return !cs.state.Busy() && !cs.state.MayHideState()
 	})
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -53,14 +53,13 @@ func codeOf(err error) string {
 	return ""
 }
 
-const (
-	runFunction = "create function run(text) returns void language plpgsql as 'begin execute $1; end'"
-	ends        = "57P01"
-)
+const ends = "57P01"
 
-// sessionStates are what a client does, and what a query returns after a switchover, after a crash that follows at once,
-// and after one that follows an inspection. Empty is the same as the one before; a dash is not tried.
-var sessionStates = []struct{ did, ask, planned, crash, laterCrash string }{
+// sessionState is what a client does, and what a query returns after a switchover, after a crash that follows at once,
+// and after one that follows an inspection. Empty is the same as the one before.
+type sessionState struct{ did, ask, planned, crash, laterCrash string }
+
+var sessionStates = []sessionState{
 	// It holds nothing any more.
 	{"declare c cursor with hold for select 1|fetch c|close c", "select 1", "1", "", ""},
 	{`declare "C c" cursor with hold for select 1|declare d cursor with hold for select 1|close "C c"`, "select 1", ends, "", ""},
@@ -78,7 +77,7 @@ var sessionStates = []struct{ did, ask, planned, crash, laterCrash string }{
 	{"select nextval('s')|select currval('s'), lastval()", "select nextval('s') = lastval()", "t", "", ""},
 	// It misses a value of the old server.
 	{"select nextval('s')", "select lastval()", ends, "", ""},
-	{"select nextval('s')", "select run('select currval(''s'')')", ends, "", ""},
+	{"select nextval('s')", "select latest()", ends, "", ""},
 	// Words in literals.
 	{"select 'create a temp file', $$pg_advisory_lock(1); set_config($$", "select 1", "1", "", ""},
 	{"set search_path = public, pg_temp", "show search_path", "public, pg_temp", "", ""},
@@ -92,32 +91,15 @@ var sessionStates = []struct{ did, ask, planned, crash, laterCrash string }{
 	{`simple: select E'it\'s'; set app.a = 'c:\'; select 1`, "show app.a", `c:\`, "", ""},
 	{"select set_config(lower('app.a'), '1', false)", "select 1", ends, "", ""},
 	{"do 'begin set app.a = 1; end'", "select 1", ends, "", ""},
-	// What only a function has done.
-	{"select run('set work_mem = 77777')", "show work_mem", "77777kB", "-", "-"},
-	{"set app.a = '1'|select run('set app.a = 2')", "show app.a", "2", "-", "-"},
-	{"select run('set log_min_duration_statement = 7777'), run('set role pg_monitor')", "select current_user || current_setting('log_min_duration_statement')", "pg_monitor7777ms", "-", "-"},
-	{"select run('set session authorization pg_monitor')", "select session_user", "pg_monitor", "-", "-"},
-	{"select run('prepare a as select 8')", "execute a", "8", "-", "-"},
-	{"select run('select pg_advisory_lock_shared(4)')", "select 1", ends, "-", "-"},
-	{"select run('create temp table t ()')", "select 1", ends, "-", "-"},
-	{"select run('set synchronous_commit = off')", "select 1", ends, "-", "-"},
 }
 
 // TestContractInspection: a session ends only while it holds something that cannot move (PROTOCOL 16.19).
 func TestContractInspection(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, lab *pgtest.Lab) {
 		f := newFailing(t, lab)
-		pgtest.Query(t, f.pg.Conn(), runFunction+"; create sequence s")
+		pgtest.Query(t, f.pg.Conn(), "create sequence s; create function latest() returns bigint language sql as 'select currval(''s'')'")
 		for _, c := range sessionStates {
-			want := ""
-			for i, result := range []string{c.planned, c.crash, c.laterCrash} {
-				if want = cmp.Or(result, want); want == "-" {
-					continue
-				}
-				if got := f.changeAfterState(c.did, c.ask, i == 0, i == 2); got != want {
-					t.Errorf("%.90s, and then %s: %q, want %q", c.did, []string{"a switchover", "a crash", "a later crash"}[i], got, want)
-				}
-			}
+			f.checkState(c)
 		}
 		f.oldTimeZone()
 	})
@@ -151,6 +133,17 @@ func TestContractFinishing(t *testing.T) {
 	})
 }
 
+func (f faultLab) checkState(c sessionState) {
+	f.t.Helper()
+	want := ""
+	for i, result := range []string{c.planned, c.crash, c.laterCrash} {
+		want = cmp.Or(result, want)
+		if got := f.changeAfterState(c.did, c.ask, i == 0, i == 2); got != want {
+			f.t.Errorf("%.90s, and then %s: %q, want %q", c.did, []string{"a switchover", "a crash", "a later crash"}[i], got, want)
+		}
+	}
+}
+
 func (f faultLab) changeAfterState(did, query string, planned, inspected bool) string {
 	f.t.Helper()
 	ctx := f.t.Context()
@@ -160,7 +153,7 @@ func (f faultLab) changeAfterState(did, query string, planned, inspected bool) s
 	}
 	conn := f.execAll(f.login(ctx), did)
 	if inspected {
-		f.waitSession(func(cs *clientSession) bool { return !cs.state.WantsInspection() && !cs.state.Busy() })
+		f.waitInspected()
 	}
 	if planned {
 		f.announce()
@@ -169,6 +162,15 @@ func (f faultLab) changeAfterState(did, query string, planned, inspected bool) s
 	defer pgtest.Wait(f.t, "the session has ended", testTimeout, func() bool { return len(f.g.allSessions()) == 0 })
 	defer conn.Close(ctx)
 	return ask(ctx, conn, query)
+}
+
+// waitInspected waits until the gateway has judged its only session, and inspected it if that helps.
+func (f faultLab) waitInspected() {
+	f.t.Helper()
+	f.waitSession(func(cs *clientSession) bool {
+		cs.routines.refresh(cs.routines.activeAt) // instead of waiting for catalogInterval
+		return !cs.routines.armed && !cs.state.WantsInspection() && !cs.state.Busy()
+	})
 }
 
 // oldTimeZone: a statement is prepared again under the settings that it was prepared under, and a long name is no obstacle.
@@ -242,6 +244,7 @@ func TestContractReads(t *testing.T) {
 			{"select nextval('s') from gate where i < 0", false, false, "08007"},
 			{"select * from hidden", false, false, "08007"},
 			{"select lies() from gate", true, false, "08007"},
+			{"select lies() from gate", true, true, "08007"},
 			{"select i from gate for update", true, false, "08007"},
 			{"with a as (insert into log select from gate returning 1) select * from a", true, false, "08007"},
 			{"select i into copied from gate", true, false, "08007"},

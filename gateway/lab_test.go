@@ -237,6 +237,9 @@ func newSessionLab(t *testing.T, wait time.Duration, a, b fakeBackend, prepare .
 		f(l, &opt)
 	}
 	l.run(opt)
+	if a != nil { // a fake would not answer
+		l.g.inspectionDelay.Store(int64(time.Hour))
+	}
 	return l
 }
 
@@ -368,7 +371,10 @@ func answerQueries(b *pgproto3.Backend, _ net.Conn) {
 	for {
 		if m, err := b.Receive(); err != nil {
 			return
-		} else if _, ok := m.(*pgproto3.Query); ok {
+		} else if q, ok := m.(*pgproto3.Query); ok {
+			if strings.Contains(q.String, "FROM pg_proc") { // the database has no routines
+				b.Send(&pgproto3.DataRow{Values: [][]byte{[]byte("version"), []byte("0"), nil, nil, nil, nil, nil}})
+			}
 			b.Send(&pgproto3.CommandComplete{CommandTag: []byte("SELECT 1")})
 			b.Send(ready)
 			_ = b.Flush()

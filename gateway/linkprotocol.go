@@ -42,6 +42,8 @@ type LoginLookup struct {
 	User   string `json:"user"` // empty: only the certificate is wanted
 
 	Check *clientauth.Request `json:"check,omitempty"` // if set, only the Verdict is wanted
+
+	WAL bool `json:"wal,omitempty"` // only LoginInfo.WAL is wanted; nodes before 0.3.0 answer without it
 }
 
 // LoginInfo is a node's response to a login lookup.
@@ -57,6 +59,8 @@ type LoginInfo struct {
 	OwnCerts string `json:"own_certs,omitempty"` // SHA-256, in hex, of each certificate of the user's that this node's Postgres may present
 
 	Verdict clientauth.Verdict `json:"verdict,omitempty"`
+
+	WAL *WALProgress `json:"wal,omitempty"`
 }
 
 // LinkRequest is a gateway's message to a node.

@@ -248,6 +248,24 @@ func (g *Gateway) lookupLogin(ctx context.Context, user string) (LoginInfo, erro
 	return LoginInfo{}, err
 }
 
+// lookupOn asks the node of one link, which may be nil. Any failure is in the answer's Error.
+func (g *Gateway) lookupOn(ctx context.Context, l *link, q LoginLookup, limit time.Duration) LoginInfo {
+	ticket, answer, done := g.newLookup()
+	defer done()
+	a := LoginInfo{Error: "the link has ended"}
+	if q.Ticket = ticket; l != nil && writeLine(l.conn, LinkRequest{Login: &q}) == nil {
+		select {
+		case a = <-answer:
+		case <-l.ended:
+		case <-time.After(limit):
+			a.Error = "the node did not answer"
+		case <-ctx.Done():
+			a.Error = ctx.Err().Error()
+		}
+	}
+	return a
+}
+
 // newLookup returns a ticket for a LoginLookup, and where its answers arrive until done is called.
 func (g *Gateway) newLookup() (ticket uint64, answer chan LoginInfo, done func()) {
 	g.mu.Lock()

@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/connlimit"
 	"github.com/pgquorum/pgquorum/internal/clientauth"
@@ -49,6 +50,8 @@ type NodeServer struct {
 	// Open, if set, is called when the number of open transactions in preserved sessions changes. A gateway that has yet
 	// to prepare its sessions for a switchover counts as one.
 	Open func(int)
+	// Replicated returns the positions of WALProgress. If nil, gateways cannot confirm a cancelled commit.
+	Replicated func(context.Context) (flushed, replicated cluster.LSN, err error)
 	// Pulse, if set, paces the heartbeats.
 	Pulse *poll.Pulse
 
@@ -264,6 +267,8 @@ func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup, from netip.
 	case r.Check != nil && h.Check != nil:
 		r.Check.Gateway = from
 		a.Verdict, err = h.Check(ctx, *r.Check)
+	case r.WAL:
+		a, err = h.lookupWALProgress(ctx)
 	case h.Login != nil:
 		a, err = h.Login(ctx, r.User)
 	}

@@ -64,7 +64,7 @@ func (cs *clientSession) failResume(err error, undecided bool) {
 	cs.g.countEnded(undecided)
 	code, why := "57P01", "the primary is down or unreachable, and this session cannot be resumed: "+err.Error()
 	switch {
-	case undecided:
+	case undecided, errors.Is(err, pgsession.ErrCommandInDoubt):
 		code, why = "08007", why+": check whether your change was committed before you retry it"
 	case errors.Is(err, errCancelled):
 		code = codeQueryCanceled
@@ -83,6 +83,9 @@ func (cs *clientSession) restoreState(b *backend, proof []byte) (onlyReads bool,
 		return false, errCommitsMayBeLost
 	}
 	defer closeAfter(b.proxyConn, reauthTimeout)()
+	if err := cs.routines.checkResume(b.Server); err != nil {
+		return false, err
+	}
 	if err := cs.state.Replay(b.Server); err != nil {
 		return false, err
 	}

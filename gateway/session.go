@@ -49,6 +49,9 @@ type clientSession struct {
 	finishing     bool // a switchover lets it go on like an open transaction, so that it can release what it holds
 
 	inspectionScheduled, inspectionDue bool // see scheduleInspection
+
+	routines    routineWatch
+	silentSince time.Time // since when the server has owed a response and sent nothing
 }
 
 // serveSession runs a preserved session from its startup packet to its end.
@@ -73,12 +76,13 @@ func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, first []by
 	case !cs.client.CanReauthenticate():
 		cs.state.Pin(pgsession.PinLogin)
 	case !slices.Contains([]string{"", "false", "off", "no", "0"}, strings.ToLower(cs.client.Parameter("replication"))):
-		cs.state.Pin("replication")
+		cs.state.Pin(pgsession.PinReplication)
 	case strings.Contains(strings.ReplaceAll(cs.client.Parameter("options"), "-", "_"), "synchronous_commit"), cs.client.Parameter("synchronous_commit") != "":
 		cs.state.Pin("synchronous_commit")
 	}
 	cs.state.SetParameters(b.Reported)
 	cs.state.IdentifyClient(cs.client)
+	cs.routines.start(cs, b.to)
 	cs.publishPin()
 	g.mu.Lock()
 	g.sessions[string(cs.client.CancelKey)] = cs
@@ -88,6 +92,9 @@ func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, first []by
 	cs.attachBackend(ctx, b)
 	cs.forwardFrontend(ctx)
 }
+
+// attached reports whether the session is running on a server. The caller holds cs.mu.
+func (cs *clientSession) attached() bool { return cs.server != nil && !cs.busy && !cs.stopped }
 
 // drain ends the session after its current transaction, because the gateway is shutting down.
 func (cs *clientSession) drain() {

@@ -133,3 +133,11 @@ func (p *Postgres) XactStatus(ctx context.Context, id cluster.TransactionID) (cl
 	}
 	return xactstatus.Lookup(ctx, xactstatus.Params{Ask: ask, Find: find, Barrier: barrier}, id)
 }
+
+// Replication gives gateways the progress of synchronous replication, in the session of their password lookups.
+func (p *Postgres) Replication() xactstatus.Replication {
+	return xactstatus.Replication{Async: p.managed.snapshot().applied.syncCommit() == "local", Ask: func(ctx context.Context, sql string) ([][]string, error) {
+		out, err := p.queryPooled(ctx, forPasswords, sql)
+		return lastResult(out), err
+	}}
+}

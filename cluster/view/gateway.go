@@ -16,7 +16,7 @@ type Gateway struct {
 }
 
 // PinLabels are the reasons why a failover would end a session.
-var PinLabels = []string{"listen", "cursor", "advisory lock", "temporary table", "prepared statement", "setting", "login method", "other"}
+var PinLabels = []string{"listen", "cursor", "advisory lock", "temporary table", "prepared statement", "setting", "login method", "function", "other"}
 
 // GatewayPort is one port of a gateway. The fields after Waiting are counters since the gateway started.
 type GatewayPort struct {

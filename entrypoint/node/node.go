@@ -161,6 +161,9 @@ func (n *node) run(ctx context.Context) (int, error) {
 	n.gateways.Check, n.gateways.RequireCheck = gatewayClients{n}.check, n.opt.Config.GatewayHBA
 	if n.opt.Config.GatewayKeep {
 		n.gateways.Login = n.gatewayLogin
+		n.gateways.Replicated = func(ctx context.Context) (flushed, replicated cluster.LSN, err error) {
+			return n.pg.auth.Replication().Positions(ctx)
+		}
 		n.gateways.Open = n.links.setOpenTransactions
 	}
 	if n.opt.Old.Member {

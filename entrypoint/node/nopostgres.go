@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
+	"github.com/pgquorum/pgquorum/internal/pgctl/xactstatus"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
@@ -62,6 +63,7 @@ func (noPostgres) OwnCertificates() string                      { return "" }
 func (noPostgres) LoginSecret(context.Context, string) (string, string, error) {
 	return "", "", errWitness
 }
+func (noPostgres) Replication() xactstatus.Replication    { return xactstatus.Replication{} }
 func (noPostgres) SetClusterConfig(confsync.Cluster) bool { return false }
 func (noPostgres) SyncConfig(context.Context) (*cluster.ConfigStatus, *cluster.ChangeConfig) {
 	return nil, nil

@@ -13,6 +13,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
 	"github.com/pgquorum/pgquorum/internal/pgctl/indexcheck"
 	"github.com/pgquorum/pgquorum/internal/pgctl/walarchive"
+	"github.com/pgquorum/pgquorum/internal/pgctl/xactstatus"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
@@ -262,6 +263,7 @@ type pgAuth interface {
 	TrustRule(ctx context.Context, from netip.Addr) string
 	OwnCertificates() string
 	LoginSecret(ctx context.Context, user string) (verifier, salt string, err error)
+	Replication() xactstatus.Replication
 }
 
 // pgBackup gives backups and WAL archiving access to the server (backups.go, walarchive.go).

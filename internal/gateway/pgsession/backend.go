@@ -211,6 +211,7 @@ func (s *Session) finishBatch(bt *batch, state byte) {
 	bt.dropsUnnamed = bt.dropsUnnamed || bt.end == 'Q'
 	s.recordPrepared(bt)
 	s.recordHolds(bt, before)
+	s.recordCommands(bt)
 	if bt.preparesNamed() && slices.ContainsFunc(bt.effects, func(e effect) bool {
 		return e.resets > resetStatement || e.resets == resetStatement && findStatement(bt.statements, []byte(e.name)) != nil
 	}) {

@@ -24,6 +24,7 @@ type batch struct {
 	executes         bool   // it has an Execute
 	bindsUnconfirmed bool   // it binds a statement that an earlier batch has yet to prepare
 	dropsUnnamed     bool   // it destroys the unnamed statement
+	commitDoubt      CommitDoubt
 	messages         int
 	statements       []preparedStatement // statements prepared or closed, in order
 	requested        int                 // Parse and Close messages sent

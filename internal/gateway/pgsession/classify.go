@@ -20,7 +20,7 @@ const (
 	txUnknown         // it may do any of these
 )
 
-// effect is what a statement does to its session, as far as its SQL shows. What functions do inside is invisible.
+// effect is what a statement does to its session, as far as its SQL shows. For functions, see routineEffects.
 type effect struct {
 	kind               txKind
 	pins               string // why it pins the session; empty: it does not
@@ -32,6 +32,7 @@ type effect struct {
 	mayChange          string // settings that it may change to values that only the server knows, separated by spaces
 	startsWithRollback bool   // txUnknown, but starts with ROLLBACK
 	toSavepoint        bool   // it is ROLLBACK TO SAVEPOINT
+	command            bool   // see callsPgquorumCommand
 }
 
 // isReset reports whether the statement is DISCARD ALL, RESET ALL, CLOSE ALL, UNLISTEN * or pg_advisory_unlock_all().
@@ -111,25 +112,15 @@ func classifyStatement(text, body string) effect {
 		if len(w) > 1 && w[1] == "transaction" { // it ends the transaction, whatever the outcome
 			e = effect{kind: txCommit}
 		}
+		e.command = callsPgquorumCommand(w)
 	case "set", "reset", "discard", "deallocate":
 		e = classifySet(words(body), body, text, e.pins)
 	default:
-		if callsPgquorumCommand(w) {
-			e.kind = txUnknown
+		if callsPgquorumCommand(w) || w[0] == "do" && callsPgquorumCommand(words(body)) {
+			e.kind, e.command = txUnknown, true
 		}
 	}
 	return e
-}
-
-// callsPgquorumCommand reports whether a statement calls a pgquorum function that no rollback undoes. It must not be
-// retried.
-func callsPgquorumCommand(w []string) bool {
-	for i, word := range w {
-		if word == "store_put" || word == "store_delete" || i > 0 && w[i-1] == "pgquorum" && (word == "switchover" || word == "failover") {
-			return true
-		}
-	}
-	return false
 }
 
 // classifyTxEnd classifies COMMIT and ROLLBACK.

@@ -76,11 +76,19 @@ func maskLiterals(body string) maskedText {
 	return maskedText{masked.String(), literals, true}
 }
 
+// literal returns the literal that a mask stands for, or "" if it is none.
+func (m maskedText) literal(mask string) string {
+	if i, err := strconv.Atoi(strings.Trim(mask, "'")); err == nil && mask[0] == '\'' && i < len(m.literals) {
+		return m.literals[i]
+	}
+	return ""
+}
+
 // constant returns an argument in lower case, without its quotes if it is one ordinary literal.
 func (m maskedText) constant(argument string) (value string, quoted bool) {
 	argument = strings.Trim(argument, spaces)
-	if i, err := strconv.Atoi(strings.Trim(argument, "'")); err == nil && argument[0] == '\'' && i < len(m.literals) && m.literals[i][0] == '\'' {
-		return strings.ToLower(strings.Trim(m.literals[i], "'")), true
+	if literal := m.literal(argument); strings.HasPrefix(literal, "'") {
+		return strings.ToLower(unquote(literal)), true
 	}
 	return strings.ToLower(argument), false
 }

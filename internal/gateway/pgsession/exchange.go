@@ -15,7 +15,10 @@ const ownStatement = "pgquorum_gateway"
 // ownReadies is how many ReadyForQuery messages answer the result of encodeOwn.
 const ownReadies = 2
 
-var executeUnnamed = encode('E', make([]byte, 5))
+var (
+	executeUnnamed = encode('E', make([]byte, 5))
+	closeOwn       = encode('C', []byte("S"+ownStatement+"\x00"))
+)
 
 // encodeRun encodes the execution of sql as a statement of this name. types and values are as in Parse and Bind;
 // nil: there are none.
@@ -29,7 +32,7 @@ func encodeRun(name, sql string, types, values []byte) []byte {
 
 // encodeOwn encodes a statement of the gateway that leaves nothing behind, even if it fails.
 func encodeOwn(sql string, types, values []byte) []byte {
-	return slices.Concat(encodeRun(ownStatement, sql, types, values), encode('S', nil), encode('C', []byte("S"+ownStatement+"\x00")), encode('S', nil))
+	return slices.Concat(encodeRun(ownStatement, sql, types, values), encode('S', nil), closeOwn, encode('S', nil))
 }
 
 func quoteLiteral(ascii string) string { return "'" + strings.ReplaceAll(ascii, "'", "''") + "'" }
@@ -40,10 +43,16 @@ type exchange struct {
 	rows    [][]string // so far
 	bytes   int        // in rows
 	failed  bool       // there was an error, or too much data
+
+	catalog *catalogReader // takes the rows instead; may be nil
 }
 
 // track takes a response.
 func (x *exchange) track(m message) {
+	if x.catalog != nil && m.kind != 'Z' {
+		x.catalog.track(m)
+		return
+	}
 	switch m.kind {
 	case 'Z':
 		x.readies--
@@ -61,6 +70,11 @@ func (x *exchange) track(m message) {
 // that is an error.
 func runOwn(b *Server, messages []byte, readies int) (exchange, error) {
 	x := exchange{readies: readies}
+	err := x.run(b, messages)
+	return x, err
+}
+
+func (x *exchange) run(b *Server, messages []byte) error {
 	_, err := b.Write(messages)
 	for err == nil && x.readies > 0 {
 		msgs, part, readErr := b.Next()
@@ -72,7 +86,7 @@ func runOwn(b *Server, messages []byte, readies int) (exchange, error) {
 			})
 		}
 	}
-	return x, err
+	return err
 }
 
 // decodeRow decodes a DataRow. NULL is the empty string.
@@ -87,6 +101,11 @@ func decodeRow(body []byte) (columns []string) {
 // Busy reports whether the client's messages must wait for a statement of the gateway.
 func (s *Session) Busy() bool { return s.own.readies > 0 || s.rereading }
 
+// idle reports whether the gateway may send a statement of its own.
+func (s *Session) idle() bool {
+	return !s.InTransaction() && !s.Busy() && !s.MustIntercept() && !s.pipe.skipping && !s.sendsRest && !s.clientLeft
+}
+
 // HidesRest reports whether the remaining parts of a long backend message are not for the client.
 func (s *Session) HidesRest() bool { return s.hidesRest }
 
@@ -99,6 +118,9 @@ func (s *Session) trackOwn(m message) bool {
 	if s.own.track(m); s.own.readies == 0 {
 		if s.inspecting != notInspecting {
 			s.finishInspection()
+		}
+		if cr := s.own.catalog; cr != nil {
+			cr.done(cr.finish())
 		}
 		s.own = exchange{}
 	}

@@ -57,8 +57,12 @@ func (s *Session) ServerLost() Verdict {
 	crashed := s.mayHaveCrashed()
 	s.lastFatal, s.reset, s.lostServer = nil, false, true
 	s.own, s.inspecting, s.rereading, s.hidesRest = exchange{}, notInspecting, false, false
+	s.commits.serverLost()
 	if s.clientLeft && !s.Waiting() {
 		return Verdict{Over: "the client has disconnected"}
+	}
+	if s.judgeCalls(); s.commandInDoubt() {
+		return Verdict{Tell: encodeError("FATAL", "08007", msgCommandInDoubt), Over: ErrCommandInDoubt.Error()}
 	}
 	if why := s.pinReason(); why != "" {
 		return s.endPinned("it used "+why, crashed)

@@ -21,6 +21,7 @@ func (s *Session) TrackFrontend(b []byte) {
 			return
 		}
 		s.program.observe(m)
+		s.trackCalls(m)
 		n := len(s.batches)
 		switch ignored, sure := s.pipe.trackRequest(m.kind); {
 		case !sure:
@@ -53,7 +54,7 @@ func (s *Session) trackRequest(m message) {
 	switch m.kind {
 	case 'Q':
 		from := len(bt.effects)
-		bt.effects = append(bt.effects, classifyMessage(m, m.body)...)
+		bt.effects = append(bt.effects, s.classifyMessage(m, m.body)...)
 		s.resolveExecutes(bt.effects[from:])
 	case 'F':
 		bt.effects = append(bt.effects, effect{})
@@ -109,7 +110,7 @@ func (s *Session) trackParse(bt *batch, m message) {
 	if last := len(bt.statements) - 1; name == "" && last >= 0 && bytes.Equal(bt.statements[last].message, m.all) {
 		return // drivers prepare the same statement again for each row
 	}
-	p := preparedStatement{name: name, effects: classifyMessage(m, rest), position: bt.requested}
+	p := preparedStatement{name: name, effects: s.classifyMessage(m, rest), position: bt.requested}
 	if bt.doesWork = bt.doesWork || doesWork(p.effects); name != "" {
 		p.signature = &statementSignature{}
 	} else {
@@ -184,7 +185,7 @@ func (s *Session) stopTracking(bt *batch, why string) {
 }
 
 // classifyMessage is classify for a message that may be truncated.
-func classifyMessage(m message, body []byte) []effect {
+func (s *Session) classifyMessage(m message, body []byte) []effect {
 	sql := cBytes(body)
 	if m.long {
 		if classifyPlain(sql) == nil { // it may be anything
@@ -195,5 +196,6 @@ func classifyMessage(m message, body []byte) []effect {
 	if all := classifyPlain(sql); all != nil {
 		return all
 	}
+	s.commits.noWarnings = s.commits.noWarnings || mayHideWarnings(sql)
 	return classify(string(sql))
 }

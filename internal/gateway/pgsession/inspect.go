@@ -68,7 +68,7 @@ func (s *Session) ListenerMoved() { s.listener = listenerMove{} }
 // Inspect returns the messages that ask the server for the session's state, or nil unless the session is idle. planned
 // means that a switchover is imminent.
 func (s *Session) Inspect(planned bool) []byte {
-	if s.InTransaction() || s.Busy() || s.MustIntercept() || s.pipe.skipping || s.sendsRest || s.clientLeft {
+	if !s.idle() {
 		return nil
 	}
 	if s.own.readies, s.inspecting = ownReadies, toUnpin; planned {
@@ -88,6 +88,7 @@ func (s *Session) finishInspection() {
 		!slices.ContainsFunc(s.own.rows, func(r []string) bool { return r[0] == "snapshot" }) {
 		return
 	}
+	s.routines.unverified = s.uninspected // a catalog may have named more settings meanwhile
 	known := s.prepared
 	s.holds, s.settings, s.prepared = nil, nil, nil
 	for _, r := range s.own.rows {

@@ -38,6 +38,9 @@ const (
 // PinLogin is the reason for pinning a session that cannot log in again.
 const PinLogin = "an authentication method that the gateway cannot repeat"
 
+// PinReplication is the reason for pinning a replication connection.
+const PinReplication = "replication"
+
 // maxHolds limits Session.holds and Session.customSettings.
 const maxHolds = 64
 
@@ -122,7 +125,7 @@ func (s *Session) noteCustomSettings(names string) {
 // PinnedBy returns why a failover would end the session if it were idle, or "".
 func (s *Session) PinnedBy() string {
 	if s.pinnedBy != "" || len(s.holds) == 0 {
-		return s.pinnedBy
+		return cmp.Or(s.pinnedBy, s.routines.pinReason())
 	}
 	return s.holds[0].why
 }
@@ -145,6 +148,9 @@ func PinLabel(why string) string {
 	case PinLogin:
 		return "login method"
 	}
+	if strings.HasPrefix(why, pinRoutine) {
+		return "function"
+	}
 	return "other"
 }
 
@@ -152,7 +158,7 @@ func PinLabel(why string) string {
 func (s *Session) pinReason() string {
 	why := s.PinnedBy()
 	if s.MovesListener() {
-		why = ""
+		why = s.routines.pinReason()
 	}
 	for _, bt := range s.batches {
 		for _, e := range bt.effects {

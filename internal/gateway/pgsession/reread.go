@@ -105,7 +105,8 @@ func ProveRead(b *Server, proof []byte) (bool, error) {
 // have crashed its server or was partly answered.
 func (s *Session) ReadChecked(onlyReads bool) Verdict {
 	bt, crashed := s.batches[0], s.readCrashed
-	if bt.onlyReads = onlyReads; !onlyReads || crashed || bt.answered || bt.noRetry {
+	bt.onlyReads = onlyReads && !s.routines.has(hidesWrite)
+	if !onlyReads || crashed || bt.answered || bt.noRetry {
 		return s.decideBatches(crashed, nil)
 	}
 	again := slices.Concat(beginReadOnly, bt.retryBytes, endReadOnly)
@@ -121,7 +122,8 @@ func (s *Session) trackReread(m message) []byte {
 	case m.kind == 'Z':
 		s.own.readies, s.rereading = ownReadies, false
 		return encode('Z', []byte{txIdle})
-	case m.kind == 'E' && !m.long && errorField(m.body, 'C') == "25006": // a function writes, although it is declared not to
+	// A function writes, although it is declared not to, or it may have failed just because it wrote the first time.
+	case m.kind == 'E' && !m.long && (errorField(m.body, 'C') == "25006" || s.routines.has(hidesWrite)):
 		return serverLostError("ERROR", false, false)
 	}
 	return nil

@@ -34,6 +34,7 @@ type Session struct {
 	begin         []byte   // the BEGIN of an open transaction in which nothing else was answered
 	commitError   []byte   // the error for a COMMIT of a lost transaction; nil: there is none
 	lostServer    bool     // it is not on its first server
+	ranCommand    bool     // the open transaction has run a command of pgquorum
 	ended         bool     // the client was sent a FATAL error
 	lastFatal     []byte   // the server's session-ending message, if any
 	deferredError []byte   // the error for the client's next message: it was mid-batch, awaiting nothing
@@ -45,6 +46,8 @@ type Session struct {
 	customSettings []string // names
 	loginUser      string   // session_authorization at the login
 	listener       listenerMove
+	routines       routineUse
+	commits        commitWatch
 
 	own         exchange
 	inspecting  inspectionKind

@@ -1,0 +1,209 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"cmp"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
+)
+
+const (
+	// catalogInterval is how often the routines of a database are checked for changes while its sessions work.
+	catalogInterval = 5 * time.Second
+	// catalogRetryDelay spares the server's log if a role may not read the catalog.
+	catalogRetryDelay = time.Minute
+	// routineInspectionPause spaces the inspections of all sessions that routines may have changed, outside a switchover.
+	routineInspectionPause = 50 * time.Millisecond
+	maxCatalogs            = 1024
+)
+
+// catalogCache has the catalog of each database that clients use (PROTOCOL 16.25).
+type catalogCache struct {
+	mu          sync.Mutex
+	databases   map[[2]string]*sharedCatalog // by cluster and name
+	inspectedAt time.Time
+}
+
+func (cc *catalogCache) of(cluster string, c *pgsession.Client) *sharedCatalog {
+	cc.mu.Lock()
+	defer cc.mu.Unlock()
+	key := [2]string{cluster, cmp.Or(c.Parameter("database"), c.Parameter("user"))}
+	if cc.databases[key] == nil {
+		if cc.databases == nil || len(cc.databases) == maxCatalogs { // sessions keep theirs
+			cc.databases = map[[2]string]*sharedCatalog{}
+		}
+		cc.databases[key] = &sharedCatalog{}
+	}
+	return cc.databases[key]
+}
+
+// paceInspection calls inspect, unless another session was inspected a moment ago.
+func (cc *catalogCache) paceInspection(inspect func() bool) {
+	cc.mu.Lock()
+	defer cc.mu.Unlock()
+	if time.Since(cc.inspectedAt) >= routineInspectionPause && inspect() {
+		cc.inspectedAt = time.Now()
+	}
+}
+
+// sharedCatalog is the catalog of one database. Any of its sessions reads it for all.
+type sharedCatalog struct {
+	resuming sync.Mutex // held while it is read on a new server
+
+	mu      sync.Mutex
+	catalog *pgsession.Catalog
+	readAt  time.Time // when its reading began
+	askedAt time.Time // when the latest refresh began
+}
+
+// since returns the catalog if it was read after t, or else nil.
+func (sc *sharedCatalog) since(t time.Time) *pgsession.Catalog {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	if sc.readAt.Before(t) {
+		return nil
+	}
+	return sc.catalog
+}
+
+func (sc *sharedCatalog) store(c *pgsession.Catalog, readAt time.Time) {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	if readAt.After(sc.readAt) {
+		sc.catalog, sc.readAt = c, readAt
+	}
+}
+
+// readSince is since, but reads the catalog on an unused server if it has to.
+func (sc *sharedCatalog) readSince(t time.Time, b *pgsession.Server) (*pgsession.Catalog, error) {
+	sc.resuming.Lock()
+	defer sc.resuming.Unlock()
+	if c := sc.since(t); c != nil {
+		return c, nil
+	}
+	began := time.Now()
+	c, err := pgsession.ReadCatalog(b, sc.since(time.Time{}))
+	if err != nil {
+		return nil, fmt.Errorf("read the functions of its database: %w", err)
+	}
+	sc.store(c, began)
+	return c, nil
+}
+
+// routineWatch keeps a session informed of its database's routines. If they may have changed it, it has the session inspected
+// once that is idle, so that it survives a crash. The session's lock guards it.
+type routineWatch struct {
+	cs       *clientSession
+	shared   *sharedCatalog
+	oldest   time.Time // an earlier catalog may have routines that the session cannot have run
+	activeAt time.Time // when the client last had work on a server
+	failedAt time.Time // when this session could not read the catalog
+	timer    *time.Timer
+	armed    bool
+	due      bool // the catalog is older than the last statement
+}
+
+// start is called after the login.
+func (w *routineWatch) start(cs *clientSession, to Target) {
+	*w = routineWatch{cs: cs, shared: cs.g.catalogs.of(to.cluster, cs.client), oldest: time.Now().Add(-catalogInterval)}
+	w.update()
+}
+
+// update gives the session the latest catalog.
+func (w *routineWatch) update() { w.cs.state.UseCatalog(w.shared.since(w.oldest)) }
+
+func (w *routineWatch) delay() time.Duration {
+	return max(time.Duration(w.cs.g.inspectionDelay.Load()), minPollInterval)
+}
+
+// active records that a statement was answered, or lost with its server.
+func (w *routineWatch) active(now time.Time) {
+	if w.activeAt = now; w.armed {
+		return
+	}
+	if w.armed = true; w.timer == nil {
+		w.timer = time.AfterFunc(w.delay(), w.check)
+	} else {
+		w.timer.Reset(w.delay())
+	}
+}
+
+// check repeats until the session's last statement is judged by a later catalog, and any inspection has begun.
+func (w *routineWatch) check() {
+	cs := w.cs
+	defer cs.recoverPanic()
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if w.armed = cs.attached(); !w.armed {
+		return
+	}
+	stale := cs.state.NeedsCatalog() && w.shared.since(w.activeAt) == nil && w.failedAt.Before(w.activeAt)
+	w.update()
+	cs.publishPin()
+	if w.due = stale; !cs.state.InTransaction() {
+		w.idle()
+	}
+	if cs.state.MayHideState() && time.Since(w.activeAt) >= w.delay()/2 {
+		cs.g.catalogs.paceInspection(func() bool { return cs.inspect(false) })
+	}
+	if w.armed = stale || cs.state.MayHideState(); w.armed {
+		w.timer.Reset(w.delay())
+	}
+}
+
+// idle is called between transactions, where a timer would never find a busy session.
+func (w *routineWatch) idle() {
+	if w.due {
+		w.due = false
+		w.refresh(time.Now().Add(-catalogInterval))
+	}
+}
+
+// refresh reads the catalog on the session's connection if that is idle, unless some session has begun to after t.
+func (w *routineWatch) refresh(t time.Time) {
+	cs, sc, began := w.cs, w.shared, time.Now()
+	if !cs.attached() || !cs.state.NeedsCatalog() || began.Sub(w.failedAt) < catalogRetryDelay {
+		return
+	}
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	if sc.askedAt.After(t) {
+		return
+	}
+	b := cs.state.RefreshCatalog(sc.catalog, func(c *pgsession.Catalog, err error) {
+		if err != nil {
+			w.failedAt = began
+			cs.g.opt.Log.Warn("could not read the functions of a database: if that lasts, a failover ends its sessions",
+				"user", cs.client.Parameter("user"), "database", cs.client.Parameter("database"), "err", err)
+			return
+		}
+		sc.store(c, began)
+		w.update()
+	})
+	if b != nil {
+		sc.askedAt = began
+		_, _ = cs.server.Write(b) // as in inspect
+	}
+}
+
+// checkResume fails if routines may have left state in the session that a new server would lack. The caller does not hold the
+// session's lock.
+func (w *routineWatch) checkResume(b *pgsession.Server) error {
+	w.cs.mu.Lock()
+	needed, activeAt := w.cs.state.NeedsCatalog(), w.activeAt
+	w.cs.mu.Unlock()
+	if !needed {
+		return nil
+	}
+	c, err := w.shared.readSince(activeAt, b)
+	if err != nil {
+		return err
+	}
+	w.cs.mu.Lock()
+	defer w.cs.mu.Unlock()
+	return w.cs.state.CheckRoutines(c)
+}

@@ -1,0 +1,130 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
+)
+
+const (
+	// slowResponse is the least time in which a timeout or another session is expected to cancel a commit.
+	slowResponse = 100 * time.Millisecond
+	// cancelledCommitWait is how long a client that has cancelled still waits for replication.
+	cancelledCommitWait = time.Second
+	// replicationPollInterval is the least time between two questions to the primary, for all sessions together.
+	replicationPollInterval = 10 * time.Millisecond
+
+	msgUnreplicated = "the statement has ended on the primary, but its replication is not confirmed, so a failover may undo it: " +
+		"check whether your change was committed before you retry it"
+)
+
+// WALProgress is how far a primary's WAL is safe.
+type WALProgress struct {
+	Epoch      cluster.Epoch `json:"epoch"`      // the node's, after it has read the positions
+	Flushed    cluster.LSN   `json:"flushed"`    // on the primary
+	Replicated cluster.LSN   `json:"replicated"` // on as many standbys as a commit waits for
+}
+
+var errNoWALProgress = errors.New("the node's version does not report its replication")
+
+// lookupWALProgress is the node's side of replicationPoller.
+func (h *NodeServer) lookupWALProgress(ctx context.Context) (LoginInfo, error) {
+	if h.Replicated == nil {
+		return LoginInfo{}, nil
+	}
+	flushed, replicated, err := h.Replicated(ctx)
+	if err != nil {
+		return LoginInfo{}, err
+	}
+	s, err := h.sampleService(ctx)
+	return LoginInfo{WAL: &WALProgress{Epoch: s.Epoch, Flushed: flushed, Replicated: replicated}}, err
+}
+
+// replicationPoller asks the primary for its WALProgress. Sessions that wait at the same time share the answers.
+type replicationPoller struct {
+	mu      sync.Mutex // held during a question
+	node    cluster.NodeName
+	askedAt time.Time
+	answer  WALProgress
+	err     error
+}
+
+// poll returns the answer to a question that was asked after the call.
+func (p *replicationPoller) poll(ctx context.Context, g *Gateway, node cluster.NodeName) (WALProgress, error) {
+	called := time.Now()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.node != node || !p.askedAt.After(called) {
+		time.Sleep(replicationPollInterval - time.Since(p.askedAt))
+		p.node, p.askedAt = node, time.Now()
+		p.answer, p.err = g.askWALProgress(ctx, node)
+	}
+	return p.answer, p.err
+}
+
+func (g *Gateway) askWALProgress(ctx context.Context, node cluster.NodeName) (WALProgress, error) {
+	var l *link
+	g.mu.Lock()
+	if e := g.m.nodes[node]; e != nil {
+		l = g.links[e.link]
+	}
+	g.mu.Unlock()
+	switch a := g.lookupOn(ctx, l, LoginLookup{WAL: true}, 2*lookupTimeout); {
+	case a.Error != "":
+		return WALProgress{}, errors.New(a.Error)
+	case a.WAL == nil:
+		return WALProgress{}, errNoWALProgress
+	default:
+		return *a.WAL, nil
+	}
+}
+
+// awaitReplication reports whether all that a server has committed so far is replicated in time (PROTOCOL 16.26).
+func (g *Gateway) awaitReplication(ctx context.Context, to Target, doubt pgsession.CommitDoubt) bool {
+	limit := g.opt.Wait
+	if doubt == pgsession.Cancelled {
+		limit = time.Duration(g.cancelledCommitWait.Load())
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit) // a gateway that stops lets commits finish
+	defer cancel()
+	for goal := cluster.LSN(0); ctx.Err() == nil; {
+		now, err := g.replication.poll(ctx, g, to.Node)
+		switch {
+		case errors.Is(err, errNoWALProgress):
+			return doubt != pgsession.Cancelled
+		case g.withTable(func(t *routingTable) bool { return t.isObsolete(to) }):
+			return false
+		case err != nil || now.Epoch != to.epoch:
+			continue
+		case goal == 0:
+			goal = now.Flushed
+		}
+		if now.Replicated >= goal {
+			return true
+		}
+	}
+	return false
+}
+
+// confirmCommits holds backend messages back while they may report a commit that is not replicated. If it returns false, the
+// client has been told that the outcome is unknown.
+func (cs *clientSession) confirmCommits(ctx context.Context, to Target, msgs []byte) bool {
+	if doubt := cs.doubtCommits(msgs); doubt == pgsession.NoDoubt || cs.g.awaitReplication(ctx, to, doubt) {
+		return true
+	}
+	cs.g.opt.Log.Warn("a commit may not be replicated: its client is told that the outcome is unknown", "address", cs.raw.RemoteAddr().String())
+	cs.fail("08007", msgUnreplicated)
+	return false
+}
+
+func (cs *clientSession) doubtCommits(msgs []byte) pgsession.CommitDoubt {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return cs.state.DoubtCommits(msgs, time.Since(cs.silentSince) >= slowResponse)
+}

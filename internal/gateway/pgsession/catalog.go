@@ -1,0 +1,221 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/hex"
+	"errors"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// catalogSettingsSQL shields catalogSQL from the client's settings, until their transaction ends.
+const catalogSettingsSQL = `SELECT pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true), pg_catalog.set_config('jit', 'off', true),
+	pg_catalog.set_config('statement_timeout', '4s', true), pg_catalog.set_config('lock_timeout', '500ms', true)`
+
+// versionCTE computes a version that changes with any routine, and with what depends on it.
+const versionCTE = `WITH used AS (SELECT DISTINCT refobjid FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid >= 16384 AND deptype = 'n'),
+version AS (SELECT concat(count(*), '.', sum(hashtextextended(v, 0))) AS v FROM (
+	SELECT concat(oid, ' ', xmin) FROM pg_proc WHERE oid >= 16384 UNION ALL SELECT concat(oid, ' ', xmin) FROM pg_rewrite WHERE oid >= 16384
+	UNION ALL SELECT concat(oid, ' ', xmin) FROM pg_policy UNION ALL SELECT refobjid::text FROM used) o (v))`
+
+// catalogSQL returns the version of a database's routines and, unless that is :known, their code in parts that fit into a
+// buffer. Views, rules and policies that call a built-in function which leaves state count as routines. A routine is implicit
+// if it can run without its name before a parenthesis, as in a trigger, in a view, or as a computed field of a row.
+const catalogSQL = versionCTE + `,
+builtin AS (SELECT ':funcid (' || string_agg(oid::text, '|') || ') ' AS calls FROM pg_proc WHERE proname = ANY (string_to_array(:builtin, ' ')::name[])),
+code (name, language, volatility, extension, implicit, body) AS (
+	SELECT proname, lanname, provolatile::text, extname,
+		p.oid IN (TABLE used) OR extname IS NULL AND pronargs - pronargdefaults <= 1 AND EXISTS (SELECT FROM pg_type t WHERE t.oid = proargtypes[0] AND typtype = 'c'),
+		CASE WHEN prosrc = '' THEN pg_get_functiondef(p.oid) ELSE prosrc END
+	FROM pg_proc p JOIN pg_language l ON l.oid = prolang
+	LEFT JOIN (pg_depend JOIN pg_extension e ON e.oid = refobjid) ON classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e'
+	WHERE p.oid >= 16384 AND prokind <> 'a' AND prorettype NOT IN ('internal'::regtype, 'language_handler'::regtype)
+	UNION ALL SELECT ev_class::regclass::name, 'sql', 'v', NULL, true, pg_get_ruledef(oid) FROM pg_rewrite WHERE oid >= 16384 AND ev_action::text ~ (TABLE builtin)
+	UNION ALL SELECT polname, 'sql', 'v', NULL, true, concat(pg_get_expr(polqual, polrelid), ';', pg_get_expr(polwithcheck, polrelid))
+	FROM pg_policy WHERE concat(polqual, polwithcheck) ~ (TABLE builtin))
+SELECT 'version', v, NULL, NULL, NULL, (SELECT reset_val = 'error' FROM pg_show_all_settings() WHERE name = 'client_min_messages')
+	OR EXISTS (SELECT FROM pg_db_role_setting WHERE setconfig::text ILIKE '%client_min_messages=error%'), NULL FROM version
+UNION ALL SELECT CASE at WHEN 1 THEN 'routine' ELSE 'more' END, regexp_replace(name::text, '[^A-Za-z0-9_]', '?', 'g'), language::text, volatility,
+	extension::text, implicit, encode(substring(bytes FROM at FOR 8000), 'hex')
+FROM code, convert_to(body || ' ', getdatabaseencoding()) bytes, generate_series(1, length(bytes), 8000) at WHERE (TABLE version) <> :known`
+
+// Catalog is what the routines of a database may do to a session (PROTOCOL 16.25). It is never modified, so sessions share it.
+type Catalog struct {
+	version    string
+	byName     map[nameHash]*routineEffects // including those of the routines that they call
+	volatile   map[nameHash]bool
+	implicit   routineEffects // what any statement may do
+	noWarnings bool           // a default of client_min_messages may hide them
+}
+
+// routine is a function or procedure, as catalogSQL describes it.
+type routine struct {
+	name, language, volatility, extension string
+	implicit                              bool
+	body                                  []byte
+}
+
+// statefulNamePattern matches how extensions name compiled functions that keep state, such as set_user and dblink_connect.
+var statefulNamePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(^|_)(set|connect|init|login)(_|$)|^pgv_`) })
+
+// effects returns what a routine may do by itself.
+func (r *routine) effects() routineEffects {
+	e, compiled := routineEffects{culprit: r.name}, r.language == "c" || r.language == "internal"
+	switch {
+	case r.extension == "pgquorum":
+		if slices.Contains(commandFunctions(), r.name) {
+			e.hazards = runsCommand
+		}
+	case compiled:
+		if r.extension == "pg_trgm" && r.name == "set_limit" { // it changes an ordinary setting
+			e.hazards = leavesState
+		} else if r.volatility == "v" && (r.extension == "" || !r.implicit && statefulNamePattern().MatchString(r.name)) {
+			e.hazards = leavesUnlisted
+		}
+	case r.language == "sql", r.language == "plpgsql":
+		e.readBody(string(r.body), 0)
+	default:
+		e.readOpaque(string(r.body))
+	}
+	if e.has(computesQuery) && r.extension == "" { // extensions such as PostGIS compute only the names of tables
+		e.hazards |= leavesState
+	}
+	if r.volatility != "v" && (r.extension == "" || !compiled && r.volatility == "s") {
+		e.hazards |= hidesWrite
+	}
+	if mayHideWarnings(r.body) {
+		e.hazards |= hidesWarnings
+	}
+	return e
+}
+
+// catalogReader builds a Catalog from the responses to its query. It keeps the code of one routine at a time.
+type catalogReader struct {
+	known    *Catalog // may be nil
+	catalog  Catalog
+	current  *routine
+	callers  map[nameHash][]nameHash
+	implicit []nameHash
+	err      error
+	done     func(*Catalog, error) // see RefreshCatalog
+}
+
+func newCatalogReader(known *Catalog) *catalogReader {
+	return &catalogReader{known: known, catalog: Catalog{byName: map[nameHash]*routineEffects{}, volatile: map[nameHash]bool{}}, callers: map[nameHash][]nameHash{}}
+}
+
+func (cr *catalogReader) query() string {
+	builtin := "set_config"
+	for word := range pinningWords {
+		builtin += " " + word
+	}
+	return strings.NewReplacer(":builtin", quoteLiteral(builtin), ":known", quoteLiteral(cmp.Or(cr.known, &Catalog{}).version)).Replace(catalogSQL)
+}
+
+// track takes a response.
+func (cr *catalogReader) track(m message) {
+	if m.kind == 'E' {
+		cr.err = &RefusedError{bytes.Clone(m.all)}
+	}
+	if m.kind != 'D' || cr.err != nil {
+		return
+	}
+	switch r := decodeRow(m.body); {
+	case len(r) != 7: // of catalogSettingsSQL
+	case r[0] == "version":
+		cr.catalog.version, cr.catalog.noWarnings = r[1], r[5] == "t"
+	case r[0] == "routine":
+		cr.endRoutine()
+		cr.current = &routine{name: r[1], language: r[2], volatility: r[3], extension: r[4], implicit: r[5] == "t"}
+		fallthrough
+	case cr.current != nil:
+		cr.current.body, cr.err = hex.AppendDecode(cr.current.body, []byte(r[6]))
+	}
+}
+
+func (cr *catalogReader) endRoutine() {
+	r := cr.current
+	if cr.current = nil; r == nil {
+		return
+	}
+	name := hashName(r.name)
+	if cr.catalog.byName[name] == nil {
+		cr.catalog.byName[name] = &routineEffects{}
+	}
+	cr.catalog.byName[name].merge(r.effects())
+	if r.volatility == "v" {
+		cr.catalog.volatile[name] = true
+	}
+	if r.implicit || strings.Contains(r.name, "?") { // callScanner would not find such a name
+		cr.implicit = append(cr.implicit, name)
+	}
+	for _, callee := range callsIn(r.body) {
+		cr.callers[callee] = append(cr.callers[callee], name)
+	}
+}
+
+// finish passes the effects of each routine on to its callers.
+func (cr *catalogReader) finish() (*Catalog, error) {
+	cr.endRoutine()
+	c := cr.catalog
+	switch {
+	case cr.err != nil:
+		return nil, cr.err
+	case c.version == "":
+		return nil, errors.New("the server has returned no rows")
+	case cr.known != nil && cr.known.version == c.version:
+		c = *cr.known
+		c.noWarnings = cr.catalog.noWarnings
+		return &c, nil
+	}
+	var pending []nameHash
+	for name := range c.byName {
+		pending = append(pending, name)
+	}
+	for ; len(pending) > 0; pending = pending[1:] {
+		for _, caller := range cr.callers[pending[0]] {
+			if c.byName[caller].merge(*c.byName[pending[0]]) {
+				pending = append(pending, caller)
+			}
+		}
+	}
+	for _, name := range cr.implicit {
+		c.implicit.merge(*c.byName[name])
+	}
+	return &c, nil
+}
+
+// ReadCatalog reads the catalog on a server that no client uses yet. known is an earlier result, or nil.
+func ReadCatalog(b *Server, known *Catalog) (*Catalog, error) {
+	if known != nil { // clients are waiting, and a new backend plans this query much faster
+		x, err := runOwn(b, encodeQuery(catalogSettingsSQL+"; "+versionCTE+" TABLE version"), 1)
+		if err != nil {
+			return nil, err
+		}
+		if len(x.rows) == 2 && slices.Equal(x.rows[1], []string{known.version}) {
+			return known, nil
+		}
+	}
+	cr := newCatalogReader(known)
+	x := exchange{readies: 1, catalog: cr}
+	if err := x.run(b, encodeQuery(catalogSettingsSQL+"; "+cr.query())); err != nil {
+		return nil, err
+	}
+	return cr.finish()
+}
+
+// RefreshCatalog returns the messages that read the catalog on the session's own connection, or nil unless that is idle.
+// TrackBackend calls done with the result.
+func (s *Session) RefreshCatalog(known *Catalog, done func(*Catalog, error)) []byte {
+	if !s.idle() {
+		return nil
+	}
+	cr := newCatalogReader(known)
+	cr.done, s.own = done, exchange{readies: ownReadies, catalog: cr}
+	return slices.Concat(encodeRun(ownStatement, catalogSettingsSQL, nil, nil), closeOwn, encodeOwn(cr.query(), nil, nil))
+}

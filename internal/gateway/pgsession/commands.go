@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// No rollback undoes a command of pgquorum, so it is never resent, and its client is never told to retry (PROTOCOL 16.27).
+
+// commandFunctions are the functions in schema pgquorum that change the cluster.
+var commandFunctions = sync.OnceValue(func() (all []string) {
+	for _, o := range cluster.Operations() {
+		if !o.SQL || o.Asks {
+			continue
+		}
+		name := strings.NewReplacer(" ", "_", "-", "_").Replace(string(o.Op))
+		if all = append(all, name); o.Schedules {
+			all = append(all, name+"_at")
+		}
+		if o.Cancels {
+			all = append(all, name+"_cancel")
+		}
+	}
+	return all
+})
+
+// callsPgquorumCommand reports whether the words of a statement change the cluster or its key-value store.
+func callsPgquorumCommand(w []string) bool {
+	for i, word := range w {
+		if word == "store_put" || word == "store_delete" || i > 0 && w[i-1] == "pgquorum" && slices.Contains(commandFunctions(), word) {
+			return true
+		}
+	}
+	return false
+}
+
+const msgCommandInDoubt = "the primary is down or unreachable, and this transaction may have run a pgquorum command, " +
+	"which no rollback undoes: check its effect before you retry it"
+
+// recordCommands notes whether the open transaction has run a command.
+func (s *Session) recordCommands(bt *batch) {
+	for _, e := range bt.effects {
+		s.ranCommand = s.ranCommand || e.command
+		if e.command && e.kind == txNone { // it is a PREPARE, so any later statement may run it
+			s.routines.hazards |= runsCommand
+		}
+	}
+	s.ranCommand = s.ranCommand && s.txStatus != txIdle
+}
+
+// commandInDoubt reports whether the open work may include a command that the unanswered statements do not show.
+func (s *Session) commandInDoubt() bool {
+	return s.ranCommand || s.routines.has(runsCommand) && s.InTransaction()
+}

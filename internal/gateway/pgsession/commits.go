@@ -1,0 +1,127 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"bytes"
+	"regexp"
+	"slices"
+	"sync"
+)
+
+// CommitDoubt is why a commit that Postgres reports as successful may not be replicated. A cancel ends the wait for
+// synchronous replication with no more than a warning (PROTOCOL 16.26).
+type CommitDoubt uint8
+
+// The doubts, in ascending order.
+const (
+	NoDoubt         CommitDoubt = iota
+	SlowAndUnwarned             // another session or a timeout had the time to cancel it, and no warning would tell
+	Cancelled                   // a CancelRequest may have reached it, or Postgres has warned
+)
+
+// commitWatch is what a session knows of cancels.
+type commitWatch struct {
+	server     int  // counts the lost ones
+	cancels    int  // on their way to the server
+	cancelled  bool // there was one on this server
+	noWarnings bool // the client may have turned them off
+}
+
+func (w *commitWatch) serverLost() { w.cancels, w.cancelled, w.server = 0, false, w.server+1 }
+
+// lowMessagesPattern matches the name of the setting, and a value after it that leaves warnings on.
+var lowMessagesPattern = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`client[_-]min[_-]messages(?:\W+(?:to\W+)?(warning|notice|info|log|debug))?`)
+})
+
+func mayHideWarnings(text []byte) bool {
+	return slices.ContainsFunc(lowMessagesPattern().FindAllSubmatch(bytes.ToLower(text), -1), func(found [][]byte) bool { return found[1] == nil })
+}
+
+// CancelSent records that a CancelRequest is on its way. It may hit any statement until delivered is called.
+func (s *Session) CancelSent() (delivered func()) {
+	s.commits.cancels++
+	server := s.commits.server
+	return func() {
+		if server == s.commits.server {
+			s.commits.cancels--
+			s.doubtBatches(Cancelled)
+		}
+	}
+}
+
+func (s *Session) doubtBatches(d CommitDoubt) {
+	s.commits.cancelled = s.commits.cancelled || d == Cancelled
+	for _, bt := range s.batches {
+		bt.commitDoubt = max(bt.commitDoubt, d)
+	}
+}
+
+// DoubtCommits is called with backend messages before TrackBackend. Unless it returns NoDoubt, the client must not get them
+// before the server's WAL is replicated. slow means that the server was silent for long before them.
+func (s *Session) DoubtCommits(b []byte, slow bool) CommitDoubt {
+	if s.Busy() {
+		return NoDoubt
+	}
+	if s.commits.cancels > 0 || warnsOfCancelledWait(b) {
+		s.doubtBatches(Cancelled)
+	} else if slow && s.mayLackWarnings() && !s.onlyQueries() {
+		s.doubtBatches(SlowAndUnwarned)
+	}
+	switch {
+	case s.outOfSync && s.commits.cancelled:
+		return Cancelled
+	case len(s.batches) == 0 || s.batches[0].commitDoubt == NoDoubt || !s.mayReportCommit(b):
+		return NoDoubt
+	}
+	return s.batches[0].commitDoubt // later batches have no higher one
+}
+
+func warnsOfCancelledWait(b []byte) (warns bool) {
+	eachMessage(b, func(m message) { warns = warns || m.kind == 'N' && errorField(m.body, 'R') == "SyncRepWaitForLSN" })
+	return warns
+}
+
+// mayLackWarnings reports whether the session expects synchronous commits, and might not hear of a cancelled one.
+func (s *Session) mayLackWarnings() bool {
+	if s.pinnedBy == pinWeakCommit || s.pinnedBy == PinReplication {
+		return false
+	}
+	s.judgeCalls()
+	c := s.routines.catalog
+	return s.commits.noWarnings || c == nil || c.noWarnings || s.routines.has(hidesWarnings)
+}
+
+var (
+	queryCommands = []string{"select", "with", "values", "table", "show", "fetch", "explain", "copy"}
+	writingWords  = []string{"insert", "update", "delete", "merge", "into", "create", "execute", "nextval", "setval"}
+)
+
+// onlyQueries reports whether the only outstanding statement names no write and no volatile routine. Queries must go on while
+// replication is stalled.
+func (s *Session) onlyQueries() bool {
+	if len(s.batches) != 1 {
+		return false
+	}
+	sql, _, _ := s.queryOf(s.batches[0])
+	w, c := words(maskLiterals(skipComments(sql)).text), s.routines.catalog
+	return len(w) > 0 && slices.Contains(queryCommands, w[0]) && (w[0] != "copy" || slices.Contains(w, "stdout")) &&
+		!slices.ContainsFunc(w, func(word string) bool { return slices.Contains(writingWords, word) }) &&
+		(c == nil || !slices.ContainsFunc(callsIn([]byte(sql)), func(h nameHash) bool { return c.volatile[h] }))
+}
+
+// mayReportCommit reports whether backend messages tell of the success of a batch that may have committed.
+func (s *Session) mayReportCommit(b []byte) (reports bool) {
+	outcomes, failed := s.batchOutcomes(), s.batches[0].failed
+	eachMessage(b, func(m message) {
+		failed = failed || m.kind == 'E'
+		if len(outcomes) == 0 || m.kind != 'C' && m.kind != 'Z' {
+			return
+		}
+		if reports = reports || !failed && !outcomes[0].certain; m.kind == 'Z' {
+			outcomes, failed = outcomes[1:], false
+		}
+	})
+	return reports
+}

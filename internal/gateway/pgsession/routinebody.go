@@ -1,0 +1,222 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// hazard is a set of things that a routine may do, and that the text of its call does not show.
+type hazard uint8
+
+const (
+	leavesState    hazard = 1 << iota // that an inspection finds
+	leavesUnlisted                    // state that no inspection finds
+	runsCommand                       // see callsPgquorumCommand
+	hidesWrite                        // it is not declared volatile, but Postgres lets it call a routine that writes
+	hidesWarnings                     // it sets client_min_messages
+	computesQuery                     // which could call anything
+)
+
+// routineEffects is what some routines may do to a session.
+type routineEffects struct {
+	hazards  hazard
+	settings []string // the custom settings that they name
+	culprit  string   // one that leaves the worst kind of state, for messages
+}
+
+func (e *routineEffects) has(h hazard) bool { return e.hazards&h != 0 }
+
+// merge adds other, and reports whether that was news.
+func (e *routineEffects) merge(other routineEffects) (changed bool) {
+	hazards, settings := e.hazards, len(e.settings)
+	if other.has(leavesUnlisted) && !e.has(leavesUnlisted) || other.has(leavesState) && e.culprit == "" {
+		e.culprit = other.culprit
+	}
+	e.hazards |= other.hazards
+	for _, name := range other.settings {
+		e.addSetting(name)
+	}
+	return e.hazards != hazards || len(e.settings) != settings
+}
+
+// addSetting records a change of a setting for the whole session.
+func (e *routineEffects) addSetting(name string) {
+	switch e.hazards |= leavesState; {
+	case slices.Contains(e.settings, name):
+	case name == "seed", !settingNamePattern().MatchString(name), strings.HasSuffix(name, "."), len(e.settings) == maxHolds:
+		e.hazards |= leavesUnlisted
+	case strings.Contains(name, "."):
+		e.settings = append(e.settings, strings.Clone(name))
+	}
+}
+
+// addPin records what would pin a session if its client had written it.
+func (e *routineEffects) addPin(why string) {
+	switch {
+	case slices.Contains(inspectablePins, why):
+		e.hazards |= leavesState
+	case why != "":
+		e.hazards |= leavesUnlisted
+	}
+}
+
+// statementStart matches where a statement of SQL or PL/pgSQL may begin, in text without semicolons.
+const statementStart = `(?:^|\b(?:begin|then|else|loop|atomic)\s+)`
+
+var (
+	bodySetPattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(statementStart + `(?:re)?set\b\s*(?:session\s+)?((?:\s*\.\s*|[^\s=.])*)`)
+	})
+	bodyCommandPattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(statementStart + `(listen|unlisten|prepare|deallocate|discard|load|do|declare\s.*\swith\s+hold)(?:$|\s+[^\s:=])`)
+	})
+	// bodyExecutePattern captures the literal with which dynamic SQL begins, if it does.
+	bodyExecutePattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`\bexecute\b[\s(]*(?:(?:pg_catalog\.)?format\s*\(\s*)?e?('\d+')?`)
+	})
+	// interpreterStatePattern matches the session variables of PL/Python and PL/Perl.
+	interpreterStatePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\bGD\b|_SHARED\b`) })
+)
+
+var (
+	// dataCommands leave no state unless their words show it. A query is not among them: it may call a computed name.
+	dataCommands  = []string{"insert", "update", "delete", "merge", "create", "alter", "drop", "truncate", "refresh", "notify", "grant", "revoke", "comment", "analyze", "lock", "copy"}
+	otherCommands = []string{"begin", "select", "with", "values", "table", "explain", "call", "show", "set", "reset", "listen", "unlisten", "prepare", "deallocate", "declare", "fetch", "close"}
+)
+
+// maxBodyDepth limits the nesting of literals that are read as SQL.
+const maxBodyDepth = 4
+
+// readBody adds the effects of code in SQL or PL/pgSQL. If it has dynamic SQL, its literals are code too.
+func (e *routineEffects) readBody(code string, depth int) {
+	parts, ok := splitStatements(code)
+	if !ok || depth > maxBodyDepth {
+		e.readOpaque(code)
+		return
+	}
+	var literals []string
+	dynamic := false
+	for _, p := range parts {
+		m := maskLiterals(withoutEscapedQuotes(strings.ToLower(p.bare)))
+		if !m.sure {
+			e.readOpaque(p.bare)
+			continue
+		}
+		dynamic = e.readStatement(m) || dynamic
+		if !slices.Contains(words(m.text), "raise") {
+			literals = append(literals, unquoteAll(m)...)
+		}
+	}
+	if dynamic {
+		e.readDynamic(literals, depth)
+	}
+}
+
+// readDynamic reads the literals from which dynamic SQL may be put together.
+func (e *routineEffects) readDynamic(literals []string, depth int) {
+	ownCommand, awaitsSet := false, false
+	for _, text := range literals {
+		w := words(text)
+		if len(w) == 0 {
+			continue
+		}
+		if awaitsSet && w[0] == "set" { // the rest of an UPDATE
+			text = "update " + text
+		}
+		awaitsSet = (awaitsSet || slices.Contains(w, "update") || w[0] == "alter") && !slices.Contains(w, "set")
+		ownCommand = ownCommand || slices.Contains(dataCommands, w[0]) || slices.Contains(otherCommands, w[0])
+		e.readBody(text, depth+1)
+	}
+	if !ownCommand && depth == 0 { // it runs whatever it is given
+		e.hazards |= leavesUnlisted
+	}
+}
+
+// readStatement adds the effects of one statement in lower case, and reports whether it executes a string.
+func (e *routineEffects) readStatement(m maskedText) (dynamic bool) {
+	w := words(m.text)
+	if slices.Contains(w, "set_config") {
+		e.readSetConfig(m)
+	}
+	if callsPgquorumCommand(w) {
+		e.hazards |= runsCommand
+	}
+	if !strings.Contains(m.text, "pg_temp.") { // it is in a search path
+		w = slices.DeleteFunc(w, func(word string) bool { return word == "pg_temp" })
+	}
+	if why := pinningWordOf(w); why != pinTemporary || !strings.Contains(strings.Join(w, " "), "on commit drop") {
+		e.addPin(why)
+	}
+	if found := bodySetPattern().FindStringSubmatch(m.text); found != nil && !slices.Contains([]string{"local", "transaction", "constraints"}, found[1]) {
+		e.addSetting(strings.ReplaceAll(found[1], `"`, ""))
+	}
+	if found := bodyCommandPattern().FindStringSubmatch(m.text); found != nil {
+		e.hazards, dynamic = e.hazards|leavesState, found[1] == "do"
+		e.addPin(pinningCommands[found[1]])
+	}
+	if !runsPrepared(w) {
+		return dynamic
+	}
+	for _, found := range bodyExecutePattern().FindAllStringSubmatch(m.text, -1) {
+		if first := words(unquote(m.literal(found[1]))); len(first) == 0 || !slices.Contains(dataCommands, first[0]) {
+			e.hazards |= computesQuery
+		}
+	}
+	return true
+}
+
+func (e *routineEffects) readSetConfig(m maskedText) {
+	for _, at := range setConfigCallPattern().FindAllStringIndex(m.text, -1) {
+		arguments := splitArguments(m.text[at[1]:])
+		if len(arguments) != 3 {
+			e.hazards |= leavesUnlisted
+			continue
+		}
+		name, quoted := m.constant(strings.TrimSuffix(arguments[0], "::text")) // as Postgres prints a view
+		switch local, _ := m.constant(arguments[2]); {
+		case local == "true" || local == "t":
+		case quoted:
+			e.addSetting(name)
+		default:
+			e.hazards |= leavesUnlisted
+		}
+	}
+}
+
+// readOpaque adds the effects of code that cannot be split into statements, such as that of another language.
+func (e *routineEffects) readOpaque(code string) {
+	w := words(code)
+	e.hazards |= leavesState
+	e.addPin(pinningWordOf(w))
+	if hiddenSettingPattern().MatchString(code) || interpreterStatePattern().MatchString(code) {
+		e.hazards |= leavesUnlisted
+	}
+	if callsPgquorumCommand(w) {
+		e.hazards |= runsCommand
+	}
+}
+
+// unquoteAll returns the values of a statement's literals. The scanner takes one with a doubled quote for two.
+func unquoteAll(m maskedText) (values []string) {
+	pieces := strings.Split(m.text, "'") // text, number, text, and so on
+	for i, literal := range m.literals {
+		if i > 0 && pieces[2*i] == "" {
+			values[len(values)-1] += "'" + unquote(literal)
+		} else {
+			values = append(values, unquote(literal))
+		}
+	}
+	return values
+}
+
+func unquote(literal string) string {
+	if !strings.HasPrefix(literal, "$") {
+		return strings.Trim(literal, "'")
+	}
+	tag := strings.IndexByte(literal[1:], '$') + 2
+	return literal[tag : len(literal)-tag]
+}

@@ -1,0 +1,130 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"encoding/binary"
+	"errors"
+	"slices"
+)
+
+const (
+	maxCalls     = 512   // names that a session remembers, besides those of routines
+	firstUserOID = 16384 // FirstNormalObjectId
+	pinRoutine   = "a function that may have left state in the session: "
+)
+
+// routineUse is which routines a session may have run, and what they may have done to it (PROTOCOL 16.25).
+type routineUse struct {
+	routineEffects          // by every catalog so far: a routine may have been dropped since it ran
+	catalog        *Catalog // the latest; nil: none yet
+	names          nameSet  // that its statements may have called
+	kept           int      // how many of them were left when they were last pruned
+	anyName        bool     // names is incomplete
+	ran            bool     // it has sent a statement
+	unverified     bool     // and no inspection has succeeded since
+	pin            string   // pinRoutine with the culprit
+
+	scanner  callScanner
+	scanning bool // the rest of a long message is SQL
+}
+
+// trackCalls records what a frontend message may call.
+func (s *Session) trackCalls(m message) {
+	u := &s.routines
+	u.ran, u.unverified = true, true
+	if u.scanning = m.kind == 'Q' || m.kind == 'P'; u.scanning {
+		u.scanner = callScanner{}
+		s.TrackFrontendPart(m.body)
+	}
+	if m.kind == 'F' && len(m.body) >= 4 && binary.BigEndian.Uint32(m.body) >= firstUserOID {
+		u.anyName = true
+	}
+}
+
+// TrackFrontendPart tracks a later part of a long frontend message.
+func (s *Session) TrackFrontendPart(b []byte) {
+	if s.routines.scanning {
+		s.routines.scanner.scan(b, s.routines.addName)
+	}
+}
+
+func (u *routineUse) addName(h nameHash) {
+	if u.anyName {
+		return
+	}
+	if u.names.add(h); len(u.names) < u.kept+maxCalls {
+		return
+	}
+	if u.anyName = u.catalog == nil; !u.anyName { // most come from the text in literals
+		u.names = slices.DeleteFunc(u.names, func(h nameHash) bool { return u.catalog.byName[h] == nil })
+		u.kept = len(u.names)
+	}
+}
+
+// NeedsCatalog reports whether the fate of the session depends on the routines of its database.
+func (s *Session) NeedsCatalog() bool { return s.routines.ran && !s.pinnedForever }
+
+// UseCatalog judges the statements so far by the previous catalog and by c, which may be nil.
+func (s *Session) UseCatalog(c *Catalog) {
+	if s.judgeCalls(); c != nil && c != s.routines.catalog {
+		s.routines.catalog = c
+		s.judgeCalls()
+	}
+}
+
+func (s *Session) judgeCalls() {
+	u := &s.routines
+	if u.catalog == nil || !u.ran {
+		return
+	}
+	changed := u.merge(u.catalog.implicit)
+	for _, name := range u.names {
+		if e := u.catalog.byName[name]; e != nil {
+			changed = u.merge(*e) || changed
+		}
+	}
+	if u.anyName {
+		for _, e := range u.catalog.byName {
+			changed = u.merge(*e) || changed
+		}
+	}
+	if !changed {
+		return
+	}
+	u.pin = pinRoutine + u.culprit
+	for _, name := range u.settings {
+		if !slices.Contains(s.customSettings, name) { // no inspection has asked for it
+			s.noteCustomSettings(name)
+			s.uninspected, u.unverified = true, true
+		}
+	}
+}
+
+// pinReason returns why the state of the session is unknown, or "".
+func (u *routineUse) pinReason() string {
+	if u.has(leavesUnlisted) || u.has(leavesState) && u.unverified {
+		return u.pin
+	}
+	return ""
+}
+
+// MayHideState reports whether an inspection would find out what routines have left in the session.
+func (s *Session) MayHideState() bool {
+	return s.routines.has(leavesState) && !s.routines.has(leavesUnlisted) && s.Uninspected()
+}
+
+// ErrCommandInDoubt is the result of CheckRoutines if the lost work may have had a lasting effect.
+var ErrCommandInDoubt = errors.New("it may have run a pgquorum command")
+
+// CheckRoutines fails if the session must not be resumed. c was read after its last statement.
+func (s *Session) CheckRoutines(c *Catalog) error {
+	s.UseCatalog(c)
+	if s.commandInDoubt() {
+		return ErrCommandInDoubt
+	}
+	if why := s.routines.pinReason(); why != "" {
+		return errors.New("it used " + why)
+	}
+	return nil
+}
