@@ -5,6 +5,7 @@ package node
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
@@ -12,6 +13,10 @@ import (
 
 // TestOrderOfSteps: each task takes its steps in order, and stops at the first that fails.
 func TestOrderOfSteps(t *testing.T) {
+	synctest.Test(t, checkOrderOfSteps) // some steps fail only by a timeout
+}
+
+func checkOrderOfSteps(t *testing.T) {
 	one := agent.Settings{Names: []string{"b.e2"}, K: 1}
 	for _, c := range []struct {
 		rule  string
