@@ -73,9 +73,9 @@ test: ## lint, unit tests, a slice of the simulation, contract tests on the newe
 	@images/prepare go
 	@.ci/suite lint unit seeds image size contract failover
 
-test-slow: ## the rest of CI: govulncheck, simulation, model check, mutants, older Postgres, all container tests
+test-slow: ## the rest of CI: govulncheck, race detector, simulation, model check, mutants, older Postgres, all container tests
 	@images/prepare go
-	@.ci/suite vulnerabilities simulation model mutants images contract-rest containers
+	@.ci/suite vulnerabilities race simulation model mutants images contract-rest containers
 
 unit: ## tests that need nothing but Go
 	@.ci/suite unit

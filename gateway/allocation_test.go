@@ -1,5 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
+// Under the race detector, sync.Pool drops buffers on purpose.
+//go:build !race
+
 package gateway
 
 import (

@@ -26,7 +26,7 @@ func TestRotatedCertificate(t *testing.T) {
 	first, _ := l.a.server.Login(t.Context(), "")
 	var info atomic.Pointer[LoginInfo]
 	info.Store(&first)
-	l.a.server.Login = func(context.Context, string) (LoginInfo, error) { return *info.Load(), nil }
+	l.a.setLogin(func(context.Context, string) (LoginInfo, error) { return *info.Load(), nil })
 	l.waitPrimary("a")
 	open := l.login()
 	var roots func() *x509.CertPool

@@ -46,7 +46,13 @@ type fakeNode struct {
 	conns    atomic.Int64 // accepted by Postgres
 	received atomic.Int64 // bytes received by Postgres
 	open     atomic.Int64 // transactions for which a switchover would wait
+	login    atomic.Pointer[loginFunc]
 }
+
+type loginFunc func(ctx context.Context, user string) (LoginInfo, error)
+
+// setLogin changes how the node of a session lab answers lookups, while it runs.
+func (n *fakeNode) setLogin(f loginFunc) { n.login.Store(&f) }
 
 // publish changes the node's service state, and notifies the gateways.
 func (n *fakeNode) publish(s view.Service) {
@@ -228,9 +234,10 @@ func newSessionLab(t *testing.T, wait time.Duration, a, b fakeBackend, prepare .
 				f(b, c)
 			}
 		})
-		n.server.Login = func(context.Context, string) (LoginInfo, error) {
+		n.server.Login = func(ctx context.Context, user string) (LoginInfo, error) { return (*n.login.Load())(ctx, user) }
+		n.setLogin(func(context.Context, string) (LoginInfo, error) {
 			return LoginInfo{Verifier: stored, Cert: string(seen.Cert), Key: string(seen.Key)}, nil
-		}
+		})
 	}
 	l.a.setService(view.Service{Epoch: 1, Writes: true})
 	for _, f := range prepare {

@@ -17,9 +17,7 @@ import (
 
 // TestPreservationDisabled: if one node serves no login lookups, bytes are relayed as on the passthrough port.
 func TestPreservationDisabled(t *testing.T) {
-	l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
-	l.b.server.Login = nil
-	l.b.server.Changed()
+	l := newSessionLab(t, testTimeout, answerQueries, answerQueries, func(l *lab, _ *Options) { l.b.server.Login = nil })
 	for end := time.Now().Add(testTimeout); !l.g.withTable(func(t *routingTable) bool {
 		return t.nodes["a"] != nil && t.nodes["b"] != nil && t.nodes["b"].reported && !t.nodes["b"].servesLogins
 	}); {
@@ -42,7 +40,7 @@ func TestNewUser(t *testing.T) {
 	l := newSessionLab(t, testTimeout, nil, answerQueries)
 	seen, _ := l.a.server.Login(t.Context(), "")
 	seen.Verifier = ""
-	l.a.server.Login = func(context.Context, string) (LoginInfo, error) { return seen, nil }
+	l.a.setLogin(func(context.Context, string) (LoginInfo, error) { return seen, nil })
 	l.a.publish(view.Service{Epoch: 2})
 	l.b.publish(view.Service{Epoch: 2, Writes: true})
 	c := l.login()
@@ -55,7 +53,7 @@ func TestExpiredPassword(t *testing.T) {
 	l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
 	seen, _ := l.a.server.Login(t.Context(), "")
 	seen.Verifier = password.Verifier("secret", 1) // Postgres uses a mock verifier then
-	l.a.server.Login = func(context.Context, string) (LoginInfo, error) { return seen, nil }
+	l.a.setLogin(func(context.Context, string) (LoginInfo, error) { return seen, nil })
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout/5)
 	defer cancel()
 	_, err := pgconn.Connect(ctx, "postgres://app:secret@"+l.address+"/app?sslmode=disable")
@@ -90,11 +88,11 @@ func TestSlowLoginLookup(t *testing.T) {
 	l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
 	seen, _ := l.a.server.Login(t.Context(), "")
 	l.login() // the gateway is linked, and has the certificate
-	l.a.server.Login = func(context.Context, string) (LoginInfo, error) {
+	l.a.setLogin(func(context.Context, string) (LoginInfo, error) {
 		time.Sleep(lookupTimeout * 6 / 5) // the slowness itself
 		return seen, nil
-	}
-	l.b.server.Login = func(context.Context, string) (LoginInfo, error) { return LoginInfo{}, errors.New("not running") }
+	})
+	l.b.setLogin(func(context.Context, string) (LoginInfo, error) { return LoginInfo{}, errors.New("not running") })
 	if got, err := l.g.lookupLogin(t.Context(), "app"); err != nil || got.Verifier != seen.Verifier {
 		t.Errorf("%+v, %v", got, err)
 	}

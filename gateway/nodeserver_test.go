@@ -26,7 +26,7 @@ import (
 // TestSlowLogins: a node still answers probes while login lookups hang.
 func TestSlowLogins(t *testing.T) {
 	l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
-	l.a.server.Login = func(ctx context.Context, _ string) (LoginInfo, error) { <-ctx.Done(); return LoginInfo{}, ctx.Err() }
+	l.a.setLogin(func(ctx context.Context, _ string) (LoginInfo, error) { <-ctx.Done(); return LoginInfo{}, ctx.Err() })
 	c, err := l.g.dialNode(t.Context(), &lookup.Dialer{}, l.g.opt.Nodes[0])
 	if err != nil {
 		t.Fatal(err)

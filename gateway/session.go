@@ -163,9 +163,11 @@ func (cs *clientSession) recoverPanic() {
 		cs.mu.Lock()
 		s := cs.conn
 		cs.mu.Unlock()
-		if s != nil {
-			cs.g.unregister(s)
-			s.closeServer()
+		if s == nil {
+			return
+		}
+		if cs.g.unregister(s); s.server != nil {
+			_ = s.server.Close() // it stays set: the session's other goroutine may use it
 		}
 	}
 }

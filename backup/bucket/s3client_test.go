@@ -14,6 +14,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -53,6 +54,7 @@ func TestPlainRequests(t *testing.T) {
 			t.Fatal(err)
 		}
 		var requests []string
+		var mu sync.Mutex // parts are uploaded concurrently
 		b := mockBucket(t, "s3://backups?endpoint=s3.test&tls="+tls, func(w http.ResponseWriter, r *http.Request) {
 			payload, _ := io.ReadAll(r.Body)
 			r.Body = io.NopCloser(bytes.NewReader(payload))
@@ -69,7 +71,9 @@ func TestPlainRequests(t *testing.T) {
 					words = append(words, name)
 				}
 			}
+			mu.Lock()
 			requests = append(requests, strings.Join(words, " "))
+			mu.Unlock()
 			server.ServeHTTP(w, r)
 		})
 		b.minPartSize, b.cleanedAt = testPart, time.Now()

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
@@ -39,15 +40,15 @@ func TestOvertakenWriter(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var b *s3Bucket
 				var second error
-				requests := 0
+				var requests atomic.Int64
 				b = laxBucket(t, func(http.ResponseWriter, *http.Request) bool {
-					if requests++; requests == at {
+					if int(requests.Add(1)) == at {
 						second = b.Put(t.Context(), "a", strings.NewReader("second"), Options{Once: true, Sum: "2"})
 					}
 					return false
 				})
 				first := b.Put(t.Context(), "a", bytes.NewReader(content(size)), Options{Once: true, Sum: "1"})
-				if reached = requests >= at; !reached {
+				if reached = int(requests.Load()) >= at; !reached {
 					return
 				}
 				winner, lost := "1", second
