@@ -14,36 +14,9 @@ version: "2"
 #   unparam          several implementations share one signature
 linters:
   default: none
-  enable: [bodyclose, copyloopvar, depguard, durationcheck, errcheck, errorlint, exhaustive, gocognit, govet, importas,
+  enable: [bodyclose, copyloopvar, durationcheck, errcheck, errorlint, exhaustive, gocognit, govet, importas,
     ineffassign, misspell, nilerr, noctx, nolintlint, sloglint, staticcheck, unconvert, unused, wastedassign]
   settings:
-    depguard:
-      rules:
-        core-is-pure:
-          files: ["**/cluster/*.go", "!$test"]
-          list-mode: strict
-          allow: [bytes, cmp, crypto/sha256, encoding/binary, encoding/hex, encoding/json, errors, fmt, iter, maps, math, slices, sort, strconv, strings, time]
-        downward-only:
-          files: ["**/raft/**/*.go", "**/pgctl/**/*.go", "**/certs/*.go", "**/config/*.go", "!$test"]
-          list-mode: lax
-          deny:
-            - {pkg: "github.com/pgquorum/pgquorum/agent", desc: "imports point down (docs/internals/architecture.md)"}
-            - {pkg: "github.com/pgquorum/pgquorum/api", desc: "imports point down (docs/internals/architecture.md)"}
-            - {pkg: "github.com/pgquorum/pgquorum/cli", desc: "imports point down (docs/internals/architecture.md)"}
-            - {pkg: "github.com/pgquorum/pgquorum/gateway", desc: "imports point down (docs/internals/architecture.md)"}
-            - {pkg: "github.com/pgquorum/pgquorum/sim", desc: "only tests import the simulation"}
-        fronts-do-not-meet:
-          files: ["**/agent/*.go", "!$test"]
-          list-mode: lax
-          deny:
-            - {pkg: "github.com/pgquorum/pgquorum/api", desc: "packages of one level meet in entrypoint"}
-            - {pkg: "github.com/pgquorum/pgquorum/cli", desc: "packages of one level meet in entrypoint"}
-        superseded:
-          files: ["$all", "!$test", "!**/e2e/**"]
-          list-mode: lax
-          deny:
-            - {pkg: "math/rand$", desc: "use math/rand/v2"}
-            - {pkg: "log$", desc: "use log/slog"}
     errcheck:
       # Errors of printing to a terminal or a buffer, and of closing what was only read, have nobody to go to.
       exclude-functions: [fmt.Fprint, fmt.Fprintf, fmt.Fprintln, (io.Closer).Close, (*os.File).Close, (net.Conn).Close, (net.Listener).Close]

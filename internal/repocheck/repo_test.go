@@ -95,8 +95,8 @@ func opens(text string) bool {
 	return strings.Contains(text, "dbname=") || strings.Contains(text, "\x00database\x00") || text == "database" || text == "--single" || text == "psql"
 }
 
-// pure is what cluster may not import: it is values and functions, the same in the container and in the simulator.
-var pure = []string{"os", "net", "log", "sync", "context", "math/rand", "crypto/rand", "syscall", "runtime", "testing"}
+// pure is all that cluster may import: it is values and functions, the same in the container and in the simulator.
+var pure = strings.Fields("bytes cmp crypto/sha256 encoding/binary encoding/hex encoding/json errors fmt iter maps math slices sort strconv strings time")
 
 // clock are the functions of package time that are not values.
 var clock = []string{"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "Tick", "NewTimer", "NewTicker"}
@@ -242,7 +242,7 @@ func TestForbiddenImports(t *testing.T) {
 					t.Errorf("%s: imports %s: %s", s.path, path, f.why)
 				}
 			}
-			if s.dir == "cluster" && !s.test && under(path, pure...) {
+			if s.dir == "cluster" && !s.test && !slices.Contains(pure, path) {
 				t.Errorf("%s: imports %s, but cluster is pure", s.path, path)
 			}
 		}
