@@ -117,8 +117,8 @@ func (c *client) fetchConfigs(ctx context.Context, members []status.Member) (con
 // comparableValues returns a node's settings and files, without the settings that are meant to differ.
 func comparableValues(config cluster.NodeConfig) map[string]nodeValue {
 	values := map[string]nodeValue{
-		string(cluster.FileHBA):   {strings.Join(config.HBA.Rules, "\n"), config.HBA.Source},
-		string(cluster.FileIdent): {strings.Join(config.Ident.Rules, "\n"), config.Ident.Source},
+		string(cluster.FileHBA):   {rulesInForce(config.HBA), config.HBA.Source},
+		string(cluster.FileIdent): {rulesInForce(config.Ident), config.Ident.Source},
 	}
 	for _, s := range config.Settings {
 		if guc.IsReplicated(s.Name) && s.Source != cluster.SourceManaged && s.Source != cluster.SourceDefault {
@@ -201,4 +201,11 @@ func groupNodes[V comparable](values map[string]V) (groups [][]string) {
 		groups[i] = append(groups[i], node)
 	}
 	return groups
+}
+
+func rulesInForce(f cluster.NodeFile) string {
+	if f.InForce != nil {
+		return strings.Join(f.InForce, "\n")
+	}
+	return strings.Join(f.Rules, "\n")
 }

@@ -238,6 +238,9 @@ type NodeFile struct {
 	Path   string       `json:"path"`
 	Source ConfigSource `json:"source"`
 	Rules  []string     `json:"rules"` // without comments
+
+	// InForce is set if Postgres has other rules: those of a mounted file that is included, or the last valid ones.
+	InForce []string `json:"in_force,omitzero"`
 }
 
 // ConfigSource is where a value comes from.

@@ -13,7 +13,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -46,7 +45,6 @@ type configSync struct {
 	checker configChecker   // configcheck.go
 	running runningSettings // configstatus.go
 	status  *cluster.ConfigStatus
-	blamed  cluster.ConfigEdits // taking these back did not help a start
 }
 
 // configRetry is how soon a round is repeated if Postgres could not be asked, or would not start.
@@ -140,23 +138,28 @@ func (p *Postgres) syncRunning(ctx context.Context, s *server, drop func(cluster
 		due = due || reloaded
 	}
 	if due {
-		plan, err := p.mergeConfig(ctx, !c.unread, drop)
-		if err != nil {
+		if err := p.mergeAndReload(ctx, drop); err != nil {
 			p.updateConfigStatus()
 			return err
 		}
-		if plan.Reload {
-			if err := p.reloadAndWait(ctx); err != nil {
-				return err
-			}
-		}
 	}
 	p.calibrateCheck(ctx, s)
-	if !due && !p.runningSettingsStale(s) {
+	if judged := p.fallback.changed.Swap(false); !due && !judged && !p.runningSettingsStale(s) {
 		return nil
 	}
 	err := p.readRunningSettings(ctx, s)
 	p.updateConfigStatus()
+	return err
+}
+
+func (p *Postgres) mergeAndReload(ctx context.Context, drop func(cluster.ConfigKey) bool) error {
+	plan, err := p.mergeConfig(ctx, !p.config.unread, drop)
+	if err == nil && plan.Reload {
+		err = p.reloadAndWait(ctx)
+	}
+	if err == nil { // a login that is blocked must not hold up the status
+		p.logConfigFailure(p.lastGood().afterRound(ctx, !plan.Again))
+	}
 	return err
 }
 
@@ -187,9 +190,9 @@ func (p *Postgres) mergeConfig(ctx context.Context, reloaded bool, drop func(clu
 		return confsync.Plan{}, err
 	}
 	files := p.watchConfigFiles()
-	var repaired []confsync.Line
+	repaired := ""
 	if reloaded {
-		repaired = files.Repair()
+		repaired = p.lastGood().repair(ctx, files, old)
 	}
 	found, err := files.Values()
 	if err != nil {
@@ -206,9 +209,7 @@ func (p *Postgres) mergeConfig(ctx context.Context, reloaded bool, drop func(clu
 	if len(plan.TakeBack) == 0 && (c.refusalExpired() || c.refusalOutdated(old, plan.Record)) {
 		plan.Record.Refused = ""
 	}
-	for _, l := range repaired {
-		plan.Record.Refused = fmt.Sprintf("line %d of %s: syntax error", l.Number, l.Path)
-	}
+	plan.Record.Refused, p.fallback.note = cmp.Or(repaired, p.fallback.note, plan.Record.Refused), ""
 	plan.Reload = plan.Reload || len(files.Changed) > 0
 	if err := errors.Join(files.Apply(plan.TakeBack, true), p.keepReplacedRules(files, plan.Write, old), files.Apply(plan.Write, false)); err != nil {
 		return plan, err
@@ -325,7 +326,7 @@ func (p *Postgres) writeUserFiles(files *confsync.Files) error {
 	source, watching := files.Source.(*watchedFiles)
 	for _, path := range slices.Sorted(maps.Keys(files.Changed)) {
 		staged := path + ".pgquorum" // ALTER SYSTEM uses .tmp
-		if err := p.writer.save(staged, []byte(files.Changed[path])); err != nil {
+		if err := cmp.Or(makeDirs(filepath.Dir(path)), p.writer.save(staged, []byte(files.Changed[path]))); err != nil {
 			return err
 		}
 		altering := time.Since(stampOf(path+".tmp").modified) < configRetry && filepath.Base(path) == string(cluster.FileAuto)
@@ -341,6 +342,14 @@ func (p *Postgres) writeUserFiles(files *confsync.Files) error {
 	}
 	files.Changed = nil
 	return nil
+}
+
+// makeDirs durably creates the directory of an included file.
+func makeDirs(dir string) error {
+	if exists(dir) {
+		return nil
+	}
+	return cmp.Or(makeDirs(filepath.Dir(dir)), os.Mkdir(dir, 0o700), durable.SyncDir(filepath.Dir(dir)))
 }
 
 // syncBeforeStart is the round before a start. A failure must not prevent that.
@@ -366,7 +375,7 @@ func (p *Postgres) recordStart() {
 	c := &p.config
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.invalid, c.blamed, c.running = "", nil, runningSettings{checked: true}
+	c.invalid, c.running = "", runningSettings{checked: true}
 	if c.record.Node == 0 {
 		return
 	}
@@ -374,45 +383,6 @@ func (p *Postgres) recordStart() {
 		c.record.Started = settings
 		p.logConfigFailure(p.saveConfigRecord(c.record))
 	}
-}
-
-// startWithFormerSettings follows a failed start. If settings have changed since the last one, it takes them back and
-// calls start. If that fails too, they were not the cause, and are restored (PROTOCOL 21.6).
-func (p *Postgres) startWithFormerSettings(ctx context.Context, failure Exit, start func() error) (tried bool, err error) {
-	c := &p.config
-	c.mu.Lock()
-	before := c.record
-	var edits cluster.ConfigEdits
-	if len(before.SinceStart(func(string) bool { return true })) > 0 {
-		edits = before.SinceStart(p.restartOnlyNames(ctx))
-	}
-	tried = len(edits) > 0 && !reflect.DeepEqual(edits, c.blamed)
-	if tried {
-		c.refusedAt = time.Now()
-		tried = p.editConfig(before.TakenBack(edits, cmp.Or(fatalLogLine(failure.Tail), failure.Error())), edits) == nil
-	}
-	c.mu.Unlock()
-	if !tried {
-		return false, nil
-	}
-	err = start()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if x, exited := errors.AsType[Exit](err); exited && x.Status.Signal == 0 {
-		c.blamed = edits
-		return true, errors.Join(err, p.editConfig(before, c.record.Seen.EditsTo(before.Seen)))
-	}
-	p.opt.Log.Warn("postgres did not start with changed settings, which were taken back on this node", "names", edits.Names(), "reason", fatalLogLine(failure.Tail))
-	return true, err
-}
-
-// editConfig changes the files outside of a merge.
-func (p *Postgres) editConfig(r confsync.Record, edits cluster.ConfigEdits) error {
-	files := p.configFiles()
-	if err := files.Apply(edits, true); err != nil {
-		return err
-	}
-	return p.commitConfig(nil, r, files, edits)
 }
 
 // applyRestoredConfig gives a restored data directory the cluster's configuration at the time of the target. Its files

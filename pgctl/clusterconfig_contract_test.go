@@ -80,15 +80,16 @@ func TestContractConfigCheck(t *testing.T) {
 	}
 	for edit, want := range map[string]string{
 		"work_mem=37MB": "", "shared_preload_libraries=pg_stat_statements": "", "app.anything=it's": "",
-		"work_mem=banana":                    `invalid value for parameter "work_mem"`,
-		"work_ram=1MB":                       `unrecognized configuration parameter "work_ram"`,
-		"shared_preload_libraries=nope":      noLibrary,
-		"session_preload_libraries=nope":     "no client could log in",
-		"superuser_reserved_connections=100": "max_connections",
-		"ssl_cert_file=missing.crt":          "missing.crt",
-		"ssl=off":                            "replication uses TLS",
-		"wal_sender_timeout=5":               "a cluster cannot work with",
-		"max_connections=4":                  "a cluster cannot work with",
+		"work_mem=banana":                     `invalid value for parameter "work_mem"`,
+		"work_ram=1MB":                        `unrecognized configuration parameter "work_ram"`,
+		"shared_preload_libraries=nope":       noLibrary,
+		"session_preload_libraries=nope":      "no client could log in",
+		"superuser_reserved_connections=100":  "max_connections",
+		"ssl_cert_file=missing.crt":           "missing.crt",
+		"session_preload_libraries=/dev/null": "no client could log in",
+		"ssl=off":                             "replication uses TLS",
+		"wal_sender_timeout=5":                "a cluster cannot work with",
+		"max_connections=4":                   "a cluster cannot work with",
 	} {
 		name, value, _ := strings.Cut(edit, "=")
 		err := l.n.CheckConfig(l.ctx, cluster.ConfigEdits{cluster.FileAuto.Key(name): &value})
@@ -98,6 +99,7 @@ func TestContractConfigCheck(t *testing.T) {
 	}
 	for text, want := range map[string]string{
 		"host all all all md5\n": "", "host all all all mdd5\n": `invalid authentication method "mdd5"`, "local all all trust\n": "no client could connect",
+		"hostssl all all all md5 clientcert=yes\n": "in line 1",
 	} {
 		if err := l.n.CheckConfig(l.ctx, cluster.ConfigEdits{cluster.FileHBA.Key(""): &text}); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", text, err, want)

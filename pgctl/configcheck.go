@@ -76,7 +76,10 @@ func (p *Postgres) CheckConfig(ctx context.Context, edits cluster.ConfigEdits) e
 			return unworkable(all[0], *value)
 		}
 	}
-	return p.checkConfig(ctx, files, c.record.Seen, settings)
+	if err := p.checkConfig(ctx, files, c.record.Seen, settings); err != nil {
+		return err
+	}
+	return valueCheck{p, settings}.byCatalog(ctx)
 }
 
 func unworkable(c conf.Correction, value string) error {
@@ -104,11 +107,12 @@ func (p *Postgres) checkConfig(ctx context.Context, files *confsync.Files, base 
 	if err != nil {
 		return fmt.Errorf("%w: %w", confsync.ErrUnchecked, err)
 	}
-	return p.checkSettingsFiles(ctx, files, edits.Names())
+	return p.checkSettingsFiles(ctx, files, edits)
 }
 
-// checkSettingsFiles checks files in which the named settings have changed.
-func (p *Postgres) checkSettingsFiles(ctx context.Context, files *confsync.Files, changed []string) error {
+// checkSettingsFiles checks files that have these edits.
+func (p *Postgres) checkSettingsFiles(ctx context.Context, files *confsync.Files, edits cluster.ConfigEdits) error {
+	changed := edits.Names()
 	lines, user, err := p.allSettings(files)
 	if err != nil {
 		return err
@@ -116,7 +120,7 @@ func (p *Postgres) checkSettingsFiles(ctx context.Context, files *confsync.Files
 	if err := p.checkForCluster(user, changed); err != nil {
 		return err
 	}
-	v := p.dryStart(ctx, lines, user)
+	v := p.dryStart(ctx, append(unshadowed(files, edits), lines...), user)
 	if v.err == nil && !majors.SharedMemorySize.In(p.major()) {
 		v.err = p.checkBeyondParsing(user, changed)
 	}
@@ -126,7 +130,11 @@ func (p *Postgres) checkSettingsFiles(ctx context.Context, files *confsync.Files
 	if v.err != nil {
 		return v.err
 	}
-	return p.checkSessionLibraries(ctx, user, changed)
+	check := valueCheck{p, edits}
+	if err := check.byLibraries(ctx, lines, user); err != nil {
+		return err
+	}
+	return check.byLogin(ctx, user)
 }
 
 // allSettings returns the lines of both settings files, and the values that result with the command line.
@@ -144,7 +152,9 @@ func (p *Postgres) allSettings(files *confsync.Files) (lines []confsync.Line, us
 			switch {
 			case l.Missing != nil:
 				return nil, nil, fmt.Errorf("line %d of %s: %w", l.Number, l.Path, l.Missing)
-			case l.Directive, guc.IsManaged(l.Name), file == cluster.FileAuto && guc.BlocksReplication(l.Name, l.Value):
+			case l.Directive, l.Name == "data_directory", file == cluster.FileAuto && guc.BlocksReplication(l.Name, l.Value):
+			case guc.IsManaged(l.Name): // its value does not count, but this Postgres may not know the name
+				lines = append(lines, l)
 			default:
 				lines, user[l.Name] = append(lines, l), l.Value
 			}
@@ -179,16 +189,13 @@ func (p *Postgres) checkForCluster(user map[string]string, changed []string) err
 // Postgres 14 only parses them.
 func (p *Postgres) dryStart(ctx context.Context, lines []confsync.Line, user map[string]string) checkVerdict {
 	k := &p.config.checker
-	var text strings.Builder
-	for _, l := range lines {
-		text.WriteString(l.Text + "\n")
-	}
-	if v, known := k.verdicts[text.String()]; known {
+	text := joinLines(lines)
+	if v, known := k.verdicts[text]; known {
 		return v
 	}
 	dir := filepath.Join(p.opt.RunDir, "check")
 	defer func() { _ = os.RemoveAll(dir) }()
-	args, err := p.prepareDryStart(dir, text.String(), user)
+	args, err := p.prepareDryStart(dir, text, user)
 	if err != nil {
 		return checkVerdict{err: fmt.Errorf("%w: %w", confsync.ErrUnchecked, err)}
 	}
@@ -206,8 +213,16 @@ func (p *Postgres) dryStart(ctx context.Context, lines []confsync.Line, user map
 	if k.verdicts == nil {
 		k.verdicts = map[string]checkVerdict{}
 	}
-	k.verdicts[text.String()] = v
+	k.verdicts[text] = v
 	return v
+}
+
+func joinLines(lines []confsync.Line) string {
+	var text strings.Builder
+	for _, l := range lines {
+		text.WriteString(l.Text + "\n")
+	}
+	return text.String()
 }
 
 var tlsFileSettings = []string{"ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file", "ssl_crl_dir", "ssl_dh_params_file"}
@@ -259,38 +274,21 @@ func describeRefusal(messages []string, file string, lines []confsync.Line) stri
 		if m = strings.TrimPrefix(m, "postgres: "); m == "" || strings.Contains(m, filepath.Dir(file)) && !place.MatchString(m) {
 			continue
 		}
-		parts = append(parts, place.ReplaceAllStringFunc(m, func(at string) string {
+		for _, l := range lines { // see unshadowed
+			m = strings.ReplaceAll(m, `"`+strings.ToUpper(l.Name)+`"`, `"`+l.Name+`"`)
+		}
+		m = place.ReplaceAllStringFunc(m, func(at string) string {
 			if n, _ := strconv.Atoi(place.FindStringSubmatch(at)[1]); n >= 1 && n <= len(lines) {
 				return lines[n-1].Path
 			}
 			return at
-		}))
+		})
+		if !slices.Contains(parts, m) {
+			parts = append(parts, m)
+		}
 	}
 	return fmt.Sprintf("%.600s", cmp.Or(strings.Join(parts, ". "), "postgres exited without a message"))
 }
-
-// checkSessionLibraries loads the libraries without which no client could log in.
-func (p *Postgres) checkSessionLibraries(ctx context.Context, user map[string]string, changed []string) error {
-	for name, dir := range map[string]string{"session_preload_libraries": "", "local_preload_libraries": "$libdir/plugins/"} {
-		if !slices.Contains(changed, name) || !p.Running() {
-			continue
-		}
-		for library := range strings.SplitSeq(user[name], ",") {
-			if library = strings.Trim(library, "\t \""); library == "" {
-				continue
-			}
-			if !strings.Contains(library, "/") {
-				library = dir + library
-			}
-			if _, err := p.execFresh(ctx, "check", "LOAD "+conf.QuoteLiteral(library)); sqlState(err) == codeUndefinedFile {
-				return fmt.Errorf("no client could log in: %w", err)
-			}
-		}
-	}
-	return nil
-}
-
-const codeUndefinedFile = "58P01"
 
 // memoryLimit is the memory of the container or else the machine, in bytes; zero: unknown.
 func memoryLimit() uint64 {
@@ -361,7 +359,7 @@ func (p *Postgres) checkRules(ctx context.Context, file cluster.ConfigFile, text
 		return errors.New("with these rules no client could connect over the network")
 	}
 	if file != cluster.FileHBA && !majors.IdentView.In(p.major()) {
-		return nil // a reload ignores a pg_ident.conf with errors, and a start only logs them
+		return nil // a reload ignores a pg_ident.conf with errors, and a start falls back
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // a failover may be waiting for the gate
 	defer cancel()
@@ -371,23 +369,20 @@ func (p *Postgres) checkRules(ctx context.Context, file cluster.ConfigFile, text
 	if _, started, _ := p.supervisor.state(); !started || gate.closed {
 		return confsync.ErrUnchecked
 	}
-	candidate, sql := p.renderIdent(text, path), "SELECT error FROM pg_ident_file_mappings WHERE error IS NOT NULL LIMIT 1"
-	if file == cluster.FileHBA {
-		candidate, sql = p.renderHBA(false, gate.admitted, text, path), "SELECT error FROM pg_hba_file_rules WHERE error IS NOT NULL AND type IS NULL LIMIT 1"
-	}
+	candidate := ruleVersion{file: file, path: path, given: text, inForce: text}
 	_, err := p.writeHBA() // it takes up an edit of the generated file
 	if err == nil {
-		_, err = writeIfChanged(p.confFile(name), candidate, durable.Replace)
+		_, err = writeIfChanged(p.confFile(name), p.renderRules(candidate), durable.Replace)
 	}
-	var out [][]row
+	cause := ""
 	if err == nil {
-		out, err = p.queryPooled(ctx, forMonitoring, sql)
+		cause, err = p.lastGood().ruleError(ctx, candidate)
 	}
 	if _, restoreErr := p.writeHBA(); err != nil || restoreErr != nil {
 		return fmt.Errorf("%w: %w", confsync.ErrUnchecked, errors.Join(err, restoreErr))
 	}
-	if len(out[0]) > 0 {
-		return errors.New(name + ": " + out[0][0][0])
+	if cause != "" {
+		return errors.New(name + ": " + cause)
 	}
 	return nil
 }

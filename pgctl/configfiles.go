@@ -18,6 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/internal/fswatch"
 	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
 	"github.com/pgquorum/pgquorum/internal/pgctl/mounts"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
@@ -30,7 +31,7 @@ func (p *Postgres) configFiles() *confsync.Files {
 		return names
 	})
 	return &confsync.Files{
-		Source: conf.Disk{},
+		Source: conf.Disk{}, NoRuleIncludes: !majors.RuleIncludes.In(p.major()),
 		Paths: map[cluster.ConfigFile]string{
 			cluster.FileConf: p.userConf(), cluster.FileAuto: p.dataFile(string(cluster.FileAuto)),
 			cluster.FileHBA: p.userFileFrom("pg_hba.conf", user), cluster.FileIdent: p.userFileFrom("pg_ident.conf", user),

@@ -202,7 +202,12 @@ func (p *Postgres) updateConfigStatus() {
 	}
 	files := p.configFiles()
 	settings := p.describeSettings(files)
-	s := &cluster.ConfigStatus{Version: r.Version, Unsent: r.Proposal != nil, Refused: r.Refused, Invalid: c.invalid, Own: ownValues(files, settings, r.Base)}
+	s := &cluster.ConfigStatus{Version: r.Version, Unsent: r.Proposal != nil, Refused: r.Refused, Invalid: p.lastGood().describeInvalid(c.invalid), Own: ownValues(settings, r.Base)}
+	for _, file := range ruleFiles {
+		if shown := cluster.ShownFile(confsync.ToText(p.lastGood().rules(file, p.userSettings).inForce)); shown != cluster.ShownFile(r.Base[file.Key("")]) {
+			s.Own[string(file)] = shown
+		}
+	}
 	for _, k := range slices.Sorted(maps.Keys(r.Held)) {
 		s.Held, s.HeldWhy = append(s.Held, k.Name()), r.Held[k]
 	}
@@ -222,8 +227,8 @@ func (p *Postgres) updateConfigStatus() {
 	c.status = s
 }
 
-// ownValues is ConfigStatus.Own.
-func ownValues(files *confsync.Files, settings map[string]cluster.NodeSetting, base cluster.ConfigValues) map[string]string {
+// ownValues are the settings in ConfigStatus.Own.
+func ownValues(settings map[string]cluster.NodeSetting, base cluster.ConfigValues) map[string]string {
 	own := map[string]string{}
 	for k := range base {
 		if name := k.Name(); k.IsSetting() && !confsync.IsDirective(name) && cmp.Or(settings[name].Source, cluster.SourceDefault) == cluster.SourceDefault {
@@ -243,11 +248,6 @@ func ownValues(files *confsync.Files, settings map[string]cluster.NodeSetting, b
 		}
 		own["other settings"] = cluster.ShownValue(strings.Join(rest, "\n"), false)
 	}
-	for _, file := range []cluster.ConfigFile{cluster.FileHBA, cluster.FileIdent} {
-		if text, err := files.Text(file); err == nil && cluster.ShownFile(text) != cluster.ShownFile(base[file.Key("")]) {
-			own[string(file)] = cluster.ShownFile(text)
-		}
-	}
 	return own
 }
 
@@ -260,6 +260,9 @@ func (p *Postgres) DescribeConfig() cluster.NodeConfig {
 	describe := func(file cluster.ConfigFile) cluster.NodeFile {
 		text, _ := files.Text(file) // no file, no rules
 		f := cluster.NodeFile{Path: files.Paths[file], Source: cluster.SourceNodeFile, Rules: append([]string{}, cluster.ConfigRules(text)...)}
+		if rules := cluster.ConfigRules(confsync.ToText(p.lastGood().rules(file, p.userSettings).inForce)); !slices.Equal(rules, f.Rules) {
+			f.InForce = append([]string{}, rules...)
+		}
 		if !files.Shared(f.Path) {
 			f.Source = cluster.SourceMounted
 		} else if cluster.SameValue(file.Key(""), &text, c.record.Base.Get(file.Key(""))) {

@@ -31,7 +31,7 @@ func (p *Postgres) ReplicationBlocker(ctx context.Context, members []cluster.Slo
 	}
 	if configErrors := out[1]; len(configErrors) > 0 {
 		r := configErrors[0]
-		return fmt.Sprintf("there is an error in line %s of %s: %s. Correct it now: until then, Postgres cannot start again on this node, and may be unable to take over",
+		return fmt.Sprintf("there is an error in line %s of %s: %s. Correct it: until then, this node starts with the last good settings",
 			r[1], r[0], r[2]), nil
 	}
 	for _, m := range members {

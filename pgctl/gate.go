@@ -150,5 +150,5 @@ func (p *Postgres) openGate(ctx context.Context) error {
 		return fmt.Errorf("open gate: %w", err)
 	}
 	p.gate.markOpen()
-	return g.Open(ctx, pid, p.HBAText(false))
+	return p.lastGood().openGate(ctx, g, pid)
 }

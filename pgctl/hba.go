@@ -3,20 +3,20 @@
 package pgctl
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
@@ -31,21 +31,25 @@ func (p *Postgres) HBAText(closed bool) []byte {
 }
 
 func (p *Postgres) hbaText(closed bool, from []string, user func() map[string]string) []byte {
-	file := p.userFileFrom("pg_hba.conf", user)
-	return p.renderHBA(closed, from, string(p.hba.effective(file, p.lastValidHBAFile())), file)
+	return p.renderHBA(closed, from, p.lastGood().rules(cluster.FileHBA, user))
 }
 
-// renderHBA is the generated pg_hba.conf if the user's file has this text.
-func (p *Postgres) renderHBA(closed bool, from []string, text, file string) []byte {
+// renderHBA is the generated pg_hba.conf for these rules of the user.
+func (p *Postgres) renderHBA(closed bool, from []string, r ruleVersion) []byte {
 	return []byte(confsync.SealRules(conf.HBA(conf.HBAParams{
 		ReplUser: p.opt.ReplUser, ReplTLS: p.opt.ReplTLS, LocalPassword: p.opt.OSUser == "", From: from, Borrowed: p.borrowedRole(),
-		Closed: closed, Probe: gate.ProbeLine, User: strings.TrimPrefix(text, confsync.BOM), UserFile: file, HostNetwork: hostNetwork(),
-	}), file))
+		Closed: closed, Probe: gate.VersionLine(r.inForce) + gate.ProbeLine, User: strings.TrimPrefix(r.given, confsync.BOM), UserFile: r.path, HostNetwork: hostNetwork(),
+	}), r.path))
 }
 
-// renderIdent is the same for pg_ident.conf.
-func (p *Postgres) renderIdent(text, file string) []byte {
-	return []byte(confsync.SealRules(conf.IdentBorrowing(p.opt.OSUser, p.borrowedRole(), strings.TrimPrefix(text, confsync.BOM), file), file))
+// renderRules is the generated pg_ident.conf, or pg_hba.conf with an open gate. Both have a checksum of the included
+// files, so that an edit there causes a reload too.
+func (p *Postgres) renderRules(r ruleVersion) []byte {
+	if r.file == cluster.FileHBA {
+		return p.renderHBA(false, p.gate.snapshot().admitted, r)
+	}
+	header, rest, _ := strings.Cut(conf.IdentBorrowing(p.opt.OSUser, p.borrowedRole(), strings.TrimPrefix(r.given, confsync.BOM), r.path), "\n")
+	return []byte(confsync.SealRules(fmt.Sprintf("%s\n# Version %08x\n%s", header, crc32.ChecksumIEEE([]byte(r.inForce)), rest), r.path))
 }
 
 // replicationAddrs are the addresses from which the replication role may connect.
@@ -106,9 +110,7 @@ func (p *Postgres) writeHBA() (changed bool, err error) {
 	if err != nil {
 		return hba, err
 	}
-	file := p.userFileFrom("pg_ident.conf", user)
-	text, _ := os.ReadFile(file)
-	ident, err := writeIfChanged(p.confFile("pg_ident.conf"), p.renderIdent(string(text), file), durable.Replace)
+	ident, err := writeIfChanged(p.confFile("pg_ident.conf"), p.renderRules(p.lastGood().rules(cluster.FileIdent, user)), durable.Replace)
 	// A postmaster without a PID file has yet to read these files, and a SIGHUP could kill it.
 	if changed = hba || ident; changed && exists(p.dataFile("postmaster.pid")) {
 		err = errors.Join(err, p.signalReload())
@@ -129,135 +131,22 @@ var hostNetwork = sync.OnceValue(func() bool {
 	})
 })
 
-// userHBA tracks whether the user's pg_hba.conf is valid. Postgres rejects an invalid file as a whole and keeps the old
-// rules, so a server that starts, or a new primary, would reject every client. While the file is invalid, we therefore
-// use a copy of the last valid one.
-type userHBA struct {
-	mu      sync.Mutex
-	invalid []byte // the invalid content; nil: none is known
-	why     string
-	checked []byte // the content that was checked last
-}
-
-// effective returns the user's file, or the last valid copy if that is invalid or unreadable.
-func (r *userHBA) effective(file, good string) []byte {
-	text, err := os.ReadFile(file)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if err != nil || r.invalid != nil && bytes.Equal(text, r.invalid) {
-		text, _ = os.ReadFile(good) // without one, only the cluster's roles can connect
-	}
-	return text
-}
-
-// noteFailedStart marks the file as invalid if it caused a failed start. With logging_collector the reason goes to a
-// file, so content that Postgres has rejected before is blamed too.
-func (r *userHBA) noteFailedStart(file, refused string, logLines []string) (blamed bool) {
-	text, _ := os.ReadFile(file)
-	old, err := os.ReadFile(refused)
-	if err == nil && bytes.Equal(old, text) || slices.ContainsFunc(logLines, func(line string) bool {
-		return strings.Contains(line, "could not load") && strings.Contains(line, "pg_hba.conf")
-	}) {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.invalid, r.checked, r.why = text, text, file+" has an error"+lastValidRulesApply+"see the log"
-		return true
-	}
-	return false
-}
-
-// recheck forgets the verdict: the error may have been in an included file.
-func (r *userHBA) recheck() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.checked, r.invalid = nil, nil
-}
-
-// cachedVerdict returns the last error found, and whether it still applies to text without asking Postgres again.
-func (r *userHBA) cachedVerdict(text []byte) (why string, current bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.why, r.checked != nil && bytes.Equal(text, r.checked) && (r.invalid != nil || !includeDirective.Match(text))
-}
-
-// setVerdict records why text is invalid; "" if it is valid.
-func (r *userHBA) setVerdict(text []byte, why string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.checked, r.why, r.invalid = text, why, nil
-	if why != "" {
-		r.invalid = text
-	}
-}
-
-const lastValidRulesApply = ". The last valid rules apply, if there were any: "
-
-// includeDirective matches a line that may name another file, which can change independently.
-var includeDirective = regexp.MustCompile(`(?m)^[^#\n]*(include|@)`)
-
-// lastValidHBAFile holds the last valid pg_hba.conf. It is in PGDATA, so that a clone that copies an invalid file gets
-// the fallback too.
-func (p *Postgres) lastValidHBAFile() string { return p.dataFile("pgquorum.hba") }
-
-// invalidHBAFile holds the last invalid pg_hba.conf, until that is corrected.
-func (p *Postgres) invalidHBAFile() string { return filepath.Join(p.opt.StateDir, "pg_hba.bad") }
-
 // NoClientRule begins the result of CheckHBA if the rules in effect reject every network client.
 const NoClientRule = "pg_hba.conf lets no client in"
 
-// CheckHBA describes what is wrong with the user's pg_hba.conf, or returns "". Call it while the gate is open.
+// CheckHBA describes what is wrong with the user's pg_hba.conf or pg_ident.conf, or returns "". Call it while the gate is
+// open.
 func (p *Postgres) CheckHBA(ctx context.Context) (string, error) {
-	why, err := p.checkHBASyntax(ctx)
-	file := p.userFile("pg_hba.conf")
-	if err != nil || conf.AdmitsClients(conf.ReadHBA(hbaOverlay{file, p.hba.effective(file, p.lastValidHBAFile())}, file)) {
-		return why, err
+	g := p.lastGood()
+	err := errors.Join(g.proveRules(ctx, cluster.FileHBA), g.proveRules(ctx, cluster.FileIdent))
+	r := g.rules(cluster.FileHBA, p.userSettings)
+	if err != nil || conf.AdmitsClients(conf.ReadHBA(hbaOverlay{r.path, []byte(r.inForce)}, r.path)) {
+		return cmp.Or(r.why, g.rules(cluster.FileIdent, p.userSettings).why), err
 	}
-	if why != "" {
-		return NoClientRule + ": " + why, nil
+	if r.why != "" {
+		return NoClientRule + ": " + r.why, nil
 	}
-	return NoClientRule + ": add a line to " + file + ", such as `host all all all scram-sha-256`, above any that rejects everybody", nil
-}
-
-func (p *Postgres) checkHBASyntax(ctx context.Context) (string, error) {
-	r, file := &p.hba, p.userFileFrom("pg_hba.conf", p.userSettings)
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return fmt.Sprintf("pg_hba.conf cannot be read, and no node can clone this data directory%s%v. Put the file back. If it only has the wrong owner, as after docker cp, restart this container", lastValidRulesApply, err), nil
-	}
-	why, seen := r.cachedVerdict(text)
-	if seen || p.gate.snapshot().closed {
-		return why, nil
-	}
-	if now, err := os.ReadFile(p.confFile("pg_hba.conf")); err != nil || !bytes.Equal(now, p.HBAText(false)) {
-		return why, err // it has just changed: the next check sees whether Postgres accepts it
-	}
-	out, err := p.queryPooled(ctx, forMonitoring, "SELECT line_number, error FROM pg_hba_file_rules WHERE error IS NOT NULL AND type IS NULL LIMIT 1")
-	if err != nil {
-		return "", fmt.Errorf("check pg_hba.conf: %w", err)
-	}
-	why = ""
-	old, err := os.ReadFile(p.lastValidHBAFile())
-	wasGood := err == nil && bytes.Equal(old, text)
-	switch rows := lastResult(out); {
-	case len(rows) > 0 && wasGood: // the fallback copy would not help
-		return fmt.Sprintf("a file that %s includes has an error. Correct it now: until then, Postgres can neither start nor take over on this node: %s",
-			file, rows[0][1]), nil
-	case len(rows) > 0:
-		why = file + " has an error" + lastValidRulesApply + rows[0][1]
-		if includeDirective.Match(old) {
-			why += ". If it is in a file that they include, Postgres can neither start nor take over on this node"
-		}
-	case !wasGood:
-		if err := p.writer.save(p.lastValidHBAFile(), text); err != nil {
-			return "", err
-		}
-	}
-	r.setVerdict(text, why)
-	if why == "" {
-		return "", durable.Remove(p.invalidHBAFile())
-	}
-	_, err = p.RefreshHBA()
-	return why, errors.Join(err, p.writer.save(p.invalidHBAFile(), text))
+	return NoClientRule + ": add a line to " + r.path + ", such as `host all all all scram-sha-256`, above any that rejects everybody", nil
 }
 
 // hbaOverlay is the file system, with the rules in effect in place of the user's pg_hba.conf.

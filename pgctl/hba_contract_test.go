@@ -40,8 +40,10 @@ func TestContractTrustedUntilReload(t *testing.T) {
 			w.must(os.WriteFile(hba+".who", []byte("nobody"), 0o600))
 		}
 		w.must(os.WriteFile(step.file, []byte(step.text+"\n"), 0o600))
-		_, err := n.RefreshHBA()
-		w.must(err)
+		if step.file == hba {
+			_, err := n.RefreshHBA()
+			w.must(err)
+		}
 		time.Sleep(300 * time.Millisecond) // Postgres reads it, or does not
 		cfg, err := pgconn.ParseConfig(fmt.Sprintf("host=127.0.0.1 port=%d user=postgres dbname=postgres sslmode=disable", n.port))
 		w.must(err)
@@ -98,16 +100,12 @@ func TestContractInvalidHBA(t *testing.T) {
 	visit("after a change of primary")
 	_, err := n.Stop(w.ctx, StopSpec{Timeout: 10 * time.Second})
 	w.must(err)
-	n.hba.invalid = nil // PID 1 restarts too
-	if err := n.Start(w.ctx, StartSpec{Settings: n.managed.snapshot().applied}); err == nil {
-		t.Fatal("postgres started with an invalid pg_hba.conf")
-	}
 	w.must(n.Start(w.ctx, StartSpec{Settings: n.managed.snapshot().applied}))
 	visit("after a restart")
 	if why, err := n.CheckHBA(w.ctx); err != nil || why == "" {
 		t.Errorf("got %q, %v", why, err)
 	}
-	if good, err := os.ReadFile(n.lastValidHBAFile()); err != nil || strings.Contains(string(good), "trusty") {
+	if good, err := os.ReadFile(n.dataFile("pgquorum.hba")); err != nil || strings.Contains(string(good), "trusty") {
 		t.Errorf("the invalid file was saved as valid: %s, %v", good, err)
 	}
 }
@@ -126,8 +124,9 @@ func TestContractCloneOfInvalidHBA(t *testing.T) {
 	}
 	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
-	if b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}) == nil {
-		t.Fatal("the invalid file was not copied")
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
+	if why, err := b.CheckHBA(w.ctx); !strings.Contains(why, `: ERROR: invalid authentication method "trusty", in line 3`) {
+		t.Fatalf("the invalid file is reported as %q, %v", why, err)
 	}
 	if text := string(b.HBAText(false)); !strings.Contains(text, "127.0.0.2/32") || strings.Contains(text, "trusty") {
 		t.Errorf("its rules are\n%s", text)
@@ -146,13 +145,13 @@ func TestContractUnreadableRules(t *testing.T) {
 	}
 }
 
-// TestContractInvalidIncludedHBA: there is no copy of such a file, so the error must be reported at once.
+// TestContractInvalidIncludedHBA: an error in such a file is one of pg_hba.conf.
 func TestContractInvalidIncludedHBA(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
 	users := n.dataFile("users")
 	w.must(os.WriteFile(n.userFile("pg_hba.conf"), []byte("local all all trust\nhost all @"+users+" 127.0.0.2/32 trust\n"), 0o600))
-	for _, step := range []struct{ text, why string }{{"ann\n", ""}, {"\n", "includes has an error"}, {"bob\n", ""}} {
+	for _, step := range []struct{ text, why string }{{"ann\n", ""}, {"\n", "The last valid rules apply"}, {"bob\n", ""}} {
 		w.must(os.WriteFile(users, []byte(step.text), 0o600))
 		_, err := n.RefreshHBA()
 		w.must(err)

@@ -137,7 +137,7 @@ type Postgres struct {
 	userFiles  conf.Cache         // userconfig.go
 	config     configSync         // clusterconfig.go
 	gate       gateKeeper         // gate.go
-	hba        userHBA            // hba.go
+	fallback   fallbackState      // lastgood.go
 	ownCerts   ownCertificates    // tls.go
 	trust      trustCache         // trust.go
 	fencer     fencer             // fence.go

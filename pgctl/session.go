@@ -48,6 +48,7 @@ const (
 	codeConflict           = "40001" // a conflict with recovery, on a standby
 	codeDropped            = "57P04" // replay has dropped or moved the session's database
 	codeTerminated         = "57P01"
+	codeRejected           = "28000"
 	codeInvalidPassword    = "28P01"
 )
 
@@ -58,6 +59,14 @@ func sqlState(err error) string {
 		return e.Code
 	}
 	return ""
+}
+
+// serverMessage is the text of an error, without the details of our connection if Postgres sent it.
+func serverMessage(err error) string {
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return strings.TrimSuffix(e.Message+". "+e.Detail, ". ")
+	}
+	return err.Error()
 }
 
 // databaseGone reports whether a login failed because its database was dropped or allows no connections.

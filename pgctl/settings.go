@@ -3,6 +3,7 @@
 package pgctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -186,7 +187,7 @@ func (p *Postgres) mainParams(user map[string]string, overrides []guc.Setting) c
 	space, _ := p.Space() // without it, the volume counts as a large one
 	return conf.MainParams{
 		Disk: space.Size, HostNetwork: hostNetwork(), Tuned: p.opt.Tuned,
-		UserFile: p.userConf(), ManagedFile: p.confFile("managed.conf"), User: user,
+		UserFile: cmp.Or(p.lastGood().substitute(), p.userConf()), ManagedFile: p.confFile("managed.conf"), User: user,
 		Cert: p.certFile("server.crt"), Key: p.certFile("server.key"), CertInData: exists(p.dataFile("server.crt")),
 		CommandLine: slices.Concat(p.locationOverrides(user), p.args.Settings, overrides), Environment: upstream.Settings(p.opt.Env),
 	}
@@ -285,7 +286,11 @@ func (p *Postgres) SkipWALInitZero(on bool) error {
 
 // Reload regenerates our files, because the user's may have changed, and reloads Postgres.
 func (p *Postgres) Reload() error {
-	p.hba.recheck()
+	p.lastGood().beforeReload()
+	return p.regenerateAndReload()
+}
+
+func (p *Postgres) regenerateAndReload() error {
 	if p.Running() {
 		if err := errors.Join(p.writeMain(), p.regenerateManaged()); err != nil {
 			return fmt.Errorf("reload postgres: %w", err)
@@ -363,6 +368,9 @@ func (p *Postgres) checkSettings(ctx context.Context) (loaded string, err error)
 		{"primary_conninfo", p.managed.connInfo()},
 	} {
 		if got := out[0][0][i]; got != w.value {
+			if p.lastGood().unblockReload(ctx) {
+				return p.checkSettings(ctx)
+			}
 			return "", fmt.Errorf("check settings: %s is %q, not %q: %w", w.name, got, w.value, errNotInEffect)
 		}
 	}

@@ -24,7 +24,7 @@ func (p *Postgres) runSingleUser(ctx context.Context, input string, settings ...
 	choices, _ := p.databases.candidates()
 	var first error
 	for _, db := range slices.Insert(slices.DeleteFunc(choices, func(db string) bool { return db == templateDB }), 0, templateDB) {
-		out, err := p.runSingleUserIn(ctx, db, input, settings...)
+		out, err := p.lastGood().runSingleUser(ctx, func() (string, error) { return p.runSingleUserIn(ctx, db, input, settings...) })
 		if err == nil || strings.Contains(out, singlePrompt) {
 			return out, err
 		}
@@ -60,7 +60,7 @@ func (p *Postgres) runSingleUserIn(ctx context.Context, db, input string, settin
 	// No standby would ever acknowledge a commit, and the logging collector needs a postmaster.
 	args = append(args, "-c", "synchronous_commit=local", "-c", "wal_keep_size="+keepAllWAL, "-c", "log_min_messages=warning", "-c", "logging_collector=off",
 		"-c", "log_destination=stderr", "-c", "log_statement=none", "-c", "log_min_error_statement=panic",
-		"-c", "exit_on_error=on")
+		"-c", "exit_on_error=on", "-c", "session_preload_libraries=", "-c", "local_preload_libraries=")
 	for _, s := range settings {
 		args = append(args, "-c", s)
 	}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -20,7 +19,6 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 // StartSpec holds the parameters of Start.
@@ -60,19 +58,7 @@ func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
 		return fmt.Errorf("start postgres: %w", err)
 	}
 	p.syncBeforeStart(ctx)
-	before, _ := wal.ReadControl(p.opt.DataDir)
-	start := func() error { return p.start(ctx, spec, kills) }
-	err := start()
-	if x, ended := errors.AsType[Exit](err); ended {
-		badRules := p.hba.noteFailedStart(p.userFile("pg_hba.conf"), p.invalidHBAFile(), x.Tail)
-		after, _ := wal.ReadControl(p.opt.DataDir)
-		// In these cases the next start succeeds with the same settings.
-		if !badRules && x.Status.Signal == 0 && maps.Equal(before.Limits, after.Limits) {
-			if tried, again := p.startWithFormerSettings(ctx, x, start); tried {
-				err = again
-			}
-		}
-	}
+	err := p.lastGood().start(ctx, spec, kills)
 	if err == nil {
 		p.recordStart()
 	}
@@ -102,7 +88,11 @@ func (p *Postgres) start(ctx context.Context, spec StartSpec, kills uint64) erro
 	if late { // Kill ran before this server was registered
 		return fmt.Errorf("start postgres: %w", errors.Join(proc.ErrKilled, child.Kill()))
 	}
-	if err := p.awaitReady(ctx, s, spec.Elected); err != nil {
+	return p.finishStart(ctx, s, spec.Elected)
+}
+
+func (p *Postgres) finishStart(ctx context.Context, s *server, elected bool) error {
+	if err := p.awaitReady(ctx, s, elected); err != nil {
 		if _, ended := errors.AsType[Exit](err); ended {
 			<-s.unregistered // so that Running is false when the caller gets this error
 		}
@@ -117,7 +107,7 @@ func (p *Postgres) start(ctx context.Context, spec StartSpec, kills uint64) erro
 func (p *Postgres) prepareStart(spec StartSpec) error {
 	port := p.configuredPort(p.userSettings())
 	if variable := p.opt.ReservedPorts[port]; variable != "" {
-		return fmt.Errorf("its configuration has port = %d, which pgquorum uses itself: change that setting, or %s", port, variable)
+		return suspectError{fmt.Errorf("its configuration has port = %d, which pgquorum uses itself: change that setting, or %s", port, variable)}
 	}
 	// No other postmaster can use this directory, because we hold the lock of the volume. The PID in an old
 	// file may belong to any process by now.

@@ -8,8 +8,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -25,7 +23,7 @@ func TestStartThatFails(t *testing.T) {
 	if s, err := n.Stop(w.ctx, StopSpec{}); err != nil || !s.Clean {
 		t.Fatalf("stopped %+v, %v", s, err)
 	}
-	w.must(os.WriteFile(filepath.Join(n.opt.DataDir, "postgresql.conf"), []byte("no_such_thing = 1\n"), 0o600))
+	n.args.Keep = append(n.args.Keep, "-c", "no_such_thing=1") // in a file, it would be taken back
 	err := n.Start(w.ctx, StartSpec{})
 	if end, ok := errors.AsType[Exit](err); !ok || end.Status.Code != 1 || n.Running() {
 		t.Errorf("start: %v", err)

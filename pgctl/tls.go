@@ -41,7 +41,7 @@ func (p *Postgres) checkTLS(user map[string]string) error {
 // writeTLS checks the TLS settings and writes our certificate.
 func (p *Postgres) writeTLS(user map[string]string) error {
 	if err := p.checkTLS(user); err != nil {
-		return err
+		return suspectError{err}
 	}
 	p.noteOwnCertificate(user)
 	return p.writeCertificate(p.creds())

@@ -54,7 +54,11 @@ func (p *Postgres) userSettings() map[string]string { return p.settingsIn(p.opt.
 
 // settingsIn is userSettings for another data directory.
 func (p *Postgres) settingsIn(dir string) map[string]string {
-	out, err := p.userFiles.Load(cmp.Or(p.args.ConfigFile, filepath.Join(dir, "postgresql.conf")))
+	file := cmp.Or(p.args.ConfigFile, filepath.Join(dir, "postgresql.conf"))
+	if dir == p.opt.DataDir {
+		file = cmp.Or(p.lastGood().substitute(), file)
+	}
+	out, err := p.userFiles.Load(file)
 	if err != nil {
 		out = map[string]string{}
 	}

@@ -60,6 +60,7 @@ func TestContractSessionDefaults(t *testing.T) {
 		settings += "transaction_timeout = '2s'\n"
 	}
 	w.must(errors.Join(a.Kill(), a.Gone(w.ctx), os.WriteFile(a.dataFile("postgresql.auto.conf"), []byte(settings), 0o600)))
+	w.must(os.Remove(a.dataFile("pgquorum.settings"))) // as in adopted data: there is nothing to fall back to
 	w.must(a.Start(w.ctx, StartSpec{}))
 	env, err := b.sourceEnv(a.source(), "test")
 	w.must(err)
@@ -130,7 +131,7 @@ func TestOverrideIsUndone(t *testing.T) {
 }
 
 // TestContractConfigErrors: a line with which Postgres would not start is reported at once, and one that only needs a
-// restart is not. With an error in pg_hba.conf the second start works, also if the log goes elsewhere.
+// restart is not. With an error in pg_hba.conf a start works, also if the log goes elsewhere.
 func TestContractConfigErrors(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
@@ -159,12 +160,7 @@ func TestContractConfigErrors(t *testing.T) {
 	}
 	_, err := a.Stop(w.ctx, StopSpec{})
 	w.must(err)
-	a.hba.recheck() // as after a start of the container
 	with(a.dataFile("postgresql.conf"), "logging_collector = on")
-	if a.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}) == nil {
-		t.Fatal("the invalid rule has no effect")
-	}
-	w.must(a.Gone(w.ctx))
 	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 }
 

@@ -8,8 +8,11 @@ import (
 	"sync"
 )
 
-// postgresSaid matches a quoted Postgres error, up to the end of the JSON string.
-var postgresSaid = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`: (FATAL|PANIC|ERROR):([^"\\]|\\.)*`) })
+// postgresSaid matches a quoted Postgres error, up to the end of the JSON string. Nodes of 0.2.0 quote one about pg_hba.conf
+// without its severity.
+var postgresSaid = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(: (FATAL|PANIC|ERROR)|, if there were any):([^"\\]|\\.)*`)
+})
 
 // Discreet removes Postgres' error messages from a JSON document, because they may quote data.
 func Discreet(doc []byte) []byte {

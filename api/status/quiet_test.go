@@ -11,3 +11,12 @@ func TestQuiet(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 }
+
+// TestQuietRules: Postgres quotes a bad token of pg_hba.conf, which may be part of a password.
+func TestQuietRules(t *testing.T) {
+	for release, cause := range map[string]string{"0.2.0": ": bad option: hunter2", "later": ": ERROR: bad option: hunter2"} {
+		if got := Quiet("The last valid rules apply, if there were any" + cause); got != "The last valid rules apply (its log says more)" {
+			t.Errorf("from a node of %s: %s", release, got)
+		}
+	}
+}

@@ -126,6 +126,11 @@ func (n *node) executeConfigRequest(ctx context.Context, r cluster.Request) clus
 		} else if s.Refused != "" && s.Refused != before {
 			return cluster.Response{Msg: "An edit on " + name + " was taken back: " + s.Refused}
 		}
+		if why, err := n.pg.maintenance.CheckHBA(ctx); err != nil {
+			return cluster.Response{Msg: fmt.Sprintf("%s has reloaded, but its rules could not be checked: %v", name, err)}
+		} else if why != "" {
+			return cluster.Response{Msg: "On " + name + ", " + why}
+		}
 		return cluster.Response{OK: true, Msg: "Postgres has reloaded its configuration on " + name}
 	case r.Target != "" && r.Op == cluster.OpConfigReset:
 		return n.dropOwnConfig(ctx, c.Reset)
@@ -179,7 +184,8 @@ func (n *node) changeConfig(ctx context.Context, op cluster.Op, r cluster.Config
 		case len(edits) == 0 && op == cluster.OpConfigReset:
 			return cluster.Response{OK: true, Msg: fmt.Sprintf("nothing to reset: version %d does not set %s", now.Version, strings.Join(r.Reset, ", "))}
 		case len(edits) == 0:
-			return cluster.Response{OK: true, Msg: fmt.Sprintf("the configuration is already so (version %d)", now.Version)}
+			text := fmt.Sprintf("the configuration is already so (version %d)", now.Version)
+			return observeConfigEffect(ctx, n.awaitConfig(ctx), n.nodeConfig).answer(op, r, nil, []string{text})
 		case now.Values.With(edits).Size() > cluster.ConfigBytesMax:
 			return refusal(fmt.Errorf("the configuration may have at most %d kB", cluster.ConfigBytesMax>>10))
 		}
@@ -194,7 +200,8 @@ func (n *node) changeConfig(ctx context.Context, op cluster.Op, r cluster.Config
 		}
 		if made != nil && made.ID == change.ID {
 			text := fmt.Sprintf("version %d changes %s", made.Version, strings.Join(edits.Names(), ", "))
-			return cluster.Response{OK: true, Msg: strings.Join(append([]string{text}, configNotes(n.awaitConfig(ctx), edits.Names())...), ". ")}
+			v := n.awaitConfig(ctx)
+			return observeConfigEffect(ctx, v, n.nodeConfig).answer(op, r, edits, append([]string{text}, configNotes(v, edits.Names())...))
 		}
 	}
 }

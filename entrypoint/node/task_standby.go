@@ -70,13 +70,15 @@ func (s *shell) setUpstream(ctx context.Context, t agent.Task) error {
 func (s *shell) setUpstreamEarly(ctx context.Context, t agent.Task) {
 	// The postmaster has its signal handlers once postmaster.pid exists. Before that, a SIGHUP could kill it.
 	pidFile := filepath.Join(s.n.opt.Postgres.DataDir, "postmaster.pid")
-	for pace := poll.Begin(2 * time.Millisecond); !s.n.pg.standby.Running() || !exists(pidFile); {
-		if !pace.Next(ctx) {
-			return
+	// A start that falls back to the last good configuration runs another postmaster, with a parked upstream.
+	served := 0
+	for pace := poll.Begin(2 * time.Millisecond); pace.Next(ctx); {
+		if pid := s.n.pg.lifecycle.Pid(); pid != 0 && pid != served && exists(pidFile) && ctx.Err() == nil {
+			served = pid
+			if err := s.n.pg.standby.SetUpstream(t.Host, t.Port, t.App); err != nil {
+				s.n.log.Warn("set the upstream of a new clone", "err", err)
+			}
 		}
-	}
-	if err := s.n.pg.standby.SetUpstream(t.Host, t.Port, t.App); err != nil {
-		s.n.log.Warn("set the upstream of a new clone", "err", err)
 	}
 }
 

@@ -40,8 +40,8 @@ func isData(name string) bool {
 
 func isOwn(name string) bool { return !isData(name) }
 
-// configFiles are the node's own files that a server needs. pgquorum.hba is the last valid pg_hba.conf.
-var configFiles = []string{"postgresql.conf", autoFile, "pg_hba.conf", "pg_ident.conf", "pgquorum.hba", ConfigRecordFile}
+// configFiles are the node's own files that a server needs. Ours hold the last good versions (PROTOCOL 21.6).
+var configFiles = []string{"postgresql.conf", autoFile, "pg_hba.conf", "pg_ident.conf", "pgquorum.hba", "pgquorum.ident", "pgquorum.settings", ConfigRecordFile}
 
 const (
 	// ConfigRecordFile says which version of the cluster's configuration those files are based on (PROTOCOL 21.2).

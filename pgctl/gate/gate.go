@@ -95,7 +95,7 @@ func (g *Gate) Close(ctx context.Context, postmaster int, closed []byte) (*procf
 	case open:
 		err = g.probeUntil(ctx, closes)
 	default: // Postgres looks the role up in pg_authid before it looks at its rules
-		g.unproved, err = true, g.waitReloaded(ctx)
+		g.unproved, err = true, g.AwaitReload(ctx)
 	}
 	if err == nil {
 		err = end() // every session that comes later has the closed rules
@@ -106,15 +106,46 @@ func (g *Gate) Close(ctx context.Context, postmaster int, closed []byte) (*procf
 	return sessions, nil
 }
 
+// ErrNotLoaded means that the postmaster has read pg_hba.conf, and kept its former rules.
+var ErrNotLoaded = errors.New("postgres could not load pg_hba.conf")
+
 // Open opens the gate, and waits until a client would be asked to authenticate.
 func (g *Gate) Open(ctx context.Context, postmaster int, open []byte) error {
 	if err := g.Swap(postmaster, open); err != nil {
 		return err
 	}
-	if err := g.probeUntil(ctx, func(a probeResponse) (bool, error) { return a.kind == 'R', nil }); err != nil {
+	reloaded := false
+	if err := g.probeUntil(ctx, func(a probeResponse) (bool, error) {
+		switch {
+		case !a.rejectedByHBA():
+			return a.kind == 'R', nil
+		case reloaded:
+			return false, ErrNotLoaded
+		}
+		reloaded = g.AwaitReload(ctx) == nil
+		return false, nil
+	}); err != nil {
 		return fmt.Errorf("open gate: %w", err)
 	}
 	return nil
+}
+
+// Confirm returns nil if the postmaster has loaded the file that has the VersionLine of these rules, and ErrNotLoaded if
+// it has another even after a reload.
+func (g *Gate) Confirm(ctx context.Context, postmaster int, rules string) error {
+	for reloaded := false; ; reloaded = true {
+		switch a, err := g.probeDatabase(ctx, versionName(rules)); {
+		case err != nil || a.cleartext:
+			return err
+		case a.kind != 'R':
+			return fmt.Errorf("probe gate: %s", a.refusal.Message)
+		case reloaded:
+			return ErrNotLoaded
+		}
+		if err := errors.Join(unix.Kill(postmaster, unix.SIGHUP), g.AwaitReload(ctx)); err != nil {
+			return err
+		}
+	}
 }
 
 // Responds reports whether the server answers a startup packet, even with an error.

@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"net"
 	"strings"
@@ -18,6 +19,8 @@ import (
 type probeResponse struct {
 	kind    byte                   // 'R': an authentication request; 'E': an error
 	refusal pgproto3.ErrorResponse // why it refused
+
+	cleartext bool // it asks for the method "password"
 }
 
 // ProbeRole is the role that the probe logs in as. It does not exist. The open file must ask it for a password in a
@@ -27,6 +30,15 @@ const (
 	ProbeRole = "pgquorum_probe"
 	ProbeLine = "local all " + ProbeRole + " scram-sha-256\n"
 )
+
+// VersionLine is a rule by which Confirm tells one version of the user's rules from another. It precedes ProbeLine.
+func VersionLine(rules string) string {
+	return "local " + versionName(rules) + " " + ProbeRole + " password\n"
+}
+
+func versionName(rules string) string {
+	return fmt.Sprintf("pgquorum_%08x", crc32.ChecksumIEEE([]byte(rules)))
+}
 
 const (
 	codeRejected           = "28000" // rejected by a pg_hba.conf rule, or matched by none
@@ -43,11 +55,15 @@ func (a probeResponse) rejectedByHBA() bool {
 
 // probe sends a startup packet, reads the server's pg_hba.conf decision, and disconnects. It parses the response
 // itself, because a pgproto3.Frontend would allocate 9 kB each time.
-func (g *Gate) probe(ctx context.Context) (a probeResponse, err error) {
+func (g *Gate) probe(ctx context.Context) (probeResponse, error) {
+	return g.probeDatabase(ctx, "postgres")
+}
+
+func (g *Gate) probeDatabase(ctx context.Context, database string) (a probeResponse, err error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout+g.opt.Doubt)
 	defer cancel()
 	hello := pgproto3.StartupMessage{
-		ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: map[string]string{"user": ProbeRole, "database": "postgres"},
+		ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: map[string]string{"user": ProbeRole, "database": database},
 	}
 	packet, err := hello.Encode(nil)
 	if err != nil {
@@ -78,12 +94,13 @@ func (g *Gate) probe(ctx context.Context) (a probeResponse, err error) {
 	if a.kind = head[0]; a.kind == 'E' {
 		err = a.refusal.Decode(body)
 	}
+	a.cleartext = a.kind == 'R' && n == 4 && binary.BigEndian.Uint32(body) == pgproto3.AuthTypeCleartextPassword
 	return a, err
 }
 
-// waitReloaded returns once the postmaster has handled an earlier SIGHUP. It handles signals between any two accepted
+// AwaitReload returns once the postmaster has handled an earlier SIGHUP. It handles signals between any two accepted
 // connections, so two SSLRequests suffice, and they need no catalog access.
-func (g *Gate) waitReloaded(ctx context.Context) error {
+func (g *Gate) AwaitReload(ctx context.Context) error {
 	for range 2 {
 		if err := g.sendSSLRequest(ctx); err != nil {
 			return fmt.Errorf("probe gate without a login: %w", err)

@@ -5,6 +5,8 @@
 //
 //   - merge.go: the three-way merge of the files, the node's record of them, and the cluster's version. Start here.
 //   - files.go: reads and edits postgresql.conf with its includes, postgresql.auto.conf, pg_hba.conf and pg_ident.conf.
+//   - rulefiles.go: the files that pg_hba.conf and pg_ident.conf include.
+//   - lastgood.go: the ways back to the last settings that worked.
 //   - generated.go: finds a user's edits in the files that pgquorum generates.
 //   - request.go: turns an operator's command into edits.
 package confsync

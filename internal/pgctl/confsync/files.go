@@ -8,8 +8,10 @@ import (
 	"io/fs"
 	"maps"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"unicode/utf8"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -22,6 +24,8 @@ type Files struct {
 	Source conf.Source
 	Paths  map[cluster.ConfigFile]string // of the files in use
 	Shared func(path string) bool        // it is in the data directory, and no mount or link
+
+	NoRuleIncludes bool // this Postgres has no include directives in pg_hba.conf and pg_ident.conf
 
 	Changed map[string]string // new content by path
 }
@@ -89,7 +93,7 @@ func (f *Files) linesOf(path string, shared bool, depth int) (lines []Line, err 
 	for i, text := range strings.Split(string(content), "\n") {
 		l := Line{Path: path, Number: i + 1, Text: text, Shared: shared}
 		switch settings, bad := conf.Parse(text); {
-		case len(bad) > 0:
+		case len(bad) > 0 || len(settings) > 0 && lacksQuotes(text, settings[0].Value):
 			l.Invalid = true
 			lines = append(lines, l)
 		case len(settings) == 0:
@@ -104,6 +108,20 @@ func (f *Files) linesOf(path string, shared bool, depth int) (lines []Line, err 
 	return lines, nil
 }
 
+// plainValue matches a word or a number, and dottedName the one kind of word that Postgres takes only as a name.
+var (
+	plainValue = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^([^-+.:/\d][^+]*|[-+]?((\d+|0x[[:xdigit:]]+)[a-zA-Z]*|\d*\.\d*([eE][-+]?\d+)?))$`)
+	})
+	dottedName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[^-+.:/\d][^-+.:/]*\.[^-+.:/\d][^-+.:/]*$`) })
+)
+
+// lacksQuotes reports whether a line that conf.Parse reads is a syntax error to Postgres, such as one with 0.0.0.0.
+func lacksQuotes(line, value string) bool {
+	line, _, _ = strings.Cut(line, "#")
+	return !strings.Contains(line, "'") && (!plainValue().MatchString(value) || dottedName().MatchString(value))
+}
+
 // IsDirective reports whether a name, or the name of a key, is that of an include directive.
 func IsDirective(name string) bool {
 	first, _, _ := strings.Cut(name, " ")
@@ -112,15 +130,12 @@ func IsDirective(name string) bool {
 
 // included returns the lines that a directive stands for.
 func (f *Files) included(l Line, depth int) (lines []Line) {
-	target := l.Value
-	if !filepath.IsAbs(target) {
-		target = filepath.Join(filepath.Dir(l.Path), target)
-	}
+	target := beside(l.Path, l.Value)
 	paths, shared := []string{target}, l.Shared && f.Shared(target)
 	var err error
 	if l.Name == "include_dir" {
 		paths, err = f.List(target)
-		paths = slices.DeleteFunc(paths, func(name string) bool { return strings.HasPrefix(name, ".") || !strings.HasSuffix(name, ".conf") })
+		paths = slices.DeleteFunc(paths, notIncluded)
 		slices.Sort(paths)
 		for i := range paths {
 			paths[i] = filepath.Join(target, paths[i])
@@ -175,12 +190,6 @@ func (f *Files) Values() (cluster.ConfigValues, error) {
 	return values, nil
 }
 
-// Text reads a whole file.
-func (f *Files) Text(file cluster.ConfigFile) (string, error) {
-	content, err := f.ReadFile(f.Paths[file])
-	return ToText(strings.TrimPrefix(string(content), BOM)), err
-}
-
 // TakenBackMark begins a line that was commented out because Postgres refused it.
 const TakenBackMark = "# taken back by pgquorum: "
 
@@ -193,9 +202,20 @@ func (f *Files) Apply(edits cluster.ConfigEdits, keep bool) error {
 				return err
 			}
 		case value != nil:
-			f.change(f.Paths[k.File()], FromText(*value))
+			f.setRules(k.File(), *value)
 		}
 	}
+	return nil
+}
+
+// Undo reverses changes that were written: to the letter, or by edits if somebody has changed a file since.
+func (f *Files) Undo(written, original map[string]string, edits cluster.ConfigEdits) error {
+	for path, text := range written {
+		if now, _ := f.ReadFile(path); string(now) != text {
+			return f.Apply(edits, false)
+		}
+	}
+	f.Changed = original
 	return nil
 }
 
@@ -263,9 +283,11 @@ func (f *Files) replaceLine(l Line, with string) {
 	}
 }
 
-// Repair removes a byte order mark from the shared settings files, and comments out their lines with syntax errors. It
-// returns those lines.
-func (f *Files) Repair() (invalid []Line) {
+// Repair removes byte order marks from the shared files, and comments out lines with syntax errors, which it returns. A
+// setting that has no line left gets its former value.
+func (f *Files) Repair(former cluster.ConfigValues) (invalid []Line) {
+	f.repairRules(cluster.FileHBA)
+	f.repairRules(cluster.FileIdent)
 	for _, file := range []cluster.ConfigFile{cluster.FileConf, cluster.FileAuto} {
 		lines, _ := f.Lines(file) // Values reports that
 		for _, l := range lines {
@@ -274,14 +296,24 @@ func (f *Files) Repair() (invalid []Line) {
 			}
 		}
 		lines, _ = f.Lines(file)
-		for _, l := range lines {
+		for _, l := range slices.Backward(lines) {
 			if l.Invalid && l.Shared {
-				f.replaceLine(l, TakenBackMark+l.Text+"\n")
+				f.replaceLine(l, TakenBackMark+l.Text+"\n"+formerLine(file, l, lines, former))
 				invalid = append(invalid, l)
 			}
 		}
 	}
 	return invalid
+}
+
+func formerLine(file cluster.ConfigFile, invalid Line, all []Line, former cluster.ConfigValues) string {
+	name := strings.ToLower(strings.TrimSpace(invalid.Text))
+	name = name[:strings.IndexAny(name+"=", " \t=")]
+	value := former.Get(file.Key(name))
+	if name == "" || value == nil || slices.ContainsFunc(all, func(l Line) bool { return l.Name == name && l.Shared }) {
+		return ""
+	}
+	return conf.Line(name, FromText(*value))
 }
 
 // byteRunes is a block of Unicode's private use area, which stands for bytes that are not UTF-8. JSON would replace them.

@@ -75,7 +75,7 @@ func TestValuesAndApply(t *testing.T) {
 
 func TestMistakesStayAsComments(t *testing.T) {
 	f := filesOf(disk{"/data/postgresql.conf": BOM + "# head\nwork_mem = banana\nwhat is this\n"})
-	if bad := f.Repair(); len(bad) != 1 || bad[0].Number != 3 {
+	if bad := f.Repair(nil); len(bad) != 1 || bad[0].Number != 3 {
 		t.Errorf("invalid lines: %+v", bad)
 	}
 	if err := f.Apply(cluster.ConfigEdits{file: new("4MB")}, true); err != nil {

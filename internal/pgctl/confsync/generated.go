@@ -81,6 +81,12 @@ func SealRules(text, userFile string) string {
 
 const copyMark = "# Your file follows." + mark + "\n"
 
+// UserLine converts the number of a line in a generated file to that in the user's.
+func UserLine(generated string, number int) int {
+	ours, _, _ := strings.Cut(generated, copyMark)
+	return number - strings.Count(ours, "\n") - 1
+}
+
 // EditedRules returns the user's file as somebody has edited it within a generated one. user is that file now, and
 // rendered is how its lines appear in a generated file. edited is false if the file is as it was generated, or was left
 // incomplete by a crash.

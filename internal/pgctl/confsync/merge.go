@@ -104,7 +104,7 @@ func (m *merger) begin(old *Record) (copied []cluster.ConfigFile) {
 	if old == nil || old.Node != m.in.Node {
 		*r = Record{Node: m.in.Node, Seen: m.in.Found.With(nil)}
 		if old != nil && m.in.Current.Version > 0 {
-			copied = allFiles
+			copied, r.Started = allFiles, old.Started
 		}
 	} else {
 		*r = *old
@@ -279,6 +279,8 @@ func (m *merger) follows(k cluster.ConfigKey, copied []cluster.ConfigFile) bool 
 		return changed && !slices.Contains(m.wins, k) && (r.Proposal == nil || !proposes(r.Proposal, k, now))
 	case held:
 		return changed || m.in.Retry
+	case addsSources(k, r.Base.Get(k), r.Seen.Get(k)): // included files that differ from the primary's stay its own, as in 21.4
+		return changed && !hasSources(now)
 	}
 	return changed && cluster.SameValue(k, r.Seen.Get(k), r.Base.Get(k))
 }
@@ -309,6 +311,11 @@ func Adopt(found, values cluster.ConfigValues, mounted []cluster.ConfigFile) clu
 // propose makes the next proposal. One that is out stays as it is until the version changes: raft may still apply it.
 func (m *merger) propose() {
 	r := &m.Record
+	for k, value := range r.Seen {
+		if m.in.Primary && addsSources(k, r.Base.Get(k), &value) {
+			r.Unsent = append(r.Unsent, k)
+		}
+	}
 	slices.Sort(r.Unsent)
 	r.Unsent = slices.Compact(r.Unsent)
 	if r.Proposal != nil {
@@ -344,25 +351,14 @@ func describeEdits(edits cluster.ConfigEdits) string {
 	return strings.Join(slices.Compact(parts), ", ")
 }
 
-// SinceStart returns the edits that restore the settings with which Postgres last started, for the names that only a
-// start puts into effect.
-func (r *Record) SinceStart(needsRestart func(name string) bool) cluster.ConfigEdits {
-	if r.Started == nil {
-		return nil
-	}
-	return only(r.Seen.EditsTo(r.Started), func(k cluster.ConfigKey) bool {
-		return k.IsSetting() && !slices.Contains(r.Mounted, k.File()) && needsRestart(k.Name())
-	})
-}
-
-// TakenBack is the record after those edits have let Postgres start (PROTOCOL 21.6).
+// TakenBack is the record after the edits of a Fallback (PROTOCOL 21.6).
 func (r *Record) TakenBack(edits cluster.ConfigEdits, why string) Record {
 	n := *r
-	n.Seen, n.Held = r.Seen.With(edits), map[cluster.ConfigKey]string{}
+	n.Seen, n.Held = r.Seen.With(only(edits, isReplicatedSetting)), map[cluster.ConfigKey]string{}
 	maps.Copy(n.Held, r.Held)
 	own := cluster.ConfigEdits{}
 	for k := range edits {
-		if r.Version > 0 && equal(r.Seen.Get(k), r.Base.Get(k)) {
+		if r.Version > 0 && isReplicatedSetting(k) && equal(r.Seen.Get(k), r.Base.Get(k)) {
 			n.Held[k] = why
 		} else {
 			own[k] = nil

@@ -215,9 +215,9 @@ func TestHeldValue(t *testing.T) {
 		t.Errorf("still held: %v", s.record.Held)
 	}
 
-	s.record.Started = s.record.Settings()
 	p.edit(auto, new("9MB")).edit(other, new("on")).sync()
-	back := s.sync().record.SinceStart(func(name string) bool { return name == "work_mem" })
+	s.sync()
+	back := cluster.ConfigEdits{auto: new("8MB")}
 	s.files, s.record = s.files.With(back), new(s.record.TakenBack(back, "no memory"))
 	s.has(auto, "8MB")
 	s.has(other, "on")
@@ -279,7 +279,7 @@ func TestEdits(t *testing.T) {
 		"two lines":        {cluster.OpConfigSet, cluster.ConfigRequest{Set: map[string]string{"jit": "a\nb"}}, "one line"},
 		"rollback to none": {cluster.OpConfigRollback, cluster.ConfigRequest{Version: 7}, "there is no version 7"},
 		"add":              {cluster.OpHBAAdd, cluster.ConfigRequest{Rule: "host a a all reject # why"}, "pg_hba.conf=# head\nhost a a all reject # why\nlocal all all \\\n"},
-		"add last":         {cluster.OpHBAAdd, cluster.ConfigRequest{Rule: "host a a all reject", Number: 3}, "md5\nhost a a all reject\n"},
+		"add last":         {cluster.OpHBAAdd, cluster.ConfigRequest{Rule: "host replication a all reject", Number: 3}, "md5\nhost replication a all reject\n"},
 		"add beyond":       {cluster.OpHBAAdd, cluster.ConfigRequest{Rule: "host a a all reject", Number: 4}, "from 1 to 3"},
 		"add two":          {cluster.OpHBAAdd, cluster.ConfigRequest{Rule: "a\nb"}, "give one line"},
 		"remove by text":   {cluster.OpHBARemove, cluster.ConfigRequest{Rule: "local  all all trust"}, "pg_hba.conf=# head\nhost all all all md5\n"},

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -63,6 +64,9 @@ func withSettings(values cluster.ConfigValues, r cluster.ConfigRequest) (cluster
 		if err := checkName(name, value); err != nil {
 			return nil, err
 		}
+		if slices.Contains(notByAlterSystem, name) {
+			return nil, fmt.Errorf("%s cannot be changed, as with ALTER SYSTEM: %s", name, otherWay(name))
+		}
 		if strings.ContainsAny(value, "\n\x00") {
 			return nil, fmt.Errorf("the value of %s must be one line of text", name)
 		}
@@ -77,6 +81,19 @@ func withSettings(values cluster.ConfigValues, r cluster.ConfigRequest) (cluster
 		return nil, errors.New("name a setting")
 	}
 	return values.With(edits), nil
+}
+
+// notByAlterSystem are the settings that Postgres reads from a file, but refuses to write there. No view shows that.
+var notByAlterSystem = []string{"allow_alter_system", "role", "seed", "session_authorization", "transaction_deferrable", "transaction_isolation", "transaction_read_only"}
+
+func otherWay(name string) string {
+	switch {
+	case name == "allow_alter_system":
+		return "set it in postgresql.conf on the primary"
+	case strings.HasPrefix(name, "transaction_"):
+		return "set default_" + name
+	}
+	return "a session sets it for itself"
 }
 
 // checkName refuses what is no setting, and the settings that are not replicated. Postgres judges the rest.
@@ -131,38 +148,85 @@ func oneRule(text string) (string, error) {
 	return rules[0], nil
 }
 
-// addRule inserts a rule. By default it comes first, because the first rule that matches decides.
-func addRule(text string, r cluster.ConfigRequest) (string, error) {
+// addRule inserts a rule, or moves it up. By default it comes first, because the first rule that matches decides.
+func addRule(value string, r cluster.ConfigRequest) (string, error) {
 	rule, err := oneRule(r.Rule)
 	if err != nil {
 		return "", err
 	}
-	parts, rules := splitRules(text)
-	n := max(r.Number, 1)
-	at := len(parts) - 1
-	switch have := slices.Index(cluster.ConfigRules(text), rule); {
-	case r.Number < 0 || n > len(rules)+1:
-		return "", fmt.Errorf("pg_hba.conf has %d rules: give a position from 1 to %d", len(rules), len(rules)+1)
-	case have >= 0 && (r.Number == 0 || have < n):
-		return text, nil
-	case n <= len(rules):
-		at = rules[n-1]
+	x, n := unpack(value).expand(), max(r.Number, 1)
+	if r.Number < 0 || n > len(x.rules)+1 {
+		return "", fmt.Errorf("pg_hba.conf has %d rules: give a position from 1 to %d", len(x.rules), len(x.rules)+1)
 	}
-	return strings.Join(slices.Insert(parts, at, strings.TrimSpace(r.Rule)+"\n"), ""), nil
+	for i, earlier := range x.rules[:min(n, len(x.rules))] {
+		if earlier.is(rule) {
+			return value, nil
+		}
+		if i < n-1 && shadows(earlier.text, rule) {
+			return "", fmt.Errorf("the rule would have no effect, because rule %d matches all of its connections first: give a position up to %[1]d", i+1)
+		}
+	}
+	x = x.without(func(_ int, other placedRule) bool { return other.is(rule) })
+	parts, _ := splitRules(x.used[mainFile])
+	at := place{mainFile, len(parts) - 1}
+	if n <= len(x.rules) {
+		if at = x.rules[n-1].top; n > 1 && x.rules[n-2].top == at { // within an included file
+			at = x.rules[n-1].at
+		}
+	}
+	parts, _ = splitRules(x.used[at.file])
+	x.used[at.file] = strings.Join(slices.Insert(parts, at.part, strings.TrimSpace(r.Rule)+"\n"), "")
+	return x.used.expand().value(), nil
 }
 
-func removeRule(text string, r cluster.ConfigRequest) (string, error) {
-	parts, rules := splitRules(text)
-	n, what := r.Number, "rule "+strconv.Itoa(r.Number)
+// shadows reports whether a rule is sure to match every connection of a later one.
+func shadows(earlier, later string) bool {
+	a, b := ruleField().FindAllString(earlier, -1), ruleField().FindAllString(later, -1)
+	if len(a) < 4 || len(b) < 4 {
+		return false
+	}
+	databases := a[1] == b[1] || a[1] == "all" && !strings.Contains(b[1], "replication") && !strings.Contains(b[1], "@")
+	if !databases || a[2] != b[2] && a[2] != "all" || a[0] != b[0] && (a[0] != "host" || b[0] == "local") {
+		return false
+	}
+	wide, _ := netip.ParsePrefix(a[3]) // an invalid one contains nothing
+	narrow, _ := netip.ParsePrefix(b[3])
+	return a[0] == "local" || a[3] == "all" || wide.Bits() <= narrow.Bits() && wide.Contains(narrow.Addr())
+}
+
+// removeRule removes the rule with a number, or every copy of one.
+func removeRule(value string, r cluster.ConfigRequest) (string, error) {
+	x := unpack(value).expand()
+	what, goes := "rule "+strconv.Itoa(r.Number), func(i int, _ placedRule) bool { return i+1 == r.Number }
 	if r.Rule != "" {
 		rule, err := oneRule(r.Rule)
 		if err != nil {
 			return "", err
 		}
-		n, what = slices.Index(cluster.ConfigRules(text), rule)+1, "such rule"
+		what, goes = "such rule", func(_ int, other placedRule) bool { return other.is(rule) }
 	}
-	if n < 1 || n > len(rules) {
+	rest := x.without(goes)
+	if len(rest.rules) == len(x.rules) {
 		return "", fmt.Errorf("the cluster's pg_hba.conf has no %s: see pgquorum hba list", what)
 	}
-	return strings.Join(slices.Delete(parts, rules[n-1], rules[n-1]+1), ""), nil
+	return rest.value(), nil
+}
+
+// is reports whether a rule has this text, as it is listed or as it is written.
+func (r placedRule) is(text string) bool { return r.text == text || r.written == text }
+
+// without removes rules from the files that hold them.
+func (x *expansion) without(goes func(i int, r placedRule) bool) *expansion {
+	files, parts := maps.Clone(x.used), map[string][]string{}
+	for i, r := range x.rules {
+		if !goes(i, r) {
+			continue
+		}
+		if parts[r.at.file] == nil {
+			parts[r.at.file], _ = splitRules(files[r.at.file])
+		}
+		parts[r.at.file][r.at.part] = ""
+		files[r.at.file] = strings.Join(parts[r.at.file], "")
+	}
+	return files.expand()
 }

@@ -33,7 +33,7 @@ var table = [...]Major{
 	{13, 1300, control13, 0xD106, 0x8, 64, "BufferPin", 0},
 	{14, 1300, control13, 0xD10D, 0x8, 64, "BufferPin", IdleSessionTimeout | QuietInitdb},
 	{15, 1300, control13, 0xD110, 0x8, 64, "BufferPin", BackupTargets | DatabaseCollationVersion | IdentView | SharedMemorySize | UpgradeNoSync},
-	{16, 1300, control13, 0xD113, 0x8, 64, "BufferPin", InitdbSettings | GrantsByGrantor | NoTriggerFile | DecodingOnStandby | HBARegex},
+	{16, 1300, control13, 0xD113, 0x8, 64, "BufferPin", InitdbSettings | GrantsByGrantor | NoTriggerFile | DecodingOnStandby | HBARegex | RuleIncludes},
 	{17, 1700, control13, 0xD116, 0x8, 64, "BufferPin", FailoverSlots | LoginTriggers | TransactionTimeout | UpgradeKeepsSubscriptions},
 	{18, 1800, control18, 0xD118, 0x8, 64, "BufferPin", ChecksumsByDefault | UpgradeKeepsStatistics},
 	{19, 1905, control19, 0xD122, 0x4, 128, "BufferCleanup", DecodingOnDemand},
@@ -59,6 +59,7 @@ const (
 	NoTriggerFile                                 // promote_trigger_file is gone
 	DecodingOnStandby                             // users can have logical slots on a standby
 	HBARegex                                      // regular expressions in pg_hba.conf
+	RuleIncludes                                  // include directives in pg_hba.conf and pg_ident.conf
 	FailoverSlots                                 // standbys synchronize logical slots
 	LoginTriggers                                 // event triggers on login, and the setting event_triggers
 	TransactionTimeout                            // the setting transaction_timeout

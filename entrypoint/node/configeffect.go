@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
+)
+
+// configEffect is what the nodes have made of the current version of the configuration. Absent nodes are left out.
+type configEffect struct {
+	nodes map[cluster.NodeName]*cluster.ConfigStatus
+	// usesFile reports whether a node has the cluster's pg_hba.conf or pg_ident.conf. Its rules may differ all the same,
+	// by a mounted file that this includes.
+	usesFile func(cluster.NodeName, cluster.ConfigFile) bool
+}
+
+func observeConfigEffect(ctx context.Context, v *view.View, describe func(context.Context, string) (cluster.NodeConfig, error)) configEffect {
+	e := configEffect{nodes: map[cluster.NodeName]*cluster.ConfigStatus{}, usesFile: func(name cluster.NodeName, file cluster.ConfigFile) bool {
+		c, _ := describe(ctx, string(name)) // without an answer, the difference counts
+		if file == cluster.FileHBA {
+			return c.HBA.Source == cluster.SourceClusterFile
+		}
+		return c.Ident.Source == cluster.SourceClusterFile
+	}}
+	if v.State == nil {
+		return e
+	}
+	for _, m := range v.State.Members {
+		if s, _ := v.StatusOf(m.Inc); s != nil && s.Config != nil && s.Role != cluster.RoleDown && s.Config.Version == v.State.Config().Version {
+			e.nodes[m.Name] = s.Config
+		}
+	}
+	return e
+}
+
+// answer is the response to a request whose change the cluster has. It is a success only if that has had its effect
+// (PROTOCOL 21.10).
+func (e configEffect) answer(op cluster.Op, r cluster.ConfigRequest, edits cluster.ConfigEdits, text []string) cluster.Response {
+	names, set := edits.Names(), map[string]bool{}
+	for name := range r.Set {
+		names, set[strings.ToLower(name)] = append(names, strings.ToLower(name)), true
+	}
+	if op == cluster.OpHBAAdd {
+		names = append(names, string(cluster.FileHBA))
+	}
+	slices.Sort(names)
+	ok := true
+	for _, name := range slices.Compact(names) {
+		if nodes := e.without(name, set[name]); len(nodes) > 0 {
+			ok, text = false, append(text, fmt.Sprintf("The cluster's %s is not in effect on %s: see pgquorum status and pgquorum config diff", name, strings.Join(nodes, ", ")))
+		}
+	}
+	return cluster.Response{OK: ok, Msg: strings.Join(text, ". ")}
+}
+
+// without lists the nodes that keep a change from counting. Machines may have their own value of a setting on purpose,
+// so that fails only if none takes the value that was set. A rule that one node lacks is gone after a failover.
+func (e configEffect) without(name string, set bool) (nodes []string) {
+	var overriding []string
+	file := cluster.ConfigFile(name)
+	for _, node := range slices.Sorted(maps.Keys(e.nodes)) {
+		s := e.nodes[node]
+		_, own := s.Own[name]
+		if own {
+			overriding = append(overriding, string(node))
+		}
+		if slices.Contains(s.Held, name) || own && (file == cluster.FileHBA || file == cluster.FileIdent) && !e.usesFile(node, file) {
+			nodes = append(nodes, string(node))
+		}
+	}
+	if set && len(overriding) == len(e.nodes) {
+		return overriding
+	}
+	return nodes
+}

@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+)
+
+// valueCheck finds bad values with which Postgres would start all the same (PROTOCOL 21.7).
+type valueCheck struct {
+	p     *Postgres
+	edits cluster.ConfigEdits
+}
+
+// unshadowed returns lines that make Postgres check the new values. It skips a line if a later one, such as a managed
+// setting or an argument, spells the name alike.
+func unshadowed(files *confsync.Files, edits cluster.ConfigEdits) (lines []confsync.Line) {
+	for _, k := range slices.Sorted(maps.Keys(edits)) {
+		if value := edits[k]; value != nil && !confsync.IsDirective(k.Name()) && !strings.Contains(k.Name(), ".") {
+			lines = append(lines, confsync.Line{Path: files.Paths[k.File()], Text: strings.ToUpper(k.Name()) + " = " + conf.Quote(confsync.FromText(*value))})
+		}
+	}
+	return lines
+}
+
+// byLibraries checks the settings of preloaded libraries. Postgres only warns about those, and `postgres -C` hides
+// warnings. So a real start loads the libraries, and ends at a last one that cannot be loaded.
+func (c valueCheck) byLibraries(ctx context.Context, lines []confsync.Line, user map[string]string) (refusal error) {
+	names := slices.DeleteFunc(c.edits.Names(), func(name string) bool { return !strings.Contains(name, ".") })
+	libraries := strings.TrimSpace(user["shared_preload_libraries"])
+	if len(names) == 0 || libraries == "" || c.p.config.checker.valuesOnly {
+		return nil
+	}
+	dir := filepath.Join(c.p.opt.RunDir, "check")
+	defer func() { _ = os.RemoveAll(dir) }()
+	args, err := c.p.prepareDryStart(dir, joinLines(lines), user)
+	if err != nil {
+		return fmt.Errorf("%w: %w", confsync.ErrUnchecked, err)
+	}
+	// A malformed list loads nothing. The start then ends for lack of a socket, and has no data anyway.
+	args = append(args[2:], "-c", "shared_preload_libraries="+libraries+",/dev/null", "-c", "listen_addresses=", "-c", "unix_socket_directories=",
+		"-c", "log_min_messages=warning", "-c", "lc_messages=C")
+	_, _ = c.p.runTool(ctx, toolSpec{name: "postgres", args: args, env: c.p.envWithUserName(), stderr: func(line string) {
+		text, warns := strings.CutPrefix(line, "WARNING:  ")
+		if warns && slices.ContainsFunc(names, func(name string) bool { return strings.Contains(strings.ToLower(text), `"`+name+`"`) }) {
+			refusal = errors.New(strings.TrimSuffix(text, ", removing it"))
+		}
+	}})
+	return refusal
+}
+
+// byLogin checks the settings that our own sessions override, such as session_preload_libraries.
+func (c valueCheck) byLogin(ctx context.Context, user map[string]string) error {
+	changed := c.edits.Names()
+	if slices.ContainsFunc(slices.Collect(maps.Keys(c.p.sessionSettings())), func(name string) bool { return slices.Contains(changed, strings.ToLower(name)) }) {
+		if err := c.p.lastGood().loginAsClient(ctx, user); isSuspect(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// byCatalog refuses, as ALTER SYSTEM does, a value that names a missing object such as a tablespace.
+func (c valueCheck) byCatalog(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, checkLimit)
+	defer cancel()
+	for k, value := range c.edits {
+		if value == nil || k.File() != cluster.FileAuto {
+			continue
+		}
+		_, err := c.p.execFresh(ctx, "check", "SELECT set_config(name, "+conf.QuoteLiteral(*value)+", true) FROM pg_settings WHERE name = "+conf.QuoteLiteral(k.Name())+
+			" AND vartype = 'string' AND context IN ('user', 'superuser') AND name <> 'client_encoding'") // that would apply to the answer
+		if code := sqlState(err); code == "22023" || code == "42704" { // invalid_parameter_value, undefined_object
+			return errors.New(serverMessage(err))
+		}
+	}
+	return nil
+}

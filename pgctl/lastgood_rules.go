@@ -1,0 +1,167 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
+	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/gate"
+)
+
+var ruleFiles = []cluster.ConfigFile{cluster.FileHBA, cluster.FileIdent}
+
+// ruleVersion is the user's pg_hba.conf or pg_ident.conf as it is now, and what Postgres gets for it.
+type ruleVersion struct {
+	file       cluster.ConfigFile
+	path       string
+	flat       string // with the files that it names in their places
+	unreadable error
+
+	judged bool
+	use    fileChoice
+	why    string
+
+	given, inForce string // the text for Postgres, and the same in flat form
+}
+
+func (g lastGood) rules(file cluster.ConfigFile, user func() map[string]string) ruleVersion {
+	r := ruleVersion{file: file, path: g.p.userFileFrom(string(file), user)}
+	text, err := os.ReadFile(r.path)
+	if file == cluster.FileHBA || !os.IsNotExist(err) { // a server needs no pg_ident.conf
+		r.unreadable = err
+	}
+	disk := confsync.Files{Source: conf.Disk{}, NoRuleIncludes: !majors.RuleIncludes.In(g.p.major())}
+	r.flat = disk.FlatRules(r.path, string(text))
+	if v, known := g.verdict(file); known && v.text == r.flat {
+		r.judged, r.use, r.why = true, v.use, v.why
+	}
+	if r.unreadable != nil {
+		r.judged, r.use = true, max(r.use, useLastGood)
+		r.why = fmt.Sprintf("%s cannot be read, and no node can clone this data directory%s (%v). Put the file back. If it only has the wrong owner, as after docker cp, restart this container",
+			file, lastGoodRulesApply, err)
+	}
+	switch r.use {
+	case useFile:
+		r.given, r.inForce = string(text), r.flat
+	case useLastGood:
+		r.given = g.goodRules(file)
+		r.inForce = r.given
+	case useNothing:
+	}
+	return r
+}
+
+const lastGoodRulesApply = ". The last valid rules apply, if there were any"
+
+func (g lastGood) goodRules(file cluster.ConfigFile) string {
+	text, _ := os.ReadFile(g.path(file)) // without any, only the cluster's roles can connect
+	return string(text)
+}
+
+// reject records that Postgres cannot load a file.
+func (g lastGood) reject(r ruleVersion, use fileChoice, cause string) {
+	// Postgres quotes the file, which may hold passwords. What follows a severity is never public: see status.Discreet.
+	g.setVerdict(r.file, fileVerdict{text: r.flat, use: use, why: r.path + " has an error" + lastGoodRulesApply + ": ERROR: " + cause})
+}
+
+const causeInLog = "Postgres could not load it, and its log says why"
+
+// stepBack gives up the rules that Postgres was given, and reports whether that leaves anything to try.
+func (g lastGood) stepBack(r ruleVersion) bool {
+	if r.given == "" && r.use != useFile {
+		return false
+	}
+	g.reject(r, r.use+1, causeInLog)
+	return true
+}
+
+// openGate opens the gate with the newest rules that Postgres loads.
+func (g lastGood) openGate(ctx context.Context, server *gate.Gate, postmaster int) error {
+	for {
+		r := g.rules(cluster.FileHBA, g.p.userSettings)
+		err := server.Open(ctx, postmaster, g.p.renderHBA(false, g.p.gate.snapshot().admitted, r))
+		if !errors.Is(err, gate.ErrNotLoaded) || !g.stepBack(r) {
+			return err
+		}
+		g.p.opt.Log.Warn("postgres cannot load pg_hba.conf: the last valid rules apply", "path", r.path)
+	}
+}
+
+// proveRules finds out whether Postgres has loaded a changed file. If so, that is the last good one; if not, the last
+// good one takes its place. It holds no lock, because a failover must not wait for it.
+func (g lastGood) proveRules(ctx context.Context, file cluster.ConfigFile) error {
+	p, generated := g.p, g.p.confFile(string(file))
+	r := g.rules(file, p.userSettings)
+	if r.judged || p.gate.snapshot().closed || file == cluster.FileIdent && !majors.IdentView.In(p.major()) {
+		return nil
+	}
+	before := stampOf(generated)
+	if now, err := os.ReadFile(generated); err != nil || string(now) != string(p.renderRules(r)) {
+		return err // it has just changed, and Postgres gets it next
+	}
+	cause, err := g.ruleError(ctx, r)
+	if err != nil {
+		return fmt.Errorf("check %s: %w", file, err)
+	}
+	if cause == "" && r.flat != g.goodRules(file) {
+		if err = g.confirmRules(ctx, r); errors.Is(err, gate.ErrNotLoaded) {
+			cause = causeInLog
+		}
+	}
+	switch {
+	case stampOf(generated) != before || g.rules(file, p.userSettings).flat != r.flat: // the answer is about another version
+	case cause != "":
+		g.reject(r, useLastGood, cause)
+		_, err = p.RefreshHBA()
+		return err
+	case err == nil: // otherwise logins are blocked or all connections taken, and the next call asks again
+		if err := g.keep(file, r.flat); err != nil {
+			return err
+		}
+		g.setVerdict(file, fileVerdict{text: r.flat})
+	}
+	return nil
+}
+
+// confirmRules logs in, and checks that the postmaster has these very rules.
+func (g lastGood) confirmRules(ctx context.Context, r ruleVersion) error {
+	ctx, cancel := context.WithTimeout(ctx, configRetry+g.p.doubt())
+	defer cancel()
+	s, err := g.p.connect(ctx, "check", nil)
+	if err != nil {
+		return err
+	}
+	s.close()
+	server, postmaster, err := g.p.runningGate()
+	if err != nil || r.file != cluster.FileHBA {
+		return err
+	}
+	return server.Confirm(ctx, postmaster, r.inForce)
+}
+
+// ruleError returns the first error that Postgres finds in the generated file, which holds r, or "". Some lines are
+// rejected without a message.
+func (g lastGood) ruleError(ctx context.Context, r ruleVersion) (string, error) {
+	from := "pg_hba_file_rules r WHERE type IS NULL"
+	if r.file == cluster.FileIdent {
+		from = "pg_ident_file_mappings r WHERE map_name IS NULL"
+	}
+	out, err := g.p.queryPooled(ctx, forMonitoring, "SELECT error, to_jsonb(r)->>'file_name', line_number FROM "+from+" LIMIT 1")
+	if err != nil || len(out[0]) == 0 {
+		return "", err
+	}
+	found := out[0][0]
+	message := cmp.Or(found[0], "an option has an invalid value (clientcert, for one, takes verify-ca or verify-full)")
+	if path := found[1]; path != "" && path != g.p.confFile(string(r.file)) {
+		return fmt.Sprintf("%s, in line %s of %s", message, found[2], path), nil
+	}
+	return fmt.Sprintf("%s, in line %d", message, confsync.UserLine(string(g.p.renderRules(r)), int(parseUint(found[2])))), nil
+}

@@ -1,0 +1,285 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
+	"github.com/pgquorum/pgquorum/pgctl/datadir"
+)
+
+func readJSON(path string, into any) bool {
+	text, err := os.ReadFile(path)
+	return err == nil && json.Unmarshal(text, into) == nil
+}
+
+// goodSettings returns the last good settings. Data and backups of 0.2.0 have only the replicated ones of the last start.
+func (g lastGood) goodSettings() (good confsync.Settings, ok bool) {
+	if readJSON(g.path(cluster.FileConf), &good) {
+		return good, true
+	}
+	var r confsync.Record
+	if !readJSON(g.p.dataFile(datadir.ConfigRecordFile), &r) || r.Started == nil {
+		return good, false
+	}
+	return g.p.configFiles().Settings().WithReplicated(r.Started), true
+}
+
+const substituteFile = "last-good.conf"
+
+// substitute is the file that Postgres reads instead of the user's postgresql.conf, or "".
+func (g lastGood) substitute() string {
+	if _, rejected := g.verdict(cluster.FileConf); rejected {
+		return g.p.confFile(substituteFile)
+	}
+	return ""
+}
+
+func (g lastGood) substituteOutdated() bool {
+	v, rejected := g.verdict(cluster.FileConf)
+	return rejected && v.text != g.p.configFiles().Settings().Text
+}
+
+// useSubstitute replaces postgresql.conf for as long as the settings files have this text.
+func (g lastGood) useSubstitute(good confsync.Settings, text, why string) error {
+	g.p.managed.writeMu.Lock()
+	defer g.p.managed.writeMu.Unlock()
+	if err := durable.Replace(g.p.confFile(substituteFile), []byte(good.ConfText())); err != nil {
+		return err
+	}
+	g.setVerdict(cluster.FileConf, fileVerdict{text: text, use: useLastGood, why: why})
+	return nil
+}
+
+// describeInvalid is ConfigStatus.Invalid, given the result of the last check of the files.
+func (g lastGood) describeInvalid(checked string) string {
+	if v, rejected := g.verdict(cluster.FileConf); rejected {
+		return cmp.Or(checked, v.why) + "; the last good settings apply"
+	}
+	return checked
+}
+
+// unblockReload falls back if Postgres rejects its files as a whole, since it then ignores the managed settings too. It
+// reports whether it has. A promotion calls it, so it does not wait for configSync.mu.
+func (g lastGood) unblockReload(ctx context.Context) bool {
+	if g.substitute() != "" {
+		return false
+	}
+	now := g.p.configFiles().Settings()
+	good, ok := g.goodSettings()
+	if !ok || !g.p.rejectsFiles(ctx) || g.useSubstitute(good, now.Text, "Postgres cannot reload them") != nil {
+		return false
+	}
+	g.p.opt.Log.Warn("postgres cannot reload its configuration files: the last good settings apply")
+	return g.reload(ctx) == nil
+}
+
+// afterRound follows a round of syncRunning in which something has changed.
+func (g lastGood) afterRound(ctx context.Context, allChecked bool) error {
+	c := &g.p.config
+	if g.substituteOutdated() {
+		c.last = nil
+		return g.p.reloadAndWait(ctx)
+	}
+	now := g.p.configFiles().Settings()
+	if c.unread || c.watched.userChanged() || c.invalid != "" && g.unblockReload(ctx) {
+		return nil
+	}
+	return g.proveSettings(ctx, now, allChecked && c.invalid == "")
+}
+
+// proveSettings logs in like a client to a server that has loaded these settings, and falls back if that fails.
+// Otherwise they are the last good ones, provided that all are valid: a reload skips the others. The caller holds
+// configSync.mu.
+func (g lastGood) proveSettings(ctx context.Context, loaded confsync.Settings, valid bool) error {
+	var good confsync.Settings
+	if readJSON(g.path(cluster.FileConf), &good) && loaded.Same(good) {
+		return nil
+	}
+	login := func() error { return g.loginAsClient(ctx, g.p.userSettings()) }
+	err := login()
+	if isSuspect(err) {
+		if err = g.fallBack(ctx, err, func() error { return cmp.Or(g.reload(ctx), login()) }); err == nil {
+			g.p.config.last = nil // the next round proves what has resulted
+		}
+		return err
+	}
+	if err != nil || !valid || loaded.Broken || g.substitute() != "" {
+		return err
+	}
+	var needRestart []row
+	if !loaded.Same(g.started) {
+		ctx, cancel := context.WithTimeout(ctx, g.p.loginTimeout())
+		defer cancel()
+		out, err := g.p.queryPooled(ctx, forMonitoring, "SELECT lower(name) FROM pg_settings WHERE context = 'postmaster'")
+		if err != nil {
+			return err
+		}
+		needRestart = out[0]
+	}
+	loaded = loaded.InEffect(g.started, func(name string) bool { return slices.ContainsFunc(needRestart, func(r row) bool { return r[0] == name }) })
+	text, _ := json.Marshal(loaded) // strings: it cannot fail
+	return g.keep(cluster.FileConf, string(text))
+}
+
+// suspectLogin marks the error of a login, unless that has to do with load, recovery, our role or one database.
+func suspectLogin(err error) error {
+	if code := sqlState(err); bySetting(code) && !databaseGone(err) {
+		return suspectError{err}
+	}
+	return err
+}
+
+// bySetting reports whether an SQLSTATE is of a class that a setting can cause.
+func bySetting(code string) bool {
+	return len(code) == 5 && !slices.Contains([]string{"08", "28", "3D", "40", "53", "57"}, code[:2])
+}
+
+// loginAsClient logs in with the user's values of the settings that our sessions override. It runs no statement with them.
+func (g lastGood) loginAsClient(ctx context.Context, user map[string]string) error {
+	ctx, cancel := context.WithTimeout(ctx, g.p.loginTimeout())
+	defer cancel()
+	s, err := g.p.connect(ctx, "check", nil)
+	if err != nil {
+		return suspectLogin(err)
+	}
+	out, err := s.query(ctx, "SELECT current_database()")
+	if s.close(); err != nil {
+		return err
+	}
+	theirs := map[string]string{}
+	for name := range g.p.sessionSettings() {
+		// These would run the code of a database's owner, or make the result depend on the load.
+		pinned := name == "search_path" || name == "event_triggers" || strings.HasSuffix(name, "_timeout") || guc.IsManaged(name)
+		if value, set := user[strings.ToLower(name)]; set && !pinned {
+			theirs[name] = value
+		}
+	}
+	if s, err = g.p.login(ctx, out[0][0][0], g.p.startupParams("check", theirs), nil); err == nil {
+		s.close()
+	} else if bySetting(sqlState(err)) {
+		return suspectError{errors.New("no client could log in: " + serverMessage(err))}
+	}
+	return err
+}
+
+// fallBack goes back towards the last good settings until attempt no longer fails with a suspectError. If nothing helps,
+// they were not the cause, and the files stay as they were. The caller holds configSync.mu.
+func (g lastGood) fallBack(ctx context.Context, failure error, attempt func() error) error {
+	p := g.p
+	files := p.configFiles()
+	now := files.Settings()
+	good, ok := g.goodSettings()
+	if !ok || now.Text == g.hopeless {
+		return failure
+	}
+	why, running := failure.Error(), p.Running()
+	if x, exited := errors.AsType[Exit](failure); exited {
+		why = cmp.Or(fatalLogLine(x.Tail), why)
+	}
+	needsRestart := sync.OnceValue(func() func(string) bool { return p.restartOnlyNames(ctx) })
+	for _, step := range now.Fallbacks(good, files.Mounted(), func(name string) bool { return needsRestart()(name) != running }) {
+		undo, err := g.take(step, good, why)
+		if err != nil { // the next step may not need that file
+			failure = errors.Join(failure, err)
+			continue
+		}
+		if err = attempt(); isSuspect(err) || err != nil && !p.Running() {
+			if undoErr := undo(); undoErr != nil || !isSuspect(err) {
+				return errors.Join(err, undoErr)
+			}
+			continue
+		}
+		p.opt.Log.Warn("postgres failed with changed settings: the last good ones apply on this node", "names", step.Edits.Names(), "whole_file", step.Substitute, "reason", why)
+		return err
+	}
+	if g.hopeless = now.Text; p.Running() {
+		return errors.Join(failure, g.reload(ctx))
+	}
+	return failure
+}
+
+// take carries out a step. The record learns of it, or the next merge would take it for the user's edit.
+func (g lastGood) take(step confsync.Fallback, good confsync.Settings, why string) (undo func() error, err error) {
+	p := g.p
+	record, err := p.loadConfigRecord()
+	if err != nil {
+		return nil, err
+	}
+	files := p.configFiles()
+	before, substituted, note := files.Settings().Shared, g.substitute() != "", g.note
+	if files.Repair(good.Shared); len(step.Edits) > 0 {
+		err = files.Apply(step.Edits, true)
+	}
+	ours, original := maps.Clone(files.Changed), map[string]string{}
+	for path := range ours {
+		text, _ := os.ReadFile(path) // only postgresql.auto.conf can be missing
+		original[path] = string(text)
+	}
+	recorded := record != nil && record.Node == p.opt.Incarnation
+	switch p.config.refusedAt = time.Now(); {
+	case err != nil:
+	case recorded:
+		err = p.commitConfig(nil, record.TakenBack(step.Edits, why), files, step.Edits)
+	default:
+		if err = p.writeUserFiles(files); len(step.Edits) > 0 {
+			g.note = strings.Join(step.Edits.Names(), ", ") + ": " + why
+		}
+	}
+	if err == nil && step.Substitute {
+		err = g.useSubstitute(good, files.Settings().Text, why)
+	}
+	return func() error {
+		if g.note = note; !substituted {
+			g.forget(cluster.FileConf)
+		}
+		back := before.With(step.Edits).EditsTo(before)
+		if err := files.Undo(ours, original, back); err != nil || !recorded {
+			return cmp.Or(err, p.writeUserFiles(files))
+		}
+		return p.commitConfig(nil, *record, files, back)
+	}, err
+}
+
+// repair takes back, in memory, the mistakes that a merge does not see: syntax errors, and settings that are not
+// replicated. It describes the last one.
+func (g lastGood) repair(ctx context.Context, files *confsync.Files, record *confsync.Record) (refused string) {
+	good, ok := g.goodSettings()
+	if record != nil {
+		good = good.WithReplicated(record.Seen)
+	}
+	for _, l := range files.Repair(good.Shared) {
+		refused = fmt.Sprintf("line %d of %s: syntax error", l.Number, l.Path)
+	}
+	back := files.Settings().UnreplicatedEditsTo(good)
+	maps.DeleteFunc(back, func(k cluster.ConfigKey, _ *string) bool { return !files.Shared(files.Paths[k.File()]) })
+	check := func(edits cluster.ConfigEdits) error {
+		with := files.Copy()
+		return cmp.Or(with.Apply(edits, false), g.p.checkConfig(ctx, with, record.Seen, nil))
+	}
+	if !ok || record == nil || len(back) == 0 || check(nil) == nil || check(back) != nil {
+		return refused
+	}
+	for _, k := range slices.Sorted(maps.Keys(back)) {
+		others := maps.Clone(back)
+		delete(others, k)
+		if err := check(others); err != nil && !errors.Is(err, confsync.ErrUnchecked) && files.Apply(cluster.ConfigEdits{k: back[k]}, true) == nil {
+			refused = k.Name() + ": " + err.Error()
+		}
+	}
+	return refused
+}
