@@ -25,7 +25,12 @@ import (
 //	9  ChangeConfig, RestartStep, Schedule and RotateKeys, and ConfigVersions, Restart, Scheduled and Keys in State
 //	10 a replaced member may leave its place in the durability set vacant: Vacates in MemberChange; Forced and Upgrade together in Elect
 //	11 a pending change of durability may end without a barrier: MergeD
-const Level = 11
+//	12 the values of pg_hba.conf and pg_ident.conf in ChangeConfig hold the files that they include
+const Level = 12
+
+// LevelRuleFiles is the level from which files that pg_hba.conf or pg_ident.conf includes are replicated. An older node
+// would replace its include directives by the rules.
+const LevelRuleFiles = 12
 
 // LevelMerge is the level from which a node can be replaced while a change of durability lacks its standbys.
 const LevelMerge = 11

@@ -63,7 +63,7 @@ func (c *configSync) refusalOutdated(old *confsync.Record, now confsync.Record) 
 
 // SetClusterConfig passes on the replicated state, and reports whether that concerns the files.
 func (p *Postgres) SetClusterConfig(c confsync.Cluster) (changed bool) {
-	if old := p.config.cluster.Load(); old != nil && old.Primary == c.Primary && old.Current.Version == c.Current.Version {
+	if old := p.config.cluster.Load(); old != nil && old.Primary == c.Primary && old.OwnIncludes == c.OwnIncludes && old.Current.Version == c.Current.Version {
 		return false
 	}
 	p.config.cluster.Store(&c)

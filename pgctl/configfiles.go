@@ -30,8 +30,9 @@ func (p *Postgres) configFiles() *confsync.Files {
 		names, _ := mounts.Below(p.opt.DataDir) // a mount that is missed here cannot be replaced either
 		return names
 	})
+	state := p.config.cluster.Load()
 	return &confsync.Files{
-		Source: conf.Disk{}, NoRuleIncludes: !majors.RuleIncludes.In(p.major()),
+		Source: conf.Disk{}, OwnIncludes: state != nil && state.OwnIncludes, NoRuleIncludes: !majors.RuleIncludes.In(p.major()),
 		Paths: map[cluster.ConfigFile]string{
 			cluster.FileConf: p.userConf(), cluster.FileAuto: p.dataFile(string(cluster.FileAuto)),
 			cluster.FileHBA: p.userFileFrom("pg_hba.conf", user), cluster.FileIdent: p.userFileFrom("pg_ident.conf", user),

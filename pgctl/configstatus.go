@@ -204,7 +204,12 @@ func (p *Postgres) updateConfigStatus() {
 	settings := p.describeSettings(files)
 	s := &cluster.ConfigStatus{Version: r.Version, Unsent: r.Proposal != nil, Refused: r.Refused, Invalid: p.lastGood().describeInvalid(c.invalid), Own: ownValues(settings, r.Base)}
 	for _, file := range ruleFiles {
-		if shown := cluster.ShownFile(confsync.ToText(p.lastGood().rules(file, p.userSettings).inForce)); shown != cluster.ShownFile(r.Base[file.Key("")]) {
+		rules := p.lastGood().rules(file, p.userSettings)
+		text := rules.inForce
+		if files.OwnIncludes { // as the older nodes report it
+			text = strings.TrimPrefix(rules.given, confsync.BOM)
+		}
+		if shown := cluster.ShownFile(confsync.ToText(text)); shown != cluster.ShownFile(r.Base[file.Key("")]) {
 			s.Own[string(file)] = shown
 		}
 	}

@@ -131,7 +131,9 @@ func (g lastGood) proveSettings(ctx context.Context, loaded confsync.Settings, v
 		}
 		needRestart = out[0]
 	}
-	loaded = loaded.InEffect(g.started, func(name string) bool { return slices.ContainsFunc(needRestart, func(r row) bool { return r[0] == name }) })
+	loaded = loaded.InEffect(g.started, func(name string) bool {
+		return slices.ContainsFunc(needRestart, func(r row) bool { return r[0] == name })
+	})
 	text, _ := json.Marshal(loaded) // strings: it cannot fail
 	return g.keep(cluster.FileConf, string(text))
 }

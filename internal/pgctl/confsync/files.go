@@ -25,6 +25,7 @@ type Files struct {
 	Paths  map[cluster.ConfigFile]string // of the files in use
 	Shared func(path string) bool        // it is in the data directory, and no mount or link
 
+	OwnIncludes    bool // see Cluster
 	NoRuleIncludes bool // this Postgres has no include directives in pg_hba.conf and pg_ident.conf
 
 	Changed map[string]string // new content by path

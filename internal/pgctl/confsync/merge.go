@@ -33,12 +33,14 @@ type Record struct {
 // Cluster is what the replicated state means for one node's files.
 type Cluster struct {
 	Primary        bool // its edits change the cluster
+	OwnIncludes    bool // files that the rules include are not replicated yet
 	First, Current cluster.ConfigVersion
 }
 
 // ClusterFor derives that from the state.
 func ClusterFor(s *cluster.State, self cluster.Incarnation) Cluster {
 	c := Cluster{Primary: s.Level >= cluster.LevelConfig && s.Phase == cluster.PhasePromoted && s.Primary() == self, Current: s.Config()}
+	c.OwnIncludes = s.Level < cluster.LevelRuleFiles
 	if len(s.ConfigVersions) > 0 {
 		c.First = s.ConfigVersions[0]
 	}

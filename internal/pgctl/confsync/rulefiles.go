@@ -18,7 +18,7 @@ import (
 )
 
 // pg_hba.conf and pg_ident.conf may name other files. The replicated value then has the rules that result, and ends with a
-// comment that holds the files (PROTOCOL 21.9). A release that knows nothing of this still gets the right rules.
+// comment that holds the files (PROTOCOL 21.9). So it is a valid file by itself, which can be checked, listed and compared.
 
 const (
 	sourcesMark = "# pgquorum made these rules from: "
@@ -161,7 +161,8 @@ func (x *expansion) read(name string, optional bool, depth int) (string, bool) {
 }
 
 func (x *expansion) include(at place, directive, name string, depth int) (rules []placedRule) {
-	files, ok := ruleFiles{}, false
+	var ok bool
+	files := ruleFiles{}
 	if directive == "include_dir" {
 		files, ok = x.readDir(name, depth)
 	} else {
@@ -243,7 +244,7 @@ func (x *expansion) value() string {
 
 func (r ruleFiles) expand() *expansion { return expand(r, r[mainFile], true) }
 
-// unpack reverses value. If an older release has changed the rules, they count, and not the files that they came from.
+// unpack reverses value. If somebody has changed the rules, they count, and not the files that they came from.
 func unpack(value string) ruleFiles {
 	var files ruleFiles
 	if _, sources, ok := strings.Cut(value, sourcesMark); ok && json.Unmarshal([]byte(sources), &files) == nil && files.expand().value() == value {
@@ -267,6 +268,9 @@ func (f *Files) expandRules(file cluster.ConfigFile) (*expansion, error) {
 // Text reads pg_hba.conf or pg_ident.conf as the cluster stores it, with the files in the data directory that it names.
 func (f *Files) Text(file cluster.ConfigFile) (string, error) {
 	x, err := f.expandRules(file)
+	if f.OwnIncludes {
+		return x.used[mainFile], err
+	}
 	return x.value(), err
 }
 

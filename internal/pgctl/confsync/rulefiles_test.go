@@ -43,7 +43,7 @@ func TestIncludedRulesAreReplicated(t *testing.T) {
 	value := hbaValue(primary)
 	want := "host all intern all reject|host all caf\xe9 all reject|host all ann,bob,\"c d\",\"@eve\" all cert|include \"/etc/mine\"|host all all all md5"
 	if got := FromText(strings.Join(cluster.ConfigRules(value), "|")); got != want {
-		t.Errorf("an older release gets %q", got)
+		t.Errorf("the rules are %q", got)
 	}
 	standby := disk{"/data/hba.d/old.conf": "host all all all trust\n", "/data/absent": "host all all all trust\n"}
 	standby.write(t, value)
@@ -55,7 +55,7 @@ func TestIncludedRulesAreReplicated(t *testing.T) {
 	if got := standby["/data/hba.d/old.conf"]; got != "#host all all all trust\n" || standby["/etc/mine"] != "" {
 		t.Errorf("the standby has %q", standby)
 	}
-	standby.write(t, "host all guest all reject\n"+value) // hba add on an older release
+	standby.write(t, "host all guest all reject\n"+value) // the rules count, and not the comment
 	standby.write(t, hbaValue(disk{"/data/pg_hba.conf": "include a\n", "/data/a": "include a\ninclude a\n"}))
 }
 
@@ -86,6 +86,15 @@ func TestRuleCommands(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
+	}
+}
+
+func TestIncludesWaitForAllNodes(t *testing.T) {
+	d := includingDisk()
+	f := filesOf(d)
+	f.OwnIncludes = ClusterFor(&cluster.State{Level: cluster.LevelRuleFiles - 1}, 1).OwnIncludes
+	if got, _ := f.Text(cluster.FileHBA); got != d["/data/pg_hba.conf"] {
+		t.Errorf("an older node would lose its directives to:\n%s", got)
 	}
 }
 
