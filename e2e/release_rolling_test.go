@@ -45,7 +45,9 @@ func rollFrom(t *testing.T, r release.Release) {
 	tc.ledger, err = ledger.Start(tc.ctx, ledger.Options{DSN: address, Writers: 2})
 	tc.must(err)
 	tc.execOnPrimary(`psql -XqU postgres -c "CREATE EXTENSION pgquorum" && pgquorum store put lock held`)
-	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, "; restored as a trial on ") })
+	tc.waitBackupStatus(func(line string) bool {
+		return strings.Contains(line, "; restore test passed on ") || strings.Contains(line, "; restored as a trial on ") // 0.1.0
+	})
 	baseBackup := tc.statusDoc().Backups.Last // a new primary may not know it at once
 	tc.addNote("old")
 	tc.checkSessionSurvives("a new gateway, old nodes", func() { tc.execOnPrimary("pgquorum switchover") })
