@@ -164,19 +164,18 @@ func TestSampleIsNewerThanProbe(t *testing.T) {
 // TestBlockedGatewayKeepsSessions: a node that blocks a gateway accepts no new clients from it. Existing sessions
 // continue, as on port 5434.
 func TestBlockedGatewayKeepsSessions(t *testing.T) {
-	l := newSessionLab(t, 2*time.Second, answerQueries, answerQueries)
 	var blocked atomic.Bool
+	l := newSessionLab(t, 2*time.Second, answerQueries, answerQueries, func(l *lab, _ *Options) {
+		l.a.server.Shut = func(context.Context, netip.Addr) string {
+			if blocked.Load() {
+				return "a line of pg_hba.conf"
+			}
+			return ""
+		}
+	})
 	c := l.login()
 	query(c, "select 1")
 	readUntilReady(t, c)
-	l.g.mu.Lock()
-	l.a.server.Shut = func(context.Context, netip.Addr) string {
-		if blocked.Load() {
-			return "a line of pg_hba.conf"
-		}
-		return ""
-	}
-	l.g.mu.Unlock()
 	blocked.Store(true)
 	l.a.server.Changed()
 	for end := time.Now().Add(testTimeout); l.g.BlockedReason() == ""; time.Sleep(time.Millisecond) {
