@@ -174,6 +174,7 @@ func (im image) write(m moment, ino uint64, path string) error {
 // each of them the store opens with all that it had promised, or there is no store yet, or it is refused as corrupt:
 // the last only when the disk wrote a later sector and lost an earlier one.
 func TestPowerLoss(t *testing.T) {
+	defer func(size int64) { wal.SegmentSizeBytes = size }(wal.SegmentSizeBytes) // see open
 	seed := first.First()
 	repeated := os.Getenv("PGQ_POWERLOSS_SEED") // and then with every image of every moment
 	if repeated != "" {
