@@ -64,6 +64,9 @@ func (p *Postgres) CheckConfig(ctx context.Context, edits cluster.ConfigEdits) e
 		if err := p.checkConfig(ctx, files, c.record.Seen, cluster.ConfigEdits{k: value}); err != nil {
 			return err
 		}
+		if err := p.checkNoEditLost(ctx, files, k, value); err != nil {
+			return err
+		}
 	}
 	if len(settings) == 0 {
 		return nil
@@ -80,6 +83,22 @@ func (p *Postgres) CheckConfig(ctx context.Context, edits cluster.ConfigEdits) e
 		return err
 	}
 	return valueCheck{p, settings}.byCatalog(ctx)
+}
+
+// checkNoEditLost refuses new rules that would replace an edit which does not count yet (PROTOCOL 21.10).
+func (p *Postgres) checkNoEditLost(ctx context.Context, files *confsync.Files, k cluster.ConfigKey, value *string) error {
+	r := &p.config.record
+	text, err := files.Text(k.File())
+	same := func(known *string) bool { return cluster.SameValue(k, &text, known) }
+	if edited := err == nil && !same(r.Seen.Get(k)) && !same(r.Base.Get(k)) && !same(value); !edited {
+		return nil
+	}
+	lost := fmt.Sprintf("this would discard an edit of %s, or of a file that it names, on %s", k.File(), p.opt.Node)
+	main, _ := os.ReadFile(files.Paths[k.File()]) // just read; unlike text, it has the user's line numbers
+	if err := p.checkRules(ctx, k.File(), string(main)); err != nil && !errors.Is(err, confsync.ErrUnchecked) {
+		return fmt.Errorf("%s. That edit is not replicated, because it is invalid (%w). Correct or undo it, and run pgquorum reload first", lost, err)
+	}
+	return errors.New(lost + ". That edit is not replicated yet: run pgquorum reload first")
 }
 
 func unworkable(c conf.Correction, value string) error {

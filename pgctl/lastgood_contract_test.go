@@ -321,3 +321,38 @@ func TestContractSetLikeAlterSystem(t *testing.T) {
 		}
 	}
 }
+
+// TestContractCommandKeepsEdit: a command does not replace rules that the cluster has not got yet.
+func TestContractCommandKeepsEdit(t *testing.T) {
+	l, key := newConfigLab(t), cluster.FileHBA.Key("")
+	const valid, typo = "host all all all md5\n", "host all x all mdd5\n"
+	main := l.n.dataFile("pg_hba.conf")
+	edited := main
+	command := func() error {
+		return l.n.CheckConfig(l.ctx, cluster.ConfigEdits{key: new("host all zed all reject\n" + valid)})
+	}
+	if l.n.major() >= 16 {
+		edited = l.n.dataFile("hba.d/c.conf")
+		l.must(os.Mkdir(filepath.Dir(edited), 0o700))
+		l.append(main, "include_dir hba.d\n")
+		l.reload()
+	}
+	l.must(command())
+	l.write(edited, valid+typo)
+	l.reload()
+	if err := command(); err == nil || !strings.Contains(err.Error(), `"mdd5", in line 2`) {
+		t.Errorf("with an invalid edit: %v", err)
+	}
+	l.write(edited, "host all x all reject\n"+valid)
+	if err := command(); err == nil || !strings.Contains(err.Error(), "pgquorum reload") {
+		t.Errorf("before the reload: %v", err)
+	}
+	l.reload()
+	l.must(command())
+
+	l.commit(cluster.ConfigEdits{key: new(valid + typo)})
+	l.reload()
+	l.must(command()) // the node holds the invalid version
+	l.write(main, valid+typo)
+	l.must(command()) // it has it
+}
