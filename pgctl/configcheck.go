@@ -82,7 +82,11 @@ func (p *Postgres) CheckConfig(ctx context.Context, edits cluster.ConfigEdits) e
 	if err := p.checkConfig(ctx, files, c.record.Seen, settings); err != nil {
 		return err
 	}
-	return valueCheck{p, settings}.byCatalog(ctx)
+	check := valueCheck{p, settings}
+	if err := check.byCatalog(ctx); err != nil {
+		return err
+	}
+	return check.requireLogin(ctx)
 }
 
 // checkNoEditLost refuses new rules that would replace an edit which does not count yet (PROTOCOL 21.10).

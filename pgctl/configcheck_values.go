@@ -71,6 +71,28 @@ func (c valueCheck) byLogin(ctx context.Context, user map[string]string) error {
 	return nil
 }
 
+// requireLogin refuses a command's values that byLogin has passed only because no login is possible. Resetting or
+// emptying a setting needs none, since that may be the repair.
+func (c valueCheck) requireLogin(ctx context.Context) error {
+	values := map[string]string{}
+	for k, value := range c.edits {
+		if value != nil && *value != "" {
+			values[k.Name()] = confsync.FromText(*value)
+		}
+	}
+	g := c.p.lastGood()
+	names := slices.Sorted(maps.Keys(g.clientSettings(values)))
+	if len(names) == 0 {
+		return nil
+	}
+	err := g.loginAsClient(ctx, values)
+	if err == nil || isSuspect(err) {
+		return err
+	}
+	return fmt.Errorf("%w: %s needs a test login on %s, which failed (%s). Try again when Postgres takes connections",
+		confsync.ErrUnchecked, strings.Join(names, ", "), c.p.opt.Node, serverMessage(err))
+}
+
 // byCatalog refuses, as ALTER SYSTEM does, a value that names a missing object such as a tablespace.
 func (c valueCheck) byCatalog(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, checkLimit)

@@ -356,3 +356,25 @@ func TestContractCommandKeepsEdit(t *testing.T) {
 	l.write(main, valid+typo)
 	l.must(command()) // it has it
 }
+
+// TestContractCommandWithoutSlots: a value that only a login can check is refused, and the remedies are not.
+func TestContractCommandWithoutSlots(t *testing.T) {
+	l := newConfigLab(t)
+	l.waitFor("every slot is taken", func() bool {
+		s, err := l.n.connect(l.ctx, "test", nil)
+		if err == nil {
+			t.Cleanup(s.close)
+		}
+		return sqlState(err) == codeTooManyConnections
+	})
+	check := func(name string, value *string) error {
+		return l.n.CheckConfig(l.ctx, cluster.ConfigEdits{cluster.FileAuto.Key(name): value})
+	}
+	if check("session_preload_libraries", new("nope")) == nil {
+		t.Error("a missing library is accepted")
+	}
+	l.must(check("session_preload_libraries", nil))
+	l.must(check("session_preload_libraries", new("")))
+	l.must(check("max_connections", new("200")))
+	l.must(check("idle_in_transaction_session_timeout", new("1min")))
+}

@@ -163,6 +163,16 @@ func (g lastGood) loginAsClient(ctx context.Context, user map[string]string) err
 	if s.close(); err != nil {
 		return err
 	}
+	if s, err = g.p.login(ctx, out[0][0][0], g.p.startupParams("check", g.clientSettings(user)), nil); err == nil {
+		s.close()
+	} else if bySetting(sqlState(err)) {
+		return suspectError{errors.New("no client could log in: " + serverMessage(err))}
+	}
+	return err
+}
+
+// clientSettings are those of the user's values that loginAsClient tries.
+func (g lastGood) clientSettings(user map[string]string) map[string]string {
 	theirs := map[string]string{}
 	for name := range g.p.sessionSettings() {
 		// These would run the code of a database's owner, or make the result depend on the load.
@@ -171,12 +181,7 @@ func (g lastGood) loginAsClient(ctx context.Context, user map[string]string) err
 			theirs[name] = value
 		}
 	}
-	if s, err = g.p.login(ctx, out[0][0][0], g.p.startupParams("check", theirs), nil); err == nil {
-		s.close()
-	} else if bySetting(sqlState(err)) {
-		return suspectError{errors.New("no client could log in: " + serverMessage(err))}
-	}
-	return err
+	return theirs
 }
 
 // fallBack goes back towards the last good settings until attempt no longer fails with a suspectError. If nothing helps,
