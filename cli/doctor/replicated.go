@@ -30,7 +30,7 @@ func ConfigProblems(m status.Member) (all []string) {
 		if !slices.Contains(c.Held, hbaFile) && !slices.Contains(c.Held, identFile) {
 			undo += " or `pgquorum config reset " + names + "`"
 		}
-		all = append(all, fmt.Sprintf("it does not use the cluster's %s, with which Postgres would not start%s. Undo the change with %s, or remove the cause and try again with `pgquorum config reset --node %s %s`",
+		all = append(all, fmt.Sprintf("it does not use the cluster's %s, with which a start or a login fails%s. Undo the change with %s, or remove the cause and try again with `pgquorum config reset --node %s %s`",
 			strings.Join(c.Held, ", "), because(c.HeldWhy), undo, m.Name, names))
 	}
 	if c.Invalid != "" {

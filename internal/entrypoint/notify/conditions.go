@@ -118,7 +118,7 @@ func configCondition(m moment) condition {
 		case s == nil || s.Config == nil:
 			c.unknown = append(c.unknown, string(member.Name))
 		case len(s.Config.Held) > 0:
-			text := fmt.Sprintf("%s holds back %s, because Postgres would not start.", member.Name, settingNames(s.Config.Held))
+			text := fmt.Sprintf("%s holds back %s, because a start or a login would fail.", member.Name, settingNames(s.Config.Held))
 			c.findings = append(c.findings, finding{string(member.Name), configDelay, text})
 		}
 	}
