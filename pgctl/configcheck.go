@@ -154,6 +154,9 @@ func (p *Postgres) checkSettingsFiles(ctx context.Context, files *confsync.Files
 		return v.err
 	}
 	check := valueCheck{p, edits}
+	if err := check.bySlots(user); err != nil {
+		return err
+	}
 	if err := check.byLibraries(ctx, lines, user); err != nil {
 		return err
 	}

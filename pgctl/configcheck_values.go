@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
@@ -32,6 +33,32 @@ func unshadowed(files *confsync.Files, edits cluster.ConfigEdits) (lines []confs
 		}
 	}
 	return lines
+}
+
+// bySlots refuses limits that leave ordinary roles no connection. Our own sessions use up their slots, not reserved ones.
+func (c valueCheck) bySlots(user map[string]string) error {
+	limits := []string{"max_connections", "superuser_reserved_connections", "reserved_connections"}
+	if !slices.ContainsFunc(c.edits.Names(), func(name string) bool { return slices.Contains(limits, name) }) {
+		return nil
+	}
+	user = maps.Clone(user)
+	for _, fix := range conf.Corrections(user, c.p.opt.RunDir) {
+		user[fix.Name] = fix.Value
+	}
+	all := conf.LimitOn(c.p.major(), "max_connections", user["max_connections"])
+	reserved, _ := guc.Int(user["reserved_connections"])
+	superuser, set := guc.Int(user["superuser_reserved_connections"])
+	if !set {
+		superuser = 3
+		if all >= 20 { // as in conf.Main
+			superuser = 5
+		}
+	}
+	if all > superuser+reserved+int(poolSize) {
+		return nil
+	}
+	return fmt.Errorf("ordinary roles could not connect: max_connections (%d) must exceed the sum of superuser_reserved_connections (%d), reserved_connections (%d) and pgquorum's own %d sessions",
+		all, superuser, reserved, int(poolSize))
 }
 
 // byLibraries checks the settings of preloaded libraries. Postgres only warns about those, and `postgres -C` hides

@@ -378,3 +378,18 @@ func TestContractCommandWithoutSlots(t *testing.T) {
 	l.must(check("max_connections", new("200")))
 	l.must(check("idle_in_transaction_session_timeout", new("1min")))
 }
+
+// TestContractReservedSlots: of the 20 slots, one must be left to ordinary roles.
+func TestContractReservedSlots(t *testing.T) {
+	l, most := newConfigLab(t), map[string]int{"superuser_reserved_connections": 16}
+	if l.n.major() >= 16 {
+		most["reserved_connections"] = 11
+	}
+	for name, n := range most {
+		key := cluster.FileAuto.Key(name)
+		l.must(l.n.CheckConfig(l.ctx, cluster.ConfigEdits{key: new(strconv.Itoa(n))}))
+		if err := l.n.CheckConfig(l.ctx, cluster.ConfigEdits{key: new(strconv.Itoa(n + 1))}); err == nil || !strings.Contains(err.Error(), "ordinary roles") {
+			t.Errorf("%s = %d: %v", name, n+1, err)
+		}
+	}
+}
