@@ -377,15 +377,24 @@ func (p *Postgres) restartOnlyNames(ctx context.Context) func(name string) bool 
 	return func(name string) bool { return !reloadable[name] }
 }
 
-// checkRules has the running Postgres parse a pg_hba.conf or pg_ident.conf. Its views read only the file in use, so the
-// text takes that place for a moment, without a reload.
+// checkRules checks the text of a pg_hba.conf or pg_ident.conf.
 func (p *Postgres) checkRules(ctx context.Context, file cluster.ConfigFile, text string) error {
 	name, path := string(file), p.userFile(string(file))
 	if file == cluster.FileHBA && !conf.AdmitsClients(conf.ReadHBA(hbaOverlay{path, []byte(text)}, path)) {
 		return errors.New("with these rules no client could connect over the network")
 	}
+	cause, err := p.parseRules(ctx, file, path, text)
+	if cause != "" {
+		return errors.New(name + ": " + cause)
+	}
+	return err
+}
+
+// parseRules returns the first error that the running Postgres finds in a text, or "". Its views read only the file in
+// use, so the text takes that place for a moment, without a reload.
+func (p *Postgres) parseRules(ctx context.Context, file cluster.ConfigFile, path, text string) (string, error) {
 	if file != cluster.FileHBA && !majors.IdentView.In(p.major()) {
-		return nil // a reload ignores a pg_ident.conf with errors, and a start falls back
+		return "", nil // a reload ignores a pg_ident.conf with errors, and a start falls back
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // a failover may be waiting for the gate
 	defer cancel()
@@ -393,22 +402,19 @@ func (p *Postgres) checkRules(ctx context.Context, file cluster.ConfigFile, text
 	defer p.gate.switchMu.Unlock()
 	gate := p.gate.snapshot()
 	if _, started, _ := p.supervisor.state(); !started || gate.closed {
-		return confsync.ErrUnchecked
+		return "", confsync.ErrUnchecked
 	}
 	candidate := ruleVersion{file: file, path: path, given: text, inForce: text}
 	_, err := p.writeHBA() // it takes up an edit of the generated file
 	if err == nil {
-		_, err = writeIfChanged(p.confFile(name), p.renderRules(candidate), durable.Replace)
+		_, err = writeIfChanged(p.confFile(string(file)), p.renderRules(candidate), durable.Replace)
 	}
 	cause := ""
 	if err == nil {
 		cause, err = p.lastGood().ruleError(ctx, candidate)
 	}
 	if _, restoreErr := p.writeHBA(); err != nil || restoreErr != nil {
-		return fmt.Errorf("%w: %w", confsync.ErrUnchecked, errors.Join(err, restoreErr))
+		return "", fmt.Errorf("%w: %w", confsync.ErrUnchecked, errors.Join(err, restoreErr))
 	}
-	if cause != "" {
-		return errors.New(name + ": " + cause)
-	}
-	return nil
+	return cause, nil
 }

@@ -139,6 +139,9 @@ const NoClientRule = "pg_hba.conf lets no client in"
 func (p *Postgres) CheckHBA(ctx context.Context) (string, error) {
 	g := p.lastGood()
 	err := errors.Join(g.proveRules(ctx, cluster.FileHBA), g.proveRules(ctx, cluster.FileIdent))
+	for _, file := range ruleFiles {
+		g.explain(ctx, file)
+	}
 	r := g.rules(cluster.FileHBA, p.userSettings)
 	if err != nil || conf.AdmitsClients(conf.ReadHBA(hbaOverlay{r.path, []byte(r.inForce)}, r.path)) {
 		return cmp.Or(r.why, g.rules(cluster.FileIdent, p.userSettings).why), err

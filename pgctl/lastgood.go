@@ -45,6 +45,8 @@ type fileVerdict struct {
 	text string
 	use  fileChoice
 	why  string // empty for useFile
+
+	unexplained bool // Postgres could not be asked for the cause yet
 }
 
 type fileChoice int

@@ -393,3 +393,26 @@ func TestContractReservedSlots(t *testing.T) {
 		}
 	}
 }
+
+// TestContractCauseAfterRestart: the line is named, after the severity that keeps it from the public status.
+func TestContractCauseAfterRestart(t *testing.T) {
+	l, tries := newConfigLab(t), []row{{"pg_hba.conf", "host all x all mdd5\n"}, {"pg_hba.conf", "host all @nope all md5\n"}}
+	if l.n.major() >= 15 { // before, it has no view
+		tries = append(tries, row{"pg_ident.conf", "staff alice\n"})
+	}
+	l.reload()
+	for _, try := range tries {
+		path := l.n.dataFile(try[0])
+		clean := l.read(path)
+		l.write(path, "\n"+try[1]+clean)
+		l.reboot(StartSpec{GateClosed: true})
+		l.admit()
+		l.waitFor("the status names the line of "+try[1], func() bool {
+			why, _ := l.n.CheckHBA(l.ctx)
+			_, cause, _ := strings.Cut(why, "ERROR: ")
+			return strings.HasSuffix(cause, "in line 2")
+		})
+		l.must(l.loginAs("postgres"))
+		l.write(path, clean)
+	}
+}

@@ -66,10 +66,10 @@ func (g lastGood) goodRules(file cluster.ConfigFile) string {
 	return string(text)
 }
 
-// reject records that Postgres cannot load a file.
-func (g lastGood) reject(r ruleVersion, use fileChoice, cause string) {
+// rejection is the verdict that Postgres cannot load a file.
+func (r ruleVersion) rejection(use fileChoice, cause string) fileVerdict {
 	// Postgres quotes the file, which may hold passwords. What follows a severity is never public: see status.Discreet.
-	g.setVerdict(r.file, fileVerdict{text: r.flat, use: use, why: r.path + " has an error" + lastGoodRulesApply + ": ERROR: " + cause})
+	return fileVerdict{text: r.flat, use: use, why: r.path + " has an error" + lastGoodRulesApply + ": ERROR: " + cause}
 }
 
 const causeInLog = "Postgres could not load it, and its log says why"
@@ -79,8 +79,29 @@ func (g lastGood) stepBack(r ruleVersion) bool {
 	if r.given == "" && r.use != useFile {
 		return false
 	}
-	g.reject(r, r.use+1, causeInLog)
+	v := r.rejection(r.use+1, causeInLog)
+	v.unexplained = true
+	g.setVerdict(r.file, v)
 	return true
+}
+
+// explain adds the cause and the line to a verdict of stepBack, once Postgres can be asked.
+func (g lastGood) explain(ctx context.Context, file cluster.ConfigFile) {
+	v, _ := g.verdict(file)
+	if !v.unexplained {
+		return
+	}
+	r := g.rules(file, g.p.userSettings)
+	text, err := os.ReadFile(r.path)
+	if err != nil || r.flat != v.text {
+		return
+	}
+	cause, err := g.p.parseRules(ctx, file, r.path, string(text))
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if err == nil && g.verdicts[file] == v {
+		g.verdicts[file] = r.rejection(v.use, cmp.Or(cause, causeInLog))
+	}
 }
 
 // openGate opens the gate with the newest rules that Postgres loads.
@@ -119,7 +140,7 @@ func (g lastGood) proveRules(ctx context.Context, file cluster.ConfigFile) error
 	switch {
 	case stampOf(generated) != before || g.rules(file, p.userSettings).flat != r.flat: // the answer is about another version
 	case cause != "":
-		g.reject(r, useLastGood, cause)
+		g.setVerdict(file, r.rejection(useLastGood, cause))
 		_, err = p.RefreshHBA()
 		return err
 	case err == nil: // otherwise logins are blocked or all connections taken, and the next call asks again
