@@ -23,9 +23,9 @@ const (
 
 // catalogCache has the catalog of each database that clients use (PROTOCOL 16.25).
 type catalogCache struct {
-	mu          sync.Mutex
-	databases   map[[2]string]*sharedCatalog // by cluster and name
-	inspectedAt time.Time
+	mu        sync.Mutex
+	databases map[[2]string]*sharedCatalog // by cluster and name
+	freeAt    time.Time                    // see nextTurn
 }
 
 func (cc *catalogCache) of(cluster string, c *pgsession.Client) *sharedCatalog {
@@ -41,13 +41,13 @@ func (cc *catalogCache) of(cluster string, c *pgsession.Client) *sharedCatalog {
 	return cc.databases[key]
 }
 
-// paceInspection calls inspect, unless another session was inspected a moment ago.
-func (cc *catalogCache) paceInspection(inspect func() bool) {
+// nextTurn reserves a time for an inspection, and returns how far away it is.
+func (cc *catalogCache) nextTurn() time.Duration {
 	cc.mu.Lock()
 	defer cc.mu.Unlock()
-	if time.Since(cc.inspectedAt) >= routineInspectionPause && inspect() {
-		cc.inspectedAt = time.Now()
-	}
+	wait := max(0, time.Until(cc.freeAt))
+	cc.freeAt = time.Now().Add(wait + routineInspectionPause)
+	return wait
 }
 
 // sharedCatalog is the catalog of one database. Any of its sessions reads it for all.
@@ -104,6 +104,7 @@ type routineWatch struct {
 	failedAt time.Time // when this session could not read the catalog
 	timer    *time.Timer
 	armed    bool
+	hasTurn  bool // the timer is set to its turn for an inspection
 	due      bool // the catalog is older than the last statement
 }
 
@@ -144,20 +145,25 @@ func (w *routineWatch) check() {
 	stale := cs.state.NeedsCatalog() && w.shared.since(w.activeAt) == nil && w.failedAt.Before(w.activeAt)
 	w.update()
 	cs.publishPin()
-	if w.due = stale; !cs.state.InTransaction() {
+	next, hadTurn := w.delay(), w.hasTurn
+	switch w.hasTurn = false; {
+	case !cs.state.MayHideState() || cs.state.InTransaction() || time.Since(w.activeAt) < w.delay()/2:
+	case hadTurn:
+		cs.inspect(false)
+	default:
+		next, w.hasTurn = cs.g.catalogs.nextTurn(), true
+	}
+	if w.due = stale; !cs.state.InTransaction() && !w.hasTurn {
 		w.idle()
 	}
-	if cs.state.MayHideState() && time.Since(w.activeAt) >= w.delay()/2 {
-		cs.g.catalogs.paceInspection(func() bool { return cs.inspect(false) })
-	}
 	if w.armed = stale || cs.state.MayHideState(); w.armed {
-		w.timer.Reset(w.delay())
+		w.timer.Reset(next)
 	}
 }
 
 // idle is called between transactions, where a timer would never find a busy session.
 func (w *routineWatch) idle() {
-	if w.due {
+	if w.due && !w.cs.state.Busy() {
 		w.due = false
 		w.refresh(time.Now().Add(-catalogInterval))
 	}

@@ -22,6 +22,8 @@ func plpgsql(name, code string) string {
 // TestContractRoutines: what a routine has left in a session is carried over, or the session ends (PROTOCOL 16.25).
 func TestContractRoutines(t *testing.T) {
 	const call, who, monitor = "select f()", "select current_user", "pg_monitor"
+	const set = "set_config('app.a', '6', false)"
+	inserts := sessionState{"insert into t default values", "show app.a", "6", ends, "6"}
 	long := strings.Repeat("é ", 20000)
 	pgtest.Each(t, func(t *testing.T, lab *pgtest.Lab) {
 		f := newFailing(t, lab)
@@ -44,6 +46,15 @@ func TestContractRoutines(t *testing.T) {
 			{plpgsql("f", "set role pg_monitor") + "create table t (i int default f())", sessionState{"insert into t default values", who, monitor, ends, monitor}},
 			{"create table t (); create function f() returns trigger language plpgsql as 'begin set app.a = 3; return new; end';" +
 				"create trigger f after insert on t execute function f()", sessionState{"insert into t select", "show app.a", "3", ends, "3"}},
+			{"create table t (a text default " + set + ")", inserts},
+			{"create table t (check (" + set + " <> ''))", inserts},
+			{"create domain d text default " + set + "; create table t (a d)", inserts},
+			{"create domain d text check (" + set + " <> value); create table t (a d)", inserts},
+			{"create table t (); create trigger w after insert on t when (" + set + " = '') execute function suppress_redundant_updates_trigger()", inserts},
+			{"create table t (); alter table t enable row level security; grant usage on schema public to public; grant all on t to public;" +
+				"create policy p on t with check (" + set + " <> '')", sessionState{"set role pg_monitor|" + inserts.did, "show app.a", "6", ends, "6"}},
+			{"create function f(a text default " + set + ") returns text language sql as 'select a -- note'", sessionState{call, "show app.a", "6", ends, "6"}},
+			{"", sessionState{"select query_to_xml($$select " + set + "$$, true, true, '')", who, ends, "", ""}},
 			{"create view v as select set_config('app.a', '4', false)", sessionState{"table v", "show app.a", "4", ends, "4"}},
 			{"create function f() returns text return set_config('app.a', '5', false)", sessionState{call, "show app.a", "5", ends, "5"}},
 			{plpgsql("f", "perform pg_advisory_lock_shared(4)"), sessionState{call, who, ends, "", ""}},

@@ -19,28 +19,33 @@ const catalogSettingsSQL = `SELECT pg_catalog.set_config('search_path', 'pg_cata
 
 // versionCTE computes a version that changes with any routine, and with what depends on it.
 const versionCTE = `WITH used AS (SELECT DISTINCT refobjid FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid >= 16384 AND deptype = 'n'),
+builtin AS (SELECT ':funcid (' || string_agg(oid::text, '|') || ') ' AS calls FROM pg_proc WHERE proname = ANY (string_to_array(:builtin, ' ')::name[])),
+expression AS (SELECT * FROM (SELECT adrelid, adbin FROM pg_attrdef UNION ALL SELECT conrelid, conbin FROM pg_constraint
+	UNION ALL SELECT polrelid, polqual FROM pg_policy UNION ALL SELECT polrelid, polwithcheck FROM pg_policy
+	UNION ALL SELECT 0, typdefaultbin FROM pg_type) e (relation, tree) WHERE tree::text ~ (TABLE builtin)),
+condition AS (SELECT oid, tgname, tgqual FROM pg_trigger WHERE tgqual::text ~ (TABLE builtin)),
 version AS (SELECT concat(count(*), '.', sum(hashtextextended(v, 0))) AS v FROM (
 	SELECT concat(oid, ' ', xmin) FROM pg_proc WHERE oid >= 16384 UNION ALL SELECT concat(oid, ' ', xmin) FROM pg_rewrite WHERE oid >= 16384
-	UNION ALL SELECT concat(oid, ' ', xmin) FROM pg_policy UNION ALL SELECT refobjid::text FROM used) o (v))`
+	UNION ALL SELECT tree::text FROM expression UNION ALL SELECT tgqual::text FROM condition UNION ALL SELECT refobjid::text FROM used) o (v))`
 
 // catalogSQL returns the version of a database's routines and, unless that is :known, their code in parts that fit into a
-// buffer. Views, rules and policies that call a built-in function which leaves state count as routines. A routine is implicit
+// buffer. Views and expressions that call a built-in function which leaves state count as routines. A routine is implicit
 // if it can run without its name before a parenthesis, as in a trigger, in a view, or as a computed field of a row.
 const catalogSQL = versionCTE + `,
-builtin AS (SELECT ':funcid (' || string_agg(oid::text, '|') || ') ' AS calls FROM pg_proc WHERE proname = ANY (string_to_array(:builtin, ' ')::name[])),
 code (name, language, volatility, extension, implicit, body) AS (
 	SELECT proname, lanname, provolatile::text, extname,
 		p.oid IN (TABLE used) OR extname IS NULL AND pronargs - pronargdefaults <= 1 AND EXISTS (SELECT FROM pg_type t WHERE t.oid = proargtypes[0] AND typtype = 'c'),
-		CASE WHEN prosrc = '' THEN pg_get_functiondef(p.oid) ELSE prosrc END
+		CASE WHEN prosrc = '' THEN pg_get_functiondef(p.oid) ELSE prosrc END || coalesce(chr(10) || ';' || pg_get_expr(proargdefaults, 0), '')
 	FROM pg_proc p JOIN pg_language l ON l.oid = prolang
 	LEFT JOIN (pg_depend JOIN pg_extension e ON e.oid = refobjid) ON classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e'
 	WHERE p.oid >= 16384 AND prokind <> 'a' AND prorettype NOT IN ('internal'::regtype, 'language_handler'::regtype)
 	UNION ALL SELECT ev_class::regclass::name, 'sql', 'v', NULL, true, pg_get_ruledef(oid) FROM pg_rewrite WHERE oid >= 16384 AND ev_action::text ~ (TABLE builtin)
-	UNION ALL SELECT polname, 'sql', 'v', NULL, true, concat(pg_get_expr(polqual, polrelid), ';', pg_get_expr(polwithcheck, polrelid))
-	FROM pg_policy WHERE concat(polqual, polwithcheck) ~ (TABLE builtin))
+	UNION ALL SELECT concat('an expression of ', coalesce(nullif(relation, 0)::regclass::text, 'a domain'))::name, 'sql', 'v', NULL, true,
+		pg_get_expr(tree, relation) FROM expression
+	UNION ALL SELECT tgname, 'sql', 'v', NULL, true, pg_get_triggerdef(oid) FROM condition)
 SELECT 'version', v, NULL, NULL, NULL, (SELECT reset_val = 'error' FROM pg_show_all_settings() WHERE name = 'client_min_messages')
 	OR EXISTS (SELECT FROM pg_db_role_setting WHERE setconfig::text ILIKE '%client_min_messages=error%'), NULL FROM version
-UNION ALL SELECT CASE at WHEN 1 THEN 'routine' ELSE 'more' END, regexp_replace(name::text, '[^A-Za-z0-9_]', '?', 'g'), language::text, volatility,
+UNION ALL SELECT CASE at WHEN 1 THEN 'routine' ELSE 'more' END, regexp_replace(name::text, '[^ -~]', '?', 'g'), language::text, volatility,
 	extension::text, implicit, encode(substring(bytes FROM at FOR 8000), 'hex')
 FROM code, convert_to(body || ' ', getdatabaseencoding()) bytes, generate_series(1, length(bytes), 8000) at WHERE (TABLE version) <> :known`
 
@@ -55,7 +60,7 @@ type Catalog struct {
 
 // routine is a function or procedure, as catalogSQL describes it.
 type routine struct {
-	name, language, volatility, extension string
+	name, language, volatility, extension string // the name has ? for what is not ASCII: clients differ in their encodings
 	implicit                              bool
 	body                                  []byte
 }
@@ -109,12 +114,13 @@ func newCatalogReader(known *Catalog) *catalogReader {
 	return &catalogReader{known: known, catalog: Catalog{byName: map[nameHash]*routineEffects{}, volatile: map[nameHash]bool{}}, callers: map[nameHash][]nameHash{}}
 }
 
-func (cr *catalogReader) query() string {
+// query fills in the placeholders of sql.
+func (cr *catalogReader) query(sql string) string {
 	builtin := "set_config"
 	for word := range pinningWords {
 		builtin += " " + word
 	}
-	return strings.NewReplacer(":builtin", quoteLiteral(builtin), ":known", quoteLiteral(cmp.Or(cr.known, &Catalog{}).version)).Replace(catalogSQL)
+	return strings.NewReplacer(":builtin", quoteLiteral(builtin), ":known", quoteLiteral(cmp.Or(cr.known, &Catalog{}).version)).Replace(sql)
 }
 
 // track takes a response.
@@ -151,7 +157,7 @@ func (cr *catalogReader) endRoutine() {
 	if r.volatility == "v" {
 		cr.catalog.volatile[name] = true
 	}
-	if r.implicit || strings.Contains(r.name, "?") { // callScanner would not find such a name
+	if r.implicit || strings.ContainsFunc(r.name, func(c rune) bool { return !isLetter(byte(c)) && !isDigit(byte(c)) }) { // callScanner would not find such a name
 		cr.implicit = append(cr.implicit, name)
 	}
 	for _, callee := range callsIn(r.body) {
@@ -192,8 +198,9 @@ func (cr *catalogReader) finish() (*Catalog, error) {
 
 // ReadCatalog reads the catalog on a server that no client uses yet. known is an earlier result, or nil.
 func ReadCatalog(b *Server, known *Catalog) (*Catalog, error) {
+	cr := newCatalogReader(known)
 	if known != nil { // clients are waiting, and a new backend plans this query much faster
-		x, err := runOwn(b, encodeQuery(catalogSettingsSQL+"; "+versionCTE+" TABLE version"), 1)
+		x, err := runOwn(b, encodeQuery(catalogSettingsSQL+"; "+cr.query(versionCTE)+" TABLE version"), 1)
 		if err != nil {
 			return nil, err
 		}
@@ -201,9 +208,8 @@ func ReadCatalog(b *Server, known *Catalog) (*Catalog, error) {
 			return known, nil
 		}
 	}
-	cr := newCatalogReader(known)
 	x := exchange{readies: 1, catalog: cr}
-	if err := x.run(b, encodeQuery(catalogSettingsSQL+"; "+cr.query())); err != nil {
+	if err := x.run(b, encodeQuery(catalogSettingsSQL+"; "+cr.query(catalogSQL))); err != nil {
 		return nil, err
 	}
 	return cr.finish()
@@ -217,5 +223,5 @@ func (s *Session) RefreshCatalog(known *Catalog, done func(*Catalog, error)) []b
 	}
 	cr := newCatalogReader(known)
 	cr.done, s.own = done, exchange{readies: ownReadies, catalog: cr}
-	return slices.Concat(encodeRun(ownStatement, catalogSettingsSQL, nil, nil), closeOwn, encodeOwn(cr.query(), nil, nil))
+	return slices.Concat(encodeRun(ownStatement, catalogSettingsSQL, nil, nil), closeOwn, encodeOwn(cr.query(catalogSQL), nil, nil))
 }

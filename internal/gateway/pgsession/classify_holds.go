@@ -3,6 +3,7 @@
 package pgsession
 
 import (
+	"cmp"
 	"regexp"
 	"slices"
 	"strconv"
@@ -19,6 +20,7 @@ var (
 		"setseed": "setseed", "pg_temp": pinTemporary,
 		"pg_advisory_lock": pinLock, "pg_advisory_lock_shared": pinLock, "pg_try_advisory_lock": pinLock, "pg_try_advisory_lock_shared": pinLock,
 		"dblink_connect": "dblink_connect", "dblink_connect_u": "dblink_connect", "pg_replication_origin_session_setup": "a replication origin",
+		"query_to_xml": pinQueryString, "query_to_xml_and_xmlschema": pinQueryString, "ts_stat": pinQueryString,
 	}
 	// These count only at the start of a statement.
 	pinningCommands = map[string]string{"listen": pinListen, "load": "LOAD", "do": "DO", "call": "CALL"}
@@ -166,11 +168,12 @@ func classifyHolds(body string, m maskedText, w []string) (e effect) {
 		e.pins = strongerPin(e.pins, "a name in Unicode escapes")
 	}
 	inner := strongerPin(e.pins, pinningWordOf(w))
-	switch w[0] {
-	case "do": // its literal is code
-		if inner = strongerPin("DO", pinningWordOf(words(body))); hiddenSettingPattern().MatchString(body) {
+	if w[0] == "do" || executesString(w) { // its literals are code
+		if inner = strongerPin(cmp.Or(pinningCommands[w[0]], inner), pinningWordOf(words(body))); hiddenSettingPattern().MatchString(body) {
 			inner = strongerPin(inner, pinHiddenSetting)
 		}
+	}
+	switch w[0] {
 	case "prepare": // EXECUTE would do what the words say, after any inspection
 		if inner != "" {
 			inner = strongerPin(inner, "PREPARE of a statement that changes the session")
@@ -233,6 +236,10 @@ func pinningWordOf(w []string) (why string) {
 		}
 	}
 	return why
+}
+
+func executesString(w []string) bool {
+	return slices.ContainsFunc(w, func(word string) bool { return pinningWords[word] == pinQueryString })
 }
 
 // runsPrepared reports whether a statement has an EXECUTE. It may run anything that was prepared with Parse.

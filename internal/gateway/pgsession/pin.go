@@ -20,11 +20,12 @@ const (
 	pinUncertainSetting = "a setting that may have been rolled back"
 	pinEncoding         = "a setting in an earlier encoding"
 	pinLongStatement    = "a very long statement"
+	pinQueryString      = "a function that executes a string"
 )
 
 var inspectablePins = []string{
 	pinListen, pinCursor, pinLock, pinTemporary, pinPrepare, pinManyStatements, pinSetConfig, pinUncertainSetting, pinEncoding, pinLongStatement,
-	"DO", "CALL", "pg_settings",
+	pinQueryString, "DO", "CALL", "pg_settings",
 }
 
 const (

@@ -159,7 +159,7 @@ func (e *routineEffects) readStatement(m maskedText) (dynamic bool) {
 		e.addPin(pinningCommands[found[1]])
 	}
 	if !runsPrepared(w) {
-		return dynamic
+		return dynamic || executesString(w)
 	}
 	for _, found := range bodyExecutePattern().FindAllStringSubmatch(m.text, -1) {
 		if first := words(unquote(m.literal(found[1]))); len(first) == 0 || !slices.Contains(dataCommands, first[0]) {
