@@ -105,7 +105,7 @@ func (c Call) client() *client {
 		var d net.Dialer
 		return d.DialContext(ctx, "unix", path)
 	}
-	return &client{path: path, procDir: "/proc", redact: c.redact, standalone: !clustered(c.Getenv), http: &http.Client{Transport: &http.Transport{DialContext: dial, MaxIdleConns: 1}}}
+	return &client{path: path, procDir: procDir, redact: c.redact, standalone: !clustered(c.Getenv), http: &http.Client{Transport: &http.Transport{DialContext: dial, MaxIdleConns: 1}}}
 }
 
 // do sends in, as JSON unless it is a string, and decodes the response into out, whatever the status code.
@@ -175,6 +175,9 @@ func (c *client) describeError(err error) error {
 	}
 	return fmt.Errorf("ask the node on %s: %w", c.path, err)
 }
+
+// procDir is a variable for tests.
+var procDir = "/proc"
 
 // serverBypassesNode reports whether a Postgres runs in this container, and no node does.
 func (c *client) serverBypassesNode() bool {
