@@ -130,6 +130,8 @@ func (cs *clientSession) awaitClient() {
 // tell counts a verdict and sends the client its part. It reports whether the session goes on.
 func (cs *clientSession) tell(v pgsession.Verdict) bool {
 	cs.g.countVerdict(v)
+	cs.failing.Lock()
+	defer cs.failing.Unlock()
 	cs.mu.Lock()
 	failed := cs.failed
 	cs.failed = failed || v.Over != ""

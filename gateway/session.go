@@ -33,6 +33,7 @@ type clientSession struct {
 	detached      atomic.Bool            // without a backend until its next message
 	pinnedBy      atomic.Pointer[string] // for the statistics, which cannot take mu; nil: nothing
 	wake          chan struct{}          // signalled on any change that a queued message may wait for
+	failing       sync.Mutex             // held while an error is sent, so that a second failure does not close the connection first
 
 	mu            sync.Mutex
 	state         *pgsession.Session
@@ -111,6 +112,8 @@ func (cs *clientSession) drain() {
 
 // fail sends the client a FATAL error, unless it has had one. The caller does not hold cs.mu: the write may block.
 func (cs *clientSession) fail(code, message string) {
+	cs.failing.Lock()
+	defer cs.failing.Unlock()
 	cs.mu.Lock()
 	failed := cs.failed
 	cs.failed = true
