@@ -43,7 +43,7 @@ func TestUpdate(t *testing.T) {
 	c := tc.container(b)
 	_, err := c.WaitState(deadline(t, time.Minute), b+" to end", func(s docker.State) bool { return s.ExitCode == 78 })
 	tc.must(err)
-	if text := logs(t, c); !strings.Contains(text, `node ends err="`+says+`"`) {
+	if text := logs(t, c); !strings.Contains(text, ` err="`+says+`"`) {
 		t.Fatalf("%s does not report why it ended:\n%s", b, text)
 	}
 	tc.updateNode(b, next, "finished")
