@@ -137,7 +137,7 @@ func (p *Postgres) XactStatus(ctx context.Context, id cluster.TransactionID) (cl
 // Replication gives gateways the progress of synchronous replication, in the session of their password lookups.
 func (p *Postgres) Replication() xactstatus.Replication {
 	return xactstatus.Replication{Async: p.managed.snapshot().applied.syncCommit() == "local", Ask: func(ctx context.Context, sql string) ([][]string, error) {
-		out, err := p.queryPooled(ctx, forPasswords, sql)
+		out, err := p.queryForGateway(ctx, sql)
 		return lastResult(out), err
 	}}
 }
