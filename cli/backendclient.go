@@ -34,18 +34,12 @@ func BackendClient(ctx context.Context, c Call) int {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*statusTimeout)
 	defer cancel()
-	var out struct {
-		status.Client
-		status.Outcome
-	}
-	code, err := c.client().do(ctx, http.MethodGet, status.PathClient+"?"+url.Values{"pid": {pid}, "node": {string(node)}}.Encode(), nil, &out)
-	switch {
-	case err != nil:
+	var out status.Client
+	if _, err := c.client().call(ctx, http.MethodGet, status.PathClient+"?"+url.Values{"pid": {pid}, "node": {string(node)}}.Encode(), nil, &out); err != nil {
 		return c.fail(err)
-	case code != http.StatusOK:
-		return c.fail(errors.New(out.Message))
-	case asJSON:
-		return printJSON(c, out.Client, exitOK)
+	}
+	if asJSON {
+		return printJSON(c, out, exitOK)
 	}
 	way := "which no gateway knows"
 	if out.Gateway != "" {
