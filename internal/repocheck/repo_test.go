@@ -24,11 +24,11 @@ const (
 // levels: an area imports only areas of a lower level, never one of its own. Areas that are not listed may be
 // imported by tests only.
 var levels = map[string]int{
-	"bounded": 0, "cgroup": 0, "clientauth": 0, "cluster": 0, "connlimit": 0, "durable": 0, "fswatch": 0, "guc": 0, "lookup": 0, "poll": 0, "progress": 0, "rawconn": 0,
+	"bounded": 0, "cgroup": 0, "clientauth": 0, "cluster": 0, "connlimit": 0, "durable": 0, "fswatch": 0, "guc": 0, "lookup": 0, "needs": 0, "poll": 0, "progress": 0, "rawconn": 0,
 	"config": 1, "scaffold": 1, "store": 1,
 	"raft": 2, "pgctl": 2, "certs": 2,
 	"agent": 4, "api": 4, "gateway": 4, "cli": 4, "backup": 4,
-	"entrypoint": 5, "sim": 5, "model": 5, "e2e": 5, "images": 5, "repocheck": 5, "manual": 5,
+	"entrypoint": 5, "sim": 5, "model": 5, "e2e": 5, "images": 5, "repocheck": 5, "manual": 5, "testrun": 5,
 }
 
 // across are the imports between areas of one level that are allowed, with the reason.
@@ -37,7 +37,7 @@ var across = map[[2]string]string{
 }
 
 // testsOnly are areas that no part of the product imports.
-var testsOnly = []string{"sim", "model", "e2e", "images", "manual", "pgctl/pgtest", "raft/storetest", "store/storetest"}
+var testsOnly = []string{"sim", "model", "e2e", "images", "manual", "needs", "testrun", "pgctl/pgtest", "raft/storetest", "store/storetest"}
 
 // forbidden imports of the product, with the reason and the places that are exempt.
 var forbidden = []struct {
@@ -47,7 +47,7 @@ var forbidden = []struct {
 	{"log", "logs are structured: log/slog", nil},
 	{"math/rand", "what is random matters here: crypto/rand, math/rand/v2 with a seed in simulations", nil},
 	{"os/user", "without cgo it fails for users that no file knows", nil},
-	{"os/exec", "pgctl/proc starts every process: a second starter breaks the reaper", []string{"pgctl/proc", "pgctl/pgtest", "e2e", "images"}},
+	{"os/exec", "pgctl/proc starts every process: a second starter breaks the reaper", []string{"pgctl/proc", "pgctl/pgtest", "e2e", "images", "testrun"}},
 	{"io/ioutil", "deprecated", nil},
 	{"github.com/pkg/errors", "errors of the standard library do", nil},
 }
