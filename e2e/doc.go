@@ -2,15 +2,11 @@
 
 // Package e2e tests the shipped image and compose files with real containers and real faults.
 //
-// Start with harness_cluster_test.go, which runs the three-node stack of compose/ under a writer, and cluster_test.go,
-// which takes it through the faults of harness_faults_test.go.
+//   - suites/ has the tests, in a package for each subject. Start with suites/failover/faults_test.go.
+//   - bench/ has the benchmarks, which also need the build tag bench.
+//   - internal/harness has what they share.
 //
-//   - harness_*_test.go: shared helpers, by job. harness_docs_test.go runs the commands of the pages in docs/.
-//   - scenario_*_test.go: plays the files in scenarios/ on containers, as the simulation does on virtual time.
-//   - *_bench_test.go: benchmarks and chaos runs, which also need the build tag bench.
-//   - Every other file tests the subject that it is named for.
-//
-// Of the sub-packages, docker drives the Docker client, stack runs the compose file, ledger checks that no acknowledged
+// Of the other packages, docker drives the Docker client, stack runs the compose file, ledger checks that no acknowledged
 // write is lost, and watch checks the other consistency guarantees. cmd/stack implements `make up`.
 //
 // The tests have the build tag e2e. They need the images pgquorum:18 (make image) and pgquorum-gateway (make

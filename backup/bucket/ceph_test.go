@@ -17,7 +17,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/e2e/ceph"
 )
 
-// gateway is nil unless `make ceph` runs the tests.
+// gateway is nil unless TestCephBucket, in e2e/suites/backup, runs the tests.
 var gateway *ceph.Gateway
 
 // TestMain adds Ceph's buckets to the backends, if there is an image.

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
 // Package scenario is a language for faults and expectations. One file runs in two worlds: the simulation
-// (sim/scenario_test.go) and real containers (e2e/scenario_test.go).
+// (sim/scenario_test.go) and real containers (e2e/suites/failover).
 //
 // A scenario (e2e/scenarios/*.txt) is a header, which describes it and the cluster it needs, followed by one step a
 // line; README.md describes the language. Start with vocabulary.go, the table of all steps. parse.go reads files,

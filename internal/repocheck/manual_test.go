@@ -14,7 +14,7 @@ import (
 func TestCodeBlocksAreTested(t *testing.T) {
 	var tests strings.Builder
 	for path, text := range texts(t) {
-		if strings.HasSuffix(path, "_test.go") {
+		if strings.HasSuffix(path, "_test.go") || strings.HasPrefix(path, "e2e/internal/harness/") {
 			tests.WriteString(text)
 		}
 	}

@@ -20,7 +20,7 @@ const brokenImage = "pgquorum:broken"
 
 // TestContainerMutants: a scenario on containers that no broken build fails proves nothing. Each build with a line
 // "container SCENARIO" becomes an image, and that scenario must fail on it; CI shows that it passes on the real one. The line may name
-// a test of e2e too. With "chaos SEED" all checkers of `make chaos` watch the scenario, and the lines "says" name those that must object.
+// a test of e2e too. With "chaos SEED" all checkers of TestChaos watch the scenario, and the lines "says" name those that must object.
 func TestContainerMutants(t *testing.T) {
 	played := 0
 	for _, m := range readMutants(t) {
@@ -52,21 +52,21 @@ const runs = 4
 // play runs the scenario or the test, which must fail, and returns what it printed.
 func (m *sourceMutant) play(t *testing.T) string {
 	t.Helper()
-	test, name := "TestScenarios", "TestScenarios/"+m.scenario
+	suite, run, name := "failover", "Scenarios$/^"+m.scenario+"$", "Scenarios/"+m.scenario
 	switch {
 	case m.seed != "":
-		test, name = "TestChaos", "TestChaos"
+		suite, run, name = "soak", "^TestChaos$", "TestChaos"
 	case strings.HasPrefix(m.scenario, "Test"):
-		test, name = m.scenario, m.scenario
+		suite, run, name = "...", "^"+m.scenario+"$", m.scenario
 	}
-	cmd := exec.Command("go", "test", "-tags", "e2e,bench", "-count=1", "-timeout", "20m", "-run", "^"+test+"$", "-v", "./e2e")
-	cmd.Env = append(os.Environ(), "PGQUORUM_IMAGE="+brokenImage, "PGQ_SCENARIOS="+m.scenario, "PGQ_POWER_CUTS=5", "PGQ_CHAOS_HOURS=0.04", seed.Variable+"="+m.seed)
+	cmd := exec.Command("go", "test", "-vet=off", "-tags", "e2e", "-count=1", "-timeout", "20m", "-run", run, "-v", "./e2e/suites/"+suite)
+	cmd.Env = append(os.Environ(), "PGQUORUM_IMAGE="+brokenImage, "PGQ_CHAOS_SCENARIO="+m.scenario, "PGQ_ROUNDS=5", "PGQ_CHAOS_HOURS=0.04", seed.Variable+"="+m.seed)
 	out, err := cmd.CombinedOutput()
-	if err == nil || !slices.Contains(failures(out), name) {
+	if err == nil || !slices.ContainsFunc(failures(out), func(failed string) bool { return strings.HasSuffix(failed, name) }) {
 		t.Fatalf("%s (%s) is not found by %s: %v\n%s", m.name, m.rule, m.scenario, err, out)
 	}
 	for line := range strings.Lines(string(out)) { // what failed, and why
-		if strings.Contains(line, m.scenario+".txt:") || strings.Contains(line, "_test.go:") && test == name {
+		if strings.Contains(line, m.scenario+".txt:") || strings.Contains(line, "_test.go:") && suite != "failover" {
 			t.Log(strings.TrimSpace(line))
 		}
 	}

@@ -28,7 +28,7 @@ var levels = map[string]int{
 	"config": 1, "scaffold": 1, "store": 1,
 	"raft": 2, "pgctl": 2, "certs": 2,
 	"agent": 4, "api": 4, "gateway": 4, "cli": 4, "backup": 4,
-	"entrypoint": 5, "sim": 5, "model": 5, "e2e": 5, "images": 5, "repocheck": 5, "manual": 5, "testrun": 5,
+	"entrypoint": 5, "sim": 5, "model": 5, "e2e": 5, "images": 5, "repocheck": 5, "manual": 4, "testrun": 5,
 }
 
 // across are the imports between areas of one level that are allowed, with the reason.

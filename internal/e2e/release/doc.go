@@ -12,5 +12,5 @@
 //   - raft.zst: raft log entries, each with a hash of the state that the release computed from it (raftlog.go)
 //
 // These files never change after a release. If a test here fails, the code is wrong. The tests on containers are in
-// e2e/release_rolling_test.go and e2e/release_format1_test.go.
+// e2e/suites/upgrade.
 package release

@@ -1,0 +1,205 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build e2e && bench
+
+package bench
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"golang.org/x/sys/unix"
+
+	"github.com/pgquorum/pgquorum/e2e/docker"
+	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+)
+
+// pgbenchLoad is a built-in script of pgbench, its protocol and its number of clients.
+type pgbenchLoad struct {
+	script, protocol string
+	clients          int
+}
+
+func (l pgbenchLoad) String() string {
+	return fmt.Sprintf("%s %s, %d", l.script, l.protocol, l.clients)
+}
+
+// pgbenchDatabases has one database for each script. Reads fit into shared_buffers. Writes have so many rows that they
+// rarely wait for the lock of a suspended client.
+var pgbenchDatabases = map[string]struct{ name, scale string }{"-S": {"reads", "1"}, "-N": {"writes", "10"}}
+
+// pgbenchTurn is what one pgbench did between SIGCONT and SIGSTOP.
+type pgbenchTurn struct {
+	rate float64 // queries per second
+	cpu  float64 // of the proxy, in microseconds per query
+}
+
+// proxyArena is one Postgres behind all proxies, and a container for their clients.
+type proxyArena struct {
+	t       *testing.T
+	ctx     context.Context
+	clients docker.Container
+	observe *pgx.Conn
+	routes  map[string]proxyRoute
+}
+
+type proxyRoute struct {
+	address string
+	proxy   docker.Container // zero: none
+}
+
+// startArena starts the containers, and fills the databases of the scripts.
+func (b *gatewayBench) startArena(maxConnections int, scripts ...string) *proxyArena {
+	where, node, gateway := b.startNodeAndGateway("-c", "shared_preload_libraries=pg_stat_statements", "-c", "max_connections="+strconv.Itoa(maxConnections))
+	a := &proxyArena{t: b.t, ctx: harness.Deadline(b.t, 30*time.Minute), routes: map[string]proxyRoute{
+		viaNothing:   {address: "host=pg1"},
+		viaGateway:   {"host=gateway", gateway},
+		viaRelay:     {"host=gateway port=5434", gateway},
+		viaHAProxy:   {"host=haproxy", b.startTool(where, "haproxy", nil, "haproxy", "-f", "/pools/haproxy.cfg")},
+		viaPgBouncer: {"host=pgbouncer", b.startTool(where, "pgbouncer", []string{"PASSWORD=" + harness.Password}, "sh", "/pools/pgbouncer.sh")},
+	}}
+	a.clients = b.startTool(where, "pgbench", []string{"PGPASSWORD=" + harness.Password, "PGUSER=postgres", "PGSSLMODE=require"}, "sleep", "infinity")
+	var err error
+	a.observe, err = harness.Connect(a.ctx, node)
+	a.must(err)
+	b.t.Cleanup(func() { a.observe.Close(context.Background()) })
+	a.exec("create extension pg_stat_statements")
+	a.exec("set scram_iterations = 1; alter role postgres password '" + harness.Password + "'") // logins are not measured
+	for _, script := range scripts {
+		db := pgbenchDatabases[script]
+		a.exec("create database " + db.name)
+		res, err := a.clients.Exec(a.ctx, "pgbench", "-i", "-q", "-I", "dtGvp", "-s", db.scale, "host=pg1 dbname="+db.name)
+		a.must(err)
+		a.must(harness.ErrorIf(res.Code != 0, res.Stderr))
+	}
+	a.exec("checkpoint")
+	return a
+}
+
+func (a *proxyArena) must(err error) {
+	if a.t.Helper(); err != nil {
+		a.t.Fatal(err)
+	}
+}
+
+func (a *proxyArena) exec(sql string) {
+	_, err := a.observe.Exec(a.ctx, sql)
+	a.must(err)
+}
+
+// takeTurns runs a load on all routes. Each has a pgbench that stays connected, because in short runs a pooler gains by
+// its warm backends. Only one runs at a time, for a short turn, in alternating order.
+func (a *proxyArena) takeTurns(load pgbenchLoad, routes []string, rounds int, length time.Duration) turnsByRoute {
+	var order []*suspendedPgbench
+	for _, route := range routes {
+		p := a.startPgbench(load, route)
+		defer p.kill()
+		order = append(order, p)
+	}
+	all := turnsByRoute{}
+	for round := range rounds + 1 {
+		for _, p := range order {
+			if turn := a.turn(p, length); round > 0 { // the first warms up
+				all[p.route] = append(all[p.route], turn)
+			}
+		}
+		slices.Reverse(order)
+	}
+	return all
+}
+
+// suspendedPgbench is a pgbench whose clients are connected.
+type suspendedPgbench struct {
+	route string
+	pid   int
+	proxy []docker.Process
+	ended chan struct{}
+	err   error // why it ended
+}
+
+func (p *suspendedPgbench) kill() {
+	if p.running() == nil {
+		_ = unix.Kill(p.pid, unix.SIGKILL)
+	}
+	<-p.ended
+}
+
+func (p *suspendedPgbench) running() error {
+	select {
+	case <-p.ended:
+		return p.err
+	default:
+		return nil
+	}
+}
+
+func (a *proxyArena) startPgbench(load pgbenchLoad, route string) *suspendedPgbench {
+	others, err := a.clients.Processes()
+	a.must(err)
+	p, before := &suspendedPgbench{route: route, ended: make(chan struct{})}, a.queries()
+	go func() {
+		defer close(p.ended)
+		res, err := a.clients.Exec(a.ctx, "pgbench", "-n", load.script, "-M", load.protocol, "-c", strconv.Itoa(load.clients),
+			"-j", strconv.Itoa(min(load.clients, 2)), "-T", "3600", a.routes[route].address+" dbname="+pgbenchDatabases[load.script].name)
+		p.err = fmt.Errorf("pgbench %s through %s has ended (%w): %s", load, route, err, res.Stderr)
+	}()
+	// It sends only a few queries until all clients are connected.
+	a.must(docker.Wait(a.ctx, "pgbench to connect", func(context.Context) error {
+		a.must(p.running())
+		return harness.ErrorIf(a.queries() < before+100+2*float64(load.clients), "too few queries")
+	}))
+	all, err := a.clients.Processes()
+	a.must(err)
+	i := slices.IndexFunc(all, func(q docker.Process) bool { return q.Name == "pgbench" && !slices.Contains(others, q) })
+	a.must(harness.ErrorIf(i < 0, "the process of pgbench is not visible"))
+	p.pid = all[i].Pid
+	a.must(unix.Kill(p.pid, unix.SIGSTOP))
+	if proxy := a.routes[route].proxy; proxy.ID != "" {
+		p.proxy, err = proxy.Processes()
+		a.must(err)
+	}
+	return p
+}
+
+func (a *proxyArena) turn(p *suspendedPgbench, length time.Duration) pgbenchTurn {
+	a.must(p.running())
+	queries, cpu, began := a.settledQueries(), a.cpuTime(p.proxy), time.Now()
+	a.must(unix.Kill(p.pid, unix.SIGCONT))
+	<-time.After(length)
+	a.must(unix.Kill(p.pid, unix.SIGSTOP))
+	took := time.Since(began)
+	queries = max(1, a.settledQueries()-queries)
+	return pgbenchTurn{rate: queries / took.Seconds(), cpu: float64((a.cpuTime(p.proxy) - cpu).Microseconds()) / queries}
+}
+
+// queries counts those of all pgbench runs so far. Unlike other statistics, pg_stat_statements has no delay.
+func (a *proxyArena) queries() (n float64) {
+	a.must(a.observe.QueryRow(a.ctx, `select coalesce(sum(calls), 0)::float8 from pg_stat_statements(false)
+		where dbid <> (select oid from pg_database where datname = current_database())`).Scan(&n))
+	return n
+}
+
+// settledQueries is queries, once those in flight have ended.
+func (a *proxyArena) settledQueries() float64 {
+	for last := a.queries(); ; {
+		n := a.queries()
+		if n == last {
+			return n
+		}
+		last = n
+	}
+}
+
+func (a *proxyArena) cpuTime(all []docker.Process) (sum time.Duration) {
+	for _, p := range all {
+		used, err := processCPUTime(p)
+		a.must(err)
+		sum += used
+	}
+	return sum
+}

@@ -1,0 +1,389 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build e2e && bench
+
+package bench
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/e2e/docker"
+	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/e2e/ledger"
+	"github.com/pgquorum/pgquorum/e2e/peers"
+)
+
+const (
+	peerWorkers = 10 // connections of the application's pool
+	peerIdle    = 15 * time.Second
+	peerLoad    = 6 // seconds of each pgbench
+)
+
+// peersBench measures all systems with the same clients.
+type peersBench struct {
+	t     *testing.T
+	run   *peers.Run
+	image string
+	flags []string       // of the clients' container
+	fault *regexp.Regexp // selects faults; if empty, all faults and the costs are measured
+	file  string         // where the run is saved; empty if it is not
+	same  string         // the first system's settings, which all others must match
+}
+
+// TestBenchPeers compares pgquorum with the systems in e2e/peers. A full run writes docs/reference/benchmarks.md.
+// PGQ_BENCH_SYSTEM and PGQ_BENCH_FAULT select parts by regular expression. A partial run is only printed, and saved if
+// PGQ_BENCH_RUN names a file.
+func TestBenchPeers(t *testing.T) {
+	system, fault := os.Getenv("PGQ_BENCH_SYSTEM"), os.Getenv("PGQ_BENCH_FAULT")
+	b := &peersBench{t: t, fault: regexp.MustCompile(fault), file: os.Getenv("PGQ_BENCH_RUN")}
+	var err error
+	b.run, err = peers.Load(b.file)
+	b.must(err)
+	full := system+fault+b.file == "" && !testing.Short()
+	if full {
+		b.file = "docs/reference/benchmarks/run.json"
+	}
+	b.build()
+	if b.run.Began.IsZero() {
+		b.run.Began = time.Now()
+	}
+	for round := range harness.Rounds(t, 3) {
+		for i := range peers.Systems { // rotate the order in each round
+			if s := peers.Systems[(i+round)%len(peers.Systems)]; regexp.MustCompile(system).MatchString(s.Name) {
+				b.measureSystem(s)
+			}
+		}
+	}
+	if full {
+		b.must(b.run.Write("docs/reference"))
+	}
+	t.Log(b.run.Summary())
+	if n := b.run.Sum(peers.Lost, peers.Ours); n != 0 {
+		t.Errorf("acknowledged rows that pgquorum lost, or -1 if they could not be read: %.0f", n)
+	}
+}
+
+// save writes the results so far, in case the run is interrupted.
+func (b *peersBench) save() {
+	b.t.Helper()
+	if b.run.Ended = time.Now(); b.file != "" {
+		b.must(b.run.Save(b.file))
+	}
+}
+
+func (b *peersBench) must(err error) {
+	b.t.Helper()
+	if err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+// build builds the image and the client program, and records the versions.
+func (b *peersBench) build() {
+	b.t.Helper()
+	ctx := harness.Deadline(b.t, 15*time.Minute)
+	base := "debian:bookworm"
+	if _, err := docker.Run(ctx, nil, "images/build", base); err != nil {
+		base = harness.OfficialImage(b.t, "15") // without a registry it is made of the same release's packages
+	}
+	res, err := docker.Command(ctx, "build", "-q", "-t", "pgquorum-peers", "--build-arg", "BASE="+base, "--build-arg", "PROGRAM="+harness.GatewayImage(), "e2e/peers/image")
+	b.must(err)
+	b.image = strings.TrimSpace(res.Stdout)
+	program := b.t.TempDir()
+	_, err = docker.Run(ctx, []string{"CGO_ENABLED=0"}, "go", "build", "-o", program, "./e2e/pools")
+	b.must(err)
+	b.flags = []string{"-v", program + ":/go:ro"}
+	versions, err := docker.Command(ctx, "run", "--rm", "--user", "postgres", b.image, "bash", "-c",
+		`pgquorum --version; postgres --version; patroni --version; etcd --version | head -1; haproxy -v | head -1; pg_autoctl --version | head -1`)
+	b.must(err)
+	b.run.Versions = strings.Split(strings.TrimSpace(versions.Stdout), "\n")
+	machine, err := docker.Run(ctx, nil, "sh", "-c", `echo "$(nproc) CPUs ($(sed -n 's/^model name.*: //p' /proc/cpuinfo | head -1)), `+
+		`$(awk '/MemTotal/ {printf "%.0f", $2 / 1e6}' /proc/meminfo) GB of memory, Linux $(uname -r), Docker $(docker version -f '{{.Server.Version}}')"`)
+	b.must(err)
+	b.run.Machine = strings.TrimSpace(machine.Stdout)
+	b.t.Cleanup(func() { b.must(peers.Down(context.Background())) })
+}
+
+// measureSystem measures one round of one system. A system that does not start, or does not recover, is a result.
+func (b *peersBench) measureSystem(s peers.System) {
+	b.must(peers.Down(b.t.Context()))
+	before := harness.ReadCPUTimes(b.t)
+	<-time.After(2 * time.Second) // the measured time itself
+	b.run.Busy = append(b.run.Busy, before.Busy(b.t))
+	c := b.up(s)
+	if c != nil && b.fault.String() == "" {
+		b.measureCosts(c)
+	}
+	for _, f := range peers.Faults {
+		if !b.fault.MatchString(f.Name) {
+			continue
+		}
+		if c == nil {
+			if c = b.up(s); c == nil {
+				break
+			}
+		}
+		if !b.measureFault(c, f) {
+			b.t.Logf("%s: not redundant after %q: recreating it\n%s", s.Name, f.Name, c.Logs(b.t.Context()))
+			c = nil
+		}
+	}
+}
+
+// up starts a system, or returns nil if it does not become redundant.
+func (b *peersBench) up(s peers.System) *peers.Cluster {
+	b.t.Helper()
+	ctx, began := harness.Deadline(b.t, peers.Limit), time.Now()
+	c, err := s.Up(ctx, b.image, b.flags...)
+	b.must(err)
+	if _, err := c.WaitRedundant(ctx); err != nil {
+		b.t.Errorf("%s does not start: %v\n%s", s.Name, err, c.Logs(b.t.Context()))
+		return nil
+	}
+	_, err = c.Sh(ctx, peers.Clients, fmt.Sprintf("psql -qc '%s' '%s'", poolRows, c.Entry()))
+	b.must(err)
+	b.t.Logf("%s: started in %s", s.Name, time.Since(began).Round(time.Second))
+	return c
+}
+
+// measureFault injects a fault under an application, and reports whether the system became redundant again.
+func (b *peersBench) measureFault(c *peers.Cluster, f peers.Fault) bool {
+	b.t.Helper()
+	ctx := harness.Deadline(b.t, 4*peers.Limit)
+	limited := func() context.Context { return harness.Deadline(b.t, peers.Limit) }
+	primary, err := c.WaitRedundant(limited())
+	if err != nil {
+		b.t.Logf("%s, before %s: %v", c.Name, f.Name, err)
+		return false
+	}
+	victim := c.Container(primary)
+	_, err = victim.WaitState(ctx, "the primary's container to have run for a while", func(s docker.State) bool {
+		at, err := time.Parse(time.RFC3339Nano, s.StartedAt)
+		return err == nil && time.Since(at) > minUptime
+	})
+	b.must(err)
+	pool, stop := b.startApplication(c)
+	defer stop()
+
+	before, began := harness.ReadCPUTimes(b.t), time.Now()
+	if err := f.Inject(ctx, c, primary); err != nil {
+		b.t.Errorf("%s, %s: %v", c.Name, f.Name, err)
+		return false
+	}
+	proven := time.Now()
+	writes := pool.wait(limited(), func(h ledger.History) bool { return workersSince(h, proven) == peerWorkers })
+	healed := began
+	if f.Heal != nil {
+		healed = time.Now()
+		b.must(f.Heal(victim, ctx))
+	}
+	now, restored := c.WaitRedundant(limited())
+	figures := map[string]float64{peers.Redundancy: min(time.Since(healed), peers.Limit).Seconds()}
+	pool.since(began.Add(-300*time.Millisecond), func(_ string, h ledger.History) { // with commits before the fault
+		outage, _ := h.Outage()
+		figures[peers.Outage], figures[peers.Errors] = min(outage, peers.Limit).Seconds(), float64(h.Count(ledger.Unknown))
+	})
+	if writes != nil {
+		figures[peers.Outage] = peers.Limit.Seconds()
+	}
+	if restored != nil {
+		figures[peers.Redundancy] = peers.Limit.Seconds()
+	}
+	figures[peers.Lost] = b.countLostRows(c, pool)
+	b.run.Stolen = append(b.run.Stolen, steal(before, b.t))
+	load, _ := os.ReadFile("/proc/loadavg")
+	b.t.Logf("%s, %s: %v; %s was primary, then %s; steal %.1f %%, load %.4s; %v %v", c.Name, f.Name, figures, primary, now, steal(before, b.t), load, writes, restored)
+	for _, table := range []string{peers.Outage, peers.Errors, peers.Redundancy, peers.Lost} {
+		b.run.Add(table, f.Name, c.Name, figures[table])
+	}
+	b.save()
+	return restored == nil
+}
+
+// workersSince is how many workers of a pool have committed something since the given time.
+func workersSince(h ledger.History, at time.Time) int {
+	wrote := map[int]bool{}
+	for _, a := range h.Since(at) {
+		if a.Outcome == ledger.Acknowledged {
+			wrote[a.Writer] = true
+		}
+	}
+	return len(wrote)
+}
+
+// startApplication starts a pool of ten connections that commits rows at a steady rate.
+func (b *peersBench) startApplication(c *peers.Cluster) (p *poolClients, stop func()) {
+	b.t.Helper()
+	const name = "pgxpool"
+	p = &poolClients{run: harness.UniqueName(b.t), outcomes: map[string]ledger.History{name: nil}}
+	line := fmt.Sprintf("echo $$ >/tmp/pool; exec /go/pools %s %s %d '%s' steady", name, p.run+name, peerWorkers, c.Entry())
+	cmd := exec.Command("docker", "exec", c.Container(peers.Clients).ID, "bash", "-c", line)
+	out, err := cmd.StdoutPipe()
+	b.must(err)
+	b.must(cmd.Start())
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		p.readOutcomes(out)
+		_ = cmd.Wait() // it was killed
+	}()
+	began := time.Now()
+	b.must(p.wait(harness.Deadline(b.t, time.Minute), func(h ledger.History) bool { return workersSince(h, began.Add(time.Second)) == peerWorkers }))
+	return p, func() {
+		_, err := c.Sh(context.Background(), peers.Clients, "kill -9 $(cat /tmp/pool)")
+		b.must(err)
+		<-ended
+	}
+}
+
+// countLostRows counts the acknowledged rows that the primary does not have.
+func (b *peersBench) countLostRows(c *peers.Cluster, p *poolClients) float64 {
+	b.t.Helper()
+	var output ledger.History
+	p.since(time.Time{}, func(_ string, h ledger.History) { output = h })
+	text, err := c.Sh(harness.Deadline(b.t, 30*time.Second), peers.Clients, fmt.Sprintf(`psql -XAtF ' ' -c "select worker, number from pool_rows where run = '%spgxpool'" '%s'`, p.run, c.Entry()))
+	if err != nil {
+		b.t.Logf("%s: read the rows: %v", c.Name, err)
+		return peers.Unknown
+	}
+	var stored []ledger.Key
+	for line := range strings.Lines(text) {
+		var k ledger.Key
+		_, err := fmt.Sscan(line, &k.Writer, &k.Seq)
+		b.must(err)
+		stored = append(stored, k)
+	}
+	return float64(len(ledger.Check(output, stored).Lost))
+}
+
+// measureCosts measures a system's idle resource usage and its commit throughput.
+func (b *peersBench) measureCosts(c *peers.Cluster) {
+	b.t.Helper()
+	ctx := harness.Deadline(b.t, 3*time.Minute)
+	b.settings(ctx, c)
+	<-time.After(restAfter)
+	before, began := b.cpuSeconds(ctx, c), time.Now()
+	<-time.After(peerIdle) // the measured time itself
+	idle := (b.cpuSeconds(ctx, c) - before) / time.Since(began).Seconds()
+	b.run.Add(peers.Costs, "idle CPU of all containers, % of one core", c.Name, 100*idle)
+	b.run.Add(peers.Costs, "memory excluding the three database servers, MB", c.Name, b.memory(ctx, c))
+	primary := b.initPgbench(ctx, c)
+	for _, load := range []struct{ row, address string }{
+		{"synchronous", c.Entry()},
+		{"local commit", c.Entry() + "&options=-c%20synchronous_commit%3Dlocal"},
+		{"synchronous, direct", peers.Direct(primary)},
+	} {
+		tps := b.commitRate(ctx, c, load.address)
+		b.run.Add(peers.Commits, load.row, c.Name, tps)
+		b.t.Logf("%s: %.0f commits per second, %s", c.Name, tps, load.row)
+	}
+	b.save()
+}
+
+// initPgbench fills the tables of pgbench, and returns the primary.
+func (b *peersBench) initPgbench(ctx context.Context, c *peers.Cluster) string {
+	b.t.Helper()
+	_, err := c.Sh(ctx, peers.Clients, fmt.Sprintf("pgbench -iqs 10 '%s'", c.Entry()))
+	b.must(err)
+	primary, err := c.WaitRedundant(ctx)
+	b.must(err)
+	return primary
+}
+
+func (b *peersBench) commitRate(ctx context.Context, c *peers.Cluster, address string) float64 {
+	b.t.Helper()
+	text, err := c.Sh(ctx, peers.Clients, fmt.Sprintf("pgbench -nNM prepared -c 16 -j 2 -T %d '%s'", peerLoad, address))
+	b.must(err)
+	tps, err := parseTPS("\n" + text)
+	b.must(err)
+	return tps
+}
+
+// commitGoals measures the synchronous commits of TestBenchPeers alone, for pgquorum and Patroni.
+func commitGoals(t *testing.T) []goal {
+	b := &peersBench{t: t, run: &peers.Run{}}
+	b.build()
+	rates := map[string][]float64{}
+	order := slices.DeleteFunc(slices.Clone(peers.Systems), func(s peers.System) bool { return s.Name != peers.Ours && s.Name != "Patroni" })
+	for range 3 {
+		for _, s := range order {
+			b.must(peers.Down(t.Context()))
+			c, ctx := b.up(s), harness.Deadline(t, 3*time.Minute)
+			if c == nil {
+				t.FailNow()
+			}
+			b.initPgbench(ctx, c)
+			rates[s.Name] = append(rates[s.Name], b.commitRate(ctx, c, c.Entry()), b.commitRate(ctx, c, c.Entry()))
+		}
+		slices.Reverse(order)
+	}
+	t.Logf("commits per second: %.0f, and with Patroni %.0f", rates[peers.Ours], rates["Patroni"])
+	return []goal{{"commits per second, to Patroni behind HAProxy", median(rates[peers.Ours]) / median(rates["Patroni"]), 1, true}}
+}
+
+// cpuSeconds is the CPU time used by all containers.
+func (b *peersBench) cpuSeconds(ctx context.Context, c *peers.Cluster) (total float64) {
+	b.t.Helper()
+	for _, h := range c.Hosts() {
+		text, err := c.Sh(ctx, h, `cat /sys/fs/cgroup/cpuacct/cpuacct.usage 2>/dev/null || sed -n 's/^usage_usec \(.*\)/\1000/p' /sys/fs/cgroup/cpu.stat`)
+		b.must(err)
+		ns, err := strconv.ParseFloat(text, 64)
+		b.must(err)
+		total += ns / 1e9
+	}
+	return total
+}
+
+// memory is the PSS of all processes except the nodes' Postgres, in MB.
+func (b *peersBench) memory(ctx context.Context, c *peers.Cluster) (total float64) {
+	b.t.Helper()
+	for _, h := range c.Hosts() {
+		top, err := docker.Command(ctx, "top", c.Container(h).ID, "-eo", "pid")
+		b.must(err)
+		for _, pid := range strings.Fields(top.Stdout)[1:] {
+			exe, err := os.Readlink("/proc/" + pid + "/exe")
+			if err != nil || filepath.Base(exe) == "postgres" && slices.Contains(peers.Nodes, h) {
+				continue // already exited, or Postgres
+			}
+			if _, pss, _, err := harness.ReadProcessUsage(pid); err == nil {
+				total += float64(pss) / 1024
+			}
+		}
+	}
+	if total == 0 {
+		b.t.Fatal("no process found: this needs root")
+	}
+	return total
+}
+
+// sameForAll are the settings that affect commit throughput and that every system can share. Checksums are not among
+// them: only pgquorum enables them by default, as the page notes.
+const sameForAll = `('shared_buffers', 'fsync', 'full_page_writes', 'synchronous_commit', 'max_connections', 'max_wal_size', 'checkpoint_timeout',
+	'wal_buffers', 'autovacuum', 'ssl', 'wal_sync_method')`
+
+// settings reads how Postgres is configured. The page shows the settings that differ between systems.
+func (b *peersBench) settings(ctx context.Context, c *peers.Cluster) {
+	b.t.Helper()
+	primary, err := c.Primary(ctx)
+	b.must(err)
+	same, err := c.SQL(ctx, primary, `select name || '=' || setting from pg_settings where name in `+sameForAll+` order by 1`)
+	b.must(err)
+	if b.same = cmp.Or(b.same, same); b.same != same {
+		b.t.Errorf("%s has different settings, which makes the comparison unfair:\n%s", c.Name, harness.DiffLines(b.same, same))
+	}
+	text, err := c.SQL(ctx, primary, `select name || '=' || current_setting(name) from pg_settings
+		where setting is distinct from boot_val and source not in ('client', 'session') and name not in `+mayDiffer+` order by 1`)
+	b.must(err)
+	b.run.Configured(c.Name, text)
+}

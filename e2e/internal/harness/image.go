@@ -1,0 +1,70 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build e2e
+
+package harness
+
+import (
+	"cmp"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/e2e/docker"
+	"github.com/pgquorum/pgquorum/internal/e2e/release"
+)
+
+func Image() string {
+	if i := os.Getenv("PGQUORUM_IMAGE"); i != "" {
+		return i
+	}
+	return "pgquorum:18"
+}
+
+// ImageOf returns the program under test on another PostgreSQL major version. It runs only the Dockerfile's last stage.
+func ImageOf(t *testing.T, major string) string {
+	t.Helper()
+	name, _, _ := strings.Cut(Image(), ":")
+	if name += ":" + major; name == Image() {
+		return name
+	}
+	file, err := os.ReadFile("Dockerfile")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, stage, _ := strings.Cut(string(file), "\nFROM ${BASE}")
+	stage = strings.Replace(stage, "--from=build /out/", "--from="+Image()+" /usr/local/bin/", 1)
+	BashIn(t, ".", []string{"NAME=" + name, "FILE=FROM " + OfficialImage(t, major) + stage}, `docker build -q -t "$NAME" - <<<"$FILE"`)
+	return name
+}
+
+// GatewayImage is the image that contains only the pgquorum binary.
+func GatewayImage() string { return cmp.Or(os.Getenv("PGQUORUM_GATEWAY_IMAGE"), "pgquorum-gateway") }
+
+// OfficialImage is the official postgres image, or its local stand-in.
+func OfficialImage(t *testing.T, major string) string {
+	t.Helper()
+	res, err := docker.Run(Deadline(t, 10*time.Minute), nil, "images/build", "postgres:"+major)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.TrimSpace(res.Stdout)
+}
+
+// ReleasedImage builds a past release on the base of the image under test.
+func ReleasedImage(t *testing.T, r release.Release) string {
+	t.Helper()
+	ctx := Deadline(t, 10*time.Minute)
+	env, err := docker.Command(ctx, "image", "inspect", "-f", `{{join .Config.Env " "}} `, Image())
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, major, _ := strings.Cut(env.Stdout, "PG_MAJOR=")
+	major, _, _ = strings.Cut(major, " ")
+	name, err := r.Image(ctx, ".", OfficialImage(t, major))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return name
+}

@@ -1,0 +1,90 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build e2e
+
+package harness
+
+import (
+	"context"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/e2e/docker"
+	"github.com/pgquorum/pgquorum/internal/manual"
+)
+
+// DocShell runs shell blocks of the documentation as if a reader typed them into one terminal.
+type DocShell struct {
+	T       *testing.T
+	Env     []string
+	Dir     string // working directory; blocks leave files there, and variables in exportedVariables
+	Prelude string // run before every block
+	pending string // run before the next block
+	names   map[string]string
+}
+
+const exportedVariables = ".exported"
+
+func NewDocShell(t *testing.T, env []string) *DocShell {
+	return &DocShell{T: t, Env: env, Dir: t.TempDir(), names: map[string]string{}}
+}
+
+// ComposeV1 is shell code that turns `docker compose` into the v1 client.
+const ComposeV1 = `docker() { if [ "$1" = compose ]; then shift; docker-compose "$@"; else command docker "$@"; fi; }` + "\n"
+
+// SetEnv exports a variable, in place of any value that earlier blocks have given it.
+func (s *DocShell) SetEnv(name, value string) {
+	s.pending += "export " + name + "=" + value + "\n"
+}
+
+// Rename gives a container or volume of the manual a name within a slot, in all later blocks, and returns that name.
+func (s *DocShell) Rename(example string, slot Slot) string {
+	s.names[example] = slot.Name + "-" + example
+	return s.names[example]
+}
+
+// Run runs the block with this id and returns its output. Replacements are pairs of an example value, which the block
+// must contain, and the value for this test.
+func (s *DocShell) Run(id string, replacements ...string) string {
+	s.T.Helper()
+	block := manual.Block(s.T, id)
+	for i := 0; i < len(replacements); i += 2 {
+		if !strings.Contains(block, replacements[i]) {
+			s.T.Fatalf("block %s does not contain %q", id, replacements[i])
+		}
+	}
+	return s.RunScript(id, strings.NewReplacer(replacements...).Replace(block))
+}
+
+// RunFailing is run for a block whose first docker command must fail.
+func (s *DocShell) RunFailing(id string) string {
+	s.T.Helper()
+	output := s.RunScript(id, strings.Replace(manual.Block(s.T, id), "docker", "! docker", 1))
+	s.T.Log(output)
+	return output
+}
+
+func (s *DocShell) RunScript(id, script string) string {
+	s.T.Helper()
+	if official := " postgres:18"; strings.Contains(script, official) {
+		script = strings.ReplaceAll(script, official, " "+OfficialImage(s.T, "18"))
+	}
+	script = strings.ReplaceAll(script, " pgquorum:18 init", " "+Image()+" init")
+	script = strings.ReplaceAll(script, "compose -p ", "compose -p $COMPOSE_PROJECT_NAME-") // see NewSibling
+	for example, own := range s.names {
+		script = regexp.MustCompile(`\b`+example+`\b`).ReplaceAllString(script, own)
+	}
+	prelude := "set -eo pipefail; [ ! -f " + exportedVariables + " ] || . ./" + exportedVariables + "\n" + s.Prelude + s.pending
+	s.pending = ""
+	ctx, cancel := context.WithTimeout(s.T.Context(), 5*time.Minute)
+	defer cancel()
+	began := time.Now()
+	res, err := docker.RunIn(ctx, s.Dir, s.Env, "bash", "-c", prelude+script+"\nexport -p >"+exportedVariables)
+	if err != nil {
+		s.T.Fatalf("block %s\n%s\nfails: %v\n%s%s", id, script, err, res.Stdout, res.Stderr)
+	}
+	s.T.Logf("block %s: %s", id, time.Since(began).Round(time.Millisecond))
+	return res.Stdout + res.Stderr
+}

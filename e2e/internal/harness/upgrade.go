@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build e2e
+
+package harness
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/e2e/docker"
+	"github.com/pgquorum/pgquorum/e2e/stack"
+	"github.com/pgquorum/pgquorum/internal/e2e/release"
+)
+
+// StartReleasedCluster is StartIdleCluster with a release's compose file, which its users still have. Existing secrets
+// are kept.
+func StartReleasedCluster(t *testing.T, r release.Release, set Options, secrets string) *Cluster {
+	t.Helper()
+	ctx, root := Deadline(t, 10*time.Minute), t.TempDir()
+	tc := &Cluster{Slot: Reserve(t), T: t, Ctx: ctx, Image: set.Image}
+	file, err := docker.Run(ctx, nil, "git", "show", r.Commit+":compose/docker-compose.yml")
+	tc.Must(errors.Join(err, os.Mkdir(filepath.Join(root, "compose"), 0o755)))
+	tc.Must(os.WriteFile(filepath.Join(root, "compose", "docker-compose.yml"), []byte(file.Stdout), 0o644))
+	set.ShippedCaps = true
+	override, err := set.writeOverride(root)
+	tc.Must(err)
+	tc.Stack, err = stack.New(ctx, stack.Options{Project: tc.Slot.Name, Root: root, Image: set.Image, Port: tc.Slot.Port, Secrets: secrets, Files: []string{override}})
+	tc.Must(err)
+	tc.DiscardAfterTest()
+	tc.Must(tc.Up(ctx, tc.Nodes()...))
+	tc.AwaitRedundancy(3 * time.Minute)
+	return tc
+}
+
+// RestartGatewayOn starts the gateway from an image, and leaves the nodes as they are.
+func (tc *Cluster) RestartGatewayOn(image string) {
+	tc.T.Helper()
+	_, err := tc.WithImage(image).Compose(tc.Ctx, "up", "-d", "--no-deps", stack.Gateway)
+	tc.Must(err)
+	tc.Must(tc.WaitGateway(Deadline(tc.T, 3*time.Minute)))
+}
+
+const (
+	MajorVersionSQL = "SELECT current_setting('server_version_num')::int / 10000"
+	// CheckIndexesSQL runs amcheck on all B-tree indexes. bt_index_check raises an error on corruption.
+	CheckIndexesSQL = `CREATE EXTENSION IF NOT EXISTS amcheck; SELECT count(bt_index_check(i.indexrelid)) > 100 FROM pg_index i
+		JOIN pg_class c ON c.oid = i.indexrelid JOIN pg_am a ON a.oid = c.relam WHERE a.amname = 'btree' AND c.relpersistence = 'p' AND i.indisvalid`
+)
+
+func (tc *Cluster) RunUpgrade(flags string) string {
+	tc.T.Helper()
+	output, err := tc.Exec(tc.Ctx, tc.Nodes()[1], strings.TrimSpace("pgquorum upgrade "+flags))
+	tc.Must(err)
+	last, err := tc.Exec(tc.Ctx, tc.Nodes()[1], "pgquorum history | tail -1")
+	tc.Must(err)
+	tc.T.Logf("pgquorum upgrade %s: %s\n%s", flags, output, last)
+	return output
+}
+
+func (tc *Cluster) CheckMajorVersion(want string) {
+	tc.T.Helper()
+	for _, n := range tc.Nodes() {
+		if got, err := tc.SQL(tc.Ctx, n, MajorVersionSQL); err != nil || got != want {
+			tc.T.Fatalf("%s runs Postgres %s, not %s: %v", n, got, want, err)
+		}
+	}
+}

@@ -1,0 +1,163 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build e2e
+
+package membership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/e2e/docker"
+	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/e2e/ledger"
+	"github.com/pgquorum/pgquorum/internal/needs"
+)
+
+// witnessLimit is the memory of a witness, in kB.
+const witnessLimit = 30 << 10
+
+// TestMembers follows docs/guides/install.md while clients write: of two data nodes and a witness, each is lost in
+// turn.
+func TestMembers(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	root := t.TempDir()
+	compose := filepath.Join(root, "compose")
+	tc := harness.NewClusterFromCopy(t, root, filepath.Join(compose, "witness.yml"))
+	page := harness.NewDocShell(t, tc.Environ())
+	page.Dir = compose
+	page.Run("install-witness")
+	tc.AwaitRedundancy(90 * time.Second)
+	checkWitnessFootprint(tc, "pg3", 1)
+
+	address, err := tc.Address()
+	tc.Must(err)
+	tc.Ledger, err = ledger.Start(tc.Ctx, ledger.Options{DSN: address})
+	tc.Must(err)
+	tc.WaitForWrite()
+
+	killAndMeasureOutage(tc, "pg3")
+	restartAndVerify(tc, "pg3")
+	primary := tc.PrimaryNode()
+	killAndMeasureOutage(tc, primary)
+	if output := page.Run("operate-status", " pg ", " "+tc.OtherNode(primary)+" "); !strings.Contains(output, "ONE COPY") {
+		t.Errorf("the status reports\n%s", output)
+	} else {
+		t.Log("\n" + output)
+	}
+	restartAndVerify(tc, primary)
+
+	tc.Must(runWitnessOnGatewayImage(tc, compose))
+	restartAndVerify(tc, "pg3")
+	checkWitnessFootprint(tc, "pg3", 2)
+	itself, err := tc.NodeDSN("pg3")
+	tc.Must(err)
+	tc.WaitRoleAt(itself, false)
+	killAndMeasureOutage(tc, "pg3")
+	restartAndVerify(tc, "pg3")
+	tc.StopAndVerify()
+}
+
+// killAndMeasureOutage kills a node, waits until clients write again, and reports the outage.
+func killAndMeasureOutage(tc *harness.Cluster, node string) {
+	tc.T.Helper()
+	began := time.Now()
+	tc.Must(tc.ContainerOf(node).Kill(tc.Ctx))
+	ctx, cancel := tc.WithTimeout(2 * time.Minute)
+	defer cancel()
+	role := "third-node"
+	if node != "pg3" {
+		role = "primary"
+		tc.Must(docker.Wait(ctx, "a write on one node", func(ctx context.Context) error {
+			st, err := tc.AnyStatus(ctx)
+			if err == nil && (st.Primary == "" || st.Primary == node) {
+				err = errors.New(st.String())
+			}
+			return err
+		}))
+	}
+	before := tc.Ledger.Snapshot().Count(ledger.Acknowledged)
+	tc.Must(docker.Wait(ctx, "100 more writes", func(context.Context) error {
+		return harness.ErrorIf(tc.Ledger.Snapshot().Count(ledger.Acknowledged) < before+100, "there are fewer")
+	}))
+	outage, _ := tc.Ledger.Snapshot().Since(began.Add(-time.Second)).Outage()
+	harness.ReportTime(tc.T, role+"-lost", outage)
+}
+
+// restartAndVerify restarts a node, waits for redundancy, and checks that no acknowledged row is lost.
+func restartAndVerify(tc *harness.Cluster, node string) {
+	tc.T.Helper()
+	c := tc.ContainerOf(node)
+	if s, err := c.State(tc.Ctx); err == nil && !s.Running {
+		tc.Must(c.Restart(tc.Ctx))
+	}
+	ctx, cancel := tc.WithTimeout(time.Minute)
+	defer cancel()
+	tc.Must(docker.Wait(ctx, "everybody to be back", func(ctx context.Context) error {
+		st, err := tc.Status(ctx, "pg3")
+		if err == nil && (!st.Redundant || st.Member("pg3").Role != "witness" || !st.Member("pg1").Linked || !st.Member("pg2").Linked) {
+			err = errors.New(st.String())
+		}
+		return err
+	}))
+	rep, err := tc.Ledger.Verify(tc.Ctx, tc.Ledger.Snapshot())
+	tc.Must(err)
+	tc.Must(rep.Missing())
+}
+
+// checkWitnessFootprint checks a witness's memory and number of processes.
+func checkWitnessFootprint(tc *harness.Cluster, node string, processes int) {
+	tc.T.Helper()
+	c := tc.ContainerOf(node)
+	s, err := c.State(tc.Ctx)
+	tc.Must(err)
+	rss, _, _, err := harness.ReadProcessUsage(fmt.Sprint(s.Pid))
+	tc.Must(err)
+	top, err := docker.Command(tc.Ctx, "top", c.ID, "-eo", "pid")
+	tc.Must(err)
+	tc.T.Logf("the witness takes %.1f MB", float64(rss)/1024)
+	if n := len(strings.Fields(top.Stdout)) - 1; rss > witnessLimit || n != processes {
+		tc.T.Errorf("%d kB in PID 1, at most %d; %d processes, not %d", rss, witnessLimit, n, processes)
+	}
+}
+
+// runWitnessOnGatewayImage restarts the witness from the gateway image, on the same volume, and with a gateway port.
+func runWitnessOnGatewayImage(tc *harness.Cluster, compose string) error {
+	path := filepath.Join(compose, "witness.yml")
+	old, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	text := strings.NewReplacer(
+		"  pg3:\n", fmt.Sprintf("  pg3:\n    image: %s\n    command: [pgquorum, run]\n    user: \"0\"\n", harness.GatewayImage()),
+		"PGQUORUM_ROLE: witness\n", "PGQUORUM_ROLE: witness\n      PGQUORUM_GATEWAY_PORT: 5432\n",
+	).Replace(string(old))
+	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
+		return err
+	}
+	return tc.Up(tc.Ctx, "pg3")
+}
+
+// TestReadReplica: one of three nodes is a learner. It streams asynchronously and is never promoted.
+func TestReadReplica(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	tc := harness.StartCluster(t, harness.Options{NodeEnv: map[string]map[string]string{"pg3": {"PGQUORUM_ROLE": "learner"}}})
+	ctx, cancel := tc.WithTimeout(time.Minute)
+	defer cancel()
+	tc.Must(docker.Wait(ctx, "the learner to stream", func(ctx context.Context) error {
+		st, err := tc.AnyStatus(ctx)
+		if m := st.Member("pg3"); err == nil && (m.Role != "learner" || !m.Streaming || m.Sync || m.WhyNot != "") {
+			err = fmt.Errorf("it is %+v", m)
+		}
+		return err
+	}))
+	tc.WaitSettled("with a learner", time.Minute)
+	killAndMeasureOutage(tc, "pg3")
+	tc.StopAndVerify()
+}

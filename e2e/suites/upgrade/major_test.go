@@ -1,0 +1,147 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build e2e
+
+package upgrade
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/e2e/docker"
+	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/needs"
+)
+
+// clearAttverSQL removes column options that some minor versions of 17 set, and that make pg_upgrade to 18.6 fail.
+const clearAttverSQL = "SET allow_system_table_mods = on; UPDATE pg_attribute SET attoptions = NULL WHERE attoptions::text LIKE '%pg_attver%'"
+
+// TestUpgradeCommand upgrades a cluster under a writer from Postgres 17 to 18, rolls back, and upgrades again (PROTOCOL
+// 20). A first attempt fails in the dry run, and changes nothing.
+func TestUpgradeCommand(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	tc := harness.StartCluster(t, harness.Options{Image: harness.ImageOf(t, "17")})
+	for _, n := range tc.Nodes() {
+		_, err := tc.Exec(tc.Ctx, n, "pgquorum kit")
+		tc.Must(err)
+	}
+	old := tc.PrimaryNode()
+	_, err := tc.SQL(tc.Ctx, old, "CREATE TABLE big AS SELECT g, md5(g::text) AS m FROM generate_series(1, 200000) g; CREATE INDEX ON big (m); CREATE UNLOGGED TABLE passing AS SELECT 1 AS x")
+	tc.Must(err)
+	tc.Must(tc.WithImage(harness.ImageOf(t, "18")).Up(tc.Ctx, tc.Nodes()...))
+	tc.AwaitRedundancy(90 * time.Second)
+	tc.CheckMajorVersion("17")
+	tc.Eventually("the indexes are checked against the new image's collations", func(ctx context.Context) error {
+		stale, err := tc.SQL(ctx, tc.PrimaryNode(), "SELECT count(*) FROM pg_database WHERE datcollversion <> pg_database_collation_actual_version(oid)")
+		return harness.ErrorIf(err != nil || stale != "0", "the old versions are still recorded")
+	})
+	tc.WaitOutput(tc.PrimaryNode(), "pgquorum status --json | grep -c 'being checked'", "0", 1)
+
+	output, err := tc.Exec(tc.Ctx, tc.Nodes()[0], "pgquorum upgrade")
+	switch {
+	case err == nil:
+		t.Logf("the upgrade did not fail as it does from 17.12 to 18.6: %s", output)
+	case !strings.Contains(err.Error(), "pg_attver"):
+		t.Fatal(err)
+	default:
+		tc.CheckMajorVersion("17")
+		_, err = tc.SQL(tc.Ctx, tc.PrimaryNode(), clearAttverSQL)
+		tc.Must(err)
+		tc.RunUpgrade("")
+	}
+	tc.AwaitRedundancy(90 * time.Second)
+	tc.CheckMajorVersion("18")
+	if got, err := tc.SQL(tc.Ctx, tc.PrimaryNode(), harness.CheckIndexesSQL); err != nil || got != "t" {
+		t.Errorf("indexes after the upgrade: %s, %v", got, err)
+	}
+	tc.RunFault(harness.KillPrimary)
+	tc.StopAndVerify()
+
+	_, err = tc.SQL(tc.Ctx, tc.PrimaryNode(), "CREATE TABLE late AS SELECT 1 AS x")
+	tc.Must(err)
+	if output := tc.RunUpgrade("--undo"); !strings.Contains(output, "this loses everything written since the upgrade at") || !strings.Contains(output, "Nothing was done yet") {
+		t.Errorf("before the rollback: %s", output)
+	}
+	tc.CheckMajorVersion("18")
+	tc.RunUpgrade("--undo --may-lose-commits")
+	tc.AwaitRedundancy(90 * time.Second)
+	tc.CheckMajorVersion("17")
+	if got, err := tc.SQL(tc.Ctx, tc.PrimaryNode(), "SELECT to_regclass('late') IS NULL AND (SELECT count(*) FROM big) = 200000"); err != nil || got != "t" {
+		t.Errorf("after the rollback: %s, %v", got, err)
+	}
+	tc.RunUpgrade("")
+	tc.AwaitRedundancy(90 * time.Second)
+	tc.CheckMajorVersion("18")
+	tc.RunUpgrade("--finish")
+	tc.AwaitRedundancy(90 * time.Second)
+}
+
+// startUpgrade returns when pg_upgrade runs on the primary p, from Postgres 15 to 18. ended gets the outcome of the command.
+func startUpgrade(t *testing.T) (tc *harness.Cluster, p string, ended chan error) {
+	tc = harness.StartCluster(t, harness.Options{Image: harness.ImageOf(t, "15")})
+	for _, n := range tc.Nodes() {
+		_, err := tc.Exec(tc.Ctx, n, "pgquorum kit")
+		tc.Must(err)
+	}
+	tc.Must(tc.WithImage(harness.ImageOf(t, "18")).Up(tc.Ctx, tc.Nodes()...))
+	tc.AwaitRedundancy(90 * time.Second)
+	tc.CheckMajorVersion("15")
+
+	p, ended = tc.PrimaryNode(), make(chan error, 1)
+	go func() {
+		_, err := tc.Exec(tc.Ctx, tc.OtherNode(p), "pgquorum upgrade")
+		ended <- err
+	}()
+	ctx, cancel := tc.WithTimeout(3 * time.Minute)
+	defer cancel()
+	tc.Must(docker.Wait(ctx, "pg_upgrade to run in the election", func(ctx context.Context) error {
+		_, err := tc.Exec(ctx, p, "grep -l '[-]-old-datadir' /proc/[0-9]*/cmdline") // the dry run was on a standby
+		return err
+	}))
+	return tc, p, ended
+}
+
+// TestLostInUpgrade kills the standby that is the raft leader, which loses its report. The other two accept writes, on
+// the old data.
+func TestLostInUpgrade(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	tc, p, _ := startUpgrade(t)
+	st, err := tc.Status(tc.Ctx, p)
+	tc.Must(err)
+	lost := st.Leader
+	if lost == p {
+		lost = tc.OtherNode(p)
+	}
+	tc.Must(tc.ContainerOf(lost).Kill(tc.Ctx))
+	left := slices.DeleteFunc(tc.Standbys(p), func(n string) bool { return n == lost })[0]
+	ctx, cancel := tc.WithTimeout(3 * time.Minute)
+	defer cancel()
+	tc.Must(docker.Wait(ctx, "a commit on "+left, func(ctx context.Context) error {
+		_, err := tc.SQL(ctx, left, "SELECT pg_logical_emit_message(true, '', '') FROM txid_current()")
+		return err
+	}))
+	tc.Must(tc.ContainerOf(lost).Restart(tc.Ctx))
+	tc.AwaitRedundancy(3 * time.Minute)
+	tc.CheckMajorVersion("15")
+	tc.StopAndVerify()
+}
+
+// TestUpgradeCutOff kills the primary during pg_upgrade. The others continue on the old data, and the next upgrade
+// works.
+func TestUpgradeCutOff(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	tc, p, ended := startUpgrade(t)
+	tc.Must(tc.ContainerOf(p).KillInit(tc.Ctx))
+	tc.AwaitRedundancy(3 * time.Minute)
+	tc.CheckMajorVersion("15")
+	if err := <-ended; err == nil {
+		t.Error("the upgrade reported success")
+	}
+	tc.RunUpgrade("")
+	tc.AwaitRedundancy(3 * time.Minute)
+	tc.CheckMajorVersion("18")
+	tc.StopAndVerify()
+}
