@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // siblingOf returns another node with the same data and bucket.
@@ -89,7 +90,7 @@ func TestSnapshotWhileOriginalIsDown(t *testing.T) {
 func TestCopiedFiles(t *testing.T) {
 	original, state := siblingOf(t, newIdleArchiver(t)), ClusterState{Cluster: "0123456789abcdef", Primary: true, Timeline: 1, Claiming: true}
 	if birthTime(t.TempDir()) == "" {
-		t.Skip("this file system does not keep the time of creation")
+		needs.Missing(t, "this file system does not keep the time of creation")
 	}
 	if err := probeUntilDecided(t, original, state); err != nil {
 		t.Fatal(err)

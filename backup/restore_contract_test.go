@@ -25,6 +25,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
@@ -169,6 +170,7 @@ func serverTime(s *pgtest.Server) time.Time {
 // TestContractRestore: point-in-time recovery works, also across a failover, and never replays a failed primary's
 // unacknowledged WAL. The restore test passes, and a primary archives its last WAL at shutdown.
 func TestContractRestore(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		b, err := bucket.Open("file://"+t.TempDir(), bucket.Credentials{})
 		if err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
@@ -26,7 +27,7 @@ import (
 func TestContractRestoreTestOnFullDisk(t *testing.T) {
 	var vol syscall.Statfs_t
 	if err := syscall.Statfs("/dev/shm", &vol); err == nil && int64(vol.Blocks)*vol.Frsize > 1<<30 {
-		t.Skip("/dev/shm is too large to be filled: run this in a container with --shm-size 256m")
+		needs.Missing(t, "/dev/shm is too large to be filled: run this in a container with --shm-size 256m")
 	}
 	a, repo := runInterruptedRestoreTest(t, func(volume string) error {
 		if err := syscall.Statfs(volume, &vol); err != nil {

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 func TestWriteFileReplacesWhole(t *testing.T) {
@@ -114,7 +116,7 @@ func TestNoNewFile(t *testing.T) {
 func TestMove(t *testing.T) {
 	elsewhere, err := os.MkdirTemp("/dev/shm", "pgquorum")
 	if err != nil {
-		t.Skip("there is no second volume: ", err)
+		needs.Missing(t, "there is no second volume: %v", err)
 	}
 	defer os.RemoveAll(elsewhere)
 	from := filepath.Join(t.TempDir(), "a")

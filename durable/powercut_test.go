@@ -11,12 +11,14 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/crash"
 	"github.com/pgquorum/pgquorum/e2e/loop"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // TestPowerCut: what has returned is on disk. The power is cut right after each step, on a real file system.
 func TestPowerCut(t *testing.T) {
+	needs.Declare(t, needs.Native)
 	if err := loop.Available(); err != nil {
-		t.Skip(err)
+		needs.Missing(t, "%v", err)
 	}
 	v, err := crash.Make(t.Context(), filepath.Join(t.TempDir(), "disk"), 64)
 	if err != nil {

@@ -10,16 +10,19 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // TestScheduleAsBatch: the policy belongs to a thread, and any of them may forward a message.
 func TestScheduleAsBatch(t *testing.T) {
+	needs.Declare(t, needs.Native)
 	setNormal := func() syscall.Errno {
 		_, _, errno := syscall.AllThreadsSyscall(unix.SYS_SCHED_SETSCHEDULER, 0, unix.SCHED_NORMAL, uintptr(unsafe.Pointer(new(int32))))
 		return errno
 	}
 	if errno := setNormal(); errno != 0 { // as with cgo
-		t.Skip("the scheduling policy cannot be set:", errno)
+		needs.Missing(t, "the scheduling policy cannot be set: %v", errno)
 	}
 	defer setNormal()
 	scheduleAsBatch()

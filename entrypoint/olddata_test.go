@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // ownVarLib names a directory to mount at /var/lib, because the images' data paths are fixed.
@@ -48,7 +50,7 @@ func onOldData(t *testing.T, mode os.FileMode, args ...string) (pgdata, output s
 	probe := exec.Command("unshare", "--mount", "true")
 	probe.SysProcAttr = isolatedNamespace()
 	if err := probe.Run(); err != nil {
-		t.Skipf("a process cannot have mounts of its own here: %v", err)
+		needs.Missing(t, "a process cannot have mounts of its own here: %v", err)
 	}
 	dir, lib := fakeImage(t, `echo "$PGDATA"`), t.TempDir()
 	old := filepath.Join(lib, strings.TrimPrefix(oldDataDir, "/var/lib"))

@@ -10,13 +10,13 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // The postgres user can replace files on the volume with symbolic links at any time. Root chowns nothing through them.
 func TestPlantedLinks(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can give files away")
-	}
+	needs.Declare(t, needs.Root)
 	dir := t.TempDir()
 	volume, outside := filepath.Join(dir, "volume"), filepath.Join(dir, "outside")
 	err := errors.Join(
@@ -62,9 +62,7 @@ func TestPlantedLinks(t *testing.T) {
 
 // A directory may be several levels below what root's volume has. The user can write to it.
 func TestMissingParents(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can give files away")
-	}
+	needs.Declare(t, needs.Root)
 	u, top := osUser{Name: "somebody", UID: 12345, GID: 12345}, t.TempDir()
 	dir := filepath.Join(top, "18", "main", "data")
 	if err := errors.Join(os.Chmod(filepath.Dir(top), 0o755), os.Chmod(top, 0o755), u.makeDir(dir, 0o700)); err != nil {
@@ -78,9 +76,7 @@ func TestMissingParents(t *testing.T) {
 // TestPartialChown: an earlier start chowned a directory but not its contents. If the next one cannot either, it reports
 // that.
 func TestPartialChown(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can give files away")
-	}
+	needs.Declare(t, needs.Root)
 	u, dir := osUser{Name: "somebody", UID: 12345, GID: 12345}, t.TempDir()
 	if err := errors.Join(os.WriteFile(filepath.Join(dir, "PG_VERSION"), nil, 0o600), os.Chown(dir, u.UID, -1), os.Chmod(dir, 0o700)); err != nil {
 		t.Fatal(err)
@@ -109,9 +105,7 @@ func TestPartialChown(t *testing.T) {
 
 // TestDumpable: the kernel resets the dumpable flag at each change of UID. We restore it.
 func TestDumpable(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can act as another user")
-	}
+	needs.Declare(t, needs.Root)
 	for _, want := range []int{0, 1} {
 		if err := unix.Prctl(unix.PR_SET_DUMPABLE, uintptr(want), 0, 0, 0); err != nil {
 			t.Fatal(err)

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // officialFunctions are the functions by which the official entrypoint is known.
@@ -29,7 +31,7 @@ func fakeImage(t *testing.T, script string) (dir string) {
 	}
 	bash, err := exec.LookPath("bash")
 	if err != nil {
-		t.Skip("no bash here")
+		needs.Missing(t, "no bash here")
 	}
 	for _, name := range []string{"postgres", "gosu"} {
 		if err := os.Symlink(bash, filepath.Join(dir, name)); err != nil {

@@ -10,12 +10,14 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // TestImageInit runs the image's own scripts, which only an image has, and ours, which must give the same result.
 func TestImageInit(t *testing.T) {
 	if _, err := exec.LookPath("docker-ensure-initdb.sh"); err != nil {
-		t.Skipf("not in an image: %v", err)
+		needs.Missing(t, "not in an image: %v", err)
 	}
 	const ensure, entrypoint, none = "docker-ensure-initdb.sh", "docker-entrypoint.sh", "no-such-script"
 	hba := map[string]string{}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest/proctest"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 )
@@ -19,6 +20,7 @@ import (
 // TestSilentClientIsNotKilled: killing a child of the postmaster crashes Postgres. One without a title is most likely a
 // client that has sent nothing yet, so fences wait much longer for it than for a WAL receiver (PROTOCOL 5.2.b).
 func TestSilentClientIsNotKilled(t *testing.T) {
+	needs.Declare(t, needs.Native)
 	file, err := upstream.NewFile(upstream.FileOptions{Path: filepath.Join(t.TempDir(), "service.conf"), ParkingDir: "/parked", User: "pgquorum"})
 	if err != nil {
 		t.Fatal(err)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 	"github.com/pgquorum/pgquorum/pgctl/internal/rewindrelay"
 )
@@ -42,6 +43,7 @@ func (w *testCluster) takeAllSlots(n *node) {
 
 // TestContractRepairWithoutSlots: superusers hold every connection of the primary (PROTOCOL 8.12).
 func TestContractRepairWithoutSlots(t *testing.T) {
+	needs.Declare(t, needs.Postgres14)
 	w := newTestCluster(t)
 	b, c, src, want := w.standbyPastFork()
 	w.sql(b, "CREATE TABLE won AS SELECT generate_series(1, 50000)")

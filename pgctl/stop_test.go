@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest/proctest"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
@@ -15,6 +16,7 @@ import (
 // TestOnlyTheTargetsSenderStays: during the shutdown of a switchover, a WAL sender that comes back is terminated again,
 // however often (PROTOCOL 10.1.e).
 func TestOnlyTheTargetsSenderStays(t *testing.T) {
+	needs.Declare(t, needs.Native)
 	keep := proctest.Child(t, "postgres: main: walsender pgquorum 10.0.0.2(5000) streaming 0/3000148")
 	session := proctest.Child(t, "postgres: main: app db 10.0.0.9(5000) idle")
 	r := procfs.NewReader()

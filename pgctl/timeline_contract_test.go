@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -184,6 +185,7 @@ func TestContractRewindUnreplayed(t *testing.T) {
 // TestContractStandbyWritesNoWAL: the source of such a standby is lost. If its WAL has got a record of its own, it must
 // not be used any more.
 func TestContractStandbyWritesNoWAL(t *testing.T) {
+	needs.Declare(t, needs.Postgres14)
 	w := newTestCluster(t)
 	b, c, src, want := w.standbyPastFork()
 	gone := src
@@ -275,6 +277,7 @@ func TestContractOddClusterName(t *testing.T) {
 // TestContractRewindKeepsItsWAL: under load a checkpoint begins some files before its record. The new primary does not
 // have these any more.
 func TestContractRewindKeepsItsWAL(t *testing.T) {
+	needs.Declare(t, needs.Postgres14)
 	w := newTestCluster(t)
 	a, b, _ := w.primaryAndTwoStandbys()
 	w.sql(a, "CREATE TABLE big AS SELECT generate_series(1, 200000)")

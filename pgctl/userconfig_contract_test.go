@@ -15,12 +15,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
 // TestContractCorrections: with each of these settings, no standby could be made or pgquorum could not log in
 // (PROTOCOL 12.2.e).
 func TestContractCorrections(t *testing.T) {
+	needs.Declare(t, needs.Postgres14)
 	w := newTestCluster(t)
 	a, b, c := w.initPrimary("a", 0xa), w.node("b", 0xb), w.node("c", 0xc)
 	w.sql(a, "CREATE TABLE t (x int)")
@@ -52,6 +54,7 @@ func TestContractCorrections(t *testing.T) {
 
 // TestContractSessionDefaults: settings that break every session do not break a clone (PROTOCOL 12.2.e).
 func TestContractSessionDefaults(t *testing.T) {
+	needs.Declare(t, needs.Postgres14)
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
 	w.sql(a, "ALTER DATABASE template1 SET session_preload_libraries = missing_too")

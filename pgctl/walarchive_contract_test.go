@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/internal/pgctl/walarchive"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
@@ -176,6 +177,7 @@ func (a *archiveCluster) awaitArchived(name string) {
 // TestContractArchiveAfterFailover: the primary dies with one segment archived that no standby knows about, and with
 // others that the archive lacks. The archive is still unavailable when the next primary starts.
 func TestContractArchiveAfterFailover(t *testing.T) {
+	needs.Declare(t, needs.Long, needs.Postgres14)
 	for _, c := range []struct {
 		name, setting string
 		cut           bool // the last copy was interrupted
@@ -233,6 +235,7 @@ func TestContractArchiveAfterFailover(t *testing.T) {
 // is a clone, which has no older history file. And a number that the lineage skips was used by a node whose history
 // file must survive a cp without a guard.
 func TestContractArchiveOfOlderVersion(t *testing.T) {
+	needs.Declare(t, needs.Postgres14)
 	a := newArchiveCluster(t, 1, "archive_command=cp %p SHARE/%f")
 	a.awaitArchived(a.write())
 	a.failOver(3)
@@ -261,6 +264,7 @@ func TestContractArchiveOfOlderVersion(t *testing.T) {
 // TestContractArchiveOfAClone: a node is cloned while the archive is unavailable, and then elected. What it lacks comes
 // from a standby, and if there is none, it reports the gap.
 func TestContractArchiveOfAClone(t *testing.T) {
+	needs.Declare(t, needs.Postgres14)
 	for name, standbys := range map[string]int{"a standby has it": 1, "nobody has it": 0} {
 		t.Run(name, func(t *testing.T) {
 			a := newArchiveCluster(t, standbys, manualCopy)
@@ -290,6 +294,7 @@ func TestContractArchiveOfAClone(t *testing.T) {
 // TestContractArchiveAlways: all nodes send each file to one directory, with a command that fails for all but the
 // first.
 func TestContractArchiveAlways(t *testing.T) {
+	needs.Declare(t, needs.Postgres14)
 	a := newArchiveCluster(t, 2, "archive_mode=always", manualCopy)
 	a.write()
 	a.awaitComplete()
@@ -305,6 +310,7 @@ func TestContractArchiveAlways(t *testing.T) {
 
 // TestContractArchiveAfterACrash: a primary is killed while it copies a segment, and starts again.
 func TestContractArchiveAfterACrash(t *testing.T) {
+	needs.Declare(t, needs.Postgres14)
 	a := newArchiveCluster(t, 0, manualCopy)
 	n := a.nodes[0]
 	a.awaitComplete()

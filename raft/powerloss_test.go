@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/wal"
 
 	first "github.com/pgquorum/pgquorum/e2e/seed"
+	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/raft"
 	"github.com/pgquorum/pgquorum/raft/storetest"
 )
@@ -174,6 +175,7 @@ func (im image) write(m moment, ino uint64, path string) error {
 // each of them the store opens with all that it had promised, or there is no store yet, or it is refused as corrupt:
 // the last only when the disk wrote a later sector and lost an earlier one.
 func TestPowerLoss(t *testing.T) {
+	needs.Declare(t, needs.Native)
 	defer func(size int64) { wal.SegmentSizeBytes = size }(wal.SegmentSizeBytes) // see open
 	seed := first.First()
 	repeated := os.Getenv("PGQ_POWERLOSS_SEED") // and then with every image of every moment

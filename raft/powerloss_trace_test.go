@@ -16,6 +16,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // The recorder runs a program under ptrace and inspects a directory after every system call of it that changes files.
@@ -281,7 +283,7 @@ func record(t *testing.T, cmd *exec.Cmd, root, progress string) []moment {
 	}
 	if err := r.run(cmd); err != nil {
 		if errors.Is(err, unix.EPERM) {
-			t.Skipf("ptrace is not permitted here: %v", err)
+			needs.Missing(t, "ptrace is not permitted here: %v", err)
 		}
 		t.Fatal(err)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/store"
 )
@@ -163,6 +164,7 @@ func TestContractConfig(t *testing.T) {
 
 // While a session waits for an LSN, rows that it could see are vacuumed: replay must not wait for it in turn.
 func TestContractWaiterDoesNotStopReplay(t *testing.T) {
+	needs.Declare(t, needs.Postgres14)
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		s, _ := install(t, l)
 		primary := s.Conn()

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 func dial(t *testing.T, dir string) *pgx.Conn {
@@ -128,9 +129,7 @@ func TestCommandOutlivesItsSession(t *testing.T) {
 
 // TestPeerCredentials: the socket's mode lets anyone connect, and the server checks the peer credentials.
 func TestPeerCredentials(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can switch users")
-	}
+	needs.Declare(t, needs.Root)
 	dir := shortTempDir(t)
 	start(t, dir)
 	if err := os.Chmod(dir, 0o755); err != nil {

@@ -20,6 +20,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
@@ -33,7 +34,7 @@ const namespaceLimit = 60 * time.Second
 func inNamespace(t *testing.T, children *proc.Children, out *bytes.Buffer, env ...string) *proc.Child {
 	t.Helper()
 	if os.Getuid() != 0 {
-		t.Skip("needs root to make a pid namespace")
+		needs.Missing(t, "needs root to make a pid namespace")
 	}
 	self, err := os.Executable()
 	if err != nil {
@@ -44,7 +45,7 @@ func inNamespace(t *testing.T, children *proc.Children, out *bytes.Buffer, env .
 		Env: append(append(os.Environ(), roleVar+"=init"), env...), Stdout: out, Stderr: out,
 	})
 	if err != nil {
-		t.Skipf("no unshare here: %v", err)
+		needs.Missing(t, "no unshare here: %v", err)
 	}
 	return child
 }
@@ -87,7 +88,7 @@ func TestKillsWholeContainer(t *testing.T) {
 	child := inNamespace(t, newChildren(t), &out, "HOW=fire", "STAMPS="+newStampFile(t))
 	waitForExit(t, child, &out)
 	if strings.Contains(out.String(), "Operation not permitted") {
-		t.Skipf("no pid namespaces here: %s", out.String())
+		needs.Missing(t, "no pid namespaces here: %s", out.String())
 	}
 	if !strings.Contains(out.String(), "all gone") {
 		t.Errorf("%s: %s", child.Exit(), out.String())
@@ -117,7 +118,7 @@ func TestEndProvesDeath(t *testing.T) {
 		if err != nil {
 			waitForExit(t, child, &out)
 			if strings.Contains(out.String(), "Operation not permitted") {
-				t.Skipf("no pid namespaces here: %s", out.String())
+				needs.Missing(t, "no pid namespaces here: %s", out.String())
 			}
 			t.Fatalf("%v: %s", err, out.String())
 		}

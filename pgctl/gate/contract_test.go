@@ -21,6 +21,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/gate"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
@@ -233,6 +234,7 @@ func read(r io.Reader) (byte, []byte, error) {
 
 // TestContractGate is E54's stress with the product's own code: no query is answered in a closed gate.
 func TestContractGate(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		d := newGatedServer(t, l, "")
 		kinds := []client{
@@ -291,6 +293,7 @@ func countKind(d *gatedServer, k procfs.Kind) int {
 
 // A gate that terminates only titled sessions lets slow clients through: the checker must detect that.
 func TestContractGateControl(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		const slow = 300 // ms: longer than a busy machine needs to close a gate
 		d := newGatedServer(t, l, "")

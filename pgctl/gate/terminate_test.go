@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest/proctest"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
@@ -31,6 +32,7 @@ func terminateSessions(t *testing.T, limit time.Duration) (*procfs.Terminator, e
 }
 
 func TestTerminate(t *testing.T) {
+	needs.Declare(t, needs.Native)
 	session := proctest.Child(t, "postgres: main: app db [local] idle")
 	untitled := proctest.Child(t, "postgres")
 	ours := proctest.Child(t, "postgres: main: pgquorum_local postgres [local] idle")
@@ -55,6 +57,7 @@ func TestTerminate(t *testing.T) {
 
 // A session that shows only a part of its title must not be taken for a worker, however long its process waits.
 func TestTerminatePartialTitle(t *testing.T) {
+	needs.Declare(t, needs.Native)
 	f := proctest.Child(t, "postgres: main: walreceiver")
 	f.Hold()
 	if _, err := terminateSessions(t, 50*time.Millisecond); !errors.Is(err, context.DeadlineExceeded) {

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
@@ -229,9 +230,7 @@ func TestGoneReportsSurvivors(t *testing.T) {
 
 // TestKillAllNamespace runs this binary as PID 1 of its own namespace.
 func TestKillAllNamespace(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("needs root to make a pid namespace")
-	}
+	needs.Declare(t, needs.Root)
 	c := newChildren(t)
 	var out bytes.Buffer
 	self, err := os.Executable()
@@ -243,11 +242,11 @@ func TestKillAllNamespace(t *testing.T) {
 		Env: append(os.Environ(), roleVar+"=namespace"), Stdout: &out, Stderr: &out,
 	})
 	if err != nil {
-		t.Skipf("no unshare here: %v", err)
+		needs.Missing(t, "no unshare here: %v", err)
 	}
 	<-child.Done()
 	if strings.Contains(out.String(), "Operation not permitted") {
-		t.Skipf("no pid namespaces here: %s", out.String())
+		needs.Missing(t, "no pid namespaces here: %s", out.String())
 	}
 	if !child.Exit().OK() || !strings.Contains(out.String(), "all gone") {
 		t.Errorf("%v: %s", child.Exit(), out.String())

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest/proctest"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
@@ -44,6 +45,7 @@ func until(t *testing.T, r *procfs.Reader, p *procfs.Process) procfs.Kind {
 
 // A partial title never settles, however often it is read, while its process does not run.
 func TestPartialTitleNeverSettles(t *testing.T) {
+	needs.Declare(t, needs.Native)
 	r := procfs.NewReader()
 	for _, c := range []struct {
 		part, whole string
@@ -72,6 +74,7 @@ func TestPartialTitleNeverSettles(t *testing.T) {
 
 // A process that never sleeps settles once it has run for a while under one title.
 func TestBusyTitleSettles(t *testing.T) {
+	needs.Declare(t, needs.Native)
 	r := procfs.NewReader()
 	f := proctest.Child(t, "postgres: startup recovering 000000010000000000000003")
 	f.Burn()

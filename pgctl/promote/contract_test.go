@@ -19,6 +19,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/pgctl/promote"
@@ -180,6 +181,7 @@ func (a *trio) fenceBoth() {
 // killed under load, both standbys are fenced, one attaches to the other under its next name before that one is
 // promoted, and the first write is acknowledged by it.
 func TestContractFailover(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		a := newTrio(t, l)
 		a.arm(a.nodes[0])

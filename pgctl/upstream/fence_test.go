@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest/proctest"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
@@ -31,6 +32,7 @@ func fence(t *testing.T, limit time.Duration) (*procfs.Terminator, error) {
 }
 
 func TestFenceTerminatesReceiver(t *testing.T) {
+	needs.Declare(t, needs.Native)
 	receiver := proctest.Child(t, "postgres: walreceiver streaming 0/3000148")
 	session := proctest.Child(t, "postgres: app db [local] idle")
 	startup := proctest.Child(t, "postgres: startup recovering 000000010000000000000003")
@@ -50,6 +52,7 @@ func TestFenceTerminatesReceiver(t *testing.T) {
 
 // A receiver that shows only a part of its title is one that may acknowledge.
 func TestFencePartialTitle(t *testing.T) {
+	needs.Declare(t, needs.Native)
 	for _, part := range []string{"postgres: main", "postgres: main: walre"} {
 		r := proctest.Child(t, part)
 		r.Hold()
@@ -99,6 +102,7 @@ func TestFenceParksFirst(t *testing.T) {
 // The slot sync worker of 17 and 18 uses the file too, and would stay on the old upstream (E55): both a fence and a new
 // upstream terminate it.
 func TestSlotSyncIsTerminated(t *testing.T) {
+	needs.Declare(t, needs.Native)
 	f, _ := testFile(t)
 	worker := proctest.Child(t, "postgres: main: slotsync worker ")
 	if _, err := Fence(t.Context(), f, os.Getpid()); err != nil {
