@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// TestReleaseRefuses: a mistake is named before Docker is asked anything. `make release-trial` tests the rest.
+// TestReleaseRefuses: a mistake is named before Docker is asked anything. TestPublish tests the rest.
 func TestReleaseRefuses(t *testing.T) {
 	const repository = `mkdir -p "$DIR"/{images,entrypoint}; cp release version prepare "$DIR/images"; cd "$DIR"
 		commit() { git add -A; git -c user.name=test -c user.email=test@localhost commit -q --allow-empty -m test; }

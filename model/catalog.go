@@ -147,7 +147,7 @@ func Held() []Row {
 	}
 }
 
-// Worlds are explored by `make test`.
+// Worlds are explored by `make model`.
 func Worlds() []World {
 	return []World{
 		{Name: "three", Nodes: 3, Set: 7, Epochs: 3, Lag: 4, Crashes: 1, Writes: 1},
