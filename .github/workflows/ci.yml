@@ -1,4 +1,4 @@
-# Tests every change, and publishes a tag vVERSION whose tests pass.
+# Tests every change, runs `make test-all` every night, and publishes a tag vVERSION that passes both.
 # Publishing needs the repository variables REGISTRY (HOST/PATH) and REGISTRY_USER, and the secret REGISTRY_PASSWORD.
 name: ci
 
@@ -7,6 +7,9 @@ on:
     branches: [main]
     tags: ["v[0-9]*"]
   pull_request:
+  schedule:
+    - cron: "17 1 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -37,9 +40,58 @@ jobs:
         env:
           TARGET: ${{ matrix.target }}
 
+  # A job may take six hours, so each part of `make test-all` gets its own.
+  parts:
+    if: github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    outputs:
+      parts: ${{ steps.list.outputs.parts }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: go.mod
+          cache: false
+      - id: list
+        shell: bash
+        run: go run ./internal/testrun parts | jq -Rnr '"parts=\([inputs])"' >>"$GITHUB_OUTPUT"
+
+  test-all:
+    needs: parts
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.parts.outputs.parts) }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 355
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the compatibility tests build earlier releases
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: go.mod
+          cache: false
+      - run: sudo env "PATH=$PATH" CI=true make test-all SUITE="$SUITE" SEED="$GITHUB_RUN_ID"
+        timeout-minutes: 340 # leaves time to save the results
+        env:
+          SUITE: ${{ matrix.part }}
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: test-all-${{ matrix.part }}-${{ github.run_attempt }}
+          include-hidden-files: true
+          path: |
+            .cache/results
+            .cache/logs
+
   release:
     if: github.ref_type == 'tag'
-    needs: test
+    needs: [test, test-all]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     concurrency: release
@@ -57,9 +109,14 @@ jobs:
         with:
           go-version-file: go.mod
           cache: false
+      - uses: actions/download-artifact@v5 # the results that `make release` asks for
+        with:
+          pattern: test-all-*
+          merge-multiple: true
+          path: .cache
       - uses: sigstore/cosign-installer@v3
         with:
-          cosign-release: v2.5.0 # the version of `make release-trial`
+          cosign-release: v2.5.0 # the version that TestPublish uses
       - name: Log in
         run: |
           : "${REGISTRY:?set the repository variable REGISTRY}"
