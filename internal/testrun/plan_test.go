@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 func source(tags string, functions ...string) *fstest.MapFile {
@@ -94,6 +96,9 @@ func TestNothingIsLeftOut(t *testing.T) {
 	tests, err := discover(os.DirFS("../.."))
 	if err != nil {
 		t.Fatal(err)
+	}
+	if !slices.ContainsFunc(tests, func(t test) bool { return t.kind == containerTest && t.has(needs.Smoke) }) {
+		t.Error("make test has no container test: none declares needs.Smoke")
 	}
 	jobs := planner{tests: tests}.everything()
 	if unique := distinct(jobs, func(j job) string { return j.name }); len(unique) != len(jobs) {
