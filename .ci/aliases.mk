@@ -14,7 +14,7 @@ $(BENCH_ALIASES): needs-go
 
 apps:             TESTS = TestApps
 apps:             PART = $(APP)
-ceph:             TESTS = TestCeph
+ceph:             TESTS = ^TestCeph
 chaos:            TESTS = TestChaos
 chaos:            HOURS ?= 1
 machines:         TESTS = ^Test(Machines|MachineProcedures|Swarm)$$

@@ -48,7 +48,7 @@ func TestMain(m *testing.M) {
 func openCeph(t *testing.T, name string, tls bool) *s3Bucket {
 	t.Helper()
 	if gateway == nil {
-		t.Skip("run by make ceph")
+		t.Skip("run by TestCephBucket")
 	}
 	endpoint := gateway.Plain + "&tls=off"
 	if tls {
