@@ -10,7 +10,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/scenario"
 )
 
-// TestRandomScenarios: what `make chaos` plays on containers holds here too.
+// TestRandomScenarios: what TestChaos plays on containers holds here too.
 func TestRandomScenarios(t *testing.T) {
 	start := firstSeed()
 	began := time.Now()

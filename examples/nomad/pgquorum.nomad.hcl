@@ -1,4 +1,4 @@
-# Untested on a real Nomad cluster. `make nomad` checks it against the types of Nomad's API, and runs its tasks in Docker.
+# Untested on a real Nomad cluster. The tests beside it check it against the types of Nomad's API, and run its tasks in Docker.
 #
 # Three nodes on three machines, and two gateways. Before you run the job (Nomad 1.10 or newer):
 #
