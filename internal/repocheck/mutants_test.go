@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,16 +15,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/pgquorum/pgquorum/e2e/seed"
 )
 
-var mutantsFlag = flag.String("mutants", "", "which broken builds to try: all, sample, or a pattern of their names")
-
-// sampled is how many broken builds `make test-slow` tries; `make mutants` tries all.
-const sampled = 4
+var mutantsFlag = flag.String("mutants", "", "which broken builds to try: all, or a part of their names")
 
 // sourceMutant is a broken build: some lines of one file replaced, and the tests that must find it.
+//
+// A patch has to follow every edit of its lines, so write one only for a guard of the protocol's invariants and safety
+// rules, or of stored data (volumes, the raft log, backups). For wording, status, convenience and tuning, a test is enough.
 type sourceMutant struct {
 	name, rule, file string
 	pkg              string
@@ -131,7 +128,7 @@ func (m *sourceMutant) source() ([]byte, error) {
 // asked reports whether -mutants names it, or names none.
 func (m *sourceMutant) asked() bool {
 	p := *mutantsFlag
-	return p == "sample" || p == "all" || p != "" && strings.Contains(m.name, p)
+	return p == "all" || p != "" && strings.Contains(m.name, p)
 }
 
 // overlay tells go to build with the broken file, which it writes to dir.
@@ -210,16 +207,8 @@ func TestMutants(t *testing.T) {
 			t.Errorf("two mutants are called %s", all[i].name)
 		}
 	}
-	pick := slices.DeleteFunc(slices.Clone(all), func(m sourceMutant) bool { return len(m.tests) == 0 }) // those are for containers alone
-	if *mutantsFlag == "sample" {
-		first := seed.First()
-		t.Logf("%d of %d broken builds, seed %d; -mutants all tries all", min(sampled, len(pick)), len(pick), first)
-		rng := rand.New(rand.NewPCG(first, 0))
-		rng.Shuffle(len(pick), func(i, j int) { pick[i], pick[j] = pick[j], pick[i] })
-		pick = pick[:min(sampled, len(pick))]
-	}
-	for _, m := range pick {
-		if !m.asked() {
+	for _, m := range all {
+		if len(m.tests) == 0 || !m.asked() { // one without tests is for containers alone
 			continue
 		}
 		t.Run(strings.ReplaceAll(m.name, " ", "_"), func(t *testing.T) {
