@@ -15,13 +15,12 @@ import (
 
 // TestServerLostMidRow: a client that has part of a long row when the server dies gets no other bytes after it.
 func TestServerLostMidRow(t *testing.T) {
-	l := newSessionLab(t, testTimeout, func(b *pgproto3.Backend, c net.Conn) {
+	l := newSessionLab(t, time.Hour, func(b *pgproto3.Backend, c net.Conn) {
 		_, _ = b.Receive()
 		_, _ = c.Write(append([]byte{'D', 0, 1, 0, 0}, make([]byte, 50000)...))
 	}, nil)
 	c := l.login()
 	query(c, "select")
-	_ = c.Conn.SetReadDeadline(time.Now().Add(time.Second))
 	if got, err := io.ReadAll(c.Conn); len(got) != 50005 || err != nil {
 		t.Errorf("the client gets %d bytes, and then %v; the last ones are %q", len(got), err, got[max(0, len(got)-50):])
 	}

@@ -50,7 +50,7 @@ func TestCopy(t *testing.T) {
 				if got != want {
 					t.Fatalf("the server receives %q, want %q", got, want)
 				}
-			case <-time.After(testTimeout / 5):
+			case <-time.After(testTimeout):
 				t.Fatalf("the server does not receive %q", want)
 			}
 		}

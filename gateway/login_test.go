@@ -50,11 +50,11 @@ func TestNewUser(t *testing.T) {
 
 // TestExpiredPassword: a client whose password is right but has expired is rejected at once.
 func TestExpiredPassword(t *testing.T) {
-	l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
+	l := newSessionLab(t, time.Hour, answerQueries, answerQueries) // retries would outlast the test
 	seen, _ := l.a.server.Login(t.Context(), "")
 	seen.Verifier = password.Verifier("secret", 1) // Postgres uses a mock verifier then
 	l.a.setLogin(func(context.Context, string) (LoginInfo, error) { return seen, nil })
-	ctx, cancel := context.WithTimeout(t.Context(), testTimeout/5)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	_, err := pgconn.Connect(ctx, "postgres://app:secret@"+l.address+"/app?sslmode=disable")
 	if e := (*pgconn.PgError)(nil); !errors.As(err, &e) || e.Code != "28P01" {

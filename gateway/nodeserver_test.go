@@ -26,7 +26,10 @@ import (
 // TestSlowLogins: a node still answers probes while login lookups hang.
 func TestSlowLogins(t *testing.T) {
 	l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
-	l.a.setLogin(func(ctx context.Context, _ string) (LoginInfo, error) { <-ctx.Done(); return LoginInfo{}, ctx.Err() })
+	l.a.setLogin(func(context.Context, string) (LoginInfo, error) {
+		<-t.Context().Done() // past the lookup's timeout, so a probe that waits for it is never answered
+		return LoginInfo{}, t.Context().Err()
+	})
 	c, err := l.g.dialNode(t.Context(), &lookup.Dialer{}, l.g.opt.Nodes[0])
 	if err != nil {
 		t.Fatal(err)
@@ -40,7 +43,7 @@ func TestSlowLogins(t *testing.T) {
 	if err := writeLine(c, LinkRequest{Ask: 7}); err != nil {
 		t.Fatal(err)
 	}
-	_ = c.SetReadDeadline(time.Now().Add(lookupTimeout / 2))
+	_ = c.SetReadDeadline(time.Now().Add(testTimeout))
 	answered := false
 	_ = readLines(c, func(n NodeUpdate, _ int) {
 		if answered = answered || n.Answer == 7; answered {

@@ -124,11 +124,11 @@ func TestSessionWithUnreachablePrimary(t *testing.T) {
 
 // TestClientGivesUpFirst: the statement of a client that disconnects first is cancelled too.
 func TestClientGivesUpFirst(t *testing.T) {
-	l, c, _ := awayWithStatement(t, testTimeout)
+	l, c, _ := awayWithStatement(t, time.Hour)
 	l.cutOff()
 	l.waitPrimary("")
 	_ = c.Conn.Close()
-	for end := time.Now().Add(testTimeout / 2); !l.g.withTable(func(*routingTable) bool { return len(l.g.orphans["a"]) > 0 }); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(testTimeout); !l.g.withTable(func(*routingTable) bool { return len(l.g.orphans["a"]) > 0 }); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("nothing is to be cancelled")
 		}

@@ -5,7 +5,6 @@ package gateway
 import (
 	"fmt"
 	"testing"
-	"time"
 )
 
 // TestQueue: a few clients at a time connect to a new primary, in order of arrival. Those that left are skipped.
@@ -60,11 +59,16 @@ func TestRoundRobin(t *testing.T) {
 // TestReaderBacklog: without a server, queueing a reader takes constant time. Otherwise unauthenticated clients could
 // keep the gateway from learning of the next primary.
 func TestReaderBacklog(t *testing.T) {
-	m, began := NewMachine(), time.Now()
+	defer func() {
+		if r := recover(); r != nil {
+			t.Errorf("queueing a reader visits those that already wait: %v", r)
+		}
+	}()
+	m := NewMachine()
 	for id := range ClientID(20_000) {
 		m.Step(ClientArrived{Client: id + 1, Door: ToStandby})
-	}
-	if took := time.Since(began); took > 2*time.Second {
-		t.Errorf("they took %v", took)
+		if id > 0 {
+			m.clients[id+1] = nil // a look beyond the head of the queue panics
+		}
 	}
 }

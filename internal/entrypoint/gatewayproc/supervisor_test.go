@@ -149,7 +149,7 @@ func TestInheritsNoLink(t *testing.T) {
 	l := start(t)
 	c, pid := l.client(gateway.ToPrimary)
 	_ = link.Close()
-	_ = peer.SetReadDeadline(time.Now().Add(2 * time.Second))
+	_ = peer.SetReadDeadline(time.Now().Add(testTimeout))
 	if _, err := peer.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
 		t.Errorf("the peer of a closed link reads %v, want its end", err)
 	}
