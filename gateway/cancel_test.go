@@ -50,6 +50,7 @@ const alert = 21 // the TLS record type of close_notify
 
 // TestCancelOverTLS: libpq reports an error unless a CancelRequest ends with close_notify.
 func TestCancelOverTLS(t *testing.T) {
+	t.Parallel()
 	l := newSessionLab(t, testTimeout, answerQueries, nil)
 	raw, err := net.Dial("tcp", l.address)
 	if err != nil {

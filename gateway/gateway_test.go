@@ -40,6 +40,7 @@ func TestChangeOfPrimary(t *testing.T) {
 // TestProbeBeforeFirstByte: a primary that has lost its role, and has not told the gateway yet, gets none of a
 // client's bytes.
 func TestProbeBeforeFirstByte(t *testing.T) {
+	t.Parallel()
 	l := newLab(t, testTimeout)
 	l.a.publish(view.Service{Epoch: 1, Writes: true})
 	c := l.client()

@@ -85,6 +85,7 @@ func TestLongUserName(t *testing.T) {
 
 // TestSlowLoginLookup: a login waits for a node that answers late, if no other one is quicker.
 func TestSlowLoginLookup(t *testing.T) {
+	t.Parallel()
 	l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
 	seen, _ := l.a.server.Login(t.Context(), "")
 	l.login() // the gateway is linked, and has the certificate

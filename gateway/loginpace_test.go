@@ -48,6 +48,7 @@ func startupMessage(t *testing.T) string {
 
 // TestStarvedServer: a server gets no more logins while it has not responded to those that it has (PROTOCOL 16.3).
 func TestStarvedServer(t *testing.T) {
+	t.Parallel()
 	for name, l := range map[string]*lab{"relayed": newLab(t, testTimeout), "preserved": newSessionLab(t, testTimeout, nil, nil)} {
 		conns := l.silentServer()
 		for range 2 * maxConnecting {
@@ -92,6 +93,7 @@ func TestJudgeFirstResponse(t *testing.T) {
 
 // TestQueuedClientLeaves: a client that leaves the queue does not count against the client limit until its turn.
 func TestQueuedClientLeaves(t *testing.T) {
+	t.Parallel()
 	l := newLab(t, time.Hour)
 	l.a.publish(view.Service{Epoch: 1})
 	c := l.client()
@@ -118,6 +120,7 @@ func TestClientLeavesDuringLogin(t *testing.T) {
 
 // TestLoginRetriesBackOff: a server that drops every login is not dialled every 20 ms for the whole wait.
 func TestLoginRetriesBackOff(t *testing.T) {
+	t.Parallel()
 	l := newSessionLab(t, 2*time.Second, nil, nil)
 	conns := l.silentServer()
 	c, refused := l.client(), make(chan struct{})

@@ -58,6 +58,7 @@ func TestSlowLogins(t *testing.T) {
 // TestUnpreparedGateway: the primary knows beforehand that a switchover must wait for a gateway with sessions, however
 // late that gateway answers the announcement (PROTOCOL 10.1.c).
 func TestUnpreparedGateway(t *testing.T) {
+	t.Parallel()
 	l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
 	l.login()
 	for _, c := range []struct {

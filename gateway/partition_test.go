@@ -70,6 +70,7 @@ func (l *lab) closeLink(node cluster.NodeName) {
 
 // TestRelayWithUnreachablePrimary: a session does not wait forever for an unreachable primary (PROTOCOL 16.5).
 func TestRelayWithUnreachablePrimary(t *testing.T) {
+	t.Parallel()
 	l := newLab(t, awayAfter)
 	l.a.publish(view.Service{Epoch: 1, Writes: true})
 	l.waitPrimary("a")
@@ -84,6 +85,7 @@ func TestRelayWithUnreachablePrimary(t *testing.T) {
 
 // TestOrphansAreCancelled: an abandoned session's statement is cancelled before the node counts as linked again.
 func TestOrphansAreCancelled(t *testing.T) {
+	t.Parallel()
 	l := newSessionLab(t, awayAfter, answerQueries, nil)
 	l.waitPrimary("a")
 	l.login()
@@ -112,6 +114,7 @@ func TestOrphansAreCancelled(t *testing.T) {
 // TestSessionWithUnreachablePrimary: a statement that was sent is in doubt. The server connection is reset, not closed: the
 // kernel would keep sending the statement, and it might arrive after the client has checked for its effect.
 func TestSessionWithUnreachablePrimary(t *testing.T) {
+	t.Parallel()
 	l, c, ended := awayWithStatement(t, awayAfter)
 	l.cutOff()
 	if code := readUntilReady(t, c); code != "08007" {

@@ -84,6 +84,7 @@ func TestSilentServer(t *testing.T) {
 
 // TestOneFatal: a statement that finds no primary gets one error, and then the connection ends.
 func TestOneFatal(t *testing.T) {
+	t.Parallel()
 	l := newSessionLab(t, time.Second, answerQueries, answerQueries)
 	l.waitPrimary("a")
 	c := l.login()

@@ -18,6 +18,7 @@ import (
 
 // TestShutdownWithBlockedClient: a client that sends and never reads does not block the gateway's shutdown.
 func TestShutdownWithBlockedClient(t *testing.T) {
+	t.Parallel()
 	l := newSessionLab(t, testTimeout, func(b *pgproto3.Backend, _ net.Conn) {
 		_, _ = b.Receive()
 		b.Send(&pgproto3.ReadyForQuery{TxStatus: 'T'})
