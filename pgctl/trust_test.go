@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -43,6 +44,13 @@ func TestTrustRuleFollowsFileChanges(t *testing.T) {
 func TestTrustedSlowDNS(t *testing.T) {
 	usual := net.DefaultResolver
 	t.Cleanup(func() { net.DefaultResolver = usual })
+	// The first lookup creates global channels in package net, which must not belong to the bubble.
+	offline := net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }}
+	_, _ = offline.LookupAddr(t.Context(), "192.0.2.1")
+	synctest.Test(t, checkTrustedSlowDNS)
+}
+
+func checkTrustedSlowDNS(t *testing.T) {
 	answered := make(chan struct{})
 	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		select {
@@ -68,14 +76,13 @@ func TestTrustedSlowDNS(t *testing.T) {
 			}
 		})
 	}
-	if gateways.Wait(); time.Since(began) > 10*trustLookupLimit {
+	if gateways.Wait(); time.Since(began) > trustLookupLimit {
 		t.Errorf("the last gateway has waited for %v", time.Since(began))
 	}
 	close(answered)
-	for end := time.Now().Add(trustCacheTTL / 2); p.TrustRule(t.Context(), netip.AddrFrom4([4]byte{192, 0, 2, 9})) != ""; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the rule still counts, although the address has no name")
-		}
+	synctest.Wait()
+	if p.TrustRule(t.Context(), netip.AddrFrom4([4]byte{192, 0, 2, 9})) != "" {
+		t.Error("the rule still counts, although the address has no name")
 	}
 }
 

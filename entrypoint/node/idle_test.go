@@ -5,6 +5,7 @@ package node
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/pgquorum/pgquorum/agent"
@@ -44,7 +45,9 @@ func TestSharedTicker(t *testing.T) {
 }
 
 // A node gets one CPU after a second of idling, and all of them as soon as it is busy.
-func TestProcLimiter(t *testing.T) {
+func TestProcLimiter(t *testing.T) { synctest.Test(t, checkProcLimiter) }
+
+func checkProcLimiter(t *testing.T) {
 	const all = 8
 	used := make(chan int, 10)
 	p := newProcLimiter()

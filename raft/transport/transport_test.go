@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -476,7 +477,28 @@ func TestFullQueueDropsAndCounts(t *testing.T) {
 	}
 }
 
+// TestRedialComesFast: however long a peer is away, it is dialled twice a second.
 func TestRedialComesFast(t *testing.T) {
+	opts := startNode(t, testAuthority(t), "pg1", func(o *Options) { o.Patience = time.Hour }).opts
+	synctest.Test(t, func(t *testing.T) {
+		tr := &Transport{opts: opts, unreached: map[cluster.NodeName]failedDial{}}
+		tr.wg.Add(1)
+		go tr.dialLoop(t.Context(), Peer{Name: "pg2", Host: "127.0.0.1", Port: -1}) // fails without a socket
+		for began := time.Now(); time.Since(began) < time.Minute; {
+			time.Sleep(500 * time.Millisecond)
+			synctest.Wait()
+			tr.mu.Lock()
+			dialled := len(tr.unreached) > 0
+			clear(tr.unreached)
+			tr.mu.Unlock()
+			if !dialled {
+				t.Fatalf("no dial in the 500 ms before %s", time.Since(began))
+			}
+		}
+	})
+}
+
+func TestRestartedPeerIsRedialled(t *testing.T) {
 	auth := testAuthority(t)
 	a := startNode(t, auth, "pg1", nil)
 	c := startChild(t, auth, "pg2", 0)
@@ -486,13 +508,8 @@ func TestRedialComesFast(t *testing.T) {
 	await(t, a.inbox, "link down", down(true))
 	a.clear()
 	_ = c.cmd.Wait()
-	d := startChild(t, auth, "pg2", c.port)
-	start := time.Now()
+	startChild(t, auth, "pg2", c.port)
 	await(t, a.inbox, "link up", up("pg2", true))
-	if took := time.Since(start); took > time.Second {
-		t.Fatalf("link to the restarted peer took %s", took)
-	}
-	_ = d
 }
 
 // TestRecheckWhileALinkComesUp: the owner changes its decision just after accepting a peer, and its Recheck does not
