@@ -123,8 +123,9 @@ func TestCommands(t *testing.T) {
 // TestCommandOutlivesTimeouts: no server timeout interrupts a slow command.
 func TestCommandOutlivesTimeouts(t *testing.T) {
 	n := &fakeNode{view: onStandby()}
-	cancelled := make(chan struct{})
+	arrived, cancelled := make(chan struct{}, 2), make(chan struct{})
 	n.request = func(ctx context.Context, _ cluster.Request) (cluster.Response, error) {
+		arrived <- struct{}{}
 		select {
 		case <-ctx.Done():
 			close(cancelled)
@@ -143,8 +144,10 @@ func TestCommandOutlivesTimeouts(t *testing.T) {
 		t.Fatalf("code %d", res.StatusCode)
 	}
 	// A client that disconnects cancels the wait.
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+	<-arrived // the first request
+	go func() { <-arrived; cancel() }()
 	req, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://node"+status.PathRequest, strings.NewReader(`{"op":"switchover"}`))
 	if res, err := client.Do(req); err == nil {
 		res.Body.Close()
