@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
@@ -62,9 +61,7 @@ func runInterruptedRestoreTest(t *testing.T, happen func(volume string) error) (
 
 // TestRestoreTestWatchesFreeSpace: replay continues only while the volume reports free space (PROTOCOL 19.6). Here statfs
 // fails; TestContractRestoreTestOnFullDisk fills a volume.
-func TestRestoreTestWatchesFreeSpace(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { runInterruptedRestoreTest(t, os.Remove) })
-}
+func TestRestoreTestWatchesFreeSpace(t *testing.T) { runInterruptedRestoreTest(t, os.Remove) }
 
 // TestRestoreTestWithoutBackup: if no restore could even begin, the restore test has failed.
 func TestRestoreTestWithoutBackup(t *testing.T) {
