@@ -9,12 +9,13 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/loop"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // TestProofSurvivesOtherSyncs: Postgres may fsync between the marker's creation and the cut. That saves its name.
 func TestProofSurvivesOtherSyncs(t *testing.T) {
 	if err := loop.Available(); err != nil {
-		t.Skip(err)
+		needs.Missing(t, "%v", err)
 	}
 	must := func(err error) {
 		t.Helper()

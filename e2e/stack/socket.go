@@ -28,10 +28,14 @@ const socketLimit = 500 * time.Millisecond
 
 var errProcessGone = errors.New("the process is not the node's any more, or not in reach")
 
+func (p process) runs() bool {
+	group, err := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", p.pid))
+	return err == nil && strings.Contains(string(group), p.container)
+}
+
 // status asks the node, and reads its answer into a Status or a status.Doc.
 func (p process) status(ctx context.Context, answer any) error {
-	group, err := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", p.pid))
-	if err != nil || !strings.Contains(string(group), p.container) {
+	if !p.runs() {
 		return errProcessGone
 	}
 	ctx, cancel := context.WithTimeout(ctx, socketLimit)

@@ -226,6 +226,9 @@ func (s *Stack) Down(ctx context.Context, data bool) error {
 // Container finds a node's container, running or not.
 func (s *Stack) Container(ctx context.Context, node string) (docker.Container, error) {
 	host, address, name := s.locate(node)
+	if p, ok := s.processes.Load(node); ok && p.(process).runs() { // saves a start of the Docker client
+		return docker.Container{ID: p.(process).container, Host: host, Address: address}, nil
+	}
 	args := []string{"ps", "-aq", "--no-trunc", "--filter", "label=com.docker.compose.project=" + s.opt.Project, "--filter", "label=com.docker.compose.service=" + name}
 	if host != "" {
 		args = append([]string{"--host", host}, args...)

@@ -41,7 +41,11 @@ func StartCluster(t *testing.T, set Options) *Cluster {
 	tc := StartIdleCluster(t, set)
 	dsn, err := tc.DSN()
 	tc.Must(err)
-	tc.Ledger, err = ledger.Start(tc.Ctx, ledger.Options{DSN: dsn, Writers: 2, Lookup: tc.From.Lookup, Dial: tc.From.Dial})
+	pace := 100 * time.Millisecond
+	if set.BusyWriters {
+		pace = 10 * time.Millisecond
+	}
+	tc.Ledger, err = ledger.Start(tc.Ctx, ledger.Options{DSN: dsn, Writers: 2, Pace: pace, Lookup: tc.From.Lookup, Dial: tc.From.Dial})
 	tc.Must(err)
 	return tc
 }

@@ -70,7 +70,7 @@ func (tc *Cluster) checkSameDumps(p string) string {
 // dump omits what may differ between dumps of the same data: the random \restrict key, sequence values (a standby sees
 // the value logged ahead), and tablespace locations (a clone chooses its own).
 func (tc *Cluster) dump(ctx context.Context, node string) (string, error) {
-	text, err := tc.Exec(ctx, node, "pg_dumpall -U postgres")
+	text, err := tc.Exec(ctx, node, withoutWrapper+"pg_dumpall -U postgres")
 	if err != nil {
 		return "", err
 	}

@@ -31,6 +31,7 @@ type Options struct {
 	NodeEnv     map[string]map[string]string
 	Disk        int           // size of each volume as a tmpfs, in MB; 0: named volumes
 	Minutes     int           // timeout of the whole test; 0: 25
+	BusyWriters bool          // 200 commits a second instead of 20, so that a fault hits commits in flight
 	ShippedCaps bool          // keep the shipped capabilities and read-only root, as tests of documented commands must
 	Lab         *machines.Lab // each node is on a machine of its own; nil: all are on this one
 	NoLogDump   bool          // the test prints its own diagnostics on failure

@@ -19,13 +19,16 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
+// withoutWrapper is shell code that bypasses Debian's pg_wrapper, a Perl script that costs more than most statements.
+const withoutWrapper = "PATH=/usr/lib/postgresql/$PG_MAJOR/bin:$PATH; "
+
 // SQL runs a statement in a node's container and returns psql's bare output.
 func (tc *Cluster) SQL(ctx context.Context, node, statement string) (string, error) {
 	c, err := tc.Container(ctx, node)
 	if err != nil {
 		return "", err
 	}
-	res, err := c.Exec(ctx, "psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-U", "postgres", "-c", statement)
+	res, err := c.Exec(ctx, "sh", "-c", withoutWrapper+`exec psql "$@"`, "psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-U", "postgres", "-c", statement)
 	if err == nil && res.Code != 0 {
 		err = fmt.Errorf("%s: %s: %s", node, statement, res.Stderr)
 	}

@@ -41,7 +41,7 @@ func TestMajors(t *testing.T) {
 		t.Run(major, func(t *testing.T) {
 			shared := harness.ShareFunc(t, func() *harness.Cluster {
 				tc := harness.StartCluster(t, harness.Options{
-					Image: harness.ImageOf(t, major), NodeEnv: map[string]map[string]string{neverPrimary: {"PGQUORUM_PRIORITY": "0"}},
+					BusyWriters: true, Image: harness.ImageOf(t, major), NodeEnv: map[string]map[string]string{neverPrimary: {"PGQUORUM_PRIORITY": "0"}},
 				})
 				tc.CheckMajorVersion(major)
 				harness.CheckBootstrapped(tc)
@@ -57,7 +57,7 @@ func TestMajors(t *testing.T) {
 // shareWithTablespace shares a cluster with a tablespace, which every rewind and clone must carry along.
 func shareWithTablespace(t *testing.T) *harness.SharedCluster {
 	return harness.ShareFunc(t, func() *harness.Cluster {
-		tc := harness.StartCluster(t, harness.Options{})
+		tc := harness.StartCluster(t, harness.Options{BusyWriters: true})
 		tc.CreateTablespace(tc.PrimaryNode(), "kept", "/var/lib/postgresql/kept", time.Minute)
 		tc.WaitSettled("with a tablespace", time.Minute)
 		return tc

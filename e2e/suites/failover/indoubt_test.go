@@ -16,7 +16,7 @@ import (
 // and checks the answers against the rows (PROTOCOL 17).
 func TestInDoubt(t *testing.T) {
 	needs.Declare(t, needs.Long)
-	tc := harness.StartCluster(t, harness.Options{})
+	tc := harness.StartCluster(t, harness.Options{BusyWriters: true})
 	dsn, err := tc.DSN()
 	tc.Must(err)
 	count := tc.CommitThroughFaults(dsn, 5, harness.KillInit)

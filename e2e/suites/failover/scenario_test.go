@@ -49,7 +49,7 @@ func playScenarios(t *testing.T, quick bool) {
 }
 
 func scenarioOptions(settings []scenario.Setting) harness.Options {
-	set := harness.Options{Minutes: 60, Env: map[string]string{}, NodeEnv: map[string]map[string]string{}}
+	set := harness.Options{BusyWriters: true, Minutes: 60, Env: map[string]string{}, NodeEnv: map[string]map[string]string{}}
 	for _, s := range settings {
 		switch {
 		case s.Node == "":

@@ -40,7 +40,7 @@ func check(f harness.Footprint, t *testing.T) {
 // idleStack is an idle cluster with a gateway on every node.
 func idleStack(t *testing.T) *stack.Stack {
 	t.Helper()
-	tc := harness.StartCluster(t, harness.Options{Env: harness.NodeGatewayEnv()})
+	tc := harness.StartCluster(t, harness.Options{BusyWriters: true, Env: harness.NodeGatewayEnv()})
 	tc.Ledger.Stop()
 	return tc.Stack
 }

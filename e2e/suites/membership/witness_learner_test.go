@@ -147,7 +147,7 @@ func runWitnessOnGatewayImage(tc *harness.Cluster, compose string) error {
 // TestReadReplica: one of three nodes is a learner. It streams asynchronously and is never promoted.
 func TestReadReplica(t *testing.T) {
 	needs.Declare(t, needs.Long)
-	tc := harness.StartCluster(t, harness.Options{NodeEnv: map[string]map[string]string{"pg3": {"PGQUORUM_ROLE": "learner"}}})
+	tc := harness.StartCluster(t, harness.Options{BusyWriters: true, NodeEnv: map[string]map[string]string{"pg3": {"PGQUORUM_ROLE": "learner"}}})
 	ctx, cancel := tc.WithTimeout(time.Minute)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, "the learner to stream", func(ctx context.Context) error {

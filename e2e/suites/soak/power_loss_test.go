@@ -67,7 +67,7 @@ func startPowerLossCluster(t *testing.T, minutes int) *powerLossCluster {
 	first := seed.First()
 	t.Logf("%s=%d", seed.Variable, first)
 	p := &powerLossCluster{disks: map[string]*crash.Volume{}, rng: rand.New(rand.NewPCG(first, 0))}
-	set := harness.Options{Args: busyDisk, Minutes: minutes, Volumes: map[string]string{}}
+	set := harness.Options{BusyWriters: true, Args: busyDisk, Minutes: minutes, Volumes: map[string]string{}}
 	dir := t.TempDir()
 	for _, n := range []string{"pg1", "pg2", "pg3"} {
 		disk, err := crash.Make(harness.Deadline(t, time.Minute), filepath.Join(dir, n), 2048)
