@@ -13,8 +13,16 @@ func (tc *Cluster) CheckCommandsWithoutPostgres(node, why string) {
 	tc.T.Helper()
 	tc.CheckOutput(node, 1, "pgquorum doctor", why)
 	tc.CheckOutput(node, 2, "pgquorum psql", why)
-	tc.CheckOutput(node, 0, "timeout --foreground --preserve-status -s INT 1 pgquorum status --watch", "primary   none")
+	tc.CheckWatch(node, "", "primary   none")
 	tc.CheckReport(node, "== status\n", "TROUBLE  cluster", "== environment\n")
+}
+
+// CheckWatch interrupts `pgquorum status --watch` once it has printed a status, and checks that.
+func (tc *Cluster) CheckWatch(node, flags, part string) {
+	tc.T.Helper()
+	tc.CheckOutput(node, 0, `out=$(mktemp); pgquorum status --watch `+flags+` >$out &
+		until grep -q ^primary $out || ((SECONDS > 60)); do sleep 0.1; done
+		kill -INT $!; wait $!; code=$?; cat $out; exit $code`, part)
 }
 
 // SecretInSetting is a secret that a user has written into a setting.

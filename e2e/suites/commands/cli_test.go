@@ -18,7 +18,12 @@ import (
 
 // TestCommands uses each of the operator's interfaces under writers.
 func TestCommands(t *testing.T) {
-	shared := harness.Share(t, harness.Options{})
+	shared := harness.ShareFunc(t, func() *harness.Cluster {
+		tc := harness.StartCluster(t, harness.Options{})
+		tc.Must(tc.Up(tc.Ctx, stack.Gateway))
+		tc.Must(tc.WaitGateway(harness.Deadline(t, time.Minute)))
+		return tc
+	})
 	shared.Run("command line", checkCommands)
 	shared.Run("SQL", checkSQLAPI)
 	shared.Run("store", checkKVStore)
@@ -28,7 +33,6 @@ func TestCommands(t *testing.T) {
 
 // checkCommands runs the operator commands on every node of a healthy cluster and in its gateway.
 func checkCommands(tc *harness.Cluster) {
-	tc.Must(tc.Up(tc.Ctx, stack.Gateway))
 	password, err := tc.Password()
 	tc.Must(err)
 	primary := tc.PrimaryNode()
@@ -40,7 +44,7 @@ func checkCommands(tc *harness.Cluster) {
 	tc.CheckOutput(primary, 0, `mkdir /tmp/false && (umask 077; printf '1\n2\n3\n`+harness.SecretInSetting+`\n/x\n' >/tmp/false/postmaster.pid) &&
 		PGDATA=/tmp/false pgquorum psql -XAtc '\! [ "$(id -ru):$(id -rg)" = "$(id -u postgres):$(id -g postgres)" ] && echo "port $PGPORT"'`, "port 5432")
 	tc.CheckOutput(tc.OtherNode(primary), 2, "pgquorum psql -c 'select 1' </dev/null", "password")
-	tc.CheckOutput(primary, 0, "timeout --foreground --preserve-status -s INT 1 pgquorum status --watch --every 200ms", " UTC\nprimary   "+primary)
+	tc.CheckWatch(primary, "--every 200ms", " UTC\nprimary   "+primary)
 	tc.CheckOutput(primary, 0, `source <(pgquorum completion bash); COMP_WORDS=(pgquorum switchover ""); COMP_CWORD=2; _pgquorum; echo "${COMPREPLY[@]}"`, "pg1 pg2 pg3")
 	tc.CheckOutput(stack.Gateway, 0, "pgquorum doctor", "clients are routed to "+primary)
 
