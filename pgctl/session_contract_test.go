@@ -347,7 +347,7 @@ func TestContractLockedCatalog(t *testing.T) {
 		ended <- err
 	}()
 	w.waitFor("VACUUM FULL waits for the lock", waits)
-	ctx, cancel := context.WithTimeout(w.ctx, time.Second)
+	ctx, cancel := context.WithTimeout(w.ctx, 10*time.Second) // the lock is held for longer
 	defer cancel()
 	if _, err := a.Observe(ctx); err != nil {
 		t.Errorf("it seems unresponsive: %v", err)

@@ -23,6 +23,7 @@ var limits = []struct {
 	{"membership", "TestReadReplica", map[string]time.Duration{"third-node-lost": time.Second}},
 	{"storage", "TestStuck", map[string]time.Duration{"failover": 30 * time.Second}},
 	{"storage", "TestStuckDisks", map[string]time.Duration{"failover": 30 * time.Second}},
+	{"failover", "TestReplicationAccess", map[string]time.Duration{"impostor-terminated": 2 * time.Second}},
 	// A switchover, and up to 2 s until the client gives up on the container that has gone.
 	{"config", "TestNewSecret", map[string]time.Duration{"outage": 5 * time.Second}},
 	// The consumer confirms every second, and each standby synchronizes the slot every second.

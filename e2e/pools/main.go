@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command pools is a client of make bench-gateway: two connection pools of Go, of which the first argument names one. The
+// Command pools is a client of TestBenchGateway: two connection pools of Go, of which the first argument names one. The
 // other programs of this directory do the same with the pools of their languages:
 //
 //	PROGRAM POOL RUN WORKERS URL

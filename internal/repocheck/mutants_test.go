@@ -28,7 +28,7 @@ type sourceMutant struct {
 	pkg              string
 	tests            []string
 	scenario         string      // of e2e/scenarios, or a test of e2e: on containers it must fail
-	seed             string      // of a cluster of `make chaos` that plays the scenario; empty: it is played alone
+	seed             string      // of a cluster of TestChaos that plays the scenario; empty: it is played alone
 	says             []string    // what the output has to hold then
 	edits            [][2]string // old, new
 }

@@ -110,10 +110,12 @@ func impersonateStandby(tc *harness.Cluster) {
 	tc.Must(err)
 	name, err := tc.SQL(tc.Ctx, p, "select application_name from pg_stat_replication where sync_state = 'quorum' limit 1")
 	tc.Must(err)
-	out, err := tc.Exec(tc.Ctx, p, "mkdir /tmp/wal && PGAPPNAME="+name+" timeout 2 pg_receivewal -U cdc --synchronous --no-loop -D /tmp/wal 2>&1; echo code $?")
+	began := time.Now()
+	out, err := tc.Exec(tc.Ctx, p, "mkdir /tmp/wal && PGAPPNAME="+name+" timeout 60 pg_receivewal -U cdc --synchronous --no-loop -D /tmp/wal 2>&1; echo code $?")
 	tc.Must(err)
+	harness.ReportTime(tc.T, "impostor-terminated", time.Since(began))
 	if err := harness.ContainsAll(out, []string{"terminating connection due to administrator command", "code 1"}); err != nil {
-		tc.T.Errorf("it is there after 2 s: %v", err)
+		tc.T.Errorf("it was not terminated: %v", err)
 	}
 	tc.Must(docker.Wait(harness.Deadline(tc.T, 30*time.Second), "the log line", func(ctx context.Context) error { // once or twice
 		if !strings.Contains(tc.Logs(ctx), "terminating a wal sender: it acknowledges commits under the name of a member") {

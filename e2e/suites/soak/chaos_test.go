@@ -42,7 +42,7 @@ const (
 )
 
 // TestChaos injects faults for PGQ_CHAOS_HOURS, or until a cluster violates a guarantee or does not recover. Each
-// cluster's seed determines its topology, how clients connect, and all scenarios. `make chaos` runs it.
+// cluster's seed determines its topology, how clients connect, and all scenarios.
 func TestChaos(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root)
 	hours, err := strconv.ParseFloat(cmp.Or(os.Getenv("PGQ_CHAOS_HOURS"), "0.05"), 64)
@@ -267,7 +267,7 @@ func (c *chaos) cleanUp() {
 	if err != nil {
 		c.T.Log(err)
 	}
-	c.T.Logf("cluster %d, round %d (%s):\n%s\nthe logs of all nodes and the full timeline: .cache/chaos/%[1]d\nto repeat: make chaos SEED=%[1]d ROUND=%[2]d",
+	c.T.Logf("cluster %d, round %d (%s):\n%s\nthe logs of all nodes and the full timeline: .cache/chaos/%[1]d\nto repeat: make e2e RUN=TestChaos HOURS=1 SEED=%[1]d ROUND=%[2]d",
 		c.seed, c.round, c.where, story)
 }
 
