@@ -32,7 +32,7 @@ release-trial:    MAJORS ?= 15 17 18
 rss:              TESTS = TestIdleMemory
 scenarios:        TESTS = ^Test(Long)?Scenarios$$/$(filter-out all,$(SCENARIO))
 soak-sessions:    TESTS = TestSoakSessions
-variants:         TESTS = ^Test($(subst $() ,|,$(strip $(VARIANTS))))$$
+variants:         TESTS = .
 
 bench-backup:     TESTS = TestBenchBackup
 bench-backup:     GB = $(SIZE)
@@ -70,11 +70,3 @@ majors: VERSIONS = $(strip $(foreach major,$(MAJORS),$(if $(findstring -,$(major
 majors: needs-go
 	@$(if $(VERSIONS),$(TESTRUN) -pg '$(VERSIONS)' contract)
 	@$(PARAMETERS) $(TESTRUN) -run TestOtherMajors e2e
-
-VARIANTS := \
-	BrokenOff CloneWithoutSpaceForItsWAL CommitTimeout ConsumersOn17 CopiedVolumes Crowded EncryptedBackups Families \
-	ForeignImage FullWALDisk Grow InDoubt LastChanges LostBackupSetting LostInUpgrade LostNodes Members MovingIn NewSecret \
-	NewerImage NoLocks NoRoomForACopy OddImage OnlyUpgradedDataLeft OwnCertificate OwnFilesInRestore OwnFilesInUpgrade \
-	ParadeDB ReadReplica RotateKeys SavedSecretsUpdate SecondContainerOnVolumeGivesUp SecondSite SizeLimits \
-	StandbyClusterLosesWAL StandbyClusterOfPatroni StuckDisks TableBack UpgradeCommand UpgradeCutOff UpgradePage \
-	UpgradeWithBackups Variants WritesRefused

@@ -32,7 +32,7 @@ type load int
 const (
 	alone   load = iota
 	oneCPU       // one job for each CPU
-	waiting      // mostly waits for containers: JOBS at once
+	waiting      // runs containers: JOBS at once
 )
 
 // buildStage has the jobs that only prepare others. They are neither counted as passed nor recorded.
