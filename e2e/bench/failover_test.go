@@ -222,13 +222,13 @@ func measureFault(tc *harness.Cluster, f harness.Fault) (sample, error) {
 	var s sample
 	ctx, cancel := tc.WithTimeout(4 * time.Minute)
 	defer cancel()
-	tc.AwaitRedundancy(2 * time.Minute)
+	tc.AwaitRedundancy()
 	if f.Prepare != nil {
 		if err := f.Prepare(ctx, tc); err != nil {
 			return s, err
 		}
 	}
-	before := tc.AwaitRedundancy(2 * time.Minute)
+	before := tc.AwaitRedundancy()
 	c, err := startClients(ctx, tc)
 	if err != nil {
 		return s, err

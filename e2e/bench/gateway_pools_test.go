@@ -230,7 +230,7 @@ func restartStandbys(tc *harness.Cluster) {
 	for _, n := range tc.Standbys(tc.PrimaryNode()) {
 		tc.Must(stopNode(tc.Ctx, tc.ContainerOf(n), docker.State{}))
 		tc.Must(startNode(tc.Ctx, tc.ContainerOf(n)))
-		tc.AwaitRedundancy(2 * time.Minute)
+		tc.AwaitRedundancy()
 	}
 }
 
@@ -255,7 +255,7 @@ func (b *gatewayBench) round(h poolFault, path string, p *poolClients) poolRound
 	tc := b.cluster()
 	ctx, cancel := tc.WithTimeout(3 * time.Minute)
 	defer cancel()
-	victim := tc.ContainerOf(tc.AwaitRedundancy(2 * time.Minute).Primary)
+	victim := tc.ContainerOf(tc.AwaitRedundancy().Primary)
 	state, err := victim.WaitState(ctx, "the primary's container to have run for a while", func(s docker.State) bool {
 		at, err := time.Parse(time.RFC3339Nano, s.StartedAt)
 		return err == nil && time.Since(at) > minUptime
@@ -287,7 +287,7 @@ func (b *gatewayBench) round(h poolFault, path string, p *poolClients) poolRound
 		fault: h.name, path: path, served: served, cluster: served.Sub(began), steal: steal(before, b.t),
 		outage: map[string]time.Duration{}, errors: map[string]int{},
 	}
-	tc.AwaitRedundancy(2 * time.Minute) // meanwhile the pools discover their dead idle connections
+	tc.AwaitRedundancy() // meanwhile the pools discover their dead idle connections
 	var text strings.Builder
 	p.since(first.Add(-300*time.Millisecond), func(name string, h ledger.History) { // with commits before the fault
 		f.outage[name], _ = h.Outage()

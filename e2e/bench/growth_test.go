@@ -107,7 +107,7 @@ func (g growthRun) fill(mb, tables int) {
 	g.ExecAsPostgres(g.PrimaryNode(), fmt.Sprintf(`pgbench -q -i -I dtGvp -s %d && psql -Xq -v ON_ERROR_STOP=1 -c "DO \$\$ BEGIN FOR i IN 1..%d LOOP
 		EXECUTE format('CREATE TABLE t%%s (id int PRIMARY KEY, x text); INSERT INTO t%%1\$s VALUES (1)', i); IF i %% 100 = 0 THEN COMMIT; END IF;
 		END LOOP; END \$\$" -c CHECKPOINT`, max(1, mb/mbPerScale), tables))
-	g.AwaitRedundancy(time.Hour)
+	g.AwaitRedundancyWithin(time.Hour)
 	g.Eventually("the archive has caught up", func(ctx context.Context) error {
 		out, err := g.Exec(ctx, g.PrimaryNode(), "pgquorum status")
 		return harness.ErrorIf(err != nil || !strings.Contains(strings.Join(strings.Fields(out), " "), " 0 s behind"), out)
@@ -167,7 +167,7 @@ func (g growthRun) measureClone() {
 		g.Must(g.Wipe(g.Ctx, node))
 		g.Must(g.Up(g.Ctx, node))
 		harness.WaitLog(g.T, g.ContainerOf(node), "copying the data of", 1)
-		g.AwaitRedundancy(time.Hour)
+		g.AwaitRedundancyWithin(time.Hour)
 	})
 	g.takeFrom("clone", `the data is copied \(([0-9.]+) s\)`, harness.Logs(g.T, g.ContainerOf(node)))
 }
@@ -180,7 +180,7 @@ func (g growthRun) measureFailoverAndRewind() {
 	g.measure("failover", func() { g.KillAndAwaitFailover(old) })
 	g.measure("rewind", func() {
 		g.Must(g.ContainerOf(old).Restart(g.Ctx))
-		g.AwaitRedundancy(time.Hour)
+		g.AwaitRedundancyWithin(time.Hour)
 	})
 	g.takeFrom("rewind", `the data is rewound \(([0-9.]+) s\)`, harness.Logs(g.T, g.ContainerOf(old)))
 }
@@ -220,7 +220,7 @@ func (g growthRun) measureUpgrade() {
 		g.Must(err)
 	}
 	g.Must(g.WithImage(harness.ImageOf(g.T, "18")).Up(g.Ctx, g.Nodes()...))
-	g.AwaitRedundancy(time.Hour)
+	g.AwaitRedundancyWithin(time.Hour)
 	g.measure("upgrade", func() { g.RunUpgrade("--timeout 2h") })
 	ms, err := g.Exec(g.Ctx, g.PrimaryNode(), `pgquorum history --json | grep -o '"outage_ms": *[0-9]*' | tr -dc '0-9\n' | sort -n | tail -1`)
 	g.Must(err)

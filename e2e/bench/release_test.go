@@ -139,6 +139,6 @@ func gatewayOutage(tc *harness.Cluster, f harness.Fault) time.Duration {
 	if heal != nil {
 		tc.Must(heal(ctx))
 	}
-	tc.AwaitRedundancy(2 * time.Minute)
+	tc.AwaitRedundancy()
 	return outage
 }

@@ -126,7 +126,7 @@ func TestBenchStalls(t *testing.T) {
 	rounds, first := harness.Rounds(t, 100), seed.First()
 	tc := harness.StartIdleCluster(t, harness.Options{Minutes: 5 + rounds})
 	clients, gateway, _ := steadyClients(tc)
-	before := tc.AwaitRedundancy(time.Minute)
+	before := tc.AwaitRedundancy()
 	all := containersOf(tc, tc.Nodes())
 	victims := []struct {
 		name string
@@ -147,7 +147,7 @@ func TestBenchStalls(t *testing.T) {
 			tc.Must(c.awaitCommit(harness.Deadline(t, time.Minute)))
 		}
 		t.Logf("round %d of seed %d: %s for %s; commits %s later", round+1, first, who.name, length, time.Since(thawed).Round(time.Millisecond))
-		if now := tc.AwaitRedundancy(time.Minute); now.Epoch != before.Epoch {
+		if now := tc.AwaitRedundancy(); now.Epoch != before.Epoch {
 			t.Fatalf("%d elections", now.Epoch-before.Epoch)
 		}
 	}
@@ -215,7 +215,7 @@ func runStarved(tc *harness.Cluster, s starvation, clients []*steadyClient, leng
 	tc.Must(err)
 	host, port, _ := strings.Cut(address, ":")
 	clients = append(clients, startSteadyClient(tc, "a single server", fmt.Sprintf("host=%s port=%s user=postgres password='%s' dbname=postgres", host, port, harness.Password)))
-	before := tc.AwaitRedundancy(time.Minute)
+	before := tc.AwaitRedundancy()
 	end := s.begin(tc, append(containersOf(tc, tc.Nodes()), single))
 	counts := make([]int, len(clients))
 	for i, c := range clients {
@@ -233,7 +233,7 @@ func runStarved(tc *harness.Cluster, s starvation, clients []*steadyClient, leng
 		}
 		c.stop()
 	}
-	if now := tc.AwaitRedundancy(3 * time.Minute); now.Epoch != before.Epoch {
+	if now := tc.AwaitRedundancy(); now.Epoch != before.Epoch {
 		t.Errorf("%d elections without a fault", now.Epoch-before.Epoch)
 	}
 }
@@ -242,7 +242,7 @@ func runStarved(tc *harness.Cluster, s starvation, clients []*steadyClient, leng
 func killStarved(tc *harness.Cluster, s starvation, dsn string, rounds int) {
 	t, single := tc.T, 0
 	for round := range rounds {
-		before := tc.AwaitRedundancy(3 * time.Minute)
+		before := tc.AwaitRedundancy()
 		primary, others := tc.ContainerOf(before.Primary), containersOf(tc, tc.Standbys(before.Primary))
 		end := s.begin(tc, others)
 		<-time.After(3 * time.Second) // the load precedes the fault
@@ -252,7 +252,7 @@ func killStarved(tc *harness.Cluster, s starvation, dsn string, rounds int) {
 		outage := time.Since(killed)
 		end()
 		tc.Must(primary.Restart(tc.Ctx))
-		elections := tc.AwaitRedundancy(3*time.Minute).Epoch - before.Epoch
+		elections := tc.AwaitRedundancy().Epoch - before.Epoch
 		t.Logf("kill %d: %d elections, no write for %s (error: %v)", round+1, elections, outage.Round(time.Millisecond), err)
 		if elections == 1 && err == nil {
 			single++

@@ -72,7 +72,7 @@ func TestBenchThroughput(t *testing.T) {
 				got := s.compare(t, clients, rounds, time.Duration(length)*time.Second)
 				fmt.Fprintf(&table, "%-4s %8d %s\n", word, clients, summary(got))
 			}
-			s.cluster.WaitSettled("after the load", time.Minute)
+			s.cluster.WaitSettled("after the load")
 		})
 	}
 	t.Logf("pgbench simple-update, ANY 1 of 2 standbys, goal of the median %.2f; busy and idle: one core's share of our processes on all"+

@@ -113,7 +113,7 @@ func (s *S3Store) ReadObject(tc *Cluster, key string) string {
 // RunBackup runs `pgquorum backup` with flags.
 func (tc *Cluster) RunBackup(node, flags string) docker.Result {
 	tc.T.Helper()
-	res, err := tc.ContainerOf(node).Exec(Deadline(tc.T, 3*time.Minute), append([]string{"pgquorum", "backup"}, strings.Fields(flags)...)...)
+	res, err := tc.ContainerOf(node).Exec(Deadline(tc.T, HangTimeout), append([]string{"pgquorum", "backup"}, strings.Fields(flags)...)...)
 	tc.Must(err)
 	tc.T.Logf("pgquorum backup %s: code %d\n%s%s", flags, res.Code, res.Stderr, res.Stdout)
 	return res
@@ -122,7 +122,7 @@ func (tc *Cluster) RunBackup(node, flags string) docker.Result {
 // WaitBackupStatus waits until the backups line of `pgquorum status` satisfies good.
 func (tc *Cluster) WaitBackupStatus(good func(string) bool) {
 	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(2 * time.Minute)
+	ctx, cancel := tc.WithTimeout(HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, "backups", func(ctx context.Context) error {
 		text, err := tc.Exec(ctx, tc.PrimaryNode(), "pgquorum status")
@@ -142,7 +142,7 @@ func (tc *Cluster) WaitBackupStatus(good func(string) bool) {
 func (tc *Cluster) WaitArchived(b bucket.Bucket) {
 	tc.T.Helper()
 	segment := tc.SwitchWAL()
-	ctx, cancel := tc.WithTimeout(2 * time.Minute)
+	ctx, cancel := tc.WithTimeout(HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, segment+" to be archived", func(ctx context.Context) error {
 		objects, err := b.List(ctx, "")
@@ -160,7 +160,7 @@ func (tc *Cluster) RestoreInto(up func(), notes string) *Cluster {
 	second := tc.NewSibling("restored")
 	began := time.Now()
 	up()
-	second.AwaitRedundancy(2 * time.Minute)
+	second.AwaitRedundancy()
 	second.WaitNotesOnAllNodes(notes)
 	tc.T.Logf("%q restored in %s", notes, time.Since(began).Round(100*time.Millisecond))
 	return second

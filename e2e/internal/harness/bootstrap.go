@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/stack"
@@ -26,7 +25,7 @@ type WaitingNode struct {
 // WaitReportsWaiting waits until a node's status and log both give the reason, and checks that it is still healthy.
 func WaitReportsWaiting(t *testing.T, c docker.Container, n WaitingNode) {
 	t.Helper()
-	err := docker.Wait(Deadline(t, 30*time.Second), n.Host+" to report what it waits for", func(ctx context.Context) error {
+	err := docker.Wait(Deadline(t, HangTimeout), n.Host+" to report what it waits for", func(ctx context.Context) error {
 		res, err := c.Exec(ctx, "pgquorum", "status")
 		if err != nil {
 			return err
@@ -61,13 +60,13 @@ func WaitReportsWaiting(t *testing.T, c docker.Container, n WaitingNode) {
 
 // CheckBootstrapped: the init scripts ran once, on one node.
 func CheckBootstrapped(tc *Cluster) {
-	tc.WaitSettled("formed", 30*time.Second)
+	tc.WaitSettled("formed")
 	all := tc.Logs(tc.Ctx)
 	if n := strings.Count(all, "running /docker-entrypoint-initdb.d/10_once.sql"); n != 1 {
 		tc.T.Fatalf("the init hook ran %d times on all nodes", n)
 	}
 	tc.Must(tc.Up(tc.Ctx, stack.Gateway))
-	tc.Must(tc.CheckPassword(Deadline(tc.T, 30*time.Second)))
+	tc.Must(tc.CheckPassword(Deadline(tc.T, HangTimeout)))
 	other, err := tc.WithSecrets(tc.Ctx, tc.T.TempDir())
 	tc.Must(err)
 	if err := other.CheckPassword(tc.Ctx); err == nil || !strings.Contains(err.Error(), "make destroy") {

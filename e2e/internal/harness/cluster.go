@@ -79,7 +79,7 @@ func StartIdleCluster(t *testing.T, set Options) *Cluster {
 	tc := &Cluster{Stack: s, Slot: slot, T: t, Ctx: ctx, Image: set.Image, Hooks: filepath.Join(dir, "hooks"), From: from, noLogDump: set.NoLogDump}
 	tc.DiscardAfterTest()
 	tc.Must(s.Up(ctx, s.Nodes()...)) // tests that need the gateway start it themselves
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	return tc
 }
 
@@ -94,7 +94,13 @@ func (tc *Cluster) WithTimeout(d time.Duration) (context.Context, context.Cancel
 	return context.WithTimeout(tc.Ctx, d)
 }
 
-func (tc *Cluster) AwaitRedundancy(d time.Duration) stack.Status {
+// AwaitRedundancy waits until every standby streams, and the status reports redundancy.
+func (tc *Cluster) AwaitRedundancy() stack.Status {
+	tc.T.Helper()
+	return tc.AwaitRedundancyWithin(HangTimeout)
+}
+
+func (tc *Cluster) AwaitRedundancyWithin(d time.Duration) stack.Status {
 	tc.T.Helper()
 	ctx, cancel := tc.WithTimeout(d)
 	defer cancel()
@@ -105,7 +111,7 @@ func (tc *Cluster) AwaitRedundancy(d time.Duration) stack.Status {
 
 func (tc *Cluster) PrimaryNode() string {
 	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(30 * time.Second)
+	ctx, cancel := tc.WithTimeout(HangTimeout)
 	defer cancel()
 	p, err := tc.Primary(ctx)
 	tc.Must(err)
@@ -144,10 +150,10 @@ func (tc *Cluster) WaitEpoch(ctx context.Context, old uint64) (stack.Status, err
 }
 
 // WaitSettled waits for full redundancy and checks that every acknowledged row is on every node exactly once.
-func (tc *Cluster) WaitSettled(what string, d time.Duration) {
+func (tc *Cluster) WaitSettled(what string) {
 	tc.T.Helper()
 	began := time.Now()
-	tc.AwaitRedundancy(d)
+	tc.AwaitRedundancy()
 	took := time.Since(began)
 	h := tc.Ledger.Snapshot()
 	rep, err := tc.Ledger.Verify(tc.Ctx, h)
@@ -165,7 +171,7 @@ func (tc *Cluster) CheckRowsOnAllNodes(h ledger.History) {
 	for _, n := range tc.Nodes() {
 		dsn, err := tc.NodeDSN(n)
 		tc.Must(err)
-		ctx, cancel := tc.WithTimeout(20 * time.Second)
+		ctx, cancel := tc.WithTimeout(HangTimeout)
 		tc.Must(docker.Wait(ctx, n+" to hold everything", func(ctx context.Context) error {
 			c, err := tc.Connect(ctx, dsn)
 			if err != nil {
@@ -260,7 +266,7 @@ func (tc *Cluster) UpWithEnv(env map[string]string) {
 	tc.T.Helper()
 	Setenv(tc.T, env)
 	tc.Must(tc.Up(tc.Ctx, tc.Nodes()...))
-	tc.AwaitRedundancy(2 * time.Minute)
+	tc.AwaitRedundancy()
 }
 
 func Setenv(t *testing.T, env map[string]string) {
@@ -292,7 +298,7 @@ func (tc *Cluster) KillNodes(nodes ...string) {
 // KillAndAwaitFailover kills the primary and returns the new one.
 func (tc *Cluster) KillAndAwaitFailover(primary string) string {
 	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(30 * time.Second)
+	ctx, cancel := tc.WithTimeout(HangTimeout)
 	defer cancel()
 	st, err := tc.Status(ctx, primary)
 	tc.Must(err)
@@ -316,15 +322,15 @@ func (tc *Cluster) SwitchOverTo(node string) {
 // WaitForWrite waits until a write that starts after the call is acknowledged.
 func (tc *Cluster) WaitForWrite() {
 	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(time.Minute)
+	ctx, cancel := tc.WithTimeout(HangTimeout)
 	defer cancel()
 	tc.Must(tc.Ledger.WaitAck(ctx))
 }
 
-// Eventually polls f for up to two minutes.
+// Eventually polls f until it returns nil.
 func (tc *Cluster) Eventually(what string, f func(context.Context) error) {
 	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(2 * time.Minute)
+	ctx, cancel := tc.WithTimeout(HangTimeout)
 	defer cancel()
 	began := time.Now()
 	tc.Must(docker.Wait(ctx, what, f))

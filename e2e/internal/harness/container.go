@@ -24,6 +24,9 @@ const (
 	OwnLabel = "io.pgquorum.e2e"
 )
 
+// HangTimeout ends a wait for something that will not happen. It is no measure of speed: see ReportTime.
+const HangTimeout = 3 * time.Minute
+
 // Deadline returns a context for one step of a test. Exceeding it fails the step.
 func Deadline(t *testing.T, d time.Duration) context.Context {
 	t.Helper()
@@ -49,7 +52,7 @@ func StartContainer(t *testing.T, o docker.Options) docker.Container {
 		o.Name = UniqueName(t)
 	}
 	o.Label = OwnLabel
-	c, err := docker.Start(Deadline(t, time.Minute), o)
+	c, err := docker.Start(Deadline(t, HangTimeout), o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,7 +84,7 @@ func StartServer(t *testing.T, o docker.Options) docker.Container {
 // WaitServing waits until a client from outside can log in. It fails at once if the container has exited.
 func WaitServing(t *testing.T, c docker.Container) {
 	t.Helper()
-	ctx, cancel := context.WithCancelCause(Deadline(t, time.Minute))
+	ctx, cancel := context.WithCancelCause(Deadline(t, HangTimeout))
 	defer cancel(nil)
 	err := docker.Wait(ctx, "the server to serve", func(ctx context.Context) error {
 		s, err := c.State(ctx)
@@ -105,7 +108,7 @@ func WaitServing(t *testing.T, c docker.Container) {
 func NewVolume(t *testing.T) string {
 	t.Helper()
 	name := UniqueName(t)
-	if _, err := docker.Command(Deadline(t, 10*time.Second), "volume", "create", "--label", OwnLabel, name); err != nil {
+	if _, err := docker.Command(Deadline(t, HangTimeout), "volume", "create", "--label", OwnLabel, name); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
@@ -122,7 +125,7 @@ func NewVolume(t *testing.T) string {
 func RunContainer(t *testing.T, flags []string, args ...string) docker.Result {
 	t.Helper()
 	line := slices.Concat([]string{"run", "--rm", "--label", OwnLabel}, flags, []string{Image()}, args)
-	res, _ := docker.Command(Deadline(t, 30*time.Second), line...)
+	res, _ := docker.Command(Deadline(t, HangTimeout), line...)
 	return res
 }
 
@@ -130,7 +133,7 @@ func RunContainer(t *testing.T, flags []string, args ...string) docker.Result {
 func NewNetwork(t *testing.T) string {
 	t.Helper()
 	name := UniqueName(t)
-	if _, err := docker.Command(Deadline(t, 20*time.Second), "network", "create", "--label", OwnLabel, name); err != nil {
+	if _, err := docker.Command(Deadline(t, HangTimeout), "network", "create", "--label", OwnLabel, name); err != nil {
 		t.Fatal(err)
 	}
 	// Created before the containers, so removed after them.
@@ -170,7 +173,7 @@ func StartOneNodeCluster(t *testing.T, flags ...string) docker.Container {
 // WaitLocalLogin waits until a client inside the container can log in.
 func WaitLocalLogin(t *testing.T, c docker.Container) {
 	t.Helper()
-	if err := docker.Wait(Deadline(t, time.Minute), "the server to serve", func(ctx context.Context) error {
+	if err := docker.Wait(Deadline(t, HangTimeout), "the server to serve", func(ctx context.Context) error {
 		res, err := c.Exec(ctx, "psql", "-XAtqU", "postgres", "-c", "create table if not exists up ()")
 		if err == nil && res.Code != 0 {
 			err = errors.New(res.Stderr)

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
@@ -17,7 +16,7 @@ import (
 // CompareDumps compares pg_dumpall of all nodes byte for byte. As a control, changing one grant must show.
 func CompareDumps(tc *Cluster) {
 	p := tc.PrimaryNode()
-	ctx, cancel := tc.WithTimeout(time.Minute)
+	ctx, cancel := tc.WithTimeout(HangTimeout)
 	defer cancel()
 	_, err := tc.SQL(ctx, p, "create extension if not exists pgquorum")
 	tc.Must(err)
@@ -44,7 +43,7 @@ func CompareDumps(tc *Cluster) {
 // checkSameDumps returns the primary's dump, after checking that each caught-up standby has the same.
 func (tc *Cluster) checkSameDumps(p string) string {
 	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(time.Minute)
+	ctx, cancel := tc.WithTimeout(HangTimeout)
 	defer cancel()
 	end, err := tc.SQL(ctx, p, "select pg_current_wal_flush_lsn()")
 	tc.Must(err)

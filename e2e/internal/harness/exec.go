@@ -8,7 +8,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
@@ -53,7 +52,7 @@ func ExecIn(tc *Cluster, c docker.Container, line string) string {
 // WaitOutput repeats a command in a node's container until it prints want and exits with code.
 func (tc *Cluster) WaitOutput(node, command, want string, code int) {
 	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(time.Minute)
+	ctx, cancel := tc.WithTimeout(HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, fmt.Sprintf("%s to print %q and exit with %d", command, want, code), func(ctx context.Context) error {
 		res, err := tc.ContainerOf(node).Exec(ctx, "bash", "-c", command)

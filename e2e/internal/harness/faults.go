@@ -42,12 +42,12 @@ type Fault struct {
 // the status before and after the fault.
 func (tc *Cluster) RunFault(f Fault) (before, after stack.Status) {
 	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(3 * time.Minute)
+	ctx, cancel := tc.WithTimeout(HangTimeout)
 	defer cancel()
 	if f.Prepare != nil {
 		tc.Must(f.Prepare(ctx, tc))
 	}
-	before = tc.AwaitRedundancy(time.Minute)
+	before = tc.AwaitRedundancy()
 	at := time.Now()
 	undo, err := f.Inject(ctx, tc)
 	tc.Must(err)
@@ -61,7 +61,7 @@ func (tc *Cluster) RunFault(f Fault) (before, after stack.Status) {
 	if undo != nil {
 		tc.Must(undo(ctx))
 	}
-	tc.WaitSettled(f.Name+", healed", 2*time.Minute)
+	tc.WaitSettled(f.Name + ", healed")
 	if now := tc.PrimaryNode(); f.Expect == SamePrimary && now != before.Primary {
 		tc.T.Fatalf("%s moved the primary from %s to %s", f.Name, before.Primary, now)
 	}

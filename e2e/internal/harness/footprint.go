@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/stack"
@@ -29,7 +28,7 @@ type Footprint struct {
 // unreadable, and not every daemon allows a privileged exec.
 func MeasureFootprint(t *testing.T, s *stack.Stack, node string) Footprint {
 	t.Helper()
-	ctx := Deadline(t, 30*time.Second)
+	ctx := Deadline(t, HangTimeout)
 	c, err := s.Container(ctx, node)
 	if err != nil {
 		t.Fatal(err)

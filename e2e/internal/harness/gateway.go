@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
@@ -30,7 +29,7 @@ func (tc *Cluster) StartGateway() docker.Container {
 		Args: []string{"pgquorum", "gateway"}, Env: []string{"PGQUORUM_PEERS=" + strings.Join(tc.Nodes(), ","), "PGQUORUM_GATEWAY_KEY=" + tc.GatewayKey()},
 		Flags: []string{"--network", tc.Project() + "_default", "--network-alias", "db", "--tmpfs", "/var/lib/postgresql", "-p", fmt.Sprintf("127.0.0.1:%d:5432", tc.Slot.GatewayPort())},
 	})
-	tc.Must(docker.Wait(Deadline(tc.T, 30*time.Second), "the gateway to be ready", func(ctx context.Context) error { return GatewayReady(ctx, g) }))
+	tc.Must(docker.Wait(Deadline(tc.T, HangTimeout), "the gateway to be ready", func(ctx context.Context) error { return GatewayReady(ctx, g) }))
 	return g
 }
 
@@ -55,7 +54,7 @@ func StartGatewayIn(t *testing.T, network, peers, key string) docker.Container {
 		Args: []string{"pgquorum", "gateway"}, Env: []string{"PGQUORUM_PEERS=" + peers, "PGQUORUM_GATEWAY_KEY=" + key},
 		Flags: []string{"--network", network, "--network-alias", "gateway", "--tmpfs", "/var/lib/postgresql"},
 	})
-	if err := docker.Wait(Deadline(t, time.Minute), "the gateway to be ready", func(ctx context.Context) error { return GatewayReady(ctx, g) }); err != nil {
+	if err := docker.Wait(Deadline(t, HangTimeout), "the gateway to be ready", func(ctx context.Context) error { return GatewayReady(ctx, g) }); err != nil {
 		t.Fatal(err)
 	}
 	return g

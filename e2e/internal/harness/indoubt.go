@@ -87,7 +87,7 @@ func (tc *Cluster) CommitThroughFaults(dsn string, rounds int, faults ...Fault) 
 // commitUntilInDoubt commits transactions until one is in doubt, and asks for its status. If none is, it asks about an
 // acknowledged one.
 func (tc *Cluster) commitUntilInDoubt(dsn string) (d txOutcome) {
-	ctx, cancel := tc.WithTimeout(3 * time.Minute)
+	ctx, cancel := tc.WithTimeout(HangTimeout)
 	defer cancel()
 	c, err := pgx.Connect(ctx, dsn)
 	if err != nil {

@@ -10,14 +10,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
 func Logs(t *testing.T, c docker.Container) string {
 	t.Helper()
-	text, err := c.Logs(Deadline(t, 10*time.Second))
+	text, err := c.Logs(Deadline(t, HangTimeout))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,7 +26,7 @@ func Logs(t *testing.T, c docker.Container) string {
 // WaitLog waits until the log contains want at least n times.
 func WaitLog(t *testing.T, c docker.Container, want string, n int) {
 	t.Helper()
-	err := docker.Wait(Deadline(t, 30*time.Second), fmt.Sprintf("the log to contain %q %d times", want, n), func(ctx context.Context) error {
+	err := docker.Wait(Deadline(t, HangTimeout), fmt.Sprintf("the log to contain %q %d times", want, n), func(ctx context.Context) error {
 		text, err := c.Logs(ctx)
 		if err != nil {
 			return err

@@ -10,7 +10,6 @@ import (
 	"os"
 	"regexp"
 	"slices"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
@@ -36,7 +35,7 @@ func (tc *Cluster) WaitCountersNonZero(least int, which func(string) bool) {
 	if len(want) < least {
 		tc.T.Fatalf("docs/reference/metrics.md lists %v", want)
 	}
-	ctx, cancel := tc.WithTimeout(20 * time.Second)
+	ctx, cancel := tc.WithTimeout(HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, "every counter to have moved", func(ctx context.Context) error {
 		still := slices.Clone(want)

@@ -284,7 +284,7 @@ func (c *ScenarioCluster) Heal(ctx context.Context) error {
 
 // Reset makes the cluster redundant for the next scenario.
 func (c *ScenarioCluster) Reset() error {
-	ctx, cancel := c.WithTimeout(StepLimit)
+	ctx, cancel := c.WithTimeout(HangTimeout)
 	defer cancel()
 	return errors.Join(c.Heal(ctx), c.Start(ctx), c.Redundant(ctx))
 }

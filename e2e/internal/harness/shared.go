@@ -6,7 +6,6 @@ package harness
 
 import (
 	"testing"
-	"time"
 )
 
 // SharedCluster saves subtests the start of a cluster each. No subtest may depend on another: each finds a redundant cluster
@@ -44,9 +43,9 @@ func (s *SharedCluster) Run(name string, test func(*Cluster)) {
 		tc.T = t
 		test(&tc)
 		if tc.Ledger == nil {
-			tc.AwaitRedundancy(2 * time.Minute)
+			tc.AwaitRedundancy()
 		} else {
-			tc.WaitSettled("afterwards", 2*time.Minute)
+			tc.WaitSettled("afterwards")
 		}
 	})
 }

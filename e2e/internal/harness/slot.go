@@ -9,7 +9,6 @@ import (
 	"net"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
@@ -64,7 +63,7 @@ func (s Slot) PortEnv() (env []string) {
 // removeLeftovers removes what a killed test has left in the slot.
 func (s Slot) removeLeftovers(t *testing.T) {
 	t.Helper()
-	ctx := Deadline(t, 2*time.Minute)
+	ctx := Deadline(t, HangTimeout)
 	for _, kind := range []struct{ list, remove string }{{"ps -aq", "rm -fv"}, {"volume ls -q", "volume rm"}} {
 		res, err := docker.Command(ctx, append(strings.Fields(kind.list), "--filter", "name=^"+s.Name)...)
 		if err == nil && res.Stdout != "" {

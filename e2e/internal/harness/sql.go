@@ -79,7 +79,7 @@ func Query(t *testing.T, c docker.Container, sql string, args ...any) string {
 func QueryWithRetry(t *testing.T, c docker.Container, sql string) string {
 	t.Helper()
 	var answer string
-	if err := docker.Wait(Deadline(t, time.Minute), "an answer to "+sql, func(ctx context.Context) error {
+	if err := docker.Wait(Deadline(t, HangTimeout), "an answer to "+sql, func(ctx context.Context) error {
 		conn, err := Connect(ctx, c)
 		if err != nil {
 			return err
@@ -110,7 +110,7 @@ const ListNotes = "SELECT string_agg(note, ' ' ORDER BY ctid) FROM notes"
 func (tc *Cluster) WaitNotesOnAllNodes(want string) {
 	tc.T.Helper()
 	for _, n := range tc.Nodes() {
-		ctx, cancel := tc.WithTimeout(20 * time.Second)
+		ctx, cancel := tc.WithTimeout(HangTimeout)
 		tc.Must(docker.Wait(ctx, n+" to hold "+want, func(ctx context.Context) error {
 			got, err := tc.SQL(ctx, n, ListNotes)
 			if err == nil && got != want {
@@ -137,7 +137,7 @@ func (tc *Cluster) WaitWritable(node string, want bool) {
 	tc.T.Helper()
 	dsn, err := tc.NodeDSN(node)
 	tc.Must(err)
-	ctx, cancel := tc.WithTimeout(30 * time.Second)
+	ctx, cancel := tc.WithTimeout(HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, fmt.Sprintf("%s to take writes: %t", node, want), func(ctx context.Context) error {
 		c, err := pgx.Connect(ctx, dsn)
@@ -161,7 +161,7 @@ func (tc *Cluster) WaitWritable(node string, want bool) {
 // WaitRoleAt waits until an address reaches a standby or, if standby is false, a primary.
 func (tc *Cluster) WaitRoleAt(address string, standby bool) {
 	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(20 * time.Second)
+	ctx, cancel := tc.WithTimeout(HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, fmt.Sprintf("a server with standby=%t", standby), func(ctx context.Context) error {
 		c, err := pgx.Connect(ctx, address)
@@ -188,7 +188,7 @@ func (tc *Cluster) MustSQL(node, statement string) string {
 func (tc *Cluster) WaitCronRuns(node string, ask func(node, sql string) string) {
 	tc.T.Helper()
 	since := ask(node, "select now()")
-	ctx, cancel := tc.WithTimeout(30 * time.Second)
+	ctx, cancel := tc.WithTimeout(HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, "the job to run on "+node, func(context.Context) error {
 		if n := ask(node, "select count(*) from ticks where at > '"+since+"'"); n != "0" && n != "1" {

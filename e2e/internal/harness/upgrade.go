@@ -33,7 +33,7 @@ func StartReleasedCluster(t *testing.T, r release.Release, set Options, secrets 
 	tc.Must(err)
 	tc.DiscardAfterTest()
 	tc.Must(tc.Up(ctx, tc.Nodes()...))
-	tc.AwaitRedundancy(3 * time.Minute)
+	tc.AwaitRedundancy()
 	return tc
 }
 
@@ -42,7 +42,7 @@ func (tc *Cluster) RestartGatewayOn(image string) {
 	tc.T.Helper()
 	_, err := tc.WithImage(image).Compose(tc.Ctx, "up", "-d", "--no-deps", stack.Gateway)
 	tc.Must(err)
-	tc.Must(tc.WaitGateway(Deadline(tc.T, 3*time.Minute)))
+	tc.Must(tc.WaitGateway(Deadline(tc.T, HangTimeout)))
 }
 
 const (

@@ -39,7 +39,7 @@ func TestLastWALAtStop(t *testing.T) {
 		t.Error("after the switchover the old primary does not log that its WAL is archived")
 	}
 	tc.Must(s.Fault("away", -1)) // only the shutdown can archive what follows
-	_, err = tc.WaitEpoch(harness.Deadline(t, time.Minute), st.Epoch)
+	_, err = tc.WaitEpoch(harness.Deadline(t, harness.HangTimeout), st.Epoch)
 	tc.Must(err)
 	last, all := tc.PrimaryNode(), tc.AddNote("last")
 	for _, n := range tc.Standbys(last) {
@@ -77,7 +77,7 @@ func TestCopiedVolumes(t *testing.T) {
 		before := s.Listing(tc, folder)
 		staging.UpWithEnv(nil)
 		staging.AddNote("staging")
-		tc.Must(docker.Wait(harness.Deadline(t, time.Minute), "the refusal", func(ctx context.Context) error {
+		tc.Must(docker.Wait(harness.Deadline(t, harness.HangTimeout), "the refusal", func(ctx context.Context) error {
 			if s.Listing(tc, folder) != before {
 				t.Fatal("the copy has written to the backups of the original")
 			}
@@ -103,7 +103,7 @@ func TestCopiedVolumes(t *testing.T) {
 	if res := tc.RunBackup(tc.PrimaryNode(), "--take-over"); res.Code != 1 || !strings.Contains(res.Stderr, "nothing to take over") {
 		t.Errorf("an unnecessary takeover: %+v", res)
 	}
-	tc.Must(docker.Wait(harness.Deadline(t, time.Minute), "a new claim", func(context.Context) error {
+	tc.Must(docker.Wait(harness.Deadline(t, harness.HangTimeout), "a new claim", func(context.Context) error {
 		return harness.ErrorIf(s.ReadObject(tc, folder+"/claim.json") == token, "it is the old one")
 	}))
 	tc.Must(s.Fault("away", -1))

@@ -10,7 +10,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
@@ -82,7 +81,7 @@ func backUpAndRestore(t *testing.T, gateway *ceph.Gateway, place, endpoint strin
 	}
 	tc.AddNote("before")
 	tc.ExecOnPrimary("pgquorum switchover")
-	tc.AwaitRedundancy(2 * time.Minute)
+	tc.AwaitRedundancy()
 	h := tc.Ledger.Stop()
 	tc.WaitArchived(local)
 	notes := tc.AddNote("last")

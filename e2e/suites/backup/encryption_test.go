@@ -8,7 +8,6 @@ import (
 	"context"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
@@ -29,7 +28,7 @@ func TestEncryptedBackups(t *testing.T) {
 	key := strings.TrimSpace(p.RunScript("read the key", "sed -n 's/^PGQUORUM_BACKUP_KEY=//p' .env"))
 	p.SetEnv("PGQUORUM_BACKUP_KEY", key)
 	p.Run("backup-enable")
-	tc.AwaitRedundancy(2 * time.Minute)
+	tc.AwaitRedundancy()
 	folder := s.Folders(tc)[0]
 	tc.Eventually("a base backup with the key", func(ctx context.Context) error {
 		bases, err := s.Local.List(ctx, folder+"/backups/")
@@ -47,7 +46,7 @@ func TestEncryptedBackups(t *testing.T) {
 	}
 	second := tc.RestoreInto(func() {
 		harness.RestoreLatest(p)
-		tc.Must(docker.Wait(harness.Deadline(t, time.Minute), "the error", func(context.Context) error {
+		tc.Must(docker.Wait(harness.Deadline(t, harness.HangTimeout), "the error", func(context.Context) error {
 			return harness.ContainsAll(p.RunScript("logs", "docker compose -p restored logs"), []string{"PGQUORUM_BACKUP_KEY lacks the key"})
 		}))
 		p.SetEnv("PGQUORUM_BACKUP_KEY", key)
@@ -63,7 +62,7 @@ func rotateBackupKey(tc *harness.Cluster, p *harness.DocShell, old string) strin
 	key := strings.TrimSpace(p.RunScript("another key", "age-keygen 2>/dev/null | grep -v '^#' | tee -a backup.key"))
 	p.SetEnv("PGQUORUM_BACKUP_KEY", key+","+old)
 	p.Run("backup-enable")
-	tc.AwaitRedundancy(2 * time.Minute)
+	tc.AwaitRedundancy()
 	_, err := tc.SQL(tc.Ctx, tc.PrimaryNode(), "CHECKPOINT")
 	tc.Must(err)
 	tc.WaitNotesOnAllNodes(tc.AddNote("rotated"))

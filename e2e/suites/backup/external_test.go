@@ -15,7 +15,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
@@ -36,7 +35,7 @@ func TestArchiveCommand(t *testing.T) {
 	tc.ExecAsPostgres(tc.PrimaryNode(), "pg_basebackup -D /backup/base -c fast")
 	old := failOverWithoutArchive(tc)
 	tc.Must(tc.ContainerOf(old).Restart(tc.Ctx))
-	tc.AwaitRedundancy(time.Minute)
+	tc.AwaitRedundancy()
 	waitArchiveComplete(tc)
 
 	clone := tc.OtherNode(tc.PrimaryNode())
@@ -48,11 +47,11 @@ func TestArchiveCommand(t *testing.T) {
 	tc.WaitNotesOnAllNodes(tc.AddNote("after the checkpoint"))
 	tc.Must(tc.Wipe(tc.Ctx, clone))
 	tc.Must(tc.Up(tc.Ctx, clone))
-	tc.AwaitRedundancy(time.Minute)
+	tc.AwaitRedundancy()
 	tc.ExecAsPostgres(clone, `test -d "$PGDATA/pg_wal" && test ! -e "$PGDATA/pg_wal/`+owed+`"`)
 	tc.SwitchOverTo(clone)
 	tc.ExecAsPostgres(clone, "test ! -e /backup/away/"+owed+" && mv /backup/away /backup/archive")
-	tc.AwaitRedundancy(time.Minute)
+	tc.AwaitRedundancy()
 	waitArchiveComplete(tc)
 
 	tc.WaitNotesOnAllNodes(tc.AddNote("before the recovery"))
@@ -103,7 +102,7 @@ func TestOtherBackups(t *testing.T) {
 	tc.ExecAsPostgres(old, "printf '"+theirs+"' >/tmp/00000004.history && pgbackrest --stanza=shop archive-push /tmp/00000004.history")
 	failOverWithoutArchive(tc)
 	tc.Must(tc.ContainerOf(old).Restart(tc.Ctx))
-	tc.AwaitRedundancy(time.Minute)
+	tc.AwaitRedundancy()
 	tc.SwitchOverTo(old)
 	all := tc.AddNote("last")
 	waitArchiveComplete(tc)
@@ -118,7 +117,7 @@ func TestOtherBackups(t *testing.T) {
 // failOverWithoutArchive kills a primary that could not archive its last segments, and returns it.
 func failOverWithoutArchive(tc *harness.Cluster) string {
 	tc.T.Helper()
-	st := tc.AwaitRedundancy(time.Minute)
+	st := tc.AwaitRedundancy()
 	tc.AddNote("before")
 	tc.SwitchWAL()
 	waitArchiveComplete(tc)

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
@@ -34,7 +33,7 @@ func TestBackups(t *testing.T) {
 	primary := tc.PrimaryNode()
 	tc.Must(s.Fault("away", -1))
 	tc.AddNote("away")
-	ctx, cancel := tc.WithTimeout(time.Minute)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	st, err := tc.AnyStatus(ctx)
 	tc.Must(err)
@@ -80,7 +79,7 @@ func TestLastChanges(t *testing.T) {
 	}
 	old := objects()
 	tc.AddNote("before")
-	tc.Must(docker.Wait(harness.Deadline(t, time.Minute), "a periodic upload", func(context.Context) error { // so the next upload is 10 s away
+	tc.Must(docker.Wait(harness.Deadline(t, harness.HangTimeout), "a periodic upload", func(context.Context) error { // so the next upload is 10 s away
 		return harness.ErrorIf(objects() == old, "the bucket is as it was")
 	}))
 	all := tc.AddNote("last")
@@ -116,7 +115,7 @@ func TestTableBack(t *testing.T) {
 		_, _ = docker.Command(context.Background(), "volume", "rm", beside)
 	})
 	p.Run("restore-table-start")
-	tc.Must(docker.Wait(harness.Deadline(t, time.Minute), "the restore", func(ctx context.Context) error {
+	tc.Must(docker.Wait(harness.Deadline(t, harness.HangTimeout), "the restore", func(ctx context.Context) error {
 		_, err := docker.Command(ctx, "exec", beside, "pgquorum", "health", "--ready")
 		return err
 	}))
@@ -180,9 +179,9 @@ func TestBaseBackupByHand(t *testing.T) {
 	second := tc.NewSibling("restored")
 	p.SetEnv("NODE", "pg1")
 	p.Run("basebackup-restore")
-	second.AwaitRedundancy(90 * time.Second)
+	second.AwaitRedundancy()
 	second.WaitNotesOnAllNodes(before)
 	p.Run("restore-undo")
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	tc.WaitNotesOnAllNodes(since)
 }

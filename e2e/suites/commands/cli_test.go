@@ -9,7 +9,6 @@ import (
 	"context"
 	"regexp"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
@@ -21,7 +20,7 @@ func TestCommands(t *testing.T) {
 	shared := harness.ShareFunc(t, func() *harness.Cluster {
 		tc := harness.StartCluster(t, harness.Options{})
 		tc.Must(tc.Up(tc.Ctx, stack.Gateway))
-		tc.Must(tc.WaitGateway(harness.Deadline(t, time.Minute)))
+		tc.Must(tc.WaitGateway(harness.Deadline(t, harness.HangTimeout)))
 		return tc
 	})
 	shared.Run("command line", checkCommands)
@@ -50,7 +49,7 @@ func checkCommands(tc *harness.Cluster) {
 
 	harness.NewDocShell(tc.T, tc.Environ()).Run("cli-report")
 
-	ctx, cancel := tc.WithTimeout(30 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, "a healthy cluster to be called so", func(ctx context.Context) error {
 		_, err := tc.Exec(ctx, primary, `! pgquorum doctor | grep -v "^TROUBLE  load" | grep -E "^(TROUBLE|unknown)"`) // tests may load the machine

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 )
@@ -41,7 +40,7 @@ func TestWithoutDatabasePostgres(t *testing.T) {
 		t.Fatalf("%s rows are restored of 1000: %s", rows, output)
 	}
 	run(first, plain+`psql -Xq -v ON_ERROR_STOP=1 -d shop -c 'drop database postgres' -c 'create database more'`)
-	tc.AwaitRedundancy(30 * time.Second)
+	tc.AwaitRedundancy()
 	if now, err := tc.Status(tc.Ctx, first); err != nil || now.Epoch != before.Epoch {
 		t.Fatalf("the epoch was %d, and is %d: %v", before.Epoch, now.Epoch, err)
 	}
@@ -57,6 +56,6 @@ func TestWithoutDatabasePostgres(t *testing.T) {
 		}
 		return nil
 	})
-	tc.AwaitRedundancy(60 * time.Second)
+	tc.AwaitRedundancy()
 	run(first, "pgquorum health --ready")
 }

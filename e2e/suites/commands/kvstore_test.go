@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
@@ -33,7 +32,7 @@ func checkKVStore(tc *harness.Cluster) {
 		frozen = "pg3"
 	}
 	c := tc.ContainerOf(frozen)
-	ctx, cancel := tc.WithTimeout(time.Minute)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	ended := make(chan string, 1)
 	go func() {
@@ -66,7 +65,7 @@ func checkKVStore(tc *harness.Cluster) {
 	if text, err := tc.SQL(ctx, primary, "SELECT text FROM report"); err != nil || text != "made by pg1" {
 		tc.T.Errorf("the report is %q, %v", text, err)
 	}
-	tc.AwaitRedundancy(time.Minute)
+	tc.AwaitRedundancy()
 	primary = tc.PrimaryNode()
 	tc.Must(tc.KillPostmaster(ctx, primary))
 	if got, err := tc.Exec(ctx, primary, "pgquorum store put colour red >/dev/null && pgquorum store get colour"); err != nil || got != "red" {
@@ -75,5 +74,5 @@ func checkKVStore(tc *harness.Cluster) {
 	if got, err := tc.Exec(ctx, primary, `psql -h /run/pgquorum -Atc "select value from store_get('colour')"`); err != nil || got != "red" {
 		tc.T.Errorf("in SQL, while postgres is down: %q, %v", got, err)
 	}
-	tc.WaitSettled("store", time.Minute)
+	tc.WaitSettled("store")
 }

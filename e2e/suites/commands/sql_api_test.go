@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
-	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/e2e/docker"
@@ -44,7 +43,7 @@ func normalizePsql(text string) string {
 
 // checkSQLAPI runs sqlExamples on the primary, and then each function on every node.
 func checkSQLAPI(tc *harness.Cluster) {
-	before := tc.AwaitRedundancy(time.Minute)
+	before := tc.AwaitRedundancy()
 	p := before.Primary
 	for _, example := range sqlExamples {
 		query := manual.Block(tc.T, example.query)
@@ -63,7 +62,7 @@ func checkSQLAPI(tc *harness.Cluster) {
 			p = now.Primary
 		}
 	}
-	now := tc.AwaitRedundancy(time.Minute)
+	now := tc.AwaitRedundancy()
 	if now.Epoch != before.Epoch+1 {
 		tc.T.Errorf("epoch %d after %d, not one switchover", now.Epoch, before.Epoch)
 	}
@@ -130,7 +129,7 @@ func checkExtensionUpdate(tc *harness.Cluster, primary string) {
 // checkStoreIndexApplied: a key's version is its raft log index, which each node must report as applied.
 func checkStoreIndexApplied(tc *harness.Cluster) {
 	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(time.Minute)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	version, err := tc.SQL(ctx, "pg1", "select pgquorum.store_put('counted', '')")
 	tc.Must(err)
@@ -148,7 +147,7 @@ func checkStoreIndexApplied(tc *harness.Cluster) {
 // waitOperation waits until a node reports that an operation has reached state.
 func waitOperation(tc *harness.Cluster, node, id, state string) {
 	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(30 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, "the end of operation "+id, func(ctx context.Context) error {
 		got, err := tc.SQL(ctx, node, "select state, message from pgquorum.operation('"+id+"')")

@@ -99,7 +99,7 @@ func TestBadSettings(t *testing.T) {
 func TestForeignData(t *testing.T) {
 	v := harness.NewVolume(t)
 	c := harness.StartContainer(t, docker.Options{Name: harness.UniqueName(t), Flags: harness.MemberFlags("pg1", "pg1", "-v", v+":/var/lib/postgresql")})
-	ctx := harness.Deadline(t, 2*time.Minute)
+	ctx := harness.Deadline(t, harness.HangTimeout)
 	if err := docker.Wait(ctx, "a cluster of one", func(ctx context.Context) error {
 		if res, err := c.Exec(ctx, "pgquorum", "status"); err != nil || res.Code != 0 {
 			return fmt.Errorf("status exits with code %d: %s, %w", res.Code, res.Stdout+res.Stderr, err)

@@ -46,7 +46,7 @@ func TestConfiguration(t *testing.T) {
 	tc.KillAndAwaitFailover(old)
 	tc.CheckOutput(tc.PrimaryNode(), 0, "pgquorum config set lock_timeout=77s", "not applied yet on "+old)
 	tc.Must(tc.Up(tc.Ctx, old))
-	tc.WaitSettled("after the failover", 2*time.Minute)
+	tc.WaitSettled("after the failover")
 	waitSettings(tc, "work_mem=37MB temp_buffers=9MB lock_timeout=77s shared_buffers=200MB max_connections=60 wal_level=logical max_locks_per_transaction=128 huge_pages=try")
 	for _, n := range tc.Nodes() {
 		checkRejected(tc, n, "intern", "guest")

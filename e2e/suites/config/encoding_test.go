@@ -37,7 +37,7 @@ type dockerRunCluster struct {
 func newDockerRunCluster(t *testing.T) *dockerRunCluster {
 	t.Helper()
 	h := &dockerRunCluster{t: t, network: harness.UniqueName(t), nodes: map[string]docker.Container{}}
-	if _, err := docker.Command(harness.Deadline(t, time.Minute), "network", "create", "--label", harness.OwnLabel, h.network); err != nil {
+	if _, err := docker.Command(harness.Deadline(t, harness.HangTimeout), "network", "create", "--label", harness.OwnLabel, h.network); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
@@ -65,7 +65,7 @@ func (h *dockerRunCluster) run(host string, o docker.Options, files map[string]s
 // AwaitRedundancy waits until every node reports that all stream from one primary.
 func (h *dockerRunCluster) waitRedundant() (s stack.Status) {
 	h.t.Helper()
-	ctx, cancel := context.WithCancelCause(harness.Deadline(h.t, 2*time.Minute))
+	ctx, cancel := context.WithCancelCause(harness.Deadline(h.t, harness.HangTimeout))
 	defer cancel(nil)
 	if err := docker.Wait(ctx, "the cluster to be redundant", func(ctx context.Context) (err error) {
 		for host, c := range h.nodes {
@@ -89,7 +89,7 @@ func (h *dockerRunCluster) waitRedundant() (s stack.Status) {
 // WaitOutput waits until a command in a container succeeds and prints want.
 func (h *dockerRunCluster) waitOutput(c docker.Container, want string, command ...string) {
 	h.t.Helper()
-	if err := docker.Wait(harness.Deadline(h.t, time.Minute), fmt.Sprintf("%q to report %q", command, want), func(ctx context.Context) error {
+	if err := docker.Wait(harness.Deadline(h.t, harness.HangTimeout), fmt.Sprintf("%q to report %q", command, want), func(ctx context.Context) error {
 		res, err := c.Exec(ctx, command...)
 		if err == nil && (res.Code != 0 || !strings.Contains(res.Stdout, want)) {
 			err = fmt.Errorf("%+v", res)
@@ -104,7 +104,7 @@ func (h *dockerRunCluster) waitOutput(c docker.Container, want string, command .
 func hostDirectory(t *testing.T, owner, mode string) string {
 	t.Helper()
 	mount := harness.NewVolume(t) + ":/var/lib/postgresql:nocopy"
-	if _, err := docker.Command(harness.Deadline(t, time.Minute), "run", "--rm", "-v", mount, "--entrypoint", "sh", harness.Image(), "-c",
+	if _, err := docker.Command(harness.Deadline(t, harness.HangTimeout), "run", "--rm", "-v", mount, "--entrypoint", "sh", harness.Image(), "-c",
 		"cd /var/lib/postgresql && chown "+owner+" . && chmod "+mode+" ."); err != nil {
 		t.Fatal(err)
 	}
@@ -171,7 +171,7 @@ func TestSavedSecretsUpdate(t *testing.T) {
 	volumes := map[string]string{"pg1": harness.NewVolume(t), "pg2": harness.NewVolume(t), "pg3": harness.NewVolume(t)}
 	run := func(host, image string) {
 		if c, runs := h.nodes[host]; runs {
-			if _, err := c.Stop(harness.Deadline(t, 2*time.Minute), time.Minute); err != nil {
+			if _, err := c.Stop(harness.Deadline(t, harness.HangTimeout), time.Minute); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -56,7 +56,7 @@ func TestRotateKeys(t *testing.T) {
 	checkNoFailedWrite(tc, "a session that began with the old CA", session)
 
 	tc.Must(tc.Up(tc.Ctx, absent))
-	tc.WaitSettled("the absent node is back", 2*time.Minute)
+	tc.WaitSettled("the absent node is back")
 	waitVerifies(tc, absent, fresh, true)
 
 	// Both standbys have the old password until they are promoted or follow.
@@ -69,14 +69,14 @@ func TestRotateKeys(t *testing.T) {
 	next := tc.KillAndAwaitFailover(p)
 	tc.Must(tc.Wipe(tc.Ctx, p))
 	tc.Must(tc.Up(tc.Ctx, p))
-	tc.WaitSettled("after the failover and the clone", 3*time.Minute)
+	tc.WaitSettled("after the failover and the clone")
 	third := clusterCAs(tc, next, 1)
 	waitVerifies(tc, p, third, true)
 	waitVerifies(tc, p, fresh, false)
 
 	tc.KillNodes(tc.Nodes()...)
 	tc.Must(tc.Up(tc.Ctx, tc.Nodes()...))
-	tc.WaitSettled("after a restart of all nodes", 2*time.Minute)
+	tc.WaitSettled("after a restart of all nodes")
 	waitVerifies(tc, tc.PrimaryNode(), third, true)
 	tc.StopAndVerify()
 }

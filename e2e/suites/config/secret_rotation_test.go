@@ -35,7 +35,7 @@ func TestNewSecret(t *testing.T) {
 		after := before
 		for _, n := range append(tc.Standbys(p), p) {
 			recreateWithSecrets(tc, n, secrets[r[1]], secrets[r[2]])
-			after = tc.AwaitRedundancy(time.Minute)
+			after = tc.AwaitRedundancy()
 		}
 		if after.Epoch != before.Epoch+1 {
 			t.Errorf("round %s: the primary moved %d times, want once", r[0], after.Epoch-before.Epoch)
@@ -47,7 +47,7 @@ func TestNewSecret(t *testing.T) {
 		}
 		t.Logf("round %s: done after %s", r[0], time.Since(began).Round(time.Millisecond))
 	}
-	tc.WaitSettled("with the new secret", time.Minute)
+	tc.WaitSettled("with the new secret")
 	outage, _ := tc.Ledger.Snapshot().Since(began).Outage()
 	harness.ReportTime(t, "outage", outage)
 	tc.StopAndVerify()

@@ -36,7 +36,7 @@ func TestCommitTimeout(t *testing.T) {
 	c := harness.NewScenarioCluster(harness.StartIdleCluster(t, harness.Options{
 		Env: map[string]string{"PGQUORUM_COMMIT_TIMEOUT": timeout.String()},
 	}))
-	p := c.AwaitRedundancy(harness.StepLimit).Primary
+	p := c.AwaitRedundancy().Primary
 	_, err := c.SQL(c.Ctx, p, "create table t (n int)")
 	c.Must(err)
 	_, err = c.Exec(c.Ctx, p, "pgquorum pause") // or the others would take over after 10 s
@@ -74,12 +74,12 @@ func unreplayable(tc *harness.Cluster) {
 	tc.WaitOutput(p, "pgquorum status", record, 0)
 	tc.WaitOutput(p, "pgquorum health --ready", record, 1)
 	tc.WaitOutput(p, "pgquorum health", "", 0)
-	ctx, cancel := tc.WithTimeout(time.Minute)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	tc.Must(cancelCommit(ctx, tc, p))
 	tc.WaitOutput(p, `exec 3<>/dev/tcp/127.0.0.1/8008; printf 'GET /primary HTTP/1.0\r\n\r\n' >&3; cat <&3`, "200 OK", 0)
 	onStandbys("rm -f")
-	tc.WaitSettled("the record can be replayed", time.Minute)
+	tc.WaitSettled("the record can be replayed")
 	tc.WaitOutput(p, "pgquorum health --ready", "", 0)
 }
 
@@ -134,7 +134,7 @@ func absentStandby(tc *harness.Cluster) {
 	_, err := tc.SQL(tc.Ctx, p, "checkpoint")
 	tc.Must(err)
 	tc.Must(c.Unpause(tc.Ctx))
-	tc.WaitSettled("the member is back", time.Minute)
+	tc.WaitSettled("the member is back")
 	if !strings.Contains(harness.Logs(tc.T, c), harness.CloneRule) {
 		tc.T.Errorf("%s did not clone: the WAL that it needed was there", away)
 	}

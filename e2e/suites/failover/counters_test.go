@@ -7,7 +7,6 @@ package failover
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 )
@@ -20,7 +19,7 @@ func TestCounters(t *testing.T) {
 	tc.RunFault(harness.SwitchOver)
 	impersonateStandby(tc)
 	forgeAcknowledgement(tc)
-	tc.AwaitRedundancy(time.Minute)
+	tc.AwaitRedundancy()
 	p := tc.PrimaryNode()
 	for _, n := range tc.Nodes() { // reverted within a second, also on standbys
 		_, err := tc.SQL(tc.Ctx, n, "alter system set fsync = off")

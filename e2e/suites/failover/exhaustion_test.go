@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -29,7 +28,7 @@ func TestCrowded(t *testing.T) {
 
 // exhaustConnections: another primary would fill up too, so this one stays and reports who holds the connections.
 func exhaustConnections(tc *harness.Cluster) {
-	st := tc.AwaitRedundancy(time.Minute)
+	st := tc.AwaitRedundancy()
 	_, err := tc.SQL(tc.Ctx, st.Primary, "create role app login password 'app'")
 	tc.Must(err)
 	leave := takeAllConnections(tc, st.Primary, "app")
@@ -37,8 +36,8 @@ func exhaustConnections(tc *harness.Cluster) {
 	tc.WaitOutput(st.Primary, "pgquorum status", "are those of app from", 0)
 	tc.WaitOutput(st.Primary, "pgquorum health --ready", "", 0)
 	leave()
-	tc.WaitSettled("they have left", time.Minute)
-	if now := tc.AwaitRedundancy(time.Minute); now.Epoch != st.Epoch {
+	tc.WaitSettled("they have left")
+	if now := tc.AwaitRedundancy(); now.Epoch != st.Epoch {
 		tc.T.Fatalf("epoch %d became %d", st.Epoch, now.Epoch)
 	}
 }
@@ -87,12 +86,12 @@ func TestNoLocks(t *testing.T) {
 	c := hoard(p)
 	tc.WaitOutput(p, "pgquorum status", "Postgres is out of shared memory", 0)
 	tc.Must(c.Close(tc.Ctx))
-	before := tc.AwaitRedundancy(time.Minute)
+	before := tc.AwaitRedundancy()
 	for _, n := range tc.Standbys(p) {
 		hoard(n)
 	}
 	tc.Must(tc.ContainerOf(p).Kill(tc.Ctx))
-	ctx, cancel := tc.WithTimeout(20 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	now, err := tc.WaitEpoch(ctx, before.Epoch)
 	tc.Must(err)
@@ -101,6 +100,6 @@ func TestNoLocks(t *testing.T) {
 	for _, n := range tc.Nodes() { // a standby opens again by itself
 		tc.WaitOutput(n, "psql -U postgres -Atc 'select 41 + 1'", "42", 0)
 	}
-	tc.WaitSettled("the old primary is back", time.Minute)
+	tc.WaitSettled("the old primary is back")
 	tc.StopAndVerify()
 }

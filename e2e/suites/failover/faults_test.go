@@ -59,7 +59,7 @@ func shareWithTablespace(t *testing.T) *harness.SharedCluster {
 	return harness.ShareFunc(t, func() *harness.Cluster {
 		tc := harness.StartCluster(t, harness.Options{BusyWriters: true})
 		tc.CreateTablespace(tc.PrimaryNode(), "kept", "/var/lib/postgresql/kept", time.Minute)
-		tc.WaitSettled("with a tablespace", time.Minute)
+		tc.WaitSettled("with a tablespace")
 		return tc
 	})
 }

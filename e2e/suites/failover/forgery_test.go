@@ -9,7 +9,6 @@ import (
 	"encoding/binary"
 	"math"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -21,7 +20,7 @@ import (
 // forgeAcknowledgement: a role with REPLICATION acknowledges all future WAL under a standby's name, and leaves. The primary
 // notices that its commits no longer wait, and switches over (PROTOCOL 3.8).
 func forgeAcknowledgement(tc *harness.Cluster) {
-	before := tc.AwaitRedundancy(time.Minute)
+	before := tc.AwaitRedundancy()
 	p := before.Primary
 	_, err := tc.SQL(tc.Ctx, p, "create role forger login replication password 'x'")
 	tc.Must(err)
@@ -40,13 +39,13 @@ func forgeAcknowledgement(tc *harness.Cluster) {
 		return harness.ContainsAll(strings.Join(strings.Fields(out), " "), []string{"has forged an acknowledgement"})
 	})
 	tc.ExecOnPrimary("pgquorum resume")
-	ctx, cancel := tc.WithTimeout(time.Minute)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	_, err = tc.WaitEpoch(ctx, before.Epoch)
 	tc.Must(err)
 	tc.WaitOutput(p, "pgquorum history", "an acknowledgement was forged", 0)
 	tc.WaitCountersNonZero(1, func(name string) bool { return name == "pgquorum_forged_acknowledgements_total" })
-	tc.WaitSettled("the switchover has ended it", time.Minute)
+	tc.WaitSettled("the switchover has ended it")
 }
 
 func acknowledgeEverything(ctx context.Context, tc *harness.Cluster, primary string) error {

@@ -112,7 +112,7 @@ func partialRecordAtFork(tc *harness.Cluster) {
 // primary must still be elected, so that a client can commit it (PROTOCOL 5.6.g).
 func preparedTransaction(tc *harness.Cluster) {
 	c := harness.NewScenarioCluster(tc)
-	p := c.AwaitRedundancy(harness.StepLimit).Primary
+	p := c.AwaitRedundancy().Primary
 	_, err := c.SQL(c.Ctx, p, `create table parts (x int); begin; do 'begin for i in 1..70 loop
 		begin insert into parts values (i); exception when division_by_zero then null; end; end loop; end'; prepare transaction 'x'`)
 	c.Must(err)
@@ -137,13 +137,13 @@ func preparedTransaction(tc *harness.Cluster) {
 	}
 	_, err = c.SQL(c.Ctx, p, "commit prepared 'x'")
 	c.Must(err)
-	c.AwaitRedundancy(harness.StepLimit)
+	c.AwaitRedundancy()
 }
 
 // longReplay kills a primary whose standbys need 25 s for their replay. One election has to be enough (PROTOCOL 5.1.f).
 func longReplay(tc *harness.Cluster) {
 	c := harness.NewScenarioCluster(tc)
-	before := c.AwaitRedundancy(harness.StepLimit)
+	before := c.AwaitRedundancy()
 	p := before.Primary
 	var startups []string
 	for _, n := range c.Standbys(p) {
@@ -163,7 +163,7 @@ func longReplay(tc *harness.Cluster) {
 		c.T.Fatalf("the replay has ended, or was killed, after %s", took)
 	}
 	c.Must(c.Start(c.Ctx, p))
-	if after := c.AwaitRedundancy(harness.StepLimit); after.Epoch != before.Epoch+1 {
+	if after := c.AwaitRedundancy(); after.Epoch != before.Epoch+1 {
 		c.T.Errorf("epoch %d after %d", after.Epoch, before.Epoch)
 	}
 }

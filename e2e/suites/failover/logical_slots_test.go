@@ -66,7 +66,7 @@ func runConsumers(t *testing.T, image string) {
 	waitConsumerCaughtUp(tc, kept)
 
 	tc.Must(tc.ContainerOf(first).Restart(tc.Ctx))
-	tc.AwaitRedundancy(time.Minute)
+	tc.AwaitRedundancy()
 	waitSlotSynced(tc, "cdc")
 	changes = append(changes, time.Now())
 	_, err = tc.Exec(tc.Ctx, first, "pgquorum switchover "+first)
@@ -112,7 +112,7 @@ func waitConsumerCaughtUp(tc *harness.Cluster, c docker.Container) {
 	stored, err := tc.Ledger.Stored(tc.Ctx)
 	tc.Must(err)
 	began := time.Now()
-	ctx, cancel := tc.WithTimeout(30 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, "the consumer to go on", func(context.Context) error {
 		r := ledger.CheckStream(consumedRows(tc, c), stored)
@@ -126,7 +126,7 @@ func waitConsumerCaughtUp(tc *harness.Cluster, c docker.Container) {
 func waitSlotSynced(tc *harness.Cluster, slot string) {
 	tc.T.Helper()
 	began := time.Now()
-	ctx, cancel := tc.WithTimeout(30 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	for _, n := range tc.Standbys(tc.PrimaryNode()) {
 		tc.Must(docker.Wait(ctx, n+" to have a copy of the slot", func(ctx context.Context) error {
@@ -144,7 +144,7 @@ func waitSlotSynced(tc *harness.Cluster, slot string) {
 // waitAdvice waits until `pgquorum status` contains text or, if want is false, no longer does.
 func waitAdvice(tc *harness.Cluster, text string, want bool) {
 	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(20 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, fmt.Sprintf("the status to report %q: %t", text, want), func(ctx context.Context) error {
 		output, err := tc.Exec(ctx, tc.PrimaryNode(), "pgquorum status")

@@ -31,10 +31,10 @@ func manualFailover() harness.Options {
 
 // manualCrash: without automatic failover, Postgres is restarted in place.
 func manualCrash(tc *harness.Cluster) {
-	before := tc.AwaitRedundancy(time.Minute)
+	before := tc.AwaitRedundancy()
 	tc.Must(tc.KillPostmaster(tc.Ctx, before.Primary))
 	tc.WaitForWrite()
-	if now := tc.AwaitRedundancy(time.Minute); now.Primary != before.Primary || now.Epoch != before.Epoch {
+	if now := tc.AwaitRedundancy(); now.Primary != before.Primary || now.Epoch != before.Epoch {
 		tc.T.Fatalf("%s of epoch %d has become %s of epoch %d", before.Primary, before.Epoch, now.Primary, now.Epoch)
 	}
 }
@@ -42,7 +42,7 @@ func manualCrash(tc *harness.Cluster) {
 // manualGone: the status and health of a surviving node name the command that promotes another node. It works on any
 // node.
 func manualGone(tc *harness.Cluster) {
-	before := tc.AwaitRedundancy(time.Minute)
+	before := tc.AwaitRedundancy()
 	c := tc.ContainerOf(before.Primary)
 	tc.Must(c.Kill(tc.Ctx))
 	left := tc.Standbys(before.Primary)
@@ -69,7 +69,7 @@ func manualGone(tc *harness.Cluster) {
 
 // manualStop: a planned stop does not move the primary either. `pgquorum resume` turns automatic failover on.
 func manualStop(tc *harness.Cluster) {
-	before := tc.AwaitRedundancy(time.Minute)
+	before := tc.AwaitRedundancy()
 	c := tc.ContainerOf(before.Primary)
 	_, err := c.Stop(tc.Ctx, 20*time.Second)
 	tc.Must(err)
@@ -79,7 +79,7 @@ func manualStop(tc *harness.Cluster) {
 	tc.Must(err)
 	tc.WaitForWrite()
 	tc.Must(c.Restart(tc.Ctx))
-	tc.WaitSettled("automatic failover is on", time.Minute)
+	tc.WaitSettled("automatic failover is on")
 	_, err = tc.Exec(tc.Ctx, n, "pgquorum pause && pgquorum status | grep PAUSED")
 	tc.Must(err)
 }
@@ -87,7 +87,7 @@ func manualStop(tc *harness.Cluster) {
 // TestPortChange changes the port with ALTER SYSTEM, and restarts all nodes while failover is paused.
 func TestPortChange(t *testing.T) {
 	tc := harness.StartIdleCluster(t, manualFailover())
-	before := tc.AwaitRedundancy(time.Minute)
+	before := tc.AwaitRedundancy()
 	for _, n := range tc.Nodes() {
 		_, err := tc.SQL(tc.Ctx, n, "alter system set port = 5433")
 		tc.Must(err)
@@ -96,7 +96,7 @@ func TestPortChange(t *testing.T) {
 	tc.Must(err)
 	_, err = tc.Compose(tc.Ctx, "start")
 	tc.Must(err)
-	if now := tc.AwaitRedundancy(time.Minute); now.Primary != before.Primary || now.Epoch != before.Epoch {
+	if now := tc.AwaitRedundancy(); now.Primary != before.Primary || now.Epoch != before.Epoch {
 		t.Errorf("%s of epoch %d has become %s of epoch %d", before.Primary, before.Epoch, now.Primary, now.Epoch)
 	}
 	if got, err := tc.Exec(tc.Ctx, before.Primary, "psql -XAt -U postgres -p 5433 -c 'select count(*) from pg_stat_replication'"); err != nil || got != "2" {
@@ -109,7 +109,7 @@ func waitRemedy(tc *harness.Cluster, node, command string) {
 	tc.T.Helper()
 	tc.WaitOutput(node, "pgquorum status --json || true", command, 0)
 	tc.WaitOutput(node, "pgquorum health", command, 0)
-	ctx, cancel := tc.WithTimeout(30 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, "a log to name "+command, func(ctx context.Context) error {
 		if !strings.Contains(tc.Logs(ctx), command) {

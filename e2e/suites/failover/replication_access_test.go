@@ -52,7 +52,7 @@ func exhaustWALSenders(tc *harness.Cluster) {
 		for range unauthenticatedClients {
 			go holdWALSender(ctx, net.JoinHostPort(cfg.Host, strconv.Itoa(int(cfg.Port))), &answered)
 		}
-		limit, cancel := tc.WithTimeout(20 * time.Second)
+		limit, cancel := tc.WithTimeout(harness.HangTimeout)
 		tc.Must(docker.Wait(limit, node+" to answer all unauthenticated clients", func(context.Context) error {
 			if n := answered.Load(); n < unauthenticatedClients {
 				return fmt.Errorf("%d of %d", n, unauthenticatedClients)
@@ -105,7 +105,7 @@ func requestWALSender(ctx context.Context, address string, answered func()) erro
 // impersonateStandby: a role with REPLICATION uses a standby's application_name, and would acknowledge commits that no
 // member has.
 func impersonateStandby(tc *harness.Cluster) {
-	p := tc.AwaitRedundancy(time.Minute).Primary
+	p := tc.AwaitRedundancy().Primary
 	_, err := tc.SQL(tc.Ctx, p, "create role cdc login replication")
 	tc.Must(err)
 	name, err := tc.SQL(tc.Ctx, p, "select application_name from pg_stat_replication where sync_state = 'quorum' limit 1")
@@ -117,13 +117,13 @@ func impersonateStandby(tc *harness.Cluster) {
 	if err := harness.ContainsAll(out, []string{"terminating connection due to administrator command", "code 1"}); err != nil {
 		tc.T.Errorf("it was not terminated: %v", err)
 	}
-	tc.Must(docker.Wait(harness.Deadline(tc.T, 30*time.Second), "the log line", func(ctx context.Context) error { // once or twice
+	tc.Must(docker.Wait(harness.Deadline(tc.T, harness.HangTimeout), "the log line", func(ctx context.Context) error { // once or twice
 		if !strings.Contains(tc.Logs(ctx), "terminating a wal sender: it acknowledges commits under the name of a member") {
 			return errors.New("it does not")
 		}
 		return nil
 	}))
-	tc.AwaitRedundancy(time.Minute)
+	tc.AwaitRedundancy()
 }
 
 // blockingSettings: a standby whose settings would block replication from it streams like any other. The status must
@@ -143,10 +143,10 @@ func blockingSettings(tc *harness.Cluster) {
 	tc.WaitOutput(p, "pgquorum status | cat", "redundant no", 0)
 	tc.WaitOutput(p, "pgquorum switchover "+s, "other nodes could not follow it", 1)
 	alter("reset listen_addresses")
-	tc.AwaitRedundancy(time.Minute)
+	tc.AwaitRedundancy()
 	_, err := docker.Command(tc.Ctx, "restart", tc.ContainerOf(s).ID)
 	tc.Must(err)
 	tc.WaitOutput(s, `psql -U postgres -Atc 'show ssl_cert_file'`, "/pg/server.crt", 0)
 	alter("reset ssl")
-	tc.AwaitRedundancy(time.Minute)
+	tc.AwaitRedundancy()
 }

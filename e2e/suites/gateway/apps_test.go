@@ -144,7 +144,7 @@ func (r *appsRun) waitServed() {
 	r.T.Helper()
 	now := time.Now()
 	for _, a := range r.apps {
-		r.Must(docker.Wait(harness.Deadline(r.T, 2*time.Minute), "good answers", func(context.Context) error { return a.checkServedSince(now) }))
+		r.Must(docker.Wait(harness.Deadline(r.T, harness.HangTimeout), "good answers", func(context.Context) error { return a.checkServedSince(now) }))
 	}
 }
 
@@ -156,9 +156,9 @@ func (r *appsRun) tally(changes []func()) map[*runningApp]appTally {
 		all[a] = appTally{listeners: -r.endedListeners(a)}
 	}
 	for _, change := range changes {
-		old := r.AwaitRedundancy(2 * time.Minute)
+		old := r.AwaitRedundancy()
 		change()
-		_, err := r.WaitEpoch(harness.Deadline(r.T, time.Minute), old.Epoch)
+		_, err := r.WaitEpoch(harness.Deadline(r.T, harness.HangTimeout), old.Epoch)
 		r.Must(err)
 		r.waitServed()
 	}
@@ -201,7 +201,7 @@ func (r *appsRun) checkListener(a *runningApp) {
 		return
 	}
 	results := a.since(time.Time{})
-	err := docker.Wait(harness.Deadline(r.T, 30*time.Second), "the listener of "+a.name, func(ctx context.Context) error {
+	err := docker.Wait(harness.Deadline(r.T, harness.HangTimeout), "the listener of "+a.name, func(ctx context.Context) error {
 		keys, err := seen(ctx)
 		if wrong := wrongKeys(results, keys); err == nil && len(wrong) > 0 {
 			err = fmt.Errorf("missed or doubled: %v", wrong)

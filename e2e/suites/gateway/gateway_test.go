@@ -49,7 +49,7 @@ func TestGateway(t *testing.T) {
 	tc := harness.StartIdleCluster(t, harness.Options{})
 	tc.Must(tc.Up(tc.Ctx, stack.Gateway))
 	for _, g := range []docker.Container{tc.ContainerOf(stack.Gateway), startSidecarGateway(tc)} {
-		tc.Must(docker.Wait(harness.Deadline(t, 30*time.Second), "the gateway to be ready", func(ctx context.Context) error { return harness.GatewayReady(ctx, g) }))
+		tc.Must(docker.Wait(harness.Deadline(t, harness.HangTimeout), "the gateway to be ready", func(ctx context.Context) error { return harness.GatewayReady(ctx, g) }))
 	}
 	reader, err := tc.ReadAddress()
 	tc.Must(err)
@@ -68,7 +68,7 @@ func TestGateway(t *testing.T) {
 	tc.Must(err)
 	tc.Ledger, err = ledger.Start(tc.Ctx, ledger.Options{DSN: address})
 	tc.Must(err)
-	tc.Must(docker.Wait(harness.Deadline(t, 30*time.Second), "the status to list two gateways, and the client of one", func(ctx context.Context) error {
+	tc.Must(docker.Wait(harness.Deadline(t, harness.HangTimeout), "the status to list two gateways, and the client of one", func(ctx context.Context) error {
 		st, err := tc.AnyStatus(ctx)
 		if err == nil && (len(st.Gateways) != 2 || st.Gateways[0].Ports[0].Clients+st.Gateways[1].Ports[0].Clients != 1) {
 			err = fmt.Errorf("it lists %+v", st.Gateways)
@@ -110,7 +110,7 @@ func checkCancelRequest(tc *harness.Cluster, conn *pgx.Conn) {
 		ended <- err
 	}()
 	var failed error
-	tc.Must(docker.Wait(harness.Deadline(tc.T, 20*time.Second), "a statement to be cancelled", func(ctx context.Context) error {
+	tc.Must(docker.Wait(harness.Deadline(tc.T, harness.HangTimeout), "a statement to be cancelled", func(ctx context.Context) error {
 		select {
 		case failed = <-ended:
 			return nil
@@ -165,7 +165,7 @@ func TestGatewayImage(t *testing.T) {
 			t.Parallel()
 			flags := append([]string{"--network", net, "--read-only", "--cap-drop", "ALL", "-e", "PGQUORUM_PEERS=pg1"}, c.flags...)
 			g := harness.StartContainer(t, docker.Options{Name: harness.UniqueName(t), Image: harness.GatewayImage(), Flags: flags})
-			err := docker.Wait(harness.Deadline(t, 30*time.Second), "the gateway to report that "+c.says, func(ctx context.Context) error {
+			err := docker.Wait(harness.Deadline(t, harness.HangTimeout), "the gateway to report that "+c.says, func(ctx context.Context) error {
 				res, err := g.Exec(ctx, "pgquorum", "health")
 				if err == nil && (res.Code != 0 || res.Stdout != c.says+"\n") {
 					err = fmt.Errorf("code %d: %s%s", res.Code, res.Stdout, res.Stderr)

@@ -67,7 +67,7 @@ func TestGatewayOfNode(t *testing.T) {
 
 	before, err := tc.AnyStatus(tc.Ctx)
 	tc.Must(err)
-	ctx, cancel := tc.WithTimeout(30 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	secret, err := tc.Password()
 	tc.Must(err)
@@ -86,7 +86,7 @@ func TestGatewayOfNode(t *testing.T) {
 	_, err = tc.WaitEpoch(ctx, before.Epoch)
 	tc.Must(err)
 	newcomers.Wait()
-	tc.AwaitRedundancy(60 * time.Second)
+	tc.AwaitRedundancy()
 
 	checkTrustedNetworkRefused(tc)
 	tc.WaitCountersNonZero(3, func(name string) bool { return strings.HasPrefix(name, "pgquorum_gateway_") })
@@ -108,7 +108,7 @@ func checkTrustedNetworkRefused(tc *harness.Cluster) {
 	tc.CheckOutput(tc.OtherNode(tc.PrimaryNode()), 0, "pgquorum hba add "+line, "PGQUORUM_GATEWAY_HBA=on") // it is off
 	tc.CheckOutput(tc.PrimaryNode(), 0, "pgquorum status", "miss a gateway's clients")
 	from, primary := tc.OtherNode(tc.PrimaryNode()), tc.PrimaryNode()
-	ctx, cancel := tc.WithTimeout(30 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	bare := func(port string) error {
 		_, err := tc.Exec(ctx, from, "psql -XAtqw 'host="+primary+" port="+port+" user=postgres connect_timeout=20' -c 'select 1'")

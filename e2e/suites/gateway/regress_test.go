@@ -97,7 +97,7 @@ func newServer(t *testing.T, box string, gateway bool) (host string, sh func(lin
 	if gateway {
 		node = harness.StartGatewayIn(t, net, "pg1", harness.AnotherSecret)
 	}
-	host, err := node.IP(harness.Deadline(t, time.Minute))
+	host, err := node.IP(harness.Deadline(t, harness.HangTimeout))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -133,7 +133,7 @@ func runSuite(sh func(string) string, dir, line string) results {
 // runPgxTests runs the tests of the pgx module.
 func runPgxTests(t *testing.T, host string, sh func(string) string) results {
 	t.Helper()
-	res, err := docker.Run(harness.Deadline(t, time.Minute), nil, "go", "list", "-m", "-f", "{{.Dir}}", "github.com/jackc/pgx/v5")
+	res, err := docker.Run(harness.Deadline(t, harness.HangTimeout), nil, "go", "list", "-m", "-f", "{{.Dir}}", "github.com/jackc/pgx/v5")
 	if err != nil {
 		t.Fatal(err)
 	}

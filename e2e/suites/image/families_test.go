@@ -144,7 +144,7 @@ func TestFamilies(t *testing.T) {
 			}
 			tc := harness.NewClusterFromCopy(t, root, file)
 			tc.Must(tc.Up(tc.Ctx, tc.Nodes()...))
-			tc.AwaitRedundancy(3 * time.Minute)
+			tc.AwaitRedundancy()
 			first := tc.PrimaryNode()
 			queryAs(tc, f, first, f.setupSQL)
 			second := tc.KillAndAwaitFailover(first)
@@ -164,7 +164,7 @@ func TestFamilies(t *testing.T) {
 				tc.WaitCronRuns(second, func(node, sql string) string { return queryAs(tc, f, node, sql) })
 			}
 			tc.Must(tc.ContainerOf(first).Restart(tc.Ctx))
-			tc.AwaitRedundancy(90 * time.Second)
+			tc.AwaitRedundancy()
 			if log := tc.Logs(tc.Ctx); strings.Contains(log, "cannot be changed without restarting") {
 				t.Error("the servers do not take their configuration as it is")
 			}
@@ -187,7 +187,7 @@ func queryAs(tc *harness.Cluster, f family, node, sql string) string {
 	if f.user != "" {
 		dsn = strings.Replace(dsn, "//postgres:", "//"+f.user+":", 1)
 	}
-	ctx, cancel := tc.WithTimeout(time.Minute)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	c, err := pgx.Connect(ctx, dsn)
 	tc.Must(err)

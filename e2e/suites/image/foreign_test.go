@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
@@ -82,7 +81,7 @@ func TestForeignImage(t *testing.T) {
 	tc.KillAndAwaitFailover(founder)
 	tc.WaitForWrite() // the writers log in with the password, from outside
 	tc.Must(tc.ContainerOf(founder).Restart(tc.Ctx))
-	tc.AwaitRedundancy(60 * time.Second)
+	tc.AwaitRedundancy()
 	for _, node := range tc.Nodes() {
 		got, err := tc.SQL(tc.Ctx, node, "select count(*) || current_setting('work_mem') || pg_read_file('/run/who') from hook")
 		if err != nil || strings.TrimSpace(got) != "19MB0" {

@@ -68,7 +68,7 @@ func TestHardened(t *testing.T) {
 					}
 				}
 				checkCleanStop(t, c)
-				if err := c.Restart(harness.Deadline(t, 30*time.Second)); err != nil { // now everything is there, and the server's own
+				if err := c.Restart(harness.Deadline(t, harness.HangTimeout)); err != nil { // now everything is there, and the server's own
 					t.Fatal(err)
 				}
 				harness.WaitServing(t, c)
@@ -86,7 +86,7 @@ func checkCleanStop(t *testing.T, c docker.Container) {
 	t.Helper()
 	before := strings.Count(harness.Logs(t, c), "database system is shut down")
 	began := time.Now()
-	code, err := c.Stop(harness.Deadline(t, 40*time.Second), 20*time.Second)
+	code, err := c.Stop(harness.Deadline(t, harness.HangTimeout), 20*time.Second)
 	if err != nil || code != 0 {
 		t.Fatalf("stop: code %d after %s, %v; want 0", code, time.Since(began), err)
 	}

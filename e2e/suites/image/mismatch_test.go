@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/internal/needs"
@@ -35,7 +34,7 @@ func TestOddImage(t *testing.T) {
 	tc.Must(tc.ContainerOf(odd).Restart(tc.Ctx)) // it checks its image soon after a start
 	tc.WaitOutput(odd, "pgquorum status", odd+": extension citext is not in this image (database postgres)", 0)
 	tc.WaitOutput(odd, "pgquorum status", "extension pg_stat_statements needs pg_stat_statements in shared_preload_libraries, where this node does not have it", 0)
-	tc.AwaitRedundancy(30 * time.Second)
+	tc.AwaitRedundancy()
 
 	second := tc.KillAndAwaitFailover(first)
 	if second == odd {
@@ -46,7 +45,7 @@ func TestOddImage(t *testing.T) {
 	tc.Must(os.WriteFile(never, fmt.Appendf(nil, "services: {%s: {environment: {PGQUORUM_PRIORITY: \"0\"}}}\n", first), 0o644))
 	_, err = tc.Compose(tc.Ctx, "-f", never, "up", "-d", first)
 	tc.Must(err)
-	tc.AwaitRedundancy(60 * time.Second)
+	tc.AwaitRedundancy()
 
 	tc.Must(inTemplate1(tc, second, "alter database postgres allow_connections false"))
 	tc.Must(inTemplate1(tc, second, "select pg_terminate_backend(pid) from pg_stat_activity where datname = 'postgres'"))

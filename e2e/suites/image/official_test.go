@@ -65,7 +65,7 @@ func compareImages(t *testing.T, base, ours string, setups []dropin.Setup) {
 	var images [2]dropin.Image
 	for i, name := range []string{base, ours} {
 		var err error
-		if images[i], err = dropin.Inspect(harness.Deadline(t, time.Minute), name); err != nil {
+		if images[i], err = dropin.Inspect(harness.Deadline(t, harness.HangTimeout), name); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -89,7 +89,7 @@ func compareImages(t *testing.T, base, ours string, setups []dropin.Setup) {
 // describeEntrypoint reports whether the base image has the official entrypoint or the stand-in's.
 func describeEntrypoint(t *testing.T, base dropin.Image) string {
 	t.Helper()
-	res, err := docker.Command(harness.Deadline(t, time.Minute), "run", "--rm", "--entrypoint", "bash", base.Name, "-c", `cat "$(command -v docker-entrypoint.sh)"`)
+	res, err := docker.Command(harness.Deadline(t, harness.HangTimeout), "run", "--rm", "--entrypoint", "bash", base.Name, "-c", `cat "$(command -v docker-entrypoint.sh)"`)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,7 +19,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -302,7 +301,7 @@ func checkPulledCluster(t *testing.T, major string) {
 	defer p.Run("tutorial-delete")
 	p.Run("tutorial-start", "pgquorum:18", trialRegistry+"/pgquorum:"+major)
 	var status string
-	err := docker.Wait(harness.Deadline(t, 3*time.Minute), "three nodes that replicate", func(context.Context) error {
+	err := docker.Wait(harness.Deadline(t, harness.HangTimeout), "three nodes that replicate", func(context.Context) error {
 		status = p.RunScript("status", "docker compose exec -T pg1 pgquorum status || true")
 		return harness.ErrorIf(!strings.Contains(status, "redundant yes"), "the status is\n"+status)
 	})

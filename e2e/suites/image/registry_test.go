@@ -18,7 +18,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
@@ -48,7 +47,7 @@ func startRegistry(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = server.Wait() })
-	err = docker.Wait(harness.Deadline(t, time.Minute), "the registry", func(ctx context.Context) error {
+	err = docker.Wait(harness.Deadline(t, harness.HangTimeout), "the registry", func(ctx context.Context) error {
 		_, err := registryGet(ctx, "")
 		return err
 	})

@@ -19,7 +19,7 @@ import (
 // TestReload: SIGHUP to the container reloads the configuration, including pg_hba.conf, of which Postgres reads a copy.
 func TestReload(t *testing.T) {
 	c := harness.StartOneNodeCluster(t)
-	ctx := harness.Deadline(t, time.Minute)
+	ctx := harness.Deadline(t, harness.HangTimeout)
 	change := func(line, file string) {
 		t.Helper()
 		res, err := c.Exec(ctx, "bash", "-c", `echo "`+line+`" >>$PGDATA/`+file)
@@ -61,7 +61,7 @@ func TestSmartStop(t *testing.T) {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
 			c := harness.StartOneNodeCluster(t, "-e", "PGQUORUM_STOP_MODE=smart", "-e", "PGQUORUM_STOP_TIMEOUT=10m") // past the deadline
-			ctx := harness.Deadline(t, 90*time.Second)
+			ctx := harness.Deadline(t, harness.HangTimeout)
 			session, err := harness.Connect(ctx, c)
 			if err != nil {
 				t.Fatal(err)

@@ -28,7 +28,7 @@ func TestSecondContainerOnVolumeWaits(t *testing.T) {
 	if strings.Contains(harness.Logs(t, second), harness.ReadyLine) {
 		t.Fatal("the second container started beside the first")
 	}
-	if _, err := first.Stop(harness.Deadline(t, 30*time.Second), 20*time.Second); err != nil {
+	if _, err := first.Stop(harness.Deadline(t, harness.HangTimeout), 20*time.Second); err != nil {
 		t.Fatal(err)
 	}
 	harness.WaitServing(t, second)
@@ -64,7 +64,7 @@ func TestSecondContainerOnVolumeGivesUp(t *testing.T) {
 			harness.WaitLocalLogin(t, first)
 			began := time.Now()
 			second := harness.StartContainer(t, docker.Options{Name: harness.UniqueName(t), Flags: append(v, tt.second...)})
-			code, err := second.Wait(harness.Deadline(t, 90*time.Second))
+			code, err := second.Wait(harness.Deadline(t, harness.HangTimeout))
 			if err != nil || code != 75 || time.Since(began) < 55*time.Second {
 				t.Fatalf("code %d after %s, %v; want 75 after a minute", code, time.Since(began), err)
 			}
@@ -87,7 +87,7 @@ func TestMemberStoppedBeforeItBegan(t *testing.T) {
 	harness.WaitLocalLogin(t, first)
 	second := harness.StartContainer(t, docker.Options{Name: harness.UniqueName(t), Flags: append(v, harness.MemberFlags("pg1", "pg1")...)})
 	harness.WaitLog(t, second, "volume is in use by another container", 1)
-	if code, err := second.Stop(harness.Deadline(t, 30*time.Second), 20*time.Second); err != nil || code != 0 {
+	if code, err := second.Stop(harness.Deadline(t, harness.HangTimeout), 20*time.Second); err != nil || code != 0 {
 		t.Fatalf("stop: code %d, %v; want 0", code, err)
 	}
 	harness.WaitLocalLogin(t, first)
@@ -104,10 +104,10 @@ func TestKillAndRestart(t *testing.T) {
 		t.Errorf("the image has a health check of its base: %+v, %v", res, err)
 	}
 	harness.Query(t, c, "create table kept as select 42 as n")
-	if err := c.Kill(harness.Deadline(t, 30*time.Second)); err != nil {
+	if err := c.Kill(harness.Deadline(t, harness.HangTimeout)); err != nil {
 		t.Fatal(err)
 	}
-	if err := c.Restart(harness.Deadline(t, 30*time.Second)); err != nil {
+	if err := c.Restart(harness.Deadline(t, harness.HangTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	harness.WaitServing(t, c)

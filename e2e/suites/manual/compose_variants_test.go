@@ -41,7 +41,7 @@ func TestVariants(t *testing.T) {
 		tc.Must(err)
 	}
 	up("haproxy.yml")
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 
 	address, err := tc.Address()
 	tc.Must(err)
@@ -59,11 +59,11 @@ func TestVariants(t *testing.T) {
 	outage, _ := tc.Ledger.Snapshot().Outage()
 	t.Logf("writes through HAProxy stopped for %s", outage.Round(time.Millisecond))
 	tc.Must(tc.ContainerOf(first).Restart(tc.Ctx))
-	tc.AwaitRedundancy(60 * time.Second)
+	tc.AwaitRedundancy()
 	tc.StopAndVerify()
 
 	up("five.yml")
-	ctx, cancel := tc.WithTimeout(90 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, "five nodes", func(ctx context.Context) error {
 		st, err := tc.AnyStatus(ctx)
@@ -92,7 +92,7 @@ func haproxyImage(t *testing.T) string {
 	if err := os.WriteFile(filepath.Join(dir, "Dockerfile"), []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := docker.Command(harness.Deadline(t, 3*time.Minute), "build", "-q", "-t", name, dir); err != nil {
+	if _, err := docker.Command(harness.Deadline(t, harness.HangTimeout), "build", "-q", "-t", name, dir); err != nil {
 		t.Fatal(err)
 	}
 	return name

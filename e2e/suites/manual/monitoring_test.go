@@ -42,7 +42,7 @@ func TestMonitoring(t *testing.T) {
 	metrics := harness.NewDocShell(t, env)
 	metrics.Dir = compose
 	metrics.Run("metrics-up")
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	prom := prometheus(fmt.Sprintf("http://127.0.0.1:%d/api/v1/", tc.Slot.SparePorts()[0]))
 	checkAlertRules(tc, look)
 
@@ -68,7 +68,7 @@ func TestMonitoring(t *testing.T) {
 	waitPageShows(tc, page, "window.opened", "^once$")
 	waitAlerts(tc, prom, "NodeMissing", "NotRedundant")
 	tc.Must(tc.ContainerOf("pg2").Restart(tc.Ctx))
-	tc.AwaitRedundancy(time.Minute)
+	tc.AwaitRedundancy()
 	waitAlerts(tc, prom)
 
 	order := func(path, body string) {
@@ -86,7 +86,7 @@ func TestMonitoring(t *testing.T) {
 	order("/switchover", `{"leader": "pg2"}`)
 	order("/resume", "")
 	tc.Must(tc.ContainerOf("pg2").Restart(tc.Ctx))
-	tc.AwaitRedundancy(time.Minute)
+	tc.AwaitRedundancy()
 	waitAlerts(tc, prom)
 }
 
@@ -127,7 +127,7 @@ func checkHTTPExamples(tc *harness.Cluster, dir string, env []string) {
 	if tc.PrimaryNode() != "pg1" {
 		_, err := tc.Exec(tc.Ctx, "pg1", "pgquorum switchover pg1")
 		tc.Must(err)
-		tc.AwaitRedundancy(time.Minute)
+		tc.AwaitRedundancy()
 	}
 	ip, err := tc.ContainerOf("pg1").IP(tc.Ctx)
 	tc.Must(err)
@@ -142,7 +142,7 @@ func checkHTTPExamples(tc *harness.Cluster, dir string, env []string) {
 		if digits.ReplaceAllString(got, "N") != digits.ReplaceAllString(want, "N") {
 			tc.T.Errorf("block %s shows another response than\n%s", example.response, got)
 		}
-		tc.AwaitRedundancy(time.Minute)
+		tc.AwaitRedundancy()
 	}
 }
 
@@ -213,7 +213,7 @@ func checkScrapeOverTLS(tc *harness.Cluster, p prometheus, dir string) {
 	tc.Must(os.WriteFile(filepath.Join(dir, "monitoring", "ca.pem"), ca, 0o644))
 	editFile(tc, filepath.Join(dir, "monitoring", "prometheus.yml"), `# (scheme|tls_config):`, "$1:")
 	tc.Must(tc.ContainerOf("prometheus").Signal(tc.Ctx, "HUP"))
-	ctx, cancel := tc.WithTimeout(30 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, "three nodes over TLS", func(ctx context.Context) error {
 		var data struct {
@@ -250,7 +250,7 @@ func checkScrapedMetrics(tc *harness.Cluster, p prometheus) {
 		}
 	}
 	slices.Sort(described)
-	ctx, cancel := tc.WithTimeout(30 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, "all metrics", func(ctx context.Context) error {
 		var names []string
@@ -278,7 +278,7 @@ func checkDashboardPanels(tc *harness.Cluster, p prometheus) {
 	if len(board.Panels) == 0 {
 		tc.T.Error("the dashboard has no panels")
 	}
-	ctx, cancel := tc.WithTimeout(30 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	for _, panel := range board.Panels {
 		expression := strings.NewReplacer("$cluster", "pgquorum", "$__rate_interval", "1m").Replace(panel.Targets[0].Expr)
@@ -295,7 +295,7 @@ func checkDashboardPanels(tc *harness.Cluster, p prometheus) {
 // waitPageShows waits until an expression in the open page has a value.
 func waitPageShows(tc *harness.Cluster, p *browser.Page, js, want string) {
 	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(20 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, "the page to show "+want, func(context.Context) error {
 		got, err := p.Eval(js)

@@ -34,7 +34,7 @@ func TestParadeDB(t *testing.T) {
 	tc.Must(err)
 	shell.Run("paradedb-build", "docker build", "docker build --build-arg BASE="+strings.TrimSpace(base.Stdout)+" --build-arg PGQUORUM="+harness.Image())
 	shell.Run("paradedb-start")
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	if got := shell.Run("paradedb-status"); !strings.Contains(got, "redundant yes") {
 		t.Errorf("the status is %s", got)
 	}
@@ -65,7 +65,7 @@ func TestParadeDB(t *testing.T) {
 		t.Errorf("the nearest item is %s", got)
 	}
 	tc.Must(tc.ContainerOf(first).Restart(tc.Ctx))
-	tc.AwaitRedundancy(60 * time.Second)
+	tc.AwaitRedundancy()
 
 	// A WAL record that crashes every standby.
 	queryAsMyUser(tc, second, "create index words on items using bm25 (id, note) with (key_field = 'id')")
@@ -73,7 +73,7 @@ func TestParadeDB(t *testing.T) {
 		harness.WaitLog(t, tc.ContainerOf(n), `reason="postgres cannot replay a record of pg_search: FATAL:  replicas are not supported`, 1)
 	}
 	queryAsMyUser(tc, second, "insert into items values (0, 'waits for a copy', '[0, 0, 0]')")
-	tc.AwaitRedundancy(60 * time.Second)
+	tc.AwaitRedundancy()
 	tc.WaitCronRuns(tc.KillAndAwaitFailover(second), query)
 }
 
@@ -84,7 +84,7 @@ func queryAsMyUser(tc *harness.Cluster, node, statement string) string {
 
 func psql(tc *harness.Cluster, node, db, statement string) string {
 	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(time.Minute)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	res, err := tc.ContainerOf(node).Exec(ctx, "psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-U", "myuser", "-d", db, "-c", statement)
 	if err != nil || res.Code != 0 {

@@ -62,7 +62,7 @@ func TestFreshStack(t *testing.T) {
 	tc := &harness.Cluster{Stack: s, Slot: slot, T: t, Ctx: ctx, Image: harness.Image()}
 	tc.DiscardAfterTest()
 	tc.Must(s.Up(ctx, stack.Gateway)) // as an application does that depends on it: the nodes come along
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	waitGatewayHealthy(tc)
 	tc.CheckNoWarnings()
 	checkShortStartupLog(tc)
@@ -70,7 +70,7 @@ func TestFreshStack(t *testing.T) {
 	tc.Must(tc.Wipe(ctx, "pg3"))
 	tc.Must(os.WriteFile(filepath.Join(dir, ".secrets", "postgres_password"), []byte("changed later\n"), 0o600))
 	tc.Must(tc.Up(ctx, "pg3"))
-	tc.AwaitRedundancy(60 * time.Second)
+	tc.AwaitRedundancy()
 	if strings.Contains(tc.Logs(ctx), "does not exist") {
 		t.Error("a new member was sent to a replication slot that was not there yet")
 	}
@@ -88,14 +88,14 @@ func TestFreshStack(t *testing.T) {
 func waitGatewayHealthy(tc *harness.Cluster) {
 	tc.T.Helper()
 	g := tc.ContainerOf(stack.Gateway)
-	tc.Must(docker.Wait(harness.Deadline(tc.T, 30*time.Second), "the gateway to be healthy", func(ctx context.Context) error {
+	tc.Must(docker.Wait(harness.Deadline(tc.T, harness.HangTimeout), "the gateway to be healthy", func(ctx context.Context) error {
 		res, err := docker.Command(ctx, "inspect", "--format", "{{.State.Health.Status}}", g.ID)
 		if got := strings.TrimSpace(res.Stdout); err == nil && got != "healthy" {
 			err = errors.New("it is " + got)
 		}
 		return err
 	}))
-	tc.Must(tc.CheckPassword(harness.Deadline(tc.T, 30*time.Second)))
+	tc.Must(tc.CheckPassword(harness.Deadline(tc.T, harness.HangTimeout)))
 }
 
 func runIn(ctx context.Context, t *testing.T, dir, line string) {
@@ -133,7 +133,7 @@ func TestTutorial(t *testing.T) { followTutorial(t, "") }
 
 // TestComposeV1: docker-compose 1.29, which Debian 12 and Ubuntu 22.04 have, reads the shipped files and runs the tutorial.
 func TestComposeV1(t *testing.T) {
-	ctx := harness.Deadline(t, 2*time.Minute)
+	ctx := harness.Deadline(t, harness.HangTimeout)
 	if res, err := docker.Run(ctx, nil, "docker-compose", "version", "--short"); err != nil || !strings.HasPrefix(res.Stdout, "1.") {
 		needs.Missing(t, "docker-compose 1 is not installed: %s %v", res.Stdout, err)
 	}
@@ -160,7 +160,7 @@ func followTutorial(t *testing.T, prelude string) {
 	}()
 	began := time.Now()
 	p.Run("tutorial-start")
-	err := docker.Wait(harness.Deadline(t, 2*time.Minute), "three nodes that replicate", func(ctx context.Context) error {
+	err := docker.Wait(harness.Deadline(t, harness.HangTimeout), "three nodes that replicate", func(ctx context.Context) error {
 		res, err := compose(ctx, "exec -T pg1 pgquorum status")
 		if err == nil && !strings.Contains(res.Stdout, "redundant yes") {
 			err = fmt.Errorf("the status is\n%s%s", res.Stdout, res.Stderr)

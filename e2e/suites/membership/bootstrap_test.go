@@ -15,7 +15,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
@@ -45,7 +44,7 @@ func TestFailingInitScript(t *testing.T) {
 		}
 	}
 	write("create role app pasword 'hunter2';\n")
-	ctx := harness.Deadline(t, 2*time.Minute)
+	ctx := harness.Deadline(t, harness.HangTimeout)
 	c := harness.StartContainer(t, docker.Options{Name: harness.UniqueName(t), Flags: harness.MemberFlags("pg1", "pg1", "-e", "POSTGRES_PASSWORD="+harness.Password, "-p", "127.0.0.1::5432",
 		"-v", dir+":/docker-entrypoint-initdb.d:ro", "-v", harness.NewVolume(t)+":/var/lib/postgresql")})
 	const output = `psql:/docker-entrypoint-initdb.d/10_app.sql:1: ERROR: unrecognized role option "pasword"`
@@ -194,7 +193,7 @@ func TestSourcedInitScript(t *testing.T) {
 	if err := errors.Join(os.WriteFile(script, []byte(text), 0o600), os.Chmod(script, 0o644), os.Chmod(dir, 0o755)); err != nil {
 		t.Fatal(err)
 	}
-	ctx, flags := harness.Deadline(t, 2*time.Minute), []string{"-e", "POSTGRES_PASSWORD=" + harness.Password, "-v", dir + ":/docker-entrypoint-initdb.d:ro"}
+	ctx, flags := harness.Deadline(t, harness.HangTimeout), []string{"-e", "POSTGRES_PASSWORD=" + harness.Password, "-v", dir + ":/docker-entrypoint-initdb.d:ro"}
 	res, _ := docker.Command(ctx, slices.Concat([]string{"run", "--rm", "--entrypoint", "docker-ensure-initdb.sh"}, flags, []string{harness.Image()})...)
 	if !strings.Contains(res.Stderr, "EXTRA_DB: unbound variable") {
 		t.Fatalf("docker-ensure-initdb.sh does not set -u:\n%s", res.Stderr)

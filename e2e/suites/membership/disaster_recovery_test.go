@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
@@ -27,7 +26,7 @@ func TestLostNodes(t *testing.T) {
 	page := harness.NewDocShell(t, tc.Environ())
 	page.Dir = compose
 	tc.Must(tc.Up(tc.Ctx))
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	first := tc.PrimaryNode()
 	left := map[string]string{"pg1": "pg2", "pg2": "pg1"}[first]
 	page.SetEnv("NODE", left)
@@ -46,7 +45,7 @@ func TestLostNodes(t *testing.T) {
 	checkStaysInactive(tc, first, "forced the cluster to continue without "+first)
 	tc.Must(tc.Wipe(tc.Ctx, first))
 	tc.Must(tc.Up(tc.Ctx))
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 
 	notes := tc.AddNote("cloned") // the dry run dates only commits since the last checkpoint, which the clone has forced
 	tc.Must(tc.ContainerOf(left).Kill(tc.Ctx))
@@ -68,14 +67,14 @@ func TestLostNodes(t *testing.T) {
 		tc.Must(tc.Wipe(tc.Ctx, n))
 	}
 	tc.Must(tc.Up(tc.Ctx))
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	checkNotesOnDataNodes(tc, notes)
 }
 
 // waitPrimaryWithNotes waits until a node is the primary, and compares its notes.
 func waitPrimaryWithNotes(tc *harness.Cluster, node, want string) {
 	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(30 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, node+" to serve", func(ctx context.Context) error {
 		if p, err := tc.Primary(ctx); err != nil || p != node {
@@ -120,6 +119,6 @@ func TestRecoverFromLastStandby(t *testing.T) {
 	tc.Must(tc.ContainerOf("pg3").Restart(tc.Ctx))
 	tc.RunRecover("pg3")
 	tc.Must(tc.Up(tc.Ctx))
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	tc.WaitNotesOnAllNodes(all)
 }

@@ -118,7 +118,7 @@ func (tc *resizingCluster) demoteIfPrimary(node string) {
 // waitMembers waits until exactly these members exist and are caught up, and clients write.
 func (tc *resizingCluster) waitMembers(members ...string) {
 	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(2 * time.Minute)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	began := time.Now()
 	tc.Must(docker.Wait(ctx, fmt.Sprintf("the members %v", members), func(ctx context.Context) error {
@@ -148,7 +148,7 @@ func (tc *resizingCluster) waitMembers(members ...string) {
 // waitRemoved waits until a node reports that it was removed, and checks that its Postgres is down.
 func (tc *resizingCluster) waitRemoved(node string) {
 	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(30 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, node+" to know that it was removed", func(ctx context.Context) error {
 		output, err := tc.Exec(ctx, node, "pgquorum status; pgquorum health; pg_isready -q && echo it runs postgres; true")

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
@@ -31,7 +30,7 @@ func TestOneVolumeWiped(t *testing.T) {
 	for _, n := range nodes[1:] {
 		tc.Must(tc.ContainerOf(n).Restart(tc.Ctx))
 	}
-	tc.AwaitRedundancy(2 * time.Minute)
+	tc.AwaitRedundancy()
 	tc.CheckRowsOnAllNodes(h)
 }
 
@@ -53,7 +52,7 @@ func TestTwoVolumesWiped(t *testing.T) {
 // waitEmptyAndWaiting waits until each node reports what it waits for, and checks that it has no data.
 func waitEmptyAndWaiting(tc *harness.Cluster, says []string, nodes ...string) {
 	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(60 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	for _, n := range nodes {
 		c := tc.ContainerOf(n)

@@ -33,7 +33,7 @@ func TestMembers(t *testing.T) {
 	page := harness.NewDocShell(t, tc.Environ())
 	page.Dir = compose
 	page.Run("install-witness")
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	checkWitnessFootprint(tc, "pg3", 1)
 
 	address, err := tc.Address()
@@ -69,7 +69,7 @@ func killAndMeasureOutage(tc *harness.Cluster, node string) {
 	tc.T.Helper()
 	began := time.Now()
 	tc.Must(tc.ContainerOf(node).Kill(tc.Ctx))
-	ctx, cancel := tc.WithTimeout(2 * time.Minute)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	role := "third-node"
 	if node != "pg3" {
@@ -97,7 +97,7 @@ func restartAndVerify(tc *harness.Cluster, node string) {
 	if s, err := c.State(tc.Ctx); err == nil && !s.Running {
 		tc.Must(c.Restart(tc.Ctx))
 	}
-	ctx, cancel := tc.WithTimeout(time.Minute)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, "everybody to be back", func(ctx context.Context) error {
 		st, err := tc.Status(ctx, "pg3")
@@ -148,7 +148,7 @@ func runWitnessOnGatewayImage(tc *harness.Cluster, compose string) error {
 func TestReadReplica(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	tc := harness.StartCluster(t, harness.Options{BusyWriters: true, NodeEnv: map[string]map[string]string{"pg3": {"PGQUORUM_ROLE": "learner"}}})
-	ctx, cancel := tc.WithTimeout(time.Minute)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, "the learner to stream", func(ctx context.Context) error {
 		st, err := tc.AnyStatus(ctx)
@@ -157,7 +157,7 @@ func TestReadReplica(t *testing.T) {
 		}
 		return err
 	}))
-	tc.WaitSettled("with a learner", time.Minute)
+	tc.WaitSettled("with a learner")
 	killAndMeasureOutage(tc, "pg3")
 	tc.StopAndVerify()
 }

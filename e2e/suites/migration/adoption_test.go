@@ -19,7 +19,7 @@ import (
 // waitOldRows waits until a container serves the rows of the old server.
 func waitOldRows(t *testing.T, c docker.Container) {
 	t.Helper()
-	err := docker.Wait(harness.Deadline(t, 40*time.Second), "the rows of before", func(ctx context.Context) error {
+	err := docker.Wait(harness.Deadline(t, harness.HangTimeout), "the rows of before", func(ctx context.Context) error {
 		res, err := c.Exec(ctx, "psql", "-U", "postgres", "-h", "127.0.0.1", "-Atc", "select count(*) from customers")
 		if err == nil && res.Stdout != "1000\n" {
 			err = fmt.Errorf("psql exits with code %d: %s", res.Code, res.Stdout+res.Stderr)
@@ -34,7 +34,7 @@ func waitOldRows(t *testing.T, c docker.Container) {
 // retrySwitchover makes a node the primary, as soon as it can be.
 func retrySwitchover(t *testing.T, c docker.Container, name string) {
 	t.Helper()
-	if err := docker.Wait(harness.Deadline(t, time.Minute), name+" to take over", func(ctx context.Context) error {
+	if err := docker.Wait(harness.Deadline(t, harness.HangTimeout), name+" to take over", func(ctx context.Context) error {
 		res, err := c.Exec(ctx, "pgquorum", "switchover", name)
 		if err == nil && res.Code != 0 && !strings.Contains(res.Stderr, "is the primary already") {
 			err = errors.New(res.Stdout + res.Stderr)
@@ -71,12 +71,12 @@ func TestOldData(t *testing.T) {
 	}
 	stop := func(c docker.Container) {
 		t.Helper()
-		if _, err := c.Stop(harness.Deadline(t, time.Minute), 30*time.Second); err != nil {
+		if _, err := c.Stop(harness.Deadline(t, harness.HangTimeout), 30*time.Second); err != nil {
 			t.Fatal(err)
 		}
 	}
 	before := plain()
-	if err := docker.Wait(harness.Deadline(t, time.Minute), "the old server to keep rows", func(ctx context.Context) error {
+	if err := docker.Wait(harness.Deadline(t, harness.HangTimeout), "the old server to keep rows", func(ctx context.Context) error {
 		res, err := before.Exec(ctx, "psql", "-U", "postgres", "-h", "127.0.0.1", "-c", "create table customers as select generate_series(1, 1000)")
 		if err == nil && res.Code != 0 {
 			err = fmt.Errorf("psql: %s", res.Stderr)

@@ -110,7 +110,7 @@ func (o origin) startOldCluster(t *testing.T, password string) {
 
 func (o origin) waitQueryResult(t *testing.T, c docker.Container, sql, want string) {
 	t.Helper()
-	if err := docker.Wait(harness.Deadline(t, 90*time.Second), sql, func(ctx context.Context) error {
+	if err := docker.Wait(harness.Deadline(t, harness.HangTimeout), sql, func(ctx context.Context) error {
 		res, err := c.Exec(ctx, "psql", "-XAtqU", "postgres", "-h", "/var/run/postgresql", "-c", sql)
 		if err == nil && strings.TrimSpace(res.Stdout) != want {
 			err = errors.New(res.Stdout + res.Stderr)
@@ -150,7 +150,7 @@ func (o origin) migrate(t *testing.T) {
 		t.Fatalf("the old cluster leaves no slot %s, the test shows nothing: %+v", o.slot, found)
 	}
 	shell.Run("migrate-adopt")
-	tc.AwaitRedundancy(2 * time.Minute)
+	tc.AwaitRedundancy()
 	tc.SwitchOverTo("pg1")
 	if o.remove != "" {
 		shell.Run(o.remove)
@@ -188,7 +188,7 @@ func checkMigrated(tc *harness.Cluster, o origin) {
 		cfg, err := pgx.ParseConfig(dsn)
 		tc.Must(err)
 		cfg.User, cfg.Password = "app", "old form"
-		ctx, cancel := tc.WithTimeout(20 * time.Second)
+		ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 		tc.Must(docker.Wait(ctx, "a login at "+n+" with the old password", func(ctx context.Context) error {
 			c, err := pgx.ConnectConfig(ctx, cfg)
 			if err != nil {
@@ -206,7 +206,7 @@ func checkMigrated(tc *harness.Cluster, o origin) {
 	if o.program == "patroni" && p == "pg1" { // its archive_command is for a program that is not here
 		checkFailingArchiverReported(tc, p)
 	}
-	ctx, cancel := tc.WithTimeout(2 * time.Minute) // Postgres tries again once a minute
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout) // Postgres tries again once a minute
 	defer cancel()
 	tc.Must(docker.Wait(ctx, "no trouble", func(ctx context.Context) error {
 		st, err := tc.AnyStatus(ctx)

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
@@ -40,7 +39,7 @@ func startSingleServer(tc *harness.Cluster, p *harness.DocShell) docker.Containe
 func TestRollbackToSingleServer(t *testing.T) {
 	tc := harness.StartIdleCluster(t, harness.Options{ShippedCaps: true})
 	tc.SwitchOverTo("pg2") // so that the volume has been a standby's too
-	tc.AwaitRedundancy(time.Minute)
+	tc.AwaitRedundancy()
 	tc.SwitchOverTo("pg1") // the page is about it
 	all := tc.AddNote("cluster")
 	_, err := tc.SQL(tc.Ctx, "pg1", "SELECT pg_create_physical_replication_slot('mine')")
@@ -63,7 +62,7 @@ func TestRollbackToSingleServer(t *testing.T) {
 	checkNoLeftovers(tc, c)
 	p.Run("rollback-remove")
 	p.Run("rollback-undo")
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	tc.WaitNotesOnAllNodes(all + " single")
 
 	if got := harness.ExecIn(tc, tc.ContainerOf("pg1"), listSlots); got != "mine pgq_ pgq_" {
@@ -116,7 +115,7 @@ func checkNeverRewound(tc *harness.Cluster, alone docker.Container) {
 	_, err := docker.Command(tc.Ctx, "stop", alone.ID)
 	tc.Must(err)
 	tc.Must(tc.Up(tc.Ctx))
-	ctx, cancel := tc.WithTimeout(90 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, "another node to serve", func(context.Context) error {
 		if p := tc.PrimaryNode(); p == "" || p == "pg1" {

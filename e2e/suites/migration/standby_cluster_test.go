@@ -135,7 +135,7 @@ func (c *standbyCluster) moveIn(sources ...docker.Container) {
 // checkPromoted checks that the cluster is an ordinary one, which has kept its three copies.
 func (c *standbyCluster) checkPromoted() {
 	c.T.Helper()
-	c.AwaitRedundancy(2 * time.Minute)
+	c.AwaitRedundancy()
 	for _, n := range c.Nodes() {
 		c.WaitOutput(n, "ls /var/lib/postgresql/pgquorum/borrowed-role", "No such file", 2)
 		if _, after, _ := strings.Cut(harness.Logs(c.T, c.ContainerOf(n)), "promoting the standby cluster"); strings.Contains(after, "cloning") {
@@ -184,7 +184,7 @@ func TestStandbyCluster(t *testing.T) {
 	c.waitSQL(old, followSlot, "0")
 	c.Must(c.Wipe(c.Ctx, c.OtherNode(c.PrimaryNode())))
 	c.Must(c.Up(c.Ctx, c.Nodes()...))
-	c.AwaitRedundancy(2 * time.Minute)
+	c.AwaitRedundancy()
 	c.waitSQL(old, followSlot, "0")
 }
 
@@ -260,7 +260,7 @@ func TestSecondSite(t *testing.T) {
 			c.promoteThroughKill()
 			c.WaitForWrite()
 			c.waitReads(arrived)
-			c.AwaitRedundancy(2 * time.Minute)
+			c.AwaitRedundancy()
 			c.Ledger.Stop()
 		})
 	}

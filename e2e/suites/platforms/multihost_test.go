@@ -24,7 +24,7 @@ import (
 
 // TestMachines follows docs/guides/install.md on simulated hosts, and injects faults while clients write.
 func TestMachines(t *testing.T) {
-	needs.Declare(t, needs.Root)
+	needs.Declare(t, needs.Root, needs.Alone)
 	c := startComposeSite(t)
 	c.checkLoopbackNeedsPassword()
 	c.runEvent(event{"primary's container killed", 1, killContainer})
@@ -34,7 +34,7 @@ func TestMachines(t *testing.T) {
 
 // TestMachineProcedures takes one site through the other faults of machines, and the procedures of docs/guides/operate.md.
 func TestMachineProcedures(t *testing.T) {
-	needs.Declare(t, needs.Long, needs.Root)
+	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
 	c := startComposeSite(t)
 	next := func(primary string) []string { return append(harness.OtherHosts(primary), primary) }
 	for _, e := range []event{
@@ -124,7 +124,7 @@ func (c *composeSite) bootstrap() {
 		}))
 		cancel()
 	}
-	c.must(docker.Wait(harness.Deadline(c.t, 30*time.Second), "the status to list the gateway of each machine", func(ctx context.Context) error {
+	c.must(docker.Wait(harness.Deadline(c.t, harness.HangTimeout), "the status to list the gateway of each machine", func(ctx context.Context) error {
 		node, err := c.container(ctx, harness.HostNames[0], "pg")
 		if err != nil {
 			return err

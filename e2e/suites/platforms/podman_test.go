@@ -90,7 +90,7 @@ func (m podmanMachine) try(ctx context.Context, script string) (string, error) {
 
 func (m podmanMachine) run(script string) string {
 	m.t.Helper()
-	output, err := m.try(harness.Deadline(m.t, 3*time.Minute), script)
+	output, err := m.try(harness.Deadline(m.t, harness.HangTimeout), script)
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -99,7 +99,7 @@ func (m podmanMachine) run(script string) string {
 
 func (m podmanMachine) wait(script, want string, run func(context.Context, string) (string, error)) (output string) {
 	m.t.Helper()
-	if err := docker.Wait(harness.Deadline(m.t, 3*time.Minute), script, func(ctx context.Context) (err error) {
+	if err := docker.Wait(harness.Deadline(m.t, harness.HangTimeout), script, func(ctx context.Context) (err error) {
 		if output, err = run(ctx, script); err == nil && !strings.Contains(output, want) {
 			err = fmt.Errorf("want %q in\n%s", want, output)
 		}
@@ -169,7 +169,7 @@ func (m podmanMachine) checkSharedDirectory() {
 	m.t.Helper()
 	const write = "podman run --rm --network none -u postgres -v /mnt/share:/backup --entrypoint touch pgquorum:18 /backup/file"
 	m.run(`sudo install -d -o "$USER" -g "$USER" /mnt/share`)
-	if _, err := m.try(harness.Deadline(m.t, time.Minute), write); err == nil || !strings.Contains(err.Error(), "Permission denied") {
+	if _, err := m.try(harness.Deadline(m.t, harness.HangTimeout), write); err == nil || !strings.Contains(err.Error(), "Permission denied") {
 		m.t.Fatalf("before the chown: %v", err)
 	}
 	m.run(manual.Block(m.t, "podman-chown"))

@@ -42,7 +42,8 @@ type writer struct {
 	*ledger.Ledger
 }
 
-// startSite starts the machines. They have the image under test, by both names.
+// startSite starts the machines. They have the image under test, by both names. Each machine gets as much CPU as all other
+// containers together, so the test must declare needs.Alone.
 func startSite(t *testing.T, label string) *site {
 	t.Helper()
 	name := harness.Reserve(t).Name

@@ -44,7 +44,7 @@ const (
 // TestChaos injects faults for PGQ_CHAOS_HOURS, or until a cluster violates a guarantee or does not recover. Each
 // cluster's seed determines its topology, how clients connect, and all scenarios.
 func TestChaos(t *testing.T) {
-	needs.Declare(t, needs.Long, needs.Root)
+	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
 	hours, err := strconv.ParseFloat(cmp.Or(os.Getenv("PGQ_CHAOS_HOURS"), "0.05"), 64)
 	if err != nil {
 		t.Fatalf("PGQ_CHAOS_HOURS: %v", err)
@@ -173,7 +173,7 @@ func (c *chaos) runRounds(life time.Duration, first int) {
 		}
 	}
 	c.Watch.Stop()
-	ctx, cancel := c.WithTimeout(harness.StepLimit)
+	ctx, cancel := c.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	c.Must(c.Heal(ctx))
 	rows, err := c.Ledger.Verify(ctx, c.Ledger.Stop())

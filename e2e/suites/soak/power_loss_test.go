@@ -70,7 +70,7 @@ func startPowerLossCluster(t *testing.T, minutes int) *powerLossCluster {
 	set := harness.Options{BusyWriters: true, Args: busyDisk, Minutes: minutes, Volumes: map[string]string{}}
 	dir := t.TempDir()
 	for _, n := range []string{"pg1", "pg2", "pg3"} {
-		disk, err := crash.Make(harness.Deadline(t, time.Minute), filepath.Join(dir, n), 2048)
+		disk, err := crash.Make(harness.Deadline(t, harness.HangTimeout), filepath.Join(dir, n), 2048)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -116,7 +116,7 @@ var cutPoints = []cutPoint{
 
 // round cuts the power of all nodes at a moment, and in most rounds again while they recover.
 func (p *powerLossCluster) round(m cutPoint, number int) {
-	before := p.AwaitRedundancy(time.Minute)
+	before := p.AwaitRedundancy()
 	for range 1 + p.rng.IntN(100) {
 		p.Must(p.Ledger.WaitAck(p.Ctx))
 	}
@@ -131,8 +131,8 @@ func (p *powerLossCluster) round(m cutPoint, number int) {
 		p.powerOff(p.Nodes()...)
 	}
 	p.powerOn(p.Nodes()...)
-	p.WaitSettled(m.name, 2*time.Minute)
-	after := p.AwaitRedundancy(time.Minute)
+	p.WaitSettled(m.name)
+	after := p.AwaitRedundancy()
 	if after.Epoch <= before.Epoch {
 		p.T.Fatalf("epoch %d after epoch %d: the primary went on as if its machine had not been off (PROTOCOL 5.8)", after.Epoch, before.Epoch)
 	}
@@ -243,7 +243,7 @@ func (p *powerLossCluster) runAmcheck(primary string) {
 		if n == primary {
 			line += " --install-missing"
 		} else { // it may not have replayed that yet
-			ctx, cancel := p.WithTimeout(time.Minute)
+			ctx, cancel := p.WithTimeout(harness.HangTimeout)
 			p.Must(docker.Wait(ctx, n+" to have amcheck", func(ctx context.Context) error {
 				_, err := p.SQL(ctx, n, "select 'bt_index_check(regclass)'::regprocedure")
 				return err

@@ -8,7 +8,6 @@ import (
 	"context"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/internal/needs"
@@ -22,7 +21,7 @@ func TestCloneWithoutSpaceForItsWAL(t *testing.T) {
 	node := tc.OtherNode(p)
 	_, err := tc.SQL(tc.Ctx, p, "create table big as select repeat(md5(i::text), 30) as x from generate_series(1, 150000) as i")
 	tc.Must(err)
-	tc.WaitSettled("all have the table", time.Minute)
+	tc.WaitSettled("all have the table")
 	fillDisk(tc, node, 800)
 	// The copy of the data is held up once it has begun. pg_basebackup streams the WAL in a child process.
 	held := make(chan error, 1)
@@ -49,7 +48,7 @@ func TestCloneWithoutSpaceForItsWAL(t *testing.T) {
 	harness.WaitLog(t, tc.ContainerOf(node), "streaming waits for replay", 1)
 	_, err = tc.Exec(tc.Ctx, node, "pkill -CONT -f '^postgres: .*startup'")
 	tc.Must(err)
-	tc.WaitSettled("it has caught up", 3*time.Minute)
+	tc.WaitSettled("it has caught up")
 	if log := harness.Logs(t, tc.ContainerOf(node)); strings.Count(log, "copying the data of") > 2 || strings.Contains(log, "no space for a clone") { // one is that of the bootstrap
 		t.Error("the clone began again")
 	}

@@ -34,7 +34,7 @@ func TestNoRoomForACopy(t *testing.T) {
 	node, other := tc.Standbys(p)[0], tc.Standbys(p)[1]
 	_, err := tc.SQL(tc.Ctx, p, "create table big as select repeat(md5(i::text), 30) as x from generate_series(1, 200000) as i")
 	tc.Must(err)
-	tc.WaitSettled("all have the table", time.Minute)
+	tc.WaitSettled("all have the table")
 	tc.Must(tc.ContainerOf(other).Pause(tc.Ctx))
 	fillDisk(tc, node, 300)
 	_, err = tc.Exec(tc.Ctx, node, `pkill -STOP -x postgres; mv "$PGDATA"/pg_wal/0* `+mountPoint+`; pkill -KILL -x postgres`) // this frees no disk space
@@ -46,7 +46,7 @@ func TestNoRoomForACopy(t *testing.T) {
 	harness.WaitLog(t, tc.ContainerOf(node), "deleting the old data to free space", 1)
 	tc.WaitWritable(p, true)
 	tc.Must(tc.ContainerOf(other).Unpause(tc.Ctx))
-	tc.WaitSettled("an operator has allowed it", 2*time.Minute)
+	tc.WaitSettled("an operator has allowed it")
 
 	fillDisk(tc, node, 130) // now its replay fills the disk, and never gets to the DROP
 	for _, sql := range []string{"create table more as table big", "drop table big, more"} {
@@ -54,7 +54,7 @@ func TestNoRoomForACopy(t *testing.T) {
 		tc.Must(err)
 	}
 	tc.WaitOutput(p, "pgquorum status", "redundant no", 0)
-	tc.WaitSettled("it has copied the data as they are now", 3*time.Minute)
+	tc.WaitSettled("it has copied the data as they are now")
 	harness.WaitLog(t, tc.ContainerOf(node), "this standby cannot go on for lack of disk space", 1)
 	tc.StopAndVerify()
 }
@@ -88,7 +88,7 @@ func primaryDiskFull(tc *harness.Cluster) {
 	st, err := tc.Status(tc.Ctx, p)
 	tc.Must(err)
 	fillDisk(tc, p, 60)
-	ctx, cancel := tc.WithTimeout(30 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	now, err := tc.WaitEpoch(ctx, st.Epoch)
 	tc.Must(err)
@@ -97,7 +97,7 @@ func primaryDiskFull(tc *harness.Cluster) {
 	}
 	tc.WaitWritable(now.Primary, true)
 	freeDisk(tc, p)
-	tc.WaitSettled("the disk has free space again", time.Minute)
+	tc.WaitSettled("the disk has free space again")
 }
 
 // allDisksFull: the transaction that keeps writing is terminated before Postgres panics, and other writers get an
@@ -118,7 +118,7 @@ func allDisksFull(tc *harness.Cluster) {
 	tc.WaitWritable(p, false)
 	tc.WaitOutput(p, "pgquorum status", "Writes resume automatically", 0)
 	tc.WaitOutput(p, "pgquorum health --ready", "new writes are refused", 1)
-	ctx, cancel := tc.WithTimeout(time.Minute) // it waits forever if the standbys had no disk space to replay
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout) // it waits forever if the standbys had no disk space to replay
 	defer cancel()
 	_, err = tc.SQL(ctx, p, "begin read write; create table mine (); drop table mine; commit")
 	tc.Must(err)
@@ -127,7 +127,7 @@ func allDisksFull(tc *harness.Cluster) {
 	}
 	freeDisk(tc, append([]string{p}, tc.Standbys(p)...)...) // the primary first, or it would switch over
 	tc.WaitWritable(p, true)
-	tc.WaitSettled("all disks have free space again", time.Minute)
+	tc.WaitSettled("all disks have free space again")
 }
 
 // TestFullWALDisk: the primary's separate WAL disk fills up completely, all at once.
@@ -135,8 +135,8 @@ func TestFullWALDisk(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root)
 	tc, _ := startClusterOnDisks(t, harness.Options{Env: map[string]string{"POSTGRES_INITDB_WALDIR": "/wal/pg_wal"}}, "/wal")
 	checkSeparateWALDisk(tc)
-	before := tc.AwaitRedundancy(time.Minute)
-	ctx, cancel := tc.WithTimeout(time.Minute)
+	before := tc.AwaitRedundancy()
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	free, err := tc.Exec(ctx, before.Primary, `fallocate -l $(df -B1 --output=avail /wal | tail -1) /wal/filler; cat /dev/zero >/wal/rest; df -B1 --output=avail /wal | tail -1`)
 	if err != nil || free != "0" {
@@ -150,6 +150,6 @@ func TestFullWALDisk(t *testing.T) {
 	waitReplaced(ctx, tc, before, at)
 	_, err = tc.Exec(ctx, before.Primary, "rm /wal/filler /wal/rest")
 	tc.Must(err)
-	tc.WaitSettled("the disk has free space again", 2*time.Minute)
+	tc.WaitSettled("the disk has free space again")
 	tc.StopAndVerify()
 }

@@ -62,8 +62,8 @@ func shareClusterOnDisks(t *testing.T, set harness.Options, places ...string) (*
 // unkillable blocks a backend of the primary on a frozen disk that the node does not otherwise need, then kills the
 // postmaster.
 func (d disks) unkillable(tc *harness.Cluster) {
-	before := tc.AwaitRedundancy(time.Minute)
-	ctx, cancel := tc.WithTimeout(2 * time.Minute)
+	before := tc.AwaitRedundancy()
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	_, err := tc.Exec(ctx, before.Primary, `[ $(stat -Lc %d /spare) != $(stat -Lc %d $PGDATA/pg_wal/.) ] && install -o postgres /dev/null /spare/file`)
 	tc.Must(err)
@@ -75,7 +75,7 @@ func (d disks) unkillable(tc *harness.Cluster) {
 	waitReplaced(ctx, tc, before, time.Now())
 	tc.WaitOutput(before.Primary, "pgquorum status", "wait for 1 processes to exit", 0)
 	tc.Must(thaw(ctx))
-	tc.WaitSettled("the session has ended", 2*time.Minute)
+	tc.WaitSettled("the session has ended")
 }
 
 // waitReplaced waits until another node accepts writes.
@@ -153,9 +153,9 @@ const minStuckFailover = 9 * time.Second
 // reported.
 func checkStuckFailover(tc *harness.Cluster, says string, inject func(context.Context, *harness.Cluster, string) (harness.HealFunc, error)) {
 	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(3 * time.Minute)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
-	before := tc.AwaitRedundancy(time.Minute)
+	before := tc.AwaitRedundancy()
 	dsn, err := tc.DSN()
 	tc.Must(err)
 	reconnecting, err := ledger.Start(ctx, ledger.Options{DSN: dsn, Anew: true})
@@ -181,5 +181,5 @@ func checkStuckFailover(tc *harness.Cluster, says string, inject func(context.Co
 	if undo != nil {
 		tc.Must(undo(ctx))
 	}
-	tc.WaitSettled("healed", 2*time.Minute)
+	tc.WaitSettled("healed")
 }

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/e2e/docker"
@@ -36,14 +35,14 @@ func TestOwnFiles(t *testing.T) {
 	_, err = tc.SQL(tc.Ctx, old, "select pg_promote(false)") // so it is cloned
 	tc.Must(err)
 	harness.WaitLog(t, tc.ContainerOf(old), "replaced data directory is kept", 1)
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	h.checkStillMounted(old)
 	tc.WaitOutput(old, own, "mine mine log/crash.log", 0)
 
 	tc.Must(tc.ContainerOf(old).Kill(tc.Ctx))
 	tc.Must(tc.Wipe(tc.Ctx, old))
 	tc.Must(tc.Up(tc.Ctx, old))
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	h.checkStillMounted(old)
 
 	tc.Must(os.Truncate(h.file("pg_hba.conf"), 0))
@@ -73,7 +72,7 @@ func TestOwnFilesInRestore(t *testing.T) {
 	editOverride(tc, "PGQUORUM_BACKUP:", "PGQUORUM_RESTORE: latest\n      PGQUORUM_RESTORE_FROM:")
 	editOverride(tc, "    volumes:\n", "    volumes:\n      - "+h.pgdata+"/pg_wal\n")
 	tc.Must(tc.Up(tc.Ctx, tc.Nodes()...))
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	rewindPrimary(tc)
 	for _, n := range tc.Nodes() {
 		h.checkStillMounted(n)
@@ -91,10 +90,10 @@ func TestOwnFilesInUpgrade(t *testing.T) {
 		tc.Must(err)
 	}
 	tc.Must(tc.WithImage(harness.ImageOf(t, "18")).Up(tc.Ctx, tc.Nodes()...))
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	for _, c := range []struct{ flags, version string }{{"", "18"}, {"--undo --may-lose-commits", "15"}} {
 		tc.RunUpgrade(c.flags)
-		tc.AwaitRedundancy(90 * time.Second)
+		tc.AwaitRedundancy()
 		tc.CheckMajorVersion(c.version)
 		for _, n := range tc.Nodes() {
 			h.checkStillMounted(n)
@@ -106,7 +105,7 @@ func TestOwnFilesInUpgrade(t *testing.T) {
 // rewindPrimary kills the primary while it has unreplicated WAL, and waits until it has rejoined by pg_rewind.
 func rewindPrimary(tc *harness.Cluster) {
 	tc.T.Helper()
-	old, st := tc.PrimaryNode(), tc.AwaitRedundancy(time.Minute)
+	old, st := tc.PrimaryNode(), tc.AwaitRedundancy()
 	_, err := tc.Diverge(tc.Ctx, old)
 	tc.Must(err)
 	tc.Must(tc.ContainerOf(old).Kill(tc.Ctx))
@@ -114,7 +113,7 @@ func rewindPrimary(tc *harness.Cluster) {
 	tc.Must(err)
 	cloned := strings.Count(harness.Logs(tc.T, tc.ContainerOf(old)), harness.CloneRule)
 	tc.Must(tc.ContainerOf(old).Restart(tc.Ctx))
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	if text := harness.Logs(tc.T, tc.ContainerOf(old)); !strings.Contains(text, harness.RewindRule) || strings.Count(text, harness.CloneRule) > cloned {
 		tc.T.Fatalf("%s was not repaired by a rewind", old)
 	}
@@ -161,7 +160,7 @@ func mountOwnFiles(tc *harness.Cluster) hostFiles {
 	editOverride(tc, "    volumes:\n", mounts)
 	tc.Must(tc.Down(tc.Ctx, false))
 	tc.Must(tc.Up(tc.Ctx, tc.Nodes()...))
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	return h
 }
 

@@ -17,7 +17,7 @@ func TestTablespaces(t *testing.T) {
 	tc := harness.StartCluster(t, harness.Options{SharedMount: sharedMount})
 	p := tc.PrimaryNode()
 	tc.CreateTablespace(p, "kept", "/var/lib/postgresql/kept", 30*time.Second)
-	tc.WaitSettled("in a directory that a volume keeps", 30*time.Second)
+	tc.WaitSettled("in a directory that a volume keeps")
 	for _, n := range tc.Standbys(p) {
 		if _, err := tc.Exec(tc.Ctx, n, "test -d /var/lib/postgresql/kept"); err != nil {
 			t.Errorf("the directory was not made: %v", err)
@@ -26,7 +26,7 @@ func TestTablespaces(t *testing.T) {
 
 	// All nodes mount the same directory here.
 	tc.CreateTablespace(p, "shared", sharedMount+"/ts", time.Minute)
-	tc.WaitSettled("in one directory of all nodes", time.Minute)
+	tc.WaitSettled("in one directory of all nodes")
 	for _, n := range tc.Standbys(p) {
 		tc.CheckLogged(n, p+" uses the same directory "+sharedMount+"/ts")
 	}
@@ -36,7 +36,7 @@ func TestTablespaces(t *testing.T) {
 	_, err := tc.Exec(tc.Ctx, tc.Standbys(p)[0], "mkdir /srv/layer")
 	tc.Must(err)
 	tc.CreateTablespace(p, "layer", "/srv/layer", time.Minute)
-	tc.WaitSettled("in the container's own file system", time.Minute)
+	tc.WaitSettled("in the container's own file system")
 	tc.CheckLogged(tc.Standbys(p)[0], "needs the directory /srv/layer: give it to the user that runs Postgres")
 	tc.CheckLogged(tc.Standbys(p)[1], "needs the directory /srv/layer, which does not exist")
 	tc.WaitOutput(p, "pgquorum status", p+": TROUBLE: ", 0)
@@ -47,7 +47,7 @@ func TestTablespaces(t *testing.T) {
 	tc.Must(c.Kill(tc.Ctx))
 	tc.Must(c.Remove(tc.Ctx))
 	tc.Must(tc.Up(tc.Ctx, p))
-	tc.WaitSettled("container of "+p+" recreated", time.Minute)
+	tc.WaitSettled("container of " + p + " recreated")
 	checkTableOnAllNodes(tc, "in_layer")
 	p = tc.PrimaryNode()
 	for _, s := range []string{"drop table in_layer, in_shared", "drop tablespace layer", "drop tablespace shared"} {

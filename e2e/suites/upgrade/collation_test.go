@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
@@ -31,7 +30,7 @@ RUN localedef --replace -i %s -c -f UTF-8 en_US.UTF-8; \
 	dir := t.TempDir()
 	err := os.WriteFile(filepath.Join(dir, "Dockerfile"), []byte(text), 0o644)
 	if err == nil {
-		_, err = docker.Command(harness.Deadline(t, 3*time.Minute), "build", "-q", "-t", name, dir)
+		_, err = docker.Command(harness.Deadline(t, harness.HangTimeout), "build", "-q", "-t", name, dir)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -70,7 +69,7 @@ func TestCollations(t *testing.T) {
 	tc.Must(tc.WithImage(other).Up(tc.Ctx, "pg3"))
 	tc.WaitOutput("pg1", "pgquorum status", "public.words_pkey in database postgres (", 0)
 	tc.WaitOutput("pg3", getReplica, "503 Service", 0)
-	tc.AwaitRedundancy(time.Minute)
+	tc.AwaitRedundancy()
 	tc.Must(tc.ContainerOf("pg1").Kill(tc.Ctx))
 	tc.Eventually("another primary", func(ctx context.Context) error {
 		p, err := tc.Primary(ctx)
@@ -83,7 +82,7 @@ func TestCollations(t *testing.T) {
 		t.Errorf("%s is the primary: its collation does not match the data, and that of pg2 does", p)
 	}
 	tc.Must(tc.Up(tc.Ctx, "pg1"))
-	tc.AwaitRedundancy(time.Minute)
+	tc.AwaitRedundancy()
 
 	tc.WaitOutput("pg1", "pgquorum reindex", "pgquorum switchover pg3 first", 1)
 	tc.Eventually("pg3 to take over", func(ctx context.Context) error { return trySwitchover(ctx, tc, "pg3") })

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/internal/needs"
@@ -33,7 +32,7 @@ func TestUpgradePage(t *testing.T) {
 	}
 	const what = `SELECT current_setting('server_version_num')::int / 10000, (SELECT string_agg(note, ' ') FROM notes), (SELECT count(*) FROM hook),
 		(SELECT count(*) FROM pg_database WHERE datname = 'second'), pg_has_role('reporter', 'writers', 'member'), obj_description('later.known'::regclass)`
-	next.AwaitRedundancy(90 * time.Second)
+	next.AwaitRedundancy()
 	for _, n := range next.Nodes() {
 		if got, err := next.SQL(tc.Ctx, n, what); err != nil || got != "18|old|1|1|t|not the notes" {
 			t.Errorf("%s holds %s, %v", n, got, err)

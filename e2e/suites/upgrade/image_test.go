@@ -9,7 +9,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
@@ -31,14 +30,14 @@ func TestNewerImage(t *testing.T) {
 	restartOnImage(tc, a, newer, "17 of 18")
 	tc.Must(tc.Wipe(tc.Ctx, b))
 	restartOnImage(tc, b, newer, "17 of 18") // its data and their programs come from the primary
-	tc.WaitSettled("two nodes", time.Minute)
+	tc.WaitSettled("two nodes")
 	restartOnImage(tc, p, newer, "17 of 18")
-	tc.WaitSettled("all nodes", time.Minute)
+	tc.WaitSettled("all nodes")
 	if output, err := tc.Exec(tc.Ctx, a, "pgquorum status"); err != nil || !strings.Contains(output, "data 17, image 18: `pgquorum upgrade`") {
 		t.Errorf("status: %v\n%s", err, output)
 	}
 	tc.Must(tc.WithImage(older).Up(tc.Ctx, tc.Nodes()...))
-	tc.WaitSettled("back", 90*time.Second)
+	tc.WaitSettled("back")
 	restartOnImage(tc, b, older, "17 of 17")
 	tc.StopAndVerify()
 }
@@ -48,7 +47,7 @@ func TestNewerImage(t *testing.T) {
 func restartOnImage(tc *harness.Cluster, node, image, want string) {
 	tc.T.Helper()
 	tc.Must(tc.WithImage(image).Up(tc.Ctx, node))
-	ctx, cancel := tc.WithTimeout(90 * time.Second)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, node+" to run "+want, func(ctx context.Context) error {
 		if st, err := tc.AnyStatus(ctx); err != nil || !st.Redundant {

@@ -8,7 +8,6 @@ import (
 	"context"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/internal/needs"
@@ -39,7 +38,7 @@ func TestUpgradeWithBackups(t *testing.T) {
 		tc.Must(err)
 	}
 	tc.Must(tc.WithImage(harness.ImageOf(t, "18")).Up(tc.Ctx, tc.Nodes()...))
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	p, old := tc.PrimaryNode(), s.Folders(tc)[0]
 	tc.WaitOutput(p, "pgquorum upgrade --cancel", "no upgrade is in progress", 1)
 	for _, n := range tc.Standbys(p) { // only one of them copies its data
@@ -67,7 +66,7 @@ func TestUpgradeWithBackups(t *testing.T) {
 
 	tc.RunUpgrade("")
 	tc.CheckLogged(p, "all wal is archived")
-	tc.AwaitRedundancy(2 * time.Minute)
+	tc.AwaitRedundancy()
 	tc.Eventually("the statistics are collected", func(ctx context.Context) error {
 		done, err := tc.SQL(ctx, tc.PrimaryNode(), "select exists (select from pg_stats where tablename = 'hook') and shobj_description('pgquorum_local'::regrole, 'pg_authid') is null")
 		return harness.ErrorIf(err != nil || done != "t", "not yet")

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
@@ -32,7 +31,7 @@ func TestUpgradeCommand(t *testing.T) {
 	_, err := tc.SQL(tc.Ctx, old, "CREATE TABLE big AS SELECT g, md5(g::text) AS m FROM generate_series(1, 200000) g; CREATE INDEX ON big (m); CREATE UNLOGGED TABLE passing AS SELECT 1 AS x")
 	tc.Must(err)
 	tc.Must(tc.WithImage(harness.ImageOf(t, "18")).Up(tc.Ctx, tc.Nodes()...))
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	tc.CheckMajorVersion("17")
 	tc.Eventually("the indexes are checked against the new image's collations", func(ctx context.Context) error {
 		stale, err := tc.SQL(ctx, tc.PrimaryNode(), "SELECT count(*) FROM pg_database WHERE datcollversion <> pg_database_collation_actual_version(oid)")
@@ -52,7 +51,7 @@ func TestUpgradeCommand(t *testing.T) {
 		tc.Must(err)
 		tc.RunUpgrade("")
 	}
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	tc.CheckMajorVersion("18")
 	if got, err := tc.SQL(tc.Ctx, tc.PrimaryNode(), harness.CheckIndexesSQL); err != nil || got != "t" {
 		t.Errorf("indexes after the upgrade: %s, %v", got, err)
@@ -67,16 +66,16 @@ func TestUpgradeCommand(t *testing.T) {
 	}
 	tc.CheckMajorVersion("18")
 	tc.RunUpgrade("--undo --may-lose-commits")
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	tc.CheckMajorVersion("17")
 	if got, err := tc.SQL(tc.Ctx, tc.PrimaryNode(), "SELECT to_regclass('late') IS NULL AND (SELECT count(*) FROM big) = 200000"); err != nil || got != "t" {
 		t.Errorf("after the rollback: %s, %v", got, err)
 	}
 	tc.RunUpgrade("")
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	tc.CheckMajorVersion("18")
 	tc.RunUpgrade("--finish")
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 }
 
 // startUpgrade returns when pg_upgrade runs on the primary p, from Postgres 15 to 18. ended gets the outcome of the command.
@@ -87,7 +86,7 @@ func startUpgrade(t *testing.T) (tc *harness.Cluster, p string, ended chan error
 		tc.Must(err)
 	}
 	tc.Must(tc.WithImage(harness.ImageOf(t, "18")).Up(tc.Ctx, tc.Nodes()...))
-	tc.AwaitRedundancy(90 * time.Second)
+	tc.AwaitRedundancy()
 	tc.CheckMajorVersion("15")
 
 	p, ended = tc.PrimaryNode(), make(chan error, 1)
@@ -95,7 +94,7 @@ func startUpgrade(t *testing.T) (tc *harness.Cluster, p string, ended chan error
 		_, err := tc.Exec(tc.Ctx, tc.OtherNode(p), "pgquorum upgrade")
 		ended <- err
 	}()
-	ctx, cancel := tc.WithTimeout(3 * time.Minute)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, "pg_upgrade to run in the election", func(ctx context.Context) error {
 		_, err := tc.Exec(ctx, p, "grep -l '[-]-old-datadir' /proc/[0-9]*/cmdline") // the dry run was on a standby
@@ -117,14 +116,14 @@ func TestLostInUpgrade(t *testing.T) {
 	}
 	tc.Must(tc.ContainerOf(lost).Kill(tc.Ctx))
 	left := slices.DeleteFunc(tc.Standbys(p), func(n string) bool { return n == lost })[0]
-	ctx, cancel := tc.WithTimeout(3 * time.Minute)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, "a commit on "+left, func(ctx context.Context) error {
 		_, err := tc.SQL(ctx, left, "SELECT pg_logical_emit_message(true, '', '') FROM txid_current()")
 		return err
 	}))
 	tc.Must(tc.ContainerOf(lost).Restart(tc.Ctx))
-	tc.AwaitRedundancy(3 * time.Minute)
+	tc.AwaitRedundancy()
 	tc.CheckMajorVersion("15")
 	tc.StopAndVerify()
 }
@@ -135,13 +134,13 @@ func TestUpgradeCutOff(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	tc, p, ended := startUpgrade(t)
 	tc.Must(tc.ContainerOf(p).KillInit(tc.Ctx))
-	tc.AwaitRedundancy(3 * time.Minute)
+	tc.AwaitRedundancy()
 	tc.CheckMajorVersion("15")
 	if err := <-ended; err == nil {
 		t.Error("the upgrade reported success")
 	}
 	tc.RunUpgrade("")
-	tc.AwaitRedundancy(3 * time.Minute)
+	tc.AwaitRedundancy()
 	tc.CheckMajorVersion("18")
 	tc.StopAndVerify()
 }

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
@@ -58,10 +57,10 @@ func upgradeAndUndo(tc *harness.Cluster, from, to string) {
 	all := tc.AddNote("old")
 	tc.Stack = tc.WithImage(harness.ImageOf(tc.T, to))
 	tc.Must(tc.Up(tc.Ctx, tc.Nodes()...))
-	tc.AwaitRedundancy(2 * time.Minute)
+	tc.AwaitRedundancy()
 	tc.CheckMajorVersion(from)
 	tc.RunUpgrade("")
-	tc.AwaitRedundancy(2 * time.Minute)
+	tc.AwaitRedundancy()
 	tc.CheckMajorVersion(to)
 	for sql, want := range map[string]string{
 		harness.CheckIndexesSQL: "t",
@@ -78,7 +77,7 @@ func upgradeAndUndo(tc *harness.Cluster, from, to string) {
 		return
 	}
 	tc.RunUpgrade("--undo --may-lose-commits")
-	tc.AwaitRedundancy(2 * time.Minute)
+	tc.AwaitRedundancy()
 	tc.CheckMajorVersion(from)
 	tc.WaitNotesOnAllNodes(all)
 }
@@ -89,7 +88,7 @@ func TestUnknownMajor(t *testing.T) {
 		pgquorum run postgres; echo "code $?, files: $(find /var/lib/postgresql -type f | wc -l)"`
 	args := slices.Concat([]string{"run", "--rm", "--network", "none", "--entrypoint", "sh"},
 		harness.MemberFlags("pg1", "pg1", "-e", "POSTGRES_PASSWORD="+harness.Password, "-v", harness.NewVolume(t)+":/var/lib/postgresql"), []string{harness.Image(), "-c", script})
-	res, err := docker.Command(harness.Deadline(t, time.Minute), args...)
+	res, err := docker.Command(harness.Deadline(t, harness.HangTimeout), args...)
 	if err != nil || !strings.Contains(res.Stderr, "this image has Postgres 99, and this pgquorum supports Postgres 14 to ") || !strings.Contains(res.Stdout, "code 78, files: 0") {
 		t.Errorf("%v\n%s%s", err, res.Stderr, res.Stdout)
 	}

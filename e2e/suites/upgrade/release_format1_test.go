@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
@@ -77,14 +76,14 @@ func TestFormat1(t *testing.T) {
 	tc.Must(os.WriteFile(path, first, 0o600))
 
 	tc.Must(tc.Up(tc.Ctx, tc.Nodes()...))
-	tc.WaitSettled("migrated", 3*time.Minute)
+	tc.WaitSettled("migrated")
 	checkLevelRaised(tc)
 	tc.KillNodes(tc.Nodes()...) // the level has risen
 
 	tc.Must(os.WriteFile(path, []byte(rand.Text()+rand.Text()), 0o600))
 	tc.Must(tc.Up(tc.Ctx, tc.Nodes()...))
 	tc.WaitForWrite()
-	tc.WaitSettled("with a new secret", 3*time.Minute)
+	tc.WaitSettled("with a new secret")
 	checkPreserved(tc, before)
 	tc.WaitNotesOnAllNodes(notes)
 	tc.StopAndVerify()
@@ -105,7 +104,7 @@ func TestFormat1Settings(t *testing.T) {
 	tc.Stack = tc.WithImage(harness.Image())
 	tc.Must(tc.Up(tc.Ctx, tc.Nodes()...))
 	tc.WaitForWrite()
-	tc.WaitSettled("migrated", 3*time.Minute)
+	tc.WaitSettled("migrated")
 	checkLevelRaised(tc)
 	checkPreserved(tc, before)
 	if got := tc.ExecOnPrimary(`psql -XAtU postgres -c "SHOW work_mem"`); got != "5MB" {
@@ -121,11 +120,11 @@ func TestFormat1Settings(t *testing.T) {
 		}
 	}
 	waitUpdated(tc, lost, release.Format1)
-	tc.Must(docker.Wait(harness.Deadline(t, 3*time.Minute), lost+" to stream", func(ctx context.Context) error {
+	tc.Must(docker.Wait(harness.Deadline(t, harness.HangTimeout), lost+" to stream", func(ctx context.Context) error {
 		_, err := tc.Exec(ctx, lost, "pgquorum health --ready")
 		return err
 	}))
-	tc.WaitSettled("with an empty volume", 3*time.Minute)
+	tc.WaitSettled("with an empty volume")
 	tc.StopAndVerify()
 
 	// A user's program on the cluster's network logs in as the replication role.

@@ -36,19 +36,19 @@ func TestUpdate(t *testing.T) {
 	updateNode(tc, b, next, fmt.Sprintf("not finished: %s runs %s", p, earlier.Commit))
 	updateNode(tc, a, old, "") // half-way back
 	updateNode(tc, p, next, fmt.Sprintf("not finished: %s runs %s", a, earlier.Commit))
-	tc.WaitSettled("half-way", time.Minute)
+	tc.WaitSettled("half-way")
 	updateNode(tc, a, next, "finished")
 
 	tc.Must(tc.WithImage(old).Up(tc.Ctx, b)) // too late
 	says := "version " + earlier.Commit + " is too old for this cluster, which was updated to version next: start this node with the newer image"
 	c := tc.ContainerOf(b)
-	_, err := c.WaitState(harness.Deadline(t, time.Minute), b+" to end", func(s docker.State) bool { return s.ExitCode == 78 })
+	_, err := c.WaitState(harness.Deadline(t, harness.HangTimeout), b+" to end", func(s docker.State) bool { return s.ExitCode == 78 })
 	tc.Must(err)
 	if text := harness.Logs(t, c); !strings.Contains(text, ` err="`+says+`"`) {
 		t.Fatalf("%s does not report why it ended:\n%s", b, text)
 	}
 	updateNode(tc, b, next, "finished")
-	tc.WaitSettled("updated", time.Minute)
+	tc.WaitSettled("updated")
 	tc.StopAndVerify()
 }
 
@@ -60,7 +60,7 @@ func updateNode(tc *harness.Cluster, node, image, update string) {
 	tc.Must(tc.WithImage(image).Up(tc.Ctx, node))
 	_, tag, _ := strings.Cut(image, ":")
 	version, _, _ := strings.Cut(strings.TrimPrefix(tag, "e2e-"), "-")
-	ctx, cancel := tc.WithTimeout(time.Minute)
+	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, node+" to be in its place again with version "+version, func(ctx context.Context) error {
 		st, err := tc.AnyStatus(ctx)
@@ -108,7 +108,7 @@ func nextLevelOverlay(t *testing.T) string {
 // buildImage builds an image from a source tree, and removes it after the test.
 func buildImage(t *testing.T, name, source, version string, flags ...string) {
 	t.Helper()
-	ctx, dir := harness.Deadline(t, 3*time.Minute), t.TempDir()
+	ctx, dir := harness.Deadline(t, harness.HangTimeout), t.TempDir()
 	args := append([]string{"-C", source, "build", "-buildvcs=false", "-trimpath", "-ldflags", "-s -w -X main.version=" + version,
 		"-o", filepath.Join(dir, "pgquorum")}, flags...)
 	_, err := docker.Run(ctx, []string{"CGO_ENABLED=0"}, "go", append(args, "./entrypoint")...)

@@ -14,7 +14,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	document "github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/e2e/docker"
@@ -58,7 +57,7 @@ func rollFrom(t *testing.T, r release.Release) {
 	baseBackup := tc.StatusDoc().Backups.Last // a new primary may not know it at once
 	tc.AddNote("old")
 	checkSessionSurvives(tc, "a new gateway, old nodes", func() { tc.ExecOnPrimary("pgquorum switchover") })
-	tc.AwaitRedundancy(3 * time.Minute)
+	tc.AwaitRedundancy()
 	before := captureState(tc)
 
 	tc.RestartGatewayOn(old)
@@ -70,7 +69,7 @@ func rollFrom(t *testing.T, r release.Release) {
 		})
 	}
 	checkSessionSurvives(tc, "an old gateway, new nodes", func() { tc.ExecOnPrimary("pgquorum switchover") })
-	tc.WaitSettled("updated", 3*time.Minute)
+	tc.WaitSettled("updated")
 	checkLevelRaised(tc)
 	checkPreserved(tc, before)
 	if got := tc.ExecOnPrimary(`psql -XAtqU postgres -c "SELECT value FROM pgquorum.store_get('lock')"`); got != "held" {
@@ -95,7 +94,7 @@ func rollFrom(t *testing.T, r release.Release) {
 // checkSessionSurvives checks that a session through the gateway is on the primary after a change, and that the writers go on.
 func checkSessionSurvives(tc *harness.Cluster, what string, change func()) {
 	tc.T.Helper()
-	ctx := harness.Deadline(tc.T, 2*time.Minute)
+	ctx := harness.Deadline(tc.T, harness.HangTimeout)
 	address, err := tc.Address()
 	tc.Must(err)
 	c, err := tc.Connect(ctx, address)
@@ -111,7 +110,7 @@ func checkSessionSurvives(tc *harness.Cluster, what string, change func()) {
 // waitUpdated waits until the node runs another version than from, and the cluster is redundant.
 func waitUpdated(tc *harness.Cluster, node string, from release.Release) {
 	tc.T.Helper()
-	tc.Must(docker.Wait(harness.Deadline(tc.T, 3*time.Minute), node+" to be updated", func(ctx context.Context) error {
+	tc.Must(docker.Wait(harness.Deadline(tc.T, harness.HangTimeout), node+" to be updated", func(ctx context.Context) error {
 		st, err := tc.AnyStatus(ctx)
 		if version := st.Member(node).Version; err == nil && (version == "" || version == from.Commit) {
 			err = fmt.Errorf("it runs %q", version)
