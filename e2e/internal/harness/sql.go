@@ -22,13 +22,18 @@ import (
 // withoutWrapper is shell code that bypasses Debian's pg_wrapper, a Perl script that costs more than most statements.
 const withoutWrapper = "PATH=/usr/lib/postgresql/$PG_MAJOR/bin:$PATH; "
 
+// Psql runs psql in a container.
+func Psql(ctx context.Context, c docker.Container, args ...string) (docker.Result, error) {
+	return c.Exec(ctx, append([]string{"sh", "-c", withoutWrapper + `exec psql "$@"`, "psql"}, args...)...)
+}
+
 // SQL runs a statement in a node's container and returns psql's bare output.
 func (tc *Cluster) SQL(ctx context.Context, node, statement string) (string, error) {
 	c, err := tc.Container(ctx, node)
 	if err != nil {
 		return "", err
 	}
-	res, err := c.Exec(ctx, "sh", "-c", withoutWrapper+`exec psql "$@"`, "psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-U", "postgres", "-c", statement)
+	res, err := Psql(ctx, c, "-XAtq", "-v", "ON_ERROR_STOP=1", "-U", "postgres", "-c", statement)
 	if err == nil && res.Code != 0 {
 		err = fmt.Errorf("%s: %s: %s", node, statement, res.Stderr)
 	}

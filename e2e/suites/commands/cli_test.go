@@ -32,6 +32,7 @@ func TestCommands(t *testing.T) {
 
 // checkCommands runs the operator commands on every node of a healthy cluster and in its gateway.
 func checkCommands(tc *harness.Cluster) {
+	tc.RunFault(harness.SwitchOver) // for the history in the report
 	password, err := tc.Password()
 	tc.Must(err)
 	primary := tc.PrimaryNode()

@@ -82,11 +82,11 @@ func checkSQLAPI(tc *harness.Cluster) {
 			"begin read only; select * from pgquorum.store_put('n', '" + n + "')", "select * from pgquorum.store_get('n', true) where value = '" + n + "'",
 			"select * from pgquorum.store_list('n')", "select * from pgquorum.store_delete('n')", "select * from pgquorum.member_add('pg7')", "select * from pgquorum.member_remove('pg7')",
 		} {
-			args := []string{"psql", "-XAtqU", "postgres", "-v", "ON_ERROR_STOP=1"}
+			args := []string{"-XAtqU", "postgres", "-v", "ON_ERROR_STOP=1"}
 			for part := range strings.SplitSeq(line, "; ") { // CALL wants no transaction around it
 				args = append(args, "-c", part)
 			}
-			res, err := tc.ContainerOf(n).Exec(tc.Ctx, args...)
+			res, err := harness.Psql(tc.Ctx, tc.ContainerOf(n), args...)
 			if err != nil || res.Code != 0 || res.Stdout == "" && !strings.HasPrefix(line, "call pgquorum.wait_for_primary") {
 				tc.T.Errorf("%s: %s: %+v, %v", n, line, res, err)
 			}
@@ -94,8 +94,13 @@ func checkSQLAPI(tc *harness.Cluster) {
 				waitOperation(tc, n, id, "done")
 			}
 		}
-		if _, err := tc.SQL(tc.Ctx, n, "select * from pgquorum.switchover('pg9')"); err == nil || !strings.Contains(err.Error(), "pg9 is not a member") {
-			tc.T.Errorf("%s: a switchover to nobody: %v", n, err)
+		answer, err := tc.SQL(tc.Ctx, n, "select operation from pgquorum.switchover('pg9')")
+		if err == nil { // the refusal took longer than the function waits
+			waitOperation(tc, n, answer, "failed")
+			answer, err = tc.SQL(tc.Ctx, n, "select message from pgquorum.operation('"+answer+"')")
+		}
+		if !strings.Contains(fmt.Sprint(answer, err), "pg9 is not a member") {
+			tc.T.Errorf("%s: a switchover to nobody: %q, %v", n, answer, err)
 		}
 	}
 	harness.NewDocShell(tc.T, tc.Environ()).Run("api-sql-socket")
