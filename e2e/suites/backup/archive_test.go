@@ -21,6 +21,7 @@ import (
 // lease before it stops. Its last commit must still be restored, on top of a base backup verified by `pgquorum backup
 // --wait`.
 func TestLastWALAtStop(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	s := harness.StartS3(t, "")
 	tc := harness.StartIdleCluster(t, harness.Options{Env: s.Env()})
 	first := tc.PrimaryNode()

@@ -25,6 +25,7 @@ import (
 // TestArchiveCommand uses the archive_command of the PostgreSQL manual. A default restore must be complete after a
 // failover and a switchover to a clone, both during an archive outage, and after `pgquorum recover`.
 func TestArchiveCommand(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	share := t.TempDir()
 	if err := errors.Join(os.Chmod(share, 0o777), os.Mkdir(share+"/archive", 0o777), os.Chmod(share+"/archive", 0o777)); err != nil {
 		t.Fatal(err)

@@ -169,6 +169,7 @@ func restoreByHand(s *harness.S3Store, tc *harness.Cluster, line, notes string, 
 
 // TestBaseBackupByHand restores a file of pg_basebackup, and undoes that.
 func TestBaseBackupByHand(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	tc := harness.StartIdleCluster(t, harness.Options{ShippedCaps: true})
 	p := harness.NewDocShell(t, tc.Environ())
 	before := tc.AddNote("before")

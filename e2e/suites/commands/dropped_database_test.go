@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // libpqEnv is what nodes may inherit from an env_file shared with an application. Each variable alone breaks a libpq
@@ -23,6 +24,7 @@ var libpqEnv = map[string]string{
 // TestWithoutDatabasePostgres restores a pg_dumpall --clean dump, drops database postgres, fails over, and rewinds the
 // old primary (PROTOCOL 12.6). Throughout, the nodes have an application's libpq variables.
 func TestWithoutDatabasePostgres(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	tc := harness.StartIdleCluster(t, harness.Options{Env: libpqEnv, Minutes: 6})
 	const plain = `env -i PATH="$PATH" PGUSER=postgres `
 	run := func(node, line string) string {

@@ -9,11 +9,13 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // TestCounters: each counter in docs/reference/metrics.md is non-zero on some node. TestGatewayOfNode covers those of gateways;
 // TestRejoin and TestWaits cover those of commits that may be lost.
 func TestCounters(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	tc := harness.StartCluster(t, manualFailover())
 	manualCrash(tc)
 	tc.RunFault(harness.SwitchOver)

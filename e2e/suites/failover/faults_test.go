@@ -22,6 +22,7 @@ func TestPrimaryFaults(t *testing.T) {
 
 // TestStandbyFaults: the loss of a standby does not move the primary.
 func TestStandbyFaults(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	shared := shareWithTablespace(t)
 	shared.RunFaults(harness.KillStandby, harness.KillLeader, harness.WipeStandby)
 	shared.Finish(harness.CompareDumps)
@@ -29,6 +30,7 @@ func TestStandbyFaults(t *testing.T) {
 
 // TestFaultsOfAllNodes ends all nodes at once.
 func TestFaultsOfAllNodes(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	shared := shareWithTablespace(t)
 	shared.RunFaults(harness.StopAll, harness.KillAll)
 	shared.Finish(harness.CompareDumps)

@@ -19,7 +19,10 @@ import (
 )
 
 // TestConsumers: a consumer of a failover slot sees every committed row, and no other.
-func TestConsumers(t *testing.T) { runConsumers(t, harness.Image()) }
+func TestConsumers(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	runConsumers(t, harness.Image())
+}
 
 // TestConsumersOn17 is the same on the first version that has failover slots.
 func TestConsumersOn17(t *testing.T) {

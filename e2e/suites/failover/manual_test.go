@@ -13,11 +13,13 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // TestManualFailover runs a cluster with PGQUORUM_FAILOVER=manual: the primary changes only on an operator's command, and
 // whenever the cluster waits for one it names the command.
 func TestManualFailover(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	shared := harness.Share(t, manualFailover())
 	shared.Run("a crash of postgres", manualCrash)
 	shared.Run("the container of the primary is gone", manualGone)
@@ -86,6 +88,7 @@ func manualStop(tc *harness.Cluster) {
 
 // TestPortChange changes the port with ALTER SYSTEM, and restarts all nodes while failover is paused.
 func TestPortChange(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	tc := harness.StartIdleCluster(t, manualFailover())
 	before := tc.AwaitRedundancy()
 	for _, n := range tc.Nodes() {

@@ -14,10 +14,12 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/e2e/stack"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // TestPartitions cuts raft or replication between the nodes.
 func TestPartitions(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	shared := shareWithTablespace(t)
 	shared.Run("late standby does not win", laggingStandbyLoses)
 	shared.RunFaults(cutRaftOfStandby, cutWALOfStandby, cutRaftOfPrimary, cutWALOfPrimary)

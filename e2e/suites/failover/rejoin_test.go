@@ -13,10 +13,12 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // TestRejoin: a former primary becomes a standby, whatever is left of its data.
 func TestRejoin(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	shared := shareWithTablespace(t)
 	shared.Run("diverged ex-primary, rewound", rejoinDiverged(false))
 	shared.Run("diverged ex-primary whose WAL is gone, cloned", rejoinDiverged(true))

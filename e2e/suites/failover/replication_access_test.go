@@ -23,11 +23,13 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // TestReplicationAccess: members can always replicate, and nobody else can acknowledge a commit. Failover is manual, so that
 // a primary without standbys stays.
 func TestReplicationAccess(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	shared := harness.Share(t, manualFailover())
 	shared.Run("settings that keep the other nodes out", blockingSettings)
 	shared.Run("a non-member acknowledges commits", impersonateStandby)

@@ -24,6 +24,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/ledger"
 	"github.com/pgquorum/pgquorum/e2e/stack"
 	"github.com/pgquorum/pgquorum/internal/manual"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // startSidecarGateway starts the service shown in docs/guides/connect.md, under a name that does not clash with the
@@ -46,6 +47,7 @@ func startSidecarGateway(tc *harness.Cluster) docker.Container {
 // TestGateway: a client that knows one host and port continues after every primary change, and loses no acknowledged
 // row. Its outage is logged next to that of multi-host clients.
 func TestGateway(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	tc := harness.StartIdleCluster(t, harness.Options{})
 	tc.Must(tc.Up(tc.Ctx, stack.Gateway))
 	for _, g := range []docker.Container{tc.ContainerOf(stack.Gateway), startSidecarGateway(tc)} {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // queryViaNodeGateway runs a statement from one node's container through another node's gateway.
@@ -35,6 +36,7 @@ func gatewayPID(tc *harness.Cluster, node string) string {
 // TestGatewayOfNode: every node's gateway routes to the primary, also after its process is killed, its own Postgres is
 // fenced, or the primary dies.
 func TestGatewayOfNode(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	tc := harness.StartIdleCluster(t, harness.Options{Env: harness.NodeGatewayEnv()})
 	primary := tc.PrimaryNode()
 	for _, n := range tc.Nodes() {

@@ -16,11 +16,13 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // TestImageWithoutCheckout builds the image from a git URL, then saves and loads it, and runs it from an empty
 // directory both times.
 func TestImageWithoutCheckout(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	ctx, dir, name := harness.Deadline(t, 15*time.Minute), t.TempDir(), harness.UniqueName(t)
 	shell := func(dir, line string, env ...string) string {
 		t.Helper()

@@ -15,10 +15,12 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // TestHardened runs in locked-down containers. Each case combines all restrictions that go together.
 func TestHardened(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	secret := filepath.Join(t.TempDir(), "secret")
 	if err := errors.Join(os.WriteFile(secret, []byte(harness.ASecret), 0o644), os.Chmod(secret, 0o644)); err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // TestReload: SIGHUP to the container reloads the configuration, including pg_hba.conf, of which Postgres reads a copy.
@@ -57,6 +58,7 @@ func TestReload(t *testing.T) {
 // TestSmartStop: with PGQUORUM_STOP_MODE=smart, new connections are refused and open sessions may finish. A second
 // signal terminates them.
 func TestSmartStop(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	for _, how := range []string{"the session ends", "a second signal"} {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
@@ -106,6 +108,7 @@ func TestSmartStop(t *testing.T) {
 
 // TestStopGuard: with PGQUORUM_STOP_GUARD, restarting three containers at once becomes a rolling restart.
 func TestStopGuard(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	network := harness.NewNetwork(t)
 	var cs []docker.Container
 	for _, host := range []string{"pg1", "pg2", "pg3"} {

@@ -17,6 +17,7 @@ import (
 // TestSecondContainerOnVolumeWaits: Postgres cannot see a server in another container, and two on one volume would
 // corrupt the data.
 func TestSecondContainerOnVolumeWaits(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	v := harness.NewVolume(t)
 	first := harness.StartServer(t, docker.Options{Name: harness.UniqueName(t), Flags: []string{"-v", v + ":/var/lib/postgresql"}})
 	harness.Query(t, first, "select set_config('a.b', 'c', false)")
@@ -82,6 +83,7 @@ func TestSecondContainerOnVolumeGivesUp(t *testing.T) {
 
 // TestMemberStoppedBeforeItBegan: a member that is stopped while it waits for its volume exits with code 0.
 func TestMemberStoppedBeforeItBegan(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	v := []string{"-v", harness.NewVolume(t) + ":/var/lib/postgresql"}
 	first := harness.StartContainer(t, docker.Options{Name: harness.UniqueName(t), Env: []string{"POSTGRES_PASSWORD=" + harness.Password}, Flags: v})
 	harness.WaitLocalLogin(t, first)

@@ -108,6 +108,7 @@ func checkStaysInactive(tc *harness.Cluster, node, why string) {
 // TestRecoverFromLastStandby: the standby pg3 is the only node that still has data. `pgquorum recover` makes it the
 // primary, and the others rejoin.
 func TestRecoverFromLastStandby(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	tc := harness.StartIdleCluster(t, harness.Options{ShippedCaps: true})
 	tc.SwitchOverTo("pg1")
 	all := tc.AddNote("kept by pg3")

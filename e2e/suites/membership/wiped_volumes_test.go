@@ -12,10 +12,12 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // TestOneVolumeWiped: an isolated empty node does not bootstrap a cluster of its own, and joins the old one when that returns.
 func TestOneVolumeWiped(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	tc := harness.StartCluster(t, harness.Options{})
 	tc.WaitForWrite()
 	tc.StopAndVerify()
@@ -37,6 +39,7 @@ func TestOneVolumeWiped(t *testing.T) {
 // TestTwoVolumesWiped: two empty nodes must not bootstrap a second cluster over the third's data. They report which node they wait
 // for.
 func TestTwoVolumesWiped(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	tc := harness.StartIdleCluster(t, harness.Options{})
 	nodes := tc.Nodes()
 	for _, n := range nodes {

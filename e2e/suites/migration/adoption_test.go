@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // waitOldRows waits until a container serves the rows of the old server.
@@ -59,6 +60,7 @@ func listVolume(t *testing.T, volume string) string {
 // PGQUORUM_ADOPT=yes. Afterwards the official image can still read the data, and an image of another major version
 // reports it.
 func TestOldData(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	const line = ":/var/lib/postgresql/data"
 	old, net := harness.NewVolume(t), harness.NewNetwork(t)
 	auth := []string{"-e", "POSTGRES_HOST_AUTH_METHOD=trust"}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // startSingleServer starts the single server of docs/guides/migrate.md, and removes it after the test.
@@ -37,6 +38,7 @@ func startSingleServer(tc *harness.Cluster, p *harness.DocShell) docker.Containe
 // TestRollbackToSingleServer moves one volume from a member to the official image, to a new cluster's initial primary, and
 // to a pgquorum single server.
 func TestRollbackToSingleServer(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	tc := harness.StartIdleCluster(t, harness.Options{ShippedCaps: true})
 	tc.SwitchOverTo("pg2") // so that the volume has been a standby's too
 	tc.AwaitRedundancy()

@@ -21,6 +21,7 @@ import (
 // PGDATA (PROTOCOL 8.10). All nodes share one writable pg_hba.conf, so that file is both source and target of
 // pg_rewind.
 func TestOwnFiles(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	tc := harness.StartIdleCluster(t, harness.Options{})
 	h := mountOwnFiles(tc)
 

@@ -9,11 +9,13 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // TestTablespaces creates tablespaces in directories that only the primary has. Neither standbys nor commits may stop
 // (PROTOCOL 8.7). The first one is kept, so that later clones and rewinds must handle it.
 func TestTablespaces(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	tc := harness.StartCluster(t, harness.Options{SharedMount: sharedMount})
 	p := tc.PrimaryNode()
 	tc.CreateTablespace(p, "kept", "/var/lib/postgresql/kept", 30*time.Second)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // imageWithOtherGlibc builds an image whose glibc reports another version. With Estonian rules its en_US collation
@@ -41,6 +42,7 @@ RUN localedef --replace -i %s -c -f UTF-8 en_US.UTF-8; \
 // TestCollations updates glibc on a cluster. First the collation is unchanged, and no action is needed. Then it
 // changes: the updated node gets no readers, becomes primary only by a switchover, and one command rebuilds the index.
 func TestCollations(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	same, other := imageWithOtherGlibc(t, "pgquorum:e2e-same-order", "en_US"), imageWithOtherGlibc(t, "pgquorum:e2e-other-order", "et_EE")
 	tc := harness.StartCluster(t, harness.Options{NodeEnv: map[string]map[string]string{
 		"pg1": {"PGQUORUM_PRIORITY": "50"}, "pg2": {"PGQUORUM_PRIORITY": "50"}, // else pg3 would win

@@ -17,6 +17,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/e2e/ledger"
 	"github.com/pgquorum/pgquorum/internal/e2e/release"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 const migratedLine = "the state of format 1 is migrated"
@@ -37,6 +38,7 @@ func startFormat1Cluster(t *testing.T, set harness.Options, secrets string) *har
 // TestFormat1 migrates a crashed cluster with the settings of its own compose file, after 0.1.0 has refused one of its
 // volumes. Every step ends with a kill. Changing the secret afterwards changes no password (PROTOCOL 2.5.f).
 func TestFormat1(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	secrets := filepath.Join(t.TempDir(), "secrets")
 	tc := startFormat1Cluster(t, harness.Options{}, secrets)
 	for _, node := range tc.Nodes() {
@@ -92,6 +94,7 @@ func TestFormat1(t *testing.T) {
 // TestFormat1Settings migrates a cluster with settings that a new cluster would refuse. They also work on a node that
 // has lost its volume.
 func TestFormat1Settings(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	const short, replication = "sixteen-letters!", "it's my password"
 	set := harness.Options{Args: []string{"-c", "sync_replication_slots=off", "-c", "work_mem=5MB"}, Env: map[string]string{
 		"PGQUORUM_SECRET_FILE": "", "PGQUORUM_SECRET": short, "PGQUORUM_REPLICATION_PASSWORD": replication,

@@ -20,11 +20,13 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/internal/e2e/release"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // TestUpdate does a rolling update under writes, from the last release to this version. This version is built with one
 // more level, so that it knows something that the release does not (PROTOCOL 2.5).
 func TestUpdate(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	earlier := release.All()[len(release.All())-1]
 	old, next := harness.ReleasedImage(t, earlier), "pgquorum:e2e-next"
 	buildImage(t, next, ".", "next", "-overlay", nextLevelOverlay(t))
