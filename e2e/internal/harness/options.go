@@ -80,23 +80,7 @@ func (s Options) writeOverride(dir string) (string, error) {
 	}
 	for _, n := range services {
 		fmt.Fprintf(&text, "  %s:\n%s    volumes:\n      - %s:/docker-entrypoint-initdb.d:ro\n", n, rights, hooks)
-		if s.SharedMount != "" {
-			fmt.Fprintf(&text, "      - shared:%s\n", s.SharedMount)
-		}
-		if s.BackupDir != "" {
-			fmt.Fprintf(&text, "      - %s:/backup\n", s.BackupDir)
-		}
-		if s.Volumes[n] != "" {
-			fmt.Fprintf(&text, "      - %s:/var/lib/postgresql\n", s.Volumes[n])
-		}
-		for _, path := range slices.Sorted(maps.Keys(s.Files)) {
-			fmt.Fprintf(&text, "      - %s:%s:ro\n", s.Files[path], path)
-		}
-		for _, at := range slices.Sorted(maps.Keys(s.Mounts)) {
-			if path, ok := strings.CutPrefix(at, n+":"); ok {
-				fmt.Fprintf(&text, "      - %s:%s\n", s.Mounts[at], path)
-			}
-		}
+		s.writeMounts(&text, n)
 		env := maps.Clone(s.NodeEnv[n])
 		if env == nil {
 			env = map[string]string{}
@@ -117,6 +101,26 @@ func (s Options) writeOverride(dir string) (string, error) {
 	s.declareVolumes(&text)
 	path := filepath.Join(dir, "override.yml")
 	return path, os.WriteFile(path, []byte(text.String()), 0o644)
+}
+
+func (s Options) writeMounts(text *strings.Builder, node string) {
+	if s.SharedMount != "" {
+		fmt.Fprintf(text, "      - shared:%s\n", s.SharedMount)
+	}
+	if s.BackupDir != "" {
+		fmt.Fprintf(text, "      - %s:/backup\n", s.BackupDir)
+	}
+	if s.Volumes[node] != "" {
+		fmt.Fprintf(text, "      - %s:/var/lib/postgresql\n", s.Volumes[node])
+	}
+	for _, path := range slices.Sorted(maps.Keys(s.Files)) {
+		fmt.Fprintf(text, "      - %s:%s:ro\n", s.Files[path], path)
+	}
+	for _, at := range slices.Sorted(maps.Keys(s.Mounts)) {
+		if path, ok := strings.CutPrefix(at, node+":"); ok {
+			fmt.Fprintf(text, "      - %s:%s\n", s.Mounts[at], path)
+		}
+	}
 }
 
 // declareVolumes writes the volumes that the services name.
