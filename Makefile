@@ -24,7 +24,7 @@ PARAMETERS = $(foreach name,ROUNDS MAJORS BASES,$(call pass,PGQ_,$(name))) \
 TESTRUN = $(call pass,PGQ_,SEED) go run ./internal/testrun -base '$(BASE)' -version '$(VERSION)' \
 	$(if $(JOBS),-jobs '$(JOBS)') $(if $(filter no,$(BUILD)),-keep-images)
 # Unexpanded, so that a pattern keeps its dollar signs.
-SELECTION = -suite '$(SUITE)' -run '$(value RUN)'
+SELECTION = -suite '$(SUITE)' -run '$(subst ','\'',$(value RUN))'
 STACK := go run ./e2e/cmd/stack
 
 define HELP
@@ -67,6 +67,7 @@ up down destroy status logs kill-primary:
 	@$(STACK) $@
 
 unit test test-slow lint race mutants mutants-containers: needs-go
+	$(if $(SUITE)$(value RUN),$(error make $@ takes no SUITE or RUN: they are for e2e, contract, bench and test-all))
 	@$(TESTRUN) $@
 
 test-all e2e: needs-go

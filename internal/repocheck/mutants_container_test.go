@@ -5,6 +5,7 @@
 package repocheck
 
 import (
+	"cmp"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,7 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/seed"
 )
 
-// brokenImage is pgquorum:18 with another binary.
+// brokenImage is the image under test with another binary.
 const brokenImage = "pgquorum:broken"
 
 // TestContainerMutants: a scenario on containers that no broken build fails proves nothing. Each build with a line
@@ -79,7 +80,7 @@ func (m *sourceMutant) image(t *testing.T) {
 	dir := t.TempDir()
 	out, err := m.build(t, dir, filepath.Join(dir, "pgquorum"))
 	if err == nil {
-		file := "FROM pgquorum:18\nCOPY pgquorum /usr/local/bin/pgquorum\n"
+		file := "FROM " + cmp.Or(os.Getenv("PGQUORUM_IMAGE"), "pgquorum:18") + "\nCOPY pgquorum /usr/local/bin/pgquorum\n"
 		if err := os.WriteFile(filepath.Join(dir, "Dockerfile"), []byte(file), 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"os"
 	"regexp"
@@ -24,6 +25,9 @@ func runAll(ctx context.Context, p planner) error {
 	if set := filter(os.Environ(), parameter.MatchString); len(set) > 0 {
 		return fmt.Errorf("test-all runs every test with its defaults: leave out %s", set[0])
 	}
+	// A build in another checkout must not replace the images whose results are recorded here.
+	repository := fmt.Sprintf("pgquorum-test-%08x", crc32.ChecksumIEEE([]byte(p.root)))
+	p.image, p.gatewayImage = repository+":"+defaultMajor, repository+":gateway"
 	return resume(ctx, os.Stdout, p.options, p.everything())
 }
 

@@ -62,7 +62,8 @@ func command(ctx context.Context, o options, j job) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, j.command[0], j.command[1:]...)
 	cmd.Dir, cmd.WaitDelay = j.dir, cleanupTime
 	seed := fmt.Sprint(o.seed)
-	cmd.Env = slices.Concat(cmd.Environ(), []string{"PGQ_SEED=" + seed, "PGQ_CONTRACT_SEED=" + seed, "RAPID_SEED=" + seed}, j.env)
+	images := []string{"PGQUORUM_IMAGE=" + o.image, "PGQUORUM_GATEWAY_IMAGE=" + o.gatewayImage}
+	cmd.Env = slices.Concat(cmd.Environ(), images, []string{"PGQ_SEED=" + seed, "PGQ_CONTRACT_SEED=" + seed, "RAPID_SEED=" + seed}, j.env)
 	// An interrupt must reach the test behind the go command. Builds stay in the terminal's group, where sudo can ask for a password.
 	if stageOf(j.name) != buildStage {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

@@ -109,7 +109,7 @@ func readOptions() (options, error) {
 	suites := flag.String("suite", "", "only these suites")
 	majors := flag.String("pg", "15 17 18", "the major versions of the target contract")
 	flag.StringVar(&o.run, "run", "", "only the test of this name, or those that match this pattern")
-	flag.IntVar(&o.jobs, "jobs", runtime.NumCPU(), "how many container and contract tests run at once")
+	flag.IntVar(&o.jobs, "jobs", runtime.NumCPU(), "JOBS: how many container and contract tests run at once")
 	flag.IntVar(&o.seeds, "seeds", 500, "how many seeds the simulation runs")
 	flag.StringVar(&o.fuzzTime, "fuzztime", "5s", "how long each fuzz target runs")
 	flag.StringVar(&o.base, "base", defaultBase, "the base of $PGQUORUM_IMAGE")

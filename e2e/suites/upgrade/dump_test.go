@@ -24,7 +24,7 @@ func TestUpgradePage(t *testing.T) {
 	p.Run("dump-create")
 	next := tc.NewSibling("postgres18")
 	tc.Must(os.Remove(filepath.Join(tc.Hooks, "10_once.sql")))
-	output := p.Run("dump-start") + p.Run("dump-restore")
+	output := p.Run("dump-start", "pgquorum:18", harness.ImageOf(t, "18")) + p.Run("dump-restore")
 	for line := range strings.Lines(output) {
 		if strings.Contains(line, "ERROR:") && !strings.Contains(line, "already exists") {
 			t.Errorf("the restore reports %s", line)
@@ -38,7 +38,7 @@ func TestUpgradePage(t *testing.T) {
 			t.Errorf("%s holds %s, %v", n, got, err)
 		}
 	}
-	p.Run("dump-undo")
+	p.Run("dump-undo", "pgquorum:17", tc.Image)
 	if got, err := tc.SQL(tc.Ctx, tc.PrimaryNode(), what); err != nil || got != "17|old|1|1|t|not the notes" {
 		t.Errorf("back on 17: %s, %v", got, err)
 	}
