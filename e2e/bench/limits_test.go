@@ -55,7 +55,7 @@ var reportedTime = regexp.MustCompile(`(?m)^=== ATTR +\S+ (\S+) (\S+)$`)
 
 func reportedTimes(t *testing.T, suite, test string) map[string][]time.Duration {
 	t.Helper()
-	res, err := docker.Run(t.Context(), nil, "go", "test", "-vet=off", "-tags=e2e", "-count=1", "-v", "-run", "^"+test+"$", "./e2e/suites/"+suite)
+	res, err := docker.Run(t.Context(), nil, "go", "test", "-vet=off", "-tags=e2e", "-count=1", "-timeout=0", "-v", "-run", "^"+test+"$", "./e2e/suites/"+suite)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -53,7 +53,7 @@ func StartCluster(t *testing.T, set Options) *Cluster {
 // StartIdleCluster is StartCluster without writers.
 func StartIdleCluster(t *testing.T, set Options) *Cluster {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(cmp.Or(set.Minutes, 25))*time.Minute)
+	ctx, cancel := context.WithTimeout(testContext(t), time.Duration(cmp.Or(set.Minutes, 25))*time.Minute)
 	t.Cleanup(cancel)
 	dir := t.TempDir()
 	override, err := set.writeOverride(dir)
@@ -208,7 +208,7 @@ func (tc *Cluster) StopAndVerify() {
 // override files.
 func NewClusterFromCopy(t *testing.T, root string, more ...string) *Cluster {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 25*time.Minute)
+	ctx, cancel := context.WithTimeout(testContext(t), 25*time.Minute)
 	t.Cleanup(cancel)
 	tc := &Cluster{Slot: Reserve(t), T: t, Ctx: ctx, Image: Image()}
 	tc.Must(os.Mkdir(filepath.Join(root, "compose"), 0o755))

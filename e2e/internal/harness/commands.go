@@ -66,3 +66,19 @@ func (tc *Cluster) RunRecover(node string) {
 	tc.T.Log(output)
 	tc.WaitOutput(node, "pgquorum health --ready", "", 0)
 }
+
+// RecoverFromLastStandby wipes all nodes but the standby pg3. `pgquorum recover` makes it the primary, and the others rejoin.
+func (tc *Cluster) RecoverFromLastStandby() {
+	tc.SwitchOverTo("pg1")
+	all := tc.AddNote("kept by pg3")
+	tc.WaitNotesOnAllNodes(all)
+	tc.Must(tc.ContainerOf("pg3").Kill(tc.Ctx))
+	for _, n := range []string{"pg1", "pg2"} {
+		tc.Must(tc.Wipe(tc.Ctx, n))
+	}
+	tc.Must(tc.ContainerOf("pg3").Restart(tc.Ctx))
+	tc.RunRecover("pg3")
+	tc.Must(tc.Up(tc.Ctx))
+	tc.AwaitRedundancy()
+	tc.WaitNotesOnAllNodes(all)
+}

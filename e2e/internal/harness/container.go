@@ -30,7 +30,7 @@ const HangTimeout = 3 * time.Minute
 // Deadline returns a context for one step of a test. Exceeding it fails the step.
 func Deadline(t *testing.T, d time.Duration) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), d)
+	ctx, cancel := context.WithTimeout(testContext(t), d)
 	t.Cleanup(cancel)
 	return ctx
 }

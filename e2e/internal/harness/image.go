@@ -7,6 +7,7 @@ package harness
 import (
 	"cmp"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -25,8 +26,8 @@ func Image() string {
 // ImageOf returns the program under test on another PostgreSQL major version. It runs only the Dockerfile's last stage.
 func ImageOf(t *testing.T, major string) string {
 	t.Helper()
-	name, _, _ := strings.Cut(Image(), ":")
-	if name += ":" + major; name == Image() {
+	name := regexp.MustCompile(`:[^:/]*$`).ReplaceAllString(Image(), "") + ":" + major
+	if name == Image() {
 		return name
 	}
 	file, err := os.ReadFile("Dockerfile")
@@ -42,10 +43,10 @@ func ImageOf(t *testing.T, major string) string {
 // GatewayImage is the image that contains only the pgquorum binary.
 func GatewayImage() string { return cmp.Or(os.Getenv("PGQUORUM_GATEWAY_IMAGE"), "pgquorum-gateway") }
 
-// OfficialImage is the official postgres image, or its local stand-in.
+// OfficialImage is the official postgres image, or its local stand-in. The lock keeps two tests from making the same one.
 func OfficialImage(t *testing.T, major string) string {
 	t.Helper()
-	res, err := docker.Run(Deadline(t, 10*time.Minute), nil, "images/build", "postgres:"+major)
+	res, err := docker.Run(Deadline(t, 20*time.Minute), nil, "flock", "images/build", "images/build", "postgres:"+major)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,8 +9,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -27,7 +29,25 @@ func Main(m *testing.M) {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	go func() {
+		<-signals
+		interrupt()
+	}()
 	m.Run()
+}
+
+// ErrInterrupted is the cause of every context that a signal has ended.
+var ErrInterrupted = errors.New("interrupted")
+
+var interrupted, interrupt = context.WithCancel(context.Background())
+
+// testContext ends with the test or at a signal. An interrupted test thus fails, and removes its containers and mounts.
+func testContext(t *testing.T) context.Context {
+	ctx, cancel := context.WithCancelCause(t.Context())
+	context.AfterFunc(interrupted, func() { cancel(ErrInterrupted) })
+	return ctx
 }
 
 func enterRepository() error {

@@ -78,7 +78,7 @@ func (s *DocShell) RunScript(id, script string) string {
 	}
 	prelude := "set -eo pipefail; [ ! -f " + exportedVariables + " ] || . ./" + exportedVariables + "\n" + s.Prelude + s.pending
 	s.pending = ""
-	ctx, cancel := context.WithTimeout(s.T.Context(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(testContext(s.T), 5*time.Minute)
 	defer cancel()
 	began := time.Now()
 	res, err := docker.RunIn(ctx, s.Dir, s.Env, "bash", "-c", prelude+script+"\nexport -p >"+exportedVariables)

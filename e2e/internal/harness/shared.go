@@ -9,7 +9,7 @@ import (
 )
 
 // SharedCluster saves subtests the start of a cluster each. No subtest may depend on another: each finds a redundant cluster
-// and must leave one. After a failure, the next subtest gets a new cluster.
+// and must leave one. After a failure, the next subtest gets a new cluster. One that does not start ends the whole test.
 type SharedCluster struct {
 	t       *testing.T
 	start   func() *Cluster

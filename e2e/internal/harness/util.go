@@ -73,7 +73,7 @@ func FirstLines(text string, n int) string {
 // BashIn runs a script that must succeed, and returns what it prints.
 func BashIn(t *testing.T, dir string, env []string, script string) string {
 	t.Helper()
-	res, err := docker.RunIn(t.Context(), dir, env, "bash", "-euo", "pipefail", "-c", script)
+	res, err := docker.RunIn(testContext(t), dir, env, "bash", "-euo", "pipefail", "-c", script)
 	if err != nil {
 		t.Fatal(err)
 	}

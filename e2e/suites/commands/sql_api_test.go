@@ -63,6 +63,7 @@ func checkSQLAPI(tc *harness.Cluster) {
 		}
 	}
 	now := tc.AwaitRedundancy()
+	tc.ExecOnPrimary("pgquorum store put lock/report free && pgquorum store delete lock/report") // the example's lock, expired or not
 	if now.Epoch != before.Epoch+1 {
 		tc.T.Errorf("epoch %d after %d, not one switchover", now.Epoch, before.Epoch)
 	}

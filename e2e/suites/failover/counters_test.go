@@ -33,4 +33,5 @@ func TestCounters(t *testing.T) {
 	tc.WaitCountersNonZero(6, func(name string) bool {
 		return !strings.HasPrefix(name, "pgquorum_gateway_") && name != harness.CancelledWaits && name != harness.DiscardedTransactions
 	})
+	tc.StopAndVerify()
 }

@@ -27,8 +27,7 @@ import (
 // warning. A replaced member finds its replication slot, and a password changed only in the file is reported.
 func TestFreshStack(t *testing.T) {
 	needs.Declare(t, needs.Long)
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-	defer cancel()
+	ctx := harness.Deadline(t, 5*time.Minute)
 	root := t.TempDir()
 	dir := filepath.Join(root, "compose")
 	text, err := os.ReadFile("compose/docker-compose.yml")

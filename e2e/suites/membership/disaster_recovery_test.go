@@ -105,21 +105,8 @@ func checkStaysInactive(tc *harness.Cluster, node, why string) {
 	}
 }
 
-// TestRecoverFromLastStandby: the standby pg3 is the only node that still has data. `pgquorum recover` makes it the
-// primary, and the others rejoin.
+// TestRecoverFromLastStandby: one standby's data is enough to recover a cluster.
 func TestRecoverFromLastStandby(t *testing.T) {
 	needs.Declare(t, needs.Long)
-	tc := harness.StartIdleCluster(t, harness.Options{ShippedCaps: true})
-	tc.SwitchOverTo("pg1")
-	all := tc.AddNote("kept by pg3")
-	tc.WaitNotesOnAllNodes(all)
-	tc.Must(tc.ContainerOf("pg3").Kill(tc.Ctx))
-	for _, n := range []string{"pg1", "pg2"} {
-		tc.Must(tc.Wipe(tc.Ctx, n))
-	}
-	tc.Must(tc.ContainerOf("pg3").Restart(tc.Ctx))
-	tc.RunRecover("pg3")
-	tc.Must(tc.Up(tc.Ctx))
-	tc.AwaitRedundancy()
-	tc.WaitNotesOnAllNodes(all)
+	harness.StartIdleCluster(t, harness.Options{ShippedCaps: true}).RecoverFromLastStandby()
 }

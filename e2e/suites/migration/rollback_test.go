@@ -40,9 +40,8 @@ func startSingleServer(tc *harness.Cluster, p *harness.DocShell) docker.Containe
 func TestRollbackToSingleServer(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	tc := harness.StartIdleCluster(t, harness.Options{ShippedCaps: true})
-	tc.SwitchOverTo("pg2") // so that the volume has been a standby's too
-	tc.AwaitRedundancy()
-	tc.SwitchOverTo("pg1") // the page is about it
+	tc.RecoverFromLastStandby() // a clone and a recovery must leave nothing behind either
+	tc.SwitchOverTo("pg1")      // the page is about it
 	all := tc.AddNote("cluster")
 	_, err := tc.SQL(tc.Ctx, "pg1", "SELECT pg_create_physical_replication_slot('mine')")
 	tc.Must(err)

@@ -48,8 +48,7 @@ func startSite(t *testing.T, label string) *site {
 	t.Helper()
 	name := harness.Reserve(t).Name
 	nextImage := "pgquorum:" + name
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
-	t.Cleanup(cancel)
+	ctx := harness.Deadline(t, 30*time.Minute)
 	_, err := docker.Command(ctx, "tag", harness.Image(), nextImage)
 	if err != nil {
 		t.Fatal(err)

@@ -105,7 +105,7 @@ func startChaos(ctx context.Context, t *testing.T, n uint64, total *chaosStats) 
 	tc := harness.StartIdleCluster(t, set)
 	var stop context.CancelCauseFunc
 	tc.Ctx, stop = context.WithCancelCause(tc.Ctx)
-	context.AfterFunc(ctx, func() { stop(errStopped) })
+	context.AfterFunc(ctx, func() { stop(harness.ErrInterrupted) })
 	c.ScenarioCluster = harness.NewScenarioCluster(tc)
 	c.Lab = set.Lab
 	tc.Must(os.MkdirAll(c.dir, 0o755))
@@ -133,8 +133,6 @@ func startChaos(ctx context.Context, t *testing.T, n uint64, total *chaosStats) 
 	t.Logf("cluster %d: %s, local commits: %t, large writes: %t", n, c.where, local, bulk)
 	return c
 }
-
-var errStopped = errors.New("interrupted")
 
 func chaosLab(t *testing.T, name string) *machines.Lab {
 	t.Helper()
@@ -165,7 +163,7 @@ func (c *chaos) runRounds(life time.Duration, first int) {
 	for end := time.Now().Add(life); time.Now().Before(end) && !c.T.Failed(); first++ {
 		c.round, c.began = first, time.Now()
 		err := c.playRound()
-		if errors.Is(context.Cause(c.Ctx), errStopped) {
+		if errors.Is(context.Cause(c.Ctx), harness.ErrInterrupted) {
 			return
 		}
 		if err != nil {
