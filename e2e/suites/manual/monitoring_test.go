@@ -313,6 +313,7 @@ const hours = `
   pgquorum_commit_stuck_seconds{cluster="c"} 0 11
   pgquorum_one_copy{cluster="c"} 0 1
   pgquorum_last_loss_timestamp_seconds{cluster="c"} -86400 3600
+  pgquorum_forged_acknowledgements_total{cluster="c"} 0 +
   pgquorum_redundant{cluster="c"} 1 0
   pgquorum_config_held{cluster="c"} 0 1
   pgquorum_config_invalid{cluster="c"} 0 0
