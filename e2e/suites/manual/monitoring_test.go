@@ -240,7 +240,10 @@ func checkScrapedMetrics(tc *harness.Cluster, p prometheus) {
 	tc.Must(err)
 	var described []string
 	for _, m := range regexp.MustCompile("(?m)^\\| `(pgquorum_\\w+)` \\| (\\w+)").FindAllStringSubmatch(string(text), -1) {
-		if strings.HasPrefix(m[1], "pgquorum_backup_") { // there are none without backups
+		if strings.HasPrefix(m[1], "pgquorum_backup_") && m[1] != "pgquorum_backup_expected" { // absent without backups
+			continue
+		}
+		if strings.HasPrefix(m[1], "pgquorum_follow_") { // only a standby cluster has them
 			continue
 		}
 		if m[2] == "histogram" {
