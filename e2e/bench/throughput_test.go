@@ -31,9 +31,9 @@ var sameSettings = []string{
 // ourSettings are the settings in which pgquorum differs from the defaults and that may affect commits. The run checks
 // that nothing else differs.
 var ourSettings = []string{
-	"-c", "wal_log_hints=on", "-c", "wal_keep_size=512MB", "-c", "wal_receiver_timeout=5s", "-c", "wal_sender_timeout=5s",
+	"-c", "wal_log_hints=on", "-c", "wal_keep_size=512MB", "-c", "authentication_timeout=5s", "-c", "superuser_reserved_connections=5",
 	"-c", "wal_receiver_status_interval=1s", "-c", "restart_after_crash=off",
-	"-c", "max_wal_senders=26", "-c", "max_replication_slots=26",
+	"-c", "max_wal_senders=14", "-c", "max_replication_slots=14",
 }
 
 // mayDiffer are settings for paths and identities, and wal_segment_size: the cost of our smaller segments counts
