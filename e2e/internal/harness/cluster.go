@@ -47,6 +47,7 @@ func StartCluster(t *testing.T, set Options) *Cluster {
 	}
 	tc.Ledger, err = ledger.Start(tc.Ctx, ledger.Options{DSN: dsn, Writers: 2, Pace: pace, Lookup: tc.From.Lookup, Dial: tc.From.Dial})
 	tc.Must(err)
+	tc.WaitForWrite() // or a check of the rows could pass with none
 	return tc
 }
 
