@@ -6,8 +6,8 @@ import (
 	"cmp"
 	"log/slog"
 
+	"github.com/pgquorum/pgquorum/agent/internal/statuslog"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/agent/statuslog"
 )
 
 // log writes a warning, or a debug line.

@@ -5,8 +5,8 @@ package agent
 import (
 	"time"
 
+	"github.com/pgquorum/pgquorum/agent/internal/statuslog"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/agent/statuslog"
 )
 
 // Options are what a Machine knows about its node from the start.

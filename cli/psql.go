@@ -16,7 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cli/doctor"
 	"github.com/pgquorum/pgquorum/internal/bounded"
-	"github.com/pgquorum/pgquorum/internal/pgctl/libpq"
+	"github.com/pgquorum/pgquorum/internal/libpq"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 

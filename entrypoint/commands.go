@@ -19,11 +19,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/archive"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/gatewayproc"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/scaffold"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/signals"
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
 	"github.com/pgquorum/pgquorum/internal/bounded"
-	"github.com/pgquorum/pgquorum/internal/entrypoint/gatewayproc"
-	"github.com/pgquorum/pgquorum/internal/entrypoint/signals"
-	"github.com/pgquorum/pgquorum/internal/scaffold"
 )
 
 // invocation is the arguments, environment and standard streams of a command.

@@ -15,9 +15,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/follow"
 	"github.com/pgquorum/pgquorum/entrypoint/node"
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
-	"github.com/pgquorum/pgquorum/internal/entrypoint/follow"
 )
 
 // locateDataDir finds this member's data and state directories, and any data that other images left on its volume

@@ -9,9 +9,9 @@ import (
 
 	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/format1"
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
 	"github.com/pgquorum/pgquorum/internal/bounded"
-	"github.com/pgquorum/pgquorum/internal/entrypoint/format1"
 )
 
 // format1ProbeTimeout is how long a node with an empty volume probes its peers for a migrated cluster before it rejects

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
+	"github.com/pgquorum/pgquorum/internal/hacleanup"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 

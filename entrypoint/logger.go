@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/internal/entrypoint/logrepeat"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/logrepeat"
 )
 
 // newLogger returns the logger of a cluster member: coloured on a terminal, plain text or JSON otherwise. Postgres' own

@@ -15,7 +15,7 @@ import (
 	"runtime/debug"
 
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/internal/pgctl/libpq"
+	"github.com/pgquorum/pgquorum/internal/libpq"
 )
 
 // Exit codes of our own. When Postgres exits, its code is passed on, or 128+n if signal n killed it.

@@ -16,7 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/node"
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
@@ -93,13 +93,13 @@ func (m *member) checkMajor(ctx context.Context) error {
 	}
 	major, err := kit.ParseMajor(out.String())
 	if err == nil {
-		err = majors.Check(major)
+		err = pgmajors.Check(major)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", errEnvironment, err)
 	}
-	if major < majors.Oldest {
-		m.log.Warn("configuration", "reason", fmt.Sprintf("this image has Postgres %d, which is not supported: use %s", major, majors.Supported()))
+	if major < pgmajors.Oldest {
+		m.log.Warn("configuration", "reason", fmt.Sprintf("this image has Postgres %d, which is not supported: use %s", major, pgmajors.Supported()))
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
+	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
 // TestCancel: a CancelRequest arrives even if its client disconnects at once, as tokio-postgres does.

@@ -7,7 +7,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
+	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
 // forwardFrontend forwards the client's messages until it disconnects.

@@ -10,7 +10,7 @@ import (
 	"net/netip"
 
 	"github.com/pgquorum/pgquorum/internal/clientauth"
-	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
+	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
 // hbaCheck applies the pg_hba.conf of a connection's server to the address of its client (PROTOCOL 16.23).

@@ -22,7 +22,7 @@ import (
 	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
+	"github.com/pgquorum/pgquorum/internal/pgsession"
 	"github.com/pgquorum/pgquorum/pgctl/password"
 )
 

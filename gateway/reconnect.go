@@ -7,7 +7,7 @@ import (
 	"errors"
 	"net"
 
-	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
+	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
 // reconnect logs in at the current primary, restores the session state there, and resends the messages that are safe to

@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
+	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
 const (

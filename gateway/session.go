@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
+	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
 const (

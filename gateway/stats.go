@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
+	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
 // countWait counts a client that had to wait for a server.

@@ -16,9 +16,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/pgctl/initdb"
-	"github.com/pgquorum/pgquorum/internal/pgctl/libpq"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/initdb"
+	"github.com/pgquorum/pgquorum/internal/libpq"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
@@ -154,7 +154,7 @@ func (p *Postgres) initArgs() string {
 		}
 	}
 	ours := ""
-	if majors.InitdbSettings.In(p.imageMajor) && !strings.Contains(args, "--wal-") {
+	if pgmajors.InitdbSettings.In(p.imageMajor) && !strings.Contains(args, "--wal-") {
 		ours = smallSegments
 	}
 	if !strings.Contains(args, "data-checksums") && !slices.Contains(strings.Fields(args), "-k") {

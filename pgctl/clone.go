@@ -17,7 +17,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
@@ -325,7 +325,7 @@ func (p *Postgres) measureSource(ctx context.Context, env []string) int64 {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	target := []string{"--target=blackhole"}
-	if !majors.BackupTargets.In(p.major()) {
+	if !pgmajors.BackupTargets.In(p.major()) {
 		target = []string{"--format=tar", "--pgdata=-"} // which fails if the source has tablespaces
 	}
 	var size atomic.Int64

@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/confsync"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 
@@ -75,7 +75,7 @@ func (l *configLab) value(k cluster.ConfigKey) string { return l.state.Config().
 
 func TestContractConfigCheck(t *testing.T) {
 	l, noLibrary := newConfigLab(t), `could not access file "nope"`
-	if !majors.SharedMemorySize.In(l.n.major()) {
+	if !pgmajors.SharedMemorySize.In(l.n.major()) {
 		noLibrary = "lacks the library nope"
 	}
 	for edit, want := range map[string]string{

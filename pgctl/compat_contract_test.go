@@ -7,7 +7,7 @@ package pgctl
 import (
 	"testing"
 
-	"github.com/pgquorum/pgquorum/internal/pgctl/indexcheck"
+	"github.com/pgquorum/pgquorum/internal/indexcheck"
 )
 
 // TestContractTemporaryObjects: a session's temporary objects produce no findings.

@@ -22,9 +22,9 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/internal/cgroup"
-	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
-	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/confsync"
+	"github.com/pgquorum/pgquorum/internal/hacleanup"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
@@ -144,7 +144,7 @@ func (p *Postgres) checkSettingsFiles(ctx context.Context, files *confsync.Files
 		return err
 	}
 	v := p.dryStart(ctx, append(unshadowed(files, edits), lines...), user)
-	if v.err == nil && !majors.SharedMemorySize.In(p.major()) {
+	if v.err == nil && !pgmajors.SharedMemorySize.In(p.major()) {
 		v.err = p.checkBeyondParsing(user, changed)
 	}
 	if limit := memoryLimit(); v.err == nil && slices.Contains(changed, "shared_buffers") && limit > 0 && v.sharedMB > limit>>20 {
@@ -279,7 +279,7 @@ func (p *Postgres) prepareDryStart(dir, settings string, user map[string]string)
 		err = errors.Join(err, os.Symlink(p.dataFile(name), filepath.Join(dir, name)))
 	}
 	ask := "shared_memory_size"
-	if p.config.checker.valuesOnly || !majors.SharedMemorySize.In(p.major()) {
+	if p.config.checker.valuesOnly || !pgmajors.SharedMemorySize.In(p.major()) {
 		ask = "shared_buffers" // which Postgres prints before it loads anything
 	}
 	args = append([]string{"-C", ask, "-D", dir}, p.args.Keep...)
@@ -393,7 +393,7 @@ func (p *Postgres) checkRules(ctx context.Context, file cluster.ConfigFile, text
 // parseRules returns the first error that the running Postgres finds in a text, or "". Its views read only the file in
 // use, so the text takes that place for a moment, without a reload.
 func (p *Postgres) parseRules(ctx context.Context, file cluster.ConfigFile, path, text string) (string, error) {
-	if file != cluster.FileHBA && !majors.IdentView.In(p.major()) {
+	if file != cluster.FileHBA && !pgmajors.IdentView.In(p.major()) {
 		return "", nil // a reload ignores a pg_ident.conf with errors, and a start falls back
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // a failover may be waiting for the gate

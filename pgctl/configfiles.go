@@ -16,11 +16,11 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/internal/fswatch"
-	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
-	"github.com/pgquorum/pgquorum/internal/pgctl/mounts"
+	"github.com/pgquorum/pgquorum/internal/confsync"
+	"github.com/pgquorum/pgquorum/internal/mounts"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/internal/fswatch"
 )
 
 // configFiles are the user's configuration files.
@@ -32,7 +32,7 @@ func (p *Postgres) configFiles() *confsync.Files {
 	})
 	state := p.config.cluster.Load()
 	return &confsync.Files{
-		Source: conf.Disk{}, OwnIncludes: state != nil && state.OwnIncludes, NoRuleIncludes: !majors.RuleIncludes.In(p.major()),
+		Source: conf.Disk{}, OwnIncludes: state != nil && state.OwnIncludes, NoRuleIncludes: !pgmajors.RuleIncludes.In(p.major()),
 		Paths: map[cluster.ConfigFile]string{
 			cluster.FileConf: p.userConf(), cluster.FileAuto: p.dataFile(string(cluster.FileAuto)),
 			cluster.FileHBA: p.userFileFrom("pg_hba.conf", user), cluster.FileIdent: p.userFileFrom("pg_ident.conf", user),

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgctl/indexcheck"
+	"github.com/pgquorum/pgquorum/internal/indexcheck"
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 

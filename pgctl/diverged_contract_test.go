@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
@@ -178,7 +178,7 @@ func TestContractCancelledWaits(t *testing.T) {
 func TestContractDiscardedTrap(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
-	if a.major() < majors.Oldest {
+	if a.major() < pgmajors.Oldest {
 		t.Skip("the trap needs statistics on expressions, which 13 does not have")
 	}
 	w.sql(a, "CREATE ROLE eve LOGIN IN ROLE pg_read_all_data")

@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/guc"
-	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
-	"github.com/pgquorum/pgquorum/internal/pgctl/remote"
+	"github.com/pgquorum/pgquorum/internal/hacleanup"
+	"github.com/pgquorum/pgquorum/internal/pgremote"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
@@ -35,7 +35,7 @@ const followPasswordFile = "source.pgpass"
 // followSettings writes the password file, and returns the settings that take the place of managed ones.
 func (p *Postgres) followSettings(f Following) (_ []guc.Setting, err error) {
 	if f.ConnInfo != "" {
-		f.ConnInfo += " " + remote.ConnInfo([][2]string{{"passfile", p.confFile(followPasswordFile)}})
+		f.ConnInfo += " " + pgremote.ConnInfo([][2]string{{"passfile", p.confFile(followPasswordFile)}})
 		line := "*:*:*:*:" + strings.NewReplacer(`\`, `\\`, ":", `\:`).Replace(string(f.Password)) + "\n"
 		_, err = writeIfChanged(p.confFile(followPasswordFile), []byte(line), p.writer.save)
 	}

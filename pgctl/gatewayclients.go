@@ -18,7 +18,7 @@ import (
 	"unicode"
 
 	"github.com/pgquorum/pgquorum/internal/clientauth"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/gate"
 )
@@ -176,7 +176,7 @@ func (f *loginFacts) login(ctx context.Context, r clientauth.Request) conf.Gatew
 		return f.holds(ctx, "WITH RECURSIVE r(oid) AS (SELECT oid FROM pg_authid WHERE rolname = "+conf.QuoteLiteral(string(r.Login.User))+
 			" UNION SELECT roleid FROM pg_auth_members, r WHERE member = r.oid) SELECT 1 FROM r JOIN pg_authid USING (oid) WHERE rolname = "+conf.QuoteLiteral(role))
 	}
-	if majors.HBARegex.In(f.p.major()) {
+	if pgmajors.HBARegex.In(f.p.major()) {
 		l.Matches = func(name, pattern string) bool {
 			return f.holds(ctx, "SELECT 1 WHERE "+bytewise(name)+` COLLATE "C" ~ `+bytewise(pattern))
 		}

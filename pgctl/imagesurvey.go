@@ -13,8 +13,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
-	"github.com/pgquorum/pgquorum/internal/pgctl/remote"
+	"github.com/pgquorum/pgquorum/internal/hacleanup"
+	"github.com/pgquorum/pgquorum/internal/pgremote"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 )
@@ -26,10 +26,10 @@ type imageAnswer struct{ script, output string }
 
 // SurveyImage finds out what this image has of the things that another server needs. It asks an empty database, which it
 // deletes afterwards.
-func (p *Postgres) SurveyImage(ctx context.Context, of remote.Survey) (remote.Image, error) {
+func (p *Postgres) SurveyImage(ctx context.Context, of pgremote.Survey) (pgremote.Image, error) {
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
-	here := remote.Image{Major: p.imageMajor, Collations: map[remote.Locale]string{}}
+	here := pgremote.Image{Major: p.imageMajor, Collations: map[pgremote.Locale]string{}}
 	if of.Major != here.Major {
 		return here, nil
 	}

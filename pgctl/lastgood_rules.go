@@ -10,8 +10,8 @@ import (
 	"os"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/confsync"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/gate"
 )
@@ -38,7 +38,7 @@ func (g lastGood) rules(file cluster.ConfigFile, user func() map[string]string) 
 	if file == cluster.FileHBA || !os.IsNotExist(err) { // a server needs no pg_ident.conf
 		r.unreadable = err
 	}
-	disk := confsync.Files{Source: conf.Disk{}, NoRuleIncludes: !majors.RuleIncludes.In(g.p.major())}
+	disk := confsync.Files{Source: conf.Disk{}, NoRuleIncludes: !pgmajors.RuleIncludes.In(g.p.major())}
 	r.flat = disk.FlatRules(r.path, string(text))
 	if v, known := g.verdict(file); known && v.text == r.flat {
 		r.judged, r.use, r.why = true, v.use, v.why
@@ -121,7 +121,7 @@ func (g lastGood) openGate(ctx context.Context, server *gate.Gate, postmaster in
 func (g lastGood) proveRules(ctx context.Context, file cluster.ConfigFile) error {
 	p, generated := g.p, g.p.confFile(string(file))
 	r := g.rules(file, p.userSettings)
-	if r.judged || p.gate.snapshot().closed || file == cluster.FileIdent && !majors.IdentView.In(p.major()) {
+	if r.judged || p.gate.snapshot().closed || file == cluster.FileIdent && !pgmajors.IdentView.In(p.major()) {
 		return nil
 	}
 	before := stampOf(generated)

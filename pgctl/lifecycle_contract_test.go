@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
@@ -124,7 +124,7 @@ func checkPause(w *testCluster, a, b *node) {
 	sees("b has replayed everything", wants)
 	_, err := b.execFresh(w.ctx, "test", "SELECT pg_wal_replay_pause()")
 	w.must(err)
-	if b.major() >= majors.Oldest { // 13 pauses only at the next record
+	if b.major() >= pgmajors.Oldest { // 13 pauses only at the next record
 		sees("the pause is seen", func(s Status) bool { return s.Paused && !s.WantsWAL() && s.Replay >= s.Receive })
 	}
 	_, err = b.Fence(w.ctx)

@@ -10,7 +10,7 @@ import (
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/guc"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/slots"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
@@ -65,7 +65,7 @@ func (p *Postgres) maintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) 
 			// A synchronized slot starts at a running-transactions record, and Postgres writes one only every 15 s.
 			_, err = p.queryPooled(ctx, forMonitoring, "SELECT pg_log_standby_snapshot()")
 		}
-		if err == nil && majors.FailoverSlots.In(p.major()) {
+		if err == nil && pgmajors.FailoverSlots.In(p.major()) {
 			err = p.releaseSlotXmin(ctx, absentXminRetention)
 		}
 		return out, err
@@ -81,7 +81,7 @@ func (p *Postgres) maintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) 
 	// later. Only that worker can drop a synchronized slot, so it runs until the last one is gone. But it cannot run once
 	// the primary has turned logical decoding off; the copies are then invalid, and hold nothing back.
 	needsWorker := func(s slots.Logical) bool { return s.Copy && s.Lost != "wal_level_insufficient" }
-	copies := majors.FailoverSlots.In(p.major()) && (len(c.Slots) > 0 || slices.ContainsFunc(have, needsWorker))
+	copies := pgmajors.FailoverSlots.In(p.major()) && (len(c.Slots) > 0 || slices.ContainsFunc(have, needsWorker))
 	if err = p.applyLogicalSettings(c, copies); err == nil && copies {
 		err = p.wakeSlotSync(ctx)
 	}

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 )
 
 // TestContractLogicalSlots takes a logical slot from one primary to the next and back. Versions before 17 report that
@@ -20,7 +20,7 @@ import (
 func TestContractLogicalSlots(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
-	if majors.DecodingOnDemand.In(a.major()) {
+	if pgmajors.DecodingOnDemand.In(a.major()) {
 		if got := w.maintainLogical(a, LogicalSlotSpec{Primary: true}); !got.Decoding || !got.Dormant {
 			t.Errorf("with wal_level=replica and no slot: %+v", got)
 		}
@@ -31,7 +31,7 @@ func TestContractLogicalSlots(t *testing.T) {
 	_, err := a.Stop(w.ctx, StopSpec{})
 	w.must(err)
 	w.must(a.Start(w.ctx, StartSpec{Settings: Settings{SyncNames: []string{"b.e1"}, SyncK: 1}}))
-	able := majors.FailoverSlots.In(a.major())
+	able := pgmajors.FailoverSlots.In(a.major())
 	failover := ""
 	if able {
 		failover = ", failover => true"
@@ -103,7 +103,7 @@ func (w *testCluster) checkLastSyncedSlotDropped(primary, standby *node) {
 		return w.sql(standby, `SELECT count(*) = 0 AND NOT current_setting('sync_replication_slots')::bool FROM pg_replication_slots
 			WHERE slot_type = 'logical' AND invalidation_reason IS DISTINCT FROM 'wal_level_insufficient'`)[0][0] == "t"
 	})
-	if majors.DecodingOnDemand.In(primary.major()) { // an invalid copy must not be in the way of a new one
+	if pgmajors.DecodingOnDemand.In(primary.major()) { // an invalid copy must not be in the way of a new one
 		w.sql(primary, "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding', failover => true)")
 		w.awaitSlotSynced(primary, standby)
 	}

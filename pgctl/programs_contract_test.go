@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 )
 
@@ -35,7 +35,7 @@ func TestContractNewerImage(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
 	major, state := a.imageMajor, a.opt.StateDir
-	if major < majors.Oldest {
+	if major < pgmajors.Oldest {
 		t.Skip("13 refuses the session options of a newer image")
 	}
 	_, err := kit.Save(w.ctx, state, kit.Image{Bin: w.bin, Run: func(ctx context.Context, name string, args ...string) (string, error) {

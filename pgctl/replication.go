@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
@@ -71,7 +71,7 @@ func (p *Postgres) Checkpoint(ctx context.Context) error {
 func (p *Postgres) ResumeReplay(ctx context.Context) (ended int, err error) {
 	rows, err := p.execFresh(ctx, "replay", `SELECT CASE WHEN pg_is_in_recovery() AND pg_is_wal_replay_paused() THEN pg_wal_replay_resume()::text END;
 		WITH startup AS (SELECT pid, wait_event_type AS t, wait_event AS e FROM pg_stat_activity WHERE backend_type = 'startup'
-			AND (wait_event_type = 'Lock' OR wait_event = '`+majors.Nearest(p.major()).PinWait+`' OR wait_event LIKE 'RecoveryConflict%'))
+			AND (wait_event_type = 'Lock' OR wait_event = '`+pgmajors.Nearest(p.major()).PinWait+`' OR wait_event LIKE 'RecoveryConflict%'))
 		SELECT pg_terminate_backend(a.pid) FROM pg_stat_activity a, startup
 		WHERE a.backend_type IN ('client backend', 'parallel worker') AND a.pid <> pg_backend_pid() AND a.usename <> '`+conf.LocalRole+`'
 		AND CASE WHEN t = 'Lock' THEN a.backend_xmin IS NOT NULL OR EXISTS (SELECT FROM pg_locks w JOIN pg_locks h

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/guc"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
@@ -121,7 +121,7 @@ func (p *Postgres) repairRoles(ctx context.Context, s *session) (bool, error) {
 	sql = append(sql, roleSettingsSQL(name, out[2], defaults)...)
 	for _, m := range out[3] {
 		revoke := "REVOKE " + conf.QuoteIdent(m[0]) + " FROM " + conf.QuoteIdent(m[1])
-		if majors.GrantsByGrantor.In(p.major()) {
+		if pgmajors.GrantsByGrantor.In(p.major()) {
 			revoke += " GRANTED BY " + conf.QuoteIdent(m[2]) + " CASCADE"
 		}
 		sql = append(sql, revoke)

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/pgquorum/pgquorum/internal/pgctl/logmsg"
+	"github.com/pgquorum/pgquorum/pgctl/internal/logmsg"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 

@@ -16,7 +16,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
@@ -197,13 +197,13 @@ func (p *Postgres) sessionSettings() map[string]string {
 		"client_encoding":                 "SQL_ASCII", "standard_conforming_strings": "on", "DateStyle": "ISO", "TimeZone": "UTC",
 	}
 	major := p.major()
-	if majors.IdleSessionTimeout.In(major) {
+	if pgmajors.IdleSessionTimeout.In(major) {
 		out["idle_session_timeout"] = "0"
 	}
-	if majors.TransactionTimeout.In(major) {
+	if pgmajors.TransactionTimeout.In(major) {
 		out["transaction_timeout"] = "0"
 	}
-	if majors.LoginTriggers.In(major) {
+	if pgmajors.LoginTriggers.In(major) {
 		out["event_triggers"] = "off" // a user's login trigger may hang
 	}
 	return out

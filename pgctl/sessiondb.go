@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/pgctl/home"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/internal/home"
 )
 
 // Our sessions use database postgres if they can, else template1, else a user database.

@@ -18,7 +18,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
@@ -299,7 +299,7 @@ func TestContractRewindAwaitsGrants(t *testing.T) {
 // continues without it.
 func TestContractSlotSyncVacatesDatabase(t *testing.T) {
 	w := newTestCluster(t)
-	if !majors.FailoverSlots.In(w.node("probe", 0xc).major()) {
+	if !pgmajors.FailoverSlots.In(w.node("probe", 0xc).major()) {
 		t.Log("this version has no slot sync worker")
 		return
 	}

@@ -14,7 +14,7 @@ import (
 	"sync"
 
 	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/internal/pgctl/initdb"
+	"github.com/pgquorum/pgquorum/internal/initdb"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/major"
@@ -110,7 +110,7 @@ func (p *Postgres) prepareUpgrade(ctx context.Context) error {
 	if len(out[0]) > 0 {
 		return fmt.Errorf("the logical replication slot %s would be lost: drop it, and resynchronize its consumer afterwards", out[0][0][0])
 	}
-	if !majors.UpgradeKeepsSubscriptions.In(p.dataMajor()) {
+	if !pgmajors.UpgradeKeepsSubscriptions.In(p.dataMajor()) {
 		out, err := p.queryPooled(ctx, forUrgent, "SELECT quote_ident(subname) FROM pg_subscription")
 		if err != nil {
 			return err

@@ -18,7 +18,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/major"
@@ -86,7 +86,7 @@ func (p *Postgres) userArgs() []string {
 // locksAdvice continues the note of a dry run if the user's max_locks_per_transaction holds fewer locks afterwards.
 func locksAdvice(value string, from, to int) string {
 	n, set := guc.Int(value)
-	if same := majors.SameLocks(n, from, to); set && same > n {
+	if same := pgmajors.SameLocks(n, from, to); set && same > n {
 		return fmt.Sprintf("; Postgres %d needs %s = %d for as many locks as %d holds now, so raise it", to, conf.MaxLocks, same, n)
 	}
 	return ""

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
@@ -47,7 +47,7 @@ func (p *Postgres) Analyze(ctx context.Context) error { return p.vacuumdb(ctx, "
 func (p *Postgres) vacuumdb(ctx context.Context, mode string) error {
 	s := p.Local()
 	args := []string{"--host=" + s.Dir, "--port=" + strconv.Itoa(s.Port), "--username=" + conf.LocalRole, "--no-password", "--all", mode}
-	if majors.UpgradeKeepsStatistics.In(p.dataMajor()) {
+	if pgmajors.UpgradeKeepsStatistics.In(p.dataMajor()) {
 		args = append(args, "--missing-stats-only")
 	}
 	env := append(slices.Clone(p.env), p.plainSessionEnv())

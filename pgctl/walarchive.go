@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgctl/walarchive"
+	"github.com/pgquorum/pgquorum/internal/walarchive"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 

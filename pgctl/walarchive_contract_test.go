@@ -17,8 +17,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/needs"
-	"github.com/pgquorum/pgquorum/internal/pgctl/walarchive"
 	"github.com/pgquorum/pgquorum/internal/poll"
+	"github.com/pgquorum/pgquorum/internal/walarchive"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 

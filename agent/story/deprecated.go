@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package story forwards the names of release 0.1.0 to internal/agent/statuslog.
+// Package story forwards the names of release 0.1.0 to agent/internal/statuslog.
 //
 // Deprecated: It only keeps programs compiling that were written against that release.
 package story
 
 import (
-	"github.com/pgquorum/pgquorum/internal/agent/statuslog"
+	"github.com/pgquorum/pgquorum/agent/internal/statuslog"
 )
 
 type Scene = statuslog.Snapshot

@@ -14,7 +14,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
-	"github.com/pgquorum/pgquorum/internal/e2e/ceph"
+	"github.com/pgquorum/pgquorum/internal/ceph"
 )
 
 // gateway is nil unless TestCephBucket, in e2e/suites/backup, runs the tests.

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/e2e/internal/release"
 	"github.com/pgquorum/pgquorum/e2e/ledger"
-	"github.com/pgquorum/pgquorum/internal/e2e/release"
 )
 
 // TestBenchRelease prints the write outage through the gateway beside that of release 0.1.0.

@@ -11,7 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/internal/entrypoint/follow"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/follow"
 )
 
 // BackupSettingMissing records on the volume whether backups are expected. It reports whether they are although PGQUORUM_BACKUP

@@ -12,7 +12,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/entrypoint/subprocess"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/subprocess"
 )
 
 // TestChildReadsNothing: a hung child does not block PID 1, and is replaced.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package beside forwards the names of release 0.1.0 to internal/entrypoint/subprocess.
+// Package beside forwards the names of release 0.1.0 to entrypoint/internal/subprocess.
 //
 // Deprecated: It only keeps programs compiling that were written against that release.
 package beside
@@ -12,7 +12,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/entrypoint/subprocess"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/subprocess"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 

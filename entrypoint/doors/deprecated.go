@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package doors forwards the names of release 0.1.0 to internal/entrypoint/gatewayproc.
+// Package doors forwards the names of release 0.1.0 to entrypoint/internal/gatewayproc.
 //
 // Deprecated: It only keeps programs compiling that were written against that release.
 package doors
@@ -10,8 +10,8 @@ import (
 	"net"
 
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/gatewayproc"
 	"github.com/pgquorum/pgquorum/gateway"
-	"github.com/pgquorum/pgquorum/internal/entrypoint/gatewayproc"
 )
 
 var Args = gatewayproc.Args

@@ -8,7 +8,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgctl/confsync"
+	"github.com/pgquorum/pgquorum/internal/confsync"
 )
 
 // configInterval is how often the configuration files are looked at, and a proposal is repeated. At rest it is

@@ -8,7 +8,7 @@ import (
 	"crypto/tls"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/entrypoint/format1"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/format1"
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 

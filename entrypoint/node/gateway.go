@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/gatewayproc"
 	"github.com/pgquorum/pgquorum/gateway"
-	"github.com/pgquorum/pgquorum/internal/entrypoint/gatewayproc"
 )
 
 // openGatewayPorts opens the ports of this node's own gateway.

@@ -6,7 +6,7 @@ import (
 	"context"
 	"path/filepath"
 
-	"github.com/pgquorum/pgquorum/internal/entrypoint/notify"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/notify"
 )
 
 // notify reports the cluster's events to the webhook of PGQUORUM_NOTIFY.

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/agent"
-	"github.com/pgquorum/pgquorum/internal/pgctl/indexcheck"
+	"github.com/pgquorum/pgquorum/internal/indexcheck"
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 

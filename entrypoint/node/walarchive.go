@@ -10,7 +10,7 @@ import (
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/pgctl/walarchive"
+	"github.com/pgquorum/pgquorum/internal/walarchive"
 )
 
 const (

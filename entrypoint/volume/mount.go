@@ -10,7 +10,7 @@ import (
 	"slices"
 
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/internal/pgctl/mounts"
+	"github.com/pgquorum/pgquorum/internal/mounts"
 )
 
 // Mount is one line of /proc/self/mountinfo: what is mounted, and where.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package keep forwards the names of release 0.1.0 to internal/gateway/pgsession.
+// Package keep forwards the names of release 0.1.0 to internal/pgsession.
 //
 // Deprecated: It only keeps programs compiling that were written against that release.
 package keep
@@ -11,7 +11,7 @@ import (
 	"crypto/x509"
 	"net"
 
-	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
+	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
 func Binding(cert *x509.Certificate) []byte { return pgsession.ChannelBinding(cert) }

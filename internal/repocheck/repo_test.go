@@ -4,6 +4,7 @@ package repocheck
 
 import (
 	"bytes"
+	"cmp"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -24,11 +25,17 @@ const (
 // levels: an area imports only areas of a lower level, never one of its own. Areas that are not listed may be
 // imported by tests only.
 var levels = map[string]int{
-	"bounded": 0, "cgroup": 0, "clientauth": 0, "cluster": 0, "connlimit": 0, "durable": 0, "fswatch": 0, "guc": 0, "lookup": 0, "needs": 0, "poll": 0, "progress": 0, "rawconn": 0,
-	"config": 1, "scaffold": 1, "store": 1,
+	"bounded": 0, "cgroup": 0, "clientauth": 0, "cluster": 0, "connlimit": 0, "durable": 0, "guc": 0, "lookup": 0, "needs": 0, "poll": 0, "progress": 0, "rawconn": 0,
+	"config": 1, "store": 1,
 	"raft": 2, "pgctl": 2, "certs": 2,
 	"agent": 4, "api": 4, "gateway": 4, "cli": 4, "backup": 4,
 	"entrypoint": 5, "sim": 5, "model": 5, "e2e": 5, "images": 5, "repocheck": 5, "manual": 4, "testrun": 5,
+}
+
+// partOf names the area of each shared private package that imports, and is imported by, that area.
+var partOf = map[string]string{
+	"confsync": "pgctl", "hacleanup": "pgctl", "indexcheck": "pgctl", "initdb": "pgctl", "libpq": "pgctl", "mounts": "pgctl",
+	"pgmajors": "pgctl", "pgremote": "pgctl", "walarchive": "pgctl", "xactstatus": "pgctl", "pgsession": "gateway", "ceph": "e2e",
 }
 
 // across are the imports between areas of one level that are allowed, with the reason.
@@ -37,7 +44,7 @@ var across = map[[2]string]string{
 }
 
 // testsOnly are areas that no part of the product imports.
-var testsOnly = []string{"sim", "model", "e2e", "images", "manual", "needs", "testrun", "pgctl/pgtest", "raft/storetest", "store/storetest"}
+var testsOnly = []string{"sim", "model", "e2e", "ceph", "images", "manual", "needs", "testrun", "pgctl/pgtest", "raft/storetest", "store/storetest"}
 
 // forbidden imports of the product, with the reason and the places that are exempt.
 var forbidden = []struct {
@@ -47,7 +54,7 @@ var forbidden = []struct {
 	{"log", "logs are structured: log/slog", nil},
 	{"math/rand", "what is random matters here: crypto/rand, math/rand/v2 with a seed in simulations", nil},
 	{"os/user", "without cgo it fails for users that no file knows", nil},
-	{"os/exec", "pgctl/proc starts every process: a second starter breaks the reaper", []string{"pgctl/proc", "pgctl/pgtest", "e2e", "images", "testrun"}},
+	{"os/exec", "pgctl/proc starts every process: a second starter breaks the reaper", []string{"pgctl/proc", "pgctl/pgtest", "e2e", "ceph", "images", "testrun"}},
 	{"io/ioutil", "deprecated", nil},
 	{"github.com/pkg/errors", "errors of the standard library do", nil},
 }
@@ -55,36 +62,36 @@ var forbidden = []struct {
 // sessions are the files that open a session with Postgres, or have another program do it, and why the owner of the database
 // cannot make it run his code. All but these go through connect in pgctl/session.go.
 var sessions = map[string]string{
-	"gateway/catalog.go":                    "opens none: it uses those of clients, and pins the search path for its query",
-	"pgctl/prepared.go":                     "opens none: it uses those of session.go",
-	"pgctl/session.go":                      "the one way to a session of ours: its first packet pins all that an owner may set",
-	"pgctl/source.go":                       "psql on the source: the service file pins the search path, and the role is no superuser",
-	"pgctl/imagesurvey.go":                  "the single-user server, in a database that it has just made",
-	"internal/pgctl/remote/session.go":      "a session on the followed server: its first packet pins the search path",
-	"internal/pgctl/remote/replication.go":  "a replication connection is in no database",
-	"pgctl/singleuser.go":                   "the single-user server: its first statements pin the same",
-	"pgctl/collate/collate.go":              "the single-user server, in a copy of a template: it obeys no settings of databases and roles",
-	"pgctl/major/major.go":                  "the single-user server gets no statement; pg_upgrade does run functions of owners, as docs/guides/security.md says",
-	"internal/pgctl/initdb/initdb.go":       "the user's own scripts, before anybody else could log in",
-	"pgctl/basebackup/basebackup.go":        "a base backup: a replication connection is in no database",
-	"pgctl/basebackup/legacy.go":            "opens none: it reads the answers of that connection",
-	"backup/restoretest.go":                 "the single-user server, on a copy that is deleted afterwards",
-	"pgctl/basebackup/feedback.go":          "what a standby says: a replication connection is in no database",
-	"pgctl/slots/logical.go":                "opens none: it tells the operator a command",
-	"pgctl/rewind.go":                       "pg_rewind: the service file pins the search path, and the role is no superuser",
-	"pgctl/clone.go":                        "pg_basebackup: a replication connection is in no database",
-	"pgctl/conf/service.go":                 "primary_conninfo: as above; the slot sync worker pins its search path first of all",
-	"pgctl/gate/probe.go":                   "its role does not exist: it is never let in",
-	"cli/health.go":                         "it asks nothing",
-	"cli/psql.go":                           "the operator's own: it becomes psql, as his user",
-	"entrypoint/commands.go":                "opens none: it lists the command psql",
-	"entrypoint/examples.go":                "opens none: it has the examples of pgquorum psql",
-	"api/sql/session.go":                    "opens none: it is the server",
-	"internal/gateway/pgsession/login.go":   "it is the client's own session",
-	"internal/gateway/pgsession/startup.go": "likewise",
-	"internal/gateway/pgsession/message.go": "likewise",
-	"internal/gateway/pgsession/script.go":  "opens none: it tells from a client's login whether that is psql",
-	"config/args.go":                        "opens none: it knows with which arguments postgres is no server",
+	"gateway/catalog.go":               "opens none: it uses those of clients, and pins the search path for its query",
+	"pgctl/prepared.go":                "opens none: it uses those of session.go",
+	"pgctl/session.go":                 "the one way to a session of ours: its first packet pins all that an owner may set",
+	"pgctl/source.go":                  "psql on the source: the service file pins the search path, and the role is no superuser",
+	"pgctl/imagesurvey.go":             "the single-user server, in a database that it has just made",
+	"internal/pgremote/session.go":     "a session on the followed server: its first packet pins the search path",
+	"internal/pgremote/replication.go": "a replication connection is in no database",
+	"pgctl/singleuser.go":              "the single-user server: its first statements pin the same",
+	"pgctl/collate/collate.go":         "the single-user server, in a copy of a template: it obeys no settings of databases and roles",
+	"pgctl/major/major.go":             "the single-user server gets no statement; pg_upgrade does run functions of owners, as docs/guides/security.md says",
+	"internal/initdb/initdb.go":        "the user's own scripts, before anybody else could log in",
+	"pgctl/basebackup/basebackup.go":   "a base backup: a replication connection is in no database",
+	"pgctl/basebackup/legacy.go":       "opens none: it reads the answers of that connection",
+	"backup/restoretest.go":            "the single-user server, on a copy that is deleted afterwards",
+	"pgctl/basebackup/feedback.go":     "what a standby says: a replication connection is in no database",
+	"pgctl/slots/logical.go":           "opens none: it tells the operator a command",
+	"pgctl/rewind.go":                  "pg_rewind: the service file pins the search path, and the role is no superuser",
+	"pgctl/clone.go":                   "pg_basebackup: a replication connection is in no database",
+	"pgctl/conf/service.go":            "primary_conninfo: as above; the slot sync worker pins its search path first of all",
+	"pgctl/gate/probe.go":              "its role does not exist: it is never let in",
+	"cli/health.go":                    "it asks nothing",
+	"cli/psql.go":                      "the operator's own: it becomes psql, as his user",
+	"entrypoint/commands.go":           "opens none: it lists the command psql",
+	"entrypoint/examples.go":           "opens none: it has the examples of pgquorum psql",
+	"api/sql/session.go":               "opens none: it is the server",
+	"internal/pgsession/login.go":      "it is the client's own session",
+	"internal/pgsession/startup.go":    "likewise",
+	"internal/pgsession/message.go":    "likewise",
+	"internal/pgsession/script.go":     "opens none: it tells from a client's login whether that is psql",
+	"config/args.go":                   "opens none: it knows with which arguments postgres is no server",
 
 	"pgctl/internal/rewindrelay/relay.go":     "the session of pg_rewind, with the same options and role",
 	"pgctl/internal/rewindrelay/translate.go": "opens none: it uses that one",
@@ -169,7 +176,7 @@ func under(dir string, list ...string) bool {
 // area is the top directory of a package. What is below internal/ counts as if it stood at the top.
 func area(dir string) string {
 	first, _, _ := strings.Cut(strings.TrimPrefix(dir, "internal/"), "/")
-	return first
+	return cmp.Or(partOf[first], first)
 }
 
 func TestFiles(t *testing.T) {
@@ -229,6 +236,27 @@ func TestImportDirection(t *testing.T) {
 			case levels[area(to)] >= from:
 				t.Errorf("%s: imports %s, which is not below it", s.path, to)
 			}
+		}
+	}
+}
+
+// A package in the top internal/ that only one top folder uses belongs in the internal/ of that folder.
+func TestPrivatePackagesAreNearTheirUsers(t *testing.T) {
+	users := map[string][]string{}
+	for _, s := range sources(t) {
+		folder, _, _ := strings.Cut(s.dir, "/")
+		for _, path := range s.imports() {
+			if name, ok := strings.CutPrefix(path, module+"/internal/"); ok && s.dir != "internal/"+name && !slices.Contains(users[name], folder) {
+				users[name] = append(users[name], folder)
+			}
+		}
+	}
+	for name, folders := range users {
+		if strings.Contains(name, "/") {
+			t.Errorf("internal/%s: shared packages stand directly in internal/", name)
+		}
+		if len(folders) == 1 && folders[0] != "internal" {
+			t.Errorf("internal/%s: only %s uses it, so move it to %[2]s/internal", name, folders[0])
 		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 )
@@ -91,7 +91,7 @@ func streamBackup(ctx context.Context, conn *pgconn.PgConn, withWAL bool, to Sin
 	if err != nil {
 		return start, end, err
 	}
-	if !majors.BackupTargets.In(major) {
+	if !pgmajors.BackupTargets.In(major) {
 		handle, command = (&legacyReader{responseReader: &r}).handleMessage, legacyCommand(withWAL)
 	}
 	conn.Frontend().SendQuery(&pgproto3.Query{String: command})

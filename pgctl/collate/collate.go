@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
@@ -45,7 +45,7 @@ func (p probe) query() string {
 // image's, or returns "". work is a scratch directory, removed afterwards.
 func Mismatches(data, work string, run Run) (differ string, err error) {
 	p := byDatabase
-	if major := kit.DataMajor(data); major != 0 && !majors.DatabaseCollationVersion.In(major) {
+	if major := kit.DataMajor(data); major != 0 && !pgmajors.DatabaseCollationVersion.In(major) {
 		p = byTwin
 		if _, err := os.Stat(filepath.Join(data, p.dir)); errors.Is(err, fs.ErrNotExist) {
 			return "", nil // template1 was dropped; the running server compares the versions in each database

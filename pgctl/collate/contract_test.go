@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/collate"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
@@ -44,7 +44,7 @@ func TestContractMismatches(t *testing.T) {
 		}
 		differ("")
 		s.Start()
-		if majors.DatabaseCollationVersion.In(l.Version) {
+		if pgmajors.DatabaseCollationVersion.In(l.Version) {
 			s.One("update pg_database set datcollversion = '1.5' where datname = 'postgres'; select 1")
 			s.Stop()
 			differ("postgres has 1.5, here it is ")

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/guc"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 )
 
 // PlaceholderStandby is the only standby in synchronous_standby_names of a node that is not the primary. No standby has
@@ -100,7 +100,7 @@ func Managed(p ManagedParams) (string, error) {
 }
 
 func conditionalSettings(p ManagedParams) (lines [][2]string) {
-	if p.Version > 0 && !majors.NoTriggerFile.In(p.Version) {
+	if p.Version > 0 && !pgmajors.NoTriggerFile.In(p.Version) {
 		lines = append(lines, [2]string{"promote_trigger_file", ""})
 	}
 	if strings.EqualFold(p.User["wal_level"], "minimal") {
@@ -126,7 +126,7 @@ func conditionalSettings(p ManagedParams) (lines [][2]string) {
 	if p.Recovery && p.User["wal_receiver_timeout"] == "" { // on a primary it would disconnect subscriptions whose publisher works through a large transaction
 		lines = append(lines, [2]string{"wal_receiver_timeout", "5s"})
 	}
-	if majors.FailoverSlots.In(p.Version) && AllowsLogicalSlots(p.Version, p.User["wal_level"]) {
+	if pgmajors.FailoverSlots.In(p.Version) && AllowsLogicalSlots(p.Version, p.User["wal_level"]) {
 		lines = append(lines, logicalSlotSettings(p)...)
 	}
 	if p.WALInitZero != nil {
@@ -142,7 +142,7 @@ func conditionalSettings(p ManagedParams) (lines [][2]string) {
 // AllowsLogicalSlots reports whether there can be logical slots with the user's wal_level, which is never minimal in
 // effect.
 func AllowsLogicalSlots(major int, walLevel string) bool {
-	return strings.EqualFold(walLevel, "logical") || majors.DecodingOnDemand.In(major)
+	return strings.EqualFold(walLevel, "logical") || pgmajors.DecodingOnDemand.In(major)
 }
 
 // logicalSlotSettings returns the settings that make logical slots survive a failover.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/guc"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 )
 
 // Correction overrides a user's setting with which a cluster cannot work (PROTOCOL 12.2.e). It goes at the end of the
@@ -118,7 +118,7 @@ const MaxLocks = "max_locks_per_transaction"
 
 func presetLimit(major int, name string) int {
 	if name == MaxLocks {
-		return majors.Nearest(major).Locks
+		return pgmajors.Nearest(major).Locks
 	}
 	return limits[name].preset
 }

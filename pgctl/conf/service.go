@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 )
 
 // ConnInfo is the value of primary_conninfo. It is the same for every upstream, which the section Service of our
@@ -32,7 +32,7 @@ const PeerOptions = PlainOptions + " -c client_encoding=SQL_ASCII -c max_paralle
 // OptionsOn returns PlainOptions or PeerOptions as a major version takes them. Postgres 13 lacks one setting, and its
 // libpq reads only 255 bytes of a line of a service file.
 func OptionsOn(major int, options string) string {
-	if majors.IdleSessionTimeout.In(major) {
+	if pgmajors.IdleSessionTimeout.In(major) {
 		return options
 	}
 	return strings.NewReplacer(" -c idle_session_timeout=0", "", " -c idle_in_transaction_session_timeout=0", "", " -c geqo=off", "",

@@ -14,7 +14,7 @@ import (
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/internal/pgctl/mounts"
+	"github.com/pgquorum/pgquorum/internal/mounts"
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 )
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package first forwards the names of release 0.1.0 to internal/pgctl/initdb.
+// Package first forwards the names of release 0.1.0 to internal/initdb.
 //
 // Deprecated: It only keeps programs compiling that were written against that release.
 package first
@@ -8,7 +8,7 @@ package first
 import (
 	"context"
 
-	"github.com/pgquorum/pgquorum/internal/pgctl/initdb"
+	"github.com/pgquorum/pgquorum/internal/initdb"
 )
 
 func Clear(dataDir string) error { return initdb.Clear(dataDir) }

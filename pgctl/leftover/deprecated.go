@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package leftover forwards the names of release 0.1.0 to internal/pgctl/hacleanup.
+// Package leftover forwards the names of release 0.1.0 to internal/hacleanup.
 //
 // Deprecated: It only keeps programs compiling that were written against that release.
 package leftover
 
 import (
-	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
+	"github.com/pgquorum/pgquorum/internal/hacleanup"
 )
 
 func Clear(data string) ([]string, error) { return hacleanup.Clear(data) }

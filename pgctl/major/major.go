@@ -15,7 +15,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/guc"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
@@ -51,7 +51,7 @@ func (u *Upgrade) InitNew(ctx context.Context) error {
 	switch without := strings.Contains(strings.Join(strings.Fields(output), " "), "checksum version: 0"); {
 	case !without:
 		args = append(args, "--data-checksums")
-	case majors.ChecksumsByDefault.In(u.Major):
+	case pgmajors.ChecksumsByDefault.In(u.Major):
 		args = append(args, "--no-data-checksums")
 	}
 	if _, err = u.Run(ctx, filepath.Join(u.NewBin, "initdb"), args); err != nil {
@@ -96,12 +96,12 @@ func (u *Upgrade) link(ctx context.Context, t cluster.Timeline) error {
 	}
 	options := "-c config_file=" + u.file("server.conf")
 	// Only for the restore of the schema: what StartAndStop leaves in pg_control becomes the minimum of every standby.
-	locks := fmt.Sprintf(" -c %s=%d", conf.MaxLocks, majors.SameLocks(c.Limits[conf.MaxLocks], old, u.Major))
+	locks := fmt.Sprintf(" -c %s=%d", conf.MaxLocks, pgmajors.SameLocks(c.Limits[conf.MaxLocks], old, u.Major))
 	args := []string{
 		"--link", "--username=" + u.User, "--socketdir=" + u.Sockets, "--old-bindir=" + u.OldBin, "--new-bindir=" + u.NewBin,
 		"--old-datadir=" + u.Old, "--new-datadir=" + u.New, "--old-options=" + options, "--new-options=" + options + locks,
 	}
-	if majors.UpgradeNoSync.In(u.Major) {
+	if pgmajors.UpgradeNoSync.In(u.Major) {
 		args = append(args, "--no-sync")
 	}
 	if _, err = u.Run(ctx, filepath.Join(u.NewBin, "pg_upgrade"), args); err != nil {
@@ -172,7 +172,7 @@ func (u *Upgrade) configure(c wal.Control) error {
 	}
 	if old, err := readMajor(u.Old); err != nil {
 		return err
-	} else if majors.LoginTriggers.In(old) { // one might write
+	} else if pgmajors.LoginTriggers.In(old) { // one might write
 		set = append(set, guc.Setting{Name: "event_triggers", Value: "off"})
 	}
 	for name, n := range c.Limits { // standbys compare them with their own

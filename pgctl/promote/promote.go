@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgctl/walarchive"
 	"github.com/pgquorum/pgquorum/internal/poll"
+	"github.com/pgquorum/pgquorum/internal/walarchive"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
@@ -59,8 +59,8 @@ func ClassifyOnPrimary(have []Logical, version int) (keep, end, advice []string)
 // remedy explains how to turn a slot into a failover slot.
 func (s Logical) remedy(version int) string {
 	switch {
-	case !majors.FailoverSlots.In(version):
-		return fmt.Sprintf("Postgres %d has no failover slots, %d has (docs/guides/logical-replication.md)", version, majors.FailoverSlots.Since())
+	case !pgmajors.FailoverSlots.In(version):
+		return fmt.Sprintf("Postgres %d has no failover slots, %d has (docs/guides/logical-replication.md)", version, pgmajors.FailoverSlots.Since())
 	case s.Subscription:
 		name := conf.QuoteIdent(s.Name)
 		return fmt.Sprintf("run ALTER SUBSCRIPTION %s DISABLE; ALTER SUBSCRIPTION %s SET (failover = true); ALTER SUBSCRIPTION %s ENABLE where the subscription is", name, name, name)
@@ -108,7 +108,7 @@ func NotFailoverReady(wanted []string, have []Logical) (names, why []string) {
 // removed meanwhile.
 func StaleOnStandby(wanted []string, have []Logical, version int) (names []string) {
 	for _, s := range have {
-		if !s.Active && !s.Copy && (s.Failover || slices.Contains(wanted, s.Name) || !majors.DecodingOnStandby.In(version)) {
+		if !s.Active && !s.Copy && (s.Failover || slices.Contains(wanted, s.Name) || !pgmajors.DecodingOnStandby.In(version)) {
 			names = append(names, s.Name)
 		}
 	}

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package sorted forwards the names of release 0.1.0 to internal/pgctl/indexcheck.
+// Package sorted forwards the names of release 0.1.0 to internal/indexcheck.
 //
 // Deprecated: It only keeps programs compiling that were written against that release.
 package sorted
@@ -8,7 +8,7 @@ package sorted
 import (
 	"context"
 
-	"github.com/pgquorum/pgquorum/internal/pgctl/indexcheck"
+	"github.com/pgquorum/pgquorum/internal/indexcheck"
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 

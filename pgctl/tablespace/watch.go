@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/fswatch"
+	"github.com/pgquorum/pgquorum/pgctl/internal/fswatch"
 )
 
 // Polling intervals for what inotify does not report: another node's claim.

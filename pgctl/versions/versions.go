@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/collate"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
@@ -226,7 +226,7 @@ func Compare(ctx context.Context, ask QueryFunc) (Findings, error) {
 		return Findings{}, fmt.Errorf("read shared_preload_libraries: %w", err)
 	}
 	major, _ := strconv.Atoi(preload[0][1])
-	byTwin, listDatabases, listUsed := !majors.DatabaseCollationVersion.In(major), databasesSQL, usedSQL
+	byTwin, listDatabases, listUsed := !pgmajors.DatabaseCollationVersion.In(major), databasesSQL, usedSQL
 	if byTwin {
 		listDatabases, listUsed = unversionedDatabasesSQL, usedSQL+twinSQL
 	}

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
@@ -110,7 +110,7 @@ func TestContractCompare(t *testing.T) {
 		p.One(`drop extension citext; update pg_extension set extversion = '0.9'; select 1`)
 		compare("extension plpgsql is 1.0 in this image, and 0.9 in the data")
 		p.One(`update pg_extension set extname = 'gone'; select 1`)
-		if !majors.DatabaseCollationVersion.In(l.Version) {
+		if !pgmajors.DatabaseCollationVersion.In(l.Version) {
 			compare("extension gone is not in this image")
 			return
 		}

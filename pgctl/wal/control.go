@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 )
 
 // DBState is the state field of pg_control.
@@ -104,9 +104,9 @@ func ParseControl(b []byte) (Control, error) {
 	le := binary.LittleEndian
 	c := Control{SystemID: cluster.SystemID(le.Uint64(b)), CatalogVersion: le.Uint32(b[12:])}
 	version := le.Uint32(b[8:])
-	m, known := majors.ByControlVersion(version)
+	m, known := pgmajors.ByControlVersion(version)
 	if !known {
-		return Control{}, fmt.Errorf("parse control file: unknown version %d: the file is damaged, or not from a release of %s", version, majors.Supported())
+		return Control{}, fmt.Errorf("parse control file: unknown version %d: the file is damaged, or not from a release of %s", version, pgmajors.Supported())
 	}
 	at := m.Control
 	if len(b) < at.CRC+4 {

@@ -17,13 +17,13 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 )
 
 // TestRealFiles reads a pg_control and a WAL of each format, and compares with pg_controldata and pg_waldump. See
 // testdata/record.
 func TestRealFiles(t *testing.T) {
-	for _, major := range []int{13, 18, majors.Newest()} {
+	for _, major := range []int{13, 18, pgmajors.Newest()} {
 		t.Run(fmt.Sprint(major), func(t *testing.T) {
 			dir := t.TempDir()
 			if out, err := exec.Command("tar", "-xzf", fmt.Sprintf("testdata/%d.tar.gz", major), "-C", dir).CombinedOutput(); err != nil {
@@ -99,7 +99,7 @@ func compareWithControldata(t *testing.T, c Control, output string, major int) {
 			t.Errorf("%s: pg_controldata shows %q, we read %q", name, shown[name], got)
 		}
 	}
-	if got, want := c.Limits["max_locks_per_transaction"], majors.Nearest(major).Locks; got != want {
+	if got, want := c.Limits["max_locks_per_transaction"], pgmajors.Nearest(major).Locks; got != want {
 		t.Errorf("the default of max_locks_per_transaction is %d, and the table has %d", got, want)
 	}
 }

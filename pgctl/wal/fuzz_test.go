@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 )
 
 // FuzzControlFields: bytes with a right checksum are read without a panic, and what is read can be worked with.
@@ -23,7 +23,7 @@ func FuzzControlFields(f *testing.F) {
 		b = append(b, make([]byte, max(0, 8192-len(b)))...)
 		v := []uint32{1300, 1700, 1800, 1905}[version%4]
 		binary.LittleEndian.PutUint32(b[8:], v)
-		m, _ := majors.ByControlVersion(v)
+		m, _ := pgmajors.ByControlVersion(v)
 		at := m.Control.CRC
 		binary.LittleEndian.PutUint32(b[at:], crc32.Checksum(b[:at], castagnoli))
 		c, err := ParseControl(b)

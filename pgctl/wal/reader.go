@@ -13,7 +13,7 @@ import (
 	"path/filepath"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 )
 
 // The physical format of WAL, as far as it is the same in all versions. Package majors has the rest.
@@ -59,7 +59,7 @@ type reader struct {
 	keepRmgr    byte // the resource manager whose record bodies are kept
 	asRecovery  bool // once the format is known, a page of another is damage, at which recovery stops
 
-	format majors.Major // of the last valid page
+	format pgmajors.Major // of the last valid page
 
 	lastPage cluster.LSN // the page that was asked for last
 	file     *os.File
@@ -156,9 +156,9 @@ func (r *reader) checkFormat(magic uint16, lsn cluster.LSN) error {
 	if r.asRecovery && r.format.WALMagic != 0 {
 		return errEnd
 	}
-	m, known := majors.ByWALMagic(magic)
+	m, known := pgmajors.ByWALMagic(magic)
 	if !known {
-		return fmt.Errorf("%w: the page at %s has the magic number %04X, which no release of %s writes", ErrUnknownPage, lsn, magic, majors.Supported())
+		return fmt.Errorf("%w: the page at %s has the magic number %04X, which no release of %s writes", ErrUnknownPage, lsn, magic, pgmajors.Supported())
 	}
 	r.format = m
 	return nil

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
-	"github.com/pgquorum/pgquorum/internal/e2e/release"
+	"github.com/pgquorum/pgquorum/e2e/internal/release"
 )
 
 func Image() string {

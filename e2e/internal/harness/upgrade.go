@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
+	"github.com/pgquorum/pgquorum/e2e/internal/release"
 	"github.com/pgquorum/pgquorum/e2e/stack"
-	"github.com/pgquorum/pgquorum/internal/e2e/release"
 )
 
 // StartReleasedCluster is StartIdleCluster with a release's compose file, which its users still have. Existing secrets

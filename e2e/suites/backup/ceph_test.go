@@ -13,7 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/e2e/ceph"
+	"github.com/pgquorum/pgquorum/internal/ceph"
 	"github.com/pgquorum/pgquorum/internal/needs"
 )
 

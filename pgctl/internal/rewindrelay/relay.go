@@ -15,7 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sys/unix"
 
-	"github.com/pgquorum/pgquorum/internal/pgctl/remote"
+	"github.com/pgquorum/pgquorum/internal/pgremote"
 )
 
 // Relay serves one client.
@@ -59,7 +59,7 @@ func Open(ctx context.Context, dir, db string, options [][2]string) (*Relay, err
 
 // ConnInfo is the connection string for the client.
 func (r *Relay) ConnInfo() string {
-	return remote.ConnInfo([][2]string{{"host", r.dir}, {"port", "1"}, {"user", "relay"}})
+	return pgremote.ConnInfo([][2]string{{"host", r.dir}, {"port", "1"}, {"user", "relay"}})
 }
 
 // Close ends the relay. If that had hung up on its client, it returns the reason.
@@ -72,7 +72,7 @@ func (r *Relay) Close() error {
 }
 
 func connect(ctx context.Context, db string, options [][2]string) (*pgconn.HijackedConn, error) {
-	cfg, err := pgconn.ParseConfig(remote.ConnInfo(append([][2]string{
+	cfg, err := pgconn.ParseConfig(pgremote.ConnInfo(append([][2]string{
 		{"replication", "database"}, {"dbname", db}, {"passfile", "/dev/null"}, {"sslrootcert", ""}, {"sslcert", ""}, {"sslkey", ""},
 	}, options...)))
 	if err != nil {

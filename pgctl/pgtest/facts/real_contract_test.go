@@ -19,7 +19,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgctl/majors"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest/facts"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
@@ -34,7 +34,7 @@ func TestContractFacts(t *testing.T) {
 		t.Run(strings.ReplaceAll(f.Name, " ", "_"), func(t *testing.T) {
 			t.Parallel() // they mostly wait
 			pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
-				if l.Version < majors.Oldest && f.Name == "no receiver behind a pause" {
+				if l.Version < pgmajors.Oldest && f.Name == "no receiver behind a pause" {
 					t.Skip("Postgres 13 pauses only at the next record")
 				}
 				if err := f.Try(&real{Lab: l}); err != nil {

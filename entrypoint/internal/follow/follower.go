@@ -1,0 +1,373 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package follow
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/pgremote"
+	"github.com/pgquorum/pgquorum/internal/progress"
+	"github.com/pgquorum/pgquorum/pgctl"
+)
+
+const (
+	stepInterval  = time.Second
+	checkInterval = 2 * time.Second
+	// maxBackoff is the longest wait after a failed clone or start. Each clone forces a checkpoint on the source.
+	maxBackoff = time.Minute
+	// maxRetained is how much WAL the slot may hold on the source before that is reported.
+	maxRetained = 1 << 30
+	// streamPatience is how long the WAL receiver may be absent, although the source answers, before that is reported.
+	streamPatience = 10 * time.Second
+)
+
+// Options configure a Follower.
+type Options struct {
+	Address     string // PGQUORUM_FOLLOW; it may be empty on a volume that has followed
+	Credentials bucket.Credentials
+	Delay       time.Duration
+	Slot        string // unique to this node of this cluster
+	Postgres    *pgctl.Postgres
+	DataDir     string
+	StateDir    string
+	Log         *slog.Logger
+}
+
+// Follower keeps this node's data directory a copy of the source.
+type Follower struct {
+	opt  Options
+	turn chan struct{} // held while the source is used; it guards what follows
+
+	source    source
+	chosen    int // the server that is followed; -1: none yet
+	following pgctl.Following
+	limits    map[string]int // of the control file, when Postgres was started
+	backoff   time.Duration
+	retryAt   time.Time
+	failure   error     // of the last check, clone or start
+	caughtUp  time.Time // when replay last had all of the source's WAL
+	streamed  time.Time // when it last streamed, or could not be expected to
+
+	mu     sync.Mutex
+	record record
+	status cluster.FollowStatus
+}
+
+// SlotName is the same for every volume of a node, and differs between clusters, whose seeds differ.
+func SlotName(seed string, node cluster.NodeName) string {
+	sum := sha256.Sum256([]byte(seed + " " + string(node)))
+	return fmt.Sprintf("%s%.32s_%x", cluster.FollowSlotPrefix, strings.NewReplacer("-", "_", ".", "_").Replace(strings.ToLower(string(node))), sum[:4])
+}
+
+// Open returns nil for a node that neither follows nor has followed.
+func Open(opt Options) (*Follower, error) {
+	r, found, err := loadRecord(opt.StateDir)
+	if err != nil || !found && opt.Address == "" {
+		return nil, err
+	}
+	opt.Slot = cmp.Or(r.Slot, opt.Slot)
+	f := &Follower{opt: opt, turn: make(chan struct{}, 1), source: unset{}, chosen: -1, record: r}
+	if opt.Address != "" {
+		if f.source, err = openSource(opt, r.Line); err != nil {
+			return nil, fmt.Errorf("PGQUORUM_FOLLOW %w", err)
+		}
+	}
+	f.status = cluster.FollowStatus{State: cluster.FollowWaiting, Source: f.source.String()}
+	return f, nil
+}
+
+// Status is what the node tells its peers and operators, and the system identifier of its source.
+func (f *Follower) Status() (cluster.FollowStatus, cluster.SystemID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	s := f.status
+	if f.record.Promoted {
+		s.Promoted, s.State, s.Trouble = true, cluster.FollowPromoting, ""
+	}
+	return s, f.record.System
+}
+
+// Begun reports whether the data directory may hold a copy of a source.
+func (f *Follower) Begun() bool { r := f.recorded(); return r.System != 0 || r.Promoted }
+
+func (f *Follower) publish(s cluster.FollowStatus) {
+	f.mu.Lock()
+	before := f.status
+	f.status = s
+	f.mu.Unlock()
+	switch {
+	case s.Trouble != "" && kindOf(s.Trouble) != kindOf(before.Trouble):
+		f.opt.Log.Warn("standby cluster", "trouble", s.Trouble)
+	case s.State == cluster.FollowStreaming && (before.State != s.State || before.Source != s.Source):
+		f.opt.Log.Info("following", "from", s.Source)
+	}
+}
+
+// kindOf drops the numbers of a message, so that a growing one is not logged every second.
+func kindOf(text string) string {
+	return strings.Map(func(r rune) rune {
+		if r >= '0' && r <= '9' {
+			return -1
+		}
+		return r
+	}, text)
+}
+
+// Run follows the source until ctx ends, and leaves Postgres running. A node makes its first clone only once mayBegin
+// reports that no peer belongs to a cluster (PROTOCOL 23.1).
+func (f *Follower) Run(ctx context.Context, mayBegin func() error) {
+	for ctx.Err() == nil {
+		f.turn <- struct{}{}
+		s := cluster.FollowStatus{State: cluster.FollowWaiting, Source: f.source.String()}
+		var err error
+		if !f.Begun() {
+			err = mayBegin()
+		}
+		if err != nil {
+			s.Note = err.Error()
+		} else if err := f.step(ctx, &s); err != nil {
+			s.Trouble = strings.ReplaceAll(err.Error(), "\n", "; ")
+		}
+		if ctx.Err() == nil {
+			f.publish(s)
+		}
+		<-f.turn
+		select {
+		case <-ctx.Done():
+		case <-time.After(stepInterval):
+		}
+	}
+}
+
+// step does what is due, and describes the result in s.
+func (f *Follower) step(ctx context.Context, s *cluster.FollowStatus) error {
+	disk, err := f.opt.Postgres.Disk(ctx)
+	if err != nil {
+		return err
+	}
+	switch {
+	case disk.Kind == pgctl.Empty || disk.Kind == pgctl.Interrupted && f.Begun():
+		return f.withBackoff(func() error { return f.clone(ctx, s) })
+	case disk.Kind != pgctl.Present || !f.Begun() || disk.Control.SystemID != f.recorded().System || !disk.Standby:
+		return fmt.Errorf("%s holds something else than a standby of the source, and is left as it is: PGQUORUM_FOLLOW needs an empty volume", f.opt.DataDir)
+	}
+	s.State = cluster.FollowStarting
+	// The control file lags behind replay, but alone tells on which timeline that is.
+	own := cluster.Position{Timeline: disk.Control.Timeline(), LSN: max(disk.Control.MinRecoveryPoint, disk.Control.Checkpoint)}
+	before, _ := f.observe(ctx) // zero while Postgres is down
+	a, given, trouble := f.attach(ctx, s, own, cmp.Or(before.Replay, disk.Control.Redo))
+	if errors.Is(trouble, errRecloned) {
+		return f.failure
+	}
+	if before.Paused && !maps.Equal(disk.Control.Limits, f.limits) { // PROTOCOL 12.3
+		f.opt.Log.Info("restarting Postgres: the source has raised a limit such as max_connections")
+		return f.stopPostgres(ctx)
+	}
+	if !f.opt.Postgres.Running() {
+		f.limits = disk.Control.Limits
+	}
+	if err := f.runPostgres(ctx, s); err != nil {
+		return errors.Join(trouble, err)
+	}
+	if trouble == nil && before.Starved && a.End.Timeline != own.Timeline { // replay may have passed the fork
+		_ = f.opt.Postgres.Checkpoint(ctx) // it updates the control file, or is tried again
+	}
+	return cmp.Or(trouble, f.describe(ctx, s, a, given, trouble == nil))
+}
+
+func (f *Follower) observe(ctx context.Context) (pgctl.Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	return f.opt.Postgres.Observe(ctx)
+}
+
+var errRecloned = errors.New("the data was replaced")
+
+// attach chooses the server to follow, and arranges for its WAL.
+func (f *Follower) attach(ctx context.Context, s *cluster.FollowStatus, own cluster.Position, from cluster.LSN) (a answer, given supply, err error) {
+	answers := f.source.ask(ctx, false)
+	i, err := choose(answers, f.recorded().System, f.chosen)
+	if err != nil {
+		return a, given, err
+	}
+	a, f.chosen, s.Source = answers[i], i, answers[i].name
+	if _, isBucket := f.source.(*archive); isBucket && a.End.Timeline == own.Timeline {
+		own.LSN = min(own.LSN, a.End.LSN) // its end is only estimated
+	}
+	switch reclone, err := fit(own, a); {
+	case err != nil:
+		return a, given, err
+	case reclone:
+		f.opt.Log.Warn("cloning again: a failover of the source has abandoned WAL that this node has replayed", "from", a.name)
+		_ = f.withBackoff(func() error { return f.clone(ctx, s) })
+		return a, given, errRecloned
+	}
+	if given, err = f.source.supply(ctx, i, from); err == nil {
+		f.following = given.Following
+	}
+	return a, given, err
+}
+
+// runPostgres starts Postgres if it is down, and points it at the chosen server.
+func (f *Follower) runPostgres(ctx context.Context, s *cluster.FollowStatus) error {
+	pg := f.opt.Postgres
+	f.following.Delay = f.opt.Delay
+	if pg.Running() {
+		return pg.Follow(f.following)
+	}
+	f.drainExits()
+	return f.withBackoff(func() error {
+		f.publish(*s)
+		f.streamed = time.Now()
+		return pg.StartFollowing(ctx, f.following)
+	})
+}
+
+// drainExits takes the reports of exits, which the node's agent must not get later.
+func (f *Follower) drainExits() {
+	for {
+		select {
+		case x := <-f.opt.Postgres.Exits():
+			f.opt.Log.Warn("postgres has exited", "reason", x.Error())
+		default:
+			return
+		}
+	}
+}
+
+// withBackoff runs work, unless it has failed a short while ago. It returns the last failure.
+func (f *Follower) withBackoff(work func() error) error {
+	if time.Now().Before(f.retryAt) {
+		return f.failure
+	}
+	switch f.failure = work(); {
+	case f.failure == nil:
+		f.backoff = 0
+	case errors.As(f.failure, new(obstacle)):
+		f.backoff = checkInterval
+	default:
+		f.backoff = min(max(2*f.backoff, stepInterval), maxBackoff)
+	}
+	f.retryAt = time.Now().Add(f.backoff)
+	return f.failure
+}
+
+// obstacle is why a clone has not begun. Looking again costs the source little.
+type obstacle struct{ error }
+
+// clone checks the source and copies it. Data that it replaces is kept (PROTOCOL 8.5).
+func (f *Follower) clone(ctx context.Context, s *cluster.FollowStatus) error {
+	answers := f.source.ask(ctx, false)
+	i, err := choose(answers, f.recorded().System, f.chosen)
+	if all, ok := f.source.(*servers); ok && errors.Is(err, pgremote.ErrNoSender) {
+		_, cause := all.survey(ctx, all.hosts[0].Host)
+		err = cmp.Or(cause, err)
+	}
+	if err != nil {
+		return obstacle{err}
+	}
+	f.chosen, s.State, s.Source, s.Note = i, cluster.FollowWaiting, answers[i].name, ""
+	if err := f.source.check(ctx, i); err != nil {
+		return obstacle{err}
+	}
+	if err := f.begin(answers[i]); err != nil {
+		return err
+	}
+	if err := f.stopPostgres(ctx); err != nil {
+		return err
+	}
+	cloning := cluster.FollowStatus{State: cluster.FollowCloning, Source: s.Source}
+	f.publish(cloning)
+	count := progress.Report(time.Now, func(note string) { cloning.Note = note; f.publish(cloning) }, f.opt.Log).Begin("copying")
+	if err := f.source.clone(ctx, i, answers[i].System, count); err != nil {
+		return err
+	}
+	s.State = cluster.FollowStarting
+	return nil
+}
+
+// begin records the source before anything is created there or here.
+func (f *Follower) begin(a answer) error {
+	if backups, isBucket := f.source.(*archive); isBucket {
+		f.opt.Log.Info("restoring the newest base backup", "from", a.name, "cluster", backups.line)
+		return f.update(func(r *record) { r.System, r.Line = a.System, backups.line })
+	}
+	f.opt.Log.Info("cloning the source; the only thing created there is a replication slot, which retains WAL while this node is down",
+		"from", a.name, "slot", f.opt.Slot)
+	return f.update(func(r *record) { r.System, r.Slot = a.System, f.opt.Slot })
+}
+
+// describe fills in the status of a running Postgres, and returns what is wrong with it. attached means that a and given are
+// valid.
+func (f *Follower) describe(ctx context.Context, s *cluster.FollowStatus, a answer, given supply, attached bool) error {
+	o, err := f.observe(ctx)
+	if err != nil {
+		s.Note = "Postgres accepts no connections yet"
+		return nil //nolint:nilerr // it is still replaying, or has exited and is started next
+	}
+	now := time.Now()
+	s.State, s.Replayed, s.Received = cluster.FollowDetached, o.Replay, max(o.Replay, o.Receive)
+	if !attached {
+		f.streamed = now
+		return nil
+	}
+	if o.Replay >= a.End.LSN {
+		f.caughtUp = now
+	}
+	lastCommit, _ := f.opt.Postgres.LastReplayedCommit(ctx)
+	bytes, age := lag(a.End.LSN, o.Replay, lastCommit, f.caughtUp, now)
+	s.LagKnown, s.LagBytes, s.LagMS = true, bytes, age.Milliseconds()
+	if from := given.oldest.From; from != 0 && from < a.End.LSN {
+		s.Retained = uint64(a.End.LSN - from)
+	}
+	if o.Receiver.State == "streaming" || given.ConnInfo == "" {
+		s.State, f.streamed = cluster.FollowStreaming, now
+		err = f.opt.Postgres.ConfirmStreaming()
+	}
+	switch {
+	case now.Sub(f.streamed) > streamPatience && o.Starved:
+		return f.whyNoStream(ctx, a, s.Received)
+	case s.Retained > maxRetained:
+		return fmt.Errorf("the replication slot %s holds %s of WAL on %s, whose disk may fill: "+
+			"let its node catch up, or drop the slot there", given.oldest.Name, progress.Size(int64(s.Retained)), a.name)
+	}
+	return err
+}
+
+// whyNoStream explains why Postgres gets no WAL from a server that answers.
+func (f *Follower) whyNoStream(ctx context.Context, a answer, needs cluster.LSN) error {
+	if all, ok := f.source.(*servers); ok && all.hasRemoved(ctx, f.chosen, needs) {
+		return fmt.Errorf("%s has removed the WAL from %s on, which this node needs. This copy is kept, and falls behind: "+
+			"to clone the source again, give this node an empty volume", a.name, needs)
+	}
+	return fmt.Errorf("%s answers, but sends no WAL: this node's log has the error of the WAL receiver", a.name)
+}
+
+// stopPostgres shuts Postgres down, if it runs.
+func (f *Follower) stopPostgres(ctx context.Context) error {
+	defer f.drainExits()
+	if !f.opt.Postgres.Running() {
+		return nil
+	}
+	_, err := f.opt.Postgres.Stop(ctx, pgctl.StopSpec{Timeout: 5 * time.Second, Idle: 5 * time.Second, Longest: time.Minute})
+	return err
+}
+
+// Stop ends following. Run has returned.
+func (f *Follower) Stop(ctx context.Context) error {
+	f.turn <- struct{}{}
+	defer func() { <-f.turn }()
+	f.source.close()
+	return errors.Join(f.stopPostgres(ctx), f.opt.Postgres.ForgetSource())
+}

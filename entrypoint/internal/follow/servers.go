@@ -1,0 +1,205 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package follow
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/pgremote"
+	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+const (
+	askTimeout    = 3 * time.Second
+	slotsInterval = 10 * time.Second
+	surveyTimeout = 5 * time.Minute
+)
+
+// servers is a source of one or several Postgres servers, of which one is the primary.
+type servers struct {
+	opt   Options
+	url   pgremote.URL
+	hosts []server
+}
+
+type server struct {
+	pgremote.Host
+	session *pgremote.Session // a replication connection; nil: none
+	known   pgremote.Identity
+	cleared bool // it is known to lack our slot
+
+	slotsDue time.Time
+	oldest   pgremote.Slot // of any node, because one that is down cannot report its own
+}
+
+func newServers(opt Options, u pgremote.URL) *servers {
+	s := &servers{opt: opt, url: u}
+	for _, h := range u.Hosts {
+		s.hosts = append(s.hosts, server{Host: h})
+	}
+	return s
+}
+
+func (s *servers) String() string { return s.url.String() }
+
+func (s *servers) close() {
+	for i := range s.hosts {
+		s.hosts[i].disconnect()
+	}
+}
+
+func (h *server) disconnect() {
+	if h.session != nil {
+		h.session.Close()
+		h.session, h.slotsDue = nil, time.Time{}
+	}
+}
+
+func (s *servers) ask(ctx context.Context, _ bool) []answer {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	all := make([]answer, len(s.hosts))
+	var asking sync.WaitGroup
+	for i := range s.hosts {
+		asking.Go(func() {
+			h := &s.hosts[i]
+			err := s.identify(ctx, h)
+			all[i] = answer{name: h.String(), Identity: h.known, err: err}
+		})
+	}
+	asking.Wait()
+	return all
+}
+
+func (s *servers) identify(ctx context.Context, h *server) (err error) {
+	reused := h.session != nil
+	if !reused {
+		if h.session, err = s.url.Replicate(ctx, h.Host); err != nil {
+			return err
+		}
+	}
+	id, err := h.session.Identify(ctx, h.known)
+	if err == nil {
+		h.known = id
+		return nil
+	}
+	if h.disconnect(); reused { // the server may have restarted
+		return s.identify(ctx, h)
+	}
+	return fmt.Errorf("%s %w (%w)", h, pgremote.ErrDown, err)
+}
+
+// survey is check without a replication connection, which wal_level=minimal and older versions do not allow.
+func (s *servers) survey(ctx context.Context, h pgremote.Host) (pgremote.Survey, error) {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	v, err := s.url.Survey(ctx, h)
+	if err != nil {
+		return v, err
+	}
+	here, err := s.opt.Postgres.SurveyImage(ctx, v)
+	if err != nil {
+		return v, err
+	}
+	if obstacles := v.Obstacles(here); len(obstacles) > 0 {
+		return v, fmt.Errorf("%s cannot be followed: %s", h, strings.Join(obstacles, ". Also, "))
+	}
+	return v, nil
+}
+
+func (s *servers) check(ctx context.Context, i int) error {
+	v, err := s.survey(ctx, s.hosts[i].Host)
+	if err != nil {
+		return err
+	}
+	return s.opt.Postgres.BorrowRole(v.Superuser)
+}
+
+func (s *servers) clone(ctx context.Context, i int, system cluster.SystemID, progress func(done, total int64)) error {
+	if _, err := s.supply(ctx, i, 0); err != nil {
+		return err
+	}
+	h := s.hosts[i].Host
+	from := pgctl.Source{Host: h.String(), External: &pgctl.ExternalSource{Options: s.url.Login(h), Slot: s.opt.Slot}}
+	err := s.opt.Postgres.Clone(ctx, from, system, progress)
+	if err != nil && ctx.Err() == nil && strings.Contains(err.Error(), "replication slot") { // Patroni has dropped it during the checkpoint
+		from.External.Slot = ""
+		err = s.opt.Postgres.Clone(ctx, from, system, progress)
+	}
+	return err
+}
+
+// supply keeps our slot on server i, and on no other, where it would retain WAL for ever.
+func (s *servers) supply(ctx context.Context, i int, _ cluster.LSN) (supply, error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	h := &s.hosts[i]
+	if h.session == nil {
+		return supply{}, fmt.Errorf("%s %w", h, pgremote.ErrDown)
+	}
+	if err := s.ensureSlot(ctx, h); err != nil {
+		return supply{}, fmt.Errorf("create a replication slot on %s: %w", h, err)
+	}
+	for j := range s.hosts {
+		if other := &s.hosts[j]; other.known.Standby && other.session != nil && !other.cleared && j != i && !h.known.Standby {
+			other.cleared = other.session.DropSlot(ctx, s.opt.Slot) == nil
+		}
+	}
+	options := append(s.url.Options(h.Host), [2]string{"application_name", s.opt.Slot}, [2]string{"connect_timeout", "5"})
+	return supply{pgctl.Following{ConnInfo: pgremote.ConnInfo(options), Password: pgctl.Secret(s.url.Password()), Slot: s.opt.Slot}, h.oldest}, nil
+}
+
+// ensureSlot looks often while our slot is unused, because Patroni drops such a slot.
+func (s *servers) ensureSlot(ctx context.Context, h *server) error {
+	if h.cleared = false; time.Now().Before(h.slotsDue) {
+		return nil
+	}
+	slots, _ := s.url.Slots(ctx, h.Host) // without the list, creating ours shows whether it exists
+	h.oldest = pgremote.Slot{}
+	for _, slot := range slots {
+		if slot.From != 0 && (h.oldest.From == 0 || slot.From < h.oldest.From) {
+			h.oldest = slot
+		}
+	}
+	i := slices.IndexFunc(slots, func(slot pgremote.Slot) bool { return slot.Name == s.opt.Slot })
+	switch {
+	case i < 0:
+		return h.session.CreateSlot(ctx, s.opt.Slot)
+	case slots[i].Active:
+		h.slotsDue = time.Now().Add(slotsInterval)
+	case slots[i].From == 0: // max_slot_wal_keep_size has invalidated it for good
+		return errors.Join(h.session.DropSlot(ctx, s.opt.Slot), h.session.CreateSlot(ctx, s.opt.Slot))
+	}
+	return nil
+}
+
+// hasRemoved reports whether server i is known to lack the WAL at a position.
+func (s *servers) hasRemoved(ctx context.Context, i int, at cluster.LSN) bool {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	h := s.hosts[i]
+	return s.url.HasRemoved(ctx, h.Host, cluster.Position{Timeline: wal.TimelineAt(h.known.End.Timeline, h.known.History, at), LSN: at})
+}
+
+// dropSlot drops our slot on every server, and returns an error unless all have confirmed that.
+func (s *servers) dropSlot(ctx context.Context) error {
+	defer s.close()
+	var problems []error
+	for i, a := range s.ask(ctx, true) {
+		if a.err == nil {
+			limited, cancel := context.WithTimeout(ctx, askTimeout)
+			a.err = s.hosts[i].session.DropSlot(limited, s.opt.Slot)
+			cancel()
+		}
+		problems = append(problems, a.err)
+	}
+	return errors.Join(problems...)
+}

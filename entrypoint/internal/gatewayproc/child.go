@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gatewayproc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"time"
+
+	"github.com/pgquorum/pgquorum/entrypoint/internal/subprocess"
+	"github.com/pgquorum/pgquorum/gateway"
+)
+
+// releaseMemoryDelay is when the child releases the memory that it needed only at startup.
+const releaseMemoryDelay = 5 * time.Second
+
+// Serve is the child process: it takes over the ports and calls run until ctx is cancelled.
+func Serve(ctx context.Context, run func(context.Context, ChildConfig, map[gateway.PortKind]net.Listener) error) error {
+	var o ChildConfig
+	control, r, err := subprocess.OpenControl(&o)
+	if err != nil {
+		return err
+	}
+	defer control.Close()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	ports := map[gateway.PortKind]net.Listener{}
+	for _, d := range []gateway.PortKind{gateway.ToPrimary, gateway.ToStandby, gateway.Passthrough} {
+		f := os.NewFile(uintptr(subprocess.ControlFD+1+int(d)), "port")
+		ln, err := net.FileListener(f) // a copy
+		if err = errors.Join(err, f.Close()); err != nil {
+			return fmt.Errorf("take over a port: %w", err)
+		}
+		ports[d] = drainingListener{ln, ctx}
+	}
+	go func() {
+		_, _ = io.Copy(io.Discard, r) // only EOF follows
+		for _, ln := range ports {
+			_ = ln.Close()
+		}
+	}()
+	defer time.AfterFunc(releaseMemoryDelay, subprocess.ReleaseMemory).Stop()
+	return run(ctx, o, ports)
+}
+
+// drainingListener can be closed while sessions continue: Accept then blocks until they must end too.
+type drainingListener struct {
+	net.Listener
+	ctx context.Context
+}
+
+func (p drainingListener) Accept() (net.Conn, error) {
+	c, err := p.Listener.Accept()
+	if errors.Is(err, net.ErrClosed) {
+		<-p.ctx.Done()
+	}
+	return c, err
+}

@@ -1,6 +1,0 @@
-// SPDX-License-Identifier: Apache-2.0
-
-// Package scaffold is `pgquorum init`: it writes the compose file, the secrets and the .env of a new cluster.
-//
-// The compose files here are the source of those in compose/: go test ./internal/scaffold -rewrite
-package scaffold
