@@ -42,7 +42,7 @@ func (n *node) adoptionBlocker(ctx context.Context) string {
 	if err := o.Sound(); err != nil {
 		return err.Error()
 	}
-	if why := n.pg.bootstrap.MissingLibraries(o.Adopt); why != "" {
+	if why := n.pg.MissingLibraries(o.Adopt); why != "" {
 		return "there is data in " + o.Adopt + " that needs a library that this image does not have: " + why
 	}
 	if _, err := os.Lstat(filepath.Join(o.Adopt, "backup_label")); err == nil {
@@ -51,7 +51,7 @@ func (n *node) adoptionBlocker(ctx context.Context) string {
 	control, err := os.Stat(filepath.Join(o.Adopt, "global", "pg_control"))
 	// Not compared yet, or a server has run on the data since.
 	if c := &n.collations; err == nil && !c.at.Equal(control.ModTime()) {
-		if c.differ, err = n.pg.bootstrap.CollationMismatch(ctx, o.Adopt); err == nil {
+		if c.differ, err = n.pg.CollationMismatch(ctx, o.Adopt); err == nil {
 			c.at = control.ModTime()
 		}
 	}

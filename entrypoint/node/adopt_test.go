@@ -32,7 +32,7 @@ func TestAdoptionBlocker(t *testing.T) {
 		t.Fatal(err)
 	}
 	pg := &fakePG{}
-	n := &node{pg: splitByJob(pg), opt: Options{Old: ExistingData{Adopt: dir, Sound: func() error { return nil }}}}
+	n := &node{pg: pg, opt: Options{Old: ExistingData{Adopt: dir, Sound: func() error { return nil }}}}
 	for range 2 {
 		if n.adoptionBlocker(t.Context()) == "" || len(pg.calls) != 1 {
 			t.Fatalf("data with other collations is offered, or compared again: %q", pg.calls)

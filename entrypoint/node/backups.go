@@ -15,12 +15,12 @@ import (
 
 // backupComponents run until Postgres has exited, so that its last WAL is archived.
 func (n *node) backupComponents() []component {
-	if n.opt.Agent.Witness {
+	if n.server == nil {
 		return nil
 	}
 	list := []component{{"backup settings", infallible(n.reportBackupSettings)}}
 	if n.opt.Config.Backup != "" {
-		n.backups.Store(n.backupSupervisor())
+		n.backups.Store(n.server.backupSupervisor())
 		list = append(list, component{"backups", infallible(n.backups.Load().Run)})
 	}
 	return list
@@ -45,24 +45,24 @@ func (n *node) archiveLastWAL(ctx context.Context) {
 }
 
 // backupSupervisor configures the supervisor of this node's backup process.
-func (n *node) backupSupervisor() *archive.Supervisor {
-	image, _ := n.pg.backup.Majors()
-	store := &storeCopy{store: &n.fsm.Store, file: filepath.Join(n.opt.Postgres.RunDir, "store.json"), log: n.log}
+func (s *localServer) backupSupervisor() *archive.Supervisor {
+	image, _ := s.pg.Majors()
+	store := &storeCopy{store: &s.n.fsm.Store, file: filepath.Join(s.n.opt.Postgres.RunDir, "store.json"), log: s.n.log}
 	return &archive.Supervisor{
-		Config: &n.opt.Config, Postgres: &n.opt.Postgres, Major: image, Children: n.opt.Children, Log: n.log,
-		StoreFile: store.file, Changed: n.backupAdvanced,
+		Config: &s.n.opt.Config, Postgres: &s.n.opt.Postgres, Major: image, Children: s.n.opt.Children, Log: s.n.log,
+		StoreFile: store.file, Changed: s.n.backupAdvanced,
 		Look: func() backup.ClusterState {
-			s := archive.ClusterState(apiNode{n}.View(), n.pg.backup.Local())
-			if s.Primary {
-				s.StoreCopy = store.refresh(time.Now(), storeCopyInterval)
+			state := archive.ClusterState(apiNode{s.n}.View(), s.pg.Local())
+			if state.Primary {
+				state.StoreCopy = store.refresh(time.Now(), storeCopyInterval)
 			}
-			return s
+			return state
 		},
 		Last: func() backup.ClusterState {
-			s := archive.FinalClusterState(n.fsm.State(), n.opt.Agent.Self)
-			s.StoreCopy = store.refresh(time.Now(), 0)
-			return s
+			state := archive.FinalClusterState(s.n.fsm.State(), s.n.opt.Agent.Self)
+			state.StoreCopy = store.refresh(time.Now(), 0)
+			return state
 		},
-		Tell: func(a cluster.Archive) { n.loop.Post(agent.ArchiveSeen{Archive: a}) },
+		Tell: func(a cluster.Archive) { s.n.loop.Post(agent.ArchiveSeen{Archive: a}) },
 	}
 }

@@ -177,7 +177,7 @@ func (n *node) createRaftState(g genesisFile) error {
 
 // makeOffer creates this node's bootstrap offer. It is durable before it is sent.
 func (n *node) makeOffer(ctx context.Context) (cluster.Offer, error) {
-	d, err := n.pg.bootstrap.Disk(ctx)
+	d, err := n.pg.Disk(ctx)
 	if err != nil {
 		return cluster.Offer{}, err
 	}

@@ -103,12 +103,12 @@ func (n *node) watchers() []component {
 	if !n.opt.Config.Notify.Empty() {
 		list = append(list, component{"notifications", n.notify})
 	}
-	if !n.opt.Agent.Witness {
+	if s := n.server; s != nil {
 		observed := n.ticker.subscribe()
-		list = append(list, component{"postgres", infallible(func(ctx context.Context) { n.observe(ctx, observed) })})
-		list = append(list, component{"disk space", infallible(n.watchSpace)}, component{"tablespaces", infallible(n.watchTablespaces)},
-			component{"kit", infallible(n.saveKit)}, component{"wal archive", infallible(n.maintainWALArchive)})
-		list = append(list, component{"file access", infallible(fileWatcher{n.pg.files, n.pulse.After, n.loop.Post}.run)})
+		list = append(list, component{"postgres", infallible(func(ctx context.Context) { s.observe(ctx, observed) })})
+		list = append(list, component{"disk space", infallible(s.watchSpace)}, component{"tablespaces", infallible(s.watchTablespaces)},
+			component{"kit", infallible(n.saveKit)}, component{"wal archive", infallible(s.maintainWALArchive)})
+		list = append(list, component{"file access", infallible(fileWatcher{s.files, n.pulse.After, n.loop.Post}.run)})
 	}
 	return list
 }

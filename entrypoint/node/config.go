@@ -18,7 +18,7 @@ const configInterval = 250 * time.Millisecond
 // passOnConfig gives Postgres the cluster's configuration. Entries before this boot's registration are replayed
 // history, which must not reach the files.
 func (n *node) passOnConfig(s *cluster.State) {
-	if n.persisted.registered && n.pg.config.SetClusterConfig(confsync.ClusterFor(s, n.opt.Agent.Self)) {
+	if n.persisted.registered && n.pg.SetClusterConfig(confsync.ClusterFor(s, n.opt.Agent.Self)) {
 		n.wakeConfig()
 	}
 }
@@ -52,7 +52,7 @@ func (n *node) replicateConfig(ctx context.Context, ticks <-chan struct{}) {
 		if s.Scheduled != nil {
 			n.loop.Post(agent.WallClock{UnixMS: time.Now().UnixMilli()})
 		}
-		status, proposal := n.pg.config.SyncConfig(ctx)
+		status, proposal := n.pg.SyncConfig(ctx)
 		if s = n.fsm.State(); proposal != nil && proposal.From == s.Config().Version && s.Level >= cluster.LevelConfig {
 			n.shell.Propose(cluster.Command{ChangeConfig: proposal})
 		}
@@ -73,7 +73,7 @@ func (n *node) nodeConfig(ctx context.Context, name string) (c cluster.NodeConfi
 		name = string(s.NameOf(s.Primary()))
 	}
 	if name == "" || name == string(n.opt.Agent.Name) && !n.opt.Agent.Witness {
-		return n.pg.config.DescribeConfig(), nil
+		return n.pg.DescribeConfig(), nil
 	}
 	if err := checkDataNode(s, cluster.NodeName(name)); err != nil {
 		return c, err

@@ -118,7 +118,7 @@ func (n *node) executeConfigRequest(ctx context.Context, r cluster.Request) clus
 	switch {
 	case r.Op == cluster.OpReload:
 		before := n.configStatus(ctx).Refused
-		if err := n.pg.config.ReloadConfig(ctx); err != nil {
+		if err := n.pg.ReloadConfig(ctx); err != nil {
 			return refusal(fmt.Errorf("%s: %w", name, err))
 		}
 		if s := n.configStatus(ctx); s.Invalid != "" {
@@ -126,7 +126,7 @@ func (n *node) executeConfigRequest(ctx context.Context, r cluster.Request) clus
 		} else if s.Refused != "" && s.Refused != before {
 			return cluster.Response{Msg: "An edit on " + name + " was taken back: " + s.Refused}
 		}
-		if why, err := n.pg.maintenance.CheckHBA(ctx); err != nil {
+		if why, err := n.pg.CheckHBA(ctx); err != nil {
 			return cluster.Response{Msg: fmt.Sprintf("%s has reloaded, but its rules could not be checked: %v", name, err)}
 		} else if why != "" {
 			return cluster.Response{Msg: "On " + name + ", " + why}
@@ -141,7 +141,7 @@ func (n *node) executeConfigRequest(ctx context.Context, r cluster.Request) clus
 }
 
 func (n *node) configStatus(ctx context.Context) cluster.ConfigStatus {
-	if s, _ := n.pg.config.SyncConfig(ctx); s != nil {
+	if s, _ := n.pg.SyncConfig(ctx); s != nil {
 		return *s
 	}
 	return cluster.ConfigStatus{}
@@ -152,7 +152,7 @@ func (n *node) dropOwnConfig(ctx context.Context, names []string) cluster.Respon
 	for i := range names {
 		names[i] = strings.ToLower(names[i])
 	}
-	if err := n.pg.config.DropOwnConfig(ctx, names); err != nil {
+	if err := n.pg.DropOwnConfig(ctx, names); err != nil {
 		return refusal(fmt.Errorf("%s: %w", node, err))
 	}
 	s := n.configStatus(ctx)
@@ -190,7 +190,7 @@ func (n *node) changeConfig(ctx context.Context, op cluster.Op, r cluster.Config
 			return refusal(fmt.Errorf("the configuration may have at most %d kB", cluster.ConfigBytesMax>>10))
 		}
 		// A rollback returns to what was checked before, and must work while Postgres is down.
-		if err := n.pg.config.CheckConfig(ctx, edits); err != nil && (op != cluster.OpConfigRollback || !errors.Is(err, confsync.ErrUnchecked)) {
+		if err := n.pg.CheckConfig(ctx, edits); err != nil && (op != cluster.OpConfigRollback || !errors.Is(err, confsync.ErrUnchecked)) {
 			return refusal(err)
 		}
 		change := cluster.ChangeConfig{From: now.Version, ID: rand.Uint64(), By: n.opt.Agent.Name, How: how, Edits: edits}
@@ -209,7 +209,7 @@ func (n *node) changeConfig(ctx context.Context, op cluster.Op, r cluster.Config
 // settledConfig returns the state once it has the edits that were made on this node, such as an ALTER SYSTEM just before.
 func (n *node) settledConfig(ctx context.Context) (s *cluster.State, err error) {
 	if !waitFor(ctx, configWait, func() bool {
-		_, proposal := n.pg.config.SyncConfig(ctx)
+		_, proposal := n.pg.SyncConfig(ctx)
 		s = n.fsm.State()
 		return proposal == nil && s.Config().Version > 0
 	}) && s.Config().Version == 0 {
@@ -238,7 +238,7 @@ func (n *node) proposeConfig(ctx context.Context, c cluster.ChangeConfig) (*clus
 func (n *node) awaitConfig(ctx context.Context) (v *view.View) {
 	n.wakeConfig()
 	waitFor(ctx, configWait, func() bool {
-		_, proposal := n.pg.config.SyncConfig(ctx)
+		_, proposal := n.pg.SyncConfig(ctx)
 		v = apiNode{n}.View()
 		return proposal == nil && v.State != nil && !slices.ContainsFunc(v.State.Members, func(m cluster.Member) bool {
 			s, _ := v.StatusOf(m.Inc)

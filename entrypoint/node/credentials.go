@@ -83,7 +83,7 @@ func (n *node) applyCredentials(c fsm.Change) error {
 	if err != nil {
 		return err
 	}
-	n.pg.auth.SetCredentials(credentials)
+	n.pg.SetCredentials(credentials)
 	return nil
 }
 
@@ -191,7 +191,7 @@ func (n *node) caCertificate() []byte {
 // admitMembers adds the members' addresses to pg_hba.conf, long before a failover needs them. After a failure,
 // checkAttach tries again.
 func (n *node) admitMembers() {
-	if err := n.pg.auth.AdmitMembers(); err != nil {
+	if err := n.pg.AdmitMembers(); err != nil {
 		n.log.Warn("could not add a member's address to pg_hba.conf", "err", err)
 	}
 }

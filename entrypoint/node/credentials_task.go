@@ -18,8 +18,8 @@ type pgKeys interface {
 }
 
 // refreshKeys puts the credentials that applyCredentials has set into force (PROTOCOL 9.14).
-func (s *shell) refreshKeys(ctx context.Context, t agent.Task) (r agent.Result, err error) {
-	pg := s.n.pg.keys
+func (s *localServer) refreshKeys(ctx context.Context, t agent.Task) (r agent.Result, err error) {
+	pg := s.pg
 	if err := pg.UseUpstreamKeys(t.Keys.Upstream); err != nil || !t.Keys.Running {
 		return r, err
 	}
@@ -28,7 +28,7 @@ func (s *shell) refreshKeys(ctx context.Context, t agent.Task) (r agent.Result, 
 		return r, nil
 	}
 	if err == nil && t.Primary {
-		_, err = s.n.pg.maintenance.EnsureRoles(ctx)
+		_, err = s.pg.EnsureRoles(ctx)
 	}
 	if err == nil {
 		r.Keys.InData, err = pg.KeysInData(ctx)

@@ -35,7 +35,7 @@ func TestNamesInTheCertificate(t *testing.T) {
 
 // TestNoSeed: a cluster without a seed would have passwords that everybody can derive.
 func TestNoSeed(t *testing.T) {
-	n := &node{opt: Options{Agent: agent.Options{Name: "a"}}, pg: splitByJob(&fakePG{})}
+	n := &node{opt: Options{Agent: agent.Options{Name: "a"}}, pg: &fakePG{}}
 	if err := n.stateChanged(fsm.Change{State: &cluster.State{}}); err == nil || !strings.Contains(err.Error(), "has no seed") {
 		t.Errorf("a node continues without a seed: %v", err)
 	}

@@ -103,7 +103,7 @@ func inspectDamagedControl(t *testing.T) string {
 	p := &controlPG{control: pgtest.ControlFile(uint32(wal.StateShutDown))}
 	p.control[0] ^= 1
 	s := newTestShell(t, &p.fakePG)
-	s.n.pg = splitByJob(p)
+	s.n.server.pg = p
 	_, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskInspect}, nil)
 	return fmt.Sprint(err)
 }

@@ -8,5 +8,5 @@
 //   - state.go, links.go, handshake.go, observe.go: turn raft, the network and Postgres into events for the agent.
 //   - config.go, configrequest.go: replicate the configuration of Postgres, and change it for an operator.
 //   - shell.go executes the agent's actions. tasks.go dispatches those on Postgres to task_*.go, each of which uses one
-//     interface of postgres.go.
+//     interface of postgres.go. They are methods of localServer, which a witness lacks.
 package node

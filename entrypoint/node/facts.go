@@ -27,11 +27,11 @@ func (n *node) facts(ctx context.Context, name string) (f status.Facts, err erro
 	if name == "" || name == string(n.opt.Agent.Name) {
 		v := apiNode{n}.View()
 		pg := n.opt.Postgres
-		f = doctor.Inspect(doctor.DataLocation{DataDir: pg.DataDir, StateDir: pg.StateDir, Args: n.pg.facts.Args(), User: pg.Superuser})
+		f = doctor.Inspect(doctor.DataLocation{DataDir: pg.DataDir, StateDir: pg.StateDir, Args: n.pg.Args(), User: pg.Superuser})
 		if v.OwnFollower() == nil { // the nodes of a standby cluster do not connect to each other's Postgres
 			f.Checks = append(f.Checks, checkPeerPorts(ctx, v))
 		}
-		for _, d := range n.pg.facts.Discarded() {
+		for _, d := range n.pg.Discarded() {
 			f.Discarded = append(f.Discarded, toStatusDiscarded(d))
 		}
 		return f, nil
@@ -146,7 +146,7 @@ func (n *node) answerPeer(to cluster.NodeName, r cluster.Request) {
 	case r.Op == opClient:
 		found, err = gatewayClients{n}.findHere(ctx, r.PID)
 	case r.Op == cluster.OpNodeConfig:
-		found = n.pg.config.DescribeConfig()
+		found = n.pg.DescribeConfig()
 	default:
 		found = n.executeConfigRequest(ctx, r)
 	}

@@ -72,7 +72,7 @@ func (n *node) followSource(ctx context.Context) (found *form.Formation, stopped
 	if err != nil {
 		return nil, false, err
 	}
-	n.pg.auth.SetCredentials(credentials)
+	n.pg.SetCredentials(credentials)
 	f := form.New(n.followerOffer(), Now(), 0)
 	n.standby.Store(&standbyCluster{f.Offers(), keys})
 	n.forming.Store(&waitReason{why: followsSource})

@@ -70,7 +70,7 @@ func (n *node) gatewayLogin(ctx context.Context, user string) (gateway.LoginInfo
 		return gateway.LoginInfo{}, errors.New("the cluster is not formed yet")
 	}
 	if user != "" {
-		v, salt, err := n.pg.auth.LoginSecret(ctx, user)
+		v, salt, err := n.pg.LoginSecret(ctx, user)
 		return gateway.LoginInfo{Verifier: v, Salt: salt}, err
 	}
 	service, err := n.service(ctx)
@@ -78,7 +78,7 @@ func (n *node) gatewayLogin(ctx context.Context, user string) (gateway.LoginInfo
 		return gateway.LoginInfo{}, err
 	}
 	info, err := n.gatewayCertificate(st, service.Keys)
-	info.OwnCerts = n.pg.auth.OwnCertificates()
+	info.OwnCerts = n.pg.OwnCertificates()
 	return info, err
 }
 
@@ -101,8 +101,8 @@ const maxRuleLength = 200 // bytes
 
 // gatewayTrustProblem returns why a gateway at this address must not route clients to this node (PROTOCOL 16.9), or "".
 func (n *node) gatewayTrustProblem(ctx context.Context, from netip.Addr) string {
-	n.pg.clients.Refresh(ctx)
-	rule := n.pg.auth.TrustRule(ctx, from)
+	n.clients.Refresh(ctx)
+	rule := n.pg.TrustRule(ctx, from)
 	if rule == "" {
 		return ""
 	}

@@ -20,7 +20,7 @@ const opClient cluster.Op = "client"
 type gatewayClients struct{ n *node }
 
 func (c gatewayClients) check(ctx context.Context, r clientauth.Request) (clientauth.Verdict, error) {
-	return c.n.pg.clients.Check(ctx, r)
+	return c.n.clients.Check(ctx, r)
 }
 
 // missedRules returns the rules that some linked gateway does not apply to its clients.
@@ -28,13 +28,13 @@ func (c gatewayClients) missedRules(linked []view.Gateway) []string {
 	if !slices.ContainsFunc(linked, func(g view.Gateway) bool { return !g.HBA }) {
 		return nil
 	}
-	return c.n.pg.clients.AddressRules()
+	return c.n.clients.AddressRules()
 }
 
 // warn adds the missed rules to the response of hba add.
 func (c gatewayClients) warn(ctx context.Context, op cluster.Op, r cluster.Response) cluster.Response {
-	if op == cluster.OpHBAAdd && r.OK && c.n.pg.clients != nil {
-		c.n.pg.clients.Refresh(ctx)
+	if op == cluster.OpHBAAdd && r.OK && c.n.clients != nil {
+		c.n.clients.Refresh(ctx)
 		if missed := c.missedRules(c.n.gateways.Gateways()); len(missed) > 0 {
 			r.Msg += ". " + status.DescribeMissedRules(missed)
 		}
@@ -69,7 +69,7 @@ func (c gatewayClients) find(ctx context.Context, name string, pid uint32) (foun
 }
 
 func (c gatewayClients) findHere(ctx context.Context, pid uint32) (status.Client, error) {
-	b, err := c.n.pg.clients.Backend(ctx, pid)
+	b, err := c.n.clients.Backend(ctx, pid)
 	if err != nil {
 		return status.Client{}, err
 	}

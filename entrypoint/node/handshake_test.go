@@ -69,7 +69,7 @@ func TestRolledBackVolume(t *testing.T) {
 	if err := store.Save(nil, []*raftpb.Entry{entry}, nil, true); err != nil {
 		t.Fatal(err)
 	}
-	n := &node{opt: Options{Agent: agent.Options{Self: 1, Name: "a"}}, pg: splitByJob(&fakePG{})}
+	n := &node{opt: Options{Agent: agent.Options{Self: 1, Name: "a"}}, pg: &fakePG{}}
 	n.fsm.Changed = func(fsm.Change) error { return nil }
 	id := "c"
 	n.clusterID.Store(&id)
@@ -107,7 +107,7 @@ func TestRolledBackVolume(t *testing.T) {
 // when the node has read its state (PROTOCOL 1.13).
 func TestLinkBeforeTheState(t *testing.T) {
 	id := "ours"
-	n := &node{opt: Options{Agent: agent.Options{Self: 1, Name: "a"}}, pg: splitByJob(&fakePG{}), persisted: persistedState{level: 1}}
+	n := &node{opt: Options{Agent: agent.Options{Self: 1, Name: "a"}}, pg: &fakePG{}, persisted: persistedState{level: 1}}
 	n.clusterID.Store(&id)
 	// It need not run.
 	n.loop = agent.NewLoop(agent.LoopOptions{Machine: n.opt.Agent, Shell: nopShell{}, Clock: Now, Log: slog.New(slog.DiscardHandler)})

@@ -62,7 +62,10 @@ type node struct {
 	opt   Options
 	log   *slog.Logger
 	files *stateFiles
-	pg    postgres
+
+	pg      postgres
+	server  *localServer          // nil: this node runs no Postgres
+	clients *pgctl.GatewayClients // likewise, which its methods allow for
 
 	tr                 atomic.Pointer[transport.Transport]
 	links              *links
@@ -162,7 +165,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 	if n.opt.Config.GatewayKeep {
 		n.gateways.Login = n.gatewayLogin
 		n.gateways.Replicated = func(ctx context.Context) (flushed, replicated cluster.LSN, err error) {
-			return n.pg.auth.Replication().Positions(ctx)
+			return n.pg.Replication().Positions(ctx)
 		}
 		n.gateways.Open = n.links.setOpenTransactions
 	}
@@ -207,7 +210,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 	code, err := n.runAgent(ctx)
 	// The watchdog is about to exit, and this process may still block on its log.
 	if err != nil && !errors.Is(err, errRecover) {
-		_ = n.pg.process.Kill()
+		_ = n.pg.Kill()
 	}
 	_ = n.tr.Load().Close(err == nil) // goodbye only after a planned stop (PROTOCOL 6.1)
 	_ = n.raft.Close()
@@ -249,7 +252,7 @@ func (n *node) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if n.pg, err = n.newPostgres(); err != nil {
+	if err := n.openPostgres(); err != nil {
 		return err
 	}
 	n.shell = newShell(n)
@@ -279,7 +282,7 @@ func (n *node) prepare(ctx context.Context) error {
 	}
 	n.tr.Store(tr)
 	tr.Rehold()
-	return n.pg.process.Recover(ctx)
+	return n.pg.Recover(ctx)
 }
 
 // machineOptions adds the persisted state to the agent's options.
@@ -287,7 +290,7 @@ func (n *node) machineOptions() agent.Options {
 	o := n.opt.Agent
 	o.Promise, o.Floor, o.LastServed = n.files.promise, n.files.floor, n.files.servedHere
 	// An error is reported by whoever needs the data.
-	if d, err := n.pg.process.Disk(context.Background()); err == nil {
+	if d, err := n.pg.Disk(context.Background()); err == nil {
 		o.HasData = d.Kind == pgctl.Present
 	}
 	o.Watchdog = n.watchdog.Load() != nil
@@ -324,7 +327,7 @@ func (n *node) forwardEvents(ctx context.Context) {
 			n.loop.Post(agent.StopRequested{})
 		case <-n.opt.Reload:
 			n.reload()
-		case x := <-n.pg.process.Exits():
+		case x := <-n.pg.Exits():
 			n.loop.Post(exitEvent(x))
 		}
 	}

@@ -20,21 +20,6 @@ import (
 // errWitness is returned for anything that needs Postgres.
 var errWitness = errors.New("a witness has no Postgres")
 
-// pgOutsideTasks are the jobs that every node calls on. The others belong to tasks, which shell.Work rejects on a
-// witness, and to components that do not run there.
-type pgOutsideTasks interface {
-	pgProcess
-	pgFacts
-	pgConfig
-	pgBootstrap
-	pgAuth
-	pgUpgradeSource
-}
-
-func withoutTasks(p pgOutsideTasks) postgres {
-	return postgres{process: p, facts: p, config: p, bootstrap: p, auth: p, upgradeSource: p}
-}
-
 // noPostgres stands in for Postgres on a witness. It embeds no interface, so that the compiler finds a missing method.
 type noPostgres struct{}
 
@@ -44,6 +29,7 @@ func (noPostgres) CollationMismatch(context.Context, string) (string, error) { r
 func (noPostgres) CheckConfig(context.Context, cluster.ConfigEdits) error    { return errWitness }
 func (noPostgres) DropOwnConfig(context.Context, []string) error             { return errWitness }
 func (noPostgres) ReloadConfig(context.Context) error                        { return errWitness }
+func (noPostgres) CheckHBA(context.Context) (string, error)                  { return "", errWitness }
 func (noPostgres) DescribeConfig() cluster.NodeConfig                        { return cluster.NodeConfig{} }
 
 func (noPostgres) SetCredentials(pgctl.Credentials) {}
@@ -86,7 +72,7 @@ func (u inactivePostgres) Discarded() []discarded.Summary {
 func (n *node) runInactive(ctx context.Context) (int, error) {
 	empty := ""
 	n.clusterID.Store(&empty)
-	n.pg = withoutTasks(inactivePostgres{opt: n.opt.Postgres})
+	n.pg = inactivePostgres{opt: n.opt.Postgres}
 	servers, err := n.servers(ctx)
 	if err != nil {
 		return exitFailure, err

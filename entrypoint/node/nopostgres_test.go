@@ -38,7 +38,7 @@ func nodeWithoutPostgres(t *testing.T, kind string) *node {
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	n := newTestShell(t, nil).n
-	n.pg, n.links, n.opt.Postgres.RunDir, n.opt.Postgres.StateDir = postgres{}, newLinks(n), dir, dir
+	n.links, n.opt.Postgres.RunDir, n.opt.Postgres.StateDir = newLinks(n), dir, dir
 	n.gateways = gateway.NewNodeServer(n.service, n.log)
 	n.opt.Agent = agent.Options{Self: 1, Name: "w", Witness: kind != "stands aside", Program: cluster.Program{Level: cluster.Level}}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -62,7 +62,7 @@ func nodeWithoutPostgres(t *testing.T, kind string) *node {
 		}
 		return n
 	}
-	if n.pg, err = n.newPostgres(); err != nil {
+	if err := n.openPostgres(); err != nil {
 		t.Fatal(err)
 	}
 	id := "ours"

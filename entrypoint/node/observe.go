@@ -16,12 +16,12 @@ import (
 )
 
 // observe polls Postgres and reports its status to the agent.
-func (n *node) observe(ctx context.Context, ticks <-chan struct{}) {
+func (s *localServer) observe(ctx context.Context, ticks <-chan struct{}) {
 	var k pollState
 	for ctx.Err() == nil {
 		var on bool
 		every := agent.Beat
-		if err := n.loop.Query(ctx, func(m *agent.Machine) {
+		if err := s.n.loop.Query(ctx, func(m *agent.Machine) {
 			if w, e := m.PollInterval(); w {
 				on, every = w, e
 			}
@@ -29,11 +29,11 @@ func (n *node) observe(ctx context.Context, ticks <-chan struct{}) {
 			return
 		}
 		if on {
-			n.observeOnce(ctx, &k)
+			s.observeOnce(ctx, &k)
 		} else {
 			k.unresponsive, k.absent = 0, 0
 		}
-		if !n.awaitNextPoll(ctx, ticks, every) {
+		if !s.n.awaitNextPoll(ctx, ticks, every) {
 			return
 		}
 	}
@@ -124,32 +124,32 @@ func (n *node) syncStandbysNeeded() int {
 	return d.K
 }
 
-func (n *node) observeOnce(ctx context.Context, k *pollState) {
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout+k.extra+n.currentDoubt())
+func (s *localServer) observeOnce(ctx context.Context, k *pollState) {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout+k.extra+s.n.currentDoubt())
 	defer cancel()
 	from := Now()
-	st, err := n.pg.monitor.Observe(ctx)
+	st, err := s.pg.Observe(ctx)
 	k.adapt(Now()-from, ctx.Err() != nil && !errors.Is(err, pgctl.ErrTemplateBusy))
 	if errors.Is(err, pgctl.ErrFull) && k.unresponsive != 0 {
 		k.unresponsive = 0
-		n.loop.Post(agent.Unanswered{})
+		s.n.loop.Post(agent.Unanswered{})
 	}
 	if !errors.Is(err, pgctl.ErrNotRunning) {
 		k.absent = 0
 	} else if k.absent++; k.absent%absentPolls == 0 { // its exit is reported elsewhere, unless it came just as a task ended
-		n.loop.Post(agent.PostgresAbsent{})
+		s.n.loop.Post(agent.PostgresAbsent{})
 	}
 	if err != nil {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) && !errors.Is(err, pgctl.ErrTemplateBusy) {
 			k.unresponsive += Now() - from
-			n.loop.Post(agent.Unanswered{For: k.unresponsive})
+			s.n.loop.Post(agent.Unanswered{For: k.unresponsive})
 		}
 		return
 	}
 	k.unresponsive = 0
 	if now := Now(); now > k.lastPIDCheck+time.Second {
-		if k.lastPIDCheck = now; n.pg.monitor.KillIfForeignPostmaster() {
-			n.log.Error("another server was started on this node's volume: postgres is stopped here immediately. Stop that container. What it wrote is only on this volume: save that, and then give this node an empty one")
+		if k.lastPIDCheck = now; s.pg.KillIfForeignPostmaster() {
+			s.n.log.Error("another server was started on this node's volume: postgres is stopped here immediately. Stop that container. What it wrote is only on this volume: save that, and then give this node an empty one")
 			return
 		}
 	}
@@ -157,7 +157,7 @@ func (n *node) observeOnce(ctx context.Context, k *pollState) {
 		Running: true, ReadWrite: !st.InRecovery, Replay: st.Replay, Backlog: st.Backlog, Paused: st.Paused,
 		Hung: st.Hung, Shut: st.Shut, Sessions: st.Sessions,
 	}
-	f.Image, f.Data = n.pg.monitor.Majors()
+	f.Image, f.Data = s.pg.Majors()
 	if st.InRecovery {
 		f.Streaming = st.Receiver.State == "streaming"
 		f.WantsWAL = st.WantsWAL()
@@ -165,89 +165,89 @@ func (n *node) observeOnce(ctx context.Context, k *pollState) {
 	} else {
 		f.Position = cluster.Position{Timeline: st.Timeline, LSN: st.Flush}
 	}
-	for _, x := range n.memberSenders(ctx, k, st.Senders) {
+	for _, x := range s.memberSenders(ctx, k, st.Senders) {
 		f.Senders = append(f.Senders, cluster.Sender{App: x.App, Flush: x.Flush, Replay: x.Replay, State: x.State, Sync: x.SyncState})
 	}
 	if st.InRecovery {
 		k.stalledSince, k.flush = 0, 0
 	} else {
-		f.Stuck = k.commitStall(Now(), st.SyncWaiting, n.syncStandbysNeeded(), f.Senders, st.Flush)
+		f.Stuck = k.commitStall(Now(), st.SyncWaiting, s.n.syncStandbysNeeded(), f.Senders, st.Flush)
 		if f.Cancelled, f.CancelledBy = st.Cancelled, st.CancelledBy; st.Cancelled > 0 {
 			level := slog.LevelDebug
 			// While commits wait, many clients may give up.
 			if now := Now(); k.lastCancelLog == 0 || now-k.lastCancelLog > time.Minute {
 				level, k.lastCancelLog = slog.LevelWarn, now
 			}
-			n.log.Log(ctx, level, "a client cancelled its commit while it waited for another node: it was told that it is committed, and a failover may lose it",
+			s.n.log.Log(ctx, level, "a client cancelled its commit while it waited for another node: it was told that it is committed, and a failover may lose it",
 				"count", st.Cancelled, "client", st.CancelledBy)
-			n.counters.CancelledWaits(st.Cancelled)
+			s.n.counters.CancelledWaits(st.Cancelled)
 		}
 	}
-	n.loop.Post(agent.Observed{PG: f})
+	s.n.loop.Post(agent.Observed{PG: f})
 }
 
 // memberSenders returns the WAL senders that serve members. It terminates rogue ones, which acknowledge commits under a
 // member's name (PROTOCOL 3.1.f).
-func (n *node) memberSenders(ctx context.Context, k *pollState, senders []pgctl.Sender) (ours []pgctl.Sender) {
+func (s *localServer) memberSenders(ctx context.Context, k *pollState, senders []pgctl.Sender) (ours []pgctl.Sender) {
 	var found []int
 	for _, x := range senders {
-		if !x.IsRogue(n.opt.Postgres.ReplUser) {
+		if !x.IsRogue(s.n.opt.Postgres.ReplUser) {
 			ours = append(ours, x)
 			continue
 		}
 		if found = append(found, x.Pid); !slices.Contains(k.rogueSenders, x.Pid) {
-			n.log.Warn("terminating a wal sender: it acknowledges commits under the name of a member, for a role that is not the members'. "+
+			s.n.log.Warn("terminating a wal sender: it acknowledges commits under the name of a member, for a role that is not the members'. "+
 				"Take REPLICATION from that role",
 				"role", x.User, "address", x.Addr, "name", x.App)
-			n.counters.RogueSender()
+			s.n.counters.RogueSender()
 		}
 	}
 	k.rogueSenders = found
 	if len(found) > 0 {
-		if err := n.pg.monitor.TerminateRogueSenders(ctx); err != nil {
-			n.log.Warn("rogue wal senders could not be terminated", "err", err)
+		if err := s.pg.TerminateRogueSenders(ctx); err != nil {
+			s.n.log.Warn("rogue wal senders could not be terminated", "err", err)
 		}
 	}
 	return ours
 }
 
 // watchSpace reports the free space on the WAL's file system to the agent.
-func (n *node) watchSpace(ctx context.Context) {
+func (s *localServer) watchSpace(ctx context.Context) {
 	failed := ""
 	for ctx.Err() == nil {
-		s, err := n.pg.monitor.Space()
+		space, err := s.pg.Space()
 		switch {
 		case err != nil && err.Error() != failed:
 			failed = err.Error()
-			n.log.Warn("disk space is not known", "err", err)
+			s.n.log.Warn("disk space is not known", "err", err)
 		case err == nil:
 			failed = ""
 		}
-		n.loop.Post(agent.SpaceSeen{Space: s}) // after an error s is empty, because old figures would mislead
+		s.n.loop.Post(agent.SpaceSeen{Space: space}) // after an error space is empty, because old figures would mislead
 		select {
 		case <-ctx.Done():
-		case <-n.pulse.After(s.PollInterval()):
+		case <-s.n.pulse.After(space.PollInterval()):
 		}
 	}
 }
 
 // watchTablespaces reports problems with tablespace directories to the agent: when they change, and repeatedly while
 // they make this node unfit.
-func (n *node) watchTablespaces(ctx context.Context) {
+func (s *localServer) watchTablespaces(ctx context.Context) {
 	var last agent.TablespacesSeen
 	failed := ""
-	n.pg.monitor.WatchTablespaces(ctx, func(seen tablespace.Inspection, err error) {
+	s.pg.WatchTablespaces(ctx, func(seen tablespace.Inspection, err error) {
 		if err != nil {
 			if err.Error() != failed {
 				failed = err.Error()
-				n.log.Warn("tablespaces are not known", "err", err)
+				s.n.log.Warn("tablespaces are not known", "err", err)
 			}
 			return
 		}
 		failed = ""
 		if e := agent.TablespacesSeen(seen); e != last || e.Unfit {
 			last = e
-			n.loop.Post(e)
+			s.n.loop.Post(e)
 		}
 	})
 }

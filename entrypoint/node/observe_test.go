@@ -81,10 +81,11 @@ func (*fullPG) Observe(context.Context) (pgctl.Status, error) { return pgctl.Sta
 
 // TestTooManyConnectionsIsAResponse: a Postgres that has run out of connections is not unresponsive (PROTOCOL 5.1.e).
 func TestTooManyConnectionsIsAResponse(t *testing.T) {
-	n := &node{pg: splitByJob(&fullPG{})}
+	n := &node{}
+	n.server = &localServer{n: n, pg: &fullPG{}}
 	n.loop = agent.NewLoop(agent.LoopOptions{Machine: agent.Options{Self: 1}, Clock: Now})
 	k := pollState{unresponsive: 9 * time.Second}
-	if n.observeOnce(t.Context(), &k); k.unresponsive != 0 {
+	if n.server.observeOnce(t.Context(), &k); k.unresponsive != 0 {
 		t.Errorf("mute for %s", k.unresponsive)
 	}
 }
@@ -106,8 +107,8 @@ func (p *foreignPostmasterPG) KillIfForeignPostmaster() bool {
 func TestDetectsForeignPostmaster(t *testing.T) {
 	p := &foreignPostmasterPG{}
 	n := newTestShell(t, &p.fakePG).n
-	n.pg = splitByJob(p)
-	n.observeOnce(t.Context(), &pollState{lastPIDCheck: Now() - time.Second - time.Millisecond})
+	n.server.pg = p
+	n.server.observeOnce(t.Context(), &pollState{lastPIDCheck: Now() - time.Second - time.Millisecond})
 	if !slices.Contains(p.calls, "end if usurped") {
 		t.Error("a second after the last check, postgres still runs beside another server")
 	}

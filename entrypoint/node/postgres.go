@@ -6,6 +6,7 @@ import (
 	"context"
 	"io"
 	"net/netip"
+	"sync/atomic"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -22,32 +23,25 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 
-// postgres is the node's Postgres server, as one interface per job. Each lists exactly what the files of its job call,
-// so a method that two jobs need is in both. The methods are documented in package pgctl.
-type postgres struct {
-	lifecycle   pgLifecycle
-	fencing     pgFencing
-	inspect     pgInspector
-	standby     pgStandby
-	promotion   pgPromotion
-	gate        pgGate
-	settings    pgSettings
-	config      pgConfig
-	maintenance pgMaintenance
-	rejoin      pgRejoin
-	upgrade     pgUpgrade
-	monitor     pgMonitor
-	bootstrap   pgBootstrap
-	auth        pgAuth
-	backup      pgBackup
-	keys        pgKeys
+// postgres is what any part of a node may ask of Postgres. On a witness, noPostgres answers. The methods are documented
+// in package pgctl.
+type postgres interface {
+	pgProcess
+	pgFacts
+	pgConfig
+	pgBootstrap
+	pgAuth
+	pgUpgradeSource
+}
 
-	process       pgProcess
-	facts         pgFacts
-	upgradeSource pgUpgradeSource
-	clients       *pgctl.GatewayClients
+// localServer runs the tasks and components that need a real Postgres. A witness has none.
+type localServer struct {
+	n             *node
+	pg            pgInstance
 	files         *pgctl.FileCheck
 	subscriptions pgSubscriptions
+
+	comparePasswordDue atomic.Bool // clients were admitted since the last comparison
 }
 
 // pgInstance can do every job: *pgctl.Postgres, or a test's fake.
@@ -65,15 +59,7 @@ type pgInstance interface {
 	pgMonitor
 	pgBackup
 	pgKeys
-	pgOutsideTasks
-}
-
-func splitByJob(p pgInstance) postgres {
-	return postgres{
-		lifecycle: p, fencing: p, inspect: p, standby: p, promotion: p, gate: p, settings: p, config: p,
-		maintenance: p, rejoin: p, upgrade: p, monitor: p, bootstrap: p, auth: p, backup: p,
-		keys: p, process: p, facts: p, upgradeSource: p,
-	}
+	postgres
 }
 
 // pgProcess is what PID 1 needs at its start, on a signal and at its exit (node.go, task_lifecycle.go).
@@ -184,6 +170,7 @@ type pgConfig interface {
 	CheckConfig(ctx context.Context, edits cluster.ConfigEdits) error
 	DropOwnConfig(ctx context.Context, names []string) error
 	ReloadConfig(ctx context.Context) error
+	CheckHBA(ctx context.Context) (string, error)
 	DescribeConfig() cluster.NodeConfig
 }
 
@@ -273,19 +260,19 @@ type pgBackup interface {
 	ArchiveKeeper() *walarchive.Reconciler
 }
 
-func (n *node) newPostgres() (postgres, error) {
+func (n *node) openPostgres() error {
 	if n.opt.Agent.Witness {
-		return withoutTasks(noPostgres{}), nil
+		n.pg = noPostgres{}
+		return nil
 	}
 	o := n.opt.Postgres
 	o.Reached = n.links.reachedAddrs
 	o.Linked, o.Doubt, o.Pulse = n.links.memberSourceAddrs, n.currentDoubt, &n.pulse
 	p, err := pgctl.New(o)
 	if err != nil {
-		return postgres{}, err
+		return err
 	}
-	pg := splitByJob(p)
-	pg.clients = pgctl.NewGatewayClients(p)
-	pg.files, pg.subscriptions = pgctl.FileCheckOf(p), pgctl.SubscriptionsOf(p)
-	return pg, n.openFollower(p)
+	n.pg, n.clients = p, pgctl.NewGatewayClients(p)
+	n.server = &localServer{n: n, pg: p, files: pgctl.FileCheckOf(p), subscriptions: pgctl.SubscriptionsOf(p)}
+	return n.openFollower(p)
 }

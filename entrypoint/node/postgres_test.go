@@ -138,14 +138,17 @@ func (p *fakePG) Clone(context.Context, pgctl.Source, cluster.SystemID, func(_, 
 	return p.record("clone")
 }
 
-// newTestShell is a shell over a fake Postgres, with a state directory.
+// newTestShell is a shell over a fake Postgres or none, with a state directory.
 func newTestShell(t *testing.T, p *fakePG) *shell {
 	t.Helper()
 	s, err := openStateFiles(t.TempDir(), "kernel")
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &node{log: slog.New(slog.DiscardHandler), files: s, pg: splitByJob(p)}
+	n := &node{log: slog.New(slog.DiscardHandler), files: s}
+	if p != nil {
+		n.pg, n.server = p, &localServer{n: n, pg: p}
+	}
 	n.opt.Postgres.DataDir, n.counters = t.TempDir(), api.NewCounters(n.refusedLinks)
 	n.loop = agent.NewLoop(agent.LoopOptions{Machine: agent.Options{Self: 1}, Clock: Now, Log: n.log})
 	return newShell(n)

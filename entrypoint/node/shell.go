@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/pgquorum/pgquorum/agent"
@@ -23,8 +22,6 @@ type shell struct {
 	mu       sync.Mutex
 	requests map[uint64]chan cluster.Response
 	lastID   uint64 // starts at the boot ID, so that a late response from an earlier boot matches no request
-
-	comparePasswordDue atomic.Bool // clients were admitted since the last comparison
 
 	status  *cluster.Status // the last one that was sent
 	encoded []byte

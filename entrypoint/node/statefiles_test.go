@@ -99,7 +99,7 @@ func TestOutdatedProgram(t *testing.T) {
 		Registered: func() error { return nil },
 	}
 	start := func() *node {
-		n := &node{opt: opt, log: slog.New(slog.DiscardHandler), fatal: make(chan error, 1), pg: splitByJob(&fakePG{})}
+		n := &node{opt: opt, log: slog.New(slog.DiscardHandler), fatal: make(chan error, 1), pg: &fakePG{}}
 		id := ""
 		n.clusterID.Store(&id)
 		n.shell = &shell{n: n}

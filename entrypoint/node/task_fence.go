@@ -9,8 +9,8 @@ import (
 )
 
 // fence stops Postgres from helping the old epoch, and returns its final WAL position (PROTOCOL 1.9).
-func (s *shell) fence(ctx context.Context) (agent.Result, error) {
-	f, err := s.n.pg.fencing.Fence(ctx)
+func (s *localServer) fence(ctx context.Context) (agent.Result, error) {
+	f, err := s.pg.Fence(ctx)
 	return agent.Result{
 		Known: f.Known, Position: f.Position, HighestTL: f.Highest, Backlog: f.Backlog,
 		History: s.timelineHistory(f.Position.Timeline),
@@ -18,10 +18,10 @@ func (s *shell) fence(ctx context.Context) (agent.Result, error) {
 }
 
 // kill kills Postgres at once, and returns when all its processes are gone (PROTOCOL 4.5.b).
-func (s *shell) kill(ctx context.Context, t agent.Task) error {
-	if err := s.n.pg.fencing.Kill(); err != nil {
+func (s *localServer) kill(ctx context.Context, t agent.Task) error {
+	if err := s.pg.Kill(); err != nil {
 		return err
 	}
 	s.n.loop.Post(agent.Killed{ID: t.ID})
-	return s.n.pg.fencing.Gone(ctx)
+	return s.pg.Gone(ctx)
 }

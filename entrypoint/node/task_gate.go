@@ -14,8 +14,8 @@ import (
 const sessionExitWait = 500 * time.Millisecond
 
 // admit opens the gate, once the settings are in force and terminated sessions have exited (PROTOCOL 5.7.e).
-func (s *shell) admit(ctx context.Context) error {
-	pg := s.n.pg.gate
+func (s *localServer) admit(ctx context.Context) error {
+	pg := s.pg
 	steps := newStepTimer()
 	if err := pg.CheckSettings(ctx); err != nil {
 		return err
@@ -34,10 +34,10 @@ func (s *shell) admit(ctx context.Context) error {
 	return err
 }
 
-func (s *shell) closeGate(ctx context.Context, t agent.Task) error {
-	return s.n.pg.gate.CloseGateFor(ctx, taskSettings(t))
+func (s *localServer) closeGate(ctx context.Context, t agent.Task) error {
+	return s.pg.CloseGateFor(ctx, taskSettings(t))
 }
 
-func (s *shell) openStandbyGate(ctx context.Context) error {
-	return s.n.pg.gate.OpenGateFor(ctx, pgctl.StandbySettings())
+func (s *localServer) openStandbyGate(ctx context.Context) error {
+	return s.pg.OpenGateFor(ctx, pgctl.StandbySettings())
 }

@@ -13,7 +13,7 @@ import (
 func TestAdmissionWaitIsBounded(t *testing.T) {
 	p := &lingeringSessionsPG{}
 	s := newTestShell(t, &p.fakePG)
-	s.n.pg = splitByJob(p)
+	s.n.server.pg = p
 	if _, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskAdmit}, nil); err != nil || p.calls[len(p.calls)-1] != "open gate" {
 		t.Errorf("did %q: %v", p.calls, err)
 	}

@@ -18,19 +18,19 @@ import (
 const orphanLimit = 500 * time.Millisecond
 
 // inspect reads the state of the data directory and, if Postgres is down, the end of its WAL.
-func (s *shell) inspect(ctx context.Context) (agent.Result, error) {
-	if err := s.n.pg.inspect.ResumeInstall(); err != nil {
+func (s *localServer) inspect(ctx context.Context) (agent.Result, error) {
+	if err := s.pg.ResumeInstall(); err != nil {
 		return agent.Result{}, err
 	}
 	r, err := s.inspectDataDir(ctx)
 	if err == nil {
-		r.Beside, err = s.n.pg.inspect.AlternateDataDir()
+		r.Beside, err = s.pg.AlternateDataDir()
 	}
 	return r, err
 }
 
-func (s *shell) inspectDataDir(ctx context.Context) (agent.Result, error) {
-	d, err := s.n.pg.inspect.Disk(ctx)
+func (s *localServer) inspectDataDir(ctx context.Context) (agent.Result, error) {
+	d, err := s.pg.Disk(ctx)
 	if errors.Is(err, wal.ErrControlChecksum) {
 		err = fmt.Errorf("%w%s", err, damagedFix)
 	}
@@ -47,7 +47,7 @@ func (s *shell) inspectDataDir(ctx context.Context) (agent.Result, error) {
 		return agent.Result{Disk: cluster.DiskInterrupted}, nil
 	case pgctl.Incomplete:
 		s.n.log.Warn("data directory is incomplete", "reason", d.Why)
-		p := s.n.pg.inspect.Position(ctx)
+		p := s.pg.Position(ctx)
 		return agent.Result{Disk: cluster.DiskInterrupted, Position: p.Position}, nil
 	case pgctl.Foreign:
 		return agent.Result{}, fmt.Errorf("inspect %s: %s", s.n.opt.Postgres.DataDir, d.Why)
@@ -57,16 +57,16 @@ func (s *shell) inspectDataDir(ctx context.Context) (agent.Result, error) {
 		Disk: cluster.DiskPresent, System: d.Control.SystemID, DiskTL: d.Control.CheckpointTimeline,
 		HighestTL: d.Highest,
 	}
-	if s.n.pg.inspect.Running() {
+	if s.pg.Running() {
 		return r, nil
 	}
 	limit, cancel := context.WithTimeout(ctx, orphanLimit)
 	defer cancel()
 	// A WAL receiver can outlive its postmaster for a moment, and acknowledge more.
-	if err := s.n.pg.inspect.Gone(limit); err != nil {
+	if err := s.pg.Gone(limit); err != nil {
 		s.n.log.Debug("the end of wal is read while other processes run", "reason", err.Error())
 	}
-	p := s.n.pg.inspect.Position(ctx)
+	p := s.pg.Position(ctx)
 	if !p.Known {
 		s.n.log.Warn("end of wal is not known", "reason", p.Why)
 	}
@@ -82,13 +82,13 @@ func (s *shell) inspectDataDir(ctx context.Context) (agent.Result, error) {
 
 // isSoleCopy reports whether the cluster may accept writes made to this node's data from outside: it is new, or no
 // other node holds its commits.
-func (s *shell) isSoleCopy() bool {
+func (s *localServer) isSoleCopy() bool {
 	st := s.n.fsm.State()
 	return st == nil || st.Phase == cluster.PhaseBlank || st.Primary() == s.n.opt.Agent.Self && len(st.D.Set) == 1 && st.Pending == nil
 }
 
 // timelineHistory reads the history file of a timeline. A failure is only logged.
-func (s *shell) timelineHistory(newest cluster.Timeline) cluster.History {
+func (s *localServer) timelineHistory(newest cluster.Timeline) cluster.History {
 	h, err := wal.ReadHistory(s.n.opt.Postgres.DataDir+"/pg_wal", newest)
 	if err != nil {
 		s.n.log.Debug("no history of the newest timeline", "timeline", newest, "err", err)
@@ -96,7 +96,7 @@ func (s *shell) timelineHistory(newest cluster.Timeline) cluster.History {
 	return h
 }
 
-func (s *shell) xactStatus(ctx context.Context, t agent.Task) (agent.Result, error) {
-	f, err := s.n.pg.inspect.XactStatus(ctx, t.Transaction)
+func (s *localServer) xactStatus(ctx context.Context, t agent.Task) (agent.Result, error) {
+	f, err := s.pg.XactStatus(ctx, t.Transaction)
 	return agent.Result{Fate: f}, err
 }

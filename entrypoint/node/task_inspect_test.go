@@ -56,7 +56,7 @@ func TestPositionAfterTheOrphans(t *testing.T) {
 	for lives, want := range map[time.Duration]cluster.LSN{200 * time.Millisecond: 0x2000, time.Minute: 0x1000} {
 		p := &orphanedReceiverPG{fakePG: fakePG{disk: pgctl.Disk{Kind: pgctl.Present}}}
 		s := newTestShell(t, &p.fakePG)
-		s.n.pg = splitByJob(p)
+		s.n.server.pg = p
 		synctest.Test(t, func(t *testing.T) {
 			p.ends = time.Now().Add(lives)
 			if r, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskInspect}, nil); err != nil || !r.Known || r.Position.LSN != want {

@@ -17,24 +17,24 @@ import (
 
 // initDataDir creates the data of a new cluster: from a backup if PGQUORUM_RESTORE is set, otherwise by the image's
 // initialisation.
-func (s *shell) initDataDir(ctx context.Context, progress func(string)) error {
+func (s *localServer) initDataDir(ctx context.Context, progress func(string)) error {
 	cfg := &s.n.opt.Config
 	if s.n.hasFollowed() { // I7
 		return errors.New("the copy of the followed server is gone from this volume: give all nodes empty volumes, and follow it again")
 	}
 	if cfg.Restore == "" {
-		return s.n.pg.lifecycle.Init(ctx)
+		return s.pg.Init(ctx)
 	}
-	return archive.ExplainRestoreError(s.n.pg.lifecycle.Restore(ctx, archive.RestoreWithStore(cfg, s.n.log, progress, s.n.restoredStoreFile())))
+	return archive.ExplainRestoreError(s.pg.Restore(ctx, archive.RestoreWithStore(cfg, s.n.log, progress, s.n.restoredStoreFile())))
 }
 
-func (s *shell) prepareFounder(ctx context.Context) (agent.Result, error) {
+func (s *localServer) prepareFounder(ctx context.Context) (agent.Result, error) {
 	if s.n.hasFollowed() {
-		if err := s.n.pg.lifecycle.EndRecovery(ctx); err != nil {
+		if err := s.pg.EndRecovery(ctx); err != nil {
 			return agent.Result{}, err
 		}
 	}
-	if err := s.n.pg.lifecycle.Prepare(ctx); err != nil {
+	if err := s.pg.Prepare(ctx); err != nil {
 		return agent.Result{}, err
 	}
 	r, err := s.inspect(ctx)
@@ -49,9 +49,9 @@ func (s *shell) prepareFounder(ctx context.Context) (agent.Result, error) {
 	return r, nil
 }
 
-func (s *shell) stop(ctx context.Context, t agent.Task) (agent.Result, error) {
+func (s *localServer) stop(ctx context.Context, t agent.Task) (agent.Result, error) {
 	spec := pgctl.StopSpec{Patience: t.Patience, Timeout: max(t.Shutdown, agent.ShutdownLimit), Idle: t.Idle, Longest: t.Longest}
-	if _, err := s.n.pg.lifecycle.Stop(ctx, spec); err != nil {
+	if _, err := s.pg.Stop(ctx, spec); err != nil {
 		return agent.Result{}, err
 	}
 	return s.inspect(context.WithoutCancel(ctx)) // cancellation only cuts a smart shutdown short: Postgres has stopped
@@ -61,7 +61,7 @@ func (s *shell) stop(ctx context.Context, t agent.Task) (agent.Result, error) {
 const checkpointPoll = 500 * time.Millisecond
 
 // checkpointForSwitchover writes the two checkpoints of PROTOCOL 10.1.a, and reports while the checkpointer works.
-func (s *shell) checkpointForSwitchover(ctx context.Context, progress func(string)) error {
+func (s *localServer) checkpointForSwitchover(ctx context.Context, progress func(string)) error {
 	done := make(chan error, 1)
 	go func() { done <- errors.Join(s.checkpoint(ctx), s.checkpoint(ctx)) }()
 	tick := time.NewTicker(checkpointPoll)
@@ -72,7 +72,7 @@ func (s *shell) checkpointForSwitchover(ctx context.Context, progress func(strin
 		case err := <-done:
 			return err
 		case <-tick.C:
-			if children, err := procfs.NewReader().Children(s.n.pg.lifecycle.Pid()); err == nil && watch.Advances(children) {
+			if children, err := procfs.NewReader().Children(s.pg.Pid()); err == nil && watch.Advances(children) {
 				progress("")
 			}
 		}
@@ -80,9 +80,9 @@ func (s *shell) checkpointForSwitchover(ctx context.Context, progress func(strin
 }
 
 // stopForSwitchover shuts the primary down and returns its final WAL position (PROTOCOL 10.1).
-func (s *shell) stopForSwitchover(ctx context.Context, t agent.Task) (agent.Result, error) {
+func (s *localServer) stopForSwitchover(ctx context.Context, t agent.Task) (agent.Result, error) {
 	spec := pgctl.StopSpec{KeepSlots: t.Slots, Timeout: max(t.Shutdown, 2*time.Second), Idle: t.Idle, Longest: t.Longest}
-	stopped, err := s.n.pg.lifecycle.Stop(ctx, spec)
+	stopped, err := s.pg.Stop(ctx, spec)
 	if err != nil {
 		return agent.Result{}, err
 	}
@@ -93,7 +93,7 @@ func (s *shell) stopForSwitchover(ctx context.Context, t agent.Task) (agent.Resu
 		Known: true, Position: cluster.Position{Timeline: stopped.Timeline, LSN: stopped.ShutdownEnd},
 		DiskTL: stopped.Timeline,
 	}
-	r.HighestTL, err = s.n.pg.lifecycle.HighestTimeline()
+	r.HighestTL, err = s.pg.HighestTimeline()
 	return r, err
 }
 
@@ -112,9 +112,9 @@ func exitEvent(x pgctl.Exit) agent.Exited {
 
 // reload handles SIGHUP: it regenerates our configuration files from the user's and reloads Postgres.
 func (n *node) reload() {
-	if err := n.pg.process.Reload(); err != nil {
+	if err := n.pg.Reload(); err != nil {
 		n.log.Warn("could not reload the configuration", "err", err)
 		return
 	}
-	n.log.Info("configuration reloaded", "running", n.pg.process.Running())
+	n.log.Info("configuration reloaded", "running", n.pg.Running())
 }

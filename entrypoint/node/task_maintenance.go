@@ -14,35 +14,35 @@ import (
 )
 
 // maintain is the periodic check of slots, settings, pg_hba.conf and whatever blocks clients or replication.
-func (s *shell) maintain(ctx context.Context, t agent.Task) (agent.Result, error) {
-	r := agent.Result{Barred: s.n.pg.maintenance.BlockingSetting()}
+func (s *localServer) maintain(ctx context.Context, t agent.Task) (agent.Result, error) {
+	r := agent.Result{Barred: s.pg.BlockingSetting()}
 	if st := s.n.fsm.State(); st == nil || st.Config().Version == 0 { // later, ConfigStatus has the differences
-		r.Altered = s.n.pg.maintenance.AlterSystemDigest()
+		r.Altered = s.pg.AlterSystemDigest()
 	}
 	var crowdErr error
 	if t.Primary { // first: connection exhaustion may make the next steps fail
-		r.Full, r.Holder, crowdErr = s.n.pg.maintenance.ConnectionExhaustion(ctx)
+		r.Full, r.Holder, crowdErr = s.pg.ConnectionExhaustion(ctx)
 	}
 	var err, raiseErr error
 	if t.Primary && !t.Settings.Async {
-		r.Raised, raiseErr = s.n.pg.subscriptions.RaiseSyncCommit(ctx)
+		r.Raised, raiseErr = s.subscriptions.RaiseSyncCommit(ctx)
 	}
-	if r.Kept, err = s.n.pg.maintenance.EnsureSlots(ctx, t.Members); err == nil {
+	if r.Kept, err = s.pg.EnsureSlots(ctx, t.Members); err == nil {
 		err = s.maintainSettings(ctx, t)
 	}
 	if err == nil {
 		var why string
-		why, err = s.n.pg.maintenance.CheckHBA(ctx)
+		why, err = s.pg.CheckHBA(ctx)
 		r.Barred = cmp.Or(r.Barred, why)
 		if strings.HasPrefix(why, pgctl.NoClientRule) {
 			r.NoLogin = why
 		}
 	}
 	if err == nil && r.Barred == "" {
-		r.Barred, err = s.n.pg.maintenance.ReplicationBlocker(ctx, t.Members)
+		r.Barred, err = s.pg.ReplicationBlocker(ctx, t.Members)
 	}
 	if err == nil {
-		r.Hoard, err = s.n.pg.maintenance.RetainedWALReason(ctx)
+		r.Hoard, err = s.pg.RetainedWALReason(ctx)
 	}
 	if err == nil {
 		err = s.maintainLogicalSlots(ctx, t, &r)
@@ -51,15 +51,15 @@ func (s *shell) maintain(ctx context.Context, t agent.Task) (agent.Result, error
 }
 
 // maintainLogicalSlots maintains users' logical replication slots (PROTOCOL 12.7).
-func (s *shell) maintainLogicalSlots(ctx context.Context, t agent.Task, r *agent.Result) error {
-	l, err := s.n.pg.maintenance.MaintainLogicalSlots(ctx, pgctl.LogicalSlotSpec{Primary: t.Primary, Slots: t.Slots, Names: t.Settings.Names, Awaited: t.Settings.Awaited})
+func (s *localServer) maintainLogicalSlots(ctx context.Context, t agent.Task, r *agent.Result) error {
+	l, err := s.pg.MaintainLogicalSlots(ctx, pgctl.LogicalSlotSpec{Primary: t.Primary, Slots: t.Slots, Names: t.Settings.Names, Awaited: t.Settings.Awaited})
 	r.Slots, r.Ending, r.Unready, r.Advice, r.Decoding = l.Keep, l.End, l.Unready, l.Advice, l.Decoding
 	r.Dormant = l.Dormant
 	return err
 }
 
-func (s *shell) maintainSettings(ctx context.Context, t agent.Task) error {
-	pg := s.n.pg.maintenance
+func (s *localServer) maintainSettings(ctx context.Context, t agent.Task) error {
+	pg := s.pg
 	if s.n.follower != nil {
 		if err := pg.ReturnBorrowedRole(ctx); err != nil {
 			return err
@@ -98,8 +98,8 @@ func (s *shell) maintainSettings(ctx context.Context, t agent.Task) error {
 // restoreWALInitZero turns wal_init_zero back on. A change of upstream or a promotion turns it off for speed, until the
 // timeline's first segment exists. On a nearly full disk it comes back at once, because Postgres would crash if it
 // could not allocate a segment's blocks later (PROTOCOL 12.2.b).
-func (s *shell) restoreWALInitZero(ctx context.Context, t agent.Task) error {
-	pg := s.n.pg.maintenance
+func (s *localServer) restoreWALInitZero(ctx context.Context, t agent.Task) error {
+	pg := s.pg
 	switch {
 	case t.Settings.FastWAL:
 		return nil
@@ -113,11 +113,11 @@ func (s *shell) restoreWALInitZero(ctx context.Context, t agent.Task) error {
 
 // comparePassword warns once after each admission if POSTGRES_PASSWORD is not the superuser's password. Only initdb
 // uses the variable.
-func (s *shell) comparePassword(ctx context.Context) error {
+func (s *localServer) comparePassword(ctx context.Context) error {
 	if !s.comparePasswordDue.Swap(false) {
 		return nil
 	}
-	why, err := s.n.pg.maintenance.SuperuserMismatch(ctx)
+	why, err := s.pg.SuperuserMismatch(ctx)
 	if why != "" {
 		s.n.log.Warn("the database was created with another user or password", "reason", why)
 	}
@@ -125,22 +125,22 @@ func (s *shell) comparePassword(ctx context.Context) error {
 }
 
 // checkVersions checks collation and extension versions, and the indexes that depend on them.
-func (s *shell) checkVersions(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
+func (s *localServer) checkVersions(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
 	job := indexcheck.Job{Needed: t.Checks, Rebuild: t.Rebuild, Upgraded: t.Upgraded}
 	if t.Primary {
 		job.Epoch = t.Epoch
 	}
-	found, indexes, err := s.n.pg.maintenance.CompareVersions(ctx, job, progress)
+	found, indexes, err := s.pg.CompareVersions(ctx, job, progress)
 	return agent.Result{
 		Differs: append(found.Differs, indexes.Differs...), Lacks: found.Lacks, Texts: indexes.Texts, Rebuild: indexes.Rebuild,
 		Advice: slices.Concat(found.Lowered.Advice(), found.Updates, indexes.Advice, found.Unlogged), Weak: len(found.Lowered), NotCopied: found.NotCopied,
 	}, err
 }
 
-func (s *shell) checkpoint(ctx context.Context) error { return s.n.pg.maintenance.Checkpoint(ctx) }
+func (s *localServer) checkpoint(ctx context.Context) error { return s.pg.Checkpoint(ctx) }
 
-func (s *shell) makeBallast(ctx context.Context) error {
-	if err := s.n.pg.maintenance.MakeBallast(ctx); err != nil {
+func (s *localServer) makeBallast(ctx context.Context) error {
+	if err := s.pg.MakeBallast(ctx); err != nil {
 		return err
 	}
 	s.n.log.Debug("ballast created: a promotion on a full disk deletes it")
@@ -149,11 +149,11 @@ func (s *shell) makeBallast(ctx context.Context) error {
 
 // releaseBallast deletes the ballast on a nearly full disk, before Postgres becomes read-write or follows a new
 // timeline (PROTOCOL 12.5). A failure does not stop the task.
-func (s *shell) releaseBallast(t agent.Task) {
+func (s *localServer) releaseBallast(t agent.Task) {
 	if !t.LetGo {
 		return
 	}
-	if err := s.n.pg.maintenance.DropBallast(); err != nil {
+	if err := s.pg.DropBallast(); err != nil {
 		s.n.log.Warn("ballast not deleted", "err", err)
 		return
 	}

@@ -31,8 +31,8 @@ func (*badHBAPG) MaintainLogicalSlots(context.Context, pgctl.LogicalSlotSpec) (p
 // TestInvalidHBAIsTrouble: without a last known good pg_hba.conf, nobody can log in (PROTOCOL 12.2.d).
 func TestInvalidHBAIsTrouble(t *testing.T) {
 	s := newTestShell(t, &fakePG{})
-	s.n.pg = splitByJob(&badHBAPG{})
-	if r, err := s.maintain(t.Context(), agent.Task{Settings: agent.Settings{FastWAL: true}}); err != nil || r.Barred != "a mistake" {
+	s.n.server.pg = &badHBAPG{}
+	if r, err := s.n.server.maintain(t.Context(), agent.Task{Settings: agent.Settings{FastWAL: true}}); err != nil || r.Barred != "a mistake" {
 		t.Errorf("%+v, %v", r, err)
 	}
 }
@@ -46,8 +46,8 @@ func (*noClientRulePG) CheckHBA(context.Context) (string, error) {
 
 func TestNoClientRuleIsTrouble(t *testing.T) {
 	s := newTestShell(t, &fakePG{})
-	s.n.pg = splitByJob(&noClientRulePG{})
-	if r, err := s.maintain(t.Context(), agent.Task{Settings: agent.Settings{FastWAL: true}}); err != nil || r.Barred == "" || r.NoLogin != r.Barred {
+	s.n.server.pg = &noClientRulePG{}
+	if r, err := s.n.server.maintain(t.Context(), agent.Task{Settings: agent.Settings{FastWAL: true}}); err != nil || r.Barred == "" || r.NoLogin != r.Barred {
 		t.Errorf("%+v, %v", r, err)
 	}
 }
@@ -66,10 +66,10 @@ func (*subscriberPG) EnsureSlots(context.Context, []cluster.SlotTarget) ([]clust
 // TestWhoRaisesSubscriptions: only a primary in quorum mode does (PROTOCOL 3.7.c).
 func TestWhoRaisesSubscriptions(t *testing.T) {
 	s := newTestShell(t, &fakePG{})
-	s.n.pg = splitByJob(&subscriberPG{})
-	s.n.pg.subscriptions = &subscriberPG{}
+	s.n.server.pg = &subscriberPG{}
+	s.n.server.subscriptions = &subscriberPG{}
 	for _, c := range []struct{ primary, async, want bool }{{true, false, true}, {true, true, false}, {false, false, false}} {
-		if r, _ := s.maintain(t.Context(), agent.Task{Primary: c.primary, Settings: agent.Settings{Async: c.async}}); r.Raised != c.want {
+		if r, _ := s.n.server.maintain(t.Context(), agent.Task{Primary: c.primary, Settings: agent.Settings{Async: c.async}}); r.Raised != c.want {
 			t.Errorf("%+v: raised: %t", c, r.Raised)
 		}
 	}

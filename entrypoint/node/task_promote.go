@@ -12,8 +12,8 @@ import (
 
 // promote closes the gate and promotes the standby to the elected timeline (PROTOCOL 5.6). Clients stay out until
 // admit.
-func (s *shell) promote(ctx context.Context, t agent.Task) (agent.Result, error) {
-	pg := s.n.pg.promotion
+func (s *localServer) promote(ctx context.Context, t agent.Task) (agent.Result, error) {
+	pg := s.pg
 	steps := newStepTimer()
 	if err := s.fitToLineage(ctx, t); err != nil {
 		return agent.Result{}, err
@@ -38,11 +38,11 @@ func (s *shell) promote(ctx context.Context, t agent.Task) (agent.Result, error)
 }
 
 // startPrimary starts Postgres read-write, with the gate closed.
-func (s *shell) startPrimary(ctx context.Context, t agent.Task) (agent.Result, error) {
+func (s *localServer) startPrimary(ctx context.Context, t agent.Task) (agent.Result, error) {
 	if err := s.prepareForWrites(ctx, t); err != nil {
 		return agent.Result{}, err
 	}
-	if err := s.n.pg.promotion.Start(ctx, pgctl.StartSpec{Settings: taskSettings(t), GateClosed: true}); err != nil {
+	if err := s.pg.Start(ctx, pgctl.StartSpec{Settings: taskSettings(t), GateClosed: true}); err != nil {
 		return agent.Result{}, err
 	}
 	return s.prepareForStandbys(ctx, t, agent.Result{})
@@ -50,23 +50,23 @@ func (s *shell) startPrimary(ctx context.Context, t agent.Task) (agent.Result, e
 
 // prepareForWrites must precede a promotion or a read-write start. It releases the ballast if necessary, records that a
 // primary ran here, and waits for the watchdog. A promotion runs it while the gate closes, so it adds no latency.
-func (s *shell) prepareForWrites(ctx context.Context, t agent.Task) error {
+func (s *localServer) prepareForWrites(ctx context.Context, t agent.Task) error {
 	s.releaseBallast(t)
 	return errors.Join(s.n.files.saveServed(), s.waitWatchdogArmed(ctx))
 }
 
 // prepareForStandbys creates the replication role and slots, and reads R of PROTOCOL 5.7.c.
-func (s *shell) prepareForStandbys(ctx context.Context, t agent.Task, r agent.Result) (agent.Result, error) {
+func (s *localServer) prepareForStandbys(ctx context.Context, t agent.Task, r agent.Result) (agent.Result, error) {
 	if r.Flush == 0 {
-		st, err := s.n.pg.promotion.Observe(ctx)
+		st, err := s.pg.Observe(ctx)
 		if err != nil {
 			return r, err
 		}
 		r.Flush = st.Flush
 	}
-	if _, err := s.n.pg.promotion.EnsureRoles(ctx); err != nil {
+	if _, err := s.pg.EnsureRoles(ctx); err != nil {
 		return r, err
 	}
-	_, err := s.n.pg.promotion.EnsureSlots(ctx, t.Members)
+	_, err := s.pg.EnsureSlots(ctx, t.Members)
 	return r, err
 }

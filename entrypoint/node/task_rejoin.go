@@ -16,7 +16,7 @@ import (
 )
 
 // rejoin rewinds or clones the data directory. The floor is durable before any WAL is replaced (PROTOCOL 8.4).
-func (s *shell) rejoin(ctx context.Context, t agent.Task, show func(string)) (agent.Result, error) {
+func (s *localServer) rejoin(ctx context.Context, t agent.Task, show func(string)) (agent.Result, error) {
 	if err := s.n.files.saveFloor(t.Floor); err != nil {
 		return agent.Result{}, err
 	}
@@ -26,7 +26,7 @@ func (s *shell) rejoin(ctx context.Context, t agent.Task, show func(string)) (ag
 	}
 	defer s.countDiscarded(time.Now())
 	if t.Kind == agent.TaskRewind {
-		err := s.n.pg.rejoin.Rewind(ctx, src, pgctl.RewindTarget{SystemID: t.System, Timeline: t.Timeline})
+		err := s.pg.Rewind(ctx, src, pgctl.RewindTarget{SystemID: t.System, Timeline: t.Timeline})
 		if errors.Is(err, pgctl.ErrSourceUnreachable) {
 			err = fmt.Errorf("%w: %w", agent.ErrSourceUnreachable, err)
 		} else if errors.Is(err, pgctl.ErrFileAccess) {
@@ -39,7 +39,7 @@ func (s *shell) rejoin(ctx context.Context, t agent.Task, show func(string)) (ag
 	}
 	// The step begins with the first report, because the agent takes any note for the end of the last failure.
 	count := sync.OnceValue(func() progress.Count { return progress.Report(time.Now, show, s.n.log).Begin("copying the data") })
-	err := s.n.pg.rejoin.Clone(ctx, src, t.System, func(done, total int64) { count()(done, total) })
+	err := s.pg.Clone(ctx, src, t.System, func(done, total int64) { count()(done, total) })
 	if errors.Is(err, pgctl.ErrOldDataKept) {
 		err = fmt.Errorf("%w; %w", err, agent.ErrOldDataKept)
 	} else if errors.Is(err, pgctl.ErrNoSpace) {
@@ -51,11 +51,11 @@ func (s *shell) rejoin(ctx context.Context, t agent.Task, show func(string)) (ag
 	return s.inspect(ctx)
 }
 
-func (s *shell) confirmClone() error { return s.n.pg.rejoin.ConfirmStreaming() }
+func (s *localServer) confirmClone() error { return s.pg.ConfirmStreaming() }
 
 // countDiscarded adds the transactions discarded since a given time to the metrics.
-func (s *shell) countDiscarded(since time.Time) {
-	for _, d := range s.n.pg.rejoin.Discarded() {
+func (s *localServer) countDiscarded(since time.Time) {
+	for _, d := range s.pg.Discarded() {
 		if d.At >= since.UnixMilli() {
 			s.n.counters.Discarded(d.Transactions)
 		}

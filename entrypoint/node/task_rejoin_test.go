@@ -45,7 +45,7 @@ func (p *cloningPG) Clone(_ context.Context, _ pgctl.Source, _ cluster.SystemID,
 func TestCloneShowsBytes(t *testing.T) {
 	p := &cloningPG{fakePG{disk: pgctl.Disk{Kind: pgctl.Empty}}}
 	s := newTestShell(t, &p.fakePG)
-	s.n.pg = splitByJob(p)
+	s.n.server.pg = p
 	var notes []string
 	_, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskClone}, func(note string) { notes = append(notes, note) })
 	if err != nil || !slices.Contains(notes, "copying the data: 1.0 of 3.0 GB") {

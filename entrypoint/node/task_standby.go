@@ -17,7 +17,7 @@ import (
 )
 
 // startStandby starts Postgres in recovery and creates the members' slots.
-func (s *shell) startStandby(ctx context.Context, t agent.Task) error {
+func (s *localServer) startStandby(ctx context.Context, t agent.Task) error {
 	if t.Host != "" {
 		upstreamSet := make(chan struct{})
 		ctx, stop := context.WithCancel(ctx)
@@ -27,7 +27,7 @@ func (s *shell) startStandby(ctx context.Context, t agent.Task) error {
 		}()
 		defer func() { stop(); <-upstreamSet }()
 	}
-	err := s.n.pg.standby.Start(ctx, pgctl.StartSpec{Recovery: true, Settings: pgctl.StandbySettings(), Timeline: t.Timeline, History: t.Lineage, Elected: t.Primary})
+	err := s.pg.Start(ctx, pgctl.StartSpec{Recovery: true, Settings: pgctl.StandbySettings(), Timeline: t.Timeline, History: t.Lineage, Elected: t.Primary})
 	if errors.Is(err, pgctl.ErrNeedsWAL) {
 		return fmt.Errorf("%w: %w", agent.ErrNeedsWAL, err)
 	}
@@ -35,7 +35,7 @@ func (s *shell) startStandby(ctx context.Context, t agent.Task) error {
 		return err
 	}
 	if t.Parent != 0 {
-		if err := s.n.pg.standby.AddStubs(t.Parent, t.Timeline); err != nil {
+		if err := s.pg.AddStubs(t.Parent, t.Timeline); err != nil {
 			return err
 		}
 	}
@@ -43,17 +43,17 @@ func (s *shell) startStandby(ctx context.Context, t agent.Task) error {
 	if t.Primary {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		_, _ = s.n.pg.standby.EnsureSlots(ctx, t.Members)
+		_, _ = s.pg.EnsureSlots(ctx, t.Members)
 		return nil
 	}
-	_, err = s.n.pg.standby.EnsureSlots(ctx, t.Members)
+	_, err = s.pg.EnsureSlots(ctx, t.Members)
 	return err
 }
 
 // setUpstream makes the standby follow another upstream. Before that it moves WAL of foreign timelines away
 // (PROTOCOL 5.5.f).
-func (s *shell) setUpstream(ctx context.Context, t agent.Task) error {
-	pg := s.n.pg.standby
+func (s *localServer) setUpstream(ctx context.Context, t agent.Task) error {
+	pg := s.pg
 	s.releaseBallast(t)
 	if err := s.fitToLineage(ctx, t); err != nil {
 		return err
@@ -67,15 +67,15 @@ func (s *shell) setUpstream(ctx context.Context, t agent.Task) error {
 
 // setUpstreamEarly sets the upstream of a new clone as soon as the postmaster runs. It cannot wait for startup to
 // finish, because the clone may need the upstream's WAL to become consistent.
-func (s *shell) setUpstreamEarly(ctx context.Context, t agent.Task) {
+func (s *localServer) setUpstreamEarly(ctx context.Context, t agent.Task) {
 	// The postmaster has its signal handlers once postmaster.pid exists. Before that, a SIGHUP could kill it.
 	pidFile := filepath.Join(s.n.opt.Postgres.DataDir, "postmaster.pid")
 	// A start that falls back to the last good configuration runs another postmaster, with a parked upstream.
 	served := 0
 	for pace := poll.Begin(2 * time.Millisecond); pace.Next(ctx); {
-		if pid := s.n.pg.lifecycle.Pid(); pid != 0 && pid != served && exists(pidFile) && ctx.Err() == nil {
+		if pid := s.pg.Pid(); pid != 0 && pid != served && exists(pidFile) && ctx.Err() == nil {
 			served = pid
-			if err := s.n.pg.standby.SetUpstream(t.Host, t.Port, t.App); err != nil {
+			if err := s.pg.SetUpstream(t.Host, t.Port, t.App); err != nil {
 				s.n.log.Warn("set the upstream of a new clone", "err", err)
 			}
 		}
@@ -85,11 +85,11 @@ func (s *shell) setUpstreamEarly(ctx context.Context, t agent.Task) {
 // fitToLineage moves WAL outside the epoch's lineage away before a running standby follows or is promoted. If there was
 // any, it restarts Postgres, which may have adopted the foreign timeline (PROTOCOL 5.5.f). Before following, it also
 // cuts off an incomplete last record (5.5.i).
-func (s *shell) fitToLineage(ctx context.Context, t agent.Task) error {
+func (s *localServer) fitToLineage(ctx context.Context, t agent.Task) error {
 	if t.Timeline == 0 { // this node does not know the lineage yet
 		return nil
 	}
-	pg := s.n.pg.standby
+	pg := s.pg
 	var moved int
 	var cut bool
 	var err error
@@ -117,30 +117,30 @@ func (s *shell) fitToLineage(ctx context.Context, t agent.Task) error {
 }
 
 // checkAttach prepares this node to be a peer's upstream, and reports which WAL it can send (PROTOCOL 5.5.c).
-func (s *shell) checkAttach(ctx context.Context, t agent.Task) (agent.Result, error) {
+func (s *localServer) checkAttach(ctx context.Context, t agent.Task) (agent.Result, error) {
 	if t.Parent != 0 {
-		if err := s.n.pg.standby.AddStubs(t.Parent, t.Timeline); err != nil {
+		if err := s.pg.AddStubs(t.Parent, t.Timeline); err != nil {
 			return agent.Result{}, err
 		}
-		if half, err := s.n.pg.standby.HasPartialRecord(cluster.HistoryEntry{Timeline: t.Parent, Switch: t.Fork}); half || err != nil {
+		if half, err := s.pg.HasPartialRecord(cluster.HistoryEntry{Timeline: t.Parent, Switch: t.Fork}); half || err != nil {
 			return agent.Result{HalfRecord: half}, err
 		}
 	}
-	if err := s.n.pg.standby.AdmitMembers(); err != nil {
+	if err := s.pg.AdmitMembers(); err != nil {
 		return agent.Result{}, err
 	}
-	oldest, err := s.n.pg.standby.OldestWAL()
+	oldest, err := s.pg.OldestWAL()
 	if err != nil {
 		return agent.Result{}, err
 	}
-	flush, err := s.n.pg.standby.TerminateSender(ctx, t.Slot)
+	flush, err := s.pg.TerminateSender(ctx, t.Slot)
 	return agent.Result{Flush: flush, Oldest: oldest}, err
 }
 
 // watchFlush reports this standby's flush LSN on a timeline to the agent whenever it advances (PROTOCOL 5.7.c).
-func (s *shell) watchFlush(ctx context.Context, t agent.Task) error {
+func (s *localServer) watchFlush(ctx context.Context, t agent.Task) error {
 	if t.Unopened {
-		p, err := s.n.pg.standby.FlushedInFiles()
+		p, err := s.pg.FlushedInFiles()
 		if err == nil && p.Timeline == t.Timeline {
 			s.n.loop.Post(agent.FlushSeen{Position: p})
 		}
@@ -153,7 +153,7 @@ func (s *shell) watchFlush(ctx context.Context, t agent.Task) error {
 		if !hint.Due(t.Timeline == 1 || exists(history)) {
 			continue
 		}
-		rec, err := s.n.pg.standby.ReceiverStatus(ctx)
+		rec, err := s.pg.ReceiverStatus(ctx)
 		if err != nil {
 			return err
 		}
@@ -166,7 +166,7 @@ func (s *shell) watchFlush(ctx context.Context, t agent.Task) error {
 	return nil
 }
 
-func (s *shell) resumeReplay(ctx context.Context) error {
-	_, err := s.n.pg.standby.ResumeReplay(ctx)
+func (s *localServer) resumeReplay(ctx context.Context) error {
+	_, err := s.pg.ResumeReplay(ctx)
 	return err
 }

@@ -35,15 +35,15 @@ func (n *node) serveNonLink(ctx context.Context, c *tls.Conn) {
 	}
 	defer context.AfterFunc(ctx, func() { _ = c.NetConn().Close() })()
 	w := bufio.NewWriterSize(c, 1<<18)
-	if err := errors.Join(n.pg.upgradeSource.PackUpgraded(w), w.Flush(), c.Close()); err != nil {
+	if err := errors.Join(n.pg.PackUpgraded(w), w.Flush(), c.Close()); err != nil {
 		n.log.Warn("send the upgraded data", "err", err)
 	}
 }
 
 // upgrade does the tasks of an upgrade to another major version (PROTOCOL 20).
-func (s *shell) upgrade(ctx context.Context, t agent.Task, show func(string)) (r agent.Result, err error) {
+func (s *localServer) upgrade(ctx context.Context, t agent.Task, show func(string)) (r agent.Result, err error) {
 	ctx = pgctl.WithUpgradeSteps(ctx, progress.Report(time.Now, show, s.n.log))
-	pg := s.n.pg.upgrade
+	pg := s.pg
 	switch t.Kind {
 	case agent.TaskDryRunUpgrade:
 		if err = pg.CheckUpgradeSettings(ctx); err == nil && !t.Request.SettingsOnly {
@@ -72,8 +72,8 @@ func (s *shell) upgrade(ctx context.Context, t agent.Task, show func(string)) (r
 }
 
 // receiveUpgrade stops the standby and rebuilds a peer's upgraded data from its own files.
-func (s *shell) receiveUpgrade(ctx context.Context, t agent.Task) (u cluster.Upgraded, err error) {
-	pg := s.n.pg.upgrade
+func (s *localServer) receiveUpgrade(ctx context.Context, t agent.Task) (u cluster.Upgraded, err error) {
+	pg := s.pg
 	limit, cancel := context.WithTimeout(ctx, replayLimit)
 	defer cancel()
 	if pg.Running() {
@@ -111,7 +111,7 @@ func (n *node) saveKit(ctx context.Context) {
 			return
 		case <-time.After(wait):
 		}
-		if !n.pg.upgrade.Running() {
+		if !n.pg.Running() {
 			continue
 		}
 		var output bytes.Buffer

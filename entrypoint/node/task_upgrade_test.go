@@ -24,8 +24,8 @@ func TestReceiveUpgradeReplaysFirst(t *testing.T) {
 	for i, fails := range slices.Backward(steps) {
 		p := &replayingPG{fakePG{running: true, fails: fails}}
 		s := newTestShell(t, &p.fakePG)
-		s.n.pg = splitByJob(p)
-		_, err := s.upgrade(t.Context(), agent.Task{Kind: agent.TaskUpgrade, Peer: 2}, nil)
+		s.n.server.pg = p
+		_, err := s.n.server.upgrade(t.Context(), agent.Task{Kind: agent.TaskUpgrade, Peer: 2}, nil)
 		if !errors.Is(err, errFake) || !slices.Equal(p.calls, steps[:i+1]) {
 			t.Fatalf("%s fails: it did %q, %v", fails, p.calls, err)
 		}

@@ -15,11 +15,12 @@ import (
 
 // Work runs one of the agent's tasks and records it in the metrics.
 func (s *shell) Work(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
-	if s.n.opt.Agent.Witness {
+	server := s.n.server
+	if server == nil {
 		return agent.Result{}, errWitness
 	}
 	begun := Now()
-	r, err := s.dispatchTask(ctx, t, progress)
+	r, err := server.dispatchTask(ctx, t, progress)
 	result := "ok"
 	switch {
 	case err != nil && errors.Is(ctx.Err(), context.Canceled):
@@ -28,12 +29,12 @@ func (s *shell) Work(ctx context.Context, t agent.Task, progress func(string)) (
 		result = "error"
 	}
 	s.n.counters.Task(string(t.Kind), result, Now()-begun)
-	r.Port, r.NoLocks = s.n.pg.lifecycle.Port(), pgctl.IsOutOfMemory(err)
+	r.Port, r.NoLocks = server.pg.Port(), pgctl.IsOutOfMemory(err)
 	return r, err
 }
 
 // dispatchTask calls the code for a task, which is in one of the task_*.go files.
-func (s *shell) dispatchTask(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
+func (s *localServer) dispatchTask(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
 	switch t.Kind {
 	case agent.TaskKill:
 		return agent.Result{}, s.kill(ctx, t)

@@ -20,10 +20,10 @@ const (
 )
 
 // maintainWALArchive keeps the archive of the user's archive_command complete (PROTOCOL 12.13).
-func (n *node) maintainWALArchive(ctx context.Context) {
-	keeper := n.pg.backup.ArchiveKeeper()
+func (s *localServer) maintainWALArchive(ctx context.Context) {
+	keeper := s.pg.ArchiveKeeper()
 	reported := agent.ArchivedSeen{Archived: &cluster.Archived{}}
-	n.loop.Post(reported)
+	s.n.loop.Post(reported)
 	var due time.Time
 	var epoch cluster.Epoch // of the last pass
 	for quietSince := time.Now(); ; {
@@ -34,9 +34,9 @@ func (n *node) maintainWALArchive(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-n.pulse.After(wait):
+		case <-s.n.pulse.After(wait):
 		}
-		v := apiNode{n}.View()
+		v := apiNode{s.n}.View()
 		if !v.PostgresUp() || v.ServingPrimary() == 0 {
 			quietSince = time.Now()
 			continue
@@ -54,11 +54,11 @@ func (n *node) maintainWALArchive(ctx context.Context) {
 			quietSince = time.Now()
 		} else if time.Since(quietSince) > archiveErrorGrace {
 			quietSince = time.Now()
-			n.log.Warn("the archive of archive_command may have gaps", "err", err)
+			s.n.log.Warn("the archive of archive_command may have gaps", "err", err)
 		}
 		if seen := (agent.ArchivedSeen{Archived: r.Archived, Trouble: r.Trouble}); !reflect.DeepEqual(seen, reported) {
 			reported = seen
-			n.loop.Post(reported)
+			s.n.loop.Post(reported)
 		}
 	}
 }

@@ -74,7 +74,7 @@ const watchdogArmTimeout = 10 * time.Second
 
 // waitWatchdogArmed waits until the watchdog has confirmed the deadline of this lease (PROTOCOL 4.5.c). After a crash
 // of Postgres the watchdog is a new one too, which may not have heard of the lease yet.
-func (s *shell) waitWatchdogArmed(ctx context.Context) error {
+func (s *localServer) waitWatchdogArmed(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, watchdogArmTimeout)
 	defer cancel()
 	return pollUntil(ctx, func() error {

@@ -38,14 +38,14 @@ func TestWatchFlushSlowsDown(t *testing.T) {
 		}{{30 * time.Millisecond, true, 14, 15}, {10 * time.Second, true, 100, 200}, {80 * time.Millisecond, false, 2, 2}} {
 			p := &polledPG{fakePG: &fakePG{}}
 			s := newTestShell(t, p.fakePG)
-			s.n.pg.standby, s.n.opt.Postgres.DataDir = p, t.TempDir()
+			s.n.server.pg, s.n.opt.Postgres.DataDir = p, t.TempDir()
 			if dir := filepath.Join(s.n.opt.Postgres.DataDir, "pg_wal"); c.hasHistory {
 				if err := errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(dir, wal.HistoryName(2)), nil, 0o600)); err != nil {
 					t.Fatal(err)
 				}
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), c.took)
-			err := s.watchFlush(ctx, agent.Task{Timeline: 2})
+			err := s.n.server.watchFlush(ctx, agent.Task{Timeline: 2})
 			cancel()
 			if err != nil || p.polls < c.least || p.polls > c.most {
 				t.Errorf("%+v: %d polls (%v)", c, p.polls, err)
