@@ -1,0 +1,36 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cluster
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestProblemText(t *testing.T) {
+	for _, c := range []struct{ text, remedy, whole, public string }{
+		{"it is full", "", "it is full", "it is full"},
+		{"it is full", "free some", "it is full: free some", "it is full: free some"},
+		{"it is full", "Free some", "it is full. Free some", "it is full. Free some"},
+		{"exited: ERROR: hunter2: FATAL: x", "fix it", "exited: ERROR: hunter2: FATAL: x; fix it", "exited: fix it"},
+		{"exited: PANIC:  hunter2", "", "exited: PANIC:  hunter2", "exited: `pgquorum status` shows"},
+		{"rules apply, if there were any: hunter2", "", "rules apply, if there were any: hunter2", "rules apply, if there were any: `pgquorum"},
+	} {
+		p := NewProblem("code", SeverityError, c.text, c.remedy)
+		if public := p.Public().String(); p.String() != c.whole || !strings.HasPrefix(public, c.public) || strings.Contains(public, "hunter2") {
+			t.Errorf("%q gives %q, and in public %q", c.text, p, public)
+		}
+	}
+}
+
+func TestTroubleIsFirstSeriousProblem(t *testing.T) {
+	var l Problems
+	l.Add("absent", SeverityError, "", "a remedy")
+	if l.Add("mild", SeverityWarning, "mild", ""); l.Trouble().String() != "" {
+		t.Errorf("the trouble of %v is %q", l, l.Trouble())
+	}
+	l.Add("cause", SeverityError, "cause", "")
+	if l.Add("effect", SeverityCritical, "effect", ""); l.Trouble().Code != "cause" {
+		t.Errorf("the trouble of %v is %q", l, l.Trouble())
+	}
+}
