@@ -3,7 +3,6 @@
 package agent
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -110,24 +109,29 @@ func (m *Machine) addBackupStatus(s *cluster.Status) {
 		a := m.backups.archive
 		a.Asked, a.Answers, a.Claim = m.backups.asked, true, cluster.ClaimArchive{}
 		s.Archive, s.BackupsExpected = &a, true
-		if a.TrialSkipped != "" && !strings.Contains(s.Trouble, a.TrialSkipped) {
+		if a.TrialSkipped != "" && !a.TrialOverdue { // then it is a problem
 			s.Advice = append(s.Advice, "the restore test was skipped: "+a.TrialSkipped+". It is tried again after the next base backup")
 		}
 		return
 	}
-	if why := m.backupsMissing(); why != "" {
-		s.Trouble, s.BackupsExpected = cmp.Or(s.Trouble, why), true
+	s.BackupsExpected = m.backupsMissing() != ""
+}
+
+func (m *Machine) addBackupProblems(l *cluster.Problems) {
+	l.Add(cluster.ProblemBackupFailing, cluster.SeverityError, m.backups.archive.Trouble, "")
+	l.Add("archive_incomplete", cluster.SeverityError, m.backups.walArchive.Trouble, "")
+	if !m.opt.Archive {
+		l.Add(cluster.ProblemBackupUnset, cluster.SeverityError, m.backupsMissing(), "Set it and restart this node. To do without backups, set PGQUORUM_BACKUP=off on all nodes")
 	}
 }
 
 // backupsMissing is the trouble of a node without PGQUORUM_BACKUP that should have it (PROTOCOL 19.15).
 func (m *Machine) backupsMissing() string {
-	const remedy = ". Set it and restart this node. To do without backups, set PGQUORUM_BACKUP=off on all nodes"
 	switch {
 	case m.st != nil && m.isPrimary() && slices.ContainsFunc(m.peers, m.makesBackups):
-		return "backups: none are taken, because the primary has no PGQUORUM_BACKUP, although other nodes have it" + remedy
+		return "backups: none are taken, because the primary has no PGQUORUM_BACKUP, although other nodes have it"
 	case m.backups.Lost:
-		return "backups: PGQUORUM_BACKUP was set on this node and is missing now, so none are taken while it is the primary" + remedy
+		return "backups: PGQUORUM_BACKUP was set on this node and is missing now, so none are taken while it is the primary"
 	}
 	return ""
 }

@@ -93,7 +93,7 @@ func TestSkippedRestoreTestIsShown(t *testing.T) {
 	l := newPrimary(t)
 	l.m.opt.Archive = true
 	for trouble, want := range map[string]bool{"": true, "no restore test since May: " + why: false} {
-		l.step(ArchiveSeen{Archive: cluster.Archive{TrialSkipped: why, Trouble: trouble}})
+		l.step(ArchiveSeen{Archive: cluster.Archive{TrialSkipped: why, TrialOverdue: !want, Trouble: trouble}})
 		if s := l.m.Status(); strings.Contains(strings.Join(s.Advice, "\n"), "the restore test was skipped: "+why) != want {
 			t.Errorf("with the trouble %q: %q", trouble, s.Advice)
 		}

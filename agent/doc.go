@@ -26,7 +26,8 @@
 //	reconcile.go           runs the node table                          nodeDecision
 //	leader.go              runs the raft leader's tables                leaderState
 //	peers.go               links, messages, evidence of death           peerSet
-//	status.go              what the node publishes                      statusState, problems
+//	status.go              what the node publishes                      statusState
+//	problems.go            what is wrong with this node                 problems
 //	pace.go                when the next tick and poll are due          paceState
 //	timeline.go            where the time of an outage goes             timeline
 //	log.go                 log lines                                    statuslog.Tracker

@@ -4,6 +4,7 @@ package agent
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -17,8 +18,8 @@ func TestStatusNamesDeniedFiles(t *testing.T) {
 		t.Errorf("the trouble is %q", got)
 	}
 	l.step(ArchivedSeen{Trouble: "a gap"})
-	if s := l.m.Status(); s.Trouble != "a gap" || !strings.Contains(strings.Join(s.Advice, ""), want) {
-		t.Errorf("with another trouble: %q, %q", s.Trouble, s.Advice)
+	if s := l.m.Status(); s.Trouble != "a gap" || !strings.Contains(fmt.Sprint(s.Problems), want) {
+		t.Errorf("with another trouble: %q, %q", s.Trouble, s.Problems)
 	}
 	l.step(FilesSeen{})
 	if got := l.m.Status().Advice; len(got) > 0 {

@@ -65,10 +65,9 @@ func (m *Machine) onCommitsProbed(t *runningTask, e Done) {
 	}
 }
 
-// forgeryTrouble lasts as long as the switchover cannot take place.
-func (m *Machine) forgeryTrouble() string {
-	if !m.node.commitProbes.forged {
-		return ""
+// addForgeryProblem adds a problem that lasts as long as the switchover cannot take place.
+func (m *Machine) addForgeryProblem(l *cluster.Problems) {
+	if m.node.commitProbes.forged {
+		l.Add("acknowledgement_forged", cluster.SeverityCritical, forgeryProblem, "First "+forgeryRemedy+", then run pgquorum switchover")
 	}
-	return forgeryProblem + ". First " + forgeryRemedy + ", then run pgquorum switchover"
 }

@@ -19,10 +19,8 @@ type maintenanceState struct {
 
 // diagnosis is what the last round of maintenance found in the running Postgres.
 type diagnosis struct {
-	retainedWAL     []cluster.RetainedWAL // for absent members
-	retentionReason string                // the inactive slot or failing archiver that retains WAL
-	connExhaustion  string                // why connection slots are exhausted
-	connHolder      string                // the client that holds most of them
+	retainedWAL []cluster.RetainedWAL // for absent members
+	found       cluster.Problems      // by the checks
 }
 
 // startBackgroundTasks starts the background tasks that are due.
@@ -89,23 +87,23 @@ func (m *Machine) startMaintenance() {
 // onMaintenanceDone records what a round of maintenance found, and logs new problems.
 func (m *Machine) onMaintenanceDone(t *runningTask, e Done) {
 	r, n := &e.Result, &m.node
+	found := r.problems()
 	if r.NoLocks && t.Primary {
-		r.Full, r.Holder = "no client can log in: Postgres is out of shared memory", "usually one session holds too many locks, and the Postgres log shows its statement. "+
-			"Stop that application, or run `pgquorum failover`"
+		found.Add("locks_exhausted", cluster.SeverityCritical, "no client can log in: Postgres is out of shared memory",
+			"Usually one session holds too many locks, and the Postgres log shows its statement. Stop that application, or run `pgquorum failover`")
 	}
 	if r.Raised && m.image.weakCommitSettings > 0 { // the status may name that subscription
 		m.image.next = m.now
 	}
-	if r.Hoard != "" && n.retentionReason == "" {
-		m.log(true, "wal is retained", "", r.Hoard)
-	}
-	if r.Full != "" && n.connExhaustion == "" {
-		m.log(true, "connection slots are exhausted", "", r.Full+"; "+r.Holder)
+	for _, p := range found {
+		if len(n.found.With(p.Code)) == 0 {
+			m.log(true, "problem found", "", string(p.Code)+": "+p.String())
+		}
 	}
 	if r.Barred != "" && r.Barred != n.replicationBlocker {
 		m.log(true, "this node is not fit to be the primary", "", r.Barred)
 	}
-	n.retainedWAL, n.retentionReason, n.connExhaustion, n.connHolder, n.replicationBlocker = r.Kept, r.Hoard, r.Full, r.Holder, r.Barred
+	n.retainedWAL, n.found, n.replicationBlocker = r.Kept, found, r.Barred
 	if e.Err == nil {
 		m.maintenance.altered, n.noLogin = r.Altered, r.NoLogin
 		m.recordSlots(t.Primary, e.Result)

@@ -3,7 +3,6 @@
 package agent
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -52,13 +51,7 @@ func (m *Machine) reconcileNode() {
 		m.logDecision(d.Outcome.Trouble, "node", d.Rule, d.Outcome.Why)
 	}
 	m.decision = nodeDecision{d.Outcome, d.Rule}
-	m.node.trouble = cmp.Or(m.node.exitReason, m.node.taskFailure) // a task that fails after Postgres exited is seldom the cause
-	if m.node.notCloned {                                          // unless it is the clone that was to fix that
-		m.node.trouble = cmp.Or(m.node.taskFailure, m.node.exitReason)
-	}
-	if d.Outcome.Trouble {
-		m.node.trouble = d.Outcome.Why
-	}
+	m.recordTrouble(d.Outcome)
 	if d.Outcome.Act == cluster.ActFence {
 		m.fence()
 		return

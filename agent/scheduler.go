@@ -97,7 +97,8 @@ func (m *Machine) onProgress(e Progress) {
 			m.extendStop()
 		}
 		if m.tasks.inForeground(TaskClone) { // it makes progress, so its last failure is obsolete
-			m.node.taskFailure, m.node.trouble, m.node.cloneLacksSpace = "", m.node.exitReason, false
+			m.node.taskFailure, m.node.cloneLacksSpace = "", false
+			m.node.trouble = m.failures()
 		}
 		return
 	}
@@ -238,7 +239,8 @@ func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
 		n.initFailed, n.taskFailure, n.retryAt = e.Err.Error(), "", 0 // it is not run again, and rule R115 reports why
 		n.requireInspection()
 	case TaskKill: // nothing else may happen before it has worked
-		n.trouble = n.taskFailure
+		n.trouble = m.failures()
+		slices.Reverse(n.trouble)
 		m.startTask(Task{Kind: TaskKill, Limit: t.Limit})
 	case TaskPromote, TaskStartPrimary:
 		if t.Epoch == m.epoch() {

@@ -29,18 +29,6 @@ type statusState struct {
 // expedite has the next status go out in this step.
 func (s *statusState) expedite() { s.sentAt = 0 }
 
-// problems are the failures that the status reports.
-type problems struct {
-	trouble            string // the one that an operator reads first
-	taskFailure        string // the last failed task, until one succeeds
-	initFailed         string // why the first initialisation failed
-	exitReason         string // why Postgres last exited unexpectedly, until it serves or streams again
-	oomKilled          bool   // that was the OOM killer
-	upgradeError       string // why the last upgrade on this node failed
-	replicationBlocker string // what keeps other nodes from connecting; an election needs it after Postgres has exited
-	noLogin            string // why pg_hba.conf rejects every client
-}
-
 // sendStatus sends this node's status to its peers, every 100 ms or slow beat, and at once after an important change.
 // While the node is idle a status may wait to be batched with other messages, and only the raft leader gets each one: the others get
 // enough to satisfy StatusFresh.
@@ -78,7 +66,7 @@ func (m *Machine) Status() cluster.Status {
 		Role: m.role(), Epoch: m.epoch(), Promise: m.promise.durable, Position: m.node.end.pos, Known: m.node.end.known(),
 		Streaming: m.pg.Streaming, GrantAgeMS: -1, Backlog: m.pg.Backlog, ReplayLSN: m.pg.Replay,
 		Serving: m.node.serving, Checkpoint: m.node.hasCheckpoint, Task: m.currentActivity(), TaskNote: m.taskProgress(),
-		Trouble: cmp.Or(m.node.trouble, m.opt.Trouble), Said: m.node.initFailed, Leaving: m.stop.begun, RaftMatch: m.applied, Port: m.opt.Port,
+		Said: m.node.initFailed, Leaving: m.stop.begun, RaftMatch: m.applied, Port: m.opt.Port,
 		LeaseMS: m.opt.LeaseMS, DiskFree: m.space.Free, Ballast: m.space.Ballast, Room: m.space.pressure, Kept: m.node.retainedWAL,
 		Image: m.pg.Image, Data: m.pg.Data, Unused: m.unused(),
 		Copying: m.node.copying() || m.tasks.inForeground(TaskClone) || m.tasks.inForeground(TaskRewind),
@@ -87,12 +75,8 @@ func (m *Machine) Status() cluster.Status {
 		s.Position, s.Known = m.pg.Position, m.node.floor.Compare(m.pg.Position) <= 0
 	}
 	s.StuckWhy = m.pg.unresponsiveReason()
-	s.Trouble = cmp.Or(m.forgeryTrouble(), s.Trouble, s.StuckWhy)
-	if m.tablespaces.Unfit || s.Trouble == "" && m.tablespaces.Trouble != "" {
-		s.Trouble = m.tablespaces.Trouble
-	}
-	s.Trouble = cmp.Or(s.Trouble, m.node.connExhaustion, m.node.replicationBlocker, m.node.retentionReason, m.backups.archive.Trouble)
-	s.Archived, s.Trouble = m.backups.walArchive.Archived, cmp.Or(s.Trouble, m.backups.walArchive.Trouble)
+	s.Archived, s.Problems = m.backups.walArchive.Archived, bounded(m.listProblems())
+	s.Trouble = troubleText(s.Problems.Trouble())
 	s.Known = s.Known && !m.otherSystem()
 	s.Eligible, s.WhyNot = m.eligible()
 	s.Differs, s.Lacks, s.Texts, s.Advice = m.image.differences(), m.image.lacks, m.image.indexCheck, m.image.advice(m.node.serving)
@@ -100,7 +84,6 @@ func (m *Machine) Status() cluster.Status {
 		s.Advice = append([]string{m.opt.Advice}, s.Advice...)
 	}
 	m.addBackupStatus(&s)
-	m.addFileTrouble(&s)
 	m.addReplayAdvice(&s)
 	m.addSpaceStatus(&s)
 	m.addKeysStatus(&s)
@@ -117,9 +100,6 @@ func (m *Machine) Status() cluster.Status {
 	s.GrantAgeMS, s.SlowMS = m.primarySilence().Milliseconds(), m.slow.took.Milliseconds()
 	s.Evidence = m.evidence()
 	if m.isPrimary() {
-		if m.node.connHolder != "" {
-			s.Advice = append(s.Advice, m.node.connHolder)
-		}
 		if why := m.upgrade.attempt.failed; why != "" {
 			s.Advice = append(s.Advice, fmt.Sprintf("the last `pgquorum upgrade` failed, and the data is unchanged: %.1000s", why))
 		}
@@ -133,7 +113,6 @@ func (m *Machine) Status() cluster.Status {
 		s.StuckMS, s.ShutMS, s.Refuses = m.commitsStalledFor().Milliseconds(), m.pg.Shut.Milliseconds(), m.readOnly.why
 		if m.suspended() { // Postgres does not hang, and its lease is of no more use
 			s.LeaseLeftMS, s.StuckMS, s.ShutMS, s.StuckWhy = 0, 0, 0, ""
-			s.Trouble = "postgres is suspended until a majority renews the lease"
 		}
 		if m.pg.ReadWrite {
 			s.Position, s.Known = m.pg.Position, true

@@ -4,6 +4,7 @@ package agent
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -160,7 +161,8 @@ type Result struct {
 	Barrier    cluster.LSN           // TaskSettle
 	Port       int                   // of Postgres, if it runs
 	Kept       []cluster.RetainedWAL // TaskMaintenance: WAL retained for absent members
-	Hoard      string                // TaskMaintenance: the inactive slot or failing archiver that retains WAL
+	Problems   cluster.Problems      // TaskMaintenance: what the checks found
+	Hoard      string                // superseded by Problems
 	Barred     string                // TaskMaintenance: the setting that blocks replication from this node
 	NoLogin    string                // TaskMaintenance: why pg_hba.conf rejects every client
 	Slots      []string              // TaskMaintenance: on the primary, the logical slots that are to survive a failover
@@ -169,8 +171,8 @@ type Result struct {
 	Decoding   bool                  // TaskMaintenance: wal_level allows logical slots
 	Dormant    bool                  // TaskMaintenance: but there is none, and the first one will write WAL
 	Raised     bool                  // TaskMaintenance: a subscription's synchronous_commit was raised
-	Full       string                // TaskMaintenance: why connection slots are exhausted
-	Holder     string                // TaskMaintenance: the client that holds most of them
+	Full       string                // superseded by Problems
+	Holder     string                // likewise
 	Ended      Exited                // of a task that failed: why Postgres exited meanwhile
 	Differs    []string              // TaskCheckImage
 	Lacks      bool                  // TaskCheckImage: the image lacks something that clients use
@@ -185,6 +187,16 @@ type Result struct {
 	Fate       cluster.XactStatus    // TaskXactStatus
 	Beside     cluster.Upgraded      // the alternate data directory, if it is complete; zero: none
 	Note       string                // TaskDryRunUpgrade: the summary of the dry run
+}
+
+// problems includes those that a shell reports as it did for 0.2.0.
+func (r *Result) problems() cluster.Problems {
+	l := slices.Clone(r.Problems)
+	if r.Full != "" {
+		l = append(l, cluster.Problem{Code: cluster.ProblemConnections, Severity: cluster.SeverityCritical, Summary: r.Full, Detail: r.Holder})
+	}
+	l.Add(cluster.ProblemWALRetained, cluster.SeverityError, r.Hoard, "")
+	return l
 }
 
 // ErrHalfStarted is the error of a task that restarted Postgres and did not see it ready: it may or may not be running.

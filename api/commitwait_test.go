@@ -3,6 +3,7 @@
 package api
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -38,7 +39,7 @@ func TestCommitsWait(t *testing.T) {
 	if a := isPrimary(v, nil); !a.ok {
 		t.Errorf("primary: %+v", a)
 	}
-	if n := patroniStatus(v, ""); n.Waits == nil || n.Waits.Why != want {
+	if n := patroniStatus(v, ""); n.Waits == nil || !strings.HasSuffix(n.Waits.Why, "a record of Tablespace (its log says more)") {
 		t.Errorf("in the answer of /primary: %+v", n.Waits)
 	}
 	if v = commitsWait(5 * time.Second); !inService(v).ok || Status(v).Waits == nil {

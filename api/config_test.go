@@ -67,7 +67,7 @@ func TestConfigSecretsNeedTheToken(t *testing.T) {
 			t.Errorf("%s: %s", path, text)
 		}
 	}
-	if text := asOperator(t, h, "GET /status", "").Body.String(); strings.Count(text, "hunter") != 3 || !strings.Contains(text, cluster.HiddenValue) {
+	if text := asOperator(t, h, "GET /status", "").Body.String(); !strings.Contains(text, `"detail": "bad value hunter5"`) || strings.Count(text, "hunter") != 7 || !strings.Contains(text, cluster.HiddenValue) {
 		t.Errorf("with the token: %s", text)
 	}
 }
@@ -216,11 +216,11 @@ func TestRuleChanges(t *testing.T) {
 // TestInvalidConfig: a node that could not restart is in trouble. One that holds a change back could restart.
 func TestInvalidConfig(t *testing.T) {
 	v := configured()
-	if d := Status(v); !d.Redundant || d.Members[2].Trouble != "" {
+	if d := Status(v); !d.Redundant || len(d.Problems.With(cluster.ProblemConfigInvalid)) != 0 {
 		t.Errorf("held back: %+v", d)
 	}
 	v.Peers[1].Status.Config.Invalid = "syntax error"
-	if d := Status(v); d.Redundant || d.Members[2].Trouble != invalidConfigTrouble {
+	if d := Status(v); d.Redundant || len(d.Problems.On("pg3").With(cluster.ProblemConfigInvalid)) != 1 {
 		t.Errorf("invalid: %+v", d)
 	}
 }

@@ -14,9 +14,6 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
-// invalidConfigTrouble is the trouble of a node that runs, but could not start again.
-const invalidConfigTrouble = "Postgres would not start with this node's configuration files (docs/guides/troubleshooting.md#pgquorumconfigunusable)"
-
 // configStatus describes the replicated configuration, or returns nil if there is none yet.
 func configStatus(v *view.View) *status.Config {
 	current := v.State.Config()
@@ -124,20 +121,8 @@ func scheduledStatus(v *view.View) *status.Scheduled {
 	return &status.Scheduled{At: formatTime(w.At), From: v.Label(w.From), To: string(w.Target)}
 }
 
-// redactConfig removes Postgres' messages, which quote values. It also replaces the checksums of values by numbers,
-// because they would help to guess a weak password.
+// redactConfig replaces the checksums of values by numbers, because they would help to guess a weak password.
 func redactConfig(d *status.Doc) {
-	const elsewhere = "`pgquorum status` shows the details"
-	for _, m := range d.Members {
-		if m.Config == nil {
-			continue
-		}
-		for _, text := range []*string{&m.Config.HeldWhy, &m.Config.Refused, &m.Config.Invalid} {
-			if *text != "" {
-				*text = elsewhere
-			}
-		}
-	}
 	if d.Config == nil {
 		return
 	}

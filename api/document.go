@@ -16,6 +16,12 @@ import (
 
 // Status builds the document of `pgquorum status --json`.
 func Status(v *view.View) status.Doc {
+	d := describeCluster(v)
+	d.SetProblems(reportedProblems(v))
+	return d
+}
+
+func describeCluster(v *view.View) status.Doc {
 	d := status.Doc{
 		Node: string(v.Name), Version: v.Version, Phase: status.PhaseForming, Forming: v.Forming,
 		Decision: v.Decision, Rule: string(v.Rule), Members: members(v), Gateways: gateways(v), History: []status.Event{}, Changes: []status.Change{},
@@ -76,11 +82,12 @@ func bootstrapProgress(v *view.View) string {
 	return "the database is on " + string(s.NameOf(s.Founder)) + "; clients are accepted once a second node has cloned it"
 }
 
-// redact redacts the document for unauthenticated clients. It removes the output of user scripts, which may quote
-// secrets, and the gateways' addresses, which mostly are those of application hosts.
+// redact redacts the document for unauthenticated clients. Besides the details, it removes what names
+// databases, and the gateways' addresses, which mostly are those of application hosts.
 func redact(d status.Doc) status.Doc {
+	d.RemoveDetails()
 	for i := range d.Members {
-		d.Members[i].Said, d.Members[i].Differs, d.Members[i].NotCopied, d.Members[i].Advice = "", nil, nil, nil
+		d.Members[i].Differs, d.Members[i].NotCopied, d.Members[i].Advice = nil, nil, nil
 	}
 	for i := range d.Gateways {
 		d.Gateways[i].Address = ""

@@ -141,7 +141,7 @@ func (f *httpHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "/liveness":
 		f.writeCheck(w, v, f.liveness.check(v, time.Now()))
 	case "/patroni":
-		writeRedacted(w, http.StatusOK, patroniStatus(v, ""))
+		writeJSON(w, http.StatusOK, patroniStatus(v, ""))
 	case "/cluster":
 		writeJSON(w, http.StatusOK, patroniCluster(v, f.opt.Port))
 	case "/history":
@@ -155,7 +155,7 @@ func (f *httpHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			writeJSON(w, http.StatusOK, Status(v))
 			return
 		}
-		writeRedacted(w, http.StatusOK, redact(Status(v)))
+		writeJSON(w, http.StatusOK, Public(v))
 	default:
 		f.serveHealthCheck(w, r, v, path)
 	}
@@ -177,24 +177,14 @@ func (f *httpHandler) writeCheck(w http.ResponseWriter, v *view.View, a checkRes
 	if !a.ok {
 		code = http.StatusServiceUnavailable
 	}
-	writeRedacted(w, code, patroniStatus(v, a.why))
+	writeJSON(w, code, patroniStatus(v, a.why))
 }
 
-func writeJSON(w http.ResponseWriter, code int, doc any) { writeFiltered(w, code, doc, nil) }
-
-// writeRedacted is writeJSON for unauthenticated clients. It removes Postgres' error messages, which may quote data.
-func writeRedacted(w http.ResponseWriter, code int, doc any) {
-	writeFiltered(w, code, doc, status.Discreet)
-}
-
-func writeFiltered(w http.ResponseWriter, code int, doc any, change func([]byte) []byte) {
+func writeJSON(w http.ResponseWriter, code int, doc any) {
 	b, err := json.MarshalIndent(doc, "", " ")
 	if err != nil {
 		http.Error(w, "encode the answer", http.StatusInternalServerError)
 		return
-	}
-	if change != nil {
-		b = change(b)
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")

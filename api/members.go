@@ -62,17 +62,12 @@ func member(v *view.View, name cluster.NodeName, inc cluster.Incarnation) status
 	if s != nil && inc != 0 {
 		m.Epoch, m.Trouble, m.Differs, m.NotCopied, m.Advice = uint64(s.Epoch), s.Trouble, s.Differs, s.NotCopied, s.Advice
 		m.Image, m.Data, m.DiskLeft = s.Image, s.Data, s.DiskLeft
-		if m.Trouble == "" && s.Disk.Short != "" {
-			m.Trouble = "disk space is short: " + s.Disk.Short
-		}
 		// Otherwise the position predates the last run of Postgres.
 		if s.Position.LSN != 0 && (s.Known || s.Role != cluster.RoleDown) {
 			m.Timeline, m.LSN = uint32(s.Position.Timeline), s.Position.LSN.String()
 		}
 		m.Task = strings.TrimSuffix(s.Task+": "+s.TaskNote, ": ")
-		if m.Config = memberConfig(s.Config, inc == v.Primary()); cannotRestart(s) {
-			m.Trouble = cmp.Or(m.Trouble, invalidConfigTrouble)
-		}
+		m.Config = memberConfig(s.Config, inc == v.Primary())
 		if inc == v.Primary() {
 			m.LeaseMS, m.Advice = v.LeaseLeft().Milliseconds(), slices.Concat(m.Advice, alterSystemWarnings(v, s))
 		}

@@ -218,6 +218,11 @@ func nodeGauges() []metric {
 			"pgquorum_trouble", nil, "1 while this node needs an operator; `pgquorum status` shows why.",
 			boolSeries(func(v *view.View) bool { return v.Local.Trouble != "" }), kindGauge,
 		},
+		{
+			"pgquorum_problem",
+			[]string{"code", "severity", "scope"},
+			"1 for each kind of problem of this `node`, or of the `cluster` as it sees it; absent otherwise.", emitProblems, kindGauge,
+		},
 	}
 }
 

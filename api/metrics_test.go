@@ -45,6 +45,11 @@ func TestMetrics(t *testing.T) {
 			text += line
 		}
 	}
+	for line := range strings.Lines(scrape(t, following("pg1"), nil)) {
+		if strings.Contains(line, "pgquorum_problem") {
+			text += line
+		}
+	}
 	golden(t, "testdata/metrics.txt", text)
 	described := map[string]bool{}
 	for _, m := range append(viewMetrics(), counters()...) {

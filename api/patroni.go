@@ -64,6 +64,7 @@ func patroniStatus(v *view.View, why string) patroniNode {
 		Patroni: patroniSelf{Version: v.Version, Name: string(v.Name)},
 		Epoch:   v.Local.Epoch, Decision: v.Decision, Forming: v.Forming,
 	}
+	status.RemoveQuotes(&n.Why, &n.Decision, &n.Forming) // it needs no token
 	switch {
 	case v.PostgresUp():
 		n.State = "running"
@@ -87,7 +88,9 @@ func patroniStatus(v *view.View, why string) patroniNode {
 	}
 	n.ClusterUnlocked = v.LeaseLeft() == 0
 	if v.Primary() == v.Self {
-		n.Waits = commitWait(v)
+		if n.Waits = commitWait(v); n.Waits != nil {
+			status.RemoveQuotes(&n.Waits.Why)
+		}
 		n.Role, n.LeaseMS, n.XLog.Location = "primary", v.Local.LeaseLeftMS, uint64(v.Local.Position.LSN)
 		for _, s := range v.Local.Senders {
 			n.Replication = append(n.Replication, patroniSender{s.App, s.State, s.Sync})

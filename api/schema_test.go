@@ -100,6 +100,11 @@ func (m schemaBuilder) addOperatorPaths(paths object) {
 // TestSchema writes docs/reference/openapi.json from the Go types and their comments, and validates real responses against it.
 func TestSchema(t *testing.T) {
 	m := schemaBuilder{notes: comments(t, ".", "status", "../store"), defs: object{}}
+	for name, note := range comments(t, "../cluster") {
+		if strings.HasPrefix(name, "Problem.") {
+			m.notes[name] = note
+		}
+	}
 	paths := object{}
 	for path, d := range documents {
 		paths[path] = object{"get": object{"description": d.says, "responses": m.answer(d.is)}}

@@ -13,10 +13,14 @@ import (
 // These functions back package sql.
 
 // Public returns the status document for unauthenticated clients.
-func Public(v *view.View) status.Doc { return status.Quiet(redact(Status(v))) }
+func Public(v *view.View) status.Doc { return redact(Status(v)) }
 
 // Ready reports whether the node is in service, like `pgquorum health --ready`.
-func Ready(v *view.View) status.Outcome { return status.Quiet(healthOutcome(v, inService(v))) }
+func Ready(v *view.View) status.Outcome {
+	o := healthOutcome(v, inService(v))
+	status.RemoveQuotes(&o.Message)
+	return o
+}
 
 // Execute submits a request to the node, and waits for the result.
 func Execute(ctx context.Context, o Options, r cluster.Request) status.Outcome {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cli/doctor"
+	"github.com/pgquorum/pgquorum/cluster"
 )
 
 // commandLine is a heading line whose text may have a command to copy, or "" without text.
@@ -68,12 +69,13 @@ func Render(d status.Doc) string {
 	b.WriteString(commandLine("restart   ", describeRestart(d)) + commandLine("scheduled ", describeScheduled(d.Scheduled)))
 	b.WriteString("\n" + renderTable(memberRows(d.Members), widthMax) + renderGateways(d.Gateways) + renderMissedRules(d.MissedRules))
 	notes := strings.Builder{}
+	notes.WriteString(renderProblems(d))
 	for _, m := range d.Members {
 		for _, text := range notesOn(m) {
 			notes.WriteString(wrap(m.Name+": ", text))
 		}
 	}
-	notes.WriteString(differences(d.Members) + renderConfigNotes(d))
+	notes.WriteString(renderConfigNotes(d))
 	if d.Decision != "" {
 		rule := ""
 		if d.Rule != "" {
@@ -137,7 +139,6 @@ func notesOn(m status.Member) (all []string) {
 	if m.Said != "" {
 		all = append(all, m.Said)
 	}
-	all = append(all, doctor.MemberProblems(m)...)
 	if m.WhyNot != "" {
 		all = append(all, m.WhyNot)
 	}
@@ -148,22 +149,36 @@ func notesOn(m status.Member) (all []string) {
 	return all
 }
 
-// differences lists each difference once, with all nodes that have it.
-func differences(members []status.Member) string {
+// inHeading are the problems for which the top of the status has a line.
+var inHeading = []cluster.ProblemCode{
+	cluster.ProblemNoPrimary, cluster.ProblemPaused, cluster.ProblemReadOnly, cluster.ProblemOneCopy, cluster.ProblemCommitsWait,
+	cluster.ProblemNotRedundant, cluster.ProblemUpdate, cluster.ProblemBackupPartial, cluster.ProblemBackupNone,
+}
+
+// renderProblems lists all other problems. Nodes with the same warning share it.
+func renderProblems(d status.Doc) string {
+	var shown cluster.Problems
+	nodes := map[cluster.Problem][]string{}
+	for _, p := range d.AllProblems() {
+		node := cmp.Or(string(p.Node), "cluster")
+		if !p.Serious() {
+			p.Node = ""
+		}
+		if nodes[p] == nil && !slices.Contains(inHeading, p.Code) {
+			shown = append(shown, p)
+		}
+		nodes[p] = append(nodes[p], node)
+	}
 	var b strings.Builder
-	seen := map[string]bool{}
-	for _, m := range members {
-		for _, text := range m.Differs {
-			var names []string
-			for _, o := range members {
-				if slices.Contains(o.Differs, text) {
-					names = append(names, o.Name)
-				}
-			}
-			if !seen[text] {
-				b.WriteString(wrap(strings.Join(names, ", ")+": ", text))
-			}
-			seen[text] = true
+	for _, p := range shown {
+		label, text := strings.Join(nodes[p], ", ")+": ", p.String()
+		if p.Serious() {
+			text = "TROUBLE: " + text
+		}
+		text, command, found := strings.Cut(text, "\ndocker ")
+		b.WriteString(wrapWhole(label, strings.Repeat(" ", min(len(label), widthMax/4)), text+" ["+string(p.Code)+"]"))
+		if found {
+			b.WriteString("  docker " + command + "\n")
 		}
 	}
 	return b.String()

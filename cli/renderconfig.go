@@ -11,7 +11,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/pgquorum/pgquorum/api/status"
-	"github.com/pgquorum/pgquorum/cli/doctor"
 )
 
 // describeRestart describes the rolling restart in progress. One that stopped early matters while work is left.
@@ -27,7 +26,7 @@ func describeRestart(d status.Doc) string {
 		}
 		return text + ". `pgquorum restart --cancel` ends it"
 	case r.Failure != "" && slices.ContainsFunc(d.Members, func(m status.Member) bool {
-		return m.Config != nil && len(m.Config.PendingRestart) > 0 || len(doctor.ConfigProblems(m)) > 0
+		return m.Config != nil && (len(m.Config.PendingRestart)+len(m.Config.Held) > 0 || m.Config.Invalid != "")
 	}):
 		return "the last one stopped early: " + r.Failure
 	}
@@ -75,9 +74,6 @@ func configNotes(d status.Doc, m status.Member) (all []string) {
 	c := m.Config
 	if c == nil {
 		return nil
-	}
-	for _, text := range doctor.ConfigProblems(m) {
-		all = append(all, "TROUBLE: "+text)
 	}
 	if c.Refused != "" {
 		all = append(all, "an edit was taken back: "+c.Refused)

@@ -13,15 +13,14 @@ import (
 func renderStandbyCluster(d status.Doc) string {
 	rows := [][]string{{"NODE", "STATE", "SOURCE", "REPLAYED", "LAG"}}
 	var notes strings.Builder
+	notes.WriteString(renderProblems(d))
 	for _, f := range d.Followers {
 		lag := "-"
 		if f.LagBytes != nil && f.LagMS != nil {
 			lag = formatSize(*f.LagBytes) + ", " + seconds(*f.LagMS)
 		}
 		rows = append(rows, []string{f.Name, f.State, cmp.Or(f.Source, "-"), cmp.Or(f.LSN, "-"), lag})
-		if f.Trouble != "" {
-			notes.WriteString(wrap(f.Name+": ", "TROUBLE: "+f.Trouble))
-		} else if f.Task != "" {
+		if f.Trouble == "" && f.Task != "" {
 			notes.WriteString(wrap(f.Name+": ", f.Task))
 		}
 	}

@@ -100,18 +100,7 @@ func (c Call) reportDocument(x diagnosis) reportDocument {
 
 // withoutSecrets removes from a status what may quote data or the value of a setting.
 func withoutSecrets(d status.Doc) status.Doc {
-	d = status.Quiet(d) // a deep copy
-	for i, m := range d.Members {
-		d.Members[i].Said = "" // the output of a user's script
-		if m.Config == nil {
-			continue
-		}
-		for _, text := range []*string{&m.Config.HeldWhy, &m.Config.Refused, &m.Config.Invalid} {
-			if *text != "" {
-				*text = "the reason is not shown"
-			}
-		}
-	}
+	d.RemoveDetails()
 	if d.Config != nil {
 		for _, x := range d.Config.Differences {
 			numberHiddenValues(x)

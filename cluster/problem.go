@@ -11,6 +11,31 @@ import (
 // found, and has a row in docs/guides/troubleshooting.md.
 type ProblemCode string
 
+// The codes that more than one package needs.
+const (
+	ProblemUnclassified   ProblemCode = "unclassified" // the Trouble of an older node
+	ProblemNoPrimary      ProblemCode = "no_primary"
+	ProblemNotRedundant   ProblemCode = "not_redundant"
+	ProblemCommitsWait    ProblemCode = "commits_wait"
+	ProblemReadOnly       ProblemCode = "read_only"
+	ProblemOneCopy        ProblemCode = "one_copy"
+	ProblemPaused         ProblemCode = "paused"
+	ProblemUpdate         ProblemCode = "update_unfinished"
+	ProblemImageDiffers   ProblemCode = "image_differs"
+	ProblemNotReplicated  ProblemCode = "not_replicated"
+	ProblemConfigHeld     ProblemCode = "config_held"
+	ProblemConfigInvalid  ProblemCode = "config_invalid"
+	ProblemConnections    ProblemCode = "connections_exhausted"
+	ProblemWALRetained    ProblemCode = "wal_retained"
+	ProblemBackupUnset    ProblemCode = "backup_unset"
+	ProblemBackupPartial  ProblemCode = "backup_partial"
+	ProblemBackupFailing  ProblemCode = "backup_failing"
+	ProblemBackupBehind   ProblemCode = "backup_behind"
+	ProblemBackupUntested ProblemCode = "backup_untested"
+	ProblemBackupNone     ProblemCode = "backup_none"
+	ProblemBackupOld      ProblemCode = "backup_old"
+)
+
 // Severity is how urgent a problem is.
 type Severity string
 

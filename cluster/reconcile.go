@@ -115,15 +115,17 @@ const (
 type NodeOutcome struct {
 	Act     NodeAct
 	Why     string
-	Trouble bool // an operator is needed
+	Trouble bool    // an operator is needed,
+	Problem Problem // because of this
 }
 
 func act(a NodeAct, why string) func(*NodeView) NodeOutcome {
 	return func(*NodeView) NodeOutcome { return NodeOutcome{Act: a, Why: why} }
 }
 
-func trouble(a NodeAct, why string) func(*NodeView) NodeOutcome {
-	return func(*NodeView) NodeOutcome { return NodeOutcome{Act: a, Why: why, Trouble: true} }
+func trouble(a NodeAct, code ProblemCode, summary, remedy string) func(*NodeView) NodeOutcome {
+	p := NewProblem(code, SeverityError, summary, remedy)
+	return func(*NodeView) NodeOutcome { return NodeOutcome{Act: a, Why: p.String(), Trouble: true, Problem: p} }
 }
 
 func (v *NodeView) me() *Member        { return v.State.Member(v.Self) }
@@ -172,12 +174,12 @@ func participationRules() []Rule[NodeView, NodeOutcome] {
 		{
 			"R020", "9.9", "a volume that was rolled back or copied takes no part",
 			func(v *NodeView) bool { return v.me() != nil && v.me().Quarantined },
-			trouble(ActStop, "this volume was rolled back or copied: a later boot of the same incarnation is registered; give the node an empty volume"),
+			trouble(ActStop, "volume_rolled_back", "this volume was rolled back or copied: a later boot of the same incarnation is registered", "give the node an empty volume"),
 		},
 		{
 			"R025", "1.3, 9.7, 9.13", "an incarnation that was removed never comes back",
 			func(v *NodeView) bool { return v.Removed != "" },
-			func(v *NodeView) NodeOutcome { return NodeOutcome{Act: ActStop, Why: v.Removed, Trouble: true} },
+			func(v *NodeView) NodeOutcome { return trouble(ActStop, "node_removed", v.Removed, "")(v) },
 		},
 		{
 			"R030", "9.8", "a node that is not a member waits to be added",
@@ -206,7 +208,7 @@ func participationRules() []Rule[NodeView, NodeOutcome] {
 			func(v *NodeView) bool {
 				return v.State.Phase == PhaseBlank && v.State.Founder == v.Self && v.InitFailed
 			},
-			trouble(ActNone, "the first initialisation of the data failed, as the log of this node shows: fix the cause (often a script in "+
+			trouble(ActNone, "init_failed", "the first initialisation of the data failed, as the log of this node shows", "fix the cause (often a script in "+
 				"/docker-entrypoint-initdb.d, or PGQUORUM_RESTORE) and start this container again, by `up -d` if a setting has changed"),
 		},
 		{
@@ -240,12 +242,12 @@ func foreignDataRules() []Rule[NodeView, NodeOutcome] {
 		{
 			"R150", "9.11", "data of another cluster is never touched",
 			func(v *NodeView) bool { return v.State.OtherSystem(v.Disk, v.DiskSystem) && !v.outdated() },
-			trouble(ActStop, "PGDATA belongs to another Postgres cluster (system identifier differs); it is left as it is: give this node an empty volume, or take this one to its own cluster"),
+			trouble(ActStop, "foreign_data", "PGDATA belongs to another Postgres cluster (system identifier differs); it is left as it is", "give this node an empty volume, or take this one to its own cluster"),
 		},
 		{
 			"R155", "9.11", "what was written outside the cluster exists only here",
 			func(v *NodeView) bool { return v.Disk == DiskOutside && !v.primary() },
-			trouble(ActStop, "Postgres has run on this volume outside the cluster, and what it wrote exists only here: it is left as it is. If that server still runs, stop it now: "+
+			trouble(ActStop, "written_outside", "Postgres has run on this volume outside the cluster, and what it wrote exists only here: it is left as it is", "If that server still runs, stop it now: "+
 				"your application may be writing to it. Save what you need, then give this node an empty volume; or begin a new cluster from it (docs/guides/migrate.md#roll-back-to-a-single-server)"),
 		},
 	}
@@ -433,8 +435,8 @@ func standbyRules() []Rule[NodeView, NodeOutcome] {
 		},
 		{
 			"R515", "8.1, 8.5", "only a clone could make the data usable, and the user does not allow one: an operator decides", (*NodeView).cloneForbidden,
-			trouble(ActNone, "this node's data directory has diverged from the primary's history or was left incomplete, and PGQUORUM_REJOIN does not allow "+
-				"to replace it: allow clone there and start the node again, or give it an empty volume"),
+			trouble(ActNone, "clone_forbidden", "this node's data directory has diverged from the primary's history or was left incomplete, and PGQUORUM_REJOIN does not allow "+
+				"to replace it", "allow clone there and start the node again, or give it an empty volume"),
 		},
 		{
 			"R517", "5.5.h", "WAL of a timeline that no election assigned can neither be continued nor rewound: clone",

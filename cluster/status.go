@@ -29,13 +29,14 @@ type Status struct {
 	Leaving     bool          `json:"leaving,omitempty"`
 	Eligible    bool          `json:"eligible"`
 	WhyNot      string        `json:"why_not,omitempty"`
-	Serving     bool          `json:"serving"`              // it accepts clients
-	Checkpoint  bool          `json:"checkpoint"`           // the checkpoint on the new timeline is done (8.3.c)
-	LeaseLeftMS int64         `json:"lease_left_ms"`        // as primary
-	LeaseMS     int64         `json:"lease_ms,omitempty"`   // its PGQUORUM_LEASE
-	Task        string        `json:"task,omitempty"`       // the agent's current task, or the description of its last decision
-	TaskNote    string        `json:"task_note,omitempty"`  // the progress of that task
-	Trouble     string        `json:"trouble,omitempty"`    // what needs an operator
+	Serving     bool          `json:"serving"`             // it accepts clients
+	Checkpoint  bool          `json:"checkpoint"`          // the checkpoint on the new timeline is done (8.3.c)
+	LeaseLeftMS int64         `json:"lease_left_ms"`       // as primary
+	LeaseMS     int64         `json:"lease_ms,omitempty"`  // its PGQUORUM_LEASE
+	Task        string        `json:"task,omitempty"`      // the agent's current task, or the description of its last decision
+	TaskNote    string        `json:"task_note,omitempty"` // the progress of that task
+	Trouble     string        `json:"trouble,omitempty"`   // the text of the first serious one of Problems
+	Problems    Problems      `json:"problems,omitempty"`
 	Said        string        `json:"said,omitempty"`       // output of the user's script that caused Trouble; may contain secrets
 	Guarded     bool          `json:"guarded,omitempty"`    // a planned stop waits for the others
 	OtherSystem bool          `json:"foreign,omitempty"`    // its data has another system identifier, so it takes no part
@@ -58,7 +59,7 @@ type Status struct {
 	Refuses     string        `json:"refuses,omitempty"`    // as primary: why it is read-only, and the remedy (3.6, 12.11)
 	Differs     []string      `json:"differs,omitempty"`    // versions that differ from those that wrote the data (5.4.e)
 	Lacks       bool          `json:"lacks,omitempty"`      // one of them is a missing library that clients call (5.4.f)
-	Barred      bool          `json:"barred,omitempty"`     // a setting or a missing slot blocks replication from it (12.2.d); see Trouble
+	Barred      bool          `json:"barred,omitempty"`     // a setting or a missing slot blocks replication from it (12.2.d); see Problems
 	NoLogin     string        `json:"no_login,omitempty"`   // why its pg_hba.conf rejects every client
 	Texts       IndexCheck    `json:"texts,omitempty"`      // whether its collations match its indexes (5.4.g)
 	NotCopied   []string      `json:"not_copied,omitempty"` // as primary: what is not replicated, such as an extension's indexes

@@ -8,10 +8,12 @@ import (
 	"context"
 	"io"
 	"net/netip"
+	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/indexcheck"
+	"github.com/pgquorum/pgquorum/pgctl/internal/health"
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 
@@ -55,7 +57,7 @@ func (p *Postgres) Compare(ctx context.Context, job indexcheck.Job, tell func(st
 	return p.CompareVersions(ctx, job, tell)
 }
 
-// Deprecated: Use [Postgres.ConnectionExhaustion].
+// Deprecated: Use [Postgres.Problems].
 func (p *Postgres) Crowd(ctx context.Context) (string, string, error) {
 	return p.ConnectionExhaustion(ctx)
 }
@@ -97,7 +99,7 @@ func (p *Postgres) HalfRecord(fork cluster.HistoryEntry) (bool, error) {
 	return p.HasPartialRecord(fork)
 }
 
-// Deprecated: Use [Postgres.RetainedWALReason].
+// Deprecated: Use [Postgres.Problems].
 func (p *Postgres) Hoard(ctx context.Context) (string, error) { return p.RetainedWALReason(ctx) }
 
 // Deprecated: Use [Postgres.InstallAlternateDataDir].
@@ -160,3 +162,16 @@ func (p *Postgres) Usurped() bool { return p.KillIfForeignPostmaster() }
 
 // Deprecated: Use [Sender.IsRogue].
 func (s Sender) Pretends(role string) bool { return s.IsRogue(role) }
+
+// Deprecated: Use [Postgres.Problems].
+func (p *Postgres) ConnectionExhaustion(ctx context.Context) (full, holder string, err error) {
+	l, err := health.Run(ctx, checkedServer{p}, true, health.LoginLock, health.Connections)
+	first := l.Trouble()
+	return first.Summary, strings.TrimPrefix(first.String(), first.Summary+": "), err
+}
+
+// Deprecated: Use [Postgres.Problems].
+func (p *Postgres) RetainedWALReason(ctx context.Context) (string, error) {
+	l, err := health.Run(ctx, checkedServer{p}, true, health.RetainedWAL, health.Archiver)
+	return l.Trouble().String(), err
+}

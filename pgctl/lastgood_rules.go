@@ -68,7 +68,7 @@ func (g lastGood) goodRules(file cluster.ConfigFile) string {
 
 // rejection is the verdict that Postgres cannot load a file.
 func (r ruleVersion) rejection(use fileChoice, cause string) fileVerdict {
-	// Postgres quotes the file, which may hold passwords. What follows a severity is never public: see status.Discreet.
+	// Postgres quotes the file, which may hold passwords. What follows a severity is never public: see cluster.CutQuote.
 	return fileVerdict{text: r.flat, use: use, why: r.path + " has an error" + lastGoodRulesApply + ": ERROR: " + cause}
 }
 

@@ -149,8 +149,8 @@ func TestContractHungPostmasterAndFullConnections(t *testing.T) {
 	w.must(syscall.Kill(a.Pid(), syscall.SIGCONT))
 	shut(false)
 
-	if full, holder, err := a.ConnectionExhaustion(w.ctx); full+holder != "" || err != nil {
-		t.Fatalf("%s; %s, %v", full, holder, err)
+	if l, err := a.Problems(w.ctx, true); len(l) > 0 || err != nil {
+		t.Fatal(l, err)
 	}
 	w.sql(a, "CREATE ROLE app LOGIN; CREATE ROLE boss LOGIN SUPERUSER")
 	for _, role := range []string{"app", "boss"} { // the second one takes what is reserved for superusers
@@ -164,13 +164,13 @@ func TestContractHungPostmasterAndFullConnections(t *testing.T) {
 		if sqlState(err) != codeTooManyConnections {
 			t.Fatal(err)
 		}
-		full, holder, err := a.ConnectionExhaustion(w.ctx)
+		l, err := a.Problems(w.ctx, true)
 		remedy := "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app' AND application_name = '' AND"
 		if role == "boss" {
 			remedy = "no client can connect"
 		}
-		if err != nil || full == "" || !strings.Contains(holder, "those of app from a unix socket") || !strings.Contains(holder, remedy) {
-			t.Fatalf("%s; %s, %v", full, holder, err)
+		if p := l.Trouble(); err != nil || !strings.Contains(p.Detail, "those of app from a unix socket") || !strings.Contains(p.String(), remedy) {
+			t.Fatal(l, err)
 		}
 	}
 	w.must(a.Checkpoint(w.ctx)) // which a switchover begins with
@@ -353,8 +353,8 @@ func TestContractLockedCatalog(t *testing.T) {
 		t.Errorf("it seems unresponsive: %v", err)
 	}
 	w.waitFor("the blocking session is reported", func() bool {
-		shut, holder, _ := a.ConnectionExhaustion(w.ctx) // in the first seconds it proceeds to count the connections, which waits for the lock too
-		return strings.Contains(shut, "locks pg_authid") && strings.Contains(holder, fmt.Sprintf("'kill %d'", vacuum.PID()))
+		l, _ := a.Problems(w.ctx, true) // in the first seconds it proceeds to count the connections, which waits for the lock too
+		return strings.Contains(l.Trouble().Summary, "locks pg_authid") && strings.Contains(l.Trouble().Remedy, fmt.Sprintf("'kill %d'", vacuum.PID()))
 	})
 	w.exec(reader, "COMMIT")
 	w.must(<-ended)

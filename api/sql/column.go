@@ -30,7 +30,7 @@ var columnTypeOverrides = map[string]string{"lsn": "pg_lsn", "at": "timestamptz"
 // grants from a function when the extension is updated, and the update fails if a view uses it.
 var omittedFields = []string{
 	"members", "gateways", "changes", "history", "said", "differs", "not_copied", "advice", "cluster_name", "config", "restart", "scheduled_switchover", "switchover", "followers",
-	"missed_rules",
+	"missed_rules", "problems",
 }
 
 func columns(t reflect.Type) []column {

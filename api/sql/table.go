@@ -37,6 +37,7 @@ var functions = sync.OnceValue(func() []function {
 	list := []function{
 		viewFunction("status", "the cluster as this node sees it", nil, func(v *view.View, _ uint64) []status.Doc { return []status.Doc{api.Public(v)} }),
 		viewFunction("members", "all nodes and their problems", nil, func(v *view.View, _ uint64) []status.Member { return api.Public(v).Members }),
+		viewFunction("problems", "what is wrong with the cluster and its nodes", nil, problems),
 		viewFunction("leader", "the raft leader, which need not be the primary", nil, leader),
 		viewFunction("health", "whether this node serves or streams, and if not, why", nil, health),
 		viewFunction("history", "failovers and switchovers, with cause and outage", nil, func(v *view.View, _ uint64) []status.Change { return api.Public(v).Changes }),
@@ -136,6 +137,22 @@ func help() string {
 		fmt.Fprintf(&b, "\n  %-30s %s", f, f.help)
 	}
 	return "Available functions:" + b.String()
+}
+
+// problemRow is a problem without its detail.
+type problemRow struct {
+	Code     cluster.ProblemCode `json:"code"`
+	Severity cluster.Severity    `json:"severity"`
+	Node     cluster.NodeName    `json:"node"`
+	Summary  string              `json:"summary"`
+	Remedy   string              `json:"remedy"`
+}
+
+func problems(v *view.View, _ uint64) (rows []problemRow) {
+	for _, p := range api.Public(v).Problems {
+		rows = append(rows, problemRow{p.Code, p.Severity, p.Node, p.Summary, p.Remedy})
+	}
+	return rows
 }
 
 type leaderRow struct {

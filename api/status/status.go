@@ -2,6 +2,8 @@
 
 package status
 
+import "github.com/pgquorum/pgquorum/cluster"
+
 // Doc is the cluster as one node sees it.
 type Doc struct {
 	Cluster    string     `json:"cluster"` // Cluster ID. Empty before the bootstrap.
@@ -30,6 +32,8 @@ type Doc struct {
 	Backups    *Backups   `json:"backups,omitempty"` // Absent if backups are off, or the primary does not report them.
 	Upgrade    string     `json:"upgrade,omitempty"` // Progress of a major upgrade, or which node keeps its rollback copy.
 	Update     string     `json:"update,omitempty"`  // The nodes that still run an older pgquorum version.
+
+	Problems cluster.Problems `json:"problems,omitzero"` // All that is wrong with the cluster and its reachable nodes. Absent up to 0.2.0.
 
 	ClusterName string `json:"cluster_name,omitempty"` // The Postgres setting. Absent if it is not set.
 
@@ -114,7 +118,7 @@ type Member struct {
 	Data        int     `json:"data,omitempty"`  // Postgres major version of its data.
 	Task        string  `json:"task,omitempty"`  // The current task and its progress.
 	WhyNot      string  `json:"why_not,omitempty"`
-	Trouble     string  `json:"trouble,omitempty"` // A problem that needs an operator.
+	Trouble     string  `json:"trouble,omitempty"` // The text of its first problem that is not a warning.
 	Said        string  `json:"said,omitempty"`    // Output of the user script that caused the trouble. Local socket only.
 	// Differs lists the versions in its image that differ from those that created the data. Such a node is promoted
 	// only as a last resort. Local socket only, because it names databases.

@@ -25,11 +25,13 @@ type NodeFacts struct {
 // Cluster checks a cluster, given its status and the answers of its members.
 func Cluster(d status.Doc, answers map[string]NodeFacts) []status.Check {
 	if d.Phase == status.PhaseFollowing {
-		return append([]status.Check{checkFollowers(d)}, mergeNodeChecks(answers)...)
+		return append([]status.Check{withProblems(d, checkFollowers(d))}, mergeNodeChecks(answers)...)
 	}
-	checks := []status.Check{checkService(d), checkMembers(d), checkLinks(d)}
+	checks := []status.Check{
+		withProblems(d, ok("cluster", "%s is the primary", d.Primary)), withProblems(d, ok("nodes", "no reachable node reports a problem")), checkLinks(d),
+	}
 	checks = append(checks, mergeNodeChecks(answers)...)
-	return append(checks, checkClocks(d.Node, answers), checkVersions(d), checkSettings(d, answers))
+	return append(checks, checkClocks(d.Node, answers), withProblems(d, checkVersions(d)), withProblems(d, checkSettings(d, answers)))
 }
 
 // Alarm is a cluster-wide condition that needs an operator.
@@ -37,91 +39,58 @@ type Alarm struct{ Name, Text string }
 
 // Alarms returns the conditions that `pgquorum status` shows in capitals. Each fails a doctor check.
 func Alarms(d status.Doc) (all []Alarm) {
-	if d.Paused {
-		all = append(all, Alarm{"PAUSED", cmp.Or(d.WayOut, "automatic failover is off until `pgquorum resume`")})
-	}
-	if d.Refuses != "" {
-		all = append(all, Alarm{"READ ONLY", d.Refuses})
-	}
-	if d.OneCopy {
-		text := "the last commits may be on one node only, and are lost if its disk fails. This ends when another node is in sync"
-		if !slices.ContainsFunc(d.Members, func(m status.Member) bool { return m.Role == status.RoleStandby || m.Role == status.RoleLearner }) {
-			text = "only one node has the data, which is lost if its disk fails. Start the lost nodes with empty volumes"
+	for _, p := range d.AllProblems() {
+		if name := alarmNames[p.Code]; name != "" {
+			all = append(all, Alarm{name, p.String()})
 		}
-		all = append(all, Alarm{"ONE COPY", text})
 	}
 	return all
 }
 
-const troublePrefix = "TROUBLE: "
+var alarmNames = map[cluster.ProblemCode]string{cluster.ProblemPaused: "PAUSED", cluster.ProblemReadOnly: "READ ONLY", cluster.ProblemOneCopy: "ONE COPY"}
 
-// MemberProblems returns the notes of `pgquorum status` about a node that need an operator. Each fails a doctor check.
-func MemberProblems(m status.Member) (all []string) {
-	if m.Trouble != "" {
-		all = append(all, troublePrefix+m.Trouble)
+// checkOf names the check that a problem fails.
+func checkOf(p cluster.Problem) string {
+	switch {
+	case p.Code == cluster.ProblemConfigHeld || p.Code == cluster.ProblemConfigInvalid:
+		return "settings"
+	case p.Code == cluster.ProblemUpdate || p.Code == cluster.ProblemImageDiffers:
+		return "versions"
+	case p.Node != "" || p.Code == cluster.ProblemBackupPartial:
+		return "nodes"
 	}
-	if m.DiskLeft != "" {
-		all = append(all, m.DiskLeft+" of disk space left: free some, or enlarge the volume")
-	}
-	return append(all, m.NotCopied...)
+	return "cluster"
 }
 
-// checkService checks that clients are served, and that one node can be lost.
-func checkService(d status.Doc) status.Check {
-	const name = "cluster"
-	if d.Primary == "" {
-		return trouble(name, "there is no primary: %s", NoPrimary(d))
-	}
+// withProblems fails a check if the status has problems that belong to it.
+func withProblems(d status.Doc, c status.Check) status.Check {
 	var findings []string
-	if d.Waits != nil {
-		findings = append(findings, "commits wait: "+d.Waits.Why)
+	for _, p := range d.AllProblems() {
+		if checkOf(p) == c.Name || d.Phase == status.PhaseFollowing { // which has only one
+			findings = append(findings, strings.TrimPrefix(fmt.Sprintf("%s: %s [%s]", cmp.Or(string(p.Node), alarmNames[p.Code]), p, p.Code), ": "))
+		}
 	}
-	for _, a := range Alarms(d) {
-		findings = append(findings, a.Name+": "+a.Text)
+	if c.State == Trouble {
+		findings = append(findings, c.Text)
 	}
-	switch {
-	case len(findings) > 0:
-		return trouble(name, "%s", strings.Join(findings, ". "))
-	case !d.Redundant && len(d.Members) > 1:
-		return trouble(name, "%s is the primary, but the cluster is not redundant: pgquorum status shows why", d.Primary)
+	if len(findings) > 0 {
+		return trouble(c.Name, "%s", strings.Join(findings, "; "))
 	}
-	return ok(name, "%s is the primary", d.Primary)
+	return c
 }
 
 // checkFollowers checks that all nodes of a standby cluster stream.
 func checkFollowers(d status.Doc) status.Check {
 	for _, f := range d.Followers {
-		if f.Trouble != "" || f.State != string(cluster.FollowStreaming) {
-			return trouble("cluster", "%s of this standby cluster is %s: %s", f.Name, f.State, cmp.Or(f.Trouble, f.Task, "see pgquorum status"))
+		if f.State != string(cluster.FollowStreaming) {
+			return trouble("cluster", "%s of this standby cluster is %s: %s", f.Name, f.State, cmp.Or(f.Task, "see pgquorum status"))
 		}
 	}
 	return ok("cluster", "a standby cluster, with %d nodes that stream", len(d.Followers))
 }
 
 // NoPrimary explains why there is no primary, with the remedy if one is known.
-func NoPrimary(d status.Doc) string {
-	if d.Phase == status.PhaseForming && d.Forming == "" {
-		return "none known to this node, which is waiting to join the cluster. Try another node"
-	}
-	return cmp.Or(d.WayOut, d.Lacking, d.Forming, "none accepts clients yet. See `pgquorum status` for what the cluster waits for, and docs/guides/troubleshooting.md#writes-have-stopped for what to do")
-}
-
-// checkMembers checks that no member reports trouble.
-func checkMembers(d status.Doc) status.Check {
-	var findings []string
-	if d.Backups != nil && d.Backups.Lacking != "" {
-		findings = append(findings, d.Backups.Lacking)
-	}
-	for _, m := range d.Members {
-		for _, text := range MemberProblems(m) {
-			findings = append(findings, m.Name+": "+strings.TrimPrefix(text, troublePrefix))
-		}
-	}
-	if len(findings) > 0 {
-		return trouble("nodes", "%s", strings.Join(findings, "; "))
-	}
-	return ok("nodes", "no reachable node reports a problem")
-}
+func NoPrimary(d status.Doc) string { return d.WhyNoPrimary() }
 
 // checkLinks checks that this node reaches every other node by name on the cluster port.
 func checkLinks(d status.Doc) status.Check {
@@ -190,16 +159,10 @@ func checkClocks(self string, answers map[string]NodeFacts) status.Check {
 	return ok("clocks", "less than a second apart")
 }
 
-// checkVersions checks that all nodes run the same pgquorum, in an image that matches their data.
+// checkVersions checks that every node has compared its image with its data.
 func checkVersions(d status.Doc) status.Check {
-	var findings, silent, unchecked []string
-	if d.Update != "" {
-		findings = append(findings, "the update is "+d.Update+": start every node with the same image")
-	}
+	var silent, unchecked []string
 	for _, m := range d.Members {
-		for _, text := range m.Differs {
-			findings = append(findings, m.Name+": "+text)
-		}
 		for _, text := range m.Advice {
 			if strings.HasPrefix(text, cluster.NotCompared) {
 				unchecked = append(unchecked, m.Name+": "+text)
@@ -210,8 +173,6 @@ func checkVersions(d status.Doc) status.Check {
 		}
 	}
 	switch {
-	case len(findings) > 0:
-		return trouble("versions", "%s", strings.Join(findings, "; "))
 	case len(silent) > 0:
 		return unknown("versions", fmt.Errorf("no Postgres is serving or streaming on %s", strings.Join(silent, ", ")))
 	case len(unchecked) > 0:

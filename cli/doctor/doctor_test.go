@@ -128,7 +128,7 @@ func TestCluster(t *testing.T) {
 		}},
 		"another image": {func(d *status.Doc, _ map[string]NodeFacts) {
 			d.Members[1].Differs = []string{"extension citext is not in this image"}
-		}, []string{"TROUBLE versions pg2: extension citext"}},
+		}, []string{"TROUBLE versions pg2: the image does not match the data: extension citext"}},
 		"an image that was not compared": {func(d *status.Doc, _ map[string]NodeFacts) {
 			d.Members[1].Advice = []string{"could not compare this image with the data: no answer"}
 		}, []string{"unknown versions pg2: could not compare"}},

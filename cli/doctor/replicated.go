@@ -11,46 +11,14 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 )
 
-const identFile = "pg_ident.conf"
-
-// ConfigProblems returns what is wrong with a node's configuration, each with the way out. Each fails a doctor check.
-func ConfigProblems(m status.Member) (all []string) {
-	c := m.Config
-	if c == nil {
-		return nil
-	}
-	because := func(why string) string {
-		if why == "" {
-			return ""
-		}
-		return " (" + why + ")"
-	}
-	if names := strings.Join(c.Held, " "); names != "" {
-		undo := "`pgquorum config rollback`"
-		if !slices.Contains(c.Held, hbaFile) && !slices.Contains(c.Held, identFile) {
-			undo += " or `pgquorum config reset " + names + "`"
-		}
-		all = append(all, fmt.Sprintf("it does not use the cluster's %s, with which a start or a login fails%s. Undo the change with %s, or remove the cause and try again with `pgquorum config reset --node %s %s`",
-			strings.Join(c.Held, ", "), because(c.HeldWhy), undo, m.Name, names))
-	}
-	if c.Invalid != "" {
-		all = append(all, fmt.Sprintf("Postgres would not start with its configuration files%s. Correct them, or undo the change: a node's own with `pgquorum config reset --node %s NAME`, the cluster's with `pgquorum config rollback`",
-			because(c.Invalid), m.Name))
-	}
-	return all
-}
-
 // checkReplicatedSettings checks a cluster that replicates its configuration. There, a difference between nodes is
 // what somebody asked for.
 func checkReplicatedSettings(d status.Doc, answers map[string]NodeFacts) status.Check {
-	var findings, current, missing, pending, notes []string
+	var current, missing, pending, notes []string
 	users := map[string]map[string]string{}
 	for _, m := range d.Members {
 		if m.Role == status.RoleWitness {
 			continue
-		}
-		for _, text := range ConfigProblems(m) {
-			findings = append(findings, m.Name+": "+text)
 		}
 		if user := answers[m.Name].Settings[userVariable]; user != "" && m.Role != status.RoleLearner {
 			users[m.Name] = map[string]string{userVariable: user}
@@ -65,12 +33,9 @@ func checkReplicatedSettings(d status.Doc, answers map[string]NodeFacts) status.
 		}
 	}
 	if c := compareSettings(users); c.State != OK {
-		findings = append(findings, c.Text)
+		return c
 	}
-	switch {
-	case len(findings) > 0:
-		return trouble("settings", "%s", strings.Join(findings, "; "))
-	case len(missing) > 0:
+	if len(missing) > 0 {
 		return unknown("settings", errors.New("the current configuration is not known to be on "+strings.Join(missing, ", ")))
 	}
 	if slices.Sort(pending); len(pending) > 0 {

@@ -39,6 +39,7 @@ type View struct {
 	Decision  string                      // the last decision, human-readable
 	Rule      cluster.RuleID              // that made it
 	Now       time.Duration               // the node's clock at the last step of its loop; zero: the loop did not answer
+	Time      time.Time                   // by the wall clock; zero: unknown
 
 	MissedRules []string // of pg_hba.conf, which some of Gateways do not apply to their clients
 }

@@ -19,11 +19,8 @@ func (s *localServer) maintain(ctx context.Context, t agent.Task) (agent.Result,
 	if st := s.n.fsm.State(); st == nil || st.Config().Version == 0 { // later, ConfigStatus has the differences
 		r.Altered = s.pg.AlterSystemDigest()
 	}
-	var crowdErr error
-	if t.Primary { // first: connection exhaustion may make the next steps fail
-		r.Full, r.Holder, crowdErr = s.pg.ConnectionExhaustion(ctx)
-	}
-	var err, raiseErr error
+	var err, checkErr, raiseErr error
+	r.Problems, checkErr = s.pg.Problems(ctx, t.Primary) // first: they may make the next steps fail
 	if t.Primary && !t.Settings.Async {
 		r.Raised, raiseErr = s.subscriptions.RaiseSyncCommit(ctx)
 	}
@@ -42,12 +39,9 @@ func (s *localServer) maintain(ctx context.Context, t agent.Task) (agent.Result,
 		r.Barred, err = s.pg.ReplicationBlocker(ctx, t.Members)
 	}
 	if err == nil {
-		r.Hoard, err = s.pg.RetainedWALReason(ctx)
-	}
-	if err == nil {
 		err = s.maintainLogicalSlots(ctx, t, &r)
 	}
-	return r, cmp.Or(err, crowdErr, raiseErr)
+	return r, cmp.Or(err, checkErr, raiseErr)
 }
 
 // maintainLogicalSlots maintains users' logical replication slots (PROTOCOL 12.7).

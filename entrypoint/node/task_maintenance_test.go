@@ -15,12 +15,12 @@ import (
 // badHBAPG is a standby on which all is well, except for its pg_hba.conf.
 type badHBAPG struct{ fakePG }
 
-func (*badHBAPG) CheckHBA(context.Context) (string, error)             { return "a mistake", nil }
-func (*badHBAPG) BlockingSetting() string                              { return "" }
-func (*badHBAPG) RefreshHBA() (bool, error)                            { return false, nil }
-func (*badHBAPG) RetainedWALReason(context.Context) (string, error)    { return "", nil }
-func (*badHBAPG) AlterSystemDigest() []string                          { return nil }
-func (*badHBAPG) UndoOverrides(context.Context) ([]guc.Setting, error) { return nil, nil }
+func (*badHBAPG) CheckHBA(context.Context) (string, error)                 { return "a mistake", nil }
+func (*badHBAPG) BlockingSetting() string                                  { return "" }
+func (*badHBAPG) RefreshHBA() (bool, error)                                { return false, nil }
+func (*badHBAPG) Problems(context.Context, bool) (cluster.Problems, error) { return nil, nil }
+func (*badHBAPG) AlterSystemDigest() []string                              { return nil }
+func (*badHBAPG) UndoOverrides(context.Context) ([]guc.Setting, error)     { return nil, nil }
 func (*badHBAPG) EnsureSlots(context.Context, []cluster.SlotTarget) ([]cluster.RetainedWAL, error) {
 	return nil, nil
 }
@@ -56,9 +56,6 @@ func TestNoClientRuleIsTrouble(t *testing.T) {
 type subscriberPG struct{ badHBAPG }
 
 func (*subscriberPG) RaiseSyncCommit(context.Context) (bool, error) { return true, nil }
-func (*subscriberPG) ConnectionExhaustion(context.Context) (string, string, error) {
-	return "", "", nil
-}
 func (*subscriberPG) EnsureSlots(context.Context, []cluster.SlotTarget) ([]cluster.RetainedWAL, error) {
 	return nil, errFake
 }

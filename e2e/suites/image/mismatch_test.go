@@ -32,7 +32,7 @@ func TestOddImage(t *testing.T) {
 	tc.Must(err)
 	tc.Must(tc.ContainerOf(odd).Kill(tc.Ctx))
 	tc.Must(tc.ContainerOf(odd).Restart(tc.Ctx)) // it checks its image soon after a start
-	tc.WaitOutput(odd, "pgquorum status", odd+": extension citext is not in this image (database postgres)", 0)
+	tc.WaitOutput(odd, "pgquorum status", odd+": the image does not match the data: extension citext is not in this image (database postgres)", 0)
 	tc.WaitOutput(odd, "pgquorum status", "extension pg_stat_statements needs pg_stat_statements in shared_preload_libraries, where this node does not have it", 0)
 	tc.AwaitRedundancy()
 

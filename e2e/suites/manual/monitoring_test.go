@@ -243,7 +243,7 @@ func checkScrapedMetrics(tc *harness.Cluster, p prometheus) {
 		if strings.HasPrefix(m[1], "pgquorum_backup_") && m[1] != "pgquorum_backup_expected" { // absent without backups
 			continue
 		}
-		if strings.HasPrefix(m[1], "pgquorum_follow_") { // only a standby cluster has them
+		if strings.HasPrefix(m[1], "pgquorum_follow_") || m[1] == "pgquorum_problem" { // only in a standby cluster, or with a problem
 			continue
 		}
 		if m[2] == "histogram" {
@@ -258,7 +258,7 @@ func checkScrapedMetrics(tc *harness.Cluster, p prometheus) {
 	tc.Must(docker.Wait(ctx, "all metrics", func(ctx context.Context) error {
 		var names []string
 		err := p.get(ctx, "label/__name__/values", &names)
-		names = slices.DeleteFunc(names, func(n string) bool { return !strings.HasPrefix(n, "pgquorum_") })
+		names = slices.DeleteFunc(names, func(n string) bool { return !strings.HasPrefix(n, "pgquorum_") || n == "pgquorum_problem" })
 		if err == nil && !slices.Equal(names, described) {
 			err = fmt.Errorf("scraped are\n%q\ndescribed are\n%q", names, described)
 		}

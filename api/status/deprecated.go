@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
+// Names of earlier releases. They keep programs compiling that were written against them.
+
 package status
 
 import (
@@ -14,12 +16,12 @@ var postgresSaid = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(: (FATAL|PANIC|ERROR)|, if there were any):([^"\\]|\\.)*`)
 })
 
-// Discreet removes Postgres' error messages from a JSON document, because they may quote data.
+// Deprecated: Use [Doc.RemoveDetails].
 func Discreet(doc []byte) []byte {
 	return postgresSaid().ReplaceAll(doc, []byte(" (its log says more)"))
 }
 
-// Quiet is Discreet for a document that is not encoded yet.
+// Deprecated: Use [Doc.RemoveDetails] or [RemoveQuotes].
 func Quiet[T any](doc T) (quiet T) {
 	b, err := json.Marshal(doc)
 	if err == nil {

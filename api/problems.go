@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package api
+
+import (
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
+)
+
+// reportedProblems collects the problems in the statuses of all nodes that this one hears.
+func reportedProblems(v *view.View) (all cluster.Problems) {
+	add := func(name cluster.NodeName, inc cluster.Incarnation) {
+		s, _ := v.StatusOf(inc)
+		if s == nil {
+			return
+		}
+		l := nodeProblems(s)
+		if inc == v.ServingPrimary() {
+			l = append(l, backupProblems(s, v.Time)...)
+		}
+		for _, p := range l {
+			p.Node = name
+			all = append(all, p)
+		}
+	}
+	add(v.Name, v.Self)
+	for _, p := range v.Peers {
+		if p.Inc != 0 && p.Linked && v.Removed == "" {
+			add(p.Name, p.Inc)
+		}
+	}
+	return all
+}
+
+func nodeProblems(s *cluster.Status) cluster.Problems {
+	l := slices.Clone(s.Problems)
+	if len(l) == 0 { // it may be an older node
+		code := cluster.ProblemUnclassified
+		if s.Archive != nil && s.Archive.Trouble == s.Trouble {
+			code = cluster.ProblemBackupFailing
+		}
+		l.Add(code, cluster.SeverityError, s.Trouble, "")
+	}
+	if s.Disk.Short != "" {
+		l.Add("disk_short", cluster.SeverityError, "disk space is short: "+s.Disk.Short, "")
+	}
+	return l
+}
+
+// The limits of the Prometheus alerts for backups.
+const (
+	maxWALAge  = 5 * time.Minute
+	maxBaseAge = 36 * time.Hour
+)
+
+// backupProblems judges the age of the backups, which the primary knows.
+func backupProblems(primary *cluster.Status, now time.Time) (l cluster.Problems) {
+	const remedy = "`pgquorum backup --wait` takes a backup, or reports why it cannot"
+	a := primary.Archive
+	if a == nil {
+		return nil
+	}
+	if age := time.Duration(a.AgeS) * time.Second; age >= maxWALAge || a.Trouble != "" && age >= time.Minute {
+		l.Add(cluster.ProblemBackupBehind, cluster.SeverityError, "WAL is not being archived", remedy)
+	}
+	if a.TrialOverdue {
+		l = append(l, cluster.Problem{
+			Code: cluster.ProblemBackupUntested, Severity: cluster.SeverityError,
+			Summary: "the last restore test failed, or is overdue", Detail: a.TrialSkipped, Remedy: remedy,
+		})
+	}
+	if a.Last == nil {
+		l.Add(cluster.ProblemBackupNone, cluster.SeverityWarning, "no base backup is known yet", remedy)
+	} else if now.Sub(time.Unix(a.Last.At, 0)) > maxBaseAge {
+		l.Add(cluster.ProblemBackupOld, cluster.SeverityError, "the last base backup is more than 36 hours old", remedy)
+	}
+	return l
+}
+
+// emitProblems emits one series for each kind of problem that this node has, or sees in the cluster as a whole.
+func emitProblems(v *view.View, emit func(float64, ...string)) {
+	seen, scopes := map[cluster.ProblemCode]bool{}, map[cluster.NodeName]string{v.Name: "node", "": "cluster"}
+	for _, p := range Status(v).Problems {
+		if scope := scopes[p.Node]; scope != "" && !seen[p.Code] {
+			seen[p.Code] = true
+			emit(1, string(p.Code), string(p.Severity), scope)
+		}
+	}
+}

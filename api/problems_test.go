@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package api
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+func TestProblems(t *testing.T) {
+	v := onPrimary()
+	v.State.Paused = true
+	slot := cluster.Problem{Code: "slot", Severity: cluster.SeverityError, Summary: "a slot", Detail: "hunter2", Remedy: "drop it"}
+	v.Local.Problems = cluster.Problems{slot, slot}
+	v.Peers[0].Status.Trouble = "an older node: FATAL: hunter3"
+	var got []string
+	for _, p := range Status(v).Problems {
+		got = append(got, fmt.Sprintf("%s/%s/%s", p.Node, p.Code, p.Detail))
+	}
+	if want := []string{"/paused/", "pg1/slot/hunter2", "pg1/slot/hunter2", "pg2/unclassified/FATAL: hunter3"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	h := NewHTTP(Options{Node: &fakeNode{view: v}})
+	for path, want := range map[string]string{
+		"/status":  `"trouble": "a slot: drop it"`,
+		"/metrics": `pgquorum_problem{code="paused",scope="cluster",severity="warning"} 1` + "\n" + `pgquorum_problem{code="slot",scope="node",severity="error"} 1` + "\n#",
+	} {
+		if text := serveRequest(h, http.MethodGet, path).Body.String(); !strings.Contains(text, want) || strings.Contains(text, "hunter") {
+			t.Errorf("%s has a detail, or lacks %s:\n%s", path, want, text)
+		}
+	}
+	if v.Local.Problems[0] != slot {
+		t.Error("the view was changed")
+	}
+}
+
+// TestEveryTextIsRedacted: whoever adds a text to the status either redacts it, or lists it here as one that never
+// holds an error.
+func TestEveryTextIsRedacted(t *testing.T) {
+	harmless := strings.Fields(`At Before By Cluster ClusterName Code DiskLeft Doing Down For From Held Host Incarnation Lacking LSN Last Leader Leads Mode Name Node
+		PendingRestart Phase Primary Remedy Role Rule Served Set Severity Since Source State Summary To Tried Turns Update Version WayOut What`)
+	var fill func(v reflect.Value, field string)
+	fill = func(v reflect.Value, field string) {
+		switch kind := v.Kind(); {
+		case kind == reflect.String && !slices.Contains(harmless, field):
+			v.SetString("ours: FATAL: secret in " + field)
+		case kind == reflect.Pointer && field != "Pending":
+			v.Set(reflect.New(v.Type().Elem()))
+			fill(v.Elem(), field)
+		case kind == reflect.Slice:
+			v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+			fill(v.Index(0), field)
+		case kind == reflect.Struct:
+			for i := range v.NumField() {
+				fill(v.Field(i), v.Type().Field(i).Name)
+			}
+		}
+	}
+	var d status.Doc
+	fill(reflect.ValueOf(&d).Elem(), "")
+	text, err := json.Marshal(redact(d))
+	if leaks := regexp.MustCompile(`secret in \w+`).FindAll(text, -1); err != nil || leaks != nil || !bytes.Contains(text, []byte("ours")) {
+		t.Errorf("%q, %v", leaks, err)
+	}
+}

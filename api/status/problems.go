@@ -1,0 +1,146 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package status
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// SetProblems fills in Problems with those that were reported and those that follow from the other fields, and derives
+// each member's Trouble from them.
+func (d *Doc) SetProblems(reported cluster.Problems) {
+	d.Problems = append(append(cluster.Problems{}, d.clusterProblems()...), reported...)
+	add := func(node string, l cluster.Problems) {
+		for _, p := range l {
+			p.Node = cluster.NodeName(node)
+			d.Problems = append(d.Problems, p)
+		}
+	}
+	for _, m := range d.Members {
+		add(m.Name, slices.Concat(configProblems(m), memberProblems(m)))
+	}
+	for _, f := range d.Followers {
+		add(f.Name, followerProblems(f))
+	}
+	slices.SortStableFunc(d.Problems, func(a, b cluster.Problem) int { return cmp.Compare(a.Node, b.Node) })
+	d.deriveTrouble()
+}
+
+func (d *Doc) deriveTrouble() {
+	for i, m := range d.Members {
+		d.Members[i].Trouble = d.Problems.On(cluster.NodeName(m.Name)).Trouble().String()
+	}
+}
+
+// AllProblems returns Problems or, for the document of an older node, what that field would hold.
+func (d Doc) AllProblems() cluster.Problems {
+	if d.Problems != nil {
+		return d.Problems
+	}
+	var reported cluster.Problems
+	for _, m := range d.Members {
+		if m.Trouble != "" {
+			reported.Add(cluster.ProblemUnclassified, cluster.SeverityError, m.Trouble, "")
+			reported[len(reported)-1].Node = cluster.NodeName(m.Name)
+		}
+	}
+	d.Members = slices.Clone(d.Members)
+	d.SetProblems(reported)
+	return d.Problems
+}
+
+// WhyNoPrimary explains why there is no primary, with the remedy if one is known.
+func (d Doc) WhyNoPrimary() string {
+	if d.Phase == PhaseForming && d.Forming == "" {
+		return "none known to this node, which is waiting to join the cluster. Try another node"
+	}
+	return cmp.Or(d.WayOut, d.Lacking, d.Forming, "none accepts clients yet. See `pgquorum status` for what the cluster waits for, and docs/guides/troubleshooting.md#writes-have-stopped for what to do")
+}
+
+func (d *Doc) count(roles ...string) int {
+	return len(slices.DeleteFunc(slices.Clone(d.Members), func(m Member) bool { return !slices.Contains(roles, m.Role) }))
+}
+
+func (d *Doc) clusterProblems() (l cluster.Problems) {
+	if d.Primary == "" && d.Phase != PhaseFollowing {
+		l.Add(cluster.ProblemNoPrimary, cluster.SeverityCritical, "there is no primary: "+d.WhyNoPrimary(), "")
+	}
+	if d.Waits != nil {
+		l.Add(cluster.ProblemCommitsWait, cluster.SeverityCritical, "commits wait: "+d.Waits.Why, "")
+	}
+	if d.Paused {
+		l.Add(cluster.ProblemPaused, cluster.SeverityWarning, cmp.Or(d.WayOut, "automatic failover is off until `pgquorum resume`"), "")
+	}
+	l.Add(cluster.ProblemReadOnly, cluster.SeverityCritical, d.Refuses, "")
+	if d.OneCopy && d.count(RoleStandby, RoleLearner) == 0 {
+		l.Add(cluster.ProblemOneCopy, cluster.SeverityError, "only one node has the data, which is lost if its disk fails", "Start the lost nodes with empty volumes")
+	} else if d.OneCopy {
+		l.Add(cluster.ProblemOneCopy, cluster.SeverityError, "the last commits may be on one node only, and are lost if its disk fails", "This ends when another node is in sync")
+	}
+	if d.Primary != "" && !d.Redundant && len(d.Members) > 1 {
+		severity := cluster.SeverityError
+		if len(d.Members)-d.count(RoleLearner) < 3 { // it cannot be
+			severity = cluster.SeverityWarning
+		}
+		l.Add(cluster.ProblemNotRedundant, severity, d.Primary+" is the primary, but the cluster is not redundant", "pgquorum status shows why")
+	}
+	if d.Update != "" {
+		l.Add(cluster.ProblemUpdate, cluster.SeverityWarning, "the update is "+d.Update, "start every node with the same image")
+	}
+	if d.Backups != nil {
+		l.Add(cluster.ProblemBackupPartial, cluster.SeverityWarning, d.Backups.Lacking, "")
+	}
+	return l
+}
+
+func memberProblems(m Member) (l cluster.Problems) {
+	if m.DiskLeft != "" {
+		l.Add("disk_low", cluster.SeverityWarning, m.DiskLeft+" of disk space left", "free some, or enlarge the volume")
+	}
+	for _, text := range m.NotCopied {
+		l = append(l, cluster.Problem{Code: cluster.ProblemNotReplicated, Severity: cluster.SeverityWarning, Summary: "some data is not replicated", Detail: text})
+	}
+	for _, text := range m.Differs {
+		l = append(l, cluster.Problem{Code: cluster.ProblemImageDiffers, Severity: cluster.SeverityWarning, Summary: "the image does not match the data", Detail: text})
+	}
+	return l
+}
+
+func configProblems(m Member) (l cluster.Problems) {
+	c := m.Config
+	if c == nil {
+		return nil
+	}
+	if names := strings.Join(c.Held, " "); names != "" {
+		undo := "`pgquorum config rollback`"
+		if !slices.Contains(c.Held, string(cluster.FileHBA)) && !slices.Contains(c.Held, string(cluster.FileIdent)) {
+			undo += " or `pgquorum config reset " + names + "`"
+		}
+		l = append(l, cluster.Problem{
+			Code: cluster.ProblemConfigHeld, Severity: cluster.SeverityError, Detail: c.HeldWhy,
+			Summary: "it does not use the cluster's " + strings.Join(c.Held, ", ") + ", with which a start or a login fails",
+			Remedy:  fmt.Sprintf("Undo the change with %s, or remove the cause and try again with `pgquorum config reset --node %s %s`", undo, m.Name, names),
+		})
+	}
+	if c.Invalid != "" {
+		l = append(l, cluster.Problem{
+			Code: cluster.ProblemConfigInvalid, Severity: cluster.SeverityError, Detail: c.Invalid,
+			Summary: "Postgres would not start with its configuration files",
+			Remedy:  "Correct them, or undo the change: a node's own with `pgquorum config reset --node " + m.Name + " NAME`, the cluster's with `pgquorum config rollback`",
+		})
+	}
+	return l
+}
+
+func followerProblems(f Follower) (l cluster.Problems) {
+	l.Add("follow_failing", cluster.SeverityError, f.Trouble, "")
+	if f.State == string(cluster.FollowUnreachable) {
+		l.Add("follower_unreachable", cluster.SeverityError, "this node of the standby cluster is unreachable", "start it, or fix the network")
+	}
+	return l
+}

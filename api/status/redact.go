@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package status
+
+import (
+	"slices"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// RemoveDetails removes what may quote data or the value of a setting. It changes what d points to.
+func (d *Doc) RemoveDetails() {
+	d.Problems = d.AllProblems()
+	for i, p := range d.Problems {
+		d.Problems[i] = p.Public()
+	}
+	d.deriveTrouble()
+	for i := range d.Members {
+		d.Members[i].removeDetails()
+	}
+	RemoveQuotes(&d.Lacking, &d.Refuses, &d.Forming, &d.Decision, &d.Upgrade, &d.Switchover)
+	for i := range d.Followers {
+		RemoveQuotes(&d.Followers[i].Task, &d.Followers[i].Trouble)
+	}
+	for i := range d.Changes {
+		RemoveQuotes(&d.Changes[i].Why)
+	}
+	for i := range d.History {
+		RemoveQuotes(&d.History[i].Detail)
+		d.History[i].Reports = withoutQuotes(d.History[i].Reports)
+	}
+	if d.Waits != nil {
+		RemoveQuotes(&d.Waits.Why)
+	}
+	if d.Restart != nil {
+		RemoveQuotes(&d.Restart.Failure)
+	}
+	if b := d.Backups; b != nil && b.Requests != nil {
+		RemoveQuotes(&b.Requests.Failure, &b.Requests.Blocked)
+	}
+}
+
+func (m *Member) removeDetails() {
+	m.Said, m.Advice, m.Differs = "", withoutQuotes(m.Advice), withoutQuotes(m.Differs)
+	RemoveQuotes(&m.Task, &m.WhyNot)
+	if c := m.Config; c != nil {
+		for _, text := range []*string{&c.HeldWhy, &c.Refused, &c.Invalid} {
+			if *text != "" {
+				*text = "`pgquorum status` shows the details"
+			}
+		}
+	}
+}
+
+// RemoveQuotes removes Postgres' messages from sentences that have no Detail, such as those of the stored history.
+func RemoveQuotes(texts ...*string) {
+	for _, text := range texts {
+		if ours, quote := cluster.CutQuote(*text); quote != "" {
+			*text = ours + " (its log says more)"
+		}
+	}
+}
+
+// withoutQuotes returns a copy: the document shares such lists with the node's state.
+func withoutQuotes(texts []string) []string {
+	texts = slices.Clone(texts)
+	for i := range texts {
+		RemoveQuotes(&texts[i])
+	}
+	return texts
+}

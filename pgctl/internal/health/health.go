@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package health
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// All returns the checks in the order in which they run, about once a second.
+func All() []Check { return []Check{LoginLock, Connections, RetainedWAL, Archiver, ForgottenSlot} }
+
+// Server is the Postgres that is checked.
+type Server interface {
+	Query(ctx context.Context, sql string) ([][]string, error)
+	FreeBytes() uint64 // on the device of the WAL; unlimited if that is unknown
+}
+
+// Check finds one kind of problem.
+type Check struct {
+	Code                 cluster.ProblemCode
+	Severity             cluster.Severity
+	OnPrimary, OnStandby bool
+	Blocks               bool // while it finds something, the later queries would hang
+	SQL                  string
+	// Judge returns the texts for one row, or the zero value if the row is in order.
+	Judge func(s Server, row []string) cluster.Problem
+}
+
+// maxPerCheck keeps one check from filling the status.
+const maxPerCheck = 3
+
+// Run runs checks until one fails.
+func Run(ctx context.Context, s Server, primary bool, checks ...Check) (all cluster.Problems, err error) {
+	for _, c := range checks {
+		if primary && !c.OnPrimary || !primary && !c.OnStandby {
+			continue
+		}
+		rows, err := s.Query(ctx, c.SQL)
+		if err != nil {
+			return all, fmt.Errorf("check for %s: %w", c.Code, err)
+		}
+		found := 0
+		for _, row := range rows {
+			if p := c.Judge(s, row); p.Summary != "" && found < maxPerCheck {
+				p.Code, p.Severity = c.Code, c.Severity
+				all, found = append(all, p), found+1
+			}
+		}
+		if found > 0 && c.Blocks {
+			break
+		}
+	}
+	return all, nil
+}
+
+// number reads a column. NULL and negative numbers are zero.
+func number(text string) uint64 {
+	n, _ := strconv.ParseUint(text, 10, 64)
+	return n
+}
