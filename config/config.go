@@ -32,8 +32,9 @@ type Config struct {
 	APIPort        int    `env:"PGQUORUM_API_PORT" envDefault:"8008" type:"port, 0 = off" scope:"C" doc:"The port of the [HTTP API](api.md#http): status page, metrics, Patroni-compatible health checks and commands."`
 	APIToken       Secret `env:"PGQUORUM_API_TOKEN" type:"secret" scope:"C" doc:"Authorizes [commands](api.md#commands) and key-value store access on PGQUORUM_API_PORT, over TLS; unset, both are refused. At least 32 random characters, unlike any other secret."`
 
-	Notify Secret `env:"PGQUORUM_NOTIFY" type:"secret URL" scope:"C" doc:"A webhook that gets a JSON message on failovers, outages, lost redundancy and failed backups."`
-	Tune   bool   `env:"PGQUORUM_TUNE" envDefault:"off" type:"boolean" scope:"N" doc:"Size PostgreSQL's memory defaults for the container's limit, or else for a quarter of the host's memory."`
+	Notify      Secret `env:"PGQUORUM_NOTIFY" type:"secret URL" scope:"C" doc:"A webhook that gets a JSON message on failovers, and when a serious problem begins or ends."`
+	NotifyAlive Secret `env:"PGQUORUM_NOTIFY_ALIVE" type:"secret URL" scope:"C" doc:"A URL that gets a GET request each minute while the cluster has no serious problem."`
+	Tune        bool   `env:"PGQUORUM_TUNE" envDefault:"off" type:"boolean" scope:"N" doc:"Size PostgreSQL's memory defaults for the container's limit, or else for a quarter of the host's memory."`
 
 	Durability      string          `env:"PGQUORUM_DURABILITY" envDefault:"quorum" type:"quorum or async" scope:"C" doc:"quorum: synchronous replication, so a failover loses no acknowledged commit. async: commits wait for no standby, and a failover may lose the latest."`
 	Degrade         OptionalTimeout `env:"PGQUORUM_DEGRADE" envDefault:"never" type:"never, or duration, 30s to 24h" scope:"C" doc:"After commits have waited this long for the standby, the primary [continues alone](../guides/install.md#two-machines-and-a-witness). Applies only with two data nodes, not counting learners, and while automatic failover is on."`

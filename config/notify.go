@@ -9,13 +9,16 @@ import (
 	"unicode"
 )
 
-// validateNotify checks the webhook's URL. The errors of url.Parse quote it, so none is passed on.
 func (p *parser) validateNotify() {
-	const name = "PGQUORUM_NOTIFY"
-	if p.cfg.Notify.Empty() {
+	p.validateWebhook("PGQUORUM_NOTIFY", p.cfg.Notify.Reveal())
+	p.validateWebhook("PGQUORUM_NOTIFY_ALIVE", p.cfg.NotifyAlive.Reveal())
+}
+
+// validateWebhook checks a secret URL. The errors of url.Parse quote it, so none is passed on.
+func (p *parser) validateWebhook(name, text string) {
+	if text == "" {
 		return
 	}
-	text := p.cfg.Notify.Reveal()
 	u, err := url.Parse(text)
 	switch {
 	case strings.ContainsFunc(text, unicode.IsSpace):

@@ -36,3 +36,10 @@ func TestNotify(t *testing.T) {
 		t.Errorf("from a file: %q, %v", cfg.Notify.Reveal(), err)
 	}
 }
+
+func TestNotifyAliveIsChecked(t *testing.T) {
+	_, _, err := Parse(envWith("PGQUORUM_NOTIFY_ALIVE=ping.example/T0ken"), nil, "pg2", nil)
+	if err == nil || !strings.Contains(err.Error(), "PGQUORUM_NOTIFY_ALIVE") || strings.Contains(err.Error(), "T0ken") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -74,6 +74,12 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 		open := api.NewHTTP(o)
 		list = append(list, component{"http api", func(ctx context.Context) error { return api.Serve(ctx, ln, n.httpTLS(), open, n.log) }})
 	}
+	if !cfg.Notify.Empty() { // not among the watchers: a standby cluster has no agent
+		list = append(list, component{"notifications", n.notify})
+	}
+	if !cfg.NotifyAlive.Empty() {
+		list = append(list, component{"heartbeat", n.heartbeat})
+	}
 	if cfg.GatewayPort != 0 {
 		if err := n.openGatewayPorts(ctx); err != nil {
 			return nil, err
@@ -99,9 +105,6 @@ func (n *node) watchers() []component {
 	}
 	if n.follower != nil {
 		list = append(list, component{"former source", infallible(n.follower.DropSlot)})
-	}
-	if !n.opt.Config.Notify.Empty() {
-		list = append(list, component{"notifications", n.notify})
 	}
 	if s := n.server; s != nil {
 		observed := n.ticker.subscribe()

@@ -23,3 +23,13 @@ func (n *node) notify(ctx context.Context) error {
 	notifier.Run(ctx)
 	return nil
 }
+
+// heartbeat calls the URL of PGQUORUM_NOTIFY_ALIVE while all is well.
+func (n *node) heartbeat(ctx context.Context) error {
+	hook, err := notify.NewWebhook(n.opt.Config.NotifyAlive.Reveal())
+	if err != nil {
+		return err
+	}
+	(&notify.Heartbeat{Webhook: hook, View: apiNode{n}.View, Log: n.log}).Run(ctx)
+	return nil
+}

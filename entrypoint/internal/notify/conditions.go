@@ -3,11 +3,11 @@
 package notify
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
 
-	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 )
@@ -18,24 +18,31 @@ const (
 	redundancyDelay = 2 * time.Minute
 	backupDelay     = 5 * time.Minute
 	overdueDelay    = time.Hour // a cluster that was switched off needs time to catch up
+	firstBaseDelay  = 36 * time.Hour
+	criticalDelay   = 10 * time.Second
+	errorDelay      = time.Minute // a node retries a failed step by itself
 	configDelay     = 10 * time.Second
-)
-
-// The limits of the Prometheus alerts for backups.
-const (
-	maxWALAge  = 5 * time.Minute
-	maxBaseAge = 36 * time.Hour
 )
 
 // condition is the present state of one kind of problem.
 type condition struct {
 	begins, ends Event
+	code         cluster.ProblemCode // only with the event Problem
+	severity     cluster.Severity
 	endText      string
 	calm         time.Duration // how long it must be absent before its end is reported
 
 	findings []finding
 	blind    bool     // this node cannot tell now
 	unknown  []string // the subjects about which it cannot tell
+}
+
+// key identifies a condition in the ledger.
+func (c condition) key() Event {
+	if c.code != "" {
+		return problemKey + Event(c.code)
+	}
+	return c.begins
 }
 
 // finding is one instance of a problem. Each has its own clock, so that the absences of a rolling restart do not add up.
@@ -47,12 +54,12 @@ type finding struct {
 
 func primaryCondition(m moment) condition {
 	c := condition{begins: NoPrimary, ends: PrimaryRestored, calm: 5 * time.Second}
-	if p := m.ServingPrimary(); p != 0 {
-		c.endText = fmt.Sprintf("%s is the primary and accepts clients.", m.State.NameOf(p))
+	if !m.has(cluster.ProblemNoPrimary) {
+		c.endText = m.doc.Primary + " is the primary and accepts clients."
 		return c
 	}
 	text := "There is no primary."
-	if m.State.Paused {
+	if m.has(cluster.ProblemPaused) {
 		text += " Automatic failover is paused."
 	}
 	c.findings = []finding{{delay: noPrimaryDelay, text: text}}
@@ -60,19 +67,15 @@ func primaryCondition(m moment) condition {
 }
 
 // redundancyCondition applies only to a cluster that has been redundant: one of two nodes never is.
-func redundancyCondition(m moment, wasRedundant bool) (c condition, redundant bool) {
-	c = condition{
+func redundancyCondition(m moment, wasRedundant bool) condition {
+	c := condition{
 		begins: RedundancyLost, ends: RedundancyRestored, calm: 30 * time.Second, blind: m.ServingPrimary() == 0,
 		endText: "The cluster is redundant again: any one node may fail.",
 	}
-	if c.blind {
-		return c, false
+	if !wasRedundant || !m.has(cluster.ProblemNotRedundant) {
+		return c
 	}
-	doc := api.Status(m.View)
-	if doc.Redundant || !wasRedundant {
-		return c, doc.Redundant
-	}
-	for _, n := range doc.Members {
+	for _, n := range m.doc.Members {
 		member := m.State.MemberNamed(cluster.NodeName(n.Name))
 		if member != nil && member.Learner || n.State == status.StateServing || n.State == status.StateStreaming || n.State == status.StateVoting {
 			continue
@@ -82,7 +85,7 @@ func redundancyCondition(m moment, wasRedundant bool) (c condition, redundant bo
 	if c.findings == nil {
 		c.findings = []finding{{"", redundancyDelay, "Redundancy is lost: the next node failure may cause an outage."}}
 	}
-	return c, false
+	return c
 }
 
 func backupCondition(m moment) condition {
@@ -90,55 +93,63 @@ func backupCondition(m moment) condition {
 	if c.blind {
 		return c
 	}
-	p, _ := m.PrimaryStatus()
-	switch a := p.Archive; {
-	case a == nil && !p.BackupsExpected:
+	if p, _ := m.PrimaryStatus(); p.Archive == nil {
 		c.endText = "Backups are turned off."
-	case a == nil:
-		c.findings = []finding{{"wal", backupDelay, "No backups are taken: the primary lacks `PGQUORUM_BACKUP`."}}
-	case a.AgeS >= int64(maxWALAge.Seconds()), a.Trouble != "" && a.AgeS >= 60:
-		c.findings = []finding{{"wal", backupDelay, "Backups are failing: WAL is not being archived."}}
-	case a.Trouble != "":
-		c.findings = []finding{{"base", backupDelay, "Backups are failing."}}
-	case a.TrialOverdue:
-		c.findings = []finding{{"base", overdueDelay, "The last restore test failed, or is overdue."}}
-	case a.Last == nil:
-		c.findings = []finding{{"base", maxBaseAge, "There is no base backup."}}
-	case m.time.Sub(time.Unix(a.Last.At, 0)) > maxBaseAge:
-		c.findings = []finding{{"base", overdueDelay, "The last base backup is more than 36 hours old."}}
 	}
-	return c
-}
-
-func configCondition(m moment) condition {
-	c := condition{begins: ConfigHeld, ends: ConfigResolved, calm: configDelay, endText: "No node holds back the cluster's configuration any more."}
-	for i := range m.State.Members {
-		member := &m.State.Members[i]
-		switch s, _ := m.StatusOf(member.Inc); {
-		case s == nil || s.Config == nil:
-			c.unknown = append(c.unknown, string(member.Name))
-		case len(s.Config.Held) > 0:
-			text := fmt.Sprintf("%s holds back %s, because a start or a login would fail.", member.Name, settingNames(s.Config.Held))
-			c.findings = append(c.findings, finding{string(member.Name), configDelay, text})
+	for _, p := range m.doc.Problems {
+		if f, own := backupFindings[p.Code]; m.stopsBackups(p) && (own || p.Serious()) {
+			c.findings = append(c.findings, finding{string(p.Code), cmp.Or(f.delay, backupDelay), cmp.Or(f.text, "Backups are failing: `"+plain(string(p.Code))+"`.")})
 		}
 	}
 	return c
 }
 
-// settingNames lists a few names. Users choose them, and a chat server must find no markup or mention in them.
+// stopsBackups reports whether a problem belongs to the event BackupFailed.
+func (m moment) stopsBackups(p cluster.Problem) bool {
+	return strings.HasPrefix(string(p.Code), "backup_") && p.Node == m.State.NameOf(m.State.Primary())
+}
+
+var backupFindings = map[cluster.ProblemCode]finding{
+	cluster.ProblemBackupUnset:    {text: "No backups are taken: the primary lacks `PGQUORUM_BACKUP`."},
+	cluster.ProblemBackupBehind:   {text: "Backups are failing: WAL is not being archived."},
+	cluster.ProblemBackupFailing:  {text: "Backups are failing."},
+	cluster.ProblemBackupUntested: {delay: overdueDelay, text: "The last restore test failed, or is overdue."},
+	cluster.ProblemBackupNone:     {delay: firstBaseDelay, text: "There is no base backup."},
+	cluster.ProblemBackupOld:      {delay: overdueDelay, text: "The last base backup is more than 36 hours old."},
+}
+
+func configCondition(m moment) condition {
+	c := condition{begins: ConfigHeld, ends: ConfigResolved, calm: configDelay, endText: "No node holds back the cluster's configuration any more."}
+	for _, n := range m.doc.Members {
+		if n.Config == nil {
+			c.unknown = append(c.unknown, n.Name)
+		} else if len(m.doc.Problems.On(cluster.NodeName(n.Name)).With(cluster.ProblemConfigHeld)) > 0 {
+			text := fmt.Sprintf("%s holds back %s, because a start or a login would fail.", n.Name, settingNames(n.Config.Held))
+			c.findings = append(c.findings, finding{n.Name, configDelay, text})
+		}
+	}
+	return c
+}
+
+// settingNames lists a few names.
 func settingNames(names []string) string {
 	const most = 3
 	var out []string
 	for _, name := range names[:min(most, len(names))] {
-		out = append(out, fmt.Sprintf("`%.40s`", strings.Map(func(r rune) rune {
-			if r == '_' || r == '.' || '0' <= r && r <= '9' || 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' {
-				return r
-			}
-			return '?'
-		}, name)))
+		out = append(out, fmt.Sprintf("`%.40s`", plain(name)))
 	}
 	if len(names) > most {
 		out = append(out, fmt.Sprintf("and %d more", len(names)-most))
 	}
 	return strings.Join(out, ", ")
+}
+
+// plain leaves no markup or mention for a chat server in a text, whose names users have chosen.
+func plain(text string) string {
+	return strings.Map(func(r rune) rune {
+		if strings.ContainsRune("_.,;'()/- ", r) || '0' <= r && r <= '9' || 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' {
+			return r
+		}
+		return '?'
+	}, text)
 }

@@ -3,6 +3,7 @@
 package notify
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -31,8 +32,12 @@ type decider struct {
 	last       time.Duration // the clock of the last view
 	leading    time.Duration // how long this node has been the raft leader
 	leaderless time.Duration
-	clocks     map[Event]*clock
+	clocks     clocks
+	ownClocks  clocks // for memory.Own
 }
+
+// clocks has a clock for the key of each condition.
+type clocks map[Event]*clock
 
 // clock debounces one condition.
 type clock struct {
@@ -45,19 +50,42 @@ type clock struct {
 type decision struct {
 	write   string    // the ledger to store, if the stored one is still the same; empty: no change
 	dropped []Message // that write removes undelivered
+	expired []Message // that memory.Own has lost undelivered
 	send    *Message
 }
 
 // decide takes the next view, and the ledger as this node's replica has it.
 func (d *decider) decide(m moment, stored store.Entry) decision {
-	if m.Now == 0 || m.State == nil || m.Removed != "" || m.State.Phase == cluster.PhaseBlank || m.State.NeedsCopy && m.ServingPrimary() == 0 {
+	if m.Now == 0 || m.Removed != "" {
 		return decision{}
 	}
+	step := min(max(m.Now-d.last, 0), maxStep)
+	if d.clocks == nil {
+		d.clocks, d.ownClocks, step = clocks{}, clocks{}, 0
+	}
+	d.last = m.Now
+	var out decision
+	if m.keepsLedger() {
+		out = d.inCluster(m, stored, step)
+	}
+	own, expired := d.alone(m, step)
+	out.send, out.expired = cmp.Or(own, out.send), expired
+	return out
+}
+
+// keepsLedger reports whether the cluster has begun to serve.
+func (m moment) keepsLedger() bool {
+	return m.State != nil && m.State.Phase != cluster.PhaseBlank && (!m.State.NeedsCopy || m.ServingPrimary() != 0)
+}
+
+func (d *decider) inCluster(m moment, stored store.Entry, step time.Duration) decision {
 	l := decodeLedger(stored.Value)
 	before := l.encode()
-	redundancy, redundant := redundancyCondition(m, l.Redundant)
-	conditions := []condition{primaryCondition(m), redundancy, backupCondition(m), configCondition(m)}
-	d.advance(m, conditions, l)
+	conditions := []condition{primaryCondition(m), redundancyCondition(m, l.Redundant), backupCondition(m), configCondition(m)}
+	problems, unknown := m.otherProblems()
+	conditions = append(conditions, problemConditions(problems, unknown, l, d.clocks)...)
+	d.leading, d.leaderless = extend(d.leading, step, m.Leader == m.Self), extend(d.leaderless, step, m.Leader == 0)
+	d.clocks.advance(conditions, step, l)
 	if m.Leader == 0 {
 		return decision{send: d.withoutMajority(m, conditions[0], l, stored.Version)}
 	}
@@ -66,10 +94,10 @@ func (d *decider) decide(m moment, stored store.Entry) decision {
 	// A node that stops could die between sending a message and recording that.
 	speaks := d.leading >= leaderDelay && !m.Local.Leaving
 	if speaks {
-		l.Redundant = l.Redundant || redundant
+		l.Redundant = l.Redundant || m.doc.Redundant
 		l.recordChanges(m)
 		for _, c := range conditions {
-			l.record(m, c, d.clocks[c.begins], stored.Version)
+			l.record(m, c, d.clocks[c.key()], fmt.Sprint(stored.Version))
 		}
 	}
 	if speaks || d.memory.Alarm != nil {
@@ -90,18 +118,12 @@ func (d *decider) decide(m moment, stored store.Entry) decision {
 func (d *decider) written() { d.memory.Alarm = nil }
 
 // advance moves the clocks on to a view.
-func (d *decider) advance(m moment, conditions []condition, l ledger) {
-	step := min(m.Now-d.last, maxStep)
-	if d.clocks == nil {
-		d.clocks, step = map[Event]*clock{}, 0
-	}
-	d.last = m.Now
-	d.leading, d.leaderless = extend(d.leading, step, m.Leader == m.Self), extend(d.leaderless, step, m.Leader == 0)
+func (all clocks) advance(conditions []condition, step time.Duration, l ledger) {
 	for _, c := range conditions {
-		if d.clocks[c.begins] == nil {
-			d.clocks[c.begins] = &clock{lasted: map[string]time.Duration{}}
+		if all[c.key()] == nil {
+			all[c.key()] = &clock{lasted: map[string]time.Duration{}}
 		}
-		d.clocks[c.begins].advance(c, step, l.Open[c.begins])
+		all[c.key()].advance(c, step, l.Open[c.key()])
 	}
 }
 
@@ -130,13 +152,17 @@ func (k *clock) advance(c condition, step time.Duration, reported []string) {
 	k.lasted = next
 }
 
-// record queues a message if a problem has begun, spread to another subject, or ended. version, that of the stored
-// ledger, makes its ID unique.
-func (l *ledger) record(m moment, c condition, k *clock, version uint64) {
-	reported, open := l.Open[c.begins]
+// record queues a message if a problem has begun, spread to another subject, or ended. version makes its ID unique.
+func (l *ledger) record(m moment, c condition, k *clock, version string) {
+	queue := func(e Event, text string) {
+		msg := m.message(e, strings.TrimPrefix(string(c.code)+"-"+version, "-"), text)
+		msg.Code, msg.Severity = c.code, c.severity
+		l.Queue = append(l.Queue, msg)
+	}
+	reported, open := l.Open[c.key()]
 	if open && k.absent >= c.calm {
-		delete(l.Open, c.begins)
-		l.Queue = append(l.Queue, m.message(c.ends, fmt.Sprint(version), c.endText))
+		delete(l.Open, c.key())
+		queue(c.ends, c.endText)
 		return
 	}
 	if !slices.ContainsFunc(c.findings, func(f finding) bool {
@@ -151,8 +177,8 @@ func (l *ledger) record(m moment, c condition, k *clock, version uint64) {
 			reported = append(reported, f.subject)
 		}
 	}
-	l.Open[c.begins] = reported
-	l.Queue = append(l.Queue, m.message(c.begins, fmt.Sprint(version), strings.Join(texts, " ")+advice))
+	l.Open[c.key()] = reported
+	queue(c.begins, fmt.Sprintf("%.1000s", strings.Join(texts, " "))+advice) // chat servers reject long texts
 }
 
 // handOver adds this node's memory to the ledger. The leader then reports the end of an alarm that this node raised.

@@ -58,6 +58,7 @@ func (l *ledger) trim(now time.Time) (dropped []Message) {
 type memory struct {
 	Done  []string `json:"done,omitempty"`  // the IDs of the last messages that this node has finished with
 	Alarm *Message `json:"alarm,omitempty"` // raised without a majority, and not in the ledger yet
+	Own   ledger   `json:"own"`             // see decider.alone
 }
 
 func (m *memory) isDone(msg Message) bool { return slices.Contains(m.Done, msg.ID) }

@@ -3,9 +3,11 @@
 package notify
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
+	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
@@ -25,6 +27,8 @@ const (
 	BackupRecovered    Event = "backup_recovered"
 	ConfigHeld         Event = "config_held"
 	ConfigResolved     Event = "config_resolved"
+	Problem            Event = "problem" // any other serious one
+	ProblemResolved    Event = "problem_resolved"
 )
 
 // Message is one notification. It consists of our own sentences and of names, never of errors, which may quote data.
@@ -39,6 +43,9 @@ type Message struct {
 	Primary  cluster.NodeName `json:"primary"` // empty: none accepts writes
 	Epoch    cluster.Epoch    `json:"epoch"`
 	Minority bool             `json:"minority,omitempty"` // Node had no majority, so the others may have a primary
+
+	Code     cluster.ProblemCode `json:"code,omitempty"`     // with Problem and ProblemResolved
+	Severity cluster.Severity    `json:"severity,omitempty"` // with Problem
 }
 
 // moment is a node's view of its cluster at one time.
@@ -46,12 +53,15 @@ type moment struct {
 	*view.View
 	cluster string // PGQUORUM_CLUSTER
 	time    time.Time
+	doc     status.Doc
 }
+
+func (m moment) has(code cluster.ProblemCode) bool { return len(m.doc.Problems.With(code)) > 0 }
 
 // message returns a message about the present. key tells it from the cluster's other messages of that event.
 func (m moment) message(e Event, key, text string) Message {
 	msg := Message{
-		Text: m.cluster + ": " + text, Event: e, ID: fmt.Sprintf("%s-%s-%s", m.State.ClusterID, e, key),
+		Text: m.cluster + ": " + text, Event: e, ID: fmt.Sprintf("%s-%s-%s", cmp.Or(m.doc.Cluster, m.cluster), e, key),
 		Cluster: m.cluster, Node: m.Name, Time: m.time.UTC().Truncate(time.Second), Epoch: m.Epoch().Epoch,
 	}
 	if p := m.ServingPrimary(); p != 0 {

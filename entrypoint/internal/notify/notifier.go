@@ -11,6 +11,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/durable"
@@ -70,9 +71,12 @@ func (n *Notifier) Run(ctx context.Context) {
 // step acts on the present view, and reports whether that made progress.
 func (n *Notifier) step(ctx context.Context, now time.Time) bool {
 	defer n.save()
-	m := moment{n.View(), n.Cluster, now}
+	v := n.View()
+	m := moment{v, n.Cluster, now, api.Status(v)}
 	stored, _ := n.Store.Get(ledgerKey) // a missing key has version zero
-	switch d := n.decider.decide(m, stored); {
+	d := n.decider.decide(m, stored)
+	n.logDropped(d.expired)
+	switch {
 	case d.write != "" && m.Now >= n.store.until:
 		return n.write(ctx, m.Now, d, stored.Version)
 	case d.send != nil && m.Now >= n.sends.until:
@@ -94,10 +98,14 @@ func (n *Notifier) write(ctx context.Context, now time.Duration, d decision, ver
 	}
 	n.store = backoff{}
 	n.decider.written()
-	for _, msg := range d.dropped {
+	n.logDropped(d.dropped)
+	return true
+}
+
+func (n *Notifier) logDropped(all []Message) {
+	for _, msg := range all {
 		n.Log.Warn("notification dropped", "event", msg.Event, "id", msg.ID, "reason", "undelivered for a day, or the queue is full")
 	}
-	return true
 }
 
 func (n *Notifier) send(ctx context.Context, now time.Duration, msg Message) bool {

@@ -23,16 +23,17 @@ import (
 
 // world is three notifiers with a store, a receiver and a virtual clock. Node i is pg<i>, and has incarnation i.
 type world struct {
-	t      *testing.T
-	now    time.Duration
-	state  *cluster.State
-	leader cluster.Incarnation
-	nodes  map[cluster.Incarnation]*Notifier // those that run
-	cutOff cluster.Incarnation
-	status map[cluster.Incarnation]*cluster.Status // what a node reports beyond its role
-	hook   *Webhook
-	dir    string
-	log    strings.Builder
+	t         *testing.T
+	now       time.Duration
+	state     *cluster.State
+	leader    cluster.Incarnation
+	nodes     map[cluster.Incarnation]*Notifier // those that run
+	cutOff    cluster.Incarnation
+	status    map[cluster.Incarnation]*cluster.Status // what a node reports beyond its role
+	followers []view.Follower                         // if it is a standby cluster
+	hook      *Webhook
+	dir       string
+	log       strings.Builder
 
 	store.Store
 	index   uint64
@@ -124,7 +125,11 @@ func (w *world) view(self cluster.Incarnation) *view.View {
 		return w.nodes[i] != nil && (i == self || i != w.cutOff && self != w.cutOff)
 	}
 	majority := len(w.nodes) > 1 && self != w.cutOff
-	v := &view.View{Name: w.state.NameOf(self), Self: self, State: w.state, Now: w.now}
+	v := &view.View{Name: w.state.NameOf(self), Self: self, State: w.state, Now: w.now, Time: w.time()}
+	if w.followers != nil {
+		v.State, v.Followers = nil, w.followers
+		return v
+	}
 	if majority && reaches(w.leader) {
 		v.Leader = w.leader
 	}
@@ -350,20 +355,59 @@ func TestEvents(t *testing.T) {
 		},
 		"backups": func(w *world) {
 			a := &cluster.Archive{Last: &cluster.BaseBackup{At: w.time().Unix()}, Trouble: "backups: T0ken"}
-			w.status[1].Archive = a
+			w.status[1].Archive, w.status[1].Trouble = a, a.Trouble // as 0.2.0 reports it
 			w.pass(4 * minute)
 			w.says(w.pass(10*minute, BackupFailed)[0].Text, "Backups are failing.")
 			a.AgeS = 400
 			w.says(w.pass(10*minute, BackupFailed)[0].Text, "WAL is not being archived")
-			a.AgeS, a.Trouble = 0, ""
+			a.AgeS, a.Trouble, w.status[1].Trouble = 0, "", ""
 			w.pass(10*minute, BackupRecovered)
 			a.Last.At -= 37 * 3600
 			w.pass(50 * minute)
 			w.says(w.pass(20*minute, BackupFailed)[0].Text, "36 hours")
-			w.status[1].Archive, w.status[1].BackupsExpected = nil, true
+			w.status[1].Archive = nil
+			w.status[1].Problems.Add(cluster.ProblemBackupUnset, cluster.SeverityError, "none are taken", "")
 			w.says(w.pass(10*minute, BackupFailed)[0].Text, "PGQUORUM_BACKUP")
-			w.status[1].BackupsExpected = false
+			w.status[1].Problems = nil
 			w.says(w.pass(10*minute, BackupRecovered)[0].Text, "turned off")
+		},
+		"two problems, a warning, and their ends": func(w *world) {
+			w.status[1].Refuses = "the disk is full"
+			w.status[3].Problems.Add("novel", cluster.SeverityError, "@all is lost: T0ken", "")
+			w.status[3].Problems.Add("mild", cluster.SeverityWarning, "it can wait", "")
+			if m := w.pass(20*second, Problem)[0]; m.Code != cluster.ProblemReadOnly || m.Severity != cluster.SeverityCritical {
+				w.t.Errorf("got %+v", m)
+			}
+			w.says(w.pass(10*minute, Problem)[0].Text, "Problem `novel` on pg3: ?all is lost.")
+			w.kill(3) // its absence resolves nothing
+			w.leader, w.status[1].Refuses = 2, ""
+			w.says(w.pass(minute, ProblemResolved)[0].Text, "read_only")
+			w.start(3)
+			w.status[3].Problems = nil
+			w.says(w.pass(minute, ProblemResolved)[0].Text, "novel")
+		},
+		"problems that begin together, and one that passes": func(w *world) {
+			for _, code := range []cluster.ProblemCode{"a", "b", "c"} {
+				w.status[2].Problems.Add(code, cluster.SeverityError, "it fails", "")
+			}
+			w.pass(40 * second)
+			w.status[2].Problems = w.status[2].Problems[:2]
+			w.pass(10*minute, Problem, Problem)
+		},
+		"a standby cluster": func(w *world) {
+			w.kill(3)
+			w.followers = []view.Follower{
+				{Name: "pg1", FollowStatus: cluster.FollowStatus{State: cluster.FollowStreaming}},
+				{Name: "pg2", FollowStatus: cluster.FollowStatus{State: cluster.FollowDetached, Trouble: "the source does not answer: T0ken"}},
+				{Name: "pg3", FollowStatus: cluster.FollowStatus{State: cluster.FollowUnreachable}},
+			}
+			got := w.pass(2*minute, Problem, Problem)
+			w.says(got[0].Text+got[1].Text, "`follower_unreachable` on pg3", "`follow_failing` on pg2")
+			w.start(1, 2) // a restart
+			w.pass(10 * minute)
+			w.start(3)
+			w.followers = nil // it is promoted
+			w.pass(minute, ProblemResolved, ProblemResolved)
 		},
 		"a held configuration": func(w *world) {
 			w.status[3].Config = &cluster.ConfigStatus{Held: []string{"shared_preload_libraries", "<!here>@all`", "a", "b"}, HeldWhy: "T0ken"}

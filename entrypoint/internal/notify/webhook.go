@@ -39,6 +39,7 @@ func NewWebhook(address string) (*Webhook, error) {
 // statusError is a response other than success. Its body and reason phrase are left out: they may repeat the URL.
 type statusError struct {
 	code       int
+	variable   string
 	retryAfter time.Duration
 }
 
@@ -46,9 +47,9 @@ func (e *statusError) Error() string {
 	text := fmt.Sprintf("HTTP %d %s", e.code, http.StatusText(e.code))
 	switch e.code {
 	case http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther, http.StatusTemporaryRedirect, http.StatusPermanentRedirect:
-		text += ": redirects are not followed, so set PGQUORUM_NOTIFY to the final URL"
+		text += ": redirects are not followed, so set " + e.variable + " to the final URL"
 	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound, http.StatusGone:
-		text += ": check PGQUORUM_NOTIFY"
+		text += ": check " + e.variable
 	}
 	return text
 }
@@ -66,6 +67,16 @@ func (w *Webhook) send(ctx context.Context, m Message) error {
 	if err != nil {
 		return err
 	}
+	return w.do(req, "PGQUORUM_NOTIFY")
+}
+
+// do sends a request. variable is where the URL comes from.
+func (w *Webhook) do(req *http.Request, variable string) error {
+	req.Header.Set("User-Agent", "pgquorum")
+	if user := w.url.User; user != nil {
+		password, _ := user.Password()
+		req.SetBasicAuth(user.Username(), password)
+	}
 	// Messages are rare, so neither a connection nor the authorities' certificates are kept in memory.
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10}
 	if w.url.Scheme == "https" {
@@ -80,7 +91,7 @@ func (w *Webhook) send(ctx context.Context, m Message) error {
 		return nil
 	}
 	seconds, _ := strconv.ParseUint(resp.Header.Get("Retry-After"), 10, 16) // a date leaves the usual backoff
-	return &statusError{code: resp.StatusCode, retryAfter: time.Duration(seconds) * time.Second}
+	return &statusError{code: resp.StatusCode, variable: variable, retryAfter: time.Duration(seconds) * time.Second}
 }
 
 func (w *Webhook) request(ctx context.Context, m Message) (*http.Request, error) {
@@ -96,11 +107,6 @@ func (w *Webhook) request(ctx context.Context, m Message) (*http.Request, error)
 		return nil, errors.New("the webhook's URL is not valid")
 	}
 	req.Header.Set("Content-Type", "application/json")
-	req.Header.Set("User-Agent", "pgquorum")
-	if user := w.url.User; user != nil {
-		password, _ := user.Password()
-		req.SetBasicAuth(user.Username(), password)
-	}
 	// ntfy shows the raw body unless it gets a template, which the URL may bring itself.
 	if q := w.url.Query(); !q.Has("tpl") && !q.Has("template") {
 		req.Header.Set("X-Template", "yes")
