@@ -82,8 +82,8 @@ func (p *Postgres) runInit(ctx context.Context) error {
 	env = append(env, "PGDATA="+p.opt.DataDir, "POSTGRES_INITDB_ARGS="+p.initArgs())
 	var out initOutput
 	run := toolSpec{env: env, tee: true, stdout: out.stdout, stderr: out.stderr}
-	server := slices.Concat(p.opt.ServerArgs, conf.InitArgs(p.userSettings()))
-	if p.userSettings()["data_directory"] != "" {
+	server := slices.Concat(p.opt.ServerArgs, conf.InitArgs(p.config.UserSettings()))
+	if p.config.UserSettings()["data_directory"] != "" {
 		server = append(server, "-c", "data_directory="+p.opt.DataDir)
 	}
 	args := append([]string{"postgres"}, server...)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
@@ -33,6 +34,7 @@ func TestFailedInitUsedByAnotherServer(t *testing.T) {
 			Env: []string{"PATH=" + os.Getenv("PATH")}, Stdout: os.Stdout, Stderr: os.Stderr,
 		}}
 		p.dir = datadir.New(datadir.Options{Path: p.opt.DataDir, State: dir, Log: p.opt.Log})
+		p.config = p.newConfig(conf.Args{})
 		write := func(path string, text []byte) {
 			t.Helper()
 			if err := os.WriteFile(path, text, 0o700); err != nil {

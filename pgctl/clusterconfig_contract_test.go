@@ -6,14 +6,17 @@ package pgctl
 
 import (
 	"encoding/json"
+	"errors"
 	"os"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/confsync"
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
+	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 
@@ -126,7 +129,11 @@ func TestContractConfigEdits(t *testing.T) {
 	}
 
 	l.alterSystem(l.n, "shared_preload_libraries = 'nope'")
-	l.must(l.n.reloadAndWait(l.ctx))
+	l.must(l.n.Reload())
+	l.must(poll.Until(l.ctx, 10*time.Millisecond, func() (bool, error) {
+		out, err := l.n.queryPooled(l.ctx, forMonitoring, "SELECT FROM pg_settings WHERE pending_restart AND name = 'shared_preload_libraries'")
+		return len(lastResult(out)) > 0, err
+	}))
 	l.until("it is taken back", func() bool { return strings.Contains(l.status.Refused, "nope") })
 	if !slices.Equal(l.status.Pending, []string{"wal_buffers"}) {
 		t.Errorf("after an edit was taken back, a restart is pending for %v", l.status.Pending)
@@ -160,9 +167,12 @@ func TestContractConfigAfterCrash(t *testing.T) {
 	l := newConfigLab(t)
 	edits := cluster.ConfigEdits{cluster.FileAuto.Key("work_mem"): new("37MB")}
 	l.commit(edits)
-	r := l.n.config.record
+	var r confsync.Record
+	record, err := os.ReadFile(l.n.dataFile(datadir.ConfigRecordFile))
+	l.must(errors.Join(err, json.Unmarshal(record, &r)))
 	r.Version, r.Base, r.Seen, r.Writing = 2, r.Base.With(edits), r.Seen.With(edits), edits
-	l.must(l.n.saveConfigRecord(r))
+	record, err = json.Marshal(r)
+	l.must(errors.Join(err, os.WriteFile(l.n.dataFile(datadir.ConfigRecordFile), record, 0o600)))
 	l.restart()
 	l.until("version 2", func() bool { return l.status.Version >= 2 })
 	if got := l.sql(l.n, "SHOW work_mem")[0][0]; got != "37MB" || l.state.Config().Version != 2 {
@@ -174,8 +184,8 @@ func TestContractConfigAfterCrash(t *testing.T) {
 	target, err := json.Marshal(cluster.ConfigVersion{Version: 3, Values: r.Base.With(cluster.ConfigEdits{cluster.FileAuto.Key("work_mem"): new("8MB")})})
 	l.must(err)
 	l.must(os.WriteFile(l.n.dataFile(datadir.RestoredConfigFile), target, 0o600))
-	l.must(l.n.applyRestoredConfig())
-	if s := l.n.userSettings(); s["work_mem"] != "8MB" || s["jit"] != "" || exists(l.n.dataFile(datadir.RestoredConfigFile)) {
+	l.must(l.n.config.ApplyRestored())
+	if s := l.n.config.UserSettings(); s["work_mem"] != "8MB" || s["jit"] != "" || exists(l.n.dataFile(datadir.RestoredConfigFile)) {
 		t.Errorf("restored: work_mem = %s, jit = %s", s["work_mem"], s["jit"])
 	}
 }

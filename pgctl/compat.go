@@ -24,7 +24,9 @@ func (p *Postgres) CollationMismatch(ctx context.Context, dir string) (string, e
 }
 
 // MissingLibraries names the shared_preload_libraries of a data directory that this image lacks, or returns "".
-func (p *Postgres) MissingLibraries(dir string) string { return p.missingLibraries(p.settingsIn(dir)) }
+func (p *Postgres) MissingLibraries(dir string) string {
+	return p.missingLibraries(p.config.SettingsIn(dir))
+}
 
 func (p *Postgres) missingLibraries(set map[string]string) string {
 	_, programs, err := p.findProgram("postgres")
@@ -51,7 +53,7 @@ func (p *Postgres) CompareVersions(ctx context.Context, job indexcheck.Job, prog
 	if err != nil {
 		return found, indexcheck.Result{}, err
 	}
-	if p.managed.snapshot().applied.syncCommit() != "on" { // in async mode no commit waits
+	if p.config.SyncCommit() != "on" { // in async mode no commit waits
 		found.Lowered = nil
 	}
 	indexes, err := indexcheck.Check(ctx, indexcheck.Params{

@@ -175,3 +175,6 @@ func (p *Postgres) RetainedWALReason(ctx context.Context) (string, error) {
 	l, err := health.Run(ctx, checkedServer{p}, true, health.RetainedWAL, health.Archiver)
 	return l.Trouble().String(), err
 }
+
+// Deprecated: [Postgres.RefreshHBA] writes the file itself.
+func (p *Postgres) HBAText(closed bool) []byte { return p.config.HBAText(closed) }

@@ -52,7 +52,7 @@ func (p *Postgres) BlockingSetting() string {
 	if p.opt.Linked != nil {
 		peers = p.opt.Linked()
 	}
-	user, started := p.userSettings(), p.managed.snapshot().userAtStart
+	user, started := p.config.UserSettings(), p.config.UserSettingsAtStart()
 	return cmp.Or(conf.BlockingSetting(user, started, p.opt.ReplTLS, peers), conf.UnheardAddress(user, started, reached))
 }
 

@@ -6,9 +6,9 @@
 // Start with pgctl.go: the Postgres type, its parts and the lock order. The other files have one job each:
 //
 //   - Process: start.go, stop.go, server.go, exit.go, serverlog.go, foreign.go (another postmaster on our data).
-//   - Failover: fence.go, gate.go, promote.go, timeline.go, syncrep.go.
-//   - Configuration: settings.go, userconfig.go, hba.go, trust.go, tls.go, roles.go, passwords.go.
-//   - The cluster's configuration: clusterconfig.go, configfiles.go, configcheck.go, configstatus.go.
+//   - Failover: fence.go, promote.go, timeline.go, syncrep.go.
+//   - Configuration: config.go and configserver.go connect internal/pgconfig, which also has the gate.
+//   - Logins: trust.go, roles.go, passwords.go.
 //   - Replication: replication.go, slots.go, logical.go, walarchive.go.
 //   - Monitoring: status.go, diagnose.go, compat.go (does the data fit this image?).
 //   - Full disk: space.go, readonly.go.

@@ -88,8 +88,8 @@ func (p *Postgres) Parked() bool { return p.fencer.file.Parked() }
 // compared both timeline histories (5.5.c) and made its promise durable.
 func (p *Postgres) SetUpstream(addr string, port int, app string) error {
 	o := upstream.Target{Addr: addr, Port: port, AppName: app, Password: string(p.creds().Replication)}
-	o.Options = conf.OptionsOn(p.major(), conf.PeerOptions)     // the slot sync worker logs in to database postgres
-	if _, set := p.userSettings()["wal_sender_timeout"]; !set { // for standbys only: clones and logical consumers may be slow to answer
+	o.Options = conf.OptionsOn(p.major(), conf.PeerOptions)            // the slot sync worker logs in to database postgres
+	if _, set := p.config.UserSettings()["wal_sender_timeout"]; !set { // for standbys only: clones and logical consumers may be slow to answer
 		o.Options += " -c wal_sender_timeout=5s"
 	}
 	return upstream.Set(p.fencer.file, p.Pid(), o)

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -37,7 +36,7 @@ func (p *Postgres) followSettings(f Following) (_ []guc.Setting, err error) {
 	if f.ConnInfo != "" {
 		f.ConnInfo += " " + pgremote.ConnInfo([][2]string{{"passfile", p.confFile(followPasswordFile)}})
 		line := "*:*:*:*:" + strings.NewReplacer(`\`, `\\`, ":", `\:`).Replace(string(f.Password)) + "\n"
-		_, err = writeIfChanged(p.confFile(followPasswordFile), []byte(line), p.writer.save)
+		err = p.config.SaveFile(followPasswordFile, []byte(line))
 	}
 	return []guc.Setting{
 		{Name: "primary_conninfo", Value: f.ConnInfo},
@@ -85,10 +84,7 @@ func (p *Postgres) Follow(f Following) error {
 	if err != nil {
 		return err
 	}
-	if before := p.managed.update(func(s *managedState) { s.extra = settings }); slices.Equal(before.extra, settings) {
-		return nil
-	}
-	return p.Reload()
+	return p.config.SetExtra(settings)
 }
 
 // followerGrace is how long a stopping primary waits for standby clusters, before and after its shutdown checkpoint.

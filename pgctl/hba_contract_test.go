@@ -25,7 +25,7 @@ func TestContractTrustedUntilReload(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
 	const rule = "host all all 127.0.0.2/32 "
-	hba := n.userFile("pg_hba.conf")
+	hba := n.config.UserFile("pg_hba.conf")
 	for _, step := range []struct {
 		name, file, text string
 		open             bool
@@ -69,7 +69,7 @@ func TestContractTrustedUntilReload(t *testing.T) {
 func TestContractInvalidHBA(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
-	hba := n.userFile("pg_hba.conf")
+	hba := n.config.UserFile("pg_hba.conf")
 	const good = "local all all trust\nhost all all 127.0.0.2/32 trust\n"
 	for _, step := range []struct{ text, why string }{{good, ""}, {good + "host all all 127.0.0.3/32 trusty\n", `"trusty"`}} {
 		w.must(os.WriteFile(hba, []byte(step.text), 0o600))
@@ -91,7 +91,7 @@ func TestContractInvalidHBA(t *testing.T) {
 		}
 		_ = c.Close(w.ctx)
 	}
-	w.must(n.CloseGateFor(w.ctx, n.managed.snapshot().applied))
+	w.must(n.CloseGateFor(w.ctx, n.config.Applied()))
 	ctx, cancel := context.WithTimeout(w.ctx, 10*time.Second)
 	defer cancel()
 	if err := n.OpenGate(ctx); err != nil {
@@ -100,7 +100,7 @@ func TestContractInvalidHBA(t *testing.T) {
 	visit("after a change of primary")
 	_, err := n.Stop(w.ctx, StopSpec{Timeout: 10 * time.Second})
 	w.must(err)
-	w.must(n.Start(w.ctx, StartSpec{Settings: n.managed.snapshot().applied}))
+	w.must(n.Start(w.ctx, StartSpec{Settings: n.config.Applied()}))
 	visit("after a restart")
 	if why, err := n.CheckHBA(w.ctx); err != nil || why == "" {
 		t.Errorf("got %q, %v", why, err)
@@ -116,7 +116,7 @@ func TestContractCloneOfInvalidHBA(t *testing.T) {
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
 	const good = "local all all trust\nhost all all 127.0.0.2/32 trust\n"
 	for _, text := range []string{good, good + "host all all all trusty\n"} {
-		w.must(os.WriteFile(a.userFile("pg_hba.conf"), []byte(text), 0o600))
+		w.must(os.WriteFile(a.config.UserFile("pg_hba.conf"), []byte(text), 0o600))
 		_, err := a.RefreshHBA()
 		w.must(err)
 		_, err = a.CheckHBA(w.ctx)
@@ -139,7 +139,7 @@ func TestContractUnreadableRules(t *testing.T) {
 	n := w.initPrimary("a", 0xa)
 	_, err := n.CheckHBA(w.ctx)
 	before := string(n.HBAText(false))
-	w.must(errors.Join(err, os.Chmod(n.userFile("pg_hba.conf"), 0)))
+	w.must(errors.Join(err, os.Chmod(n.config.UserFile("pg_hba.conf"), 0)))
 	if why, err := n.CheckHBA(w.ctx); err != nil || !strings.Contains(why, "permission denied") || string(n.HBAText(false)) != before {
 		t.Errorf("got %q, %v, and has the rules\n%s", why, err, n.HBAText(false))
 	}
@@ -150,7 +150,7 @@ func TestContractInvalidIncludedHBA(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
 	users := n.dataFile("users")
-	w.must(os.WriteFile(n.userFile("pg_hba.conf"), []byte("local all all trust\nhost all @"+users+" 127.0.0.2/32 trust\n"), 0o600))
+	w.must(os.WriteFile(n.config.UserFile("pg_hba.conf"), []byte("local all all trust\nhost all @"+users+" 127.0.0.2/32 trust\n"), 0o600))
 	for _, step := range []struct{ text, why string }{{"ann\n", ""}, {"\n", "The last valid rules apply"}, {"bob\n", ""}} {
 		w.must(os.WriteFile(users, []byte(step.text), 0o600))
 		_, err := n.RefreshHBA()

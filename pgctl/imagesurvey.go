@@ -34,7 +34,7 @@ func (p *Postgres) SurveyImage(ctx context.Context, of pgremote.Survey) (pgremot
 		return here, nil
 	}
 	if lib := kit.LibDir(p.opt.BinDir); lib != "" {
-		preload := cmp.Or(p.userSettings()["shared_preload_libraries"], of.Libraries)
+		preload := cmp.Or(p.config.UserSettings()["shared_preload_libraries"], of.Libraries)
 		here.MissingLibraries = hacleanup.MissingLibraries(preload, func(name string) bool { return exists(filepath.Join(lib, name+".so")) })
 	}
 	script := "SELECT 'pgquorum extension ' || name FROM pg_available_extensions\n"

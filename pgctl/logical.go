@@ -9,9 +9,9 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
 	"github.com/pgquorum/pgquorum/pgctl/slots"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 )
@@ -56,7 +56,7 @@ func (p *Postgres) maintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) 
 	}
 	out.Dormant = out.Decoding && level != "logical" && !slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Lost == "" })
 	if c.Primary {
-		if err := p.applyLogicalSettings(c, false); err != nil {
+		if err := p.config.ApplyLogicalSettings(p.logicalSettings(c, false)); err != nil {
 			return out, err
 		}
 		out.Keep, out.End, out.Advice = slots.ClassifyOnPrimary(have, p.major())
@@ -82,33 +82,14 @@ func (p *Postgres) maintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) 
 	// the primary has turned logical decoding off; the copies are then invalid, and hold nothing back.
 	needsWorker := func(s slots.Logical) bool { return s.Copy && s.Lost != "wal_level_insufficient" }
 	copies := pgmajors.FailoverSlots.In(p.major()) && (len(c.Slots) > 0 || slices.ContainsFunc(have, needsWorker))
-	if err = p.applyLogicalSettings(c, copies); err == nil && copies {
+	if err = p.config.ApplyLogicalSettings(p.logicalSettings(c, copies)); err == nil && copies {
 		err = p.wakeSlotSync(ctx)
 	}
 	return out, errors.Join(err, p.releaseSlotXmin(ctx, 0))
 }
 
-// applyLogicalSettings updates the managed settings for logical slots.
-func (p *Postgres) applyLogicalSettings(c LogicalSlotSpec, copies bool) error {
-	p.managed.writeMu.Lock()
-	defer p.managed.writeMu.Unlock()
-	before, switched := p.managed.setSlotSync(copies, p.databases.mainGone())
-	s := before.applied
-	if c.Primary && slices.Equal(s.SyncNames, c.Names) { // if the list has changed meanwhile, the Awaited that came with it stays
-		s.Awaited = c.Awaited
-	}
-	if !switched && slices.Equal(s.Awaited, before.applied.Awaited) {
-		return nil
-	}
-	changed, err := p.writeManagedLocked(s, true)
-	p.managed.restoreVerified(before)
-	if err != nil {
-		p.managed.restoreSlotSync(before)
-	}
-	if err != nil || !changed {
-		return err
-	}
-	return p.signalReload()
+func (p *Postgres) logicalSettings(c LogicalSlotSpec, copies bool) pgconfig.LogicalSettings {
+	return pgconfig.LogicalSettings{Primary: c.Primary, Names: c.Names, Awaited: c.Awaited, Copies: copies, InTemplate: p.databases.mainGone()}
 }
 
 // wakeSlotSync makes the slot sync worker poll now. By itself it sleeps for up to 30 s, and the consumer receives again
@@ -120,17 +101,4 @@ func (p *Postgres) wakeSlotSync(ctx context.Context) error {
 		_, err = p.execFresh(ctx, "wake", "SELECT")
 	}
 	return err
-}
-
-// syncInTemplate sends the slot sync worker to template1. Postgres takes its database from primary_conninfo alone, not
-// from the service file.
-var syncInTemplate = guc.Setting{Name: "primary_conninfo", Value: conf.TemplateConnInfo}
-
-// withSyncDatabase returns the extra managed settings with or without syncInTemplate.
-func withSyncDatabase(extra []guc.Setting, template bool) []guc.Setting {
-	extra = slices.DeleteFunc(slices.Clone(extra), func(s guc.Setting) bool { return s == syncInTemplate })
-	if template {
-		extra = append(extra, syncInTemplate)
-	}
-	return extra
 }

@@ -78,7 +78,7 @@ func (p *Postgres) ReloadCertificate() error {
 	if !p.Running() || !exists(p.dataFile("postmaster.pid")) { // before it has that file, a SIGHUP could kill it
 		return ErrBusy
 	}
-	err := p.writeCertificate(*c)
+	err := p.config.WriteCertificate(c.certificate())
 	if err == nil {
 		err = p.signalReload()
 	}

@@ -42,7 +42,7 @@ func (w *testCluster) awaitCertificate(n *node, want []byte) {
 func TestContractRotateKeys(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
-	b.opt.OSUser = ""
+	b.opt.OSUser, b.config.OSUser = "", ""
 	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
 	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))

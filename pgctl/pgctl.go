@@ -21,7 +21,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
-	"github.com/pgquorum/pgquorum/pgctl/internal/fswatch"
+	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
@@ -110,7 +110,7 @@ type Options struct {
 // The mutable state is in parts, each declared with its mutex in the file of its job. The methods of Postgres
 // coordinate them. Locks are taken in this order:
 //
-//	lifecycleMu, config.mu, promoter.mu, gate.switchMu, managed.writeMu, writer.mu, supervisor.mu, sessions.mu
+//	lifecycleMu, promoter.mu, those of pgconfig.Manager, writer.mu, supervisor.mu, sessions.mu
 //
 // slotLock.mu, trust.mu and databases.surveyMu are held across SQL statements, and come before writer.mu. Every other
 // mutex is a leaf: no lock of this package is taken while it is held.
@@ -119,7 +119,7 @@ type Postgres struct {
 	opt         Options
 	dir         *datadir.Dir
 	tablespaces *tablespace.Manager
-	args        conf.Args
+	config      *pgconfig.Manager
 	env         []string      // of the postmaster
 	imageMajor  int           // major version of the image's postgres
 	rowsLimit   time.Duration // time limit for exporting discarded rows; tests raise it
@@ -133,12 +133,6 @@ type Postgres struct {
 	supervisor supervisor         // server.go
 	sessions   sessionPool        // sessionpool.go
 	databases  databaseChooser    // sessiondb.go
-	managed    managedConfig      // settings.go
-	userFiles  conf.Cache         // userconfig.go
-	config     configSync         // clusterconfig.go
-	gate       gateKeeper         // gate.go
-	fallback   fallbackState      // lastgood.go
-	ownCerts   ownCertificates    // tls.go
 	trust      trustCache         // trust.go
 	fencer     fencer             // fence.go
 	promoter   promoter           // promote.go
@@ -167,14 +161,14 @@ func New(opt Options) (*Postgres, error) {
 	}
 	setDefaults(&opt)
 	p := &Postgres{
-		opt: opt, args: args, rowsLimit: rowsLimit,
+		opt: opt, rowsLimit: rowsLimit,
 		supervisor: supervisor{exits: make(chan Exit, 16)},
 		sessions:   sessionPool{templateLogin: make(chan struct{}, 1), passwordLookup: make(chan struct{}, 1)},
 		fencer:     fencer{killAfter: killAfter},
 	}
 	if args.DataDir != "" && args.ConfigFile == "" {
 		// As in the images of Supabase: -D names the directory of the configuration, which says where the data is.
-		p.args.ConfigFile = filepath.Join(args.DataDir, "postgresql.conf")
+		args.ConfigFile = filepath.Join(args.DataDir, "postgresql.conf")
 	}
 	p.tablespaces = tablespace.New(tablespace.Options{DataDir: opt.DataDir, Node: opt.Node, Incarnation: opt.Incarnation, Lost: opt.Lost, Pulse: opt.Pulse})
 	p.dir = datadir.New(datadir.Options{
@@ -185,7 +179,7 @@ func New(opt Options) (*Postgres, error) {
 	}
 	p.databases.load(p.databasesFile())
 	p.loadBorrowedRole()
-	p.config.watched.events = fswatch.New()
+	p.config = p.newConfig(args)
 	p.env = serverEnv(opt.Env, p.serviceFile())
 	for _, dir := range []string{opt.StateDir, p.confDir(), opt.RunDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -234,6 +228,6 @@ func (p *Postgres) creds() Credentials {
 
 // Close closes what New has opened. Postgres must have exited.
 func (p *Postgres) Close() error {
-	p.config.watched.events.Close()
+	p.config.Close()
 	return p.fencer.parking.Close()
 }

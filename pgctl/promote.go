@@ -44,8 +44,8 @@ func (p *Postgres) Promote(ctx context.Context, t cluster.Timeline, elected clus
 	}
 	p.promoter.mu.RLock()
 	defer p.promoter.mu.RUnlock()
-	unproved := p.gate.snapshot().unproved
-	if before, _ := p.managed.setSlotSync(false, false); before.syncSlots {
+	unproved := p.config.GateUnproved()
+	if p.config.StopSlotSync() {
 		// Promotion waits for the slot sync worker to exit, and older minor versions cannot stop it while it waits for
 		// the parked upstream. The settings for the promotion keep Postgres from starting another one.
 		if _, err := upstream.SignalSlotSync(pid, syscall.SIGTERM); err != nil {
@@ -56,9 +56,7 @@ func (p *Postgres) Promote(ctx context.Context, t cluster.Timeline, elected clus
 		PGDATA: p.opt.DataDir, PostmasterPID: pid, Timeline: t, Elected: elected, Ask: p.urgentQuerier(), Unopened: unproved || p.isUnopened(),
 	})
 	if err == nil && unproved { // the locks of replay are gone now (PROTOCOL 1.10.b)
-		p.gate.switchMu.Lock()
-		defer p.gate.switchMu.Unlock()
-		err = p.closeGate(ctx)
+		err = p.config.CloseGateAgain(ctx)
 	}
 	return res, err
 }

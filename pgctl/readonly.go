@@ -8,29 +8,8 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
-
-// RefuseWrites turns default_transaction_read_only on or off for the transactions that begin from now on
-// (PROTOCOL 12.11).
-func (p *Postgres) RefuseWrites(ctx context.Context, refuse bool) error {
-	if !p.managed.setReadOnly(refuse) {
-		return nil
-	}
-	var err error
-	if value := p.userSettings()[guc.ReadOnly]; refuse && value != "" && !guc.On(value) { // by ALTER SYSTEM, which would win
-		_, err = p.execFresh(ctx, "writes", "ALTER SYSTEM RESET "+guc.ReadOnly)
-	}
-	if err == nil {
-		err = p.regenerateManaged()
-	}
-	if err != nil {
-		p.managed.setReadOnly(!refuse)
-		return fmt.Errorf("refuse writes: %w", err)
-	}
-	return p.signalReload()
-}
 
 // TerminateSessions terminates client sessions and returns how many. Those that wait for synchronous replication are
 // never merely cancelled: Postgres would report success (PROTOCOL 3.6.b). Of the writers, it terminates those whose

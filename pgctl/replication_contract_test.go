@@ -154,8 +154,8 @@ func TestContractHigherLimits(t *testing.T) {
 		_, _ = b.Observe(w.ctx)
 		return !b.Running()
 	})
-	b.args.Keep = append(b.args.Keep, "-c", "max_worker_processes=9") // which wins over every file
-	b.args.Settings = append(b.args.Settings, guc.Setting{Name: "max_worker_processes", Value: "9"})
+	b.config.Args.Keep = append(b.config.Args.Keep, "-c", "max_worker_processes=9") // which wins over every file
+	b.config.Args.Settings = append(b.config.Args.Settings, guc.Setting{Name: "max_worker_processes", Value: "9"})
 	follow("11")
 	if _, err := b.execFresh(w.ctx, "test", "SELECT pg_wal_replay_pause()"); err != nil {
 		t.Fatal(err)

@@ -39,7 +39,7 @@ func (p *Postgres) Restore(ctx context.Context, fetch FetchBackup) error {
 	})
 	var output string
 	if err == nil {
-		if err = errors.Join(p.moveWAL(), p.applyRestoredConfig()); err == nil {
+		if err = errors.Join(p.moveWAL(), p.config.ApplyRestored()); err == nil {
 			output, err = p.runSingleUser(ctx, disableSubscriptionsSQL, settings...)
 		}
 		err = errors.Join(err, done())

@@ -114,7 +114,7 @@ func (p *Postgres) repairRoles(ctx context.Context, s *session) (bool, error) {
 	c := p.creds() // once, so that a rotation changes both roles in one transaction
 	sql := repairRoleSQL(name, replAttributes, c.Replication, out[0])
 	sql = append(sql, repairRoleSQL(conf.LocalRole, localAttributes, c.Local, out[1])...) // our session outlives a change of its role
-	defaults := p.userSettings()
+	defaults := p.config.UserSettings()
 	for _, r := range out[4] {
 		defaults[r[0]] = "set for a database"
 	}

@@ -88,12 +88,12 @@ func TestContractClosedDatabases(t *testing.T) {
 	defer s.close()
 	_, err = s.query(w.ctx, "ALTER DATABASE postgres ALLOW_CONNECTIONS false; ALTER DATABASE template1 ALLOW_CONNECTIONS false")
 	w.must(err)
-	if _, err := n.checkSettings(w.ctx); sqlState(err) != codeNoConnections {
+	if _, err := n.config.AwaitSettings(w.ctx); sqlState(err) != codeNoConnections {
 		t.Fatalf("a new session, while both are closed: %v", err)
 	}
 	_, err = n.EnsureRoles(w.ctx)
 	w.must(err)
-	_, err = n.checkSettings(w.ctx)
+	_, err = n.config.AwaitSettings(w.ctx)
 	w.must(err)
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
@@ -216,4 +217,12 @@ func (p *Postgres) watchExit(s *server) {
 		}
 	}
 	closeSessions(pooled)
+}
+
+func (p *Postgres) signalReload() error {
+	s := p.supervisor.current()
+	if s == nil {
+		return nil
+	}
+	return s.child.Signal(syscall.SIGHUP)
 }

@@ -100,7 +100,7 @@ const waitCancelled = "canceling wait for synchronous replication due to user re
 
 // cancelMessages returns waitCancelled in English and in the language of the server log.
 func (p *Postgres) cancelMessages(bin string) []string {
-	lc := p.userSettings()["lc_messages"]
+	lc := p.config.UserSettings()["lc_messages"]
 	for _, name := range []string{"LC_ALL", "LC_MESSAGES", "LANG"} {
 		lc = cmp.Or(lc, proc.Getenv(p.env, name))
 	}

@@ -18,11 +18,12 @@ import (
 
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
 // ErrNotRunning is returned by methods that need a running Postgres.
-var ErrNotRunning = errors.New("postgres is not running")
+var ErrNotRunning = pgconfig.ErrNotRunning
 
 // ErrTemplateBusy means that our sessions cannot use database postgres and that logins to the alternative are blocked,
 // usually because CREATE DATABASE is copying template1. Postgres itself responds.
@@ -48,7 +49,6 @@ const (
 	codeConflict           = "40001" // a conflict with recovery, on a standby
 	codeDropped            = "57P04" // replay has dropped or moved the session's database
 	codeTerminated         = "57P01"
-	codeRejected           = "28000"
 	codeInvalidPassword    = "28P01"
 )
 
@@ -59,14 +59,6 @@ func sqlState(err error) string {
 		return e.Code
 	}
 	return ""
-}
-
-// serverMessage is the text of an error, without the details of our connection if Postgres sent it.
-func serverMessage(err error) string {
-	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
-		return strings.TrimSuffix(e.Message+". "+e.Detail, ". ")
-	}
-	return err.Error()
 }
 
 // databaseGone reports whether a login failed because its database was dropped or allows no connections.

@@ -268,7 +268,7 @@ func TestContractMembersAreAdmitted(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
 	var linked []netip.Addr
-	n.opt.Linked = func() []netip.Addr { return linked }
+	n.config.Linked = func() []netip.Addr { return linked }
 	const refused, asked = "28000", "28P01" // asked for a password, which is wrong
 	from := func(what, address, want string) {
 		t.Helper()
@@ -284,7 +284,7 @@ func TestContractMembersAreAdmitted(t *testing.T) {
 	linked = []netip.Addr{netip.MustParseAddr("127.0.0.2")}
 	w.must(n.AdmitMembers())
 	from("a link", "127.0.0.2", asked)
-	w.must(n.CloseGateFor(w.ctx, n.managed.snapshot().applied))
+	w.must(n.CloseGateFor(w.ctx, n.config.Applied()))
 	from("the gate is closed", "127.0.0.2", asked)
 	linked = append(linked, netip.MustParseAddr("127.0.0.3"))
 	w.must(n.AdmitMembers())

@@ -227,7 +227,7 @@ func TestContractRestoreClean(t *testing.T) {
 	w.must(errors.Join(other.Kill(), other.Gone(w.ctx)))
 
 	a := w.initPrimary("a", 0xa)
-	a.opt.OSUser = ""
+	a.opt.OSUser, a.config.OSUser = "", ""
 	w.restartPrimary(a)
 	w.observeInBackground(a)
 	w.runClient(a, "psql", "--command="+fill)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
 )
 
 // singlePrompt is what a single-user server prints, in any language, once it has entered its database.
@@ -24,7 +25,11 @@ func (p *Postgres) runSingleUser(ctx context.Context, input string, settings ...
 	choices, _ := p.databases.candidates()
 	var first error
 	for _, db := range slices.Insert(slices.DeleteFunc(choices, func(db string) bool { return db == templateDB }), 0, templateDB) {
-		out, err := p.lastGood().runSingleUser(ctx, func() (string, error) { return p.runSingleUserIn(ctx, db, input, settings...) })
+		var out string
+		err := p.config.RunSingleUser(ctx, func() (refused bool, err error) {
+			out, err = p.runSingleUserIn(ctx, db, input, settings...)
+			return exitedByItself(err) && !strings.Contains(out, singlePrompt), err
+		})
 		if err == nil || strings.Contains(out, singlePrompt) {
 			return out, err
 		}
@@ -49,16 +54,16 @@ func (p *Postgres) runSingleUserIn(ctx context.Context, db, input string, settin
 	if err := durable.Remove(p.dataFile("postmaster.pid")); err != nil {
 		return "", err
 	}
-	if _, err := p.stripAutoConf(); err != nil {
+	if _, err := p.config.StripAutoConf(); err != nil {
 		return "", err
 	}
-	if err := p.writeConfigFiles(StartSpec{Settings: StandbySettings(), GateClosed: true, KeepWAL: true}); err != nil {
+	if err := p.config.WriteFiles(pgconfig.StartSpec{Settings: StandbySettings(), GateClosed: true, KeepWAL: true}); err != nil {
 		return "", err
 	}
-	args := append([]string{"--single"}, p.args.Keep...)
+	args := append([]string{"--single"}, p.config.Args.Keep...)
 	args = append(args, p.fileArgs()...)
 	// No standby would ever acknowledge a commit, and the logging collector needs a postmaster.
-	args = append(args, "-c", "synchronous_commit=local", "-c", "wal_keep_size="+keepAllWAL, "-c", "log_min_messages=warning", "-c", "logging_collector=off",
+	args = append(args, "-c", "synchronous_commit=local", "-c", "wal_keep_size="+pgconfig.KeepAllWAL, "-c", "log_min_messages=warning", "-c", "logging_collector=off",
 		"-c", "log_destination=stderr", "-c", "log_statement=none", "-c", "log_min_error_statement=panic",
 		"-c", "exit_on_error=on", "-c", "session_preload_libraries=", "-c", "local_preload_libraries=")
 	for _, s := range settings {

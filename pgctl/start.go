@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/internal/poll"
+	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
@@ -57,12 +57,17 @@ func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
 	if err := p.checkNoForeignPostmaster(); err != nil {
 		return fmt.Errorf("start postgres: %w", err)
 	}
-	p.syncBeforeStart(ctx)
-	err := p.lastGood().start(ctx, spec, kills)
-	if err == nil {
-		p.recordStart()
-	}
-	return err
+	return p.config.Start(ctx, spec.GateClosed, func(reload func(context.Context) error) (err error) {
+		if s := p.supervisor.current(); s == nil {
+			err = p.start(ctx, spec, kills)
+		} else if err = reload(ctx); err == nil {
+			err = p.finishStart(ctx, s, spec.Elected)
+		}
+		if x, exited := errors.AsType[Exit](err); exited {
+			return pgconfig.ExitError{Err: err, Killed: x.Status.Signal != 0, Tail: x.Tail, Reason: fatalLogLine(x.Tail)}
+		}
+		return err
+	})
 }
 
 // start is one attempt. kills is the counter of the supervisor when Start was called.
@@ -105,9 +110,9 @@ func (p *Postgres) finishStart(ctx context.Context, s *server, elected bool) err
 }
 
 func (p *Postgres) prepareStart(spec StartSpec) error {
-	port := p.configuredPort(p.userSettings())
+	port := p.config.ConfiguredPort(p.config.UserSettings())
 	if variable := p.opt.ReservedPorts[port]; variable != "" {
-		return suspectError{fmt.Errorf("its configuration has port = %d, which pgquorum uses itself: change that setting, or %s", port, variable)}
+		return pgconfig.Suspect(fmt.Errorf("its configuration has port = %d, which pgquorum uses itself: change that setting, or %s", port, variable))
 	}
 	// No other postmaster can use this directory, because we hold the lock of the volume. The PID in an old
 	// file may belong to any process by now.
@@ -117,7 +122,7 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 	}
 	// The lock file of a socket holds a PID too. It stays in the container's own file system. When the
 	// container starts again, Postgres could take another process with that PID for a running server.
-	stale = append(stale, p.socketFiles()...)
+	stale = append(stale, p.config.SocketFiles()...)
 	if err := durable.Remove(stale...); err != nil {
 		return err
 	}
@@ -129,10 +134,10 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 	if err := kit.Publish(p.opt.StateDir, p.opt.DataDir); err != nil {
 		p.opt.Log.Info("a new node with a newer image cannot fetch the binaries of this one", "reason", err.Error())
 	}
-	if _, err := p.stripAutoConf(); err != nil {
+	if _, err := p.config.StripAutoConf(); err != nil {
 		return err
 	}
-	if err := p.writeConfigFiles(spec); err != nil {
+	if err := p.config.WriteFiles(pgconfig.StartSpec{Settings: spec.Settings, GateClosed: spec.GateClosed, KeepWAL: spec.KeepWAL, Extra: spec.following}); err != nil {
 		return err
 	}
 	if err := p.Park(); err != nil {
@@ -155,7 +160,7 @@ func (p *Postgres) spawnPostmaster(s *server) (*proc.Child, error) {
 		return nil, err
 	}
 	s.tail.cancelMessages = p.cancelMessages(of.Bin)
-	args, user := p.Args(), p.userSettings()
+	args, user := p.Args(), p.config.UserSettings()
 	if s.preload, s.clusterName = user["shared_preload_libraries"], procfs.SanitizeClusterName(user["cluster_name"]); s.clusterName != user["cluster_name"] {
 		args = append(args, "-c", "cluster_name="+s.clusterName)
 	}
@@ -167,15 +172,6 @@ func (p *Postgres) spawnPostmaster(s *server) (*proc.Child, error) {
 		spec.Name = "postgres"
 	}
 	return p.opt.Children.Start(spec)
-}
-
-// Args returns the user's server arguments, followed by the limits that the data requires (PROTOCOL 12.3).
-func (p *Postgres) Args() []string {
-	args := slices.Clone(p.args.Keep)
-	for _, r := range p.managed.snapshot().raised {
-		args = append(args, "-c", r.Name+"="+r.Value)
-	}
-	return args
 }
 
 // fileArgs are the locations of our files. They are the only settings of ours on the command line, because they never

@@ -23,7 +23,7 @@ func TestStartThatFails(t *testing.T) {
 	if s, err := n.Stop(w.ctx, StopSpec{}); err != nil || !s.Clean {
 		t.Fatalf("stopped %+v, %v", s, err)
 	}
-	n.args.Keep = append(n.args.Keep, "-c", "no_such_thing=1") // in a file, it would be taken back
+	n.config.Args.Keep = append(n.config.Args.Keep, "-c", "no_such_thing=1") // in a file, it would be taken back
 	err := n.Start(w.ctx, StartSpec{})
 	if end, ok := errors.AsType[Exit](err); !ok || end.Status.Code != 1 || n.Running() {
 		t.Errorf("start: %v", err)

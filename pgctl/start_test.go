@@ -42,6 +42,7 @@ func TestSourceSettingsAreNotUsed(t *testing.T) {
 		OSUser: "postgres", Incarnation: 2, ReplUser: "pgquorum", Log: slog.New(slog.DiscardHandler),
 	}}
 	p.dir = datadir.New(datadir.Options{Path: p.opt.DataDir, State: p.opt.StateDir, Log: p.opt.Log})
+	p.config = p.newConfig(conf.Args{})
 	for _, d := range []string{p.opt.DataDir, p.confDir(), p.opt.RunDir} {
 		if err := os.MkdirAll(d, 0o700); err != nil {
 			t.Fatal(err)

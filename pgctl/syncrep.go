@@ -24,7 +24,7 @@ type SettleSpec struct {
 // Settle returns once every later commit waits for the standbys of the last applied settings, and these have
 // acknowledged a barrier written after that (PROTOCOL 3.3.a (2) and (3)). It may be retried after an error.
 func (p *Postgres) Settle(ctx context.Context, spec SettleSpec) (cluster.LSN, error) {
-	loaded, err := p.awaitSettings(ctx)
+	loaded, err := p.config.AwaitSettings(ctx)
 	if err != nil {
 		return 0, fmt.Errorf("settle: %w", err)
 	}
@@ -124,7 +124,7 @@ func (p *Postgres) XactStatus(ctx context.Context, id cluster.TransactionID) (cl
 		return lastResult(out), err
 	}
 	barrier := func(ctx context.Context) error {
-		commit := p.managed.snapshot().applied.syncCommit()
+		commit := p.config.SyncCommit()
 		_, err := p.writeBarrier(ctx, "fate", commit)
 		return err
 	}
@@ -136,7 +136,7 @@ func (p *Postgres) XactStatus(ctx context.Context, id cluster.TransactionID) (cl
 
 // Replication gives gateways the progress of synchronous replication, in the session of their password lookups.
 func (p *Postgres) Replication() xactstatus.Replication {
-	return xactstatus.Replication{Async: p.managed.snapshot().applied.syncCommit() == "local", Ask: func(ctx context.Context, sql string) ([][]string, error) {
+	return xactstatus.Replication{Async: p.config.SyncCommit() == "local", Ask: func(ctx context.Context, sql string) ([][]string, error) {
 		out, err := p.queryForGateway(ctx, sql)
 		return lastResult(out), err
 	}}

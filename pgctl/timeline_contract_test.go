@@ -100,7 +100,7 @@ func TestContractRenamedSegment(t *testing.T) {
 	away := restart(late)
 	w.sql(a, "INSERT INTO t VALUES (1)")
 	w.awaitReceived(b, parseLSN(w.sql(a, "SELECT pg_current_wal_flush_lsn()")[0][0]))
-	b.args.Keep = append(b.args.Keep, "-c", "archive_mode=on", "-c", "archive_command=true")
+	b.config.Args.Keep = append(b.config.Args.Keep, "-c", "archive_mode=on", "-c", "archive_command=true")
 	for _, timeline := range []cluster.Timeline{2, 3} {
 		elected := restart(b)
 		w.ensureSlots(b, activeMember(late.inc))
@@ -265,7 +265,7 @@ func TestContractOddClusterName(t *testing.T) {
 	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
 	odd := guc.Setting{Name: "cluster_name", Value: "münchen(1) " + strings.Repeat("x", 70)}
-	b.args.Settings, b.args.Keep = append(b.args.Settings, odd), append(b.args.Keep, "-c", odd.Name+"="+odd.Value)
+	b.config.Args.Settings, b.config.Args.Keep = append(b.config.Args.Settings, odd), append(b.config.Args.Keep, "-c", odd.Name+"="+odd.Value)
 	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.follow(b, a, "b.e1")
 	elected, err := b.Fence(w.ctx)

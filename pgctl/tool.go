@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -79,6 +80,12 @@ type toolError struct {
 
 func (e *toolError) Error() string {
 	return strings.TrimSuffix(fmt.Sprintf("run %s: %v: %s", e.name, e.exit, e.stderr), ": ")
+}
+
+// exitedByItself reports whether err is that of a program which has failed without being killed.
+func exitedByItself(err error) bool {
+	e, failed := errors.AsType[*toolError](err)
+	return failed && e.exit.Signal == 0
 }
 
 // lastLines joins the last lines of a program's output.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/internal/fswatch"
 )
 
 const (
@@ -48,12 +49,12 @@ func (t *trustCache) reverseLookup(a netip.Addr) *dnsLookup {
 }
 
 // stampedFiles are the files that were read through it.
-type stampedFiles map[string]fileStamp
+type stampedFiles map[string]fswatch.Stamp
 
 // changed reports whether a file has changed since it was read.
 func (f stampedFiles) changed() bool {
 	for path, old := range f {
-		if stampOf(path) != old {
+		if fswatch.StampOf(path) != old {
 			return true
 		}
 	}
@@ -62,13 +63,13 @@ func (f stampedFiles) changed() bool {
 
 // ReadFile reads a file and records its stamp.
 func (f stampedFiles) ReadFile(path string) ([]byte, error) {
-	f[path] = stampOf(path)
+	f[path] = fswatch.StampOf(path)
 	return conf.Disk{}.ReadFile(path)
 }
 
 // List lists a directory and records its stamp.
 func (f stampedFiles) List(dir string) ([]string, error) {
-	f[dir] = stampOf(dir)
+	f[dir] = fswatch.StampOf(dir)
 	return conf.Disk{}.List(dir)
 }
 
@@ -169,7 +170,7 @@ func (p *Postgres) hbaStateOf(ctx context.Context, files stampedFiles) hbaState 
 	}
 	loaded, err := strconv.ParseFloat(out[0][0], 64)
 	for _, f := range files {
-		if err != nil || f.modified.UnixMicro() > int64(loaded*1e6) {
+		if err != nil || f.Modified.UnixMicro() > int64(loaded*1e6) {
 			return hbaUnconfirmed
 		}
 	}

@@ -60,7 +60,7 @@ func (p *Postgres) newUpgrade(old, to, user string) (*major.Upgrade, error) {
 		return nil, err
 	}
 	u := &major.Upgrade{OldBin: from.Bin, NewBin: own.Bin, Major: p.imageMajor, Old: old, New: to, Work: p.stateFile("upgrade"), Sockets: p.opt.RunDir, User: user}
-	for name, value := range p.settingsIn(old) { // without these, libraries of extensions do not load
+	for name, value := range p.config.SettingsIn(old) { // without these, libraries of extensions do not load
 		if strings.Contains(name, ".") || name == "shared_preload_libraries" || name == "dynamic_library_path" {
 			u.Settings = append(u.Settings, guc.Setting{Name: name, Value: value})
 		}

@@ -62,7 +62,7 @@ func (p *Postgres) DryRunUpgrade(ctx context.Context) (note string, err error) {
 	if err := u.StartAndStop(ctx, append(p.userArgs(), "-c", "logging_collector=off")); err != nil {
 		return "", fmt.Errorf("postgres %d does not start with your settings: %w", p.imageMajor, err)
 	}
-	return fmt.Sprintf("pg_upgrade took %.1f s on a copy", took.Seconds()) + locksAdvice(p.userSettings()[conf.MaxLocks], p.dataMajor(), p.imageMajor), nil
+	return fmt.Sprintf("pg_upgrade took %.1f s on a copy", took.Seconds()) + locksAdvice(p.config.UserSettings()[conf.MaxLocks], p.dataMajor(), p.imageMajor), nil
 }
 
 // CheckUpgradeSettings fails if this image's version rejects a setting of this node. It reads no data.
@@ -80,7 +80,7 @@ func (p *Postgres) CheckUpgradeSettings(ctx context.Context) error {
 
 // userArgs give a server the user's configuration without ours.
 func (p *Postgres) userArgs() []string {
-	return append(slices.Clone(p.args.Keep), "-c", "config_file="+cmp.Or(p.args.ConfigFile, p.dataFile("postgresql.conf")))
+	return append(slices.Clone(p.config.Args.Keep), "-c", "config_file="+cmp.Or(p.config.Args.ConfigFile, p.dataFile("postgresql.conf")))
 }
 
 // locksAdvice continues the note of a dry run if the user's max_locks_per_transaction holds fewer locks afterwards.

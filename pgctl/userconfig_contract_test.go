@@ -39,7 +39,7 @@ func TestContractCorrections(t *testing.T) {
 		w.must(os.WriteFile(a.dataFile(name), []byte(text), 0o600))
 	}
 	var err error
-	a.args, err = conf.ParseArgs(slices.Concat(a.opt.ServerArgs, []string{"-k", "@" + filepath.Base(w.dir), "-N", "4", "--wal-sender-timeout=1"}))
+	a.config.Args, err = conf.ParseArgs(slices.Concat(a.opt.ServerArgs, []string{"-k", "@" + filepath.Base(w.dir), "-N", "4", "--wal-sender-timeout=1"}))
 	w.must(err)
 	ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 	defer cancel()
@@ -92,7 +92,7 @@ func TestContractReservedPort(t *testing.T) {
 	a := w.node("a", 0xa)
 	w.initOrCopy(a)
 	w.must(os.WriteFile(a.dataFile("postgresql.auto.conf"), []byte("port = '7432'\n"), 0o600))
-	a.args.Settings, a.opt.ReservedPorts = nil, map[int]string{7432: "PGQUORUM_RAFT_PORT"}
+	a.config.Args.Settings, a.opt.ReservedPorts = nil, map[int]string{7432: "PGQUORUM_RAFT_PORT"}
 	if err := a.Start(w.ctx, StartSpec{}); err == nil || !strings.Contains(err.Error(), "PGQUORUM_RAFT_PORT") || a.Running() {
 		t.Fatalf("Start returned %v", err)
 	}
@@ -155,7 +155,7 @@ func TestContractConfigErrors(t *testing.T) {
 		}
 	}
 	for _, line := range []string{"", "host all all 10.0.0.0/8 scram-sha256"} {
-		with(a.userFile("pg_hba.conf"), line)
+		with(a.config.UserFile("pg_hba.conf"), line)
 		_, err := a.RefreshHBA()
 		w.must(err)
 		_, err = a.CheckHBA(w.ctx)
@@ -203,7 +203,7 @@ func TestCustomFileLocations(t *testing.T) {
 	}
 	n.opt.ServerArgs = append(n.opt.ServerArgs, "-c", "config_file="+filepath.Join(dir, "postgresql.conf"))
 	var err error
-	n.args, err = conf.ParseArgs(n.opt.ServerArgs)
+	n.config.Args, err = conf.ParseArgs(n.opt.ServerArgs)
 	w.must(err)
 	w.must(n.Init(w.ctx))
 	w.must(n.Prepare(w.ctx))

@@ -62,7 +62,7 @@ func newArchiveCluster(t *testing.T, standbys int, settings ...string) *archiveC
 
 func (a *archiveCluster) member(name string, inc cluster.Incarnation) *node {
 	n := a.node(name, inc)
-	n.args.Keep = append(n.args.Keep, a.settings...)
+	n.config.Args.Keep = append(n.config.Args.Keep, a.settings...)
 	a.reconcilers[n] = n.ArchiveKeeper()
 	return n
 }

@@ -93,6 +93,7 @@ var sessions = map[string]string{
 	"internal/pgsession/script.go":     "opens none: it tells from a client's login whether that is psql",
 	"config/args.go":                   "opens none: it knows with which arguments postgres is no server",
 
+	"pgctl/internal/pgconfig/server.go":       "opens none: it reads the errors of those of session.go",
 	"pgctl/internal/rewindrelay/relay.go":     "the session of pg_rewind, with the same options and role",
 	"pgctl/internal/rewindrelay/translate.go": "opens none: it uses that one",
 }

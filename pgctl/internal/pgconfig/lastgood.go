@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package pgctl
+package pgconfig
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/confsync"
+	"github.com/pgquorum/pgquorum/pgctl/internal/fswatch"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -22,11 +23,11 @@ import (
 //
 // lastgood_settings.go and lastgood_rules.go have what differs between the files.
 type lastGood struct {
-	p *Postgres
+	m *Manager
 	*fallbackState
 }
 
-func (p *Postgres) lastGood() lastGood { return lastGood{p, &p.fallback} }
+func (m *Manager) lastGood() lastGood { return lastGood{m, &m.fallback} }
 
 // fallbackState is what lastGood remembers. None of it is durable: each start tries the user's files again.
 type fallbackState struct {
@@ -86,17 +87,17 @@ func (f *fallbackState) forget(files ...cluster.ConfigFile) {
 func (g lastGood) path(file cluster.ConfigFile) string {
 	switch file {
 	case cluster.FileHBA:
-		return g.p.dataFile("pgquorum.hba")
+		return g.m.dataFile("pgquorum.hba")
 	case cluster.FileIdent:
-		return g.p.dataFile("pgquorum.ident")
+		return g.m.dataFile("pgquorum.ident")
 	default:
-		return g.p.dataFile("pgquorum.settings")
+		return g.m.dataFile("pgquorum.settings")
 	}
 }
 
 // keep makes a version the last good one.
 func (g lastGood) keep(file cluster.ConfigFile, text string) error {
-	_, err := writeIfChanged(g.path(file), []byte(text), g.p.writer.save)
+	_, err := writeIfChanged(g.path(file), []byte(text), g.m.Save)
 	return err
 }
 
@@ -112,44 +113,55 @@ type suspectError struct{ error }
 
 func (e suspectError) Unwrap() error { return e.error }
 
+// Suspect marks the error of an Attempt as one that the configuration may have caused.
+func Suspect(err error) error { return suspectError{err} }
+
 func isSuspect(err error) bool {
 	_, ok := errors.AsType[suspectError](err)
 	return ok
 }
 
-// start starts Postgres, with the last good versions if need be.
-func (g lastGood) start(ctx context.Context, spec StartSpec, kills uint64) error {
+// Attempt starts Postgres once. One that runs already has refused our login: Attempt then calls reload, and waits again.
+type Attempt func(reload func(context.Context) error) error
+
+// Start starts Postgres with the cluster's configuration, or with the last good one if need be.
+func (m *Manager) Start(ctx context.Context, gateClosed bool, attempt Attempt) error {
+	m.syncBeforeStart(ctx)
+	err := m.lastGood().start(ctx, gateClosed, attempt)
+	if err == nil {
+		m.recordStart()
+	}
+	return err
+}
+
+func (g lastGood) start(ctx context.Context, gateClosed bool, attempt Attempt) error {
 	g.forget(cluster.FileConf, cluster.FileHBA, cluster.FileIdent)
 	var settings confsync.Settings
 	var ident ruleVersion
 	err := g.run(ctx, func() error {
 		for {
-			if !g.p.Running() {
-				settings, ident = g.p.configFiles().Settings(), g.rules(cluster.FileIdent, g.p.userSettings)
+			if !g.m.running() {
+				settings, ident = g.m.configFiles().Settings(), g.rules(cluster.FileIdent, g.m.UserSettings)
 			}
-			if err := g.attemptStart(ctx, spec, kills); !g.blameRules(err, spec.GateClosed) {
+			if err := g.attemptStart(attempt); !g.blameRules(err, gateClosed) {
 				return err
 			}
 		}
 	})
-	if g.p.Running() {
-		g.afterStart(ctx, settings, ident, err == nil && !g.p.isUnopened())
+	if g.m.running() {
+		g.afterStart(ctx, settings, ident, err == nil && !g.m.server.Unopened())
 	}
 	return err
 }
 
-// attemptStart starts Postgres. One that runs already has refused our login, and gets the files by a reload.
-func (g lastGood) attemptStart(ctx context.Context, spec StartSpec, kills uint64) (err error) {
-	p := g.p
-	before, _ := wal.ReadControl(p.opt.DataDir)
-	if s := p.supervisor.current(); s == nil {
-		err = p.start(ctx, spec, kills)
-	} else if err = g.reload(ctx); err == nil {
-		err = p.finishStart(ctx, s, spec.Elected)
-	}
-	if x, exited := errors.AsType[Exit](err); exited && x.Status.Signal == 0 {
+// attemptStart marks the failures of an attempt that are suspect.
+func (g lastGood) attemptStart(attempt Attempt) error {
+	m := g.m
+	before, _ := wal.ReadControl(m.DataDir)
+	err := attempt(g.reload)
+	if x, exited := errors.AsType[ExitError](err); exited && !x.Killed {
 		// With higher limits in the control file, the next start succeeds as it is (PROTOCOL 12.3).
-		if after, _ := wal.ReadControl(p.opt.DataDir); maps.Equal(before.Limits, after.Limits) {
+		if after, _ := wal.ReadControl(m.DataDir); maps.Equal(before.Limits, after.Limits) {
 			return suspectError{err}
 		}
 	}
@@ -159,61 +171,62 @@ func (g lastGood) attemptStart(ctx context.Context, spec StartSpec, kills uint64
 // blameRules falls back from rules that may have stopped a start, and reports whether it has.
 func (g lastGood) blameRules(failure error, gateClosed bool) bool {
 	if sqlState(failure) == codeRejected { // after one bad line Postgres has no map at all, not even ours
-		return g.stepBack(g.rules(cluster.FileIdent, g.p.userSettings))
+		return g.stepBack(g.rules(cluster.FileIdent, g.m.UserSettings))
 	}
-	x, exited := errors.AsType[Exit](failure)
+	x, exited := errors.AsType[ExitError](failure)
 	if !exited || gateClosed || !isSuspect(failure) {
 		return false
 	}
 	// With logging_collector the reason goes to a file, so any rules that never loaded are suspects.
-	r := g.rules(cluster.FileHBA, g.p.userSettings)
-	named := slices.ContainsFunc(x.Tail, func(line string) bool { return strings.Contains(line, g.p.confFile("pg_hba.conf")) })
+	r := g.rules(cluster.FileHBA, g.m.UserSettings)
+	named := slices.ContainsFunc(x.Tail, func(line string) bool { return strings.Contains(line, g.m.confFile("pg_hba.conf")) })
 	return (named || r.use == useFile && r.flat != g.goodRules(r.file)) && g.stepBack(r)
 }
 
 // afterStart notes what a start has proved. settings and ident are what the postmaster has read.
 func (g lastGood) afterStart(ctx context.Context, settings confsync.Settings, ident ruleVersion, loggedIn bool) {
-	p := g.p
+	m := g.m
 	var err error
-	if _, blamed := g.verdict(cluster.FileIdent); loggedIn && !blamed && ident.unreadable == nil && p.opt.OSUser != "" {
+	if _, blamed := g.verdict(cluster.FileIdent); loggedIn && !blamed && ident.unreadable == nil && m.OSUser != "" {
 		err = g.keep(cluster.FileIdent, ident.flat) // our login has used its map
 	}
 	if _, blamed := g.verdict(cluster.FileHBA); blamed { // it was only a suspect, and a running server can tell
 		g.forget(cluster.FileHBA)
 		if loggedIn {
-			_, refreshErr := p.RefreshHBA()
+			_, refreshErr := m.RefreshHBA()
 			err = errors.Join(err, refreshErr, g.proveRules(ctx, cluster.FileHBA))
 		}
 	}
-	p.config.mu.Lock()
-	defer p.config.mu.Unlock()
+	m.config.mu.Lock()
+	defer m.config.mu.Unlock()
 	if g.started, g.hopeless = settings, ""; g.substitute() != "" {
 		good, _ := g.goodSettings()
 		g.started = good
 	}
 	if !loggedIn {
-		p.config.last = nil // the next round asks
+		m.config.last = nil // the next round asks
 		return
 	}
-	p.logConfigFailure(errors.Join(err, g.proveSettings(ctx, settings, true)))
+	m.logConfigFailure(errors.Join(err, g.proveSettings(ctx, settings, true)))
 }
 
-// runSingleUser runs a server in single-user mode, as a restore or a rewind does, with the last good settings if need be.
-func (g lastGood) runSingleUser(ctx context.Context, server func() (string, error)) (out string, err error) {
+// RunSingleUser runs a server in single-user mode, as a restore or a rewind does, with the last good settings if need be.
+// server reports whether it has failed by itself, before its first prompt.
+func (m *Manager) RunSingleUser(ctx context.Context, server func() (refused bool, err error)) error {
+	g := m.lastGood()
 	if g.substituteOutdated() {
 		g.forget(cluster.FileConf)
 	}
-	control := g.p.dataFile("global/pg_control")
-	err = g.run(ctx, func() (err error) {
-		before := stampOf(control)
-		out, err = server()
+	control := g.m.dataFile("global/pg_control")
+	return g.run(ctx, func() error {
+		before := fswatch.StampOf(control)
+		refused, err := server()
 		// Once recovery has begun, the settings have worked, and a repetition could take hours.
-		if e, failed := errors.AsType[*toolError](err); failed && e.exit.Signal == 0 && !strings.Contains(out, singlePrompt) && stampOf(control) == before {
+		if refused && fswatch.StampOf(control) == before {
 			return suspectError{err}
 		}
 		return err
 	})
-	return out, err
 }
 
 // run calls attempt, and again with older settings while its error is a suspectError.
@@ -222,7 +235,7 @@ func (g lastGood) run(ctx context.Context, attempt func() error) error {
 	if !isSuspect(err) {
 		return err
 	}
-	mu := &g.p.config.mu
+	mu := &g.m.config.mu
 	mu.Lock()
 	defer mu.Unlock()
 	return g.fallBack(ctx, err, func() error {
@@ -234,9 +247,9 @@ func (g lastGood) run(ctx context.Context, attempt func() error) error {
 
 // reload generates all files, and waits until the postmaster has read them. It needs no login.
 func (g lastGood) reload(ctx context.Context) error {
-	server, _, err := g.p.runningGate()
+	server, _, err := g.m.server.Gate()
 	if err == nil {
-		err = g.p.regenerateAndReload()
+		err = g.m.regenerateAndReload()
 	}
 	if err != nil {
 		return err

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package pgctl
+package pgconfig
 
 import (
 	"context"
@@ -24,23 +24,23 @@ import (
 )
 
 // configFiles are the user's configuration files.
-func (p *Postgres) configFiles() *confsync.Files {
-	user := sync.OnceValue(p.userSettings)
+func (m *Manager) configFiles() *confsync.Files {
+	user := sync.OnceValue(m.UserSettings)
 	mounted := sync.OnceValue(func() []string {
-		names, _ := mounts.Below(p.opt.DataDir) // a mount that is missed here cannot be replaced either
+		names, _ := mounts.Below(m.DataDir) // a mount that is missed here cannot be replaced either
 		return names
 	})
-	state := p.config.cluster.Load()
+	state := m.config.cluster.Load()
 	return &confsync.Files{
-		Source: conf.Disk{}, OwnIncludes: state != nil && state.OwnIncludes, NoRuleIncludes: !pgmajors.RuleIncludes.In(p.major()),
+		Source: conf.Disk{}, OwnIncludes: state != nil && state.OwnIncludes, NoRuleIncludes: !pgmajors.RuleIncludes.In(m.server.Major()),
 		Paths: map[cluster.ConfigFile]string{
-			cluster.FileConf: p.userConf(), cluster.FileAuto: p.dataFile(string(cluster.FileAuto)),
-			cluster.FileHBA: p.userFileFrom("pg_hba.conf", user), cluster.FileIdent: p.userFileFrom("pg_ident.conf", user),
+			cluster.FileConf: m.userConf(), cluster.FileAuto: m.dataFile(string(cluster.FileAuto)),
+			cluster.FileHBA: m.userFileFrom("pg_hba.conf", user), cluster.FileIdent: m.userFileFrom("pg_ident.conf", user),
 		},
 		Shared: func(path string) bool {
-			name, inside := strings.CutPrefix(filepath.Clean(path), filepath.Clean(p.opt.DataDir)+"/")
+			name, inside := strings.CutPrefix(filepath.Clean(path), filepath.Clean(m.DataDir)+"/")
 			for ; inside && name != "."; name = filepath.Dir(name) {
-				info, err := os.Lstat(p.dataFile(name))
+				info, err := os.Lstat(m.dataFile(name))
 				inside = !slices.Contains(mounted(), name) && (err != nil || info.Mode()&os.ModeSymlink == 0)
 			}
 			return inside
@@ -49,13 +49,13 @@ func (p *Postgres) configFiles() *confsync.Files {
 }
 
 // watchConfigFiles is configFiles, and has the next round notice a change of any file that is read.
-func (p *Postgres) watchConfigFiles() *confsync.Files {
-	w, files := &p.config.watched, p.configFiles()
-	w.user, w.compareAt, files.Source = map[string]fileStamp{}, time.Time{}, w
+func (m *Manager) watchConfigFiles() *confsync.Files {
+	w, files := &m.config.watched, m.configFiles()
+	w.user, w.compareAt, files.Source = map[string]fswatch.Stamp{}, time.Time{}, w
 	for file, path := range files.Paths {
 		w.stamp(path)
 		if file == cluster.FileConf {
-			w.stamp(p.userFile("postgresql.conf")) // it may be missing
+			w.stamp(m.UserFile("postgresql.conf")) // it may be missing
 			_, _ = files.Lines(file)               // the includes of a mounted file
 		}
 	}
@@ -64,7 +64,7 @@ func (p *Postgres) watchConfigFiles() *confsync.Files {
 
 // watchedFiles is a conf.Source that remembers how the files were when they were first read.
 type watchedFiles struct {
-	user, generated map[string]fileStamp
+	user, generated map[string]fswatch.Stamp
 
 	events    *fswatch.Watcher
 	compareAt time.Time // until then the files are as stamped, unless there is an event
@@ -90,7 +90,7 @@ func (w *watchedFiles) unchanged() bool {
 }
 
 // watch reports whether an edit of any of these paths will be an event. A mounted file's directory does not get it.
-func (w *watchedFiles) watch(stamps map[string]fileStamp) bool {
+func (w *watchedFiles) watch(stamps map[string]fswatch.Stamp) bool {
 	for path := range stamps {
 		if err := w.events.Add(path); err != nil && !errors.Is(err, fs.ErrNotExist) || w.events.Add(filepath.Dir(path)) != nil {
 			return false
@@ -99,7 +99,7 @@ func (w *watchedFiles) watch(stamps map[string]fileStamp) bool {
 	return true
 }
 
-func (w *watchedFiles) stamp(path string) { w.user[path] = stampOf(path) }
+func (w *watchedFiles) stamp(path string) { w.user[path] = fswatch.StampOf(path) }
 
 // ReadFile reads a file.
 func (w *watchedFiles) ReadFile(path string) ([]byte, error) {
@@ -117,13 +117,15 @@ func (w *watchedFiles) List(dir string) ([]string, error) {
 	return conf.Disk{}.List(dir)
 }
 
-func (w *watchedFiles) changedSinceRead(path string) bool { return stampOf(path) != w.user[path] }
-func (w *watchedFiles) userChanged() bool                 { return anyChanged(w.user) }
-func (w *watchedFiles) generatedChanged() bool            { return w.generated == nil || anyChanged(w.generated) }
+func (w *watchedFiles) changedSinceRead(path string) bool {
+	return fswatch.StampOf(path) != w.user[path]
+}
+func (w *watchedFiles) userChanged() bool      { return anyChanged(w.user) }
+func (w *watchedFiles) generatedChanged() bool { return w.generated == nil || anyChanged(w.generated) }
 
-func anyChanged(stamps map[string]fileStamp) bool {
+func anyChanged(stamps map[string]fswatch.Stamp) bool {
 	for path, was := range stamps {
-		if stampOf(path) != was {
+		if fswatch.StampOf(path) != was {
 			return true
 		}
 	}
@@ -142,60 +144,60 @@ func (w *watchedFiles) lastChange() (last time.Time) {
 }
 
 // importGenerated moves edits of the generated files to the user's, while Postgres runs (PROTOCOL 21.5).
-func (p *Postgres) importGenerated(ctx context.Context) error {
-	stamps := map[string]fileStamp{}
+func (m *Manager) importGenerated(ctx context.Context) error {
+	stamps := map[string]fswatch.Stamp{}
 	for _, name := range []string{"postgresql.conf", "pg_hba.conf", "pg_ident.conf"} {
-		stamps[p.confFile(name)] = stampOf(p.confFile(name))
+		stamps[m.confFile(name)] = fswatch.StampOf(m.confFile(name))
 	}
-	main, _ := os.ReadFile(p.confFile("postgresql.conf"))
-	if string(main) != p.managed.snapshot().main {
-		if err := errors.Join(p.importSettings(), p.reloadAndWait(ctx)); err != nil {
+	main, _ := os.ReadFile(m.confFile("postgresql.conf"))
+	if string(main) != m.managed.snapshot().main {
+		if err := errors.Join(m.importSettings(), m.reloadAndWait(ctx)); err != nil {
 			return err
 		}
 	}
-	if p.rulesEdited() {
-		if _, err := p.RefreshHBA(); err != nil {
+	if m.rulesEdited() {
+		if _, err := m.RefreshHBA(); err != nil {
 			return err
 		}
 	}
-	p.config.watched.generated = stamps
+	m.config.watched.generated = stamps
 	return nil
 }
 
 // importSettings moves the settings that somebody has put into the generated postgresql.conf to the user's. The caller
 // then generates the file again.
-func (p *Postgres) importSettings() error {
-	p.managed.writeMu.Lock()
-	defer p.managed.writeMu.Unlock()
-	return p.importSettingsLocked()
+func (m *Manager) importSettings() error {
+	m.managed.writeMu.Lock()
+	defer m.managed.writeMu.Unlock()
+	return m.importSettingsLocked()
 }
 
-func (p *Postgres) importSettingsLocked() error {
-	path := p.confFile("postgresql.conf")
+func (m *Manager) importSettingsLocked() error {
+	path := m.confFile("postgresql.conf")
 	text, _ := os.ReadFile(path) // no file, no edits
 	edits := confsync.EditedSettings(string(text))
 	if edits == "" {
 		return nil
 	}
-	files, to := p.configFiles(), cluster.FileConf
+	files, to := m.configFiles(), cluster.FileConf
 	if !files.Shared(files.Paths[to]) {
 		to = cluster.FileAuto
 	}
 	files.Append(to, edits)
-	p.opt.Log.Info("an edit of a generated file is moved", "from", path, "to", files.Paths[to])
-	if err := p.writeUserFiles(files); err != nil {
+	m.Log.Info("an edit of a generated file is moved", "from", path, "to", files.Paths[to])
+	if err := m.writeUserFiles(files); err != nil {
 		return err
 	}
-	return p.writer.save(path, []byte(p.managed.snapshot().main))
+	return m.Save(path, []byte(m.managed.snapshot().main))
 }
 
 // editedRules returns the user's pg_hba.conf or pg_ident.conf as somebody has edited it within the generated one.
-func (p *Postgres) editedRules(name string) (string, bool) {
-	text, _ := os.ReadFile(p.confFile(name))
+func (m *Manager) editedRules(name string) (string, bool) {
+	text, _ := os.ReadFile(m.confFile(name))
 	if _, edited := confsync.EditedRules(string(text), "", ""); !edited {
 		return "", false
 	}
-	path := p.userFile(name)
+	path := m.UserFile(name)
 	user, _ := os.ReadFile(path)
 	rendered := conf.Ident("", string(user), path)
 	if name == "pg_hba.conf" {
@@ -204,29 +206,29 @@ func (p *Postgres) editedRules(name string) (string, bool) {
 	return confsync.EditedRules(string(text), string(user), confsync.CopiedRules(rendered))
 }
 
-func (p *Postgres) rulesEdited() bool {
-	_, hba := p.editedRules("pg_hba.conf")
-	_, ident := p.editedRules("pg_ident.conf")
+func (m *Manager) rulesEdited() bool {
+	_, hba := m.editedRules("pg_hba.conf")
+	_, ident := m.editedRules("pg_ident.conf")
 	return hba || ident
 }
 
 // importRules moves edits of the generated pg_hba.conf and pg_ident.conf to the user's. The caller then generates both
 // again.
-func (p *Postgres) importRules() error {
+func (m *Manager) importRules() error {
 	for _, file := range []cluster.ConfigFile{cluster.FileHBA, cluster.FileIdent} {
-		text, edited := p.editedRules(string(file))
+		text, edited := m.editedRules(string(file))
 		if !edited {
 			continue
 		}
-		files, from := p.configFiles(), p.confFile(string(file))
+		files, from := m.configFiles(), m.confFile(string(file))
 		to := files.Paths[file]
 		if files.Shared(to) {
-			p.opt.Log.Info("an edit of a generated file is moved", "from", from, "to", to)
+			m.Log.Info("an edit of a generated file is moved", "from", from, "to", to)
 		} else {
-			p.opt.Log.Warn("an edit of a generated file has no effect: change the mounted file instead", "edited", from, "mounted", to, "copy", from+".edited")
+			m.Log.Warn("an edit of a generated file has no effect: change the mounted file instead", "edited", from, "mounted", to, "copy", from+".edited")
 			to = from + ".edited"
 		}
-		if err := errors.Join(p.writer.save(to, []byte(text)), p.resetGenerated(from)); err != nil {
+		if err := errors.Join(m.Save(to, []byte(text)), m.resetGenerated(from)); err != nil {
 			return err
 		}
 	}
@@ -234,8 +236,8 @@ func (p *Postgres) importRules() error {
 }
 
 // resetGenerated keeps an edit from being moved twice. A running Postgres needs the file, and its caller replaces it.
-func (p *Postgres) resetGenerated(path string) error {
-	if p.Running() {
+func (m *Manager) resetGenerated(path string) error {
+	if m.running() {
 		return nil
 	}
 	return durable.Remove(path)

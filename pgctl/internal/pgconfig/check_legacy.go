@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package pgctl
+package pgconfig
 
 import (
 	"errors"
@@ -13,19 +13,19 @@ import (
 )
 
 // checkBeyondParsing finds the usual reasons for a failed start that dryStart misses on Postgres 14.
-func (p *Postgres) checkBeyondParsing(user map[string]string, changed []string) error {
-	if missing := p.missingLibraries(user); missing != "" && slices.Contains(changed, "shared_preload_libraries") {
+func (m *Manager) checkBeyondParsing(user map[string]string, changed []string) error {
+	if missing := m.server.MissingLibraries(user); missing != "" && slices.Contains(changed, "shared_preload_libraries") {
 		return errors.New("this image lacks the library " + missing)
 	}
 	reserved, _ := guc.Int(user["superuser_reserved_connections"])
-	if all := conf.LimitOn(p.major(), "max_connections", user["max_connections"]); reserved > 0 && reserved >= all {
+	if all := conf.LimitOn(m.server.Major(), "max_connections", user["max_connections"]); reserved > 0 && reserved >= all {
 		return fmt.Errorf("superuser_reserved_connections (%d) must be less than max_connections (%d)", reserved, all)
 	}
 	for _, name := range tlsFileSettings {
 		if user[name] == "" || !slices.Contains(changed, name) {
 			continue
 		}
-		f, err := os.Open(p.resolveInDataDir(user[name]))
+		f, err := os.Open(m.resolveInDataDir(user[name]))
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package pgctl
+package pgconfig
 
 import (
 	"cmp"
@@ -25,38 +25,38 @@ import (
 
 // HBAText is the content of the generated pg_hba.conf: our lines, then either a closed gate or a copy of the user's
 // file. Opening or closing the gate does not change from where standbys may connect.
-func (p *Postgres) HBAText(closed bool) []byte {
-	from := p.gate.snapshot().admitted
-	return p.hbaText(closed, from, p.userSettings)
+func (m *Manager) HBAText(closed bool) []byte {
+	from := m.gate.snapshot().admitted
+	return m.hbaText(closed, from, m.UserSettings)
 }
 
-func (p *Postgres) hbaText(closed bool, from []string, user func() map[string]string) []byte {
-	return p.renderHBA(closed, from, p.lastGood().rules(cluster.FileHBA, user))
+func (m *Manager) hbaText(closed bool, from []string, user func() map[string]string) []byte {
+	return m.renderHBA(closed, from, m.lastGood().rules(cluster.FileHBA, user))
 }
 
 // renderHBA is the generated pg_hba.conf for these rules of the user.
-func (p *Postgres) renderHBA(closed bool, from []string, r ruleVersion) []byte {
+func (m *Manager) renderHBA(closed bool, from []string, r ruleVersion) []byte {
 	return []byte(confsync.SealRules(conf.HBA(conf.HBAParams{
-		ReplUser: p.opt.ReplUser, ReplTLS: p.opt.ReplTLS, LocalPassword: p.opt.OSUser == "", From: from, Borrowed: p.borrowedRole(),
+		ReplUser: m.ReplUser, ReplTLS: m.ReplTLS, LocalPassword: m.OSUser == "", From: from, Borrowed: m.BorrowedRole(),
 		Closed: closed, Probe: gate.VersionLine(r.inForce) + gate.ProbeLine, User: strings.TrimPrefix(r.given, confsync.BOM), UserFile: r.path, HostNetwork: hostNetwork(),
 	}), r.path))
 }
 
 // renderRules is the generated pg_ident.conf, or pg_hba.conf with an open gate. Both have a checksum of the included
 // files, so that an edit there causes a reload too.
-func (p *Postgres) renderRules(r ruleVersion) []byte {
+func (m *Manager) renderRules(r ruleVersion) []byte {
 	if r.file == cluster.FileHBA {
-		return p.renderHBA(false, p.gate.snapshot().admitted, r)
+		return m.renderHBA(false, m.gate.snapshot().admitted, r)
 	}
-	header, rest, _ := strings.Cut(conf.IdentBorrowing(p.opt.OSUser, p.borrowedRole(), strings.TrimPrefix(r.given, confsync.BOM), r.path), "\n")
+	header, rest, _ := strings.Cut(conf.IdentBorrowing(m.OSUser, m.BorrowedRole(), strings.TrimPrefix(r.given, confsync.BOM), r.path), "\n")
 	return []byte(confsync.SealRules(fmt.Sprintf("%s\n# Version %08x\n%s", header, crc32.ChecksumIEEE([]byte(r.inForce)), rest), r.path))
 }
 
 // replicationAddrs are the addresses from which the replication role may connect.
-func (p *Postgres) replicationAddrs() []string {
-	from := slices.Clone(p.opt.ReplFrom)
-	if p.opt.Linked != nil {
-		for _, a := range p.opt.Linked() {
+func (m *Manager) replicationAddrs() []string {
+	from := slices.Clone(m.ReplFrom)
+	if m.Linked != nil {
+		for _, a := range m.Linked() {
 			from = append(from, netip.PrefixFrom(a, a.BitLen()).String())
 		}
 	}
@@ -65,11 +65,11 @@ func (p *Postgres) replicationAddrs() []string {
 
 // AdmitMembers ensures that the standby of every linked member may connect. A failover waits for it, so it returns at
 // once in the usual case that they already may.
-func (p *Postgres) AdmitMembers() error {
-	have := p.gate.snapshot().admitted
-	for _, a := range p.replicationAddrs() {
+func (m *Manager) AdmitMembers() error {
+	have := m.gate.snapshot().admitted
+	for _, a := range m.replicationAddrs() {
 		if !slices.Contains(have, a) {
-			_, err := p.RefreshHBA()
+			_, err := m.RefreshHBA()
 			return err
 		}
 	}
@@ -78,8 +78,8 @@ func (p *Postgres) AdmitMembers() error {
 
 // RefreshHBA writes pg_hba.conf and pg_ident.conf again if the user's files or the addresses of members have changed.
 // It reports whether they had.
-func (p *Postgres) RefreshHBA() (changed bool, err error) {
-	if changed, err = p.regenerateHBA(); err != nil {
+func (m *Manager) RefreshHBA() (changed bool, err error) {
+	if changed, err = m.regenerateHBA(); err != nil {
 		return changed, fmt.Errorf("refresh hba: %w", err)
 	}
 	return changed, nil
@@ -87,36 +87,36 @@ func (p *Postgres) RefreshHBA() (changed bool, err error) {
 
 // regenerateHBA rewrites pg_hba.conf without opening or closing the gate. It waits while the gate is being opened or
 // closed: an open file written over one that was just closed would admit every client.
-func (p *Postgres) regenerateHBA() (changed bool, err error) {
-	p.gate.switchMu.Lock()
-	defer p.gate.switchMu.Unlock()
-	if p.supervisor.current() == nil { // the next start writes all files
+func (m *Manager) regenerateHBA() (changed bool, err error) {
+	m.gate.switchMu.Lock()
+	defer m.gate.switchMu.Unlock()
+	if !m.running() { // the next start writes all files
 		return false, nil
 	}
-	return p.writeHBA()
+	return m.writeHBA()
 }
 
 // writeHBA writes pg_hba.conf and pg_ident.conf, and reloads a running Postgres if they have changed. They are not
 // written durably, because every start writes them again.
-func (p *Postgres) writeHBA() (changed bool, err error) {
-	p.managed.writeMu.Lock() // Start does not hold the gate lock: keep it from being overwritten with older content
-	defer p.managed.writeMu.Unlock()
-	if err := p.importRules(); err != nil { // the members' addresses must be written all the same
-		p.opt.Log.Warn("an edit of a generated file is lost", "err", err)
+func (m *Manager) writeHBA() (changed bool, err error) {
+	m.managed.writeMu.Lock() // Start does not hold the gate lock: keep it from being overwritten with older content
+	defer m.managed.writeMu.Unlock()
+	if err := m.importRules(); err != nil { // the members' addresses must be written all the same
+		m.Log.Warn("an edit of a generated file is lost", "err", err)
 	}
-	closed := p.gate.snapshot().closed
-	from, user := p.replicationAddrs(), sync.OnceValue(p.userSettings) // called every second, so the user's files are read only once
-	hba, err := writeIfChanged(p.confFile("pg_hba.conf"), p.hbaText(closed, from, user), durable.Replace)
+	closed := m.gate.snapshot().closed
+	from, user := m.replicationAddrs(), sync.OnceValue(m.UserSettings) // called every second, so the user's files are read only once
+	hba, err := writeIfChanged(m.confFile("pg_hba.conf"), m.hbaText(closed, from, user), durable.Replace)
 	if err != nil {
 		return hba, err
 	}
-	ident, err := writeIfChanged(p.confFile("pg_ident.conf"), p.renderRules(p.lastGood().rules(cluster.FileIdent, user)), durable.Replace)
+	ident, err := writeIfChanged(m.confFile("pg_ident.conf"), m.renderRules(m.lastGood().rules(cluster.FileIdent, user)), durable.Replace)
 	// A postmaster without a PID file has yet to read these files, and a SIGHUP could kill it.
-	if changed = hba || ident; changed && exists(p.dataFile("postmaster.pid")) {
-		err = errors.Join(err, p.signalReload())
+	if changed = hba || ident; changed && exists(m.dataFile("postmaster.pid")) {
+		err = errors.Join(err, m.server.SignalReload())
 	}
 	if err == nil {
-		p.gate.setAdmitted(from)
+		m.gate.setAdmitted(from)
 	}
 	return changed, err
 }
@@ -136,15 +136,15 @@ const NoClientRule = "pg_hba.conf lets no client in"
 
 // CheckHBA describes what is wrong with the user's pg_hba.conf or pg_ident.conf, or returns "". Call it while the gate is
 // open.
-func (p *Postgres) CheckHBA(ctx context.Context) (string, error) {
-	g := p.lastGood()
+func (m *Manager) CheckHBA(ctx context.Context) (string, error) {
+	g := m.lastGood()
 	err := errors.Join(g.proveRules(ctx, cluster.FileHBA), g.proveRules(ctx, cluster.FileIdent))
 	for _, file := range ruleFiles {
 		g.explain(ctx, file)
 	}
-	r := g.rules(cluster.FileHBA, p.userSettings)
+	r := g.rules(cluster.FileHBA, m.UserSettings)
 	if err != nil || conf.AdmitsClients(conf.ReadHBA(hbaOverlay{r.path, []byte(r.inForce)}, r.path)) {
-		return cmp.Or(r.why, g.rules(cluster.FileIdent, p.userSettings).why), err
+		return cmp.Or(r.why, g.rules(cluster.FileIdent, m.UserSettings).why), err
 	}
 	if r.why != "" {
 		return NoClientRule + ": " + r.why, nil

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package pgctl
+package pgconfig
 
 import (
 	"cmp"
@@ -46,25 +46,25 @@ const (
 	calibrateAfter = 5 * time.Second
 )
 
-// CheckConfig returns why Postgres would not accept these changes of the cluster's configuration on this node.
-func (p *Postgres) CheckConfig(ctx context.Context, edits cluster.ConfigEdits) error {
-	c := &p.config
+// Check returns why Postgres would not accept these changes of the cluster's configuration on this node.
+func (m *Manager) Check(ctx context.Context, edits cluster.ConfigEdits) error {
+	c := &m.config
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.checker.verdicts = nil
-	files, settings := p.configFiles(), cluster.ConfigEdits{}
+	files, settings := m.configFiles(), cluster.ConfigEdits{}
 	for k, value := range edits {
 		if k.IsSetting() {
 			settings[k] = value
 			continue
 		}
 		if path := files.Paths[k.File()]; !files.Shared(path) {
-			return fmt.Errorf("%s uses the mounted file %s, which is its own: edit that on each node", p.opt.Node, path)
+			return fmt.Errorf("%s uses the mounted file %s, which is its own: edit that on each node", m.Node, path)
 		}
-		if err := p.checkConfig(ctx, files, c.record.Seen, cluster.ConfigEdits{k: value}); err != nil {
+		if err := m.checkConfig(ctx, files, c.record.Seen, cluster.ConfigEdits{k: value}); err != nil {
 			return err
 		}
-		if err := p.checkNoEditLost(ctx, files, k, value); err != nil {
+		if err := m.checkNoEditLost(ctx, files, k, value); err != nil {
 			return err
 		}
 	}
@@ -75,14 +75,14 @@ func (p *Postgres) CheckConfig(ctx context.Context, edits cluster.ConfigEdits) e
 		if value == nil {
 			continue
 		}
-		if all := conf.Corrections(map[string]string{k.Name(): *value}, p.opt.RunDir); len(all) > 0 {
+		if all := conf.Corrections(map[string]string{k.Name(): *value}, m.RunDir); len(all) > 0 {
 			return unworkable(all[0], *value)
 		}
 	}
-	if err := p.checkConfig(ctx, files, c.record.Seen, settings); err != nil {
+	if err := m.checkConfig(ctx, files, c.record.Seen, settings); err != nil {
 		return err
 	}
-	check := valueCheck{p, settings}
+	check := valueCheck{m, settings}
 	if err := check.byCatalog(ctx); err != nil {
 		return err
 	}
@@ -90,16 +90,16 @@ func (p *Postgres) CheckConfig(ctx context.Context, edits cluster.ConfigEdits) e
 }
 
 // checkNoEditLost refuses new rules that would replace an edit which does not count yet (PROTOCOL 21.10).
-func (p *Postgres) checkNoEditLost(ctx context.Context, files *confsync.Files, k cluster.ConfigKey, value *string) error {
-	r := &p.config.record
+func (m *Manager) checkNoEditLost(ctx context.Context, files *confsync.Files, k cluster.ConfigKey, value *string) error {
+	r := &m.config.record
 	text, err := files.Text(k.File())
 	same := func(known *string) bool { return cluster.SameValue(k, &text, known) }
 	if edited := err == nil && !same(r.Seen.Get(k)) && !same(r.Base.Get(k)) && !same(value); !edited {
 		return nil
 	}
-	lost := fmt.Sprintf("this would discard an edit of %s, or of a file that it names, on %s", k.File(), p.opt.Node)
+	lost := fmt.Sprintf("this would discard an edit of %s, or of a file that it names, on %s", k.File(), m.Node)
 	main, _ := os.ReadFile(files.Paths[k.File()]) // just read; unlike text, it has the user's line numbers
-	if err := p.checkRules(ctx, k.File(), string(main)); err != nil && !errors.Is(err, confsync.ErrUnchecked) {
+	if err := m.checkRules(ctx, k.File(), string(main)); err != nil && !errors.Is(err, confsync.ErrUnchecked) {
 		return fmt.Errorf("%s. That edit is not replicated, because it is invalid (%w). Correct or undo it, and run pgquorum reload first", lost, err)
 	}
 	return errors.New(lost + ". That edit is not replicated yet: run pgquorum reload first")
@@ -110,12 +110,12 @@ func unworkable(c conf.Correction, value string) error {
 }
 
 // checkConfig is confsync.Input.Check.
-func (p *Postgres) checkConfig(ctx context.Context, files *confsync.Files, base cluster.ConfigValues, edits cluster.ConfigEdits) error {
+func (m *Manager) checkConfig(ctx context.Context, files *confsync.Files, base cluster.ConfigValues, edits cluster.ConfigEdits) error {
 	ctx, cancel := context.WithTimeout(ctx, checkLimit)
 	defer cancel()
 	for k, text := range edits {
 		if !k.IsSetting() && text != nil {
-			return p.checkRules(ctx, k.File(), confsync.FromText(*text))
+			return m.checkRules(ctx, k.File(), confsync.FromText(*text))
 		}
 	}
 	files = files.Copy()
@@ -130,30 +130,30 @@ func (p *Postgres) checkConfig(ctx context.Context, files *confsync.Files, base 
 	if err != nil {
 		return fmt.Errorf("%w: %w", confsync.ErrUnchecked, err)
 	}
-	return p.checkSettingsFiles(ctx, files, edits)
+	return m.checkSettingsFiles(ctx, files, edits)
 }
 
 // checkSettingsFiles checks files that have these edits.
-func (p *Postgres) checkSettingsFiles(ctx context.Context, files *confsync.Files, edits cluster.ConfigEdits) error {
+func (m *Manager) checkSettingsFiles(ctx context.Context, files *confsync.Files, edits cluster.ConfigEdits) error {
 	changed := edits.Names()
-	lines, user, err := p.allSettings(files)
+	lines, user, err := m.allSettings(files)
 	if err != nil {
 		return err
 	}
-	if err := p.checkForCluster(user, changed); err != nil {
+	if err := m.checkForCluster(user, changed); err != nil {
 		return err
 	}
-	v := p.dryStart(ctx, append(unshadowed(files, edits), lines...), user)
-	if v.err == nil && !pgmajors.SharedMemorySize.In(p.major()) {
-		v.err = p.checkBeyondParsing(user, changed)
+	v := m.dryStart(ctx, append(unshadowed(files, edits), lines...), user)
+	if v.err == nil && !pgmajors.SharedMemorySize.In(m.server.Major()) {
+		v.err = m.checkBeyondParsing(user, changed)
 	}
 	if limit := memoryLimit(); v.err == nil && slices.Contains(changed, "shared_buffers") && limit > 0 && v.sharedMB > limit>>20 {
-		return fmt.Errorf("that needs %d MB of shared memory, and %s has %d MB of memory", v.sharedMB, p.opt.Node, limit>>20)
+		return fmt.Errorf("that needs %d MB of shared memory, and %s has %d MB of memory", v.sharedMB, m.Node, limit>>20)
 	}
 	if v.err != nil {
 		return v.err
 	}
-	check := valueCheck{p, edits}
+	check := valueCheck{m, edits}
 	if err := check.bySlots(user); err != nil {
 		return err
 	}
@@ -164,7 +164,7 @@ func (p *Postgres) checkSettingsFiles(ctx context.Context, files *confsync.Files
 }
 
 // allSettings returns the lines of both settings files, and the values that result with the command line.
-func (p *Postgres) allSettings(files *confsync.Files) (lines []confsync.Line, user map[string]string, err error) {
+func (m *Manager) allSettings(files *confsync.Files) (lines []confsync.Line, user map[string]string, err error) {
 	user = map[string]string{}
 	for _, file := range []cluster.ConfigFile{cluster.FileConf, cluster.FileAuto} {
 		if files.Paths[file] == "" {
@@ -186,7 +186,7 @@ func (p *Postgres) allSettings(files *confsync.Files) (lines []confsync.Line, us
 			}
 		}
 	}
-	for _, s := range p.args.Settings {
+	for _, s := range m.Args.Settings {
 		user[s.Name] = s.Value
 	}
 	return lines, user, nil
@@ -198,40 +198,40 @@ var reloadedCorrections = []string{
 }
 
 // checkForCluster refuses values that suit a single server, but not a cluster.
-func (p *Postgres) checkForCluster(user map[string]string, changed []string) error {
-	for _, c := range conf.Corrections(user, p.opt.RunDir) {
+func (m *Manager) checkForCluster(user map[string]string, changed []string) error {
+	for _, c := range conf.Corrections(user, m.RunDir) {
 		if slices.Contains(changed, c.Name) && slices.Contains(reloadedCorrections, c.Name) {
 			return unworkable(c, user[c.Name])
 		}
 	}
-	if slices.Contains(changed, "wal_level") && !conf.AllowsLogicalSlots(p.major(), user["wal_level"]) && hacleanup.HasLogicalSlots(p.opt.DataDir) {
+	if slices.Contains(changed, "wal_level") && !conf.AllowsLogicalSlots(m.server.Major(), user["wal_level"]) && hacleanup.HasLogicalSlots(m.DataDir) {
 		return errors.New("logical replication slots need wal_level = logical: drop them first")
 	}
-	return p.checkTLS(user)
+	return m.checkTLS(user)
 }
 
 // dryStart runs `postgres -C shared_memory_size` in a directory of its own. That does all that a start does before it
 // allocates memory: it parses the settings, checks them against each other, and loads libraries and certificates.
 // Postgres 14 only parses them.
-func (p *Postgres) dryStart(ctx context.Context, lines []confsync.Line, user map[string]string) checkVerdict {
-	k := &p.config.checker
+func (m *Manager) dryStart(ctx context.Context, lines []confsync.Line, user map[string]string) checkVerdict {
+	k := &m.config.checker
 	text := joinLines(lines)
 	if v, known := k.verdicts[text]; known {
 		return v
 	}
-	dir := filepath.Join(p.opt.RunDir, "check")
+	dir := filepath.Join(m.RunDir, "check")
 	defer func() { _ = os.RemoveAll(dir) }()
-	args, err := p.prepareDryStart(dir, text, user)
+	args, err := m.prepareDryStart(dir, text, user)
 	if err != nil {
 		return checkVerdict{err: fmt.Errorf("%w: %w", confsync.ErrUnchecked, err)}
 	}
 	var messages []string
-	out, err := p.runTool(ctx, toolSpec{name: "postgres", args: args, env: p.envWithUserName(), stderr: func(line string) { messages = append(messages, line) }})
+	out, refused, err := m.server.Run(ctx, args, func(line string) { messages = append(messages, line) })
 	v := checkVerdict{sharedMB: parseUint(strings.TrimSpace(out))}
 	if args[1] == "shared_buffers" { // in blocks of 8 kB
 		v.sharedMB >>= 7
 	}
-	if e, refused := errors.AsType[*toolError](err); refused && e.exit.Signal == 0 {
+	if refused {
 		v.err = errors.New(describeRefusal(messages, filepath.Join(dir, "user.conf"), lines))
 	} else if err != nil { // perhaps a fence has killed it
 		return checkVerdict{err: fmt.Errorf("%w: %w", confsync.ErrUnchecked, err)}
@@ -253,22 +253,22 @@ func joinLines(lines []confsync.Line) string {
 
 var tlsFileSettings = []string{"ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file", "ssl_crl_dir", "ssl_dh_params_file"}
 
-func (p *Postgres) prepareDryStart(dir, settings string, user map[string]string) (args []string, err error) {
+func (m *Manager) prepareDryStart(dir, settings string, user map[string]string) (args []string, err error) {
 	user = maps.Clone(user)
 	var overrides []guc.Setting
-	for _, c := range conf.Corrections(user, p.opt.RunDir) {
+	for _, c := range conf.Corrections(user, m.RunDir) {
 		user[c.Name], overrides = c.Value, append(overrides, c.Setting)
 	}
 	for _, name := range tlsFileSettings {
 		if user[name] != "" {
-			overrides = append(overrides, guc.Setting{Name: name, Value: p.resolveInDataDir(user[name])})
+			overrides = append(overrides, guc.Setting{Name: name, Value: m.resolveInDataDir(user[name])})
 		}
 	}
-	managed, err := conf.Managed(conf.ManagedParams{Version: p.major(), SyncCommit: "on", User: user})
+	managed, err := conf.Managed(conf.ManagedParams{Version: m.server.Major(), SyncCommit: "on", User: user})
 	if err != nil {
 		return nil, err
 	}
-	params := p.mainParams(user, overrides)
+	params := m.mainParams(user, overrides)
 	params.UserFile, params.ManagedFile = filepath.Join(dir, "user.conf"), filepath.Join(dir, "managed.conf")
 	params.CommandLine = slices.DeleteFunc(params.CommandLine, func(s guc.Setting) bool { return s.Name == "data_directory" })
 	err = errors.Join(os.RemoveAll(dir), os.MkdirAll(filepath.Join(dir, "global"), 0o700))
@@ -276,13 +276,13 @@ func (p *Postgres) prepareDryStart(dir, settings string, user map[string]string)
 		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	for _, name := range []string{"PG_VERSION", "global/pg_control", "server.crt", "server.key"} {
-		err = errors.Join(err, os.Symlink(p.dataFile(name), filepath.Join(dir, name)))
+		err = errors.Join(err, os.Symlink(m.dataFile(name), filepath.Join(dir, name)))
 	}
 	ask := "shared_memory_size"
-	if p.config.checker.valuesOnly || !pgmajors.SharedMemorySize.In(p.major()) {
+	if m.config.checker.valuesOnly || !pgmajors.SharedMemorySize.In(m.server.Major()) {
 		ask = "shared_buffers" // which Postgres prints before it loads anything
 	}
-	args = append([]string{"-C", ask, "-D", dir}, p.args.Keep...)
+	args = append([]string{"-C", ask, "-D", dir}, m.Args.Keep...)
 	for _, s := range append(overrides, guc.Setting{Name: "log_destination", Value: "stderr"}, guc.Setting{Name: "log_line_prefix"}) {
 		args = append(args, "-c", s.Name+"="+s.Value)
 	}
@@ -331,15 +331,15 @@ func memoryLimit() uint64 {
 
 // judgeFiles records whether Postgres would start with the files as they are. Edits that wait for a reload are checked
 // before the start, and taken back if need be.
-func (p *Postgres) judgeFiles(ctx context.Context, files *confsync.Files) {
-	c := &p.config
-	lines, _, err := p.allSettings(files)
+func (m *Manager) judgeFiles(ctx context.Context, files *confsync.Files) {
+	c := &m.config
+	lines, _, err := m.allSettings(files)
 	own := slices.DeleteFunc(lines, func(l confsync.Line) bool { return l.Shared })
 	if err == nil && c.invalid == "" && c.running.checked && slices.Equal(own, c.running.ownLines) && len(c.checker.verdicts) == 0 {
 		return // nothing has changed since the start, or the last check
 	}
 	c.running.ownLines, c.running.checked = own, true
-	switch err = p.checkConfig(ctx, files, c.record.Seen, nil); {
+	switch err = m.checkConfig(ctx, files, c.record.Seen, nil); {
 	case err == nil:
 		c.invalid = ""
 	case !errors.Is(err, confsync.ErrUnchecked):
@@ -348,27 +348,27 @@ func (p *Postgres) judgeFiles(ctx context.Context, files *confsync.Files) {
 }
 
 // calibrateCheck checks the files with which Postgres is running. If that fails, the check is at fault.
-func (p *Postgres) calibrateCheck(ctx context.Context, s *server) {
-	c := &p.config
-	if c.checker.calibrated || time.Since(s.began) < calibrateAfter && c.invalid == "" {
+func (m *Manager) calibrateCheck(ctx context.Context, s Postmaster) {
+	c := &m.config
+	if c.checker.calibrated || time.Since(s.Began) < calibrateAfter && c.invalid == "" {
 		return
 	}
 	c.checker.calibrated, c.checker.verdicts = true, nil
-	files := p.configFiles()
-	if _, user, err := p.allSettings(files); err != nil || user["shared_preload_libraries"] == "" || user["shared_preload_libraries"] != s.preload {
+	files := m.configFiles()
+	if _, user, err := m.allSettings(files); err != nil || user["shared_preload_libraries"] == "" || user["shared_preload_libraries"] != s.Preload {
 		return
 	}
-	if err := p.checkConfig(ctx, files, c.record.Started, nil); err != nil && !errors.Is(err, confsync.ErrUnchecked) {
-		p.opt.Log.Info("changed settings are checked without loading libraries", "reason", err.Error())
+	if err := m.checkConfig(ctx, files, c.record.Started, nil); err != nil && !errors.Is(err, confsync.ErrUnchecked) {
+		m.Log.Info("changed settings are checked without loading libraries", "reason", err.Error())
 		c.checker.valuesOnly, c.last = true, nil
 	}
 }
 
 // restartOnlyNames returns a test for the settings that only a start puts into effect. It holds for those of libraries
 // too, which Postgres does not list.
-func (p *Postgres) restartOnlyNames(ctx context.Context) func(name string) bool {
+func (m *Manager) restartOnlyNames(ctx context.Context) func(name string) bool {
 	reloadable := map[string]bool{}
-	out, _ := p.runTool(ctx, toolSpec{name: "postgres", args: []string{"--describe-config"}}) // without the list, all count
+	out, _, _ := m.server.Run(ctx, []string{"--describe-config"}, nil) // without the list, all count
 	for line := range strings.Lines(out) {
 		if f := strings.Split(line, "\t"); len(f) > 1 {
 			reloadable[strings.ToLower(f[0])] = f[1] != "postmaster"
@@ -378,12 +378,12 @@ func (p *Postgres) restartOnlyNames(ctx context.Context) func(name string) bool 
 }
 
 // checkRules checks the text of a pg_hba.conf or pg_ident.conf.
-func (p *Postgres) checkRules(ctx context.Context, file cluster.ConfigFile, text string) error {
-	name, path := string(file), p.userFile(string(file))
+func (m *Manager) checkRules(ctx context.Context, file cluster.ConfigFile, text string) error {
+	name, path := string(file), m.UserFile(string(file))
 	if file == cluster.FileHBA && !conf.AdmitsClients(conf.ReadHBA(hbaOverlay{path, []byte(text)}, path)) {
 		return errors.New("with these rules no client could connect over the network")
 	}
-	cause, err := p.parseRules(ctx, file, path, text)
+	cause, err := m.parseRules(ctx, file, path, text)
 	if cause != "" {
 		return errors.New(name + ": " + cause)
 	}
@@ -392,28 +392,28 @@ func (p *Postgres) checkRules(ctx context.Context, file cluster.ConfigFile, text
 
 // parseRules returns the first error that the running Postgres finds in a text, or "". Its views read only the file in
 // use, so the text takes that place for a moment, without a reload.
-func (p *Postgres) parseRules(ctx context.Context, file cluster.ConfigFile, path, text string) (string, error) {
-	if file != cluster.FileHBA && !pgmajors.IdentView.In(p.major()) {
+func (m *Manager) parseRules(ctx context.Context, file cluster.ConfigFile, path, text string) (string, error) {
+	if file != cluster.FileHBA && !pgmajors.IdentView.In(m.server.Major()) {
 		return "", nil // a reload ignores a pg_ident.conf with errors, and a start falls back
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // a failover may be waiting for the gate
 	defer cancel()
-	p.gate.switchMu.Lock()
-	defer p.gate.switchMu.Unlock()
-	gate := p.gate.snapshot()
-	if _, started, _ := p.supervisor.state(); !started || gate.closed {
+	m.gate.switchMu.Lock()
+	defer m.gate.switchMu.Unlock()
+	gate := m.gate.snapshot()
+	if _, started, _ := m.server.State(); !started || gate.closed {
 		return "", confsync.ErrUnchecked
 	}
 	candidate := ruleVersion{file: file, path: path, given: text, inForce: text}
-	_, err := p.writeHBA() // it takes up an edit of the generated file
+	_, err := m.writeHBA() // it takes up an edit of the generated file
 	if err == nil {
-		_, err = writeIfChanged(p.confFile(string(file)), p.renderRules(candidate), durable.Replace)
+		_, err = writeIfChanged(m.confFile(string(file)), m.renderRules(candidate), durable.Replace)
 	}
 	cause := ""
 	if err == nil {
-		cause, err = p.lastGood().ruleError(ctx, candidate)
+		cause, err = m.lastGood().ruleError(ctx, candidate)
 	}
-	if _, restoreErr := p.writeHBA(); err != nil || restoreErr != nil {
+	if _, restoreErr := m.writeHBA(); err != nil || restoreErr != nil {
 		return "", fmt.Errorf("%w: %w", confsync.ErrUnchecked, errors.Join(err, restoreErr))
 	}
 	return cause, nil

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package pgctl
+package pgconfig
 
 import (
 	"cmp"
@@ -23,7 +23,7 @@ import (
 // runningSettings is what the running Postgres has reported of its settings. It is guarded by configSync.mu.
 type runningSettings struct {
 	major    int
-	server   *server
+	server   Postmaster
 	recovery bool
 	pending  map[string]string // the values in effect of the settings that wait for a restart
 	fromFile map[string]bool   // which of those came from a file
@@ -35,69 +35,69 @@ type runningSettings struct {
 }
 
 // configLoadTime returns when Postgres last read its files, as it prints that and as a time.
-func (p *Postgres) configLoadTime(ctx context.Context) (string, time.Time, error) {
+func (m *Manager) configLoadTime(ctx context.Context) (string, time.Time, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	out, err := p.queryPooled(ctx, forMonitoring, "SELECT (extract(epoch FROM pg_conf_load_time()) * 1000000)::bigint")
+	out, err := m.server.Query(ctx, "SELECT (extract(epoch FROM pg_conf_load_time()) * 1000000)::bigint")
 	if err != nil {
 		return "", time.Time{}, fmt.Errorf("read the time of the last reload: %w", err)
 	}
-	return out[0][0][0], time.UnixMicro(int64(parseUint(out[0][0][0]))), nil
+	return out[0][0], time.UnixMicro(int64(parseUint(out[0][0]))), nil
 }
 
 // reloadAndWait reloads Postgres, and waits until our session has read the files.
-func (p *Postgres) reloadAndWait(ctx context.Context) error {
-	before, _, err := p.configLoadTime(ctx)
-	if reloadErr := p.Reload(); err != nil || reloadErr != nil {
+func (m *Manager) reloadAndWait(ctx context.Context) error {
+	before, _, err := m.configLoadTime(ctx)
+	if reloadErr := m.Reload(); err != nil || reloadErr != nil {
 		return cmp.Or(reloadErr, err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, configRetry)
 	defer cancel()
 	return poll.Until(ctx, 10*time.Millisecond, func() (bool, error) {
-		now, _, err := p.configLoadTime(ctx)
-		return now != before || p.rejectsFiles(ctx), err
+		now, _, err := m.configLoadTime(ctx)
+		return now != before || m.rejectsFiles(ctx), err
 	})
 }
 
 // rejectsFiles reports whether a reload would apply nothing, as with a syntax error or an unknown name.
-func (p *Postgres) rejectsFiles(ctx context.Context) bool {
+func (m *Manager) rejectsFiles(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	out, err := p.queryPooled(ctx, forMonitoring, "SELECT NOT EXISTS (SELECT FROM pg_file_settings WHERE applied)")
-	return err == nil && out[0][0][0] == "t"
+	out, err := m.server.Query(ctx, "SELECT NOT EXISTS (SELECT FROM pg_file_settings WHERE applied)")
+	return err == nil && out[0][0] == "t"
 }
 
 // runningSettingsStale reports whether what waits for a restart may have changed, although the files have not.
-func (p *Postgres) runningSettingsStale(s *server) bool {
-	r := &p.config.running
+func (m *Manager) runningSettingsStale(s Postmaster) bool {
+	r := &m.config.running
 	if r.server != s {
 		return true
 	}
-	if !r.recovery || p.config.status == nil || len(p.config.status.Limits) == 0 {
+	if !r.recovery || m.config.status == nil || len(m.config.status.Limits) == 0 {
 		return false
 	}
-	c, err := wal.ReadControl(p.opt.DataDir)
+	c, err := wal.ReadControl(m.DataDir)
 	return err == nil && !maps.Equal(c.Limits, r.required)
 }
 
-func (p *Postgres) readRunningSettings(ctx context.Context, s *server) error {
+func (m *Manager) readRunningSettings(ctx context.Context, s Postmaster) error {
 	ctx, cancel := context.WithTimeout(ctx, configRetry)
 	defer cancel()
-	c, err := wal.ReadControl(p.opt.DataDir)
+	c, err := wal.ReadControl(m.DataDir)
 	if err != nil {
 		return err
 	}
-	out, err := p.queryPooled(ctx, forMonitoring, `SELECT lower(name), current_setting(name), pending_restart AND source <> 'command line',
+	out, err := m.server.Query(ctx, `SELECT lower(name), current_setting(name), pending_restart AND source <> 'command line',
 		source = 'configuration file' FROM pg_settings WHERE pending_restart OR name LIKE 'max%'`)
 	if err != nil {
 		return fmt.Errorf("read the settings: %w", err)
 	}
-	r := &p.config.running
+	r := &m.config.running
 	r.server, r.pending, r.fromFile, r.limits, r.required = s, map[string]string{}, map[string]bool{}, map[string]int{}, c.Limits
-	r.major = s.major
+	r.major = s.Major
 	// The elected node reports as the primary: nothing else would make it look again after its promotion.
-	r.recovery = exists(p.dataFile("standby.signal")) && !p.config.cluster.Load().Primary
-	for _, f := range out[0] {
+	r.recovery = exists(m.dataFile("standby.signal")) && !m.config.cluster.Load().Primary
+	for _, f := range out {
 		if _, isLimit := c.Limits[f[0]]; isLimit {
 			r.limits[f[0]] = int(parseUint(f[1]))
 		} else if f[2] == "t" {
@@ -108,8 +108,8 @@ func (p *Postgres) readRunningSettings(ctx context.Context, s *server) error {
 }
 
 // describeSettings lists the settings that are set anywhere or wait for a restart, each with its source.
-func (p *Postgres) describeSettings(files *confsync.Files) map[string]cluster.NodeSetting {
-	all, base, running := map[string]cluster.NodeSetting{}, p.config.record.Base, &p.config.running
+func (m *Manager) describeSettings(files *confsync.Files) map[string]cluster.NodeSetting {
+	all, base, running := map[string]cluster.NodeSetting{}, m.config.record.Base, &m.config.running
 	set := func(name, value string, source cluster.ConfigSource) {
 		all[name] = cluster.NodeSetting{Name: name, Value: confsync.ToText(value), Source: source}
 	}
@@ -121,19 +121,19 @@ func (p *Postgres) describeSettings(files *confsync.Files) map[string]cluster.No
 			}
 		}
 	}
-	for _, s := range p.args.Settings {
+	for _, s := range m.Args.Settings {
 		set(s.Name, s.Value, cluster.SourceCommandLine)
 	}
 	user := map[string]string{}
 	for name, s := range all {
 		user[name] = s.Value
 	}
-	for _, s := range conf.TunedFor(p.opt.Tuned, user) {
+	for _, s := range conf.TunedFor(m.Tuned, user) {
 		if from := all[s.Name].Source; from != cluster.SourceCommandLine && from != cluster.SourceClusterAuto && from != cluster.SourceNodeAuto {
 			set(s.Name, s.Value, cluster.SourceTuned)
 		}
 	}
-	for _, c := range conf.Corrections(user, p.opt.RunDir) {
+	for _, c := range conf.Corrections(user, m.RunDir) {
 		set(c.Name, c.Value, cluster.SourceManaged)
 	}
 	for name, now := range running.pending {
@@ -193,18 +193,18 @@ func (r *runningSettings) wantedLimit(s cluster.NodeSetting) int {
 const ownMax = 40
 
 // updateConfigStatus makes the status from the record, the files and what Postgres has reported.
-func (p *Postgres) updateConfigStatus() {
-	c := &p.config
+func (m *Manager) updateConfigStatus() {
+	c := &m.config
 	r := &c.record
 	if r.Version == 0 {
 		c.status = nil
 		return
 	}
-	files := p.configFiles()
-	settings := p.describeSettings(files)
-	s := &cluster.ConfigStatus{Version: r.Version, Unsent: r.Proposal != nil, Refused: r.Refused, Invalid: p.lastGood().describeInvalid(c.invalid), Own: ownValues(settings, r.Base)}
+	files := m.configFiles()
+	settings := m.describeSettings(files)
+	s := &cluster.ConfigStatus{Version: r.Version, Unsent: r.Proposal != nil, Refused: r.Refused, Invalid: m.lastGood().describeInvalid(c.invalid), Own: ownValues(settings, r.Base)}
 	for _, file := range ruleFiles {
-		rules := p.lastGood().rules(file, p.userSettings)
+		rules := m.lastGood().rules(file, m.UserSettings)
 		text := rules.inForce
 		if files.OwnIncludes { // as the older nodes report it
 			text = strings.TrimPrefix(rules.given, confsync.BOM)
@@ -256,16 +256,16 @@ func ownValues(settings map[string]cluster.NodeSetting, base cluster.ConfigValue
 	return own
 }
 
-// DescribeConfig returns this node's configuration, with values.
-func (p *Postgres) DescribeConfig() cluster.NodeConfig {
-	c := &p.config
+// Describe returns this node's configuration, with values.
+func (m *Manager) Describe() cluster.NodeConfig {
+	c := &m.config
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	files := p.configFiles()
+	files := m.configFiles()
 	describe := func(file cluster.ConfigFile) cluster.NodeFile {
 		text, _ := files.Text(file) // no file, no rules
 		f := cluster.NodeFile{Path: files.Paths[file], Source: cluster.SourceNodeFile, Rules: append([]string{}, cluster.ConfigRules(text)...)}
-		if rules := cluster.ConfigRules(confsync.ToText(p.lastGood().rules(file, p.userSettings).inForce)); !slices.Equal(rules, f.Rules) {
+		if rules := cluster.ConfigRules(confsync.ToText(m.lastGood().rules(file, m.UserSettings).inForce)); !slices.Equal(rules, f.Rules) {
 			f.InForce = append([]string{}, rules...)
 		}
 		if !files.Shared(f.Path) {
@@ -276,7 +276,7 @@ func (p *Postgres) DescribeConfig() cluster.NodeConfig {
 		return f
 	}
 	return cluster.NodeConfig{
-		Node: p.opt.Node, Version: c.record.Version, HBA: describe(cluster.FileHBA), Ident: describe(cluster.FileIdent),
-		Settings: slices.SortedFunc(maps.Values(p.describeSettings(files)), func(a, b cluster.NodeSetting) int { return cmp.Compare(a.Name, b.Name) }),
+		Node: m.Node, Version: c.record.Version, HBA: describe(cluster.FileHBA), Ident: describe(cluster.FileIdent),
+		Settings: slices.SortedFunc(maps.Values(m.describeSettings(files)), func(a, b cluster.NodeSetting) int { return cmp.Compare(a.Name, b.Name) }),
 	}
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package pgctl
+package pgconfig
 
 import (
 	"cmp"
@@ -17,34 +17,37 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
-func (p *Postgres) certFile(name string) string {
-	if len(p.creds().Cert) == 0 {
+// Certificate is the one that pgquorum gives the server, in PEM. It is empty if the user configures TLS.
+type Certificate struct{ Cert, Key, Root []byte }
+
+func (m *Manager) certFile(name string) string {
+	if len(m.Certificate().Cert) == 0 {
 		return ""
 	}
-	return p.confFile(name)
+	return m.confFile(name)
 }
 
 // checkTLS refuses TLS settings with which replication could not work.
-func (p *Postgres) checkTLS(user map[string]string) error {
-	if !p.opt.ReplTLS {
+func (m *Manager) checkTLS(user map[string]string) error {
+	if !m.ReplTLS {
 		return nil
 	}
 	if v, set := user["ssl"]; set && !guc.On(v) {
 		return fmt.Errorf("write settings: ssl is %s, but replication uses TLS: set PGQUORUM_REPLICATION_TLS=off", v)
 	}
 	if file := user["ssl_cert_file"]; file != "" {
-		return checkCertificate(p.resolveInDataDir(file))
+		return checkCertificate(m.resolveInDataDir(file))
 	}
 	return nil
 }
 
 // writeTLS checks the TLS settings and writes our certificate.
-func (p *Postgres) writeTLS(user map[string]string) error {
-	if err := p.checkTLS(user); err != nil {
+func (m *Manager) writeTLS(user map[string]string) error {
+	if err := m.checkTLS(user); err != nil {
 		return suspectError{err}
 	}
-	p.noteOwnCertificate(user)
-	return p.writeCertificate(p.creds())
+	m.noteOwnCertificate(user)
+	return m.WriteCertificate(m.Certificate())
 }
 
 // ownCertificates are the fingerprints of what ssl_cert_file has held, newest last. Postgres keeps a certificate until it
@@ -57,11 +60,11 @@ type ownCertificates struct {
 const maxOwnCertificates = 8
 
 // OwnCertificates lists the SHA-256 of each certificate of the user's that Postgres may present (PROTOCOL 16.10).
-func (p *Postgres) OwnCertificates() string { return p.noteOwnCertificate(p.userSettings()) }
+func (m *Manager) OwnCertificates() string { return m.noteOwnCertificate(m.UserSettings()) }
 
-func (p *Postgres) noteOwnCertificate(user map[string]string) string {
-	cert := firstCertificate(p.resolveInDataDir(cmp.Or(user["ssl_cert_file"], "server.crt")))
-	c := &p.ownCerts
+func (m *Manager) noteOwnCertificate(user map[string]string) string {
+	cert := firstCertificate(m.resolveInDataDir(cmp.Or(user["ssl_cert_file"], "server.crt")))
+	c := &m.ownCerts
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if sum := fmt.Sprintf("%x", sha256.Sum256(cert)); cert != nil && !slices.Contains(c.seen, sum) {
@@ -81,12 +84,13 @@ func firstCertificate(path string) []byte {
 	return nil
 }
 
-func (p *Postgres) writeCertificate(c Credentials) error {
+// WriteCertificate writes the files that the next reload reads.
+func (m *Manager) WriteCertificate(c Certificate) error {
 	for name, data := range map[string][]byte{"server.crt": c.Cert, "server.key": c.Key, "root.crt": c.Root} {
 		if len(data) == 0 {
 			continue
 		}
-		if _, err := writeIfChanged(p.confFile(name), data, p.writer.save); err != nil {
+		if err := m.SaveFile(name, data); err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package pgctl
+package pgconfig
 
 import (
 	"cmp"
@@ -14,6 +14,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/gate"
+	"github.com/pgquorum/pgquorum/pgctl/internal/fswatch"
 )
 
 var ruleFiles = []cluster.ConfigFile{cluster.FileHBA, cluster.FileIdent}
@@ -33,12 +34,12 @@ type ruleVersion struct {
 }
 
 func (g lastGood) rules(file cluster.ConfigFile, user func() map[string]string) ruleVersion {
-	r := ruleVersion{file: file, path: g.p.userFileFrom(string(file), user)}
+	r := ruleVersion{file: file, path: g.m.userFileFrom(string(file), user)}
 	text, err := os.ReadFile(r.path)
 	if file == cluster.FileHBA || !os.IsNotExist(err) { // a server needs no pg_ident.conf
 		r.unreadable = err
 	}
-	disk := confsync.Files{Source: conf.Disk{}, NoRuleIncludes: !pgmajors.RuleIncludes.In(g.p.major())}
+	disk := confsync.Files{Source: conf.Disk{}, NoRuleIncludes: !pgmajors.RuleIncludes.In(g.m.server.Major())}
 	r.flat = disk.FlatRules(r.path, string(text))
 	if v, known := g.verdict(file); known && v.text == r.flat {
 		r.judged, r.use, r.why = true, v.use, v.why
@@ -91,12 +92,12 @@ func (g lastGood) explain(ctx context.Context, file cluster.ConfigFile) {
 	if !v.unexplained {
 		return
 	}
-	r := g.rules(file, g.p.userSettings)
+	r := g.rules(file, g.m.UserSettings)
 	text, err := os.ReadFile(r.path)
 	if err != nil || r.flat != v.text {
 		return
 	}
-	cause, err := g.p.parseRules(ctx, file, r.path, string(text))
+	cause, err := g.m.parseRules(ctx, file, r.path, string(text))
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if err == nil && g.verdicts[file] == v {
@@ -107,25 +108,25 @@ func (g lastGood) explain(ctx context.Context, file cluster.ConfigFile) {
 // openGate opens the gate with the newest rules that Postgres loads.
 func (g lastGood) openGate(ctx context.Context, server *gate.Gate, postmaster int) error {
 	for {
-		r := g.rules(cluster.FileHBA, g.p.userSettings)
-		err := server.Open(ctx, postmaster, g.p.renderHBA(false, g.p.gate.snapshot().admitted, r))
+		r := g.rules(cluster.FileHBA, g.m.UserSettings)
+		err := server.Open(ctx, postmaster, g.m.renderHBA(false, g.m.gate.snapshot().admitted, r))
 		if !errors.Is(err, gate.ErrNotLoaded) || !g.stepBack(r) {
 			return err
 		}
-		g.p.opt.Log.Warn("postgres cannot load pg_hba.conf: the last valid rules apply", "path", r.path)
+		g.m.Log.Warn("postgres cannot load pg_hba.conf: the last valid rules apply", "path", r.path)
 	}
 }
 
 // proveRules finds out whether Postgres has loaded a changed file. If so, that is the last good one; if not, the last
 // good one takes its place. It holds no lock, because a failover must not wait for it.
 func (g lastGood) proveRules(ctx context.Context, file cluster.ConfigFile) error {
-	p, generated := g.p, g.p.confFile(string(file))
-	r := g.rules(file, p.userSettings)
-	if r.judged || p.gate.snapshot().closed || file == cluster.FileIdent && !pgmajors.IdentView.In(p.major()) {
+	m, generated := g.m, g.m.confFile(string(file))
+	r := g.rules(file, m.UserSettings)
+	if r.judged || m.gate.snapshot().closed || file == cluster.FileIdent && !pgmajors.IdentView.In(m.server.Major()) {
 		return nil
 	}
-	before := stampOf(generated)
-	if now, err := os.ReadFile(generated); err != nil || string(now) != string(p.renderRules(r)) {
+	before := fswatch.StampOf(generated)
+	if now, err := os.ReadFile(generated); err != nil || string(now) != string(m.renderRules(r)) {
 		return err // it has just changed, and Postgres gets it next
 	}
 	cause, err := g.ruleError(ctx, r)
@@ -138,10 +139,10 @@ func (g lastGood) proveRules(ctx context.Context, file cluster.ConfigFile) error
 		}
 	}
 	switch {
-	case stampOf(generated) != before || g.rules(file, p.userSettings).flat != r.flat: // the answer is about another version
+	case fswatch.StampOf(generated) != before || g.rules(file, m.UserSettings).flat != r.flat: // the answer is about another version
 	case cause != "":
 		g.setVerdict(file, r.rejection(useLastGood, cause))
-		_, err = p.RefreshHBA()
+		_, err = m.RefreshHBA()
 		return err
 	case err == nil: // otherwise logins are blocked or all connections taken, and the next call asks again
 		if err := g.keep(file, r.flat); err != nil {
@@ -154,14 +155,14 @@ func (g lastGood) proveRules(ctx context.Context, file cluster.ConfigFile) error
 
 // confirmRules logs in, and checks that the postmaster has these very rules.
 func (g lastGood) confirmRules(ctx context.Context, r ruleVersion) error {
-	ctx, cancel := context.WithTimeout(ctx, configRetry+g.p.doubt())
+	ctx, cancel := context.WithTimeout(ctx, configRetry+g.m.Doubt())
 	defer cancel()
-	s, err := g.p.connect(ctx, "check", nil)
+	s, err := g.m.server.Connect(ctx, Login{})
 	if err != nil {
 		return err
 	}
-	s.close()
-	server, postmaster, err := g.p.runningGate()
+	s.Close()
+	server, postmaster, err := g.m.server.Gate()
 	if err != nil || r.file != cluster.FileHBA {
 		return err
 	}
@@ -175,14 +176,14 @@ func (g lastGood) ruleError(ctx context.Context, r ruleVersion) (string, error) 
 	if r.file == cluster.FileIdent {
 		from = "pg_ident_file_mappings r WHERE map_name IS NULL"
 	}
-	out, err := g.p.queryPooled(ctx, forMonitoring, "SELECT error, to_jsonb(r)->>'file_name', line_number FROM "+from+" LIMIT 1")
-	if err != nil || len(out[0]) == 0 {
+	out, err := g.m.server.Query(ctx, "SELECT error, to_jsonb(r)->>'file_name', line_number FROM "+from+" LIMIT 1")
+	if err != nil || len(out) == 0 {
 		return "", err
 	}
-	found := out[0][0]
+	found := out[0]
 	message := cmp.Or(found[0], "an option has an invalid value (clientcert, for one, takes verify-ca or verify-full)")
-	if path := found[1]; path != "" && path != g.p.confFile(string(r.file)) {
+	if path := found[1]; path != "" && path != g.m.confFile(string(r.file)) {
 		return fmt.Sprintf("%s, in line %s of %s", message, found[2], path), nil
 	}
-	return fmt.Sprintf("%s, in line %d", message, confsync.UserLine(string(g.p.renderRules(r)), int(parseUint(found[2])))), nil
+	return fmt.Sprintf("%s, in line %d", message, confsync.UserLine(string(g.m.renderRules(r)), int(parseUint(found[2])))), nil
 }

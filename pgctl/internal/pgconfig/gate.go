@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package pgctl
+package pgconfig
 
 import (
 	"context"
@@ -9,10 +9,7 @@ import (
 	"sync"
 
 	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/gate"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
-	"github.com/pgquorum/pgquorum/pgctl/upstream"
 )
 
 // gateKeeper tracks the gate: the part of the generated pg_hba.conf that keeps clients out (PROTOCOL 1.10).
@@ -63,64 +60,57 @@ type gateState struct {
 	admitted []string           // the addresses from which the replication role may connect
 }
 
-// runningGate returns the gate of the running server, and the PID of its postmaster.
-func (p *Postgres) runningGate() (*gate.Gate, int, error) {
-	s := p.supervisor.current()
-	if s == nil {
-		return nil, 0, ErrNotRunning
-	}
-	dir, port, err := s.address()
-	if err != nil {
-		return nil, 0, err
-	}
-	return gate.New(gate.Options{
-		HBAFile: p.confFile("pg_hba.conf"), Socket: upstream.SocketPath(dir, port),
-		LocalRole: conf.LocalRole, ReplicationRole: p.opt.ReplUser, ClusterName: s.clusterName, Standby: exists(p.dataFile("standby.signal")),
-		Doubt: p.doubt(),
-	}), s.child.Pid(), nil
-}
-
 // CloseGateFor closes the gate unless it is closed already: only our roles may connect, and every other session is
 // terminated (PROTOCOL 1.10). None of these starts another statement, but some may still be exiting: AwaitGateDrained
 // waits for that. The same reload applies s. It is not written durably, because every start writes it again.
-func (p *Postgres) CloseGateFor(ctx context.Context, s Settings) error {
-	p.gate.switchMu.Lock()
-	defer p.gate.switchMu.Unlock()
-	changed, err := p.writeManaged(s, false)
+func (m *Manager) CloseGateFor(ctx context.Context, s Settings) error {
+	m.gate.switchMu.Lock()
+	defer m.gate.switchMu.Unlock()
+	changed, err := m.writeManaged(s, false)
 	if err != nil {
 		return fmt.Errorf("close gate: %w", err)
 	}
-	if p.isUnopened() { // no session exists, and Postgres reloads before it handles the promote signal
-		p.gate.reset(true)
-		return errors.Join(durable.Replace(p.confFile("pg_hba.conf"), p.HBAText(true)), p.signalReload())
+	if m.server.Unopened() { // no session exists, and Postgres reloads before it handles the promote signal
+		m.gate.reset(true)
+		return errors.Join(durable.Replace(m.confFile("pg_hba.conf"), m.HBAText(true)), m.server.SignalReload())
 	}
-	st := p.gate.snapshot()
+	st := m.gate.snapshot()
 	switch {
 	case !st.closed || st.closing == nil:
-		return p.closeGate(ctx)
+		return m.closeGate(ctx)
 	case changed:
-		return p.signalReload()
+		return m.server.SignalReload()
 	}
 	return nil
 }
 
-func (p *Postgres) closeGate(ctx context.Context) error {
-	g, pid, err := p.runningGate()
+// GateUnproved reports whether the gate was closed, but no probe connection got an answer.
+func (m *Manager) GateUnproved() bool { return m.gate.snapshot().unproved }
+
+// CloseGateAgain closes the gate even if it is closed already.
+func (m *Manager) CloseGateAgain(ctx context.Context) error {
+	m.gate.switchMu.Lock()
+	defer m.gate.switchMu.Unlock()
+	return m.closeGate(ctx)
+}
+
+func (m *Manager) closeGate(ctx context.Context) error {
+	g, pid, err := m.server.Gate()
 	if err != nil {
 		return fmt.Errorf("close gate: %w", err)
 	}
-	p.gate.reset(true)
-	c, err := g.Close(ctx, pid, p.HBAText(true))
+	m.gate.reset(true)
+	c, err := g.Close(ctx, pid, m.HBAText(true))
 	if err != nil {
 		return err
 	}
-	p.gate.markTerminated(c, g.Unproved())
+	m.gate.markTerminated(c, g.Unproved())
 	return nil
 }
 
 // AwaitGateDrained waits until all sessions that closing the gate has terminated are gone.
-func (p *Postgres) AwaitGateDrained(ctx context.Context) error {
-	c := p.gate.snapshot().closing
+func (m *Manager) AwaitGateDrained(ctx context.Context) error {
+	c := m.gate.snapshot().closing
 	if c == nil { // the gate has been closed since the server was started
 		return nil
 	}
@@ -128,27 +118,27 @@ func (p *Postgres) AwaitGateDrained(ctx context.Context) error {
 }
 
 // OpenGate admits clients. It returns once new connections reach authentication.
-func (p *Postgres) OpenGate(ctx context.Context) error {
-	p.gate.switchMu.Lock()
-	defer p.gate.switchMu.Unlock()
-	return p.openGate(ctx)
+func (m *Manager) OpenGate(ctx context.Context) error {
+	m.gate.switchMu.Lock()
+	defer m.gate.switchMu.Unlock()
+	return m.openGate(ctx)
 }
 
 // OpenGateFor opens the gate and applies s with the same reload.
-func (p *Postgres) OpenGateFor(ctx context.Context, s Settings) error {
-	p.gate.switchMu.Lock()
-	defer p.gate.switchMu.Unlock()
-	if _, err := p.writeManaged(s, false); err != nil {
+func (m *Manager) OpenGateFor(ctx context.Context, s Settings) error {
+	m.gate.switchMu.Lock()
+	defer m.gate.switchMu.Unlock()
+	if _, err := m.writeManaged(s, false); err != nil {
 		return fmt.Errorf("open gate: %w", err)
 	}
-	return p.openGate(ctx)
+	return m.openGate(ctx)
 }
 
-func (p *Postgres) openGate(ctx context.Context) error {
-	g, pid, err := p.runningGate()
+func (m *Manager) openGate(ctx context.Context) error {
+	g, pid, err := m.server.Gate()
 	if err != nil {
 		return fmt.Errorf("open gate: %w", err)
 	}
-	p.gate.markOpen()
-	return p.lastGood().openGate(ctx, g, pid)
+	m.gate.markOpen()
+	return m.lastGood().openGate(ctx, g, pid)
 }

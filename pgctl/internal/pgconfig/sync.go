@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package pgctl
+package pgconfig
 
 import (
 	"cmp"
@@ -22,6 +22,7 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/internal/confsync"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/internal/fswatch"
 )
 
 // configSync keeps the user's configuration files in step with the cluster's configuration (PROTOCOL 21).
@@ -61,113 +62,113 @@ func (c *configSync) refusalOutdated(old *confsync.Record, now confsync.Record) 
 	return old != nil && old.Refused == now.Refused && (!c.retried || now.Version > old.Version && time.Since(c.refusedAt) > 10*time.Second)
 }
 
-// SetClusterConfig passes on the replicated state, and reports whether that concerns the files.
-func (p *Postgres) SetClusterConfig(c confsync.Cluster) (changed bool) {
-	if old := p.config.cluster.Load(); old != nil && old.Primary == c.Primary && old.OwnIncludes == c.OwnIncludes && old.Current.Version == c.Current.Version {
+// SetCluster passes on the replicated state, and reports whether that concerns the files.
+func (m *Manager) SetCluster(c confsync.Cluster) (changed bool) {
+	if old := m.config.cluster.Load(); old != nil && old.Primary == c.Primary && old.OwnIncludes == c.OwnIncludes && old.Current.Version == c.Current.Version {
 		return false
 	}
-	p.config.cluster.Store(&c)
+	m.config.cluster.Store(&c)
 	return true
 }
 
-// SyncConfig takes up edits of the files, and writes the cluster's configuration into them. It returns the node's
+// Sync takes up edits of the files, and writes the cluster's configuration into them. It returns the node's
 // status, nil if there is none yet, and the change to propose. Call it several times a second: unless something has
 // changed, it costs one system call.
-func (p *Postgres) SyncConfig(ctx context.Context) (*cluster.ConfigStatus, *cluster.ChangeConfig) {
-	c := &p.config
+func (m *Manager) Sync(ctx context.Context) (*cluster.ConfigStatus, *cluster.ChangeConfig) {
+	c := &m.config
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if s, started, stopping := p.supervisor.state(); started && !stopping && c.cluster.Load() != nil {
-		p.logConfigFailure(p.syncRunning(ctx, s, nil))
+	if s, started, stopping := m.server.State(); started && !stopping && c.cluster.Load() != nil {
+		m.logConfigFailure(m.syncRunning(ctx, s, nil))
 	}
 	return c.status, c.record.Proposal
 }
 
-// DropOwnConfig gives up this node's own values of the named settings and files, or of all, for the cluster's.
-func (p *Postgres) DropOwnConfig(ctx context.Context, names []string) error {
-	return p.syncNow(ctx, func(k cluster.ConfigKey) bool { return len(names) == 0 || slices.Contains(names, k.Name()) })
+// DropOwn gives up this node's own values of the named settings and files, or of all, for the cluster's.
+func (m *Manager) DropOwn(ctx context.Context, names []string) error {
+	return m.syncNow(ctx, func(k cluster.ConfigKey) bool { return len(names) == 0 || slices.Contains(names, k.Name()) })
 }
 
-// ReloadConfig reloads Postgres, and returns when edits of its files have been taken up.
-func (p *Postgres) ReloadConfig(ctx context.Context) error {
-	if err := p.reloadAndWait(ctx); err != nil {
+// ReloadAndSync reloads Postgres, and returns when edits of its files have been taken up.
+func (m *Manager) ReloadAndSync(ctx context.Context) error {
+	if err := m.reloadAndWait(ctx); err != nil {
 		return err
 	}
-	return p.syncNow(ctx, nil)
+	return m.syncNow(ctx, nil)
 }
 
-func (p *Postgres) syncNow(ctx context.Context, drop func(cluster.ConfigKey) bool) error {
-	c := &p.config
+func (m *Manager) syncNow(ctx context.Context, drop func(cluster.ConfigKey) bool) error {
+	c := &m.config
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s, started, _ := p.supervisor.state()
+	s, started, _ := m.server.State()
 	if !started || c.cluster.Load() == nil {
 		return ErrNotRunning
 	}
 	c.last, c.running.checked = nil, false
-	return p.syncRunning(ctx, s, drop)
+	return m.syncRunning(ctx, s, drop)
 }
 
-func (p *Postgres) logConfigFailure(err error) {
-	c := &p.config
+func (m *Manager) logConfigFailure(err error) {
+	c := &m.config
 	if err == nil {
 		return
 	}
 	c.retryAt = time.Now().Add(configRetry)
 	if c.failures++; c.failures == 3 { // one is normal while Postgres stops
-		p.opt.Log.Warn("the configuration files cannot be synchronized with the cluster's", "err", err)
+		m.Log.Warn("the configuration files cannot be synchronized with the cluster's", "err", err)
 	}
 }
 
 // syncRunning is one round while Postgres runs.
-func (p *Postgres) syncRunning(ctx context.Context, s *server, drop func(cluster.ConfigKey) bool) error {
-	c := &p.config
+func (m *Manager) syncRunning(ctx context.Context, s Postmaster, drop func(cluster.ConfigKey) bool) error {
+	c := &m.config
 	unchanged := c.watched.unchanged()
 	if !unchanged && c.watched.generatedChanged() {
-		if err := p.importGenerated(ctx); err != nil {
+		if err := m.importGenerated(ctx); err != nil {
 			return err
 		}
 	}
 	edited := !unchanged && c.watched.userChanged()
 	due := edited || c.last != c.cluster.Load() || c.refusalExpired() || !c.retryAt.IsZero() && time.Now().After(c.retryAt)
 	if edited || c.unread {
-		reloaded, err := p.noticeReload(ctx, edited)
+		reloaded, err := m.noticeReload(ctx, edited)
 		if err != nil {
 			return err
 		}
 		due = due || reloaded
 	}
 	if due {
-		if err := p.mergeAndReload(ctx, drop); err != nil {
-			p.updateConfigStatus()
+		if err := m.mergeAndReload(ctx, drop); err != nil {
+			m.updateConfigStatus()
 			return err
 		}
 	}
-	p.calibrateCheck(ctx, s)
-	if judged := p.fallback.changed.Swap(false); !due && !judged && !p.runningSettingsStale(s) {
+	m.calibrateCheck(ctx, s)
+	if judged := m.fallback.changed.Swap(false); !due && !judged && !m.runningSettingsStale(s) {
 		return nil
 	}
-	err := p.readRunningSettings(ctx, s)
-	p.updateConfigStatus()
+	err := m.readRunningSettings(ctx, s)
+	m.updateConfigStatus()
 	return err
 }
 
-func (p *Postgres) mergeAndReload(ctx context.Context, drop func(cluster.ConfigKey) bool) error {
-	plan, err := p.mergeConfig(ctx, !p.config.unread, drop)
+func (m *Manager) mergeAndReload(ctx context.Context, drop func(cluster.ConfigKey) bool) error {
+	plan, err := m.mergeConfig(ctx, !m.config.unread, drop)
 	if err == nil && plan.Reload {
-		err = p.reloadAndWait(ctx)
+		err = m.reloadAndWait(ctx)
 	}
 	if err == nil { // a login that is blocked must not hold up the status
-		p.logConfigFailure(p.lastGood().afterRound(ctx, !plan.Again))
+		m.logConfigFailure(m.lastGood().afterRound(ctx, !plan.Again))
 	}
 	return err
 }
 
 // noticeReload finds out whether Postgres has read the files since they last changed. Files that it would reject as
 // a whole count as read: it does not record such a reload, and they would keep the managed settings from changing.
-func (p *Postgres) noticeReload(ctx context.Context, edited bool) (bool, error) {
-	c := &p.config
-	loaded, at, err := p.configLoadTime(ctx)
+func (m *Manager) noticeReload(ctx context.Context, edited bool) (bool, error) {
+	c := &m.config
+	loaded, at, err := m.configLoadTime(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -176,23 +177,23 @@ func (p *Postgres) noticeReload(ctx context.Context, edited bool) (bool, error) 
 	}
 	c.unread = loaded == c.loaded && at.Before(c.watched.lastChange()) // the comparison of times fails if the clock was set back
 	if c.unread && !edited && !c.probed {                              // not while a file may be half written
-		c.probed, c.unread = true, !p.rejectsFiles(ctx)
+		c.probed, c.unread = true, !m.rejectsFiles(ctx)
 	}
 	return !c.unread, nil
 }
 
 // mergeConfig merges the files with the cluster's configuration, and writes the result.
-func (p *Postgres) mergeConfig(ctx context.Context, reloaded bool, drop func(cluster.ConfigKey) bool) (confsync.Plan, error) {
-	c := &p.config
+func (m *Manager) mergeConfig(ctx context.Context, reloaded bool, drop func(cluster.ConfigKey) bool) (confsync.Plan, error) {
+	c := &m.config
 	c.last, c.retryAt, c.checker.verdicts = c.cluster.Load(), time.Time{}, nil
-	old, err := p.loadConfigRecord()
+	old, err := m.loadConfigRecord()
 	if err != nil {
 		return confsync.Plan{}, err
 	}
-	files := p.watchConfigFiles()
+	files := m.watchConfigFiles()
 	repaired := ""
 	if reloaded {
-		repaired = p.lastGood().repair(ctx, files, old)
+		repaired = m.lastGood().repair(ctx, files, old)
 	}
 	found, err := files.Values()
 	if err != nil {
@@ -200,27 +201,27 @@ func (p *Postgres) mergeConfig(ctx context.Context, reloaded bool, drop func(clu
 		return confsync.Plan{}, err
 	}
 	plan := confsync.Merge(old, confsync.Input{
-		Cluster: *c.last, Node: p.opt.Incarnation, Name: p.opt.Node, ID: rand.Uint64(),
+		Cluster: *c.last, Node: m.Incarnation, Name: m.Node, ID: rand.Uint64(),
 		Found: found, Mounted: files.Mounted(), Reloaded: reloaded, Retry: !c.retried, Drop: drop,
 		Check: func(base cluster.ConfigValues, edits cluster.ConfigEdits) error {
-			return p.checkConfig(ctx, files, base, edits)
+			return m.checkConfig(ctx, files, base, edits)
 		},
 	})
 	if len(plan.TakeBack) == 0 && (c.refusalExpired() || c.refusalOutdated(old, plan.Record)) {
 		plan.Record.Refused = ""
 	}
-	plan.Record.Refused, p.fallback.note = cmp.Or(repaired, p.fallback.note, plan.Record.Refused), ""
+	plan.Record.Refused, m.fallback.note = cmp.Or(repaired, m.fallback.note, plan.Record.Refused), ""
 	plan.Reload = plan.Reload || len(files.Changed) > 0
-	if err := errors.Join(files.Apply(plan.TakeBack, true), p.keepReplacedRules(files, plan.Write, old), files.Apply(plan.Write, false)); err != nil {
+	if err := errors.Join(files.Apply(plan.TakeBack, true), m.keepReplacedRules(files, plan.Write, old), files.Apply(plan.Write, false)); err != nil {
 		return plan, err
 	}
 	before := c.record
-	if err := p.commitConfig(old, plan.Record, files, plan.Write); err != nil {
+	if err := m.commitConfig(old, plan.Record, files, plan.Write); err != nil {
 		return plan, err
 	}
-	p.logConfigChanges(before, plan)
-	if c.retried, c.failures = true, 0; p.Running() {
-		p.judgeFiles(ctx, files)
+	m.logConfigChanges(before, plan)
+	if c.retried, c.failures = true, 0; m.running() {
+		m.judgeFiles(ctx, files)
 	}
 	if plan.Again || c.invalid != "" {
 		c.retryAt = time.Now().Add(configRetry)
@@ -229,15 +230,15 @@ func (p *Postgres) mergeConfig(ctx context.Context, reloaded bool, drop func(clu
 }
 
 // keepReplacedRules saves a pg_hba.conf or pg_ident.conf with content that the cluster never had, before it is replaced.
-func (p *Postgres) keepReplacedRules(files *confsync.Files, write cluster.ConfigEdits, old *confsync.Record) error {
+func (m *Manager) keepReplacedRules(files *confsync.Files, write cluster.ConfigEdits, old *confsync.Record) error {
 	for k := range write {
-		if k.IsSetting() || old == nil || old.Node != p.opt.Incarnation {
+		if k.IsSetting() || old == nil || old.Node != m.Incarnation {
 			continue
 		}
 		if text, err := files.Text(k.File()); err == nil && !cluster.SameValue(k, &text, old.Base.Get(k)) && !cluster.SameValue(k, &text, write[k]) {
 			path := files.Paths[k.File()] + ".replaced"
-			p.opt.Log.Warn("a file of this node is replaced by the cluster's", "copy", path)
-			if err := p.writer.save(path, []byte(confsync.FromText(text))); err != nil {
+			m.Log.Warn("a file of this node is replaced by the cluster's", "copy", path)
+			if err := m.Save(path, []byte(confsync.FromText(text))); err != nil {
 				return err
 			}
 		}
@@ -245,13 +246,13 @@ func (p *Postgres) keepReplacedRules(files *confsync.Files, write cluster.Config
 	return nil
 }
 
-func (p *Postgres) logConfigChanges(before confsync.Record, plan confsync.Plan) {
-	now, log := plan.Record, p.opt.Log
+func (m *Manager) logConfigChanges(before confsync.Record, plan confsync.Plan) {
+	now, log := plan.Record, m.Log
 	if len(plan.Write) > 0 {
 		log.Info("the cluster's configuration is applied", "version", now.Version, "changed", plan.Write.Names())
 	}
 	if now.Refused != "" && (now.Refused != before.Refused || len(plan.TakeBack) > 0) {
-		p.config.refusedAt = time.Now()
+		m.config.refusedAt = time.Now()
 		log.Warn("a change of the configuration was taken back", "reason", now.Refused)
 	}
 	for k, why := range now.Held {
@@ -262,23 +263,23 @@ func (p *Postgres) logConfigChanges(before confsync.Record, plan confsync.Plan) 
 }
 
 // loadConfigRecord reads the record, nil if there is none, and completes a write that a crash has interrupted.
-func (p *Postgres) loadConfigRecord() (*confsync.Record, error) {
+func (m *Manager) loadConfigRecord() (*confsync.Record, error) {
 	var r confsync.Record
-	text, err := os.ReadFile(p.dataFile(datadir.ConfigRecordFile))
+	text, err := os.ReadFile(m.dataFile(datadir.ConfigRecordFile))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, nil
 	case err != nil:
 		return nil, err
 	case json.Unmarshal(text, &r) != nil:
-		p.opt.Log.Warn("a damaged file is ignored: this node keeps the values in which it differs from the cluster", "path", p.dataFile(datadir.ConfigRecordFile))
+		m.Log.Warn("a damaged file is ignored: this node keeps the values in which it differs from the cluster", "path", m.dataFile(datadir.ConfigRecordFile))
 		return nil, nil //nolint:nilerr // like a missing record, which the next round writes
-	case len(r.Writing) > 0 && r.Node == p.opt.Incarnation:
-		files := p.configFiles()
+	case len(r.Writing) > 0 && r.Node == m.Incarnation:
+		files := m.configFiles()
 		if err := files.Apply(r.Writing, false); err != nil {
 			return nil, err
 		}
-		if err := p.writeUserFiles(files); err != nil {
+		if err := m.writeUserFiles(files); err != nil {
 			return nil, err
 		}
 	}
@@ -287,23 +288,23 @@ func (p *Postgres) loadConfigRecord() (*confsync.Record, error) {
 
 // commitConfig stores a record and the changed files. The record comes first and names the edits, so that after a crash
 // they are not mistaken for a user's (PROTOCOL 21.2).
-func (p *Postgres) commitConfig(old *confsync.Record, r confsync.Record, files *confsync.Files, edits cluster.ConfigEdits) error {
+func (m *Manager) commitConfig(old *confsync.Record, r confsync.Record, files *confsync.Files, edits cluster.ConfigEdits) error {
 	if len(edits) > 0 {
 		intent := r
 		intent.Writing = edits
-		if err := p.saveConfigRecord(intent); err != nil {
+		if err := m.saveConfigRecord(intent); err != nil {
 			return err
 		}
 	}
-	if err := p.writeUserFiles(files); err != nil {
+	if err := m.writeUserFiles(files); err != nil {
 		return err
 	}
 	if len(edits) > 0 || old == nil || encodeRecord(*old) != encodeRecord(r) {
-		if err := p.saveConfigRecord(r); err != nil {
+		if err := m.saveConfigRecord(r); err != nil {
 			return err
 		}
 	}
-	p.config.record = r
+	m.config.record = r
 	return nil
 }
 
@@ -313,8 +314,8 @@ func encodeRecord(r confsync.Record) string {
 	return string(text)
 }
 
-func (p *Postgres) saveConfigRecord(r confsync.Record) error {
-	return p.writer.save(p.dataFile(datadir.ConfigRecordFile), []byte(encodeRecord(r)))
+func (m *Manager) saveConfigRecord(r confsync.Record) error {
+	return m.Save(m.dataFile(datadir.ConfigRecordFile), []byte(encodeRecord(r)))
 }
 
 // errEditedMeanwhile means that a file was not written, because somebody else is changing it.
@@ -322,14 +323,14 @@ var errEditedMeanwhile = errors.New("it is being edited")
 
 // writeUserFiles writes the changes of files. ALTER SYSTEM holds a lock that we cannot take, so a file that has changed
 // since it was read is left to the next round.
-func (p *Postgres) writeUserFiles(files *confsync.Files) error {
+func (m *Manager) writeUserFiles(files *confsync.Files) error {
 	source, watching := files.Source.(*watchedFiles)
 	for _, path := range slices.Sorted(maps.Keys(files.Changed)) {
 		staged := path + ".pgquorum" // ALTER SYSTEM uses .tmp
-		if err := cmp.Or(makeDirs(filepath.Dir(path)), p.writer.save(staged, []byte(files.Changed[path]))); err != nil {
+		if err := cmp.Or(makeDirs(filepath.Dir(path)), m.Save(staged, []byte(files.Changed[path]))); err != nil {
 			return err
 		}
-		altering := time.Since(stampOf(path+".tmp").modified) < configRetry && filepath.Base(path) == string(cluster.FileAuto)
+		altering := time.Since(fswatch.StampOf(path+".tmp").Modified) < configRetry && filepath.Base(path) == string(cluster.FileAuto)
 		if altering || watching && source.changedSinceRead(path) {
 			return errors.Join(fmt.Errorf("write %s: %w", path, errEditedMeanwhile), os.Remove(staged))
 		}
@@ -353,26 +354,26 @@ func makeDirs(dir string) error {
 }
 
 // syncBeforeStart is the round before a start. A failure must not prevent that.
-func (p *Postgres) syncBeforeStart(ctx context.Context) {
-	c := &p.config
+func (m *Manager) syncBeforeStart(ctx context.Context) {
+	c := &m.config
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.cluster.Load() == nil {
 		return
 	}
-	err := errors.Join(p.importSettings(), p.importRules())
+	err := errors.Join(m.importSettings(), m.importRules())
 	if err == nil {
-		_, err = p.mergeConfig(ctx, true, nil)
+		_, err = m.mergeConfig(ctx, true, nil)
 	}
 	if c.unread = false; err != nil {
-		p.opt.Log.Warn("postgres starts without the cluster's newest configuration", "err", err)
+		m.Log.Warn("postgres starts without the cluster's newest configuration", "err", err)
 		c.last = nil
 	}
 }
 
 // recordStart remembers the settings with which Postgres has started.
-func (p *Postgres) recordStart() {
-	c := &p.config
+func (m *Manager) recordStart() {
+	c := &m.config
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.invalid, c.running = "", runningSettings{checked: true}
@@ -381,16 +382,16 @@ func (p *Postgres) recordStart() {
 	}
 	if settings := c.record.Settings(); !maps.Equal(settings, c.record.Started) {
 		c.record.Started = settings
-		p.logConfigFailure(p.saveConfigRecord(c.record))
+		m.logConfigFailure(m.saveConfigRecord(c.record))
 	}
 }
 
-// applyRestoredConfig gives a restored data directory the cluster's configuration at the time of the target. Its files
+// ApplyRestored gives a restored data directory the cluster's configuration at the time of the target. Its files
 // are older, and may have the own values of the node that made the backup (PROTOCOL 21.8).
-func (p *Postgres) applyRestoredConfig() error {
+func (m *Manager) ApplyRestored() error {
 	var restored cluster.ConfigVersion
-	path := p.dataFile(datadir.RestoredConfigFile)
-	record, err := p.loadConfigRecord()
+	path := m.dataFile(datadir.RestoredConfigFile)
+	record, err := m.loadConfigRecord()
 	if err != nil {
 		return err
 	}
@@ -400,13 +401,13 @@ func (p *Postgres) applyRestoredConfig() error {
 	if record != nil && record.Version > restored.Version {
 		restored = cluster.ConfigVersion{Version: record.Version, Values: record.Base}
 	}
-	files := p.configFiles()
+	files := m.configFiles()
 	if found, err := files.Values(); restored.Version > 0 && err == nil {
 		if err := files.Apply(confsync.Adopt(found, restored.Values, files.Mounted()), false); err != nil {
 			return err
 		}
 	}
-	if err := p.writeUserFiles(files); err != nil {
+	if err := m.writeUserFiles(files); err != nil {
 		return err
 	}
 	return durable.Remove(path)

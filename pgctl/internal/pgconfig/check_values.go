@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package pgctl
+package pgconfig
 
 import (
 	"context"
@@ -20,7 +20,7 @@ import (
 
 // valueCheck finds bad values with which Postgres would start all the same (PROTOCOL 21.7).
 type valueCheck struct {
-	p     *Postgres
+	m     *Manager
 	edits cluster.ConfigEdits
 }
 
@@ -42,10 +42,10 @@ func (c valueCheck) bySlots(user map[string]string) error {
 		return nil
 	}
 	user = maps.Clone(user)
-	for _, fix := range conf.Corrections(user, c.p.opt.RunDir) {
+	for _, fix := range conf.Corrections(user, c.m.RunDir) {
 		user[fix.Name] = fix.Value
 	}
-	all := conf.LimitOn(c.p.major(), "max_connections", user["max_connections"])
+	all := conf.LimitOn(c.m.server.Major(), "max_connections", user["max_connections"])
 	reserved, _ := guc.Int(user["reserved_connections"])
 	superuser, set := guc.Int(user["superuser_reserved_connections"])
 	if !set {
@@ -54,11 +54,11 @@ func (c valueCheck) bySlots(user map[string]string) error {
 			superuser = 5
 		}
 	}
-	if all > superuser+reserved+int(poolSize) {
+	if all > superuser+reserved+c.m.OwnSessions {
 		return nil
 	}
 	return fmt.Errorf("ordinary roles could not connect: max_connections (%d) must exceed the sum of superuser_reserved_connections (%d), reserved_connections (%d) and pgquorum's own %d sessions",
-		all, superuser, reserved, int(poolSize))
+		all, superuser, reserved, c.m.OwnSessions)
 }
 
 // byLibraries checks the settings of preloaded libraries. Postgres only warns about those, and `postgres -C` hides
@@ -66,32 +66,32 @@ func (c valueCheck) bySlots(user map[string]string) error {
 func (c valueCheck) byLibraries(ctx context.Context, lines []confsync.Line, user map[string]string) (refusal error) {
 	names := slices.DeleteFunc(c.edits.Names(), func(name string) bool { return !strings.Contains(name, ".") })
 	libraries := strings.TrimSpace(user["shared_preload_libraries"])
-	if len(names) == 0 || libraries == "" || c.p.config.checker.valuesOnly {
+	if len(names) == 0 || libraries == "" || c.m.config.checker.valuesOnly {
 		return nil
 	}
-	dir := filepath.Join(c.p.opt.RunDir, "check")
+	dir := filepath.Join(c.m.RunDir, "check")
 	defer func() { _ = os.RemoveAll(dir) }()
-	args, err := c.p.prepareDryStart(dir, joinLines(lines), user)
+	args, err := c.m.prepareDryStart(dir, joinLines(lines), user)
 	if err != nil {
 		return fmt.Errorf("%w: %w", confsync.ErrUnchecked, err)
 	}
 	// A malformed list loads nothing. The start then ends for lack of a socket, and has no data anyway.
 	args = append(args[2:], "-c", "shared_preload_libraries="+libraries+",/dev/null", "-c", "listen_addresses=", "-c", "unix_socket_directories=",
 		"-c", "log_min_messages=warning", "-c", "lc_messages=C")
-	_, _ = c.p.runTool(ctx, toolSpec{name: "postgres", args: args, env: c.p.envWithUserName(), stderr: func(line string) {
+	_, _, _ = c.m.server.Run(ctx, args, func(line string) {
 		text, warns := strings.CutPrefix(line, "WARNING:  ")
 		if warns && slices.ContainsFunc(names, func(name string) bool { return strings.Contains(strings.ToLower(text), `"`+name+`"`) }) {
 			refusal = errors.New(strings.TrimSuffix(text, ", removing it"))
 		}
-	}})
+	})
 	return refusal
 }
 
 // byLogin checks the settings that our own sessions override, such as session_preload_libraries.
 func (c valueCheck) byLogin(ctx context.Context, user map[string]string) error {
 	changed := c.edits.Names()
-	if slices.ContainsFunc(slices.Collect(maps.Keys(c.p.sessionSettings())), func(name string) bool { return slices.Contains(changed, strings.ToLower(name)) }) {
-		if err := c.p.lastGood().loginAsClient(ctx, user); isSuspect(err) {
+	if slices.ContainsFunc(slices.Collect(maps.Keys(c.m.server.PinnedSettings())), func(name string) bool { return slices.Contains(changed, strings.ToLower(name)) }) {
+		if err := c.m.lastGood().loginAsClient(ctx, user); isSuspect(err) {
 			return err
 		}
 	}
@@ -107,7 +107,7 @@ func (c valueCheck) requireLogin(ctx context.Context) error {
 			values[k.Name()] = confsync.FromText(*value)
 		}
 	}
-	g := c.p.lastGood()
+	g := c.m.lastGood()
 	names := slices.Sorted(maps.Keys(g.clientSettings(values)))
 	if len(names) == 0 {
 		return nil
@@ -117,7 +117,7 @@ func (c valueCheck) requireLogin(ctx context.Context) error {
 		return err
 	}
 	return fmt.Errorf("%w: %s needs a test login on %s, which failed (%s). Try again when Postgres takes connections",
-		confsync.ErrUnchecked, strings.Join(names, ", "), c.p.opt.Node, serverMessage(err))
+		confsync.ErrUnchecked, strings.Join(names, ", "), c.m.Node, serverMessage(err))
 }
 
 // byCatalog refuses, as ALTER SYSTEM does, a value that names a missing object such as a tablespace.
@@ -128,7 +128,7 @@ func (c valueCheck) byCatalog(ctx context.Context) error {
 		if value == nil || k.File() != cluster.FileAuto {
 			continue
 		}
-		_, err := c.p.execFresh(ctx, "check", "SELECT set_config(name, "+conf.QuoteLiteral(*value)+", true) FROM pg_settings WHERE name = "+conf.QuoteLiteral(k.Name())+
+		err := c.m.server.Exec(ctx, "check", "SELECT set_config(name, "+conf.QuoteLiteral(*value)+", true) FROM pg_settings WHERE name = "+conf.QuoteLiteral(k.Name())+
 			" AND vartype = 'string' AND context IN ('user', 'superuser') AND name <> 'client_encoding'") // that would apply to the answer
 		if code := sqlState(err); code == "22023" || code == "42704" { // invalid_parameter_value, undefined_object
 			return errors.New(serverMessage(err))

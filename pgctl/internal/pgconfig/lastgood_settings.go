@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package pgctl
+package pgconfig
 
 import (
 	"cmp"
@@ -33,10 +33,10 @@ func (g lastGood) goodSettings() (good confsync.Settings, ok bool) {
 		return good, true
 	}
 	var r confsync.Record
-	if !readJSON(g.p.dataFile(datadir.ConfigRecordFile), &r) || r.Started == nil {
+	if !readJSON(g.m.dataFile(datadir.ConfigRecordFile), &r) || r.Started == nil {
 		return good, false
 	}
-	return g.p.configFiles().Settings().WithReplicated(r.Started), true
+	return g.m.configFiles().Settings().WithReplicated(r.Started), true
 }
 
 const substituteFile = "last-good.conf"
@@ -44,21 +44,21 @@ const substituteFile = "last-good.conf"
 // substitute is the file that Postgres reads instead of the user's postgresql.conf, or "".
 func (g lastGood) substitute() string {
 	if _, rejected := g.verdict(cluster.FileConf); rejected {
-		return g.p.confFile(substituteFile)
+		return g.m.confFile(substituteFile)
 	}
 	return ""
 }
 
 func (g lastGood) substituteOutdated() bool {
 	v, rejected := g.verdict(cluster.FileConf)
-	return rejected && v.text != g.p.configFiles().Settings().Text
+	return rejected && v.text != g.m.configFiles().Settings().Text
 }
 
 // useSubstitute replaces postgresql.conf for as long as the settings files have this text.
 func (g lastGood) useSubstitute(good confsync.Settings, text, why string) error {
-	g.p.managed.writeMu.Lock()
-	defer g.p.managed.writeMu.Unlock()
-	if err := durable.Replace(g.p.confFile(substituteFile), []byte(good.ConfText())); err != nil {
+	g.m.managed.writeMu.Lock()
+	defer g.m.managed.writeMu.Unlock()
+	if err := durable.Replace(g.m.confFile(substituteFile), []byte(good.ConfText())); err != nil {
 		return err
 	}
 	g.setVerdict(cluster.FileConf, fileVerdict{text: text, use: useLastGood, why: why})
@@ -79,23 +79,23 @@ func (g lastGood) unblockReload(ctx context.Context) bool {
 	if g.substitute() != "" {
 		return false
 	}
-	now := g.p.configFiles().Settings()
+	now := g.m.configFiles().Settings()
 	good, ok := g.goodSettings()
-	if !ok || !g.p.rejectsFiles(ctx) || g.useSubstitute(good, now.Text, "Postgres cannot reload them") != nil {
+	if !ok || !g.m.rejectsFiles(ctx) || g.useSubstitute(good, now.Text, "Postgres cannot reload them") != nil {
 		return false
 	}
-	g.p.opt.Log.Warn("postgres cannot reload its configuration files: the last good settings apply")
+	g.m.Log.Warn("postgres cannot reload its configuration files: the last good settings apply")
 	return g.reload(ctx) == nil
 }
 
 // afterRound follows a round of syncRunning in which something has changed.
 func (g lastGood) afterRound(ctx context.Context, allChecked bool) error {
-	c := &g.p.config
+	c := &g.m.config
 	if g.substituteOutdated() {
 		c.last = nil
-		return g.p.reloadAndWait(ctx)
+		return g.m.reloadAndWait(ctx)
 	}
-	now := g.p.configFiles().Settings()
+	now := g.m.configFiles().Settings()
 	if c.unread || c.watched.userChanged() || c.invalid != "" && g.unblockReload(ctx) {
 		return nil
 	}
@@ -110,29 +110,29 @@ func (g lastGood) proveSettings(ctx context.Context, loaded confsync.Settings, v
 	if readJSON(g.path(cluster.FileConf), &good) && loaded.Same(good) {
 		return nil
 	}
-	login := func() error { return g.loginAsClient(ctx, g.p.userSettings()) }
+	login := func() error { return g.loginAsClient(ctx, g.m.UserSettings()) }
 	err := login()
 	if isSuspect(err) {
 		if err = g.fallBack(ctx, err, func() error { return cmp.Or(g.reload(ctx), login()) }); err == nil {
-			g.p.config.last = nil // the next round proves what has resulted
+			g.m.config.last = nil // the next round proves what has resulted
 		}
 		return err
 	}
 	if err != nil || !valid || loaded.Broken || g.substitute() != "" {
 		return err
 	}
-	var needRestart []row
+	var needRestart [][]string
 	if !loaded.Same(g.started) {
-		ctx, cancel := context.WithTimeout(ctx, g.p.loginTimeout())
+		ctx, cancel := context.WithTimeout(ctx, g.m.LoginTimeout())
 		defer cancel()
-		out, err := g.p.queryPooled(ctx, forMonitoring, "SELECT lower(name) FROM pg_settings WHERE context = 'postmaster'")
+		out, err := g.m.server.Query(ctx, "SELECT lower(name) FROM pg_settings WHERE context = 'postmaster'")
 		if err != nil {
 			return err
 		}
-		needRestart = out[0]
+		needRestart = out
 	}
 	loaded = loaded.InEffect(g.started, func(name string) bool {
-		return slices.ContainsFunc(needRestart, func(r row) bool { return r[0] == name })
+		return slices.ContainsFunc(needRestart, func(r []string) bool { return r[0] == name })
 	})
 	text, _ := json.Marshal(loaded) // strings: it cannot fail
 	return g.keep(cluster.FileConf, string(text))
@@ -140,7 +140,7 @@ func (g lastGood) proveSettings(ctx context.Context, loaded confsync.Settings, v
 
 // suspectLogin marks the error of a login, unless that has to do with load, recovery, our role or one database.
 func suspectLogin(err error) error {
-	if code := sqlState(err); bySetting(code) && !databaseGone(err) {
+	if code := sqlState(err); bySetting(code) && code != codeNoConnections {
 		return suspectError{err}
 	}
 	return err
@@ -153,18 +153,18 @@ func bySetting(code string) bool {
 
 // loginAsClient logs in with the user's values of the settings that our sessions override. It runs no statement with them.
 func (g lastGood) loginAsClient(ctx context.Context, user map[string]string) error {
-	ctx, cancel := context.WithTimeout(ctx, g.p.loginTimeout())
+	ctx, cancel := context.WithTimeout(ctx, g.m.LoginTimeout())
 	defer cancel()
-	s, err := g.p.connect(ctx, "check", nil)
+	s, err := g.m.server.Connect(ctx, Login{})
 	if err != nil {
 		return suspectLogin(err)
 	}
-	out, err := s.query(ctx, "SELECT current_database()")
-	if s.close(); err != nil {
+	out, err := s.Query(ctx, "SELECT current_database()")
+	if s.Close(); err != nil {
 		return err
 	}
-	if s, err = g.p.login(ctx, out[0][0][0], g.p.startupParams("check", g.clientSettings(user)), nil); err == nil {
-		s.close()
+	if s, err = g.m.server.Connect(ctx, Login{Database: out[0][0], Settings: g.clientSettings(user)}); err == nil {
+		s.Close()
 	} else if bySetting(sqlState(err)) {
 		return suspectError{errors.New("no client could log in: " + serverMessage(err))}
 	}
@@ -174,7 +174,7 @@ func (g lastGood) loginAsClient(ctx context.Context, user map[string]string) err
 // clientSettings are those of the user's values that loginAsClient tries.
 func (g lastGood) clientSettings(user map[string]string) map[string]string {
 	theirs := map[string]string{}
-	for name := range g.p.sessionSettings() {
+	for name := range g.m.server.PinnedSettings() {
 		// These would run the code of a database's owner, or make the result depend on the load.
 		pinned := name == "search_path" || name == "event_triggers" || strings.HasSuffix(name, "_timeout") || guc.IsManaged(name)
 		if value, set := user[strings.ToLower(name)]; set && !pinned {
@@ -187,34 +187,34 @@ func (g lastGood) clientSettings(user map[string]string) map[string]string {
 // fallBack goes back towards the last good settings until attempt no longer fails with a suspectError. If nothing helps,
 // they were not the cause, and the files stay as they were. The caller holds configSync.mu.
 func (g lastGood) fallBack(ctx context.Context, failure error, attempt func() error) error {
-	p := g.p
-	files := p.configFiles()
+	m := g.m
+	files := m.configFiles()
 	now := files.Settings()
 	good, ok := g.goodSettings()
 	if !ok || now.Text == g.hopeless {
 		return failure
 	}
-	why, running := failure.Error(), p.Running()
-	if x, exited := errors.AsType[Exit](failure); exited {
-		why = cmp.Or(fatalLogLine(x.Tail), why)
+	why, running := failure.Error(), m.running()
+	if x, exited := errors.AsType[ExitError](failure); exited {
+		why = cmp.Or(x.Reason, why)
 	}
-	needsRestart := sync.OnceValue(func() func(string) bool { return p.restartOnlyNames(ctx) })
+	needsRestart := sync.OnceValue(func() func(string) bool { return m.restartOnlyNames(ctx) })
 	for _, step := range now.Fallbacks(good, files.Mounted(), func(name string) bool { return needsRestart()(name) != running }) {
 		undo, err := g.take(step, good, why)
 		if err != nil { // the next step may not need that file
 			failure = errors.Join(failure, err)
 			continue
 		}
-		if err = attempt(); isSuspect(err) || err != nil && !p.Running() {
+		if err = attempt(); isSuspect(err) || err != nil && !m.running() {
 			if undoErr := undo(); undoErr != nil || !isSuspect(err) {
 				return errors.Join(err, undoErr)
 			}
 			continue
 		}
-		p.opt.Log.Warn("postgres failed with changed settings: the last good ones apply on this node", "names", step.Edits.Names(), "whole_file", step.Substitute, "reason", why)
+		m.Log.Warn("postgres failed with changed settings: the last good ones apply on this node", "names", step.Edits.Names(), "whole_file", step.Substitute, "reason", why)
 		return err
 	}
-	if g.hopeless = now.Text; p.Running() {
+	if g.hopeless = now.Text; m.running() {
 		return errors.Join(failure, g.reload(ctx))
 	}
 	return failure
@@ -222,12 +222,12 @@ func (g lastGood) fallBack(ctx context.Context, failure error, attempt func() er
 
 // take carries out a step. The record learns of it, or the next merge would take it for the user's edit.
 func (g lastGood) take(step confsync.Fallback, good confsync.Settings, why string) (undo func() error, err error) {
-	p := g.p
-	record, err := p.loadConfigRecord()
+	m := g.m
+	record, err := m.loadConfigRecord()
 	if err != nil {
 		return nil, err
 	}
-	files := p.configFiles()
+	files := m.configFiles()
 	before, substituted, note := files.Settings().Shared, g.substitute() != "", g.note
 	if files.Repair(good.Shared); len(step.Edits) > 0 {
 		err = files.Apply(step.Edits, true)
@@ -237,13 +237,13 @@ func (g lastGood) take(step confsync.Fallback, good confsync.Settings, why strin
 		text, _ := os.ReadFile(path) // only postgresql.auto.conf can be missing
 		original[path] = string(text)
 	}
-	recorded := record != nil && record.Node == p.opt.Incarnation
-	switch p.config.refusedAt = time.Now(); {
+	recorded := record != nil && record.Node == m.Incarnation
+	switch m.config.refusedAt = time.Now(); {
 	case err != nil:
 	case recorded:
-		err = p.commitConfig(nil, record.TakenBack(step.Edits, why), files, step.Edits)
+		err = m.commitConfig(nil, record.TakenBack(step.Edits, why), files, step.Edits)
 	default:
-		if err = p.writeUserFiles(files); len(step.Edits) > 0 {
+		if err = m.writeUserFiles(files); len(step.Edits) > 0 {
 			g.note = strings.Join(step.Edits.Names(), ", ") + ": " + why
 		}
 	}
@@ -256,9 +256,9 @@ func (g lastGood) take(step confsync.Fallback, good confsync.Settings, why strin
 		}
 		back := before.With(step.Edits).EditsTo(before)
 		if err := files.Undo(ours, original, back); err != nil || !recorded {
-			return cmp.Or(err, p.writeUserFiles(files))
+			return cmp.Or(err, m.writeUserFiles(files))
 		}
-		return p.commitConfig(nil, *record, files, back)
+		return m.commitConfig(nil, *record, files, back)
 	}, err
 }
 
@@ -276,7 +276,7 @@ func (g lastGood) repair(ctx context.Context, files *confsync.Files, record *con
 	maps.DeleteFunc(back, func(k cluster.ConfigKey, _ *string) bool { return !files.Shared(files.Paths[k.File()]) })
 	check := func(edits cluster.ConfigEdits) error {
 		with := files.Copy()
-		return cmp.Or(with.Apply(edits, false), g.p.checkConfig(ctx, with, record.Seen, nil))
+		return cmp.Or(with.Apply(edits, false), g.m.checkConfig(ctx, with, record.Seen, nil))
 	}
 	if !ok || record == nil || len(back) == 0 || check(nil) == nil || check(back) != nil {
 		return refused

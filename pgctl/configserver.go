@@ -1,0 +1,97 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/gate"
+	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
+	"github.com/pgquorum/pgquorum/pgctl/upstream"
+)
+
+func (p *Postgres) newConfig(args conf.Args) *pgconfig.Manager {
+	o := p.opt
+	return pgconfig.New(configServer{p}, pgconfig.Options{
+		DataDir: o.DataDir, Dir: p.confDir(), RunDir: o.RunDir, Args: args, Env: o.Env, OSUser: o.OSUser, Tuned: o.Tuned,
+		Node: o.Node, Incarnation: o.Incarnation, ReplUser: o.ReplUser, ReplTLS: o.ReplTLS, ReplFrom: o.ReplFrom, OwnSessions: int(poolSize),
+		Linked: o.Linked, BorrowedRole: p.borrowedRole, Certificate: func() pgconfig.Certificate { return p.creds().certificate() },
+		Space: p.Space, Doubt: p.doubt, LoginTimeout: p.loginTimeout, Save: p.writer.save, Log: o.Log,
+	})
+}
+
+func (c Credentials) certificate() pgconfig.Certificate {
+	return pgconfig.Certificate{Cert: c.Cert, Key: c.Key, Root: c.Root}
+}
+
+// configServer is a pgconfig.Server.
+type configServer struct{ p *Postgres }
+
+func (c configServer) Major() int                        { return c.p.major() }
+func (c configServer) Unopened() bool                    { return c.p.isUnopened() }
+func (c configServer) SignalReload() error               { return c.p.signalReload() }
+func (c configServer) Gate() (*gate.Gate, int, error)    { return c.p.runningGate() }
+func (c configServer) PinnedSettings() map[string]string { return c.p.sessionSettings() }
+func (c configServer) MissingLibraries(set map[string]string) string {
+	return c.p.missingLibraries(set)
+}
+
+func (c configServer) State() (_ pgconfig.Postmaster, started, stopping bool) {
+	s, started, stopping := c.p.supervisor.state()
+	if s == nil {
+		return pgconfig.Postmaster{}, false, false
+	}
+	return pgconfig.Postmaster{PID: s.child.Pid(), Began: s.began, Major: s.major, Preload: s.preload}, started, stopping
+}
+
+func (c configServer) Run(ctx context.Context, args []string, stderr func(string)) (out string, refused bool, err error) {
+	out, err = c.p.runTool(ctx, toolSpec{name: "postgres", args: args, env: c.p.envWithUserName(), stderr: stderr})
+	return out, exitedByItself(err), err
+}
+
+func (c configServer) Query(ctx context.Context, sql string) ([][]string, error) {
+	out, err := c.p.queryPooled(ctx, forMonitoring, sql)
+	return lastResult(out), err
+}
+
+func (c configServer) Exec(ctx context.Context, name, sql string) error {
+	_, err := c.p.execFresh(ctx, name, sql)
+	return err
+}
+
+func (c configServer) Connect(ctx context.Context, l pgconfig.Login) (_ pgconfig.Session, err error) {
+	var s *session
+	switch {
+	case l.Database != "":
+		s, err = c.p.login(ctx, l.Database, c.p.startupParams("check", l.Settings), nil)
+	case l.EvenIfFull:
+		s, err = evenIfFull(c.p.connect)(ctx, "check", l.Settings)
+	default:
+		s, err = c.p.connect(ctx, "check", l.Settings)
+	}
+	if err != nil {
+		return pgconfig.Session{}, err
+	}
+	return pgconfig.Session{Close: s.close, Query: func(ctx context.Context, sql string) ([][]string, error) {
+		out, err := s.query(ctx, sql)
+		return lastResult(out), err
+	}}, nil
+}
+
+// runningGate returns the gate of the running server, and the PID of its postmaster.
+func (p *Postgres) runningGate() (*gate.Gate, int, error) {
+	s := p.supervisor.current()
+	if s == nil {
+		return nil, 0, ErrNotRunning
+	}
+	dir, port, err := s.address()
+	if err != nil {
+		return nil, 0, err
+	}
+	return gate.New(gate.Options{
+		HBAFile: p.confFile("pg_hba.conf"), Socket: upstream.SocketPath(dir, port),
+		LocalRole: conf.LocalRole, ReplicationRole: p.opt.ReplUser, ClusterName: s.clusterName, Standby: exists(p.dataFile("standby.signal")),
+		Doubt: p.doubt(),
+	}), s.child.Pid(), nil
+}
