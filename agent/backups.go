@@ -72,7 +72,7 @@ func (m *Machine) beginBackup(from cluster.Incarnation, r cluster.Request, what,
 	m.backups.asked++
 	s := m.Status() // before the answer: a waiting client reads the request number from it
 	m.send(from, cluster.Envelope{Status: &s})
-	m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: what + ", and nothing is saved yet. To wait until a backup is complete, use pgquorum backup --wait" + warning})
+	m.answer(from, r.ID, done(what+", and nothing is saved yet. To wait until a backup is complete, use pgquorum backup --wait"+warning))
 }
 
 // backupStep proposes what the backups need in the replicated state.
@@ -92,7 +92,7 @@ func (m *Machine) backupStep() {
 		m.beginBackup(o.from, o.Request, "backups continue in a new folder, and the old one is left unchanged. A base backup begins", "")
 	case m.now > o.began+requestTimeout:
 		b.takeover = nil
-		m.answer(o.from, cluster.Response{ID: o.ID, Msg: "no majority of the nodes has confirmed the takeover; it may still happen: see pgquorum status"})
+		m.answer(o.from, o.ID, unknown("no majority of the nodes has confirmed the takeover; it may still happen: see pgquorum status"))
 	default:
 		m.propose("takeover", cluster.Command{MoveArchive: new(b.move)})
 	}

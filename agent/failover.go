@@ -24,7 +24,7 @@ func (m *Machine) handleFailover(from cluster.Incarnation, r cluster.Request) {
 	case serves && !m.leaderView().OthersCouldServe():
 		refuse("no other node can take over from " + string(m.st.NameOf(m.st.Primary())) + ", which is serving")
 	case m.electing():
-		m.answerSwitchover(false, "an operator has requested a failover meanwhile: see pgquorum status") // of an upgrade
+		m.answerSwitchover(unknown("an operator has requested a failover meanwhile: see pgquorum status")) // of an upgrade
 		m.switchover = switchoverState{phase: switchoverElection, began: m.now, epoch: m.epoch(), request: &r, from: from}
 	default:
 		m.requestElection(from, r)
@@ -49,7 +49,7 @@ func (m *Machine) requestElection(from cluster.Incarnation, r cluster.Request) {
 			target = mb.Inc
 		}
 		if why != "" {
-			m.answer(from, cluster.Response{ID: r.ID, Msg: string(r.Target) + " cannot take over: " + why + cluster.NothingDoneSuffix})
+			m.refuse(from, r, string(r.Target)+" cannot take over: "+why)
 			return
 		}
 	}
@@ -74,6 +74,6 @@ func (m *Machine) decideDataLoss() {
 		m.leader.force = true
 	default:
 		h.phase = switchoverNone
-		m.answerSwitchover(false, loss+". Are the others permanently lost? "+cluster.BackupsFirst+". Otherwise: pgquorum failover --may-lose-commits. After that, no restore brings these commits back")
+		m.answerSwitchover(toConfirm(failed(loss + ". Are the others permanently lost? " + cluster.BackupsFirst + ". Otherwise: pgquorum failover --may-lose-commits. After that, no restore brings these commits back")))
 	}
 }

@@ -173,8 +173,8 @@ func (m *Machine) handleReindex(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, msgNoPrimary)
 	case d.rebuild != "":
 		d.reindexRequested = true
-		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: "the primary rebuilds " + d.rebuild + ". Clients are not interrupted. Unique indexes come first: if " +
-			"duplicates were inserted meanwhile, pgquorum status lists them. It also shows the progress"})
+		m.answer(from, r.ID, done("the primary rebuilds "+d.rebuild+". Clients are not interrupted. Unique indexes come first: if "+
+			"duplicates were inserted meanwhile, pgquorum status lists them. It also shows the progress"))
 	case d.indexCheck != cluster.IndexCheckNotNeeded:
 		m.refuse(from, r, "the index check has not finished yet: see pgquorum status")
 	case other >= 0:
@@ -182,6 +182,6 @@ func (m *Machine) handleReindex(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, "the indexes match the collations of this primary's image, but not those of "+name+
 			". If all nodes are to run that image, run pgquorum switchover "+name+" first")
 	default:
-		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: "no index needs a rebuild"})
+		m.answer(from, r.ID, done("no index needs a rebuild"))
 	}
 }

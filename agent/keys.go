@@ -128,7 +128,7 @@ func (m *Machine) advanceKeysRequest(o *keysRequest) bool {
 	late := m.now > o.began+requestTimeout
 	if m.st.KeyStep() == o.step.After {
 		if late {
-			m.answer(o.from, cluster.Response{ID: o.ID, Msg: "no majority of the nodes has confirmed it; it may still take effect: see pgquorum status"})
+			m.answer(o.from, o.ID, unknown(msgUnconfirmed))
 		} else {
 			m.propose("rotate keys", cluster.Command{RotateKeys: &o.step})
 		}
@@ -142,10 +142,10 @@ func (m *Machine) advanceKeysRequest(o *keysRequest) bool {
 	if (len(behind) > 0 || primaryBehind) && !late {
 		return false
 	}
-	text := "the new CA is announced: " + keysNextStep
+	outcome, text := cluster.OutcomeDone, "the new CA is announced: "+keysNextStep
 	switch {
 	case primaryBehind:
-		text = "the new keys are recorded, but the primary does not use them yet, and keeps trying: see its log"
+		outcome, text = cluster.OutcomeUnknown, "the new keys are recorded, but the primary does not use them yet, and keeps trying: see its log"
 	case o.Finish:
 		text = "certificates, keys and the cluster's passwords are replaced: " + distributeCA + " again, so that it no longer trusts the old CA"
 	}
@@ -153,7 +153,7 @@ func (m *Machine) advanceKeysRequest(o *keysRequest) bool {
 		slices.Sort(rest)
 		text += ". Not applied yet, until it has caught up: " + strings.Join(rest, ", ")
 	}
-	m.answer(o.from, cluster.Response{ID: o.ID, OK: !primaryBehind, Msg: text})
+	m.answer(o.from, o.ID, outcome.Response(text))
 	return true
 }
 

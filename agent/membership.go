@@ -96,24 +96,24 @@ func (m *Machine) membershipStep() {
 			}
 			return m.leaderView().RemovalBlocker(mb)
 		}
-		msg, ok := "", false
+		var answer cluster.Response
 		switch {
 		case known && !want.Out:
-			msg, ok = m.joinInstructions(o.Target), true
+			answer = done(m.joinInstructions(o.Target))
 		case known && mb == nil && m.st.VotersConfirmed() || want.Out && o.Target == m.opt.Name && m.removalReason() != "":
-			msg, ok = fmt.Sprintf("%s is removed, and its data is left unchanged; it can rejoin only after `pgquorum member add %s`", o.Target, o.Target), true
+			answer = done(fmt.Sprintf("%s is removed, and its data is left unchanged; it can rejoin only after `pgquorum member add %s`", o.Target, o.Target))
 		case known && m.now > o.began+removeTimeout:
-			msg = fmt.Sprintf("%s is not removed yet, and will be: %s", o.Target, cmp.Or(blocker(), "see pgquorum status"))
+			answer = unknown(fmt.Sprintf("%s is not removed yet, and will be: %s", o.Target, cmp.Or(blocker(), "see pgquorum status")))
 		case !known && m.now > o.began+requestTimeout:
-			msg = cmp.Or(blocker(), "no majority of the nodes has confirmed it; it may still take effect: see pgquorum status")
+			answer = unknown(cmp.Or(blocker(), msgUnconfirmed))
 		case !known && m.raftLeader != 0 && o.term != m.term:
 			o.term = m.term
 			m.emit(Propose{Command: cluster.Command{OrderName: &want}})
 		}
-		if msg != "" {
-			m.answer(o.from, cluster.Response{ID: o.ID, OK: ok, Msg: msg})
+		if answer.Outcome != "" {
+			m.answer(o.from, o.ID, answer)
 		}
-		return msg != ""
+		return answer.Outcome != ""
 	})
 }
 

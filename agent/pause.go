@@ -19,10 +19,10 @@ func (m *Machine) pauseStep() {
 			if pause {
 				msg = "automatic failover is off until pgquorum resume"
 			}
-			m.answer(o.from, cluster.Response{ID: o.ID, OK: true, Msg: msg})
+			m.answer(o.from, o.ID, done(msg))
 			return true
 		case m.now > o.began+requestTimeout:
-			m.answer(o.from, cluster.Response{ID: o.ID, Msg: "no majority of the nodes has confirmed it; it may still take effect: see pgquorum status"})
+			m.answer(o.from, o.ID, unknown(msgUnconfirmed))
 			return true
 		case m.raftLeader != 0 && o.term != m.term:
 			o.term = m.term

@@ -41,7 +41,7 @@ func (m *Machine) handleRecover(from cluster.Incarnation, r cluster.Request, me 
 		m.refuse(from, r, why)
 	case r.Old == "":
 		text := cluster.BackupsFirst + ". " + m.describeRecoveryLoss(me.Position, other)
-		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: text + ". " + splitBrainWarning + ". Nothing was done yet. To do it: pgquorum recover " + m.st.ClusterID})
+		m.answer(from, r.ID, toConfirm(done(text+". "+splitBrainWarning+". Nothing was done yet. To do it: pgquorum recover "+m.st.ClusterID)))
 	case r.Old != m.st.ClusterID:
 		m.refuse(from, r, "the id of this cluster is "+m.st.ClusterID+", not "+r.Old)
 	default:
@@ -50,9 +50,9 @@ func (m *Machine) handleRecover(from cluster.Incarnation, r cluster.Request, me 
 		if other != "" {
 			st.Election.Cause, st.Election.Target = other, m.opt.Self
 		}
-		m.emit(Recover{State: st, Response: cluster.Response{
-			ID: r.ID, OK: true, Msg: string(m.opt.Name) + " continues alone. Its container exits now; start it again unless a restart policy does",
-		}})
+		answer := done(string(m.opt.Name) + " continues alone. Its container exits now; start it again unless a restart policy does")
+		answer.ID = r.ID
+		m.emit(Recover{State: st, Response: answer})
 	}
 }
 

@@ -200,6 +200,6 @@ func (m *Machine) handleMakeRoom(from cluster.Incarnation, r cluster.Request) {
 		if m.tasks.inForeground(TaskStartStandby) { // its replay may take longer than that to fail again
 			m.killPostgres()
 		}
-		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: name + " clones the primary again, and deletes its old data first if it needs the disk space; pgquorum status shows the progress"})
+		m.answer(from, r.ID, done(name+" clones the primary again, and deletes its old data first if it needs the disk space; pgquorum status shows the progress"))
 	}
 }

@@ -12,7 +12,10 @@ import (
 // requestTimeout is how long an operator waits for an answer.
 const requestTimeout = 15 * time.Second
 
-const msgNoPrimary = "no primary is serving: try again"
+const (
+	msgNoPrimary   = "no primary is serving: try again"
+	msgUnconfirmed = "no majority of the nodes has confirmed it; it may still take effect: see pgquorum status"
+)
 
 // requestState is the operators' requests that wait for an answer, unless their job keeps them in its own state.
 type requestState struct {
@@ -37,7 +40,7 @@ type forwardedRequest struct {
 	to cluster.Incarnation
 }
 
-// handleRequest dispatches an operator's request. The shell itself handles those that change the configuration.
+// handleRequest dispatches an operator's request. Package operator executes those that do not concern who may write.
 func (m *Machine) handleRequest(from cluster.Incarnation, r cluster.Request) {
 	switch {
 	case m.st == nil:
@@ -79,7 +82,25 @@ func (m *Machine) handleRequest(from cluster.Incarnation, r cluster.Request) {
 	}
 }
 
-func (m *Machine) answer(to cluster.Incarnation, r cluster.Response) {
+func done(msg string) cluster.Response    { return cluster.OutcomeDone.Response(msg) }
+func refused(why string) cluster.Response { return cluster.OutcomeRefused.Response(why) }
+func failed(why string) cluster.Response  { return cluster.OutcomeFailed.Response(why) }
+func unknown(why string) cluster.Response { return cluster.OutcomeUnknown.Response(why) }
+
+func doneIf(ok bool, msg string) cluster.Response {
+	if ok {
+		return done(msg)
+	}
+	return failed(msg)
+}
+
+func toConfirm(r cluster.Response) cluster.Response {
+	r.NeedsConfirmation = true
+	return r
+}
+
+func (m *Machine) answer(to cluster.Incarnation, id uint64, r cluster.Response) {
+	r.ID = id
 	switch to {
 	case nobody:
 		m.onScheduledAnswer(r)
@@ -91,7 +112,7 @@ func (m *Machine) answer(to cluster.Incarnation, r cluster.Response) {
 }
 
 func (m *Machine) refuse(from cluster.Incarnation, r cluster.Request, why string) {
-	m.answer(from, cluster.Response{ID: r.ID, Msg: why + cluster.NothingDoneSuffix})
+	m.answer(from, r.ID, refused(why))
 }
 
 func (m *Machine) forward(to cluster.Incarnation, r cluster.Request) {
@@ -114,7 +135,7 @@ func (m *Machine) forwardToPrimary(from cluster.Incarnation, r cluster.Request) 
 func (m *Machine) failForwarded(p *peer) {
 	m.requests.forwarded = slices.DeleteFunc(m.requests.forwarded, func(o forwardedRequest) bool {
 		if o.to == p.inc {
-			m.emit(Answer{Response: cluster.Response{ID: o.id, Msg: string(p.name) + " exited before it could answer: see pgquorum status"}})
+			m.answer(m.opt.Self, o.id, unknown(string(p.name)+" exited before it could answer: see pgquorum status"))
 		}
 		return o.to == p.inc
 	})
@@ -132,7 +153,7 @@ func (m *Machine) onResponse(from cluster.Incarnation, a cluster.Response) {
 	why := m.whyNotUpgrade()
 	switch {
 	case !a.OK:
-		m.upgradeFailed("the dry run on " + string(m.st.NameOf(from)) + " failed: " + a.Msg)
+		m.upgradeFailed("the dry run on " + string(m.st.NameOf(from)) + " failed: " + a.Reason())
 	case why != "":
 		m.upgradeFailed(why)
 	case len(u.next) > 0:

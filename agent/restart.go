@@ -83,29 +83,29 @@ func (m *Machine) restartRequestStep() {
 		if o.index == 0 && r != nil && r.Step != o.command.Restart.After {
 			o.index = r.Index
 		}
-		answer := cluster.Response{ID: o.ID}
+		var answer cluster.Response
 		switch {
 		case o.index != 0 && o.index != r.Index:
-			answer.Msg = "it has ended, and another one has begun: see pgquorum status"
+			answer = unknown("it has ended, and another one has begun: see pgquorum status")
 		case o.index != 0 && r.Failure != "":
-			answer.OK, answer.Msg = o.Cancel, r.Failure
+			answer = doneIf(o.Cancel, r.Failure)
 		case o.index != 0 && r.Ended:
 			// The last node's status may reach this one after the end.
 			if text, all := m.restartSummary(); all || m.now >= m.restart.stepAt+cluster.StatusFresh {
-				answer.OK, answer.Msg = all || o.Cancel, text
+				answer = doneIf(all || o.Cancel, text)
 			}
 		case o.index != 0 && !o.Cancel:
 		case m.now > o.began+requestTimeout:
-			answer.Msg = "no majority of the nodes has confirmed it; it may still take effect: see pgquorum status"
+			answer = unknown(msgUnconfirmed)
 		case o.Cancel:
 			m.propose("cancel restart", m.st.NextRestartStep(cluster.RestartStep{Failure: "an operator cancelled the restart"}))
 		default:
 			m.propose("begin restart", o.command)
 		}
-		if answer.Msg != "" {
-			m.answer(o.from, answer)
+		if answer.Outcome != "" {
+			m.answer(o.from, o.ID, answer)
 		}
-		return answer.Msg != ""
+		return answer.Outcome != ""
 	})
 }
 

@@ -53,24 +53,24 @@ func (m *Machine) handleSchedule(from cluster.Incarnation, r cluster.Request) {
 // scheduleStep proposes those requests, and answers them. Like pauseStep, it proposes once per raft leader.
 func (m *Machine) scheduleStep() {
 	m.schedule.requests = slices.DeleteFunc(m.schedule.requests, func(o *scheduleRequest) bool {
-		answer := cluster.Response{ID: o.ID}
+		var answer cluster.Response
 		switch now, next := m.st.ScheduledID(), o.command.Next; {
 		case next == nil && now == 0:
-			answer.OK, answer.Msg = true, "the scheduled switchover is cancelled"
+			answer = done("the scheduled switchover is cancelled")
 		case next != nil && now == next.ID:
-			answer.OK, answer.Msg = true, "the switchover is scheduled for "+next.Time()+"; pgquorum switchover --cancel cancels it"
+			answer = done("the switchover is scheduled for " + next.Time() + "; pgquorum switchover --cancel cancels it")
 		case now != o.command.Was:
-			answer.Msg = "the scheduled switchover was changed meanwhile" + cluster.NothingDoneSuffix
+			answer = refused("the scheduled switchover was changed meanwhile")
 		case m.now > o.began+requestTimeout:
-			answer.Msg = "no majority of the nodes has confirmed it; it may still take effect: see pgquorum status"
+			answer = unknown(msgUnconfirmed)
 		case m.raftLeader != 0 && o.term != m.term:
 			o.term = m.term
 			m.emit(Propose{Command: cluster.Command{Schedule: &o.command}})
 		}
-		if answer.Msg != "" {
-			m.answer(o.from, answer)
+		if answer.Outcome != "" {
+			m.answer(o.from, o.ID, answer)
 		}
-		return answer.Msg != ""
+		return answer.Outcome != ""
 	})
 }
 

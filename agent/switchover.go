@@ -90,9 +90,9 @@ func (m *Machine) switchoverOnPrimary(from cluster.Incarnation, r cluster.Reques
 	}
 	switch {
 	case m.switchover.phase != switchoverNone && m.switchover.epoch == m.epoch():
-		why = "a switchover is in progress" + cluster.NothingDoneSuffix
+		why = "a switchover is in progress"
 	case !m.node.serving:
-		why = "the primary is not serving yet" + cluster.NothingDoneSuffix
+		why = "the primary is not serving yet"
 	case target != 0:
 		reason := "an operator requested it"
 		if r.At != 0 {
@@ -106,7 +106,7 @@ func (m *Machine) switchoverOnPrimary(from cluster.Incarnation, r cluster.Reques
 		}
 		return
 	}
-	m.answer(from, cluster.Response{ID: r.ID, Msg: why})
+	m.refuse(from, r, why)
 }
 
 // chooseTarget chooses the next primary. If name is not empty, it can only be that node.
@@ -121,7 +121,7 @@ func (m *Machine) chooseTarget(name cluster.NodeName) (cluster.Incarnation, stri
 		why, has := m.whyNotTarget(p, mb)
 		if why != "" {
 			if name != "" {
-				return 0, string(name) + " cannot take over: " + why + cluster.NothingDoneSuffix
+				return 0, string(name) + " cannot take over: " + why
 			}
 			continue
 		}
@@ -133,11 +133,11 @@ func (m *Machine) chooseTarget(name cluster.NodeName) (cluster.Incarnation, stri
 	case best != nil:
 		return best.inc, ""
 	case name == m.opt.Name:
-		return 0, string(name) + " is the primary already" + cluster.NothingDoneSuffix
+		return 0, string(name) + " is the primary already"
 	case name != "":
-		return 0, string(name) + " is not a member of this cluster" + cluster.NothingDoneSuffix
+		return 0, string(name) + " is not a member of this cluster"
 	}
-	return 0, "no standby can take over" + cluster.NothingDoneSuffix
+	return 0, "no standby can take over"
 }
 
 // reconnectingTarget returns a standby that could take over but for a stream that ended a moment ago, or 0. Each change
@@ -242,7 +242,7 @@ func (m *Machine) switchoverStep() {
 	h := &m.switchover
 	if !m.isPrimary() || h.epoch != m.epoch() || m.promise.durable > m.epoch() {
 		h.phase = switchoverNone
-		m.answerSwitchover(false, "an election began before the switchover; see pgquorum status")
+		m.answerSwitchover(failed("an election began before the switchover; see pgquorum status"))
 		return
 	}
 	if m.tasks.foreground != nil {
@@ -384,7 +384,7 @@ func (m *Machine) onSwitchoverTaskDone(t *runningTask, r Result) {
 func (m *Machine) abortSwitchover(why string) {
 	m.switchover.phase = switchoverNone
 	m.log(true, "switchover failed", "", why)
-	m.answerSwitchover(false, why+"; the primary keeps serving")
+	m.answerSwitchover(failed(why + "; the primary keeps serving"))
 }
 
 // onSwitchoverTaskFailed handles the failure of a task of the switchover.
@@ -405,9 +405,9 @@ func (m *Machine) failoverFromSwitchover(why string) {
 	m.node.down = &cluster.PgDown{Epoch: m.switchover.epoch, Why: why, Cause: cluster.CauseSwitchover, Target: m.switchover.target}
 }
 
-func (m *Machine) answerSwitchover(ok bool, msg string) {
+func (m *Machine) answerSwitchover(r cluster.Response) {
 	if m.switchover.request != nil {
-		m.answer(m.switchover.from, cluster.Response{ID: m.switchover.request.ID, OK: ok, Msg: msg})
+		m.answer(m.switchover.from, m.switchover.request.ID, r)
 		m.switchover.request = nil
 	}
 }
@@ -438,7 +438,7 @@ func (m *Machine) advancePrimaryChange() {
 			} else if !ok {
 				msg = string(m.st.NameOf(h.target)) + " did not take over, and " + msg + ": see pgquorum explain"
 			}
-			m.answerSwitchover(ok, msg)
+			m.answerSwitchover(doneIf(ok, msg))
 		}
 	}
 	timeout := requestTimeout
@@ -450,6 +450,6 @@ func (m *Machine) advancePrimaryChange() {
 	}
 	if m.now > h.began+timeout {
 		h.phase = switchoverNone
-		m.answerSwitchover(false, "the election is taking long; see pgquorum status")
+		m.answerSwitchover(unknown("the election is taking long; see pgquorum status"))
 	}
 }

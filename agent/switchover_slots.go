@@ -56,5 +56,5 @@ func unsynchronized(slots []string, standby *cluster.Status) []string {
 func (m *Machine) refuseSwitchover(why string) {
 	m.switchover.phase = switchoverNone
 	m.log(true, "switchover refused", "", why)
-	m.answerSwitchover(false, why+cluster.NothingDoneSuffix)
+	m.answerSwitchover(refused(why))
 }

@@ -79,14 +79,14 @@ func (m *Machine) beginUpgrade(from cluster.Incarnation, r cluster.Request) {
 	by, why := m.chooseTarget("")
 	switch {
 	case m.upgrade.attempt.phase != upgradeNone:
-		why = "an upgrade is in progress" + cluster.NothingDoneSuffix
+		why = "an upgrade is in progress"
 	case m.switchover.phase != switchoverNone && m.switchover.epoch == m.epoch():
-		why = "a change of primary is in progress" + cluster.NothingDoneSuffix
+		why = "a change of primary is in progress"
 	case by != 0:
 		why = m.whyNotUpgrade()
 	}
 	if why != "" {
-		m.answer(from, cluster.Response{ID: r.ID, Msg: why})
+		m.refuse(from, r, why)
 		return
 	}
 	m.upgrade.attempt = upgradeAttempt{request: &pendingRequest{Request: r, from: from, began: m.now}, phase: upgradeInitTarget}
@@ -119,34 +119,34 @@ func (m *Machine) cancelUpgrade(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, "no upgrade is in progress")
 		return
 	}
-	m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: "the upgrade is cancelled, and the data is unchanged"})
+	m.answer(from, r.ID, done("the upgrade is cancelled, and the data is unchanged"))
 }
 
 // whyNotUpgrade returns why the data cannot be upgraded now, or "".
 func (m *Machine) whyNotUpgrade() string {
 	if b := m.st.WayBack; b != nil {
-		return string(m.st.NameOf(b.Keeper)) + " still keeps the data from before the last upgrade: run `pgquorum upgrade --finish` first" + cluster.NothingDoneSuffix
+		return string(m.st.NameOf(b.Keeper)) + " still keeps the data from before the last upgrade: run `pgquorum upgrade --finish` first"
 	}
 	image, data := m.pg.Image, m.pg.Data
 	if data == 0 || image == 0 {
-		return "the versions of the image and the data are not known yet: try again" + cluster.NothingDoneSuffix
+		return "the versions of the image and the data are not known yet: try again"
 	}
 	if image <= data {
-		return fmt.Sprintf("the data is from Postgres %d, and so is the image of %s: restart the nodes one at a time with the image of the target version%s", data, m.opt.Name, cluster.NothingDoneSuffix)
+		return fmt.Sprintf("the data is from Postgres %d, and so is the image of %s: restart the nodes one at a time with the image of the target version", data, m.opt.Name)
 	}
 	if m.image.indexCheck.MissesRows() { // the new data would record the collations of this image, and nothing would report these indexes any more
-		return "some indexes on collatable columns may not match the collations of this image: follow the advice of pgquorum status first" + cluster.NothingDoneSuffix
+		return "some indexes on collatable columns may not match the collations of this image: follow the advice of pgquorum status first"
 	}
 	for i := range m.st.Members {
 		mb := &m.st.Members[i]
 		if p := m.peers.get(mb.Inc); mb.Witness || mb.Inc == m.opt.Self {
 			continue
 		} else if !m.present(p) {
-			return string(mb.Name) + " is not reachable" + cluster.NothingDoneSuffix
+			return string(mb.Name) + " is not reachable"
 		} else if !p.status.Streaming {
-			return string(mb.Name) + " does not follow the primary yet: see pgquorum status" + cluster.NothingDoneSuffix
+			return string(mb.Name) + " does not follow the primary yet: see pgquorum status"
 		} else if p.status.Image != image {
-			return fmt.Sprintf("%s runs the image of Postgres %d, and %s that of %d: start every node with the same image first%s", mb.Name, p.status.Image, m.opt.Name, image, cluster.NothingDoneSuffix)
+			return fmt.Sprintf("%s runs the image of Postgres %d, and %s that of %d: start every node with the same image first", mb.Name, p.status.Image, m.opt.Name, image)
 		}
 	}
 	return ""
@@ -198,12 +198,12 @@ func (m *Machine) handleDryRun(from cluster.Incarnation, r cluster.Request) {
 	case slices.ContainsFunc(m.tasks.background, same):
 		return
 	case r.ID != 0 && m.upgrade.dryRunAnswer.ID == r.ID:
-		m.answer(from, m.upgrade.dryRunAnswer)
+		m.answer(from, r.ID, m.upgrade.dryRunAnswer)
 		return
 	}
 	if m.tasks.inBackground(TaskDryRunUpgrade) || !m.pg.Running {
 		m.cancelBackground(TaskDryRunUpgrade) // nobody waits for it any more
-		m.refuse(from, r, "this node is busy"+cluster.NothingDoneSuffix)
+		m.refuse(from, r, "this node is busy")
 		return
 	}
 	m.runTask(Task{Kind: TaskDryRunUpgrade, Limit: dryRunTimeout, Peer: from, Request: r})
@@ -211,16 +211,17 @@ func (m *Machine) handleDryRun(from cluster.Incarnation, r cluster.Request) {
 
 // onDryRunDone answers the primary.
 func (m *Machine) onDryRunDone(t *runningTask, e Done) {
-	a := cluster.Response{ID: t.Request.ID, OK: e.Err == nil, Msg: e.Result.Note}
+	a := done(e.Result.Note)
 	if e.Err != nil {
-		a.Msg = e.Err.Error()
+		a = failed(e.Err.Error())
 	}
+	a.ID = t.Request.ID
 	m.upgrade.dryRunAnswer = a
 	if m.tasks.foreground == nil {
 		m.tasks.note = ""
 	}
 	if !t.canceled { // nobody waits for it
-		m.answer(t.Peer, a)
+		m.answer(t.Peer, a.ID, a)
 	}
 }
 

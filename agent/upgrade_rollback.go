@@ -50,13 +50,13 @@ func (m *Machine) upgradeFinishStep() {
 	case o == nil:
 	case m.st.System != o.system:
 		m.upgrade.finishing = nil
-		m.answer(o.from, cluster.Response{ID: o.ID, Msg: "the upgrade was undone meanwhile: see pgquorum status"})
+		m.answer(o.from, o.ID, failed("the upgrade was undone meanwhile: see pgquorum status"))
 	case m.st.WayBack == nil:
 		m.upgrade.finishing = nil
-		m.answer(o.from, cluster.Response{ID: o.ID, OK: true, Msg: "the data from before the upgrade is deleted as soon as its node has cloned the new data"})
+		m.answer(o.from, o.ID, done("the data from before the upgrade is deleted as soon as its node has cloned the new data"))
 	case m.now > o.began+requestTimeout:
 		m.upgrade.finishing = nil
-		m.answer(o.from, cluster.Response{ID: o.ID, Msg: "no majority of the nodes has confirmed it; it may still take effect: see pgquorum status"})
+		m.answer(o.from, o.ID, unknown(msgUnconfirmed))
 	default:
 		m.propose("finish", cluster.Command{FinishUpgrade: &cluster.FinishUpgrade{System: m.st.WayBack.Next}})
 	}
@@ -73,7 +73,7 @@ func (m *Machine) handleUpgradeUndo(from cluster.Incarnation, r cluster.Request)
 	case !m.isRaftLeader():
 		m.refuse(from, r, cmp.Or(m.View().QuorumAdvice(), "no majority of the nodes is reachable from "+string(m.opt.Name)))
 	case !r.MayLose:
-		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: m.describeUndoLoss() + ". Nothing was done yet. To do it: pgquorum upgrade --undo --may-lose-commits"})
+		m.answer(from, r.ID, toConfirm(done(m.describeUndoLoss()+". Nothing was done yet. To do it: pgquorum upgrade --undo --may-lose-commits")))
 	case b.Keeper != m.opt.Self && !m.present(m.peers.get(b.Keeper)):
 		m.refuse(from, r, string(m.st.NameOf(b.Keeper))+", which has the old data, is not reachable")
 	default:

@@ -20,14 +20,14 @@ func (m *Machine) handleXactStatus(from cluster.Incarnation, r cluster.Request) 
 	id, err := cluster.ParseTransactionID(r.Transaction)
 	switch {
 	case err != nil:
-		m.answer(from, cluster.Response{ID: r.ID, Msg: err.Error()})
+		m.answer(from, r.ID, failed(err.Error()))
 	case slices.ContainsFunc(m.tasks.background, func(r *runningTask) bool { return r.Kind == TaskXactStatus && r.Peer == from }):
-		m.answer(from, cluster.Response{ID: r.ID, Msg: msgXactLookupBusy})
+		m.answer(from, r.ID, unknown(msgXactLookupBusy))
 	case m.serves() && !m.switchover.active():
 		m.runTask(Task{Kind: TaskXactStatus, Limit: xactStatusTimeout, Peer: from, Request: r, Transaction: id})
 	case m.forwardToPrimary(from, r):
 	default:
-		m.answer(from, cluster.Response{ID: r.ID, Msg: msgNoPrimary})
+		m.answer(from, r.ID, unknown(msgNoPrimary))
 	}
 }
 
@@ -41,5 +41,9 @@ func (m *Machine) onXactStatusDone(t *runningTask, e Done) {
 	case e.Err != nil: // the error itself goes only to the log
 		f = cluster.XactStatus{Why: "the lookup failed on the primary (see its log): try again"}
 	}
-	m.answer(t.Peer, cluster.Response{ID: t.Request.ID, OK: f.Known, Msg: f.String()})
+	answer := unknown
+	if f.Known {
+		answer = done
+	}
+	m.answer(t.Peer, t.Request.ID, answer(f.String()))
 }

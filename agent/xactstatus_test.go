@@ -23,9 +23,9 @@ func TestXactStatusOnPrimary(t *testing.T) {
 		meanwhile func(l *harness)
 		want      cluster.Response
 	}{
-		"keeps serving": {func(*harness) {}, cluster.Response{ID: 7, OK: true, Msg: "committed"}},
-		"an election":   {func(l *harness) { l.beginElection(cluster.CauseOperator) }, cluster.Response{ID: 7, Msg: msgNoPrimary}},
-		"no lease":      {func(l *harness) { l.now += 3 * time.Second }, cluster.Response{ID: 7, Msg: msgNoPrimary}},
+		"keeps serving": {func(*harness) {}, cluster.Response{ID: 7, OK: true, Msg: "committed", Outcome: cluster.OutcomeDone}},
+		"an election":   {func(l *harness) { l.beginElection(cluster.CauseOperator) }, cluster.Response{ID: 7, Msg: msgNoPrimary, Outcome: cluster.OutcomeUnknown}},
+		"no lease":      {func(l *harness) { l.now += 3 * time.Second }, cluster.Response{ID: 7, Msg: msgNoPrimary, Outcome: cluster.OutcomeUnknown}},
 	} {
 		l := newPrimary(t)
 		l.step(Requested{Request: xactStatusRequest(7)})
@@ -62,7 +62,7 @@ func TestXactStatusIsForwarded(t *testing.T) {
 	l.beginElection(cluster.CauseOperator)
 	l.step(Requested{Request: xactStatusRequest(9)})
 	l.step(Requested{Request: cluster.Request{ID: 10, Op: cluster.OpTransaction, Transaction: "725"}})
-	if a := l.answers(); len(a) != 2 || a[0] != (cluster.Response{ID: 9, Msg: msgNoPrimary}) || a[1].ID != 10 || a[1].OK {
+	if a := l.answers(); len(a) != 2 || a[0] != (cluster.Response{ID: 9, Msg: msgNoPrimary, Outcome: cluster.OutcomeUnknown}) || a[1].ID != 10 || a[1].OK {
 		t.Errorf("answers %+v", a)
 	}
 }
@@ -82,7 +82,7 @@ func TestXactStatusFlood(t *testing.T) {
 	for id := range uint64(100) {
 		l.step(Requested{Request: xactStatusRequest(id)})
 	}
-	if a := l.answers(); count() != 1 || len(a) != 99 || a[0] != (cluster.Response{ID: 1, Msg: msgXactLookupBusy}) {
+	if a := l.answers(); count() != 1 || len(a) != 99 || a[0] != (cluster.Response{ID: 1, Msg: msgXactLookupBusy, Outcome: cluster.OutcomeUnknown}) {
 		t.Errorf("%d tasks, and %d answers", count(), len(a))
 	}
 	r := xactStatusRequest(100)
@@ -95,7 +95,7 @@ func TestXactStatusFlood(t *testing.T) {
 	l.observeSenders(2, 3)
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b"}})
 	l.step(Requested{Request: xactStatusRequest(2)})
-	if a := l.answers(); len(a) != 1 || a[0] != (cluster.Response{ID: 2, Msg: msgNoPrimary}) {
+	if a := l.answers(); len(a) != 1 || a[0] != (cluster.Response{ID: 2, Msg: msgNoPrimary, Outcome: cluster.OutcomeUnknown}) {
 		t.Errorf("during a switchover: %+v", a)
 	}
 }

@@ -8,12 +8,12 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 // maxConcurrentCommands limits concurrent commands over HTTP. It exceeds one, so that a pause need not wait for a
@@ -21,7 +21,7 @@ import (
 const maxConcurrentCommands = 4
 
 // serveCommand executes a command over HTTP. The status codes are Patroni's: 202 if it is scheduled, 400 if it is
-// malformed or not offered, 404 if there is nothing to cancel, 412 if it is not possible now, 503 if it failed.
+// malformed or not offered, 404 if there is nothing to cancel, 412 if it is not possible now, 503 if it failed or its outcome is unknown.
 func (f *httpHandler) serveCommand(w http.ResponseWriter, r *http.Request, path string) {
 	if code, why := f.authorize(r); code != 0 {
 		writeJSON(w, code, status.Outcome{Message: why})
@@ -31,9 +31,13 @@ func (f *httpHandler) serveCommand(w http.ResponseWriter, r *http.Request, path 
 		f.servePatch(w, r)
 		return
 	}
-	request, code, why := parseCommand(w, r, path, f.opt.Node.View())
-	if code != 0 {
-		writeJSON(w, code, status.Outcome{Message: why})
+	request, err := parseCommand(w, r, path, f.opt.Node.View())
+	if _, unmet := errors.AsType[unmetCondition](err); unmet {
+		writeJSON(w, http.StatusPreconditionFailed, refusal(err.Error()))
+		return
+	}
+	if err != nil {
+		writeJSON(w, http.StatusBadRequest, refusal(err.Error()))
 		return
 	}
 	code, out := f.execute(w, r, request)
@@ -50,23 +54,29 @@ func nothingToCancel(s *cluster.State, op cluster.Op) bool {
 	return s != nil && (op == cluster.OpRestart && !s.Restarting() || op == cluster.OpSwitchover && s.Scheduled == nil)
 }
 
-// parseCommand converts an HTTP request to a cluster.Request. Otherwise it returns an HTTP status and a reason.
-func parseCommand(w http.ResponseWriter, r *http.Request, path string, v *view.View) (request cluster.Request, code int, why string) {
-	all := cluster.Operations()
-	i := slices.IndexFunc(all, func(o cluster.Operation) bool { return o.HTTP == path && !o.Asks })
+func outcomeOf(r cluster.Response) status.Outcome {
+	return status.Outcome{OK: r.OK, Message: r.Msg, Outcome: string(r.Outcome), NeedsConfirmation: r.NeedsConfirmation}
+}
+
+func refusal(why string) status.Outcome { return outcomeOf(cluster.OutcomeRefused.Response(why)) }
+
+// parseCommand converts an HTTP request to a cluster.Request.
+func parseCommand(w http.ResponseWriter, r *http.Request, path string, v *view.View) (cluster.Request, error) {
+	all := command.All()
+	i := slices.IndexFunc(all, func(s command.Spec) bool { return s.Route == "POST "+path })
 	switch {
 	case path == "/config":
-		return badRequest("use PATCH /config, in which null resets a setting")
-	case i >= 0 && r.Method == http.MethodDelete && all[i].Cancels:
-		return cluster.Request{Op: all[i].Op, Cancel: true}, 0, ""
+		return cluster.Request{}, errors.New("use PATCH /config, in which null resets a setting")
+	case i >= 0 && r.Method == http.MethodDelete && all[i].Has(command.Cancel):
+		return cluster.Request{Op: all[i].Op, Cancel: true}, nil
 	case i < 0 || r.Method != http.MethodPost:
-		return badRequest("unknown command " + r.Method + " " + path)
+		return cluster.Request{}, errors.New("unknown command " + r.Method + " " + path)
 	}
-	body := bodyOf(all[i].Op)
-	if err := readBody(w, r, maxRequestBytes, body); err != nil {
-		return badRequest(err.Error())
+	var body jsonObject
+	if err := readBody(w, r, maxRequestBytes, &body); err != nil {
+		return cluster.Request{}, err
 	}
-	return body.request(all[i], v)
+	return requestOf(all[i], body, v)
 }
 
 // execute executes a request for an HTTP client, and returns 200, 412 or 503.
@@ -79,13 +89,13 @@ func (f *httpHandler) execute(w http.ResponseWriter, r *http.Request, request cl
 	case slots <- struct{}{}:
 		defer func() { <-slots }()
 	default:
-		return http.StatusServiceUnavailable, status.Outcome{Message: fmt.Sprintf("%d commands are already in progress", maxConcurrentCommands)}
+		return http.StatusServiceUnavailable, refusal(fmt.Sprintf("%d commands are already in progress", maxConcurrentCommands))
 	}
 	c := http.NewResponseController(w) // the default deadlines assume an immediate response
 	_ = errors.Join(c.SetReadDeadline(time.Time{}), c.SetWriteDeadline(time.Now().Add(timeoutFor(request)+writeTimeout)))
 	code, out := executeRequest(r.Context(), f.opt, request)
 	switch {
-	case code == http.StatusConflict && strings.HasSuffix(out.Message, cluster.NothingDoneSuffix):
+	case cluster.Outcome(out.Outcome) == cluster.OutcomeRefused:
 		code = http.StatusPreconditionFailed
 	case code != http.StatusOK:
 		code = http.StatusServiceUnavailable
@@ -95,7 +105,7 @@ func (f *httpHandler) execute(w http.ResponseWriter, r *http.Request, request cl
 
 // timeoutFor returns how long to wait for a request's result.
 func timeoutFor(o cluster.Request) time.Duration {
-	if slices.Contains([]cluster.Op{cluster.OpUpgrade, cluster.OpRestart, cluster.OpSwitchover, cluster.OpRotateKeys}, o.Op) {
+	if command.Named(o.Op).Slow {
 		return longCommandTimeout
 	}
 	return commandTimeout
@@ -108,18 +118,21 @@ func executeRequest(ctx context.Context, opt Options, o cluster.Request) (code i
 	begun := time.Now()
 	opt.Log.Info("command received", "action", o.Op, "peer", o.Target)
 	res, err := opt.Node.Request(ctx, o)
-	out = status.Outcome{OK: res.OK, Message: res.Msg, DurationMS: time.Since(begun).Milliseconds()}
-	code, result := http.StatusOK, "ok"
-	switch {
+	result := "error"
+	switch res = res.WithOutcome(); {
 	case errors.Is(err, context.DeadlineExceeded):
-		out.OK, out.Message = false, "no result yet; the command may still complete"
-		code, result = http.StatusGatewayTimeout, "error"
+		code, res = http.StatusGatewayTimeout, cluster.OutcomeUnknown.Response("no result yet; the command may still complete")
 	case err != nil:
-		out.OK, out.Message = false, err.Error()
-		code, result = http.StatusInternalServerError, "error"
-	case !out.OK:
+		code, res = http.StatusInternalServerError, cluster.OutcomeUnknown.Response(err.Error())
+	case res.OK:
+		code, result = http.StatusOK, "ok"
+	case res.Outcome == cluster.OutcomeRefused:
 		code, result = http.StatusConflict, "refused"
+	default:
+		code = http.StatusConflict
 	}
+	out = outcomeOf(res)
+	out.DurationMS = time.Since(begun).Milliseconds()
 	opt.Counters.request(o.Op, result)
 	reason := out.Message
 	if o.Config != nil && err == nil { // the answer may quote a value or a rule with a password

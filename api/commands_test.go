@@ -54,17 +54,9 @@ func TestRestartCanBeCancelled(t *testing.T) {
 	waiting.Wait()
 }
 
-func TestParseSchedule(t *testing.T) {
-	for _, text := range []string{"2027-01-31T02:00Z", "2027-01-31T03:00+01", "2027-01-31 03:00:00+0100", "2027-01-30T21:00:00.000400-05:00"} {
-		if at, err := ParseSchedule(text); at != 1801360800000 || err != nil {
-			t.Errorf("%s: %d, %v", text, at, err)
-		}
-	}
-}
-
 // TestPatroniCommands: the requests that Patroni documents, and our additions. pg1 is the primary.
 func TestPatroniCommands(t *testing.T) {
-	undone := cluster.Response{Msg: "pg3 cannot take over" + cluster.NothingDoneSuffix}
+	undone := cluster.Response{Msg: "pg3 cannot take over", Outcome: cluster.OutcomeRefused}
 	done := cluster.Response{OK: true}
 	failed := cluster.Response{Msg: "pg2 did not take over"}
 	for _, c := range []struct {
@@ -99,6 +91,14 @@ func TestPatroniCommands(t *testing.T) {
 		{"POST /switchover", `{"leader":"pg1","node":"pg2"}`, failed, 400, "invalid combination", cluster.Request{}},
 		{"POST /pause", `{"candidate":"pg2"}`, failed, 400, "invalid combination", cluster.Request{}},
 		{"POST /pause", ``, cluster.Response{OK: true}, 200, "", cluster.Request{Op: "pause"}},
+		{"POST /pause", `{"Leader":"pg1","candidate":"","may_lose_slots":false,"may_lose_commits":null}`, done, 200, "", cluster.Request{Op: "pause"}},
+		{"POST /pause", `{"leader":"pg2"}`, done, 412, "not pg2", cluster.Request{}},
+		{"POST /pause", `{"timeout":"1s"}`, done, 400, "timeout", cluster.Request{}},
+		{"POST /failover", `{"may_lose_commits":1}`, done, 400, "may_lose_commits: must be a boolean", cluster.Request{}},
+		{"POST /member/add", `{"node":4}`, done, 400, "node: must be a string", cluster.Request{}},
+		{"POST /config/reset", `{"names":"jit"}`, done, 400, "names: must be an array", cluster.Request{}},
+		{"POST /config/reset", `{"names":"","node":"pg2"}`, done, 400, "names: must be an array", cluster.Request{}},
+		{"POST /config/rollback", `{"version":""}`, done, 400, "not a version", cluster.Request{}},
 		{"POST /resume", `{}`, cluster.Response{OK: true}, 200, "", cluster.Request{Op: "resume"}},
 		{"POST /member/add", `{"node":"pg4"}`, cluster.Response{OK: true}, 200, "", cluster.Request{Op: "member add", Target: "pg4"}},
 		{"POST /member/remove", ``, failed, 400, "name the node", cluster.Request{}},

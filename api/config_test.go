@@ -76,7 +76,7 @@ func TestConfigSecretsNeedTheToken(t *testing.T) {
 func TestConfigAnswersAreNotLogged(t *testing.T) {
 	var log bytes.Buffer
 	n := &fakeNode{request: func(context.Context, cluster.Request) (cluster.Response, error) {
-		return cluster.Response{Msg: "bad value hunter2"}, nil
+		return cluster.Response{Msg: "bad value hunter2", Outcome: cluster.OutcomeRefused}, nil
 	}}
 	out := Execute(t.Context(), Options{Node: n, Log: slog.New(slog.NewTextHandler(&log, nil))}, cluster.Request{Op: cluster.OpConfigSet, Config: &cluster.ConfigRequest{}})
 	if !strings.Contains(out.Message, "hunter2") || strings.Contains(log.String(), "hunter2") || !strings.Contains(log.String(), "refused") {

@@ -202,13 +202,13 @@ func (f *httpHandler) servePatch(w http.ResponseWriter, r *http.Request) {
 		p, err = parseConfigPatch(body)
 	}
 	if err != nil {
-		writeJSON(w, http.StatusBadRequest, status.Outcome{Message: err.Error()})
+		writeJSON(w, http.StatusBadRequest, refusal(err.Error()))
 		return
 	}
 	v := f.opt.Node.View()
 	before := v.State
 	if before == nil {
-		writeJSON(w, http.StatusPreconditionFailed, status.Outcome{Message: "this node is not part of a cluster yet" + cluster.NothingDoneSuffix})
+		writeJSON(w, http.StatusPreconditionFailed, refusal("this node is not part of a cluster yet"))
 		return
 	}
 	// Tools send back all that they have read. That must neither turn the values of postgresql.conf into those of ALTER
@@ -241,7 +241,10 @@ func (f *httpHandler) executePatch(w http.ResponseWriter, r *http.Request, p con
 	}
 	if code, out = f.execute(w, r, cluster.Request{Op: op}); code != http.StatusOK && p.config != nil {
 		code = http.StatusServiceUnavailable
-		out.Message = "the configuration was changed, but " + string(op) + " failed: " + strings.TrimSuffix(out.Message, cluster.NothingDoneSuffix)
+		out.Message = "the configuration was changed, but " + string(op) + " failed: " + cluster.Response{Msg: out.Message}.Reason()
+		if cluster.Outcome(out.Outcome) == cluster.OutcomeRefused {
+			out.Outcome = string(cluster.OutcomeFailed)
+		}
 	}
 	return code, out
 }

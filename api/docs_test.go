@@ -3,13 +3,11 @@
 package api
 
 import (
-	"cmp"
 	"fmt"
-	"reflect"
 	"strings"
 	"testing"
 
-	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/command"
 	"github.com/pgquorum/pgquorum/internal/manual"
 )
 
@@ -32,42 +30,30 @@ func TestMetricsDoc(t *testing.T) {
 	manual.Table(t, page, b.String(), *rewrite)
 }
 
-// sharedFields says which fields of CommandBody each command takes.
-var sharedFields = map[cluster.Op]string{
-	cluster.OpSwitchover: "`leader` (the current primary, not the Raft leader); optionally `candidate`, `scheduled_at` and `may_lose_slots`",
-	cluster.OpFailover:   "`may_lose_commits` (true or false), or `candidate` for a switchover",
-	cluster.OpAdd:        "`node`",
-	cluster.OpRemove:     "`node`",
-}
-
 // TestOperationsDoc writes the tables of commands and store operations in docs/reference/api.md.
 func TestOperationsDoc(t *testing.T) {
 	const page = "../docs/reference/api.md"
 	var b strings.Builder
 	b.WriteString("| POST to | Equivalent command | JSON body |\n|---|---|---|\n")
-	for _, o := range cluster.Operations() {
-		if o.HTTP != "" && !o.Asks {
+	for _, s := range command.All() {
+		if path, posted := strings.CutPrefix(s.Route, "POST "); posted {
 			var fields []string
-			if _, shared := bodyOf(o.Op).(*CommandBody); !shared {
-				for f := range reflect.TypeOf(bodyOf(o.Op)).Elem().Fields() {
-					if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); f.Type.Kind() != reflect.Interface { // those are rejected
-						fields = append(fields, "`"+name+"`")
-					}
-				}
+			for _, p := range bodyParams(s) {
+				fields = append(fields, "`"+p.Key()+"`")
 			}
-			fmt.Fprintf(&b, "| `%s` | `pgquorum %s` | %s |\n", o.HTTP, o.Op, cmp.Or(strings.Join(fields, ", "), sharedFields[o.Op]))
+			fmt.Fprintf(&b, "| `%s` | `pgquorum %s` | %s |\n", path, s.Op, strings.Join(fields, ", "))
 		}
 	}
 	manual.Table(t, page, b.String(), *rewrite)
 
 	b.Reset()
 	b.WriteString("| Command | SQL function | HTTP request | Description |\n|---|---|---|---|\n")
-	for _, o := range cluster.StoreOperations() {
+	for _, o := range command.StoreCommands() {
 		function := ""
-		if o.SQL {
-			function = "`" + strings.ReplaceAll(string(o.Op), " ", "_") + "`"
+		for _, f := range o.Functions {
+			function = "`" + o.FunctionName(f) + "`"
 		}
-		fmt.Fprintf(&b, "| `pgquorum %s` | %s | `%s` | %s |\n", o.Op, function, o.HTTP, o.Help)
+		fmt.Fprintf(&b, "| `pgquorum %s` | %s | `%s` | %s |\n", o.Op, function, o.Route, o.Help)
 	}
 	manual.Table(t, page, b.String(), *rewrite)
 }

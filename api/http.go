@@ -25,8 +25,8 @@ import (
 type Node interface {
 	// View returns the current state. It is cheap.
 	View() *view.View
-	// Request assigns an ID to an operator's request, executes it, and waits for the result. An error means that it
-	// could not be submitted. A refusal is a Response that is not OK.
+	// Request assigns an ID to an operator's request, executes it, and waits for the result. After an error its
+	// outcome is unknown. A refusal is a Response.
 	Request(ctx context.Context, r cluster.Request) (cluster.Response, error)
 }
 

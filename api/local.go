@@ -6,13 +6,13 @@ import (
 	"cmp"
 	"encoding/json"
 	"net/http"
-	"slices"
 	"strconv"
 	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 const (
@@ -174,7 +174,7 @@ func (l *localHandler) request(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, http.StatusBadRequest, status.Outcome{Message: "parse the request: " + err.Error()})
 		return
 	}
-	if !slices.ContainsFunc(cluster.Operations(), func(known cluster.Operation) bool { return known.Op == o.Op }) {
+	if command.Named(o.Op).Build == nil {
 		writeJSON(w, http.StatusBadRequest, status.Outcome{Message: "unknown command " + string(o.Op)})
 		return
 	}

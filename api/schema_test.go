@@ -21,6 +21,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 const schemaFile = "../docs/reference/openapi.json"
@@ -85,16 +86,42 @@ func (m schemaBuilder) addOperatorPaths(paths object) {
 		paths[path] = object{"get": get}
 	}
 	paths["/config"].(object)["patch"] = private("Change the configuration in one version, and return it. A failure returns an Outcome.", patroniConfig{}, patchSchema())
-	for _, o := range cluster.Operations() {
-		if o.HTTP == "" || o.Asks {
+	for _, s := range command.All() {
+		path, posted := strings.CutPrefix(s.Route, "POST ")
+		if !posted {
 			continue
 		}
-		item := object{"post": private("Command: "+o.Help+".", status.Outcome{}, m.schema(reflect.TypeOf(bodyOf(o.Op)).Elem()))}
-		if o.Cancels {
-			item["delete"] = private("Command: pgquorum "+string(o.Op)+" --cancel.", status.Outcome{}, nil)
+		item := object{"post": private("Command: "+s.Help+".", status.Outcome{}, m.bodySchema(s))}
+		if s.Has(command.Cancel) {
+			item["delete"] = private("Command: pgquorum "+string(s.Op)+" --cancel.", status.Outcome{}, nil)
 		}
-		paths[o.HTTP] = item
+		paths[path] = item
 	}
+}
+
+// bodyNames are the published names of bodies without fields of Patroni. Any other command extends that of its patroniFields.
+var bodyNames = map[cluster.Op]string{
+	cluster.OpRotateKeys: "RotateKeysBody", cluster.OpConfigReset: "ResetBody", cluster.OpConfigRollback: "RollbackBody",
+	cluster.OpHBAAdd: "RuleBody", cluster.OpHBARemove: "RuleBody",
+}
+
+func (m schemaBuilder) bodySchema(s command.Spec) object {
+	name := cmp.Or(bodyNames[s.Op], filepath.Base(m.schema(reflect.TypeOf(patroniFieldsOf(s.Op)).Elem())["$ref"].(string)))
+	if m.defs[name] == nil {
+		m.defs[name] = m.fields(reflect.TypeFor[struct{}]())
+	}
+	properties := m.defs[name].(object)["properties"].(object)
+	for _, p := range bodyParams(s) {
+		kind, _ := p.Kind.Types()
+		field := object{"type": kind}
+		if p.List {
+			field = object{"type": "array", "items": field}
+		}
+		if field["description"] = "For " + string(s.Op) + ": " + p.Help + "."; properties[p.Key()] == nil {
+			properties[p.Key()] = field
+		}
+	}
+	return object{"$ref": "#/components/schemas/" + name}
 }
 
 // TestSchema writes docs/reference/openapi.json from the Go types and their comments, and validates real responses against it.

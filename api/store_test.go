@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/command"
 	"github.com/pgquorum/pgquorum/store"
 	"github.com/pgquorum/pgquorum/store/storetest"
 )
@@ -29,10 +30,10 @@ func (m schemaBuilder) storePaths(t *testing.T) object {
 	takes := map[string][]string{"GET": {"key", "prefix", "watch", "linearizable"}, "PUT": {"key", "if_version", "ttl"}, "DELETE": {"key", "if_version"}}
 	page, err := os.ReadFile("../docs/reference/api.md")
 	out, entry := object{}, m.schema(reflect.TypeFor[store.Entry]())
-	for _, o := range cluster.StoreOperations() {
-		method, _, ok := strings.Cut(o.HTTP, " /store?")
-		if !ok || takes[method] == nil || !strings.Contains(string(page), "| `"+o.HTTP+"` | ") {
-			t.Errorf("%s is at %s, which docs/reference/api.md or this test does not know (%v)", o.Op, o.HTTP, err)
+	for _, o := range command.StoreCommands() {
+		method, _, ok := strings.Cut(o.Route, " /store?")
+		if !ok || takes[method] == nil || !strings.Contains(string(page), "| `"+o.Route+"` | ") {
+			t.Errorf("%s is at %s, which docs/reference/api.md or this test does not know (%v)", o.Op, o.Route, err)
 			continue
 		}
 		parameters := []any{}

@@ -5,7 +5,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -13,32 +12,26 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/api/status"
-	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 // BackendClient prints the address of a backend's client, even behind a gateway.
 func BackendClient(ctx context.Context, c Call) int {
-	const usage = "client PID"
-	var asJSON bool
-	var node cluster.NodeName
-	rest, code, done := c.parse(usage, 1, func(fs *flag.FlagSet) {
-		jsonFlag(&asJSON)(fs)
-		nodeFlag(fs, &node, "the backend runs on `NODE`, not on the primary")
-	})
+	a, code, done := c.parse("client")
 	if done {
 		return code
 	}
-	pid := strings.TrimSpace(strings.Join(rest, ""))
+	pid := strings.TrimSpace(a.Text(command.PID))
 	if _, err := strconv.ParseUint(pid, 10, 31); err != nil {
-		return c.usageError(usage, errors.New("PID must be a number from the column pid of pg_stat_activity"))
+		return c.usageError(command.Named("client"), errors.New(command.PID.Missing))
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*statusTimeout)
 	defer cancel()
 	var out status.Client
-	if _, err := c.client().call(ctx, http.MethodGet, status.PathClient+"?"+url.Values{"pid": {pid}, "node": {string(node)}}.Encode(), nil, &out); err != nil {
+	if _, err := c.client().call(ctx, http.MethodGet, status.PathClient+"?"+url.Values{"pid": {pid}, "node": {string(a.Node())}}.Encode(), nil, &out); err != nil {
 		return c.fail(err)
 	}
-	if asJSON {
+	if a.Bool(command.JSON) {
 		return printJSON(c, out, exitOK)
 	}
 	way := "which no gateway knows"

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"time"
 
@@ -22,40 +21,16 @@ const (
 	backupQuiet = 4 * time.Second
 )
 
-// backup requests a base backup, and with --wait follows it to completion.
-func (c Call) backup(ctx context.Context) int {
-	r := cluster.Request{Op: cluster.OpBackup}
-	var wait bool
-	var timeout time.Duration
-	var flags *flag.FlagSet
-	_, code, done := c.parse(string(r.Op), 0, func(fs *flag.FlagSet) {
-		flags = fs
-		fs.BoolVar(&wait, "wait", false, "show progress, and exit with 0 only when the backup is complete and restorable")
-		fs.BoolVar(&r.TakeOver, "take-over", false, "if the existing backups may be another cluster's: leave them, and continue in a new folder")
-		fs.DurationVar(&timeout, "timeout", requestTimeout, "how long to wait for the result; --wait has no limit unless this is given")
-	})
-	if done {
-		return code
+// followBackup is --wait. timeout is that of ctx, if it has one.
+func (c Call) followBackup(ctx context.Context, r cluster.Request, timeout time.Duration) (string, error) {
+	if r.TakeOver {
+		fmt.Fprintln(c.Stderr, "backups continue in a new folder; the old one is left as it is")
 	}
-	limited, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	if wasGiven(flags, "timeout") {
-		ctx = limited
+	text, err := c.awaitBackup(ctx)
+	if err != nil && ctx.Err() != nil {
+		err = fmt.Errorf("backup: not complete after %s; it continues: see pgquorum status", timeout)
 	}
-	text, err := c.sendRequest(limited, r, timeout)
-	if err == nil && wait {
-		if r.TakeOver {
-			fmt.Fprintln(c.Stderr, "backups continue in a new folder; the old one is left as it is")
-		}
-		if text, err = c.awaitBackup(ctx); err != nil && ctx.Err() != nil {
-			err = fmt.Errorf("backup: not complete after %s; it continues: see pgquorum status", timeout)
-		}
-	}
-	if err != nil {
-		return c.fail(err)
-	}
-	fmt.Fprintln(c.Stdout, text)
-	return exitOK
+	return text, err
 }
 
 // awaitBackup polls the backup that was just requested.

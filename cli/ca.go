@@ -9,12 +9,13 @@ import (
 	"net/http"
 
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 // CA prints the CA certificate that signs every node's Postgres certificate. Clients use it as sslrootcert.
 func CA(ctx context.Context, c Call) int {
-	var asJSON bool
-	if _, code, done := c.parse("ca", 0, jsonFlag(&asJSON)); done {
+	a, code, done := c.parse("ca")
+	if done {
 		return code
 	}
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
@@ -26,7 +27,7 @@ func CA(ctx context.Context, c Call) int {
 		return c.fail(err)
 	case code != http.StatusOK:
 		return c.fail(errors.New(out.Message))
-	case asJSON:
+	case a.Bool(command.JSON):
 		return printJSON(c, map[string]string{"certificate": out.Message}, exitOK)
 	}
 	fmt.Fprint(c.Stdout, out.Message)

@@ -289,11 +289,7 @@ func TestStatusWatch(t *testing.T) {
 }
 
 func TestSwitchover(t *testing.T) {
-	operations := map[cluster.Op]func(context.Context, Call) int{}
-	for _, o := range cluster.Operations() {
-		operations[o.Op] = OperationCommand(o)
-	}
-	switchover, pause := operations[cluster.OpSwitchover], operations[cluster.OpPause]
+	switchover, pause := Command(cluster.OpSwitchover), Command(cluster.OpPause)
 	var asked cluster.Request
 	reply := status.Outcome{OK: true, Message: "pg2 is the primary", DurationMS: 123}
 	code := http.StatusOK
@@ -317,8 +313,8 @@ func TestSwitchover(t *testing.T) {
 	if switchover(t.Context(), c) != exitUsage {
 		t.Fatalf("two targets: %s", out)
 	}
-	remove := operations[cluster.OpRemove]
-	if c, out := call(env); remove(t.Context(), c) != exitUsage || out.String() != "usage: pgquorum member remove NODE\n" {
+	remove := Command(cluster.OpRemove)
+	if c, out := call(env); remove(t.Context(), c) != exitUsage || !strings.HasPrefix(out.String(), "pgquorum: name the node\nusage: pgquorum member remove NODE ") {
 		t.Fatalf("a removal of nobody: %s", out)
 	}
 	if c, out := call(env, "pg3"); remove(t.Context(), c) != exitOK || asked != (cluster.Request{Op: cluster.OpRemove, Target: "pg3"}) {
@@ -338,7 +334,7 @@ func TestSwitchover(t *testing.T) {
 func TestNodeStopsDuringCommand(t *testing.T) {
 	env := node(t, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 	c, out := call(env)
-	if OperationCommand(cluster.Operation{Op: cluster.OpUpgrade})(t.Context(), c) != exitFailure || !strings.Contains(out.String(), "which may still complete: run pgquorum status") {
+	if Command(cluster.OpUpgrade)(t.Context(), c) != exitFailure || !strings.Contains(out.String(), "which may still complete: run pgquorum status") {
 		t.Errorf("got %s", out)
 	}
 }

@@ -45,8 +45,8 @@ const (
 // Call is one invocation of a command: its arguments, environment and output.
 type Call struct {
 	Args           []string            // after the command's name
-	Help           string              // the command's summary
-	Examples       string              // the text that ends its --help
+	Help           string              // replaces the command's summary in its --help
+	Examples       string              // replaces its examples there
 	Getenv         func(string) string // as os.Getenv
 	Stdout, Stderr io.Writer
 	Version        string

@@ -3,15 +3,14 @@
 package cli
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
+
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 // shells holds the completion script for each shell. The scripts call this program for candidates.
@@ -24,30 +23,28 @@ compdef _pgquorum pgquorum
 `,
 }
 
-// Completion returns the completion command. It learns each command's flags from its --help; commands with a nil
-// function complete by name only.
-func Completion(commands map[string]func(context.Context, Call) int) func(context.Context, Call) int {
-	return func(ctx context.Context, c Call) int {
-		if len(c.Args) > 1 && c.Args[0] == "words" {
-			for _, w := range c.completeWord(ctx, commands, c.Args[1:]) {
-				fmt.Fprintln(c.Stdout, w)
-			}
-			return exitOK
-		}
-		if len(c.Args) != 1 || shells[c.Args[0]] == "" {
-			fmt.Fprint(c.Stderr, "usage: pgquorum completion bash|zsh\nIn a shell of the container: source <(pgquorum completion bash)\n")
-			return exitUsage
-		}
-		fmt.Fprint(c.Stdout, shells[c.Args[0]])
-		return exitOK
-	}
+func completion(ctx context.Context, c Call) int {
+	return c.complete(ctx, append(command.All(), command.Spec{Op: "help"}))
 }
 
-// flagName finds the flags in the text of --help, and the value that each takes.
-var flagName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)^  (--[a-z-]+) ?(.*)`) })
+// complete prints a shell's script, or the candidates that this script asks for.
+func (c Call) complete(ctx context.Context, commands []command.Spec) int {
+	if len(c.Args) > 1 && c.Args[0] == "words" {
+		for _, w := range c.completeWord(ctx, commands, c.Args[1:]) {
+			fmt.Fprintln(c.Stdout, w)
+		}
+		return exitOK
+	}
+	if len(c.Args) != 1 || shells[c.Args[0]] == "" {
+		fmt.Fprint(c.Stderr, "usage: pgquorum completion bash|zsh\nIn a shell of the container: source <(pgquorum completion bash)\n")
+		return exitUsage
+	}
+	fmt.Fprint(c.Stdout, shells[c.Args[0]])
+	return exitOK
+}
 
 // completeWord returns the completions of the last, unfinished word.
-func (c Call) completeWord(ctx context.Context, commands map[string]func(context.Context, Call) int, typed []string) []string {
+func (c Call) completeWord(ctx context.Context, commands []command.Spec, typed []string) []string {
 	namesOnly := len(typed) > 1 && typed[0] == "help"
 	if namesOnly {
 		typed = typed[1:]
@@ -55,59 +52,55 @@ func (c Call) completeWord(ctx context.Context, commands map[string]func(context
 	last := typed[len(typed)-1]
 	line := strings.Join(typed[:len(typed)-1], " ")
 	var all []string
-	for name, ask := range commands {
-		switch {
+	for _, s := range commands {
+		switch name := string(s.Op); {
 		case line == "" || strings.HasPrefix(name, line+" "):
 			all = append(all, strings.Fields(strings.TrimPrefix(name, line))[0])
 		case namesOnly:
 		case line == name && name == "completion":
 			all = slices.AppendSeq(all, maps.Keys(shells))
-		case ask != nil && (line == name || strings.HasPrefix(line, name+" ")):
-			var b bytes.Buffer
-			help := c
-			help.Args, help.Help, help.Stdout = []string{"--help"}, "", &b
-			ask(ctx, help)
-			all = append(all, c.completeArguments(ctx, b.String(), typed[len(typed)-2], last)...)
+		case line == name || strings.HasPrefix(line, name+" "):
+			all = append(all, c.completeArguments(ctx, s, typed[len(typed)-2], last)...)
 		}
 	}
 	slices.Sort(all)
 	return slices.DeleteFunc(slices.Compact(all), func(w string) bool { return !strings.HasPrefix(w, last) })
 }
 
-// completeArguments returns a command's flags, or the values for an argument or a flag, according to its --help.
-func (c Call) completeArguments(ctx context.Context, help, previous, last string) []string {
-	usage, _, _ := strings.Cut(help, "\n")
-	arguments, _, _ := strings.Cut(usage, "[--")
-	var flags []string
-	for _, f := range flagName().FindAllStringSubmatch(help, -1) {
-		if flags = append(flags, f[1]); f[1] == previous && f[2] != "" {
-			return c.completeValues(ctx, f[2])
+// completeArguments returns a command's flags, or the values for an argument or a flag.
+func (c Call) completeArguments(ctx context.Context, s command.Spec, previous, last string) (all []string) {
+	switch flag, found := s.Flag(previous); {
+	case found && flag.Kind != command.KindBool:
+		return c.completeValues(ctx, flag.Kind)
+	case strings.HasPrefix(last, "-"):
+		for _, p := range s.Flags() {
+			all = append(all, "--"+p.FlagName())
 		}
+	case len(s.Positional()) > 0:
+		return c.completeValues(ctx, s.Positional()[0].Kind)
 	}
-	if strings.HasPrefix(last, "-") {
-		return flags
-	}
-	return c.completeValues(ctx, arguments)
+	return all
 }
 
-// completeValues returns the values for a placeholder. If the node does not answer, there are none.
-func (c Call) completeValues(ctx context.Context, placeholder string) (all []string) {
-	switch {
-	case strings.Contains(placeholder, "NODE"):
+// completeValues returns the values of a kind. If the node does not answer, there are none.
+func (c Call) completeValues(ctx context.Context, kind command.Kind) (all []string) {
+	switch kind {
+	case command.KindNode, command.KindAnyNode:
 		d, _ := c.client().status(ctx)
 		for _, m := range d.Members {
 			all = append(all, m.Name)
 		}
-	case strings.Contains(placeholder, "NAME"):
+	case command.KindSetting:
 		config, _ := c.client().nodeConfig(ctx, "")
 		for _, s := range config.Settings {
 			all = append(all, s.Name)
 		}
-	case strings.Contains(placeholder, "VERSION"):
+	case command.KindVersion:
 		versions, _ := c.client().configHistory(ctx)
 		for _, v := range versions {
 			all = append(all, strconv.FormatUint(v.Version, 10))
 		}
+	default:
 	}
 	return all
 }

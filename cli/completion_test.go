@@ -8,22 +8,17 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"slices"
 	"strings"
 	"testing"
 
-	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
-
-func operationOf(op cluster.Op) cluster.Operation {
-	all := cluster.Operations()
-	return all[slices.IndexFunc(all, func(o cluster.Operation) bool { return o.Op == op })]
-}
 
 // TestCompletion has real shells complete what is typed. The words come from the commands themselves.
 func TestCompletion(t *testing.T) {
-	commands := map[string]func(context.Context, Call) int{"status": Status, "switchover": OperationCommand(operationOf("switchover")), "member add": OperationCommand(operationOf("member add")), "run": nil}
-	complete := Completion(commands)
+	complete := func(ctx context.Context, c Call) int {
+		return c.complete(ctx, []command.Spec{command.Named("status"), command.Named("switchover"), command.Named("member add"), command.Named("run")})
+	}
 	env := node(t, answer(http.StatusOK, docs()["healthy"]))
 	for typed, want := range map[string]string{
 		"":                  "member run status switchover",

@@ -80,7 +80,7 @@ func TestRequests(t *testing.T) {
 		{op: "hba add", args: "host|my db|all|all|md5|--at|3", want: config(cluster.ConfigRequest{Rule: `host "my db" all all md5`, Number: 3})},
 		{op: "hba add", args: rule + "|--at|-1", refusal: "not the number of a rule"},
 		{op: "hba add", args: rule + "\n" + rule, refusal: "one rule at a time"},
-		{op: "hba add", args: "# nothing", refusal: "give a rule"},
+		{op: "hba add", args: "# nothing", refusal: "give the rule"},
 		{op: "hba remove", args: "2", want: config(cluster.ConfigRequest{Number: 2})},
 		{op: "hba remove", args: strings.ReplaceAll(rule, " ", "|"), want: config(cluster.ConfigRequest{Rule: rule})},
 		{op: "hba remove", args: "2|3", refusal: "one number at a time"},
@@ -102,7 +102,7 @@ func TestRequests(t *testing.T) {
 		if x.args != "" {
 			c.Args = strings.Split(x.args, "|")
 		}
-		code, got := OperationCommand(operationOf(x.op))(t.Context(), c), take()
+		code, got := Command(x.op)(t.Context(), c), take()
 		x.want.Op = x.op
 		if x.refusal != "" && (code != exitUsage || got != nil || !strings.Contains(out.String(), x.refusal)) ||
 			x.refusal == "" && (code != exitOK || !reflect.DeepEqual(got, &x.want) || out.String() != "accepted\n") {
@@ -239,7 +239,7 @@ func TestConfigJSON(t *testing.T) {
 func TestCompleteConfig(t *testing.T) {
 	env := configuredCluster(t)
 	complete := Completion(map[string]func(context.Context, Call) int{
-		"config show": ConfigShow, "config diff": ConfigDiff, "hba list": HBAList, "switchover": OperationCommand(operationOf("switchover")), "completion": nil,
+		"config show": ConfigShow, "config diff": ConfigDiff, "hba list": HBAList, "switchover": Command("switchover"), "completion": nil,
 	})
 	for typed, want := range map[string]string{
 		"config ": "diff show", "config show s": "shared_buffers", "config show --node ": "pg1 pg2 pg3", "config diff ": "1 4 5 6 7",

@@ -13,35 +13,27 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 // ConfigDiff compares the configurations of the nodes, or two versions of the cluster's.
 func ConfigDiff(ctx context.Context, c Call) int {
-	const usage = "config diff [VERSION [VERSION]]"
-	var asJSON bool
-	rest, code, done := c.parse(usage, 2, jsonFlag(&asJSON))
+	a, code, done := c.parse("config diff")
 	if done {
 		return code
 	}
-	if len(rest) == 0 {
-		return c.printNodeDiff(ctx, asJSON)
-	}
-	var versions [2]uint64
-	for i, arg := range rest {
-		var err error
-		if versions[i], err = parseVersion(arg); err != nil {
-			return c.usageError(usage, err)
-		}
+	if !a.Given(command.Version) {
+		return c.printNodeDiff(ctx, a.Bool(command.JSON))
 	}
 	all, err := c.client().configHistory(ctx)
 	if err != nil {
 		return c.fail(err)
 	}
-	d, err := diffVersions(all, versions[0], versions[1])
+	d, err := diffVersions(all, uint64(a.Number(command.Version)), uint64(a.Number(command.ToVersion)))
 	switch {
 	case err != nil:
 		return c.fail(err)
-	case asJSON:
+	case a.Bool(command.JSON):
 		return printJSON(c, d, exitOK)
 	case len(d.Changes) == 0:
 		fmt.Fprintf(c.Stdout, "Versions %d and %d have the same settings and rules.\n", d.From, d.To)
@@ -174,7 +166,7 @@ func (d nodeDiff) render() string {
 // describe returns a setting's value, or the rules of a file. Those that some node lacks are marked.
 func (x nodeDifference) describe(v nodeValue) (text string) {
 	switch {
-	case !isRuleFile(x.Name):
+	case !command.IsRuleFile(x.Name):
 		return " " + describeSetting(cluster.NodeSetting{Value: v.Value, Source: v.Source})
 	case v.Value == "":
 		return " no rules"

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 var errNoVersions = errors.New("the configuration is not replicated yet: that begins when all nodes run this version of pgquorum and a primary serves")
@@ -24,15 +25,15 @@ func (c *client) configHistory(ctx context.Context) (all []status.ConfigVersion,
 
 // ConfigHistory lists the versions of the cluster's configuration with their changes.
 func ConfigHistory(ctx context.Context, c Call) int {
-	var asJSON bool
-	if _, code, done := c.parse("config history", 0, jsonFlag(&asJSON)); done {
+	a, code, done := c.parse("config history")
+	if done {
 		return code
 	}
 	all, err := c.client().configHistory(ctx)
 	switch {
 	case err != nil:
 		return c.fail(err)
-	case asJSON:
+	case a.Bool(command.JSON):
 		return printJSON(c, orEmpty(all), exitOK)
 	case len(all) == 0:
 		fmt.Fprintln(c.Stdout, sentence(errNoVersions.Error()))

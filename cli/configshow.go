@@ -4,7 +4,6 @@ package cli
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"math"
 	"net/http"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 const configTimeout = 15 * time.Second
@@ -38,28 +38,19 @@ func (c *client) getConfig(ctx context.Context, path string, out any) error {
 
 // ConfigShow prints the settings of a node with their sources.
 func ConfigShow(ctx context.Context, c Call) int {
-	const usage = "config show [NAME...]"
-	var asJSON bool
-	var node cluster.NodeName
-	rest, code, done := c.parse(usage, anyNumber, func(fs *flag.FlagSet) {
-		jsonFlag(&asJSON)(fs)
-		nodeFlag(fs, &node, "show the settings of `NODE`, and not of this node")
-	})
+	a, code, done := c.parse("config show")
 	if done {
 		return code
 	}
-	names, err := settingNames(rest)
-	if err != nil {
-		return c.usageError(usage, err)
-	}
-	config, err := c.client().nodeConfig(ctx, node)
+	names := a.Settings()
+	config, err := c.client().nodeConfig(ctx, a.Node())
 	if err != nil {
 		return c.fail(err)
 	}
 	if len(names) > 0 {
 		config.Settings = selectSettings(config.Settings, names)
 	}
-	if asJSON {
+	if a.Bool(command.JSON) {
 		config.Settings = orEmpty(config.Settings)
 		return printJSON(c, config, exitOK)
 	}
@@ -72,7 +63,7 @@ func selectSettings(all []cluster.NodeSetting, names []string) (selected []clust
 	for _, name := range names {
 		if i := slices.IndexFunc(all, func(s cluster.NodeSetting) bool { return strings.EqualFold(s.Name, name) }); i >= 0 {
 			selected = append(selected, all[i])
-		} else if !isRuleFile(name) {
+		} else if !command.IsRuleFile(name) {
 			selected = append(selected, cluster.NodeSetting{Name: name, Source: cluster.SourceDefault})
 		}
 	}
@@ -130,20 +121,15 @@ func displayValue(value string) string {
 
 // HBAList prints the rules of a node's pg_hba.conf.
 func HBAList(ctx context.Context, c Call) int {
-	var asJSON bool
-	var node cluster.NodeName
-	_, code, done := c.parse("hba list", 0, func(fs *flag.FlagSet) {
-		jsonFlag(&asJSON)(fs)
-		nodeFlag(fs, &node, "list the rules of `NODE`, and not of this node")
-	})
+	a, code, done := c.parse("hba list")
 	if done {
 		return code
 	}
-	config, err := c.client().nodeConfig(ctx, node)
+	config, err := c.client().nodeConfig(ctx, a.Node())
 	if err != nil {
 		return c.fail(err)
 	}
-	if asJSON {
+	if a.Bool(command.JSON) {
 		config.HBA.Rules = orEmpty(config.HBA.Rules)
 		return printJSON(c, config.HBA, exitOK)
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 // discardedKept is how many sets of discarded transactions a node keeps: see pgctl/datadir.
@@ -18,8 +19,8 @@ const discardedKept = 5
 
 // Discarded lists the transactions that nodes discarded when they rejoined.
 func Discarded(ctx context.Context, c Call) int {
-	var asJSON bool
-	if _, code, done := c.parse("discarded", 0, jsonFlag(&asJSON)); done {
+	a, code, done := c.parse("discarded")
+	if done {
 		return code
 	}
 	cl := c.client()
@@ -28,8 +29,7 @@ func Discarded(ctx context.Context, c Call) int {
 		return c.fail(err)
 	}
 	all, silent := cl.fetchDiscarded(ctx, d)
-	code := exitOK
-	if asJSON {
+	if a.Bool(command.JSON) {
 		code = printJSON(c, orEmpty(all), exitOK)
 	} else {
 		c.printDiscarded(d, all, silent)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cli/doctor"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 const factsTimeout = 5 * time.Second
@@ -26,12 +27,12 @@ const exitUnknown = 2
 
 // Doctor checks the cluster and its containers. It exits with 1 if a check fails, and with 2 if one could not run.
 func Doctor(ctx context.Context, c Call) int {
-	var asJSON bool
-	if _, code, done := c.parse("doctor", 0, jsonFlag(&asJSON)); done {
+	a, code, done := c.parse("doctor")
+	if done {
 		return code
 	}
 	x := c.diagnose(ctx)
-	if asJSON {
+	if a.Bool(command.JSON) {
 		return printJSON(c, x.checks, doctorExitCode(x.checks))
 	}
 	fmt.Fprint(c.Stdout, renderChecks(x.checks))

@@ -118,3 +118,5 @@ func formatTime(at string) string {
 	clock, _, _ = strings.Cut(clock, ".")
 	return date + " " + clock
 }
+
+func sentence(text string) string { return strings.ToUpper(text[:1]) + text[1:] + "." }

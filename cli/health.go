@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io/fs"
 	"net"
@@ -19,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 // healthTimeout is shorter than Docker's health check timeout, because our message is more useful.
@@ -28,22 +28,18 @@ const healthTimeout = 2 * time.Second
 // unhealthy container no DNS name, and its peers could never find it. With --ready the node must serve or stream. A
 // standalone server has no socket, so Postgres is checked directly.
 func Health(ctx context.Context, c Call) int {
-	var ready, asJSON bool
-	_, code, done := c.parse("health", 0, func(f *flag.FlagSet) {
-		f.BoolVar(&ready, "ready", false, "succeed only while the node serves or streams")
-		jsonFlag(&asJSON)(f)
-	})
+	a, code, done := c.parse("health")
 	if done {
 		return code
 	}
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
 	begun := time.Now()
-	text, err := c.health(ctx, ready)
+	text, err := c.health(ctx, a.Bool(command.Ready))
 	switch took := time.Since(begun).Milliseconds(); {
-	case asJSON && err != nil:
+	case a.Bool(command.JSON) && err != nil:
 		return printJSON(c, status.Outcome{Message: err.Error(), DurationMS: took}, exitFailure)
-	case asJSON:
+	case a.Bool(command.JSON):
 		return printJSON(c, status.Outcome{OK: true, Message: text, DurationMS: took}, exitOK)
 	case err != nil:
 		return c.fail(err)

@@ -15,19 +15,20 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cli/doctor"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 // History lists the changes of primary.
 func History(ctx context.Context, c Call) int {
-	var asJSON bool
-	if _, code, done := c.parse("history", 0, jsonFlag(&asJSON)); done {
+	a, code, done := c.parse("history")
+	if done {
 		return code
 	}
 	d, err := c.client().status(ctx)
 	if err != nil {
 		return c.fail(err)
 	}
-	if asJSON {
+	if a.Bool(command.JSON) {
 		return printJSON(c, orEmpty(d.Changes), exitOK)
 	}
 	fmt.Fprint(c.Stdout, renderChanges(d.Changes))
@@ -36,8 +37,7 @@ func History(ctx context.Context, c Call) int {
 
 // Explain explains the last change of primary, or that of the given epoch.
 func Explain(ctx context.Context, c Call) int {
-	var asJSON bool
-	rest, code, done := c.parse("explain [EPOCH]", 1, jsonFlag(&asJSON))
+	a, code, done := c.parse("explain")
 	if done {
 		return code
 	}
@@ -47,9 +47,9 @@ func Explain(ctx context.Context, c Call) int {
 		return c.fail(err)
 	}
 	epoch := d.Epoch
-	if len(rest) > 0 {
-		if epoch, err = strconv.ParseUint(rest[0], 10, 64); err != nil {
-			fmt.Fprintf(c.Stderr, "%q is not an epoch: pgquorum history lists them\n", rest[0])
+	if a.Given(command.Epoch) {
+		if epoch, err = strconv.ParseUint(a.Text(command.Epoch), 10, 64); err != nil {
+			fmt.Fprintf(c.Stderr, "%q is not an epoch: pgquorum history lists them\n", a.Text(command.Epoch))
 			return exitUsage
 		}
 	}
@@ -65,11 +65,11 @@ func Explain(ctx context.Context, c Call) int {
 			without, discarded = append(without, x.summary()), append(discarded, x)
 		}
 	}
-	if asJSON {
+	if a.Bool(command.JSON) {
 		events := slices.DeleteFunc(d.History, func(e status.Event) bool { return e.Epoch != epoch })
 		return printJSON(c, explanation{d.Changes[i], describeOutageLoss(d.Changes, d.Changes[i]), orEmpty(events), orEmpty(discarded)}, exitOK)
 	}
-	if d.Primary == "" && len(rest) == 0 {
+	if d.Primary == "" && !a.Given(command.Epoch) {
 		fmt.Fprint(c.Stdout, wrap("now       ", "there is no primary: "+doctor.NoPrimary(d))+"\nThe last change of the primary:\n\n")
 	}
 	fmt.Fprint(c.Stdout, renderExplanation(d, d.Changes[i], without...))

@@ -196,3 +196,5 @@ func restartPhase(d status.Doc) string {
 	}
 	return ""
 }
+
+func beginsWithDigit(s string) bool { return s != "" && s[0] >= '0' && s[0] <= '9' }

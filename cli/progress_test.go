@@ -78,7 +78,7 @@ func TestProgress(t *testing.T) {
 			c, stdout := call(env, strings.Fields(x.args+" --timeout 30s")...)
 			var stderr bytes.Buffer
 			c.Stderr = &stderr
-			if code := OperationCommand(operationOf(x.op))(t.Context(), c); code != exitOK || stderr.String() != x.stderr || stdout.String() != x.stdout {
+			if code := Command(x.op)(t.Context(), c); code != exitOK || stderr.String() != x.stderr || stdout.String() != x.stdout {
 				t.Errorf("code %d, stdout %q, stderr:\n%s", code, stdout, &stderr)
 			}
 		})

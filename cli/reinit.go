@@ -6,53 +6,15 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
-	"github.com/pgquorum/pgquorum/cluster"
 )
 
 // reinitGrace is how long a clone may be held up before the wait for it fails. The node keeps trying.
 const reinitGrace = 30 * time.Second
-
-// reinit has a standby cloned again, and follows it until it streams.
-func (c Call) reinit(ctx context.Context) int {
-	const usage = "reinit NODE"
-	r := cluster.Request{Op: cluster.OpReinit}
-	var noWait bool
-	var timeout time.Duration
-	var flags *flag.FlagSet
-	rest, code, done := c.parseRequired(usage, 1, func(fs *flag.FlagSet) {
-		flags = fs
-		fs.BoolVar(&noWait, "no-wait", false, "exit as soon as the clone begins")
-		fs.BoolVar(&r.MayLose, "may-lose-commits", false, lossFlagHelp(r.Op))
-		fs.DurationVar(&timeout, "timeout", requestTimeout, "how long to wait for the result; the clone has no limit unless this is given")
-	})
-	if done {
-		return code
-	}
-	if r.Target = cluster.NameOf(rest[0]); r.Target == "" {
-		return c.usageError(usage, errNoNodeName)
-	}
-	limited, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	if wasGiven(flags, "timeout") {
-		ctx = limited
-	}
-	text, err := c.sendRequest(limited, r, timeout)
-	if err == nil && !noWait {
-		fmt.Fprintln(c.Stderr, text)
-		text, err = string(r.Target)+" was cloned again, and streams", c.awaitClone(ctx, string(r.Target))
-	}
-	if err != nil {
-		return c.fail(err)
-	}
-	fmt.Fprintln(c.Stdout, text)
-	return exitOK
-}
 
 func (c Call) awaitClone(ctx context.Context, name string) error {
 	node, printer, w := c.client(), c.progressPrinter(), cloneWait{}

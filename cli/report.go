@@ -15,6 +15,7 @@ import (
 	"github.com/pgquorum/pgquorum/cli/doctor"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 // explainedChanges is how many changes of primary a report explains in detail.
@@ -22,12 +23,12 @@ const explainedChanges = 3
 
 // Report prints the diagnostics for a bug report. It contains no secrets: each section includes only what it names.
 func Report(ctx context.Context, c Call) int {
-	var asJSON bool
-	if _, code, done := c.parse("report", 0, jsonFlag(&asJSON)); done {
+	a, code, done := c.parse("report")
+	if done {
 		return code
 	}
 	c.redact = true
-	if asJSON {
+	if a.Bool(command.JSON) {
 		return printJSON(c, c.reportDocument(c.diagnose(ctx)), exitOK)
 	}
 	part := func(title string, lines ...string) {

@@ -5,7 +5,6 @@ package cli
 import (
 	"bytes"
 	"context"
-	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -15,28 +14,21 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-)
 
-const watchEvery = time.Second
+	"github.com/pgquorum/pgquorum/internal/command"
+)
 
 // Status prints the cluster as this node sees it, as text or JSON. It exits with 2 if there is no primary.
 func Status(ctx context.Context, c Call) int {
-	var asJSON, watch bool
-	var every time.Duration
-	_, code, done := c.parse("status", 0, func(f *flag.FlagSet) {
-		f.BoolVar(&asJSON, "json", false, "print the status as JSON, with stable fields")
-		f.BoolVar(&watch, "watch", false, "repeat until interrupted")
-		f.BoolVar(&watch, "w", false, "short for --watch")
-		f.DurationVar(&every, "every", watchEvery, "interval for --watch")
-	})
+	a, code, done := c.parse("status")
 	if done {
 		return code
 	}
 	cl := c.client()
-	if watch {
-		return c.watch(ctx, cl, max(every, 100*time.Millisecond), asJSON)
+	if a.Bool(command.Watch) {
+		return c.watch(ctx, cl, max(a.Duration(command.Every), 100*time.Millisecond), a.Bool(command.JSON))
 	}
-	return c.show(ctx, cl, asJSON)
+	return c.show(ctx, cl, a.Bool(command.JSON))
 }
 
 func (c Call) show(ctx context.Context, cl *client, asJSON bool) int {

@@ -6,52 +6,31 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
-	"time"
 	"unicode"
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/command"
 	"github.com/pgquorum/pgquorum/store"
 )
 
-// Store returns the command for a store operation, or nil.
-func Store(o cluster.Operation) func(context.Context, Call) int {
-	return map[cluster.Op]func(context.Context, Call) int{
-		"store put": storePut, "store get": storeGet, "store delete": storeDelete, "store list": storeList, "store watch": storeWatch,
-	}[o.Op]
-}
-
 // storePut stores a value under a key.
 func storePut(ctx context.Context, c Call) int {
-	q, absent, ttl := url.Values{}, false, time.Duration(0)
-	rest, code, done := c.parseRequired("store put KEY VALUE", 2, func(fs *flag.FlagSet) {
-		fs.BoolVar(&absent, "if-absent", false, "only if there is no such key")
-		fs.Func("if-version", "only if the key has this version", setParameter(q, "if_version"))
-		fs.DurationVar(&ttl, "ttl", 0, "delete the key after this time; 0: never")
-	})
+	a, code, done := c.parse("store put")
 	if done {
 		return code
 	}
-	if absent && q.Has("if_version") {
-		fmt.Fprintln(c.Stderr, "pgquorum store put: give --if-absent or --if-version, not both")
-		return exitUsage
+	if a.Bool(command.IfAbsent) && a.Given(command.IfVersion) {
+		return c.usageError(command.Named("store put"), errors.New("give --if-absent or --if-version, not both"))
 	}
-	if absent {
-		q.Set("if_version", "0")
-	}
-	if ttl != 0 {
-		q.Set("ttl", ttl.String())
-	}
-	q.Set("key", rest[0])
 	var e store.Entry
-	if err := c.store(ctx, http.MethodPut, q, rest[1], &e); err != nil {
+	if err := c.store(ctx, http.MethodPut, storeQuery(a), a.Text(command.Value), &e); err != nil {
 		return c.fail(err)
 	}
 	fmt.Fprintln(c.Stdout, e.Version)
@@ -60,15 +39,11 @@ func storePut(ctx context.Context, c Call) int {
 
 // storeDelete deletes a key.
 func storeDelete(ctx context.Context, c Call) int {
-	q := url.Values{}
-	rest, code, done := c.parseRequired("store delete KEY", 1, func(fs *flag.FlagSet) {
-		fs.Func("if-version", "only if the key has this version", setParameter(q, "if_version"))
-	})
+	a, code, done := c.parse("store delete")
 	if done {
 		return code
 	}
-	q.Set("key", rest[0])
-	if err := c.store(ctx, http.MethodDelete, q, nil, &store.Entry{}); err != nil {
+	if err := c.store(ctx, http.MethodDelete, storeQuery(a), nil, &store.Entry{}); err != nil {
 		return c.fail(err)
 	}
 	return exitOK
@@ -76,36 +51,28 @@ func storeDelete(ctx context.Context, c Call) int {
 
 // storeGet prints a value.
 func storeGet(ctx context.Context, c Call) int {
-	return readStore(ctx, c, "store get KEY", "key", store.Entry{}, func(e store.Entry) { fmt.Fprintln(c.Stdout, e.Value) })
+	return readStore(ctx, c, "store get", store.Entry{}, func(e store.Entry) { fmt.Fprintln(c.Stdout, e.Value) })
 }
 
 // storeList lists keys.
 func storeList(ctx context.Context, c Call) int {
-	return readStore(ctx, c, "store list PREFIX", "prefix", []store.Entry{}, func(all []store.Entry) {
+	return readStore(ctx, c, "store list", []store.Entry{}, func(all []store.Entry) {
 		for _, e := range all {
 			c.printEntry(e)
 		}
 	})
 }
 
-// readStore runs a command that reads into out. name is the parameter that its argument becomes.
-func readStore[T any](ctx context.Context, c Call, usage, name string, out T, show func(T)) int {
-	q, newest, asJSON := url.Values{}, false, false
-	rest, code, done := c.parseRequired(usage, 1, func(fs *flag.FlagSet) {
-		jsonFlag(&asJSON)(fs)
-		fs.BoolVar(&newest, "linearizable", false, "read the cluster's current state, not this node's possibly stale copy")
-	})
+// readStore runs a command that reads into out.
+func readStore[T any](ctx context.Context, c Call, name cluster.Op, out T, show func(T)) int {
+	a, code, done := c.parse(name)
 	if done {
 		return code
 	}
-	if newest {
-		q.Set("linearizable", "1")
-	}
-	q.Set(name, rest[0])
-	if err := c.store(ctx, http.MethodGet, q, nil, &out); err != nil {
+	if err := c.store(ctx, http.MethodGet, storeQuery(a), nil, &out); err != nil {
 		return c.fail(err)
 	}
-	if asJSON {
+	if a.Bool(command.JSON) {
 		return printJSON(c, out, exitOK)
 	}
 	show(out)
@@ -114,14 +81,11 @@ func readStore[T any](ctx context.Context, c Call, usage, name string, out T, sh
 
 // storeWatch lists keys, and then each one that changes.
 func storeWatch(ctx context.Context, c Call) int {
-	var asJSON bool
-	rest, code, done := c.parseRequired("store watch PREFIX", 1, func(fs *flag.FlagSet) {
-		fs.BoolVar(&asJSON, "json", false, "print one line of JSON for each key")
-	})
+	a, code, done := c.parse("store watch")
 	if done {
 		return code
 	}
-	q := url.Values{"watch": {"1"}, "prefix": {rest[0]}}
+	q := url.Values{"watch": {"1"}, "prefix": {a.Text(command.Prefix)}}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://node"+status.PathStore+"?"+q.Encode(), nil)
 	if err != nil {
 		return c.fail(err)
@@ -142,7 +106,7 @@ func storeWatch(ctx context.Context, c Call) int {
 		case err != nil:
 			return c.fail(client.describeError(err))
 		}
-		if !asJSON {
+		if !a.Bool(command.JSON) {
 			c.printEntry(e)
 		} else if err := json.NewEncoder(c.Stdout).Encode(e); err != nil {
 			return c.fail(fmt.Errorf("print JSON: %w", err))
@@ -167,18 +131,27 @@ func escapeControls(text string) string {
 	return out.String()
 }
 
-// parseRequired is parse for a command whose positional arguments are all required.
-func (c Call) parseRequired(usage string, all int, define func(*flag.FlagSet)) (rest []string, code int, done bool) {
-	rest, code, done = c.parse(usage, all, define)
-	if !done && len(rest) < all {
-		fmt.Fprintf(c.Stderr, "usage: pgquorum %s\n", usage)
-		return nil, exitUsage, true
+// storeQuery returns the arguments as the query of /store.
+func storeQuery(a command.Args) url.Values {
+	q := url.Values{}
+	for _, p := range []command.Param{command.Key, command.IfVersion} {
+		if a.Given(p) {
+			q.Set(p.Name, a.Text(p))
+		}
 	}
-	return rest, code, done
-}
-
-func setParameter(q url.Values, name string) func(string) error {
-	return func(v string) error { q.Set(name, v); return nil }
+	if !a.Given(command.Key) {
+		q.Set("prefix", a.Text(command.Prefix))
+	}
+	if a.Bool(command.IfAbsent) {
+		q.Set("if_version", "0")
+	}
+	if a.Bool(command.Linearizable) {
+		q.Set("linearizable", "1")
+	}
+	if ttl := a.Duration(command.TTL); ttl != 0 {
+		q.Set("ttl", ttl.String())
+	}
+	return q
 }
 
 // store sends a store request, and decodes the result.

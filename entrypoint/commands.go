@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/pgquorum/pgquorum/api/sql"
 	"github.com/pgquorum/pgquorum/backup"
@@ -24,86 +25,33 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/signals"
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
 	"github.com/pgquorum/pgquorum/internal/bounded"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 // invocation is the arguments, environment and standard streams of a command.
 type invocation struct {
-	args           []string // after the command's name
+	args           []string     // after the command's name
+	parsed         command.Args // unless the command is verbatim
 	env            []string
 	stdin          io.Reader
 	stdout, stderr io.Writer
 }
 
-// command is a subcommand. Its name has one or two words.
-type command struct {
-	name, help string // a command without help is hidden
-	run        func(ctx context.Context, in invocation) int
-	argsUsage  string                                    // synopsis; empty: no arguments
-	callNode   func(ctx context.Context, c cli.Call) int // replaces run for commands of package cli
+type handler func(context.Context, invocation) int
 
-	print func(ctx context.Context, in invocation, asJSON bool) int // replaces run for commands that only take --json
+// localCommands are those that need no running node. Package cli has all others.
+func localCommands() map[cluster.Op]handler {
+	return map[cluster.Op]handler{
+		"backups": backupsCommand, "init": initCommand, "run": runCommand, "gateway": gatewayCommand, "kit": kitCommand,
+		"extension": extensionCommand, "version": versionCommand,
+	}
 }
 
-// section is a group of commands in the help output.
-type section struct {
-	title    string
-	commands []command
-}
-
-// sections returns all commands. The cluster operations come from package cluster.
-func sections() []section {
-	var operations []command
-	configuration := []command{
-		{name: "config show", help: "show the settings of a node, with their sources and pending restarts", callNode: cli.ConfigShow},
-		{name: "config diff", help: "show how the nodes differ, or two versions of the configuration", callNode: cli.ConfigDiff},
-		{name: "config history", help: "list the versions of the configuration, with their changes", callNode: cli.ConfigHistory},
-		{name: "hba list", help: "list the rules of pg_hba.conf, with their numbers", callNode: cli.HBAList},
-	}
-	for _, o := range cluster.Operations() {
-		c := command{name: string(o.Op), help: o.Help, callNode: cli.OperationCommand(o)}
-		if o.Configures {
-			configuration = append(configuration, c)
-		} else {
-			operations = append(operations, c)
-		}
-	}
-	slices.SortStableFunc(configuration, func(a, b command) int { return cmp.Compare(strings.Fields(a.name)[0], strings.Fields(b.name)[0]) })
-	var onStore []command
-	for _, o := range cluster.StoreOperations() {
-		onStore = append(onStore, command{name: string(o.Op), help: o.Help, callNode: cli.Store(o)})
-	}
-	return []section{
-		{"Inspect the cluster", []command{
-			{name: "status", help: "show the cluster as this node sees it (--watch: live)", callNode: cli.Status},
-			{name: "doctor", help: "check all nodes for problems and suggest fixes", callNode: cli.Doctor},
-			{name: "history", help: "list failovers and switchovers with their outage and cause", callNode: cli.History},
-			{name: "explain", help: "explain the last failover or switchover, or that of EPOCH", callNode: cli.Explain},
-			{name: "discarded", help: "list transactions discarded after a failover, and where their rows are saved", callNode: cli.Discarded},
-			{name: "client", help: "show the address of the client of backend PID, even behind a gateway", callNode: cli.BackendClient},
-			{name: "backups", help: "list what can be restored from PGQUORUM_BACKUP", print: backupsCommand},
-			{name: "report", help: "print status, history and settings for a bug report, without secrets", callNode: cli.Report},
-			{name: "psql", help: "connect psql to the primary, from any node", argsUsage: "[ARGUMENTS OF psql]", run: operatorCommand(cli.Psql)},
-		}},
-		{"Manage the cluster", operations},
-		{"Configure Postgres", configuration},
-		{"Key-value store (works while Postgres is down)", onStore},
-		{"For containers and scripts", []command{
-			{name: "init", help: scaffold.Help, run: initCommand},
-			{name: "run", help: "run Postgres (the container's entrypoint); arguments as for the image's own", run: runCommand},
-			{name: strings.Join(gatewayproc.Args, " "), run: nodeGatewayCommand},
-			{name: "gateway", help: "route clients to the primary, in a container without Postgres", run: gatewayCommand},
-			{name: "health", help: "check that this node is alive (--ready: and serving)", callNode: cli.Health},
-			{name: "ca", help: "print the CA certificate for clients (sslmode=verify-full)", callNode: cli.CA},
-			{name: "completion", help: "print the completion script for bash or zsh", argsUsage: "bash|zsh", run: completionCommand},
-			{name: "kit", help: "save this image's Postgres binaries to the volume now, for a major upgrade", run: kitCommand},
-			{name: "extension", help: "in a Dockerfile: install the files for CREATE EXTENSION pgquorum", run: extensionCommand},
-			{name: "version", help: "print the version", print: versionCommand},
-			{name: "watchdog", run: watchdogCommand},
-			{name: "archive", run: archiveCommand},
-			{name: "wal-get", run: walGetCommand},
-			{name: "entrypoint", run: entrypointCommand},
-			{name: "docs", run: docsCommand},
-		}},
+// hiddenCommands are run by pgquorum itself, by Postgres or by the build.
+func hiddenCommands() map[string]handler {
+	return map[string]handler{
+		strings.Join(gatewayproc.Args, " "): nodeGatewayCommand, "watchdog": watchdogCommand, "archive": archiveCommand,
+		"wal-get": walGetCommand, "entrypoint": entrypointCommand, "docs": docsCommand,
 	}
 }
 
@@ -116,79 +64,66 @@ func run(ctx context.Context, args, env []string, stdin io.Reader, stdout, stder
 	}
 	if asksForUsage(args[0]) {
 		in.args = args[1:]
-		return helpCommand(ctx, in)
+		return helpCommand(in)
 	}
 	if args[0] == "--version" {
 		args[0] = "version"
 	}
-	c, rest, found := findCommand(args)
+	for name, hidden := range hiddenCommands() {
+		if rest, found := cutName(args, name); found {
+			in.args = rest
+			return hidden(ctx, in)
+		}
+	}
+	s, rest, found := findCommand(args)
 	if !found {
 		return unknownCommand(args, in)
 	}
 	in.args = rest
-	return c.start(ctx, in)
+	return startCommand(ctx, s, in)
+}
+
+// cutName returns the arguments after a command's name, if they begin with it.
+func cutName(args []string, name string) (rest []string, found bool) {
+	n := min(len(strings.Fields(name)), len(args))
+	return args[n:], slices.Equal(args[:n], strings.Fields(name))
 }
 
 // findCommand returns the command that args begin with, and its arguments.
-func findCommand(args []string) (c command, rest []string, found bool) {
-	for _, s := range sections() {
-		for _, c := range s.commands {
-			if n := len(strings.Fields(c.name)); len(args) >= n && strings.Join(args[:n], " ") == c.name {
-				return c, args[n:], true
-			}
+func findCommand(args []string) (s command.Spec, rest []string, found bool) {
+	for _, s := range command.All() {
+		if rest, found := cutName(args, string(s.Op)); found {
+			return s, rest, true
 		}
 	}
-	return command{}, nil, false
+	return command.Spec{}, nil, false
 }
 
-// start runs a command or prints its usage. "run" passes all arguments, even --help, to the image's entrypoint.
-func (c command) start(ctx context.Context, in invocation) int {
+// startCommand runs a command or prints its help. "run" passes all arguments, even --help, to the image's entrypoint.
+func startCommand(ctx context.Context, s command.Spec, in invocation) int {
+	local := localCommands()[s.Op]
+	var err error
 	switch {
-	case c.callNode != nil:
-		return operatorCommand(c.described(c.callNode))(ctx, in)
-	case c.print != nil:
-		return c.described(c.printer(in))(ctx, cli.Call{Args: in.args, Stdout: in.stdout, Stderr: in.stderr})
-	case c.help == "" || c.name == "run" || len(in.args) == 0:
-	case in.args[0] == "--help" && c.name == "init": // it describes its own flags
-		code := c.run(ctx, in)
-		fmt.Fprint(in.stdout, examplesOf(c.name))
-		return code
-	case in.args[0] == "--help":
-		fmt.Fprint(in.stdout, cli.Help(c.help, strings.TrimSpace(c.name+" "+c.argsUsage)), examplesOf(c.name))
+	case s.Verbatim && s.Op != "run" && len(in.args) > 0 && in.args[0] == "--help":
+		err = command.ErrHelp
+	case local == nil:
+		return operatorCommand(cli.Command(s.Op))(ctx, in)
+	case !s.Verbatim:
+		in.parsed, err = s.Parse(in.args, time.Now())
+	}
+	switch {
+	case errors.Is(err, command.ErrHelp):
+		fmt.Fprint(in.stdout, s.HelpText())
 		return exitOK
-	case c.argsUsage == "" && c.name != "init":
-		fmt.Fprintf(in.stderr, "pgquorum: unexpected argument %q\nusage: pgquorum %s\n", in.args[0], c.name)
+	case err != nil:
+		fmt.Fprintf(in.stderr, "pgquorum: %v\n%s", err, s.Usage())
 		return exitUsage
 	}
-	return c.run(ctx, in)
+	return local(ctx, in)
 }
 
-// described gives a command of package cli the texts for its --help.
-func (c command) described(f func(context.Context, cli.Call) int) func(context.Context, cli.Call) int {
-	return func(ctx context.Context, call cli.Call) int {
-		call.Help, call.Examples = c.help, examplesOf(c.name)
-		return f(ctx, call)
-	}
-}
-
-// printer returns c.print as a command of package cli, which parses --json.
-func (c command) printer(in invocation) func(context.Context, cli.Call) int {
-	return cli.WithJSONFlag(c.name, func(ctx context.Context, asJSON bool) int { return c.print(ctx, in, asJSON) })
-}
-
-// completionCommand prints the shell completion script.
-func completionCommand(ctx context.Context, in invocation) int {
-	commands := map[string]func(context.Context, cli.Call) int{"help": nil}
-	for _, c := range listedCommands() {
-		if commands[c.name] = c.callNode; c.print != nil {
-			commands[c.name] = c.printer(in)
-		}
-	}
-	return operatorCommand(cli.Completion(commands))(ctx, in)
-}
-
-func versionCommand(_ context.Context, in invocation, asJSON bool) int {
-	if !asJSON {
+func versionCommand(_ context.Context, in invocation) int {
+	if !in.parsed.Bool(command.JSON) {
 		fmt.Fprintln(in.stdout, "pgquorum "+version)
 	} else if err := json.NewEncoder(in.stdout).Encode(map[string]string{"version": version}); err != nil {
 		fmt.Fprintln(in.stderr, "pgquorum: print JSON:", err)
@@ -233,9 +168,9 @@ func walGetCommand(ctx context.Context, in invocation) int {
 }
 
 // backupsCommand lists the backups. It reads the repository directly, so it needs no cluster.
-func backupsCommand(ctx context.Context, in invocation, asJSON bool) int {
+func backupsCommand(ctx context.Context, in invocation) int {
 	list := archive.ListBackups
-	if asJSON {
+	if in.parsed.Bool(command.JSON) {
 		list = archive.BackupsJSON
 	}
 	if err := list(ctx, in.env, in.stdout); err != nil {
@@ -270,7 +205,7 @@ func extensionCommand(_ context.Context, in invocation) int {
 
 // initCommand writes the files of a new cluster.
 func initCommand(_ context.Context, in invocation) int {
-	err := scaffold.Run(in.args, imagePrefix+cmp.Or(config.Lookup(in.env, "PG_MAJOR"), "18"), in.stdout)
+	err := scaffold.Run(in.parsed, imagePrefix+cmp.Or(config.Lookup(in.env, "PG_MAJOR"), "18"), in.stdout)
 	if err == nil {
 		return exitOK
 	}

@@ -17,6 +17,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/internal/command"
+	"github.com/pgquorum/pgquorum/internal/manual"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the output of the commands into docs/reference/cli.md")
@@ -93,6 +95,18 @@ func TestCommandsPage(t *testing.T) {
 	}
 }
 
+// TestOptionsPage writes the help of every command into docs/reference/commands.md.
+func TestOptionsPage(t *testing.T) {
+	var b strings.Builder
+	for _, section := range command.Sections() {
+		b.WriteString("\n## " + section.Title + "\n")
+		for _, s := range section.Commands {
+			b.WriteString("\n### " + string(s.Op) + "\n\n```text\n" + s.HelpText() + "```\n")
+		}
+	}
+	manual.Table(t, "../docs/reference/commands.md", b.String()[1:], *rewrite)
+}
+
 func TestCommands(t *testing.T) {
 	for _, c := range []struct {
 		args     string
@@ -117,16 +131,14 @@ func TestCommands(t *testing.T) {
 
 // TestHelp: with --help, each command prints its description and usage and does nothing else. "run" passes --help on.
 func TestHelp(t *testing.T) {
-	command := serveLocalSocket(t, api.Options{Node: &singleNode{}})
-	for _, s := range sections() {
-		for _, c := range s.commands {
-			if c.help == "" || c.name == "run" {
-				continue
-			}
-			want := strings.ToUpper(c.help[:1]) + c.help[1:] + ".\n\nusage: pgquorum " + c.name
-			if code, out := command(append(strings.Fields(c.name), "--help")...); code != exitOK || !strings.HasPrefix(out, want) {
-				t.Errorf("pgquorum %s --help: code %d: %s", c.name, code, out)
-			}
+	program := serveLocalSocket(t, api.Options{Node: &singleNode{}})
+	for _, c := range command.All() {
+		if string(c.Op) == "run" {
+			continue
+		}
+		want := strings.ToUpper(c.Help[:1]) + c.Help[1:] + ".\n\nusage: pgquorum " + string(c.Op)
+		if code, out := program(append(strings.Fields(string(c.Op)), "--help")...); code != exitOK || !strings.HasPrefix(out, want) {
+			t.Errorf("pgquorum %s --help: code %d: %s", string(c.Op), code, out)
 		}
 	}
 	for line, want := range map[string]struct {
@@ -146,7 +158,7 @@ func TestHelp(t *testing.T) {
 		"member remvoe pg3":       {exitUsage, "pgquorum: unknown command \"member remvoe\"\nDid you mean: pgquorum member remove\n"},
 		"frobnicate --force":      {exitUsage, "pgquorum: unknown command \"frobnicate\"\nAll commands: pgquorum help\n"},
 	} {
-		if code, out := command(strings.Fields(line)...); code != want.code || !strings.Contains(out, want.out) {
+		if code, out := program(strings.Fields(line)...); code != want.code || !strings.Contains(out, want.out) {
 			t.Errorf("pgquorum %s: code %d: %s", line, code, out)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/command"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
@@ -53,7 +54,7 @@ func dispatch(args, env []string) (runMode, []string) {
 func runCommand(ctx context.Context, in invocation) int {
 	if len(in.args) > 0 && in.args[0] == "init" { // docker run IMAGE init
 		in.args = in.args[1:]
-		return initCommand(ctx, in)
+		return startCommand(ctx, command.Named("init"), in)
 	}
 	kind, args := dispatch(in.args, in.env)
 	switch kind {

@@ -3,70 +3,53 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
 
-	"github.com/pgquorum/pgquorum/cli"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 func asksForUsage(arg string) bool { return arg == "help" || arg == "-h" || arg == "--help" }
 
 // helpCommand describes all commands, a group of them, or one.
-func helpCommand(ctx context.Context, in invocation) int {
+func helpCommand(in invocation) int {
 	if len(in.args) == 0 || asksForUsage(in.args[0]) {
 		usage(in.stdout)
 		return exitOK
 	}
-	c, _, found := findCommand(in.args)
-	switch {
-	case !found || c.help == "": // a hidden command takes --help for an argument
+	s, _, found := findCommand(in.args)
+	if !found {
 		return unknownCommand(append(slices.Clone(in.args), "--help"), in)
-	case c.name == "run":
-		fmt.Fprint(in.stdout, cli.Help(c.help, "run [ARGUMENTS OF postgres]"), examplesOf(c.name))
-		return exitOK
 	}
-	in.args = []string{"--help"}
-	return c.start(ctx, in)
+	fmt.Fprint(in.stdout, s.HelpText())
+	return exitOK
 }
 
 func usage(w io.Writer) {
 	fmt.Fprint(w, "usage: pgquorum COMMAND [ARGUMENTS]\n")
-	for _, s := range sections() {
-		fmt.Fprintf(w, "\n%s:\n", s.title)
-		listCommands(w, s.commands)
+	for _, s := range command.Sections() {
+		fmt.Fprintf(w, "\n%s:\n", s.Title)
+		listCommands(w, s.Commands)
 	}
 	fmt.Fprint(w, "\nOptions and examples: pgquorum help COMMAND\n")
 }
 
-func listCommands(w io.Writer, commands []command) {
+func listCommands(w io.Writer, commands []command.Spec) {
 	width := len("member remove")
 	for _, c := range commands {
-		if c.help != "" {
-			width = max(width, len(c.name))
-		}
+		width = max(width, len(c.Op))
 	}
 	for _, c := range commands {
-		if c.help != "" {
-			fmt.Fprintf(w, "  %-*s %s\n", width, c.name, c.help)
-		}
+		fmt.Fprintf(w, "  %-*s %s\n", width, c.Op, c.Help)
 	}
-}
-
-// listedCommands returns the commands that are not hidden.
-func listedCommands() (all []command) {
-	for _, s := range sections() {
-		all = append(all, s.commands...)
-	}
-	return slices.DeleteFunc(all, func(c command) bool { return c.help == "" })
 }
 
 // unknownCommand handles a command group such as "member" without a subcommand, the verbs of other tools, and typos.
 func unknownCommand(args []string, in invocation) int {
-	all, typed := listedCommands(), args[0]
-	if below := slices.DeleteFunc(slices.Clone(all), func(c command) bool { return !strings.HasPrefix(c.name, typed+" ") }); len(below) > 0 {
+	all, typed := command.All(), args[0]
+	if below := slices.DeleteFunc(slices.Clone(all), func(c command.Spec) bool { return !strings.HasPrefix(string(c.Op), typed+" ") }); len(below) > 0 {
 		switch {
 		case len(args) == 1:
 			groupUsage(in.stderr, typed, below)
@@ -78,27 +61,22 @@ func unknownCommand(args []string, in invocation) int {
 		typed += " " + args[1]
 	}
 	fmt.Fprintf(in.stderr, "pgquorum: unknown command %q\n", typed)
-	near := func(c command) int { return editDistance(typed, c.name) }
-	all = slices.DeleteFunc(all, func(c command) bool { return near(c) > max(1, len(typed)/3) })
+	near := func(c command.Spec) int { return editDistance(typed, string(c.Op)) }
+	all = slices.DeleteFunc(all, func(c command.Spec) bool { return near(c) > max(1, len(typed)/3) })
 	if hint := verbHint(typed); hint != "" {
 		fmt.Fprintln(in.stderr, hint)
 	} else if len(all) > 0 {
-		fmt.Fprintf(in.stderr, "Did you mean: pgquorum %s\n", slices.MinFunc(all, func(a, b command) int { return near(a) - near(b) }).name)
+		fmt.Fprintf(in.stderr, "Did you mean: pgquorum %s\n", slices.MinFunc(all, func(a, b command.Spec) int { return near(a) - near(b) }).Op)
 	}
 	fmt.Fprintln(in.stderr, "All commands: pgquorum help")
 	return exitUsage
 }
 
 // groupUsage lists the commands of a group, with the first example of each.
-func groupUsage(w io.Writer, group string, commands []command) {
+func groupUsage(w io.Writer, group string, commands []command.Spec) {
 	fmt.Fprintf(w, "usage: pgquorum %s COMMAND [ARGUMENTS]\n\n", group)
 	listCommands(w, commands)
-	var first []example
-	for _, c := range commands {
-		all := examples()[c.name]
-		first = append(first, all[:min(1, len(all))]...)
-	}
-	fmt.Fprint(w, renderExamples(first))
+	fmt.Fprint(w, command.ExamplesText(1, commands...))
 }
 
 // verbHint says what takes the place of a verb of patronictl, kubectl cnpg or pg_ctl, or returns "".
@@ -143,7 +121,7 @@ func verbHint(verb string) string {
 	case "start", "stop", "hibernate", "fencing":
 		return "Postgres starts and stops with its container: docker compose start, docker compose stop"
 	case "demote-cluster", "promote-cluster":
-		return "Standby clusters are not supported"
+		return "To make a standby cluster take writes: pgquorum promote. To create one, see docs/guides/standby-cluster.md"
 	}
 	return ""
 }

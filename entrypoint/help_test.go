@@ -10,48 +10,45 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/api"
+	"github.com/pgquorum/pgquorum/internal/command"
 	"github.com/pgquorum/pgquorum/store/storetest"
 )
 
 // TestHelpVerb: every command has examples, which help and --help show alike.
 func TestHelpVerb(t *testing.T) {
-	command := serveLocalSocket(t, api.Options{Node: &singleNode{}})
-	for _, c := range listedCommands() {
-		words := strings.Fields(c.name)
-		code, out := command(append([]string{"help"}, words...)...)
-		if code != exitOK || !strings.Contains(out, "usage: pgquorum "+c.name) || !strings.Contains(out, "\nExamples:\n  pgquorum "+c.name) {
-			t.Errorf("pgquorum help %s: code %d: %s", c.name, code, out)
+	program := serveLocalSocket(t, api.Options{Node: &singleNode{}})
+	for _, c := range command.All() {
+		words := strings.Fields(string(c.Op))
+		code, out := program(append([]string{"help"}, words...)...)
+		if code != exitOK || !strings.Contains(out, "usage: pgquorum "+string(c.Op)) || !strings.Contains(out, "\nExamples:\n  pgquorum "+string(c.Op)) {
+			t.Errorf("pgquorum help %s: code %d: %s", string(c.Op), code, out)
 		}
-		if c.name == "run" { // it passes --help on
+		if string(c.Op) == "run" { // it passes --help on
 			continue
 		}
-		if _, same := command(append(words, "--help")...); same != out {
-			t.Errorf("pgquorum %s --help: %s", c.name, same)
+		if _, same := program(append(words, "--help")...); same != out {
+			t.Errorf("pgquorum %s --help: %s", string(c.Op), same)
 		}
 	}
-	if code, out := command("help", "config"); code != exitOK || !strings.Contains(out, "\n  config rollback return") || !strings.Contains(out, "pgquorum config set work_mem=") {
+	if code, out := program("help", "config"); code != exitOK || !strings.Contains(out, "\n  config rollback return") || !strings.Contains(out, "pgquorum config set work_mem=") {
 		t.Errorf("pgquorum help config: code %d: %s", code, out)
 	}
-	if code, out := command("help", "watchdog"); code != exitUsage {
+	if code, out := program("help", "watchdog"); code != exitUsage {
 		t.Errorf("a hidden command: code %d: %s", code, out)
 	}
 }
 
 // TestExamples: each example for a command that talks to the node is accepted, as a shell splits it.
 func TestExamples(t *testing.T) {
-	for _, c := range listedCommands() {
-		for _, e := range examples()[c.name] {
-			line, _, _ := strings.Cut(e.line, " > ")
-			if c.callNode == nil || strings.HasSuffix(line, " -w") { // it would not end
+	for _, c := range command.All() {
+		for _, e := range c.Examples {
+			line := string(c.Op) + " " + e.Args
+			if c.Verbatim || localCommands()[c.Op] != nil || e.Args == "-w" { // it would not end
 				continue
-			}
-			words, err := exec.CommandContext(t.Context(), "sh", "-c", `printf '%s\n' `+line).Output()
-			if err != nil {
-				t.Fatal(err)
 			}
 			var out strings.Builder
 			env := []string{"PGQUORUM_PEERS=;", "PGQUORUM_STATE_DIR=" + t.TempDir()} // a node that is down, without peers
-			if code := run(t.Context(), strings.Split(strings.TrimSuffix(string(words), "\n"), "\n"), env, nil, &out, &out); code == exitUsage || !strings.Contains(out.String(), "socket") {
+			if code := run(t.Context(), shellWords(t, line), env, nil, &out, &out); code == exitUsage || !strings.Contains(out.String(), "socket") {
 				t.Errorf("pgquorum %s: code %d: %s", line, code, &out)
 			}
 		}
@@ -110,4 +107,15 @@ func TestJSON(t *testing.T) {
 			t.Errorf("pgquorum %s --json: code %d, want %d: %s", x.line, code, want, out)
 		}
 	}
+}
+
+// shellWords splits a command line as a shell does, without its redirection.
+func shellWords(t *testing.T, line string) []string {
+	t.Helper()
+	line, _, _ = strings.Cut(line, " > ")
+	words, err := exec.CommandContext(t.Context(), "sh", "-c", `id=`+someTransaction+`; printf '%s\n' `+line).Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.Split(strings.TrimSuffix(string(words), "\n"), "\n")
 }

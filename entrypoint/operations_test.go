@@ -18,8 +18,7 @@ import (
 
 // singleNode is the node behind the local socket: an agent that is its cluster's only member.
 type singleNode struct {
-	m    *agent.Machine
-	took []cluster.Op
+	m *agent.Machine
 }
 
 func newSingleAgent() *agent.Machine {
@@ -32,7 +31,6 @@ func newSingleAgent() *agent.Machine {
 func (*singleNode) View() *view.View { return &view.View{Now: 1} }
 
 func (n *singleNode) Request(_ context.Context, r cluster.Request) (cluster.Response, error) {
-	n.took = append(n.took, r.Op)
 	for _, a := range n.m.Step(0, agent.Requested{Request: r}) {
 		if a, ok := a.(agent.Answer); ok {
 			return a.Response, nil
@@ -72,30 +70,9 @@ func serveLocalSocket(t *testing.T, o api.Options) func(args ...string) (code in
 	}
 }
 
-// TestOperations runs each operation from the command line, through the real socket, against a real agent: it has a
-// command, and the agent knows it. The other commands that query the node use the same socket.
-func TestOperations(t *testing.T) {
+func TestQueriesUseTheSocket(t *testing.T) {
 	n := &singleNode{m: newSingleAgent()}
 	command := serveLocalSocket(t, api.Options{Node: n, CA: func() []byte { return []byte("certificate") }})
-	const unknown = "does not support the command"
-	if r, _ := n.Request(t.Context(), cluster.Request{Op: "nonsense"}); !strings.Contains(r.Msg, unknown) {
-		t.Errorf("the agent's answer to nonsense: %+v", r)
-	}
-	for _, o := range cluster.Operations() {
-		n.took = nil
-		line := string(o.Op)
-		if o.Names {
-			if code, out := command(strings.Fields(line)...); code != exitUsage || !strings.Contains(out, "NODE") {
-				t.Errorf("pgquorum %s without a name: code %d: %s", line, code, out)
-			}
-			line += " b"
-		}
-		line += map[cluster.Op]string{cluster.OpConfigSet: " a=b", cluster.OpConfigReset: " a", cluster.OpHBAAdd: " local all all peer", cluster.OpHBARemove: " 1"}[o.Op]
-		byShell := o.Configures || o.Op == cluster.OpReload || o.Op == cluster.OpPromote // these never reach the agent of a real node
-		if _, out := command(strings.Fields(line)...); len(n.took) != 1 || n.took[0] != o.Op || strings.Contains(out, unknown) && !byShell {
-			t.Errorf("pgquorum %s: the agent received %v: %s", o.Op, n.took, out)
-		}
-	}
 	for name, want := range map[string]int{"status": 2, "health": 0, "ca": 0} { // status: there is no primary
 		if code, out := command(name); code != want {
 			t.Errorf("pgquorum %s: code %d: %s", name, code, out)

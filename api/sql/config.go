@@ -10,6 +10,7 @@ import (
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 // configFunctions show the configuration and the planned operations. Those that show values are for superusers.
@@ -31,7 +32,7 @@ func forSuperusers(f function) function {
 
 // nodeConfigFunction builds a function that reads the configuration of a node.
 func nodeConfigFunction[T any](name, help string, rows func(cluster.NodeConfig) []T) function {
-	return function{name: name, help: help, arguments: []argument{optionalNode}, columns: columns(reflect.TypeFor[T]()), rows: func(s *Server, _ string, values []value) (any, error) {
+	return function{name: name, help: help, arguments: []argument{argumentFor(command.Node)}, columns: columns(reflect.TypeFor[T]()), rows: func(s *Server, _ string, values []value) (any, error) {
 		c, err := api.NodeConfig(s.ctx, s.opt, valueAt(values, 0).orEmpty())
 		return rows(c), err
 	}}

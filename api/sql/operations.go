@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 const (
@@ -51,7 +52,7 @@ type operationLog struct {
 
 // waitFor returns how long a call waits for the result of a request.
 func waitFor(r cluster.Request) time.Duration {
-	if r.Config != nil || r.At != 0 || r.Cancel || r.Op == cluster.OpReload {
+	if command.Named(r.Op).Awaited || r.At != 0 || r.Cancel {
 		return resultWait
 	}
 	return initialWait

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/command"
 	"github.com/pgquorum/pgquorum/store"
 )
 
@@ -25,36 +26,26 @@ type versionRow struct {
 	Version uint64 `json:"version"`
 }
 
-const anyVersion = "-1"
-
-var (
-	key = argument{name: "key", kind: "text"}
-	// The default is not NULL: a client that lost its token must not delete another's lock.
-	ifVersion    = argument{"if_version", "bigint", anyVersion}
-	linearizable = argument{"linearizable", "boolean", "false"}
-)
-
-// storeFunction builds the function for a store operation. As usual in SQL, a missing key or version mismatch yields no
+// storeFunction completes the function of a store command. As usual in SQL, a missing key or version mismatch yields no
 // row, not an error.
-func storeFunction(o cluster.Operation) function {
-	f := function{name: nameOf(o), help: helpOf(o), needsUTF8: true, columns: columns(reflect.TypeFor[entryRow]())}
-	switch o.Op {
+func storeFunction(op cluster.Op, f function) function {
+	f.needsUTF8, f.columns = true, columns(reflect.TypeFor[entryRow]())
+	switch op {
 	case "store get":
-		f.arguments, f.columns = []argument{key, linearizable}, f.columns[1:]
+		f.columns = f.columns[1:]
 		f.rows = storeReader(func(d *store.Service, key string) ([]store.Entry, error) {
 			e, err := d.Get(key)
 			return []store.Entry{e}, err
 		})
 	case "store list":
-		f.arguments = []argument{{"prefix", "text", "''"}, linearizable}
 		f.rows = storeReader(func(d *store.Service, prefix string) ([]store.Entry, error) { return d.List(prefix), nil })
 	case "store delete":
-		f.arguments, f.columns = []argument{key, ifVersion}, columns(reflect.TypeFor[versionRow]())
+		f.columns = columns(reflect.TypeFor[versionRow]())
 		f.rows = func(s *Server, _ string, v []value) (any, error) {
 			return writeStore(s, cluster.StoreCommand{Key: v[0].orEmpty(), Delete: true}, v[1:])
 		}
 	case "store put":
-		f.arguments, f.columns = []argument{key, {name: "value", kind: "text"}, ifVersion, {"ttl", "interval", "NULL"}}, columns(reflect.TypeFor[versionRow]())
+		f.columns = columns(reflect.TypeFor[versionRow]())
 		f.rows = func(s *Server, _ string, v []value) (any, error) {
 			if v[1].null {
 				return nil, errors.New("a value may be empty, but not null")
@@ -101,7 +92,7 @@ func storeReader(read func(d *store.Service, text string) ([]store.Entry, error)
 // writeStore executes a put or delete with the statement's conditions.
 func writeStore(s *Server, c cluster.StoreCommand, conditions []value) (any, error) {
 	q := url.Values{}
-	if len(conditions) > 0 && conditions[0].text != anyVersion {
+	if len(conditions) > 0 && conditions[0].text != command.IfVersion.SQLDefault {
 		q.Set("if_version", conditions[0].text)
 	}
 	if len(conditions) > 1 && !conditions[1].null {

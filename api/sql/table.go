@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,8 +13,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/api/status"
-	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 // function is a set-returning SQL function.
@@ -52,14 +51,9 @@ var functions = sync.OnceValue(func() []function {
 		},
 	}
 	list = append(list, configFunctions()...)
-	for _, o := range cluster.Operations() {
-		if o.SQL {
-			list = append(list, commandFunctions(o)...)
-		}
-	}
-	for _, o := range cluster.StoreOperations() {
-		if o.SQL {
-			list = append(list, storeFunction(o))
+	for _, spec := range command.All() {
+		for _, f := range spec.Functions {
+			list = append(list, commandFunction(spec, f))
 		}
 	}
 	return list
@@ -79,16 +73,6 @@ func viewFunction[T any](name, help string, arguments []argument, rows func(v *v
 		}
 		return rows(s.opt.Node.View(), n), nil
 	}}
-}
-
-// nameOf returns the SQL name of an operation.
-func nameOf(o cluster.Operation) string {
-	return strings.NewReplacer(" ", "_", "-", "_").Replace(string(o.Op))
-}
-
-// helpOf returns an operation's help, with the command line's placeholders in lower case.
-func helpOf(o cluster.Operation) string {
-	return regexp.MustCompile(`[A-Z]{2,}`).ReplaceAllStringFunc(o.Help, strings.ToLower)
 }
 
 // resolveFunction resolves a statement's function and select list.

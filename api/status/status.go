@@ -281,6 +281,11 @@ type Outcome struct {
 	OK         bool   `json:"ok"`
 	Message    string `json:"message"`
 	DurationMS int64  `json:"duration_ms"`
+
+	// Of a command: done, refused (nothing has changed), failed (something may have), or unknown (it may still take effect).
+	Outcome string `json:"outcome,omitempty"`
+	// The message says what would be lost, and has the command that goes ahead.
+	NeedsConfirmation bool `json:"needs_confirmation,omitempty"`
 }
 
 // The paths on the local socket, and the socket's name in its directory.

@@ -17,6 +17,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/gateway"
+	"github.com/pgquorum/pgquorum/internal/command"
 	"github.com/pgquorum/pgquorum/raft"
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
@@ -109,7 +110,7 @@ func TestWithoutPostgres(t *testing.T) {
 			return nil
 		}
 	}
-	for _, o := range append(cluster.Operations(), cluster.Operation{Op: cluster.OpDryRunUpgrade}) {
+	for _, o := range append(command.All(), command.Spec{Op: cluster.OpDryRunUpgrade}) {
 		requests[string(o.Op)] = func(ctx context.Context, n *node) error {
 			ctx, cancel := context.WithTimeout(ctx, 50*time.Millisecond) // some wait for a majority
 			defer cancel()

@@ -7,23 +7,18 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 // No rollback undoes a command of pgquorum, so it is never resent, and its client is never told to retry (PROTOCOL 16.27).
 
-// commandFunctions are the functions in schema pgquorum that change the cluster.
+// commandFunctions are the functions in schema pgquorum that change the cluster or its key-value store.
 var commandFunctions = sync.OnceValue(func() (all []string) {
-	for _, o := range cluster.Operations() {
-		if !o.SQL || o.Asks {
-			continue
-		}
-		name := strings.NewReplacer(" ", "_", "-", "_").Replace(string(o.Op))
-		if all = append(all, name); o.Schedules {
-			all = append(all, name+"_at")
-		}
-		if o.Cancels {
-			all = append(all, name+"_cancel")
+	for _, s := range command.All() {
+		for _, f := range s.Functions {
+			if !s.ReadOnly {
+				all = append(all, s.FunctionName(f))
+			}
 		}
 	}
 	return all
@@ -32,7 +27,8 @@ var commandFunctions = sync.OnceValue(func() (all []string) {
 // callsPgquorumCommand reports whether the words of a statement change the cluster or its key-value store.
 func callsPgquorumCommand(w []string) bool {
 	for i, word := range w {
-		if word == "store_put" || word == "store_delete" || i > 0 && w[i-1] == "pgquorum" && slices.Contains(commandFunctions(), word) {
+		// Only the store's names are distinctive enough without their schema.
+		if (strings.HasPrefix(word, "store_") || i > 0 && w[i-1] == "pgquorum") && slices.Contains(commandFunctions(), word) {
 			return true
 		}
 	}

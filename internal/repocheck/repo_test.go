@@ -26,7 +26,7 @@ const (
 // imported by tests only.
 var levels = map[string]int{
 	"bounded": 0, "cgroup": 0, "clientauth": 0, "cluster": 0, "connlimit": 0, "durable": 0, "guc": 0, "lookup": 0, "needs": 0, "poll": 0, "progress": 0, "rawconn": 0,
-	"config": 1, "store": 1,
+	"command": 1, "config": 1, "store": 1,
 	"raft": 2, "pgctl": 2, "certs": 2,
 	"agent": 4, "api": 4, "gateway": 4, "cli": 4, "backup": 4,
 	"entrypoint": 5, "sim": 5, "model": 5, "e2e": 5, "images": 5, "repocheck": 5, "manual": 4, "testrun": 5,
@@ -84,8 +84,8 @@ var sessions = map[string]string{
 	"pgctl/gate/probe.go":              "its role does not exist: it is never let in",
 	"cli/health.go":                    "it asks nothing",
 	"cli/psql.go":                      "the operator's own: it becomes psql, as his user",
-	"entrypoint/commands.go":           "opens none: it lists the command psql",
-	"entrypoint/examples.go":           "opens none: it has the examples of pgquorum psql",
+	"cli/command.go":                   "opens none: it lists the command psql",
+	"internal/command/inspect.go":      "opens none: it describes the command psql",
 	"api/sql/session.go":               "opens none: it is the server",
 	"internal/pgsession/login.go":      "it is the client's own session",
 	"internal/pgsession/startup.go":    "likewise",

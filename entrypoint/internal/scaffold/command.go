@@ -4,7 +4,6 @@ package scaffold
 
 import (
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"io/fs"
@@ -12,16 +11,15 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-)
 
-// Help says what the command does.
-const Help = "write a compose file, secrets and .env for a new cluster"
+	"github.com/pgquorum/pgquorum/internal/command"
+)
 
 // ErrUsage marks a mistake in the arguments.
 var ErrUsage = errors.New("see pgquorum init --help")
 
 // Run implements the command. image is the default for --image, because a container cannot find its own image's name.
-func Run(args []string, image string, stdout io.Writer) error {
+func Run(args command.Args, image string, stdout io.Writer) error {
 	_, err := os.Stat(podmanMarker)
 	return runUnder(err == nil, args, image, stdout)
 }
@@ -29,12 +27,10 @@ func Run(args []string, image string, stdout io.Writer) error {
 // podmanMarker is a file that Podman puts into every container.
 const podmanMarker = "/run/.containerenv"
 
-func runUnder(podman bool, args []string, image string, stdout io.Writer) error {
-	p, dir, err := parseArgs(args, image, stdout)
+func runUnder(podman bool, args command.Args, image string, stdout io.Writer) error {
+	dir := args.Text(command.Dir)
+	p, err := newProject(args, image)
 	p.podman = podman
-	if errors.Is(err, flag.ErrHelp) {
-		return nil
-	}
 	if err != nil {
 		return fmt.Errorf("%w (%w)", err, ErrUsage)
 	}
@@ -60,37 +56,17 @@ func runUnder(podman bool, args []string, image string, stdout io.Writer) error 
 	return nil
 }
 
-func parseArgs(args []string, image string, stdout io.Writer) (p project, dir string, err error) {
-	set := flag.NewFlagSet("init", flag.ContinueOnError)
-	set.SetOutput(io.Discard)
-	set.StringVar(&dir, "dir", "/out", "the `directory` to write to")
-	set.StringVar(&p.image, "image", image, "the `image` that the cluster runs")
-	set.StringVar(&p.name, "name", "", "the `name` of the Compose project (default: pgquorum and a random suffix)")
-	var hosts []string
-	set.Func("hosts", "write a directory for each of three or more machines, given as `NAME=IP,...`", func(s string) error {
-		hosts = append(hosts, s)
-		return nil
-	})
-	if err = set.Parse(args); errors.Is(err, flag.ErrHelp) {
-		fmt.Fprintf(stdout, "W%s.\n\nusage: pgquorum init [OPTIONS]\n   or: docker run --rm -v \"$PWD:/out\" %s init [OPTIONS]\n\n", Help[1:], image)
-		set.VisitAll(func(f *flag.Flag) {
-			value, text := flag.UnquoteUsage(f)
-			if f.DefValue != "" {
-				text += " (default: " + f.DefValue + ")"
-			}
-			fmt.Fprintf(stdout, "  %-21s %s\n", "--"+f.Name+" "+strings.ToUpper(value), text)
-		})
+func newProject(args command.Args, image string) (p project, err error) {
+	if args.Given(command.Image) {
+		image = args.Text(command.Image)
 	}
+	p.image, p.name = image, args.Text(command.Project)
+	hosts := args.List(command.Hosts)
 	if p.name == "" { // two directories of one name must not share their volumes
 		p.name = "pgquorum-" + randomHex(3)
 	}
 	p.name = strings.ToLower(p.name)
 	switch {
-	case err != nil:
-	case set.NArg() > 0 && hosts != nil:
-		err = fmt.Errorf("unexpected argument %q: separate the hosts by commas, without spaces", set.Arg(0))
-	case set.NArg() > 0:
-		err = fmt.Errorf("unexpected argument %q", set.Arg(0))
 	case !regexp.MustCompile(`^[a-z0-9][a-z0-9_-]*$`).MatchString(p.name):
 		err = fmt.Errorf("--name %q: Compose takes letters, digits, dashes and underscores", p.name)
 	case !regexp.MustCompile(`^\w[\w./:@-]*$`).MatchString(p.image):
@@ -100,7 +76,7 @@ func parseArgs(args []string, image string, stdout io.Writer) (p project, dir st
 			err = fmt.Errorf("--hosts: %w", err)
 		}
 	}
-	return p, dir, err
+	return p, err
 }
 
 func (p project) nextSteps() string {

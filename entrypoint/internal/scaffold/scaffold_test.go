@@ -5,6 +5,7 @@ package scaffold
 import (
 	"errors"
 	"flag"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -12,6 +13,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the files in compose/")
@@ -27,7 +31,7 @@ func must(t *testing.T, err error) {
 
 func run(dir string, args ...string) (string, error) {
 	var out strings.Builder
-	err := runUnder(false, append([]string{"--dir", dir}, args...), "pgquorum:18", &out)
+	err := runLine(false, dir, args, &out)
 	return out.String(), err
 }
 
@@ -87,7 +91,7 @@ func TestPodman(t *testing.T) {
 		for podman, up := range map[bool]string{false: "docker compose up -d", true: "podman compose up -d"} {
 			var out strings.Builder
 			dir := t.TempDir()
-			must(t, runUnder(podman, append([]string{"--dir", dir}, args...), "pgquorum:18", &out))
+			must(t, runLine(podman, dir, args, &out))
 			if text := contents(t, dir)[env]; strings.Contains(text, "\nPGQUORUM_RESTART=always\n") != podman {
 				t.Errorf("Podman %t: %s is %q", podman, env, text)
 			}
@@ -175,4 +179,12 @@ func TestBadArguments(t *testing.T) {
 	if _, err := run(filepath.Join(t.TempDir(), "out")); err == nil || !strings.Contains(err.Error(), `-v "$PWD:`) {
 		t.Errorf("without a mount: %v", err)
 	}
+}
+
+func runLine(podman bool, dir string, words []string, out io.Writer) error {
+	args, err := command.Named("init").Parse(append([]string{"--dir", dir}, words...), time.Now())
+	if err != nil {
+		return errors.Join(err, ErrUsage)
+	}
+	return runUnder(podman, args, "pgquorum:18", out)
 }

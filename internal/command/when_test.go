@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package cli
+package command
 
 import (
 	"testing"
@@ -30,6 +30,14 @@ func TestParseWhen(t *testing.T) {
 		at, err := parseWhen(text, now)
 		if (err != nil) != (want == "") || err == nil && at.UTC().Format(time.DateTime) != want {
 			t.Errorf("%q: %v, %v; want %q", text, at, err, want)
+		}
+	}
+}
+
+func TestParseSchedule(t *testing.T) {
+	for _, text := range []string{"2027-01-31T02:00Z", "2027-01-31T03:00+01", "2027-01-31 03:00:00+0100", "2027-01-30T21:00:00.000400-05:00"} {
+		if at, err := ParseSchedule(text); at != 1801360800000 || err != nil {
+			t.Errorf("%s: %d, %v", text, at, err)
 		}
 	}
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package cli
+package command
 
 import (
 	"errors"
@@ -53,4 +53,22 @@ func nextOccurrence(clock, now time.Time) time.Time {
 		at = at.AddDate(0, 0, 1)
 	}
 	return at
+}
+
+// ParseSchedule converts an ISO 8601 time with a time zone to cluster.Request.At. It never returns zero, which would
+// mean now.
+func ParseSchedule(text string) (unixMS int64, err error) {
+	for _, clock := range []string{"15:04:05", "15:04"} {
+		for _, zone := range []string{"Z07:00", "Z0700", "Z07"} {
+			at, err := time.Parse("2006-01-02T"+clock+zone, strings.Replace(text, " ", "T", 1))
+			switch {
+			case err != nil:
+			case at.UnixMilli() <= 0:
+				return 0, errors.New(text + " is in the past")
+			default:
+				return at.UnixMilli(), nil
+			}
+		}
+	}
+	return 0, fmt.Errorf("%q is not a time with a time zone, such as 2027-01-31T03:00+01:00", text)
 }

@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cluster
+
+import "strings"
+
+// Outcome is how a request has ended.
+type Outcome string
+
+// The outcomes.
+const (
+	OutcomeDone    Outcome = "done"
+	OutcomeRefused Outcome = "refused" // nothing has changed
+	OutcomeFailed  Outcome = "failed"  // it has ended without its effect, and may have changed something
+	OutcomeUnknown Outcome = "unknown" // it may still take effect
+)
+
+// Response answers a Request when it has ended. Outcome.Response makes one.
+type Response struct {
+	ID  uint64 `json:"id"`
+	OK  bool   `json:"ok"`  // the outcome is OutcomeDone
+	Msg string `json:"msg"` // for people: the result, or the reason why there is none
+
+	Outcome Outcome `json:"outcome,omitempty"` // empty from a node of release 0.2.0 or older: see WithOutcome
+	// NeedsConfirmation: Msg says what would be lost, and has the command that goes ahead.
+	NeedsConfirmation bool `json:"needs_confirmation,omitempty"`
+}
+
+// NothingDoneSuffix ends the message of a refusal. Nodes of release 0.2.0 and older recognise a refusal by it.
+const NothingDoneSuffix = "; nothing was done"
+
+// Response returns a response with this outcome.
+func (o Outcome) Response(msg string) Response {
+	if o == OutcomeRefused {
+		msg += NothingDoneSuffix
+	}
+	return Response{OK: o == OutcomeDone, Msg: msg, Outcome: o}
+}
+
+// Reason returns the message for use inside another one, where "nothing was done" may not hold.
+func (r Response) Reason() string { return strings.TrimSuffix(r.Msg, NothingDoneSuffix) }
+
+// WithOutcome completes the response of a node of release 0.2.0 or older. It is the only code that reads a message. Those
+// releases do not tell a failure from an unknown outcome, so both are unknown.
+func (r Response) WithOutcome() Response {
+	switch {
+	case r.Outcome != "":
+		return r
+	case r.OK:
+		r.Outcome = OutcomeDone
+	case strings.HasSuffix(r.Msg, NothingDoneSuffix):
+		r.Outcome = OutcomeRefused
+	default:
+		r.Outcome = OutcomeUnknown
+	}
+	r.NeedsConfirmation = strings.Contains(r.Msg, "To do it: ") || strings.Contains(r.Msg, "Otherwise: pgquorum failover --may-lose-commits")
+	return r
+}

@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package command
+
+import "fmt"
+
+// Parameters of the commands for containers and scripts.
+var (
+	Ready   = Param{Name: "ready", Help: "succeed only while the node serves or streams"}
+	Dir     = Param{Name: "dir", Kind: KindText, Placeholder: "DIRECTORY", Default: "/out", Help: "the directory to write to"}
+	Image   = Param{Name: "image", Kind: KindText, Placeholder: "IMAGE", Help: "the image that the cluster runs (default: pgquorum's, for this version of Postgres)"}
+	Project = Param{Name: "name", Kind: KindText, Placeholder: "NAME", Help: "the name of the Compose project (default: pgquorum and a random suffix)"}
+	Hosts   = Param{Name: "hosts", Kind: KindText, Placeholder: "NAME=IP,...", List: true, Help: "write a directory for each of three or more machines"}
+)
+
+func containerCommands() []Spec {
+	return []Spec{
+		{
+			Op: "init", Help: "write a compose file, secrets and .env for a new cluster",
+			Params: []Param{Dir, Image, Project, Hosts}, Words: initWords,
+			Examples: []Example{{"--dir /out --name shop", `three nodes on one machine; from the host: docker run --rm -v "$PWD:/out" IMAGE init`}},
+		},
+		{
+			Op: "run", Help: "run Postgres (the container's entrypoint); arguments as for the image's own",
+			Verbatim: true, Synopsis: "[ARGUMENTS OF postgres]",
+			Examples: []Example{{"postgres -c shared_buffers=1GB", "with a setting for this node alone"}},
+		},
+		{
+			Op: "gateway", Help: "route clients to the primary, in a container without Postgres",
+			Examples: []Example{{"", "as the command of a container that has PGQUORUM_PEERS"}},
+		},
+		{
+			Op: "health", Help: "check that this node is alive (--ready: and serving)",
+			Params:   []Param{Ready, JSON},
+			Examples: []Example{{"--ready", "succeeds only while this node serves or streams"}},
+		},
+		{
+			Op: "ca", Help: "print the CA certificate for clients (sslmode=verify-full)",
+			Params:   []Param{JSON},
+			Examples: []Example{{"> root.crt", "save it, for sslrootcert"}},
+		},
+		{
+			Op: "completion", Help: "print the completion script for bash or zsh",
+			Verbatim: true, Synopsis: "bash|zsh",
+			Examples: []Example{{"bash > ~/.pgquorum.bash", "save the script, to source it from .bashrc"}},
+		},
+		{
+			Op: "kit", Help: "save this image's Postgres binaries to the volume now, for a major upgrade",
+			Examples: []Example{{"", "on each node, before you change to an image of a newer major version"}},
+		},
+		{
+			Op: "extension", Help: "in a Dockerfile: install the files for CREATE EXTENSION pgquorum",
+			Examples: []Example{{"", "in a RUN instruction, as root"}},
+		},
+		{
+			Op: "version", Help: "print the version",
+			Params:   []Param{JSON},
+			Examples: []Example{{"--json", "for scripts"}},
+		},
+	}
+}
+
+func initWords(words []string, a Args) error {
+	switch {
+	case len(words) == 0:
+		return nil
+	case a.Given(Hosts):
+		return fmt.Errorf("unexpected argument %q: separate the hosts by commas, without spaces", words[0])
+	}
+	return fmt.Errorf("unexpected argument %q", words[0])
+}

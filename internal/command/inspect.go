@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package command
+
+// Parameters of the commands that inspect the cluster.
+var (
+	Watch = Param{Name: "watch", Short: "w", Help: "repeat until interrupted"}
+	Every = Param{Name: "every", Kind: KindDuration, Placeholder: "duration", Default: "1s", Help: "interval for --watch"}
+	Epoch = Param{Name: "epoch", Kind: KindText, Placeholder: "EPOCH", Positional: true}
+	PID   = Param{Name: "pid", Kind: KindText, Placeholder: "PID", Positional: true, Missing: "PID must be a number from the column pid of pg_stat_activity"}
+)
+
+func inspectCommands() []Spec {
+	return []Spec{
+		{
+			Op: "status", Help: "show the cluster as this node sees it (--watch: live)",
+			Params:   []Param{JSON, Watch, Every},
+			Examples: []Example{{"-w", "follow a failover or a restart live"}, {"--json", "for scripts; the exit code is 2 without a primary"}},
+		},
+		{
+			Op: "doctor", Help: "check all nodes for problems and suggest fixes",
+			Params:   []Param{JSON},
+			Examples: []Example{{"", "check all nodes; the exit code is 1 if there is a problem"}, {"--json", "the same checks, for scripts"}},
+		},
+		{
+			Op: "history", Help: "list failovers and switchovers with their outage and cause",
+			Params:   []Param{JSON},
+			Examples: []Example{{"", "one line for each change of primary"}},
+		},
+		{
+			Op: "explain", Help: "explain the last failover or switchover, or that of EPOCH",
+			Params:   []Param{Epoch, JSON},
+			Examples: []Example{{"", "the last change of primary"}, {"2", "the one that began epoch 2"}},
+		},
+		{
+			Op: "discarded", Help: "list transactions discarded after a failover, and where their rows are saved",
+			Params:   []Param{JSON},
+			Examples: []Example{{"", "after a failover, see what the old primary gave up"}},
+		},
+		{
+			Op: "client", Help: "show the address of the client of backend PID, even behind a gateway",
+			Params:   []Param{PID, JSON, Node.described("the backend runs on NODE, not on the primary")},
+			Examples: []Example{{"4711", "for a pid in pg_stat_activity on the primary"}, {"4711 --node pg2", "for one on a standby"}},
+		},
+		{
+			Op: "backups", Help: "list what can be restored from PGQUORUM_BACKUP",
+			Params:   []Param{JSON},
+			Examples: []Example{{"", "list the base backups and the times that can be restored"}},
+		},
+		{
+			Op: "report", Help: "print status, history and settings for a bug report, without secrets",
+			Params:   []Param{JSON},
+			Examples: []Example{{"> report.txt", "save it, to attach it to a bug report"}},
+		},
+		{
+			Op: "psql", Help: "connect psql to the primary, from any node",
+			Verbatim: true, Synopsis: "[ARGUMENTS OF psql]",
+			Examples: []Example{{"", "an interactive session"}, {"-d shop -c 'SELECT count(*) FROM orders'", "one statement"}},
+		},
+	}
+}

@@ -1,0 +1,176 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package command
+
+import (
+	"errors"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// Parameters of the commands that manage the cluster.
+var (
+	Cancel         = Param{Name: "cancel", NotInBody: true, Help: "end the one in progress; Ctrl-C only ends the wait for it"} // DELETE over HTTP
+	Wait           = Param{Name: "wait", NotInBody: true, Help: "show progress, and exit with 0 only when the backup is complete and restorable"}
+	NoWait         = Param{Name: "no_wait", NotInBody: true, Help: "exit as soon as the clone begins"}
+	MayLoseCommits = Param{Name: "may_lose_commits", Help: "delete the data even if it may hold commits that no other node has"}
+
+	oneNode       = Node.positional().required("name the node")
+	candidate     = Param{Name: Node.Name, JSON: "candidate", Kind: KindAnyNode, Placeholder: "NODE", Positional: true}
+	mayLoseSlots  = Param{Name: "may_lose_slots", Help: "switch over even if the new primary lacks logical replication slots"}
+	finish        = Param{Name: "finish"}
+	undo          = Param{Name: "undo", Help: "roll back the last upgrade; without --may-lose-commits, only show what would be lost"}
+	takeOver      = Param{Name: "take_over", Help: "if the existing backups may be another cluster's: leave them, and continue in a new folder"}
+	transactionID = Param{Name: "id", Kind: KindText, Placeholder: "ID", Positional: true, Missing: "give the id that the client saved before COMMIT"}
+	oldCluster    = Param{Name: "cluster", Kind: KindText, Placeholder: "CLUSTER", Positional: true}
+	at            = Param{
+		Name: "at", JSON: "scheduled_at", Kind: KindTime, Placeholder: "TIME",
+		Help: `schedule it for TIME: 03:00, "2027-01-30 03:00", RFC 3339 or +2h; in UTC, unless it has an offset`,
+	}
+)
+
+// build makes the request of a command that has some of the parameters above.
+func build(a Args) (r cluster.Request, err error) {
+	r = cluster.Request{
+		Target: a.Node(), At: a.Number(at), Cancel: a.Bool(Cancel), Undo: a.Bool(undo), Finish: a.Bool(finish),
+		MayLose: a.Bool(MayLoseCommits), MayLoseSlots: a.Bool(mayLoseSlots), TakeOver: a.Bool(takeOver),
+		Transaction: a.Text(transactionID), Old: a.Text(oldCluster),
+	}
+	switch {
+	case r.Undo && r.Finish:
+		err = errors.New("give --undo or --finish, not both")
+	case r.Cancel && (r.Undo || r.Finish):
+		err = errors.New("--cancel takes neither --undo nor --finish")
+	case r.Cancel && (a.Given(at) || a.Given(Node)):
+		err = errors.New("--cancel takes no node and no time")
+	}
+	return r, err
+}
+
+func manageCommands() []Spec {
+	return []Spec{
+		{
+			Op: cluster.OpSwitchover, Help: "switch over to NODE, or to the best standby",
+			Params: []Param{candidate, at, mayLoseSlots, Cancel.described("cancel the scheduled one"), Timeout},
+			Build:  build, Slow: true, Route: "POST /switchover",
+			Functions: []Function{
+				{Params: []Param{candidate}},
+				{Suffix: "_at", Help: "schedule a switchover", Params: []Param{at.required("the time must not be null"), candidate, mayLoseSlots}},
+				{Suffix: "_cancel", Help: "cancel the scheduled switchover", Implies: &Cancel},
+			},
+			Examples: []Example{
+				{"", "now, to the best standby"},
+				{"pg2 --at 03:00", "to pg2, the next time that it is 03:00 in UTC"},
+				{"--at 03:00+01:00", "the same time of day, one hour east of UTC"},
+				{"--at +2h", "in two hours"},
+				{"--cancel", "cancel the scheduled switchover"},
+			},
+		},
+		{
+			Op: cluster.OpFailover, Help: "elect another primary immediately, without a clean shutdown of the old one",
+			Params: []Param{MayLoseCommits.described("continue without the acknowledged commits that only lost nodes have"), Timeout},
+			Build:  build, Route: "POST /failover", Functions: function(MayLoseCommits),
+			Examples: []Example{{"", "replace a primary that cannot shut down cleanly"}},
+		},
+		{
+			Op: cluster.OpPause, Help: "pause automatic failover: only commands change the primary",
+			Params: []Param{Timeout}, Build: build, Route: "POST /pause", Functions: function(),
+			Examples: []Example{{"", "before maintenance that would look like a failure"}},
+		},
+		{
+			Op: cluster.OpResume, Help: "resume automatic failover",
+			Params: []Param{Timeout}, Build: build, Route: "POST /resume", Functions: function(),
+			Examples: []Example{{"", "after the maintenance"}},
+		},
+		{
+			Op: cluster.OpRestart, Help: "restart Postgres on all nodes, standbys first, or only on NODE",
+			Params: []Param{Node.positional().described("the one node to restart"), Cancel, Timeout.withDefault("1h0m0s")},
+			Build:  build, Slow: true, Route: "POST /restart",
+			Functions: []Function{{Params: []Param{Node}}, {Suffix: "_cancel", Help: "cancel the running restart", Implies: &Cancel}},
+			Examples: []Example{
+				{"", "put pending settings into effect on all nodes"},
+				{"pg3", "restart only the Postgres of pg3"},
+				{"--cancel", "leave out the nodes whose turn has not come"},
+			},
+		},
+		{
+			Op: cluster.OpReload, Help: "reload the configuration files of Postgres on all nodes",
+			Params: []Param{Node.positional().described("the one node that reloads"), Timeout},
+			Build:  build, Route: "POST /reload", Functions: function(), Awaited: true,
+			Examples: []Example{{"", "after an edit of a configuration file"}, {"pg3", "only on pg3"}},
+		},
+		{
+			Op: cluster.OpReinit, Help: "clone the standby NODE again",
+			Params: []Param{
+				oneNode.described("the standby to clone again"),
+				MayLoseCommits,
+				NoWait,
+				Timeout.described("how long to wait for the result; the clone has no limit unless this is given"),
+			},
+			Build: build, Route: "POST /reinitialize", Functions: function(oneNode, MayLoseCommits),
+			Examples: []Example{{"pg3", "clone pg3, and wait until it streams"}, {"pg3 --no-wait", "only begin the clone"}},
+		},
+		{
+			Op: cluster.OpRotateKeys, Help: "replace the cluster's certificates and keys without an outage",
+			Params: []Param{finish.described("stop trusting the old CA, once all clients have the new one from pgquorum ca"), Timeout},
+			Build:  build, Slow: true, Route: "POST /rotate-keys", Functions: function(finish),
+			Examples: []Example{{"", "begin; then give clients the new output of pgquorum ca"}, {"--finish", "stop trusting the old CA"}},
+		},
+		{
+			Op: cluster.OpAdd, Help: "allow a new node to join as NODE",
+			Params: []Param{oneNode, Timeout}, Build: build, Route: "POST /member/add", Functions: function(oneNode),
+			Examples: []Example{{"pg4", "allow pg4 to join, and then start its container"}},
+		},
+		{
+			Op: cluster.OpRemove, Help: "remove NODE, running or not, and keep its data",
+			Params: []Param{oneNode, Timeout}, Build: build, Route: "POST /member/remove", Functions: function(oneNode),
+			Examples: []Example{{"pg4", "remove pg4, and then its container"}},
+		},
+		{
+			Op: cluster.OpBackup, Help: "take a base backup now",
+			Params: []Param{Wait, takeOver, Timeout.described("how long to wait for the result; --wait has no limit unless this is given")},
+			Build:  build, Route: "POST /backup", Functions: function(),
+			Examples: []Example{{"--wait", "before a risky change: succeeds once the backup can be restored"}},
+		},
+		{
+			Op: cluster.OpUpgrade, Help: "upgrade the data to the major version of Postgres in the image",
+			Params: []Param{
+				undo, finish.described("delete the rollback copy of the last upgrade"), Cancel, Timeout,
+				MayLoseCommits.described("with --undo: discard everything written since the upgrade"),
+			},
+			Build: build, Slow: true,
+			Examples: []Example{
+				{"--timeout 3h", "after all nodes were started with the new image"},
+				{"--undo", "show what a rollback would lose"},
+				{"--finish", "delete the rollback copy"},
+			},
+		},
+		{
+			Op: cluster.OpReindex, Help: "rebuild the indexes affected by a collation change in the image",
+			Params: []Param{Timeout}, Build: build,
+			Examples: []Example{{"", "when pgquorum status advises it"}},
+		},
+		{
+			Op: cluster.OpMakeRoom, Help: "on a standby that is down for lack of disk space: delete its data and clone it again",
+			Params: []Param{MayLoseCommits, Timeout}, Build: build,
+			Examples: []Example{{"", "in the container of the standby whose disk is full"}},
+		},
+		{
+			Op: cluster.OpTransaction, Help: "show whether transaction ID committed, even across a failover",
+			Params: []Param{transactionID, JSON, Timeout},
+			Build:  build, Route: "GET /transaction/ID", Functions: function(transactionID), ReadOnly: true,
+			Examples: []Example{{`"$id"`, "after a lost connection, with the id that the client saved before COMMIT"}},
+		},
+		{
+			Op: cluster.OpRecover, Help: "continue with this node alone, when the others are permanently lost",
+			Params: []Param{oldCluster, Timeout}, Build: build,
+			Examples: []Example{{"", "a dry run: shows what may be lost, and the command that does it"}},
+		},
+		{
+			Op: cluster.OpPromote, Help: "stop following the server in PGQUORUM_FOLLOW, and take writes",
+			Params:   []Param{MayLoseCommits.described("the source is lost: give up the commits that have not arrived here"), Timeout},
+			Build:    build,
+			Examples: []Example{{"", "after a clean shutdown of the source"}, {"--may-lose-commits", "when the source is lost"}},
+		},
+	}
+}

@@ -1,0 +1,109 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package command
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// Spec describes a command.
+type Spec struct {
+	Op       cluster.Op // its name, of one or two words
+	Help     string     // also the comment of its SQL function
+	Params   []Param
+	Examples []Example // the first one stands for it in the help of its group
+
+	// Words reads the positional arguments, if they are more than one word for each Param. Synopsis then describes them.
+	Words    func(words []string, into Args) error
+	Synopsis string
+	// Verbatim commands get their arguments unparsed.
+	Verbatim bool
+
+	Route     string     // the method and path on the HTTP port; the body of a POST has the Params
+	Functions []Function // in SQL
+	ReadOnly  bool       // its functions change nothing, so the gateway may repeat them
+
+	// Build validates the combination of arguments, and makes the request that a node executes. It is nil if there is none.
+	Build func(Args) (cluster.Request, error)
+	// Slow requests take as long as the amount of data or WAL demands.
+	Slow bool
+	// Awaited requests leave the calling session alone, so their SQL function waits for the result.
+	Awaited bool
+}
+
+// Example is a use of a command: its arguments as typed into a shell, and what it does.
+type Example struct{ Args, Does string }
+
+// Function is an SQL function of a command. A released one keeps its arguments, because a change would drop its grants. A
+// new option therefore gets a function of its own.
+type Function struct {
+	Suffix  string // after the command's name
+	Help    string // default: the command's
+	Params  []Param
+	Implies *Param // a Bool that the call sets
+}
+
+func function(params ...Param) []Function { return []Function{{Params: params}} }
+
+// FunctionName returns the name of one of the command's functions in schema pgquorum.
+func (s Spec) FunctionName(f Function) string {
+	return strings.NewReplacer(" ", "_", "-", "_").Replace(string(s.Op)) + f.Suffix
+}
+
+// Has reports whether the command takes a parameter.
+func (s Spec) Has(p Param) bool {
+	return slices.ContainsFunc(s.Params, func(own Param) bool { return own.Name == p.Name })
+}
+
+// Request validates the arguments, from whichever interface they come, and returns the request.
+func (s Spec) Request(a Args) (cluster.Request, error) {
+	if err := a.Require(s.Params); err != nil {
+		return cluster.Request{}, err
+	}
+	if s.Build == nil {
+		return cluster.Request{}, errors.New("unknown command " + string(s.Op))
+	}
+	r, err := s.Build(a)
+	r.Op = s.Op
+	return r, err
+}
+
+// Section is a group of commands in the help.
+type Section struct {
+	Title    string
+	Commands []Spec
+}
+
+// Sections returns the commands in the order of the help. Callers must not change the result.
+var Sections = sync.OnceValue(func() []Section {
+	return []Section{
+		{"Inspect the cluster", inspectCommands()},
+		{"Manage the cluster", manageCommands()},
+		{"Configure Postgres", slices.Concat(configCommands(), hbaCommands())},
+		{"Key-value store (works while Postgres is down)", StoreCommands()},
+		{"For containers and scripts", containerCommands()},
+	}
+})
+
+// All returns all commands.
+func All() (all []Spec) {
+	for _, section := range Sections() {
+		all = append(all, section.Commands...)
+	}
+	return all
+}
+
+// Named returns a command. One that does not exist has only its name.
+func Named(op cluster.Op) Spec {
+	for _, s := range All() {
+		if s.Op == op {
+			return s
+		}
+	}
+	return Spec{Op: op}
+}
