@@ -40,6 +40,7 @@ func TestHelpVerb(t *testing.T) {
 
 // TestExamples: each example for a command that talks to the node is accepted, as a shell splits it.
 func TestExamples(t *testing.T) {
+	nodeIsDown := regexp.MustCompile("socket|PGQUORUM_PRESTART") // the latter if this machine runs a Postgres
 	for _, c := range command.All() {
 		for _, e := range c.Examples {
 			line := string(c.Op) + " " + e.Args
@@ -48,7 +49,7 @@ func TestExamples(t *testing.T) {
 			}
 			var out strings.Builder
 			env := []string{"PGQUORUM_PEERS=;", "PGQUORUM_STATE_DIR=" + t.TempDir()} // a node that is down, without peers
-			if code := run(t.Context(), shellWords(t, line), env, nil, &out, &out); code == exitUsage || !strings.Contains(out.String(), "socket") {
+			if code := run(t.Context(), shellWords(t, line), env, nil, &out, &out); code == exitUsage || !nodeIsDown.MatchString(out.String()) {
 				t.Errorf("pgquorum %s: code %d: %s", line, code, &out)
 			}
 		}

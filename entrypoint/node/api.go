@@ -87,24 +87,7 @@ func (r *cachedAPINode) Request(ctx context.Context, o cluster.Request) (cluster
 	return r.apiNode.Request(ctx, o)
 }
 
-// Request executes an operator's request, and adds notes on possible data loss to the response.
+// Request executes an operator's request.
 func (a apiNode) Request(ctx context.Context, r cluster.Request) (cluster.Response, error) {
-	if a.n.shell == nil { // the node is inactive
-		return cluster.Response{}, errNotReady
-	}
-	if r.Op == cluster.OpPromote {
-		return a.n.promote(ctx, r), nil
-	}
-	if a.n.standby.Load() != nil {
-		return cluster.Response{Msg: "a standby cluster has no primary, and takes no command but pgquorum promote"}, nil
-	}
-	if err := checkSchedule(r, time.Now()); err != nil {
-		return refusal(err), nil
-	}
-	if isConfigOp(r.Op) {
-		return a.n.routeConfigRequest(ctx, r), nil
-	}
-	res, err := a.n.shell.request(ctx, a.n.prepareKeyRequest(r))
-	res.Msg = a.lossNotes(ctx, r, res) + res.Msg
-	return res, err
+	return a.n.operator.Execute(ctx, r)
 }

@@ -49,8 +49,8 @@ func (n *node) fail(err error) {
 func (n *node) servers(ctx context.Context) ([]component, error) {
 	cfg := &n.opt.Config
 	o := api.Options{
-		Node: apiNode{n}, CA: n.caCertificate, Facts: n.facts, Client: gatewayClients{n}.find, Log: n.log, Port: cfg.APIPort, Counters: n.counters,
-		Store: n.kv, Token: cfg.APIToken.Reveal(), Config: n.nodeConfig,
+		Node: apiNode{n}, CA: n.caCertificate, Facts: n.operator.Facts, Client: n.operator.Client, Log: n.log, Port: cfg.APIPort, Counters: n.counters,
+		Store: n.kv, Token: cfg.APIToken.Reveal(), Config: n.operator.NodeConfig,
 	}
 	o.VerbatimToken = cfg.Verbatim.APIToken.Reveal()
 	sock, err := api.ListenSocket(n.opt.Postgres.RunDir, -1, -1)
@@ -60,7 +60,7 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 	local := api.NewLocal(o)
 	list := []component{{"local api", func(ctx context.Context) error { return api.ServeLocal(ctx, sock, local, n.log) }}}
 	o.Node = &cachedAPINode{apiNode: apiNode{n}}
-	n.sqlServer = sql.New(o, n.peerOperation)
+	n.sqlServer = sql.New(o, n.operator.Operation)
 	if socket, err := sql.Listen(n.opt.Postgres.RunDir); err != nil { // its path is longer than the other socket's
 		n.log.Warn("the sql functions are unavailable on this node", "err", err)
 	} else {

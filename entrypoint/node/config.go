@@ -62,24 +62,3 @@ func (n *node) replicateConfig(ctx context.Context, ticks <-chan struct{}) {
 		last = status
 	}
 }
-
-// nodeConfig returns the configuration of this node, or of a linked peer. A witness answers with the primary's.
-func (n *node) nodeConfig(ctx context.Context, name string) (c cluster.NodeConfig, err error) {
-	s := n.fsm.State()
-	if s == nil {
-		return c, errNotReady
-	}
-	if name == "" && n.opt.Agent.Witness {
-		name = string(s.NameOf(s.Primary()))
-	}
-	if name == "" || name == string(n.opt.Agent.Name) && !n.opt.Agent.Witness {
-		return n.pg.DescribeConfig(), nil
-	}
-	if err := checkDataNode(s, cluster.NodeName(name)); err != nil {
-		return c, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, configWait)
-	defer cancel()
-	err = n.queryPeer(ctx, name, cluster.Request{Op: cluster.OpNodeConfig}, &c)
-	return c, err
-}

@@ -3,9 +3,7 @@
 package node
 
 import (
-	"crypto/rand"
 	"crypto/tls"
-	"encoding/hex"
 	"errors"
 	"slices"
 	"sync"
@@ -85,18 +83,6 @@ func (n *node) applyCredentials(c fsm.Change) error {
 	}
 	n.pg.SetCredentials(credentials)
 	return nil
-}
-
-// prepareKeyRequest adds the new seed to a request for a key rotation: the agent has no randomness. A client cannot
-// choose it.
-func (n *node) prepareKeyRequest(r cluster.Request) cluster.Request {
-	r.Seed = ""
-	if r.Op == cluster.OpRotateKeys && !r.Finish {
-		seed := make([]byte, 32)
-		_, _ = rand.Read(seed) // it never fails
-		r.Seed = hex.EncodeToString(seed)
-	}
-	return r
 }
 
 // credentials derives the passwords and certificates of Postgres from the cluster's seed.

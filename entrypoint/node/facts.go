@@ -4,8 +4,6 @@ package node
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -14,7 +12,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgquorum/pgquorum/api/sql"
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cli/doctor"
 	"github.com/pgquorum/pgquorum/cluster"
@@ -22,22 +19,18 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
 )
 
-// facts returns the diagnostics for `pgquorum doctor`, of this node or of a linked peer.
-func (n *node) facts(ctx context.Context, name string) (f status.Facts, err error) {
-	if name == "" || name == string(n.opt.Agent.Name) {
-		v := apiNode{n}.View()
-		pg := n.opt.Postgres
-		f = doctor.Inspect(doctor.DataLocation{DataDir: pg.DataDir, StateDir: pg.StateDir, Args: n.pg.Args(), User: pg.Superuser})
-		if v.OwnFollower() == nil { // the nodes of a standby cluster do not connect to each other's Postgres
-			f.Checks = append(f.Checks, checkPeerPorts(ctx, v))
-		}
-		for _, d := range n.pg.Discarded() {
-			f.Discarded = append(f.Discarded, toStatusDiscarded(d))
-		}
-		return f, nil
+// facts returns this node's diagnostics for `pgquorum doctor`.
+func (n *node) facts(ctx context.Context) (f status.Facts) {
+	v := apiNode{n}.View()
+	pg := n.opt.Postgres
+	f = doctor.Inspect(doctor.DataLocation{DataDir: pg.DataDir, StateDir: pg.StateDir, Args: n.pg.Args(), User: pg.Superuser})
+	if v.OwnFollower() == nil { // the nodes of a standby cluster do not connect to each other's Postgres
+		f.Checks = append(f.Checks, checkPeerPorts(ctx, v))
 	}
-	err = n.queryPeer(ctx, name, cluster.Request{Op: cluster.OpFacts}, &f)
-	return f, err
+	for _, d := range n.pg.Discarded() {
+		f.Discarded = append(f.Discarded, toStatusDiscarded(d))
+	}
+	return f
 }
 
 // toStatusDiscarded converts a summary of discarded transactions to its API form.
@@ -97,70 +90,4 @@ func checkPeerPorts(ctx context.Context, v *view.View) status.Check {
 		c.Text = "each reaches the Postgres of the others"
 	}
 	return c
-}
-
-// peerOperation asks a peer for the outcome of an operation that was requested there in SQL.
-func (n *node) peerOperation(ctx context.Context, name, id string) (o sql.Operation, err error) {
-	err = n.queryPeer(ctx, name, cluster.Request{Op: cluster.OpRequestResult, Transaction: id}, &o)
-	return o, err
-}
-
-// queryPeer sends a request to a peer and decodes the JSON in its response.
-func (n *node) queryPeer(ctx context.Context, name string, r cluster.Request, into any) error {
-	if n.links.loop() == nil {
-		return errNotReady
-	}
-	a, err := n.shell.roundTrip(ctx, r, func(r cluster.Request) {
-		if !n.sendTo(cluster.NodeName(name), cluster.Envelope{Request: &r}) {
-			n.shell.Answer(cluster.Response{ID: r.ID, Msg: "there is no link to it"})
-		}
-	})
-	switch {
-	case err != nil:
-		return err
-	case !a.OK:
-		return errors.New(a.Msg)
-	}
-	return json.Unmarshal([]byte(a.Msg), into)
-}
-
-// answerPeer answers a peer's queryPeer.
-func (n *node) answerPeer(to cluster.NodeName, r cluster.Request) {
-	limit := 2 * dialTimeout
-	if isConfigOp(r.Op) {
-		limit = configRequestWait
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
-	defer cancel()
-	var found any
-	var err error
-	switch {
-	case r.Op == cluster.OpFacts:
-		found, err = n.facts(ctx, "")
-	case n.links.loop() == nil: // there may be no server yet
-		err = errNotReady
-	case r.Op == cluster.OpRequestResult:
-		found, err = n.sqlServer.Operation(r.Transaction)
-	case n.opt.Agent.Witness:
-		err = errWitness
-	case r.Op == opClient:
-		found, err = gatewayClients{n}.findHere(ctx, r.PID)
-	case r.Op == cluster.OpNodeConfig:
-		found = n.pg.DescribeConfig()
-	default:
-		found = n.executeConfigRequest(ctx, r)
-	}
-	a := cluster.Response{ID: r.ID, OK: err == nil}
-	if err != nil {
-		a.Msg = err.Error()
-	} else {
-		text, _ := json.Marshal(found) // plain values: it cannot fail
-		a.Msg = string(text)
-	}
-	n.sendTo(to, cluster.Envelope{Response: &a})
-}
-
-func (n *node) sendTo(to cluster.NodeName, env cluster.Envelope) (sent bool) {
-	env.ClusterID, env.From, env.Boot = *n.clusterID.Load(), n.opt.Agent.Self, n.opt.Agent.Boot
-	return n.tr.Load().SendName(to, env.Encode())
 }

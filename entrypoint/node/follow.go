@@ -6,9 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -18,7 +16,6 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/entrypoint/archive"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/follow"
-	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/raft"
 )
@@ -151,29 +148,6 @@ func (n *node) mayBeginFollowing(began time.Duration) func() error {
 		}
 		return nil
 	}
-}
-
-// promote executes `pgquorum promote`, and waits until the cluster takes writes.
-func (n *node) promote(ctx context.Context, r cluster.Request) cluster.Response {
-	notes := ""
-	if s := n.standby.Load(); s != nil {
-		var err error
-		if notes, err = n.follower.Promote(ctx, s.offers, r.MayLose); err != nil {
-			return cluster.Response{Msg: err.Error() + cluster.NothingDoneSuffix}
-		}
-	} else if !n.hasFollowed() {
-		return cluster.Response{Msg: "this node follows no other server. To make another node the primary: pgquorum switchover NODE"}
-	}
-	var primary cluster.NodeName
-	if err := poll.Until(ctx, 20*time.Millisecond, func() (bool, error) {
-		if v := (apiNode{n}).View(); v.ServingPrimary() != 0 {
-			primary = v.State.NameOf(v.ServingPrimary())
-		}
-		return primary != "", nil
-	}); err != nil {
-		return cluster.Response{Msg: "the promotion is final, but there is no primary yet: see pgquorum status" + notes}
-	}
-	return cluster.Response{OK: true, Msg: fmt.Sprintf("the cluster is promoted, and %s is the primary", primary) + strings.TrimSuffix(notes, ".")}
 }
 
 // describe adds the nodes of the standby cluster to a view.

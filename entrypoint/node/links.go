@@ -14,6 +14,7 @@ import (
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/operator"
 	"github.com/pgquorum/pgquorum/raft"
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
@@ -296,8 +297,8 @@ func (k *links) handleEnvelope(from transport.Hello, env cluster.Envelope) {
 	if id := *k.n.clusterID.Load(); id == "" || env.ClusterID != id {
 		return
 	}
-	if r := env.Request; r != nil && (r.Op == cluster.OpFacts || r.Op == cluster.OpRequestResult || r.Op == cluster.OpNodeConfig || r.Op == opClient || isConfigOp(r.Op)) {
-		go k.n.answerPeer(from.Name, *r)
+	if r := env.Request; r != nil && operator.AnswersPeer(r.Op) {
+		go k.n.operator.AnswerPeer(from.Name, *r)
 		return
 	}
 	if env.Join != nil && !k.mayJoin(from, env.Join.Member) {

@@ -26,6 +26,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/follow"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/format1"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/gatewayproc"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/operator"
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
 	"github.com/pgquorum/pgquorum/gateway"
 	"github.com/pgquorum/pgquorum/internal/poll"
@@ -99,6 +100,7 @@ type node struct {
 	finishBackups  func()                             // waits until the last WAL is archived
 	backupAdvanced chan struct{}                      // from the agent to the supervisor
 
+	operator  *operator.Service
 	counters  *api.Counters
 	kv        *keys.Service
 	sqlServer *sql.Server
@@ -255,7 +257,7 @@ func (n *node) prepare(ctx context.Context) error {
 	if err := n.openPostgres(); err != nil {
 		return err
 	}
-	n.shell = newShell(n)
+	n.shell, n.operator = newShell(n), newOperator(n)
 	n.persisted.level = n.files.needs.Level
 	empty := ""
 	n.clusterID.Store(&empty)

@@ -73,6 +73,7 @@ func (n *node) runInactive(ctx context.Context) (int, error) {
 	empty := ""
 	n.clusterID.Store(&empty)
 	n.pg = inactivePostgres{opt: n.opt.Postgres}
+	n.operator = newOperator(n)
 	servers, err := n.servers(ctx)
 	if err != nil {
 		return exitFailure, err

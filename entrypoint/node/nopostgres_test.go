@@ -5,8 +5,11 @@ package node
 import (
 	"context"
 	"errors"
+	"net/http"
+	"net/http/httptest"
 	"net/netip"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -16,6 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/operator"
 	"github.com/pgquorum/pgquorum/gateway"
 	"github.com/pgquorum/pgquorum/internal/command"
 	"github.com/pgquorum/pgquorum/raft"
@@ -55,7 +59,7 @@ func nodeWithoutPostgres(t *testing.T, kind string) *node {
 		defer stop()
 		if err := pollUntil(soon, func() error {
 			if n.forming.Load() == nil {
-				return errNotReady
+				return operator.ErrNotFormed
 			}
 			return nil
 		}); err != nil {
@@ -69,6 +73,7 @@ func nodeWithoutPostgres(t *testing.T, kind string) *node {
 	id := "ours"
 	n.clusterID.Store(&id)
 	n.shell, n.opt.Postgres.DataDir = newShell(n), ""
+	n.operator = newOperator(n)
 	n.tr.Store(startTransport(t, transport.Hello{Name: "w"}, func(transport.Hello) error { return nil }))
 	if _, err := n.servers(ctx); err != nil {
 		t.Fatal(err)
@@ -93,9 +98,9 @@ func nodeWithoutPostgres(t *testing.T, kind string) *node {
 func TestWithoutPostgres(t *testing.T) {
 	type ask func(context.Context, *node) error
 	requests := map[string]ask{
-		"facts":            func(ctx context.Context, n *node) error { _, err := n.facts(ctx, ""); return err },
-		"facts of a peer":  func(ctx context.Context, n *node) error { _, _ = n.facts(ctx, "b"); return nil },
-		"order of a peer":  func(ctx context.Context, n *node) error { _, _ = n.peerOperation(ctx, "b", "1"); return nil },
+		"facts":            func(ctx context.Context, n *node) error { _, err := n.operator.Facts(ctx, ""); return err },
+		"facts of a peer":  func(ctx context.Context, n *node) error { _, _ = n.operator.Facts(ctx, "b"); return nil },
+		"order of a peer":  func(ctx context.Context, n *node) error { _, _ = n.operator.Operation(ctx, "b", "1"); return nil },
 		"status":           func(_ context.Context, n *node) error { api.Status(apiNode{n}.View()); return nil },
 		"health":           func(_ context.Context, n *node) error { api.Ready(apiNode{n}.View()); return nil },
 		"ca":               func(_ context.Context, n *node) error { n.caCertificate(); return nil },
@@ -105,7 +110,7 @@ func TestWithoutPostgres(t *testing.T) {
 	for _, op := range []cluster.Op{cluster.OpFacts, cluster.OpRequestResult} {
 		requests["a peer asks for "+string(op)] = func(_ context.Context, n *node) error {
 			if n.tr.Load() != nil { // an inactive node has no peers
-				n.answerPeer("b", cluster.Request{Op: op})
+				n.operator.AnswerPeer("b", cluster.Request{Op: op})
 			}
 			return nil
 		}
@@ -179,5 +184,22 @@ func TestWitnessExitsWithItsError(t *testing.T) {
 	n.fail(errFake)
 	if _, err := n.run(t.Context()); !errors.Is(err, errFake) || n.loop == nil {
 		t.Errorf("the agent has run: %t; the error is %v", n.loop != nil, err)
+	}
+}
+
+// A command that the node cannot begin has changed nothing, so its code is 412 and not 503.
+func TestEarlyRefusalsOverHTTP(t *testing.T) {
+	n := nodeWithoutPostgres(t, "witness that waits")
+	port := api.NewHTTP(api.Options{Node: apiNode{n}, Token: "t"})
+	for why, standby := range map[string]*standbyCluster{
+		"not formed yet":    nil,
+		"a standby cluster": {offers: []cluster.Offer{{Name: "w", Follow: &cluster.FollowStatus{}}}},
+	} {
+		n.standby.Store(standby)
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "https://w/pause", nil)
+		r.SetBasicAuth("", "t")
+		if port.ServeHTTP(w, r); w.Code != http.StatusPreconditionFailed || !strings.Contains(w.Body.String(), why) {
+			t.Errorf("%s: code %d: %s", why, w.Code, w.Body)
+		}
 	}
 }

@@ -31,7 +31,7 @@ func (s *shell) Recover(st *cluster.State, r cluster.Response) {
 		}
 		err := s.n.files.saveRecovery(g)
 		if err != nil {
-			r.OK, r.Msg = false, err.Error()
+			r.OK, r.Outcome, r.Msg = false, cluster.OutcomeFailed, err.Error()
 		}
 		s.Answer(r)
 		if err == nil {

@@ -3,12 +3,8 @@
 package node
 
 import (
-	"context"
-	"errors"
-	"sync"
 	"time"
 
-	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/raft"
@@ -19,17 +15,13 @@ import (
 type shell struct {
 	n *node
 
-	mu       sync.Mutex
-	requests map[uint64]chan cluster.Response
-	lastID   uint64 // starts at the boot ID, so that a late response from an earlier boot matches no request
-
 	status  *cluster.Status // the last one that was sent
 	encoded []byte
 	procs   procLimiter
 }
 
 func newShell(n *node) *shell {
-	return &shell{n: n, requests: map[uint64]chan cluster.Response{}, lastID: n.opt.Agent.Boot.ID, procs: newProcLimiter()}
+	return &shell{n: n, procs: newProcLimiter()}
 }
 
 // Send sends an envelope to a peer. Only the agent's loop calls it.
@@ -101,46 +93,7 @@ func (s *shell) ForgetLeader(campaign bool) {
 func (s *shell) SavePromise(e cluster.Epoch) error { return s.n.files.savePromise(e) }
 
 // Answer delivers the response to a waiting request.
-func (s *shell) Answer(r cluster.Response) {
-	s.mu.Lock()
-	ch := s.requests[r.ID]
-	delete(s.requests, r.ID)
-	s.mu.Unlock()
-	if ch != nil {
-		ch <- r
-	}
-}
+func (s *shell) Answer(r cluster.Response) { s.n.operator.Answer(r) }
 
 // Fatal makes PID 1 exit at once (PROTOCOL 4.9).
 func (s *shell) Fatal(err error) { s.n.fail(err) }
-
-// request posts an operator's request to the agent and waits for the response.
-func (s *shell) request(ctx context.Context, r cluster.Request) (cluster.Response, error) {
-	l := s.n.links.loop()
-	if l == nil {
-		return cluster.Response{}, errNotReady
-	}
-	return s.roundTrip(ctx, r, func(r cluster.Request) { l.Post(agent.Requested{Request: r}) })
-}
-
-var errNotReady = errors.New("the cluster is not formed yet")
-
-// roundTrip assigns the request an ID, submits it through give, and waits for the response.
-func (s *shell) roundTrip(ctx context.Context, r cluster.Request, give func(cluster.Request)) (cluster.Response, error) {
-	ch := make(chan cluster.Response, 1)
-	s.mu.Lock()
-	s.lastID++
-	r.ID = s.lastID
-	s.requests[r.ID] = ch
-	s.mu.Unlock()
-	give(r)
-	select {
-	case a := <-ch:
-		return a, nil
-	case <-ctx.Done():
-		s.mu.Lock()
-		delete(s.requests, r.ID)
-		s.mu.Unlock()
-		return cluster.Response{}, ctx.Err()
-	}
-}

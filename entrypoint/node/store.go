@@ -4,6 +4,7 @@ package node
 
 import (
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/operator"
 	keys "github.com/pgquorum/pgquorum/store"
 )
 
@@ -16,7 +17,7 @@ func (n *node) startStoreService() {
 	n.kv.Closed = func() string {
 		switch s := n.fsm.State(); {
 		case n.links.loop() == nil || s == nil:
-			return errNotReady.Error()
+			return operator.ErrNotFormed.Error()
 		case s.Level < cluster.LevelStore:
 			return "some nodes run an older version, which does not know the store: update them first"
 		case !n.hasLeader.Load():

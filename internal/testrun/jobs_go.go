@@ -41,7 +41,7 @@ func (p planner) unit(flags ...string) []job {
 // race runs the packages whose goroutines share memory. The detector needs cgo.
 func race() []job {
 	j := goTest("race", alone, "-race", "-count=1", "-timeout=10m",
-		"./api/...", "./backup/...", "./connlimit", "./entrypoint/node", "./gateway", "./internal/poll", "./lookup", "./raft/...", "./store")
+		"./api/...", "./backup/...", "./connlimit", "./entrypoint/internal/operator", "./entrypoint/node", "./gateway", "./internal/poll", "./lookup", "./raft/...", "./store")
 	j.env = []string{"CGO_ENABLED=1"}
 	j.after = []job{build("gcc", "images/prepare", "gcc")}
 	return []job{j}

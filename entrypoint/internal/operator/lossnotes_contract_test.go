@@ -2,7 +2,7 @@
 
 //go:build contract
 
-package node
+package operator
 
 import (
 	"strings"

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package node
+package operator
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -51,13 +52,13 @@ func (e configEffect) answer(op cluster.Op, r cluster.ConfigRequest, edits clust
 		names = append(names, string(cluster.FileHBA))
 	}
 	slices.Sort(names)
-	ok := true
+	outcome := cluster.OutcomeDone
 	for _, name := range slices.Compact(names) {
 		if nodes := e.without(name, set[name]); len(nodes) > 0 {
-			ok, text = false, append(text, fmt.Sprintf("The cluster's %s is not in effect on %s: see pgquorum status and pgquorum config diff", name, strings.Join(nodes, ", ")))
+			outcome, text = cluster.OutcomeFailed, append(text, fmt.Sprintf("The cluster's %s is not in effect on %s: see pgquorum status and pgquorum config diff", name, strings.Join(nodes, ", ")))
 		}
 	}
-	return cluster.Response{OK: ok, Msg: strings.Join(text, ". ")}
+	return outcome.Response(strings.Join(text, ". "))
 }
 
 // without lists the nodes that keep a change from counting. Machines may have their own value of a setting on purpose,
@@ -79,4 +80,37 @@ func (e configEffect) without(name string, set bool) (nodes []string) {
 		return overriding
 	}
 	return nodes
+}
+
+// configNotes tells the operator where the changed settings and files are not in effect, and why.
+func configNotes(v *view.View, changed []string) (notes []string) {
+	if v.State == nil {
+		return nil
+	}
+	var pending, behind []string
+	for _, m := range slices.SortedFunc(slices.Values(v.State.Members), func(a, b cluster.Member) int { return cmp.Compare(a.Name, b.Name) }) {
+		s, _ := v.StatusOf(m.Inc)
+		if m.Witness {
+			continue
+		}
+		if s == nil || s.Config == nil || s.Config.Version < v.State.Config().Version {
+			behind = append(behind, string(m.Name))
+			continue
+		}
+		pending = append(pending, s.Config.Pending...)
+		for _, name := range changed {
+			if _, own := s.Config.Own[name]; slices.Contains(s.Config.Held, name) {
+				notes = append(notes, fmt.Sprintf("%s cannot use this %s: %s", m.Name, name, s.Config.HeldWhy))
+			} else if own {
+				notes = append(notes, fmt.Sprintf("%s has its own %s, set or tuned there: see pgquorum config show --node %[1]s", m.Name, name))
+			}
+		}
+	}
+	if len(behind) > 0 {
+		notes = append(notes, "It is not applied yet on "+strings.Join(behind, ", "))
+	}
+	if slices.Sort(pending); len(pending) > 0 {
+		notes = append(notes, "A restart is pending for "+strings.Join(slices.Compact(pending), ", ")+": pgquorum restart")
+	}
+	return notes
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package node
+package operator
 
 import (
 	"context"
@@ -15,12 +15,12 @@ import (
 )
 
 // lossNotes returns what an operator must know about this node's data if the request may lose commits, or "".
-func (a apiNode) lossNotes(ctx context.Context, r cluster.Request, res cluster.Response) string {
-	name, dir := string(a.n.opt.Agent.Name), a.n.opt.Postgres.DataDir
+func (s *Service) lossNotes(ctx context.Context, r cluster.Request, res cluster.Response) string {
+	name, dir := string(s.opt.Name), s.opt.DataDir
 	switch {
 	case r.Op == cluster.OpRecover && res.OK && r.Old == "":
-		return lastCommitNote(ctx, name, dir, a.View().Local.Position) + slotsNote(dir)
-	case r.Op == cluster.OpRecover && res.OK, r.Op == cluster.OpFailover && (r.MayLose && res.OK || strings.Contains(res.Msg, cluster.BackupsFirst)):
+		return lastCommitNote(ctx, name, dir, s.node.View().Local.Position) + slotsNote(dir)
+	case r.Op == cluster.OpRecover && res.OK, r.Op == cluster.OpFailover && (r.MayLose && res.OK || res.NeedsConfirmation):
 		return slotsNote(dir)
 	}
 	return ""

@@ -1,0 +1,145 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package operator
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/api/sql"
+	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/poll"
+)
+
+// Node is what the service needs of the node that it runs on.
+type Node interface {
+	View() *view.View
+	State() *cluster.State // nil: there is none yet
+
+	// Running reports whether the agent runs. The next three methods need that.
+	Running() bool
+	Submit(cluster.Request) // to the agent, which calls Service.Answer
+	Send(to cluster.NodeName, env cluster.Envelope) (sent bool)
+	Propose(cluster.Command)
+
+	// Following reports whether this is a standby cluster. Promote ends that, unless it returns an error.
+	Following() bool
+	Promote(ctx context.Context, mayLose bool) (notes string, err error)
+
+	ConfigChanged()
+	MissedRules(context.Context) []string // of pg_hba.conf, which a gateway does not apply
+
+	Facts(context.Context) status.Facts
+	Client(ctx context.Context, pid uint32) (status.Client, error)
+	Operation(id string) (sql.Operation, error)
+}
+
+// Options configure a Service.
+type Options struct {
+	Name    cluster.NodeName
+	Witness bool
+	DataDir string
+	BootID  uint64
+	Node    Node
+	Config  Config
+}
+
+// Service executes commands on one node.
+type Service struct {
+	opt     Options
+	node    Node
+	pending *pendingRequests
+}
+
+// New returns a service.
+func New(o Options) *Service {
+	return &Service{opt: o, node: o.Node, pending: newPendingRequests(o.BootID)}
+}
+
+// ErrNotFormed is the answer of a node whose agent does not run.
+var ErrNotFormed = errors.New("the cluster is not formed yet")
+
+type handler func(*Service, context.Context, cluster.Request) cluster.Response
+
+// handlers execute the commands that do not concern who may write. route chooses the node on which they run.
+func handlers() map[cluster.Op]handler {
+	return map[cluster.Op]handler{
+		cluster.OpReload:         (*Service).reload,
+		cluster.OpConfigSet:      (*Service).configure,
+		cluster.OpConfigReset:    (*Service).configure,
+		cluster.OpConfigRollback: (*Service).configure,
+		cluster.OpHBAAdd:         (*Service).addRule,
+		cluster.OpHBARemove:      (*Service).configure,
+	}
+}
+
+// Execute executes a request, and waits for its result. An error means that ctx has ended first.
+func (s *Service) Execute(ctx context.Context, r cluster.Request) (cluster.Response, error) {
+	switch {
+	case r.Op == cluster.OpPromote:
+		return s.promote(ctx, r), nil
+	case s.node.Following():
+		return refusal(errors.New("a standby cluster has no primary, and takes no command but pgquorum promote")), nil
+	case !s.node.Running():
+		return refusal(ErrNotFormed), nil
+	case handlers()[r.Op] != nil:
+		return s.route(ctx, r), nil
+	}
+	if err := checkSchedule(r, time.Now()); err != nil {
+		return refusal(err), nil
+	}
+	res, err := s.pending.roundTrip(ctx, withSeed(r), s.node.Submit)
+	res.Msg = s.lossNotes(ctx, r, res) + res.Msg
+	return res, err
+}
+
+// Answer delivers the response of the agent or of a peer.
+func (s *Service) Answer(r cluster.Response) { s.pending.answer(r) }
+
+// refusal is an error after which nothing has changed.
+func refusal(err error) cluster.Response {
+	return cluster.OutcomeRefused.Response(strings.TrimSuffix(err.Error(), "."))
+}
+
+// checkSchedule refuses a switchover that is scheduled for the past. The agent does not know the time of day.
+func checkSchedule(r cluster.Request, now time.Time) error {
+	if at := time.UnixMilli(r.At); r.Op == cluster.OpSwitchover && r.At != 0 && at.Before(now) {
+		return fmt.Errorf("%s has passed: it is %s now", at.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
+	}
+	return nil
+}
+
+// withSeed adds the new seed to a request for a key rotation: the agent has no randomness. A client cannot
+// choose it.
+func withSeed(r cluster.Request) cluster.Request {
+	r.Seed = ""
+	if r.Op == cluster.OpRotateKeys && !r.Finish {
+		seed := make([]byte, 32)
+		_, _ = rand.Read(seed) // it never fails
+		r.Seed = hex.EncodeToString(seed)
+	}
+	return r
+}
+
+// promote ends following, and waits until the cluster takes writes.
+func (s *Service) promote(ctx context.Context, r cluster.Request) cluster.Response {
+	notes, err := s.node.Promote(ctx, r.MayLose)
+	if err != nil {
+		return refusal(err)
+	}
+	var v *view.View
+	if err := poll.Until(ctx, pollInterval, func() (bool, error) {
+		v = s.node.View()
+		return v.ServingPrimary() != 0, nil
+	}); err != nil {
+		return cluster.OutcomeUnknown.Response("the promotion is final, but there is no primary yet: see pgquorum status" + notes)
+	}
+	return cluster.OutcomeDone.Response(fmt.Sprintf("the cluster is promoted, and %s is the primary", v.State.NameOf(v.ServingPrimary())) + strings.TrimSuffix(notes, "."))
+}

@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"errors"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/api/sql"
+	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/operator"
+)
+
+// operatorNode adapts a node to package operator.
+type operatorNode struct{ apiNode }
+
+// newOperator needs n.pg.
+func newOperator(n *node) *operator.Service {
+	a := n.opt.Agent
+	return operator.New(operator.Options{
+		Name: a.Name, Witness: a.Witness, DataDir: n.opt.Postgres.DataDir, BootID: a.Boot.ID, Node: operatorNode{apiNode{n}}, Config: n.pg,
+	})
+}
+
+func (o operatorNode) State() *cluster.State     { return o.n.fsm.State() }
+func (o operatorNode) Running() bool             { return o.n.links.loop() != nil }
+func (o operatorNode) Submit(r cluster.Request)  { o.n.links.loop().Post(agent.Requested{Request: r}) }
+func (o operatorNode) Propose(c cluster.Command) { o.n.shell.Propose(c) }
+func (o operatorNode) Following() bool           { return o.n.standby.Load() != nil }
+func (o operatorNode) ConfigChanged()            { o.n.wakeConfig() }
+
+func (o operatorNode) Facts(ctx context.Context) status.Facts     { return o.n.facts(ctx) }
+func (o operatorNode) Operation(id string) (sql.Operation, error) { return o.n.sqlServer.Operation(id) }
+
+func (o operatorNode) Client(ctx context.Context, pid uint32) (status.Client, error) {
+	return gatewayClients{o.n}.find(ctx, pid)
+}
+
+func (o operatorNode) MissedRules(ctx context.Context) []string {
+	if o.n.clients == nil {
+		return nil
+	}
+	o.n.clients.Refresh(ctx)
+	return gatewayClients{o.n}.missedRules(o.n.gateways.Gateways())
+}
+
+func (o operatorNode) Send(to cluster.NodeName, env cluster.Envelope) (sent bool) {
+	env.ClusterID, env.From, env.Boot = *o.n.clusterID.Load(), o.n.opt.Agent.Self, o.n.opt.Agent.Boot
+	return o.n.tr.Load().SendName(to, env.Encode())
+}
+
+func (o operatorNode) Promote(ctx context.Context, mayLose bool) (notes string, err error) {
+	if s := o.n.standby.Load(); s != nil {
+		return o.n.follower.Promote(ctx, s.offers, mayLose)
+	}
+	if o.n.shell == nil || !o.n.hasFollowed() { // an inactive node has no shell
+		err = errors.New("this node follows no other server (pgquorum switchover NODE makes another node the primary)")
+	}
+	return "", err
+}
