@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/api"
+	"github.com/pgquorum/pgquorum/internal/command"
 	"github.com/pgquorum/pgquorum/store"
 	"github.com/pgquorum/pgquorum/store/storetest"
 )
@@ -15,7 +16,7 @@ import (
 func TestStore(t *testing.T) {
 	d, closed := storetest.NewService(), ""
 	d.Closed = func() string { return closed }
-	command := serveLocalSocket(t, api.Options{Node: &singleNode{}, Store: d})
+	program := serveLocalSocket(t, api.Options{Node: &singleNode{}, Store: d})
 	for _, x := range []struct {
 		line string
 		code int
@@ -39,23 +40,23 @@ func TestStore(t *testing.T) {
 		{"put lock v --if-version=", 1, "pgquorum: \"\" is not a version number\n"}, // from a script whose last put was refused
 		{"delete lock --if-version=", 1, "pgquorum: \"\" is not a version number\n"},
 		{"put lock v --ttl 1us", 1, "pgquorum: \"1µs\" is not a time to live, such as 30s\n"},
-		{"put lock", 2, "usage: pgquorum store put KEY VALUE\n"},
+		{"put lock", 2, "pgquorum: give the value\n" + command.Named("store put").Usage()},
 	} {
-		if code, out := command(append([]string{"store"}, strings.Fields(x.line)...)...); code != x.code || out != x.want {
+		if code, out := program(append([]string{"store"}, strings.Fields(x.line)...)...); code != x.code || out != x.want {
 			t.Errorf("store %.40s: code %d: %q; want %d: %q", x.line, code, out, x.code, x.want)
 		}
 	}
-	if code, out := command("store", "put", "lock", "v", "--if-absent", "--if-version", "7"); code != 2 || !strings.Contains(out, "not both") {
+	if code, out := program("store", "put", "lock", "v", "--if-absent", "--if-version", "7"); code != 2 || !strings.Contains(out, "not both") {
 		t.Errorf("two conditions: %d, %q", code, out)
 	}
-	if code, out := command("store", "put", "", "v"); code != 1 || out != "pgquorum: a key has at least one character\n" {
+	if code, out := program("store", "put", "", "v"); code != 1 || out != "pgquorum: a key has at least one character\n" {
 		t.Errorf("without a key: code %d: %s", code, out)
 	}
 	closed = "no majority of the nodes is reachable"
-	if code, out := command("store", "put", "lock", "v"); code != 1 || !strings.Contains(out, closed+": nothing was done") {
+	if code, out := program("store", "put", "lock", "v"); code != 1 || !strings.Contains(out, closed+": nothing was done") {
 		t.Errorf("without a majority: code %d: %s", code, out)
 	}
-	if code, out := command("store", "get", "lock"); code != 0 || out != "-1\n" {
+	if code, out := program("store", "get", "lock"); code != 0 || out != "-1\n" {
 		t.Errorf("read without a majority: code %d: %s", code, out)
 	}
 }

@@ -20,7 +20,7 @@ type Kind int
 const (
 	KindBool Kind = iota
 	KindText
-	KindNumber
+	KindKeyVersion // the key-value store validates it
 	KindDuration
 	KindTime
 	KindNode
@@ -72,7 +72,7 @@ func (k Kind) Types() (json, sql string) {
 	switch k {
 	case KindBool:
 		return "boolean", "boolean"
-	case KindNumber, KindVersion, KindRuleNumber:
+	case KindKeyVersion, KindVersion, KindRuleNumber:
 		return "integer", "bigint"
 	case KindDuration:
 		return "string", "interval"
@@ -99,12 +99,10 @@ func (k Kind) parse(text string) (v value, err error) {
 		} else if yes {
 			v.number = 1
 		}
-	case KindNumber:
-		v.number, err = parseNumber(text, 0, "a number")
 	case KindVersion:
-		v.number, err = parseNumber(text, 1, "a version: they begin with 1, and pgquorum config history lists them")
+		v.number, err = parseNumber(text, "a version: they begin with 1, and pgquorum config history lists them")
 	case KindRuleNumber:
-		v.number, err = parseNumber(text, 1, "the number of a rule: they count from 1, and pgquorum hba list shows them")
+		v.number, err = parseNumber(text, "the number of a rule: they count from 1, and pgquorum hba list shows them")
 	case KindDuration:
 		d, bad := time.ParseDuration(text)
 		if v.number = int64(d); bad != nil {
@@ -119,14 +117,14 @@ func (k Kind) parse(text string) (v value, err error) {
 		}
 	case KindSetting:
 		v.text, err = settingName(text)
-	case KindText:
+	case KindText, KindKeyVersion:
 	}
 	return v, err
 }
 
-func parseNumber(text string, least int64, what string) (int64, error) {
+func parseNumber(text, what string) (int64, error) {
 	n, err := strconv.ParseInt(text, 10, 64)
-	if err != nil || n < least {
+	if err != nil || n < 1 {
 		return 0, fmt.Errorf("%q is not %s", text, what)
 	}
 	return n, nil

@@ -11,7 +11,7 @@ var (
 	TTL          = Param{Name: "ttl", Kind: KindDuration, Placeholder: "duration", Help: "delete the key after this time; 0: never"}
 	Linearizable = Param{Name: "linearizable", Help: "read the cluster's current state, not this node's possibly stale copy"}
 	// The default is not NULL: a client that lost its token must not delete another's lock.
-	IfVersion = Param{Name: "if_version", Kind: KindNumber, Placeholder: "N", SQLDefault: "-1", Help: "only if the key has this version"}
+	IfVersion = Param{Name: "if_version", Kind: KindKeyVersion, Placeholder: "N", SQLDefault: "-1", Help: "only if the key has this version"}
 )
 
 // StoreCommands returns the commands of the key-value store. They bypass the agent (PROTOCOL 18.1).
