@@ -92,7 +92,15 @@ func (p *Postgres) AdmitMembers() error { return p.config.AdmitMembers() }
 func (p *Postgres) RefreshHBA() (changed bool, err error) { return p.config.RefreshHBA() }
 
 // CheckHBA describes what is wrong with the user's pg_hba.conf or pg_ident.conf, or returns "".
-func (p *Postgres) CheckHBA(ctx context.Context) (string, error) { return p.config.CheckHBA(ctx) }
+func (p *Postgres) CheckHBA(ctx context.Context) (string, error) {
+	why, _, err := p.config.CheckHBA(ctx)
+	return why, err
+}
+
+// CheckLogins is CheckHBA, and also reports whether the rules in effect reject every network client.
+func (p *Postgres) CheckLogins(ctx context.Context) (why string, admitsNobody bool, err error) {
+	return p.config.CheckHBA(ctx)
+}
 
 // CloseGateFor applies s, admits only our roles, and terminates every other session (PROTOCOL 1.10).
 func (p *Postgres) CloseGateFor(ctx context.Context, s Settings) error {

@@ -165,14 +165,14 @@ func (s Sender) Pretends(role string) bool { return s.IsRogue(role) }
 
 // Deprecated: Use [Postgres.Problems].
 func (p *Postgres) ConnectionExhaustion(ctx context.Context) (full, holder string, err error) {
-	l, err := health.Run(ctx, checkedServer{p}, true, health.LoginLock, health.Connections)
+	l, err := new(health.Checker).Run(ctx, checkedServer{p}, true, health.LoginLock, health.Connections)
 	first := l.Trouble()
 	return first.Summary, strings.TrimPrefix(first.String(), first.Summary+": "), err
 }
 
 // Deprecated: Use [Postgres.Problems].
 func (p *Postgres) RetainedWALReason(ctx context.Context) (string, error) {
-	l, err := health.Run(ctx, checkedServer{p}, true, health.RetainedWAL, health.Archiver)
+	l, err := new(health.Checker).Run(ctx, checkedServer{p}, true, health.RetainedWAL, health.Archiver)
 	return l.Trouble().String(), err
 }
 

@@ -56,9 +56,9 @@ func (p *Postgres) BlockingSetting() string {
 	return cmp.Or(conf.BlockingSetting(user, started, p.opt.ReplTLS, peers), conf.UnheardAddress(user, started, reached))
 }
 
-// Problems runs the checks of package health. It also returns what it found before an error.
+// Problems runs the checks of package health. The list is valid even with an error.
 func (p *Postgres) Problems(ctx context.Context, primary bool) (cluster.Problems, error) {
-	return health.Run(ctx, checkedServer{p}, primary, health.All()...)
+	return p.checker.Run(ctx, checkedServer{p}, primary, health.All()...)
 }
 
 type checkedServer struct{ p *Postgres }

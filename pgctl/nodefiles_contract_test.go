@@ -82,7 +82,7 @@ func TestContractNoClientRule(t *testing.T) {
 		w.must(os.WriteFile(a.dataFile("pg_hba.conf"), []byte(c.rules), 0o600))
 		_, err := a.RefreshHBA()
 		w.must(err)
-		if why, err := a.CheckHBA(w.ctx); err != nil || !strings.HasPrefix(why, c.want) || (why == "") != (c.want == "") {
+		if why, nobody, err := a.CheckLogins(w.ctx); err != nil || nobody != strings.HasPrefix(why, NoClientRule) || !strings.HasPrefix(why, c.want) || (why == "") != (c.want == "") {
 			t.Errorf("%q: %q, %v", c.rules, why, err)
 		}
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/internal/health"
 	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
@@ -137,6 +138,7 @@ type Postgres struct {
 	fencer     fencer             // fence.go
 	promoter   promoter           // promote.go
 	slotLock   slotLock           // slots.go
+	checker    health.Checker     // diagnose.go
 	hangs      hangDetector       // status.go
 	kits       kitCache           // programs.go
 	writer     fileWriter         // files.go

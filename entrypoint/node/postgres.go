@@ -180,7 +180,7 @@ type pgMaintenance interface {
 	SkipWALInitZero(on bool) error
 	ReturnBorrowedRole(ctx context.Context) error
 	RefreshHBA() (changed bool, err error)
-	CheckHBA(ctx context.Context) (string, error)
+	CheckLogins(ctx context.Context) (why string, admitsNobody bool, err error)
 	AlterSystemDigest() []string
 	BlockingSetting() (why string)
 	UndoOverrides(ctx context.Context) ([]guc.Setting, error)

@@ -29,9 +29,10 @@ func (s *localServer) maintain(ctx context.Context, t agent.Task) (agent.Result,
 	}
 	if err == nil {
 		var why string
-		why, err = s.pg.CheckHBA(ctx)
+		var admitsNobody bool
+		why, admitsNobody, err = s.pg.CheckLogins(ctx)
 		r.Barred = cmp.Or(r.Barred, why)
-		if strings.HasPrefix(why, pgctl.NoClientRule) {
+		if admitsNobody {
 			r.NoLogin = why
 		}
 	}

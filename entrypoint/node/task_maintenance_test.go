@@ -15,7 +15,7 @@ import (
 // badHBAPG is a standby on which all is well, except for its pg_hba.conf.
 type badHBAPG struct{ fakePG }
 
-func (*badHBAPG) CheckHBA(context.Context) (string, error)                 { return "a mistake", nil }
+func (*badHBAPG) CheckLogins(context.Context) (string, bool, error)        { return "a mistake", false, nil }
 func (*badHBAPG) BlockingSetting() string                                  { return "" }
 func (*badHBAPG) RefreshHBA() (bool, error)                                { return false, nil }
 func (*badHBAPG) Problems(context.Context, bool) (cluster.Problems, error) { return nil, nil }
@@ -40,8 +40,8 @@ func TestInvalidHBAIsTrouble(t *testing.T) {
 // noClientRulePG is a standby whose pg_hba.conf has no rule for clients.
 type noClientRulePG struct{ badHBAPG }
 
-func (*noClientRulePG) CheckHBA(context.Context) (string, error) {
-	return pgctl.NoClientRule + ": add one", nil
+func (*noClientRulePG) CheckLogins(context.Context) (string, bool, error) {
+	return "add a rule", true, nil
 }
 
 func TestNoClientRuleIsTrouble(t *testing.T) {

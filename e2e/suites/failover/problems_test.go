@@ -69,7 +69,7 @@ func TestForgottenSlot(t *testing.T) {
 	}
 	tc.MustSQL(old, "select pg_create_logical_replication_slot('debezium', 'pgoutput')::text")
 	next := tc.OtherNode(old)
-	tc.SwitchOverTo(next)
+	tc.CheckOutput(next, 0, "pgquorum switchover --may-lose-slots "+next, "")
 	tc.WaitOutput(next, "pgquorum status", old+": the logical slot debezium has no consumer", 0)
 	tc.MustSQL(old, "select pg_drop_replication_slot('debezium')::text")
 	tc.WaitOutput(next, "pgquorum status --json", `"problems": []`, 0)

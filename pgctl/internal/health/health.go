@@ -5,7 +5,9 @@ package health
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
+	"sync/atomic"
 
 	"github.com/pgquorum/pgquorum/cluster"
 )
@@ -33,28 +35,43 @@ type Check struct {
 // maxPerCheck keeps one check from filling the status.
 const maxPerCheck = 3
 
-// Run runs checks until one fails.
-func Run(ctx context.Context, s Server, primary bool, checks ...Check) (all cluster.Problems, err error) {
+// Checker runs checks repeatedly. The zero value is ready.
+type Checker struct {
+	last atomic.Pointer[cluster.Problems]
+}
+
+// Run runs checks until one fails or blocks. The rest keep their last findings: those problems have not ended.
+func (k *Checker) Run(ctx context.Context, s Server, primary bool, checks ...Check) (all cluster.Problems, err error) {
+	blocked := false
 	for _, c := range checks {
 		if primary && !c.OnPrimary || !primary && !c.OnStandby {
 			continue
 		}
-		rows, err := s.Query(ctx, c.SQL)
-		if err != nil {
-			return all, fmt.Errorf("check for %s: %w", c.Code, err)
+		var found cluster.Problems
+		if !blocked && err == nil {
+			found, err = c.run(ctx, s)
 		}
-		found := 0
-		for _, row := range rows {
-			if p := c.Judge(s, row); p.Summary != "" && found < maxPerCheck {
-				p.Code, p.Severity = c.Code, c.Severity
-				all, found = append(all, p), found+1
-			}
+		if last := k.last.Load(); last != nil && (blocked || err != nil) {
+			found = last.With(c.Code)
 		}
-		if found > 0 && c.Blocks {
-			break
+		all, blocked = append(all, found...), blocked || c.Blocks && len(found) > 0
+	}
+	k.last.Store(new(slices.Clone(all)))
+	return all, err
+}
+
+func (c Check) run(ctx context.Context, s Server) (found cluster.Problems, err error) {
+	rows, err := s.Query(ctx, c.SQL)
+	if err != nil {
+		return nil, fmt.Errorf("check for %s: %w", c.Code, err)
+	}
+	for _, row := range rows {
+		if p := c.Judge(s, row); p.Summary != "" && len(found) < maxPerCheck {
+			p.Code, p.Severity = c.Code, c.Severity
+			found = append(found, p)
 		}
 	}
-	return all, nil
+	return found, nil
 }
 
 // number reads a column. NULL and negative numbers are zero.

@@ -25,7 +25,7 @@ func TestRetainedWAL(t *testing.T) {
 		{slot, "0", "67108864", 900 * gb, "64 MB of WAL are waiting to be archived"},
 		{slot, "0", "33554432", gb, ""},
 	} {
-		l, _ := Run(t.Context(), server{rows: map[string][][]string{RetainedWAL.SQL: {{c.slot, c.kept}}, Archiver.SQL: {{c.archive}}}, free: c.free}, true, All()...)
+		l, _ := new(Checker).Run(t.Context(), server{rows: map[string][][]string{RetainedWAL.SQL: {{c.slot, c.kept}}, Archiver.SQL: {{c.archive}}}, free: c.free}, true, All()...)
 		if got := l.Trouble().String(); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%+v: %q", c, got)
 		}
@@ -53,9 +53,10 @@ func TestRun(t *testing.T) {
 		Archiver.SQL:      {{"1073741824"}},
 		ForgottenSlot.SQL: {{"a"}, {"b"}, {"c"}, {"d"}},
 	}}
+	var k Checker
 	check := func(primary, fails bool, want ...string) {
 		t.Helper()
-		l, err := Run(t.Context(), s, primary, All()...)
+		l, err := k.Run(t.Context(), s, primary, All()...)
 		var got []string
 		for _, p := range l {
 			if got = append(got, string(p.Code)); strings.Contains(p.Public().String(), "secret") {
@@ -66,10 +67,12 @@ func TestRun(t *testing.T) {
 			t.Errorf("got %q, %v; want %q", got, err, want)
 		}
 	}
-	check(true, false, "connections_exhausted", "archive_command_failing")
 	check(false, false, "slot_forgotten", "slot_forgotten", "slot_forgotten")
+	check(true, false, "connections_exhausted", "archive_command_failing")
 	s.fails = Archiver.SQL
-	check(true, true, "connections_exhausted")
+	check(true, true, "connections_exhausted", "archive_command_failing")
 	s.rows[LoginLock.SQL] = [][]string{{"7", "secret", "pg_authid"}}
-	check(true, false, "logins_locked")
+	check(true, false, "logins_locked", "connections_exhausted", "archive_command_failing")
+	s = server{}
+	check(true, false)
 }

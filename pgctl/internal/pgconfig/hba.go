@@ -136,20 +136,20 @@ const NoClientRule = "pg_hba.conf lets no client in"
 
 // CheckHBA describes what is wrong with the user's pg_hba.conf or pg_ident.conf, or returns "". Call it while the gate is
 // open.
-func (m *Manager) CheckHBA(ctx context.Context) (string, error) {
+func (m *Manager) CheckHBA(ctx context.Context) (why string, admitsNobody bool, err error) {
 	g := m.lastGood()
-	err := errors.Join(g.proveRules(ctx, cluster.FileHBA), g.proveRules(ctx, cluster.FileIdent))
+	err = errors.Join(g.proveRules(ctx, cluster.FileHBA), g.proveRules(ctx, cluster.FileIdent))
 	for _, file := range ruleFiles {
 		g.explain(ctx, file)
 	}
 	r := g.rules(cluster.FileHBA, m.UserSettings)
 	if err != nil || conf.AdmitsClients(conf.ReadHBA(hbaOverlay{r.path, []byte(r.inForce)}, r.path)) {
-		return cmp.Or(r.why, g.rules(cluster.FileIdent, m.UserSettings).why), err
+		return cmp.Or(r.why, g.rules(cluster.FileIdent, m.UserSettings).why), false, err
 	}
 	if r.why != "" {
-		return NoClientRule + ": " + r.why, nil
+		return NoClientRule + ": " + r.why, true, nil
 	}
-	return NoClientRule + ": add a line to " + r.path + ", such as `host all all all scram-sha-256`, above any that rejects everybody", nil
+	return NoClientRule + ": add a line to " + r.path + ", such as `host all all all scram-sha-256`, above any that rejects everybody", true, nil
 }
 
 // hbaOverlay is the file system, with the rules in effect in place of the user's pg_hba.conf.
