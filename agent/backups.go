@@ -107,6 +107,7 @@ func (m *Machine) addBackupStatus(s *cluster.Status) {
 	}
 	if m.opt.Archive {
 		a := m.backups.archive
+		a.Problems = nil // peers get them as the node's
 		a.Asked, a.Answers, a.Claim = m.backups.asked, true, cluster.ClaimArchive{}
 		s.Archive, s.BackupsExpected = &a, true
 		if a.TrialSkipped != "" && !a.TrialOverdue { // then it is a problem
@@ -118,7 +119,7 @@ func (m *Machine) addBackupStatus(s *cluster.Status) {
 }
 
 func (m *Machine) addBackupProblems(l *cluster.Problems) {
-	l.Add(cluster.ProblemBackupFailing, cluster.SeverityError, m.backups.archive.Trouble, "")
+	*l = append(*l, m.backups.archive.AllProblems()...)
 	l.Add("archive_incomplete", cluster.SeverityError, m.backups.walArchive.Trouble, "")
 	if !m.opt.Archive {
 		l.Add(cluster.ProblemBackupUnset, cluster.SeverityError, m.backupsMissing(), "Set it and restart this node. To do without backups, set PGQUORUM_BACKUP=off on all nodes")

@@ -126,3 +126,12 @@ func TestBackupAdvanced(t *testing.T) {
 		}
 	}
 }
+
+func TestBackupProblemsAreAllReported(t *testing.T) {
+	l := newPrimary(t)
+	l.m.opt.Archive = true
+	l.step(ArchiveSeen{Archive: cluster.Archive{}.WithProblems(cluster.Problems{{Code: "one", Summary: "a"}, {Code: "two", Summary: "b"}})})
+	if s := l.m.Status(); len(s.Problems.With("one", "two")) != 2 {
+		t.Errorf("%+v", s.Problems)
+	}
+}

@@ -97,13 +97,24 @@ func redact(d status.Doc) status.Doc {
 	return d
 }
 
+// backupClaim says whether a claim holds, given its start and the time of its evidence.
+func backupClaim(since, checked int64) string {
+	switch {
+	case since != 0:
+		return "yes"
+	case checked != 0:
+		return "no"
+	}
+	return "unknown"
+}
+
 // backupStatus returns the primary's backup status, and the nodes that lack PGQUORUM_BACKUP.
 func backupStatus(v *view.View) *status.Backups {
 	p, _ := v.PrimaryStatus()
 	if p == nil || !p.Serving {
 		return nil
 	}
-	b := &status.Backups{}
+	b := &status.Backups{Restorable: "unknown", Encrypted: "unknown"}
 	var lacking []string
 	known := false
 	for i := range v.State.Members {
@@ -128,6 +139,8 @@ func backupStatus(v *view.View) *status.Backups {
 	}
 	if a := p.Archive; a != nil {
 		b.BehindS, b.Since, b.Tried, b.TriedS = a.AgeS, formatTime(a.Since*1000), formatTime(a.Tried*1000), a.TriedS
+		b.Restorable, b.Encrypted = backupClaim(a.Since, a.Checked), backupClaim(a.Encrypted, a.Checked)
+		b.EncryptedSince, b.Checked = formatTime(a.Encrypted*1000), formatTime(a.Checked*1000)
 		if a.Answers && a.Asked > 0 {
 			b.Requests = &status.BackupRequests{Asked: a.Asked, Answered: a.Answered, Failure: a.Failure, Blocked: a.Blocked}
 		}

@@ -88,7 +88,7 @@ func primaryStatus() cluster.Status {
 	return cluster.Status{
 		Role: cluster.RoleServing, Epoch: 2, Position: cluster.Position{Timeline: 2, LSN: end}, Known: true, Eligible: true,
 		Serving: true, LeaseLeftMS: 1800, Port: 5432, Senders: []cluster.Sender{sender("pg2", pg2), sender("pg3", pg3)},
-		Archive: &cluster.Archive{Until: 0x3000000, AgeS: 4, Last: &cluster.BaseBackup{At: 1700000000, Node: "pg2", Bytes: 31 << 20}, Since: 1699000000, Tried: 1700000100, TriedS: 12},
+		Archive: &cluster.Archive{Until: 0x3000000, AgeS: 4, Last: &cluster.BaseBackup{At: 1700000000, Node: "pg2", Bytes: 31 << 20}, Since: 1699000000, Checked: 1700000200, Tried: 1700000100, TriedS: 12},
 	}
 }
 

@@ -77,7 +77,8 @@ func backupProblems(primary *cluster.Status, now time.Time) (l cluster.Problems)
 	} else if now.Sub(time.Unix(a.Last.At, 0)) > maxBaseAge {
 		l.Add(cluster.ProblemBackupOld, cluster.SeverityError, "the last base backup is more than 36 hours old", remedy)
 	}
-	return l
+	// The backup process may report the same, with its cause.
+	return slices.DeleteFunc(l, func(p cluster.Problem) bool { return len(primary.Problems.With(p.Code)) > 0 })
 }
 
 // emitProblems emits one series for each kind of problem that this node has, or sees in the cluster as a whole.

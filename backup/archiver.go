@@ -3,6 +3,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
@@ -45,7 +47,7 @@ type Archiver struct {
 
 	mu           sync.Mutex
 	state        ClusterState
-	changed      chan struct{} // closed when state changes
+	changed      chan struct{} // closed when state changes, or one loop has work for another
 	lastPrimary  ClusterState  // the last state in which this node was the primary
 	writer       activeWriter
 	pendingProbe activeWriter    // the probe that was pending when the work loops ended
@@ -53,7 +55,10 @@ type Archiver struct {
 	published    cluster.Archive // the status last passed to Tell
 	caughtUpAt   time.Time       // when the archive last had no lag; known on the primary only
 	folder       string          // the takeover folder that status describes
-	newGap       bool            // a WAL gap was accepted, and the scheduler has not seen it yet
+	shipped      shipped
+	auditWanted  bool
+	reship       atomic.Bool // an audit has found something for the shipper to store again
+	evidence     evidence
 	problems     problems
 }
 
@@ -61,12 +66,14 @@ type Archiver struct {
 func (a *Archiver) Serve(ctx context.Context) {
 	_ = os.RemoveAll(a.TrialDir)
 	a.inspectVolume()
+	a.updateStatus(func(out *cluster.Archive, _ *problems) { out.Key = cmp.Or(currentKey(a.Bucket), noKey) })
 	var all sync.WaitGroup
 	all.Go(func() { a.runShipper(ctx) })
+	all.Go(func() { a.runScheduler(ctx) })
 	all.Go(func() { a.runBaseBackups(ctx) })
-	all.Go(func() { // the lag also grows while runShipper is blocked on the bucket
+	all.Go(func() { // the lag grows and the evidence ages also while the other loops are blocked on the bucket
 		for ; ctx.Err() == nil; wait(ctx, nil, pollInterval) {
-			a.updateStatus(func(*cluster.Archive, *problems) {})
+			a.expireClaims(time.Now())
 		}
 	})
 	all.Go(func() {

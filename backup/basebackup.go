@@ -4,6 +4,7 @@ package backup
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -28,6 +29,11 @@ type BaseBackup struct {
 	Stored   int64            `json:"stored"` // size in the bucket
 
 	Libraries string `json:"libraries,omitempty"` // shared_preload_libraries: a restore may need them
+
+	// These make a restore independent of the objects that hold the same (PROTOCOL 19.18). Releases up to 0.2.0 wrote none.
+	Line    Facts           `json:"line,omitzero"`
+	History cluster.History `json:"history,omitempty"` // of End.Timeline
+	Key     string          `json:"key,omitempty"`     // how the public key ends that it is encrypted with
 }
 
 // Archive is one tar file of a base backup: the data directory, or one tablespace.
@@ -54,15 +60,7 @@ func (repo *Repository) BaseBackups(ctx context.Context) ([]BaseBackup, error) {
 	if err != nil {
 		return nil, err
 	}
-	var out []BaseBackup
-	for _, o := range list {
-		var b BaseBackup
-		if err := readJSON(ctx, repo.bucket, o.Key, &b); err != nil {
-			return nil, err
-		}
-		out = append(out, b)
-	}
-	return sortByAge(time.Now(), out), nil
+	return listing{repo: repo, objects: list, read: map[objectVersion]json.RawMessage{}}.baseBackups(ctx)
 }
 
 // sortByAge sorts oldest first. Backups that a wrong clock dated in the future come first: otherwise one of them would
@@ -96,7 +94,7 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 		return fmt.Errorf("the base backup was scheduled for %s, but this node's clock shows %s: is a clock wrong, "+
 			"or was an earlier attempt interrupted?", when.UTC().Format(time.RFC3339), time.Now().UTC().Format(time.RFC3339))
 	}
-	if err := repo.useKey(ctx, when); err != nil {
+	if err := repo.checkKeyFor(ctx, time.Time{}); err != nil {
 		return err
 	}
 	defer func() {
@@ -117,6 +115,7 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 		doing("waiting for the WAL of the base backup (" + progress.Size(b.Bytes) + " copied)")
 		err := a.awaitWAL(ctx, b.End.LSN, copied.End)
 		state, _ = a.currentState()
+		b.History = state.lineage(repo).historyOf(b.End.Timeline)
 		return state.lineage(repo), err
 	}
 	verified := steps.Begin("verifying the base backup")

@@ -23,9 +23,11 @@ const claimFile = "claim.json"
 // claimInterval is how long the original must keep running before a snapshot of its disks can be told from it.
 const claimInterval = time.Minute
 
-// takeOverHint follows every errForeignWriter, which ends with a question mark.
-const takeOverHint = "This cluster takes no backups now. If it is a copy, give it its own PGQUORUM_BACKUP, or off. " +
-	"If it is the real one, run pgquorum backup --take-over"
+// These follow every errForeignWriter, which ends with a question mark.
+const (
+	noBackupsNow   = " This cluster takes no backups now"
+	takeOverRemedy = "If it is a copy, give it its own PGQUORUM_BACKUP, or off. If it is the real one, run pgquorum backup --take-over"
+)
 
 // errCopiedVolumes matches errForeignWriter, although no other cluster need have written yet.
 var errCopiedVolumes error = copiedVolumesError{}

@@ -28,6 +28,9 @@ func (a *Archiver) shipAsWriter(ctx context.Context, s *shipper, state ClusterSt
 	if s.config.conflict != nil {
 		return false, s.config.conflict
 	}
+	if err := a.reshipIfAsked(ctx, s); err != nil {
+		return false, err
+	}
 	var others []cluster.LSN
 	for _, o := range state.Standbys {
 		others = append(others, o.Oldest)

@@ -11,6 +11,8 @@
 //   - WAL archiving: walarchiving.go is the loop, shipper.go finds what to upload, segments.go does so, shutdown.go at the end.
 //   - Base backups: schedule.go decides when and where, basebackup.go takes one (upload.go, verify.go),
 //     restoretest.go tests it, and retention.go deletes what has expired.
+//   - What the status claims: audit.go finds it in a listing, repair.go stores lost objects again, encryptioncheck.go
+//     reads whether they are encrypted, and evidence.go withdraws what is no longer known.
 //   - The cluster's configuration: config.go stores and picks its versions, configarchiving.go decides when.
 //   - Encryption is done by package bucket; encryption.go keeps a node without the key from writing.
 //   - One writer per repository: probe.go, claim.go and volume.go keep a copy of the cluster from writing to it, and

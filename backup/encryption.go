@@ -18,6 +18,9 @@ import (
 
 const keyFile = "key.json"
 
+// noKey is the cluster.Archive.Key of a node without one.
+const noKey = "none"
+
 // lostKeyHint follows a writer's bucket.ErrNoKey.
 const lostKeyHint = "If it is lost, or to stop encrypting, run pgquorum backup --take-over, which starts a new folder"
 
@@ -43,7 +46,16 @@ func (repo *Repository) requireKey(k keyRecord) error {
 		"after a comma if there is another", bucket.ErrNoKey, repo.ID, repo.bucket, k.ID)
 }
 
-// useKey precedes a node's writes. It requires the repository's key, and records a newer one.
+// currentKey returns how the public key ends that encrypts, or "".
+func currentKey(b bucket.Bucket) string {
+	if ids := bucket.KeyIDs(b); len(ids) > 0 {
+		return ids[0]
+	}
+	return ""
+}
+
+// useKey precedes the writer's uploads. It requires the repository's key, and records a newer one. A standby records none:
+// the primary may not have it yet.
 func (repo *Repository) useKey(ctx context.Context, now time.Time) error {
 	k, err := repo.readKeyRecord(ctx)
 	if err == nil {
@@ -89,4 +101,18 @@ func (repo *Repository) checkKeyFor(ctx context.Context, target time.Time) error
 		return err
 	}
 	return repo.requireKey(k)
+}
+
+// keyDifference describes nodes that do not all encrypt with one key, or returns "".
+func keyDifference(self, own string, others []StandbyInfo) string {
+	if own == "" || !slices.ContainsFunc(others, func(o StandbyInfo) bool { return o.Key != "" && o.Key != own }) {
+		return ""
+	}
+	text := "the nodes have different encryption keys: " + own + " on " + self
+	for _, o := range others {
+		if o.Key != "" {
+			text += ", " + o.Key + " on " + string(o.Name)
+		}
+	}
+	return text
 }

@@ -86,8 +86,9 @@ const oneKeyStore = `{"a":"1"}`
 func storeFirstVersions(t *testing.T, repo *Repository) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "store.json")
-	if err := errors.Join(os.WriteFile(file, []byte(oneKeyStore), 0o600), repo.putStore(t.Context(), file, hoursAfterNoon(1)),
-		repo.storeConfigs(t.Context(), configVersions(1))); err != nil {
+	errFile := os.WriteFile(file, []byte(oneKeyStore), 0o600)
+	_, errStore := repo.putStore(t.Context(), file, hoursAfterNoon(1))
+	if err := errors.Join(errFile, errStore, repo.storeConfigs(t.Context(), configVersions(1))); err != nil {
 		t.Fatal(err)
 	}
 }

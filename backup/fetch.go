@@ -129,6 +129,9 @@ func (f *fetcher) deliver(ctx context.Context, name, to string) error {
 	t, n, isFile := f.lineage.parseSegment(name)
 	if !isFile {
 		_, err := f.fetch(ctx, name, to)
+		if errors.Is(err, errAbsent) && name == wal.HistoryName(f.lineage.Timeline) && len(f.lineage.Before) > 0 { // a base backup had it
+			return os.WriteFile(to, wal.FormatHistory(f.lineage.Before, "pgquorum"), 0o600)
+		}
 		return err
 	}
 	if _, left := f.lineage.switchpointIn(t, n); f.lineage.segmentName(n) != name && !left {

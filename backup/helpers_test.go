@@ -52,28 +52,33 @@ func uploadBaseWithFile(t *testing.T, repo *Repository, name, text, listed strin
 	t.Helper()
 	b := BaseBackup{ID: "b", Start: cluster.Position{Timeline: 1, LSN: tinySegment}, End: cluster.Position{Timeline: 1, LSN: tinySegment + 8}}
 	to := &uploader{ctx: t.Context(), repo: repo, base: &b, progress: func(int64, int64) {}}
+	if err := sendOneFile(to, name, text, listed); err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+// sendOneFile sends a base backup whose manifest describes the file as if it held listed.
+func sendOneFile(to basebackup.Sink, name, text, listed string) error {
 	file, err := to.Archive(basebackup.Archive{Name: "base.tar"})
 	if err != nil {
-		t.Fatal(err)
+		return err
 	}
 	w := tar.NewWriter(file)
 	w.WriteHeader(&tar.Header{Name: name, Mode: 0o600, Size: int64(len(text))})
 	io.WriteString(w, text)
 	w.Close()
 	if err := file.Close(); err != nil {
-		t.Fatal(err)
+		return err
 	}
 	sum := hex.EncodeToString(binary.LittleEndian.AppendUint32(nil, crc32.Checksum([]byte(listed), castagnoli)))
 	manifest, err := to.Manifest()
 	if err != nil {
-		t.Fatal(err)
+		return err
 	}
 	fmt.Fprintf(manifest, `{ "PostgreSQL-Backup-Manifest-Version": 1, "Files": [
 { "Path": %q, "Size": %d, "Last-Modified": "2026-12-24 00:00:00 GMT", "Checksum-Algorithm": "CRC32C", "Checksum": "%s" }], "WAL-Ranges": [] }`, name, len(listed), sum)
-	if err := manifest.Close(); err != nil {
-		t.Fatal(err)
-	}
-	return b
+	return manifest.Close()
 }
 
 // newIdleArchiver returns an Archiver with an empty bucket, for data on which no server runs.

@@ -45,7 +45,7 @@ func TestContractIdleDay(t *testing.T) {
 				t.Fatalf("no tested base backup after an hour: %+v", first)
 			}
 			repo := c.nodes[0].writerFor(c.state(0)).repo
-			if err := repo.bucket.Delete(t.Context(), repo.restoreTestKey()); err != nil { // so the weekly test is due
+			if err := repo.writeJSON(t.Context(), repo.restoreTestKey(), restoreTest{At: time.Now().Add(-restoreTestInterval)}, false); err != nil { // so the weekly test is due
 				t.Fatal(err)
 			}
 			server.Requests()

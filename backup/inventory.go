@@ -3,72 +3,120 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 // inventory is what a repository offers for a restore.
 type inventory struct {
-	lineage  lineage      // of the latest timeline
-	bases    []BaseBackup // the base backups in that lineage
+	listing
+	lineage  lineage      // of the latest timeline whose history is known
+	bases    []BaseBackup // the base backups in that lineage that have all their files
 	names    []string     // complete segments and history files
 	partials []string     // partial segments
 	last     time.Time    // when the last segment was written
+
+	lostHistory string // the name of a later timeline's history file, which is missing
+	lostFile    string // the key of an object that the newest base backup has lost
 }
 
-func (repo *Repository) loadInventory(ctx context.Context) (s inventory, err error) {
-	bases, err := repo.BaseBackups(ctx)
+func (repo *Repository) loadInventory(ctx context.Context) (inventory, error) {
+	l, err := repo.list(ctx, nil)
 	if err != nil {
-		return s, err
+		return inventory{}, err
 	}
-	// A cluster may be archiving. It uploads a partial segment after all earlier ones, so listing in this order shows
-	// no false gap.
+	bases, err := l.baseBackups(ctx)
+	if err != nil {
+		return inventory{}, err
+	}
+	names, _ := walNames(l.folder("wal"))
+	lin, err := repo.latestLineage(ctx, names, bases...)
+	return l.inventory(lin, bases), err
+}
+
+func (l listing) inventory(lin lineage, bases []BaseBackup) inventory {
+	s := inventory{listing: l, lineage: lin}
 	var part time.Time
-	if s.partials, part, err = repo.listFolder(ctx, "part"); err != nil {
-		return s, err
+	s.partials, part = walNames(l.folder("part"))
+	s.names, s.last = walNames(l.folder("wal"))
+	s.last = later(s.last, part)
+	if top := max(wal.HighestTimeline(s.names), wal.HighestTimeline(s.partials)); top > lin.Timeline {
+		s.lostHistory = wal.HistoryName(top)
 	}
-	if s.names, s.last, err = repo.listFolder(ctx, "wal"); err != nil {
-		return s, err
+	for _, b := range lin.filterBases(bases) {
+		if s.lostFile = l.missingFile(b); s.lostFile == "" {
+			s.bases = append(s.bases, b)
+		}
 	}
-	if part.After(s.last) {
-		s.last = part
+	return s
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
 	}
-	if s.lineage, err = repo.latestLineage(ctx, s.names); err != nil {
-		return s, err
-	}
-	s.bases = s.lineage.filterBases(bases)
-	return s, nil
+	return a
 }
 
 // end returns the end of the last segment, which may be partial.
 func (s inventory) end() cluster.LSN { return s.lineage.endOf(slices.Concat(s.names, s.partials)) }
 
-// firstMissing returns the first segment after the newest base backup that is missing although a later one exists, or
+// firstMissing returns the first WAL file after the newest base backup that is known to have existed, and is missing, or
 // "". Postgres would take it for the end of the WAL.
 func (s inventory) firstMissing() string {
 	if len(s.bases) == 0 {
-		return ""
+		return s.lostHistory
 	}
-	end := s.lineage.segmentNo(s.end())
-	// The last segment may be partial.
-	at := firstGap(s.names, s.lineage, s.bases[len(s.bases)-1].Start.LSN, s.lineage.segmentStart(max(end, 1)-1))
-	if at == 0 {
-		return ""
-	}
-	return s.lineage.segmentName(s.lineage.segmentNo(at))
+	b := s.bases[len(s.bases)-1]
+	return cmp.Or(s.lostHistory, s.missingBetween(b.Start.LSN, max(b.End.LSN, s.end())))
 }
 
-// firstGap returns the start of the first missing segment between from and to, or zero.
-func firstGap(names []string, lin lineage, from, to cluster.LSN) cluster.LSN {
-	have := map[string]bool{}
-	for _, n := range names {
-		have[n] = true
+// missingObject returns the key of an object without which the end of the archive cannot be restored, or "".
+func (s inventory) missingObject() string {
+	if name := s.firstMissing(); name != "" {
+		return s.repo.walKey(name)
 	}
+	if len(s.bases) == 0 {
+		return s.lostFile
+	}
+	return ""
+}
+
+// missingBetween returns the name of the first segment that a range of WAL lacks, or "". The last one may be partial.
+func (s inventory) missingBetween(from, to cluster.LSN) string {
+	if to <= from {
+		return ""
+	}
+	if at := firstGap(s.names, s.lineage, from, to-1); at != 0 {
+		return s.lineage.segmentName(s.lineage.segmentNo(at))
+	}
+	n := s.lineage.segmentNo(to - 1)
+	// A new timeline may not have sent its copy of the segment in which it began.
+	old := wal.SegmentName(wal.TimelineAt(s.lineage.Timeline, s.lineage.Before, to-1), to-1, uint32(s.lineage.segmentSize))
+	if s.hasSegment(s.lineage.segmentName(n)) || s.hasSegment(old) {
+		return ""
+	}
+	return s.lineage.segmentName(n)
+}
+
+func (s inventory) hasSegment(name string) bool {
+	return s.has(s.repo.walKey(name)) || s.has(s.repo.partialKey(name))
+}
+
+// consistentBases returns the base backups that have the WAL which was written while they were taken.
+func (s inventory) consistentBases() []BaseBackup {
+	return slices.DeleteFunc(slices.Clone(s.bases), func(b BaseBackup) bool { return s.missingBetween(b.Start.LSN, b.End.LSN) != "" })
+}
+
+// firstGap returns the start of the first missing segment between from and to, or zero. names are sorted.
+func firstGap(names []string, lin lineage, from, to cluster.LSN) cluster.LSN {
 	for n := lin.segmentNo(from); n < lin.segmentNo(to); n++ {
-		if !have[lin.segmentName(n)] {
+		if _, found := slices.BinarySearch(names, lin.segmentName(n)); !found {
 			return lin.segmentStart(n)
 		}
 	}

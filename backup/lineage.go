@@ -5,9 +5,9 @@ package backup
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/bounded"
@@ -91,16 +91,26 @@ func (zeroReader) Read(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// latestLineage returns the history of the repository's highest timeline. Timeline IDs only grow, so it is that of the
-// last primary (PROTOCOL 19.9).
-func (repo *Repository) latestLineage(ctx context.Context, names []string) (lineage, error) {
-	h := lineage{Timeline: max(1, wal.HighestTimeline(names)), segmentSize: uint64(repo.Segment)}
-	name := wal.HistoryName(h.Timeline)
-	if !slices.Contains(names, name) {
-		if h.Timeline > 1 {
-			return h, fmt.Errorf("%s lacks the object %s, without which nothing can be restored: "+
-				"check the bucket's lifecycle rules", repo.bucket, repo.walKey(name))
+// historyOf returns the history of a timeline in this lineage.
+func (h lineage) historyOf(t cluster.Timeline) cluster.History {
+	if t == h.Timeline {
+		return h.Before
+	}
+	return h.Before[:max(0, slices.IndexFunc(h.Before, func(e cluster.HistoryEntry) bool { return e.Timeline == t }))]
+}
+
+// latestLineage returns the highest timeline whose history is known, from its file or from a base backup. Timeline IDs only
+// grow, so it is that of the last primary (PROTOCOL 19.9).
+func (repo *Repository) latestLineage(ctx context.Context, names []string, bases ...BaseBackup) (lineage, error) {
+	files := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !strings.HasSuffix(name, ".history") })
+	h := lineage{Timeline: max(1, wal.HighestTimeline(files)), segmentSize: uint64(repo.Segment)}
+	for _, b := range bases {
+		if b.End.Timeline > h.Timeline && len(b.History) > 0 {
+			h.Timeline, h.Before = b.End.Timeline, b.History
 		}
+	}
+	name := wal.HistoryName(h.Timeline)
+	if !slices.Contains(files, name) {
 		return h, nil
 	}
 	r, err := repo.openCompressed(ctx, repo.walKey(name))

@@ -32,7 +32,8 @@ type CatalogLine struct {
 	To      time.Time `json:"restorable_to,omitzero"`
 	Missing string    `json:"missing_object,omitempty"` // nothing after it can be restored
 
-	// The current key, by the end of its public key. Both are absent if the line is not encrypted.
+	// The current key, by the end of its public key. Both are absent if the line is not encrypted, and the time also
+	// while unencrypted objects are still being written.
 	Key            string    `json:"key,omitempty"`
 	EncryptedSince time.Time `json:"encrypted_since,omitzero"`
 	KeyMissing     bool      `json:"key_missing,omitempty"` // PGQUORUM_BACKUP_KEY lacks it
@@ -47,6 +48,7 @@ type CatalogBase struct {
 	Began  time.Time `json:"began"`
 	Bytes  int64     `json:"bytes"`
 	Stored int64     `json:"stored_bytes"`
+	Key    string    `json:"key,omitempty"` // absent if it is not encrypted, or from release 0.2.0
 }
 
 // ReadCatalog lists what can be restored from a bucket.
@@ -65,8 +67,12 @@ func ReadCatalog(ctx context.Context, b bucket.Bucket) (Catalog, error) {
 		if err != nil {
 			return c, err
 		}
+		var check encryptionCheck
+		if err := check.update(ctx, s.listing, k, time.Now()); err != nil {
+			return c, err
+		}
 		line := repo.catalogLine(s)
-		line.Key, line.EncryptedSince, line.KeyMissing = k.ID, k.Since.Truncate(time.Second), repo.requireKey(k) != nil
+		line.Key, line.EncryptedSince, line.KeyMissing = k.ID, check.since, repo.requireKey(k) != nil
 		c.Lines = append(c.Lines, line)
 	}
 	return c, nil
@@ -77,11 +83,9 @@ func (repo *Repository) catalogLine(s inventory) CatalogLine {
 	line := CatalogLine{ID: repo.ID, Cluster: repo.Cluster, Postgres: repo.Postgres, Since: second(repo.Began),
 		Bases: []CatalogBase{}}
 	for _, b := range s.bases {
-		line.Bases = append(line.Bases, CatalogBase{b.ID, b.Node, second(b.Began), b.Bytes, b.Stored})
+		line.Bases = append(line.Bases, CatalogBase{b.ID, b.Node, second(b.Began), b.Bytes, b.Stored, b.Key})
 	}
-	if name := s.firstMissing(); name != "" {
-		line.Missing = repo.walKey(name)
-	} else if len(s.bases) > 0 {
+	if line.Missing = s.missingObject(); line.Missing == "" && len(s.bases) > 0 {
 		line.From = second(nextSecond(recoverableSince(s.names, s.lineage, s.bases, s.lineage.endOf(s.names))))
 		if line.To = second(s.last); line.To.Before(line.From) { // no writes since
 			line.To = line.From
@@ -115,6 +119,8 @@ func PrintCatalog(ctx context.Context, w io.Writer, b bucket.Bucket) error {
 func (l CatalogLine) print(w io.Writer) {
 	fmt.Fprintf(w, "%s: cluster %s, Postgres %d, since %s\n", l.ID, l.Cluster, l.Postgres, l.Since.Format(listTimeLayout))
 	switch {
+	case len(l.Bases) == 0 && l.Missing != "":
+		fmt.Fprintf(w, "  the object %s is missing: nothing can be restored\n", l.Missing)
 	case len(l.Bases) == 0:
 		fmt.Fprintln(w, "  no complete base backup yet: nothing can be restored")
 	case l.Missing != "":
@@ -127,10 +133,14 @@ func (l CatalogLine) print(w io.Writer) {
 			cluster.ApproxSize(uint64(b.Bytes)), cluster.ApproxSize(uint64(b.Stored)))
 	}
 	switch {
+	case l.Key == "" && len(l.Bases) > 0 && l.Bases[len(l.Bases)-1].Key != "":
+		fmt.Fprintf(w, "  partly encrypted: a restore needs the key whose public key ends with %s\n", l.Bases[len(l.Bases)-1].Key)
 	case l.Key == "":
 		fmt.Fprintln(w, "  not encrypted")
 	case l.KeyMissing:
 		fmt.Fprintf(w, "  encrypted, and PGQUORUM_BACKUP_KEY LACKS THE KEY: a restore needs the one whose public key ends with %s\n", l.Key)
+	case l.EncryptedSince.IsZero():
+		fmt.Fprintf(w, "  partly encrypted: a node has just written without the key whose public key ends with %s\n", l.Key)
 	default:
 		fmt.Fprintf(w, "  encrypted since %s, with the key whose public key ends with %s\n", l.EncryptedSince.Format(listTimeLayout), l.Key)
 	}

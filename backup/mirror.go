@@ -46,6 +46,9 @@ func (m *Mirror) Refresh(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		if s.lostHistory != "" {
+			return fmt.Errorf("%s lacks the object %s: check the bucket's lifecycle rules", m.repo.bucket, m.repo.walKey(s.lostHistory))
+		}
 		if s.lineage.Timeline != m.lineage.Timeline {
 			m.next, m.last, m.end, m.current = 0, 0, 0, false
 		}

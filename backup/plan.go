@@ -128,7 +128,10 @@ func (repo *Repository) planRestore(ctx context.Context, m RecoveryTarget) (*Res
 	if err := repo.checkKeyFor(ctx, m.Time); err != nil {
 		return nil, err
 	}
-	at, bases := m.Time, s.bases
+	at, bases := m.Time, s.consistentBases()
+	if lost := s.missingObject(); len(bases) == 0 && lost != "" {
+		return nil, fmt.Errorf("%s lacks the object %s, without which nothing can be restored: put it back if you have it", repo.bucket, lost)
+	}
 	if len(bases) == 0 {
 		return nil, fmt.Errorf("%s in %s has no complete base backup", repo.ID, repo.bucket)
 	}

@@ -150,7 +150,7 @@ func (a *Archiver) answerProbe(ctx context.Context, last *string) error {
 	if probe == nil {
 		return errNotWriter
 	}
-	nonce, err := probe.repo.readToken(ctx, "question.json")
+	nonce, err := a.pollQuestion(ctx, probe.repo)
 	if err != nil || nonce == "" || nonce == probe.nonce || nonce == *last {
 		return err
 	}

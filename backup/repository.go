@@ -69,14 +69,41 @@ func Repositories(ctx context.Context, b bucket.Bucket) ([]*Repository, error) {
 		}
 		out = append(out, repo)
 	}
+	if out, err = appendUnindexed(ctx, b, out); err != nil {
+		return nil, err
+	}
 	slices.SortFunc(out, func(a, b *Repository) int { return a.Began.Compare(b.Began) })
 	return out, nil
 }
 
+// appendUnindexed adds the repositories that have lost their entry in the index. Their base backups describe them too.
+func appendUnindexed(ctx context.Context, b bucket.Bucket, all []*Repository) ([]*Repository, error) {
+	folders, err := bucket.Folders(ctx, b)
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range folders {
+		ours, _ := path.Match(strings.Repeat("[0-9a-f]", 8)+"-[1-9][0-9]*", id) // see RepositoryID
+		if !ours || slices.ContainsFunc(all, func(repo *Repository) bool { return repo.ID == id }) {
+			continue
+		}
+		bases, err := (&Repository{Facts{ID: id}, b}).BaseBackups(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if i := slices.IndexFunc(bases, func(b BaseBackup) bool { return b.Line.ID == id && b.Line.Segment != 0 }); i >= 0 {
+			all = append(all, &Repository{bases[i].Line, b})
+		}
+	}
+	return all, nil
+}
+
+func (repo *Repository) indexKey() string { return repositoryIndex + repo.ID + ".json" }
+
 // openOrCreateRepository opens the repository that f describes, creating it if necessary.
 func openOrCreateRepository(ctx context.Context, b bucket.Bucket, f Facts) (*Repository, error) {
 	repo := &Repository{f, b}
-	key := repositoryIndex + f.ID + ".json"
+	key := repo.indexKey()
 	err := repo.writeJSON(ctx, key, f, true)
 	if !errors.Is(err, bucket.ErrExists) {
 		return repo, err
@@ -152,13 +179,18 @@ func (repo *Repository) listWAL(ctx context.Context) ([]string, error) {
 // listFolder returns the WAL file names in a folder, and when its last segment was written.
 func (repo *Repository) listFolder(ctx context.Context, folder string) (names []string, last time.Time, err error) {
 	list, err := repo.bucket.List(ctx, repo.key(folder)+"/")
+	names, last = walNames(list)
+	return names, last, err
+}
+
+func walNames(list []bucket.Info) (names []string, last time.Time) {
 	for _, o := range list {
 		names = append(names, strings.TrimSuffix(path.Base(o.Key), zstdSuffix))
 		if o.Modified.After(last) && !strings.HasSuffix(o.Key, ".history"+zstdSuffix) { // history files hold no commits
 			last = o.Modified
 		}
 	}
-	return names, last, err
+	return names, last
 }
 
 // putCompressed compresses and stores an object. An existing object must have the same checksum.

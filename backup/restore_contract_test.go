@@ -353,6 +353,39 @@ func failover(t *testing.T, l *pgtest.Lab, b bucket.Bucket, a *labArchiver, mome
 	}
 	q.Start()
 	loseSegment(t, l, repo[0], startArchiver(t, q, b, 2, h))
+	restoreFromLeast(t, l, repo[0], startArchiver(t, q, b, 2, h))
+}
+
+// restoreFromLeast empties the bucket under a writer, which repairs that. A restore then needs only the new base backup and
+// its segments (PROTOCOL 19.18).
+func restoreFromLeast(t *testing.T, l *pgtest.Lab, repo *Repository, a *labArchiver) {
+	keepOnly := func(pattern string) {
+		objects, err := repo.bucket.List(t.Context(), "")
+		for _, o := range objects {
+			if !regexp.MustCompile(pattern).MatchString(o.Key) {
+				err = errors.Join(err, repo.bucket.Delete(t.Context(), o.Key))
+			}
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	awaitClaim := func(after int64) {
+		pgtest.Wait(t, "the backups are restorable", 2*time.Minute, func() bool {
+			a.ship(t)
+			s := a.lastStatus()
+			return s.Since > after && s.Order == 0 && s.Trouble == ""
+		})
+	}
+	awaitClaim(0)
+	since := a.lastStatus().Since
+	keepOnly("^$")
+	awaitClaim(since)
+	a.stop()
+	keepOnly(`/(backups|base|part)/|/wal/[0-9A-F]{24}`)
+	if got := mustRestore(t, l, repo.bucket, RecoveryTarget{}); got != "first second third after last missing behind" {
+		t.Errorf("from a base backup and its WAL: %q", got)
+	}
 }
 
 // checkShutdownArchived checks that the last record of the archive is the shutdown checkpoint of a data directory.

@@ -44,10 +44,9 @@ func (t restoreTest) overdueProblem(now, lineBegan time.Time) string {
 	}
 	text := "no restore test since " + since.Format(time.DateOnly)
 	if t.Skipped == "" {
-		return text + ": run pgquorum backup --wait, which runs one"
+		return text
 	}
-	return text + ": " + t.Skipped + ". Enlarge the volumes and run pgquorum backup --wait, " +
-		"or test restores elsewhere and set PGQUORUM_BACKUP_TRIAL=no"
+	return text + ": " + t.Skipped
 }
 
 func (t restoreTest) failureProblem() string {

@@ -14,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
@@ -82,7 +81,7 @@ func TestRestoreTestWithoutBackup(t *testing.T) {
 // TestRestoreTestErrorIsRedacted: port 8008 does not show a restore test's Postgres errors to unauthenticated clients.
 func TestRestoreTestErrorIsRedacted(t *testing.T) {
 	text := restoreTest{At: noon, Error: `database "payroll": postgres exited with status 1: [7] FATAL: no key`}.failureProblem()
-	if got := status.Quiet(text); !strings.Contains(text, "payroll") || got != "the restore test of 2026-12-24T12:00:00Z failed (its log says more)" {
+	if got := cluster.NewProblem("", "", text, "").Summary; !strings.Contains(text, "payroll") || got != "the restore test of 2026-12-24T12:00:00Z failed" {
 		t.Errorf("%q is shown as %q", text, got)
 	}
 }

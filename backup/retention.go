@@ -57,7 +57,7 @@ func expiredKeys(now time.Time, keep time.Duration, repo *Repository, lin lineag
 	}
 	first := 0
 	for i, b := range bases {
-		if b.Ended.Before(now.Add(-keep)) && lin.contains(b.End) {
+		if b.Ended.Before(now.Add(-keep)) && lin.contains(b.End) && (listing{repo: repo, objects: objects}).missingFile(b) == "" {
 			first = i
 		}
 	}

@@ -13,7 +13,6 @@ import (
 )
 
 const (
-	catalogInterval = 6 * time.Hour
 	standbyWait     = 10 * time.Minute // how long to wait for a standby before the primary takes the backup itself
 	jobStallTimeout = time.Minute      // a job whose node shows no progress for so long is reassigned
 	maxBaseAge      = 36 * time.Hour   // age of the newest base backup at which a problem is reported
@@ -25,46 +24,63 @@ type baseScheduler struct {
 	key       shipperKey
 	began     time.Time // when this node became the primary
 	requested int
-	listedAt  time.Time
-	bases     []BaseBackup
-	gap       cluster.LSN // the first missing WAL after the newest base backup; zero: none
-	keySince  time.Time   // when the repository got its present key
+	auditor
+	askedAtAudit int // a request begins with an audit
 
 	job        int64 // ID of the running job: when it was assigned, in Unix milliseconds
 	assignee   cluster.Incarnation
 	progressAt time.Time // when the assignee last showed progress
 	dueSince   time.Time // since when a base backup is due and no node can take it
 	failedAt   map[cluster.Incarnation]time.Time
+	excused    bool // the last job failed, and is not in failedAt
 
-	lastTest restoreTest
 	answered int    // the value of requested when the last requested job ended
 	failure  string // why that job's backup cannot be restored
 }
 
-// runBaseBackups takes the base backups that the primary assigns to this node. On the primary it also schedules them.
-func (a *Archiver) runBaseBackups(ctx context.Context) {
+// runScheduler audits the repository and assigns base backups, while this node is the writer.
+func (a *Archiver) runScheduler(ctx context.Context) {
 	var sched baseScheduler
-	var finished int64
 	logged := ""
 	for ctx.Err() == nil {
 		state, changed := a.currentState()
-		if state.Cluster == "" || !state.Primary && !state.Follows || state.Primary && a.writerFor(state) == nil {
+		if a.writerFor(state) == nil {
 			wait(ctx, changed, pollInterval)
 			continue
 		}
-		job, assignee := state.Told.Order, state.Told.Maker
-		if state.Primary {
-			err := a.schedule(ctx, &sched, state)
-			if text := fmt.Sprint(err); text != logged {
-				if logged = text; err != nil {
-					a.Log.Warn("the base backups cannot be listed", "err", err)
-				}
+		err := a.schedule(ctx, &sched, state)
+		if text := fmt.Sprint(err); text != logged {
+			if logged = text; err != nil {
+				a.Log.Warn("the base backups cannot be listed", "err", err)
 			}
-			a.reportSchedule(&sched, err)
-			job, assignee = sched.job, sched.assignee
 		}
-		if assignee != state.Self || job == finished {
-			wait(ctx, changed, sched.recheckAfter(time.Now()))
+		a.reportSchedule(&sched, err)
+		wait(ctx, changed, sched.recheckAfter(time.Now()))
+	}
+}
+
+// assignedJob returns the job that the primary has given to this node, or zero.
+func (a *Archiver) assignedJob(state ClusterState) int64 {
+	told, writes := state.Told, a.writerFor(state) != nil
+	if writes {
+		a.mu.Lock()
+		told = a.status
+		a.mu.Unlock()
+	}
+	if state.Cluster == "" || !writes && !state.Follows || told.Maker != state.Self {
+		return 0
+	}
+	return told.Order
+}
+
+// runBaseBackups takes the base backups that the primary assigns to this node.
+func (a *Archiver) runBaseBackups(ctx context.Context) {
+	var finished int64
+	for ctx.Err() == nil {
+		state, changed := a.currentState()
+		job := a.assignedJob(state)
+		if job == 0 || job == finished {
+			wait(ctx, changed, time.Minute)
 			continue
 		}
 		err := a.takeBaseBackup(ctx, state, time.UnixMilli(job))
@@ -74,7 +90,10 @@ func (a *Archiver) runBaseBackups(ctx context.Context) {
 			failed = fmt.Sprintf("%s: %.1000s", a.Node, err)
 		}
 		finished = job
-		a.updateStatus(func(out *cluster.Archive, _ *problems) { out.Made, out.Failed, out.Doing = job, failed, "" })
+		a.updateStatus(func(out *cluster.Archive, _ *problems) {
+			out.Made, out.Failed, out.Doing = job, failed, ""
+			a.wakeLocked()
+		})
 	}
 }
 
@@ -92,36 +111,49 @@ func (a *Archiver) schedule(ctx context.Context, sched *baseScheduler, state Clu
 		*sched = baseScheduler{key: state.shipperKey(), began: time.Now(), requested: sched.requested,
 			failedAt: map[cluster.Incarnation]time.Time{}}
 	}
-	if err := a.refreshCatalog(ctx, sched, state); err != nil || sched.listedAt.IsZero() {
+	ended := sched.job != 0 && !a.jobRunning(sched, state, time.Now())
+	if ended && sched.listErr == nil || state.Asked != sched.askedAtAudit {
+		sched.dueAt, sched.askedAtAudit = time.Time{}, state.Asked
+	}
+	if err := a.auditIfDue(ctx, &sched.auditor, state); err != nil || sched.listedAt.IsZero() {
 		return err
 	}
-	now := time.Now()
-	if sched.job != 0 {
-		if a.jobRunning(sched, state, now) {
-			return nil
-		}
-		sched.listedAt = time.Time{}
-		if err := a.refreshCatalog(ctx, sched, state); err != nil {
-			return err
-		}
-		if n := len(sched.bases); n == 0 || sched.bases[n-1].Began.UnixMilli() < sched.job {
-			sched.failedAt[sched.assignee] = now
-		}
-		if sched.requested > sched.answered {
-			sched.answered, sched.failure = sched.requested, sched.jobFailure(a.assigneeError(sched, state))
-		}
-		sched.job, sched.assignee = 0, 0
+	if ended {
+		a.concludeJob(sched, state)
 	}
-	why := baseBackupDue(now, a.Daily, sched.bases, sched.gap, sched.keySince)
+	if sched.job == 0 && !sched.lostTail {
+		a.assignIfDue(sched, state, time.Now())
+	}
+	return nil
+}
+
+func (a *Archiver) concludeJob(sched *baseScheduler, state ClusterState) {
+	n := len(sched.bases)
+	failed := n == 0 || sched.bases[n-1].Began.UnixMilli() < sched.job || sched.gap != 0
+	// A loss during the job is not the node's fault. But a bucket that keeps losing must not cause backup after backup.
+	if sched.excused = failed && !sched.excused && sched.lostAt.UnixMilli() > sched.job; failed && !sched.excused {
+		sched.failedAt[sched.assignee] = time.Now()
+	}
+	if sched.requested > sched.answered {
+		sched.answered, sched.failure = sched.requested, sched.jobFailure(a.assigneeError(sched, state))
+	}
+	sched.job, sched.assignee = 0, 0
+}
+
+func (a *Archiver) assignIfDue(sched *baseScheduler, state ClusterState, now time.Time) {
+	why := baseBackupDue(now, a.Daily, sched.bases, sched.gap, sched.keyUsed.Since)
+	if sched.lostFile != "" {
+		why = "the last one has lost " + sched.lostFile
+	}
 	if state.Asked > sched.requested {
 		why = "requested by an operator"
 		clear(sched.failedAt) // the cause of the last failures may be gone
 	}
 	if n := len(sched.bases); n > 0 && sched.bases[n-1].Began.Unix() == now.Unix() { // it would get the ID of the last one
-		return nil
+		return
 	}
 	if why == "" {
-		return nil
+		return
 	}
 	sched.assignee = chooseStandby(now, state.Standbys, sched.failedAt)
 	if sched.dueSince.IsZero() {
@@ -130,7 +162,7 @@ func (a *Archiver) schedule(ctx context.Context, sched *baseScheduler, state Clu
 	if sched.assignee == 0 && (len(state.Standbys) == 0 || state.Asked > sched.requested ||
 		now.Sub(sched.dueSince) > standbyWait) {
 		if last, ok := sched.failedAt[state.Self]; ok && now.Sub(last) < standbyWait {
-			return nil
+			return
 		}
 		sched.assignee = state.Self
 	}
@@ -138,7 +170,6 @@ func (a *Archiver) schedule(ctx context.Context, sched *baseScheduler, state Clu
 		a.Log.Info("a base backup begins", "reason", why, "node", sched.assignee.String())
 		sched.job, sched.progressAt, sched.dueSince, sched.requested = now.UnixMilli(), now, time.Time{}, state.Asked
 	}
-	return nil
 }
 
 // assigneeError returns the error that the assignee reported for the job, or "".
@@ -162,8 +193,8 @@ func (sched *baseScheduler) jobFailure(assigneeErr string) string {
 	switch {
 	case !slices.ContainsFunc(sched.bases, func(b BaseBackup) bool { return b.Began.UnixMilli() == sched.job }):
 		return cmp.Or(assigneeErr, "the node assigned to take it has stopped or given up: see the logs of the nodes")
-	case sched.gap != 0:
-		return "WAL is missing in the archive at " + sched.gap.String()
+	case sched.missing != "":
+		return "WAL is missing in the archive: " + sched.missing
 	}
 	return sched.lastTest.failureProblem()
 }
@@ -187,93 +218,42 @@ func (a *Archiver) jobRunning(sched *baseScheduler, state ClusterState, now time
 	return false
 }
 
-// refreshCatalog lists the base backups, and checks that the WAL after the newest one has no gap.
-func (a *Archiver) refreshCatalog(ctx context.Context, sched *baseScheduler, state ClusterState) (err error) {
-	a.mu.Lock()
-	sent, gap := a.status.Sent, a.newGap
-	a.newGap = false
-	a.mu.Unlock()
-	defer func() {
-		if err != nil && gap { // an unreachable bucket must not hide the gap
-			a.mu.Lock()
-			a.newGap = true
-			a.mu.Unlock()
-		}
-	}()
-	if sent == 0 || time.Since(sched.listedAt) < catalogInterval && !gap { // the archive may still be empty
-		return nil
-	}
-	repo, err := a.openRepository(ctx, state)
-	if err != nil {
-		return err
-	}
-	bases, err := repo.BaseBackups(ctx)
-	if err != nil {
-		return err
-	}
-	names, err := repo.listWAL(ctx)
-	if err != nil {
-		return err
-	}
-	lin := state.lineage(repo)
-	if err := repo.archiveHistory(ctx, lin); err != nil { // a lifecycle rule may have expired it
-		return err
-	}
-	t, err := repo.lastRestoreTest(ctx)
-	if err != nil {
-		return err
-	}
-	key, err := repo.readKeyRecord(ctx)
-	if err != nil {
-		return err
-	}
-	bases, sched.keySince = lin.filterBases(bases), key.Since
-	sched.bases, sched.gap, sched.lastTest, sched.listedAt = bases, 0, t, time.Now()
-	if len(bases) > 0 {
-		sched.gap = firstGap(names, lin, bases[len(bases)-1].Start.LSN, sent)
-	}
-	a.updateStatus(func(out *cluster.Archive, tr *problems) {
-		out.Last, out.Since, out.Tried, out.TriedS = nil, 0, 0, 0
-		if n := len(bases); n > 0 {
-			b := bases[n-1]
-			out.Last = &cluster.BaseBackup{At: b.Began.Unix(), Node: cluster.NodeName(b.Node), Bytes: b.Bytes,
-				Stored: b.Stored}
-			out.Since = nextSecond(recoverableSince(names, lin, bases, sent)).Unix()
-		}
-		if tr.restoreTest = t.failureProblem(); tr.restoreTest == "" && !a.NoTrial && len(bases) > 0 {
-			tr.restoreTest = t.overdueProblem(time.Now(), repo.Began)
-		}
-		if out.TrialSkipped = t.Skipped; a.NoTrial {
-			out.TrialSkipped = ""
-		}
-		if out.TrialOverdue = tr.restoreTest != ""; !t.At.IsZero() && t.Error == "" {
-			out.Tried, out.TriedS = t.At.Unix(), int64(t.Took.Seconds())
-		}
-	})
-	return nil
-}
-
 // reportSchedule publishes the running job and any problem with base backups.
 func (a *Archiver) reportSchedule(sched *baseScheduler, err error) {
 	a.updateStatus(func(out *cluster.Archive, t *problems) {
-		out.Order, out.Maker, t.baseBackup = sched.job, sched.assignee, ""
-		out.Answered, out.Failure, t.listError = sched.answered, sched.failure, ""
-		if err != nil {
-			t.listError = err.Error()
+		if out.Order != sched.job {
+			a.wakeLocked() // it may be this node's
+		}
+		out.Order, out.Maker, t.noBase, t.oldBase = sched.job, sched.assignee, "", ""
+		out.Answered, out.Failure = sched.answered, sched.failure
+		if err != nil || sched.listedAt.IsZero() {
+			return
+		}
+		if n := len(sched.bases); n == 0 || sched.bases[n-1].Began.UnixMilli() != sched.job { // or its test may be running
+			a.reportRestoreTest(&sched.auditor, out, t)
 		}
 		switch {
-		case err != nil && time.Since(sched.listedAt) > catalogInterval+maxLag: // immediately, if no listing has succeeded yet
-			t.baseBackup = err.Error()
-		case sched.gap != 0:
-			t.baseBackup = "WAL is missing in the archive, so nothing after " + sched.gap.String() +
-				" can be restored before the next base backup is complete"
 		case len(sched.bases) == 0 && (len(sched.failedAt) > 0 || time.Since(sched.began) > maxBaseAge):
-			t.baseBackup = "the first base backup could not be taken, so nothing can be restored yet: see the logs"
+			t.noBase = "the first base backup could not be taken, so nothing can be restored yet"
 		case len(sched.bases) > 0 && time.Since(sched.bases[len(sched.bases)-1].Began) > maxBaseAge:
-			t.baseBackup = "the newest base backup is from " +
-				sched.bases[len(sched.bases)-1].Began.Format(time.RFC3339) + ", and no newer one could be taken: see the logs"
+			t.oldBase = "the newest base backup is from " +
+				sched.bases[len(sched.bases)-1].Began.Format(time.RFC3339) + ", and no newer one could be taken"
 		}
 	})
+}
+
+func (a *Archiver) reportRestoreTest(au *auditor, out *cluster.Archive, t *problems) {
+	test := au.lastTest
+	t.testFailed, t.testOverdue, out.TrialSkipped = test.failureProblem(), "", ""
+	if !a.NoTrial {
+		if out.TrialSkipped = test.Skipped; t.testFailed == "" && len(au.bases) > 0 {
+			t.testOverdue = test.overdueProblem(time.Now(), au.repo.Began)
+		}
+	}
+	out.TrialOverdue, out.Tried, out.TriedS = t.testFailed != "" || t.testOverdue != "", 0, 0
+	if !test.At.IsZero() && test.Error == "" {
+		out.Tried, out.TriedS = test.At.Unix(), int64(test.Took.Seconds())
+	}
 }
 
 // baseInterval runs from start to start, so that base backups keep their time of day.

@@ -18,7 +18,7 @@ func newSchedulingPrimary(t *testing.T, began time.Time) (*Archiver, *Repository
 	t.Helper()
 	a, state := newIdleArchiver(t), ClusterState{Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: 1}
 	a.SetState(state)
-	a.status.Sent = 1
+	a.status.Sent = 16 << 20
 	repo, err := a.openRepository(t.Context(), state)
 	if err == nil {
 		repo.Began = began
@@ -32,7 +32,7 @@ func newSchedulingPrimary(t *testing.T, began time.Time) (*Archiver, *Repository
 
 func storeBase(t *testing.T, repo *Repository, began time.Time) {
 	t.Helper()
-	b := BaseBackup{ID: baseID("pg2", began), Began: began, End: cluster.Position{Timeline: 1}}
+	b := BaseBackup{ID: baseID("pg2", began), Began: began, Start: cluster.Position{Timeline: 1, LSN: 16 << 20}, End: cluster.Position{Timeline: 1}}
 	if err := repo.writeJSON(t.Context(), repo.baseMetadataKey(b.ID), b, false); err != nil {
 		t.Fatal(err)
 	}
@@ -138,7 +138,7 @@ func TestUnlistedIsTrouble(t *testing.T) {
 	for _, name := range []string{"backups/old.json", "trial.json"} {
 		a, state := newIdleArchiver(t), ClusterState{Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: 1}
 		a.SetState(state)
-		a.status.Sent = 1 << 20
+		a.status.Sent = 16 << 20
 		repo, err := a.openRepository(t.Context(), state)
 		if err == nil {
 			err = repo.writeJSON(t.Context(), repo.key(name), "no description", false)
@@ -146,7 +146,7 @@ func TestUnlistedIsTrouble(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c := &baseScheduler{key: state.shipperKey(), listedAt: time.Now().Add(-catalogInterval - 2*maxLag)}
+		c := &baseScheduler{key: state.shipperKey()}
 		if a.reportSchedule(c, a.schedule(t.Context(), c, state)); !strings.Contains(a.status.Trouble, name) || !strings.Contains(a.status.Trouble, "is damaged") {
 			t.Errorf("%s: told %q", name, a.status.Trouble)
 		}
@@ -196,7 +196,7 @@ func TestNoFirstBaseIsTrouble(t *testing.T) {
 	} {
 		a, state := newIdleArchiver(t), ClusterState{Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: 1}
 		a.SetState(state)
-		a.status.Sent = 1 << 20
+		a.status.Sent = 16 << 20
 		var c baseScheduler
 		if a.reportSchedule(&c, a.schedule(t.Context(), &c, state)); c.job == 0 || a.published.Trouble != "" {
 			t.Fatalf("while it is being taken: job %d, %q", c.job, a.published.Trouble)

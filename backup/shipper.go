@@ -31,9 +31,10 @@ type shipper struct {
 	missing      lsnRange  // the range that both lack
 	skipped      bool      // WAL was skipped: recovery past the gap needs a new base backup
 
-	sent      cluster.LSN // all WAL before this is archived
-	partialAt time.Time   // when a partial segment was last uploaded
-	awaited   cluster.LSN // see ClusterState.Awaited
+	sent           cluster.LSN // all WAL before this is archived
+	partialAt      time.Time   // when a partial segment was last uploaded
+	resend, resent bool        // the partial segment may be lost; it was sent again, and no audit has followed
+	awaited        cluster.LSN // see ClusterState.Awaited
 
 	slowdown int // see nextSlowdown
 	config   configProgress
@@ -204,7 +205,10 @@ func (s *shipper) shipForPrimary(ctx context.Context, missing lsnRange, end clus
 // archivePartial uploads the current segment up to end.
 func (s *shipper) archivePartial(ctx context.Context, end cluster.LSN) error {
 	completesBackup := s.sent < s.awaited && s.awaited <= end
-	if end <= s.sent || !completesBackup && s.now().Sub(s.partialAt) < partialInterval {
+	if s.resend && s.sent == s.lineage.segmentStart(s.next) { // the complete segment has replaced it
+		s.resend, s.resent = false, true
+	}
+	if end < s.sent || !s.resend && (end == s.sent || !completesBackup && s.now().Sub(s.partialAt) < partialInterval) {
 		return nil
 	}
 	name := s.lineage.segmentName(s.next)
@@ -218,5 +222,6 @@ func (s *shipper) archivePartial(ctx context.Context, end cluster.LSN) error {
 		return err
 	}
 	s.sent, s.partialAt = end, s.now()
+	s.resend, s.resent = false, s.resend
 	return nil
 }

@@ -41,20 +41,21 @@ func TestSegmentMissingEverywhere(t *testing.T) {
 		a := &Archiver{Log: slog.New(slog.DiscardHandler), Tell: func(now cluster.Archive) { reported = now }}
 		state, r := ClusterState{Primary: true, End: p.end}, &shipProgress{started: time.Now()}
 		a.SetState(state)
+		a.auditWanted = false // that of a new primary
 		for _, oldest := range c.others {
 			state.Standbys = append(state.Standbys, StandbyInfo{Oldest: oldest})
 		}
 		_, err := a.shipOne(t.Context(), &p.s, state)
-		if a.reportProgress(r, p.s, state, err); err != nil || a.newGap == c.waits || reported.Trouble != "" {
-			t.Errorf("%s: given up: %t, %q, %v", c.what, a.newGap, reported.Trouble, err)
+		if a.reportProgress(r, p.s, state, err); err != nil || a.auditWanted == c.waits || reported.Trouble != "" {
+			t.Errorf("%s: given up: %t, %q, %v", c.what, a.auditWanted, reported.Trouble, err)
 		}
 		if !c.waits {
 			continue
 		}
 		w.clock = w.clock.Add(missingTimeout / 4)
 		_, err = a.shipOne(t.Context(), &p.s, state)
-		if a.reportProgress(r, p.s, state, err); a.newGap || !strings.Contains(reported.Trouble, w.lineage.segmentName(3)) {
-			t.Errorf("%s, later: given up: %t, %q, %v", c.what, a.newGap, reported.Trouble, err)
+		if a.reportProgress(r, p.s, state, err); a.auditWanted || !strings.Contains(reported.Trouble, w.lineage.segmentName(3)) {
+			t.Errorf("%s, later: given up: %t, %q, %v", c.what, a.auditWanted, reported.Trouble, err)
 		}
 	}
 }

@@ -93,7 +93,7 @@ func (a *Archiver) ArchiveFinalWAL(ctx context.Context) error {
 		a.Log.Warn("the last changes of the configuration may not be archived until a primary runs again", "err", err)
 	}
 	if last.StoreCopy != 0 && last.Elected {
-		if err := repo.putStore(ctx, a.StoreFile, time.Now()); err != nil {
+		if _, err := repo.putStore(ctx, a.StoreFile, time.Now()); err != nil {
 			a.Log.Warn("the last changes of the key-value store are not archived until a primary runs again", "err", err)
 		}
 	}

@@ -58,6 +58,8 @@ type StandbyInfo struct {
 	Doing    string        // its current activity
 	Failed   string        // why the job Made failed
 	Volume   cluster.Volume
+	Name     cluster.NodeName
+	Key      string // see cluster.Archive
 }
 
 // shipperKey is the cluster, timeline, role and folder that a WAL shipper serves.
@@ -86,12 +88,16 @@ func (a *Archiver) SetState(s ClusterState) {
 	}
 	if s.Primary && !a.state.Primary {
 		a.caughtUpAt = time.Now().Add(-time.Duration(a.status.AgeS) * time.Second)
+		a.evidence.begin(time.Now())
+		a.auditWanted = true
 	}
 	if s.Primary && s.shipperKey() != a.lastPrimary.shipperKey() { // its status from an earlier term is stale
 		a.status, a.problems = withBucketStatus(nodeStatus(a.status), a.status), problems{}
+		a.evidence.window = a.status.Since
 	}
 	if s.Cluster != "" && s.Folder != a.folder { // nothing is known of a new folder
-		a.status, a.folder = nodeStatus(a.status), s.Folder
+		a.status, a.folder, a.evidence = nodeStatus(a.status), s.Folder, evidence{}
+		a.evidence.begin(time.Now())
 	}
 	if a.state = s; s.Primary {
 		a.lastPrimary = s
@@ -99,6 +105,11 @@ func (a *Archiver) SetState(s ClusterState) {
 		a.status = withBucketStatus(a.status, s.Told)
 	}
 	a.publishLocked()
+	a.wakeLocked()
+}
+
+// wakeLocked ends the waits of the work loops. The caller holds a.mu.
+func (a *Archiver) wakeLocked() {
 	if a.changed != nil {
 		close(a.changed)
 	}

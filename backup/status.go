@@ -9,19 +9,41 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// problems are the conditions to report to an operator, by source.
+// problems are the conditions to report to an operator. Each is a text, and empty while it does not apply.
 type problems struct {
-	walArchiving, baseBackup, restoreTest, config, store string
-	walError, listError                                  string // reported without delay, for backup --wait
+	foreign, noKey, walArchiving, walAwaited, config, store string // of the shipper
+	unlisted, unverified, lost, unrepaired, shortened       string // of the audits
+	noBase, oldBase, testFailed, testOverdue                string // of the scheduler
+	walError, listError                                     string // reported without delay, for backup --wait
 }
 
-func (t problems) String() string {
-	for _, s := range []string{t.walArchiving, t.baseBackup, t.restoreTest, t.config, t.store} {
-		if s != "" {
-			return "backups: " + s
-		}
+// problemsLocked lists all problems of the primary, causes first. The caller holds a.mu.
+func (a *Archiver) problemsLocked() (l cluster.Problems) {
+	const showWhy = "Run pgquorum backup --wait, which shows why"
+	t, runTest := &a.problems, "Run pgquorum backup --wait, which runs one"
+	if a.status.TrialSkipped != "" {
+		runTest = "Enlarge the volumes and run pgquorum backup --wait, or test restores elsewhere and set PGQUORUM_BACKUP_TRIAL=no"
 	}
-	return ""
+	l.Add("backup_foreign_writer", cluster.SeverityError, t.foreign, takeOverRemedy)
+	l.Add("backup_key_missing", cluster.SeverityError, t.noKey, lostKeyHint)
+	l.Add(cluster.ProblemBackupBehind, cluster.SeverityError, t.walArchiving, "")
+	l.Add("backup_wal_awaited", cluster.SeverityError, t.walAwaited, "Start the stopped nodes")
+	l.Add("backup_audit_failed", cluster.SeverityError, t.unlisted, "")
+	l.Add("backup_unverified", cluster.SeverityError, t.unverified, "Check that the primary can read and list the bucket")
+	l.Add("backup_incomplete", cluster.SeverityError, t.lost, "")
+	l.Add("backup_repair_failed", cluster.SeverityError, t.unrepaired, "")
+	l.Add(cluster.ProblemBackupFailing, cluster.SeverityError, t.noBase, showWhy)
+	l.Add(cluster.ProblemBackupOld, cluster.SeverityError, t.oldBase, showWhy)
+	l.Add("backup_test_failed", cluster.SeverityError, t.testFailed, "")
+	l.Add(cluster.ProblemBackupUntested, cluster.SeverityError, t.testOverdue, runTest)
+	l.Add("backup_config_behind", cluster.SeverityError, t.config, "")
+	l.Add("backup_store_behind", cluster.SeverityError, t.store, "")
+	l.Add("backup_window_shortened", cluster.SeverityWarning, t.shortened, "Unless the bucket had an outage, find out what deletes objects there")
+	l.Add("backup_key_differs", cluster.SeverityWarning, keyDifference(a.Node, a.status.Key, a.state.Standbys), "Give all nodes the same PGQUORUM_BACKUP_KEY")
+	for i := range l {
+		l[i].Summary = "backups: " + l[i].Summary
+	}
+	return l
 }
 
 // updateStatus applies change to the archive status and publishes the result.
@@ -38,7 +60,8 @@ func (a *Archiver) publishLocked() {
 	a.status.KeepS = int64(a.Keep.Seconds())
 	now := nodeStatus(a.status)
 	if a.state.Primary {
-		a.status.AgeS, a.status.Trouble = int64(time.Since(a.caughtUpAt).Seconds()), a.problems.String()
+		a.status = a.status.WithProblems(a.problemsLocked())
+		a.status.AgeS = int64(time.Since(a.caughtUpAt).Seconds())
 		a.status.Blocked = cmp.Or(a.problems.walError, a.problems.listError)
 		now = a.status
 	}
@@ -51,12 +74,13 @@ func (a *Archiver) publishLocked() {
 // nodeStatus returns the fields that every node reports about its own work.
 func nodeStatus(s cluster.Archive) cluster.Archive {
 	return cluster.Archive{Oldest: s.Oldest, KeepS: s.KeepS, Made: s.Made, Failed: s.Failed, Doing: s.Doing,
-		Awaits: s.Awaits, Volume: s.Volume}
+		Awaits: s.Awaits, Volume: s.Volume, Key: s.Key}
 }
 
 // withBucketStatus returns s with the fields of other that describe the bucket. They stay valid across a failover.
 func withBucketStatus(s, other cluster.Archive) cluster.Archive {
 	s.AgeS, s.Last, s.Since, s.Tried, s.TriedS = other.AgeS, other.Last, other.Since, other.Tried, other.TriedS
 	s.TrialOverdue, s.TrialSkipped = other.TrialOverdue, other.TrialSkipped
+	s.Checked, s.Encrypted = other.Checked, other.Encrypted
 	return s
 }

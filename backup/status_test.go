@@ -60,13 +60,13 @@ func TestStatusSurvivesFailovers(t *testing.T) {
 		go a.Serve(t.Context())
 		for timeline, age := range []int64{20, 3600} {
 			a.SetState(ClusterState{Cluster: id, Follows: true, Timeline: cluster.Timeline(2*timeline + 1), Told: cluster.Archive{AgeS: age, Last: base}})
-			if got := reported(); got != (cluster.Archive{}) {
+			if got := reported(); got != (cluster.Archive{Key: noKey}) {
 				t.Errorf("as a standby: %+v", got)
 			}
 			a.SetState(ClusterState{Cluster: id})
 			a.SetState(ClusterState{Cluster: id, Primary: true, Timeline: cluster.Timeline(2*timeline + 2), End: 1 << 30})
 			time.Sleep(30 * time.Second)
-			if got := reported(); got != (cluster.Archive{AgeS: age + 30, Last: base}) {
+			if got := reported(); got != (cluster.Archive{AgeS: age + 30, Last: base, Key: noKey}) {
 				t.Errorf("30 s after a reported lag of %d s: %+v", age, got)
 			}
 			a.updateStatus(func(out *cluster.Archive, tr *problems) { out.Sent, tr.walArchiving = 9, "of this term" })

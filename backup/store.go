@@ -30,6 +30,7 @@ const (
 // storeProgress is how far a writer has stored the key-value store.
 type storeProgress struct {
 	stored  uint64 // ClusterState.StoreCopy
+	version uint64 // its number in the repository
 	triedAt time.Time
 	failed  bool
 }
@@ -42,9 +43,9 @@ func (a *Archiver) archiveStore(ctx context.Context, s *shipper, current uint64)
 	}
 	p.triedAt = s.now()
 	problem := ""
-	switch err := s.repo.putStore(ctx, a.StoreFile, s.now()); {
+	switch version, err := s.repo.putStore(ctx, a.StoreFile, s.now()); {
 	case err == nil:
-		p.stored, p.failed = current, false
+		p.stored, p.version, p.failed = current, version, false
 	case ctx.Err() != nil:
 	case p.failed:
 		problem = "the key-value store is not archived, so a restore would get an older one: " + err.Error()
@@ -55,15 +56,15 @@ func (a *Archiver) archiveStore(ctx context.Context, s *shipper, current uint64)
 	a.updateStatus(func(_ *cluster.Archive, t *problems) { t.store = problem })
 }
 
-// putStore stores the file as the next copy, unless the last one equals it.
-func (repo *Repository) putStore(ctx context.Context, file string, now time.Time) error {
+// putStore stores the file as the next copy, unless the last one equals it. It returns the number of that copy.
+func (repo *Repository) putStore(ctx context.Context, file string, now time.Time) (version uint64, err error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	all, err := repo.listVersions(ctx, storeFolder)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	last, next := []byte(EmptyStore), storedVersion{1, now.UnixMilli()}
 	if n := len(all); n > 0 {
@@ -71,9 +72,9 @@ func (repo *Repository) putStore(ctx context.Context, file string, now time.Time
 		last, _, _ = repo.readVersion(ctx, repo.versionKey(storeFolder, all[n-1]), maxStoreJSON) // one that is unreadable is replaced
 	}
 	if bytes.Equal(text, last) {
-		return nil
+		return next.version - 1, nil
 	}
-	return repo.putCompressed(ctx, repo.versionKey(storeFolder, next), bytes.NewReader(text), bucket.Options{Sum: checksum(text), Private: true})
+	return next.version, repo.putCompressed(ctx, repo.versionKey(storeFolder, next), bytes.NewReader(text), bucket.Options{Sum: checksum(text), Private: true})
 }
 
 // Store returns the last copy of the key-value store from before the target time, or else the newest: a JSON object of

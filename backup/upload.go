@@ -15,12 +15,14 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 )
 
+var runBaseBackup = basebackup.Run // tests on a virtual clock replace it
+
 // uploadBaseBackup runs BASE_BACKUP and streams the result to the bucket.
 func (repo *Repository) uploadBaseBackup(ctx context.Context, node string, from basebackup.Server, at time.Time, progress func(done, total int64)) (BaseBackup, error) {
-	b := BaseBackup{ID: baseID(node, at), Node: node, Began: at.UTC()}
+	b := BaseBackup{ID: baseID(node, at), Node: node, Began: at.UTC(), Line: repo.Facts, Key: currentKey(repo.bucket)}
 	t := &uploader{ctx: bucket.WithLongRetry(ctx), repo: repo, base: &b, progress: progress}
 	var err error
-	b.Start, b.End, b.Libraries, err = basebackup.Run(ctx, from, false, t)
+	b.Start, b.End, b.Libraries, err = runBaseBackup(ctx, from, false, t)
 	b.Stored = t.stored.Load()
 	return b, err
 }

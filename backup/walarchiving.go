@@ -79,8 +79,10 @@ func (a *Archiver) backOff(ctx context.Context, state ClusterState, limit time.D
 func (a *Archiver) shipOne(ctx context.Context, s **shipper, state ClusterState) (more bool, err error) {
 	if *s == nil {
 		repo, err := a.openRepository(ctx, state)
-		if err == nil {
+		if err == nil && state.Primary {
 			err = repo.useKey(ctx, time.Now())
+		} else if err == nil {
+			err = repo.checkKeyFor(ctx, time.Time{})
 		}
 		if err != nil {
 			return false, err
@@ -124,7 +126,7 @@ func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state ClusterStat
 	lag := now.Sub(a.caughtUpAt)
 	a.mu.Unlock()
 	r.end = state.End
-	problem := s.stallReason()
+	problem := ""
 	if lag > maxLag || err != nil && (lag > maxLagOnError || !r.succeeded && now.Sub(r.started) > startupGrace) {
 		problem = "the archive is " + lag.Round(time.Second).String() + " behind: " + cmp.Or(err, errSlow).Error()
 		if sent != 0 {
@@ -135,11 +137,15 @@ func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state ClusterStat
 	if err != nil {
 		message = err.Error()
 	}
-	hint := takeOverHintFor(err)
-	if hint != "" {
-		message += hint
-		problem = message
+	foreign, lacksKey := "", ""
+	switch {
+	case errors.Is(err, errForeignWriter):
+		foreign, problem = message+noBackupsNow, ""
+	case errors.Is(err, bucket.ErrNoKey):
+		lacksKey, problem = message, ""
 	}
+	hint := takeOverHintFor(err)
+	message += hint
 	if message != r.loggedError {
 		if r.loggedError = message; err != nil {
 			a.Log.Warn("wal archiving failed", "err", message)
@@ -152,9 +158,11 @@ func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state ClusterStat
 	}
 	a.updateStatus(func(out *cluster.Archive, t *problems) {
 		t.walArchiving, t.walError, out.Doubt = problem, message, hint != ""
+		t.foreign, t.noKey, t.walAwaited = foreign, lacksKey, s.stallReason()
 		out.LackFrom, out.LackTo = 0, 0
 		if s != nil && s.initialized {
-			a.newGap, s.skipped = a.newGap || s.skipped, false // together with Sent, up to which refreshCatalog searches for gaps
+			a.auditWanted = a.auditWanted || s.skipped || s.resent // together with Sent, up to which an audit searches for gaps
+			a.shipped, s.skipped, s.resent = shipped{config: s.config.stored, store: s.store.version}, false, false
 			out.Until, out.Sent = s.lineage.segmentStart(s.next), s.sent
 			out.LackFrom, out.LackTo = s.missing.From, s.missing.To
 		}
@@ -165,7 +173,7 @@ func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state ClusterStat
 func takeOverHintFor(err error) string {
 	switch {
 	case errors.Is(err, errForeignWriter):
-		return " " + takeOverHint
+		return noBackupsNow + ". " + takeOverRemedy
 	case errors.Is(err, bucket.ErrNoKey):
 		return ". " + lostKeyHint
 	}

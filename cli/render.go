@@ -114,13 +114,26 @@ func primaryLine(d status.Doc) (key, text string) {
 // describeBackups describes the recovery window, and when it was last tested.
 func describeBackups(b status.Backups) string {
 	at := func(clock string) string { return strings.Replace(clock[:min(16, len(clock))], "T", " ", 1) }
-	since := strings.Replace(b.Since[:min(19, len(b.Since))], "T", " ", 1) // the minute alone would be too early to restore
+	second := func(clock string) string { return strings.Replace(clock[:min(19, len(clock))], "T", " ", 1) } // the minute alone would be too early to restore
 	text := "not known yet: the bucket is being read, or the first base backup is being taken and tested, unless a problem is named below"
 	if b.Last == "" && b.Lacking != "" {
 		return b.Lacking
 	}
+	switch {
+	case b.Since != "":
+		text = fmt.Sprintf("restorable to any time since %s UTC, %d s behind", second(b.Since), b.BehindS)
+	case b.Restorable == "no" && b.Last == "":
+		text = "nothing can be restored: the bucket has no complete base backup"
+	case b.Restorable == "no":
+		text = "the newest commits cannot be restored"
+	case b.Last != "":
+		text = "unknown: the bucket has not been checked lately"
+	}
 	if b.Last != "" {
-		text = fmt.Sprintf("restorable to any time since %s UTC, %d s behind; newest base backup %s by %s, %d MB", since, b.BehindS, at(b.Last), b.By, b.Bytes>>20)
+		text += fmt.Sprintf("; newest base backup %s by %s, %d MB", at(b.Last), b.By, b.Bytes>>20)
+	}
+	if b.EncryptedSince != "" {
+		text += "; encrypted since " + second(b.EncryptedSince) + " UTC"
 	}
 	if b.Tried != "" {
 		text += fmt.Sprintf("; restore test passed on %s, in %d s", at(b.Tried), b.TriedS)

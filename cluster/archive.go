@@ -96,6 +96,10 @@ type Archive struct {
 	Refused  string      `json:"refused,omitempty"`   // checksum of the address, if another cluster owns it (PROTOCOL 19.10)
 	Writes   string      `json:"writes,omitempty"`    // the same checksum, while this node is the writer there
 
+	// These and Since are the claims (PROTOCOL 19.17).
+	Checked   int64 `json:"checked,omitempty"`   // time of the audit that they rest on; zero: they are unknown
+	Encrypted int64 `json:"encrypted,omitempty"` // all data stored since this time is encrypted
+
 	Doubt        bool         `json:"doubt,omitempty"`         // another cluster may own the folder, so nothing is written (19.13)
 	Blocked      string       `json:"blocked,omitempty"`       // the error that currently prevents any backup
 	Answers      bool         `json:"answers,omitempty"`       // this version sets Answered
@@ -107,13 +111,43 @@ type Archive struct {
 
 	// Set by every node.
 	Volume  Volume `json:"volume,omitempty"`
-	Failed  string `json:"failed,omitempty"` // why it abandoned request Made
-	Oldest  LSN    `json:"oldest,omitempty"` // start of its WAL; set only while the primary reports a gap
-	KeepS   int64  `json:"keep_s,omitempty"` // its backup retention
-	Made    int64  `json:"made,omitempty"`   // the last request that it completed or abandoned
-	Awaits  LSN    `json:"awaits,omitempty"` // its base backup needs the WAL before this in the archive
-	Doing   string `json:"doing,omitempty"`  // current activity, human-readable
-	Trouble string `json:"trouble,omitempty"`
+	Key     string `json:"key,omitempty"`     // how the public key ends that it encrypts with, or "none"; empty: an older version
+	Failed  string `json:"failed,omitempty"`  // why it abandoned request Made
+	Oldest  LSN    `json:"oldest,omitempty"`  // start of its WAL; set only while the primary reports a gap
+	KeepS   int64  `json:"keep_s,omitempty"`  // its backup retention
+	Made    int64  `json:"made,omitempty"`    // the last request that it completed or abandoned
+	Awaits  LSN    `json:"awaits,omitempty"`  // its base backup needs the WAL before this in the archive
+	Doing   string `json:"doing,omitempty"`   // current activity, human-readable
+	Trouble string `json:"trouble,omitempty"` // the first serious one of Problems
+
+	Problems *Problems `json:"problems,omitempty"` // a pointer, which keeps Archive comparable; the list is never changed
+}
+
+// AllProblems returns a copy of Problems.
+func (a Archive) AllProblems() Problems {
+	if a.Problems == nil {
+		return nil
+	}
+	return slices.Clone(*a.Problems)
+}
+
+// WithProblems returns the status with these problems. It equals a if they are the same.
+func (a Archive) WithProblems(l Problems) Archive {
+	if a.Trouble = l.Trouble().String(); len(l) == 0 {
+		a.Problems = nil
+	} else if !slices.Equal(a.AllProblems(), l) {
+		a.Problems = &l
+	}
+	return a
+}
+
+// ArchiveAuditMaxS is how many seconds an audit counts as evidence.
+const ArchiveAuditMaxS = 45 * 60
+
+// Unverified returns the status without its claims.
+func (a Archive) Unverified() Archive {
+	a.Checked, a.Since, a.Encrypted = 0, 0, 0
+	return a
 }
 
 // Volume tells whether a node still runs on the files on which it last saw its cluster write backups, or on a copy of

@@ -73,6 +73,11 @@ type Backups struct {
 	Doing   string `json:"doing,omitempty"`   // The current backup activity and its node.
 	Lacking string `json:"lacking,omitempty"` // The nodes that lack PGQUORUM_BACKUP while others have it.
 
+	Restorable     string `json:"restorable"`                // yes, no or unknown: whether every time from since on can be restored.
+	Encrypted      string `json:"encrypted"`                 // yes, no or unknown: whether all data stored from encrypted_since on is encrypted.
+	EncryptedSince string `json:"encrypted_since,omitempty"` // Absent unless encrypted is yes.
+	Checked        string `json:"checked,omitempty"`         // Time of the audit of the bucket that both rest on.
+
 	Requests *BackupRequests `json:"requests,omitempty"` // Absent if no backup was requested from this primary, or its version does not report it.
 }
 

@@ -301,3 +301,14 @@ func TestProbeReads(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestFolders(t *testing.T) {
+	forEachBackend(t, func(t *testing.T, b Bucket) {
+		for _, key := range []string{"b/wal/1", "b/wal/2", "a/x", "file"} {
+			put(t, b, key, "x", Options{})
+		}
+		if names, err := Folders(t.Context(), b); err != nil || fmt.Sprint(names) != "[a b]" {
+			t.Errorf("%q, %v", names, err)
+		}
+	})
+}

@@ -94,6 +94,25 @@ func KeyIDs(b Bucket) []string {
 	return nil
 }
 
+// undecrypted returns the bucket that gives out objects as they are stored.
+func undecrypted(b Bucket) Bucket {
+	if e, ok := b.(encrypted); ok {
+		return e.Bucket
+	}
+	return b
+}
+
+// IsEncrypted reads the first bytes of an object. It needs no key.
+func IsEncrypted(ctx context.Context, b Bucket, key string) (bool, error) {
+	r, _, err := undecrypted(b).Get(ctx, key)
+	if err != nil {
+		return false, err
+	}
+	defer r.Close()
+	start, err := io.ReadAll(io.LimitReader(r, int64(len(ageMagic))))
+	return string(start) == ageMagic, err
+}
+
 func (e encrypted) Put(ctx context.Context, key string, r io.Reader, o Options) error {
 	if o.Private && e.recipient != nil {
 		var err error

@@ -116,15 +116,19 @@ func (s *s3Bucket) List(ctx context.Context, prefix string) ([]Info, error) {
 	return out, nil
 }
 
-// list retries from the last name received, so that every page has the full number of attempts.
 func (s *s3Bucket) list(ctx context.Context, prefix string) ([]Info, error) {
+	return s.listLevels(ctx, prefix, true)
+}
+
+// listLevels retries from the last name received, so that every page has the full number of attempts.
+func (s *s3Bucket) listLevels(ctx context.Context, prefix string, recursive bool) ([]Info, error) {
 	op := "ListObjectsV2"
 	if s.loc.listV1 {
 		op = "ListObjects"
 	}
 	var out []Info
 	opts := minio.ListObjectsOptions{
-		Prefix: s.objectName(prefix), Recursive: true, UseV1: s.loc.listV1, FetchOwner: new(false),
+		Prefix: s.objectName(prefix), Recursive: recursive, UseV1: s.loc.listV1, FetchOwner: new(false),
 	}
 	err := s.do(ctx, op, func(ctx context.Context, a *attempt) error {
 		a.listing = true

@@ -4,6 +4,7 @@ package archive
 
 import (
 	"cmp"
+	"reflect"
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup"
@@ -15,31 +16,48 @@ type stallDetector struct {
 	sent     cluster.LSN // the highest so far: a new child starts at zero
 	since    time.Time
 	duration time.Duration
+
+	checked   int64     // the last cluster.Archive.Checked
+	checkedAt time.Time // when it arrived
+	unaudited bool      // the child should have renewed or withdrawn it
 }
 
 const stallReportDelay = 2 * time.Minute
 
-func (s *stallDetector) observe(state backup.ClusterState, sent cluster.LSN, now time.Time) {
+func (s *stallDetector) observe(state backup.ClusterState, status cluster.Archive, now time.Time) {
 	if !state.Primary {
 		*s = stallDetector{}
 		return
 	}
+	if status.Checked != s.checked {
+		s.checked, s.checkedAt = status.Checked, now
+	}
+	s.unaudited = s.checked != 0 && now.Sub(s.checkedAt) > cluster.ArchiveAuditMaxS*time.Second
+	sent := status.Sent
 	if s.since.IsZero() || sent > s.sent || sent >= state.End {
 		s.since = now
 	}
 	s.sent, s.duration = max(s.sent, sent), now.Sub(s.since)
 }
 
-// amend adds a stall to the child's last status.
+// amend adds a stall to the child's last status. A child that names no cause may hang, so its claims no longer count.
 func (s *stallDetector) amend(status cluster.Archive) cluster.Archive {
+	text := ""
 	if s.duration >= stallReportDelay {
-		status.AgeS = max(status.AgeS, int64(s.duration.Seconds()))
-		status.Trouble = cmp.Or(status.Trouble, "backups: "+
-			"nothing has reached the bucket for "+s.duration.Round(time.Second).String()+
-			". It does not answer, or the backup process is not running: see the log")
-		status.Blocked = cmp.Or(status.Blocked, status.Trouble)
+		if status.AgeS = max(status.AgeS, int64(s.duration.Seconds())); status.Blocked == "" || status.Trouble == "" {
+			text = "nothing has reached the bucket for " + s.duration.Round(time.Second).String()
+		}
 	}
-	return status
+	if s.unaudited {
+		text = cmp.Or(text, "their audit is overdue")
+	}
+	if text == "" {
+		return status
+	}
+	p := cluster.NewProblem("backup_stalled", cluster.SeverityError, "backups: "+text,
+		"The bucket does not answer, or the backup process is not running: see the log")
+	status.Blocked = cmp.Or(status.Blocked, p.String())
+	return status.Unverified().WithProblems(append(status.AllProblems(), p))
 }
 
 // checkStall reports an archive that makes no progress. A child that hangs or keeps crashing cannot report that itself.
@@ -47,8 +65,8 @@ func (k *Supervisor) checkStall(state backup.ClusterState, now time.Time) {
 	k.statusMu.Lock()
 	defer k.statusMu.Unlock()
 	before := k.stall.amend(k.status)
-	k.stall.observe(state, k.status.Sent, now)
-	if after := k.stall.amend(k.status); after != before {
+	k.stall.observe(state, k.status, now)
+	if after := k.stall.amend(k.status); !reflect.DeepEqual(after, before) {
 		k.Tell(after)
 	}
 }

@@ -22,7 +22,9 @@ func TestStall(t *testing.T) {
 	}{
 		{"it never speaks", busy, func(int) *cluster.Archive { return nil }, "nothing has reached the bucket for 3m0s"},
 		{"it begins again and again", busy, func(s int) *cluster.Archive { return &cluster.Archive{Sent: cluster.LSN(s % 2 * 500)} }, "nothing has reached"},
-		{"it knows why", busy, func(int) *cluster.Archive { return &cluster.Archive{Trouble: "access denied"} }, "access denied"},
+		{"it knows why", busy, func(int) *cluster.Archive {
+			return &cluster.Archive{Trouble: "access denied", Blocked: "access denied"}
+		}, "access denied"},
 		{"it is slow", busy, func(s int) *cluster.Archive { return &cluster.Archive{Sent: cluster.LSN(s / 60)} }, ""},
 		{"nothing is written", busy, func(int) *cluster.Archive { return &cluster.Archive{Sent: 1000} }, ""},
 		{"a standby", standby, func(int) *cluster.Archive { return nil }, ""},
@@ -45,5 +47,18 @@ func TestStall(t *testing.T) {
 				t.Errorf("everything is archived, but it reports %+v", reported)
 			}
 		})
+	}
+}
+
+// TestClaimsOfAHungChild: an idle cluster has no stall, but its claims expire too. An earlier problem does not hide that.
+func TestClaimsOfAHungChild(t *testing.T) {
+	var reported cluster.Archive
+	k, began := &Supervisor{Tell: func(a cluster.Archive) { reported = a }}, time.Unix(1e9, 0)
+	k.setStatus(cluster.Archive{Checked: 3, Since: 1, Encrypted: 2}.WithProblems(cluster.Problems{{Code: "earlier"}}))
+	for minute := range 60 {
+		k.checkStall(backup.ClusterState{Primary: true}, began.Add(time.Duration(minute)*time.Minute))
+		if old := minute > 45; (reported == reported.Unverified()) != old || (len(reported.AllProblems()) == 2) != old {
+			t.Fatalf("after %d minutes: %+v", minute, reported)
+		}
 	}
 }

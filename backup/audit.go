@@ -1,0 +1,184 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// Any object may vanish. So the writer does not report what it has stored, but what it has lately found: an audit lists the
+// repository, derives the claims from that alone, and repairs what it can (PROTOCOL 19.17).
+
+const (
+	auditInterval = 15 * time.Minute
+	// auditAgain follows a loss, because a deletion may still be under way, and the first audit, because the last primary
+	// may still be sending.
+	auditAgain = time.Minute
+	auditRetry = 10 * time.Second
+)
+
+// shipped is what the writer's shipper has stored.
+type shipped struct {
+	sent          cluster.LSN
+	config, store uint64 // the newest versions
+}
+
+// findings are the result of an audit.
+type findings struct {
+	bases    []BaseBackup // those that have all their files
+	lostFile string       // an object that the newest base backup has lost
+	gap      cluster.LSN  // the first missing segment after the last of bases; zero: none
+	missing  string       // the first object that a restore of the newest commits lacks
+	since    time.Time    // the start of the window for point-in-time recovery; zero: there is none
+	lastTest restoreTest
+	keyUsed  keyRecord
+
+	lostTail bool // the partial segment, which any new base backup needs too
+	reship   bool // the shipper has something to store again
+}
+
+// judge compares a repository with what was stored there before it was listed.
+func judge(s inventory, want shipped, config []cluster.ConfigVersion) findings {
+	f := findings{bases: s.bases, lostFile: s.lostFile, missing: s.lostFile}
+	tail := s.lineage.segmentNo(want.sent)
+	f.lostTail = want.sent > s.lineage.segmentStart(tail) && !s.hasSegment(s.lineage.segmentName(tail))
+	f.reship = f.lostTail || s.lostVersion(want, config)
+	if len(s.bases) == 0 {
+		return f
+	}
+	newest := s.bases[len(s.bases)-1]
+	f.gap, f.missing = firstGap(s.names, s.lineage, newest.Start.LSN, want.sent), ""
+	switch {
+	case f.gap != 0:
+		f.missing = s.repo.walKey(s.lineage.segmentName(s.lineage.segmentNo(f.gap)))
+	case f.lostTail:
+		f.missing = s.repo.partialKey(s.lineage.segmentName(tail))
+	case s.lacksHistoryFile() && (newest.End.Timeline != s.lineage.Timeline || len(newest.History) == 0):
+		f.missing = s.repo.walKey(wal.HistoryName(s.lineage.Timeline))
+	default:
+		f.since = nextSecond(recoverableSince(s.names, s.lineage, s.bases, want.sent))
+	}
+	return f
+}
+
+func (s inventory) lacksHistoryFile() bool {
+	return len(s.lineage.Before) > 0 && !s.has(s.repo.walKey(wal.HistoryName(s.lineage.Timeline)))
+}
+
+// lostVersion reports whether the newest key-value store is gone, or a configuration that the cluster still knows and that
+// has not expired.
+func (l listing) lostVersion(want shipped, config []cluster.ConfigVersion) bool {
+	lacks := func(all []storedVersion, n uint64) bool {
+		return n != 0 && (len(all) == 0 || n > all[0].version) && !slices.ContainsFunc(all, func(v storedVersion) bool { return v.version == n })
+	}
+	stored := l.repo.versionsAmong(configFolder, l.folder(configFolder))
+	return lacks(l.repo.versionsAmong(storeFolder, l.folder(storeFolder)), want.store) ||
+		slices.ContainsFunc(config, func(v cluster.ConfigVersion) bool { return v.Version <= want.config && lacks(stored, v.Version) })
+}
+
+// auditor is the writer's state between audits.
+type auditor struct {
+	findings
+	repo       *Repository
+	metadata   map[objectVersion]json.RawMessage
+	encryption encryptionCheck
+	keyless    bool // a standby had no key
+
+	listedAt  time.Time // of the findings
+	firstAt   time.Time
+	dueAt     time.Time
+	lostAt    time.Time // when a loss was last noticed
+	listErr   error
+	repairErr error
+}
+
+// auditIfDue returns why the findings are not current.
+func (a *Archiver) auditIfDue(ctx context.Context, au *auditor, state ClusterState) error {
+	a.mu.Lock()
+	want, wanted := a.shipped, a.auditWanted
+	want.sent, a.auditWanted = a.status.Sent, false
+	a.mu.Unlock()
+	keyless := slices.ContainsFunc(state.Standbys, func(s StandbyInfo) bool { return s.Key == noKey })
+	if wanted || keyless != au.keyless {
+		au.dueAt, au.keyless = time.Time{}, keyless
+	}
+	if want.sent == 0 || time.Now().Before(au.dueAt) { // the archive may still be empty
+		return au.listErr
+	}
+	began := time.Now()
+	au.firstAt = cmp.Or(au.firstAt, began)
+	next := auditInterval
+	switch au.listErr = a.audit(ctx, au, state, want); {
+	case au.listErr != nil:
+		next = auditRetry
+	case began.Sub(later(au.firstAt, au.lostAt)) < auditAgain:
+		next = auditAgain
+	}
+	au.dueAt = time.Now().Add(next)
+	a.reportAudit(au)
+	return au.listErr
+}
+
+func (a *Archiver) audit(ctx context.Context, au *auditor, state ClusterState, want shipped) (err error) {
+	if au.repo == nil {
+		repo, err := a.openRepository(ctx, state)
+		if err != nil {
+			return err
+		}
+		au.repo = repo
+		a.forgetWindowBefore(repo.Began)
+	}
+	indexed, err := au.repo.exists(ctx, au.repo.indexKey())
+	if err != nil {
+		return err
+	}
+	before := au.findings
+	s, err := au.examine(ctx, state, want)
+	if err != nil {
+		return err
+	}
+	repairs := a.planRepairs(s, state, before, want, indexed)
+	a.reportFindings(au, state, len(repairs) == 0) // a repair may take long
+	if len(repairs) > 0 || au.reship || !before.since.IsZero() && au.since.IsZero() {
+		au.lostAt = time.Now()
+	}
+	if au.repairErr = a.repair(ctx, au, state, repairs); len(repairs) > 0 {
+		if _, err := au.examine(ctx, state, want); err != nil {
+			return err
+		}
+		a.reportFindings(au, state, true)
+	}
+	if err := au.encryption.store(ctx, au.repo); err != nil {
+		a.Log.Warn("the check of the encryption is not recorded, and will be repeated", "err", err)
+	}
+	return nil
+}
+
+// examine lists the repository and replaces the findings.
+func (au *auditor) examine(ctx context.Context, state ClusterState, want shipped) (inventory, error) {
+	l, err := au.repo.list(ctx, au.metadata)
+	if err != nil {
+		return inventory{}, err
+	}
+	bases, errBases := l.baseBackups(ctx)
+	test, _, errTest := readListed[restoreTest](ctx, l, au.repo.restoreTestKey())
+	key, _, errKey := readListed[keyRecord](ctx, l, au.repo.key(keyFile))
+	if err := cmp.Or(errBases, errTest, errKey); err != nil {
+		return inventory{}, err
+	}
+	if err := au.encryption.update(ctx, l, key, time.Now()); err != nil {
+		return inventory{}, err
+	}
+	s := l.inventory(state.lineage(au.repo), bases)
+	au.findings, au.metadata, au.listedAt = judge(s, want, state.Config), l.read, time.Now()
+	au.lastTest, au.keyUsed = test, key
+	au.reship = au.reship || key.ID != currentKey(au.repo.bucket)
+	return s, nil
+}

@@ -1,0 +1,117 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// lostObject is an object that the writer can store again.
+type lostObject struct {
+	key string
+	put func(context.Context) error
+}
+
+// planRepairs returns what the repository has lost and this node still has, except what the shipper alone writes. Any other
+// loss that matters makes a base backup due. before are the findings of the last audit.
+func (a *Archiver) planRepairs(s inventory, state ClusterState, before findings, want shipped, indexed bool) (all []lostObject) {
+	repo := s.repo
+	if !indexed {
+		all = append(all, lostJSON(repo, repo.indexKey(), repo.Facts))
+	}
+	if key := repo.key(keyFile); !s.has(key) && before.keyUsed.ID != "" {
+		all = append(all, lostJSON(repo, key, before.keyUsed))
+	}
+	// Otherwise the next base backup is tested.
+	if key := repo.restoreTestKey(); !s.has(key) && !before.lastTest.At.IsZero() && len(s.bases) > 0 {
+		all = append(all, lostJSON(repo, key, before.lastTest))
+	}
+	if key, probe := repo.key("question.json"), a.writerFor(state); !s.has(key) && probe != nil {
+		all = append(all, lostJSON(repo, key, probe.nonce))
+	}
+	if a.isResting() && (!s.has(repo.key("objection.json")) || !s.has(repo.key(claimFile))) {
+		a.setResting(false) // an active writer renews both
+	}
+	if s.lacksHistoryFile() {
+		all = append(all, lostObject{repo.walKey(wal.HistoryName(s.lineage.Timeline)),
+			func(ctx context.Context) error { return repo.archiveHistory(ctx, s.lineage) }})
+	}
+	dir := filepath.Join(a.DataDir, "pg_wal")
+	for _, name := range lostSegments(s, dir, want.sent) {
+		all = append(all, lostObject{repo.walKey(name), func(ctx context.Context) error { return repo.archiveSegment(ctx, dir, name, nil) }})
+	}
+	return all
+}
+
+func lostJSON[T any](repo *Repository, key string, v T) lostObject {
+	return lostObject{key, func(ctx context.Context) error { return repo.writeJSON(ctx, key, v, true) }}
+}
+
+// lostSegments returns the complete segments before sent that only dir has, oldest first. They are needed even if no base
+// backup is left: the next one begins at a standby's last restartpoint.
+func lostSegments(s inventory, dir string, sent cluster.LSN) (names []string) {
+	var expired uint64
+	if len(s.bases) > 0 {
+		expired = s.lineage.segmentNo(s.bases[0].Start.LSN)
+	}
+	for n := s.lineage.segmentNo(sent); n > expired; n-- {
+		name := s.lineage.segmentName(n - 1)
+		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
+			break
+		}
+		if !s.has(s.repo.walKey(name)) {
+			names = append(names, name)
+		}
+	}
+	slices.Reverse(names)
+	return names
+}
+
+// repair stores lost objects again, as long as this node is the writer, and then has the shipper do its part.
+func (a *Archiver) repair(ctx context.Context, au *auditor, state ClusterState, lost []lostObject) error {
+	defer func() {
+		if au.reship {
+			a.reship.Store(true)
+		}
+	}()
+	if len(lost) == 0 {
+		return nil
+	}
+	a.Log.Warn("objects have vanished from the backups, and are stored again", "count", len(lost), "first", lost[0].key)
+	if err := au.repo.requireKey(au.keyUsed); err != nil {
+		return err
+	}
+	for _, o := range lost {
+		if now, _ := a.currentState(); now.shipperKey() != state.shipperKey() || a.writerFor(now) == nil {
+			return nil
+		}
+		err := o.put(ctx)
+		if err != nil && !errors.Is(err, bucket.ErrExists) && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, errRecycled) {
+			return err
+		}
+	}
+	return nil
+}
+
+// reshipIfAsked has the writer's shipper check its key, and forget what it has stored of the objects that change.
+func (a *Archiver) reshipIfAsked(ctx context.Context, s *shipper) error {
+	if !a.reship.Swap(false) {
+		return nil
+	}
+	if err := s.repo.useKey(ctx, s.now()); err != nil {
+		a.reship.Store(true)
+		return err
+	}
+	s.config.stored, s.store.stored, s.store.version, s.store.triedAt, s.resend = 0, 0, 0, time.Time{}, true
+	return nil
+}
