@@ -63,12 +63,9 @@ func (p *Postgres) Problems(ctx context.Context, primary bool) (cluster.Problems
 
 type checkedServer struct{ p *Postgres }
 
-func (s checkedServer) Query(ctx context.Context, sql string) (rows [][]string, err error) {
+func (s checkedServer) Query(ctx context.Context, sql string) ([][]string, error) {
 	out, err := s.p.queryPeriodic(ctx, forMonitoring, sql)
-	for _, r := range lastResult(out) {
-		rows = append(rows, r)
-	}
-	return rows, err
+	return lastResult(out), err
 }
 
 func (s checkedServer) FreeBytes() uint64 {
