@@ -150,6 +150,22 @@ func TestContractConfigEdits(t *testing.T) {
 	})
 }
 
+// TestContractOverrideIsReported: ALTER SYSTEM succeeds for a managed setting, so only the status can tell what became of it.
+func TestContractOverrideIsReported(t *testing.T) {
+	l := newConfigLab(t)
+	l.alterSystem(l.n, "synchronous_commit = remote_apply")
+	l.alterSystem(l.n, "primary_conninfo = 'password=hidden'")
+	if undone, err := l.n.UndoOverrides(l.ctx); err != nil || len(undone) != 2 {
+		t.Fatalf("undone %v, %v", undone, err)
+	}
+	l.until("it is reported", func() bool { return l.status.Refused != "" })
+	l.must(l.n.ReloadConfig(l.ctx))
+	l.until("another round", func() bool { return true })
+	if why := l.status.Refused; !strings.Contains(why, "synchronous_commit is managed") || !strings.Contains(why, "primary_conninfo") || strings.Contains(why, "hidden") {
+		t.Errorf("the status says %q", why)
+	}
+}
+
 func TestContractConfigThatDoesNotStart(t *testing.T) {
 	l := newConfigLab(t)
 	// No machine has the memory for so many locks, which shows only when Postgres allocates it.

@@ -38,7 +38,7 @@ type fallbackState struct {
 	// Guarded by configSync.mu.
 	started  confsync.Settings // of the running server
 	hopeless string            // Settings.Text for which no fallback has helped
-	note     string            // what was taken back before this node had a record
+	note     string            // what was taken back and is not in the record yet
 }
 
 // fileVerdict is what Postgres has made of a file with its includes.

@@ -28,6 +28,7 @@ import (
 // configSync keeps the user's configuration files in step with the cluster's configuration (PROTOCOL 21).
 type configSync struct {
 	cluster atomic.Pointer[confsync.Cluster] // nil: the files are left alone
+	undone  atomic.Pointer[string]           // what UndoOverrides has taken back, for the next round
 
 	mu       sync.Mutex
 	record   confsync.Record
@@ -123,6 +124,9 @@ func (m *Manager) logConfigFailure(err error) {
 // syncRunning is one round while Postgres runs.
 func (m *Manager) syncRunning(ctx context.Context, s Postmaster, drop func(cluster.ConfigKey) bool) error {
 	c := &m.config
+	if why := c.undone.Swap(nil); why != nil {
+		m.fallback.note, c.refusedAt, c.last = *why, time.Now(), nil
+	}
 	unchanged := c.watched.unchanged()
 	if !unchanged && c.watched.generatedChanged() {
 		if err := m.importGenerated(ctx); err != nil {

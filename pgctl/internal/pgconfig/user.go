@@ -164,7 +164,7 @@ func (m *Manager) StripAutoConf() ([]guc.Setting, error) {
 	return removed, m.Save(path, []byte(out))
 }
 
-// UndoOverrides resets managed settings that were changed by ALTER SYSTEM, and returns them.
+// UndoOverrides resets managed settings that were changed by ALTER SYSTEM, and returns them. The status reports that.
 func (m *Manager) UndoOverrides(ctx context.Context) ([]guc.Setting, error) {
 	path := m.dataFile("postgresql.auto.conf")
 	seen := fswatch.StampOf(path)
@@ -190,5 +190,15 @@ func (m *Manager) UndoOverrides(ctx context.Context) ([]guc.Setting, error) {
 			return found, fmt.Errorf("undo override of %s: %w", s.Name, err)
 		}
 	}
+	m.config.undone.Store(new(describeOverrides(found)))
 	return found, m.server.SignalReload()
+}
+
+// describeOverrides leaves the values out: primary_conninfo may hold a password.
+func describeOverrides(all []guc.Setting) string {
+	var parts []string
+	for _, s := range all {
+		parts = append(parts, s.Name+" "+cmp.Or(guc.ManagedReason(s.Name, s.Value), "is managed by pgquorum"))
+	}
+	return strings.Join(parts, ". ")
 }
