@@ -29,6 +29,7 @@
 //	status.go              what the node publishes                      statusState
 //	problems.go            what is wrong with this node                 problems
 //	pace.go                when the next tick and poll are due          paceState
+//	interruption.go        outages that end without an election         interruptionState
 //	timeline.go            where the time of an outage goes             timeline
 //	log.go                 log lines                                    statuslog.Tracker
 //

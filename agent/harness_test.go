@@ -214,7 +214,11 @@ func (l *harness) proposed(fits func(cluster.Command) bool) *cluster.Command {
 // newPrimary is the primary a, which serves while b and c stream.
 func newPrimary(t *testing.T) *harness {
 	t.Helper()
-	l := newHarness(t, 1, healthyState(), func(o *Options) { o.LastServed = true })
+	return startPrimary(t, newHarness(t, 1, healthyState(), func(o *Options) { o.LastServed = true }))
+}
+
+func startPrimary(t *testing.T, l *harness) *harness {
+	t.Helper()
 	l.finishTask(TaskInspect, Result{
 		Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000},
 	})

@@ -39,6 +39,7 @@ type Options struct {
 	Floor      cluster.Position
 	HasData    bool          // the data directory is complete
 	LastServed bool          // this node was the primary and served, and the host has not been rebooted since
+	StoppedFor time.Duration // how long before Start a primary was shut down on this data; zero: unknown
 	Watchdog   bool          // the watchdog is running
 	Start      time.Duration // when the machine is made
 }
@@ -94,6 +95,8 @@ type Machine struct {
 	restart     restartState
 	schedule    scheduleState
 	keys        keysState
+
+	interruptions interruptionState
 }
 
 // proposeInterval is how often a proposal is repeated until it has an effect.
@@ -124,6 +127,7 @@ func (m *Machine) Step(now time.Duration, e Event) []Action {
 	m.handle(e)
 	m.advance()
 	m.timeline.advance(m.now, m.outageStep())
+	m.trackInterruptions()
 	m.expireSlowness()
 	m.chooseBeat()
 	out := m.out

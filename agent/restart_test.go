@@ -89,6 +89,14 @@ func TestPrimaryRestart(t *testing.T) {
 		if inPlace := l.latestTask(TaskStartPrimary) != nil; inPlace != lowers || (l.m.node.down == nil) != lowers {
 			t.Errorf("a limit to lower: %t; it restarts in place: %t, and steps down: %+v", lowers, inPlace, l.m.node.down)
 		}
+		if lowers {
+			l.finishTask(TaskStartPrimary, Result{Flush: 0x3300})
+			l.receive(2, cluster.Envelope{Flushed: &cluster.Flushed{Epoch: 2, Timeline: 2, LSN: 0x3300}})
+			l.finishTask(TaskAdmit, Result{})
+			if c := l.proposed(isResumed); c == nil || c.Resumed.Cause != cluster.PostgresRestarted {
+				t.Errorf("the history does not get the outage: %+v", c)
+			}
+		}
 	}
 }
 

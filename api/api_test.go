@@ -175,6 +175,22 @@ func TestUnknownOutage(t *testing.T) {
 	}
 }
 
+// TestOutagesWithoutElection: they follow the change that began their epoch.
+func TestOutagesWithoutElection(t *testing.T) {
+	v := onPrimary()
+	elections, e := len(Status(v).Changes), v.State.Epoch()
+	v.State.Level = cluster.Level
+	for i, ms := range []int64{20000, 0} {
+		r := cluster.Resumed{After: v.State.LastInterruption(), Epoch: e.Epoch, Cause: cluster.NodeRestarted, ForMS: ms, AgoMS: 300}
+		v.State, _ = cluster.Apply(v.State, uint64(100+i), cluster.Command{Resumed: &r, At: e.Served + 60300})
+	}
+	got := Status(v).Changes[elections:]
+	if len(got) != 2 || got[0].OutageMS == nil || *got[0].OutageMS != 20000 || got[0].Served != formatTime(e.Served+60000) ||
+		got[0].Before != got[0].Primary || got[1].OutageMS != nil || got[1].Down != "" {
+		t.Errorf("%+v", got)
+	}
+}
+
 // TestNewcomer: a node with a new volume is not called unreachable, and the status reports what it waits for.
 func TestNewcomer(t *testing.T) {
 	v := onPrimary()

@@ -62,7 +62,7 @@ func describeCluster(v *view.View) status.Doc {
 	}
 	d.Backups = backupStatus(v)
 	d.Redundant, d.OneCopy, d.Update, d.Upgrade, d.Waits = redundant(v), v.OneCopy(), updateStatus(s), upgradeStatus(v), commitWait(v)
-	d.History, d.Changes, d.Refuses = history(s), primaryChanges(v), readOnlyReason(v)
+	d.History, d.Changes, d.Refuses = history(s), allOutages(v), readOnlyReason(v)
 	d.ClusterName, d.Config, d.Restart, d.Scheduled = clusterName(v), configStatus(v), restartStatus(v), scheduledStatus(v)
 	if p, _ := v.PrimaryStatus(); p != nil {
 		d.Switchover = p.Switchover
@@ -234,6 +234,27 @@ func primaryChanges(v *view.View) []status.Change {
 			c.OutageMS = &ms
 		}
 		out = append(out, c)
+	}
+	return out
+}
+
+// allOutages lists each change of primary, followed by the interruptions of its epoch.
+func allOutages(v *view.View) []status.Change {
+	changes := primaryChanges(v)
+	out := make([]status.Change, 0, len(changes))
+	for n, e := range v.State.Epochs {
+		out = append(out, changes[n])
+		for _, i := range v.State.Interruptions {
+			if i.Epoch != e.Epoch {
+				continue
+			}
+			name := v.Label(e.Primary)
+			c := status.Change{Epoch: uint64(e.Epoch), Primary: name, Before: name, Why: i.Cause.Describe(v.NameOf(e.Primary)), Down: formatTime(i.Down), Served: formatTime(i.Served)}
+			if i.Down > 0 {
+				c.OutageMS = new(i.Served - i.Down)
+			}
+			out = append(out, c)
+		}
 	}
 	return out
 }

@@ -46,7 +46,8 @@ func Report(ctx context.Context, c Call) int {
 	} else {
 		part("status", Render(d))
 		part("history", renderChanges(d.Changes))
-		for _, h := range d.Changes[max(0, len(d.Changes)-explainedChanges):] {
+		elected := slices.CompactFunc(slices.Clone(d.Changes), func(a, b status.Change) bool { return a.Epoch == b.Epoch })
+		for _, h := range elected[max(0, len(elected)-explainedChanges):] {
 			part(fmt.Sprintf("explain %d", h.Epoch), renderExplanation(d, h))
 		}
 	}

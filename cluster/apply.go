@@ -54,6 +54,9 @@ func (s *State) apply(index uint64, c Command) (kind string, rule RuleID, detail
 	case c.Admitted != nil:
 		detail, err = s.applyAdmitted(index, c.At, *c.Admitted)
 		return "admitted", "", detail, err
+	case c.Resumed != nil:
+		detail, err = s.applyResumed(index, c.At, *c.Resumed)
+		return "resumed", "", detail, err
 	case c.ChangeD != nil:
 		detail, err = s.applyChangeD(index, *c.ChangeD)
 		return "change_d", c.ChangeD.Rule, detail, err

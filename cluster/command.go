@@ -32,6 +32,7 @@ type Command struct {
 	Restart       *RestartStep   `json:"restart,omitempty"`
 	Schedule      *Schedule      `json:"schedule,omitempty"`
 	RotateKeys    *RotateKeys    `json:"rotate_keys,omitempty"`
+	Resumed       *Resumed       `json:"resumed,omitempty"`
 
 	At int64 `json:"at,omitempty"` // when it was proposed, in Unix ms; informational, as node clocks may differ
 }

@@ -25,8 +25,12 @@ import (
 //	9  ChangeConfig, RestartStep, Schedule and RotateKeys, and ConfigVersions, Restart, Scheduled and Keys in State
 //	10 a replaced member may leave its place in the durability set vacant: Vacates in MemberChange; Forced and Upgrade together in Elect
 //	11 a pending change of durability may end without a barrier: MergeD
-//	12 the values of pg_hba.conf and pg_ident.conf in ChangeConfig hold the files that they include
+//	12 the values of pg_hba.conf and pg_ident.conf in ChangeConfig hold the files that they include; Resumed, and
+//	   Interruptions in State
 const Level = 12
+
+// LevelInterruptions is the level from which outages without an election are recorded.
+const LevelInterruptions = 12
 
 // LevelRuleFiles is the level from which files that pg_hba.conf or pg_ident.conf includes are replicated. An older node
 // would replace its include directives by the rules.
@@ -71,7 +75,7 @@ const LevelNames = 4
 var commandLevels = map[string]int{
 	"order_name": LevelNames, "finish_upgrade": LevelUpgrade, "claim_archive": LevelClaims, "move_archive": LevelClaims,
 	"change_config": LevelConfig, "restart": LevelConfig, "schedule": LevelConfig, "rotate_keys": LevelConfig,
-	"merge_d": LevelMerge,
+	"merge_d": LevelMerge, "resumed": LevelInterruptions,
 }
 
 // Program is the build that a node runs.

@@ -68,6 +68,8 @@ type State struct {
 	Restart        *RollingRestart      `json:"restart,omitempty"`   // the last rolling restart (22)
 	Scheduled      *ScheduledSwitchover `json:"scheduled,omitempty"` // (10.6)
 	Keys           *KeyRotation         `json:"keys,omitempty"`      // (9.14)
+
+	Interruptions []Interruption `json:"interruptions,omitempty"` // oldest first; bounded
 }
 
 // Member is one incarnation of a node.

@@ -92,6 +92,8 @@ func (l *transcript) apply(d *datadriven.TestData) string {
 		c.Promoted = &Promoted{Epoch: epoch, From: from, Timeline: Timeline(a.num("timeline", uint64(e.Timeline))), Switch: sw, NextXID: 700}
 	case "admitted":
 		c.Admitted = &Admitted{Epoch: epoch, From: from, Timings: []NamedDuration{{"gate", 3}}}
+	case "resumed":
+		c.Resumed = &Resumed{After: a.num("after", l.s.LastInterruption()), Epoch: epoch, Cause: InterruptionCause(a.text("cause", "node"))}
 	case "change":
 		c.ChangeD = &ChangeD{Epoch: epoch, D: a.durability(), Rule: "M320"}
 	case "revert":

@@ -24,7 +24,7 @@ type Doc struct {
 	Refuses    string     `json:"refuses,omitempty"` // Why the primary is read-only, and what to do.
 	Members    []Member   `json:"members"`           // Sorted by name.
 	Gateways   []Gateway  `json:"gateways"`          // The gateways linked to this node, sorted by name.
-	Changes    []Change   `json:"changes"`           // Changes of primary, oldest first.
+	Changes    []Change   `json:"changes"`           // Changes of primary, oldest first. An outage that ended without an election repeats the epoch before it.
 	History    []Event    `json:"history"`           // Decisions, oldest first.
 	Forming    string     `json:"forming,omitempty"`
 	Decision   string     `json:"decision"`

@@ -33,6 +33,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
 	"github.com/pgquorum/pgquorum/raft"
 	"github.com/pgquorum/pgquorum/raft/fsm"
 	"github.com/pgquorum/pgquorum/raft/transport"
@@ -294,6 +295,9 @@ func (n *node) machineOptions() agent.Options {
 	// An error is reported by whoever needs the data.
 	if d, err := n.pg.Disk(context.Background()); err == nil {
 		o.HasData = d.Kind == pgctl.Present
+	}
+	if c, err := wal.ReadControl(n.opt.Postgres.DataDir); err == nil && c.State == wal.StateShutDown {
+		o.StoppedFor = time.Since(c.CheckpointTime)
 	}
 	o.Watchdog = n.watchdog.Load() != nil
 	return o
