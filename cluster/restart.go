@@ -189,7 +189,8 @@ func (v *LeaderView) RestartWait() string {
 		return v.awaitedLimits(p)
 	}
 	if v.RestartAge < RestartPatience && next != s.Primary() && !v.CommitsContinueWithout(next) {
-		return "commits would wait while " + string(s.NameOf(next)) + " restarts, because another standby does not stream"
+		return fmt.Sprintf("commits would wait while %s restarts, because another standby does not stream. It goes ahead after %.0f s, unless you run pgquorum restart --cancel",
+			s.NameOf(next), RestartPatience.Seconds())
 	}
 	return ""
 }
