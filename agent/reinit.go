@@ -39,8 +39,10 @@ func (m *Machine) whyNotReinit(r cluster.Request) string {
 		return name + " cannot be cloned now: " + m.decision.Why
 	case !m.present(m.rewindSource()):
 		return "there is no primary to clone"
-	case !m.leaderView().CommitsContinueWithout(m.opt.Self):
-		return "commits would wait until " + name + " is cloned, because another standby does not stream: bring that one back first"
+	case !r.MayStopWrites && !m.leaderView().CommitsContinueWithout(m.opt.Self):
+		return "commits would wait until " + name + " is cloned, because another standby does not stream: bring that one back first, or add --may-stop-writes"
+	case !r.MayStopWrites && m.leaderView().CommitsNeed(m.opt.Self):
+		return "commits would wait while " + name + " is cloned, because the cluster has no standby to spare: add --may-stop-writes to accept that"
 	case !r.MayLose && !m.pg.Streaming && m.mayBeAheadOfPrimary():
 		return "the data of " + name + " may have commits that no other node has: copy its volume if you want them (docs/guides/disaster-recovery.md#inspect-an-old-volume), and add --may-lose-commits"
 	}

@@ -164,3 +164,27 @@ func TestReinit(t *testing.T) {
 		t.Errorf("the clone: %+v", c)
 	}
 }
+
+// TestReinitBesideWitness: commits need the only standby, so the operator has to accept that they wait.
+func TestReinitBesideWitness(t *testing.T) {
+	for name, c := range map[string]struct{ accepted, broken, async, cloned bool }{
+		"it streams":         {},
+		"accepted":           {accepted: true, cloned: true},
+		"it does not stream": {broken: true, cloned: true},
+		"async":              {async: true, cloned: true},
+	} {
+		st := healthyState()
+		st.Members[2].Witness, st.D.Set = true, st.D.Set[:2]
+		if c.async {
+			st.D.Mode = cluster.ModeAsync
+		}
+		l := newHarness(t, 2, st, nil)
+		l.followA()
+		l.step(Observed{PG: Facts{Running: true, Streaming: !c.broken, Position: cluster.Position{Timeline: 2, LSN: 0x3000}}})
+		l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Serving: true, Checkpoint: true}})
+		l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpReinit, Target: "b", MayLose: true, MayStopWrites: c.accepted}})
+		if a := l.lastAnswer(); a.OK != c.cloned || (l.latestTask(TaskStop) != nil) != c.cloned || !a.OK && !strings.Contains(a.Msg, "--may-stop-writes") {
+			t.Errorf("%s: %+v", name, a)
+		}
+	}
+}

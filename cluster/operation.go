@@ -61,6 +61,8 @@ type Request struct {
 	Cancel bool           `json:"cancel,omitempty"` // OpSwitchover: cancel the scheduled one; OpRestart, OpUpgrade: end the one in progress
 	Config *ConfigRequest `json:"config,omitempty"` // OpConfig..., OpHBA...
 
+	MayStopWrites bool `json:"may_stop_writes,omitempty"` // OpReinit: commits may wait for the clone
+
 	PID uint32 `json:"pid,omitempty"` // the backend whose client a peer is asked for
 
 	Seed string `json:"seed,omitempty"` // OpRotateKeys: the next State.Seed; secret, and set by the node that received the request

@@ -215,8 +215,14 @@ func (p *PeerView) backSince(index uint64) bool {
 	return p.Linked && p.hasFreshStatus() && p.Status.Started >= index && (p.Status.Serving || p.Status.Role == RoleFollowing && p.Status.Streaming)
 }
 
-// CommitsContinueWithout reports whether commits that are acknowledged now still are while a standby is down.
+// CommitsContinueWithout reports whether commits that are acknowledged now still are while a standby is down. It is
+// also true where every standby is needed, since waiting for another cannot help there.
 func (v *LeaderView) CommitsContinueWithout(standby Incarnation) bool {
+	return !v.CommitsNeed(standby) || len(v.State.D.Set)-2 < v.State.D.K
+}
+
+// CommitsNeed reports whether commits would begin to wait if a standby stopped.
+func (v *LeaderView) CommitsNeed(standby Incarnation) bool {
 	d, streams, others := v.State.D, false, 0
 	for _, inc := range d.Set {
 		switch q := v.peer(inc); {
@@ -227,8 +233,7 @@ func (v *LeaderView) CommitsContinueWithout(standby Incarnation) bool {
 			others++
 		}
 	}
-	// Where every standby is needed, waiting cannot help.
-	return !streams || d.Mode == ModeAsync || others >= d.K || len(d.Set)-2 < d.K
+	return streams && d.Mode != ModeAsync && others < d.K
 }
 
 func (v *LeaderView) hasRestartTurnLeft(q *PeerView) bool {

@@ -182,7 +182,8 @@ func checkHTTP(t *testing.T, port http.Handler, request *http.Request, r cluster
 // sqlCall returns the call of a function, if that can express the arguments.
 func sqlCall(s command.Spec, f command.Function, a command.Args) (call string, fits bool) {
 	for _, p := range s.Params {
-		if a.Given(p) && !p.NotInBody && !(command.Spec{Params: f.Params}).Has(p) || len(a.List(p)) > 1 {
+		implied := f.Implies != nil && f.Implies.Name == p.Name
+		if a.Given(p) && !p.NotInBody && !implied && !(command.Spec{Params: f.Params}).Has(p) || len(a.List(p)) > 1 {
 			return "", false
 		}
 	}

@@ -76,7 +76,7 @@ func (m *nemesis) alterSystem(n *node) {
 // reinit takes a copy away, like a wipe.
 func (m *nemesis) reinit(n *node) {
 	if m.w.Healthy() == "" {
-		m.request(m.other(n), cluster.Request{Op: cluster.OpReinit, Target: n.name})
+		m.request(m.other(n), cluster.Request{Op: cluster.OpReinit, Target: n.name, MayStopWrites: true})
 	}
 }
 

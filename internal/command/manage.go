@@ -18,6 +18,7 @@ var (
 	oneNode       = Node.positional().required("name the node")
 	candidate     = Param{Name: Node.Name, JSON: "candidate", Kind: KindAnyNode, Placeholder: "NODE", Positional: true}
 	mayLoseSlots  = Param{Name: "may_lose_slots", Help: "switch over even if the new primary lacks logical replication slots"}
+	mayStopWrites = Param{Name: "may_stop_writes", Help: "clone it even if commits have to wait for that, as beside a witness"}
 	finish        = Param{Name: "finish"}
 	undo          = Param{Name: "undo", Help: "roll back the last upgrade; without --may-lose-commits, only show what would be lost"}
 	takeOver      = Param{Name: "take_over", Help: "if the existing backups may be another cluster's: leave them, and continue in a new folder"}
@@ -34,7 +35,7 @@ func build(a Args) (r cluster.Request, err error) {
 	r = cluster.Request{
 		Target: a.Node(), At: a.Number(at), Cancel: a.Bool(Cancel), Undo: a.Bool(undo), Finish: a.Bool(finish),
 		MayLose: a.Bool(MayLoseCommits), MayLoseSlots: a.Bool(mayLoseSlots), TakeOver: a.Bool(takeOver),
-		Transaction: a.Text(transactionID), Old: a.Text(oldCluster),
+		Transaction: a.Text(transactionID), Old: a.Text(oldCluster), MayStopWrites: a.Bool(mayStopWrites),
 	}
 	switch {
 	case r.Undo && r.Finish:
@@ -104,11 +105,20 @@ func manageCommands() []Spec {
 			Params: []Param{
 				oneNode.described("the standby to clone again"),
 				MayLoseCommits,
+				mayStopWrites,
 				NoWait,
 				Timeout.described("how long to wait for the result; the clone has no limit unless this is given"),
 			},
-			Build: build, Route: "POST /reinitialize", Functions: function(oneNode, MayLoseCommits),
-			Examples: []Example{{"pg3", "clone pg3, and wait until it streams"}, {"pg3 --no-wait", "only begin the clone"}},
+			Build: build, Route: "POST /reinitialize",
+			Functions: []Function{ // another argument would change the signature that grants name
+				{Params: []Param{oneNode, MayLoseCommits}},
+				{Suffix: "_stopping_writes", Help: "clone a standby even if commits have to wait for that", Params: []Param{oneNode, MayLoseCommits}, Implies: &mayStopWrites},
+			},
+			Examples: []Example{
+				{"pg3", "clone pg3, and wait until it streams"},
+				{"pg3 --no-wait", "only begin the clone"},
+				{"pg2 --may-stop-writes", "clone the only standby"},
+			},
 		},
 		{
 			Op: cluster.OpRotateKeys, Help: "replace the cluster's certificates and keys without an outage",

@@ -84,6 +84,7 @@ BEGIN
         ('restart_cancel', '{operation,what,target,state,message,begun,duration_ms}'),
         ('reload', '{operation,what,target,state,message,begun,duration_ms}'),
         ('reinit', '{node,may_lose_commits,operation,what,target,state,message,begun,duration_ms}'),
+        ('reinit_stopping_writes', '{node,may_lose_commits,operation,what,target,state,message,begun,duration_ms}'),
         ('rotate_keys', '{finish,operation,what,target,state,message,begun,duration_ms}'),
         ('member_add', '{node,operation,what,target,state,message,begun,duration_ms}'),
         ('member_remove', '{node,operation,what,target,state,message,begun,duration_ms}'),
@@ -312,6 +313,14 @@ CREATE OR REPLACE FUNCTION pgquorum.reinit(node text, may_lose_commits boolean D
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.reinit IS 'clone the standby node again';
+
+CREATE OR REPLACE FUNCTION pgquorum.reinit_stopping_writes(node text, may_lose_commits boolean DEFAULT false)
+    RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM reinit_stopping_writes(%L, %L)', $1, $2))
+        AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+$$;
+COMMENT ON FUNCTION pgquorum.reinit_stopping_writes IS 'clone a standby even if commits have to wait for that';
 
 CREATE OR REPLACE FUNCTION pgquorum.rotate_keys(finish boolean DEFAULT false)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
