@@ -26,7 +26,7 @@ func Edits(s *cluster.State, op cluster.Op, r cluster.ConfigRequest) (edits clus
 	case cluster.OpConfigRollback:
 		var to *cluster.ConfigVersion
 		if to, err = rollbackTarget(s, r.Version); err == nil {
-			next, how = to.Values, fmt.Sprintf("rollback to version %d", to.Version)
+			next, how = to.Values, fmt.Sprint(rollbackTo, to.Version)
 		}
 	case cluster.OpHBAAdd, cluster.OpHBARemove:
 		edit := addRule

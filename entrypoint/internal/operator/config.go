@@ -163,6 +163,9 @@ func (s *Service) changeConfig(ctx context.Context, op cluster.Op, r cluster.Con
 		}
 		if made != nil && made.ID == change.ID {
 			text := fmt.Sprintf("version %d changes %s", made.Version, strings.Join(edits.Names(), ", "))
+			if op == cluster.OpConfigRollback {
+				text += ". " + confsync.DescribeRollback(state, r, edits)
+			}
 			v := s.awaitConfig(ctx)
 			return observeConfigEffect(ctx, v, s.NodeConfig).answer(op, r, edits, append([]string{text}, configNotes(v, edits.Names())...))
 		}
