@@ -57,8 +57,11 @@ func change(m moment, old cluster.EpochRecord, attempts []cluster.EpochRecord) M
 	} else {
 		text += fmt.Sprintf(" from %s to %s", before, after)
 	}
-	// Not State.WhyElected: a primary's own reason may quote an error.
-	if why := attempts[0].Cause.Describe(before); why != "" {
+	why := attempts[0].Cause.Describe(before)
+	if first := attempts[0]; first.Cause == cluster.CauseSwitchover { // a primary's other reasons may quote an error
+		why = m.State.WhyElected(first.Epoch, first.Cause, before)
+	}
+	if why != "" {
 		text += ", because " + why
 	}
 	text += "."

@@ -214,6 +214,11 @@ func TestEvents(t *testing.T) {
 			w.pass(20 * second)
 			w.pass(minute, RedundancyRestored)
 		},
+		"a switchover has its reason": func(w *world) {
+			w.elect(2, cluster.CauseSwitchover, true)
+			w.state.History = []cluster.DecisionRecord{{Epoch: 3, What: "begin_election", Detail: "switchover: pg1: handed over: a rolling restart"}}
+			w.says(w.pass(minute, Switchover)[0].Text, "because pg1 handed over: a rolling restart.")
+		},
 		"a switchover whose target fails is one failover": func(w *world) {
 			w.elect(2, cluster.CauseSwitchover, false)
 			w.elect(3, cluster.CauseTimeout, true)
