@@ -3,6 +3,7 @@
 package pgsession
 
 import (
+	"bytes"
 	"slices"
 	"testing"
 )
@@ -30,5 +31,15 @@ func TestTrailingFatal(t *testing.T) {
 		if notice := encode('N', []byte("C57P02\x00R"+routine+"\x00\x00")); (trailingFatal(notice) != nil) != last {
 			t.Errorf("a notice from %s is the server's final message: %t", routine, !last)
 		}
+	}
+}
+
+// TestPlannedStopIsNotCalledAnOutage: a session cannot tell why its server was stopped, so the message allows for a restart.
+func TestPlannedStopIsNotCalledAnOutage(t *testing.T) {
+	s := NewSession()
+	play(s, "Q begin | > C | > Z T | Q insert | > C | > Z T | Q insert")
+	s.TrackBackend(parseMessage("FATAL 57P01"))
+	if v := s.ServerLost(); !bytes.Contains(v.Tell, []byte("the primary has restarted")) {
+		t.Errorf("the client gets %q", v.Tell)
 	}
 }
