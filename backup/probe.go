@@ -3,6 +3,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -111,7 +112,8 @@ func (probe *writerProbe) send(ctx context.Context, now time.Time) error {
 	}
 	nonce := rand.Text()
 	if err := probe.repo.writeJSON(ctx, probe.repo.key("question.json"), nonce, false); err != nil {
-		return err
+		// This first write is where a user meets a wrong permission. The object's name would only distract.
+		return fmt.Errorf("write to %s: %w", probe.repo.bucket, cmp.Or(errors.Unwrap(err), err))
 	}
 	probe.nonce, probe.sentAt = nonce, now
 	return nil

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
@@ -54,5 +55,17 @@ func TestCopy(t *testing.T) {
 	}
 	if _, err := ask(node(), 1, 0); !errors.Is(err, errForeignWriter) {
 		t.Errorf("a copy from before the failover: %v", err)
+	}
+}
+
+func TestUnwritableBucketIsNamed(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "unmounted")
+	b, err := bucket.Open("file://"+dir, bucket.Credentials{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	probe := writerProbe{repo: &Repository{Facts: Facts{Cluster: "c"}, bucket: b}}
+	if err := probe.send(t.Context(), time.Now()); err == nil || !strings.Contains(err.Error(), dir) || strings.Contains(err.Error(), "question") {
+		t.Error(err)
 	}
 }
