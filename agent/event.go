@@ -87,6 +87,8 @@ type (
 	}
 	// FilesSeen lists files whose permissions would make a rewind, clone or base backup fail (PROTOCOL 8.13).
 	FilesSeen struct{ Denied []string }
+	// StaleSeen names the checks that have had no result for too long.
+	StaleSeen struct{ Checks cluster.StaleChecks }
 	// Killed: a TaskKill has killed every process of Postgres. They no longer execute, but may take a while to exit.
 	Killed struct{ ID uint64 }
 	// PromiseSaved: a promise is durable.
@@ -137,6 +139,7 @@ func (Exited) event()           {}
 func (SpaceSeen) event()        {}
 func (TablespacesSeen) event()  {}
 func (FilesSeen) event()        {}
+func (StaleSeen) event()        {}
 func (PromiseSaved) event()     {}
 func (Done) event()             {}
 func (Progress) event()         {}
@@ -157,7 +160,8 @@ type Facts struct {
 	Position  cluster.Position
 	Replay    cluster.LSN
 	Backlog   uint64
-	Paused    bool // somebody has paused replay
+	NextXID   uint64 // see cluster.Status
+	Paused    bool   // somebody has paused replay
 	Senders   []cluster.Sender
 	Sessions  int           // of clients
 	Stuck     time.Duration // how long commits have waited without progress

@@ -42,7 +42,7 @@ func (m *Machine) requestElection(from cluster.Incarnation, r cluster.Request) {
 		case mb == nil:
 			why = "not a member of this cluster"
 		case !m.st.InSets(mb.Inc):
-			why = "not in the durability set"
+			why = "not in the set of synchronous nodes"
 		case mb.Inc != m.opt.Self && (m.peers.get(mb.Inc) == nil || !m.peers.get(mb.Inc).linked()):
 			why = "not reachable"
 		default:

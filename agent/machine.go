@@ -62,6 +62,7 @@ type Machine struct {
 	// The latest reports of the shell.
 	pg               Facts
 	tablespaces      TablespacesSeen
+	stale            cluster.StaleChecks
 	fileTrouble      string
 	openTransactions int // of sessions that gateways keep
 
@@ -185,6 +186,8 @@ func (m *Machine) handle(e Event) {
 		m.onSpaceSeen(e.Space)
 	case TablespacesSeen:
 		m.onTablespacesSeen(e)
+	case StaleSeen:
+		m.stale = e.Checks
 	case FilesSeen:
 		m.onFilesSeen(e)
 	case Exited:

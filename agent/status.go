@@ -74,6 +74,9 @@ func (m *Machine) Status() cluster.Status {
 	if m.pg.Running && !m.node.end.known() && m.node.end.quality != endForeign {
 		s.Position, s.Known = m.pg.Position, m.node.floor.Compare(m.pg.Position) <= 0
 	}
+	if m.pg.Running {
+		s.Stale, s.NextXID = m.stale, m.pg.NextXID
+	}
 	s.StuckWhy = m.pg.unresponsiveReason()
 	s.Archived, s.Problems = m.backups.walArchive.Archived, bounded(m.listProblems())
 	s.Trouble = troubleText(s.Problems.Trouble())

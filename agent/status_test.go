@@ -186,3 +186,13 @@ func TestBacklogIsReported(t *testing.T) {
 		t.Errorf("paused: %q", advice)
 	}
 }
+
+func TestStaleChecksAreReported(t *testing.T) {
+	l := newPrimary(t)
+	if l.step(StaleSeen{Checks: cluster.StaleChecks{Config: true}}); !l.m.Status().Stale.Config {
+		t.Error("the status lacks it")
+	}
+	if l.m.pg.Running = false; l.m.Status().Stale.Config {
+		t.Error("a Postgres that is down has no checks")
+	}
+}

@@ -181,7 +181,7 @@ func (m *Machine) whyNotTarget(p *peer, mb *cluster.Member) (string, cluster.Sen
 	var none cluster.Sender
 	switch {
 	case !m.st.InSets(p.inc):
-		return "not in the durability set", none
+		return "not in the set of synchronous nodes", none
 	case m.st.Dismissed(mb.Name):
 		return "about to be removed", none
 	case !m.present(p):

@@ -62,6 +62,9 @@ func describeCluster(v *view.View) status.Doc {
 	}
 	d.Backups = backupStatus(v)
 	d.Redundant, d.OneCopy, d.Update, d.Upgrade, d.Waits = redundant(v), v.OneCopy(), updateStatus(s), upgradeStatus(v), commitWait(v)
+	if d.Redundancy = redundancy(v); d.Redundant {
+		d.Caveat = redundancyCaveat(s)
+	}
 	d.History, d.Changes, d.Refuses = history(s), allOutages(v), readOnlyReason(v)
 	d.ClusterName, d.Config, d.Restart, d.Scheduled = clusterName(v), configStatus(v), restartStatus(v), scheduledStatus(v)
 	if p, _ := v.PrimaryStatus(); p != nil {
@@ -274,10 +277,43 @@ func shortOfSpace(v *view.View, inc cluster.Incarnation) bool {
 	return s != nil && (s.Disk.Short != "" || s.Room >= cluster.PressureReadOnly)
 }
 
-// redundant reports whether any one node can be lost without losing a commit or availability. That needs three voters;
+func redundant(v *view.View) bool { return redundancy(v) == "yes" }
+
+// redundancy says whether any one node can be lost: yes, no or unknown.
+func redundancy(v *view.View) string {
+	if !reportedRedundant(v) {
+		return "no"
+	}
+	for _, inc := range v.State.D.Set {
+		if s, _ := v.StatusOf(inc); s == nil || s.Stale.Poll || s.Stale.Config {
+			return "unknown"
+		}
+	}
+	return "yes"
+}
+
+// redundancyCaveat says what the loss of a node would cost a redundant cluster, or returns "".
+func redundancyCaveat(s *cluster.State) string {
+	var all []string
+	if s.Paused {
+		all = append(all, "a failed primary is not replaced while failover is paused")
+	}
+	if s.Async() {
+		all = append(all, "a failover may lose the last commits (async)")
+	} else if standbysLeft := len(s.D.Set) - 2; standbysLeft < s.D.K {
+		text := "writes stop if a data node fails, until it is back"
+		if !s.Paused {
+			text += " or PGQUORUM_DEGRADE, if set, has passed"
+		}
+		all = append(all, text)
+	}
+	return strings.Join(all, ", and ")
+}
+
+// reportedRedundant reports whether any one node can be lost, by what the nodes last found. That needs three voters;
 // every data node voting, streaming, eligible, able to restart, with enough disk space and in the durability set; no
 // change of these in progress; and no node waiting to join.
-func redundant(v *view.View) bool {
+func reportedRedundant(v *view.View) bool {
 	s := v.State
 	if v.ServingPrimary() == 0 || s.Phase != cluster.PhasePromoted || s.Pending != nil || !s.VotersConfirmed() || len(s.Voters()) < 3 || len(s.D.Set) < 2 {
 		return false

@@ -40,6 +40,7 @@ type Options struct {
 	Facts    func(ctx context.Context, node string) (status.Facts, error)              // node "" is this node
 	Config   func(ctx context.Context, node string) (cluster.NodeConfig, error)        // likewise; it has secrets
 	Counters *Counters                                                                 // nil: export only the metrics computed from the View
+	Trends   *Trends                                                                   // nil: the status page has no plots
 	Store    *store.Service
 	Token    string // authorizes commands over TLS; empty: none are allowed
 
@@ -146,6 +147,8 @@ func (f *httpHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, http.StatusOK, patroniCluster(v, f.opt.Port))
 	case "/history":
 		writeJSON(w, http.StatusOK, patroniHistory(v))
+	case "/trends":
+		writeJSON(w, http.StatusOK, f.opt.Trends.document())
 	case "/config":
 		f.serveConfig(w, operator)
 	case "/config/show", "/config/diff", "/config/history", "/hba/list":

@@ -53,6 +53,7 @@ func member(v *view.View, name cluster.NodeName, inc cluster.Incarnation) status
 	if inc != 0 {
 		m.Incarnation = inc.String()
 	}
+	m.Joining = isFutureVoter(v, inc)
 	m.Streaming = v.Streaming(inc)
 	m.Sync = m.Streaming && v.Sync(inc)
 	if bytes, known := v.Lag(inc); known {
@@ -61,13 +62,15 @@ func member(v *view.View, name cluster.NodeName, inc cluster.Incarnation) status
 	s, _ := v.StatusOf(inc)
 	if s != nil && inc != 0 {
 		m.Epoch, m.Trouble, m.Differs, m.NotCopied, m.Advice = uint64(s.Epoch), s.Trouble, s.Differs, s.NotCopied, s.Advice
-		m.Image, m.Data, m.DiskLeft = s.Image, s.Data, s.DiskLeft
+		m.Image, m.Data, m.DiskLeft, m.DiskFree = s.Image, s.Data, s.DiskLeft, s.DiskFree
 		// Otherwise the position predates the last run of Postgres.
 		if s.Position.LSN != 0 && (s.Known || s.Role != cluster.RoleDown) {
 			m.Timeline, m.LSN = uint32(s.Position.Timeline), s.Position.LSN.String()
 		}
 		m.Task = strings.TrimSuffix(s.Task+": "+s.TaskNote, ": ")
-		m.Config = memberConfig(s.Config, inc == v.Primary())
+		if m.Config = memberConfig(s.Config, inc == v.Primary()); m.Config != nil {
+			m.Config.Stale = s.Stale.Config || s.Role == cluster.RoleDown
+		}
 		if inc == v.Primary() {
 			m.LeaseMS, m.Advice = v.LeaseLeft().Milliseconds(), slices.Concat(m.Advice, alterSystemWarnings(v, s))
 		}
@@ -151,6 +154,15 @@ func role(v *view.View, inc cluster.Incarnation) string {
 		return status.RoleLearner
 	}
 	return status.RoleStandby
+}
+
+// isFutureVoter reports whether a node is a learner only until it has caught up.
+func isFutureVoter(v *view.View, inc cluster.Incarnation) bool {
+	if role(v, inc) != status.RoleLearner {
+		return false
+	}
+	m := v.State.Member(inc)
+	return !m.Learner && !m.Quarantined && !v.State.Dismissed(m.Name)
 }
 
 // taskStates maps a running task to the member state shown for it.

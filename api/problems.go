@@ -47,6 +47,16 @@ func nodeProblems(s *cluster.Status) cluster.Problems {
 	if s.Disk.Short != "" {
 		l.Add("disk_short", cluster.SeverityError, "disk space is short: "+s.Disk.Short, "")
 	}
+	const remedy = "see this node's log, and check its disk and its load"
+	if s.Stale.Poll {
+		l.Add("replication_unknown", cluster.SeverityError, "its Postgres cannot be queried, so the state of its replication is unknown", remedy)
+	}
+	if s.Stale.Config {
+		l.Add("config_unknown", cluster.SeverityError, "the check of its configuration hangs or keeps failing, so its settings and rules are unknown", remedy)
+	}
+	if s.Stale.Files {
+		l.Add("files_unknown", cluster.SeverityError, "the check of its data directory does not finish, so it is unknown whether a rewind or clone would work", remedy)
+	}
 	return l
 }
 

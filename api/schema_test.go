@@ -37,6 +37,7 @@ var documents = map[string]struct {
 	says string
 }{
 	"/status":           {status.Doc{}, "The cluster as this node sees it."},
+	"/trends":           {trendDoc{}, "Commits, lag and free space in the last hour, as this node saw them."},
 	"/patroni":          {patroniNode{}, "This node, in Patroni's format."},
 	"/cluster":          {patroniMembers{}, "The members, in Patroni's format."},
 	"/history":          {[][]any{}, "Timeline switches, in Patroni's format: timeline, LSN, reason, time, new primary."},
@@ -243,6 +244,8 @@ func (m schemaBuilder) schema(t reflect.Type) object {
 		return object{"anyOf": []any{m.schema(t.Elem()), object{"type": "null"}}}
 	case reflect.Bool:
 		return object{"type": "boolean"}
+	case reflect.Float64:
+		return object{"type": "number"}
 	case reflect.String:
 		return object{"type": "string"}
 	case reflect.Slice:
@@ -295,7 +298,7 @@ func validate(defs, schema object, v any) error {
 		return validate(defs, either[0].(object), v)
 	}
 	is := map[reflect.Kind]string{reflect.Bool: "boolean", reflect.String: "string", reflect.Float64: "integer", reflect.Slice: "array", reflect.Map: "object", reflect.Invalid: "null"}[reflect.ValueOf(v).Kind()]
-	if want := schema["type"]; want != nil && want != is {
+	if want := schema["type"]; want != nil && want != is && (want != "number" || is != "integer") {
 		return fmt.Errorf(" is %s, not %s: %v", is, want, v)
 	}
 	switch v := v.(type) {

@@ -23,6 +23,9 @@ func commandLine(label, text string) string {
 	return wrapWhole(label, strings.Repeat(" ", len(label)), text)
 }
 
+// plainWords words for the status what nodes say in the protocol's terms, or for a reader of another command.
+var plainWords = strings.NewReplacer("durability set", "set of synchronous nodes", "the founder", "the first node", ". See pgquorum status", "")
+
 // Render formats the status as text, at most 80 columns wide.
 func Render(d status.Doc) string {
 	if d.Phase == status.PhaseFollowing {
@@ -60,9 +63,8 @@ func Render(d status.Doc) string {
 		head("node", d.Node)
 	}
 	head("version", describeVersions(d))
-	if text := describeMajorVersions(d.Members); text != "" && d.Upgrade == "" {
-		head("postgres", text)
-	}
+	head("postgres", describeMajorVersions(d))
+	head("free", describeFreeSpace(d.Members))
 	head("upgrade", d.Upgrade)
 	head("update", d.Update)
 	head("switching", d.Switchover)
@@ -77,11 +79,7 @@ func Render(d status.Doc) string {
 	}
 	notes.WriteString(renderConfigNotes(d))
 	if d.Decision != "" {
-		rule := ""
-		if d.Rule != "" {
-			rule = " [" + d.Rule + "]"
-		}
-		notes.WriteString(wrap("last decision on "+d.Node+": ", d.Decision+rule))
+		notes.WriteString(wrap("last decision on "+d.Node+": ", plainWords.Replace(d.Decision)))
 	}
 	if notes.Len() > 0 {
 		b.WriteString("\n" + notes.String())
@@ -153,7 +151,7 @@ func notesOn(m status.Member) (all []string) {
 		all = append(all, m.Said)
 	}
 	if m.WhyNot != "" {
-		all = append(all, m.WhyNot)
+		all = append(all, plainWords.Replace(m.WhyNot))
 	}
 	all = append(all, m.Advice...)
 	if k := m.WALKept; k != nil {
@@ -259,17 +257,35 @@ func describeVersions(d status.Doc) string {
 	return strings.Join(parts, "; ")
 }
 
-// describeMajorVersions reports images with a newer major version than the data, or returns "".
-func describeMajorVersions(members []status.Member) string {
-	data, images := 0, map[int][]string{}
+// describeFreeSpace lists the free disk space of the nodes that report it.
+func describeFreeSpace(members []status.Member) string {
+	free := map[string]string{}
 	for _, m := range members {
+		if m.DiskFree != 0 {
+			free[m.Name] = formatSize(m.DiskFree)
+		}
+	}
+	var parts []string
+	for _, group := range groupNodes(free) {
+		parts = append(parts, free[group[0]]+" on "+strings.Join(group, ", "))
+	}
+	return strings.Join(parts, "; ")
+}
+
+// describeMajorVersions reports the major version of the data, and images with a newer one.
+func describeMajorVersions(d status.Doc) string {
+	data, images := 0, map[int][]string{}
+	for _, m := range d.Members {
 		if m.Data != 0 {
 			data = max(data, m.Data)
 			images[m.Image] = append(images[m.Image], m.Name)
 		}
 	}
-	if len(images) == 0 || len(images) == 1 && images[data] != nil {
+	if len(images) == 0 {
 		return ""
+	}
+	if d.Upgrade != "" || len(images) == 1 && images[data] != nil {
+		return strconv.Itoa(data)
 	}
 	text := fmt.Sprintf("data %d", data)
 	for _, image := range slices.Backward(slices.Sorted(maps.Keys(images))) {
@@ -285,12 +301,20 @@ func describeMajorVersions(members []status.Member) string {
 }
 
 func describeRedundancy(d status.Doc) string {
-	if d.Redundant {
+	switch {
+	case d.Caveat != "":
+		return "yes, but " + d.Caveat
+	case d.Redundant:
 		return "yes"
-	}
-	if d.Primary == "" {
+	case d.Redundancy == "unknown":
+		return "unknown, see TROUBLE below"
+	case d.Primary == "":
 		return "no, there is no primary"
 	}
+	return whyNotRedundant(d)
+}
+
+func whyNotRedundant(d status.Doc) string {
 	streaming, data, voters := 0, 0, 0
 	for i, m := range d.Members {
 		if slices.ContainsFunc(d.Members[:i], func(o status.Member) bool { return o.Name == m.Name }) {
@@ -332,6 +356,12 @@ func memberRows(list []status.Member) [][]string {
 
 func row(m status.Member) []string {
 	r := []string{m.Name, m.Role, m.State, none, cmp.Or(m.LSN, none), none, "no", none, none}
+	if m.Joining {
+		r[1] = "joining"
+	}
+	if m.State == status.StateFenced { // every restart and election passes through it
+		r[2] = "detached"
+	}
 	if m.Timeline != 0 {
 		r[3] = strconv.FormatUint(uint64(m.Timeline), 10)
 	}

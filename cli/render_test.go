@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/pgquorum/pgquorum/api/status"
@@ -23,6 +24,27 @@ func TestBackups(t *testing.T) {
 	} {
 		if got := describeBackups(b); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
+		}
+	}
+}
+
+func TestStatusWording(t *testing.T) {
+	for want, change := range map[string]func(*status.Doc){
+		"redundant yes, but writes stop\n":       func(d *status.Doc) { d.Caveat = "writes stop" },
+		"redundant unknown":                      func(d *status.Doc) { d.Redundant, d.Redundancy = false, "unknown" },
+		"postgres  18\n":                         func(d *status.Doc) { d.Members[0].Data, d.Members[0].Image = 18, 18 },
+		"free      20 GB on pg1; 30 MB on pg3\n": func(d *status.Doc) { d.Members[0].DiskFree, d.Members[2].DiskFree = 20<<30, 30<<20 },
+		"pg3   joining":                          func(d *status.Doc) { d.Members[2].Role, d.Members[2].Joining = status.RoleLearner, true },
+		"not in the set of synchronous nodes":    func(d *status.Doc) { d.Members[2].WhyNot = "not in the durability set" },
+		"stopped early: it does not start\n": func(d *status.Doc) {
+			d.Restart = &status.Restart{Failure: "it does not start. See pgquorum status"}
+			d.Members[2].Config = &status.MemberConfig{Held: []string{"huge_pages"}}
+		},
+		"wal_level. Run `pgquorum restart`": func(d *status.Doc) { d.Members[2].Config = &status.MemberConfig{PendingRestart: []string{"wal_level"}} },
+	} {
+		d := docs()["healthy"]
+		if change(&d); !strings.Contains(Render(d), want) {
+			t.Errorf("%q is not in\n%s", want, Render(d))
 		}
 	}
 }

@@ -26,11 +26,16 @@ func describeRestart(d status.Doc) string {
 		}
 		return text + ". `pgquorum restart --cancel` ends it"
 	case r.Failure != "" && slices.ContainsFunc(d.Members, func(m status.Member) bool {
-		return m.Config != nil && (len(m.Config.PendingRestart)+len(m.Config.Held) > 0 || m.Config.Invalid != "")
+		return blocksRestart(m) || m.Config != nil && len(m.Config.PendingRestart) > 0
 	}):
-		return "the last one stopped early: " + r.Failure
+		return "the last one stopped early: " + plainWords.Replace(r.Failure)
 	}
 	return ""
+}
+
+// blocksRestart reports whether a rolling restart would be refused because of a node's configuration.
+func blocksRestart(m status.Member) bool {
+	return m.Config != nil && (len(m.Config.Held) > 0 || m.Config.Invalid != "")
 }
 
 func describeScheduled(s *status.Scheduled) string {
@@ -80,7 +85,9 @@ func configNotes(d status.Doc, m status.Member) (all []string) {
 	}
 	if len(c.PendingRestart) > 0 {
 		text := "pending restart: " + strings.Join(c.PendingRestart, ", ")
-		if d.Restart == nil || !d.Restart.Running {
+		if slices.ContainsFunc(d.Members, blocksRestart) {
+			text += ". Fix the TROUBLE above first"
+		} else if d.Restart == nil || !d.Restart.Running {
 			text += ". Run `pgquorum restart`"
 		}
 		all = append(all, text)

@@ -197,6 +197,7 @@ type ConfigStatus struct {
 	HeldWhy string   `json:"held_why,omitempty"` // the error of Postgres
 	Refused string   `json:"refused,omitempty"`  // the last edit made here that was taken back, and why
 	Invalid string   `json:"invalid,omitempty"`  // why Postgres would not start with its files as they are
+	Failing bool     `json:"failing,omitempty"`  // the last check has failed, so the rest is from an earlier one
 }
 
 // HiddenValue begins the checksum that stands for a value that may be a secret.

@@ -84,6 +84,17 @@ type Status struct {
 	Keys       uint64        `json:"keys,omitempty"`       // the generation of the passwords in its data; zero: not known, or never rotated (9.14)
 	Started    uint64        `json:"started,omitempty"`    // its applied index when Postgres was last started (22)
 	Switchover string        `json:"switchover,omitempty"` // as primary: the phase of a switchover in progress, human-readable
+
+	NextXID uint64      `json:"next_xid,omitempty"` // as primary: the ID after that of the newest finished transaction; zero: not known
+	Stale   StaleChecks `json:"stale,omitzero"`
+}
+
+// StaleChecks are the checks of a running Postgres that have had no result for too long. Only reports depend on them,
+// and no decision.
+type StaleChecks struct {
+	Poll   bool `json:"poll,omitempty"` // of positions and WAL senders
+	Config bool `json:"config,omitempty"`
+	Files  bool `json:"files,omitempty"`
 }
 
 // NotCompared begins the Advice of a node that could not compare its image with the data (PROTOCOL 5.4.e).

@@ -27,6 +27,7 @@ type Status struct {
 	Starved  bool // replay waits for more WAL
 
 	Backlog     uint64 // bytes received and not replayed
+	NextXID     uint64 // on a primary: the ID after that of the newest finished transaction
 	Senders     []Sender
 	Sessions    int // of clients, ours included
 	SyncWaiting int // sessions whose commit waits for standbys
@@ -71,7 +72,8 @@ const observeSQL = `SELECT r, CASE WHEN r THEN
 			FROM pg_control_checkpoint() c, pg_control_recovery() v)
 		ELSE ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int END,
 	CASE WHEN NOT r THEN pg_current_wal_flush_lsn() END, pg_last_wal_replay_lsn(), pg_last_wal_receive_lsn(),
-	sync, r AND pause > 0, wal, concat_ws(' ', tables, array_to_string(pg_blocking_pids(extends), ' ')), starved > 0, hidden > 0, sessions, working > 0
+	sync, r AND pause > 0, wal, concat_ws(' ', tables, array_to_string(pg_blocking_pids(extends), ' ')), starved > 0, hidden > 0, sessions, working > 0,
+	CASE WHEN NOT r THEN ` + nextXIDSQL + ` END
 	FROM (SELECT CASE WHEN pg_is_in_recovery() THEN true ELSE false END AS r) x,
 		(SELECT count(*) FILTER (WHERE wait_event = 'SyncRep') AS sync, count(*) FILTER (WHERE wait_event = 'RecoveryPause') AS pause,
 			count(*) FILTER (WHERE wait_event IN ('RecoveryWalStream', 'RecoveryRetrieveRetryInterval')) AS starved,
@@ -155,6 +157,7 @@ func readStatus(out [][]row) Status {
 	s := Status{
 		InRecovery: f[0] == "t", Timeline: parseTimeline(f[1]), Flush: parseLSN(f[2]), Replay: parseLSN(f[3]), Receive: parseLSN(f[4]),
 		SyncWaiting: int(parseUint(f[5])), Paused: f[6] == "t", Starved: f[9] == "t", Sessions: int(parseUint(f[11])),
+		NextXID: parseUint(f[13]),
 	}
 	if s.InRecovery && s.Receive > s.Replay {
 		s.Backlog = uint64(s.Receive - s.Replay)

@@ -81,7 +81,7 @@ func TestAwaitReplay(t *testing.T) {
 		if i >= len(replayed) {
 			return nil
 		}
-		return []row{{"t", "1", "", replayed[i], "0/3000", "0", "f", "", "", "f", "f", "2", "t"}}
+		return []row{{"t", "1", "", replayed[i], "0/3000", "0", "f", "", "", "f", "f", "2", "t", ""}}
 	})
 	if err := p.AwaitReplay(t.Context()); err != nil || int(polls.Load()) != len(replayed) {
 		t.Errorf("the wait ended at poll %d, and replay at poll %d: %v", polls.Load(), len(replayed), err)

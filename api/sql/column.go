@@ -26,11 +26,11 @@ var oids = map[string]uint32{"text": 25, "boolean": 16, "bigint": 20, "timestamp
 // columnTypeOverrides are the columns whose SQL type does not follow from their Go type.
 var columnTypeOverrides = map[string]string{"lsn": "pg_lsn", "at": "timestamptz", "down": "timestamptz", "served": "timestamptz", "begun": "timestamptz", "scheduled_at": "timestamptz"}
 
-// omittedFields have their own functions, or are visible only on the local socket (api.Public). A new column takes the
-// grants from a function when the extension is updated, and the update fails if a view uses it.
+// omittedFields have their own functions, are visible only on the local socket (api.Public), or are newer than the function.
+// A new column takes the grants from a function when the extension is updated, and the update fails if a view uses it.
 var omittedFields = []string{
 	"members", "gateways", "changes", "history", "said", "differs", "not_copied", "advice", "cluster_name", "config", "restart", "scheduled_switchover", "switchover", "followers",
-	"missed_rules", "problems",
+	"missed_rules", "problems", "redundancy", "redundancy_caveat", "disk_free_bytes", "joining",
 }
 
 func columns(t reflect.Type) []column {

@@ -31,6 +31,7 @@ type MemberConfig struct {
 	HeldWhy        string         `json:"held_why,omitempty"`        // The error of Postgres.
 	Refused        string         `json:"refused,omitempty"`         // The last edit on this node that was taken back, and why.
 	Invalid        string         `json:"invalid,omitempty"`         // Why Postgres would not start with its files as they are.
+	Stale          bool           `json:"stale,omitempty"`           // The rest may be outdated: its Postgres is down, or the check has had no result for a minute.
 }
 
 // Restart is the rolling restart in progress, or the last one.

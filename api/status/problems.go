@@ -87,7 +87,11 @@ func (d *Doc) clusterProblems() (l cluster.Problems) {
 		if len(d.Members)-d.count(RoleLearner) < 3 { // it cannot be
 			severity = cluster.SeverityWarning
 		}
-		l.Add(cluster.ProblemNotRedundant, severity, d.Primary+" is the primary, but the cluster is not redundant", "pgquorum status shows why")
+		verdict := "not redundant"
+		if d.Redundancy == "unknown" {
+			verdict = "not known to be redundant"
+		}
+		l.Add(cluster.ProblemNotRedundant, severity, d.Primary+" is the primary, but the cluster is "+verdict, "pgquorum status shows why")
 	}
 	if d.Update != "" {
 		l.Add(cluster.ProblemUpdate, cluster.SeverityWarning, "the update is "+d.Update, "start every node with the same image")

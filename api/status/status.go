@@ -17,7 +17,7 @@ type Doc struct {
 	Paused     bool       `json:"paused"`
 	Lacking    string     `json:"lacking,omitempty"` // The nodes missing for a quorum. Absent if there is one.
 	WayOut     string     `json:"way_out,omitempty"` // What to do when the cluster waits for an operator.
-	Redundant  bool       `json:"redundant"`         // Any one node can be lost without losing commits or availability.
+	Redundant  bool       `json:"redundant"`         // Any one node can be lost. Unless there is a caveat, that costs neither commits nor availability.
 	OneCopy    bool       `json:"one_copy"`          // An acknowledged commit may be on one node only, although the cluster has more.
 	Durability Durability `json:"durability"`
 	Waits      *Wait      `json:"waits,omitempty"`   // Present while commits stall waiting for standbys.
@@ -34,6 +34,9 @@ type Doc struct {
 	Update     string     `json:"update,omitempty"`  // The nodes that still run an older pgquorum version.
 
 	Problems cluster.Problems `json:"problems,omitzero"` // All that is wrong with the cluster and its reachable nodes. Absent up to 0.2.0.
+
+	Redundancy string `json:"redundancy,omitempty"`        // yes, no, or unknown while it would rest on a stale check. Absent outside a cluster, and up to 0.2.0.
+	Caveat     string `json:"redundancy_caveat,omitempty"` // What the loss of a node would cost although the cluster is redundant.
 
 	ClusterName string `json:"cluster_name,omitempty"` // The Postgres setting. Absent if it is not set.
 
@@ -138,6 +141,9 @@ type Member struct {
 	// Host and Port are where the answering node reaches its Postgres. Absent if unknown.
 	Host string `json:"host,omitempty"`
 	Port int    `json:"port,omitempty"`
+
+	DiskFree uint64 `json:"disk_free_bytes,omitempty"` // Free space on the volume of its WAL. Absent if unknown, or if there is none.
+	Joining  bool   `json:"joining,omitempty"`         // It is a learner only until it has caught up.
 
 	Config *MemberConfig `json:"config,omitempty"` // Absent if unknown.
 }

@@ -23,7 +23,7 @@ func checkReplicatedSettings(d status.Doc, answers map[string]NodeFacts) status.
 		if user := answers[m.Name].Settings[userVariable]; user != "" && m.Role != status.RoleLearner {
 			users[m.Name] = map[string]string{userVariable: user}
 		}
-		if m.Config == nil || m.Config.Version < d.Config.Version {
+		if m.Config == nil || m.Config.Stale || m.Config.Version < d.Config.Version {
 			missing = append(missing, m.Name)
 			continue
 		}

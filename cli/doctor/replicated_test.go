@@ -18,9 +18,10 @@ func TestReplicatedSettings(t *testing.T) {
 		"ok the same on pg1, pg2, pg3. Pending until pgquorum restart: wal_level": func(d *status.Doc, _ map[string]NodeFacts) {
 			d.Members[0].Config.PendingRestart = []string{"wal_level"}
 		},
-		"TROUBLE pg2: it does not use the cluster's huge_pages":  func(d *status.Doc, _ map[string]NodeFacts) { d.Members[1].Config.Held = []string{"huge_pages"} },
-		"TROUBLE pg2: Postgres would not start":                  func(d *status.Doc, _ map[string]NodeFacts) { d.Members[1].Config.Invalid = "line 3" },
-		"unknown could not check: the current configuration is ": func(d *status.Doc, _ map[string]NodeFacts) { d.Members[2].Config.Version = 6 },
+		"TROUBLE pg2: it does not use the cluster's huge_pages":                        func(d *status.Doc, _ map[string]NodeFacts) { d.Members[1].Config.Held = []string{"huge_pages"} },
+		"TROUBLE pg2: Postgres would not start":                                        func(d *status.Doc, _ map[string]NodeFacts) { d.Members[1].Config.Invalid = "line 3" },
+		"unknown could not check: the current configuration is ":                       func(d *status.Doc, _ map[string]NodeFacts) { d.Members[2].Config.Version = 6 },
+		"unknown could not check: the current configuration is not known to be on pg2": func(d *status.Doc, _ map[string]NodeFacts) { d.Members[1].Config.Stale = true },
 		"TROUBLE POSTGRES_USER is set to bob on pg1": func(_ *status.Doc, answers map[string]NodeFacts) {
 			answers["pg1"].Settings[userVariable], answers["pg2"].Settings[userVariable] = "bob", "postgres"
 		},

@@ -64,14 +64,14 @@ func (v *View) Sync(inc cluster.Incarnation) bool {
 // Lag is how far the WAL on a node's disk is behind the primary's.
 func (v *View) Lag(inc cluster.Incarnation) (bytes uint64, known bool) {
 	p, _ := v.PrimaryStatus()
-	if p == nil || inc == v.Primary() {
+	if p == nil || p.Stale.Poll || inc == v.Primary() {
 		return 0, false
 	}
 	if s := v.sender(inc); s != nil && s.Flush != 0 {
 		return Behind(p.Position.LSN, s.Flush), true
 	}
 	s, _ := v.StatusOf(inc)
-	if s == nil || s.Position.LSN == 0 {
+	if s == nil || s.Stale.Poll || s.Position.LSN == 0 {
 		return 0, false
 	}
 	return Behind(p.Position.LSN, s.Position.LSN), true

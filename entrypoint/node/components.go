@@ -71,6 +71,8 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 		if err != nil {
 			return nil, err
 		}
+		o.Trends = &api.Trends{Clock: Now}
+		list = append(list, component{"trends", infallible(func(ctx context.Context) { o.Trends.Run(ctx, o.Node, n.pulse.After) })})
 		open := api.NewHTTP(o)
 		list = append(list, component{"http api", func(ctx context.Context) error { return api.Serve(ctx, ln, n.httpTLS(), open, n.log) }})
 	}
@@ -111,7 +113,8 @@ func (n *node) watchers() []component {
 		list = append(list, component{"postgres", infallible(func(ctx context.Context) { s.observe(ctx, observed) })})
 		list = append(list, component{"disk space", infallible(s.watchSpace)}, component{"tablespaces", infallible(s.watchTablespaces)},
 			component{"kit", infallible(n.saveKit)}, component{"wal archive", infallible(s.maintainWALArchive)})
-		list = append(list, component{"file access", infallible(fileWatcher{s.files, n.pulse.After, n.loop.Post}.run)})
+		list = append(list, component{"file access", infallible(fileWatcher{s.files, n.pulse.After, n.loop.Post, &n.fresh.files}.run)})
+		list = append(list, component{"freshness", infallible(func(ctx context.Context) { n.fresh.watch(ctx, n.pulse.After, n.loop.Post) })})
 	}
 	return list
 }

@@ -56,6 +56,9 @@ func (n *node) replicateConfig(ctx context.Context, ticks <-chan struct{}) {
 		if s = n.fsm.State(); proposal != nil && proposal.From == s.Config().Version && s.Level >= cluster.LevelConfig {
 			n.shell.Propose(cluster.Command{ChangeConfig: proposal})
 		}
+		if status == nil || !status.Failing {
+			n.fresh.config.reset()
+		}
 		if status != last {
 			n.loop.Post(agent.ConfigSeen{Status: status})
 		}

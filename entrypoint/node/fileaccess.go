@@ -18,6 +18,7 @@ type fileWatcher struct {
 	check *pgctl.FileCheck
 	after func(time.Duration) <-chan time.Time
 	post  func(agent.Event)
+	age   *resultAge
 }
 
 func (w fileWatcher) run(ctx context.Context) {
@@ -27,6 +28,7 @@ func (w fileWatcher) run(ctx context.Context) {
 			last = denied
 			w.post(agent.FilesSeen{Denied: denied})
 		}
+		w.age.reset()
 		select {
 		case <-ctx.Done():
 		case <-w.after(fileCheckInterval):

@@ -89,6 +89,7 @@ type node struct {
 	shell     *shell
 	watchdog  atomic.Pointer[watchdog.Client]
 	fatal     chan error
+	fresh     freshness
 	ticker    *sharedTicker
 	pulse     poll.Pulse    // of the ticker
 	pulseAt   time.Duration // see agent.Pace; only for the agent's loop

@@ -32,6 +32,7 @@ func (s *localServer) observe(ctx context.Context, ticks <-chan struct{}) {
 			s.observeOnce(ctx, &k)
 		} else {
 			k.unresponsive, k.absent = 0, 0
+			s.n.fresh.poll.reset()
 		}
 		if !s.n.awaitNextPoll(ctx, ticks, every) {
 			return
@@ -155,7 +156,7 @@ func (s *localServer) observeOnce(ctx context.Context, k *pollState) {
 	}
 	f := agent.Facts{
 		Running: true, ReadWrite: !st.InRecovery, Replay: st.Replay, Backlog: st.Backlog, Paused: st.Paused,
-		Hung: st.Hung, Shut: st.Shut, Sessions: st.Sessions,
+		Hung: st.Hung, Shut: st.Shut, Sessions: st.Sessions, NextXID: st.NextXID,
 	}
 	f.Image, f.Data = s.pg.Majors()
 	if st.InRecovery {
@@ -183,6 +184,7 @@ func (s *localServer) observeOnce(ctx context.Context, k *pollState) {
 			s.n.counters.CancelledWaits(st.Cancelled)
 		}
 	}
+	s.n.fresh.poll.reset()
 	s.n.loop.Post(agent.Observed{PG: f})
 }
 

@@ -191,7 +191,7 @@ func (c *comparison) compareExtension(db, name, version string, ours, newer bool
 	if slices.Contains(preloaded, name) && !slices.Contains(c.loaded, name) {
 		c.found.Lacks = true
 		c.add(db, fmt.Sprintf("extension %s needs %[1]s in shared_preload_libraries, where this node does not have it", name),
-			"start every node with the same -c shared_preload_libraries=...; an image built on another loses the arguments in its CMD")
+			"add it with `pgquorum config set shared_preload_libraries=...` and run `pgquorum restart`; if the container's arguments have that setting, add it there")
 	}
 	other := c.installs[name]
 	switch {

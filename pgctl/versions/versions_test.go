@@ -72,7 +72,7 @@ func TestCompare(t *testing.T) {
 			}},
 		}, []string{
 			"extension citus needs citus in shared_preload_libraries, where this node does not have it (database shop): " +
-				"start every node with the same -c shared_preload_libraries=...; an image built on another loses the arguments in its CMD",
+				"add it with `pgquorum config set shared_preload_libraries=...` and run `pgquorum restart`; if the container's arguments have that setting, add it there",
 		}, true},
 		{"a collation that something is sorted by", image{
 			databases: [][]string{{"shop", "", ""}}, used: map[string][][]string{"shop": {{"collation", "de", "57", ""}}},

@@ -41,6 +41,7 @@ type configSync struct {
 	retryAt  time.Time         // of a round that failed or could not ask Postgres; zero: none is needed
 	invalid  string            // see cluster.ConfigStatus
 	failures int               // consecutive rounds that failed
+	failing  bool              // no round has been completed since one failed
 
 	refusedAt time.Time // when the refusal in the record was logged
 
@@ -80,7 +81,15 @@ func (m *Manager) Sync(ctx context.Context) (*cluster.ConfigStatus, *cluster.Cha
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if s, started, stopping := m.server.State(); started && !stopping && c.cluster.Load() != nil {
-		m.logConfigFailure(m.syncRunning(ctx, s, nil))
+		err := m.syncRunning(ctx, s, nil)
+		m.logConfigFailure(err)
+		c.failing = c.failing || err != nil
+	} else {
+		c.failing = false
+	}
+	if c.status != nil && c.status.Failing != c.failing {
+		c.status = new(*c.status) // the agent has the old one
+		c.status.Failing = c.failing
 	}
 	return c.status, c.record.Proposal
 }
@@ -153,6 +162,7 @@ func (m *Manager) syncRunning(ctx context.Context, s Postmaster, drop func(clust
 		return nil
 	}
 	err := m.readRunningSettings(ctx, s)
+	c.failing = c.failing && err != nil
 	m.updateConfigStatus()
 	return err
 }
