@@ -39,6 +39,7 @@ Test it (docs/internals/testing.md)
   make test-slow     the rest of CI: races, simulation, model, contract and container tests
   make test-all      every test; it resumes where it stopped on this commit
   make e2e           container tests: SUITE=backup, RUN=TestName, JOBS=2
+  make lifecycle     play an operator's life, and try what the status claims: HOURS=2, SEED=7
   make contract      tests against real PostgreSQL: RUN=TestName, PG=17
   make sim           the simulation: SEEDS=500; make sim-seed SEED=161 replays one seed
   make bench         compare with Patroni and pg_auto_failover, or RUN=TestBenchGateway
@@ -51,7 +52,7 @@ Build it
 endef
 
 .PHONY: help needs needs-go up down destroy status logs kill-primary unit test test-slow lint race mutants mutants-containers \
-	test-all e2e contract bench sim sim-seed sim-soak model model-large fuzz build image gateway-image release pictures fmt clean
+	test-all e2e lifecycle contract bench sim sim-seed sim-soak model model-large fuzz build image gateway-image release pictures fmt clean
 
 help:
 	@: $(info $(HELP))
@@ -72,6 +73,9 @@ unit test test-slow lint race mutants mutants-containers: needs-go
 
 test-all e2e: needs-go
 	@$(PARAMETERS) $(TESTRUN) $(SELECTION) $@
+
+lifecycle: needs-go
+	@$(PARAMETERS) $(TESTRUN) -run TestLifecycle e2e
 
 contract: needs-go
 	@$(call pass,PGQ_CONTRACT_,ROUNDS) $(TESTRUN) $(SELECTION) $(if $(call given,PG),-pg '$(PG)') $@

@@ -117,10 +117,11 @@ var headerParsers = map[string]func(*parser, string, []string) string{
 	"witness": func(p *parser, _ string, args []string) string {
 		return number(&p.s.Witness, args, 1, 1)
 	},
-	"noise": func(p *parser, rest string, _ []string) string { p.s.Noise = true; return requireNoText(rest) },
-	"quick": func(p *parser, rest string, _ []string) string { p.s.Quick = true; return requireNoText(rest) },
-	"set":   (*parser).setting,
-	"only":  (*parser).onlyIn,
+	"noise":     func(p *parser, rest string, _ []string) string { p.s.Noise = true; return requireNoText(rest) },
+	"quick":     func(p *parser, rest string, _ []string) string { p.s.Quick = true; return requireNoText(rest) },
+	"lifecycle": (*parser).lifecycle,
+	"set":       (*parser).setting,
+	"only":      (*parser).onlyIn,
 	"catches": func(p *parser, rest string, _ []string) string {
 		p.s.Catches = append(p.s.Catches, rest)
 		return requireText(rest)
@@ -225,7 +226,7 @@ func (p *parser) checkFile() {
 			p.fail("set "+set.Name, "the simulation does not support this setting: add only containers: REASON, or use one of %s", strings.Join(simSettings, ", "))
 		}
 	}
-	if s.Only != Sim && (s.Nodes != 3 || s.Witness != 0 || s.Noise) {
+	if s.Only != Sim && (s.Nodes+s.Witness != 3 || s.Witness != 0 && !s.Lifecycle || s.Noise) {
 		p.fail("the file", "%s and no noise: add only sim: REASON", threeOnly)
 	}
 	if s.Quick && s.Only == Sim {
@@ -276,9 +277,11 @@ func (p *parser) find(fields []string) (s Step, why string) {
 		var all []string
 		for _, w := range vocabulary {
 			first, _, _ := strings.Cut(w.pattern, " ")
-			all = append(all, first)
+			if !slices.Contains(all, first) {
+				all = append(all, first)
+			}
 		}
-		why = fmt.Sprintf("%q is not a step: begin with one of %s", fields[0], strings.Join(slices.Compact(all), ", "))
+		why = fmt.Sprintf("%q is not a step: begin with one of %s", fields[0], strings.Join(all, ", "))
 	case len(forms) == 1:
 		why += "; usage: " + forms[0]
 	case most == len(fields):
@@ -292,6 +295,8 @@ func (p *parser) find(fields []string) (s Step, why string) {
 func (p *parser) add(s Step) {
 	w := s.kind
 	switch {
+	case w.lifecycle && !p.s.Lifecycle:
+		p.fail(s.Text, "available only in a lifecycle: add that line to the header")
 	case w.only != "" && p.s.Only != w.only:
 		p.fail(s.Text, "available only in %s (%s): add only %s: REASON to the header, or use another step", w.only, w.why, w.only)
 	case strings.HasPrefix(w.pattern, "expect epoch") && !p.base:

@@ -29,6 +29,9 @@ type Scenario struct {
 	Fails    string    // a control: it must fail, and say so
 	Open     string    // a known, unfixed defect: it must fail, and counts as skipped
 	Steps    []Step
+
+	Lifecycle   bool // it may have the steps of lifecycle.go
+	FromRelease bool // its nodes begin with the image of the last release
 }
 
 // Setting is an environment variable of one node or of all.
@@ -43,7 +46,7 @@ type Step struct {
 	Word     string // the one taken of a|b|c
 	Number   uint64 // NUMBER, +NUMBER
 	Duration time.Duration
-	Name     string // NAME, KIND, RULE
+	Name     string // NAME, COMMAND, KIND, RULE
 	Optional bool   // what stands in brackets is there
 	Then     *Step  // STEP
 

@@ -5,17 +5,19 @@ package scenario
 import (
 	"context"
 	"fmt"
+	"slices"
 )
 
 // stepKind is one kind of step. Its pattern has literals, choices (a|b), placeholders in capitals, and an optional tail
 // in brackets.
 type stepKind struct {
-	pattern string
-	means   string
-	acts    bool   // an action: rules and outages are counted from it
-	only    string // the one world that has it
-	why     string // the reason for that
-	call    func(context.Context, *play, Step) error
+	pattern   string
+	means     string
+	acts      bool   // an action: rules and outages are counted from it
+	only      string // the one world that has it
+	why       string // the reason for that
+	lifecycle bool   // it needs that header line
+	call      func(context.Context, *play, Step) error
 }
 
 const (
@@ -27,7 +29,9 @@ const (
 )
 
 // vocabulary lists all kinds of step.
-var vocabulary = []stepKind{
+var vocabulary = slices.Concat(faultSteps, lifecycleSteps)
+
+var faultSteps = []stepKind{
 	{pattern: "let NAME = NODE", means: "names a node for the rest of the scenario", call: func(ctx context.Context, p *play, s Step) error {
 		n, err := p.node(ctx, s.Node)
 		p.names[s.Name] = n

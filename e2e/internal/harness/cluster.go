@@ -270,6 +270,14 @@ func (tc *Cluster) UpWithEnv(env map[string]string) {
 	tc.AwaitRedundancy()
 }
 
+// UpWithOptions recreates nodes with other options, and leaves the others as they are.
+func (tc *Cluster) UpWithOptions(ctx context.Context, set Options, nodes ...string) error {
+	if _, err := set.writeServices(tc.Hooks); err != nil {
+		return err
+	}
+	return tc.WithImage(cmp.Or(set.Image, Image())).Up(ctx, nodes...)
+}
+
 func Setenv(t *testing.T, env map[string]string) {
 	for name, value := range env {
 		t.Setenv(name, value)

@@ -67,6 +67,11 @@ func (s Options) writeOverride(dir string) (string, error) {
 			return "", err
 		}
 	}
+	return s.writeServices(hooks)
+}
+
+// writeServices writes the override file beside the directory of init scripts.
+func (s Options) writeServices(hooks string) (string, error) {
 	var text strings.Builder
 	text.WriteString("services:\n")
 	// Most tests need more privileges in the containers than the shipped file grants.
@@ -99,7 +104,7 @@ func (s Options) writeOverride(dir string) (string, error) {
 		}
 	}
 	s.declareVolumes(&text)
-	path := filepath.Join(dir, "override.yml")
+	path := filepath.Join(filepath.Dir(hooks), "override.yml")
 	return path, os.WriteFile(path, []byte(text.String()), 0o644)
 }
 

@@ -11,13 +11,11 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -45,14 +43,9 @@ const (
 // cluster's seed determines its topology, how clients connect, and all scenarios.
 func TestChaos(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
-	hours, err := strconv.ParseFloat(cmp.Or(os.Getenv("PGQ_CHAOS_HOURS"), "0.05"), 64)
-	if err != nil {
-		t.Fatalf("PGQ_CHAOS_HOURS: %v", err)
-	}
-	ctx, stop := signal.NotifyContext(t.Context(), os.Interrupt, syscall.SIGTERM) // so that cleanup runs
-	defer stop()
+	period := harness.Deadline(t, soakLength(t)) // a signal ends it too
 	total := newChaosStats()
-	end := time.Now().Add(time.Duration(hours * float64(time.Hour)))
+	end, _ := period.Deadline()
 	done := make(chan struct{})
 	defer close(done)
 	go func() {
@@ -66,14 +59,22 @@ func TestChaos(t *testing.T) {
 		}
 	}()
 	round := harness.EnvInt(t, "PGQ_CHAOS_ROUND", 1)
-	for n := seed.First(); time.Now().Before(end) && !t.Failed() && ctx.Err() == nil; n++ {
+	for n := seed.First(); period.Err() == nil && !t.Failed(); n++ {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
-			c := startChaos(ctx, t, n, total)
+			c := startChaos(t, n, total)
 			c.runRounds(min(time.Until(end), clusterLife), round)
 		})
 		round = 1
 	}
 	t.Log(total)
+}
+
+func soakLength(t *testing.T) time.Duration {
+	hours, err := strconv.ParseFloat(cmp.Or(os.Getenv("PGQ_CHAOS_HOURS"), "0.05"), 64)
+	if err != nil || hours <= 0 {
+		t.Fatalf("HOURS=%s is not a positive number", os.Getenv("PGQ_CHAOS_HOURS"))
+	}
+	return time.Duration(hours * float64(time.Hour))
 }
 
 // chaos is a cluster under fault injection and consistency checks.
@@ -92,7 +93,7 @@ type chaos struct {
 }
 
 // startChaos starts a cluster with the topology that its seed selects.
-func startChaos(ctx context.Context, t *testing.T, n uint64, total *chaosStats) *chaos {
+func startChaos(t *testing.T, n uint64, total *chaosStats) *chaos {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(n, 2))
 	onMachines, gateway, local, bulk := rng.IntN(3) == 0, rng.IntN(2) == 0, rng.IntN(3) == 0, rng.IntN(2) == 0
@@ -103,9 +104,6 @@ func startChaos(ctx context.Context, t *testing.T, n uint64, total *chaosStats) 
 		set.Lab = chaosLab(t, harness.Reserve(t).Name)
 	}
 	tc := harness.StartIdleCluster(t, set)
-	var stop context.CancelCauseFunc
-	tc.Ctx, stop = context.WithCancelCause(tc.Ctx)
-	context.AfterFunc(ctx, func() { stop(harness.ErrInterrupted) })
 	c.ScenarioCluster = harness.NewScenarioCluster(tc)
 	c.Lab = set.Lab
 	tc.Must(os.MkdirAll(c.dir, 0o755))

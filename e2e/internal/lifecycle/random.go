@@ -1,0 +1,133 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package lifecycle
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+)
+
+// writer writes a life, and knows what the cluster has by then.
+type writer struct {
+	*rand.Rand
+	strings.Builder
+	data    []string // the nodes with Postgres
+	rollout []string // the steps that are left until all of them have backups and a key
+	lost    bool     // this round has deleted objects
+}
+
+// Random returns the scenario of a seed. Each of its rounds has some work, usually a mishap, and trials of the claims.
+func Random(seed uint64, rounds int) string {
+	w := &writer{Rand: rand.New(rand.NewPCG(seed, 1)), data: []string{"pg1", "pg2", "pg3"}}
+	w.line("about an operator's life, from seed %d", seed)
+	if w.IntN(4) == 0 {
+		w.data = w.data[:2]
+		w.line("nodes 2\nwitness 1\nset PGQUORUM_DEGRADE=10s")
+	}
+	if w.IntN(4) == 0 {
+		w.line("lifecycle from release\n")
+		w.update()
+	} else {
+		w.line("lifecycle")
+	}
+	for _, what := range []string{"backups", "key"} {
+		for _, i := range w.Perm(len(w.data)) {
+			w.rollout = append(w.rollout, "recreate "+w.data[i]+" with "+what)
+		}
+	}
+	for range rounds {
+		w.round()
+	}
+	return w.String()
+}
+
+func (w *writer) line(format string, a ...any) { fmt.Fprintf(w, format+"\n", a...) }
+func (w *writer) pick(of ...string) string     { return of[w.IntN(len(of))] }
+
+// hasBackups reports whether every node can write and read them.
+func (w *writer) hasBackups() bool { return len(w.rollout) == 0 || len(w.rollout) == len(w.data) }
+
+// update has no mishaps: the faults of a release cannot be mended any more.
+func (w *writer) update() {
+	for _, i := range w.Perm(3) {
+		w.line("run %q\nrecreate pg%d with image\nwait redundant", w.pick("config set work_mem=5MB", "switchover", "hba add host all guest1 all reject"), i+1)
+	}
+	w.line("wait claims")
+}
+
+func (w *writer) round() {
+	w.line("")
+	for range min(w.IntN(4), len(w.rollout)) {
+		w.line("%s\nwait redundant", w.rollout[0])
+		if w.rollout = w.rollout[1:]; len(w.rollout)%len(w.data) == 0 {
+			w.line("wait claims")
+		}
+	}
+	switch node := w.pick(w.data...); w.IntN(10) {
+	case 0:
+		w.line("run %q\nrun %q\nwipe %s\nstart %[3]s\nwait redundant", "member remove "+node, "member add "+node, node)
+	case 1:
+		if w.hasBackups() {
+			w.line("replace cluster from backups\nwait claims")
+		}
+	}
+	afterwards := w.work()
+	w.line("expect claim configuration\nexpect claim encrypted\nexpect claim restorable")
+	w.line("expect claim redundant without %s\nundo mishaps\nstart all", w.pick("elected", "elected", "pg1", "pg2", "pg3"))
+	if afterwards != "" {
+		w.line("run %q", afterwards)
+	}
+	w.line("wait claims\nexpect no loss")
+	if w.lost {
+		w.line("expect claim restorable") // after its repair
+	}
+	w.lost = false
+}
+
+// work writes commands, with a mishap before them or in their middle. It returns the command that ends a lasting state.
+func (w *writer) work() (afterwards string) {
+	switch node := w.pick(append(slices.Clone(w.data), "primary")...); w.IntN(11) {
+	case 0:
+		w.line(`run "pause"`)
+		afterwards = "resume"
+	case 1: // Postgres takes the value, and cannot start with it
+		w.line("run %q\nrun %q", "config set huge_pages=on", "restart")
+		afterwards = "config reset huge_pages"
+	case 2:
+		w.line("kill %s container\nwait primary", node)
+	case 3, 4:
+		w.line("begin %q\nbounce %s\nwait command", w.longCommand(), w.pick(w.data...))
+	case 5:
+		w.line("begin %q\nmishap %s\nwait command", w.longCommand(), w.pick("full-pools", "full-disk on "+w.pick(w.data...)))
+	case 6, 7:
+		if w.hasBackups() { // the command makes the primary audit the store now
+			w.line("mishap %s", w.pick("lost-store", "lost-wal\nrun \"backup\"", "lost-base\nrun \"backup\""))
+			w.lost = true
+			break
+		}
+		fallthrough
+	default:
+		w.line("mishap %s", w.pick("stray-file on "+node, "full-disk on "+node, "own-setting on "+node, "own-rule on "+node, "full-pools"))
+	}
+	for range 1 + w.IntN(3) {
+		w.line("run %q", w.pick(w.configCommand(), w.configCommand(), w.longCommand()))
+	}
+	return afterwards
+}
+
+func (w *writer) longCommand() string {
+	node := w.pick(w.data...)
+	return w.pick("restart", "restart "+node, "switchover", "switchover "+node, "reinit "+node, "rotate-keys", "rotate-keys --finish", "backup --wait")
+}
+
+func (w *writer) configCommand() string {
+	rule := "host all " + w.pick("guest1", "guest2") + " all reject"
+	return w.pick(
+		fmt.Sprintf("config set work_mem=%dMB", 5+w.IntN(20)), fmt.Sprintf("config set max_connections=%d", 40+w.IntN(40)),
+		"config reset work_mem", "config set jit="+w.pick("on", "off"), "hba add "+rule, "hba remove "+rule,
+		"config set "+w.pick("work_mem=much", "shared_preload_libraries=absent", "session_preload_libraries=absent", "ssl=off"),
+		"hba add "+w.pick("host all guest1 10.0.0.0/99 reject", "host all guest2 all rejected"),
+	)
+}

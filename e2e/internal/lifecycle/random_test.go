@@ -1,0 +1,27 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package lifecycle
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/e2e/scenario"
+)
+
+func TestRandom(t *testing.T) {
+	var all strings.Builder
+	for seed := range uint64(100) {
+		text := Random(seed, 6)
+		if _, err := scenario.Parse("random", text); err != nil || text != Random(seed, 6) {
+			t.Fatalf("seed %d is invalid or not repeatable: %v\n%s", seed, err, text)
+		}
+		all.WriteString(text)
+	}
+	for part := range strings.SplitSeq("witness,from release,with key,replace cluster,member remove,pause,rotate-keys --finish,bounce,"+
+		"stray-file,full-disk,own-setting,own-rule,full-pools,lost-store,lost-wal,lost-base", ",") {
+		if !strings.Contains(all.String(), part) {
+			t.Errorf("no seed has %s", part)
+		}
+	}
+}

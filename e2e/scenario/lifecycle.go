@@ -1,0 +1,90 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package scenario
+
+import (
+	"context"
+	"errors"
+)
+
+// lifecycleWorld is a World in which an operator works, and which tries what the status claims.
+type lifecycleWorld interface {
+	BeginCommand(ctx context.Context, line string) error
+	EndCommand(ctx context.Context) error
+	Recreate(ctx context.Context, node, with string) error
+	RestoreCluster(ctx context.Context) error
+	Mishap(ctx context.Context, kind, node string) error
+	UndoMishaps(ctx context.Context) error
+	TryRedundancy(ctx context.Context, victim string) error
+	TryClaim(ctx context.Context, claim string) error
+	AllClaims(ctx context.Context) error
+}
+
+func lifecycleStep(pattern, means string, call func(ctx context.Context, w lifecycleWorld, s Step, node string) error) stepKind {
+	return stepKind{pattern: pattern, means: means, lifecycle: true, call: func(ctx context.Context, p *play, s Step) error {
+		w, ok := p.w.(lifecycleWorld)
+		if !ok {
+			return errors.New("only make lifecycle plays this step")
+		}
+		return p.withNode(ctx, s.Node, func(node string) error { return call(ctx, w, s, node) })
+	}}
+}
+
+// lifecycleSteps need the header line lifecycle.
+var lifecycleSteps = []stepKind{
+	lifecycleStep("run COMMAND", "runs a pgquorum command on some node; if it succeeds its effect must be there, and if it is refused nothing may have changed",
+		func(ctx context.Context, w lifecycleWorld, s Step, _ string) error {
+			if err := w.BeginCommand(ctx, s.Name); err != nil {
+				return err
+			}
+			return w.EndCommand(ctx)
+		}),
+	lifecycleStep("begin COMMAND", "starts a command, so that the next steps interrupt it",
+		func(ctx context.Context, w lifecycleWorld, s Step, _ string) error {
+			return w.BeginCommand(ctx, s.Name)
+		}),
+	lifecycleStep("wait command", "waits for that command, and checks it as `run` does",
+		func(ctx context.Context, w lifecycleWorld, _ Step, _ string) error {
+			return w.EndCommand(ctx)
+		}),
+	lifecycleStep("recreate NODE with image|backups|key", "replaces a container by one with the image under test, with backups, or with their key",
+		func(ctx context.Context, w lifecycleWorld, s Step, node string) error {
+			return w.Recreate(ctx, node, s.Word)
+		}),
+	lifecycleStep("replace cluster from backups", "stops all nodes, empties their volumes, and restores the latest state",
+		func(ctx context.Context, w lifecycleWorld, _ Step, _ string) error {
+			return w.RestoreCluster(ctx)
+		}),
+	lifecycleStep("mishap stray-file|full-disk|own-setting|own-rule on NODE", "gives a node a file that PostgreSQL cannot read, a full disk, or a setting or access rule that was edited there",
+		func(ctx context.Context, w lifecycleWorld, s Step, node string) error {
+			return w.Mishap(ctx, s.Word, node)
+		}),
+	lifecycleStep("mishap full-pools|lost-store|lost-wal|lost-base", "takes every connection of any primary, or deletes all backups, a WAL segment, or part of a base backup",
+		func(ctx context.Context, w lifecycleWorld, s Step, _ string) error {
+			return w.Mishap(ctx, s.Word, "")
+		}),
+	lifecycleStep("undo mishaps", "ends them all, but brings no deleted object back",
+		func(ctx context.Context, w lifecycleWorld, _ Step, _ string) error {
+			return w.UndoMishaps(ctx)
+		}),
+	lifecycleStep("expect claim redundant without NODE", "if the status claims redundancy, kills the node: writes must go on, no row may be lost, and it must rejoin",
+		func(ctx context.Context, w lifecycleWorld, _ Step, node string) error {
+			return w.TryRedundancy(ctx, node)
+		}),
+	lifecycleStep("expect claim restorable|encrypted|configuration", "if the status makes this claim, restores from a copy of the store, reads its objects, or compares settings and logins on all nodes",
+		func(ctx context.Context, w lifecycleWorld, s Step, _ string) error {
+			return w.TryClaim(ctx, s.Word)
+		}),
+	lifecycleStep("wait claims", "waits until the status makes every claim that applies, and names no serious problem",
+		func(ctx context.Context, w lifecycleWorld, _ Step, _ string) error {
+			return w.AllClaims(ctx)
+		}),
+}
+
+func (p *parser) lifecycle(rest string, _ []string) string {
+	p.s.Lifecycle, p.s.FromRelease, p.s.Only, p.s.Why = true, rest != "", Containers, "it is for make lifecycle"
+	if rest != "" && rest != "from release" {
+		return "write lifecycle, or lifecycle from release"
+	}
+	return ""
+}
