@@ -63,7 +63,7 @@ func (m *Machine) listProblems() (l cluster.Problems) {
 	}
 	l = append(l, n.found...)
 	m.addBackupProblems(&l)
-	l.Add("files_inaccessible", cluster.SeverityError, m.fileTrouble, fileAccessRemedy)
+	l.Add(cluster.ProblemFileAccess, cluster.SeverityError, m.fileTrouble, fileAccessRemedy)
 	return l
 }
 

@@ -16,7 +16,7 @@ func TestClaimsNeedEvidence(t *testing.T) {
 		"yes true, lag true, config true, []":                                        {},
 		"unknown false, lag false, config true, [not_redundant replication_unknown]": {Poll: true},
 		"unknown false, lag true, config false, [not_redundant config_unknown]":      {Config: true},
-		"yes true, lag true, config true, [files_unknown]":                           {Files: true},
+		"unknown false, lag true, config true, [not_redundant files_unknown]":        {Files: true},
 	} {
 		v := onStandby()
 		v.Peers[0].Status.Stale, v.Peers[0].Status.Config = stale, &cluster.ConfigStatus{}
@@ -28,6 +28,14 @@ func TestClaimsNeedEvidence(t *testing.T) {
 		if got := fmt.Sprintf("%s %t, lag %t, config %t, %s", d.Redundancy, d.Redundant, d.Members[1].LagBytes != nil, !d.Members[0].Config.Stale, codes); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}
+	}
+}
+
+func TestNotRedundantIfANodeCouldNotRejoin(t *testing.T) {
+	v := onPrimary()
+	v.Local.Problems.Add(cluster.ProblemFileAccess, cluster.SeverityError, "postgres lacks permissions", "")
+	if d := Status(v); d.Redundancy != "no" {
+		t.Errorf("redundant %s", d.Redundancy)
 	}
 }
 

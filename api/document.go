@@ -285,7 +285,7 @@ func redundancy(v *view.View) string {
 		return "no"
 	}
 	for _, inc := range v.State.D.Set {
-		if s, _ := v.StatusOf(inc); s == nil || s.Stale.Poll || s.Stale.Config {
+		if s, _ := v.StatusOf(inc); s == nil || s.Stale != (cluster.StaleChecks{}) {
 			return "unknown"
 		}
 	}
@@ -330,9 +330,14 @@ func reportedRedundant(v *view.View) bool {
 		if m.Witness || m.Learner {
 			continue
 		}
-		if reported != nil && reported.Barred || cannotRestart(reported) || !s.IsVoter(m.Inc) || !slices.Contains(s.D.Set, m.Inc) || m.Inc != s.Primary() && !v.Streaming(m.Inc) {
+		if blocksReplication(reported) || cannotRestart(reported) || !s.IsVoter(m.Inc) || !slices.Contains(s.D.Set, m.Inc) || m.Inc != s.Primary() && !v.Streaming(m.Inc) {
 			return false
 		}
 	}
 	return !slices.ContainsFunc(v.Peers, func(p view.Peer) bool { return p.Linked && s.Member(p.Inc) == nil })
+}
+
+// blocksReplication reports whether other nodes could not stream from a node, or a rewind or clone with it could fail.
+func blocksReplication(s *cluster.Status) bool {
+	return s != nil && (s.Barred || len(s.Problems.With(cluster.ProblemFileAccess)) > 0)
 }

@@ -25,6 +25,7 @@ const (
 	ProblemNotReplicated  ProblemCode = "not_replicated"
 	ProblemConfigHeld     ProblemCode = "config_held"
 	ProblemConfigInvalid  ProblemCode = "config_invalid"
+	ProblemFileAccess     ProblemCode = "files_inaccessible"
 	ProblemConnections    ProblemCode = "connections_exhausted"
 	ProblemWALRetained    ProblemCode = "wal_retained"
 	ProblemBackupUnset    ProblemCode = "backup_unset"
