@@ -92,12 +92,25 @@ func addField(a command.Args, p command.Param, raw json.RawMessage) error {
 	}
 	for _, item := range items {
 		text := string(item)
-		if kind == "string" && (item[0] != '"' || json.Unmarshal(item, &text) != nil) || kind == "boolean" && text != "true" && text != "false" {
-			return errors.New("must be a " + kind)
+		if jsonKind(text) != kind || kind == "string" && json.Unmarshal(item, &text) != nil {
+			return errors.New("must be of type " + kind)
 		}
 		if err := a.Add(p, text); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// jsonKind returns the type of a valid JSON value, or "" if no parameter has that type.
+func jsonKind(value string) string {
+	switch value[0] {
+	case '"':
+		return "string"
+	case 't', 'f':
+		return "boolean"
+	case 'n', '[', '{':
+		return ""
+	}
+	return "integer"
 }

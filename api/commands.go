@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
@@ -70,7 +71,11 @@ func parseCommand(w http.ResponseWriter, r *http.Request, path string, v *view.V
 	case i >= 0 && r.Method == http.MethodDelete && all[i].Has(command.Cancel):
 		return cluster.Request{Op: all[i].Op, Cancel: true}, nil
 	case i < 0 || r.Method != http.MethodPost:
-		return cluster.Request{}, errors.New("unknown command " + r.Method + " " + path)
+		why := "unknown command " + r.Method + " " + path
+		if route := command.Named(cluster.Op(strings.ReplaceAll(path[1:], "/", " "))).Route; route != "" {
+			why += ": use " + route
+		}
+		return cluster.Request{}, errors.New(why)
 	}
 	var body jsonObject
 	if err := readBody(w, r, maxRequestBytes, &body); err != nil {

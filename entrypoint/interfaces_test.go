@@ -48,7 +48,7 @@ func (n scriptedNode) expect(t *testing.T, call string, want cluster.Request) {
 	t.Helper()
 	select {
 	case got := <-n.took:
-		if time.Duration(got.At-want.At).Abs()*time.Millisecond < time.Hour { // +2h depends on when it is parsed
+		if time.UnixMilli(got.At).Sub(time.UnixMilli(want.At)).Abs() < time.Hour { // +2h depends on when it is parsed
 			got.At = want.At
 		}
 		if !reflect.DeepEqual(got, want) {

@@ -86,7 +86,7 @@ func TestExtension(t *testing.T) {
 			t.Fatal(err)
 		}
 	} else if b.String() != string(script) {
-		t.Errorf("%s is out of date: go test ./api/sql -run TestExtension -rewrite", path)
+		t.Errorf("%s is out of date: increase version in extension.go if a release has it, and run go test ./api/sql -run TestExtension -rewrite", path)
 	}
 }
 
