@@ -33,7 +33,7 @@ func usage(w io.Writer) {
 		fmt.Fprintf(w, "\n%s:\n", s.Title)
 		listCommands(w, s.Commands)
 	}
-	fmt.Fprint(w, "\nOptions and examples: pgquorum help COMMAND\n")
+	fmt.Fprint(w, "\nOptions and examples: pgquorum help COMMAND\nProblems and their [codes]: docs/guides/troubleshooting.md\n")
 }
 
 func listCommands(w io.Writer, commands []command.Spec) {

@@ -68,7 +68,7 @@ var ErrNotFormed = errors.New("the cluster is not formed yet")
 
 type handler func(*Service, context.Context, cluster.Request) cluster.Response
 
-// handlers execute the commands that do not concern who may write. route chooses the node on which they run.
+// handlers execute the commands that do not concern who may write. route chooses their node, and gives them requestWait.
 func handlers() map[cluster.Op]handler {
 	return map[cluster.Op]handler{
 		cluster.OpReload:         (*Service).reload,

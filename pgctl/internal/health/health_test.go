@@ -76,3 +76,11 @@ func TestRun(t *testing.T) {
 	s = server{}
 	check(true, false)
 }
+
+func TestEveryCheckRunsSomewhere(t *testing.T) {
+	for _, c := range All() {
+		if !c.OnPrimary && !c.OnStandby {
+			t.Errorf("%s needs OnPrimary or OnStandby", c.Code)
+		}
+	}
+}
