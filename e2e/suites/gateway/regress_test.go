@@ -45,7 +45,7 @@ type results struct {
 // TestRegress runs the test suites of Postgres and two drivers directly, then through a gateway's session-keeping port.
 // The same tests must pass.
 func TestRegress(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Long, needs.Alone) // pgx's tests of cancellation have deadlines
 	res, err := docker.Run(harness.Deadline(t, 15*time.Minute), nil, "docker", "build", "-q", "-t", "pgquorum-regress", "--build-arg", "BASE="+harness.OfficialImage(t, "18"), "e2e/regress")
 	if err != nil {
 		t.Fatal(err)
@@ -155,7 +155,7 @@ func runPgxTests(t *testing.T, host string, sh func(string) string) results {
 		if json.Unmarshal([]byte(line), &e) != nil {
 			continue
 		}
-		switch name := e.Package + " " + e.Test; e.Action {
+		switch name := e.Package + " " + tempDirNumber.ReplaceAllString(e.Test, "$1"); e.Action {
 		case "output":
 			printed[name] += e.Output
 		case "pass", "fail", "skip":
@@ -167,3 +167,6 @@ func runPgxTests(t *testing.T, host string, sh func(string) string) results {
 	}
 	return results{tests, func(test string) string { return printed[test] }}
 }
+
+// tempDirNumber matches the random part of a t.TempDir, which some of pgx's subtests have in their names.
+var tempDirNumber = regexp.MustCompile(`\d+(/00\d/)`)
