@@ -212,10 +212,10 @@ func (m *Manager) rulesEdited() bool {
 	return hba || ident
 }
 
-// importRules moves edits of the generated pg_hba.conf and pg_ident.conf to the user's. The caller then generates both
+// importRules moves edits of the generated pg_hba.conf and pg_ident.conf to the user's. The caller then generates them
 // again.
-func (m *Manager) importRules() error {
-	for _, file := range []cluster.ConfigFile{cluster.FileHBA, cluster.FileIdent} {
+func (m *Manager) importRules(of ...cluster.ConfigFile) error {
+	for _, file := range of {
 		text, edited := m.editedRules(string(file))
 		if !edited {
 			continue
@@ -241,4 +241,24 @@ func (m *Manager) resetGenerated(path string) error {
 		return nil
 	}
 	return durable.Remove(path)
+}
+
+// regenerateTries keeps constant edits from holding up a change of the gate.
+const regenerateTries = 3
+
+// regenerate replaces a generated file with the result of render, which first takes up edits of that file. If another edit
+// arrives meanwhile it begins again, because it would otherwise write over that one.
+func regenerate(path string, render func() []byte, write func(string, []byte) error) (changed bool, err error) {
+	for try := 1; ; try++ {
+		before, edited := fswatch.StampOf(path), false
+		changed, err = writeIfChanged(path, render(), func(path string, text []byte) error {
+			if edited = try < regenerateTries && fswatch.StampOf(path) != before; edited {
+				return nil
+			}
+			return write(path, text)
+		})
+		if !edited {
+			return changed, err
+		}
+	}
 }

@@ -101,16 +101,21 @@ func (m *Manager) regenerateHBA() (changed bool, err error) {
 func (m *Manager) writeHBA() (changed bool, err error) {
 	m.managed.writeMu.Lock() // Start does not hold the gate lock: keep it from being overwritten with older content
 	defer m.managed.writeMu.Unlock()
-	if err := m.importRules(); err != nil { // the members' addresses must be written all the same
-		m.Log.Warn("an edit of a generated file is lost", "err", err)
+	writeRules := func(file cluster.ConfigFile, render func() []byte) (bool, error) {
+		return regenerate(m.confFile(string(file)), func() []byte {
+			if err := m.importRules(file); err != nil { // the members' addresses must be written all the same
+				m.Log.Warn("an edit of a generated file is lost", "err", err)
+			}
+			return render()
+		}, durable.Replace)
 	}
 	closed := m.gate.snapshot().closed
 	from, user := m.replicationAddrs(), sync.OnceValue(m.UserSettings) // called every second, so the user's files are read only once
-	hba, err := writeIfChanged(m.confFile("pg_hba.conf"), m.hbaText(closed, from, user), durable.Replace)
+	hba, err := writeRules(cluster.FileHBA, func() []byte { return m.hbaText(closed, from, user) })
 	if err != nil {
 		return hba, err
 	}
-	ident, err := writeIfChanged(m.confFile("pg_ident.conf"), m.renderRules(m.lastGood().rules(cluster.FileIdent, user)), durable.Replace)
+	ident, err := writeRules(cluster.FileIdent, func() []byte { return m.renderRules(m.lastGood().rules(cluster.FileIdent, user)) })
 	// A postmaster without a PID file has yet to read these files, and a SIGHUP could kill it.
 	if changed = hba || ident; changed && exists(m.dataFile("postmaster.pid")) {
 		err = errors.Join(err, m.server.SignalReload())

@@ -200,6 +200,11 @@ func (m *Manager) mainParams(user map[string]string, overrides []guc.Setting) co
 func (m *Manager) writeMain() error {
 	m.managed.writeMu.Lock()
 	defer m.managed.writeMu.Unlock()
+	_, err := regenerate(m.confFile("postgresql.conf"), m.renderMain, m.Save)
+	return err
+}
+
+func (m *Manager) renderMain() []byte {
 	if err := m.importSettingsLocked(); err != nil {
 		m.Log.Warn("an edit of a generated file is lost", "err", err)
 	}
@@ -209,7 +214,7 @@ func (m *Manager) writeMain() error {
 	}
 	main := confsync.SealSettings(conf.Main(m.mainParams(user, overrides)), m.UserFile("postgresql.conf"))
 	m.managed.update(func(s *managedState) { s.main = main })
-	return m.SaveFile("postgresql.conf", []byte(main))
+	return []byte(main)
 }
 
 func (m *Manager) writeManaged(s Settings, durably bool) (changed bool, err error) {

@@ -375,7 +375,7 @@ func (m *Manager) syncBeforeStart(ctx context.Context) {
 	if c.cluster.Load() == nil {
 		return
 	}
-	err := errors.Join(m.importSettings(), m.importRules())
+	err := errors.Join(m.importSettings(), m.importRules(cluster.FileHBA, cluster.FileIdent))
 	if err == nil {
 		_, err = m.mergeConfig(ctx, true, nil)
 	}
