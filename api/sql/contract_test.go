@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/command"
 	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/store"
@@ -120,7 +121,13 @@ func TestContractFunctions(t *testing.T) {
 				}
 			}
 		}
-		if want := 4 * 20; len(n.took) != want {
+		commands := 0
+		for _, spec := range command.All() {
+			if spec.Build != nil {
+				commands += len(spec.Functions)
+			}
+		}
+		if want := 4 * commands; len(n.took) != want {
 			t.Errorf("%d orders arrived, not %d: %v", len(n.took), want, n.took)
 		}
 		pgtest.Query(t, reading, "commit")
