@@ -176,7 +176,8 @@ func (w *world) tryEncryption(ctx context.Context) (made bool, err error) {
 		return harness.ErrorIf(modified(w.newestObject("part/*.zst")).Before(since), "there is none")
 	})
 	return true, walkFiles(w.options.BackupDir, func(path string) error {
-		if !strings.Contains(path, ".zst") || strings.Contains(path, ".history") || modified(path).Before(since) {
+		hasData := strings.Contains(path, ".zst") && !strings.Contains(path, ".history") && filepath.Ext(path) != ".sum"
+		if !hasData || modified(path).Before(since) {
 			return nil
 		}
 		object, err := os.ReadFile(path)
