@@ -191,7 +191,7 @@ func (w *world) tryEncryption(ctx context.Context) (made bool, err error) {
 // RestoreCluster loses no row, because the last primary archives all its WAL when it stops.
 func (w *world) RestoreCluster(ctx context.Context) error {
 	restoring := w.options
-	restoring.Env = map[string]string{"PGQUORUM_RESTORE": w.listed(ctx, w.PrimaryNode()).ID + "@latest"}
+	restoring.Env = map[string]string{"PGQUORUM_RESTORE": w.listed(ctx, w.PrimaryNode()).ID + "@latest", backupVariable: storeAddress} // a witness needs both too
 	_, err := w.Compose(ctx, "stop")
 	for _, dir := range w.options.Volumes {
 		err = errors.Join(err, emptyDirectory(dir))

@@ -24,7 +24,7 @@ func Random(seed uint64, rounds int) string {
 	w.line("about an operator's life, from seed %d", seed)
 	if w.IntN(4) == 0 {
 		w.data = w.data[:2]
-		w.line("nodes 2\nwitness 1\nset PGQUORUM_DEGRADE=10s")
+		w.line("nodes 2\nwitness 1\nset PGQUORUM_DEGRADE=30s")
 	}
 	if w.IntN(4) == 0 {
 		w.line("lifecycle from release\n")
