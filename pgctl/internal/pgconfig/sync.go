@@ -375,7 +375,7 @@ func (m *Manager) syncBeforeStart(ctx context.Context) {
 	if c.cluster.Load() == nil {
 		return
 	}
-	err := errors.Join(m.importSettings(), m.importRules(cluster.FileHBA, cluster.FileIdent))
+	err := errors.Join(m.importSettings(), m.importRules(ruleFiles...))
 	if err == nil {
 		_, err = m.mergeConfig(ctx, true, nil)
 	}
