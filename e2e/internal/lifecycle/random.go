@@ -49,7 +49,7 @@ func (w *writer) pick(of ...string) string     { return of[w.IntN(len(of))] }
 // hasBackups reports whether every node can write and read them.
 func (w *writer) hasBackups() bool { return len(w.rollout) == 0 || len(w.rollout) == len(w.data) }
 
-// update has no mishaps: the faults of a release cannot be mended any more.
+// update has no mishaps: the faults of a release cannot be fixed any more.
 func (w *writer) update() {
 	for _, i := range w.Perm(3) {
 		w.line("run %q\nrecreate pg%d with image\nwait redundant", w.pick("config set work_mem=5MB", "switchover", "hba add host all guest1 all reject"), i+1)
