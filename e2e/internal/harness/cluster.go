@@ -77,10 +77,11 @@ func StartIdleCluster(t *testing.T, set Options) *Cluster {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tc := &Cluster{Stack: s, Slot: slot, T: t, Ctx: ctx, Image: set.Image, Hooks: filepath.Join(dir, "hooks"), From: from, noLogDump: set.NoLogDump}
+	tc := &Cluster{Stack: s, Slot: slot, T: t, Ctx: ctx, Image: set.Image, Hooks: filepath.Join(dir, "hooks"), From: from}
 	tc.DiscardAfterTest()
 	tc.Must(s.Up(ctx, s.Nodes()...)) // tests that need the gateway start it themselves
 	tc.AwaitRedundancy()
+	tc.noLogDump = set.NoLogDump // only now can the test print them
 	return tc
 }
 

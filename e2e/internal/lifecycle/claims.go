@@ -79,10 +79,18 @@ func (w *world) TryRedundancy(ctx context.Context, victim string) error {
 }
 
 func (w *world) survive(ctx context.Context, victim string, d status.Doc) error {
+	if victim == d.Primary && len(w.data) == len(w.Nodes()) { // so that it needs a rewind, as a busy one does
+		if _, err := w.Diverge(ctx, victim); err != nil {
+			return err
+		}
+	}
 	if err := w.Kill(ctx, "container", victim); err != nil {
 		return err
 	}
-	if d.Paused && victim == d.Primary { // the status says that this takes a command
+	switch { // the status says "yes, but" for these
+	case d.Paused && len(w.data) == 2 && slices.Contains(w.data, victim):
+		return w.rejoin(ctx, victim)
+	case d.Paused && victim == d.Primary:
 		if err := w.Poll(ctx, "a failover", func(ctx context.Context) error {
 			_, err := w.Exec(ctx, w.OtherNode(victim), "pgquorum failover") // refused until Raft has a leader again
 			return err
@@ -93,13 +101,17 @@ func (w *world) survive(ctx context.Context, victim string, d status.Doc) error 
 	if err := w.Acked(ctx, 10); err != nil {
 		return fmt.Errorf("without %s: %w", victim, err)
 	}
+	return w.rejoin(ctx, victim)
+}
+
+func (w *world) rejoin(ctx context.Context, victim string) error {
 	if err := w.Start(ctx, victim); err != nil {
 		return err
 	}
 	if err := w.Redundant(ctx); err != nil {
 		return fmt.Errorf("%s does not rejoin: %w", victim, err)
 	}
-	return w.NoLoss(ctx)
+	return cmp.Or(w.Acked(ctx, 1), w.NoLoss(ctx))
 }
 
 // sameOn returns the nodes whose configuration doctor calls the same.
