@@ -72,7 +72,7 @@ func (m *Machine) beginStop() {
 	}
 	if primary && m.node.serving && !m.switchover.active() && !m.stop.forced && !m.st.Paused {
 		if t, _ := m.chooseTarget(""); t != 0 {
-			m.beginSwitchover(t, "its container was stopped")
+			m.beginSwitchover(t, containerStopReason)
 		}
 	}
 }

@@ -94,9 +94,9 @@ func (m *Machine) switchoverOnPrimary(from cluster.Incarnation, r cluster.Reques
 	case !m.node.serving:
 		why = "the primary is not serving yet"
 	case target != 0:
-		reason := "an operator requested it"
+		reason := requestedReason
 		if r.At != 0 {
-			reason = "an operator scheduled it"
+			reason = scheduledReason
 		}
 		m.beginSwitchover(target, reason)
 		m.switchover.request, m.switchover.from, m.switchover.requestedAt = &r, from, m.now
@@ -234,7 +234,7 @@ func (m *Machine) beginSwitchover(target cluster.Incarnation, why string) {
 		m.logInfo("switching over to " + string(m.st.NameOf(target)) + ": " + why)
 	}
 	m.cancelBackground(TaskCheckImage) // it may be rebuilding an index, which takes long to end by itself
-	m.runTask(Task{Kind: TaskCheckpoint, Limit: time.Minute})
+	m.runTask(m.checkpointTask())
 }
 
 // switchoverStep takes the next step of a switchover. An election that was opened meanwhile ends it.
@@ -253,7 +253,7 @@ func (m *Machine) switchoverStep() {
 	}
 	switch h.phase {
 	case switchoverCheckpoint: // the checkpoint has not begun, because another task was in progress
-		m.runTask(Task{Kind: TaskCheckpoint, Limit: time.Minute})
+		m.runTask(m.checkpointTask())
 	case switchoverCatchUp, switchoverHold:
 		if m.inPlace() {
 			m.holdClients(m.stopInPlace)

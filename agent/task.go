@@ -117,7 +117,7 @@ type Task struct {
 	WentOn    cluster.Epoch // likewise: the first epoch that lacks this node's WAL after Fork
 	Lossy     bool          // likewise: commits after Fork may have been acknowledged
 	Primary   bool          // TaskMaintenance, TaskCheckImage: this is the primary; TaskStartStandby: it is promoted next
-	Patience  time.Duration // TaskStop: how long a smart shutdown waits for sessions to end
+	Patience  time.Duration // TaskStop: how long a smart shutdown waits for sessions to end; TaskCheckpoint: how long Peer is prewarmed first
 	Shutdown  time.Duration // TaskStop: how long Postgres may take after that, if it is more than ShutdownLimit
 	Idle      time.Duration // TaskStop, TaskSwitchover: a shutdown that is due goes on, unless it has not advanced for this long
 	Longest   time.Duration // likewise: but no longer than this in all

@@ -65,5 +65,7 @@ type Request struct {
 
 	PID uint32 `json:"pid,omitempty"` // the backend whose client a peer is asked for
 
+	Blocks *Blocks `json:"blocks,omitempty"` // that a peer is asked to read into its cache
+
 	Seed string `json:"seed,omitempty"` // OpRotateKeys: the next State.Seed; secret, and set by the node that received the request
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/confsync"
 	"github.com/pgquorum/pgquorum/internal/indexcheck"
 	"github.com/pgquorum/pgquorum/internal/walarchive"
+	"github.com/pgquorum/pgquorum/internal/warmup"
 	"github.com/pgquorum/pgquorum/internal/xactstatus"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
@@ -40,6 +41,8 @@ type localServer struct {
 	pg            pgInstance
 	files         *pgctl.FileCheck
 	subscriptions pgSubscriptions
+	cache         warmup.Cache
+	counters      warmup.Counters
 
 	comparePasswordDue atomic.Bool // clients were admitted since the last comparison
 }
@@ -273,5 +276,6 @@ func (n *node) openPostgres() error {
 	}
 	n.pg, n.clients = p, pgctl.NewGatewayClients(p)
 	n.server = &localServer{n: n, pg: p, files: pgctl.FileCheckOf(p), subscriptions: pgctl.SubscriptionsOf(p)}
+	n.server.cache, n.server.counters = pgctl.WarmupOf(p)
 	return n.openFollower(p)
 }

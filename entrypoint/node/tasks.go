@@ -71,6 +71,7 @@ func (s *localServer) dispatchTask(ctx context.Context, t agent.Task, progress f
 	case agent.TaskDryRunUpgrade, agent.TaskInitUpgradeTarget, agent.TaskUpgrade, agent.TaskInstall, agent.TaskDropAlternate, agent.TaskAnalyze:
 		return s.upgrade(ctx, t, progress)
 	case agent.TaskCheckpoint:
+		s.prewarmTarget(ctx, t, progress)
 		return agent.Result{}, s.checkpointForSwitchover(ctx, progress)
 	case agent.TaskCheckAttach:
 		return s.checkAttach(ctx, t)

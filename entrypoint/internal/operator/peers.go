@@ -3,6 +3,7 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,6 +22,14 @@ const (
 
 // opClient asks a peer for the status.Client of Request.PID.
 const opClient cluster.Op = "client"
+
+// opPrewarm asks a standby to read Request.Blocks.
+const opPrewarm cluster.Op = "prewarm"
+
+// Prewarm has a peer read blocks into its cache, and returns how many it has read.
+func (s *Service) Prewarm(ctx context.Context, name cluster.NodeName, b cluster.Blocks) (int, error) {
+	return askPeer[int](ctx, s, name, cluster.Request{Op: opPrewarm, Blocks: &b})
+}
 
 func checkDataNode(s *cluster.State, name cluster.NodeName) error {
 	switch m := s.MemberNamed(name); {
@@ -99,7 +108,7 @@ func askPeer[T any](ctx context.Context, s *Service, name cluster.NodeName, r cl
 
 // AnswersPeer reports whether a peer's request is for AnswerPeer, and not for the agent.
 func AnswersPeer(op cluster.Op) bool {
-	return handlers()[op] != nil || slices.Contains([]cluster.Op{cluster.OpFacts, cluster.OpRequestResult, cluster.OpNodeConfig, opClient}, op)
+	return handlers()[op] != nil || slices.Contains([]cluster.Op{cluster.OpFacts, cluster.OpRequestResult, cluster.OpNodeConfig, opClient, opPrewarm}, op)
 }
 
 // AnswerPeer answers a peer's askPeer.
@@ -107,6 +116,8 @@ func (s *Service) AnswerPeer(to cluster.NodeName, r cluster.Request) {
 	limit := queryWait
 	if handlers()[r.Op] != nil {
 		limit = requestWait
+	} else if r.Op == opPrewarm {
+		limit = peerWait
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
@@ -122,6 +133,8 @@ func (s *Service) AnswerPeer(to cluster.NodeName, r cluster.Request) {
 		a = cluster.OutcomeFailed.Response("a witness has no Postgres")
 	case r.Op == opClient:
 		a = encoded(s.node.Client(ctx, r.PID))
+	case r.Op == opPrewarm:
+		a = encoded(s.opt.LoadBlocks(ctx, *cmp.Or(r.Blocks, &cluster.Blocks{})))
 	case r.Op == cluster.OpNodeConfig:
 		a = encoded(s.opt.Config.DescribeConfig(), nil)
 	default:

@@ -16,6 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/internal/poll"
+	"github.com/pgquorum/pgquorum/internal/warmup"
 )
 
 // Node is what the service needs of the node that it runs on.
@@ -49,6 +50,8 @@ type Options struct {
 	BootID  uint64
 	Node    Node
 	Config  Config
+
+	LoadBlocks warmup.Loader // not called on a witness
 }
 
 // Service executes commands on one node.

@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// prewarmTarget copies this primary's cache to the target of a switchover, as far as the time allows (PROTOCOL 10.1.a).
+func (s *localServer) prewarmTarget(ctx context.Context, t agent.Task, progress func(string)) {
+	if t.Patience == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, t.Patience)
+	defer cancel()
+	target := s.n.fsm.State().NameOf(t.Peer)
+	load := func(ctx context.Context, b cluster.Blocks) (int, error) {
+		progress("")
+		return s.n.operator.Prewarm(ctx, target, b)
+	}
+	switch blocks, err := s.cache.CopyTo(ctx, load); {
+	case err != nil:
+		s.n.log.Info("the next primary was not fully prewarmed", "peer", string(target), "blocks", blocks, "err", err)
+	case blocks > 0:
+		s.n.log.Info("prewarmed the next primary", "peer", string(target), "blocks", blocks)
+	}
+}
+
+const (
+	countersDelay    = 10 * time.Second // clients come first after a promotion; it doubles after each incomplete pass
+	countersAttempts = 10
+)
+
+// rebuildCounters analyzes a primary's tables once after each promotion or start.
+func (s *localServer) rebuildCounters(ctx context.Context) {
+	type run struct {
+		served     int64
+		postmaster int
+	}
+	var last run
+	var due time.Time
+	for attempts := 0; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.n.pulse.After(countersDelay / 2):
+		}
+		v := apiNode{s.n}.View()
+		if !v.Serving() {
+			continue
+		}
+		if now := (run{v.Epoch().Served, s.pg.Pid()}); now != last {
+			last, attempts, due = now, 0, time.Now().Add(countersDelay)
+		}
+		if attempts == countersAttempts || time.Now().Before(due) {
+			continue
+		}
+		if space, err := s.pg.Space(); err != nil || space.Tight() { // ANALYZE writes WAL
+			continue
+		}
+		tables, err := s.counters.Rebuild(ctx, time.UnixMilli(last.served))
+		if tables > 0 {
+			s.n.log.Info("analyzed tables, so that autovacuum knows their dead rows", "tables", tables)
+		}
+		switch attempts++; {
+		case err == nil:
+			attempts = countersAttempts
+		case attempts == countersAttempts:
+			s.n.log.Warn("autovacuum may not know the dead rows of some tables: run ANALYZE", "err", err)
+		}
+		due = time.Now().Add(countersDelay << attempts)
+	}
+}
