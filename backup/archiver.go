@@ -53,7 +53,7 @@ type Archiver struct {
 	pendingProbe activeWriter    // the probe that was pending when the work loops ended
 	status       cluster.Archive // the current archive status
 	published    cluster.Archive // the status last passed to Tell
-	caughtUpAt   time.Time       // when the archive last had no lag; known on the primary only
+	caughtUpAt   time.Time       // the archive has all WAL from before this time
 	folder       string          // the takeover folder that status describes
 	shipped      shipped
 	auditWanted  bool

@@ -39,7 +39,7 @@ func TestSegmentMissingEverywhere(t *testing.T) {
 		w.recycle(p)
 		var reported cluster.Archive
 		a := &Archiver{Log: slog.New(slog.DiscardHandler), Tell: func(now cluster.Archive) { reported = now }}
-		state, r := ClusterState{Primary: true, End: p.end}, &shipProgress{started: time.Now()}
+		state, r := ClusterState{Primary: true, End: p.end}, &shipProgress{started: time.Now(), roundAt: time.Now()}
 		a.SetState(state)
 		a.auditWanted = false // that of a new primary
 		for _, oldest := range c.others {

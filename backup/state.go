@@ -3,6 +3,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -87,7 +88,7 @@ func (a *Archiver) SetState(s ClusterState) {
 		s.Config = a.state.Config
 	}
 	if s.Primary && !a.state.Primary {
-		a.caughtUpAt = time.Now().Add(-time.Duration(a.status.AgeS) * time.Second)
+		a.caughtUpAt = cmp.Or(a.caughtUpAt, time.Now())
 		a.evidence.begin(time.Now())
 		a.auditWanted = true
 	}
@@ -103,6 +104,7 @@ func (a *Archiver) SetState(s ClusterState) {
 		a.lastPrimary = s
 	} else if s.Told.Sent != 0 || s.Told.AgeS != 0 {
 		a.status = withBucketStatus(a.status, s.Told)
+		a.caughtUpAt = time.Now().Add(-time.Duration(s.Told.AgeS) * time.Second) // the lag also grows while there is no primary
 	}
 	a.publishLocked()
 	a.wakeLocked()

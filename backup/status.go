@@ -79,7 +79,7 @@ func nodeStatus(s cluster.Archive) cluster.Archive {
 
 // withBucketStatus returns s with the fields of other that describe the bucket. They stay valid across a failover.
 func withBucketStatus(s, other cluster.Archive) cluster.Archive {
-	s.AgeS, s.Last, s.Since, s.Tried, s.TriedS = other.AgeS, other.Last, other.Since, other.Tried, other.TriedS
+	s.Last, s.Since, s.Tried, s.TriedS = other.Last, other.Since, other.Tried, other.TriedS
 	s.TrialOverdue, s.TrialSkipped = other.TrialOverdue, other.TrialSkipped
 	s.Checked, s.Encrypted = other.Checked, other.Encrypted
 	return s

@@ -23,7 +23,7 @@ func TestSlowArchive(t *testing.T) {
 	a := &Archiver{Tell: func(now cluster.Archive) { reported = now }}
 	a.SetState(ClusterState{Primary: true})
 	a.caughtUpAt = time.Now().Add(-2 * maxLag)
-	r, s := &shipProgress{end: 1 << 30}, &shipper{sent: 1 << 20}
+	r, s := &shipProgress{end: 1 << 30, roundAt: time.Now()}, &shipper{sent: 1 << 20}
 	if a.reportProgress(r, s, ClusterState{End: 1 << 30}, nil); !strings.Contains(reported.Trouble, errSlow.Error()) {
 		t.Errorf("far behind: %q", reported.Trouble)
 	}
@@ -35,6 +35,24 @@ func TestSlowArchive(t *testing.T) {
 	if a.reportProgress(r, s, ClusterState{End: 1 << 30}, errors.New("no such bucket")); !strings.Contains(reported.Trouble, "no such bucket") {
 		t.Errorf("a bucket that fails: %q", reported.Trouble)
 	}
+}
+
+func TestLagIncludesTheUpload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newIdleArchiver(t)
+		a.SetState(ClusterState{Primary: true})
+		r := &shipProgress{}
+		for _, c := range []struct {
+			sent, end cluster.LSN
+			want      int64
+		}{{100, 100, 20}, {100, 200, 40}, {200, 300, 40}, {400, 400, 20}} {
+			r.roundAt = time.Now()
+			time.Sleep(20 * time.Second)
+			if a.reportProgress(r, &shipper{sent: c.sent}, ClusterState{End: c.end}, nil); a.published.AgeS != c.want {
+				t.Errorf("%+v: the lag is %d s", c, a.published.AgeS)
+			}
+		}
+	})
 }
 
 // silentBucket never answers a read.
@@ -64,8 +82,9 @@ func TestStatusSurvivesFailovers(t *testing.T) {
 				t.Errorf("as a standby: %+v", got)
 			}
 			a.SetState(ClusterState{Cluster: id})
+			time.Sleep(10 * time.Second) // the election
 			a.SetState(ClusterState{Cluster: id, Primary: true, Timeline: cluster.Timeline(2*timeline + 2), End: 1 << 30})
-			time.Sleep(30 * time.Second)
+			time.Sleep(20 * time.Second)
 			if got := reported(); got != (cluster.Archive{AgeS: age + 30, Last: base, Key: noKey}) {
 				t.Errorf("30 s after a reported lag of %d s: %+v", age, got)
 			}

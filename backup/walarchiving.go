@@ -47,6 +47,7 @@ func (a *Archiver) runShipper(ctx context.Context) {
 		if now := state.shipperKey(); key != now {
 			s, key, probe = nil, now, writerProbe{}
 		}
+		progress.roundAt = time.Now()
 		allowed, more, err := true, false, error(nil)
 		if state.Primary {
 			allowed, err = a.acquireWriter(ctx, &probe, state, time.Now())
@@ -103,7 +104,9 @@ func (a *Archiver) shipOne(ctx context.Context, s **shipper, state ClusterState)
 // shipProgress is what runShipper remembers between rounds, for status reports and backoff.
 type shipProgress struct {
 	started     time.Time
-	end         cluster.LSN
+	roundAt     time.Time   // when this round began
+	end         cluster.LSN // of WAL, in the previous round
+	endAt       time.Time   // when that began
 	succeeded   bool
 	backoff     time.Duration
 	loggedError string // the error that was logged last
@@ -120,14 +123,18 @@ func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state ClusterStat
 	}
 	r.succeeded = r.succeeded || err == nil && s != nil
 	a.mu.Lock()
-	if sent != 0 && sent >= min(r.end, state.End) { // caught up with the previous round
-		a.caughtUpAt = now
+	switch { // an upload may take long, and lacks what was written meanwhile
+	case sent == 0:
+	case sent >= state.End:
+		a.caughtUpAt = r.roundAt
+	case sent >= r.end && r.endAt.After(a.caughtUpAt):
+		a.caughtUpAt = r.endAt
 	}
 	lag := now.Sub(a.caughtUpAt)
 	a.mu.Unlock()
-	r.end = state.End
+	r.end, r.endAt = state.End, r.roundAt
 	problem := ""
-	if lag > maxLag || err != nil && (lag > maxLagOnError || !r.succeeded && now.Sub(r.started) > startupGrace) {
+	if lag > maxLag && s != nil || err != nil && (lag > maxLagOnError || !r.succeeded && now.Sub(r.started) > startupGrace) {
 		problem = "the archive is " + lag.Round(time.Second).String() + " behind: " + cmp.Or(err, errSlow).Error()
 		if sent != 0 {
 			problem += "; every node keeps " + cluster.ApproxSize(uint64(state.End-min(sent, state.End))) + " of WAL for it"

@@ -24,8 +24,10 @@ func ClusterState(v *view.View, server basebackup.Server) backup.ClusterState {
 		s.Config = v.State.ConfigVersions
 	}
 	s.Follows = !s.Primary && v.Streaming(v.Self)
-	if p, _ := v.PrimaryStatus(); p != nil && p.Archive != nil {
-		s.Told = *p.Archive
+	if p, age := v.PrimaryStatus(); p != nil && p.Archive != nil {
+		if s.Told = *p.Archive; s.Told.Sent != 0 || s.Told.AgeS != 0 { // or it says nothing of the lag
+			s.Told.AgeS += int64(age.Seconds())
+		}
 	}
 	if v.Local.Archive != nil {
 		s.Asked, s.Awaited = v.Local.Archive.Asked, v.Local.Archive.Awaits
