@@ -26,7 +26,7 @@ func ClusterState(v *view.View, server basebackup.Server) backup.ClusterState {
 	s.Follows = !s.Primary && v.Streaming(v.Self)
 	if p, age := v.PrimaryStatus(); p != nil && p.Archive != nil {
 		if s.Told = *p.Archive; s.Told.Sent != 0 || s.Told.AgeS != 0 { // or it says nothing of the lag
-			s.Told.AgeS += int64(age.Seconds())
+			s.Told.AgeS += int64((age + lagRounding).Seconds())
 		}
 	}
 	if v.Local.Archive != nil {
@@ -89,3 +89,6 @@ func lastAsWriter(before *backup.ClusterState, now backup.ClusterState) *backup.
 	}
 	return before
 }
+
+// lagRounding is what a reported lag may lack: it is rounded down, and published once a second.
+const lagRounding = 2 * time.Second
