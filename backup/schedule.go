@@ -14,6 +14,7 @@ import (
 
 const (
 	standbyWait     = 10 * time.Minute // how long to wait for a standby before the primary takes the backup itself
+	urgentWait      = 15 * time.Second // the same while the present cannot be restored; each failure doubles it
 	jobStallTimeout = time.Minute      // a job whose node shows no progress for so long is reassigned
 	maxBaseAge      = 36 * time.Hour   // age of the newest base backup at which a problem is reported
 	baseWALTimeout  = 30 * time.Minute // how long a base backup waits for an archive that does not advance
@@ -33,6 +34,7 @@ type baseScheduler struct {
 	dueSince   time.Time // since when a base backup is due and no node can take it
 	failedAt   map[cluster.Incarnation]time.Time
 	excused    bool // the last job failed, and is not in failedAt
+	failures   int  // of jobs in a row
 
 	answered int    // the value of requested when the last requested job ended
 	failure  string // why that job's backup cannot be restored
@@ -134,6 +136,9 @@ func (a *Archiver) concludeJob(sched *baseScheduler, state ClusterState) {
 	if sched.excused = failed && !sched.excused && sched.lostAt.UnixMilli() > sched.job; failed && !sched.excused {
 		sched.failedAt[sched.assignee] = time.Now()
 	}
+	if sched.failures++; !failed {
+		sched.failures = 0
+	}
 	if sched.requested > sched.answered {
 		sched.answered, sched.failure = sched.requested, sched.jobFailure(a.assigneeError(sched, state))
 	}
@@ -160,8 +165,8 @@ func (a *Archiver) assignIfDue(sched *baseScheduler, state ClusterState, now tim
 		sched.dueSince = now
 	}
 	if sched.assignee == 0 && (len(state.Standbys) == 0 || state.Asked > sched.requested ||
-		now.Sub(sched.dueSince) > standbyWait) {
-		if last, ok := sched.failedAt[state.Self]; ok && now.Sub(last) < standbyWait {
+		now.Sub(sched.dueSince) > sched.primaryWait()) {
+		if last, ok := sched.failedAt[state.Self]; ok && now.Sub(last) < sched.primaryWait() {
 			return
 		}
 		sched.assignee = state.Self
@@ -170,6 +175,15 @@ func (a *Archiver) assignIfDue(sched *baseScheduler, state ClusterState, now tim
 		a.Log.Info("a base backup begins", "reason", why, "node", sched.assignee.String())
 		sched.job, sched.progressAt, sched.dueSince, sched.requested = now.UnixMilli(), now, time.Time{}, state.Asked
 	}
+}
+
+// primaryWait is how long the primary waits for a standby, or after a failure of its own. The standbys of a new cluster may
+// still be cloning, and get the usual time.
+func (sched *baseScheduler) primaryWait() time.Duration {
+	if sched.gap != 0 || sched.lostFile != "" || len(sched.bases) == 0 && (sched.failures > 0 || !sched.lostAt.IsZero()) {
+		return min(urgentWait<<min(sched.failures, 10), standbyWait)
+	}
+	return standbyWait
 }
 
 // assigneeError returns the error that the assignee reported for the job, or "".

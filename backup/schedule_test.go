@@ -207,3 +207,19 @@ func TestNoFirstBaseIsTrouble(t *testing.T) {
 		}
 	}
 }
+
+// TestInterruptedBackupIsRepeated: the only standby was restarted during its base backup.
+func TestInterruptedBackupIsRepeated(t *testing.T) {
+	state := ClusterState{Self: 1, Primary: true, Standbys: []StandbyInfo{{ID: 2, Streams: true, Archives: true}}}
+	for want, bases := range map[time.Duration][]BaseBackup{2 * urgentWait: nil, standbyWait: {{Began: time.Now().Add(-maxBaseAge)}}} {
+		a, now := newIdleArchiver(t), time.Now()
+		sched := &baseScheduler{job: now.UnixMilli(), assignee: 2, failedAt: map[cluster.Incarnation]time.Time{}}
+		sched.bases = bases
+		a.concludeJob(sched, state)
+		for _, after := range []time.Duration{0, want, want + time.Second} {
+			if a.assignIfDue(sched, state, now.Add(after)); (sched.assignee == state.Self) != (after > want) {
+				t.Errorf("with %d base backups, the job is node %d's after %s", len(bases), sched.assignee, after)
+			}
+		}
+	}
+}
