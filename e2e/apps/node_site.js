@@ -6,6 +6,7 @@ const { Client, Pool } = require('pg');
 const insert = "insert into items (name) values ($1) returning id, pg_notify('items', name)";
 const pool = new Pool({ max: 4 });
 pool.on('error', (e) => console.log(`an idle connection has ended: ${e.message}`));
+pool.on('connect', (client) => client.on('error', () => {})); // its query fails too
 const heard = [];
 
 const requests = {
