@@ -30,15 +30,15 @@ func (tc *Cluster) Diverge(ctx context.Context, p string) (string, error) {
 	output, err := tc.Exec(ctx, p, `psql -XAtqU postgres -v ON_ERROR_STOP=1 -c "set synchronous_commit = local; create table unconfirmed as select generate_series(1, 1000)" \
 		-c "select pg_switch_wal()" -c checkpoint \
 		-c "set synchronous_commit = local; insert into unconfirmed values (0); insert into stock select i, 'lost' from generate_series(1, 7) i" \
-		-c "select pg_current_wal_flush_lsn()"`)
+		-c "select pg_current_wal_flush_lsn(), pg_walfile_name(redo_lsn) from pg_control_checkpoint()"`)
 	if err != nil {
 		return "", err
 	}
-	end := output[strings.LastIndex(output, "\n")+1:]
+	end, segment, _ := strings.Cut(output[strings.LastIndex(output, "\n")+1:], "|")
 	for _, n := range tc.Standbys(p) {
 		if has, err := tc.SQL(ctx, n, "select pg_last_wal_receive_lsn() >= '"+end+"'"); err != nil || has != "f" {
 			return "", errors.Join(err, fmt.Errorf("%s has the WAL up to %s: %s", n, end, has))
 		}
 	}
-	return tc.SQL(ctx, p, "select pg_walfile_name(redo_lsn) from pg_control_checkpoint()")
+	return segment, nil
 }

@@ -164,6 +164,17 @@ func (w *world) inForce(ctx context.Context, node string, settings []string) (st
 	return text, err
 }
 
+// Redundant waits for the claim too. The harness would take a pair's joining node for a read replica.
+func (w *world) Redundant(ctx context.Context) error {
+	if err := w.ScenarioCluster.Redundant(ctx); err != nil {
+		return err
+	}
+	return w.Poll(ctx, "the status to claim redundancy", func(ctx context.Context) error {
+		d, err := w.primaryStatus(ctx)
+		return cmp.Or(err, harness.ErrorIf(!d.Redundant, "it does not"))
+	})
+}
+
 // AllClaims fails a status that always complains.
 func (w *world) AllClaims(ctx context.Context) error {
 	if err := w.Redundant(ctx); err != nil {
