@@ -51,6 +51,7 @@
 //	datadir.go             the data directory and its end of WAL        dataDirState
 //	attach.go              may a standby follow this upstream?          upstream
 //	upstream.go            sets and watches a standby's upstream        upstream
+//	readers.go             a standby's lag, and its readers' departure  readerState
 //	rejoin.go              rewind and clone                             incompatibility
 //	maintenance.go         periodic background tasks                    maintenanceState, diagnosis
 //	slots.go               physical and logical replication slots       slotState

@@ -106,7 +106,11 @@ type (
 	}
 	// OpenTransactions is how many sessions that gateways keep are in a transaction. A switchover waits briefly for
 	// them.
-	OpenTransactions struct{ Transactions int }
+	OpenTransactions struct {
+		Transactions int
+		Unprepared   int // sessions that gateways would prepare for a switchover, and have not yet (PROTOCOL 10.1.h)
+		Readers      int // sessions that they would move off this standby before it stops (16.29)
+	}
 	// ArchiveSeen reports the progress of WAL archiving and base backups on this node.
 	ArchiveSeen struct{ Archive cluster.Archive }
 	// ConfigSeen reports how this node's configuration relates to the cluster's.

@@ -27,6 +27,7 @@ type Options struct {
 	LeaseMS     int64         // the lease that the environment asks for; zero: any will do
 	Degrade     time.Duration // how long synchronous standbys may be missing before fewer suffice; zero: never
 	CommitLimit time.Duration // how long commits may wait without progress before they are terminated; zero: never
+	Drain       time.Duration // how long a planned change waits for open transactions; zero: a second
 	StopTimeout time.Duration
 	StopGuard   time.Duration // how long a planned stop may wait for the other nodes to be healthy
 	StopSmart   bool          // a planned stop gives sessions time to end by themselves
@@ -60,11 +61,11 @@ type Machine struct {
 	phaseAt    time.Duration // when this node learnt of the phase or election
 
 	// The latest reports of the shell.
-	pg               Facts
-	tablespaces      TablespacesSeen
-	stale            cluster.StaleChecks
-	fileTrouble      string
-	openTransactions int // of sessions that gateways keep
+	pg          Facts
+	tablespaces TablespacesSeen
+	stale       cluster.StaleChecks
+	fileTrouble string
+	gateways    OpenTransactions
 
 	// The state of each job. The package comment maps them to files.
 	node        nodeState
@@ -201,7 +202,7 @@ func (m *Machine) handle(e Event) {
 	case Progress:
 		m.onProgress(e)
 	case OpenTransactions:
-		m.openTransactions = e.Transactions
+		m.gateways = e
 	case ArchiveSeen:
 		m.backups.archive = e.Archive
 	case ArchivedSeen:
@@ -243,6 +244,7 @@ func (m *Machine) advance() {
 	m.restartRequestStep()
 	m.restartPrimaryStep()
 	m.cloneFullStandby()
+	m.trackReaders()
 	m.reconcileNode()
 	m.backupStep()
 	m.decideReadOnly()

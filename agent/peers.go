@@ -244,6 +244,7 @@ func (m *Machine) onStatus(p *peer, s cluster.Status) {
 		m.leader.recordServing(m.now, &s, was)
 	}
 	if s.Serving && s.Epoch == m.epoch() && p.inc == m.st.Primary() {
+		m.node.readers.lag.hear(m.now, s.Epoch, s.Position.LSN)
 		m.cancelBackground(TaskWatchFlush) // a primary that serves does not wait for flushes any more
 	}
 }

@@ -89,7 +89,7 @@ func (m *Machine) nodeView() *cluster.NodeView {
 		FlushQuorum: m.flushQuorum(), MarginOver: m.peers.marginOver(m.now), Settled: n.settled != nil && m.st.Pending != nil,
 		Spare: m.promotionCanSpareSelf(), NobodyMayWin: m.nobodyMayWin(), CouldFailover: m.couldFailover(),
 		Beside: n.alternate.System, UpgradeOrdered: n.upgrade != nil && n.upgraded == nil && n.notUpgraded == "",
-		RestartDue: m.restartDue(), StoppedInPlace: n.stoppedInPlace,
+		RestartDue: m.restartDue() && !m.awaitsReaders(), StoppedInPlace: n.stoppedInPlace,
 	}
 }
 

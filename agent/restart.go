@@ -156,7 +156,7 @@ func (m *Machine) restartPrimaryStep() {
 		return
 	}
 	if m.due("restart", restartRetry) {
-		m.beginSwitchover(target, restartReason)
+		m.planSwitchover(target, restartReason, 0)
 	}
 }
 

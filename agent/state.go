@@ -46,6 +46,7 @@ type runState struct {
 	suspension
 	gateControl
 	diagnosis
+	readers            readerState
 	commitProbes       commitProbes
 	backgroundRetries  backgroundRetries
 	loggedUnresponsive bool

@@ -102,6 +102,9 @@ func (m *Machine) Status() cluster.Status {
 	s.OtherSystem, s.Guarded = m.otherSystem() && !m.outdated(), m.stop.guard.on
 	s.GrantAgeMS, s.SlowMS = m.primarySilence().Milliseconds(), m.slow.took.Milliseconds()
 	s.Evidence = m.evidence()
+	if lag := m.lagSeconds(); lag >= 0 {
+		s.LagS = &lag
+	}
 	if m.isPrimary() {
 		if why := m.upgrade.attempt.failed; why != "" {
 			s.Advice = append(s.Advice, fmt.Sprintf("the last `pgquorum upgrade` failed, and the data is unchanged: %.1000s", why))
@@ -207,13 +210,16 @@ func (m *Machine) Service() view.Service {
 		return view.Service{}
 	}
 	s := view.Service{Cluster: m.st.ClusterID, Former: strings.Join(m.st.Former, " "), Epoch: m.epoch(), Port: m.opt.Port, Keys: m.keys.done.Step}
+	s.Next, s.Standby, s.KeptFrom = m.nextPrimary(), m.standbyService(), m.st.LosslessSince()
 	if m.electing() {
 		s.Epoch = m.st.Election.Epoch
 		return s
 	}
 	serves, ends := m.serves(), m.switchover.phase == switchoverHold || m.tasks.inForeground(TaskStop) && m.now >= m.tasks.foreground.began+m.tasks.foreground.Patience
 	s.Writes, s.Holds = serves && !ends, serves && ends
-	s.KeptFrom = m.st.LosslessSince()
-	s.Reads = m.following() && m.pg.Streaming && m.node.gate == gateOpen && !m.stop.begun && !m.image.indexCheck.MissesRows()
+	if s.Holds && m.switchover.phase == switchoverHold {
+		s.DrainMS = m.drainLimit(m.switchover.drain).Milliseconds()
+	}
+	s.Reads = m.following() && m.pg.Streaming && m.standbyState() == view.StandbyOpen
 	return s
 }

@@ -72,7 +72,7 @@ func (m *Machine) beginStop() {
 	}
 	if primary && m.node.serving && !m.switchover.active() && !m.stop.forced && !m.st.Paused {
 		if t, _ := m.chooseTarget(""); t != 0 {
-			m.beginSwitchover(t, containerStopReason)
+			m.planSwitchover(t, containerStopReason, 0)
 		}
 	}
 }
@@ -104,7 +104,7 @@ func (m *Machine) stopStep() bool {
 		if m.voterRemains() && (m.electing() || m.epoch() <= h.epoch || m.isPrimary()) {
 			return false
 		}
-	case !m.isPrimary() && m.now < m.stop.at+m.standbyLinger():
+	case !m.isPrimary() && (m.now < m.stop.at+m.standbyLinger() || m.awaitsReaders()):
 		return false
 	}
 	if m.tasks.foreground != nil && !late {

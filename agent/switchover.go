@@ -12,7 +12,7 @@ import (
 const (
 	targetCatchUpTimeout = 5 * time.Second // PROTOCOL 10.1.b
 	minClientHold        = Beat            // how long before the shutdown gateways queue new clients (10.1.c)
-	maxClientHold        = time.Second     // the same, while sessions that they keep are in a transaction
+	maxClientHold        = time.Second     // the same, by default, while sessions that they keep are in a transaction
 
 	maxSwitchoverShutdown   = 30 * time.Second // 10.1.e
 	switchoverAnswerTimeout = 24 * time.Hour
@@ -33,12 +33,15 @@ type switchoverState struct {
 	from    cluster.Incarnation
 
 	requestedAt time.Duration // of an operator's switchover
+	drain       time.Duration // how long open transactions may go on
+	preparation preparation
 }
 
 type switchoverPhase uint8
 
 const (
 	switchoverNone       switchoverPhase = iota
+	switchoverPrepare                    // gateways log in at the target
 	switchoverCheckpoint                 // a checkpoint, so that the stop is short
 	switchoverCatchUp                    // waiting until the target has almost all WAL
 	switchoverHold                       // gateways queue new clients; those already forwarded finish logging in
@@ -98,7 +101,7 @@ func (m *Machine) switchoverOnPrimary(from cluster.Incarnation, r cluster.Reques
 		if r.At != 0 {
 			reason = scheduledReason
 		}
-		m.beginSwitchover(target, reason)
+		m.planSwitchover(target, reason, time.Duration(r.DrainMS)*time.Millisecond)
 		m.switchover.request, m.switchover.from, m.switchover.requestedAt = &r, from, m.now
 		if m.slots.logicalDecoding {
 			m.maintenance.startedAt = 0 // list the slots now: one may be new
@@ -223,7 +226,12 @@ const upgradeStopReason = "stopped for an upgrade"
 // beginSwitchover begins a planned change of primary. For an upgrade, the target is the standby that has to be close.
 // If it is this node, Postgres restarts in place.
 func (m *Machine) beginSwitchover(target cluster.Incarnation, why string) {
-	m.switchover = switchoverState{phase: switchoverCheckpoint, target: target, why: why, began: m.now, epoch: m.epoch(), upgrade: why == upgradeStopReason}
+	m.announceSwitchover(target, why)
+	m.checkpointForSwitchover()
+}
+
+func (m *Machine) announceSwitchover(target cluster.Incarnation, why string) {
+	m.switchover = switchoverState{drain: maxClientHold, target: target, why: why, began: m.now, epoch: m.epoch(), upgrade: why == upgradeStopReason}
 	switch {
 	case m.switchover.upgrade:
 		m.switchover.system, m.node.upgradeError = m.st.System, ""
@@ -234,6 +242,10 @@ func (m *Machine) beginSwitchover(target cluster.Incarnation, why string) {
 		m.logInfo("switching over to " + string(m.st.NameOf(target)) + ": " + why)
 	}
 	m.cancelBackground(TaskCheckImage) // it may be rebuilding an index, which takes long to end by itself
+}
+
+func (m *Machine) checkpointForSwitchover() {
+	m.switchover.phase, m.switchover.began = switchoverCheckpoint, m.now
 	m.runTask(m.checkpointTask())
 }
 
@@ -244,6 +256,9 @@ func (m *Machine) switchoverStep() {
 		h.phase = switchoverNone
 		m.answerSwitchover(failed("an election began before the switchover; see pgquorum status"))
 		return
+	}
+	if h.phase == switchoverPrepare && !m.awaitsGateways() {
+		m.checkpointForSwitchover()
 	}
 	if m.tasks.foreground != nil {
 		if h.phase == switchoverCheckpoint && !m.tasks.inForeground(TaskCheckpoint) && m.overdue(h.began, targetCatchUpTimeout) {
@@ -281,7 +296,7 @@ func (m *Machine) switchoverStep() {
 		default:
 			h.phase = switchoverCatchUp // new clients need not wait for the target
 		}
-	case switchoverNone, switchoverStopping, switchoverElection:
+	case switchoverNone, switchoverPrepare, switchoverStopping, switchoverElection:
 	}
 }
 
@@ -294,7 +309,8 @@ func (m *Machine) inPlace() bool {
 func (m *Machine) holdClients(stop func()) {
 	if h := &m.switchover; h.phase == switchoverCatchUp {
 		h.phase, h.held = switchoverHold, m.now
-	} else if m.now >= h.held+minClientHold && m.openTransactions == 0 || m.now >= h.held+maxClientHold {
+	} else if m.now >= h.held+minClientHold && m.gateways.Transactions == 0 || m.now >= h.held+m.drainLimit(h.drain) {
+		h.began = m.now
 		stop()
 	}
 }
@@ -302,6 +318,8 @@ func (m *Machine) holdClients(stop func()) {
 // switchoverProgress describes the phase of a switchover in progress, or returns "".
 func (m *Machine) switchoverProgress() string {
 	switch h := &m.switchover; h.phase {
+	case switchoverPrepare:
+		return "waiting for the gateways to log in at " + string(m.st.NameOf(h.target))
 	case switchoverCheckpoint:
 		return "writing a checkpoint"
 	case switchoverCatchUp:

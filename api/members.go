@@ -62,6 +62,9 @@ func member(v *view.View, name cluster.NodeName, inc cluster.Incarnation) status
 	s, _ := v.StatusOf(inc)
 	if s != nil && inc != 0 {
 		m.Epoch, m.Trouble, m.Differs, m.NotCopied, m.Advice = uint64(s.Epoch), s.Trouble, s.Differs, s.NotCopied, s.Advice
+		if m.Linked {
+			m.LagSeconds = s.LagS
+		}
 		m.Image, m.Data, m.DiskLeft, m.DiskFree = s.Image, s.Data, s.DiskLeft, s.DiskFree
 		// Otherwise the position predates the last run of Postgres.
 		if s.Position.LSN != 0 && (s.Known || s.Role != cluster.RoleDown) {

@@ -178,6 +178,7 @@ func nodeGauges() []metric {
 			"pgquorum_replay_position_bytes", nil, "LSN up to which this standby has replayed.",
 			singleSeries(func(v *view.View) float64 { return float64(v.Local.ReplayLSN) }), kindGauge,
 		},
+		{"pgquorum_replay_lag_seconds", nil, "Age of the data that this standby's readers see; absent while unknown.", emitReplayLag, kindGauge},
 		{
 			"pgquorum_replication_lag_bytes",
 			[]string{"peer"},
@@ -344,6 +345,12 @@ func leaseSeconds(v *view.View) float64 {
 		return 0
 	}
 	return float64(max(0, v.Local.LeaseLeftMS)) / 1000
+}
+
+func emitReplayLag(v *view.View, emit func(float64, ...string)) {
+	if lag := v.Local.LagS; lag != nil {
+		emit(float64(*lag))
+	}
 }
 
 func emitLags(v *view.View, emit func(float64, ...string)) {

@@ -39,7 +39,9 @@ func TestMetrics(t *testing.T) {
 	c.CancelledWaits(2)
 	c.Discarded(3)
 	c.request("switchover", "ok")
-	text := scrape(t, onPrimary(), c)
+	v := onPrimary()
+	v.Local.LagS = new(int64(3))
+	text := scrape(t, v, c)
 	for line := range strings.Lines(scrape(t, following("pg2"), nil)) {
 		if strings.Contains(line, "pgquorum_follow_") {
 			text += line

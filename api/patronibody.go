@@ -64,7 +64,8 @@ type CommandBody struct {
 	Node        string `json:"node,omitempty"`         // The node to add or remove.
 	MayLose     *bool  `json:"may_lose_commits,omitempty"`
 
-	MayLoseSlots bool `json:"may_lose_slots,omitempty"` // Allow a switchover that loses logical replication slots.
+	MayLoseSlots bool   `json:"may_lose_slots,omitempty"` // Allow a switchover that loses logical replication slots.
+	Drain        string `json:"drain,omitempty"`          // How long a switchover waits for open transactions: 30s. Default: PGQUORUM_DRAIN.
 }
 
 func (o CommandBody) apply(s command.Spec, a command.Args, v *view.View) error {

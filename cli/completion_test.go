@@ -25,12 +25,12 @@ func TestCompletion(t *testing.T) {
 		"s":                 "status switchover",
 		"member ":           "add",
 		"switchover ":       "pg1 pg2 pg3",
-		"switchover --":     "--at --cancel --may-lose-slots --timeout",
+		"switchover --":     "--at --cancel --drain --may-lose-slots --timeout",
 		"status --":         "--every --json --watch",
 		"status ":           "",
 		"run ":              "",
 		"nonsense ":         "",
-		"switchover pg2 --": "--at --cancel --may-lose-slots --timeout",
+		"switchover pg2 --": "--at --cancel --drain --may-lose-slots --timeout",
 	} {
 		c, out := call(env, append([]string{"words"}, strings.Split(typed, " ")...)...)
 		if code := complete(t.Context(), c); code != exitOK || strings.Join(strings.Fields(out.String()), " ") != want {

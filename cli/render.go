@@ -368,6 +368,9 @@ func row(m status.Member) []string {
 	if m.LagBytes != nil {
 		r[5] = formatSize(*m.LagBytes)
 	}
+	if m.LagSeconds != nil && *m.LagSeconds > 1 { // a second passes between two polls
+		r[5] = strings.TrimPrefix(fmt.Sprintf("%s, %d s", r[5], *m.LagSeconds), none+", ")
+	}
 	switch {
 	case m.Role == status.RolePrimary || m.Role == status.RoleWitness:
 		r[6] = none

@@ -2,6 +2,8 @@
 
 package cluster
 
+import "time"
+
 // Op names an operation that an operator can request. Package internal/command describes each.
 type Op string
 
@@ -61,6 +63,8 @@ type Request struct {
 	Cancel bool           `json:"cancel,omitempty"` // OpSwitchover: cancel the scheduled one; OpRestart, OpUpgrade: end the one in progress
 	Config *ConfigRequest `json:"config,omitempty"` // OpConfig..., OpHBA...
 
+	DrainMS int64 `json:"drain_ms,omitempty"` // OpSwitchover: how long open transactions may go on; zero: as the primary is configured
+
 	MayStopWrites bool `json:"may_stop_writes,omitempty"` // OpReinit: commits may wait for the clone
 
 	PID uint32 `json:"pid,omitempty"` // the backend whose client a peer is asked for
@@ -69,3 +73,9 @@ type Request struct {
 
 	Seed string `json:"seed,omitempty"` // OpRotateKeys: the next State.Seed; secret, and set by the node that received the request
 }
+
+// The range of a planned change's wait for open transactions (PROTOCOL 10.1.c).
+const (
+	MinDrain = 500 * time.Millisecond
+	MaxDrain = 2 * time.Minute
+)

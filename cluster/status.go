@@ -26,6 +26,7 @@ type Status struct {
 	Evidence    *Evidence     `json:"evidence,omitempty"`
 	Backlog     uint64        `json:"backlog"`
 	ReplayLSN   LSN           `json:"replay_lsn"`
+	LagS        *int64        `json:"lag_s,omitempty"` // the age of a standby's data (PROTOCOL 16.31); nil: unknown
 	Leaving     bool          `json:"leaving,omitempty"`
 	Eligible    bool          `json:"eligible"`
 	WhyNot      string        `json:"why_not,omitempty"`

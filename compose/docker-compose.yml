@@ -18,6 +18,7 @@ x-node: &node
     PGQUORUM_SECRET_FILE: /run/secrets/pgquorum_secret
     PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
     PGQUORUM_GATEWAY_HBA: ${PGQUORUM_GATEWAY_HBA:-}
+    PGQUORUM_DRAIN: ${PGQUORUM_DRAIN:-}
     PGQUORUM_PEERS: pg1,pg2,pg3
     PGQUORUM_FOLLOW: ${PGQUORUM_FOLLOW:-}
     PGQUORUM_FOLLOW_DELAY: ${PGQUORUM_FOLLOW_DELAY:-}
@@ -60,6 +61,7 @@ services:
       PGQUORUM_PEERS: pg1,pg2,pg3
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
       PGQUORUM_GATEWAY_HBA: ${PGQUORUM_GATEWAY_HBA:-}
+      PGQUORUM_GATEWAY_MAX_LAG: ${PGQUORUM_GATEWAY_MAX_LAG:-}
       PGHOST: localhost # for `docker compose exec db psql -U postgres`
     secrets: [pgquorum_gateway_key]
     ports: ["127.0.0.1:${PGQUORUM_PORT:-25430}:5432", "127.0.0.1:${PGQUORUM_READ_PORT:-25434}:5433"]

@@ -19,6 +19,7 @@ services:
       PGQUORUM_SECRET_FILE: /run/secrets/pgquorum_secret
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
       PGQUORUM_GATEWAY_HBA: ${PGQUORUM_GATEWAY_HBA:-}
+      PGQUORUM_DRAIN: ${PGQUORUM_DRAIN:-}
       PGQUORUM_PEERS: *nodes
       PGQUORUM_FOLLOW: ${PGQUORUM_FOLLOW:-}
       PGQUORUM_FOLLOW_DELAY: ${PGQUORUM_FOLLOW_DELAY:-}
@@ -67,6 +68,7 @@ services:
       PGQUORUM_PEERS: *nodes
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
       PGQUORUM_GATEWAY_HBA: ${PGQUORUM_GATEWAY_HBA:-}
+      PGQUORUM_GATEWAY_MAX_LAG: ${PGQUORUM_GATEWAY_MAX_LAG:-}
     secrets: [{source: pgquorum_gateway_key, mode: 0400}]
     volumes: [{type: tmpfs, target: /var/lib/postgresql}] # prevents an anonymous volume
     # It starts as root to read the key, then drops all privileges.

@@ -95,6 +95,7 @@ func (p *parser) validateTimeouts() {
 	p.requireDurationRange("PGQUORUM_ELECTION_TIMEOUT", p.cfg.ElectionTimeout, 200*time.Millisecond, time.Minute)
 	p.requireDurationRange("PGQUORUM_HEARTBEAT", p.cfg.Heartbeat, 10*time.Millisecond, 6*time.Second)
 	p.requireDurationRange("PGQUORUM_STOP_TIMEOUT", p.cfg.StopTimeout, time.Second, time.Hour)
+	p.requireDurationRange("PGQUORUM_DRAIN", p.cfg.Drain, cluster.MinDrain, cluster.MaxDrain)
 	p.requireDurationRange("PGQUORUM_STOP_GUARD", p.cfg.StopGuard, 0, time.Hour)
 	if d := time.Duration(p.cfg.Degrade); d != 0 {
 		p.requireDurationRange("PGQUORUM_DEGRADE", d, 30*time.Second, 24*time.Hour)

@@ -156,7 +156,7 @@ func (m *member) options() node.Options {
 			Degrade:     time.Duration(cfg.Degrade),
 			CommitLimit: time.Duration(cfg.CommitTimeout),
 			Archive:     cfg.Backup != "" && !cfg.Witness(),
-			StopTimeout: cfg.StopTimeout, StopGuard: cfg.StopGuard, StopSmart: cfg.StopMode == "smart",
+			Drain:       cfg.Drain, StopTimeout: cfg.StopTimeout, StopGuard: cfg.StopGuard, StopSmart: cfg.StopMode == "smart",
 			Rejoin: cluster.Rejoin{
 				NoRewind: !slices.Contains(cfg.Rejoin, "rewind"), NoClone: !slices.Contains(cfg.Rejoin, "clone"),
 			},

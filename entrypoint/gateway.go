@@ -14,6 +14,7 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/api/status"
@@ -93,7 +94,7 @@ func newGateway(o gatewayproc.ChildConfig, log *slog.Logger) (*gateway.Gateway, 
 		return nil, fmt.Errorf("read the hostname: %w", err)
 	}
 	return gateway.New(gateway.Options{
-		Name: name, Nodes: o.Nodes, Wait: o.Wait, Log: log, TLSOnly: o.TLSOnly, HBA: o.HBA, TLS: func(n cluster.NodeName) *tls.Config { return id.ClientTLS(n) },
+		Name: name, Nodes: o.Nodes, Wait: o.Wait, MaxLag: o.MaxLag, Log: log, TLSOnly: o.TLSOnly, HBA: o.HBA, TLS: func(n cluster.NodeName) *tls.Config { return id.ClientTLS(n) },
 	}), nil
 }
 
@@ -103,7 +104,7 @@ func runGateway(ctx context.Context, cfg config.Config, log *slog.Logger) error 
 		return err
 	}
 	g, err := newGateway(gatewayproc.ChildConfig{Nodes: gatewayproc.Nodes(cfg.Members), Key: key.Clean, VerbatimKey: key.Verbatim, Wait: cfg.GatewayWait,
-		TLSOnly: cfg.GatewayTLS == config.TLSRequire, HBA: cfg.GatewayHBA}, log)
+		TLSOnly: cfg.GatewayTLS == config.TLSRequire, HBA: cfg.GatewayHBA, MaxLag: time.Duration(cfg.GatewayMaxLag)}, log)
 	if err != nil {
 		return err
 	}

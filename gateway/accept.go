@@ -121,11 +121,11 @@ func (g *Gateway) routeClient(ctx context.Context, client *net.TCPConn, d PortKi
 		}
 	}
 	until := time.Now().Add(g.opt.Wait)
-	if d == ToPrimary && g.preservesSessions(ctx, client, until) {
-		g.serveSession(ctx, client, first)
+	if d != Passthrough && g.preservesSessions(ctx, client, until) && (d == ToPrimary || g.keepsReader(first)) {
+		g.serveSession(ctx, client, d, first)
 		return nil, nil
 	}
-	s = g.register(client, d, false)
+	s = g.register(client, ClientArrived{Door: d})
 	if s == nil {
 		g.countRejection(d, reasonTooMany)
 		g.refuse(ctx, client, first, codeTooManyConnections, "the gateway has too many clients")

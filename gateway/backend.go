@@ -23,11 +23,15 @@ type backend struct {
 func (cs *clientSession) attachBackend(ctx context.Context, b *backend) {
 	cs.mu.Lock()
 	cs.server, cs.lastTarget, cs.busy = b, b.to, false
-	cs.detached.Store(false)
+	cs.reader = readerMove{arrivedAt: time.Now()}
+	cs.at.Store(&b.to)
 	stopped := cs.stopped
 	cs.mu.Unlock()
 	if stopped {
 		b.interrupt()
+	}
+	if b.to.reads {
+		cs.g.reportReader(b.to)
 	}
 	notify(cs.wake)
 	go cs.forwardBackend(ctx, b)
@@ -72,6 +76,7 @@ func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
 	_ = b.server.Close() // b.server stays set: clientSession.close may use it too
 	last, stopped := cs.detachBackend()
 	cs.inTransaction.Store(false)
+	cs.g.reportDeparture(b.to)
 	if stopped {
 		return
 	}
@@ -129,7 +134,7 @@ func (cs *clientSession) awaitClient() {
 
 // tell counts a verdict and sends the client its part. It reports whether the session goes on.
 func (cs *clientSession) tell(v pgsession.Verdict) bool {
-	cs.g.countVerdict(v)
+	cs.countVerdict(v)
 	cs.failing.Lock()
 	defer cs.failing.Unlock()
 	cs.mu.Lock()
@@ -160,6 +165,8 @@ func (cs *clientSession) trackBackend(b []byte) (msgs []byte, open, ended, hidde
 	}
 	if open = cs.state.InTransaction(); !open {
 		cs.publishPin()
+		cs.depart()
+		cs.inspectEarly()
 		cs.scheduleInspection()
 		cs.routines.idle()
 	}
@@ -171,7 +178,7 @@ func (cs *clientSession) detachBackend() (last []byte, stopped bool) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	cs.server, cs.busy = nil, true
-	cs.detached.Store(true)
+	cs.at.Store(nil)
 	return cs.state.LastFatal(), cs.stopped
 }
 

@@ -24,17 +24,20 @@ const (
 // catalogCache has the catalog of each database that clients use (PROTOCOL 16.25).
 type catalogCache struct {
 	mu        sync.Mutex
-	databases map[[2]string]*sharedCatalog // by cluster and name
+	databases map[[3]string]*sharedCatalog // by cluster, name and standby
 	freeAt    time.Time                    // see nextTurn
 }
 
-func (cc *catalogCache) of(cluster string, c *pgsession.Client) *sharedCatalog {
+func (cc *catalogCache) of(to Target, c *pgsession.Client) *sharedCatalog {
 	cc.mu.Lock()
 	defer cc.mu.Unlock()
-	key := [2]string{cluster, cmp.Or(c.Parameter("database"), c.Parameter("user"))}
+	key := [3]string{to.cluster, cmp.Or(c.Parameter("database"), c.Parameter("user"))}
+	if to.reads { // it may lack a routine that other servers have
+		key[2] = string(to.Node)
+	}
 	if cc.databases[key] == nil {
 		if cc.databases == nil || len(cc.databases) == maxCatalogs { // sessions keep theirs
-			cc.databases = map[[2]string]*sharedCatalog{}
+			cc.databases = map[[3]string]*sharedCatalog{}
 		}
 		cc.databases[key] = &sharedCatalog{}
 	}
@@ -110,7 +113,7 @@ type routineWatch struct {
 
 // start is called after the login.
 func (w *routineWatch) start(cs *clientSession, to Target) {
-	*w = routineWatch{cs: cs, shared: cs.g.catalogs.of(to.cluster, cs.client), oldest: time.Now().Add(-catalogInterval)}
+	*w = routineWatch{cs: cs, shared: cs.g.catalogs.of(to, cs.client), oldest: time.Now().Add(-catalogInterval)}
 	w.update()
 }
 
@@ -198,14 +201,17 @@ func (w *routineWatch) refresh(t time.Time) {
 
 // checkResume fails if routines may have left state in the session that a new server would lack. The caller does not hold the
 // session's lock.
-func (w *routineWatch) checkResume(b *pgsession.Server) error {
+func (w *routineWatch) checkResume(b *backend) error {
 	w.cs.mu.Lock()
+	if w.shared = w.cs.g.catalogs.of(b.to, w.cs.client); b.to.reads {
+		w.activeAt = time.Now() // the standby has only just been seen to have all that the session has used
+	}
 	needed, activeAt := w.cs.state.NeedsCatalog(), w.activeAt
 	w.cs.mu.Unlock()
 	if !needed {
 		return nil
 	}
-	c, err := w.shared.readSince(activeAt, b)
+	c, err := w.shared.readSince(activeAt, b.Server)
 	if err != nil {
 		return err
 	}

@@ -244,7 +244,7 @@ func (r *sequenceRun) compare(batch []request, cut bool) error {
 	if err := r.want.exchange(batch); err != nil {
 		return fmt.Errorf("the direct client, after %q: %v", r.want.responses, err) //nolint:errorlint // its end is never in order
 	}
-	detached := slices.ContainsFunc(r.g.allSessions(), func(cs *clientSession) bool { return cs.detached.Load() }) // it was answered by the gateway
+	detached := slices.ContainsFunc(r.g.allSessions(), func(cs *clientSession) bool { return cs.at.Load() == nil }) // it was answered by the gateway
 	if cut && r.served && !detached && len(r.want.responses) > 0 {
 		r.cutOff(len(encodeAll(batch)))
 	}

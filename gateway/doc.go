@@ -11,14 +11,15 @@
 //
 //   - session.go is its lifecycle, login.go authenticates it, preauth.go limits unauthenticated clients.
 //   - frontend.go forwards the client's messages, backend.go the server's, cancel.go a CancelRequest.
-//   - reconnect.go resumes it on the new primary.
+//   - reconnect.go resumes it on the new primary; spare.go logs in there before a switchover.
+//   - reader.go moves a session of the read port between servers. nodemoves.go is the nodes' part in both.
 //
 // On both paths hba.go applies pg_hba.conf to the client's address; hbarelay.go reads as much of a relayed connection as
 // that needs. locate.go finds the client of a backend.
 //
 // Routing is a pure state machine, which the simulator runs too:
 //
-//   - machine.go decides, from routing.go (node states), clusterchoice.go and waitqueue.go.
+//   - machine.go decides, from routing*.go (node states), clusterchoice.go and waitqueue.go.
 //   - gateway.go executes its actions, and stats.go counts.
 //
 // link.go is the gateway's end of the links to the nodes, nodeserver.go the nodes' end, linkprotocol.go their messages.

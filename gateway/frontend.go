@@ -64,7 +64,7 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 		case cs.server == nil:
 			cs.busy = true
 			go cs.reconnect(ctx, pgsession.Verdict{})
-		case cs.g.withTable(func(t *routingTable) bool {
+		case cs.server.to.reads || cs.g.withTable(func(t *routingTable) bool {
 			draining := cs.g.primaryDraining.Load()
 			finishes := cs.state.InTransaction() || cs.finishing || draining && pgsession.MayReadSequence(b)
 			return t.Serves(cs.server.to, finishes) && (draining || !cs.g.awaitsListeners())
@@ -80,8 +80,7 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 		select {
 		case <-cs.wake:
 		case <-limit:
-			if !late && cs.g.Primary() != "" { // a primary has just appeared: allow for the login there
-				late, limit = true, time.After(reauthTimeout)
+			if limit, late = cs.extendWait(late); limit != nil {
 				break
 			}
 			cs.mu.Lock()
@@ -89,6 +88,18 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 		}
 		cs.mu.Lock()
 	}
+}
+
+// extendWait returns the next limit of a queued message whose time is up, or nil. late means that it has had the time for a
+// login at a primary that has just appeared.
+func (cs *clientSession) extendWait(late bool) (<-chan time.Time, bool) {
+	if more := cs.g.patience(cs.port, cs.at.Load() == nil); more > 0 {
+		return time.After(more), late
+	}
+	if !late && cs.g.Primary() != "" {
+		return time.After(reauthTimeout), true
+	}
+	return nil, late
 }
 
 // trackFrontend tracks messages that go to the server now. The caller holds cs.mu.

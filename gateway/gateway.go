@@ -36,6 +36,8 @@ type Options struct {
 	Wait  time.Duration                      // how long a new client waits for a server
 	Log   *slog.Logger
 
+	MaxLag time.Duration // readers leave a standby whose data is older; zero: never
+
 	TLSOnly  bool // reject clients without TLS
 	HBA      bool // apply pg_hba.conf to the clients' addresses, even if a node does not require it
 	Loopback bool // allow nodes at loopback addresses: for tests only
@@ -81,9 +83,11 @@ type Gateway struct {
 	primarySince    time.Time                // when loggedPrimary appeared
 	losses          sessionLosses            // since the start
 	loggedLosses    sessionLosses
+	spares          *spareSet           // of the latest switchover; nil: none
+	heldAt          time.Time           // when a switchover was last known to wait for open transactions
+	advancedAt      [numPorts]time.Time // when a server last responded to a login
 
 	catalogs            catalogCache
-	replication         replicationPoller
 	cancelledCommitWait atomic.Int64 // the constant, but for tests
 }
 
@@ -94,6 +98,7 @@ func New(opt Options) *Gateway {
 	g.linkCancels, g.addresses = map[cluster.NodeName]context.CancelFunc{}, map[cluster.NodeName][]string{}
 	g.linkErrors, g.sessions, g.pendingLookups = map[cluster.NodeName]string{}, map[string]*clientSession{}, map[uint64]chan LoginInfo{}
 	g.orphans, g.relayedCancels = map[cluster.NodeName][]orphan{}, map[string]chan struct{}{}
+	g.m.maxLag = opt.MaxLag
 	g.inspectionDelay.Store(int64(inspectionDelay))
 	g.finishTimeout.Store(int64(finishTimeout))
 	g.cancelledCommitWait.Store(int64(cancelledCommitWait))
@@ -175,9 +180,14 @@ func (g *Gateway) handleClientEvent(e Event) {
 func (g *Gateway) handleNodeEvent(e Event) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if u, ok := e.(UpdateReceived); ok && g.m.onlyAnswers(u) { // each login has one, which must not wake all that wait
+		g.execute(g.m.Step(e))
+		return
+	}
 	for _, cs := range g.sessions {
 		notify(cs.wake)
 	}
+	defer g.followPlans()
 	blocked, mismatch, ours := g.m.blockedReason(), g.m.clusterMismatch(), g.m.chosen
 	if ended := g.execute(g.m.Step(e)); ended > 0 {
 		g.opt.Log.Info("disconnecting sessions from a server that lost its role", "sessions", ended)
@@ -185,7 +195,7 @@ func (g *Gateway) handleNodeEvent(e Event) {
 	if _, update := e.(UpdateReceived); update {
 		if now := g.m.primaryDraining(); g.primaryDraining.Swap(now) != now && now && len(g.sessions) > 0 {
 			g.preparing++
-			go g.prepareSwitchover()
+			go g.prepareSwitchover(g.spares, g.m.drain())
 		}
 		g.requestStatsReport()
 	}
@@ -210,6 +220,27 @@ func (g *Gateway) handleNodeEvent(e Event) {
 		g.opt.Log.Info("no primary available: new clients wait")
 		g.loggedPrimary = Target{}
 	}
+}
+
+// followPlans acts on the changes that nodes announce. The caller holds g.mu.
+func (g *Gateway) followPlans() {
+	if g.m.drain() > 0 {
+		g.heldAt = time.Now()
+	}
+	g.reviewSpares()
+	g.reviewReaders()
+}
+
+// patience returns how much longer a client waits whose own time is up. That time does not run while a switchover drains,
+// nor for a client in a port's queue while the logins ahead of it advance (PROTOCOL 16.3).
+func (g *Gateway) patience(d PortKind, inQueue bool) time.Duration {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	left := time.Until(g.heldAt.Add(g.opt.Wait))
+	if inQueue {
+		return max(left, time.Until(g.advancedAt[d].Add(g.opt.Wait)))
+	}
+	return left
 }
 
 // execute executes actions without blocking, and returns how many connections it ended. The caller holds g.mu.

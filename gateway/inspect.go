@@ -3,6 +3,7 @@
 package gateway
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -11,7 +12,7 @@ import (
 const (
 	// inspectionDelay is how long a session may be pinned on suspicion. It also limits what inspections cost the server.
 	inspectionDelay = time.Second
-	// finishTimeout is how long sessions may work on in a switchover before listeners are inspected. The primary waits a second.
+	// finishTimeout is how long sessions may work on in a switchover before listeners are inspected, if the primary waits a second.
 	finishTimeout = 800 * time.Millisecond
 	// maxListenerWait is how long after a change of primary other sessions wait for the listeners.
 	maxListenerWait = time.Second
@@ -48,6 +49,20 @@ func (cs *clientSession) inspect(planned bool) bool {
 	return b != nil
 }
 
+// earlyInspection is an inspection while the primary of a switchover still serves. It spares the session one while all
+// clients wait, unless its later statements or their routines may leave state.
+type earlyInspection struct {
+	before *spareSet // of that switchover; nil: none
+	due    bool
+}
+
+func (e earlyInspection) covers(s *spareSet) bool { return s != nil && e == earlyInspection{before: s} }
+
+// inspectEarly begins an early inspection that is due, if the session is idle. The caller holds cs.mu.
+func (cs *clientSession) inspectEarly() {
+	cs.early.due = cs.early.due && cs.state.Uninspected() && !cs.inspect(false)
+}
+
 func (g *Gateway) allSessions() []*clientSession {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -61,16 +76,17 @@ func (g *Gateway) unprepared() bool {
 
 // prepareSwitchover inspects each session once its work has ended. Listeners come last: a commit after their
 // inspection would end them (PROTOCOL 16.20). Until then the gateway reports an open transaction.
-func (g *Gateway) prepareSwitchover() {
+func (g *Gateway) prepareSwitchover(spares *spareSet, drain time.Duration) {
 	all, began := g.allSessions(), time.Now()
-	g.awaitSessions(slices.Clone(all), time.Duration(g.finishTimeout.Load()), func(cs *clientSession) bool {
+	finish := time.Duration(g.finishTimeout.Load()) + cmp.Or(drain, time.Second) - time.Second
+	g.awaitSessions(slices.Clone(all), finish, func(cs *clientSession) bool {
 		holds, recently := cs.state.HoldsWork()
 		if holds && recently && !cs.finishing {
 			notify(cs.wake)
 		}
 		cs.finishing = holds && (recently || cs.finishing)
 		cs.routines.refresh(began)
-		if cs.routines.update(); cs.state.Uninspected() {
+		if cs.routines.update(); cs.state.Uninspected() && (!cs.early.covers(spares) || cs.state.PinnedBy() != "") {
 			cs.inspect(false)
 		}
 		return !cs.finishing && !cs.state.InTransaction() && !cs.state.Busy()
@@ -95,14 +111,14 @@ func (g *Gateway) prepareSwitchover() {
 	g.requestStatsReport()
 }
 
-// awaitSessions calls done for each session that has a server, under its lock, until it returns true, the time is up or
+// awaitSessions calls done for each session on the primary, under its lock, until it returns true, the time is up or
 // the primary no longer waits.
 func (g *Gateway) awaitSessions(pending []*clientSession, limit time.Duration, done func(*clientSession) bool) {
 	for end := time.Now().Add(limit); g.primaryDraining.Load() && time.Now().Before(end); time.Sleep(minPollInterval) {
 		pending = slices.DeleteFunc(pending, func(cs *clientSession) bool {
 			cs.mu.Lock()
 			defer cs.mu.Unlock()
-			return cs.server == nil || cs.stopped || done(cs)
+			return cs.server == nil || cs.server.to.reads || cs.stopped || done(cs)
 		})
 		if len(pending) == 0 {
 			return

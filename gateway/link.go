@@ -125,7 +125,7 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 	if err != nil {
 		return err
 	}
-	l := &link{conn: c, due: make(chan struct{}, 1), ended: make(chan struct{})}
+	l := &link{node: n.Name, conn: c, due: make(chan struct{}, 1), ended: make(chan struct{})}
 	id := g.addLink(n.Name, host, l)
 	defer g.removeLink(n.Name, id)
 	defer close(l.ended)
@@ -172,14 +172,17 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 
 // link is the gateway's end of a link to a node.
 type link struct {
+	node     cluster.NodeName
 	conn     net.Conn
 	probe    uint64          // the latest probe
 	statsDue bool            // the node is waiting for the gateway's statistics
+	pending  pendingMoves    // as last reported
 	cancels  []RelayedCancel // for the next message
 	due      chan struct{}   // signalled when a message is due
 	ended    chan struct{}   // closed with the link
 
 	checksHBA, requiresHBA atomic.Bool // as in the last NodeUpdate
+	wal, position          sharedLookup
 }
 
 func (g *Gateway) addLink(n cluster.NodeName, host string, l *link) uint64 {
@@ -207,6 +210,10 @@ func (g *Gateway) sendProbes(c net.Conn, l *link) error {
 		q := LinkRequest{Ask: l.probe, Cancel: l.nextCancel()}
 		report := heartbeat || l.statsDue
 		l.statsDue, q.Unprepared = false, report && g.unprepared()
+		if report {
+			l.pending = g.pendingMoves(l.node)
+			q.Pending = l.pending
+		}
 		g.mu.Unlock()
 		if report {
 			q.Self, q.KnowsClients = g.stats(), true

@@ -30,6 +30,9 @@ type NodeUpdate struct {
 	ChecksHBA   bool `json:"checks_hba,omitempty"`   // LoginLookup.Check is served
 	RequiresHBA bool `json:"requires_hba,omitempty"` // and has to precede every login here
 
+	Moves        bool `json:"moves,omitempty"`         // LinkRequest.Vouch, LoginLookup.Stamp and LoginLookup.Position are served
+	KeepsReaders bool `json:"keeps_readers,omitempty"` // no client of the read port needs passthrough here
+
 	Cancels []RelayedCancel `json:"cancels,omitempty"` // from other gateways
 
 	Login *LoginInfo    `json:"login,omitempty"` // response to a login lookup; the other fields are unset
@@ -43,7 +46,9 @@ type LoginLookup struct {
 
 	Check *clientauth.Request `json:"check,omitempty"` // if set, only the Verdict is wanted
 
-	WAL bool `json:"wal,omitempty"` // only LoginInfo.WAL is wanted; nodes before 0.3.0 answer without it
+	WAL      bool `json:"wal,omitempty"`      // only LoginInfo.WAL is wanted; nodes before 0.3.0 answer without it
+	Stamp    bool `json:"stamp,omitempty"`    // only LoginInfo.Stamp is wanted
+	Position bool `json:"position,omitempty"` // only LoginInfo.Position is wanted
 }
 
 // LoginInfo is a node's response to a login lookup.
@@ -60,7 +65,9 @@ type LoginInfo struct {
 
 	Verdict clientauth.Verdict `json:"verdict,omitempty"`
 
-	WAL *WALProgress `json:"wal,omitempty"`
+	WAL      *WALProgress    `json:"wal,omitempty"`
+	Stamp    string          `json:"stamp,omitempty"`
+	Position *serverPosition `json:"position,omitempty"`
 }
 
 // LinkRequest is a gateway's message to a node.
@@ -70,6 +77,8 @@ type LinkRequest struct {
 	// Unprepared comes with Self: the gateway has sessions that it has not prepared for a switchover. It says so before any
 	// is announced, because on a busy machine an answer to the announcement may come too late.
 	Unprepared bool `json:"unprepared,omitempty"`
+	// Pending comes with Self.
+	Pending pendingMoves `json:"pending,omitzero"`
 	// KnowsClients comes with Self: the gateway obeys RequiresHBA, and answers Find.
 	KnowsClients bool `json:"knows_clients,omitempty"`
 
@@ -77,6 +86,7 @@ type LinkRequest struct {
 
 	Login *LoginLookup  `json:"login,omitempty"` // if set, the other fields are unset
 	Found *clientLookup `json:"found,omitempty"` // likewise
+	Vouch *vouch        `json:"vouch,omitempty"` // likewise
 }
 
 const (

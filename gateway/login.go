@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/clientauth"
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
@@ -31,7 +32,7 @@ func (cs *clientSession) readStartup(ctx context.Context, first []byte) bool {
 		time.Sleep(retryDelay)
 	}
 	if err != nil {
-		cs.g.countRejection(ToPrimary, reasonNoPrimary)
+		cs.g.countRejection(cs.port, reasonNoPrimary)
 		cs.g.refuse(ctx, cs.raw, first, codeCannotConnectNow, "the gateway cannot accept logins now, try again: "+err.Error())
 		return false
 	}
@@ -39,6 +40,9 @@ func (cs *clientSession) readStartup(ctx context.Context, first []byte) bool {
 		return false
 	}
 	if cs.client.Cancel != nil {
+		if cs.port == ToStandby {
+			cs.g.cancelRelayedReader(ctx, cs.raw, cs.client.Cancel, requestedEncryption(first) == clientauth.TLS)
+		}
 		cs.g.forwardCancel(ctx, cs.client.Cancel)
 		_ = cs.client.Close() // sends close_notify, which libpq waits for
 		return false
@@ -61,25 +65,48 @@ func (g *Gateway) verifyServers(ctx context.Context, c *pgsession.Client, conf *
 	}
 }
 
-// loginAtPrimary connects to the primary and runs login there, with a timeout for each attempt. It retries for up to
-// Options.Wait.
-func (cs *clientSession) loginAtPrimary(ctx context.Context, timeout time.Duration, login func(net.Conn) (*pgsession.Server, error)) (*backend, error) {
+// acquireServer queues the session for a connection to a server of its port.
+func (cs *clientSession) acquireServer(ctx context.Context, reader readerKind, limit time.Time) (*proxyConn, error) {
+	e := ClientArrived{Door: cs.port, reader: reader}
 	cs.mu.Lock()
-	listens := cs.state.MovesListener()
+	if cs.state.MovesListener() {
+		e.From, e.reader = fromListeners, aheadReader
+	}
 	cs.mu.Unlock()
+	cs.g.mu.Lock()
+	spare := cs.g.spares.take(cs)
+	cs.g.mu.Unlock()
+	if spare != nil {
+		e.Spare = spare.set.at
+	}
+	s := cs.g.register(cs.raw, e)
+	if s == nil {
+		spare.close()
+		return nil, rejectReason(reasonTooMany)
+	}
+	s.preserved, s.spare = true, spare
+	cs.mu.Lock()
+	cs.conn = s
+	cs.mu.Unlock()
+	if why := cs.g.acquireServer(ctx, s, cs.port, limit); why != "" {
+		cs.g.unregister(s)
+		s.closeServer()
+		spare.close()
+		return nil, rejectReason(why)
+	}
+	return s, nil
+}
+
+// serverLogin logs in over a new connection.
+type serverLogin func(net.Conn) (*pgsession.Server, error)
+
+// loginAtServer gets a server and runs login there, with a timeout for each attempt. It retries for up to Options.Wait.
+func (cs *clientSession) loginAtServer(ctx context.Context, timeout time.Duration, login serverLogin) (*backend, error) {
+	floor := readerFloor{g: cs.g, from: cs.lastTarget, kind: keptReader}
 	for limit, attempt := time.Now().Add(cs.g.opt.Wait), 1; ; attempt++ {
-		s := cs.g.register(cs.raw, ToPrimary, listens)
-		if s == nil {
-			return nil, rejectReason(reasonTooMany)
-		}
-		s.preserved = true
-		cs.mu.Lock()
-		cs.conn = s
-		cs.mu.Unlock()
-		if why := cs.g.acquireServer(ctx, s, ToPrimary, limit); why != "" {
-			cs.g.unregister(s)
-			s.closeServer()
-			return nil, rejectReason(why)
+		s, err := cs.acquireServer(ctx, floor.kind, limit)
+		if err != nil {
+			return nil, err
 		}
 		cs.client.Asked = func() func() {
 			answered := cs.g.limitPreAuth(cs.raw, s)
@@ -88,19 +115,10 @@ func (cs *clientSession) loginAtPrimary(ctx context.Context, timeout time.Durati
 				limit = time.Now().Add(cs.g.opt.Wait) // time spent waiting for the client does not count
 			}
 		}
-		slot := cs.g.beginLogin(s)
-		cs.client.Responded = func() error {
-			slot.serverResponded()
-			return cs.checkPresent()
-		}
-		done := closeAfter(s, timeout)
 		var server *pgsession.Server
-		err := cs.g.hbaCheckOf(s).admit(ctx, cs.client)
-		if err == nil {
-			server, err = login(rawconn.New(s.server))
+		if err = floor.await(ctx, s.to); err == nil {
+			server, err = cs.loginOn(ctx, s, timeout, login)
 		}
-		done()
-		slot.finish()
 		if err == nil {
 			cs.g.mu.Lock()
 			s.cancelKey, s.encrypted = server.Key, server.Encrypted()
@@ -109,11 +127,35 @@ func (cs *clientSession) loginAtPrimary(ctx context.Context, timeout time.Durati
 		}
 		cs.g.unregister(s)
 		s.closeServer()
+		if s.spare != nil { // an ordinary login follows, however late it is
+			continue
+		}
+		if _, refused := errors.AsType[*pgsession.RefusedError](err); refused && cs.g.hasClosed(ctx, s.to) {
+			err = errStandbyClosed
+		}
 		if !cs.client.MayRetry(err, cs.lastTarget != Target{}) || ctx.Err() != nil || time.Now().After(limit) || peerClosed(cs.raw) {
 			return nil, err
 		}
 		time.Sleep(retryDelayAfter(attempt))
 	}
+}
+
+// loginOn is one attempt of loginAtServer.
+func (cs *clientSession) loginOn(ctx context.Context, s *proxyConn, timeout time.Duration, login serverLogin) (*pgsession.Server, error) {
+	slot := cs.g.beginLogin(s)
+	defer slot.finish()
+	defer closeAfter(s, timeout)()
+	if s.spare != nil {
+		return s.spare.adopt()
+	}
+	cs.client.Responded = func() error {
+		slot.serverResponded()
+		return cs.checkPresent()
+	}
+	if err := cs.g.hbaCheckOf(s).admit(ctx, cs.client); err != nil {
+		return nil, err
+	}
+	return login(rawconn.New(s.server))
 }
 
 var errClientLeft = errors.New("the client has left")
@@ -149,7 +191,7 @@ func (cs *clientSession) rejectLogin(err error) {
 	}
 	why := rejectReason(reasonUnreachable)
 	errors.As(err, &why)
-	cs.g.countRejection(ToPrimary, string(why))
+	cs.g.countRejection(cs.port, string(why))
 	cs.client.Fail(codeCannotConnectNow, cs.g.noServerMessage(err.Error()))
 }
 

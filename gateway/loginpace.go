@@ -60,6 +60,9 @@ func (l *loginSlot) serverResponded() {
 	starved, rest := judgeFirstResponse(time.Since(l.began), l.conn.dialTook)
 	l.g.handleClientEvent(ServerResponded{Client: l.conn.id, Starved: starved})
 	l.late.Reset(rest)
+	l.g.mu.Lock()
+	defer l.g.mu.Unlock()
+	l.g.advancedAt[l.conn.port] = time.Now()
 }
 
 // awaitClient is called when the gateway responds in the server's place. From then on, delays may be the client's.

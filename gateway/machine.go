@@ -18,6 +18,7 @@ type Machine struct {
 	backlog    map[PortKind]bool   // a backlog built up while no server was available
 	starved    [numPorts]bool      // the latest login found its server slow
 	connecting map[ClientID]bool   // clients that are connecting or logging in
+	spared     []ClientID          // clients that wait for the promotion of their spare's server, in no queue
 }
 
 // ClientID identifies a client. IDs increase in order of arrival.
@@ -32,7 +33,18 @@ type clientState struct {
 	try        int              // number of the latest dial
 	probe      uint64           // the probe that its node must answer
 	failedNode cluster.NodeName // the last node that it could not reach
+	spare      Target           // see ClientArrived
+	reader     readerKind
 }
+
+// readerKind is how a client of the read port gets its server.
+type readerKind uint8
+
+const (
+	relayedReader readerKind = iota // the one of its address
+	keptReader                      // the least loaded standby
+	aheadReader                     // the primary, if there is one: a standby has not replayed what it may have seen
+)
 
 type phase uint8
 
@@ -86,6 +98,9 @@ type (
 		Client ClientID
 		Door   PortKind
 		From   string
+		Spare  Target // where it has logged in already; zero: nowhere
+
+		reader readerKind
 	}
 	// Connected reports that a Dial succeeded.
 	Connected struct {
@@ -131,6 +146,7 @@ type (
 		Client ClientID
 		Try    int // distinguishes the dials for one client
 		To     Target
+		Spare  bool // the client's spare is that connection
 	}
 	// AbortDial closes the server connection or aborts the dial. Nothing was forwarded yet, and the client waits again.
 	AbortDial struct{ Client ClientID }
@@ -182,7 +198,7 @@ func (m *Machine) Step(e Event) []Action {
 		m.removeLink(e.Node, e.Link)
 		out = m.endObsolete(out)
 	case NodeTimedOut:
-		out = m.endIf(out, true, func(to Target) bool { return to.Node == e.Node })
+		out = m.endIf(out, true, func(c *clientState) bool { return c.to.Node == e.Node })
 	case UpdateReceived:
 		epoch := m.latestEpoch[e.News.Cluster]
 		if !m.applyUpdate(e.Node, e.Link, e.News) {
@@ -191,9 +207,11 @@ func (m *Machine) Step(e Event) []Action {
 		if m.latestEpoch[e.News.Cluster] != epoch {
 			out = m.endObsolete(out)
 		}
+		if e.News.Standby.LagS > 0 && m.isStale(m.target(e.Node, true)) { // kept readers leave between transactions
+			out = m.endIf(out, false, func(c *clientState) bool { return c.reader == relayedReader && m.isStale(c.to) })
+		}
 	case ClientArrived:
-		m.clients[e.Client] = &clientState{port: e.Door, from: e.From}
-		m.queues[e.Door].add(e.Client, e.From)
+		m.addClient(e)
 	default:
 		return m.assignServers(m.clientStep(nil, e))
 	}
@@ -201,6 +219,40 @@ func (m *Machine) Step(e Event) []Action {
 		out = m.endObsolete(out)
 	}
 	return m.assignServers(m.checkConnecting(out))
+}
+
+func (m *Machine) addClient(e ClientArrived) {
+	m.clients[e.Client] = &clientState{port: e.Door, from: e.From, spare: e.Spare, reader: e.reader}
+	if e.Spare == (Target{}) {
+		m.queues[e.Door].add(e.Client, e.From)
+	} else {
+		m.spared = append(m.spared, e.Client)
+	}
+}
+
+// assignSpares lets clients pass the queue whose spare is on the primary. Like any connection, it is used only after a
+// fresh confirmation (PROTOCOL 16.4).
+func (m *Machine) assignSpares(out []Action) []Action {
+	if len(m.spared) == 0 {
+		return out
+	}
+	to, serves := m.primary()
+	if !serves {
+		return out
+	}
+	for _, id := range m.spared {
+		switch c := m.clients[id]; {
+		case c == nil:
+		case c.spare.Link == to.Link && m.KeepsSpares(c.spare):
+			c.phase, c.to, c.try, m.connecting[id] = phaseDialling, to, c.try+1, true
+			out = append(out, Dial{Client: id, Try: c.try, To: to, Spare: true})
+		default:
+			m.backlog[c.port] = true
+			m.requeue(id, c)
+		}
+	}
+	m.spared = nil
+	return out
 }
 
 // clientStep processes an event about one client.
@@ -257,6 +309,7 @@ func (m *Machine) checkConnecting(out []Action) []Action {
 
 // assignServers assigns servers to waiting clients.
 func (m *Machine) assignServers(out []Action) []Action {
+	out = m.assignSpares(out)
 	for d := range numPorts {
 		l := &m.queues[d]
 		for !l.empty() && m.numConnecting(d) < m.connectingLimit(d) {
@@ -297,11 +350,11 @@ func (m *Machine) connectingLimit(d PortKind) int {
 	return maxConnecting
 }
 
-// serverFor picks a client's server. Readers from one address share a standby, initially the least loaded one: a
+// serverFor picks a client's server. Relayed readers from one address share a standby, initially the least loaded one: a
 // CancelRequest arrives on its own connection, and must reach the server that runs the statement.
 func (m *Machine) serverFor(c *clientState) (Target, bool) {
-	if c.port != ToStandby {
-		return m.primary()
+	if to, serves := m.primary(); c.port != ToStandby || serves && c.reader == aheadReader {
+		return to, serves
 	}
 	if _, ok := m.standby(nil); !ok {
 		return Target{}, false // skip the scan below: thousands may be waiting
@@ -313,7 +366,7 @@ func (m *Machine) serverFor(c *clientState) (Target, bool) {
 			continue
 		}
 		load[o.to.Node]++
-		if o.from == c.from && o.to.Node != c.failedNode && id > last && m.acceptsNewClients(o.to) {
+		if c.reader == relayedReader && o.reader == relayedReader && o.from == c.from && o.to.Node != c.failedNode && id > last && m.acceptsNewClients(o.to) {
 			last = id
 		}
 	}
@@ -325,11 +378,13 @@ func (m *Machine) serverFor(c *clientState) (Target, bool) {
 
 // endObsolete ends the connections whose server is obsolete. It scans all clients, so it runs only when a link, epoch
 // or cluster changes.
-func (m *Machine) endObsolete(out []Action) []Action { return m.endIf(out, false, m.isObsolete) }
+func (m *Machine) endObsolete(out []Action) []Action {
+	return m.endIf(out, false, func(c *clientState) bool { return m.isObsolete(c.to) })
+}
 
-func (m *Machine) endIf(out []Action, abort bool, over func(Target) bool) []Action {
+func (m *Machine) endIf(out []Action, abort bool, over func(*clientState) bool) []Action {
 	for _, id := range slices.Sorted(maps.Keys(m.clients)) {
-		if c := m.clients[id]; c.phase == phaseForwarding && over(c.to) {
+		if c := m.clients[id]; c.phase == phaseForwarding && over(c) {
 			out = append(out, Disconnect{Client: id, Abort: abort})
 			m.removeClient(id)
 		}

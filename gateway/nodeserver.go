@@ -52,6 +52,8 @@ type NodeServer struct {
 	Open func(int)
 	// Replicated returns the positions of WALProgress. If nil, gateways cannot confirm a cancelled commit.
 	Replicated func(context.Context) (flushed, replicated cluster.LSN, err error)
+	// Moves, if set, lets gateways open spares and move readers.
+	Moves MoveHost
 	// Pulse, if set, paces the heartbeats.
 	Pulse *poll.Pulse
 
@@ -65,8 +67,11 @@ type NodeServer struct {
 
 	findMu sync.Mutex // held during FindClient
 
-	openMu sync.Mutex // guards open, and is held while Open is called
-	open   int
+	openMu  sync.Mutex // guards open, and is held while Open is called
+	open    int
+	pending pendingMoves // likewise
+
+	spares vouchedSpares
 
 	sampleMu  sync.Mutex // held during a sample and the pause before it
 	sampledAt time.Time
@@ -86,6 +91,7 @@ type linkedGateway struct {
 	stats     atomic.Pointer[view.Gateway]
 	cancels   []RelayedCancel // for the next update; guarded by NodeServer.mu
 	open      atomic.Int64    // its share of NodeServer.open
+	pending   atomic.Pointer[pendingMoves]
 
 	conn         net.Conn
 	introduced   chan struct{} // signalled once knowsClients is set
@@ -123,6 +129,7 @@ func (h *NodeServer) Serve(ctx context.Context, c *tls.Conn) {
 	delete(h.links, l)
 	h.mu.Unlock()
 	h.reportOpenTransactions()
+	h.reportPending()
 }
 
 // reportOpenTransactions calls Open if the number of open transactions has changed.
@@ -166,6 +173,7 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 	for heartbeatDue := true; ; {
 		// Read the probe first, so that the sample is newer than it.
 		n := NodeUpdate{Answer: l.lastProbe.Load(), Logins: h.Login != nil, Cancels: h.takeCancels(l), ChecksHBA: h.Check != nil, RequiresHBA: h.RequireCheck}
+		n.Moves, n.KeepsReaders = h.Moves != nil, h.Moves != nil && h.Moves.KeepsReaders()
 		var err error
 		if n.Service, err = h.sampleService(ctx); err == nil {
 			// After the sample: a serving node has already applied its current pg_hba.conf.
@@ -204,6 +212,7 @@ func (h *NodeServer) blockedReason(ctx context.Context, l *linkedGateway, from n
 
 // readMessages handles a gateway's messages until the link ends.
 func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGateway, from netip.Addr) error {
+	defer h.spares.record(l, &vouch{Anew: true})
 	logins := make(chan struct{}, maxLookups)
 	var next time.Time // the earliest time for the next line
 	return readLines(&idleTimeoutReader{conn: c}, func(q LinkRequest, size int) {
@@ -219,6 +228,10 @@ func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGate
 			default:
 				_ = writeLine(c, NodeUpdate{Login: &LoginInfo{Ticket: q.Login.Ticket, Error: "too many concurrent logins"}})
 			}
+			return
+		}
+		if q.Vouch != nil {
+			h.spares.record(l, q.Vouch)
 			return
 		}
 		if q.Found != nil {
@@ -240,7 +253,9 @@ func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGate
 				open = max(open, 1)
 			}
 			l.open.Store(int64(open))
+			l.pending.Store(new(q.Pending))
 			h.reportOpenTransactions()
+			h.reportPending()
 		}
 		h.relayCancel(l, q.Cancel)
 		if l.lastProbe.Swap(q.Ask) != q.Ask {
@@ -267,6 +282,10 @@ func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup, from netip.
 	case r.Check != nil && h.Check != nil:
 		r.Check.Gateway = from
 		a.Verdict, err = h.Check(ctx, *r.Check)
+	case r.Stamp && h.Moves != nil:
+		a.Stamp, err = h.Moves.LoginStamp(ctx)
+	case r.Position && h.Moves != nil:
+		a.Position, err = h.lookupPosition(ctx)
 	case r.WAL:
 		a, err = h.lookupWALProgress(ctx)
 	case h.Login != nil:

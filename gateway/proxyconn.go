@@ -15,6 +15,8 @@ import (
 // proxyConn is a client past its startup packet, and its connection to a server.
 type proxyConn struct {
 	id              ClientID
+	port            PortKind
+	spare           *spare // that server is, or may become; nil: none
 	client, server  *net.TCPConn
 	to              Target
 	commands        chan connCommand // the machine's latest command
@@ -82,7 +84,10 @@ func (g *Gateway) acquireServer(ctx context.Context, s *proxyConn, d PortKind, u
 				return why
 			}
 		case <-limit.C:
-			switch {
+			switch more := g.patience(d, true); {
+			case more > 0:
+				limit.Reset(more)
+				continue
 			case why == reasonNoPrimary && g.Primary() != "": // there is a primary, and the client is still in the backlog
 				limit.Reset(g.opt.Wait)
 				continue
@@ -114,7 +119,7 @@ func (g *Gateway) acquireServer(ctx context.Context, s *proxyConn, d PortKind, u
 
 // executeDial dials a server, and reports the result to the machine and the caller.
 func (g *Gateway) executeDial(ctx context.Context, s *proxyConn, a Dial) bool {
-	if err := s.dial(ctx, a.To); err != nil {
+	if err := s.dial(ctx, a); err != nil {
 		g.opt.Log.Debug("could not connect to a server", "peer", string(a.To.Node), "err", err)
 		g.handleClientEvent(DialFailed{Client: s.id, Try: a.Try})
 		return false
@@ -136,9 +141,15 @@ func (s *proxyConn) closeServer() {
 
 // dial connects to a server. The machine's next command aborts it, because a dead container's address drops packets.
 // After a failure it pauses, so that retries do not spin.
-func (s *proxyConn) dial(ctx context.Context, to Target) error {
+func (s *proxyConn) dial(ctx context.Context, a Dial) error {
+	if a.Spare {
+		s.setServer(s.spare.conn, a.To)
+		return nil
+	}
+	s.spare.close()
+	s.spare = nil
 	dialer, began := net.Dialer{KeepAliveConfig: keepAlive}, time.Now()
-	c, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(to.Host, strconv.Itoa(to.Port)))
+	c, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(a.To.Host, strconv.Itoa(a.To.Port)))
 	if err != nil {
 		s.dialFailures++
 		select {
@@ -147,9 +158,14 @@ func (s *proxyConn) dial(ctx context.Context, to Target) error {
 		}
 		return err
 	}
-	s.server, s.to, s.dialTook = c.(*net.TCPConn), to, time.Since(began)
-	s.end.Store(&serverEnd{to.Node, c.LocalAddr().(*net.TCPAddr).AddrPort().Port()})
+	s.dialTook = time.Since(began)
+	s.setServer(c.(*net.TCPConn), a.To)
 	return nil
+}
+
+func (s *proxyConn) setServer(c *net.TCPConn, to Target) {
+	s.server, s.to = c, to
+	s.end.Store(&serverEnd{to.Node, c.LocalAddr().(*net.TCPAddr).AddrPort().Port()})
 }
 
 // peerClosed reports whether the client has closed its connection, even with unread data such as a TLS close_notify.
@@ -167,20 +183,19 @@ func peerClosed(client *net.TCPConn) bool {
 }
 
 // register assigns an ID to a client and queues it for a server. It returns nil at the client limit.
-func (g *Gateway) register(client *net.TCPConn, d PortKind, listens bool) *proxyConn {
+func (g *Gateway) register(client *net.TCPConn, e ClientArrived) *proxyConn {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(g.conns) >= g.maxClients {
 		return nil
 	}
 	g.lastID++
-	s := &proxyConn{id: g.lastID, client: client, commands: make(chan connCommand, 1)}
+	s := &proxyConn{id: g.lastID, port: e.Door, client: client, commands: make(chan connCommand, 1)}
 	g.conns[s.id] = s
-	from, _, _ := net.SplitHostPort(client.RemoteAddr().String()) // always an address
-	if listens {
-		from = fromListeners
+	if e.Client = s.id; e.From == "" {
+		e.From = remoteAddress(client).Addr().String()
 	}
-	g.execute(g.m.Step(ClientArrived{Client: s.id, Door: d, From: from}))
+	g.execute(g.m.Step(e))
 	return s
 }
 

@@ -6,11 +6,12 @@ import (
 	"context"
 	"errors"
 	"net"
+	"time"
 
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
-// reconnect logs in at the current primary, restores the session state there, and resends the messages that are safe to
+// reconnect logs in at the next server, restores the session state there, and resends the messages that are safe to
 // retry.
 func (cs *clientSession) reconnect(ctx context.Context, v pgsession.Verdict) {
 	defer cs.recoverPanic()
@@ -18,11 +19,7 @@ func (cs *clientSession) reconnect(ctx context.Context, v pgsession.Verdict) {
 	cs.mu.Lock()
 	cs.retrying = retries
 	cs.mu.Unlock()
-	b, err := cs.loginAtPrimary(ctx, min(reauthTimeout, cs.g.opt.Wait), func(c net.Conn) (*pgsession.Server, error) { return cs.client.Reauthenticate(ctx, c) })
-	onlyReads := false
-	if err == nil {
-		onlyReads, err = cs.restoreState(b, v.Proof)
-	}
+	b, onlyReads, err := cs.resume(ctx, v.Proof)
 	cs.mu.Lock()
 	cs.state.ListenerMoved()
 	if cs.retrying = false; cs.cancelPending && retries {
@@ -47,12 +44,27 @@ func (cs *clientSession) reconnect(ctx context.Context, v pgsession.Verdict) {
 		return
 	}
 	if checked {
-		cs.g.countVerdict(v)
+		cs.countVerdict(v)
 	}
 	if len(v.Again) > 0 {
 		_, _ = b.Write(v.Again)
 	}
 	cs.attachBackend(ctx, b)
+}
+
+// resume logs in and restores the session. A reader tries again if its new standby is elected or stops meanwhile.
+func (cs *clientSession) resume(ctx context.Context, proof []byte) (b *backend, onlyReads bool, err error) {
+	for limit := time.Now().Add(cs.g.opt.Wait); ; {
+		b, err = cs.loginAtServer(ctx, min(reauthTimeout, cs.g.opt.Wait), func(c net.Conn) (*pgsession.Server, error) { return cs.client.Reauthenticate(ctx, c) })
+		if err != nil {
+			return nil, false, err
+		}
+		if onlyReads, err = cs.restoreState(b, proof); err == nil || time.Now().After(limit) || !cs.g.hasClosed(ctx, b.to) {
+			return b, onlyReads, err
+		}
+		cs.g.unregister(b.proxyConn)
+		b.closeServer()
+	}
 }
 
 var errCancelled = errors.New("the client has cancelled meanwhile")
@@ -61,7 +73,9 @@ var errCancelled = errors.New("the client has cancelled meanwhile")
 func (cs *clientSession) failResume(err error, undecided bool) {
 	defer cs.stop()
 	cs.g.opt.Log.Info("could not resume a session on the new primary", "reason", err.Error())
-	cs.g.countEnded(undecided)
+	if cs.port == ToPrimary {
+		cs.g.countEnded(undecided)
+	}
 	code, why := "57P01", "the primary has restarted, changed or become unreachable, and this session cannot be resumed: "+err.Error()
 	switch {
 	case undecided, errors.Is(err, pgsession.ErrCommandInDoubt):
@@ -83,7 +97,10 @@ func (cs *clientSession) restoreState(b *backend, proof []byte) (onlyReads bool,
 		return false, errCommitsMayBeLost
 	}
 	defer closeAfter(b.proxyConn, reauthTimeout)()
-	if err := cs.routines.checkResume(b.Server); err != nil {
+	if cs.lastTarget.reads || b.to.reads && b.to.epoch == cs.lastTarget.epoch {
+		b.AllowWeakCommits()
+	}
+	if err := cs.routines.checkResume(b); err != nil {
 		return false, err
 	}
 	if err := cs.state.Replay(b.Server); err != nil {

@@ -118,3 +118,19 @@ func TestPinnedAreCounted(t *testing.T) {
 		t.Errorf("the client gets %q, and the gateway counts %+v", code, l.g.losses)
 	}
 }
+
+// TestDrainIsNoOutage: new clients and held statements outlast their limit while a switchover waits for transactions.
+func TestDrainIsNoOutage(t *testing.T) {
+	t.Parallel()
+	const wait = 2 * time.Second
+	l := newSessionLab(t, wait, answerQueries, answerQueries)
+	c := l.login()
+	l.a.publish(view.Service{Epoch: 1, Holds: true, DrainMS: time.Minute.Milliseconds()})
+	l.waitPrimary("")
+	query(c, "select 1")
+	time.AfterFunc(wait*3/2, func() { l.b.publish(view.Service{Epoch: 2, Writes: true}) })
+	l.login()
+	if code := firstErrorCode(t, c); code != "" {
+		t.Errorf("the client gets %s", code)
+	}
+}

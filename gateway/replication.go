@@ -17,7 +17,7 @@ const (
 	slowResponse = 100 * time.Millisecond
 	// cancelledCommitWait is how long a client that has cancelled still waits for replication.
 	cancelledCommitWait = time.Second
-	// replicationPollInterval is the least time between two questions to the primary, for all sessions together.
+	// replicationPollInterval is the least time between two questions to a node, for all sessions together.
 	replicationPollInterval = 10 * time.Millisecond
 
 	msgUnreplicated = "the statement has ended on the primary, but its replication is not confirmed, so a failover may undo it: " +
@@ -33,7 +33,7 @@ type WALProgress struct {
 
 var errNoWALProgress = errors.New("the node's version does not report its replication")
 
-// lookupWALProgress is the node's side of replicationPoller.
+// lookupWALProgress is the node's side of askWALProgress.
 func (h *NodeServer) lookupWALProgress(ctx context.Context) (LoginInfo, error) {
 	if h.Replicated == nil {
 		return LoginInfo{}, nil
@@ -46,36 +46,41 @@ func (h *NodeServer) lookupWALProgress(ctx context.Context) (LoginInfo, error) {
 	return LoginInfo{WAL: &WALProgress{Epoch: s.Epoch, Flushed: flushed, Replicated: replicated}}, err
 }
 
-// replicationPoller asks the primary for its WALProgress. Sessions that wait at the same time share the answers.
-type replicationPoller struct {
+// sharedLookup repeats one lookup on a link. Sessions that wait at the same time share the answers.
+type sharedLookup struct {
 	mu      sync.Mutex // held during a question
-	node    cluster.NodeName
 	askedAt time.Time
-	answer  WALProgress
-	err     error
+	answer  LoginInfo
 }
 
-// poll returns the answer to a question that was asked after the call.
-func (p *replicationPoller) poll(ctx context.Context, g *Gateway, node cluster.NodeName) (WALProgress, error) {
-	called := time.Now()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.node != node || !p.askedAt.After(called) {
-		time.Sleep(replicationPollInterval - time.Since(p.askedAt))
-		p.node, p.askedAt = node, time.Now()
-		p.answer, p.err = g.askWALProgress(ctx, node)
-	}
-	return p.answer, p.err
-}
-
-func (g *Gateway) askWALProgress(ctx context.Context, node cluster.NodeName) (WALProgress, error) {
+// poll returns a node's answer to a question for its WAL or Position that was asked after the call.
+func (g *Gateway) poll(ctx context.Context, node cluster.NodeName, q LoginLookup) LoginInfo {
 	var l *link
 	g.mu.Lock()
 	if e := g.m.nodes[node]; e != nil {
 		l = g.links[e.link]
 	}
 	g.mu.Unlock()
-	switch a := g.lookupOn(ctx, l, LoginLookup{WAL: true}, 2*lookupTimeout); {
+	if l == nil {
+		time.Sleep(replicationPollInterval)
+		return LoginInfo{Error: "the node is not linked"}
+	}
+	p, called := &l.wal, time.Now()
+	if q.Position {
+		p = &l.position
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.askedAt.After(called) {
+		time.Sleep(replicationPollInterval - time.Since(p.askedAt))
+		p.askedAt = time.Now()
+		p.answer = g.lookupOn(ctx, l, q, 2*lookupTimeout)
+	}
+	return p.answer
+}
+
+func (g *Gateway) askWALProgress(ctx context.Context, node cluster.NodeName) (WALProgress, error) {
+	switch a := g.poll(ctx, node, LoginLookup{WAL: true}); {
 	case a.Error != "":
 		return WALProgress{}, errors.New(a.Error)
 	case a.WAL == nil:
@@ -94,7 +99,7 @@ func (g *Gateway) awaitReplication(ctx context.Context, to Target, doubt pgsessi
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit) // a gateway that stops lets commits finish
 	defer cancel()
 	for goal := cluster.LSN(0); ctx.Err() == nil; {
-		now, err := g.replication.poll(ctx, g, to.Node)
+		now, err := g.askWALProgress(ctx, to.Node)
 		switch {
 		case errors.Is(err, errNoWALProgress):
 			return doubt != pgsession.Cancelled
@@ -115,7 +120,7 @@ func (g *Gateway) awaitReplication(ctx context.Context, to Target, doubt pgsessi
 // confirmCommits holds backend messages back while they may report a commit that is not replicated. If it returns false, the
 // client has been told that the outcome is unknown.
 func (cs *clientSession) confirmCommits(ctx context.Context, to Target, msgs []byte) bool {
-	if doubt := cs.doubtCommits(msgs); doubt == pgsession.NoDoubt || cs.g.awaitReplication(ctx, to, doubt) {
+	if doubt := cs.doubtCommits(msgs); doubt == pgsession.NoDoubt || to.reads || cs.g.awaitReplication(ctx, to, doubt) {
 		return true
 	}
 	cs.g.opt.Log.Warn("a commit may not be replicated: its client is told that the outcome is unknown", "address", cs.raw.RemoteAddr().String())

@@ -5,6 +5,7 @@ package gateway
 import (
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
@@ -31,6 +32,7 @@ type Target struct {
 	cluster  string
 	epoch    cluster.Epoch
 	reads    bool          // it is a standby
+	run      int64         // of that standby's Postgres
 	keptFrom cluster.Epoch // no acknowledged commit was lost since this epoch
 }
 
@@ -38,19 +40,21 @@ type Target struct {
 type routingTable struct {
 	nodes       map[cluster.NodeName]*nodeState // the linked nodes
 	latestEpoch map[string]cluster.Epoch        // highest epoch seen per cluster: a node may have a foreign volume
+	maxLag      time.Duration                   // see Options
 
 	clusterChoice
 }
 
 type nodeState struct {
-	link          uint64 // unique per link
-	host          string // the link's remote address
-	service       view.Service
-	probeSent     uint64 // the latest probe sent
-	probeAnswered uint64 // the latest probe that service answers
-	blocked       string // why it blocks this gateway
-	reported      bool   // an update has arrived on this link
-	servesLogins  bool   // it serves login lookups
+	link                uint64 // unique per link
+	host                string // the link's remote address
+	service             view.Service
+	probeSent           uint64 // the latest probe sent
+	probeAnswered       uint64 // the latest probe that service answers
+	blocked             string // why it blocks this gateway
+	reported            bool   // an update has arrived on this link
+	servesLogins        bool   // it serves login lookups
+	moves, keepsReaders bool   // as in NodeUpdate
 }
 
 func newRoutingTable() routingTable {
@@ -80,22 +84,46 @@ func (t *routingTable) removeLink(node cluster.NodeName, link uint64) {
 // applyUpdate records a node's update, and reports whether anything changed.
 func (t *routingTable) applyUpdate(node cluster.NodeName, link uint64, n NodeUpdate) bool {
 	e := t.nodes[node]
-	if e == nil || e.link != link || e.reported && e.service == n.Service && e.probeAnswered == n.Answer && e.blocked == n.Shut && e.servesLogins == n.Logins {
+	if e == nil || e.link != link || *e == e.after(n) {
 		return false
 	}
-	e.service, e.probeAnswered, e.blocked, e.reported, e.servesLogins = n.Service, n.Answer, n.Shut, true, n.Logins
+	*e = e.after(n)
 	t.latestEpoch[n.Cluster] = max(t.latestEpoch[n.Cluster], n.Epoch)
 	t.chooseCluster()
 	return true
+}
+
+// after returns the state after an update.
+func (e nodeState) after(n NodeUpdate) nodeState {
+	e.service, e.probeAnswered, e.blocked, e.reported = n.Service, n.Answer, n.Shut, true
+	e.servesLogins, e.moves, e.keepsReaders = n.Logins, n.Moves, n.KeepsReaders
+	return e
+}
+
+// onlyAnswers reports whether an update answers a probe, and says nothing else.
+func (t *routingTable) onlyAnswers(u UpdateReceived) bool {
+	e := t.nodes[u.Node]
+	if e == nil || e.probeAnswered == u.News.Answer {
+		return false
+	}
+	u.News.Answer = e.probeAnswered
+	return *e == e.after(u.News)
+}
+
+// target returns the server of a linked node.
+func (t *routingTable) target(node cluster.NodeName, reads bool) Target {
+	e := t.nodes[node]
+	return Target{
+		Node: node, Link: e.link, Host: e.host, Port: e.service.Port,
+		cluster: e.service.Cluster, epoch: e.service.Epoch, reads: reads, run: e.service.Standby.Run, keptFrom: e.service.KeptFrom,
+	}
 }
 
 // servers returns the servers that a new client may use now.
 func (t *routingTable) servers(reads bool) []Target {
 	var found []Target
 	for _, node := range slices.Sorted(maps.Keys(t.nodes)) {
-		e := t.nodes[node]
-		to := Target{Node: node, Link: e.link, Host: e.host, Port: e.service.Port, cluster: e.service.Cluster, epoch: e.service.Epoch, reads: reads, keptFrom: e.service.KeptFrom}
-		if t.acceptsNewClients(to) {
+		if to := t.target(node, reads); t.acceptsNewClients(to) {
 			found = append(found, to)
 		}
 	}
@@ -121,19 +149,19 @@ func (t *routingTable) standby(load map[cluster.NodeName]int) (Target, bool) {
 // acceptsNewClients reports whether a new client may still be routed to a server.
 func (t *routingTable) acceptsNewClients(to Target) bool {
 	e := t.nodes[to.Node]
-	return e != nil && e.link == to.Link && to.cluster == t.chosen && !t.outnumbered && e.blocked == "" && t.stillServes(to)
+	return e != nil && e.link == to.Link && to.cluster == t.chosen && !t.outnumbered && e.blocked == "" && t.stillServes(to) && (!to.reads || t.takesReaders(to))
 }
 
 // stillServes reports whether a server still has the same role and epoch. The link may have been replaced.
 func (t *routingTable) stillServes(to Target) bool {
 	e := t.nodes[to.Node]
-	if e == nil || e.service.Cluster != to.cluster || e.service.Epoch != to.epoch || to.epoch != t.latestEpoch[to.cluster] {
+	if e == nil || e.service.Cluster != to.cluster {
 		return false
 	}
-	if to.reads {
-		return e.service.Reads
+	if to.reads { // a standby outlasts its epoch
+		return e.service.Standby.Run == to.run && (to.run == 0 || e.service.Standby.State == view.StandbyOpen)
 	}
-	return e.service.Writes
+	return e.service.Writes && e.service.Epoch == to.epoch && to.epoch == t.latestEpoch[to.cluster]
 }
 
 // isObsolete reports whether connections to a server must end. For a primary that depends on the epoch, not the link:

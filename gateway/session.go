@@ -24,13 +24,16 @@ const (
 	lookupTimeout        = time.Second            // for a node's response to a login lookup, before the next one is asked
 )
 
+var terminate = []byte{'X', 0, 0, 0, 4}
+
 // clientSession is a preserved session: the client stays connected when the primary changes (PROTOCOL 16.10).
 type clientSession struct {
 	g             *Gateway
+	port          PortKind
 	raw           *net.TCPConn
 	client        *pgsession.Client
 	inTransaction atomic.Bool            // in a transaction, or awaiting a response
-	detached      atomic.Bool            // without a backend until its next message
+	at            atomic.Pointer[Target] // its server; nil: none until its next message
 	pinnedBy      atomic.Pointer[string] // for the statistics, which cannot take mu; nil: nothing
 	wake          chan struct{}          // signalled on any change that a queued message may wait for
 	failing       sync.Mutex             // held while an error is sent, so that a second failure does not close the connection first
@@ -51,20 +54,22 @@ type clientSession struct {
 
 	inspectionScheduled, inspectionDue bool // see scheduleInspection
 
+	early       earlyInspection
+	reader      readerMove
 	routines    routineWatch
 	silentSince time.Time // since when the server has owed a response and sent nothing
 }
 
 // serveSession runs a preserved session from its startup packet to its end.
-func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, first []byte) {
-	cs := &clientSession{g: g, raw: raw, state: pgsession.NewSession(), wake: make(chan struct{}, 1)}
+func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, d PortKind, first []byte) {
+	cs := &clientSession{g: g, port: d, raw: raw, state: pgsession.NewSession(), wake: make(chan struct{}, 1)}
 	defer cs.recoverPanic()
 	stopCloseOnShutdown := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	defer stopCloseOnShutdown()
 	if !cs.readStartup(ctx, first) {
 		return
 	}
-	b, err := cs.loginAtPrimary(ctx, authTimeout, func(c net.Conn) (*pgsession.Server, error) {
+	b, err := cs.loginAtServer(ctx, authTimeout, func(c net.Conn) (*pgsession.Server, error) {
 		return cs.client.Authenticate(ctx, c, g.verifierLookup(ctx))
 	})
 	if err != nil {
@@ -137,6 +142,7 @@ func (cs *clientSession) stop() {
 func (cs *clientSession) close() {
 	cs.g.mu.Lock()
 	delete(cs.g.sessions, string(cs.client.CancelKey))
+	cs.g.spares.take(cs).close()
 	cs.g.mu.Unlock()
 	cs.mu.Lock()
 	cs.stopped = true
@@ -149,7 +155,7 @@ func (cs *clientSession) close() {
 		}
 		cs.g.mu.Unlock()
 		if !cs.client.MidMessage() { // otherwise the server would read Terminate as part of the message
-			_, _ = b.Write([]byte{'X', 0, 0, 0, 4})
+			_, _ = b.Write(terminate)
 		}
 		b.interrupt()
 	}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
@@ -29,14 +30,16 @@ func (g *Gateway) countRejection(d PortKind, why string) {
 func (g *Gateway) stats() *view.Gateway {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	v, alone := &view.Gateway{Name: g.opt.Name, Open: g.preparing, HBA: g.opt.HBA}, 0
+	v, alone := &view.Gateway{Name: g.opt.Name, Open: g.preparing, HBA: g.opt.HBA}, [numPorts]int{}
 	pinned := map[string]int{}
 	for _, cs := range g.sessions {
-		if cs.inTransaction.Load() {
+		switch at := cs.at.Load(); {
+		case at == nil:
+			alone[cs.port]++
+		case at.reads:
+			continue
+		case cs.inTransaction.Load():
 			v.Open++
-		}
-		if cs.detached.Load() {
-			alone++
 		}
 		if why := cs.pinnedBy.Load(); why != nil {
 			pinned[pgsession.PinLabel(*why)]++
@@ -46,9 +49,8 @@ func (g *Gateway) stats() *view.Gateway {
 		v.Pinned = pinned
 	}
 	for d, p := range g.ports {
-		if p.Clients, p.Waiting = g.m.Count(PortKind(d)); PortKind(d) == ToPrimary {
-			p.Clients += alone
-		}
+		p.Clients, p.Waiting = g.m.Count(PortKind(d))
+		p.Clients += alone[d]
 		p.Refused = maps.Clone(p.Refused)
 		v.Ports = append(v.Ports, p)
 	}
@@ -59,11 +61,39 @@ func (g *Gateway) stats() *view.Gateway {
 // holds g.mu.
 func (g *Gateway) requestStatsReport() {
 	if g.primaryDraining.Load() {
-		for _, l := range g.links {
-			l.statsDue = true
-			notify(l.due)
+		g.reportStats()
+	}
+}
+
+// reportStats makes every link send the gateway's statistics at once. The caller holds g.mu.
+func (g *Gateway) reportStats() {
+	for _, l := range g.links {
+		l.statsDue = true
+		notify(l.due)
+	}
+}
+
+// pendingMoves counts what a node would wait for before a planned change. The caller holds g.mu.
+func (g *Gateway) pendingMoves(node cluster.NodeName) (p pendingMoves) {
+	next := g.m.nextPrimary()
+	if next == "" {
+		p.Sessions = len(g.sessions)
+	} else if g.spares != nil {
+		p.Sessions = g.spares.left
+	}
+	for _, cs := range g.sessions {
+		at := cs.at.Load()
+		if at == nil || !at.reads {
+			continue
+		}
+		if at.Node == node {
+			p.Readers++
+		}
+		if at.Node == next {
+			p.Sessions++
 		}
 	}
+	return p
 }
 
 // publishPin makes the reason why a failover would end the session known to stats. The caller holds cs.mu.
@@ -80,10 +110,11 @@ func (cs *clientSession) publishPin() {
 type sessionLosses struct{ all, ended, inDoubt int }
 
 // countVerdict counts a session that has lost its server.
-func (g *Gateway) countVerdict(v pgsession.Verdict) {
+func (cs *clientSession) countVerdict(v pgsession.Verdict) {
+	g := cs.g
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if v.Over != "" && v.Tell == nil { // its client has left
+	if left := v.Over != "" && v.Tell == nil; left || cs.port != ToPrimary {
 		return
 	}
 	g.losses.all++

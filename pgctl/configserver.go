@@ -92,6 +92,6 @@ func (p *Postgres) runningGate() (*gate.Gate, int, error) {
 	return gate.New(gate.Options{
 		HBAFile: p.confFile("pg_hba.conf"), Socket: upstream.SocketPath(dir, port),
 		LocalRole: conf.LocalRole, ReplicationRole: p.opt.ReplUser, ClusterName: s.clusterName, Standby: exists(p.dataFile("standby.signal")),
-		Doubt: p.doubt(),
+		Doubt: p.doubt(), Spares: p.opt.Spares,
 	}), s.child.Pid(), nil
 }

@@ -29,6 +29,7 @@ type GatewayClients struct {
 	p            *Postgres
 	addressRules atomic.Pointer[[]string]
 	confirming   atomic.Bool // in the background
+	passthrough  atomic.Pointer[passthroughNeed]
 
 	mu      sync.Mutex
 	written *hbaVersion // what the files say

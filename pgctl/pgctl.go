@@ -21,6 +21,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/gate"
 	"github.com/pgquorum/pgquorum/pgctl/internal/health"
 	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
@@ -88,6 +89,8 @@ type Options struct {
 	// Linked returns the addresses of the members that are connected now; their standbys come from there. Default:
 	// none.
 	Linked func() []netip.Addr
+	// Spares are the sessions that outlast the closing of the gate. Default: none.
+	Spares gate.Spares
 	// Reached returns the addresses of this node that those members have dialled. Default: none.
 	Reached func() []netip.Addr
 	// Doubt returns how much longer than usual Postgres may take, because this machine is starved. Default: zero.

@@ -113,9 +113,10 @@ type Member struct {
 	Incarnation string  `json:"incarnation"`
 	Role        string  `json:"role"`
 	State       string  `json:"state"`
-	Timeline    uint32  `json:"timeline"`  // 0 if unknown.
-	LSN         string  `json:"lsn"`       // End of the WAL on disk. Empty if unknown.
-	LagBytes    *uint64 `json:"lag_bytes"` // Lag behind the primary. Null if unknown, and for the primary.
+	Timeline    uint32  `json:"timeline"`              // 0 if unknown.
+	LSN         string  `json:"lsn"`                   // End of the WAL on disk. Empty if unknown.
+	LagBytes    *uint64 `json:"lag_bytes"`             // Lag behind the primary. Null if unknown, and for the primary.
+	LagSeconds  *int64  `json:"lag_seconds,omitempty"` // The age of the data that its readers see. Absent if unknown, and for the primary.
 	Streaming   bool    `json:"streaming"`
 	Sync        bool    `json:"sync"`     // It is a synchronous standby.
 	LeaseMS     int64   `json:"lease_ms"` // Time left of the primary's lease.

@@ -39,4 +39,26 @@ type Service struct {
 	KeptFrom cluster.Epoch `json:"kept_from,omitempty"` // no acknowledged commit was lost since this epoch, so its sessions may resume here
 	Port     int           `json:"port,omitempty"`      // of its Postgres
 	Keys     uint64        `json:"keys,omitempty"`      // the step of key rotation that its Postgres has reached
+
+	Next    cluster.NodeName `json:"next,omitempty"`     // the target of its switchover
+	DrainMS int64            `json:"drain_ms,omitempty"` // how long that switchover Holds at most; zero at other times
+	Standby Standby          `json:"standby,omitzero"`
 }
+
+// Standby is what readers can expect of a Postgres that has followed a primary since its start (PROTOCOL 16.29).
+type Standby struct {
+	State    StandbyState  `json:"state"`
+	Run      int64         `json:"run"`      // tells the starts of Postgres under one PID 1 apart
+	Followed cluster.Epoch `json:"followed"` // the last epoch that it has followed
+	LagS     int64         `json:"lag_s"`    // the age of its data; negative: unknown
+}
+
+// StandbyState is whether a standby takes readers.
+type StandbyState string
+
+// The states of a standby.
+const (
+	StandbyOpen    StandbyState = "open"
+	StandbyLeaving StandbyState = "leaving" // it stops when its readers have moved
+	StandbyClosed  StandbyState = "closed"  // it is elected, rejects clients, or would give wrong answers
+)

@@ -154,7 +154,7 @@ func (n *node) httpTLS() *tls.Config {
 
 // certificateNames lists the names under which clients reach this node's Postgres, directly or through a gateway.
 func (n *node) certificateNames() []string {
-	names := append([]string{string(n.opt.Agent.Name), "localhost", "127.0.0.1", "::1"}, n.opt.Config.CertNames...)
+	names := slices.Concat([]string{string(n.opt.Agent.Name)}, loopbackNames, n.opt.Config.CertNames)
 	for _, p := range n.opt.Config.Members {
 		if p.Name == n.opt.Agent.Name && !slices.Contains(names, p.Host) {
 			names = append(names, p.Host)
@@ -181,3 +181,6 @@ func (n *node) admitMembers() {
 		n.log.Warn("could not add a member's address to pg_hba.conf", "err", err)
 	}
 }
+
+// loopbackNames are in the certificates of nodes and gateways alike: a client of a published read port may get either.
+var loopbackNames = []string{"localhost", "127.0.0.1", "::1"}

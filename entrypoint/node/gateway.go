@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/certs"
@@ -29,7 +30,7 @@ func (n *node) openGatewayPorts(ctx context.Context) error {
 	}
 	n.gatewayProc, err = gatewayproc.New(gatewayproc.Options{
 		Order: gatewayproc.ChildConfig{
-			Nodes: gatewayproc.Nodes(cfg.Members), Key: n.gatewayKey, VerbatimKey: n.verbatimGatewayKey,
+			Nodes: gatewayproc.Nodes(cfg.Members), Key: n.gatewayKey, VerbatimKey: n.verbatimGatewayKey, MaxLag: time.Duration(cfg.GatewayMaxLag),
 			HBA: cfg.GatewayHBA, TLSOnly: cfg.GatewayTLS == config.TLSRequire, Wait: cfg.GatewayWait, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat,
 		},
 		Children: n.opt.Children, Log: n.log,
@@ -85,7 +86,7 @@ func (n *node) gatewayLogin(ctx context.Context, user string) (gateway.LoginInfo
 // gatewayCertificate issues a gateway's certificate. The CAs include the one that this node's Postgres still uses, at
 // its step of the key rotation.
 func (n *node) gatewayCertificate(st *cluster.State, step uint64) (gateway.LoginInfo, error) {
-	files, err := certs.PostgresOf(st.CurrentSeed(), n.opt.Config.CertNames...)
+	files, err := certs.PostgresOf(st.CurrentSeed(), slices.Concat(n.opt.Config.CertNames, loopbackNames)...)
 	if err != nil {
 		return gateway.LoginInfo{}, err
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/internal/clientauth"
 )
@@ -37,4 +38,25 @@ func (c gatewayClients) find(ctx context.Context, pid uint32) (status.Client, er
 		found.Gateway, found.Address, found.Port = found.Address, behind.Addr().String(), behind.Port()
 	}
 	return found, err
+}
+
+func (c gatewayClients) LoginStamp(ctx context.Context) (string, error) {
+	return c.n.clients.LoginStamp(ctx)
+}
+
+func (c gatewayClients) Positions(ctx context.Context) (replayed, end cluster.LSN, err error) {
+	return c.n.clients.Positions(ctx)
+}
+
+func (c gatewayClients) KeepsReaders() bool {
+	return c.n.standby.Load() == nil && !c.n.clients.NeedPassthrough()
+}
+
+func (c gatewayClients) Pending(sessions, readers int) {
+	k := c.n.links
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.open.Unprepared, k.open.Readers = sessions, readers; k.agentLoop != nil {
+		k.agentLoop.Post(k.open)
+	}
 }

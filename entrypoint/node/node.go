@@ -172,6 +172,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 			return n.pg.Replication().Positions(ctx)
 		}
 		n.gateways.Open = n.links.setOpenTransactions
+		n.gateways.Moves = gatewayClients{n}
 	}
 	if n.opt.Old.Member {
 		return n.runInactive(ctx)

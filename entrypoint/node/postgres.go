@@ -268,7 +268,7 @@ func (n *node) openPostgres() error {
 		return nil
 	}
 	o := n.opt.Postgres
-	o.Reached = n.links.reachedAddrs
+	o.Reached, o.Spares = n.links.reachedAddrs, n.gateways
 	o.Linked, o.Doubt, o.Pulse = n.links.memberSourceAddrs, n.currentDoubt, &n.pulse
 	p, err := pgctl.New(o)
 	if err != nil {

@@ -4,6 +4,7 @@ package command
 
 import (
 	"errors"
+	"fmt"
 
 	"github.com/pgquorum/pgquorum/cluster"
 )
@@ -19,6 +20,7 @@ var (
 	candidate     = Param{Name: Node.Name, JSON: "candidate", Kind: KindAnyNode, Placeholder: "NODE", Positional: true}
 	mayLoseSlots  = Param{Name: "may_lose_slots", Help: "switch over even if the new primary lacks logical replication slots"}
 	mayStopWrites = Param{Name: "may_stop_writes", Help: "clone it even if commits have to wait for that, as beside a witness"}
+	drain         = Param{Name: "drain", Kind: KindDuration, Placeholder: "duration", Help: "how long open transactions may go on while new ones wait; default: PGQUORUM_DRAIN"}
 	finish        = Param{Name: "finish"}
 	undo          = Param{Name: "undo", Help: "roll back the last upgrade; without --may-lose-commits, only show what would be lost"}
 	takeOver      = Param{Name: "take_over", Help: "if the existing backups may be another cluster's: leave them, and continue in a new folder"}
@@ -35,7 +37,7 @@ func build(a Args) (r cluster.Request, err error) {
 	r = cluster.Request{
 		Target: a.Node(), At: a.Number(at), Cancel: a.Bool(Cancel), Undo: a.Bool(undo), Finish: a.Bool(finish),
 		MayLose: a.Bool(MayLoseCommits), MayLoseSlots: a.Bool(mayLoseSlots), TakeOver: a.Bool(takeOver),
-		Transaction: a.Text(transactionID), Old: a.Text(oldCluster), MayStopWrites: a.Bool(mayStopWrites),
+		Transaction: a.Text(transactionID), Old: a.Text(oldCluster), MayStopWrites: a.Bool(mayStopWrites), DrainMS: a.Duration(drain).Milliseconds(),
 	}
 	switch {
 	case r.Undo && r.Finish:
@@ -44,6 +46,10 @@ func build(a Args) (r cluster.Request, err error) {
 		err = errors.New("--cancel takes neither --undo nor --finish")
 	case r.Cancel && (a.Given(at) || a.Given(Node)):
 		err = errors.New("--cancel takes no node and no time")
+	case a.Given(drain) && (r.Cancel || a.Given(at)):
+		err = errors.New("--drain is for an immediate switchover: a scheduled one uses PGQUORUM_DRAIN")
+	case a.Given(drain) && (a.Duration(drain) < cluster.MinDrain || a.Duration(drain) > cluster.MaxDrain):
+		err = fmt.Errorf("--drain must be between %s and %s", cluster.MinDrain, cluster.MaxDrain)
 	}
 	return r, err
 }
@@ -52,7 +58,7 @@ func manageCommands() []Spec {
 	return []Spec{
 		{
 			Op: cluster.OpSwitchover, Help: "switch over to NODE, or to the best standby",
-			Params: []Param{candidate, at, mayLoseSlots, Cancel.described("cancel the scheduled one"), Timeout},
+			Params: []Param{candidate, at, drain, mayLoseSlots, Cancel.described("cancel the scheduled one"), Timeout},
 			Build:  build, Slow: true, Route: "POST /switchover",
 			Functions: []Function{
 				{Params: []Param{candidate}},
@@ -61,6 +67,7 @@ func manageCommands() []Spec {
 			},
 			Examples: []Example{
 				{"", "now, to the best standby"},
+				{"--drain 30s", "give open transactions 30 s to finish"},
 				{"pg2 --at 03:00", "to pg2, the next time that it is 03:00 in UTC"},
 				{"--at 03:00+01:00", "the same time of day, one hour east of UTC"},
 				{"--at +2h", "in two hours"},

@@ -218,7 +218,7 @@ func ReadCatalog(b *Server, known *Catalog) (*Catalog, error) {
 // RefreshCatalog returns the messages that read the catalog on the session's own connection, or nil unless that is idle.
 // TrackBackend calls done with the result.
 func (s *Session) RefreshCatalog(known *Catalog, done func(*Catalog, error)) []byte {
-	if !s.idle() {
+	if !s.Idle() {
 		return nil
 	}
 	cr := newCatalogReader(known)

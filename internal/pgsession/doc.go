@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
 // Package pgsession tracks a PostgreSQL client session, so that a gateway can resume it on a new primary
-// (PROTOCOL 16.10 to 16.27). Start with session.go. Session has no clock and does no I/O of its own.
+// (PROTOCOL 16.10 to 16.28). Start with session.go. Session has no clock and does no I/O of its own.
 //
 //   - startup.go, login.go and scram.go authenticate a client, and later log in for it without having its password.
 //   - conn.go and message.go frame and encode protocol messages.
@@ -15,4 +15,5 @@
 //   - reread.go proves that an unanswered query has only read, and runs it again.
 //   - failover.go handles the loss of the server, using outcome.go (rolled back or in doubt), crash.go and script.go.
 //   - intercept.go tells the client of a lost transaction, and restore.go recreates the session on the new server.
+//   - spare.go logs in at that server before it is promoted.
 package pgsession

@@ -80,8 +80,11 @@ func (x *exchange) run(b *Server, messages []byte) error {
 		msgs, part, readErr := b.Next()
 		if err = readErr; err == nil && !part {
 			eachMessage(msgs, func(m message) {
-				if x.track(m); m.kind == 'A' {
+				switch x.track(m); m.kind {
+				case 'A':
 					err = errMissedNotifications
+				case 'S':
+					b.recordParameter(m.body)
 				}
 			})
 		}
@@ -101,8 +104,8 @@ func decodeRow(body []byte) (columns []string) {
 // Busy reports whether the client's messages must wait for a statement of the gateway.
 func (s *Session) Busy() bool { return s.own.readies > 0 || s.rereading }
 
-// idle reports whether the gateway may send a statement of its own.
-func (s *Session) idle() bool {
+// Idle reports whether the gateway may send a statement of its own.
+func (s *Session) Idle() bool {
 	return !s.InTransaction() && !s.Busy() && !s.MustIntercept() && !s.pipe.skipping && !s.sendsRest && !s.clientLeft
 }
 

@@ -68,7 +68,7 @@ func (s *Session) ListenerMoved() { s.listener = listenerMove{} }
 // Inspect returns the messages that ask the server for the session's state, or nil unless the session is idle. planned
 // means that a switchover is imminent.
 func (s *Session) Inspect(planned bool) []byte {
-	if !s.idle() {
+	if !s.Idle() {
 		return nil
 	}
 	if s.own.readies, s.inspecting = ownReadies, toUnpin; planned {

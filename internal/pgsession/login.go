@@ -29,6 +29,12 @@ type Server struct {
 	vouched       bool              // a node has vouched for cert
 	negotiated    bool              // it has sent NegotiateProtocolVersion
 	authenticated bool              // it is verified, and has sent AuthenticationOk
+	commits       commitCheck
+}
+
+func (s *Server) recordParameter(body []byte) {
+	name, rest := cutCString(body)
+	s.Reported[name] = cString(rest)
 }
 
 // Encrypted reports whether the connection uses TLS.
@@ -201,8 +207,7 @@ func (s *Server) handleStartupMessage(all []byte, l *SCRAMClient, c *Client, fl 
 			all = encode('K', c.CancelKey)
 		}
 	case 'S':
-		name, rest := cutCString(body)
-		s.Reported[name] = cString(rest)
+		s.recordParameter(body)
 	}
 	if fl == nil {
 		return all[0] == 'Z', nil

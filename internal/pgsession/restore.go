@@ -14,6 +14,24 @@ import (
 // RestoreSteps returns the messages that recreate the session on a new server. One ReadyForQuery answers each step. If fails
 // is true the last step may fail, as it must to recreate a failed transaction.
 func (s *Session) RestoreSteps() (steps [][]byte, fails bool) {
+	steps = s.stateSteps()
+	if s.MovesListener() {
+		steps = append(steps, encodeQuery("LISTEN "+strings.Join(s.listener.channels, "; LISTEN ")))
+	}
+	if s.txStatus == txFailed { // not with a simple query, which would destroy the unnamed statement
+		return append(steps, encodeQuery("BEGIN"), slices.Concat(s.unnamed.message, encode('D', []byte("Pthe_primary_has_ended\x00")), encode('S', nil))), true
+	}
+	if s.unnamed.message != nil { // some drivers prepare in one round trip and execute in the next
+		steps, fails = append(steps, slices.Concat(s.unnamed.message, encode('S', nil))), true
+	}
+	if s.begin != nil {
+		steps, fails = append(steps, s.begin), false
+	}
+	return steps, fails
+}
+
+// stateSteps are the steps that restore settings and named statements.
+func (s *Session) stateSteps() (steps [][]byte) {
 	for _, e := range s.settings {
 		steps = append(steps, encodeQuery(e.sql))
 	}
@@ -36,19 +54,7 @@ func (s *Session) RestoreSteps() (steps [][]byte, fails bool) {
 	if parses != nil {
 		steps = append(steps, append(parses, encode('S', nil)...))
 	}
-	if s.MovesListener() {
-		steps = append(steps, encodeQuery("LISTEN "+strings.Join(s.listener.channels, "; LISTEN ")))
-	}
-	if s.txStatus == txFailed { // not with a simple query, which would destroy the unnamed statement
-		return append(steps, encodeQuery("BEGIN"), slices.Concat(s.unnamed.message, encode('D', []byte("Pthe_primary_has_ended\x00")), encode('S', nil))), true
-	}
-	if s.unnamed.message != nil { // some drivers prepare in one round trip and execute in the next
-		steps, fails = append(steps, slices.Concat(s.unnamed.message, encode('S', nil))), true
-	}
-	if s.begin != nil {
-		steps, fails = append(steps, s.begin), false
-	}
-	return steps, fails
+	return steps
 }
 
 // weakCommitQuery returns a row if the role or database sets synchronous_commit so that commits do not wait for
@@ -58,10 +64,49 @@ const weakCommitQuery = "SELECT FROM pg_catalog.pg_settings WHERE pg_catalog.cur
 
 var errWeakCommit = errors.New("its role or database lowers synchronous_commit")
 
+// CheckCommits is the first exchange with a new server. It finds out for Replay whether commits wait for standbys. Only
+// an unusual value costs the backend a query plan.
+func (s *Server) CheckCommits() error {
+	x, err := runOwn(s, encodeQuery("SHOW synchronous_commit"), 1)
+	x.rows = slices.DeleteFunc(x.rows, func(r []string) bool { return slices.Contains(r, "on") || slices.Contains(r, "remote_apply") })
+	if err == nil && (x.failed || len(x.rows) > 0) {
+		x, err = runOwn(s, encodeQuery(weakCommitQuery), 1)
+	}
+	if s.commits = commitsFit; len(x.rows) > 0 {
+		s.commits = commitsWeak
+	}
+	if err == nil && x.failed {
+		err = errors.New("the server does not show synchronous_commit")
+	}
+	return err
+}
+
+// AllowWeakCommits is for a session that can have lost no commit.
+func (s *Server) AllowWeakCommits() { s.commits = commitsFit }
+
+// commitCheck is the result of CheckCommits.
+type commitCheck uint8
+
+const (
+	commitsUnchecked commitCheck = iota
+	commitsFit
+	commitsWeak
+)
+
 // Replay recreates the session's state on a new server.
 func (s *Session) Replay(b *Server) error {
+	if b.commits == commitsUnchecked {
+		if err := b.CheckCommits(); err != nil {
+			return err
+		}
+	}
+	if b.commits == commitsWeak {
+		return errWeakCommit
+	}
 	steps, fails := s.RestoreSteps()
-	steps = slices.Concat([][]byte{encodeQuery(weakCommitQuery)}, steps)
+	if len(steps) == 0 {
+		return nil
+	}
 	if _, err := b.Write(slices.Concat(steps...)); err != nil {
 		return err
 	}
@@ -76,10 +121,6 @@ func (s *Session) Replay(b *Server) error {
 		}
 		eachMessage(msgs, func(m message) {
 			switch m.kind {
-			case 'D':
-				if left == len(steps) && err == nil {
-					err = errWeakCommit
-				}
 			case 't', 'T', 'n':
 				err = cmp.Or(err, same(m))
 			case 'Z':
@@ -87,8 +128,7 @@ func (s *Session) Replay(b *Server) error {
 			case 'A':
 				err = cmp.Or(err, errMissedNotifications)
 			case 'S':
-				name, rest := cutCString(m.body)
-				b.Reported[name] = cString(rest)
+				b.recordParameter(m.body)
 			case 'E':
 				if err == nil && (!fails || left > 1) {
 					err = &RefusedError{bytes.Clone(m.all)}

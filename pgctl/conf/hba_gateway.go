@@ -3,6 +3,7 @@
 package conf
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -168,4 +169,19 @@ func AddressRules(rules []HBARule, replUser string) (found []string) {
 		}
 	}
 	return found
+}
+
+// ClientRules returns the rules as text, without those of the replication role, which follow the members' addresses.
+func ClientRules(rules []HBARule, replUser string) (found []string) {
+	for _, r := range rules {
+		if !r.isOnlyFor(replUser) {
+			found = append(found, fmt.Sprint(r.text, r.databases, r.users)) // the names may come from other files
+		}
+	}
+	return found
+}
+
+// NeedsPassthrough reports whether the rule's method fails if a gateway takes part in the login.
+func (r HBARule) NeedsPassthrough() bool {
+	return slices.Contains([]string{"cert", "gss", "oauth"}, r.method)
 }

@@ -12,7 +12,9 @@
 //
 // After Close no session begins another statement. Terminator.WaitExited waits until they have also exited.
 //
-// Not terminated: auxiliary processes, our sessions and WAL senders, parallel workers (they exit with their leader),
+// Spares stay, because their gateways send them nothing.
+//
+// Not terminated either: auxiliary processes, our sessions and WAL senders, parallel workers (they exit with their leader),
 // and background workers of extensions and logical replication. Those bypass pg_hba.conf: any client connections that
 // they open are rejected, but the workers keep running.
 package gate

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -32,6 +33,22 @@ type Options struct {
 	Standby         bool   // replay may hold a lock that keeps every probe waiting until the promotion
 
 	Doubt time.Duration // added to timeouts, on a starved machine
+
+	Spares Spares // may be nil
+}
+
+// Spares knows the sessions that begin no statement until this server admits clients as the primary (PROTOCOL 16.28).
+type Spares interface {
+	// SparePort returns the client's port if a gateway vouches for this backend. It guards against a reused PID.
+	SparePort(pid int) (port uint16, vouched bool)
+}
+
+func (g *Gate) isSpare(p procfs.Process) bool {
+	if g.opt.Spares == nil {
+		return false
+	}
+	port, vouched := g.opt.Spares.SparePort(p.PID)
+	return vouched && strings.Contains(p.Title, fmt.Sprintf("(%d)", port))
 }
 
 // Gate closes and opens one Postgres. It is used by one goroutine at a time.
@@ -58,10 +75,11 @@ func (g *Gate) Swap(postmaster int, content []byte) error {
 	return nil
 }
 
-// Close closes the gate. On success every earlier session has been sent SIGTERM and begins no further statement.
+// Close closes the gate. On success every earlier session but the spares has been sent SIGTERM and begins no further statement.
 // Terminator.WaitExited waits until they have exited.
 func (g *Gate) Close(ctx context.Context, postmaster int, closed []byte) (*procfs.Terminator, error) {
 	sessions := procfs.NewTerminator(postmaster, g.shouldTerminate)
+	sessions.Exempt = g.isSpare
 	defer sessions.Close()
 	// The reload wakes every backend and leaves us little CPU, so most of /proc is read beforehand.
 	if err := sessions.Prefetch(); err != nil {
@@ -84,6 +102,7 @@ func (g *Gate) Close(ctx context.Context, postmaster int, closed []byte) (*procf
 	open := false // a probe was not refused
 	closes := func(a probeResponse) (bool, error) {
 		if a.refusal.Code == codeTooManyConnections || a.refusal.Code == codeOutOfMemory {
+			sessions.Exempt = nil
 			return false, end() // nothing can be proved until a connection slot or lock is free
 		}
 		open = !a.rejectedByHBA()

@@ -33,6 +33,8 @@ type Terminator struct {
 	Ended    int // how many were sent SIGTERM
 	Untitled int // how many of these had no title
 
+	Exempt func(Process) bool // Add leaves these alone; may be nil
+
 	wanted   func(title string) bool
 	snapshot *snapshot
 	targets  []target
@@ -77,6 +79,9 @@ func (e *Terminator) Add() error {
 		return ErrNoPostmaster
 	}
 	for _, c := range children {
+		if e.Exempt != nil && e.Exempt(c) {
+			continue
+		}
 		settled := TitleComplete(c.Title) || e.snapshot.reader.TitleSettled(&c)
 		wanted := e.wanted(c.Title)
 		if settled && !wanted || c.Dead() || c.Start > begin || e.has(c) {

@@ -30,7 +30,7 @@ type ChildConfig struct {
 	Key                 []byte        // the gateway key, stretched
 	VerbatimKey         []byte        // see certs.Key
 	TLSOnly, HBA        bool          // as in gateway.Options
-	Wait                time.Duration // likewise
+	Wait, MaxLag        time.Duration // likewise
 	LogLevel, LogFormat string
 }
 

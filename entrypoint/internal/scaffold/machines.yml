@@ -19,6 +19,7 @@ services:
       PGQUORUM_SECRET_FILE: /run/secrets/pgquorum_secret
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
       PGQUORUM_GATEWAY_HBA: ${PGQUORUM_GATEWAY_HBA:-}
+      PGQUORUM_DRAIN: ${PGQUORUM_DRAIN:-}
       PGQUORUM_PEERS: *nodes
       PGQUORUM_FOLLOW: ${PGQUORUM_FOLLOW:-}
       PGQUORUM_FOLLOW_DELAY: ${PGQUORUM_FOLLOW_DELAY:-}
@@ -63,6 +64,7 @@ services:
       PGQUORUM_PEERS: *nodes
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
       PGQUORUM_GATEWAY_HBA: ${PGQUORUM_GATEWAY_HBA:-}
+      PGQUORUM_GATEWAY_MAX_LAG: ${PGQUORUM_GATEWAY_MAX_LAG:-}
       PGHOST: localhost # for `docker compose exec db psql -U postgres`
     secrets: [pgquorum_gateway_key]
     # For clients on this host outside Docker. The host's port 5432 is its own node, which may be a standby.

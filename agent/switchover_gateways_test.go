@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// TestSwitchoverAwaitsGateways: the primary serves on while gateways log in at the target, for as long as they advance.
+// Then it gives transactions the requested time (PROTOCOL 10.1.h, 10.1.c).
+func TestSwitchoverAwaitsGateways(t *testing.T) {
+	l := newPrimary(t)
+	pass := func(d time.Duration, e OpenTransactions) {
+		l.step(e)
+		for end := l.now + d; l.now < end; l.now += Beat {
+			l.receive(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true}})
+			l.grantLeases()
+		}
+	}
+	l.observeSenders(2, 3)
+	l.step(OpenTransactions{Unprepared: 4})
+	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b", DrainMS: 3000}})
+	for left := 3; left > 0; left-- {
+		pass(2*time.Second, OpenTransactions{Unprepared: left})
+	}
+	if s := l.m.Service(); !s.Writes || s.Next != "b" || l.m.switchover.phase != switchoverPrepare {
+		t.Fatalf("phase %d, and gateways receive %+v", l.m.switchover.phase, s)
+	}
+	stuck := OpenTransactions{Unprepared: 1, Transactions: 1}
+	pass(2*time.Second, stuck)
+	l.finishTask(TaskCheckpoint, Result{})
+	pass(2*time.Second, stuck)
+	if s := l.m.Service(); !s.Holds || s.DrainMS != 3000 {
+		t.Fatalf("gateways receive %+v", s)
+	}
+	if pass(2*time.Second, stuck); l.latestTask(TaskSwitchover) == nil {
+		t.Error("no switchover after the drain")
+	}
+}

@@ -1,0 +1,106 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
+)
+
+// maxUnattachedLag is how old a standby's data may be for new readers while no primary serves: an election's length.
+const maxUnattachedLag = 10 // seconds
+
+// nextPrimary returns the target of an announced switchover, or "".
+func (t *routingTable) nextPrimary() cluster.NodeName {
+	for _, e := range t.nodes {
+		if s := &e.service; s.Next != "" && s.Cluster == t.chosen && s.Epoch == t.latestEpoch[t.chosen] {
+			return s.Next
+		}
+	}
+	return ""
+}
+
+// drain returns how long the switchover in progress waits for open transactions, or zero.
+func (t *routingTable) drain() (longest time.Duration) {
+	for _, e := range t.nodes {
+		longest = max(longest, time.Duration(e.service.DrainMS)*time.Millisecond)
+	}
+	return longest
+}
+
+// SpareServer returns the standby at which sessions should log in ahead of its promotion (PROTOCOL 16.28).
+func (t *routingTable) SpareServer() (Target, bool) {
+	next := t.nextPrimary()
+	if _, serves := t.primary(); !serves || t.nodes[next] == nil {
+		return Target{}, false
+	}
+	to, e := t.target(next, true), t.nodes[next]
+	return to, e.moves && e.blocked == "" && to.epoch == t.latestEpoch[t.chosen] && !t.isObsolete(to) && t.stillServes(to)
+}
+
+// KeepsSpares reports whether spares at a server can still be of use: its switchover goes on, or has made it the primary.
+func (t *routingTable) KeepsSpares(at Target) bool {
+	if t.isObsolete(at) || t.nodes[at.Node].service.Standby.Run != at.run || t.latestEpoch[at.cluster] > at.epoch+1 {
+		return false
+	}
+	to, serves := t.primary()
+	return !serves || to.Node == at.Node || to.epoch == at.epoch && t.nextPrimary() == at.Node
+}
+
+// keepsReaders reports whether every linked node allows preserved sessions on the read port.
+func (t *routingTable) keepsReaders() (yes bool) {
+	for _, e := range t.nodes {
+		if e.reported && !e.keepsReaders {
+			return false
+		}
+		yes = yes || e.reported
+	}
+	return yes
+}
+
+// lagsBeyond reports whether a standby's data may be older than limit. Older nodes and standby clusters do not tell.
+func (t *routingTable) lagsBeyond(to Target, limit time.Duration) bool {
+	e := t.nodes[to.Node]
+	return to.reads && e != nil && (e.service.Standby.LagS < 0 || time.Duration(e.service.Standby.LagS)*time.Second > limit)
+}
+
+func (t *routingTable) isStale(to Target) bool { return t.maxLag > 0 && t.lagsBeyond(to, t.maxLag) }
+
+// takesReaders reports whether an open standby gets further readers.
+func (t *routingTable) takesReaders(to Target) bool {
+	if t.isStale(to) || t.nextPrimary() == to.Node {
+		return false
+	}
+	if s := &t.nodes[to.Node].service; s.Reads && s.Epoch == t.latestEpoch[to.cluster] {
+		return true
+	}
+	_, serves := t.primary()
+	return !serves && to.run != 0 && !t.lagsBeyond(to, maxUnattachedLag*time.Second)
+}
+
+// departure is how urgently a reader is to leave its server (PROTOCOL 16.29).
+type departure uint8
+
+const (
+	stay        departure = iota
+	mayReturn             // from the primary to a standby
+	shouldLeave           // its standby is about to stop, or to be promoted
+	mustLeave             // even if the session cannot be resumed
+)
+
+func (t *routingTable) departureFrom(at Target) departure {
+	switch e := t.nodes[at.Node]; {
+	case !at.reads:
+		if slices.ContainsFunc(t.servers(true), func(to Target) bool { return !t.lagsBeyond(to, 0) }) {
+			return mayReturn
+		}
+	case e == nil || t.isStale(at) || e.service.Standby.State == view.StandbyClosed:
+		return mustLeave
+	case e.service.Standby.State == view.StandbyLeaving || t.nextPrimary() == at.Node:
+		return shouldLeave
+	}
+	return stay
+}

@@ -1,0 +1,54 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+)
+
+// spareSQL returns the client's port as the server sees it, and how many connections are left for ordinary roles.
+const spareSQL = `SET LOCAL search_path = pg_catalog; SELECT inet_client_port(),
+	current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int - count(*)
+	FROM pg_stat_get_backend_idset() i WHERE pg_stat_get_backend_dbid(i) <> 0`
+
+// Spare is a session's second connection, to a standby that is about to be promoted (PROTOCOL 16.28). It has no state, so
+// the session may change meanwhile, and Replay makes all its checks on the promoted server.
+type Spare struct {
+	*Server
+	PID  uint32
+	Port uint16
+	Room int // for further connections
+}
+
+// MayResume reports whether the session is unpinned, or may yet become so.
+func (s *Session) MayResume() bool { return !s.pinnedForever }
+
+// Rehearsal returns steps that load a backend's caches with what Replay will need.
+func (s *Session) Rehearsal() [][]byte { return s.stateSteps() }
+
+// OpenSpare logs in without involving the client, whose session may be running, and leaves the backend idle.
+func (c *Client) OpenSpare(ctx context.Context, raw net.Conn, rehearsal [][]byte) (Spare, error) {
+	twin := &Client{startupMessage: c.startupMessage, usesTLS: c.usesTLS, verifier: c.verifier, clientKey: c.clientKey, saslFinal: c.saslFinal}
+	b, err := twin.Reauthenticate(ctx, raw)
+	if err != nil {
+		return Spare{}, err
+	}
+	// A step may fail on a standby, and still succeed after its promotion.
+	if _, err := runOwn(b, slices.Concat(rehearsal...), len(rehearsal)); err != nil {
+		return Spare{}, err
+	}
+	x, err := runOwn(b, slices.Concat(encodeQuery("DISCARD ALL"), encodeQuery(spareSQL)), 2)
+	if err != nil || x.failed || len(x.rows) != 1 || len(b.Key) < 4 {
+		return Spare{}, cmp.Or(err, errors.New("the standby refuses the session's queries"))
+	}
+	s := Spare{Server: b, PID: binary.BigEndian.Uint32(b.Key)}
+	_, err = fmt.Sscan(strings.Join(x.rows[0], " "), &s.Port, &s.Room)
+	return s, err
+}

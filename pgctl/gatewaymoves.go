@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+)
+
+// loginStampSQL digests what a login reads from the shared catalogs, and finds login triggers. Row versions also show a
+// change that was undone.
+const loginStampSQL = `SELECT sum(hashtextextended(v, 0)), (SELECT min(datname::text) FROM pg_database d WHERE to_jsonb(d) @> '{"dathasloginevt": true}') FROM (
+	SELECT concat(oid, ' ', xmin, rolvaliduntil < now()) FROM pg_authid WHERE rolname NOT IN (%s, %s)
+	UNION ALL SELECT concat(roleid, ' ', member, ' ', xmin) FROM pg_auth_members
+	UNION ALL SELECT concat(setdatabase, ' ', setrole, ' ', xmin) FROM pg_db_role_setting
+	UNION ALL SELECT concat(oid, ' ', xmin) FROM pg_database) s (v)`
+
+// LoginStamp returns a value that changes with whatever decides a login: roles, databases, their settings and pg_hba.conf.
+// It fails if a login on a standby cannot stand in for one on the primary (PROTOCOL 16.28).
+func (c *GatewayClients) LoginStamp(ctx context.Context) (string, error) {
+	if c == nil {
+		return "", ErrNotRunning
+	}
+	written, loaded := c.versions()
+	if !written.open || written != loaded && c.confirm(ctx, written) != hbaInForce {
+		return "", errors.New("the rules of pg_hba.conf that are in force are unknown")
+	}
+	out, err := c.p.queryForGateway(ctx, fmt.Sprintf(loginStampSQL, conf.QuoteLiteral(c.p.opt.ReplUser), conf.QuoteLiteral(conf.LocalRole)))
+	if err != nil {
+		return "", fmt.Errorf("read roles and databases: %w", err)
+	}
+	if database := out[0][0][1]; database != "" {
+		return "", fmt.Errorf("database %q has a login trigger, which has to run on the primary", database)
+	}
+	sum := hmac.New(sha256.New, []byte(c.p.creds().Replication)) // the rules may hold secrets
+	fmt.Fprint(sum, out[0][0][0], conf.ClientRules(written.rules, c.p.opt.ReplUser))
+	return hex.EncodeToString(sum.Sum(nil)), nil
+}
+
+// Positions returns how far this server has replayed, and an LSN beyond which its readers have seen nothing. On a standby
+// that is what it has received: a commit is visible a moment before it counts as replayed.
+func (c *GatewayClients) Positions(ctx context.Context) (replayed, end cluster.LSN, err error) {
+	if c == nil {
+		return 0, 0, ErrNotRunning
+	}
+	out, err := c.p.queryForGateway(ctx, "SELECT pg_last_wal_replay_lsn(), CASE WHEN pg_is_in_recovery() THEN pg_last_wal_receive_lsn() ELSE pg_current_wal_flush_lsn() END")
+	if err != nil {
+		return 0, 0, fmt.Errorf("read the position of replay: %w", err)
+	}
+	replayed = parseLSN(out[0][0][0])
+	return replayed, max(replayed, parseLSN(out[0][0][1])), nil
+}
+
+// passthroughTTL spares each update to a gateway a look at the configuration files.
+const passthroughTTL = 2 * time.Second
+
+type passthroughNeed struct {
+	needed bool
+	at     time.Time
+}
+
+// NeedPassthrough reports whether clients may rely on a login or a TLS connection that ends at this Postgres itself.
+func (c *GatewayClients) NeedPassthrough() bool {
+	if c == nil {
+		return false
+	}
+	last := c.passthrough.Load()
+	if last != nil && time.Since(last.at) < passthroughTTL {
+		return last.needed
+	}
+	written, _ := c.versions()
+	needed := c.p.OwnCertificates() != "" || c.p.config.UserSettings()["ssl_ca_file"] != "" ||
+		slices.ContainsFunc(written.rules, conf.HBARule.NeedsPassthrough) || !written.open && last != nil && last.needed
+	c.passthrough.Store(&passthroughNeed{needed, time.Now()})
+	return needed
+}
