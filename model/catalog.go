@@ -76,6 +76,8 @@ func withEvidence(w *World) { w.Name, w.Evidence, w.Epochs = "evidence", true, 2
 
 func suspends(w *World) { w.Name, w.Suspend, w.Epochs = "suspension", true, 2 }
 
+func withSpares(w *World) { w.Name, w.Spares, w.Crashes = "spares", true, 0 }
+
 func withRollback(w *World) { w.Name, w.Rollbacks, w.Crashes, w.Epochs = "volume set back", 1, 2, 2 }
 
 // Mutants are those that must yield a counterexample.
@@ -127,6 +129,8 @@ func Mutants() []Row {
 		{IncarnationReused, "incarnation reused to grant", "1.3", world(wiped), i2},
 		{OldBootAccepted, "older boot number accepted", "1.13", world(withRollback), lost},
 		{FloorForgotten, "floor forgotten", "8.4", world(twoWritesTwoCrashes), i1},
+		{SpareUsedAtPromotion, "spare used before admission", "5.7.e, 16.28", world(withSpares), i5},
+		{SpareUsedUnconfirmed, "spare used on an earlier report", "16.4, 16.28", world(withSpares), violationSet(brokenGate)},
 	}
 }
 
@@ -154,6 +158,7 @@ func Worlds() []World {
 		{Name: "set of two", Nodes: 3, Set: 3, Epochs: 3, Lag: 4, Crashes: 1, Writes: 1},
 		{Name: "evidence", Nodes: 3, Set: 7, Epochs: 2, Lag: 4, Crashes: 1, Writes: 1, Evidence: true},
 		{Name: "suspension", Nodes: 3, Set: 7, Epochs: 2, Lag: 4, Crashes: 1, Writes: 1, Evidence: true, Suspend: true},
+		{Name: "spares", Nodes: 3, Set: 7, Epochs: 2, Lag: 3, Crashes: 1, Writes: 1, Spares: true},
 		{Name: "set of one grows", Nodes: 3, Set: 1, Epochs: 2, Lag: 4, Crashes: 1, Writes: 1, Changes: 1},
 		{Name: "set of two changes", Nodes: 3, Set: 3, Epochs: 2, Lag: 3, Crashes: 0, Writes: 1, Changes: 1, Reverts: 1},
 		{Name: "set of two changes, and a crash", Nodes: 3, Set: 3, Epochs: 2, Lag: 3, Crashes: 1, Writes: 1, Changes: 1},
@@ -169,6 +174,7 @@ func Worlds() []World {
 func LargeWorlds() []World {
 	return []World{
 		{Name: "three, two writes", Nodes: 3, Set: 7, Epochs: 3, Lag: 4, Crashes: 1, Writes: 2},
+		{Name: "spares", Nodes: 3, Set: 7, Epochs: 3, Lag: 4, Crashes: 0, Writes: 1, Spares: true},
 		{Name: "three, two crashes", Nodes: 3, Set: 7, Epochs: 3, Lag: 4, Crashes: 2, Writes: 1},
 		{Name: "set of two", Nodes: 3, Set: 3, Epochs: 3, Lag: 4, Crashes: 2, Writes: 2},
 		{Name: "set of two changes", Nodes: 3, Set: 3, Epochs: 2, Lag: 4, Crashes: 1, Writes: 1, Changes: 2, Reverts: 1},

@@ -19,6 +19,7 @@ const (
 	brokenI14                         // a change began before the last one was finished
 	brokenSwitch                      // the winner is not at the position at which it was elected
 	brokenLease                       // clients read or commit outside a lease
+	brokenGate                        // a client has a session on a server that has not admitted it
 	violations
 )
 
@@ -35,6 +36,7 @@ func (v violation) String() string {
 		"I14: a step of membership before the barrier of the one before",
 		"5.6.c: the winner's WAL is not the one that was elected",
 		"4.5.a: a primary serves clients without a lease",
+		"16.28: a client can read or commit on a server that has not admitted clients",
 	}[v]
 }
 
@@ -144,6 +146,7 @@ func (m *Model) afterAction(was, s *state) {
 		if n.up == 0 {
 			continue
 		}
+		m.checkSpare(s, i)
 		if n.grants|n.oldGrants != 0 && m.leased(s, i) {
 			holders++
 		}

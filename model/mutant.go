@@ -67,6 +67,8 @@ const (
 	OldBootAccepted
 	VotersConfirmedAtOnce
 	FloorForgotten
+	SpareUsedAtPromotion
+	SpareUsedUnconfirmed
 	mutants
 )
 

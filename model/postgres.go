@@ -113,7 +113,9 @@ func (m *Model) promote(s *state, i int) bool {
 	n.promise = max(n.promise, v.epoch)
 	n.wal[n.n] = newRecord(v.timeline, cluster.Epoch(v.epoch))
 	n.n++
+	spare := n.spare
 	m.readWrite(s, i)
+	n.spare = spare
 	return true
 }
 
@@ -250,7 +252,7 @@ func (m *Model) rewind(s *state, i int) bool {
 			n.floorTL, n.floorN = uint8(cut.Timeline), uint8(cut.LSN)
 		}
 	}
-	n.pg, n.n = pgDown, 1
+	n.pg, n.n, n.spare = pgDown, 1, spareNone
 	n.wal = [maxWAL]record{w.wal[0]}
 	return true
 }

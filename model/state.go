@@ -99,6 +99,8 @@ type node struct {
 	ack           [maxNodes]uint8 // as primary: how many records each container has acknowledged
 	wal           [maxWAL]record  // durable
 	suspended     uint8           // its Postgres is stopped for lack of a lease (4.5.a)
+	spare         uint8           // a gateway's session that the gate does not end (16.28)
+	confirmed     uint8           // its report that it serves may reach that gateway, however late; outlasts a crash
 }
 
 const (
@@ -134,7 +136,7 @@ func samePrefix(a, b *[maxWAL]record, n uint8) bool {
 // stop ends Postgres, and with it everything that only a primary has.
 func (n *node) stop() {
 	n.pg, n.gate, n.list, n.k, n.barrier, n.restored, n.flushed, n.ack = pgDown, 0, 0, 0, 0, 0, 0, [maxNodes]uint8{}
-	n.suspended = 0
+	n.suspended, n.spare = 0, spareNone
 }
 
 // die ends PID 1. Everything that is not durable is lost.

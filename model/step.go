@@ -38,6 +38,8 @@ const (
 	doConfirm              // a confirms the newest voters, because it has a lease from them
 	doRollback             // a's volume is set back to an older copy
 	doFence                // mutants only: the second half of a fence
+	doSpare                // a gateway logs in at the standby a, and vouches for that session
+	doAdopt                // it gives that session to a client
 )
 
 // action packs kind, a and b.
@@ -139,6 +141,10 @@ func (m *Model) nodeSuccessors(s *state, i int) {
 	one(doReload, m.reload)
 	one(doSettle, m.settle)
 	one(doConfirm, m.confirm)
+	if m.Spares {
+		one(doSpare, m.openSpare)
+		one(doAdopt, m.adoptSpare)
+	}
 }
 
 // canCommit reports whether raft can commit an entry now: a majority of the newest voters must be up. Each node may

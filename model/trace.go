@@ -208,6 +208,10 @@ func (m *Model) describeChangeStep(was, s *state, k kind, i, b int) string {
 		return fmt.Sprintf("%s has a lease of the voters %s and confirms them", who, m.names(p.voters))
 	case doRollback:
 		return fmt.Sprintf("the volume of %s is set back to an old copy %s", who, describeWAL(&s.nodes[i]))
+	case doSpare:
+		return fmt.Sprintf("a gateway logs in at %s, and vouches for that session", who)
+	case doAdopt:
+		return fmt.Sprintf("the gateway gives its session on %s to a client", who)
 	default:
 		return fmt.Sprintf("%s ends its WAL receiver", who)
 	}

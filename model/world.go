@@ -29,6 +29,7 @@ type World struct {
 	SameBoot  bool   // that copy may have been made in the node's current boot
 	Evidence  bool   // nodes can have evidence of a death
 	Suspend   bool   // a lapsed lease suspends Postgres, which doubles the states; otherwise it is killed at once
+	Spares    bool   // gateways log in at standbys ahead of their promotion
 	Skip      uint32 // kinds of actions that never happen, which makes the search for a known counterexample shorter
 }
 
@@ -49,6 +50,9 @@ func (w World) bounds() string {
 	}
 	if w.Evidence {
 		s += ", evidence"
+	}
+	if w.Spares {
+		s += ", spares"
 	}
 	if w.Suspend {
 		s += ", suspension"

@@ -39,7 +39,8 @@ type simGateway struct {
 
 	keptClients []*keptClient
 	outcomes    xactOutcomes
-	open        int // transactions of kept clients
+	open        agent.OpenTransactions // of kept clients, as last reported
+	adopted     int                    // spares that have got a client
 }
 
 // gatewayLink is the link to one run of a node's container.
@@ -61,8 +62,9 @@ type gatewayClient struct {
 	connected    bool
 	transactions int // how many it has sent
 
-	kept *keptClient    // the kept client that owns this connection; nil: a client that disconnects with its server
-	at   gateway.Target // of a kept client
+	kept  *keptClient    // the kept client that owns this connection; nil: a client that disconnects with its server
+	at    gateway.Target // of a kept client
+	spare spare          // that it arrived with, until another server is dialled
 }
 
 func newSimGateway(w *World) *simGateway {
@@ -173,7 +175,7 @@ func (e *simGateway) sendUpdate(i int, k *gatewayLink) {
 		if l.m == nil {
 			return
 		}
-		news := gateway.NodeUpdate{Answer: k.asked}
+		news := gateway.NodeUpdate{Answer: k.asked, Moves: true}
 		if l.step(agent.Tick{}); l.dead {
 			return
 		}
@@ -181,6 +183,7 @@ func (e *simGateway) sendUpdate(i int, k *gatewayLink) {
 		e.deliver(i, k, e.us(50, 500), func() {
 			k.heardAt, k.epoch, e.newest = e.w.now, news.Epoch, max(e.newest, news.Epoch)
 			e.step(gateway.UpdateReceived{Node: l.n.name, Link: k.id, News: news})
+			e.reviewSpares()
 			for _, g := range e.clients {
 				if g.connected && g.epoch < e.newest {
 					e.w.check.fail("16.5", "a session of epoch %d continues although the gateway knows epoch %d", g.epoch, e.newest)
@@ -220,6 +223,7 @@ func (e *simGateway) step(ev gateway.Event) {
 			e.connect(e.clients[a.Client], a)
 		case gateway.Forward:
 			g := e.clients[a.Client]
+			e.checkSpare(g.spare)
 			if g.connected = true; g.kept != nil {
 				g.kept.onServerReady(g.servers[g.try])
 			} else {
@@ -234,14 +238,14 @@ func (e *simGateway) step(ev gateway.Event) {
 }
 
 // addClient is a new client. One that gets no server in time reconnects.
-func (e *simGateway) addClient() { e.accept() }
+func (e *simGateway) addClient() { e.accept(spare{}) }
 
 // accept is a new connection to the gateway.
-func (e *simGateway) accept() *gatewayClient {
+func (e *simGateway) accept(s spare) *gatewayClient {
 	e.last++
-	g := &gatewayClient{id: e.last, servers: map[int]*postgres{}}
+	g := &gatewayClient{id: e.last, spare: s, servers: map[int]*postgres{}}
 	e.clients[g.id] = g
-	e.step(gateway.ClientArrived{Client: g.id, From: "client"})
+	e.step(gateway.ClientArrived{Client: g.id, From: "client", Spare: s.at})
 	e.after(gatewayWait, func() {
 		if !g.connected {
 			e.closeClient(g)
@@ -268,6 +272,12 @@ func (e *simGateway) closeClient(g *gatewayClient) {
 func (e *simGateway) connect(g *gatewayClient, a gateway.Dial) {
 	i := slices.IndexFunc(e.w.nodes, func(n *node) bool { return n.name == a.To.Node })
 	g.try, g.epoch, g.at = a.Try, e.links[i].epoch, a.To
+	if a.Spare {
+		g.servers[a.Try] = g.spare.p
+		e.after(e.us(10, 100), func() { e.step(gateway.Connected{Client: g.id, Try: a.Try}) })
+		return
+	}
+	g.spare = spare{}
 	e.w.after(e.us(50, 2000), func() {
 		switch l := e.w.nodes[i].life; {
 		case e.cut[i]:

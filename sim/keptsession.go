@@ -19,6 +19,7 @@ type keptClient struct {
 	s      *pgsession.Session
 	g      *gatewayClient // its connection to a server; nil: none
 	to     *backend
+	spare  spare
 	todo   []string // what is left of its transaction
 	id     uint64   // of that
 	next   []byte   // not sent yet
@@ -79,7 +80,7 @@ func (t *keptClient) push() {
 	switch {
 	case t.next == nil && t.resend == nil, t.waits:
 	case t.g == nil:
-		t.g = t.e.accept()
+		t.g = t.e.accept(t.takeSpare())
 		t.g.kept = t
 	case !t.g.connected: // onServerReady continues
 	case t.resend != nil:
@@ -224,10 +225,13 @@ func (t *keptClient) checkAnswer(code string, state byte) {
 
 // reportOpenTransactions tells the nodes how many transactions are open (PROTOCOL 10.1.c).
 func (t *keptClient) reportOpenTransactions() {
-	n := 0
+	var n agent.OpenTransactions
 	for _, o := range t.e.keptClients {
 		if o.s.InTransaction() {
-			n++
+			n.Transactions++
+		}
+		if o.spare.p == nil {
+			n.Unprepared++
 		}
 	}
 	if n == t.e.open {
@@ -238,7 +242,7 @@ func (t *keptClient) reportOpenTransactions() {
 		if k != nil {
 			k.to.after(byAgent, t.e.us(50, 500), func() {
 				if k.to.m != nil {
-					k.to.step(agent.OpenTransactions{Transactions: n})
+					k.to.step(n)
 				}
 			})
 		}

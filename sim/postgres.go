@@ -101,13 +101,14 @@ type upstreamFile struct {
 
 // postgres is a running postmaster and its children.
 type postgres struct {
-	w    *World
-	l    *container
-	d    *dataDir
-	rw   bool
-	gate bool // open
-	dead bool
-	stop bool // shutting down: takes no more writes
+	w        *World
+	l        *container
+	d        *dataDir
+	rw       bool
+	gate     bool // open
+	admitted bool // it has been open
+	dead     bool
+	stop     bool // shutting down: takes no more writes
 	// refuses: clients' transactions are read-only
 	refuses bool
 	// orphaned: the postmaster is dead, its backends live on (PROTOCOL 4.5.b)

@@ -320,7 +320,7 @@ func (j *job) admit() {
 		j.finish(agent.Result{}, errNotRunning)
 		return
 	}
-	p.gate = true
+	p.gate, p.admitted = true, true
 	j.l.note("gate open: epoch %d", p.epoch)
 	j.l.w.check.admitted(p)
 	j.finish(agent.Result{}, nil)
