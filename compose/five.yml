@@ -19,6 +19,8 @@ x-node: &node # as in docker-compose.yml: make your changes in both
     PGQUORUM_SECRET_FILE: /run/secrets/pgquorum_secret
     PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
     PGQUORUM_GATEWAY_HBA: ${PGQUORUM_GATEWAY_HBA:-}
+    PGQUORUM_NOTIFY: ${PGQUORUM_NOTIFY:-}
+    PGQUORUM_NOTIFY_ALIVE: ${PGQUORUM_NOTIFY_ALIVE:-}
     PGQUORUM_DRAIN: ${PGQUORUM_DRAIN:-}
     PGQUORUM_PEERS: pg1,pg2,pg3,pg4,pg5
     PGQUORUM_BACKUP: ${PGQUORUM_BACKUP:-}
