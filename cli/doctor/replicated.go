@@ -52,5 +52,5 @@ func describeSameness(c status.Config, nodes []string) string {
 	for _, x := range c.Differences {
 		names = append(names, x.Name)
 	}
-	return fmt.Sprintf("%s have the cluster's configuration, with values of their own for %s: see pgquorum config diff", strings.Join(nodes, ", "), strings.Join(names, ", "))
+	return fmt.Sprintf("%s have the cluster's configuration, but some have values of their own for %s: see pgquorum config diff", strings.Join(nodes, ", "), strings.Join(names, ", "))
 }

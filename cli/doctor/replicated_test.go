@@ -12,7 +12,7 @@ import (
 func TestReplicatedSettings(t *testing.T) {
 	for want, change := range map[string]func(*status.Doc, map[string]NodeFacts){
 		"ok the same on pg1, pg2, pg3": func(*status.Doc, map[string]NodeFacts) {},
-		"ok pg1, pg2, pg3 have the cluster's configuration, with values of their own for work_mem": func(d *status.Doc, answers map[string]NodeFacts) {
+		"ok pg1, pg2, pg3 have the cluster's configuration, but some have values of their own for work_mem": func(d *status.Doc, answers map[string]NodeFacts) {
 			d.Config.Differences, answers["pg3"].Settings["work_mem"] = []status.Difference{{Name: "work_mem"}}, "1MB"
 		},
 		"ok the same on pg1, pg2, pg3. Pending until pgquorum restart: wal_level": func(d *status.Doc, _ map[string]NodeFacts) {
