@@ -276,3 +276,16 @@ func TestUpgradeIsNoLoss(t *testing.T) {
 		}
 	})
 }
+
+// TestBackupCountsDuringItsRestoreTest: the job has stored the first base backup, and goes on.
+func TestBackupCountsDuringItsRestoreTest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newFullLab(t, newAgeKey()).nodes[0]
+		state, _ := a.currentState()
+		sched := &baseScheduler{key: state.shipperKey(), job: 1, assignee: state.Self}
+		sched.listedAt, sched.dueAt = time.Now().Add(-2*auditAgain), time.Now().Add(auditInterval)
+		if err := a.schedule(t.Context(), sched, state); err != nil || sched.job != 1 || sched.since.IsZero() {
+			t.Errorf("job %d, restorable since %s: %v", sched.job, sched.since, err)
+		}
+	})
+}

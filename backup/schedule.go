@@ -117,6 +117,10 @@ func (a *Archiver) schedule(ctx context.Context, sched *baseScheduler, state Clu
 	if ended && sched.listErr == nil || state.Asked != sched.askedAtAudit {
 		sched.dueAt, sched.askedAtAudit = time.Time{}, state.Asked
 	}
+	// The backup that ends an unrestorable time counts before its restore test has ended, which can take hours.
+	if sched.job != 0 && sched.since.IsZero() && sched.listErr == nil && time.Since(sched.listedAt) > auditAgain {
+		sched.dueAt = time.Time{}
+	}
 	if err := a.auditIfDue(ctx, &sched.auditor, state); err != nil || sched.listedAt.IsZero() {
 		return err
 	}
