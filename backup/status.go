@@ -38,7 +38,7 @@ func (a *Archiver) problemsLocked() (l cluster.Problems) {
 	l.Add(cluster.ProblemBackupUntested, cluster.SeverityError, t.testOverdue, runTest)
 	l.Add("backup_config_behind", cluster.SeverityError, t.config, "")
 	l.Add("backup_store_behind", cluster.SeverityError, t.store, "")
-	l.Add("backup_window_shortened", cluster.SeverityWarning, t.shortened, "Unless the bucket had an outage, find out what deletes objects there")
+	l.Add(cluster.ProblemBackupWindow, cluster.SeverityWarning, t.shortened, "Unless the bucket had an outage, find out what deletes objects there")
 	l.Add("backup_key_differs", cluster.SeverityWarning, keyDifference(a.Node, a.status.Key, a.state.Standbys), "Give all nodes the same PGQUORUM_BACKUP_KEY")
 	for i := range l {
 		l[i].Summary = "backups: " + l[i].Summary

@@ -15,6 +15,7 @@ type ProblemCode string
 const (
 	ProblemUnclassified   ProblemCode = "unclassified" // the Trouble of an older node
 	ProblemNoPrimary      ProblemCode = "no_primary"
+	ProblemBackupWindow   ProblemCode = "backup_window_shortened"
 	ProblemNotRedundant   ProblemCode = "not_redundant"
 	ProblemCommitsWait    ProblemCode = "commits_wait"
 	ProblemReadOnly       ProblemCode = "read_only"

@@ -23,7 +23,9 @@ const (
 // problemConditions returns a condition for each code that is among the serious problems, was reported, or is being
 // timed. unknown are the subjects whose problems may go on unseen.
 func problemConditions(problems cluster.Problems, unknown []string, l ledger, timed clocks) (all []condition) {
-	problems = slices.DeleteFunc(slices.Clone(problems), func(p cluster.Problem) bool { return !p.Serious() })
+	problems = slices.DeleteFunc(slices.Clone(problems), func(p cluster.Problem) bool {
+		return !p.Serious() && p.Code != cluster.ProblemBackupWindow // only a warning because nothing can repair it
+	})
 	codes := map[cluster.ProblemCode]bool{}
 	for _, p := range problems {
 		codes[p.Code] = true
