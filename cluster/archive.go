@@ -121,6 +121,8 @@ type Archive struct {
 	Trouble string `json:"trouble,omitempty"` // the first serious one of Problems
 
 	Problems *Problems `json:"problems,omitempty"` // a pointer, which keeps Archive comparable; the list is never changed
+
+	Inquiry *PageInquiry `json:"inquiry,omitempty"` // for this node's PID 1
 }
 
 // AllProblems returns a copy of Problems.

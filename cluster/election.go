@@ -162,7 +162,10 @@ func (t *Tally) penalty(inc Incarnation) int {
 	return p.Status.CandidatePenalty()
 }
 
-const maxPenalty = 1000 // above any number of differences in a status
+const (
+	damagePenalty = 500 // above any number of differences in a status (PROTOCOL 24.4)
+	maxPenalty    = 1000
+)
 
 // ignoredPositions returns the nodes whose position is treated as unknown, with the reason. WAL that only such a node
 // holds would keep the others from serving. None of it was acknowledged: the other reports cover the durability set by
@@ -410,13 +413,13 @@ func (t *Tally) awaitsTarget() bool {
 
 // mayReplaceWinner reports whether the winner's versions differ from those that wrote the data, and the taker is less
 // than a segment behind. Both must be running: a start would cost more than the versions are worth. A missing library
-// on the winner justifies a longer, but bounded, wait.
+// or damage on the winner justifies a longer, but bounded, wait.
 func (t *Tally) mayReplaceWinner() bool {
 	w, n := t.winner, t.taker
 	if w == nil || n == nil || w.Inc == t.State.Election.Target {
 		return false
 	}
-	if t.penalty(w.Inc) == maxPenalty {
+	if t.penalty(w.Inc) == maxPenalty || t.penalty(w.Inc) >= damagePenalty && t.penalty(n.Inc) < damagePenalty {
 		return t.EnoughFor < LacksWait
 	}
 	return t.penalty(w.Inc) > 0 && w.Running && n.Running && t.EnoughFor < ReplaceWait && n.Position.LSN+SegmentBytes > w.Position.LSN

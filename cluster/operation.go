@@ -17,6 +17,7 @@ const (
 	OpBackup      Op = "backup"
 	OpUpgrade     Op = "upgrade"
 	OpReindex     Op = "reindex"
+	OpVerify      Op = "verify"
 	OpMakeRoom    Op = "make-room"
 
 	OpFailover Op = "failover"

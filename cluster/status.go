@@ -88,6 +88,9 @@ type Status struct {
 
 	NextXID uint64      `json:"next_xid,omitempty"` // as primary: the ID after that of the newest finished transaction; zero: not known
 	Stale   StaleChecks `json:"stale,omitzero"`
+
+	Scrub  Scrub  `json:"scrub,omitzero"`
+	Repair Repair `json:"repair,omitzero"`
 }
 
 // StaleChecks are the checks of a running Postgres that have had no result for too long. Only reports depend on them,
@@ -106,6 +109,9 @@ func (s *Status) CandidatePenalty() int {
 	n := len(s.Differs) + len(s.Unready)
 	if s.Disk.Short != "" {
 		n++
+	}
+	if s.Damaged() {
+		n += damagePenalty
 	}
 	return n
 }

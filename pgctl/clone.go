@@ -135,6 +135,9 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	if src.External != nil && src.External.Slot != "" {
 		mapping = append(mapping, "--slot="+src.External.Slot)
 	}
+	if src.Scrubbed {
+		mapping = append(mapping, "--no-verify-checksums")
+	}
 	if err == nil {
 		err = p.runBaseBackup(ctx, env, id, plan, mapping, src.External == nil, progress)
 	}
@@ -306,7 +309,7 @@ func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.S
 		return cause
 	}
 	if strings.Contains(fmt.Sprint(err), "checksum") {
-		return fmt.Errorf("the data of the source node is corrupt, and its log names the file (docs/guides/troubleshooting.md#a-file-is-damaged): %w", err)
+		return fmt.Errorf("the data of the source node is corrupt, and its log names the file (docs/guides/troubleshooting.md#a-page-is-damaged): %w", err)
 	}
 	if err != nil {
 		return err

@@ -124,9 +124,10 @@ type Postgres struct {
 	dir         *datadir.Dir
 	tablespaces *tablespace.Manager
 	config      *pgconfig.Manager
-	env         []string      // of the postmaster
-	imageMajor  int           // major version of the image's postgres
-	rowsLimit   time.Duration // time limit for exporting discarded rows; tests raise it
+	env         []string          // of the postmaster
+	imageMajor  int               // major version of the image's postgres
+	rowsLimit   time.Duration     // time limit for exporting discarded rows; tests raise it
+	complaints  chan cluster.Page // damage.go
 
 	credentials atomic.Pointer[Credentials] // nil: not set yet
 	borrowed    atomic.Pointer[string]      // borrowedrole.go
@@ -166,7 +167,7 @@ func New(opt Options) (*Postgres, error) {
 	}
 	setDefaults(&opt)
 	p := &Postgres{
-		opt: opt, rowsLimit: rowsLimit,
+		opt: opt, rowsLimit: rowsLimit, complaints: make(chan cluster.Page, 8),
 		supervisor: supervisor{exits: make(chan Exit, 16)},
 		sessions:   sessionPool{templateLogin: make(chan struct{}, 1), passwordLookup: make(chan struct{}, 1)},
 		fencer:     fencer{killAfter: killAfter},

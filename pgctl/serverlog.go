@@ -26,6 +26,7 @@ const (
 type logTail struct {
 	out            io.Writer
 	cancelMessages []string // that message, in each language the log may use
+	pages          pageComplaints
 
 	mu          sync.Mutex
 	recent      []string
@@ -60,6 +61,7 @@ func (t *logTail) Write(b []byte) (int, error) {
 		if !isLoginRejection(text) {
 			t.recent = append(t.recent, text)
 		}
+		t.pages.read(text)
 		for _, message := range t.cancelMessages {
 			if before, found := strings.CutSuffix(text, message); found && strings.Index(before, ":  ") == len(before)-3 { // and not quoted by a client
 				t.cancelled++
@@ -98,15 +100,15 @@ var loginRejection = regexp.MustCompile(`FATAL:  (the database system is |\w+ au
 // waitCancelled is logged when a client cancels a commit that waits for synchronous replication.
 const waitCancelled = "canceling wait for synchronous replication due to user request"
 
-// cancelMessages returns waitCancelled in English and in the language of the server log.
-func (p *Postgres) cancelMessages(bin string) []string {
+// translations returns a message in English and in the language of the server log.
+func (p *Postgres) translations(bin, message string) []string {
 	lc := p.config.UserSettings()["lc_messages"]
 	for _, name := range []string{"LC_ALL", "LC_MESSAGES", "LANG"} {
 		lc = cmp.Or(lc, proc.Getenv(p.env, name))
 	}
-	messages := []string{waitCancelled}
+	messages := []string{message}
 	of := logmsg.Params{Bin: bin, Major: p.major(), LC: lc, Env: func(name string) string { return proc.Getenv(p.env, name) }}
-	if text := logmsg.Translate(of, waitCancelled); text != "" {
+	if text := logmsg.Translate(of, message); text != "" {
 		messages = append(messages, text)
 	}
 	return messages

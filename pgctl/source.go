@@ -26,6 +26,8 @@ type Source struct {
 
 	GivenUp bool // a clone may delete the old data first, if both do not fit (PROTOCOL 8.5.a)
 
+	Scrubbed bool // the state of its pages is known, so a wrong checksum does not end a clone (PROTOCOL 24.6)
+
 	External *ExternalSource // nil: it is a member
 
 	Fork discarded.Fork // what this node wrote after it is saved for the operator

@@ -159,7 +159,8 @@ func (p *Postgres) spawnPostmaster(s *server) (*proc.Child, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.tail.cancelMessages = p.cancelMessages(of.Bin)
+	s.tail.cancelMessages = p.translations(of.Bin, waitCancelled)
+	s.tail.pages = newPageComplaints(func(message string) []string { return p.translations(of.Bin, message) }, p.complaints)
 	args, user := p.Args(), p.config.UserSettings()
 	if s.preload, s.clusterName = user["shared_preload_libraries"], procfs.SanitizeClusterName(user["cluster_name"]); s.clusterName != user["cluster_name"] {
 		args = append(args, "-c", "cluster_name="+s.clusterName)

@@ -20,12 +20,12 @@ type Major struct {
 }
 
 // ControlLayout has the offsets in pg_control that have changed between versions.
-type ControlLayout struct{ CheckpointTime, MinRecoveryPoint, MaxConnections, WALBlockSize, MockNonce, CRC int }
+type ControlLayout struct{ CheckpointTime, MinRecoveryPoint, MaxConnections, BlockSize, WALBlockSize, Checksums, MockNonce, CRC int }
 
 var (
-	control13 = ControlLayout{104, 136, 180, 224, 256, 288}
-	control18 = ControlLayout{104, 136, 180, 224, 257, 292}
-	control19 = ControlLayout{112, 144, 188, 236, 273, 308}
+	control13 = ControlLayout{104, 136, 180, 216, 224, 252, 256, 288}
+	control18 = ControlLayout{104, 136, 180, 216, 224, 252, 257, 292}
+	control19 = ControlLayout{112, 144, 188, 224, 236, 268, 273, 308}
 )
 
 // table is in ascending order. Debian has no 14, so 13 is here to test what the two have in common.

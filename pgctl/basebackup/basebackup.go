@@ -48,6 +48,11 @@ type Estimator interface {
 	Estimate(bytes int64)
 }
 
+// PageChecker is a Sink that may check the pages itself. A wrong checksum then does not end the backup.
+type PageChecker interface {
+	ChecksPages() bool
+}
+
 // Run takes a base backup, optionally with its WAL. It returns the WAL range that recovery needs to reach consistency,
 // and the server's shared_preload_libraries.
 func Run(ctx context.Context, s Server, withWAL bool, to Sink) (start, end cluster.Position, libraries string, err error) {
@@ -85,14 +90,19 @@ func connect(ctx context.Context, s Server) (*pgconn.PgConn, error) {
 
 func streamBackup(ctx context.Context, conn *pgconn.PgConn, withWAL bool, to Sink) (start, end cluster.Position, err error) {
 	r := responseReader{to: to}
+	checker, ok := to.(PageChecker)
+	verify := !ok || !checker.ChecksPages()
 	handle, command := r.handleMessage, fmt.Sprintf(
-		"BASE_BACKUP (LABEL 'pgquorum', CHECKPOINT 'fast', WAIT false, MANIFEST 'yes', TABLESPACE_MAP true, PROGRESS true, WAL %t)", withWAL)
+		"BASE_BACKUP (LABEL 'pgquorum', CHECKPOINT 'fast', WAIT false, MANIFEST 'yes', TABLESPACE_MAP true, PROGRESS true, WAL %t, VERIFY_CHECKSUMS %t)", withWAL, verify)
 	major, err := kit.ParseMajor(" " + conn.ParameterStatus("server_version"))
 	if err != nil {
 		return start, end, err
 	}
 	if !pgmajors.BackupTargets.In(major) {
 		handle, command = (&legacyReader{responseReader: &r}).handleMessage, legacyCommand(withWAL)
+		if !verify {
+			command += " NOVERIFY_CHECKSUMS"
+		}
 	}
 	conn.Frontend().SendQuery(&pgproto3.Query{String: command})
 	if err := conn.Frontend().Flush(); err != nil {

@@ -57,6 +57,10 @@ type Control struct {
 	WALBlockSize   uint32
 	WALSegmentSize uint32
 
+	BlockSize     uint32
+	SegmentBlocks uint32 // in each file of a relation
+	DataChecksums bool
+
 	MockNonce [32]byte // from which Postgres derives the SCRAM salt of a role that has none
 
 	Limits map[string]int // the parameters that a hot standby needs at least as high as its primary
@@ -124,6 +128,8 @@ func ParseControl(b []byte) (Control, error) {
 	c.MinRecoveryTimeline = cluster.Timeline(le.Uint32(b[at.MinRecoveryPoint+8:]))
 	c.WALBlockSize = le.Uint32(b[at.WALBlockSize:])
 	c.WALSegmentSize = le.Uint32(b[at.WALBlockSize+4:])
+	c.BlockSize, c.SegmentBlocks = le.Uint32(b[at.BlockSize:]), le.Uint32(b[at.BlockSize+4:])
+	c.DataChecksums = le.Uint32(b[at.Checksums:]) == 1 // higher values: they are being turned on or off
 	copy(c.MockNonce[:], b[at.MockNonce:])
 	c.Limits = map[string]int{}
 	for i, name := range []string{"max_connections", "max_worker_processes", "max_wal_senders", "max_prepared_transactions", "max_locks_per_transaction"} {
