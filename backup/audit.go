@@ -37,6 +37,7 @@ type findings struct {
 	gap      cluster.LSN  // the first missing segment after the last of bases; zero: none
 	missing  string       // the first object that a restore of the newest commits lacks
 	since    time.Time    // the start of the window for point-in-time recovery; zero: there is none
+	damaged  string       // the key of the newest base backup with damaged pages
 	lastTest restoreTest
 	keyUsed  keyRecord
 
@@ -47,6 +48,9 @@ type findings struct {
 // judge compares a repository with what was stored there before it was listed.
 func judge(s inventory, want shipped, config []cluster.ConfigVersion) findings {
 	f := findings{bases: s.bases, lostFile: s.lostFile, missing: s.lostFile}
+	if all := s.folder(damagedFolder); len(all) > 0 {
+		f.damaged = all[len(all)-1].Key
+	}
 	tail := s.lineage.segmentNo(want.sent)
 	f.lostTail = want.sent > s.lineage.segmentStart(tail) && !s.hasSegment(s.lineage.segmentName(tail))
 	f.reship = f.lostTail || s.lostVersion(want, config)

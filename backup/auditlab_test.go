@@ -191,6 +191,9 @@ func (l *auditLab) tick() {
 					Made: r.Made, Doing: r.Doing, Failed: r.Failed, Oldest: r.Oldest, Key: r.Key})
 			}
 		}
+		if q := n.report().Inquiry; q != nil {
+			s.Judged = *q
+		}
 		if have, _ := n.currentState(); !reflect.DeepEqual(have, s) {
 			n.SetState(s)
 		}

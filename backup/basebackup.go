@@ -3,6 +3,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -34,6 +35,8 @@ type BaseBackup struct {
 	Line    Facts           `json:"line,omitzero"`
 	History cluster.History `json:"history,omitempty"` // of End.Timeline
 	Key     string          `json:"key,omitempty"`     // how the public key ends that it is encrypted with
+
+	Damage cluster.Pages `json:"damage,omitempty"` // the first damaged pages
 }
 
 // Archive is one tar file of a base backup: the data directory, or one tablespace.
@@ -98,12 +101,13 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 		return err
 	}
 	defer func() {
-		if err != nil { // repeated attempts would fill the bucket
+		if err != nil && !errors.Is(err, errDamaged) { // repeated attempts would fill the bucket
 			err = errors.Join(err, repo.deleteIncomplete(ctx, baseID(a.Node, when)))
 		}
 	}()
 	steps := progress.Report(time.Now, doing, a.Log)
-	b, err := repo.uploadBaseBackup(ctx, a.Node, state.Server, when, steps.Begin("copying the data"))
+	check := a.newPageCheck()
+	b, err := repo.uploadBaseBackup(ctx, a.Node, state.Server, when, check, steps.Begin("copying the data"))
 	if err != nil {
 		return err
 	}
@@ -119,7 +123,7 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 		return state.lineage(repo), err
 	}
 	verified := steps.Begin("verifying the base backup")
-	if err := repo.commitBaseBackup(ctx, &b, archived, func(bytes int64) { verified(bytes, b.Bytes) }); err != nil {
+	if err := repo.commitBaseBackup(ctx, &b, check, archived, func(bytes int64) { verified(bytes, b.Bytes) }); err != nil {
 		return err
 	}
 	a.Log.Info("base backup completed and verified", "id", b.ID, "data", cluster.ApproxSize(uint64(b.Bytes)),
@@ -167,14 +171,19 @@ func (a *Archiver) awaitWAL(ctx context.Context, consistent, flushed cluster.LSN
 }
 
 // commitBaseBackup verifies a base backup, and only then writes its metadata.
-func (repo *Repository) commitBaseBackup(ctx context.Context, b *BaseBackup, archived walWait, progress func(bytes int64)) error {
+func (repo *Repository) commitBaseBackup(ctx context.Context, b *BaseBackup, check *pageCheck, archived walWait, progress func(bytes int64)) (err error) {
 	if err := repo.reencryptVersions(ctx, b.Began); err != nil {
 		return err
 	}
-	if err := repo.verifyBaseBackup(ctx, *b, archived, progress); err != nil {
+	if err := repo.verifyBaseBackup(ctx, *b, check, archived, progress); err != nil {
 		return err
 	}
-	b.Ended = time.Now().UTC()
+	if b.Damage, err = check.damage(ctx); err != nil {
+		return err
+	}
+	if b.Ended = time.Now().UTC(); len(b.Damage) > 0 {
+		return cmp.Or(repo.writeJSON(ctx, repo.damagedKey(b.ID), b, false), fmt.Errorf("%w: %s. See pgquorum status", errDamaged, b.Damage))
+	}
 	return repo.writeJSON(ctx, repo.baseMetadataKey(b.ID), b, false)
 }
 

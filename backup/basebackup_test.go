@@ -41,7 +41,7 @@ func testCommitBaseBackup(t *testing.T) {
 			}
 		}
 		b := uploadSmallBase(t, w.repo, c.text, c.listed)
-		err := w.repo.commitBaseBackup(t.Context(), &b, archivedIn(w.lineage), func(int64) {})
+		err := w.repo.commitBaseBackup(t.Context(), &b, nil, archivedIn(w.lineage), func(int64) {})
 		counts, errList := w.repo.BaseBackups(t.Context())
 		if (err == nil) != c.want || errList != nil || len(counts) == 1 != c.want {
 			t.Errorf("%s: %v, %d count, %v", c.what, err, len(counts), errList)

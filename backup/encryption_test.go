@@ -99,7 +99,7 @@ func commitSmallBase(t *testing.T, repo *Repository, began time.Time) BaseBackup
 	b, lin := uploadSmallBase(t, repo, "18\n", "18\n"), lineage{Timeline: 1, segmentSize: tinySegment}
 	b.Began = began
 	if err := errors.Join(repo.putCompressed(t.Context(), repo.walKey(lin.segmentName(1)), strings.NewReader("WAL"), bucket.Options{}),
-		repo.commitBaseBackup(t.Context(), &b, archivedIn(lin), func(int64) {})); err != nil {
+		repo.commitBaseBackup(t.Context(), &b, nil, archivedIn(lin), func(int64) {})); err != nil {
 		t.Fatal(err)
 	}
 	return b

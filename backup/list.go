@@ -38,7 +38,8 @@ type CatalogLine struct {
 	EncryptedSince time.Time `json:"encrypted_since,omitzero"`
 	KeyMissing     bool      `json:"key_missing,omitempty"` // PGQUORUM_BACKUP_KEY lacks it
 
-	Bases []CatalogBase `json:"base_backups"` // oldest first
+	Bases   []CatalogBase `json:"base_backups"`                   // oldest first
+	Damaged []CatalogBase `json:"damaged_base_backups,omitempty"` // they have damaged pages, and no restore uses them
 }
 
 // CatalogBase is one base backup.
@@ -71,7 +72,14 @@ func ReadCatalog(ctx context.Context, b bucket.Bucket) (Catalog, error) {
 		if err := check.update(ctx, s.listing, k, time.Now()); err != nil {
 			return c, err
 		}
+		damaged, err := s.describedIn(ctx, damagedFolder)
+		if err != nil {
+			return c, err
+		}
 		line := repo.catalogLine(s)
+		for _, b := range damaged {
+			line.Damaged = append(line.Damaged, CatalogBase{b.ID, b.Node, b.Began.Truncate(time.Second), b.Bytes, b.Stored, b.Key})
+		}
 		line.Key, line.EncryptedSince, line.KeyMissing = k.ID, check.since, repo.requireKey(k) != nil
 		c.Lines = append(c.Lines, line)
 	}
@@ -131,6 +139,9 @@ func (l CatalogLine) print(w io.Writer) {
 	for _, b := range l.Bases {
 		fmt.Fprintf(w, "  base backup of %s by %s: %s, %s stored\n", b.Began.Format(listTimeLayout), b.Node,
 			cluster.ApproxSize(uint64(b.Bytes)), cluster.ApproxSize(uint64(b.Stored)))
+	}
+	for _, b := range l.Damaged {
+		fmt.Fprintf(w, "  DAMAGED base backup of %s by %s, which does not count: %s/%s.json\n", b.Began.Format(listTimeLayout), b.Node, damagedFolder, b.ID)
 	}
 	switch {
 	case l.Key == "" && len(l.Bases) > 0 && l.Bases[len(l.Bases)-1].Key != "":

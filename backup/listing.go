@@ -78,8 +78,12 @@ func readListed[T any](ctx context.Context, l listing, key string) (v T, found b
 }
 
 // baseBackups returns all that are described, oldest first.
-func (l listing) baseBackups(ctx context.Context) (all []BaseBackup, err error) {
-	for _, o := range l.folder("backups") {
+func (l listing) baseBackups(ctx context.Context) ([]BaseBackup, error) {
+	return l.describedIn(ctx, "backups")
+}
+
+func (l listing) describedIn(ctx context.Context, folder string) (all []BaseBackup, err error) {
+	for _, o := range l.folder(folder) {
 		b, found, err := readListed[BaseBackup](ctx, l, o.Key)
 		if err != nil {
 			return nil, err

@@ -37,7 +37,7 @@ func runInterruptedRestoreTest(t *testing.T, happen func(volume string) error) (
 		w.ship()
 	}
 	b := uploadBaseWithFile(t, w.repo, "global/pg_control", control, control)
-	if err := w.repo.commitBaseBackup(t.Context(), &b, archivedIn(w.lineage), func(int64) {}); err != nil {
+	if err := w.repo.commitBaseBackup(t.Context(), &b, nil, archivedIn(w.lineage), func(int64) {}); err != nil {
 		t.Fatal(err)
 	}
 	limit, cancel := context.WithTimeout(t.Context(), 20*time.Second)

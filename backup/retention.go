@@ -57,7 +57,7 @@ func expiredKeys(now time.Time, keep time.Duration, repo *Repository, lin lineag
 	}
 	first := 0
 	for i, b := range bases {
-		if b.Ended.Before(now.Add(-keep)) && lin.contains(b.End) && (listing{repo: repo, objects: objects}).missingFile(b) == "" {
+		if b.Ended.Before(now.Add(-keep)) && lin.contains(b.End) && len(b.Damage) == 0 && (listing{repo: repo, objects: objects}).missingFile(b) == "" {
 			first = i
 		}
 	}
@@ -71,15 +71,18 @@ func expiredKeys(now time.Time, keep time.Duration, repo *Repository, lin lineag
 	for _, b := range bases[first:] { // after a failover that lost WAL, a later backup may start earlier
 		start = min(start, lin.segmentNo(b.Start.LSN))
 	}
+	keepsDamaged := func(id string) bool { return listing{repo: repo, objects: objects}.hasDamagedSince(id, bases[first]) }
 	for _, o := range objects {
 		rest := strings.Split(strings.TrimPrefix(o.Key, repo.ID+"/"), "/")
 		name := strings.TrimSuffix(path.Base(o.Key), zstdSuffix)
 		switch {
 		case len(rest) > 2 && rest[0] == "base":
 			known := slices.IndexFunc(bases, func(b BaseBackup) bool { return b.ID == rest[1] })
-			if known >= 0 && known < first || known < 0 && now.Sub(o.Modified) > orphanMaxAge {
+			if known >= 0 && known < first || known < 0 && now.Sub(o.Modified) > orphanMaxAge && !keepsDamaged(rest[1]) {
 				keys = append(keys, o.Key)
 			}
+		case rest[0] == damagedFolder && !keepsDamaged(strings.TrimSuffix(name, ".json")):
+			keys = append(keys, o.Key)
 		case rest[0] == "wal" || rest[0] == "part":
 			if _, n, ok := wal.ParseSegment(name, repo.Segment); ok && n < start {
 				keys = append(keys, o.Key)

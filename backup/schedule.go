@@ -6,7 +6,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -35,6 +37,7 @@ type baseScheduler struct {
 	failedAt   map[cluster.Incarnation]time.Time
 	excused    bool // the last job failed, and is not in failedAt
 	failures   int  // of jobs in a row
+	again      bool // its backup has damaged pages, and another node takes one at once
 
 	answered int    // the value of requested when the last requested job ended
 	failure  string // why that job's backup cannot be restored
@@ -143,7 +146,9 @@ func (a *Archiver) concludeJob(sched *baseScheduler, state ClusterState) {
 	if sched.failures++; !failed {
 		sched.failures = 0
 	}
-	if sched.requested > sched.answered {
+	damaged := strings.HasPrefix(path.Base(sched.damaged), baseID("", time.UnixMilli(sched.job)))
+	sched.again = damaged && (chooseStandby(time.Now(), state.Standbys, sched.failedAt) != 0 || !state.Damaged && sched.assignee != state.Self)
+	if sched.requested > sched.answered && !sched.again {
 		sched.answered, sched.failure = sched.requested, sched.jobFailure(a.assigneeError(sched, state))
 	}
 	sched.job, sched.assignee = 0, 0
@@ -153,6 +158,9 @@ func (a *Archiver) assignIfDue(sched *baseScheduler, state ClusterState, now tim
 	why := baseBackupDue(now, a.Daily, sched.bases, sched.gap, sched.keyUsed.Since)
 	if sched.lostFile != "" {
 		why = "the last one has lost " + sched.lostFile
+	}
+	if sched.again {
+		why = "the last one has damaged pages"
 	}
 	if state.Asked > sched.requested {
 		why = "requested by an operator"
@@ -168,16 +176,13 @@ func (a *Archiver) assignIfDue(sched *baseScheduler, state ClusterState, now tim
 	if sched.dueSince.IsZero() {
 		sched.dueSince = now
 	}
-	if sched.assignee == 0 && (len(state.Standbys) == 0 || state.Asked > sched.requested ||
-		now.Sub(sched.dueSince) > sched.primaryWait()) {
-		if last, ok := sched.failedAt[state.Self]; ok && now.Sub(last) < sched.primaryWait() {
-			return
-		}
+	if sched.assignee == 0 && sched.fallsToPrimary(state, now) {
 		sched.assignee = state.Self
 	}
 	if sched.assignee != 0 {
 		a.Log.Info("a base backup begins", "reason", why, "node", sched.assignee.String())
 		sched.job, sched.progressAt, sched.dueSince, sched.requested = now.UnixMilli(), now, time.Time{}, state.Asked
+		sched.again = false
 	}
 }
 
@@ -188,6 +193,16 @@ func (sched *baseScheduler) primaryWait() time.Duration {
 		return min(urgentWait<<min(sched.failures, 10), standbyWait)
 	}
 	return standbyWait
+}
+
+// fallsToPrimary reports whether the primary takes a base backup that no standby can. A damaged one does so only on
+// request: backups that do not count would fill the bucket.
+func (sched *baseScheduler) fallsToPrimary(state ClusterState, now time.Time) bool {
+	if state.Asked > sched.requested || sched.again {
+		return true
+	}
+	last, failed := sched.failedAt[state.Self]
+	return !state.Damaged && (len(state.Standbys) == 0 || now.Sub(sched.dueSince) > sched.primaryWait()) && (!failed || now.Sub(last) >= sched.primaryWait())
 }
 
 // assigneeError returns the error that the assignee reported for the job, or "".
@@ -303,7 +318,7 @@ func chooseStandby(now time.Time, all []StandbyInfo, failedAt map[cluster.Incarn
 	var best *StandbyInfo
 	for i := range all {
 		c := &all[i]
-		if at, ok := failedAt[c.ID]; !c.Streams || !c.Archives || ok && now.Sub(at) < time.Hour {
+		if at, ok := failedAt[c.ID]; !c.Streams || !c.Archives || c.Damaged || ok && now.Sub(at) < time.Hour {
 			continue
 		}
 		if best == nil || c.Learner && !best.Learner || c.Learner == best.Learner && c.Backlog < best.Backlog {

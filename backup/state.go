@@ -36,6 +36,9 @@ type ClusterState struct {
 	// Config holds the versions of the cluster's configuration, oldest first. They are large, so nil means unchanged.
 	Config []cluster.ConfigVersion `json:",omitempty"`
 
+	Damaged bool                // this node has a damaged page
+	Judged  cluster.PageInquiry // the answer to cluster.Archive.Inquiry
+
 	StoreCopy uint64 // counts the changes of Setup.StoreFile; zero: there is none
 
 	// Stopped marks the final state, sent at shutdown. Timeline and Before are then those of the last promotion, and
@@ -51,6 +54,7 @@ type StandbyInfo struct {
 	ID       cluster.Incarnation
 	Learner  bool
 	Streams  bool
+	Damaged  bool
 	Backlog  uint64        // bytes of WAL that it has not replayed
 	Archives bool          // it has PGQUORUM_BACKUP set
 	Oldest   cluster.LSN   // start of its pg_wal; zero: not known

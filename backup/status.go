@@ -74,7 +74,7 @@ func (a *Archiver) publishLocked() {
 // nodeStatus returns the fields that every node reports about its own work.
 func nodeStatus(s cluster.Archive) cluster.Archive {
 	return cluster.Archive{Oldest: s.Oldest, KeepS: s.KeepS, Made: s.Made, Failed: s.Failed, Doing: s.Doing,
-		Awaits: s.Awaits, Volume: s.Volume, Key: s.Key}
+		Awaits: s.Awaits, Volume: s.Volume, Key: s.Key, Inquiry: s.Inquiry}
 }
 
 // withBucketStatus returns s with the fields of other that describe the bucket. They stay valid across a failover.

@@ -134,7 +134,7 @@ func TestContractTablespaceDuringBackup(t *testing.T) {
 		must(err)
 		p.One("create table t (n serial, what text) tablespace late; insert into t (what) values ('first'); select 1")
 		a.ship(t)
-		must(repo.commitBaseBackup(t.Context(), &base, archivedIn(a.clusterState.lineage(repo)), func(int64) {}))
+		must(repo.commitBaseBackup(t.Context(), &base, nil, archivedIn(a.clusterState.lineage(repo)), func(int64) {}))
 		if point, err := PlanRestore(t.Context(), b, RecoveryTarget{}); err != nil || point.Base.ID != base.ID {
 			t.Fatalf("another base backup would be restored: %+v, %v", point, err)
 		}

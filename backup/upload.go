@@ -18,9 +18,9 @@ import (
 var runBaseBackup = basebackup.Run // tests on a virtual clock replace it
 
 // uploadBaseBackup runs BASE_BACKUP and streams the result to the bucket.
-func (repo *Repository) uploadBaseBackup(ctx context.Context, node string, from basebackup.Server, at time.Time, progress func(done, total int64)) (BaseBackup, error) {
+func (repo *Repository) uploadBaseBackup(ctx context.Context, node string, from basebackup.Server, at time.Time, check *pageCheck, progress func(done, total int64)) (BaseBackup, error) {
 	b := BaseBackup{ID: baseID(node, at), Node: node, Began: at.UTC(), Line: repo.Facts, Key: currentKey(repo.bucket)}
-	t := &uploader{ctx: bucket.WithLongRetry(ctx), repo: repo, base: &b, progress: progress}
+	t := &uploader{ctx: bucket.WithLongRetry(ctx), repo: repo, base: &b, progress: progress, checked: check != nil}
 	var err error
 	b.Start, b.End, b.Libraries, err = runBaseBackup(ctx, from, false, t)
 	b.Stored = t.stored.Load()
@@ -34,6 +34,7 @@ type uploader struct {
 	base     *BaseBackup
 	progress func(done, total int64)
 	estimate int64
+	checked  bool // its pages will be
 	stored   atomic.Int64
 }
 
@@ -54,6 +55,8 @@ func (t *uploader) Progress(bytes int64) {
 	t.base.Bytes = bytes
 	t.progress(bytes, t.estimate)
 }
+
+func (t *uploader) ChecksPages() bool { return t.checked }
 
 func (t *uploader) Estimate(bytes int64) { t.estimate = bytes }
 

@@ -98,12 +98,16 @@ type manifestEntry struct {
 	Checksum  string `json:"Checksum"`
 }
 
-func (f manifestEntry) verify(a Archive, h *tar.Header, body io.Reader, visit tarVisitor) error {
-	name := path.Clean(h.Name)
+// pathOf returns the path of an entry in the data directory.
+func (a Archive) pathOf(h *tar.Header) string {
 	if a.Path != "" {
-		name = path.Join("pg_tblspc", strings.TrimSuffix(a.Name, ".tar"), name)
+		return path.Join("pg_tblspc", strings.TrimSuffix(a.Name, ".tar"), h.Name)
 	}
-	if f.Path != name || f.Algorithm != "CRC32C" {
+	return path.Clean(h.Name)
+}
+
+func (f manifestEntry) verify(a Archive, h *tar.Header, body io.Reader, visit tarVisitor) error {
+	if f.Path != a.pathOf(h) || f.Algorithm != "CRC32C" {
 		return fmt.Errorf("the manifest has %q here, with a checksum of %q", f.Path, f.Algorithm)
 	}
 	sum := crc32.New(castagnoli)
@@ -197,8 +201,8 @@ func (p *multiObjectReader) Close() error {
 type walWait func() (lineage, error)
 
 // verifyBaseBackup reads a base backup as a restore would, and checks that its WAL is archived.
-func (repo *Repository) verifyBaseBackup(ctx context.Context, b BaseBackup, archived walWait, progress func(bytes int64)) error {
-	if err := repo.walkBaseBackup(ctx, b, progress, func(Archive, *tar.Header, io.Reader) error { return nil }); err != nil {
+func (repo *Repository) verifyBaseBackup(ctx context.Context, b BaseBackup, check *pageCheck, archived walWait, progress func(bytes int64)) error {
+	if err := repo.walkBaseBackup(ctx, b, progress, check.visitor(b)); err != nil {
 		return err
 	}
 	lin, err := archived()
