@@ -107,6 +107,7 @@ func (m *Machine) addBackupStatus(s *cluster.Status) {
 	}
 	if m.opt.Archive {
 		a := m.backups.archive
+		a.Inquiry = nil
 		a.Problems = nil // peers get them as the node's
 		a.Asked, a.Answers, a.Claim = m.backups.asked, true, cluster.ClaimArchive{}
 		s.Archive, s.BackupsExpected = &a, true

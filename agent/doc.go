@@ -70,6 +70,8 @@
 //	restart.go             rolling restart                              restartState
 //	schedule.go            scheduled switchover                         scheduleState
 //	reinit.go              a new clone on request                       incompatibility
+//	scrub.go               orders for the search for damaged pages      scrubState
+//	repair.go              the replacement of damaged data              repairState
 //	keys.go                rotation of certificates and passwords       keysState
 //	upgrade*.go            major upgrade and its rollback               upgradeState, electionUpgrade
 //

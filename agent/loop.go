@@ -46,6 +46,8 @@ type LoopOptions struct {
 
 	// BackupAdvanced gets a value, if it has room, when a base backup is ready for its next step. It may be nil.
 	BackupAdvanced chan<- struct{}
+	// Scrub must not block. Only a shell that posts ScrubSeen needs it.
+	Scrub func(ScrubOrder)
 }
 
 // A machine is stepped at each Beat, or as its Pace says. During a change it is stepped after a BusyTick, at first: see NextTick.
@@ -209,6 +211,8 @@ func (l *Loop) execute(ctx context.Context, a Action) {
 		sh.Answer(a.Response)
 	case Recover:
 		sh.Recover(a.State, a.Response)
+	case ScrubOrder:
+		l.opt.Scrub(a)
 	case Log:
 		l.log(a)
 	case Exit: // handled by Run

@@ -97,6 +97,8 @@ type Machine struct {
 	restart     restartState
 	schedule    scheduleState
 	keys        keysState
+	scrub       scrubState
+	repair      repairState
 
 	interruptions interruptionState
 }
@@ -189,6 +191,8 @@ func (m *Machine) handle(e Event) {
 		m.onTablespacesSeen(e)
 	case StaleSeen:
 		m.stale = e.Checks
+	case ScrubSeen:
+		m.onScrubSeen(e)
 	case FilesSeen:
 		m.onFilesSeen(e)
 	case Exited:
@@ -244,8 +248,10 @@ func (m *Machine) advance() {
 	m.restartRequestStep()
 	m.restartPrimaryStep()
 	m.cloneFullStandby()
+	m.repairStep()
 	m.trackReaders()
 	m.reconcileNode()
+	m.scrubStep()
 	m.backupStep()
 	m.decideReadOnly()
 	m.sendReport() // before the raft leader decides, because its own may be the last one that it needs

@@ -52,6 +52,7 @@ func (m *Machine) listProblems() (l cluster.Problems) {
 	}
 	m.addForgeryProblem(&l)
 	l = append(l, n.trouble...)
+	m.addDamageProblems(&l)
 	l.Add("volume_ephemeral", cluster.SeverityError, m.opt.Trouble, "")
 	l.Add("postgres_unresponsive", cluster.SeverityCritical, stuck, "")
 	if !m.tablespaces.Unfit {

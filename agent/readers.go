@@ -41,7 +41,7 @@ func (m *Machine) awaitsReaders() bool {
 
 func (m *Machine) standbyState() view.StandbyState {
 	switch {
-	case m.isPrimary() || m.pg.ReadWrite || m.node.gate != gateOpen || m.image.indexCheck.MissesRows():
+	case m.isPrimary() || m.pg.ReadWrite || m.node.gate != gateOpen || m.image.indexCheck.MissesRows() || m.scrub.damaged():
 		return view.StandbyClosed
 	case m.stop.begun || m.restartDue() || m.tasks.inForeground(TaskStop):
 		return view.StandbyLeaving

@@ -65,8 +65,8 @@ func (m *Machine) nodeView() *cluster.NodeView {
 	n, u := &m.node, &m.node.upstream
 	agreed := u.state == upAgreed
 	noReplay := n.refusedRecord || m.now < n.mayDeleteUntil
-	onlyClone := n.walGone || n.reinit || m.walLost() || noReplay && (n.end.known() || n.end.quality == endClaimed) // the floor of the clone is read first
-	lastCopy := m.commitsMayBeLost() && !m.st.Async()                                                               // a clone keeps the old data, and a rewind does not (PROTOCOL 5.9.c)
+	onlyClone := n.walGone || n.reinit || n.repairs || m.walLost() || noReplay && (n.end.known() || n.end.quality == endClaimed) // the floor of the clone is read first
+	lastCopy := m.commitsMayBeLost() && !m.st.Async()                                                                            // a clone keeps the old data, and a rewind does not (PROTOCOL 5.9.c)
 	return &cluster.NodeView{
 		State: m.st, Self: m.opt.Self, Registered: m.registered(), Removed: m.removalReason(), Promise: m.promise.durable, FencedFor: m.fencedEpoch(),
 

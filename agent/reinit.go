@@ -39,6 +39,8 @@ func (m *Machine) whyNotReinit(r cluster.Request) string {
 		return name + " cannot be cloned now: " + m.decision.Why
 	case !m.present(m.rewindSource()):
 		return "there is no primary to clone"
+	case m.primaryToClone() == nil:
+		return msgPrimaryDamaged
 	case !r.MayStopWrites && !m.leaderView().CommitsContinueWithout(m.opt.Self):
 		return "commits would wait until " + name + " is cloned, because another standby does not stream: bring that one back first, or add --may-stop-writes"
 	case !r.MayStopWrites && m.leaderView().CommitsNeed(m.opt.Self):

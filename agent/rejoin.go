@@ -20,6 +20,7 @@ type incompatibility struct {
 	diverged bool // the primary refused our position
 	walGone  bool // the primary does not keep the WAL that this node needs next
 	reinit   bool // an operator wants a new clone
+	repairs  bool // a clone is to replace damaged data (PROTOCOL 24.5)
 	// refusedRecord: Postgres exits at a record that no standby can replay (PROTOCOL 8.6).
 	refusedRecord   bool
 	noRewind        bool          // a rewind has failed
@@ -73,6 +74,8 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 	n.floor = t.Floor // also if the task fails: what it leaves may not show where the WAL has ended
 	n.end.invalidate()
 	if a == cluster.ActClone {
+		t.Repair, t.Scrubbed = n.repairs && !n.reinit, p.status.Repair.Clean || p.status.Damaged()
+		m.scrub.cloneBegins()
 		m.logInfo("copying the data of " + string(m.st.NameOf(p.inc)))
 	}
 	m.runTask(t)
@@ -109,21 +112,24 @@ func (m *Machine) cloneSource() *peer {
 		return nil
 	}
 	if m.st.InSets(m.opt.Self) && !m.node.knowsEnd() {
-		return m.rewindSource() // only the primary is sure to have all that this node has acknowledged (PROTOCOL 8.4)
+		return m.primaryToClone() // only the primary is sure to have all that this node has acknowledged (PROTOCOL 8.4)
+	}
+	if m.node.repairs {
+		return m.primaryToClone() // it has just been scrubbed
 	}
 	if m.now < m.node.mayDeleteUntil {
-		return m.rewindSource() // a copy of a standby begins at an older checkpoint, and would replay what has filled the disk (PROTOCOL 8.5.a)
+		return m.primaryToClone() // a copy of a standby begins at an older checkpoint, and would replay what has filled the disk (PROTOCOL 8.5.a)
 	}
 	for _, p := range m.peers {
 		s := p.status
-		if m.node.cloneFailed || p == primary || m.st.Member(p.inc) == nil || !m.present(p) || p.leaving ||
+		if m.node.cloneFailed && !primary.status.Damaged() || p == primary || m.st.Member(p.inc) == nil || !m.present(p) || p.leaving || s.Damaged() ||
 			s.Role != cluster.RoleFollowing || s.Epoch != m.epoch() || !s.Streaming ||
 			!s.Known || s.Position.LSN+cluster.SegmentBytes < primary.status.Position.LSN || s.Backlog > cluster.SegmentBytes {
 			continue
 		}
 		return p
 	}
-	return m.rewindSource()
+	return m.primaryToClone()
 }
 
 // newFloor is the floor for the copy that replaces the present data: this incarnation may have acknowledged all WAL
@@ -193,6 +199,8 @@ func (m *Machine) handleMakeRoom(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, "the old data of "+name+" are the rollback copy of the last upgrade: pgquorum upgrade --finish gives that up")
 	case !m.present(m.rewindSource()):
 		m.refuse(from, r, "there is no primary to clone")
+	case m.primaryToClone() == nil:
+		m.refuse(from, r, msgPrimaryDamaged)
 	case !r.MayLose && m.mayBeAheadOfPrimary():
 		m.refuse(from, r, "the old data of "+name+" may have commits that no other node has: copy its volume if you want them (docs/guides/disaster-recovery.md#inspect-an-old-volume), and add --may-lose-commits")
 	default:

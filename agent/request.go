@@ -13,8 +13,9 @@ import (
 const requestTimeout = 15 * time.Second
 
 const (
-	msgNoPrimary   = "no primary is serving: try again"
-	msgUnconfirmed = "no majority of the nodes has confirmed it; it may still take effect: see pgquorum status"
+	msgNoPrimary      = "no primary is serving: try again"
+	msgPrimaryDamaged = "the primary's data is damaged, and this node may have the last good copy of those pages: see pgquorum status"
+	msgUnconfirmed    = "no majority of the nodes has confirmed it; it may still take effect: see pgquorum status"
 )
 
 // requestState is the operators' requests that wait for an answer, unless their job keeps them in its own state.
@@ -47,6 +48,9 @@ func (m *Machine) handleRequest(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, "this node has not joined a cluster yet: pgquorum status shows why")
 	case r.Op == cluster.OpSwitchover && (r.At != 0 || r.Cancel):
 		m.handleSchedule(from, r)
+	case m.joinRepair(from, r):
+	case r.Op == cluster.OpVerify:
+		m.handleVerify(from, r)
 	case r.Op == cluster.OpRestart:
 		m.handleRestart(from, r)
 	case r.Op == cluster.OpReinit:

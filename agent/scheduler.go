@@ -209,6 +209,9 @@ func (m *Machine) onForegroundDone(t *runningTask, e Done) {
 		n.end, n.incompatibility = walEndOf(r), incompatibility{}
 		n.copy, n.exitReason, n.sentFlush = copyNew, "", cluster.Position{}
 		m.tablespaces = TablespacesSeen{}
+		if t.Kind == TaskClone {
+			m.scrub.cloned(t.Repair)
+		}
 	case TaskSwitchover, TaskCheckpoint:
 		m.onSwitchoverTaskDone(t, r)
 	case TaskUpgrade:
@@ -277,6 +280,9 @@ func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
 		n.noRewind = n.noRewind && (t.Kind != TaskClone || !n.rewindBlocked || errors.Is(e.Err, ErrOldDataKept))
 		n.cloneFailed = t.Kind == TaskClone && !n.cloneFailed
 		n.notCloned, n.cloneLacksSpace = t.Kind == TaskClone, errors.Is(e.Err, ErrOldDataKept) || errors.Is(e.Err, ErrNoSpace)
+		if t.Repair {
+			m.onRepairFailed(e.Err)
+		}
 		n.requireInspection()
 	case TaskSwitchover, TaskCheckpoint:
 		m.onSwitchoverTaskFailed(e.Err)

@@ -87,7 +87,7 @@ func (m *Machine) dataIsDispensable() bool {
 		return false
 	}
 	primary := m.rewindSource()
-	if !m.present(primary) || !primary.status.Serving {
+	if !m.present(primary) || !primary.status.Serving || primary.status.Damaged() {
 		return false
 	}
 	copies := 0

@@ -90,6 +90,7 @@ func (m *Machine) Status() cluster.Status {
 	m.addReplayAdvice(&s)
 	m.addSpaceStatus(&s)
 	m.addKeysStatus(&s)
+	s.Scrub, s.Repair = m.scrub.report(), cluster.Repair{Wanted: m.wantsRepair(), Clean: m.clean(), Turn: m.repair.turn}
 	s.Altered, s.Barred = m.maintenance.altered, m.node.replicationBlocker != ""
 	s.NoLogin, s.Config, s.Started = m.node.noLogin, m.restart.config, m.restart.started
 	m.addSlotStatus(&s)

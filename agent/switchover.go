@@ -122,6 +122,9 @@ func (m *Machine) chooseTarget(name cluster.NodeName) (cluster.Incarnation, stri
 			continue
 		}
 		why, has := m.whyNotTarget(p, mb)
+		if why == "" && name != "" && p.status.Damaged() && !m.scrub.damaged() && !m.st.Paused {
+			why = damageReason + ", so it would hand over again unless failover is paused"
+		}
 		if why != "" {
 			if name != "" {
 				return 0, string(name) + " cannot take over: " + why

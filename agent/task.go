@@ -44,7 +44,7 @@ const (
 	TaskCloseGate         TaskKind = "close_gate"       // early, when the election of this node is proposed
 	TaskOpenGate          TaskKind = "open_gate"        // again, when another node was elected
 	TaskMakeBallast       TaskKind = "make_ballast"     // (5.6.a)
-	TaskReclaimWAL        TaskKind = "make_room"        // write a checkpoint, after which old WAL can be removed (12.11.a)
+	TaskReclaimWAL        TaskKind = "make_room"        // write a checkpoint, after which old WAL can be removed (12.11.a) or pages judged (24.2)
 	TaskSetReadOnly       TaskKind = "writes"           // refuse new writes or accept them again, and terminate sessions (3.6, 12.11)
 	TaskCheckImage        TaskKind = "compare"          // compare the versions in the image with those of the data, and check indexes (5.4.e to 5.4.j)
 	TaskXactStatus        TaskKind = "fate"             // look up whether a transaction was committed (17)
@@ -134,6 +134,9 @@ type Task struct {
 
 	Request     cluster.Request // TaskXactStatus: it is answered to Peer
 	Transaction cluster.TransactionID
+
+	Repair   bool // TaskClone: it replaces damaged data, without an operator
+	Scrubbed bool // TaskClone: the state of the source's pages is known (24.6)
 
 	Keys KeysTask // TaskKeys; with Primary it also sets the passwords
 }

@@ -134,6 +134,9 @@ func (m *Machine) whyNotUpgrade() string {
 	if image <= data {
 		return fmt.Sprintf("the data is from Postgres %d, and so is the image of %s: restart the nodes one at a time with the image of the target version", data, m.opt.Name)
 	}
+	if m.scrub.damaged() || m.anyMember(func(p *peer) bool { return p.status.Damaged() }) { // clones of it would replace the good copies
+		return "the data of a node is damaged: follow the advice of pgquorum status first"
+	}
 	if m.image.indexCheck.MissesRows() { // the new data would record the collations of this image, and nothing would report these indexes any more
 		return "some indexes on collatable columns may not match the collations of this image: follow the advice of pgquorum status first"
 	}

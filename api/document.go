@@ -311,7 +311,7 @@ func redundancyCaveat(s *cluster.State) string {
 }
 
 // reportedRedundant reports whether any one node can be lost, by what the nodes last found. That needs three voters;
-// every data node voting, streaming, eligible, able to restart, with enough disk space and in the durability set; no
+// every data node voting, streaming, undamaged, eligible, able to restart, with enough disk space and in the durability set; no
 // change of these in progress; and no node waiting to join.
 func reportedRedundant(v *view.View) bool {
 	s := v.State
@@ -330,7 +330,7 @@ func reportedRedundant(v *view.View) bool {
 		if m.Witness || m.Learner {
 			continue
 		}
-		if blocksReplication(reported) || cannotRestart(reported) || !s.IsVoter(m.Inc) || !slices.Contains(s.D.Set, m.Inc) || m.Inc != s.Primary() && !v.Streaming(m.Inc) {
+		if reported.Damaged() || blocksReplication(reported) || cannotRestart(reported) || !s.IsVoter(m.Inc) || !slices.Contains(s.D.Set, m.Inc) || m.Inc != s.Primary() && !v.Streaming(m.Inc) {
 			return false
 		}
 	}

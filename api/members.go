@@ -80,11 +80,27 @@ func member(v *view.View, name cluster.NodeName, inc cluster.Incarnation) status
 	}
 	m.WhyNot = whyNot(v, name, inc, s, m)
 	if s != nil {
-		m.Said = s.Said
+		m.Said, m.Scrub = s.Said, scrubStatus(s.Scrub)
 	}
 	m.WALKept = retainedWAL(v, inc, m)
 	m.Host, m.Port = postgresAddress(v, inc)
 	return m
+}
+
+func scrubStatus(s cluster.Scrub) *status.Scrub {
+	if !s.Running && s.Ended == 0 && s.Failure == "" && len(s.Damage) == 0 {
+		return nil
+	}
+	out := &status.Scrub{
+		Running: s.Running, Progress: s.Progress, Failure: s.Failure, HeadersOnly: s.HeadersOnly, Ended: formatTime(s.Ended), Repaired: formatTime(s.Repaired),
+	}
+	if s.Suspects {
+		out.Progress = "waiting for a checkpoint, to examine an invalid page"
+	}
+	for _, p := range s.Damage {
+		out.Damage = append(out.Damage, p.String())
+	}
+	return out
 }
 
 // alterSystemWarnings warns of ALTER SYSTEM settings that differ between the primary and a standby. Nothing replicates

@@ -26,6 +26,7 @@ func (p *parser) validate() {
 	p.validateGatewayKey()
 	p.validateAPIToken()
 	p.validateRejoin()
+	p.validateScrub()
 	p.requireOneOf(roleVar, p.cfg.Role, RoleData, RoleWitness, RoleLearner)
 	p.requireOneOf("PGQUORUM_DURABILITY", p.cfg.Durability, "quorum", "async")
 	p.requireOneOf("PGQUORUM_FAILOVER", p.cfg.Failover, "auto", "manual")
@@ -117,6 +118,15 @@ func (c Config) LongStopDuration() time.Duration {
 		return budget
 	}
 	return 0
+}
+
+func (p *parser) validateScrub() {
+	if d := time.Duration(p.cfg.Scrub); d != 0 {
+		p.requireDurationRange("PGQUORUM_SCRUB", d, time.Second, 365*24*time.Hour)
+	}
+	if rate := p.cfg.ScrubRate; rate != 0 && rate < 1<<20 {
+		p.fail("PGQUORUM_SCRUB_RATE", "give it a unit, as in 16MB", "must be at least 1MB, or 0 for no limit")
+	}
 }
 
 func (p *parser) validateRejoin() {

@@ -171,6 +171,7 @@ func (m *member) options() node.Options {
 		Config: cfg, Formed: formed, Old: m.old,
 		Registered: m.id.markRegistered, KernelBoot: m.id.kernelBootID, PID1: children.Scope().Own,
 		Children: children, Log: m.log,
+		Reincarnate: func() (cluster.Incarnation, error) { return newIncarnation(m.stateDir, cfg.Role) },
 	}
 }
 

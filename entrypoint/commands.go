@@ -22,6 +22,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/archive"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/gatewayproc"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/scaffold"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/scrub"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/signals"
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
 	"github.com/pgquorum/pgquorum/internal/bounded"
@@ -51,7 +52,7 @@ func localCommands() map[cluster.Op]handler {
 func hiddenCommands() map[string]handler {
 	return map[string]handler{
 		strings.Join(gatewayproc.Args, " "): nodeGatewayCommand, "watchdog": watchdogCommand, "archive": archiveCommand,
-		"wal-get": walGetCommand, "entrypoint": entrypointCommand, "docs": docsCommand,
+		"wal-get": walGetCommand, "entrypoint": entrypointCommand, "docs": docsCommand, scrub.Command: scrubCommand,
 	}
 }
 
@@ -149,6 +150,15 @@ func archiveCommand(ctx context.Context, in invocation) int {
 	})
 	if err != nil {
 		fmt.Fprintf(in.stderr, "pgquorum archive: %v\n", err)
+		return exitFailure
+	}
+	return exitOK
+}
+
+// scrubCommand reads a node's pages. Only PID 1 starts it.
+func scrubCommand(_ context.Context, in invocation) int {
+	if err := scrub.Serve(); err != nil {
+		fmt.Fprintf(in.stderr, "pgquorum scrub: %v\n  to check the data, run pgquorum verify\n", err)
 		return exitFailure
 	}
 	return exitOK

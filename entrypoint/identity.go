@@ -88,16 +88,21 @@ func loadIncarnation(state, role string) (inc cluster.Incarnation, fresh bool, e
 	if left != "" {
 		return 0, false, fmt.Errorf("%s is missing, but %s is there%s", path, left, identityFix)
 	}
-	inc = cluster.Incarnation(randomID())
+	inc, err = newIncarnation(state, role)
+	return inc, true, err
+}
+
+func newIncarnation(state, role string) (cluster.Incarnation, error) {
+	inc := cluster.Incarnation(randomID())
 	file := identityJSON{Incarnation: inc.String()}
 	if role != config.RoleData { // earlier versions know no other field
 		file.Role = role
 	}
-	raw, err = json.Marshal(file)
+	raw, err := json.Marshal(file)
 	if err != nil {
-		return 0, false, err
+		return 0, err
 	}
-	return inc, true, durable.WriteFile(path, append(raw, '\n'))
+	return inc, durable.WriteFile(filepath.Join(state, identityFile), append(raw, '\n'))
 }
 
 const identityFix = "\n  move the state directory away: this node then rejoins as a new member"

@@ -18,6 +18,8 @@ type forming struct {
 	f      *form.Former
 	up     []agent.LinkUp
 	saving bool
+
+	succession *form.Succession // instead of f, if its raft state is corrupt
 }
 
 const formEvery = 50 * time.Millisecond

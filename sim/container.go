@@ -54,6 +54,7 @@ type container struct {
 	pgGen        uint64
 	config       runningConfig
 	lastService  view.Service // the last one sent to the gateway
+	scrubOrder   agent.ScrubOrder
 	mutantState  mutantState
 }
 
@@ -154,6 +155,9 @@ func (l *container) startAgent() {
 	l.after(byAgent, 20*time.Millisecond, l.observe)
 	if !n.witness {
 		l.after(byAgent, 10*time.Millisecond, l.watchSpace)
+	}
+	if !n.witness && n.w.scrubs {
+		l.scrub()
 	}
 	if !n.witness && n.w.hasConfig() {
 		l.after(byAgent, 30*time.Millisecond, l.watchConfig)
@@ -373,6 +377,8 @@ func (l *container) execute(a agent.Action) {
 		l.setWatchdogDeadline(a.At)
 	case agent.Answer:
 		l.trace("answer: %v %s", a.Response.OK, a.Response.Msg)
+	case agent.ScrubOrder:
+		l.orderScrub(a)
 	case agent.Recover:
 		l.recover(a.State)
 	case agent.Exit:

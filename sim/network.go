@@ -266,6 +266,9 @@ func (c *conn) receive(t *network, f frame) {
 			}
 		}
 		switch {
+		case c.to.forming != nil && c.to.forming.succession != nil:
+			c.to.hearWithoutLog(env)
+			return
 		case c.to.forming != nil:
 			if env.Offer == nil && env.Genesis == nil {
 				return

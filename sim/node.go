@@ -49,6 +49,9 @@ type volume struct {
 	disk      disk
 	config    configFiles
 	alone     bool // by the last state that it applied, it is a majority by itself
+
+	scrub      scrubRecord
+	logCorrupt bool
 }
 
 func newNode(w *World, i int) *node {
@@ -91,6 +94,10 @@ func (n *node) start() {
 	n.life = l
 	l.note("container starts: incarnation %s boot %d", v.inc, l.boot.Number)
 	n.w.net.started(n)
+	if v.logCorrupt {
+		l.awaitSuccession()
+		return
+	}
 	if v.store == nil {
 		l.form()
 		return

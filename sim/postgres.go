@@ -38,6 +38,7 @@ type dataDir struct {
 	viewTL     cluster.Timeline // what pg_stat_wal_receiver last showed (S0.8)
 	removed    int              // WAL before this record was removed
 	stubsBelow cluster.Timeline // all timelines below this one have a history file, or a stub in its place
+	rotten     pageSet          // damaged on disk
 	noStubs    bool             // a start does not make these stubs
 }
 

@@ -48,8 +48,7 @@ func (j *job) rejoin() {
 				return
 			}
 			if rewind || !p.rw {
-				j.keepRollbackCopy()
-				d.copyFrom(p.d)
+				j.copyData(p.d)
 				j.finish(l.inspectDataDir(), nil)
 				return
 			}
@@ -62,14 +61,13 @@ func (j *job) rejoin() {
 // there.
 func (j *job) finishBaseBackup(source *postgres, end walRecord) {
 	j.later(100, 1000, func() {
-		switch d := j.l.vol.pg; {
+		switch {
 		case source.dead:
 			j.finish(agent.Result{}, errors.New("source is gone"))
 		case source.d.end().LSN < end.end:
 			j.finishBaseBackup(source, end)
 		default:
-			j.keepRollbackCopy()
-			d.copyFrom(source.d)
+			j.copyData(source.d)
 			j.finish(j.l.inspectDataDir(), nil)
 		}
 	})

@@ -43,6 +43,10 @@ func (d *Doc) RemoveDetails() {
 func (m *Member) removeDetails() {
 	m.Said, m.Advice, m.Differs = "", withoutQuotes(m.Advice), withoutQuotes(m.Differs)
 	RemoveQuotes(&m.Task, &m.WhyNot)
+	if m.Scrub != nil {
+		m.Scrub.Damage = nil
+		RemoveQuotes(&m.Scrub.Progress, &m.Scrub.Failure)
+	}
 	if c := m.Config; c != nil {
 		for _, text := range []*string{&c.HeldWhy, &c.Refused, &c.Invalid} {
 			if *text != "" {

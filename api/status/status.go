@@ -147,6 +147,18 @@ type Member struct {
 	Joining  bool   `json:"joining,omitempty"`         // It is a learner only until it has caught up.
 
 	Config *MemberConfig `json:"config,omitempty"` // Absent if unknown.
+	Scrub  *Scrub        `json:"scrub,omitempty"`  // Absent if none is known.
+}
+
+// Scrub is a node's search for damaged pages.
+type Scrub struct {
+	Running     bool     `json:"running"` // One is due or under way.
+	Progress    string   `json:"progress,omitempty"`
+	Failure     string   `json:"failure,omitempty"`      // Why the pages cannot be verified.
+	HeadersOnly bool     `json:"headers_only,omitempty"` // The data has no checksums.
+	Ended       string   `json:"ended,omitempty"`        // When the last complete one ended.
+	Repaired    string   `json:"repaired,omitempty"`     // When damaged data was replaced by the present copy.
+	Damage      []string `json:"damage,omitempty"`       // The first damaged pages. It names tables, so only authenticated readers get it.
 }
 
 // Kept is the WAL that the primary retains so that an absent node can catch up.

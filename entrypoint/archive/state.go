@@ -13,7 +13,7 @@ import (
 
 // ClusterState extracts from a node's view the cluster state that the backups need.
 func ClusterState(v *view.View, server basebackup.Server) backup.ClusterState {
-	s := backup.ClusterState{Self: v.Self, Server: server}
+	s := backup.ClusterState{Self: v.Self, Server: server, Damaged: v.Local.Damaged()}
 	if v.State == nil || v.State.Phase != cluster.PhasePromoted {
 		return s
 	}
@@ -41,6 +41,7 @@ func ClusterState(v *view.View, server basebackup.Server) backup.ClusterState {
 		if st, _ := v.StatusOf(m.Inc); st != nil && st.Archive != nil {
 			c.Backlog, c.Archives, c.Oldest, c.Made, c.Doing = st.Backlog, true, st.Archive.Oldest, st.Archive.Made, st.Archive.Doing
 			c.Failed, c.Volume, c.Name, c.Key = st.Archive.Failed, st.Archive.Volume, m.Name, st.Archive.Key
+			c.Damaged = st.Damaged()
 			c.Keep = time.Duration(st.Archive.KeepS) * time.Second
 			s.Awaited = max(s.Awaited, st.Archive.Awaits)
 		}

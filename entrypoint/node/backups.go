@@ -53,6 +53,7 @@ func (s *localServer) backupSupervisor() *archive.Supervisor {
 		StoreFile: store.file, Changed: s.n.backupAdvanced,
 		Look: func() backup.ClusterState {
 			state := archive.ClusterState(apiNode{s.n}.View(), s.pg.Local())
+			state.Judged = s.pages.Answer()
 			if state.Primary {
 				state.StoreCopy = store.refresh(time.Now(), storeCopyInterval)
 			}
@@ -63,6 +64,11 @@ func (s *localServer) backupSupervisor() *archive.Supervisor {
 			state.StoreCopy = store.refresh(time.Now(), 0)
 			return state
 		},
-		Tell: func(a cluster.Archive) { s.n.loop.Post(agent.ArchiveSeen{Archive: a}) },
+		Tell: func(a cluster.Archive) {
+			if a.Inquiry != nil {
+				s.pages.Inquire(*a.Inquiry)
+			}
+			s.n.loop.Post(agent.ArchiveSeen{Archive: a})
+		},
 	}
 }

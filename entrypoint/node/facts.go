@@ -27,6 +27,9 @@ func (n *node) facts(ctx context.Context) (f status.Facts) {
 	if v.OwnFollower() == nil { // the nodes of a standby cluster do not connect to each other's Postgres
 		f.Checks = append(f.Checks, checkPeerPorts(ctx, v))
 	}
+	if n.server != nil {
+		f.Checks = append(f.Checks, checkPageFormat(pg.DataDir)...)
+	}
 	for _, d := range n.pg.Discarded() {
 		f.Discarded = append(f.Discarded, toStatusDiscarded(d))
 	}

@@ -30,6 +30,7 @@ type links struct {
 	mismatches      map[cluster.NodeName]cluster.Mismatch
 	count           map[linkKey]int // a new link may come up before the old one's end is seen
 	formationEvents chan formationEvent
+	earlyStatuses   chan cluster.Envelope // for a succession that is listening
 	open            agent.OpenTransactions
 
 	warnedJoiners map[cluster.NodeName]bool           // nodes whose refused join was logged
@@ -74,7 +75,7 @@ func newLinks(n *node) *links {
 		n: n, up: map[linkKey]agent.LinkUp{}, mismatches: map[cluster.NodeName]cluster.Mismatch{},
 		count: map[linkKey]int{}, formationEvents: make(chan formationEvent, 32),
 		warnedJoiners: map[cluster.NodeName]bool{}, advertised: map[cluster.NodeName]transport.Peer{},
-		sources: sourceAddrs{},
+		sources: sourceAddrs{}, earlyStatuses: make(chan cluster.Envelope),
 	}
 }
 
@@ -296,6 +297,12 @@ func (k *links) handleEnvelope(from transport.Hello, env cluster.Envelope) {
 	}
 	if id := *k.n.clusterID.Load(); id == "" || env.ClusterID != id {
 		return
+	}
+	if env.Status != nil {
+		select {
+		case k.earlyStatuses <- env:
+		default:
+		}
 	}
 	if r := env.Request; r != nil && operator.AnswersPeer(r.Op) {
 		go k.n.operator.AnswerPeer(from.Name, *r)

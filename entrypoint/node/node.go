@@ -53,6 +53,8 @@ type Options struct {
 	KernelBoot string       // boot id of the host's kernel
 	PID1       bool         // PID 1 of a PID namespace of its own
 
+	Reincarnate func() (cluster.Incarnation, error) // gives the volume a new incarnation, for the next start; may be nil
+
 	Children *proc.Children
 	Stop     <-chan struct{} // a value for each request to stop
 	Reload   <-chan struct{} // a value for each request to reload Postgres
@@ -151,7 +153,7 @@ func Run(ctx context.Context, opt Options) int {
 		switch {
 		case errors.As(err, &outdated), errors.Is(err, format1.ErrSecret), errors.Is(err, errTwoOrigins):
 			code = exitConfig
-		case errors.Is(err, errNotFormed):
+		case errors.Is(err, errNotFormed), errors.Is(err, errSetAside):
 			code = exitTemp
 		case code == exitOK:
 			code = exitFailure
@@ -209,8 +211,11 @@ func (n *node) run(ctx context.Context) (int, error) {
 		return exitOK, err
 	}
 	if err := n.startRaft(); err != nil {
+		if s := (succession{n}); errors.Is(err, raft.ErrCorrupt) && s.allowed() {
+			err = s.run(ctx, err)
+		}
 		_ = n.tr.Load().Close(true)
-		return exitFailure, err
+		return exitOK, err
 	}
 	code, err := n.runAgent(ctx)
 	// The watchdog is about to exit, and this process may still block on its log.

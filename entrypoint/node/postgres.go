@@ -43,6 +43,7 @@ type localServer struct {
 	subscriptions pgSubscriptions
 	cache         warmup.Cache
 	counters      warmup.Counters
+	pages         *pageWatch
 
 	comparePasswordDue atomic.Bool // clients were admitted since the last comparison
 }
@@ -275,7 +276,7 @@ func (n *node) openPostgres() error {
 		return err
 	}
 	n.pg, n.clients = p, pgctl.NewGatewayClients(p)
-	n.server = &localServer{n: n, pg: p, files: pgctl.FileCheckOf(p), subscriptions: pgctl.SubscriptionsOf(p)}
+	n.server = &localServer{n: n, pg: p, files: pgctl.FileCheckOf(p), subscriptions: pgctl.SubscriptionsOf(p), pages: newPageWatch(n, pgctl.PageServerOf(p))}
 	n.server.cache, n.server.counters = pgctl.WarmupOf(p)
 	return n.openFollower(p)
 }

@@ -37,6 +37,7 @@ func (n *node) startRaft() error {
 	n.loop = agent.NewLoop(agent.LoopOptions{
 		Machine: n.machineOptions(), Shell: n.shell, Clock: Now, Beat: n.ticker.subscribe(), Paced: n.setPace,
 		Log: n.log, Decided: n.counters.Decision, BackupAdvanced: n.backupAdvanced,
+		Scrub: func(o agent.ScrubOrder) { n.server.pages.Order(o) },
 	})
 	n.raft, err = raft.Start(raft.NodeOptions{
 		Core: raft.Options{

@@ -42,6 +42,9 @@ func (s *localServer) maintain(ctx context.Context, t agent.Task) (agent.Result,
 	if err == nil {
 		err = s.maintainLogicalSlots(ctx, t, &r)
 	}
+	if err == nil {
+		err = s.pages.poll(ctx)
+	}
 	return r, cmp.Or(err, checkErr, raiseErr)
 }
 

@@ -21,7 +21,7 @@ func (s *localServer) rejoin(ctx context.Context, t agent.Task, show func(string
 		return agent.Result{}, err
 	}
 	src := pgctl.Source{
-		Host: t.Host, Addr: t.Host, Port: t.Port, Keep: t.Keep, GivenUp: t.GivenUp,
+		Host: t.Host, Addr: t.Host, Port: t.Port, Keep: t.Keep, GivenUp: t.GivenUp, Scrubbed: t.Scrubbed,
 		Fork: discarded.Fork{LSN: t.Fork, Epoch: t.WentOn, Acked: t.Lossy},
 	}
 	defer s.countDiscarded(time.Now())

@@ -168,6 +168,12 @@ func manageCommands() []Spec {
 			Examples: []Example{{"", "when pgquorum status advises it"}},
 		},
 		{
+			Op: cluster.OpVerify, Help: "search the data of all nodes, or of NODE, for damaged pages",
+			Params:   []Param{Node.positional().described("the one node to verify"), Timeout.described("how long to wait for the result; the search has no limit unless this is given")},
+			Build:    build,
+			Examples: []Example{{"", "exits with 0 if every node was read and has no damage"}, {"pg3", "after trouble with the disk of pg3"}},
+		},
+		{
 			Op: cluster.OpMakeRoom, Help: "on a standby that is down for lack of disk space: delete its data and clone it again",
 			Params: []Param{MayLoseCommits, Timeout}, Build: build,
 			Examples: []Example{{"", "in the container of the standby whose disk is full"}},

@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/pgquorum/pgquorum/agent/form"
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/raft"
+)
+
+// errSetAside stops a node so that its next start joins as a new member.
+var errSetAside = errors.New("the damaged raft state is set aside: at its next start this node joins as a new member, with its data")
+
+// succession replaces an incarnation whose raft state is corrupt (PROTOCOL 24.8).
+type succession struct{ n *node }
+
+func (s succession) allowed() bool {
+	o := &s.n.opt
+	manual := o.Agent.Rejoin.NoClone && o.Agent.Rejoin.NoRewind
+	return o.Reincarnate != nil && !manual && len(o.Config.Members) > 2 && *s.n.clusterID.Load() != ""
+}
+
+// run waits until the cluster serves without this node, and returns why PID 1 exits: nil after a request to stop.
+func (s succession) run(ctx context.Context, damage error) error {
+	n := s.n
+	why := damage.Error() + ". This node joins as a new member once the others have a primary that serves without it " +
+		"(docs/guides/troubleshooting.md#a-file-is-damaged)"
+	n.log.Error("this node takes no part", "reason", why)
+	n.forming.Store(&waitReason{why: why, inactive: true})
+	var decision form.Succession
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-n.opt.Stop:
+			return nil
+		case err := <-n.fatal:
+			return err
+		case e := <-n.links.earlyStatuses:
+			if !decision.Heard(Now(), e) {
+				continue
+			}
+			if err := s.setAside(); err != nil {
+				return fmt.Errorf("set the damaged raft state aside: %w", err)
+			}
+			return errSetAside
+		}
+	}
+}
+
+// setAside is safe wherever it ends. A genesis without a state can only join, and the old incarnation is gone before
+// its log is.
+func (s succession) setAside() error {
+	n := s.n
+	if err := n.files.saveGenesis(genesisFile{ClusterID: *n.clusterID.Load()}); err != nil {
+		return err
+	}
+	inc, err := n.opt.Reincarnate()
+	if err != nil {
+		return err
+	}
+	dir, next := n.raftDir(), n.raftDir()+".next"
+	if err := os.RemoveAll(next); err != nil {
+		return err
+	}
+	if err := raft.CreateEmpty(raft.WALOptions{Dir: next, ID: uint64(inc), Logger: n.log}); err != nil {
+		return err
+	}
+	if err := os.Rename(dir, dir+".damaged-"+n.opt.Agent.Self.String()); err != nil {
+		return err
+	}
+	return durable.Rename(next, dir)
+}
