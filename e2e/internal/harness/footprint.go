@@ -51,6 +51,9 @@ func MeasureFootprint(t *testing.T, s *stack.Stack, node string) Footprint {
 			continue // Postgres, or gone meanwhile
 		}
 		rss, pss, ticks, err := ReadProcessUsage(pid)
+		if _, gone := os.Readlink("/proc/" + pid + "/exe"); gone != nil {
+			continue // a scrub has ended
+		}
 		if err != nil {
 			t.Fatalf("%s: %v", node, err)
 		}

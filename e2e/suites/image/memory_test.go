@@ -52,7 +52,7 @@ func TestIdleMemory(t *testing.T) {
 		var f harness.Footprint
 		err := docker.Wait(harness.Deadline(t, 20*time.Second), node+" to give memory back once it is at rest", func(context.Context) error {
 			f = harness.MeasureFootprint(t, s, node)
-			return harness.ErrorIf(f.RSS > rssLimit || f.Gateway > gatewayLimit, fmt.Sprintf("PID 1 has %d kB, the gateway %d kB", f.RSS, f.Gateway))
+			return harness.ErrorIf(f.RSS > rssLimit || f.PSS > pssLimit || f.Gateway > gatewayLimit, fmt.Sprintf("PID 1 has %d kB, the gateway %d kB", f.RSS, f.Gateway))
 		})
 		if err != nil {
 			t.Error(err)
