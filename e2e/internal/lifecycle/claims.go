@@ -74,16 +74,30 @@ func (w *world) TryRedundancy(ctx context.Context, victim string) error {
 		if !d.Redundant {
 			return false, nil
 		}
+		if victim == d.Primary && len(w.data) == len(w.Nodes()) {
+			return true, w.surviveDiverged(ctx, d)
+		}
 		return true, w.survive(ctx, victim, d)
 	})
 }
 
-func (w *world) survive(ctx context.Context, victim string, d status.Doc) error {
-	if victim == d.Primary && len(w.data) == len(w.Nodes()) { // so that it needs a rewind, as a busy one does
-		if _, err := w.Diverge(ctx, victim); err != nil {
-			return err
-		}
+// surviveDiverged loses a primary that has WAL of its own, as a busy one does. Its log proves that: the standbys may
+// already be taking over, and then answer no query.
+func (w *world) surviveDiverged(ctx context.Context, d status.Doc) error {
+	discards := func() int {
+		return strings.Count(harness.Logs(w.T, w.ContainerOf(d.Primary)), "transactions are discarded")
 	}
+	before := discards()
+	if _, _, err := w.WriteCutOff(ctx, d.Primary); err != nil {
+		return err
+	}
+	if err := w.survive(ctx, d.Primary, d); err != nil {
+		return err
+	}
+	return harness.ErrorIf(discards() == before, d.Primary+" has discarded no transaction")
+}
+
+func (w *world) survive(ctx context.Context, victim string, d status.Doc) error {
 	if err := w.Kill(ctx, "container", victim); err != nil {
 		return err
 	}
