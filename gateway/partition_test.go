@@ -89,6 +89,7 @@ func TestOrphansAreCancelled(t *testing.T) {
 	l := newSessionLab(t, awayAfter, answerQueries, nil)
 	l.waitPrimary("a")
 	l.login()
+	l.waitSession(func(k *clientSession) bool { return k.server != nil }) // the client is told first
 	postgres := listen(t)
 	l.g.mu.Lock()
 	for _, s := range l.g.conns {
