@@ -46,7 +46,9 @@ func TestNoResumeAfterLoss(t *testing.T) {
 // TestIdleClients: an idle client is still counted after a failover.
 func TestIdleClients(t *testing.T) {
 	l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
+	l.waitPrimary("a")
 	l.login()
+	l.waitSession(func(cs *clientSession) bool { return cs.server != nil })
 	l.b.publish(view.Service{Epoch: 2, Writes: true})
 	l.waitPrimary("b")
 	l.waitSession(func(k *clientSession) bool { return k.server == nil })
@@ -88,6 +90,7 @@ func TestOneFatal(t *testing.T) {
 	l := newSessionLab(t, time.Second, answerQueries, answerQueries)
 	l.waitPrimary("a")
 	c := l.login()
+	l.waitSession(func(cs *clientSession) bool { return cs.server != nil })
 	l.b.publish(view.Service{Epoch: 2})
 	l.waitSession(func(cs *clientSession) bool { return cs.server == nil && !cs.busy })
 	query(c, "insert")
