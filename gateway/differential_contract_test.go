@@ -292,6 +292,14 @@ func lostPortal(want []string, got string) bool {
 // cutOff makes the primary change when the client has read a part of the next answer.
 func (r *sequenceRun) cutOff(bytes int) {
 	left := pick(r.s.rng, 0, r.s.rng.IntN(len(r.want.responses)))
+	// After a retried read the gateway still ends its own transaction, and the tap must not count those answers.
+	pgtest.Wait(r.t, "the gateway has its own answers", testTimeout, func() bool {
+		return !slices.ContainsFunc(r.g.allSessions(), func(cs *clientSession) bool {
+			cs.mu.Lock()
+			defer cs.mu.Unlock()
+			return cs.attached() && cs.state.Busy()
+		})
+	})
 	r.tap.hold(left, left == 0 && r.s.rng.IntN(2) == 0)
 	r.got.read = func() {
 		if left--; left == -1 {
