@@ -50,9 +50,9 @@ func (h *NodeServer) reportPending() {
 
 // vouch is a gateway's promise to send a backend nothing until this node has confirmed that it serves as the primary.
 type vouch struct {
-	PID  uint32 `json:"pid,omitempty"`
-	Port uint16 `json:"port,omitempty"`
-	Anew bool   `json:"anew,omitempty"` // instead: the link's earlier spares are closed
+	PID   uint32 `json:"pid,omitempty"`
+	Port  uint16 `json:"port,omitempty"`
+	Reset bool   `json:"reset,omitempty"` // instead: the link's earlier spares are closed
 }
 
 // maxSpares bounds the memory of PID 1. Further ones end at the promotion.
@@ -73,7 +73,7 @@ func (s *vouchedSpares) record(l *linkedGateway, v *vouch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case v.Anew:
+	case v.Reset:
 		maps.DeleteFunc(s.byPID, func(_ int, b vouchedSpare) bool { return b.by == l })
 	case s.byPID == nil:
 		s.byPID = map[int]vouchedSpare{}

@@ -212,7 +212,7 @@ func (h *NodeServer) blockedReason(ctx context.Context, l *linkedGateway, from n
 
 // readMessages handles a gateway's messages until the link ends.
 func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGateway, from netip.Addr) error {
-	defer h.spares.record(l, &vouch{Anew: true})
+	defer h.spares.record(l, &vouch{Reset: true})
 	logins := make(chan struct{}, maxLookups)
 	var next time.Time // the earliest time for the next line
 	return readLines(&idleTimeoutReader{conn: c}, func(q LinkRequest, size int) {

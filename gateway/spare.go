@@ -86,7 +86,7 @@ func (s *spareSet) release(unused map[*clientSession]*spare) {
 	for _, b := range unused {
 		b.close()
 	}
-	_ = writeLine(s.link.conn, LinkRequest{Vouch: &vouch{Anew: true}}) // the end of the link does the same
+	_ = writeLine(s.link.conn, LinkRequest{Vouch: &vouch{Reset: true}}) // the end of the link does the same
 }
 
 // take removes a session's spare from the set, which may be nil. The caller holds g.mu.
