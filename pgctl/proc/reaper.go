@@ -8,6 +8,7 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -45,27 +46,49 @@ func (c *Children) reaper() {
 
 // reapOrphans reaps zombies that are our children but were not started by us.
 func (c *Children) reapOrphans() error {
-	// A cheap test first: is there any zombie child? It may be a registered one, which is reaped elsewhere, so the test
-	// only saves the scan.
-	var info unix.Siginfo
-	err := unix.Waitid(unix.P_ALL, 0, &info, unix.WEXITED|unix.WNOWAIT|unix.WNOHANG, nil)
-	if errors.Is(err, syscall.ECHILD) || (err == nil && info.Signo == 0) {
-		return nil
-	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	// Hundreds exit after a kill, and a scan of /proc for each would delay the failover. One is needed only behind a
+	// registered child, which is reaped elsewhere.
+	for {
+		pid, err := nextZombie()
+		if errors.Is(err, syscall.ECHILD) || err == nil && pid == 0 {
+			return nil
+		}
+		if err != nil || c.own[pid] != nil || !c.reap(pid) {
+			break
+		}
+	}
 	all, err := procfs.List()
 	if err != nil {
 		return err
 	}
 	self := os.Getpid()
 	for _, p := range all {
-		if p.Parent != self || p.State != 'Z' || c.own[p.PID] != nil {
-			continue
-		}
-		if got, err := unix.Wait4(p.PID, nil, unix.WNOHANG, nil); err == nil && got == p.PID {
-			c.reaped.Add(1)
+		if p.Parent == self && p.State == 'Z' && c.own[p.PID] == nil {
+			c.reap(p.PID)
 		}
 	}
 	return nil
+}
+
+func (c *Children) reap(pid int) bool {
+	got, err := unix.Wait4(pid, nil, unix.WNOHANG, nil)
+	if err != nil || got != pid {
+		return false
+	}
+	c.reaped.Add(1)
+	return true
+}
+
+// nextZombie returns a child that has exited, without reaping it, or 0.
+func nextZombie() (int, error) {
+	var info struct { // siginfo_t, whose si_pid package unix hides
+		_   [3]int32
+		_   [0]uintptr
+		pid int32
+		_   [unsafe.Sizeof(unix.Siginfo{})]byte
+	}
+	err := unix.Waitid(unix.P_ALL, 0, (*unix.Siginfo)(unsafe.Pointer(&info)), unix.WEXITED|unix.WNOWAIT|unix.WNOHANG, nil)
+	return int(info.pid), err
 }

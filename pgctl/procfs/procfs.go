@@ -76,6 +76,26 @@ func (r *Reader) Children(parent int) (children []Process, err error) {
 	return children, nil
 }
 
+// FirstChild returns the child of parent with the lowest PID whose title matches, or the zero Process. Auxiliary processes
+// are usually found without reading the sessions.
+func (r *Reader) FirstChild(parent int, matches func(title string) bool) (Process, error) {
+	if err := r.list(); err != nil {
+		return Process{}, err
+	}
+	for _, pid := range r.pids {
+		p, err := r.stat(pid)
+		if err != nil {
+			return Process{}, err
+		}
+		if p.PID != 0 && p.Parent == parent {
+			if p.Title = r.Title(pid); matches(p.Title) {
+				return p, nil
+			}
+		}
+	}
+	return Process{}, nil
+}
+
 // list fills r.pids with every pid in /proc.
 func (r *Reader) list() error {
 	fd, err := unix.Open("/proc", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
@@ -216,7 +236,9 @@ func parseStat(b []byte) (Process, bool) {
 
 // readTitle reads the title of a process that was just found.
 func (r *Reader) readTitle(p *Process) {
-	p.Title, p.cpuTime = r.Title(p.PID), r.cpuTime(p.PID)
+	if p.Title = r.Title(p.PID); !TitleComplete(p.Title) {
+		p.cpuTime = r.cpuTime(p.PID)
+	}
 }
 
 // Title returns the process title, argv[0]. It is empty once the process has released its memory.

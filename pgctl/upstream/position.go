@@ -95,18 +95,15 @@ func replayPosition(ctx context.Context, postmaster int, ask QueryFunc) (cluster
 	if err != nil {
 		return 0, 0, err
 	}
-	children, err := procfs.NewReader().Children(postmaster)
-	if err != nil {
-		return 0, 0, err
-	}
-	for _, c := range children {
-		if s, ok := procfs.RecoveringSegment(c.Title); ok {
-			if t, err := strconv.ParseUint(s[:8], 16, 32); err == nil {
-				return lsn, cluster.Timeline(t), nil
-			}
+	var opened uint64
+	_, err = procfs.NewReader().FirstChild(postmaster, func(title string) bool {
+		segment, found := procfs.RecoveringSegment(title)
+		if found {
+			opened, _ = strconv.ParseUint(segment[:8], 16, 32)
 		}
-	}
-	return lsn, 0, nil
+		return found
+	})
+	return lsn, cluster.Timeline(opened), err
 }
 
 // firstRow returns the first row; nil when there is none.
