@@ -72,11 +72,10 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 			cs.trackFrontend(b)
 			return cs.server, b, nil
 		}
-		cs.queued = true
-		cs.mu.Unlock()
-		if limit == nil {
-			limit = time.After(cs.g.opt.Wait)
+		if cs.queued = true; limit == nil {
+			cs.queuedAt, limit = time.Now(), time.After(cs.g.opt.Wait)
 		}
+		cs.mu.Unlock()
 		select {
 		case <-cs.wake:
 		case <-limit:

@@ -221,12 +221,16 @@ func (g *Gateway) sendProbes(c net.Conn, l *link) error {
 		if err := writeLine(c, q); err != nil {
 			return err
 		}
+		beat := time.After(untilHeartbeat(time.Now()))
+		if !heartbeat { // the node reads no faster, so a crowd's probes would queue up there, ahead of lookups
+			time.Sleep(minPollInterval)
+		}
 		select {
 		case <-l.ended:
 			return nil
 		case <-l.due:
 			heartbeat = false
-		case <-time.After(untilHeartbeat(time.Now())):
+		case <-beat:
 			heartbeat = true
 		}
 	}

@@ -144,10 +144,16 @@ func (cs *clientSession) loginAtServer(ctx context.Context, timeout time.Duratio
 func (cs *clientSession) loginOn(ctx context.Context, s *proxyConn, timeout time.Duration, login serverLogin) (*pgsession.Server, error) {
 	slot := cs.g.beginLogin(s)
 	defer slot.finish()
-	defer closeAfter(s, timeout)()
 	if s.spare != nil {
-		return s.spare.adopt()
+		cs.mu.Lock()
+		since := cs.queuedAt
+		if cs.state.MovesListener() { // all others wait for it
+			since = time.Time{}
+		}
+		cs.mu.Unlock()
+		return s.spare.adopt(since)
 	}
+	defer closeAfter(s, timeout)()
 	cs.client.Responded = func() error {
 		slot.serverResponded()
 		return cs.checkPresent()

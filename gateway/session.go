@@ -57,6 +57,7 @@ type clientSession struct {
 	early       earlyInspection
 	reader      readerMove
 	routines    routineWatch
+	queuedAt    time.Time // when a message last began to wait
 	silentSince time.Time // since when the server has owed a response and sent nothing
 }
 

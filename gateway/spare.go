@@ -35,6 +35,7 @@ type spareSet struct {
 	link   *link
 	cancel context.CancelFunc
 	verify func() error // whether logins would still go as they did; set before the first spare
+	order  resumeOrder
 
 	// Guarded by Gateway.mu.
 	idle map[*clientSession]*spare
@@ -55,10 +56,12 @@ func (s *spare) close() {
 }
 
 // adopt stands in for a login at the primary. Its round trip shows that the backend has survived.
-func (s *spare) adopt() (*pgsession.Server, error) {
+func (s *spare) adopt(waitingSince time.Time) (*pgsession.Server, error) {
 	if err := s.set.verify(); err != nil {
 		return nil, err
 	}
+	defer s.set.order.await(waitingSince)()
+	defer time.AfterFunc(reauthTimeout, func() { _ = s.conn.Close() }).Stop()
 	return s.server, s.server.CheckCommits()
 }
 
