@@ -38,8 +38,10 @@ const (
 
 // How long other work yields the CPU to a new primary and its first clients (PROTOCOL 5.5.b).
 const (
-	maxYield       = 600 * time.Millisecond // from the beginning of its epoch, until it serves
-	yieldToClients = 200 * time.Millisecond // after that
+	maxYield        = 600 * time.Millisecond // from the beginning of its epoch, until it serves
+	yieldToClients  = 200 * time.Millisecond // after that
+	yieldPerSession = 5 * time.Millisecond   // and for each that gateways keep: a reload would cost every backend CPU
+	maxSessionYield = 2 * time.Second
 )
 
 // paceState decides how often the machine is stepped.
@@ -155,7 +157,10 @@ func (m *Machine) showsUse(e Event) bool {
 }
 
 // yields reports whether work that can wait should, because a change of primary is about to end.
-func (m *Machine) yields() bool { return m.awaitsNewPrimary() || m.now < m.pace.yieldUntil }
+func (m *Machine) yields() bool {
+	sessions := min(time.Duration(m.gateways.Unprepared)*yieldPerSession, maxSessionYield)
+	return m.awaitsNewPrimary() || m.pace.yieldUntil != 0 && m.now < m.pace.yieldUntil+sessions
+}
 
 // awaitsNewPrimary reports whether a node was elected a moment ago, is linked, and does not serve yet.
 func (m *Machine) awaitsNewPrimary() bool {

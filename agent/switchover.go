@@ -370,7 +370,9 @@ func (m *Machine) stopForTarget() {
 			m.send(q.inc, cluster.Envelope{Detach: &cluster.Detach{Epoch: m.epoch(), Why: "switchover"}})
 		}
 	}
-	m.runTask(m.switchoverTask(slots))
+	t := m.switchoverTask(slots)
+	t.KillIfIdle = m.switchover.preparation.announced && !m.stop.begun // a stopped container leaves data that is shut down
+	m.runTask(t)
 }
 
 // switchoverTask is the shutdown of a planned change of primary. Clients wait meanwhile, so even one that advances ends.

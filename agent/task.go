@@ -128,6 +128,8 @@ type Task struct {
 	Upgraded  bool          // TaskCheckImage, TaskAnalyze: this is the first primary since an upgrade
 	Unopened  bool          // TaskWatchFlush: Postgres accepts no connections yet, so the WAL files are read, once
 
+	KillIfIdle bool // TaskSwitchover: 10.1.i may replace the shutdown
+
 	Refuse bool             // TaskSetReadOnly: make new transactions read-only
 	End    cluster.Sessions // TaskSetReadOnly: the sessions to terminate
 	Since  time.Duration    // TaskSetReadOnly: for how long writes have been refused

@@ -13,6 +13,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
 // Limits for starting and stopping Postgres.
@@ -30,6 +31,8 @@ const (
 type supervisor struct {
 	exits chan Exit
 	kills atomic.Uint64 // counts calls of Kill, so that a Start that began earlier starts nothing after it
+
+	exiting []procfs.Process // what an idleStop has killed; guarded by Postgres.lifecycleMu
 
 	mu     sync.Mutex // also guards stopRequested and started of every server
 	server *server    // nil: not running

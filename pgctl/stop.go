@@ -27,6 +27,9 @@ type StopSpec struct {
 	Timeout   time.Duration // after this every process is killed; default 2 s
 	Idle      time.Duration // but not while the shutdown has advanced within this time,
 	Longest   time.Duration // up to this in all
+
+	IdleSessions uint64       // with so many, and one slot to keep, PROTOCOL 10.1.i is tried; zero: never
+	Continue     func() error // lets suspended processes run again if that fails
 }
 
 // exceeded reports whether a shutdown is to be ended that has taken this long, and has not advanced for idle.
@@ -39,6 +42,7 @@ type Stopped struct {
 	Clean       bool             // pg_control reports "shut down", and nothing was killed
 	ShutdownEnd cluster.LSN      // end of the shutdown record, when clean and on a primary
 	Timeline    cluster.Timeline // of that record
+	Sent        cluster.Position // after PROTOCOL 10.1.i: the end of the WAL, which the kept slot's standby has too
 }
 
 // Stop performs a fast shutdown. If that times out, every process is killed and Clean is false.
@@ -66,6 +70,13 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 	for _, slot := range spec.KeepSlots {
 		keep = append(keep, p.senderPID(ctx, slot))
 	}
+	if spec.IdleSessions > 0 && len(keep) == 1 {
+		if end, killed := stopIfIdle(ctx, p, s, keep[0], spec); end.LSN != 0 {
+			return Stopped{Sent: end}, nil
+		} else if killed {
+			return p.stopByForce(ctx)
+		}
+	}
 	var followers []int
 	if keep == nil { // after a switchover they get the rest from the next primary
 		followers = p.followerSenders(ctx)
@@ -74,15 +85,19 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 		return Stopped{}, fmt.Errorf("stop postgres: %w", err)
 	}
 	if err := p.awaitShutdown(ctx, s, keep, followers, spec); err != nil {
-		if kerr := p.Kill(); kerr != nil {
-			return Stopped{}, fmt.Errorf("stop postgres: %w", kerr)
-		}
-		if gerr := p.Gone(ctx); gerr != nil {
-			return Stopped{}, fmt.Errorf("stop postgres: %w", gerr)
-		}
-		return p.stoppedState(false)
+		return p.stopByForce(ctx)
 	}
 	return p.stoppedState(true)
+}
+
+func (p *Postgres) stopByForce(ctx context.Context) (Stopped, error) {
+	if err := p.Kill(); err != nil {
+		return Stopped{}, fmt.Errorf("stop postgres: %w", err)
+	}
+	if err := p.Gone(ctx); err != nil {
+		return Stopped{}, fmt.Errorf("stop postgres: %w", err)
+	}
+	return p.stoppedState(false)
 }
 
 // awaitShutdown waits for the end of a fast shutdown, within the limits of spec.
@@ -161,6 +176,12 @@ func terminateSendersExcept(r *procfs.Reader, children []procfs.Process, keep []
 
 // awaitPreviousExit waits for an earlier server whose stop was requested and that is still shutting down.
 func (p *Postgres) awaitPreviousExit(ctx context.Context) error {
+	if p.supervisor.exiting != nil {
+		if err := awaitExit(ctx, p.supervisor.exiting); err != nil {
+			return fmt.Errorf("the previous server's processes have not exited: %w", err)
+		}
+		p.supervisor.exiting = nil
+	}
 	s, _, stopRequested := p.supervisor.state()
 	if !stopRequested {
 		return nil

@@ -352,6 +352,12 @@ func (p *postgres) beginFastShutdown() cluster.LSN {
 	return r.end
 }
 
+// idleAndSentTo is the proof of PROTOCOL 10.1.i.
+func (p *postgres) idleAndSentTo(slot string) bool {
+	n := len(p.d.recs)
+	return len(p.waiting) == 0 && n > 0 && slices.ContainsFunc(p.senders, func(s *stream) bool { return s.slot == slot && s.acked == p.d.recs[n-1].end })
+}
+
 // drained reports whether every standby that streams has flushed the last record. Then a fast shutdown ends.
 func (p *postgres) drained(last cluster.LSN) bool {
 	return !slices.ContainsFunc(p.senders, func(s *stream) bool { return s.acked < last })

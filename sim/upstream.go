@@ -226,6 +226,11 @@ func (j *job) switchover() {
 			j.finish(agent.Result{}, errNotRunning)
 			return
 		}
+		if j.t.KillIfIdle && p.idleAndSentTo(j.t.Slots[0]) && l.w.rng.IntN(2) == 0 {
+			l.terminatePostgres("switched over while idle")
+			j.finish(l.inspectDataDir(), nil)
+			return
+		}
 		for _, s := range slices.Clone(p.senders) {
 			if !slices.Contains(j.t.Slots, s.slot) {
 				s.ended = true

@@ -79,20 +79,26 @@ func (s *localServer) checkpointForSwitchover(ctx context.Context, progress func
 	}
 }
 
+// manySessions take longer to exit than the rest of a switchover takes.
+const manySessions = 50
+
 // stopForSwitchover shuts the primary down and returns its final WAL position (PROTOCOL 10.1).
 func (s *localServer) stopForSwitchover(ctx context.Context, t agent.Task) (agent.Result, error) {
 	spec := pgctl.StopSpec{KeepSlots: t.Slots, Timeout: max(t.Shutdown, 2*time.Second), Idle: t.Idle, Longest: t.Longest}
+	if dog := s.n.watchdog.Load(); dog != nil && t.KillIfIdle {
+		spec.IdleSessions, spec.Continue = manySessions, dog.Continue
+	}
 	stopped, err := s.pg.Stop(ctx, spec)
 	if err != nil {
 		return agent.Result{}, err
 	}
-	if !stopped.Clean {
+	end := stopped.Sent
+	if stopped.Clean {
+		end = cluster.Position{Timeline: stopped.Timeline, LSN: stopped.ShutdownEnd}
+	} else if end.LSN == 0 {
 		return s.inspect(ctx)
 	}
-	r := agent.Result{
-		Known: true, Position: cluster.Position{Timeline: stopped.Timeline, LSN: stopped.ShutdownEnd},
-		DiskTL: stopped.Timeline,
-	}
+	r := agent.Result{Known: true, Position: end, DiskTL: end.Timeline}
 	r.HighestTL, err = s.pg.HighestTimeline()
 	return r, err
 }

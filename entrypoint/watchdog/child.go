@@ -141,6 +141,9 @@ func (c *child) handle(m message, fds []int) bool {
 	case kindDeadline:
 		c.deadline = time.Duration(m.arg)
 		return true
+	case kindContinue:
+		c.killAt = cmp.Or(c.killAt, Now()+c.limit)
+		return true
 	case kindDisarm:
 		c.deadline = 0
 		return true

@@ -348,3 +348,7 @@ func Supervise(ctx context.Context, opt Options, changed func(*Client, error)) {
 		pause = min(2*pause, maxRestartDelay)
 	}
 }
+
+// Continue lets processes run again that PID 1 has suspended for another reason than the lease. Only the watchdog can
+// do that without ending a suspension for the lease.
+func (c *Client) Continue() error { return c.send(kindContinue, 0, waiter{}, -1) }

@@ -19,11 +19,12 @@ const (
 	kindRelease // argument: id
 	kindQuit
 	kindPing
-	kindAck    // child: done
-	kindRefuse // child: not done (too many held, no descriptor)
-	kindReady  // child: runs; argument: 1 when it may kill the whole namespace
-	kindFired  // child: the deadline passed and everything was suspended
-	kindResume // a deadline after PID 1 has suspended everything itself
+	kindAck      // child: done
+	kindRefuse   // child: not done (too many held, no descriptor)
+	kindReady    // child: runs; argument: 1 when it may kill the whole namespace
+	kindFired    // child: the deadline passed and everything was suspended
+	kindResume   // a deadline after PID 1 has suspended everything itself
+	kindContinue // the same, with the deadline that the child has
 )
 
 const messageSize = 1 + 8 + 8

@@ -163,7 +163,21 @@ func TestSuspension(t *testing.T) {
 	extend(time.Hour)
 	eventually(t, "both go on", func() bool { return !stopped(victim) && !stopped(late) })
 
+	askToContinue := func() {
+		t.Helper()
+		eventually(t, "it is suspended", func() bool { return stopped(victim) })
+		// The second answer follows what the watchdog does after the first.
+		if err := errors.Join(c.Continue(), c.call(t.Context(), kindPing, 0, waiter{}, -1), c.call(t.Context(), kindPing, 0, waiter{}, -1)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	_ = victim.Signal(syscall.SIGSTOP)
+	askToContinue()
+	eventually(t, "it goes on within the lease", func() bool { return !stopped(victim) })
 	extend(-time.Millisecond)
+	if askToContinue(); !stopped(victim) {
+		t.Fatal("continued without a lease")
+	}
 	disarmed := Now()
 	if err := c.Disarm(); err != nil {
 		t.Fatal(err)
