@@ -55,7 +55,7 @@ var lifecycleSteps = []stepKind{
 		func(ctx context.Context, w lifecycleWorld, _ Step, _ string) error {
 			return w.RestoreCluster(ctx)
 		}),
-	lifecycleStep("mishap stray-file|full-disk|own-setting|own-rule on NODE", "gives a node a file that PostgreSQL cannot read, a full disk, or a setting or access rule that was edited there",
+	lifecycleStep("mishap stray-file|full-disk|bad-page|own-setting|own-rule on NODE", "gives a node a file that PostgreSQL cannot read, a full disk, a damaged page that a scrub then meets, or a setting or access rule that was edited there",
 		func(ctx context.Context, w lifecycleWorld, s Step, node string) error {
 			return w.Mishap(ctx, s.Word, node)
 		}),

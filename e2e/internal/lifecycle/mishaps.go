@@ -39,6 +39,8 @@ func (w *world) Mishap(ctx context.Context, kind, node string) (err error) {
 		err = w.leaveStrayFile(ctx, node)
 	case "full-disk":
 		err = w.fillDisk(node)
+	case "bad-page":
+		notice, err = 0, w.damagePage(ctx, node)
 	case "full-pools":
 		notice, err = 0, w.fillPools(ctx)
 	case "own-setting":

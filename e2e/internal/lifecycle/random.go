@@ -16,6 +16,7 @@ type writer struct {
 	data    []string // the nodes with Postgres
 	rollout []string // the steps that are left until all of them have backups and a key
 	lost    bool     // this round has deleted objects
+	damaged bool     // some round has damaged a page
 }
 
 // Random returns the scenario of a seed. Each of its rounds has some work, usually a mishap, and trials of the claims.
@@ -101,6 +102,13 @@ func (w *writer) work() (afterwards string) {
 		w.line("begin %q\nbounce %s\nwait command", w.longCommand(), w.pick(w.data...))
 	case 5:
 		w.line("begin %q\nmishap %s\nwait command", w.longCommand(), w.pick("full-pools", "full-disk on "+w.pick(w.data...)))
+	case 10:
+		if !w.damaged { // damage that recurs is not repaired
+			w.line("mishap bad-page on %s", node)
+			w.damaged = true
+			break
+		}
+		fallthrough
 	case 6, 7:
 		if w.hasBackups() { // the command makes the primary audit the store now
 			w.line("mishap %s", w.pick("lost-store", "lost-wal\nrun \"backup\"", "lost-base\nrun \"backup\""))

@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build e2e
+
+package lifecycle
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+)
+
+// damagePage returns once a scrub has named the page. The repair then runs beside the next steps.
+func (w *world) damagePage(ctx context.Context, node string) error {
+	table := fmt.Sprint("cold_", w.random.Uint32())
+	harms := []harness.Harm{harness.ChangedByte, harness.GarbagePage, harness.ZeroedSector}
+	w.CreateColdTable(table, node)
+	w.Damage(node, table, harms[w.random.IntN(len(harms))])
+	w.undo = append(w.undo, func(ctx context.Context) error { return w.awaitRepair(ctx, node, table) })
+	res, err := w.pgquorum(ctx, node, "verify "+node)
+	return cmp.Or(err, harness.ErrorIf(res.Code != 1 || !strings.Contains(res.Stdout+res.Stderr, table), "the scrub has missed the page: "+res.Stdout+res.Stderr))
+}
+
+// awaitRepair leaves the repair to the cluster, except beside a witness: there it stops writes, so an operator has to ask.
+func (w *world) awaitRepair(ctx context.Context, node, table string) error {
+	if len(w.data) < len(w.Nodes()) {
+		if err := w.Poll(ctx, node+" to be cloned", func(ctx context.Context) error {
+			_, err := w.Exec(ctx, node, "pgquorum reinit --may-stop-writes "+node) // refused until it has handed over
+			return err
+		}); err != nil {
+			return err
+		}
+	}
+	if err := w.Redundant(ctx); err != nil {
+		return err
+	}
+	if _, err := w.Exec(ctx, node, "pgquorum verify"); err != nil {
+		return err
+	}
+	rows, err := w.query(ctx, node, "select count(t.ctid)::text from "+table+" t")
+	return cmp.Or(err, harness.ErrorIf(rows != "20000", node+" has "+rows+" rows"))
+}
