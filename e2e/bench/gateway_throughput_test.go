@@ -67,7 +67,7 @@ func (b *gatewayBench) compareProxies() (table string, goals []goal) {
 
 // crowd shows whether throughput holds with many busy clients. Their backends need about 8 GB.
 func (b *gatewayBench) crowd() string {
-	routes, loads := []string{viaGateway, viaPgBouncer, viaHAProxy}, []pgbenchLoad{{"-S", "prepared", 32}, {"-S", "prepared", 1000}}
+	routes, loads := []string{viaGateway, viaPgBouncer, viaHAProxy}, []pgbenchLoad{{"-S", "simple", 16}, {"-S", "prepared", 16}, {"-S", "prepared", 1000}}
 	arena := b.startArena(3200, "-S")
 	var all []turnsByRoute
 	for _, load := range loads {

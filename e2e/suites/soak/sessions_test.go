@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/e2e/internal/release"
 	"github.com/pgquorum/pgquorum/e2e/ledger"
-	"github.com/pgquorum/pgquorum/e2e/stack"
 	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
@@ -18,9 +18,20 @@ import (
 // retried.
 func TestSoakSessions(t *testing.T) {
 	needs.Declare(t, needs.Long)
+	soakSessions(t, harness.Image())
+}
+
+// TestSoakOldGateway is TestSoakSessions with the last release's gateway, as in the middle of an update.
+func TestSoakOldGateway(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	all := release.All()
+	soakSessions(t, harness.ReleasedImage(t, all[len(all)-1]))
+}
+
+func soakSessions(t *testing.T, gatewayImage string) {
 	rounds := harness.Rounds(t, 20)
 	tc := harness.StartIdleCluster(t, harness.Options{Minutes: 10 + rounds/2})
-	tc.Must(tc.Up(tc.Ctx, stack.Gateway))
+	tc.RestartGatewayOn(gatewayImage)
 	address, err := tc.Address()
 	tc.Must(err)
 	tc.Ledger, err = ledger.Start(tc.Ctx, ledger.Options{DSN: address, Writers: 4})
