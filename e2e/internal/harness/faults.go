@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -100,6 +101,9 @@ func (tc *Cluster) onlyPrimaryWrites(ctx context.Context, primary string) (faile
 		dsn, err := tc.NodeDSN(n)
 		if err != nil {
 			return err
+		}
+		if n == primary { // another node may be frozen, but this one may only be slow
+			dsn = strings.Replace(dsn, "connect_timeout=2", "connect_timeout=30", 1)
 		}
 		c, err := tc.Connect(ctx, dsn)
 		writes := false

@@ -30,8 +30,8 @@ type pooled struct {
 	password, ip string
 }
 
-func startPooled(t *testing.T, env map[string]string) pooled {
-	tc := harness.StartIdleCluster(t, harness.Options{Env: env, Args: []string{"-c", "max_connections=30"}})
+func startPooled(t *testing.T, env map[string]string, args ...string) pooled {
+	tc := harness.StartIdleCluster(t, harness.Options{Env: env, Args: append([]string{"-c", "max_connections=30"}, args...)})
 	tc.Must(tc.Up(tc.Ctx, stack.Gateway))
 	tc.Must(tc.WaitGateway(tc.Ctx))
 	p := pooled{Cluster: tc, gateway: tc.ContainerOf(stack.Gateway)}

@@ -30,7 +30,7 @@ func TestSoakOldGateway(t *testing.T) {
 
 func soakSessions(t *testing.T, gatewayImage string) {
 	rounds := harness.Rounds(t, 20)
-	tc := harness.StartIdleCluster(t, harness.Options{Minutes: 10 + rounds/2})
+	tc := harness.StartIdleCluster(t, harness.Options{Minutes: 10 + rounds})
 	tc.RestartGatewayOn(gatewayImage)
 	address, err := tc.Address()
 	tc.Must(err)

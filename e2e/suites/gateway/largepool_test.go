@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build e2e
+
+package gateway
+
+import (
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/needs"
+)
+
+// TestLargePool: a primary that ends without a shutdown loses no session, listener or asynchronous commit, and needs no
+// rewind, and backups go on. If its target lags, it shuts down after all (PROTOCOL 10.1.i).
+func TestLargePool(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	store := harness.StartS3(t, t.TempDir())
+	p := startPooled(t, store.Env(), "-c", "max_connections=100", "-c", "autovacuum=off", "-c", "wal_writer_delay=10s")
+	p.ExecOnPrimary("pgquorum backup --wait")
+	var pool []*pgx.Conn
+	for range 55 {
+		pool = append(pool, p.connect(""))
+	}
+	listener := p.connect("")
+	p.do(listener, "listen news")
+
+	h := p.holdSwitchover()
+	p.Must(p.SignalChild(h.old, "background writer", "STOP")) // it writes WAL every 15 s, which would rightly fail the proof
+	p.do(h.admin, "set local synchronous_commit = off")
+	h.finish()
+	p.CheckLogged(h.old, "postgres is ended without a shutdown")
+	h.expect(len(pool)+1, len(pool), pool...)
+	p.do(pool[0], "notify news")
+	_, err := listener.WaitForNotification(harness.Deadline(t, harness.HangTimeout))
+	p.Must(err)
+	p.AwaitRedundancy()
+	p.await(h.old, "select count(*) from rows", strconv.Itoa(len(pool)+1))
+	if strings.Contains(harness.Logs(t, p.ContainerOf(h.old)), "rewind") {
+		t.Error("the old primary has diverged")
+	}
+	p.WaitArchived(store.Local)
+
+	h = p.holdSwitchover()
+	const stopping = "received fast shutdown request"
+	stops := strings.Count(harness.Logs(t, p.ContainerOf(h.old)), stopping)
+	receiver := p.MustSQL(h.target, "select pid from pg_stat_wal_receiver")
+	p.ExecAsPostgres(h.target, "kill -STOP "+receiver)
+	p.do(h.admin, "commit")
+	harness.WaitLog(t, p.ContainerOf(h.old), "the switchover waits for each session to exit", 1)
+	harness.WaitLog(t, p.ContainerOf(h.old), stopping, stops+1)
+	p.ExecAsPostgres(h.target, "kill -CONT "+receiver+" || true") // a fence may have killed it
+	<-h.done                                                      // either standby may win
+	for _, c := range pool {
+		p.ask(c, insertRow)
+	}
+	p.await(p.AwaitRedundancy().Primary, "select count(*) from rows", strconv.Itoa(2*len(pool)+2))
+}
