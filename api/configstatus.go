@@ -85,7 +85,7 @@ func memberConfig(c *cluster.ConfigStatus, primary bool) *status.MemberConfig {
 		return nil
 	}
 	out := &status.MemberConfig{Version: c.Version, PendingRestart: c.Pending, Held: c.Held, HeldWhy: c.HeldWhy, Refused: c.Refused, Invalid: c.Invalid}
-	if !primary { // the primary reports all of its limits
+	if !primary && !c.Primary { // the primary reports all of its limits
 		out.Raised = c.Limits
 	}
 	return out

@@ -188,6 +188,7 @@ type ConfigStatus struct {
 	Pending []string       `json:"pending,omitempty"` // settings that a restart of its Postgres would put into effect
 	Limits  map[string]int `json:"limits,omitempty"`  // max_connections and the like, as in effect; as standby, only those that 12.3 has raised
 	Lowers  bool           `json:"lowers,omitempty"`  // as primary: a limit is to be lowered, which a switchover cannot do
+	Primary bool           `json:"primary,omitempty"` // Limits are from its time as primary, which may be over
 
 	// Own are the settings and files in which it differs from the cluster's configuration, by name. A value is shown
 	// if it is harmless, and otherwise as a checksum that begins with HiddenValue. "" means that it is not set here.

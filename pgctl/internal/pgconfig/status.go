@@ -221,7 +221,7 @@ func (m *Manager) updateConfigStatus() {
 			s.Pending = append(s.Pending, name)
 		}
 	}
-	s.Limits = map[string]int{}
+	s.Limits, s.Primary = map[string]int{}, !c.running.recovery
 	for name, now := range c.running.limits {
 		raised := settings[name].InEffect != "" && c.running.wantedLimit(settings[name]) < now
 		if raised || !c.running.recovery {
