@@ -34,6 +34,7 @@ type switchoverState struct {
 
 	requestedAt time.Duration // of an operator's switchover
 	drain       time.Duration // how long open transactions may go on
+	undrained   bool          // that was not enough
 	preparation preparation
 }
 
@@ -308,12 +309,16 @@ func (m *Machine) inPlace() bool {
 	return m.switchover.why == restartReason && m.switchover.target == m.opt.Self
 }
 
+const drainExpired = "the drain ran out, so transactions that were still open are rolled back"
+
 // holdClients has the gateways queue new clients, and calls stop when open transactions have had their time.
 func (m *Machine) holdClients(stop func()) {
 	if h := &m.switchover; h.phase == switchoverCatchUp {
 		h.phase, h.held = switchoverHold, m.now
 	} else if m.now >= h.held+minClientHold && m.gateways.Transactions == 0 || m.now >= h.held+m.drainLimit(h.drain) {
-		h.began = m.now
+		if h.began, h.undrained = m.now, m.gateways.Transactions > 0; h.undrained {
+			m.logInfo(drainExpired)
+		}
 		stop()
 	}
 }
@@ -334,6 +339,14 @@ func (m *Machine) switchoverProgress() string {
 	default:
 		return ""
 	}
+}
+
+// heldSince is when clients began to wait for the switchover that ends an epoch, or zero.
+func (h *switchoverState) heldSince(e cluster.Epoch) time.Duration {
+	if h.phase != switchoverElection || h.epoch != e {
+		return 0
+	}
+	return h.held
 }
 
 // recordLag restarts the wait for a target that is closer than ever. One that only keeps pace would never arrive.
@@ -460,6 +473,8 @@ func (m *Machine) advancePrimaryChange() {
 				ok, msg = m.undoAnswer()
 			} else if !ok {
 				msg = string(m.st.NameOf(h.target)) + " did not take over, and " + msg + ": see pgquorum explain"
+			} else if h.undrained {
+				msg += "; " + drainExpired
 			}
 			m.answerSwitchover(doneIf(ok, msg))
 		}

@@ -63,7 +63,7 @@ type PgDown struct {
 	Why    string      `json:"why"`
 	Cause  Cause       `json:"cause"`
 	Target Incarnation `json:"target,omitempty"` // who should be primary next; zero: anybody
-	ForMS  int64       `json:"for_ms,omitempty"` // since it lost its lease, or began to shut down: the election may come much later
+	ForMS  int64       `json:"for_ms,omitempty"` // since it lost its lease, or began to hold clients or shut down: the election may come much later
 }
 
 // CatchUp asks a fenced node to stream from another fenced node up to End, before the election ends.

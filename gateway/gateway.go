@@ -190,7 +190,7 @@ func (g *Gateway) handleNodeEvent(e Event) {
 	defer g.followPlans()
 	blocked, mismatch, ours := g.m.blockedReason(), g.m.clusterMismatch(), g.m.chosen
 	if ended := g.execute(g.m.Step(e)); ended > 0 {
-		g.opt.Log.Info("disconnecting sessions from a server that lost its role", "sessions", ended)
+		g.opt.Log.Info("closing the connections to a server that lost its role", "sessions", ended)
 	}
 	if _, update := e.(UpdateReceived); update {
 		if now := g.m.primaryDraining(); g.primaryDraining.Swap(now) != now && now && len(g.sessions) > 0 {
@@ -216,6 +216,9 @@ func (g *Gateway) handleNodeEvent(e Event) {
 			g.wakeSessions()
 			g.logLosses()
 		})
+	case !ok && g.loggedPrimary.Node != "" && g.m.primaryDraining():
+		g.opt.Log.Info("the primary is about to stop: open transactions finish, and new ones wait")
+		g.loggedPrimary = Target{}
 	case !ok && g.loggedPrimary.Node != "":
 		g.opt.Log.Info("no primary available: new clients wait")
 		g.loggedPrimary = Target{}

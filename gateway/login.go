@@ -133,7 +133,8 @@ func (cs *clientSession) loginAtServer(ctx context.Context, timeout time.Duratio
 		if _, refused := errors.AsType[*pgsession.RefusedError](err); refused && cs.g.hasClosed(ctx, s.to) {
 			err = errStandbyClosed
 		}
-		if !cs.client.MayRetry(err, cs.lastTarget != Target{}) || ctx.Err() != nil || time.Now().After(limit) || peerClosed(cs.raw) {
+		late := time.Now().After(limit) && cs.g.patience(cs.port, false) <= 0
+		if !cs.client.MayRetry(err, cs.lastTarget != Target{}) || ctx.Err() != nil || late || peerClosed(cs.raw) {
 			return nil, err
 		}
 		time.Sleep(retryDelayAfter(attempt))

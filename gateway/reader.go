@@ -172,7 +172,13 @@ func (f *readerFloor) bound(ctx context.Context) *serverPosition {
 			return p
 		}
 	}
-	if p := f.g.positionOf(ctx, f.g.Primary()); p != nil && p.Primary {
+	f.g.mu.Lock()
+	primary, _ := f.g.m.primary()
+	if n := f.g.m.drainingNode(); n != "" && f.g.m.nodes[n].service.Cluster == f.from.cluster {
+		primary.Node = n
+	}
+	f.g.mu.Unlock()
+	if p := f.g.positionOf(ctx, primary.Node); p != nil && p.Primary {
 		return p
 	}
 	return nil

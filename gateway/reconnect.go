@@ -76,7 +76,7 @@ func (cs *clientSession) failResume(err error, undecided bool) {
 	if cs.port == ToPrimary {
 		cs.g.countEnded(undecided)
 	}
-	code, why := "57P01", "the primary has restarted, changed or become unreachable, and this session cannot be resumed: "+err.Error()
+	code, why := "57P01", "the server has restarted, changed or become unreachable, and this session cannot be resumed: "+err.Error()
 	switch {
 	case undecided, errors.Is(err, pgsession.ErrCommandInDoubt):
 		code, why = "08007", why+": check whether your change was committed before you retry it"

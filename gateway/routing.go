@@ -189,13 +189,15 @@ func (t *routingTable) blockedReason() string {
 }
 
 // primaryDraining reports whether a primary is waiting for open transactions to finish.
-func (t *routingTable) primaryDraining() bool {
-	for _, e := range t.nodes {
+func (t *routingTable) primaryDraining() bool { return t.drainingNode() != "" }
+
+func (t *routingTable) drainingNode() cluster.NodeName {
+	for name, e := range t.nodes {
 		if e.service.Holds && e.service.Epoch == t.latestEpoch[e.service.Cluster] {
-			return true
+			return name
 		}
 	}
-	return false
+	return ""
 }
 
 // preservesSessions reports whether every linked node allows preserved sessions. known is false before the first

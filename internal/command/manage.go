@@ -20,7 +20,7 @@ var (
 	candidate     = Param{Name: Node.Name, JSON: "candidate", Kind: KindAnyNode, Placeholder: "NODE", Positional: true}
 	mayLoseSlots  = Param{Name: "may_lose_slots", Help: "switch over even if the new primary lacks logical replication slots"}
 	mayStopWrites = Param{Name: "may_stop_writes", Help: "clone it even if commits have to wait for that, as beside a witness"}
-	drain         = Param{Name: "drain", Kind: KindDuration, Placeholder: "duration", Help: "how long open transactions may go on while new ones wait; default: PGQUORUM_DRAIN"}
+	drain         = Param{Name: "drain", Kind: KindDuration, Placeholder: "duration", Help: "how long open transactions may go on while new ones wait, from 500ms to 2m, and not with --at; default: PGQUORUM_DRAIN"}
 	finish        = Param{Name: "finish"}
 	undo          = Param{Name: "undo", Help: "roll back the last upgrade; without --may-lose-commits, only show what would be lost"}
 	takeOver      = Param{Name: "take_over", Help: "if the existing backups may be another cluster's: leave them, and continue in a new folder"}
@@ -169,7 +169,7 @@ func manageCommands() []Spec {
 		},
 		{
 			Op: cluster.OpVerify, Help: "search the data of all nodes, or of NODE, for damaged pages",
-			Params:   []Param{Node.positional().described("the one node to verify"), Timeout.described("how long to wait for the result; the search has no limit unless this is given")},
+			Params:   []Param{Node.positional().described("the one node to verify"), Timeout.described("how long to wait for the search to begin; if given, also for its end")},
 			Build:    build,
 			Examples: []Example{{"", "exits with 0 if every node was read and has no damage"}, {"pg3", "after trouble with the disk of pg3"}},
 		},

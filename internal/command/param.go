@@ -105,7 +105,7 @@ func (k Kind) parse(text string) (v value, err error) {
 		v.number, err = parseNumber(text, "the number of a rule: they count from 1, and pgquorum hba list shows them")
 	case KindDuration:
 		d, bad := time.ParseDuration(text)
-		if v.number = int64(d); bad != nil {
+		if v.number = int64(d); bad != nil || d < 0 {
 			err = errors.New("give a duration such as 30s, 5m or 2h")
 		}
 	case KindTime:

@@ -39,7 +39,7 @@ func TestPlannedStopIsNotCalledAnOutage(t *testing.T) {
 	s := NewSession()
 	play(s, "Q begin | > C | > Z T | Q insert | > C | > Z T | Q insert")
 	s.TrackBackend(parseMessage("FATAL 57P01"))
-	if v := s.ServerLost(); !bytes.Contains(v.Tell, []byte("the primary has restarted")) {
+	if v := s.ServerLost(); !bytes.Contains(v.Tell, []byte("the server has restarted")) {
 		t.Errorf("the client gets %q", v.Tell)
 	}
 }

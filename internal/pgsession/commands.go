@@ -35,7 +35,7 @@ func callsPgquorumCommand(w []string) bool {
 	return false
 }
 
-const msgCommandInDoubt = "the primary has restarted, changed or become unreachable, and this transaction may have run a pgquorum command, " +
+const msgCommandInDoubt = "the server has restarted, changed or become unreachable, and this transaction may have run a pgquorum command, " +
 	"which no rollback undoes: check its effect before you retry it"
 
 // recordCommands notes whether the open transaction has run a command.

@@ -9,12 +9,12 @@ import (
 )
 
 // msgInDoubt must also be true if the server is alive and only the network has failed (PROTOCOL 16.5).
-const msgInDoubt = "the primary has restarted, changed or become unreachable, and has not answered: " +
+const msgInDoubt = "the server has restarted, changed or become unreachable, and has not answered: " +
 	"check whether your change was committed, or still runs, before you retry it"
 
 const (
-	msgNotCommitted   = "the primary has restarted, changed or become unreachable, and this transaction is not committed"
-	msgMayHaveCrashed = ". The primary crashed or was stopped by force while this statement ran. A statement can cause a crash, as by " +
+	msgNotCommitted   = "the server has restarted, changed or become unreachable, and this transaction is not committed"
+	msgMayHaveCrashed = ". The server crashed or was stopped by force while this statement ran. A statement can cause a crash, as by " +
 		"exhausting memory: check `pgquorum explain` before you run it again"
 )
 
@@ -114,7 +114,7 @@ func (s *Session) endPinned(why string, crashed bool) Verdict {
 	if doubtful := s.InDoubt(); doubtful || crashed {
 		return Verdict{Tell: serverLostError("FATAL", !doubtful, crashed), Over: why}
 	}
-	return Verdict{Tell: encodeError("FATAL", "57P01", "the primary has restarted, changed or become unreachable, and this session cannot be resumed: "+why), Over: why}
+	return Verdict{Tell: encodeError("FATAL", "57P01", "the server has restarted, changed or become unreachable, and this session cannot be resumed: "+why), Over: why}
 }
 
 // answerAll answers every unanswered batch with the messages that Postgres sends for a failed one.

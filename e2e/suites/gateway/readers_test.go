@@ -28,7 +28,7 @@ func TestReaders(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	t.Setenv("PGQUORUM_GATEWAY_MAX_LAG", "20s")
 	p := startPooled(t, map[string]string{"PGQUORUM_DRAIN": "20s", "PGQUORUM_STOP_TIMEOUT": "1m"})
-	for _, check := range []func(pooled){checkBusyReaders, checkNoStepBack, checkCutOffStandby, checkReadPassthrough} {
+	for _, check := range []func(pooled){checkBusyReaders, checkNoStepBack, checkCutOffStandby, checkLongDrain, checkReadPassthrough} {
 		p.AwaitRedundancy()
 		check(p)
 	}
@@ -122,6 +122,27 @@ func checkCutOffStandby(p pooled) {
 	p.await(own, "select count(*) from rows", "1")
 	p.ExecAsPostgres(own, "pgquorum status | grep -E '^"+own+" .* [0-9]{2,} s '")
 	p.Must(errors.Join(heal(p.Ctx), relink(p.Ctx)))
+}
+
+// checkLongDrain restarts a reader's standby while only the draining primary knows what it may have seen. The history must
+// count the writers' wait, and the operator must hear of a drain that runs out.
+func checkLongDrain(p pooled) {
+	h := p.holdSwitchover()
+	held := time.Now()
+	c, own, _ := p.reader()
+	p.KillNodes(own)
+	p.Must(p.Up(p.Ctx, own))
+	p.await(own, "select status from pg_stat_wal_receiver", "streaming")
+	p.Must(c.Ping(harness.Deadline(p.T, time.Minute)))
+	waited := time.Since(held)
+	h.finish()
+	primary := p.AwaitRedundancy().Primary
+	var outage float64
+	if _, err := fmt.Sscanf(p.ExecOnPrimary("pgquorum explain | grep ^outage"), "outage %f s", &outage); err != nil || outage < waited.Seconds() {
+		p.T.Errorf("clients have waited %s, and the history has %.2f s: %v", waited, outage, err)
+	}
+	p.do(p.connect(""), "begin; insert into rows values (0)")
+	p.CheckOutput(primary, 0, "pgquorum switchover --drain 1s", "the drain ran out")
 }
 
 // checkReadPassthrough checks who ends a reader's TLS: only a node's certificate has a node's name.
