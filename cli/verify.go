@@ -13,6 +13,7 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/command"
+	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
 // verifyGrace is how long a node may be down before the wait for it fails. Its scrub resumes later.
@@ -59,7 +60,7 @@ func nodesToVerify(d status.Doc, only string) (names []string) {
 
 func (c Call) awaitScrubs(ctx context.Context, waits []*scrubWait) (code int) {
 	node, printer := c.client(), c.progressPrinter()
-	for len(waits) > 0 {
+	for pace := poll.Begin(progressPoll / 10); len(waits) > 0; {
 		d, err := node.status(ctx)
 		if err != nil {
 			return c.fail(fmt.Errorf("verify: no result yet; the nodes continue, and pgquorum status shows any damage: %w", cmp.Or(ctx.Err(), err)))
@@ -78,7 +79,7 @@ func (c Call) awaitScrubs(ctx context.Context, waits []*scrubWait) (code int) {
 			return true
 		})
 		if printer.show(strings.Join(doing, "; "), time.Now()); len(waits) > 0 {
-			sleep(ctx, progressPoll)
+			pace.Next(ctx)
 		}
 	}
 	return code
