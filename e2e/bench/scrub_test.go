@@ -89,7 +89,7 @@ func (b scrubBench) seconds(res docker.Result) float64 {
 
 // checksumSeconds evicts the data from the page cache first, because a scrub reads the disk too.
 func (b scrubBench) checksumSeconds() float64 {
-	const evict = `find "$PGDATA/base" -size +1M -exec dd if={} iflag=nocache count=0 status=none \; && `
+	const evict = `find "$PGDATA"/{base,global} -type f -size +0 -exec dd if={} iflag=nocache count=0 status=none \; && `
 	return b.seconds(harness.RunContainer(b.t, b.mount, "bash", "-c", evict+timed("pg_checksums --check")))
 }
 
@@ -97,7 +97,8 @@ func (b scrubBench) checksumSeconds() float64 {
 func (b scrubBench) scrubSeconds() (seconds float64, kB int) {
 	node := b.start("PGQUORUM_SCRUB_RATE=0")
 	defer b.stop(node)
-	var res docker.Result
+	res, err := node.Exec(b.ctx, "pgquorum", "verify") // this one competes with the node's work after its start
+	b.must(err)
 	done := make(chan error)
 	go func() {
 		var err error
