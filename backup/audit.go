@@ -51,8 +51,9 @@ func judge(s inventory, want shipped, config []cluster.ConfigVersion) findings {
 	if all := s.folder(damagedFolder); len(all) > 0 {
 		f.damaged = all[len(all)-1].Key
 	}
-	tail := s.lineage.segmentNo(want.sent)
-	f.lostTail = want.sent > s.lineage.segmentStart(tail) && !s.hasSegment(s.lineage.segmentName(tail))
+	tail, sent := s.lineage.segmentName(s.lineage.segmentNo(want.sent)), int64(uint64(want.sent)%s.lineage.segmentSize)
+	_, reached, hole := s.piecesOf(tail).cover(0, sent)
+	f.lostTail = reached < sent
 	f.reship = f.lostTail || s.lostVersion(want, config)
 	if len(s.bases) == 0 {
 		return f
@@ -63,7 +64,7 @@ func judge(s inventory, want shipped, config []cluster.ConfigVersion) findings {
 	case f.gap != 0:
 		f.missing = s.repo.walKey(s.lineage.segmentName(s.lineage.segmentNo(f.gap)))
 	case f.lostTail:
-		f.missing = s.repo.partialKey(s.lineage.segmentName(tail))
+		f.missing = s.repo.pieceKey(tail, cmp.Or(hole, piece{reached, sent}))
 	case s.lacksHistoryFile() && (newest.End.Timeline != s.lineage.Timeline || len(newest.History) == 0):
 		f.missing = s.repo.walKey(wal.HistoryName(s.lineage.Timeline))
 	default:

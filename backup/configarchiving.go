@@ -35,7 +35,7 @@ func (a *Archiver) shipAsWriter(ctx context.Context, s *shipper, state ClusterSt
 	for _, o := range state.Standbys {
 		others = append(others, o.Oldest)
 	}
-	s.awaited = state.Awaited
+	s.awaited, s.padded = state.Awaited, state.PaddedWAL
 	if more, err = s.step(ctx, state.End, others...); err != nil {
 		return more, err
 	}

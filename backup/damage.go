@@ -98,6 +98,12 @@ func (w *trackingReader) Read(b []byte) (int, error) {
 // checkRecords validates the records of a fetched segment, which may have been corrupt before it was archived. p.Start
 // is the segment's start.
 func (f *fetcher) checkRecords(p wal.EndParams, key, name string) error {
+	f.mu.Lock()
+	err := f.cutShort[name]
+	f.mu.Unlock()
+	if err != nil {
+		return err
+	}
 	t, n, _ := f.lineage.parseSegment(name)
 	fork, left := f.lineage.switchpointIn(t, n)
 	if f.lineage.segmentNo(f.from) == n { // recovery reads nothing before its starting point

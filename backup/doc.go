@@ -9,6 +9,7 @@
 // cluster's objects in a bucket.
 //
 //   - WAL archiving: walarchiving.go is the loop, shipper.go finds what to upload, segments.go does so, shutdown.go at the end.
+//   - The unfinished segment: pieces.go is its format, tail.go uploads it, and download.go joins it again.
 //   - Base backups: schedule.go decides when and where, basebackup.go takes one (upload.go, verify.go),
 //     restoretest.go tests it, and retention.go deletes what has expired.
 //   - What the status claims: audit.go finds it in a listing, repair.go stores lost objects again, encryptioncheck.go

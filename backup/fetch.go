@@ -31,6 +31,7 @@ type fetcher struct {
 	spool     string // directory for prefetched segments
 	downloads map[string]*download
 	edits     map[uint64][]wal.Edit // by segment number
+	cutShort  map[string]error      // by segment name: why the spooled file lacks its end
 	mu        sync.Mutex
 
 	from    cluster.LSN                 // where recovery begins
@@ -45,7 +46,7 @@ type fetcher struct {
 
 func newFetcher(repo *Repository, lin lineage, spool string) *fetcher {
 	return &fetcher{repo: repo, lineage: lin, spool: spool, downloads: map[string]*download{},
-		edits: map[uint64][]wal.Edit{}, replayed: func(int64, int64) {}}
+		edits: map[uint64][]wal.Edit{}, cutShort: map[string]error{}, replayed: func(int64, int64) {}}
 }
 
 // download is a running or finished download of a segment.
@@ -250,6 +251,11 @@ func (f *fetcher) prefetch(ctx context.Context, name string) *download {
 	go func() {
 		defer close(g.done)
 		g.key, g.err = f.fetch(ctx, name, filepath.Join(f.spool, name))
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if delete(f.cutShort, name); isCutShort(g.err) { // the target may precede the damage, so checkRecords reports it
+			f.cutShort[name], g.err = g.err, nil
+		}
 	}()
 	return g
 }
@@ -269,45 +275,5 @@ func (f *fetcher) fetch(ctx context.Context, name, to string) (key string, err e
 }
 
 func (f *fetcher) fetchOnce(ctx context.Context, name, to string) (key string, err error) {
-	key, size := f.repo.walKey(name), int64(f.lineage.segmentSize)
-	r, info, err := f.repo.bucket.Get(ctx, key)
-	if strings.HasSuffix(name, ".history") {
-		size = 0
-	} else if errors.Is(err, bucket.ErrNotFound) {
-		key = f.repo.partialKey(name)
-		// The primary may just have replaced the partial segment with the complete one.
-		if r, info, err = f.repo.bucket.Get(ctx, key); errors.Is(err, bucket.ErrNotFound) {
-			key = f.repo.walKey(name)
-			r, info, err = f.repo.bucket.Get(ctx, key)
-		}
-	}
-	if errors.Is(err, bucket.ErrNotFound) {
-		return key, errAbsent
-	}
-	if err != nil {
-		return key, err
-	}
-	defer r.Close()
-	out, err := os.OpenFile(to, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return key, err
-	}
-	err = f.repo.readWAL(r, key, info.Sum, size, func(r io.Reader) (err error) {
-		_, err = io.Copy(out, f.truncateAtFork(name, r))
-		return err
-	})
-	if err = errors.Join(err, out.Close()); err != nil {
-		_ = os.Remove(to) // its records must not be read
-	}
-	return key, err
-}
-
-// truncateAtFork zeroes a segment from the timeline's switchpoint on. What follows are the unacknowledged commits of a
-// failed primary.
-func (f *fetcher) truncateAtFork(name string, r io.Reader) io.Reader {
-	t, n, isFile := f.lineage.parseSegment(name)
-	if at, left := f.lineage.switchpointIn(t, n); isFile && left {
-		return f.lineage.zeroPadded(r, n, at)
-	}
-	return r
+	return f.repo.newDownload(f.lineage, name, to).run(ctx)
 }

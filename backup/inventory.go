@@ -66,6 +66,19 @@ func later(a, b time.Time) time.Time {
 // end returns the end of the last segment, which may be partial.
 func (s inventory) end() cluster.LSN { return s.lineage.endOf(slices.Concat(s.names, s.partials)) }
 
+// storedEnd is end, but exact where pieces tell it.
+func (s inventory) storedEnd() cluster.LSN {
+	end := s.end()
+	if end == 0 {
+		return 0
+	}
+	n, used := s.lineage.segmentNo(end-1), int64(0)
+	for _, p := range s.piecesOf(s.lineage.segmentName(n)) {
+		used = max(used, min(p.to, int64(s.lineage.segmentSize)))
+	}
+	return s.lineage.segmentStart(n) + cluster.LSN(used)
+}
+
 // firstMissing returns the first WAL file after the newest base backup that is known to have existed, and is missing, or
 // "". Postgres would take it for the end of the WAL.
 func (s inventory) firstMissing() string {
@@ -73,13 +86,13 @@ func (s inventory) firstMissing() string {
 		return s.lostHistory
 	}
 	b := s.bases[len(s.bases)-1]
-	return cmp.Or(s.lostHistory, s.missingBetween(b.Start.LSN, max(b.End.LSN, s.end())))
+	return cmp.Or(s.lostHistory, s.missingBetween(b.Start.LSN, max(b.End.LSN, s.storedEnd())))
 }
 
 // missingObject returns the key of an object without which the end of the archive cannot be restored, or "".
 func (s inventory) missingObject() string {
 	if name := s.firstMissing(); name != "" {
-		return s.repo.walKey(name)
+		return s.missingKey(name)
 	}
 	if len(s.bases) == 0 {
 		return s.lostFile
@@ -98,14 +111,32 @@ func (s inventory) missingBetween(from, to cluster.LSN) string {
 	n := s.lineage.segmentNo(to - 1)
 	// A new timeline may not have sent its copy of the segment in which it began.
 	old := wal.SegmentName(wal.TimelineAt(s.lineage.Timeline, s.lineage.Before, to-1), to-1, uint32(s.lineage.segmentSize))
-	if s.hasSegment(s.lineage.segmentName(n)) || s.hasSegment(old) {
+	if offset := int64(to - s.lineage.segmentStart(n)); s.reaches(s.lineage.segmentName(n), offset) || s.reaches(old, offset) {
 		return ""
 	}
 	return s.lineage.segmentName(n)
 }
 
-func (s inventory) hasSegment(name string) bool {
-	return s.has(s.repo.walKey(name)) || s.has(s.repo.partialKey(name))
+// piecesOf returns what is stored of a segment. A complete one counts as one piece.
+func (s inventory) piecesOf(name string) pieces {
+	if s.has(s.repo.walKey(name)) {
+		return pieces{{0, int64(s.lineage.segmentSize)}}
+	}
+	return s.repo.piecesAmong(name, s.folder("part"))
+}
+
+// reaches reports whether a segment is stored up to an offset.
+func (s inventory) reaches(name string, offset int64) bool {
+	_, reached, _ := s.piecesOf(name).cover(0, offset)
+	return reached >= offset
+}
+
+// missingKey returns the key of the hole between a WAL file's pieces, or else that of the complete file.
+func (s inventory) missingKey(name string) string {
+	if _, _, hole := s.piecesOf(name).cover(0, int64(s.lineage.segmentSize)); hole != (piece{}) {
+		return s.repo.pieceKey(name, hole)
+	}
+	return s.repo.walKey(name)
 }
 
 // consistentBases returns the base backups that have the WAL which was written while they were taken.

@@ -68,10 +68,9 @@ func (h lineage) switchpointIn(t cluster.Timeline, n uint64) (at cluster.LSN, ok
 	return 0, false
 }
 
-// zeroPadded returns segment n up to end, followed by zeros, which recovery takes for the end of the WAL.
-func (h lineage) zeroPadded(r io.Reader, n uint64, end cluster.LSN) io.Reader {
-	return io.LimitReader(io.MultiReader(io.LimitReader(r, int64(end-h.segmentStart(n))), zeroReader{}),
-		int64(h.segmentSize))
+// zeroPadded returns a segment up to an offset, followed by zeros, which recovery takes for the end of the WAL.
+func zeroPadded(r io.Reader, end, size int64) io.Reader {
+	return io.LimitReader(io.MultiReader(io.LimitReader(r, end), zeroReader{}), size)
 }
 
 // endOf returns the end of the last segment among names that belongs to this lineage.

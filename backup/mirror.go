@@ -11,8 +11,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
+	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
@@ -21,14 +21,14 @@ import (
 // Mirror copies a repository's WAL into the pg_wal of a standby, which finds it there. It only reads the bucket (PROTOCOL
 // 23.3).
 type Mirror struct {
-	repo     *Repository
-	lineage  lineage
-	partials []string  // at the last Refresh
-	written  time.Time // of the newest of them
-	last     uint64    // the newest segment in the archive
-	next     uint64    // the first segment that pg_wal may not have whole
-	current  bool      // Copy has reached what Refresh last saw
-	end      cluster.LSN
+	repo    *Repository
+	lineage lineage
+	pieces  []bucket.Info // at the last Refresh
+	last    uint64        // the newest segment in the archive
+	next    uint64        // the first segment that pg_wal may not have whole
+	held    int64         // how much of it pg_wal has
+	current bool          // Copy has reached what Refresh last saw
+	end     cluster.LSN
 }
 
 // NewMirror returns a Mirror that has yet to be refreshed.
@@ -36,12 +36,12 @@ func NewMirror(repo *Repository) *Mirror { return &Mirror{repo: repo} }
 
 // Refresh looks for new WAL. While the timeline stays, that takes one short listing.
 func (m *Mirror) Refresh(ctx context.Context) error {
-	partials, written, err := m.repo.listFolder(ctx, "part")
+	objects, err := m.repo.bucket.List(ctx, m.repo.key("part")+"/")
 	if err != nil {
 		return err
 	}
-	names := partials
-	if len(partials) == 0 || wal.HighestTimeline(partials) != m.lineage.Timeline {
+	names, _ := walNames(objects)
+	if len(names) == 0 || wal.HighestTimeline(names) != m.lineage.Timeline {
 		s, err := m.repo.loadInventory(ctx)
 		if err != nil {
 			return err
@@ -50,13 +50,14 @@ func (m *Mirror) Refresh(ctx context.Context) error {
 			return fmt.Errorf("%s lacks the object %s: check the bucket's lifecycle rules", m.repo.bucket, m.repo.walKey(s.lostHistory))
 		}
 		if s.lineage.Timeline != m.lineage.Timeline {
-			m.next, m.last, m.end, m.current = 0, 0, 0, false
+			m.Rewind()
+			m.last, m.end = 0, 0
 		}
 		m.lineage, names = s.lineage, slices.Concat(s.names, s.partials)
 	}
 	last := max(m.lineage.segmentNo(m.lineage.endOf(names)), 1) - 1
-	m.current = m.current && last <= m.last && written.Equal(m.written) && slices.Equal(partials, m.partials)
-	m.partials, m.written, m.last = partials, written, max(m.last, last)
+	m.current = m.current && last <= m.last && slices.EqualFunc(objects, m.pieces, func(a, b bucket.Info) bool { return versionOf(a) == versionOf(b) })
+	m.pieces, m.last = objects, max(m.last, last)
 	return nil
 }
 
@@ -66,7 +67,7 @@ func (m *Mirror) End() (cluster.Position, cluster.History) {
 }
 
 // Rewind makes the next Copy begin again, for another data directory.
-func (m *Mirror) Rewind() { m.next, m.current = 0, false }
+func (m *Mirror) Rewind() { m.next, m.held, m.current = 0, 0, false }
 
 // Copy downloads the WAL from a position on, up to about so many bytes beyond it.
 func (m *Mirror) Copy(ctx context.Context, dir string, from cluster.LSN, ahead uint64) error {
@@ -76,12 +77,14 @@ func (m *Mirror) Copy(ctx context.Context, dir string, from cluster.LSN, ahead u
 	if err := m.writeHistory(dir); err != nil {
 		return err
 	}
-	f := newFetcher(m.repo, m.lineage, dir)
-	for m.next = max(m.next, m.lineage.segmentNo(from)); ; m.next++ {
+	if n := m.lineage.segmentNo(from); n > m.next {
+		m.next, m.held = n, 0
+	}
+	for ; ; m.next, m.held = m.next+1, 0 {
 		if start := m.lineage.segmentStart(m.next); start > from && uint64(start-from) > ahead {
 			return nil
 		}
-		whole, err := m.copySegment(ctx, f, dir)
+		whole, err := m.copySegment(ctx, dir)
 		switch {
 		case errors.Is(err, errAbsent) && m.next < m.last, err == nil && !whole && m.next < m.last:
 			return fmt.Errorf("%w: %s lacks %s", ErrWALGone, m.repo.bucket, m.repo.walKey(m.lineage.segmentName(m.next)))
@@ -98,11 +101,15 @@ func (m *Mirror) Copy(ctx context.Context, dir string, from cluster.LSN, ahead u
 var ErrWALGone = errors.New("the WAL that this node needs next is gone")
 
 // copySegment replaces the next segment in one step, because Postgres may be reading an earlier part of it.
-func (m *Mirror) copySegment(ctx context.Context, f *fetcher, dir string) (whole bool, err error) {
+func (m *Mirror) copySegment(ctx context.Context, dir string) (whole bool, err error) {
 	name, temporary := m.lineage.segmentName(m.next), filepath.Join(dir, "pgquorum_download")
-	key, err := f.fetchOnce(ctx, name, temporary)
-	if err != nil {
-		return false, err
+	d := m.repo.newDownload(m.lineage, name, temporary)
+	if m.held > 0 && copyStart(filepath.Join(dir, name), temporary, m.held) == nil { // or all is downloaded again
+		d.held = m.held
+	}
+	key, damage := d.run(ctx)
+	if damage != nil && !isCutShort(damage) {
+		return false, damage
 	}
 	whole, m.end = key == m.repo.walKey(name), m.lineage.segmentStart(m.next+1)
 	file, err := os.Open(temporary)
@@ -110,15 +117,37 @@ func (m *Mirror) copySegment(ctx context.Context, f *fetcher, dir string) (whole
 		return false, err
 	}
 	defer file.Close()
+	var used lastNonZero
 	if !whole {
-		var used lastNonZero
 		_, err = io.Copy(&used, file)
 		m.end = m.lineage.segmentStart(m.next) + cluster.LSN(used.end)
 	}
 	if err = errors.Join(err, file.Sync()); err != nil {
 		return false, err
 	}
-	return whole, durable.Rename(temporary, filepath.Join(dir, name))
+	if damage != nil && d.held == 0 && wal.SegmentInUse(filepath.Join(dir, name), m.lineage.segmentStart(m.next)) {
+		return false, damage // an earlier process may have copied what is lost now
+	}
+	if err := durable.Rename(temporary, filepath.Join(dir, name)); err != nil {
+		return false, err
+	}
+	m.held = int64(used.end)
+	return whole, damage
+}
+
+// copyStart copies the first bytes of a file.
+func copyStart(from, to string, bytes int64) error {
+	in, err := os.Open(from)
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	out, err := os.OpenFile(to, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = io.CopyN(out, in, bytes)
+	return errors.Join(err, out.Close())
 }
 
 // lastNonZero finds where the padding of a partial segment begins.

@@ -138,7 +138,7 @@ func (repo *Repository) planRestore(ctx context.Context, m RecoveryTarget) (*Res
 	if name := s.firstMissing(); name != "" && at.IsZero() && !m.Partial {
 		return nil, fmt.Errorf("%s lacks the object %s, so the commits after it cannot be restored: "+
 			"put the object back if you have it, "+
-			"or accept their loss with PGQUORUM_RESTORE=partial", repo.bucket, repo.walKey(name))
+			"or accept their loss with PGQUORUM_RESTORE=partial", repo.bucket, s.missingKey(name))
 	}
 	i := len(bases) - 1
 	for ; !at.IsZero() && !bases[i].Ended.Before(at); i-- {

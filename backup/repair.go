@@ -96,7 +96,7 @@ func (a *Archiver) repair(ctx context.Context, au *auditor, state ClusterState, 
 			return nil
 		}
 		err := o.put(ctx)
-		if err != nil && !errors.Is(err, bucket.ErrExists) && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, errRecycled) {
+		if err != nil && !errors.Is(err, bucket.ErrExists) && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, errRecycled) && !errors.Is(err, errPiecesStay) {
 			return err
 		}
 	}

@@ -185,12 +185,21 @@ func (repo *Repository) listFolder(ctx context.Context, folder string) (names []
 
 func walNames(list []bucket.Info) (names []string, last time.Time) {
 	for _, o := range list {
-		names = append(names, strings.TrimSuffix(path.Base(o.Key), zstdSuffix))
+		names = append(names, walName(o.Key))
 		if o.Modified.After(last) && !strings.HasSuffix(o.Key, ".history"+zstdSuffix) { // history files hold no commits
 			last = o.Modified
 		}
 	}
-	return names, last
+	return slices.Compact(names), last
+}
+
+// walName returns the name of the WAL file that an object holds, or holds a piece of.
+func walName(key string) string {
+	name := strings.TrimSuffix(path.Base(key), zstdSuffix)
+	if offsets := path.Ext(name); strings.Contains(offsets, "-") && path.Base(path.Dir(key)) == "part" {
+		return strings.TrimSuffix(name, offsets)
+	}
+	return name
 }
 
 // putCompressed compresses and stores an object. An existing object must have the same checksum.

@@ -84,7 +84,7 @@ func expiredKeys(now time.Time, keep time.Duration, repo *Repository, lin lineag
 		case rest[0] == damagedFolder && !keepsDamaged(strings.TrimSuffix(name, ".json")):
 			keys = append(keys, o.Key)
 		case rest[0] == "wal" || rest[0] == "part":
-			if _, n, ok := wal.ParseSegment(name, repo.Segment); ok && n < start {
+			if _, n, ok := wal.ParseSegment(walName(o.Key), repo.Segment); ok && n < start {
 				keys = append(keys, o.Key)
 			}
 		}

@@ -45,7 +45,7 @@ func (s *shipper) archiveSegments(ctx context.Context, end uint64) (archived int
 			s.slowdown = nextSlowdown(s.slowdown, time.Since(began))
 			return archived, err
 		}
-		switch result := <-running[0]; {
+		switch result := s.noteDeletion(<-running[0]); {
 		case err != nil: // cancelled
 		case result != nil:
 			err = result
@@ -68,7 +68,7 @@ func nextSlowdown(halvings int, took time.Duration) int {
 	return halvings
 }
 
-// archiveSegment uploads a complete segment and deletes its partial predecessor. turn may be nil.
+// archiveSegment uploads a complete segment and deletes its pieces. turn may be nil.
 func (repo *Repository) archiveSegment(ctx context.Context, dir, name string, turn *bucket.Turn) error {
 	path := filepath.Join(dir, name)
 	f, err := os.Open(path)
@@ -92,10 +92,7 @@ func (repo *Repository) archiveSegment(ctx context.Context, dir, name string, tu
 		return err
 	}
 	turn.Done()
-	if err := repo.bucket.Delete(ctx, repo.partialKey(name)); !errors.Is(err, bucket.ErrForbidden) {
-		return err
-	}
-	return nil
+	return repo.deletePieces(ctx, name, func(piece) bool { return true })
 }
 
 // segmentReader reads a segment, and fails at EOF if Postgres has renamed the file meanwhile: a recycled segment may

@@ -36,6 +36,10 @@ type shipper struct {
 	resend, resent bool        // the partial segment may be lost; it was sent again, and no audit has followed
 	awaited        cluster.LSN // see ClusterState.Awaited
 
+	tail        tailWriter
+	padded      bool // see ClusterState.PaddedWAL
+	undeletable bool // the bucket forbids deleting, so pieces would pile up for good
+
 	slowdown int // see nextSlowdown
 	config   configProgress
 	store    storeProgress
@@ -69,7 +73,10 @@ func (s *shipper) step(ctx context.Context, end cluster.LSN, others ...cluster.L
 		s.initialized = true
 	}
 	if s.next >= s.lineage.segmentNo(end) {
-		return false, s.archivePartial(ctx, end)
+		if err := s.archivePartial(ctx, end); err != nil {
+			return false, err
+		}
+		return false, s.noteDeletion(s.tail.sweep(ctx, s.now()))
 	}
 	archived, err := s.archiveSegments(ctx, s.lineage.segmentNo(end))
 	for range archived {
@@ -82,6 +89,15 @@ func (s *shipper) step(ctx context.Context, end cluster.LSN, others ...cluster.L
 		return true, nil
 	}
 	return s.awaitStandbys(ctx, end, others)
+}
+
+// noteDeletion takes the result of deleting pieces. Backups work without that permission.
+func (s *shipper) noteDeletion(err error) error {
+	if errors.Is(err, errPiecesStay) {
+		s.undeletable = true
+		return nil
+	}
+	return err
 }
 
 // advance records that the next segment is archived.
@@ -192,7 +208,7 @@ func (s *shipper) shipForPrimary(ctx context.Context, missing lsnRange, end clus
 	if s.next >= s.lineage.segmentNo(min(missing.To, end)) {
 		return false, nil
 	}
-	err = s.repo.archiveSegment(ctx, s.dir, s.lineage.segmentName(s.next), nil)
+	err = s.noteDeletion(s.repo.archiveSegment(ctx, s.dir, s.lineage.segmentName(s.next), nil))
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errRecycled) {
 		return false, nil
 	}
@@ -211,14 +227,13 @@ func (s *shipper) archivePartial(ctx context.Context, end cluster.LSN) error {
 	if end < s.sent || !s.resend && (end == s.sent || !completesBackup && s.now().Sub(s.partialAt) < partialInterval) {
 		return nil
 	}
-	name := s.lineage.segmentName(s.next)
-	f, err := os.Open(filepath.Join(s.dir, name))
-	if err != nil {
-		return err
+	if name := s.lineage.segmentName(s.next); s.tail.segment != name {
+		s.tail = tailWriter{repo: s.repo, segment: name}
 	}
-	defer f.Close()
-	if err := s.repo.putCompressed(ctx, s.repo.partialKey(name), s.lineage.zeroPadded(f, s.next, end),
-		bucket.Options{Private: true}); err != nil {
+	if s.resend {
+		s.tail.forget()
+	}
+	if err := s.tail.upload(ctx, s.dir, int64(end-s.lineage.segmentStart(s.next)), s.padded || s.undeletable, s.now()); err != nil {
 		return err
 	}
 	s.sent, s.partialAt = end, s.now()

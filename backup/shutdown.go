@@ -137,7 +137,7 @@ func (a *Archiver) acquireForShutdown(ctx context.Context, probe *writerProbe, s
 
 // shipRemaining archives all WAL up to state.End.
 func (a *Archiver) shipRemaining(ctx context.Context, repo *Repository, state ClusterState) error {
-	s := &shipper{repo: repo, dir: filepath.Join(a.DataDir, "pg_wal"), lineage: state.lineage(repo), now: time.Now}
+	s := &shipper{repo: repo, dir: filepath.Join(a.DataDir, "pg_wal"), lineage: state.lineage(repo), now: time.Now, padded: state.PaddedWAL}
 	if err := s.initialize(ctx, state.End); err != nil {
 		return err
 	}

@@ -31,6 +31,8 @@ type ClusterState struct {
 	Claiming bool     // every node supports claims
 	Claims   []string // the claim tokens committed through raft
 
+	PaddedWAL bool // a node may run a release that cannot read the pieces of a segment
+
 	SawWriter string // the last cluster.Archive.Writes that PID 1 has seen since its start
 
 	// Config holds the versions of the cluster's configuration, oldest first. They are large, so nil means unchanged.

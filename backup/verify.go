@@ -14,7 +14,6 @@ import (
 	"io"
 	"iter"
 	"path"
-	"slices"
 	"strings"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
@@ -209,29 +208,12 @@ func (repo *Repository) verifyBaseBackup(ctx context.Context, b BaseBackup, chec
 	if err != nil {
 		return err
 	}
-	names, err := repo.listWAL(ctx) // a busy database has too many segments for a request each
+	l, err := repo.list(ctx, nil)
 	if err != nil {
 		return err
 	}
-	for n := lin.segmentNo(b.Start.LSN); n <= lin.segmentNo(b.End.LSN-1); n++ {
-		if _, listed := slices.BinarySearch(names, lin.segmentName(n)); listed {
-			continue
-		}
-		if err := repo.requireSegment(ctx, lin, n); err != nil {
-			return fmt.Errorf("base backup %s: %w", b.ID, err)
-		}
+	if name := l.inventory(lin, nil).missingBetween(b.Start.LSN, b.End.LSN); name != "" {
+		return fmt.Errorf("base backup %s: its WAL file %s is not in %s", b.ID, name, repo.bucket)
 	}
 	return nil
-}
-
-func (repo *Repository) requireSegment(ctx context.Context, lin lineage, n uint64) error {
-	name := lin.segmentName(n)
-	there, err := repo.exists(ctx, repo.walKey(name))
-	if err == nil && !there {
-		there, err = repo.exists(ctx, repo.partialKey(name))
-	}
-	if err == nil && !there {
-		err = fmt.Errorf("its WAL file %s is not in %s", name, repo.bucket)
-	}
-	return err
 }

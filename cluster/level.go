@@ -36,6 +36,9 @@ const LevelInterruptions = 12
 // would replace its include directives by the rules.
 const LevelRuleFiles = 12
 
+// LevelPieces is the level from which an unfinished WAL segment is archived in pieces. An older node would not find them.
+const LevelPieces = 12
+
 // LevelMerge is the level from which a node can be replaced while a change of durability lacks its standbys.
 const LevelMerge = 11
 

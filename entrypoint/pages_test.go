@@ -59,7 +59,7 @@ func TestRestoreByHand(t *testing.T) {
 	dir := t.TempDir()
 	restore := func(pgdata string) string {
 		cmd := exec.Command("bash", "-c", programs+block)
-		cmd.Dir, cmd.Env = dir, append(os.Environ(), "PGDATA="+pgdata)
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "PGDATA="+pgdata, "TMPDIR="+dir)
 		out, _ := cmd.Output()
 		return string(out)
 	}
@@ -83,7 +83,7 @@ func TestRestoreByHandTimeline(t *testing.T) {
 		"part/000000090000000000000001.zst wal/0000000A.history.zst": "0x0000000A",
 	} {
 		cmd := exec.Command("bash", "-c", "for f in "+files+"; do install -D /dev/null $f; done; "+programs+manual.Block(t, "restore-by-hand"))
-		cmd.Dir, cmd.Env = t.TempDir(), append(os.Environ(), "PGDATA=18/docker")
+		cmd.Dir, cmd.Env = t.TempDir(), append(os.Environ(), "PGDATA=18/docker", "TMPDIR=.")
 		if out, err := cmd.Output(); err != nil || string(out) != "recovery_target_timeline="+want+"\n" {
 			t.Errorf("%s: %q, %v", files, out, err)
 		}

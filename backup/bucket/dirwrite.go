@@ -146,6 +146,9 @@ func removeObject(path string) error {
 	if err == nil {
 		_ = os.Remove(sumFile(path, info))
 	}
+	if isNotExist(err) { // another node was faster
+		return nil
+	}
 	return err
 }
 
@@ -172,7 +175,10 @@ func (d *dirBucket) pruneEmptyDirs(path string) error {
 			break
 		}
 	}
-	return syncDir(path)
+	if err := syncDir(path); !isNotExist(err) { // a concurrent Delete may have pruned it
+		return err
+	}
+	return nil
 }
 
 // makeDirs durably creates the directories between top, which must exist, and path.

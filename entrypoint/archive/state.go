@@ -73,6 +73,7 @@ func FinalClusterState(st *cluster.State, self cluster.Incarnation) backup.Clust
 
 func setClaims(s *backup.ClusterState, st *cluster.State) {
 	s.Epoch, s.Folder, s.Claiming = st.Epoch().Epoch, st.ArchiveFolder, st.Level >= cluster.LevelClaims
+	s.PaddedWAL = st.Level < cluster.LevelPieces
 	for _, c := range st.Claims {
 		s.Claims = append(s.Claims, c.Token)
 	}
