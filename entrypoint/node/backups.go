@@ -5,12 +5,15 @@ package node
 import (
 	"context"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/entrypoint/archive"
+	"github.com/pgquorum/pgquorum/internal/initdb"
 )
 
 // backupComponents run until Postgres has exited, so that its last WAL is archived.
@@ -37,7 +40,7 @@ func (n *node) reportBackupSettings(context.Context) {
 	n.loop.Post(agent.BackupSettings{Lost: lost, Restore: n.opt.Config.Restore != ""})
 }
 
-// archiveLastWAL completes the backups of data that is about to be upgraded.
+// archiveLastWAL completes the backups of data that is about to be upgraded, or replaced by a restore.
 func (n *node) archiveLastWAL(ctx context.Context) {
 	if k := n.backups.Load(); k != nil {
 		k.ArchiveLastWAL(ctx)
@@ -48,8 +51,12 @@ func (n *node) archiveLastWAL(ctx context.Context) {
 func (s *localServer) backupSupervisor() *archive.Supervisor {
 	image, _ := s.pg.Majors()
 	store := &storeCopy{store: &s.n.fsm.Store, file: filepath.Join(s.n.opt.Postgres.RunDir, "store.json"), log: s.n.log}
+	options := s.n.opt.Postgres
+	if options.OSUser == "" { // the single-user server of a restore test needs a name
+		options.Env = slices.Concat(options.Env, initdb.NSSWrapperEnv(filepath.Join(options.RunDir, "passwd"), durable.Replace))
+	}
 	return &archive.Supervisor{
-		Config: &s.n.opt.Config, Postgres: &s.n.opt.Postgres, Major: image, Children: s.n.opt.Children, Log: s.n.log,
+		Config: &s.n.opt.Config, Postgres: &options, Major: image, Children: s.n.opt.Children, Log: s.n.log,
 		StoreFile: store.file, Changed: s.n.backupAdvanced,
 		Look: func() backup.ClusterState {
 			state := archive.ClusterState(apiNode{s.n}.View(), s.pg.Local())
