@@ -24,12 +24,29 @@ type RestorePlan struct {
 	lineage lineage
 	toEnd   bool        // recovery must reach the end of the archive
 	end     cluster.LSN // end of the last archived segment when the plan was made
+
+	lastRecord cluster.LSN // the start of the last record to replay, if a Search has found it
 }
 
 // PlanRestore plans the restore of a recovery target from a bucket. If that is impossible, the error names what can be
-// restored.
+// restored. An LSN or a restore point needs a Search instead.
 func PlanRestore(ctx context.Context, b bucket.Bucket, m RecoveryTarget) (*RestorePlan, error) {
+	if m.LSN != 0 || m.Point != "" {
+		return nil, fmt.Errorf("only a search of the WAL can find %s", m)
+	}
+	repo, err := chooseRepository(ctx, b, m, "")
+	if err != nil {
+		return nil, err
+	}
+	return repo.planRestore(ctx, m)
+}
+
+// chooseRepository returns the repository that holds a target. own is the ID of the cluster that asks, or empty.
+func chooseRepository(ctx context.Context, b bucket.Bucket, m RecoveryTarget, own string) (*Repository, error) {
 	lines, err := Repositories(ctx, b)
+	if err == nil && m.Line == "" && len(lines) > 0 {
+		lines, err = narrowByTime(ctx, lines, m.Time, own)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -69,10 +86,7 @@ func PlanRestore(ctx context.Context, b bucket.Bucket, m RecoveryTarget) (*Resto
 		return nil, fmt.Errorf("%s has backups of several clusters: %s. Say which, "+
 			"as in PGQUORUM_RESTORE=<id>@<time> or <id>@latest (pgquorum backups shows what each has)", b, strings.Join(known, ", "))
 	}
-	if err := checkNoNewerCluster(ctx, found[0], empty, m); err != nil {
-		return nil, err
-	}
-	return found[0].planRestore(ctx, m)
+	return found[0], checkNoNewerCluster(ctx, found[0], empty, m)
 }
 
 func (repo *Repository) describe() string {
@@ -118,13 +132,29 @@ func (repo *Repository) lastWrite(ctx context.Context) (time.Time, error) {
 }
 
 func (repo *Repository) planRestore(ctx context.Context, m RecoveryTarget) (*RestorePlan, error) {
+	s, err := repo.settledInventory(ctx)
+	if err != nil {
+		return nil, err
+	}
+	p, err := s.plan(ctx, m)
+	if err == nil && m.Time.After(s.last.Add(maxClockSkew)) {
+		err = fmt.Errorf("the backups in %s end at %s, before %s: name an earlier time, or set PGQUORUM_RESTORE=latest",
+			repo.bucket, s.last.UTC().Format(time.RFC3339), m.Time.Format(time.RFC3339))
+	}
+	return p, err
+}
+
+func (repo *Repository) settledInventory(ctx context.Context) (inventory, error) {
 	s, err := repo.loadInventory(ctx)
 	if err == nil && s.firstMissing() != "" { // a directory listing may miss a new file and yet show the next one
 		s, err = repo.loadInventory(ctx)
 	}
-	if err != nil {
-		return nil, err
-	}
+	return s, err
+}
+
+// plan chooses the newest base backup that precedes a target. For a restore point, that is only a first guess.
+func (s inventory) plan(ctx context.Context, m RecoveryTarget) (*RestorePlan, error) {
+	repo := s.repo
 	if err := repo.checkKeyFor(ctx, m.Time); err != nil {
 		return nil, err
 	}
@@ -135,24 +165,20 @@ func (repo *Repository) planRestore(ctx context.Context, m RecoveryTarget) (*Res
 	if len(bases) == 0 {
 		return nil, fmt.Errorf("%s in %s has no complete base backup", repo.ID, repo.bucket)
 	}
-	if name := s.firstMissing(); name != "" && at.IsZero() && !m.Partial {
+	if name := s.firstMissing(); name != "" && m.isEnd() && !m.Partial {
 		return nil, fmt.Errorf("%s lacks the object %s, so the commits after it cannot be restored: "+
 			"put the object back if you have it, "+
 			"or accept their loss with PGQUORUM_RESTORE=partial", repo.bucket, s.missingKey(name))
 	}
 	i := len(bases) - 1
-	for ; !at.IsZero() && !bases[i].Ended.Before(at); i-- {
+	for ; !at.IsZero() && !bases[i].Ended.Before(at) || m.LSN != 0 && bases[i].End.LSN > m.LSN; i-- {
 		if i == 0 {
 			return nil, fmt.Errorf("%s is before the first backup in %s: the earliest recovery target is %s",
-				at.Format(time.RFC3339), repo.bucket, nextSecond(bases[0].Ended).Format(time.RFC3339))
+				m, repo.bucket, nextSecond(bases[0].Ended).Format(time.RFC3339))
 		}
 	}
-	if at.After(s.last.Add(maxClockSkew)) {
-		err = fmt.Errorf("the backups in %s end at %s, before %s: name an earlier time, or set PGQUORUM_RESTORE=latest",
-			repo.bucket, s.last.UTC().Format(time.RFC3339), at.Format(time.RFC3339))
-	}
-	return &RestorePlan{Line: repo, Base: bases[i], Time: at, lineage: s.lineage, toEnd: at.IsZero() && !m.Partial,
-		end: s.end()}, err
+	return &RestorePlan{Line: repo, Base: bases[i], Time: at, lineage: s.lineage, toEnd: m.isEnd() && !m.Partial,
+		end: s.end()}, nil
 }
 
 // maxClockSkew is how far the clocks of a bucket and a node may differ; S3 servers refuse more. Within it, only

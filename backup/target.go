@@ -3,10 +3,13 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
 	"path/filepath"
+	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -15,12 +18,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// RecoveryTarget is the parsed value of PGQUORUM_RESTORE.
+// RecoveryTarget is the parsed value of PGQUORUM_RESTORE, or of --at. Without Time, LSN and Point it is the end of the archive.
 type RecoveryTarget struct {
-	Line string    // repository ID; empty: the only one
-	Time time.Time // zero: the end of the archive
+	Line string // repository ID; empty: the time decides
+	Time time.Time
 	// Partial replays up to the first missing or corrupt segment, which is otherwise an error.
 	Partial bool
+
+	LSN   cluster.LSN // the records that begin before it are replayed
+	Point string      // the newest restore point of this name
 }
 
 // timeLayouts are the timestamp formats of RFC 3339, Postgres and pgquorum status, with spaces removed.
@@ -29,22 +35,78 @@ var timeLayouts = []string{
 	"2006-01-02T15:04Z07:00", "2006-01-02T15:04-07", "2006-01-02T15:04-0700", "2006-01-02T15:04UTC",
 }
 
-// ParseRecoveryTarget parses latest, partial or a timestamp, optionally after a repository ID, as in 3f9a2c1b-18@latest.
-func ParseRecoveryTarget(text string) (m RecoveryTarget, err error) {
-	if id, rest, ok := strings.Cut(text, "@"); ok {
+const pointPrefix = "point:"
+
+var agoPattern = regexp.MustCompile(`^(?:(\d{1,4})d)?(\d[\d.hms]*)? +ago$`)
+
+// ParseRecoveryTarget parses latest, partial, a timestamp, "10m ago", an LSN or point:NAME, optionally after a repository
+// ID, as in 3f9a2c1b-18@latest.
+func ParseRecoveryTarget(text string) (RecoveryTarget, error) { return parseTarget(text, time.Now()) }
+
+func parseTarget(text string, now time.Time) (m RecoveryTarget, err error) {
+	if id, rest, ok := strings.Cut(text, "@"); ok && !strings.HasPrefix(text, pointPrefix) {
 		m.Line, text = id, rest
 	}
 	if m.Partial = text == "partial"; m.Partial || text == "latest" {
 		return m, nil
 	}
+	if name, ok := strings.CutPrefix(text, pointPrefix); ok && name != "" {
+		m.Point = name
+		return m, nil
+	}
+	if lsn, err := cluster.ParseLSN(text); err == nil && lsn != 0 {
+		m.LSN = lsn
+		return m, nil
+	}
+	if ago := parseAgo(text); ago > 0 {
+		m.Time = now.Add(-ago).UTC().Truncate(time.Millisecond)
+		return m, nil
+	}
 	text = strings.ReplaceAll(strings.Replace(text, " ", "T", 1), " ", "")
 	for _, form := range timeLayouts {
-		if m.Time, err = time.Parse(form, text); err == nil {
+		if m.Time, err = time.Parse(form, text); err == nil && !m.Time.IsZero() {
 			return m, nil
 		}
 	}
-	return m, errors.New("must be latest, partial, or a time with its zone, such as 2026-12-17T05:59:00+01:00")
+	return m, errors.New(`must be latest, partial, or a time with its zone, such as 2026-12-17T05:59:00+01:00; ` +
+		`or "10m ago" (with d, h, m or s), an LSN, or point:NAME for a restore point`)
 }
+
+// parseAgo returns zero unless text is like "1d12h ago".
+func parseAgo(text string) time.Duration {
+	parts := agoPattern.FindStringSubmatch(text)
+	if parts == nil {
+		return 0
+	}
+	rest, err := time.ParseDuration(cmp.Or(parts[2], "0"))
+	if err != nil {
+		return 0
+	}
+	days, _ := strconv.Atoi(parts[1])
+	return time.Duration(days)*24*time.Hour + rest
+}
+
+// String returns a text that parses to the same target at any later time.
+func (m RecoveryTarget) String() string {
+	text := "latest"
+	switch {
+	case m.Partial:
+		text = "partial"
+	case m.Point != "":
+		text = pointPrefix + m.Point
+	case m.LSN != 0:
+		text = m.LSN.String()
+	case !m.Time.IsZero():
+		text = m.Time.UTC().Format(time.RFC3339Nano)
+	}
+	if m.Line != "" {
+		return m.Line + "@" + text
+	}
+	return text
+}
+
+// isEnd reports whether the target is where the WAL ends.
+func (m RecoveryTarget) isEnd() bool { return m.Time.IsZero() && m.LSN == 0 && m.Point == "" }
 
 // targetSettings returns the recovery_target settings for a point-in-time recovery (PROTOCOL 19.9), and where
 // recovery will end at the latest.
@@ -53,6 +115,9 @@ func ParseRecoveryTarget(text string) (m RecoveryTarget, err error) {
 // deletes its files before it commits. So the WAL is scanned first, and recovery stops at the LSN right after the last
 // transaction that had ended by then.
 func (p *RestorePlan) targetSettings(ctx context.Context, f *fetcher) ([]string, cluster.LSN, error) {
+	if p.lastRecord != 0 {
+		return []string{"recovery_target_inclusive=on", "recovery_target_lsn=" + p.lastRecord.String()}, p.lastRecord, nil
+	}
 	if p.Time.IsZero() {
 		return nil, p.end, nil
 	}

@@ -25,3 +25,21 @@ func TestParseRecoveryTarget(t *testing.T) {
 		}
 	}
 }
+
+// TestTargetText: a target is printed so that it means the same when it is confirmed later.
+func TestTargetText(t *testing.T) {
+	for text, want := range map[string]string{
+		"10m ago": "2026-12-24T11:50:00Z", "l-18@1d12h ago": "l-18@2026-12-23T00:00:00Z", "2d ago": "2026-12-22T12:00:00Z",
+		"0/3000148": "0/3000148", "point:a@b c": "point:a@b c", "l-18@point:latest": "l-18@point:latest", "partial": "partial", "latest": "latest",
+	} {
+		m, err := parseTarget(text, noon)
+		if again, _ := parseTarget(m.String(), noon.Add(time.Hour)); err != nil || m.String() != want || again != m {
+			t.Errorf("%s: %s, then %s (%v)", text, m, again, err)
+		}
+	}
+	for _, text := range []string{" ago", "10 ago", "-5m ago", "1d5 ago", "10m", "0/0", "point:", "12/24/2026", "0001-01-01T00:00:00Z"} {
+		if m, err := parseTarget(text, noon); err == nil {
+			t.Errorf("%q means %s", text, m)
+		}
+	}
+}

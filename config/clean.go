@@ -28,6 +28,8 @@ func (v variable) clean(text string) string {
 	case v.name == "POSTGRES_HOST_AUTH_METHOD": // options may follow the method
 		method, _, _ := strings.Cut(text, " ")
 		return strings.ToLower(method) + text[len(method):]
+	case v.name == "PGQUORUM_RESTORE" && namedTarget.MatchString(text): // the name stays as it is
+		return namedTarget.ReplaceAllStringFunc(text, strings.ToLower)
 	case v.name == "PGQUORUM_RESTORE" && strings.Contains(text, ":"): // a time, with T and Z
 		at := strings.IndexByte(text, '@') + 1
 		return strings.ToLower(text[:at]) + strings.ToUpper(text[at:])
@@ -41,6 +43,9 @@ func (v variable) clean(text string) string {
 	}
 	return text
 }
+
+// namedTarget matches the beginning of a recovery target such as point:NAME.
+var namedTarget = regexp.MustCompile(`^([^@:]*@)?[A-Za-z]+:`)
 
 // Values of the type tag that are cleaned by rules of their own.
 const (

@@ -177,3 +177,12 @@ func TestVerbatimValuesKeepWorking(t *testing.T) {
 		t.Error("the old spelling is not accepted")
 	}
 }
+
+func TestRestorePointKeepsItsName(t *testing.T) {
+	v := variable{name: "PGQUORUM_RESTORE"}
+	for typed, want := range map[string]string{"Point:Before@V2": "point:Before@V2", "3F9A-18@point:a:B": "3f9a-18@point:a:B"} {
+		if got := v.clean(typed); got != want {
+			t.Errorf("%s becomes %s", typed, got)
+		}
+	}
+}

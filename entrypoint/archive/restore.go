@@ -33,7 +33,7 @@ func RestoreDataDir(cfg *config.Config, log *slog.Logger, show func(string)) pgc
 // RestoreWithStore is RestoreDataDir that also writes the key-value store to a file, if one is named (PROTOCOL 18.8).
 func RestoreWithStore(cfg *config.Config, log *slog.Logger, show func(string), storeFile string) pgctl.FetchBackup {
 	return func(ctx context.Context, dir string, mapTablespace backup.TablespaceMapper) ([]string, func() error, error) {
-		p, err := planRestore(ctx, cfg)
+		p, err := planRestore(ctx, cfg, dir)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -109,7 +109,7 @@ func leaveStore(ctx context.Context, p *backup.RestorePlan, log *slog.Logger, fi
 	return durable.WriteFile(file, text)
 }
 
-func planRestore(ctx context.Context, cfg *config.Config) (*backup.RestorePlan, error) {
+func planRestore(ctx context.Context, cfg *config.Config, dir string) (*backup.RestorePlan, error) {
 	m, err := backup.ParseRecoveryTarget(cfg.Restore)
 	if err != nil {
 		return nil, err
@@ -118,7 +118,11 @@ func planRestore(ctx context.Context, cfg *config.Config) (*backup.RestorePlan, 
 	if err != nil {
 		return nil, err
 	}
-	return backup.PlanRestore(ctx, b, m)
+	if m.LSN == 0 && m.Point == "" {
+		return backup.PlanRestore(ctx, b, m)
+	}
+	found, err := backup.Search{Bucket: b, Spool: filepath.Join(dir, "pgquorum_restore")}.Find(ctx, m)
+	return found.RestorePlan, err
 }
 
 // targetNotReached is Postgres' message when the WAL ends before the recovery target.

@@ -140,3 +140,20 @@ func ParseControl(b []byte) (Control, error) {
 	}
 	return c, nil
 }
+
+// SetSystemID changes the system identifier of data on which no server runs. Its WAL must be reset afterwards.
+func SetSystemID(pgdata string, id cluster.SystemID) error {
+	path := filepath.Join(pgdata, "global", "pg_control")
+	b, err := os.ReadFile(path)
+	if err == nil {
+		_, err = ParseControl(b)
+	}
+	if err != nil {
+		return err
+	}
+	le := binary.LittleEndian
+	m, _ := pgmajors.ByControlVersion(le.Uint32(b[8:]))
+	le.PutUint64(b, uint64(id))
+	le.PutUint32(b[m.Control.CRC:], crc32.Checksum(b[:m.Control.CRC], castagnoli))
+	return os.WriteFile(path, b, 0o600)
+}

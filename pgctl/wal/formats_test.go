@@ -55,6 +55,10 @@ func TestRealFiles(t *testing.T) {
 			if whole, _, err := EndOfDirectory(dir); err != nil || whole.Position != got.Position {
 				t.Errorf("the directory ends at %v, %v; want %v", whole.Position, err, got.Position)
 			}
+			err = SetSystemID(dir, 42)
+			if changed, unread := ReadControl(dir); err != nil || changed.SystemID != 42 || changed.Redo != c.Redo {
+				t.Errorf("with another system identifier: %+v, %v, %v", changed, err, unread)
+			}
 		})
 	}
 }

@@ -226,7 +226,7 @@ restart:
 		if before < recordHeader && got >= recordHeader && !validPrevLink(head, rec.start, prev) {
 			return record{}, errEnd
 		}
-		if got >= recordHeader && head[17] == r.keepRmgr && len(r.body) < maxBody {
+		if got >= recordHeader && r.keepsBody() {
 			r.body = append(r.body, part[max(0, recordHeader-before):]...)
 		}
 		if got == total {
@@ -249,6 +249,11 @@ restart:
 		off = header
 	}
 	return r.complete(rec, crc)
+}
+
+// keepsBody reports whether the next part of the record being read is wanted.
+func (r *reader) keepsBody() bool {
+	return r.head[17] == r.keepRmgr && len(r.body) < maxBody || r.keepRmgr == anyRmgr && len(r.body) < maxWholeBody
 }
 
 // complete verifies the CRC of a fully read record, and decodes its header.
@@ -324,7 +329,7 @@ func eachRecord(p EndParams, kind byte, visit func(*reader, record) (more bool))
 	var rec record
 	at, err := r.skipContinuation(p.Start, p.Start+size, newest)
 	for ; err == nil && at < p.Start+size; at = rec.next {
-		if rec, err = r.read(at, rec.start, newest); err == nil && r.head[17] == kind && !visit(&r, rec) {
+		if rec, err = r.read(at, rec.start, newest); err == nil && (r.head[17] == kind || kind == anyRmgr) && !visit(&r, rec) {
 			break
 		}
 	}

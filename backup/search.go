@@ -1,0 +1,240 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/progress"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// Search reads the archived WAL, to find a target or the drops. It writes nothing to the bucket.
+type Search struct {
+	Bucket bucket.Bucket
+	Spool  string         // a directory for a few segments, which it creates and removes
+	Steps  progress.Steps // may be nil
+
+	// Patience is how long a target that the archive does not reach yet is waited for.
+	Patience time.Duration
+	// Cluster is the ID of the running cluster that asks, or empty. Archived then waits until all that it has committed is
+	// in the bucket, and reports whether it is.
+	Cluster  string
+	Archived func(context.Context) bool
+}
+
+// Found is the plan for a target, and what the WAL says about it.
+type Found struct {
+	*RestorePlan
+	LastCommit time.Time // that is restored; zero: unknown, or within the base backup
+	WALBytes   int64     // to replay
+}
+
+// errBeyondArchive means that more WAL could bring the target.
+var errBeyondArchive = errors.New("the backups do not reach the target")
+
+// Find plans a restore. The WAL that leads to the target is read and checked, unless the target is the end.
+func (q Search) Find(ctx context.Context, m RecoveryTarget) (Found, error) {
+	if now := time.Now(); m.Time.After(now) {
+		return Found{}, fmt.Errorf("%s is in the future: it is %s now", m, now.UTC().Format(time.RFC3339))
+	}
+	repo, err := chooseRepository(ctx, q.Bucket, m, q.Cluster)
+	if err != nil {
+		return Found{}, err
+	}
+	if m.isEnd() && q.Cluster != "" && !q.awaitArchive(ctx, repo) {
+		q.Steps.Begin("the backups may lack the cluster's newest commits")
+	}
+	complete := false
+	for deadline := time.Now().Add(q.Patience); ; wait(ctx, nil, time.Second) {
+		last := !time.Now().Before(deadline)
+		found, err := q.findIn(ctx, repo, m, complete)
+		if !errors.Is(err, errBeyondArchive) || last {
+			return found, err
+		}
+		complete = complete || q.awaitArchive(ctx, repo)
+		q.Steps = nil
+	}
+}
+
+// awaitArchive reports whether the repository has all commits up to the call.
+func (q Search) awaitArchive(ctx context.Context, repo *Repository) bool {
+	q.Steps.Begin("waiting for the newest WAL")
+	if q.Cluster == "" {
+		return false
+	}
+	current, err := chooseRepository(ctx, q.Bucket, RecoveryTarget{}, q.Cluster)
+	return err == nil && current.ID == repo.ID && q.Archived(ctx)
+}
+
+func (q Search) findIn(ctx context.Context, repo *Repository, m RecoveryTarget, complete bool) (Found, error) {
+	s, err := repo.settledInventory(ctx)
+	if err != nil {
+		return Found{}, err
+	}
+	p, err := s.plan(ctx, m)
+	if err != nil {
+		return Found{}, err
+	}
+	if m.isEnd() {
+		return Found{RestorePlan: p, WALBytes: int64(max(p.end, p.Base.Start.LSN) - p.Base.Start.LSN)}, nil
+	}
+	stop := stopFinder{target: m, consistent: p.Base.End.LSN}
+	if m.Point != "" {
+		p.Base, stop, err = q.findPoint(ctx, s, m)
+	} else {
+		err = q.scan(ctx, p, p.Base.Start.LSN, stop.read)
+	}
+	switch {
+	case err != nil:
+		return Found{}, err
+	case !stop.reached && (!complete || m.Time.IsZero()):
+		return Found{}, stop.notReached(repo)
+	case stop.end < p.Base.End.LSN: // the clocks of its node and the primary differed
+		return Found{}, fmt.Errorf("%s is within the base backup %s: name a time before %s, or a later one", m, p.Base.ID, p.Base.Began.UTC().Format(time.RFC3339))
+	}
+	p.lastRecord, p.Time = stop.start, cmp.Or(m.Time, stop.pointAt, later(stop.lastCommit, p.Base.Ended))
+	return Found{p, stop.lastCommit, int64(stop.end - p.Base.Start.LSN)}, nil
+}
+
+// findPoint searches the WAL after each base backup, the newest first.
+func (q Search) findPoint(ctx context.Context, s inventory, m RecoveryTarget) (base BaseBackup, stop stopFinder, err error) {
+	until := ^cluster.LSN(0)
+	for _, base = range slices.Backward(s.consistentBases()) {
+		stop = stopFinder{target: m, consistent: base.End.LSN}
+		err = q.scan(ctx, s.wholeWAL(), base.Start.LSN, func(r wal.Record) bool { return r.Start < until && stop.read(r) })
+		if until = base.End.LSN; err != nil || stop.reached {
+			break
+		}
+	}
+	return base, stop, err
+}
+
+// wholeWAL is a plan that only serves to read the WAL.
+func (s inventory) wholeWAL() *RestorePlan {
+	return &RestorePlan{Line: s.repo, lineage: s.lineage, end: s.end()}
+}
+
+// stopFinder finds the last record to replay for a target. For a time, see targetSettings.
+type stopFinder struct {
+	target     RecoveryTarget
+	consistent cluster.LSN // the end of the base backup
+
+	reached             bool
+	start, end          cluster.LSN // of that record
+	lastCommit, pointAt time.Time
+	seenCommit          time.Time
+}
+
+func (f *stopFinder) read(r wal.Record) (more bool) {
+	keep := r.Start < f.consistent
+	switch m := f.target; {
+	case m.Point != "":
+		if name, at := r.RestorePoint(); name == m.Point && r.End >= f.consistent {
+			keep, f.reached, f.pointAt = true, true, at
+		}
+	case m.LSN != 0:
+		keep, f.reached = r.Start < m.LSN, r.End >= m.LSN
+	default:
+		at, ends := r.TransactionEnd()
+		f.reached = ends && at.After(m.Time)
+		keep = !f.reached && (keep || ends || r.PreparedBy(m.Time))
+	}
+	if at, commits := r.Commit(); commits {
+		f.seenCommit = at
+	}
+	if keep {
+		f.start, f.end, f.lastCommit = r.Start, r.End, f.seenCommit
+	}
+	return !f.reached || f.target.Point != ""
+}
+
+func (f *stopFinder) notReached(repo *Repository) error {
+	why := "has no commit after " + f.target.Time.UTC().Format(time.RFC3339)
+	switch {
+	case f.target.Point != "":
+		return fmt.Errorf("%w: %s has no restore point %q after a base backup: check the name, or give a time", errBeyondArchive, repo.ID, f.target.Point)
+	case f.target.LSN != 0:
+		why = "ends at " + f.end.String()
+	}
+	return fmt.Errorf("%w: %s %s: name an earlier target, or set PGQUORUM_RESTORE=%[2]s@latest", errBeyondArchive, repo.ID, why)
+}
+
+// maxCounted bounds the WAL that is read only to count its commits.
+const maxCounted = 256 << 20
+
+// CommitsAfter counts archived commits that a restore leaves out. There may be more.
+func (q Search) CommitsAfter(ctx context.Context, f Found) (n int) {
+	if q.Steps = nil; f.lastRecord == 0 {
+		return 0
+	}
+	_ = q.scan(ctx, f.RestorePlan, f.lastRecord, func(r wal.Record) bool { // damage after the target is no obstacle
+		if _, commits := r.Commit(); commits && r.Start > f.lastRecord {
+			n++
+		}
+		return r.Start < f.lastRecord+maxCounted
+	})
+	return n
+}
+
+// scan visits the records from an LSN on, until visit returns false or the archive ends. A gap or damage before that is an
+// error.
+func (q Search) scan(ctx context.Context, p *RestorePlan, from cluster.LSN, visit func(wal.Record) bool) (err error) {
+	if err := os.MkdirAll(q.Spool, 0o700); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	f := newFetcher(p.Line, p.lineage, q.Spool)
+	f.from = from
+	defer func() {
+		cancel()
+		for _, d := range f.downloads {
+			<-d.done
+		}
+		err = cmp.Or(err, os.RemoveAll(q.Spool))
+	}()
+	scanned, first, more := q.Steps.Begin("searching the WAL"), p.lineage.segmentNo(from), true
+	for n := first; ; n++ {
+		scanned(int64((n-first)*p.lineage.segmentSize), 0)
+		whole, err := f.readSegment(ctx, n, func(r wal.Record) bool {
+			more = r.Start < from || visit(r)
+			return more
+		})
+		switch {
+		case !more:
+			return nil
+		case err != nil && !errors.Is(err, errAbsent):
+			return err
+		case !whole && p.lineage.segmentStart(n+1) < p.end, err != nil && p.lineage.segmentStart(n) < p.end:
+			return p.Line.newDamageError(p.Line.walKey(p.lineage.segmentName(n)), "it is missing")
+		case !whole:
+			return nil
+		}
+	}
+}
+
+// readSegment visits the records that begin in segment n, and reports whether it is complete.
+func (f *fetcher) readSegment(ctx context.Context, n uint64, visit func(wal.Record) bool) (whole bool, err error) {
+	name := f.lineage.segmentName(n)
+	got, err := f.await(ctx, name, n)
+	if err != nil {
+		return false, err
+	}
+	if got.err != nil {
+		return false, got.err
+	}
+	file, err := f.scanParams(ctx, name, f.lineage.Timeline, n)
+	if err != nil {
+		return false, err
+	}
+	return got.key == f.repo.walKey(name), cmp.Or(wal.Records(file, visit), f.checkRecords(file, got.key, name), os.Remove(filepath.Join(f.spool, name)))
+}

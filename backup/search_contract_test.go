@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build contract
+
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/pgtest"
+)
+
+// TestContractSearch: each kind of target yields exactly its rows, and drops are listed with their names.
+func TestContractSearch(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
+		b, err := bucket.Open("file://"+t.TempDir(), bucket.Credentials{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		p := l.Init("p", "full_page_writes=on\nautovacuum=off\nmax_prepared_transactions=2\n", "--wal-segsize=1", "--data-checksums")
+		p.Start()
+		p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
+		c := p.Conn()
+		run := func(statements ...string) {
+			for _, s := range statements {
+				pgtest.Query(t, c, s)
+			}
+		}
+		add := func(what string) { run("insert into t (what) values ('" + what + "')") }
+		run("create table t (n serial, what text); create index i on t (n); create table old (a text primary key); create table packed ()")
+		a := startArchiver(t, p, b, 1, nil)
+		pgtest.Wait(t, "a base backup", 2*time.Minute, func() bool { a.ship(t); return a.lastStatus().Tried != 0 })
+		add("a")
+		run("select pg_create_restore_point('once'), pg_create_restore_point('twice')")
+		add("b")
+		run("select pg_create_restore_point('twice')")
+		a.clusterState.Asked++
+		pgtest.Wait(t, "another one", 2*time.Minute, func() bool { a.ship(t); return a.lastStatus().Answered == 1 })
+		add("c")
+		lsn := p.One("select pg_current_wal_lsn()")
+		run("select pg_switch_wal()", "vacuum full t", "drop index i", "reindex table old", "truncate old", "truncate old", "alter table old rename to renamed", "checkpoint")
+		add("d")
+		lost := p.One("select pg_walfile_name(pg_switch_wal())")
+		run("begin; drop table t; rollback", "create table young (a serial)", "begin; savepoint s; drop table young, renamed; prepare transaction 'x'", "commit prepared 'x'")
+		add("e")
+		end, idle := p.One("select pg_current_wal_lsn()"), RecoveryTarget{Time: serverTime(p)}
+		a.ship(t)
+
+		q := Search{Bucket: b, Spool: filepath.Join(t.TempDir(), "spool")}
+		drops, err := q.Drops(t.Context(), time.Now().Add(-time.Hour))
+		listed := ""
+		for _, d := range drops {
+			listed += fmt.Sprint(d.Tables, d.Unnamed)
+		}
+		if err != nil || listed != "[old] 0[old] 0[renamed young] 0" {
+			t.Fatalf("the drops are %s (%v)", listed, err)
+		}
+		expect := func(text, want string) {
+			t.Helper()
+			m, bad := ParseRecoveryTarget(text)
+			found, err := q.Find(t.Context(), m)
+			rows := ""
+			if err = cmp.Or(bad, err); err == nil {
+				rows, err = restoreAt(t, l, found.RestorePlan)
+			}
+			if part, fails := strings.CutPrefix(want, "error: "); fails != (err != nil) || fails && !strings.Contains(err.Error(), part) || !fails && rows != want {
+				t.Errorf("%s: %q, %v; want %s", text, rows, err, want)
+			}
+		}
+		for text, want := range map[string]string{
+			"point:once": "a", "point:twice": "a b", lsn: "a b c", drops[2].Target: "a b c d", end: "a b c d e", "point:none": "error: no restore point",
+			"0/1": "error: before the first backup", "FF/0": "error: ends at", idle.String(): "error: no commit after",
+		} {
+			expect(text, want)
+		}
+		q.Cluster, q.Archived, q.Patience = a.clusterState.Cluster, func(context.Context) bool { return true }, time.Minute
+		expect(idle.String(), "a b c d e")
+
+		run("set wal_compression = on", "checkpoint", "drop table packed")
+		a.ship(t)
+		if drops, err := q.Drops(t.Context(), idle.Time); err != nil || len(drops) != 1 {
+			t.Errorf("with compressed pages, the drops are %+v (%v)", drops, err)
+		}
+		a.stop()
+		if err := b.Delete(t.Context(), RepositoryID(q.Cluster, l.Version)+"/wal/"+lost+zstdSuffix); err != nil {
+			t.Fatal(err)
+		}
+		expect(lsn, "a b c")
+		expect(idle.String(), "error: "+lost)
+	})
+}
