@@ -64,7 +64,7 @@ func (m *Machine) eligible() (bool, string) {
 	case m.node.upgrade != nil && m.node.upgrade.From == 0 && m.node.notUpgraded == "": // its position still shows that another node has all data (PROTOCOL 20.5)
 		return false, "pg_upgrade has run on its data"
 	case m.outdated():
-		return false, "its data was superseded by an upgrade or its rollback"
+		return false, "its data was superseded by an upgrade, a restore or a rollback"
 	case m.otherSystem():
 		return false, "data of another cluster"
 	case m.tablespaces.Unfit:

@@ -19,7 +19,7 @@ func (m *Machine) handleFailover(from cluster.Incarnation, r cluster.Request) {
 		m.forward(m.raftLeader, r)
 	case !m.isRaftLeader():
 		refuse(cmp.Or(m.View().QuorumAdvice(), "no majority of the nodes is reachable from "+string(m.opt.Name)))
-	case m.switchover.request != nil && (!m.switchover.upgrade || !m.electing()):
+	case m.switchover.request != nil && (!m.switchover.upgrade && m.switchover.request.Op != cluster.OpRestore || !m.electing()):
 		refuse("a change of primary is in progress")
 	case serves && !m.leaderView().OthersCouldServe():
 		refuse("no other node can take over from " + string(m.st.NameOf(m.st.Primary())) + ", which is serving")

@@ -177,7 +177,7 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 	if m.leader.transfer != 0 {
 		v.TransferAge = m.now - m.leader.transfer
 	}
-	if d := m.leader.down; d != nil && d.Cause == cluster.CauseUndo && m.st.WayBack == nil {
+	if d := m.leader.down; d != nil && d.Cause.Undoes() && m.st.WayBack == nil {
 		m.leader.down = nil // the upgrade was finished first, and this request would be refused forever
 	} else if d != nil && d.Epoch == m.epoch() {
 		v.Down = d

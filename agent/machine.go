@@ -322,7 +322,8 @@ func (m *Machine) newEpoch() {
 	m.resetLease(0)
 	m.cancelBackground(TaskWatchFlush)    // it watches the old timeline
 	m.cancelBackground(TaskDryRunUpgrade) // the primary that has asked for it does not wait any more
-	m.voter.grants.Last = m.now           // a lease of the new epoch cannot have lapsed yet
+	m.cancelBackground(TaskRestore)
+	m.voter.grants.Last = m.now // a lease of the new epoch cannot have lapsed yet
 	m.voter.grants.Epoch = m.epoch()
 	m.leader.newEpoch()
 }

@@ -61,7 +61,7 @@ func (m *Machine) handleRecover(from cluster.Incarnation, r cluster.Request, me 
 func (m *Machine) otherDataToRecover() cluster.Cause {
 	switch n := &m.node; {
 	case m.st.KeepsRollbackData(m.opt.Self) && m.hasRollbackData() && (m.outdated() || n.disk == cluster.DiskInterrupted):
-		return cluster.CauseUndo
+		return m.st.WayBack.UndoCause()
 	case m.hasOnlyUpgradedData():
 		return cluster.CauseUpgrade
 	}
@@ -105,8 +105,8 @@ func (m *Machine) whyNotRecover(self *cluster.Status) string {
 // describeRecoveryLoss describes what a recovery loses.
 func (m *Machine) describeRecoveryLoss(end cluster.Position, other cluster.Cause) string {
 	const alone = "%s would continue alone, as a new cluster, with %s. The volumes of the others can never be used with it again"
-	if other == cluster.CauseUndo {
-		return fmt.Sprintf(alone, m.opt.Name, "the data from before the upgrade: everything written since is lost")
+	if other.Undoes() {
+		return fmt.Sprintf(alone, m.opt.Name, "the data from before the "+string(m.st.WayBack.Op())+": everything written since is lost")
 	}
 	if other == cluster.CauseUpgrade {
 		return fmt.Sprintf(alone, m.opt.Name, "the data that it has upgraded: only commits made on other nodes since then are lost")

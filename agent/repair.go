@@ -68,7 +68,7 @@ func (m *Machine) whyNotRepair() string {
 		return "No node has a clean copy, so nothing is changed. " + m.lastCleanBackup()
 	case m.st.Paused:
 		return "It is repaired after `pgquorum resume`"
-	case m.stop.begun || m.electing() || m.st.Pending != nil || m.st.Restarting() || m.upgradeProgress() != "" || p != nil && p.status.Upgrading != "":
+	case m.stop.begun || m.electing() || m.st.Pending != nil || m.st.Restarting() || m.upgradeProgress() != "" || p != nil && p.status.Upgrading != "" || m.restoreInProgress():
 		return "It is repaired after the change that is in progress"
 	case m.isPrimary() && m.successor(func(s *cluster.Status) bool { return !s.Damaged() }) == 0:
 		return "It is repaired when an undamaged standby can take over. " + m.lastCleanBackup()

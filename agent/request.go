@@ -77,9 +77,9 @@ func (m *Machine) handleRequest(from cluster.Incarnation, r cluster.Request) {
 		m.handleMakeRoom(from, r)
 	case r.Op == cluster.OpTransaction:
 		m.handleXactStatus(from, r)
-	case r.Op == cluster.OpUpgrade:
+	case r.Op == cluster.OpUpgrade, r.Op == cluster.OpRestore:
 		m.handleUpgrade(from, r)
-	case r.Op == cluster.OpDryRunUpgrade:
+	case r.Op == cluster.OpDryRunUpgrade, r.Op == cluster.OpRestoreBeside:
 		m.handleDryRun(from, r)
 	default:
 		m.refuse(from, r, "this node does not support the command "+string(r.Op))
@@ -156,6 +156,8 @@ func (m *Machine) onResponse(from cluster.Incarnation, a cluster.Response) {
 	}
 	why := m.whyNotUpgrade()
 	switch {
+	case u.restores():
+		m.onRestoreAnswer(a)
 	case !a.OK:
 		m.upgradeFailed("the dry run on " + string(m.st.NameOf(from)) + " failed: " + a.Reason())
 	case why != "":

@@ -90,6 +90,10 @@ func (m *Machine) cancelBackground(k TaskKind) {
 // onProgress records a task's progress. Once an image check has begun to check indexes, their order counts as
 // unverified.
 func (m *Machine) onProgress(e Progress) {
+	if slices.ContainsFunc(m.tasks.background, func(r *runningTask) bool { return r.ID == e.ID && r.Kind == TaskRestore }) {
+		m.upgrade.restoreNote = e.Note
+		return
+	}
 	i := slices.IndexFunc(m.tasks.background, func(r *runningTask) bool { return r.ID == e.ID && r.Kind == TaskCheckImage })
 	if i < 0 {
 		m.tasks.note = e.Note
@@ -218,6 +222,7 @@ func (m *Machine) onForegroundDone(t *runningTask, e Done) {
 		m.onUpgradeDone(r.Beside)
 	case TaskInstall:
 		n.floor, n.incompatibility, n.copy = cluster.Position{}, incompatibility{}, copyStreams
+		m.scrub.cloned(false)
 		m.recordDataDir(r)
 	default: // a background task
 	}
@@ -335,6 +340,8 @@ func (m *Machine) onBackgroundDone(t *runningTask, e Done) {
 		m.readOnly.recordResult(t, e, m.now)
 	case TaskDryRunUpgrade:
 		m.onDryRunDone(t, e)
+	case TaskRestore:
+		m.onRestoreDone(t, e)
 	case TaskDropAlternate:
 		if e.Err == nil {
 			m.node.alternate = cluster.Upgraded{}

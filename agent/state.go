@@ -20,6 +20,8 @@ type nodeState struct {
 type epochState struct {
 	retryState
 
+	restored bool // the alternate data directory is a restore that this epoch's primary has asked for
+
 	// Of the primary.
 	promotionState
 	admissionState

@@ -102,13 +102,13 @@ func (m *Machine) Status() cluster.Status {
 	}
 	s.OtherSystem, s.Guarded = m.otherSystem() && !m.outdated(), m.stop.guard.on
 	s.GrantAgeMS, s.SlowMS = m.primarySilence().Milliseconds(), m.slow.took.Milliseconds()
-	s.Evidence = m.evidence()
+	s.Evidence, s.Restoring = m.evidence(), m.restoreProgress()
 	if lag := m.lagSeconds(); lag >= 0 {
 		s.LagS = &lag
 	}
 	if m.isPrimary() {
 		if why := m.upgrade.attempt.failed; why != "" {
-			s.Advice = append(s.Advice, fmt.Sprintf("the last `pgquorum upgrade` failed, and the data is unchanged: %.1000s", why))
+			s.Advice = append(s.Advice, fmt.Sprintf("the last `pgquorum %s` failed, and the data is unchanged: %.1000s", m.upgrade.attempt.failedOp, why))
 		}
 		s.Switchover = m.switchoverProgress()
 		s.Checks, s.Upgrading, s.Weak = m.image.amcheckCreated, m.upgradeProgress(), m.image.weakCommitSettings

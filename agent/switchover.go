@@ -15,6 +15,7 @@ const (
 	maxClientHold        = time.Second     // the same, by default, while sessions that they keep are in a transaction
 
 	maxSwitchoverShutdown   = 30 * time.Second // 10.1.e
+	lastWALLimit            = 5 * time.Second  // 25.4
 	switchoverAnswerTimeout = 24 * time.Hour
 )
 
@@ -240,6 +241,9 @@ func (m *Machine) announceSwitchover(target cluster.Incarnation, why string) {
 	case m.switchover.upgrade:
 		m.switchover.system, m.node.upgradeError = m.st.System, ""
 		m.logInfo("stopping for the upgrade")
+	case m.switchover.restores():
+		m.switchover.system = m.st.System
+		m.logInfo("stopping for the switch to the restored data")
 	case m.inPlace():
 		m.logInfo("restarting Postgres in place: " + why)
 	default:
@@ -276,6 +280,10 @@ func (m *Machine) switchoverStep() {
 	case switchoverCatchUp, switchoverHold:
 		if m.inPlace() {
 			m.holdClients(m.stopInPlace)
+			return
+		}
+		if h.restores() { // the target needs none of this WAL
+			m.holdClients(m.stopForTarget)
 			return
 		}
 		mb := m.st.Member(h.target)
@@ -384,6 +392,9 @@ func (m *Machine) stopForTarget() {
 		}
 	}
 	t := m.switchoverTask(slots)
+	if t.LastWAL = m.switchover.restores(); t.LastWAL {
+		t.Limit += lastWALLimit
+	}
 	t.KillIfIdle = m.switchover.preparation.announced && !m.stop.begun // a stopped container leaves data that is shut down
 	m.runTask(t)
 }
@@ -411,6 +422,8 @@ func (m *Machine) onSwitchoverTaskDone(t *runningTask, r Result) {
 		m.node.down = &cluster.PgDown{Epoch: t.Epoch, Why: cluster.HandedOver + m.switchover.why, Cause: cluster.CauseSwitchover, Target: m.switchover.target}
 		if m.switchover.upgrade {
 			m.node.down = &cluster.PgDown{Epoch: t.Epoch, Why: upgradeStopReason, Cause: cluster.CauseUpgrade, Target: m.opt.Self}
+		} else if m.switchover.restores() {
+			m.node.down.Why, m.node.down.Cause = restoreStopReason, cluster.CauseRestore
 		}
 	default:
 	}
@@ -466,22 +479,12 @@ func (m *Machine) advancePrimaryChange() {
 	if m.epoch() > h.epoch && !m.electing() {
 		if m.isPrimary() && m.node.serving || m.otherServes() {
 			h.phase = switchoverNone
-			ok, msg := h.target == 0 || m.st.Primary() == h.target, string(m.st.NameOf(m.st.Primary()))+" is the primary now"
-			if h.upgrade {
-				ok, msg = m.upgradeAnswer()
-			} else if h.request != nil && h.request.Undo {
-				ok, msg = m.undoAnswer()
-			} else if !ok {
-				msg = string(m.st.NameOf(h.target)) + " did not take over, and " + msg + ": see pgquorum explain"
-			} else if h.undrained {
-				msg += "; " + drainExpired
-			}
-			m.answerSwitchover(doneIf(ok, msg))
+			m.answerSwitchover(doneIf(m.primaryChangeAnswer()))
 		}
 	}
 	timeout := requestTimeout
 	switch {
-	case h.upgrade:
+	case h.upgrade, h.request != nil && h.request.Op == cluster.OpRestore:
 		timeout = 3 * cluster.UpgradeLimit
 	case h.request != nil && h.request.Op == cluster.OpSwitchover && (m.electing() || m.epoch() > h.epoch):
 		timeout = switchoverAnswerTimeout // it cannot be taken back, so the operator decides how long to wait
@@ -490,4 +493,22 @@ func (m *Machine) advancePrimaryChange() {
 		h.phase = switchoverNone
 		m.answerSwitchover(unknown("the election is taking long; see pgquorum status"))
 	}
+}
+
+// primaryChangeAnswer is the result of an operator's request, once the next primary serves.
+func (m *Machine) primaryChangeAnswer() (ok bool, msg string) {
+	msg = string(m.st.NameOf(m.st.Primary())) + " is the primary now"
+	switch h := &m.switchover; {
+	case h.upgrade:
+		return m.upgradeAnswer()
+	case h.restores():
+		return m.restoreAnswer()
+	case h.request != nil && h.request.Undo:
+		return m.undoAnswer()
+	case h.target != 0 && m.st.Primary() != h.target:
+		return false, string(m.st.NameOf(h.target)) + " did not take over, and " + msg + ": see pgquorum explain"
+	case h.undrained:
+		msg += "; " + drainExpired
+	}
+	return true, msg
 }

@@ -21,7 +21,7 @@ const (
 // (PROTOCOL 10.1.g). If it may not, the switchover waits, or has been refused.
 func (m *Machine) slotsAllowSwitchover(target *peer) bool {
 	h, s := &m.switchover, &m.slots
-	if h.request == nil || h.upgrade || h.request.MayLoseSlots || !s.logicalDecoding || m.stop.begun {
+	if h.request == nil || h.upgrade || h.restores() || h.request.MayLoseSlots || !s.logicalDecoding || m.stop.begun {
 		return true
 	}
 	missing := unsynchronized(s.failover, target.status)

@@ -49,6 +49,7 @@ const (
 	TaskCheckImage        TaskKind = "compare"          // compare the versions in the image with those of the data, and check indexes (5.4.e to 5.4.j)
 	TaskXactStatus        TaskKind = "fate"             // look up whether a transaction was committed (17)
 	TaskDryRunUpgrade     TaskKind = "rehearse"         // upgrade a copy of this node's data (20.4)
+	TaskRestore           TaskKind = "restore"          // restore a backup beside this node's data, or only plan that (25.2)
 	TaskDropAlternate     TaskKind = "drop_other"       // delete the data directory beside the one in use, which nobody needs any more (20.7)
 	TaskAnalyze           TaskKind = "analyze"          // collect the statistics that pg_upgrade did not transfer
 	TaskProbeCommits      TaskKind = "probe_commits"    // check that commits wait for standbys (3.8)
@@ -64,13 +65,13 @@ var taskDescriptions = map[TaskKind]string{
 	TaskPromote: "promoting Postgres", TaskAdmit: "admitting clients", TaskSettle: "changing the synchronous standbys",
 	TaskSetUpstream: "connecting to the primary", TaskClone: "copying the data", TaskRewind: "rewinding the data",
 	TaskSwitchover: "switching over to another node", TaskCheckpoint: "writing a checkpoint before the switchover",
-	TaskUpgrade: "upgrading the data", TaskInstall: "putting the upgraded data in place",
+	TaskUpgrade: "upgrading the data", TaskInstall: "putting the other data directory in place",
 }
 
 // isBackground reports whether a task of this kind may run concurrently with others.
 func (k TaskKind) isBackground() bool {
 	switch k {
-	case TaskCheckAttach, TaskWatchFlush, TaskMaintenance, TaskFirstCheckpoint, TaskConfirmClone, TaskResume, TaskCloseGate, TaskOpenGate, TaskMakeBallast, TaskReclaimWAL, TaskSetReadOnly, TaskCheckImage, TaskXactStatus, TaskDryRunUpgrade, TaskInitUpgradeTarget, TaskDropAlternate, TaskKeys, TaskAnalyze, TaskProbeCommits:
+	case TaskCheckAttach, TaskWatchFlush, TaskMaintenance, TaskFirstCheckpoint, TaskConfirmClone, TaskResume, TaskCloseGate, TaskOpenGate, TaskMakeBallast, TaskReclaimWAL, TaskSetReadOnly, TaskCheckImage, TaskXactStatus, TaskDryRunUpgrade, TaskRestore, TaskInitUpgradeTarget, TaskDropAlternate, TaskKeys, TaskAnalyze, TaskProbeCommits:
 		return true
 	default:
 		return false
@@ -129,6 +130,7 @@ type Task struct {
 	Unopened  bool          // TaskWatchFlush: Postgres accepts no connections yet, so the WAL files are read, once
 
 	KillIfIdle bool // TaskSwitchover: 10.1.i may replace the shutdown
+	LastWAL    bool // TaskSwitchover: archive the rest of the WAL, because no successor will
 
 	Refuse bool             // TaskSetReadOnly: make new transactions read-only
 	End    cluster.Sessions // TaskSetReadOnly: the sessions to terminate
@@ -191,7 +193,7 @@ type Result struct {
 	Keys       KeysResult            // TaskKeys
 	Fate       cluster.XactStatus    // TaskXactStatus
 	Beside     cluster.Upgraded      // the alternate data directory, if it is complete; zero: none
-	Note       string                // TaskDryRunUpgrade: the summary of the dry run
+	Note       string                // TaskDryRunUpgrade: the summary of the dry run; TaskRestore: what would be lost
 }
 
 // problems includes those that a shell reports as it did for 0.2.0.

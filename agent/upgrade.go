@@ -11,11 +11,12 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// upgradeState is this node's part in a major upgrade, outside the election (PROTOCOL 20).
+// upgradeState is this node's part in a major upgrade or a restore, outside the election (PROTOCOL 20, 25).
 type upgradeState struct {
 	attempt      upgradeAttempt   // on the primary
 	dryRunAnswer cluster.Response // of the last dry run on this node, in case the answer was lost
 	finishing    *pendingRequest  // waits until the rollback copy may be deleted
+	restoreNote  string           // progress of TaskRestore
 }
 
 // electionUpgrade is this node's part in the election in which the data is upgraded (PROTOCOL 20.5).
@@ -25,18 +26,31 @@ type electionUpgrade struct {
 	notUpgraded string                  // or why it failed
 }
 
-// upgradeAttempt is the part of an upgrade before the switchover, at the primary (PROTOCOL 20.4).
+// upgradeAttempt is the part of an upgrade or a restore before the switchover, at the primary (PROTOCOL 20.4, 25.1).
 type upgradeAttempt struct {
 	request       *pendingRequest
 	phase         upgradePhase
-	dryRunNode    cluster.Incarnation   // the standby that does the dry run, or checks its settings
+	dryRunNode    cluster.Incarnation   // the node that does the dry run, checks its settings, or restores
 	boot          cluster.Boot          // in this boot
 	next          []cluster.Incarnation // the standbys after it; the last one does the dry run
 	unlinkedSince time.Duration         // since when there is no link to it
 	dryRunPassed  bool                  // the dry run has succeeded
 	cancelled     bool                  // it ends when the new data directory is no longer being initialised
 
-	failed string // why the last attempt failed, before anything had changed
+	failed   string // why the last attempt failed, before anything had changed
+	failedOp cluster.Op
+}
+
+func (u *upgradeAttempt) restores() bool {
+	return u.request != nil && u.request.Op == cluster.OpRestore
+}
+
+// order is the request to dryRunNode.
+func (u *upgradeAttempt) order() cluster.Request {
+	if u.restores() {
+		return cluster.Request{ID: u.request.ID, Op: cluster.OpRestoreBeside, RestoreTo: u.request.RestoreTo, MayLose: u.request.MayLose}
+	}
+	return cluster.Request{ID: u.request.ID, Op: cluster.OpDryRunUpgrade, SettingsOnly: len(u.next) > 0}
 }
 
 type upgradePhase uint8
@@ -44,7 +58,7 @@ type upgradePhase uint8
 const (
 	upgradeNone       upgradePhase = iota
 	upgradeInitTarget              // the new, empty data directory is initialised
-	upgradeDryRun                  // a standby tries it on a copy
+	upgradeDryRun                  // a standby tries it on a copy, or a node restores the backup
 )
 
 // dryRunTimeout: a dry run reads all data once, while the cluster keeps serving.
@@ -53,17 +67,24 @@ const dryRunTimeout = 24 * time.Hour
 // dryRunUnlinkedLimit is how long the node that does the dry run may have no link.
 const dryRunUnlinkedLimit = 30 * time.Second
 
-// handleUpgrade dispatches `pgquorum upgrade` and its flags.
+// handleUpgrade dispatches `pgquorum upgrade`, `pgquorum restore` and their flags.
 func (m *Machine) handleUpgrade(from cluster.Incarnation, r cluster.Request) {
 	switch {
-	case m.st.Level < cluster.LevelUpgrade, r.Cancel && m.st.Level < cluster.LevelUpgradeAlone: // an older primary would begin one
+	case m.st.Level < cluster.LevelUpgrade, r.Op == cluster.OpRestore && m.st.Level < cluster.LevelRestore,
+		r.Cancel && m.st.Level < cluster.LevelUpgradeAlone: // an older primary would begin one
 		m.refuse(from, r, "some nodes run an older version, which does not support this command: update them first")
+	case (r.Finish || r.Undo) && m.st.WayBack == nil:
+		m.refuse(from, r, "no node keeps data from before "+withArticle(r.Op))
+	case (r.Finish || r.Undo) && m.st.WayBack.Op() != r.Op:
+		m.refuse(from, r, fmt.Sprintf("the data that is kept is from before the last %s: use pgquorum %[1]s", m.st.WayBack.Op()))
 	case r.Finish:
 		m.handleUpgradeFinish(from, r)
 	case r.Undo:
 		m.handleUpgradeUndo(from, r)
 	case m.serves() && r.Cancel:
 		m.cancelUpgrade(from, r)
+	case m.serves() && r.Op == cluster.OpRestore:
+		m.beginRestore(from, r)
 	case m.serves():
 		m.beginUpgrade(from, r)
 	case m.forwardToPrimary(from, r):
@@ -74,18 +95,31 @@ func (m *Machine) handleUpgrade(from cluster.Incarnation, r cluster.Request) {
 	}
 }
 
+func withArticle(op cluster.Op) string {
+	if op == cluster.OpRestore {
+		return "a restore"
+	}
+	return "an upgrade"
+}
+
+// whyBusy returns what keeps the primary from beginning an attempt, or "".
+func (m *Machine) whyBusy() string {
+	switch {
+	case m.upgrade.attempt.phase != upgradeNone:
+		return withArticle(m.upgrade.attempt.request.Op) + " is in progress"
+	case m.switchover.phase != switchoverNone && m.switchover.epoch == m.epoch():
+		return "a change of primary is in progress"
+	}
+	return ""
+}
+
 // beginUpgrade prepares an upgrade while the cluster keeps serving.
 func (m *Machine) beginUpgrade(from cluster.Incarnation, r cluster.Request) {
 	by, why := m.chooseTarget("")
-	switch {
-	case m.upgrade.attempt.phase != upgradeNone:
-		why = "an upgrade is in progress"
-	case m.switchover.phase != switchoverNone && m.switchover.epoch == m.epoch():
-		why = "a change of primary is in progress"
-	case by != 0:
+	if by != 0 {
 		why = m.whyNotUpgrade()
 	}
-	if why != "" {
+	if why = cmp.Or(m.whyBusy(), why); why != "" {
 		m.refuse(from, r, why)
 		return
 	}
@@ -104,9 +138,12 @@ const (
 	upgradeCancelled = "an operator cancelled it"
 )
 
-// cancelUpgrade ends an upgrade that has not stopped Postgres yet.
+// cancelUpgrade ends an upgrade or a restore that has not stopped Postgres yet.
 func (m *Machine) cancelUpgrade(from cluster.Incarnation, r cluster.Request) {
 	switch u := &m.upgrade.attempt; {
+	case u.phase != upgradeNone && u.restores() != (r.Op == cluster.OpRestore), m.switchover.restores() && m.switchover.active():
+		m.refuse(from, r, m.whyBusy())
+		return
 	case u.phase == upgradeInitTarget:
 		u.cancelled = true
 		m.cancelBackground(TaskInitUpgradeTarget)
@@ -116,16 +153,16 @@ func (m *Machine) cancelUpgrade(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, tooLateToCancel)
 		return
 	default:
-		m.refuse(from, r, "no upgrade is in progress")
+		m.refuse(from, r, "no "+string(r.Op)+" is in progress")
 		return
 	}
-	m.answer(from, r.ID, done("the upgrade is cancelled, and the data is unchanged"))
+	m.answer(from, r.ID, done("the "+string(r.Op)+" is cancelled, and the data is unchanged"))
 }
 
 // whyNotUpgrade returns why the data cannot be upgraded now, or "".
 func (m *Machine) whyNotUpgrade() string {
-	if b := m.st.WayBack; b != nil {
-		return string(m.st.NameOf(b.Keeper)) + " still keeps the data from before the last upgrade: run `pgquorum upgrade --finish` first"
+	if why := m.whyNotReplaceData(); why != "" {
+		return why
 	}
 	image, data := m.pg.Image, m.pg.Data
 	if data == 0 || image == 0 {
@@ -179,37 +216,56 @@ func (m *Machine) nextDryRun() {
 	if p := m.peers.get(u.dryRunNode); p != nil {
 		u.boot = p.boot
 	}
-	if len(u.next) == 0 {
+	if len(u.next) == 0 && !u.restores() {
 		m.logInfo(fmt.Sprintf("%s does a dry run of the upgrade on a copy of its data; the cluster keeps serving", m.st.NameOf(u.dryRunNode)))
 	}
 	m.requestDryRun()
 }
 
-func (m *Machine) requestDryRun() {
-	u := &m.upgrade.attempt
-	m.send(u.dryRunNode, cluster.Envelope{Request: &cluster.Request{ID: u.request.ID, Op: cluster.OpDryRunUpgrade, SettingsOnly: len(u.next) > 0}})
+func (m *Machine) requestDryRun() { m.askDryRunNode(m.upgrade.attempt.order()) }
+
+func (m *Machine) askDryRunNode(r cluster.Request) {
+	if to := m.upgrade.attempt.dryRunNode; to != m.opt.Self {
+		m.send(to, cluster.Envelope{Request: &r})
+	} else {
+		m.handleDryRun(to, r)
+	}
 }
 
-// handleDryRun tries the upgrade on a copy of this node's data.
+// answerDryRun answers the primary, which may be this node.
+func (m *Machine) answerDryRun(to cluster.Incarnation, id uint64, a cluster.Response) {
+	if a.ID = id; to == m.opt.Self {
+		m.onResponse(to, a)
+	} else {
+		m.answer(to, id, a)
+	}
+}
+
+// handleDryRun tries the upgrade on a copy of this node's data, or restores a backup beside it.
 func (m *Machine) handleDryRun(from cluster.Incarnation, r cluster.Request) {
-	same := func(t *runningTask) bool { return t.Kind == TaskDryRunUpgrade && t.Request.ID == r.ID }
+	kind := TaskDryRunUpgrade
+	if r.Op == cluster.OpRestoreBeside {
+		kind = TaskRestore
+	}
+	same := func(t *runningTask) bool { return t.Kind == kind && t.Request.ID == r.ID }
 	if r.Cancel {
-		m.cancelBackground(TaskDryRunUpgrade)
+		m.cancelBackground(kind)
 		return
 	}
 	switch { // the link was down briefly, and the answer may have been lost
 	case slices.ContainsFunc(m.tasks.background, same):
 		return
 	case r.ID != 0 && m.upgrade.dryRunAnswer.ID == r.ID:
-		m.answer(from, r.ID, m.upgrade.dryRunAnswer)
+		m.answerDryRun(from, r.ID, m.upgrade.dryRunAnswer)
 		return
 	}
-	if m.tasks.inBackground(TaskDryRunUpgrade) || !m.pg.Running {
-		m.cancelBackground(TaskDryRunUpgrade) // nobody waits for it any more
-		m.refuse(from, r, "this node is busy")
+	if m.tasks.inBackground(kind) || kind == TaskRestore && !m.mayReplaceAlternate(from) || !m.pg.Running {
+		m.cancelBackground(kind) // nobody waits for it any more
+		m.answerDryRun(from, r.ID, refused(string(m.opt.Name)+" is busy: try again"))
 		return
 	}
-	m.runTask(Task{Kind: TaskDryRunUpgrade, Limit: dryRunTimeout, Peer: from, Request: r})
+	m.node.restored = false
+	m.runTask(Task{Kind: kind, Limit: dryRunTimeout, Peer: from, Request: r, Timeline: m.st.FreeTimeline(max(m.node.highestTL, m.node.diskTL))})
 }
 
 // onDryRunDone answers the primary.
@@ -224,7 +280,7 @@ func (m *Machine) onDryRunDone(t *runningTask, e Done) {
 		m.tasks.note = ""
 	}
 	if !t.canceled { // nobody waits for it
-		m.answer(t.Peer, a.ID, a)
+		m.answerDryRun(t.Peer, a.ID, a)
 	}
 }
 
@@ -248,7 +304,7 @@ func (m *Machine) upgradeStep() {
 		return
 	}
 	p, back := m.peers.get(u.dryRunNode), u.unlinkedSince != 0
-	away := m.heldFor(&u.unlinkedSince, p == nil || !p.linked())
+	away := m.heldFor(&u.unlinkedSince, u.dryRunNode != m.opt.Self && (p == nil || !p.linked()))
 	if u.phase == upgradeDryRun && back && u.unlinkedSince == 0 {
 		m.requestDryRun()
 	}
@@ -256,29 +312,36 @@ func (m *Machine) upgradeStep() {
 	case !m.serves():
 		m.upgradeFailed("the primary has changed")
 	case u.phase == upgradeDryRun && (away > dryRunUnlinkedLimit || p != nil && p.linked() && p.boot != u.boot):
-		m.upgradeFailed(string(m.st.NameOf(u.dryRunNode)) + ", which was doing the dry run, is gone")
+		work := "doing the dry run"
+		if u.restores() {
+			work = "restoring the data"
+		}
+		m.upgradeFailed(string(m.st.NameOf(u.dryRunNode)) + ", which was " + work + ", is gone")
 	case m.now > u.request.began+cluster.UpgradeLimit+dryRunTimeout:
 		m.upgradeFailed("it takes too long")
 	}
 }
 
-// upgradeFailed ends an upgrade before anything has changed.
+// upgradeFailed ends an upgrade or a restore before anything has changed.
 func (m *Machine) upgradeFailed(why string) {
 	o := m.upgrade.attempt.request
 	if u := m.upgrade.attempt; u.phase == upgradeDryRun && m.st.Level >= cluster.LevelUpgradeAlone {
-		m.send(u.dryRunNode, cluster.Envelope{Request: &cluster.Request{ID: o.ID, Op: cluster.OpDryRunUpgrade, Cancel: true}})
+		m.askDryRunNode(cluster.Request{ID: o.ID, Op: u.order().Op, Cancel: true})
 	}
-	if m.upgrade.attempt = (upgradeAttempt{}); why != upgradeCancelled {
-		m.upgrade.attempt.failed = why
+	if m.upgrade.attempt = (upgradeAttempt{}); why != upgradeCancelled && (o.Op != cluster.OpRestore || o.MayLose) {
+		m.upgrade.attempt.failed, m.upgrade.attempt.failedOp = why, o.Op
 	}
-	m.log(true, "upgrade failed", "", why)
-	m.runTask(Task{Kind: TaskDropAlternate, Limit: time.Hour}) // the new, empty data directory
+	m.log(true, string(o.Op)+" failed", "", why)
+	if o.Op != cluster.OpRestore {
+		m.runTask(Task{Kind: TaskDropAlternate, Limit: time.Hour}) // the new, empty data directory
+	}
 	m.refuse(o.from, o.Request, why)
 }
 
 // upgradeProgress describes the progress of an upgrade that was requested here.
 func (m *Machine) upgradeProgress() string {
 	switch {
+	case m.upgrade.attempt.restores():
 	case m.upgrade.attempt.phase == upgradeInitTarget: // before and after the dry run
 		return "a new data directory is being initialised"
 	case m.upgrade.attempt.phase == upgradeDryRun && len(m.upgrade.attempt.next) > 0:
@@ -343,9 +406,12 @@ func (m *Machine) installAlternate() {
 	m.runTask(Task{Kind: TaskInstall, Limit: time.Hour, System: m.st.System, Keep: m.keepsRollbackData()})
 }
 
-// upgradedData is what this node has upgraded or received in the open election, or nil. The old primary finds its own
+// upgradedData is what this node has upgraded, received or restored for the open election, or nil. The old primary finds its own
 // again after a restart.
 func (m *Machine) upgradedData() *cluster.Upgraded {
+	if m.st.Election.Cause == cluster.CauseRestore && m.node.restored {
+		return new(m.node.alternate)
+	}
 	if e := m.st.Election; m.node.upgraded == nil && e.Cause == cluster.CauseUpgrade && e.Target == m.opt.Self && m.hasOnlyUpgradedData() {
 		return new(m.node.alternate)
 	}
@@ -356,7 +422,7 @@ func (m *Machine) upgradedData() *cluster.Upgraded {
 // election may have ended since, or be unknown after a restart.
 func (m *Machine) hasOnlyUpgradedData() bool {
 	s, usedUp := m.node.alternate.System, m.node.upgraded != nil && m.st.Primary() == m.opt.Self || m.node.disk == cluster.DiskInterrupted
-	return usedUp && s != 0 && s != m.st.System && !slices.Contains(m.st.Replaced, s)
+	return usedUp && m.node.alternate.RestoredTo == "" && s != 0 && s != m.st.System && !slices.Contains(m.st.Replaced, s)
 }
 
 // firstSinceUpgrade reports whether no earlier epoch has served the upgraded data.

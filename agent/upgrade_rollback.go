@@ -23,23 +23,30 @@ func (m *Machine) hasRollbackData() bool {
 	return b != nil && (n.alternate.System == b.System && n.alternate.End == b.End || n.system == b.System && n.end.known() && n.end.pos == b.End)
 }
 
+// whyNotReplaceData refuses an upgrade or a restore while the last one is not finished (PROTOCOL 20.9).
+func (m *Machine) whyNotReplaceData() string {
+	b := m.st.WayBack
+	if b == nil {
+		return ""
+	}
+	return fmt.Sprintf("%s still keeps the data from before the last %s: run `pgquorum %[2]s --finish` first, or `--undo`", m.st.NameOf(b.Keeper), b.Op())
+}
+
 // dropAlternate deletes the alternate data directory, once neither a rollback nor an election can need it.
 func (m *Machine) dropAlternate() {
 	b := m.node.alternate
 	if b.System != 0 && b.System != m.st.System && !m.hasRollbackData() && m.st.Phase == cluster.PhasePromoted && m.registered() &&
-		!m.tasks.inBackground(TaskDropAlternate) && m.due("drop", maintenanceInterval) {
+		!m.tasks.inBackground(TaskDropAlternate) && !m.restoreInProgress() && m.due("drop", maintenanceInterval) {
+		m.node.restored = false
 		m.runTask(Task{Kind: TaskDropAlternate, Limit: time.Hour})
 	}
 }
 
 // handleUpgradeFinish accepts a request to delete the rollback copy. upgradeFinishStep proposes and answers it.
 func (m *Machine) handleUpgradeFinish(from cluster.Incarnation, r cluster.Request) {
-	switch {
-	case m.st.WayBack == nil:
-		m.refuse(from, r, "no node keeps data from before an upgrade")
-	case m.upgrade.finishing != nil:
-		m.refuse(from, r, "the upgrade is already being finished")
-	default:
+	if m.upgrade.finishing != nil {
+		m.refuse(from, r, "the "+string(r.Op)+" is already being finished")
+	} else {
 		m.upgrade.finishing = &pendingRequest{Request: r, from: from, began: m.now, system: m.st.System}
 	}
 }
@@ -50,10 +57,10 @@ func (m *Machine) upgradeFinishStep() {
 	case o == nil:
 	case m.st.System != o.system:
 		m.upgrade.finishing = nil
-		m.answer(o.from, o.ID, failed("the upgrade was undone meanwhile: see pgquorum status"))
+		m.answer(o.from, o.ID, failed("the "+string(o.Op)+" was undone meanwhile: see pgquorum status"))
 	case m.st.WayBack == nil:
 		m.upgrade.finishing = nil
-		m.answer(o.from, o.ID, done("the data from before the upgrade is deleted as soon as its node has cloned the new data"))
+		m.answer(o.from, o.ID, done("the data from before the "+string(o.Op)+" is deleted as soon as its node has cloned the new data"))
 	case m.now > o.began+requestTimeout:
 		m.upgrade.finishing = nil
 		m.answer(o.from, o.ID, unknown(msgUnconfirmed))
@@ -66,20 +73,19 @@ func (m *Machine) upgradeFinishStep() {
 func (m *Machine) handleUpgradeUndo(from cluster.Incarnation, r cluster.Request) {
 	b := m.st.WayBack
 	switch {
-	case b == nil:
-		m.refuse(from, r, "no node keeps data from before an upgrade")
 	case !m.isRaftLeader() && from == m.opt.Self && m.raftLeader != 0:
 		m.forward(m.raftLeader, r)
 	case !m.isRaftLeader():
 		m.refuse(from, r, cmp.Or(m.View().QuorumAdvice(), "no majority of the nodes is reachable from "+string(m.opt.Name)))
 	case !r.MayLose:
-		m.answer(from, r.ID, toConfirm(done(m.describeUndoLoss()+". Nothing was done yet. To do it: pgquorum upgrade --undo --may-lose-commits")))
+		m.answer(from, r.ID, toConfirm(done(m.describeUndoLoss()+". Nothing was done yet. To do it: pgquorum "+string(r.Op)+" --undo --may-lose-commits")))
 	case b.Keeper != m.opt.Self && !m.present(m.peers.get(b.Keeper)):
 		m.refuse(from, r, string(m.st.NameOf(b.Keeper))+", which has the old data, is not reachable")
 	default:
+		m.answerSwitchover(unknown("an operator has requested a rollback meanwhile: see pgquorum status"))
 		m.switchover = switchoverState{phase: switchoverElection, target: b.Keeper, began: m.now, epoch: m.epoch(), system: m.st.System, request: &r, from: from}
 		m.leader.undo = m.electing() // perhaps nobody else can win
-		m.leader.down = &cluster.PgDown{Epoch: m.epoch(), Why: "an operator undoes the upgrade", Cause: cluster.CauseUndo, Target: b.Keeper}
+		m.leader.down = &cluster.PgDown{Epoch: m.epoch(), Why: "an operator undoes the " + string(r.Op), Cause: b.UndoCause(), Target: b.Keeper}
 	}
 }
 
@@ -88,7 +94,7 @@ func (m *Machine) handleUpgradeUndo(from cluster.Incarnation, r cluster.Request)
 func (m *Machine) undoAnswer() (ok bool, msg string) {
 	msg = string(m.st.NameOf(m.st.Primary())) + " is the primary now"
 	if m.st.System == m.switchover.system {
-		return false, "the upgrade is not undone, and " + msg + ": see pgquorum explain"
+		return false, "the " + string(m.switchover.request.Op) + " is not undone, and " + msg + ": see pgquorum explain"
 	}
 	return true, msg
 }
@@ -96,7 +102,7 @@ func (m *Machine) undoAnswer() (ok bool, msg string) {
 // describeUndoLoss describes what a rollback of the upgrade loses.
 func (m *Machine) describeUndoLoss() string {
 	b := m.st.WayBack
-	text := "this loses everything written since the upgrade"
+	text := "this loses everything written since the " + string(b.Op())
 	if b.At != 0 {
 		text += " at " + time.UnixMilli(b.At).UTC().Format("2006-01-02 15:04:05 UTC")
 	}

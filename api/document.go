@@ -62,6 +62,7 @@ func describeCluster(v *view.View) status.Doc {
 	}
 	d.Backups = backupStatus(v)
 	d.Redundant, d.OneCopy, d.Update, d.Upgrade, d.Waits = redundant(v), v.OneCopy(), updateStatus(s), upgradeStatus(v), commitWait(v)
+	d.Restore = restoreStatus(v)
 	if d.Redundancy = redundancy(v); d.Redundant {
 		d.Caveat = redundancyCaveat(s)
 	}
@@ -118,6 +119,9 @@ func backupStatus(v *view.View) *status.Backups {
 		return nil
 	}
 	b := &status.Backups{Restorable: "unknown", Encrypted: "unknown"}
+	if p.Archive != nil && p.Archive.Sent != 0 {
+		b.ArchivedLSN = p.Archive.Sent.String()
+	}
 	var lacking []string
 	known := false
 	for i := range v.State.Members {
@@ -184,9 +188,21 @@ func upgradeStatus(v *view.View) string {
 		return "under way: the database is stopped for it. Do not restart the nodes"
 	case p != nil && p.Upgrading != "":
 		return "under way: " + p.Upgrading
-	case s.WayBack != nil:
+	case s.WayBack != nil && s.WayBack.Op() == cluster.OpUpgrade:
 		return fmt.Sprintf("%s keeps a rollback copy from before Postgres %d: `pgquorum upgrade --finish` deletes it, and `--undo` rolls back to it",
 			s.NameOf(s.WayBack.Keeper), s.WayBack.Major)
+	}
+	return ""
+}
+
+// restoreStatus is upgradeStatus for a restore (PROTOCOL 25).
+func restoreStatus(v *view.View) string {
+	switch p, _ := v.PrimaryStatus(); {
+	case p != nil && p.Restoring != "":
+		return "under way: " + p.Restoring
+	case v.State.WayBack.Op() == cluster.OpRestore:
+		return fmt.Sprintf("%s keeps the data from before the restore to %s: `pgquorum restore --finish` deletes it, and `--undo` goes back to it",
+			v.State.NameOf(v.State.WayBack.Keeper), v.State.WayBack.RestoredTo)
 	}
 	return ""
 }

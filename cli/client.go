@@ -222,3 +222,10 @@ func (c *client) status(ctx context.Context) (d status.Doc, err error) {
 	}
 	return d, err
 }
+
+// NodeStatus asks the node in this container for its status.
+func (c Call) NodeStatus(ctx context.Context) (status.Doc, error) {
+	node := c.client()
+	defer node.http.CloseIdleConnections()
+	return node.status(ctx)
+}

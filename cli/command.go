@@ -17,7 +17,7 @@ import (
 func handlers() map[cluster.Op]func(context.Context, Call) int {
 	return map[cluster.Op]func(context.Context, Call) int{
 		"status": Status, "doctor": Doctor, "history": History, "explain": Explain, "discarded": Discarded, "client": BackendClient,
-		"report": Report, "psql": Psql, "health": Health, "ca": CA, "completion": completion, cluster.OpVerify: verify,
+		"report": Report, "psql": Psql, "dump": dump, "health": Health, "ca": CA, "completion": completion, cluster.OpVerify: verify,
 		"config show": ConfigShow, "config diff": ConfigDiff, "config history": ConfigHistory, "hba list": HBAList,
 		"store put": storePut, "store get": storeGet, "store delete": storeDelete, "store list": storeList, "store watch": storeWatch,
 	}

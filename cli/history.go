@@ -135,6 +135,10 @@ func describeLoss(h status.Change) string {
 		return "possibly commits that only the lost nodes had. They may still be on those nodes' old volumes"
 	case h.MayLack && h.Why == cluster.CauseUndo.Describe(""):
 		return "what was written after the upgrade"
+	case h.MayLack && h.Why == cluster.CauseRestore.Describe(""):
+		return "what was written after the target of the restore"
+	case h.MayLack && h.Why == cluster.CauseUndoRestore.Describe(""):
+		return "what was written after the restore"
 	case h.MayLack:
 		return "possibly the last commits, because PGQUORUM_DURABILITY was async, or an operator passed --may-lose-commits: see pgquorum discarded"
 	case h.Before == "" || h.Why == "":

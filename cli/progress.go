@@ -36,6 +36,17 @@ func (c Call) progressPrinter() *progressPrinter {
 	return p
 }
 
+// Progress returns a function that prints notes of progress, as the commands of this package do.
+func (c Call) Progress() func(note string) {
+	var mu sync.Mutex
+	p := c.progressPrinter()
+	return func(note string) {
+		mu.Lock()
+		defer mu.Unlock()
+		p.show(note, time.Now())
+	}
+}
+
 func (p *progressPrinter) show(text string, now time.Time) {
 	const previousLine = "\x1b[A\r\x1b[K"
 	switch sameStep := withoutAmounts(text) == withoutAmounts(p.shown); {
@@ -72,6 +83,8 @@ func progressOf(r cluster.Request) progress {
 		return func(d status.Doc) []string { return []string{switchoverPhase(d)} }
 	case r.Op == cluster.OpUpgrade:
 		return func(d status.Doc) []string { return []string{upgradePhase(d)} }
+	case r.Op == cluster.OpRestore:
+		return func(d status.Doc) []string { return []string{restorePhase(d)} }
 	case r.Op == cluster.OpRestart:
 		return new(restartProgress).observe
 	}
@@ -141,6 +154,14 @@ func upgradePhase(d status.Doc) string {
 		}
 	}
 	return phase
+}
+
+// restorePhase describes how far a restore is, or returns "".
+func restorePhase(d status.Doc) string {
+	if phase, underWay := strings.CutPrefix(d.Restore, "under way: "); underWay {
+		return phase
+	}
+	return switchoverPhase(d)
 }
 
 // taskNote returns the progress of a node's task, or "".

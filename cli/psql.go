@@ -21,7 +21,14 @@ import (
 )
 
 // Psql executes the image's psql, connected to the primary. All arguments are passed on.
-func Psql(ctx context.Context, c Call) int {
+func Psql(ctx context.Context, c Call) int { return c.execClient(ctx, "psql", false) }
+
+// dump executes pg_dump on the present data. Another node's Postgres asks for a password, so without one a standby reads its own.
+func dump(ctx context.Context, c Call) int {
+	return c.execClient(ctx, "pg_dump", c.Getenv("PGPASSWORD") == "" && c.Getenv("PGPASSFILE") == "")
+}
+
+func (c Call) execClient(ctx context.Context, program string, standbyWillDo bool) int {
 	cl := c.client()
 	d, err := cl.status(ctx)
 	var to []string
@@ -37,19 +44,22 @@ func Psql(ctx context.Context, c Call) int {
 		return exitNoPrimary
 	case d.Primary == d.Node:
 		to = c.socketEnv()
+	case standbyWillDo && memberNamed(d, d.Node).Streaming:
+		fmt.Fprintf(c.Stderr, "pgquorum: reading the standby %s, which may lag, and has no rows of unlogged tables; the primary is %s\n", d.Node, d.Primary)
+		to = c.socketEnv()
 	default:
 		if to = primaryEnv(d); to == nil {
 			return c.fail(fmt.Errorf("the address of %s is not known yet: try again", d.Primary))
 		}
 	}
-	path, err := proc.Lookup("psql", c.Env)
+	path, err := proc.Lookup(program, c.Env)
 	if err != nil {
-		return c.fail(errors.New("there is no psql in this image: use a node with data"))
+		return c.fail(fmt.Errorf("there is no %s in this image: use a node with data", program))
 	}
 	if err := dropRoot(); err != nil {
 		return c.fail(fmt.Errorf("drop root privileges: %w", err))
 	}
-	return c.fail(fmt.Errorf("run psql: %w", syscall.Exec(path, append([]string{"psql"}, c.Args...), c.psqlEnv(to))))
+	return c.fail(fmt.Errorf("run %s: %w", program, syscall.Exec(path, append([]string{program}, c.Args...), c.psqlEnv(to))))
 }
 
 // primaryEnv returns the libpq variables for the primary's address.
@@ -80,6 +90,9 @@ func (c Call) psqlEnv(to []string) []string {
 	user := cmp.Or(c.Getenv("PGUSER"), c.envOrFile("POSTGRES_USER"), "postgres")
 	return append(env, append(to, "PGUSER="+user, "PGDATABASE="+cmp.Or(c.Getenv("PGDATABASE"), c.envOrFile("POSTGRES_DB"), user))...)
 }
+
+// ClientEnv is the environment of psql for a Unix socket, without PGHOST and PGPORT.
+func (c Call) ClientEnv() []string { return libpq.ForSocket(c.psqlEnv(nil)) }
 
 // envOrFile returns a variable, or the content of the file that NAME_FILE names. An unreadable file counts as empty.
 func (c Call) envOrFile(name string) string {

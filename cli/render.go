@@ -66,6 +66,7 @@ func Render(d status.Doc) string {
 	head("postgres", describeMajorVersions(d))
 	head("free", describeFreeSpace(d.Members))
 	head("upgrade", d.Upgrade)
+	head("restore", d.Restore)
 	head("update", d.Update)
 	head("switching", d.Switchover)
 	b.WriteString(commandLine("restart   ", describeRestart(d)) + commandLine("scheduled ", describeScheduled(d.Scheduled)))

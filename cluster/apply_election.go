@@ -17,9 +17,11 @@ func (s *State) applyBeginElection(index uint64, at int64, c BeginElection) (str
 		return "", fmt.Errorf("paused")
 	case (c.Cause == CauseUpgrade || c.Cause == CauseUndo) && s.Level < LevelUpgrade:
 		return "", fmt.Errorf("a major upgrade requires level %d", LevelUpgrade)
-	case c.Cause == CauseUndo && (c.Target == 0 || !s.KeepsRollbackData(c.Target)):
+	case (c.Cause == CauseRestore || c.Cause == CauseUndoRestore) && s.Level < LevelRestore:
+		return "", fmt.Errorf("a restore requires level %d", LevelRestore)
+	case c.Cause.Undoes() && (c.Target == 0 || !s.KeepsRollbackData(c.Target)):
 		return "", fmt.Errorf("%s has no data from before an upgrade", s.NameOf(c.Target))
-	case c.Target != 0 && c.Cause != CauseUndo && (s.Member(c.Target) == nil || !s.InSets(c.Target)):
+	case c.Target != 0 && !c.Cause.Undoes() && (s.Member(c.Target) == nil || !s.InSets(c.Target)):
 		return "", fmt.Errorf("target %s cannot win", c.Target)
 	}
 	s.Phase = PhaseElecting
@@ -43,6 +45,8 @@ func (s *State) applyElect(index uint64, at int64, c Elect) (string, error) {
 	switch {
 	case (c.Upgrade != nil || c.Back) && s.Level < LevelUpgrade:
 		return "", fmt.Errorf("a major upgrade requires level %d", LevelUpgrade)
+	case c.Upgrade != nil && s.Election.Cause == CauseRestore:
+		return s.electRestored(index, at, c)
 	case c.Upgrade != nil:
 		return s.electUpgraded(index, at, c)
 	case c.Back:

@@ -68,12 +68,14 @@ const (
 	CauseRecovery    Cause = "recovery"      // 9.10
 	CauseUpgrade     Cause = "upgrade"       // 20.5
 	CauseUndo        Cause = "undo"          // 20.8
+	CauseRestore     Cause = "restore"       // 25.4
+	CauseUndoRestore Cause = "undo_restore"  // 25.6
 )
 
 // ByOperator reports whether an operator requested the election. Such elections also run while failover is paused
 // (PROTOCOL 5.1.g).
 func (c Cause) ByOperator() bool {
-	return c == CauseOperator || c == CauseSwitchover || c == CauseUpgrade || c == CauseUndo
+	return c == CauseOperator || c == CauseSwitchover || c == CauseUpgrade || c == CauseRestore || c.Undoes()
 }
 
 // SilentUnknown is BeginElection.Silent if the outage began before the raft leader started. It exceeds any Unix time,
@@ -112,7 +114,7 @@ type Elect struct {
 	Reason    string      `json:"reason,omitempty"`
 	Forced    bool        `json:"forced,omitempty"` // an operator accepts losing commits that the reports do not cover (5.9)
 
-	Upgrade *UpgradedData `json:"upgrade,omitempty"` // the epoch begins with this upgraded data (20.6)
+	Upgrade *UpgradedData `json:"upgrade,omitempty"` // the epoch begins with this upgraded or restored data (20.6, 25.4)
 	Back    bool          `json:"back,omitempty"`    // it begins with the data from before the last upgrade (20.8)
 }
 

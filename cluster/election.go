@@ -313,7 +313,11 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 		(*Tally).upgrading, (*Tally).upgrade,
 	},
 	{
-		"F214", "20.8", "an operator rolls back the last upgrade",
+		"F213", "25.4", "switch to the restored data, if the old primary keeps all of the old; otherwise the election continues with the old data",
+		(*Tally).restoring, (*Tally).restore,
+	},
+	{
+		"F214", "20.8", "an operator rolls back the last upgrade or restore",
 		(*Tally).undoing, (*Tally).undo,
 	},
 	{

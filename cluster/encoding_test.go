@@ -125,7 +125,7 @@ func samples() map[string]interface{ Encode() []byte } {
 	report := Report{
 		Inc: 2, Boot: boot(2), Election: 50, Promise: 3, Known: true, Position: Position{2, 0x3000}, HighestTL: 2, GrantAgeMS: 500,
 		GrantLeaseMS: 2000, Killed: true, Evidence: &Evidence{Inc: 1, Boot: boot(1), HeldTwice: true}, Eligible: true, WhyNot: "why", Priority: 100, Backlog: 8, Running: true, PrimaryEnd: Position{2, 0x4000},
-		Upgraded: &Upgraded{System: 9, Major: 18, End: Position{5, 0x5000}}, NotUpgraded: "why", Back: true,
+		Upgraded: &Upgraded{System: 9, Major: 18, End: Position{5, 0x5000}, RestoredTo: "0/1000"}, NotUpgraded: "why", Back: true,
 	}
 	return map[string]interface{ Encode() []byte }{
 		"initialized":    Command{Initialized: &Initialized{From: 1, System: 7, Timeline: 3, Base: History{{1, 0x1000}}}},
@@ -229,7 +229,7 @@ func TestEncoding(t *testing.T) {
 	s.Interruptions = []Interruption{{Index: 40, Epoch: 2, Cause: NodeRestarted, Down: 1766511130000, Served: 1766511150000}}
 	s.Replaced = []SystemID{6}
 	s.Claims, s.ArchiveFolder = []Claim{{Target: "9f2c", Token: "A"}}, "00c0ffee"
-	s.WayBack = &UpgradeRollback{Keeper: 3, System: 6, End: Position{1, 0x900}, Lineage: History{{1, 0x800}}, Major: 18, Next: 7, At: 1766511120000}
+	s.WayBack = &UpgradeRollback{Keeper: 3, System: 6, End: Position{1, 0x900}, Lineage: History{{1, 0x800}}, Major: 18, Next: 7, At: 1766511120000, RestoredTo: "0/1000", Folder: "0ddba11"}
 	e := &s.Epochs[len(s.Epochs)-1]
 	e.Root = true
 	e.Cause, e.Down, e.Served = CauseEvidence, 1766511110000, 1766511120000

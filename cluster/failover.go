@@ -137,7 +137,7 @@ var causeRules = []Rule[LeaderView, LeaderOutcome]{
 		(*LeaderView).operatorRequested,
 		func(v *LeaderView) LeaderOutcome {
 			o := v.proposeElection("F320", v.Down.Cause, v.primaryName()+": "+v.Down.Why)
-			if t := v.Down.Target; v.State.Member(t) != nil && (v.State.InSets(t) || v.Down.Cause == CauseUndo) {
+			if t := v.Down.Target; v.State.Member(t) != nil && (v.State.InSets(t) || v.Down.Cause.Undoes()) {
 				o.Command.BeginElection.Target = t
 			}
 			return o

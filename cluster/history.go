@@ -81,6 +81,10 @@ func (c Cause) Describe(before NodeName) string {
 		return "an operator requested an upgrade"
 	case CauseUndo:
 		return "an operator rolled back an upgrade"
+	case CauseRestore:
+		return "an operator requested a restore"
+	case CauseUndoRestore:
+		return "an operator undid a restore"
 	}
 	return string(c)
 }

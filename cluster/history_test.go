@@ -92,7 +92,7 @@ func TestWhyElected(t *testing.T) {
 // TestCauseDescribe: operators read a sentence about an election's cause, not its enum value.
 func TestCauseDescribe(t *testing.T) {
 	for _, c := range []Cause{
-		CauseLeaseLapsed, CausePgDown, CauseEvidence, CauseOperator, CauseSwitchover, CauseNoProgress, CauseTimeout, CauseRecovery, CauseUpgrade, CauseUndo,
+		CauseLeaseLapsed, CausePgDown, CauseEvidence, CauseOperator, CauseSwitchover, CauseNoProgress, CauseTimeout, CauseRecovery, CauseUpgrade, CauseRestore, CauseUndoRestore, CauseUndo,
 	} {
 		if why := c.Describe("pg1"); why == string(c) || !strings.Contains(why, " ") {
 			t.Errorf("%s: %q", c, why)

@@ -27,7 +27,11 @@ import (
 //	11 a pending change of durability may end without a barrier: MergeD
 //	12 the values of pg_hba.conf and pg_ident.conf in ChangeConfig hold the files that they include; Resumed, and
 //	   Interruptions in State
-const Level = 12
+//	13 a running cluster can be restored: CauseRestore, CauseUndoRestore, RestoredTo in Upgraded, and it and Folder in WayBack
+const Level = 13
+
+// LevelRestore is the level from which a running cluster can be restored.
+const LevelRestore = 13
 
 // LevelInterruptions is the level from which outages without an election are recorded.
 const LevelInterruptions = 12
@@ -37,7 +41,7 @@ const LevelInterruptions = 12
 const LevelRuleFiles = 12
 
 // LevelPieces is the level from which an unfinished WAL segment is archived in pieces. An older node would not find them.
-const LevelPieces = 12
+const LevelPieces = 13
 
 // LevelMerge is the level from which a node can be replaced while a change of durability lacks its standbys.
 const LevelMerge = 11

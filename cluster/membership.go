@@ -305,7 +305,7 @@ func (v *LeaderView) RemovalBlocker(m *Member) string {
 		return "it is the primary: run `pgquorum switchover` first"
 	}
 	if s.KeepsRollbackData(m.Inc) {
-		return "it keeps the data from before the upgrade: run `pgquorum upgrade --finish` first"
+		return fmt.Sprintf("it keeps the data from before the %s: run `pgquorum %[1]s --finish` first", v.State.WayBack.Op())
 	}
 	others := slices.DeleteFunc(slices.Clone(s.Voters()), func(i Incarnation) bool { return i == m.Inc || !v.linked(i) || s.Member(i).Quarantined })
 	if left := len(s.Voters()) - 1; s.IsVoter(m.Inc) && len(others) < Majority(left) {

@@ -16,6 +16,7 @@ const (
 	OpTransaction Op = "transaction"
 	OpBackup      Op = "backup"
 	OpUpgrade     Op = "upgrade"
+	OpRestore     Op = "restore"
 	OpReindex     Op = "reindex"
 	OpVerify      Op = "verify"
 	OpMakeRoom    Op = "make-room"
@@ -37,10 +38,11 @@ const (
 	OpHBARemove      Op = "hba remove"
 
 	// Internal requests between nodes, not available to operators: the peer's facts for `doctor`, the result of a
-	// request that was submitted there, the dry run of an upgrade, and the peer's NodeConfig.
+	// request that was submitted there, the dry run of an upgrade, a restore beside the peer's data, and its NodeConfig.
 	OpFacts         Op = "facts"
 	OpRequestResult Op = "order"
 	OpDryRunUpgrade Op = "rehearse"
+	OpRestoreBeside Op = "restore beside"
 	OpNodeConfig    Op = "node config"
 )
 
@@ -67,6 +69,8 @@ type Request struct {
 	DrainMS int64 `json:"drain_ms,omitempty"` // OpSwitchover: how long open transactions may go on; zero: as the primary is configured
 
 	MayStopWrites bool `json:"may_stop_writes,omitempty"` // OpReinit: commits may wait for the clone
+
+	RestoreTo string `json:"restore_to,omitempty"` // OpRestore, OpRestoreBeside: the recovery target. Their other fields are those of OpUpgrade
 
 	PID uint32 `json:"pid,omitempty"` // the backend whose client a peer is asked for
 

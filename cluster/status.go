@@ -52,6 +52,7 @@ type Status struct {
 	Image       int           `json:"image,omitempty"`      // the major version of Postgres in its image; zero: its Postgres does not run
 	Data        int           `json:"data,omitempty"`       // and that of its data (20.3)
 	Upgrading   string        `json:"upgrading,omitempty"`  // progress of a major upgrade, or as standby of its dry run
+	Restoring   string        `json:"restoring,omitempty"`  // progress of a restore, or as standby of its part in it
 	HeldTwice   bool          `json:"held_twice"`
 	DiskFree    uint64        `json:"disk_free,omitempty"` // bytes on the device of the WAL; zero: not known, or none
 	Ballast     uint64        `json:"ballast,omitempty"`

@@ -141,6 +141,8 @@ func (l *transcript) report(d *datadriven.TestData) string {
 			r.HighestTL = Timeline(l.num(a))
 		case "upgraded": // to this system, on timeline 5
 			r.Upgraded = &Upgraded{System: SystemID(l.num(a)), Major: 18, End: Position{5, 0x4000}}
+		case "restored":
+			r.Upgraded = &Upgraded{System: SystemID(l.num(a)), Major: 18, End: Position{4, 0x1000}, RestoredTo: "0/1000"}
 		case "not_upgraded":
 			r.NotUpgraded = firstValue(a)
 		case "back":

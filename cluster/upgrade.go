@@ -14,11 +14,13 @@ import (
 // Elect begin an epoch with it. Any earlier failure ends in an ordinary election among nodes that have all data of the
 // old version.
 
-// Upgraded is a data directory created by pg_upgrade. It stays beside the old one until an epoch begins with it.
+// Upgraded is a data directory created by pg_upgrade, or by a restore. It stays beside the old one until an epoch begins with it.
 type Upgraded struct {
 	System SystemID `json:"system,string"`
 	Major  int      `json:"major"`
 	End    Position `json:"end"`
+
+	RestoredTo string `json:"restored_to,omitempty"` // the recovery target; empty: it is no restore
 }
 
 // UpgradedData is the upgraded data with which an epoch begins. Every node that has reported it has it.
@@ -27,7 +29,7 @@ type UpgradedData struct {
 	Keeper Incarnation `json:"keeper,omitempty"` // keeps the old data; zero: nobody does
 }
 
-// UpgradeRollback is the data kept to roll back the last upgrade, until `pgquorum upgrade --finish`.
+// UpgradeRollback is the data kept to roll back the last upgrade or restore, until its --finish.
 type UpgradeRollback struct {
 	Keeper  Incarnation `json:"keeper"`
 	System  SystemID    `json:"system,string"`
@@ -36,6 +38,9 @@ type UpgradeRollback struct {
 	Major   int         `json:"major"`        // of the new data
 	Next    SystemID    `json:"next,string"`  // of the new data
 	At      int64       `json:"at,omitempty"` // as in Command
+
+	RestoredTo string `json:"restored_to,omitempty"` // of the new data
+	Folder     string `json:"folder,omitempty"`      // State.ArchiveFolder before a restore
 }
 
 // UpgradeRequest is the raft leader's request to a fenced node: upgrade its data, or receive another node's upgraded
@@ -100,7 +105,7 @@ func (s *State) electUpgraded(index uint64, at int64, c Elect) (string, error) {
 		return "", fmt.Errorf("no upgrade was ordered on %s", s.NameOf(c.Candidate))
 	case len(set) < 2 && !alone || !slices.Contains(set, c.Candidate):
 		return "", fmt.Errorf("fewer than two nodes have the upgraded data")
-	case u.System == 0 || u.System == s.System || slices.Contains(s.Replaced, u.System) || u.End.Timeline <= best.Timeline:
+	case !s.isNewData(u.Upgraded, best):
 		return "", fmt.Errorf("these are no new data")
 	case u.Keeper != 0 && (k == nil || !k.Known || k.Position != best || slices.Contains(set, k.Inc)):
 		return "", fmt.Errorf("%s does not have all of the old data", s.NameOf(u.Keeper))
@@ -110,10 +115,7 @@ func (s *State) electUpgraded(index uint64, at int64, c Elect) (string, error) {
 	}
 	var back *UpgradeRollback
 	if u.Keeper != 0 {
-		back = &UpgradeRollback{
-			Keeper: u.Keeper, System: s.System, End: best, Major: u.Major, Next: u.System, At: at,
-			Lineage: s.lineageAt(s.epochOfTimeline(best.Timeline, len(s.Epochs))),
-		}
+		back = s.rollbackFrom(u, best, at)
 	}
 	e, err := s.beginRootEpoch(index, at, c, u.End, Durability{Set: set, K: QuorumK(len(set)), Mode: s.D.Mode})
 	if err != nil {
@@ -124,6 +126,19 @@ func (s *State) electUpgraded(index uint64, at int64, c Elect) (string, error) {
 	d := fmt.Sprintf("%s leads epoch %d with the data of Postgres %d on timeline %d", s.NameOf(c.Candidate), c.Epoch, u.Major, e.Timeline)
 	s.appendHistory(DecisionRecord{Index: index, Epoch: c.Epoch, What: "elect", Rule: c.Rule, Detail: d})
 	return d, nil
+}
+
+// isNewData reports whether no node can mistake u for the present data, which ends at end, or for earlier data.
+func (s *State) isNewData(u Upgraded, end Position) bool {
+	return u.System != 0 && u.System != s.System && !slices.Contains(s.Replaced, u.System) && u.End.Timeline > end.Timeline
+}
+
+// rollbackFrom describes the present data, which ends at end, as the way back from u.
+func (s *State) rollbackFrom(u *UpgradedData, end Position, at int64) *UpgradeRollback {
+	return &UpgradeRollback{
+		Keeper: u.Keeper, System: s.System, End: end, Major: u.Major, Next: u.System, At: at,
+		Lineage: s.lineageAt(s.epochOfTimeline(end.Timeline, len(s.Epochs))),
+	}
 }
 
 // electRollback begins an epoch with the data from before the last upgrade. Everything written since is lost.
@@ -150,7 +165,10 @@ func (s *State) electRollback(index uint64, at int64, c Elect) (string, error) {
 	e.Lossy = true
 	s.replaceSystem(b.System)
 	s.Base, s.WayBack = b.Lineage, nil
-	d := fmt.Sprintf("%s leads epoch %d with the data from before the upgrade, from %s on timeline %d", s.NameOf(c.Candidate), c.Epoch, b.End, e.Timeline)
+	if b.Op() == OpRestore {
+		s.ArchiveFolder = b.Folder
+	}
+	d := fmt.Sprintf("%s leads epoch %d with the data from before the %s, from %s on timeline %d", s.NameOf(c.Candidate), c.Epoch, b.Op(), b.End, e.Timeline)
 	s.appendHistory(DecisionRecord{Index: index, Epoch: c.Epoch, What: "elect", Rule: c.Rule, Detail: d})
 	return d, nil
 }
@@ -187,9 +205,10 @@ func (s *State) applyFinishUpgrade(index uint64, c FinishUpgrade) (string, error
 	if s.WayBack == nil || s.WayBack.Next != c.System {
 		return "", fmt.Errorf("no data are kept from before that upgrade")
 	}
-	d := fmt.Sprintf("%s need not keep the data from before the upgrade any more", s.NameOf(s.WayBack.Keeper))
+	op := s.WayBack.Op()
+	d := fmt.Sprintf("%s need not keep the data from before the %s any more", s.NameOf(s.WayBack.Keeper), op)
 	s.WayBack = nil
-	s.appendHistory(DecisionRecord{Index: index, Epoch: s.Epoch().Epoch, What: "upgrade finished", Detail: d})
+	s.appendHistory(DecisionRecord{Index: index, Epoch: s.Epoch().Epoch, What: string(op) + " finished", Detail: d})
 	return d, nil
 }
 
@@ -212,7 +231,7 @@ func (t *Tally) isResponsive(inc Incarnation) bool {
 // election would follow and could not end, because the old primary no longer knows its position by then (PROTOCOL
 // 20.5).
 func (t *Tally) survivesUpgrade(inc Incarnation) bool {
-	return t.State.Election.Cause == CauseUpgrade && t.isResponsive(inc)
+	return (t.State.Election.Cause == CauseUpgrade || t.State.Election.Cause == CauseRestore) && t.isResponsive(inc)
 }
 
 // upgrading reports whether the open election is still about an upgrade.
@@ -279,7 +298,7 @@ func (t *Tally) upgrade() LeaderOutcome {
 
 // undoing reports whether the open election is to roll back an upgrade. The wait for the keeper is bounded.
 func (t *Tally) undoing() bool {
-	return (t.State.Election.Cause == CauseUndo || t.Undo) && t.State.WayBack != nil && (t.PhaseAge < undoWait || t.mayUndo())
+	return (t.State.Election.Cause.Undoes() || t.Undo) && t.State.WayBack != nil && (t.PhaseAge < undoWait || t.mayUndo())
 }
 
 func (t *Tally) mayUndo() bool {
@@ -291,11 +310,11 @@ func (t *Tally) undo() LeaderOutcome {
 	keeper := t.State.NameOf(t.State.WayBack.Keeper)
 	switch {
 	case !t.mayUndo():
-		return wait(fmt.Sprintf("waiting for %s, which has the data from before the upgrade", keeper))
+		return wait(fmt.Sprintf("waiting for %s, which has the data from before the %s", keeper, t.State.WayBack.Op()))
 	case t.oldLeaseMayRun():
 		return wait(fmt.Sprintf("waiting %d ms for the old primary's lease to end", t.leaseLeft.Milliseconds()))
 	}
-	o := t.elect("F214", t.State.WayBack.Keeper, fmt.Sprintf("an operator goes back to the data of %s, from before the upgrade", keeper))
+	o := t.elect("F214", t.State.WayBack.Keeper, fmt.Sprintf("an operator goes back to the data of %s, from before the %s", keeper, t.State.WayBack.Op()))
 	o.Command.Elect.Back = true
 	return o
 }

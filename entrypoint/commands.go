@@ -21,6 +21,7 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/archive"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/gatewayproc"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/past"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/scaffold"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/scrub"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/signals"
@@ -38,13 +39,21 @@ type invocation struct {
 	stdout, stderr io.Writer
 }
 
+func (in invocation) call() cli.Call {
+	return cli.Call{
+		Args: in.args, Stdout: in.stdout, Stderr: in.stderr, Version: version,
+		Settings: config.RedactedEnv(in.env), Env: config.ClientEnv(in.env),
+		Getenv: func(name string) string { return config.Setting(in.env, name, bounded.ReadSettingFile) },
+	}
+}
+
 type handler func(context.Context, invocation) int
 
 // localCommands are those that need no running node. Package cli has all others.
 func localCommands() map[cluster.Op]handler {
 	return map[cluster.Op]handler{
 		"backups": backupsCommand, "init": initCommand, "run": runCommand, "gateway": gatewayCommand, "kit": kitCommand,
-		"extension": extensionCommand, "version": versionCommand,
+		"extension": extensionCommand, "version": versionCommand, "dump": dumpCommand, "copy": copyCommand,
 	}
 }
 
@@ -53,6 +62,7 @@ func hiddenCommands() map[string]handler {
 	return map[string]handler{
 		strings.Join(gatewayproc.Args, " "): nodeGatewayCommand, "watchdog": watchdogCommand, "archive": archiveCommand,
 		"wal-get": walGetCommand, "entrypoint": entrypointCommand, "docs": docsCommand, scrub.Command: scrubCommand,
+		past.Command: restoreBesideCommand,
 	}
 }
 
@@ -179,6 +189,9 @@ func walGetCommand(ctx context.Context, in invocation) int {
 
 // backupsCommand lists the backups. It reads the repository directly, so it needs no cluster.
 func backupsCommand(ctx context.Context, in invocation) int {
+	if in.parsed.Bool(command.Drops) || in.parsed.Given(command.Since) {
+		return dropsCommand(ctx, in)
+	}
 	list := archive.ListBackups
 	if in.parsed.Bool(command.JSON) {
 		list = archive.BackupsJSON
@@ -229,11 +242,7 @@ func initCommand(_ context.Context, in invocation) int {
 // operatorCommand adapts a command of package cli, which talks to the node in this container.
 func operatorCommand(f func(context.Context, cli.Call) int) func(context.Context, invocation) int {
 	return func(ctx context.Context, in invocation) int {
-		call := cli.Call{
-			Args: in.args, Stdout: in.stdout, Stderr: in.stderr, Version: version,
-			Settings: config.RedactedEnv(in.env), Env: config.ClientEnv(in.env),
-			Getenv: func(name string) string { return config.Setting(in.env, name, bounded.ReadSettingFile) },
-		}
+		call := in.call()
 		if !maySwitchUser {
 			return f(ctx, call)
 		}

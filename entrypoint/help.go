@@ -98,8 +98,6 @@ func verbHint(verb string) string {
 		return "To remove a rule: pgquorum hba remove N"
 	case "demote":
 		return "To make another node the primary: pgquorum switchover NODE"
-	case "restore":
-		return "To restore a backup, start a new cluster with PGQUORUM_RESTORE (docs/guides/backup.md). To see what can be restored: pgquorum backups"
 	case "flush":
 		return "To cancel a scheduled switchover: pgquorum switchover --cancel. To end a rolling restart: pgquorum restart --cancel"
 	case "dsn":

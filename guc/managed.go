@@ -26,7 +26,7 @@ const (
 	whyPinned       = "is managed by pgquorum, which has to change it while the server runs"
 	fixRemove       = "remove it from the command line"
 	fixSession      = "remove it from the command line; roles, databases and sessions may still set it for themselves"
-	fixRestore      = "remove it from the command line; to restore a backup to a point in time, use PGQUORUM_RESTORE (docs/guides/backup.md#restore-to-a-point-in-time), or a container without PGQUORUM_PEERS"
+	fixRestore      = "remove it from the command line; to restore a backup to a point in time, use PGQUORUM_RESTORE (docs/guides/restore.md), or a container without PGQUORUM_PEERS"
 	fixSwitch       = "remove it; pgquorum switchover changes the primary"
 )
 

@@ -107,8 +107,8 @@ func (p *Postgres) Recover(_ context.Context) error {
 	}
 	// An interrupted upgrade leaves hard links to the old data, whose space could otherwise never be freed.
 	o, err := p.dir.Alternate()
-	if err != nil || o.Path == p.upgradeDir() {
+	if err != nil || o.Path == p.upgradeDir() || o.Path == p.restoreDir() {
 		return err
 	}
-	return errors.Join(os.RemoveAll(p.upgradeDir()), p.removeDryRunDirs())
+	return errors.Join(os.RemoveAll(p.upgradeDir()), os.RemoveAll(p.restoreDir()), p.removeDryRunDirs())
 }

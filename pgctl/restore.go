@@ -58,7 +58,7 @@ func (p *Postgres) Restore(ctx context.Context, fetch FetchBackup) error {
 		return fmt.Errorf("restore a backup: %w", errors.Join(err, p.dir.DropRestore()))
 	}
 	if strings.Contains(output, `subname = "`) {
-		p.opt.Log.Warn("the subscriptions of the restored data are disabled: use ALTER SUBSCRIPTION ... ENABLE (docs/guides/backup.md)")
+		p.opt.Log.Warn("the subscriptions of the restored data are disabled: use ALTER SUBSCRIPTION ... ENABLE (docs/guides/restore.md)")
 	}
 	return p.dir.EndInit(c.SystemID)
 }

@@ -210,9 +210,9 @@ func (p *Postgres) AlternateDataDir() (cluster.Upgraded, error) {
 	return o.Upgraded, err
 }
 
-// DropAlternateDataDir deletes the alternate data directory, and the leftovers of an upgrade that never began.
+// DropAlternateDataDir deletes the alternate data directory, and the leftovers of an upgrade or restore that never began.
 func (p *Postgres) DropAlternateDataDir() error {
-	return errors.Join(p.dir.DropAlternate(), os.RemoveAll(p.upgradeDir()), os.RemoveAll(p.stateFile("upgrade")))
+	return errors.Join(p.dir.DropAlternate(), os.RemoveAll(p.upgradeDir()), os.RemoveAll(p.restoreDir()), os.RemoveAll(p.stateFile("upgrade")))
 }
 
 // InstallAlternateDataDir makes the alternate data directory the current one. With keep, the replaced one becomes the

@@ -40,6 +40,8 @@ type dataDir struct {
 	stubsBelow cluster.Timeline // all timelines below this one have a history file, or a stub in its place
 	rotten     pageSet          // damaged on disk
 	noStubs    bool             // a start does not make these stubs
+
+	restoredTo string // of an alternate data directory
 }
 
 func (d *dataDir) interrupt(w *World) {

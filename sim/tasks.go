@@ -120,6 +120,8 @@ func (j *job) begin() {
 		j.switchover()
 	case agent.TaskDryRunUpgrade, agent.TaskInitUpgradeTarget, agent.TaskAnalyze:
 		j.later(1000000, 3000000, func() { j.finish(agent.Result{Note: "it took 3 s"}, nil) })
+	case agent.TaskRestore:
+		j.restore()
 	case agent.TaskUpgrade:
 		j.upgrade()
 	case agent.TaskInstall, agent.TaskDropAlternate:

@@ -21,7 +21,7 @@ func (v *volume) describeAlternate() cluster.Upgraded {
 	if v.alternate == nil {
 		return cluster.Upgraded{}
 	}
-	return cluster.Upgraded{System: v.alternate.system, Major: v.alternate.major, End: v.alternate.end()}
+	return cluster.Upgraded{System: v.alternate.system, Major: v.alternate.major, End: v.alternate.end(), RestoredTo: v.alternate.restoredTo}
 }
 
 // upgrade is PROTOCOL 20.5: pg_upgrade, or the copy of what it has made on another node.
@@ -77,6 +77,22 @@ func (j *job) receiveUpgrade() {
 	j.finish(agent.Result{}, errors.New("the node that has upgraded the data is gone"))
 }
 
+// restore is PROTOCOL 25.2. The target is what this node has when it begins.
+func (j *job) restore() {
+	v, w := j.l.vol, j.l.w
+	n := *v.pg
+	n.recs = append(slices.Clone(n.recs[:n.flushed]), walRecord{tl: j.t.Timeline, end: n.end().LSN&^(walSegment-1) + walSegment + 100, uid: w.nextUID()})
+	n.flushed, n.controlTL, n.highest, n.stubsBelow = len(n.recs), j.t.Timeline, j.t.Timeline, j.t.Timeline+1
+	n.system, n.restoredTo = cluster.SystemID(w.rng.Uint64()>>1+1), j.t.Request.RestoreTo
+	v.alternate = nil
+	j.later(1000000, 2000000, func() {
+		if j.t.Request.MayLose {
+			v.alternate = &n
+		}
+		j.finish(agent.Result{Beside: v.describeAlternate()}, nil)
+	})
+}
+
 // keepRollbackCopy keeps the replaced data as the alternate data directory, if the task requests that.
 func (j *job) keepRollbackCopy() {
 	if v := j.l.vol; j.t.Keep {
@@ -98,7 +114,7 @@ func (j *job) install() {
 		return
 	}
 	n := v.alternate
-	v.alternate = nil
+	v.alternate, n.restoredTo = nil, ""
 	j.keepRollbackCopy()
 	*v.pg = *n
 	v.floor = cluster.Position{}

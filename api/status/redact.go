@@ -18,7 +18,7 @@ func (d *Doc) RemoveDetails() {
 	for i := range d.Members {
 		d.Members[i].removeDetails()
 	}
-	RemoveQuotes(&d.Lacking, &d.Refuses, &d.Forming, &d.Decision, &d.Upgrade, &d.Switchover)
+	RemoveQuotes(&d.Lacking, &d.Refuses, &d.Forming, &d.Decision, &d.Upgrade, &d.Restore, &d.Switchover)
 	for i := range d.Followers {
 		RemoveQuotes(&d.Followers[i].Task, &d.Followers[i].Trouble)
 	}

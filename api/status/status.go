@@ -31,6 +31,7 @@ type Doc struct {
 	Rule       string     `json:"rule"`
 	Backups    *Backups   `json:"backups,omitempty"` // Absent if backups are off, or the primary does not report them.
 	Upgrade    string     `json:"upgrade,omitempty"` // Progress of a major upgrade, or which node keeps its rollback copy.
+	Restore    string     `json:"restore,omitempty"` // Progress of a restore, or which node keeps the data from before it.
 	Update     string     `json:"update,omitempty"`  // The nodes that still run an older pgquorum version.
 
 	Problems cluster.Problems `json:"problems,omitzero"` // All that is wrong with the cluster and its reachable nodes. Absent up to 0.2.0.
@@ -75,6 +76,8 @@ type Backups struct {
 	TriedS  int64  `json:"tried_s,omitempty"` // Its duration in seconds.
 	Doing   string `json:"doing,omitempty"`   // The current backup activity and its node.
 	Lacking string `json:"lacking,omitempty"` // The nodes that lack PGQUORUM_BACKUP while others have it.
+
+	ArchivedLSN string `json:"archived_lsn,omitempty"` // The WAL before this position is archived. Absent if unknown.
 
 	Restorable     string `json:"restorable"`                // yes, no or unknown: whether every time from since on can be restored.
 	Encrypted      string `json:"encrypted"`                 // yes, no or unknown: whether all data stored from encrypted_since on is encrypted.

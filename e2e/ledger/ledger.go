@@ -83,6 +83,17 @@ func (l *Ledger) Snapshot() History {
 	return append(History(nil), l.history...)
 }
 
+// GiveUp makes the outcome of the writes that have ended since a time unknown, because an operator has discarded them.
+func (l *Ledger) GiveUp(since time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i, a := range l.history {
+		if a.Outcome == Acknowledged && a.Done.After(since) {
+			l.history[i].Outcome = Unknown
+		}
+	}
+}
+
 // WaitAck waits for an acknowledged write that was started after the call.
 func (l *Ledger) WaitAck(ctx context.Context) error {
 	start := time.Now()

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"syscall"
@@ -118,4 +119,28 @@ func (l *Lab) In(machine string, pid int) ClientNetwork {
 		return there(ctx, network, "127.0.0.11:53")
 	}}
 	return ClientNetwork{Lookup: names.LookupHost, Dial: there}
+}
+
+// Forward lets the machines reach a server of this host, until ctx ends. It returns the address at the switch.
+func (l *Lab) Forward(ctx context.Context, server string) (string, error) {
+	ln, err := docker.Listen(fmt.Sprintf("/proc/%d/ns/net", l.pid(Switch)), l.Address(Switch)+":0")
+	if err != nil {
+		return "", err
+	}
+	context.AfterFunc(ctx, func() { ln.Close() })
+	pass := func(to, from net.Conn) {
+		io.Copy(to, from)
+		to.Close()
+	}
+	go func() {
+		for in, err := ln.Accept(); err == nil; in, err = ln.Accept() {
+			if out, err := net.Dial("tcp", server); err != nil {
+				in.Close()
+			} else {
+				go pass(in, out)
+				go pass(out, in)
+			}
+		}
+	}()
+	return ln.Addr().String(), nil
 }

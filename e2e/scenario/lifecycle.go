@@ -13,6 +13,8 @@ type lifecycleWorld interface {
 	EndCommand(ctx context.Context) error
 	Recreate(ctx context.Context, node, with string) error
 	RestoreCluster(ctx context.Context) error
+	RestoreTable(ctx context.Context) error
+	RestoreAndUndo(ctx context.Context) error
 	Mishap(ctx context.Context, kind, node string) error
 	UndoMishaps(ctx context.Context) error
 	TryRedundancy(ctx context.Context, victim string) error
@@ -54,6 +56,14 @@ var lifecycleSteps = []stepKind{
 	lifecycleStep("replace cluster from backups", "stops all nodes, empties their volumes, and restores the latest state",
 		func(ctx context.Context, w lifecycleWorld, _ Step, _ string) error {
 			return w.RestoreCluster(ctx)
+		}),
+	lifecycleStep("bring table back", "drops a table, finds that moment, and loads its dump while no write fails",
+		func(ctx context.Context, w lifecycleWorld, _ Step, _ string) error {
+			return w.RestoreTable(ctx)
+		}),
+	lifecycleStep("go back and forth", "restores the running cluster to a moment ago, checks its rows, and undoes that",
+		func(ctx context.Context, w lifecycleWorld, _ Step, _ string) error {
+			return w.RestoreAndUndo(ctx)
 		}),
 	lifecycleStep("mishap stray-file|full-disk|bad-page|own-setting|own-rule on NODE", "gives a node a file that PostgreSQL cannot read, a full disk, a damaged page that a scrub then meets, or a setting or access rule that was edited there",
 		func(ctx context.Context, w lifecycleWorld, s Step, node string) error {

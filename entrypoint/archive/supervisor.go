@@ -162,7 +162,7 @@ func (k *Supervisor) ArchiveLastWAL(ctx context.Context) {
 		err = errors.Join(err, ended)
 	}
 	if err != nil {
-		k.Log.Warn("the backups of the old version lack its last wal", "err", err)
+		k.Log.Warn("the backups of the old data lack its last wal", "err", err)
 	}
 }
 

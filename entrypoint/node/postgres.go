@@ -44,6 +44,7 @@ type localServer struct {
 	cache         warmup.Cache
 	counters      warmup.Counters
 	pages         *pageWatch
+	restoreSite   pgctl.RestoreSite
 
 	comparePasswordDue atomic.Bool // clients were admitted since the last comparison
 }
@@ -278,5 +279,6 @@ func (n *node) openPostgres() error {
 	n.pg, n.clients = p, pgctl.NewGatewayClients(p)
 	n.server = &localServer{n: n, pg: p, files: pgctl.FileCheckOf(p), subscriptions: pgctl.SubscriptionsOf(p), pages: newPageWatch(n, pgctl.PageServerOf(p))}
 	n.server.cache, n.server.counters = pgctl.WarmupOf(p)
+	n.server.restoreSite = pgctl.RestoreSiteOf(p)
 	return n.openFollower(p)
 }

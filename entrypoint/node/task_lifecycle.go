@@ -92,6 +92,9 @@ func (s *localServer) stopForSwitchover(ctx context.Context, t agent.Task) (agen
 	if err != nil {
 		return agent.Result{}, err
 	}
+	if t.LastWAL {
+		s.n.archiveLastWAL(ctx)
+	}
 	end := stopped.Sent
 	if stopped.Clean {
 		end = cluster.Position{Timeline: stopped.Timeline, LSN: stopped.ShutdownEnd}

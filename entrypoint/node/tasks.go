@@ -70,6 +70,8 @@ func (s *localServer) dispatchTask(ctx context.Context, t agent.Task, progress f
 		return s.stopForSwitchover(ctx, t)
 	case agent.TaskDryRunUpgrade, agent.TaskInitUpgradeTarget, agent.TaskUpgrade, agent.TaskInstall, agent.TaskDropAlternate, agent.TaskAnalyze:
 		return s.upgrade(ctx, t, progress)
+	case agent.TaskRestore:
+		return s.restoreBeside(ctx, t, progress)
 	case agent.TaskCheckpoint:
 		s.prewarmTarget(ctx, t, progress)
 		return agent.Result{}, s.checkpointForSwitchover(ctx, progress)

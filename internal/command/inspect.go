@@ -44,8 +44,8 @@ func inspectCommands() []Spec {
 		},
 		{
 			Op: "backups", Help: "list what can be restored from PGQUORUM_BACKUP",
-			Params:   []Param{JSON},
-			Examples: []Example{{"", "list the base backups and the times that can be restored"}},
+			Params:   []Param{JSON, Drops, Since},
+			Examples: []Example{{"", "list the base backups and the times that can be restored"}, {"--drops", "find the moment before a table was dropped"}},
 		},
 		{
 			Op: "report", Help: "print status, history and settings for a bug report, without secrets",

@@ -133,7 +133,7 @@ func isNumber(word string) bool {
 // flagHint names the equivalent of a flag that patronictl or kubectl has.
 func (s Spec) flagHint(name string) string {
 	switch {
-	case name == "scheduled" && s.Has(at):
+	case name == "scheduled" && s.Has(drain):
 		return "\nUse --at."
 	case slices.Contains([]string{"format", "f", "output", "o"}, name) && s.Has(JSON):
 		return "\nUse --json."

@@ -84,6 +84,7 @@ var Sections = sync.OnceValue(func() []Section {
 	return []Section{
 		{"Inspect the cluster", inspectCommands()},
 		{"Manage the cluster", manageCommands()},
+		{"Go back in time", pastCommands()},
 		{"Configure Postgres", slices.Concat(configCommands(), hbaCommands())},
 		{"Key-value store (works while Postgres is down)", StoreCommands()},
 		{"For containers and scripts", containerCommands()},

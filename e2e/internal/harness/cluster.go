@@ -369,3 +369,21 @@ func OtherHosts(primary string) []string {
 	}
 	return list
 }
+
+// StartLab starts a machine for each node, and one for the clients. The test must declare needs.Root and needs.Alone.
+func StartLab(t *testing.T) *machines.Lab {
+	t.Helper()
+	name := Reserve(t).Name
+	lab, err := machines.New(t.Context(), machines.Options{
+		Name: name, Dir: filepath.Join(os.TempDir(), name), Names: append(HostNames[:3:3], AppHost), Images: []string{Image()},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := lab.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return lab
+}

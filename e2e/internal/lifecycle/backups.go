@@ -37,12 +37,14 @@ func (w *world) newestObject(pattern string) string {
 	return slices.MaxFunc(append(paths, ""), func(a, b string) int { return modified(a).Compare(modified(b)) })
 }
 
-// listed returns what pgquorum backups says of the newest cluster in the store. It is empty if there is none.
+// listed returns what pgquorum backups says of the folder that was written last. It is empty if there is none.
 func (w *world) listed(ctx context.Context, node string) (line backup.CatalogLine) {
 	res, _ := w.pgquorum(ctx, node, "backups --json")
 	var listing struct{ Locations []backup.Catalog }
 	if json.Unmarshal([]byte(res.Stdout), &listing) == nil && len(listing.Locations) > 0 && len(listing.Locations[0].Lines) > 0 {
-		line = listing.Locations[0].Lines[len(listing.Locations[0].Lines)-1]
+		line = slices.MaxFunc(listing.Locations[0].Lines, func(a, b backup.CatalogLine) int {
+			return cmp.Or(a.To, a.Since).Compare(cmp.Or(b.To, b.Since))
+		})
 	}
 	return line
 }
@@ -203,4 +205,10 @@ func (w *world) RestoreCluster(ctx context.Context) error {
 		return err
 	}
 	return w.NoLoss(ctx)
+}
+
+func (w *world) RestoreTable(context.Context) error { return w.BringTableBack() }
+
+func (w *world) RestoreAndUndo(ctx context.Context) error {
+	return cmp.Or(w.GoBackAndForth(w.AllClaims), w.NoLoss(ctx))
 }

@@ -73,6 +73,10 @@ func (w *writer) round() {
 		if w.hasBackups() {
 			w.line("replace cluster from backups\nwait claims")
 		}
+	case 2, 3:
+		if w.hasBackups() {
+			w.line("bring table back\ngo back and forth")
+		}
 	}
 	afterwards := w.work()
 	w.line("expect claim configuration\nexpect claim encrypted\nexpect claim restorable")

@@ -20,16 +20,7 @@ import (
 // TestCeph backs a cluster up to Ceph's S3 gateway, through a switchover, and restores it to the last commit.
 func TestCeph(t *testing.T) {
 	needs.Declare(t, needs.Long)
-	useCephImage(t)
-	gateway, err := ceph.Start(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := gateway.Stop(); err != nil {
-			t.Error(err)
-		}
-	})
+	gateway := startCeph(t)
 	t.Run("plain", func(t *testing.T) {
 		if err := gateway.MakeBucket(t.Context(), "plain"); err != nil {
 			t.Fatal(err)
@@ -51,6 +42,21 @@ func TestCephBucket(t *testing.T) {
 	if out := harness.BashIn(t, ".", nil, "go test -vet=off -count=1 -v ./backup/bucket"); !regexp.MustCompile(`--- PASS: \S+/ceph`).MatchString(out) {
 		t.Errorf("no test has used Ceph:\n%s", out)
 	}
+}
+
+func startCeph(t *testing.T) *ceph.Gateway {
+	t.Helper()
+	useCephImage(t)
+	gateway, err := ceph.Start(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := gateway.Stop(); err != nil {
+			t.Error(err)
+		}
+	})
+	return gateway
 }
 
 func useCephImage(t *testing.T) {

@@ -61,7 +61,7 @@ func TestBackups(t *testing.T) {
 	tc.Must(rep.Missing())
 	t.Logf("%d acknowledged rows are in the restored cluster", rep.Acknowledged)
 	tc.Must(second.Down(tc.Ctx, true))
-	tc.RestoreInto(func() { p.Run("restore-start", harness.ExampleTarget, "'"+originalFolder(s, tc)+"@"+moment+"'") }, "before away failover")
+	tc.RestoreInto(func() { p.Run("restore-start", harness.ExampleTarget, "'"+moment+"'") }, "before away failover")
 	restoreByHand(s, tc, originalFolder(s, tc), all, func(string) {})
 }
 
@@ -87,44 +87,6 @@ func TestLastChanges(t *testing.T) {
 	second := tc.RestoreInto(func() { harness.RestoreLatest(p) }, all)
 	second.WaitOutput(second.OtherNode(second.PrimaryNode()), "pgquorum store get colour", "blue", 0)
 	second.CheckOutput(second.PrimaryNode(), 0, "pgquorum store list '' | grep -c .", "1")
-}
-
-// TestTableBack restores a dropped table through a temporary node, keeping what was written after the drop.
-func TestTableBack(t *testing.T) {
-	needs.Declare(t, needs.Long)
-	s := harness.StartS3(t, "")
-	tc := harness.StartIdleCluster(t, harness.Options{ShippedCaps: true, Env: s.Env()})
-	tc.WaitBackupStatus(func(line string) bool { return strings.Contains(line, "; restore test passed on ") })
-	ask := func(sql string) string {
-		t.Helper()
-		answer, err := tc.SQL(tc.Ctx, tc.PrimaryNode(), sql)
-		tc.Must(err)
-		return answer
-	}
-	ask("CREATE ROLE shop LOGIN; GRANT CREATE ON SCHEMA public TO shop; SET ROLE shop; CREATE TABLE invoices AS SELECT generate_series(1, 1000) id")
-	moment := ask("SELECT clock_timestamp()")
-	ask("DROP TABLE invoices")
-	all := tc.AddNote("after the drop")
-	tc.WaitArchived(s.Local)
-
-	p := harness.NewDocShell(t, append(tc.Environ(), "BACKUP="+s.Address, "AWS_ACCESS_KEY_ID="+harness.S3KeyID, "AWS_SECRET_ACCESS_KEY="+harness.S3Secret, "MOMENT="+moment,
-		"IMAGE="+tc.Image, "PRIMARY="+tc.PrimaryNode(), "OWNER=shop", "DATABASE=postgres", "TABLE=invoices"))
-	beside := p.Rename("beside", tc.Slot)
-	t.Cleanup(func() { // after a failure
-		_, _ = docker.Command(context.Background(), "rm", "-f", beside)
-		_, _ = docker.Command(context.Background(), "volume", "rm", beside)
-	})
-	p.Run("restore-table-start")
-	tc.Must(docker.Wait(harness.Deadline(t, harness.HangTimeout), "the restore", func(ctx context.Context) error {
-		_, err := docker.Command(ctx, "exec", beside, "pgquorum", "health", "--ready")
-		return err
-	}))
-	p.Run("restore-table-copy")
-	p.Run("restore-table-remove")
-	if n := ask("SELECT count(*) FROM invoices"); n != "1000" {
-		t.Errorf("%s rows are back", n)
-	}
-	tc.WaitNotesOnAllNodes(all)
 }
 
 // originalFolder is the backup folder of the original cluster.

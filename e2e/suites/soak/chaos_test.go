@@ -22,7 +22,6 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/e2e/ledger"
-	"github.com/pgquorum/pgquorum/e2e/machines"
 	"github.com/pgquorum/pgquorum/e2e/scenario"
 	"github.com/pgquorum/pgquorum/e2e/seed"
 	"github.com/pgquorum/pgquorum/e2e/stack"
@@ -101,7 +100,7 @@ func startChaos(t *testing.T, n uint64, total *chaosStats) *chaos {
 	set := harness.Options{Minutes: 60, NoLogDump: true}
 	if onMachines {
 		c.where = "three machines"
-		set.Lab = chaosLab(t, harness.Reserve(t).Name)
+		set.Lab = harness.StartLab(t)
 	}
 	tc := harness.StartIdleCluster(t, set)
 	c.ScenarioCluster = harness.NewScenarioCluster(tc)
@@ -130,22 +129,6 @@ func startChaos(t *testing.T, n uint64, total *chaosStats) *chaos {
 	total.clusterStarted(c)
 	t.Logf("cluster %d: %s, local commits: %t, large writes: %t", n, c.where, local, bulk)
 	return c
-}
-
-func chaosLab(t *testing.T, name string) *machines.Lab {
-	t.Helper()
-	lab, err := machines.New(t.Context(), machines.Options{
-		Name: name, Dir: filepath.Join(os.TempDir(), name), Names: append(harness.HostNames[:3:3], harness.AppHost), Images: []string{harness.Image()},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := lab.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	return lab
 }
 
 // reportViolation fails the test, which makes the current round the last.

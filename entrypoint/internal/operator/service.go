@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/sql"
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/internal/poll"
@@ -97,6 +98,13 @@ func (s *Service) Execute(ctx context.Context, r cluster.Request) (cluster.Respo
 	}
 	if err := checkSchedule(r, time.Now()); err != nil {
 		return refusal(err), nil
+	}
+	if r.Op == cluster.OpRestore && !r.Undo && !r.Finish && !r.Cancel {
+		target, err := backup.ParseRecoveryTarget(r.RestoreTo)
+		if err != nil {
+			return refusal(fmt.Errorf("the target %q %w", r.RestoreTo, err)), nil
+		}
+		r.RestoreTo = target.String() // "10m ago" must mean the same when it is confirmed
 	}
 	res, err := s.pending.roundTrip(ctx, withSeed(r), s.node.Submit)
 	res.Msg = s.lossNotes(ctx, r, res) + res.Msg

@@ -1,0 +1,90 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cluster
+
+import "fmt"
+
+// The restore of a running cluster (PROTOCOL 25). One node restores a backup beside its data, and gives it a new system
+// identifier. From there on it is an upgrade without a change of version: an election begins a root epoch on that data,
+// and the old primary keeps the rollback copy.
+
+// Op is the command that has replaced the data, and whose --undo and --finish concern this copy.
+func (b *UpgradeRollback) Op() Op {
+	if b != nil && b.RestoredTo != "" {
+		return OpRestore
+	}
+	return OpUpgrade
+}
+
+// UndoCause is the cause of the election that goes back to this copy.
+func (b *UpgradeRollback) UndoCause() Cause {
+	if b.Op() == OpRestore {
+		return CauseUndoRestore
+	}
+	return CauseUndo
+}
+
+// Undoes reports whether an election is to go back to the rollback copy.
+func (c Cause) Undoes() bool { return c == CauseUndo || c == CauseUndoRestore }
+
+// electRestored begins an epoch with restored data, which only the candidate has (PROTOCOL 25.4).
+func (s *State) electRestored(index uint64, at int64, c Elect) (string, error) {
+	best, err := s.checkReports(c)
+	if err != nil {
+		return "", err
+	}
+	u, mine, keeper := c.Upgrade, c.reportOf(c.Candidate), c.reportOf(c.Upgrade.Keeper)
+	switch {
+	case c.Candidate != s.Election.Target || !s.IsVoter(c.Candidate) || s.WayBack != nil:
+		return "", fmt.Errorf("no restore was ordered on %s", s.NameOf(c.Candidate))
+	case mine == nil || mine.Upgraded == nil || *mine.Upgraded != u.Upgraded || u.RestoredTo == "":
+		return "", fmt.Errorf("%s does not have the restored data", s.NameOf(c.Candidate))
+	case !s.isNewData(u.Upgraded, best):
+		return "", fmt.Errorf("these are no new data")
+	case keeper == nil || !keeper.Known || keeper.Position != best:
+		return "", fmt.Errorf("%s does not have all of the old data", s.NameOf(u.Keeper))
+	}
+	if err := s.checkWait(c); err != nil {
+		return "", err
+	}
+	back := s.rollbackFrom(u, best, at)
+	back.RestoredTo, back.Folder = u.RestoredTo, s.ArchiveFolder
+	e, err := s.beginRootEpoch(index, at, c, u.End, Durability{Set: []Incarnation{c.Candidate}, Mode: s.D.Mode})
+	if err != nil {
+		return "", err
+	}
+	e.Lossy = true
+	s.replaceSystem(u.System)
+	s.Base, s.WayBack, s.ArchiveFolder = nil, back, fmt.Sprintf("%08x", uint32(u.System))
+	d := fmt.Sprintf("%s leads epoch %d with the data of %s on timeline %d", s.NameOf(c.Candidate), c.Epoch, u.RestoredTo, e.Timeline)
+	s.appendHistory(DecisionRecord{Index: index, Epoch: c.Epoch, What: "elect", Rule: c.Rule, Detail: d})
+	return d, nil
+}
+
+// restoring reports whether the open election is still about a restore.
+func (t *Tally) restoring() bool {
+	return t.State.Election.Cause == CauseRestore && t.restore().Why != ""
+}
+
+// restore is the next step of the restore in the open election. An empty Why means there is none: the election ends like
+// any other, with the old data.
+func (t *Tally) restore() LeaderOutcome {
+	s := t.State
+	restorer, keeper := t.validReport(s.Election.Target), t.validReport(s.Primary())
+	switch {
+	case s.WayBack != nil || !t.isResponsive(s.Election.Target) || !t.isResponsive(s.Primary()):
+		return LeaderOutcome{}
+	case restorer == nil || keeper == nil || !keeper.Known || !s.Decisive(t.known):
+		if t.PhaseAge >= undoWait {
+			return LeaderOutcome{}
+		}
+		return wait("waiting for the nodes with the restored and the old data")
+	case restorer.Upgraded == nil || !t.mayWin(restorer) || !s.isNewData(*restorer.Upgraded, t.best), !t.positionCounts(keeper) || keeper.Position != t.best:
+		return LeaderOutcome{}
+	case t.oldLeaseMayRun():
+		return wait("waiting for the old primary's lease to end")
+	}
+	o := t.elect("F213", restorer.Inc, fmt.Sprintf("%s has the restored data, and %s keeps the old", s.NameOf(restorer.Inc), s.NameOf(keeper.Inc)))
+	o.Command.Elect.Upgrade = &UpgradedData{Upgraded: *restorer.Upgraded, Keeper: keeper.Inc}
+	return o
+}

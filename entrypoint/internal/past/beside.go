@@ -1,0 +1,143 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package past
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup"
+	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/progress"
+	"github.com/pgquorum/pgquorum/pgctl/kit"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// Order tells a child of PID 1 to restore a target beside the node's data (PROTOCOL 25.2).
+type Order struct {
+	Address     string
+	Credentials bucket.Credentials
+	Cluster     string
+	Target      string
+	PlanOnly    bool // say what would be lost
+
+	Programs     Programs
+	DataDir, Dir string // the node's, and the empty one to fill
+	Timeline     cluster.Timeline
+	RoleSQL      string                     // lets the node log in
+	Free         map[cluster.NodeName]int64 // on the nodes that will clone the result
+}
+
+var errTablespaces = errors.New("there are tablespaces, with which a running cluster cannot be restored: " +
+	"use pgquorum dump, or new volumes (docs/guides/restore.md#restore-on-new-machines)")
+
+// restoreBeside returns what is lost by a switch to the target.
+func (j *Job) restoreBeside(ctx context.Context, o Order) (loss string, err error) {
+	target, err := backup.ParseRecoveryTarget(o.Target)
+	if err = cmp.Or(err, checkNoTablespaces(o.DataDir)); err != nil {
+		return "", err
+	}
+	found, err := j.find(ctx, target, o.Dir)
+	if err == nil {
+		err = o.check(found)
+	}
+	if err != nil {
+		return "", err
+	}
+	if o.PlanOnly {
+		return describeLoss(found, j.Search.CommitsAfter(ctx, found)), nil
+	}
+	d, err := j.restore(ctx, found, o.Dir)
+	if err != nil {
+		return "", err
+	}
+	j.Search.Steps.Begin("preparing the data for the cluster")
+	if err := cmp.Or(checkNoTablespaces(o.Dir), d.becomeNewSystem(ctx, o)); err != nil {
+		return "", err
+	}
+	size, err := sizeOf(o.Dir)
+	return "", cmp.Or(err, o.checkClonesFit(size))
+}
+
+func (o Order) check(f backup.Found) error {
+	if major := kit.DataMajor(o.DataDir); f.Line.Postgres != major {
+		return fmt.Errorf("that backup is from Postgres %d, and the cluster has %d: use pgquorum dump, or new volumes (docs/guides/restore.md#restore-on-new-machines)", f.Line.Postgres, major)
+	}
+	if len(f.Base.Archives) > 1 {
+		return errTablespaces
+	}
+	return o.checkClonesFit(estimateSize(f))
+}
+
+func (o Order) checkClonesFit(size int64) error {
+	for _, name := range slices.Sorted(maps.Keys(o.Free)) {
+		if err := checkFits(string(name), o.Free[name], size+cluster.CloneReserve); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func checkNoTablespaces(dir string) error {
+	links, err := os.ReadDir(filepath.Join(dir, "pg_tblspc"))
+	if len(links) > 0 {
+		return errTablespaces
+	}
+	return err
+}
+
+func describeLoss(f backup.Found, commits int) string {
+	count := ""
+	if commits > 0 {
+		count = fmt.Sprintf(" (at least %d so far)", commits)
+	}
+	return fmt.Sprintf("This goes back to %s, from %s of base backup and %s of WAL.\n"+
+		"It loses all later commits%s, the rows of unlogged tables, and replication slots. Subscriptions are disabled.",
+		describe(f), progress.Size(f.Base.Bytes), progress.Size(f.WALBytes), count)
+}
+
+// becomeNewSystem gives the data a system identifier and a timeline of its own, so that no node, archive or consumer of WAL can
+// take it for a continuation of the present data.
+func (d *dataDir) becomeNewSystem(ctx context.Context, o Order) error {
+	c, err := wal.ReadControl(d.path)
+	if err != nil {
+		return err
+	}
+	if err := wal.SetSystemID(d.path, cluster.SystemID(time.Now().Unix())<<32|cluster.SystemID(rand.Uint32())); err != nil { // of initdb's form
+		return err
+	}
+	t := o.Timeline
+	for t < c.Timeline() { // pg_resetwal never lowers it, and every other one is the cluster's (PROTOCOL 5.5.h)
+		t += 2
+	}
+	first := wal.SegmentName(t, c.Redo+cluster.LSN(c.WALSegmentSize), c.WALSegmentSize)
+	if _, err := d.run(ctx, "pg_resetwal", "", "--next-wal-file="+first, "--pgdata="+d.path); err != nil {
+		return err
+	}
+	if c, err = wal.ReadControl(d.path); err != nil {
+		return err
+	}
+	first = wal.SegmentName(c.Timeline(), c.Redo, c.WALSegmentSize) // it may have chosen a later one
+	if err := cmp.Or(clearDir(d.file("pg_wal"), first), wal.WriteStubs(d.file("pg_wal"), 1, c.Timeline()+1)); err != nil {
+		return err
+	}
+	present, err := wal.ReadControl(o.DataDir)
+	if err != nil {
+		return err
+	}
+	d.control.Limits = present.Limits // what this run leaves in pg_control is the minimum of every standby
+	if _, err := d.singleUser(ctx, o.RoleSQL); err != nil {
+		return err
+	}
+	return errors.Join(durable.Remove(d.file("postmaster.opts")), durable.SyncVolume(d.path))
+}

@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package past
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup"
+)
+
+// ListDrops writes the drops of the last period, as a table or as JSON. After an error, the table has those that were found.
+func ListDrops(ctx context.Context, q backup.Search, period time.Duration, asJSON bool, w io.Writer) error {
+	since := time.Now().Add(-period)
+	q.Steps.Begin("waiting for the newest WAL")
+	if q.Cluster == "" || !q.Archived(ctx) {
+		q.Steps.Begin("no primary confirms that all commits are archived, so the newest may be missing")
+	}
+	drops, err := q.Drops(ctx, since)
+	switch {
+	case err != nil && (asJSON || len(drops) == 0):
+		return err
+	case asJSON:
+		out := json.NewEncoder(w)
+		out.SetIndent("", "  ")
+		return out.Encode(map[string][]backup.Drop{"drops": append([]backup.Drop{}, drops...)})
+	case len(drops) == 0:
+		_, err = fmt.Fprintf(w, "The backups show no dropped or truncated table since %s. --since looks further back.\n", since.UTC().Format(time.RFC3339))
+		return err
+	}
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, "TARGET JUST BEFORE\tDATABASE OID\tDROPPED OR TRUNCATED")
+	for _, d := range drops {
+		fmt.Fprintf(table, "%s\t%d\t%s\n", d.Target, d.Database, tableNames(d))
+	}
+	return errors.Join(err, table.Flush())
+}
+
+func tableNames(d backup.Drop) string {
+	const most = 8
+	var names []string
+	for _, name := range d.Tables[:min(most, len(d.Tables))] {
+		if quoted := strconv.Quote(name); quoted != `"`+name+`"` || strings.ContainsAny(name, ", ") {
+			name = quoted
+		}
+		names = append(names, name)
+	}
+	if len(d.Tables) > most {
+		names = append(names, fmt.Sprintf("and %d more", len(d.Tables)-most))
+	}
+	if d.Unnamed > 0 {
+		names = append(names, fmt.Sprintf("(unnamed relations: %d)", d.Unnamed))
+	}
+	return strings.Join(names, ", ")
+}

@@ -1,0 +1,121 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package past
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup"
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
+	"github.com/pgquorum/pgquorum/internal/poll"
+	"github.com/pgquorum/pgquorum/pgctl/proc"
+)
+
+// Dump restores a target into a scratch directory, and runs pg_dump on it. client has its arguments, environment and
+// output. It returns the exit code of pg_dump.
+func (j *Job) Dump(ctx context.Context, target backup.RecoveryTarget, dir string, client proc.Spec) (int, error) {
+	found, err := j.find(ctx, target, dir)
+	if err != nil {
+		return 0, err
+	}
+	d, err := j.restore(ctx, found, dir)
+	if err != nil {
+		return 0, err
+	}
+	stop, err := d.servePrivately(ctx)
+	if err != nil {
+		return 0, err
+	}
+	defer stop()
+	j.Search.Steps.Begin("dumping " + describe(found))
+	client.Path, client.Env = filepath.Join(j.Programs.BinDir, "pg_dump"), append(client.Env, "PGHOST="+dir, "PGPORT=5432")
+	child, err := j.Children.Start(client)
+	if err != nil {
+		return 0, err
+	}
+	exit, err := child.Finish(ctx)
+	return exit.Status(), err
+}
+
+// describe says which data a restore yields.
+func describe(f backup.Found) string {
+	if f.LastCommit.IsZero() {
+		return "the data of " + f.Line.ID
+	}
+	return "the data of " + f.Line.ID + " up to its commit of " + f.LastCommit.UTC().Format(timeLayout)
+}
+
+const timeLayout = "2006-01-02 15:04:05.000 UTC"
+
+// servePrivately starts a server whose only socket is in the data directory.
+func (d *dataDir) servePrivately(ctx context.Context) (stop func(), err error) {
+	hba := d.file("pgquorum_dump.hba")
+	// Prepared transactions are not committed, and their locks would block the dump.
+	if err := errors.Join(clearDir(d.file("pg_twophase")), durable.Remove(d.file(autoFile)), os.WriteFile(hba, []byte("local all all trust\n"), 0o600)); err != nil {
+		return nil, err
+	}
+	settings := []string{"listen_addresses=", "port=5432", `unix_socket_directories="` + d.path + `"`, "hba_file=" + hba, "ident_file=/dev/null", "autovacuum=off", "fsync=off"}
+	if pgmajors.LoginTriggers.In(d.major) {
+		settings = append(settings, "event_triggers=off")
+	}
+	var log bytes.Buffer
+	spec := d.command("postgres", d.serverArgs(append(settings, isolation...)...)...)
+	spec.Stderr = &log
+	server, err := d.job.Children.Start(spec)
+	if err != nil {
+		return nil, err
+	}
+	stop = func() {
+		_ = server.Signal(syscall.SIGQUIT)
+		<-server.Done()
+	}
+	err = poll.Until(ctx, 20*time.Millisecond, func() (bool, error) {
+		select {
+		case <-server.Done():
+			return false, fmt.Errorf("postgres does not start on the restored data: %s", lastLines(&log))
+		default:
+			state, _ := os.ReadFile(d.file("postmaster.pid"))
+			return bytes.Contains(state, []byte("\nready")), nil
+		}
+	})
+	if err != nil {
+		stop()
+	}
+	return stop, err
+}
+
+// clearDir deletes the content of a directory, which may be a mount point, except the entries named.
+func clearDir(dir string, except ...string) error {
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		if !slices.Contains(except, e.Name()) {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
+		}
+	}
+	return err
+}
+
+var (
+	hostOption = regexp.MustCompile(`^(-[abBcCOsvwWx]*h|--ho(st?)?(=|$))`)
+	hostInName = regexp.MustCompile(`(^|^-d|[\s=])(postgres(ql)?://|(host|hostaddr|service)\s*=)`)
+)
+
+// CheckDumpArgs refuses arguments with which pg_dump would read another server, whose data would pass for the past.
+func CheckDumpArgs(args []string) error {
+	for _, arg := range args {
+		if hostOption.MatchString(arg) || hostInName.MatchString(arg) {
+			return errors.New("with --at, the dump is of a temporary server: name only the database, and no host, service or URL")
+		}
+	}
+	return nil
+}

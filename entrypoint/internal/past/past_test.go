@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package past
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/backup"
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+func names(dir string) (all []string) {
+	entries, _ := os.ReadDir(dir)
+	for _, e := range entries {
+		all = append(all, e.Name())
+	}
+	return all
+}
+
+func TestSweepSparesWhatIsInUse(t *testing.T) {
+	dir := t.TempDir()
+	used, err := NewScratch(dir)
+	killed, errKilled := NewScratch(dir)
+	if err := errors.Join(err, errKilled, killed.lock.Close(), os.Mkdir(filepath.Join(dir, "raft"), 0o700), Sweep(dir)); err != nil {
+		t.Fatal(err)
+	}
+	if got := names(dir); !slices.Equal(got, []string{filepath.Base(used.Path), "raft"}) {
+		t.Errorf("left: %q", got)
+	}
+	if err := used.Remove(); err != nil || len(names(dir)) != 1 {
+		t.Errorf("left: %q (%v)", names(dir), err)
+	}
+}
+
+// TestCopyDeletesOnlyItsOwn: data is deleted only if it is an unfinished copy.
+func TestCopyDeletesOnlyItsOwn(t *testing.T) {
+	for marker, want := range map[string]struct{ done, refused, kept bool }{
+		"absent": {false, true, true}, "": {}, "1h ago": {true, false, true}, "latest": {false, true, true},
+	} {
+		dir := t.TempDir()
+		os.WriteFile(filepath.Join(dir, "PG_VERSION"), nil, 0o600)
+		if marker != "absent" {
+			os.WriteFile(filepath.Join(dir, copyMarker), []byte(marker), 0o600)
+		}
+		if done, err := claimForCopy(dir, "1h ago"); done != want.done || (err != nil) != want.refused || slices.Contains(names(dir), "PG_VERSION") != want.kept {
+			t.Errorf("marker %q: %t, %v, %q", marker, done, err, names(dir))
+		}
+	}
+}
+
+func TestDumpReadsNoOtherServer(t *testing.T) {
+	for arg, refused := range map[string]bool{
+		"-h": true, "-vhpg1": true, "--host=pg1": true, "postgres://pg1/shop": true, "--dbname=host=pg1": true, "dbname=a service=b": true,
+		"shop": false, "-thosts": false, "--table=host": false, "--help": false, "dbname=ghost": false,
+	} {
+		if err := CheckDumpArgs([]string{arg}); (err != nil) != refused {
+			t.Errorf("%s: %v", arg, err)
+		}
+	}
+}
+
+func TestNamesCannotControlTheTerminal(t *testing.T) {
+	if got := tableNames(backup.Drop{Tables: []string{"bücher", "a, b", "\x1b[2J\n"}, Unnamed: 2}); got != `bücher, "a, b", "\x1b[2J\n", (unnamed relations: 2)` {
+		t.Error(got)
+	}
+}
+
+func TestOrderRefusesBeforehand(t *testing.T) {
+	o := Order{DataDir: t.TempDir(), Free: map[cluster.NodeName]int64{"pg1": 9 << 30, "pg2": 2 << 30}}
+	os.WriteFile(filepath.Join(o.DataDir, "PG_VERSION"), []byte("18\n"), 0o600)
+	for want, change := range map[string]func(*backup.Found){
+		"<nil>":               func(*backup.Found) {},
+		"from Postgres 17":    func(f *backup.Found) { f.Line.Postgres = 17 },
+		"tablespaces":         func(f *backup.Found) { f.Base.Archives = make([]backup.Archive, 2) },
+		"pg2 has 2.0 GB free": func(f *backup.Found) { f.WALBytes = 1 << 30 },
+	} {
+		f := backup.Found{RestorePlan: &backup.RestorePlan{Line: &backup.Repository{Facts: backup.Facts{Postgres: 18}}, Base: backup.BaseBackup{Bytes: 1 << 30}}}
+		if change(&f); !strings.Contains(fmt.Sprint(o.check(f)), want) {
+			t.Errorf("%v, want %s", o.check(f), want)
+		}
+	}
+}

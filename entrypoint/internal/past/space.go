@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package past
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/poll"
+	"github.com/pgquorum/pgquorum/internal/progress"
+)
+
+// estimateSize is the disk space that a restore takes. WAL may add as much as its size, but a lot of it mostly replaces rows.
+func estimateSize(f backup.Found) int64 {
+	return f.Base.Bytes + min(f.WALBytes, max(1<<30, f.Base.Bytes/4))
+}
+
+// checkSpace fails unless bytes fit into dir, and leave a node on that volume enough to go on.
+func checkSpace(dir string, bytes int64) error {
+	var volume syscall.Statfs_t
+	if err := syscall.Statfs(dir, &volume); err != nil {
+		return fmt.Errorf("measure the free space in %s: %w", dir, err)
+	}
+	reserve := max(cluster.CloneReserve, min(int64(volume.Blocks)*volume.Frsize/8, 1<<30))
+	return checkFits(filepath.Dir(dir), int64(volume.Bavail)*volume.Frsize, bytes+reserve)
+}
+
+func checkFits(where string, free, needed int64) error {
+	if free >= needed {
+		return nil
+	}
+	return fmt.Errorf("too little space for the restored data: %s has %s free, and needs %s: enlarge the volume, or free space on it",
+		where, progress.Size(free), progress.Size(needed))
+}
+
+// whileSpaceLasts cancels work before it fills the volume, to which others write too.
+func whileSpaceLasts(ctx context.Context, dir string, work func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		cancel(poll.Until(ctx, 100*time.Millisecond, func() (bool, error) { return false, checkSpace(dir, 0) }))
+	}()
+	err := work(ctx)
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+func sizeOf(dir string) (bytes int64, err error) {
+	err = filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
+		if err == nil {
+			bytes += info.Size()
+		}
+		return err
+	})
+	return bytes, err
+}

@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"cmp"
+	"errors"
+	"os"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/pgctl/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/major"
+)
+
+// restoreDir is where a backup is restored while the cluster runs (PROTOCOL 25.2).
+func (p *Postgres) restoreDir() string { return p.opt.DataDir + ".restore" }
+
+// RestoreSite is the place beside the data directory into which another process restores a backup.
+type RestoreSite struct{ p *Postgres }
+
+// RestoreSiteOf returns that of a node.
+func RestoreSiteOf(p *Postgres) RestoreSite { return RestoreSite{p} }
+
+// Env is the environment for a server there.
+func (s RestoreSite) Env() []string { return s.p.envWithUserName() }
+
+// RoleSQL lets this node log in to data from before a rotation of the keys.
+func (s RestoreSite) RoleSQL() string { return s.p.localRoleSQL() }
+
+// Fill deletes the alternate data directory, and has restore fill an empty one. That becomes the alternate, as the data of
+// target. After an error, or with an empty target, it is deleted too.
+func (s RestoreSite) Fill(target string, restore func(dir string) error) (data cluster.Upgraded, err error) {
+	dir := s.p.restoreDir()
+	if err = cmp.Or(s.p.DropAlternateDataDir(), durable.Mkdir(dir, 0o700)); err == nil {
+		err = restore(dir)
+	}
+	if err == nil && target != "" {
+		data, err = major.Describe(dir)
+	}
+	if err != nil || target == "" {
+		return data, errors.Join(err, os.RemoveAll(dir))
+	}
+	data.RestoredTo = target
+	return data, s.p.dir.SetAlternate(datadir.Alternate{Path: dir, Upgraded: data})
+}
