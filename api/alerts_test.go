@@ -86,12 +86,12 @@ var alerts = []alert{
 		"WAL archiving has stopped.", "`pgquorum status` shows why. To turn backups off, set PGQUORUM_BACKUP=off on all nodes.",
 	},
 	{
-		"BaseBackupOld", `time() - max by (cluster) (pgquorum_backup_last_timestamp_seconds) > 36 * 3600`, "1h", false,
-		"No base backup was taken in the last 36 hours.", "`pgquorum backup --wait` takes one, or reports why it cannot.",
+		"BaseBackupOld", `time() - max by (cluster) (pgquorum_backup_last_timestamp_seconds) > 36 * 3600 unless time() < max by (cluster) (pgquorum_backup_last_timestamp_seconds + pgquorum_backup_max_age_seconds)`, "1h", false,
+		"A base backup is more than 12 hours overdue.", "`pgquorum backup --wait` takes one, or reports why it cannot.",
 	},
 	{
 		"TrialRestoreOverdue", `max by (cluster) (pgquorum_backup_trial_overdue) == 1`, "1h", false,
-		"The last restore test failed, or none ran for 9 days.", "`pgquorum status` shows why. `pgquorum backup --wait` tries again.",
+		"The last restore test failed, or the next is overdue.", "`pgquorum status` shows why. `pgquorum backup --wait` tries again.",
 	},
 	{
 		"Paused", `max by (cluster) (pgquorum_paused) == 1`, "1h", false,

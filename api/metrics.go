@@ -310,11 +310,15 @@ func backupGauges() []metric {
 			}), kindGauge,
 		},
 		{
+			"pgquorum_backup_max_age_seconds", nil, "Age at which the newest base backup is overdue, by the schedule. Primary only.",
+			of(func(a *cluster.Archive) int64 { return int64(baseAgeLimit(a).Seconds()) }), kindGauge,
+		},
+		{
 			"pgquorum_backup_trial_timestamp_seconds", nil, "Unix time of the last restore test; 0 if there was none. Primary only.",
 			of(func(a *cluster.Archive) int64 { return a.Tried }), kindGauge,
 		},
 		{
-			"pgquorum_backup_trial_overdue", nil, "1 if the last restore test failed, or none ran for 9 days. Primary only.",
+			"pgquorum_backup_trial_overdue", nil, "1 if the last restore test failed, or the next is overdue. Primary only.",
 			of(func(a *cluster.Archive) int64 {
 				if a.TrialOverdue {
 					return 1

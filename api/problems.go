@@ -3,6 +3,7 @@
 package api
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -66,6 +67,11 @@ const (
 	maxBaseAge = 36 * time.Hour
 )
 
+// baseAgeLimit returns the age at which the newest base backup is overdue.
+func baseAgeLimit(a *cluster.Archive) time.Duration {
+	return max(maxBaseAge, time.Duration(a.MaxAgeS)*time.Second)
+}
+
 // backupProblems judges the age of the backups, which the primary knows.
 func backupProblems(primary *cluster.Status, now time.Time) (l cluster.Problems) {
 	const remedy = "`pgquorum backup --wait` takes a backup, or reports why it cannot"
@@ -84,8 +90,8 @@ func backupProblems(primary *cluster.Status, now time.Time) (l cluster.Problems)
 	}
 	if a.Last == nil {
 		l.Add(cluster.ProblemBackupNone, cluster.SeverityWarning, "no base backup is known yet", remedy)
-	} else if now.Sub(time.Unix(a.Last.At, 0)) > maxBaseAge {
-		l.Add(cluster.ProblemBackupOld, cluster.SeverityError, "the last base backup is more than 36 hours old", remedy)
+	} else if limit := baseAgeLimit(a); now.Sub(time.Unix(a.Last.At, 0)) > limit {
+		l.Add(cluster.ProblemBackupOld, cluster.SeverityError, fmt.Sprintf("the last base backup is more than %.0f hours old", limit.Hours()), remedy)
 	}
 	// The backup process may report the same, with its cause.
 	return slices.DeleteFunc(l, func(p cluster.Problem) bool { return len(primary.Problems.With(p.Code)) > 0 })

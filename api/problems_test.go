@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
@@ -71,5 +72,15 @@ func TestEveryTextIsRedacted(t *testing.T) {
 	text, err := json.Marshal(redact(d))
 	if leaks := regexp.MustCompile(`secret in \w+`).FindAll(text, -1); err != nil || leaks != nil || !bytes.Contains(text, []byte("ours")) {
 		t.Errorf("%q, %v", leaks, err)
+	}
+}
+
+// TestBaseBackupAge: the primary's schedule decides what is old, and a release that names none is daily.
+func TestBaseBackupAge(t *testing.T) {
+	for limit, old := range map[int64]bool{0: true, 180 * 3600: false} {
+		primary := &cluster.Status{Archive: &cluster.Archive{Last: &cluster.BaseBackup{}, MaxAgeS: limit}}
+		if got := backupProblems(primary, time.Unix(100*3600, 0)); (len(got.With(cluster.ProblemBackupOld)) > 0) != old {
+			t.Errorf("with a limit of %d s: %v", limit, got)
+		}
 	}
 }

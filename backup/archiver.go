@@ -24,6 +24,9 @@ type Setup struct {
 	Address     string
 	Credentials bucket.Credentials
 	Keep        time.Duration // retention period: the window for point-in-time recovery
+	KeepMonthly int           // the number of monthly backups
+	KeepEarlier time.Duration // the retention of the cluster's earlier repositories; zero: for good
+	OnChange    bool          // base backups follow the amount of change, unless Archiver.Daily is set
 
 	Cluster, Node string
 	DataDir       string

@@ -183,7 +183,7 @@ func (au *auditor) examine(ctx context.Context, state ClusterState, want shipped
 	}
 	s := l.inventory(state.lineage(au.repo), bases)
 	au.findings, au.metadata, au.listedAt = judge(s, want, state.Config), l.read, time.Now()
-	au.lastTest, au.keyUsed = test, key
+	au.lastTest, au.keyUsed, au.since = test, key, test.limitWindow(au.since, s.bases)
 	au.reship = au.reship || key.ID != currentKey(au.repo.bucket)
 	return s, nil
 }

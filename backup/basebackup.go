@@ -122,8 +122,7 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 		b.History = state.lineage(repo).historyOf(b.End.Timeline)
 		return state.lineage(repo), err
 	}
-	verified := steps.Begin("verifying the base backup")
-	if err := repo.commitBaseBackup(ctx, &b, check, archived, func(bytes int64) { verified(bytes, b.Bytes) }); err != nil {
+	if err := repo.commitBaseBackup(ctx, &b, check, archived); err != nil {
 		return err
 	}
 	a.Log.Info("base backup completed and verified", "id", b.ID, "data", cluster.ApproxSize(uint64(b.Bytes)),
@@ -133,7 +132,15 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 		return nil
 	}
 	doing("deleting old backups")
-	if err := repo.applyRetention(ctx, state.lineage(repo), longestRetention(a.Keep, state.Standbys)); err != nil {
+	policy := a.retention(state)
+	if now, _ := a.currentState(); now.shipperKey() != state.shipperKey() { // the restore test may have taken hours
+		policy.earlier = 0
+	}
+	folders, err := repo.applyRetention(ctx, state.lineage(repo), policy)
+	for _, id := range folders {
+		a.Log.Info("an earlier folder of this cluster has expired, and is deleted", "id", id)
+	}
+	if err != nil {
 		a.Log.Warn("old backups are not deleted", "err", err)
 	}
 	return nil
@@ -170,12 +177,12 @@ func (a *Archiver) awaitWAL(ctx context.Context, consistent, flushed cluster.LSN
 	}
 }
 
-// commitBaseBackup verifies a base backup, and only then writes its metadata.
-func (repo *Repository) commitBaseBackup(ctx context.Context, b *BaseBackup, check *pageCheck, archived walWait, progress func(bytes int64)) (err error) {
+// commitBaseBackup writes the metadata of an uploaded base backup, once the bucket has all that it needs.
+func (repo *Repository) commitBaseBackup(ctx context.Context, b *BaseBackup, check *pageCheck, archived walWait) (err error) {
 	if err := repo.reencryptVersions(ctx, b.Began); err != nil {
 		return err
 	}
-	if err := repo.verifyBaseBackup(ctx, *b, check, archived, progress); err != nil {
+	if err := repo.requireObjects(ctx, *b, archived); err != nil {
 		return err
 	}
 	if b.Damage, err = check.damage(ctx); err != nil {

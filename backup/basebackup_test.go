@@ -3,48 +3,95 @@
 package backup
 
 import (
+	"archive/tar"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"runtime"
+	"strings"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 )
 
-// TestCommitBaseBackup: a base backup counts only if every file matches its checksum and its WAL is archived (PROTOCOL 19.5).
+// TestCommitBaseBackup: a base backup counts only if the bucket has its files and all its WAL. Nothing is downloaded for that
+// (PROTOCOL 19.5).
 func TestCommitBaseBackup(t *testing.T) {
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
-	for _, cpus := range []int{2, 4} { // see decoderBlocks
-		runtime.GOMAXPROCS(cpus)
-		t.Run(fmt.Sprint(cpus, " CPUs"), testCommitBaseBackup)
+	for _, c := range []struct {
+		what, lost string
+		wal        int
+		want       bool
+	}{
+		{"whole", "", 100, true},
+		{"a file has vanished", "l/base/b/base.tar.zst.000", 100, false},
+		{"its WAL is not there", "", 0, false},
+		{"its WAL ends early", "", 99, false},
+	} {
+		k := newTrickle(t)
+		k.write(c.wal)
+		b := uploadSmallBase(t, k.repo, "18\n")
+		b.Start.LSN, b.End.LSN = trickleSegment, trickleSegment+100
+		delete(k.mem.objects, c.lost)
+		err := k.repo.commitBaseBackup(t.Context(), &b, nil, archivedIn(k.lineage))
+		if counts := k.mem.objects[k.repo.baseMetadataKey(b.ID)] != nil; (err == nil) != c.want || counts != c.want || k.meter.down.Load() != 0 {
+			t.Errorf("%s: %v; it counts: %t; %d bytes were read", c.what, err, counts, k.meter.down.Load())
+		}
 	}
 }
 
-func testCommitBaseBackup(t *testing.T) {
-	for _, c := range []struct {
-		what, text, listed string
-		wal, want          bool
-	}{
-		{"whole", "18\n", "18\n", true, true},
-		{"one byte is wrong", "17\n", "18\n", true, false},
-		{"a file is too short", "18", "18\n", true, false},
-		{"its WAL is not there", "18\n", "18\n", false, false},
-	} {
-		w := newWALSim(t, 1)
-		w.write(w.nodes[0], 3*tinySegment)
-		for range 4 {
-			if c.wal {
-				w.ship()
+// TestManifestIsChecked: a file that differs from the manifest fails both the upload and a restore.
+func TestManifestIsChecked(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
+	for _, cpus := range []int{2, 4} { // see decoderBlocks
+		runtime.GOMAXPROCS(cpus)
+		for text, whole := range map[string]bool{"18\n": true, "17\n": false, "18": false} {
+			k := newTrickle(t)
+			b, key := uploadSmallBase(t, k.repo, "18\n"), k.repo.baseKey("b", manifestFile)
+			manifest := k.mem.objects[key]
+			up := sendOneFile(k.repo.newUploader(t.Context(), &BaseBackup{ID: "b"}, nil, nil), "PG_VERSION", text, "18\n")
+			k.mem.objects[key] = manifest
+			down := k.repo.walkBaseBackup(t.Context(), b, func(int64) {}, func(Archive, *tar.Header, io.Reader) error { return nil })
+			for _, err := range []error{up, down} {
+				if (err == nil) != whole || !whole && !strings.Contains(err.Error(), "PG_VERSION") {
+					t.Errorf("%q on %d CPUs: %v", text, cpus, err)
+				}
 			}
 		}
-		b := uploadSmallBase(t, w.repo, c.text, c.listed)
-		err := w.repo.commitBaseBackup(t.Context(), &b, nil, archivedIn(w.lineage), func(int64) {})
-		counts, errList := w.repo.BaseBackups(t.Context())
-		if (err == nil) != c.want || errList != nil || len(counts) == 1 != c.want {
-			t.Errorf("%s: %v, %d count, %v", c.what, err, len(counts), errList)
+	}
+}
+
+func TestIncompleteStream(t *testing.T) {
+	var whole bytes.Buffer
+	w := tar.NewWriter(&whole)
+	w.WriteHeader(&tar.Header{Name: "a", Size: 600})
+	w.Write(make([]byte, 600))
+	w.Close()
+	defer func() { runBaseBackup = basebackup.Run }()
+	for want, c := range map[string]struct{ archive, manifest string }{
+		"a: unexpected EOF":  {whole.String()[:700], ""},
+		"without a manifest": {whole.String(), ""},
+		"lacks the last 1":   {whole.String(), `{"Files": []}`},
+		"read the manifest":  {whole.String(), `{"Files": [{"Pa`},
+		"b did not arrive":   {"", `{"Files": [{"Path": "b"}]}`},
+	} {
+		runBaseBackup = func(_ context.Context, _ basebackup.Server, _ bool, to basebackup.Sink) (_, _ cluster.Position, _ string, err error) {
+			send := func(file io.WriteCloser, text string) {
+				_, errWrite := io.Copy(file, iotest.OneByteReader(strings.NewReader(text)))
+				err = errors.Join(err, errWrite, file.Close())
+			}
+			file, _ := to.Archive(basebackup.Archive{Name: "base.tar"})
+			send(file, c.archive)
+			file, _ = to.Manifest()
+			send(file, c.manifest)
+			return
+		}
+		if _, err := newTrickle(t).repo.uploadBaseBackup(t.Context(), "pg1", basebackup.Server{}, noon, nil, nil); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%v, want %s", err, want)
 		}
 	}
 }

@@ -10,8 +10,9 @@
 //
 //   - WAL archiving: walarchiving.go is the loop, shipper.go finds what to upload, segments.go does so, shutdown.go at the end.
 //   - The unfinished segment: pieces.go is its format, tail.go uploads it, and download.go joins it again.
-//   - Base backups: schedule.go decides when and where, basebackup.go takes one (upload.go, verify.go),
-//     restoretest.go tests it, and retention.go deletes what has expired.
+//   - Base backups: cadence.go decides when and schedule.go where, basebackup.go takes one (upload.go, streamcheck.go), and
+//     restoretest.go tests one (chain.go, verify.go).
+//   - Retention: retention.go deletes what has expired, monthly.go keeps some for longer, earlier.go deletes old repositories.
 //   - What the status claims: audit.go finds it in a listing, repair.go stores lost objects again, encryptioncheck.go
 //     reads whether they are encrypted, and evidence.go withdraws what is no longer known.
 //   - The cluster's configuration: config.go stores and picks its versions, configarchiving.go decides when.

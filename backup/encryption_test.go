@@ -51,7 +51,7 @@ func TestRepositoryKey(t *testing.T) {
 	}
 	bases := []BaseBackup{{Began: noon.Add(-time.Hour)}}
 	for since, due := range map[time.Duration]bool{-2 * time.Hour: false, -time.Minute: true, time.Hour: false} {
-		if why := baseBackupDue(noon, DailyTime{}, bases, 0, noon.Add(since)); (why != "") != due {
+		if why := replacementDue(noon, bases, 0, noon.Add(since)); (why != "") != due {
 			t.Errorf("a key since %s: %q", since, why)
 		}
 	}
@@ -96,10 +96,10 @@ func storeFirstVersions(t *testing.T, repo *Repository) {
 // commitSmallBase completes a base backup with one file and one WAL segment.
 func commitSmallBase(t *testing.T, repo *Repository, began time.Time) BaseBackup {
 	t.Helper()
-	b, lin := uploadSmallBase(t, repo, "18\n", "18\n"), lineage{Timeline: 1, segmentSize: tinySegment}
+	b, lin := uploadSmallBase(t, repo, "18\n"), lineage{Timeline: 1, segmentSize: tinySegment}
 	b.Began = began
 	if err := errors.Join(repo.putCompressed(t.Context(), repo.walKey(lin.segmentName(1)), strings.NewReader("WAL"), bucket.Options{}),
-		repo.commitBaseBackup(t.Context(), &b, nil, archivedIn(lin), func(int64) {})); err != nil {
+		repo.commitBaseBackup(t.Context(), &b, nil, archivedIn(lin))); err != nil {
 		t.Fatal(err)
 	}
 	return b

@@ -129,7 +129,7 @@ func (a *Archiver) noteWindowLocked(since, now time.Time) {
 	if e.window != 0 && since.Unix() > e.window && since.After(now.Add(maxClockSkew-a.Keep)) {
 		from, to := time.Unix(e.window, 0).UTC().Format(time.RFC3339), since.UTC().Format(time.RFC3339)
 		a.Log.Warn("the window for point-in-time recovery has shrunk", "began", from, "begins", to)
-		a.problems.shortened, e.shortenedAt = "objects are missing, so the recovery window begins at "+to+" instead of "+from, now
+		a.problems.shortened, e.shortenedAt = "objects are missing or damaged, so the recovery window begins at "+to+" instead of "+from, now
 	} else if since.Unix() < e.window || now.Sub(e.shortenedAt) > lossShown {
 		a.problems.shortened = ""
 	}

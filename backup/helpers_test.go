@@ -42,17 +42,17 @@ func basesFromDaysAgo(days ...int) (out []BaseBackup) {
 func archivedIn(lin lineage) walWait { return func() (lineage, error) { return lin, nil } }
 
 // uploadSmallBase uploads a base backup with one file.
-func uploadSmallBase(t *testing.T, repo *Repository, text, listed string) BaseBackup {
+func uploadSmallBase(t *testing.T, repo *Repository, text string) BaseBackup {
 	t.Helper()
-	return uploadBaseWithFile(t, repo, "PG_VERSION", text, listed)
+	return uploadBaseWithFile(t, repo, "PG_VERSION", text)
 }
 
 // uploadBaseWithFile is uploadSmallBase for a file of any name.
-func uploadBaseWithFile(t *testing.T, repo *Repository, name, text, listed string) BaseBackup {
+func uploadBaseWithFile(t *testing.T, repo *Repository, name, text string) BaseBackup {
 	t.Helper()
 	b := BaseBackup{ID: "b", Start: cluster.Position{Timeline: 1, LSN: tinySegment}, End: cluster.Position{Timeline: 1, LSN: tinySegment + 8}}
-	to := &uploader{ctx: t.Context(), repo: repo, base: &b, progress: func(int64, int64) {}}
-	if err := sendOneFile(to, name, text, listed); err != nil {
+	to := repo.newUploader(t.Context(), &b, nil, func(int64, int64) {})
+	if err := sendOneFile(to, name, text, text); err != nil {
 		t.Fatal(err)
 	}
 	return b
@@ -76,9 +76,9 @@ func sendOneFile(to basebackup.Sink, name, text, listed string) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(manifest, `{ "PostgreSQL-Backup-Manifest-Version": 1, "Files": [
+	_, err = fmt.Fprintf(manifest, `{ "PostgreSQL-Backup-Manifest-Version": 1, "Files": [
 { "Path": %q, "Size": %d, "Last-Modified": "2026-12-24 00:00:00 GMT", "Checksum-Algorithm": "CRC32C", "Checksum": "%s" }], "WAL-Ranges": [] }`, name, len(listed), sum)
-	return manifest.Close()
+	return errors.Join(err, manifest.Close())
 }
 
 // newIdleArchiver returns an Archiver with an empty bucket, for data on which no server runs.

@@ -3,6 +3,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -18,6 +19,7 @@ const listTimeLayout = "2006-01-02 15:04:05Z07:00"
 type Catalog struct {
 	Address string        `json:"address"`
 	Lines   []CatalogLine `json:"lines"` // oldest first
+	Stored  int64         `json:"stored_bytes"`
 }
 
 // CatalogLine is what can be restored from one repository.
@@ -38,8 +40,12 @@ type CatalogLine struct {
 	EncryptedSince time.Time `json:"encrypted_since,omitzero"`
 	KeyMissing     bool      `json:"key_missing,omitempty"` // PGQUORUM_BACKUP_KEY lacks it
 
-	Bases   []CatalogBase `json:"base_backups"`                   // oldest first
-	Damaged []CatalogBase `json:"damaged_base_backups,omitempty"` // they have damaged pages, and no restore uses them
+	Stored    int64 `json:"stored_bytes"` // of all its objects
+	StoredWAL int64 `json:"stored_wal_bytes"`
+
+	Monthly []CatalogMonthly `json:"monthly_backups,omitempty"`      // oldest first
+	Bases   []CatalogBase    `json:"base_backups"`                   // oldest first
+	Damaged []CatalogBase    `json:"damaged_base_backups,omitempty"` // they have damaged pages, and no restore uses them
 }
 
 // CatalogBase is one base backup.
@@ -50,6 +56,24 @@ type CatalogBase struct {
 	Bytes  int64     `json:"bytes"`
 	Stored int64     `json:"stored_bytes"`
 	Key    string    `json:"key,omitempty"` // absent if it is not encrypted, or from release 0.2.0
+}
+
+// CatalogMonthly is a base backup that outlives the recovery window.
+type CatalogMonthly struct {
+	CatalogBase
+	Target  string `json:"target"` // the recovery target that restores it
+	Missing string `json:"missing_object,omitempty"`
+}
+
+func (b BaseBackup) catalogEntry() CatalogBase {
+	return CatalogBase{b.ID, b.Node, b.Began.UTC().Truncate(time.Second), b.Bytes, b.Stored, b.Key}
+}
+
+func totalSize(objects []bucket.Info) (bytes int64) {
+	for _, o := range objects {
+		bytes += o.Size
+	}
+	return bytes
 }
 
 // ReadCatalog lists what can be restored from a bucket.
@@ -72,30 +96,35 @@ func ReadCatalog(ctx context.Context, b bucket.Bucket) (Catalog, error) {
 		if err := check.update(ctx, s.listing, k, time.Now()); err != nil {
 			return c, err
 		}
-		damaged, err := s.describedIn(ctx, damagedFolder)
-		if err != nil {
+		damaged, errDamaged := s.describedIn(ctx, damagedFolder)
+		monthly, errMonthly := s.describedIn(ctx, monthlyFolder)
+		if err := cmp.Or(errDamaged, errMonthly); err != nil {
 			return c, err
 		}
-		line := repo.catalogLine(s)
+		test, _, _ := readListed[restoreTest](ctx, s.listing, repo.restoreTestKey()) // no restore needs it, and the audit reports its damage
+		line := repo.catalogLine(s, test)
 		for _, b := range damaged {
-			line.Damaged = append(line.Damaged, CatalogBase{b.ID, b.Node, b.Began.Truncate(time.Second), b.Bytes, b.Stored, b.Key})
+			line.Damaged = append(line.Damaged, b.catalogEntry())
+		}
+		for _, b := range monthly {
+			line.Monthly = append(line.Monthly, CatalogMonthly{b.catalogEntry(), monthlyPrefix + b.month(), s.lacks(b)})
 		}
 		line.Key, line.EncryptedSince, line.KeyMissing = k.ID, check.since, repo.requireKey(k) != nil
-		c.Lines = append(c.Lines, line)
+		c.Lines, c.Stored = append(c.Lines, line), c.Stored+line.Stored
 	}
 	return c, nil
 }
 
-func (repo *Repository) catalogLine(s inventory) CatalogLine {
+func (repo *Repository) catalogLine(s inventory, test restoreTest) CatalogLine {
 	second := func(t time.Time) time.Time { return t.UTC().Truncate(time.Second) }
 	line := CatalogLine{ID: repo.ID, Cluster: repo.Cluster, Postgres: repo.Postgres, Since: second(repo.Began),
-		Bases: []CatalogBase{}}
+		Bases: []CatalogBase{}, Stored: totalSize(s.objects), StoredWAL: totalSize(s.folder("wal")) + totalSize(s.folder("part"))}
 	for _, b := range s.bases {
-		line.Bases = append(line.Bases, CatalogBase{b.ID, b.Node, second(b.Began), b.Bytes, b.Stored, b.Key})
+		line.Bases = append(line.Bases, b.catalogEntry())
 	}
 	if line.Missing = s.missingObject(); line.Missing == "" && len(s.bases) > 0 {
-		line.From = second(nextSecond(recoverableSince(s.names, s.lineage, s.bases, s.lineage.endOf(s.names))))
-		if line.To = second(s.last); line.To.Before(line.From) { // no writes since
+		line.From = second(test.limitWindow(nextSecond(recoverableSince(s.names, s.lineage, s.bases, s.lineage.endOf(s.names))), s.bases))
+		if line.To = second(s.last); line.To.Before(line.From) || line.From.IsZero() { // no writes since, or no window
 			line.To = line.From
 		}
 	}
@@ -115,6 +144,9 @@ func PrintCatalog(ctx context.Context, w io.Writer, b bucket.Bucket) error {
 		_, err = fmt.Fprintf(w, "There are no backups in %s.\n", b)
 		return err
 	}
+	if len(c.Lines) > 1 {
+		fmt.Fprintf(w, "%s stored in all folders\n", cluster.ApproxSize(uint64(c.Stored)))
+	}
 	which := ""
 	if len(c.Lines) > 1 {
 		which = "<id>@"
@@ -133,6 +165,8 @@ func (l CatalogLine) print(w io.Writer) {
 		fmt.Fprintln(w, "  no complete base backup yet: nothing can be restored")
 	case l.Missing != "":
 		fmt.Fprintf(w, "  the object %s is missing: nothing after it can be restored\n", l.Missing)
+	case l.From.IsZero():
+		fmt.Fprintln(w, "  the newest base backup has failed its restore test")
 	default:
 		fmt.Fprintf(w, "  restorable from %s to %s\n", l.From.Format(listTimeLayout), l.To.Format(listTimeLayout))
 	}
@@ -143,6 +177,16 @@ func (l CatalogLine) print(w io.Writer) {
 	for _, b := range l.Damaged {
 		fmt.Fprintf(w, "  DAMAGED base backup of %s by %s, which does not count: %s/%s.json\n", b.Began.Format(listTimeLayout), b.Node, damagedFolder, b.ID)
 	}
+	for _, b := range l.Monthly {
+		state := cluster.ApproxSize(uint64(b.Stored)) + " stored"
+		if b.Missing != "" {
+			state = "UNUSABLE without the object " + b.Missing
+		} else if b.Key != "" && b.Key != l.Key {
+			state += ", with the key whose public key ends with " + b.Key
+		}
+		fmt.Fprintf(w, "  %s is the base backup of %s: %s\n", b.Target, b.Began.Format(listTimeLayout), state)
+	}
+	fmt.Fprintf(w, "  %s stored in all, of which %s is WAL\n", cluster.ApproxSize(uint64(l.Stored)), cluster.ApproxSize(uint64(l.StoredWAL)))
 	switch {
 	case l.Key == "" && len(l.Bases) > 0 && l.Bases[len(l.Bases)-1].Key != "":
 		fmt.Fprintf(w, "  partly encrypted: a restore needs the key whose public key ends with %s\n", l.Bases[len(l.Bases)-1].Key)

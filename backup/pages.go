@@ -28,7 +28,7 @@ var errDamaged = errors.New("the base backup has damaged pages, so it is kept bu
 
 func (repo *Repository) damagedKey(id string) string { return repo.key(damagedFolder, id+".json") }
 
-// pageCheck checks the pages of a base backup while it is read back. If it is nil, that was left to Postgres.
+// pageCheck checks the pages of a base backup while it is uploaded. If it is nil, that was left to Postgres.
 type pageCheck struct {
 	dir      pages.Dir
 	judge    func(context.Context, cluster.Pages) (cluster.Pages, error)

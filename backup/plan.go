@@ -29,9 +29,9 @@ type RestorePlan struct {
 }
 
 // PlanRestore plans the restore of a recovery target from a bucket. If that is impossible, the error names what can be
-// restored. An LSN or a restore point needs a Search instead.
+// restored. An LSN, a restore point or a monthly backup needs a Search instead.
 func PlanRestore(ctx context.Context, b bucket.Bucket, m RecoveryTarget) (*RestorePlan, error) {
-	if m.LSN != 0 || m.Point != "" {
+	if m.LSN != 0 || m.Point != "" || m.Month != "" {
 		return nil, fmt.Errorf("only a search of the WAL can find %s", m)
 	}
 	repo, err := chooseRepository(ctx, b, m, "")

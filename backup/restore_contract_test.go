@@ -59,7 +59,7 @@ type labArchiver struct {
 	doings string // all activities that it has reported, one a line
 }
 
-func startArchiver(t *testing.T, s *pgtest.Server, b bucket.Bucket, timeline cluster.Timeline, before cluster.History) *labArchiver {
+func startArchiver(t *testing.T, s *pgtest.Server, b bucket.Bucket, timeline cluster.Timeline, before cluster.History, setup ...func(*labArchiver)) *labArchiver {
 	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
@@ -73,6 +73,9 @@ func startArchiver(t *testing.T, s *pgtest.Server, b bucket.Bucket, timeline clu
 		Setup:  Setup{Keep: 24 * time.Hour, Cluster: "lab", Node: s.Name, DataDir: s.Data, TrialDir: s.Data + ".trial", Program: self},
 		Bucket: b, Log: slog.New(slog.NewTextHandler(t.Output(), nil)), Run: postgresRunner(s.Lab),
 		Tell: func(c cluster.Archive) { a.mu.Lock(); a.last, a.doings = c, a.doings+c.Doing+"\n"; a.mu.Unlock() },
+	}
+	for _, change := range setup {
+		change(a)
 	}
 	var done sync.WaitGroup
 	done.Go(func() { a.Serve(ctx) })
@@ -201,7 +204,7 @@ func TestContractRestore(t *testing.T) {
 			t.Fatalf("%+v", x)
 		}
 		a.mu.Lock()
-		for _, step := range []string{"copying the data", "verifying the base backup", "restore test, downloading", "restore test, replaying WAL"} {
+		for _, step := range []string{"copying the data", "restore test, downloading", "restore test, replaying WAL"} {
 			if !regexp.MustCompile(step + `: \d+ of \d+ [kM]B`).MatchString(a.doings) {
 				t.Errorf("no bytes were shown for %q:\n%s", step, a.doings)
 			}

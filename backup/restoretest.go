@@ -30,16 +30,13 @@ type restoreTest struct {
 	Error string        `json:"error,omitempty"`
 
 	Skipped string `json:"skipped,omitempty"` // why the following test was skipped
+	Broken  string `json:"broken,omitempty"`  // the last base backup whose chain has failed twice
 }
 
-// restoreTestOverdue is when a missing test is reported. A test follows the first daily backup after
-// restoreTestInterval.
-const restoreTestOverdue = restoreTestInterval + 2*baseInterval
-
 // overdueProblem describes a repository that has gone too long without a restore test, or returns "" (PROTOCOL 19.15).
-func (t restoreTest) overdueProblem(now, lineBegan time.Time) string {
+func (t restoreTest) overdueProblem(now, lineBegan time.Time, c cadence) string {
 	since := cmp.Or(t.At, lineBegan)
-	if now.Sub(since) <= restoreTestOverdue {
+	if now.Sub(since) <= restoreTestInterval+c.interval()+baseInterval { // a test waits for the next base backup
 		return ""
 	}
 	text := "no restore test since " + since.Format(time.DateOnly)
@@ -67,22 +64,15 @@ func (repo *Repository) lastRestoreTest(ctx context.Context) (t restoreTest, err
 	return t, err
 }
 
-// testRestoreIfDue restores the newest backup, if none was tested for a week and there is enough disk space. An error
+// testRestoreIfDue restores a backup, if none was tested for a week and there is enough disk space. An error
 // means that the bucket may not hold the result.
 func (a *Archiver) testRestoreIfDue(ctx context.Context, repo *Repository, doing func(string)) error {
 	last, err := repo.lastRestoreTest(ctx)
-	if err != nil || a.NoTrial || last.Error == "" && time.Since(last.At).Abs() < restoreTestInterval {
+	if err != nil || a.NoTrial || last.Error == "" && time.Since(last.At).Abs() < restoreTestInterval-baseGrace { // or it might just miss a weekly backup
 		return err
 	}
-	t := restoreTest{At: time.Now().UTC()}
-	p, err := repo.planRestore(ctx, RecoveryTarget{}) // if this fails, so would a restore
-	if err == nil {
-		t.Base, err = p.Base.ID, a.checkFreeSpace(p.Base.Bytes)
-	}
-	if err == nil {
-		p.Steps = progress.Report(time.Now, func(note string) { doing("running a restore test, " + note) }, a.Log)
-		err = a.whileSpaceLasts(ctx, func(ctx context.Context) error { return a.restoreAndQuery(ctx, p) })
-	}
+	t := restoreTest{At: time.Now().UTC(), Broken: last.Broken}
+	err = a.testChains(ctx, repo, last, &t, progress.Report(time.Now, func(note string) { doing("running a restore test, " + note) }, a.Log))
 	if errors.Is(err, errNoSpace) {
 		a.Log.Warn("restore test skipped", "reason", err.Error())
 		reason := a.Node + " has " + err.Error()
@@ -103,6 +93,43 @@ func (a *Archiver) testRestoreIfDue(ctx context.Context, repo *Repository, doing
 	}
 	a.Log.Info("restore test finished", "id", t.Base, "took", t.Took.Round(time.Second).String(), "err", t.Error)
 	return repo.writeJSON(ctx, repo.restoreTestKey(), t, false)
+}
+
+// testChains notes in t what it has restored. An old chain that fails again is given up for the newest, or it would block
+// retention for good.
+func (a *Archiver) testChains(ctx context.Context, repo *Repository, last restoreTest, t *restoreTest, steps progress.Steps) error {
+	s, err := repo.settledInventory(ctx)
+	if err != nil {
+		return err
+	}
+	newest, err := s.plan(ctx, RecoveryTarget{}) // if this fails, so would a restore
+	if err != nil {
+		return err
+	}
+	restore := func(p *RestorePlan, bytes int64) error {
+		t.Base, p.Steps = p.Base.ID, steps
+		err := a.checkFreeSpace(bytes)
+		if err == nil {
+			err = a.whileSpaceLasts(ctx, func(ctx context.Context) error { return a.restoreAndQuery(ctx, p) })
+		}
+		return err
+	}
+	c := s.chainToTest(last)
+	switch err = restore(s.planChain(c), c.bytes); {
+	case err == nil || ctx.Err() != nil || c.base.ID == newest.Base.ID:
+		return err
+	case errors.Is(err, errNoSpace): // the data may have shrunk since
+		return restore(newest, newest.Base.Bytes)
+	case last.Error == "" || last.Base != c.base.ID:
+		return err
+	}
+	a.Log.Warn("a base backup or the wal after it has failed the restore test again", "id", c.base.ID, "err", err)
+	if err = restore(newest, newest.Base.Bytes); err == nil {
+		t.Broken = c.base.ID
+	} else { // the cause may be this node, so the old chain gets another try
+		t.Base = c.base.ID
+	}
+	return err
 }
 
 var errNoSpace = errors.New("too little free space for a second copy of the data")

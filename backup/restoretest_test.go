@@ -36,8 +36,8 @@ func runInterruptedRestoreTest(t *testing.T, happen func(volume string) error) (
 	for range 4 {
 		w.ship()
 	}
-	b := uploadBaseWithFile(t, w.repo, "global/pg_control", control, control)
-	if err := w.repo.commitBaseBackup(t.Context(), &b, nil, archivedIn(w.lineage), func(int64) {}); err != nil {
+	b := uploadBaseWithFile(t, w.repo, "global/pg_control", control)
+	if err := w.repo.commitBaseBackup(t.Context(), &b, nil, archivedIn(w.lineage)); err != nil {
 		t.Fatal(err)
 	}
 	limit, cancel := context.WithTimeout(t.Context(), 20*time.Second)

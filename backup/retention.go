@@ -3,6 +3,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"path"
@@ -17,44 +18,76 @@ import (
 // orphanMaxAge is the age at which the objects of an interrupted base backup are deleted.
 const orphanMaxAge = 48 * time.Hour
 
-// applyRetention deletes expired base backups and WAL. After a failed restore test it deletes nothing: an old backup
-// may be the last good one.
-func (repo *Repository) applyRetention(ctx context.Context, lin lineage, keep time.Duration) error {
-	t, err := repo.lastRestoreTest(ctx)
-	if err != nil {
-		return err
-	}
-	if t.Error != "" {
-		return errors.New("the last restore test failed")
-	}
-	bases, err := repo.BaseBackups(ctx)
-	if err != nil {
-		return err
-	}
-	objects, err := repo.bucket.List(ctx, repo.ID+"/")
-	if err != nil {
-		return err
-	}
-	return repo.bucket.Delete(ctx, expiredKeys(time.Now(), keep, repo, lin, bases, objects)...)
+// retention is what to keep.
+type retention struct {
+	window  time.Duration // for point-in-time recovery
+	months  int           // see chooseMonthly
+	earlier time.Duration // for how long to keep a predecessor; zero: for good
+
+	interval time.Duration // see cadence.interval
 }
 
-// longestRetention returns the retention period in effect. A node that lacks the setting must not delete what the
-// others would keep.
-func longestRetention(own time.Duration, others []StandbyInfo) time.Duration {
-	for _, o := range others {
-		own = max(own, o.Keep)
+// retention returns the policy in effect. A node that lacks a setting must not delete what the others would keep.
+func (a *Archiver) retention(state ClusterState) retention {
+	r := retention{a.Keep, a.KeepMonthly, a.KeepEarlier, a.cadence().interval()}
+	forGood := r.earlier == 0 || state.MayUndo
+	for _, o := range state.Standbys {
+		r.window, r.months, r.earlier = max(r.window, o.Keep), max(r.months, o.KeepMonthly), max(r.earlier, o.KeepEarlier)
+		forGood = forGood || o.KeepEarlier == 0
 	}
-	return own
+	if forGood {
+		r.earlier = 0
+	}
+	return r
+}
+
+// trustedTime returns now, unless the clock may have jumped: the next backup will show.
+func (r retention) trustedTime(now time.Time, bases []BaseBackup) time.Time {
+	if n := len(bases); n > 1 && now.Sub(bases[n-2].Ended) > r.interval+baseInterval {
+		return bases[n-2].Ended
+	}
+	return now
+}
+
+// applyRetention deletes what has expired, and returns the IDs of any whole repositories among that. After a failed restore
+// test it deletes nothing: an old backup may be the last good one.
+func (repo *Repository) applyRetention(ctx context.Context, lin lineage, r retention) (folders []string, err error) {
+	l, err := repo.list(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	test, errTest := repo.lastRestoreTest(ctx)
+	bases, errBases := l.baseBackups(ctx)
+	stored, errMonthly := l.describedIn(ctx, monthlyFolder)
+	if err := cmp.Or(errTest, errBases, errMonthly); err != nil {
+		return nil, err
+	}
+	if test.Error != "" {
+		return nil, errors.New("the last restore test failed")
+	}
+	s, now := l.inventory(lin, bases), r.trustedTime(time.Now(), bases)
+	sound := func(b BaseBackup) bool {
+		return lin.contains(b.End) && len(b.Damage) == 0 && b.ID != test.Broken && !b.isFutureDated(time.Now()) && s.lacks(b) == ""
+	}
+	monthly := chooseMonthly(r.months, stored, bases, sound)
+	if err := repo.describeMonthly(ctx, stored, monthly); err != nil {
+		return nil, err
+	}
+	keys := expiredKeys(now, r.window, repo, lin, bases, l.objects)
+	for _, b := range monthly {
+		keys = s.spareMonthly(keys, b)
+	}
+	// A single base backup may be the first after weeks of failures, and tells nothing about the clock.
+	if err := repo.bucket.Delete(ctx, keys...); err != nil || r.earlier == 0 || len(bases) < 2 || !sound(bases[len(bases)-1]) {
+		return nil, err
+	}
+	return repo.deletePredecessors(ctx, now, r)
 }
 
 // expiredKeys lists the objects not needed for point-in-time recovery within keep: base backups with their files, and
 // the WAL, configuration and key-value store before the oldest remaining one. The newest base backup from before the window stays,
 // because the start of the window is restored from it (PROTOCOL 19.7).
 func expiredKeys(now time.Time, keep time.Duration, repo *Repository, lin lineage, bases []BaseBackup, objects []bucket.Info) (keys []string) {
-	// The clock may have jumped: the next backup will show.
-	if n := len(bases); n > 1 && now.Sub(bases[n-2].Ended) > 2*baseInterval {
-		now = bases[n-2].Ended
-	}
 	first := 0
 	for i, b := range bases {
 		if b.Ended.Before(now.Add(-keep)) && lin.contains(b.End) && len(b.Damage) == 0 && (listing{repo: repo, objects: objects}).missingFile(b) == "" {

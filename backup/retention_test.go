@@ -34,7 +34,8 @@ func TestExpiredKeys(t *testing.T) {
 	if got := expiredKeys(noon, 4*24*time.Hour, repo, lin, bases, objects); !slices.Equal(got, want) {
 		t.Errorf("deleted: %s", strings.Join(got, "\n"))
 	}
-	if got := expiredKeys(noon.AddDate(1, 0, 0), 4*24*time.Hour, repo, lin, basesFromDaysAgo(4, 3, 2, 1, -365), objects); slices.Contains(got, "l/backups/4.json") {
+	jumped := basesFromDaysAgo(4, 3, 2, 1, -365)
+	if got := expiredKeys(retention{interval: baseInterval}.trustedTime(noon.AddDate(1, 0, 0), jumped), 4*24*time.Hour, repo, lin, jumped, objects); slices.Contains(got, "l/backups/4.json") {
 		t.Errorf("a clock that jumps ahead deletes %s", got)
 	}
 	bases[2].End.LSN = 96 * tinySegment // after the switchpoint of a failover
@@ -56,10 +57,18 @@ func TestExpiredKeys(t *testing.T) {
 // TestLongestRetention: each node reports its retention period, and the longest applies (PROTOCOL 19.7).
 func TestLongestRetention(t *testing.T) {
 	a := newIdleArchiver(t)
-	a.Keep = 90 * baseInterval
+	a.Keep, a.KeepMonthly, a.KeepEarlier = 90*baseInterval, 12, 30*baseInterval
 	a.SetState(ClusterState{Follows: true})
-	if got := longestRetention(14*baseInterval, []StandbyInfo{{Keep: time.Duration(a.published.KeepS) * time.Second}, {}}); got != a.Keep {
-		t.Errorf("kept for %s", got)
+	told := a.published
+	other := StandbyInfo{Keep: time.Duration(told.KeepS) * time.Second, KeepMonthly: told.KeepMonthly, KeepEarlier: time.Duration(told.KeepEarlierS) * time.Second}
+	own := &Archiver{Setup: Setup{Keep: baseInterval, KeepEarlier: baseInterval}}
+	if got := own.retention(ClusterState{Standbys: []StandbyInfo{other}}); got != (retention{a.Keep, 12, a.KeepEarlier, baseInterval}) {
+		t.Errorf("%+v", got)
+	}
+	for _, state := range []ClusterState{{Standbys: []StandbyInfo{{}, other}}, {MayUndo: true}} {
+		if got := own.retention(state); got.earlier != 0 {
+			t.Errorf("earlier folders expire with %+v", state)
+		}
 	}
 }
 
@@ -81,7 +90,7 @@ func TestFailedRestoreTestKeepsOldBackups(t *testing.T) {
 		if err := w.repo.writeJSON(t.Context(), w.repo.restoreTestKey(), c.last, false); err != nil {
 			t.Fatal(err)
 		}
-		retentionErr := w.repo.applyRetention(t.Context(), w.lineage, time.Hour)
+		_, retentionErr := w.repo.applyRetention(t.Context(), w.lineage, retention{window: time.Hour})
 		if left, err := w.repo.BaseBackups(t.Context()); err != nil || len(left) != c.want {
 			t.Errorf("after the restore test %+v, %d backups are left, want %d (%v, %v)", c.last, len(left), c.want, retentionErr, err)
 		}

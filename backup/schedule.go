@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	standbyWait     = 10 * time.Minute // how long to wait for a standby before the primary takes the backup itself
-	urgentWait      = 15 * time.Second // the same while the present cannot be restored; each failure doubles it
-	jobStallTimeout = time.Minute      // a job whose node shows no progress for so long is reassigned
-	maxBaseAge      = 36 * time.Hour   // age of the newest base backup at which a problem is reported
-	baseWALTimeout  = 30 * time.Minute // how long a base backup waits for an archive that does not advance
+	standbyWait     = 10 * time.Minute         // how long to wait for a standby before the primary takes the backup itself
+	urgentWait      = 15 * time.Second         // the same while the present cannot be restored; each failure doubles it
+	jobStallTimeout = time.Minute              // a job whose node shows no progress for so long is reassigned
+	maxBaseAge      = baseInterval + baseGrace // no younger base backup is reported as old
+	baseWALTimeout  = 30 * time.Minute         // how long a base backup waits for an archive that does not advance
 )
 
 // baseScheduler is the primary's state for scheduling base backups.
@@ -30,14 +30,15 @@ type baseScheduler struct {
 	auditor
 	askedAtAudit int // a request begins with an audit
 
-	job        int64 // ID of the running job: when it was assigned, in Unix milliseconds
-	assignee   cluster.Incarnation
-	progressAt time.Time // when the assignee last showed progress
-	dueSince   time.Time // since when a base backup is due and no node can take it
-	failedAt   map[cluster.Incarnation]time.Time
-	excused    bool // the last job failed, and is not in failedAt
-	failures   int  // of jobs in a row
-	again      bool // its backup has damaged pages, and another node takes one at once
+	job         int64 // ID of the running job: when it was assigned, in Unix milliseconds
+	assignee    cluster.Incarnation
+	progressAt  time.Time // when the assignee last showed progress
+	dueSince    time.Time // since when a base backup is due and no node can take it
+	neededSince time.Time // since when one is due, however many attempts have failed
+	failedAt    map[cluster.Incarnation]time.Time
+	excused     bool // the last job failed, and is not in failedAt
+	failures    int  // of jobs in a row
+	again       bool // its backup has damaged pages, and another node takes one at once
 
 	answered int    // the value of requested when the last requested job ended
 	failure  string // why that job's backup cannot be restored
@@ -144,7 +145,7 @@ func (a *Archiver) concludeJob(sched *baseScheduler, state ClusterState) {
 		sched.failedAt[sched.assignee] = time.Now()
 	}
 	if sched.failures++; !failed {
-		sched.failures = 0
+		sched.failures, sched.neededSince = 0, time.Time{}
 	}
 	damaged := strings.HasPrefix(path.Base(sched.damaged), baseID("", time.UnixMilli(sched.job)))
 	sched.again = damaged && (chooseStandby(time.Now(), state.Standbys, sched.failedAt) != 0 || !state.Damaged && sched.assignee != state.Self)
@@ -155,7 +156,15 @@ func (a *Archiver) concludeJob(sched *baseScheduler, state ClusterState) {
 }
 
 func (a *Archiver) assignIfDue(sched *baseScheduler, state ClusterState, now time.Time) {
-	why := baseBackupDue(now, a.Daily, sched.bases, sched.gap, sched.keyUsed.Since)
+	a.mu.Lock()
+	sent := a.status.Sent
+	a.mu.Unlock()
+	usual := a.cadence()
+	usual.onChange = usual.onChange && (sched.lastTest.Error == "" || a.NoTrial) // only a base backup repeats the test
+	why := cmp.Or(replacementDue(now, sched.bases, sched.gap, sched.keyUsed.Since), usual.due(now, sched.bases, sent, sched.repo.Segment))
+	if sched.neededSince = cmp.Or(sched.neededSince, now); why == "" {
+		sched.neededSince = time.Time{}
+	}
 	if sched.lostFile != "" {
 		why = "the last one has lost " + sched.lostFile
 	}
@@ -268,11 +277,17 @@ func (a *Archiver) reportSchedule(sched *baseScheduler, err error) {
 		switch {
 		case len(sched.bases) == 0 && (len(sched.failedAt) > 0 || time.Since(sched.began) > maxBaseAge):
 			t.noBase = "the first base backup could not be taken, so nothing can be restored yet"
-		case len(sched.bases) > 0 && time.Since(sched.bases[len(sched.bases)-1].Began) > maxBaseAge:
+		case len(sched.bases) > 0 && sched.isOverdue(time.Now(), a.cadence()):
 			t.oldBase = "the newest base backup is from " +
 				sched.bases[len(sched.bases)-1].Began.Format(time.RFC3339) + ", and no newer one could be taken"
 		}
 	})
+}
+
+// isOverdue reports whether the newest base backup should long have had a successor.
+func (sched *baseScheduler) isOverdue(now time.Time, c cadence) bool {
+	age := now.Sub(sched.bases[len(sched.bases)-1].Began)
+	return age > c.interval()+baseGrace || age > maxBaseAge && now.Sub(cmp.Or(sched.neededSince, now)) > baseGrace
 }
 
 func (a *Archiver) reportRestoreTest(au *auditor, out *cluster.Archive, t *problems) {
@@ -280,7 +295,7 @@ func (a *Archiver) reportRestoreTest(au *auditor, out *cluster.Archive, t *probl
 	t.testFailed, t.testOverdue, out.TrialSkipped = test.failureProblem(), "", ""
 	if !a.NoTrial {
 		if out.TrialSkipped = test.Skipped; t.testFailed == "" && len(au.bases) > 0 {
-			t.testOverdue = test.overdueProblem(time.Now(), au.repo.Began)
+			t.testOverdue = test.overdueProblem(time.Now(), au.repo.Began, a.cadence())
 		}
 	}
 	out.TrialOverdue, out.Tried, out.TriedS = t.testFailed != "" || t.testOverdue != "", 0, 0
@@ -289,21 +304,16 @@ func (a *Archiver) reportRestoreTest(au *auditor, out *cluster.Archive, t *probl
 	}
 }
 
-// baseInterval runs from start to start, so that base backups keep their time of day.
-const baseInterval = 24 * time.Hour
-
-// baseBackupDue returns why a base backup is due, or "". gap is the start of the first missing segment that the newest
-// backup needs, which may be the segment it begins in.
-func baseBackupDue(now time.Time, daily DailyTime, bases []BaseBackup, gap cluster.LSN, keySince time.Time) string {
+// replacementDue returns why the newest base backup will not do, or "". gap is the start of the first missing segment that
+// it needs, which may be the segment it begins in.
+func replacementDue(now time.Time, bases []BaseBackup, gap cluster.LSN, keySince time.Time) string {
 	if len(bases) == 0 {
-		return "there is none yet"
+		return ""
 	}
 	last := bases[len(bases)-1]
 	switch {
 	case gap != 0:
 		return "WAL is missing after the last one"
-	case !now.Before(daily.after(last.Began)):
-		return "the daily one is due"
 	case last.Began.Before(keySince) && now.After(keySince):
 		return "the encryption key has changed"
 	case last.isFutureDated(now):

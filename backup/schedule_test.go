@@ -104,7 +104,7 @@ func TestBaseBackupDue(t *testing.T) {
 		{"WAL is missing behind the last", basesFromDaysAgo(3, 0), 101 * tinySegment, true},
 		{"the file is missing in which the last begins", basesFromDaysAgo(3, 0), 100 * tinySegment, true},
 	} {
-		if why := baseBackupDue(noon, DailyTime{}, c.bases, c.hole, time.Time{}); (why != "") != c.want {
+		if why := replacementDue(noon, c.bases, c.hole, time.Time{}) + (cadence{}).due(noon, c.bases, 1<<40, tinySegment); (why != "") != c.want {
 			t.Errorf("%s: %q", c.what, why)
 		}
 	}
@@ -214,7 +214,7 @@ func TestInterruptedBackupIsRepeated(t *testing.T) {
 	for want, bases := range map[time.Duration][]BaseBackup{2 * urgentWait: nil, standbyWait: {{Began: time.Now().Add(-maxBaseAge)}}} {
 		a, now := newIdleArchiver(t), time.Now()
 		sched := &baseScheduler{job: now.UnixMilli(), assignee: 2, failedAt: map[cluster.Incarnation]time.Time{}}
-		sched.bases = bases
+		sched.bases, sched.repo = bases, &Repository{}
 		a.concludeJob(sched, state)
 		for _, after := range []time.Duration{0, want, want + time.Second} {
 			if a.assignIfDue(sched, state, now.Add(after)); (sched.assignee == state.Self) != (after > want) {

@@ -47,6 +47,9 @@ func (q Search) Find(ctx context.Context, m RecoveryTarget) (Found, error) {
 	if now := time.Now(); m.Time.After(now) {
 		return Found{}, fmt.Errorf("%s is in the future: it is %s now", m, now.UTC().Format(time.RFC3339))
 	}
+	if m.Month != "" {
+		return q.findMonthly(ctx, m)
+	}
 	repo, err := chooseRepository(ctx, q.Bucket, m, q.Cluster)
 	if err != nil {
 		return Found{}, err

@@ -31,6 +31,7 @@ type ClusterState struct {
 	Claiming bool     // every node supports claims
 	Claims   []string // the claim tokens committed through raft
 
+	MayUndo   bool // the cluster may still return to an earlier repository
 	PaddedWAL bool // a node may run a release that cannot read the pieces of a segment
 
 	SawWriter string // the last cluster.Archive.Writes that PID 1 has seen since its start
@@ -67,6 +68,9 @@ type StandbyInfo struct {
 	Volume   cluster.Volume
 	Name     cluster.NodeName
 	Key      string // see cluster.Archive
+
+	KeepMonthly int // see Setup
+	KeepEarlier time.Duration
 }
 
 // shipperKey is the cluster, timeline, role and folder that a WAL shipper serves.

@@ -58,10 +58,12 @@ func (a *Archiver) updateStatus(change func(*cluster.Archive, *problems)) {
 // holds a.mu.
 func (a *Archiver) publishLocked() {
 	a.status.KeepS = int64(a.Keep.Seconds())
+	a.status.KeepMonthly, a.status.KeepEarlierS = a.KeepMonthly, int64(a.KeepEarlier.Seconds())
 	now := nodeStatus(a.status)
 	if a.state.Primary {
 		a.status = a.status.WithProblems(a.problemsLocked())
 		a.status.AgeS = int64(time.Since(a.caughtUpAt).Seconds())
+		a.status.MaxAgeS = int64((a.cadence().interval() + baseGrace).Seconds())
 		a.status.Blocked = cmp.Or(a.problems.walError, a.problems.listError)
 		now = a.status
 	}
@@ -74,7 +76,7 @@ func (a *Archiver) publishLocked() {
 // nodeStatus returns the fields that every node reports about its own work.
 func nodeStatus(s cluster.Archive) cluster.Archive {
 	return cluster.Archive{Oldest: s.Oldest, KeepS: s.KeepS, Made: s.Made, Failed: s.Failed, Doing: s.Doing,
-		Awaits: s.Awaits, Volume: s.Volume, Key: s.Key, Inquiry: s.Inquiry}
+		Awaits: s.Awaits, Volume: s.Volume, Key: s.Key, Inquiry: s.Inquiry, KeepMonthly: s.KeepMonthly, KeepEarlierS: s.KeepEarlierS}
 }
 
 // withBucketStatus returns s with the fields of other that describe the bucket. They stay valid across a failover.

@@ -85,7 +85,7 @@ func TestStatusSurvivesFailovers(t *testing.T) {
 			time.Sleep(10 * time.Second) // the election
 			a.SetState(ClusterState{Cluster: id, Primary: true, Timeline: cluster.Timeline(2*timeline + 2), End: 1 << 30})
 			time.Sleep(20 * time.Second)
-			if got := reported(); got != (cluster.Archive{AgeS: age + 30, Last: base, Key: noKey}) {
+			if got := reported(); got != (cluster.Archive{AgeS: age + 30, Last: base, MaxAgeS: 36 * 3600, Key: noKey}) {
 				t.Errorf("30 s after a reported lag of %d s: %+v", age, got)
 			}
 			a.updateStatus(func(out *cluster.Archive, tr *problems) { out.Sent, tr.walArchiving = 9, "of this term" })

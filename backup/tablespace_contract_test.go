@@ -127,14 +127,14 @@ func TestContractTablespaceDuringBackup(t *testing.T) {
 		space := filepath.Join(l.Dir, "late")
 		must(os.Mkdir(space, 0o700))
 		base := BaseBackup{ID: "during", Node: "p", Began: time.Now().UTC()}
-		to := hookedUploader{&uploader{ctx: t.Context(), repo: repo, base: &base, progress: func(int64, int64) {}}, func() {
+		to := hookedUploader{repo.newUploader(t.Context(), &base, nil, func(int64, int64) {}), func() {
 			pgtest.Query(t, p.Conn(), "create tablespace late location '"+space+"'")
 		}}
 		base.Start, base.End, base.Libraries, err = basebackup.Run(t.Context(), a.clusterState.Server, false, to)
 		must(err)
 		p.One("create table t (n serial, what text) tablespace late; insert into t (what) values ('first'); select 1")
 		a.ship(t)
-		must(repo.commitBaseBackup(t.Context(), &base, nil, archivedIn(a.clusterState.lineage(repo)), func(int64) {}))
+		must(repo.commitBaseBackup(t.Context(), &base, nil, archivedIn(a.clusterState.lineage(repo))))
 		if point, err := PlanRestore(t.Context(), b, RecoveryTarget{}); err != nil || point.Base.ID != base.ID {
 			t.Fatalf("another base backup would be restored: %+v, %v", point, err)
 		}

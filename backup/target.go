@@ -18,7 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// RecoveryTarget is the parsed value of PGQUORUM_RESTORE, or of --at. Without Time, LSN and Point it is the end of the archive.
+// RecoveryTarget is the parsed value of PGQUORUM_RESTORE, or of --at. Without Time, LSN, Point and Month it is the end of the archive.
 type RecoveryTarget struct {
 	Line string // repository ID; empty: the time decides
 	Time time.Time
@@ -27,6 +27,7 @@ type RecoveryTarget struct {
 
 	LSN   cluster.LSN // the records that begin before it are replayed
 	Point string      // the newest restore point of this name
+	Month string      // the monthly backup of this month, such as 2026-12
 }
 
 // timeLayouts are the timestamp formats of RFC 3339, Postgres and pgquorum status, with spaces removed.
@@ -39,7 +40,7 @@ const pointPrefix = "point:"
 
 var agoPattern = regexp.MustCompile(`^(?:(\d{1,4})d)?(\d[\d.hms]*)? +ago$`)
 
-// ParseRecoveryTarget parses latest, partial, a timestamp, "10m ago", an LSN or point:NAME, optionally after a repository
+// ParseRecoveryTarget parses latest, partial, a timestamp, "10m ago", an LSN, point:NAME or monthly:2026-12, optionally after a repository
 // ID, as in 3f9a2c1b-18@latest.
 func ParseRecoveryTarget(text string) (RecoveryTarget, error) { return parseTarget(text, time.Now()) }
 
@@ -52,6 +53,13 @@ func parseTarget(text string, now time.Time) (m RecoveryTarget, err error) {
 	}
 	if name, ok := strings.CutPrefix(text, pointPrefix); ok && name != "" {
 		m.Point = name
+		return m, nil
+	}
+	if month, ok := strings.CutPrefix(strings.ToLower(text), monthlyPrefix); ok {
+		if _, err := time.Parse(monthLayout, month); err != nil {
+			return m, errors.New("must name a year and a month, such as monthly:2026-12: pgquorum backups lists them")
+		}
+		m.Month = month
 		return m, nil
 	}
 	if lsn, err := cluster.ParseLSN(text); err == nil && lsn != 0 {
@@ -94,6 +102,8 @@ func (m RecoveryTarget) String() string {
 		text = "partial"
 	case m.Point != "":
 		text = pointPrefix + m.Point
+	case m.Month != "":
+		text = monthlyPrefix + m.Month
 	case m.LSN != 0:
 		text = m.LSN.String()
 	case !m.Time.IsZero():
@@ -106,7 +116,9 @@ func (m RecoveryTarget) String() string {
 }
 
 // isEnd reports whether the target is where the WAL ends.
-func (m RecoveryTarget) isEnd() bool { return m.Time.IsZero() && m.LSN == 0 && m.Point == "" }
+func (m RecoveryTarget) isEnd() bool {
+	return m.Time.IsZero() && m.LSN == 0 && m.Point == "" && m.Month == ""
+}
 
 // targetSettings returns the recovery_target settings for a point-in-time recovery (PROTOCOL 19.9), and where
 // recovery will end at the latest.

@@ -5,6 +5,7 @@ package backup
 import (
 	"context"
 	"errors"
+	"hash/maphash"
 	"io"
 	"sync/atomic"
 	"time"
@@ -12,18 +13,21 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 )
 
 var runBaseBackup = basebackup.Run // tests on a virtual clock replace it
 
-// uploadBaseBackup runs BASE_BACKUP and streams the result to the bucket.
+// uploadBaseBackup runs BASE_BACKUP and verifies the result while it streams to the bucket.
 func (repo *Repository) uploadBaseBackup(ctx context.Context, node string, from basebackup.Server, at time.Time, check *pageCheck, progress func(done, total int64)) (BaseBackup, error) {
 	b := BaseBackup{ID: baseID(node, at), Node: node, Began: at.UTC(), Line: repo.Facts, Key: currentKey(repo.bucket)}
-	t := &uploader{ctx: bucket.WithLongRetry(ctx), repo: repo, base: &b, progress: progress, checked: check != nil}
+	t := repo.newUploader(ctx, &b, check, progress)
 	var err error
 	b.Start, b.End, b.Libraries, err = runBaseBackup(ctx, from, false, t)
-	b.Stored = t.stored.Load()
+	if b.Stored = t.stored.Load(); err == nil && !t.files.done {
+		err = errors.New("the server sent a base backup without a manifest")
+	}
 	return b, err
 }
 
@@ -34,21 +38,30 @@ type uploader struct {
 	base     *BaseBackup
 	progress func(done, total int64)
 	estimate int64
-	checked  bool // its pages will be
+	pages    *pageCheck
+	files    streamCheck
 	stored   atomic.Int64
 }
+
+func (repo *Repository) newUploader(ctx context.Context, b *BaseBackup, pages *pageCheck, progress func(done, total int64)) *uploader {
+	return &uploader{ctx: bucket.WithLongRetry(ctx), repo: repo, base: b, progress: progress, pages: pages, files: streamCheck{seed: maphash.MakeSeed()}}
+}
+
+func (t *uploader) Start(at cluster.Position) { t.base.Start = at }
 
 func (t *uploader) Archive(a basebackup.Archive) (io.WriteCloser, error) {
 	t.base.Archives = append(t.base.Archives, Archive{Name: a.Name, Path: a.Path})
 	current := &t.base.Archives[len(t.base.Archives)-1]
-	return t.newFile(func() (string, int64) {
+	described, visit := *current, t.pages.visitor(*t.base)
+	check := func(r io.Reader) error { return t.files.readArchive(described, r, visit) }
+	return t.newFile(check, func() (string, int64) {
 		current.Parts++
 		return t.repo.tarKey(t.base.ID, current.Name, current.Parts-1), maxTarObjectSize
 	})
 }
 
 func (t *uploader) Manifest() (io.WriteCloser, error) {
-	return t.newFile(func() (string, int64) { return t.repo.baseKey(t.base.ID, manifestFile), 1 << 62 })
+	return t.newFile(t.files.readManifest, func() (string, int64) { return t.repo.baseKey(t.base.ID, manifestFile), 1 << 62 })
 }
 
 func (t *uploader) Progress(bytes int64) {
@@ -56,14 +69,17 @@ func (t *uploader) Progress(bytes int64) {
 	t.progress(bytes, t.estimate)
 }
 
-func (t *uploader) ChecksPages() bool { return t.checked }
+func (t *uploader) ChecksPages() bool { return t.pages != nil }
 
 func (t *uploader) Estimate(bytes int64) { t.estimate = bytes }
 
-func (t *uploader) newFile(next func() (key string, limit int64)) (io.WriteCloser, error) {
+func (t *uploader) newFile(check func(io.Reader) error, next func() (key string, limit int64)) (io.WriteCloser, error) {
 	s := &splitWriter{uploader: t, next: next}
 	z, err := newParallelEncoder(s)
-	return &compressedFile{z, s}, err
+	if err != nil {
+		return nil, err
+	}
+	return newTap(&compressedFile{z, s}, check), nil
 }
 
 // compressedFile compresses one file of a base backup into one or more objects.
@@ -89,7 +105,7 @@ func (s *splitWriter) Write(b []byte) (int, error) {
 		out, in := io.Pipe()
 		s.pipe, s.remaining, s.done = in, limit, make(chan error, 1)
 		go func() {
-			err := s.repo.bucket.Put(s.ctx, key, out, bucket.Options{Private: true})
+			err := s.repo.bucket.Put(s.ctx, key, out, bucket.Options{Private: true, Confirm: true})
 			_ = out.CloseWithError(errors.Join(err, io.ErrClosedPipe)) // Write fails from now on
 			s.done <- err
 		}()

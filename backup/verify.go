@@ -109,19 +109,23 @@ func (f manifestEntry) verify(a Archive, h *tar.Header, body io.Reader, visit ta
 	if f.Path != a.pathOf(h) || f.Algorithm != "CRC32C" {
 		return fmt.Errorf("the manifest has %q here, with a checksum of %q", f.Path, f.Algorithm)
 	}
+	got, err := describeFile(a, h, body, visit)
+	if err == nil && (got.Size != f.Size || got.Checksum != f.Checksum) {
+		err = fmt.Errorf("%d bytes with the checksum %s, and the manifest has %d and %s", got.Size, got.Checksum, f.Size, f.Checksum)
+	}
+	return err
+}
+
+// describeFile visits a file, and returns the entry that the manifest should have for it.
+func describeFile(a Archive, h *tar.Header, body io.Reader, visit tarVisitor) (manifestEntry, error) {
 	sum := crc32.New(castagnoli)
 	both := io.TeeReader(body, sum)
-	if err := visit(a, h, both); err != nil {
-		return err
+	err := visit(a, h, both)
+	if err == nil {
+		_, err = io.Copy(io.Discard, both)
 	}
-	if _, err := io.Copy(io.Discard, both); err != nil {
-		return err
-	}
-	got := hex.EncodeToString(binary.LittleEndian.AppendUint32(nil, sum.Sum32())) // as Postgres writes it
-	if h.Size != f.Size || got != f.Checksum {
-		return fmt.Errorf("%d bytes with the checksum %s, and the manifest has %d and %s", h.Size, got, f.Size, f.Checksum)
-	}
-	return nil
+	text := hex.EncodeToString(binary.LittleEndian.AppendUint32(nil, sum.Sum32())) // as Postgres writes it
+	return manifestEntry{Path: a.pathOf(h), Size: h.Size, Algorithm: "CRC32C", Checksum: text}, err
 }
 
 func (f *manifestEntry) decode(d *json.Decoder) error {
@@ -199,11 +203,8 @@ func (p *multiObjectReader) Close() error {
 // walWait waits until the WAL of a base backup should be archived, and returns the lineage to look for it in.
 type walWait func() (lineage, error)
 
-// verifyBaseBackup reads a base backup as a restore would, and checks that its WAL is archived.
-func (repo *Repository) verifyBaseBackup(ctx context.Context, b BaseBackup, check *pageCheck, archived walWait, progress func(bytes int64)) error {
-	if err := repo.walkBaseBackup(ctx, b, progress, check.visitor(b)); err != nil {
-		return err
-	}
+// requireObjects checks that the bucket lists the files of a base backup, and its WAL.
+func (repo *Repository) requireObjects(ctx context.Context, b BaseBackup, archived walWait) error {
 	lin, err := archived()
 	if err != nil {
 		return err
@@ -212,8 +213,8 @@ func (repo *Repository) verifyBaseBackup(ctx context.Context, b BaseBackup, chec
 	if err != nil {
 		return err
 	}
-	if name := l.inventory(lin, nil).missingBetween(b.Start.LSN, b.End.LSN); name != "" {
-		return fmt.Errorf("base backup %s: its WAL file %s is not in %s", b.ID, name, repo.bucket)
+	if key := l.inventory(lin, nil).lacks(b); key != "" {
+		return fmt.Errorf("base backup %s needs the object %s, which is not in %s", b.ID, key, repo.bucket)
 	}
 	return nil
 }

@@ -89,6 +89,7 @@ type Archive struct {
 	Order    int64       `json:"order,omitempty"`     // number of the latest base backup request
 	Maker    Incarnation `json:"maker,omitempty"`     // the node that is to take that backup
 	Last     *BaseBackup `json:"last,omitempty"`      // the newest base backup; nil: none, or unknown
+	MaxAgeS  int64       `json:"max_age_s,omitempty"` // the age at which that is overdue; zero: 36 hours
 	Since    int64       `json:"since,omitempty"`     // start of the point-in-time recovery window
 	Asked    int         `json:"asked,omitempty"`     // number of base backups that operators have requested
 	Tried    int64       `json:"tried,omitempty"`     // time of the last restore test
@@ -119,6 +120,9 @@ type Archive struct {
 	Awaits  LSN    `json:"awaits,omitempty"`  // its base backup needs the WAL before this in the archive
 	Doing   string `json:"doing,omitempty"`   // current activity, human-readable
 	Trouble string `json:"trouble,omitempty"` // the first serious one of Problems
+
+	KeepMonthly  int   `json:"keep_monthly,omitempty"`   // its number of monthly backups
+	KeepEarlierS int64 `json:"keep_earlier_s,omitempty"` // its retention of earlier folders; zero: for good
 
 	Problems *Problems `json:"problems,omitempty"` // a pointer, which keeps Archive comparable; the list is never changed
 

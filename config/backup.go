@@ -46,6 +46,11 @@ func (p *parser) parseBackupOff() {
 func (p *parser) validateBackup() {
 	p.parseBackupOff()
 	p.requireDurationRange("PGQUORUM_BACKUP_KEEP", p.cfg.BackupKeep, 24*time.Hour, 10*366*24*time.Hour)
+	p.requireOneOf("PGQUORUM_BACKUP_SCHEDULE", p.cfg.BackupSchedule, "daily", "change")
+	p.requireIntRange("PGQUORUM_BACKUP_KEEP_MONTHLY", p.cfg.BackupKeepMonthly, 0, 1200)
+	if p.cfg.BackupKeepEarlier != 0 {
+		p.requireDurationRange("PGQUORUM_BACKUP_KEEP_EARLIER", p.cfg.BackupKeepEarlier, 24*time.Hour, 10*366*24*time.Hour)
+	}
 	if p.cfg.Restore != "" && p.cfg.Backup == "" && p.cfg.RestoreFrom == "" && !p.hasProblem(backupVar) {
 		p.fail("PGQUORUM_RESTORE", "set PGQUORUM_BACKUP, or PGQUORUM_RESTORE_FROM for backups that this cluster is not to continue", "is set, but no backup location is")
 	}

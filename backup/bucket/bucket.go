@@ -28,6 +28,7 @@ type Options struct {
 	Size int64  // the exact length, or 0 if not known
 
 	Private bool  // encrypt it, if the bucket has a key
+	Confirm bool  // fail unless the store then shows the object at its full size
 	Turn    *Turn // the object does not appear before those of earlier turns
 }
 

@@ -121,6 +121,9 @@ func (e encrypted) Put(ctx context.Context, key string, r io.Reader, o Options) 
 		}
 		o.Size = 0
 	}
+	if o.Confirm {
+		return putConfirmed(ctx, e.Bucket, key, r, o)
+	}
 	return e.Bucket.Put(ctx, key, r, o)
 }
 

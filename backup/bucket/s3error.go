@@ -148,6 +148,8 @@ func isRetryable(err error) bool {
 		switch e.Code {
 		case "RequestTimeout", "IncompleteBody", "ConditionalRequestConflict", "OperationAborted":
 			return true
+		case "BadDigest", "XAmzContentSHA256Mismatch": // the payload was altered on its way
+			return true
 		}
 		return e.status >= 500 && e.status != http.StatusNotImplemented ||
 			e.status == http.StatusTooManyRequests || e.status == http.StatusRequestTimeout

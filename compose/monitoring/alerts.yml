@@ -140,11 +140,11 @@ groups:
           description: "`pgquorum status` shows why. To turn backups off, set PGQUORUM_BACKUP=off on all nodes."
           runbook: docs/guides/troubleshooting.md#pgquorumbackupsstopped
       - alert: PgquorumBaseBackupOld
-        expr: time() - max by (cluster) (pgquorum_backup_last_timestamp_seconds) > 36 * 3600
+        expr: time() - max by (cluster) (pgquorum_backup_last_timestamp_seconds) > 36 * 3600 unless time() < max by (cluster) (pgquorum_backup_last_timestamp_seconds + pgquorum_backup_max_age_seconds)
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "No base backup was taken in the last 36 hours."
+          summary: "A base backup is more than 12 hours overdue."
           description: "`pgquorum backup --wait` takes one, or reports why it cannot."
           runbook: docs/guides/troubleshooting.md#pgquorumbasebackupold
       - alert: PgquorumTrialRestoreOverdue
@@ -152,7 +152,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "The last restore test failed, or none ran for 9 days."
+          summary: "The last restore test failed, or the next is overdue."
           description: "`pgquorum status` shows why. `pgquorum backup --wait` tries again."
           runbook: docs/guides/troubleshooting.md#pgquorumtrialrestoreoverdue
       - alert: PgquorumPaused

@@ -180,7 +180,7 @@ func measureBaseBackup(ctx context.Context, s *harness.S3Store, t *testing.T, c 
 			copied = o.Modified
 		}
 	}
-	t.Logf("%d MB of data: copied in %.0f s, read back in %.0f s more; %d MB in the bucket; the archive's process at most %d MB and %.1f s of CPU, PID 1 at most %d MB",
+	t.Logf("%d MB of data: copied in %.0f s, complete in %.0f s more; %d MB in the bucket; the archive's process at most %d MB and %.1f s of CPU, PID 1 at most %d MB",
 		b.Bytes>>20, copied.Sub(b.Began).Seconds(), b.Ended.Sub(copied).Seconds(), b.Stored>>20, archive.peakRSS(t), float64(after-before)/100, own.peakRSS(t)) // Linux has 100 ticks a second
 	return b
 }

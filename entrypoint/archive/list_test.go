@@ -45,10 +45,10 @@ func TestBackupsJSON(t *testing.T) {
 	}
 	const bases = `"base_backups":[{"id":"b","node":"pg2","began":"2026-01-02T03:00:00Z","bytes":900,"stored_bytes":300}]`
 	want := `{"locations":[{"address":"file://` + dir + `","lines":[` +
-		`{"id":"a","cluster":"shop","postgres":18,"since":"2026-01-01T00:00:01Z","restorable_from":"2026-01-02T03:01:01Z","restorable_to":"2026-01-02T09:00:00Z",` + bases + `},` +
-		`{"id":"b","cluster":"shop","postgres":18,"since":"2026-01-01T00:00:02Z","missing_object":"b/wal/000000010000000000000001.zst",` + bases + `},` +
-		`{"id":"c","cluster":"shop","postgres":18,"since":"2026-01-01T00:00:03Z","base_backups":[]}]},` +
-		`{"address":"file://` + empty + `","lines":[]}]}`
+		`{"id":"a","cluster":"shop","postgres":18,"since":"2026-01-01T00:00:01Z","restorable_from":"2026-01-02T03:01:01Z","restorable_to":"2026-01-02T09:00:00Z","stored_bytes":189,"stored_wal_bytes":1,` + bases + `},` +
+		`{"id":"b","cluster":"shop","postgres":18,"since":"2026-01-01T00:00:02Z","missing_object":"b/wal/000000010000000000000001.zst","stored_bytes":189,"stored_wal_bytes":1,` + bases + `},` +
+		`{"id":"c","cluster":"shop","postgres":18,"since":"2026-01-01T00:00:03Z","stored_bytes":0,"stored_wal_bytes":0,"base_backups":[]}],"stored_bytes":378},` +
+		`{"address":"file://` + empty + `","lines":[],"stored_bytes":0}]}`
 	if got.String() != want {
 		t.Errorf(" got %s\nwant %s", &got, want)
 	}

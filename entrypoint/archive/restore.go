@@ -118,7 +118,7 @@ func planRestore(ctx context.Context, cfg *config.Config, dir string) (*backup.R
 	if err != nil {
 		return nil, err
 	}
-	if m.LSN == 0 && m.Point == "" {
+	if m.LSN == 0 && m.Point == "" && m.Month == "" {
 		return backup.PlanRestore(ctx, b, m)
 	}
 	found, err := backup.Search{Bucket: b, Spool: filepath.Join(dir, "pgquorum_restore")}.Find(ctx, m)

@@ -43,6 +43,7 @@ func ClusterState(v *view.View, server basebackup.Server) backup.ClusterState {
 			c.Failed, c.Volume, c.Name, c.Key = st.Archive.Failed, st.Archive.Volume, m.Name, st.Archive.Key
 			c.Damaged = st.Damaged()
 			c.Keep = time.Duration(st.Archive.KeepS) * time.Second
+			c.KeepMonthly, c.KeepEarlier = st.Archive.KeepMonthly, time.Duration(st.Archive.KeepEarlierS)*time.Second
 			s.Awaited = max(s.Awaited, st.Archive.Awaits)
 		}
 		s.Standbys = append(s.Standbys, c)
@@ -73,7 +74,7 @@ func FinalClusterState(st *cluster.State, self cluster.Incarnation) backup.Clust
 
 func setClaims(s *backup.ClusterState, st *cluster.State) {
 	s.Epoch, s.Folder, s.Claiming = st.Epoch().Epoch, st.ArchiveFolder, st.Level >= cluster.LevelClaims
-	s.PaddedWAL = st.Level < cluster.LevelPieces
+	s.PaddedWAL, s.MayUndo = st.Level < cluster.LevelPieces, st.WayBack != nil
 	for _, c := range st.Claims {
 		s.Claims = append(s.Claims, c.Token)
 	}

@@ -184,6 +184,7 @@ func (k *Supervisor) spawn() (*proc.Child, *os.File, error) {
 			DataDir: pg.DataDir, TrialDir: filepath.Join(pg.StateDir, "trial"),
 			CopyFile: filepath.Join(pg.StateDir, "backups-refused"), Program: program,
 			VolumeFile: filepath.Join(pg.StateDir, "backups-volume"), NoTrial: !cfg.BackupTrial, StoreFile: k.StoreFile,
+			KeepMonthly: cfg.BackupKeepMonthly, KeepEarlier: cfg.BackupKeepEarlier, OnChange: cfg.BackupSchedule == "change",
 		},
 		StateDir: pg.StateDir, BinDir: pg.BinDir, Major: k.Major, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat,
 		EndLimit: k.finalArchiveTimeout(), DailyTime: cfg.BackupTime,

@@ -48,6 +48,11 @@ type Estimator interface {
 	Estimate(bytes int64)
 }
 
+// Starter is a Sink that wants to know where recovery will start, before the first archive.
+type Starter interface {
+	Start(at cluster.Position)
+}
+
 // PageChecker is a Sink that may check the pages itself. A wrong checksum then does not end the backup.
 type PageChecker interface {
 	ChecksPages() bool
@@ -147,6 +152,9 @@ func (r *responseReader) handleMessage(m pgproto3.BackendMessage) (done bool, er
 			return false, nil
 		}
 		p, err := parsePosition(m.Values)
+		if to, wanted := r.to.(Starter); wanted && len(r.positions) == 0 {
+			to.Start(p)
+		}
 		r.positions = append(r.positions, p)
 		return false, err
 	case *pgproto3.CopyData:

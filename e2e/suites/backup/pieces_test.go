@@ -44,13 +44,13 @@ func TestPieces(t *testing.T) {
 	}
 	_, err := tc.Compose(tc.Ctx, "kill")
 	tc.Must(err)
-	requireNotes(tc, startRestore(s, tc, "latest"), notes[2])
+	requireNotes(tc, startRestore(t, s, tc.Image, "latest"), notes[2])
 	var copied string
 	restoreByHand(s, tc, folder, notes[2], func(dir string) { copied = dir; cutFinely(tc, filepath.Join(dir, folder)) })
 
 	tc.Must(s.Local.Delete(tc.Ctx, pieces[1].Key))
-	harness.WaitLog(t, startRestore(s, tc, "latest"), "lacks the object "+pieces[1].Key, 1)
-	requireNotes(tc, startRestore(s, tc, "partial"), notes[0])
+	harness.WaitLog(t, startRestore(t, s, tc.Image, "latest"), "lacks the object "+pieces[1].Key, 1)
+	requireNotes(tc, startRestore(t, s, tc.Image, "partial"), notes[0])
 	harness.WaitLog(t, harness.StartContainer(t, docker.Options{
 		Image: tc.Image, Env: []string{"LINE=" + folder, "BACKUP=*"}, Flags: []string{"-u", "postgres", "-v", copied + ":/backup", "--entrypoint", "bash"},
 		Args: []string{"-c", "rm $(ls /backup/$LINE/part/* | sed -n 9p)\n" + manual.Block(t, "restore-by-hand") + "\nsleep infinity"},
@@ -72,8 +72,8 @@ func waitPiece(s *harness.S3Store, tc *harness.Cluster, folder string) (last buc
 }
 
 // startRestore restores a target into a cluster of one node, which does not write to the store.
-func startRestore(s *harness.S3Store, tc *harness.Cluster, target string) docker.Container {
-	return harness.StartContainer(tc.T, docker.Options{Image: tc.Image, Flags: []string{"-h", "beside"}, Env: []string{
+func startRestore(t *testing.T, s *harness.S3Store, image, target string) docker.Container {
+	return harness.StartContainer(t, docker.Options{Image: image, Flags: []string{"-h", "beside"}, Env: []string{
 		"PGQUORUM_PEERS=beside", "PGQUORUM_SECRET=" + rand.Text() + rand.Text(), "POSTGRES_PASSWORD=unused", "PGQUORUM_ALLOW_EPHEMERAL=1",
 		"AWS_ACCESS_KEY_ID=" + harness.S3KeyID, "AWS_SECRET_ACCESS_KEY=" + harness.S3Secret, "PGQUORUM_RESTORE_FROM=" + s.Address, "PGQUORUM_RESTORE=" + target,
 	}})

@@ -115,7 +115,7 @@ var backupFindings = map[cluster.ProblemCode]finding{
 	cluster.ProblemBackupFailing:  {text: "Backups are failing."},
 	cluster.ProblemBackupUntested: {delay: overdueDelay, text: "The last restore test failed, or is overdue."},
 	cluster.ProblemBackupNone:     {delay: firstBaseDelay, text: "There is no base backup."},
-	cluster.ProblemBackupOld:      {delay: overdueDelay, text: "The last base backup is more than 36 hours old."},
+	cluster.ProblemBackupOld:      {delay: overdueDelay, text: "The last base backup is more than 36 hours old, and the next is overdue."},
 }
 
 func configCondition(m moment) condition {

@@ -70,6 +70,7 @@ func (p project) directory(dir, compose, own string) []file {
 	env := fmt.Sprintf("# The volumes are named after the project. With another name, the nodes start with empty ones.\n"+
 		"COMPOSE_PROJECT_NAME=%s\nPGQUORUM_IMAGE=%s\n"+
 		"# Gateways apply pg_hba.conf to each client's own address.\nPGQUORUM_GATEWAY_HBA=on\n"+
+		"# Once PGQUORUM_BACKUP is set, base backups follow the amount of change.\nPGQUORUM_BACKUP_SCHEDULE=change\n"+
 		"# Readers leave a standby whose data is older.\nPGQUORUM_GATEWAY_MAX_LAG=30s\n%s", p.name, p.image, own)
 	if p.podman {
 		env += "# After a reboot, Podman starts only containers with this policy. With Docker, delete the line.\nPGQUORUM_RESTART=always\n"
