@@ -42,7 +42,7 @@ func TestCadence(t *testing.T) {
 func TestOverdueOnChange(t *testing.T) {
 	for _, c := range []struct {
 		what         string
-		days         time.Duration
+		days         int
 		test         restoreTest
 		due, overdue bool
 	}{
@@ -54,7 +54,7 @@ func TestOverdueOnChange(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			a, repo, state := newSchedulingPrimary(t, time.Now().Add(-14*baseInterval))
 			a.OnChange = true
-			storeBase(t, repo, time.Now().Add(-c.days*baseInterval))
+			storeBase(t, repo, time.Now().AddDate(0, 0, -c.days))
 			repo.writeJSON(t.Context(), repo.restoreTestKey(), c.test, false)
 			var sched baseScheduler
 			for _, overdue := range []bool{c.overdue, c.due} {

@@ -9,7 +9,7 @@ import (
 
 // TestChainToTest: these base backups are named after their age in days, and each day has one segment (PROTOCOL 19.6).
 func TestChainToTest(t *testing.T) {
-	ago := func(days time.Duration) time.Time { return noon.Add(-days * baseInterval) }
+	ago := func(days int) time.Time { return noon.AddDate(0, 0, -days) }
 	for _, c := range []struct {
 		what   string
 		last   restoreTest

@@ -33,7 +33,7 @@ func TestEarlierFolders(t *testing.T) {
 	type folder struct {
 		id           string
 		system       cluster.SystemID
-		began, wrote time.Duration // days ago
+		began, wrote int // days ago
 		month, name  string
 	}
 	own := folder{"aaaaaaaa-18", 1, 40, 0, "2026-12", ""}
@@ -62,8 +62,8 @@ func TestEarlierFolders(t *testing.T) {
 		b := datedBucket{newMemBucket(), map[string]time.Time{}}
 		var all []*Repository
 		for _, f := range append([]folder{own}, c.others...) {
-			repo, _ := openOrCreateRepository(t.Context(), b, Facts{ID: f.id, Cluster: f.name, System: f.system, Segment: tinySegment, Began: noon.Add(-f.began * baseInterval)})
-			all, b.written[f.id], b.objects[repo.walKey("x")] = append(all, repo), noon.Add(-f.wrote*baseInterval), []byte{1}
+			repo, _ := openOrCreateRepository(t.Context(), b, Facts{ID: f.id, Cluster: f.name, System: f.system, Segment: tinySegment, Began: noon.AddDate(0, 0, -f.began)})
+			all, b.written[f.id], b.objects[repo.walKey("x")] = append(all, repo), noon.AddDate(0, 0, -f.wrote), []byte{1}
 			if f.month != "" {
 				b.objects[repo.monthlyKey(f.month)] = []byte("{}")
 			}
