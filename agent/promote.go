@@ -50,7 +50,7 @@ func (m *Machine) onElectionProposed(p cluster.Proposed) {
 		return
 	}
 	next, _ := cluster.Apply(m.st, m.applied+1, cluster.Command{Elect: &e})
-	if next.Phase == cluster.PhasePromoting && next.Primary() == m.opt.Self {
+	if next.Phase == cluster.PhasePromoting && next.Primary() == m.opt.Self && next.System == m.st.System { // other data gets another server
 		m.closeGate(m.settingsIn(next, false))
 	}
 }

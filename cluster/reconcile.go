@@ -233,11 +233,11 @@ func participationRules() []Rule[NodeView, NodeOutcome] {
 func foreignDataRules() []Rule[NodeView, NodeOutcome] {
 	return []Rule[NodeView, NodeOutcome]{
 		{
-			"R145", "20.7", "the cluster has changed its major version, and this node has that data directory beside its current one",
+			"R145", "20.7", "an upgrade, a restore or a rollback has replaced the data, and this node has that data directory beside its current one",
 			func(v *NodeView) bool {
 				return v.Beside != 0 && v.Beside == v.State.System && (v.Disk != DiskPresent || v.DiskSystem != v.Beside)
 			},
-			act(ActInstall, "switching to the data directory of the other major version"),
+			act(ActInstall, "switching to the other data directory"),
 		},
 		{
 			"R150", "9.11", "data of another cluster is never touched",

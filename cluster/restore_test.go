@@ -27,6 +27,7 @@ func TestElectRestored(t *testing.T) {
 		"no new data":                 func(s *State, c *Elect) { c.Upgrade.System = s.System },
 		"does not have all":           func(_ *State, c *Elect) { c.Reports[0].Position.LSN-- },
 		"no majority":                 func(_ *State, c *Elect) { c.Reports = c.Reports[1:2] },
+		"are used up":                 func(_ *State, c *Elect) { c.Reports[2].HighestTL = ^Timeline(0) },
 		"own fence":                   func(_ *State, c *Elect) { c.Wait = WaitOwnFence },
 	} {
 		s, c := begin(baseState(), CauseRestore, 2)
