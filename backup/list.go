@@ -151,7 +151,8 @@ func PrintCatalog(ctx context.Context, w io.Writer, b bucket.Bucket) error {
 	if len(c.Lines) > 1 {
 		which = "<id>@"
 	}
-	_, err = fmt.Fprintf(w, "\nTo restore, start the nodes with empty volumes and PGQUORUM_RESTORE=%slatest, "+
+	_, err = fmt.Fprintf(w, "\nTo go back, use pgquorum restore --at or pgquorum dump --at.\n"+
+		"For a lost cluster, start the nodes with empty volumes and PGQUORUM_RESTORE=%slatest, "+
 		"or a time in place of latest.\n", which)
 	return err
 }
