@@ -7,6 +7,8 @@ package harness
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
+	"encoding/pem"
 	"fmt"
 	"strconv"
 	"strings"
@@ -56,7 +58,7 @@ func (tc *Cluster) GoBackAndForth(settle func(context.Context) error) error {
 	tc.WaitForWrite()
 	at, node := time.Now(), tc.OtherNode(tc.PrimaryNode())
 	tc.WaitForWrite()
-	ca := tc.ExecOnPrimary("pgquorum ca")
+	ca := tc.caKey()
 	tc.Confirm(node, "pgquorum restore --at "+at.UTC().Format(time.RFC3339Nano))
 	started, err := strconv.ParseInt(tc.MustSQL(tc.PrimaryNode(), "SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000)::int8"), 10, 64)
 	if err = cmp.Or(err, settle(tc.Ctx)); err != nil {
@@ -77,7 +79,7 @@ func (tc *Cluster) GoBackAndForth(settle func(context.Context) error) error {
 	}
 	report, err := tc.Ledger.Verify(tc.Ctx, history)
 	if err = cmp.Or(err, report.Missing(), ErrorIf(len(report.Ghosts) > 0, "rows from after the target are there"),
-		ErrorIf(tc.ExecOnPrimary("pgquorum ca") != ca, "the certificate authority has changed")); err != nil {
+		ErrorIf(tc.caKey() != ca, "the certificate authority has changed")); err != nil {
 		return fmt.Errorf("after the restore: %w", err)
 	}
 	tc.Confirm(node, "pgquorum restore --undo")
@@ -85,4 +87,13 @@ func (tc *Cluster) GoBackAndForth(settle func(context.Context) error) error {
 	tc.WaitForWrite()
 	report, err = tc.Ledger.Verify(tc.Ctx, tc.Ledger.Snapshot())
 	return cmp.Or(err, report.Missing(), settle(tc.Ctx))
+}
+
+// caKey returns the public key that clients trust. The signature of its certificate differs between nodes.
+func (tc *Cluster) caKey() string {
+	block, _ := pem.Decode([]byte(tc.ExecOnPrimary("pgquorum ca")))
+	tc.Must(ErrorIf(block == nil, "pgquorum ca prints no certificate"))
+	ca, err := x509.ParseCertificate(block.Bytes)
+	tc.Must(err)
+	return string(ca.RawSubjectPublicKeyInfo)
 }

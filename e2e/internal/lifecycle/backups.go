@@ -210,5 +210,8 @@ func (w *world) RestoreCluster(ctx context.Context) error {
 func (w *world) RestoreTable(context.Context) error { return w.BringTableBack() }
 
 func (w *world) RestoreAndUndo(ctx context.Context) error {
-	return cmp.Or(w.GoBackAndForth(w.AllClaims), w.NoLoss(ctx))
+	if err := w.GoBackAndForth(w.AllClaims); err != nil {
+		return err
+	}
+	return w.NoLoss(ctx)
 }

@@ -73,7 +73,7 @@ func (w *writer) round() {
 		if w.hasBackups() {
 			w.line("replace cluster from backups\nwait claims")
 		}
-	case 2, 3:
+	case 8, 9:
 		if w.hasBackups() {
 			w.line("bring table back\ngo back and forth")
 		}

@@ -219,6 +219,39 @@ func TestRestoreNeedsSpace(t *testing.T) {
 	awaitNoLeftovers(tc)
 }
 
+// TestRestoreUndoneEarly: the old data comes back while its keeper still clones, also if the restored data is lost. A
+// transaction is prepared at the target.
+func TestRestoreUndoneEarly(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	tc := harness.StartIdleCluster(t, harness.Options{Env: harness.StartS3(t, "").Env(), Args: []string{"-c", "max_prepared_transactions=2"}})
+	awaitRestorable(tc)
+	tc.AddNote("a")
+	tc.MustSQL(tc.PrimaryNode(), "BEGIN; LOCK notes; INSERT INTO notes VALUES ('prepared'); PREPARE TRANSACTION 'x'")
+	at := " --at '" + clock(tc) + "'"
+	tc.MustSQL(tc.PrimaryNode(), "ROLLBACK PREPARED 'x'")
+	old := tc.AddNote("b")
+	tc.CheckOutput("pg1", 0, "pgquorum dump -a -t notes"+at, `stdin; a \.`)
+	for _, lost := range []bool{false, true} {
+		keeper := tc.PrimaryNode()
+		tc.MustExec(keeper, "pgquorum restore --may-lose-commits"+at+` &
+			until f=$(grep -lsx pg_basebackup /proc/[0-9]*/comm); [ "$f" ]; do :; done; kill -STOP $(echo "$f" | cut -d/ -f3) && wait $!`)
+		restorer := tc.PrimaryNode()
+		tc.MustSQL(restorer, "COMMIT PREPARED 'x'")
+		if got := tc.MustSQL(restorer, harness.ListNotes); got != "a prepared" {
+			t.Errorf("the restored data has %q", got)
+		}
+		if lost {
+			tc.KillNodes(restorer)
+			tc.WaitOutput(keeper, "pgquorum restore --undo", "To do it", 0) // Raft has a leader again
+		}
+		tc.MustExec(keeper, "pgquorum restore --undo --may-lose-commits")
+		tc.Must(tc.Up(tc.Ctx, tc.Nodes()...))
+		tc.AwaitRedundancy()
+		tc.WaitNotesOnAllNodes(old)
+		awaitNoLeftovers(tc)
+	}
+}
+
 // TestRestoreKilled kills containers as soon as the files of a step appear. All nodes must then have the old data, or the
 // restored data and the way back.
 func TestRestoreKilled(t *testing.T) {
