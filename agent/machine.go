@@ -304,6 +304,9 @@ func (m *Machine) newPhase() {
 	if m.tasks.inForeground(TaskUpgrade) { // the election continued without it
 		m.emit(Cancel{ID: m.tasks.foreground.ID})
 	}
+	if m.electing() && m.tasks.inForeground(TaskClone) && m.tasks.foreground.Keep { // a rollback needs this node's report, and the clone may hang
+		m.emit(Cancel{ID: m.tasks.foreground.ID})
+	}
 	m.leader.electionProgress = electionProgress{}
 	if m.node.upgraded != nil { // what counts now is decided by the next inspection of the data directory
 		m.node.requireInspection()

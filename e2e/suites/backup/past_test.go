@@ -230,11 +230,12 @@ func TestRestoreUndoneEarly(t *testing.T) {
 	at := " --at '" + clock(tc) + "'"
 	tc.MustSQL(tc.PrimaryNode(), "ROLLBACK PREPARED 'x'")
 	old := tc.AddNote("b")
+	tc.SwitchWAL() // no later timeline may begin in the segment of the PREPARE: see docs/limits.md
 	tc.CheckOutput("pg1", 0, "pgquorum dump -a -t notes"+at, `stdin; a \.`)
 	for _, lost := range []bool{false, true} {
 		keeper := tc.PrimaryNode()
 		tc.MustExec(keeper, "pgquorum restore --may-lose-commits"+at+` &
-			until f=$(grep -lsx pg_basebackup /proc/[0-9]*/comm); [ "$f" ]; do :; done; kill -STOP $(echo "$f" | cut -d/ -f3) && wait $!`)
+			until f=$(grep -lsx pg_basebackup /proc/[0-9]*/comm); [ "$f" ] || ((SECONDS > 180)); do :; done; kill -STOP $(echo "$f" | cut -d/ -f3) && wait $!`)
 		restorer := tc.PrimaryNode()
 		tc.MustSQL(restorer, "COMMIT PREPARED 'x'")
 		if got := tc.MustSQL(restorer, harness.ListNotes); got != "a prepared" {
