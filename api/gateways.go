@@ -93,6 +93,10 @@ func gatewayMetrics() []metric {
 			"pgquorum_gateway_pinned", []string{"gateway", "reason"}, "Sessions that a failover would end, by reason (" + strings.Join(view.PinLabels, ", ") + ").",
 			emitPinned, kindGauge,
 		},
+		{
+			"pgquorum_gateway_interrupted_commits_total", []string{"gateway", "outcome"}, "Commits whose server was lost before it answered, by what the client was told (committed, not committed, unknown).",
+			emitInterruptedCommits, kindCounter,
+		},
 	}
 }
 
@@ -127,6 +131,19 @@ func emitPinned(v *view.View, emit func(float64, ...string)) {
 	for _, g := range gateways(v) {
 		for _, why := range view.PinLabels {
 			sums[[2]string{g.Name, why}] += g.Pinned[why]
+		}
+	}
+	for of, sum := range sums {
+		emit(float64(sum), of[0], of[1])
+	}
+}
+
+// emitInterruptedCommits sums gateways that share a name, like perPort.
+func emitInterruptedCommits(v *view.View, emit func(float64, ...string)) {
+	sums := map[[2]string]int{}
+	for _, g := range v.Gateways {
+		for outcome, n := range map[string]int{"committed": g.Commits.Committed, "not committed": g.Commits.NotCommitted, "unknown": g.Commits.Unknown} {
+			sums[[2]string{sanitizeHostname(g.Name), outcome}] += n
 		}
 	}
 	for of, sum := range sums {

@@ -74,6 +74,8 @@ services:
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
       PGQUORUM_GATEWAY_HBA: ${PGQUORUM_GATEWAY_HBA:-}
       PGQUORUM_GATEWAY_MAX_LAG: ${PGQUORUM_GATEWAY_MAX_LAG:-}
+      PGQUORUM_GATEWAY_OUTCOMES: ${PGQUORUM_GATEWAY_OUTCOMES:-}
+      PGQUORUM_GATEWAY_LOGICAL_MARKERS: ${PGQUORUM_GATEWAY_LOGICAL_MARKERS:-}
     secrets: [{source: pgquorum_gateway_key, mode: 0400}]
     volumes: [{type: tmpfs, target: /var/lib/postgresql}] # prevents an anonymous volume
     # It starts as root to read the key, then drops all privileges.

@@ -11,7 +11,10 @@ import (
 const TLSRequire = "require"
 
 // gatewayVars are the variables that a gateway reads. It ignores the others, so that it can share a node's environment.
-var gatewayVars = []string{peersVar, gatewayKeyVar, "PGQUORUM_GATEWAY_HBA", "PGQUORUM_GATEWAY_MAX_LAG", "PGQUORUM_GATEWAY_TLS", "PGQUORUM_GATEWAY_WAIT", "PGQUORUM_RAFT_PORT", "PGQUORUM_LOG_LEVEL", "PGQUORUM_LOG_FORMAT"}
+var gatewayVars = []string{
+	peersVar, gatewayKeyVar, "PGQUORUM_GATEWAY_HBA", "PGQUORUM_GATEWAY_LOGICAL_MARKERS", "PGQUORUM_GATEWAY_MAX_LAG", "PGQUORUM_GATEWAY_OUTCOMES",
+	"PGQUORUM_GATEWAY_TLS", "PGQUORUM_GATEWAY_WAIT", "PGQUORUM_RAFT_PORT", "PGQUORUM_LOG_LEVEL", "PGQUORUM_LOG_FORMAT",
+}
 
 // ParseGateway is Parse for a gateway. Only the fields that a gateway needs are set.
 func ParseGateway(environ []string, readFile func(string) ([]byte, error)) (Config, []Warning, error) {

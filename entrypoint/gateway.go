@@ -94,6 +94,7 @@ func newGateway(o gatewayproc.ChildConfig, log *slog.Logger) (*gateway.Gateway, 
 		return nil, fmt.Errorf("read the hostname: %w", err)
 	}
 	return gateway.New(gateway.Options{
+		Outcomes: o.Outcomes, DecodableMarkers: o.DecodableMarkers,
 		Name: name, Nodes: o.Nodes, Wait: o.Wait, MaxLag: o.MaxLag, Log: log, TLSOnly: o.TLSOnly, HBA: o.HBA, TLS: func(n cluster.NodeName) *tls.Config { return id.ClientTLS(n) },
 	}), nil
 }
@@ -104,6 +105,7 @@ func runGateway(ctx context.Context, cfg config.Config, log *slog.Logger) error 
 		return err
 	}
 	g, err := newGateway(gatewayproc.ChildConfig{Nodes: gatewayproc.Nodes(cfg.Members), Key: key.Clean, VerbatimKey: key.Verbatim, Wait: cfg.GatewayWait,
+		Outcomes: cfg.GatewayOutcomes, DecodableMarkers: cfg.GatewayMarkers,
 		TLSOnly: cfg.GatewayTLS == config.TLSRequire, HBA: cfg.GatewayHBA, MaxLag: time.Duration(cfg.GatewayMaxLag)}, log)
 	if err != nil {
 		return err

@@ -24,6 +24,7 @@ func (cs *clientSession) attachBackend(ctx context.Context, b *backend) {
 	cs.mu.Lock()
 	cs.server, cs.lastTarget, cs.busy = b, b.to, false
 	cs.reader = readerMove{arrivedAt: time.Now()}
+	cs.outcomes.enabled = cs.port == ToPrimary && cs.g.tracesCommits(b.to)
 	cs.at.Store(&b.to)
 	stopped := cs.stopped
 	cs.mu.Unlock()
@@ -107,10 +108,14 @@ func (cs *clientSession) followVerdict(ctx context.Context, reset bool) {
 	if cs.state.Waiting() {
 		cs.routines.active(time.Now())
 	}
+	cs.mu.Unlock()
+	outcome := cs.outcomes.resolve(ctx)
+	cs.mu.Lock()
 	cs.routines.update()
 	v := cs.state.ServerLost()
 	listens := v.Over == "" && cs.state.MovesListener()
 	cs.mu.Unlock()
+	cs.g.countOutcome(outcome, v)
 	if v.Proof == nil && !cs.tell(v) {
 		return
 	}

@@ -4,6 +4,8 @@ package gateway
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -55,6 +57,7 @@ func (cc *catalogCache) nextTurn() time.Duration {
 
 // sharedCatalog is the catalog of one database. Any of its sessions reads it for all.
 type sharedCatalog struct {
+	visiting sync.Mutex // held while a session logs in only to read it
 	resuming sync.Mutex // held while it is read on a new server
 
 	mu      sync.Mutex
@@ -218,4 +221,41 @@ func (w *routineWatch) checkResume(b *backend) error {
 	w.cs.mu.Lock()
 	defer w.cs.mu.Unlock()
 	return w.cs.state.CheckRoutines(c)
+}
+
+// current returns a catalog that was read after the last statement of a session that has no server. The caller does not
+// hold the session's lock.
+func (w *routineWatch) current(ctx context.Context) (*pgsession.Catalog, error) {
+	cs, limit := w.cs, time.Now().Add(2*w.cs.g.opt.Wait) // there was a primary a moment ago, so this is a second failover
+	cs.mu.Lock()
+	shared, activeAt := w.shared, w.activeAt
+	cs.mu.Unlock()
+	shared.visiting.Lock()
+	defer shared.visiting.Unlock()
+	for {
+		switch c := shared.since(activeAt); {
+		case c != nil:
+			return c, nil
+		case !cs.client.CanReauthenticate():
+			return nil, errors.New("it used " + pgsession.PinLogin)
+		case time.Now().After(limit):
+			return nil, errNoPrimary
+		}
+		b, err := cs.loginAgain(ctx)
+		if errors.Is(err, rejectReason(reasonNoPrimary)) && ctx.Err() == nil && !peerClosed(cs.raw) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		done := closeAfter(b.proxyConn, reauthTimeout)
+		_, err = shared.readSince(activeAt, b.Server)
+		done()
+		_, _ = b.Write(terminate)
+		cs.g.unregister(b.proxyConn)
+		b.closeServer()
+		if _, refused := errors.AsType[*pgsession.RefusedError](err); refused { // after other errors, this server is lost too
+			return nil, err
+		}
+	}
 }

@@ -40,7 +40,7 @@ func TestContractDifferential(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, lab *pgtest.Lab) {
 		first, _ := strconv.Atoi(os.Getenv("PGQ_CONTRACT_SEED"))
 		rounds := pgtest.Rounds(600)
-		pg := startPostgres(t, lab)
+		pg := startPostgres(t, lab, "wal_level=logical\n")
 		pgtest.Query(t, pg.Conn(), sequenceTables)
 		var (
 			all     runStats
@@ -51,7 +51,8 @@ func TestContractDifferential(t *testing.T) {
 		for i := range 16 {
 			workers.Go(func() {
 				t.Run(fmt.Sprint("gateway", i), func(t *testing.T) {
-					b := newBench(t, pg)
+					b := newBench(t, pg, i%4 > 0) // the others trace commits by their XIDs
+					defer all.addOutcomes(b.g)
 					for n := int(next.Add(1)) - 1; n < rounds; n = int(next.Add(1)) - 1 {
 						r := &sequenceRun{bench: b, runStats: &all, seed: first + n, s: &sequence{rng: rand.New(rand.NewPCG(uint64(first+n), 1)), token: n * tokens}}
 						r.s.holds = r.seed%4 == 0
@@ -72,6 +73,9 @@ func TestContractDifferential(t *testing.T) {
 			"%d sessions continued after one and %d after all (and %d that held state), %d batches got an error for one; %d rows",
 			rounds, first, all.messages.Load(), all.answers.Load(),
 			all.changes.Load(), all.cuts.Load(), all.survived.Load(), all.finished.Load(), all.finishedHolding.Load(), all.errors.Load(), all.rows.Load())
+		if t.Logf("looked up: %d committed, %d not", all.committed.Load(), all.notCommitted.Load()); rounds >= 600 && min(all.committed.Load(), all.notCommitted.Load()) < int64(rounds/100) {
+			t.Error("too few commits were interrupted to show anything")
+		}
 		if lab.Version < 14 { // it reports is_superuser again when the tap renews its backend, which ends many sessions
 			return
 		}
@@ -82,15 +86,21 @@ func TestContractDifferential(t *testing.T) {
 }
 
 // runStats counts what all runs have done.
-type runStats struct{ messages, answers, changes, cuts, survived, finished, finishedHolding, errors, rows atomic.Int64 }
+type runStats struct{ messages, answers, changes, cuts, survived, finished, finishedHolding, errors, rows, committed, notCommitted atomic.Int64 }
+
+func (s *runStats) addOutcomes(g *Gateway) {
+	c := g.stats().Commits
+	s.committed.Add(int64(c.Committed))
+	s.notCommitted.Add(int64(c.NotCommitted))
+}
 
 // labHost is where Postgres listens: a gateway dials it at its node's address. These tests have a container of their own.
 const labHost = "127.0.0.1"
 
 // startPostgres starts a server that asks for passwords.
-func startPostgres(t *testing.T, lab *pgtest.Lab) *pgtest.Server {
+func startPostgres(t *testing.T, lab *pgtest.Lab, settings ...string) *pgtest.Server {
 	t.Helper()
-	pg := lab.Init("a", "fsync=off\nlog_min_messages=log\nmax_connections=80\nrestart_after_crash=on\n")
+	pg := lab.Init("a", "fsync=off\nlog_min_messages=log\nmax_connections=80\nrestart_after_crash=on\n"+strings.Join(settings, ""))
 	if err := os.WriteFile(filepath.Join(pg.Data, "pg_hba.conf"), []byte("local all all trust\nhost all all 127.0.0.1/32 scram-sha-256\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -106,11 +116,13 @@ type bench struct {
 	direct *pgconn.HijackedConn
 }
 
-func newBench(t *testing.T, pg *pgtest.Server) *bench {
+func newBench(t *testing.T, pg *pgtest.Server, markers bool) *bench {
 	t.Helper()
 	p := &tap{t: t}
-	b := &bench{failoverLab: &failoverLab{lab: newSessionLab(t, 3*testTimeout, p.serve, p.serve), epoch: 1}, tap: p, user: filepath.Base(t.Name())}
+	finder := &labFinder{pg: pg, conn: pg.Conn(), tap: p}
+	b := &bench{failoverLab: &failoverLab{lab: newSessionLab(t, 3*testTimeout, p.serve, p.serve, finder.install(markers)), epoch: 1}, tap: p, user: filepath.Base(t.Name())}
 	b.g.inspectionDelay.Store(int64(time.Hour)) // a seed decides when sessions are inspected
+	b.g.surveyInterval.Store(int64(time.Hour))
 	b.addRole(pg, b.user)
 	address := "127.0.0.1:" + strconv.Itoa(pg.Port)
 	b.direct, p.backend = b.connect(address, "direct", ""), &pgsession.Conn{Conn: b.connect(address, "gateway", "").Conn}
@@ -189,7 +201,7 @@ func (r *sequenceRun) batches() error {
 		if when == 0 {
 			r.fail(!r.got.isIdle())
 		}
-		if err := r.compare(r.s.next(), when == 1); err != nil {
+		if err := r.compare(r.s.next(), when == 1 || when < 5 && r.s.commits); err != nil {
 			return err
 		}
 	}
@@ -246,7 +258,7 @@ func (r *sequenceRun) compare(batch []request, cut bool) error {
 	}
 	detached := slices.ContainsFunc(r.g.allSessions(), func(cs *clientSession) bool { return cs.at.Load() == nil }) // it was answered by the gateway
 	if cut && r.served && !detached && len(r.want.responses) > 0 {
-		r.cutOff(len(encodeAll(batch)))
+		r.cutOff(encodeAll(batch))
 	}
 	changes := r.got.changes
 	err := r.got.exchange(batch)
@@ -281,7 +293,7 @@ func (r *sequenceRun) compare(batch []request, cut bool) error {
 // isLoss reports whether an answer tells the client that something is lost: by an error, or because its transaction has
 // failed.
 func isLoss(answer string) bool {
-	return slices.ContainsFunc([]string{"ERROR 40001", "ERROR 08007", "ERROR 57P02", "ERROR 25P02", "ZE"}, func(s string) bool { return strings.HasPrefix(answer, s) })
+	return slices.ContainsFunc([]string{"ERROR 40001", "ERROR 08007", "ERROR 57P02", "ERROR 08Q01", "ERROR 25P02", "ZE"}, func(s string) bool { return strings.HasPrefix(answer, s) })
 }
 
 // lostPortal reports whether a failed transaction rejects a portal for another reason: it vanished with the old server.
@@ -290,24 +302,31 @@ func lostPortal(want []string, got string) bool {
 }
 
 // cutOff makes the primary change when the client has read a part of the next answer.
-func (r *sequenceRun) cutOff(bytes int) {
+func (r *sequenceRun) cutOff(batch []byte) {
 	left := pick(r.s.rng, 0, r.s.rng.IntN(len(r.want.responses)))
-	// After a retried read the gateway still ends its own transaction, and the tap must not count those answers.
-	pgtest.Wait(r.t, "the gateway has its own answers", testTimeout, func() bool {
-		return !slices.ContainsFunc(r.g.allSessions(), func(cs *clientSession) bool {
-			cs.mu.Lock()
-			defer cs.mu.Unlock()
-			return cs.attached() && cs.state.Busy()
-		})
-	})
-	r.tap.hold(left, left == 0 && r.s.rng.IntN(2) == 0)
+	r.settle(batch)
+	muted := left == 0 && r.s.rng.IntN(2) == 0
+	r.tap.hold(left, r.s.rng.IntN(len(r.want.responses)+3), muted)
 	r.got.read = func() {
-		if left--; left == -1 {
-			pgtest.Wait(r.t, "the gateway has sent the batch", testTimeout, func() bool { return r.tap.received() >= bytes })
+		pgtest.Wait(r.t, "the gateway has sent the batch", testTimeout, func() bool { return r.tap.received() >= len(batch) })
+		if left--; left == -1 || r.tap.awaitProbed() { // the client sees only some of those answers
+			r.got.read = func() {}
 			r.cuts.Add(1)
 			r.fail(true)
 		}
 	}
+}
+
+// settle waits for the gateway's own statements before a batch, whose answers the tap must not count: the end of a
+// retried read, and a survey.
+func (b *bench) settle(batch []byte) {
+	pgtest.Wait(b.t, "the gateway has its own answers", testTimeout, func() bool {
+		return !slices.ContainsFunc(b.g.allSessions(), func(cs *clientSession) bool {
+			cs.mu.Lock()
+			defer cs.mu.Unlock()
+			return cs.attached() && (cs.state.Busy() || cs.outcomes.survey(batch))
+		})
+	})
 }
 
 // equal records a batch that was answered as without a gateway.
@@ -323,7 +342,7 @@ func (r *sequenceRun) equal() {
 
 // disturbed records what the client knows of its statements since it was last idle.
 func (r *sequenceRun) disturbed() {
-	doubt := slices.ContainsFunc(r.got.responses, func(s string) bool { return strings.Contains(s, " 08007 ") })
+	doubt := slices.ContainsFunc(r.got.responses, func(s string) bool { return strings.Contains(s, " 08007 ") || strings.Contains(s, " 08Q01 ") })
 	for token := r.rested + 1; token <= r.s.token; token++ {
 		r.unknown[token] = r.unknown[token] || doubt || r.got.ran[token]
 	}

@@ -42,6 +42,7 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 		cs.mu.Lock()
 	}
 	var limit <-chan time.Time // created lazily: most messages never wait
+	var surveyed *backend
 	late := false
 	for {
 		switch {
@@ -69,8 +70,12 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 			finishes := cs.state.InTransaction() || cs.finishing || draining && pgsession.MayReadSequence(b)
 			return t.Serves(cs.server.to, finishes) && (draining || !cs.g.awaitsListeners())
 		}):
-			cs.trackFrontend(b)
-			return cs.server, b, nil
+			if surveyed != cs.server {
+				if surveyed = cs.server; cs.outcomes.survey(b) {
+					continue
+				}
+			}
+			return cs.server, cs.trackFrontend(b), nil
 		}
 		if cs.queued = true; limit == nil {
 			cs.queuedAt, limit = time.Now(), time.After(cs.g.opt.Wait)
@@ -101,13 +106,14 @@ func (cs *clientSession) extendWait(late bool) (<-chan time.Time, bool) {
 	return nil, late
 }
 
-// trackFrontend tracks messages that go to the server now. The caller holds cs.mu.
-func (cs *clientSession) trackFrontend(b []byte) {
+// trackFrontend tracks messages that go to the server now, and returns what it gets. The caller holds cs.mu.
+func (cs *clientSession) trackFrontend(b []byte) []byte {
 	if cs.queued = false; !cs.state.Waiting() {
 		cs.silentSince = time.Now()
 	}
-	cs.state.TrackFrontend(b)
+	b = cs.state.Forward(b)
 	cs.inTransaction.Store(cs.state.InTransaction())
+	return b
 }
 
 const codeQueryCanceled = "57014"

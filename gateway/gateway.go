@@ -38,6 +38,9 @@ type Options struct {
 
 	MaxLag time.Duration // readers leave a standby whose data is older; zero: never
 
+	Outcomes         bool // find out what became of unanswered commits
+	DecodableMarkers bool // even if consumers of logical decoding may get the markers for that
+
 	TLSOnly  bool // reject clients without TLS
 	HBA      bool // apply pg_hba.conf to the clients' addresses, even if a node does not require it
 	Loopback bool // allow nodes at loopback addresses: for tests only
@@ -88,7 +91,9 @@ type Gateway struct {
 	advancedAt      [numPorts]time.Time // when a server last responded to a login
 
 	catalogs            catalogCache
+	commits             commitLookups
 	cancelledCommitWait atomic.Int64 // the constant, but for tests
+	surveyInterval      atomic.Int64 // likewise
 }
 
 // New returns a gateway. Run connects it to the nodes.
@@ -102,6 +107,7 @@ func New(opt Options) *Gateway {
 	g.inspectionDelay.Store(int64(inspectionDelay))
 	g.finishTimeout.Store(int64(finishTimeout))
 	g.cancelledCommitWait.Store(int64(cancelledCommitWait))
+	g.surveyInterval.Store(int64(surveyInterval))
 	_, _ = rand.Read(g.mockSecret[:])
 	for d, to := range [numPorts]string{ToPrimary: "primary", ToStandby: "standby", Passthrough: "passthrough"} {
 		g.ports[d] = view.GatewayPort{Leads: to, Refused: map[string]uint64{}}

@@ -29,9 +29,9 @@ type faultLab struct {
 	pg *pgtest.Server
 }
 
-func newFailing(t *testing.T, lab *pgtest.Lab) faultLab {
+func newFailing(t *testing.T, lab *pgtest.Lab, prepare ...labOption) faultLab {
 	t.Helper()
-	f := faultLab{&failoverLab{lab: newSessionLab(t, testTimeout, nil, nil), epoch: 1}, startPostgres(t, lab)}
+	f := faultLab{&failoverLab{lab: newSessionLab(t, testTimeout, nil, nil, prepare...), epoch: 1}, startPostgres(t, lab)}
 	f.addRole(f.pg, "app")
 	f.a.port, f.b.port = f.pg.Port, f.pg.Port
 	f.failover()

@@ -213,8 +213,10 @@ func connPair(t *testing.T) (near, far *net.TCPConn) {
 // fakeBackend is a fake Postgres backend for a logged-in client. The session ends when it returns.
 type fakeBackend func(*pgproto3.Backend, net.Conn)
 
+type labOption = func(*lab, *Options)
+
 // newSessionLab returns a lab that preserves sessions. a is the primary.
-func newSessionLab(t *testing.T, wait time.Duration, a, b fakeBackend, prepare ...func(*lab, *Options)) *lab {
+func newSessionLab(t *testing.T, wait time.Duration, a, b fakeBackend, prepare ...labOption) *lab {
 	t.Helper()
 	stored := password.Verifier("secret", 1)
 	l, opt := labNodes(t, wait)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/internal/clientauth"
+	"github.com/pgquorum/pgquorum/internal/committrace"
 )
 
 // Protocol is the ALPN name of the links between gateways and nodes. Each message is one line of JSON. Unknown fields
@@ -32,6 +33,7 @@ type NodeUpdate struct {
 
 	Moves        bool `json:"moves,omitempty"`         // LinkRequest.Vouch, LoginLookup.Stamp and LoginLookup.Position are served
 	KeepsReaders bool `json:"keeps_readers,omitempty"` // no client of the read port needs passthrough here
+	FindsCommits bool `json:"finds_commits,omitempty"` // LoginLookup.Commits is served
 
 	Cancels []RelayedCancel `json:"cancels,omitempty"` // from other gateways
 
@@ -49,6 +51,8 @@ type LoginLookup struct {
 	WAL      bool `json:"wal,omitempty"`      // only LoginInfo.WAL is wanted; nodes before 0.3.0 answer without it
 	Stamp    bool `json:"stamp,omitempty"`    // only LoginInfo.Stamp is wanted
 	Position bool `json:"position,omitempty"` // only LoginInfo.Position is wanted
+
+	Commits *commitQuestion `json:"commits,omitempty"` // if set, only LoginInfo.Commits is wanted
 }
 
 // LoginInfo is a node's response to a login lookup.
@@ -68,6 +72,8 @@ type LoginInfo struct {
 	WAL      *WALProgress    `json:"wal,omitempty"`
 	Stamp    string          `json:"stamp,omitempty"`
 	Position *serverPosition `json:"position,omitempty"`
+
+	Commits []committrace.Finding `json:"commits,omitempty"`
 }
 
 // LinkRequest is a gateway's message to a node.

@@ -54,6 +54,8 @@ type NodeServer struct {
 	Replicated func(context.Context) (flushed, replicated cluster.LSN, err error)
 	// Moves, if set, lets gateways open spares and move readers.
 	Moves MoveHost
+	// Commits, if set, lets gateways find out what became of unanswered commits.
+	Commits commitFinder
 	// Pulse, if set, paces the heartbeats.
 	Pulse *poll.Pulse
 
@@ -65,7 +67,8 @@ type NodeServer struct {
 	links      map[*linkedGateway]bool
 	nextSample *serviceSample // the next sample, which has not started yet
 
-	findMu sync.Mutex // held during FindClient
+	findMu    sync.Mutex // held during FindClient
+	commitsMu sync.Mutex // held during lookupCommits
 
 	openMu  sync.Mutex // guards open, and is held while Open is called
 	open    int
@@ -174,6 +177,7 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 		// Read the probe first, so that the sample is newer than it.
 		n := NodeUpdate{Answer: l.lastProbe.Load(), Logins: h.Login != nil, Cancels: h.takeCancels(l), ChecksHBA: h.Check != nil, RequiresHBA: h.RequireCheck}
 		n.Moves, n.KeepsReaders = h.Moves != nil, h.Moves != nil && h.Moves.KeepsReaders()
+		n.FindsCommits = h.Commits != nil && h.Commits.FindsCommits()
 		var err error
 		if n.Service, err = h.sampleService(ctx); err == nil {
 			// After the sample: a serving node has already applied its current pg_hba.conf.
@@ -286,6 +290,8 @@ func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup, from netip.
 		a.Stamp, err = h.Moves.LoginStamp(ctx)
 	case r.Position && h.Moves != nil:
 		a.Position, err = h.lookupPosition(ctx)
+	case r.Commits != nil:
+		a.Commits, err = h.lookupCommits(ctx, r.Commits)
 	case r.WAL:
 		a, err = h.lookupWALProgress(ctx)
 	case h.Login != nil:

@@ -5,7 +5,9 @@ package gateway
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
+	"syscall"
 	"time"
 
 	"github.com/pgquorum/pgquorum/internal/pgsession"
@@ -53,18 +55,25 @@ func (cs *clientSession) reconnect(ctx context.Context, v pgsession.Verdict) {
 }
 
 // resume logs in and restores the session. A reader tries again if its new standby is elected or stops meanwhile.
+// After another loss of the server, any session does, but only once: it might have caused that.
 func (cs *clientSession) resume(ctx context.Context, proof []byte) (b *backend, onlyReads bool, err error) {
-	for limit := time.Now().Add(cs.g.opt.Wait); ; {
-		b, err = cs.loginAtServer(ctx, min(reauthTimeout, cs.g.opt.Wait), func(c net.Conn) (*pgsession.Server, error) { return cs.client.Reauthenticate(ctx, c) })
+	for limit, first := time.Now().Add(cs.g.opt.Wait), true; ; first = false {
+		b, err = cs.loginAgain(ctx)
 		if err != nil {
 			return nil, false, err
 		}
-		if onlyReads, err = cs.restoreState(b, proof); err == nil || time.Now().After(limit) || !cs.g.hasClosed(ctx, b.to) {
+		onlyReads, err = cs.restoreState(b, proof)
+		lost := first && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET))
+		if err == nil || time.Now().After(limit) || !lost && !cs.g.hasClosed(ctx, b.to) {
 			return b, onlyReads, err
 		}
 		cs.g.unregister(b.proxyConn)
 		b.closeServer()
 	}
+}
+
+func (cs *clientSession) loginAgain(ctx context.Context) (*backend, error) {
+	return cs.loginAtServer(ctx, min(reauthTimeout, cs.g.opt.Wait), func(c net.Conn) (*pgsession.Server, error) { return cs.client.Reauthenticate(ctx, c) })
 }
 
 var errCancelled = errors.New("the client has cancelled meanwhile")
@@ -93,7 +102,7 @@ var errCommitsMayBeLost = errors.New("this change of primary may have lost ackno
 // restoreState replays the session state on a new backend, and compares the reported parameters. cs.busy keeps the
 // state from changing meanwhile. onlyReads is the result of a proof, if there is one.
 func (cs *clientSession) restoreState(b *backend, proof []byte) (onlyReads bool, err error) {
-	if b.to.cluster != cs.lastTarget.cluster || cs.lastTarget.epoch < b.to.keptFrom {
+	if b.to.mayLackCommitsOf(cs.lastTarget) {
 		return false, errCommitsMayBeLost
 	}
 	defer closeAfter(b.proxyConn, reauthTimeout)()
@@ -102,6 +111,11 @@ func (cs *clientSession) restoreState(b *backend, proof []byte) (onlyReads bool,
 	}
 	if err := cs.routines.checkResume(b); err != nil {
 		return false, err
+	}
+	if cs.port == ToPrimary && cs.g.tracesCommits(b.to) {
+		if err := cs.state.SurveyResumed(b.Server); err != nil {
+			return false, err
+		}
 	}
 	if err := cs.state.Replay(b.Server); err != nil {
 		return false, err

@@ -22,7 +22,7 @@ import (
 func TestContractCancelledCommit(t *testing.T) {
 	const quiet, insert = "set client_min_messages = error", "insert into t select"
 	pgtest.Each(t, func(t *testing.T, lab *pgtest.Lab) {
-		f, ctx := newFailing(t, lab), t.Context()
+		f, ctx := newTracing(t, lab), t.Context()
 		admin, sender := f.pg.Conn(), f.addSynchronousStandby()
 		var polls atomic.Int64
 		replication := xactstatus.Replication{Ask: pgtest.Ask(f.pg.Conn())}

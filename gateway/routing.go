@@ -36,6 +36,11 @@ type Target struct {
 	keptFrom cluster.Epoch // no acknowledged commit was lost since this epoch
 }
 
+// mayLackCommitsOf reports whether commits that an earlier server has acknowledged may be missing here.
+func (to Target) mayLackCommitsOf(earlier Target) bool {
+	return to.cluster != earlier.cluster || earlier.epoch < to.keptFrom
+}
+
 // routingTable holds what each node has last reported about itself.
 type routingTable struct {
 	nodes       map[cluster.NodeName]*nodeState // the linked nodes
@@ -55,6 +60,7 @@ type nodeState struct {
 	reported            bool   // an update has arrived on this link
 	servesLogins        bool   // it serves login lookups
 	moves, keepsReaders bool   // as in NodeUpdate
+	findsCommits        bool   // likewise
 }
 
 func newRoutingTable() routingTable {
@@ -96,7 +102,7 @@ func (t *routingTable) applyUpdate(node cluster.NodeName, link uint64, n NodeUpd
 // after returns the state after an update.
 func (e nodeState) after(n NodeUpdate) nodeState {
 	e.service, e.probeAnswered, e.blocked, e.reported = n.Service, n.Answer, n.Shut, true
-	e.servesLogins, e.moves, e.keepsReaders = n.Logins, n.Moves, n.KeepsReaders
+	e.servesLogins, e.moves, e.keepsReaders, e.findsCommits = n.Logins, n.Moves, n.KeepsReaders, n.FindsCommits
 	return e
 }
 
@@ -208,6 +214,11 @@ func (t *routingTable) preservesSessions() (yes, known bool) {
 		known, yes = known || e.reported, yes && (e.servesLogins || !e.reported)
 	}
 	return yes && known, known
+}
+
+func (t *routingTable) findsCommits(to Target) bool {
+	e := t.nodes[to.Node]
+	return e != nil && e.findsCommits
 }
 
 // Serves reports whether messages may be sent to a server. During a switchover it still serves open transactions.

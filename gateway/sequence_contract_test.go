@@ -72,11 +72,13 @@ type request struct {
 
 // sequence generates random batches of messages. It does not know the responses, so many are invalid in context.
 type sequence struct {
-	rng   *rand.Rand
-	holds bool      // it draws heldStatements too
-	token int       // the last one
-	batch []request // that is being made
-	rest  []request // the data of a COPY, which begin the next batch
+	rng     *rand.Rand
+	holds   bool      // it draws heldStatements too
+	token   int       // the last one
+	script  []string  // the rest of an ordinary transaction
+	commits bool      // the last batch has ended one
+	batch   []request // that is being made
+	rest    []request // the data of a COPY, which begin the next batch
 }
 
 func pick[T any](rng *rand.Rand, all ...T) T { return all[rng.IntN(len(all))] }
@@ -122,7 +124,10 @@ func (s *sequence) bind(portal, name string) *pgproto3.Bind {
 
 // next is what a client sends before it waits for all answers.
 func (s *sequence) next() []request {
-	s.batch, s.rest = s.rest, nil
+	s.batch, s.rest, s.commits = s.rest, nil, false
+	if s.batch == nil && (len(s.script) > 0 || s.rng.IntN(6) == 0) {
+		return s.ordinary()
+	}
 	for n := pick(s.rng, 1, 1, 2, 3, 5); n > 0 && s.rest == nil; n-- {
 		s.phrase()
 	}
@@ -136,6 +141,29 @@ func (s *sequence) next() []request {
 	default:
 		s.add(&pgproto3.Flush{})
 	}
+	return s.batch
+}
+
+// ordinary returns the next batch of a transaction that writes, as applications send them. Chance would make too few.
+func (s *sequence) ordinary() []request {
+	if len(s.script) == 0 {
+		write := pick(s.rng, "insert into rows values ($1::int)", "insert into rows values ($1::int)", "insert into rows values ($1::int) returning token",
+			"insert into rows values ($1::int) returning token, repeat('x', 40000)", "insert into checked values ($1::int) returning token",
+			"insert into rows select $1::int / i from generate_series(0, 1) i returning token", "delete from checked where token = $1::int")
+		s.script = pick(s.rng, []string{write}, []string{write}, []string{"begin", write, "commit"}, []string{"begin", "savepoint s", write, "commit"})
+	}
+	if s.rng.IntN(2) == 0 {
+		s.token++
+		s.add(&pgproto3.Query{String: strings.ReplaceAll(s.script[0], "$1", strconv.Itoa(s.token))}, &pgproto3.Flush{})
+		s.script = s.script[1:]
+	} else {
+		for n := pick(s.rng, 1, 1, len(s.script)); n > 0; n, s.script = n-1, s.script[1:] {
+			s.add(s.parse("", s.script[0]))
+			s.add(s.bind("", ""), &pgproto3.Describe{ObjectType: 'P'}, &pgproto3.Execute{})
+		}
+		s.add(&pgproto3.Sync{})
+	}
+	s.commits = len(s.script) == 0
 	return s.batch
 }
 

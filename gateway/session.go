@@ -57,6 +57,7 @@ type clientSession struct {
 	early       earlyInspection
 	reader      readerMove
 	routines    routineWatch
+	outcomes    commitResolver
 	queuedAt    time.Time // when a message last began to wait
 	silentSince time.Time // since when the server has owed a response and sent nothing
 }
@@ -89,6 +90,9 @@ func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, d PortKind
 	}
 	cs.state.SetParameters(b.Reported)
 	cs.state.IdentifyClient(cs.client)
+	if cs.outcomes.cs = cs; g.opt.DecodableMarkers {
+		cs.state.AllowDecodableMarkers()
+	}
 	cs.routines.start(cs, b.to)
 	cs.publishPin()
 	g.mu.Lock()

@@ -31,6 +31,7 @@ func (g *Gateway) stats() *view.Gateway {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	v, alone := &view.Gateway{Name: g.opt.Name, Open: g.preparing, HBA: g.opt.HBA}, [numPorts]int{}
+	v.Commits = view.InterruptedCommits{Committed: g.losses.committed, NotCommitted: g.losses.notCommitted, Unknown: g.losses.inDoubt}
 	pinned := map[string]int{}
 	for _, cs := range g.sessions {
 		switch at := cs.at.Load(); {
@@ -107,7 +108,29 @@ func (cs *clientSession) publishPin() {
 }
 
 // sessionLosses counts the preserved sessions that have lost their server.
-type sessionLosses struct{ all, ended, inDoubt int }
+type sessionLosses struct{ all, ended, committed, notCommitted, inDoubt int }
+
+// countOutcome counts a commit that was looked up. countVerdict counts those that stay unknown.
+func (g *Gateway) countOutcome(o commitOutcome, v pgsession.Verdict) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if o == outcomeCommitted {
+		g.losses.committed++
+	} else if o == outcomeNotCommitted && !v.InDoubt() {
+		g.losses.notCommitted++
+	}
+}
+
+// scheduleLossLog logs the losses of the next second together. The caller holds g.mu, and is about to count one.
+func (g *Gateway) scheduleLossLog() {
+	if g.losses.all == g.loggedLosses.all && g.loggedPrimary.Node != "" && time.Since(g.primarySince) >= maxListenerWait {
+		time.AfterFunc(maxListenerWait, func() {
+			if g.Primary() != "" { // otherwise the next primary's arrival does it
+				g.logLosses()
+			}
+		})
+	}
+}
 
 // countVerdict counts a session that has lost its server.
 func (cs *clientSession) countVerdict(v pgsession.Verdict) {
@@ -117,6 +140,7 @@ func (cs *clientSession) countVerdict(v pgsession.Verdict) {
 	if left := v.Over != "" && v.Tell == nil; left || cs.port != ToPrimary {
 		return
 	}
+	g.scheduleLossLog()
 	g.losses.all++
 	if v.Over != "" {
 		g.losses.ended++
@@ -144,6 +168,7 @@ func (g *Gateway) logLosses() {
 	g.mu.Unlock()
 	if all := now.all - was.all; all > 0 {
 		ended := min(now.ended-was.ended, all)
-		g.opt.Log.Info("sessions after the change of primary", "kept", all-ended, "ended", ended, "in_doubt", now.inDoubt-was.inDoubt)
+		g.opt.Log.Info("sessions after the change of primary", "kept", all-ended, "ended", ended,
+			"committed", now.committed-was.committed, "not_committed", now.notCommitted-was.notCommitted, "in_doubt", now.inDoubt-was.inDoubt)
 	}
 }

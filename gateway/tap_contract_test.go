@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pgquorum/pgquorum/internal/pgsession"
+	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
 // tap sits between a gateway and Postgres, and can end the connection after any response message. All connections share
@@ -23,11 +24,13 @@ type tap struct {
 	serving sync.Mutex // held as long as a connection has the backend
 	backend *pgsession.Conn
 
-	mu      sync.Mutex
-	gateway net.Conn // its last connection
-	answers int      // that are still passed on; below zero: all
-	muted   bool     // Postgres gets nothing
-	got     int      // bytes from the gateway since hold
+	mu       sync.Mutex
+	gateway  net.Conn // its last connection
+	answers  int      // that are still passed on; below zero: all
+	ifProbed int      // replaces answers if the batch has a probe
+	probed   bool     // then its ReadyForQuery is not passed on either
+	muted    bool     // Postgres gets nothing
+	got      int      // bytes from the gateway since hold
 }
 
 // resetMarker is the row that marks the end of a backend's reset.
@@ -44,7 +47,7 @@ func (p *tap) serve(_ *pgproto3.Backend, gateway net.Conn) {
 	p.serving.Lock()
 	defer p.serving.Unlock()
 	p.mu.Lock()
-	p.gateway, p.answers, p.muted = gateway, -1, false
+	p.gateway, p.answers, p.muted, p.probed = gateway, -1, false, false
 	p.mu.Unlock()
 	var answers sync.WaitGroup
 	answers.Go(func() { p.answer(gateway) })
@@ -55,7 +58,9 @@ func (p *tap) serve(_ *pgproto3.Backend, gateway net.Conn) {
 		}
 		p.mu.Lock()
 		muted := p.muted
-		p.got += len(b)
+		if p.got += len(b); p.answers >= 0 && !p.muted && bytes.Contains(b, []byte("pgquorum_commit")) {
+			p.answers, p.probed = p.ifProbed, true
+		}
 		p.mu.Unlock()
 		if !muted {
 			_, _ = p.backend.Write(bytes.TrimSuffix(b, []byte("X\x00\x00\x00\x04")))
@@ -77,6 +82,10 @@ func (p *tap) answer(gateway net.Conn) {
 		p.mu.Lock()
 		n := 0
 		for !part && n < len(b) && p.answers != 0 {
+			if p.probed && b[n] == 'Z' {
+				p.answers = 0
+				break
+			}
 			if b[n] != 'N' && b[n] != 'S' {
 				p.answers--
 			}
@@ -95,10 +104,21 @@ func (p *tap) answer(gateway net.Conn) {
 }
 
 // hold lets only so many more answers through.
-func (p *tap) hold(answers int, muted bool) {
+func (p *tap) hold(answers, ifProbed int, muted bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.answers, p.muted, p.got = answers, muted, 0
+	p.answers, p.ifProbed, p.muted, p.got = answers, ifProbed, muted, 0
+}
+
+// awaitProbed reports whether the batch has a probe, once its answers have been passed on.
+func (p *tap) awaitProbed() (probed bool) {
+	pgtest.Wait(p.t, "the tap has passed the answers on", testTimeout, func() bool {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		probed = p.probed
+		return !probed || p.answers == 0
+	})
+	return probed
 }
 
 func (p *tap) received() int {

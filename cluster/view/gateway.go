@@ -13,6 +13,15 @@ type Gateway struct {
 	HBA     bool          `json:"hba,omitempty"`  // it applies pg_hba.conf to its clients' addresses
 
 	Pinned map[string]int `json:"pinned,omitempty"` // failover-safe sessions that a failover would end, by one of PinLabels
+
+	Commits InterruptedCommits `json:"commits,omitzero"`
+}
+
+// InterruptedCommits counts the commits that have lost their server since a gateway started, by what their clients were told.
+type InterruptedCommits struct {
+	Committed    int `json:"committed"`
+	NotCommitted int `json:"not_committed"`
+	Unknown      int `json:"unknown"`
 }
 
 // PinLabels are the reasons why a failover would end a session.

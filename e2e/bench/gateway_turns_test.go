@@ -31,7 +31,7 @@ func (l pgbenchLoad) String() string {
 
 // pgbenchDatabases has one database for each script. Reads fit into shared_buffers. Writes have so many rows that they
 // rarely wait for the lock of a suspended client.
-var pgbenchDatabases = map[string]struct{ name, scale string }{"-S": {"reads", "1"}, "-N": {"writes", "10"}}
+var pgbenchDatabases = map[string]struct{ name, scale string }{"-S": {"reads", "1"}, "-N": {"writes", "10"}, insertScript: {"writes", "10"}}
 
 // pgbenchTurn is what one pgbench did between SIGCONT and SIGSTOP.
 type pgbenchTurn struct {
@@ -67,18 +67,23 @@ func (b *gatewayBench) startArena(maxConnections int, scripts ...string) *proxyA
 	var err error
 	a.observe, err = harness.Connect(a.ctx, node)
 	a.must(err)
-	b.t.Cleanup(func() { a.observe.Close(context.Background()) })
-	a.exec("create extension pg_stat_statements")
 	a.exec("set scram_iterations = 1; alter role postgres password '" + harness.Password + "'") // logins are not measured
+	a.fill(scripts...)
+	return a
+}
+
+// fill creates the databases of the scripts.
+func (a *proxyArena) fill(scripts ...string) {
+	a.t.Cleanup(func() { a.observe.Close(context.Background()) })
+	a.exec("create extension pg_stat_statements")
 	for _, script := range scripts {
 		db := pgbenchDatabases[script]
 		a.exec("create database " + db.name)
-		res, err := a.clients.Exec(a.ctx, "pgbench", "-i", "-q", "-I", "dtGvp", "-s", db.scale, "host=pg1 dbname="+db.name)
+		res, err := a.clients.Exec(a.ctx, "pgbench", "-i", "-q", "-I", "dtGvp", "-s", db.scale, a.routes[viaNothing].address+" dbname="+db.name)
 		a.must(err)
 		a.must(harness.ErrorIf(res.Code != 0, res.Stderr))
 	}
 	a.exec("checkpoint")
-	return a
 }
 
 func (a *proxyArena) must(err error) {
@@ -177,10 +182,10 @@ func (a *proxyArena) turn(p *suspendedPgbench, length time.Duration) pgbenchTurn
 	return pgbenchTurn{rate: queries / took.Seconds(), cpu: float64((a.cpuTime(p.proxy) - cpu).Microseconds()) / queries}
 }
 
-// queries counts those of all pgbench runs so far. Unlike other statistics, pg_stat_statements has no delay.
+// queries counts those of all pgbench runs so far, without a gateway's probes. Unlike other statistics, pg_stat_statements has no delay.
 func (a *proxyArena) queries() (n float64) {
-	a.must(a.observe.QueryRow(a.ctx, `select coalesce(sum(calls), 0)::float8 from pg_stat_statements(false)
-		where dbid <> (select oid from pg_database where datname = current_database())`).Scan(&n))
+	a.must(a.observe.QueryRow(a.ctx, `select coalesce(sum(calls), 0)::float8 from pg_stat_statements(true)
+		where query !~ 'pg_current_wal_flush_lsn' and dbid <> (select oid from pg_database where datname = current_database())`).Scan(&n))
 	return n
 }
 

@@ -130,6 +130,8 @@ func ClassifyOutcome(err error, warned string) Outcome {
 		return Unknown
 	}
 	switch {
+	case pg.Code == "08Q01": // a gateway has found the commit
+		return Acknowledged
 	case strings.HasPrefix(pg.Code, "57"), strings.HasPrefix(pg.Code, "08"), strings.HasPrefix(pg.Code, "XX"), strings.HasPrefix(pg.Code, "58"):
 		// The server is going away, or its disk is: the commit record may be written and even replicated.
 		return Unknown

@@ -31,6 +31,7 @@ func (n *node) openGatewayPorts(ctx context.Context) error {
 	n.gatewayProc, err = gatewayproc.New(gatewayproc.Options{
 		Order: gatewayproc.ChildConfig{
 			Nodes: gatewayproc.Nodes(cfg.Members), Key: n.gatewayKey, VerbatimKey: n.verbatimGatewayKey, MaxLag: time.Duration(cfg.GatewayMaxLag),
+			Outcomes: cfg.GatewayOutcomes, DecodableMarkers: cfg.GatewayMarkers,
 			HBA: cfg.GatewayHBA, TLSOnly: cfg.GatewayTLS == config.TLSRequire, Wait: cfg.GatewayWait, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat,
 		},
 		Children: n.opt.Children, Log: n.log,

@@ -174,7 +174,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 			return n.pg.Replication().Positions(ctx)
 		}
 		n.gateways.Open = n.links.setOpenTransactions
-		n.gateways.Moves = gatewayClients{n}
+		n.gateways.Moves, n.gateways.Commits = gatewayClients{n}, gatewayCommits{n}
 	}
 	if n.opt.Old.Member {
 		return n.runInactive(ctx)

@@ -10,6 +10,12 @@ import (
 // TrackBackend tracks backend messages, and returns the bytes to forward to the client. A FATAL error is withheld: what it
 // means for the client depends on why the server ended.
 func (s *Session) TrackBackend(b []byte) []byte {
+	if s.trace.probe.phase != noProbe {
+		if trailingFatal(b) == nil {
+			s.delivery = deliveryAnswered
+		}
+		b = s.trace.filter(b)
+	}
 	if last := trailingFatal(b); last != nil && (len(s.batches) == 0 || !s.batches[0].answered) {
 		s.lastFatal = bytes.Clone(last)
 		return b[:0] // the client has seen no response yet, so the batch can be retried
@@ -23,7 +29,7 @@ func (s *Session) TrackBackend(b []byte) []byte {
 			break // nothing follows
 		}
 		if instead := s.trackMessage(m); instead != nil {
-			if out = slices.Concat(out, b[from:at], instead); s.ended {
+			if out = slices.Concat(out, b[from:at], instead); s.Ended() {
 				return out
 			}
 			from = at + len(m.all)
@@ -40,12 +46,17 @@ func isFatal(m message) bool {
 	return m.kind == 'E' && slices.Contains([]string{"FATAL", "PANIC"}, errorField(m.body, 'V'))
 }
 
+// endsSession reports whether m is a server's last message. A function can raise any SQLSTATE, but not from quickdie.
+func endsSession(m message) bool {
+	return isFatal(m) || m.kind == 'N' && errorField(m.body, 'R') == "quickdie"
+}
+
 // trackMessage tracks one message. It returns what to send in its place, which may be empty, or nil.
 func (s *Session) trackMessage(m message) []byte {
 	if s.trackOwn(m) {
 		return []byte{}
 	}
-	if s.rereading {
+	if s.reread == rereadRunning {
 		if instead := s.trackReread(m); instead != nil {
 			s.trackResponse(firstMessage(instead))
 			return instead
@@ -56,14 +67,15 @@ func (s *Session) trackMessage(m message) []byte {
 
 // trackResponse tracks a response to the client. It returns an error to send in its place, or nil.
 func (s *Session) trackResponse(m message) (instead []byte) {
-	if !s.outOfSync {
+	if s.tracking != trackingNothing {
 		asked := s.pipe.next()
 		if dropped, sure := s.pipe.trackResponse(m); !sure || !s.realignBatches(m.kind, asked, dropped) {
 			s.markOutOfSync()
 		}
 	}
-	if s.outOfSync {
-		if s.ended = s.commitError != nil; s.ended { // its COMMIT would go unnoticed, and look successful
+	if s.tracking == trackingNothing {
+		if s.commitError != nil { // its COMMIT would go unnoticed, and look successful
+			s.phase = sessionEnded
 			return inDoubtFatal
 		}
 		return nil
@@ -98,7 +110,7 @@ func (s *Session) trackResponse(m message) (instead []byte) {
 	case 't', 'T', 'n':
 		bt.trackDescription(m)
 	}
-	bt.answered, s.responded = true, true
+	bt.answered, s.delivery = true, deliveryAnswered
 	return instead
 }
 
@@ -164,7 +176,7 @@ func (s *Session) dropBatches(n int) {
 // with its server (PROTOCOL 16.16).
 func (s *Session) markOutOfSync() {
 	s.Pin("a message sequence that the gateway cannot track")
-	s.outOfSync, s.batches, s.pipe, s.pendingBytes = true, nil, pipeline{}, 0
+	s.tracking, s.batches, s.pipe, s.pendingBytes = trackingNothing, nil, pipeline{}, 0
 	if s.txStatus != txFailed {
 		s.commitError = nil
 	}
@@ -184,8 +196,7 @@ func trailingFatal(b []byte) (last []byte) {
 	for len(b) > 0 {
 		m := firstMessage(b)
 		switch {
-		// A function can raise any SQLSTATE, but not from quickdie.
-		case isFatal(m), m.kind == 'N' && errorField(m.body, 'R') == "quickdie":
+		case endsSession(m):
 			return m.all
 		case !oneOf(m.kind, "12tTn"): // usually true for the first message
 			return nil
@@ -212,6 +223,7 @@ func (s *Session) finishBatch(bt *batch, state byte) {
 	s.recordPrepared(bt)
 	s.recordHolds(bt, before)
 	s.recordCommands(bt)
+	s.trace.finishBatch(bt, state)
 	if bt.preparesNamed() && slices.ContainsFunc(bt.effects, func(e effect) bool {
 		return e.resets > resetStatement || e.resets == resetStatement && findStatement(bt.statements, []byte(e.name)) != nil
 	}) {

@@ -25,6 +25,8 @@ type batch struct {
 	bindsUnconfirmed bool   // it binds a statement that an earlier batch has yet to prepare
 	dropsUnnamed     bool   // it destroys the unnamed statement
 	commitDoubt      CommitDoubt
+	verbs            batchVerbs
+	trace            commitTrace
 	messages         int
 	statements       []preparedStatement // statements prepared or closed, in order
 	requested        int                 // Parse and Close messages sent

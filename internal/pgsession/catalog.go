@@ -18,7 +18,11 @@ const catalogSettingsSQL = `SELECT pg_catalog.set_config('search_path', 'pg_cata
 	pg_catalog.set_config('statement_timeout', '4s', true), pg_catalog.set_config('lock_timeout', '500ms', true)`
 
 // versionCTE computes a version that changes with any routine, and with what depends on it.
-const versionCTE = `WITH used AS (SELECT DISTINCT refobjid FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid >= 16384 AND deptype = 'n'),
+const versionCTE = `WITH used AS (SELECT refobjid,
+	bool_and(classid = 'pg_trigger'::regclass AND (SELECT tgtype & 67 = 1 FROM pg_trigger t WHERE t.oid = objid)) AS after_row
+	FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid >= 16384 AND deptype = 'n' GROUP BY 1),
+remote AS (SELECT fdwname AS name FROM pg_foreign_data_wrapper WHERE fdwname <> 'file_fdw' AND fdwhandler <> 0 AND EXISTS (SELECT FROM pg_foreign_table)
+	UNION ALL SELECT extname FROM pg_extension WHERE extname = 'citus'),
 builtin AS (SELECT ':funcid (' || string_agg(oid::text, '|') || ') ' AS calls FROM pg_proc WHERE proname = ANY (string_to_array(:builtin, ' ')::name[])),
 expression AS (SELECT * FROM (SELECT adrelid, adbin FROM pg_attrdef UNION ALL SELECT conrelid, conbin FROM pg_constraint
 	UNION ALL SELECT polrelid, polqual FROM pg_policy UNION ALL SELECT polrelid, polwithcheck FROM pg_policy
@@ -26,25 +30,29 @@ expression AS (SELECT * FROM (SELECT adrelid, adbin FROM pg_attrdef UNION ALL SE
 condition AS (SELECT oid, tgname, tgqual FROM pg_trigger WHERE tgqual::text ~ (TABLE builtin)),
 version AS (SELECT concat(count(*), '.', sum(hashtextextended(v, 0))) AS v FROM (
 	SELECT concat(oid, ' ', xmin) FROM pg_proc WHERE oid >= 16384 UNION ALL SELECT concat(oid, ' ', xmin) FROM pg_rewrite WHERE oid >= 16384
-	UNION ALL SELECT tree::text FROM expression UNION ALL SELECT tgqual::text FROM condition UNION ALL SELECT refobjid::text FROM used) o (v))`
+	UNION ALL SELECT tree::text FROM expression UNION ALL SELECT tgqual::text FROM condition UNION ALL SELECT used::text FROM used
+	UNION ALL SELECT name::text FROM remote) o (v))`
 
 // catalogSQL returns the version of a database's routines and, unless that is :known, their code in parts that fit into a
 // buffer. Views and expressions that call a built-in function which leaves state count as routines. A routine is implicit
 // if it can run without its name before a parenthesis, as in a trigger, in a view, or as a computed field of a row.
+// Whatever forwards writes to other servers counts as an implicit routine in the language "remote".
 const catalogSQL = versionCTE + `,
 code (name, language, volatility, extension, implicit, body) AS (
 	SELECT proname, lanname, provolatile::text, extname,
-		p.oid IN (TABLE used) OR extname IS NULL AND pronargs - pronargdefaults <= 1 AND EXISTS (SELECT FROM pg_type t WHERE t.oid = proargtypes[0] AND typtype = 'c'),
+		CASE WHEN extname IS NULL AND pronargs - pronargdefaults <= 1 AND EXISTS (SELECT FROM pg_type t WHERE t.oid = proargtypes[0] AND typtype = 'c') THEN 't'
+			WHEN p.oid IN (SELECT refobjid FROM used WHERE after_row) THEN 'after row' WHEN p.oid IN (SELECT refobjid FROM used) THEN 't' END,
 		CASE WHEN prosrc = '' THEN pg_get_functiondef(p.oid) ELSE prosrc END || coalesce(chr(10) || ';' || pg_get_expr(proargdefaults, 0), '')
 	FROM pg_proc p JOIN pg_language l ON l.oid = prolang
 	LEFT JOIN (pg_depend JOIN pg_extension e ON e.oid = refobjid) ON classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e'
 	WHERE p.oid >= 16384 AND prokind <> 'a' AND prorettype NOT IN ('internal'::regtype, 'language_handler'::regtype)
-	UNION ALL SELECT ev_class::regclass::name, 'sql', 'v', NULL, true, pg_get_ruledef(oid) FROM pg_rewrite WHERE oid >= 16384 AND ev_action::text ~ (TABLE builtin)
-	UNION ALL SELECT concat('an expression of ', coalesce(nullif(relation, 0)::regclass::text, 'a domain'))::name, 'sql', 'v', NULL, true,
+	UNION ALL SELECT ev_class::regclass::name, 'sql', 'v', NULL, 't', pg_get_ruledef(oid) FROM pg_rewrite WHERE oid >= 16384 AND ev_action::text ~ ((TABLE builtin) || '|NOTIFY')
+	UNION ALL SELECT name, 'remote', 'v', NULL, 't', '' FROM remote
+	UNION ALL SELECT concat('an expression of ', coalesce(nullif(relation, 0)::regclass::text, 'a domain'))::name, 'sql', 'v', NULL, 't',
 		pg_get_expr(tree, relation) FROM expression
-	UNION ALL SELECT tgname, 'sql', 'v', NULL, true, pg_get_triggerdef(oid) FROM condition)
-SELECT 'version', v, NULL, NULL, NULL, (SELECT reset_val = 'error' FROM pg_show_all_settings() WHERE name = 'client_min_messages')
-	OR EXISTS (SELECT FROM pg_db_role_setting WHERE setconfig::text ILIKE '%client_min_messages=error%'), NULL FROM version
+	UNION ALL SELECT tgname, 'sql', 'v', NULL, 't', pg_get_triggerdef(oid) FROM condition)
+SELECT 'version', v, NULL, NULL, NULL, CASE WHEN (SELECT reset_val = 'error' FROM pg_show_all_settings() WHERE name = 'client_min_messages')
+	OR EXISTS (SELECT FROM pg_db_role_setting WHERE setconfig::text ILIKE '%client_min_messages=error%') THEN 't' END, NULL FROM version
 UNION ALL SELECT CASE at WHEN 1 THEN 'routine' ELSE 'more' END, regexp_replace(name::text, '[^ -~]', '?', 'g'), language::text, volatility,
 	extension::text, implicit, encode(substring(bytes FROM at FOR 8000), 'hex')
 FROM code, convert_to(body || ' ', getdatabaseencoding()) bytes, generate_series(1, length(bytes), 8000) at WHERE (TABLE version) <> :known`
@@ -62,6 +70,7 @@ type Catalog struct {
 type routine struct {
 	name, language, volatility, extension string // the name has ? for what is not ASCII: clients differ in their encodings
 	implicit                              bool
+	afterRow                              bool // it is implicit only as such a trigger, so its transaction has an XID
 	body                                  []byte
 }
 
@@ -76,6 +85,7 @@ func (r *routine) effects() routineEffects {
 		if slices.Contains(commandFunctions(), r.name) {
 			e.hazards = runsCommand
 		}
+	case r.language == "remote":
 	case compiled:
 		if r.extension == "pg_trgm" && r.name == "set_limit" { // it changes an ordinary setting
 			e.hazards = leavesState
@@ -96,7 +106,22 @@ func (r *routine) effects() routineEffects {
 	if mayHideWarnings(r.body) {
 		e.hazards |= hidesWarnings
 	}
+	e.hazards |= r.commitHazards()
 	return e
+}
+
+// commitHazards returns what limits the tracing of a transaction that runs the routine (PROTOCOL 17.7, 17.9).
+func (r *routine) commitHazards() (h hazard) {
+	if r.language == "remote" || r.language == "plproxy" || r.extension == "dblink" && r.name != "dblink_fdw_validator" {
+		h |= writesRemotely
+	}
+	if hasWord(borrow(r.body), "notify") {
+		h |= actsWithoutXID
+	}
+	if hasWord(borrow(r.body), "current_query", "statement_timestamp") {
+		h |= seesProtocol
+	}
+	return h
 }
 
 // catalogReader builds a Catalog from the responses to its query. It keeps the code of one routine at a time.
@@ -105,18 +130,24 @@ type catalogReader struct {
 	catalog  Catalog
 	current  *routine
 	callers  map[nameHash][]nameHash
-	implicit []nameHash
+	implicit []implicitRoutine
 	err      error
 	done     func(*Catalog, error) // see RefreshCatalog
 }
 
+type implicitRoutine struct {
+	name     nameHash
+	afterRow bool
+}
+
 func newCatalogReader(known *Catalog) *catalogReader {
-	return &catalogReader{known: known, catalog: Catalog{byName: map[nameHash]*routineEffects{}, volatile: map[nameHash]bool{}}, callers: map[nameHash][]nameHash{}}
+	builtin := map[nameHash]*routineEffects{hashName("pg_notify"): {hazards: actsWithoutXID}}
+	return &catalogReader{known: known, catalog: Catalog{byName: builtin, volatile: map[nameHash]bool{}}, callers: map[nameHash][]nameHash{}}
 }
 
 // query fills in the placeholders of sql.
 func (cr *catalogReader) query(sql string) string {
-	builtin := "set_config"
+	builtin := "set_config pg_notify"
 	for word := range pinningWords {
 		builtin += " " + word
 	}
@@ -137,7 +168,7 @@ func (cr *catalogReader) track(m message) {
 		cr.catalog.version, cr.catalog.noWarnings = r[1], r[5] == "t"
 	case r[0] == "routine":
 		cr.endRoutine()
-		cr.current = &routine{name: r[1], language: r[2], volatility: r[3], extension: r[4], implicit: r[5] == "t"}
+		cr.current = &routine{name: r[1], language: r[2], volatility: r[3], extension: r[4], implicit: r[5] != "", afterRow: r[5] == "after row"}
 		fallthrough
 	case cr.current != nil:
 		cr.current.body, cr.err = hex.AppendDecode(cr.current.body, []byte(r[6]))
@@ -158,7 +189,7 @@ func (cr *catalogReader) endRoutine() {
 		cr.catalog.volatile[name] = true
 	}
 	if r.implicit || strings.ContainsFunc(r.name, func(c rune) bool { return !isLetter(byte(c)) && !isDigit(byte(c)) }) { // callScanner would not find such a name
-		cr.implicit = append(cr.implicit, name)
+		cr.implicit = append(cr.implicit, implicitRoutine{name, r.afterRow})
 	}
 	for _, callee := range callsIn(r.body) {
 		cr.callers[callee] = append(cr.callers[callee], name)
@@ -190,8 +221,12 @@ func (cr *catalogReader) finish() (*Catalog, error) {
 			}
 		}
 	}
-	for _, name := range cr.implicit {
-		c.implicit.merge(*c.byName[name])
+	for _, r := range cr.implicit {
+		e := *c.byName[r.name]
+		if r.afterRow {
+			e.hazards &^= actsWithoutXID
+		}
+		c.implicit.merge(e)
 	}
 	return &c, nil
 }

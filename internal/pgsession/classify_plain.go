@@ -5,7 +5,6 @@ package pgsession
 import (
 	"slices"
 	"strings"
-	"unsafe"
 )
 
 // The effects of common statements. All sessions share them, so they are never modified.
@@ -25,8 +24,7 @@ type wordBuffer [NameMax]byte
 // classifyPlain is classify for the most common query strings, without allocation: one statement that only reads or
 // writes rows, BEGIN, COMMIT or ROLLBACK. It returns nil if it is not sure.
 func classifyPlain(sql []byte) []effect {
-	text := unsafe.String(unsafe.SliceData(sql), len(sql)) // no part of it outlives this call
-	text = skipComments(strings.TrimRight(text, ";"+spaces))
+	text := skipComments(strings.TrimRight(borrow(sql), ";"+spaces))
 	var buffer wordBuffer
 	first, rest := buffer.cut(text)
 	var all []effect

@@ -70,7 +70,7 @@ func (s *Session) DoubtCommits(b []byte, slow bool) CommitDoubt {
 		s.doubtBatches(SlowAndUnwarned)
 	}
 	switch {
-	case s.outOfSync && s.commits.cancelled:
+	case s.tracking == trackingNothing && s.commits.cancelled:
 		return Cancelled
 	case len(s.batches) == 0 || s.batches[0].commitDoubt == NoDoubt || !s.mayReportCommit(b):
 		return NoDoubt
@@ -108,7 +108,7 @@ func (s *Session) onlyQueries() bool {
 	w, c := words(maskLiterals(skipComments(sql)).text), s.routines.catalog
 	return len(w) > 0 && slices.Contains(queryCommands, w[0]) && (w[0] != "copy" || slices.Contains(w, "stdout")) &&
 		!slices.ContainsFunc(w, func(word string) bool { return slices.Contains(writingWords, word) }) &&
-		(c == nil || !slices.ContainsFunc(callsIn([]byte(sql)), func(h nameHash) bool { return c.volatile[h] }))
+		!c.callsVolatile([]byte(sql))
 }
 
 // mayReportCommit reports whether backend messages tell of the success of a batch that may have committed.

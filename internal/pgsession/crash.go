@@ -7,8 +7,17 @@ import "slices"
 // minSegmentBytes is how many bytes fit into one TCP segment on any network, with TLS overhead.
 const minSegmentBytes = 1100
 
+// delivery is what is known of the writes to the server since nothing was outstanding.
+type delivery uint8
+
+const (
+	deliveryUnknown  delivery = iota
+	deliveryReset             // the connection was reset without a response
+	deliveryAnswered          // at least in part
+)
+
 // MarkConnReset records that the server connection ended with a TCP reset. Call it before the loss is judged.
-func (s *Session) MarkConnReset() { s.reset = true }
+func (s *Session) MarkConnReset() { s.delivery = max(s.delivery, deliveryReset) }
 
 // mayHaveCrashed reports whether an unanswered statement may have crashed the server (PROTOCOL 16.17). A killed
 // backend, container or machine sends nothing. A notice that another process crashed does not clear it: that may be the
@@ -20,7 +29,7 @@ func (s *Session) mayHaveCrashed() bool {
 	case s.lastFatal != nil && s.lastFatal[0] == 'E' && errorField(s.lastFatal[headerSize:], 'C') == "57P01": // an orderly shutdown
 		return false
 	// The kernel sends a reset if the process exits with unread data.
-	case s.reset && s.writes == 1 && s.written <= minSegmentBytes && !s.responded:
+	case s.delivery == deliveryReset && s.writes == 1 && s.written <= minSegmentBytes:
 		return false
 	}
 	return slices.ContainsFunc(s.batches, func(bt *batch) bool { return bt.doesWork && !bt.failed })
@@ -29,7 +38,7 @@ func (s *Session) mayHaveCrashed() bool {
 // countWrite counts one write to the server. fresh restarts the count, because nothing was outstanding.
 func (s *Session) countWrite(bytes int, fresh bool) {
 	if fresh {
-		s.writes, s.written, s.responded = 0, 0, false
+		s.writes, s.written, s.delivery = 0, 0, deliveryUnknown
 	}
 	s.writes, s.written = s.writes+1, s.written+bytes
 }

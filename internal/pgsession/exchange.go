@@ -37,8 +37,19 @@ func encodeOwn(sql string, types, values []byte) []byte {
 
 func quoteLiteral(ascii string) string { return "'" + strings.ReplaceAll(ascii, "'", "''") + "'" }
 
+// exchangePurpose is what the rows of an exchange are for.
+type exchangePurpose uint8
+
+const (
+	toDiscard        exchangePurpose = iota
+	toUnpin                          // an inspection
+	beforeSwitchover                 // likewise
+	toSurvey
+)
+
 // exchange is the gateway's own statements on a client's connection. The client gets none of their responses.
 type exchange struct {
+	purpose exchangePurpose
 	readies int        // ReadyForQuery messages still to come
 	rows    [][]string // so far
 	bytes   int        // in rows
@@ -102,11 +113,11 @@ func decodeRow(body []byte) (columns []string) {
 }
 
 // Busy reports whether the client's messages must wait for a statement of the gateway.
-func (s *Session) Busy() bool { return s.own.readies > 0 || s.rereading }
+func (s *Session) Busy() bool { return s.own.readies > 0 || s.reread == rereadRunning }
 
 // Idle reports whether the gateway may send a statement of its own.
 func (s *Session) Idle() bool {
-	return !s.InTransaction() && !s.Busy() && !s.MustIntercept() && !s.pipe.skipping && !s.sendsRest && !s.clientLeft
+	return !s.InTransaction() && !s.Busy() && !s.MustIntercept() && !s.pipe.skipping && !s.sendsRest && s.phase == sessionOpen
 }
 
 // HidesRest reports whether the remaining parts of a long backend message are not for the client.
@@ -119,8 +130,12 @@ func (s *Session) trackOwn(m message) bool {
 		return false
 	}
 	if s.own.track(m); s.own.readies == 0 {
-		if s.inspecting != notInspecting {
+		switch s.own.purpose {
+		case toUnpin, beforeSwitchover:
 			s.finishInspection()
+		case toSurvey:
+			s.trace.survey = parseSurvey(s.own, s.trace.decodable)
+		case toDiscard:
 		}
 		if cr := s.own.catalog; cr != nil {
 			cr.done(cr.finish())

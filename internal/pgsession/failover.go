@@ -55,10 +55,14 @@ func (v Verdict) InDoubt() (yes bool) {
 // ServerLost handles the loss of the server, and decides the outcome of the unanswered batches.
 func (s *Session) ServerLost() Verdict {
 	crashed := s.mayHaveCrashed()
-	s.lastFatal, s.reset, s.lostServer = nil, false, true
-	s.own, s.inspecting, s.rereading, s.hidesRest = exchange{}, notInspecting, false, false
+	s.lastFatal, s.delivery = nil, deliveryUnknown
+	s.own, s.reread, s.hidesRest = exchange{}, noReread, false
+	s.trace.serverLost()
 	s.commits.serverLost()
-	if s.clientLeft && !s.Waiting() {
+	if s.Ended() {
+		return Verdict{Tell: []byte{}, Over: "the client has had its last error"}
+	}
+	if s.phase == clientLeft && !s.Waiting() {
 		return Verdict{Over: "the client has disconnected"}
 	}
 	if s.judgeCalls(); s.commandInDoubt() {
@@ -71,7 +75,7 @@ func (s *Session) ServerLost() Verdict {
 		return Verdict{Tell: serverLostError("FATAL", false, crashed), Over: "it used " + pinUncertainSetting}
 	}
 	s.pendingSettings = nil
-	if s.txStatus == txOpen || s.txStatus == txFailed && s.commitError == nil {
+	if s.txStatus == txOpen && !s.commitHasFailed() || s.txStatus == txFailed && s.commitError == nil {
 		s.commitError = rolledBackError
 	}
 	s.closePrepareOnlyBatch()
@@ -80,10 +84,21 @@ func (s *Session) ServerLost() Verdict {
 		again = s.retryMessages()
 	}
 	if proof := s.readProof(); again == nil && proof != nil {
-		s.readCrashed = crashed
+		if crashed {
+			s.reread = rereadBarred
+		}
 		return Verdict{Proof: proof}
 	}
 	return s.decideBatches(crashed, again)
+}
+
+// commitHasFailed reports whether the client has its server's error for COMMIT, and lacks only the ReadyForQuery.
+func (s *Session) commitHasFailed() bool {
+	if len(s.batches) != 1 {
+		return false
+	}
+	bt := s.batches[0]
+	return bt.failed && slices.Equal(bt.effects, commitEffects) && bt.outcome(s.txStatus).reportedStatus(true, bt) == txIdle
 }
 
 // decideBatches decides about the unanswered batches of a session that can be resumed. again is the result of
@@ -184,7 +199,7 @@ func (s *Session) lostCommitError(bt *batch) []byte {
 	case s.txStatus == txIdle || len(bt.effects) > 0 && (bt.effects[0].kind == txRollback || bt.effects[0].startsWithRollback):
 		return nil
 	}
-	s.ended = true // the server runs what follows, which it would not after an error
+	s.phase = sessionEnded // the server runs what follows, which it would not after an error
 	return inDoubtFatal
 }
 
@@ -192,12 +207,17 @@ func (s *Session) lostCommitError(bt *batch) []byte {
 // local to the transaction: a pooler would pass them on.
 func (s *Session) appendReady(toClient []byte) []byte {
 	if s.txStatus == txIdle {
-		for _, name := range slices.Sorted(maps.Keys(s.reportedBeforeTx)) {
-			toClient = s.appendParameter(toClient, name, s.reportedBeforeTx[name])
-		}
-		clear(s.reportedBeforeTx)
+		toClient = s.revertParameters(toClient)
 	}
 	return append(toClient, encode('Z', []byte{s.txStatus})...)
+}
+
+func (s *Session) revertParameters(toClient []byte) []byte {
+	for _, name := range slices.Sorted(maps.Keys(s.reportedBeforeTx)) {
+		toClient = s.appendParameter(toClient, name, s.reportedBeforeTx[name])
+	}
+	clear(s.reportedBeforeTx)
+	return toClient
 }
 
 // appendParameter appends a ParameterStatus message.
@@ -207,7 +227,7 @@ func (s *Session) appendParameter(toClient []byte, name, value string) []byte {
 }
 
 // Ended reports whether tracking a backend message has sent the client a FATAL error.
-func (s *Session) Ended() bool { return s.ended }
+func (s *Session) Ended() bool { return s.phase == sessionEnded }
 
 // closePrepareOnlyBatch closes a batch that has only prepared statements and awaits no response. The client may execute
 // them later.

@@ -7,34 +7,56 @@ import (
 	"slices"
 )
 
-// TrackFrontend tracks messages that are about to be sent to the server. COPY data expects no response: some drivers send it
-// before CopyInResponse or after an error, and the server ignores it then.
-func (s *Session) TrackFrontend(b []byte) {
-	s.countWrite(len(b), s.pipe.next() == 0)
+// TrackFrontend is Forward for a session that is never surveyed.
+func (s *Session) TrackFrontend(b []byte) { s.Forward(b) }
+
+// Forward tracks a client's messages, and returns what the server is to get for them. That is valid until the next call.
+func (s *Session) Forward(b []byte) []byte {
 	s.uninspected, s.listener.snapshot = true, ""
-	eachMessage(b, func(m message) {
-		s.sendsRest = m.long && isCopyMessage(m)
-		if m.kind == 'X' { // the server answers the earlier messages, and exits
-			s.clientLeft = true
+	fresh, out, from := s.pipe.next() == 0, s.spare.request, 0 // out stands for b[:from]
+	for at := 0; at < len(b); {
+		m, probed := firstMessage(b[at:]), false
+		if s.trackFrontendMessage(m) {
+			out, probed = s.addProbe(out, b[from:at], m)
 		}
-		if s.clientLeft || s.outOfSync {
-			return
+		if at += len(m.all); probed {
+			from = at
 		}
-		s.program.observe(m)
-		s.trackCalls(m)
-		n := len(s.batches)
-		switch ignored, sure := s.pipe.trackRequest(m.kind); {
-		case !sure:
-			s.markOutOfSync()
-		case isCopyMessage(m):
-			if n > 0 {
-				s.batches[n-1].forbidRetry()
-			}
-		case ignored, m.kind == 'H' && (n == 0 || s.batches[n-1].isComplete()):
-		default:
-			s.trackRequest(m)
+	}
+	if from > 0 {
+		out = append(out, b[from:]...)
+		b, s.spare.request = out, emptied(out, maxSpareBytes)
+	}
+	s.countWrite(len(b), fresh)
+	return b
+}
+
+// trackFrontendMessage reports whether m has joined a batch. COPY data expects no response: some drivers send it before
+// CopyInResponse or after an error, and the server ignores it then.
+func (s *Session) trackFrontendMessage(m message) bool {
+	s.sendsRest = m.long && isCopyMessage(m)
+	if m.kind == 'X' { // the server answers the earlier messages, and exits
+		s.phase = max(s.phase, clientLeft)
+	}
+	if s.phase != sessionOpen || s.tracking == trackingNothing {
+		return false
+	}
+	s.program.observe(m)
+	s.trackCalls(m)
+	n := len(s.batches)
+	switch ignored, sure := s.pipe.trackRequest(m.kind); {
+	case !sure:
+		s.markOutOfSync()
+	case isCopyMessage(m):
+		if n > 0 {
+			s.batches[n-1].forbidRetry()
 		}
-	})
+	case ignored, m.kind == 'H' && (n == 0 || s.batches[n-1].isComplete()):
+	default:
+		s.trackRequest(m)
+		return true
+	}
+	return false
 }
 
 func isCopyMessage(m message) bool { return m.kind == 'd' || oneOf(m.kind, copyEndTypes) }
@@ -44,7 +66,7 @@ func (s *Session) trackRequest(m message) {
 	if bt.messages++; oneOf(m.kind, readyTypes) {
 		bt.end = m.kind
 	}
-	if s.untracked {
+	if s.tracking != trackingAll {
 		bt.effects = []effect{{kind: txUnknown}}
 		bt.forbidRetry()
 		return
@@ -76,6 +98,7 @@ func (s *Session) trackRequest(m message) {
 	}
 	bt.doesWork = bt.doesWork || doesWork(bt.effects)
 	bt.saveForRetry(m)
+	s.trackVerbs(bt, m)
 	// Collapse plain statements: there may be millions.
 	if n := len(bt.effects); n > 2 && bt.effects[n-1] == (effect{}) && bt.effects[n-2] == (effect{}) {
 		bt.effects = bt.effects[:n-1]
@@ -110,7 +133,7 @@ func (s *Session) trackParse(bt *batch, m message) {
 	if last := len(bt.statements) - 1; name == "" && last >= 0 && bytes.Equal(bt.statements[last].message, m.all) {
 		return // drivers prepare the same statement again for each row
 	}
-	p := preparedStatement{name: name, effects: s.classifyMessage(m, rest), position: bt.requested}
+	p := preparedStatement{name: name, effects: s.classifyMessage(m, rest), verb: verbOf(cBytes(rest), s.routines.catalog), position: bt.requested}
 	if bt.doesWork = bt.doesWork || doesWork(p.effects); name != "" {
 		p.signature = &statementSignature{}
 	} else {
@@ -146,8 +169,8 @@ func (s *Session) trackBind(bt *batch, m message) bool {
 	}
 	name := statementName(cBytes(rest))
 	p := s.lookupStatement(name)
-	if s.lastSignature = nil; p != nil {
-		s.lastSignature = p.signature
+	if s.lastSignature, bt.verbs.bound = nil, verbOther; p != nil {
+		s.lastSignature, bt.verbs.bound = p.signature, p.verb
 	}
 	all := p.executionEffects()
 	bt.doesWork = bt.doesWork || doesWork(all)
@@ -178,7 +201,7 @@ func (s *Session) portalEffects(bt *batch, portal []byte) []effect {
 
 // stopTracking pins the session and stops tracking its statements, to bound memory. Any statement may now do anything.
 func (s *Session) stopTracking(bt *batch, why string) {
-	s.untracked = true
+	s.tracking = trackingResponses
 	bt.effects = []effect{{kind: txUnknown}}
 	bt.forbidRetry()
 	s.Pin(why)
@@ -197,5 +220,11 @@ func (s *Session) classifyMessage(m message, body []byte) []effect {
 		return all
 	}
 	s.commits.noWarnings = s.commits.noWarnings || mayHideWarnings(sql)
+	if hasWord(borrow(sql), "notify") {
+		s.routines.hazards |= actsWithoutXID
+	}
+	if hasWord(borrow(sql), "rule") {
+		s.trace.survey.rules = rulesUnknown
+	}
 	return classify(string(sql))
 }

@@ -22,15 +22,6 @@ UNION ALL SELECT 'setting', n, pg_catalog.quote_literal(v) FROM (
 	UNION ALL SELECT pg_catalog.unnest(pg_catalog.string_to_array(:names, ' '))) s (n), pg_catalog.current_setting(n, true) v
 	WHERE v IS NOT NULL`
 
-// inspectionKind is why a session is inspected.
-type inspectionKind uint8
-
-const (
-	notInspecting inspectionKind = iota
-	toUnpin
-	beforeSwitchover
-)
-
 // listenerMove is what lets a listener move to the next primary without missing a notification (PROTOCOL 16.20).
 type listenerMove struct {
 	channels []string // quoted
@@ -71,8 +62,8 @@ func (s *Session) Inspect(planned bool) []byte {
 	if !s.Idle() {
 		return nil
 	}
-	if s.own.readies, s.inspecting = ownReadies, toUnpin; planned {
-		s.inspecting = beforeSwitchover
+	if s.own.readies, s.own.purpose = ownReadies, toUnpin; planned {
+		s.own.purpose = beforeSwitchover
 	}
 	s.doubtsHolds, s.uninspected = false, false
 	names := append([]string{"session_authorization", "role"}, s.customSettings...)
@@ -82,8 +73,8 @@ func (s *Session) Inspect(planned bool) []byte {
 // finishInspection replaces what the text of statements has suggested by what the server has reported. After an error
 // the former stays.
 func (s *Session) finishInspection() {
-	planned := s.inspecting == beforeSwitchover
-	s.inspecting, s.listener = notInspecting, listenerMove{}
+	planned := s.own.purpose == beforeSwitchover
+	s.listener = listenerMove{}
 	if s.own.failed || slices.ContainsFunc(s.own.rows, func(r []string) bool { return len(r) != 3 }) ||
 		!slices.ContainsFunc(s.own.rows, func(r []string) bool { return r[0] == "snapshot" }) {
 		return
@@ -121,7 +112,7 @@ func (s *Session) finishInspection() {
 
 // adoptStatement keeps a prepared statement that the server has. text is the query string that had its PREPARE, if any.
 func (s *Session) adoptStatement(name, text string, known *preparedStatement) {
-	if name == ownStatement {
+	if name == ownStatement || name == probeName {
 		return
 	}
 	if text == "" {

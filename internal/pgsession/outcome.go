@@ -9,7 +9,7 @@ func (s *Session) InDoubt() bool {
 			return true
 		}
 	}
-	return s.outOfSync
+	return s.tracking == trackingNothing
 }
 
 // batchOutcome is the result of a batch that was not fully answered.
@@ -25,7 +25,7 @@ func (o batchOutcome) reportedStatus(begun bool, bt *batch) byte {
 	// Possibly including the end of the transaction.
 	discarded := bt.failedAt != 0 && (bt.failedAt != 'E' || len(bt.effects) > 1)
 	begins := bt.ran && len(bt.effects) > 0 && bt.effects[0].kind == txBegin
-	if o.state == txOpen || (begun || begins) && discarded || begun && !o.certain && !alone {
+	if o.state == txOpen || (begun || begins) && discarded || begun && (!o.certain || bt.trace == provedRolledBack) && !alone {
 		return txFailed
 	}
 	return o.state
@@ -46,8 +46,8 @@ func (s *Session) batchOutcomes() []batchOutcome {
 	return all
 }
 
-// outcome judges one batch in isolation. The only certainty is that an open transaction without a COMMIT was rolled
-// back.
+// outcome judges one batch in isolation. Without the next primary's WAL, the only certainty is that an open
+// transaction without a COMMIT was rolled back.
 func (bt *batch) outcome(state byte) batchOutcome {
 	if state == txFailed && bt.failedAt != 0 && !bt.ran { // its COMMIT or ROLLBACK was discarded
 		return batchOutcome{true, txFailed}
@@ -76,5 +76,5 @@ func (bt *batch) outcome(state byte) batchOutcome {
 	case begun && ends == txRollback, state == txFailed && ends == txCommit:
 		return batchOutcome{true, txIdle}
 	}
-	return batchOutcome{false, txIdle}
+	return batchOutcome{bt.trace == provedRolledBack, txIdle}
 }

@@ -11,6 +11,7 @@ import (
 type preparedStatement struct {
 	name      string
 	effects   []effect
+	verb      verb
 	message   []byte              // the Parse message; nil: closed
 	signature *statementSignature // nil for the unnamed statement
 	context   string              // see parseContext

@@ -17,6 +17,15 @@ var (
 	endReadOnly   = encodeOwn("ROLLBACK", nil, nil)
 )
 
+// rereadPhase is how far an unanswered query is on its way to the next server.
+type rereadPhase uint8
+
+const (
+	noReread      rereadPhase = iota
+	rereadBarred              // it is being checked, but may have crashed its server
+	rereadRunning             // in a transaction of the gateway
+)
+
 // mayOnlyRead reports whether a batch could be one autocommit query so far.
 func (bt *batch) mayOnlyRead() bool {
 	return !bt.begun && (len(bt.effects) == 0 || len(bt.effects) == 1 && bt.effects[0] == effect{})
@@ -104,14 +113,15 @@ func ProveRead(b *Server, proof []byte) (bool, error) {
 // ReadChecked continues ServerLost with the result of ProveRead. A read runs again in a read-only transaction, unless it may
 // have crashed its server or was partly answered.
 func (s *Session) ReadChecked(onlyReads bool) Verdict {
-	bt, crashed := s.batches[0], s.readCrashed
+	bt, crashed := s.batches[0], s.reread == rereadBarred
+	s.reread = noReread
 	bt.onlyReads = onlyReads && !s.routines.has(hidesWrite)
 	if !onlyReads || crashed || bt.answered || bt.noRetry {
 		return s.decideBatches(crashed, nil)
 	}
 	again := slices.Concat(beginReadOnly, bt.retryBytes, endReadOnly)
 	bt.forbidRetry()
-	s.own.readies, s.rereading = ownReadies, true
+	s.own.readies, s.reread = ownReadies, rereadRunning
 	s.countWrite(len(again), true)
 	return Verdict{Again: again}
 }
@@ -120,7 +130,7 @@ func (s *Session) ReadChecked(onlyReads bool) Verdict {
 func (s *Session) trackReread(m message) []byte {
 	switch {
 	case m.kind == 'Z':
-		s.own.readies, s.rereading = ownReadies, false
+		s.own.readies, s.reread = ownReadies, noReread
 		return encode('Z', []byte{txIdle})
 	// A function writes, although it is declared not to, or it may have failed just because it wrote the first time.
 	case m.kind == 'E' && !m.long && (errorField(m.body, 'C') == "25006" || s.routines.has(hidesWrite)):

@@ -13,6 +13,7 @@ const (
 type spares struct {
 	batch   batch     // in use only as the oldest of Session.batches
 	batches [1]*batch // backs Session.batches
+	request []byte    // backs the result of Session.Forward
 	begin   []byte    // backs Session.begin
 	unnamed []byte    // backs the message of Session.unnamed
 }

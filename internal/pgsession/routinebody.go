@@ -10,7 +10,7 @@ import (
 )
 
 // hazard is a set of things that a routine may do, and that the text of its call does not show.
-type hazard uint8
+type hazard uint16
 
 const (
 	leavesState    hazard = 1 << iota // that an inspection finds
@@ -19,6 +19,9 @@ const (
 	hidesWrite                        // it is not declared volatile, but Postgres lets it call a routine that writes
 	hidesWarnings                     // it sets client_min_messages
 	computesQuery                     // which could call anything
+	actsWithoutXID                    // as NOTIFY does
+	writesRemotely                    // another server may commit although this one does not
+	seesProtocol                      // it could tell that a simple query was sent in the extended protocol
 )
 
 // routineEffects is what some routines may do to a session.

@@ -21,6 +21,7 @@ type routineUse struct {
 	names          nameSet  // that its statements may have called
 	kept           int      // how many of them were left when they were last pruned
 	anyName        bool     // names is incomplete
+	unjudged       bool     // it has named a further routine
 	ran            bool     // it has sent a statement
 	unverified     bool     // and no inspection has succeeded since
 	pin            string   // pinRoutine with the culprit
@@ -32,6 +33,7 @@ type routineUse struct {
 // trackCalls records what a frontend message may call.
 func (s *Session) trackCalls(m message) {
 	u := &s.routines
+	u.unjudged = u.unjudged || !u.ran
 	u.ran, u.unverified = true, true
 	if u.scanning = m.kind == 'Q' || m.kind == 'P'; u.scanning {
 		u.scanner = callScanner{}
@@ -53,6 +55,9 @@ func (u *routineUse) addName(h nameHash) {
 	if u.anyName {
 		return
 	}
+	if u.catalog != nil && u.catalog.byName[h] != nil { // a probe may follow this very statement
+		u.unjudged = u.unjudged || !slices.Contains(u.names, h)
+	}
 	if u.names.add(h); len(u.names) < u.kept+maxCalls {
 		return
 	}
@@ -68,7 +73,10 @@ func (s *Session) NeedsCatalog() bool { return s.routines.ran && !s.pinnedForeve
 // UseCatalog judges the statements so far by the previous catalog and by c, which may be nil.
 func (s *Session) UseCatalog(c *Catalog) {
 	if s.judgeCalls(); c != nil && c != s.routines.catalog {
-		s.routines.catalog = c
+		changed := s.routines.catalog == nil || s.routines.catalog.version != c.version
+		if s.routines.catalog = c; changed {
+			s.reviewVerbs()
+		}
 		s.judgeCalls()
 	}
 }
@@ -78,6 +86,7 @@ func (s *Session) judgeCalls() {
 	if u.catalog == nil || !u.ran {
 		return
 	}
+	u.unjudged = false
 	changed := u.merge(u.catalog.implicit)
 	for _, name := range u.names {
 		if e := u.catalog.byName[name]; e != nil {

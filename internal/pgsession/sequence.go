@@ -12,13 +12,13 @@ const msgLostSequence = "the primary has changed, and this session has lost its 
 // endForSequence ends a resumed session that misses such a value, since its client might go on after a mere error. It
 // returns what the client gets in place of the server's error, or nil.
 func (s *Session) endForSequence(m message) []byte {
-	if !s.lostServer || errorField(m.body, 'C') != "55000" {
+	if s.commits.server == 0 || errorField(m.body, 'C') != "55000" {
 		return nil
 	}
 	if routine := errorField(m.body, 'R'); routine != "currval_oid" && routine != "lastval" {
 		return nil
 	}
-	s.ended = true
+	s.phase = sessionEnded
 	if s.InDoubt() { // a later statement of a pipeline
 		return encodeError("FATAL", "08007", "check whether your later changes were committed: "+msgLostSequence)
 	}

@@ -20,22 +20,38 @@ const (
 	maxPendingBytes  = 4 << 20   // bytes tracked for unanswered batches
 )
 
+// sessionPhase only ever advances.
+type sessionPhase uint8
+
+const (
+	sessionOpen  sessionPhase = iota
+	clientLeft                // it has sent Terminate
+	sessionEnded              // the client was sent a FATAL error
+)
+
+// trackingLevel is how much of a session the gateway still follows.
+type trackingLevel uint8
+
+const (
+	trackingAll       trackingLevel = iota
+	trackingResponses               // a limit was exceeded, so any statement may do anything
+	trackingNothing                 // responses can no longer be matched to requests
+)
+
 // Session tracks the state of a client's session that is needed to resume it on another server.
 type Session struct {
+	phase         sessionPhase
+	tracking      trackingLevel
 	txStatus      byte     // transaction status, as the client knows it
 	batches       []*batch // sent and not fully answered, oldest first
 	pinnedBy      string   // why it cannot move to another server, besides holds
 	pinnedForever bool     // not even DISCARD ALL unpins it
 	txLost        bool     // the transaction died with its server, and the client does not know yet
 	skipping      bool     // messages are discarded until the next Sync, as after any error
-	clientLeft    bool     // the client has sent Terminate
 	pendingBytes  int      // see maxPendingBytes
-	untracked     bool     // a limit was exceeded: statements are no longer tracked
 	begin         []byte   // the BEGIN of an open transaction in which nothing else was answered
 	commitError   []byte   // the error for a COMMIT of a lost transaction; nil: there is none
-	lostServer    bool     // it is not on its first server
 	ranCommand    bool     // the open transaction has run a command of pgquorum
-	ended         bool     // the client was sent a FATAL error
 	lastFatal     []byte   // the server's session-ending message, if any
 	deferredError []byte   // the error for the client's next message: it was mid-batch, awaiting nothing
 
@@ -48,21 +64,18 @@ type Session struct {
 	listener       listenerMove
 	routines       routineUse
 	commits        commitWatch
+	trace          tracer
 
-	own         exchange
-	inspecting  inspectionKind
-	rereading   bool // the only batch runs in a transaction of the gateway
-	readCrashed bool // the read that is being checked may have crashed its server
-	hidesRest   bool // see HidesRest
-	sendsRest   bool // the client may be in the middle of a message that gets no response
+	own       exchange
+	reread    rereadPhase
+	hidesRest bool // see HidesRest
+	sendsRest bool // the client may be in the middle of a message that gets no response
 
-	pipe      pipeline
-	outOfSync bool // responses can no longer be matched to requests
-	program   clientProgram
+	pipe    pipeline
+	program clientProgram
 
-	writes, written int  // writes and bytes since nothing was outstanding
-	responded       bool // the server has responded to some of them
-	reset           bool // the server connection was reset
+	writes, written int // writes and bytes since nothing was outstanding
+	delivery        delivery
 
 	reported         map[string]string   // ParameterStatus values, as the client knows them
 	reportedBeforeTx map[string]string   // their values before the open transaction, where different
@@ -93,7 +106,7 @@ func (s *Session) SetParameters(reported map[string]string) {
 func (s *Session) Full() bool { return len(s.batches) >= maxBatches }
 
 // Waiting reports whether a response is outstanding.
-func (s *Session) Waiting() bool { return len(s.batches) > 0 || s.outOfSync }
+func (s *Session) Waiting() bool { return len(s.batches) > 0 || s.tracking == trackingNothing }
 
 // Cancel records a CancelRequest. The outstanding batches will not be retried.
 func (s *Session) Cancel() {

@@ -31,7 +31,12 @@ type Spare struct {
 func (s *Session) MayResume() bool { return !s.pinnedForever }
 
 // Rehearsal returns steps that load a backend's caches with what Replay will need.
-func (s *Session) Rehearsal() [][]byte { return s.stateSteps() }
+func (s *Session) Rehearsal() [][]byte {
+	if method := s.trace.survey.method; method >= byXID {
+		return append(s.stateSteps(), encodeQuery(surveyQuery(s.trace.writesSimply)), slices.Concat(parseProbe[method], bindProbe, syncMessage))
+	}
+	return s.stateSteps()
+}
 
 // OpenSpare logs in without involving the client, whose session may be running, and leaves the backend idle.
 func (c *Client) OpenSpare(ctx context.Context, raw net.Conn, rehearsal [][]byte) (Spare, error) {

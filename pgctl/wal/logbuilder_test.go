@@ -23,6 +23,7 @@ type logBuilder struct {
 	buf  []byte // from base on
 	base cluster.LSN
 	prev cluster.LSN
+	xid  uint32 // of the next records
 }
 
 func (l *logBuilder) at() cluster.LSN { return l.base + cluster.LSN(len(l.buf)) }
@@ -68,6 +69,7 @@ func (l *logBuilder) put(manager, info byte, body []byte) cluster.LSN {
 	b := append(make([]byte, recordHeader), body...)
 	le := binary.LittleEndian
 	le.PutUint32(b, uint32(len(b)))
+	le.PutUint32(b[4:], l.xid)
 	le.PutUint64(b[8:], uint64(l.prev))
 	b[16], b[17] = info, manager
 	crc := crc32.Update(crc32.Update(0, castagnoli, b[recordHeader:]), castagnoli, b[:recordHeaderCRC])

@@ -5,7 +5,6 @@ package wal
 import (
 	"bytes"
 	"errors"
-	"path/filepath"
 
 	"github.com/pgquorum/pgquorum/cluster"
 )
@@ -30,16 +29,11 @@ const maxLookback = 1 << 20
 // end must not exceed the flush LSN. Beyond that, the files may still hold complete records with valid CRCs that a
 // crash removed from the history.
 func FindMessage(pgdata string, t cluster.Timeline, end cluster.LSN, prefix, text string) (Found, error) {
-	c, err := ReadControl(pgdata)
+	p, err := paramsOf(pgdata, t)
 	if err != nil {
 		return FoundNothing, err
 	}
-	dir := filepath.Join(pgdata, "pg_wal")
-	h, err := ReadHistory(dir, t)
-	if err != nil {
-		return FoundNothing, err
-	}
-	return findMessage(EndParams{Dir: dir, Timeline: t, History: h, SegmentSize: c.WALSegmentSize, SystemID: c.SystemID}, end, prefix+"\x00"+text)
+	return findMessage(p, end, prefix+"\x00"+text)
 }
 
 func findMessage(p EndParams, end cluster.LSN, content string) (Found, error) {

@@ -48,10 +48,10 @@ func NodeGatewayEnv() map[string]string {
 }
 
 // StartGatewayIn starts a gateway, which has the name "gateway" in the network of its nodes.
-func StartGatewayIn(t *testing.T, network, peers, key string) docker.Container {
+func StartGatewayIn(t *testing.T, network, peers, key string, env ...string) docker.Container {
 	t.Helper()
 	g := StartContainer(t, docker.Options{
-		Args: []string{"pgquorum", "gateway"}, Env: []string{"PGQUORUM_PEERS=" + peers, "PGQUORUM_GATEWAY_KEY=" + key},
+		Args: []string{"pgquorum", "gateway"}, Env: append([]string{"PGQUORUM_PEERS=" + peers, "PGQUORUM_GATEWAY_KEY=" + key}, env...),
 		Flags: []string{"--network", network, "--network-alias", "gateway", "--tmpfs", "/var/lib/postgresql"},
 	})
 	if err := docker.Wait(Deadline(t, HangTimeout), "the gateway to be ready", func(ctx context.Context) error { return GatewayReady(ctx, g) }); err != nil {

@@ -20,6 +20,8 @@ const (
 	DiscardedTransactions = "pgquorum_discarded_transactions_total"
 )
 
+const getMetrics = `exec 3<>/dev/tcp/127.0.0.1/8008 && printf 'GET /metrics HTTP/1.0\r\n\r\n' >&3 && cat <&3`
+
 // WaitCountersNonZero waits until every counter of docs/reference/metrics.md that which selects is non-zero on some node. It must
 // select no fewer than least.
 func (tc *Cluster) WaitCountersNonZero(least int, which func(string) bool) {
@@ -40,7 +42,7 @@ func (tc *Cluster) WaitCountersNonZero(least int, which func(string) bool) {
 	tc.Must(docker.Wait(ctx, "every counter to have moved", func(ctx context.Context) error {
 		still := slices.Clone(want)
 		for _, n := range tc.Nodes() {
-			text, err := tc.Exec(ctx, n, `exec 3<>/dev/tcp/127.0.0.1/8008 && printf 'GET /metrics HTTP/1.0\r\n\r\n' >&3 && cat <&3`)
+			text, err := tc.Exec(ctx, n, getMetrics)
 			if err != nil {
 				return err
 			}

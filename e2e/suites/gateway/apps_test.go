@@ -73,7 +73,7 @@ func TestApps(t *testing.T) {
 // mayFailAtKill reports whether a failed request has the gateway's error for a write in doubt, a lost transaction or an open
 // cursor. A query may only fail if it may have caused the crash (PROTOCOL 16.17).
 func (f appResult) mayFailAtKill() bool {
-	texts := []string{"check whether your change was committed", "this transaction is not committed", "it used a cursor WITH HOLD"}
+	texts := []string{"check whether your change was committed", "this transaction is not committed", "this change is committed", "it used a cursor WITH HOLD"}
 	texts = append(texts, "DBQueryDisconnectedError") // MediaWiki's API hides why a session has ended
 	if f.pure {
 		texts = []string{"A statement can cause a crash"}

@@ -91,7 +91,9 @@ func TestGatewayOfNode(t *testing.T) {
 	tc.AwaitRedundancy()
 
 	checkTrustedNetworkRefused(tc)
-	tc.WaitCountersNonZero(3, func(name string) bool { return strings.HasPrefix(name, "pgquorum_gateway_") })
+	tc.WaitCountersNonZero(3, func(name string) bool { // TestSoakSessions checks the interrupted commits
+		return strings.HasPrefix(name, "pgquorum_gateway_") && !strings.Contains(name, "interrupted_commits")
+	})
 
 	leaving := tc.OtherNode(tc.PrimaryNode())
 	if code, err := tc.ContainerOf(leaving).Stop(tc.Ctx, 20*time.Second); err != nil || code != 0 {

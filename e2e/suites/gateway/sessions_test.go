@@ -55,6 +55,8 @@ func TestKeptSessions(t *testing.T) {
 
 	tc.Ledger, err = ledger.Start(tc.Ctx, ledger.Options{DSN: fmt.Sprintf("postgresql://postgres:%s@127.0.0.1:%d/postgres", password, port)})
 	tc.Must(err)
+	do(plain, harness.BelieversTable)
+	believers := harness.StartBelievers(tc.Ctx, plain.Config().ConnString(), 20*time.Millisecond)
 	for _, f := range []harness.Fault{harness.KillInit, harness.SwitchOver} {
 		watched := make(chan string, 1)
 		go func() { watched <- psqlWatch(tc, f) }()
@@ -78,6 +80,9 @@ func TestKeptSessions(t *testing.T) {
 		if bad := <-watched; bad != "" {
 			t.Errorf("%s: %s", f.Name, bad)
 		}
+	}
+	if answers := believers.StopAndVerify(tc); answers["08007"] > 0 || answers[harness.AnswerOK] == 0 {
+		t.Errorf("commits were answered with %v", answers)
 	}
 	for name, c := range map[string]*pgx.Conn{"LISTEN": listens, "a login with md5": old} {
 		if _, err := c.Exec(tc.Ctx, "select 1"); err == nil {

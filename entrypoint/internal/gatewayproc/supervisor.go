@@ -26,12 +26,13 @@ var Args = []string{"gateway", "--of-this-node"}
 
 // ChildConfig is the configuration that PID 1 sends to the child.
 type ChildConfig struct {
-	Nodes               []gateway.Node
-	Key                 []byte        // the gateway key, stretched
-	VerbatimKey         []byte        // see certs.Key
-	TLSOnly, HBA        bool          // as in gateway.Options
-	Wait, MaxLag        time.Duration // likewise
-	LogLevel, LogFormat string
+	Nodes                      []gateway.Node
+	Key                        []byte        // the gateway key, stretched
+	VerbatimKey                []byte        // see certs.Key
+	TLSOnly, HBA               bool          // as in gateway.Options
+	Outcomes, DecodableMarkers bool          // likewise
+	Wait, MaxLag               time.Duration // likewise
+	LogLevel, LogFormat        string
 }
 
 // Nodes converts members to gateway nodes. Even the local node gets its network address, never loopback

@@ -67,6 +67,8 @@ services:
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
       PGQUORUM_GATEWAY_HBA: ${PGQUORUM_GATEWAY_HBA:-}
       PGQUORUM_GATEWAY_MAX_LAG: ${PGQUORUM_GATEWAY_MAX_LAG:-}
+      PGQUORUM_GATEWAY_OUTCOMES: ${PGQUORUM_GATEWAY_OUTCOMES:-}
+      PGQUORUM_GATEWAY_LOGICAL_MARKERS: ${PGQUORUM_GATEWAY_LOGICAL_MARKERS:-}
       PGHOST: localhost # for `docker compose exec db psql -U postgres`
     secrets: [pgquorum_gateway_key]
     ports: ["127.0.0.1:${PGQUORUM_PORT:-25430}:5432", "127.0.0.1:${PGQUORUM_READ_PORT:-25434}:5433"]

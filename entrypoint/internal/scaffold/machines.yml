@@ -70,6 +70,8 @@ services:
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
       PGQUORUM_GATEWAY_HBA: ${PGQUORUM_GATEWAY_HBA:-}
       PGQUORUM_GATEWAY_MAX_LAG: ${PGQUORUM_GATEWAY_MAX_LAG:-}
+      PGQUORUM_GATEWAY_OUTCOMES: ${PGQUORUM_GATEWAY_OUTCOMES:-}
+      PGQUORUM_GATEWAY_LOGICAL_MARKERS: ${PGQUORUM_GATEWAY_LOGICAL_MARKERS:-}
       PGHOST: localhost # for `docker compose exec db psql -U postgres`
     secrets: [pgquorum_gateway_key]
     # For clients on this host outside Docker. The host's port 5432 is its own node, which may be a standby.

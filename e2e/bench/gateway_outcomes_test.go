@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build e2e && bench
+
+package bench
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/e2e/docker"
+	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+)
+
+// insertScript is the smallest write, on which a probe weighs most.
+const insertScript = "-f/tmp/insert"
+
+// TestBenchOutcomes compares two gateways of one cluster, with PGQUORUM_GATEWAY_OUTCOMES on and off.
+func TestBenchOutcomes(t *testing.T) {
+	tc := harness.StartIdleCluster(t, harness.Options{
+		Minutes: 30, Env: map[string]string{"PGQUORUM_LOG_LEVEL": "info"},
+		Args: slices.Concat(sameSettings, []string{"-c", "shared_preload_libraries=pg_stat_statements"}),
+	})
+	primary, network := tc.PrimaryNode(), tc.Project()+"_default"
+	a := &proxyArena{t: t, ctx: tc.Ctx, routes: map[string]proxyRoute{viaNothing: {address: "host=" + primary}}}
+	for _, value := range []string{"on", "off"} {
+		g := harness.StartGatewayIn(t, network, strings.Join(tc.Nodes(), ","), tc.GatewayKey(), "PGQUORUM_GATEWAY_OUTCOMES="+value)
+		ip, err := g.IP(tc.Ctx)
+		tc.Must(err)
+		a.routes[value] = proxyRoute{"host=" + ip, g}
+	}
+	password, err := tc.Password()
+	tc.Must(err)
+	a.clients = harness.StartContainer(t, docker.Options{
+		Image: harness.OfficialImage(t, "18"), Flags: []string{"--init", "--network", network},
+		Env:  []string{"PGPASSWORD=" + password, "PGUSER=postgres", "PGSSLMODE=require"},
+		Args: []string{"sh", "-c", "echo 'insert into pgbench_history (aid) values (1)' >/tmp/insert; sleep infinity"},
+	})
+	dsn, err := tc.NodeDSN(primary)
+	tc.Must(err)
+	a.observe, err = tc.Connect(tc.Ctx, dsn)
+	tc.Must(err)
+	a.fill("-N", "-S")
+	table := "|Load|Queries a second, off|On, as a share|\n|---|---|---|\n"
+	for _, script := range []string{insertScript, "-N", "-S"} {
+		for _, protocol := range []string{"prepared", "simple"} {
+			load := pgbenchLoad{script, protocol, 16}
+			if !strings.Contains(load.String(), os.Getenv("PGQ_BENCH_PART")) {
+				continue
+			}
+			turns := a.takeTurns(load, []string{"on", "off"}, harness.Rounds(t, 60), 250*time.Millisecond)
+			off, _ := turns.medians("off")
+			share, _ := turns.ratios("on", "off")
+			table += fmt.Sprintf("|%s|%.0f|%.3f|\n", load, off, share)
+		}
+	}
+	t.Logf("\n%s", table)
+}

@@ -1,0 +1,112 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pgquorum/pgquorum/internal/committrace"
+)
+
+// stillRunningWait is how long a primary that has dropped a connection may take to fail.
+const stillRunningWait = time.Second
+
+// Why the outcome of a commit stays unknown.
+var (
+	errNoPrimary    = errors.New("no primary has answered in time")
+	errNoLookup     = errors.New("the new primary's version cannot look it up")
+	errStillRunning = errors.New("its server is still running")
+	errWALGone      = errors.New("the new primary no longer has its WAL")
+	errActedOutside = errors.New("it may have had effects that are not in the WAL, as through NOTIFY or a foreign table")
+)
+
+// commitLookups asks the primary for the commits of all waiting sessions together, so that it reads its WAL once.
+type commitLookups struct {
+	asking sync.Mutex // held during a question
+
+	mu      sync.Mutex
+	pending []*commitLookup
+}
+
+type commitLookup struct {
+	at       Target
+	trace    committrace.Trace
+	asked    bool
+	answered bool
+	finding  committrace.Finding
+}
+
+// find returns the final finding for a transaction that was sent to a lost server.
+func (c *commitLookups) find(ctx context.Context, g *Gateway, lost Target, trace committrace.Trace) (committrace.Finding, error) {
+	var none committrace.Finding
+	began, epoch := time.Now(), lost.epoch
+	for limit := began.Add(g.opt.Wait); ctx.Err() == nil && time.Now().Before(limit); time.Sleep(replicationPollInterval) {
+		g.mu.Lock()
+		at, serves := g.m.primary()
+		finds, latest := g.m.findsCommits(at), g.m.latestEpoch[lost.cluster]
+		g.mu.Unlock()
+		if latest > epoch && latest <= lost.epoch+2 { // the successor may fail too
+			limit, epoch = time.Now().Add(g.opt.Wait), latest
+		}
+		switch {
+		case !serves || at.cluster == lost.cluster && at.epoch < lost.epoch:
+			continue
+		case at.mayLackCommitsOf(lost):
+			return none, errCommitsMayBeLost
+		case !finds:
+			return none, errNoLookup
+		}
+		q := &commitLookup{at: at, trace: trace}
+		switch c.ask(ctx, g, q); {
+		case !q.answered:
+		case q.finding.Run == committrace.Ended:
+			return q.finding, nil
+		case at.epoch == lost.epoch && time.Since(began) < stillRunningWait:
+			time.Sleep(slowResponse)
+		case q.finding.Run == committrace.Running:
+			return none, errStillRunning
+		default:
+			return none, errWALGone
+		}
+	}
+	return none, errNoPrimary
+}
+
+// ask returns when q has been asked, by this call or along with another.
+func (c *commitLookups) ask(ctx context.Context, g *Gateway, q *commitLookup) {
+	c.mu.Lock()
+	c.pending = append(c.pending, q)
+	c.mu.Unlock()
+	c.asking.Lock()
+	defer c.asking.Unlock()
+	for !q.asked {
+		batch, question := c.take(q.at)
+		g.mu.Lock()
+		l := g.links[q.at.Link]
+		g.mu.Unlock()
+		a := g.lookupOn(ctx, l, LoginLookup{Commits: question}, reauthTimeout+lookupTimeout)
+		for i, each := range batch {
+			if each.asked, each.answered = true, len(a.Commits) == len(batch); each.answered {
+				each.finding = a.Commits[i]
+			}
+		}
+	}
+}
+
+func (c *commitLookups) take(at Target) (batch []*commitLookup, question *commitQuestion) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	question = &commitQuestion{Epoch: at.epoch}
+	c.pending = slices.DeleteFunc(c.pending, func(q *commitLookup) bool {
+		if q.at != at || len(batch) == maxTraces {
+			return false
+		}
+		batch, question.Traces = append(batch, q), append(question.Traces, q.trace)
+		return true
+	})
+	return batch, question
+}

@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"context"
+	"errors"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/committrace"
+)
+
+// commitFinder is a node's part in answering commits (PROTOCOL 17.8).
+type commitFinder interface {
+	// FindsCommits reports whether a finding would outlast a failover.
+	FindsCommits() bool
+	FindCommits(context.Context, []committrace.Trace) ([]committrace.Finding, error)
+}
+
+// commitQuestion asks the primary of an epoch for transactions of its predecessors.
+type commitQuestion struct {
+	Epoch  cluster.Epoch       `json:"epoch"`
+	Traces []committrace.Trace `json:"traces"`
+}
+
+// maxTraces fit into one line of a link.
+const maxTraces = 128
+
+// lookupCommits runs one search at a time, so that gateways take at most one CPU.
+func (h *NodeServer) lookupCommits(ctx context.Context, q *commitQuestion) ([]committrace.Finding, error) {
+	if h.Commits == nil || len(q.Traces) > maxTraces {
+		return nil, errors.New("this node does not look up these commits")
+	}
+	h.commitsMu.Lock()
+	defer h.commitsMu.Unlock()
+	if err := h.requireServing(ctx, q.Epoch); err != nil {
+		return nil, err
+	}
+	found, err := h.Commits.FindCommits(ctx, q.Traces)
+	if err != nil {
+		return nil, err
+	}
+	return found, h.requireServing(ctx, q.Epoch)
+}
+
+func (h *NodeServer) requireServing(ctx context.Context, epoch cluster.Epoch) error {
+	s, err := h.sampleService(ctx)
+	if err == nil && (s.Epoch != epoch || !s.Writes && !s.Holds) {
+		return errors.New("the node is no longer the primary")
+	}
+	return err
+}

@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"context"
+	"time"
+
+	"github.com/pgquorum/pgquorum/internal/committrace"
+)
+
+// surveyInterval bounds the WAL that is searched for a commit, and how long a revoked privilege goes unnoticed.
+const surveyInterval = 5 * time.Second
+
+// commitOutcome is what became of a commit whose server did not answer.
+type commitOutcome uint8
+
+const (
+	outcomeUnknown commitOutcome = iota
+	outcomeCommitted
+	outcomeNotCommitted
+)
+
+// commitResolver gets a session the outcome of an unanswered commit (PROTOCOL 17.6 to 17.10). The session's lock guards it.
+type commitResolver struct {
+	cs         *clientSession
+	enabled    bool // on the current server
+	surveyedAt time.Time
+}
+
+// tracesCommits reports whether sessions on a server make their commits findable.
+func (g *Gateway) tracesCommits(to Target) bool {
+	return g.opt.Outcomes && !to.reads && g.withTable(func(t *routingTable) bool { return t.findsCommits(to) })
+}
+
+// survey runs a survey if one has to precede a client's messages, and reports whether it did. It releases the lock for a
+// moment. Only if that is not enough do the messages count as queued, which a cancel or a disconnect would drop.
+func (r *commitResolver) survey(next []byte) bool {
+	cs := r.cs
+	if !r.enabled {
+		return false
+	}
+	if time.Since(r.surveyedAt) > time.Duration(cs.g.surveyInterval.Load()) {
+		cs.state.ExpireSurvey()
+	}
+	b := cs.state.Survey(next)
+	if b == nil {
+		return false
+	}
+	r.surveyedAt = time.Now()
+	_, _ = cs.server.Write(b) // as in inspect
+	for limit := time.After(lookupTimeout); limit != nil && cs.attached() && cs.state.Busy(); cs.mu.Lock() {
+		cs.mu.Unlock()
+		select {
+		case <-cs.wake:
+		case <-limit:
+			limit = nil
+		}
+	}
+	return true
+}
+
+// resolve looks up the unanswered commit, if there is one, and answers it if it has succeeded. The caller does not hold the lock.
+func (r *commitResolver) resolve(ctx context.Context) commitOutcome {
+	cs := r.cs
+	cs.mu.Lock()
+	trace, traced := cs.state.UnansweredCommit()
+	cs.mu.Unlock()
+	if !traced {
+		return outcomeUnknown
+	}
+	f, err := cs.g.commits.find(ctx, cs.g, cs.lastTarget, trace)
+	if err == nil && f.Committed {
+		r.acknowledge()
+		return outcomeCommitted
+	}
+	if err == nil {
+		err = r.proveNoEffect(ctx, f)
+	}
+	if err != nil {
+		cs.g.opt.Log.Warn("the outcome of a commit is unknown", "address", cs.raw.RemoteAddr().String(), "reason", err.Error())
+		return outcomeUnknown
+	}
+	return outcomeNotCommitted
+}
+
+func (r *commitResolver) acknowledge() {
+	cs := r.cs
+	cs.failing.Lock()
+	defer cs.failing.Unlock()
+	if answer, failed := r.committed(); !failed {
+		_, _ = cs.client.Write(answer) // forwardFrontend handles a broken connection
+	}
+}
+
+func (r *commitResolver) committed() (answer []byte, failed bool) {
+	r.cs.mu.Lock()
+	defer r.cs.mu.Unlock()
+	return r.cs.state.Committed(), r.cs.failed
+}
+
+// proveNoEffect fails unless a transaction without a commit record can be retried.
+func (r *commitResolver) proveNoEffect(ctx context.Context, f committrace.Finding) error {
+	c, err := r.cs.routines.current(ctx)
+	if err != nil {
+		return err
+	}
+	r.cs.mu.Lock()
+	defer r.cs.mu.Unlock()
+	if !r.cs.state.NotCommitted(f, c) {
+		return errActedOutside
+	}
+	return nil
+}

@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"slices"
+	"strings"
+	"unsafe"
+)
+
+// verb is what a statement is expected to do. It decides where a probe is worth its cost and does no harm. A write that
+// is taken for a read only stays in doubt.
+type verb uint8
+
+const (
+	verbOther verb = iota
+	verbBegin
+	verbCommit
+	verbRead
+	verbWritingQuery // a query that names a write or a volatile routine
+	verbDML          // INSERT, UPDATE, DELETE or MERGE
+	verbUtility      // any other write: it may commit by itself, or begin a COPY
+)
+
+func (v verb) writes() bool { return v >= verbWritingQuery }
+
+// verbOf judges a query string by its first statement, without allocation. c may be nil.
+func verbOf(sql []byte, c *Catalog) verb {
+	var buffer wordBuffer
+	first, rest := buffer.cut(skipComments(borrow(sql)))
+	switch string(first) {
+	case "insert", "update", "delete", "merge":
+		return verbDML
+	case "with", "select", "values":
+		if first[0] == 'w' && hasWord(rest, "insert", "update", "delete", "merge") || c.callsVolatile(sql) {
+			return verbWritingQuery
+		}
+		return verbRead
+	case "begin", "start":
+		return verbBegin
+	case "commit", "end":
+		if !hasWord(rest, "prepared") {
+			return verbCommit
+		}
+	case "create", "alter", "drop", "truncate", "copy", "grant", "revoke", "comment", "refresh", "execute", "call", "do":
+		return verbUtility
+	}
+	return verbOther
+}
+
+// borrow returns b as a string, of which no part may outlive b.
+func borrow(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
+
+// hasWord reports whether text has one of the words, even in a literal or a comment.
+func hasWord(text string, wanted ...string) bool {
+	var buffer wordBuffer
+	for text != "" {
+		word, rest := buffer.cut(text)
+		if slices.ContainsFunc(wanted, func(w string) bool { return w == string(word) }) {
+			return true
+		}
+		text = rest[min(1, len(rest)):]
+	}
+	return false
+}
+
+func (c *Catalog) callsVolatile(sql []byte) (calls bool) {
+	if c != nil && len(c.volatile) > 0 {
+		new(callScanner).scan(sql, func(h nameHash) { calls = calls || c.volatile[h] })
+	}
+	return calls
+}
+
+// parsesAlike reports whether a simple query means the same in a Parse message, where $1 would be a parameter.
+func parsesAlike(sql string) bool {
+	if sql = strings.TrimRight(sql, ";"+spaces); hasWord(sql, "statement_timestamp") {
+		return false
+	}
+	if !strings.ContainsAny(sql, "$;") {
+		return true
+	}
+	for sql != "" {
+		n, _ := scanToken(sql)
+		if n < 0 || sql[0] == ';' || sql[0] == '$' && n == 1 {
+			return false
+		}
+		sql = sql[n:]
+	}
+	return true
+}
+
+// batchVerbs sums up the statements of a batch.
+type batchVerbs struct {
+	bound   verb // of its latest Bind
+	last    verb // of its latest Execute or Query
+	writes  bool
+	unusual bool // it executes more than queries, DML, BEGIN and COMMIT
+	results bool // it has a response that the gateway could not make up
+}
+
+// trackVerbs tracks a message that trackRequest has added to a batch.
+func (s *Session) trackVerbs(bt *batch, m message) {
+	v := &bt.verbs
+	switch m.kind {
+	case 'Q':
+		if v.last = verbOf(cBytes(m.body), s.routines.catalog); len(bt.effects) > 1 && hasWord(borrow(m.body), writingWords...) {
+			v.last = verbUtility
+		}
+	case 'F':
+		v.last = verbUtility
+	case 'E':
+		if v.last = v.bound; string(cBytes(m.body)) != s.lastPortal {
+			v.last = verbOther
+		}
+	case 'D':
+		v.results = v.results || v.bound != verbCommit || len(m.body) == 0 || m.body[0] != 'P' || string(cBytes(m.body[1:])) != s.lastPortal
+		return
+	default:
+		return
+	}
+	v.writes, v.results = v.writes || v.last.writes(), v.results || v.last != verbCommit
+	v.unusual = v.unusual || v.last == verbOther || v.last == verbUtility
+}
+
+// reviewVerbs judges the prepared queries by a new catalog.
+func (s *Session) reviewVerbs() {
+	for i, p := range s.prepared {
+		if p.verb == verbRead && s.routines.catalog.callsVolatile(p.message) {
+			s.prepared[i].verb = verbWritingQuery
+		}
+	}
+}

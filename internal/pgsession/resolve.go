@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/pgquorum/pgquorum/internal/committrace"
+)
+
+// resultLostError is in the class of 08007, so that a client which does not know it does not take it for a rollback.
+func resultLostError(severity string) []byte {
+	return encodeError(severity, "08Q01", "this change is committed, but its result was lost with the server: do not run it again")
+}
+
+// commitResponses answer the messages of a batch that is only a COMMIT.
+var commitResponses = map[byte][]byte{
+	'P': encode('1', nil), 'B': encode('2', nil), 'C': encode('3', nil), 'D': encode('n', nil),
+	'E': encode('C', []byte("COMMIT\x00")), 'Q': encode('C', []byte("COMMIT\x00")),
+}
+
+// UnansweredCommit returns how to find the transaction that the oldest batch may have committed. It and then Committed or
+// NotCommitted are called before ServerLost (PROTOCOL 17.9).
+func (s *Session) UnansweredCommit() (trace committrace.Trace, ok bool) {
+	if len(s.batches) == 0 {
+		return trace, false
+	}
+	t, bt := &s.trace, s.batches[0]
+	if bt.trace != tracedCommit && bt.trace != tracedAutocommit || bt.failed || !bt.isComplete() {
+		return trace, false
+	}
+	if trace = (committrace.Trace{Timeline: t.survey.timeline, From: t.survey.flushed, XID: t.tx.xid}); t.survey.method == byMarker {
+		trace.Token = bytes.Clone(t.token[:])
+	}
+	return trace, trace.XID != 0 || trace.Token != nil
+}
+
+// Committed ends that batch as its server would have, and returns the messages for the client.
+func (s *Session) Committed() []byte {
+	bt, p := s.batches[0], s.trace.probe
+	s.trace.probe = probe{}
+	var rest []byte
+	switch {
+	case bt.verbs.results && p.ahead > 0:
+		if s.changesSettings() || s.runsScript() {
+			s.phase = sessionEnded
+			return resultLostError("FATAL")
+		}
+		rest = resultLostError("ERROR")
+	case bt.trace == tracedAutocommit:
+		rest = slices.Concat(p.held, p.completion)
+	case bt.end != 'Q' || !bt.ran:
+		for _, kind := range s.pipe.queue[:bytes.IndexAny(s.pipe.queue, readyTypes)+1] {
+			rest = append(rest, commitResponses[kind]...)
+		}
+	}
+	if rest = s.TrackBackend(rest); !s.changesSettings() {
+		rest = s.revertParameters(rest)
+	}
+	return append(rest, s.TrackBackend(encode('Z', []byte{txIdle}))...)
+}
+
+// NotCommitted records that the WAL lacks that transaction's commit, and reports whether it has therefore had no effect.
+// c was read after the server's end.
+func (s *Session) NotCommitted(f committrace.Finding, c *Catalog) bool {
+	s.UseCatalog(c)
+	bt, hasXID := s.batches[0], f.Marked || s.trace.tx.hasXID
+	if s.routines.has(writesRemotely) || !hasXID && (s.routines.has(actsWithoutXID) || s.pinReason() != "") {
+		return false
+	}
+	if !bt.verbs.results || f.Marked || s.trace.probe.phase == probeAnswered { // its statements have ended without a crash
+		bt.doesWork = false
+	}
+	bt.trace = provedRolledBack
+	return true
+}

@@ -1,0 +1,124 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package wal
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"path/filepath"
+	"slices"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/committrace"
+)
+
+// FindCommits searches the WAL of a primary, which has flushed up to end, for transactions (PROTOCOL 17.8).
+func FindCommits(ctx context.Context, pgdata string, end cluster.Position, traces []committrace.Trace) ([]committrace.Finding, error) {
+	p, err := paramsOf(pgdata, end.Timeline)
+	if err != nil {
+		return nil, err
+	}
+	p.Limit = end.LSN
+	return findCommits(ctx, p, traces)
+}
+
+// paramsOf locates the WAL of a data directory on timeline t.
+func paramsOf(pgdata string, t cluster.Timeline) (EndParams, error) {
+	c, err := ReadControl(pgdata)
+	if err != nil {
+		return EndParams{}, err
+	}
+	dir := filepath.Join(pgdata, "pg_wal")
+	h, err := ReadHistory(dir, t)
+	return EndParams{Dir: dir, Timeline: t, History: h, SegmentSize: c.WALSegmentSize, SystemID: c.SystemID}, err
+}
+
+// commitSearch is the search for one transaction. Its marker supplies the XID.
+type commitSearch struct {
+	committrace.Trace
+	*committrace.Finding
+}
+
+// findCommits reads each run once, from the earliest position that is asked for.
+func findCommits(ctx context.Context, p EndParams, traces []committrace.Trace) ([]committrace.Finding, error) {
+	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(p.SegmentSize), system: p.SystemID, keepRmgr: rmgrMessage}
+	defer r.close()
+	found := make([]committrace.Finding, len(traces))
+	for i, timeline := range r.chain.timelines {
+		var open []commitSearch
+		for j, t := range traces {
+			if t.Timeline == timeline && t.From >= r.chain.begin(i) {
+				open = append(open, commitSearch{t, &found[j]})
+			}
+		}
+		slices.SortFunc(open, func(a, b commitSearch) int { return cmp.Compare(a.From, b.From) })
+		for len(open) > 0 {
+			run, reached, err := r.searchRun(ctx, open, r.chain.end(i), p.Limit)
+			if err != nil && !errors.Is(err, errEnd) {
+				return nil, err
+			}
+			for reached = max(reached, open[0].From); len(open) > 0 && open[0].From <= reached; open = open[1:] {
+				open[0].Run = run
+			}
+		}
+	}
+	return found, nil
+}
+
+// searchRun reads from the first search's position to the end of its run: the fork of its timeline, or the checkpoint of a
+// shutdown or of crash recovery. After that, Postgres may use the same XIDs again.
+func (r *reader) searchRun(ctx context.Context, open []commitSearch, fork, flushed cluster.LSN) (run committrace.Run, reached cluster.LSN, err error) {
+	from := open[0].From
+	if from >= fork {
+		return committrace.Ended, from, nil
+	}
+	at, err := r.boundaryBefore(from)
+	for rec := (record{}); err == nil; err = ctx.Err() {
+		if at >= fork {
+			return committrace.Ended, at, nil
+		}
+		if at >= flushed {
+			return committrace.Running, at, nil
+		}
+		switch rec, err = r.read(at, rec.start, len(r.chain.timelines)-1); {
+		case err != nil, rec.next > min(fork, r.chain.end(r.fileIdx)):
+			return committrace.Unreadable, at, err
+		case rec.next > flushed:
+			return committrace.Running, at, nil
+		case rec.start >= from && r.head[17] == rmgrXLOG && r.head[16]&infoMask == infoShutdown:
+			return committrace.Ended, rec.start, nil
+		}
+		r.matchRecord(open, rec)
+		at = rec.next
+	}
+	return committrace.Unreadable, from, err
+}
+
+// matchRecord notes whose marker or commit the record is that was read last.
+func (r *reader) matchRecord(open []commitSearch, rec record) {
+	commit := r.head[17] == rmgrTransaction && r.head[16]&infoXactOpMask == infoCommit
+	token, xid := r.marker()
+	if !commit && token == nil {
+		return
+	}
+	for i := 0; i < len(open) && open[i].From <= rec.start; i++ {
+		switch s := &open[i]; {
+		case commit:
+			s.Committed = s.Committed || s.XID != 0 && s.XID == binary.LittleEndian.Uint32(r.head[4:])
+		case !s.Marked && bytes.Equal(token, s.Token):
+			s.Marked, s.XID = true, xid
+		}
+	}
+}
+
+// marker decodes the last record if it is a marker. The XID in its header may be that of a subtransaction.
+func (r *reader) marker() (token []byte, xid uint32) {
+	at := len(r.body) - committrace.TokenBytes - 8
+	if at < 0 || len(r.body) >= maxBody || !bytes.HasSuffix(r.body[:at], []byte(cluster.MessagePrefix+"\x00")) {
+		return nil, 0
+	}
+	return r.body[at:][:committrace.TokenBytes], binary.BigEndian.Uint32(r.body[len(r.body)-4:])
+}
