@@ -69,6 +69,7 @@ type Request struct {
 	DrainMS int64 `json:"drain_ms,omitempty"` // OpSwitchover: how long open transactions may go on; zero: as the primary is configured
 
 	MayStopWrites bool `json:"may_stop_writes,omitempty"` // OpReinit: commits may wait for the clone
+	Check         bool `json:"check,omitempty"`           // OpPromote: only list what would differ
 
 	RestoreTo string `json:"restore_to,omitempty"` // OpRestore, OpRestoreBeside: the recovery target. Their other fields are those of OpUpgrade
 

@@ -18,6 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/hacleanup"
 	"github.com/pgquorum/pgquorum/internal/pgremote"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/versions"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -27,6 +28,31 @@ type Following struct {
 	Password Secret // it is not in primary_conninfo, whose changes Postgres logs
 	Slot     string
 	Delay    time.Duration
+}
+
+// SourceCopy is the configuration and the data of a standby cluster's node.
+type SourceCopy struct{ Postgres *Postgres }
+
+// Import changes its configuration files, and reloads a running server.
+func (c SourceCopy) Import(edits func(found cluster.ConfigValues) cluster.ConfigEdits) error {
+	p := c.Postgres
+	if !p.Running() {
+		if err := p.clearLeftovers(); err != nil { // it creates missing files
+			return err
+		}
+	}
+	if err := p.config.Import(edits); err != nil || !p.Running() {
+		return err
+	}
+	return p.Reload()
+}
+
+// Config returns the settings and rules that it would have after a promotion.
+func (c SourceCopy) Config() cluster.ConfigValues { return c.Postgres.config.InFiles() }
+
+// Compare compares its data with this image.
+func (c SourceCopy) Compare(ctx context.Context) (versions.Findings, error) {
+	return versions.Compare(ctx, c.Postgres.queryDatabase)
 }
 
 const followPasswordFile = "source.pgpass"

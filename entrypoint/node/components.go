@@ -102,7 +102,7 @@ func (n *node) watchers() []component {
 		{"store", infallible(n.kv.Run)},
 		{"configuration", infallible(func(ctx context.Context) { n.replicateConfig(ctx, configTicks) })},
 	}
-	if _, err := os.Stat(n.restoredStoreFile()); err == nil || n.opt.Config.Restore != "" {
+	if _, err := os.Stat(n.restoredStoreFile()); err == nil || n.opt.Config.Restore != "" || n.hasFollowed() {
 		list = append(list, component{"restored store", infallible(n.restoreStore)})
 	}
 	if n.follower != nil {

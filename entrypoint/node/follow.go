@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -36,7 +37,11 @@ func (n *node) openFollower(p *pgctl.Postgres) (err error) {
 	cfg := &n.opt.Config
 	address := cfg.Follow.Reveal()
 	if address != "" && (cfg.Restore != "" || cfg.Adopt) && !raft.Exists(n.raftDir()) {
-		return errTwoOrigins
+		if cfg.Adopt || exists(filepath.Join(n.opt.Postgres.StateDir, follow.RecordFile)) {
+			return errTwoOrigins
+		}
+		n.log.Warn("PGQUORUM_FOLLOW is ignored, because PGQUORUM_RESTORE is set: this cluster will take writes")
+		address = ""
 	}
 	if n.opt.Agent.Learner || n.opt.Old.Waits != "" || n.opt.Old.Adopt != "" {
 		address = ""

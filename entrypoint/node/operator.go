@@ -52,11 +52,14 @@ func (o operatorNode) Send(to cluster.NodeName, env cluster.Envelope) (sent bool
 	return o.n.tr.Load().SendName(to, env.Encode())
 }
 
-func (o operatorNode) Promote(ctx context.Context, mayLose bool) (notes string, err error) {
-	if s := o.n.standby.Load(); s != nil {
-		return o.n.follower.Promote(ctx, s.offers, mayLose)
+func (o operatorNode) Promote(ctx context.Context, r cluster.Request) (notes string, err error) {
+	switch s := o.n.standby.Load(); {
+	case s != nil && r.Check:
+		return o.n.follower.Preview(ctx, s.offers)
+	case s != nil:
+		return o.n.follower.Promote(ctx, s.offers, r.MayLose)
 	}
-	if o.n.shell == nil || !o.n.hasFollowed() { // an inactive node has no shell
+	if r.Check || o.n.shell == nil || !o.n.hasFollowed() { // an inactive node has no shell
 		err = errors.New("this node follows no other server (pgquorum switchover NODE makes another node the primary)")
 	}
 	return "", err

@@ -14,6 +14,7 @@ var (
 	Cancel         = Param{Name: "cancel", NotInBody: true, Help: "end the one in progress; Ctrl-C only ends the wait for it"} // DELETE over HTTP
 	Wait           = Param{Name: "wait", NotInBody: true, Help: "show progress, and exit with 0 only when the backup is complete and restorable"}
 	NoWait         = Param{Name: "no_wait", NotInBody: true, Help: "exit as soon as the clone begins"}
+	checkOnly      = Param{Name: "check", Help: "only list what would differ from the source, or be lost"}
 	MayLoseCommits = Param{Name: "may_lose_commits", Help: "delete the data even if it may hold commits that no other node has"}
 
 	oneNode       = Node.positional().required("name the node")
@@ -36,7 +37,7 @@ var (
 func build(a Args) (r cluster.Request, err error) {
 	r = cluster.Request{
 		Target: a.Node(), At: a.Number(at), Cancel: a.Bool(Cancel), Undo: a.Bool(undo), Finish: a.Bool(finish),
-		MayLose: a.Bool(MayLoseCommits), MayLoseSlots: a.Bool(mayLoseSlots), TakeOver: a.Bool(takeOver),
+		MayLose: a.Bool(MayLoseCommits), MayLoseSlots: a.Bool(mayLoseSlots), TakeOver: a.Bool(takeOver), Check: a.Bool(checkOnly),
 		Transaction: a.Text(transactionID), Old: a.Text(oldCluster), MayStopWrites: a.Bool(mayStopWrites), DrainMS: a.Duration(drain).Milliseconds(),
 	}
 	switch {
@@ -191,9 +192,9 @@ func manageCommands() []Spec {
 		},
 		{
 			Op: cluster.OpPromote, Help: "stop following the server in PGQUORUM_FOLLOW, and take writes",
-			Params:   []Param{MayLoseCommits.described("the source is lost: give up the commits that have not arrived here"), Timeout},
+			Params:   []Param{MayLoseCommits.described("the source is lost: give up the commits that have not arrived here"), checkOnly, Timeout},
 			Build:    build,
-			Examples: []Example{{"", "after a clean shutdown of the source"}, {"--may-lose-commits", "when the source is lost"}},
+			Examples: []Example{{"--check", "while the source still runs"}, {"", "after a clean shutdown of the source"}, {"--may-lose-commits", "when the source is lost"}},
 		},
 	}
 }

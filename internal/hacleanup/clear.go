@@ -101,3 +101,9 @@ func cleanHBA(text, _ string, _ func(string) bool) (string, []string) {
 	}
 	return strings.Join(lines, ""), edits
 }
+
+// Rules returns a pg_hba.conf as Clear would leave it.
+func Rules(text string) string {
+	text, _ = cleanHBA(text, "", nil)
+	return text
+}

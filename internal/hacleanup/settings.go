@@ -72,8 +72,7 @@ func (p relocator) fixSetting(s guc.Setting) (value, why string) {
 	case "data_directory":
 		return "", "the data directory has moved"
 	case "shared_preload_libraries":
-		list := slices.DeleteFunc(strings.Split(s.Value, ","), func(l string) bool { return slices.Contains(managerLibraries, libraryName(l)) })
-		if value = strings.TrimSpace(strings.Join(list, ",")); value != s.Value {
+		if value = Libraries(s.Value); value != s.Value {
 			return value, "the old cluster's HA manager is no longer used"
 		}
 	case "hba_file", "ident_file":
@@ -92,6 +91,12 @@ func (p relocator) fixSetting(s guc.Setting) (value, why string) {
 		}
 	}
 	return "", ""
+}
+
+// Libraries returns shared_preload_libraries without those of HA managers.
+func Libraries(setting string) string {
+	list := slices.DeleteFunc(strings.Split(setting, ","), func(l string) bool { return slices.Contains(managerLibraries, libraryName(l)) })
+	return strings.TrimSpace(strings.Join(list, ","))
 }
 
 // locateFile locates the file that a setting names: at that path, or else below the moved data directory, in which case

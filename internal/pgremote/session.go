@@ -21,11 +21,15 @@ type Session struct{ conn *pgconn.PgConn }
 
 // connect opens a session in a database, or a replication connection if that is empty.
 func (u URL) connect(ctx context.Context, h Host, database string) (*Session, error) {
+	return u.connectWith(ctx, h, database, conf.PlainOptions)
+}
+
+func (u URL) connectWith(ctx context.Context, h Host, database, settings string) (*Session, error) {
 	options := append(u.Login(h), [2]string{"passfile", "/dev/null"}, [2]string{"application_name", "pgquorum_follow"})
 	if database == "" {
 		options = append(options, [2]string{"replication", "true"})
 	} else {
-		options = append(options, [2]string{"dbname", database}, [2]string{"options", conf.PlainOptions})
+		options = append(options, [2]string{"dbname", database}, [2]string{"options", settings})
 	}
 	cfg, err := pgconn.ParseConfig(ConnInfo(options))
 	if err != nil {

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/pgquorum/pgquorum/pgctl/collate"
 )
 
 // Locale is a locale of a collation provider, as pg_database has them.
@@ -36,7 +38,8 @@ const serverSQL = `SELECT current_setting('server_version_num')::int / 10000, cu
 
 // databasesSQL goes through JSON, because the columns for locales differ between major versions.
 const databasesSQL = `SELECT datname, coalesce(j->>'datlocprovider', 'c'), coalesce(j->>'datlocale', j->>'daticulocale', j->>'datcollate'),
-	j->>'datcollversion' FROM pg_database d, to_jsonb(d) j WHERE datallowconn ORDER BY 1`
+	CASE WHEN j ? 'datcollversion' THEN j->>'datcollversion' ELSE (SELECT collversion FROM pg_collation WHERE oid = ` + collate.TwinSQL + `) END
+	FROM pg_database d, to_jsonb(d) j WHERE datallowconn AND datname <> 'template0' ORDER BY 1`
 
 // Survey examines a server before it is cloned (PROTOCOL 23.2).
 func (u URL) Survey(ctx context.Context, h Host) (v Survey, err error) {
@@ -108,6 +111,9 @@ func (v Survey) Obstacles(here Image) (all []string) {
 		switch version, found := here.Collations[c.Locale]; {
 		case !found:
 			all = append(all, "it has a database with the locale "+c.Name+", which this image lacks: use an image that has it")
+		case c.Version == "" && version != "" && !strings.HasPrefix(strings.ToLower(c.Name), "c."): // C.UTF-8 has a version only before Postgres 16
+			all = append(all, fmt.Sprintf("it records no collation version for %s, as on Alpine, and this image sorts by version %s, so its indexes may be wrong here: "+
+				"use an image on the same system, or move the data with pg_dump", c.Name, version))
 		case c.Version != "" && version != c.Version:
 			all = append(all, fmt.Sprintf("it sorts %s by collation version %s, and this image by %s, so its indexes would be wrong here: "+
 				"use an image on the same release of the same system", c.Name, c.Version, version))

@@ -238,6 +238,10 @@ func TestSecondSite(t *testing.T) {
 			}
 			c.waitFollowers("pg1", 3, "streaming")
 			c.waitReads(c.Ledger.Snapshot())
+			harness.ExecIn(c.Cluster, site[0], "pgquorum hba add host all intern all reject 2>&1 && pgquorum config set work_mem=77MB 2>&1")
+			for _, n := range c.Nodes() {
+				c.WaitOutput(n, "pgquorum promote --check && grep intern $PGDATA/pg_hba.conf && psql -U postgres -Atc 'show work_mem'", "77MB", 0)
+			}
 			if by == "planned" {
 				harness.ExecIn(c.Cluster, site[0], "pgquorum pause")
 				c.moveIn(site[0])
@@ -262,6 +266,9 @@ func TestSecondSite(t *testing.T) {
 			c.waitReads(arrived)
 			c.AwaitRedundancy()
 			c.Ledger.Stop()
+			if c.waitSQL(c.ContainerOf("pg3"), "show work_mem", "77MB"); by == "bucket" {
+				c.WaitOutput("pg3", "pgquorum store get colour", "teal", 0)
+			}
 		})
 	}
 }
@@ -277,7 +284,7 @@ func (c *standbyCluster) startFirstSite(store *harness.S3Store) (site []docker.C
 	}
 	c.waitSQL(site[0], "select count(*) from pg_stat_replication where sync_state = 'quorum'", "2")
 	c.waitSQL(site[0], manual.Block(c.T, "follow-role")+"; select 1", "1")
-	harness.ExecIn(c.Cluster, site[0], "pgquorum hba add '"+followRule+"' 2>&1; pgquorum backup --wait 2>&1")
+	harness.ExecIn(c.Cluster, site[0], "pgquorum hba add '"+followRule+"' 2>&1; pgquorum store put colour teal 2>&1; pgquorum backup --wait 2>&1")
 	return site
 }
 

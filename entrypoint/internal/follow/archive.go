@@ -22,7 +22,9 @@ import (
 const (
 	// archiveInterval is how often a cluster archives its unfinished segment.
 	archiveInterval = 10 * time.Second
-	bucketTimeout   = time.Minute
+	// rareInterval is for listings that seldom change, because stores charge for each.
+	rareInterval  = time.Minute
+	bucketTimeout = time.Minute
 	// maxReadAhead bounds the WAL on disk that replay has not reached, unless it is delayed on purpose.
 	maxReadAhead = 512 << 20
 )
@@ -37,6 +39,11 @@ type archive struct {
 	mirror *backup.Mirror
 	asked  time.Time
 	failed error
+
+	successor  string    // the folder in which the source has gone on
+	searched   time.Time // for it
+	lastConfig sourceConfig
+	configRead time.Time
 }
 
 func (a *archive) String() string { return a.bucket.String() }
@@ -44,17 +51,22 @@ func (a *archive) close()         {}
 
 func (a *archive) ask(ctx context.Context, fresh bool) []answer {
 	if fresh || time.Since(a.asked) >= archiveInterval {
-		a.asked, a.failed = time.Now(), a.refresh(ctx)
+		a.asked, a.failed = time.Now(), a.refresh(ctx, fresh)
 	}
 	out := answer{name: a.String(), err: a.failed}
 	if out.err == nil {
 		out.System = a.repo.System
 		out.End, out.History = a.mirror.End()
+		out.asOf = a.mirror.LastUpload()
+	}
+	if a.successor != "" {
+		out.successor = fmt.Sprintf("the source's backups have gone on in the folder %s, as after a restore, takeover, recovery or upgrade, and this copy of %s lacks that. "+
+			"To follow it, set PGQUORUM_FOLLOW=%[1]s@ADDRESS, and give the nodes empty volumes", a.successor, a.line)
 	}
 	return []answer{out}
 }
 
-func (a *archive) refresh(ctx context.Context) error {
+func (a *archive) refresh(ctx context.Context, fresh bool) error {
 	ctx, cancel := context.WithTimeout(ctx, bucketTimeout)
 	defer cancel()
 	if a.repo == nil {
@@ -64,7 +76,42 @@ func (a *archive) refresh(ctx context.Context) error {
 		}
 		a.repo, a.line, a.mirror = p.Line, p.Line.ID, backup.NewMirror(p.Line)
 	}
-	return a.mirror.Refresh(ctx)
+	if err := a.mirror.Refresh(ctx); err != nil || !fresh && time.Since(a.searched) < rareInterval {
+		return err
+	}
+	margin := rareInterval
+	if fresh {
+		margin = 0
+	}
+	next, err := a.mirror.Successor(ctx, margin)
+	if err == nil {
+		a.successor, a.searched = next, time.Now()
+	}
+	return err
+}
+
+func (a *archive) config(ctx context.Context, _ int, fresh bool) (sourceConfig, error) {
+	if !fresh && time.Since(a.configRead) < rareInterval {
+		return a.lastConfig, nil
+	}
+	newest := &backup.RestorePlan{Line: a.repo} // without a time, no older version stands in for a damaged one
+	v, damaged, err := newest.Config(ctx)
+	if err != nil {
+		return sourceConfig{}, err
+	}
+	store, older, err := newest.Store(ctx)
+	if err != nil {
+		return sourceConfig{}, err
+	}
+	c := sourceConfig{store: store, Whole: v != nil}
+	if c.Whole {
+		c.Values = v.Values
+	}
+	c.gap(!c.Whole, "settings: the backups have no current configuration, so settings and rules may be older than the data. "+strings.Join(damaged, "; "))
+	c.gap(len(older) > 0, "store: it may be older than the data: "+strings.Join(older, "; "))
+	c.gap(true, "other: backups have neither the source's replication slots, nor the settings in its containers' arguments or mounted files")
+	a.lastConfig, a.configRead = c, time.Now()
+	return c, nil
 }
 
 func (a *archive) plan(ctx context.Context) (*backup.RestorePlan, error) {

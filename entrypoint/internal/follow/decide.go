@@ -17,6 +17,30 @@ type answer struct {
 	name string
 	pgremote.Identity
 	err error
+
+	asOf      time.Time // when a bucket's newest WAL was stored
+	successor string    // says where a bucket has later data
+}
+
+// outrun says how the source was seen to go on where this copy cannot follow, or returns "". A clean shutdown at the end
+// of the copy then proves nothing. The earlier result stands until a primary or the bucket answers (PROTOCOL 23.7).
+func outrun(all []answer, system cluster.SystemID, end cluster.Position, earlier string) string {
+	result := earlier
+	for _, a := range all {
+		kind, _ := cluster.CheckAttach(a.History, a.End.Timeline, a.End.LSN, end)
+		switch {
+		case a.err != nil:
+		case a.successor != "":
+			return a.successor
+		case a.System != system:
+			result = a.name + " has gone on with another database, as after an upgrade or a restore"
+		case a.End.Timeline > end.Timeline && kind != cluster.FitPrefix:
+			return a.name + " has gone on from an earlier point, as after a restore"
+		case !a.Standby:
+			return ""
+		}
+	}
+	return result
 }
 
 // choose returns the index of the server to follow, or an error. Servers of another system are never followed; system is
@@ -96,6 +120,7 @@ type promotion struct {
 	shutdown   bool             // it ends with a shutdown checkpoint
 	lastCommit time.Time        // the last that this node has replayed; zero: unknown
 	mayLose    bool
+	outrun     string // as recorded
 }
 
 // errIncomplete means that WAL may still be on its way.
@@ -118,6 +143,10 @@ func (p promotion) check() (loss string, err error) {
 			doubt = fmt.Sprintf("%s has %s of WAL that this node lacks", a.name, progress.Size(int64(a.End.LSN-p.end.LSN)))
 		}
 	}
+	advice := "If the source can be started, let this node catch up, and shut it down cleanly. If it is lost for good,"
+	if how := outrun(p.source, p.system, p.end, p.outrun); how != "" {
+		doubt, advice = how, "To use this older copy,"
+	}
 	if doubt == "" {
 		return "", nil
 	}
@@ -128,8 +157,7 @@ func (p promotion) check() (loss string, err error) {
 	if p.mayLose {
 		return loss, nil
 	}
-	return "", fmt.Errorf("%w: %s. If the source can be started, let this node catch up, and shut it down cleanly. "+
-		"If it is lost for good, --may-lose-commits gives up %s", errIncomplete, doubt, loss)
+	return "", fmt.Errorf("%w: %s. %s --may-lose-commits gives up %s", errIncomplete, doubt, advice, loss)
 }
 
 // checkPeers returns why the nodes could not form a cluster after a promotion, which cannot be taken back.

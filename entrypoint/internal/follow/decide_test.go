@@ -103,7 +103,7 @@ func TestPromotion(t *testing.T) {
 		promotion
 		careful, forced string
 	}{
-		"a clean shutdown":         {promotion{source: []answer{down, standby(at(1, 100)), stranger}, shutdown: true}, fine, fine},
+		"a clean shutdown":         {promotion{source: []answer{down, standby(at(1, 100))}, shutdown: true}, fine, fine},
 		"a crash":                  {promotion{source: []answer{down}}, "not received a clean shutdown", loses},
 		"a primary":                {promotion{source: []answer{down, primary(at(2, 100))}, shutdown: true}, "still takes writes", "still takes writes"},
 		"a standby with more":      {promotion{source: []answer{standby(at(1, 4196))}, shutdown: true}, "old has 4 kB of WAL", loses},

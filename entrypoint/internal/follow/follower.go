@@ -50,6 +50,8 @@ type Follower struct {
 	turn chan struct{} // held while the source is used; it guards what follows
 
 	source    source
+	config    importer
+	collation collationCheck
 	chosen    int // the server that is followed; -1: none yet
 	following pgctl.Following
 	limits    map[string]int // of the control file, when Postgres was started
@@ -77,7 +79,7 @@ func Open(opt Options) (*Follower, error) {
 		return nil, err
 	}
 	opt.Slot = cmp.Or(r.Slot, opt.Slot)
-	f := &Follower{opt: opt, turn: make(chan struct{}, 1), source: unset{}, chosen: -1, record: r}
+	f := &Follower{opt: opt, turn: make(chan struct{}, 1), source: unset{}, config: importer{opt: opt}, chosen: -1, record: r}
 	if opt.Address != "" {
 		if f.source, err = openSource(opt, r.Line); err != nil {
 			return nil, fmt.Errorf("PGQUORUM_FOLLOW %w", err)
@@ -163,6 +165,9 @@ func (f *Follower) step(ctx context.Context, s *cluster.FollowStatus) error {
 		return fmt.Errorf("%s holds something else than a standby of the source, and is left as it is: PGQUORUM_FOLLOW needs an empty volume", f.opt.DataDir)
 	}
 	s.State = cluster.FollowStarting
+	if err := f.config.afterClone(); err != nil {
+		return err
+	}
 	// The control file lags behind replay, but alone tells on which timeline that is.
 	own := cluster.Position{Timeline: disk.Control.Timeline(), LSN: max(disk.Control.MinRecoveryPoint, disk.Control.Checkpoint)}
 	before, _ := f.observe(ctx) // zero while Postgres is down
@@ -170,12 +175,15 @@ func (f *Follower) step(ctx context.Context, s *cluster.FollowStatus) error {
 	if errors.Is(trouble, errRecloned) {
 		return f.failure
 	}
+	if trouble == nil {
+		f.config.refresh(ctx, f.source, f.chosen, false)
+	}
 	if before.Paused && !maps.Equal(disk.Control.Limits, f.limits) { // PROTOCOL 12.3
 		f.opt.Log.Info("restarting Postgres: the source has raised a limit such as max_connections")
 		return f.stopPostgres(ctx)
 	}
 	if !f.opt.Postgres.Running() {
-		f.limits = disk.Control.Limits
+		f.limits, f.collation = disk.Control.Limits, collationCheck{}
 	}
 	if err := f.runPostgres(ctx, s); err != nil {
 		return errors.Join(trouble, err)
@@ -183,7 +191,24 @@ func (f *Follower) step(ctx context.Context, s *cluster.FollowStatus) error {
 	if trouble == nil && before.Starved && a.End.Timeline != own.Timeline { // replay may have passed the fork
 		_ = f.opt.Postgres.Checkpoint(ctx) // it updates the control file, or is tried again
 	}
-	return cmp.Or(trouble, f.describe(ctx, s, a, given, trouble == nil))
+	trouble = cmp.Or(trouble, f.describe(ctx, s, a, given, trouble == nil))
+	return errors.Join(cmp.Or(trouble, f.config.failure), f.checkCopy(ctx, s))
+}
+
+// checkCopy returns why clients cannot rely on this node's data, and corrects its state.
+func (f *Follower) checkCopy(ctx context.Context, s *cluster.FollowStatus) error {
+	if !s.Reads() {
+		return nil
+	}
+	if err := f.collation.run(ctx, f.config.copy()); err != nil {
+		s.State = cluster.FollowStarting
+		return err
+	}
+	if how := f.recorded().Outrun; how != "" {
+		s.State, s.LagKnown = cluster.FollowDetached, false
+		return errors.New(how)
+	}
+	return f.config.unusable()
 }
 
 func (f *Follower) observe(ctx context.Context) (pgctl.Status, error) {
@@ -196,8 +221,13 @@ var errRecloned = errors.New("the data was replaced")
 
 // attach chooses the server to follow, and arranges for its WAL.
 func (f *Follower) attach(ctx context.Context, s *cluster.FollowStatus, own cluster.Position, from cluster.LSN) (a answer, given supply, err error) {
-	answers := f.source.ask(ctx, false)
-	i, err := choose(answers, f.recorded().System, f.chosen)
+	answers, r := f.source.ask(ctx, false), f.recorded()
+	if how := outrun(answers, r.System, own, r.Outrun); how != r.Outrun {
+		if err := f.update(func(r *record) { r.Outrun = how }); err != nil {
+			return a, given, err
+		}
+	}
+	i, err := choose(answers, r.System, f.chosen)
 	if err != nil {
 		return a, given, err
 	}
@@ -287,6 +317,9 @@ func (f *Follower) clone(ctx context.Context, s *cluster.FollowStatus) error {
 	if err := f.stopPostgres(ctx); err != nil {
 		return err
 	}
+	if err := f.config.beforeClone(ctx, f.source, i); err != nil {
+		return obstacle{err}
+	}
 	cloning := cluster.FollowStatus{State: cluster.FollowCloning, Source: s.Source}
 	f.publish(cloning)
 	count := progress.Report(time.Now, func(note string) { cloning.Note = note; f.publish(cloning) }, f.opt.Log).Begin("copying")
@@ -327,6 +360,9 @@ func (f *Follower) describe(ctx context.Context, s *cluster.FollowStatus, a answ
 	}
 	lastCommit, _ := f.opt.Postgres.LastReplayedCommit(ctx)
 	bytes, age := lag(a.End.LSN, o.Replay, lastCommit, f.caughtUp, now)
+	if !a.asOf.IsZero() { // an idle source looks like one whose backups have stopped
+		age = max(age, now.Sub(a.asOf))
+	}
 	s.LagKnown, s.LagBytes, s.LagMS = true, bytes, age.Milliseconds()
 	if from := given.oldest.From; from != 0 && from < a.End.LSN {
 		s.Retained = uint64(a.End.LSN - from)
@@ -368,6 +404,12 @@ func (f *Follower) stopPostgres(ctx context.Context) error {
 func (f *Follower) Stop(ctx context.Context) error {
 	f.turn <- struct{}{}
 	defer func() { <-f.turn }()
+	// Any node may become the founder. A server is down by now.
+	if _, isBucket := f.source.(*archive); isBucket && f.recorded().Promoted && f.chosen >= 0 && f.opt.Postgres.Running() {
+		if f.config.refresh(ctx, f.source, f.chosen, true); f.config.failure != nil {
+			f.opt.Log.Warn("standby cluster", "trouble", f.config.failure.Error())
+		}
+	}
 	f.source.close()
 	return errors.Join(f.stopPostgres(ctx), f.opt.Postgres.ForgetSource())
 }

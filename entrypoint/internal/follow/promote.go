@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -56,6 +57,9 @@ func (f *Follower) Promote(ctx context.Context, offers []cluster.Offer, mayLose 
 		notes = "\nGiven up: " + loss + ". The source must not take writes again."
 		f.opt.Log.Warn("promoting without proof that all commits of the source are here", "lost", loss)
 	}
+	if all := f.config.differences(); len(all) > 0 {
+		notes += "\nThis differs from the source:\n" + strings.Join(all, "\n")
+	}
 	if f.recorded().Slot != "" {
 		notes += "\nIf the source is started again, the nodes drop their slots " + cluster.FollowSlotPrefix + "* there, as long as PGQUORUM_FOLLOW is set."
 	}
@@ -63,7 +67,7 @@ func (f *Follower) Promote(ctx context.Context, offers []cluster.Offer, mayLose 
 }
 
 func (f *Follower) checkSource(ctx context.Context, from source, mayLose bool) (loss string, err error) {
-	p := promotion{source: from.ask(ctx, true), system: f.recorded().System, mayLose: mayLose}
+	p := promotion{source: from.ask(ctx, true), system: f.recorded().System, mayLose: mayLose, outrun: f.recorded().Outrun}
 	end := f.opt.Postgres.Position(ctx)
 	if backups, isBucket := from.(*archive); isBucket && end.Known && p.source[0].err == nil {
 		p.isBucket, p.source[0].err = true, backups.copyAll(ctx, end.Position.LSN)
@@ -99,6 +103,9 @@ func (f *Follower) FinalOffer(ctx context.Context) (*cluster.FollowStatus, error
 			return nil, err
 		}
 		if disk.Kind == pgctl.Present && disk.Control.SystemID == f.recorded().System {
+			if err := f.config.afterClone(); err != nil {
+				return nil, err
+			}
 			at := f.opt.Postgres.Position(ctx)
 			if !at.Known && !at.Claim && disk.Control.MinRecoveryPoint != 0 { // it may have commits that no other node has
 				return nil, fmt.Errorf("read the end of this node's WAL: %s; to go on without it, give this node an empty volume", at.Why)

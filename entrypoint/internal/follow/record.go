@@ -19,9 +19,10 @@ const RecordFile = "follow.json"
 
 // record is the content of RecordFile.
 type record struct {
-	System   cluster.SystemID  `json:"system,string"`  // of the source
-	Line     string            `json:"line,omitempty"` // its backups, if those are followed
-	Slot     string            `json:"slot,omitempty"` // it may exist on the source
+	System   cluster.SystemID  `json:"system,string"`    // of the source
+	Line     string            `json:"line,omitempty"`   // its backups, if those are followed
+	Slot     string            `json:"slot,omitempty"`   // it may exist on the source
+	Outrun   string            `json:"outrun,omitempty"` // see outrun
 	Promoted bool              `json:"promoted,omitempty"`
 	End      *cluster.Position `json:"end,omitempty"` // of the WAL after the promotion; zero: the data is unusable
 }

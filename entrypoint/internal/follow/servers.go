@@ -137,6 +137,11 @@ func (s *servers) clone(ctx context.Context, i int, system cluster.SystemID, pro
 	return err
 }
 
+func (s *servers) config(ctx context.Context, i int, _ bool) (sourceConfig, error) {
+	c, err := s.url.Config(ctx, s.hosts[i].Host)
+	return configOfServer(c), err
+}
+
 // supply keeps our slot on server i, and on no other, where it would retain WAL for ever.
 func (s *servers) supply(ctx context.Context, i int, _ cluster.LSN) (supply, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)

@@ -24,6 +24,8 @@ type source interface {
 	clone(ctx context.Context, i int, system cluster.SystemID, progress func(done, total int64)) error
 	// supply arranges that the WAL from a position on reaches this node.
 	supply(ctx context.Context, i int, from cluster.LSN) (supply, error)
+	// config returns what server i has besides its WAL.
+	config(ctx context.Context, i int, fresh bool) (sourceConfig, error)
 	close()
 }
 

@@ -31,9 +31,9 @@ type Node interface {
 	Send(to cluster.NodeName, env cluster.Envelope) (sent bool)
 	Propose(cluster.Command)
 
-	// Following reports whether this is a standby cluster. Promote ends that, unless it returns an error.
+	// Following reports whether this is a standby cluster. Promote ends that, unless it returns an error or only checks.
 	Following() bool
-	Promote(ctx context.Context, mayLose bool) (notes string, err error)
+	Promote(context.Context, cluster.Request) (notes string, err error)
 
 	ConfigChanged()
 	MissedRules(context.Context) []string // of pg_hba.conf, which a gateway does not apply
@@ -141,9 +141,12 @@ func withSeed(r cluster.Request) cluster.Request {
 
 // promote ends following, and waits until the cluster takes writes.
 func (s *Service) promote(ctx context.Context, r cluster.Request) cluster.Response {
-	notes, err := s.node.Promote(ctx, r.MayLose)
+	notes, err := s.node.Promote(ctx, r)
 	if err != nil {
 		return refusal(err)
+	}
+	if r.Check {
+		return cluster.OutcomeDone.Response(notes)
 	}
 	var v *view.View
 	if err := poll.Until(ctx, pollInterval, func() (bool, error) {

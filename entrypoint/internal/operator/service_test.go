@@ -37,15 +37,17 @@ func newStandby() *standby {
 	return n
 }
 
-func (n *standby) View() *view.View                                        { return n.agent.View() }
-func (n *standby) State() *cluster.State                                   { return n.View().State }
-func (*standby) Running() bool                                             { return true }
-func (*standby) Following() bool                                           { return false }
-func (*standby) Propose(cluster.Command)                                   {}
-func (*standby) ConfigChanged()                                            {}
-func (*standby) MissedRules(context.Context) []string                      { return nil }
-func (*standby) Facts(context.Context) status.Facts                        { return status.Facts{} }
-func (*standby) Promote(context.Context, bool) (string, error)             { return "", errors.ErrUnsupported }
+func (n *standby) View() *view.View                   { return n.agent.View() }
+func (n *standby) State() *cluster.State              { return n.View().State }
+func (*standby) Running() bool                        { return true }
+func (*standby) Following() bool                      { return false }
+func (*standby) Propose(cluster.Command)              {}
+func (*standby) ConfigChanged()                       {}
+func (*standby) MissedRules(context.Context) []string { return nil }
+func (*standby) Facts(context.Context) status.Facts   { return status.Facts{} }
+func (*standby) Promote(context.Context, cluster.Request) (string, error) {
+	return "", errors.ErrUnsupported
+}
 func (*standby) Operation(string) (o sql.Operation, _ error)               { return o, nil }
 func (*standby) Client(context.Context, uint32) (c status.Client, _ error) { return c, nil }
 

@@ -1,0 +1,164 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package follow
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/pgctl"
+)
+
+// Files in the state directory.
+const (
+	importedFile = "follow-config.json"
+	storeFile    = "follow-store.json"
+)
+
+const (
+	configInterval = 10 * time.Second
+	configTimeout  = 10 * time.Second
+)
+
+// imported is the content of importedFile: the source's configuration when it was last applied.
+type imported struct {
+	sourceConfig
+	Cloned bool `json:"cloned,omitempty"` // nothing has been applied to this clone yet, and it must not start
+}
+
+// importer keeps this node's configuration files and its copy of the key-value store like the source's (PROTOCOL 23.8).
+type importer struct {
+	opt     Options
+	due     time.Time
+	failure error // of the last refresh
+}
+
+func (im *importer) copy() pgctl.SourceCopy { return pgctl.SourceCopy{Postgres: im.opt.Postgres} }
+
+// load takes a missing or damaged file for that of a node that has imported nothing.
+func (im *importer) load() (last imported) {
+	if text, err := os.ReadFile(filepath.Join(im.opt.StateDir, importedFile)); err != nil || json.Unmarshal(text, &last) != nil {
+		return imported{sourceConfig: sourceConfig{Gaps: []string{"settings: this node has not read the source's settings and rules yet"}}}
+	}
+	return last
+}
+
+func (im *importer) save(now imported) error {
+	text, err := json.Marshal(now)
+	if err != nil {
+		return err
+	}
+	return im.write(importedFile, text)
+}
+
+func (im *importer) write(name string, text []byte) error {
+	path := filepath.Join(im.opt.StateDir, name)
+	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, text) {
+		return nil
+	}
+	return durable.WriteFile(path, text)
+}
+
+// beforeClone stores the configuration for the clone's first start, by when the source may be gone.
+func (im *importer) beforeClone(ctx context.Context, from source, i int) error {
+	ctx, cancel := context.WithTimeout(ctx, configTimeout)
+	defer cancel()
+	c, err := from.config(ctx, i, true)
+	if err != nil {
+		return fmt.Errorf("read the source's configuration: %w", err)
+	}
+	im.due = time.Time{}
+	return im.save(imported{c, true})
+}
+
+// afterClone applies that configuration, unless that is done. Postgres has not run on the clone.
+func (im *importer) afterClone() error {
+	last := im.load()
+	if !last.Cloned {
+		return nil
+	}
+	hba := filepath.Join(im.opt.DataDir, string(cluster.FileHBA))
+	if _, err := os.Lstat(hba); errors.Is(err, fs.ErrNotExist) {
+		if err := durable.WriteFile(hba, []byte(closedRules)); err != nil {
+			return err
+		}
+	}
+	if err := im.copy().Import(func(found cluster.ConfigValues) cluster.ConfigEdits {
+		all := last.edits(nil, found)
+		if last.RulesOutside && all[hbaKey] == nil { // the one in the data directory was not in use
+			all[hbaKey] = new(closedRules)
+		}
+		return all
+	}); err != nil {
+		return fmt.Errorf("apply the source's configuration: %w", err)
+	}
+	return im.save(imported{sourceConfig: last.sourceConfig})
+}
+
+// refresh applies the source's changes if that is due. fresh makes it due.
+func (im *importer) refresh(ctx context.Context, from source, i int, fresh bool) {
+	if !fresh && time.Now().Before(im.due) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, configTimeout)
+	defer cancel()
+	c, err := from.config(ctx, i, fresh)
+	if err == nil {
+		err = im.apply(c)
+	}
+	if im.due, im.failure = time.Now().Add(configInterval), nil; err != nil {
+		im.failure = fmt.Errorf("the source's settings and rules do not follow: %w", err)
+	}
+}
+
+func (im *importer) apply(c sourceConfig) error {
+	before := im.load().Values
+	c = c.keeping(before)
+	if changed := before.EditsTo(c.Values); len(changed) > 0 {
+		if err := im.copy().Import(func(found cluster.ConfigValues) cluster.ConfigEdits { return c.edits(before, found) }); err != nil {
+			return err
+		}
+		im.opt.Log.Info("took over a change of the source's configuration", "of", changed.Names())
+	}
+	if c.store != nil {
+		if err := im.write(storeFile, c.store); err != nil {
+			return err
+		}
+	}
+	return im.save(imported{sourceConfig: c})
+}
+
+// unusable returns why clients could not use this node after a promotion.
+func (im *importer) unusable() error {
+	if missing := im.opt.Postgres.MissingLibraries(im.opt.DataDir); missing != "" {
+		return errors.New("the source preloads libraries that this image lacks: " + missing)
+	}
+	if slices.Equal(cluster.ConfigRules(im.copy().Config()[hbaKey]), cluster.ConfigRules(closedRules)) {
+		return errors.New("the source's pg_hba.conf is not in its data directory and cannot be read, so this node admits nobody over the network: " + grantAdvice)
+	}
+	return nil
+}
+
+// differences lists what of the source's configuration this node lacks.
+func (im *importer) differences() []string {
+	last := im.load()
+	return append(last.differences(im.copy().Config()), last.Gaps...)
+}
+
+// MoveStore hands the source's key-value store to the founder, as a restore does.
+func (f *Follower) MoveStore(to string) error {
+	if err := durable.Rename(filepath.Join(f.opt.StateDir, storeFile), to); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}

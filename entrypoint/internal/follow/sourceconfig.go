@@ -1,0 +1,135 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package follow
+
+import (
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/confsync"
+	"github.com/pgquorum/pgquorum/internal/hacleanup"
+	"github.com/pgquorum/pgquorum/internal/pgremote"
+)
+
+// sourceConfig is what a source has besides its WAL (PROTOCOL 23.8).
+type sourceConfig struct {
+	Values       cluster.ConfigValues `json:"values"`
+	Whole        bool                 `json:"whole,omitempty"`         // the source's files have no other settings
+	RulesOutside bool                 `json:"rules_outside,omitempty"` // see pgremote.Config
+	Gaps         []string             `json:"gaps,omitempty"`          // what does not follow, for operators
+
+	unseen func(cluster.ConfigKey) bool // whether a key that Values lacks may still be set; nil: any
+	store  []byte                       // the key-value store; nil: unknown
+}
+
+var hbaKey = cluster.FileHBA.Key("")
+
+// closedRules stand in for rules that cannot be had, since any others might be wider.
+const closedRules = "# Made by pgquorum, which could not read the source's rules. Add them here.\nlocal all all trust\n"
+
+const grantAdvice = "see docs/guides/standby-cluster.md#settings-and-access-rules"
+
+// machineSettings belong to the source's machines or to its HA manager. Operators set the last one just before they move.
+var machineSettings = []string{
+	"ssl*", "archive_*", "*_file", "*_keyfile", "*_directory", "dynamic_library_path", "extension_control_path", "unix_socket_*", "cluster_name",
+	"wal_keep_size", "wal_sender_timeout", guc.ReadOnly,
+}
+
+// configOfServer chooses what to take over from a server.
+func configOfServer(from pgremote.Config) sourceConfig {
+	c := sourceConfig{Values: cluster.ConfigValues{}, RulesOutside: from.RulesOutside}
+	var left, hidden []string
+	for _, s := range from.Settings {
+		switch {
+		case s.Source == "default", s.Source == "override", s.Source == "environment variable":
+		case s.Source != "configuration file" && s.Source != "command line": // such as a setting of our role
+			hidden = append(hidden, strings.ToLower(s.Name))
+		case !guc.IsReplicated(s.Name) || guc.BlocksReplication(s.Name, s.Value):
+		case slices.ContainsFunc(machineSettings, func(pattern string) bool { is, _ := path.Match(pattern, s.Name); return is }):
+			left = append(left, s.Name)
+		default:
+			c.take(s)
+		}
+	}
+	c.unseen = func(k cluster.ConfigKey) bool {
+		return !k.IsSetting() || from.Settings == nil || slices.Contains(hidden, k.Name())
+	}
+	for file, text := range from.Rules {
+		c.Values[file.Key("")] = hacleanup.Rules(text)
+	}
+	c.gap(from.Settings == nil, "settings: the source's cannot be read, so only its files from the time of the clone are here: "+grantAdvice)
+	c.gap(len(left) > 0, "settings: these belong to the source's machines, and do not follow: "+strings.Join(left, ", "))
+	c.gap(c.Values.Get(hbaKey) == nil, "rules: the source's pg_hba.conf cannot be read, so it may differ: "+grantAdvice)
+	c.gap(len(from.Slots) > 0, "slots: these replication slots are not copied: "+strings.Join(from.Slots, ", "))
+	c.gap(from.PGQuorum, "store: the key-value store follows only from backups")
+	return c
+}
+
+func (c *sourceConfig) take(s pgremote.Setting) {
+	file := cluster.FileConf
+	if path.Base(s.File) == string(cluster.FileAuto) {
+		file = cluster.FileAuto
+	}
+	if s.Name == "shared_preload_libraries" {
+		s.Value = hacleanup.Libraries(s.Value)
+	}
+	c.Values[file.Key(strings.ToLower(s.Name))] = confsync.ToText(s.Value)
+}
+
+func (c *sourceConfig) gap(exists bool, text string) {
+	if exists {
+		c.Gaps = append(c.Gaps, text)
+	}
+}
+
+// keeping adds the earlier values that the source could not show this time.
+func (c sourceConfig) keeping(before cluster.ConfigValues) sourceConfig {
+	all := cluster.ConfigValues{}
+	for k, value := range before {
+		if !c.Whole && (c.unseen == nil || c.unseen(k)) {
+			all[k] = value
+		}
+	}
+	maps.Copy(all, c.Values)
+	c.Values = all
+	return c
+}
+
+// edits returns the changes of this node's files. Its own edits stay until the source changes the same thing.
+func (c sourceConfig) edits(before, found cluster.ConfigValues) cluster.ConfigEdits {
+	if c.Whole && len(before) == 0 {
+		return confsync.Adopt(found, c.Values, nil)
+	}
+	all := cluster.ConfigEdits{}
+	for k, value := range before.EditsTo(c.Values) {
+		if all[k] = value; value != nil && k.File() == cluster.FileConf && !c.Whole { // the clone's ALTER SYSTEM would override it
+			all[cluster.FileAuto.Key(k.Name())] = nil
+		}
+	}
+	return all
+}
+
+// differences lists where a node's files and arguments differ from the source. It has no values, which may be secrets.
+func (c sourceConfig) differences(here cluster.ConfigValues) (all []string) {
+	var names []string
+	for _, k := range slices.Sorted(maps.Keys(c.Values)) {
+		switch {
+		case !k.IsSetting():
+			if !slices.Equal(cluster.ConfigRules(c.Values[k]), cluster.ConfigRules(here[k])) {
+				all = append(all, "rules: this node's "+string(k.File())+" differs from the source's")
+			}
+		case confsync.IsDirective(k.Name()):
+			all = append(all, "settings: the source has "+k.Name()+", whose content does not follow")
+		case !cluster.SameValue(k, c.Values.Setting(k.Name()), here.Setting(k.Name())) && !slices.Contains(names, k.Name()):
+			names = append(names, k.Name())
+		}
+	}
+	if len(names) > 0 {
+		all = append(all, "settings: this node's files or arguments have other values for "+strings.Join(names, ", "))
+	}
+	return all
+}

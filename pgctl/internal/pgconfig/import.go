@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgconfig
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// Import applies a source's changes to the files of its copy, except to those that are mounted (PROTOCOL 23.8). edits gets
+// what the files have now.
+func (m *Manager) Import(edits func(found cluster.ConfigValues) cluster.ConfigEdits) error {
+	files := m.configFiles()
+	found, err := files.Values()
+	if err != nil {
+		return err
+	}
+	all, mounted := edits(found), files.Mounted()
+	maps.DeleteFunc(all, func(k cluster.ConfigKey, _ *string) bool { return slices.Contains(mounted, k.File()) })
+	if err := files.Apply(all, false); err != nil {
+		return err
+	}
+	return m.writeUserFiles(files)
+}
+
+// InFiles returns the settings of the user's files and arguments, all under postgresql.conf, and the rules with their includes.
+func (m *Manager) InFiles() cluster.ConfigValues {
+	files, values := m.configFiles(), cluster.ConfigValues{}
+	for name, value := range m.UserSettings() {
+		values[cluster.FileConf.Key(name)] = value
+	}
+	for _, file := range []cluster.ConfigFile{cluster.FileHBA, cluster.FileIdent} {
+		text, _ := files.ReadFile(files.Paths[file]) // no file, no rules
+		values[file.Key("")] = files.FlatRules(files.Paths[file], string(text))
+	}
+	return values
+}
