@@ -233,5 +233,12 @@ func TestContractProbesDoNoHarm(t *testing.T) {
 				t.Errorf("after %s: %s prepared probes", step.script, got)
 			}
 		}
+		for _, kind := range []string{"temporary", "unlogged"} { // their commits wait for nothing, as long as they write no WAL
+			f.execAll(conn, "discard all|create "+kind+" table quick ()")
+			pgtest.Wait(t, "a write to the "+kind+" table without a marker", 2*testTimeout, func() bool {
+				f.execAll(conn, "insert into quick select")
+				return strings.HasSuffix(pgtest.Query(t, admin, "select query from pg_stat_activity where usename = 'app'")[0], "if_assigned()")
+			})
+		}
 	})
 }

@@ -21,8 +21,9 @@ const catalogSettingsSQL = `SELECT pg_catalog.set_config('search_path', 'pg_cata
 const versionCTE = `WITH used AS (SELECT refobjid,
 	bool_and(classid = 'pg_trigger'::regclass AND (SELECT tgtype & 67 = 1 FROM pg_trigger t WHERE t.oid = objid)) AS after_row
 	FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid >= 16384 AND deptype = 'n' GROUP BY 1),
-remote AS (SELECT fdwname AS name FROM pg_foreign_data_wrapper WHERE fdwname <> 'file_fdw' AND fdwhandler <> 0 AND EXISTS (SELECT FROM pg_foreign_table)
-	UNION ALL SELECT extname FROM pg_extension WHERE extname = 'citus'),
+storage AS (SELECT 'remote' AS kind FROM pg_foreign_data_wrapper WHERE fdwname <> 'file_fdw' AND fdwhandler <> 0 AND EXISTS (SELECT FROM pg_foreign_table)
+	UNION ALL SELECT 'remote' FROM pg_extension WHERE extname = 'citus'
+	UNION ALL (SELECT 'unlogged' FROM pg_class WHERE relpersistence = 'u' LIMIT 1)),
 builtin AS (SELECT ':funcid (' || string_agg(oid::text, '|') || ') ' AS calls FROM pg_proc WHERE proname = ANY (string_to_array(:builtin, ' ')::name[])),
 expression AS (SELECT * FROM (SELECT adrelid, adbin FROM pg_attrdef UNION ALL SELECT conrelid, conbin FROM pg_constraint
 	UNION ALL SELECT polrelid, polqual FROM pg_policy UNION ALL SELECT polrelid, polwithcheck FROM pg_policy
@@ -31,12 +32,12 @@ condition AS (SELECT oid, tgname, tgqual FROM pg_trigger WHERE tgqual::text ~ (T
 version AS (SELECT concat(count(*), '.', sum(hashtextextended(v, 0))) AS v FROM (
 	SELECT concat(oid, ' ', xmin) FROM pg_proc WHERE oid >= 16384 UNION ALL SELECT concat(oid, ' ', xmin) FROM pg_rewrite WHERE oid >= 16384
 	UNION ALL SELECT tree::text FROM expression UNION ALL SELECT tgqual::text FROM condition UNION ALL SELECT used::text FROM used
-	UNION ALL SELECT name::text FROM remote) o (v))`
+	UNION ALL SELECT kind FROM storage) o (v))`
 
 // catalogSQL returns the version of a database's routines and, unless that is :known, their code in parts that fit into a
 // buffer. Views and expressions that call a built-in function which leaves state count as routines. A routine is implicit
 // if it can run without its name before a parenthesis, as in a trigger, in a view, or as a computed field of a row.
-// Whatever forwards writes to other servers counts as an implicit routine in the language "remote".
+// Tables whose rows are not in the WAL count as an implicit routine in the language "remote" or "unlogged".
 const catalogSQL = versionCTE + `,
 code (name, language, volatility, extension, implicit, body) AS (
 	SELECT proname, lanname, provolatile::text, extname,
@@ -47,7 +48,7 @@ code (name, language, volatility, extension, implicit, body) AS (
 	LEFT JOIN (pg_depend JOIN pg_extension e ON e.oid = refobjid) ON classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e'
 	WHERE p.oid >= 16384 AND prokind <> 'a' AND prorettype NOT IN ('internal'::regtype, 'language_handler'::regtype)
 	UNION ALL SELECT ev_class::regclass::name, 'sql', 'v', NULL, 't', pg_get_ruledef(oid) FROM pg_rewrite WHERE oid >= 16384 AND ev_action::text ~ ((TABLE builtin) || '|NOTIFY')
-	UNION ALL SELECT name, 'remote', 'v', NULL, 't', '' FROM remote
+	UNION ALL SELECT 'a table', kind::name, 'v', NULL, 't', '' FROM storage
 	UNION ALL SELECT concat('an expression of ', coalesce(nullif(relation, 0)::regclass::text, 'a domain'))::name, 'sql', 'v', NULL, 't',
 		pg_get_expr(tree, relation) FROM expression
 	UNION ALL SELECT tgname, 'sql', 'v', NULL, 't', pg_get_triggerdef(oid) FROM condition)
@@ -86,6 +87,8 @@ func (r *routine) effects() routineEffects {
 			e.hazards = runsCommand
 		}
 	case r.language == "remote":
+	case r.language == "unlogged":
+		e.hazards = writesUnlogged
 	case compiled:
 		if r.extension == "pg_trgm" && r.name == "set_limit" { // it changes an ordinary setting
 			e.hazards = leavesState

@@ -21,6 +21,7 @@ const (
 	computesQuery                     // which could call anything
 	actsWithoutXID                    // as NOTIFY does
 	writesRemotely                    // another server may commit although this one does not
+	writesUnlogged                    // its database has unlogged tables
 	seesProtocol                      // it could tell that a simple query was sent in the extended protocol
 )
 

@@ -75,6 +75,9 @@ func (s *Session) addProbe(out, before []byte, m message) ([]byte, bool) {
 	if s.routines.unjudged {
 		s.judgeCalls()
 	}
+	if s.routines.has(writesUnlogged) || slices.Contains(s.holds, hold{why: pinTemporary}) {
+		t.survey.method = byXID // a marker would make a commit without WAL wait for disks and standbys
+	}
 	trace, wanted := s.placeProbe(bt, m)
 	if bt.trace = trace; !wanted {
 		return out, false
