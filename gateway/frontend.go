@@ -65,16 +65,14 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 		case cs.server == nil:
 			cs.busy = true
 			go cs.reconnect(ctx, pgsession.Verdict{})
-		case cs.server.to.reads || cs.g.withTable(func(t *routingTable) bool {
-			draining := cs.g.primaryDraining.Load()
-			finishes := cs.state.InTransaction() || cs.finishing || draining && pgsession.MayReadSequence(b)
-			return t.Serves(cs.server.to, finishes) && (draining || !cs.g.awaitsListeners())
-		}):
-			if surveyed != cs.server {
-				if surveyed = cs.server; cs.outcomes.survey(b) {
-					continue
-				}
+		case !cs.mayForward(b):
+		case surveyed != cs.server:
+			surveyed = cs.server
+			if cs.outcomes.survey(b) {
+				continue
 			}
+			fallthrough
+		default:
 			return cs.server, cs.trackFrontend(b), nil
 		}
 		if cs.queued = true; limit == nil {
@@ -92,6 +90,15 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 		}
 		cs.mu.Lock()
 	}
+}
+
+// mayForward reports whether the session's server may get these messages now. The caller holds cs.mu.
+func (cs *clientSession) mayForward(b []byte) bool {
+	return cs.server.to.reads || cs.g.withTable(func(t *routingTable) bool {
+		draining := cs.g.primaryDraining.Load()
+		finishes := cs.state.InTransaction() || cs.finishing || draining && pgsession.MayReadSequence(b)
+		return t.Serves(cs.server.to, finishes) && (draining || !cs.g.awaitsListeners())
+	})
 }
 
 // extendWait returns the next limit of a queued message whose time is up, or nil. late means that it has had the time for a
