@@ -90,8 +90,8 @@ func (c *commitLookups) ask(ctx context.Context, g *Gateway, q *commitLookup) {
 		g.mu.Unlock()
 		a := g.lookupOn(ctx, l, LoginLookup{Commits: question}, reauthTimeout+lookupTimeout)
 		for i, each := range batch {
-			if each.asked, each.answered = true, len(a.Commits) == len(batch); each.answered {
-				each.finding = a.Commits[i]
+			if each.asked, each.answered = true, a.Commits != nil && len(a.Commits.Findings) == len(batch); each.answered {
+				each.finding = a.Commits.Findings[i]
 			}
 		}
 	}

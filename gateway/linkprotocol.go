@@ -13,7 +13,6 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/internal/clientauth"
-	"github.com/pgquorum/pgquorum/internal/committrace"
 )
 
 // Protocol is the ALPN name of the links between gateways and nodes. Each message is one line of JSON. Unknown fields
@@ -73,7 +72,7 @@ type LoginInfo struct {
 	Stamp    string          `json:"stamp,omitempty"`
 	Position *serverPosition `json:"position,omitempty"`
 
-	Commits []committrace.Finding `json:"commits,omitempty"`
+	Commits *commitAnswer `json:"commits,omitempty"`
 }
 
 // LinkRequest is a gateway's message to a node.

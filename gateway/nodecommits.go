@@ -23,11 +23,16 @@ type commitQuestion struct {
 	Traces []committrace.Trace `json:"traces"`
 }
 
+// commitAnswer has a finding for each trace.
+type commitAnswer struct {
+	Findings []committrace.Finding `json:"findings"`
+}
+
 // maxTraces fit into one line of a link.
 const maxTraces = 128
 
 // lookupCommits runs one search at a time, so that gateways take at most one CPU.
-func (h *NodeServer) lookupCommits(ctx context.Context, q *commitQuestion) ([]committrace.Finding, error) {
+func (h *NodeServer) lookupCommits(ctx context.Context, q *commitQuestion) (*commitAnswer, error) {
 	if h.Commits == nil || len(q.Traces) > maxTraces {
 		return nil, errors.New("this node does not look up these commits")
 	}
@@ -40,7 +45,7 @@ func (h *NodeServer) lookupCommits(ctx context.Context, q *commitQuestion) ([]co
 	if err != nil {
 		return nil, err
 	}
-	return found, h.requireServing(ctx, q.Epoch)
+	return &commitAnswer{found}, h.requireServing(ctx, q.Epoch)
 }
 
 func (h *NodeServer) requireServing(ctx context.Context, epoch cluster.Epoch) error {
