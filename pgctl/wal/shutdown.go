@@ -2,11 +2,7 @@
 
 package wal
 
-import (
-	"path/filepath"
-
-	"github.com/pgquorum/pgquorum/cluster"
-)
+import "github.com/pgquorum/pgquorum/cluster"
 
 const (
 	infoShutdown = 0x00
@@ -17,16 +13,11 @@ const (
 // EndsWithShutdown reports whether the record that ends at a position is a shutdown checkpoint. Nothing follows that until
 // its server starts again.
 func EndsWithShutdown(pgdata string, end cluster.Position) (bool, error) {
-	c, err := ReadControl(pgdata)
+	p, err := paramsOf(pgdata, end.Timeline)
 	if err != nil {
 		return false, err
 	}
-	dir := filepath.Join(pgdata, "pg_wal")
-	h, err := ReadHistory(dir, end.Timeline)
-	if err != nil {
-		return false, err
-	}
-	r := reader{dir: dir, chain: newChain(end.Timeline, h), segmentSize: uint64(c.WALSegmentSize), system: c.SystemID}
+	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(p.SegmentSize), system: p.SystemID}
 	defer r.close()
 	for size := cluster.LSN(recordHeader); size <= min(maxCheckpointRecord, end.LSN); size += alignment { // records link backwards only
 		if rec, err := r.read(end.LSN-size, 0, len(r.chain.timelines)-1); err == nil && rec.next == end.LSN {
