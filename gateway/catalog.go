@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pgquorum/pgquorum/internal/pgsession"
@@ -112,6 +113,8 @@ type routineWatch struct {
 	armed    bool
 	hasTurn  bool // the timer is set to its turn for an inspection
 	due      bool // the catalog is older than the last statement
+
+	visits atomic.Bool // the session logs in only for the catalog, which decides an outcome even if the client has left
 }
 
 // start is called after the login.
@@ -232,6 +235,8 @@ func (w *routineWatch) current(ctx context.Context) (*pgsession.Catalog, error) 
 	cs.mu.Unlock()
 	shared.visiting.Lock()
 	defer shared.visiting.Unlock()
+	w.visits.Store(true)
+	defer w.visits.Store(false)
 	for {
 		switch c := shared.since(activeAt); {
 		case c != nil:
@@ -242,7 +247,7 @@ func (w *routineWatch) current(ctx context.Context) (*pgsession.Catalog, error) 
 			return nil, errNoPrimary
 		}
 		b, err := cs.loginAgain(ctx)
-		if errors.Is(err, rejectReason(reasonNoPrimary)) && ctx.Err() == nil && !peerClosed(cs.raw) {
+		if errors.Is(err, rejectReason(reasonNoPrimary)) && ctx.Err() == nil {
 			continue
 		}
 		if err != nil {

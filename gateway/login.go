@@ -84,7 +84,7 @@ func (cs *clientSession) acquireServer(ctx context.Context, reader readerKind, l
 		spare.close()
 		return nil, rejectReason(reasonTooMany)
 	}
-	s.preserved, s.spare = true, spare
+	s.preserved, s.spare, s.outlivesClient = true, spare, cs.routines.visits.Load()
 	cs.mu.Lock()
 	cs.conn = s
 	cs.mu.Unlock()
@@ -134,7 +134,7 @@ func (cs *clientSession) loginAtServer(ctx context.Context, timeout time.Duratio
 			err = errStandbyClosed
 		}
 		late := time.Now().After(limit) && cs.g.patience(cs.port, false) <= 0
-		if !cs.client.MayRetry(err, cs.lastTarget != Target{}) || ctx.Err() != nil || late || peerClosed(cs.raw) {
+		if !cs.client.MayRetry(err, cs.lastTarget != Target{}) || ctx.Err() != nil || late || s.clientLeft() {
 			return nil, err
 		}
 		time.Sleep(retryDelayAfter(attempt))
@@ -169,7 +169,7 @@ var errClientLeft = errors.New("the client has left")
 
 // checkPresent fails if the client has left, to spare the server the rest of its login.
 func (cs *clientSession) checkPresent() error {
-	if peerClosed(cs.raw) {
+	if !cs.routines.visits.Load() && peerClosed(cs.raw) {
 		return errClientLeft
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/internal/committrace"
+	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
 // surveyInterval bounds the WAL that is searched for a commit, and how long a revoked privilege goes unnoticed.
@@ -65,13 +66,18 @@ func (r *commitResolver) resolve(ctx context.Context) commitOutcome {
 	cs := r.cs
 	cs.mu.Lock()
 	trace, traced := cs.state.UnansweredCommit()
+	needsCatalog := traced && cs.state.ResultNeedsCatalog()
 	cs.mu.Unlock()
 	if !traced {
 		return outcomeUnknown
 	}
 	f, err := cs.g.commits.find(ctx, cs.g, cs.lastTarget, trace)
 	if err == nil && f.Committed {
-		r.acknowledge()
+		var c *pgsession.Catalog
+		if needsCatalog {
+			c, _ = cs.routines.current(ctx) // without it, the client is told that its result is lost
+		}
+		r.acknowledge(c)
 		return outcomeCommitted
 	}
 	if err == nil {
@@ -84,19 +90,19 @@ func (r *commitResolver) resolve(ctx context.Context) commitOutcome {
 	return outcomeNotCommitted
 }
 
-func (r *commitResolver) acknowledge() {
+func (r *commitResolver) acknowledge(c *pgsession.Catalog) {
 	cs := r.cs
 	cs.failing.Lock()
 	defer cs.failing.Unlock()
-	if answer, failed := r.committed(); !failed {
+	if answer, failed := r.committed(c); !failed {
 		_, _ = cs.client.Write(answer) // forwardFrontend handles a broken connection
 	}
 }
 
-func (r *commitResolver) committed() (answer []byte, failed bool) {
+func (r *commitResolver) committed(c *pgsession.Catalog) (answer []byte, failed bool) {
 	r.cs.mu.Lock()
 	defer r.cs.mu.Unlock()
-	return r.cs.state.Committed(), r.cs.failed
+	return r.cs.state.Committed(c), r.cs.failed
 }
 
 // proveNoEffect fails unless a transaction without a commit record can be retried.

@@ -26,6 +26,7 @@ type proxyConn struct {
 	cancelKey       []byte // the backend's cancel key, in a preserved session; guarded by Gateway.mu
 	encrypted       bool   // with cancelKey: that session uses TLS
 	isCancelRequest bool   // it is a CancelRequest, after which some drivers disconnect at once
+	outlivesClient  bool   // see routineWatch.visits
 	preserved       bool   // the client stays connected when the server connection ends
 
 	end atomic.Pointer[serverEnd] // of server, for other goroutines
@@ -129,7 +130,9 @@ func (g *Gateway) executeDial(ctx context.Context, s *proxyConn, a Dial) bool {
 }
 
 // clientLeft reports whether nobody waits for this connection any more.
-func (s *proxyConn) clientLeft() bool { return !s.isCancelRequest && peerClosed(s.client) }
+func (s *proxyConn) clientLeft() bool {
+	return !s.isCancelRequest && !s.outlivesClient && peerClosed(s.client)
+}
 
 func (s *proxyConn) closeServer() {
 	if s.server != nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 )
 
-// insertScript is the smallest write, on which a probe weighs most.
-const insertScript = "-f/tmp/insert"
+// A probe weighs most on the smallest writes. The second has a result, which takes a packet of its own.
+const insertScript, returningScript = "-f/tmp/insert", "-f/tmp/returning"
 
 // TestBenchOutcomes compares two gateways of one cluster, with PGQUORUM_GATEWAY_OUTCOMES on and off.
 func TestBenchOutcomes(t *testing.T) {
@@ -38,7 +38,7 @@ func TestBenchOutcomes(t *testing.T) {
 	a.clients = harness.StartContainer(t, docker.Options{
 		Image: harness.OfficialImage(t, "18"), Flags: []string{"--init", "--network", network},
 		Env:  []string{"PGPASSWORD=" + password, "PGUSER=postgres", "PGSSLMODE=require"},
-		Args: []string{"sh", "-c", "echo 'insert into pgbench_history (aid) values (1)' >/tmp/insert; sleep infinity"},
+		Args: []string{"sh", "-c", "echo 'insert into pgbench_history (aid) values (1)' >/tmp/insert; sed 's/$/ returning aid/' /tmp/insert >/tmp/returning; sleep infinity"},
 	})
 	dsn, err := tc.NodeDSN(primary)
 	tc.Must(err)
@@ -46,13 +46,18 @@ func TestBenchOutcomes(t *testing.T) {
 	tc.Must(err)
 	a.fill("-N", "-S")
 	table := "|Load|Queries a second, off|On, as a share|\n|---|---|---|\n"
-	for _, script := range []string{insertScript, "-N", "-S"} {
+	for _, script := range []string{insertScript, returningScript, "-N", "-S"} {
 		for _, protocol := range []string{"prepared", "simple"} {
 			load := pgbenchLoad{script, protocol, 16}
 			if !strings.Contains(load.String(), os.Getenv("PGQ_BENCH_PART")) {
 				continue
 			}
-			turns := a.takeTurns(load, []string{"on", "off"}, harness.Rounds(t, 60), 250*time.Millisecond)
+			turns := turnsByRoute{}
+			for _, routes := range [][]string{{"on", "off"}, {"off", "on"}} { // each pgbench has a luck of its own
+				for route, more := range a.takeTurns(load, routes, harness.Rounds(t, 80), 100*time.Millisecond) {
+					turns[route] = append(turns[route], more...)
+				}
+			}
 			off, _ := turns.medians("off")
 			share, _ := turns.ratios("on", "off")
 			table += fmt.Sprintf("|%s|%.0f|%.3f|\n", load, off, share)

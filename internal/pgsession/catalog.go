@@ -23,6 +23,8 @@ const versionCTE = `WITH used AS (SELECT refobjid,
 	FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid >= 16384 AND deptype = 'n' GROUP BY 1),
 storage AS (SELECT 'remote' AS kind FROM pg_foreign_data_wrapper WHERE fdwname <> 'file_fdw' AND fdwhandler <> 0 AND EXISTS (SELECT FROM pg_foreign_table)
 	UNION ALL SELECT 'remote' FROM pg_extension WHERE extname = 'citus'
+	UNION ALL (SELECT 'intercepted' FROM pg_trigger WHERE tgtype & 5 = 5 AND tgtype & 66 <> 0
+		UNION ALL SELECT 'intercepted' FROM pg_rewrite WHERE ev_type = '3' LIMIT 1)
 	UNION ALL (SELECT 'unlogged' FROM pg_class WHERE relpersistence = 'u' LIMIT 1)),
 builtin AS (SELECT ':funcid (' || string_agg(oid::text, '|') || ') ' AS calls FROM pg_proc WHERE proname = ANY (string_to_array(:builtin, ' ')::name[])),
 expression AS (SELECT * FROM (SELECT adrelid, adbin FROM pg_attrdef UNION ALL SELECT conrelid, conbin FROM pg_constraint
@@ -37,7 +39,8 @@ version AS (SELECT concat(count(*), '.', sum(hashtextextended(v, 0))) AS v FROM 
 // catalogSQL returns the version of a database's routines and, unless that is :known, their code in parts that fit into a
 // buffer. Views and expressions that call a built-in function which leaves state count as routines. A routine is implicit
 // if it can run without its name before a parenthesis, as in a trigger, in a view, or as a computed field of a row.
-// Tables whose rows are not in the WAL count as an implicit routine in the language "remote" or "unlogged".
+// Tables whose rows are not in the WAL count as an implicit routine in the language "remote" or "unlogged", and those
+// with a trigger or rule that can drop an inserted row as "intercepted".
 const catalogSQL = versionCTE + `,
 code (name, language, volatility, extension, implicit, body) AS (
 	SELECT proname, lanname, provolatile::text, extname,
@@ -89,6 +92,8 @@ func (r *routine) effects() routineEffects {
 	case r.language == "remote":
 	case r.language == "unlogged":
 		e.hazards = writesUnlogged
+	case r.language == "intercepted":
+		e.hazards = altersInserts
 	case compiled:
 		if r.extension == "pg_trgm" && r.name == "set_limit" { // it changes an ordinary setting
 			e.hazards = leavesState

@@ -96,16 +96,21 @@ type batchVerbs struct {
 	writes  bool
 	unusual bool // it executes more than queries, DML, BEGIN and COMMIT
 	results bool // it has a response that the gateway could not make up
+
+	boundOneRow bool // see insertsOneRow
+	notOneRow   bool // it runs or describes more than one such statement
 }
 
 // trackVerbs tracks a message that trackRequest has added to a batch.
 func (s *Session) trackVerbs(bt *batch, m message) {
 	v := &bt.verbs
+	oneRow := v.boundOneRow
 	switch m.kind {
 	case 'Q':
 		if v.last = verbOf(cBytes(m.body), s.routines.catalog); len(bt.effects) > 1 && hasWord(borrow(m.body), writingWords...) {
 			v.last = verbUtility
 		}
+		oneRow = v.last == verbDML && s.txStatus == txIdle && insertsOneRow(borrow(cBytes(m.body)))
 	case 'F':
 		v.last = verbUtility
 	case 'E':
@@ -113,11 +118,13 @@ func (s *Session) trackVerbs(bt *batch, m message) {
 			v.last = verbOther
 		}
 	case 'D':
-		v.results = v.results || v.bound != verbCommit || len(m.body) == 0 || m.body[0] != 'P' || string(cBytes(m.body[1:])) != s.lastPortal
+		other := len(m.body) == 0 || m.body[0] != 'P' || string(cBytes(m.body[1:])) != s.lastPortal
+		v.results, v.notOneRow = v.results || other || v.bound != verbCommit, v.notOneRow || other || !oneRow
 		return
 	default:
 		return
 	}
+	v.notOneRow = v.notOneRow || !oneRow || v.writes
 	v.writes, v.results = v.writes || v.last.writes(), v.results || v.last != verbCommit
 	v.unusual = v.unusual || v.last == verbOther || v.last == verbUtility
 }

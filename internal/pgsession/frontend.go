@@ -134,6 +134,7 @@ func (s *Session) trackParse(bt *batch, m message) {
 		return // drivers prepare the same statement again for each row
 	}
 	p := preparedStatement{name: name, effects: s.classifyMessage(m, rest), verb: verbOf(cBytes(rest), s.routines.catalog), position: bt.requested}
+	p.oneRow = p.verb == verbDML && !m.long && insertsOneRow(borrow(cBytes(rest)))
 	if bt.doesWork = bt.doesWork || doesWork(p.effects); name != "" {
 		p.signature = &statementSignature{}
 	} else {
@@ -172,6 +173,7 @@ func (s *Session) trackBind(bt *batch, m message) bool {
 	if s.lastSignature, bt.verbs.bound = nil, verbOther; p != nil {
 		s.lastSignature, bt.verbs.bound = p.signature, p.verb
 	}
+	bt.verbs.boundOneRow = p != nil && p.oneRow
 	all := p.executionEffects()
 	bt.doesWork = bt.doesWork || doesWork(all)
 	bt.bindsUnconfirmed = bt.bindsUnconfirmed || len(s.batches) > 1 && p != s.lookupConfirmed(name) && findStatement(bt.statements, name) == nil

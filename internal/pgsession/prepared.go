@@ -12,6 +12,7 @@ type preparedStatement struct {
 	name      string
 	effects   []effect
 	verb      verb
+	oneRow    bool                // see insertsOneRow
 	message   []byte              // the Parse message; nil: closed
 	signature *statementSignature // nil for the unnamed statement
 	context   string              // see parseContext

@@ -14,10 +14,14 @@ func resultLostError(severity string) []byte {
 	return encodeError(severity, "08Q01", "this change is committed, but its result was lost with the server: do not run it again")
 }
 
-// commitResponses answer the messages of a batch that is only a COMMIT.
-var commitResponses = map[byte][]byte{
-	'P': encode('1', nil), 'B': encode('2', nil), 'C': encode('3', nil), 'D': encode('n', nil),
-	'E': encode('C', []byte("COMMIT\x00")), 'Q': encode('C', []byte("COMMIT\x00")),
+// completeWith returns the missing responses of the oldest batch, whose only statement has this command tag and no rows.
+func (s *Session) completeWith(tag string) (out []byte) {
+	done := encode('C', []byte(tag+"\x00"))
+	responses := map[byte][]byte{'P': encode('1', nil), 'B': encode('2', nil), 'C': encode('3', nil), 'D': encode('n', nil), 'E': done, 'Q': done}
+	for _, kind := range s.pipe.queue[:bytes.IndexAny(s.pipe.queue, readyTypes)+1] {
+		out = append(out, responses[kind]...)
+	}
+	return out
 }
 
 // UnansweredCommit returns how to find the transaction that the oldest batch may have committed. It and then Committed or
@@ -36,12 +40,21 @@ func (s *Session) UnansweredCommit() (trace committrace.Trace, ok bool) {
 	return trace, trace.XID != 0 || trace.Token != nil
 }
 
-// Committed ends that batch as its server would have, and returns the messages for the client.
-func (s *Session) Committed() []byte {
+// ResultNeedsCatalog reports whether that batch's result is lost, but may follow from its statement and the catalog.
+func (s *Session) ResultNeedsCatalog() bool {
+	return !s.batches[0].verbs.notOneRow && s.trace.probe.ahead > 0
+}
+
+// Committed ends that batch as its server would have, and returns the messages for the client. c is nil, or was read after the
+// server's end because of ResultNeedsCatalog.
+func (s *Session) Committed(c *Catalog) []byte {
+	s.UseCatalog(c)
 	bt, p := s.batches[0], s.trace.probe
 	s.trace.probe = probe{}
 	var rest []byte
 	switch {
+	case c != nil && s.reportsOneRow(bt):
+		rest = s.completeWith("INSERT 0 1")
 	case bt.verbs.results && p.ahead > 0:
 		if s.changesSettings() || s.runsScript() {
 			s.phase = sessionEnded
@@ -51,9 +64,7 @@ func (s *Session) Committed() []byte {
 	case bt.trace == tracedAutocommit:
 		rest = slices.Concat(p.held, p.completion)
 	case bt.end != 'Q' || !bt.ran:
-		for _, kind := range s.pipe.queue[:bytes.IndexAny(s.pipe.queue, readyTypes)+1] {
-			rest = append(rest, commitResponses[kind]...)
-		}
+		rest = s.completeWith("COMMIT")
 	}
 	if rest = s.TrackBackend(rest); !s.changesSettings() {
 		rest = s.revertParameters(rest)

@@ -23,6 +23,7 @@ const (
 	writesRemotely                    // another server may commit although this one does not
 	writesUnlogged                    // its database has unlogged tables
 	seesProtocol                      // it could tell that a simple query was sent in the extended protocol
+	altersInserts                     // a trigger or rule may change how many rows an INSERT reports
 )
 
 // routineEffects is what some routines may do to a session.

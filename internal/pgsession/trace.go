@@ -88,8 +88,7 @@ func (s *Session) addProbe(out, before []byte, m message) ([]byte, bool) {
 		out, t.probe.ahead = appendAsExtended(out, m, trace == untraced)
 	}
 	out = s.appendProbe(out, trace == untraced)
-	// What the server has not sent before the commit is lost with it.
-	if trace == tracedAutocommit || trace == tracedCommit && (bt.verbs.results || t.survey.expired || t.survey.method == byXID) {
+	if s.needsEarlyResults(bt) {
 		out = append(out, flushMessage...)
 	}
 	if m.kind != 'Q' {
@@ -99,6 +98,25 @@ func (s *Session) addProbe(out, before []byte, m message) ([]byte, bool) {
 		out, _ = appendAsExtended(out, m, false)
 	}
 	return append(out, syncMessage...), true
+}
+
+// needsEarlyResults reports whether a batch's responses are worth a packet of their own. What the server has not sent before
+// the commit is lost with it.
+func (s *Session) needsEarlyResults(bt *batch) bool {
+	switch v := s.trace.survey; {
+	case bt.trace == untraced:
+		return false
+	case v.expired, v.method == byXID:
+		return true
+	case bt.trace == tracedCommit:
+		return bt.verbs.results
+	}
+	return !s.reportsOneRow(bt) || s.routines.has(actsWithoutXID) || s.pinReason() != "" // then NotCommitted needs the probe's
+}
+
+// reportsOneRow reports whether a batch that has committed can only have had the result INSERT 0 1.
+func (s *Session) reportsOneRow(bt *batch) bool {
+	return !bt.verbs.notOneRow && s.routines.catalog != nil && !s.routines.has(altersInserts|writesRemotely)
 }
 
 // placeProbe returns what m, the latest message of the only batch, commits, and whether a probe goes with it.

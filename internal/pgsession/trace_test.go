@@ -64,7 +64,7 @@ func TestProbePlaces(t *testing.T) {
 func TestResultsWaitForTheCommit(t *testing.T) {
 	lost := func(s *Session) []byte { return s.ServerLost().Tell }
 	for want, end := range map[string]func(*Session) []byte{
-		"T , D 7, C INSERT, ZI": (*Session).Committed,
+		"T , D 7, C INSERT, ZI": func(s *Session) []byte { return s.Committed(nil) },
 		"T , D 7, 23503, ZI":    func(s *Session) []byte { return s.TrackBackend(packet("E 23503 | Z I")) },
 		"08007, ZI":             lost,
 		"40001, ZI":             func(s *Session) []byte { s.NotCommitted(committrace.Finding{}, nil); return lost(s) },
