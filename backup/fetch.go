@@ -154,12 +154,49 @@ func (f *fetcher) deliver(ctx context.Context, name, to string) error {
 		err = f.relocateTablespaces(p, name, n)
 	}
 	if err == nil {
+		err = f.copyToParentTimelines(name, filepath.Dir(to))
+	}
+	if err == nil {
 		err = durable.Move(filepath.Join(f.spool, name), to)
 	}
 	if err == nil {
 		f.next.Store(max(f.next.Load(), n+1)) // Postgres asks for one file at a time
 	}
 	return err
+}
+
+// copyToParentTimelines puts a spooled segment into pg_wal under the names of the timelines that end in it. Postgres requests only the
+// latest, but reads a prepared transaction again from the timeline that it is replaying. A hard link would be recycled twice.
+func (f *fetcher) copyToParentTimelines(name, pgWAL string) error {
+	t, n, _ := f.lineage.parseSegment(name)
+	for _, e := range f.lineage.historyOf(t) {
+		if f.lineage.segmentNo(e.Switch) != n {
+			continue
+		}
+		start, status := f.lineage.segmentStart(n), filepath.Join(pgWAL, "archive_status")
+		parent := wal.SegmentName(e.Timeline, start, uint32(f.lineage.segmentSize))
+		err := errors.Join(copyPadded(filepath.Join(f.spool, name), filepath.Join(pgWAL, parent), int64(e.Switch-start), int64(f.lineage.segmentSize)),
+			os.MkdirAll(status, 0o700), os.WriteFile(filepath.Join(status, parent+".done"), nil, 0o600))
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// copyPadded copies a segment up to an offset. It does not truncate an existing copy, which Postgres may be reading.
+func copyPadded(from, to string, end, size int64) error {
+	in, err := os.Open(from)
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	out, err := os.OpenFile(to, os.O_CREATE|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(out, zeroPadded(in, end, size))
+	return errors.Join(err, out.Close())
 }
 
 // reportReplay takes a request for segment n as a sign that the WAL before it is replayed. Postgres also requests

@@ -293,6 +293,22 @@ func TestContractPreparedTransaction(t *testing.T) {
 		if got := mustRestore(t, l, b, RecoveryTarget{Time: moment}); got != "first" {
 			t.Errorf("prepared at %s: %q", moment, got)
 		}
+		a.stop()
+		p.Stop()
+		if err := os.WriteFile(filepath.Join(p.Data, "standby.signal"), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		p.Start()
+		p.One("select pg_promote()")
+		h, err := wal.ParseHistory(2, []byte(p.One("select pg_read_file('pg_wal/"+wal.HistoryName(2)+"')")))
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.One("commit prepared 'second'")
+		startArchiver(t, p, b, 2, h).ship(t)
+		if got := mustRestore(t, l, b, RecoveryTarget{Time: moment}); got != "first" {
+			t.Errorf("with a later timeline in the same segment: %q", got)
+		}
 	})
 }
 

@@ -230,7 +230,8 @@ func TestRestoreUndoneEarly(t *testing.T) {
 	at := " --at '" + clock(tc) + "'"
 	tc.MustSQL(tc.PrimaryNode(), "ROLLBACK PREPARED 'x'")
 	old := tc.AddNote("b")
-	tc.SwitchWAL() // no later timeline may begin in the segment of the PREPARE: see docs/limits.md
+	tc.MustExec("pg1", "pgquorum switchover") // a timeline begins in the segment of the PREPARE
+	tc.AwaitRedundancy()
 	tc.CheckOutput("pg1", 0, "pgquorum dump -a -t notes"+at, `stdin; a \.`)
 	for _, lost := range []bool{false, true} {
 		keeper := tc.PrimaryNode()
