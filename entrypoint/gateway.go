@@ -99,7 +99,14 @@ func newGateway(o gatewayproc.ChildConfig, log *slog.Logger) (*gateway.Gateway, 
 	}), nil
 }
 
-func runGateway(ctx context.Context, cfg config.Config, log *slog.Logger) error {
+func runGateway(ctx context.Context, cfg config.Config, log *slog.Logger) (err error) {
+	// First, so that the kernel holds clients while the key is stretched.
+	listeners := map[gateway.PortKind]net.Listener{}
+	for d, address := range gatewayPorts {
+		if listeners[d], err = (&net.ListenConfig{}).Listen(ctx, "tcp", address); err != nil {
+			return fmt.Errorf("listen for clients: %w", err)
+		}
+	}
 	key, err := certs.StretchKey(cfg.GatewayKey.Reveal(), cfg.Verbatim.GatewayKey.Reveal())
 	if err != nil {
 		return err
@@ -113,12 +120,6 @@ func runGateway(ctx context.Context, cfg config.Config, log *slog.Logger) error 
 	socket, err := gatewaySocket()
 	if err != nil {
 		return err
-	}
-	listeners := map[gateway.PortKind]net.Listener{}
-	for d, address := range gatewayPorts {
-		if listeners[d], err = (&net.ListenConfig{}).Listen(ctx, "tcp", address); err != nil {
-			return fmt.Errorf("listen for clients: %w", err)
-		}
 	}
 	go func() { // a failure shows in the health check
 		if err := api.ServeLocal(ctx, socket, gatewayHealth(g), log); err != nil {

@@ -49,7 +49,6 @@ func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
 			reset = errors.Is(err, syscall.ECONNRESET)
 			break
 		}
-		ended := false
 		if part && hidden {
 			continue
 		}
@@ -57,15 +56,11 @@ func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
 			cs.stop()
 			break
 		}
-		if !part {
-			var open bool
-			msgs, open, ended, hidden = cs.trackBackend(msgs)
-			cs.publishTransaction(open)
+		var next afterResponse
+		if next, hidden = cs.deliver(msgs, part); next == thenDismiss {
+			cs.dismiss(false)
 		}
-		if len(msgs) > 0 {
-			_, err = cs.client.Write(msgs)
-		}
-		if err != nil || ended {
+		if next != thenContinue {
 			cs.stop()
 			break
 		}
@@ -87,6 +82,32 @@ func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
 		return
 	}
 	cs.followVerdict(ctx, reset)
+}
+
+// afterResponse is what becomes of a session once its client has a response.
+type afterResponse uint8
+
+const (
+	thenContinue afterResponse = iota
+	thenDismiss
+	thenStop
+)
+
+// deliver passes backend messages, or a later part of a long one, to the client.
+func (cs *clientSession) deliver(msgs []byte, part bool) (next afterResponse, hidden bool) {
+	cs.failing.Lock()
+	defer cs.failing.Unlock()
+	if !part {
+		var open bool
+		msgs, open, next, hidden = cs.trackBackend(msgs)
+		cs.publishTransaction(open)
+	}
+	if len(msgs) > 0 {
+		if _, err := cs.client.Write(msgs); err != nil {
+			return thenStop, hidden
+		}
+	}
+	return next, hidden
 }
 
 // publishTransaction records whether a transaction is open, and tells a primary that waits for its end.
@@ -133,7 +154,10 @@ func (cs *clientSession) followVerdict(ctx context.Context, reset bool) {
 func (cs *clientSession) awaitClient() {
 	cs.mu.Lock()
 	cs.busy = false
-	cs.mu.Unlock()
+	draining := cs.draining
+	if cs.mu.Unlock(); draining {
+		cs.dismiss(false)
+	}
 	notify(cs.wake)
 }
 
@@ -157,7 +181,7 @@ func (cs *clientSession) tell(v pgsession.Verdict) bool {
 
 // trackBackend tracks backend messages. It returns the bytes for the client, whether a transaction is open, whether
 // the session must end, and whether the rest of a long message is not for the client.
-func (cs *clientSession) trackBackend(b []byte) (msgs []byte, open, ended, hidden bool) {
+func (cs *clientSession) trackBackend(b []byte) (msgs []byte, open bool, next afterResponse, hidden bool) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if cs.silentSince = time.Now(); cs.state.Waiting() {
@@ -175,7 +199,12 @@ func (cs *clientSession) trackBackend(b []byte) (msgs []byte, open, ended, hidde
 		cs.scheduleInspection()
 		cs.routines.idle()
 	}
-	return msgs, open, cs.draining && !open || cs.state.Ended(), cs.state.HidesRest()
+	if cs.state.Ended() {
+		next = thenStop
+	} else if cs.draining && !open {
+		next = thenDismiss
+	}
+	return msgs, open, next, cs.state.HidesRest()
 }
 
 // detachBackend records that the server connection has ended, and returns its final FATAL message, if any.

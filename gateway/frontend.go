@@ -50,7 +50,7 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 			return nil, nil, net.ErrClosed
 		case cs.cancelPending || cs.queued && peerClosed(cs.raw): // it must not run after the client has moved on (PROTOCOL 16.11)
 			return nil, nil, cs.failQueued(codeQueryCanceled, "the client cancelled while waiting for a primary")
-		case cs.busy, cs.state.Busy():
+		case cs.busy, cs.state.Busy(), cs.closing():
 		case cs.state.MustIntercept():
 			var toClient []byte
 			b, toClient = cs.state.Intercept(b)

@@ -36,7 +36,7 @@ type clientSession struct {
 	at            atomic.Pointer[Target] // its server; nil: none until its next message
 	pinnedBy      atomic.Pointer[string] // for the statistics, which cannot take mu; nil: nothing
 	wake          chan struct{}          // signalled on any change that a queued message may wait for
-	failing       sync.Mutex             // held while an error is sent, so that a second failure does not close the connection first
+	failing       sync.Mutex             // held while a response or error is sent, so that a later failure does not overtake it
 
 	mu            sync.Mutex
 	state         *pgsession.Session
@@ -106,19 +106,6 @@ func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, d PortKind
 
 // attached reports whether the session is running on a server. The caller holds cs.mu.
 func (cs *clientSession) attached() bool { return cs.server != nil && !cs.busy && !cs.stopped }
-
-// drain ends the session after its current transaction, because the gateway is shutting down.
-func (cs *clientSession) drain() {
-	cs.mu.Lock()
-	cs.draining = true
-	over := !cs.state.InTransaction() || cs.server == nil && !cs.busy
-	cs.mu.Unlock()
-	if over {
-		cs.stop()
-	} else {
-		time.AfterFunc(drainTimeout, cs.stop)
-	}
-}
 
 // fail sends the client a FATAL error, unless it has had one. The caller does not hold cs.mu: the write may block.
 func (cs *clientSession) fail(code, message string) {

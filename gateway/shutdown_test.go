@@ -83,10 +83,13 @@ func TestStopAfterTransactions(t *testing.T) {
 			}
 		}
 	}, answerQueries)
-	c := l.login()
+	c, idle := l.login(), l.login()
+	query(idle, "commit")
+	readUntilReady(t, idle)
 	query(c, "begin")
 	readUntilReady(t, c)
 	wait := l.shutDown()
+	expectDismissal(t, idle.Frontend)
 	l.waitSession(func(k *clientSession) bool { return k.draining })
 	for end := time.Now().Add(linkIdleTimeout / 3); time.Now().Before(end); time.Sleep(linkIdleTimeout / 30) { // a heartbeat, in which links may end
 		query(c, "insert")
@@ -96,10 +99,19 @@ func TestStopAfterTransactions(t *testing.T) {
 	if code := readUntilReady(t, c); code != "" {
 		t.Errorf("the client receives %s", code)
 	}
-	if m, err := c.Frontend.Receive(); !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, io.EOF) {
-		t.Errorf("after its transaction the client gets %v (%v)", m, err)
-	}
+	expectDismissal(t, c.Frontend)
 	wait()
+}
+
+func expectDismissal(t *testing.T, c *pgproto3.Frontend) {
+	t.Helper()
+	m, err := c.Receive()
+	if e, ok := m.(*pgproto3.ErrorResponse); !ok || e.Severity != "FATAL" || e.Code != "57P01" {
+		t.Errorf("between transactions the client gets %v (%v)", m, err)
+	}
+	if m, err := c.Receive(); !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, io.EOF) {
+		t.Errorf("and then %v (%v)", m, err)
+	}
 }
 
 // TestStopBeforeLogin: clients that have not logged in yet do not block the gateway's shutdown.

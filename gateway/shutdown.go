@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import "time"
+
+// drain ends the session after its current transaction, because the gateway is shutting down (PROTOCOL 16.32).
+func (cs *clientSession) drain() {
+	time.AfterFunc(drainTimeout, func() { cs.dismiss(true) })
+	time.AfterFunc(drainTimeout+drainTimeout/20, cs.stop) // its client does not read
+	cs.mu.Lock()
+	cs.draining = true
+	cs.mu.Unlock()
+	cs.dismiss(false)
+}
+
+// dismiss ends a draining session that is between transactions, or late. 57P01 says that nothing unanswered has committed.
+func (cs *clientSession) dismiss(late bool) {
+	cs.failing.Lock()
+	defer cs.failing.Unlock()
+	cs.mu.Lock()
+	over := late || !cs.state.InTransaction() || cs.server == nil && !cs.busy
+	tell := over && !cs.failed && !cs.stopped && !cs.busy && !cs.state.Waiting() && !cs.state.InDoubt()
+	cs.failed = cs.failed || tell
+	cs.mu.Unlock()
+	if tell {
+		cs.client.Fail("57P01", "the gateway is shutting down: connect again")
+	}
+	if over {
+		cs.stop()
+	}
+}
+
+// closing reports whether the session is about to end, so that none of its messages may reach a server. The caller holds cs.mu.
+func (cs *clientSession) closing() bool { return cs.failed || cs.draining && !cs.state.InTransaction() }
