@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
@@ -25,6 +26,9 @@ func Status(ctx context.Context, c Call) int {
 		return code
 	}
 	cl := c.client()
+	if a.Bool(command.Wait) {
+		return c.awaitStatus(ctx, cl, a)
+	}
 	if a.Bool(command.Watch) {
 		return c.watch(ctx, cl, max(a.Duration(command.Every), 100*time.Millisecond), a.Bool(command.JSON))
 	}
@@ -40,6 +44,11 @@ func (c Call) show(ctx context.Context, cl *client, asJSON bool) int {
 	if d.Primary == "" {
 		code = exitNoPrimary
 	}
+	return c.printStatus(d, asJSON, code)
+}
+
+// printStatus returns code, unless the output fails.
+func (c Call) printStatus(d status.Doc, asJSON bool, code int) int {
 	if asJSON {
 		return printJSON(c, d, code)
 	}

@@ -2,20 +2,41 @@
 
 package command
 
+import (
+	"errors"
+	"fmt"
+	"strings"
+)
+
 // Parameters of the commands that inspect the cluster.
 var (
 	Watch = Param{Name: "watch", Short: "w", Help: "repeat until interrupted"}
 	Every = Param{Name: "every", Kind: KindDuration, Placeholder: "duration", Default: "1s", Help: "interval for --watch"}
 	Epoch = Param{Name: "epoch", Kind: KindText, Placeholder: "EPOCH", Positional: true}
 	PID   = Param{Name: "pid", Kind: KindText, Placeholder: "PID", Positional: true, Missing: "PID must be a number from the column pid of pg_stat_activity"}
+
+	Condition = Param{Name: "condition", Kind: KindText, Placeholder: "CONDITION", Positional: true, Help: "what --wait waits for: redundant (the default) or primary"}
+)
+
+// The values of Condition.
+const (
+	UntilPrimary   = "primary"
+	untilRedundant = "redundant"
 )
 
 func inspectCommands() []Spec {
 	return []Spec{
 		{
-			Op: "status", Help: "show the cluster as this node sees it (--watch: live)",
-			Params:   []Param{JSON, Watch, Every},
-			Examples: []Example{{"-w", "follow a failover or a restart live"}, {"--json", "for scripts; the exit code is 2 without a primary"}},
+			Op: "status", Help: "show the cluster as this node sees it (--watch: live; --wait: once it is redundant)",
+			Params: []Param{
+				Condition, JSON, Watch, Every, Timeout.described("how long --wait waits before it exits with 1"),
+				Wait.described("first wait until CONDITION holds: redundant (the default) or primary"),
+			},
+			Words: statusWords,
+			Examples: []Example{
+				{"-w", "follow a failover or a restart live"}, {"--json", "for scripts; the exit code is 2 without a primary"},
+				{"--wait", "wait until any one node can be lost"}, {"--wait primary --timeout 1m", "wait until the cluster accepts writes"},
+			},
 		},
 		{
 			Op: "doctor", Help: "check all nodes for problems and suggest fixes",
@@ -57,5 +78,22 @@ func inspectCommands() []Spec {
 			Verbatim: true, Synopsis: "[ARGUMENTS OF psql]",
 			Examples: []Example{{"", "an interactive session"}, {"-d shop -c 'SELECT count(*) FROM orders'", "one statement"}},
 		},
+	}
+}
+
+func statusWords(words []string, a Args) error {
+	switch condition := strings.ToLower(strings.Join(words, " ")); {
+	case a.Bool(Wait) && a.Bool(Watch):
+		return errors.New("give --wait or --watch, not both")
+	case a.Given(Timeout) && !a.Bool(Wait):
+		return errors.New("--timeout needs --wait")
+	case len(words) == 0:
+		return nil
+	case !a.Bool(Wait):
+		return fmt.Errorf("unexpected argument %q", words[0])
+	case condition == UntilPrimary, condition == untilRedundant:
+		return a.Add(Condition, condition)
+	default:
+		return fmt.Errorf("cannot wait for %q: give primary or redundant, and a time limit with --timeout", condition)
 	}
 }

@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/command"
+)
+
+// awaitStatus prints the first status that meets the condition, or the last one before the timeout. A node that does not
+// answer is waited for too, because scripts call this just after they have started its container.
+func (c Call) awaitStatus(ctx context.Context, node *client, a command.Args) int {
+	goal, obstacle := "redundancy", obstacleToRedundancy
+	if a.Text(command.Condition) == command.UntilPrimary {
+		goal, obstacle = "a primary", obstacleToPrimary
+	}
+	printer, limit := c.progressPrinter(), a.Duration(command.Timeout)
+	for end := time.Now().Add(limit); ; {
+		d, err := node.status(ctx)
+		why := obstacle(d)
+		switch {
+		case errors.Is(err, errGateway), err != nil && node.standalone:
+			return c.fail(err)
+		case err != nil:
+			why = "this node does not answer yet"
+		case d.Phase == status.PhaseRemoved:
+			return c.fail(errors.New(d.Forming))
+		case why == "":
+			return c.printStatus(d, a.Bool(command.JSON), exitOK)
+		}
+		if time.Now().Before(end) && sleep(ctx, progressPoll) {
+			printer.show("waiting: "+why, time.Now())
+			continue
+		}
+		if err == nil {
+			c.printStatus(d, a.Bool(command.JSON), exitFailure)
+			err = errors.New(why)
+		}
+		return c.fail(fmt.Errorf("gave up waiting for %s after %s (--timeout): %w", goal, limit, err))
+	}
+}
+
+// obstacleToPrimary says why no node accepts writes, or returns "".
+func obstacleToPrimary(d status.Doc) string {
+	switch {
+	case d.Primary != "":
+		return ""
+	case d.Phase == status.PhaseFollowing:
+		return "a standby cluster has no primary until pgquorum promote"
+	}
+	return strings.ReplaceAll(cmp.Or(d.Forming, d.WayOut, d.Lacking, switchoverPhase(d), "this node knows of no primary"), "\n", ": ")
+}
+
+// obstacleToRedundancy says why no node should be stopped yet, or returns "". The node that answers must be at work itself:
+// the others may be redundant without a newcomer or a read replica.
+func obstacleToRedundancy(d status.Doc) string {
+	if d.Phase == status.PhaseFollowing {
+		return obstacleToFollowing(d)
+	}
+	if why := obstacleToPrimary(d); why != "" {
+		return why
+	}
+	for _, m := range d.Members {
+		needed := m.Name == d.Node || !d.Redundant && (m.Role != status.RoleLearner || m.Joining)
+		if needed && !slices.Contains([]string{status.StateServing, status.StateStreaming, status.StateVoting}, m.State) {
+			return strings.TrimSuffix(m.Name+": "+m.State+": "+plainWords.Replace(cmp.Or(m.Trouble, taskNote(m))), ": ")
+		}
+	}
+	if d.Redundant {
+		return ""
+	}
+	if p := d.Problems.Trouble(); p.Node != "" {
+		return string(p.Node) + ": " + p.Summary
+	}
+	return strings.TrimPrefix(describeRedundancy(d), "no, ")
+}
+
+// obstacleToFollowing names a node of a standby cluster that does not stream, or returns "".
+func obstacleToFollowing(d status.Doc) string {
+	for _, f := range d.Followers {
+		if f.State != string(cluster.FollowStreaming) {
+			return f.Name + ": " + cmp.Or(f.Trouble, f.Task, f.State)
+		}
+	}
+	return ""
+}

@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/api/status"
+)
+
+func TestStatusWait(t *testing.T) {
+	healthy, cloning, replica := docs()["healthy"], docs()["healthy"], docs()["healthy"]
+	cloning.Redundant, cloning.Members[2].State, cloning.Members[2].Task = false, status.StateCloning, "clone: 3 of 9 MB"
+	replica.Members[1].Role, replica.Members[1].State = status.RoleLearner, status.StateStarting
+	following := func(state string) http.HandlerFunc {
+		return answer(http.StatusOK, status.Doc{Phase: status.PhaseFollowing, Followers: []status.Follower{{Name: "pg1", State: state}}})
+	}
+	ok := func(d status.Doc) http.HandlerFunc { return answer(http.StatusOK, d) }
+	away := answer(http.StatusServiceUnavailable, status.Outcome{Message: "restarting"})
+	type answers = []http.HandlerFunc
+	for _, c := range []struct {
+		name, args string
+		answers    answers // it must ask for each
+		code       int
+		want       string
+	}{
+		{"redundancy", "--wait", answers{away, ok(cloning), ok(healthy)}, exitOK, "answer yet\nwaiting: pg3: cloning: 3 of 9 MB\nprimary   pg1"},
+		{"primary", "--wait Primary", answers{ok(status.Doc{Lacking: "pg2 is missing"}), ok(cloning)}, exitOK, "waiting: pg2 is missing"},
+		{"this read replica", "--wait redundant", answers{ok(replica), ok(healthy)}, exitOK, "waiting: pg2: starting"},
+		{"standby cluster", "--wait --json", answers{following("cloning"), following("streaming")}, exitOK, `"state": "streaming"`},
+		{"timeout", "--wait --timeout 0", answers{ok(cloning)}, exitFailure, "for redundancy after 0s (--timeout): pg3: cloning"},
+		{"no answer", "--wait --timeout 0", answers{away}, exitFailure, "restarting"},
+		{"removed", "--wait", answers{ok(status.Doc{Phase: status.PhaseRemoved, Forming: "it was removed"})}, exitFailure, "it was removed"},
+		{"gateway", "--wait", answers{answer(http.StatusNotFound, status.Outcome{})}, exitFailure, "is a gateway"},
+		{"condition", "--wait 30s", nil, exitUsage, "primary or redundant"},
+		{"with watch", "--wait -w", nil, exitUsage, "not both"},
+		{"timeout alone", "--timeout 1s", nil, exitUsage, "needs --wait"},
+	} {
+		asked := 0
+		env := node(t, func(w http.ResponseWriter, r *http.Request) {
+			asked++
+			c.answers[min(asked, len(c.answers))-1](w, r)
+		})
+		env["PGQUORUM_PEERS"] = "pg1,pg2,pg3"
+		call, out := call(env, strings.Fields(c.args)...)
+		if code := Status(t.Context(), call); code != c.code || asked != len(c.answers) || !strings.Contains(out.String(), c.want) {
+			t.Errorf("%s: code %d after %d answers:\n%s", c.name, code, asked, out)
+		}
+	}
+}
