@@ -53,7 +53,7 @@ Nodes and gateways must derive the same names. If editing the list would rename 
 A bind mount may have any owner and mode; the node chowns it if the 'postgres' user cannot enter it. 'initdb' needs an
 empty data directory, so add mounts inside it after bootstrap.
 
-A rewind, clone, restore or upgrade keeps the configuration files, keys, logs, mounts and symbolic links in the data
+A rewind, a clone, an upgrade or 'pgquorum restore' keeps the configuration files, keys, logs, mounts and symbolic links in the data
 directory. Only 'pgquorum upgrade --undo' brings back older configuration files. A new node copies its configuration
 files from the node that it clones.
 
@@ -110,14 +110,27 @@ func Docs() string {
 	b.WriteString(strings.ReplaceAll(docsArgs, "'", "`"))
 	b.WriteString(generatedBegin + "| Setting | Refused | What to do |\n|---|---|---|\n")
 	for _, m := range guc.Table {
-		when := "always"
-		if m.Allow != nil {
-			when = "values that break replication"
-		}
-		b.WriteString("| `" + m.Name + "` | " + when + " | " + m.Fix + " |\n")
+		b.WriteString("| `" + m.Name + "` | " + refusedValues(m) + " | " + m.Fix + " |\n")
 	}
 	b.WriteString(generatedEnd + strings.ReplaceAll(docsEnd, "'", "`"))
 	return b.String()
+}
+
+// refusedValues describes the values of a setting that the command line cannot have.
+func refusedValues(m guc.Managed) string {
+	switch {
+	case m.Allow == nil:
+		return "always"
+	case m.Allow("on") && m.Allow("off") && m.Allow("0"):
+		return "`minimal`"
+	case m.Allow("on") && m.Allow("off"):
+		return "`0`"
+	case m.Allow("on"):
+		return "`off`"
+	case m.Allow("off"):
+		return "`on`"
+	}
+	return "all but `0`"
 }
 
 func writeVariableTable(b *strings.Builder, list []variable) {
