@@ -15,6 +15,10 @@ import (
 // stillRunningWait is how long a primary that has dropped a connection may take to fail.
 const stillRunningWait = time.Second
 
+// outcomeWaits is how many times Options.Wait a commit waits for a primary while a node is linked. Giving up costs it more than a
+// statement that was never sent, and a second failure needs a crash recovery before the next election.
+const outcomeWaits = 3
+
 // Why the outcome of a commit stays unknown.
 var (
 	errNoPrimary    = errors.New("no primary has answered in time")
@@ -43,16 +47,14 @@ type commitLookup struct {
 // find returns the final finding for a transaction that was sent to a lost server.
 func (c *commitLookups) find(ctx context.Context, g *Gateway, lost Target, trace committrace.Trace) (committrace.Finding, error) {
 	var none committrace.Finding
-	began, epoch := time.Now(), lost.epoch
-	for limit := began.Add(g.opt.Wait); ctx.Err() == nil && time.Now().Before(limit); time.Sleep(replicationPollInterval) {
+	for began := time.Now(); ctx.Err() == nil && time.Since(began) < outcomeWaits*g.opt.Wait; time.Sleep(replicationPollInterval) {
 		g.mu.Lock()
 		at, serves := g.m.primary()
-		finds, latest := g.m.findsCommits(at), g.m.latestEpoch[lost.cluster]
+		finds, linked := g.m.findsCommits(at), len(g.m.nodes) > 0
 		g.mu.Unlock()
-		if latest > epoch && latest <= lost.epoch+2 { // the successor may fail too
-			limit, epoch = time.Now().Add(g.opt.Wait), latest
-		}
 		switch {
+		case !linked && time.Since(began) > g.opt.Wait:
+			return none, errNoPrimary
 		case !serves || at.cluster == lost.cluster && at.epoch < lost.epoch:
 			continue
 		case at.mayLackCommitsOf(lost):
