@@ -15,7 +15,7 @@ import (
 //	scope            C: the same on all nodes, seeds the cluster when it is formed; N: of this node
 //	doc              one or two sentences
 type Config struct {
-	Peers      List   `env:"PGQUORUM_PEERS" type:"list of [name=]host[:port]" scope:"C" doc:"All members of the cluster, this node included; setting it turns cluster mode on. All nodes need the same list at bootstrap (later: [add a node](../guides/operate.md#add-a-node)). Names are resolved at every connection; IP addresses must be static."`
+	Peers      List   `env:"PGQUORUM_PEERS" type:"list of [name=]host[:port]" scope:"C" doc:"All members of the cluster, this node included; setting it turns cluster mode on. All nodes need the same list at bootstrap (later: [add a node](../guides/operate.md#add-a-node)). If an entry does not lead to its node, [learned addresses](../guides/operate.md#replace-a-machine) are tried."`
 	Secret     Secret `env:"PGQUORUM_SECRET" type:"secret" scope:"C" doc:"At least 32 random characters, from which the nodes derive their certificates. Anyone who knows it can join the cluster."`
 	SecretAlso Secret `env:"PGQUORUM_SECRET_ALSO" type:"secret" scope:"C" doc:"A second secret that the node accepts while you [rotate PGQUORUM_SECRET](../guides/security.md#rotate-secrets)."`
 	GatewayKey Secret `env:"PGQUORUM_GATEWAY_KEY" type:"secret" scope:"C" doc:"Lets [gateways](../guides/connect.md) ask the nodes for the primary: at least 32 random characters, the same on nodes and gateways, and not PGQUORUM_SECRET. A node without it accepts no gateway."`

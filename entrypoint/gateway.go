@@ -94,7 +94,7 @@ func newGateway(o gatewayproc.ChildConfig, log *slog.Logger) (*gateway.Gateway, 
 		return nil, fmt.Errorf("read the hostname: %w", err)
 	}
 	return gateway.New(gateway.Options{
-		Outcomes: o.Outcomes, DecodableMarkers: o.DecodableMarkers,
+		Outcomes: o.Outcomes, DecodableMarkers: o.DecodableMarkers, AddressFile: o.AddressFile,
 		Name: name, Nodes: o.Nodes, Wait: o.Wait, MaxLag: o.MaxLag, Log: log, TLSOnly: o.TLSOnly, HBA: o.HBA, TLS: func(n cluster.NodeName) *tls.Config { return id.ClientTLS(n) },
 	}), nil
 }
@@ -112,7 +112,7 @@ func runGateway(ctx context.Context, cfg config.Config, log *slog.Logger) (err e
 		return err
 	}
 	g, err := newGateway(gatewayproc.ChildConfig{Nodes: gatewayproc.Nodes(cfg.Members), Key: key.Clean, VerbatimKey: key.Verbatim, Wait: cfg.GatewayWait,
-		Outcomes: cfg.GatewayOutcomes, DecodableMarkers: cfg.GatewayMarkers,
+		Outcomes: cfg.GatewayOutcomes, DecodableMarkers: cfg.GatewayMarkers, AddressFile: "/var/lib/postgresql/" + gatewayproc.AddressFile,
 		TLSOnly: cfg.GatewayTLS == config.TLSRequire, HBA: cfg.GatewayHBA, MaxLag: time.Duration(cfg.GatewayMaxLag)}, log)
 	if err != nil {
 		return err

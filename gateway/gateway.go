@@ -36,6 +36,8 @@ type Options struct {
 	Wait  time.Duration                      // how long a new client waits for a server
 	Log   *slog.Logger
 
+	AddressFile string // keeps the addresses of the nodes across restarts; may be empty
+
 	MaxLag time.Duration // readers leave a standby whose data is older; zero: never
 
 	Outcomes         bool // find out what became of unanswered commits
@@ -64,7 +66,7 @@ type Gateway struct {
 	loggedPrimary Target                                  // the primary that was logged last
 	linkErrors    map[cluster.NodeName]string             // why the last dial to a node failed
 	linkCancels   map[cluster.NodeName]context.CancelFunc // stops the link loop of each known node
-	addresses     map[cluster.NodeName][]string           // addresses reported for each node, newest last
+	directory     *directory                              // has its own lock
 	linkLoops     sync.WaitGroup                          // the link loops
 	linkCtx       context.Context                         // lifetime of the link loops
 
@@ -100,7 +102,7 @@ type Gateway struct {
 func New(opt Options) *Gateway {
 	preStartup, maxClients := connectionLimits(maxOpenFiles())
 	g := &Gateway{opt: opt, preStartup: connlimit.New(preStartup), preAuth: connlimit.New(maxPreAuth), maxClients: maxClients, m: NewMachine(), links: map[uint64]*link{}, conns: map[ClientID]*proxyConn{}}
-	g.linkCancels, g.addresses = map[cluster.NodeName]context.CancelFunc{}, map[cluster.NodeName][]string{}
+	g.linkCancels, g.directory = map[cluster.NodeName]context.CancelFunc{}, newDirectory(opt)
 	g.linkErrors, g.sessions, g.pendingLookups = map[cluster.NodeName]string{}, map[string]*clientSession{}, map[uint64]chan LoginInfo{}
 	g.orphans, g.relayedCancels = map[cluster.NodeName][]orphan{}, map[string]chan struct{}{}
 	g.m.maxLag = opt.MaxLag
@@ -123,7 +125,8 @@ func (g *Gateway) Run(ctx context.Context, listeners map[PortKind]net.Listener) 
 	var unlink context.CancelFunc
 	// Draining needs the links: a transaction continues only while its primary is known to serve.
 	g.linkCtx, unlink = context.WithCancel(context.WithoutCancel(ctx))
-	g.addNodes(g.opt.Nodes)
+	g.addNodes(slices.Concat(g.opt.Nodes, g.directory.remembered()))
+	defer g.directory.book.Flush()
 	var clients sync.WaitGroup
 	for d, ln := range listeners {
 		clients.Go(func() { cancel(g.accept(ctx, ln, d, &clients)) })

@@ -3,6 +3,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -38,8 +39,8 @@ func (g *Gateway) maintainLink(ctx context.Context, n Node) {
 	var names lookup.Dialer
 	pause := minRedialDelay
 	since, warned := time.Now(), time.Time{}
-	for failed, away := 0, false; ctx.Err() == nil; {
-		n.Address = g.nextAddress(n, failed)
+	for away := false; ctx.Err() == nil; {
+		began := time.Now()
 		c, err := g.dialNode(ctx, &names, n)
 		if err == nil {
 			g.opt.Log.Info("linked to a node", "peer", string(n.Name))
@@ -49,7 +50,8 @@ func (g *Gateway) maintainLink(ctx context.Context, n Node) {
 				g.opt.Log.Info("lost the link to a node", "peer", string(n.Name), "reason", err.Error())
 			}
 			pause, since, warned, away = minRedialDelay, time.Now(), time.Time{}, false
-		} else if failed++; ctx.Err() == nil {
+			began = since
+		} else if ctx.Err() == nil {
 			reason := describeDialError(n, err)
 			g.mu.Lock()
 			g.linkErrors[n.Name] = reason
@@ -69,28 +71,24 @@ func (g *Gateway) maintainLink(ctx context.Context, n Node) {
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(pause):
+		case <-time.After(pause - time.Since(began)): // a silent old address must not make dials rarer
 		}
 		pause = min(2*pause, maxRedialDelay)
 	}
 }
 
-// nextAddress returns the address for the next dial. The node may have moved, so its known addresses rotate, newest
-// first.
-func (g *Gateway) nextAddress(n Node, failed int) string {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	all := g.addresses[n.Name]
-	if len(all) == 0 { // removed meanwhile
-		return n.Address
-	}
-	return all[len(all)-1-failed%len(all)]
+func (g *Gateway) dialNode(ctx context.Context, names *lookup.Dialer, n Node) (c *tls.Conn, err error) {
+	err = names.DialAny(ctx, [][]string{g.directory.addresses(n)}, linkDialTimeout, func(raw net.Conn) (err error) {
+		c, err = g.authenticateNode(ctx, raw, n)
+		return err
+	})
+	return c, err
 }
 
-func (g *Gateway) dialNode(ctx context.Context, names *lookup.Dialer, n Node) (*tls.Conn, error) {
-	raw, err := names.Dial(ctx, n.Address, linkDialTimeout)
-	if err != nil {
-		return nil, err
+func (g *Gateway) authenticateNode(ctx context.Context, raw net.Conn, n Node) (*tls.Conn, error) {
+	if g.directory.avoids(raw.RemoteAddr().String()) {
+		_ = raw.Close()
+		return nil, errReplaced
 	}
 	if raw.RemoteAddr().(*net.TCPAddr).IP.IsLoopback() && !g.opt.Loopback {
 		_ = raw.Close()
@@ -138,13 +136,20 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 	var nodes []Node
 	var keys uint64
 	since := time.Now()
-	return readLines(&idleTimeoutReader{conn: c}, func(m NodeUpdate, _ int) {
+	defer g.directory.unlinked(n.Name)
+	n.Address = c.RemoteAddr().String()
+	var replaced error
+	err = readLines(&idleTimeoutReader{conn: c}, func(m NodeUpdate, _ int) {
 		if m.Login != nil {
 			g.deliverLoginInfo(*m.Login)
 			return
 		}
 		if m.Find != nil {
 			_ = writeLine(c, LinkRequest{Found: g.findClient(n.Name, m.Find.Backend)}) // the next probe notices a failure
+			return
+		}
+		if replaced = cmp.Or(replaced, g.directory.observe(n, &m)); replaced != nil {
+			_ = c.NetConn().Close()
 			return
 		}
 		l.checksHBA.Store(m.ChecksHBA)
@@ -168,6 +173,7 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 			g.handleNodeEvent(NodeKnown{Node: n.Name, Silent: true})
 		}
 	})
+	return cmp.Or(replaced, err)
 }
 
 // link is the gateway's end of a link to a node.
@@ -236,14 +242,11 @@ func (g *Gateway) sendProbes(c net.Conn, l *link) error {
 	}
 }
 
-// addNodes records the nodes' addresses, and starts a link loop for each new node.
+// addNodes starts a link loop for each new node.
 func (g *Gateway) addNodes(nodes []Node) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, n := range nodes {
-		if at := g.addresses[n.Name]; !slices.Contains(at, n.Address) {
-			g.addresses[n.Name] = append(at[max(0, len(at)-3):], n.Address)
-		}
 		if g.linkCancels[n.Name] == nil {
 			ctx, cancel := context.WithCancel(g.linkCtx)
 			g.linkCancels[n.Name] = cancel
@@ -262,7 +265,7 @@ func (g *Gateway) removeNodes(nodes []Node) {
 			cancel()
 			delete(g.linkCancels, name)
 			delete(g.linkErrors, name)
-			delete(g.addresses, name)
+			g.directory.forget(name)
 			delete(g.orphans, name)
 			gone = append(gone, name)
 		}

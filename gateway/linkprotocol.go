@@ -25,7 +25,9 @@ type NodeUpdate struct {
 	Answer uint64 `json:"answer"`          // the last probe received before Service was sampled
 	Shut   string `json:"shut,omitempty"`  // why this gateway must not route new clients here
 	Logins bool   `json:"logins"`          // login lookups are served, so sessions can be preserved
-	Nodes  []Node `json:"nodes,omitempty"` // all known nodes; absent: unchanged
+	Nodes  []Node `json:"nodes,omitempty"` // all known nodes, once for each address; absent: unchanged
+
+	Volumes volumes `json:"volumes,omitzero"` // comes with Nodes
 
 	ChecksHBA   bool `json:"checks_hba,omitempty"`   // LoginLookup.Check is served
 	RequiresHBA bool `json:"requires_hba,omitempty"` // and has to precede every login here

@@ -40,6 +40,8 @@ type NodeServer struct {
 	Shut func(context.Context, netip.Addr) string
 	// Nodes returns all known nodes, including this one. If nil, gateways use their own lists.
 	Nodes func() []Node
+	// Volumes, if set, returns this node's incarnation, and those that were removed from the cluster.
+	Volumes func() (own cluster.Incarnation, removed []cluster.Incarnation)
 	// Login looks up a role's credentials. If nil, gateways do not preserve sessions.
 	Login func(ctx context.Context, user string) (LoginInfo, error)
 	// Check applies pg_hba.conf to a gateway's client. If nil, gateways that want that refuse their clients.
@@ -171,7 +173,7 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 		case <-ctx.Done():
 		}
 	}
-	var sent []Node
+	var sent nodeReport
 	heartbeat := h.Pulse.After(heartbeatInterval)
 	for heartbeatDue := true; ; {
 		// Read the probe first, so that the sample is newer than it.
@@ -183,9 +185,7 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 			// After the sample: a serving node has already applied its current pg_hba.conf.
 			n.Shut = h.blockedReason(ctx, l, from)
 			if heartbeatDue && h.Nodes != nil {
-				if now := h.Nodes(); !slices.Equal(now, sent) {
-					n.Nodes, sent = now, now
-				}
+				sent = h.addMembers(&n, sent)
 			}
 			err = writeLine(c, n)
 		}
@@ -201,6 +201,19 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 			heartbeatDue, heartbeat = true, h.Pulse.After(heartbeatInterval)
 		}
 	}
+}
+
+// addMembers returns the current members, and adds them to an update unless they were sent before.
+func (h *NodeServer) addMembers(n *NodeUpdate, sent nodeReport) nodeReport {
+	now := nodeReport{nodes: h.Nodes()}
+	if h.Volumes != nil {
+		own, removed := h.Volumes()
+		now.volumes = volumes{own, removed[max(0, len(removed)-maxRemoved):]}
+	}
+	if !slices.Equal(now.nodes, sent.nodes) || !slices.Equal(now.volumes.Removed, sent.volumes.Removed) {
+		n.Nodes, n.Volumes = now.nodes, now.volumes
+	}
+	return now
 }
 
 // blockedReason returns why a gateway must not route clients here, or "".

@@ -23,7 +23,10 @@ type Dialer struct {
 
 // Dial connects to a TCP address. If DNS times out, it starts a background lookup whose result a later call uses.
 func (d *Dialer) Dial(ctx context.Context, address string, limit time.Duration) (net.Conn, error) {
-	quick := net.Dialer{Timeout: limit}
+	return d.dial(ctx, net.Dialer{Timeout: limit}, address)
+}
+
+func (d *Dialer) dial(ctx context.Context, quick net.Dialer, address string) (net.Conn, error) {
 	c, err := quick.DialContext(ctx, "tcp", address)
 	if name, ok := errors.AsType[*net.DNSError](err); !ok || !name.IsTimeout {
 		d.slow = nil
@@ -34,7 +37,7 @@ func (d *Dialer) Dial(ctx context.Context, address string, limit time.Duration) 
 		slow := make(chan []string, 1)
 		d.slow, d.host = slow, host
 		go func() {
-			ctx, cancel := context.WithTimeout(ctx, slowLookupTimeout)
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), slowLookupTimeout)
 			defer cancel()
 			found, _ := net.DefaultResolver.LookupHost(ctx, host) // the next dial reports the error
 			slow <- found

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -33,6 +34,7 @@ func (n *node) openGatewayPorts(ctx context.Context) error {
 			Nodes: gatewayproc.Nodes(cfg.Members), Key: n.gatewayKey, VerbatimKey: n.verbatimGatewayKey, MaxLag: time.Duration(cfg.GatewayMaxLag),
 			Outcomes: cfg.GatewayOutcomes, DecodableMarkers: cfg.GatewayMarkers,
 			HBA: cfg.GatewayHBA, TLSOnly: cfg.GatewayTLS == config.TLSRequire, Wait: cfg.GatewayWait, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat,
+			AddressFile: filepath.Join(n.opt.Postgres.StateDir, gatewayproc.AddressFile),
 		},
 		Children: n.opt.Children, Log: n.log,
 		// For log timestamps.
@@ -41,14 +43,29 @@ func (n *node) openGatewayPorts(ctx context.Context) error {
 	return err
 }
 
-// gatewayNodes returns all known nodes, including this one, for gateways.
+// gatewayNodes returns all known nodes, including this one, for gateways. A node is listed once for each address.
 func (k *links) gatewayNodes() []gateway.Node {
 	var all []config.Peer
 	for _, p := range k.peers() {
 		all = append(all, config.Peer(p))
 	}
 	slices.SortFunc(all, func(a, b config.Peer) int { return cmp.Compare(a.Name, b.Name) })
-	return gatewayproc.Nodes(all)
+	var reached []gateway.Node
+	last := k.book.All()
+	for _, p := range all {
+		if last[p.Name] != "" {
+			reached = append(reached, gateway.Node{Name: p.Name, Address: last[p.Name]})
+		}
+	}
+	return append(gatewayproc.Nodes(all), reached...)
+}
+
+// volumes returns this node's incarnation and the removed ones, for gateways.
+func (k *links) volumes() (own cluster.Incarnation, removed []cluster.Incarnation) {
+	if s := k.n.fsm.State(); s != nil {
+		removed = s.Removed
+	}
+	return k.n.opt.Agent.Self, removed
 }
 
 // service reports to gateways what this node currently offers clients.

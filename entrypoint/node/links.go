@@ -15,6 +15,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/operator"
+	"github.com/pgquorum/pgquorum/internal/addressbook"
 	"github.com/pgquorum/pgquorum/raft"
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
@@ -22,7 +23,8 @@ import (
 // links turns transport events into agent events. Before the agent's loop runs, it remembers which links are up and
 // passes bootstrap messages to bootstrap.go.
 type links struct {
-	n *node
+	n    *node
+	book addressbook.Book
 
 	mu              sync.Mutex
 	agentLoop       *agent.Loop
@@ -128,7 +130,9 @@ func (k *links) post(e agent.Event) {
 // LinkUp is called by the transport.
 func (k *links) LinkUp(e transport.LinkUp) {
 	k.recordLink(e.Peer, e.Dialled, 1)
-	if !e.Dialled {
+	if e.Dialled {
+		k.remember(e.Peer.Name, e.RemoteAddress)
+	} else {
 		k.recordAddress(e.Peer)
 		go k.n.admitMembers()
 	}
@@ -164,11 +168,9 @@ func (k *links) peers() []transport.Peer {
 		}
 	}
 	k.mu.Unlock()
-	if s != nil {
-		for _, m := range s.Members {
-			if _, known := all[m.Name]; !known {
-				all[m.Name] = transport.Peer{Name: m.Name, Host: string(m.Name), Port: k.n.opt.Config.Self.Port}
-			}
+	for _, name := range k.expectedNames(s) {
+		if _, known := all[name]; !known {
+			all[name] = transport.Peer{Name: name, Host: string(name), Port: k.n.opt.Config.Self.Port}
 		}
 	}
 	for _, p := range k.n.opt.Config.Members {

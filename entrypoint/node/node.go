@@ -167,6 +167,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 	defer stopDog()
 	n.links, n.gateways = newLinks(n), gateway.NewNodeServer(n.service, n.log)
 	n.gateways.Shut, n.gateways.Nodes, n.gateways.Pulse = n.gatewayTrustProblem, n.links.gatewayNodes, &n.pulse
+	n.gateways.Volumes = n.links.volumes
 	n.gateways.Check, n.gateways.RequireCheck = gatewayClients{n}.check, n.opt.Config.GatewayHBA
 	if n.opt.Config.GatewayKeep {
 		n.gateways.Login = n.gatewayLogin
@@ -281,11 +282,12 @@ func (n *node) prepare(ctx context.Context) error {
 	if !o.Agent.Witness { // only the death of a primary needs to be that certain (PROTOCOL 6.2.b)
 		holder = n
 	}
+	n.links.openBook()
 	tr, err := transport.New(transport.Options{
 		Self: o.Agent.Name, Listen: net.JoinHostPort(o.Config.Listen, strconv.Itoa(o.Config.Self.Port)), Peers: n.links.peers,
 		ServerTLS: server, ClientTLS: id.ClientTLS(""), Hello: n.hello, Accept: n.acceptLink,
 		Handler: n.links, Mismatch: n.links.mismatch, Holder: holder, Guest: n.announceFormat1(server), Logger: n.log,
-		Doubt: n.currentDoubt, Pulse: &n.pulse,
+		Doubt: n.currentDoubt, Pulse: &n.pulse, OtherAddresses: n.links.otherAddresses,
 	})
 	if err != nil {
 		return fmt.Errorf("listen for peers: %w", err)

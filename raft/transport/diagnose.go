@@ -24,6 +24,22 @@ type failedDial struct {
 	mismatch cluster.Mismatch
 }
 
+// notFoundError is the error of a peer's configured address, when its last known one has failed too.
+type notFoundError struct {
+	error
+	last string
+}
+
+func (e *notFoundError) Unwrap() error { return e.error }
+
+// answeredAs reports whether a failed handshake was with a node of this name.
+func answeredAs(name cluster.NodeName, err error) bool {
+	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return len(e.UnverifiedCertificates) > 0 && slices.Contains(e.UnverifiedCertificates[0].DNSNames, string(name))
+	}
+	return errors.As(err, &refusal{}) || isRemoteAlert(err)
+}
+
 // Unreached returns the cause and remedy for each peer that could not be dialled. Peers with a link are omitted.
 func (t *Transport) Unreached() map[cluster.NodeName]string {
 	t.mu.RLock()
@@ -39,6 +55,9 @@ func (t *Transport) Unreached() map[cluster.NodeName]string {
 // DNS failure does not hide a wrong secret. A peer that may still be starting gets a grace period.
 func (t *Transport) recordDialError(p Peer, err error) {
 	kind, text := t.explainDialError(p, err)
+	if lost, ok := errors.AsType[*notFoundError](err); ok {
+		text += " (it was last reached at " + lost.last + ")"
+	}
 	t.mu.Lock()
 	before := t.unreached[p.Name]
 	since := before.since

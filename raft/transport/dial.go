@@ -3,6 +3,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -63,12 +64,13 @@ func (t *Transport) dialLoop(ctx context.Context, p Peer) {
 			return
 		case <-timer.C:
 		}
+		began := time.Now()
 		l, err := t.dial(ctx, &names, p)
 		if err != nil {
 			if ctx.Err() == nil {
 				t.recordDialError(p, err)
 			}
-			timer.Reset(backoff)
+			timer.Reset(backoff - time.Since(began)) // a silent old address must not make dials rarer
 			backoff = min(2*backoff, t.opts.BackoffMax)
 			continue
 		}
@@ -80,12 +82,24 @@ func (t *Transport) dialLoop(ctx context.Context, p Peer) {
 	}
 }
 
-func (t *Transport) dial(ctx context.Context, names *lookup.Dialer, p Peer) (*link, error) {
-	raw, err := names.Dial(ctx, net.JoinHostPort(p.Host, strconv.Itoa(p.Port)), dialTimeout)
-	if err != nil {
-		return nil, err
+// dial links to a peer at any of its addresses. A failure is never evidence of death (PROTOCOL 9.16).
+func (t *Transport) dial(ctx context.Context, names *lookup.Dialer, p Peer) (l *link, err error) {
+	configured := net.JoinHostPort(p.Host, strconv.Itoa(p.Port))
+	last, hints := t.opts.OtherAddresses(p.Name)
+	var answer error // says more than the failure of an outdated address
+	err = names.DialAny(ctx, [][]string{{configured, cmp.Or(last, configured)}, hints}, dialTimeout, func(raw net.Conn) (err error) {
+		if l, err = t.establish(ctx, raw.(*net.TCPConn), p, true); answeredAs(p.Name, err) {
+			answer = err
+		}
+		return err
+	})
+	switch {
+	case err == nil:
+		return l, nil
+	case answer == nil && last != "" && last != configured:
+		return nil, &notFoundError{err, last}
 	}
-	return t.establish(ctx, raw.(*net.TCPConn), p, true)
+	return nil, cmp.Or(answer, err)
 }
 
 func (t *Transport) connect(ctx context.Context, address string, limit time.Duration) (*net.TCPConn, error) {

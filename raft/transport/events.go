@@ -18,6 +18,7 @@ type LinkUp struct {
 	Peer           Hello
 	Dialled        bool // by us
 	AddressesAgree bool
+	RemoteAddress  string
 }
 
 // HelloChanged reports that a peer has sent a new Hello on an established link.

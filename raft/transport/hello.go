@@ -30,6 +30,8 @@ type Hello struct {
 	Address    string              `json:"address"`      // host:port at which others reach the sender
 	cluster.Program
 
+	Reached map[cluster.NodeName]string `json:"reached,omitempty"` // where the sender last reached other nodes (9.16)
+
 	Protocol  int    `json:"protocol"`
 	HeldTwice bool   `json:"held_twice"` // the sender's watchdog holds this connection's socket too (6.2.b)
 	Local     string `json:"local"`      // the sender's view of this connection's two ends

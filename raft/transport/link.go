@@ -17,6 +17,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
 )
 
 type outFrame struct {
@@ -33,6 +35,8 @@ type link struct {
 	dialled    bool
 	peer       Peer // as dialled; zero on an accepted link
 	addrsAgree bool
+
+	sentReached map[cluster.NodeName]string // of our last Hello; once the writer runs, it is the writer's
 
 	mu             sync.Mutex
 	hello          Hello // the peer's
@@ -145,6 +149,7 @@ func (l *link) ownHello(refuses error) ([]byte, error) {
 		var removed *RemovedError
 		h.Refused, h.Removed, h.Mismatch = refuses.Error(), errors.As(refuses, &removed), mismatchOf(refuses)
 	}
+	l.sentReached = h.Reached
 	h.Name = l.t.opts.Self
 	h.Protocol = protocolVersion
 	h.Local, h.Remote = l.raw.LocalAddr().String(), l.raw.RemoteAddr().String()
@@ -215,6 +220,7 @@ func (l *link) handleHelloUpdate(payload []byte) error {
 		l.closeLocally(false)
 		return refusal{err}
 	}
+	old.Reached = h.Reached // only dials read it
 	if !reflect.DeepEqual(h, old) {
 		l.t.opts.Handler.HelloChanged(HelloChanged{Peer: h, Dialled: l.dialled})
 	}

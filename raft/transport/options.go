@@ -34,6 +34,10 @@ type Options struct {
 	Listen string        // host:port to listen on
 	Peers  func() []Peer // asked every second and at PeersChanged; our own name in it is skipped
 
+	// OtherAddresses, if set, is asked before each dial. last is where the peer was reached last, or empty. The hints are
+	// tried when neither that nor the Peer's own address leads to it.
+	OtherAddresses func(cluster.NodeName) (last string, hints []string)
+
 	ServerTLS *tls.Config
 	ClientTLS *tls.Config // ServerName is set for each peer
 
@@ -87,6 +91,9 @@ func (o *Options) applyDefaults() error {
 	}
 	if o.Doubt == nil {
 		o.Doubt = func() time.Duration { return 0 }
+	}
+	if o.OtherAddresses == nil {
+		o.OtherAddresses = func(cluster.NodeName) (string, []string) { return "", nil }
 	}
 	if o.Mismatch == nil {
 		o.Mismatch = func(cluster.NodeName, cluster.Mismatch) {}

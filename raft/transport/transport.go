@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"slices"
@@ -258,7 +259,9 @@ func (t *Transport) handleAccepted(raw *net.TCPConn) {
 	}
 	if err != nil {
 		t.refused.Add(1)
-		if t.ctx.Err() == nil {
+		// Another node may have had this address. If the configuration is wrong, the dialler reports that.
+		wanted := l.tls.ConnectionState().ServerName
+		if misdirected := wanted != "" && wanted != string(t.opts.Self); t.ctx.Err() == nil && !misdirected {
 			host, _, _ := net.SplitHostPort(raw.RemoteAddr().String())
 			t.warnThrottled("accept "+host, "incoming connection refused", "host", host, "reason", explainAcceptError(err), "err", err)
 		}
@@ -275,14 +278,17 @@ func (t *Transport) serve(ctx context.Context, l *link) *link {
 		l.teardown()
 		return nil
 	}
-	t.recheck(l) // a Recheck between the handshake and addLink has missed this link
+	t.recheck(l)                                            // a Recheck between the handshake and addLink has missed this link
+	if !maps.Equal(l.sentReached, t.opts.Hello().Reached) { // and so has a RefreshHello
+		l.queueHello()
+	}
 	peer := l.peerHello()
 	if l.dialled {
 		t.clearDialError(l.peer.Name)
 	}
 	t.opts.Logger.Debug("link up", "peer", string(peer.Name), "dialled", l.dialled,
 		"address", l.raw.RemoteAddr().String())
-	t.opts.Handler.LinkUp(LinkUp{Peer: peer, Dialled: l.dialled, AddressesAgree: l.addrsAgree})
+	t.opts.Handler.LinkUp(LinkUp{Peer: peer, Dialled: l.dialled, AddressesAgree: l.addrsAgree, RemoteAddress: l.raw.RemoteAddr().String()})
 	go l.writeLoop()
 	unhook := context.AfterFunc(ctx, func() { l.closeLocally(false) })
 	readErr := l.readLoop()

@@ -33,7 +33,11 @@ type ChildConfig struct {
 	Outcomes, DecodableMarkers bool          // likewise
 	Wait, MaxLag               time.Duration // likewise
 	LogLevel, LogFormat        string
+	AddressFile                string // as in gateway.Options
 }
+
+// AddressFile is the name of the file in which a gateway keeps the addresses of the nodes.
+const AddressFile = "gateway-addresses.json"
 
 // Nodes converts members to gateway nodes. Even the local node gets its network address, never loopback
 // (PROTOCOL 16.7).
