@@ -34,7 +34,7 @@ type Config struct {
 
 	Notify      Secret `env:"PGQUORUM_NOTIFY" type:"secret URL" scope:"C" doc:"A webhook that gets a JSON message on failovers, and when a serious problem begins or ends."`
 	NotifyAlive Secret `env:"PGQUORUM_NOTIFY_ALIVE" type:"secret URL" scope:"C" doc:"A URL that gets a GET request each minute while the cluster has no serious problem."`
-	Tune        bool   `env:"PGQUORUM_TUNE" envDefault:"off" type:"boolean" scope:"N" doc:"Size PostgreSQL's memory defaults for the container's limit, or else for a quarter of the host's memory."`
+	Tune        bool   `env:"PGQUORUM_TUNE" envDefault:"off" type:"boolean" scope:"N" doc:"Size PostgreSQL's memory defaults for the container's limit, or else for a quarter of the host's memory. At each start of PostgreSQL, work_mem follows max_connections and shared_buffers."`
 
 	Durability      string          `env:"PGQUORUM_DURABILITY" envDefault:"quorum" type:"quorum or async" scope:"C" doc:"quorum: synchronous replication, so a failover loses no acknowledged commit. async: commits wait for no standby, and a failover may lose the latest."`
 	Degrade         OptionalTimeout `env:"PGQUORUM_DEGRADE" envDefault:"never" type:"never, or duration, 30s to 24h" scope:"C" doc:"After commits have waited this long for the standby, the primary [continues alone](../guides/install.md#two-machines-and-a-witness). Applies only with two data nodes, not counting learners, and while automatic failover is on."`

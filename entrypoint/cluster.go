@@ -129,7 +129,7 @@ func (m *member) run(ctx context.Context, signals <-chan os.Signal) int {
 	if opt.Agent.Advice = ignoredRestoreWarning(m.cfg.Restore, m.stateDir, m.dataDir); opt.Agent.Advice != "" {
 		m.log.Warn("configuration", "reason", opt.Agent.Advice)
 	}
-	opt.Postgres.Tuned = tunedSettings(m.cfg, m.log)
+	opt.Postgres.Tune = tunedSettings(m.cfg, m.log)
 	opt.Stop, opt.Reload = stop, reload
 	return node.Run(ctx, opt)
 }
@@ -175,8 +175,8 @@ func (m *member) options() node.Options {
 	}
 }
 
-// tunedSettings returns the defaults of PGQUORUM_TUNE, and logs them.
-func tunedSettings(cfg config.Config, log *slog.Logger) []guc.Setting {
+// tunedSettings returns the source of the defaults of PGQUORUM_TUNE, or nil.
+func tunedSettings(cfg config.Config, log *slog.Logger) func(user map[string]string) []guc.Setting {
 	if !cfg.Tune || cfg.Witness() {
 		return nil
 	}
@@ -187,7 +187,7 @@ func tunedSettings(cfg config.Config, log *slog.Logger) []guc.Setting {
 	if cfg.Backup != "" {
 		helpers++
 	}
-	return tune.Settings(helpers, cfg.Args, log)
+	return tune.Tuner(helpers, log)
 }
 
 // reservedPorts are those of our own listeners. config has compared them with Postgres' command line, but not with its files.

@@ -37,7 +37,7 @@ func TestTunedSettings(t *testing.T) {
 	if tunedSettings(config.Config{}, log) != nil || tunedSettings(config.Config{Tune: true, Role: config.RoleWitness}, log) != nil || out.Len() > 0 {
 		t.Errorf("tuned without need: %s", &out)
 	}
-	if got := tunedSettings(config.Config{Tune: true}, log); len(got) == 0 || !strings.Contains(out.String(), "shared_buffers="+got[0].Value) {
+	if got := tunedSettings(config.Config{Tune: true}, log)(nil); len(got) == 0 || !strings.Contains(out.String(), "shared_buffers="+got[0].Value) {
 		t.Errorf("got %v, and logged %s", got, &out)
 	}
 }

@@ -76,6 +76,8 @@ type Options struct {
 
 	// Tuned are defaults that fit the container (PGQUORUM_TUNE). They also replace the values that initdb wrote.
 	Tuned []guc.Setting
+	// Tune, if set, replaces Tuned before each start. It gets the settings that the server starts with.
+	Tune func(user map[string]string) []guc.Setting
 
 	// ReservedPorts are the ports on which pgquorum itself listens, each with the variable that sets it.
 	ReservedPorts map[int]string

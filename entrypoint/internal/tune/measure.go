@@ -5,7 +5,9 @@ package tune
 import (
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 
@@ -13,10 +15,23 @@ import (
 	"github.com/pgquorum/pgquorum/internal/cgroup"
 )
 
-// Settings tunes for the container of this process, and logs the result. helpers and args are as in Container.
-func Settings(helpers int, args []string, log *slog.Logger) []guc.Setting {
+// Tuner returns a function that tunes for the container of this process, and logs each new result.
+func Tuner(helpers int, log *slog.Logger) func(user map[string]string) []guc.Setting {
+	var last atomic.Pointer[Plan]
+	return func(user map[string]string) []guc.Setting {
+		c := measure()
+		c.Helpers, c.User = helpers, user
+		p := For(c)
+		if before := last.Swap(&p); before == nil || !slices.Equal(before.Settings, p.Settings) {
+			p.log(log)
+		}
+		return p.Settings
+	}
+}
+
+func measure() Container {
 	self, _ := os.ReadFile(cgroup.Self) // without it, the root of the mount counts
-	c := Container{Limit: cgroup.MemoryLimit(cgroup.Dir, string(self)), Helpers: helpers, Args: args}
+	c := Container{Limit: cgroup.MemoryLimit(cgroup.Dir, string(self))}
 	var host unix.Sysinfo_t
 	if unix.Sysinfo(&host) == nil {
 		c.Host = int64(host.Totalram) * int64(host.Unit)
@@ -25,9 +40,7 @@ func Settings(helpers int, args []string, log *slog.Logger) []guc.Setting {
 	if unix.Statfs("/dev/shm", &shm) == nil {
 		c.Shm = int64(shm.Blocks) * int64(shm.Bsize) //nolint:unconvert // its type depends on the architecture
 	}
-	p := For(c)
-	p.log(log)
-	return p.Settings
+	return c
 }
 
 func (p Plan) log(log *slog.Logger) {

@@ -4,6 +4,7 @@ package tune
 
 import (
 	"strconv"
+	"strings"
 
 	"github.com/pgquorum/pgquorum/guc"
 )
@@ -17,15 +18,16 @@ const (
 	// hostShare: without a limit, the host may run other programs, or all three nodes.
 	hostShare          = 4
 	defaultConnections = 100
+	initdbBuffers      = "128MB" // which tuning replaces
 )
 
 // Container is what the settings depend on. Sizes are in bytes, and zero if unknown or unlimited.
 type Container struct {
-	Limit   int64 // of the cgroup's memory
-	Host    int64 // the host's memory
-	Shm     int64 // the size of /dev/shm
-	Helpers int   // our optional processes: gateway and backups
-	Args    []string
+	Limit   int64             // of the cgroup's memory
+	Host    int64             // the host's memory
+	Shm     int64             // the size of /dev/shm
+	Helpers int               // our optional processes: gateway and backups
+	User    map[string]string // the settings that Postgres starts with
 }
 
 // Plan is the result of tuning.
@@ -47,8 +49,11 @@ func For(c Container) Plan {
 	}
 	usable := max(p.Memory-baseReserve-int64(c.Helpers)*helperReserve, 64*mb)
 	buffers := usable / 4
+	if own := sharedBuffers(c.User["shared_buffers"]); own > 0 && c.User["shared_buffers"] != initdbBuffers {
+		buffers = own
+	}
 	// A hash table may take twice work_mem.
-	work := min(max((usable-buffers)/2/connections(c.Args), mb), 256*mb)
+	work := min(max((usable-buffers)/2/connections(c.User), mb), 256*mb)
 	maintenance := min(max(usable/16, 8*mb), 2*gb)
 	if c.Shm > 0 {
 		// Parallel workers share memory through /dev/shm, and a statement fails if that is full. One parallel hash join
@@ -58,7 +63,7 @@ func For(c Container) Plan {
 		work, maintenance = min(work, mostWork), min(maintenance, mostMaintenance)
 	}
 	p.Settings = []guc.Setting{
-		setting("shared_buffers", buffers),
+		setting("shared_buffers", usable/4),
 		setting("effective_cache_size", usable/4*3),
 		setting("work_mem", work),
 		setting("maintenance_work_mem", maintenance),
@@ -68,15 +73,19 @@ func For(c Container) Plan {
 	return p
 }
 
-// connections returns max_connections as far as the command line tells it. The files may not exist yet.
-func connections(args []string) int64 {
-	n := int64(defaultConnections)
-	for _, o := range guc.Options(args) {
-		if given, err := strconv.ParseInt(o.Value, 10, 32); o.Name == "max_connections" && err == nil && given > 0 {
-			n = given
-		}
+func connections(user map[string]string) int64 {
+	if n, _ := guc.Int(user["max_connections"]); n > 0 {
+		return int64(n)
 	}
-	return n
+	return defaultConnections
+}
+
+// sharedBuffers returns a value of that setting in bytes, or zero if it is invalid.
+func sharedBuffers(value string) int64 {
+	value = strings.TrimSpace(value)
+	number := strings.TrimRight(value, "kMGTB")
+	n, _ := strconv.ParseFloat(strings.TrimSpace(number), 64)
+	return int64(n * map[string]float64{"": 8 << 10, "B": 1, "kB": 1 << 10, "MB": mb, "GB": gb, "TB": gb << 10}[value[len(number):]])
 }
 
 func setting(name string, bytes int64) guc.Setting {

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"sync"
@@ -140,6 +141,7 @@ type managedState struct {
 	userAtStart  map[string]string // the user's settings at the last start
 	limits       map[string]int    // max_connections and the like from pg_control, at the last start in recovery
 	raised       []guc.Setting     // command-line overrides: corrections, and limits that the user sets too low
+	tuned        []guc.Setting     // what Tune returned at the last start
 	main         string            // the generated postgresql.conf
 	autoConfSeen fswatch.Stamp     // postgresql.auto.conf, when it last had no override
 }
@@ -171,6 +173,7 @@ func (m *Manager) WriteFiles(spec StartSpec) error {
 	corrected := m.overrideUnworkable(user)
 	raised := slices.Concat(corrected, conf.RaisedLimits(user, limits))
 	m.managed.resetForStart(user, limits, extra, raised)
+	m.retune(user, raised)
 	m.gate.reset(spec.GateClosed)
 	if err := m.writeTLS(user); err != nil {
 		return err
@@ -185,11 +188,31 @@ func (m *Manager) WriteFiles(spec StartSpec) error {
 	return err
 }
 
+// retune runs before a start, because what the tuned values depend on takes effect only then.
+func (m *Manager) retune(user map[string]string, overrides []guc.Setting) {
+	if m.Tune == nil {
+		return
+	}
+	user = maps.Clone(user)
+	for _, s := range overrides {
+		user[s.Name] = s.Value
+	}
+	tuned := m.Tune(user)
+	m.managed.update(func(s *managedState) { s.tuned = tuned })
+}
+
+func (m *Manager) tuned() []guc.Setting {
+	if m.Tune == nil {
+		return m.Tuned
+	}
+	return m.managed.snapshot().tuned
+}
+
 // mainParams are those of the generated postgresql.conf, for a server with these overrides on its command line.
 func (m *Manager) mainParams(user map[string]string, overrides []guc.Setting) conf.MainParams {
 	space, _ := m.Space() // without it, the volume counts as a large one
 	return conf.MainParams{
-		Disk: space.Size, HostNetwork: hostNetwork(), Tuned: m.Tuned,
+		Disk: space.Size, HostNetwork: hostNetwork(), Tuned: m.tuned(),
 		UserFile: cmp.Or(m.lastGood().substitute(), m.userConf()), ManagedFile: m.confFile("managed.conf"), User: user,
 		Cert: m.certFile("server.crt"), Key: m.certFile("server.key"), CertInData: exists(m.dataFile("server.crt")),
 		CommandLine: slices.Concat(m.locationOverrides(user), m.Args.Settings, overrides), Environment: upstream.Settings(m.Env),

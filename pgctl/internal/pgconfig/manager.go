@@ -24,6 +24,7 @@ type Options struct {
 	Env             []string
 	OSUser          string
 	Tuned           []guc.Setting
+	Tune            func(user map[string]string) []guc.Setting
 	Node            cluster.NodeName
 	Incarnation     cluster.Incarnation
 	ReplUser        string

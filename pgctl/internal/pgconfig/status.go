@@ -128,7 +128,7 @@ func (m *Manager) describeSettings(files *confsync.Files) map[string]cluster.Nod
 	for name, s := range all {
 		user[name] = s.Value
 	}
-	for _, s := range conf.TunedFor(m.Tuned, user) {
+	for _, s := range conf.TunedFor(m.tuned(), user) {
 		if from := all[s.Name].Source; from != cluster.SourceCommandLine && from != cluster.SourceClusterAuto && from != cluster.SourceNodeAuto {
 			set(s.Name, s.Value, cluster.SourceTuned)
 		}
