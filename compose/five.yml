@@ -1,5 +1,5 @@
 # Five nodes instead of three: the cluster tolerates the loss of any two. Put this file next to docker-compose.yml and
-# run:
+# .env, and run:
 #
 #   docker compose -f docker-compose.yml -f five.yml up -d
 #
@@ -9,11 +9,10 @@
 x-peers: &peers
   environment:
     PGQUORUM_PEERS: pg1,pg2,pg3,pg4,pg5
-    PGQUORUM_FOLLOW: ${PGQUORUM_FOLLOW:-}
-    PGQUORUM_FOLLOW_DELAY: ${PGQUORUM_FOLLOW_DELAY:-}
 
 x-node: &node # as in docker-compose.yml: make your changes in both
   image: ${PGQUORUM_IMAGE:-pgquorum:18}
+  env_file: .env
   environment:
     POSTGRES_PASSWORD_FILE: /run/secrets/postgres_password
     PGQUORUM_SECRET_FILE: /run/secrets/pgquorum_secret
@@ -23,6 +22,8 @@ x-node: &node # as in docker-compose.yml: make your changes in both
     PGQUORUM_NOTIFY_ALIVE: ${PGQUORUM_NOTIFY_ALIVE:-}
     PGQUORUM_DRAIN: ${PGQUORUM_DRAIN:-}
     PGQUORUM_PEERS: pg1,pg2,pg3,pg4,pg5
+    PGQUORUM_FOLLOW: ${PGQUORUM_FOLLOW:-}
+    PGQUORUM_FOLLOW_DELAY: ${PGQUORUM_FOLLOW_DELAY:-}
     PGQUORUM_BACKUP: ${PGQUORUM_BACKUP:-}
     PGQUORUM_BACKUP_KEEP: ${PGQUORUM_BACKUP_KEEP:-}
     PGQUORUM_BACKUP_KEEP_EARLIER: ${PGQUORUM_BACKUP_KEEP_EARLIER:-}
@@ -36,8 +37,18 @@ x-node: &node # as in docker-compose.yml: make your changes in both
     AWS_ACCESS_KEY_ID: ${AWS_ACCESS_KEY_ID:-}
     AWS_SECRET_ACCESS_KEY: ${AWS_SECRET_ACCESS_KEY:-}
     SSL_CERT_FILE: ${SSL_CERT_FILE:-}
+    # These are for Compose alone, so the node does not get them from .env.
+    PGQUORUM_IMAGE: ""
+    PGQUORUM_SECRETS: ""
+    PGQUORUM_RESTART: ""
+    PGQUORUM_PORT: ""
+    PGQUORUM_READ_PORT: ""
+    PGQUORUM_PORT1: ""
+    PGQUORUM_PORT2: ""
+    PGQUORUM_PORT3: ""
   secrets: [pgquorum_gateway_key, pgquorum_secret, postgres_password]
   restart: ${PGQUORUM_RESTART:-unless-stopped}
+  logging: {driver: json-file, options: {max-size: 20m, max-file: "5"}}
   stop_grace_period: 2m
   shm_size: 256m
   init: false # pgquorum must be PID 1, even if the daemon adds an init by default

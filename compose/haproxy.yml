@@ -15,6 +15,7 @@ services:
     volumes: ["./haproxy.cfg:/etc/haproxy.cfg:ro"]
     ports: ["127.0.0.1:${HAPROXY_PORT:-25435}:5432", "127.0.0.1:${HAPROXY_READ_PORT:-25436}:5433"]
     restart: ${PGQUORUM_RESTART:-unless-stopped}
+    logging: {driver: json-file, options: {max-size: 20m, max-file: "5"}}
     stop_signal: SIGTERM # the image's default signal waits until the last client has disconnected
     user: "65534"
     cap_drop: [ALL]

@@ -3,7 +3,7 @@
 #
 # `pgquorum init --hosts` writes a directory for each host. They differ only in .env, which names the node and gateway.
 #
-# The names of the nodes, and the addresses of their hosts:
+# The names of the nodes, and the addresses of their hosts. A running cluster learns later changes by itself.
 x-nodes: &nodes "pg1,pg2,pg3"
 x-addresses: &addresses ["pg1:10.0.0.1", "pg2:10.0.0.2", "pg3:10.0.0.3"]
 
@@ -14,6 +14,7 @@ services:
     # failover after a killed container takes over 2 s instead of 0.7 s: Docker hides its death from the peers.
     network_mode: host
     extra_hosts: *addresses
+    # env_file: .env # passes every variable there to the node
     environment:
       POSTGRES_PASSWORD_FILE: /run/secrets/postgres_password
       PGQUORUM_SECRET_FILE: /run/secrets/pgquorum_secret
@@ -40,9 +41,17 @@ services:
       AWS_ACCESS_KEY_ID: ${AWS_ACCESS_KEY_ID:-}
       AWS_SECRET_ACCESS_KEY: ${AWS_SECRET_ACCESS_KEY:-}
       SSL_CERT_FILE: ${SSL_CERT_FILE:-}
+      # These are for Compose alone, so the node does not get them from .env.
+      PGQUORUM_IMAGE: ""
+      PGQUORUM_SECRETS: ""
+      PGQUORUM_RESTART: ""
+      PGQUORUM_PORT: ""
+      PGQUORUM_READ_PORT: ""
+      PGQUORUM_GATEWAY_NAME: ""
     secrets: [pgquorum_gateway_key, pgquorum_secret, postgres_password]
     volumes: ["data:/var/lib/postgresql"]
     restart: ${PGQUORUM_RESTART:-unless-stopped}
+    logging: {driver: json-file, options: {max-size: 20m, max-file: "5"}}
     stop_grace_period: 2m
     shm_size: 256m
     init: false # pgquorum must be PID 1, even if the daemon adds an init by default
@@ -72,17 +81,23 @@ services:
       PGQUORUM_GATEWAY_MAX_LAG: ${PGQUORUM_GATEWAY_MAX_LAG:-}
       PGQUORUM_GATEWAY_OUTCOMES: ${PGQUORUM_GATEWAY_OUTCOMES:-}
       PGQUORUM_GATEWAY_LOGICAL_MARKERS: ${PGQUORUM_GATEWAY_LOGICAL_MARKERS:-}
+      PGQUORUM_GATEWAY_TLS: ${PGQUORUM_GATEWAY_TLS:-}
+      PGQUORUM_GATEWAY_WAIT: ${PGQUORUM_GATEWAY_WAIT:-}
+      PGQUORUM_RAFT_PORT: ${PGQUORUM_RAFT_PORT:-}
+      PGQUORUM_LOG_LEVEL: ${PGQUORUM_LOG_LEVEL:-}
+      PGQUORUM_LOG_FORMAT: ${PGQUORUM_LOG_FORMAT:-}
       PGHOST: localhost # for `docker compose exec db psql -U postgres`
     secrets: [pgquorum_gateway_key]
     # For clients on this host outside Docker. The host's port 5432 is its own node, which may be a standby.
     ports: ["127.0.0.1:${PGQUORUM_PORT:-25430}:5432", "127.0.0.1:${PGQUORUM_READ_PORT:-25434}:5433"]
     restart: ${PGQUORUM_RESTART:-unless-stopped}
+    logging: {driver: json-file, options: {max-size: 20m, max-file: "5"}}
     # It starts as root to read the key, then drops all privileges.
     cap_drop: [ALL]
     cap_add: [DAC_READ_SEARCH, SETGID, SETUID]
     security_opt: ["no-new-privileges:true"]
     read_only: true
-    tmpfs: [/var/lib/postgresql] # prevents an anonymous volume
+    volumes: ["gateway:/var/lib/postgresql"] # the last known addresses of the nodes
     healthcheck:
       test: ["CMD", "pgquorum", "health", "--ready"]
       interval: 10s
@@ -91,6 +106,7 @@ services:
 
 volumes:
   data:
+  gateway:
 
 secrets:
   pgquorum_gateway_key:

@@ -54,6 +54,7 @@ services:
     cap_drop: [ALL]
     cap_add: [CHOWN, DAC_READ_SEARCH, FOWNER, SETGID, SETUID]
     read_only: true # writes outside the volume, such as by archive_command, need their own mount
+    logging: {driver: json-file, options: {max-size: 20m, max-file: "5"}}
     deploy:
       mode: global
       endpoint_mode: dnsrr
@@ -82,6 +83,7 @@ services:
     cap_drop: [ALL]
     cap_add: [DAC_READ_SEARCH, SETGID, SETUID]
     read_only: true
+    logging: {driver: json-file, options: {max-size: 20m, max-file: "5"}}
     deploy:
       replicas: 2
       endpoint_mode: dnsrr # vip drops connections that are idle for 15 minutes

@@ -228,7 +228,9 @@ func extensionCommand(_ context.Context, in invocation) int {
 
 // initCommand writes the files of a new cluster.
 func initCommand(_ context.Context, in invocation) int {
-	err := scaffold.Run(in.parsed, imagePrefix+cmp.Or(config.Lookup(in.env, "PG_MAJOR"), "18"), in.stdout)
+	err := scaffold.Run(in.parsed, scaffold.Container{
+		Image: imagePrefix + cmp.Or(config.Lookup(in.env, "PG_MAJOR"), "18"), UID: unprivilegedUser().UID, Env: in.env,
+	}, in.stdout)
 	if err == nil {
 		return exitOK
 	}

@@ -12,6 +12,7 @@ type lifecycleWorld interface {
 	BeginCommand(ctx context.Context, line string) error
 	EndCommand(ctx context.Context) error
 	Recreate(ctx context.Context, node, with string) error
+	Move(ctx context.Context, node string) error
 	RestoreCluster(ctx context.Context) error
 	RestoreTable(ctx context.Context) error
 	RestoreAndUndo(ctx context.Context) error
@@ -52,6 +53,10 @@ var lifecycleSteps = []stepKind{
 	lifecycleStep("recreate NODE with image|backups|key", "replaces a container by one with the image under test, with backups, or with their key",
 		func(ctx context.Context, w lifecycleWorld, s Step, node string) error {
 			return w.Recreate(ctx, node, s.Word)
+		}),
+	lifecycleStep("move NODE", "restarts a node at another IP address, and takes its name out of DNS until its container is replaced",
+		func(ctx context.Context, w lifecycleWorld, _ Step, node string) error {
+			return w.Move(ctx, node)
 		}),
 	lifecycleStep("replace cluster from backups", "stops all nodes, empties their volumes, and restores the latest state",
 		func(ctx context.Context, w lifecycleWorld, _ Step, _ string) error {

@@ -6,18 +6,21 @@ import "fmt"
 
 // Parameters of the commands for containers and scripts.
 var (
-	Ready   = Param{Name: "ready", Help: "succeed only while the node serves or streams"}
-	Dir     = Param{Name: "dir", Kind: KindText, Placeholder: "DIRECTORY", Default: "/out", Help: "the directory to write to"}
-	Image   = Param{Name: "image", Kind: KindText, Placeholder: "IMAGE", Help: "the image that the cluster runs (default: pgquorum's, for this version of Postgres)"}
-	Project = Param{Name: "name", Kind: KindText, Placeholder: "NAME", Help: "the name of the Compose project (default: pgquorum and a random suffix)"}
-	Hosts   = Param{Name: "hosts", Kind: KindText, Placeholder: "NAME=IP,...", List: true, Help: "write a directory for each of three or more machines"}
+	Ready    = Param{Name: "ready", Help: "succeed only while the node serves or streams"}
+	Dir      = Param{Name: "dir", Kind: KindText, Placeholder: "DIRECTORY", Default: "/out", Help: "the directory to write to"}
+	Image    = Param{Name: "image", Kind: KindText, Placeholder: "IMAGE", Help: "the image that the cluster runs (default: pgquorum's, for this version of Postgres)"}
+	Project  = Param{Name: "name", Kind: KindText, Placeholder: "NAME", Help: "the name of the Compose project (default: pgquorum and a random suffix)"}
+	Hosts    = Param{Name: "hosts", Kind: KindText, Placeholder: "NAME=IP,...", List: true, Help: "write a directory for each of three or more machines"}
+	Join     = Param{Name: "join", Kind: KindText, Placeholder: "NAME=IP", List: true, Help: "in the directory of a machine: write that of a new or replaced one"}
+	Witness  = Param{Name: "witness", Help: "make the last node, or the one of --join, a witness, which votes and stores no data"}
+	BackupTo = Param{Name: "backup", Kind: KindText, Placeholder: "ADDRESS", Help: "enable encrypted backups to s3://BUCKET/PREFIX or to a directory of the host"}
 )
 
 func containerCommands() []Spec {
 	return []Spec{
 		{
-			Op: "init", Help: "write a compose file, secrets and .env for a new cluster",
-			Params: []Param{Dir, Image, Project, Hosts}, Words: initWords,
+			Op: "init", Help: "write a compose file, secrets and .env for a new cluster or machine",
+			Params: []Param{Dir, Image, Project, Hosts, Join, Witness, BackupTo}, Words: initWords,
 			Examples: []Example{{"--dir /out --name shop", `three nodes on one machine; from the host: docker run --rm -v "$PWD:/out" IMAGE init`}},
 		},
 		{

@@ -73,6 +73,8 @@ func (w *writer) round() {
 		if w.hasBackups() {
 			w.line("replace cluster from backups\nwait claims")
 		}
+	case 2:
+		w.line("move %s\nwait redundant", node)
 	case 8, 9:
 		if w.hasBackups() {
 			w.line("bring table back\ngo back and forth")

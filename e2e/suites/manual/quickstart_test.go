@@ -138,8 +138,10 @@ func TestComposeV1(t *testing.T) {
 	if res, err := docker.Run(ctx, nil, "docker-compose", "version", "--short"); err != nil || !strings.HasPrefix(res.Stdout, "1.") {
 		needs.Missing(t, "docker-compose 1 is not installed: %s %v", res.Stdout, err)
 	}
+	dir := t.TempDir()
+	runIn(ctx, t, "compose", "cp -r *.yml monitoring "+dir+" && touch "+dir+"/.env")
 	for _, files := range []string{"machines.yml", "docker-compose.yml:witness.yml:five.yml:haproxy.yml:monitoring/compose.yml"} {
-		if _, err := docker.RunIn(ctx, "compose", []string{"COMPOSE_FILE=" + files}, "docker-compose", "config", "-q"); err != nil {
+		if _, err := docker.RunIn(ctx, dir, []string{"COMPOSE_FILE=" + files}, "docker-compose", "config", "-q"); err != nil {
 			t.Error(err)
 		}
 	}

@@ -18,18 +18,25 @@ import (
 // ErrUsage marks a mistake in the arguments.
 var ErrUsage = errors.New("see pgquorum init --help")
 
-// Run implements the command. image is the default for --image, because a container cannot find its own image's name.
-func Run(args command.Args, image string, stdout io.Writer) error {
+// Container is the one in which init runs.
+type Container struct {
+	Image string // the default for --image, because a container cannot find its own image's name
+	UID   int    // of the user that runs Postgres
+	Env   []string
+}
+
+// Run implements the command.
+func Run(args command.Args, c Container, stdout io.Writer) error {
 	_, err := os.Stat(podmanMarker)
-	return runUnder(err == nil, args, image, stdout)
+	return runUnder(err == nil, args, c, stdout)
 }
 
 // podmanMarker is a file that Podman puts into every container.
 const podmanMarker = "/run/.containerenv"
 
-func runUnder(podman bool, args command.Args, image string, stdout io.Writer) error {
+func runUnder(podman bool, args command.Args, c Container, stdout io.Writer) error {
 	dir := args.Text(command.Dir)
-	p, err := newProject(args, image)
+	p, err := newProject(args, c)
 	p.podman = podman
 	if err != nil {
 		return fmt.Errorf("%w (%w)", err, ErrUsage)
@@ -42,6 +49,9 @@ func runUnder(podman bool, args command.Args, image string, stdout io.Writer) er
 		return err
 	}
 	defer root.Close() //nolint:errcheck // each file was synced
+	if args.Given(command.Join) {
+		return p.join(root, stdout)
+	}
 	var kept []string
 	if p.secrets, kept, err = readSecrets(root); err != nil {
 		return err
@@ -56,11 +66,12 @@ func runUnder(podman bool, args command.Args, image string, stdout io.Writer) er
 	return nil
 }
 
-func newProject(args command.Args, image string) (p project, err error) {
+func newProject(args command.Args, c Container) (p project, err error) {
+	image := c.Image
 	if args.Given(command.Image) {
 		image = args.Text(command.Image)
 	}
-	p.image, p.name = image, args.Text(command.Project)
+	p.image, p.name, p.witness = image, args.Text(command.Project), args.Bool(command.Witness)
 	hosts := args.List(command.Hosts)
 	if p.name == "" { // two directories of one name must not share their volumes
 		p.name = "pgquorum-" + randomHex(3)
@@ -71,33 +82,50 @@ func newProject(args command.Args, image string) (p project, err error) {
 		err = fmt.Errorf("--name %q: Compose takes letters, digits, dashes and underscores", p.name)
 	case !regexp.MustCompile(`^\w[\w./:@-]*$`).MatchString(p.image):
 		err = fmt.Errorf("--image %q is not the name of an image", p.image)
+	case args.Given(command.Join):
+		p.hosts, err = parseJoin(args)
 	case hosts != nil:
-		if p.hosts, err = parseHosts(strings.Join(hosts, ",")); err != nil {
+		if p.hosts, err = parseCluster(strings.Join(hosts, ",")); err != nil {
 			err = fmt.Errorf("--hosts: %w", err)
+		}
+	}
+	if err == nil && args.Given(command.BackupTo) {
+		if p.backups, err = newBackups(args.Text(command.BackupTo), hosts == nil, c); err != nil {
+			err = fmt.Errorf("--backup: %w", err)
 		}
 	}
 	return p, err
 }
 
+// runtime returns the name of the container runtime, and the command that starts a project.
+func (p project) runtime() (name, up string) {
+	if p.podman {
+		return "Podman", "podman compose up -d"
+	}
+	return "Docker", "docker compose up -d"
+}
+
+// startCommand copies a machine's directory there, and starts it.
+func (h host) startCommand(up string) string {
+	target := h.addr.String()
+	if h.addr.Is6() {
+		target = "[" + target + "]"
+	}
+	return fmt.Sprintf("  scp -rp %s %s: && ssh %s 'cd %[1]s && %[4]s'\n", h.name, target, h.addr, up)
+}
+
 func (p project) nextSteps() string {
 	var b strings.Builder
-	runtime := "Docker"
-	if p.podman {
-		runtime = "Podman"
-	}
-	up := strings.ToLower(runtime) + " compose up -d"
+	runtime, up := p.runtime()
 	if len(p.hosts) == 0 {
 		fmt.Fprintf(&b, "Wrote %s, .env and %s/, for the image %s. Start the cluster:\n\n  %s\n", composeFile, secretsDir, p.image, up)
 	} else {
 		fmt.Fprintf(&b, "Wrote a directory for each machine. Each needs %s and the image %s. Copy it there, and start its node:\n\n", runtime, p.image)
 	}
 	for _, h := range p.hosts {
-		target := h.addr.String()
-		if h.addr.Is6() {
-			target = "[" + target + "]"
-		}
-		fmt.Fprintf(&b, "  scp -rp %s %s: && ssh %s 'cd %[1]s && %[4]s'\n", h.name, target, h.addr, up)
+		b.WriteString(h.startCommand(up))
 	}
+	b.WriteString(p.backups.advice())
 	if p.podman {
 		b.WriteString("\nThe nodes return after a reboot only if podman-restart.service is enabled: see Podman in docs/guides/install.md.\n")
 	}

@@ -13,6 +13,7 @@
 
 x-node: &node
   image: ${PGQUORUM_IMAGE:-pgquorum:18}
+  # env_file: .env # passes every variable there to the node
   environment:
     POSTGRES_PASSWORD_FILE: /run/secrets/postgres_password
     PGQUORUM_SECRET_FILE: /run/secrets/pgquorum_secret
@@ -38,8 +39,18 @@ x-node: &node
     AWS_ACCESS_KEY_ID: ${AWS_ACCESS_KEY_ID:-}
     AWS_SECRET_ACCESS_KEY: ${AWS_SECRET_ACCESS_KEY:-}
     SSL_CERT_FILE: ${SSL_CERT_FILE:-}
+    # These are for Compose alone, so the node does not get them from .env.
+    PGQUORUM_IMAGE: ""
+    PGQUORUM_SECRETS: ""
+    PGQUORUM_RESTART: ""
+    PGQUORUM_PORT: ""
+    PGQUORUM_READ_PORT: ""
+    PGQUORUM_PORT1: ""
+    PGQUORUM_PORT2: ""
+    PGQUORUM_PORT3: ""
   secrets: [pgquorum_gateway_key, pgquorum_secret, postgres_password]
   restart: ${PGQUORUM_RESTART:-unless-stopped}
+  logging: {driver: json-file, options: {max-size: 20m, max-file: "5"}}
   stop_grace_period: 2m
   shm_size: 256m
   init: false # pgquorum must be PID 1, even if the daemon adds an init by default
@@ -69,11 +80,17 @@ services:
       PGQUORUM_GATEWAY_MAX_LAG: ${PGQUORUM_GATEWAY_MAX_LAG:-}
       PGQUORUM_GATEWAY_OUTCOMES: ${PGQUORUM_GATEWAY_OUTCOMES:-}
       PGQUORUM_GATEWAY_LOGICAL_MARKERS: ${PGQUORUM_GATEWAY_LOGICAL_MARKERS:-}
+      PGQUORUM_GATEWAY_TLS: ${PGQUORUM_GATEWAY_TLS:-}
+      PGQUORUM_GATEWAY_WAIT: ${PGQUORUM_GATEWAY_WAIT:-}
+      PGQUORUM_RAFT_PORT: ${PGQUORUM_RAFT_PORT:-}
+      PGQUORUM_LOG_LEVEL: ${PGQUORUM_LOG_LEVEL:-}
+      PGQUORUM_LOG_FORMAT: ${PGQUORUM_LOG_FORMAT:-}
       PGHOST: localhost # for `docker compose exec db psql -U postgres`
     secrets: [pgquorum_gateway_key]
     ports: ["127.0.0.1:${PGQUORUM_PORT:-25430}:5432", "127.0.0.1:${PGQUORUM_READ_PORT:-25434}:5433"]
     depends_on: [pg1, pg2, pg3] # so that starting an application also starts the nodes
     restart: ${PGQUORUM_RESTART:-unless-stopped}
+    logging: {driver: json-file, options: {max-size: 20m, max-file: "5"}}
     # It starts as root to read the key, then drops all privileges.
     cap_drop: [ALL]
     cap_add: [DAC_READ_SEARCH, SETGID, SETUID]

@@ -25,6 +25,10 @@ var (
 const (
 	composeFile = "docker-compose.yml"
 	secretsDir  = ".secrets"
+	envFile     = ".env"
+	// envFileLine is a comment in the shipped files, because Compose fails if the file is missing.
+	envFileLine = "env_file: " + envFile
+	ownHeading  = "# Different on each machine."
 )
 
 // secretNames lists the password first, because its path is printed.
@@ -42,22 +46,25 @@ type project struct {
 	podman      bool              // init runs under Podman, and so will the cluster
 	hosts       []host            // none: all nodes run on one machine
 	secrets     map[string]string // the content of each file
+	witness     bool              // the last node is one
+	backups     backups
 }
 
 type file struct {
 	path, text string
-	mode       fs.FileMode
+	mode       fs.FileMode // it may be a directory
+	owner      int         // zero: that of the directory that init writes to
 }
 
 // files returns the files in write order. Each compose file comes last, so an incomplete directory starts nothing.
 func (p project) files() []file {
 	if len(p.hosts) == 0 {
-		return p.directory("", oneMachine, "")
+		return p.directory("", oneMachineFile(p.witness), "")
 	}
 	var all []file
-	for _, h := range p.hosts {
-		own := fmt.Sprintf("# Different on each machine.\nPGQUORUM_NODE=%s\nPGQUORUM_GATEWAY_NAME=%s\n", h.name, gatewayName(h.name))
-		all = append(all, p.directory(string(h.name), machinesFile(p.hosts), own)...)
+	for i, h := range p.hosts {
+		own := ownVariables(h.name, p.witness && i == len(p.hosts)-1)
+		all = append(all, p.directory(string(h.name), withHosts(machines, p.hosts), own)...)
 	}
 	return all
 }
@@ -65,28 +72,63 @@ func (p project) files() []file {
 func (p project) directory(dir, compose, own string) []file {
 	var files []file
 	for _, name := range secretNames {
-		files = append(files, file{path.Join(dir, secretsDir, name), p.secrets[name], 0o600})
+		files = append(files, file{path: path.Join(dir, secretsDir, name), text: p.secrets[name], mode: 0o600})
 	}
+	files = append(files, p.backups.directory()...)
 	env := fmt.Sprintf("# The volumes are named after the project. With another name, the nodes start with empty ones.\n"+
 		"COMPOSE_PROJECT_NAME=%s\nPGQUORUM_IMAGE=%s\n"+
 		"# Gateways apply pg_hba.conf to each client's own address.\nPGQUORUM_GATEWAY_HBA=on\n"+
 		"# Once PGQUORUM_BACKUP is set, base backups follow the amount of change.\nPGQUORUM_BACKUP_SCHEDULE=change\n"+
-		"# Readers leave a standby whose data is older.\nPGQUORUM_GATEWAY_MAX_LAG=30s\n%s", p.name, p.image, own)
+		"# Readers leave a standby whose data is older.\nPGQUORUM_GATEWAY_MAX_LAG=30s\n%s", p.name, p.image, p.backups.env)
+	if p.witness && len(p.hosts) <= 3 {
+		env += "# If one of the two data nodes is down for this long, the other accepts writes alone.\nPGQUORUM_DEGRADE=30s\n"
+	}
 	if p.podman {
 		env += "# After a reboot, Podman starts only containers with this policy. With Docker, delete the line.\nPGQUORUM_RESTART=always\n"
 	}
-	return append(files, file{path.Join(dir, ".env"), env, 0o600}, file{path.Join(dir, composeFile), compose, 0o644}) // keys of backups go into .env
+	compose = strings.Replace(compose, "# "+envFileLine, envFileLine, 1)
+	return append(files, projectFiles(dir, env+own, p.backups.mount(compose))...)
+}
+
+func projectFiles(dir, env, compose string) []file {
+	return []file{
+		{path: path.Join(dir, envFile), text: env, mode: 0o600}, // keys of backups go there
+		{path: path.Join(dir, composeFile), text: compose, mode: 0o644},
+	}
+}
+
+// ownVariables are the lines of .env that describe one machine.
+func ownVariables(node cluster.NodeName, witness bool) string {
+	own := fmt.Sprintf("%s\nPGQUORUM_NODE=%s\nPGQUORUM_GATEWAY_NAME=%s\n", ownHeading, node, gatewayName(node))
+	if witness {
+		own += "PGQUORUM_ROLE=witness\n"
+	}
+	return own
+}
+
+// oneMachineFile is docker-compose.yml, in which pg3 may be a witness.
+func oneMachineFile(witness bool) string {
+	if !witness {
+		return oneMachine
+	}
+	return strings.NewReplacer("\n  environment:\n", "\n  environment: &environment\n",
+		"hostname: pg3\n", "hostname: pg3\n    environment:\n      <<: *environment\n      PGQUORUM_ROLE: witness\n").Replace(oneMachine)
 }
 
 func gatewayName(node cluster.NodeName) cluster.NodeName { return "db-" + node }
 
-// machinesFile is machines.yml with these hosts.
-func machinesFile(hosts []host) string {
+// hostLines matches the names and the addresses in machines.yml.
+const hostLines = `(?m)^x-nodes: +&nodes +(.*)\nx-addresses: +&addresses +\[([^\]]*)\]`
+
+// withHosts replaces the hosts in a machine's compose file.
+func withHosts(compose string, hosts []host) string {
 	var names, addresses []string
 	for _, h := range hosts {
-		names, addresses = append(names, string(h.name)), append(addresses, fmt.Sprintf(`"%s:%s"`, h.name, h.addr))
+		if names = append(names, string(h.name)); h.addr.IsValid() {
+			addresses = append(addresses, fmt.Sprintf(`"%s:%s"`, h.name, h.addr))
+		}
 	}
-	return regexp.MustCompile(`(?m)^x-nodes: .*\nx-addresses: .*$`).ReplaceAllLiteralString(machines,
+	return regexp.MustCompile(hostLines).ReplaceAllLiteralString(compose,
 		fmt.Sprintf("x-nodes: &nodes %q\nx-addresses: &addresses [%s]", strings.Join(names, ","), strings.Join(addresses, ", ")))
 }
 
@@ -116,6 +158,15 @@ func parseHosts(text string) ([]host, error) {
 			return nil, fmt.Errorf("%q repeats a name or an address: each machine needs its own", entry)
 		}
 		hosts = append(hosts, h)
+	}
+	return hosts, nil
+}
+
+// parseCluster reads the hosts of a new cluster.
+func parseCluster(text string) ([]host, error) {
+	hosts, err := parseHosts(text)
+	if err != nil {
+		return nil, err
 	}
 	if len(hosts) < 3 || len(hosts) > cluster.MaxNodes {
 		return nil, fmt.Errorf("name 3 to %d machines, not %d: a failover needs a majority of them", cluster.MaxNodes, len(hosts))

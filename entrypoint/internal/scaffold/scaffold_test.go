@@ -10,11 +10,13 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
@@ -60,6 +62,7 @@ func TestShippedFiles(t *testing.T) {
 		"../../../compose/docker-compose.yml": written(t)[composeFile],
 		"../../../compose/machines.yml":       written(t, "--hosts", shippedHosts)["pg2/"+composeFile],
 	} {
+		want = strings.Replace(want, envFileLine, "# "+envFileLine, 1)
 		if *rewrite {
 			must(t, os.WriteFile(path, []byte(want), 0o644))
 		}
@@ -170,6 +173,8 @@ func TestBadArguments(t *testing.T) {
 		two: "not 2", "--hosts=": "not 0", two + "c": "NAME=ADDRESS", two + "../c=10.0.0.3": "cannot be a node's name", two + "db=10.0.0.3": "gateway",
 		two + "c=10.0.0.3:5432": "without a port", two + "c=127.0.0.1": "cannot reach c", two + "A=10.0.0.3": "repeats", two + "c=10.0.0.1": "repeats",
 		"--name=my shop": "Compose takes", "--image=a\nB=c": "not the name of an image", "here": "unexpected argument", "--force": "not defined",
+		"--backup=": "give s3://", "--backup=my-bucket": "give s3://", "--backup=./../x": "give s3://", "--backup=/a:b": "colons", "--backup=https://x": "write s3://",
+		"--join=": "one machine", "--join=a=10.0.0.1,b=10.0.0.2": "one machine", "--join=pg4": "NAME=ADDRESS",
 	} {
 		dir := t.TempDir()
 		if _, err := run(dir, arg); !errors.Is(err, ErrUsage) || !strings.Contains(err.Error(), want) || len(contents(t, dir)) > 1 {
@@ -186,5 +191,80 @@ func runLine(podman bool, dir string, words []string, out io.Writer) error {
 	if err != nil {
 		return errors.Join(err, ErrUsage)
 	}
-	return runUnder(podman, args, "pgquorum:18", out)
+	return runUnder(podman, args, Container{Image: "pgquorum:18", UID: os.Geteuid()}, out)
+}
+
+func expectCounts(t *testing.T, text string, want map[string]int) {
+	t.Helper()
+	for part, n := range want {
+		if strings.Count(text, part) != n {
+			t.Errorf("%q should occur %d times in\n%s", part, n, text)
+		}
+	}
+}
+
+// TestComposeVariablesStayOut: a node gets all of .env, and refuses a variable that it does not know.
+func TestComposeVariablesStayOut(t *testing.T) {
+	for _, compose := range []string{oneMachine, machines} {
+		for _, m := range regexp.MustCompile(`\$\{(PGQUORUM_\w+)`).FindAllStringSubmatch(compose, -1) {
+			_, _, err := config.Parse([]string{m[1] + "=x"}, nil, "pg1", os.ReadFile)
+			if strings.Contains(err.Error(), "no such variable") && !strings.Contains(compose, " "+m[1]+`: ""`) {
+				t.Errorf("%s in .env would stop the nodes", m[1])
+			}
+		}
+	}
+}
+
+func TestWitnessAndBackups(t *testing.T) {
+	one := written(t, "--witness", "--backup", "./my backups/")
+	expectCounts(t, one[composeFile], map[string]int{`, "./my backups:/backup"]`: 3, "PGQUORUM_ROLE: witness": 1, "&environment": 1, "\n  env_file: .env": 1})
+	expectCounts(t, one[envFile], map[string]int{"\nPGQUORUM_BACKUP=file:///backup\n": 1, "_KEY=AGE-SECRET-KEY-1": 1, "PGQUORUM_DEGRADE=30s": 1})
+	if _, made := one["my backups"]; !made {
+		t.Error("the directory is missing")
+	}
+	three := written(t, "--witness", "--backup", "file:///mnt/share", "--hosts", shippedHosts)
+	expectCounts(t, three["pg1/"+composeFile], map[string]int{`"/mnt/share:/backup"`: 1})
+	if strings.ReplaceAll(three["pg1/.env"], "pg1", "pg3")+"PGQUORUM_ROLE=witness\n" != three["pg3/.env"] {
+		t.Errorf("the machines differ in more than name and role:\n%s\n%s", three["pg1/.env"], three["pg3/.env"])
+	}
+	if _, err := run(t.TempDir(), "--backup=./backups", "--hosts", shippedHosts); !errors.Is(err, ErrUsage) {
+		t.Errorf("a directory for each machine: %v", err)
+	}
+	b, err := newBackups("'s3://shop/db?endpoint=127.0.0.1:9000'\r", false, Container{Env: []string{"AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY=a$b"}})
+	must(t, err)
+	expectCounts(t, b.env, map[string]int{"=s3://shop/db?endpoint=127.0.0.1:9000\nAWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY='a$b'\n": 1})
+}
+
+func TestJoin(t *testing.T) {
+	dir := t.TempDir()
+	_, err := run(dir, "--hosts", shippedHosts, "--witness", "--backup=/mnt/share")
+	must(t, err)
+	home := filepath.Join(dir, "pg3")
+	for name, more := range map[string]string{composeFile: "# mine\n", envFile: "export PGQUORUM_LISTEN=10.0.0.3\nPGQUORUM_TUNE=on", "docker-compose.override.yml": ""} {
+		must(t, os.WriteFile(filepath.Join(home, name), []byte("\ufeff"+strings.ReplaceAll(contents(t, home)[name]+more, "\n", "\r\n")), 0o600))
+	}
+	before := contents(t, home)
+	replaced, err := run(home, "--join", "PG2=10.0.0.9")
+	must(t, err)
+	added, err := run(home, "--join", "pg4=[fd00::4]", "--witness")
+	must(t, err)
+	expectCounts(t, replaced+added, map[string]int{"member add": 1, "member add pg4": 1, "ssh 10.0.0.9": 1, "not copied: docker-compose.override.yml.": 2})
+	files := contents(t, home)
+	expectCounts(t, files["pg2/"+composeFile], map[string]int{`["pg1:10.0.0.1", "pg2:10.0.0.9", "pg3:10.0.0.3"]`: 1, "# mine": 1, "/mnt/share": 1})
+	expectCounts(t, files["pg2/.env"], map[string]int{"pg3": 0, "ROLE": 0, "LISTEN": 0, "\nPGQUORUM_TUNE=on\n": 1, "NODE=pg2\n": 1, "AGE-SECRET": 1})
+	expectCounts(t, files["pg4/"+composeFile]+files["pg4/.env"], map[string]int{`"pg1,pg2,pg3,pg4"`: 1, `"pg4:fd00::4"`: 1, "ROLE=witness": 1, "${PGQUORUM_ROLE:-}": 1})
+	for name, text := range before {
+		if files[name] != text || strings.HasPrefix(name, secretsDir) && files["pg2/"+name] != text {
+			t.Errorf("%s was changed, or not copied", name)
+		}
+	}
+	must(t, os.Remove(filepath.Join(dir, "pg1", secretsDir, "pgquorum_secret")))
+	for want, line := range map[string][]string{
+		"never overwrites": {home, "--join=pg2=10.0.0.8"}, "of this machine": {home, "--join=pg5=10.0.0.3"}, "leave out --name": {home, "--join=pg5=10.0.0.5", "--name=x"},
+		"directory of a machine": {dir, "--join=pg5=10.0.0.5"}, "pgquorum_secret": {filepath.Join(dir, "pg1"), "--join=pg5=10.0.0.5"},
+	} {
+		if _, err := run(line[0], line[1:]...); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v: %v", line[1:], err)
+		}
+	}
 }

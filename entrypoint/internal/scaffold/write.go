@@ -99,6 +99,15 @@ func (w *writer) create(f file) error {
 	if err := w.mkdir(path.Dir(f.path)); err != nil {
 		return err
 	}
+	if f.mode.IsDir() {
+		if err := w.mkdir(f.path); err != nil {
+			return err
+		}
+		if err := w.root.Lchown(f.path, f.owner, -1); err != nil && !errors.Is(err, errors.ErrUnsupported) {
+			return fmt.Errorf("give %s to the user of Postgres, for which init has to run without --user: %w", f.path, err)
+		}
+		return nil
+	}
 	out, err := w.root.OpenFile(f.path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, f.mode)
 	if err != nil {
 		return err
