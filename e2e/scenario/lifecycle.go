@@ -54,7 +54,7 @@ var lifecycleSteps = []stepKind{
 		func(ctx context.Context, w lifecycleWorld, s Step, node string) error {
 			return w.Recreate(ctx, node, s.Word)
 		}),
-	lifecycleStep("move NODE", "restarts a node at another IP address, and takes its name out of DNS until its container is replaced",
+	lifecycleStep("move NODE", "restarts a node at another IP address, while its name leads the others to the old one until they restart",
 		func(ctx context.Context, w lifecycleWorld, _ Step, node string) error {
 			return w.Move(ctx, node)
 		}),

@@ -32,7 +32,7 @@ func TestMembers(t *testing.T) {
 	tc := harness.NewClusterFromCopy(t, root, filepath.Join(compose, "witness.yml"))
 	page := harness.NewDocShell(t, tc.Environ())
 	page.Dir = compose
-	page.Run("install-witness")
+	page.Run("install-start")
 	tc.AwaitRedundancy()
 	checkWitnessFootprint(tc, "pg3", 1)
 

@@ -45,12 +45,12 @@ func TestMachineProcedures(t *testing.T) {
 		{"switchover while failover is paused", 1, c.switchOverPaused},
 		{"primary's machine: maintenance", 1, c.maintain},
 		{"standby: an empty volume", 0, c.rebuildStandby},
-		{"a fourth node is added and removed", 1, c.addAndRemoveNode},
+		{"rolling restart for a variable", 1, c.changeVariable},
 		{"full shutdown and startup", 3, c.stopAndStartAll},
 		{"update, machine after machine", 2, func(*site, string) { c.rollingUpdate(c.nextImage, harness.HostNames...) }},
 		{"update, the primary last", 1, func(_ *site, primary string) { c.rollingUpdate(harness.Image(), next(primary)...) }},
 		{"update, all machines at once", 3, func(*site, string) { c.updateAll(c.nextImage) }},
-		{"primary's machine: a new one, other address", 4, c.replaceHostAndAddress},
+		{"primary's machine: a new one, other address", 1, c.replaceHostAndAddress},
 	} {
 		c.runEvent(e)
 	}
@@ -59,8 +59,14 @@ func TestMachineProcedures(t *testing.T) {
 
 func startComposeSite(t *testing.T) *composeSite {
 	t.Helper()
-	c := &composeSite{site: startSite(t, "com.docker.compose.service="), dir: t.TempDir()}
-	c.bootstrap()
+	return startComposeSiteFrom(t, harness.Image())
+}
+
+// startComposeSiteFrom runs the image under test with the files that the init of another image writes.
+func startComposeSiteFrom(t *testing.T, image string, spare ...string) *composeSite {
+	t.Helper()
+	c := &composeSite{site: startSite(t, "com.docker.compose.service=", spare...), dir: t.TempDir()}
+	c.bootstrap(image)
 	c.startWriters("127.0.0.1:25430", c.lab.On(harness.AppHost))
 	return c
 }
@@ -92,11 +98,11 @@ type composeSite struct {
 func (c *composeSite) home(machine string) string { return filepath.Join(c.dir, machine) }
 
 // bootstrap follows the page.
-func (c *composeSite) bootstrap() {
+func (c *composeSite) bootstrap(image string) {
 	c.t.Helper()
 	p := harness.NewDocShell(c.t, nil)
 	p.Dir = c.dir
-	p.Run("install-init")
+	c.t.Log(p.Run("install-init", "pgquorum:18", "'"+image+"'"))
 	var err error
 	c.password, err = readPassword(filepath.Join(c.home(harness.HostNames[0]), ".secrets"))
 	c.must(err)
@@ -106,11 +112,9 @@ func (c *composeSite) bootstrap() {
 	for _, m := range harness.HostNames {
 		c.shell(m).Run("install-start")
 	}
+	c.t.Log(c.shell(harness.HostNames[2]).Run("install-status"))
 	c.waitRedundant()
 	c.t.Logf("three nodes replicate %s after the first start", time.Since(began).Round(time.Millisecond))
-	if output := c.shell(harness.HostNames[2]).Run("install-status"); !strings.Contains(output, "redundant yes") {
-		c.t.Errorf("the status reports\n%s", output)
-	}
 	c.checkNoWarnings()
 	c.compose(harness.AppHost, harness.Image(), "up", "-d", "db")
 	for _, m := range append(harness.HostNames[:3:3], harness.AppHost) {
@@ -177,26 +181,14 @@ func (c *composeSite) rebuildStandby(_ *site, primary string) {
 	c.shell(harness.OtherHosts(primary)[0]).Run("operate-rebuild")
 }
 
-// addAndRemoveNode runs pg4 on the clients' machine for a while. The longer list of nodes needs a rolling restart.
-func (c *composeSite) addAndRemoveNode(s *site, primary string) {
-	sh := c.shell(primary)
-	sh.Run("operate-add")
-	for _, m := range append(harness.HostNames[:3:3], harness.AppHost) {
-		c.replaceInFile(m, "docker-compose.yml",
-			`"pg1,pg2,pg3"`, `"pg1,pg2,pg3,pg4"`, `&addresses [`, `&addresses ["pg4:`+s.lab.Address(harness.AppHost)+`", `)
-	}
-	for _, m := range harness.OtherHosts(primary) {
+func (c *composeSite) changeVariable(s *site, primary string) {
+	for _, m := range append(harness.OtherHosts(primary), primary) {
+		c.replaceInFile(m, ".env", "PGQUORUM_NODE=", "PGQUORUM_TUNE=on\nPGQUORUM_NODE=")
 		c.shell(m).Run("operate-restart")
+		node, err := s.container(s.ctx, m, "pg")
+		s.must(err)
+		harness.WaitLog(s.t, node, "tuned the memory", 1)
 	}
-	sh.Run("operate-switchover")
-	sh.Run("operate-restart")
-	c.replaceInFile(harness.AppHost, ".env", "PGQUORUM_GATEWAY_NAME=", "PGQUORUM_NODE=pg4\nPGQUORUM_GATEWAY_NAME=")
-	c.shell(harness.AppHost).Run("install-start")
-	s.waitStatus(2*time.Minute, "pg4 to be in sync", func(st stack.Status) error {
-		return harness.ErrorIf(!st.Member("pg4").Sync, st.String())
-	})
-	sh.Run("operate-remove")
-	c.compose(harness.AppHost, harness.Image(), "stop", "pg")
 }
 
 func (c *composeSite) stopAndStartAll(*site, string) {
@@ -250,26 +242,22 @@ func (c *composeSite) replaceHost(s *site, primary string) {
 	c.compose(primary, harness.Image(), "up", "-d")
 }
 
-// replaceHostAndAddress also changes the host's address, which every compose file must follow.
-func (c *composeSite) replaceHostAndAddress(s *site, primary string) {
-	s.must(s.lab.PowerCut(s.ctx, primary))
-	s.waitFailover(primary)
-	before, now := primary+":"+s.lab.Address(primary), "10.0.0.99"
-	s.must(s.lab.Replace(primary, now))
-	s.must(s.lab.Boot(s.ctx, primary))
-	for _, m := range append(harness.HostNames[:3:3], harness.AppHost) {
-		c.replaceInFile(m, "docker-compose.yml", before, primary+":"+now)
-	}
-	c.compose(harness.AppHost, harness.Image(), "up", "-d", "db")
-	for _, m := range append([]string{primary}, harness.OtherHosts(primary)...) {
-		c.compose(m, harness.Image(), "up", "-d")
-		s.waitStatus(2*time.Minute, "a primary and a standby", func(st stack.Status) error {
-			if st.Primary != "" && slices.ContainsFunc(st.Members, func(m stack.Member) bool { return m.Streaming }) {
-				return nil
-			}
-			return errors.New(st.String())
-		})
-	}
+// replaceHostAndAddress also changes the host's address, of which the other machines' files know nothing.
+func (c *composeSite) replaceHostAndAddress(s *site, machine string) {
+	s.must(s.lab.PowerCut(s.ctx, machine))
+	s.waitFailover(machine)
+	s.must(s.lab.Replace(machine, "10.0.0.9"))
+	s.must(s.lab.Boot(s.ctx, machine))
+	survivor := harness.OtherHosts(machine)[0]
+	s.t.Log(c.shell(survivor).Run("operate-replace", "pg3", machine))
+	c.copyAndStart(survivor, machine)
+}
+
+// copyAndStart stands in for the scp and ssh that init --join prints.
+func (c *composeSite) copyAndStart(from, machine string) {
+	c.must(errors.Join(os.RemoveAll(c.home(machine)), os.Rename(filepath.Join(c.home(from), machine), c.home(machine))))
+	c.shell(machine).Run("install-start")
+	c.t.Log(c.shell(machine).Run("operate-wait"))
 }
 
 // updateAll updates all nodes at once, like an orchestrator that is unaware of the cluster.

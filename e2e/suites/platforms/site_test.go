@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -44,7 +45,7 @@ type writer struct {
 
 // startSite starts the machines. They have the image under test, by both names. Each machine gets as much CPU as all other
 // containers together, so the test must declare needs.Alone.
-func startSite(t *testing.T, label string) *site {
+func startSite(t *testing.T, label string, spare ...string) *site {
 	t.Helper()
 	name := harness.Reserve(t).Name
 	nextImage := "pgquorum:" + name
@@ -54,11 +55,11 @@ func startSite(t *testing.T, label string) *site {
 		t.Fatal(err)
 	}
 	began := time.Now()
-	lab, err := machines.New(ctx, machines.Options{Name: name, Dir: filepath.Join(os.TempDir(), name), Names: append(harness.HostNames[:3:3], harness.AppHost), Images: []string{harness.Image(), nextImage}})
+	lab, err := machines.New(ctx, machines.Options{Name: name, Dir: filepath.Join(os.TempDir(), name), Names: slices.Concat(harness.HostNames[:3], []string{harness.AppHost}, spare), Images: []string{harness.Image(), nextImage}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Logf("four machines run after %s", time.Since(began).Round(time.Millisecond))
+	t.Logf("the machines run after %s", time.Since(began).Round(time.Millisecond))
 	s := &site{t: t, ctx: ctx, lab: lab, label: label, nextImage: nextImage}
 	t.Cleanup(func() {
 		if t.Failed() {

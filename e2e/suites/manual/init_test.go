@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build e2e
+
+package manual
+
+import (
+	"regexp"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/needs"
+)
+
+// TestInitOptions: without an edit of the compose file, a cluster has a witness, encrypted backups, bounded logs and the
+// variables of .env.
+func TestInitOptions(t *testing.T) {
+	needs.Declare(t, needs.Long, needs.Root)
+	p := harness.NewDocShell(t, append(harness.Reserve(t).PortEnv(), "PGQUORUM_IMAGE="+harness.Image()))
+	t.Log(p.Run("install-witness", "--witness", "--witness --backup ./backups"))
+	defer p.RunScript("delete", "docker compose down -v -t 0")
+	p.Run("install-variable")
+	p.Run("install-start")
+	output := p.Run("install-status", " pg ", " pg3 ") + p.RunScript("inspect", `
+		docker compose exec -T pg1 pgquorum backup --wait
+		docker compose exec -T pg1 pgquorum config show
+		head -qn 1 backups/*/base/*/base.tar*
+		docker inspect -f '{{.HostConfig.LogConfig}}' $(docker compose ps -q)`)
+	t.Log(output)
+	for _, want := range []string{`pg3 +witness`, `work_mem.*PGQUORUM_TUNE`, `age-encryption`, `(.*max-size:20m.*\n){4}`} {
+		if !regexp.MustCompile(want).MatchString(output) {
+			t.Errorf("the output lacks %s", want)
+		}
+	}
+}
