@@ -81,6 +81,9 @@ func obstacleToRedundancy(d status.Doc) string {
 	if p := d.Problems.Trouble(); p.Node != "" {
 		return string(p.Node) + ": " + p.Summary
 	}
+	if i := slices.IndexFunc(d.Members, func(m status.Member) bool { return m.Joining }); i >= 0 {
+		return d.Members[i].Name + ": does not vote yet"
+	}
 	return strings.TrimPrefix(describeRedundancy(d), "no, ")
 }
 
