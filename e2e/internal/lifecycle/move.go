@@ -13,22 +13,24 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/e2e/stack"
 )
 
 // Move returns once the cluster is redundant. Until then, the old address refuses connections as that of a dead node does.
 func (w *world) Move(ctx context.Context, node string) (err error) {
 	box := w.ContainerOf(node)
 	old, err := box.IP(ctx)
-	for _, other := range append(harness.OtherHosts(node), stack.Gateway) {
+	for _, other := range harness.OtherHosts(node) {
 		err = cmp.Or(err, pinName(ctx, w.ContainerOf(other), node, old))
 	}
 	if err != nil {
 		return err
 	}
 	w.StopNode(node)
-	for taken := ""; taken != old; { // Docker gives out the lowest free address
-		res, errRun := docker.Command(ctx, "run", "-d", "--rm", "--network", w.Project()+"_default", "--entrypoint", "sleep", w.image, "1h")
+	for taken, n := "", 0; taken != old; n++ { // Docker gives out the lowest free address
+		if n > 2*len(w.Nodes()) {
+			return errors.New("no other container gets the address " + old)
+		}
+		res, errRun := docker.Command(ctx, "run", "-d", "--tmpfs", "/var/lib/postgresql", "--network", w.Project()+"_default", "--entrypoint", "sleep", w.image, "1h")
 		if errRun != nil {
 			return errRun
 		}
