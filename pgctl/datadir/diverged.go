@@ -5,6 +5,7 @@ package datadir
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -41,14 +42,23 @@ func (d *Dir) SaveDiverged(c wal.Control, fork cluster.LSN) (left int, err error
 	if err != nil {
 		return 0, err
 	}
-	size := uint64(c.WALSegmentSize)
-	var save []string // in the order of the WAL, because ReadDir sorts
-	for _, n := range names {
-		t, number, ok := wal.ParseSegment(n.Name(), c.WALSegmentSize)
-		if ok && t == c.Timeline() && number >= uint64(fork)/size && wal.SegmentInUse(filepath.Join(d.WALDir(), n.Name()), cluster.LSN(number*size)) {
-			save = append(save, n.Name())
+	size, lineage := uint64(c.WALSegmentSize), []cluster.Timeline{c.Timeline()}
+	history, _ := wal.ReadHistory(d.WALDir(), c.Timeline()) // without it, only the last timeline is saved
+	for _, h := range history {
+		if h.Switch > fork {
+			lineage = append(lineage, h.Timeline)
 		}
 	}
+	// The fork may be on an earlier timeline. pg_waldump reads only one, so all segments get the names of the last.
+	from := map[string]string{}
+	for _, n := range names { // a later timeline comes later, because ReadDir sorts
+		t, number, ok := wal.ParseSegment(n.Name(), c.WALSegmentSize)
+		start := cluster.LSN(number * size)
+		if ok && slices.Contains(lineage, t) && number >= uint64(fork)/size && wal.SegmentInUse(filepath.Join(d.WALDir(), n.Name()), start) {
+			from[wal.SegmentName(c.Timeline(), start, c.WALSegmentSize)] = n.Name()
+		}
+	}
+	save := slices.Sorted(maps.Keys(from))
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return 0, err
 	}
@@ -60,7 +70,7 @@ func (d *Dir) SaveDiverged(c wal.Control, fork cluster.LSN) (left int, err error
 		return 0, err
 	}
 	for _, n := range kept {
-		if err := durable.Copy(filepath.Join(d.WALDir(), n), filepath.Join(dir, n)); err != nil {
+		if err := durable.Copy(filepath.Join(d.WALDir(), from[n]), filepath.Join(dir, n)); err != nil {
 			return 0, err
 		}
 	}
