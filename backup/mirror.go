@@ -66,6 +66,9 @@ func (m *Mirror) End() (cluster.Position, cluster.History) {
 	return cluster.Position{Timeline: m.lineage.Timeline, LSN: max(m.end, m.lineage.segmentStart(m.last))}, m.lineage.Before
 }
 
+// Copied returns how far Copy has come. The last record may go on with zeros.
+func (m *Mirror) Copied() cluster.LSN { return m.lineage.segmentStart(m.next) + cluster.LSN(m.held) }
+
 // Rewind makes the next Copy begin again, for another data directory.
 func (m *Mirror) Rewind() { m.next, m.held, m.current = 0, 0, false }
 
@@ -74,7 +77,7 @@ func (m *Mirror) Copy(ctx context.Context, dir string, from cluster.LSN, ahead u
 	if m.current {
 		return nil
 	}
-	if err := m.writeHistory(dir); err != nil {
+	if err := wal.WriteLineage(dir, m.lineage.Timeline, m.lineage.Before); err != nil {
 		return err
 	}
 	if n := m.lineage.segmentNo(from); n > m.next {
@@ -159,18 +162,4 @@ func (z *lastNonZero) Write(b []byte) (int, error) {
 	}
 	z.read += len(b)
 	return len(b), nil
-}
-
-// writeHistory writes the history files by which recovery finds the newest timeline.
-func (m *Mirror) writeHistory(dir string) error {
-	before, t := m.lineage.Before, m.lineage.Timeline
-	for i := len(before) - 1; i >= 0; i-- {
-		if h, err := wal.ReadHistory(dir, t); err != nil || wal.IsStub(h) {
-			if err := durable.WriteFile(filepath.Join(dir, wal.HistoryName(t)), wal.FormatHistory(before[:i+1], "no recovery target specified")); err != nil {
-				return err
-			}
-		}
-		t = before[i].Timeline
-	}
-	return wal.WriteStubs(dir, t, m.lineage.Timeline)
 }

@@ -127,6 +127,20 @@ func WriteStubs(dir string, own, next cluster.Timeline) error {
 	return durable.SyncDir(dir)
 }
 
+// WriteLineage writes the history files by which recovery finds a timeline.
+func WriteLineage(dir string, newest cluster.Timeline, before cluster.History) error {
+	t := newest
+	for i := len(before) - 1; i >= 0; i-- {
+		if h, err := ReadHistory(dir, t); err != nil || IsStub(h) {
+			if err := durable.WriteFile(filepath.Join(dir, HistoryName(t)), FormatHistory(before[:i+1], "no recovery target specified")); err != nil {
+				return err
+			}
+		}
+		t = before[i].Timeline
+	}
+	return WriteStubs(dir, t, newest)
+}
+
 // HasStubs reports whether WriteStubs has nothing to write.
 func HasStubs(dir string, own, next cluster.Timeline) bool {
 	for t := own + 1; t < next; t++ {

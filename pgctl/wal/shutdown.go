@@ -26,3 +26,6 @@ func EndsWithShutdown(pgdata string, end cluster.Position) (bool, error) {
 	}
 	return false, nil
 }
+
+// IsShutdown reports whether the record is a shutdown checkpoint.
+func (r Record) IsShutdown() bool { return r.rmgr == rmgrXLOG && r.info&infoMask == infoShutdown }
