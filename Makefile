@@ -19,7 +19,7 @@ given = $(if $(filter file,$(origin $1)),,$($1))
 # $(call pass,PREFIX,NAME) hands a variable to the tests if it has a value. They have the defaults.
 pass = $(if $($2),$1$2='$($2)')
 PARAMETERS = $(foreach name,ROUNDS MAJORS BASES,$(call pass,PGQ_,$(name))) \
-	$(foreach name,HOURS ROUND SCENARIO,$(call pass,PGQ_CHAOS_,$(name))) \
+	$(foreach name,HOURS ROUND SCENARIO SITES,$(call pass,PGQ_CHAOS_,$(name))) \
 	$(foreach name,FAULT GB LENGTH LOAD MB PART SIZE_MB SYSTEM TABLES,$(call pass,PGQ_BENCH_,$(name)))
 TESTRUN = $(call pass,PGQ_,SEED) go run ./internal/testrun -base '$(BASE)' -version '$(VERSION)' \
 	$(if $(JOBS),-jobs '$(JOBS)') $(if $(filter no,$(BUILD)),-keep-images)

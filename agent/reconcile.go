@@ -21,7 +21,7 @@ func (m *Machine) reconcileNode() {
 	m.confirmVoters()
 	m.repeatProposals()
 	m.advancePrimaryChange()
-	if m.stop.guard.on && m.stopGuardStep() {
+	if m.st.Demoted != nil && !m.stop.begun || m.stop.guard.on && m.stopGuardStep() {
 		m.beginStop()
 	}
 	if m.stop.begun && m.stopStep() {

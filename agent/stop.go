@@ -86,6 +86,10 @@ func (m *Machine) stopStep() bool {
 	if h.active() && h.phase != switchoverCheckpoint { // these phases end by themselves when they do not advance
 		m.extendStop()
 	}
+	if m.awaitsDemotedPrimary() {
+		m.extendStop()
+		return true
+	}
 	late := m.stop.forced || m.now > m.stop.at+m.opt.StopTimeout
 	switch {
 	case m.tasks.inForeground(TaskStop) && m.tasks.foreground.Patience > 0 && late:
@@ -119,6 +123,12 @@ func (m *Machine) stopStep() bool {
 	}
 	m.exit(0)
 	return true
+}
+
+// awaitsDemotedPrimary reports whether this node stays for the lease that the last primary's shutdown needs (PROTOCOL 23.12).
+func (m *Machine) awaitsDemotedPrimary() bool {
+	p := m.peers.get(m.st.Primary())
+	return m.st.Demoted != nil && !m.stop.forced && p != nil && p.linked()
 }
 
 // postgresMayRun also counts a start in progress, and a switchover's shutdown, whose backends can outlive the postmaster.

@@ -30,13 +30,14 @@ func NodeConfig(ctx context.Context, o Options, node string) (cluster.NodeConfig
 // ConfigHistory lists the versions of the configuration that are kept, oldest first. It has secrets.
 func ConfigHistory(v *view.View) []status.ConfigVersion {
 	out := []status.ConfigVersion{}
-	if v.State == nil {
+	s := v.ConfigState()
+	if s == nil {
 		return out
 	}
-	for i, c := range v.State.ConfigVersions {
+	for i, c := range s.ConfigVersions {
 		changes := []status.ConfigChange{}
 		if i > 0 {
-			changes = configChanges(v.State.ConfigVersions[i-1].Values, c.Values)
+			changes = configChanges(s.ConfigVersions[i-1].Values, c.Values)
 		}
 		out = append(out, status.ConfigVersion{Version: c.Version, At: formatTime(c.At), By: string(c.By), How: c.How, Changes: changes})
 	}

@@ -57,7 +57,7 @@ func patroniConfigOf(s *cluster.State, operator bool) patroniConfig {
 
 // serveConfig serves GET /config.
 func (f *httpHandler) serveConfig(w http.ResponseWriter, operator bool) {
-	s := f.opt.Node.View().State
+	s := f.opt.Node.View().ConfigState()
 	if s == nil || s.Config().Version == 0 {
 		writeJSON(w, http.StatusServiceUnavailable, status.Outcome{Message: "the configuration is not replicated yet: the cluster is not formed, or some nodes run an older version"})
 		return
@@ -206,14 +206,14 @@ func (f *httpHandler) servePatch(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	v := f.opt.Node.View()
-	before := v.State
+	before := v.ConfigState()
 	if before == nil {
 		writeJSON(w, http.StatusPreconditionFailed, refusal("this node is not part of a cluster yet"))
 		return
 	}
 	// Tools send back all that they have read. That must neither turn the values of postgresql.conf into those of ALTER
 	// SYSTEM, nor strip comments. A node that knows no primary may be stale, and cannot tell what is unchanged.
-	if v.ServingPrimary() != 0 && before.Config().Version > 0 {
+	if (v.ServingPrimary() != 0 || v.FollowState != nil) && before.Config().Version > 0 {
 		p.config = remainingChanges(before.Config().Values, p.config)
 	}
 	if code, out := f.executePatch(w, r, p); code != http.StatusOK {
@@ -254,7 +254,7 @@ func (f *httpHandler) stateAfter(ctx context.Context, before *cluster.State, c *
 	ctx, cancel := context.WithTimeout(ctx, patchSettleTimeout)
 	defer cancel()
 	for {
-		s := f.opt.Node.View().State
+		s := f.opt.Node.View().ConfigState()
 		if s == nil { // its loop did not answer
 			s = before
 		}

@@ -67,7 +67,7 @@ func (c Call) printNodeDiff(ctx context.Context, asJSON bool) int {
 	if err != nil {
 		return c.fail(err)
 	}
-	configs, silent := cl.fetchConfigs(ctx, d.Members)
+	configs, silent := cl.fetchConfigs(ctx, nodesOf(d))
 	diff := nodeDiff{orEmpty(slices.Sorted(maps.Keys(configs))), orEmpty(diffNodes(configs)), orEmpty(silent)}
 	code := exitOK
 	if asJSON {

@@ -67,7 +67,7 @@ type discardedBy struct {
 
 // fetchDiscarded queries all nodes, and sorts the newest last. silent lists the nodes that failed, with the reason.
 func (c *client) fetchDiscarded(ctx context.Context, d status.Doc) (all []discardedBy, silent []string) {
-	for node, a := range c.fetchFacts(ctx, d.Members) {
+	for node, a := range c.fetchFacts(ctx, nodesOf(d)) {
 		if a.Err != nil {
 			silent = append(silent, node+" ("+a.Err.Error()+")")
 		}
@@ -96,8 +96,12 @@ func (x discardedBy) summary() string {
 func (x discardedBy) describe() string {
 	var b strings.Builder
 	head := func(key, text string) { b.WriteString(wrap(fmt.Sprintf("%-9s ", key), text)) }
-	head("discarded", fmt.Sprintf("%s, when it rejoined on %s UTC. Epoch %d had started without them",
-		x.summary(), time.UnixMilli(x.At).UTC().Format(time.DateTime), x.Epoch))
+	next := fmt.Sprintf("Epoch %d had started", x.Epoch)
+	if x.Epoch == 0 {
+		next = "The source had gone on"
+	}
+	head("discarded", fmt.Sprintf("%s, when it rejoined on %s UTC. %s without them",
+		x.summary(), time.UnixMilli(x.At).UTC().Format(time.DateTime), next))
 	switch {
 	case x.Acked && x.Transactions == 0 && !x.More && x.Why == "":
 		head("LOST", "possibly: no transaction was found, but one is missed if all its changes are in earlier WAL files")

@@ -36,6 +36,10 @@ func (c Call) runRequest(ctx context.Context, s command.Spec) int {
 	case r.Op == cluster.OpUpgrade && !r.Undo && !r.Finish && !r.Cancel:
 		fmt.Fprintln(c.Stderr, "If an upgrade can begin, a standby does a dry run first. `pgquorum status` shows the progress.")
 	}
+	var before status.Doc
+	if r.Op == cluster.OpDemote {
+		before, _ = c.client().status(limited) // without it, the request fails too
+	}
 	stop := c.follow(limited, progressOf(r))
 	text, err := c.sendRequest(limited, r, timeout)
 	stop()
@@ -46,6 +50,9 @@ func (c Call) runRequest(ctx context.Context, s command.Spec) int {
 	case err != nil:
 	case r.Op == cluster.OpBackup && a.Bool(command.Wait):
 		text, err = c.followBackup(ctx, r, timeout)
+	case r.Op == cluster.OpDemote && !a.Bool(command.NoWait):
+		fmt.Fprintln(c.Stderr, text)
+		text, err = c.awaitDemotion(ctx, before)
 	case r.Op == cluster.OpReinit && !a.Bool(command.NoWait):
 		fmt.Fprintln(c.Stderr, text)
 		text, err = string(r.Target)+" was cloned again, and streams", c.awaitClone(ctx, string(r.Target))

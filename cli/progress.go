@@ -173,7 +173,7 @@ func taskNote(m status.Member) string {
 // memberNamed returns the node of a name. Of a replaced volume and its successor, it is the one that runs.
 func memberNamed(d status.Doc, name string) status.Member {
 	found := status.Member{Name: name, State: status.StateUnreachable}
-	for _, m := range d.Members {
+	for _, m := range nodesOf(d) {
 		if m.Name == name && !found.Linked {
 			found = m
 		}

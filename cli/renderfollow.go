@@ -13,7 +13,7 @@ import (
 func renderStandbyCluster(d status.Doc) string {
 	rows := [][]string{{"NODE", "STATE", "SOURCE", "REPLAYED", "LAG"}}
 	var notes strings.Builder
-	notes.WriteString(renderProblems(d))
+	notes.WriteString(renderProblems(d) + renderConfigNotes(status.Doc{Members: nodesOf(d)}))
 	for _, f := range d.Followers {
 		lag := "-"
 		if f.LagBytes != nil && f.LagMS != nil {
@@ -31,4 +31,19 @@ func renderStandbyCluster(d status.Doc) string {
 		text += "\n" + notes.String()
 	}
 	return text
+}
+
+// nodesOf returns the members of a cluster, or the nodes of a standby cluster in their form.
+func nodesOf(d status.Doc) (all []status.Member) {
+	if d.Phase != status.PhaseFollowing {
+		return d.Members
+	}
+	for _, f := range d.Followers {
+		m := status.Member{Name: f.Name, State: f.State, Linked: f.State != status.StateUnreachable, Task: f.State + ": " + f.Task, Trouble: f.Trouble, Config: f.Config}
+		if f.Trouble != "" { // after a failed clone, it streams with its old data
+			m.State = status.StateWaiting
+		}
+		all = append(all, m)
+	}
+	return all
 }

@@ -36,6 +36,11 @@ func Apply(s *State, index uint64, c Command) (*State, []Event) {
 
 func (s *State) apply(index uint64, c Command) (kind string, rule RuleID, detail string, err error) {
 	switch {
+	case s.Demoted != nil:
+		return "command", "", "", fmt.Errorf("the cluster is demoted")
+	case c.Demote != nil:
+		detail, err = s.applyDemote(*c.Demote)
+		return "demote", "", detail, err
 	case c.Initialized != nil:
 		detail, err = s.applyInitialized(index, *c.Initialized)
 		return "initialized", "", detail, err

@@ -33,6 +33,7 @@ type Command struct {
 	Schedule      *Schedule      `json:"schedule,omitempty"`
 	RotateKeys    *RotateKeys    `json:"rotate_keys,omitempty"`
 	Resumed       *Resumed       `json:"resumed,omitempty"`
+	Demote        *Demote        `json:"demote,omitempty"`
 
 	At int64 `json:"at,omitempty"` // when it was proposed, in Unix ms; informational, as node clocks may differ
 }

@@ -142,6 +142,7 @@ func samples() map[string]interface{ Encode() []byte } {
 		"rotate_keys":    Command{RotateKeys: &RotateKeys{After: 2, Next: "5eed"}},
 		"promoted":       Command{Promoted: &Promoted{Epoch: 3, From: 2, Timeline: 3, Switch: 0x3000, NextXID: 700}},
 		"admitted":       Command{Admitted: &Admitted{Epoch: 3, From: 2, Timings: []NamedDuration{{"gate", 3}}}, At: 1766511120000},
+		"demote":         Command{Demote: &Demote{Epoch: 3, MayLose: true}, At: 1766511120000},
 		"resumed":        Command{Resumed: &Resumed{After: 40, Epoch: 3, Cause: NodeRestarted, ForMS: 20000, AgoMS: 300}, At: 1766511120000},
 		"change_d":       Command{ChangeD: &ChangeD{Epoch: 3, D: d, Rule: "M320"}},
 		"merge_d":        Command{MergeD: &MergeD{Epoch: 3, Rule: "M125"}},
@@ -227,6 +228,7 @@ func TestEncoding(t *testing.T) {
 	s.Scheduled = &ScheduledSwitchover{ID: 7, At: 1766511120000, From: 1, Target: "b", MayLoseSlots: true}
 	s.Keys = &KeyRotation{Generation: 2, Next: "5eed", Former: []KeySeed{{Generation: 1, Seed: "01d"}}}
 	s.Interruptions = []Interruption{{Index: 40, Epoch: 2, Cause: NodeRestarted, Down: 1766511130000, Served: 1766511150000}}
+	s.Demoted = &Demotion{Cluster: s.ClusterID, System: s.System, Primary: s.Primary(), MayLose: true}
 	s.Replaced = []SystemID{6}
 	s.Claims, s.ArchiveFolder = []Claim{{Target: "9f2c", Token: "A"}}, "00c0ffee"
 	s.WayBack = &UpgradeRollback{Keeper: 3, System: 6, End: Position{1, 0x900}, Lineage: History{{1, 0x800}}, Major: 18, Next: 7, At: 1766511120000, RestoredTo: "0/1000", Folder: "0ddba11"}

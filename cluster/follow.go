@@ -18,6 +18,7 @@ const (
 	FollowUnreachable FollowState = "unreachable"
 	FollowWaiting     FollowState = "waiting" // it has no data yet
 	FollowCloning     FollowState = "cloning"
+	FollowRewinding   FollowState = "rewinding"
 	FollowStarting    FollowState = "starting"
 	FollowStreaming   FollowState = "streaming"
 	FollowDetached    FollowState = "detached" // it serves reads, and gets no WAL
@@ -40,6 +41,10 @@ type FollowStatus struct {
 	LagBytes uint64      `json:"lag_bytes,omitempty"`
 	LagMS    int64       `json:"lag_ms,omitempty"`
 	Retained uint64      `json:"retained,omitempty"` // bytes of WAL that slots hold on the source
+
+	Config     *ConfigStatus `json:"config,omitempty"`
+	Amendments string        `json:"amendments,omitempty"` // encoded, and secret (PROTOCOL 23.10)
+	Former     string        `json:"former,omitempty"`     // the cluster that was demoted
 }
 
 // Reads reports whether the node's Postgres accepts connections.
@@ -51,7 +56,7 @@ func promotedFounder(offers []Offer) (founder *Offer, copies int, err error) {
 	promoted := false
 	for i := range offers {
 		o := &offers[i]
-		if promoted = promoted || o.Follow != nil; o.Follow == nil || o.Follow.End == (Position{}) {
+		if promoted = promoted || o.Follow != nil; o.Follow == nil || o.Learner || o.Follow.End == (Position{}) {
 			continue
 		}
 		if founder != nil && founder.System != o.System {

@@ -28,7 +28,11 @@ import (
 //	12 the values of pg_hba.conf and pg_ident.conf in ChangeConfig hold the files that they include; Resumed, and
 //	   Interruptions in State
 //	13 a running cluster can be restored: CauseRestore, CauseUndoRestore, RestoredTo in Upgraded, and it and Folder in WayBack
-const Level = 13
+//	14 a cluster can become a standby cluster: Demote, and Demoted in State
+const Level = 14
+
+// LevelDemote is the level from which a cluster can be demoted, and the nodes of a standby cluster take commands.
+const LevelDemote = 14
 
 // LevelRestore is the level from which a running cluster can be restored.
 const LevelRestore = 13
@@ -82,7 +86,7 @@ const LevelNames = 4
 var commandLevels = map[string]int{
 	"order_name": LevelNames, "finish_upgrade": LevelUpgrade, "claim_archive": LevelClaims, "move_archive": LevelClaims,
 	"change_config": LevelConfig, "restart": LevelConfig, "schedule": LevelConfig, "rotate_keys": LevelConfig,
-	"merge_d": LevelMerge, "resumed": LevelInterruptions,
+	"merge_d": LevelMerge, "resumed": LevelInterruptions, "demote": LevelDemote,
 }
 
 // Program is the build that a node runs.

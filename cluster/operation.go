@@ -23,6 +23,7 @@ const (
 
 	OpFailover Op = "failover"
 	OpPromote  Op = "promote"
+	OpDemote   Op = "demote"
 	OpRecover  Op = "recover"
 	OpAdd      Op = "member add"
 	OpRemove   Op = "member remove"

@@ -70,6 +70,8 @@ type State struct {
 	Keys           *KeyRotation         `json:"keys,omitempty"`      // (9.14)
 
 	Interruptions []Interruption `json:"interruptions,omitempty"` // oldest first; bounded
+
+	Demoted *Demotion `json:"demoted,omitempty"` // no command follows it (23.12)
 }
 
 // Member is one incarnation of a node.

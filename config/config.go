@@ -70,8 +70,8 @@ type Config struct {
 
 	Restore     string        `env:"PGQUORUM_RESTORE" type:"latest, partial, or time" scope:"C" doc:"Bootstrap from a backup, if no node has data: latest, a time such as 2026-12-17T05:59:00+01:00 or 10m ago, an LSN, point:NAME, or monthly:2026-12. At a missing or damaged WAL file, latest fails and partial stops. If the time does not decide between several clusters in the bucket, prefix the ID: 3f9a2c1b-18@latest."`
 	RestoreFrom string        `env:"PGQUORUM_RESTORE_FROM" type:"address of a bucket or directory" scope:"C" doc:"The backups for PGQUORUM_RESTORE. Default: PGQUORUM_BACKUP."`
-	Follow      Secret        `env:"PGQUORUM_FOLLOW" type:"secret URL" scope:"C" doc:"Run as a [standby cluster](../guides/standby-cluster.md) of postgresql://USER:PASSWORD@HOST:PORT,HOST:PORT, or of backups at an address like that of PGQUORUM_BACKUP. Needs empty volumes; ignored after the promotion."`
-	FollowDelay time.Duration `env:"PGQUORUM_FOLLOW_DELAY" envDefault:"0s" type:"duration" scope:"N" doc:"How far a standby cluster's replay stays behind its source."`
+	Follow      Secret        `env:"PGQUORUM_FOLLOW" type:"secret URL" scope:"C" doc:"Run as a [standby cluster](../guides/standby-cluster.md) of postgresql://USER:PASSWORD@HOST:PORT,HOST:PORT, or of backups at an address like that of PGQUORUM_BACKUP. Needs empty volumes. A cluster that takes writes ignores it until pgquorum demote."`
+	FollowDelay time.Duration `env:"PGQUORUM_FOLLOW_DELAY" envDefault:"0s" type:"duration" scope:"N" doc:"How long a node of a standby cluster holds WAL back before it replays it."`
 	S3KeyID     string        `env:"AWS_ACCESS_KEY_ID" type:"id of a key" scope:"C" doc:"The S3 access key for PGQUORUM_BACKUP. Default: the machine's IAM role."`
 	S3Secret    Secret        `env:"AWS_SECRET_ACCESS_KEY" type:"secret" scope:"C" doc:"The S3 secret key. In a cluster with PGQUORUM_BACKUP, PostgreSQL does not inherit these three variables."`
 	S3Token     Secret        `env:"AWS_SESSION_TOKEN" type:"secret" scope:"C" doc:"The token of temporary S3 credentials."`

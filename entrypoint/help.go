@@ -96,8 +96,6 @@ func verbHint(verb string) string {
 		return "To list the rules: pgquorum hba list"
 	case "hba delete", "hba rm":
 		return "To remove a rule: pgquorum hba remove N"
-	case "demote":
-		return "To make another node the primary: pgquorum switchover NODE"
 	case "flush":
 		return "To cancel a scheduled switchover: pgquorum switchover --cancel. To end a rolling restart: pgquorum restart --cancel"
 	case "dsn":
@@ -119,7 +117,7 @@ func verbHint(verb string) string {
 	case "start", "stop", "hibernate", "fencing":
 		return "Postgres starts and stops with its container: docker compose start, docker compose stop"
 	case "demote-cluster", "promote-cluster":
-		return "To make a standby cluster take writes: pgquorum promote. To create one, see docs/guides/standby-cluster.md"
+		return "To make a cluster the standby of another site: pgquorum demote. To make a standby cluster take writes: pgquorum promote"
 	}
 	return ""
 }

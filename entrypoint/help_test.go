@@ -60,7 +60,7 @@ func TestExamples(t *testing.T) {
 func TestVerbHints(t *testing.T) {
 	command := serveLocalSocket(t, api.Options{Node: &singleNode{}})
 	named := regexp.MustCompile(`pgquorum ([a-z-]+(?: [a-z]+)?)`)
-	for verb := range strings.SplitSeq("list,topology,edit-config,show-config,demote,member list,flush,dsn,query,remove,destroy,maintenance,certificate,logs,config get", ",") {
+	for verb := range strings.SplitSeq("list,topology,edit-config,show-config,demote-cluster,member list,flush,dsn,query,remove,destroy,maintenance,certificate,logs,config get", ",") {
 		hint := verbHint(verb)
 		if code, out := command(strings.Fields(verb)...); code != exitUsage || hint == "" || !strings.Contains(out, hint) {
 			t.Errorf("pgquorum %s: code %d: %s", verb, code, out)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
@@ -89,6 +90,9 @@ func (p *Postgres) exportDiscardedRows(ctx context.Context, c wal.Control, count
 	defer cancel()
 	names, unknown := discarded.DatabaseNames(p.opt.StateDir)
 	if unknown != nil && c.State == wal.StateShutDown {
+		if err := durable.Remove(p.dataFile("standby.signal")); err != nil { // a demoted primary has it, and gets it again
+			return err
+		}
 		if _, err = p.runSingleUser(ctx, discarded.DatabaseNamesSQL(p.opt.StateDir)); err == nil {
 			names, err = discarded.DatabaseNames(p.opt.StateDir)
 		}

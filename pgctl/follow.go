@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"strconv"
 	"strings"
@@ -33,18 +32,64 @@ type Following struct {
 // SourceCopy is the configuration and the data of a standby cluster's node.
 type SourceCopy struct{ Postgres *Postgres }
 
-// Import changes its configuration files, and reloads a running server.
+// Import changes the configuration files of a clone, before its first start.
 func (c SourceCopy) Import(edits func(found cluster.ConfigValues) cluster.ConfigEdits) error {
+	if err := c.Postgres.clearLeftovers(); err != nil { // it creates missing files
+		return err
+	}
+	return c.Postgres.config.Import(edits)
+}
+
+// Values returns the replicated part of its configuration files.
+func (c SourceCopy) Values() (cluster.ConfigValues, error) { return c.Postgres.config.Values() }
+
+// LeaveCluster completes its configuration files, and forgets their version. Postgres is down.
+func (c SourceCopy) LeaveCluster(ctx context.Context) error {
+	return c.Postgres.config.LeaveCluster(ctx)
+}
+
+// Start is StartFollowing with a closed gate.
+func (c SourceCopy) Start(ctx context.Context, f Following) error {
+	return c.Postgres.startFollowing(ctx, f, true)
+}
+
+// Admit opens or closes the gate of a server that accepts connections, also if Start has not waited for that.
+func (c SourceCopy) Admit(ctx context.Context, clients bool) error {
 	p := c.Postgres
-	if !p.Running() {
-		if err := p.clearLeftovers(); err != nil { // it creates missing files
+	if s := p.supervisor.current(); s != nil {
+		p.supervisor.markStarted(s)
+	}
+	if clients {
+		return p.config.OpenGate(ctx)
+	}
+	return p.config.CloseGateAgain(ctx)
+}
+
+// BecomeStandby makes a standby of a demoted member's data. The last primary first completes its WAL with a shutdown
+// checkpoint, if it was killed (PROTOCOL 23.13). Postgres is down.
+func (c SourceCopy) BecomeStandby(ctx context.Context, lastPrimary bool) error {
+	p := c.Postgres
+	p.lifecycleMu.Lock()
+	defer p.lifecycleMu.Unlock()
+	if _, err := hacleanup.DropSlots(p.opt.DataDir, func(name string) bool { return !strings.HasPrefix(name, cluster.FollowSlotPrefix) }); err != nil {
+		return err
+	}
+	if exists(p.dataFile("standby.signal")) {
+		return nil
+	}
+	if lastPrimary {
+		if err := p.recoverCrash(ctx); err != nil {
 			return err
 		}
 	}
-	if err := p.config.Import(edits); err != nil || !p.Running() {
-		return err
-	}
-	return p.Reload()
+	return p.writer.save(p.dataFile("standby.signal"), nil)
+}
+
+// DropFollowerSlots drops the unused slots of standby clusters.
+func (c SourceCopy) DropFollowerSlots(ctx context.Context) error {
+	_, err := c.Postgres.queryPooled(ctx, forMonitoring, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots "+
+		"WHERE NOT active AND starts_with(slot_name, '"+cluster.FollowSlotPrefix+"')")
+	return err
 }
 
 // Config returns the settings and rules that it would have after a promotion.
@@ -81,12 +126,16 @@ func (p *Postgres) ForgetSource() error {
 
 // StartFollowing starts the copy of another server as a standby. It may return before Postgres accepts connections.
 func (p *Postgres) StartFollowing(ctx context.Context, f Following) error {
+	return p.startFollowing(ctx, f, false)
+}
+
+func (p *Postgres) startFollowing(ctx context.Context, f Following, gateClosed bool) error {
 	settings, err := p.followSettings(f)
 	if err = errors.Join(err, p.clearLeftovers()); err != nil {
 		return err
 	}
 	p.Position(ctx) // finds the tablespaces that replay will need
-	err = p.Start(ctx, StartSpec{Recovery: true, Settings: StandbySettings(), following: settings})
+	err = p.Start(ctx, StartSpec{Recovery: true, Settings: StandbySettings(), GateClosed: gateClosed, following: settings})
 	if errors.Is(err, ErrNeedsWAL) {
 		return nil
 	}
@@ -176,27 +225,41 @@ func (p *Postgres) CloneFrom(id cluster.SystemID, extract func(dir string, place
 	return p.dir.Swap(plan)
 }
 
+// siteTimelines are left to a source that is a pgquorum cluster. If that comes back, it elects a primary before it can be
+// demoted, and two timelines with one number and one fork could not be told apart (PROTOCOL 23.14).
+const siteTimelines = 10
+
 // EndRecovery replays all WAL of a stopped standby, and makes it a stopped primary on a new timeline (PROTOCOL 23.5). It
 // can be repeated after a kill.
 func (p *Postgres) EndRecovery(ctx context.Context) error {
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
-	if err := os.Rename(p.dataFile("standby.signal"), p.dataFile("recovery.signal")); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("end recovery: %w", err)
-	}
-	if !exists(p.dataFile("recovery.signal")) { // Postgres removes it once the new timeline has begun
-		return nil
-	}
-	c, err := wal.ReadControl(p.opt.DataDir)
-	if err == nil {
-		p.Position(ctx)
-		err = errors.Join(durable.SyncDir(p.opt.DataDir), p.prepareTablespaces(true), p.dir.SetStubs())
-	}
-	if err == nil {
-		_, err = p.runSingleUser(ctx, "", append(c.WALSizeSettings(), "restore_command=exit 1", "hot_standby=off")...)
-	}
-	if err != nil {
+	if err := p.endRecovery(ctx); err != nil {
 		return fmt.Errorf("end recovery: %w", err)
 	}
 	return nil
+}
+
+func (p *Postgres) endRecovery(ctx context.Context) error {
+	c, err := wal.ReadControl(p.opt.DataDir)
+	if err != nil {
+		return err
+	}
+	// Postgres removes the signal file before the checkpoint with which the new timeline begins.
+	if !exists(p.dataFile("standby.signal")) && !exists(p.dataFile("recovery.signal")) && c.MinRecoveryPoint == 0 {
+		return nil
+	}
+	if err := p.writer.save(p.dataFile("recovery.signal"), nil); err != nil {
+		return err
+	}
+	p.Position(ctx)
+	last, err := c.NewestTimeline(p.dir.WALDir())
+	err = errors.Join(err, durable.Remove(p.dataFile("standby.signal")), p.prepareTablespaces(true), p.dir.SetStubs())
+	if err == nil && p.borrowedRole() == "" {
+		err = wal.WriteStubs(p.dir.WALDir(), last, last+siteTimelines)
+	}
+	if err == nil {
+		_, err = p.runSingleUser(ctx, "", append(c.WALSizeSettings(), "restore_command=exit 1", "hot_standby=off", fmt.Sprintf("recovery_target_timeline=%d", last))...)
+	}
+	return err
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
+	"github.com/pgquorum/pgquorum/internal/pgremote"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
@@ -16,9 +17,7 @@ import (
 // each connection. Server and libpq of all versions accept it.
 const scramIterations = 1
 
-// rewindFunctions is a table f of the functions that pg_rewind calls on its source.
-const rewindFunctions = `unnest(ARRAY['pg_catalog.pg_ls_dir(text, boolean, boolean)', 'pg_catalog.pg_stat_file(text, boolean)',
-	'pg_catalog.pg_read_binary_file(text)', 'pg_catalog.pg_read_binary_file(text, bigint, bigint, boolean)']) f`
+const rewindFunctions = pgremote.RewindFunctions
 
 // The attributes of the cluster's roles. The password is appended.
 const (

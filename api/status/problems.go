@@ -146,5 +146,5 @@ func followerProblems(f Follower) (l cluster.Problems) {
 	if f.State == string(cluster.FollowUnreachable) {
 		l.Add("follower_unreachable", cluster.SeverityError, "this node of the standby cluster is unreachable", "start it, or fix the network")
 	}
-	return l
+	return append(l, configProblems(Member{Name: f.Name, Config: f.Config})...)
 }

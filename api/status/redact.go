@@ -21,6 +21,7 @@ func (d *Doc) RemoveDetails() {
 	RemoveQuotes(&d.Lacking, &d.Refuses, &d.Forming, &d.Decision, &d.Upgrade, &d.Restore, &d.Switchover)
 	for i := range d.Followers {
 		RemoveQuotes(&d.Followers[i].Task, &d.Followers[i].Trouble)
+		(&Member{Config: d.Followers[i].Config}).removeDetails()
 	}
 	for i := range d.Changes {
 		RemoveQuotes(&d.Changes[i].Why)

@@ -54,7 +54,7 @@ type Doc struct {
 // Follower is a node of a standby cluster.
 type Follower struct {
 	Name          string  `json:"name"`
-	State         string  `json:"state"`                    // unreachable, waiting, cloning, starting, streaming, detached (it serves reads, and gets no WAL) or promoting.
+	State         string  `json:"state"`                    // unreachable, waiting, cloning, rewinding, starting, streaming, detached (it serves reads, and gets no WAL) or promoting.
 	Source        string  `json:"source"`                   // The server or bucket that it follows.
 	Leader        bool    `json:"leader"`                   // It passes /standby-leader.
 	LSN           string  `json:"lsn,omitempty"`            // Its replay position.
@@ -63,6 +63,8 @@ type Follower struct {
 	RetainedBytes uint64  `json:"retained_bytes,omitempty"` // WAL that the nodes' replication slots hold on its source.
 	Task          string  `json:"task,omitempty"`
 	Trouble       string  `json:"trouble,omitempty"`
+
+	Config *MemberConfig `json:"config,omitempty"` // Absent until its Postgres has run.
 }
 
 // Backups is the backup status as the primary knows it. Times look like 2026-12-23T17:05:12.345Z.

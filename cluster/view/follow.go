@@ -2,7 +2,11 @@
 
 package view
 
-import "github.com/pgquorum/pgquorum/cluster"
+import (
+	"cmp"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
 
 // Follower is a node of a standby cluster.
 type Follower struct {
@@ -33,3 +37,6 @@ func (v *View) StandbyLeader() (leader cluster.NodeName) {
 	}
 	return leader
 }
+
+// ConfigState returns the state that has the versions of the configuration, or nil.
+func (v *View) ConfigState() *cluster.State { return cmp.Or(v.State, v.FollowState) }

@@ -21,6 +21,10 @@ type lifecycleWorld interface {
 	TryRedundancy(ctx context.Context, victim string) error
 	TryClaim(ctx context.Context, claim string) error
 	AllClaims(ctx context.Context) error
+	AddSite(ctx context.Context) error
+	AwaitSite(ctx context.Context) error
+	TradeSites(ctx context.Context, victim string) error
+	LoseSite(ctx context.Context, victim string) error
 }
 
 func lifecycleStep(pattern, means string, call func(ctx context.Context, w lifecycleWorld, s Step, node string) error) stepKind {
@@ -89,6 +93,26 @@ var lifecycleSteps = []stepKind{
 	lifecycleStep("expect claim restorable|encrypted|configuration", "if the status makes this claim, restores from a copy of the store, reads its objects, or compares settings and logins on all nodes",
 		func(ctx context.Context, w lifecycleWorld, s Step, _ string) error {
 			return w.TryClaim(ctx, s.Word)
+		}),
+	lifecycleStep("add second site",
+		"starts a standby cluster of three nodes, and gives each site the other's address",
+		func(ctx context.Context, w lifecycleWorld, _ Step, _ string) error {
+			return w.AddSite(ctx)
+		}),
+	lifecycleStep("wait second site",
+		"waits until the standby cluster has every row, and runs `reinit` where a node advises that",
+		func(ctx context.Context, w lifecycleWorld, _ Step, _ string) error {
+			return w.AwaitSite(ctx)
+		}),
+	lifecycleStep("trade sites killing nobody|absent-standby|stopping-primary|stopping-site|changing-site|both-sites|promoting-node|promoting-site|recovering-founder|recovered-founder|attaching-site",
+		"demotes the site that writes and promotes the other, with a kill at that step: no row, setting or key may be lost, and the two may never both write",
+		func(ctx context.Context, w lifecycleWorld, s Step, _ string) error {
+			return w.TradeSites(ctx, s.Word)
+		}),
+	lifecycleStep("lose site killing nobody|rewinding-node",
+		"lets the standby cluster lag, kills the other site and promotes: only rows within the reported lag may be lost, and the lost site must come back as the standby and save them",
+		func(ctx context.Context, w lifecycleWorld, s Step, _ string) error {
+			return w.LoseSite(ctx, s.Word)
 		}),
 	lifecycleStep("wait claims", "waits until the status makes every claim that applies, and names no serious problem",
 		func(ctx context.Context, w lifecycleWorld, _ Step, _ string) error {

@@ -30,26 +30,65 @@ var errTwoOrigins = errors.New("PGQUORUM_FOLLOW is set together with PGQUORUM_RE
 type standbyCluster struct {
 	offers []cluster.Offer // its own first
 	keys   *cluster.State  // only a seed, for certificates
+	config *follow.Config
+}
+
+// state stands for the replicated state where commands need members and versions of the configuration.
+func (s *standbyCluster) state() *cluster.State {
+	state := &cluster.State{Level: cluster.Level, ConfigVersions: s.config.Versions()}
+	for _, o := range s.offers {
+		if o.Level < cluster.LevelDemote { // it would answer no request
+			state.Level, o.Level = 0, 0
+		}
+		state.Members = append(state.Members, cluster.Member{Inc: o.Inc, Name: o.Name, Witness: o.Follow == nil, Program: o.Program})
+	}
+	return state
+}
+
+// describeAsCluster adds what the commands that change the configuration read of a cluster.
+func (s *standbyCluster) describeAsCluster(v *view.View) {
+	v.State = s.state()
+	for i, o := range s.offers {
+		seen := cluster.Status{Role: cluster.RoleDown}
+		if o.Follow != nil && o.Follow.Replayed != 0 {
+			seen.Role, seen.Config = cluster.RoleFollowing, o.Follow.Config
+		}
+		if i == 0 {
+			v.Local = seen
+		} else {
+			v.Peers = append(v.Peers, view.Peer{Name: o.Name, Inc: o.Inc, Linked: true, Status: &seen})
+		}
+	}
+}
+
+// former is the cluster that was demoted, or "". Gateways that knew it route only to nodes that name it.
+func (s *standbyCluster) former() (id string) {
+	for _, o := range s.offers {
+		if o.Follow != nil {
+			id = cmp.Or(id, o.Follow.Former)
+		}
+	}
+	return id
 }
 
 // openFollower sets n.follower if this node follows another server, or has done so (PROTOCOL 23.1).
 func (n *node) openFollower(p *pgctl.Postgres) (err error) {
 	cfg := &n.opt.Config
 	address := cfg.Follow.Reveal()
-	if address != "" && (cfg.Restore != "" || cfg.Adopt) && !raft.Exists(n.raftDir()) {
+	if address != "" && (cfg.Restore != "" || cfg.Adopt) && !raft.Exists(n.raftDir()) && n.demotion.last == nil {
 		if cfg.Adopt || exists(filepath.Join(n.opt.Postgres.StateDir, follow.RecordFile)) {
 			return errTwoOrigins
 		}
 		n.log.Warn("PGQUORUM_FOLLOW is ignored, because PGQUORUM_RESTORE is set: this cluster will take writes")
 		address = ""
 	}
-	if n.opt.Agent.Learner || n.opt.Old.Waits != "" || n.opt.Old.Adopt != "" {
+	if n.opt.Agent.Learner && n.demotion.last == nil || n.opt.Old.Waits != "" || n.opt.Old.Adopt != "" {
 		address = ""
 	}
 	n.follower, err = follow.Open(follow.Options{
 		Address: address, Delay: cfg.FollowDelay, Postgres: p, DataDir: n.opt.Postgres.DataDir, StateDir: n.opt.Postgres.StateDir, Log: n.log,
-		Credentials: archive.Credentials(cfg),
-		Slot:        follow.SlotName(n.followSeed, n.opt.Agent.Name),
+		Credentials: archive.Credentials(cfg), NoRewind: n.opt.Agent.Rejoin.NoRewind,
+		Slot: follow.SlotName(n.followSeed, n.opt.Agent.Name),
 	})
 	return err
 }
@@ -76,7 +115,7 @@ func (n *node) followSource(ctx context.Context) (found *form.Formation, stopped
 	}
 	n.pg.SetCredentials(credentials)
 	f := form.New(n.followerOffer(), Now(), 0)
-	n.standby.Store(&standbyCluster{f.Offers(), keys})
+	n.standby.Store(&standbyCluster{f.Offers(), keys, n.follower.Config()})
 	n.forming.Store(&waitReason{why: followsSource})
 	working, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
@@ -87,7 +126,10 @@ func (n *node) followSource(ctx context.Context) (found *form.Formation, stopped
 	n.standby.Store(nil)
 	n.forming.Store(nil)
 	n.gateways.Changed()
-	return found, stopped, errors.Join(err, n.follower.Stop(context.WithoutCancel(ctx)))
+	if err = errors.Join(err, n.follower.Stop(context.WithoutCancel(ctx))); err == nil && found != nil && n.hasFollowed() {
+		_, err = n.follower.FinalOffer(ctx) // it has missed the promotion, and its data must become a member's all the same
+	}
+	return found, stopped, err
 }
 
 // exchangeFollowers tells the peers how this node is doing, and learns the same of them.
@@ -101,7 +143,7 @@ func (n *node) exchangeFollowers(ctx context.Context, f *form.Former, keys *clus
 			f.ReplaceOffer(own)
 		}
 		n.sendOffer(f)
-		if n.standby.Store(&standbyCluster{f.Offers(), keys}); before.Reads() != own.Follow.Reads() {
+		if n.standby.Store(&standbyCluster{f.Offers(), keys, n.follower.Config()}); before.Reads() != own.Follow.Reads() {
 			n.gateways.Changed()
 		}
 		if slices.ContainsFunc(f.Offers(), func(o cluster.Offer) bool { return o.Follow != nil && o.Follow.Promoted }) {
@@ -118,6 +160,9 @@ func (n *node) exchangeFollowers(ctx context.Context, f *form.Former, keys *clus
 			n.reload()
 		case <-tick.C:
 		case e := <-n.links.formationEvents:
+			if o := e.env.Offer; o != nil && o.Follow != nil {
+				n.follower.Config().Adopt(o.Follow.Amendments)
+			}
 			e.applyTo(f)
 		}
 	}
@@ -127,6 +172,9 @@ func (n *node) exchangeFollowers(ctx context.Context, f *form.Former, keys *clus
 func (n *node) followerOffer() cluster.Offer {
 	o := n.baseOffer()
 	status, system := n.follower.Status()
+	if d := n.demotion.last; d != nil {
+		status.Former = d.Cluster
+	}
 	o.Waits, o.Follow, o.System = followsSource, &status, system
 	return o
 }
@@ -135,6 +183,11 @@ func (n *node) followerOffer() cluster.Offer {
 func (n *node) promotedOffer(ctx context.Context, o cluster.Offer) (_ cluster.Offer, err error) {
 	if o.Follow, err = n.follower.FinalOffer(ctx); err != nil {
 		return o, err
+	}
+	if n.follower.Demoted() { // the founder may have missed the demotion, and then has no store
+		if err := n.follower.CopyStore(n.restoredStoreFile()); err != nil {
+			return o, err
+		}
 	}
 	_, o.System = n.follower.Status()
 	return o, n.files.saveOffer(o)
@@ -157,6 +210,7 @@ func (n *node) mayBeginFollowing(began time.Duration) func() error {
 
 // describe adds the nodes of the standby cluster to a view.
 func (s *standbyCluster) describe(v *view.View) {
+	v.FollowState = s.state()
 	for _, o := range s.offers {
 		if o.Follow != nil {
 			v.Followers = append(v.Followers, view.Follower{Name: o.Name, FollowStatus: *o.Follow})

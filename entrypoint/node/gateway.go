@@ -71,7 +71,7 @@ func (k *links) volumes() (own cluster.Incarnation, removed []cluster.Incarnatio
 // service reports to gateways what this node currently offers clients.
 func (n *node) service(ctx context.Context) (s view.Service, err error) {
 	if standby := n.standby.Load(); standby != nil {
-		return view.Service{Reads: standby.offers[0].Follow.Reads(), Port: n.opt.Agent.Port}, nil
+		return view.Service{Cluster: standby.former(), Reads: standby.offers[0].Follow.Reads(), Port: n.opt.Agent.Port}, nil
 	}
 	if l := n.links.loop(); l != nil { // else it is not part of a cluster yet
 		err = l.Query(ctx, func(m *agent.Machine) { s = m.Service() })

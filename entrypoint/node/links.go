@@ -297,7 +297,11 @@ func (k *links) handleEnvelope(from transport.Hello, env cluster.Envelope) {
 		}
 		return
 	}
-	if id := *k.n.clusterID.Load(); id == "" || env.ClusterID != id {
+	if id := *k.n.clusterID.Load(); id == "" && k.n.standby.Load() == nil || env.ClusterID != id {
+		return
+	}
+	if env.ClusterID == "" && env.Response != nil { // a standby cluster has no agent to pass it on
+		k.n.operator.Answer(*env.Response)
 		return
 	}
 	if env.Status != nil {

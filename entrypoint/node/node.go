@@ -83,6 +83,7 @@ type node struct {
 	follower   *follow.Follower // nil: this node neither follows another server nor has done so
 	followSeed string
 	standby    atomic.Pointer[standbyCluster] // nil: it is not following now
+	demotion   demotion
 
 	raft      *raft.Node
 	fsm       fsm.FSM
@@ -136,14 +137,26 @@ func Now() time.Duration {
 
 // Run runs a member until it stops, and returns the exit code of PID 1.
 func Run(ctx context.Context, opt Options) int {
+	for {
+		n := &node{opt: opt, log: opt.Log, fatal: make(chan error, 8), configChanged: make(chan struct{}, 1),
+			backupAdvanced: make(chan struct{}, 1)}
+		if code := n.runToExit(ctx); code != exitOK || !n.demotion.continues(ctx) {
+			return code
+		}
+		opt.Old = ExistingData{}
+	}
+}
+
+func (n *node) runToExit(ctx context.Context) int {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	n := &node{opt: opt, log: opt.Log, fatal: make(chan error, 8), configChanged: make(chan struct{}, 1),
-		backupAdvanced: make(chan struct{}, 1)}
 	n.counters = api.NewCounters(n.refusedLinks)
-	n.fsm.Program, n.fsm.Changed, n.fsm.Log = opt.Agent.Program, n.stateChanged, n.log
+	n.fsm.Program, n.fsm.Changed, n.fsm.Log = n.opt.Agent.Program, n.stateChanged, n.log
 	n.startStoreService()
 	code, err := n.run(ctx)
+	if errors.Is(err, errDemoted) {
+		return exitOK
+	}
 	if err != nil {
 		if errors.Is(err, raft.ErrCorrupt) {
 			err = fmt.Errorf("%w%s", err, damagedFix)
@@ -165,6 +178,7 @@ func Run(ctx context.Context, opt Options) int {
 func (n *node) run(ctx context.Context) (int, error) {
 	dogCtx, stopDog := context.WithCancel(ctx)
 	defer stopDog()
+	n.demotion.n = n
 	n.links, n.gateways = newLinks(n), gateway.NewNodeServer(n.service, n.log)
 	n.gateways.Shut, n.gateways.Nodes, n.gateways.Pulse = n.gatewayTrustProblem, n.links.gatewayNodes, &n.pulse
 	n.gateways.Volumes = n.links.volumes
@@ -181,6 +195,9 @@ func (n *node) run(ctx context.Context) (int, error) {
 		return n.runInactive(ctx)
 	}
 	if err := n.loadStateFiles(); err != nil {
+		return exitFailure, err
+	}
+	if err := n.demotion.load(); err != nil {
 		return exitFailure, err
 	}
 	why, err := n.files.exclusionReason(exists(filepath.Join(n.opt.Postgres.DataDir, "PG_VERSION")))
@@ -339,6 +356,7 @@ func (n *node) forwardEvents(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-n.opt.Stop:
+			n.demotion.stopRequested.Store(true)
 			n.loop.Post(agent.StopRequested{})
 		case <-n.opt.Reload:
 			n.reload()

@@ -19,6 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/follow"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/operator"
 	"github.com/pgquorum/pgquorum/gateway"
 	"github.com/pgquorum/pgquorum/internal/command"
@@ -191,9 +192,13 @@ func TestWitnessExitsWithItsError(t *testing.T) {
 func TestEarlyRefusalsOverHTTP(t *testing.T) {
 	n := nodeWithoutPostgres(t, "witness that waits")
 	port := api.NewHTTP(api.Options{Node: apiNode{n}, Token: "t"})
+	var err error
+	if n.follower, err = follow.Open(follow.Options{Address: "postgresql://mover@old", StateDir: t.TempDir()}); err != nil {
+		t.Fatal(err)
+	}
 	for why, standby := range map[string]*standbyCluster{
 		"not formed yet":    nil,
-		"a standby cluster": {offers: []cluster.Offer{{Name: "w", Follow: &cluster.FollowStatus{}}}},
+		"a standby cluster": {offers: []cluster.Offer{{Name: "w", Follow: &cluster.FollowStatus{}}}, config: n.follower.Config()},
 	} {
 		n.standby.Store(standby)
 		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "https://w/pause", nil)

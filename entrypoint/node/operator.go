@@ -10,6 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/api/sql"
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/follow"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/operator"
 )
 
@@ -25,11 +27,35 @@ func newOperator(n *node) *operator.Service {
 	})
 }
 
-func (o operatorNode) State() *cluster.State     { return o.n.fsm.State() }
+func (o operatorNode) State() *cluster.State {
+	if s := o.n.standby.Load(); s != nil {
+		return s.state()
+	}
+	return o.n.fsm.State()
+}
+
+func (o operatorNode) View() *view.View {
+	v := o.apiNode.View()
+	if s := o.n.standby.Load(); s != nil {
+		s.describeAsCluster(v)
+	}
+	return v
+}
+
+func (o operatorNode) Follower() *follow.Follower {
+	if o.n.standby.Load() == nil {
+		return nil
+	}
+	return o.n.follower
+}
+
+func (o operatorNode) PrepareDemotion(ctx context.Context, r cluster.Request) error {
+	return o.n.demotion.prepare(ctx, r)
+}
+
 func (o operatorNode) Running() bool             { return o.n.links.loop() != nil }
 func (o operatorNode) Submit(r cluster.Request)  { o.n.links.loop().Post(agent.Requested{Request: r}) }
 func (o operatorNode) Propose(c cluster.Command) { o.n.shell.Propose(c) }
-func (o operatorNode) Following() bool           { return o.n.standby.Load() != nil }
 func (o operatorNode) ConfigChanged()            { o.n.wakeConfig() }
 
 func (o operatorNode) Facts(ctx context.Context) status.Facts     { return o.n.facts(ctx) }

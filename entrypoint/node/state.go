@@ -26,6 +26,11 @@ func (n *node) stateChanged(c fsm.Change) error {
 	n.persistRegistration(c.State)
 	n.persistLevel(c.State)
 	n.passOnConfig(c.State)
+	if d := c.State.Demoted; d != nil {
+		if err := n.demotion.record(*d, encodeStore(&n.fsm.Store)); err != nil {
+			return err
+		}
+	}
 	n.loop.Post(agent.Applied{Index: c.Index, State: c.State, Events: c.Events})
 	if c.Command == nil || c.Command.Register != nil {
 		n.tr.Load().PeersChanged()

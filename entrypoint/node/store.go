@@ -16,6 +16,8 @@ func (n *node) startStoreService() {
 	n.kv.Propose = func(c cluster.StoreCommand) error { return n.raft.Propose(cluster.Command{Store: &c}.Encode()) }
 	n.kv.Closed = func() string {
 		switch s := n.fsm.State(); {
+		case n.standby.Load() != nil, s != nil && s.Demoted != nil:
+			return "a standby cluster has the store only after pgquorum promote"
 		case n.links.loop() == nil || s == nil:
 			return operator.ErrNotFormed.Error()
 		case s.Level < cluster.LevelStore:

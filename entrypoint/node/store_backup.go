@@ -51,14 +51,9 @@ func (c *storeCopy) refresh(now time.Time, minAge time.Duration) uint64 {
 		return c.count
 	}
 	c.changed, c.at = c.store.Changed(), now
-	values := map[string]string{}
-	for _, e := range c.store.List("") {
-		if e.TTLMS == 0 {
-			values[e.Key] = e.Value
-		}
-	}
-	text, err := json.Marshal(values)
-	if sum := sha256.Sum256(text); err == nil && sum != c.sum {
+	var err error
+	text := encodeStore(c.store)
+	if sum := sha256.Sum256(text); sum != c.sum {
 		if err = durable.WriteFile(c.file, text); err == nil {
 			c.sum, c.count = sum, c.count+1
 		}
@@ -70,6 +65,17 @@ func (c *storeCopy) refresh(now time.Time, minAge time.Duration) uint64 {
 	}
 	c.warned = err != nil
 	return c.count
+}
+
+func encodeStore(store *keys.Store) []byte {
+	values := map[string]string{}
+	for _, e := range store.List("") {
+		if e.TTLMS == 0 {
+			values[e.Key] = e.Value
+		}
+	}
+	text, _ := json.Marshal(values) // plain values: it cannot fail
+	return text
 }
 
 func (n *node) restoredStoreFile() string {

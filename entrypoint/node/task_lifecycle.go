@@ -30,7 +30,7 @@ func (s *localServer) initDataDir(ctx context.Context, progress func(string)) er
 
 func (s *localServer) prepareFounder(ctx context.Context) (agent.Result, error) {
 	if s.n.hasFollowed() {
-		if err := errors.Join(s.n.follower.MoveStore(s.n.restoredStoreFile()), s.pg.EndRecovery(ctx)); err != nil {
+		if err := errors.Join(s.n.follower.CopyStore(s.n.restoredStoreFile()), s.pg.EndRecovery(ctx)); err != nil {
 			return agent.Result{}, err
 		}
 	}

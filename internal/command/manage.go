@@ -196,5 +196,16 @@ func manageCommands() []Spec {
 			Build:    build,
 			Examples: []Example{{"--check", "while the source still runs"}, {"", "after a clean shutdown of the source"}, {"--may-lose-commits", "when the source is lost"}},
 		},
+		{
+			Op: cluster.OpDemote, Help: "end writes, and follow the other site in PGQUORUM_FOLLOW",
+			Params: []Param{
+				MayLoseCommits.described("the other site was promoted already: discard the commits that it lacks"),
+				mayLoseSlots.described("drop this cluster's logical replication slots"),
+				NoWait.described("exit as soon as the demotion is final"),
+				Timeout.described("how long to wait for the result; a rewind or clone has no limit unless this is given"),
+			},
+			Build:    build,
+			Examples: []Example{{"", "before pgquorum promote on the other site"}, {"--may-lose-commits", "on a lost site that has come back"}},
+		},
 	}
 }

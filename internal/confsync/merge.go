@@ -265,8 +265,9 @@ func (m *merger) follow(copied []cluster.ConfigFile) {
 	r.Seen = r.Seen.With(edits)
 	r.Unsent = slices.DeleteFunc(r.Unsent, func(k cluster.ConfigKey) bool { _, superseded := edits[k]; return superseded })
 	if r.Version != now.Version {
-		r.Version, r.Base, r.Proposal = now.Version, now.Values, nil
+		r.Version, r.Proposal = now.Version, nil
 	}
+	r.Base = now.Values // in a standby cluster, the source changes them within a version
 }
 
 // follows reports whether a key that differs from the cluster's current version gets the cluster's value.

@@ -3,7 +3,9 @@
 package pgremote
 
 import (
+	"cmp"
 	"context"
+	"encoding/base64"
 	"io/fs"
 	"path"
 	"slices"
@@ -24,7 +26,12 @@ type Config struct {
 	RulesOutside bool                          // a base backup lacks the pg_hba.conf in force
 	PGQuorum     bool
 	Slots        []string // of its users
+	Store        []byte   // the content of StoreFile; nil: there is none, or the role may not read it
 }
+
+// StoreFile, in the data directory of a pgquorum node that is followed, has its key-value store. It is in base64, which
+// is valid text in any database's encoding.
+const StoreFile = "pgquorum.store"
 
 // settingsSQL runs without our options, which would hide some of the server's values. So it must not depend on search_path.
 const settingsSQL = `SELECT name, pg_catalog.current_setting(name), source, sourcefile FROM pg_catalog.pg_settings`
@@ -42,7 +49,7 @@ func (u URL) Config(ctx context.Context, h Host) (c Config, err error) {
 	}
 	facts, err := s.row(ctx, `SELECT current_setting('`+conf.SyncCommitMirror+`', true), has_function_privilege('pg_read_file(text)', 'execute'),
 		pg_has_role('pg_read_server_files', 'usage'), (SELECT string_agg(slot_name, ' ' ORDER BY slot_name) FROM pg_replication_slots
-		WHERE NOT temporary AND slot_name !~ '^pgq(uorum)?_')`, 4)
+		WHERE NOT temporary AND slot_name !~ '^pgq(uorum)?_'), has_function_privilege('pg_ls_dir(text)', 'execute')`, 5)
 	if err != nil {
 		return c, err
 	}
@@ -68,7 +75,18 @@ func (u URL) Config(ctx context.Context, h Host) (c Config, err error) {
 	if facts[1] == "t" && (facts[2] == "t" || strings.HasPrefix(paths[cluster.FileHBA], data+"/")) { // a refusal would fill the server's log
 		c.Rules = readRules(func(sql string) ([][]string, error) { return s.query(ctx, sql) }, paths)
 	}
-	return c, ctx.Err()
+	if c.PGQuorum && facts[1] == "t" && facts[4] == "t" {
+		c.Store, err = s.readStore(ctx)
+	}
+	return c, cmp.Or(err, ctx.Err())
+}
+
+func (s *Session) readStore(ctx context.Context) ([]byte, error) {
+	rows, err := s.query(ctx, "SELECT pg_read_file(f) FROM pg_ls_dir('.') f WHERE f = '"+StoreFile+"'")
+	if len(rows) == 0 {
+		return nil, err
+	}
+	return base64.StdEncoding.DecodeString(rows[0][0])
 }
 
 // readRules leaves out a file of which any part cannot be read: that part may reject somebody.

@@ -84,6 +84,21 @@ func (s *Session) CreateSlot(ctx context.Context, name string) error {
 	return err
 }
 
+// CanRewind reports whether the role has what pg_rewind needs on a server, and that has a checkpoint on its timeline.
+func (u URL) CanRewind(ctx context.Context, h Host, t cluster.Timeline) bool {
+	s, err := u.connect(ctx, h, "postgres")
+	if err != nil {
+		return false
+	}
+	defer s.Close()
+	row, err := s.row(ctx, fmt.Sprintf("SELECT bool_and(has_function_privilege(f, 'execute')) AND (pg_control_checkpoint()).timeline_id = %d FROM %s", t, RewindFunctions), 1)
+	return err == nil && row[0] == "t"
+}
+
+// RewindFunctions is a table f of the functions that pg_rewind calls on its source.
+const RewindFunctions = `unnest(ARRAY['pg_catalog.pg_ls_dir(text, boolean, boolean)', 'pg_catalog.pg_stat_file(text, boolean)',
+	'pg_catalog.pg_read_binary_file(text)', 'pg_catalog.pg_read_binary_file(text, bigint, bigint, boolean)']) f`
+
 // HasRemoved reports whether a server says that it no longer has the WAL at a position.
 func (u URL) HasRemoved(ctx context.Context, h Host, at cluster.Position) bool {
 	s, err := u.Replicate(ctx, h)

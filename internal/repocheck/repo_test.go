@@ -69,6 +69,7 @@ var sessions = map[string]string{
 	"pgctl/imagesurvey.go":                "the single-user server, in a database that it has just made",
 	"internal/pgremote/session.go":        "a session on the followed server: its first packet pins the search path",
 	"internal/pgremote/replication.go":    "a replication connection is in no database",
+	"internal/pgremote/receive.go":        "a replication connection is in no database",
 	"pgctl/singleuser.go":                 "the single-user server: its first statements pin the same",
 	"pgctl/collate/collate.go":            "the single-user server, in a copy of a template: it obeys no settings of databases and roles",
 	"pgctl/major/major.go":                "the single-user server gets no statement; pg_upgrade does run functions of owners, as docs/guides/security.md says",

@@ -82,6 +82,9 @@ func (f *FSM) applyStore(index uint64, c cluster.StoreCommand) {
 	if f.State().Level < cluster.LevelStore { // PROTOCOL 2.5.a
 		return
 	}
+	if f.State().Demoted != nil { // PROTOCOL 23.12
+		return
+	}
 	e, err := f.Store.Apply(index, c)
 	if f.Stored != nil {
 		f.Stored(c, e, err)

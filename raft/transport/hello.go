@@ -32,6 +32,8 @@ type Hello struct {
 
 	Reached map[cluster.NodeName]string `json:"reached,omitempty"` // where the sender last reached other nodes (9.16)
 
+	Demoted *cluster.Demotion `json:"demoted,omitempty"` // the end of the sender's last cluster (23.13)
+
 	Protocol  int    `json:"protocol"`
 	HeldTwice bool   `json:"held_twice"` // the sender's watchdog holds this connection's socket too (6.2.b)
 	Local     string `json:"local"`      // the sender's view of this connection's two ends

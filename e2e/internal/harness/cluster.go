@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -41,6 +42,11 @@ func StartCluster(t *testing.T, set Options) *Cluster {
 	tc := StartIdleCluster(t, set)
 	dsn, err := tc.DSN()
 	tc.Must(err)
+	if set.SecondSite {
+		for _, port := range tc.Slot.SparePorts() {
+			dsn = strings.Replace(dsn, "/postgres?", fmt.Sprintf(",127.0.0.1:%d/postgres?", port), 1)
+		}
+	}
 	pace := 100 * time.Millisecond
 	if set.BusyWriters {
 		pace = 10 * time.Millisecond

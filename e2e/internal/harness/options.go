@@ -34,6 +34,7 @@ type Options struct {
 	BusyWriters bool          // 200 commits a second instead of 20, so that a fault hits commits in flight
 	ShippedCaps bool          // keep the shipped capabilities and read-only root, as tests of documented commands must
 	Lab         *machines.Lab // each node is on a machine of its own; nil: all are on this one
+	SecondSite  bool          // the writers also try the slot's spare ports
 	NoLogDump   bool          // the test prints its own diagnostics on failure
 }
 

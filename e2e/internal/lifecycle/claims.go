@@ -25,6 +25,7 @@ const (
 	claimRestorable    = "restorable"
 	claimEncrypted     = "encrypted"
 	claimConfiguration = "configuration"
+	claimLag           = "lag"
 	claimCommand       = "command"
 )
 

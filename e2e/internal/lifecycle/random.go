@@ -38,10 +38,32 @@ func Random(seed uint64, rounds int) string {
 			w.rollout = append(w.rollout, "recreate "+w.data[i]+" with "+what)
 		}
 	}
+	if HasSecondSite(seed) {
+		w.line("add second site")
+	}
 	for range rounds {
-		w.round()
+		if w.round(); HasSecondSite(seed) {
+			w.visitSecondSite()
+		}
 	}
 	return w.String()
+}
+
+// HasSecondSite reports whether the life of a seed has one.
+func HasSecondSite(seed uint64) bool { return seed%3 == 1 }
+
+// visitSecondSite moves the writes there and back, because all other steps work on the first site.
+func (w *writer) visitSecondSite() {
+	w.line("wait second site")
+	for range 2 {
+		if w.IntN(3) == 0 {
+			w.line("lose site killing %s", w.pick("nobody", "rewinding-node"))
+			continue
+		}
+		w.line("trade sites killing %s", w.pick("nobody", "absent-standby", "stopping-primary", "stopping-site", "changing-site", "both-sites",
+			"promoting-node", "promoting-site", "recovering-founder", "recovered-founder", "attaching-site"))
+	}
+	w.line("wait claims\nexpect no loss")
 }
 
 func (w *writer) line(format string, a ...any) { fmt.Fprintf(w, format+"\n", a...) }

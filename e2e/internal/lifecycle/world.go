@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -56,6 +57,9 @@ type world struct {
 	noticedBy map[string]time.Time // until then, a claim may miss the last mishap
 	lostAt    time.Time            // when objects of the store were last deleted
 	tried     Trials
+
+	second          map[string]docker.Container // the nodes of the second site
+	active, standby []string                    // the data nodes of each site
 }
 
 // Trials counts how often each claim was made and held.
@@ -82,7 +86,11 @@ func Play(t *testing.T, s *scenario.Scenario, image string, tried Trials, logs s
 
 func (w *world) saveLogs(ctx context.Context, file string) error {
 	text := w.Logs(ctx)
-	for _, node := range w.Nodes() {
+	for node, c := range w.second {
+		log, _ := c.Logs(ctx)
+		text += "==== " + node + "\n" + log
+	}
+	for _, node := range slices.AppendSeq(w.Nodes(), maps.Keys(w.second)) {
 		res, _ := w.pgquorum(ctx, node, "status")
 		text += "==== status on " + node + "\n" + res.Stdout
 	}
@@ -103,7 +111,7 @@ func start(t *testing.T, s *scenario.Scenario, image string) *world {
 	w := &world{
 		image: image, images: map[string]string{}, data: harness.HostNames[:s.Nodes], key: key.String(),
 		random: rand.New(rand.NewPCG(uint64(len(s.Steps)), 1)), noticedBy: map[string]time.Time{},
-		options: harness.Options{Image: image, BackupDir: store, Minutes: 60, NoLogDump: true, Volumes: map[string]string{}, NodeEnv: map[string]map[string]string{}},
+		options: harness.Options{Image: image, BackupDir: store, Minutes: 60, NoLogDump: true, SecondSite: true, Volumes: map[string]string{}, NodeEnv: map[string]map[string]string{}},
 	}
 	if all := release.All(); s.FromRelease {
 		w.options.Image = harness.ReleasedImage(t, all[len(all)-1])
@@ -182,9 +190,11 @@ func (w *world) having(variable string) []string {
 }
 
 // NoLoss checks every node that runs Postgres.
-func (w *world) NoLoss(ctx context.Context) error {
+func (w *world) NoLoss(ctx context.Context) error { return w.haveAllRows(ctx, w.data) }
+
+func (w *world) haveAllRows(ctx context.Context, nodes []string) error {
 	history := w.Ledger.Snapshot()
-	return harness.InParallel(w.data, func(node string) error {
+	return harness.InParallel(nodes, func(node string) error {
 		return w.Poll(ctx, node+" to have every acknowledged row", func(ctx context.Context) error {
 			c, err := w.login(ctx, node, "")
 			if err != nil {
@@ -207,7 +217,7 @@ func (w *world) primaryStatus(ctx context.Context) (d status.Doc, err error) {
 }
 
 func (w *world) pgquorum(ctx context.Context, node, line string) (docker.Result, error) {
-	c, err := w.Container(ctx, node)
+	c, err := w.container(ctx, node)
 	if err != nil {
 		return docker.Result{}, err
 	}
@@ -216,7 +226,7 @@ func (w *world) pgquorum(ctx context.Context, node, line string) (docker.Result,
 
 // login connects to a node as a role, or for "" as the superuser.
 func (w *world) login(ctx context.Context, node, role string) (*pgx.Conn, error) {
-	dsn, err := w.NodeDSN(node)
+	dsn, err := w.dsn(node)
 	config, errParse := pgx.ParseConfig(dsn)
 	if err = cmp.Or(err, errParse); err != nil {
 		return nil, err

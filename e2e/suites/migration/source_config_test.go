@@ -46,6 +46,7 @@ func TestSourceConfiguration(t *testing.T) {
 	c.KillNodes("pg3")
 	c.Must(c.Up(c.Ctx, "pg3"))
 	c.WaitOutput("pg3", "pgquorum health --ready", "indexes may give wrong answers", 1)
+	c.CheckOutput("pg3", 2, "PGPASSWORD=change-me psql -Xw -h $HOSTNAME -U mover postgres -c '' 2>&1", "pg_hba.conf rejects")
 	c.waitSQL(old, "update pg_database set datcollversion = pg_database_collation_actual_version(oid) where datname = 'postgres' returning 1", "1")
 
 	_, err := old.Stop(c.Ctx, time.Minute)

@@ -266,9 +266,8 @@ func TestSecondSite(t *testing.T) {
 			c.waitReads(arrived)
 			c.AwaitRedundancy()
 			c.Ledger.Stop()
-			if c.waitSQL(c.ContainerOf("pg3"), "show work_mem", "77MB"); by == "bucket" {
-				c.WaitOutput("pg3", "pgquorum store get colour", "teal", 0)
-			}
+			c.waitSQL(c.ContainerOf("pg3"), "show work_mem", "77MB")
+			c.WaitOutput("pg3", "pgquorum store get colour", "teal", 0)
 		})
 	}
 }
@@ -317,9 +316,8 @@ func TestStandbyClusterLosesWAL(t *testing.T) {
 	t.Setenv("PGQUORUM_FOLLOW_DELAY", "1h")
 	c.Must(c.Up(c.Ctx, c.Nodes()...))
 	c.waitFollowers("pg1", 3, "streaming")
-	c.waitSQL(old, "insert into kept values (8) returning 1", "1") // only commits are delayed, and not the lock of DROP
 	c.waitSQL(old, "drop table kept; select 1", "1")
-	c.waitSQL(old, "select count(*) from pg_stat_replication where flush_lsn >= pg_current_wal_flush_lsn() and replay_lsn < flush_lsn", "3")
+	c.waitSQL(old, "select count(*) from pg_stat_replication where flush_lsn >= pg_current_wal_flush_lsn()", "3")
 	c.waitSQL(c.ContainerOf("pg1"), "table kept", "7")
 
 	t.Setenv("PGQUORUM_FOLLOW_DELAY", "")

@@ -73,6 +73,9 @@ func TestLifecycle(t *testing.T) {
 		return
 	}
 	for n, period := seed.First(), harness.Deadline(t, soakLength(t)); period.Err() == nil; n++ {
+		if os.Getenv("PGQ_CHAOS_SITES") == "2" && !lifecycle.HasSecondSite(n) {
+			continue
+		}
 		playLife(t, fmt.Sprint(n), lifecycle.Random(n, harness.Rounds(t, 6)), tried)
 	}
 }

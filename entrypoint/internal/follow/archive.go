@@ -39,6 +39,7 @@ type archive struct {
 	mirror *backup.Mirror
 	asked  time.Time
 	failed error
+	target string // the directory that the mirror last wrote to
 
 	successor  string    // the folder in which the source has gone on
 	searched   time.Time // for it
@@ -61,7 +62,7 @@ func (a *archive) ask(ctx context.Context, fresh bool) []answer {
 	}
 	if a.successor != "" {
 		out.successor = fmt.Sprintf("the source's backups have gone on in the folder %s, as after a restore, takeover, recovery or upgrade, and this copy of %s lacks that. "+
-			"To follow it, set PGQUORUM_FOLLOW=%[1]s@ADDRESS, and give the nodes empty volumes", a.successor, a.line)
+			"To follow it, run pgquorum reinit --may-lose-commits for each node", a.successor, a.line)
 	}
 	return []answer{out}
 }
@@ -130,7 +131,7 @@ func (a *archive) check(context.Context, int) error {
 	return nil
 }
 
-func (a *archive) clone(ctx context.Context, _ int, system cluster.SystemID, report func(done, total int64)) error {
+func (a *archive) clone(ctx context.Context, _ int, system cluster.SystemID, _ cluster.LSN, report func(done, total int64)) error {
 	p, err := a.plan(ctx)
 	if err != nil {
 		return err
@@ -146,25 +147,35 @@ func (a *archive) clone(ctx context.Context, _ int, system cluster.SystemID, rep
 		if err := p.Extract(ctx, dir, place, func(done int64) { report(done, p.Base.Bytes) }); err != nil {
 			return err
 		}
-		return a.copy(ctx, dir, p.Base.Start.LSN, uint64(p.Base.End.LSN-p.Base.Start.LSN))
+		return a.copy(ctx, filepath.Join(dir, "pg_wal"), p.Base.Start.LSN, uint64(p.Base.End.LSN-p.Base.Start.LSN))
 	})
 }
 
-func (a *archive) supply(ctx context.Context, _ int, from cluster.LSN) (supply, error) {
-	if a.opt.Delay > 0 {
-		return supply{}, a.copyAll(ctx, from)
+func (a *archive) supply(ctx context.Context, _ int, from cluster.LSN, into *spool) (supply, error) {
+	return supply{flows: true}, a.download(ctx, from, maxReadAhead, into)
+}
+
+// download fills the spool with all that there is, or else pg_wal with about so many bytes.
+func (a *archive) download(ctx context.Context, from cluster.LSN, ahead uint64, into *spool) error {
+	if into == nil {
+		return a.copy(ctx, filepath.Join(a.opt.DataDir, "pg_wal"), from, ahead)
 	}
-	return supply{}, a.copy(ctx, a.opt.DataDir, from, maxReadAhead)
+	end, history := a.mirror.End()
+	if err := into.follow(end.Timeline, history); err != nil {
+		return err
+	}
+	err := a.copy(ctx, into.dir, into.snapshot().End, math.MaxUint64)
+	return errors.Join(err, into.advance(a.mirror.Copied()))
 }
 
-func (a *archive) copyAll(ctx context.Context, from cluster.LSN) error {
-	return a.copy(ctx, a.opt.DataDir, from, math.MaxUint64)
-}
-
-func (a *archive) copy(ctx context.Context, dataDir string, from cluster.LSN, ahead uint64) error {
-	err := a.mirror.Copy(ctx, filepath.Join(dataDir, "pg_wal"), from, ahead)
+func (a *archive) copy(ctx context.Context, dir string, from cluster.LSN, ahead uint64) error {
+	if dir != a.target {
+		a.mirror.Rewind()
+		a.target = dir
+	}
+	err := a.mirror.Copy(ctx, dir, from, ahead)
 	if errors.Is(err, backup.ErrWALGone) {
-		return fmt.Errorf("%w. This copy is kept, and falls behind: to begin with the newest base backup, give this node an empty volume", err)
+		return fmt.Errorf("%w. This copy is kept, and falls behind: to begin with the newest base backup, run pgquorum reinit", err)
 	}
 	return err
 }

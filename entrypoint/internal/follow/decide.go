@@ -5,6 +5,8 @@ package follow
 import (
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -16,7 +18,8 @@ import (
 type answer struct {
 	name string
 	pgremote.Identity
-	err error
+	err  error
+	idle bool // its WAL ends where it did at the last answer
 
 	asOf      time.Time // when a bucket's newest WAL was stored
 	successor string    // says where a bucket has later data
@@ -54,7 +57,7 @@ func choose(all []answer, system cluster.SystemID, present int) (int, error) {
 			problems = append(problems, a.err)
 		case system != 0 && a.System != system:
 			problems = append(problems, fmt.Errorf("%s has another database than the one that this node has copied (system identifier %d, not %d): "+
-				"correct PGQUORUM_FOLLOW, or give this node an empty volume", a.name, a.System, system))
+				"correct PGQUORUM_FOLLOW, or run pgquorum reinit --may-lose-commits", a.name, a.System, system))
 		case best < 0 || better(a, all[best], i == present, best == present):
 			best = i
 		}
@@ -66,13 +69,14 @@ func choose(all []answer, system cluster.SystemID, present int) (int, error) {
 }
 
 // better prefers the later timeline, since a former primary may still run. Then come a primary, the present server, and more
-// WAL.
+// WAL. An idle standby is left for one with more, such as the last primary of a demoted cluster.
 func better(a, b answer, aPresent, bPresent bool) bool {
 	switch {
 	case a.End.Timeline != b.End.Timeline:
 		return a.End.Timeline > b.End.Timeline
 	case a.Standby != b.Standby:
 		return b.Standby
+	case a.Standby && a.End != b.End && (aPresent && a.idle || bPresent && b.idle):
 	case aPresent || bPresent:
 		return aPresent
 	}
@@ -83,18 +87,50 @@ func better(a, b answer, aPresent, bPresent bool) bool {
 // was restored from a backup, and then this copy may be the only one.
 const maxAbandoned = 16 << 20
 
-// fit reports whether a copy has to be cloned again to follow a server, or why it must not follow it (PROTOCOL 23.4).
-func fit(own cluster.Position, a answer) (reclone bool, err error) {
-	const keep = ". This copy is kept: run pgquorum promote to use it, or give this node an empty volume"
-	switch kind, fork := cluster.CheckAttach(a.History, a.End.Timeline, a.End.LSN, own); {
-	case kind == cluster.FitPrefix:
-		return false, nil
-	case kind == cluster.FitAhead || own.Timeline > a.End.Timeline:
-		return false, fmt.Errorf("%s has less WAL (%s) than this node (%s)%s", a.name, a.End, own, keep)
-	case own.LSN > fork+maxAbandoned:
-		return false, fmt.Errorf("%s has abandoned %s of WAL that this node has replayed%s", a.name, progress.Size(int64(own.LSN-fork)), keep)
+// forkOf returns where two lineages part, or the highest LSN if they are the same.
+func forkOf(a cluster.Timeline, beforeA cluster.History, b cluster.Timeline, beforeB cluster.History) (fork cluster.LSN) {
+	x := append(slices.Clone(beforeA), cluster.HistoryEntry{Timeline: a, Switch: math.MaxUint64})
+	y := append(slices.Clone(beforeB), cluster.HistoryEntry{Timeline: b, Switch: math.MaxUint64})
+	for i := 0; i < min(len(x), len(y)) && x[i].Timeline == y[i].Timeline; i++ {
+		if fork = min(x[i].Switch, y[i].Switch); x[i].Switch != y[i].Switch {
+			break
+		}
 	}
-	return true, nil
+	return fork
+}
+
+// walEnd is where a copy's WAL ends.
+type walEnd struct {
+	cluster.Position
+	history cluster.History
+}
+
+// fork returns from where on a server has other WAL than the copy, or zero if one only has more.
+func (e walEnd) fork(a answer) cluster.LSN {
+	fork := forkOf(e.Timeline, e.history, a.End.Timeline, a.History)
+	if e.history == nil && e.Timeline > 1 { // a clone may lack the file
+		_, fork = cluster.CheckAttach(a.History, a.End.Timeline, math.MaxUint64, e.Position)
+	}
+	if e.LSN <= fork || a.Standby && a.End.LSN <= fork {
+		return 0
+	}
+	return fork
+}
+
+const keptAdvice = ". This copy is kept: run pgquorum promote to use it, or pgquorum reinit --may-lose-commits to replace it"
+
+// fit returns the fork to which a copy has to go back to follow a server, or why it must not follow it (PROTOCOL 23.4).
+// mayLose: an operator has given up whatever a primary lacks.
+func fit(own walEnd, a answer, mayLose bool) (fork cluster.LSN, err error) {
+	switch fork = own.fork(a); {
+	case fork != 0 && mayLose && !a.Standby:
+		return fork, nil
+	case own.Timeline > a.End.Timeline, fork == 0 && own.Timeline == a.End.Timeline && own.LSN > a.End.LSN:
+		return 0, fmt.Errorf("%s has less WAL (%s) than this node (%s)%s", a.name, a.End, own.Position, keptAdvice)
+	case fork != 0 && own.LSN > fork+maxAbandoned:
+		return 0, fmt.Errorf("%s has abandoned %s of WAL that this node has%s", a.name, progress.Size(int64(own.LSN-fork)), keptAdvice)
+	}
+	return fork, nil
 }
 
 // lag is how far replay is behind where the source was just before. lastCommit is zero if none was replayed since the start.
@@ -121,6 +157,7 @@ type promotion struct {
 	lastCommit time.Time        // the last that this node has replayed; zero: unknown
 	mayLose    bool
 	outrun     string // as recorded
+	demoted    bool   // and it has not followed a primary since, so a shutdown checkpoint is its own
 }
 
 // errIncomplete means that WAL may still be on its way.
@@ -134,11 +171,13 @@ func (p promotion) check() (loss string, err error) {
 	}
 	for _, a := range p.source {
 		switch {
+		case p.demoted && a.err != nil:
+			doubt = "the other site may have been promoted since this one was demoted: " + a.err.Error()
 		case errors.Is(a.err, pgremote.ErrDown), a.err == nil && a.System != p.system:
 		case a.err != nil:
 			doubt = "the source may still take writes: " + a.err.Error()
 		case !a.Standby && !p.isBucket:
-			return "", fmt.Errorf("%s still takes writes: shut it down cleanly (docs/guides/standby-cluster.md#promote)", a.name)
+			return "", fmt.Errorf("%s still takes writes: run pgquorum demote there, or shut it down cleanly (docs/guides/standby-cluster.md#promote)", a.name)
 		case a.End.Compare(p.end) > 0 && a.End.LSN > p.end.LSN:
 			doubt = fmt.Sprintf("%s has %s of WAL that this node lacks", a.name, progress.Size(int64(a.End.LSN-p.end.LSN)))
 		}
@@ -160,12 +199,16 @@ func (p promotion) check() (loss string, err error) {
 	return "", fmt.Errorf("%w: %s. %s --may-lose-commits gives up %s", errIncomplete, doubt, advice, loss)
 }
 
-// checkPeers returns why the nodes could not form a cluster after a promotion, which cannot be taken back.
+// checkPeers returns why the nodes could not form a cluster after a promotion, which cannot be taken back. The first offer
+// is this node's. Its WAL is checked apart, since its status lags behind a start of Postgres.
 func checkPeers(offers []cluster.Offer) error {
 	final := make([]cluster.Offer, len(offers))
 	for i, o := range offers {
 		if o.Follow != nil {
 			o.Waits, o.Follow = "", &cluster.FollowStatus{Promoted: true, End: cluster.Position{LSN: o.Follow.Replayed}}
+			if i == 0 {
+				o.Follow.End.LSN = max(o.Follow.End.LSN, 1)
+			}
 		}
 		final[i] = o
 	}

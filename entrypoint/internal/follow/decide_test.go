@@ -48,13 +48,14 @@ func TestChoose(t *testing.T) {
 		present int
 		want    string
 	}{
-		"the primary":                 {[]answer{standby(at(1, 100)), down, primary(at(1, 90))}, 0, "=2."},
-		"not a former primary":        {[]answer{primary(at(1, 200)), standby(at(2, 100))}, 0, "=1."},
-		"the present standby":         {[]answer{standby(at(1, 100)), standby(at(1, 90))}, 1, "=1."},
-		"else the one with most WAL":  {[]answer{down, standby(at(1, 90)), standby(at(1, 100))}, 0, "=2."},
-		"never another system":        {[]answer{stranger, standby(at(1, 1))}, -1, "=1."},
-		"which is reported if alone":  {[]answer{stranger}, -1, "other has another database"},
-		"and so is a vanished source": {[]answer{down}, 0, "does not answer"},
+		"the primary":                   {[]answer{standby(at(1, 100)), down, primary(at(1, 90))}, 0, "=2."},
+		"not a former primary":          {[]answer{primary(at(1, 200)), standby(at(2, 100))}, 0, "=1."},
+		"the present standby":           {[]answer{standby(at(1, 100)), standby(at(1, 90))}, 1, "=1."},
+		"unless it has no more to give": {[]answer{standby(at(1, 100)), {Identity: standby(at(1, 90)).Identity, idle: true}}, 1, "=0."},
+		"else the one with most WAL":    {[]answer{down, standby(at(1, 90)), standby(at(1, 100))}, 0, "=2."},
+		"never another system":          {[]answer{stranger, standby(at(1, 1))}, -1, "=1."},
+		"which is reported if alone":    {[]answer{stranger}, -1, "other has another database"},
+		"and so is a vanished source":   {[]answer{down}, 0, "does not answer"},
 	} {
 		if got := outcome(choose(c.all, 7, c.present)); !strings.Contains(got, c.want) {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
@@ -69,7 +70,8 @@ func TestFit(t *testing.T) {
 		at(1, 500): "=false.", at(3, 1<<30): "=false.", at(1, 501): "=true.", at(2, 600): "=true.", at(1, 500+maxAbandoned): "=true.",
 		at(1, 501+maxAbandoned): "has abandoned 16 MB", at(3, 1<<30+1): "has less WAL", at(4, 600): "has less WAL",
 	} {
-		if got := outcome(fit(own, source)); !strings.Contains(got, want) {
+		fork, err := fit(walEnd{Position: own}, source, false)
+		if got := outcome(fork != 0, err); !strings.Contains(got, want) {
 			t.Errorf("%s: %s, want %s", own, got, want)
 		}
 	}
@@ -104,6 +106,8 @@ func TestPromotion(t *testing.T) {
 		careful, forced string
 	}{
 		"a clean shutdown":         {promotion{source: []answer{down, standby(at(1, 100))}, shutdown: true}, fine, fine},
+		"a demotion taken back":    {promotion{source: []answer{standby(at(1, 100))}, shutdown: true, demoted: true}, fine, fine},
+		"its own shutdown":         {promotion{source: []answer{down, standby(at(1, 100))}, shutdown: true, demoted: true}, "may have been promoted", loses},
 		"a crash":                  {promotion{source: []answer{down}}, "not received a clean shutdown", loses},
 		"a primary":                {promotion{source: []answer{down, primary(at(2, 100))}, shutdown: true}, "still takes writes", "still takes writes"},
 		"a standby with more":      {promotion{source: []answer{standby(at(1, 4196))}, shutdown: true}, "old has 4 kB of WAL", loses},
@@ -125,7 +129,11 @@ func TestPromotion(t *testing.T) {
 // TestCheckPeers: what would keep the cluster from forming is found while the promotion can still be refused.
 func TestCheckPeers(t *testing.T) {
 	for want, change := range map[string]func([]cluster.Offer) []cluster.Offer{
-		"=true.":                   func(o []cluster.Offer) []cluster.Offer { return o },
+		"=true.": func(o []cluster.Offer) []cluster.Offer { return o },
+		"=true": func(o []cluster.Offer) []cluster.Offer { // Postgres has just started
+			o[0].Follow.Replayed, o[1].Follow.Replayed = 0, 0
+			return o
+		},
 		"b: every node must run":   func(o []cluster.Offer) []cluster.Offer { return o[:1] },
 		"PGQUORUM_DURABILITY":      func(o []cluster.Offer) []cluster.Offer { o[1].Settings.Mode = cluster.ModeAsync; return o },
 		"followed different serve": func(o []cluster.Offer) []cluster.Offer { o[1].System = 8; return o },

@@ -10,8 +10,10 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
@@ -19,6 +21,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgremote"
 	"github.com/pgquorum/pgquorum/internal/progress"
 	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 const (
@@ -30,6 +33,8 @@ const (
 	maxRetained = 1 << 30
 	// streamPatience is how long the WAL receiver may be absent, although the source answers, before that is reported.
 	streamPatience = 10 * time.Second
+	// startPatience is how long a step waits for Postgres, which may need the WAL that the next steps bring.
+	startPatience = 30 * time.Second
 )
 
 // Options configure a Follower.
@@ -37,6 +42,7 @@ type Options struct {
 	Address     string // PGQUORUM_FOLLOW; it may be empty on a volume that has followed
 	Credentials bucket.Credentials
 	Delay       time.Duration
+	NoRewind    bool
 	Slot        string // unique to this node of this cluster
 	Postgres    *pgctl.Postgres
 	DataDir     string
@@ -61,6 +67,10 @@ type Follower struct {
 	caughtUp  time.Time // when replay last had all of the source's WAL
 	streamed  time.Time // when it last streamed, or could not be expected to
 
+	reinit *reinit // nil: none is requested
+
+	spool atomic.Pointer[spool] // nil: no WAL is held back
+
 	mu     sync.Mutex
 	record record
 	status cluster.FollowStatus
@@ -79,7 +89,7 @@ func Open(opt Options) (*Follower, error) {
 		return nil, err
 	}
 	opt.Slot = cmp.Or(r.Slot, opt.Slot)
-	f := &Follower{opt: opt, turn: make(chan struct{}, 1), source: unset{}, config: importer{opt: opt}, chosen: -1, record: r}
+	f := &Follower{opt: opt, turn: make(chan struct{}, 1), source: unset{}, config: importer{opt: opt, cluster: openConfig(opt)}, chosen: -1, record: r}
 	if opt.Address != "" {
 		if f.source, err = openSource(opt, r.Line); err != nil {
 			return nil, fmt.Errorf("PGQUORUM_FOLLOW %w", err)
@@ -94,11 +104,15 @@ func (f *Follower) Status() (cluster.FollowStatus, cluster.SystemID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := f.status
+	f.config.cluster.describe(&s)
 	if f.record.Promoted {
 		s.Promoted, s.State, s.Trouble = true, cluster.FollowPromoting, ""
 	}
 	return s, f.record.System
 }
+
+// Config is the configuration of the standby cluster.
+func (f *Follower) Config() *Config { return f.config.cluster }
 
 // Begun reports whether the data directory may hold a copy of a source.
 func (f *Follower) Begun() bool { r := f.recorded(); return r.System != 0 || r.Promoted }
@@ -129,6 +143,9 @@ func kindOf(text string) string {
 // Run follows the source until ctx ends, and leaves Postgres running. A node makes its first clone only once mayBegin
 // reports that no peer belongs to a cluster (PROTOCOL 23.1).
 func (f *Follower) Run(ctx context.Context, mayBegin func() error) {
+	var syncing sync.WaitGroup
+	defer syncing.Wait()
+	syncing.Go(func() { f.config.cluster.run(ctx) })
 	for ctx.Err() == nil {
 		f.turn <- struct{}{}
 		s := cluster.FollowStatus{State: cluster.FollowWaiting, Source: f.source.String()}
@@ -138,7 +155,7 @@ func (f *Follower) Run(ctx context.Context, mayBegin func() error) {
 		}
 		if err != nil {
 			s.Note = err.Error()
-		} else if err := f.step(ctx, &s); err != nil {
+		} else if err := errors.Join(f.stepReinit(ctx, &s), f.step(ctx, &s)); err != nil {
 			s.Trouble = strings.ReplaceAll(err.Error(), "\n", "; ")
 		}
 		if ctx.Err() == nil {
@@ -152,47 +169,96 @@ func (f *Follower) Run(ctx context.Context, mayBegin func() error) {
 	}
 }
 
+// inspect describes the data directory, after it has completed a demotion or a reinit.
+func (f *Follower) inspect(ctx context.Context) (pgctl.Disk, error) {
+	if err := f.becomeStandby(ctx); err != nil {
+		return pgctl.Disk{}, err
+	}
+	disk, err := f.opt.Postgres.Disk(ctx)
+	if r := f.recorded(); err == nil && r.Next != 0 && r.Next == disk.Control.SystemID {
+		err = f.update(func(r *record) { r.System, r.Next = r.Next, 0 })
+	}
+	return disk, err
+}
+
 // step does what is due, and describes the result in s.
 func (f *Follower) step(ctx context.Context, s *cluster.FollowStatus) error {
-	disk, err := f.opt.Postgres.Disk(ctx)
-	if err != nil {
-		return err
-	}
+	disk, err := f.inspect(ctx)
+	r := f.recorded()
 	switch {
+	case err != nil:
+		return err
 	case disk.Kind == pgctl.Empty || disk.Kind == pgctl.Interrupted && f.Begun():
-		return f.withBackoff(func() error { return f.clone(ctx, s) })
-	case disk.Kind != pgctl.Present || !f.Begun() || disk.Control.SystemID != f.recorded().System || !disk.Standby:
+		return f.withBackoff(func() error { return f.clone(ctx, s, f.source, r.System, 0) })
+	case disk.Kind != pgctl.Present || !f.Begun() || disk.Control.SystemID != r.System || !disk.Standby:
 		return fmt.Errorf("%s holds something else than a standby of the source, and is left as it is: PGQUORUM_FOLLOW needs an empty volume", f.opt.DataDir)
 	}
 	s.State = cluster.FollowStarting
-	if err := f.config.afterClone(); err != nil {
+	if err := f.config.prepare(r.Demoted != nil); err != nil {
 		return err
 	}
-	// The control file lags behind replay, but alone tells on which timeline that is.
-	own := cluster.Position{Timeline: disk.Control.Timeline(), LSN: max(disk.Control.MinRecoveryPoint, disk.Control.Checkpoint)}
+	unreleased := f.releaseWAL(disk.Control, f.opt.Delay)
+	return errors.Join(unreleased, f.follow(ctx, s, disk.Control))
+}
+
+// follow is the step of a node that has a copy.
+func (f *Follower) follow(ctx context.Context, s *cluster.FollowStatus, c wal.Control) error {
 	before, _ := f.observe(ctx) // zero while Postgres is down
-	a, given, trouble := f.attach(ctx, s, own, cmp.Or(before.Replay, disk.Control.Redo))
+	a, given, trouble := f.attach(ctx, s, c, cmp.Or(before.Replay, c.Redo))
 	if errors.Is(trouble, errRecloned) {
 		return f.failure
 	}
-	if trouble == nil {
+	if trouble != nil {
+		f.config.due = time.Time{} // a source that comes back may have been demoted
+	} else if f.takesConfig(a) {
 		f.config.refresh(ctx, f.source, f.chosen, false)
 	}
-	if before.Paused && !maps.Equal(disk.Control.Limits, f.limits) { // PROTOCOL 12.3
+	if before.Paused && !maps.Equal(c.Limits, f.limits) { // PROTOCOL 12.3
 		f.opt.Log.Info("restarting Postgres: the source has raised a limit such as max_connections")
 		return f.stopPostgres(ctx)
 	}
-	if !f.opt.Postgres.Running() {
-		f.limits, f.collation = disk.Control.Limits, collationCheck{}
-	}
-	if err := f.runPostgres(ctx, s); err != nil {
+	if err := f.runPostgres(ctx, s, c); err != nil {
 		return errors.Join(trouble, err)
 	}
-	if trouble == nil && before.Starved && a.End.Timeline != own.Timeline { // replay may have passed the fork
+	if trouble == nil && before.Starved && a.End.Timeline != c.Timeline() { // replay may have passed the fork
 		_ = f.opt.Postgres.Checkpoint(ctx) // it updates the control file, or is tried again
 	}
 	trouble = cmp.Or(trouble, f.describe(ctx, s, a, given, trouble == nil))
-	return errors.Join(cmp.Or(trouble, f.config.failure), f.checkCopy(ctx, s))
+	return errors.Join(cmp.Or(trouble, f.config.failure), f.completeDemotion(ctx, *s, a), f.checkCopy(ctx, s))
+}
+
+// takesConfig is false while two sites follow each other, and the other one has only an older copy of this one's.
+func (f *Follower) takesConfig(a answer) bool { return !a.Standby || !f.Demoted() }
+
+// releaseWAL gives Postgres the WAL that has waited for the delay, and what it needs to be consistent.
+func (f *Follower) releaseWAL(c wal.Control, delay time.Duration) (err error) {
+	held := f.spool.Load()
+	if held == nil {
+		if held, err = openSpool(f.opt.DataDir, c.WALSegmentSize, delay); err != nil || held.snapshot().End == 0 {
+			return err
+		}
+	}
+	if delay == 0 {
+		f.spool.Store(nil)
+		return held.drain()
+	}
+	f.spool.Store(held)
+	return held.release(max(held.snapshot().due(time.Now().Add(-delay)), c.MinRecoveryPoint))
+}
+
+// beginDelay creates the spool. A demoted node first catches up, because it may have to be rewound.
+func (f *Follower) beginDelay(ctx context.Context, c wal.Control, a answer, from cluster.LSN) error {
+	if f.opt.Delay == 0 || f.spool.Load() != nil || f.Demoted() {
+		return nil
+	}
+	held, err := openSpool(f.opt.DataDir, c.WALSegmentSize, f.opt.Delay)
+	if err == nil {
+		err = held.begin(min(a.End.LSN, max(from, f.opt.Postgres.Position(ctx).Position.LSN)), a)
+	}
+	if err == nil {
+		f.spool.Store(held)
+	}
+	return err
 }
 
 // checkCopy returns why clients cannot rely on this node's data, and corrects its state.
@@ -200,7 +266,7 @@ func (f *Follower) checkCopy(ctx context.Context, s *cluster.FollowStatus) error
 	if !s.Reads() {
 		return nil
 	}
-	if err := f.collation.run(ctx, f.config.copy()); err != nil {
+	if err := f.collation.admit(ctx, f.config.copy()); err != nil {
 		s.State = cluster.FollowStarting
 		return err
 	}
@@ -219,10 +285,43 @@ func (f *Follower) observe(ctx context.Context) (pgctl.Status, error) {
 
 var errRecloned = errors.New("the data was replaced")
 
+// walEnd is the control file's position. That lags behind replay, but alone tells on which timeline that is. The WAL of a
+// demoted node is read instead, since it did not come from the source.
+func (f *Follower) walEnd(ctx context.Context, c wal.Control) (own walEnd) {
+	own.Position = cluster.Position{Timeline: c.Timeline(), LSN: max(c.MinRecoveryPoint, c.Checkpoint)}
+	if f.Demoted() {
+		if at := f.opt.Postgres.Position(ctx); at.Known {
+			own.Position = at.Position
+		}
+	}
+	own.history, _ = wal.ReadHistory(filepath.Join(f.opt.DataDir, "pg_wal"), own.Timeline) // see fork
+	return own
+}
+
+// fit also protects delayed WAL. If a failover has abandoned a little of that, it is just never released.
+func (f *Follower) fit(own walEnd, a answer) (fork cluster.LSN, err error) {
+	if held := f.spool.Load(); held != nil {
+		if at, history := held.snapshot().position(); at.Timeline != a.End.Timeline {
+			if _, err := fit(walEnd{at, history}, a, false); err != nil {
+				return 0, err
+			}
+		}
+	}
+	if _, isBucket := f.source.(*archive); isBucket && a.End.Timeline == own.Timeline {
+		own.LSN = min(own.LSN, a.End.LSN) // its end is only estimated
+	}
+	was := f.recorded().Demoted
+	if was != nil && a.Standby && (own.fork(a) != 0 || own.Compare(a.End) > 0) {
+		return 0, fmt.Errorf("%s lacks some WAL of this demoted node: if that lasts, see pgquorum status there", a.name)
+	}
+	return fit(own, a, was != nil && was.MayLose)
+}
+
 // attach chooses the server to follow, and arranges for its WAL.
-func (f *Follower) attach(ctx context.Context, s *cluster.FollowStatus, own cluster.Position, from cluster.LSN) (a answer, given supply, err error) {
+func (f *Follower) attach(ctx context.Context, s *cluster.FollowStatus, c wal.Control, from cluster.LSN) (a answer, given supply, err error) {
+	own := f.walEnd(ctx, c)
 	answers, r := f.source.ask(ctx, false), f.recorded()
-	if how := outrun(answers, r.System, own, r.Outrun); how != r.Outrun {
+	if how := outrun(answers, r.System, own.Position, r.Outrun); how != r.Outrun {
 		if err := f.update(func(r *record) { r.Outrun = how }); err != nil {
 			return a, given, err
 		}
@@ -232,35 +331,54 @@ func (f *Follower) attach(ctx context.Context, s *cluster.FollowStatus, own clus
 		return a, given, err
 	}
 	a, f.chosen, s.Source = answers[i], i, answers[i].name
-	if _, isBucket := f.source.(*archive); isBucket && a.End.Timeline == own.Timeline {
-		own.LSN = min(own.LSN, a.End.LSN) // its end is only estimated
-	}
-	switch reclone, err := fit(own, a); {
+	switch fork, err := f.fit(own, a); {
 	case err != nil:
 		return a, given, err
-	case reclone:
-		f.opt.Log.Warn("cloning again: a failover of the source has abandoned WAL that this node has replayed", "from", a.name)
-		_ = f.withBackoff(func() error { return f.clone(ctx, s) })
+	case fork != 0:
+		_ = f.withBackoff(func() error { return f.rejoin(ctx, s, a, fork) })
 		return a, given, errRecloned
 	}
-	if given, err = f.source.supply(ctx, i, from); err == nil {
-		f.following = given.Following
+	if err := cmp.Or(f.recordSlot(), f.beginDelay(ctx, c, a, from)); err != nil {
+		return a, given, err
+	}
+	if given, err = f.source.supply(ctx, i, from, f.spool.Load()); err != nil {
+		return a, given, err
+	}
+	if f.following = given.Following; given.ConnInfo != "" && a.End.Timeline != own.Timeline {
+		// The WAL receiver would ask for the history of every number on the way, which a clone lacks.
+		err = wal.WriteLineage(filepath.Join(f.opt.DataDir, "pg_wal"), a.End.Timeline, a.History)
 	}
 	return a, given, err
 }
 
+// recordSlot comes before the slot is created.
+func (f *Follower) recordSlot() error {
+	if _, isServer := f.source.(*servers); !isServer || f.recorded().Slot != "" {
+		return nil
+	}
+	return f.update(func(r *record) { r.Slot = f.opt.Slot })
+}
+
 // runPostgres starts Postgres if it is down, and points it at the chosen server.
-func (f *Follower) runPostgres(ctx context.Context, s *cluster.FollowStatus) error {
+func (f *Follower) runPostgres(ctx context.Context, s *cluster.FollowStatus, c wal.Control) error {
 	pg := f.opt.Postgres
-	f.following.Delay = f.opt.Delay
 	if pg.Running() {
 		return pg.Follow(f.following)
 	}
 	f.drainExits()
+	f.limits, f.collation = c.Limits, collationCheck{}
+	if f.Demoted() { // it has served this data until now, and the other site's promotion waits for it
+		f.collation.due = time.Now().Add(time.Minute)
+	}
 	return f.withBackoff(func() error {
 		f.publish(*s)
 		f.streamed = time.Now()
-		return pg.StartFollowing(ctx, f.following)
+		limited, cancel := context.WithTimeout(ctx, startPatience)
+		defer cancel()
+		if err := f.config.copy().Start(limited, f.following); limited.Err() == nil || !pg.Running() {
+			return err
+		}
+		return nil
 	})
 }
 
@@ -297,10 +415,10 @@ func (f *Follower) withBackoff(work func() error) error {
 type obstacle struct{ error }
 
 // clone checks the source and copies it. Data that it replaces is kept (PROTOCOL 8.5).
-func (f *Follower) clone(ctx context.Context, s *cluster.FollowStatus) error {
-	answers := f.source.ask(ctx, false)
-	i, err := choose(answers, f.recorded().System, f.chosen)
-	if all, ok := f.source.(*servers); ok && errors.Is(err, pgremote.ErrNoSender) {
+func (f *Follower) clone(ctx context.Context, s *cluster.FollowStatus, from source, system cluster.SystemID, fork cluster.LSN) error {
+	answers := from.ask(ctx, false)
+	i, err := choose(answers, system, f.chosen)
+	if all, ok := from.(*servers); ok && errors.Is(err, pgremote.ErrNoSender) {
 		_, cause := all.survey(ctx, all.hosts[0].Host)
 		err = cmp.Or(cause, err)
 	}
@@ -308,37 +426,47 @@ func (f *Follower) clone(ctx context.Context, s *cluster.FollowStatus) error {
 		return obstacle{err}
 	}
 	f.chosen, s.State, s.Source, s.Note = i, cluster.FollowWaiting, answers[i].name, ""
-	if err := f.source.check(ctx, i); err != nil {
+	if err := from.check(ctx, i); err != nil {
 		return obstacle{err}
 	}
-	if err := f.begin(answers[i]); err != nil {
+	if err := f.begin(from, answers[i]); err != nil {
 		return err
 	}
 	if err := f.stopPostgres(ctx); err != nil {
 		return err
 	}
-	if err := f.config.beforeClone(ctx, f.source, i); err != nil {
+	if err := f.config.beforeClone(ctx, from, i); err != nil {
 		return obstacle{err}
 	}
 	cloning := cluster.FollowStatus{State: cluster.FollowCloning, Source: s.Source}
 	f.publish(cloning)
 	count := progress.Report(time.Now, func(note string) { cloning.Note = note; f.publish(cloning) }, f.opt.Log).Begin("copying")
-	if err := f.source.clone(ctx, i, answers[i].System, count); err != nil {
+	if err := from.clone(ctx, i, answers[i].System, fork, count); err != nil {
 		return err
 	}
-	s.State = cluster.FollowStarting
-	return nil
+	s.State, f.following = cluster.FollowStarting, pgctl.Following{}
+	f.spool.Store(nil)
+	return f.update(func(r *record) { r.Line, r.Outrun = lineOf(from), "" })
 }
 
 // begin records the source before anything is created there or here.
-func (f *Follower) begin(a answer) error {
-	if backups, isBucket := f.source.(*archive); isBucket {
-		f.opt.Log.Info("restoring the newest base backup", "from", a.name, "cluster", backups.line)
-		return f.update(func(r *record) { r.System, r.Line = a.System, backups.line })
+func (f *Follower) begin(from source, a answer) error {
+	if line := lineOf(from); line != "" {
+		f.opt.Log.Info("restoring the newest base backup", "from", a.name, "cluster", line)
+	} else {
+		f.opt.Log.Info("cloning the source; the only thing created there is a replication slot, which retains WAL while this node is down",
+			"from", a.name, "slot", f.opt.Slot)
 	}
-	f.opt.Log.Info("cloning the source; the only thing created there is a replication slot, which retains WAL while this node is down",
-		"from", a.name, "slot", f.opt.Slot)
-	return f.update(func(r *record) { r.System, r.Slot = a.System, f.opt.Slot })
+	return cmp.Or(f.update(func(r *record) {
+		r.System, r.Next, r.Line = cmp.Or(r.System, a.System), a.System, cmp.Or(r.Line, lineOf(from))
+	}), f.recordSlot())
+}
+
+func lineOf(from source) string {
+	if backups, isBucket := from.(*archive); isBucket {
+		return backups.line
+	}
+	return ""
 }
 
 // describe fills in the status of a running Postgres, and returns what is wrong with it. attached means that a and given are
@@ -351,6 +479,10 @@ func (f *Follower) describe(ctx context.Context, s *cluster.FollowStatus, a answ
 	}
 	now := time.Now()
 	s.State, s.Replayed, s.Received = cluster.FollowDetached, o.Replay, max(o.Replay, o.Receive)
+	held := f.spool.Load()
+	if held != nil {
+		s.Received = max(s.Received, held.snapshot().End)
+	}
 	if !attached {
 		f.streamed = now
 		return nil
@@ -367,13 +499,13 @@ func (f *Follower) describe(ctx context.Context, s *cluster.FollowStatus, a answ
 	if from := given.oldest.From; from != 0 && from < a.End.LSN {
 		s.Retained = uint64(a.End.LSN - from)
 	}
-	if o.Receiver.State == "streaming" || given.ConnInfo == "" {
+	if o.Receiver.State == "streaming" || given.flows {
 		s.State, f.streamed = cluster.FollowStreaming, now
 		err = f.opt.Postgres.ConfirmStreaming()
 	}
 	switch {
-	case now.Sub(f.streamed) > streamPatience && o.Starved:
-		return f.whyNoStream(ctx, a, s.Received)
+	case now.Sub(f.streamed) > streamPatience && (o.Starved || held != nil):
+		return f.whyNoStream(ctx, a, s.Received, given.failure)
 	case s.Retained > maxRetained:
 		return fmt.Errorf("the replication slot %s holds %s of WAL on %s, whose disk may fill: "+
 			"let its node catch up, or drop the slot there", given.oldest.Name, progress.Size(int64(s.Retained)), a.name)
@@ -382,10 +514,16 @@ func (f *Follower) describe(ctx context.Context, s *cluster.FollowStatus, a answ
 }
 
 // whyNoStream explains why Postgres gets no WAL from a server that answers.
-func (f *Follower) whyNoStream(ctx context.Context, a answer, needs cluster.LSN) error {
+func (f *Follower) whyNoStream(ctx context.Context, a answer, needs cluster.LSN, cause error) error {
 	if all, ok := f.source.(*servers); ok && all.hasRemoved(ctx, f.chosen, needs) {
+		if f.Demoted() && !a.Standby && f.reinit == nil {
+			f.reinit = &reinit{from: all, system: a.System}
+		}
 		return fmt.Errorf("%s has removed the WAL from %s on, which this node needs. This copy is kept, and falls behind: "+
-			"to clone the source again, give this node an empty volume", a.name, needs)
+			"to clone the source again, run pgquorum reinit", a.name, needs)
+	}
+	if cause != nil {
+		return fmt.Errorf("%s answers, but its WAL does not arrive: %w", a.name, cause)
 	}
 	return fmt.Errorf("%s answers, but sends no WAL: this node's log has the error of the WAL receiver", a.name)
 }
@@ -404,12 +542,6 @@ func (f *Follower) stopPostgres(ctx context.Context) error {
 func (f *Follower) Stop(ctx context.Context) error {
 	f.turn <- struct{}{}
 	defer func() { <-f.turn }()
-	// Any node may become the founder. A server is down by now.
-	if _, isBucket := f.source.(*archive); isBucket && f.recorded().Promoted && f.chosen >= 0 && f.opt.Postgres.Running() {
-		if f.config.refresh(ctx, f.source, f.chosen, true); f.config.failure != nil {
-			f.opt.Log.Warn("standby cluster", "trouble", f.config.failure.Error())
-		}
-	}
 	f.source.close()
 	return errors.Join(f.stopPostgres(ctx), f.opt.Postgres.ForgetSource())
 }

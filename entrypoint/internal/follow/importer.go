@@ -5,6 +5,7 @@ package follow
 import (
 	"bytes"
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,14 +17,13 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/pgremote"
 	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 
-// Files in the state directory.
-const (
-	importedFile = "follow-config.json"
-	storeFile    = "follow-store.json"
-)
+// importedFile is in the state directory.
+const importedFile = "follow-config.json"
 
 const (
 	configInterval = 10 * time.Second
@@ -33,12 +33,14 @@ const (
 // imported is the content of importedFile: the source's configuration when it was last applied.
 type imported struct {
 	sourceConfig
-	Cloned bool `json:"cloned,omitempty"` // nothing has been applied to this clone yet, and it must not start
+	Cloned bool                 `json:"cloned,omitempty"` // nothing has been applied to this clone yet, and it must not start
+	Base   cluster.ConfigValues `json:"base,omitempty"`   // the files as the source alone would have them
 }
 
 // importer keeps this node's configuration files and its copy of the key-value store like the source's (PROTOCOL 23.8).
 type importer struct {
 	opt     Options
+	cluster *Config
 	due     time.Time
 	failure error // of the last refresh
 }
@@ -58,11 +60,10 @@ func (im *importer) save(now imported) error {
 	if err != nil {
 		return err
 	}
-	return im.write(importedFile, text)
+	return writeIfChanged(filepath.Join(im.opt.StateDir, importedFile), text)
 }
 
-func (im *importer) write(name string, text []byte) error {
-	path := filepath.Join(im.opt.StateDir, name)
+func writeIfChanged(path string, text []byte) error {
 	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, text) {
 		return nil
 	}
@@ -71,14 +72,39 @@ func (im *importer) write(name string, text []byte) error {
 
 // beforeClone stores the configuration for the clone's first start, by when the source may be gone.
 func (im *importer) beforeClone(ctx context.Context, from source, i int) error {
+	im.due = time.Time{}
+	if _, err := os.Lstat(filepath.Join(im.opt.DataDir, datadir.ConfigRecordFile)); err == nil && im.load().Base != nil { // the files stay
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, configTimeout)
 	defer cancel()
 	c, err := from.config(ctx, i, true)
 	if err != nil {
 		return fmt.Errorf("read the source's configuration: %w", err)
 	}
-	im.due = time.Time{}
-	return im.save(imported{c, true})
+	im.cluster.setBase(nil)
+	return im.save(imported{sourceConfig: c, Cloned: true})
+}
+
+// prepare makes the files of a copy the base of the configuration, unless there is one.
+func (im *importer) prepare(wasMember bool) (err error) {
+	if err := im.afterClone(); err != nil {
+		return err
+	}
+	last := im.load()
+	if last.Base == nil {
+		if last.Base, err = im.copy().Values(); err != nil {
+			return err
+		}
+		if wasMember && last.Values == nil {
+			last.Values = handedOver(last.Base)
+		}
+		if err := im.save(last); err != nil {
+			return err
+		}
+	}
+	im.cluster.setBase(last.Base)
+	return nil
 }
 
 // afterClone applies that configuration, unless that is done. Postgres has not run on the clone.
@@ -115,6 +141,7 @@ func (im *importer) refresh(ctx context.Context, from source, i int, fresh bool)
 	c, err := from.config(ctx, i, fresh)
 	if err == nil {
 		err = im.apply(c)
+		im.cluster.sync(ctx)
 	}
 	if im.due, im.failure = time.Now().Add(configInterval), nil; err != nil {
 		im.failure = fmt.Errorf("the source's settings and rules do not follow: %w", err)
@@ -122,20 +149,25 @@ func (im *importer) refresh(ctx context.Context, from source, i int, fresh bool)
 }
 
 func (im *importer) apply(c sourceConfig) error {
-	before := im.load().Values
-	c = c.keeping(before)
-	if changed := before.EditsTo(c.Values); len(changed) > 0 {
-		if err := im.copy().Import(func(found cluster.ConfigValues) cluster.ConfigEdits { return c.edits(before, found) }); err != nil {
-			return err
-		}
+	last := im.load()
+	if last.Base == nil {
+		return errors.New("this node has no copy yet")
+	}
+	c = c.keeping(last.Values)
+	if changed := last.Values.EditsTo(c.Values); len(changed) > 0 {
+		last.Base = last.Base.With(c.edits(last.Values, last.Base))
 		im.opt.Log.Info("took over a change of the source's configuration", "of", changed.Names())
 	}
 	if c.store != nil {
-		if err := im.write(storeFile, c.store); err != nil {
+		if err := PublishStore(im.opt.DataDir, c.store); err != nil {
 			return err
 		}
 	}
-	return im.save(imported{sourceConfig: c})
+	if err := im.save(imported{sourceConfig: c, Base: last.Base}); err != nil {
+		return err
+	}
+	im.cluster.setBase(last.Base)
+	return nil
 }
 
 // unusable returns why clients could not use this node after a promotion.
@@ -155,10 +187,23 @@ func (im *importer) differences() []string {
 	return append(last.differences(im.copy().Config()), last.Gaps...)
 }
 
-// MoveStore hands the source's key-value store to the founder, as a restore does.
-func (f *Follower) MoveStore(to string) error {
-	if err := durable.Rename(filepath.Join(f.opt.StateDir, storeFile), to); !errors.Is(err, fs.ErrNotExist) {
+// PublishStore keeps a copy of the key-value store where standby clusters read it. nil removes it.
+func PublishStore(dataDir string, text []byte) error {
+	path := filepath.Join(dataDir, pgremote.StoreFile)
+	if text == nil {
+		return durable.Remove(path)
+	}
+	return writeIfChanged(path, base64.StdEncoding.AppendEncode(nil, text))
+}
+
+// CopyStore hands the source's key-value store to the founder, as a restore does.
+func (f *Follower) CopyStore(to string) error {
+	text, err := os.ReadFile(filepath.Join(f.opt.DataDir, pgremote.StoreFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
 		return err
 	}
-	return nil
+	text, _ = base64.StdEncoding.AppendDecode(nil, text) // the restore reports a damaged one, which must not stop a promotion
+	return durable.WriteFile(to, text)
 }

@@ -23,6 +23,21 @@ const (
 type collationCheck struct {
 	due      time.Time // zero: this run of Postgres is unchecked
 	mismatch error
+	open     bool // the gate
+}
+
+// admit opens the gate while the collations match, and returns why it is closed.
+func (c *collationCheck) admit(ctx context.Context, of pgctl.SourceCopy) error {
+	why := c.run(ctx, of)
+	if open := why == nil; open != c.open {
+		ctx, cancel := context.WithTimeout(ctx, compareTimeout)
+		defer cancel()
+		if err := of.Admit(ctx, open); err != nil {
+			return errors.Join(why, err)
+		}
+		c.open = open
+	}
+	return why
 }
 
 func (c *collationCheck) run(ctx context.Context, of pgctl.SourceCopy) error {
@@ -42,7 +57,9 @@ func (c *collationCheck) run(ctx context.Context, of pgctl.SourceCopy) error {
 	default:
 		c.mismatch = nil
 	}
-	c.due = time.Now().Add(compareInterval)
+	if c.due = time.Now().Add(compareInterval); c.mismatch != nil { // replay may bring the correction
+		c.due = time.Now().Add(configInterval)
+	}
 	return c.mismatch
 }
 
@@ -51,20 +68,20 @@ func (f *Follower) Preview(ctx context.Context, offers []cluster.Offer) (string,
 	if s, _ := f.Status(); s.Replayed == 0 {
 		return "", errors.New("this node has no running copy of the source yet: see pgquorum status")
 	}
-	select {
-	case f.turn <- struct{}{}:
-		defer func() { <-f.turn }()
-	case <-ctx.Done():
-		return "", ctx.Err()
+	release, err := f.takeTurn(ctx)
+	if err != nil {
+		return "", err
 	}
+	defer release()
 	var all []string
 	list := func(topic string, texts ...string) {
 		for _, text := range texts {
 			all = append(all, topic+": "+strings.ReplaceAll(text, "\n", "; "))
 		}
 	}
-	i, err := choose(f.source.ask(ctx, true), f.recorded().System, f.chosen)
-	if err == nil {
+	answers := f.source.ask(ctx, true)
+	i, err := choose(answers, f.recorded().System, f.chosen)
+	if err == nil && f.takesConfig(answers[i]) {
 		f.config.refresh(ctx, f.source, i, true)
 		err = f.config.failure
 	}

@@ -3,9 +3,12 @@
 package follow
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,7 +31,7 @@ func (f *Follower) Promote(ctx context.Context, offers []cluster.Offer, mayLose 
 	switch s, _ := f.Status(); {
 	case s.Promoted:
 		return "", nil
-	case !f.Begun() || s.State == cluster.FollowCloning:
+	case !f.Begun() || s.State == cluster.FollowCloning || s.State == cluster.FollowRewinding:
 		return "", errors.New("this node has no copy of the source yet: see pgquorum status")
 	}
 	if err := checkPeers(offers); err != nil {
@@ -39,12 +42,11 @@ func (f *Follower) Promote(ctx context.Context, offers []cluster.Offer, mayLose 
 		from = newServers(f.opt, all.url)
 		defer from.close()
 	} else {
-		select {
-		case f.turn <- struct{}{}:
-			defer func() { <-f.turn }()
-		case <-ctx.Done():
-			return "", ctx.Err()
+		release, err := f.takeTurn(ctx)
+		if err != nil {
+			return "", err
 		}
+		defer release()
 	}
 	loss, err := f.checkSource(ctx, from, mayLose)
 	for limit := time.Now().Add(lastWALWait); errors.Is(err, errIncomplete) && time.Now().Before(limit); loss, err = f.checkSource(ctx, from, mayLose) {
@@ -57,20 +59,22 @@ func (f *Follower) Promote(ctx context.Context, offers []cluster.Offer, mayLose 
 		notes = "\nGiven up: " + loss + ". The source must not take writes again."
 		f.opt.Log.Warn("promoting without proof that all commits of the source are here", "lost", loss)
 	}
+	f.config.cluster.sync(ctx) // a change that is being written is no difference
 	if all := f.config.differences(); len(all) > 0 {
 		notes += "\nThis differs from the source:\n" + strings.Join(all, "\n")
 	}
-	if f.recorded().Slot != "" {
+	if s, _ := f.Status(); f.recorded().Slot != "" && s.State != cluster.FollowStreaming {
 		notes += "\nIf the source is started again, the nodes drop their slots " + cluster.FollowSlotPrefix + "* there, as long as PGQUORUM_FOLLOW is set."
 	}
 	return notes, f.RecordPromotion()
 }
 
 func (f *Follower) checkSource(ctx context.Context, from source, mayLose bool) (loss string, err error) {
-	p := promotion{source: from.ask(ctx, true), system: f.recorded().System, mayLose: mayLose, outrun: f.recorded().Outrun}
+	r, held := f.recorded(), f.spool.Load()
+	p := promotion{source: from.ask(ctx, true), system: r.System, mayLose: mayLose, outrun: r.Outrun, demoted: r.Demoted != nil}
 	end := f.opt.Postgres.Position(ctx)
 	if backups, isBucket := from.(*archive); isBucket && end.Known && p.source[0].err == nil {
-		p.isBucket, p.source[0].err = true, backups.copyAll(ctx, end.Position.LSN)
+		p.isBucket, p.source[0].err = true, backups.download(ctx, end.Position.LSN, math.MaxUint64, held)
 		end = f.opt.Postgres.Position(ctx)
 	}
 	if !end.Known {
@@ -79,7 +83,13 @@ func (f *Follower) checkSource(ctx context.Context, from source, mayLose bool) (
 	if p.shutdown, err = wal.EndsWithShutdown(f.opt.DataDir, end.Position); err != nil {
 		return "", err
 	}
-	p.end = end.Position
+	if p.end = end.Position; held != nil {
+		if last, shutdown, err := held.lastRecord(); err != nil {
+			return "", err
+		} else if last.LSN > p.end.LSN {
+			p.end, p.shutdown = last, shutdown
+		}
+	}
 	p.lastCommit, _ = f.opt.Postgres.LastReplayedCommit(ctx) // it only adds to a message
 	return p.check()
 }
@@ -97,28 +107,58 @@ func (f *Follower) RecordPromotion() error {
 // cluster with it. Postgres is down.
 func (f *Follower) FinalOffer(ctx context.Context) (*cluster.FollowStatus, error) {
 	if f.recorded().End == nil {
-		var end cluster.Position
-		disk, err := f.opt.Postgres.Disk(ctx)
+		end, err := f.finishCopy(ctx)
 		if err != nil {
 			return nil, err
-		}
-		if disk.Kind == pgctl.Present && disk.Control.SystemID == f.recorded().System {
-			if err := f.config.afterClone(); err != nil {
-				return nil, err
-			}
-			at := f.opt.Postgres.Position(ctx)
-			if !at.Known && !at.Claim && disk.Control.MinRecoveryPoint != 0 { // it may have commits that no other node has
-				return nil, fmt.Errorf("read the end of this node's WAL: %s; to go on without it, give this node an empty volume", at.Why)
-			}
-			if at.Known {
-				end = at.Position
-			}
 		}
 		if err := f.update(func(r *record) { r.End = &end }); err != nil {
 			return nil, err
 		}
 	}
 	return &cluster.FollowStatus{Promoted: true, End: *f.recorded().End}, nil
+}
+
+// finishCopy puts all WAL and configuration into the data directory, and returns its end, or zero if it is unusable.
+func (f *Follower) finishCopy(ctx context.Context) (end cluster.Position, err error) {
+	disk, err := f.inspect(ctx)
+	if err != nil {
+		return end, err
+	}
+	usable := disk.Kind == pgctl.Present && disk.Control.SystemID == f.recorded().System
+	if usable {
+		err = cmp.Or(f.config.prepare(false), f.releaseWAL(disk.Control, 0))
+		f.importLast(ctx)
+	}
+	f.config.cluster.setBase(nil)
+	if err = cmp.Or(err, f.config.copy().LeaveCluster(ctx)); err != nil || !usable {
+		return end, err
+	}
+	switch at := f.opt.Postgres.Position(ctx); {
+	case at.Known:
+		return at.Position, nil
+	case !at.Claim && disk.Control.MinRecoveryPoint != 0: // it may have commits that no other node has
+		return end, fmt.Errorf("read the end of this node's WAL: %s; to go on without it, give this node an empty volume", at.Why)
+	}
+	return end, nil
+}
+
+// importLast takes the last changes of backups or of a demoted cluster, because any node may become the founder. Clients
+// wait by now, so it asks no server that was silent.
+func (f *Follower) importLast(ctx context.Context) {
+	r := f.recorded()
+	if !r.Promoted || r.Demoted != nil {
+		return
+	}
+	from := f.source
+	if all, isServer := from.(*servers); isServer {
+		from = &servers{opt: all.opt, url: all.url, hosts: slices.DeleteFunc(slices.Clone(all.hosts), func(h server) bool { return h.silent })}
+		defer from.close()
+	}
+	if i, err := choose(from.ask(ctx, false), r.System, -1); err == nil && i >= 0 {
+		if f.config.refresh(ctx, from, i, true); f.config.failure != nil {
+			f.opt.Log.Warn("standby cluster", "trouble", f.config.failure.Error())
+		}
+	}
 }
 
 // DropSlot drops this node's slot on the former source, as soon as that answers (PROTOCOL 23.6).

@@ -25,6 +25,9 @@ type record struct {
 	Outrun   string            `json:"outrun,omitempty"` // see outrun
 	Promoted bool              `json:"promoted,omitempty"`
 	End      *cluster.Position `json:"end,omitempty"` // of the WAL after the promotion; zero: the data is unusable
+
+	Next    cluster.SystemID `json:"next,string,omitempty"` // of a clone that may have replaced the data
+	Demoted *demoted         `json:"demoted,omitempty"`     // until the node has streamed from a primary
 }
 
 func loadRecord(stateDir string) (r record, found bool, err error) {
@@ -42,16 +45,21 @@ func loadRecord(stateDir string) (r record, found bool, err error) {
 	return r, true, nil
 }
 
+func (r record) save(stateDir string) error {
+	text, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
+	return durable.WriteFile(filepath.Join(stateDir, RecordFile), text)
+}
+
 // update changes the record durably, or not at all.
 func (f *Follower) update(change func(*record)) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	r := f.record
 	change(&r)
-	text, err := json.Marshal(r)
-	if err == nil {
-		err = durable.WriteFile(filepath.Join(f.opt.StateDir, RecordFile), text)
-	}
+	err := r.save(f.opt.StateDir)
 	if err == nil {
 		f.record = r
 	}

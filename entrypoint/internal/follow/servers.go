@@ -14,6 +14,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/pgremote"
 	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/discarded"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -28,6 +29,8 @@ type servers struct {
 	opt   Options
 	url   pgremote.URL
 	hosts []server
+
+	receiver *receiver // nil: there is no delay
 }
 
 type server struct {
@@ -35,6 +38,7 @@ type server struct {
 	session *pgremote.Session // a replication connection; nil: none
 	known   pgremote.Identity
 	cleared bool // it is known to lack our slot
+	silent  bool // its last answer did not come in time
 
 	slotsDue time.Time
 	oldest   pgremote.Slot // of any node, because one that is down cannot report its own
@@ -51,6 +55,8 @@ func newServers(opt Options, u pgremote.URL) *servers {
 func (s *servers) String() string { return s.url.String() }
 
 func (s *servers) close() {
+	s.receiver.stop()
+	s.receiver = nil
 	for i := range s.hosts {
 		s.hosts[i].disconnect()
 	}
@@ -71,8 +77,12 @@ func (s *servers) ask(ctx context.Context, _ bool) []answer {
 	for i := range s.hosts {
 		asking.Go(func() {
 			h := &s.hosts[i]
+			before := h.known.End
 			err := s.identify(ctx, h)
-			all[i] = answer{name: h.String(), Identity: h.known, err: err}
+			if !errors.Is(ctx.Err(), context.Canceled) {
+				h.silent = err != nil && ctx.Err() != nil
+			}
+			all[i] = answer{name: h.String(), Identity: h.known, err: err, idle: h.known.End == before}
 		})
 	}
 	asking.Wait()
@@ -123,12 +133,11 @@ func (s *servers) check(ctx context.Context, i int) error {
 	return s.opt.Postgres.BorrowRole(v.Superuser)
 }
 
-func (s *servers) clone(ctx context.Context, i int, system cluster.SystemID, progress func(done, total int64)) error {
-	if _, err := s.supply(ctx, i, 0); err != nil {
+func (s *servers) clone(ctx context.Context, i int, system cluster.SystemID, fork cluster.LSN, progress func(done, total int64)) error {
+	if _, err := s.supply(ctx, i, 0, nil); err != nil {
 		return err
 	}
-	h := s.hosts[i].Host
-	from := pgctl.Source{Host: h.String(), External: &pgctl.ExternalSource{Options: s.url.Login(h), Slot: s.opt.Slot}}
+	from := s.external(i, fork)
 	err := s.opt.Postgres.Clone(ctx, from, system, progress)
 	if err != nil && ctx.Err() == nil && strings.Contains(err.Error(), "replication slot") { // Patroni has dropped it during the checkpoint
 		from.External.Slot = ""
@@ -137,13 +146,46 @@ func (s *servers) clone(ctx context.Context, i int, system cluster.SystemID, pro
 	return err
 }
 
+func (s *servers) external(i int, fork cluster.LSN) pgctl.Source {
+	h := s.hosts[i].Host
+	return pgctl.Source{
+		Host: h.String(), External: &pgctl.ExternalSource{Options: s.url.Login(h), Slot: s.opt.Slot}, Fork: discarded.Fork{LSN: fork, Acked: true},
+	}
+}
+
+// rewind takes the stopped copy back to a fork of server i, a primary.
+func (s *servers) rewind(ctx context.Context, i int, fork cluster.LSN) error {
+	h := s.hosts[i]
+	asking, cancel := context.WithTimeout(ctx, configTimeout)
+	defer cancel()
+	if !s.url.CanRewind(asking, h.Host, h.known.End.Timeline) {
+		return errors.New("the role lacks the grants for pg_rewind, or the source has no checkpoint on its timeline yet")
+	}
+	if _, err := s.supply(ctx, i, 0, nil); err != nil {
+		return err
+	}
+	return s.opt.Postgres.Rewind(ctx, s.external(i, fork), pgctl.RewindTarget{SystemID: h.known.System, Timeline: h.known.End.Timeline})
+}
+
 func (s *servers) config(ctx context.Context, i int, _ bool) (sourceConfig, error) {
 	c, err := s.url.Config(ctx, s.hosts[i].Host)
-	return configOfServer(c), err
+	if err != nil || !c.PGQuorum || c.Store != nil || !s.hosts[i].known.Standby {
+		return configOfServer(c), err
+	}
+	// A node that has missed its cluster's demotion has no store, and may have missed a change of the configuration too.
+	for j, h := range s.hosts {
+		if j == i || h.silent || h.known.System != s.hosts[i].known.System {
+			continue
+		}
+		if other, err := s.url.Config(ctx, h.Host); err == nil && other.Store != nil {
+			return configOfServer(other), nil
+		}
+	}
+	return configOfServer(c), nil
 }
 
 // supply keeps our slot on server i, and on no other, where it would retain WAL for ever.
-func (s *servers) supply(ctx context.Context, i int, _ cluster.LSN) (supply, error) {
+func (s *servers) supply(ctx context.Context, i int, _ cluster.LSN, into *spool) (supply, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	h := &s.hosts[i]
@@ -153,13 +195,39 @@ func (s *servers) supply(ctx context.Context, i int, _ cluster.LSN) (supply, err
 	if err := s.ensureSlot(ctx, h); err != nil {
 		return supply{}, fmt.Errorf("create a replication slot on %s: %w", h, err)
 	}
+	settled := !h.known.Standby || time.Now().Before(h.slotsDue) // a primary, or our slot is in use
 	for j := range s.hosts {
-		if other := &s.hosts[j]; other.known.Standby && other.session != nil && !other.cleared && j != i && !h.known.Standby {
+		if other := &s.hosts[j]; other.known.Standby && other.session != nil && !other.cleared && j != i && settled {
 			other.cleared = other.session.DropSlot(ctx, s.opt.Slot) == nil
 		}
 	}
+	if into != nil {
+		return s.receive(i, into)
+	}
+	s.receiver.stop()
+	s.receiver = nil
 	options := append(s.url.Options(h.Host), [2]string{"application_name", s.opt.Slot}, [2]string{"connect_timeout", "5"})
-	return supply{pgctl.Following{ConnInfo: pgremote.ConnInfo(options), Password: pgctl.Secret(s.url.Password()), Slot: s.opt.Slot}, h.oldest}, nil
+	return supply{Following: pgctl.Following{ConnInfo: pgremote.ConnInfo(options), Password: pgctl.Secret(s.url.Password()), Slot: s.opt.Slot}, oldest: h.oldest}, nil
+}
+
+// receive keeps a receiver running on server i.
+func (s *servers) receive(i int, into *spool) (supply, error) {
+	h, r := &s.hosts[i], s.receiver
+	given := supply{oldest: h.oldest}
+	switch {
+	case r == nil:
+	case r.ended():
+		given.failure = r.err
+	case r.server == i && r.timeline == h.known.End.Timeline:
+		given.flows = r.streams.Load()
+		return given, nil
+	}
+	r.stop()
+	if err := into.follow(h.known.End.Timeline, h.known.History); err != nil {
+		return given, err
+	}
+	s.receiver = startReceiver(s, i, into)
+	return given, nil
 }
 
 // ensureSlot looks often while our slot is unused, because Patroni drops such a slot.

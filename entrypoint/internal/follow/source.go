@@ -20,10 +20,10 @@ type source interface {
 	ask(ctx context.Context, fresh bool) []answer
 	// check returns why this node could not run a copy of server i.
 	check(ctx context.Context, i int) error
-	// clone copies server i into the data directory, beside any older copy.
-	clone(ctx context.Context, i int, system cluster.SystemID, progress func(done, total int64)) error
-	// supply arranges that the WAL from a position on reaches this node.
-	supply(ctx context.Context, i int, from cluster.LSN) (supply, error)
+	// clone copies server i into the data directory, beside any older copy. What that has after a fork is saved.
+	clone(ctx context.Context, i int, system cluster.SystemID, fork cluster.LSN, progress func(done, total int64)) error
+	// supply arranges that the WAL from a position on reaches Postgres, or else fills the spool, if there is one.
+	supply(ctx context.Context, i int, from cluster.LSN, into *spool) (supply, error)
 	// config returns what server i has besides its WAL.
 	config(ctx context.Context, i int, fresh bool) (sourceConfig, error)
 	close()
@@ -32,7 +32,9 @@ type source interface {
 // supply is how WAL reaches this node.
 type supply struct {
 	pgctl.Following
-	oldest pgremote.Slot // the slot that holds the most WAL on the source; zero: none
+	oldest  pgremote.Slot // the slot that holds the most WAL on the source; zero: none
+	flows   bool          // WAL arrives without Postgres' WAL receiver
+	failure error         // why it does not
 }
 
 // CheckAddress returns why PGQUORUM_FOLLOW cannot be used.

@@ -39,9 +39,22 @@ var machineSettings = []string{
 	"wal_keep_size", "wal_sender_timeout", guc.ReadOnly,
 }
 
+func ofMachine(name string) bool {
+	return slices.ContainsFunc(machineSettings, func(pattern string) bool { is, _ := path.Match(pattern, name); return is })
+}
+
+// handedOver returns what the other site has taken over of a demoted cluster's ALTER SYSTEM, so that a reset there follows.
+func handedOver(files cluster.ConfigValues) cluster.ConfigValues {
+	all := files.With(nil)
+	maps.DeleteFunc(all, func(k cluster.ConfigKey, _ string) bool {
+		return k.File() != cluster.FileAuto || ofMachine(k.Name()) || strings.Contains(k.Name(), ".")
+	})
+	return all
+}
+
 // configOfServer chooses what to take over from a server.
 func configOfServer(from pgremote.Config) sourceConfig {
-	c := sourceConfig{Values: cluster.ConfigValues{}, RulesOutside: from.RulesOutside}
+	c := sourceConfig{Values: cluster.ConfigValues{}, RulesOutside: from.RulesOutside, store: from.Store}
 	var left, hidden []string
 	for _, s := range from.Settings {
 		switch {
@@ -49,7 +62,7 @@ func configOfServer(from pgremote.Config) sourceConfig {
 		case s.Source != "configuration file" && s.Source != "command line": // such as a setting of our role
 			hidden = append(hidden, strings.ToLower(s.Name))
 		case !guc.IsReplicated(s.Name) || guc.BlocksReplication(s.Name, s.Value):
-		case slices.ContainsFunc(machineSettings, func(pattern string) bool { is, _ := path.Match(pattern, s.Name); return is }):
+		case ofMachine(s.Name):
 			left = append(left, s.Name)
 		default:
 			c.take(s)
@@ -65,7 +78,7 @@ func configOfServer(from pgremote.Config) sourceConfig {
 	c.gap(len(left) > 0, "settings: these belong to the source's machines, and do not follow: "+strings.Join(left, ", "))
 	c.gap(c.Values.Get(hbaKey) == nil, "rules: the source's pg_hba.conf cannot be read, so it may differ: "+grantAdvice)
 	c.gap(len(from.Slots) > 0, "slots: these replication slots are not copied: "+strings.Join(from.Slots, ", "))
-	c.gap(from.PGQuorum, "store: the key-value store follows only from backups")
+	c.gap(from.PGQuorum && from.Store == nil, "store: the source's key-value store cannot be read, so it may differ: "+grantAdvice)
 	return c
 }
 
@@ -99,7 +112,7 @@ func (c sourceConfig) keeping(before cluster.ConfigValues) sourceConfig {
 	return c
 }
 
-// edits returns the changes of this node's files. Its own edits stay until the source changes the same thing.
+// edits returns what the source has changed since before, as edits of the values that were found.
 func (c sourceConfig) edits(before, found cluster.ConfigValues) cluster.ConfigEdits {
 	if c.Whole && len(before) == 0 {
 		return confsync.Adopt(found, c.Values, nil)

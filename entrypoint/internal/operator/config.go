@@ -134,12 +134,19 @@ func (s *Service) dropOwnConfig(ctx context.Context, names []string) cluster.Res
 
 // changeConfig makes the next version of the configuration. If another change comes first, it begins again.
 func (s *Service) changeConfig(ctx context.Context, op cluster.Op, r cluster.ConfigRequest) cluster.Response {
+	editsOf, commit := confsync.Edits, s.proposeConfig
+	if f := s.node.Follower(); f != nil {
+		editsOf = f.Config().Edits
+		commit = func(ctx context.Context, c cluster.ChangeConfig) (*cluster.ConfigVersion, error) {
+			return s.amend(ctx, f.Config(), c, op, r)
+		}
+	}
 	for {
 		state, err := s.settledConfig(ctx)
 		if err != nil {
 			return refusal(err)
 		}
-		edits, how, err := confsync.Edits(state, op, r)
+		edits, how, err := editsOf(state, op, r)
 		now := state.Config()
 		switch {
 		case err != nil:
@@ -157,9 +164,11 @@ func (s *Service) changeConfig(ctx context.Context, op cluster.Op, r cluster.Con
 			return refusal(err)
 		}
 		change := cluster.ChangeConfig{From: now.Version, ID: rand.Uint64(), By: s.opt.Name, How: how, Edits: edits}
-		made, err := s.proposeConfig(ctx, change)
-		if err != nil {
+		made, err := commit(ctx, change)
+		if errors.Is(err, context.DeadlineExceeded) {
 			return cluster.OutcomeUnknown.Response("no majority of the nodes has confirmed it; it may still take effect: see pgquorum config history")
+		} else if err != nil {
+			return refusal(err)
 		}
 		if made != nil && made.ID == change.ID {
 			text := fmt.Sprintf("version %d changes %s", made.Version, strings.Join(edits.Names(), ", "))
@@ -176,7 +185,7 @@ func (s *Service) changeConfig(ctx context.Context, op cluster.Op, r cluster.Con
 func (s *Service) settledConfig(ctx context.Context) (state *cluster.State, err error) {
 	if !waitFor(ctx, peerWait, func() bool {
 		_, proposal := s.opt.Config.SyncConfig(ctx)
-		state = s.node.State()
+		state = cmp.Or(s.node.State(), &cluster.State{}) // a promotion may come between
 		return proposal == nil && state.Config().Version > 0
 	}) && state.Config().Version == 0 {
 		err = errors.New("the configuration is not replicated yet: a primary has to serve first")

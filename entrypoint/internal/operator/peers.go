@@ -59,6 +59,8 @@ func (s *Service) route(ctx context.Context, r cluster.Request) cluster.Response
 			return refusal(err)
 		}
 		return s.executeOn(ctx, r.Target, r)
+	case s.following():
+		return s.routeAmendment(ctx, v, r)
 	case v.ServingPrimary() != 0:
 		return s.executeOn(ctx, v.State.NameOf(v.Primary()), r)
 	case s.opt.Witness:
@@ -88,7 +90,7 @@ func (e peerRefusal) Error() string { return string(e) }
 
 // askPeer sends a request to a peer, and decodes the JSON in its response.
 func askPeer[T any](ctx context.Context, s *Service, name cluster.NodeName, r cluster.Request) (answer T, err error) {
-	if !s.node.Running() {
+	if !s.node.Running() && !s.following() {
 		return answer, ErrNotFormed
 	}
 	a, err := s.pending.roundTrip(ctx, r, func(r cluster.Request) {
@@ -125,7 +127,7 @@ func (s *Service) AnswerPeer(to cluster.NodeName, r cluster.Request) {
 	switch {
 	case r.Op == cluster.OpFacts:
 		a = encoded(s.node.Facts(ctx), nil)
-	case !s.node.Running(): // there may be no server yet
+	case !s.node.Running() && !s.following(): // there may be no server yet
 		a = cluster.OutcomeFailed.Response(ErrNotFormed.Error())
 	case r.Op == cluster.OpRequestResult:
 		a = encoded(s.node.Operation(r.Transaction))

@@ -16,6 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/follow"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/internal/warmup"
 )
@@ -31,8 +32,10 @@ type Node interface {
 	Send(to cluster.NodeName, env cluster.Envelope) (sent bool)
 	Propose(cluster.Command)
 
-	// Following reports whether this is a standby cluster. Promote ends that, unless it returns an error or only checks.
-	Following() bool
+	// Follower is nil unless this is a standby cluster, whose State and View then have only its reachable nodes and its
+	// configuration. Promote ends that, unless it returns an error or only checks.
+	Follower() *follow.Follower
+	PrepareDemotion(context.Context, cluster.Request) error
 	Promote(context.Context, cluster.Request) (notes string, err error)
 
 	ConfigChanged()
@@ -81,6 +84,9 @@ func handlers() map[cluster.Op]handler {
 		cluster.OpConfigRollback: (*Service).configure,
 		cluster.OpHBAAdd:         (*Service).addRule,
 		cluster.OpHBARemove:      (*Service).configure,
+		opRestartFollower:        (*Service).restartFollower,
+		opReinitFollower:         (*Service).reinitFollower,
+		opPrepareDemotion:        (*Service).prepareDemotion,
 	}
 }
 
@@ -89,10 +95,12 @@ func (s *Service) Execute(ctx context.Context, r cluster.Request) (cluster.Respo
 	switch {
 	case r.Op == cluster.OpPromote:
 		return s.promote(ctx, r), nil
-	case s.node.Following():
-		return refusal(errors.New("a standby cluster has no primary, and takes no command but pgquorum promote")), nil
+	case s.following():
+		return s.executeInStandbyCluster(ctx, r), nil
 	case !s.node.Running():
 		return refusal(ErrNotFormed), nil
+	case r.Op == cluster.OpDemote:
+		return s.demote(ctx, r), nil
 	case handlers()[r.Op] != nil:
 		return s.route(ctx, r), nil
 	}

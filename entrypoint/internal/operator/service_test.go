@@ -16,6 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/follow"
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
@@ -37,14 +38,15 @@ func newStandby() *standby {
 	return n
 }
 
-func (n *standby) View() *view.View                   { return n.agent.View() }
-func (n *standby) State() *cluster.State              { return n.View().State }
-func (*standby) Running() bool                        { return true }
-func (*standby) Following() bool                      { return false }
-func (*standby) Propose(cluster.Command)              {}
-func (*standby) ConfigChanged()                       {}
-func (*standby) MissedRules(context.Context) []string { return nil }
-func (*standby) Facts(context.Context) status.Facts   { return status.Facts{} }
+func (n *standby) View() *view.View                                     { return n.agent.View() }
+func (n *standby) State() *cluster.State                                { return n.View().State }
+func (*standby) Running() bool                                          { return true }
+func (*standby) Follower() *follow.Follower                             { return nil }
+func (*standby) PrepareDemotion(context.Context, cluster.Request) error { return nil }
+func (*standby) Propose(cluster.Command)                                {}
+func (*standby) ConfigChanged()                                         {}
+func (*standby) MissedRules(context.Context) []string                   { return nil }
+func (*standby) Facts(context.Context) status.Facts                     { return status.Facts{} }
 func (*standby) Promote(context.Context, cluster.Request) (string, error) {
 	return "", errors.ErrUnsupported
 }

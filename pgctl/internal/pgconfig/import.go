@@ -3,10 +3,14 @@
 package pgconfig
 
 import (
+	"context"
 	"maps"
 	"slices"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/confsync"
+	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 
 // Import applies a source's changes to the files of its copy, except to those that are mounted (PROTOCOL 23.8). edits gets
@@ -36,4 +40,19 @@ func (m *Manager) InFiles() cluster.ConfigValues {
 		values[file.Key("")] = files.FlatRules(files.Paths[file], string(text))
 	}
 	return values
+}
+
+// Values returns the replicated part of the files.
+func (m *Manager) Values() (cluster.ConfigValues, error) { return m.configFiles().Values() }
+
+// LeaveCluster writes the current version into the files of a stopped server, and forgets the versions, because the next
+// cluster counts its own.
+func (m *Manager) LeaveCluster(ctx context.Context) error {
+	m.syncBeforeStart(ctx)
+	c := &m.config
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.cluster.Store(nil)
+	c.record, c.status = confsync.Record{}, nil
+	return durable.Remove(m.dataFile(datadir.ConfigRecordFile))
 }

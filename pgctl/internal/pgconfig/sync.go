@@ -66,7 +66,7 @@ func (c *configSync) refusalOutdated(old *confsync.Record, now confsync.Record) 
 
 // SetCluster passes on the replicated state, and reports whether that concerns the files.
 func (m *Manager) SetCluster(c confsync.Cluster) (changed bool) {
-	if old := m.config.cluster.Load(); old != nil && old.Primary == c.Primary && old.OwnIncludes == c.OwnIncludes && old.Current.Version == c.Current.Version {
+	if old := m.config.cluster.Load(); old != nil && old.Primary == c.Primary && old.OwnIncludes == c.OwnIncludes && old.Current.Version == c.Current.Version && old.Current.ID == c.Current.ID {
 		return false
 	}
 	m.config.cluster.Store(&c)

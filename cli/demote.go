@@ -1,0 +1,40 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/api/status"
+)
+
+// awaitDemotion waits until the nodes that were reachable before stream from the other site. That then has all their WAL.
+func (c Call) awaitDemotion(ctx context.Context, before status.Doc) (string, error) {
+	node, printer := c.client(), c.progressPrinter()
+	left := slices.DeleteFunc(nodesOf(before), func(m status.Member) bool { return !m.Linked || m.Role == status.RoleWitness })
+	var names []string
+	for w := (cloneWait{begun: true}); len(left) > 0; {
+		name := left[0].Name
+		if !sleep(ctx, progressPoll) {
+			return "", fmt.Errorf("demote: it is final, but %s does not stream yet: see pgquorum status", name)
+		}
+		d, err := node.status(ctx)
+		if err != nil || d.Phase != status.PhaseFollowing { // this node closes its socket as it changes over
+			continue
+		}
+		m := memberNamed(d, name)
+		switch text, streams, err := w.observe(m, time.Now()); {
+		case err != nil:
+			return "", fmt.Errorf("demote: it is final, but %s does not stream: %w. See pgquorum status", name, err)
+		case streams:
+			names, left, w = append(names, name), left[1:], cloneWait{begun: true}
+		case m.State == status.StateCloning, m.State == status.StateRewinding:
+			printer.show(name+": "+text, time.Now())
+		}
+	}
+	return "this is now a standby cluster, which follows the other site on " + strings.Join(names, ", "), nil
+}

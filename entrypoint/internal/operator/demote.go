@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package operator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
+)
+
+// opPrepareDemotion asks a member whether it could follow the other site.
+const opPrepareDemotion cluster.Op = "prepare demotion"
+
+func (s *Service) prepareDemotion(ctx context.Context, r cluster.Request) cluster.Response {
+	if err := s.node.PrepareDemotion(ctx, r); err != nil {
+		return refusal(fmt.Errorf("%s: %w", s.opt.Name, err))
+	}
+	return cluster.OutcomeDone.Response("")
+}
+
+func (s *Service) whyNotDemote(v *view.View) error {
+	switch {
+	case s.opt.Witness:
+		return errors.New("run this command on a node with Postgres")
+	case v.ServingPrimary() == 0:
+		return errors.New("no primary is serving: see pgquorum status")
+	case v.State.Level < cluster.LevelDemote:
+		return errors.New("some nodes run an older version, which does not support this command: update them first")
+	case v.State.WayBack != nil:
+		return fmt.Errorf("the last %s could not be undone afterwards: run pgquorum %[1]s --finish first", v.State.WayBack.Op())
+	}
+	return nil
+}
+
+// demote returns once the demotion is final (PROTOCOL 23.12). This service ends with the cluster, so the client waits for the rest.
+func (s *Service) demote(ctx context.Context, r cluster.Request) cluster.Response {
+	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	defer cancel()
+	v := s.node.View()
+	final := cluster.OutcomeDone.Response("the demotion is final, and the primary shuts down")
+	if v.State != nil && v.State.Demoted != nil {
+		return final
+	}
+	if err := s.whyNotDemote(v); err != nil {
+		return refusal(err)
+	}
+	r.Op = opPrepareDemotion
+	for _, m := range v.State.Members {
+		if m.Witness || !v.Linked(m.Inc) {
+			continue
+		}
+		if a := s.executeOn(ctx, m.Name, r); !a.OK {
+			return cluster.OutcomeRefused.Response(a.Reason())
+		}
+	}
+	c, now := cluster.Demote{Epoch: v.Epoch().Epoch, MayLose: r.MayLose}, v.State
+	var last time.Time
+	decided := waitFor(ctx, configCommitWait, func() bool {
+		if time.Since(last) > proposeInterval {
+			last = time.Now()
+			s.node.Propose(cluster.Command{Demote: &c})
+		}
+		now = s.node.State()
+		return now.Demoted != nil || now.Epoch().Epoch != c.Epoch
+	})
+	switch {
+	case !decided:
+		return cluster.OutcomeUnknown.Response("no majority of the nodes has confirmed it; it may still take effect: see pgquorum status")
+	case now.Demoted == nil:
+		return refusal(errors.New("the primary has changed meanwhile: try again"))
+	}
+	return final
+}
