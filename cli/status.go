@@ -27,7 +27,7 @@ func Status(ctx context.Context, c Call) int {
 	}
 	cl := c.client()
 	if a.Bool(command.Wait) {
-		return c.awaitStatus(ctx, cl, a)
+		return c.awaitStatus(ctx, a)
 	}
 	if a.Bool(command.Watch) {
 		return c.watch(ctx, cl, max(a.Duration(command.Every), 100*time.Millisecond), a.Bool(command.JSON))

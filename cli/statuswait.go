@@ -18,17 +18,17 @@ import (
 
 // awaitStatus prints the first status that meets the condition, or the last one before the timeout. A node that does not
 // answer is waited for too, because scripts call this just after they have started its container.
-func (c Call) awaitStatus(ctx context.Context, node *client, a command.Args) int {
+func (c Call) awaitStatus(ctx context.Context, a command.Args) int {
 	goal, obstacle := "redundancy", obstacleToRedundancy
 	if a.Text(command.Condition) == command.UntilPrimary {
 		goal, obstacle = "a primary", obstacleToPrimary
 	}
 	printer, limit := c.progressPrinter(), a.Duration(command.Timeout)
 	for end := time.Now().Add(limit); ; {
-		d, err := node.status(ctx)
+		d, err := c.NodeStatus(ctx) // a starting node has yet to choose the place of its socket
 		why := obstacle(d)
 		switch {
-		case errors.Is(err, errGateway), err != nil && node.standalone:
+		case errors.Is(err, errGateway), err != nil && !clustered(c.Getenv):
 			return c.fail(err)
 		case err != nil:
 			why = "this node does not answer yet"
@@ -57,7 +57,8 @@ func obstacleToPrimary(d status.Doc) string {
 	case d.Phase == status.PhaseFollowing:
 		return "a standby cluster has no primary until pgquorum promote"
 	}
-	return strings.ReplaceAll(cmp.Or(d.Forming, d.WayOut, d.Lacking, switchoverPhase(d), "this node knows of no primary"), "\n", ": ")
+	lacking, _, _ := strings.Cut(d.Lacking, ". ") // every start passes through this, so leave out the advice for a disaster
+	return strings.ReplaceAll(cmp.Or(d.Forming, d.WayOut, lacking, switchoverPhase(d), "this node knows of no primary"), "\n", ": ")
 }
 
 // obstacleToRedundancy says why no node should be stopped yet, or returns "". The node that answers must be at work itself:

@@ -50,3 +50,19 @@ func TestStatusWait(t *testing.T) {
 		}
 	}
 }
+
+// TestStatusWaitFindsLateSocket: the command may begin before the node has made its runtime directory.
+func TestStatusWaitFindsLateSocket(t *testing.T) {
+	env := node(t, answer(http.StatusOK, docs()["healthy"]))
+	env["PGQUORUM_PEERS"] = "pg1,pg2,pg3"
+	c, out := call(env, "--wait", "--timeout", "30s")
+	c.Getenv = func(name string) string {
+		if name == "PGQUORUM_STATE_DIR" && out.Len() == 0 {
+			return t.TempDir()
+		}
+		return env[name]
+	}
+	if code := Status(t.Context(), c); code != exitOK || !strings.HasPrefix(out.String(), "waiting: this node does not answer") {
+		t.Errorf("code %d:\n%s", code, out)
+	}
+}
