@@ -25,6 +25,7 @@ type Options struct {
 	Learner     bool
 	Priority    int
 	LeaseMS     int64         // the lease that the environment asks for; zero: any will do
+	Mode        cluster.Mode  // likewise
 	Degrade     time.Duration // how long synchronous standbys may be missing before fewer suffice; zero: never
 	CommitLimit time.Duration // how long commits may wait without progress before they are terminated; zero: never
 	Drain       time.Duration // how long a planned change waits for open transactions; zero: a second

@@ -64,6 +64,7 @@ func (m *Machine) listProblems() (l cluster.Problems) {
 	}
 	l = append(l, n.found...)
 	m.addBackupProblems(&l)
+	m.addModeProblem(&l)
 	l.Add(cluster.ProblemFileAccess, cluster.SeverityError, m.fileTrouble, fileAccessRemedy)
 	return l
 }

@@ -24,6 +24,7 @@ func (m *Machine) reconcileNode() {
 	if m.st.Demoted != nil && !m.stop.begun || m.stop.guard.on && m.stopGuardStep() {
 		m.beginStop()
 	}
+	m.cancelSettle()
 	if m.stop.begun && m.stopStep() {
 		return
 	}
@@ -38,10 +39,6 @@ func (m *Machine) reconcileNode() {
 	early := d.Outcome.Act == cluster.ActResign && (m.tasks.inForeground(TaskKill) && !m.killing() || m.slowStart())
 	if m.tasks.foreground != nil && d.Outcome.Act != cluster.ActFence && !early {
 		if m.tasks.inForeground(TaskSettle) { // it may wait for a member that has to be cloned first, and a clone needs a maintained primary
-			if !m.tasks.foreground.canceled && !m.tasks.foreground.Settings.listsAs(m.settings()) {
-				m.tasks.foreground.canceled = true // the change is reverted, or its revert is: its barrier may never be acknowledged
-				m.emit(Cancel{ID: m.tasks.foreground.ID})
-			}
 			m.startBackgroundTasks()
 		}
 		m.watchFlushDuringStartup()

@@ -29,7 +29,36 @@ func (m *Machine) settingsIn(st *cluster.State, serving bool) Settings {
 }
 
 // listsAs reports whether commits wait for the same standbys under both settings.
-func (s Settings) listsAs(o Settings) bool { return s.K == o.K && slices.Equal(s.Names, o.Names) }
+func (s Settings) listsAs(o Settings) bool {
+	return s.K == o.K && s.Async == o.Async && slices.Equal(s.Names, o.Names)
+}
+
+// cancelSettle ends a TaskSettle that may never finish. Its change may be reverted, or its revert be. And one that waits
+// for a client's statement (PROTOCOL 3.3.f) must not hold up a switchover or a stop: the next primary repeats it.
+func (m *Machine) cancelSettle() {
+	t := m.tasks.foreground
+	if !m.tasks.inForeground(TaskSettle) || t.canceled {
+		return
+	}
+	if !t.Settings.listsAs(m.settings()) || t.FromAsync && (m.switchover.active() || m.stop.begun) {
+		t.canceled = true
+		m.emit(Cancel{ID: t.ID})
+	}
+}
+
+// addModeProblem reports a PGQUORUM_DURABILITY that is not in force.
+func (m *Machine) addModeProblem(l *cluster.Problems) {
+	if m.st == nil || m.opt.Mode == "" || m.opt.Mode == m.st.ModeInForce() {
+		return
+	}
+	remedy := "The mode changes once all voting nodes run with the same value, and their standbys stream"
+	if m.tasks.inForeground(TaskSettle) && m.tasks.note != "" {
+		remedy = "The change is " + m.tasks.note
+	} else if d, _ := m.st.ListedD(); d.Mode == m.opt.Mode {
+		remedy = "The change is in progress"
+	}
+	l.Add("durability_differs", cluster.SeverityWarning, fmt.Sprintf("its PGQUORUM_DURABILITY is %s, but the cluster is in %s mode", m.opt.Mode, m.st.ModeInForce()), remedy)
+}
 
 // cancelledCommits are commits whose clients cancelled the wait for synchronous replication. Each was reported as
 // committed (PROTOCOL 3.7.a).

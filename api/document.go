@@ -56,6 +56,7 @@ func describeCluster(v *view.View) status.Doc {
 		d.Forming = bootstrapProgress(v)
 	}
 	d.Durability = durability(s, s.D)
+	d.Durability.Mode = string(s.ModeInForce())
 	if s.Pending != nil {
 		p := durability(s, *s.Pending)
 		d.Durability.Pending = &p

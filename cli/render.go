@@ -210,7 +210,7 @@ func describeRetainedWAL(k status.Kept) string {
 // describeCommits describes which nodes hold an acknowledged commit.
 func describeCommits(d status.Doc) string {
 	text := describeDurability(d.Durability, d)
-	if p := d.Durability.Pending; p != nil {
+	if p := d.Durability.Pending; p != nil && describeDurability(*p, d) != text {
 		text += "; changing: " + describeDurability(*p, d)
 	}
 	return text

@@ -147,6 +147,10 @@ func membershipSteps() []Rule[LeaderView, LeaderOutcome] {
 				return v.proposeDurability("M330", v.State.D.Without(v.nonStreamingMember()))
 			},
 		},
+		{
+			"M340", "3.9", "every voter was restarted with the other PGQUORUM_DURABILITY, and the standbys stream: change the mode",
+			(*LeaderView).mayChangeMode, (*LeaderView).changeMode,
+		},
 	}
 }
 
@@ -188,7 +192,7 @@ func (v *LeaderView) replayDelaysCommits(d Durability) bool {
 			quick++
 		}
 	}
-	return !v.State.Async() && quick < d.K && v.liveCopies(d) > d.K && v.liveCopies(v.State.D) > v.State.D.K
+	return d.Mode != ModeAsync && quick < d.K && v.commitsComplete(d) && v.commitsComplete(v.State.D)
 }
 
 func (v *LeaderView) proposeMemberChange(rule RuleID, kind ChangeKind, m Member) LeaderOutcome {
@@ -385,7 +389,7 @@ func (v *LeaderView) liveCopies(d Durability) int {
 // Blocked reports whether commits wait only because of a pending change.
 func (v *LeaderView) Blocked() bool {
 	p := v.State.Pending
-	return p != nil && v.liveCopies(*p) <= p.K && v.liveCopies(v.State.D) > v.State.D.K
+	return p != nil && !v.commitsComplete(*p) && v.commitsComplete(v.State.D)
 }
 
 // pendingMemberLost reports whether a pending change needs a node that has long been disconnected: the one that it

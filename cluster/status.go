@@ -34,6 +34,7 @@ type Status struct {
 	Checkpoint  bool          `json:"checkpoint"`          // the checkpoint on the new timeline is done (8.3.c)
 	LeaseLeftMS int64         `json:"lease_left_ms"`       // as primary
 	LeaseMS     int64         `json:"lease_ms,omitempty"`  // its PGQUORUM_LEASE
+	Mode        Mode          `json:"mode,omitempty"`      // its PGQUORUM_DURABILITY
 	Task        string        `json:"task,omitempty"`      // the agent's current task, or the description of its last decision
 	TaskNote    string        `json:"task_note,omitempty"` // the progress of that task
 	Trouble     string        `json:"trouble,omitempty"`   // the text of the first serious one of Problems

@@ -47,6 +47,8 @@ func (l *transcript) peer(d *datadriven.TestData) string {
 			*map[string]*bool{"serving": &st.Serving, "streaming": &st.Streaming}[a.Key] = boolValue(a)
 		case "backlog":
 			st.Backlog = uint64(l.num(a))
+		case "mode":
+			st.Mode = Mode(firstValue(a))
 		case "lease":
 			st.LeaseMS = l.num(a)
 		case "eligible":

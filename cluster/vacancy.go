@@ -55,5 +55,5 @@ func (v *LeaderView) withoutVacancies() (d Durability, ok bool) {
 			d = d.With(ready[i])
 		}
 	}
-	return d, v.State.Async() || v.liveCopies(d) > d.K
+	return d, v.commitsComplete(d)
 }

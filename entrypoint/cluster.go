@@ -152,7 +152,7 @@ func (m *member) options() node.Options {
 		Agent: agent.Options{
 			Self: m.id.incarnation, Name: cfg.Self.Name, Program: cluster.Program{Level: cluster.Level, Version: version},
 			Boot: m.id.boot, Boots: m.id.boots, Port: cfg.ServerPort(), Trouble: m.volumeProblem,
-			Witness: cfg.Witness(), Learner: cfg.Role == config.RoleLearner, Priority: cfg.Priority, LeaseMS: formed.LeaseMS,
+			Witness: cfg.Witness(), Learner: cfg.Role == config.RoleLearner, Priority: cfg.Priority, LeaseMS: formed.LeaseMS, Mode: mode,
 			Degrade:     time.Duration(cfg.Degrade),
 			CommitLimit: time.Duration(cfg.CommitTimeout),
 			Archive:     cfg.Backup != "" && !cfg.Witness(),

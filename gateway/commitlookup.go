@@ -22,7 +22,7 @@ const outcomeWaits = 3
 // Why the outcome of a commit stays unknown.
 var (
 	errNoPrimary    = errors.New("no primary has answered in time")
-	errNoLookup     = errors.New("the new primary's version cannot look it up")
+	errNoLookup     = errors.New("the cluster is in async mode, or the new primary's version cannot look it up")
 	errStillRunning = errors.New("its server is still running")
 	errWALGone      = errors.New("the new primary no longer has its WAL")
 	errActedOutside = errors.New("it may have had effects that are not in the WAL, as through NOTIFY or a foreign table")

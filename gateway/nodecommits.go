@@ -38,14 +38,23 @@ func (h *NodeServer) lookupCommits(ctx context.Context, q *commitQuestion) (*com
 	}
 	h.commitsMu.Lock()
 	defer h.commitsMu.Unlock()
-	if err := h.requireServing(ctx, q.Epoch); err != nil {
+	if err := h.requireFinal(ctx, q.Epoch); err != nil {
 		return nil, err
 	}
 	found, err := h.Commits.FindCommits(ctx, q.Traces)
 	if err != nil {
 		return nil, err
 	}
-	return &commitAnswer{found}, h.requireServing(ctx, q.Epoch)
+	return &commitAnswer{found}, h.requireFinal(ctx, q.Epoch)
+}
+
+// requireFinal fails unless a finding would outlast a failover. The gateway may not have heard of a change of mode yet.
+func (h *NodeServer) requireFinal(ctx context.Context, epoch cluster.Epoch) error {
+	err := h.requireServing(ctx, epoch)
+	if err == nil && !h.Commits.FindsCommits() {
+		return errors.New("the cluster is in async mode")
+	}
+	return err
 }
 
 func (h *NodeServer) requireServing(ctx context.Context, epoch cluster.Epoch) error {

@@ -38,6 +38,9 @@ func (g *Gateway) tracesCommits(to Target) bool {
 // moment. Only if that is not enough do the messages count as queued, which a cancel or a disconnect would drop.
 func (r *commitResolver) survey(next []byte) bool {
 	cs := r.cs
+	if !r.enabled && cs.port == ToPrimary { // the cluster may have changed to quorum mode
+		r.enabled = cs.g.tracesCommits(cs.lastTarget)
+	}
 	if !r.enabled {
 		return false
 	}

@@ -24,6 +24,11 @@ type SettleSpec struct {
 // Settle returns once every later commit waits for the standbys of the last applied settings, and these have
 // acknowledged a barrier written after that (PROTOCOL 3.3.a (2) and (3)). It may be retried after an error.
 func (p *Postgres) Settle(ctx context.Context, spec SettleSpec) (cluster.LSN, error) {
+	return p.SettleShowing(ctx, spec, func(string) {})
+}
+
+// SettleShowing is Settle that says which statements it waits for.
+func (p *Postgres) SettleShowing(ctx context.Context, spec SettleSpec, show func(string)) (cluster.LSN, error) {
 	loaded, err := p.config.AwaitSettings(ctx)
 	if err != nil {
 		return 0, fmt.Errorf("settle: %w", err)
@@ -42,7 +47,7 @@ func (p *Postgres) Settle(ctx context.Context, spec SettleSpec) (cluster.LSN, er
 		}
 	}
 	if spec.FromAsync {
-		if err := awaitStatements(ctx, s, loaded); err != nil {
+		if err := awaitStatements(ctx, s, show); err != nil {
 			return 0, fmt.Errorf("settle: wait for running statements: %w", err)
 		}
 	}
@@ -65,12 +70,28 @@ func terminateStaleSenders(ctx context.Context, s *session, loaded string) error
 	})
 }
 
-func awaitStatements(ctx context.Context, s *session, loaded string) error {
+// earlierStatementsSQL finds the clients that may still commit with the settings from before a reload. The start of our
+// session is the bound, because the postmaster signals its children only after pg_conf_load_time. Without track_activities,
+// any client that is not idle counts.
+const earlierStatementsSQL = `SELECT coalesce(string_agg(pid::text, ', ' ORDER BY pid), '') FROM pg_stat_activity
+	WHERE backend_type = 'client backend' AND usename IS DISTINCT FROM '` + conf.LocalRole + `'
+	AND (state IN ('active', 'fastpath function call') AND query_start < (SELECT backend_start FROM pg_stat_get_activity(pg_backend_pid()))
+		OR state = 'disabled' AND (wait_event IS DISTINCT FROM 'ClientRead' OR backend_xid IS NOT NULL OR backend_xmin IS NOT NULL))`
+
+// awaitStatements waits until each client has been seen outside such a statement (PROTOCOL 3.3.f).
+func awaitStatements(ctx context.Context, s *session, show func(string)) error {
+	defer show("")
+	left := ""
 	return poll.Until(ctx, 20*time.Millisecond, func() (bool, error) {
-		out, err := s.query(ctx, `SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'
-			AND state IN ('active', 'fastpath function call') AND query_start < '`+loaded+`'::timestamptz
-			AND pid <> pg_backend_pid() AND usename <> '`+conf.LocalRole+`'`)
-		return err == nil && out[0][0][0] == "0", err
+		out, err := s.query(ctx, earlierStatementsSQL+left)
+		if err != nil || out[0][0][0] == "" {
+			return err == nil, err
+		}
+		if now := " AND pid IN (" + out[0][0][0] + ")"; now != left {
+			left = now
+			show(fmt.Sprintf("waiting for statements that began in async mode (pid %.200s)", out[0][0][0]))
+		}
+		return false, nil
 	})
 }
 

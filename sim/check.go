@@ -34,6 +34,9 @@ type checker struct {
 	admissions int
 	lastAck    time.Duration
 	asyncAcks  []asyncAck
+
+	mode   cluster.Mode    // that holds for commits
+	denied map[uint64]bool // transactions that a gateway may have reported as not committed
 }
 
 // asyncAck is a commit that was acknowledged in async mode.
@@ -69,7 +72,7 @@ func (v *Violation) Error() string { return v.Rule + ": " + v.Text }
 func newChecker(w *World) *checker {
 	return &checker{
 		w: w, states: map[uint64]uint64{}, checked: map[uint64]bool{}, forged: map[cluster.Epoch]bool{},
-		reported: map[cluster.Incarnation]reported{},
+		reported: map[cluster.Incarnation]reported{}, mode: w.opt.Mode, denied: map[uint64]bool{},
 	}
 }
 
@@ -80,7 +83,7 @@ func (c *checker) fail(rule, format string, args ...any) {
 	}
 }
 
-func (c *checker) isSynchronous() bool { return c.w.opt.Mode == cluster.ModeQuorum }
+func (c *checker) isSynchronous() bool { return c.mode == cluster.ModeQuorum }
 
 // applied checks that every node has the same state at the same index, and that epochs and timelines only grow (I3).
 func (c *checker) applied(l *container, index uint64, s *cluster.State) {
@@ -152,6 +155,7 @@ func (c *checker) command(l *container, index uint64, old, s *cluster.State, cmd
 		return
 	}
 	c.w.note("log", "%d %s", index, cmd.Encode())
+	c.followMode(cmd)
 	if cmd.Elect != nil {
 		c.checkElection(l, old, s, *cmd.Elect)
 	}
@@ -293,8 +297,9 @@ func (c *checker) checkWinnerWAL(s *cluster.State, e cluster.Elect) {
 			canon[r.id] = true
 		}
 	}
-	if s.Epoch().Lossy && c.isSynchronous() {
-		if !c.w.mayLose {
+	c.checkDenied(e, canon)
+	if s.Epoch().Lossy {
+		if c.isSynchronous() && !c.w.mayLose {
 			c.fail("I1", "epoch %d discards commits, and no operator accepted that", e.Epoch)
 		}
 		c.acks = slices.DeleteFunc(c.acks, func(id uint64) bool { return !canon[id] })
@@ -333,15 +338,13 @@ func idsOf(d *dataDir) map[uint64]bool {
 // acked is called when a client is told that its transaction is safe.
 func (c *checker) acked(p *postgres, t *commit) {
 	c.underLease(p, "acknowledges a commit")
-	c.acks = append(c.acks, t.id)
 	c.lastAck = c.w.now
 	if !c.isSynchronous() {
 		c.asyncAcks = append(c.asyncAcks, asyncAck{c.w.now, p.epoch, t.lsn})
 	}
-	if !c.isSynchronous() || c.newest == nil || p.epoch >= c.newest.Epoch().Epoch {
-		return
-	}
-	if !c.electedXacts[t.id] {
+	if c.newest == nil || p.epoch >= c.newest.Epoch().Epoch || c.electedXacts[t.id] {
+		c.acks = append(c.acks, t.id)
+	} else if c.isSynchronous() {
 		c.fail("I1", "%s acknowledges transaction %d as primary of epoch %d, and epoch %d does not have it",
 			p.l.n.name, t.id, p.epoch, c.newest.Epoch().Epoch)
 	}
@@ -385,6 +388,7 @@ func (c *checker) admitted(p *postgres) {
 	}
 	c.checkHasAcked(idsOf(p.d), fmt.Sprintf("epoch %d: admitting %s", p.epoch, p.l.n.name))
 	c.root = p.began
+	c.recordDenied(p)
 	c.checkRecoveredWALReplicated(p)
 	for _, n := range c.w.nodes {
 		if o := n.life; o != nil && o != p.l && !c.forged[o.pgEpoch()] && o.pg != nil && o.pg.gate && !o.frozen && !o.suspended && !o.justThawed() {

@@ -198,7 +198,7 @@ func (m *nemesis) forgeResets(n *node) {
 	if l == nil {
 		return
 	}
-	if m.w.opt.Mode == cluster.ModeQuorum { // in async mode evidence counts for nothing
+	if m.w.check.isSynchronous() || m.w.mode == cluster.ModeQuorum { // in async mode evidence counts for nothing
 		if l.pg != nil {
 			m.w.check.forged[l.pg.epoch] = true
 		}

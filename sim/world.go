@@ -59,6 +59,7 @@ type World struct {
 	gateway   *simGateway // nil: there is no gateway
 	formation cluster.FormationSettings
 	leaseMS   int64                                // the lease that nodes ask for at their start; zero: any
+	mode      cluster.Mode                         // likewise
 	scrubs    bool                                 // data nodes have a scrubber
 	mayLose   bool                                 // an operator has accepted the loss of commits
 	busy      float64                              // how many times as long everything takes on the nodes; zero: as usual

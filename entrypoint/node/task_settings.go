@@ -26,11 +26,11 @@ func taskSettings(t agent.Task) pgctl.Settings {
 }
 
 // applySyncSettings changes synchronous replication, and returns the barrier LSN of the change (PROTOCOL 3.3).
-func (s *localServer) applySyncSettings(ctx context.Context, t agent.Task) (agent.Result, error) {
+func (s *localServer) applySyncSettings(ctx context.Context, t agent.Task, show func(string)) (agent.Result, error) {
 	if err := s.pg.Apply(ctx, taskSettings(t)); err != nil {
 		return agent.Result{}, err
 	}
-	b, err := s.pg.Settle(ctx, pgctl.SettleSpec{FromZero: t.FromZero, FromAsync: t.FromAsync, NoBarrier: t.Settings.K == 0 || t.Settings.Async})
+	b, err := s.pg.SettleShowing(ctx, pgctl.SettleSpec{FromZero: t.FromZero, FromAsync: t.FromAsync, NoBarrier: t.Settings.K == 0 || t.Settings.Async}, show)
 	return agent.Result{Barrier: b}, err
 }
 

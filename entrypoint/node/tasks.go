@@ -61,7 +61,7 @@ func (s *localServer) dispatchTask(ctx context.Context, t agent.Task, progress f
 	case agent.TaskAdmit:
 		return agent.Result{}, s.admit(ctx)
 	case agent.TaskSettle:
-		return s.applySyncSettings(ctx, t)
+		return s.applySyncSettings(ctx, t, progress)
 	case agent.TaskSetUpstream:
 		return agent.Result{}, s.setUpstream(ctx, t)
 	case agent.TaskClone, agent.TaskRewind:
