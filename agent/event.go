@@ -87,6 +87,8 @@ type (
 	}
 	// FilesSeen lists files whose permissions would make a rewind, clone or base backup fail (PROTOCOL 8.13).
 	FilesSeen struct{ Denied []string }
+	// RotationSeen says what is left to do in a rotation of secrets, if anything (PROTOCOL 9.17).
+	RotationSeen struct{ Unfinished string }
 	// StaleSeen names the checks that have had no result for too long.
 	StaleSeen struct{ Checks cluster.StaleChecks }
 	// Killed: a TaskKill has killed every process of Postgres. They no longer execute, but may take a while to exit.
@@ -143,6 +145,7 @@ func (Exited) event()           {}
 func (SpaceSeen) event()        {}
 func (TablespacesSeen) event()  {}
 func (FilesSeen) event()        {}
+func (RotationSeen) event()     {}
 func (StaleSeen) event()        {}
 func (PromiseSaved) event()     {}
 func (Done) event()             {}

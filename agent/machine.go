@@ -65,6 +65,7 @@ type Machine struct {
 	pg          Facts
 	tablespaces TablespacesSeen
 	stale       cluster.StaleChecks
+	rotation    string // see RotationSeen
 	fileTrouble string
 	gateways    OpenTransactions
 
@@ -190,6 +191,8 @@ func (m *Machine) handle(e Event) {
 		m.onSpaceSeen(e.Space)
 	case TablespacesSeen:
 		m.onTablespacesSeen(e)
+	case RotationSeen:
+		m.rotation = e.Unfinished
 	case StaleSeen:
 		m.stale = e.Checks
 	case ScrubSeen:

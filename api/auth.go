@@ -25,7 +25,15 @@ func (f *httpHandler) hasToken(r *http.Request) bool {
 		want := sha256.Sum256([]byte(token))
 		return token != "" && subtle.ConstantTimeCompare(given[:], want[:]) == 1
 	}
-	return is(f.opt.Token) || is(f.opt.VerbatimToken)
+	token, verbatim := f.tokens()
+	return is(token) || is(verbatim)
+}
+
+func (f *httpHandler) tokens() (token, verbatim string) {
+	if f.opt.Tokens != nil {
+		return f.opt.Tokens()
+	}
+	return f.opt.Token, f.opt.VerbatimToken
 }
 
 // tokenLeakedMessage is the response to any request that has the right token but no TLS.
@@ -33,8 +41,8 @@ const tokenLeakedMessage = "the token came without TLS, so others may have read 
 
 // authorize returns the HTTP status and reason if a request may not run commands or use the store, and otherwise zero.
 func (f *httpHandler) authorize(r *http.Request) (code int, why string) {
-	switch {
-	case f.opt.Token == "":
+	switch token, _ := f.tokens(); {
+	case token == "":
 		return http.StatusForbidden, "commands and the store are disabled on this port, because PGQUORUM_API_TOKEN is not set"
 	// A browser would add the credentials for any page (CSRF).
 	case r.Header.Get("Origin") != "" || r.Header.Get("Sec-Fetch-Site") != "":

@@ -45,6 +45,8 @@ type Options struct {
 	Token    string // authorizes commands over TLS; empty: none are allowed
 
 	VerbatimToken string // another spelling of Token, such as with quotes; empty: none
+
+	Tokens func() (token, verbatim string) // if set, it replaces these two, and is asked at every request
 }
 
 // check is one health check on a view.

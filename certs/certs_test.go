@@ -135,7 +135,9 @@ func TestSecretIsChanged(t *testing.T) {
 		{"one accepts the new one too", []string{"old"}, []string{"old", "new"}, true},
 		{"one has changed", []string{"old", "new"}, []string{"new", "old"}, true},
 		{"one has forgotten the old one", []string{"new", "old"}, []string{"new"}, true},
-		{"a step was left out", []string{"old"}, []string{"new", "old"}, false},
+		{"one has not begun", []string{"old"}, []string{"new", "old"}, true},
+		{"they share only their second ones", []string{"a", "old"}, []string{"b", "old"}, true},
+		{"they share none", []string{"a", "old"}, []string{"b", "new"}, false},
 	} {
 		a, b := node("pg1", c.a...), node("pg2", c.b...)
 		_, cerr, serr := handshake(t, b.ServerTLS(), a.ClientTLS("pg2"))

@@ -15,8 +15,8 @@
 //
 // Passwords inside Postgres come from the seed too (Password). `pgquorum rotate-keys` replaces the seed (PROTOCOL 9.14).
 //
-// To change the secret without an outage, a node trusts a second one: New takes both, signs with the first and accepts
-// members of either.
+// To change the secret without an outage, a node trusts a second one: New takes both, and links with members of
+// either.
 //
 // No check depends on the clock: certificates are valid from 1970 to 2099, and members do not check the time at all,
 // because a machine without a clock battery starts in 1970. Postgres' key is ECDSA with SHA-256 and never Ed25519: channel

@@ -5,6 +5,9 @@ package certs
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/asn1"
+	"encoding/hex"
 	"fmt"
 	"slices"
 	"time"
@@ -19,9 +22,17 @@ type Identity struct {
 	own   *authority
 	leaf  tls.Certificate
 
-	// Only for a secret with two spellings: see Key.
-	crossCert []byte           // leaf's CA, cross-signed by the CA of the clean spelling
-	clean     *tls.Certificate // for servers that know the clean spelling
+	// With these, two ends link if they have any secret in common.
+	crossCerts [][]byte     // own, signed by each other authority
+	choices    []clientCert // one for each authority
+
+	clean *tls.Certificate // only for a secret with two spellings: for servers that know the clean one
+}
+
+// clientCert is for servers that announce marker.
+type clientCert struct {
+	marker string
+	cert   *tls.Certificate
 }
 
 // Key is a stretched secret. Version 0.1.0 takes a secret byte for byte, with a carriage return or quotes, and later versions clean it.
@@ -40,33 +51,37 @@ func StretchKey(clean, verbatim string) (k Key, err error) {
 	return k, err
 }
 
+// Fingerprint identifies the key, and reveals no more than its certificates do. That of no key is empty.
+func (k Key) Fingerprint() string {
+	sum, _ := derive(k.Clean, "fingerprint", 8)
+	return hex.EncodeToString(sum)
+}
+
 // Member is New for secrets that may have two spellings.
 func (k Key) Member(name cluster.NodeName, others ...Key) (*Identity, error) {
-	var accepted [][]byte
-	for _, o := range others {
-		if accepted = append(accepted, o.Clean); o.Verbatim != nil {
-			accepted = append(accepted, o.Verbatim)
-		}
-	}
-	return k.identity("members", name, accepted)
+	return k.identity("members", name, others)
 }
 
 // Gateway is the function Gateway for a key that may have two spellings.
-func (k Key) Gateway(name cluster.NodeName) (*Identity, error) {
-	return k.identity("gateways", name, nil)
+func (k Key) Gateway(name cluster.NodeName) (*Identity, error) { return k.GatewayAccepting(name) }
+
+// GatewayAccepting is Gateway that also links with the holders of other keys.
+func (k Key) GatewayAccepting(name cluster.NodeName, others ...Key) (*Identity, error) {
+	return k.identity("gateways", name, others)
 }
 
-func (k Key) identity(purpose string, name cluster.NodeName, others [][]byte) (*Identity, error) {
-	clean, err := newIdentity(purpose, name, k.Clean, others...)
-	if err != nil || k.Verbatim == nil {
-		return clean, err
+func (k Key) identity(purpose string, name cluster.NodeName, others []Key) (*Identity, error) {
+	var secrets [][]byte
+	for _, key := range append([]Key{k}, others...) {
+		if key.Verbatim != nil {
+			secrets = append(secrets, key.Verbatim)
+		}
+		secrets = append(secrets, key.Clean)
 	}
-	id, err := newIdentity(purpose, name, k.Verbatim, append(others, k.Clean)...)
-	if err != nil {
-		return nil, err
+	id, err := newIdentity(purpose, name, secrets[0], secrets[1:]...)
+	if err == nil && k.Verbatim != nil {
+		id.clean = id.choices[1].cert
 	}
-	id.clean = &clean.leaf
-	id.crossCert, err = clean.own.crossSign(id.own)
 	return id, err
 }
 
@@ -90,29 +105,43 @@ func newIdentity(purpose string, name cluster.NodeName, secret []byte, others ..
 	if name == "" {
 		return nil, fmt.Errorf("make certificates: empty node name")
 	}
-	own, err := newAuthority(purpose, secret)
-	if err != nil {
-		return nil, err
-	}
-	id := &Identity{roots: x509.NewCertPool(), own: own}
-	id.roots.AddCert(own.cert)
-	for _, s := range others {
-		other, err := newAuthority(purpose, s)
+	id := &Identity{roots: x509.NewCertPool()}
+	for _, s := range append([][]byte{secret}, others...) {
+		a, err := newAuthority(purpose, s)
+		if err == nil {
+			err = id.add(a, name)
+		}
 		if err != nil {
 			return nil, err
 		}
-		id.roots.AddCert(other.cert)
 	}
-	der, key, err := own.sign([]string{string(name)}, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
-	if err != nil {
-		return nil, err
-	}
-	leaf, err := x509.ParseCertificate(der)
-	if err != nil {
-		return nil, fmt.Errorf("read own certificate: %w", err)
-	}
-	id.leaf = tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}
 	return id, nil
+}
+
+// add accepts an authority. The first one becomes the identity's own.
+func (id *Identity) add(a *authority, name cluster.NodeName) error {
+	der, key, err := a.sign([]string{string(name)}, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
+	if err != nil {
+		return err
+	}
+	cert := tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
+	if cert.Leaf, err = x509.ParseCertificate(der); err != nil {
+		return fmt.Errorf("read own certificate: %w", err)
+	}
+	// All authorities of a purpose have the same name.
+	marker, err := asn1.Marshal(pkix.Name{CommonName: hex.EncodeToString(a.cert.SubjectKeyId)}.ToRDNSequence())
+	if err != nil {
+		return fmt.Errorf("name the authority: %w", err)
+	}
+	id.roots.AddCert(a.cert)
+	id.choices = append(id.choices, clientCert{string(marker), &cert})
+	if id.own == nil {
+		id.own, id.leaf = a, cert
+		return nil
+	}
+	cross, err := a.crossSign(id.own)
+	id.crossCerts = append(id.crossCerts, cross)
+	return err
 }
 
 // ServerTLS is for listeners. It accepts only certificates of the same purpose, which hold the names of their owners.
@@ -120,9 +149,10 @@ func (id *Identity) ServerTLS() *tls.Config {
 	c := id.config()
 	c.ClientAuth, c.ClientCAs, c.VerifyPeerCertificate = tls.RequireAnyClientCert, id.roots.Clone(), id.verifyClient
 	c.ClientCAs.AddCert(&x509.Certificate{RawSubject: []byte(cleanSecretMarker)}) // this pool is only announced: verifyClient has its own
-	if id.crossCert != nil {
-		c.Certificates[0].Certificate = [][]byte{id.leaf.Certificate[0], id.crossCert}
+	for _, choice := range id.choices {
+		c.ClientCAs.AddCert(&x509.Certificate{Raw: []byte(choice.marker), RawSubject: []byte(choice.marker)})
 	}
+	c.Certificates[0].Certificate = slices.Concat(id.leaf.Certificate, id.crossCerts)
 	return c
 }
 
@@ -150,15 +180,23 @@ func verificationTime() time.Time { return validFrom.AddDate(1, 0, 0) }
 func (id *Identity) ClientTLS(peer cluster.NodeName) *tls.Config {
 	c := id.config()
 	c.RootCAs, c.ServerName = id.roots, string(peer)
-	if id.clean != nil {
+	if len(id.choices) > 1 {
 		c.GetClientCertificate = id.clientCertificate
 	}
 	return c
 }
 
-// clientCertificate chooses a spelling, because a server takes no chain.
+// clientCertificate chooses a secret that the server knows, because a server takes no chain.
 func (id *Identity) clientCertificate(asked *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-	if slices.ContainsFunc(asked.AcceptableCAs, func(name []byte) bool { return string(name) == cleanSecretMarker }) {
+	announced := func(marker string) bool {
+		return slices.ContainsFunc(asked.AcceptableCAs, func(name []byte) bool { return string(name) == marker })
+	}
+	for _, choice := range id.choices {
+		if announced(choice.marker) {
+			return choice.cert, nil
+		}
+	}
+	if id.clean != nil && announced(cleanSecretMarker) { // 0.2.0 announces only this
 		return id.clean, nil
 	}
 	return &id.leaf, nil

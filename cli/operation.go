@@ -64,6 +64,18 @@ func (c Call) runRequest(ctx context.Context, s command.Spec) int {
 	return exitOK
 }
 
+// Send sends a request that the caller has built to the node, and prints the result.
+func (c Call) Send(ctx context.Context, r cluster.Request, timeout time.Duration) int {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	text, err := c.sendRequest(ctx, r, timeout)
+	if err != nil {
+		return c.fail(err)
+	}
+	fmt.Fprintln(c.Stdout, text)
+	return exitOK
+}
+
 // printTransaction prints the fate of a transaction with the fields of /transaction/ID.
 func (c Call) printTransaction(ctx context.Context, r cluster.Request, timeout time.Duration) int {
 	type fate struct {

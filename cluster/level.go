@@ -37,6 +37,9 @@ const LevelDemote = 14
 // LevelRestore is the level from which a running cluster can be restored.
 const LevelRestore = 13
 
+// LevelSecrets is the level from which running nodes take new secrets and log levels.
+const LevelSecrets = 14
+
 // LevelInterruptions is the level from which outages without an election are recorded.
 const LevelInterruptions = 12
 

@@ -37,6 +37,8 @@ const (
 	OpConfigRollback Op = "config rollback"
 	OpHBAAdd         Op = "hba add"
 	OpHBARemove      Op = "hba remove"
+	OpLogLevel       Op = "log-level"
+	OpAcceptSecret   Op = "accept-secret"
 
 	// Internal requests between nodes, not available to operators: the peer's facts for `doctor`, the result of a
 	// request that was submitted there, the dry run of an upgrade, a restore beside the peer's data, and its NodeConfig.
@@ -77,6 +79,9 @@ type Request struct {
 	PID uint32 `json:"pid,omitempty"` // the backend whose client a peer is asked for
 
 	Blocks *Blocks `json:"blocks,omitempty"` // that a peer is asked to read into its cache
+
+	LogLevel string `json:"log_level,omitempty"` // OpLogLevel
+	Sealed   string `json:"sealed,omitempty"`    // OpAcceptSecret: the new key, encrypted with the present secret
 
 	Seed string `json:"seed,omitempty"` // OpRotateKeys: the next State.Seed; secret, and set by the node that received the request
 }

@@ -17,7 +17,7 @@ import (
 type Config struct {
 	Peers      List   `env:"PGQUORUM_PEERS" type:"list of [name=]host[:port]" scope:"C" doc:"All members of the cluster, this node included; setting it turns cluster mode on. All nodes need the same list at bootstrap (later: [add a node](../guides/operate.md#add-a-node)). If an entry does not lead to its node, [learned addresses](../guides/operate.md#replace-a-machine) are tried."`
 	Secret     Secret `env:"PGQUORUM_SECRET" type:"secret" scope:"C" doc:"At least 32 random characters, from which the nodes derive their certificates. Anyone who knows it can join the cluster."`
-	SecretAlso Secret `env:"PGQUORUM_SECRET_ALSO" type:"secret" scope:"C" doc:"A second secret that the node accepts while you [rotate PGQUORUM_SECRET](../guides/security.md#rotate-secrets)."`
+	SecretAlso Secret `env:"PGQUORUM_SECRET_ALSO" type:"secret" scope:"C" doc:"A second secret with which the node links. A [rotation](../guides/security.md#rotate-secrets) does not need it."`
 	GatewayKey Secret `env:"PGQUORUM_GATEWAY_KEY" type:"secret" scope:"C" doc:"Lets [gateways](../guides/connect.md) ask the nodes for the primary: at least 32 random characters, the same on nodes and gateways, and not PGQUORUM_SECRET. A node without it accepts no gateway."`
 	Node       string `env:"PGQUORUM_NODE" type:"name" scope:"N" doc:"This node's name or host in PGQUORUM_PEERS. Default: the hostname."`
 
@@ -93,7 +93,7 @@ type Config struct {
 
 	Entrypoint string `env:"PGQUORUM_ENTRYPOINT" envDefault:"docker-entrypoint.sh" type:"path" scope:"N" doc:"The base image's entrypoint, which [creates the database](../guides/images.md#initialize-the-database). One not derived from the official image's is skipped, except by a single server with this variable set."`
 	Prestart   string `env:"PGQUORUM_PRESTART" type:"shell command" scope:"N" file:"no" doc:"[Runs before PostgreSQL](../guides/images.md#run-a-command-before-each-start) at each container start, as root if the container starts as root. If it fails, the container exits with code 78."`
-	LogLevel   string `env:"PGQUORUM_LOG_LEVEL" envDefault:"info" type:"debug, info, warn or error" scope:"N" doc:"The level of pgquorum's own log. The PostgreSQL log is always passed through."`
+	LogLevel   string `env:"PGQUORUM_LOG_LEVEL" envDefault:"info" type:"debug, info, warn or error" scope:"N" doc:"The level of pgquorum's own log, which pgquorum log-level changes at run time. The PostgreSQL log is always passed through."`
 	LogFormat  string `env:"PGQUORUM_LOG_FORMAT" envDefault:"text" type:"text or json" scope:"N" doc:"The format of pgquorum's own log."`
 
 	Postgres Postgres

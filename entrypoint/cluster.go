@@ -16,6 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/archive"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/secrets"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/signals"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/tune"
 	"github.com/pgquorum/pgquorum/entrypoint/node"
@@ -37,7 +38,8 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 		fmt.Fprintf(in.stderr, "error: read the hostname: %v\n", err)
 		return exitFailure
 	}
-	cfg, warnings, err := parseMember(ctx, in.env, args, hostname)
+	files := secrets.NewFiles(in.env)
+	cfg, warnings, err := parseMember(ctx, in.env, args, hostname, files.Read)
 	if err == nil {
 		err = archive.CheckConfig(&cfg)
 	}
@@ -53,7 +55,8 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 	defer lines.flush(logExitWait)
 	log, flush := newLogger(cfg, lines)
 	defer flush()
-	m := &member{cfg: cfg, in: in, log: log}
+	parse := memberParser(in.env, args, hostname, files)
+	m := &member{cfg: cfg, in: in, log: log, reread: files.Source(cfg, func() (config.Config, error) { return parse(in.env) })}
 	for _, w := range warnings {
 		m.log.Warn("configuration", "reason", string(w))
 	}
@@ -168,7 +171,7 @@ func (m *member) options() node.Options {
 			ReplUser: cfg.ReplicationUser, ReplTLS: cfg.ReplicationTLS, ReplFrom: cfg.HBAReplication, ReservedPorts: reservedPorts(cfg),
 			Superuser: cfg.Postgres.User, Entrypoint: cfg.Entrypoint, KeepOld: cfg.RejoinKeep, Lost: m.ephemeralReason,
 		},
-		Config: cfg, Formed: formed, Old: m.old,
+		Config: cfg, Formed: formed, Old: m.old, Reread: m.reread,
 		Registered: m.id.markRegistered, KernelBoot: m.id.kernelBootID, PID1: children.Scope().Own,
 		Children: children, Log: m.log,
 		Reincarnate: func() (cluster.Incarnation, error) { return newIncarnation(m.stateDir, cfg.Role) },

@@ -11,7 +11,6 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/format1"
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
-	"github.com/pgquorum/pgquorum/internal/bounded"
 )
 
 // format1ProbeTimeout is how long a node with an empty volume probes its peers for a migrated cluster before it rejects
@@ -20,12 +19,12 @@ const format1ProbeTimeout = 3 * time.Second
 
 // parseMember reads a member's configuration. It accepts the settings of release 950565f if that release formed the
 // cluster (PROTOCOL 2.5.f). It changes nothing on the volume.
-func parseMember(ctx context.Context, env, args []string, hostname string) (config.Config, []config.Warning, error) {
-	cfg, warnings, err := config.Parse(env, args, hostname, bounded.ReadSettingFile)
+func parseMember(ctx context.Context, env, args []string, hostname string, read func(string) ([]byte, error)) (config.Config, []config.Warning, error) {
+	cfg, warnings, err := config.Parse(env, args, hostname, read)
 	if err == nil {
 		return cfg, warnings, nil
 	}
-	if old, oldWarnings, oldErr := config.ParseFormat1(env, args, hostname, bounded.ReadSettingFile); oldErr == nil && (hasFormat1Volume(old, env) || hasFormat1Peer(ctx, old)) {
+	if old, oldWarnings, oldErr := config.ParseFormat1(env, args, hostname, read); oldErr == nil && (hasFormat1Volume(old, env) || hasFormat1Peer(ctx, old)) {
 		return old, oldWarnings, nil
 	}
 	return cfg, warnings, err

@@ -18,13 +18,12 @@ import (
 
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/api/status"
-	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/gatewayproc"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/secrets"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/signals"
 	"github.com/pgquorum/pgquorum/gateway"
-	"github.com/pgquorum/pgquorum/internal/bounded"
 )
 
 // gatewayPorts are where a gateway listens.
@@ -37,7 +36,8 @@ var errNoGateway = errors.New("the container cannot be a gateway")
 func gatewayCommand(ctx context.Context, in invocation) int {
 	signals, release := signals.Signals()
 	defer release()
-	cfg, warnings, err := config.ParseGateway(in.env, bounded.ReadSettingFile)
+	files := secrets.NewFiles(in.env)
+	cfg, warnings, err := config.ParseGateway(in.env, files.Read)
 	if err != nil {
 		fmt.Fprintln(in.stderr, err)
 		return exitConfig
@@ -50,7 +50,11 @@ func gatewayCommand(ctx context.Context, in invocation) int {
 		log.Warn("configuration", "reason", string(w))
 	}
 	tuneGateway(in.env)
-	if _, err := untilStop(ctx, signals, func(ctx context.Context) error { return runGateway(ctx, cfg, log) }); err != nil {
+	reread := files.Source(cfg, func() (config.Config, error) {
+		cfg, _, err := config.ParseGateway(in.env, files.Read)
+		return cfg, err
+	})
+	if _, err := untilStop(ctx, signals, func(ctx context.Context) error { return runGateway(ctx, cfg, reread, log) }); err != nil {
 		fmt.Fprintf(in.stderr, "error: %v\n", err)
 		if errors.Is(err, errNoGateway) {
 			return exitConfig
@@ -85,9 +89,8 @@ func nodeGatewayCommand(ctx context.Context, in invocation) int {
 }
 
 func newGateway(o gatewayproc.ChildConfig, log *slog.Logger) (*gateway.Gateway, error) {
-	id, err := certs.Key{Clean: o.Key, Verbatim: o.VerbatimKey}.Gateway("gateway")
-	if err != nil {
-		return nil, err
+	if o.Identity() == nil {
+		return nil, errors.New("there is no gateway key")
 	}
 	name, err := os.Hostname()
 	if err != nil {
@@ -95,11 +98,12 @@ func newGateway(o gatewayproc.ChildConfig, log *slog.Logger) (*gateway.Gateway, 
 	}
 	return gateway.New(gateway.Options{
 		Outcomes: o.Outcomes, DecodableMarkers: o.DecodableMarkers, AddressFile: o.AddressFile,
-		Name: name, Nodes: o.Nodes, Wait: o.Wait, MaxLag: o.MaxLag, Log: log, TLSOnly: o.TLSOnly, HBA: o.HBA, TLS: func(n cluster.NodeName) *tls.Config { return id.ClientTLS(n) },
+		Name: name, Nodes: o.Nodes, Wait: o.Wait, MaxLag: o.MaxLag, Log: log, TLSOnly: o.TLSOnly, HBA: o.HBA,
+		TLS: func(n cluster.NodeName) *tls.Config { return o.Identity().ClientTLS(n) }, Key: func() string { return o.Identity().Fingerprint },
 	}), nil
 }
 
-func runGateway(ctx context.Context, cfg config.Config, log *slog.Logger) (err error) {
+func runGateway(ctx context.Context, cfg config.Config, reread secrets.Source, log *slog.Logger) (err error) {
 	// First, so that the kernel holds clients while the key is stretched.
 	listeners := map[gateway.PortKind]net.Listener{}
 	for d, address := range gatewayPorts {
@@ -107,11 +111,15 @@ func runGateway(ctx context.Context, cfg config.Config, log *slog.Logger) (err e
 			return fmt.Errorf("listen for clients: %w", err)
 		}
 	}
-	key, err := certs.StretchKey(cfg.GatewayKey.Reveal(), cfg.Verbatim.GatewayKey.Reveal())
+	keys, err := secrets.New(gatewayproc.CertificateName, cfg, reread, log)
 	if err != nil {
 		return err
 	}
-	g, err := newGateway(gatewayproc.ChildConfig{Nodes: gatewayproc.Nodes(cfg.Members), Key: key.Clean, VerbatimKey: key.Verbatim, Wait: cfg.GatewayWait,
+	identity := func() *gatewayproc.Identity {
+		s := keys.Current()
+		return &gatewayproc.Identity{Identity: s.Gateway, Fingerprint: s.Gateways.Current.Fingerprint()}
+	}
+	g, err := newGateway(gatewayproc.ChildConfig{Nodes: gatewayproc.Nodes(cfg.Members), Identity: identity, Wait: cfg.GatewayWait,
 		Outcomes: cfg.GatewayOutcomes, DecodableMarkers: cfg.GatewayMarkers, AddressFile: "/var/lib/postgresql/" + gatewayproc.AddressFile,
 		TLSOnly: cfg.GatewayTLS == config.TLSRequire, HBA: cfg.GatewayHBA, MaxLag: time.Duration(cfg.GatewayMaxLag)}, log)
 	if err != nil {
@@ -126,6 +134,7 @@ func runGateway(ctx context.Context, cfg config.Config, log *slog.Logger) (err e
 			log.Warn("health checks are no longer answered", "err", err)
 		}
 	}()
+	go watchGatewayKey(ctx, keys, g, log)
 	log.Info("gateway started", "version", version)
 	return g.Run(ctx, listeners)
 }
@@ -159,9 +168,10 @@ func gatewayHealth(g *gateway.Gateway) http.Handler {
 		}
 		_ = json.NewEncoder(w).Encode(out) // fails only if the client has gone
 	})
+	mux.HandleFunc("POST "+status.PathRequest, gatewayRequest)
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusNotFound)
-		_ = json.NewEncoder(w).Encode(status.Outcome{Message: "this container is a gateway: ask a node"})
+		_ = json.NewEncoder(w).Encode(status.Outcome{Message: askANode})
 	})
 	return mux
 }

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/loglevel"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/logrepeat"
 )
 
@@ -25,8 +26,8 @@ func newLogger(cfg config.Config, w io.Writer) (log *slog.Logger, flush func()) 
 }
 
 func newLogHandler(cfg config.Config, w io.Writer) slog.Handler {
-	var level slog.Level
-	_ = level.UnmarshalText([]byte(cfg.LogLevel)) // config has checked it
+	level := loglevel.Leveler()
+	_ = loglevel.Set(cfg.LogLevel) // config has checked it
 	if cfg.LogFormat == "json" {
 		return slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level})
 	}

@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/secrets"
 	"github.com/pgquorum/pgquorum/entrypoint/node"
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
@@ -32,6 +33,7 @@ type member struct {
 	log *slog.Logger
 
 	children *proc.Children
+	reread   secrets.Source
 
 	lock          volumeLock
 	user          osUser

@@ -38,6 +38,8 @@ type Options struct {
 
 	AddressFile string // keeps the addresses of the nodes across restarts; may be empty
 
+	Key func() string // the fingerprint of its current key, for the nodes; may be nil
+
 	MaxLag time.Duration // readers leave a standby whose data is older; zero: never
 
 	Outcomes         bool // find out what became of unanswered commits

@@ -32,6 +32,9 @@ func (g *Gateway) stats() *view.Gateway {
 	defer g.mu.Unlock()
 	v, alone := &view.Gateway{Name: g.opt.Name, Open: g.preparing, HBA: g.opt.HBA}, [numPorts]int{}
 	v.Commits = view.InterruptedCommits{Committed: g.losses.committed, NotCommitted: g.losses.notCommitted, Unknown: g.losses.inDoubt}
+	if g.opt.Key != nil {
+		v.Key = g.opt.Key()
+	}
 	pinned := map[string]int{}
 	for _, cs := range g.sessions {
 		switch at := cs.at.Load(); {

@@ -11,6 +11,7 @@ type Gateway struct {
 	Ports   []GatewayPort `json:"ports"`
 	Open    int           `json:"open,omitempty"` // failover-safe sessions that are in a transaction
 	HBA     bool          `json:"hba,omitempty"`  // it applies pg_hba.conf to its clients' addresses
+	Key     string        `json:"key,omitempty"`  // the fingerprint of its current key
 
 	Pinned map[string]int `json:"pinned,omitempty"` // failover-safe sessions that a failover would end, by one of PinLabels
 
@@ -48,6 +49,8 @@ type Service struct {
 	KeptFrom cluster.Epoch `json:"kept_from,omitempty"` // no acknowledged commit was lost since this epoch, so its sessions may resume here
 	Port     int           `json:"port,omitempty"`      // of its Postgres
 	Keys     uint64        `json:"keys,omitempty"`      // the step of key rotation that its Postgres has reached
+
+	GatewayKeys string `json:"gateway_keys,omitempty"` // the fingerprints of those that it accepts
 
 	Next    cluster.NodeName `json:"next,omitempty"`     // the target of its switchover
 	DrainMS int64            `json:"drain_ms,omitempty"` // how long that switchover Holds at most; zero at other times

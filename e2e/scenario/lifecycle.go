@@ -12,6 +12,9 @@ type lifecycleWorld interface {
 	BeginCommand(ctx context.Context, line string) error
 	EndCommand(ctx context.Context) error
 	Recreate(ctx context.Context, node, with string) error
+	WriteNewSecrets()
+	FinishRotation(ctx context.Context) error
+	AwaitMode(ctx context.Context, mode string) error
 	Move(ctx context.Context, node string) error
 	RestoreCluster(ctx context.Context) error
 	RestoreTable(ctx context.Context) error
@@ -54,9 +57,22 @@ var lifecycleSteps = []stepKind{
 		func(ctx context.Context, w lifecycleWorld, _ Step, _ string) error {
 			return w.EndCommand(ctx)
 		}),
-	lifecycleStep("recreate NODE with image|backups|key", "replaces a container by one with the image under test, with backups, or with their key",
+	lifecycleStep("recreate NODE with image|backups|key|async|quorum", "replaces a container by one with the image under test, with backups, with their key, or with a durability mode",
 		func(ctx context.Context, w lifecycleWorld, s Step, node string) error {
 			return w.Recreate(ctx, node, s.Word)
+		}),
+	lifecycleStep("wait mode async|quorum", "waits until the status shows this durability mode; in quorum mode, commits must then wait for a standby",
+		func(ctx context.Context, w lifecycleWorld, s Step, _ string) error {
+			return w.AwaitMode(ctx, s.Word)
+		}),
+	lifecycleStep("overwrite secrets", "writes a new cluster secret and a new gateway key into their files",
+		func(_ context.Context, w lifecycleWorld, _ Step, _ string) error {
+			w.WriteNewSecrets()
+			return nil
+		}),
+	lifecycleStep("finish rotation", "reloads on each node; once the status reports no rotation, all must use the new secrets, and none the old",
+		func(ctx context.Context, w lifecycleWorld, _ Step, _ string) error {
+			return w.FinishRotation(ctx)
 		}),
 	lifecycleStep("move NODE", "restarts a node at another IP address, while its name leads the others to the old one until they restart",
 		func(ctx context.Context, w lifecycleWorld, _ Step, node string) error {

@@ -18,6 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/loglevel"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/subprocess"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
@@ -79,12 +80,13 @@ func Serve(ctx context.Context, env []string, logger func(level, format string) 
 		lines := bufio.NewScanner(r)
 		lines.Buffer(nil, maxStateBytes)
 		for lines.Scan() {
-			var s backup.ClusterState
+			var s update
 			if err := json.Unmarshal(lines.Bytes(), &s); err != nil {
 				log.Warn("malformed message from pid 1", "err", err)
 				return
 			}
-			if a.SetState(s); s.Stopped {
+			_ = loglevel.Set(s.LogLevel) // the line of ArchiveLastWAL has none
+			if a.SetState(s.ClusterState); s.Stopped {
 				return
 			}
 		}

@@ -19,8 +19,10 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup"
+	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/loglevel"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/subprocess"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
@@ -38,6 +40,12 @@ type childConfig struct {
 	LogLevel, LogFormat string
 	EndLimit            time.Duration
 	DailyTime           string
+}
+
+// update is each later line.
+type update struct {
+	backup.ClusterState
+	LogLevel string
 }
 
 // Supervisor supervises the backup child process. Look returns the current cluster state.
@@ -61,7 +69,8 @@ type Supervisor struct {
 	sent    []byte       // the last state sent, without its Config; nil: the child has just started
 	config  uint64       // the newest version of the configuration that the child has
 
-	wrote atomic.Pointer[backup.ClusterState] // see lastAsWriter
+	wrote       atomic.Pointer[backup.ClusterState] // see lastAsWriter
+	credentials atomic.Pointer[bucket.Credentials]  // nil: those of Config
 
 	statusMu sync.Mutex // serialises the calls of Tell
 	status   cluster.Archive
@@ -179,14 +188,14 @@ func (k *Supervisor) spawn() (*proc.Child, *os.File, error) {
 	cfg, pg := k.Config, k.Postgres
 	ours, theirs, err := subprocess.ControlPair(childConfig{
 		Setup: backup.Setup{
-			Address: cfg.Backup, Credentials: Credentials(cfg), Keep: cfg.BackupKeep, Cluster: cfg.Cluster,
+			Address: cfg.Backup, Credentials: k.currentCredentials(), Keep: cfg.BackupKeep, Cluster: cfg.Cluster,
 			Node:    string(pg.Node),
 			DataDir: pg.DataDir, TrialDir: filepath.Join(pg.StateDir, "trial"),
 			CopyFile: filepath.Join(pg.StateDir, "backups-refused"), Program: program,
 			VolumeFile: filepath.Join(pg.StateDir, "backups-volume"), NoTrial: !cfg.BackupTrial, StoreFile: k.StoreFile,
 			KeepMonthly: cfg.BackupKeepMonthly, KeepEarlier: cfg.BackupKeepEarlier, OnChange: cfg.BackupSchedule == "change",
 		},
-		StateDir: pg.StateDir, BinDir: pg.BinDir, Major: k.Major, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat,
+		StateDir: pg.StateDir, BinDir: pg.BinDir, Major: k.Major, LogLevel: loglevel.Name(), LogFormat: cfg.LogFormat,
 		EndLimit: k.finalArchiveTimeout(), DailyTime: cfg.BackupTime,
 	})
 	if err != nil {
@@ -212,16 +221,30 @@ func (k *Supervisor) spawn() (*proc.Child, *os.File, error) {
 }
 
 func (k *Supervisor) startChild() (*proc.Child, error) {
+	k.mu.Lock() // or SetCredentials could miss this child
+	defer k.mu.Unlock()
 	child, ours, err := k.spawn()
 	if err != nil {
 		return nil, err
 	}
-	k.mu.Lock()
 	_ = k.control.Close() // of the previous child
 	k.control, k.child, k.kill, k.sent, k.config = ours, child, child.Kill, nil, 0
-	k.mu.Unlock()
 	go k.relayStatus(ours)
 	return child, nil
+}
+
+func (k *Supervisor) currentCredentials() bucket.Credentials {
+	return *cmp.Or(k.credentials.Load(), new(Credentials(k.Config)))
+}
+
+// SetCredentials replaces a child that has others. Its work is resumed as after a fence.
+func (k *Supervisor) SetCredentials(c bucket.Credentials) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	changed := c != k.currentCredentials()
+	if k.credentials.Store(&c); changed && k.kill != nil {
+		_ = k.kill() // it may have exited
+	}
 }
 
 // relayStatus forwards the child's status reports.
@@ -243,7 +266,7 @@ func (k *Supervisor) setStatus(status cluster.Archive) {
 
 func marshalWithoutConfig(state backup.ClusterState) ([]byte, error) {
 	state.Config = nil
-	return json.Marshal(state)
+	return json.Marshal(update{state, loglevel.Name()})
 }
 
 // sendState sends the cluster state to the child if it has changed. The configuration is large and rarely changes, so
@@ -264,7 +287,7 @@ func (k *Supervisor) sendState(state backup.ClusterState) {
 	}
 	line, limit := text, stateInterval
 	if config != k.config {
-		if line, err = json.Marshal(state); err != nil {
+		if line, err = json.Marshal(update{state, loglevel.Name()}); err != nil {
 			return
 		}
 		limit = configWriteTimeout

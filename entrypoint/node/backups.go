@@ -56,7 +56,7 @@ func (s *localServer) backupSupervisor() *archive.Supervisor {
 		options.Env = slices.Concat(options.Env, initdb.NSSWrapperEnv(filepath.Join(options.RunDir, "passwd"), durable.Replace))
 	}
 	return &archive.Supervisor{
-		Config: &s.n.opt.Config, Postgres: &options, Major: image, Children: s.n.opt.Children, Log: s.n.log,
+		Config: s.n.secrets.Current().Config, Postgres: &options, Major: image, Children: s.n.opt.Children, Log: s.n.log,
 		StoreFile: store.file, Changed: s.n.backupAdvanced,
 		Look: func() backup.ClusterState {
 			state := archive.ClusterState(apiNode{s.n}.View(), s.pg.Local())

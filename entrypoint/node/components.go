@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/api/sql"
+	"github.com/pgquorum/pgquorum/config"
 )
 
 // component is a goroutine of a node that runs until its context is cancelled. If it fails earlier, the node exits and
@@ -50,9 +51,8 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 	cfg := &n.opt.Config
 	o := api.Options{
 		Node: apiNode{n}, CA: n.caCertificate, Facts: n.operator.Facts, Client: n.operator.Client, Log: n.log, Port: cfg.APIPort, Counters: n.counters,
-		Store: n.kv, Token: cfg.APIToken.Reveal(), Config: n.operator.NodeConfig,
+		Store: n.kv, Tokens: nodeSecrets{n}.tokens, Config: n.operator.NodeConfig,
 	}
-	o.VerbatimToken = cfg.Verbatim.APIToken.Reveal()
 	sock, err := api.ListenSocket(n.opt.Postgres.RunDir, -1, -1)
 	if err != nil {
 		return nil, err
@@ -77,10 +77,10 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 		list = append(list, component{"http api", func(ctx context.Context) error { return api.Serve(ctx, ln, n.httpTLS(), open, n.log) }})
 	}
 	if !cfg.Notify.Empty() { // not among the watchers: a standby cluster has no agent
-		list = append(list, component{"notifications", n.notify})
+		list = append(list, component{"notifications", nodeSecrets{n}.rerun(func(c *config.Config) config.Secret { return c.Notify }, n.notify)})
 	}
 	if !cfg.NotifyAlive.Empty() {
-		list = append(list, component{"heartbeat", n.heartbeat})
+		list = append(list, component{"heartbeat", nodeSecrets{n}.rerun(func(c *config.Config) config.Secret { return c.NotifyAlive }, n.heartbeat)})
 	}
 	if cfg.GatewayPort != 0 {
 		if err := n.openGatewayPorts(ctx); err != nil {
@@ -88,7 +88,7 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 		}
 		list = append(list, component{"gateway", n.gatewayProc.Run})
 	}
-	return list, nil
+	return append(list, component{"secrets", infallible(nodeSecrets{n}.run)}), nil
 }
 
 // watchers returns the components that feed events to the agent's loop.

@@ -10,66 +10,9 @@ import (
 
 	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/gateway"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/raft/fsm"
 )
-
-// memberIdentity derives this node's certificate and the verification of its peers from the secret.
-func (n *node) memberIdentity() (*certs.Identity, error) {
-	cfg := &n.opt.Config
-	secret, err := certs.StretchKey(cfg.Secret.Reveal(), cfg.Verbatim.Secret.Reveal())
-	if err != nil {
-		return nil, err
-	}
-	if err := n.deriveFollowSeed(secret); err != nil {
-		return nil, err
-	}
-	if cfg.SecretAlso.Empty() {
-		return secret.Member(n.opt.Agent.Name)
-	}
-	also, err := certs.StretchKey(cfg.SecretAlso.Reveal(), cfg.Verbatim.SecretAlso.Reveal())
-	if err != nil {
-		return nil, err
-	}
-	return secret.Member(n.opt.Agent.Name, also)
-}
-
-// serverTLS returns the TLS configuration of the raft port: gateway certificates for gateways, member certificates for
-// everyone else. Without PGQUORUM_GATEWAY_KEY no gateway is accepted.
-func (n *node) serverTLS(members *certs.Identity) (*tls.Config, error) {
-	conf := members.ServerTLS()
-	copying := members.ServerTLS()
-	copying.NextProtos = []string{copyProtocol}
-	conf.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		if slices.Contains(hello.SupportedProtos, copyProtocol) {
-			return copying, nil
-		}
-		return nil, nil // conf itself
-	}
-	if n.opt.Config.GatewayKey.Empty() {
-		return conf, nil
-	}
-	key, err := certs.StretchKey(n.opt.Config.GatewayKey.Reveal(), n.opt.Config.Verbatim.GatewayKey.Reveal())
-	if err != nil {
-		return nil, err
-	}
-	n.gatewayKey, n.verbatimGatewayKey = key.Clean, key.Verbatim
-	id, err := key.Gateway(n.opt.Agent.Name)
-	if err != nil {
-		return nil, err
-	}
-	guests := id.ServerTLS()
-	guests.NextProtos = []string{gateway.Protocol}
-	ofMembers := conf.GetConfigForClient
-	conf.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		if slices.Contains(hello.SupportedProtos, gateway.Protocol) {
-			return guests, nil
-		}
-		return ofMembers(hello)
-	}
-	return conf, nil
-}
 
 // applyCredentials gives Postgres the credentials of a new state. It runs on raft's goroutine, so it leaves
 // all I/O to refreshKeys.

@@ -31,15 +31,16 @@ func (n *node) openGatewayPorts(ctx context.Context) error {
 	}
 	n.gatewayProc, err = gatewayproc.New(gatewayproc.Options{
 		Order: gatewayproc.ChildConfig{
-			Nodes: gatewayproc.Nodes(cfg.Members), Key: n.gatewayKey, VerbatimKey: n.verbatimGatewayKey, MaxLag: time.Duration(cfg.GatewayMaxLag),
+			Nodes: gatewayproc.Nodes(cfg.Members), MaxLag: time.Duration(cfg.GatewayMaxLag),
 			Outcomes: cfg.GatewayOutcomes, DecodableMarkers: cfg.GatewayMarkers,
-			HBA: cfg.GatewayHBA, TLSOnly: cfg.GatewayTLS == config.TLSRequire, Wait: cfg.GatewayWait, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat,
+			HBA: cfg.GatewayHBA, TLSOnly: cfg.GatewayTLS == config.TLSRequire, Wait: cfg.GatewayWait, LogFormat: cfg.LogFormat,
 			AddressFile: filepath.Join(n.opt.Postgres.StateDir, gatewayproc.AddressFile),
 		},
 		Children: n.opt.Children, Log: n.log,
 		// For log timestamps.
 		Env: slices.DeleteFunc(slices.Clone(n.opt.Postgres.Env), func(kv string) bool { return !strings.HasPrefix(kv, "TZ=") }),
 	}, ports)
+	nodeSecrets{n}.updateGateway()
 	return err
 }
 
@@ -70,6 +71,7 @@ func (k *links) volumes() (own cluster.Incarnation, removed []cluster.Incarnatio
 
 // service reports to gateways what this node currently offers clients.
 func (n *node) service(ctx context.Context) (s view.Service, err error) {
+	defer func() { s.GatewayKeys = n.secrets.Current().GatewayKeys }()
 	if standby := n.standby.Load(); standby != nil {
 		return view.Service{Cluster: standby.former(), Reads: standby.offers[0].Follow.Reads(), Port: n.opt.Agent.Port}, nil
 	}

@@ -51,9 +51,9 @@ func TestGatewayAuthentication(t *testing.T) {
 	own := identity(member, "a", secret)
 	listen := func(key config.Secret) string {
 		t.Helper()
-		n := &node{opt: Options{Agent: agent.Options{Name: "a"}, Config: config.Config{GatewayKey: key}}}
-		server, err := n.serverTLS(own)
-		if err != nil {
+		n := &node{opt: Options{Agent: agent.Options{Name: "a"}, Config: config.Config{Secret: secret, GatewayKey: key}}}
+		server := nodeSecrets{n}.serverTLS()
+		if err := (nodeSecrets{n}).open(); err != nil {
 			t.Fatal(err)
 		}
 		tr, err := transport.New(transport.Options{

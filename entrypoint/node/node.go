@@ -27,6 +27,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/format1"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/gatewayproc"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/operator"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/secrets"
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
 	"github.com/pgquorum/pgquorum/gateway"
 	"github.com/pgquorum/pgquorum/internal/poll"
@@ -47,6 +48,7 @@ type Options struct {
 
 	Config config.Config // for peers, secrets, ports and timeouts
 	Formed cluster.FormationSettings
+	Reread func() (cfg config.Config, notes []string, err error) // reads the secret files again; may be nil
 
 	Old        ExistingData // existing data on the volume
 	Registered func() error // truncates the list of boots to this one
@@ -71,12 +73,11 @@ type node struct {
 	server  *localServer          // nil: this node runs no Postgres
 	clients *pgctl.GatewayClients // likewise, which its methods allow for
 
-	tr                 atomic.Pointer[transport.Transport]
-	links              *links
-	gateways           *gateway.NodeServer
-	gatewayKey         []byte                  // stretched
-	verbatimGatewayKey []byte                  // see certs.Key
-	gatewayProc        *gatewayproc.Supervisor // nil: this node has no gateway
+	tr          atomic.Pointer[transport.Transport]
+	links       *links
+	gateways    *gateway.NodeServer
+	secrets     *secrets.Keeper
+	gatewayProc *gatewayproc.Supervisor // nil: this node has no gateway
 
 	collations collationCheck
 
@@ -137,13 +138,15 @@ func Now() time.Duration {
 
 // Run runs a member until it stops, and returns the exit code of PID 1.
 func Run(ctx context.Context, opt Options) int {
+	var reloaded *secrets.Keeper // a demotion must not bring back the secrets of the start
 	for {
-		n := &node{opt: opt, log: opt.Log, fatal: make(chan error, 8), configChanged: make(chan struct{}, 1),
+		n := &node{opt: opt, secrets: reloaded, log: opt.Log, fatal: make(chan error, 8), configChanged: make(chan struct{}, 1),
 			backupAdvanced: make(chan struct{}, 1)}
 		if code := n.runToExit(ctx); code != exitOK || !n.demotion.continues(ctx) {
 			return code
 		}
-		opt.Old = ExistingData{}
+		reloaded = n.secrets
+		opt.Old, opt.Config = ExistingData{}, *reloaded.Current().Config
 	}
 }
 
@@ -262,7 +265,6 @@ func (n *node) loadStateFiles() (err error) {
 // prepare opens the files of the state directory, makes the certificates, and starts to listen for peers.
 func (n *node) prepare(ctx context.Context) error {
 	o := n.opt
-	var err error
 	if err := n.migrateFormat1(); err != nil {
 		return err
 	}
@@ -272,14 +274,14 @@ func (n *node) prepare(ctx context.Context) error {
 	if err := n.hideBootsIfRolledBack(); err != nil {
 		return err
 	}
-	id, err := n.memberIdentity()
-	if err != nil {
+	own := nodeSecrets{n}
+	if err := own.open(); err != nil {
 		return err
 	}
-	server, err := n.serverTLS(id)
-	if err != nil {
+	if err := n.deriveFollowSeed(n.secrets.Current().Members.Current); err != nil {
 		return err
 	}
+	server := own.serverTLS()
 	if err := n.openPostgres(); err != nil {
 		return err
 	}
@@ -302,7 +304,7 @@ func (n *node) prepare(ctx context.Context) error {
 	n.links.openBook()
 	tr, err := transport.New(transport.Options{
 		Self: o.Agent.Name, Listen: net.JoinHostPort(o.Config.Listen, strconv.Itoa(o.Config.Self.Port)), Peers: n.links.peers,
-		ServerTLS: server, ClientTLS: id.ClientTLS(""), Hello: n.hello, Accept: n.acceptLink,
+		ServerTLS: server, CurrentClientTLS: own.clientTLS, Hello: n.hello, Accept: n.acceptLink,
 		Handler: n.links, Mismatch: n.links.mismatch, Holder: holder, Guest: n.announceFormat1(server), Logger: n.log,
 		Doubt: n.currentDoubt, Pulse: &n.pulse, OtherAddresses: n.links.otherAddresses,
 	})

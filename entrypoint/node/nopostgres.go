@@ -72,6 +72,9 @@ func (u inactivePostgres) Discarded() []discarded.Summary {
 func (n *node) runInactive(ctx context.Context) (int, error) {
 	empty := ""
 	n.clusterID.Store(&empty)
+	if err := (nodeSecrets{n}).open(); err != nil {
+		return exitFailure, err
+	}
 	n.pg = inactivePostgres{opt: n.opt.Postgres}
 	n.operator = newOperator(n)
 	servers, err := n.servers(ctx)

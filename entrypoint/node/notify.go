@@ -6,13 +6,14 @@ import (
 	"context"
 	"path/filepath"
 
+	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/notify"
 )
 
 // notify reports the cluster's events to the webhook of PGQUORUM_NOTIFY.
-func (n *node) notify(ctx context.Context) error {
+func (n *node) notify(ctx context.Context, url config.Secret) error {
 	cfg := &n.opt.Config
-	hook, err := notify.NewWebhook(cfg.Notify.Reveal())
+	hook, err := notify.NewWebhook(url.Reveal())
 	if err != nil {
 		return err
 	}
@@ -25,8 +26,8 @@ func (n *node) notify(ctx context.Context) error {
 }
 
 // heartbeat calls the URL of PGQUORUM_NOTIFY_ALIVE while all is well.
-func (n *node) heartbeat(ctx context.Context) error {
-	hook, err := notify.NewWebhook(n.opt.Config.NotifyAlive.Reveal())
+func (n *node) heartbeat(ctx context.Context, url config.Secret) error {
+	hook, err := notify.NewWebhook(url.Reveal())
 	if err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ import (
 
 // restoreBeside restores a backup beside this node's data, or only says what that would lose (PROTOCOL 25.2).
 func (s *localServer) restoreBeside(ctx context.Context, t agent.Task, show func(string)) (r agent.Result, err error) {
-	cfg, pg, v := &s.n.opt.Config, &s.n.opt.Postgres, apiNode{s.n}.View()
+	cfg, pg, v := s.n.secrets.Current().Config, &s.n.opt.Postgres, apiNode{s.n}.View()
 	if cfg.Backup == "" {
 		return r, fmt.Errorf("PGQUORUM_BACKUP is not set on %s, so there are no backups to restore", pg.Node)
 	}

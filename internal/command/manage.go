@@ -103,10 +103,10 @@ func manageCommands() []Spec {
 			},
 		},
 		{
-			Op: cluster.OpReload, Help: "reload the configuration files of Postgres on all nodes",
+			Op: cluster.OpReload, Help: "reload the configuration files of Postgres, and the secret files, on all nodes",
 			Params: []Param{Node.positional().described("the one node that reloads"), Timeout},
 			Build:  build, Route: "POST /reload", Functions: function(), Awaited: true,
-			Examples: []Example{{"", "after an edit of a configuration file"}, {"pg3", "only on pg3"}},
+			Examples: []Example{{"", "after an edit of a configuration file or of a secret"}, {"pg3", "only on pg3"}},
 		},
 		{
 			Op: cluster.OpReinit, Help: "clone the standby NODE again",

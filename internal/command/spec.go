@@ -83,7 +83,7 @@ type Section struct {
 var Sections = sync.OnceValue(func() []Section {
 	return []Section{
 		{"Inspect the cluster", inspectCommands()},
-		{"Manage the cluster", manageCommands()},
+		{"Manage the cluster", slices.Concat(manageCommands(), processCommands())},
 		{"Go back in time", pastCommands()},
 		{"Configure Postgres", slices.Concat(configCommands(), hbaCommands())},
 		{"Key-value store (works while Postgres is down)", StoreCommands()},

@@ -161,7 +161,7 @@ func (t *Transport) explainCertError(p Peer, e *tls.CertificateVerificationError
 	for _, c := range e.UnverifiedCertificates[1:] {
 		between.AddCert(c)
 	}
-	_, err := theirs.Verify(x509.VerifyOptions{Roots: t.opts.ClientTLS.RootCAs, Intermediates: between})
+	_, err := theirs.Verify(x509.VerifyOptions{Roots: t.opts.clientTLS().RootCAs, Intermediates: between})
 	switch {
 	case err != nil && (own == nil || !bytes.Equal(own.RawIssuer, theirs.RawIssuer)):
 		return kind, fmt.Sprintf("what listens on %s is not a pgquorum node (its certificate is for %s)",
@@ -177,7 +177,7 @@ func (t *Transport) explainCertError(p Peer, e *tls.CertificateVerificationError
 }
 
 func (t *Transport) ownCertificate() *x509.Certificate {
-	if c := t.opts.ClientTLS.Certificates; len(c) > 0 && len(c[0].Certificate) > 0 {
+	if c := t.opts.clientTLS().Certificates; len(c) > 0 && len(c[0].Certificate) > 0 {
 		if own, err := x509.ParseCertificate(c[0].Certificate[0]); err == nil {
 			return own
 		}

@@ -32,7 +32,7 @@ func (t *Transport) establish(ctx context.Context, raw *net.TCPConn, peer Peer, 
 	l := t.newLink(raw, dialled)
 	l.peer = peer
 	if dialled {
-		conf := t.opts.ClientTLS.Clone()
+		conf := t.opts.clientTLS().Clone()
 		conf.ServerName = string(peer.Name)
 		l.tls = tls.Client(l.conn, conf)
 	} else {

@@ -34,6 +34,9 @@ type Hello struct {
 
 	Demoted *cluster.Demotion `json:"demoted,omitempty"` // the end of the sender's last cluster (23.13)
 
+	Secret     string `json:"secret,omitempty"`      // the fingerprint of the sender's current one (9.17)
+	GatewayKey string `json:"gateway_key,omitempty"` // likewise
+
 	Protocol  int    `json:"protocol"`
 	HeldTwice bool   `json:"held_twice"` // the sender's watchdog holds this connection's socket too (6.2.b)
 	Local     string `json:"local"`      // the sender's view of this connection's two ends

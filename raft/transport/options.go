@@ -40,6 +40,8 @@ type Options struct {
 
 	ServerTLS *tls.Config
 	ClientTLS *tls.Config // ServerName is set for each peer
+	// CurrentClientTLS, if set, replaces ClientTLS. It is asked at every dial.
+	CurrentClientTLS func() *tls.Config
 
 	Hello   func() Hello      // our own; asked at every link and at RefreshHello
 	Accept  func(Hello) error // refuses a link: a volume that was rolled back, another cluster; asked again as the link comes up, and at Recheck
@@ -85,7 +87,7 @@ const (
 )
 
 func (o *Options) applyDefaults() error {
-	if o.Self == "" || o.Peers == nil || o.ServerTLS == nil || o.ClientTLS == nil || o.Hello == nil ||
+	if o.Self == "" || o.Peers == nil || o.ServerTLS == nil || o.clientTLS() == nil || o.Hello == nil ||
 		o.Accept == nil || o.Handler == nil || o.Logger == nil {
 		return errors.New("start transport: an option is missing")
 	}
@@ -113,4 +115,11 @@ func (o *Options) applyDefaults() error {
 		}
 	}
 	return nil
+}
+
+func (o *Options) clientTLS() *tls.Config {
+	if o.CurrentClientTLS != nil {
+		return o.CurrentClientTLS()
+	}
+	return o.ClientTLS
 }

@@ -107,7 +107,7 @@ func (t *Transport) DialProtocol(ctx context.Context, to cluster.Incarnation, pr
 	if err != nil {
 		return nil, fmt.Errorf("visit %s: %w", l.peer.Name, err)
 	}
-	conf := t.opts.ClientTLS.Clone()
+	conf := t.opts.clientTLS().Clone()
 	conf.ServerName, conf.NextProtos = string(l.peer.Name), []string{protocol}
 	c := tls.Client(raw, conf)
 	if err := c.HandshakeContext(ctx); err != nil {

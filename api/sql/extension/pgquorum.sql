@@ -304,7 +304,7 @@ CREATE OR REPLACE FUNCTION pgquorum.reload()
     SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT operation, what, target, state, message, begun, duration_ms FROM reload()')
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
-COMMENT ON FUNCTION pgquorum.reload IS 'reload the configuration files of Postgres on all nodes';
+COMMENT ON FUNCTION pgquorum.reload IS 'reload the configuration files of Postgres, and the secret files, on all nodes';
 
 CREATE OR REPLACE FUNCTION pgquorum.reinit(node text, may_lose_commits boolean DEFAULT false)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)

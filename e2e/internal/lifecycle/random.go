@@ -97,6 +97,11 @@ func (w *writer) round() {
 		}
 	case 2:
 		w.line("move %s\nwait redundant", node)
+	case 6:
+		w.line("overwrite secrets\nbegin \"reload\"\nbounce %s\nwait command\nfinish rotation", node)
+	case 7:
+		w.changeMode("async")
+		w.changeMode("quorum")
 	case 8, 9:
 		if w.hasBackups() {
 			w.line("bring table back\ngo back and forth")
@@ -113,6 +118,14 @@ func (w *writer) round() {
 		w.line("expect claim restorable") // after its repair
 	}
 	w.lost = false
+}
+
+// changeMode kills only a standby in its middle: in async mode, the loss of the primary may cost rows.
+func (w *writer) changeMode(mode string) {
+	for _, i := range w.Perm(3) {
+		w.line("wait redundant\nrecreate pg%d with %s", i+1, mode)
+	}
+	w.line("wait primary\nbounce standby1\nwait mode %s\nwait redundant", mode)
 }
 
 // work writes commands, with a mishap before them or in their middle. It returns the command that ends a lasting state.

@@ -52,6 +52,8 @@ type world struct {
 	key     string
 	random  *rand.Rand
 
+	oldSecrets, newSecrets harness.Secrets
+
 	command   *runningCommand
 	undo      []func(context.Context) error
 	noticedBy map[string]time.Time // until then, a claim may miss the last mishap
@@ -177,6 +179,8 @@ func (w *world) Recreate(ctx context.Context, node, with string) error {
 		w.images[node] = w.image
 	case "backups":
 		w.options.NodeEnv[node][backupVariable] = storeAddress
+	case "async", "quorum":
+		w.options.NodeEnv[node]["PGQUORUM_DURABILITY"] = with
 	case "key":
 		w.options.NodeEnv[node][keyVariable] = w.key
 	}

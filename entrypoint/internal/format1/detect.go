@@ -3,6 +3,7 @@
 package format1
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"net"
@@ -31,16 +32,16 @@ func OnVolume(stateDir string) (found bool, err error) {
 
 // Announce makes the raft port accept Protocol while the seed is that of a migrated cluster.
 func Announce(server *tls.Config, seed func() string) {
-	agreeing, others := server.Clone(), server.GetConfigForClient
-	agreeing.NextProtos = []string{Protocol}
-	server.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		if _, migrated := PasswordsOf(seed()); migrated && slices.Contains(hello.SupportedProtos, Protocol) {
-			return agreeing, nil
+	others := server.GetConfigForClient
+	server.GetConfigForClient = func(hello *tls.ClientHelloInfo) (conf *tls.Config, err error) {
+		if others != nil {
+			conf, err = others(hello)
 		}
-		if others == nil {
-			return nil, nil // server itself
+		if _, migrated := PasswordsOf(seed()); migrated && slices.Equal(hello.SupportedProtos, []string{Protocol}) {
+			conf = cmp.Or(conf, server).Clone()
+			conf.NextProtos = []string{Protocol}
 		}
-		return others(hello)
+		return conf, err
 	}
 }
 

@@ -3,14 +3,17 @@
 package gatewayproc
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
+	"sync/atomic"
 	"time"
 
+	"github.com/pgquorum/pgquorum/entrypoint/internal/loglevel"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/subprocess"
 	"github.com/pgquorum/pgquorum/gateway"
 )
@@ -37,8 +40,14 @@ func Serve(ctx context.Context, run func(context.Context, ChildConfig, map[gatew
 		}
 		ports[d] = drainingListener{ln, ctx}
 	}
+	var current atomic.Pointer[Identity]
+	current.Store(o.identity())
+	o.Identity = current.Load
 	go func() {
-		_, _ = io.Copy(io.Discard, r) // only EOF follows
+		for lines, c := json.NewDecoder(r), (ChildConfig{}); lines.Decode(&c) == nil; c = (ChildConfig{}) {
+			_ = loglevel.Set(c.LogLevel) // PID 1 has checked it
+			current.Store(cmp.Or(c.identity(), current.Load()))
+		}
 		for _, ln := range ports {
 			_ = ln.Close()
 		}

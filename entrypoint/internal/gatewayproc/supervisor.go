@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/subprocess"
 	"github.com/pgquorum/pgquorum/gateway"
@@ -24,16 +25,19 @@ import (
 // Args make our binary run as the gateway process of a node.
 var Args = []string{"gateway", "--of-this-node"}
 
-// ChildConfig is the configuration that PID 1 sends to the child.
+// ChildConfig is the configuration that PID 1 sends to the child. Later lines repeat it with other keys or another log level.
 type ChildConfig struct {
 	Nodes                      []gateway.Node
 	Key                        []byte        // the gateway key, stretched
 	VerbatimKey                []byte        // see certs.Key
+	OtherKeys                  []certs.Key   // during a rotation
 	TLSOnly, HBA               bool          // as in gateway.Options
 	Outcomes, DecodableMarkers bool          // likewise
 	Wait, MaxLag               time.Duration // likewise
 	LogLevel, LogFormat        string
 	AddressFile                string // as in gateway.Options
+
+	Identity func() *Identity `json:"-"` // Serve derives it from the latest keys
 }
 
 // AddressFile is the name of the file in which a gateway keeps the addresses of the nodes.
@@ -132,13 +136,13 @@ func (d *Supervisor) Run(ctx context.Context) error {
 }
 
 func (d *Supervisor) start() (*proc.Child, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	ours, theirs, err := subprocess.ControlPair(d.opt.Order)
 	if err != nil {
 		return nil, fmt.Errorf("start the gateway: %w", err)
 	}
 	defer theirs.Close()
-	d.mu.Lock()
-	defer d.mu.Unlock()
 	_ = d.control.Close() // of the last child
 	d.control = ours
 	if d.ports == nil {

@@ -110,7 +110,7 @@ func askPeer[T any](ctx context.Context, s *Service, name cluster.NodeName, r cl
 
 // AnswersPeer reports whether a peer's request is for AnswerPeer, and not for the agent.
 func AnswersPeer(op cluster.Op) bool {
-	return handlers()[op] != nil || slices.Contains([]cluster.Op{cluster.OpFacts, cluster.OpRequestResult, cluster.OpNodeConfig, opClient, opPrewarm}, op)
+	return handlers()[op] != nil || isProcessOp(op) || slices.Contains([]cluster.Op{cluster.OpFacts, cluster.OpRequestResult, cluster.OpNodeConfig, opClient, opPrewarm}, op)
 }
 
 // AnswerPeer answers a peer's askPeer.
@@ -129,6 +129,8 @@ func (s *Service) AnswerPeer(to cluster.NodeName, r cluster.Request) {
 		a = encoded(s.node.Facts(ctx), nil)
 	case !s.node.Running() && !s.following(): // there may be no server yet
 		a = cluster.OutcomeFailed.Response(ErrNotFormed.Error())
+	case isProcessOp(r.Op):
+		a = encoded(processes{s}.here(r), nil)
 	case r.Op == cluster.OpRequestResult:
 		a = encoded(s.node.Operation(r.Transaction))
 	case s.opt.Witness:

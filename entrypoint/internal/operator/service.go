@@ -54,6 +54,7 @@ type Options struct {
 	BootID  uint64
 	Node    Node
 	Config  Config
+	Process Process
 
 	LoadBlocks warmup.Loader // not called on a witness
 }
@@ -92,6 +93,17 @@ func handlers() map[cluster.Op]handler {
 
 // Execute executes a request, and waits for its result. An error means that ctx has ended first.
 func (s *Service) Execute(ctx context.Context, r cluster.Request) (cluster.Response, error) {
+	switch r.Op {
+	case cluster.OpLogLevel, cluster.OpAcceptSecret:
+		return processes{s}.change(ctx, r), nil
+	case cluster.OpReload:
+		return processes{s}.reload(ctx, r)
+	default:
+		return s.execute(ctx, r)
+	}
+}
+
+func (s *Service) execute(ctx context.Context, r cluster.Request) (cluster.Response, error) {
 	switch {
 	case r.Op == cluster.OpPromote:
 		return s.promote(ctx, r), nil

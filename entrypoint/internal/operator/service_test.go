@@ -34,7 +34,7 @@ func newStandby() *standby {
 		Members: []cluster.Member{{Inc: 1, Name: "a", Voter: true, Program: cluster.Program{Level: cluster.Level}}, {Inc: 2, Name: "b", Voter: true, Program: cluster.Program{Level: cluster.Level}}},
 		Configs: []cluster.VoterConfig{{Index: 1, Voters: []cluster.Incarnation{1, 2}}}, Epochs: []cluster.EpochRecord{{Epoch: 1, Primary: 1, Timeline: 1}},
 	}})}
-	n.service = New(Options{Name: "b", Node: n})
+	n.service = New(Options{Name: "b", Node: n, Process: &fakeProcess{}})
 	return n
 }
 

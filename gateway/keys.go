@@ -1,0 +1,19 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+// AcceptedKeys returns the Service.GatewayKeys of the linked nodes if they agree and are a majority, and otherwise "".
+func (g *Gateway) AcceptedKeys() string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	count := map[string]int{}
+	for _, n := range g.m.nodes {
+		count[n.service.GatewayKeys]++
+	}
+	for keys, n := range count {
+		if len(count) == 1 && 2*n > len(g.m.known) {
+			return keys
+		}
+	}
+	return ""
+}
