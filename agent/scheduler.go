@@ -295,6 +295,9 @@ func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
 		m.killPostgres()
 	case TaskUpgrade:
 		n.notUpgraded, n.upgradeError = e.Err.Error(), e.Err.Error()
+		if e.Result.Untouched {
+			return
+		}
 		n.requireInspection()
 		m.pg.Running = true // it may not have been stopped yet
 		m.killPostgres()

@@ -395,6 +395,9 @@ func (m *Machine) stopForTarget() {
 	if t.LastWAL = m.switchover.restores(); t.LastWAL {
 		t.Limit += lastWALLimit
 	}
+	if m.switchover.upgrade {
+		t.Consumers = consumerWait
+	}
 	t.KillIfIdle = m.switchover.preparation.announced && !m.stop.begun // a stopped container leaves data that is shut down
 	m.runTask(t)
 }

@@ -97,9 +97,11 @@ type Task struct {
 	Parent    cluster.Timeline // the numbers between this one and Timeline get stubs (5.6.b); zero: none do
 	Elected   cluster.Position // TaskPromote: where the epoch begins
 	Settings  Settings
-	FromZero  bool   // TaskSettle: k was 0
-	FromAsync bool   // TaskSettle: sessions may still run in async mode (3.3.f)
-	Host      string // of the upstream, or of the node that is copied
+	FromZero  bool // TaskSettle: k was 0
+	FromAsync bool // TaskSettle: sessions may still run in async mode (3.3.f)
+
+	Consumers time.Duration // TaskSwitchover: how long those of logical slots get for the last changes (20.12)
+	Host      string        // of the upstream, or of the node that is copied
 	Port      int
 	App       string               // the sync name for this standby
 	Slot      string               // whose WAL sender is terminated by a TaskCheckAttach
@@ -147,6 +149,8 @@ type Task struct {
 
 // Result is what a task has found. Every task that inspects the data directory fills in the first fields.
 type Result struct {
+	Untouched bool // TaskUpgrade: it has failed before it changed anything
+
 	NoLocks bool // the task failed because the shared lock table is full (PROTOCOL 12.12)
 
 	Disk       cluster.DiskKind

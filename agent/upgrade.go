@@ -64,6 +64,9 @@ const (
 // dryRunTimeout: a dry run reads all data once, while the cluster keeps serving.
 const dryRunTimeout = 24 * time.Hour
 
+// consumerWait is how long consumers of logical slots may prolong the outage.
+const consumerWait = 10 * time.Second
+
 // dryRunUnlinkedLimit is how long the node that does the dry run may have no link.
 const dryRunUnlinkedLimit = 30 * time.Second
 

@@ -215,7 +215,7 @@ func (t *Tally) deposedReason(inc Incarnation) string {
 		return "its commits reached no standby"
 	case e.Cause == CausePgDown:
 		return "its Postgres has exited"
-	case e.Cause == CauseUpgrade:
+	case e.Cause == CauseUpgrade && !t.declinedUpgrade(inc):
 		return "its data was to be upgraded"
 	case e.Cause == CauseOperator && e.Target != inc:
 		return "an operator has replaced it"

@@ -234,6 +234,13 @@ func (t *Tally) survivesUpgrade(inc Incarnation) bool {
 	return (t.State.Election.Cause == CauseUpgrade || t.State.Election.Cause == CauseRestore) && t.isResponsive(inc)
 }
 
+// declinedUpgrade reports whether a node has ended the upgrade with its data intact. The old primary should then win,
+// because it alone has all logical slots (PROTOCOL 20.12).
+func (t *Tally) declinedUpgrade(inc Incarnation) bool {
+	r := t.validReport(inc)
+	return r != nil && r.NotUpgraded != "" && r.Known && r.Eligible
+}
+
 // upgrading reports whether the open election is still about an upgrade.
 func (t *Tally) upgrading() bool {
 	return t.State.Election.Cause == CauseUpgrade && t.upgrade().Why != ""

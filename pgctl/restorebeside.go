@@ -5,7 +5,6 @@ package pgctl
 import (
 	"cmp"
 	"errors"
-	"os"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
@@ -36,10 +35,13 @@ func (s RestoreSite) Fill(target string, restore func(dir string) error) (data c
 		err = restore(dir)
 	}
 	if err == nil && target != "" {
+		err = s.p.tablespaces.Relocate(dir)
+	}
+	if err == nil && target != "" {
 		data, err = major.Describe(dir)
 	}
 	if err != nil || target == "" {
-		return data, errors.Join(err, os.RemoveAll(dir))
+		return data, errors.Join(err, s.p.dir.Destroy(dir))
 	}
 	data.RestoredTo = target
 	return data, s.p.dir.SetAlternate(datadir.Alternate{Path: dir, Upgraded: data})

@@ -17,6 +17,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
+	"github.com/pgquorum/pgquorum/pgctl/slots"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -28,13 +29,15 @@ type StopSpec struct {
 	Idle      time.Duration // but not while the shutdown has advanced within this time,
 	Longest   time.Duration // up to this in all
 
+	Consumers time.Duration // how long those of logical slots may take to confirm the last changes
+
 	IdleSessions uint64       // with so many, and one slot to keep, PROTOCOL 10.1.i is tried; zero: never
 	Continue     func() error // lets suspended processes run again if that fails
 }
 
 // exceeded reports whether a shutdown is to be ended that has taken this long, and has not advanced for idle.
 func (s StopSpec) exceeded(taken, idle time.Duration) bool {
-	return taken >= s.Timeout && (idle >= s.Idle || taken >= s.Longest)
+	return taken >= s.Timeout+s.Consumers && (idle >= s.Idle || taken >= s.Longest)
 }
 
 // Stopped is the result of a stop.
@@ -81,10 +84,16 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 	if keep == nil { // after a switchover they get the rest from the next primary
 		followers = p.followerSenders(ctx)
 	}
+	var consumers []int
+	if spec.Consumers > 0 {
+		for _, slot := range slots.LogicalOnDisk(p.opt.DataDir) {
+			consumers = append(consumers, p.senderPID(ctx, slot))
+		}
+	}
 	if err := s.child.Signal(syscall.SIGINT); err != nil {
 		return Stopped{}, fmt.Errorf("stop postgres: %w", err)
 	}
-	if err := p.awaitShutdown(ctx, s, keep, followers, spec); err != nil {
+	if err := p.awaitShutdown(ctx, s, keep, followers, consumers, spec); err != nil {
 		return p.stopByForce(ctx)
 	}
 	return p.stoppedState(true)
@@ -101,7 +110,7 @@ func (p *Postgres) stopByForce(ctx context.Context) (Stopped, error) {
 }
 
 // awaitShutdown waits for the end of a fast shutdown, within the limits of spec.
-func (p *Postgres) awaitShutdown(ctx context.Context, s *server, keep, followers []int, spec StopSpec) error {
+func (p *Postgres) awaitShutdown(ctx context.Context, s *server, keep, followers, consumers []int, spec StopSpec) error {
 	processes := procfs.NewReader()
 	var watch procfs.ShutdownWatch
 	var lastScan, advanced, unwritten time.Time
@@ -127,7 +136,10 @@ func (p *Postgres) awaitShutdown(ctx context.Context, s *server, keep, followers
 		} else if time.Since(unwritten) > followerGrace {
 			followers = nil
 		}
-		terminateSendersExcept(processes, children, slices.Concat(keep, followers)) // a standby that does not answer would delay the stop by wal_sender_timeout
+		if time.Since(began) > spec.Consumers {
+			consumers = nil
+		}
+		terminateSendersExcept(processes, children, slices.Concat(keep, followers, consumers)) // a standby that does not answer would delay the stop by wal_sender_timeout
 		if lastScan = time.Now(); watch.Advances(children) {
 			advanced = lastScan
 		}

@@ -44,6 +44,10 @@ func (p *Postgres) WatchTablespaces(ctx context.Context, report func(tablespace.
 			return
 		}
 		defer p.lifecycleMu.Unlock()
+		if !exists(p.dataFile("global/pg_control")) { // there is no data, or pg_upgrade has used it up
+			report(tablespace.Inspection{}, nil)
+			return
+		}
 		if err := p.prepareTablespaces(exists(p.dataFile("standby.signal"))); err != nil {
 			report(tablespace.Inspection{Trouble: err.Error(), Unfit: true}, nil)
 			return

@@ -3,6 +3,7 @@
 package pgctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,11 +24,11 @@ import (
 // upgradeState is what one step of a major upgrade leaves for the next.
 type upgradeState struct {
 	mu         sync.Mutex
-	prepared   *major.Upgrade // set by PrepareUpgrade, consumed by Upgrade
-	checkpoint string         // the shutdown checkpoint of the data that was upgraded
+	prepared   *preparedUpgrade // set by PrepareUpgrade, consumed by Upgrade
+	checkpoint string           // the shutdown checkpoint of the data that was upgraded
 }
 
-func (u *upgradeState) swapPrepared(next *major.Upgrade) (old *major.Upgrade) {
+func (u *upgradeState) swapPrepared(next *preparedUpgrade) (old *preparedUpgrade) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	old, u.prepared = u.prepared, next
@@ -61,7 +62,7 @@ func (p *Postgres) newUpgrade(old, to, user string) (*major.Upgrade, error) {
 	}
 	u := &major.Upgrade{OldBin: from.Bin, NewBin: own.Bin, Major: p.imageMajor, Old: old, New: to, Work: p.stateFile("upgrade"), Sockets: p.opt.RunDir, User: user}
 	for name, value := range p.config.SettingsIn(old) { // without these, libraries of extensions do not load
-		if strings.Contains(name, ".") || name == "shared_preload_libraries" || name == "dynamic_library_path" {
+		if strings.Contains(name, ".") || name == "shared_preload_libraries" || name == "dynamic_library_path" || name == "output_plugin_libraries" {
 			u.Settings = append(u.Settings, guc.Setting{Name: name, Value: value})
 		}
 	}
@@ -97,18 +98,8 @@ func (p *Postgres) PrepareUpgrade(ctx context.Context) error {
 }
 
 func (p *Postgres) prepareUpgrade(ctx context.Context) error {
-	if spaces, err := os.ReadDir(p.dataFile("pg_tblspc")); err != nil || len(spaces) > 0 {
-		return errors.Join(err, errors.New("there are tablespaces, with which this does not work: move their tables into the default one, or dump and restore the data"))
-	}
 	if err := p.dir.CheckUpgrade(); err != nil {
 		return err
-	}
-	out, err := p.queryPooled(ctx, forUrgent, "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'")
-	if err != nil {
-		return err
-	}
-	if len(out[0]) > 0 {
-		return fmt.Errorf("the logical replication slot %s would be lost: drop it, and resynchronize its consumer afterwards", out[0][0][0])
 	}
 	if !pgmajors.UpgradeKeepsSubscriptions.In(p.dataMajor()) {
 		out, err := p.queryPooled(ctx, forUrgent, "SELECT quote_ident(subname) FROM pg_subscription")
@@ -123,22 +114,27 @@ func (p *Postgres) prepareUpgrade(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := p.CheckUpgradeSettings(ctx); err != nil {
+	if err := cmp.Or(p.DropAlternateDataDir(), p.CheckUpgradeSettings(ctx)); err != nil {
 		return err
 	}
-	if err := p.dir.DropAlternate(); err != nil {
+	u := &preparedUpgrade{p: p}
+	if u.Upgrade, err = p.newUpgrade(p.opt.DataDir, p.upgradeDir(), user); err != nil {
 		return err
 	}
-	u, err := p.newUpgrade(p.opt.DataDir, p.upgradeDir(), user)
-	if err == nil {
-		err = u.InitNew(ctx)
+	for _, step := range []func(context.Context) error{u.surveySlots, u.InitNew, u.tryPlugins} {
+		if err := step(ctx); err != nil {
+			return err
+		}
 	}
 	p.upgrade.swapPrepared(u)
-	return err
+	return nil
 }
 
+// ErrUpgradeDeclined means that Upgrade has left the data cleanly shut down and usable.
+var ErrUpgradeDeclined = errors.New("the upgrade did not begin")
+
 // Upgrade upgrades the cleanly shut down data into the directory from PrepareUpgrade. The old data is unusable
-// afterwards, even on failure: another server has run on them.
+// afterwards, even on any other failure: another server has run on them.
 func (p *Postgres) Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upgraded, error) {
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
@@ -154,18 +150,23 @@ func (p *Postgres) Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upg
 	if err == nil && c.State != wal.StateShutDown { // before the data is given up
 		err = errors.New("postgres did not shut down in time: try again when less is written")
 	}
-	if prepared, _ := os.ReadDir(p.dataFile("pg_twophase")); err == nil && len(prepared) > 0 { // pg_upgrade would refuse, but too late
-		err = errors.New("a transaction is prepared: stop the applications that use PREPARE TRANSACTION, empty pg_prepared_xacts, and try again")
-	}
 	if err != nil {
 		return cluster.Upgraded{}, fmt.Errorf("upgrade the data: %w", err)
+	}
+	if prepared, _ := os.ReadDir(p.dataFile("pg_twophase")); len(prepared) > 0 { // pg_upgrade would refuse, but too late
+		err = errors.New("a transaction is prepared: stop the applications that use PREPARE TRANSACTION, empty pg_prepared_xacts, and try again")
+	} else {
+		err = u.checkSlots(ctx, cluster.Position{Timeline: c.CheckpointTimeline, LSN: c.Checkpoint})
+	}
+	if err != nil {
+		return cluster.Upgraded{}, errors.Join(fmt.Errorf("%w: %w", ErrUpgradeDeclined, err), p.dir.Destroy(p.upgradeDir()))
 	}
 	if err := p.dir.SetPlan(datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRewind, Garbage: true, Intact: true}); err != nil {
 		return cluster.Upgraded{}, err
 	}
-	err = u.Link(ctx, t)
+	err = u.run(ctx, t)
 	if gone := os.RemoveAll(u.Work); err != nil {
-		return cluster.Upgraded{}, errors.Join(fmt.Errorf("upgrade the data: %w", err), gone, os.RemoveAll(p.upgradeDir()))
+		return cluster.Upgraded{}, errors.Join(fmt.Errorf("upgrade the data: %w", err), gone, p.dir.Destroy(p.upgradeDir()))
 	}
 	p.upgrade.setCheckpoint(c.Checkpoint.String())
 	return p.recordUpgradedDir()
@@ -194,12 +195,12 @@ func (p *Postgres) PackUpgraded(w io.Writer) error {
 func (p *Postgres) ReceiveUpgrade(ctx context.Context, r io.Reader) (cluster.Upgraded, error) {
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
-	err := p.dir.DropAlternate()
+	err := p.DropAlternateDataDir()
 	if err == nil {
 		err = major.UnpackCounting(r, p.opt.DataDir, p.upgradeDir(), upgradeSteps(ctx).Begin("receiving the upgraded data"))
 	}
 	if err != nil {
-		return cluster.Upgraded{}, errors.Join(err, os.RemoveAll(p.upgradeDir()))
+		return cluster.Upgraded{}, errors.Join(err, p.dir.Destroy(p.upgradeDir()))
 	}
 	return p.recordUpgradedDir()
 }
@@ -212,7 +213,7 @@ func (p *Postgres) AlternateDataDir() (cluster.Upgraded, error) {
 
 // DropAlternateDataDir deletes the alternate data directory, and the leftovers of an upgrade or restore that never began.
 func (p *Postgres) DropAlternateDataDir() error {
-	return errors.Join(p.dir.DropAlternate(), os.RemoveAll(p.upgradeDir()), os.RemoveAll(p.restoreDir()), os.RemoveAll(p.stateFile("upgrade")))
+	return errors.Join(p.dir.DropAlternate(), p.dir.Destroy(p.upgradeDir()), p.dir.Destroy(p.restoreDir()), os.RemoveAll(p.stateFile("upgrade")))
 }
 
 // InstallAlternateDataDir makes the alternate data directory the current one. With keep, the replaced one becomes the

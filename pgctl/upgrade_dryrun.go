@@ -22,6 +22,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/major"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 // DryRunUpgrade upgrades a copy of the running server's data, and reports how long that took. Large tables are empty in
@@ -65,7 +66,8 @@ func (p *Postgres) DryRunUpgrade(ctx context.Context) (note string, err error) {
 	return fmt.Sprintf("pg_upgrade took %.1f s on a copy", took.Seconds()) + locksAdvice(p.config.UserSettings()[conf.MaxLocks], p.dataMajor(), p.imageMajor), nil
 }
 
-// CheckUpgradeSettings fails if this image's version rejects a setting of this node. It reads no data.
+// CheckUpgradeSettings fails if this image's version rejects a setting of this node, or has no place in its tablespaces. It
+// reads no data.
 func (p *Postgres) CheckUpgradeSettings(ctx context.Context) error {
 	own, err := p.programsFor(p.imageMajor)
 	if err != nil {
@@ -75,7 +77,7 @@ func (p *Postgres) CheckUpgradeSettings(ctx context.Context) error {
 	if _, err := p.runTool(ctx, toolSpec{name: filepath.Join(own.Bin, "postgres"), args: args, env: own.Environ(p.env)}); err != nil {
 		return fmt.Errorf("postgres %d does not start with your settings on %s: %w", p.imageMajor, p.opt.Node, err)
 	}
-	return nil
+	return p.tablespaces.CheckUpgrade(p.imageMajor)
 }
 
 // userArgs give a server the user's configuration without ours.
@@ -105,7 +107,7 @@ func (p *Postgres) removeDryRunDirs() error {
 func (p *Postgres) copyCatalogs(ctx context.Context, dir string) error {
 	count := upgradeSteps(ctx).Begin("reading the data")
 	whole := map[string]bool{}
-	out, err := p.queryPooled(ctx, forUrgent, "SELECT datname, oid FROM pg_database WHERE datallowconn AND datconnlimit <> -2")
+	out, err := p.queryPooled(ctx, forUrgent, "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2")
 	if err != nil {
 		return err
 	}
@@ -116,14 +118,14 @@ func (p *Postgres) copyCatalogs(ctx context.Context, dir string) error {
 		}
 		// 2613 and 2683 are large objects and their index. Catalogs may have any filenode after a VACUUM FULL. Some
 		// extensions read their tables while they are recreated.
-		files, err := s.query(ctx, `SELECT pg_relation_filenode(c.oid) FROM pg_class c WHERE pg_relation_filenode(c.oid) IS NOT NULL AND c.oid NOT IN (2613, 2683) AND (c.oid < 16384
+		files, err := s.query(ctx, `SELECT pg_relation_filepath(c.oid) FROM pg_class c WHERE pg_relation_filenode(c.oid) IS NOT NULL AND c.oid NOT IN (2613, 2683) AND (c.oid < 16384
 			OR EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e'))`)
 		s.close()
 		if err != nil {
 			return err
 		}
 		for _, f := range files[0] {
-			whole[filepath.Join("base", db[1], f[0])] = true
+			whole[f[0]] = true
 		}
 	}
 	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o700)); err != nil {
@@ -136,7 +138,14 @@ func (p *Postgres) copyCatalogs(ctx context.Context, dir string) error {
 	}
 	defer slot.close()
 	_, _ = slot.query(ctx, "SELECT pg_create_physical_replication_slot('pgquorum_rehearsal', true, true)")
-	_, _, _, err = basebackup.Run(ctx, p.Local(), true, &catalogExtractor{dir: dir, copyWhole: whole, count: count})
+	start, end, _, err := basebackup.Run(ctx, p.Local(), true, &catalogExtractor{dir: dir, copyWhole: whole, count: count})
+	if err != nil {
+		return err
+	}
+	creates, err := wal.CreatesTablespace(ctx, dir, start.LSN, end)
+	if creates { // its replay would lead the copy into the real location
+		return errors.New("a tablespace was created since the last checkpoint: run CHECKPOINT on the primary, and try again")
+	}
 	return err
 }
 
@@ -155,13 +164,19 @@ func (s *catalogExtractor) Progress(bytes int64)              { s.count(bytes, s
 func (s *catalogExtractor) Manifest() (io.WriteCloser, error) { return discardWriter{}, nil }
 
 func (s *catalogExtractor) Archive(a basebackup.Archive) (io.WriteCloser, error) {
-	if a.Path != "" {
-		return nil, errors.New("there are tablespaces")
+	top := ""
+	if a.Path != "" { // the copy has its tablespaces inside
+		oid := strings.TrimSuffix(a.Name, ".tar")
+		top = filepath.Join("pg_tblspc", oid)
+		location, link := filepath.Join(s.dir, "pgquorum_tablespaces", oid), filepath.Join(s.dir, top)
+		if err := errors.Join(os.MkdirAll(location, 0o700), os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(location, link)); err != nil {
+			return nil, err
+		}
 	}
 	r, w := io.Pipe()
 	ended := make(chan error, 1)
 	go func() {
-		err := s.unpack(tar.NewReader(r))
+		err := s.unpack(tar.NewReader(r), top)
 		if err == nil {
 			_, err = io.Copy(io.Discard, r) // what follows the last entry
 		}
@@ -171,7 +186,7 @@ func (s *catalogExtractor) Archive(a basebackup.Archive) (io.WriteCloser, error)
 	return extractingWriter{w, ended}, nil
 }
 
-func (s *catalogExtractor) unpack(t *tar.Reader) error {
+func (s *catalogExtractor) unpack(t *tar.Reader, top string) error {
 	for {
 		h, err := t.Next()
 		if errors.Is(err, io.EOF) {
@@ -180,13 +195,14 @@ func (s *catalogExtractor) unpack(t *tar.Reader) error {
 		if err != nil {
 			return err
 		}
+		h.Name = filepath.Join(top, h.Name)
 		path := filepath.Join(s.dir, h.Name)
 		switch {
 		case !filepath.IsLocal(h.Name):
 			return fmt.Errorf("%s is outside the directory", h.Name)
 		case h.Typeflag == tar.TypeDir:
 			err = os.MkdirAll(path, 0o700)
-		case h.Typeflag == tar.TypeReg && h.Name != "standby.signal":
+		case h.Typeflag == tar.TypeReg && h.Name != "standby.signal" && h.Name != "tablespace_map":
 			err = s.write(t, h, path)
 		}
 		if err != nil {
@@ -203,7 +219,7 @@ func (s *catalogExtractor) write(t io.Reader, h *tar.Header, path string) error 
 	if err != nil {
 		return err
 	}
-	if h.Size <= largeTable || !strings.HasPrefix(h.Name, "base/") || s.copyWhole[relationPath(h.Name)] {
+	if h.Size <= largeTable || !strings.HasPrefix(h.Name, "base/") && !strings.HasPrefix(h.Name, "pg_tblspc/") || s.copyWhole[relationPath(h.Name)] {
 		_, err = io.Copy(f, t)
 	} else {
 		err = f.Truncate(h.Size) // a sparse file takes no space. In a shorter file, replay would write all blocks before the one that it needs

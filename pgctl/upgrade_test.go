@@ -146,7 +146,7 @@ func TestInterruptedUpgrade(t *testing.T) {
 func TestUpgradeAfterAKill(t *testing.T) {
 	for state, want := range map[wal.DBState]string{wal.StateInProduction: "did not shut down in time", wal.StateShutDown: "a transaction is prepared"} {
 		p := withDataVersion(t, "17")
-		p.upgrade.prepared = &major.Upgrade{Old: p.opt.DataDir}
+		p.upgrade.prepared = &preparedUpgrade{Upgrade: &major.Upgrade{Old: p.opt.DataDir}}
 		if err := errors.Join(os.Mkdir(p.dataFile("global"), 0o700), os.WriteFile(p.dataFile("global/pg_control"), pgtest.ControlFile(uint32(state)), 0o600),
 			os.Mkdir(p.dataFile("pg_twophase"), 0o700), os.WriteFile(p.dataFile("pg_twophase/000002E9"), nil, 0o600)); err != nil {
 			t.Fatal(err)

@@ -39,6 +39,10 @@ func (j *job) upgrade() {
 		if l.pg != nil || d.kind != cluster.DiskPresent {
 			l.w.check.fail("20.5", "%s upgrades data that is in use", l.n.name)
 		}
+		if l.w.unreadSlot {
+			j.finish(agent.Result{Untouched: true}, errors.New("a consumer is behind"))
+			return
+		}
 		if l.w.chance(0.2) { // it may have changed the files
 			*d = dataDir{kind: cluster.DiskInterrupted}
 			j.finish(agent.Result{}, errors.New("pg_upgrade failed"))

@@ -66,6 +66,7 @@ func (s *localServer) upgrade(ctx context.Context, t agent.Task, show func(strin
 		} else {
 			s.n.archiveLastWAL(ctx)
 			r.Beside, err = pg.Upgrade(ctx, t.Timeline)
+			r.Untouched = errors.Is(err, pgctl.ErrUpgradeDeclined)
 		}
 	}
 	return r, err

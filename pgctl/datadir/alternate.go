@@ -42,20 +42,23 @@ func (d *Dir) DropAlternate() error {
 	if err != nil {
 		return err
 	}
-	if err := d.destroy(o.Path); err != nil {
+	if err := d.Destroy(o.Path); err != nil {
 		return err
 	}
 	return durable.Remove(d.stateFile(alternateFile))
 }
 
-// destroy deletes a data directory. pg_control is deleted first, so that no server starts on it: it may share hard
+// Destroy deletes a data directory with its tablespaces. pg_control is deleted first, so that no server starts on it: it may share hard
 // links with the one in use.
-func (d *Dir) destroy(path string) error {
+func (d *Dir) Destroy(path string) error {
 	if path == "" || path == d.opt.Path {
 		return nil
 	}
 	if err := durable.Remove(filepath.Join(path, "global", "pg_control")); err != nil {
 		return fmt.Errorf("delete a data directory: %w", err)
+	}
+	if err := d.opt.Spaces.Remove(path); err != nil {
+		return err
 	}
 	if err := os.RemoveAll(path); err != nil {
 		return fmt.Errorf("delete a data directory: %w", err)
@@ -92,7 +95,7 @@ func (d *Dir) swapAlternate(plan Plan) error {
 		return err
 	}
 	if plan.Was == nil {
-		err = d.destroy(plan.Old)
+		err = d.Destroy(plan.Old)
 	}
 	return errors.Join(err, d.SetPlan(Plan{}))
 }

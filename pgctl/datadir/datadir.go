@@ -46,6 +46,9 @@ type syscalls struct {
 
 // New returns a data directory. It reads and changes nothing.
 func New(o Options) *Dir {
+	if o.Spaces == nil {
+		o.Spaces = tablespace.New(tablespace.Options{DataDir: o.Path})
+	}
 	return &Dir{opt: o, syscalls: &syscalls{mounts: mounts.Below, rename: os.Rename}}
 }
 

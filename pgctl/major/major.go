@@ -17,6 +17,7 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -94,7 +95,7 @@ func (u *Upgrade) link(ctx context.Context, t cluster.Timeline) error {
 	if err != nil {
 		return err
 	}
-	options := "-c config_file=" + u.file("server.conf")
+	options := "-c config_file=" + u.ConfigFile()
 	// Only for the restore of the schema: what StartAndStop leaves in pg_control becomes the minimum of every standby.
 	locks := fmt.Sprintf(" -c %s=%d", conf.MaxLocks, pgmajors.SameLocks(c.Limits[conf.MaxLocks], old, u.Major))
 	args := []string{
@@ -126,14 +127,14 @@ func (u *Upgrade) link(ctx context.Context, t cluster.Timeline) error {
 			return err
 		}
 	}
-	return durable.SyncVolume(u.New)
+	return syncVolumes(u.New)
 }
 
 // StartAndStop starts and stops the new server. Until then pg_control has wal_level=minimal, which standbys refuse.
 // With nil args it uses the upgrade's settings.
 func (u *Upgrade) StartAndStop(ctx context.Context, args []string) error {
 	if args == nil {
-		args = []string{"-c", "config_file=" + u.file("server.conf")}
+		args = []string{"-c", "config_file=" + u.ConfigFile()}
 	}
 	args = append(append([]string{"--single"}, args...), "-D", u.New, "-c", "data_directory="+u.New, "template1") // a configuration file would override -D
 	_, err := u.Run(ctx, filepath.Join(u.NewBin, "postgres"), args)
@@ -152,13 +153,25 @@ func (u *Upgrade) Recover(ctx context.Context) error {
 	workers := "max_worker_processes=" + strconv.Itoa(c.Limits["max_worker_processes"]) // recovery needs at least the primary's value
 	return u.withoutAutoConf(func() error {
 		_, err := u.Run(ctx, filepath.Join(u.OldBin, "postgres"), []string{
-			"--single", "-c", "config_file=" + u.file("server.conf"), "-c", "restore_command=false", "-c", "hot_standby=off",
+			"--single", "-c", "config_file=" + u.ConfigFile(), "-c", "restore_command=false", "-c", "hot_standby=off",
 			"-c", "ignore_invalid_pages=on", "-c", workers,
 			"-D", u.Old, "template1",
 		})
 		return err
 	})
 }
+
+// syncVolumes makes a data directory and its tablespaces durable.
+func syncVolumes(dir string) error {
+	links, err := tablespace.Links(dir)
+	for _, l := range links {
+		err = errors.Join(err, durable.SyncVolume(l.Path))
+	}
+	return errors.Join(err, durable.SyncVolume(dir))
+}
+
+// ConfigFile has the settings of the upgrade's temporary servers, once Link has run.
+func (u *Upgrade) ConfigFile() string { return u.file("server.conf") }
 
 func (u *Upgrade) file(name string) string { return filepath.Join(u.Work, name) }
 
@@ -186,7 +199,7 @@ func (u *Upgrade) configure(c wal.Control) error {
 		fmt.Fprintf(&text, "%s = %s\n", s.Name, conf.Quote(s.Value))
 	}
 	return errors.Join(
-		os.WriteFile(u.file("server.conf"), []byte(text.String()), 0o600),
+		os.WriteFile(u.ConfigFile(), []byte(text.String()), 0o600),
 		os.WriteFile(u.file("hba"), []byte("local all all trust\n"), 0o600), os.WriteFile(u.file("ident"), nil, 0o600))
 }
 

@@ -4,6 +4,7 @@ package major
 
 import (
 	"archive/tar"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -14,8 +15,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/internal/progress"
+	"github.com/pgquorum/pgquorum/pgctl/internal/slotupgrade"
+	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -56,9 +58,34 @@ func Pack(w io.Writer, old, dir, checkpoint string) error {
 	return nil
 }
 
-// walkEntries visits all that is below dir, with its tar header.
+// walkEntries visits all that is below dir, and then in its tablespaces, with its tar header. It leaves out the logical slots that
+// no standby synchronizes: there they would only retain WAL.
 func walkEntries(old, dir string, visit func(h *tar.Header, path string) error) error {
-	return filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+	slots, errSlots := slotupgrade.Read(dir)
+	links, err := tablespace.Links(dir)
+	if err = cmp.Or(err, errSlots); err != nil {
+		return err
+	}
+	err = walkTree(old, dir, ".", ".", func(h *tar.Header, path string) error {
+		if slices.ContainsFunc(slots, func(s slotupgrade.Slot) bool { return !s.Failover && h.Name == "pg_replslot/"+s.Name }) {
+			return fs.SkipDir
+		}
+		return visit(h, path)
+	})
+	for _, l := range links {
+		was, errOld := tablespace.VersionDir(old, l)
+		top, errNew := tablespace.VersionDir(dir, l)
+		if err = cmp.Or(err, errOld, errNew); err == nil {
+			err = walkTree(old, dir, was, top, visit)
+		}
+	}
+	return err
+}
+
+// walkTree visits the directory top of dir, which was oldTop in old.
+func walkTree(old, dir, oldTop, top string, visit func(h *tar.Header, path string) error) error {
+	root := filepath.Join(dir, top)
+	return filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || path == dir {
 			return err
 		}
@@ -73,8 +100,9 @@ func walkEntries(old, dir string, visit func(h *tar.Header, path string) error) 
 		if h.Name, err = filepath.Rel(dir, path); err != nil {
 			return err
 		}
-		if was, err := os.Lstat(filepath.Join(old, h.Name)); err == nil && info.Mode().IsRegular() && os.SameFile(was, info) {
-			h.Typeflag, h.Linkname, h.Size = tar.TypeLink, h.Name, 0
+		oldName := filepath.Join(oldTop, strings.TrimPrefix(path, root))
+		if was, err := os.Lstat(filepath.Join(old, oldName)); err == nil && info.Mode().IsRegular() && os.SameFile(was, info) {
+			h.Typeflag, h.Linkname, h.Size = tar.TypeLink, oldName, 0
 		}
 		return visit(h, path)
 	})
@@ -141,7 +169,7 @@ func unpackEntries(t *tar.Reader, old, dir string) error {
 		if err != nil {
 			return fmt.Errorf("receive the upgraded data: %w", err)
 		}
-		if !filepath.IsLocal(h.Name) {
+		if !filepath.IsLocal(h.Name) || h.Typeflag == tar.TypeLink && !filepath.IsLocal(h.Linkname) {
 			return fmt.Errorf("receive the upgraded data: %s is outside the directory", h.Name)
 		}
 		if main, ok := strings.CutSuffix(h.Name, "_init"); ok {
@@ -164,7 +192,7 @@ func unpackEntries(t *tar.Reader, old, dir string) error {
 	if len(missing) > 0 {
 		return fmt.Errorf("receive the upgraded data: %d files are missing here, such as %s", len(missing), missing[0])
 	}
-	return durable.SyncVolume(dir)
+	return syncVolumes(dir)
 }
 
 func unpackEntry(t *tar.Reader, h *tar.Header, old, dir string) error {
@@ -173,7 +201,11 @@ func unpackEntry(t *tar.Reader, h *tar.Header, old, dir string) error {
 	case tar.TypeDir:
 		return os.MkdirAll(path, 0o700)
 	case tar.TypeLink:
-		return os.Link(filepath.Join(old, h.Name), path)
+		return os.Link(filepath.Join(old, h.Linkname), path)
+	case tar.TypeSymlink: // each node has its own location for a tablespace
+		if location, err := os.Readlink(filepath.Join(old, h.Name)); err == nil && filepath.Dir(h.Name) == "pg_tblspc" {
+			return os.Symlink(location, path)
+		}
 	case tar.TypeReg:
 		f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, h.FileInfo().Mode().Perm())
 		if err != nil {
@@ -182,5 +214,5 @@ func unpackEntry(t *tar.Reader, h *tar.Header, old, dir string) error {
 		_, err = io.Copy(f, t)
 		return errors.Join(err, f.Close())
 	}
-	return fmt.Errorf("%s is neither a file nor a directory", h.Name)
+	return fmt.Errorf("%s is neither a file, a directory nor a tablespace of this node", h.Name)
 }

@@ -11,7 +11,6 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
-	"syscall"
 
 	"github.com/pgquorum/pgquorum/durable"
 )
@@ -32,6 +31,9 @@ func (k *Manager) CreateCloneDir(oid uint32, source string) (string, error) {
 		if l.OID == oid {
 			home = l.Path
 		}
+	}
+	if home == "" {
+		return mkdirUnique(k.opt.DataDir, oid)
 	}
 	base := filepath.Join(home, "pgquorum")
 	if m := cloneDirName.FindStringSubmatch(home); m != nil {
@@ -67,12 +69,7 @@ func (k *Manager) MoveOut() error {
 		if err != nil {
 			return err
 		}
-		if err = syscall.Rename(from, to); errors.Is(err, syscall.EXDEV) { // the data directory is a volume of its own
-			if err = os.CopyFS(to, os.DirFS(from)); err == nil {
-				err = os.RemoveAll(from)
-			}
-		}
-		if err := errors.Join(err, os.Symlink(to, from), durable.SyncVolume(to), durable.SyncDir(dir)); err != nil {
+		if err := errors.Join(moveDir(from, to), os.Symlink(to, from), durable.SyncDir(dir)); err != nil {
 			return fmt.Errorf("move tablespace %d to %s: %w", oid, to, err)
 		}
 	}
@@ -94,8 +91,8 @@ func mkdirUnique(base string, oid uint32) (string, error) {
 	}
 }
 
-// Remove deletes the tablespaces of a replaced data directory that is about to be deleted: those from CreateCloneDir,
-// and those that this node has claimed. Others stay.
+// Remove deletes the tablespaces of a data directory that is about to be deleted: those from CreateCloneDir, and those
+// that this node has claimed. Others stay, and so do the files of another major version in the same place.
 func (k *Manager) Remove(pgdata string) error {
 	links, err := Links(pgdata)
 	if err != nil || len(links) == 0 {
@@ -105,29 +102,37 @@ func (k *Manager) Remove(pgdata string) error {
 	if err != nil {
 		return err
 	}
-	d, err := readDataDirInfo(pgdata)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
+	prefix, usedPrefix := versionPrefix(pgdata), versionPrefix(k.opt.DataDir)
 	for _, l := range links {
-		if slices.ContainsFunc(used, func(u Link) bool { return u.Path == l.Path }) {
+		inUse := slices.ContainsFunc(used, func(u Link) bool { return u.Path == l.Path })
+		if inUse && (prefix == usedPrefix || prefix == anyVersion || usedPrefix == anyVersion) {
 			continue
 		}
-		switch o, err := readOwner(l.Path); {
-		case cloneDirName.MatchString(l.Path):
-			err = os.RemoveAll(l.Path)
-			if err != nil {
-				return fmt.Errorf("remove tablespace %d of a replaced data directory: %w", l.OID, err)
-			}
-		case err != nil:
-			return err
-		case d.version != "" && o == k.owner(l, d):
-			if err := errors.Join(os.RemoveAll(filepath.Join(l.Path, d.version)), durable.Remove(ownerFile(l.Path))); err != nil {
-				return fmt.Errorf("remove tablespace %d of a replaced data directory: %w", l.OID, err)
-			}
+		if err := k.removeVersion(l, prefix); err != nil {
+			return fmt.Errorf("remove tablespace %d of a replaced data directory: %w", l.OID, err)
 		}
 	}
 	return nil
+}
+
+// removeVersion ignores the system of a claim, which an upgrade changes.
+func (k *Manager) removeVersion(l Link, prefix string) error {
+	copied := cloneDirName.MatchString(l.Path)
+	if o, err := readOwner(l.Path); !copied && (err != nil || prefix == anyVersion || o != k.owner(l, dataDirInfo{system: o.System})) {
+		return err
+	}
+	for _, name := range versionDirs(l, prefix) {
+		if err := os.RemoveAll(filepath.Join(l.Path, name)); err != nil {
+			return err
+		}
+	}
+	switch {
+	case len(versionDirs(l, anyVersion)) > 0:
+		return nil
+	case copied:
+		return os.RemoveAll(l.Path)
+	}
+	return durable.Remove(ownerFile(l.Path))
 }
 
 // RemoveCopies deletes the directories that CreateCloneDir made for a data directory that is only a copy.

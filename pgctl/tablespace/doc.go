@@ -9,6 +9,7 @@
 //   - PrepareReplay (replay.go) creates the directories that a standby will need, if they are on a volume.
 //   - Inspect (owner.go) claims each directory with an owner file, and detects the claims of other nodes.
 //   - CreateCloneDir and Remove (clone.go) give a clone's tablespaces new directories, and delete them with it.
+//   - CheckUpgrade and Relocate (alternate.go) are for upgraded and restored data beside the data in use.
 //
 // The package never deletes or changes files that this node's own Postgres did not write.
 package tablespace

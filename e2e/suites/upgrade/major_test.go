@@ -30,14 +30,7 @@ func TestUpgradeCommand(t *testing.T) {
 	old := tc.PrimaryNode()
 	_, err := tc.SQL(tc.Ctx, old, "CREATE TABLE big AS SELECT g, md5(g::text) AS m FROM generate_series(1, 200000) g; CREATE INDEX ON big (m); CREATE UNLOGGED TABLE passing AS SELECT 1 AS x")
 	tc.Must(err)
-	tc.Must(tc.WithImage(harness.ImageOf(t, "18")).Up(tc.Ctx, tc.Nodes()...))
-	tc.AwaitRedundancy()
-	tc.CheckMajorVersion("17")
-	tc.Eventually("the indexes are checked against the new image's collations", func(ctx context.Context) error {
-		stale, err := tc.SQL(ctx, tc.PrimaryNode(), "SELECT count(*) FROM pg_database WHERE datcollversion <> pg_database_collation_actual_version(oid)")
-		return harness.ErrorIf(err != nil || stale != "0", "the old versions are still recorded")
-	})
-	tc.WaitOutput(tc.PrimaryNode(), "pgquorum status --json | grep -c 'being checked'", "0", 1)
+	updateFrom17(tc)
 
 	output, err := tc.Exec(tc.Ctx, tc.Nodes()[0], "pgquorum upgrade")
 	switch {
@@ -78,6 +71,18 @@ func TestUpgradeCommand(t *testing.T) {
 	tc.AwaitRedundancy()
 }
 
+// updateFrom17 starts the image of Postgres 18, and waits until an upgrade can begin.
+func updateFrom17(tc *harness.Cluster) {
+	tc.Must(tc.WithImage(harness.ImageOf(tc.T, "18")).Up(tc.Ctx, tc.Nodes()...))
+	tc.AwaitRedundancy()
+	tc.CheckMajorVersion("17")
+	tc.Eventually("the indexes are checked against the new image's collations", func(ctx context.Context) error {
+		stale, err := tc.SQL(ctx, tc.PrimaryNode(), "SELECT count(*) FROM pg_database WHERE datcollversion <> pg_database_collation_actual_version(oid)")
+		return harness.ErrorIf(err != nil || stale != "0", "the old versions are still recorded")
+	})
+	tc.WaitOutput(tc.PrimaryNode(), "pgquorum status --json | grep -c 'being checked'", "0", 1)
+}
+
 // startUpgrade returns when pg_upgrade runs on the primary p, from Postgres 15 to 18. ended gets the outcome of the command.
 func startUpgrade(t *testing.T) (tc *harness.Cluster, p string, ended chan error) {
 	tc = harness.StartCluster(t, harness.Options{Image: harness.ImageOf(t, "15")})
@@ -88,7 +93,11 @@ func startUpgrade(t *testing.T) (tc *harness.Cluster, p string, ended chan error
 	tc.Must(tc.WithImage(harness.ImageOf(t, "18")).Up(tc.Ctx, tc.Nodes()...))
 	tc.AwaitRedundancy()
 	tc.CheckMajorVersion("15")
+	p, ended = awaitPgUpgrade(tc)
+	return tc, p, ended
+}
 
+func awaitPgUpgrade(tc *harness.Cluster) (p string, ended chan error) {
 	p, ended = tc.PrimaryNode(), make(chan error, 1)
 	go func() {
 		_, err := tc.Exec(tc.Ctx, tc.OtherNode(p), "pgquorum upgrade")
@@ -100,7 +109,7 @@ func startUpgrade(t *testing.T) (tc *harness.Cluster, p string, ended chan error
 		_, err := tc.Exec(ctx, p, "grep -l '[-]-old-datadir' /proc/[0-9]*/cmdline") // the dry run was on a standby
 		return err
 	}))
-	return tc, p, ended
+	return p, ended
 }
 
 // TestLostInUpgrade kills the standby that is the raft leader, which loses its report. The other two accept writes, on

@@ -9,8 +9,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -38,13 +36,10 @@ type Order struct {
 	Free         map[cluster.NodeName]int64 // on the nodes that will clone the result
 }
 
-var errTablespaces = errors.New("there are tablespaces, with which a running cluster cannot be restored: " +
-	"use pgquorum dump, or new volumes (docs/guides/restore.md#restore-on-new-machines)")
-
 // restoreBeside returns what is lost by a switch to the target.
 func (j *Job) restoreBeside(ctx context.Context, o Order) (loss string, err error) {
 	target, err := backup.ParseRecoveryTarget(o.Target)
-	if err = cmp.Or(err, checkNoTablespaces(o.DataDir)); err != nil {
+	if err != nil {
 		return "", err
 	}
 	found, err := j.find(ctx, target, o.Dir)
@@ -62,7 +57,7 @@ func (j *Job) restoreBeside(ctx context.Context, o Order) (loss string, err erro
 		return "", err
 	}
 	j.Search.Steps.Begin("preparing the data for the cluster")
-	if err := cmp.Or(checkNoTablespaces(o.Dir), d.becomeNewSystem(ctx, o)); err != nil {
+	if err := d.becomeNewSystem(ctx, o); err != nil {
 		return "", err
 	}
 	size, err := sizeOf(o.Dir)
@@ -72,9 +67,6 @@ func (j *Job) restoreBeside(ctx context.Context, o Order) (loss string, err erro
 func (o Order) check(f backup.Found) error {
 	if major := kit.DataMajor(o.DataDir); f.Line.Postgres != major {
 		return fmt.Errorf("that backup is from Postgres %d, and the cluster has %d: use pgquorum dump, or new volumes (docs/guides/restore.md#restore-on-new-machines)", f.Line.Postgres, major)
-	}
-	if len(f.Base.Archives) > 1 {
-		return errTablespaces
 	}
 	return o.checkClonesFit(estimateSize(f))
 }
@@ -86,14 +78,6 @@ func (o Order) checkClonesFit(size int64) error {
 		}
 	}
 	return nil
-}
-
-func checkNoTablespaces(dir string) error {
-	links, err := os.ReadDir(filepath.Join(dir, "pg_tblspc"))
-	if len(links) > 0 {
-		return errTablespaces
-	}
-	return err
 }
 
 func describeLoss(f backup.Found, commits int) string {

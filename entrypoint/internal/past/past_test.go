@@ -77,7 +77,6 @@ func TestOrderRefusesBeforehand(t *testing.T) {
 	for want, change := range map[string]func(*backup.Found){
 		"<nil>":               func(*backup.Found) {},
 		"from Postgres 17":    func(f *backup.Found) { f.Line.Postgres = 17 },
-		"tablespaces":         func(f *backup.Found) { f.Base.Archives = make([]backup.Archive, 2) },
 		"pg2 has 2.0 GB free": func(f *backup.Found) { f.WALBytes = 1 << 30 },
 	} {
 		f := backup.Found{RestorePlan: &backup.RestorePlan{Line: &backup.Repository{Facts: backup.Facts{Postgres: 18}}, Base: backup.BaseBackup{Bytes: 1 << 30}}}
