@@ -44,7 +44,7 @@ func TestExamples(t *testing.T) {
 	for _, c := range command.All() {
 		for _, e := range c.Examples {
 			line := string(c.Op) + " " + e.Args
-			if c.Verbatim || localCommands()[c.Op] != nil || e.Args == "-w" { // it would not end
+			if c.Verbatim || localCommands()[c.Op] != nil || e.Args == "-w" || strings.HasPrefix(line, "status --wait") { // it would not end
 				continue
 			}
 			var out strings.Builder
