@@ -53,7 +53,6 @@ func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
 			continue
 		}
 		if !part && !cs.confirmCommits(ctx, b.to, msgs) {
-			cs.stop()
 			break
 		}
 		var next afterResponse

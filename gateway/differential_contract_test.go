@@ -279,7 +279,8 @@ func (r *sequenceRun) compare(batch []request, cut bool) error {
 		return err
 	case same == len(want) && same == len(got):
 		r.equal()
-		r.moved = r.moved || r.got.changes > changes // all answers may have come before the change
+		r.moved = r.moved || r.got.changes > changes    // all answers may have come before the change
+		r.served = r.served && r.got.changes == changes // and the gateway may not have detached the session yet
 		return nil
 	case !r.exposed || r.script || same == len(got) || !isLoss(got[same]) && !lostPortal(want[same:], got[same]):
 		return fmt.Errorf("answer %d differs", same)
@@ -308,7 +309,7 @@ func (r *sequenceRun) cutOff(batch []byte) {
 	muted := left == 0 && r.s.rng.IntN(2) == 0
 	r.tap.hold(left, r.s.rng.IntN(len(r.want.responses)+3), muted)
 	r.got.read = func() {
-		pgtest.Wait(r.t, "the gateway has sent the batch", testTimeout, func() bool { return r.tap.received() >= len(batch) })
+		pgtest.Wait(r.t, fmt.Sprint("the gateway has sent the batch of seed ", r.seed), testTimeout, func() bool { return r.tap.received() >= len(batch) })
 		if left--; left == -1 || r.tap.awaitProbed() { // the client sees only some of those answers
 			r.got.read = func() {}
 			r.cuts.Add(1)

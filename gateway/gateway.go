@@ -66,6 +66,7 @@ type Gateway struct {
 	lastID        ClientID
 	ports         [numPorts]view.GatewayPort
 	loggedPrimary Target                                  // the primary that was logged last
+	stopped       bool                                    // its links end because it does
 	linkErrors    map[cluster.NodeName]string             // why the last dial to a node failed
 	linkCancels   map[cluster.NodeName]context.CancelFunc // stops the link loop of each known node
 	directory     *directory                              // has its own lock
@@ -134,10 +135,14 @@ func (g *Gateway) Run(ctx context.Context, listeners map[PortKind]net.Listener) 
 		clients.Go(func() { cancel(g.accept(ctx, ln, d, &clients)) })
 	}
 	<-ctx.Done()
+	g.opt.Log.Info("shutting down: sessions end after their transactions")
 	for _, ln := range listeners {
 		_ = ln.Close()
 	}
 	clients.Wait()
+	g.mu.Lock()
+	g.stopped = true
+	g.mu.Unlock()
 	unlink()
 	g.linkLoops.Wait()
 	if err := context.Cause(ctx); !errors.Is(err, context.Canceled) {
@@ -220,6 +225,7 @@ func (g *Gateway) handleNodeEvent(e Event) {
 		g.opt.Log.Warn("a node blocks this gateway", "reason", why)
 	}
 	switch to, ok := g.m.primary(); {
+	case g.stopped:
 	case ok && (to.Node != g.loggedPrimary.Node || to.epoch != g.loggedPrimary.epoch):
 		g.opt.Log.Info("routing clients to the primary", "peer", string(to.Node), "epoch", uint64(to.epoch))
 		g.loggedPrimary, g.primarySince = to, time.Now()

@@ -118,13 +118,28 @@ func (g *Gateway) awaitReplication(ctx context.Context, to Target, doubt pgsessi
 }
 
 // confirmCommits holds backend messages back while they may report a commit that is not replicated. If it returns false, the
-// client has been told that the outcome is unknown.
+// server connection has to end: either the session has, or the next primary decides, as if the report had been lost.
 func (cs *clientSession) confirmCommits(ctx context.Context, to Target, msgs []byte) bool {
-	if doubt := cs.doubtCommits(msgs); doubt == pgsession.NoDoubt || to.reads || cs.g.awaitReplication(ctx, to, doubt) {
+	doubt := cs.doubtCommits(msgs)
+	if doubt == pgsession.NoDoubt || to.reads || cs.g.awaitReplication(ctx, to, doubt) {
 		return true
+	}
+	replaced := cs.g.withTable(func(t *routingTable) bool { return t.isObsolete(to) })
+	if replaced && doubt != pgsession.Cancelled {
+		cs.mu.Lock()
+		results := cs.state.EarlyResults(msgs)
+		cs.mu.Unlock()
+		if len(results) > 0 {
+			cs.deliver(results, false) // forwardFrontend handles a broken connection
+		}
+		return false
+	}
+	if replaced {
+		cs.g.countEnded(true)
 	}
 	cs.g.opt.Log.Warn("a commit may not be replicated: its client is told that the outcome is unknown", "address", cs.raw.RemoteAddr().String())
 	cs.fail("08007", msgUnreplicated)
+	cs.stop()
 	return false
 }
 

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/xactstatus"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
@@ -96,4 +98,32 @@ func (f faultLab) addSynchronousStandby() (sender int) {
 		return sender != 0
 	})
 	return sender
+}
+
+// TestContractHeldCommitAtFailover: a slow commit whose replication the old primary never confirms is looked up at the next one.
+func TestContractHeldCommitAtFailover(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, lab *pgtest.Lab) {
+		pg := startPostgres(t, lab)
+		pg.One("create table t (id int)")
+		b := newBench(t, pg, true)
+		var asked atomic.Bool
+		b.a.server.Replicated = func(context.Context) (cluster.LSN, cluster.LSN, error) {
+			asked.Store(true)
+			return 2, 1, nil
+		}
+		conn, err := pgconn.Construct(b.connect(b.address, "gateway", ""))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close(t.Context())
+		answer := make(chan *pgconn.Result, 1)
+		go func() {
+			answer <- conn.ExecParams(t.Context(), "insert into t select 7 from pg_sleep(0.2) returning id", nil, nil, nil, nil).Read()
+		}()
+		pgtest.Wait(t, "the gateway holds the answer", testTimeout, asked.Load)
+		b.failover()
+		if r := <-answer; fmt.Sprintf("%s %v", r.Rows, r.Err) != "[[7]] <nil>" || b.g.stats().Commits.Committed != 1 {
+			t.Errorf("the client gets %+v", r)
+		}
+	})
 }

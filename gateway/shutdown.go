@@ -22,9 +22,14 @@ func (cs *clientSession) dismiss(late bool) {
 	over := late || !cs.state.InTransaction() || cs.server == nil && !cs.busy
 	tell := over && !cs.failed && !cs.stopped && !cs.busy && !cs.state.Waiting() && !cs.state.InDoubt()
 	cs.failed = cs.failed || tell
+	open, message := cs.state.InTransaction(), "the gateway is shutting down: connect again"
 	cs.mu.Unlock()
+	if tell && open {
+		cs.g.opt.Log.Warn("rolling back a transaction to shut down", "address", cs.raw.RemoteAddr().String())
+		message = "the gateway is shutting down, and this transaction is rolled back: connect again, and retry all of it"
+	}
 	if tell {
-		cs.client.Fail("57P01", "the gateway is shutting down: connect again")
+		cs.client.Fail("57P01", message)
 	}
 	if over {
 		cs.stop()

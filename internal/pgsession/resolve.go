@@ -40,6 +40,18 @@ func (s *Session) UnansweredCommit() (trace committrace.Trace, ok bool) {
 	return trace, trace.XID != 0 || trace.Token != nil
 }
 
+// EarlyResults returns the first of these backend messages, as far as TrackBackend keeps them from the client until a commit is reported.
+func (s *Session) EarlyResults(b []byte) []byte {
+	p, n := &s.trace.probe, 0
+	if p.phase != probeSent || !p.holds || len(p.held)+len(p.description)+len(b) > maxHeldBytes {
+		return nil
+	}
+	for n < len(b) && oneOf(b[n], "123ntTDC") {
+		n += len(firstMessage(b[n:]).all)
+	}
+	return b[:n]
+}
+
 // ResultNeedsCatalog reports whether that batch's result is lost, but may follow from its statement and the catalog.
 func (s *Session) ResultNeedsCatalog() bool {
 	return !s.batches[0].verbs.notOneRow && s.trace.probe.ahead > 0
