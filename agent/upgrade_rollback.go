@@ -96,7 +96,7 @@ func (m *Machine) undoAnswer() (ok bool, msg string) {
 	if m.st.System == m.switchover.system {
 		return false, "the " + string(m.switchover.request.Op) + " is not undone, and " + msg + ": see pgquorum explain"
 	}
-	return true, msg
+	return true, "the old data is back, and " + msg
 }
 
 // describeUndoLoss describes what a rollback of the upgrade loses.

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -76,8 +77,13 @@ func parseTarget(text string, now time.Time) (m RecoveryTarget, err error) {
 			return m, nil
 		}
 	}
+	for _, form := range []string{"2006-01-02T15:04:05", "2006-01-02T15:04"} {
+		if _, err := time.Parse(form, text); err == nil {
+			return m, fmt.Errorf("must be a time with its zone: add Z for UTC, or an offset as in %s+01:00", text)
+		}
+	}
 	return m, errors.New(`must be latest, partial, or a time with its zone, such as 2026-12-17T05:59:00+01:00; ` +
-		`or "10m ago" (with d, h, m or s), an LSN, or point:NAME for a restore point`)
+		`or "10m ago" (with d, h, m or s), an LSN, monthly:2026-12, or point:NAME for a restore point`)
 }
 
 // parseAgo returns zero unless text is like "1d12h ago".

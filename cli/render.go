@@ -122,7 +122,7 @@ func describeBackups(b status.Backups) string {
 	case b.Since != "":
 		text = fmt.Sprintf("restorable to any time since %s UTC, %d s behind", second(b.Since), b.BehindS)
 	case b.Restorable == "no" && b.Last == "":
-		text = "nothing can be restored: the bucket has no complete base backup"
+		text = "nothing can be restored from the current folder: it has no complete base backup"
 	case b.Restorable == "no":
 		text = "the newest commits cannot be restored"
 	case b.Last != "":

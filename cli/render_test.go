@@ -18,7 +18,7 @@ func TestBackups(t *testing.T) {
 		"not known yet: the bucket is being read, or the first base backup is being taken and tested, unless a problem is named below": {}, text: taken, text + ". " + lacking.Lacking: lacking,
 		lacking.Lacking: {Lacking: lacking.Lacking}, // the primary says nothing
 
-		"nothing can be restored: the bucket has no complete base backup; encrypted since 2026-12-24 00:08:15 UTC": {Restorable: "no", EncryptedSince: taken.Since},
+		"nothing can be restored from the current folder: it has no complete base backup; encrypted since 2026-12-24 00:08:15 UTC": {Restorable: "no", EncryptedSince: taken.Since},
 		"the newest commits cannot be restored; newest base backup 2026-12-24 00:08 by pg2, 0 MB":                  {Restorable: "no", Last: taken.Last, By: "pg2"},
 		"unknown: the bucket has not been checked lately; newest base backup 2026-12-24 00:08 by pg2, 0 MB":        {Restorable: "unknown", Last: taken.Last, By: "pg2"},
 	} {

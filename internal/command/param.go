@@ -105,6 +105,9 @@ func (k Kind) parse(text string) (v value, err error) {
 		v.number, err = parseNumber(text, "the number of a rule: they count from 1, and pgquorum hba list shows them")
 	case KindDuration:
 		d, bad := time.ParseDuration(text)
+		if days, err := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); err == nil && strings.HasSuffix(text, "d") {
+			d, bad = time.Duration(days)*24*time.Hour, nil
+		}
 		if v.number = int64(d); bad != nil || d < 0 {
 			err = errors.New("give a duration such as 30s, 5m or 2h")
 		}

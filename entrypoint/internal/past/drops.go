@@ -47,7 +47,7 @@ func tableNames(d backup.Drop) string {
 	const most = 8
 	var names []string
 	for _, name := range d.Tables[:min(most, len(d.Tables))] {
-		if quoted := strconv.Quote(name); quoted != `"`+name+`"` || strings.ContainsAny(name, ", ") {
+		if quoted := strconv.Quote(name); quoted != `"`+name+`"` || strings.ContainsAny(name, ", .") || name != strings.ToLower(name) {
 			name = quoted
 		}
 		names = append(names, name)
