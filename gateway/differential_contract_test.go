@@ -120,7 +120,7 @@ func newBench(t *testing.T, pg *pgtest.Server, markers bool) *bench {
 	t.Helper()
 	p := &tap{t: t}
 	finder := &labFinder{pg: pg, conn: pg.Conn(), tap: p}
-	b := &bench{failoverLab: &failoverLab{lab: newSessionLab(t, 3*testTimeout, p.serve, p.serve, finder.install(markers)), epoch: 1}, tap: p, user: filepath.Base(t.Name())}
+	b := &bench{failoverLab: &failoverLab{lab: newSessionLab(t, 3*testTimeout, p.serve, p.serve, finder.install(markers)), epoch: 1}, tap: p, user: "gateway_" + filepath.Base(t.Name())}
 	b.g.inspectionDelay.Store(int64(time.Hour)) // a seed decides when sessions are inspected
 	b.g.surveyInterval.Store(int64(time.Hour))
 	b.addRole(pg, b.user)
@@ -181,7 +181,12 @@ func (r *sequenceRun) run() error {
 	last := r.tap.current()
 	r.want, r.got = newStrict(r.direct), newStrict(r.connect(r.address, "gateway", map[bool]string{true: "psql"}[r.script]))
 	defer r.got.Conn.Close()
-	pgtest.Wait(r.t, "the session has its backend", testTimeout, func() bool { return r.tap.current() != last })
+	pgtest.Wait(r.t, "the session has its backend", testTimeout, func() bool {
+		// The client hears of its login first. Until the session is attached, settle would miss its survey.
+		return r.tap.current() != last && slices.ContainsFunc(r.g.allSessions(), func(cs *clientSession) bool {
+			return cs.at.Load() != nil && cs.raw.RemoteAddr().String() == r.got.Conn.LocalAddr().String()
+		})
+	})
 	err := r.batches()
 	if errors.Is(err, errFatal) {
 		r.disturbed()
@@ -280,7 +285,6 @@ func (r *sequenceRun) compare(batch []request, cut bool) error {
 	case same == len(want) && same == len(got):
 		r.equal()
 		r.moved = r.moved || r.got.changes > changes    // all answers may have come before the change
-		r.served = r.served && r.got.changes == changes // and the gateway may not have detached the session yet
 		return nil
 	case !r.exposed || r.script || same == len(got) || !isLoss(got[same]) && !lostPortal(want[same:], got[same]):
 		return fmt.Errorf("answer %d differs", same)
