@@ -86,8 +86,13 @@ func (o operatorNode) Promote(ctx context.Context, r cluster.Request) (notes str
 	case s != nil:
 		return o.n.follower.Promote(ctx, s.offers, r.MayLose)
 	}
+	if s := o.n.fsm.State(); s != nil && s.Demoted != nil {
+		return "", errors.New("this cluster is being demoted: try again once pgquorum status shows a standby cluster")
+	}
 	if r.Check || o.n.shell == nil || !o.n.hasFollowed() { // an inactive node has no shell
 		err = errors.New("this node follows no other server (pgquorum switchover NODE makes another node the primary)")
+	} else if s, _ := o.n.follower.Status(); !s.Promoted && !o.Running() {
+		err = errors.New("this node is starting or stopping: try again")
 	}
 	return "", err
 }

@@ -60,7 +60,7 @@ func (f *Follower) Promote(ctx context.Context, offers []cluster.Offer, mayLose 
 		f.opt.Log.Warn("promoting without proof that all commits of the source are here", "lost", loss)
 	}
 	f.config.cluster.sync(ctx) // a change that is being written is no difference
-	if all := f.config.differences(); len(all) > 0 {
+	if all := f.config.differences(); len(all) > 0 && !f.Demoted() { // a demoted node has its own configuration
 		notes += "\nThis differs from the source:\n" + strings.Join(all, "\n")
 	}
 	if s, _ := f.Status(); f.recorded().Slot != "" && s.State != cluster.FollowStreaming {
