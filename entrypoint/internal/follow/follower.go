@@ -367,6 +367,8 @@ func (f *Follower) runPostgres(ctx context.Context, s *cluster.FollowStatus, c w
 	}
 	f.drainExits()
 	f.limits, f.collation = c.Limits, collationCheck{}
+	// A node that replays no commit must still report a lag.
+	f.caughtUp = cmp.Or(f.caughtUp, c.CheckpointTime)
 	if f.Demoted() { // it has served this data until now, and the other site's promotion waits for it
 		f.collation.due = time.Now().Add(time.Minute)
 	}

@@ -59,7 +59,8 @@ func (f *Follower) Promote(ctx context.Context, offers []cluster.Offer, mayLose 
 		notes = "\nGiven up: " + loss + ". The source must not take writes again."
 		f.opt.Log.Warn("promoting without proof that all commits of the source are here", "lost", loss)
 	}
-	f.config.cluster.sync(ctx) // a change that is being written is no difference
+	// A change that is being written is no difference.
+	f.config.cluster.sync(ctx)
 	if all := f.config.differences(); len(all) > 0 && !f.Demoted() { // a demoted node has its own configuration
 		notes += "\nThis differs from the source:\n" + strings.Join(all, "\n")
 	}
