@@ -106,7 +106,7 @@ func (m *Machine) onReport(p *peer, r cluster.Report) {
 
 // decideLeader evaluates the raft leader's tables and carries out their decision.
 func (m *Machine) decideLeader() {
-	if !m.isRaftLeader() {
+	if !m.isRaftLeader() || m.st.Demoted != nil {
 		m.leader.rule = ""
 		return
 	}
