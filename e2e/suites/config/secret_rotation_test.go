@@ -66,7 +66,7 @@ func TestReloadSecrets(t *testing.T) {
 	tc.Must(harness.ContainsAll(tc.MustExec(primary, "pgquorum reload "+primary), []string{"until the new one is in use on " + strings.Join(standbys, ", ")}))
 	tc.KillNodes(standbys[0])
 	tc.Must(tc.ContainerOf(standbys[0]).Restart(tc.Ctx))
-	tc.WaitOutput(standbys[0], "pgquorum health --ready", "", 0)
+	tc.WaitOutput(primary, "pgquorum log-level debug", "on pg1, pg2, pg3", 0) // it links with both
 	tc.WaitOutput(standbys[1], "pgquorum status", standbys[0]+" has another PGQUORUM_SECRET", 0)
 	tc.CheckOutput(primary, 0, "pgquorum status", "the old PGQUORUM_SECRET is still accepted")
 	tc.MustExec(primary, "pgquorum reload")
