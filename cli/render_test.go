@@ -19,8 +19,8 @@ func TestBackups(t *testing.T) {
 		lacking.Lacking: {Lacking: lacking.Lacking}, // the primary says nothing
 
 		"nothing can be restored from the current folder: it has no complete base backup; encrypted since 2026-12-24 00:08:15 UTC": {Restorable: "no", EncryptedSince: taken.Since},
-		"the newest commits cannot be restored; newest base backup 2026-12-24 00:08 by pg2, 0 MB":                  {Restorable: "no", Last: taken.Last, By: "pg2"},
-		"unknown: the bucket has not been checked lately; newest base backup 2026-12-24 00:08 by pg2, 0 MB":        {Restorable: "unknown", Last: taken.Last, By: "pg2"},
+		"the newest commits cannot be restored; newest base backup 2026-12-24 00:08 by pg2, 0 MB":                                  {Restorable: "no", Last: taken.Last, By: "pg2"},
+		"unknown: the bucket has not been checked lately; newest base backup 2026-12-24 00:08 by pg2, 0 MB":                        {Restorable: "unknown", Last: taken.Last, By: "pg2"},
 	} {
 		if got := describeBackups(b); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)

@@ -284,7 +284,7 @@ func (r *sequenceRun) compare(batch []request, cut bool) error {
 		return err
 	case same == len(want) && same == len(got):
 		r.equal()
-		r.moved = r.moved || r.got.changes > changes    // all answers may have come before the change
+		r.moved = r.moved || r.got.changes > changes // all answers may have come before the change
 		return nil
 	case !r.exposed || r.script || same == len(got) || !isLoss(got[same]) && !lostPortal(want[same:], got[same]):
 		return fmt.Errorf("answer %d differs", same)
