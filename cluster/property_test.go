@@ -352,7 +352,8 @@ func decideRandom(t *rapid.T) {
 	for i := range rapid.IntRange(0, 12).Draw(t, "steps") {
 		s, _ = drawEntry(t, s, uint64(100+i)).apply(s)
 	}
-	s.Demoted = nil // the leader of a demoted cluster asks no table
+	// The leader of a demoted cluster asks no table.
+	s.Demoted = nil
 	if rapid.IntRange(0, 3).Draw(t, "restarting") == 0 { // which random entries hardly ever begin
 		s, _ = Apply(s, 200, s.NextRestartStep(RestartStep{Begin: true}))
 	}
