@@ -69,3 +69,17 @@ func TestChoiceEndsSessions(t *testing.T) {
 	expectActions(t, m, "two others come", []Event{LinkUp{Node: "a", Link: 1}, LinkUp{Node: "b", Link: 2}, update("b", 2, notServing(4), 0), update("a", 1, notServing(4), 0)})
 	expectActions(t, m, "and one of them serves", []Event{update("a", 1, primary(4), 0)}, "end 1")
 }
+
+// TestReadersAfterDemotion: the nodes change over one by one, so the gateway still knows the last epoch.
+func TestReadersAfterDemotion(t *testing.T) {
+	m, follows := NewMachine(), clusterUpdate(primary(4).Cluster, view.Service{Reads: true})
+	for _, e := range []Event{
+		LinkUp{Node: "a", Link: 1}, update("a", 1, primary(4), 0), LinkUp{Node: "b", Link: 2}, update("b", 2, standby(4), 0),
+		LinkDown{Node: "a", Link: 1}, LinkUp{Node: "a", Link: 3}, update("a", 3, follows, 0), LinkDown{Node: "b", Link: 2},
+	} {
+		m.Step(e)
+	}
+	if to, _ := m.standby(nil); to.Node != "a" {
+		t.Errorf("readers go to %q", to.Node)
+	}
+}

@@ -74,7 +74,7 @@ func (t *routingTable) takesReaders(to Target) bool {
 	if t.isStale(to) || t.nextPrimary() == to.Node {
 		return false
 	}
-	if s := &t.nodes[to.Node].service; s.Reads && s.Epoch == t.latestEpoch[to.cluster] {
+	if s := &t.nodes[to.Node].service; s.Reads && (s.Epoch == t.latestEpoch[to.cluster] || s.Epoch == 0) { // a demoted cluster has no epochs
 		return true
 	}
 	_, serves := t.primary()
