@@ -19,7 +19,7 @@ func useSlowResolver(t *testing.T, delay time.Duration) {
 	before := net.DefaultResolver
 	t.Cleanup(func() { net.DefaultResolver = before; _ = server.Close() })
 	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
-		return net.Dial("udp", server.LocalAddr().String())
+		return net.DialUDP("udp", nil, server.LocalAddr().(*net.UDPAddr)) // Dial would read DefaultResolver, perhaps after the test
 	}}
 	go func() {
 		for {
