@@ -183,11 +183,14 @@ func (cs *clientSession) tell(v pgsession.Verdict) bool {
 func (cs *clientSession) trackBackend(b []byte) (msgs []byte, open bool, next afterResponse, hidden bool) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if cs.silentSince = time.Now(); cs.state.Waiting() {
-		cs.routines.active(cs.silentSince)
+	now := time.Now()
+	if cs.state.Waiting() {
+		cs.routines.active(now)
 	}
 	held := cs.state.Full() || cs.state.Busy()
-	msgs = cs.state.TrackBackend(b)
+	if msgs = cs.state.TrackBackend(b); !cs.state.Probing() { // without a probe, the server would still be silent
+		cs.silentSince = now
+	}
 	if held && !cs.state.Full() && !cs.state.Busy() {
 		notify(cs.wake)
 	}

@@ -38,6 +38,9 @@ func (p *probe) start(ahead int, simple, holds bool) {
 	p.phase, p.ahead, p.simple, p.holds = probeSent, ahead, simple, holds
 }
 
+// Probing reports whether a batch with a probe awaits its ReadyForQuery.
+func (s *Session) Probing() bool { return s.trace.probe.phase != noProbe }
+
 // filter returns the backend messages that are the client's, and due. They are valid until the next call.
 func (t *tracer) filter(b []byte) []byte {
 	p := &t.probe
