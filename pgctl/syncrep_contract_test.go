@@ -44,10 +44,16 @@ func TestContractSettleFromAsync(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.exec(holder, "SELECT pg_advisory_lock(8)")
-	waiting("8", 1) // it began after the reload
-	w.exec(holder, "SELECT pg_advisory_unlock(7)")
-	if _, err := n.Settle(w.ctx, SettleSpec{FromAsync: true, NoBarrier: true}); err != nil {
-		t.Fatal(err)
+	waited := false
+	_, err := n.SettleShowing(w.ctx, SettleSpec{FromAsync: true, NoBarrier: true}, func(why string) {
+		if why != "" && !waited {
+			waited = true
+			waiting("8", 1) // it began after every backend was signalled
+			w.exec(holder, "SELECT pg_advisory_unlock(7)")
+		}
+	})
+	if err != nil || !waited {
+		t.Fatalf("waited for the earlier statement: %t (%v)", waited, err)
 	}
 }
 
