@@ -131,7 +131,7 @@ func (g *Gateway) routeClient(ctx context.Context, client *net.TCPConn, d PortKi
 		g.refuse(ctx, client, first, codeTooManyConnections, "the gateway has too many clients")
 		return nil, nil
 	}
-	s.isCancelRequest = binary.BigEndian.Uint32(first[4:]) == pgsession.CancelRequest
+	s.outlivesClient = binary.BigEndian.Uint32(first[4:]) == pgsession.CancelRequest
 	if why := g.acquireServer(ctx, s, d, until); why != "" {
 		g.unregister(s) // before the client is told: it may be slow, and others wait for its slot
 		s.closeServer()

@@ -14,20 +14,19 @@ import (
 
 // proxyConn is a client past its startup packet, and its connection to a server.
 type proxyConn struct {
-	id              ClientID
-	port            PortKind
-	spare           *spare // that server is, or may become; nil: none
-	client, server  *net.TCPConn
-	to              Target
-	commands        chan connCommand // the machine's latest command
-	cancelDial      context.CancelFunc
-	dialTook        time.Duration // of the connection to the server: one round trip
-	dialFailures    int
-	cancelKey       []byte // the backend's cancel key, in a preserved session; guarded by Gateway.mu
-	encrypted       bool   // with cancelKey: that session uses TLS
-	isCancelRequest bool   // it is a CancelRequest, after which some drivers disconnect at once
-	outlivesClient  bool   // see routineWatch.visits
-	preserved       bool   // the client stays connected when the server connection ends
+	id             ClientID
+	port           PortKind
+	spare          *spare // that server is, or may become; nil: none
+	client, server *net.TCPConn
+	to             Target
+	commands       chan connCommand // the machine's latest command
+	cancelDial     context.CancelFunc
+	dialTook       time.Duration // of the connection to the server: one round trip
+	dialFailures   int
+	cancelKey      []byte // the backend's cancel key, in a preserved session; guarded by Gateway.mu
+	encrypted      bool   // with cancelKey: that session uses TLS
+	outlivesClient bool   // a CancelRequest, after which some drivers disconnect at once; see also routineWatch.visits
+	preserved      bool   // the client stays connected when the server connection ends
 
 	end atomic.Pointer[serverEnd] // of server, for other goroutines
 }
@@ -131,7 +130,7 @@ func (g *Gateway) executeDial(ctx context.Context, s *proxyConn, a Dial) bool {
 
 // clientLeft reports whether nobody waits for this connection any more.
 func (s *proxyConn) clientLeft() bool {
-	return !s.isCancelRequest && !s.outlivesClient && peerClosed(s.client)
+	return !s.outlivesClient && peerClosed(s.client)
 }
 
 func (s *proxyConn) closeServer() {
