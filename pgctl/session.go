@@ -46,6 +46,7 @@ const (
 	codeNoDatabase         = "3D000"
 	codeNoConnections      = "55000"
 	codeTooManyConnections = "53300"
+	codeLockNotAvailable   = "55P03"
 	codeConflict           = "40001" // a conflict with recovery, on a standby
 	codeDropped            = "57P04" // replay has dropped or moved the session's database
 	codeTerminated         = "57P01"

@@ -17,7 +17,9 @@ const asyncSubscriptionsSQL = `SELECT oid FROM pg_subscription WHERE lower(subsy
 
 // raiseSubscriptionsSQL updates the shared catalog, which apply workers watch. ALTER SUBSCRIPTION would need a free
 // connection to each database, fire its event triggers, and might overwrite a value that the user has just set.
-const raiseSubscriptionsSQL = `UPDATE pg_subscription SET subsynccommit = 'on' WHERE oid IN (` + asyncSubscriptionsSQL + ` FOR UPDATE SKIP LOCKED)
+// The user's commands read their row without locking it, and fail if it changes; only the table's lock excludes them.
+const raiseSubscriptionsSQL = `LOCK pg_subscription IN SHARE ROW EXCLUSIVE MODE NOWAIT;
+	UPDATE pg_subscription SET subsynccommit = 'on' WHERE oid IN (` + asyncSubscriptionsSQL + ` FOR UPDATE SKIP LOCKED)
 	RETURNING subname, (SELECT datname FROM pg_database d WHERE d.oid = subdbid)`
 
 // RaiseSyncCommit changes their synchronous_commit from off to on, so that they confirm nothing to a publisher that a
@@ -27,11 +29,15 @@ func (s Subscriptions) RaiseSyncCommit(ctx context.Context) (changed bool, err e
 	if err == nil && len(out[0]) > 0 {
 		out, err = s.p.queryPooled(ctx, forMonitoring, raiseSubscriptionsSQL)
 	}
+	if sqlState(err) == codeLockNotAvailable { // the next round tries again
+		return false, nil
+	}
 	if err != nil {
 		return false, fmt.Errorf("raise synchronous_commit of subscriptions: %w", err)
 	}
-	for _, r := range out[0] {
+	raised := lastResult(out)
+	for _, r := range raised {
 		s.p.opt.Log.Warn("synchronous_commit of a subscription was raised from off to on: set it to local if a failover may lose its rows", "name", r[0], "db", r[1])
 	}
-	return len(out[0]) > 0, nil
+	return len(raised) > 0, nil
 }

@@ -51,3 +51,27 @@ func TestContractSubscriptions(t *testing.T) {
 		return len(w.sql(a, "SELECT FROM pg_stat_subscription JOIN pg_stat_activity USING (pid) WHERE wait_event = 'SyncRep'")) == 1
 	})
 }
+
+// TestContractSubscriptionBeingAltered: a user's command that has read the subscription's row succeeds.
+func TestContractSubscriptionBeingAltered(t *testing.T) {
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
+	w.must(a.OpenGate(w.ctx))
+	w.sql(a, "CREATE ROLE u LOGIN SUPERUSER")
+	blocker, user := w.connectUser(a), w.connectUser(a)
+	w.exec(user, "SET synchronous_commit = local; CREATE SUBSCRIPTION s CONNECTION '' PUBLICATION p WITH (connect = false)")
+	w.exec(blocker, "BEGIN; COMMENT ON SUBSCRIPTION s IS 'locked'")
+	altering := user.Exec(w.ctx, "ALTER SUBSCRIPTION s CONNECTION 'dbname=other'")
+	w.waitFor("the command waits", func() bool { return len(w.sql(a, "SELECT FROM pg_locks WHERE NOT granted")) == 1 })
+
+	_, err := SubscriptionsOf(a.Postgres).RaiseSyncCommit(w.ctx)
+	w.must(err)
+	w.exec(blocker, "ROLLBACK")
+	w.must(altering.Close())
+
+	_, err = SubscriptionsOf(a.Postgres).RaiseSyncCommit(w.ctx)
+	w.must(err)
+	if got := fmt.Sprint(w.sql(a, "SELECT subconninfo, subsynccommit FROM pg_subscription")); got != "[[dbname=other on]]" {
+		t.Error(got)
+	}
+}

@@ -28,7 +28,9 @@ var suites = []struct {
 	least     int
 	line      string
 }{
-	{"postgres", "regress", 200, "./pg_regress --dlpath=. --schedule=parallel_schedule --max-concurrent-tests=20 $server"},
+	// The test "subscription" prints synchronous_commit, which the primary may raise at any moment (PROTOCOL 3.7.c).
+	{"postgres", "regress", 200, `sed 's/ subscription\b//' parallel_schedule >/tmp/schedule
+		./pg_regress --dlpath=. --schedule=/tmp/schedule --max-concurrent-tests=20 $server`},
 	{"isolation", "isolation", 110, "./pg_isolation_regress --schedule=isolation_schedule $server"},
 	{"libpq", "modules/libpq_pipeline", 26, `for t in $(./libpq_pipeline tests); do for v in 3.0 latest; do
 		try $t-$v ./libpq_pipeline -r 700 $t "max_protocol_version=$v"; done; done`},
