@@ -14,6 +14,8 @@ const (
 	// pollShare limits polling to a third of the time, to leave CPU for the system under test. One `docker exec` costs
 	// as much as a hundred statements.
 	pollShare = 3
+	// A check that takes longer has waited for a timeout, which costs no CPU.
+	maxBackoff = time.Second
 	// A long wait polls less often, and so ends up to a twentieth late.
 	pollPrecision   = 20
 	maxPollInterval = time.Second / 2
@@ -37,7 +39,7 @@ func Wait(ctx context.Context, what string, check func(context.Context) error) e
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("wait for %s: %w after %s; last: %w", what, ctx.Err(), time.Since(start).Round(time.Millisecond), last)
-		case <-time.After(max(pollInterval, min(time.Since(start)/pollPrecision, maxPollInterval), (pollShare-1)*time.Since(asked))):
+		case <-time.After(max(pollInterval, min(time.Since(start)/pollPrecision, maxPollInterval), min((pollShare-1)*time.Since(asked), maxBackoff))):
 		}
 	}
 }

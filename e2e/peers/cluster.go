@@ -10,7 +10,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
@@ -140,28 +139,13 @@ func (c *Cluster) Primary(ctx context.Context) (string, error) {
 // WaitRedundant waits until both standbys stream and the system reports that it could fail over. It returns the primary.
 func (c *Cluster) WaitRedundant(ctx context.Context) (string, error) {
 	var primary string
-	err := await(ctx, "full redundancy", func(ctx context.Context) (err error) {
+	err := docker.Wait(ctx, "full redundancy", func(ctx context.Context) (err error) {
 		if primary, err = c.Primary(ctx); err == nil {
 			_, err = c.Sh(ctx, c.ready.host, c.ready.line)
 		}
 		return err
 	})
 	return primary, err
-}
-
-// await repeats a check at a fixed interval. docker.Wait backs off after a slow one, which would count as the system's time.
-func await(ctx context.Context, what string, check func(context.Context) error) error {
-	for {
-		err := check(ctx)
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("wait for %s: %w", what, err)
-		case <-time.After(time.Second):
-		}
-	}
 }
 
 // Logs returns the last log lines of all containers.

@@ -46,7 +46,7 @@ func switchover(ctx context.Context, c *Cluster, primary string) error {
 	if _, err := c.Sh(ctx, primary, c.switchover); err != nil {
 		return err
 	}
-	return await(ctx, "another primary", func(ctx context.Context) error {
+	return docker.Wait(ctx, "another primary", func(ctx context.Context) error {
 		for _, n := range Nodes {
 			if recovers, err := c.SQL(ctx, n, "select pg_is_in_recovery()"); err == nil && recovers == "f" && n != primary {
 				return nil

@@ -93,20 +93,26 @@ func start(name, id, workers, url string) error {
 // withBreaker lets one worker try in each probeInterval after a failure to connect, until one commits. Otherwise a large pool's
 // logins at the standbys would starve a failover on the same machine.
 func withBreaker(commit commitFunc) commitFunc {
-	var down, probing atomic.Bool
+	var outage atomic.Pointer[chan struct{}] // closed at its end
+	probes := time.Tick(probeInterval)
 	return func(ctx context.Context, row []any, done func()) error {
-		for ; down.Load(); time.Sleep(20 * time.Millisecond) {
-			if ctx.Err() != nil {
+		if ended := outage.Load(); ended != nil {
+			select {
+			case <-*ended:
+			case <-probes:
+			case <-ctx.Done():
 				return fmt.Errorf("connect: %w", ctx.Err())
 			}
-			if probing.CompareAndSwap(false, true) {
-				time.AfterFunc(probeInterval, func() { probing.Store(false) })
-				break
-			}
 		}
-		err := commit(ctx, row, func() { down.Store(false); done() })
+		err := commit(ctx, row, func() {
+			if ended := outage.Swap(nil); ended != nil {
+				close(*ended)
+			}
+			done()
+		})
 		if _, failed := errors.AsType[*pgconn.ConnectError](err); failed {
-			down.Store(true)
+			ended := make(chan struct{})
+			outage.CompareAndSwap(nil, &ended)
 		}
 		return err
 	}
