@@ -135,6 +135,8 @@ func (w *World) Healthy() string {
 		case n.witness:
 		case l.pg == nil:
 			return string(n.name) + " has no postgres"
+		case l.m.Status().StuckWhy != "":
+			return string(n.name) + " still reports that it is stuck"
 		case n.vol.inc == s.Primary():
 			if !l.pg.gate || !l.pg.rw || len(l.pg.senders) != copies-1 {
 				return fmt.Sprintf("%s is the primary, gate open %v, %d senders", n.name, l.pg.gate, len(l.pg.senders))
