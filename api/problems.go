@@ -18,7 +18,7 @@ func reportedProblems(v *view.View) (all cluster.Problems) {
 		if s == nil {
 			return
 		}
-		l := nodeProblems(s)
+		l := nodeProblems(s, v.Time)
 		if inc == v.ServingPrimary() {
 			l = append(l, backupProblems(s, v.Time)...)
 		}
@@ -36,7 +36,7 @@ func reportedProblems(v *view.View) (all cluster.Problems) {
 	return all
 }
 
-func nodeProblems(s *cluster.Status) cluster.Problems {
+func nodeProblems(s *cluster.Status, now time.Time) cluster.Problems {
 	l := slices.Clone(s.Problems)
 	if len(l) == 0 { // it may be an older node
 		code := cluster.ProblemUnclassified
@@ -47,6 +47,9 @@ func nodeProblems(s *cluster.Status) cluster.Problems {
 	}
 	if s.Disk.Short != "" {
 		l.Add("disk_short", cluster.SeverityError, "disk space is short: "+s.Disk.Short, "")
+	}
+	if at := time.UnixMilli(s.Scrub.Repaired); s.Scrub.Repaired != 0 && now.Sub(at) < cluster.RecurrenceWindow && !s.Damaged() {
+		l.Add("data_repaired", cluster.SeverityWarning, "a clone replaced its damaged data on "+at.UTC().Format("2006-01-02 15:04 UTC"), "Check its disk and memory")
 	}
 	const remedy = "see this node's log, and check its disk and its load"
 	if s.Stale.Poll {
@@ -88,9 +91,11 @@ func backupProblems(primary *cluster.Status, now time.Time) (l cluster.Problems)
 			Summary: "the last restore test failed, or is overdue", Detail: a.TrialSkipped, Remedy: remedy,
 		})
 	}
-	if a.Last == nil {
+	switch limit := baseAgeLimit(a); {
+	case a.Last == nil && a.Checked == 0 && a.Trouble == "": // a new primary is still reading the bucket
+	case a.Last == nil:
 		l.Add(cluster.ProblemBackupNone, cluster.SeverityWarning, "no base backup is known yet", remedy)
-	} else if limit := baseAgeLimit(a); now.Sub(time.Unix(a.Last.At, 0)) > limit {
+	case now.Sub(time.Unix(a.Last.At, 0)) > limit:
 		l.Add(cluster.ProblemBackupOld, cluster.SeverityError, fmt.Sprintf("the last base backup is more than %.0f hours old", limit.Hours()), remedy)
 	}
 	// The backup process may report the same, with its cause.

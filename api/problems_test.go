@@ -84,3 +84,28 @@ func TestBaseBackupAge(t *testing.T) {
 		}
 	}
 }
+
+func TestNoBaseBackupNeedsEvidence(t *testing.T) {
+	for name, c := range map[string]struct {
+		archive cluster.Archive
+		want    int
+	}{
+		"not read yet": {cluster.Archive{}, 0},
+		"read":         {cluster.Archive{Checked: 1}, 1},
+		"unreadable":   {cluster.Archive{Trouble: "access denied"}, 1},
+	} {
+		if got := backupProblems(&cluster.Status{Archive: &c.archive}, time.Now()).With(cluster.ProblemBackupNone); len(got) != c.want {
+			t.Errorf("a bucket that is %s: %v", name, got)
+		}
+	}
+}
+
+func TestRepairStaysVisible(t *testing.T) {
+	for days, want := range map[int]int{0: 1, 6: 1, 8: 0} {
+		v := onPrimary()
+		v.Peers[0].Status.Scrub.Repaired = v.Time.AddDate(0, 0, -days).UnixMilli()
+		if d := Status(v); len(d.Problems.With("data_repaired")) != want || !d.Redundant {
+			t.Errorf("after %d days: redundant: %t, %v", days, d.Redundant, d.Problems)
+		}
+	}
+}

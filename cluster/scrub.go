@@ -5,6 +5,7 @@ package cluster
 import (
 	"fmt"
 	"strings"
+	"time"
 )
 
 // Page names a page of a table or index, as the errors of Postgres do.
@@ -56,6 +57,9 @@ type Scrub struct {
 	Repaired    int64  `json:"repaired,omitempty"` // when a repair made this data
 	Recurred    bool   `json:"recurred,omitempty"` // the damage was found soon after that
 }
+
+// RecurrenceWindow is how long a repaired node's hardware stays suspect.
+const RecurrenceWindow = 7 * 24 * time.Hour
 
 // Repair is a node's part in the repair of damage (PROTOCOL 24.5).
 type Repair struct {

@@ -136,6 +136,7 @@ func TestRepairWithoutSpace(t *testing.T) {
 	tc.WaitOutput(node, "psql -U postgres -c 'select status from pg_stat_wal_receiver'", "streaming", 0)
 	tc.ExecAsPostgres(node, "rm /var/lib/postgresql/filler")
 	awaitRepair(tc, node, "photos")
+	tc.WaitOutput(p, "pgquorum status", "[data_repaired]", 0)
 	tc.StopAndVerify()
 }
 

@@ -16,9 +16,8 @@ import (
 )
 
 const (
-	maxDamage        = 16 // pages that are listed
-	firstScrubAfter  = 24 * time.Hour
-	recurrenceWindow = 7 * 24 * time.Hour
+	maxDamage       = 16 // pages that are listed
+	firstScrubAfter = 24 * time.Hour
 )
 
 // record is what outlasts a restart. Times are Unix milliseconds.
@@ -74,7 +73,7 @@ func (r *record) suspect(all cluster.Pages) {
 // convict returns the pages that were not listed yet.
 func (r *record) convict(all cluster.Pages, now time.Time) (added cluster.Pages) {
 	if len(r.Damage) == 0 {
-		r.Recurred = len(all) > 0 && now.Sub(time.UnixMilli(r.Repaired)) < recurrenceWindow
+		r.Recurred = len(all) > 0 && now.Sub(time.UnixMilli(r.Repaired)) < cluster.RecurrenceWindow
 	}
 	for _, p := range all {
 		if len(r.Damage) < maxDamage && !slices.ContainsFunc(r.Damage, p.Is) {
