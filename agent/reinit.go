@@ -25,7 +25,7 @@ func (m *Machine) handleReinit(from cluster.Incarnation, r cluster.Request) {
 		if m.tasks.inForeground(TaskStartStandby) { // it may never finish
 			m.killPostgres()
 		}
-		m.answer(from, r.ID, done(name+" is being cloned again, and keeps its old data until the clone streams"))
+		m.answer(from, r.ID, done(name+" is being cloned again, and keeps its old data at least until the clone streams"))
 	}
 }
 

@@ -67,11 +67,11 @@ func (m *Machine) whyNotRepair() string {
 	case !m.otherCopyMayBeClean():
 		return "No node has a clean copy, so nothing is changed. " + m.lastCleanBackup()
 	case m.st.Paused:
-		return "It is repaired after `pgquorum resume`"
+		return "It will be repaired after `pgquorum resume`"
 	case m.stop.begun || m.electing() || m.st.Pending != nil || m.st.Restarting() || m.upgradeProgress() != "" || p != nil && p.status.Upgrading != "" || m.restoreInProgress():
-		return "It is repaired after the change that is in progress"
+		return "It will be repaired after the change that is in progress"
 	case m.isPrimary() && m.successor(func(s *cluster.Status) bool { return !s.Damaged() }) == 0:
-		return "It is repaired when an undamaged standby can take over. " + m.lastCleanBackup()
+		return "It will be repaired when an undamaged standby can take over. " + m.lastCleanBackup()
 	case m.isPrimary():
 		return ""
 	case m.scrub.seen.Recurred:
@@ -79,7 +79,7 @@ func (m *Machine) whyNotRepair() string {
 	case m.opt.Rejoin.NoClone:
 		return "PGQUORUM_REJOIN does not allow a clone: allow it, or give the node an empty volume"
 	case !m.present(p) || !p.status.Serving || p.status.Damaged() || !m.node.repairs && (!m.following() || !m.pg.Streaming):
-		return "It is repaired when it streams from an undamaged primary"
+		return "It will be repaired when it streams from an undamaged primary"
 	case !m.commitsCanSpareSelf():
 		return "Commits would wait during a repair: bring another standby back, or run " + reinit + " --may-stop-writes`"
 	}
@@ -197,7 +197,7 @@ func (m *Machine) addDamageProblems(l *cluster.Problems) {
 	if !m.scrub.damaged() {
 		return
 	}
-	remedy := "It is repaired as soon as another node has been verified"
+	remedy := "It will be repaired as soon as another node has been verified"
 	switch {
 	case m.tasks.inForeground(TaskClone):
 		remedy = "A clone is replacing it"

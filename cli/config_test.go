@@ -276,3 +276,11 @@ func TestReplacedVolumeCountsOnce(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestStreamingIsNoReasonToWait(t *testing.T) {
+	d := docs()["healthy"]
+	d.Redundant = false
+	if got := obstacleToRedundancy(d); !strings.Contains(got, "not all are ready") {
+		t.Error(got)
+	}
+}

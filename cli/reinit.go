@@ -58,7 +58,9 @@ func (w *cloneWait) observe(m status.Member, now time.Time) (text string, stream
 		w.begun, text = true, strings.TrimSuffix(text+": "+taskNote(m), ": ")
 	default:
 		w.begun, obstacle = w.begun || m.State != status.StateCatchingUp, m.Trouble
-		text = cmp.Or(m.Trouble, text)
+		if len(scrubOf(m).Damage) == 0 { // the remedy for damage is this very command
+			text = cmp.Or(m.Trouble, text)
+		}
 	}
 	if obstacle == "" {
 		w.blockedSince = time.Time{}

@@ -344,6 +344,9 @@ func whyNotRedundant(d status.Doc) string {
 	if d.Durability.Pending != nil && !impaired { // its standbys reconnect for that
 		return "no, the synchronous standbys are being changed"
 	}
+	if streaming == data && data > 0 && !impaired {
+		return "no, all standbys stream, but not all are ready for a failover"
+	}
 	return fmt.Sprintf("no, %d of %d standbys stream", streaming, data)
 }
 

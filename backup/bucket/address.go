@@ -113,8 +113,8 @@ func (p *location) setOptions(values url.Values) error {
 	p.endpoint, p.region, p.pathStyle = values.Get("endpoint"), values.Get("region"), values.Get("path")
 	p.noTLS, p.listV1, p.unconditional = values.Get("tls") == "off", values.Get("list") == "1", values.Get("conditional") == "off"
 	if p.endpoint != "" && !hostPortPattern().MatchString(p.endpoint) {
-		return fmt.Errorf("the address of bucket %s has endpoint=%s: it is HOST or HOST:PORT (without TLS: "+
-			"&tls=off)", p.bucket, p.endpoint)
+		return fmt.Errorf("the address of bucket %s has endpoint=%s: write HOST or HOST:PORT, "+
+			"and add &tls=off for plain HTTP", p.bucket, p.endpoint)
 	}
 	return nil
 }

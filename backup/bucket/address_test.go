@@ -41,7 +41,7 @@ func TestParseErrors(t *testing.T) {
 		"s3://":                              `"" is not a valid bucket name: 3 to 63 letters, digits, dots and hyphens, as in s3://my-backups/PREFIX`,
 		"s3://host:9000/b":                   `"host:9000" is not a valid bucket name: 3 to 63 letters, digits, dots and hyphens, as in s3://my-backups/PREFIX`,
 		"s3://abc/a//b":                      `prefix of bucket abc: "a//b" is not a valid object key: names separated by slashes, none of which begins with a dot`,
-		"s3://abc?endpoint=http://h":         `the address of bucket abc has endpoint=http://h: it is HOST or HOST:PORT (without TLS: &tls=off)`,
+		"s3://abc?endpoint=http://h":         `the address of bucket abc has endpoint=http://h: write HOST or HOST:PORT, and add &tls=off for plain HTTP`,
 		"s3://abc?endpont=h":                 `the address of bucket abc has the option "endpont", which does not exist: there are endpoint, region, tls, path, list, conditional`,
 		"s3://abc?tls=no":                    `the address of bucket abc has tls=no: it is on or off`,
 		"s3://abc?a=%zz":                     `s3://abc: malformed query string: write NAME=VALUE&NAME=VALUE`,

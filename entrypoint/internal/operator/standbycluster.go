@@ -130,5 +130,5 @@ func (s *Service) reinitFollower(ctx context.Context, r cluster.Request) cluster
 	if err := f.Reinit(ctx, r.MayLose); err != nil {
 		return refusal(fmt.Errorf("%s: %w", s.opt.Name, err))
 	}
-	return cluster.OutcomeDone.Response(string(s.opt.Name) + " is being cloned again, and keeps its old data until the clone streams")
+	return cluster.OutcomeDone.Response(string(s.opt.Name) + " is being cloned again, and keeps its old data at least until the clone streams")
 }

@@ -69,14 +69,15 @@ func (p project) join(root *os.Root, stdout io.Writer) error {
 		role = "a witness"
 	}
 	runtime, up := p.runtime()
-	fmt.Fprintf(stdout, "Wrote the directory %s, for %s. Its machine needs %s and the cluster's image. Start it:\n\n", h.name, role, runtime)
+	fmt.Fprintf(stdout, "Wrote the directory %s, for %s. Its machine needs %s and the cluster's image.\n", h.name, role, runtime)
+	if len(m.others) > 0 {
+		fmt.Fprintf(stdout, "Add what it needs of these, which were not copied: %s.\n", strings.Join(m.others, ", "))
+	}
+	fmt.Fprint(stdout, "Then start it:\n\n")
 	if !slices.ContainsFunc(m.hosts, func(o host) bool { return o.name == h.name }) {
 		fmt.Fprintf(stdout, "  %s compose exec -T pg pgquorum member add %s\n", strings.ToLower(runtime), h.name)
 	}
 	fmt.Fprint(stdout, h.startCommand(up))
-	if len(m.others) > 0 {
-		fmt.Fprintf(stdout, "\nBefore that, add what it needs of these, which were not copied: %s.\n", strings.Join(m.others, ", "))
-	}
 	return nil
 }
 
