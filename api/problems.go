@@ -92,7 +92,8 @@ func backupProblems(primary *cluster.Status, now time.Time) (l cluster.Problems)
 		})
 	}
 	switch limit := baseAgeLimit(a); {
-	case a.Last == nil && a.Checked == 0 && a.Trouble == "": // a new primary is still reading the bucket
+	case a.Last == nil && a.Checked == 0 && a.Trouble == "" && a.Key != "":
+		// A new primary is still reading the bucket. One of 0.2.0, which reports no Key, never sets Checked.
 	case a.Last == nil:
 		l.Add(cluster.ProblemBackupNone, cluster.SeverityWarning, "no base backup is known yet", remedy)
 	case now.Sub(time.Unix(a.Last.At, 0)) > limit:

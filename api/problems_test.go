@@ -90,9 +90,10 @@ func TestNoBaseBackupNeedsEvidence(t *testing.T) {
 		archive cluster.Archive
 		want    int
 	}{
-		"not read yet": {cluster.Archive{}, 0},
-		"read":         {cluster.Archive{Checked: 1}, 1},
-		"unreadable":   {cluster.Archive{Trouble: "access denied"}, 1},
+		"not read yet":  {cluster.Archive{Key: "none"}, 0},
+		"read by 0.2.0": {cluster.Archive{}, 1},
+		"read":          {cluster.Archive{Key: "none", Checked: 1}, 1},
+		"unreadable":    {cluster.Archive{Key: "none", Trouble: "access denied"}, 1},
 	} {
 		if got := backupProblems(&cluster.Status{Archive: &c.archive}, time.Now()).With(cluster.ProblemBackupNone); len(got) != c.want {
 			t.Errorf("a bucket that is %s: %v", name, got)
