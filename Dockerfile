@@ -8,7 +8,7 @@
 
 # Podman does not resolve the short name postgres.
 ARG BASE=docker.io/library/postgres:18
-ARG GO_IMAGE=golang:1.26-bookworm
+ARG GO_IMAGE=golang:1.27-bookworm
 
 # The compiler runs natively, whatever the target. The classic builder sets neither variable, and builds for its own machine.
 FROM --platform=${BUILDPLATFORM:-linux} ${GO_IMAGE} AS build

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"time"
@@ -28,10 +29,10 @@ func build(name string, command ...string) job {
 	return job{name: buildStage + "/" + name, command: command}
 }
 
-// tool runs a program of another module. It is built once for all checkouts.
+// tool runs a program of another module. It is built once for all checkouts, and for each version of Go, whose source it must read.
 func (p planner) tool(name, module string, args ...string) job {
 	program, _, _ := strings.Cut(path.Base(module), "@")
-	dir := filepath.Join(p.tools, path.Base(module))
+	dir := filepath.Join(p.tools, runtime.Version(), path.Base(module))
 	install := build(program, "go", "install", module)
 	install.env, install.creates = []string{"GOBIN=" + dir}, filepath.Join(dir, program)
 	return job{name: name, command: append([]string{install.creates}, args...), after: []job{install}}
@@ -48,16 +49,22 @@ func (p planner) lint() []job {
 
 func (p planner) workflows() []job { return []job{p.tool("lint/actionlint", actionlint)} }
 
+// vulnerabilities reads Go's database from its module, so that the check works wherever the build does.
 func (p planner) vulnerabilities() []job {
-	j := p.tool("vulnerabilities", govulncheck, "./entrypoint")
-	j.timeout, j.review = 2*time.Minute, reviewVulnerabilities
+	const withDatabase = `db=$(go list -m -f '{{.Path}}@{{.Version}}' golang.org/x/vulndb@latest) && go -C / mod download "$db" &&
+		"$1" -db "file://$(go env GOMODCACHE)/$db/data/osv" ./entrypoint && echo "according to $db"`
+	j := p.tool("vulnerabilities", govulncheck)
+	j.command = append([]string{"sh", "-c", withDatabase, "sh"}, j.command...)
+	j.timeout, j.review = 5*time.Minute, reviewVulnerabilities
 	return []job{j}
 }
 
 // reviewVulnerabilities tells a finding from a check that could not be made: the database is on a server.
 func reviewVulnerabilities(r *result) {
 	const found = 3
-	if r.Failed > 0 && r.exitCode != found {
+	if r.Failed == 0 {
+		r.note = strings.Join(last(r.tail, 1), "")
+	} else if r.exitCode != found {
 		r.counts, r.NotRun = counts{Skipped: 1}, []string{strings.Join(last(r.reasons, 2), "; ")}
 	}
 }
