@@ -119,3 +119,14 @@ func TestCloneWait(t *testing.T) {
 		}
 	}
 }
+
+func TestReinitDoesNotAdviseItself(t *testing.T) {
+	m := status.Member{State: status.StateDown, Trouble: "no space"}
+	if text, _, _ := new(cloneWait).observe(m, time.Now()); text != m.Trouble {
+		t.Errorf("an obstacle shows as %q", text)
+	}
+	m.Trouble, m.Scrub = "run pgquorum reinit", &status.Scrub{Damage: []string{"block 0"}}
+	if text, _, _ := new(cloneWait).observe(m, time.Now()); text != m.State {
+		t.Errorf("damage shows as %q", text)
+	}
+}
