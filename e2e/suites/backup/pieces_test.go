@@ -90,7 +90,7 @@ func requireNotes(tc *harness.Cluster, c docker.Container, want string) {
 	}
 }
 
-// cutFinely stores a folder's base backup and its unfinished segment in more than 1,000 objects each. The pieces overlap.
+// cutFinely stores a folder's base backup and its unfinished segment in more than 1,000 objects each. Some pieces overlap.
 func cutFinely(tc *harness.Cluster, folder string) {
 	const count = 1100
 	take := func(pattern string) (first string, joined []byte) {
@@ -115,7 +115,10 @@ func cutFinely(tc *harness.Cluster, folder string) {
 	wal, err := decoder.DecodeAll(compressed, nil)
 	tc.Must(err)
 	for from, step := 0, len(wal)/count; from < len(wal); from += step {
-		to := min(from+step+7, len(wal))
+		to := min(from+step, len(wal))
+		if from/step%100 < 2 {
+			to = min(to+7, len(wal))
+		}
 		tc.Must(os.WriteFile(fmt.Sprintf("%s.%08X-%08X.zst", name, from, to), encoder.EncodeAll(wal[from:to], nil), 0o644))
 	}
 }
