@@ -150,6 +150,7 @@ func (o origin) migrate(t *testing.T) {
 		t.Fatalf("the old cluster leaves no slot %s, the test shows nothing: %+v", o.slot, found)
 	}
 	shell.Run("migrate-adopt")
+	shell.Run("migrate-wait")
 	tc.AwaitRedundancy()
 	tc.SwitchOverTo("pg1")
 	if o.remove != "" {
