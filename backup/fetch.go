@@ -235,17 +235,43 @@ func (f *fetcher) scanParams(ctx context.Context, name string, t cluster.Timelin
 		SegmentSize: uint32(f.lineage.segmentSize), Start: f.lineage.segmentStart(n)}
 	if f.lineage.segmentName(n) == name {
 		p.Timeline = f.lineage.Timeline
-		next := f.prefetch(ctx, f.lineage.segmentName(n+1))
-		select {
-		case <-next.done:
-		case <-ctx.Done():
-			return p, ctx.Err()
-		}
-		if !isFinal(next.err) {
-			return p, next.err
-		}
+		return p, f.spoolThrough(ctx, n+1, n+1)
 	}
 	return p, nil
+}
+
+// searchParams is scanParams for a reader that must see every record. It waits for all segments that the last one fills.
+func (f *fetcher) searchParams(ctx context.Context, n uint64) (wal.EndParams, error) {
+	p, err := f.scanParams(ctx, f.lineage.segmentName(n), f.lineage.Timeline, n)
+	if err != nil {
+		return p, err
+	}
+	next := p
+	next.Start = f.lineage.segmentStart(n + 1)
+	end, err := wal.ContinuedUntil(next)
+	if err != nil {
+		return p, err
+	}
+	return p, f.spoolThrough(ctx, n+2, f.lineage.segmentNo(end))
+}
+
+// spoolThrough downloads a range of segments. It stops at one that is absent or damaged, which its own reader reports.
+func (f *fetcher) spoolThrough(ctx context.Context, first, last uint64) error {
+	for n := first; n <= last; n++ {
+		got := f.prefetch(ctx, f.lineage.segmentName(n))
+		select {
+		case <-got.done:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		if !isFinal(got.err) {
+			return got.err
+		}
+		if got.err != nil {
+			break
+		}
+	}
+	return nil
 }
 
 // isFinal reports whether retrying a download would give the same result.

@@ -235,7 +235,7 @@ func (f *fetcher) readSegment(ctx context.Context, n uint64, visit func(wal.Reco
 	if got.err != nil {
 		return false, got.err
 	}
-	file, err := f.scanParams(ctx, name, f.lineage.Timeline, n)
+	file, err := f.searchParams(ctx, n)
 	if err != nil {
 		return false, err
 	}

@@ -100,3 +100,49 @@ func TestContractSearch(t *testing.T) {
 		expect(idle.String(), "error: "+lost)
 	})
 }
+
+// TestContractLongRecord: a target just after a commit whose record fills many segments includes that transaction.
+func TestContractLongRecord(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
+		b, err := bucket.Open("file://"+t.TempDir(), bucket.Credentials{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		p := l.Init("p", "full_page_writes=on\nautovacuum=off\n", "--wal-segsize=1", "--data-checksums")
+		p.Start()
+		p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
+		p.One("create table t (n serial, what text); insert into t (what) values ('before') returning n")
+		a := startArchiver(t, p, b, 1, nil)
+		pgtest.Wait(t, "a base backup", 2*time.Minute, func() bool { a.ship(t); return a.lastStatus().Tried != 0 })
+		c := p.Conn()
+		// The commit record lists every subtransaction.
+		pgtest.Query(t, c, `begin; insert into t (what) values ('long'); create unlogged table filler ();
+			do $$ begin for i in 1..1600000 loop begin insert into filler default values; exception when others then raise; end; end loop; end $$`)
+		start := p.One("select pg_current_wal_insert_lsn()")
+		pgtest.Query(t, c, "commit")
+		end, moment := p.One("select pg_current_wal_lsn()"), RecoveryTarget{Time: serverTime(p)}
+		if p.One(fmt.Sprintf("select ('%s'::pg_lsn - '%s' > %d)::text", end, start, (prefetchSegments+2)<<20)) != "true" {
+			t.Fatalf("the record from %s to %s is too short to show anything", start, end)
+		}
+		pgtest.Query(t, c, "insert into t (what) values ('after')")
+		a.ship(t)
+
+		expect := func(how string, plan *RestorePlan, err error) {
+			rows := ""
+			if err == nil {
+				rows, err = restoreAt(t, l, plan)
+			}
+			if err != nil || rows != "before long" {
+				t.Errorf("%s: %q, %v", how, rows, err)
+			}
+		}
+		plan, err := PlanRestore(t.Context(), b, moment)
+		expect("without a search", plan, err)
+		for _, text := range []string{moment.String(), end} {
+			m, bad := ParseRecoveryTarget(text)
+			found, err := Search{Bucket: b, Spool: filepath.Join(t.TempDir(), "spool")}.Find(t.Context(), m)
+			expect(text, found.RestorePlan, cmp.Or(bad, err))
+		}
+	})
+}

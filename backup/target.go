@@ -154,7 +154,7 @@ func (p *RestorePlan) targetLSN(ctx context.Context, f *fetcher) (cluster.LSN, e
 		}
 		var file wal.EndParams
 		if err = got.err; err == nil {
-			file, err = f.scanParams(ctx, name, p.lineage.Timeline, n)
+			file, err = f.searchParams(ctx, n)
 		}
 		if err == nil {
 			err = f.checkRecords(file, got.key, name)

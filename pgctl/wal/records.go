@@ -5,6 +5,7 @@ package wal
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -26,12 +27,24 @@ const (
 	infoRestorePoint = 0x70
 )
 
-// Records visits the records that begin in the segment at p.Start, until visit returns false. A record may continue in the
-// next segment, which must be in p.Dir too.
+// Records visits the records that begin in the segment at p.Start, until visit returns false. The last one is left out unless
+// p.Dir has all segments in which it continues: see ContinuedUntil.
 func Records(p EndParams, visit func(Record) (more bool)) error {
 	return eachRecord(p, anyRmgr, func(r *reader, rec record) bool {
 		return visit(Record{rec.start, rec.next, r.head[17], r.head[16], r.body, r.format.Number})
 	})
+}
+
+// ContinuedUntil returns the end of the record that continues in the segment at p.Start, which may be a gigabyte further on.
+// Without such a record, the result lies in that segment.
+func ContinuedUntil(p EndParams) (cluster.LSN, error) {
+	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(p.SegmentSize)}
+	defer r.close()
+	end, err := r.firstBoundary(p.Start, len(r.chain.timelines)-1)
+	if errors.Is(err, errEnd) {
+		return p.Start, nil
+	}
+	return end, err
 }
 
 // Commit returns the time of a commit record.

@@ -26,7 +26,7 @@ const postgresEpoch = 946_684_800_000_000
 
 // FindTargetTime reads the records that begin in the segment at p.Start, up to the first commit or abort after moment,
 // as recovery_target_time would. later is the start of that record, and last the end of the last commit, abort or
-// PREPARE TRANSACTION by then; each is zero if the segment has none. A record may continue in the next segment, which must be in p.Dir too.
+// PREPARE TRANSACTION by then; each is zero if the segment has none. p.Dir must have the same files as for Records.
 func FindTargetTime(p EndParams, moment time.Time) (last, later cluster.LSN, err error) {
 	err = eachRecord(p, rmgrTransaction, func(r *reader, rec record) bool {
 		at, ends := xactEndTime(r.head[16], r.body)
