@@ -64,13 +64,6 @@ func (l *leaderState) newEpoch() {
 
 func (l *leaderState) markServed() { l.attempts, l.hasServed = 0, true }
 
-// recordServing records a status in which the primary serves. again: its previous status did too.
-func (l *leaderState) recordServing(now time.Duration, s *cluster.Status, again bool) {
-	if l.observe(now, s); !again {
-		l.markServed()
-	}
-}
-
 // recordPrimaryDown records that the primary has stepped down. The primary repeats this message, which must not replace
 // an operator's request.
 func (l *leaderState) recordPrimaryDown(d *cluster.PgDown) {

@@ -129,3 +129,18 @@ func TestLongReplay(t *testing.T) {
 		}
 	}
 }
+
+// TestPrimaryHeardBeforeItsElection: a node that starts may hear the primary before it has applied the raft log. It must not
+// take that primary for one that has never served (PROTOCOL 5.1.f).
+func TestPrimaryHeardBeforeItsElection(t *testing.T) {
+	for epoch, want := range map[cluster.Epoch]bool{1: false, 2: true} {
+		l := newStandby(t)
+		serves := cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Serving: true, Epoch: epoch}}
+		l.receive(1, serves)
+		l.m.newEpoch()
+		l.receive(1, serves)
+		if known := l.m.outageMS(nil) != cluster.SilentUnknown; known != want {
+			t.Errorf("in epoch 2, a status of epoch %d shows that the primary has served: %t", epoch, known)
+		}
+	}
+}

@@ -227,7 +227,6 @@ func (m *Machine) onReceived(e Received) {
 }
 
 func (m *Machine) onStatus(p *peer, s cluster.Status) {
-	was := p.status != nil && p.status.Serving
 	if !s.Serving {
 		m.recordServiceEnd(p)
 	}
@@ -241,9 +240,10 @@ func (m *Machine) onStatus(p *peer, s cluster.Status) {
 		m.node.primaryEnd = s.Position
 	}
 	if s.Serving && p.inc == m.st.Primary() {
-		m.leader.recordServing(m.now, &s, was)
+		m.leader.observe(m.now, &s)
 	}
 	if s.Serving && s.Epoch == m.epoch() && p.inc == m.st.Primary() {
+		m.leader.markServed()
 		m.node.readers.lag.hear(m.now, s.Epoch, s.Position.LSN)
 		m.cancelBackground(TaskWatchFlush) // a primary that serves does not wait for flushes any more
 	}
