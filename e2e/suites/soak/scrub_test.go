@@ -32,6 +32,7 @@ func TestSoakScrub(t *testing.T) {
 	})
 	tc.CreateColdTable("photos", tc.Nodes()...)
 	load := harness.StartContainer(t, docker.Options{Args: []string{"bash", "-c", fileChurn}, Env: clientEnv(tc), Flags: []string{"--network", tc.Project() + "_default"}})
+	harness.WaitLog(t, load, "rewritten", 1) // its initialization would not survive a failover
 	count := func(c docker.Container, text string) int { return strings.Count(harness.Logs(t, c), text) }
 	const scrubbed, alarm = "all pages were read", "a page is damaged"
 	faults, rounds := []harness.Fault{harness.KillInit, harness.SwitchOver, harness.KillPostmaster}, 0
