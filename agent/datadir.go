@@ -21,6 +21,7 @@ type dataDirState struct {
 	end         walEnd
 	floor       cluster.Position // what this node must have again before its position counts (PROTOCOL 8.4)
 	copy        copyState
+	clones      int // that have finished
 }
 
 // knowsEnd reports whether the node has WAL, and knows where it ends.

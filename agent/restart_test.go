@@ -163,6 +163,10 @@ func TestReinit(t *testing.T) {
 	if c := l.latestTask(TaskClone); c == nil || c.GivenUp || c.Floor != end {
 		t.Errorf("the clone: %+v", c)
 	}
+	during := l.m.Status().DataCopy
+	if l.finishTask(TaskClone, Result{DiskTL: 2}); during != 1 || l.m.Status().DataCopy != 2 {
+		t.Errorf("it reports copy %d during the clone, and %d after it", during, l.m.Status().DataCopy)
+	}
 }
 
 // TestReinitBesideWitness: commits need the only standby, so the operator has to accept that they wait.

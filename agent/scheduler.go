@@ -214,6 +214,7 @@ func (m *Machine) onForegroundDone(t *runningTask, e Done) {
 		n.copy, n.exitReason, n.sentFlush = copyNew, "", cluster.Position{}
 		m.tablespaces = TablespacesSeen{}
 		if t.Kind == TaskClone {
+			n.clones++
 			m.scrub.cloned(t.Repair)
 		}
 	case TaskSwitchover, TaskCheckpoint:

@@ -68,7 +68,7 @@ func (m *Machine) Status() cluster.Status {
 		Serving: m.node.serving, Checkpoint: m.node.hasCheckpoint, Task: m.currentActivity(), TaskNote: m.taskProgress(),
 		Said: m.node.initFailed, Leaving: m.stop.begun, RaftMatch: m.applied, Port: m.opt.Port,
 		LeaseMS: m.opt.LeaseMS, Mode: m.opt.Mode, DiskFree: m.space.Free, Ballast: m.space.Ballast, Room: m.space.pressure, Kept: m.node.retainedWAL,
-		Image: m.pg.Image, Data: m.pg.Data, Unused: m.unused(),
+		Image: m.pg.Image, Data: m.pg.Data, Unused: m.unused(), DataCopy: m.node.clones + 1,
 		Copying: m.node.copying() || m.tasks.inForeground(TaskClone) || m.tasks.inForeground(TaskRewind),
 	}
 	if m.pg.Running && !m.node.end.known() && m.node.end.quality != endForeign {

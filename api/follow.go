@@ -34,7 +34,7 @@ func followers(v *view.View) (all []status.Follower) {
 	for _, f := range v.Followers {
 		out := status.Follower{
 			Name: string(f.Name), State: string(f.State), Source: f.Source, Leader: f.Name == v.StandbyLeader(),
-			Task: f.Note, Trouble: f.Trouble, RetainedBytes: f.Retained, Config: memberConfig(f.Config, false),
+			Task: f.Note, Trouble: f.Trouble, RetainedBytes: f.Retained, DataCopy: f.DataCopy, Config: memberConfig(f.Config, false),
 		}
 		if f.Replayed != 0 {
 			out.LSN = f.Replayed.String()

@@ -80,7 +80,7 @@ func member(v *view.View, name cluster.NodeName, inc cluster.Incarnation) status
 	}
 	m.WhyNot = whyNot(v, name, inc, s, m)
 	if s != nil {
-		m.Said, m.Scrub = s.Said, scrubStatus(s.Scrub)
+		m.Said, m.Scrub, m.DataCopy = s.Said, scrubStatus(s.Scrub), s.DataCopy
 	}
 	m.WALKept = retainedWAL(v, inc, m)
 	m.Host, m.Port = postgresAddress(v, inc)

@@ -37,7 +37,7 @@ func (c Call) runRequest(ctx context.Context, s command.Spec) int {
 		fmt.Fprintln(c.Stderr, "If an upgrade can begin, a standby does a dry run first. `pgquorum status` shows the progress.")
 	}
 	var before status.Doc
-	if r.Op == cluster.OpDemote {
+	if r.Op == cluster.OpDemote || r.Op == cluster.OpReinit && !a.Bool(command.NoWait) {
 		before, _ = c.client().status(limited) // without it, the request fails too
 	}
 	stop := c.follow(limited, progressOf(r))
@@ -55,7 +55,7 @@ func (c Call) runRequest(ctx context.Context, s command.Spec) int {
 		text, err = c.awaitDemotion(ctx, before)
 	case r.Op == cluster.OpReinit && !a.Bool(command.NoWait):
 		fmt.Fprintln(c.Stderr, text)
-		text, err = string(r.Target)+" was cloned again, and streams", c.awaitClone(ctx, string(r.Target))
+		text, err = string(r.Target)+" was cloned again, and streams", c.awaitClone(ctx, before, string(r.Target))
 	}
 	if err != nil {
 		return c.fail(err)

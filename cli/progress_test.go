@@ -46,6 +46,7 @@ func TestProgress(t *testing.T) {
 			func(d *status.Doc) { d.Upgrade, d.Members[1].Task = "under way: a dry run", "rehearse: 281 of 321 MB" },
 		}, "If an upgrade can begin, a standby does a dry run first. `pgquorum status` shows the progress.\na dry run; pg2: 281 of 321 MB\n", "answer\n"},
 		{"reinit", "pg3", []change{
+			func(*status.Doc) {}, // before the request
 			func(*status.Doc) {}, // with its old data
 			func(d *status.Doc) {
 				d.Members[2].State, d.Members[2].Task = status.StateCloning, "clone: 281 of 321 MB, 45 MB/s, 1 s left"
@@ -128,5 +129,28 @@ func TestReinitDoesNotAdviseItself(t *testing.T) {
 	m.Trouble, m.Scrub = "run pgquorum reinit", &status.Scrub{Damage: []string{"block 0"}}
 	if text, _, _ := new(cloneWait).observe(m, time.Now()); text != m.State {
 		t.Errorf("damage shows as %q", text)
+	}
+}
+
+// TestReinitNeedsEvidence: a node also stops and streams again if an election or its restart has cancelled the clone.
+func TestReinitNeedsEvidence(t *testing.T) {
+	for name, c := range map[string]struct {
+		before, starting, streaming int
+		cloned                      bool
+	}{
+		"cloned":                 {1, 2, 2, true},
+		"cancelled":              {1, 1, 1, false},
+		"restarted":              {2, 1, 1, false},
+		"cloned, then restarted": {1, 2, 1, true},
+		"restarted, then cloned": {2, 1, 2, true},
+		"cloned earlier":         {0, 2, 2, false},
+	} {
+		w, now := cloneWait{dataCopy: c.before}, time.Unix(1e9, 0)
+		last := status.Member{State: status.StateStreaming, DataCopy: c.streaming}
+		_, _, _ = w.observe(status.Member{State: status.StateStarting, DataCopy: c.starting}, now)
+		_, done, _ := w.observe(last, now)
+		if _, _, err := w.observe(last, now.Add(reinitGrace)); done != c.cloned || (err == nil) != c.cloned {
+			t.Errorf("%s: done: %t, %v", name, done, err)
+		}
 	}
 }

@@ -16,8 +16,8 @@ import (
 // reinitGrace is how long a clone may be held up before the wait for it fails. The node keeps trying.
 const reinitGrace = 30 * time.Second
 
-func (c Call) awaitClone(ctx context.Context, name string) error {
-	node, printer, w := c.client(), c.progressPrinter(), cloneWait{}
+func (c Call) awaitClone(ctx context.Context, before status.Doc, name string) error {
+	node, printer, w := c.client(), c.progressPrinter(), cloneWait{dataCopy: memberNamed(before, name).DataCopy}
 	for sleep(ctx, progressPoll) {
 		d, err := node.status(ctx)
 		if ctx.Err() != nil {
@@ -41,15 +41,22 @@ func (c Call) awaitClone(ctx context.Context, name string) error {
 // cloneWait is the state of reinit between polls.
 type cloneWait struct {
 	begun        bool // until then, the node may stream with its old data
+	dataCopy     int  // the last that the node has reported; zero: none, as from release 0.2.0
+	cloned       bool // that number has risen
 	blockedSince time.Time
 }
 
 // observe processes the node's status from after the request. text is the progress.
 func (w *cloneWait) observe(m status.Member, now time.Time) (text string, streams bool, err error) {
 	var obstacle string
+	w.cloned = w.cloned || w.dataCopy != 0 && m.DataCopy > w.dataCopy
+	w.dataCopy = cmp.Or(m.DataCopy, w.dataCopy)
 	switch text = m.State; {
-	case m.State == status.StateStreaming && w.begun:
+	case m.State == status.StateStreaming && (w.cloned || w.begun && w.dataCopy == 0):
 		return "", true, nil
+	case m.State == status.StateStreaming && w.begun:
+		text = "it streams, but has reported no finished clone"
+		obstacle = cmp.Or(m.Trouble, text+". An election or its restart cancels the request: run the command again")
 	case m.State == status.StateStreaming:
 		text, obstacle = "about to stop", "it streams, but no clone was seen"
 	case m.State == status.StateUnreachable:

@@ -42,7 +42,7 @@ func nodesOf(d status.Doc) (all []status.Member) {
 		return d.Members
 	}
 	for _, f := range d.Followers {
-		m := status.Member{Name: f.Name, State: f.State, Linked: f.State != status.StateUnreachable, Task: f.State + ": " + f.Task, Trouble: f.Trouble, Config: f.Config}
+		m := status.Member{Name: f.Name, State: f.State, Linked: f.State != status.StateUnreachable, Task: f.State + ": " + f.Task, Trouble: f.Trouble, Config: f.Config, DataCopy: f.DataCopy}
 		if f.Trouble != "" { // after a failed clone, it streams with its old data
 			m.State = status.StateWaiting
 		}

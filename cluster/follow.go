@@ -40,7 +40,8 @@ type FollowStatus struct {
 	LagKnown bool        `json:"lag_known,omitempty"` // the source answers
 	LagBytes uint64      `json:"lag_bytes,omitempty"`
 	LagMS    int64       `json:"lag_ms,omitempty"`
-	Retained uint64      `json:"retained,omitempty"` // bytes of WAL that slots hold on the source
+	Retained uint64      `json:"retained,omitempty"`  // bytes of WAL that slots hold on the source
+	DataCopy int         `json:"data_copy,omitempty"` // as in Status, but only requested clones count
 
 	Config     *ConfigStatus `json:"config,omitempty"`
 	Amendments string        `json:"amendments,omitempty"` // encoded, and secret (PROTOCOL 23.10)

@@ -91,6 +91,8 @@ type Status struct {
 	NextXID uint64      `json:"next_xid,omitempty"` // as primary: the ID after that of the newest finished transaction; zero: not known
 	Stale   StaleChecks `json:"stale,omitzero"`
 
+	DataCopy int `json:"data_copy,omitempty"` // 1 when PID 1 starts, and one more with each finished clone; zero: an older version
+
 	Scrub  Scrub  `json:"scrub,omitzero"`
 	Repair Repair `json:"repair,omitzero"`
 }

@@ -30,7 +30,7 @@ var columnTypeOverrides = map[string]string{"lsn": "pg_lsn", "at": "timestamptz"
 // A new column takes the grants from a function when the extension is updated, and the update fails if a view uses it.
 var omittedFields = []string{
 	"members", "gateways", "changes", "history", "said", "differs", "not_copied", "advice", "cluster_name", "config", "restart", "scheduled_switchover", "switchover", "followers", "witnesses",
-	"missed_rules", "problems", "redundancy", "redundancy_caveat", "disk_free_bytes", "joining", "lag_seconds", "scrub", "restore",
+	"missed_rules", "problems", "redundancy", "redundancy_caveat", "disk_free_bytes", "joining", "lag_seconds", "scrub", "restore", "data_copy",
 }
 
 func columns(t reflect.Type) []column {

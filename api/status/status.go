@@ -62,6 +62,7 @@ type Follower struct {
 	LagBytes      *uint64 `json:"lag_bytes,omitempty"`      // Absent while the source does not answer.
 	LagMS         *int64  `json:"lag_ms,omitempty"`         // Likewise.
 	RetainedBytes uint64  `json:"retained_bytes,omitempty"` // WAL that the nodes' replication slots hold on its source.
+	DataCopy      int     `json:"data_copy,omitempty"`      // 1 when its container starts, and one more with each finished reinit. Absent if unknown.
 	Task          string  `json:"task,omitempty"`
 	Trouble       string  `json:"trouble,omitempty"`
 
@@ -151,6 +152,7 @@ type Member struct {
 
 	DiskFree uint64 `json:"disk_free_bytes,omitempty"` // Free space on the volume of its WAL. Absent if unknown, or if there is none.
 	Joining  bool   `json:"joining,omitempty"`         // It is a learner only until it has caught up.
+	DataCopy int    `json:"data_copy,omitempty"`       // 1 when its container starts, and one more with each finished clone. Absent if unknown.
 
 	Config *MemberConfig `json:"config,omitempty"` // Absent if unknown.
 	Scrub  *Scrub        `json:"scrub,omitempty"`  // Absent if none is known.

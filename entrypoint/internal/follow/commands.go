@@ -107,6 +107,9 @@ func (f *Follower) stepReinit(ctx context.Context, s *cluster.FollowStatus) erro
 			*backups = *r.from.(*archive)
 		}
 		f.reinit, f.retryAt, r.failure = nil, time.Time{}, nil
+		f.mu.Lock()
+		f.reinits++
+		f.mu.Unlock()
 	}
 	return r.failure
 }

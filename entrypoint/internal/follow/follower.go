@@ -67,7 +67,8 @@ type Follower struct {
 	caughtUp  time.Time // when replay last had all of the source's WAL
 	streamed  time.Time // when it last streamed, or could not be expected to
 
-	reinit *reinit // nil: none is requested
+	reinit  *reinit // nil: none is requested
+	reinits int     // that have finished; guarded by mu
 
 	spool atomic.Pointer[spool] // nil: no WAL is held back
 
@@ -120,6 +121,7 @@ func (f *Follower) Begun() bool { r := f.recorded(); return r.System != 0 || r.P
 func (f *Follower) publish(s cluster.FollowStatus) {
 	f.mu.Lock()
 	before := f.status
+	s.DataCopy = f.reinits + 1
 	f.status = s
 	f.mu.Unlock()
 	switch {
