@@ -257,7 +257,7 @@ func (f *fetcher) searchParams(ctx context.Context, n uint64) (wal.EndParams, er
 
 // spoolThrough downloads a range of segments. It stops at one that is absent or damaged, which its own reader reports.
 func (f *fetcher) spoolThrough(ctx context.Context, first, last uint64) error {
-	for n := first; n <= last; n++ {
+	for n, more := first, true; more && n <= last; n++ {
 		got := f.prefetch(ctx, f.lineage.segmentName(n))
 		select {
 		case <-got.done:
@@ -267,9 +267,7 @@ func (f *fetcher) spoolThrough(ctx context.Context, first, last uint64) error {
 		if !isFinal(got.err) {
 			return got.err
 		}
-		if got.err != nil {
-			break
-		}
+		more = got.err == nil
 	}
 	return nil
 }
