@@ -17,7 +17,8 @@ func (c Call) awaitDemotion(ctx context.Context, before status.Doc) (string, err
 	node, printer := c.client(), c.progressPrinter()
 	left := slices.DeleteFunc(nodesOf(before), func(m status.Member) bool { return !m.Linked || m.Role == status.RoleWitness })
 	var names []string
-	for w := (cloneWait{begun: true}); len(left) > 0; {
+	anyData := cloneWait{begun: true, cloned: true} // a demotion needs no clone
+	for w := anyData; len(left) > 0; {
 		name := left[0].Name
 		if !sleep(ctx, progressPoll) {
 			return "", fmt.Errorf("demote: it is final, but %s does not stream yet: see pgquorum status", name)
@@ -31,7 +32,7 @@ func (c Call) awaitDemotion(ctx context.Context, before status.Doc) (string, err
 		case err != nil:
 			return "", fmt.Errorf("demote: it is final, but %s does not stream: %w. See pgquorum status", name, err)
 		case streams:
-			names, left, w = append(names, name), left[1:], cloneWait{begun: true}
+			names, left, w = append(names, name), left[1:], anyData
 		case m.State == status.StateCloning, m.State == status.StateRewinding:
 			printer.show(name+": "+text, time.Now())
 		}
