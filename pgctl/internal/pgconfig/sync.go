@@ -80,6 +80,7 @@ func (m *Manager) Sync(ctx context.Context) (*cluster.ConfigStatus, *cluster.Cha
 	c := &m.config
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	before := c.status
 	if s, started, stopping := m.server.State(); started && !stopping && c.cluster.Load() != nil {
 		err := m.syncRunning(ctx, s, nil)
 		m.logConfigFailure(err)
@@ -90,6 +91,11 @@ func (m *Manager) Sync(ctx context.Context) (*cluster.ConfigStatus, *cluster.Cha
 	if c.status != nil && c.status.Failing != c.failing {
 		c.status = new(*c.status) // the agent has the old one
 		c.status.Failing = c.failing
+	}
+	// The agent takes a new status for that of the server that it started last (PROTOCOL 22.2).
+	if c.status != nil && c.status != before {
+		s, started, _ := m.server.State()
+		c.status.Unsent = c.status.Unsent || !started || s != c.running.server
 	}
 	return c.status, c.record.Proposal
 }

@@ -14,11 +14,12 @@ import (
 // muteServer runs until it is stopped, and answers no query.
 type muteServer struct {
 	Server
+	pid     int
 	stopped bool
 }
 
 func (s *muteServer) State() (_ Postmaster, started, stopping bool) {
-	return Postmaster{}, !s.stopped, false
+	return Postmaster{PID: s.pid}, !s.stopped, false
 }
 
 func (*muteServer) Query(context.Context, string) ([][]string, error) {
@@ -41,6 +42,31 @@ func TestFailedRoundMarksTheStatus(t *testing.T) {
 	server.stopped = true
 	if got, _ := m.Sync(t.Context()); got.Failing {
 		t.Error("the failure outlives its server")
+	}
+}
+
+// A rolling restart would take the old server's pending settings for the new one's, and restart the node again.
+func TestStatusOfAStoppedServerIsNotNews(t *testing.T) {
+	server := &muteServer{}
+	m := New(server, Options{})
+	defer m.Close()
+	m.DataDir, m.config.unread = t.TempDir(), true
+	m.config.status = &cluster.ConfigStatus{Version: 3, Pending: []string{"huge_pages"}}
+	m.SetCluster(confsync.Cluster{})
+	for _, step := range []struct {
+		name     string
+		server   muteServer
+		outdated bool
+	}{
+		{"a round fails", muteServer{}, false},
+		{"the server stops", muteServer{stopped: true}, true},
+		{"the next server's first round fails", muteServer{pid: 2}, true},
+	} {
+		before := m.config.status
+		*server = step.server
+		if got, _ := m.Sync(t.Context()); got == before || got.Unsent != step.outdated {
+			t.Errorf("%s: %+v, and before it %+v", step.name, got, before)
+		}
 	}
 }
 
