@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/e2e/internal/stats"
 	"github.com/pgquorum/pgquorum/e2e/ledger"
 	"github.com/pgquorum/pgquorum/e2e/stack"
 )
@@ -56,10 +57,10 @@ func TestBenchGatewayRestart(t *testing.T) {
 		}
 	}
 	for w, o := range outages {
-		t.Logf("dial timeout %v: restart %.2f s, failover %.2f s, ratio %.2f", timeouts[w], median(o[0]), median(o[1]), median(o[0])/median(o[1]))
+		t.Logf("dial timeout %v: restart %.2f s, failover %.2f s, ratio %.2f", timeouts[w], stats.Median(o[0]), stats.Median(o[1]), stats.Median(o[0])/stats.Median(o[1]))
 	}
 	shell := shellRestart(tc)
-	t.Logf("a container with only a shell: restart %.2f s, ratio to a failover %.2f", shell, shell/median(outages[1][1]))
+	t.Logf("a container with only a shell: restart %.2f s, ratio to a failover %.2f", shell, shell/stats.Median(outages[1][1]))
 }
 
 // shellRestart is Docker's own part of a restart: the median time without a process, in a container with a gateway's network and ports.
@@ -79,5 +80,5 @@ func shellRestart(tc *harness.Cluster) float64 {
 		tc.Must(err)
 		gaps = append(gaps, started-stopped)
 	}
-	return median(gaps)
+	return stats.Median(gaps)
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/e2e/internal/stats"
 )
 
 // The routes to Postgres. All have TLS, which the gateway's port 5432 and PgBouncer terminate.
@@ -120,7 +121,7 @@ func medianTurn(turns []pgbenchTurn) (rate, cpu float64) {
 	for _, turn := range turns {
 		rates, cpus = append(rates, turn.rate), append(cpus, turn.cpu)
 	}
-	return median(rates), median(cpus)
+	return stats.Median(rates), stats.Median(cpus)
 }
 
 // meanRatios returns the geometric means of the loads' ratios.

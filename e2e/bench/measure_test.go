@@ -17,6 +17,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/e2e/internal/stats"
 )
 
 // medianAndMax returns both in milliseconds.
@@ -25,13 +26,7 @@ func medianAndMax[S any](list []S, of func(S) time.Duration) (p50, most int64) {
 	for _, s := range list {
 		all = append(all, of(s))
 	}
-	slices.Sort(all)
-	return all[(len(all)-1)/2].Milliseconds(), all[len(all)-1].Milliseconds()
-}
-
-func median(list []float64) float64 {
-	slices.Sort(list)
-	return list[(len(list)-1)/2]
+	return stats.Median(all).Milliseconds(), slices.Max(all).Milliseconds()
 }
 
 // maxStealPercent is the highest CPU steal time at which a round still counts.

@@ -20,6 +20,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/e2e/internal/stats"
 	"github.com/pgquorum/pgquorum/e2e/ledger"
 	"github.com/pgquorum/pgquorum/e2e/peers"
 )
@@ -380,7 +381,7 @@ func commitGoals(t *testing.T) []goal {
 		slices.Reverse(order)
 	}
 	t.Logf("commits per second: %.0f, and with Patroni %.0f", rates[peers.Ours], rates["Patroni"])
-	return []goal{{"commits per second, to Patroni behind HAProxy", median(rates[peers.Ours]) / median(rates["Patroni"]), 1, true}}
+	return []goal{{"commits per second, to Patroni behind HAProxy", stats.Median(rates[peers.Ours]) / stats.Median(rates["Patroni"]), 1, true}}
 }
 
 // cpuSeconds is the CPU time used by all containers.

@@ -19,6 +19,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/e2e/internal/stats"
 )
 
 // TestBenchScrub prints what a scrub of PGQ_BENCH_MB takes beside pg_checksums, and what it costs commits.
@@ -35,7 +36,7 @@ func TestBenchScrub(t *testing.T) {
 				t.Logf("pg_checksums %.1f s, scrub %.1f s with %d MB resident", theirs, ours, kB>>10)
 				ratios = append(ratios, ours/theirs)
 			}
-			goals = append(goals, goal{name: mb + " MB: unthrottled scrub, to pg_checksums", got: median(ratios), bound: 1.5},
+			goals = append(goals, goal{name: mb + " MB: unthrottled scrub, to pg_checksums", got: stats.Median(ratios), bound: 1.5},
 				goal{name: mb + " MB: commits during the default scrub, to without", got: b.commitRatio(), bound: 0.97, atLeast: true})
 		})
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/e2e/internal/stats"
 )
 
 const (
@@ -187,7 +188,7 @@ func summary(list []comparisonRound) string {
 		slices.Sort(all)
 		return all
 	}
-	mid := func(all []float64) float64 { return all[(len(all)-1)/2] }
+	mid := stats.Median[float64]
 	ratio := column(func(r comparisonRound) float64 { return r.ours / r.theirs })
 	return fmt.Sprintf("%7d %11.0f %11.0f %7.3f %7.3f %7.3f %10.1f %10.1f", len(list), mid(column(func(r comparisonRound) float64 { return r.ours })),
 		mid(column(func(r comparisonRound) float64 { return r.theirs })), ratio[0], mid(ratio), ratio[len(ratio)-1],

@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/pgquorum/pgquorum/e2e/internal/stats"
 )
 
 // The tables of a run. Each is also a generated section of the page.
@@ -128,7 +130,7 @@ func (r *Run) describe() string {
 	slices.Sort(r.Busy)
 	slices.Sort(r.Stolen)
 	var b strings.Builder
-	if median(r.Busy) > maxBusyPercent {
+	if stats.Median(r.Busy) > maxBusyPercent {
 		b.WriteString("> **Do not quote these figures.** The machine was busy with other programs, so they only show that the benchmark runs.\n\n")
 	}
 	for _, s := range Systems {
@@ -138,7 +140,7 @@ func (r *Run) describe() string {
 	}
 	fmt.Fprintf(&b, "Measured over %s in %.0f minutes, on %s.\n", r.rounds(), r.Ended.Sub(r.Began).Minutes(), r.Machine)
 	fmt.Fprintf(&b, "Other programs used %.0f%% of the CPUs (at most %.0f%%), and CPU steal was %.0f%% (at most %.0f%%).\n\n",
-		median(r.Busy), largest(r.Busy), median(r.Stolen), largest(r.Stolen))
+		stats.Median(r.Busy), largest(r.Busy), stats.Median(r.Stolen), largest(r.Stolen))
 	for _, v := range r.Versions {
 		b.WriteString("- " + v + "\n")
 	}
@@ -164,9 +166,9 @@ func (t table) summarize(sorted []float64) (typical, worst float64) {
 		}
 		return sum, sum
 	case t.higherIsBetter:
-		return median(sorted), sorted[0]
+		return stats.Median(sorted), sorted[0]
 	}
-	return median(sorted), largest(sorted)
+	return stats.Median(sorted), largest(sorted)
 }
 
 // format rounds a value to two significant digits, or to a whole number.

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"math"
 	"strings"
+
+	"github.com/pgquorum/pgquorum/e2e/internal/stats"
 )
 
 // Sizes of a plot, in pixels.
@@ -53,7 +55,7 @@ func (r *Run) plot(name, title string, logarithmic bool) string {
 				continue
 			}
 			middle, colour := y+j*plotLine+plotLine/2, colours[j%len(colours)]
-			fmt.Fprintf(&b, "<g fill=\"%s\"><rect x=\"%.1f\" y=\"%d\" width=\"3\" height=\"12\"/>", colour, scale.at(median(list))-1.5, middle-6)
+			fmt.Fprintf(&b, "<g fill=\"%s\"><rect x=\"%.1f\" y=\"%d\" width=\"3\" height=\"12\"/>", colour, scale.at(stats.Median(list))-1.5, middle-6)
 			for _, v := range list {
 				fmt.Fprintf(&b, "<circle cx=\"%.1f\" cy=\"%d\" r=\"3\"/>", scale.at(v), middle)
 			}

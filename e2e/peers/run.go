@@ -100,14 +100,6 @@ func (r *Run) systems() []string {
 	return list
 }
 
-// median is the middle one of sorted values, or the mean of the middle two.
-func median(sorted []float64) float64 {
-	if len(sorted) == 0 {
-		return 0
-	}
-	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
-}
-
 // Load reads a run from a file. A missing file yields an empty run.
 func Load(path string) (*Run, error) {
 	r := &Run{Settings: map[string]map[string]string{}}
