@@ -170,6 +170,14 @@ func serverTime(s *pgtest.Server) time.Time {
 	return at
 }
 
+// startPrimary starts a server with small WAL segments, and with the role and the slot that an archiver needs.
+func startPrimary(l *pgtest.Lab, settings string, initdbArgs ...string) *pgtest.Server {
+	p := l.Init("p", "full_page_writes=on\n"+settings, append(initdbArgs, "--wal-segsize=1")...)
+	p.Start()
+	p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
+	return p
+}
+
 // TestContractRestore: point-in-time recovery works, also across a failover, and never replays a failed primary's
 // unacknowledged WAL. The restore test passes, and a primary archives its last WAL at shutdown.
 func TestContractRestore(t *testing.T) {
@@ -179,13 +187,11 @@ func TestContractRestore(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := l.Init("p", "full_page_writes=on\n", "--wal-segsize=1", "--data-checksums")
-		p.Start()
+		p := startPrimary(l, "", "--data-checksums")
 		space := filepath.Join(l.Dir, "space")
 		if err := os.Mkdir(space, 0o700); err != nil {
 			t.Fatal(err)
 		}
-		p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
 		c := p.Conn()
 		pgtest.Query(t, c, "create tablespace elsewhere location '"+space+"'")
 		odd := "a\n\"name nowhere end\"b"
@@ -238,9 +244,7 @@ func TestContractBeforeDropDatabase(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := l.Init("p", "full_page_writes=on\nautovacuum=off\n", "--wal-segsize=1")
-		p.Start()
-		p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
+		p := startPrimary(l, "autovacuum=off\n")
 		c := p.Conn()
 		pgtest.Query(t, c, "create database first")
 		pgtest.Query(t, c, "create database second")
@@ -275,9 +279,7 @@ func TestContractPreparedTransaction(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := l.Init("p", "full_page_writes=on\nautovacuum=off\nmax_prepared_transactions=2\n", "--wal-segsize=1")
-		p.Start()
-		p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
+		p := startPrimary(l, "autovacuum=off\nmax_prepared_transactions=2\n")
 		c := p.Conn()
 		pgtest.Query(t, c, "create view t as select prepared as n, gid as what from pg_prepared_xacts")
 		a := startArchiver(t, p, b, 1, nil)

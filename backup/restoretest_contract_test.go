@@ -18,7 +18,6 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/internal/needs"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
@@ -64,10 +63,7 @@ func TestContractRestoreTestWithoutTemplate1(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := l.Init("p", "full_page_writes=on\n", "--wal-segsize=1")
-		p.Start()
-		p.One("create role " + conf.LocalRole + " superuser login replication; " +
-			"select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
+		p := startPrimary(l, "")
 		c := p.Conn()
 		pgtest.Query(t, c, "create database shop")
 		a := startArchiver(t, p, b, 1, nil)

@@ -14,9 +14,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
-	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/needs"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
@@ -28,9 +26,7 @@ func TestContractSearch(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := l.Init("p", "full_page_writes=on\nautovacuum=off\nmax_prepared_transactions=2\n", "--wal-segsize=1", "--data-checksums")
-		p.Start()
-		p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
+		p := startPrimary(l, "autovacuum=off\nmax_prepared_transactions=2\n", "--data-checksums")
 		c := p.Conn()
 		run := func(statements ...string) {
 			for _, s := range statements {
@@ -109,9 +105,7 @@ func TestContractLongRecord(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := l.Init("p", "full_page_writes=on\nautovacuum=off\n", "--wal-segsize=1", "--data-checksums")
-		p.Start()
-		p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
+		p := startPrimary(l, "autovacuum=off\n", "--data-checksums")
 		p.One("create table t (n serial, what text); insert into t (what) values ('before') returning n")
 		a := startArchiver(t, p, b, 1, nil)
 		pgtest.Wait(t, "a base backup", 2*time.Minute, func() bool { a.ship(t); return a.lastStatus().Tried != 0 })

@@ -15,9 +15,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
-	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
@@ -29,9 +27,7 @@ func TestContractLateTablespace(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := l.Init("p", "full_page_writes=on\n", "--wal-segsize=1")
-		p.Start()
-		p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
+		p := startPrimary(l, "")
 		a := startArchiver(t, p, b, 1, nil)
 		a.ship(t)
 		pgtest.Wait(t, "a base backup was taken and tested", 2*time.Minute, func() bool {
@@ -114,9 +110,7 @@ func TestContractTablespaceDuringBackup(t *testing.T) {
 		}
 		b, err := bucket.Open("file://"+t.TempDir(), bucket.Credentials{})
 		must(err)
-		p := l.Init("p", "full_page_writes=on\n", "--wal-segsize=1")
-		p.Start()
-		p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
+		p := startPrimary(l, "")
 		a := startArchiver(t, p, b, 1, nil)
 		pgtest.Wait(t, "a base backup was taken and tested", 2*time.Minute, func() bool {
 			a.ship(t)
