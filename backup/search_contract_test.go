@@ -20,7 +20,7 @@ import (
 
 // TestContractSearch: each kind of target yields exactly its rows, and drops are listed with their names.
 func TestContractSearch(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Long, needs.Postgres14)
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		b, err := bucket.Open("file://"+t.TempDir(), bucket.Credentials{})
 		if err != nil {
@@ -99,7 +99,6 @@ func TestContractSearch(t *testing.T) {
 
 // TestContractLongRecord: a target just after a commit whose record fills many segments includes that transaction.
 func TestContractLongRecord(t *testing.T) {
-	needs.Declare(t, needs.Long)
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		b, err := bucket.Open("file://"+t.TempDir(), bucket.Credentials{})
 		if err != nil {

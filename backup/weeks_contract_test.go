@@ -122,7 +122,7 @@ func TestContractStorageOverWeeks(t *testing.T) {
 // TestContractLongestChain: the restore test finds damage that only a long replay meets. The second time, it gives that chain
 // up, and the window begins after it (PROTOCOL 19.6). A monthly backup outlives all this (PROTOCOL 19.22).
 func TestContractLongestChain(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Long, needs.Postgres14)
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		p := startAccounts(l, "p", 20_000)
 		synctest.Test(t, func(t *testing.T) {
