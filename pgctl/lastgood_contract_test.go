@@ -184,6 +184,23 @@ func (l *configLab) randomEdits(random *rand.Rand, clean map[string]string, roun
 	}
 }
 
+// TestContractIdentErrorOutlastsReload: what a start has found stays reported until the file is corrected.
+func TestContractIdentErrorOutlastsReload(t *testing.T) {
+	l := newConfigLab(t)
+	l.mount("pg_ident.conf")
+	path := l.n.dataFile("pg_ident.conf")
+	l.write(path, "staff alice\n")
+	l.reboot(StartSpec{GateClosed: true})
+	l.admit()
+	if said := l.reload(); !strings.Contains(said, "pg_ident.conf has an error") {
+		t.Errorf("with the error: %q", said)
+	}
+	l.write(path, "staff alice postgres\n")
+	if said := l.reload(); said != "" {
+		t.Errorf("corrected: %q", said)
+	}
+}
+
 // TestContractUnreplicatedMistake: a reload takes it back, and the other edits count.
 func TestContractUnreplicatedMistake(t *testing.T) {
 	l := newConfigLab(t)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/confsync"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/internal/fswatch"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
@@ -103,7 +104,11 @@ func (g lastGood) keep(file cluster.ConfigFile, text string) error {
 
 // beforeReload gives the user's files another chance. Rules can fail for a passing reason, such as a server's name.
 func (g lastGood) beforeReload() {
-	if g.forget(ruleFiles...); g.substituteOutdated() {
+	g.forget(cluster.FileHBA)
+	if pgmajors.IdentView.In(g.m.server.Major()) { // otherwise only a start could find the error again
+		g.forget(cluster.FileIdent)
+	}
+	if g.substituteOutdated() {
 		g.forget(cluster.FileConf)
 	}
 }
