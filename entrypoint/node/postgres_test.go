@@ -35,6 +35,10 @@ func (*fakePG) Discarded() []discarded.Summary              { return nil }
 
 var errFake = errors.New("as the test wants it")
 
+func (p *fakePG) Observe(context.Context) (pgctl.Status, error) {
+	return pgctl.Status{}, errors.Join(p.record("observe"), pgctl.ErrNotRunning)
+}
+
 func (p *fakePG) record(what string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
