@@ -151,7 +151,7 @@ func TestNewSecret(t *testing.T) {
 	tc.MustExec("pg2", "echo "+next.GatewayKey+" | pgquorum accept-secret --gateway-key")
 	tc.WriteSecrets(next)
 	tc.RestartGatewayOn(tc.Image)
-	session := gatewaySession(tc)
+	session, began := gatewaySession(tc), time.Now()
 	for _, node := range append(tc.Standbys(primary), primary) {
 		tc.Must(tc.UpWithOptions(tc.Ctx, with(next), node))
 		tc.AwaitRedundancy()
@@ -160,6 +160,8 @@ func TestNewSecret(t *testing.T) {
 	if after := tc.AwaitRedundancy(); after.Epoch != before.Epoch+1 {
 		t.Errorf("the primary moved %d times, want once", after.Epoch-before.Epoch)
 	}
+	outage, _ := tc.Ledger.Snapshot().Since(began).Outage()
+	harness.ReportTime(t, "outage", outage)
 	tc.Must(tc.CheckSecrets(tc.Ctx, old, false))
 	tc.StopAndVerify()
 
