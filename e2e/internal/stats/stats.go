@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package stats summarizes the rounds of a benchmark.
 package stats
 
 import "slices"
