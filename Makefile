@@ -24,7 +24,7 @@ PARAMETERS = $(foreach name,ROUNDS MAJORS BASES,$(call pass,PGQ_,$(name))) \
 	$(foreach name,HOURS ROUND SCENARIO SITES,$(call pass,PGQ_CHAOS_,$(name))) \
 	$(foreach name,FAULT GB LENGTH LOAD MB PART SIZE_MB SYSTEM TABLES,$(call pass,PGQ_BENCH_,$(name)))
 TESTRUN = $(call pass,PGQ_,SEED) go run ./internal/testrun -base '$(BASE)' -version '$(VERSION)' \
-	$(if $(JOBS),-jobs '$(JOBS)') $(if $(filter no,$(BUILD)),-keep-images)
+	$(if $(JOBS),-jobs '$(JOBS)') $(if $(filter no,$(BUILD)),-keep-images) $(if $(SINCE),-since '$(SINCE)')
 # Unexpanded, so that a pattern keeps its dollar signs.
 SELECTION = -suite '$(SUITE)' -run '$(subst ','\'',$(value RUN))'
 STACK := go run ./e2e/cmd/stack
@@ -39,7 +39,8 @@ Test it (docs/internals/testing.md)
   make unit          unit tests, which need only Go
   make test          before a commit: lint, unit tests, 50 simulation seeds, one failover
   make test-slow     the rest of CI: races, simulation, model, contract and container tests
-  make test-all      every test; it resumes where it stopped on this commit
+  make release-check before a release: CI, and the long tests of data and availability
+  make test-all      nightly: every test; both resume, and SINCE=COMMIT counts earlier results
   make e2e           container tests: SUITE=backup, RUN=TestName, JOBS=2
   make lifecycle     play an operator's life, and try what the status claims: HOURS=2, SEED=7
   make contract      tests against real PostgreSQL: RUN=TestName, PG=17
@@ -49,12 +50,12 @@ Test it (docs/internals/testing.md)
 Build it
   make build         the program, in bin/
   make image         the image pgquorum:18, or PG=17; make gateway-image has only the program
-  make release       publish the tagged commit to REGISTRY=, once it has passed make test-all
+  make release       publish the tagged commit to REGISTRY=, once it has passed make release-check
   make clean         delete bin/ and .cache/, with the results of tests; images and volumes stay
 endef
 
 .PHONY: help needs needs-go up down destroy status logs kill-primary unit test test-slow lint race mutants mutants-containers \
-	test-all e2e lifecycle contract bench sim sim-seed sim-soak model model-large fuzz build image gateway-image release pictures fmt clean
+	release-check test-all e2e lifecycle contract bench sim sim-seed sim-soak model model-large fuzz build image gateway-image release pictures fmt clean
 
 help:
 	@: $(info $(HELP))
@@ -70,10 +71,10 @@ up down destroy status logs kill-primary:
 	@$(STACK) $@
 
 unit test test-slow lint race mutants mutants-containers: needs-go
-	$(if $(SUITE)$(value RUN),$(error make $@ takes no SUITE or RUN: they are for e2e, contract, bench and test-all))
+	$(if $(SUITE)$(value RUN),$(error make $@ takes no SUITE or RUN: they are for e2e, contract, bench, release-check and test-all))
 	@$(TESTRUN) $@
 
-test-all e2e: needs-go
+release-check test-all e2e: needs-go
 	@$(PARAMETERS) $(TESTRUN) $(SELECTION) $@
 
 lifecycle: needs-go

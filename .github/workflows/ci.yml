@@ -1,4 +1,4 @@
-# Tests every change, runs `make test-all` every night, and publishes a tag vVERSION that passes both.
+# Tests every change, runs `make test-all` every night, and publishes a tag vVERSION that passes `make release-check`.
 # Publishing needs the repository variables REGISTRY (HOST/PATH) and REGISTRY_USER, and the secret REGISTRY_PASSWORD.
 name: ci
 
@@ -42,7 +42,7 @@ jobs:
 
   # A job may take six hours, so each part of `make test-all` gets its own.
   parts:
-    if: github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     outputs:
@@ -90,9 +90,33 @@ jobs:
             .cache/results
             .cache/logs
 
+  release-check:
+    if: github.ref_type == 'tag'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 255
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the compatibility tests build earlier releases
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: go.mod
+          cache: false
+      - run: sudo env "PATH=$PATH" CI=true make release-check SEED="$GITHUB_RUN_ID"
+        timeout-minutes: 240 # leaves time to save the results
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: release-check-${{ github.run_attempt }}
+          include-hidden-files: true
+          path: |
+            .cache/results
+            .cache/logs
+
   release:
     if: github.ref_type == 'tag'
-    needs: [test, test-all]
+    needs: release-check
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     concurrency: release
@@ -112,7 +136,7 @@ jobs:
           cache: false
       - uses: actions/download-artifact@v5 # the results that `make release` asks for
         with:
-          pattern: test-all-*
+          pattern: release-check-*
           merge-multiple: true
           path: .cache
       - uses: sigstore/cosign-installer@v3

@@ -14,8 +14,12 @@ import (
 type Need string
 
 const (
-	// Long keeps a container or contract test out of CI. It runs in `make test-all`, and when it is asked for.
+	// Long keeps a container or contract test out of CI. It runs in `make release-check` and `make test-all`.
 	Long Need = "Long"
+	// Nightly keeps it out of `make release-check` too.
+	Nightly Need = "Nightly"
+	// Matrix marks a container test of which `make release-check` plays only the rows that harness.Sample chooses.
+	Matrix Need = "Matrix"
 	// Smoke marks the container test of `make test`.
 	Smoke Need = "Smoke"
 	// Alone lets nothing else run beside a container or contract test.
@@ -29,6 +33,9 @@ const (
 	Postgres14 Need = "Postgres14"
 )
 
+// SampleVariable is set for a [Matrix] test that is to play only a sample.
+const SampleVariable = "PGQ_SAMPLE"
+
 // MissingMarker begins the message of a test that [Missing] skipped.
 const MissingMarker = "NOT RUN: "
 
@@ -41,7 +48,7 @@ func Declare(t testing.TB, needs ...Need) {
 }
 
 // Missing skips a test because the machine lacks something. Unlike t.Skip, which is for a test that does not apply, it
-// keeps `make test-all` from passing.
+// keeps `make release-check` and `make test-all` from passing.
 func Missing(t testing.TB, format string, args ...any) {
 	t.Helper()
 	t.Skip(MissingMarker + fmt.Sprintf(format, args...))

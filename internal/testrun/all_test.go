@@ -37,7 +37,7 @@ func shellJob(name, script string) job { return job{name: name, command: []strin
 func wantVerdict(t *testing.T, jobs []job, complete bool, says string) {
 	t.Helper()
 	var out strings.Builder
-	if err := verify(t.Context(), &out, jobs); (err == nil) != complete || !strings.Contains(out.String(), says) {
+	if err := verify(t.Context(), &out, "", checklist{jobs: jobs}); (err == nil) != complete || !strings.Contains(out.String(), says) {
 		t.Fatalf("verify returns %v, want complete=%t and %q in:\n%s", err, complete, says, &out)
 	}
 }
@@ -47,7 +47,7 @@ func TestResume(t *testing.T) {
 	jobs := []job{shellJob("a", "echo a $PGQ_SEED >>.cache/ran"), shellJob("b", "echo b $PGQ_SEED >>.cache/ran; test -e .cache/mended")}
 	sitting := func(o options, passes bool) {
 		t.Helper()
-		if err := resume(t.Context(), io.Discard, o, jobs); (err == nil) != passes {
+		if err := resume(t.Context(), io.Discard, o, checklist{jobs: jobs}); (err == nil) != passes {
 			t.Fatalf("the sitting ends with %v, want passes=%t", err, passes)
 		}
 	}
@@ -71,7 +71,7 @@ func TestNotRunIsNoPass(t *testing.T) {
 	enterNewRepository(t)
 	jobs := []job{shellJob("check", "echo offline; false")}
 	jobs[0].review = reviewVulnerabilities
-	if resume(t.Context(), io.Discard, options{}, jobs) == nil {
+	if resume(t.Context(), io.Discard, options{}, checklist{jobs: jobs}) == nil {
 		t.Error("the sitting passes")
 	}
 	wantVerdict(t, jobs, false, "not run: check: offline")
@@ -87,10 +87,43 @@ func TestOtherSourceEarnsNoCredit(t *testing.T) {
 			enterNewRepository(t)
 			shell(t, c.before)
 			jobs := []job{shellJob("a", c.first), shellJob("b", c.second)}
-			if err := resume(t.Context(), io.Discard, options{}, jobs); err != nil {
+			if err := resume(t.Context(), io.Discard, options{}, checklist{jobs: jobs}); err != nil {
 				t.Fatal(err)
 			}
 			wantVerdict(t, jobs, false, "passed 0 of the 2")
 		})
 	}
+}
+
+func TestPassOnSeveralCommits(t *testing.T) {
+	enterNewRepository(t)
+	all := checklist{jobs: []job{shellJob("a", "echo a >>.cache/ran"), shellJob("b", "echo b >>.cache/ran; test -e fix")}}
+	if resume(t.Context(), io.Discard, options{}, all) == nil {
+		t.Fatal("it passes without the fix")
+	}
+	shell(t, "git tag first && touch fix && "+commitAll)
+	var out strings.Builder
+	if err := resume(t.Context(), &out, options{since: "first"}, all); err != nil || !strings.Contains(out.String(), "passed on the earlier commit") {
+		t.Fatalf("after the fix: %v\n%s", err, &out)
+	}
+	if got, want := shell(t, "cat .cache/ran"), "a\nb\nb\n"; got != want {
+		t.Errorf("the jobs that ran are %q, want %q", got, want)
+	}
+	check := func(when, since string, complete bool) {
+		t.Helper()
+		if err := verify(t.Context(), io.Discard, since, all); (err == nil) != complete {
+			t.Errorf("%s: verify returns %v, want complete=%t", when, err, complete)
+		}
+	}
+	check("with both commits", "first", true)
+	check("without SINCE", "", false)
+	check("with an unknown commit", "frist", false)
+
+	all.jobs[0].tests = []string{"TestNew"}
+	check("with a new test in a job", "first", false)
+
+	all.jobs = all.jobs[1:]
+	shell(t, "git tag fixed && git checkout -q first && "+commitAll)
+	check("on a branch without the fix", "first", false)
+	check("with a commit of another branch", "fixed", false)
 }

@@ -38,6 +38,11 @@ type test struct {
 
 func (t test) has(n needs.Need) bool { return slices.Contains(t.needs, n) }
 
+// nightly includes the tests of other modules, which cannot import needs.
+func (t test) nightly() bool { return t.has(needs.Nightly) || t.module != "." }
+
+func (t test) inCI() bool { return !t.has(needs.Long) && !t.nightly() }
+
 func (t test) suite() string { return path.Base(t.dir) }
 
 var (
@@ -64,12 +69,17 @@ func discover(tree fs.FS) ([]test, error) {
 	return tests, err
 }
 
-func readTests(tree fs.FS, file string) ([]test, error) {
+func parseFile(tree fs.FS, file string) ([]byte, *ast.File, error) {
 	text, err := fs.ReadFile(tree, file)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	syntax, err := parser.ParseFile(token.NewFileSet(), file, text, parser.SkipObjectResolution)
+	return text, syntax, err
+}
+
+func readTests(tree fs.FS, file string) ([]test, error) {
+	text, syntax, err := parseFile(tree, file)
 	if err != nil {
 		return nil, err
 	}

@@ -46,6 +46,7 @@ func execute(ctx context.Context, o options, j job) result {
 	began := time.Now()
 	r := output.finish(j, cmd.Run())
 	r.Seed, r.Began, r.Ended, r.exitCode, r.log = o.seed, began, time.Now(), cmd.ProcessState.ExitCode(), log.Name()
+	r.Tests = j.tests
 	if j.review != nil {
 		j.review(&r)
 	}

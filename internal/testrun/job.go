@@ -52,12 +52,14 @@ func (c counts) String() string {
 
 // A result is how a job ended. Its exported fields are recorded.
 type result struct {
-	Job string
+	Job   string
+	Tests []string `json:",omitempty"` // those of the job
 	counts
 	NotRun       []string `json:",omitempty"` // the skipped tests that lacked something, each with the reason
 	Seed         uint64
 	Began, Ended time.Time
 
+	commit     string // under which it is recorded
 	exitCode   int
 	log        string
 	note       string   // a figure that the job measured

@@ -85,11 +85,14 @@ func (p planner) containers(tests []test, subtests string, timeoutIfLong time.Du
 	var jobs []job
 	for _, t := range tests {
 		timeout := limit
-		if t.has(needs.Long) {
+		if !t.inCI() {
 			timeout = timeoutIfLong
 		}
 		j := p.onHost("e2e/"+t.suite(), t, subtests, timeout)
 		j.suite = t.suite()
+		if p.sample && t.has(needs.Matrix) { // under its own name, so that it does not count as the whole matrix
+			j.name, j.env = j.name+"-sample", []string{needs.SampleVariable + "=1"}
+		}
 		jobs = append(jobs, j)
 	}
 	// Those that run alone go first: among the others, each would drain the pool.

@@ -39,9 +39,8 @@ func (p planner) unit(flags ...string) []job {
 }
 
 // race runs the packages whose goroutines share memory. The detector needs cgo.
-func race() []job {
-	j := goTest("race", alone, "-race", "-count=1", "-timeout=10m",
-		"./api/...", "./backup/...", "./connlimit", "./entrypoint/internal/operator", "./entrypoint/node", "./gateway", "./internal/poll", "./lookup", "./raft/...", "./store")
+func (p planner) race() []job {
+	j := goTest("race", alone, append([]string{"-race", "-count=1", "-timeout=10m"}, p.concurrent...)...)
 	j.env = []string{"CGO_ENABLED=1"}
 	j.after = []job{build("gcc", "images/prepare", "gcc")}
 	return []job{j}

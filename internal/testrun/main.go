@@ -3,7 +3,8 @@
 // Command testrun is what the Makefile's test targets call, from the top of the repository.
 //
 // It finds the tests (discover.go), turns a target into jobs (plan.go), runs them in a pool (pool.go), counts what they
-// report (events.go) and prints it (report.go). For `make test-all` it also keeps the results by commit (all.go).
+// report (events.go) and prints it (report.go). For `make release-check` and `make test-all` it also keeps the results
+// by commit (all.go).
 package main
 
 import (
@@ -30,6 +31,7 @@ type options struct {
 	jobs, seeds    int
 	seed           uint64
 	fuzzTime       string
+	since          string // the oldest commit whose recorded results count; empty: only those of HEAD
 
 	base, version       string
 	image, gatewayImage string
@@ -63,14 +65,20 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p := planner{options: o, tests: tests}
+	concurrent, err := concurrentPackages(os.DirFS(o.root))
+	if err != nil {
+		return err
+	}
+	p := planner{options: o, tests: tests, concurrent: concurrent}
 	switch target := flag.Arg(0); target {
+	case "release-check":
+		return runRecorded(ctx, p, planner.releaseCheck)
 	case "test-all":
-		return runAll(ctx, p)
+		return runRecorded(ctx, p, planner.everything)
 	case "verify":
-		return verify(ctx, os.Stdout, p.everything())
+		return verify(ctx, os.Stdout, p.since, p.releaseCheck())
 	case "parts":
-		fmt.Println(strings.Join(parts(p.everything()), "\n"))
+		fmt.Println(strings.Join(parts(p.everything().jobs), "\n"))
 		return nil
 	default:
 		return runTarget(ctx, p, target)
@@ -114,6 +122,7 @@ func readOptions() (options, error) {
 	flag.StringVar(&o.fuzzTime, "fuzztime", "5s", "how long each fuzz target runs")
 	flag.StringVar(&o.base, "base", defaultBase, "the base of $PGQUORUM_IMAGE")
 	flag.StringVar(&o.version, "version", "", "the version that the images report")
+	flag.StringVar(&o.since, "since", "", "also count the recorded results of this commit and later ones")
 	flag.BoolVar(&o.keepImages, "keep-images", false, "use the images as they are")
 	flag.Parse()
 	o.suites, o.majors = splitList(*suites), splitList(*majors)

@@ -13,13 +13,16 @@ const (
 	defaultMajor = "18"
 	defaultBase  = "postgres:" + defaultMajor
 	// allMajors are those of which images/build can make a stand-in. 13 stands for 14.
-	allMajors = "18 17 15 19 13"
+	allMajors     = "18 17 15 19 13"
+	releaseMajors = "18 15"
 )
 
 // A planner turns targets into jobs. It runs nothing.
 type planner struct {
 	options
-	tests []test
+	tests      []test
+	concurrent []string // the packages for the race detector
+	sample     bool     // a matrix plays only the rows that the seed chooses
 }
 
 func (p planner) plan(target string) ([]job, error) {
@@ -29,7 +32,7 @@ func (p planner) plan(target string) ([]job, error) {
 		return slices.Concat(p.lint(), p.unit("-count=1"), p.fewSeeds(), p.size(), p.containers(smoke, "", longLimit)), nil
 	case "test-slow":
 		// The contract tests are short, so they fill the pool while the last container tests end.
-		return slices.Concat(p.vulnerabilities(), race(), p.simulation(), model(),
+		return slices.Concat(p.vulnerabilities(), p.race(), p.simulation(), model(),
 			p.containers(filter(p.ofKind(containerTest), inTestSlow), "", longLimit),
 			p.contract(filter(p.ofKind(contractTest), inTestSlow), "", []string{defaultMajor})), nil
 	case "e2e":
@@ -43,7 +46,7 @@ func (p planner) plan(target string) ([]job, error) {
 	case "unit-arm64":
 		return p.arm64(), nil
 	case "race":
-		return race(), nil
+		return p.race(), nil
 	case "lint":
 		return slices.Concat(p.lint(), p.vulnerabilities()), nil
 	case "workflows":
@@ -62,15 +65,25 @@ func (p planner) plan(target string) ([]job, error) {
 	return nil, fmt.Errorf("there is no target %q; see make help", target)
 }
 
-// everything is the plan of `make test-all`, the quick stages first.
-func (p planner) everything() []job {
-	return slices.Concat(p.lint(), p.workflows(), p.vulnerabilities(), p.unit("-count=1"), race(), p.simulation(), model(), p.size(),
-		p.containers(p.ofKind(containerTest), "", longLimit), p.contract(p.ofKind(contractTest), "", splitList(allMajors)),
-		p.shortBenchmarks(), p.arm64(), p.fuzz(), mutants(), p.containerMutants())
+// releaseCheck is the plan of `make release-check`, and so what `make release` requires.
+func (p planner) releaseCheck() checklist {
+	p.sample = true
+	p.tests = filter(p.tests, func(t test) bool { return t.kind == unitTest || !t.nightly() })
+	return checklist{"release-check", p.behaviour(releaseMajors)}
 }
 
-// inTestSlow takes the tests of other modules for Long, because those do not import needs.
-func inTestSlow(t test) bool { return !t.has(needs.Long) && !t.has(needs.Smoke) && t.module == "." }
+// everything is the plan of `make test-all`.
+func (p planner) everything() checklist {
+	return checklist{"test-all", slices.Concat(p.workflows(), p.behaviour(allMajors), p.shortBenchmarks(), p.arm64(), p.fuzz(), mutants(), p.containerMutants())}
+}
+
+// behaviour has the stages of CI, the quick ones first, but with all container and contract tests of the planner.
+func (p planner) behaviour(majors string) []job {
+	return slices.Concat(p.lint(), p.vulnerabilities(), p.unit("-count=1"), p.race(), p.fewSeeds(), p.simulation(), model(), p.size(),
+		p.containers(p.ofKind(containerTest), "", longLimit), p.contract(p.ofKind(contractTest), "", splitList(majors)))
+}
+
+func inTestSlow(t test) bool { return t.inCI() && !t.has(needs.Smoke) }
 
 func (p planner) ofKind(k kind) []test {
 	return filter(p.tests, func(t test) bool { return t.kind == k && t.name != containerMutantsTest })

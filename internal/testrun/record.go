@@ -18,7 +18,7 @@ import (
 // recordDir has a directory for each commit, and in it a file for each result, so that copying merges those of several machines.
 const recordDir = ".cache/results"
 
-// A record has the results of `make test-all` on one commit, the oldest first.
+// A record has the results that count for a commit, the oldest first.
 type record struct {
 	commit  string
 	results []result
@@ -44,15 +44,49 @@ func cleanCommit(ctx context.Context) (string, error) {
 	return commit, nil
 }
 
-// openRecord reads the record of the working tree's commit.
-func openRecord(ctx context.Context) (record, error) {
-	commit, err := cleanCommit(ctx)
+// commitsSince lists the commits that lead from since to head, both included.
+func commitsSince(ctx context.Context, since, head string) ([]string, error) {
+	if since == "" {
+		return []string{head}, nil
+	}
+	out, err := exec.CommandContext(ctx, "git", "rev-parse", "--verify", "--end-of-options", since+"^{commit}").Output()
+	first := strings.TrimSpace(string(out))
+	if err == nil {
+		out, err = exec.CommandContext(ctx, "git", "rev-list", "--ancestry-path", first+".."+head).Output()
+	}
+	commits := append(strings.Fields(string(out)), first)
+	if err != nil || !slices.Contains(commits, head) {
+		return nil, fmt.Errorf("SINCE=%s is not in the history of this commit: choose one from git log", since)
+	}
+	return commits, nil
+}
+
+// openRecord reads the results of the working tree's commit, and of its ancestors back to since.
+func openRecord(ctx context.Context, since string) (record, error) {
+	head, err := cleanCommit(ctx)
 	if err != nil {
 		return record{}, err
 	}
-	files, err := filepath.Glob(filepath.Join(recordDir, commit, "*.json"))
+	commits, err := commitsSince(ctx, since, head)
 	if err != nil {
 		return record{}, err
+	}
+	rec := record{commit: head}
+	for _, commit := range commits {
+		results, err := readResults(commit)
+		if err != nil {
+			return record{}, err
+		}
+		rec.results = append(rec.results, results...)
+	}
+	slices.SortFunc(rec.results, byStart)
+	return rec, nil
+}
+
+func readResults(commit string) ([]result, error) {
+	files, err := filepath.Glob(filepath.Join(recordDir, commit, "*.json"))
+	if err != nil {
+		return nil, err
 	}
 	results := make([]result, len(files))
 	for i, file := range files {
@@ -61,11 +95,11 @@ func openRecord(ctx context.Context) (record, error) {
 			err = json.Unmarshal(text, &results[i])
 		}
 		if err != nil {
-			return record{}, fmt.Errorf("read %s: %w", file, err)
+			return nil, fmt.Errorf("read %s: %w", file, err)
 		}
+		results[i].commit = commit
 	}
-	slices.SortFunc(results, byStart)
-	return record{commit, results}, nil
+	return results, nil
 }
 
 // add records a result, unless the working tree has left the commit.
@@ -85,6 +119,7 @@ func (rec *record) add(ctx context.Context, r result) error {
 	if err := errors.Join(json.NewEncoder(file).Encode(r), file.Sync(), file.Close()); err != nil {
 		return err
 	}
+	r.commit = rec.commit
 	rec.results = append(rec.results, r)
 	return os.Rename(file.Name(), file.Name()+".json")
 }
@@ -96,14 +131,15 @@ func (rec *record) seed() uint64 {
 	return rec.results[0].Seed
 }
 
-func (rec *record) attempts(job string) []result {
-	return filter(rec.results, func(r result) bool { return r.Job == job })
+// attempts compares the tests too: on an earlier commit, a batch of the same name may have had others.
+func (rec *record) attempts(job string, tests []string) []result {
+	return filter(rec.results, func(r result) bool { return r.Job == job && slices.Equal(r.Tests, tests) })
 }
 
 // split returns the results of the jobs whose last attempt passed, and the other jobs.
 func (rec *record) split(jobs []job) (passed []result, open []job) {
 	for _, j := range jobs {
-		if attempts := rec.attempts(j.name); len(attempts) > 0 && attempts[len(attempts)-1].passed() {
+		if attempts := rec.attempts(j.name, j.tests); len(attempts) > 0 && attempts[len(attempts)-1].passed() {
 			passed = append(passed, attempts[len(attempts)-1])
 		} else {
 			open = append(open, j)
@@ -113,18 +149,23 @@ func (rec *record) split(jobs []job) (passed []result, open []job) {
 }
 
 // describe says how far the commit is from a complete pass.
-func (rec *record) describe(jobs []job) string {
+func (rec *record) describe(all checklist) string {
 	var text strings.Builder
-	passed, open := rec.split(jobs)
-	fmt.Fprintf(&text, "Commit %.8s has passed %d of the %d jobs of make test-all.\n", rec.commit, len(passed), len(jobs))
+	passed, open := rec.split(all.jobs)
+	fmt.Fprintf(&text, "Commit %.8s has passed %d of the %d jobs of make %s, in %.0f minutes.\n",
+		rec.commit, len(passed), len(all.jobs), all.target, busyTime(passed).Minutes())
+	earlier := filter(passed, func(r result) bool { return r.commit != rec.commit })
+	for _, commit := range distinct(earlier, func(r result) string { return r.commit }) {
+		fmt.Fprintf(&text, "  passed on the earlier commit %.8s: %d\n", commit, len(filter(earlier, func(r result) bool { return r.commit == commit })))
+	}
 	for _, r := range passed {
-		if total(rec.attempts(r.Job)).Failed > 0 {
+		if total(rec.attempts(r.Job, r.Tests)).Failed > 0 {
 			fmt.Fprintf(&text, "  passed only after a failure: %s\n", r.Job)
 		}
 	}
 	var untried []job
 	for _, j := range open {
-		switch attempts := rec.attempts(j.name); {
+		switch attempts := rec.attempts(j.name, j.tests); {
 		case len(attempts) == 0:
 			untried = append(untried, j)
 		case attempts[len(attempts)-1].Failed > 0:

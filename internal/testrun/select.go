@@ -36,10 +36,10 @@ func selectTests(tests []test, suites []string, pattern string) ([]test, error) 
 	return filter(tests, func(t test) bool { return slices.Contains(wanted, t.name) }), err
 }
 
-// selectJobs narrows a sitting of `make test-all`. Jobs stay whole, so that a recorded pass always means the same.
+// selectJobs narrows a checklist. Jobs stay whole, so that a recorded pass always means the same.
 func selectJobs(jobs []job, suites []string, pattern string) ([]job, error) {
 	if strings.Contains(pattern, "/") {
-		return nil, errors.New("test-all records whole tests: run a subtest with make e2e or make contract")
+		return nil, errors.New("this target records whole tests: run a subtest with make e2e or make contract")
 	}
 	if err := checkSuites(suites, parts(jobs)); err != nil {
 		return nil, err
@@ -58,7 +58,7 @@ func selectJobs(jobs []job, suites []string, pattern string) ([]job, error) {
 	}), err
 }
 
-// part is the value of SUITE that selects a job in `make test-all`.
+// part is the value of SUITE that selects a job of a checklist.
 func (j job) part() string { return cmp.Or(j.suite, stageOf(j.name)) }
 
 func parts(jobs []job) []string { return distinct(jobs, job.part) }

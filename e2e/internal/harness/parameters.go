@@ -6,11 +6,16 @@ package harness
 
 import (
 	"cmp"
+	"math/rand/v2"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/pgquorum/pgquorum/e2e/seed"
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // EnvInt reads a positive number from the environment.
@@ -34,6 +39,20 @@ func Rounds(t *testing.T, otherwise int) int {
 		otherwise = 1
 	}
 	return EnvInt(t, "PGQ_ROUNDS", otherwise)
+}
+
+// Sample returns all rows of a matrix, or in `make release-check` the n that the seed chooses, in their order.
+// The test must declare needs.Matrix.
+func Sample[Row any](n int, rows []Row) []Row {
+	if os.Getenv(needs.SampleVariable) == "" {
+		return rows
+	}
+	random := rand.New(rand.NewPCG(seed.First(), uint64(len(rows))))
+	for rows = slices.Clone(rows); len(rows) > n; {
+		i := random.IntN(len(rows))
+		rows = slices.Delete(rows, i, i+1)
+	}
+	return rows
 }
 
 // ReportTime records how long something took. A busy machine must not fail a test, so the limits are in TestBenchLimits.

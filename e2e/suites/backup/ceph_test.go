@@ -19,7 +19,7 @@ import (
 
 // TestCeph backs a cluster up to Ceph's S3 gateway, through a switchover, and restores it to the last commit.
 func TestCeph(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	gateway := startCeph(t)
 	t.Run("plain", func(t *testing.T) {
 		if err := gateway.MakeBucket(t.Context(), "plain"); err != nil {
@@ -37,7 +37,7 @@ func TestCeph(t *testing.T) {
 
 // TestCephBucket runs the tests of package bucket against Ceph's S3 gateway.
 func TestCephBucket(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	useCephImage(t)
 	if out := harness.BashIn(t, ".", nil, "go test -vet=off -count=1 -v ./backup/bucket"); !regexp.MustCompile(`--- PASS: \S+/ceph`).MatchString(out) {
 		t.Errorf("no test has used Ceph:\n%s", out)

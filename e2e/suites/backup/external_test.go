@@ -72,7 +72,7 @@ func TestArchiveCommand(t *testing.T) {
 // TestOtherBackups follows docs/guides/backup.md with the real pgBackRest. The primary is killed during an archive
 // outage.
 func TestOtherBackups(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	const mine = "my-postgres"
 	p := harness.NewDocShell(t, []string{"PGQUORUM_IMAGE=" + mine}) // later blocks inherit it
 	p.Run("pgbackrest-image", "pgquorum:18", harness.Image(), "apt-get update", "apt-get update -o Acquire::Check-Valid-Until=false")

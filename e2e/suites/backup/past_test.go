@@ -354,7 +354,7 @@ func (k killStep) killDuring(tc *harness.Cluster, volumes map[string]string, com
 
 // TestPastOnMachines gets a table back, and goes back and forth, on three machines with encrypted backups in Ceph.
 func TestPastOnMachines(t *testing.T) {
-	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
+	needs.Declare(t, needs.Nightly, needs.Root, needs.Alone)
 	gateway, lab := startCeph(t), harness.StartLab(t)
 	endpoint, err := lab.Forward(t.Context(), gateway.Plain)
 	key, errKey := age.GenerateX25519Identity()

@@ -24,7 +24,7 @@ var libpqEnv = map[string]string{
 // TestWithoutDatabasePostgres restores a pg_dumpall --clean dump, drops database postgres, fails over, and rewinds the
 // old primary (PROTOCOL 12.6). Throughout, the nodes have an application's libpq variables.
 func TestWithoutDatabasePostgres(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	tc := harness.StartIdleCluster(t, harness.Options{Env: libpqEnv, Minutes: 6})
 	const plain = `env -i PATH="$PATH" PGUSER=postgres `
 	run := func(node, line string) string {

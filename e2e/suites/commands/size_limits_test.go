@@ -56,7 +56,7 @@ func memoryCap(mb int) []string {
 
 // TestSizeLimits: input beyond each limit of docs/limits.md is refused by containers that have no memory for it.
 func TestSizeLimits(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	ctx, key := harness.Deadline(t, 5*time.Minute), "PGQUORUM_GATEWAY_KEY=key-"+harness.AnotherSecret
 	node := harness.StartOneNodeCluster(t, append(memoryCap(256), "-e", "PGQUORUM_API_TOKEN="+harness.AnotherSecret, "-e", key)...)
 	ip, err := node.IP(ctx)

@@ -38,8 +38,8 @@ func TestFaultsOfAllNodes(t *testing.T) {
 
 // TestMajors runs the main faults on each older major version, with one data node of priority 0.
 func TestMajors(t *testing.T) {
-	needs.Declare(t, needs.Long)
-	for _, major := range []string{"15", "17"} {
+	needs.Declare(t, needs.Long, needs.Matrix)
+	for _, major := range harness.Sample(1, []string{"15", "17"}) {
 		t.Run(major, func(t *testing.T) {
 			shared := harness.ShareFunc(t, func() *harness.Cluster {
 				tc := harness.StartCluster(t, harness.Options{

@@ -26,7 +26,7 @@ func TestConsumers(t *testing.T) {
 
 // TestConsumersOn17 is the same on the first version that has failover slots.
 func TestConsumersOn17(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	runConsumers(t, harness.ImageOf(t, "17"))
 }
 

@@ -39,7 +39,7 @@ type appTally struct {
 // TestApps changes the primary under real applications. Switchovers and a rolling restart may fail no request and end no
 // listener. A kill may only fail a write or a transaction. No acknowledged write may be lost, and none may be stored twice.
 func TestApps(t *testing.T) {
-	needs.Declare(t, needs.Long, needs.Alone)
+	needs.Declare(t, needs.Nightly, needs.Alone)
 	rounds := harness.Rounds(t, 10)
 	r := startApps(t, os.Getenv("PGQ_BENCH_PART"), rounds)
 	planned := r.tally(append(slices.Repeat([]func(){r.switchOver}, rounds), r.restart))

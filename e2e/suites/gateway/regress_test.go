@@ -47,7 +47,7 @@ type results struct {
 // TestRegress runs the test suites of Postgres and two drivers directly, then through a gateway's session-keeping port.
 // The same tests must pass.
 func TestRegress(t *testing.T) {
-	needs.Declare(t, needs.Long, needs.Alone) // pgx's tests of cancellation have deadlines
+	needs.Declare(t, needs.Nightly, needs.Alone) // pgx's tests of cancellation have deadlines
 	res, err := docker.Run(harness.Deadline(t, 15*time.Minute), nil, "docker", "build", "-q", "-t", "pgquorum-regress", "--build-arg", "BASE="+harness.OfficialImage(t, "18"), "e2e/regress")
 	if err != nil {
 		t.Fatal(err)

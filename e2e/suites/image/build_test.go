@@ -22,7 +22,7 @@ import (
 // TestImageWithoutCheckout builds the image from a git URL, then saves and loads it, and runs it from an empty
 // directory both times.
 func TestImageWithoutCheckout(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	ctx, dir, name := harness.Deadline(t, 15*time.Minute), t.TempDir(), harness.UniqueName(t)
 	shell := func(dir, line string, env ...string) string {
 		t.Helper()

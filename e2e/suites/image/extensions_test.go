@@ -15,7 +15,7 @@ import (
 // TestExtensions takes PostGIS, pgvector, pg_cron and TimescaleDB through a switchover and a failover with a kept session, a
 // scrub and a point-in-time restore.
 func TestExtensions(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	packages, timescale := families[0], families[1]
 	tc := harness.StartIdleCluster(t, harness.Options{
 		Image: packages.build(t), Env: harness.StartS3(t, "").Env(),

@@ -138,7 +138,7 @@ func (f family) buildOverride(t *testing.T, dir string) string {
 // TestFamilies adds pgquorum to each family's image as docs/guides/images.md describes. Three nodes bootstrap, the image's
 // init scripts run once, and their objects and the user's still work after a failover.
 func TestFamilies(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	for _, f := range families {
 		t.Run(f.name, func(t *testing.T) {
 			root := t.TempDir()

@@ -47,7 +47,7 @@ func foreignFiles(t *testing.T) map[string]string {
 // TestForeignImage: an image without the official scripts, whose configuration is written at each start, works as a
 // single server and as a cluster.
 func TestForeignImage(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	files := foreignFiles(t)
 	const (
 		conf     = "/etc/postgresql/written.conf"

@@ -20,7 +20,7 @@ import (
 
 // TestHardened runs in locked-down containers. Each case combines all restrictions that go together.
 func TestHardened(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	secret := filepath.Join(t.TempDir(), "secret")
 	if err := errors.Join(os.WriteFile(secret, []byte(harness.ASecret), 0o644), os.Chmod(secret, 0o644)); err != nil {
 		t.Fatal(err)

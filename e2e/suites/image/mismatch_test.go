@@ -18,7 +18,7 @@ import (
 // TestOddImage: a node whose image lacks a needed extension reports that, and is promoted only as a last resort
 // (PROTOCOL 5.4.e). A failover does not need database postgres (12.6).
 func TestOddImage(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	const odd = "pg2" // it would be preferred
 	tc := harness.StartCluster(t, harness.Options{NodeEnv: map[string]map[string]string{odd: {"PGQUORUM_PRIORITY": "100"}}})
 	if tc.PrimaryNode() == odd {

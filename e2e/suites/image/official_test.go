@@ -24,13 +24,13 @@ import (
 
 // TestOfficial: a single server behaves like its base image, except for the differences in docs/reference/single-server.md.
 func TestOfficial(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	compareImages(t, harness.OfficialImage(t, "18"), harness.Image(), dropin.Setups[:1])
 }
 
 // TestOfficialSetups does the same in every setup, on each base image of PGQ_BASES.
 func TestOfficialSetups(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	for base := range strings.FieldsSeq(cmp.Or(os.Getenv("PGQ_BASES"), "postgres:18 postgres:17 postgres:15")) {
 		t.Run(base, func(t *testing.T) {
 			base, ours := buildOnBase(t, base)

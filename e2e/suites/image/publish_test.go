@@ -45,7 +45,7 @@ type trialRelease struct {
 
 // TestPublish runs images/release against a registry on loopback, and uses what it published as a user would.
 func TestPublish(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	majors := harness.MajorVersions("15 17 18")
 	if runtime.GOARCH != "amd64" {
 		needs.Missing(t, "the trial needs an amd64 machine: its stand-ins for arm64 cannot be started")

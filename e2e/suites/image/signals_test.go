@@ -58,7 +58,7 @@ func TestReload(t *testing.T) {
 // TestSmartStop: with PGQUORUM_STOP_MODE=smart, new connections are refused and open sessions may finish. A second
 // signal terminates them.
 func TestSmartStop(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	for _, how := range []string{"the session ends", "a second signal"} {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()

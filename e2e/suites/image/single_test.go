@@ -38,7 +38,7 @@ func TestSecondContainerOnVolumeWaits(t *testing.T) {
 // TestSecondContainerOnVolumeGivesUp: whether a member or a single server holds the volume, a second container of
 // either kind gives up after a minute, and explains how to find the first.
 func TestSecondContainerOnVolumeGivesUp(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	const data, lock = "/var/lib/postgresql/18/docker", "/var/lib/postgresql/pgquorum/lock"
 	single := []string{"-e", "POSTGRES_PASSWORD=" + harness.Password}
 	tests := []struct {
@@ -83,7 +83,7 @@ func TestSecondContainerOnVolumeGivesUp(t *testing.T) {
 
 // TestMemberStoppedBeforeItBegan: a member that is stopped while it waits for its volume exits with code 0.
 func TestMemberStoppedBeforeItBegan(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	v := []string{"-v", harness.NewVolume(t) + ":/var/lib/postgresql"}
 	first := harness.StartContainer(t, docker.Options{Name: harness.UniqueName(t), Env: []string{"POSTGRES_PASSWORD=" + harness.Password}, Flags: v})
 	harness.WaitLocalLogin(t, first)

@@ -23,7 +23,7 @@ import (
 // TestVariants starts the override files in compose/ as their headers describe. HAProxy routes by the
 // Patroni-compatible health checks, and a cluster of three grows to five, of which two may die.
 func TestVariants(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	root := t.TempDir()
 	compose := filepath.Join(root, "compose")
 	tc := harness.NewClusterFromCopy(t, root, filepath.Join(compose, "haproxy.yml"), filepath.Join(compose, "five.yml"))

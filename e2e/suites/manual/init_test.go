@@ -15,7 +15,7 @@ import (
 // TestInitOptions: without an edit of the compose file, a cluster has a witness, encrypted backups, bounded logs and the
 // variables of .env.
 func TestInitOptions(t *testing.T) {
-	needs.Declare(t, needs.Long, needs.Root)
+	needs.Declare(t, needs.Nightly, needs.Root)
 	p := harness.NewDocShell(t, append(harness.Reserve(t).PortEnv(), "PGQUORUM_IMAGE="+harness.Image()))
 	t.Log(p.Run("install-witness", "--witness", "--witness --backup ./backups"))
 	defer p.RunScript("delete", "docker compose down -v -t 0")

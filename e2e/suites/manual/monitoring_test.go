@@ -29,7 +29,7 @@ import (
 // TestMonitoring observes a failover from outside: with a browser, with Prometheus configured by compose/monitoring,
 // and with a script that uses the HTTP API.
 func TestMonitoring(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	root, token := t.TempDir(), strings.Repeat("0123456789abcdef", 2)+"-token"
 	compose := filepath.Join(root, "compose")
 	tc := harness.NewClusterFromCopy(t, root, filepath.Join(compose, "monitoring", "compose.yml"))

@@ -18,7 +18,7 @@ import (
 
 // TestParadeDB follows examples/paradedb/README.md, with a custom user and database.
 func TestParadeDB(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	shell := harness.NewDocShell(t, nil)
 	example := filepath.Join(shell.Dir, "examples", "paradedb")
 	file := filepath.Join(example, "docker-compose.yml")

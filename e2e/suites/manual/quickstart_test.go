@@ -26,7 +26,7 @@ import (
 // TestFreshStack is a new user's first minute: the commands in the compose file's header start it, and no node logs a
 // warning. A replaced member finds its replication slot, and a password changed only in the file is reported.
 func TestFreshStack(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	ctx := harness.Deadline(t, 5*time.Minute)
 	root := t.TempDir()
 	dir := filepath.Join(root, "compose")
@@ -133,7 +133,7 @@ func TestTutorial(t *testing.T) { followTutorial(t, "") }
 
 // TestComposeV1: docker-compose 1.29, which Debian 12 and Ubuntu 22.04 have, reads the shipped files and runs the tutorial.
 func TestComposeV1(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	ctx := harness.Deadline(t, harness.HangTimeout)
 	if res, err := docker.Run(ctx, nil, "docker-compose", "version", "--short"); err != nil || !strings.HasPrefix(res.Stdout, "1.") {
 		needs.Missing(t, "docker-compose 1 is not installed: %s %v", res.Stdout, err)

@@ -190,7 +190,7 @@ func TestStandbyCluster(t *testing.T) {
 
 // TestStandbyClusterOfPatroni follows Patroni through a switchover, and moves in.
 func TestStandbyClusterOfPatroni(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	c, image := newStandbyCluster(t), origins[1].image(t)
 	first := c.startSource("shop-db-1", docker.Options{Image: image, Args: []string{"patroni"}, Flags: []string{"--stop-signal", "TERM"}})
 	c.waitSQL(first, "select pg_is_in_recovery()", "f")

@@ -16,7 +16,7 @@ import (
 
 // TestMachinesJoin replaces a machine and adds one, without DNS. Then the gateway has to start by its memory alone.
 func TestMachinesJoin(t *testing.T) {
-	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
+	needs.Declare(t, needs.Nightly, needs.Root, needs.Alone)
 	c := startComposeSiteFrom(t, harness.Image(), "pg4")
 	c.replaceAndAdd()
 	c.shell("pg3").Run("operate-remove", "pg4", "pg1")
@@ -29,7 +29,7 @@ func TestMachinesJoin(t *testing.T) {
 }
 
 func TestMachinesJoinWithReleasedFiles(t *testing.T) {
-	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
+	needs.Declare(t, needs.Nightly, needs.Root, needs.Alone)
 	c := startComposeSiteFrom(t, harness.ReleasedImage(t, release.V020), "pg4")
 	c.replaceAndAdd()
 	c.stopAndVerify()

@@ -34,7 +34,7 @@ func TestMachines(t *testing.T) {
 
 // TestMachineProcedures takes one site through the other faults of machines, and the procedures of docs/guides/operate.md.
 func TestMachineProcedures(t *testing.T) {
-	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
+	needs.Declare(t, needs.Nightly, needs.Root, needs.Alone)
 	c := startComposeSite(t)
 	next := func(primary string) []string { return append(harness.OtherHosts(primary), primary) }
 	for _, e := range []event{

@@ -22,7 +22,7 @@ import (
 // TestPodman follows the section Podman of docs/guides/install.md and the tutorial, on a machine with systemd. The cluster
 // returns after a crash of a node and after a reboot.
 func TestPodman(t *testing.T) {
-	needs.Declare(t, needs.Long, needs.Root)
+	needs.Declare(t, needs.Nightly, needs.Root)
 	for _, mode := range []struct{ name, user, setup string }{{"rootful", "root", "podman-root"}, {"rootless", "app", "podman-rootless"}} {
 		t.Run(mode.name, func(t *testing.T) {
 			m := startPodmanMachine(t, mode.user)

@@ -21,7 +21,7 @@ import (
 // TestSwarm follows docs/guides/install.md on four hosts, and injects faults while clients write. One client runs in
 // its own container, like those of other stacks.
 func TestSwarm(t *testing.T) {
-	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
+	needs.Declare(t, needs.Nightly, needs.Root, needs.Alone)
 	s := &swarm{site: startSite(t, "com.docker.swarm.service.name=pgquorum_")}
 	s.bootstrap()
 	for _, e := range []event{

@@ -41,7 +41,7 @@ const (
 // TestChaos injects faults for PGQ_CHAOS_HOURS, or until a cluster violates a guarantee or does not recover. Each
 // cluster's seed determines its topology, how clients connect, and all scenarios.
 func TestChaos(t *testing.T) {
-	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
+	needs.Declare(t, needs.Nightly, needs.Root, needs.Alone)
 	period := harness.Deadline(t, soakLength(t)) // a signal ends it too
 	total := newChaosStats()
 	end, _ := period.Deadline()

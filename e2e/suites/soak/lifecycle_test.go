@@ -51,7 +51,7 @@ func playFiles(t *testing.T, pattern string, tried lifecycle.Trials) {
 	if len(files) == 0 {
 		t.Fatalf("there is no file %s", pattern)
 	}
-	for _, file := range files {
+	for _, file := range harness.Sample(1, files) {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
@@ -62,7 +62,7 @@ func playFiles(t *testing.T, pattern string, tried lifecycle.Trials) {
 
 // TestLifecycle plays the lives of successive seeds for PGQ_CHAOS_HOURS, or the file in PGQ_CHAOS_SCENARIO.
 func TestLifecycle(t *testing.T) {
-	needs.Declare(t, needs.Long, needs.Root)
+	needs.Declare(t, needs.Nightly, needs.Root)
 	if err := loop.Available(); err != nil { // or seed after seed would be skipped
 		needs.Missing(t, "%v", err)
 	}
@@ -87,13 +87,13 @@ func TestShortLifecycle(t *testing.T) {
 }
 
 func TestSavedLifecycles(t *testing.T) {
-	needs.Declare(t, needs.Long, needs.Root)
+	needs.Declare(t, needs.Long, needs.Matrix, needs.Root)
 	playFiles(t, savedLives+"/*.txt", lifecycle.Trials{})
 }
 
 // TestFalseClaimsAreFound shows that the trials can fail: release 0.2.0 makes each of these claims falsely.
 func TestFalseClaimsAreFound(t *testing.T) {
-	needs.Declare(t, needs.Long, needs.Root)
+	needs.Declare(t, needs.Nightly, needs.Root)
 	all, err := scenario.Load(savedLives)
 	if err != nil {
 		t.Fatal(err)

@@ -24,7 +24,7 @@ done`
 
 // TestSoakScrub: scrubs that follow each other for PGQ_CHAOS_HOURS take no page that is being written for damage.
 func TestSoakScrub(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	length := soakLength(t)
 	tc := harness.StartCluster(t, harness.Options{
 		Minutes: 15 + int(length.Minutes()), Env: map[string]string{"PGQUORUM_SCRUB": "1s"},

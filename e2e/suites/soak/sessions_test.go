@@ -32,7 +32,7 @@ func TestSoakSessions(t *testing.T) {
 
 // TestSoakOldGateway is TestSoakSessions with the last release's gateway, as in the middle of an update.
 func TestSoakOldGateway(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	all := release.All()
 	soakSessions(t, harness.ReleasedImage(t, all[len(all)-1]))
 }

@@ -7,6 +7,7 @@ package storage
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -43,9 +44,10 @@ func awaitRepair(tc *harness.Cluster, node, table string) {
 
 // TestDamageMatrix: each kind of damage is found and repaired under load (PROTOCOL 24).
 func TestDamageMatrix(t *testing.T) {
-	needs.Declare(t, needs.Long)
-	for _, major := range harness.MajorVersions("15 18") {
-		for name, harm := range map[string]harness.Harm{"byte": harness.ChangedByte, "garbage": harness.GarbagePage, "sector": harness.ZeroedSector} {
+	needs.Declare(t, needs.Long, needs.Matrix)
+	harms := map[string]harness.Harm{"byte": harness.ChangedByte, "garbage": harness.GarbagePage, "sector": harness.ZeroedSector}
+	for _, major := range harness.Sample(1, harness.MajorVersions("15 18")) {
+		for _, name := range harness.Sample(1, slices.Sorted(maps.Keys(harms))) {
 			t.Run(major+"-"+name, func(t *testing.T) {
 				tc := harness.StartCluster(t, harness.Options{Image: harness.ImageOf(t, major), BusyWriters: true, Env: map[string]string{"PGQUORUM_SCRUB_RATE": "0"}})
 				tc.CreateColdTable("photos", tc.Nodes()...)
@@ -58,7 +60,7 @@ func TestDamageMatrix(t *testing.T) {
 					if repaired[node] { // or the damage would have recurred
 						tc.ExecOnPrimary("pgquorum reinit " + node + " && pgquorum verify " + node)
 					}
-					tc.Damage(node, relation, harm)
+					tc.Damage(node, relation, harms[name])
 					tc.CheckOutput(tc.OtherNode(node), 1, "pgquorum verify "+node, `block 3 of "public.`+relation+`"`)
 					awaitRepair(tc, node, "photos")
 					repaired[node] = true

@@ -17,7 +17,7 @@ import (
 // TestOtherMajors takes a cluster through its life on versions for which CI has no images: formation, failover,
 // backup, upgrade, rollback and restore. PGQ_MAJORS lists versions, and upgrades such as 18-19.
 func TestOtherMajors(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	pairs := harness.MajorVersions("19 18-19 13 13-18")
 	for _, pair := range pairs {
 		from, to, _ := strings.Cut(pair, "-")
