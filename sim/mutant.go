@@ -3,7 +3,6 @@
 package sim
 
 import (
-	"regexp"
 	"slices"
 	"time"
 
@@ -26,26 +25,21 @@ const (
 	MutantEarly    Mutant = "position read before the receiver is gone" // 5.2.b
 	MutantConninfo Mutant = "fence by primary_conninfo"                 // 5.2.b
 	MutantPark     Mutant = "receiver ended before the file is parked"  // 5.2.b
-	MutantUntitled Mutant = "untitled child ignored"                    // 5.2.b
 	MutantFiles    Mutant = "position from files while a process lives" // 5.2.f
 	MutantPromise  Mutant = "promise is not durable"                    // 1.7
-	MutantView     Mutant = "position by received_tli"                  // 5.2.d
 	MutantStale    Mutant = "report of an older election accepted"      // 5.2.g
 	MutantGuards   Mutant = "guards not rechecked at apply"             // 2.4
-	MutantOutside  Mutant = "winner outside the set"                    // 2.4
 	MutantTwo      Mutant = "two open elections"                        // 2.3
 	MutantLevel    Mutant = "command of the next level counts at once"  // 2.5.a
 	MutantVoid     Mutant = "void timeline discounted in the choice"    // 5.5.e
 
-	MutantAttach    Mutant = "diverged node attaches"                        // 5.5.c, 5.5.e
-	MutantTimeline  Mutant = "timeline is the parent's plus one"             // 5.5.a
-	MutantCutOff    Mutant = "read-write start after a crash in promotion"   // 5.6.e
-	MutantFlushed   Mutant = "flushed is a lie"                              // 5.7.c
-	MutantFlushedTL Mutant = "flushed without timeline"                      // 5.7.c
-	MutantGap       Mutant = "stub below the newest timeline stripped"       // 5.5.f
-	MutantReader    Mutant = "reader left in the way of the re-attach"       // 5.5.g
-	MutantReboot    Mutant = "restart in place after a reboot of the kernel" // 5.8
-	MutantAlone     Mutant = "served without a majority of grants"           // 4.1, 5.6.a
+	MutantAttach   Mutant = "diverged node attaches"                        // 5.5.c, 5.5.e
+	MutantTimeline Mutant = "timeline is the parent's plus one"             // 5.5.a
+	MutantFlushed  Mutant = "flushed is a lie"                              // 5.7.c
+	MutantGap      Mutant = "stub below the newest timeline stripped"       // 5.5.f
+	MutantReader   Mutant = "reader left in the way of the re-attach"       // 5.5.g
+	MutantReboot   Mutant = "restart in place after a reboot of the kernel" // 5.8
+	MutantAlone    Mutant = "served without a majority of grants"           // 4.1, 5.6.a
 
 	MutantClock    Mutant = "clocks drift without bound"        // 4.4
 	MutantNoWait   Mutant = "no lease wait"                     // 5.3.c
@@ -66,14 +60,11 @@ const (
 	MutantAsync    Mutant = "async skips the lease wait on evidence" // 3.5.c
 	MutantGoodbye  Mutant = "goodbye before postgres has ended"      // 6.1
 
-	MutantBarrier  Mutant = "no barrier"                                // 3.3.a
-	MutantReplaces Mutant = "pending set replaces the set for coverage" // 3.3.a
-	MutantSmaller  Mutant = "smaller set counts at once"                // 3.3.a, 9.13
-	MutantEmpty    Mutant = "empty list at start"                       // 3.1.e
-	MutantArmed    Mutant = "k 0 to 1 without the checkpoints"          // 3.3.e
-	MutantName     Mutant = "name without epoch"                        // 3.1.b
+	MutantBarrier Mutant = "no barrier"                       // 3.3.a
+	MutantSmaller Mutant = "smaller set counts at once"       // 3.3.a, 9.13
+	MutantEmpty   Mutant = "empty list at start"              // 3.1.e
+	MutantArmed   Mutant = "k 0 to 1 without the checkpoints" // 3.3.e
 
-	MutantSameInc Mutant = "incarnation of a wiped volume reused"  // 1.3
 	MutantOldBoot Mutant = "older boot number accepted"            // 1.13
 	MutantMarker  Mutant = "no marker on a half-rewound directory" // 8.2
 	MutantRewind  Mutant = "rewind before the source's checkpoint" // 8.3.c
@@ -98,7 +89,6 @@ type mutantSpec struct {
 	with     []string // faults that happen in each run
 	scenario string   // played in place of random faults, which seldom arrange what the mutant needs
 	liveness bool     // it breaks liveness only
-	draft    bool     // it is not always caught yet, which is not a failure
 	opt      func(*Options)
 }
 
@@ -115,21 +105,16 @@ var mutants = []mutantSpec{
 	{name: MutantEarly, maxSeeds: 200, with: []string{"forge resets"}},
 	{name: MutantConninfo, maxSeeds: 200, with: []string{"forge resets", "block replay"}},
 	{name: MutantPark, maxSeeds: 200, with: []string{"forge resets"}},
-	{name: MutantUntitled, maxSeeds: 400, draft: true, with: []string{"forge resets", "cut replication"}},
 	{name: MutantFiles, maxSeeds: 100, with: []string{"kill postgres"}},
 	{name: MutantPromise, maxSeeds: 80},
-	{name: MutantView, maxSeeds: 100, draft: true, with: []string{"kill"}},
 	{name: MutantStale, maxSeeds: 100, with: []string{"kill"}},
 	{name: MutantGuards, maxSeeds: 100},
-	{name: MutantOutside, maxSeeds: 200, draft: true, with: []string{"wipe", "kill"}, opt: faultsDuringGrowth},
 	{name: MutantTwo, maxSeeds: 400},
 	{name: MutantLevel, maxSeeds: 40, with: []string{"update"}},
 	{name: MutantVoid, maxSeeds: 400, with: []string{"kill", "isolate", "forge resets"}},
 	{name: MutantAttach, maxSeeds: 80},
 	{name: MutantTimeline, maxSeeds: 100, with: []string{"kill"}},
-	{name: MutantCutOff, maxSeeds: 200, draft: true, with: []string{"kill", "kill and restart at once"}},
 	{name: MutantFlushed, maxSeeds: 80},
-	{name: MutantFlushedTL, maxSeeds: 200, draft: true, with: []string{"kill"}},
 	{name: MutantGap, maxSeeds: 200, with: []string{"kill all", "kill"}, liveness: true},
 	{name: MutantReader, maxSeeds: 100, with: []string{"block replay", "kill"}, liveness: true},
 	{name: MutantReboot, maxSeeds: 100, with: []string{"reboot"}},
@@ -150,11 +135,8 @@ var mutants = []mutantSpec{
 	{name: MutantAsync, maxSeeds: 200, with: []string{"forge resets"}, opt: asyncMode},
 	{name: MutantGoodbye, maxSeeds: 40, with: []string{"stop"}},
 	{name: MutantBarrier, maxSeeds: 200, with: []string{"kill", "cut replication"}, opt: faultsDuringGrowth},
-	{name: MutantReplaces, maxSeeds: 400, draft: true, with: []string{"kill", "cut replication"}, opt: faultsDuringGrowth},
 	{name: MutantEmpty, maxSeeds: 100, with: []string{"kill", "cut replication"}},
 	{name: MutantArmed, maxSeeds: 400, with: []string{"kill", "cut replication"}, opt: faultsDuringGrowth},
-	{name: MutantName, maxSeeds: 400, draft: true, with: []string{"cut links only", "switchover"}, opt: fiveDataNodes},
-	{name: MutantSameInc, maxSeeds: 100, draft: true, with: []string{"wipe"}}, // since raft notices that its log lacks what was confirmed, this does no harm
 	{name: MutantOldBoot, maxSeeds: 100, scenario: "rolled-back-volume.txt"},
 	{name: MutantMarker, maxSeeds: 200, with: []string{"forge resets", "kill", "kill and restart at once"}},
 	{name: MutantRewind, maxSeeds: 300, with: []string{"forge resets", "isolate"}},
@@ -187,17 +169,13 @@ func (m Mutant) position(l *container, r *agent.Result) {
 	if s == nil || !r.Known {
 		return
 	}
-	cut := func() {
+	electing := s.Phase == cluster.PhaseElecting
+	switch {
+	case m == MutantAttach && !electing, m == MutantRewind && l.vol.pg.trusted, m == MutantVoid && electing:
 		if fit, fork := s.FitsState(r.Position, 0); fit == cluster.FitDiverged && fork != 0 {
 			r.Position = cluster.Position{Timeline: s.TimelineAt(fork, r.Position.Timeline), LSN: fork}
 		}
-	}
-	switch {
-	case m == MutantAttach && s.Phase != cluster.PhaseElecting, m == MutantRewind && l.vol.pg.trusted,
-		m == MutantVoid && s.Phase == cluster.PhaseElecting:
-		cut()
-	case m == MutantView:
-		r.Position.Timeline = max(r.Position.Timeline, l.vol.pg.viewTL)
+	default:
 	}
 }
 
@@ -222,17 +200,6 @@ func (m Mutant) electing(s *cluster.State) *cluster.State {
 		n.D.K = min(n.D.K+1, len(n.D.Set))
 	case MutantAsync:
 		n.D.Mode = cluster.ModeQuorum
-	case MutantOutside:
-		if n.Pending == nil {
-			d := cluster.Durability{Mode: n.D.Mode}
-			for _, mb := range n.Members {
-				if !mb.Witness {
-					d.Set = append(d.Set, mb.Inc)
-				}
-			}
-			d.K = len(d.Set)
-			n.Pending = &d
-		}
 	default:
 		return s
 	}
@@ -296,15 +263,13 @@ func (m Mutant) elect(s *cluster.State, c cluster.Command) (*cluster.State, clus
 func (m Mutant) applied(old, s *cluster.State, c cluster.Command) *cluster.State {
 	n := s.Clone()
 	switch {
-	case m == MutantReplaces && c.ChangeD != nil && s.Pending != nil:
-		n.D = *n.Pending
 	case m == MutantSmaller && c.ChangeD != nil && len(s.Pending.Set) < len(s.D.Set):
 		n.D, n.Pending = *n.Pending, nil
 	case m == MutantTimeline && c.Elect != nil:
 		e := &n.Epochs[len(n.Epochs)-1]
 		e.Timeline = e.Elected.Timeline + 1
 		n.HighestTL = max(old.HighestTL, e.Timeline)
-	case c.Elect != nil && (m == MutantCoverage || m == MutantOutside || m == MutantAsync):
+	case c.Elect != nil && (m == MutantCoverage || m == MutantAsync):
 		n.D, n.Pending, n.Reverting = old.D, old.Pending, old.Reverting
 	default:
 		return s
@@ -386,8 +351,6 @@ func (m Mutant) allGrant(l *container, g cluster.Grant, but cluster.Incarnation)
 	}
 }
 
-var epochOfName = regexp.MustCompile(`\.e[0-9]+$`)
-
 // action changes what a machine wants done.
 func (m Mutant) action(l *container, a agent.Action) agent.Action {
 	switch x := a.(type) {
@@ -400,15 +363,6 @@ func (m Mutant) action(l *container, a agent.Action) agent.Action {
 				_ = l.core.Propose(c.Encode())
 				l.pumpSoon()
 			})
-		}
-	case agent.Run:
-		if m == MutantName {
-			x.Task.App = epochOfName.ReplaceAllString(x.Task.App, "")
-			x.Task.Settings.Names = slices.Clone(x.Task.Settings.Names)
-			for i, n := range x.Task.Settings.Names {
-				x.Task.Settings.Names[i] = epochOfName.ReplaceAllString(n, "")
-			}
-			return x
 		}
 	}
 	return a

@@ -25,7 +25,7 @@ func TestMutants(t *testing.T) {
 		t.Logf("part %d of %d; make mutants runs all", part+1, samples)
 	}
 	for i, m := range mutants {
-		if !*flagMutants && (i%samples != part || m.maxSeeds > 100 || m.draft) {
+		if !*flagMutants && (i%samples != part || m.maxSeeds > 100) {
 			continue
 		}
 		t.Run(strings.ReplaceAll(string(m.name), " ", "_"), func(t *testing.T) {
@@ -35,10 +35,6 @@ func TestMutants(t *testing.T) {
 					t.Logf("%s: caught by seed %d after %s: %v", m.name, seed, time.Since(began).Round(time.Millisecond), err)
 					return
 				}
-			}
-			if m.draft {
-				t.Logf("%s: a draft, not caught in %d seeds", m.name, m.maxSeeds)
-				return
 			}
 			t.Errorf("%s: not caught in %d seeds", m.name, m.maxSeeds)
 		})

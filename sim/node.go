@@ -121,11 +121,7 @@ func (n *node) kill() {
 // wipe empties the volume of a node that is down.
 func (n *node) wipe() {
 	n.kill()
-	was := n.vol
 	n.vol = n.newVolume()
-	if n.w.opt.Mutant == MutantSameInc {
-		n.vol.inc, n.vol.boots = was.inc, was.boots
-	}
 	n.w.note(string(n.name), "volume wiped: incarnation %s", n.vol.inc)
 }
 

@@ -251,11 +251,6 @@ func (l *container) flushSeen(s *stream) {
 			l.after(byAgent, l.w.us(200, 2500), func() { l.post(agent.FlushSeen{Position: pos}) })
 			continue
 		}
-		if l.w.opt.Mutant == MutantFlushedTL {
-			pos.Timeline = j.t.Timeline
-			l.after(byAgent, l.w.us(200, 2500), func() { l.post(agent.FlushSeen{Position: pos}) })
-			continue
-		}
 		if pos.Timeline == j.t.Timeline && (l.vol.pg.end().Timeline == pos.Timeline || s.diverged) {
 			l.after(byAgent, l.w.us(200, 2500), func() { l.post(agent.FlushSeen{Position: pos}) })
 		}

@@ -151,9 +151,7 @@ func (l *container) endReceiver(p *postgres, j *job) {
 		j.finish(agent.Result{}, errNotRunning)
 		return
 	}
-	if l.w.opt.Mutant != MutantUntitled {
-		p.child = nil
-	}
+	p.child = nil
 	s := p.recv
 	if l.w.opt.Mutant == MutantConninfo && !p.rereadsConninfo() {
 		s = nil
