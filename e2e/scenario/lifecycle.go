@@ -9,8 +9,8 @@ import (
 
 // lifecycleWorld is a World in which an operator works, and which tries what the status claims.
 type lifecycleWorld interface {
-	BeginCommand(ctx context.Context, line string) error
-	EndCommand(ctx context.Context) error
+	BeginCommand(ctx context.Context, line, node string) error
+	EndCommand(ctx context.Context, failure string) error
 	Recreate(ctx context.Context, node, with string) error
 	WriteNewSecrets()
 	FinishRotation(ctx context.Context) error
@@ -44,18 +44,18 @@ func lifecycleStep(pattern, means string, call func(ctx context.Context, w lifec
 var lifecycleSteps = []stepKind{
 	lifecycleStep("run COMMAND", "runs a pgquorum command on some node; if it succeeds its effect must be there, and if it is refused nothing may have changed",
 		func(ctx context.Context, w lifecycleWorld, s Step, _ string) error {
-			if err := w.BeginCommand(ctx, s.Name); err != nil {
+			if err := w.BeginCommand(ctx, s.Name, ""); err != nil {
 				return err
 			}
-			return w.EndCommand(ctx)
+			return w.EndCommand(ctx, "")
 		}),
-	lifecycleStep("begin COMMAND", "starts a command, so that the next steps interrupt it",
+	lifecycleStep("begin COMMAND [on NODE]", "starts a command, so that the next steps interrupt it",
+		func(ctx context.Context, w lifecycleWorld, s Step, node string) error {
+			return w.BeginCommand(ctx, s.Name, node)
+		}),
+	lifecycleStep("wait command [failing with TEXT]", "waits for that command, and checks it as `run` does; with a text, it must fail and say that",
 		func(ctx context.Context, w lifecycleWorld, s Step, _ string) error {
-			return w.BeginCommand(ctx, s.Name)
-		}),
-	lifecycleStep("wait command", "waits for that command, and checks it as `run` does",
-		func(ctx context.Context, w lifecycleWorld, _ Step, _ string) error {
-			return w.EndCommand(ctx)
+			return w.EndCommand(ctx, s.Name)
 		}),
 	lifecycleStep("recreate NODE with image|backups|key|async|quorum", "replaces a container by one with the image under test, with backups, with their key, or with a durability mode",
 		func(ctx context.Context, w lifecycleWorld, s Step, node string) error {

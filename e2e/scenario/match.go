@@ -81,7 +81,7 @@ func (m *matcher) token(t, in string) (why string) {
 		if m.s.Name = in; !nameForm.MatchString(in) || m.p.isNodeName(in) {
 			return fmt.Sprintf("%q is taken or invalid: choose a new name of lower-case letters and digits", in)
 		}
-	case "KIND", "COMMAND":
+	case "KIND", "COMMAND", "TEXT":
 		m.s.Name = in
 	case "STEP":
 		return m.nestedStep()

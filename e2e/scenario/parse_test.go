@@ -84,7 +84,7 @@ func TestMistakes(t *testing.T) {
 		{"no such step", head + "shoot primary\n" + tail,
 			`x.txt:2: shoot primary: "shoot" is not a step: begin with one of let, write, kill, bounce, stop, start, reboot, freeze, thaw, cut, heal, wipe, save, restore, damage, drop, grow, block, promote, switchover, fault, at, pass, wait, expect, outage, run, begin, recreate, overwrite, finish, move, replace, bring, go, mishap, undo, add, trade, lose`},
 		{"fits none", head + "wait patiently\n" + tail,
-			`x.txt:2: wait patiently: "patiently" matches no step; usage: wait redundant; wait primary [is|not NODE]; wait ahead NODE [by NUMBER]; wait rule RULE [on NODE]; wait rewinding NODE; wait struck; wait refused NODE; wait command; wait mode async|quorum; wait second site; wait claims`},
+			`x.txt:2: wait patiently: "patiently" matches no step; usage: wait redundant; wait primary [is|not NODE]; wait leader not primary; wait ahead NODE [by NUMBER]; wait rule RULE [on NODE]; wait rewinding NODE; wait struck; wait refused NODE; wait command [failing with TEXT]; wait mode async|quorum; wait second site; wait claims`},
 		{"too early", head + tail + "expect\n",
 			`x.txt:4: expect: incomplete step; usage: expect primary is|not NODE; expect epoch +NUMBER [or more]; expect no loss; expect no second primary; expect no write for DURATION; expect rule RULE [on NODE]; expect no rule RULE [on NODE]; expect claim redundant without NODE; expect claim restorable|encrypted|configuration`},
 		{"too much", head + "heal everything\n" + tail, `x.txt:2: heal everything: "everything" is an extra argument; usage: heal`},

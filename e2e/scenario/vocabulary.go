@@ -111,6 +111,15 @@ var faultSteps = []stepKind{
 			return p.w.Serves(ctx, func(got string) error { return checkPrimary(s, got, n) })
 		})
 	}},
+	{pattern: "wait leader not primary", means: "waits until a primary serves, and another node leads Raft", call: func(ctx context.Context, p *play, _ Step) error {
+		return p.w.Serves(ctx, func(primary string) error {
+			leader, err := p.w.Leader(ctx)
+			if err == nil && leader == primary {
+				err = fmt.Errorf("%s also leads raft", primary)
+			}
+			return err
+		})
+	}},
 	{pattern: "wait ahead NODE [by NUMBER]", means: "waits until the node has WAL (at least this many bytes) that no other node has", call: func(ctx context.Context, p *play, s Step) error {
 		return p.withNode(ctx, s.Node, func(n string) error { return p.w.Ahead(ctx, n, max(1, s.Number)) })
 	}},

@@ -162,8 +162,8 @@ func parseCommand(line string) (cluster.Request, command.Args, error) {
 	return cluster.Request{}, nil, errors.New("there is no such command")
 }
 
-// BeginCommand returns once a node has received the command.
-func (w *world) BeginCommand(ctx context.Context, line string) error {
+// BeginCommand returns once the node, or for "" any node, has received the command.
+func (w *world) BeginCommand(ctx context.Context, line, node string) error {
 	r, a, err := parseCommand(line)
 	if err != nil {
 		return err
@@ -174,7 +174,8 @@ func (w *world) BeginCommand(ctx context.Context, line string) error {
 		return err
 	}
 	reachable := slices.DeleteFunc(d.Members, func(m status.Member) bool { return m.State == status.StateUnreachable })
-	node, since := reachable[w.random.IntN(len(reachable))].Name, time.Now().Format(time.RFC3339Nano)
+	node = cmp.Or(node, reachable[w.random.IntN(len(reachable))].Name)
+	since := time.Now().Format(time.RFC3339Nano)
 	w.command, c.quiet = c, d.Redundant
 	go func() {
 		defer close(c.ended)
@@ -199,7 +200,8 @@ func (w *world) Mark(ctx context.Context) error {
 	return w.ScenarioCluster.Mark(ctx)
 }
 
-func (w *world) EndCommand(ctx context.Context) error {
+// EndCommand checks the result. Unless failure is empty, the command must fail with that text.
+func (w *world) EndCommand(ctx context.Context, failure string) error {
 	c := w.command
 	if w.command = nil; c == nil {
 		return errors.New("no command was begun")
@@ -208,6 +210,9 @@ func (w *world) EndCommand(ctx context.Context) error {
 	lines := strings.Split(strings.TrimSpace(c.result.Stderr+c.result.Stdout), "\n")
 	answer := cluster.Response{OK: c.result.Code == 0, Msg: lines[len(lines)-1]}.WithOutcome()
 	w.say(fmt.Sprintf("  %s: %s", answer.Outcome, answer.Msg))
+	if failure != "" && (answer.OK || !strings.Contains(answer.Msg, failure)) {
+		return cmp.Or(c.err, fmt.Errorf("%s is %s: %s", c.line, answer.Outcome, answer.Msg))
+	}
 	e := c.effect
 	if c.err != nil || e == nil || answer.Outcome == cluster.OutcomeUnknown || !answer.OK && e.spontaneous && (!c.quiet || len(w.undo) > 0) {
 		return c.err
