@@ -15,11 +15,13 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/progress"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -252,7 +254,37 @@ func (f *fetcher) searchParams(ctx context.Context, n uint64) (wal.EndParams, er
 	if err != nil {
 		return p, err
 	}
-	return p, f.spoolThrough(ctx, n+2, f.lineage.segmentNo(end))
+	last := f.lineage.segmentNo(end)
+	if err := f.checkSpoolSpace(n+prefetchSegments+1, last); err != nil {
+		return p, err
+	}
+	return p, f.spoolThrough(ctx, n+2, last)
+}
+
+// checkSpoolSpace fails unless a range of segments fits into the spool, and leaves a node on that volume enough to go on.
+func (f *fetcher) checkSpoolSpace(first, last uint64) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	var bytes int64
+	for n := first; n <= last; n++ {
+		if f.downloads[f.lineage.segmentName(n)] == nil {
+			bytes += int64(f.lineage.segmentSize)
+		}
+	}
+	if free, needed := freeBytes(f.spool), bytes+cluster.CloneReserve; bytes > 0 && free < needed {
+		return fmt.Errorf("too little space to read a long WAL record: %s has %s free, and needs %s: enlarge the volume, or free space on it",
+			f.spool, progress.Size(free), progress.Size(needed))
+	}
+	return nil
+}
+
+// freeBytes is zero if it cannot be told. Tests replace it.
+var freeBytes = func(dir string) int64 {
+	var volume syscall.Statfs_t
+	if syscall.Statfs(dir, &volume) != nil {
+		return 0
+	}
+	return int64(volume.Bavail) * volume.Frsize
 }
 
 // spoolThrough downloads a range of segments. It stops at one that is absent or damaged, which its own reader reports.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
@@ -136,6 +137,13 @@ func TestContractLongRecord(t *testing.T) {
 			m, bad := ParseRecoveryTarget(text)
 			found, err := Search{Bucket: b, Spool: filepath.Join(t.TempDir(), "spool")}.Find(t.Context(), m)
 			expect(text, found.RestorePlan, cmp.Or(bad, err))
+		}
+
+		defer func(real func(string) int64) { freeBytes = real }(freeBytes)
+		freeBytes = func(string) int64 { return cluster.CloneReserve }
+		_, err = Search{Bucket: b, Spool: filepath.Join(t.TempDir(), "spool")}.Find(t.Context(), moment)
+		if err == nil || !strings.Contains(err.Error(), "too little space to read a long WAL record") {
+			t.Errorf("on a volume that has only its reserve, the search ends with %v", err)
 		}
 	})
 }

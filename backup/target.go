@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -189,13 +188,4 @@ func (f *fetcher) keepOrRemove(name string, got *download, left *int64) error {
 	defer f.mu.Unlock()
 	f.downloads[name] = got
 	return nil
-}
-
-// freeBytes is zero if it cannot be told.
-func freeBytes(dir string) int64 {
-	var volume syscall.Statfs_t
-	if syscall.Statfs(dir, &volume) != nil {
-		return 0
-	}
-	return int64(volume.Bavail) * volume.Frsize
 }
