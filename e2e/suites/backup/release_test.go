@@ -15,6 +15,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/e2e/internal/release"
 	"github.com/pgquorum/pgquorum/internal/needs"
@@ -43,7 +44,8 @@ func restoreAcrossUpdate(t *testing.T, r release.Release) {
 		requireNotes(old, c, notes)
 		old.Must(c.Kill(old.Ctx))
 	}
-	before := addArchivedNote(s, old, "before-the-update", false)
+	hasPieces := r.Level >= cluster.LevelPieces
+	before := addArchivedNote(s, old, "before-the-update", hasPieces)
 	moment, err := old.SQL(old.Ctx, old.PrimaryNode(), "SELECT clock_timestamp()")
 	old.Must(err)
 	restore(harness.Image(), "latest", before)
@@ -53,7 +55,7 @@ func restoreAcrossUpdate(t *testing.T, r release.Release) {
 	old.Must(updated.Up(old.Ctx, node))
 	old.AwaitRedundancy()
 	old.SwitchOverTo(node)
-	restore(old.Image, "latest", addArchivedNote(s, old, "during-the-update", false))
+	restore(old.Image, "latest", addArchivedNote(s, old, "during-the-update", hasPieces))
 
 	for _, n := range old.Standbys(node) { // so the format changes within a segment
 		old.AwaitRedundancy()
