@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/restored"
 )
 
 // chain is a base backup with the WAL up to the next one, which is the most that a restore from it replays.
@@ -36,7 +37,8 @@ func (s inventory) chainToTest(last restoreTest) chain {
 	for i := best - 1; i >= 0; i-- {
 		b, next := bases[i], bases[i+1]
 		// This node may lack an earlier key or library, and the audit reports gaps.
-		if b.Key != newest.Key || b.Libraries != newest.Libraries || b.ID == last.Broken || s.missingBetween(b.Start.LSN, next.End.LSN) != "" {
+		outdated := b.Key != newest.Key || len(restored.LibrariesBeyond(b.Libraries, newest.Libraries)) > 0
+		if outdated || b.ID == last.Broken || s.missingBetween(b.Start.LSN, next.End.LSN) != "" {
 			break
 		}
 		if last.Error != "" && b.ID == last.Base {
@@ -50,7 +52,7 @@ func (s inventory) chainToTest(last restoreTest) chain {
 }
 
 func (s inventory) planChain(c chain) *RestorePlan {
-	return &RestorePlan{Line: s.repo, Base: c.base, lineage: s.lineage, end: s.end(), toEnd: c.until == 0, lastRecord: c.until}
+	return &RestorePlan{Line: s.repo, Base: c.base, bases: s.bases, lineage: s.lineage, end: s.end(), toEnd: c.until == 0, lastRecord: c.until}
 }
 
 // limitWindow moves the start of a recovery window past a broken chain. The zero time means no window.

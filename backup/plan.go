@@ -21,6 +21,7 @@ type RestorePlan struct {
 	Base    BaseBackup
 	Time    time.Time
 	Steps   progress.Steps // gets the progress of recovery; may be nil
+	bases   []BaseBackup   // of the repository, oldest first
 	lineage lineage
 	toEnd   bool        // recovery must reach the end of the archive
 	end     cluster.LSN // end of the last archived segment when the plan was made
@@ -178,7 +179,7 @@ func (s inventory) plan(ctx context.Context, m RecoveryTarget) (*RestorePlan, er
 		}
 	}
 	return &RestorePlan{Line: repo, Base: bases[i], Time: at, lineage: s.lineage, toEnd: m.isEnd() && !m.Partial,
-		end: s.end()}, nil
+		bases: bases, end: s.end()}, nil
 }
 
 // maxClockSkew is how far the clocks of a bucket and a node may differ; S3 servers refuse more. Within it, only

@@ -6,7 +6,6 @@ package backup
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,6 +25,7 @@ import (
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/internal/restored"
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
@@ -139,27 +139,18 @@ func restore(t *testing.T, l *pgtest.Lab, b bucket.Bucket, m RecoveryTarget) (st
 
 func restoreAt(t *testing.T, l *pgtest.Lab, p *RestorePlan) (string, error) {
 	t.Helper()
-	a := &Archiver{Setup: Setup{}, Run: postgresRunner(l)}
-	a.Program, _ = os.Executable()
-	dir := filepath.Join(l.Dir, fmt.Sprintf("r%d", l.Rand.Uint32()))
-	spaces := func(oid uint32, _ string) (string, error) {
-		at := fmt.Sprintf("%s.%d", dir, oid)
-		return at, os.MkdirAll(at, 0o700)
-	}
-	if err := os.Mkdir(dir, 0o700); err != nil {
+	program, _ := os.Executable()
+	d := &restored.Dir{Path: filepath.Join(l.Dir, fmt.Sprintf("r%d", l.Rand.Uint32())), Run: postgresRunner(l)}
+	if err := os.Mkdir(d.Path, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := p.Extract(t.Context(), dir, spaces, func(int64) {}); err != nil {
-		t.Fatal(err)
+	if _, err := p.Replay(t.Context(), d, program, ""); err != nil {
+		return "", err
 	}
-	settings, done, err := p.StartRecovery(t.Context(), dir, a.Program)
-	if err != nil {
-		t.Fatal(err)
-	}
-	out, err := a.querySingleUser(t.Context(), dir, p, "postgres", settings, "SELECT 'rows ' || string_agg(what, ' ' ORDER BY n) || ' end' FROM public.t")
+	out, err := d.Query(t.Context(), "postgres", "SELECT 'rows ' || string_agg(what, ' ' ORDER BY n) || ' end' FROM public.t\n")
 	_, rows, _ := strings.Cut(out, `"rows `)
 	rows, _, _ = strings.Cut(rows, ` end"`)
-	return rows, cmp.Or(done(), err)
+	return rows, err
 }
 
 func serverTime(s *pgtest.Server) time.Time {
@@ -210,7 +201,7 @@ func TestContractRestore(t *testing.T) {
 			t.Fatalf("%+v", x)
 		}
 		a.mu.Lock()
-		for _, step := range []string{"copying the data", "restore test, downloading", "restore test, replaying WAL"} {
+		for _, step := range []string{"copying the data", "restore test, downloading the base backup", "restore test, replaying WAL"} {
 			if !regexp.MustCompile(step + `: \d+ of \d+ [kM]B`).MatchString(a.doings) {
 				t.Errorf("no bytes were shown for %q:\n%s", step, a.doings)
 			}

@@ -165,6 +165,9 @@ func (a *Archiver) assignIfDue(sched *baseScheduler, state ClusterState, now tim
 	if sched.neededSince = cmp.Or(sched.neededSince, now); why == "" {
 		sched.neededSince = time.Time{}
 	}
+	if n := len(sched.bases); n > 0 && preloadsMoreThan(a.DataDir, sched.bases[n-1]) {
+		why = "the server preloads a new library"
+	}
 	if sched.lostFile != "" {
 		why = "the last one has lost " + sched.lostFile
 	}

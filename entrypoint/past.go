@@ -10,7 +10,9 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/backup"
@@ -149,8 +151,23 @@ func dumpCommand(ctx context.Context, in invocation) int {
 	if err != nil {
 		return pastFailure(in, err)
 	}
-	client := proc.Spec{Args: args, Env: in.call().ClientEnv(), Stdin: in.stdin, Stdout: in.stdout, Stderr: in.stderr}
+	client := proc.Spec{Args: args, Env: dumpEnv(in.call()), Stdin: in.stdin, Stdout: in.stdout, Stderr: in.stderr}
 	return c.run(ctx, in, func(ctx context.Context) (int, error) { return c.Dump(ctx, target, c.scratchData(), client) })
+}
+
+// dumpEnv has no default user: a container of its own lacks the cluster's variables, and only the data knows its superuser.
+// The default database has that user's name.
+func dumpEnv(call cli.Call) []string {
+	given := func(client, image string) bool {
+		return call.Getenv(client)+call.Getenv(image)+call.Getenv(image+"_FILE") != ""
+	}
+	if given("PGUSER", "POSTGRES_USER") {
+		return call.ClientEnv()
+	}
+	return slices.DeleteFunc(call.ClientEnv(), func(variable string) bool {
+		name, _, _ := strings.Cut(variable, "=")
+		return name == "PGUSER" || name == "PGDATABASE" && !given(name, "POSTGRES_DB")
+	})
 }
 
 func copyCommand(ctx context.Context, in invocation) int {

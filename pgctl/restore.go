@@ -8,10 +8,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/restored"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
@@ -40,7 +42,7 @@ func (p *Postgres) Restore(ctx context.Context, fetch FetchBackup) error {
 	var output string
 	if err == nil {
 		if err = errors.Join(p.moveWAL(), p.config.ApplyRestored()); err == nil {
-			output, err = p.runSingleUser(ctx, disableSubscriptionsSQL, settings...)
+			output, err = replayBackup(ctx, p, settings)
 		}
 		err = errors.Join(err, done())
 	}
@@ -61,6 +63,35 @@ func (p *Postgres) Restore(ctx context.Context, fetch FetchBackup) error {
 		p.opt.Log.Warn("the subscriptions of the restored data are disabled: use ALTER SUBSCRIPTION ... ENABLE (docs/guides/restore.md)")
 	}
 	return p.dir.EndInit(c.SystemID)
+}
+
+// replayBackup recovers with the node's own configuration, widened by the libraries and limits among settings.
+func replayBackup(ctx context.Context, p *Postgres, settings []string) (output string, err error) {
+	d := restored.Dir{Path: p.opt.DataDir, Run: func(ctx context.Context, args []string, input string) (string, error) {
+		return p.runTool(ctx, toolSpec{name: "postgres", args: args, env: p.envWithUserName(), input: input})
+	}}
+	own := p.config.SettingsIn(d.Path)
+	for name, value := range own {
+		d.Needs.Add(name, value)
+	}
+	for _, s := range settings {
+		name, value, _ := strings.Cut(s, "=")
+		d.Needs.Add(name, value)
+	}
+	if err := d.Prepare(ctx); err != nil {
+		return "", err
+	}
+	d.Needs.Add(restored.Preload, own[restored.Preload]) // some load only with the node's other settings
+	if _, err := p.runSingleUser(ctx, "", slices.Concat(settings, d.Needs.Settings())...); err != nil {
+		return "", d.Explain(err)
+	}
+	// What the last run leaves in pg_control is the minimum of every standby, so it has no more than is needed.
+	lasting := restored.Needs{Limits: d.Control.Limits}
+	for name, value := range own {
+		lasting.Add(name, value)
+	}
+	lasting.Raise(restored.MaxPrepared, d.PreparedTransactions())
+	return p.runSingleUser(ctx, disableSubscriptionsSQL, append(lasting.Settings(), "allow_in_place_tablespaces=on")...)
 }
 
 // disableSubscriptionsSQL keeps a restored copy from taking the changes that are meant for the original.

@@ -49,6 +49,10 @@ func RestoreWithStore(cfg *config.Config, log *slog.Logger, show func(string), s
 		if err := leaveStore(ctx, p, log, storeFile); err != nil {
 			return nil, nil, fmt.Errorf("read the key-value store of the backup: %w", err)
 		}
+		needs, err := p.Needs(ctx)
+		if err != nil {
+			return nil, nil, err
+		}
 		of := "restoring the backup of " + p.Base.Began.Format(time.RFC3339) + ": "
 		p.Steps = progress.Report(time.Now, func(note string) { show(of + note) }, log)
 		count := p.Steps.Begin("downloading")
@@ -60,7 +64,8 @@ func RestoreWithStore(cfg *config.Config, log *slog.Logger, show func(string), s
 		if err := leaveConfig(dir, version); err != nil {
 			return nil, nil, fmt.Errorf("write the restored configuration: %w", err)
 		}
-		return p.StartRecovery(ctx, dir, program)
+		settings, done, err := p.StartRecovery(ctx, dir, program)
+		return append(settings, needs.Settings()...), done, err
 	}
 }
 

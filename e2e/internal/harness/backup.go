@@ -162,6 +162,9 @@ func (tc *Cluster) RestoreInto(up func(), notes string) *Cluster {
 	up()
 	second.AwaitRedundancy()
 	second.WaitNotesOnAllNodes(notes)
+	if limit := second.MustSQL(second.PrimaryNode(), "SHOW max_prepared_transactions"); limit == "500" {
+		tc.T.Error("the restored cluster has kept the generous limits of the replay")
+	}
 	tc.T.Logf("%q restored in %s", notes, time.Since(began).Round(100*time.Millisecond))
 	return second
 }

@@ -86,6 +86,7 @@ func TestTableBack(t *testing.T) {
 		t.Errorf("the dump is:\n%s", out)
 	}
 	tc.CheckOutput(standby, 1, "pgquorum dump --at "+lsn+" -t absent", "no matching tables")
+	tc.CheckOutput(standby, 1, "pgquorum dump --at "+lsn+" --tabel notes", "nothing was restored, because pg_dump refuses its arguments")
 	tc.CheckOutput(standby, 1, "pgquorum dump --at '9d ago'", "the earliest recovery target is")
 	tc.CheckOutput(standby, 1, "TMPDIR=/dev/shm pgquorum dump --at "+lsn, "too little space")
 	tc.CheckOutput(standby, 1, "pgquorum copy --at latest", "one of its own")

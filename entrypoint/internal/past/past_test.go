@@ -85,3 +85,18 @@ func TestOrderRefusesBeforehand(t *testing.T) {
 		}
 	}
 }
+
+func TestCopyHasTheSettingsOfTheTarget(t *testing.T) {
+	var d dataDir
+	d.Control.Limits = map[string]int{"max_connections": 300, "max_locks_per_transaction": 256} // the first was an argument
+	d.Needs.AllowForArguments(15)
+	key := cluster.FileConf.Key
+	atBase := cluster.ConfigValues{key("max_connections"): "100", key("max_locks_per_transaction"): "256", key("shared_preload_libraries"): "old"}
+	atTarget := cluster.ConfigValues{key("max_connections"): "100", key("max_locks_per_transaction"): "128", key("shared_preload_libraries"): "timescaledb"}
+	d.Control.Limits["max_prepared_transactions"] = 0
+	needs := d.targetNeeds("old", atBase, atTarget)
+	const want = "shared_preload_libraries=timescaledb max_connections=300 max_locks_per_transaction=128 max_prepared_transactions=0 max_replication_slots=500"
+	if got := strings.Join(needs.Settings(), " "); got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
