@@ -42,7 +42,7 @@ func narrowByTime(ctx context.Context, all []*Repository, at time.Time, own stri
 		if err != nil {
 			return nil, err
 		}
-		spans = append(spans, span{repo, later(s.last, repo.Began), s.lineage.Timeline, len(s.bases) > 0})
+		spans = append(spans, span{repo, later(s.last, repo.Began), s.lineage.Timeline, len(s.bases)+len(s.folder(damagedFolder)) > 0})
 	}
 	return inForce(spans, at), nil
 }
@@ -95,4 +95,20 @@ func (s span) replaces(old span, at time.Time) bool {
 	}
 	outlivedCopy := !ended(s) && s.System == old.System && s.Began.Before(old.Began)
 	return s.Began.After(old.last) || outlivedCopy
+}
+
+// unsearchedFolders ends the error of a search with the other repositories that may hold its target, the newest first.
+func unsearchedFolders(ctx context.Context, searched *Repository, m RecoveryTarget) string {
+	all, _ := Repositories(ctx, searched.bucket) // the search's own error matters more
+	var targets []string
+	for _, repo := range slices.Backward(all) {
+		if m.Line = repo.ID; repo.ID != searched.ID && repo.existedAt(m.Time) {
+			targets = append(targets, m.String())
+		}
+	}
+	if len(targets) == 0 {
+		return ""
+	}
+	return fmt.Sprintf(". Only the folder %s was searched: pgquorum backups lists what the others cover, and the target %s selects one",
+		searched.ID, strings.Join(targets[:min(len(targets), 3)], " or "))
 }

@@ -18,6 +18,7 @@ import (
 type Drop struct {
 	At       time.Time `json:"committed"`
 	Target   string    `json:"target"` // restores everything before it
+	LSN      string    `json:"lsn"`    // of the commit; as a target, it depends on no clock
 	Database uint32    `json:"database_oid"`
 	Tables   []string  `json:"tables"`
 	Unnamed  int       `json:"unnamed_relations,omitempty"` // the WAL does not tell what they were
@@ -36,11 +37,9 @@ func (q Search) Drops(ctx context.Context, since time.Time) (drops []Drop, err e
 		}
 		found, failed := q.dropsIn(ctx, repo, since)
 		for _, d := range found {
-			before := RecoveryTarget{Time: d.At.Add(-time.Microsecond)}
 			if len(all) > 1 {
-				before.Line = repo.ID
+				d.Target = repo.ID + "@" + d.Target
 			}
-			d.Target = before.String()
 			drops = append(drops, d)
 		}
 		err = errors.Join(err, failed)
@@ -63,14 +62,34 @@ func (q Search) dropsIn(ctx context.Context, repo *Repository, since time.Time) 
 		}
 	}
 	var finder wal.DropFinder
+	var newest time.Time // of the commits so far
+	wrongClock := false
 	err = q.scan(ctx, s.wholeWAL(), from, func(r wal.Record) bool {
 		d, found := finder.Read(r)
-		if at, _ := r.Commit(); found && at.After(since) {
-			drops = append(drops, Drop{At: at.UTC(), Database: d.Database, Tables: append([]string{}, d.Tables...), Unnamed: d.Unnamed})
+		at, commits := r.Commit()
+		if !commits {
+			return true
+		}
+		newest = later(newest, at)
+		wrongClock = wrongClock || newest.Sub(at) > commitJitter
+		if found && newest.After(since) {
+			_, early := s.storedBeforeItsTime(r.Start, at)
+			wrongClock = wrongClock || early
+			drops = append(drops, newDrop(d, at, r.Start))
 		}
 		return true
 	})
+	for i, d := range drops {
+		if drops[i].Target = d.LSN; !wrongClock {
+			drops[i].Target = RecoveryTarget{Time: d.At.Add(-time.Microsecond)}.String()
+		}
+	}
 	return drops, err
+}
+
+func newDrop(d wal.Drop, at time.Time, commit cluster.LSN) Drop {
+	drop := Drop{At: at.UTC(), LSN: commit.String(), Database: d.Database, Tables: append([]string{}, d.Tables...), Unnamed: d.Unnamed}
+	return drop
 }
 
 // archivedBefore returns the end of the last segment that was stored before a time.

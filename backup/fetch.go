@@ -36,6 +36,8 @@ type fetcher struct {
 	cutShort  map[string]error      // by segment name: why the spooled file lacks its end
 	mu        sync.Mutex
 
+	keepBytes int64 // how much more a search may leave in the spool
+
 	from    cluster.LSN                 // where recovery begins
 	toEnd   bool                        // recovery must reach the end of the archive
 	next    atomic.Uint64               // the segment after the last one delivered
@@ -56,6 +58,7 @@ type download struct {
 	done chan struct{}
 	key  string // the object it came from
 	err  error
+	kept bool // a search has checked the segment, and left it in the spool
 }
 
 const (

@@ -147,13 +147,14 @@ func TestSearchedSegmentsAreKept(t *testing.T) {
 	w := newWALSim(t, 1)
 	w.write(w.nodes[0], 3*tinySegment)
 	w.ship()
-	f, left := newFetcher(w.repo, w.lineage, t.TempDir()), int64(tinySegment)
+	f := newFetcher(w.repo, w.lineage, t.TempDir())
+	f.keepBytes = tinySegment
 	for n := uint64(1); n <= 2; n++ {
 		name := w.lineage.segmentName(n)
 		got := f.prefetch(t.Context(), name)
 		<-got.done
 		delete(f.downloads, name)
-		if err := errors.Join(got.err, f.keepOrRemove(name, got, &left)); err != nil {
+		if err := errors.Join(got.err, f.keepOrRemove(name, got)); err != nil {
 			t.Fatal(err)
 		}
 		_, err := os.Stat(filepath.Join(f.spool, name))

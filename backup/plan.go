@@ -26,7 +26,8 @@ type RestorePlan struct {
 	toEnd   bool        // recovery must reach the end of the archive
 	end     cluster.LSN // end of the last archived segment when the plan was made
 
-	lastRecord cluster.LSN // the start of the last record to replay, if a Search has found it
+	lastRecord cluster.LSN          // the start of the last record to replay, if a Search has found it
+	spooled    map[string]*download // the segments that it has kept
 }
 
 // PlanRestore plans the restore of a recovery target from a bucket. If that is impossible, the error names what can be
@@ -55,11 +56,11 @@ func chooseRepository(ctx context.Context, b bucket.Bucket, m RecoveryTarget, ow
 	var known, without []string
 	for _, repo := range lines {
 		if m.Line == "" { // an empty cluster started by mistake has no base backup yet
-			bases, err := repo.BaseBackups(ctx)
+			has, err := repo.hasBaseBackup(ctx)
 			if err != nil {
 				return nil, err
 			}
-			if len(bases) == 0 {
+			if !has {
 				empty = append(empty, repo)
 				without = append(without, repo.describe())
 				continue
@@ -88,6 +89,15 @@ func chooseRepository(ctx context.Context, b bucket.Bucket, m RecoveryTarget, ow
 			"as in PGQUORUM_RESTORE=<id>@<time> or <id>@latest (pgquorum backups shows what each has)", b, strings.Join(known, ", "))
 	}
 	return found[0], checkNoNewerCluster(ctx, found[0], empty, m)
+}
+
+// hasBaseBackup also counts one with damaged pages.
+func (repo *Repository) hasBaseBackup(ctx context.Context) (bool, error) {
+	if bases, err := repo.BaseBackups(ctx); err != nil || len(bases) > 0 {
+		return err == nil, err
+	}
+	damaged, err := repo.bucket.List(ctx, repo.key(damagedFolder)+"/")
+	return len(damaged) > 0, err
 }
 
 func (repo *Repository) describe() string {
@@ -139,8 +149,8 @@ func (repo *Repository) planRestore(ctx context.Context, m RecoveryTarget) (*Res
 	}
 	p, err := s.plan(ctx, m)
 	if err == nil && m.Time.After(s.last.Add(maxClockSkew)) {
-		err = fmt.Errorf("the backups in %s end at %s, before %s: name an earlier time, or set PGQUORUM_RESTORE=latest",
-			repo.bucket, s.last.UTC().Format(time.RFC3339), m.Time.Format(time.RFC3339))
+		err = fmt.Errorf("the backups of %s in %s end at %s, before %s: name an earlier time, or set PGQUORUM_RESTORE=latest",
+			repo.ID, repo.bucket, s.last.UTC().Format(time.RFC3339), m.Time.Format(time.RFC3339))
 	}
 	return p, err
 }
@@ -174,8 +184,8 @@ func (s inventory) plan(ctx context.Context, m RecoveryTarget) (*RestorePlan, er
 	i := len(bases) - 1
 	for ; !at.IsZero() && !bases[i].Ended.Before(at) || m.LSN != 0 && bases[i].End.LSN > m.LSN; i-- {
 		if i == 0 {
-			return nil, fmt.Errorf("%s is before the first backup in %s: the earliest recovery target is %s",
-				m, repo.bucket, nextSecond(bases[0].Ended).Format(time.RFC3339))
+			return nil, fmt.Errorf("%s is before the first backup of %s in %s: the earliest recovery target is %s",
+				m, repo.ID, repo.bucket, nextSecond(bases[0].Ended).Format(time.RFC3339))
 		}
 	}
 	return &RestorePlan{Line: repo, Base: bases[i], Time: at, lineage: s.lineage, toEnd: m.isEnd() && !m.Partial,

@@ -52,9 +52,9 @@ func TestPlanRestore(t *testing.T) {
 	find("latest", "0")
 	find("2026-12-24 11:59 UTC", "2")
 	find("2026-12-24 13:14 UTC", "0") // the clocks may differ
-	find("2026-12-22 12:00 UTC", "2026-12-22T12:00:00Z is before the first backup in memory: the earliest recovery target is 2026-12-22T12:00:01Z")
+	find("2026-12-22 12:00 UTC", "2026-12-22T12:00:00Z is before the first backup of a-18 in memory: the earliest recovery target is 2026-12-22T12:00:01Z")
 	find("2026-12-22 12:00:01 UTC", "2")
-	find("2026-12-25 12:00 UTC", "the backups in memory end at 2026-12-24T13:00:00Z, before 2026-12-25T12:00:00Z: name an earlier time, or set PGQUORUM_RESTORE=latest")
+	find("2026-12-25 12:00 UTC", "the backups of a-18 in memory end at 2026-12-24T13:00:00Z, before 2026-12-25T12:00:00Z: name an earlier time, or set PGQUORUM_RESTORE=latest")
 	find("b-18@latest", "memory has no backups of b-18, but of a-18 (shop, Postgres 18, since 2026-12-24)")
 	var list strings.Builder
 	if err := PrintCatalog(t.Context(), &list, b); err != nil || !strings.Contains(list.String(), "restorable from 2026-12-24 12:00:01Z to 2026-12-24 13:00:00Z") {

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -116,7 +117,8 @@ func (p *RestorePlan) StartRecovery(ctx context.Context, dir, program string) (s
 	ctx, cancel := context.WithCancel(ctx)
 	f := newFetcher(p.Line, p.lineage, spool)
 	f.from, f.toEnd = p.Base.Start.LSN, p.toEnd
-	target, until, err := p.targetSettings(ctx, f)
+	maps.Copy(f.downloads, p.spooled)
+	target, until, err := p.targetSettings(ctx, spool)
 	if err != nil {
 		cancel()
 		return nil, nil, errors.Join(err, ln.Close())

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -24,6 +25,10 @@ type Search struct {
 	Spool  string         // a directory for a few segments, which it creates and removes
 	Steps  progress.Steps // may be nil
 
+	// KeepWAL leaves the segments that lead to the target in Spool, as far as there is space. Spool must then be
+	// pgquorum_restore in the directory that is restored.
+	KeepWAL bool
+
 	// Patience is how long a target that the archive does not reach yet is waited for.
 	Patience time.Duration
 	// Cluster is the ID of the running cluster that asks, or empty. Archived then waits until all that it has committed is
@@ -40,7 +45,7 @@ type Found struct {
 }
 
 // errBeyondArchive means that more WAL could bring the target.
-var errBeyondArchive = errors.New("the backups do not reach the target")
+var errBeyondArchive = errors.New("the target is not reached")
 
 // Find plans a restore. The WAL that leads to the target is read and checked, unless the target is the end.
 func (q Search) Find(ctx context.Context, m RecoveryTarget) (Found, error) {
@@ -54,6 +59,25 @@ func (q Search) Find(ctx context.Context, m RecoveryTarget) (Found, error) {
 	if err != nil {
 		return Found{}, err
 	}
+	found, err := q.awaitTarget(ctx, repo, m)
+	if err != nil {
+		return found, fmt.Errorf("%w%s", err, unsearchedFolders(ctx, repo, m))
+	}
+	if warning := found.Warning(); warning != "" {
+		q.Steps.Begin(warning)
+	}
+	return found, nil
+}
+
+// Warning says what is wrong with the base backup, if anything.
+func (f Found) Warning() string {
+	if len(f.Base.Damage) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("warning: only the base backup %s leads to this target, and it has damaged pages, first %s", f.Base.ID, f.Base.Damage[0])
+}
+
+func (q Search) awaitTarget(ctx context.Context, repo *Repository, m RecoveryTarget) (Found, error) {
 	if m.isEnd() && q.Cluster != "" && !q.awaitArchive(ctx, repo) {
 		q.Steps.Begin("the backups may lack the cluster's newest commits")
 	}
@@ -79,11 +103,24 @@ func (q Search) awaitArchive(ctx context.Context, repo *Repository) bool {
 	return err == nil && current.ID == repo.ID && q.Archived(ctx)
 }
 
+// findIn takes a base backup with damaged pages only if no other leads to the target (PROTOCOL 24.7).
 func (q Search) findIn(ctx context.Context, repo *Repository, m RecoveryTarget, complete bool) (Found, error) {
 	s, err := repo.settledInventory(ctx)
 	if err != nil {
 		return Found{}, err
 	}
+	found, failure := q.findAmong(ctx, s, m, complete)
+	if failure == nil || errors.Is(failure, errBeyondArchive) || len(s.folder(damagedFolder)) == 0 {
+		return found, failure
+	}
+	damaged, err := s.describedIn(ctx, damagedFolder)
+	if err != nil {
+		return Found{}, errors.Join(failure, err)
+	}
+	return q.findAmong(ctx, s.inventory(s.lineage, sortByAge(time.Now(), slices.Concat(s.bases, damaged))), m, complete)
+}
+
+func (q Search) findAmong(ctx context.Context, s inventory, m RecoveryTarget, complete bool) (Found, error) {
 	p, err := s.plan(ctx, m)
 	if err != nil {
 		return Found{}, err
@@ -97,11 +134,14 @@ func (q Search) findIn(ctx context.Context, repo *Repository, m RecoveryTarget, 
 	} else {
 		err = q.scan(ctx, p, p.Base.Start.LSN, stop.read)
 	}
+	if err == nil && stop.next != 0 {
+		err = q.checkClocks(ctx, s, p, stop)
+	}
 	switch {
 	case err != nil:
 		return Found{}, err
 	case !stop.reached && (!complete || m.Time.IsZero()):
-		return Found{}, stop.notReached(repo)
+		return Found{}, stop.notReached(s.repo)
 	case stop.end < p.Base.End.LSN: // the clocks of its node and the primary differed
 		return Found{}, fmt.Errorf("%s is within the base backup %s: name a time before %s, or a later one", m, p.Base.ID, p.Base.Began.UTC().Format(time.RFC3339))
 	}
@@ -111,6 +151,7 @@ func (q Search) findIn(ctx context.Context, repo *Repository, m RecoveryTarget, 
 
 // findPoint searches the WAL after each base backup, the newest first.
 func (q Search) findPoint(ctx context.Context, s inventory, m RecoveryTarget) (base BaseBackup, stop stopFinder, err error) {
+	q.KeepWAL = false // most of what it reads is not replayed
 	until := ^cluster.LSN(0)
 	for _, base = range slices.Backward(s.consistentBases()) {
 		stop = stopFinder{target: m, consistent: base.End.LSN}
@@ -127,7 +168,10 @@ func (s inventory) wholeWAL() *RestorePlan {
 	return &RestorePlan{Line: s.repo, lineage: s.lineage, end: s.end()}
 }
 
-// stopFinder finds the last record to replay for a target. For a time, see targetSettings.
+// stopFinder finds the last record to replay for a target.
+//
+// With recovery_target_time, Postgres replays everything up to the first commit after that time. But DROP DATABASE deletes
+// its files before it commits. So recovery stops right after the last transaction that had ended by then.
 type stopFinder struct {
 	target     RecoveryTarget
 	consistent cluster.LSN // the end of the base backup
@@ -136,6 +180,9 @@ type stopFinder struct {
 	start, end          cluster.LSN // of that record
 	lastCommit, pointAt time.Time
 	seenCommit          time.Time
+
+	next   cluster.LSN // the first transaction that ended after a target time; zero: none
+	nextAt time.Time
 }
 
 func (f *stopFinder) read(r wal.Record) (more bool) {
@@ -149,7 +196,9 @@ func (f *stopFinder) read(r wal.Record) (more bool) {
 		keep, f.reached = r.Start < m.LSN, r.End >= m.LSN
 	default:
 		at, ends := r.TransactionEnd()
-		f.reached = ends && at.After(m.Time)
+		if f.reached = ends && at.After(m.Time); f.reached {
+			f.next, f.nextAt = r.Start, at
+		}
 		keep = !f.reached && (keep || ends || r.PreparedBy(m.Time))
 	}
 	if at, commits := r.Commit(); commits {
@@ -197,13 +246,20 @@ func (q Search) scan(ctx context.Context, p *RestorePlan, from cluster.LSN, visi
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	f := newFetcher(p.Line, p.lineage, q.Spool)
-	f.from = from
+	if f.from = from; q.KeepWAL {
+		f.keepBytes = (freeBytes(q.Spool) - p.Base.Bytes) / 2 // replay needs the rest
+	}
 	defer func() {
 		cancel()
 		for _, d := range f.downloads {
 			<-d.done
 		}
-		err = cmp.Or(err, os.RemoveAll(q.Spool))
+		if q.KeepWAL && err == nil {
+			p.spooled = f.downloads
+			maps.DeleteFunc(p.spooled, func(_ string, d *download) bool { return !d.kept })
+		} else {
+			err = cmp.Or(err, os.RemoveAll(q.Spool))
+		}
 	}()
 	scanned, first, more := q.Steps.Begin("searching the WAL"), p.lineage.segmentNo(from), true
 	for n := first; ; n++ {
@@ -239,5 +295,19 @@ func (f *fetcher) readSegment(ctx context.Context, n uint64, visit func(wal.Reco
 	if err != nil {
 		return false, err
 	}
-	return got.key == f.repo.walKey(name), cmp.Or(wal.Records(file, visit), f.checkRecords(file, got.key, name), os.Remove(filepath.Join(f.spool, name)))
+	if err := cmp.Or(wal.Records(file, visit), f.checkRecords(file, got.key, name)); err != nil {
+		return false, err
+	}
+	return got.key == f.repo.walKey(name), f.keepOrRemove(name, got)
+}
+
+// keepOrRemove leaves a searched segment in the spool for recovery, as long as keepBytes lasts.
+func (f *fetcher) keepOrRemove(name string, got *download) error {
+	if f.keepBytes -= int64(f.lineage.segmentSize); f.keepBytes < 0 {
+		return os.Remove(filepath.Join(f.spool, name))
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.downloads[name], got.kept = got, true
+	return nil
 }

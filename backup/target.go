@@ -6,14 +6,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/duration"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 // RecoveryTarget is the parsed value of PGQUORUM_RESTORE, or of --at. Without Time, LSN, Point and Month it is the end of the archive.
@@ -119,73 +117,17 @@ func (m RecoveryTarget) isEnd() bool {
 
 // targetSettings returns the recovery_target settings for a point-in-time recovery (PROTOCOL 19.9), and where
 // recovery will end at the latest.
-//
-// With recovery_target_time, Postgres replays everything up to the first commit after that time. But DROP DATABASE
-// deletes its files before it commits. So the WAL is scanned first, and recovery stops at the LSN right after the last
-// transaction that had ended by then.
-func (p *RestorePlan) targetSettings(ctx context.Context, f *fetcher) ([]string, cluster.LSN, error) {
-	if p.lastRecord != 0 {
-		return []string{"recovery_target_inclusive=on", "recovery_target_lsn=" + p.lastRecord.String()}, p.lastRecord, nil
+func (p *RestorePlan) targetSettings(ctx context.Context, spool string) ([]string, cluster.LSN, error) {
+	last := p.lastRecord
+	if last == 0 && !p.Time.IsZero() { // PlanRestore reads no WAL
+		found, err := Search{Spool: filepath.Join(spool, "search"), Steps: p.Steps}.findIn(ctx, p.Line, RecoveryTarget{Time: p.Time}, false)
+		if err != nil {
+			return nil, 0, err
+		}
+		last = found.lastRecord
 	}
-	if p.Time.IsZero() {
+	if last == 0 {
 		return nil, p.end, nil
 	}
-	stop, err := p.targetLSN(ctx, f)
-	if stop == 0 { // Postgres replays what it can, and fails if it misses the target
-		return []string{"recovery_target_inclusive=on", "recovery_target_time=" +
-			p.Time.Format("2006-01-02 15:04:05.999999-07:00")}, p.end, err
-	}
-	return []string{"recovery_target_inclusive=off", "recovery_target_lsn=" + stop.String()}, stop, nil
-}
-
-// targetLSN returns the end of the last transaction before the target time, or of the base backup if that is later. It
-// returns zero if the WAL is corrupt, ends before a later transaction, or has one within the base backup.
-func (p *RestorePlan) targetLSN(ctx context.Context, f *fetcher) (cluster.LSN, error) {
-	stop, first := p.Base.End.LSN, p.lineage.segmentNo(p.Base.Start.LSN)
-	keep := freeBytes(f.spool) / 2 // replay needs the rest
-	scanned := p.Steps.Begin("searching the WAL for the target")
-	for n := first; ; n++ {
-		scanned(int64((n-first)*p.lineage.segmentSize), 0) // how far it is, only the search will show
-		name := p.lineage.segmentName(n)
-		got, err := f.await(ctx, name, n)
-		if err != nil {
-			return 0, err
-		}
-		var file wal.EndParams
-		if err = got.err; err == nil {
-			file, err = f.searchParams(ctx, n)
-		}
-		if err == nil {
-			err = f.checkRecords(file, got.key, name)
-		}
-		if err != nil && isFinal(err) {
-			return 0, nil
-		}
-		var last, later cluster.LSN
-		if err == nil {
-			last, later, err = wal.FindTargetTime(file, p.Time)
-		}
-		if err == nil {
-			err = f.keepOrRemove(name, got, &keep)
-		}
-		switch stop = max(stop, last); {
-		case err != nil || later != 0 && later < stop:
-			return 0, err
-		case later != 0:
-			return stop, nil
-		case got.key != p.Line.walKey(name): // a partial segment: the target may lie in the missing rest
-			return 0, nil
-		}
-	}
-}
-
-// keepOrRemove leaves a searched segment in the spool for recovery, as long as there are bytes left to keep it in.
-func (f *fetcher) keepOrRemove(name string, got *download, left *int64) error {
-	if *left -= int64(f.lineage.segmentSize); *left < 0 {
-		return os.Remove(filepath.Join(f.spool, name))
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.downloads[name] = got
-	return nil
+	return []string{"recovery_target_inclusive=on", "recovery_target_lsn=" + last.String()}, last, nil
 }

@@ -33,7 +33,7 @@ func RestoreDataDir(cfg *config.Config, log *slog.Logger, show func(string)) pgc
 // RestoreWithStore is RestoreDataDir that also writes the key-value store to a file, if one is named (PROTOCOL 18.8).
 func RestoreWithStore(cfg *config.Config, log *slog.Logger, show func(string), storeFile string) pgctl.FetchBackup {
 	return func(ctx context.Context, dir string, mapTablespace backup.TablespaceMapper) ([]string, func() error, error) {
-		p, err := planRestore(ctx, cfg, dir)
+		p, err := findTarget(ctx, cfg, dir, log, show)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -114,7 +114,7 @@ func leaveStore(ctx context.Context, p *backup.RestorePlan, log *slog.Logger, fi
 	return durable.WriteFile(file, text)
 }
 
-func planRestore(ctx context.Context, cfg *config.Config, dir string) (*backup.RestorePlan, error) {
+func findTarget(ctx context.Context, cfg *config.Config, dir string, log *slog.Logger, show func(string)) (*backup.RestorePlan, error) {
 	m, err := backup.ParseRecoveryTarget(cfg.Restore)
 	if err != nil {
 		return nil, err
@@ -123,10 +123,11 @@ func planRestore(ctx context.Context, cfg *config.Config, dir string) (*backup.R
 	if err != nil {
 		return nil, err
 	}
-	if m.LSN == 0 && m.Point == "" && m.Month == "" {
-		return backup.PlanRestore(ctx, b, m)
+	q := backup.Search{Bucket: b, Spool: filepath.Join(dir, "pgquorum_restore"), KeepWAL: true, Steps: progress.Report(time.Now, show, log)}
+	found, err := q.Find(ctx, m)
+	if err == nil && found.Warning() != "" {
+		log.Warn("the restored data is damaged: run pgquorum verify", "reason", found.Warning())
 	}
-	found, err := backup.Search{Bucket: b, Spool: filepath.Join(dir, "pgquorum_restore")}.Find(ctx, m)
 	return found.RestorePlan, err
 }
 

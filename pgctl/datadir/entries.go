@@ -28,7 +28,7 @@ var dataEntries = []string{
 	"pg_snapshots", "pg_stat", "pg_stat_tmp", "pg_subtrans", "pg_tblspc", "pg_twophase", walDir, "pg_xact",
 	"postmaster.pid", "postmaster.opts", "backup_label", "backup_label.old", "backup_manifest", "tablespace_map", "tablespace_map.old",
 	"standby.signal", "recovery.signal", "promote", "logrotate", "current_logfiles", "current_logfiles.tmp", "pg_upgrade_output.d",
-	"pgquorum.usurped", "pgquorum.unfinished", "pgquorum_restore", rewindDir, stageDir, otherWAL,
+	"pgquorum.usurped", "pgquorum.unfinished", restoreSpool, rewindDir, stageDir, otherWAL,
 }
 
 // extensionEntries hold tables, indexes or their keys, and must be consistent with the rest of the database.
@@ -62,3 +62,6 @@ var subdirectories = regexp.MustCompile(`^(base/(\d+|pgsql_tmp)|pg_tblspc/\d+|pg
 // holdsData reports whether a directory that is mounted at this path is storage for Postgres, such as a disk for the
 // WAL.
 func holdsData(path string) bool { return isData(path) || subdirectories.MatchString(path) }
+
+// restoreSpool holds the WAL of a restore, from the search for its target on.
+const restoreSpool = "pgquorum_restore"

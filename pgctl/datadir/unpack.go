@@ -11,9 +11,9 @@ func Unpack(pgdata string, write func(dir string) error) error {
 }
 
 func (d *Dir) unpack(write func(dir string) error) error {
-	if empty, err := d.Empty(); err != nil {
+	if others, err := listEntries(d.opt.Path, func(name string) bool { return name != restoreSpool }); err != nil {
 		return err
-	} else if empty {
+	} else if len(others) == 0 {
 		return write(d.opt.Path)
 	}
 	stage := d.file(stageDir)

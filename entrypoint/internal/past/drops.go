@@ -32,7 +32,11 @@ func ListDrops(ctx context.Context, q backup.Search, period time.Duration, asJSO
 		out.SetIndent("", "  ")
 		return out.Encode(map[string][]backup.Drop{"drops": append([]backup.Drop{}, drops...)})
 	case len(drops) == 0:
-		_, err = fmt.Fprintf(w, "The backups show no dropped or truncated table since %s. --since looks further back.\n", since.UTC().Format(time.RFC3339))
+		searched := "The backups"
+		if q.Cluster != "" {
+			searched = "This cluster's own backups"
+		}
+		_, err = fmt.Fprintf(w, "%s show no dropped or truncated table since %s. --since looks further back.\n", searched, since.UTC().Format(time.RFC3339))
 		return err
 	}
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
