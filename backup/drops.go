@@ -22,6 +22,9 @@ type Drop struct {
 	Database uint32    `json:"database_oid"`
 	Tables   []string  `json:"tables"`
 	Unnamed  int       `json:"unnamed_relations,omitempty"` // the WAL does not tell what they were
+
+	DatabaseName string      `json:"database,omitempty"` // absent if unknown
+	Qualified    []wal.Table `json:"qualified_tables,omitempty"`
 }
 
 // namesLead is how much earlier WAL is read. It has the names of tables, if it reaches back to a checkpoint.
@@ -62,6 +65,9 @@ func (q Search) dropsIn(ctx context.Context, repo *Repository, since time.Time) 
 		}
 	}
 	var finder wal.DropFinder
+	if c, err := wal.ReadControl(q.DataDir); err == nil && c.SystemID == repo.System {
+		finder.DataDir = q.DataDir
+	}
 	var newest time.Time // of the commits so far
 	wrongClock := false
 	err = q.scan(ctx, s.wholeWAL(), from, func(r wal.Record) bool {
@@ -88,8 +94,10 @@ func (q Search) dropsIn(ctx context.Context, repo *Repository, since time.Time) 
 }
 
 func newDrop(d wal.Drop, at time.Time, commit cluster.LSN) Drop {
-	drop := Drop{At: at.UTC(), LSN: commit.String(), Database: d.Database, Tables: append([]string{}, d.Tables...), Unnamed: d.Unnamed}
-	return drop
+	return Drop{
+		At: at.UTC(), LSN: commit.String(), Database: d.Database, DatabaseName: d.DatabaseName,
+		Tables: append([]string{}, d.Tables...), Qualified: d.Qualified, Unnamed: d.Unnamed,
+	}
 }
 
 // archivedBefore returns the end of the last segment that was stored before a time.

@@ -28,6 +28,8 @@ type Search struct {
 	// KeepWAL leaves the segments that lead to the target in Spool, as far as there is space. Spool must then be
 	// pgquorum_restore in the directory that is restored.
 	KeepWAL bool
+	// DataDir is that of the local node, or empty. Drops reads the names of schemas and databases there.
+	DataDir string
 
 	// Patience is how long a target that the archive does not reach yet is waited for.
 	Patience time.Duration

@@ -35,7 +35,7 @@ func TestContractSearch(t *testing.T) {
 			}
 		}
 		add := func(what string) { run("insert into t (what) values ('" + what + "')") }
-		run("create table t (n serial, what text); create index i on t (n); create table old (a text primary key); create table packed ()")
+		run("create table t (n serial, what text); create index i on t (n); create table old (a text primary key); create schema sales; create table sales.packed ()")
 		a := startArchiver(t, p, b, 1, nil)
 		pgtest.Wait(t, "a base backup", 2*time.Minute, func() bool { a.ship(t); return a.lastStatus().Tried != 0 })
 		add("a")
@@ -84,10 +84,18 @@ func TestContractSearch(t *testing.T) {
 		q.Cluster, q.Archived, q.Patience = a.clusterState.Cluster, func(context.Context) bool { return true }, time.Minute
 		expect(idle.String(), "a b c d e")
 
-		run("set wal_compression = on", "checkpoint", "drop table packed")
-		a.ship(t)
-		if drops, err := q.Drops(t.Context(), idle.Time); err != nil || len(drops) != 1 {
-			t.Errorf("with compressed pages, the drops are %+v (%v)", drops, err)
+		q.DataDir = p.Data
+		methods := strings.Fields(p.One("select coalesce(array_to_string(enumvals, ' '), 'on') from pg_settings where name = 'wal_compression'"))
+		for _, method := range methods {
+			since := serverTime(p)
+			// Under a new name, which only a page image shows.
+			run("set wal_compression = "+method, "create schema gone create table t ()", "checkpoint", "alter table sales.packed rename to by_"+method,
+				"truncate sales.by_"+method+"; drop schema gone cascade", "alter table sales.by_"+method+" rename to packed")
+			a.ship(t)
+			drops, err := q.Drops(t.Context(), since)
+			if err != nil || len(drops) != 1 || fmt.Sprint(drops[0].DatabaseName, drops[0].Qualified) != "postgres[{gone t} {sales by_"+method+"}]" {
+				t.Errorf("with wal_compression=%s, the drops are %+v (%v)", method, drops, err)
+			}
 		}
 		a.stop()
 		if err := b.Delete(t.Context(), RepositoryID(q.Cluster, l.Version)+"/wal/"+lost+zstdSuffix); err != nil {

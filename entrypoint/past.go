@@ -205,7 +205,7 @@ func dropsCommand(ctx context.Context, in invocation) int {
 		return pastFailure(in, err)
 	}
 	return c.run(ctx, in, func(ctx context.Context) (int, error) {
-		c.Search.Spool = c.scratchData()
+		c.Search.Spool, c.Search.DataDir = c.scratchData(), c.layout.DataDir
 		return exitOK, past.ListDrops(ctx, c.Search, in.parsed.Duration(command.Since), in.parsed.Bool(command.JSON), in.stdout)
 	})
 }

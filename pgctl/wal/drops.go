@@ -4,6 +4,10 @@ package wal
 
 import (
 	"bytes"
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 )
@@ -13,17 +17,43 @@ type Drop struct {
 	Database uint32   // its OID
 	Tables   []string // sorted, and without their schemas
 	Unnamed  int      // further relations, which may also be indexes, or the former files of rewritten tables
+
+	DatabaseName string  // empty: unknown
+	Qualified    []Table // Tables with their schemas, sorted
+}
+
+// Table names a table. Its JSON is output of pgquorum backups --drops --json.
+type Table struct {
+	Schema string `json:"schema,omitempty"` // empty: unknown
+	Name   string `json:"name"`
 }
 
 // DropFinder finds drops in consecutive records. A commit lists only the files that it removes. Their names come from
-// pg_class, whose pages are in the WAL in full when they first change after a checkpoint. The zero value is ready.
+// catalogs, whose pages are in the WAL in full when they first change after a checkpoint. The zero value is ready.
 type DropFinder struct {
-	rows   map[rowID][]byte        // of pg_class: an update logs only what differs
-	tables map[relationFile]string // empty for a relation that is no user's table
+	// DataDir may be a data directory of the same system. It names the schemas and databases that have not changed lately.
+	DataDir string
+
+	rows   map[rowID][]byte // an update logs only what differs
+	tables map[relationFile]classRow
+	names  map[objectID]string // of schemas and databases
 	refs   []blockRef
 }
 
-type rowID struct{ database, page, item int }
+type rowID struct {
+	catalog    relationFile
+	page, item int
+}
+
+type objectID struct {
+	catalog relationFile
+	oid     int
+}
+
+type classRow struct {
+	name   string // empty for a relation that is no user's table
+	schema int
+}
 
 const (
 	rmgrHeap      = 10
@@ -45,16 +75,21 @@ const (
 	tupleOffset = 22
 	tupleHeader = 23
 
-	classFile = 1259 // until a VACUUM FULL of pg_class
-	className = 4    // offsets in its rows
-	classType = 72
-	classNode = 88
+	classFile     = 1259 // the files of catalogs, until a VACUUM FULL
+	databaseFile  = 1262
+	namespaceFile = 2615
+
+	rowName     = 4 // offsets in their rows, which begin with the OID
+	rowNameEnd  = 68
+	classSchema = 68
+	classType   = 72
+	classNode   = 88
 )
 
 // Read takes the next record, and reports whether it is a drop.
 func (d *DropFinder) Read(r Record) (Drop, bool) {
 	if d.rows == nil {
-		d.rows, d.tables = map[rowID][]byte{}, map[relationFile]string{}
+		d.rows, d.tables, d.names = map[rowID][]byte{}, map[relationFile]classRow{}, map[objectID]string{}
 	}
 	if _, commits := r.Commit(); commits {
 		return d.readCommit(r)
@@ -62,11 +97,11 @@ func (d *DropFinder) Read(r Record) (Drop, bool) {
 	var main fields
 	d.refs, main = r.blocks(d.refs[:0])
 	for i, b := range d.refs {
-		if b.file.node != classFile || b.fork != 0 {
+		if !slices.Contains([]int{classFile, databaseFile, namespaceFile}, b.file.node) || b.fork != 0 {
 			continue
 		}
-		if len(b.image) > 0 && !b.compressed {
-			d.readPage(b)
+		if len(b.image) > 0 {
+			eachRow(b.fullPage(), func(item int, row fields, current bool) { d.learn(rowID{b.file, b.page, item}, row, current) })
 		} else if i == 0 && r.rmgr == rmgrHeap && len(b.data) > 0 {
 			d.readChange(r.info&infoHeapMask, b, main)
 		}
@@ -89,27 +124,49 @@ func (d *DropFinder) readCommit(r Record) (drop Drop, found bool) {
 	for n := data.number(4); n > 0 && len(*data) > 0; n-- {
 		file := data.relationFile()
 		drop.Database = uint32(file.database)
-		if name, known := d.tables[file]; !known {
+		if table, known := d.tables[file]; !known {
 			drop.Unnamed++
-		} else if name != "" {
-			drop.Tables = append(drop.Tables, name)
+		} else if table.name != "" {
+			schema := d.name(objectID{relationFile{file.database, namespaceFile}, table.schema})
+			drop.Tables, drop.Qualified = append(drop.Tables, table.name), append(drop.Qualified, Table{schema, table.name})
 		}
 		delete(d.tables, file)
 	}
 	slices.Sort(drop.Tables)
-	drop.Tables = slices.Compact(drop.Tables)
+	slices.SortFunc(drop.Qualified, func(a, b Table) int { return cmp.Or(cmp.Compare(a.Schema, b.Schema), cmp.Compare(a.Name, b.Name)) })
+	drop.Tables, drop.Qualified = slices.Compact(drop.Tables), slices.Compact(drop.Qualified)
+	drop.DatabaseName = d.name(objectID{relationFile{0, databaseFile}, int(drop.Database)})
 	return drop, len(drop.Tables)+drop.Unnamed > 0
 }
 
-func (d *DropFinder) readPage(b blockRef) {
-	page := make(fields, pageSize)
-	copy(page, b.image.take(b.hole))
-	copy(*page.from(pageSize - len(b.image)), b.image)
+// name returns that of a schema or database. Whatever the WAL has not shown was on disk at the last checkpoint.
+func (d *DropFinder) name(id objectID) string {
+	if name, known := d.names[id]; known || d.DataDir == "" {
+		return name
+	}
+	dir, name := "global", ""
+	if id.catalog.database != 0 {
+		dir = fmt.Sprint("base/", id.catalog.database)
+	}
+	catalog, _ := os.ReadFile(filepath.Join(d.DataDir, dir, fmt.Sprint(id.catalog.node))) // its database may be gone
+	for page := range slices.Chunk(catalog, pageSize) {
+		eachRow(page, func(_ int, row fields, current bool) {
+			if row.number(4) == id.oid && (current || name == "") {
+				name = cString(row)
+			}
+		})
+	}
+	d.names[id] = name
+	return name
+}
+
+// eachRow visits the rows of a heap page. A current one has been neither updated nor deleted.
+func eachRow(page fields, visit func(item int, row fields, current bool)) {
 	items := page.from(pageItems)
 	for item := 1; item <= (page.from(pageLower).number(2)-pageItems)/4; item++ {
 		pointer := items.number(4) // 15 bits of offset, 2 of state and 15 of length
 		tuple := fields(page.from(pointer & 0x7FFF).take(pointer >> 17))
-		d.learn(rowID{b.file.database, b.page, item}, *tuple.from(tuple.from(tupleOffset).number(1)), tuple.from(tupleXmax).number(4) == 0)
+		visit(item, *tuple.from(tuple.from(tupleOffset).number(1)), tuple.from(tupleXmax).number(4) == 0)
 	}
 }
 
@@ -120,7 +177,7 @@ func (d *DropFinder) readChange(op byte, b blockRef, main fields) {
 	case infoInsert:
 		item = main.number(2)
 	case infoUpdate, infoHotUpdate:
-		old, item = d.rows[rowID{b.file.database, b.page, main.from(4).number(2)}], main.from(12).number(2)
+		old, item = d.rows[rowID{b.file, b.page, main.from(4).number(2)}], main.from(12).number(2)
 		flags := main.from(7).number(1)
 		if flags&updatePrefix != 0 {
 			prefix = b.data.number(2)
@@ -137,24 +194,31 @@ func (d *DropFinder) readChange(op byte, b blockRef, main fields) {
 	if prefix+suffix <= len(old) {
 		row = slices.Concat(old[:prefix], b.data, old[len(old)-suffix:])
 	}
-	d.learn(rowID{b.file.database, b.page, item}, row, true)
+	d.learn(rowID{b.file, b.page, item}, row, true)
 }
 
 // internalTable also matches the table that is left with the old files after a rewrite, such as VACUUM FULL.
 var internalTable = regexp.MustCompile(`^pg_(temp|toast)_\d+$`)
 
-// learn records a row of pg_class. One that is not current may have an earlier name of its relation.
+// learn records a row of a catalog. One that is not current may have an earlier name.
 func (d *DropFinder) learn(id rowID, row fields, current bool) {
-	if len(row) < classNode+4 {
+	if len(row) < rowNameEnd {
 		delete(d.rows, id)
 		return
 	}
 	d.rows[id] = bytes.Clone(row)
-	file, name := relationFile{id.database, row.from(classNode).number(4)}, cString(row[className:])
+	name := cString(row[rowName:])
+	if id.catalog.node != classFile {
+		if object := (objectID{id.catalog, row.number(4)}); current || d.names[object] == "" {
+			d.names[object] = name
+		}
+		return
+	}
 	if row.from(classType).number(4) == 0 || internalTable.MatchString(name) { // indexes and sequences have no row type
 		name = ""
 	}
+	file := relationFile{id.catalog.database, row.from(classNode).number(4)}
 	if _, known := d.tables[file]; current || !known {
-		d.tables[file] = name
+		d.tables[file] = classRow{name, row.from(classSchema).number(4)}
 	}
 }

@@ -116,7 +116,7 @@ type blockRef struct {
 	file                    relationFile
 	fork, page              int
 	imageSize, hole, length int
-	compressed              bool
+	compression             int // of the image; zero: none
 	image, data             fields
 }
 
@@ -161,11 +161,13 @@ func (f *fields) blockHeader(previous relationFile, major int) blockRef {
 	b := blockRef{file: previous, fork: flags & blockForkMask, length: f.number(2)}
 	if flags&blockHasImage != 0 {
 		b.imageSize, b.hole = f.number(2), f.number(2)
-		info, methods := f.number(1), 0x02
+		info := f.number(1)
 		if pgmajors.WALCompressionMethods.In(major) {
-			methods = 0x1C
+			b.compression = info & (imagePGLZ | imageLZ4 | imageZstd)
+		} else if info&imageCompressed != 0 {
+			b.compression = imagePGLZ
 		}
-		if b.compressed = info&methods != 0; b.compressed && info&imageHasHole != 0 {
+		if b.compression != 0 && info&imageHasHole != 0 {
 			f.take(2)
 		}
 	}

@@ -68,7 +68,7 @@ func TestTableBack(t *testing.T) {
 	p := harness.NewDocShell(t, append(tc.Environ(), "BACKUP="+s.Address, "AWS_ACCESS_KEY_ID="+harness.S3KeyID, "AWS_SECRET_ACCESS_KEY="+harness.S3Secret,
 		"IMAGE="+tc.Image, "PRIMARY="+primary, "NODE="+standby, "OWNER=shop", "DATABASE=postgres", "TABLE=invoices"))
 	drops := p.Run("restore-drops")
-	found := regexp.MustCompile(`(\S+) +\d+ +invoices\n`).FindStringSubmatch(drops)
+	found := regexp.MustCompile(`(\S+) +postgres +public\.invoices\n`).FindStringSubmatch(drops)
 	if t.Log(drops); found == nil {
 		t.Fatal("the drop is not listed")
 	}

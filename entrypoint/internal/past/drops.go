@@ -3,6 +3,7 @@
 package past
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -40,9 +41,9 @@ func ListDrops(ctx context.Context, q backup.Search, period time.Duration, asJSO
 		return err
 	}
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "TARGET JUST BEFORE\tDATABASE OID\tDROPPED OR TRUNCATED")
+	fmt.Fprintln(table, "TARGET JUST BEFORE\tDATABASE\tDROPPED OR TRUNCATED")
 	for _, d := range drops {
-		fmt.Fprintf(table, "%s\t%d\t%s\n", d.Target, d.Database, tableNames(d))
+		fmt.Fprintf(table, "%s\t%s\t%s\n", d.Target, cmp.Or(printableName(d.DatabaseName), fmt.Sprint("OID ", d.Database)), tableNames(d))
 	}
 	return errors.Join(err, table.Flush())
 }
@@ -50,17 +51,21 @@ func ListDrops(ctx context.Context, q backup.Search, period time.Duration, asJSO
 func tableNames(d backup.Drop) string {
 	const most = 8
 	var names []string
-	for _, name := range d.Tables[:min(most, len(d.Tables))] {
-		if quoted := strconv.Quote(name); quoted != `"`+name+`"` || strings.ContainsAny(name, ", .") || name != strings.ToLower(name) {
-			name = quoted
-		}
-		names = append(names, name)
+	for _, table := range d.Qualified[:min(most, len(d.Qualified))] {
+		names = append(names, cmp.Or(printableName(table.Schema), "*")+"."+printableName(table.Name)) // pg_dump takes * for any schema
 	}
-	if len(d.Tables) > most {
-		names = append(names, fmt.Sprintf("and %d more", len(d.Tables)-most))
+	if len(d.Qualified) > most {
+		names = append(names, fmt.Sprintf("and %d more", len(d.Qualified)-most))
 	}
 	if d.Unnamed > 0 {
 		names = append(names, fmt.Sprintf("(unnamed relations: %d)", d.Unnamed))
 	}
 	return strings.Join(names, ", ")
+}
+
+func printableName(name string) string {
+	if quoted := strconv.Quote(name); quoted != `"`+name+`"` || strings.ContainsAny(name, ", .*") || name != strings.ToLower(name) {
+		return quoted
+	}
+	return name
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 func names(dir string) (all []string) {
@@ -66,7 +67,8 @@ func TestDumpReadsNoOtherServer(t *testing.T) {
 }
 
 func TestNamesCannotControlTheTerminal(t *testing.T) {
-	if got := tableNames(backup.Drop{Tables: []string{"bücher", "a, b", "\x1b[2J\n"}, Unnamed: 2}); got != `bücher, "a, b", "\x1b[2J\n", (unnamed relations: 2)` {
+	tables := []wal.Table{{Schema: "shop", Name: "bücher"}, {Name: "a, b"}, {Schema: "\a", Name: "\x1b[2J\n"}}
+	if got := tableNames(backup.Drop{Qualified: tables, Unnamed: 2}); got != `shop.bücher, *."a, b", "\a"."\x1b[2J\n", (unnamed relations: 2)` {
 		t.Error(got)
 	}
 }
