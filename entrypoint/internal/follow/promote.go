@@ -108,6 +108,9 @@ func (f *Follower) RecordPromotion() error {
 // cluster with it. Postgres is down.
 func (f *Follower) FinalOffer(ctx context.Context) (*cluster.FollowStatus, error) {
 	if f.recorded().End == nil {
+		if err := f.opt.Postgres.ForgetSource(); err != nil { // a node that was killed after the promotion never gets to Stop
+			return nil, err
+		}
 		end, err := f.finishCopy(ctx)
 		if err != nil {
 			return nil, err

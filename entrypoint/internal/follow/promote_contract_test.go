@@ -6,6 +6,7 @@ package follow
 
 import (
 	"context"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -46,10 +47,17 @@ func TestContractPromotionInterrupted(t *testing.T) {
 		source.Stop()
 		s.must(n.promote(false))
 		s.expect(n.db, rowsSQL, "first")
+		passwordFiles := func() []string { return s.filesWith(sourcePassword, filepath.Join(n.opt.StateDir, "*", "*")) }
 		n.kill()
+		if passwordFiles() == nil {
+			s.t.Fatal("the kill has left no file with the source's password")
+		}
 
 		n.boot()
 		offered := n.finalEnd()
+		if left := passwordFiles(); left != nil {
+			s.t.Errorf("the source's password stays in %s", left)
+		}
 		endRecovery := func() { n.work(func(ctx context.Context) { n.pg.EndRecovery(ctx) }) }
 		n.holdAt(singleUser, endRecovery)
 		n.kill()
