@@ -76,7 +76,7 @@ func (f *Follower) Reinit(ctx context.Context, mayLose bool) error {
 		a, next := answers[i], &reinit{from: from, system: answers[i].System}
 		unique := from != f.source || a.System != r.System
 		if disk, err := f.opt.Postgres.Disk(ctx); err == nil && disk.Kind == pgctl.Present && !unique {
-			own := f.walEnd(ctx, disk.Control)
+			own := f.withAbandoned(ctx, f.walEnd(ctx, disk.Control), answers)
 			_, err = f.fit(own, a)
 			next.fork, unique = own.fork(a), err != nil
 		}

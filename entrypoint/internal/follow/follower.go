@@ -300,6 +300,25 @@ func (f *Follower) walEnd(ctx context.Context, c wal.Control) (own walEnd) {
 	return own
 }
 
+// withAbandoned replaces walEnd's result by the true end of the WAL, if a server has abandoned too much of that. The control
+// file may be any distance behind, and even before the fork (PROTOCOL 23.4).
+func (f *Follower) withAbandoned(ctx context.Context, own walEnd, answers []answer) walEnd {
+	i, err := choose(answers, f.recorded().System, f.chosen)
+	if err != nil || answers[i].End.Timeline <= own.Timeline {
+		return own
+	}
+	at := f.opt.Postgres.Position(ctx)
+	if !at.Known || answers[i].End.Timeline <= at.Position.Timeline {
+		return own
+	}
+	whole := walEnd{Position: at.Position}
+	whole.history, _ = wal.ReadHistory(filepath.Join(f.opt.DataDir, "pg_wal"), whole.Timeline) // see fork
+	if _, err := fit(whole, answers[i], false); err != nil {
+		return whole
+	}
+	return own
+}
+
 // fit also protects delayed WAL. If a failover has abandoned a little of that, it is just never released.
 func (f *Follower) fit(own walEnd, a answer) (fork cluster.LSN, err error) {
 	if held := f.spool.Load(); held != nil {
@@ -323,6 +342,7 @@ func (f *Follower) fit(own walEnd, a answer) (fork cluster.LSN, err error) {
 func (f *Follower) attach(ctx context.Context, s *cluster.FollowStatus, c wal.Control, from cluster.LSN) (a answer, given supply, err error) {
 	own := f.walEnd(ctx, c)
 	answers, r := f.source.ask(ctx, false), f.recorded()
+	own = f.withAbandoned(ctx, own, answers)
 	if how := outrun(answers, r.System, own.Position, r.Outrun); how != r.Outrun {
 		if err := f.update(func(r *record) { r.Outrun = how }); err != nil {
 			return a, given, err
