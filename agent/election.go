@@ -33,7 +33,7 @@ func (m *Machine) sendReport() {
 	r.Eligible, r.WhyNot = m.eligible()
 	r.PrimaryEnd = cmp.Or(n.primaryEnd, cluster.Position{Timeline: n.lastPrimaryTimeline}) // a former primary also counts as knowing the end (PROTOCOL 3.5.b)
 	r.Upgraded, r.NotUpgraded = m.upgradedData(), n.notUpgraded
-	r.Back = m.hasRollbackData()
+	r.Back = m.mayRollBack()
 	if m.st.Primary() == m.opt.Self {
 		r.Evidence = nil
 		if r.Known && r.Position.Compare(r.PrimaryEnd) > 0 {

@@ -246,6 +246,7 @@ func (m *Machine) advance() {
 	m.recoverStep()
 	m.membershipStep()
 	m.upgradeStep()
+	m.checkRollbackCopy()
 	m.upgradeFinishStep()
 	m.scheduleStep()
 	m.keysStep()
@@ -311,6 +312,8 @@ func (m *Machine) newPhase() {
 	if m.electing() && m.tasks.inForeground(TaskClone) && m.tasks.foreground.Keep { // a rollback needs this node's report, and the clone may hang
 		m.emit(Cancel{ID: m.tasks.foreground.ID})
 	}
+	m.cancelBackground(TaskCheckAlternate)
+	m.upgrade.check.expire()
 	m.leader.electionProgress = electionProgress{}
 	if m.node.upgraded != nil { // what counts now is decided by the next inspection of the data directory
 		m.node.requireInspection()

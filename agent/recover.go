@@ -60,7 +60,7 @@ func (m *Machine) handleRecover(from cluster.Incarnation, r cluster.Request, me 
 // the data of the other version (PROTOCOL 20.10). Otherwise it returns "".
 func (m *Machine) otherDataToRecover() cluster.Cause {
 	switch n := &m.node; {
-	case m.st.KeepsRollbackData(m.opt.Self) && m.hasRollbackData() && (m.outdated() || n.disk == cluster.DiskInterrupted):
+	case m.mayRollBack() && (m.outdated() || n.disk == cluster.DiskInterrupted):
 		return m.st.WayBack.UndoCause()
 	case m.hasOnlyUpgradedData():
 		return cluster.CauseUpgrade

@@ -312,7 +312,7 @@ func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
 // onBackgroundDone passes the result of a background task to its job.
 func (m *Machine) onBackgroundDone(t *runningTask, e Done) {
 	m.countBackgroundFailure(t, e.Err)
-	if e.Err != nil && !t.canceled && t.Kind != TaskWatchFlush {
+	if e.Err != nil && !t.canceled && t.Kind != TaskWatchFlush && t.Kind != TaskCheckAlternate {
 		m.log(t.Kind != TaskCheckImage && t.Kind != TaskProbeCommits, "task failed", "", string(t.Kind)+": "+e.Err.Error()) // Postgres may just be starting: it compares again
 	}
 	switch t.Kind {
@@ -346,6 +346,8 @@ func (m *Machine) onBackgroundDone(t *runningTask, e Done) {
 		m.onDryRunDone(t, e)
 	case TaskRestore:
 		m.onRestoreDone(t, e)
+	case TaskCheckAlternate:
+		m.onRollbackCopyChecked(t, e)
 	case TaskDropAlternate:
 		if e.Err == nil {
 			m.node.alternate = cluster.Upgraded{}

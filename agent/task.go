@@ -50,6 +50,7 @@ const (
 	TaskXactStatus        TaskKind = "fate"             // look up whether a transaction was committed (17)
 	TaskDryRunUpgrade     TaskKind = "rehearse"         // upgrade a copy of this node's data (20.4)
 	TaskRestore           TaskKind = "restore"          // restore a backup beside this node's data, or only plan that (25.2)
+	TaskCheckAlternate    TaskKind = "check_other"      // read the rollback copy beside the data in use (20.13)
 	TaskDropAlternate     TaskKind = "drop_other"       // delete the data directory beside the one in use, which nobody needs any more (20.7)
 	TaskAnalyze           TaskKind = "analyze"          // collect the statistics that pg_upgrade did not transfer
 	TaskProbeCommits      TaskKind = "probe_commits"    // check that commits wait for standbys (3.8)
@@ -71,7 +72,7 @@ var taskDescriptions = map[TaskKind]string{
 // isBackground reports whether a task of this kind may run concurrently with others.
 func (k TaskKind) isBackground() bool {
 	switch k {
-	case TaskCheckAttach, TaskWatchFlush, TaskMaintenance, TaskFirstCheckpoint, TaskConfirmClone, TaskResume, TaskCloseGate, TaskOpenGate, TaskMakeBallast, TaskReclaimWAL, TaskSetReadOnly, TaskCheckImage, TaskXactStatus, TaskDryRunUpgrade, TaskRestore, TaskInitUpgradeTarget, TaskDropAlternate, TaskKeys, TaskAnalyze, TaskProbeCommits:
+	case TaskCheckAttach, TaskWatchFlush, TaskMaintenance, TaskFirstCheckpoint, TaskConfirmClone, TaskResume, TaskCloseGate, TaskOpenGate, TaskMakeBallast, TaskReclaimWAL, TaskSetReadOnly, TaskCheckImage, TaskXactStatus, TaskDryRunUpgrade, TaskRestore, TaskInitUpgradeTarget, TaskCheckAlternate, TaskDropAlternate, TaskKeys, TaskAnalyze, TaskProbeCommits:
 		return true
 	default:
 		return false

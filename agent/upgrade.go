@@ -16,6 +16,7 @@ type upgradeState struct {
 	attempt      upgradeAttempt   // on the primary
 	dryRunAnswer cluster.Response // of the last dry run on this node, in case the answer was lost
 	finishing    *pendingRequest  // waits until the rollback copy may be deleted
+	check        rollbackCheck    // on the keeper
 	restoreNote  string           // progress of TaskRestore
 }
 

@@ -72,7 +72,9 @@ func (m *Machine) upgradeFinishStep() {
 // handleUpgradeUndo has the raft leader go back to the data from before the upgrade.
 func (m *Machine) handleUpgradeUndo(from cluster.Incarnation, r cluster.Request) {
 	b := m.st.WayBack
-	switch {
+	switch defect := m.View().RollbackDefect(); {
+	case defect != "":
+		m.refuse(from, r, defect)
 	case !m.isRaftLeader() && from == m.opt.Self && m.raftLeader != 0:
 		m.forward(m.raftLeader, r)
 	case !m.isRaftLeader():
@@ -94,7 +96,7 @@ func (m *Machine) handleUpgradeUndo(from cluster.Incarnation, r cluster.Request)
 func (m *Machine) undoAnswer() (ok bool, msg string) {
 	msg = string(m.st.NameOf(m.st.Primary())) + " is the primary now"
 	if m.st.System == m.switchover.system {
-		return false, "the " + string(m.switchover.request.Op) + " is not undone, and " + msg + ": see pgquorum explain"
+		return false, "the " + string(m.switchover.request.Op) + " is not undone, and " + msg + ": " + cmp.Or(m.View().RollbackDefect(), "see pgquorum explain")
 	}
 	return true, "the old data is back, and " + msg
 }

@@ -36,6 +36,7 @@ const (
 	ProblemBackupUntested ProblemCode = "backup_untested"
 	ProblemBackupNone     ProblemCode = "backup_none"
 	ProblemBackupOld      ProblemCode = "backup_old"
+	ProblemRollbackLost   ProblemCode = "rollback_lost"
 )
 
 // Severity is how urgent a problem is.

@@ -305,7 +305,12 @@ func (t *Tally) upgrade() LeaderOutcome {
 
 // undoing reports whether the open election is to roll back an upgrade. The wait for the keeper is bounded.
 func (t *Tally) undoing() bool {
-	return (t.State.Election.Cause.Undoes() || t.Undo) && t.State.WayBack != nil && (t.PhaseAge < undoWait || t.mayUndo())
+	if ordered := t.State.Election.Cause.Undoes() || t.Undo; !ordered || t.State.WayBack == nil {
+		return false
+	}
+	p := t.peer(t.State.WayBack.Keeper)
+	lost := p != nil && p.hasFreshStatus() && len(p.Status.Problems.With(ProblemRollbackLost)) > 0
+	return t.mayUndo() || t.PhaseAge < undoWait && !lost
 }
 
 func (t *Tally) mayUndo() bool {

@@ -46,3 +46,20 @@ func (s RestoreSite) Fill(target string, restore func(dir string) error) (data c
 	data.RestoredTo = target
 	return data, s.p.dir.SetAlternate(datadir.Alternate{Path: dir, Upgraded: data})
 }
+
+// CheckAlternate reads the alternate data directory, where AlternateDataDir trusts the record. It fails if files are missing,
+// or if this image could not run the data.
+func (s RestoreSite) CheckAlternate() (cluster.Upgraded, error) {
+	o, err := s.p.dir.Alternate()
+	if err != nil || o.Path == "" {
+		return cluster.Upgraded{}, cmp.Or(err, errors.New("its directory is gone"))
+	}
+	if err := o.CheckFiles(); err != nil {
+		return cluster.Upgraded{}, err
+	}
+	found, err := major.Describe(o.Path)
+	if err == nil {
+		_, err = s.p.programsFor(found.Major)
+	}
+	return found, err
+}

@@ -124,6 +124,8 @@ func (j *job) begin() {
 		j.restore()
 	case agent.TaskUpgrade:
 		j.upgrade()
+	case agent.TaskCheckAlternate:
+		j.later(500, 15000, func() { j.finish(agent.Result{Beside: l.vol.describeAlternate()}, nil) })
 	case agent.TaskInstall, agent.TaskDropAlternate:
 		j.later(5000, 50000, j.install)
 	case agent.TaskCheckpoint, agent.TaskFirstCheckpoint:

@@ -55,6 +55,8 @@ func (s *localServer) upgrade(ctx context.Context, t agent.Task, show func(strin
 		err = pg.CollectStatistics(ctx, t.Upgraded)
 	case agent.TaskDropAlternate:
 		err = pg.DropAlternateDataDir()
+	case agent.TaskCheckAlternate:
+		r.Beside, err = s.restoreSite.CheckAlternate()
 	case agent.TaskInstall:
 		// The floor belongs to the data that was in use.
 		if err = errors.Join(s.n.files.saveFloor(cluster.Position{}), pg.InstallAlternateDataDir(ctx, t.Keep)); err == nil {

@@ -68,7 +68,7 @@ func (s *localServer) dispatchTask(ctx context.Context, t agent.Task, progress f
 		return s.rejoin(ctx, t, progress)
 	case agent.TaskSwitchover:
 		return s.stopForSwitchover(ctx, t)
-	case agent.TaskDryRunUpgrade, agent.TaskInitUpgradeTarget, agent.TaskUpgrade, agent.TaskInstall, agent.TaskDropAlternate, agent.TaskAnalyze:
+	case agent.TaskDryRunUpgrade, agent.TaskInitUpgradeTarget, agent.TaskUpgrade, agent.TaskInstall, agent.TaskCheckAlternate, agent.TaskDropAlternate, agent.TaskAnalyze:
 		return s.upgrade(ctx, t, progress)
 	case agent.TaskRestore:
 		return s.restoreBeside(ctx, t, progress)

@@ -5,6 +5,7 @@ package datadir
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -20,6 +21,29 @@ const alternateFile = "other.json"
 type Alternate struct {
 	Path string `json:"path"`
 	cluster.Upgraded
+	Files int `json:"files,omitempty"` // of the database, when it was set aside; zero: not counted
+}
+
+// databaseFiles match the files whose absence neither the control file nor the WAL shows. A tablespace's location may also
+// hold the files of another major version, which are in use.
+func databaseFiles(major int) []string {
+	return []string{"global/*", "base/[0-9]*/*", "pg_xact/*", "pg_multixact/*/*", fmt.Sprintf("pg_tblspc/*/PG_%d_*/[0-9]*/*", major)}
+}
+
+func (o Alternate) countFiles() (n int) {
+	for _, pattern := range databaseFiles(o.Major) {
+		names, _ := fs.Glob(os.DirFS(o.Path), pattern) // it fails only for a bad pattern
+		n += len(names)
+	}
+	return n
+}
+
+// CheckFiles returns an error if files of the database were deleted since it was set aside.
+func (o Alternate) CheckFiles() error {
+	if n := o.countFiles(); n < o.Files {
+		return fmt.Errorf("%s has only %d of its %d files", o.Path, n, o.Files)
+	}
+	return nil
 }
 
 // Alternate returns the alternate data directory. Its Path is empty if there is none.
@@ -96,6 +120,10 @@ func (d *Dir) swapAlternate(plan Plan) error {
 	}
 	if plan.Was == nil {
 		err = d.Destroy(plan.Old)
+	} else {
+		kept := Alternate{Path: plan.Old, Upgraded: *plan.Was}
+		kept.Files = kept.countFiles()
+		err = d.SetAlternate(kept)
 	}
 	return errors.Join(err, d.SetPlan(Plan{}))
 }
