@@ -197,7 +197,7 @@ func (m *Machine) handleMakeRoom(from cluster.Incarnation, r cluster.Request) {
 	case m.opt.Rejoin.NoClone:
 		m.refuse(from, r, "PGQUORUM_REJOIN does not allow a clone on "+name)
 	case m.keepsRollbackData():
-		m.refuse(from, r, fmt.Sprintf("the old data of %s are the rollback copy of the last %s: pgquorum %[2]s --finish gives that up", name, m.st.WayBack.Op()))
+		m.refuse(from, r, fmt.Sprintf("the old data of %s are the rollback copy of the last %s: pgquorum %[2]s --finish gives that up, with --may-lose-commits if no standby streams", name, m.st.WayBack.Op()))
 	case !m.present(m.rewindSource()):
 		m.refuse(from, r, "there is no primary to clone")
 	case m.primaryToClone() == nil:

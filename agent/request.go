@@ -31,8 +31,6 @@ type pendingRequest struct {
 	from  cluster.Incarnation
 	began time.Duration
 	term  uint64 // of the raft leader to which it was last proposed
-
-	system cluster.SystemID // of the upgraded data, if it finishes their upgrade
 }
 
 // forwardedRequest is a request that this node has forwarded to another one.

@@ -15,7 +15,7 @@ import (
 type upgradeState struct {
 	attempt      upgradeAttempt   // on the primary
 	dryRunAnswer cluster.Response // of the last dry run on this node, in case the answer was lost
-	finishing    *pendingRequest  // waits until the rollback copy may be deleted
+	finishing    []*finishRequest // wait until the rollback copy may be deleted
 	check        rollbackCheck    // on the keeper
 	restoreNote  string           // progress of TaskRestore
 }
@@ -82,7 +82,7 @@ func (m *Machine) handleUpgrade(from cluster.Incarnation, r cluster.Request) {
 	case (r.Finish || r.Undo) && m.st.WayBack.Op() != r.Op:
 		m.refuse(from, r, fmt.Sprintf("the data that is kept is from before the last %s: use pgquorum %[1]s", m.st.WayBack.Op()))
 	case r.Finish:
-		m.handleUpgradeFinish(from, r)
+		m.upgrade.finishing = append(m.upgrade.finishing, &finishRequest{pendingRequest: pendingRequest{Request: r, from: from, began: m.now}, system: m.st.System})
 	case r.Undo:
 		m.handleUpgradeUndo(from, r)
 	case m.serves() && r.Cancel:

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
 // keepsRollbackData reports whether this node's data directory is the rollback copy of the last upgrade, and has to
@@ -42,31 +43,44 @@ func (m *Machine) dropAlternate() {
 	}
 }
 
-// handleUpgradeFinish accepts a request to delete the rollback copy. upgradeFinishStep proposes and answers it.
-func (m *Machine) handleUpgradeFinish(from cluster.Incarnation, r cluster.Request) {
-	if m.upgrade.finishing != nil {
-		m.refuse(from, r, "the "+string(r.Op)+" is already being finished")
-	} else {
-		m.upgrade.finishing = &pendingRequest{Request: r, from: from, began: m.now, system: m.st.System}
+// finishRequest is a request to delete the rollback copy. It waits until the cluster can do without that (PROTOCOL 20.9).
+type finishRequest struct {
+	pendingRequest                  // began moves on while a serving primary has the only copy: a clone may take hours
+	system         cluster.SystemID // of the new data
+	proposed       bool
+}
+
+// advance returns the answer if there is one by now, or else whether to propose FinishUpgrade.
+func (f *finishRequest) advance(v *view.View) (answer *cluster.Response, propose bool) {
+	switch late := v.Now > f.began+requestTimeout; {
+	case v.State.System != f.system:
+		return new(failed("the " + string(f.Op) + " was undone meanwhile: see pgquorum status")), false
+	case v.State.WayBack == nil:
+		return new(done("the data from before the " + string(f.Op) + " is deleted as soon as its node has cloned the new data")), false
+	case late && f.proposed:
+		return new(unknown(msgUnconfirmed)), false
+	case late:
+		return new(refused("no primary is serving, so the old data may still be needed: see pgquorum status")), false
+	case v.ServingPrimary() == 0:
+	case v.AwaitsSecondCopy() && !f.MayLose:
+		f.began = v.Now
+	default:
+		f.proposed = true
+		return nil, true
 	}
+	return nil, false
 }
 
 func (m *Machine) upgradeFinishStep() {
-	o := m.upgrade.finishing
-	switch {
-	case o == nil:
-	case m.st.System != o.system:
-		m.upgrade.finishing = nil
-		m.answer(o.from, o.ID, failed("the "+string(o.Op)+" was undone meanwhile: see pgquorum status"))
-	case m.st.WayBack == nil:
-		m.upgrade.finishing = nil
-		m.answer(o.from, o.ID, done("the data from before the "+string(o.Op)+" is deleted as soon as its node has cloned the new data"))
-	case m.now > o.began+requestTimeout:
-		m.upgrade.finishing = nil
-		m.answer(o.from, o.ID, unknown(msgUnconfirmed))
-	default:
-		m.propose("finish", cluster.Command{FinishUpgrade: &cluster.FinishUpgrade{System: m.st.WayBack.Next}})
-	}
+	m.upgrade.finishing = slices.DeleteFunc(m.upgrade.finishing, func(f *finishRequest) bool {
+		answer, propose := f.advance(m.View())
+		if answer != nil {
+			m.answer(f.from, f.ID, *answer)
+		} else if propose {
+			m.propose("finish", cluster.Command{FinishUpgrade: &cluster.FinishUpgrade{System: m.st.WayBack.Next}})
+		}
+		return answer != nil
+	})
 }
 
 // handleUpgradeUndo has the raft leader go back to the data from before the upgrade.

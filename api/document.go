@@ -193,8 +193,8 @@ func upgradeStatus(v *view.View) string {
 	case p != nil && p.Upgrading != "":
 		return "under way: " + p.Upgrading
 	case s.WayBack != nil && s.WayBack.Op() == cluster.OpUpgrade:
-		return cmp.Or(v.RollbackDefect(), fmt.Sprintf("%s keeps a rollback copy from before Postgres %d: `pgquorum upgrade --finish` deletes it, and `--undo` rolls back to it",
-			s.NameOf(s.WayBack.Keeper), s.WayBack.Major))
+		return cmp.Or(v.RollbackDefect(), fmt.Sprintf("%s keeps a rollback copy from before Postgres %d: `pgquorum upgrade --finish` deletes it%s, and `--undo` rolls back to it",
+			s.NameOf(s.WayBack.Keeper), s.WayBack.Major, finishCondition(v)))
 	}
 	return ""
 }
@@ -205,8 +205,15 @@ func restoreStatus(v *view.View) string {
 	case p != nil && p.Restoring != "":
 		return "under way: " + p.Restoring
 	case v.State.WayBack.Op() == cluster.OpRestore:
-		return cmp.Or(v.RollbackDefect(), fmt.Sprintf("%s keeps the data from before the restore to %s: `pgquorum restore --finish` deletes it, and `--undo` goes back to it",
-			v.State.NameOf(v.State.WayBack.Keeper), v.State.WayBack.RestoredTo))
+		return cmp.Or(v.RollbackDefect(), fmt.Sprintf("%s keeps the data from before the restore to %s: `pgquorum restore --finish` deletes it%s, and `--undo` goes back to it",
+			v.State.NameOf(v.State.WayBack.Keeper), v.State.WayBack.RestoredTo, finishCondition(v)))
+	}
+	return ""
+}
+
+func finishCondition(v *view.View) string {
+	if v.AwaitsSecondCopy() {
+		return " once a second node has the new data"
 	}
 	return ""
 }

@@ -35,6 +35,8 @@ func (c Call) runRequest(ctx context.Context, s command.Spec) int {
 		return c.printTransaction(limited, r, timeout)
 	case r.Op == cluster.OpUpgrade && !r.Undo && !r.Finish && !r.Cancel:
 		fmt.Fprintln(c.Stderr, "If an upgrade can begin, a standby does a dry run first. `pgquorum status` shows the progress.")
+	case r.Finish && r.Op != cluster.OpRotateKeys && !r.MayLose:
+		fmt.Fprintln(c.Stderr, "If no standby has the new data yet, this waits for one. --may-lose-commits does not wait.")
 	}
 	var before status.Doc
 	if r.Op == cluster.OpDemote || r.Op == cluster.OpReinit && !a.Bool(command.NoWait) {

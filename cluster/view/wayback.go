@@ -4,6 +4,7 @@ package view
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/pgquorum/pgquorum/cluster"
 )
@@ -20,4 +21,14 @@ func (v *View) RollbackDefect() string {
 		}
 	}
 	return ""
+}
+
+// AwaitsSecondCopy reports whether the cluster has standbys, and none of them streams as a member of the durability set.
+func (v *View) AwaitsSecondCopy() bool {
+	standby := func(m cluster.Member) bool { return !m.Witness && !m.Learner && m.Inc != v.State.Primary() }
+	streams := func(inc cluster.Incarnation) bool {
+		s, _ := v.StatusOf(inc)
+		return v.Linked(inc) && s != nil && s.Streaming && s.Known && s.Epoch == v.Epoch().Epoch
+	}
+	return slices.ContainsFunc(v.State.Members, standby) && !slices.ContainsFunc(v.State.D.Set, streams)
 }

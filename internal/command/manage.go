@@ -154,7 +154,7 @@ func manageCommands() []Spec {
 			Op: cluster.OpUpgrade, Help: "upgrade the data to the major version of Postgres in the image",
 			Params: []Param{
 				undo, finish.described("delete the rollback copy of the last upgrade"), Cancel, Timeout,
-				MayLoseCommits.described("with --undo: discard everything written since the upgrade"),
+				MayLoseCommits.described("with --undo: discard everything written since the upgrade; with --finish: do not wait for a second copy of the new data"),
 			},
 			Build: build, Slow: true,
 			Examples: []Example{

@@ -23,7 +23,7 @@ func pastCommands() []Spec {
 			Params: []Param{
 				Target, Cancel, Timeout.withDefault("24h0m0s"),
 				undo.described("go back to the data from before the last restore"), finish.described("delete the data from before the last restore"),
-				MayLoseCommits.described("do it; without this, --at and --undo only show what would be lost"),
+				MayLoseCommits.described("do it; without this, --at and --undo only show what would be lost, and --finish waits for a second copy of the new data"),
 			},
 			Build: buildRestore, Slow: true,
 			Examples: []Example{
