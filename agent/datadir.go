@@ -19,6 +19,7 @@ type dataDirState struct {
 	base        cluster.History  // of the founder's data
 	initialized bool             // the founder's data is ready
 	end         walEnd
+	lineage     cluster.History  // of end's timeline, by its history file
 	floor       cluster.Position // what this node must have again before its position counts (PROTOCOL 8.4)
 	copy        copyState
 	clones      int // that have finished
@@ -96,7 +97,7 @@ func (m *Machine) recordDataDir(r Result) {
 func (m *Machine) recordWALEnd(r Result) {
 	n := &m.node
 	n.highestTL = max(n.highestTL, r.HighestTL)
-	n.end = walEndOf(r)
+	n.end, n.lineage = walEndOf(r), r.History
 	if r.Claim { // a rewound directory on which Postgres has not run, also if PID 1 has started again since
 		n.copy = copyNew
 	}
@@ -194,3 +195,19 @@ func (m *Machine) otherSystem() bool {
 
 // outdated reports whether the data directory is from before an upgrade.
 func (m *Machine) outdated() bool { return m.st != nil && m.st.Outdated(m.node.disk, m.node.system) }
+
+// holding is what this node has in place of the cluster's present data.
+func (m *Machine) holding() cluster.Holding {
+	n := &m.node
+	aboutToInstall := n.alternate.System != 0 && n.alternate.System == m.st.System
+	switch {
+	case aboutToInstall:
+	case m.outdated():
+		return cluster.HoldsSuperseded
+	case m.hasOnlyUpgradedData():
+		return cluster.HoldsUpgraded
+	case n.disk == cluster.DiskEmpty, n.disk == cluster.DiskInterrupted, n.end.quality == endClaimed && !m.pg.Running:
+		return cluster.HoldsNothing
+	}
+	return ""
+}

@@ -70,6 +70,10 @@ func (m *Machine) decideDataLoss() {
 	loss := m.leaderView().Loss()
 	switch {
 	case loss == "":
+		if advice := m.View().OtherDataAdvice(); advice != "" {
+			h.phase = switchoverNone
+			m.answerSwitchover(failed(advice))
+		}
 	case h.request.MayLose:
 		m.leader.force = true
 	default:

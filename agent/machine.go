@@ -309,7 +309,7 @@ func (m *Machine) newPhase() {
 	if m.tasks.inForeground(TaskUpgrade) { // the election continued without it
 		m.emit(Cancel{ID: m.tasks.foreground.ID})
 	}
-	if m.electing() && m.tasks.inForeground(TaskClone) && m.tasks.foreground.Keep { // a rollback needs this node's report, and the clone may hang
+	if m.electing() && m.tasks.inForeground(TaskClone) && m.outdated() { // this node's data may be needed again, and the clone may hang
 		m.emit(Cancel{ID: m.tasks.foreground.ID})
 	}
 	m.cancelBackground(TaskCheckAlternate)

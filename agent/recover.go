@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -23,6 +24,8 @@ func (m *Machine) recoverStep() {
 		m.handleRecover(o.from, o.Request, &s)
 	} else if m.tasks.foreground == nil && !m.pg.Running {
 		m.runTask(Task{Kind: TaskInspect, Limit: 10 * time.Second})
+	} else if m.outdated() { // it has missed the election, whose fence would have read the end of its WAL
+		m.runTask(Task{Kind: TaskStop, Limit: 30 * time.Second})
 	}
 }
 
@@ -47,7 +50,9 @@ func (m *Machine) handleRecover(from cluster.Incarnation, r cluster.Request, me 
 	default:
 		id := sha256.Sum256(fmt.Append(nil, m.st.ClusterID, m.opt.Self, m.opt.Boot))
 		st := m.st.Recover(m.opt.Self, hex.EncodeToString(id[:16]))
-		if other != "" {
+		if other == cluster.CauseRecovery {
+			st = m.st.RecoverSuperseded(m.opt.Self, st.ClusterID, m.node.system, m.node.lineage)
+		} else if other != "" {
 			st.Election.Cause, st.Election.Target = other, m.opt.Self
 		}
 		answer := done(string(m.opt.Name) + " continues alone. Its container exits now; start it again unless a restart policy does")
@@ -56,14 +61,16 @@ func (m *Machine) handleRecover(from cluster.Incarnation, r cluster.Request, me 
 	}
 }
 
-// otherDataToRecover returns the cause of the election in which this node can win, if an upgrade has left it only with
-// the data of the other version (PROTOCOL 20.10). Otherwise it returns "".
+// otherDataToRecover returns the cause of the election in which this node can win, if it has only other data than the
+// cluster's present one (PROTOCOL 20.10, 20.14). Otherwise it returns "".
 func (m *Machine) otherDataToRecover() cluster.Cause {
-	switch n := &m.node; {
-	case m.mayRollBack() && (m.outdated() || n.disk == cluster.DiskInterrupted):
+	switch holds := m.holding(); {
+	case holds != "" && m.mayRollBack():
 		return m.st.WayBack.UndoCause()
-	case m.hasOnlyUpgradedData():
+	case holds == cluster.HoldsUpgraded:
 		return cluster.CauseUpgrade
+	case holds == cluster.HoldsSuperseded && m.node.knowsEnd() && !m.opt.Learner && m.opt.Priority > 0:
+		return cluster.CauseRecovery
 	}
 	return ""
 }
@@ -79,7 +86,7 @@ func (m *Machine) whyNotRecover(self *cluster.Status) string {
 	case mismatch != "":
 		return mismatch
 	case m.st.HasMajority(linked):
-		return "a majority of the nodes is reachable: see pgquorum status, and pgquorum failover"
+		return "a majority of the nodes is reachable: " + cmp.Or(v.OtherDataAdvice(), "see pgquorum status, and pgquorum failover")
 	case m.st.Phase == cluster.PhaseBlank:
 		return "this cluster has no data yet"
 	case me == nil || me.Quarantined:
@@ -93,6 +100,7 @@ func (m *Machine) whyNotRecover(self *cluster.Status) string {
 		mb := m.st.Member(p.inc)
 		switch {
 		case mb == nil || mb.Witness || mb.Learner || !p.linked(): // these cannot continue alone
+		case m.present(p) && p.status.Holds == cluster.HoldsSuperseded: // it has no commit of the present data
 		case !m.present(p) || !p.status.Known:
 			return string(mb.Name) + " is reachable too, and does not report which commits it has"
 		case p.status.Position.Compare(self.Position) > 0:
@@ -110,6 +118,9 @@ func (m *Machine) describeRecoveryLoss(end cluster.Position, other cluster.Cause
 	}
 	if other == cluster.CauseUpgrade {
 		return fmt.Sprintf(alone, m.opt.Name, "the data that it has upgraded: only commits made on other nodes since then are lost")
+	}
+	if other == cluster.CauseRecovery {
+		return fmt.Sprintf(alone, m.opt.Name, "the data that it had before the last upgrade, restore or --undo: everything written since is lost")
 	}
 	var others []string
 	for _, mb := range m.st.Members {

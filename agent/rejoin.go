@@ -138,7 +138,7 @@ func (m *Machine) cloneSource() *peer {
 func (m *Machine) newFloor() cluster.Position {
 	n := &m.node
 	switch {
-	case m.node.knowsEnd():
+	case m.node.knowsEnd() && !m.outdated(): // such a floor would bar that data after a rollback
 		return m.raisedFloor(n.end.pos)
 	case m.walUnreadable() || m.st.InSets(m.opt.Self): // it had no more than the primary
 		return m.raisedFloor(n.primaryEnd)

@@ -102,7 +102,7 @@ func (m *Machine) Status() cluster.Status {
 	}
 	s.OtherSystem, s.Guarded = m.otherSystem() && !m.outdated(), m.stop.guard.on
 	s.GrantAgeMS, s.SlowMS = m.primarySilence().Milliseconds(), m.slow.took.Milliseconds()
-	s.Evidence, s.Restoring = m.evidence(), m.restoreProgress()
+	s.Evidence, s.Restoring, s.Holds = m.evidence(), m.restoreProgress(), m.holding()
 	if lag := m.lagSeconds(); lag >= 0 {
 		s.LagS = &lag
 	}

@@ -300,7 +300,9 @@ func primaryRules() []Rule[NodeView, NodeOutcome] {
 		},
 		{
 			"R315", "8.2, 5.5.h", "there is no complete data directory to start: the others elect",
-			func(v *NodeView) bool { return v.primary() && !v.Running && (v.Disk != DiskPresent || v.ForeignWAL) },
+			func(v *NodeView) bool {
+				return v.primary() && !v.Running && (v.Disk != DiskPresent || v.ForeignWAL || v.outdated())
+			},
 			func(v *NodeView) NodeOutcome {
 				if v.ForeignWAL {
 					return NodeOutcome{Act: ActResign, Why: "this postgres was promoted manually, or without all its WAL"}

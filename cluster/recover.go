@@ -138,6 +138,16 @@ func (s *State) Recover(survivor Incarnation, id string) *State {
 	return n
 }
 
+// RecoverSuperseded is Recover for a survivor whose data an upgrade, a restore or a rollback has replaced. That data
+// becomes the cluster's again (PROTOCOL 20.14).
+func (s *State) RecoverSuperseded(survivor Incarnation, id string, system SystemID, lineage History) *State {
+	n := s.Recover(survivor, id)
+	n.replaceSystem(system)
+	// Earlier epochs would lead the lineage to a root whose Base is gone.
+	n.Epochs, n.Base, n.WayBack = n.Epochs[len(n.Epochs)-1:], slices.Clone(lineage), nil
+	return n
+}
+
 // LosslessSince returns the first epoch since which no acknowledged commit was lost. A session from an earlier epoch
 // may have seen lost commits.
 func (s *State) LosslessSince() Epoch {

@@ -95,7 +95,20 @@ type Status struct {
 
 	Scrub  Scrub  `json:"scrub,omitzero"`
 	Repair Repair `json:"repair,omitzero"`
+
+	Holds Holding `json:"holds,omitempty"`
 }
+
+// Holding is what a node has in place of the cluster's present data (PROTOCOL 20.14). It is empty if the node has that
+// data, has not looked yet, or runs an older version.
+type Holding string
+
+// The holdings.
+const (
+	HoldsNothing    Holding = "nothing"
+	HoldsSuperseded Holding = "superseded" // data that an upgrade, a restore or a rollback has replaced
+	HoldsUpgraded   Holding = "upgraded"   // the result of a pg_upgrade with which no epoch has begun
+)
 
 // StaleChecks are the checks of a running Postgres that have had no result for too long. Only reports depend on them,
 // and no decision.

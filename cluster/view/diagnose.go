@@ -3,6 +3,7 @@
 package view
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -41,7 +42,7 @@ func (v *View) QuorumAdvice() string {
 		}
 	}
 	if missing <= 0 {
-		return v.missingCopiesAdvice()
+		return cmp.Or(v.OtherDataAdvice(), v.missingCopiesAdvice())
 	}
 	text := fmt.Sprintf("%d of %d nodes are needed; ", needed, len(voters))
 	if len(stale) > 0 {
@@ -59,7 +60,8 @@ func (v *View) QuorumAdvice() string {
 	default:
 		text += fmt.Sprintf("start %d of %s, or fix the network", missing, strings.Join(away, ", "))
 	}
-	if me := v.State.Member(v.Self); v.HasData && len(stale) == 0 && (me == nil || !me.Learner) { // a learner cannot continue alone
+	hasData := v.HasData || v.Local.Holds == cluster.HoldsUpgraded
+	if me := v.State.Member(v.Self); hasData && len(stale) == 0 && (me == nil || !me.Learner) { // a learner cannot continue alone
 		text += ". The data of " + string(v.Name) + " is here. Check the status of the others: they may be serving. Are they permanently lost? " + cluster.BackupsFirst + ". Otherwise: pgquorum recover"
 	}
 	return text

@@ -5,6 +5,7 @@ package view
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
 )
@@ -31,4 +32,41 @@ func (v *View) AwaitsSecondCopy() bool {
 		return v.Linked(inc) && s != nil && s.Streaming && s.Known && s.Epoch == v.Epoch().Epoch
 	}
 	return slices.ContainsFunc(v.State.Members, standby) && !slices.ContainsFunc(v.State.D.Set, streams)
+}
+
+// OtherDataAdvice names the command that ends an election in which no reachable node has the cluster's present data, but
+// one has other data (PROTOCOL 20.14). Otherwise it returns "".
+func (v *View) OtherDataAdvice() string {
+	s := v.State
+	if s.Phase != cluster.PhaseElecting {
+		return ""
+	}
+	var away []string
+	var newest *cluster.Status
+	var holder cluster.NodeName
+	for _, m := range s.Members {
+		switch has, _ := v.StatusOf(m.Inc); {
+		case m.Witness || m.Learner || m.Quarantined:
+		case !v.Linked(m.Inc):
+			away = append(away, string(m.Name))
+		case has == nil, has.Holds == "":
+			return ""
+		case has.Holds == cluster.HoldsUpgraded && s.Election.Cause == cluster.CauseUpgrade: // this election can still choose it
+			return ""
+		case has.Holds != cluster.HoldsNothing && (newest == nil || has.Position.Compare(newest.Position) > 0):
+			newest, holder = has, m.Name
+		}
+	}
+	text := "no reachable node has the present data"
+	if len(away) > 0 {
+		text += ": start " + strings.Join(away, " and ") + ", or fix the network"
+	}
+	text += ". Is that data permanently lost? " + cluster.BackupsFirst + ". Otherwise"
+	switch b := s.WayBack; {
+	case b != nil && v.Linked(b.Keeper) && v.RollbackDefect() == "":
+		return fmt.Sprintf("%s go back to the data that %s keeps: pgquorum %s --undo", text, s.NameOf(b.Keeper), b.Op())
+	case newest != nil:
+		return fmt.Sprintf("%s continue with the %s data of %s. Stop all other nodes, and run on %[3]s: pgquorum recover", text, newest.Holds, holder)
+	}
+	return ""
 }
