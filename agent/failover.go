@@ -70,7 +70,7 @@ func (m *Machine) decideDataLoss() {
 	loss := m.leaderView().Loss()
 	switch {
 	case loss == "":
-		if advice := m.View().OtherDataAdvice(); advice != "" {
+		if advice := m.View().OtherDataAdvice(); advice != "" && m.st.Election.Cause != cluster.CauseUpgrade { // there a failover works (PROTOCOL 20.10)
 			h.phase = switchoverNone
 			m.answerSwitchover(failed(advice))
 		}

@@ -13,7 +13,10 @@ import (
 // acknowledged commits (PROTOCOL 5.9), or one survivor starts a new cluster (PROTOCOL 9.10).
 
 // wouldLose reports whether the next epoch would lack acknowledged commits, or more of them than async mode may lose.
-func (t *Tally) wouldLose() bool { return !t.State.Decisive(t.known) || t.tooFarBehind() }
+// A new clone outside the durability set may lack any amount.
+func (t *Tally) wouldLose() bool {
+	return !t.State.Decisive(t.known) || t.tooFarBehind() || !slices.ContainsFunc(t.known, t.State.InSets)
+}
 
 // tooFarBehind reports whether the best position lacks more than async mode may lose, or may do so.
 func (t *Tally) tooFarBehind() bool {

@@ -43,7 +43,7 @@ func (j *job) upgrade() {
 			j.finish(agent.Result{Untouched: true}, errors.New("a consumer is behind"))
 			return
 		}
-		if l.w.chance(0.2) { // it may have changed the files
+		if l.w.chance(0.2) && !l.w.upgradeWorks { // it may have changed the files
 			*d = dataDir{kind: cluster.DiskInterrupted}
 			j.finish(agent.Result{}, errors.New("pg_upgrade failed"))
 			return

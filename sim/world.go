@@ -51,22 +51,23 @@ type World struct {
 	check *checker
 	log   *slog.Logger
 
-	lines      []string // the last of the trace
-	summary    []string // the important lines of the trace
-	hash       uint64
-	uid        uint64
-	clients    []*client
-	gateway    *simGateway // nil: there is no gateway
-	formation  cluster.FormationSettings
-	leaseMS    int64                                // the lease that nodes ask for at their start; zero: any
-	mode       cluster.Mode                         // likewise
-	scrubs     bool                                 // data nodes have a scrubber
-	unreadSlot bool                                 // a logical slot stops every upgrade
-	mayLose    bool                                 // an operator has accepted the loss of commits
-	busy       float64                              // how many times as long everything takes on the nodes; zero: as usual
-	faults     bool                                 // messages may be delayed for a long time
-	watch      func(cluster.NodeName, agent.Action) // is shown what machines want done, if set
-	stored     func(*container, cluster.StoreCommand, store.Entry, error)
+	lines        []string // the last of the trace
+	summary      []string // the important lines of the trace
+	hash         uint64
+	uid          uint64
+	clients      []*client
+	gateway      *simGateway // nil: there is no gateway
+	formation    cluster.FormationSettings
+	leaseMS      int64                                // the lease that nodes ask for at their start; zero: any
+	mode         cluster.Mode                         // likewise
+	scrubs       bool                                 // data nodes have a scrubber
+	upgradeWorks bool                                 // pg_upgrade never fails
+	unreadSlot   bool                                 // a logical slot stops every upgrade
+	mayLose      bool                                 // an operator has accepted the loss of commits
+	busy         float64                              // how many times as long everything takes on the nodes; zero: as usual
+	faults       bool                                 // messages may be delayed for a long time
+	watch        func(cluster.NodeName, agent.Action) // is shown what machines want done, if set
+	stored       func(*container, cluster.StoreCommand, store.Entry, error)
 }
 
 const keepLines = 220

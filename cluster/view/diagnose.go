@@ -111,7 +111,7 @@ func (v *View) MismatchAdvice() string {
 // witnesses vote.
 func (v *View) missingCopiesAdvice() string {
 	d := v.State.D
-	if d.Mode != cluster.ModeQuorum {
+	if d.Mode != cluster.ModeQuorum && slices.ContainsFunc(d.Set, v.Linked) {
 		return ""
 	}
 	var away []string

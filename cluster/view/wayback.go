@@ -51,8 +51,6 @@ func (v *View) OtherDataAdvice() string {
 			away = append(away, string(m.Name))
 		case has == nil, has.Holds == "":
 			return ""
-		case has.Holds == cluster.HoldsUpgraded && s.Election.Cause == cluster.CauseUpgrade: // this election can still choose it
-			return ""
 		case has.Holds != cluster.HoldsNothing && (newest == nil || has.Position.Compare(newest.Position) > 0):
 			newest, holder = has, m.Name
 		}
@@ -65,6 +63,8 @@ func (v *View) OtherDataAdvice() string {
 	switch b := s.WayBack; {
 	case b != nil && v.Linked(b.Keeper) && v.RollbackDefect() == "":
 		return fmt.Sprintf("%s go back to the data that %s keeps: pgquorum %s --undo", text, s.NameOf(b.Keeper), b.Op())
+	case newest != nil && newest.Holds == cluster.HoldsUpgraded && s.Election.Cause == cluster.CauseUpgrade:
+		return fmt.Sprintf("%s continue with the upgraded data of %s: pgquorum failover", text, holder)
 	case newest != nil:
 		return fmt.Sprintf("%s continue with the %s data of %s. Stop all other nodes, and run on %[3]s: pgquorum recover", text, newest.Holds, holder)
 	}
