@@ -154,6 +154,18 @@ func (d *demotion) leave(end cluster.Demotion) error {
 	return durable.Rename(filepath.Join(dir, demotingFile), filepath.Join(dir, demotedFile))
 }
 
+// changeoverWait is how long a peer may be absent as it changes over to the standby cluster.
+const changeoverWait = 30 * time.Second
+
+// peersRejoin reports whether the last primary has to put off its rewind. If all nodes rewound at once, the loss of the
+// other site would leave no copy (PROTOCOL 23.13).
+func peersRejoin(peers []cluster.Offer, absent int, waited time.Duration) bool {
+	hasData := func(o cluster.Offer) bool { return o.Follow != nil }
+	streams := func(o cluster.Offer) bool { return hasData(o) && o.Follow.State == cluster.FollowStreaming }
+	expected := slices.ContainsFunc(peers, hasData) || absent > 0 && waited < changeoverWait
+	return expected && !slices.ContainsFunc(peers, streams)
+}
+
 // publishStore offers the key-value store while a standby cluster has a slot on this node (PROTOCOL 23.8).
 func (d *demotion) publishStore(ctx context.Context) {
 	n, data := d.n, d.n.opt.Postgres.DataDir

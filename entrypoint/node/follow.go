@@ -85,10 +85,15 @@ func (n *node) openFollower(p *pgctl.Postgres) (err error) {
 	if n.opt.Agent.Learner && n.demotion.last == nil || n.opt.Old.Waits != "" || n.opt.Old.Adopt != "" {
 		address = ""
 	}
+	opened := Now()
 	n.follower, err = follow.Open(follow.Options{
 		Address: address, Delay: cfg.FollowDelay, Postgres: p, DataDir: n.opt.Postgres.DataDir, StateDir: n.opt.Postgres.StateDir, Log: n.log,
 		Credentials: archive.Credentials(cfg), NoRewind: n.opt.Agent.Rejoin.NoRewind,
 		Slot: follow.SlotName(n.followSeed, n.opt.Agent.Name),
+		PeersRejoin: func() bool {
+			offers := n.standby.Load().offers
+			return peersRejoin(offers[1:], len(n.opt.Formed.Missing(offers)), Now()-opened)
+		},
 	})
 	return err
 }

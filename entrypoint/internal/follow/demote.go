@@ -97,6 +97,10 @@ func (f *Follower) completeDemotion(ctx context.Context, s cluster.FollowStatus,
 func (f *Follower) rejoin(ctx context.Context, s *cluster.FollowStatus, a answer, fork cluster.LSN) error {
 	why := errors.New("the source has gone on without WAL that this node has")
 	if all, ok := f.source.(*servers); ok && f.Demoted() && !a.Standby && !f.opt.NoRewind {
+		if f.recorded().Demoted.Primary && f.opt.PeersRejoin != nil && f.opt.PeersRejoin() {
+			s.State, s.Note = cluster.FollowWaiting, "it keeps its data until another node of this site streams"
+			return nil
+		}
 		f.opt.Log.Warn("rewinding", "reason", why.Error(), "from", a.name)
 		f.publish(cluster.FollowStatus{State: cluster.FollowRewinding, Source: a.name})
 		if err := f.stopPostgres(ctx); err != nil {

@@ -48,6 +48,9 @@ type Options struct {
 	DataDir     string
 	StateDir    string
 	Log         *slog.Logger
+
+	// PeersRejoin reports whether this site may have no other whole copy, but can expect one. It may be nil.
+	PeersRejoin func() bool
 }
 
 // Follower keeps this node's data directory a copy of the source.
@@ -349,6 +352,9 @@ func (f *Follower) attach(ctx context.Context, s *cluster.FollowStatus, c wal.Co
 		}
 	}
 	i, err := choose(answers, r.System, f.chosen)
+	if err != nil && r.Demoted != nil {
+		err = fmt.Errorf("%w. If the other site is lost, pgquorum promote takes the demotion back", err)
+	}
 	if err != nil {
 		return a, given, err
 	}
