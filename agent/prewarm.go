@@ -18,7 +18,7 @@ const (
 
 // checkpointTask begins a switchover (PROTOCOL 10.1.a). One that escapes from a fault does not wait for the target's cache.
 func (m *Machine) checkpointTask() Task {
-	t := Task{Kind: TaskCheckpoint, Peer: m.switchover.target}
+	t := Task{Kind: TaskCheckpoint, Peer: m.switchover.target, Repair: m.switchover.why == damageReason}
 	switch m.switchover.why {
 	case requestedReason, scheduledReason, restartReason:
 		t.Patience = prewarmLimit

@@ -73,7 +73,9 @@ func (m *Machine) whyNotRepair() string {
 	case m.isPrimary() && m.successor(func(s *cluster.Status) bool { return !s.Damaged() }) == 0:
 		return "It will be repaired when an undamaged standby can take over. " + m.lastCleanBackup()
 	case m.isPrimary():
-		return ""
+		keepsSlots := m.successor(func(s *cluster.Status) bool { return !s.Damaged() && m.slots.surviveOn(s) }) != 0
+		cost := switchoverCost{slots: !keepsSlots, unlogged: m.scrub.seen.Unlogged, indexes: len(m.image.notReplicated) > 0}
+		return cost.objection(m.opt.Rejoin)
 	case m.scrub.seen.Recurred:
 		return "It was repaired less than a week ago, so nothing is changed. Check its disk and memory, then run " + reinit + "`. " + m.lastCleanBackup()
 	case m.opt.Rejoin.NoClone:
@@ -132,9 +134,10 @@ func (m *Machine) leaveDamage() {
 	if !m.wantsRepair() || !m.serves() || m.tasks.foreground != nil || m.switchover.phase != switchoverNone {
 		return
 	}
-	if target := m.successor(func(s *cluster.Status) bool { return s.Repair.Clean }); target != 0 {
+	if target := m.successor(func(s *cluster.Status) bool { return s.Repair.Clean && m.slots.surviveOn(s) }); target != 0 {
 		m.repair.backOff(m.now)
 		m.beginSwitchover(target, damageReason)
+		m.relistSlots()
 	}
 }
 
@@ -144,7 +147,6 @@ func (m *Machine) joinRepair(from cluster.Incarnation, r cluster.Request) bool {
 	case r.Op == cluster.OpReinit && r.Target == m.opt.Name && t != nil && t.Repair:
 		m.answer(from, r.ID, done(string(r.Target)+" is being cloned already, because "+damageReason))
 	case r.Op == cluster.OpSwitchover && r.Target == "" && h.phase != switchoverNone && h.why == damageReason && h.request == nil:
-		r.MayLoseSlots = true // this switchover does not wait for them
 		h.request, h.from, h.requestedAt = &r, from, m.now
 	default:
 		return false
@@ -206,5 +208,9 @@ func (m *Machine) addDamageProblems(l *cluster.Problems) {
 	case m.repair.failure != "":
 		remedy = fmt.Sprintf("Its repair has failed (%.300s), and will be repeated: `pgquorum reinit %s` does that now", m.repair.failure, m.opt.Name)
 	}
-	*l = append(*l, cluster.Problem{Code: "data_damaged", Severity: cluster.SeverityError, Summary: damageReason, Detail: m.scrub.seen.Damage.String(), Remedy: remedy})
+	p := cluster.Problem{Code: "data_damaged", Severity: cluster.SeverityError, Summary: damageReason, Detail: m.scrub.seen.Damage.String(), Remedy: remedy}
+	if stalled := m.repair.blocker != "" || m.repair.failure != ""; stalled {
+		p = withReindex(p, m.scrub.seen.Damage)
+	}
+	*l = append(*l, p)
 }

@@ -33,7 +33,7 @@ type switchoverState struct {
 	request *cluster.Request // to be answered
 	from    cluster.Incarnation
 
-	requestedAt time.Duration // of an operator's switchover
+	requestedAt time.Duration // by an operator or a repair
 	drain       time.Duration // how long open transactions may go on
 	undrained   bool          // that was not enough
 	preparation preparation
@@ -104,11 +104,8 @@ func (m *Machine) switchoverOnPrimary(from cluster.Incarnation, r cluster.Reques
 			reason = scheduledReason
 		}
 		m.planSwitchover(target, reason, time.Duration(r.DrainMS)*time.Millisecond)
-		m.switchover.request, m.switchover.from, m.switchover.requestedAt = &r, from, m.now
-		if m.slots.logicalDecoding {
-			m.maintenance.startedAt = 0 // list the slots now: one may be new
-			m.startMaintenance()
-		}
+		m.switchover.request, m.switchover.from = &r, from
+		m.relistSlots()
 		return
 	}
 	m.refuse(from, r, why)
@@ -125,7 +122,7 @@ func (m *Machine) chooseTarget(name cluster.NodeName) (cluster.Incarnation, stri
 		}
 		why, has := m.whyNotTarget(p, mb)
 		if why == "" && name != "" && p.status.Damaged() && !m.scrub.damaged() && !m.st.Paused {
-			why = damageReason + ", so it would hand over again unless failover is paused"
+			why = damageReason + ", so it may hand over again unless failover is paused"
 		}
 		if why != "" {
 			if name != "" {

@@ -17,11 +17,32 @@ const (
 	loseSlotsHint = "To give them up, drop them or run pgquorum switchover --may-lose-slots"
 )
 
+// keepsSlots reports whether the switchover is one that must not cost a logical slot.
+func (h *switchoverState) keepsSlots() bool {
+	if h.request == nil {
+		return h.why == damageReason
+	}
+	return !h.upgrade && !h.restores() && !h.request.MayLoseSlots
+}
+
+// relistSlots has the switchover that begins wait for a fresh list of the logical slots: one may be new.
+func (m *Machine) relistSlots() {
+	if m.switchover.requestedAt = m.now; m.slots.logicalDecoding {
+		m.maintenance.startedAt = 0
+		m.startMaintenance()
+	}
+}
+
+// surviveOn reports whether a standby has all logical slots of this primary.
+func (s *slotState) surviveOn(standby *cluster.Status) bool {
+	return len(s.primaryOnly) == 0 && len(unsynchronized(s.failover, standby)) == 0
+}
+
 // slotsAllowSwitchover reports whether a switchover may stop Postgres without destroying a logical slot
 // (PROTOCOL 10.1.g). If it may not, the switchover waits, or has been refused.
 func (m *Machine) slotsAllowSwitchover(target *peer) bool {
 	h, s := &m.switchover, &m.slots
-	if h.request == nil || h.upgrade || h.restores() || h.request.MayLoseSlots || !s.logicalDecoding || m.stop.begun {
+	if !h.keepsSlots() || !s.logicalDecoding || m.stop.begun {
 		return true
 	}
 	missing := unsynchronized(s.failover, target.status)

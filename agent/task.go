@@ -142,7 +142,7 @@ type Task struct {
 	Request     cluster.Request // TaskXactStatus: it is answered to Peer
 	Transaction cluster.TransactionID
 
-	Repair   bool // TaskClone: it replaces damaged data, without an operator
+	Repair   bool // TaskClone: it replaces damaged data, without an operator; TaskCheckpoint: it fails if there are unlogged relations (24.5.a)
 	Scrubbed bool // TaskClone: the state of the source's pages is known (24.6)
 
 	Keys KeysTask // TaskKeys; with Primary it also sets the passwords

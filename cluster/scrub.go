@@ -14,6 +14,7 @@ type Page struct {
 	Block    uint32 `json:"block"`                   // Counted through all its files.
 	Database string `json:"database_name,omitempty"` // Absent for a shared catalog, or if it is unknown.
 	Relation string `json:"relation,omitempty"`      // Absent if the catalog cannot be read.
+	Index    string `json:"index,omitempty"`         // If the relation is an index: its name, quoted for SQL.
 }
 
 // Is reports whether both are the same page, with or without names.

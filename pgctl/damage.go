@@ -40,6 +40,10 @@ func (s PageServer) ChecksumFailures(ctx context.Context) (uint64, error) {
 const relationSQL = `SELECT (SELECT n.nspname || '.' || c.relname FROM pg_filenode_relation(%s, %s) r, pg_class c, pg_namespace n
 	WHERE r IN (c.oid, c.reltoastrelid) AND n.oid = c.relnamespace ORDER BY c.oid = r LIMIT 1)`
 
+// indexSQL returns no row for other relations.
+const indexSQL = `SELECT relnamespace::regnamespace::text || '.' || quote_ident(relname) FROM pg_class
+	WHERE oid = pg_filenode_relation(%s, %s) AND relkind = 'i'`
+
 // Name adds the names that the catalogs yield, which may be damaged themselves. orphan means that they were read, and
 // that no relation has this file: a crash leaves those of its open transactions behind.
 func (s PageServer) Name(ctx context.Context, p cluster.Page) (named cluster.Page, orphan bool) {
@@ -61,6 +65,7 @@ func (s PageServer) Name(ctx context.Context, p cluster.Page) (named cluster.Pag
 		}
 	}
 	p.Relation = lookUp(fmt.Sprintf(relationSQL, tablespace, filenode))
+	p.Index = lookUp(fmt.Sprintf(indexSQL, tablespace, filenode))
 	return p, orphan
 }
 

@@ -59,3 +59,11 @@ func checkPageFormat(dataDir string) []status.Check {
 	}
 	return []status.Check{c}
 }
+
+// refuseUnlogged ends the switchover of a repair for a relation that is newer than the scrubber's report (PROTOCOL 24.5.a).
+func refuseUnlogged(dataDir string) error {
+	if pages.MayHaveUnlogged(dataDir) {
+		return errors.New("it would reset unlogged tables and sequences")
+	}
+	return nil
+}

@@ -74,7 +74,10 @@ func (s *localServer) dispatchTask(ctx context.Context, t agent.Task, progress f
 		return s.restoreBeside(ctx, t, progress)
 	case agent.TaskCheckpoint:
 		s.prewarmTarget(ctx, t, progress)
-		return agent.Result{}, s.checkpointForSwitchover(ctx, progress)
+		if err := s.checkpointForSwitchover(ctx, progress); err != nil || !t.Repair {
+			return agent.Result{}, err
+		}
+		return agent.Result{}, refuseUnlogged(s.n.opt.Postgres.DataDir)
 	case agent.TaskCheckAttach:
 		return s.checkAttach(ctx, t)
 	case agent.TaskWatchFlush:

@@ -60,7 +60,8 @@ type Scrubber struct {
 	count       progress.Count
 	note        string
 	headersOnly bool
-	errors      int // consecutive ones
+	unlogged    bool // see agent.ScrubSeen
+	errors      int  // consecutive ones
 	failure     string
 	saved       []byte
 	told        *agent.ScrubSeen
@@ -148,6 +149,7 @@ func (s *Scrubber) Run(ctx context.Context) {
 		if s.saved, err = s.save(file, s.saved); err != nil {
 			s.opt.Log.Debug("the state of the scrub is not saved", "err", err)
 		}
+		s.unlogged = len(s.Damage) > 0 && pages.MayHaveUnlogged(s.opt.DataDir)
 		s.publish()
 		if err := s.step(work); work.Err() == nil {
 			s.countError(work, err)
@@ -189,7 +191,7 @@ func (s *Scrubber) begin() {
 }
 
 func (s *Scrubber) publish() {
-	seen := agent.ScrubSeen{Pass: s.order.Pass, Copy: s.order.Copy, Scrub: cluster.Scrub{
+	seen := agent.ScrubSeen{Pass: s.order.Pass, Copy: s.order.Copy, Unlogged: s.unlogged, Scrub: cluster.Scrub{
 		Damage: slices.Clone(s.Damage), Suspects: s.order.Run && len(s.Suspects)+len(s.inquired()) > 0, Running: s.Pass != nil,
 		Progress: s.note, Failure: s.failure, HeadersOnly: s.headersOnly, Ended: s.Ended, Repaired: s.Repaired, Recurred: s.Recurred,
 	}}
