@@ -41,12 +41,19 @@ func (m *Machine) awaitsReaders() bool {
 
 func (m *Machine) standbyState() view.StandbyState {
 	switch {
-	case m.isPrimary() || m.pg.ReadWrite || m.node.gate != gateOpen || m.image.indexCheck.MissesRows() || m.scrub.damaged():
+	case m.isPrimary() || m.pg.ReadWrite || m.node.gate != gateOpen || m.image.indexCheck.MissesRows() || m.scrub.damaged() && !m.noCleanCopy():
 		return view.StandbyClosed
 	case m.stop.begun || m.restartDue() || m.tasks.inForeground(TaskStop):
 		return view.StandbyLeaving
 	}
 	return view.StandbyOpen
+}
+
+// noCleanCopy reports whether every node that could take this standby's readers is damaged (PROTOCOL 24.4).
+func (m *Machine) noCleanCopy() bool {
+	primary := m.peers.get(m.st.Primary())
+	cleanStandby := func(p *peer) bool { return m.present(p) && p.status.Streaming && !p.status.Damaged() }
+	return primary != nil && primary.status.Damaged() && !m.anyMember(cleanStandby)
 }
 
 func (m *Machine) standbyService() view.Standby {

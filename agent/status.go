@@ -186,8 +186,9 @@ func (m *Machine) View() *view.View {
 		Name: m.opt.Name, Self: m.opt.Self, Version: m.opt.Program.Version,
 		State: m.st, Applied: m.applied, Term: m.term, Leader: m.raftLeader, Registered: m.st != nil && m.registered(),
 		Removed: m.removalReason(), Apart: m.membership.mismatches, Shut: m.now < m.node.readersBlockedUntil,
-		HasData: m.node.disk == cluster.DiskPresent || m.node.disk == cluster.DiskUnknown && m.opt.HasData,
-		Local:   m.Status(), Decision: m.decision.Why, Rule: m.decision.rule, Now: m.now,
+		AllDamaged: m.st != nil && m.scrub.damaged() && m.noCleanCopy(),
+		HasData:    m.node.disk == cluster.DiskPresent || m.node.disk == cluster.DiskUnknown && m.opt.HasData,
+		Local:      m.Status(), Decision: m.decision.Why, Rule: m.decision.rule, Now: m.now,
 	}
 	if m.isRaftLeader() && m.leader.why != "" {
 		v.Decision, v.Rule = m.leader.why, m.leader.rule

@@ -60,7 +60,7 @@ func isReplica(v *view.View, q url.Values) checkResult {
 		return checkFailed("not following the primary")
 	case v.Shut:
 		return checkFailed("readers are blocked, because they have exhausted the lock table")
-	case v.Local.Damaged():
+	case v.Local.Damaged() && !v.AllDamaged:
 		return checkFailed("its data is damaged")
 	case v.Local.Texts.MissesRows():
 		return checkFailed("readers may miss rows, because this image's collations differ from those that built the indexes")

@@ -33,6 +33,7 @@ type View struct {
 	Registered bool                // the cluster knows this boot of the node
 	HasData    bool                // the node's data directory is complete
 	Shut       bool                // this standby rejects connections (PROTOCOL 12.12)
+	AllDamaged bool                // this standby is damaged, and so is every node that could take its readers (24.4)
 
 	Local     cluster.Status              // the node's own status
 	Peers     []Peer                      // the other nodes, members or not
