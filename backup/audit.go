@@ -37,7 +37,6 @@ type findings struct {
 	gap      cluster.LSN  // the first missing segment after the last of bases; zero: none
 	missing  string       // the first object that a restore of the newest commits lacks
 	since    time.Time    // the start of the window for point-in-time recovery; zero: there is none
-	damaged  string       // the key of the newest base backup with damaged pages
 	lastTest restoreTest
 	keyUsed  keyRecord
 
@@ -48,9 +47,6 @@ type findings struct {
 // judge compares a repository with what was stored there before it was listed.
 func judge(s inventory, want shipped, config []cluster.ConfigVersion) findings {
 	f := findings{bases: s.bases, lostFile: s.lostFile, missing: s.lostFile}
-	if all := s.folder(damagedFolder); len(all) > 0 {
-		f.damaged = all[len(all)-1].Key
-	}
 	tail, sent := s.lineage.segmentName(s.lineage.segmentNo(want.sent)), int64(uint64(want.sent)%s.lineage.segmentSize)
 	_, reached, hole := s.piecesOf(tail).cover(0, sent)
 	f.lostTail = reached < sent
@@ -102,6 +98,8 @@ type auditor struct {
 	lostAt    time.Time // when a loss was last noticed
 	listErr   error
 	repairErr error
+
+	withDamaged findings // the same audit, if base backups with damaged pages counted
 }
 
 // auditIfDue returns why the findings are not current.
@@ -181,6 +179,11 @@ func (au *auditor) examine(ctx context.Context, state ClusterState, want shipped
 	if err := au.encryption.update(ctx, l, key, time.Now()); err != nil {
 		return inventory{}, err
 	}
+	all, err := l.addDamaged(ctx, bases)
+	if err != nil {
+		return inventory{}, err
+	}
+	au.withDamaged = judge(l.inventory(state.lineage(au.repo), all), want, state.Config)
 	s := l.inventory(state.lineage(au.repo), bases)
 	au.findings, au.metadata, au.listedAt = judge(s, want, state.Config), l.read, time.Now()
 	au.lastTest, au.keyUsed, au.since = test, key, test.limitWindow(au.since, s.bases)

@@ -188,7 +188,7 @@ func (l *auditLab) tick() {
 			r := other.report()
 			if s.Awaited = max(s.Awaited, r.Awaits); j != i {
 				s.Standbys = append(s.Standbys, StandbyInfo{ID: cluster.Incarnation(j + 1), Name: cluster.NodeName(other.Node), Streams: j != 0, Archives: true,
-					Made: r.Made, Doing: r.Doing, Failed: r.Failed, Oldest: r.Oldest, Key: r.Key})
+					Made: r.Made, Doing: r.Doing, Failed: r.Failed, Oldest: r.Oldest, Key: r.Key, Damaged: s.Damaged})
 			}
 		}
 		if q := n.report().Inquiry; q != nil {

@@ -90,7 +90,7 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 	if err != nil {
 		return err
 	}
-	if there, err := repo.exists(ctx, repo.baseMetadataKey(baseID(a.Node, when))); there || err != nil {
+	if there, err := repo.isDescribed(ctx, baseID(a.Node, when)); there || err != nil {
 		return err // this process restarted after completing it
 	}
 	if off := time.Since(when); off.Abs() > maxClockSkew { // a wrong date would mislead retention
@@ -101,7 +101,7 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 		return err
 	}
 	defer func() {
-		if err != nil && !errors.Is(err, errDamaged) { // repeated attempts would fill the bucket
+		if err != nil { // repeated attempts would fill the bucket
 			err = errors.Join(err, repo.deleteIncomplete(ctx, baseID(a.Node, when)))
 		}
 	}()
@@ -123,6 +123,9 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 		return state.lineage(repo), err
 	}
 	if err := repo.commitBaseBackup(ctx, &b, check, archived); err != nil {
+		if errors.Is(err, errDamaged) {
+			a.deleteExpired(ctx, repo, state, doing)
+		}
 		return err
 	}
 	a.Log.Info("base backup completed and verified", "id", b.ID, "data", cluster.ApproxSize(uint64(b.Bytes)),
@@ -131,6 +134,12 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 		a.Log.Warn("the result of the restore test is not known, so old backups are not deleted", "err", err)
 		return nil
 	}
+	a.deleteExpired(ctx, repo, state, doing)
+	return nil
+}
+
+// deleteExpired applies the retention policy after a base backup.
+func (a *Archiver) deleteExpired(ctx context.Context, repo *Repository, state ClusterState, doing func(string)) {
 	doing("deleting old backups")
 	policy := a.retention(state)
 	if now, _ := a.currentState(); now.shipperKey() != state.shipperKey() { // the restore test may have taken hours
@@ -143,7 +152,6 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 	if err != nil {
 		a.Log.Warn("old backups are not deleted", "err", err)
 	}
-	return nil
 }
 
 // requestWAL asks the primary to archive the WAL before end without waiting for partialInterval.
@@ -197,7 +205,7 @@ func (repo *Repository) commitBaseBackup(ctx context.Context, b *BaseBackup, che
 // deleteIncomplete deletes the objects of a base backup that has no metadata.
 func (repo *Repository) deleteIncomplete(ctx context.Context, id string) error {
 	// The write may have succeeded despite an error.
-	if counts, err := repo.exists(ctx, repo.baseMetadataKey(id)); counts || err != nil {
+	if counts, err := repo.isDescribed(ctx, id); counts || err != nil {
 		return err
 	}
 	objects, err := repo.bucket.List(ctx, repo.key("base", id)+"/")

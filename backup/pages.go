@@ -8,14 +8,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/pages"
 )
 
-// damagedFolder has the metadata of base backups with damaged pages. Outside backups/, they count for nothing, in any
-// release (PROTOCOL 24.7).
+// damagedFolder has the metadata of base backups with damaged pages. Outside backups/, no release takes them for
+// clean ones (PROTOCOL 24.7).
 const damagedFolder = "damaged"
 
 const (
@@ -24,7 +25,7 @@ const (
 )
 
 // errDamaged ends a base backup that is kept.
-var errDamaged = errors.New("the base backup has damaged pages, so it is kept but does not count")
+var errDamaged = errors.New("the base backup has damaged pages, so a restore uses it only if no clean one will do")
 
 func (repo *Repository) damagedKey(id string) string { return repo.key(damagedFolder, id+".json") }
 
@@ -81,7 +82,37 @@ func (a *Archiver) inquire(ctx context.Context, suspects cluster.Pages) (cluster
 	return nil, fmt.Errorf("%s is invalid, and no checkpoint has shown whether that is damage", suspects[0])
 }
 
-// hasDamagedSince reports whether id is a base backup with damaged pages that is no older than b. IDs begin with the time.
-func (l listing) hasDamagedSince(id string, b BaseBackup) bool {
-	return id >= b.ID && l.has(l.repo.damagedKey(id))
+// addDamaged returns these base backups and those with damaged pages, oldest first. An operator may have copied the
+// description of a damaged one to backups/.
+func (l listing) addDamaged(ctx context.Context, bases []BaseBackup) ([]BaseBackup, error) {
+	damaged, err := l.describedIn(ctx, damagedFolder)
+	damaged = slices.DeleteFunc(damaged, func(b BaseBackup) bool { return includesBase(bases, b.ID) })
+	return sortByAge(time.Now(), slices.Concat(bases, damaged)), err
+}
+
+func includesBase(bases []BaseBackup, id string) bool {
+	return slices.ContainsFunc(bases, func(b BaseBackup) bool { return b.ID == id })
+}
+
+// noWorseThan reports whether every damaged page of b is damaged in the other backup too.
+func (b BaseBackup) noWorseThan(other BaseBackup) bool {
+	return !slices.ContainsFunc(b.Damage, func(p cluster.Page) bool { return !slices.ContainsFunc(other.Damage, p.Is) })
+}
+
+// isDescribed reports whether a base backup is complete, with or without damaged pages.
+func (repo *Repository) isDescribed(ctx context.Context, id string) (bool, error) {
+	if clean, err := repo.exists(ctx, repo.baseMetadataKey(id)); clean || err != nil {
+		return clean, err
+	}
+	return repo.exists(ctx, repo.damagedKey(id))
+}
+
+// noCleanCopy reports, on the primary, whether every node that could take a base backup is damaged.
+func (s ClusterState) noCleanCopy() bool {
+	return s.Damaged && !slices.ContainsFunc(s.Standbys, func(c StandbyInfo) bool { return c.Streams && c.Archives && !c.Damaged })
+}
+
+// backupCandidates are the standbys whose damage, if any, does not keep them from taking a base backup.
+func (s ClusterState) backupCandidates() []StandbyInfo {
+	return slices.DeleteFunc(slices.Clone(s.Standbys), func(c StandbyInfo) bool { return c.Damaged && !s.noCleanCopy() })
 }

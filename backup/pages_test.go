@@ -11,7 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
@@ -51,17 +50,70 @@ func TestDamagedBaseBackup(t *testing.T) {
 	})
 }
 
-func TestRetentionOfDamagedBackups(t *testing.T) {
-	now, repo := time.Now(), &Repository{Facts: Facts{ID: "x", Segment: labSegment}}
-	base := func(days int) BaseBackup {
-		at := now.AddDate(0, 0, -days)
-		return BaseBackup{ID: baseID("pg1", at), Began: at, Ended: at, End: cluster.Position{Timeline: 1}}
+// TestBackupsWithoutCleanCopy: they keep their schedule, expire, and never replace the clean one (PROTOCOL 24.7).
+func TestBackupsWithoutCleanCopy(t *testing.T) {
+	for name, keys := range map[string][]string{"pg1": {""}, "pg2": {"", ""}} {
+		t.Run("taken by "+name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l := newAuditLab(t, keys...)
+				pgtest.WritePageFormat(t, l.data, 1)
+				pgtest.Overwrite(t, l.data+"/base/5/9", 0, pgtest.GarbagePage())
+				var taken atomic.Int32
+				runBaseBackup = func(_ context.Context, _ basebackup.Server, _ bool, to basebackup.Sink) (_, _ cluster.Position, _ string, _ error) {
+					taken.Add(1)
+					at, page := cluster.Position{Timeline: 2, LSN: labSegment + 40}, string(pgtest.GarbagePage())
+					return at, at, "", sendOneFile(to, "base/5/9", page, page)
+				}
+				l.state.Damaged = true
+				for range 5 {
+					for _, n := range l.nodes { // their polling would make a day slow
+						n.kill()
+					}
+					time.Sleep(baseInterval)
+					for i := range l.nodes {
+						l.start(i, "")
+					}
+					l.run(2 * time.Minute)
+				}
+				c, err := ReadCatalog(t.Context(), l.open(""))
+				l.must(err)
+				line := c.Lines[0]
+				if n := len(line.Damaged); taken.Load() != 5 || len(line.Bases) != 1 || n < 3 || n > 4 || line.Damaged[0].Node != name {
+					t.Fatalf("%d were taken: %+v", taken.Load(), line)
+				}
+				l.cashClaims("")
+
+				l.state.Damaged, runBaseBackup = false, l.baseBackup
+				l.within(time.Minute, "a clean backup after the repair", l.healthy)
+			})
+		})
 	}
-	old, kept, accepted := base(30).ID, base(10).ID, base(15)
-	accepted.Damage = cluster.Pages{{}} // an operator has copied its metadata, in order to restore it
-	objects := []bucket.Info{{Key: repo.tarKey(old, "a", 0)}, {Key: repo.tarKey(kept, "a", 0)}, {Key: repo.damagedKey(old)}, {Key: repo.damagedKey(kept)}}
-	got := expiredKeys(now, 72*time.Hour, repo, lineage{1, nil, labSegment}, []BaseBackup{base(20), accepted, base(1), base(0)}, objects)
-	if !slices.Equal(got, []string{objects[0].Key, objects[2].Key}) {
-		t.Errorf("deletes %q", got)
+}
+
+func TestRetentionOfDamagedBackups(t *testing.T) {
+	// A backup is "-" if it is clean, or has a letter for each damaged page. Only the last is within the window.
+	for all, want := range map[string]string{
+		"- a a a":   "- a a",
+		"a a a":     "a a",
+		"- - a":     "- - a",
+		"- a -":     "- a -",
+		"a -":       "a -",
+		"- a - -":   "- -",
+		"a b ab ab": "a b ab ab",
+		"ab a a":    "a a",
+	} {
+		var bases []BaseBackup
+		for id := range strings.FieldsSeq(all) {
+			b := BaseBackup{ID: id}
+			for _, page := range strings.Trim(id, "-") {
+				b.Damage = append(b.Damage, cluster.Page{File: string(page)})
+			}
+			bases = append(bases, b)
+		}
+		bases[len(bases)-1].Ended = noon
+		_, kept := splitExpired(bases, func(b BaseBackup) bool { return b.Ended.Before(noon) })
+		if !slices.EqualFunc(kept, strings.Fields(want), func(b BaseBackup, id string) bool { return b.ID == id }) {
+			t.Errorf("of %q it keeps %+v", all, kept)
+		}
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"path"
 	"slices"
 	"strings"
 	"time"
@@ -58,8 +57,9 @@ func (repo *Repository) applyRetention(ctx context.Context, lin lineage, r reten
 	}
 	test, errTest := repo.lastRestoreTest(ctx)
 	bases, errBases := l.baseBackups(ctx)
+	bases, errDamagedBases := l.addDamaged(ctx, bases)
 	stored, errMonthly := l.describedIn(ctx, monthlyFolder)
-	if err := cmp.Or(errTest, errBases, errMonthly); err != nil {
+	if err := cmp.Or(errTest, errBases, errDamagedBases, errMonthly); err != nil {
 		return nil, err
 	}
 	if test.Error != "" {
@@ -84,43 +84,51 @@ func (repo *Repository) applyRetention(ctx context.Context, lin lineage, r reten
 	return repo.deletePredecessors(ctx, now, r)
 }
 
-// expiredKeys lists the objects not needed for point-in-time recovery within keep: base backups with their files, and
-// the WAL, configuration and key-value store before the oldest remaining one. The newest base backup from before the window stays,
-// because the start of the window is restored from it (PROTOCOL 19.7).
-func expiredKeys(now time.Time, keep time.Duration, repo *Repository, lin lineage, bases []BaseBackup, objects []bucket.Info) (keys []string) {
-	first := 0
+// splitExpired divides base backups, oldest first. One has expired if a later one can restore the start of the window
+// (PROTOCOL 19.7) and has no other damage. No clean one expires while the newest is damaged (24.7.a).
+func splitExpired(bases []BaseBackup, precedesWindow func(BaseBackup) bool) (expired, kept []BaseBackup) {
 	for i, b := range bases {
-		if b.Ended.Before(now.Add(-keep)) && lin.contains(b.End) && len(b.Damage) == 0 && (listing{repo: repo, objects: objects}).missingFile(b) == "" {
-			first = i
+		replaced := slices.ContainsFunc(bases[i+1:], func(next BaseBackup) bool { return next.noWorseThan(b) && precedesWindow(next) })
+		if irreplaceable := len(b.Damage) == 0 && len(bases[len(bases)-1].Damage) > 0; replaced && !irreplaceable {
+			expired = append(expired, b)
+		} else {
+			kept = append(kept, b)
 		}
 	}
+	return expired, kept
+}
+
+// expiredKeys lists the objects not needed for point-in-time recovery within keep: base backups with their files, and
+// the WAL, configuration and key-value store before the oldest remaining one. bases include the damaged ones.
+func expiredKeys(now time.Time, keep time.Duration, repo *Repository, lin lineage, bases []BaseBackup, objects []bucket.Info) (keys []string) {
 	if len(bases) == 0 {
 		return nil
 	}
-	for _, b := range bases[:first] { // metadata first: without it the files no longer count as a backup
-		keys = append(keys, repo.baseMetadataKey(b.ID))
+	l := listing{repo: repo, objects: objects}
+	expired, kept := splitExpired(bases, func(b BaseBackup) bool {
+		return b.Ended.Before(now.Add(-keep)) && lin.contains(b.End) && l.missingFile(b) == ""
+	})
+	for _, b := range expired { // metadata first: without it the files no longer count as a backup
+		if keys = append(keys, repo.baseMetadataKey(b.ID)); len(b.Damage) > 0 {
+			keys = append(keys, repo.damagedKey(b.ID))
+		}
 	}
-	start := lin.segmentNo(bases[first].Start.LSN)
-	for _, b := range bases[first:] { // after a failover that lost WAL, a later backup may start earlier
+	start := lin.segmentNo(kept[0].Start.LSN)
+	for _, b := range kept { // after a failover that lost WAL, a later backup may start earlier
 		start = min(start, lin.segmentNo(b.Start.LSN))
 	}
-	keepsDamaged := func(id string) bool { return listing{repo: repo, objects: objects}.hasDamagedSince(id, bases[first]) }
 	for _, o := range objects {
 		rest := strings.Split(strings.TrimPrefix(o.Key, repo.ID+"/"), "/")
-		name := strings.TrimSuffix(path.Base(o.Key), zstdSuffix)
 		switch {
 		case len(rest) > 2 && rest[0] == "base":
-			known := slices.IndexFunc(bases, func(b BaseBackup) bool { return b.ID == rest[1] })
-			if known >= 0 && known < first || known < 0 && now.Sub(o.Modified) > orphanMaxAge && !keepsDamaged(rest[1]) {
+			if orphan := !includesBase(bases, rest[1]) && now.Sub(o.Modified) > orphanMaxAge; orphan || includesBase(expired, rest[1]) {
 				keys = append(keys, o.Key)
 			}
-		case rest[0] == damagedFolder && !keepsDamaged(strings.TrimSuffix(name, ".json")):
-			keys = append(keys, o.Key)
 		case rest[0] == "wal" || rest[0] == "part":
 			if _, n, ok := wal.ParseSegment(walName(o.Key), repo.Segment); ok && n < start {
 				keys = append(keys, o.Key)
 			}
 		}
 	}
-	return slices.Concat(keys, repo.expiredVersionKeys(configFolder, bases[first:], objects), repo.expiredVersionKeys(storeFolder, bases[first:], objects))
+	return slices.Concat(keys, repo.expiredVersionKeys(configFolder, kept, objects), repo.expiredVersionKeys(storeFolder, kept, objects))
 }

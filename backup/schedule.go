@@ -6,9 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"path"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -137,9 +135,19 @@ func (a *Archiver) schedule(ctx context.Context, sched *baseScheduler, state Clu
 	return nil
 }
 
+// counted returns the findings that the schedule goes by. Damaged base backups count while no better one can be taken
+// (PROTOCOL 24.7).
+func (sched *baseScheduler) counted(state ClusterState) findings {
+	if state.noCleanCopy() {
+		return sched.withDamaged
+	}
+	return sched.findings
+}
+
 func (a *Archiver) concludeJob(sched *baseScheduler, state ClusterState) {
-	n := len(sched.bases)
-	failed := n == 0 || sched.bases[n-1].Began.UnixMilli() < sched.job || sched.gap != 0
+	have := sched.counted(state)
+	n := len(have.bases)
+	failed := n == 0 || have.bases[n-1].Began.UnixMilli() < sched.job || have.gap != 0
 	// A loss during the job is not the node's fault. But a bucket that keeps losing must not cause backup after backup.
 	if sched.excused = failed && !sched.excused && sched.lostAt.UnixMilli() > sched.job; failed && !sched.excused {
 		sched.failedAt[sched.assignee] = time.Now()
@@ -147,8 +155,9 @@ func (a *Archiver) concludeJob(sched *baseScheduler, state ClusterState) {
 	if sched.failures++; !failed {
 		sched.failures, sched.neededSince = 0, time.Time{}
 	}
-	damaged := strings.HasPrefix(path.Base(sched.damaged), baseID("", time.UnixMilli(sched.job)))
-	sched.again = damaged && (chooseStandby(time.Now(), state.Standbys, sched.failedAt) != 0 || !state.Damaged && sched.assignee != state.Self)
+	damaged := slices.ContainsFunc(sched.withDamaged.bases, func(b BaseBackup) bool { return b.Began.UnixMilli() == sched.job && len(b.Damage) > 0 })
+	otherNode := chooseStandby(time.Now(), state.backupCandidates(), sched.failedAt) != 0 || !state.Damaged && sched.assignee != state.Self
+	sched.again = damaged && otherNode && !state.noCleanCopy()
 	if sched.requested > sched.answered && !sched.again {
 		sched.answered, sched.failure = sched.requested, sched.jobFailure(a.assigneeError(sched, state))
 	}
@@ -159,17 +168,17 @@ func (a *Archiver) assignIfDue(sched *baseScheduler, state ClusterState, now tim
 	a.mu.Lock()
 	sent := a.status.Sent
 	a.mu.Unlock()
-	usual := a.cadence()
+	usual, have := a.cadence(), sched.counted(state)
 	usual.onChange = usual.onChange && (sched.lastTest.Error == "" || a.NoTrial) // only a base backup repeats the test
-	why := cmp.Or(replacementDue(now, sched.bases, sched.gap, sched.keyUsed.Since), usual.due(now, sched.bases, sent, sched.repo.Segment))
+	why := cmp.Or(replacementDue(now, have.bases, have.gap, sched.keyUsed.Since), usual.due(now, have.bases, sent, sched.repo.Segment))
 	if sched.neededSince = cmp.Or(sched.neededSince, now); why == "" {
 		sched.neededSince = time.Time{}
 	}
-	if n := len(sched.bases); n > 0 && preloadsMoreThan(a.DataDir, sched.bases[n-1]) {
+	if n := len(have.bases); n > 0 && preloadsMoreThan(a.DataDir, have.bases[n-1]) {
 		why = "the server preloads a new library"
 	}
-	if sched.lostFile != "" {
-		why = "the last one has lost " + sched.lostFile
+	if have.lostFile != "" {
+		why = "the last one has lost " + have.lostFile
 	}
 	if sched.again {
 		why = "the last one has damaged pages"
@@ -178,13 +187,13 @@ func (a *Archiver) assignIfDue(sched *baseScheduler, state ClusterState, now tim
 		why = "requested by an operator"
 		clear(sched.failedAt) // the cause of the last failures may be gone
 	}
-	if n := len(sched.bases); n > 0 && sched.bases[n-1].Began.Unix() == now.Unix() { // it would get the ID of the last one
+	if n := len(have.bases); n > 0 && have.bases[n-1].Began.Unix() == now.Unix() { // it would get the ID of the last one
 		return
 	}
 	if why == "" {
 		return
 	}
-	sched.assignee = chooseStandby(now, state.Standbys, sched.failedAt)
+	sched.assignee = chooseStandby(now, state.backupCandidates(), sched.failedAt)
 	if sched.dueSince.IsZero() {
 		sched.dueSince = now
 	}
@@ -208,13 +217,14 @@ func (sched *baseScheduler) primaryWait() time.Duration {
 }
 
 // fallsToPrimary reports whether the primary takes a base backup that no standby can. A damaged one does so only on
-// request: backups that do not count would fill the bucket.
+// request, or if no copy is clean: backups that do not count would fill the bucket.
 func (sched *baseScheduler) fallsToPrimary(state ClusterState, now time.Time) bool {
 	if state.Asked > sched.requested || sched.again {
 		return true
 	}
 	last, failed := sched.failedAt[state.Self]
-	return !state.Damaged && (len(state.Standbys) == 0 || now.Sub(sched.dueSince) > sched.primaryWait()) && (!failed || now.Sub(last) >= sched.primaryWait())
+	counts := !state.Damaged || state.noCleanCopy()
+	return counts && (len(state.Standbys) == 0 || now.Sub(sched.dueSince) > sched.primaryWait()) && (!failed || now.Sub(last) >= sched.primaryWait())
 }
 
 // assigneeError returns the error that the assignee reported for the job, or "".
@@ -278,11 +288,16 @@ func (a *Archiver) reportSchedule(sched *baseScheduler, err error) {
 			a.reportRestoreTest(&sched.auditor, out, t)
 		}
 		switch {
+		case len(sched.bases) == 0 && len(sched.withDamaged.bases) > 0:
+			t.noBase = "every base backup has damaged pages, which a restore would have too"
 		case len(sched.bases) == 0 && (len(sched.failedAt) > 0 || time.Since(sched.began) > maxBaseAge):
 			t.noBase = "the first base backup could not be taken, so nothing can be restored yet"
 		case len(sched.bases) > 0 && sched.isOverdue(time.Now(), a.cadence()):
 			t.oldBase = "the newest base backup is from " +
 				sched.bases[len(sched.bases)-1].Began.Format(time.RFC3339) + ", and no newer one could be taken"
+			if all := sched.withDamaged.bases; len(all) > 0 && len(all[len(all)-1].Damage) > 0 {
+				t.oldBase += " without damaged pages"
+			}
 		}
 	})
 }
@@ -331,7 +346,7 @@ func chooseStandby(now time.Time, all []StandbyInfo, failedAt map[cluster.Incarn
 	var best *StandbyInfo
 	for i := range all {
 		c := &all[i]
-		if at, ok := failedAt[c.ID]; !c.Streams || !c.Archives || c.Damaged || ok && now.Sub(at) < time.Hour {
+		if at, ok := failedAt[c.ID]; !c.Streams || !c.Archives || ok && now.Sub(at) < time.Hour {
 			continue
 		}
 		if best == nil || c.Learner && !best.Learner || c.Learner == best.Learner && c.Backlog < best.Backlog {
