@@ -184,6 +184,38 @@ func (l *configLab) randomEdits(random *rand.Rand, clean map[string]string, roun
 	}
 }
 
+// TestContractReloadProvesNoStart: a value that Postgres has only reloaded is taken back if it stops a start (PROTOCOL 21.6).
+func TestContractReloadProvesNoStart(t *testing.T) {
+	for _, where := range []string{"in the data directory", "mounted"} {
+		t.Run(where, func(t *testing.T) {
+			l := newConfigLab(t)
+			file, logs := l.n.dataFile("postgresql.conf"), filepath.Join(l.dir, "mount", "logs")
+			if where == "mounted" {
+				l.mount("postgresql.conf")
+			}
+			l.append(file, "logging_collector = on\n")
+			l.restart()
+			l.reload()
+			if l.n.CheckConfig(l.ctx, cluster.ConfigEdits{cluster.FileAuto.Key("log_directory"): &logs}) == nil {
+				t.Error("a directory that Postgres cannot create is accepted")
+			}
+			l.must(os.MkdirAll(logs, 0o700))
+			l.append(file, "work_mem = 9MB\nlog_directory = '"+logs+"'\n")
+			l.waitFor("the reload counts", func() bool {
+				return l.reload() == "" && strings.Contains(l.read(l.n.dataFile("pgquorum.settings")), logs)
+			})
+			l.must(os.Rename(filepath.Dir(logs), filepath.Join(l.dir, "unmounted")))
+			l.reboot(StartSpec{})
+			if said := l.reload(); !strings.Contains(said, logs) || l.sql(l.n, "SHOW log_directory")[0][0] != "log" {
+				t.Errorf("it reports %q", said)
+			}
+			if got := l.sql(l.n, "SHOW work_mem")[0][0]; got != "9MB" && where != "mounted" {
+				t.Errorf("work_mem is taken back too, to %s", got)
+			}
+		})
+	}
+}
+
 // TestContractIdentErrorOutlastsReload: what a start has found stays reported until the file is corrected.
 func TestContractIdentErrorOutlastsReload(t *testing.T) {
 	l := newConfigLab(t)

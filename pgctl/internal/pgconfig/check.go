@@ -44,6 +44,8 @@ const (
 	checkLimit = 20 * time.Second
 	// calibrateAfter keeps the first check after a start away from a failover.
 	calibrateAfter = 5 * time.Second
+	// recheckInterval is how long a verdict on unchanged settings lasts: the files and directories that they name may change.
+	recheckInterval = time.Minute
 )
 
 // Check returns why Postgres would not accept these changes of the cluster's configuration on this node.
@@ -152,6 +154,9 @@ func (m *Manager) checkSettingsFiles(ctx context.Context, files *confsync.Files,
 	}
 	if v.err != nil {
 		return v.err
+	}
+	if err := m.checkPaths(user); err != nil {
+		return err
 	}
 	check := valueCheck{m, edits}
 	if err := check.bySlots(user); err != nil {

@@ -48,6 +48,8 @@ type fileVerdict struct {
 	use  fileChoice
 	why  string // empty for useFile
 
+	standIn *confsync.Settings // of postgresql.conf: what Postgres reads instead
+
 	unexplained bool // Postgres could not be asked for the cause yet
 }
 
@@ -204,9 +206,9 @@ func (g lastGood) afterStart(ctx context.Context, settings confsync.Settings, id
 	}
 	m.config.mu.Lock()
 	defer m.config.mu.Unlock()
-	if g.started, g.hopeless = settings, ""; g.substitute() != "" {
-		good, _ := g.goodSettings()
-		g.started = good
+	g.started, g.hopeless = settings, ""
+	if v, rejected := g.verdict(cluster.FileConf); rejected {
+		g.started = *v.standIn
 	}
 	if !loggedIn {
 		m.config.last = nil // the next round asks

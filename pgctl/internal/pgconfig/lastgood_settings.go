@@ -27,14 +27,31 @@ func readJSON(path string, into any) bool {
 	return err == nil && json.Unmarshal(text, into) == nil
 }
 
-// goodSettings returns the last good settings. Data and backups of 0.2.0 have only the replicated ones of the last start.
-func (g lastGood) goodSettings() (good confsync.Settings, ok bool) {
-	if readJSON(g.path(cluster.FileConf), &good) {
-		return good, true
+// provenSettings is the content of pgquorum.settings.
+type provenSettings struct {
+	// The last with which a client could log in, perhaps only after a reload. They give up least, so a fallback tries them first.
+	confsync.Settings
+	// The last with which Postgres has also started. Older releases stored none.
+	Started *confsync.Settings `json:"started,omitempty"`
+}
+
+// loadedSettings returns the last settings that worked in a running server.
+func (g lastGood) loadedSettings() (loaded confsync.Settings, ok bool) {
+	if readJSON(g.path(cluster.FileConf), &loaded) {
+		return loaded, true
+	}
+	return g.startedSettings()
+}
+
+// startedSettings returns the last good settings. Data and backups of older releases have only the replicated ones.
+func (g lastGood) startedSettings() (started confsync.Settings, ok bool) {
+	var proven provenSettings
+	if readJSON(g.path(cluster.FileConf), &proven) && proven.Started != nil {
+		return *proven.Started, true
 	}
 	var r confsync.Record
 	if !readJSON(g.m.dataFile(datadir.ConfigRecordFile), &r) || r.Started == nil {
-		return good, false
+		return started, false
 	}
 	return g.m.configFiles().Settings().WithReplicated(r.Started), true
 }
@@ -61,7 +78,7 @@ func (g lastGood) useSubstitute(good confsync.Settings, text, why string) error 
 	if err := durable.Replace(g.m.confFile(substituteFile), []byte(good.ConfText())); err != nil {
 		return err
 	}
-	g.setVerdict(cluster.FileConf, fileVerdict{text: text, use: useLastGood, why: why})
+	g.setVerdict(cluster.FileConf, fileVerdict{text: text, use: useLastGood, why: why, standIn: &good})
 	return nil
 }
 
@@ -80,7 +97,7 @@ func (g lastGood) unblockReload(ctx context.Context) bool {
 		return false
 	}
 	now := g.m.configFiles().Settings()
-	good, ok := g.goodSettings()
+	good, ok := g.loadedSettings()
 	if !ok || !g.m.rejectsFiles(ctx) || g.useSubstitute(good, now.Text, "Postgres cannot reload them") != nil {
 		return false
 	}
@@ -103,11 +120,14 @@ func (g lastGood) afterRound(ctx context.Context, allChecked bool) error {
 }
 
 // proveSettings logs in like a client to a server that has loaded these settings, and falls back if that fails.
-// Otherwise they are the last good ones, provided that all are valid: a reload skips the others. The caller holds
+// Otherwise they are kept as proven, provided that all are valid: a reload skips the others. The caller holds
 // configSync.mu.
 func (g lastGood) proveSettings(ctx context.Context, loaded confsync.Settings, valid bool) error {
-	var good confsync.Settings
-	if readJSON(g.path(cluster.FileConf), &good) && loaded.Same(good) {
+	var proven provenSettings
+	byStart := loaded.Same(g.started)
+	knownLoaded := readJSON(g.path(cluster.FileConf), &proven) && loaded.Same(proven.Settings)
+	knownStarted := proven.Started != nil && loaded.Same(*proven.Started)
+	if knownLoaded && (knownStarted || !byStart) {
 		return nil
 	}
 	login := func() error { return g.loginAsClient(ctx, g.m.UserSettings()) }
@@ -122,7 +142,7 @@ func (g lastGood) proveSettings(ctx context.Context, loaded confsync.Settings, v
 		return err
 	}
 	var needRestart [][]string
-	if !loaded.Same(g.started) {
+	if !byStart {
 		ctx, cancel := context.WithTimeout(ctx, g.m.LoginTimeout())
 		defer cancel()
 		out, err := g.m.server.Query(ctx, "SELECT lower(name) FROM pg_settings WHERE context = 'postmaster'")
@@ -134,7 +154,10 @@ func (g lastGood) proveSettings(ctx context.Context, loaded confsync.Settings, v
 	loaded = loaded.InEffect(g.started, func(name string) bool {
 		return slices.ContainsFunc(needRestart, func(r []string) bool { return r[0] == name })
 	})
-	text, _ := json.Marshal(loaded) // strings: it cannot fail
+	if proven.Settings = loaded; byStart {
+		proven.Started = &loaded
+	}
+	text, _ := json.Marshal(proven) // strings: it cannot fail
 	return g.keep(cluster.FileConf, string(text))
 }
 
@@ -190,17 +213,16 @@ func (g lastGood) fallBack(ctx context.Context, failure error, attempt func() er
 	m := g.m
 	files := m.configFiles()
 	now := files.Settings()
-	good, ok := g.goodSettings()
+	good, ok := g.loadedSettings()
 	if !ok || now.Text == g.hopeless {
 		return failure
 	}
-	why, running := failure.Error(), m.running()
+	why := failure.Error()
 	if x, exited := errors.AsType[ExitError](failure); exited {
 		why = cmp.Or(x.Reason, why)
 	}
-	needsRestart := sync.OnceValue(func() func(string) bool { return m.restartOnlyNames(ctx) })
-	for _, step := range now.Fallbacks(good, files.Mounted(), func(name string) bool { return needsRestart()(name) != running }) {
-		undo, err := g.take(step, good, why)
+	for _, step := range g.waysBack(ctx, files, good, why) {
+		undo, err := g.take(step.Fallback, step.to, why)
 		if err != nil { // the next step may not need that file
 			failure = errors.Join(failure, err)
 			continue
@@ -211,13 +233,46 @@ func (g lastGood) fallBack(ctx context.Context, failure error, attempt func() er
 			}
 			continue
 		}
-		m.Log.Warn("postgres failed with changed settings: the last good ones apply on this node", "names", step.Edits.Names(), "whole_file", step.Substitute, "reason", why)
+		if len(step.Edits) > 0 || step.Substitute {
+			m.Log.Warn("postgres failed with changed settings: the last good ones apply on this node", "names", step.Edits.Names(), "whole_file", step.Substitute, "reason", why)
+		}
 		return err
 	}
 	if g.hopeless = now.Text; m.running() {
 		return errors.Join(failure, g.reload(ctx))
 	}
 	return failure
+}
+
+// wayBack is a step towards some proven settings.
+type wayBack struct {
+	confsync.Fallback
+	to confsync.Settings
+}
+
+// waysBack lists the steps towards the loaded settings and, if Postgres does not start, on to those of its last start.
+func (g lastGood) waysBack(ctx context.Context, files *confsync.Files, loaded confsync.Settings, why string) (ways []wayBack) {
+	now, running := files.Settings(), g.m.running()
+	needsRestart := sync.OnceValue(func() func(string) bool { return g.m.restartOnlyNames(ctx) })
+	for _, step := range now.Fallbacks(loaded, files.Mounted(), func(name string) bool { return needsRestart()(name) != running }) {
+		ways = append(ways, wayBack{step, loaded})
+	}
+	started, ok := g.startedSettings()
+	if running || !ok || started.Same(loaded) {
+		return ways
+	}
+	if len(ways) == 0 { // one more start as it is: a passing failure must not cost settings that have worked for months
+		ways = append(ways, wayBack{to: loaded})
+	}
+	for _, step := range now.Fallbacks(started, files.Mounted(), func(name string) bool { return opensFiles(name) || strings.Contains(why, name) }) {
+		ways = append(ways, wayBack{step, started})
+	}
+	return ways
+}
+
+// opensFiles reports whether a setting is one of those whose failure a reload survives, because the old files stay in use.
+func opensFiles(name string) bool {
+	return strings.HasPrefix(name, "ssl") || slices.Contains([]string{"log_directory", "log_filename", "log_destination"}, name)
 }
 
 // take carries out a step. The record learns of it, or the next merge would take it for the user's edit.
@@ -265,7 +320,7 @@ func (g lastGood) take(step confsync.Fallback, good confsync.Settings, why strin
 // repair takes back, in memory, the mistakes that a merge does not see: syntax errors, and settings that are not
 // replicated. It describes the last one.
 func (g lastGood) repair(ctx context.Context, files *confsync.Files, record *confsync.Record) (refused string) {
-	good, ok := g.goodSettings()
+	good, ok := g.loadedSettings()
 	if record != nil {
 		good = good.WithReplicated(record.Seen)
 	}

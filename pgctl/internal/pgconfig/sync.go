@@ -43,6 +43,7 @@ type configSync struct {
 	failures int               // consecutive rounds that failed
 	failing  bool              // no round has been completed since one failed
 
+	renewedAt time.Time // when Postgres started, or the verdict on its files last expired
 	refusedAt time.Time // when the refusal in the record was logged
 
 	checker configChecker   // configcheck.go
@@ -141,6 +142,9 @@ func (m *Manager) syncRunning(ctx context.Context, s Postmaster, drop func(clust
 	c := &m.config
 	if why := c.undone.Swap(nil); why != nil {
 		m.fallback.note, c.refusedAt, c.last = *why, time.Now(), nil
+	}
+	if time.Since(c.renewedAt) >= recheckInterval {
+		c.renewedAt, c.running.checked, c.last = time.Now(), false, nil
 	}
 	unchanged := c.watched.unchanged()
 	if !unchanged && c.watched.generatedChanged() {
@@ -396,7 +400,7 @@ func (m *Manager) recordStart() {
 	c := &m.config
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.invalid, c.running = "", runningSettings{checked: true}
+	c.invalid, c.running, c.renewedAt = "", runningSettings{checked: true}, time.Now()
 	if c.record.Node == 0 {
 		return
 	}
