@@ -5,7 +5,6 @@ package secrets
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"maps"
@@ -38,7 +37,7 @@ func reloadable(c *config.Config) map[string]config.Secret {
 // they need not be readable by the postgres user. No child inherits them, and /proc does not show them, because this
 // process is not dumpable.
 type Files struct {
-	secret map[string]bool
+	secret map[string]string // the variable of each path
 	open   map[string]*os.File
 	read   map[string]content
 }
@@ -50,9 +49,9 @@ type content struct {
 
 // NewFiles opens nothing yet.
 func NewFiles(env []string) *Files {
-	f := &Files{secret: map[string]bool{}, open: map[string]*os.File{}, read: map[string]content{}}
+	f := &Files{secret: map[string]string{}, open: map[string]*os.File{}, read: map[string]content{}}
 	for name := range reloadable(&config.Config{}) {
-		f.secret[config.Setting(env, name+"_FILE", bounded.ReadSettingFile)] = true
+		f.secret[config.Setting(env, name+"_FILE", bounded.ReadSettingFile)] = name
 	}
 	return f
 }
@@ -63,7 +62,7 @@ func (f *Files) Read(path string) ([]byte, error) {
 	if !known {
 		c.text, c.err = bounded.ReadSettingFile(path)
 		f.read[path] = c
-		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && f.secret[path] {
+		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && f.secret[path] != "" {
 			if file, err := os.Open(path); err == nil {
 				f.open[path] = file
 			}
@@ -80,7 +79,7 @@ func (f *Files) refresh() (changed bool, notes []string) {
 			f.open[path] = file
 		}
 		if isReplaced(f.open[path]) {
-			notes = append(notes, fmt.Sprintf("%s was replaced or deleted, and only a restart of the container reads the new file", path))
+			notes = append(notes, replacedNote(f.secret[path], path))
 			continue
 		}
 		text, err := bounded.ReadAll(io.NewSectionReader(f.open[path], 0, bounded.MaxSettingFile+1), bounded.MaxSettingFile)
@@ -88,6 +87,19 @@ func (f *Files) refresh() (changed bool, notes []string) {
 		f.read[path] = content{text, err}
 	}
 	return changed, notes
+}
+
+// replacedNote says how to bring a replaced file into use. Both ends of a link must accept its key, so a restart alone would
+// lock the container out.
+func replacedNote(variable, path string) string {
+	note := path + " was replaced or deleted, and only a restart of the container reads the new file"
+	switch variable {
+	case SecretVariable:
+		return note + ". First run `pgquorum accept-secret < NEW-FILE` on one node, or a restarted node cannot join. Then restart the nodes one at a time"
+	case GatewayKeyVariable:
+		return note + ". First run `pgquorum accept-secret --gateway-key < NEW-FILE` on one node, or the gateways lose their links. Then restart the gateways, and the nodes one at a time"
+	}
+	return note
 }
 
 // isReplaced also notices a rename on the host. A mount of a single file goes on showing the old one, which then has no link.

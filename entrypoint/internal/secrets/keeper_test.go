@@ -114,6 +114,22 @@ func TestBadFilesChangeNothing(t *testing.T) {
 	}
 }
 
+// TestAdviceForReplacedFile: a restart alone is advised only where it locks nothing out.
+func TestAdviceForReplacedFile(t *testing.T) {
+	for variable, want := range map[string]string{SecretVariable: "pgquorum accept-secret < NEW-FILE", GatewayKeyVariable: "pgquorum accept-secret --gateway-key < NEW-FILE", "PGQUORUM_API_TOKEN": ""} {
+		path := filepath.Join(t.TempDir(), "file")
+		must(t, os.WriteFile(path, []byte(oldSecret), 0o600))
+		files := NewFiles([]string{variable + "_FILE=" + path})
+		_, err := files.Read(path)
+		must(t, errors.Join(err, os.Remove(path))) // as a mount shows a replaced file: without a link
+		_, notes := files.refresh()
+		_, rest, _ := strings.Cut(strings.Join(notes, ""), "`")
+		if command, _, _ := strings.Cut(rest, "`"); len(notes) != 1 || command != want {
+			t.Errorf("%s: %q", variable, notes)
+		}
+	}
+}
+
 func TestAcceptNeedsTheSecret(t *testing.T) {
 	k, _ := start(t)
 	for _, c := range []struct {
