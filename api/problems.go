@@ -19,6 +19,7 @@ func reportedProblems(v *view.View) (all cluster.Problems) {
 			return
 		}
 		l := nodeProblems(s, v.Time)
+		l.Add(cluster.ProblemClock, cluster.SeverityError, wrongClock(v, inc), "Synchronize the machines' clocks with NTP: now() and a restore to a time depend on them")
 		if inc == v.ServingPrimary() {
 			l = append(l, backupProblems(s, v.Time)...)
 		}

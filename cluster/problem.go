@@ -37,6 +37,7 @@ const (
 	ProblemBackupNone     ProblemCode = "backup_none"
 	ProblemBackupOld      ProblemCode = "backup_old"
 	ProblemRollbackLost   ProblemCode = "rollback_lost"
+	ProblemClock          ProblemCode = "clock_differs"
 )
 
 // Severity is how urgent a problem is.

@@ -97,6 +97,10 @@ type Status struct {
 	Repair Repair `json:"repair,omitzero"`
 
 	Holds Holding `json:"holds,omitempty"`
+
+	// Only reports depend on these (4.11).
+	SentMS  int64                 `json:"sent_ms,omitempty"`  // Unix time by its clock; zero: an older version
+	AheadMS map[Incarnation]int64 `json:"ahead_ms,omitempty"` // the peers whose clocks are far ahead of its own, and by how much at least
 }
 
 // Holding is what a node has in place of the cluster's present data (PROTOCOL 20.14). It is empty if the node has that

@@ -31,7 +31,7 @@ func Cluster(d status.Doc, answers map[string]NodeFacts) []status.Check {
 		withProblems(d, ok("cluster", "%s is the primary", d.Primary)), withProblems(d, ok("nodes", "no reachable node reports a problem")), checkLinks(d),
 	}
 	checks = append(checks, mergeNodeChecks(answers)...)
-	return append(checks, checkClocks(d.Node, answers), withProblems(d, checkVersions(d)), withProblems(d, checkSettings(d, answers)))
+	return append(checks, withProblems(d, checkClocks(d.Node, answers)), withProblems(d, checkVersions(d)), withProblems(d, checkSettings(d, answers)))
 }
 
 // Alarm is a cluster-wide condition that needs an operator.
@@ -56,6 +56,8 @@ func checkOf(p cluster.Problem) string {
 		return "settings"
 	case p.Code == cluster.ProblemUpdate || p.Code == cluster.ProblemImageDiffers:
 		return "versions"
+	case p.Code == cluster.ProblemClock:
+		return "clocks"
 	case p.Node != "" || p.Code == cluster.ProblemBackupPartial:
 		return "nodes"
 	}

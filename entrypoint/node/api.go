@@ -52,7 +52,7 @@ func (a apiNode) View() *view.View {
 	for i := range v.Peers {
 		v.Peers[i].Version, v.Peers[i].Host = runs[v.Peers[i].Inc], at[v.Peers[i].Inc]
 	}
-	v.Time = time.Now()
+	v.Time, v.Local.AheadMS = time.Now(), n.links.clocks.ahead(Now())
 	v.Applied = n.fsm.Applied() // the agent does not see the key-value store's entries
 	v.Unreached, v.Gateways = n.tr.Load().Unreached(), n.gateways.Gateways()
 	v.MissedRules = gatewayClients(a).missedRules(v.Gateways)

@@ -23,8 +23,9 @@ import (
 // links turns transport events into agent events. Before the agent's loop runs, it remembers which links are up and
 // passes bootstrap messages to bootstrap.go.
 type links struct {
-	n    *node
-	book addressbook.Book
+	n      *node
+	book   addressbook.Book
+	clocks peerClocks
 
 	mu              sync.Mutex
 	agentLoop       *agent.Loop
@@ -305,6 +306,7 @@ func (k *links) handleEnvelope(from transport.Hello, env cluster.Envelope) {
 		return
 	}
 	if env.Status != nil {
+		k.clocks.hear(from.Node, env.Status.SentMS, time.Now(), Now())
 		select {
 		case k.earlyStatuses <- env:
 		default:

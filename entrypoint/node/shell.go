@@ -34,6 +34,7 @@ func (s *shell) Send(to cluster.Incarnation, env cluster.Envelope, later bool) {
 	if env.Status == nil || env.Status != s.status { // the same status goes to every peer, and is encoded once
 		if env.Status != nil {
 			env.Status.RaftMatch = s.n.fsm.Applied() // the agent does not see the key-value store's entries
+			env.Status.SentMS, env.Status.AheadMS = time.Now().UnixMilli(), s.n.links.clocks.ahead(Now())
 		}
 		b = env.Encode()
 	}
