@@ -77,6 +77,7 @@ func (a *Archiver) Serve(ctx context.Context) {
 	all.Go(func() { // the lag grows and the evidence ages also while the other loops are blocked on the bucket
 		for ; ctx.Err() == nil; wait(ctx, nil, pollInterval) {
 			a.expireClaims(time.Now())
+			a.measureBacklog()
 		}
 	})
 	all.Go(func() {

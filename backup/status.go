@@ -12,6 +12,7 @@ import (
 // problems are the conditions to report to an operator. Each is a text, and empty while it does not apply.
 type problems struct {
 	foreign, noKey, walArchiving, walAwaited, config, store string // of the shipper
+	walKept, walDropped                                     string // of pg_wal, while walArchiving is set
 	unlisted, unverified, lost, unrepaired, shortened       string // of the audits
 	noBase, oldBase, testFailed, testOverdue                string // of the scheduler
 	walError, listError                                     string // reported without delay, for backup --wait
@@ -24,9 +25,14 @@ func (a *Archiver) problemsLocked() (l cluster.Problems) {
 	if a.status.TrialSkipped != "" {
 		runTest = "Enlarge the volumes and run pgquorum backup --wait, or test restores elsewhere and set PGQUORUM_BACKUP_TRIAL=no"
 	}
+	behind := t.walArchiving
+	if behind != "" && t.walKept != "" {
+		behind += "; " + t.walKept
+	}
 	l.Add("backup_foreign_writer", cluster.SeverityError, t.foreign, takeOverRemedy)
 	l.Add("backup_key_missing", cluster.SeverityError, t.noKey, lostKeyHint)
-	l.Add(cluster.ProblemBackupBehind, cluster.SeverityError, t.walArchiving, "")
+	l.Add(cluster.ProblemBackupBehind, cluster.SeverityError, behind, "")
+	l.Add("backup_wal_dropped", cluster.SeverityError, t.walDropped, "That backup begins by itself when archiving works again")
 	l.Add("backup_wal_awaited", cluster.SeverityError, t.walAwaited, "Start the stopped nodes")
 	l.Add("backup_audit_failed", cluster.SeverityError, t.unlisted, "")
 	l.Add("backup_unverified", cluster.SeverityError, t.unverified, "Check that the primary can read and list the bucket")

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -35,6 +36,27 @@ func TestSlowArchive(t *testing.T) {
 	if a.reportProgress(r, s, ClusterState{End: 1 << 30}, errors.New("no such bucket")); !strings.Contains(reported.Trouble, "no such bucket") {
 		t.Errorf("a bucket that fails: %q", reported.Trouble)
 	}
+}
+
+// TestBacklogIsMeasured: the figures follow pg_wal, also while the shipper backs off (PROTOCOL 19.1).
+func TestBacklogIsMeasured(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newAuditLab(t, "")
+		first := l.state.End
+		l.must(os.Rename(l.dir, l.dir+".away"))
+		for range 4 {
+			l.write(labSegment)
+		}
+		keeps := func(bytes cluster.LSN) bool {
+			return strings.Contains(l.status().Trouble, "keeps "+cluster.ApproxSize(uint64(bytes)))
+		}
+		l.within(2*time.Minute, "the backlog", func() bool { return keeps(4*labSegment) && !l.reports("backup_wal_dropped") })
+		l.must(os.Remove(l.walFile(first)), os.Remove(l.walFile(first+labSegment)))
+		l.within(2*pollInterval, "the loss", func() bool { return keeps(l.state.End-3*labSegment) && l.reports("backup_wal_dropped") })
+		l.change(func() { l.checkpoint = l.state.End - 8 })
+		l.must(os.Rename(l.dir+".away", l.dir))
+		l.within(5*time.Minute, "the repair", l.healthy)
+	})
 }
 
 func TestLagIncludesTheUpload(t *testing.T) {

@@ -136,9 +136,6 @@ func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state ClusterStat
 	problem := ""
 	if lag > maxLag && s != nil || err != nil && (lag > maxLagOnError || !r.succeeded && now.Sub(r.started) > startupGrace) {
 		problem = "the archive is " + lag.Round(time.Second).String() + " behind: " + cmp.Or(err, errSlow).Error()
-		if sent != 0 {
-			problem += "; every node keeps " + cluster.ApproxSize(uint64(state.End-min(sent, state.End))) + " of WAL for it"
-		}
 	}
 	message := ""
 	if err != nil {
@@ -174,6 +171,37 @@ func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state ClusterStat
 			out.LackFrom, out.LackTo = s.missing.From, s.missing.To
 		}
 	})
+}
+
+// measureBacklog reports what pg_wal holds for an archive that is behind: the slot gives way before the disk fills. The shipper
+// cannot do this, because it may wait for the bucket for minutes.
+func (a *Archiver) measureBacklog() {
+	a.mu.Lock()
+	state, sent, behind := a.state, a.status.Sent, a.problems.walArchiving != ""
+	a.mu.Unlock()
+	kept, dropped := "", ""
+	if probe := a.writerFor(state); behind && probe != nil && sent != 0 {
+		if oldest, err := wal.Oldest(filepath.Join(a.DataDir, "pg_wal"), probe.repo.Segment); err == nil {
+			kept, dropped = describeBacklog(sent, oldest, state.End)
+		}
+	}
+	a.updateStatus(func(out *cluster.Archive, t *problems) {
+		if out.Sent == sent { // or WAL may have gone because it is archived
+			t.walKept, t.walDropped = kept, dropped
+		}
+	})
+}
+
+// describeBacklog divides the WAL from sent to end at the start of pg_wal.
+func describeBacklog(sent, oldest, end cluster.LSN) (kept, dropped string) {
+	if from := max(sent, oldest); end > from {
+		kept = "the primary keeps " + cluster.ApproxSize(uint64(end-from)) + " of WAL for it"
+	}
+	if oldest > sent {
+		dropped = cluster.ApproxSize(uint64(oldest-sent)) + " of WAL are neither archived nor on the primary: unless a standby has them, " +
+			"no time between " + sent.String() + " and the next base backup can be restored"
+	}
+	return kept, dropped
 }
 
 // takeOverHintFor returns what to append to an error that a takeover would end, or "" for any other.
