@@ -40,6 +40,8 @@ type findings struct {
 	lastTest restoreTest
 	keyUsed  keyRecord
 
+	undecryptable undecryptable // since does not allow for it: no object is lost
+
 	lostTail bool // the partial segment, which any new base backup needs too
 	reship   bool // the shipper has something to store again
 }
@@ -90,6 +92,7 @@ type auditor struct {
 	repo       *Repository
 	metadata   map[objectVersion]json.RawMessage
 	encryption encryptionCheck
+	keys       keyCheck
 	keyless    bool // a standby had no key
 
 	listedAt  time.Time // of the findings
@@ -185,8 +188,13 @@ func (au *auditor) examine(ctx context.Context, state ClusterState, want shipped
 	}
 	au.withDamaged = judge(l.inventory(state.lineage(au.repo), all), want, state.Config)
 	s := l.inventory(state.lineage(au.repo), bases)
+	lacking, err := au.keys.run(ctx, s, key)
+	if err != nil {
+		return inventory{}, err
+	}
 	au.findings, au.metadata, au.listedAt = judge(s, want, state.Config), l.read, time.Now()
 	au.lastTest, au.keyUsed, au.since = test, key, test.limitWindow(au.since, s.bases)
+	au.undecryptable = lacking
 	au.reship = au.reship || key.ID != currentKey(au.repo.bucket)
 	return s, nil
 }

@@ -16,7 +16,8 @@
 //   - What the status claims: audit.go finds it in a listing, repair.go stores lost objects again, encryptioncheck.go
 //     reads whether they are encrypted, and evidence.go withdraws what is no longer known.
 //   - The cluster's configuration: config.go stores and picks its versions, configarchiving.go decides when.
-//   - Encryption is done by package bucket; encryption.go keeps a node without the key from writing.
+//   - Encryption is done by package bucket; encryption.go keeps a node without the key from writing, and keycheck.go
+//     finds what it cannot decrypt.
 //   - One writer per repository: probe.go, claim.go and volume.go keep a copy of the cluster from writing to it, and
 //     rest.go makes that cheap for an idle one.
 //   - Restore: target.go parses the recovery target, plan.go picks the base backup, restore.go extracts it, fetch.go

@@ -38,8 +38,12 @@ func (repo *Repository) readKeyRecord(ctx context.Context) (k keyRecord, err err
 	return k, err
 }
 
+func (repo *Repository) lacksKey(id string) bool {
+	return id != "" && !slices.Contains(bucket.KeyIDs(repo.bucket), id)
+}
+
 func (repo *Repository) requireKey(k keyRecord) error {
-	if k.ID == "" || slices.Contains(bucket.KeyIDs(repo.bucket), k.ID) {
+	if !repo.lacksKey(k.ID) {
 		return nil
 	}
 	return fmt.Errorf("%w with which %s in %s is encrypted, whose public key ends with %s: add it on every node, "+

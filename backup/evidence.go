@@ -91,9 +91,10 @@ func (a *Archiver) reportFindings(au *auditor, state ClusterState, final bool) {
 			b := au.bases[n-1]
 			out.Last = &cluster.BaseBackup{At: b.Began.Unix(), Node: cluster.NodeName(b.Node), Bytes: b.Bytes, Stored: b.Stored}
 		}
-		if !au.since.IsZero() && au.lastTest.Error == "" {
-			out.Since = au.since.Unix()
+		if since := au.undecryptable.limitWindow(au.since); !since.IsZero() && au.lastTest.Error == "" {
+			out.Since = since.Unix()
 		}
+		t.undecryptable = au.undecryptable.problem()
 		// A node without the key may be in the middle of a base backup.
 		if since := au.encryption.since; !since.IsZero() && !au.keyless && currentKey(a.Bucket) != "" {
 			out.Encrypted = since.Unix()

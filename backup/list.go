@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
@@ -56,6 +57,8 @@ type CatalogBase struct {
 	Bytes  int64     `json:"bytes"`
 	Stored int64     `json:"stored_bytes"`
 	Key    string    `json:"key,omitempty"` // absent if it is not encrypted, or from release 0.2.0
+
+	KeyMissing bool `json:"key_missing,omitempty"` // PGQUORUM_BACKUP_KEY has the line's current key, but not one for this backup or its WAL
 }
 
 // CatalogMonthly is a base backup that outlives the recovery window.
@@ -66,7 +69,7 @@ type CatalogMonthly struct {
 }
 
 func (b BaseBackup) catalogEntry() CatalogBase {
-	return CatalogBase{b.ID, b.Node, b.Began.UTC().Truncate(time.Second), b.Bytes, b.Stored, b.Key}
+	return CatalogBase{b.ID, b.Node, b.Began.UTC().Truncate(time.Second), b.Bytes, b.Stored, b.Key, false}
 }
 
 func totalSize(objects []bucket.Info) (bytes int64) {
@@ -110,9 +113,40 @@ func ReadCatalog(ctx context.Context, b bucket.Bucket) (Catalog, error) {
 			line.Monthly = append(line.Monthly, CatalogMonthly{b.catalogEntry(), monthlyPrefix + b.month(), s.lacks(b)})
 		}
 		line.Key, line.EncryptedSince, line.KeyMissing = k.ID, check.since, repo.requireKey(k) != nil
+		if err := line.markUndecryptable(ctx, s, k); err != nil {
+			return c, err
+		}
 		c.Lines, c.Stored = append(c.Lines, line), c.Stored+line.Stored
 	}
 	return c, nil
+}
+
+// markUndecryptable allows for a missing earlier key. A reader without the current one is shown what the keys would restore.
+func (l *CatalogLine) markUndecryptable(ctx context.Context, s inventory, current keyRecord) error {
+	if l.KeyMissing {
+		return nil
+	}
+	u, err := new(keyCheck).run(ctx, s, current)
+	if err != nil {
+		return err
+	}
+	for i, b := range l.Bases {
+		l.Bases[i].KeyMissing = slices.Contains(u.bases, b.ID)
+	}
+	for i, b := range l.Monthly {
+		l.Monthly[i].KeyMissing = slices.Contains(u.monthly, b.ID)
+	}
+	if l.From = u.limitWindow(l.From); l.From.IsZero() || l.To.Before(l.From) {
+		l.To = l.From
+	}
+	return nil
+}
+
+func (b CatalogBase) keyNote() string {
+	if b.KeyMissing {
+		return "; PGQUORUM_BACKUP_KEY LACKS A KEY for it"
+	}
+	return ""
 }
 
 func (repo *Repository) catalogLine(s inventory, test restoreTest) CatalogLine {
@@ -166,14 +200,16 @@ func (l CatalogLine) print(w io.Writer) {
 		fmt.Fprintln(w, "  no complete base backup yet: nothing can be restored")
 	case l.Missing != "":
 		fmt.Fprintf(w, "  the object %s is missing: nothing after it can be restored\n", l.Missing)
+	case l.Bases[len(l.Bases)-1].KeyMissing:
+		fmt.Fprintln(w, "  the newest base backup cannot be restored with these keys")
 	case l.From.IsZero():
 		fmt.Fprintln(w, "  the newest base backup has failed its restore test")
 	default:
 		fmt.Fprintf(w, "  restorable from %s to %s\n", l.From.Format(listTimeLayout), l.To.Format(listTimeLayout))
 	}
 	for _, b := range l.Bases {
-		fmt.Fprintf(w, "  base backup of %s by %s: %s, %s stored\n", b.Began.Format(listTimeLayout), b.Node,
-			cluster.ApproxSize(uint64(b.Bytes)), cluster.ApproxSize(uint64(b.Stored)))
+		fmt.Fprintf(w, "  base backup of %s by %s: %s, %s stored%s\n", b.Began.Format(listTimeLayout), b.Node,
+			cluster.ApproxSize(uint64(b.Bytes)), cluster.ApproxSize(uint64(b.Stored)), b.keyNote())
 	}
 	for _, b := range l.Damaged {
 		fmt.Fprintf(w, "  DAMAGED base backup of %s by %s, which does not count: %s/%s.json\n", b.Began.Format(listTimeLayout), b.Node, damagedFolder, b.ID)
@@ -185,7 +221,7 @@ func (l CatalogLine) print(w io.Writer) {
 		} else if b.Key != "" && b.Key != l.Key {
 			state += ", with the key whose public key ends with " + b.Key
 		}
-		fmt.Fprintf(w, "  %s is the base backup of %s: %s\n", b.Target, b.Began.Format(listTimeLayout), state)
+		fmt.Fprintf(w, "  %s is the base backup of %s: %s\n", b.Target, b.Began.Format(listTimeLayout), state+b.keyNote())
 	}
 	fmt.Fprintf(w, "  %s stored in all, of which %s is WAL\n", cluster.ApproxSize(uint64(l.Stored)), cluster.ApproxSize(uint64(l.StoredWAL)))
 	switch {

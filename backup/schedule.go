@@ -26,7 +26,8 @@ type baseScheduler struct {
 	began     time.Time // when this node became the primary
 	requested int
 	auditor
-	askedAtAudit int // a request begins with an audit
+	askedAtAudit int  // a request begins with an audit
+	keyLost      bool // the newest base backup cannot be decrypted, and no rollout of a key is under way
 
 	job         int64 // ID of the running job: when it was assigned, in Unix milliseconds
 	assignee    cluster.Incarnation
@@ -126,6 +127,7 @@ func (a *Archiver) schedule(ctx context.Context, sched *baseScheduler, state Clu
 	if err := a.auditIfDue(ctx, &sched.auditor, state); err != nil || sched.listedAt.IsZero() {
 		return err
 	}
+	sched.keyLost = sched.undecryptable.newest && keyDifference(a.Node, cmp.Or(currentKey(a.Bucket), noKey), state.Standbys) == ""
 	if ended {
 		a.concludeJob(sched, state)
 	}
@@ -147,7 +149,7 @@ func (sched *baseScheduler) counted(state ClusterState) findings {
 func (a *Archiver) concludeJob(sched *baseScheduler, state ClusterState) {
 	have := sched.counted(state)
 	n := len(have.bases)
-	failed := n == 0 || have.bases[n-1].Began.UnixMilli() < sched.job || have.gap != 0
+	failed := n == 0 || have.bases[n-1].Began.UnixMilli() < sched.job || have.gap != 0 || sched.keyLost
 	// A loss during the job is not the node's fault. But a bucket that keeps losing must not cause backup after backup.
 	if sched.excused = failed && !sched.excused && sched.lostAt.UnixMilli() > sched.job; failed && !sched.excused {
 		sched.failedAt[sched.assignee] = time.Now()
@@ -176,6 +178,9 @@ func (a *Archiver) assignIfDue(sched *baseScheduler, state ClusterState, now tim
 	}
 	if n := len(have.bases); n > 0 && preloadsMoreThan(a.DataDir, have.bases[n-1]) {
 		why = "the server preloads a new library"
+	}
+	if sched.keyLost {
+		why = "a key for the last one is missing"
 	}
 	if have.lostFile != "" {
 		why = "the last one has lost " + have.lostFile
@@ -210,7 +215,8 @@ func (a *Archiver) assignIfDue(sched *baseScheduler, state ClusterState, now tim
 // primaryWait is how long the primary waits for a standby, or after a failure of its own. The standbys of a new cluster may
 // still be cloning, and get the usual time.
 func (sched *baseScheduler) primaryWait() time.Duration {
-	if sched.gap != 0 || sched.lostFile != "" || len(sched.bases) == 0 && (sched.failures > 0 || !sched.lostAt.IsZero()) {
+	lost := sched.gap != 0 || sched.lostFile != "" || sched.keyLost
+	if lost || len(sched.bases) == 0 && (sched.failures > 0 || !sched.lostAt.IsZero()) {
 		return min(urgentWait<<min(sched.failures, 10), standbyWait)
 	}
 	return standbyWait
@@ -250,6 +256,8 @@ func (sched *baseScheduler) jobFailure(assigneeErr string) string {
 		return cmp.Or(assigneeErr, "the node assigned to take it has stopped or given up: see the logs of the nodes")
 	case sched.missing != "":
 		return "WAL is missing in the archive: " + sched.missing
+	case sched.keyLost:
+		return sched.undecryptable.problem()
 	}
 	return sched.lastTest.failureProblem()
 }

@@ -14,6 +14,7 @@ type problems struct {
 	foreign, noKey, walArchiving, walAwaited, config, store string // of the shipper
 	walKept, walDropped                                     string // of pg_wal, while walArchiving is set
 	unlisted, unverified, lost, unrepaired, shortened       string // of the audits
+	undecryptable                                           string // of the keyCheck
 	noBase, oldBase, testFailed, testOverdue                string // of the scheduler
 	walError, listError                                     string // reported without delay, for backup --wait
 }
@@ -36,6 +37,7 @@ func (a *Archiver) problemsLocked() (l cluster.Problems) {
 	l.Add("backup_wal_awaited", cluster.SeverityError, t.walAwaited, "Start the stopped nodes")
 	l.Add("backup_audit_failed", cluster.SeverityError, t.unlisted, "")
 	l.Add("backup_unverified", cluster.SeverityError, t.unverified, "Check that the primary can read and list the bucket")
+	a.addOwnProblemsLocked(&l)
 	l.Add("backup_incomplete", cluster.SeverityError, t.lost, "")
 	l.Add("backup_repair_failed", cluster.SeverityError, t.unrepaired, "")
 	l.Add(cluster.ProblemBackupFailing, cluster.SeverityError, t.noBase, showWhy)
@@ -50,6 +52,15 @@ func (a *Archiver) problemsLocked() (l cluster.Problems) {
 		l[i].Summary = "backups: " + l[i].Summary
 	}
 	return l
+}
+
+// addOwnProblemsLocked adds what keeps this node from using the backups. The caller holds a.mu.
+func (a *Archiver) addOwnProblemsLocked(l *cluster.Problems) {
+	severity := cluster.SeverityError
+	if keyDifference(a.Node, a.status.Key, a.state.Standbys) != "" { // a new key may be on its way to this node
+		severity = cluster.SeverityWarning
+	}
+	l.Add("backup_undecryptable", severity, a.problems.undecryptable, "Add that key, after a comma if there is another. pgquorum backups marks the backups that need it")
 }
 
 // updateStatus applies change to the archive status and publishes the result.

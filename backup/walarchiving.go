@@ -163,6 +163,9 @@ func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state ClusterStat
 	a.updateStatus(func(out *cluster.Archive, t *problems) {
 		t.walArchiving, t.walError, out.Doubt = problem, message, hint != ""
 		t.foreign, t.noKey, t.walAwaited = foreign, lacksKey, s.stallReason()
+		if lacksKey != "" { // no audit may come to withdraw the claims of the last primary
+			*out = out.Unverified()
+		}
 		out.LackFrom, out.LackTo = 0, 0
 		if s != nil && s.initialized {
 			a.auditWanted = a.auditWanted || s.skipped || s.resent // together with Sent, up to which an audit searches for gaps
