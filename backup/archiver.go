@@ -74,6 +74,7 @@ func (a *Archiver) Serve(ctx context.Context) {
 	all.Go(func() { a.runShipper(ctx) })
 	all.Go(func() { a.runScheduler(ctx) })
 	all.Go(func() { a.runBaseBackups(ctx) })
+	all.Go(func() { (&accessCheck{a: a}).run(ctx) })
 	all.Go(func() { // the lag grows and the evidence ages also while the other loops are blocked on the bucket
 		for ; ctx.Err() == nil; wait(ctx, nil, pollInterval) {
 			a.expireClaims(time.Now())
@@ -98,25 +99,34 @@ func (a *Archiver) Serve(ctx context.Context) {
 
 // openRepository opens the cluster's repository, creating it if necessary.
 func (a *Archiver) openRepository(ctx context.Context, state ClusterState) (*Repository, error) {
-	c, err := wal.ReadControl(a.DataDir)
+	f, err := a.repositoryFacts(state)
 	if err != nil {
 		return nil, err
+	}
+	return openOrCreateRepository(ctx, a.Bucket, f)
+}
+
+// repositoryFacts describes a new repository for this node's data.
+func (a *Archiver) repositoryFacts(state ClusterState) (Facts, error) {
+	c, err := wal.ReadControl(a.DataDir)
+	if err != nil {
+		return Facts{}, err
 	}
 	text, err := os.ReadFile(filepath.Join(a.DataDir, "PG_VERSION"))
 	if err != nil {
-		return nil, err
+		return Facts{}, err
 	}
 	major, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	if err != nil {
-		return nil, err
+		return Facts{}, err
 	}
 	id := RepositoryID(state.Cluster, major)
 	if state.Folder != "" {
 		id += "-" + state.Folder
 	}
-	return openOrCreateRepository(ctx, a.Bucket, Facts{
+	return Facts{
 		ID: id, Cluster: a.Cluster, System: c.SystemID, Postgres: major, Segment: c.WALSegmentSize, Began: time.Now().UTC(),
-	})
+	}, nil
 }
 
 // wait returns when changed is closed, the timeout expires or ctx ends.

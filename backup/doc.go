@@ -14,7 +14,7 @@
 //     restoretest.go tests one (chain.go, verify.go).
 //   - Retention: retention.go deletes what has expired, monthly.go keeps some for longer, earlier.go deletes old repositories.
 //   - What the status claims: audit.go finds it in a listing, repair.go stores lost objects again, encryptioncheck.go
-//     reads whether they are encrypted, and evidence.go withdraws what is no longer known.
+//     reads whether they are encrypted, and evidence.go withdraws what is no longer known. access.go checks the other nodes.
 //   - The cluster's configuration: config.go stores and picks its versions, configarchiving.go decides when.
 //   - Encryption is done by package bucket; encryption.go keeps a node without the key from writing, and keycheck.go
 //     finds what it cannot decrypt.

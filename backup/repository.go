@@ -111,11 +111,28 @@ func openOrCreateRepository(ctx context.Context, b bucket.Bucket, f Facts) (*Rep
 	if err := repo.readMetadata(ctx, key); err != nil {
 		return nil, err
 	}
-	if repo.System != f.System { // an upgrade was rolled back and repeated: same version, different system
-		f.ID = fmt.Sprintf("%s-%08x", f.ID, uint32(f.System))
-		return openOrCreateRepository(ctx, b, f)
+	if repo.System != f.System {
+		return openOrCreateRepository(ctx, b, f.withSystemInID())
 	}
 	return repo, nil
+}
+
+// locateRepository is openOrCreateRepository without a write. The repository may not exist.
+func locateRepository(ctx context.Context, b bucket.Bucket, f Facts) (*Repository, error) {
+	repo := &Repository{f, b}
+	if err := repo.readMetadata(ctx, repo.indexKey()); err != nil && !errors.Is(err, bucket.ErrNotFound) {
+		return nil, err
+	}
+	if repo.System != f.System {
+		return locateRepository(ctx, b, f.withSystemInID())
+	}
+	return repo, nil
+}
+
+// withSystemInID is for an upgrade that was rolled back and repeated: same version, different system.
+func (f Facts) withSystemInID() Facts {
+	f.ID = fmt.Sprintf("%s-%08x", f.ID, uint32(f.System))
+	return f
 }
 
 // readMetadata loads Facts from key.

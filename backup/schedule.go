@@ -292,6 +292,7 @@ func (a *Archiver) reportSchedule(sched *baseScheduler, err error) {
 		if err != nil || sched.listedAt.IsZero() {
 			return
 		}
+		t.fallback = describeFallback(sched.bases, a.state.Standbys, sched.failedAt)
 		if n := len(sched.bases); n == 0 || sched.bases[n-1].Began.UnixMilli() != sched.job { // or its test may be running
 			a.reportRestoreTest(&sched.auditor, out, t)
 		}

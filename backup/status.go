@@ -14,8 +14,8 @@ type problems struct {
 	foreign, noKey, walArchiving, walAwaited, config, store string // of the shipper
 	walKept, walDropped                                     string // of pg_wal, while walArchiving is set
 	unlisted, unverified, lost, unrepaired, shortened       string // of the audits
-	undecryptable                                           string // of the keyCheck
-	noBase, oldBase, testFailed, testOverdue                string // of the scheduler
+	noAccess, undecryptable                                 string // of this node, also as a standby
+	noBase, oldBase, testFailed, testOverdue, fallback      string // of the scheduler
 	walError, listError                                     string // reported without delay, for backup --wait
 }
 
@@ -47,7 +47,12 @@ func (a *Archiver) problemsLocked() (l cluster.Problems) {
 	l.Add("backup_config_behind", cluster.SeverityError, t.config, "")
 	l.Add("backup_store_behind", cluster.SeverityError, t.store, "")
 	l.Add(cluster.ProblemBackupWindow, cluster.SeverityWarning, t.shortened, "Unless the bucket had an outage, find out what deletes objects there")
+	l.Add("backup_fallback", cluster.SeverityWarning, t.fallback, "Remove the cause, and run pgquorum backup --wait")
 	l.Add("backup_key_differs", cluster.SeverityWarning, keyDifference(a.Node, a.status.Key, a.state.Standbys), "Give all nodes the same PGQUORUM_BACKUP_KEY")
+	return withSubject(l)
+}
+
+func withSubject(l cluster.Problems) cluster.Problems {
 	for i := range l {
 		l[i].Summary = "backups: " + l[i].Summary
 	}
@@ -56,6 +61,7 @@ func (a *Archiver) problemsLocked() (l cluster.Problems) {
 
 // addOwnProblemsLocked adds what keeps this node from using the backups. The caller holds a.mu.
 func (a *Archiver) addOwnProblemsLocked(l *cluster.Problems) {
+	l.Add("backup_inaccessible", cluster.SeverityError, a.problems.noAccess, "Give all nodes the same bucket or shared directory, and the right to read and write there")
 	severity := cluster.SeverityError
 	if keyDifference(a.Node, a.status.Key, a.state.Standbys) != "" { // a new key may be on its way to this node
 		severity = cluster.SeverityWarning
@@ -83,6 +89,11 @@ func (a *Archiver) publishLocked() {
 		a.status.MaxAgeS = int64((a.cadence().interval() + baseGrace).Seconds())
 		a.status.Blocked = cmp.Or(a.problems.walError, a.problems.listError)
 		now = a.status
+	} else {
+		var own cluster.Problems
+		a.addOwnProblemsLocked(&own)
+		now.Problems = a.published.Problems // an unchanged list keeps its address
+		now = now.WithProblems(withSubject(own))
 	}
 	if now != a.published {
 		a.published = now
