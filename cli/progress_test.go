@@ -132,6 +132,16 @@ func TestReinitDoesNotAdviseItself(t *testing.T) {
 	}
 }
 
+func TestReinitIgnoresUnrelatedProblems(t *testing.T) {
+	for code, want := range map[cluster.ProblemCode]string{cluster.ProblemClock: "", "backup_inaccessible": "", "task_failed": "why"} {
+		d := status.Doc{Members: []status.Member{{Name: "pg2"}}}
+		d.SetProblems(cluster.Problems{{Code: code, Severity: cluster.SeverityError, Node: "pg2", Summary: "why"}})
+		if got := cloningMember(d, "pg2").Trouble; got != want {
+			t.Errorf("%s: the obstacle is %q", code, got)
+		}
+	}
+}
+
 // TestReinitNeedsEvidence: a node also stops and streams again if an election or its restart has cancelled the clone.
 func TestReinitNeedsEvidence(t *testing.T) {
 	for name, c := range map[string]struct {

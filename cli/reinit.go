@@ -7,10 +7,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/cluster"
 )
 
 // reinitGrace is how long a clone may be held up before the wait for it fails. The node keeps trying.
@@ -26,7 +28,7 @@ func (c Call) awaitClone(ctx context.Context, before status.Doc, name string) er
 		if err != nil {
 			return fmt.Errorf("reinit: its outcome is not known (run pgquorum status on another node): %w", err)
 		}
-		text, streams, err := w.observe(memberNamed(d, name), time.Now())
+		text, streams, err := w.observe(cloningMember(d, name), time.Now())
 		switch {
 		case err != nil:
 			return fmt.Errorf("reinit: %s: %w. See pgquorum status", name, err)
@@ -36,6 +38,15 @@ func (c Call) awaitClone(ctx context.Context, before status.Doc, name string) er
 		printer.show(name+": "+text, time.Now())
 	}
 	return fmt.Errorf("reinit: %s does not stream yet; the clone continues: see pgquorum status", name)
+}
+
+// cloningMember returns a member whose Trouble leaves out its backups and its clock, which hold up no clone.
+func cloningMember(d status.Doc, name string) status.Member {
+	m := memberNamed(d, name)
+	m.Trouble = slices.DeleteFunc(d.AllProblems().On(cluster.NodeName(name)), func(p cluster.Problem) bool {
+		return p.Code == cluster.ProblemClock || strings.HasPrefix(string(p.Code), "backup_")
+	}).Trouble().String()
+	return m
 }
 
 // cloneWait is the state of reinit between polls.
