@@ -62,11 +62,15 @@ func withSubject(l cluster.Problems) cluster.Problems {
 // addOwnProblemsLocked adds what keeps this node from using the backups. The caller holds a.mu.
 func (a *Archiver) addOwnProblemsLocked(l *cluster.Problems) {
 	l.Add("backup_inaccessible", cluster.SeverityError, a.problems.noAccess, "Give all nodes the same bucket or shared directory, and the right to read and write there")
-	severity := cluster.SeverityError
-	if keyDifference(a.Node, a.status.Key, a.state.Standbys) != "" { // a new key may be on its way to this node
-		severity = cluster.SeverityWarning
+	if a.problems.undecryptable == "" {
+		return
 	}
-	l.Add("backup_undecryptable", severity, a.problems.undecryptable, "Add that key, after a comma if there is another. pgquorum backups marks the backups that need it")
+	p := cluster.NewProblem("backup_undecryptable", cluster.SeverityError, a.problems.undecryptable,
+		"Add that key, after a comma if there is another. pgquorum backups marks the backups that need it")
+	if keyDifference(a.Node, a.status.Key, a.state.Standbys) != "" { // a new key may be on its way to this node
+		p.Severity = cluster.SeverityWarning
+	}
+	*l = append(*l, p)
 }
 
 // updateStatus applies change to the archive status and publishes the result.
