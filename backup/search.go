@@ -115,11 +115,11 @@ func (q Search) findIn(ctx context.Context, repo *Repository, m RecoveryTarget, 
 	if failure == nil || errors.Is(failure, errBeyondArchive) || len(s.folder(damagedFolder)) == 0 {
 		return found, failure
 	}
-	damaged, err := s.describedIn(ctx, damagedFolder)
+	all, err := s.addDamaged(ctx, s.bases)
 	if err != nil {
 		return Found{}, errors.Join(failure, err)
 	}
-	return q.findAmong(ctx, s.inventory(s.lineage, sortByAge(time.Now(), slices.Concat(s.bases, damaged))), m, complete)
+	return q.findAmong(ctx, s.inventory(s.lineage, all), m, complete)
 }
 
 func (q Search) findAmong(ctx context.Context, s inventory, m RecoveryTarget, complete bool) (Found, error) {
