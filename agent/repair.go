@@ -22,6 +22,7 @@ const (
 type repairState struct {
 	// Of a damaged node.
 	blocker  string // why it does not ask for a repair, and the way out
+	command  string // that way out, if it is one command
 	attempts int
 	retryAt  time.Duration
 	failure  string // of its last clone
@@ -45,7 +46,7 @@ func (m *Machine) repairStep() {
 	if !m.scrub.damaged() || m.tasks.inForeground(TaskClone) {
 		return
 	}
-	if r.blocker = m.whyNotRepair(); r.primary {
+	if r.blocker, r.command = m.whyNotRepair(); r.primary {
 		m.leaveDamage()
 		return
 	}
@@ -61,31 +62,31 @@ func (m *Machine) wantsRepair() bool {
 }
 
 // whyNotRepair returns what keeps this damaged node from handing over or being cloned, or "".
-func (m *Machine) whyNotRepair() string {
-	reinit, p := "`pgquorum reinit "+string(m.opt.Name), m.rewindSource()
+func (m *Machine) whyNotRepair() (why, command string) {
+	reinit, p := "pgquorum reinit "+string(m.opt.Name), m.rewindSource()
 	switch {
 	case !m.otherCopyMayBeClean():
-		return "No node has a clean copy, so nothing is changed. " + m.lastCleanBackup()
+		return "No node has a clean copy, so nothing is changed. " + m.lastCleanBackup(), ""
 	case m.st.Paused:
-		return "It will be repaired after `pgquorum resume`"
+		return "It will be repaired after `pgquorum resume`", "pgquorum resume"
 	case m.stop.begun || m.electing() || m.st.Pending != nil || m.st.Restarting() || m.upgradeProgress() != "" || p != nil && p.status.Upgrading != "" || m.restoreInProgress():
-		return "It will be repaired after the change that is in progress"
+		return "It will be repaired after the change that is in progress", ""
 	case m.isPrimary() && m.successor(func(s *cluster.Status) bool { return !s.Damaged() }) == 0:
-		return "It will be repaired when an undamaged standby can take over. " + m.lastCleanBackup()
+		return "It will be repaired when an undamaged standby can take over. " + m.lastCleanBackup(), ""
 	case m.isPrimary():
 		keepsSlots := m.successor(func(s *cluster.Status) bool { return !s.Damaged() && m.slots.surviveOn(s) }) != 0
 		cost := switchoverCost{slots: !keepsSlots, unlogged: m.scrub.seen.Unlogged, indexes: len(m.image.notReplicated) > 0}
 		return cost.objection(m.opt.Rejoin)
 	case m.scrub.seen.Recurred:
-		return "It was repaired less than a week ago, so nothing is changed. Check its disk and memory, then run " + reinit + "`. " + m.lastCleanBackup()
+		return "It was repaired less than a week ago, so nothing is changed. Check its disk and memory, then run `" + reinit + "`. " + m.lastCleanBackup(), reinit
 	case m.opt.Rejoin.NoClone:
-		return "PGQUORUM_REJOIN does not allow a clone: allow it, or give the node an empty volume"
+		return "PGQUORUM_REJOIN does not allow a clone: allow it, or give the node an empty volume", ""
 	case !m.present(p) || !p.status.Serving || p.status.Damaged() || !m.node.repairs && (!m.following() || !m.pg.Streaming):
-		return "It will be repaired when it streams from an undamaged primary"
+		return "It will be repaired when it streams from an undamaged primary", ""
 	case !m.commitsCanSpareSelf():
-		return "Commits would wait during a repair: bring another standby back, or run " + reinit + " --may-stop-writes`"
+		return "Commits would wait during a repair: bring another standby back, or run `" + reinit + " --may-stop-writes`", reinit + " --may-stop-writes"
 	}
-	return ""
+	return "", ""
 }
 
 func (m *Machine) otherCopyMayBeClean() bool {
@@ -199,16 +200,17 @@ func (m *Machine) addDamageProblems(l *cluster.Problems) {
 	if !m.scrub.damaged() {
 		return
 	}
-	remedy := "It will be repaired as soon as another node has been verified"
+	remedy, command := "It will be repaired as soon as another node has been verified", ""
 	switch {
 	case m.tasks.inForeground(TaskClone):
 		remedy = "A clone is replacing it"
 	case m.repair.blocker != "":
-		remedy = m.repair.blocker
+		remedy, command = m.repair.blocker, m.repair.command
 	case m.repair.failure != "":
-		remedy = fmt.Sprintf("Its repair has failed (%.300s), and will be repeated: `pgquorum reinit %s` does that now", m.repair.failure, m.opt.Name)
+		command = "pgquorum reinit " + string(m.opt.Name)
+		remedy = fmt.Sprintf("Its repair has failed (%.300s), and will be repeated: `%s` does that now", m.repair.failure, command)
 	}
-	p := cluster.Problem{Code: "data_damaged", Severity: cluster.SeverityError, Summary: damageReason, Detail: m.scrub.seen.Damage.String(), Remedy: remedy}
+	p := cluster.Problem{Code: "data_damaged", Severity: cluster.SeverityError, Summary: damageReason, Detail: m.scrub.seen.Damage.String(), Remedy: remedy, Command: command}
 	if stalled := m.repair.blocker != "" || m.repair.failure != ""; stalled {
 		p = withReindex(p, m.scrub.seen.Damage)
 	}

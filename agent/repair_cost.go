@@ -19,9 +19,9 @@ type switchoverCost struct {
 }
 
 // objection returns why the switchover is left to an operator, with the command, or "".
-func (c switchoverCost) objection(rejoin cluster.Rejoin) string {
+func (c switchoverCost) objection(rejoin cluster.Rejoin) (why, command string) {
 	var losses []string
-	command := "pgquorum switchover"
+	command = "pgquorum switchover"
 	if c.slots {
 		losses, command = append(losses, "lose logical slots"), command+" --may-lose-slots"
 	}
@@ -33,11 +33,11 @@ func (c switchoverCost) objection(rejoin cluster.Rejoin) string {
 	}
 	switch {
 	case len(losses) > 0:
-		return "A switchover would " + strings.Join(losses, ", and ") + ", so nothing is changed. To accept that, run `" + command + "`"
+		return "A switchover would " + strings.Join(losses, ", and ") + ", so nothing is changed. To accept that, run `" + command + "`", command
 	case rejoin.NoClone && rejoin.NoRewind:
-		return "PGQUORUM_REJOIN is manual, so nothing is changed. To leave the damaged copy, run `" + command + "`"
+		return "PGQUORUM_REJOIN is manual, so nothing is changed. To leave the damaged copy, run `" + command + "`", command
 	}
-	return ""
+	return "", ""
 }
 
 // withReindex adds the cure for damaged indexes to a problem. The statements name relations, so they belong to its Detail.
@@ -59,7 +59,7 @@ func withReindex(p cluster.Problem, damage cluster.Pages) cluster.Problem {
 		p.Detail += "; run " + strings.Join(statements, ", ")
 	}
 	if onlyIndexes {
-		p.Remedy = "REINDEX on the primary repairs that without loss. " + p.Remedy
+		p.Remedy, p.Command = "REINDEX on the primary repairs that without loss. "+p.Remedy, "" // no program is to take the costly way
 	}
 	return p
 }

@@ -40,6 +40,7 @@ func (c *rollbackCheck) addProblem(l *cluster.Problems, s *cluster.State) {
 		op := string(s.WayBack.Op())
 		l.Add(cluster.ProblemRollbackLost, cluster.SeverityWarning, "the data from before the "+op+" cannot be used: "+c.defect,
 			"Put it back, or give it up with `pgquorum "+op+" --finish`")
+		l.Advise(cluster.ProblemRollbackLost, "pgquorum "+op+" --finish")
 	}
 }
 

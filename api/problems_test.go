@@ -48,7 +48,7 @@ func TestProblems(t *testing.T) {
 // TestEveryTextIsRedacted: whoever adds a text to the status either redacts it, or lists it here as one that never
 // holds an error.
 func TestEveryTextIsRedacted(t *testing.T) {
-	harmless := strings.Fields(`ArchivedLSN At Before By Caveat Checked Cluster ClusterName Code DiskLeft Doing Down Encrypted EncryptedSince Ended For From Held Host Incarnation Lacking LSN Last Leader Leads Mode Name Node
+	harmless := strings.Fields(`ArchivedLSN At Before By Caveat Checked Cluster ClusterName Code Command DiskLeft Doing Down Encrypted EncryptedSince Ended For From Held Host Incarnation Lacking LSN Last Leader Leads Mode Name Node
 		PendingRestart Phase Primary Redundancy Remedy Repaired Restorable Role Rule Served Set Severity Since Source State Summary To Tried Turns Update Version WayOut What Witnesses`)
 	var fill func(v reflect.Value, field string)
 	fill = func(v reflect.Value, field string) {

@@ -49,6 +49,9 @@ func (a *Archiver) problemsLocked() (l cluster.Problems) {
 	l.Add(cluster.ProblemBackupWindow, cluster.SeverityWarning, t.shortened, "Unless the bucket had an outage, find out what deletes objects there")
 	l.Add("backup_fallback", cluster.SeverityWarning, t.fallback, "Remove the cause, and run pgquorum backup --wait")
 	l.Add("backup_key_differs", cluster.SeverityWarning, keyDifference(a.Node, a.status.Key, a.state.Standbys), "Give all nodes the same PGQUORUM_BACKUP_KEY")
+	for _, code := range []cluster.ProblemCode{cluster.ProblemBackupFailing, cluster.ProblemBackupOld, cluster.ProblemBackupUntested, "backup_test_failed", "backup_fallback"} {
+		l.Advise(code, "pgquorum backup --wait")
+	}
 	return withSubject(l)
 }
 

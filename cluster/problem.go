@@ -52,12 +52,13 @@ const (
 
 // Problem is one thing that is wrong with a node or with the cluster.
 type Problem struct {
-	Code     ProblemCode `json:"code"`             // Stable. The troubleshooting guide lists all codes.
-	Severity Severity    `json:"severity"`         // critical, error or warning.
-	Node     NodeName    `json:"node,omitempty"`   // Absent if it concerns the whole cluster.
-	Summary  string      `json:"summary"`          // What is wrong.
-	Remedy   string      `json:"remedy,omitempty"` // What to do. Absent if that depends on the cause.
-	Detail   string      `json:"detail,omitempty"` // It may quote data, so only authenticated readers get it.
+	Code     ProblemCode `json:"code"`              // Stable. The troubleshooting guide lists all codes.
+	Severity Severity    `json:"severity"`          // critical, error or warning.
+	Node     NodeName    `json:"node,omitempty"`    // Absent if it concerns the whole cluster.
+	Summary  string      `json:"summary"`           // What is wrong.
+	Remedy   string      `json:"remedy,omitempty"`  // What to do. Absent if that depends on the cause.
+	Detail   string      `json:"detail,omitempty"`  // It may quote data, so only authenticated readers get it.
+	Command  string      `json:"command,omitempty"` // The remedy, or its next step, as a command for any node. The text says what it costs.
 }
 
 // NewProblem returns a problem whose text may be that of an error. What it quotes of Postgres becomes the Detail.
@@ -115,6 +116,15 @@ type Problems []Problem
 func (l *Problems) Add(code ProblemCode, severity Severity, text, remedy string) {
 	if text != "" {
 		*l = append(*l, NewProblem(code, severity, text, remedy))
+	}
+}
+
+// Advise gives the problems of a code their Command.
+func (l Problems) Advise(code ProblemCode, command string) {
+	for i := range l {
+		if l[i].Code == code {
+			l[i].Command = command
+		}
 	}
 }
 

@@ -75,6 +75,7 @@ func (d *Doc) clusterProblems() (l cluster.Problems) {
 	}
 	if d.Paused {
 		l.Add(cluster.ProblemPaused, cluster.SeverityWarning, cmp.Or(d.WayOut, "automatic failover is off until `pgquorum resume`"), "")
+		l.Advise(cluster.ProblemPaused, "pgquorum resume")
 	}
 	l.Add(cluster.ProblemReadOnly, cluster.SeverityCritical, d.Refuses, "")
 	if d.OneCopy && d.count(RoleStandby, RoleLearner) == 0 {
@@ -121,12 +122,13 @@ func configProblems(m Member) (l cluster.Problems) {
 		return nil
 	}
 	if names := strings.Join(c.Held, " "); names != "" {
-		undo := "`pgquorum config rollback`"
+		undo, command := "`pgquorum config rollback`", "" // that undoes the last change, which may be another one
 		if !slices.Contains(c.Held, string(cluster.FileHBA)) && !slices.Contains(c.Held, string(cluster.FileIdent)) {
-			undo += " or `pgquorum config reset " + names + "`"
+			command = "pgquorum config reset " + names
+			undo += " or `" + command + "`"
 		}
 		l = append(l, cluster.Problem{
-			Code: cluster.ProblemConfigHeld, Severity: cluster.SeverityError, Detail: c.HeldWhy,
+			Code: cluster.ProblemConfigHeld, Severity: cluster.SeverityError, Detail: c.HeldWhy, Command: command,
 			Summary: "it does not use the cluster's " + strings.Join(c.Held, ", ") + ", with which a start or a login fails",
 			Remedy:  fmt.Sprintf("Undo the change with %s, or remove the cause and try again with `pgquorum config reset --node %s %s`", undo, m.Name, names),
 		})

@@ -21,6 +21,7 @@ type lifecycleWorld interface {
 	RestoreAndUndo(ctx context.Context) error
 	Mishap(ctx context.Context, kind, node string) error
 	UndoMishaps(ctx context.Context) error
+	FollowAdvice(ctx context.Context, code string) error
 	TryRedundancy(ctx context.Context, victim string) error
 	TryClaim(ctx context.Context, claim string) error
 	AllClaims(ctx context.Context) error
@@ -101,6 +102,10 @@ var lifecycleSteps = []stepKind{
 	lifecycleStep("undo mishaps", "ends them all, but brings no deleted object back",
 		func(ctx context.Context, w lifecycleWorld, _ Step, _ string) error {
 			return w.UndoMishaps(ctx)
+		}),
+	lifecycleStep("follow advice [for KIND]", "runs the command of each problem that has one, which must then end; with a code, first waits for that problem",
+		func(ctx context.Context, w lifecycleWorld, s Step, _ string) error {
+			return w.FollowAdvice(ctx, s.Name)
 		}),
 	lifecycleStep("expect claim redundant without NODE", "if the status claims redundancy, kills the node: writes must go on, no row may be lost, and it must rejoin",
 		func(ctx context.Context, w lifecycleWorld, _ Step, node string) error {

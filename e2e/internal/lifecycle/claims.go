@@ -27,6 +27,7 @@ const (
 	claimConfiguration = "configuration"
 	claimLag           = "lag"
 	claimCommand       = "command"
+	claimAdvice        = "advice"
 )
 
 // FalseClaim is a claim that failed its trial.

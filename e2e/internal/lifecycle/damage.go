@@ -27,10 +27,7 @@ func (w *world) damagePage(ctx context.Context, node string) error {
 // awaitRepair leaves the repair to the cluster, except beside a witness: there it stops writes, so an operator has to ask.
 func (w *world) awaitRepair(ctx context.Context, node, table string) error {
 	if len(w.data) < len(w.Nodes()) {
-		if err := w.Poll(ctx, node+" to be cloned", func(ctx context.Context) error {
-			_, err := w.Exec(ctx, node, "pgquorum reinit --may-stop-writes "+node) // refused until it has handed over
-			return err
-		}); err != nil {
+		if err := w.FollowAdvice(ctx, "data_damaged"); err != nil {
 			return err
 		}
 	}

@@ -109,7 +109,7 @@ func (w *writer) round() {
 	}
 	afterwards := w.work()
 	w.line("expect claim configuration\nexpect claim encrypted\nexpect claim restorable")
-	w.line("expect claim redundant without %s\nundo mishaps\nstart all", w.pick("elected", "elected", "pg1", "pg2", "pg3"))
+	w.line("expect claim redundant without %s\nundo mishaps\nstart all\nfollow advice", w.pick("elected", "elected", "pg1", "pg2", "pg3"))
 	if afterwards != "" {
 		w.line("run %q", afterwards)
 	}
