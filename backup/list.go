@@ -46,7 +46,7 @@ type CatalogLine struct {
 
 	Monthly []CatalogMonthly `json:"monthly_backups,omitempty"`      // oldest first
 	Bases   []CatalogBase    `json:"base_backups"`                   // oldest first
-	Damaged []CatalogBase    `json:"damaged_base_backups,omitempty"` // they have damaged pages, and no restore uses them
+	Damaged []CatalogBase    `json:"damaged_base_backups,omitempty"` // they have damaged pages, so a restore prefers any other
 }
 
 // CatalogBase is one base backup.
@@ -212,7 +212,7 @@ func (l CatalogLine) print(w io.Writer) {
 			cluster.ApproxSize(uint64(b.Bytes)), cluster.ApproxSize(uint64(b.Stored)), b.keyNote())
 	}
 	for _, b := range l.Damaged {
-		fmt.Fprintf(w, "  DAMAGED base backup of %s by %s, which does not count: %s/%s.json\n", b.Began.Format(listTimeLayout), b.Node, damagedFolder, b.ID)
+		fmt.Fprintf(w, "  DAMAGED base backup of %s by %s, a last resort: %s/%s.json\n", b.Began.Format(listTimeLayout), b.Node, damagedFolder, b.ID)
 	}
 	for _, b := range l.Monthly {
 		state := cluster.ApproxSize(uint64(b.Stored)) + " stored"
