@@ -5,7 +5,9 @@
 package repocheck
 
 import (
+	"bytes"
 	"cmp"
+	"encoding/json"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,7 +23,8 @@ const brokenImage = "pgquorum:broken"
 
 // TestContainerMutants: a scenario on containers that no broken build fails proves nothing. Each build with a line
 // "container SCENARIO" becomes an image, and that scenario must fail on it; CI shows that it passes on the real one. The line may name
-// a test of e2e too. With "chaos SEED" all checkers of TestChaos watch the scenario, and the lines "says" name those that must object.
+// SUITE.TestName too. The lines "says" name the failure, so that an unrelated timeout is no catch. With "chaos SEED" all checkers of
+// TestChaos watch the scenario.
 func TestContainerMutants(t *testing.T) {
 	played := 0
 	for _, m := range readMutants(t) {
@@ -31,14 +34,17 @@ func TestContainerMutants(t *testing.T) {
 		played++
 		t.Run(strings.ReplaceAll(m.name, " ", "_"), func(t *testing.T) {
 			m.image(t)
-			missing := m.says
+			missing, runs := m.says, 1
+			if m.seed != "" {
+				runs = chaosRuns
+			}
 			for range runs {
 				out := m.play(t)
 				if missing = slices.DeleteFunc(missing, func(text string) bool { return strings.Contains(out, text) }); len(missing) == 0 {
 					return
 				}
 			}
-			t.Errorf("%s (%s): in %d runs nobody said %q", m.name, m.rule, runs, missing)
+			t.Errorf("%s (%s): in %d runs no failure said %q", m.name, m.rule, runs, missing)
 		})
 	}
 	if played == 0 {
@@ -46,32 +52,42 @@ func TestContainerMutants(t *testing.T) {
 	}
 }
 
-// runs is how often a broken build is played until every checker has spoken. That of the registers sees a lost write only if somebody
+// chaosRuns is how often a broken build is played until every checker has spoken. That of the registers sees a lost write only if somebody
 // reads the register before the next write.
-const runs = 4
+const chaosRuns = 4
 
-// play runs the scenario or the test, which must fail, and returns what it printed.
+// play runs the scenario or the test, which must fail, and returns the messages of its failures.
 func (m *sourceMutant) play(t *testing.T) string {
 	t.Helper()
 	suite, run, name := "failover", "Scenarios$/^"+m.scenario+"$", "Scenarios/"+m.scenario
 	switch {
 	case m.seed != "":
 		suite, run, name = "soak", "^TestChaos$", "TestChaos"
-	case strings.HasPrefix(m.scenario, "Test"):
-		suite, run, name = "...", "^"+m.scenario+"$", m.scenario
+	case strings.Contains(m.scenario, ".Test"):
+		suite, name, _ = strings.Cut(m.scenario, ".")
+		run = "^" + name + "$"
 	}
-	cmd := exec.Command("go", "test", "-vet=off", "-tags", "e2e", "-count=1", "-timeout", "20m", "-run", run, "-v", "./e2e/suites/"+suite)
+	cmd := exec.Command("go", "test", "-vet=off", "-tags", "e2e", "-count=1", "-timeout", "20m", "-run", run, "-json", "./e2e/suites/"+suite)
 	cmd.Env = append(os.Environ(), "PGQUORUM_IMAGE="+brokenImage, "PGQ_CHAOS_SCENARIO="+m.scenario, "PGQ_ROUNDS=5", "PGQ_CHAOS_HOURS=0.04", seed.Variable+"="+m.seed)
 	out, err := cmd.CombinedOutput()
-	if err == nil || !slices.ContainsFunc(failures(out), func(failed string) bool { return strings.HasSuffix(failed, name) }) {
-		t.Fatalf("%s (%s) is not found by %s: %v\n%s", m.name, m.rule, m.scenario, err, out)
-	}
-	for line := range strings.Lines(string(out)) { // what failed, and why
-		if strings.Contains(line, m.scenario+".txt:") || strings.Contains(line, "_test.go:") && suite != "failover" {
-			t.Log(strings.TrimSpace(line))
+	var all, messages strings.Builder
+	failed := false
+	for line := range bytes.Lines(out) {
+		var event struct{ Action, Test, Output, OutputType string }
+		if json.Unmarshal(line, &event) != nil {
+			event.Output = string(line)
 		}
+		all.WriteString(event.Output)
+		if strings.HasPrefix(event.OutputType, "error") { // the rest has every step, and the nodes' logs
+			messages.WriteString(event.Output)
+		}
+		failed = failed || event.Action == "fail" && strings.HasSuffix(event.Test, name)
 	}
-	return string(out)
+	if !failed {
+		t.Fatalf("%s (%s) is not found by %s: %v\n%s", m.name, m.rule, m.scenario, err, &all)
+	}
+	t.Log(&messages)
+	return messages.String()
 }
 
 // image builds the broken program into an image.

@@ -21,15 +21,15 @@ var mutantsFlag = flag.String("mutants", "", "which broken builds to try: all, o
 
 // sourceMutant is a broken build: some lines of one file replaced, and the tests that must find it.
 //
-// A patch has to follow every edit of its lines, so write one only for a guard of the protocol's invariants and safety
-// rules, or of stored data (volumes, the raft log, backups). For wording, status, convenience and tuning, a test is enough.
+// A patch has to follow every edit of its lines, so write one only for an invariant's row in contracts.md, or to
+// show that a container test can fail. For anything else, a test is enough.
 type sourceMutant struct {
 	name, rule, file string
 	pkg              string
 	tests            []string
 	scenario         string      // of e2e/scenarios, or a test of e2e: on containers it must fail
 	seed             string      // of a cluster of TestChaos that plays the scenario; empty: it is played alone
-	says             []string    // what the output has to hold then
+	says             []string    // what its failure must say
 	edits            [][2]string // old, new
 }
 
@@ -90,6 +90,9 @@ func parseMutant(part string) (m sourceMutant, err error) {
 	}
 	if m.rule == "" || m.file == "" || len(m.tests) == 0 && m.scenario == "" || len(m.edits) == 0 {
 		return m, fmt.Errorf("a mutant needs rule, file, test or container, and an edit")
+	}
+	if m.scenario != "" && len(m.says) == 0 {
+		return m, fmt.Errorf("a mutant for containers needs a line says, with the failure that it causes")
 	}
 	return m, nil
 }
