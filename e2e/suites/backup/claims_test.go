@@ -44,7 +44,13 @@ func TestBackupClaims(t *testing.T) {
 	}
 	tc.ExecOnPrimary("pgquorum backup --wait")
 	tc.AddNote("halfway")
-	tc.WaitArchived(s.Local)
+	written := tc.MustSQL(primary, "SELECT pg_switch_wal()")
+	tc.Eventually("the primary to archive that, and to say that it cannot decrypt the standby's base backup", func(context.Context) error {
+		d := tc.StatusDoc()
+		archived := tc.MustSQL(primary, "SELECT '"+cmp.Or(d.Backups.ArchivedLSN, "0/0")+"'::pg_lsn >= '"+written+"'") == "t"
+		admitted := d.Backups.Restorable == "no" && len(d.Problems.With("backup_undecryptable")) > 0
+		return harness.ErrorIf(!archived || !admitted, fmt.Sprintf("%+v, %v", d.Backups, d.Problems))
+	})
 	if out := tc.ExecOnPrimary("pgquorum backups; pgquorum status"); strings.Contains(out, "encrypted since") || !strings.Contains(out, "partly encrypted") {
 		t.Errorf("while only the standbys have the key:\n%s", out)
 	}

@@ -91,7 +91,7 @@ func TestTableBack(t *testing.T) {
 	tc.CheckOutput(standby, 1, "TMPDIR=/dev/shm pgquorum dump --at "+lsn, "too little space")
 	tc.CheckOutput(standby, 1, "pgquorum copy --at latest", "one of its own")
 	for signal, code := range map[string]int{"TERM": 1, "KILL": 137} {
-		tc.CheckOutput(standby, code, "su postgres -pc 'PATH='$PATH'; pgquorum dump --at "+lsn+" & until ls /proc/$!/task/*/children | xargs grep -q .; do :; done; kill -"+signal+" $!; wait $!'", "downloading")
+		tc.CheckOutput(standby, code, "su postgres -pc 'PATH='$PATH'; pgquorum dump --at "+lsn+" & until grep -qsx postgres /dev/null $(cat /proc/$!/task/*/children | xargs printf \"/proc/%s/comm \"); do :; done; kill -"+signal+" $!; wait $!'", "downloading")
 	}
 
 	staging := docker.Container{ID: p.Rename("staging", tc.Slot)}
