@@ -114,7 +114,7 @@ func hostDirectory(t *testing.T, owner, mode string) string {
 // TestSettingsAsSaved: each node's settings have different quoting, encoding or line endings. Each also has an unusual
 // host name, and a directory owned by another user.
 func TestSettingsAsSaved(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	const peers = "Shop_PG_1,db.site1,db.2nd_site"
 	utf16 := func(ascii string) string { return "\xff\xfe" + strings.Join(strings.Split(ascii, ""), "\x00") + "\x00" }
 	h := newDockerRunCluster(t)

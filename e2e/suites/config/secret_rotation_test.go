@@ -103,7 +103,7 @@ func checkLogLevel(tc *harness.Cluster) {
 
 // TestReloadOtherSecrets replaces the API token and the backup key, and corrects the key of the bucket.
 func TestReloadOtherSecrets(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	dir, tokens := t.TempDir(), harness.NewSecrets()
 	set := harness.Options{Env: harness.StartS3(t, t.TempDir()).Env(), Files: map[string]string{}}
 	write := func(name, value string) {
@@ -136,7 +136,7 @@ func TestReloadOtherSecrets(t *testing.T) {
 
 // TestNewSecret rotates secrets that are in no file with one rolling restart.
 func TestNewSecret(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	with := func(s harness.Secrets) harness.Options {
 		return harness.Options{ShippedCaps: true, Env: map[string]string{
 			"PGQUORUM_SECRET_FILE": "", "PGQUORUM_SECRET": s.Secret, "PGQUORUM_GATEWAY_KEY_FILE": "", "PGQUORUM_GATEWAY_KEY": s.GatewayKey,

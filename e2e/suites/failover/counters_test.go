@@ -15,7 +15,7 @@ import (
 // TestCounters: each counter in docs/reference/metrics.md is non-zero on some node. TestGatewayOfNode covers those of gateways;
 // TestRejoin and TestWaits cover those of commits that may be lost.
 func TestCounters(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	tc := harness.StartCluster(t, manualFailover())
 	manualCrash(tc)
 	tc.RunFault(harness.SwitchOver)

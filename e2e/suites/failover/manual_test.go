@@ -88,7 +88,7 @@ func manualStop(tc *harness.Cluster) {
 
 // TestPortChange changes the port with ALTER SYSTEM, and restarts all nodes while failover is paused.
 func TestPortChange(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	tc := harness.StartIdleCluster(t, manualFailover())
 	before := tc.AwaitRedundancy()
 	for _, n := range tc.Nodes() {

@@ -18,7 +18,7 @@ const receiver = `perl -MIO::Socket::INET -e '$| = 1; $s = IO::Socket::INET->new
 
 // TestTwoProblems: neither hides the other from any reader, and the webhook hears of their ends.
 func TestTwoProblems(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	tc := harness.StartIdleCluster(t, harness.Options{Disk: harness.SmallDisk, Env: map[string]string{
 		"PGQUORUM_NOTIFY": "http://pg1:8080/events", "PGQUORUM_NOTIFY_ALIVE": "http://pg1:8080/alive",
 	}})
@@ -61,7 +61,7 @@ func TestTwoProblems(t *testing.T) {
 
 // TestForgottenSlot: a logical slot that stays behind on a former primary is named before it retains much.
 func TestForgottenSlot(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	tc := harness.StartIdleCluster(t, harness.Options{Args: []string{"-c", "wal_level=logical", "-c", "hot_standby_feedback=on"}})
 	old := tc.AwaitRedundancy().Primary
 	if tc.MustSQL(old, "select (current_setting('server_version_num')::int < 160000)::text") == "true" {

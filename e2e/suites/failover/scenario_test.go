@@ -22,17 +22,17 @@ func TestScenarios(t *testing.T) { playScenarios(t, true) }
 
 // TestLongScenarios plays the others.
 func TestLongScenarios(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Long, needs.Matrix)
 	playScenarios(t, false)
 }
 
 // playScenarios shares a cluster between the scenarios that want the same settings.
 func playScenarios(t *testing.T, quick bool) {
 	bySettings := map[string][]*scenario.Scenario{}
-	for _, s := range harness.LoadScenarios(t) {
-		if key := fmt.Sprint(s.Settings); s.Quick == quick {
-			bySettings[key] = append(bySettings[key], s)
-		}
+	all := slices.DeleteFunc(harness.LoadScenarios(t), func(s *scenario.Scenario) bool { return s.Quick != quick })
+	for _, s := range harness.Sample(12, all) {
+		key := fmt.Sprint(s.Settings)
+		bySettings[key] = append(bySettings[key], s)
 	}
 	for _, key := range slices.Sorted(maps.Keys(bySettings)) {
 		shared := harness.Share(t, scenarioOptions(bySettings[key][0].Settings))

@@ -15,7 +15,7 @@ import (
 
 // TestWarmPrimary: the next primary gets the old one's cache, and learns of its dead rows.
 func TestWarmPrimary(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	tc := harness.StartCluster(t, harness.Options{})
 	await := func(node, statement, want string) {
 		t.Helper()

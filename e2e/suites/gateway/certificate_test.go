@@ -18,7 +18,7 @@ import (
 // TestOwnCertificate: a TLS client without SCRAM gets through the gateway although each node has a certificate of the user's.
 // That holds while the file is renewed and not yet reloaded (PROTOCOL 16.10).
 func TestOwnCertificate(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	tc := harness.StartIdleCluster(t, harness.Options{})
 	install := func(node, seed string) {
 		files, err := certs.PostgresOf(cluster.KeySeed{Generation: 1, Seed: seed}, node)

@@ -31,7 +31,7 @@ func TestBootstrap(t *testing.T) {
 // TestFailingInitScript: a member reports the error of its init script, runs it once and keeps one directory. Fixing
 // the script and restarting the container completes the bootstrap.
 func TestFailingInitScript(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	dir := t.TempDir()
 	script := filepath.Join(dir, "10_app.sql")
 	write := func(sql string) {
@@ -115,7 +115,7 @@ func publicStatus(ctx context.Context, t *testing.T, c docker.Container) string 
 // TestFormationWaits: a node that cannot bootstrap a cluster stays up, and reports what it waits for in its log and its
 // status.
 func TestFormationWaits(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	const unformed = "none, the cluster is not formed yet: form a cluster: "
 	const sameSecret = " than this node: give every node the same"
 	const differ = "PGQUORUM_PEERS is pg1,pg2,pg3 on pg1 and pg1,pg2,pg3,pg4 on pg2: make it the same on every node"
@@ -180,7 +180,7 @@ func TestFormationWaits(t *testing.T) {
 
 // TestFormationGivesUp: after PGQUORUM_BOOTSTRAP_TIMEOUT a node exits and names the peers it waited for.
 func TestFormationGivesUp(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	res := harness.RunContainer(t, harness.MemberFlags("pg1", "pg1,pg2", "-e", "PGQUORUM_BOOTSTRAP_TIMEOUT=3s"))
 	const want = "the cluster was not formed in time (PGQUORUM_BOOTSTRAP_TIMEOUT) after 3s: form a cluster: waiting for pg2 ("
 	if res.Code != 75 || !strings.Contains(res.Stderr, want) {
@@ -191,7 +191,7 @@ func TestFormationGivesUp(t *testing.T) {
 // TestSourcedInitScript: the official entrypoint lets a script that it sources read unset variables, and so does a
 // cluster. The official docker-ensure-initdb.sh does not.
 func TestSourcedInitScript(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	dir := t.TempDir()
 	script := filepath.Join(dir, "50_optional.sh")
 	const text = `if [ -z "$EXTRA_DB" ]; then docker_process_sql -c 'CREATE DATABASE no_extra'; fi`

@@ -16,7 +16,7 @@ import (
 
 // TestSourceConfiguration moves in from a server whose settings are arguments, and whose rules are outside its data directory.
 func TestSourceConfiguration(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	const login = "PGPASSWORD=x psql -Xw -h $HOSTNAME -U intern postgres -c '' 2>&1"
 	c := newStandbyCluster(t)
 	old := c.startSource("old", docker.Options{Image: harness.OfficialImage(t, "18"), Args: []string{"bash", "-c",

@@ -224,8 +224,8 @@ func TestStandbyClusterOfPatroni(t *testing.T) {
 
 // TestSecondSite follows another pgquorum through a failover, and is promoted after that is destroyed, or else stopped.
 func TestSecondSite(t *testing.T) {
-	needs.Declare(t, needs.Long)
-	for _, by := range []string{"stream", "bucket", "planned"} {
+	needs.Declare(t, needs.Long, needs.Matrix)
+	for _, by := range harness.Sample(1, []string{"stream", "bucket", "planned"}) {
 		t.Run(by, func(t *testing.T) {
 			c, store := newStandbyCluster(t), harness.StartS3(t, "")
 			site := c.startFirstSite(store)

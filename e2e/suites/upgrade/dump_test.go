@@ -16,7 +16,7 @@ import (
 
 // TestUpgradePage follows docs/guides/upgrade.md: from 17 to 18 by dump and restore, then a rollback.
 func TestUpgradePage(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	tc := harness.StartIdleCluster(t, harness.Options{Image: harness.ImageOf(t, "17"), ShippedCaps: true})
 	tc.AddNote("old")
 	p := harness.NewDocShell(t, append(tc.Environ(), "NODE=pg1"))

@@ -84,7 +84,7 @@ func upgradeAndUndo(tc *harness.Cluster, from, to string) {
 
 // TestUnknownMajor: a member whose image has a Postgres that we do not know ends at once, and leaves its volume alone.
 func TestUnknownMajor(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	const script = `printf '#!/bin/sh\necho "postgres (PostgreSQL) 99.1"\n' >/usr/lib/postgresql/$PG_MAJOR/bin/postgres
 		pgquorum run postgres; echo "code $?, files: $(find /var/lib/postgresql -type f | wc -l)"`
 	args := slices.Concat([]string{"run", "--rm", "--network", "none", "--entrypoint", "sh"},
