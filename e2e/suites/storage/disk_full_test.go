@@ -61,11 +61,12 @@ func TestNoRoomForACopy(t *testing.T) {
 
 const mountPoint = "/var/lib/postgresql"
 
-// fillDisk fills a node's disk until mb MB are free, and verifies that.
+// fillDisk fills a node's disk until mb MB are free, and verifies that. The second pass takes what Postgres has freed during
+// the first, which may write gigabytes.
 func fillDisk(tc *harness.Cluster, node string, mb int) {
 	tc.T.Helper()
 	free, err := tc.Exec(tc.Ctx, node, fmt.Sprintf(`cd %s && free() { df -B1M --output=avail . | tail -1; } &&
-		head -c $(($(free) - %d))M /dev/zero >filler.$RANDOM; free`, mountPoint, mb)) // errors are ignored: Postgres may take the last free space
+		for pass in 1 2; do n=$(($(free) - %d)); head -c $((n > 0 ? n : 0))M /dev/zero >>filler.$RANDOM; done; free`, mountPoint, mb)) // errors are ignored: Postgres may take the last free space
 	tc.Must(err)
 	if n := 0; strings.TrimSpace(free) != fmt.Sprint(mb) {
 		if _, err := fmt.Sscan(free, &n); err != nil || n < mb-20 || n > mb+20 { // Postgres may write meanwhile
