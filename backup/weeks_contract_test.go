@@ -80,7 +80,7 @@ func (c *calendar) day(where string) {
 // TestContractStorageOverWeeks: with 1 % of change a day, backups that follow it store at most a third of daily ones, after
 // two weeks and from then on (PROTOCOL 19.21). Changes that touch most pages cost no more than daily backups.
 func TestContractStorageOverWeeks(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	const rows = 200_000
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		servers := 0
