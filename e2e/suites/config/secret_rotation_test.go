@@ -41,7 +41,7 @@ func mustRun(tc *harness.Cluster, c *pgx.Conn, statement string) {
 
 // TestReloadSecrets rotates the secret and the gateway key from files that only root can read, without a restart.
 func TestReloadSecrets(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	tc := harness.StartCluster(t, harness.Options{ShippedCaps: true, Env: harness.NodeGatewayEnv()})
 	tc.RestartGatewayOn(tc.Image)
 	session, primary, began := gatewaySession(tc), tc.PrimaryNode(), time.Now()

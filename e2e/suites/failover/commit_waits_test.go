@@ -20,7 +20,7 @@ import (
 // TestWaits: conditions that would silently block a cluster are reported, and an absent member does not fill the
 // others' disks.
 func TestWaits(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	shared := harness.Share(t, harness.Options{Disk: harness.SmallDisk, Args: []string{"-c", "wal_keep_size=0"},
 		Env: map[string]string{"POSTGRES_INITDB_ARGS": "--wal-segsize=16"}}) // absentStandby counts in segments
 	shared.Run("unauthenticated clients exhaust WAL senders", exhaustWALSenders)

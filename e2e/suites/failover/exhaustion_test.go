@@ -69,7 +69,7 @@ func takeAllConnections(tc *harness.Cluster, node, role string) (leave func()) {
 // TestNoLocks: the primary reports an exhausted lock table. On the standbys, that does not delay a failover (PROTOCOL
 // 12.12).
 func TestNoLocks(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	tc := harness.StartCluster(t, harness.Options{})
 	hoard := func(node string) *pgx.Conn {
 		dsn, err := tc.NodeDSN(node)

@@ -36,7 +36,7 @@ func gatewayPID(tc *harness.Cluster, node string) string {
 // TestGatewayOfNode: every node's gateway routes to the primary, also after its process is killed, its own Postgres is
 // fenced, or the primary dies.
 func TestGatewayOfNode(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	tc := harness.StartIdleCluster(t, harness.Options{Env: harness.NodeGatewayEnv()})
 	primary := tc.PrimaryNode()
 	for _, n := range tc.Nodes() {

@@ -133,7 +133,7 @@ func (h heldSwitchover) expect(opened, used int, sessions ...*pgx.Conn) {
 
 // TestSpares: sessions log in at a switchover's target beforehand, and nothing but the speed tells (PROTOCOL 16.28).
 func TestSpares(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	p := startPooled(t, map[string]string{"PGQUORUM_GATEWAY_HBA": "on"})
 	a, b := p.connect(""), p.connect("sslmode=disable")
 	for _, check := range []func(pooled, *pgx.Conn, *pgx.Conn){

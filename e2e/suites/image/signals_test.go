@@ -108,7 +108,7 @@ func TestSmartStop(t *testing.T) {
 
 // TestStopGuard: with PGQUORUM_STOP_GUARD, restarting three containers at once becomes a rolling restart.
 func TestStopGuard(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	network := harness.NewNetwork(t)
 	var cs []docker.Container
 	for _, host := range []string{"pg1", "pg2", "pg3"} {

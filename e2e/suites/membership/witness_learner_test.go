@@ -146,7 +146,7 @@ func runWitnessOnGatewayImage(tc *harness.Cluster, compose string) error {
 
 // TestReadReplica: one of three nodes is a learner. It streams asynchronously and is never promoted.
 func TestReadReplica(t *testing.T) {
-	needs.Declare(t, needs.Long)
+	needs.Declare(t, needs.Nightly)
 	tc := harness.StartCluster(t, harness.Options{BusyWriters: true, NodeEnv: map[string]map[string]string{"pg3": {"PGQUORUM_ROLE": "learner"}}})
 	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()

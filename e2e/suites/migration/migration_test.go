@@ -54,8 +54,8 @@ var origins = []origin{
 
 // TestMovingIn migrates from each origin as docs/guides/migrate.md describes, then rolls back to the official image.
 func TestMovingIn(t *testing.T) {
-	needs.Declare(t, needs.Long, needs.Matrix)
-	for _, o := range harness.Sample(1, origins) {
+	needs.Declare(t, needs.Nightly)
+	for _, o := range origins {
 		t.Run(o.name, o.migrate)
 	}
 }

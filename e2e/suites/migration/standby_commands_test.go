@@ -129,8 +129,8 @@ func TestStandbyClusterWitness(t *testing.T) {
 
 // TestDelay: a dropped table and database stay for the delay, through a kill and a new timeline. A promotion replays the rest.
 func TestDelay(t *testing.T) {
-	needs.Declare(t, needs.Long, needs.Matrix)
-	for _, by := range harness.Sample(1, []string{"stream", "bucket"}) {
+	needs.Declare(t, needs.Nightly)
+	for _, by := range []string{"stream", "bucket"} {
 		t.Run(by, func(t *testing.T) {
 			c, store, address := newStandbyCluster(t), harness.StartS3(t, ""), "postgresql://mover:change-me@a1,a2,a3"
 			first := c.startFirstSite(store)
