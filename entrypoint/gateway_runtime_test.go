@@ -21,7 +21,9 @@ func TestScheduleAsBatch(t *testing.T) {
 		_, _, errno := syscall.AllThreadsSyscall(unix.SYS_SCHED_SETSCHEDULER, 0, unix.SCHED_NORMAL, uintptr(unsafe.Pointer(new(int32))))
 		return errno
 	}
-	if errno := setNormal(); errno != 0 { // as with cgo
+	if errno := setNormal(); errno == syscall.ENOTSUP {
+		t.Skip("Go cannot reach all threads with cgo, which only the race detector uses")
+	} else if errno != 0 {
 		needs.Missing(t, "the scheduling policy cannot be set: %v", errno)
 	}
 	defer setNormal()
