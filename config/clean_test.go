@@ -41,7 +41,7 @@ var samples = map[string]string{
 	"AWS_ACCESS_KEY_ID": "Id", "AWS_SECRET_ACCESS_KEY": "Key", "AWS_SESSION_TOKEN": "Token", "PGQUORUM_HBA_REPLICATION": "samenet,my_host",
 	"PGQUORUM_BACKUP_TIME": "03:30", "PGQUORUM_BACKUP_KEY": "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX",
 	"PGQUORUM_NOTIFY_ALIVE": "https://ping.example/Key", "PGQUORUM_NOTIFY": "https://chat.example/Hook", "PGQUORUM_FOLLOW": "postgresql://Mover:Secret@old",
-	prestartVar: "Setup.sh --now", "POSTGRES_DB": "Shop", "POSTGRES_USER": "Bob", "POSTGRES_INITDB_ARGS": "--locale=C -k",
+	gatewaySocketsVar: "/run/Nodes", prestartVar: "Setup.sh --now", "POSTGRES_DB": "Shop", "POSTGRES_USER": "Bob", "POSTGRES_INITDB_ARGS": "--locale=C -k",
 	"POSTGRES_INITDB_WALDIR": "/Wal", "POSTGRES_HOST_AUTH_METHOD": "trust", "PGDATA": "/Vol/data", "PGPORT": "5433", passwordVar: "pw",
 }
 

@@ -3,6 +3,7 @@
 package config
 
 import (
+	"path/filepath"
 	"slices"
 	"time"
 )
@@ -10,10 +11,12 @@ import (
 // TLSRequire is the value of PGQUORUM_GATEWAY_TLS with which a gateway refuses clients without TLS.
 const TLSRequire = "require"
 
+const gatewaySocketsVar = "PGQUORUM_GATEWAY_SOCKETS"
+
 // gatewayVars are the variables that a gateway reads. It ignores the others, so that it can share a node's environment.
 var gatewayVars = []string{
 	peersVar, gatewayKeyVar, "PGQUORUM_GATEWAY_HBA", "PGQUORUM_GATEWAY_LOGICAL_MARKERS", "PGQUORUM_GATEWAY_MAX_LAG", "PGQUORUM_GATEWAY_OUTCOMES",
-	"PGQUORUM_GATEWAY_TLS", "PGQUORUM_GATEWAY_WAIT", "PGQUORUM_RAFT_PORT", "PGQUORUM_LOG_LEVEL", "PGQUORUM_LOG_FORMAT",
+	"PGQUORUM_GATEWAY_TLS", "PGQUORUM_GATEWAY_WAIT", "PGQUORUM_RAFT_PORT", "PGQUORUM_LOG_LEVEL", "PGQUORUM_LOG_FORMAT", gatewaySocketsVar,
 }
 
 // ParseGateway is Parse for a gateway. Only the fields that a gateway needs are set.
@@ -24,7 +27,11 @@ func ParseGateway(environ []string, readFile func(string) ([]byte, error)) (Conf
 	if lookupClean(environ, secretVar) != "" || lookupClean(environ, secretVar+fileSuffix) != "" {
 		p.warn("%s is set: a gateway does not need it, and a compromised gateway would expose it", secretVar)
 	}
-	p.vars = slices.DeleteFunc(p.vars, func(v variable) bool { return !slices.Contains(gatewayVars, v.name) })
+	read := gatewayVars
+	if lookupClean(environ, gatewaySocketsVar)+lookupClean(environ, gatewaySocketsVar+fileSuffix) != "" {
+		read = append(slices.Clone(read), "PGPORT") // in a server's place, it takes that server's port
+	}
+	p.vars = slices.DeleteFunc(p.vars, func(v variable) bool { return !slices.Contains(read, v.name) })
 	p.readEnvironment(environ)
 	p.decodeValues()
 	if p.cfg.GatewayKey.Empty() && !p.hasProblem(gatewayKeyVar) {
@@ -35,6 +42,10 @@ func ParseGateway(environ []string, readFile func(string) ([]byte, error)) (Conf
 	p.requireOneOf("PGQUORUM_LOG_LEVEL", p.cfg.LogLevel, "debug", "info", "warn", "error")
 	p.requireOneOf("PGQUORUM_LOG_FORMAT", p.cfg.LogFormat, "text", "json")
 	p.requireIntRange("PGQUORUM_RAFT_PORT", p.cfg.RaftPort, 1, 65535)
+	if dir := p.cfg.GatewaySockets; dir != "" && !filepath.IsAbs(dir) {
+		p.fail(gatewaySocketsVar, "", "must be an absolute path")
+	}
+	p.requireIntRange("PGPORT", p.cfg.ServerPort(), 1, 65533) // the next two are the gateway's too
 	p.parseMembers()
 	if len(p.problems) > 0 {
 		return Config{}, p.warnings, &Error{p.problems}

@@ -20,6 +20,9 @@ func TestGateway(t *testing.T) {
 	for _, c := range []struct{ environ, want string }{
 		{"PGQUORUM_PEERS=pg1", "PGQUORUM_GATEWAY_KEY: is missing"},
 		{"PGQUORUM_PEERS=pg1 PGQUORUM_GATEWAY_KEY=short", "PGQUORUM_GATEWAY_KEY=\"***\": is too short"},
+		{"PGQUORUM_PEERS=pg1 PGPORT=x PGQUORUM_GATEWAY_WAIT=1h " + key, "PGQUORUM_GATEWAY_WAIT"},
+		{"PGQUORUM_PEERS=pg1 PGPORT=65535 PGQUORUM_GATEWAY_SOCKETS=/nodes " + key, "PGPORT"},
+		{"PGQUORUM_PEERS=pg1 PGQUORUM_GATEWAY_SOCKETS=nodes " + key, "must be an absolute path"},
 		{key, "PGQUORUM_PEERS: lists no nodes"},
 		{"PGQUORUM_PEERS=pg1 PGQUORUM_GATEWAY_TLS=on " + key, "PGQUORUM_GATEWAY_TLS=\"on\": "},
 		{"PGQUORUM_PEERS=pg1 PGQUORUM_GATEWAY_KEI=x " + key, "did you mean PGQUORUM_GATEWAY_KEY?"},

@@ -23,11 +23,12 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/gatewayproc"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/secrets"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/signals"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/sockets"
 	"github.com/pgquorum/pgquorum/gateway"
 )
 
-// gatewayPorts are where a gateway listens.
-var gatewayPorts = map[gateway.PortKind]string{gateway.ToPrimary: ":5432", gateway.ToStandby: ":5433", gateway.Passthrough: ":5434"}
+// gatewayPorts are the consecutive ports on which a gateway listens.
+var gatewayPorts = []gateway.PortKind{gateway.ToPrimary, gateway.ToStandby, gateway.Passthrough}
 
 // errNoGateway marks a problem with the container rather than with the configuration.
 var errNoGateway = errors.New("the container cannot be a gateway")
@@ -74,7 +75,7 @@ func nodeGatewayCommand(ctx context.Context, in invocation) int {
 		return gatewayproc.Serve(ctx, func(ctx context.Context, o gatewayproc.ChildConfig, ports map[gateway.PortKind]net.Listener) error {
 			log, flush := newLogger(config.Config{LogLevel: o.LogLevel, LogFormat: o.LogFormat}, lines)
 			defer flush()
-			g, err := newGateway(o, log.With("process", "gateway"))
+			g, err := newGateway(o, nil, log.With("process", "gateway"))
 			if err != nil {
 				return err
 			}
@@ -88,7 +89,7 @@ func nodeGatewayCommand(ctx context.Context, in invocation) int {
 	return exitOK
 }
 
-func newGateway(o gatewayproc.ChildConfig, log *slog.Logger) (*gateway.Gateway, error) {
+func newGateway(o gatewayproc.ChildConfig, nodeEvents chan struct{}, log *slog.Logger) (*gateway.Gateway, error) {
 	if o.Identity() == nil {
 		return nil, errors.New("there is no gateway key")
 	}
@@ -97,7 +98,7 @@ func newGateway(o gatewayproc.ChildConfig, log *slog.Logger) (*gateway.Gateway, 
 		return nil, fmt.Errorf("read the hostname: %w", err)
 	}
 	return gateway.New(gateway.Options{
-		Outcomes: o.Outcomes, DecodableMarkers: o.DecodableMarkers, AddressFile: o.AddressFile,
+		Outcomes: o.Outcomes, DecodableMarkers: o.DecodableMarkers, AddressFile: o.AddressFile, NodeEvents: nodeEvents,
 		Name: name, Nodes: o.Nodes, Wait: o.Wait, MaxLag: o.MaxLag, Log: log, TLSOnly: o.TLSOnly, HBA: o.HBA,
 		TLS: func(n cluster.NodeName) *tls.Config { return o.Identity().ClientTLS(n) }, Key: func() string { return o.Identity().Fingerprint },
 	}), nil
@@ -106,8 +107,8 @@ func newGateway(o gatewayproc.ChildConfig, log *slog.Logger) (*gateway.Gateway, 
 func runGateway(ctx context.Context, cfg config.Config, reread secrets.Source, log *slog.Logger) (err error) {
 	// First, so that the kernel holds clients while the key is stretched.
 	listeners := map[gateway.PortKind]net.Listener{}
-	for d, address := range gatewayPorts {
-		if listeners[d], err = (&net.ListenConfig{}).Listen(ctx, "tcp", address); err != nil {
+	for i, d := range gatewayPorts {
+		if listeners[d], err = (&net.ListenConfig{}).Listen(ctx, "tcp", fmt.Sprintf(":%d", cfg.ServerPort()+i)); err != nil {
 			return fmt.Errorf("listen for clients: %w", err)
 		}
 	}
@@ -119,9 +120,10 @@ func runGateway(ctx context.Context, cfg config.Config, reread secrets.Source, l
 		s := keys.Current()
 		return &gatewayproc.Identity{Identity: s.Gateway, Fingerprint: s.Gateways.Current.Fingerprint()}
 	}
+	nodeEvents := make(chan struct{}, 1)
 	g, err := newGateway(gatewayproc.ChildConfig{Nodes: gatewayproc.Nodes(cfg.Members), Identity: identity, Wait: cfg.GatewayWait,
 		Outcomes: cfg.GatewayOutcomes, DecodableMarkers: cfg.GatewayMarkers, AddressFile: "/var/lib/postgresql/" + gatewayproc.AddressFile,
-		TLSOnly: cfg.GatewayTLS == config.TLSRequire, HBA: cfg.GatewayHBA, MaxLag: time.Duration(cfg.GatewayMaxLag)}, log)
+		TLSOnly: cfg.GatewayTLS == config.TLSRequire, HBA: cfg.GatewayHBA, MaxLag: time.Duration(cfg.GatewayMaxLag)}, nodeEvents, log)
 	if err != nil {
 		return err
 	}
@@ -129,8 +131,20 @@ func runGateway(ctx context.Context, cfg config.Config, reread secrets.Source, l
 	if err != nil {
 		return err
 	}
+	commands := gatewayHealth(g)
+	if cfg.GatewaySockets != "" {
+		nodes := sockets.Nodes{Dir: cfg.GatewaySockets, Primary: g.Primary}
+		local := sockets.Clients{Nodes: nodes, SocketDir: socketDir, Port: cfg.ServerPort(), Wait: cfg.GatewayWait, Log: log}
+		if err := local.Start(ctx, nodeEvents); err != nil {
+			return fmt.Errorf("%w: %w", errNoGateway, err)
+		}
+		if cfg.GatewayTLS != config.TLSRequire { // which only the gateway's own path enforces
+			listeners[gateway.ToPrimary] = local.TakeLoopback(ctx, listeners[gateway.ToPrimary])
+		}
+		commands = nodes.Commands(commands)
+	}
 	go func() { // a failure shows in the health check
-		if err := api.ServeLocal(ctx, socket, gatewayHealth(g), log); err != nil {
+		if err := api.ServeLocal(ctx, socket, commands, log); err != nil {
 			log.Warn("health checks are no longer answered", "err", err)
 		}
 	}()

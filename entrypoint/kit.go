@@ -5,6 +5,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/signal"
@@ -51,6 +52,9 @@ func saveKit(ctx context.Context, in invocation) (bool, error) {
 		return false, err
 	}
 	setting := func(name string) string { return config.Setting(in.env, name, bounded.ReadSettingFile) }
+	if setting("PGQUORUM_GATEWAY_SOCKETS") != "" && setting("PGQUORUM_SHARE_SOCKETS") == "" {
+		return false, errors.New("this container is a gateway: run the command on each node")
+	}
 	asked := volume.Request{DataDir: setting("PGDATA"), StateDir: setting("PGQUORUM_STATE_DIR"), Major: imageMajor(in.env, bin)}
 	facts, err := volume.Inspect(asked)
 	if err != nil {

@@ -40,6 +40,8 @@ type Options struct {
 
 	Key func() string // the fingerprint of its current key, for the nodes; may be nil
 
+	NodeEvents chan struct{} // signalled, without blocking, whenever Primary may have changed; may be nil
+
 	MaxLag time.Duration // readers leave a standby whose data is older; zero: never
 
 	Outcomes         bool // find out what became of unanswered commits
@@ -203,6 +205,7 @@ func (g *Gateway) handleNodeEvent(e Event) {
 	for _, cs := range g.sessions {
 		notify(cs.wake)
 	}
+	defer notify(g.opt.NodeEvents)
 	defer g.followPlans()
 	blocked, mismatch, ours := g.m.blockedReason(), g.m.clusterMismatch(), g.m.chosen
 	if ended := g.execute(g.m.Step(e)); ended > 0 {

@@ -59,6 +59,13 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 	}
 	local := api.NewLocal(o)
 	list := []component{{"local api", func(ctx context.Context) error { return api.ServeLocal(ctx, sock, local, n.log) }}}
+	if cfg.ShareSockets && !cfg.Witness() {
+		shared, err := sharedSockets(local, n.server, n.log)
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, shared...)
+	}
 	o.Node = &cachedAPINode{apiNode: apiNode{n}}
 	n.sqlServer = sql.New(o, n.operator.Operation)
 	if socket, err := sql.Listen(n.opt.Postgres.RunDir); err != nil { // its path is longer than the other socket's

@@ -1,0 +1,101 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package sockets
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"time"
+
+	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+const (
+	probeTimeout    = time.Second // after which a node counts as frozen
+	maxRequestBytes = 16 << 20    // the node applies the real limits
+)
+
+// Commands returns the handler of a gateway's local socket. Own answers what concerns the gateway itself, and a node
+// answers the rest.
+func (n Nodes) Commands(own http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequestBytes))
+		if err != nil {
+			fail(w, http.StatusBadRequest, "read the request: "+err.Error())
+			return
+		}
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		var request cluster.Request
+		if r.URL.Path == status.PathRequest {
+			_ = json.Unmarshal(body, &request) // the node reports a malformed one
+		}
+		switch {
+		case r.URL.Path == status.PathHealth, request.Op == cluster.OpLogLevel && request.Target == "":
+			own.ServeHTTP(w, r)
+		case request.Op == cluster.OpRecover:
+			fail(w, http.StatusConflict, "this container is a gateway: run the command on the node whose data is to be kept")
+		default:
+			n.forward(w, r, body)
+		}
+	})
+}
+
+func (n Nodes) forward(w http.ResponseWriter, r *http.Request, body []byte) {
+	node := n.choose(r.Context())
+	if node == "" {
+		fail(w, http.StatusServiceUnavailable, "no node answers in "+n.Dir+": start the nodes, or read their logs. If they run, "+sharingAdvice)
+		return
+	}
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // the node knows how long a command may take
+	res, err := n.ask(r.Context(), node, r.Method, r.URL.RequestURI(), body)
+	if err != nil { // never sent twice: the node may have begun it
+		fail(w, http.StatusBadGateway, string(node)+" stopped before it answered, and a command may still complete: see pgquorum status")
+		return
+	}
+	defer res.Body.Close()
+	w.WriteHeader(res.StatusCode)
+	_, _ = io.Copy(w, res.Body) // the command notices a truncated answer
+}
+
+// choose returns the first node that answers, beginning with the primary, or "".
+func (n Nodes) choose(ctx context.Context) cluster.NodeName {
+	if primary := n.Primary(); primary != "" && n.answers(ctx, primary) {
+		return primary
+	}
+	entries, _ := os.ReadDir(n.Dir) // read at the start too
+	for _, e := range entries {
+		if node := cluster.NodeName(e.Name()); n.answers(ctx, node) {
+			return node
+		}
+	}
+	return ""
+}
+
+func (n Nodes) answers(ctx context.Context, node cluster.NodeName) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	res, err := n.ask(ctx, node, http.MethodGet, status.PathHealth, nil)
+	return err == nil && res.Body.Close() == nil
+}
+
+func (n Nodes) ask(ctx context.Context, node cluster.NodeName, method, uri string, body []byte) (*http.Response, error) {
+	r, err := http.NewRequestWithContext(ctx, method, "http://node"+uri, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return dialUnix(ctx, n.path(node, CommandSocket))
+	}
+	return (&http.Transport{DialContext: dial, DisableKeepAlives: true}).RoundTrip(r)
+}
+
+func fail(w http.ResponseWriter, code int, message string) {
+	w.WriteHeader(code)
+	_ = json.NewEncoder(w).Encode(status.Outcome{Message: message}) // fails only if the client has gone
+}

@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"path/filepath"
+
+	"github.com/pgquorum/pgquorum/api"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/sockets"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+)
+
+// sharedSockets opens the sockets of PGQUORUM_SHARE_SOCKETS, and returns the components that serve them.
+func sharedSockets(local http.Handler, server *localServer, log *slog.Logger) ([]component, error) {
+	port := func() int { return 0 } // a node that waits for its data has no server, but its status says why
+	if server != nil {
+		port = server.pg.Port
+	}
+	commands, err := listenShared(sockets.CommandSocket)
+	if err != nil {
+		return nil, err
+	}
+	loopback, err := listenShared(sockets.LoopbackSocket)
+	if err != nil {
+		return nil, errors.Join(err, commands.Close())
+	}
+	return []component{
+		{"shared api", func(ctx context.Context) error { return api.ServeLocal(ctx, commands, local, log) }},
+		{"shared loopback", infallible(func(ctx context.Context) { sockets.ServeLoopback(ctx, loopback, port) })},
+	}, nil
+}
+
+func listenShared(name string) (net.Listener, error) {
+	ln, err := api.ListenUnix(filepath.Join(conf.DefaultSocketDir, name), 0o600, -1, -1)
+	if err != nil {
+		return nil, fmt.Errorf("PGQUORUM_SHARE_SOCKETS needs a writable volume at %s: %w", conf.DefaultSocketDir, err)
+	}
+	return ln, nil
+}
