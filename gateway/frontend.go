@@ -118,6 +118,7 @@ func (cs *clientSession) trackFrontend(b []byte) []byte {
 	if cs.queued = false; !cs.state.Waiting() {
 		cs.silentSince = time.Now()
 	}
+	cs.noteExport(b)
 	b = cs.state.Forward(b)
 	cs.inTransaction.Store(cs.state.InTransaction())
 	return b

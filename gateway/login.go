@@ -75,6 +75,7 @@ func (cs *clientSession) acquireServer(ctx context.Context, reader readerKind, l
 	cs.mu.Unlock()
 	cs.g.mu.Lock()
 	spare := cs.g.spares.take(cs)
+	e.snapshots = cs.g.snapshotsFor(cs)
 	cs.g.mu.Unlock()
 	if spare != nil {
 		e.Spare = spare.set.at

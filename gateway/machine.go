@@ -35,16 +35,8 @@ type clientState struct {
 	failedNode cluster.NodeName // the last node that it could not reach
 	spare      Target           // see ClientArrived
 	reader     readerKind
+	snapshots  []exportedSnapshot // see ClientArrived
 }
-
-// readerKind is how a client of the read port gets its server.
-type readerKind uint8
-
-const (
-	relayedReader readerKind = iota // the one of its address
-	keptReader                      // the least loaded standby
-	aheadReader                     // the primary, if there is one: a standby has not replayed what it may have seen
-)
 
 type phase uint8
 
@@ -100,7 +92,8 @@ type (
 		From   string
 		Spare  Target // where it has logged in already; zero: nowhere
 
-		reader readerKind
+		reader    readerKind
+		snapshots []exportedSnapshot // that it may come to import, newest first
 	}
 	// Connected reports that a Dial succeeded.
 	Connected struct {
@@ -222,7 +215,7 @@ func (m *Machine) Step(e Event) []Action {
 }
 
 func (m *Machine) addClient(e ClientArrived) {
-	m.clients[e.Client] = &clientState{port: e.Door, from: e.From, spare: e.Spare, reader: e.reader}
+	m.clients[e.Client] = &clientState{port: e.Door, from: e.From, spare: e.Spare, reader: e.reader, snapshots: e.snapshots}
 	if e.Spare == (Target{}) {
 		m.queues[e.Door].add(e.Client, e.From)
 	} else {
@@ -348,32 +341,6 @@ func (m *Machine) connectingLimit(d PortKind) int {
 		return maxConnectingInBacklog
 	}
 	return maxConnecting
-}
-
-// serverFor picks a client's server. Relayed readers from one address share a standby, initially the least loaded one: a
-// CancelRequest arrives on its own connection, and must reach the server that runs the statement.
-func (m *Machine) serverFor(c *clientState) (Target, bool) {
-	if to, serves := m.primary(); c.port != ToStandby || serves && c.reader == aheadReader {
-		return to, serves
-	}
-	if _, ok := m.standby(nil); !ok {
-		return Target{}, false // skip the scan below: thousands may be waiting
-	}
-	load := map[cluster.NodeName]int{c.failedNode: len(m.clients)} // prefer another node
-	var last ClientID
-	for id, o := range m.clients {
-		if o.port != ToStandby || o.phase == phaseQueued {
-			continue
-		}
-		load[o.to.Node]++
-		if c.reader == relayedReader && o.reader == relayedReader && o.from == c.from && o.to.Node != c.failedNode && id > last && m.acceptsNewClients(o.to) {
-			last = id
-		}
-	}
-	if last != 0 {
-		return m.clients[last].to, true
-	}
-	return m.standby(load)
 }
 
 // endObsolete ends the connections whose server is obsolete. It scans all clients, so it runs only when a link, epoch

@@ -56,6 +56,7 @@ type clientSession struct {
 
 	early       earlyInspection
 	reader      readerMove
+	export      atomic.Pointer[exportedSnapshot] // read without mu; nil: it exports none
 	routines    routineWatch
 	outcomes    commitResolver
 	queuedAt    time.Time // when a message last began to wait
