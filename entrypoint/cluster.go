@@ -133,6 +133,7 @@ func (m *member) run(ctx context.Context, signals <-chan os.Signal) int {
 		m.log.Warn("configuration", "reason", opt.Agent.Advice)
 	}
 	opt.Postgres.Tune = tunedSettings(m.cfg, m.log)
+	opt.Postgres.StandbyFeedback = m.cfg.StandbyFeedback && m.cfg.Follow.Empty()
 	opt.Stop, opt.Reload = stop, reload
 	return node.Run(ctx, opt)
 }

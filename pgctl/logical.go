@@ -65,7 +65,7 @@ func (p *Postgres) maintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) 
 			// A synchronized slot starts at a running-transactions record, and Postgres writes one only every 15 s.
 			_, err = p.queryPooled(ctx, forMonitoring, "SELECT pg_log_standby_snapshot()")
 		}
-		if err == nil && pgmajors.FailoverSlots.In(p.major()) {
+		if err == nil {
 			err = p.releaseSlotXmin(ctx, absentXminRetention)
 		}
 		return out, err

@@ -195,4 +195,9 @@ func TestContractFormerPrimaryKeepsNoRows(t *testing.T) {
 		_, err := a.MaintainLogicalSlots(w.ctx, LogicalSlotSpec{})
 		return err == nil && !held()
 	})
+	// The same goes for an absent standby, in every version.
+	_, err = a.execFresh(w.ctx, "test", "ALTER SYSTEM SET hot_standby_feedback = on")
+	w.must(errors.Join(err, a.Reload()))
+	w.waitFor("the feedback is there", func() bool { return w.sql(b, "SELECT count(s.xmin) FROM pg_replication_slots s")[0][0] != "0" })
+	w.checkXminReleased(b, a)
 }

@@ -74,6 +74,8 @@ type Options struct {
 	Env        []string // the user's environment, with the HOME of OSUser; Postgres gets a part of it
 	OSUser     string   // the name of the OS user that runs Postgres; empty: the UID has none
 
+	// StandbyFeedback makes hot_standby_feedback default to on.
+	StandbyFeedback bool
 	// Tuned are defaults that fit the container (PGQUORUM_TUNE). They also replace the values that initdb wrote.
 	Tuned []guc.Setting
 	// Tune, if set, replaces Tuned before each start. It gets the settings that the server starts with.
@@ -143,6 +145,7 @@ type Postgres struct {
 	trust      trustCache         // trust.go
 	fencer     fencer             // fence.go
 	promoter   promoter           // promote.go
+	idleSlots  idleSlots          // slots.go
 	slotLock   slotLock           // slots.go
 	checker    health.Checker     // diagnose.go
 	hangs      hangDetector       // status.go

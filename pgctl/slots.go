@@ -3,6 +3,7 @@
 package pgctl
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -87,19 +88,37 @@ func (p *Postgres) ensureSlots(ctx context.Context, members []cluster.SlotTarget
 // absentXminRetention is how long an absent standby may hold back VACUUM on the primary.
 const absentXminRetention = 10 * time.Minute
 
+// idleSlots remembers since when slots have been inactive, which Postgres tells only from version 17 on.
+type idleSlots struct {
+	mu    sync.Mutex
+	since map[string]time.Time // replaced, never changed
+}
+
+// observe takes a row for each inactive slot, which begins with its name, and forgets the other slots.
+func (s *idleSlots) observe(rows []row, now time.Time) map[string]time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	since := map[string]time.Time{}
+	for _, r := range rows {
+		since[r[0]] = cmp.Or(s.since[r[0]], now)
+	}
+	s.since = since
+	return since
+}
+
 // releaseSlotXmin clears the xmin of the slots of members that have been absent for the given time, so that VACUUM can
 // remove dead rows. When such a member returns, it synchronizes the affected logical slots again. A standby must retain
 // no dead rows: an xmin from its time as primary would reach the new primary by hot standby feedback, forever (PROTOCOL
 // 12.4).
 func (p *Postgres) releaseSlotXmin(ctx context.Context, absence time.Duration) error {
-	out, err := p.queryPeriodic(ctx, forMonitoring, fmt.Sprintf(`SELECT slot_name, CASE WHEN r THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END
-		FROM pg_replication_slots s, pg_is_in_recovery() r WHERE slot_type = 'physical' AND NOT active AND coalesce(s.xmin, catalog_xmin) IS NOT NULL
-		AND (r OR (to_jsonb(s)->>'inactive_since')::timestamptz < now() - interval '%d ms')`, absence.Milliseconds()))
+	out, err := p.queryPeriodic(ctx, forMonitoring, `SELECT slot_name, CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END
+		FROM pg_replication_slots s WHERE slot_type = 'physical' AND NOT active AND coalesce(s.xmin, catalog_xmin) IS NOT NULL`)
 	if err != nil {
 		return err
 	}
+	since := p.idleSlots.observe(out[0], time.Now())
 	for _, r := range out[0] {
-		if !cluster.IsSlotName(r[0]) {
+		if !cluster.IsSlotName(r[0]) || time.Since(since[r[0]]) < absence {
 			continue
 		}
 		if err := basebackup.ReleaseSlotXmin(ctx, p.Local(), r[0], parseLSN(r[1])); err != nil && sqlState(err) != codeSlotInUse {

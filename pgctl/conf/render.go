@@ -20,6 +20,7 @@ type MainParams struct {
 	Cert, Key   string            // our server certificate; empty: we do not configure TLS
 	HostNetwork bool              // as in HBAParams
 	CertInData  bool              // the data directory has a server.crt, which is where Postgres looks by default
+	Feedback    bool              // hot_standby_feedback defaults to on
 	Disk        uint64            // the size of the device of the WAL; zero: not known
 	User        map[string]string // what the user's files, command line and ALTER SYSTEM set
 	Tuned       []guc.Setting     // defaults that fit the container
@@ -53,6 +54,9 @@ func Main(p MainParams) string {
 	}
 	if n, err := strconv.Atoi(p.User["max_connections"]); err != nil || n >= 20 { // we always use two, and a third during gateway logins
 		b.WriteString(Line("superuser_reserved_connections", "5"))
+	}
+	if p.Feedback {
+		b.WriteString(Line("hot_standby_feedback", "on"))
 	}
 	if p.HostNetwork { // otherwise pg_cron logs in at localhost without a password
 		b.WriteString(Line("cron.use_background_workers", "on"))

@@ -79,6 +79,7 @@ func (p project) directory(dir, compose, own string) []file {
 		"COMPOSE_PROJECT_NAME=%s\nPGQUORUM_IMAGE=%s\n"+
 		"# Gateways apply pg_hba.conf to each client's own address.\nPGQUORUM_GATEWAY_HBA=on\n"+
 		"# Once PGQUORUM_BACKUP is set, base backups follow the amount of change.\nPGQUORUM_BACKUP_SCHEDULE=change\n"+
+		"# VACUUM keeps the rows that a dump or a report on a standby still reads.\nPGQUORUM_STANDBY_FEEDBACK=on\n"+
 		"# Readers leave a standby whose data is older.\nPGQUORUM_GATEWAY_MAX_LAG=30s\n%s", p.name, p.image, p.backups.env)
 	if p.witness && len(p.hosts) <= 3 {
 		env += "# If one of the two data nodes is down for this long, the other accepts writes alone.\nPGQUORUM_DEGRADE=30s\n"

@@ -212,7 +212,7 @@ func (m *Manager) tuned() []guc.Setting {
 func (m *Manager) mainParams(user map[string]string, overrides []guc.Setting) conf.MainParams {
 	space, _ := m.Space() // without it, the volume counts as a large one
 	return conf.MainParams{
-		Disk: space.Size, HostNetwork: hostNetwork(), Tuned: m.tuned(),
+		Disk: space.Size, HostNetwork: hostNetwork(), Tuned: m.tuned(), Feedback: m.StandbyFeedback,
 		UserFile: cmp.Or(m.lastGood().substitute(), m.userConf()), ManagedFile: m.confFile("managed.conf"), User: user,
 		Cert: m.certFile("server.crt"), Key: m.certFile("server.key"), CertInData: exists(m.dataFile("server.crt")),
 		CommandLine: slices.Concat(m.locationOverrides(user), m.Args.Settings, overrides), Environment: upstream.Settings(m.Env),

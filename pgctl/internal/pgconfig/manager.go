@@ -23,6 +23,7 @@ type Options struct {
 	Args            conf.Args // the user's
 	Env             []string
 	OSUser          string
+	StandbyFeedback bool
 	Tuned           []guc.Setting
 	Tune            func(user map[string]string) []guc.Setting
 	Node            cluster.NodeName
