@@ -91,6 +91,8 @@ type Config struct {
 	GatewaySockets  string          `env:"PGQUORUM_GATEWAY_SOCKETS" type:"path" scope:"N" doc:"Where a standalone gateway has each node's /var/run/postgresql mounted, under the node's name. Its container then [stands in for a server](gateway.md#in-place-of-a-server)."`
 	ShareSockets    bool            `env:"PGQUORUM_SHARE_SOCKETS" envDefault:"off" type:"boolean" scope:"N" doc:"A data node also takes commands and loopback clients through sockets in /var/run/postgresql, for a gateway with PGQUORUM_GATEWAY_SOCKETS."`
 	GatewayTLS      string          `env:"PGQUORUM_GATEWAY_TLS" envDefault:"allow" type:"allow or require" scope:"N" doc:"require: a gateway, standalone or in a node, refuses clients without TLS on all its ports."`
+	GatewayCertFile string          `env:"PGQUORUM_GATEWAY_TLS_CERT_FILE" type:"path" scope:"N" file:"no" doc:"[Your own certificate](../guides/connect.md#use-your-own-certificate) for a gateway's clients, in PEM and followed by its chain. A renewed one is in use within seconds."`
+	GatewayCertKey  string          `env:"PGQUORUM_GATEWAY_TLS_KEY_FILE" type:"path" scope:"N" file:"no" doc:"The private key of that certificate, in PEM and without a passphrase."`
 
 	ReplicationPassword Secret `env:"PGQUORUM_REPLICATION_PASSWORD" type:"secret" scope:"C" doc:"Deprecated. The password of PGQUORUM_REPLICATION_USER, only in a cluster [created by the unnumbered first release](../../CHANGELOG.md)."`
 

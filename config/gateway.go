@@ -11,10 +11,15 @@ import (
 // TLSRequire is the value of PGQUORUM_GATEWAY_TLS with which a gateway refuses clients without TLS.
 const TLSRequire = "require"
 
-const gatewaySocketsVar = "PGQUORUM_GATEWAY_SOCKETS"
+const (
+	gatewayCertVar    = "PGQUORUM_GATEWAY_TLS_CERT_FILE"
+	gatewayCertKeyVar = "PGQUORUM_GATEWAY_TLS_KEY_FILE"
+	gatewaySocketsVar = "PGQUORUM_GATEWAY_SOCKETS"
+)
 
 // gatewayVars are the variables that a gateway reads. It ignores the others, so that it can share a node's environment.
 var gatewayVars = []string{
+	gatewayCertVar, gatewayCertKeyVar,
 	peersVar, gatewayKeyVar, "PGQUORUM_GATEWAY_HBA", "PGQUORUM_GATEWAY_LOGICAL_MARKERS", "PGQUORUM_GATEWAY_MAX_LAG", "PGQUORUM_GATEWAY_OUTCOMES",
 	"PGQUORUM_GATEWAY_TLS", "PGQUORUM_GATEWAY_WAIT", "PGQUORUM_RAFT_PORT", "PGQUORUM_LOG_LEVEL", "PGQUORUM_LOG_FORMAT", gatewaySocketsVar,
 }
@@ -55,6 +60,12 @@ func ParseGateway(environ []string, readFile func(string) ([]byte, error)) (Conf
 
 func (p *parser) validateGatewayOptions() {
 	p.requireOneOf("PGQUORUM_GATEWAY_TLS", p.cfg.GatewayTLS, "allow", TLSRequire)
+	switch cert, key := p.cfg.GatewayCertFile != "", p.cfg.GatewayCertKey != ""; {
+	case cert && !key:
+		p.fail(gatewayCertKeyVar, "name the file of the private key, which may be the same", "is missing, but "+gatewayCertVar+" is set")
+	case key && !cert:
+		p.fail(gatewayCertVar, "name the file of the certificate, which may be the same", "is missing, but "+gatewayCertKeyVar+" is set")
+	}
 	p.requireDurationRange("PGQUORUM_GATEWAY_WAIT", p.cfg.GatewayWait, time.Second, 10*time.Minute)
 	if d := time.Duration(p.cfg.GatewayMaxLag); d != 0 {
 		p.requireDurationRange("PGQUORUM_GATEWAY_MAX_LAG", d, 3*time.Second, 24*time.Hour)

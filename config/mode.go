@@ -64,7 +64,7 @@ func CheckSingle(environ []string) ([]Warning, error) {
 		value := strings.ToLower(lookupClean([]string{kv}, name))
 		base := strings.TrimSuffix(name, fileSuffix)
 		switch {
-		case value == "" || base == entrypointVar || name == prestartVar || !slices.ContainsFunc(p.vars, func(v variable) bool { return v.name == base }):
+		case value == "" || base == entrypointVar || name == prestartVar || !slices.ContainsFunc(p.vars, func(v variable) bool { return v.name == base || v.name == name }):
 		case base == secretVar:
 			p.problems = append(p.problems, Problem{
 				Variable: peersVar, Rule: "is not set, but " + name + " is: without it each container would be a separate database",

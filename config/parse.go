@@ -101,7 +101,7 @@ func (p *parser) rejectUnknown(environ []string) {
 		}
 		fix := "see docs/reference/configuration.md for all names, or remove it"
 		if n := closestName(base, p.vars); n != "" {
-			fix = "did you mean " + n + suffix + "?"
+			fix = "did you mean " + strings.TrimSuffix(n, suffix) + suffix + "?"
 		}
 		p.problems = append(p.problems, Problem{Variable: name, Rule: "there is no such variable", Fix: fix})
 	}

@@ -64,7 +64,7 @@ func closestName(name string, known []variable) string {
 		if !strings.HasPrefix(v.name, envPrefix) {
 			continue
 		}
-		if d := editDistance(name, v.name); d < bestDistance {
+		if d := editDistance(name, strings.TrimSuffix(v.name, fileSuffix)); d < bestDistance {
 			best, bestDistance = v.name, d
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/certfile"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/gatewayproc"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/secrets"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/signals"
@@ -75,7 +76,11 @@ func nodeGatewayCommand(ctx context.Context, in invocation) int {
 		return gatewayproc.Serve(ctx, func(ctx context.Context, o gatewayproc.ChildConfig, ports map[gateway.PortKind]net.Listener) error {
 			log, flush := newLogger(config.Config{LogLevel: o.LogLevel, LogFormat: o.LogFormat}, lines)
 			defer flush()
-			g, err := newGateway(o, nil, log.With("process", "gateway"))
+			log = log.With("process", "gateway")
+			g, err := newGateway(o, nil, log)
+			if err == nil {
+				err = o.Certificate.Follow(ctx, g.UseCertificate, log)
+			}
 			if err != nil {
 				return err
 			}
@@ -130,6 +135,9 @@ func runGateway(ctx context.Context, cfg config.Config, reread secrets.Source, l
 	socket, err := gatewaySocket()
 	if err != nil {
 		return err
+	}
+	if err := (certfile.Pair{Cert: cfg.GatewayCertFile, Key: cfg.GatewayCertKey}).Follow(ctx, g.UseCertificate, log); err != nil {
+		return fmt.Errorf("%w: %w", errNoGateway, err)
 	}
 	commands := gatewayHealth(g)
 	if cfg.GatewaySockets != "" {

@@ -4,6 +4,7 @@ package gateway
 
 import (
 	"context"
+	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"os"
@@ -58,5 +59,31 @@ func TestRotatedCertificate(t *testing.T) {
 	want := x509.NewCertPool()
 	if want.AppendCertsFromPEM(files.CA); !roots().Equal(want) {
 		t.Error("the open session still trusts the old CA")
+	}
+}
+
+// TestUsersCertificate: clients can verify it after each renewal, and also when they are refused.
+func TestUsersCertificate(t *testing.T) {
+	connect := func(l *lab, seed string) error {
+		files, _ := certs.PostgresOf(cluster.KeySeed{Generation: 1, Seed: seed}, labHost)
+		ca := filepath.Join(t.TempDir(), "ca.pem")
+		pair, err := tls.X509KeyPair(files.Cert, files.Key)
+		if err = errors.Join(err, os.WriteFile(ca, files.CA, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		l.g.UseCertificate(&pair)
+		c, err := pgconn.Connect(t.Context(), "postgres://app:secret@"+l.address+"/app?channel_binding=require&sslmode=verify-full&sslrootcert="+ca)
+		if err != nil {
+			return err
+		}
+		return c.Close(t.Context())
+	}
+	l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
+	if err := errors.Join(connect(l, "first"), connect(l, "renewed")); err != nil {
+		t.Error(err)
+	}
+	err := connect(newSessionLab(t, time.Millisecond, nil, nil, func(_ *lab, o *Options) { o.Nodes = nil }), "first")
+	if refusal, ok := errors.AsType[*pgconn.PgError](err); !ok || refusal.Code != codeCannotConnectNow {
+		t.Errorf("without a node: %v", err)
 	}
 }

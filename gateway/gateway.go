@@ -60,6 +60,8 @@ type Gateway struct {
 
 	preAuth *connlimit.Limit // server connections held by unauthenticated clients
 
+	ownCertificate atomic.Pointer[tls.Certificate] // the user's; nil: clients get the cluster's
+
 	mu            sync.Mutex
 	m             *Machine
 	links         map[uint64]*link

@@ -89,7 +89,7 @@ func (h *hbaCheck) terminateTLS(ctx context.Context, first []byte, slot *loginSl
 		}
 	}
 	g.preStartup.Add(s.client)
-	c, err := pgsession.ReadStartup(ctx, rawconn.New(s.client), first, conf)
+	c, err := pgsession.ReadStartup(ctx, rawconn.New(s.client), first, g.handshakeConfig(conf))
 	g.preStartup.Remove(s.client)
 	if err != nil {
 		return

@@ -34,6 +34,7 @@ type NodeUpdate struct {
 
 	Moves        bool `json:"moves,omitempty"`         // LinkRequest.Vouch, LoginLookup.Stamp and LoginLookup.Position are served
 	KeepsReaders bool `json:"keeps_readers,omitempty"` // no client of the read port needs passthrough here
+	ReaderLogins bool `json:"reader_logins,omitempty"` // or only to see the user's certificate
 	FindsCommits bool `json:"finds_commits,omitempty"` // LoginLookup.Commits is served
 
 	Cancels []RelayedCancel `json:"cancels,omitempty"` // from other gateways

@@ -36,7 +36,7 @@ func (cs *clientSession) readStartup(ctx context.Context, first []byte) bool {
 		cs.g.refuse(ctx, cs.raw, first, codeCannotConnectNow, "the gateway cannot accept logins now, try again: "+err.Error())
 		return false
 	}
-	if cs.client, err = pgsession.ReadStartup(ctx, rawconn.New(cs.raw), first, conf); err != nil {
+	if cs.client, err = pgsession.ReadStartup(ctx, rawconn.New(cs.raw), first, cs.g.handshakeConfig(conf)); err != nil {
 		return false
 	}
 	if cs.client.Cancel != nil {

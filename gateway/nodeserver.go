@@ -56,6 +56,8 @@ type NodeServer struct {
 	Replicated func(context.Context) (flushed, replicated cluster.LSN, err error)
 	// Moves, if set, lets gateways open spares and move readers.
 	Moves MoveHost
+	// ReaderLogins, if set, is Moves.KeepsReaders for a gateway that has a certificate of the user's.
+	ReaderLogins func() bool
 	// Commits, if set, lets gateways find out what became of unanswered commits.
 	Commits commitFinder
 	// Pulse, if set, paces the heartbeats.
@@ -179,6 +181,7 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 		// Read the probe first, so that the sample is newer than it.
 		n := NodeUpdate{Answer: l.lastProbe.Load(), Logins: h.Login != nil, Cancels: h.takeCancels(l), ChecksHBA: h.Check != nil, RequiresHBA: h.RequireCheck}
 		n.Moves, n.KeepsReaders = h.Moves != nil, h.Moves != nil && h.Moves.KeepsReaders()
+		n.ReaderLogins = h.ReaderLogins != nil && h.ReaderLogins()
 		n.FindsCommits = h.Commits != nil && h.Commits.FindsCommits()
 		var err error
 		if n.Service, err = h.sampleService(ctx); err == nil {

@@ -35,7 +35,8 @@ type readerMove struct {
 func (g *Gateway) keepsReader(first []byte) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.m.keepsReaders() && requestedEncryption(first) != clientauth.GSS || g.sessions[string(first[minStartupPacket:])] != nil
+	allowed := g.m.keepsReaders(g.ownCertificate.Load() != nil)
+	return allowed && requestedEncryption(first) != clientauth.GSS || g.sessions[string(first[minStartupPacket:])] != nil
 }
 
 // cancelRelayedReader passes a CancelRequest with an unknown key to the server of its address's relayed readers, which

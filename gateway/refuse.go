@@ -34,7 +34,7 @@ func (g *Gateway) refuse(ctx context.Context, client net.Conn, first []byte, cod
 	if err != nil || client.SetDeadline(time.Now().Add(refuseTimeout)) != nil {
 		return
 	}
-	if c, err := pgsession.ReadStartup(ctx, client, first, conf); err == nil && c.Cancel == nil { // a CancelRequest has no response
+	if c, err := pgsession.ReadStartup(ctx, client, first, g.handshakeConfig(conf)); err == nil && c.Cancel == nil { // a CancelRequest has no response
 		c.Fail(code, message)
 	}
 }

@@ -60,6 +60,7 @@ type nodeState struct {
 	reported            bool   // an update has arrived on this link
 	servesLogins        bool   // it serves login lookups
 	moves, keepsReaders bool   // as in NodeUpdate
+	readerLogins        bool   // likewise
 	findsCommits        bool   // likewise
 }
 
@@ -103,6 +104,7 @@ func (t *routingTable) applyUpdate(node cluster.NodeName, link uint64, n NodeUpd
 func (e nodeState) after(n NodeUpdate) nodeState {
 	e.service, e.probeAnswered, e.blocked, e.reported = n.Service, n.Answer, n.Shut, true
 	e.servesLogins, e.moves, e.keepsReaders, e.findsCommits = n.Logins, n.Moves, n.KeepsReaders, n.FindsCommits
+	e.readerLogins = n.ReaderLogins
 	return e
 }
 

@@ -50,10 +50,11 @@ func (t *routingTable) KeepsSpares(at Target) bool {
 	return !serves || to.Node == at.Node || to.epoch == at.epoch && t.nextPrimary() == at.Node
 }
 
-// keepsReaders reports whether every linked node allows preserved sessions on the read port.
-func (t *routingTable) keepsReaders() (yes bool) {
+// keepsReaders reports whether every linked node allows preserved sessions on the read port. ownCertificate means
+// that the gateway has one of the user's.
+func (t *routingTable) keepsReaders(ownCertificate bool) (yes bool) {
 	for _, e := range t.nodes {
-		if e.reported && !e.keepsReaders {
+		if allows := e.keepsReaders || ownCertificate && e.readerLogins; e.reported && !allows {
 			return false
 		}
 		yes = yes || e.reported

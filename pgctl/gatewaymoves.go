@@ -64,22 +64,31 @@ func (c *GatewayClients) Positions(ctx context.Context) (replayed, end cluster.L
 const passthroughTTL = 2 * time.Second
 
 type passthroughNeed struct {
-	needed bool
-	at     time.Time
+	forCertificate, forLogins bool
+	at                        time.Time
 }
 
 // NeedPassthrough reports whether clients may rely on a login or a TLS connection that ends at this Postgres itself.
 func (c *GatewayClients) NeedPassthrough() bool {
+	need := c.passthroughNeed()
+	return need.forCertificate || need.forLogins
+}
+
+// LoginsNeedPassthrough is NeedPassthrough, apart from the server's certificate.
+func (c *GatewayClients) LoginsNeedPassthrough() bool { return c.passthroughNeed().forLogins }
+
+func (c *GatewayClients) passthroughNeed() passthroughNeed {
 	if c == nil {
-		return false
+		return passthroughNeed{}
 	}
 	last := c.passthrough.Load()
 	if last != nil && time.Since(last.at) < passthroughTTL {
-		return last.needed
+		return *last
 	}
 	written, _ := c.versions()
-	needed := c.p.OwnCertificates() != "" || c.p.config.UserSettings()["ssl_ca_file"] != "" ||
-		slices.ContainsFunc(written.rules, conf.HBARule.NeedsPassthrough) || !written.open && last != nil && last.needed
-	c.passthrough.Store(&passthroughNeed{needed, time.Now()})
-	return needed
+	need := passthroughNeed{forCertificate: c.p.OwnCertificates() != "", at: time.Now()}
+	need.forLogins = c.p.config.UserSettings()["ssl_ca_file"] != "" ||
+		slices.ContainsFunc(written.rules, conf.HBARule.NeedsPassthrough) || !written.open && last != nil && last.forLogins
+	c.passthrough.Store(&need)
+	return need
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/certfile"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/gatewayproc"
 	"github.com/pgquorum/pgquorum/gateway"
 )
@@ -25,6 +26,10 @@ import (
 // openGatewayPorts opens the ports of this node's own gateway.
 func (n *node) openGatewayPorts(ctx context.Context) error {
 	cfg := &n.opt.Config
+	certificate := certfile.Pair{Cert: cfg.GatewayCertFile, Key: cfg.GatewayCertKey}
+	if _, err := certificate.Load(); err != nil {
+		return err
+	}
 	ports, err := gatewayproc.Listen(ctx, cfg.Listen, cfg.GatewayPort)
 	if err != nil {
 		return err
@@ -34,7 +39,7 @@ func (n *node) openGatewayPorts(ctx context.Context) error {
 			Nodes: gatewayproc.Nodes(cfg.Members), MaxLag: time.Duration(cfg.GatewayMaxLag),
 			Outcomes: cfg.GatewayOutcomes, DecodableMarkers: cfg.GatewayMarkers,
 			HBA: cfg.GatewayHBA, TLSOnly: cfg.GatewayTLS == config.TLSRequire, Wait: cfg.GatewayWait, LogFormat: cfg.LogFormat,
-			AddressFile: filepath.Join(n.opt.Postgres.StateDir, gatewayproc.AddressFile),
+			AddressFile: filepath.Join(n.opt.Postgres.StateDir, gatewayproc.AddressFile), Certificate: certificate,
 		},
 		Children: n.opt.Children, Log: n.log,
 		// For log timestamps.

@@ -52,6 +52,10 @@ func (c gatewayClients) KeepsReaders() bool {
 	return c.n.standby.Load() == nil && !c.n.clients.NeedPassthrough()
 }
 
+func (c gatewayClients) allowsReaderLogins() bool {
+	return c.n.standby.Load() == nil && !c.n.clients.LoginsNeedPassthrough()
+}
+
 func (c gatewayClients) Pending(sessions, readers int) {
 	k := c.n.links
 	k.mu.Lock()

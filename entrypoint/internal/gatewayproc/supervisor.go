@@ -17,6 +17,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/certfile"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/subprocess"
 	"github.com/pgquorum/pgquorum/gateway"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
@@ -36,6 +37,7 @@ type ChildConfig struct {
 	Wait, MaxLag               time.Duration // likewise
 	LogLevel, LogFormat        string
 	AddressFile                string // as in gateway.Options
+	Certificate                certfile.Pair
 
 	Identity func() *Identity `json:"-"` // Serve derives it from the latest keys
 }
