@@ -230,7 +230,7 @@ func extensionCommand(_ context.Context, in invocation) int {
 // initCommand writes the files of a new cluster.
 func initCommand(_ context.Context, in invocation) int {
 	err := scaffold.Run(in.parsed, scaffold.Container{
-		Image: imagePrefix + cmp.Or(config.Lookup(in.env, "PG_MAJOR"), "18"), UID: unprivilegedUser().UID, Env: in.env,
+		Image: imagePrefix + cmp.Or(config.Lookup(in.env, "PG_MAJOR"), "18"), UID: unprivilegedUser().UID, Env: in.env, Program: "/proc/self/exe",
 	}, in.stdout)
 	if err == nil {
 		return exitOK

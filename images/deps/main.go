@@ -9,6 +9,7 @@ import (
 	_ "net/http"
 
 	_ "filippo.io/age"
+	_ "github.com/compose-spec/compose-go/v2/dotenv"
 	_ "github.com/jackc/pgx/v5"
 	_ "github.com/klauspost/compress/zstd"
 	_ "github.com/lmittmann/tint"

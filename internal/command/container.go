@@ -14,14 +14,22 @@ var (
 	Join     = Param{Name: "join", Kind: KindText, Placeholder: "NAME=IP", List: true, Help: "in the directory of a machine: write that of a new or replaced one"}
 	Witness  = Param{Name: "witness", Help: "make the last node, or the one of --join, a witness, which votes and stores no data"}
 	BackupTo = Param{Name: "backup", Kind: KindText, Placeholder: "ADDRESS", Help: "enable encrypted backups to s3://BUCKET/PREFIX or to a directory of the host"}
+
+	From      = Param{Name: "from", Kind: KindText, Placeholder: "FILE", List: true, Help: "swap the Postgres service of this compose file for a cluster with its data"}
+	Service   = Param{Name: "service", Kind: KindText, Placeholder: "NAME", Help: "with --from: that service, if there are several"}
+	NodeCount = Param{Name: "nodes", Kind: KindText, Placeholder: "1|3|5", Help: "with --from: the number of nodes (default: 3, or as before)"}
+	Checksums = Param{Name: "checksums", Help: "with --from: enable data checksums while the server is stopped"}
 )
 
 func containerCommands() []Spec {
 	return []Spec{
 		{
-			Op: "init", Help: "write a compose file, secrets and .env for a new cluster or machine",
-			Params: []Param{Dir, Image, Project, Hosts, Join, Witness, BackupTo}, Words: initWords,
-			Examples: []Example{{"--dir /out --name shop", `three nodes on one machine; from the host: docker run --rm -v "$PWD:/out" IMAGE init`}},
+			Op: "init", Help: "write Compose files for an existing database, a new cluster or a machine",
+			Params: []Param{From, Service, NodeCount, Checksums, Dir, Image, Project, Hosts, Join, Witness, BackupTo}, Words: initWords,
+			Examples: []Example{
+				{"--from compose.yml", "make the database of that project highly available"},
+				{"--dir /out --name shop", `three nodes on one machine; from the host: docker run --rm -v "$PWD:/out" IMAGE init`},
+			},
 		},
 		{
 			Op: "run", Help: "run Postgres (the container's entrypoint); arguments as for the image's own",

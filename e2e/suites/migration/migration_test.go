@@ -26,7 +26,7 @@ import (
 type origin struct {
 	name     string
 	stop     string // id of the block that stops it
-	program  string // in e2e/origins; empty: the official image's
+	program  string // in e2e/origins
 	packages string // with which it is made
 	major    string
 	data     string // where its volume is
@@ -37,7 +37,6 @@ type origin struct {
 }
 
 var origins = []origin{
-	{name: "official", stop: "migrate-stop-server", major: "17", data: "/var/lib/postgresql/data"},
 	{
 		name: "patroni", stop: "migrate-stop-cluster", program: "patroni", packages: "patroni etcd-server python3-etcd", major: "18",
 		data: "/home/postgres/pgdata", standby: true, slot: "shop_db_2", remove: "migrate-clean-patroni",
@@ -64,9 +63,6 @@ func TestMovingIn(t *testing.T) {
 func (o origin) image(t *testing.T) string {
 	t.Helper()
 	base := harness.OfficialImage(t, o.major)
-	if o.program == "" {
-		return base
-	}
 	name := "pgquorum-origin:" + o.name
 	args := []string{"build", "-q", "-t", name, "--build-arg", "BASE=" + base, "--build-arg", "PACKAGES=" + o.packages}
 	if o.user != "" {
@@ -86,9 +82,7 @@ func (o origin) startOldCluster(t *testing.T, password string) {
 	image, net := o.image(t), harness.NewNetwork(t)
 	server := func(name string, flags ...string) docker.Container {
 		opt := docker.Options{Name: name, Image: image, Env: []string{"POSTGRES_PASSWORD=" + password}, Flags: append(flags, "--network", net, "--hostname", name, "--user", o.user)}
-		if o.program != "" {
-			opt.Args = []string{o.program}
-		}
+		opt.Args = []string{o.program}
 		return harness.StartContainer(t, opt)
 	}
 	primary := server("shop-db-1", "-v", oldVolume+":"+o.data)
@@ -97,11 +91,7 @@ func (o origin) startOldCluster(t *testing.T, password string) {
 		server("shop-db-2")
 		o.waitQueryResult(t, primary, "select count(*) from pg_stat_replication where sync_state in ('sync', 'quorum')", "1")
 	}
-	form := "md5"
-	if o.program == "" { // the official image's pg_hba.conf rejects md5 passwords
-		form = "scram-sha-256"
-	}
-	o.waitQueryResult(t, primary, "set password_encryption = '"+form+"'"+`; set client_min_messages = error; create role app login password 'old form';
+	o.waitQueryResult(t, primary, `set password_encryption = 'md5'; set client_min_messages = error; create role app login password 'old form';
 		create table customers as select generate_series(1, 1000); grant select on customers to app; select count(*) from customers`, "1000")
 	if o.program == "autofailover" { // it makes rules for its own nodes only
 		o.waitQueryResult(t, primary, "copy (select 'host all all all md5') to program 'cat >>pg_hba.conf'; select pg_reload_conf()", "t")

@@ -191,7 +191,7 @@ func TestStandbyCluster(t *testing.T) {
 // TestStandbyClusterOfPatroni follows Patroni through a switchover, and moves in.
 func TestStandbyClusterOfPatroni(t *testing.T) {
 	needs.Declare(t, needs.Nightly)
-	c, image := newStandbyCluster(t), origins[1].image(t)
+	c, image := newStandbyCluster(t), origins[0].image(t)
 	first := c.startSource("shop-db-1", docker.Options{Image: image, Args: []string{"patroni"}, Flags: []string{"--stop-signal", "TERM"}})
 	c.waitSQL(first, "select pg_is_in_recovery()", "f")
 	second := c.startSource("shop-db-2", docker.Options{Image: image, Args: []string{"patroni"}, Flags: []string{"--stop-signal", "TERM"}})

@@ -28,13 +28,13 @@ type backups struct {
 }
 
 // newBackups takes the keys from the container's environment, where they stay out of the shell's history.
-func newBackups(address string, oneHost bool, c Container) (b backups, err error) {
+func newBackups(address, mount string, oneHost bool, c Container) (b backups, err error) {
 	address = unquote(address)
 	if dir := strings.TrimPrefix(address, "file://"); !strings.Contains(dir, "://") {
 		if b.dir, err = backupDirectory(dir, oneHost); err != nil {
 			return b, err
 		}
-		b.uid, address = c.UID, "file://"+backupMount
+		b.uid, address = c.UID, "file://"+mount
 	}
 	generated, err := age.GenerateX25519Identity()
 	if err != nil {

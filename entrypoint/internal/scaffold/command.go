@@ -23,6 +23,8 @@ type Container struct {
 	Image string // the default for --image, because a container cannot find its own image's name
 	UID   int    // of the user that runs Postgres
 	Env   []string
+	// Program is the path of this program, which --from adds to the user's image.
+	Program string
 }
 
 // Run implements the command.
@@ -35,6 +37,12 @@ func Run(args command.Args, c Container, stdout io.Writer) error {
 const podmanMarker = "/run/.containerenv"
 
 func runUnder(podman bool, args command.Args, c Container, stdout io.Writer) error {
+	if err := checkCombination(args); err != nil {
+		return fmt.Errorf("%w (%w)", err, ErrUsage)
+	}
+	if args.Given(command.From) {
+		return swapIn(podman, args, c, stdout)
+	}
 	dir := args.Text(command.Dir)
 	p, err := newProject(args, c)
 	p.podman = podman
@@ -90,7 +98,7 @@ func newProject(args command.Args, c Container) (p project, err error) {
 		}
 	}
 	if err == nil && args.Given(command.BackupTo) {
-		if p.backups, err = newBackups(args.Text(command.BackupTo), hosts == nil, c); err != nil {
+		if p.backups, err = newBackups(args.Text(command.BackupTo), backupMount, hosts == nil, c); err != nil {
 			err = fmt.Errorf("--backup: %w", err)
 		}
 	}

@@ -31,6 +31,12 @@ const (
 	ownHeading  = "# Different on each machine."
 )
 
+// recommended are the variables whose defaults differ only to keep older clusters as they were.
+const recommended = "# Gateways apply pg_hba.conf to each client's own address.\nPGQUORUM_GATEWAY_HBA=on\n" +
+	"# Once PGQUORUM_BACKUP is set, base backups follow the amount of change.\nPGQUORUM_BACKUP_SCHEDULE=change\n" +
+	"# VACUUM keeps the rows that a dump or a report on a standby still reads.\nPGQUORUM_STANDBY_FEEDBACK=on\n" +
+	"# Readers leave a standby whose data is older.\nPGQUORUM_GATEWAY_MAX_LAG=30s\n"
+
 // secretNames lists the password first, because its path is printed.
 var secretNames = []string{"postgres_password", "pgquorum_secret", "pgquorum_gateway_key"}
 
@@ -76,11 +82,7 @@ func (p project) directory(dir, compose, own string) []file {
 	}
 	files = append(files, p.backups.directory()...)
 	env := fmt.Sprintf("# The volumes are named after the project. With another name, the nodes start with empty ones.\n"+
-		"COMPOSE_PROJECT_NAME=%s\nPGQUORUM_IMAGE=%s\n"+
-		"# Gateways apply pg_hba.conf to each client's own address.\nPGQUORUM_GATEWAY_HBA=on\n"+
-		"# Once PGQUORUM_BACKUP is set, base backups follow the amount of change.\nPGQUORUM_BACKUP_SCHEDULE=change\n"+
-		"# VACUUM keeps the rows that a dump or a report on a standby still reads.\nPGQUORUM_STANDBY_FEEDBACK=on\n"+
-		"# Readers leave a standby whose data is older.\nPGQUORUM_GATEWAY_MAX_LAG=30s\n%s", p.name, p.image, p.backups.env)
+		"COMPOSE_PROJECT_NAME=%s\nPGQUORUM_IMAGE=%s\n", p.name, p.image) + recommended + p.backups.env
 	if p.witness && len(p.hosts) <= 3 {
 		env += "# If one of the two data nodes is down for this long, the other accepts writes alone.\nPGQUORUM_DEGRADE=30s\n"
 	}

@@ -230,7 +230,7 @@ func TestWitnessAndBackups(t *testing.T) {
 	if _, err := run(t.TempDir(), "--backup=./backups", "--hosts", shippedHosts); !errors.Is(err, ErrUsage) {
 		t.Errorf("a directory for each machine: %v", err)
 	}
-	b, err := newBackups("'s3://shop/db?endpoint=127.0.0.1:9000'\r", false, Container{Env: []string{"AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY=a$b"}})
+	b, err := newBackups("'s3://shop/db?endpoint=127.0.0.1:9000'\r", backupMount, false, Container{Env: []string{"AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY=a$b"}})
 	must(t, err)
 	expectCounts(t, b.env, map[string]int{"=s3://shop/db?endpoint=127.0.0.1:9000\nAWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY='a$b'\n": 1})
 }

@@ -57,7 +57,7 @@ func checkNoneExist(root *os.Root, files []file) error {
 		}
 		for _, p := range paths {
 			if _, err := root.Lstat(p); err == nil {
-				return fmt.Errorf("%s exists, and init never overwrites: run it in an empty directory", p)
+				return fmt.Errorf("%s exists, and init never overwrites: run it in an empty directory, or swap the database of that project with --from", p)
 			}
 		}
 	}
@@ -71,18 +71,47 @@ type writer struct {
 	created  []string
 }
 
+func newWriter(root *os.Root) (*writer, error) {
+	info, err := root.Stat(".")
+	if err != nil {
+		return nil, err
+	}
+	w := &writer{root: root, uid: -1, gid: -1}
+	if owner, ok := info.Sys().(*syscall.Stat_t); ok && os.Geteuid() == 0 {
+		w.uid, w.gid = int(owner.Uid), int(owner.Gid)
+	}
+	return w, nil
+}
+
+// replace writes a file whole or not at all, with exactly its mode.
+func (w *writer) replace(f file) error {
+	if f.mode.IsDir() {
+		if err := w.mkdir(f.path); err != nil {
+			return err
+		}
+		return w.root.Chmod(f.path, f.mode)
+	}
+	partial := file{path: f.path + ".partial", text: f.text, mode: f.mode}
+	_ = w.root.Remove(partial.path) // of an interrupted run; if it stays, create fails
+	err := w.create(partial)
+	if err == nil {
+		err = w.root.Chmod(partial.path, f.mode)
+	}
+	if err != nil {
+		_ = w.root.Remove(partial.path) // it may not exist
+		return err
+	}
+	return w.root.Rename(partial.path, f.path)
+}
+
 // write creates all files, or none.
 func write(root *os.Root, files []file) error {
 	if err := checkNoneExist(root, files); err != nil {
 		return err
 	}
-	info, err := root.Stat(".")
+	w, err := newWriter(root)
 	if err != nil {
 		return err
-	}
-	w := writer{root: root, uid: -1, gid: -1}
-	if owner, ok := info.Sys().(*syscall.Stat_t); ok && os.Geteuid() == 0 {
-		w.uid, w.gid = int(owner.Uid), int(owner.Gid)
 	}
 	for _, f := range files {
 		if err := w.create(f); err != nil {

@@ -1,0 +1,226 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build e2e
+
+package migration
+
+import (
+	"fmt"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/manual"
+	"github.com/pgquorum/pgquorum/internal/needs"
+)
+
+// shop is one of the projects in entrypoint/internal/swap/testdata. Its service app is a client of the database.
+type shop struct {
+	*harness.Project
+	major, service, superuser string
+	rows                      int
+	use                       func() // what else the application does at each stage
+	printed                   string // by the last init
+}
+
+func newShop(t *testing.T, name, major, service, superuser string) *shop {
+	p := harness.NewProject(t, "entrypoint/internal/swap/testdata/projects/"+name, major)
+	if major == "18" { // its image wants the volume one level up
+		p.Sh("grep -q PGDATA *compose.y*ml || sed -i s,/var/lib/postgresql/data,/var/lib/postgresql, *compose.y*ml")
+	}
+	return &shop{Project: p, major: major, service: service, superuser: superuser, use: func() {}}
+}
+
+// inBothLayouts runs a test on the official image's layout up to version 17, and on that of 18.
+func inBothLayouts(t *testing.T, name, service, superuser string, test func(*shop)) {
+	for _, major := range []string{"15", "18"} {
+		t.Run(major, func(t *testing.T) { test(newShop(t, name, major, service, superuser)) })
+	}
+}
+
+func asApp(sql string) string { return `docker compose exec -T app psql -XAtqw -c "` + sql + `"` }
+
+func (s *shop) exec(line string) string { return "docker compose exec -T " + s.service + " " + line }
+
+func (s *shop) expect(script, want string) {
+	s.T.Helper()
+	if got := s.Sh(script); got != want {
+		s.T.Fatalf("%s prints %q, not %q", script, got, want)
+	}
+}
+
+// work adds rows once the database answers, and checks that all earlier ones are there.
+func (s *shop) work(stage string) {
+	s.T.Helper()
+	s.T.Log(stage)
+	s.Await(asApp("select pg_is_in_recovery()"), "f")
+	s.rows += 100
+	s.expect(asApp(fmt.Sprintf(`create table if not exists orders (item text primary key);
+		insert into orders select 'order-' || generate_series(%d, %d); select count(*) from orders`, s.rows-99, s.rows)), strconv.Itoa(s.rows))
+	s.use()
+}
+
+func (s *shop) start() {
+	s.Sh("docker compose up -d; sha256sum *compose*.y*ml >sums")
+	s.work("on the single server")
+}
+
+func (s *shop) swap(flags string) {
+	s.printed = s.Swap(flags)
+	s.work("after the swap")
+	s.Sh(harness.LineWith(s.printed, "pgquorum status"))
+}
+
+// failOver kills the node with the original volume, which then lacks the newest rows.
+func (s *shop) failOver() {
+	first := s.Primary(s.service)
+	s.Sh("docker compose kill " + first)
+	s.work("after the kill")
+	if now := s.Primary(s.service); now == first || !strings.HasSuffix(first, "1") {
+		s.T.Fatalf("the primary was %s, and is %s", first, now)
+	}
+	s.expect(fmt.Sprintf("docker exec $(docker compose ps -q %s) pg_dumpall -w -U %s | grep -c ^order-", s.service, s.superuser), strconv.Itoa(s.rows))
+	s.Sh("docker compose start " + first)
+}
+
+func (s *shop) leave() {
+	s.Sh(harness.LineWith(s.printed, "pgquorum leave") + " || exit")
+	s.work("after the departure")
+	s.expect("docker compose ps -aq | wc -l", "2")
+	s.Sh(s.exec("test ! -e /usr/local/bin/pgquorum") + "; [ ! -f sums ] || sha256sum -c sums")
+}
+
+func (s *shop) thereAndBack(flags string) {
+	s.start()
+	s.swap(flags)
+	s.failOver()
+	s.leave()
+}
+
+// TestSwap takes a running project through the two commands, a failover, the nightly dump and the departure.
+func TestSwap(t *testing.T) {
+	newShop(t, "workflow", "18", "postgres", "owner").thereAndBack("")
+}
+
+// TestSwapRepeated: the two commands restart nothing the second time, and work again after the departure.
+func TestSwapRepeated(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	s := newShop(t, "workflow", "15", "postgres", "owner")
+	s.thereAndBack("")
+	s.swap("")
+	const containers = "docker compose ps -q | sort"
+	before := s.Sh(containers)
+	s.swap("")
+	s.expect(containers, before)
+	s.failOver()
+}
+
+func TestSwapInternalNetwork(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	inBothLayouts(t, "social", "db", "postgres", func(s *shop) {
+		s.Sh(fmt.Sprintf("echo SUBNET=10.213.%d >>.env", s.Port/10%256))
+		s.use = func() { s.expect("docker compose ps -q | xargs -n 1 docker port", "") }
+		s.thereAndBack("--checksums")
+		s.expect(asApp("show data_checksums"), "on")
+	})
+}
+
+func TestSwapOwnEntrypoint(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	inBothLayouts(t, "photos", "database", "postgres", func(s *shop) {
+		files, err := filepath.Abs("images/families/immich")
+		if err != nil {
+			s.T.Fatal(err)
+		}
+		s.Sh(fmt.Sprintf(`sed -i s/ghcr.io/localhost/\;s,app/postgres:15,app/postgres:%s, docker-compose.yml
+			docker build -q -t localhost/immich-app/postgres:%[1]s -f - %q <<-'END'
+			FROM localhost/library/postgres:%[1]s
+			COPY . /
+			RUN install -dm 1777 /etc/postgresql && cd /usr/lib/postgresql/$PG_MAJOR/lib && cp auto_explain.so vectors.so
+			ENTRYPOINT ["immich-docker-entrypoint.sh"]
+			CMD ["postgres", "-c", "config_file=/etc/postgresql/postgresql.conf"]
+			END`, s.major, files))
+		s.use = func() { s.expect(asApp("show shared_preload_libraries"), "vectors.so") }
+		s.thereAndBack("")
+	})
+}
+
+func TestSwapBuiltImage(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	inBothLayouts(t, "cloud", "db", "cloud", func(s *shop) {
+		s.Sh(fmt.Sprintf("echo DB_PORT=%d >>.env", s.Port))
+		s.use = func() {
+			s.expect(asApp("show work_mem; show datestyle"), "7MB\nGerman, DMY")
+			s.expect("docker compose ps -q | xargs -n 1 docker port", fmt.Sprint("5432/tcp -> 127.0.0.1:", s.Port))
+			s.expect("! docker compose exec -T -e PGPASSWORD= app psql -wl 2>refusal; grep -c 'no password supplied' refusal", "1")
+		}
+		s.thereAndBack("")
+	})
+}
+
+// TestSwapOneNode begins with one node and backups, reads a table's past, and grows.
+func TestSwapOneNode(t *testing.T) {
+	needs.Declare(t, needs.Long, needs.Root)
+	inBothLayouts(t, "chat", "chat_db", "chat", func(s *shop) {
+		s.Sh(`install -d -o 1234 -g 1234 schemas; sed -i 's/$/\r/; 1s/^/\xef\xbb\xbf/' docker-compose.yaml`)
+		s.use = func() { s.expect(asApp("show work_mem"), "9MB") }
+		s.start()
+		s.swap(flagsOf(s.T, "swap-one-node"))
+		s.Sh(s.exec("pgquorum backup --wait"))
+		then, rows := s.Sh(asApp("select now()")), s.rows
+		s.work("after the backup")
+		s.expect(s.exec("pgquorum dump --at '"+then+"' -d chat -t orders | grep -c ^order-"), strconv.Itoa(rows))
+		s.swap(flagsOf(s.T, "swap-grow"))
+		s.failOver()
+		s.leave()
+	})
+}
+
+// flagsOf returns what a block of the manual adds to the two commands.
+func flagsOf(t *testing.T, id string) string {
+	_, flags, _ := strings.Cut(harness.LineWith(manual.Block(t, id), " init "), "compose.yml")
+	return flags
+}
+
+// TestSwapRealApplication uses Miniflux through its API at each stage.
+func TestSwapRealApplication(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	harness.BashIn(t, ".", nil, `docker build -q -t pgquorum-miniflux - <<-'END'
+		FROM `+harness.OfficialImage(t, "18")+`
+		RUN cd /tmp && apt-get update -qq && apt-get install -y -qq --no-install-recommends curl && apt-get download miniflux && dpkg -x miniflux_*.deb /
+		ENTRYPOINT ["miniflux"]
+		END`)
+	inBothLayouts(t, "feeds", "db", "feeds", func(s *shop) {
+		const categories = "docker compose exec -T app curl -fsS --noproxy '*' -u admin:hunter2 localhost:8080/v1/categories"
+		s.use = func() {
+			s.Await(categories, "title")
+			s.Sh(fmt.Sprintf(`%s -d '{"title": "stage-%d"}'`, categories, s.rows))
+			s.expect(categories+" | grep -o stage- | wc -l", strconv.Itoa(s.rows/100))
+		}
+		s.thereAndBack("")
+	})
+}
+
+// TestSwapBeforeFirstStart: without data, the cluster creates the database as the original file would.
+func TestSwapBeforeFirstStart(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	s := newShop(t, "workflow", "18", "postgres", "owner")
+	s.swap("--nodes 1")
+	s.leave()
+}
+
+// TestSwapAnonymousData: the data is in the image's anonymous volume, which init cannot tell from the compose file. The
+// build notices it while the old server still runs.
+func TestSwapAnonymousData(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	s := newShop(t, "cloud", "15", "db", "cloud")
+	s.Sh("rm compose.override.yaml; sed -i s,/var/lib/postgresql/data,/var/lib/postgresql, compose.yaml")
+	s.start()
+	out, err := s.Try("exec 2>&1; " + strings.Replace(manual.Block(t, "swap"), "compose.yml", "compose.yaml", 1))
+	if err == nil || !strings.Contains(out, "add PGDATA=/var/lib/postgresql/data to") {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	s.work("after the refusal")
+}

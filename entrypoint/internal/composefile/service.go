@@ -1,0 +1,207 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package composefile
+
+import (
+	"cmp"
+	"errors"
+	"io/fs"
+	"maps"
+	"net/netip"
+	"path"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// Service is a service after all merges.
+type Service struct {
+	Name       string
+	Files      []string // that define it, in their order
+	Unreadable error    // of a file that it needs; that matters only if it is the one to be swapped
+
+	Image               Text
+	Build               *Build
+	Command, Entrypoint []string
+	Mounts              []Mount
+	Tmpfs, VolumesFrom  []string
+	Networks            map[string]Attachment // empty: the default network
+	HealthCheck         bool                  // the files have one, and do not disable it
+	ReadOnly            bool
+
+	ContainerName, Hostname, NetworkMode, PID, Replicas, Restart, User string
+
+	environment, fromFiles map[string]Text
+}
+
+// Build says where the Dockerfile of a service is.
+type Build struct{ Context, Dockerfile, Inline, Target string }
+
+// Mount is an entry of a service's volumes.
+type Mount struct {
+	Source   string // a volume or a path; empty: an anonymous volume or a tmpfs
+	Target   string // as written: only the same text, in the same form, replaces it in every version of Compose
+	LongForm bool
+	ReadOnly bool
+}
+
+// Path is where it is mounted.
+func (m Mount) Path() string { return path.Clean(m.Target) }
+
+// Attachment is an entry of a service's networks.
+type Attachment struct {
+	Aliases   []string
+	Addresses []netip.Addr
+}
+
+// Environment returns the variables that the files give the container.
+func (s *Service) Environment() map[string]Text {
+	all := map[string]Text{}
+	maps.Copy(all, s.fromFiles)
+	maps.Copy(all, s.environment)
+	return all
+}
+
+func (s *Service) merge(d *decoder, fields mapping) {
+	if n, given := fields["extends"]; given {
+		s.extend(d, n)
+	}
+	plain := map[string]*string{
+		"container_name": &s.ContainerName, "hostname": &s.Hostname, "network_mode": &s.NetworkMode, "pid": &s.PID,
+		"restart": &s.Restart, "scale": &s.Replicas, "user": &s.User,
+	}
+	for _, key := range slices.Sorted(maps.Keys(fields)) {
+		switch n := fields[key]; key {
+		case "image":
+			s.Image = d.text(n)
+		case "build":
+			s.Build = d.build(kept(s.Build, n), n)
+		case "command":
+			s.Command = d.words(n)
+		case "entrypoint":
+			s.Entrypoint = d.words(n)
+		case "environment":
+			s.environment = d.environment(kept(s.environment, n), n)
+		case "env_file":
+			s.mergeEnvFiles(d, n)
+		case "volumes":
+			s.Mounts = d.mounts(kept(s.Mounts, n), n)
+		case "tmpfs":
+			s.Tmpfs = append(kept(s.Tmpfs, n), d.values(n)...)
+		case "volumes_from":
+			s.VolumesFrom = append(kept(s.VolumesFrom, n), d.values(n)...)
+		case "networks":
+			s.Networks = d.attachments(kept(s.Networks, n), n)
+		case "healthcheck":
+			check := decode[mapping](d, n)
+			s.HealthCheck = len(check) > 0 && !d.boolean(check["disable"])
+		case "read_only":
+			s.ReadOnly = d.boolean(n)
+		case "deploy":
+			s.Replicas = cmp.Or(d.value(decode[mapping](d, n)["replicas"]), s.Replicas)
+		default:
+			if field := plain[key]; field != nil {
+				*field = d.value(n)
+			}
+		}
+	}
+}
+
+// kept returns what a node is merged into: the value of the earlier files, unless a tag discards that.
+func kept[T any](earlier T, n yaml.Node) (none T) {
+	if n.Tag == "!reset" || n.Tag == "!override" {
+		return none
+	}
+	return earlier
+}
+
+func (d *decoder) build(earlier *Build, n yaml.Node) *Build {
+	fields := d.longForm(n, "context")
+	if fields == nil {
+		return earlier
+	}
+	b := *cmp.Or(earlier, &Build{Context: d.path("."), Dockerfile: "Dockerfile"})
+	if context := d.value(fields["context"]); context != "" {
+		b.Context = d.path(context)
+	}
+	b.Dockerfile = cmp.Or(d.value(fields["dockerfile"]), b.Dockerfile)
+	b.Inline = cmp.Or(d.value(fields["dockerfile_inline"]), b.Inline)
+	b.Target = cmp.Or(d.value(fields["target"]), b.Target)
+	return &b
+}
+
+func (d *decoder) environment(earlier map[string]Text, n yaml.Node) map[string]Text {
+	all := map[string]Text{}
+	maps.Copy(all, earlier)
+	for name, value := range d.pairs(n) {
+		switch {
+		case value.Tag == "!reset":
+			delete(all, name)
+		case resolve(value).Kind != 0:
+			all[name] = d.text(value)
+		default: // a name alone passes the shell's variable on
+			reference := "${" + name + "}"
+			all[name] = Text{reference, cmp.Or(d.variables[name], reference)}
+		}
+	}
+	return all
+}
+
+func (s *Service) mergeEnvFiles(d *decoder, n yaml.Node) {
+	all := map[string]Text{}
+	maps.Copy(all, kept(s.fromFiles, n))
+	for _, item := range d.list(n) {
+		fields := d.longForm(item, "path")
+		values, err := d.variables.ReadEnvFile(d.read, d.path(d.value(fields["path"])))
+		required, stated := fields["required"]
+		mayBeAbsent := stated && !d.boolean(required) && errors.Is(err, fs.ErrNotExist)
+		if err != nil && !mayBeAbsent {
+			s.Unreadable = err
+		}
+		for name, value := range values {
+			all[name] = Literal(value)
+		}
+	}
+	s.fromFiles = all
+}
+
+func (d *decoder) mounts(all []Mount, n yaml.Node) []Mount {
+	for _, item := range d.list(n) {
+		var m Mount
+		if resolve(item).Kind == yaml.ScalarNode {
+			m = parseMount(d.value(item))
+		} else {
+			fields := decode[mapping](d, item)
+			m = Mount{Source: d.value(fields["source"]), Target: d.value(fields["target"]), LongForm: true, ReadOnly: d.boolean(fields["read_only"])}
+		}
+		all = append(slices.DeleteFunc(all, func(o Mount) bool { return o.Path() == m.Path() }), m)
+	}
+	return all
+}
+
+// parseMount reads [SOURCE:]TARGET[:OPTIONS].
+func parseMount(text string) Mount {
+	parts := strings.Split(text, ":")
+	if windowsDrive := len(parts) > 2 && len(parts[0]) == 1 && path.IsAbs(parts[2]); windowsDrive {
+		parts = slices.Replace(parts, 0, 2, parts[0]+":"+parts[1])
+	}
+	if len(parts) == 1 {
+		return Mount{Target: text}
+	}
+	return Mount{Source: parts[0], Target: parts[1], ReadOnly: len(parts) > 2 && slices.Contains(strings.Split(parts[2], ","), "ro")}
+}
+
+func (d *decoder) attachments(earlier map[string]Attachment, n yaml.Node) map[string]Attachment {
+	all := map[string]Attachment{}
+	maps.Copy(all, earlier)
+	for name, value := range d.pairs(n) {
+		a, fields := kept(all[name], value), decode[mapping](d, value)
+		a.Aliases = append(a.Aliases, d.values(fields["aliases"])...)
+		a.Addresses = append(a.Addresses, d.addresses(fields["ipv4_address"], fields["ipv6_address"])...)
+		if all[name] = a; value.Tag == "!reset" {
+			delete(all, name)
+		}
+	}
+	return all
+}

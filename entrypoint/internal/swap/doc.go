@@ -1,0 +1,8 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package swap plans `pgquorum init --from`: the files that turn the Postgres service of a Compose project into a gateway,
+// with nodes behind it. It writes nothing, and reads only through the function that it is given. Start with plan.go.
+//
+// The nodes extend the user's service, so its secrets and settings stay where they are. testdata has the result for each
+// project: go test ./entrypoint/internal/swap -rewrite
+package swap

@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package swap
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/entrypoint/internal/composefile"
+)
+
+// leaveCommand empties an override that COMPOSE_FILE names, because Compose fails if such a file is missing.
+func (v override) leaveCommand() string {
+	remove := "rm "
+	if !v.files.discovered || !v.loaded {
+		remove = "echo '" + emptied + "' >"
+	}
+	return fmt.Sprintf("docker compose exec %s pgquorum leave && %s%s && docker compose up -d --remove-orphans", v.names[0], remove, shellWord(v.Override))
+}
+
+// explain says what will happen, and how to go back.
+func (v override) explain() string {
+	var l lines
+	l.addf("Wrote %s and %s/. Your own files are unchanged.\n", v.Override, v.Dir)
+	if !v.loaded {
+		list := strings.Join(append(slices.Clone(v.files.names), v.Override), v.files.separator)
+		l.addf("Compose does not find that file by itself. Put this line into .env, and leave out any -f from now on:\n\n  COMPOSE_FILE=%s\n", shellWord(list))
+	}
+	if v.Swapped {
+		l.addf("The next command restarts the containers that have changed. The nodes are %s.", strings.Join(v.names, ", "))
+	} else {
+		l.addf("The next command adds pgquorum to a copy of your image, and stops the server. Then:")
+		l.addf("- %s serves the data in %s, where it stays.", v.names[0], v.server.data.Source)
+		if v.Nodes > 1 {
+			l.addf("- %s clone it. Each needs as much disk and memory as the server.", strings.Join(v.names[1:], ", "))
+		}
+		l.addf("- %s keeps its names and ports, and leads to the primary.", v.Service)
+	}
+	l.addf("\n  docker compose up -d\n")
+	for _, note := range v.notes() {
+		l.addf("%s\n", note)
+	}
+	l.addf("To watch it:\n\n  docker compose exec %s pgquorum status --wait\n", v.Service)
+	l.addf("To go back, with the newest data:\n\n  %s\n", v.leaveCommand())
+	return strings.Join(l, "\n")
+}
+
+// notes are about what init cannot check.
+func (v override) notes() (l lines) {
+	s := v.server
+	if !v.Swapped {
+		l.addf("If the server may need more than 10 seconds to stop, add --timeout 600.")
+	}
+	if s.Build != nil {
+		var flags string
+		for _, file := range v.files.users() {
+			flags += " -f " + shellWord(file)
+		}
+		l.addf("The nodes use your image as it was last built. To build it: docker compose%s build %s", flags, v.Service)
+	}
+	if s.image.repository == "" && len(s.Command) == 0 {
+		l.addf("Nodes skip an image's own ENTRYPOINT and CMD. If yours differ from those of postgres, first see docs/guides/images.md.")
+	}
+	for _, m := range s.Mounts {
+		if v.Nodes > 1 && m != s.data && !m.ReadOnly && slices.Contains(v.project.Volumes, m.Source) {
+			l.addf("All nodes share the volume %s, so it must hold no tablespace.", m.Source)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(v.project.Services)) {
+		mountsData := slices.ContainsFunc(v.project.Services[name].Mounts, func(m composefile.Mount) bool { return m.Source == s.data.Source })
+		if mountsData && name != s.Name {
+			l.addf("%s also mounts %s. The data moves to pgquorum-cluster/data there, and stopping %s no longer stops Postgres.", name, s.data.Source, s.Name)
+		}
+	}
+	return l
+}

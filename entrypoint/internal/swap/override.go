@@ -1,0 +1,268 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package swap
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/entrypoint/internal/composefile"
+	"github.com/pgquorum/pgquorum/guc"
+)
+
+// nodeSockets is where the gateway has each node's socket directory.
+const nodeSockets = "/run/pgquorum-nodes"
+
+// override writes the override file. It uses no anchors, because Compose ignores !reset behind one in some versions.
+type override struct {
+	Target
+	Options
+	names     []string                  // of the nodes; the first has the user's volume
+	addresses []map[string][]netip.Addr // of each node, by network
+	tag       string
+}
+
+// lines is a YAML block.
+type lines []string
+
+func (l *lines) addf(format string, args ...any) { *l = append(*l, fmt.Sprintf(format, args...)) }
+
+func (l *lines) nest(heading string, inner lines) {
+	*l = append(*l, heading)
+	for _, line := range inner {
+		*l = append(*l, "  "+line)
+	}
+}
+
+// quote makes a YAML string, in which Compose expands variables. YAML has all of Go's escapes.
+func quote(raw string) string {
+	plain := regexp.MustCompile(`^([A-Za-z/]|\./)[\w./-]*$`).MatchString(raw)
+	if keyword := slices.Contains(strings.Fields("y n yes no on off true false null"), strings.ToLower(raw)); plain && !keyword {
+		return raw
+	}
+	return strconv.Quote(raw)
+}
+
+func literal(value string) string { return quote(composefile.Literal(value).Raw) }
+
+func (v override) text() string {
+	var out, services, volumes, secrets lines
+	out.addf("# Do not edit it: the nodes inherit from your own file, and read %s.", path.Join(v.Dir, SettingsFile))
+	out.addf("# It needs Compose 2.26 or later. To go back to a single server:\n#\n#   %s\n", v.leaveCommand())
+	for _, file := range v.server.Files[:len(v.server.Files)-1] { // a service can extend only one file in each document
+		var earlier lines
+		for _, name := range v.names {
+			earlier.nest(quote(name)+":", lines{v.extends(file)})
+		}
+		out.nest("services:", earlier)
+		out.addf("---")
+	}
+	services.nest(quote(v.Service)+":", v.gateway())
+	for i, name := range v.names {
+		services.nest(quote(name)+":", v.node(i))
+	}
+	out.nest("services:", services)
+	for _, name := range v.volumes() {
+		volumes.addf("%s: {}", quote(name))
+	}
+	out.nest("volumes:", volumes)
+	for _, file := range []string{SecretFile, GatewayKeyFile} {
+		secrets.addf("%s: {file: %s}", quote(v.secret(file)), v.file(file))
+	}
+	out.nest("secrets:", secrets)
+	if v.needsWayOut() {
+		out.nest("networks:", lines{quote(v.wayOut()) + ": {}"})
+	}
+	return strings.Join(out, "\n") + "\n"
+}
+
+func (v override) extends(file string) string {
+	return fmt.Sprintf("extends: {file: %s, service: %s}", literal(file), quote(v.Service))
+}
+
+func (v override) file(name string) string   { return literal("./" + path.Join(v.Dir, name)) }
+func (v override) secret(file string) string { return v.stem() + "_" + file }
+func (v override) gatewayVolume() string     { return v.stem() + "-gateway" }
+func (v override) wayOut() string            { return v.stem() + "-backup" }
+func socketVolume(node string) string        { return node + "-sockets" }
+
+func (v override) volumes() []string {
+	names := append([]string{v.gatewayVolume()}, v.names[1:]...)
+	for _, node := range v.names {
+		names = append(names, socketVolume(node))
+	}
+	return names
+}
+
+// checkNames refuses names that Compose would merge with the user's.
+func (v override) checkNames() error {
+	var hosts []string
+	for _, s := range v.project.Services {
+		hosts = append(hosts, hostNames(s)...)
+	}
+	for _, c := range []struct {
+		kind         string
+		ours, theirs []string
+	}{
+		{"host", v.names, hosts},
+		{"volume", v.volumes(), v.project.Volumes},
+		{"secret", []string{v.secret(SecretFile), v.secret(GatewayKeyFile)}, v.project.Secrets},
+	} {
+		if i := slices.IndexFunc(c.ours, func(name string) bool { return slices.Contains(c.theirs, name) }); i >= 0 {
+			return fmt.Errorf("the cluster needs the %s name %s, which the project has: rename the service %s, and keep its name as an alias", c.kind, c.ours[i], v.Service)
+		}
+	}
+	return nil
+}
+
+// common returns what the gateway and the nodes have alike, with their own variables and mounts.
+func (v override) common(environment, mounts lines) (l lines) {
+	l.addf("image: %s", quote("${COMPOSE_PROJECT_NAME}-"+v.stem()+"-pgquorum:"+v.tag))
+	l.addf("pull_policy: never")
+	files := v.file(SettingsFile)
+	if v.Backups {
+		files += ", " + v.file(BackupFile)
+	}
+	l.addf("env_file: [%s]", files)
+	l.nest("environment:", append(lines{
+		"PGQUORUM_PEERS: " + quote(strings.Join(v.names, ",")),
+		"PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/" + v.secret(GatewayKeyFile),
+	}, environment...))
+	if v.BackupDir != "" {
+		mounts.addf("- %s", literal(v.BackupDir+":"+BackupMount))
+	}
+	l.nest("volumes:", mounts)
+	return l
+}
+
+// replace puts a volume in the place of one of the user's mounts.
+func replace(m composefile.Mount, volume string) string {
+	if m.LongForm {
+		return fmt.Sprintf("- {type: volume, source: %s, target: %s}", quote(volume), literal(m.Target))
+	}
+	return "- " + literal(volume+":"+m.Target)
+}
+
+func isSocketTmpfs(entry string) bool {
+	dir, _, _ := strings.Cut(entry, ":")
+	return isSocketDir(dir)
+}
+
+// socketMount returns the user's anonymous volume or tmpfs for sockets, if it is among the volumes.
+func (v override) socketMount() (m composefile.Mount, found bool) {
+	if i := slices.IndexFunc(v.server.Mounts, func(m composefile.Mount) bool { return isSocketDir(m.Target) }); i >= 0 {
+		return v.server.Mounts[i], true
+	}
+	return composefile.Mount{Target: socketDir}, false
+}
+
+func (v override) gateway() lines {
+	environment := lines{"PGQUORUM_GATEWAY_SOCKETS: " + nodeSockets}
+	if slices.ContainsFunc(guc.Options(v.server.Command), func(o guc.Option) bool { return o.Name == "port" }) {
+		environment.addf(`PGPORT: "%d"`, v.port)
+	}
+	// Without a mount in its place, Compose would pass the old container's data volume on.
+	mounts := lines{replace(v.server.data, v.gatewayVolume())}
+	var dependencies lines
+	for _, node := range v.names {
+		mounts.addf("- %s", quote(socketVolume(node)+":"+path.Join(nodeSockets, node)+":ro"))
+		dependencies.addf("%s: {condition: service_started}", quote(node))
+	}
+	l := append(lines{"command: [pgquorum, gateway]", "build: !reset null"}, v.common(environment, mounts)...)
+	l.addf("secrets: [%s]", quote(v.secret(GatewayKeyFile)))
+	l.nest("depends_on:", dependencies)
+	if v.server.Hostname == "" {
+		l.addf("hostname: %s", quote(v.stem()))
+	}
+	if _, mounted := v.socketMount(); v.server.ReadOnly && !mounted && !slices.ContainsFunc(v.server.Tmpfs, isSocketTmpfs) {
+		l.addf("tmpfs: [%s]", quote(socketDir+":mode=777"))
+	}
+	if v.server.HealthCheck { // it fails until the data is adopted
+		period := "5m"
+		if v.Checksums { // every page is rewritten
+			period = "6h"
+		}
+		l.addf("healthcheck: {start_period: %s}", period)
+	}
+	return l
+}
+
+// baseImage is the image that the service has run so far.
+func (v override) baseImage() string {
+	return cmp.Or(v.server.Image.Raw, "${COMPOSE_PROJECT_NAME}-"+v.Service)
+}
+
+func (v override) node(i int) lines {
+	name := v.names[i]
+	l := lines{v.extends(v.server.Files[len(v.server.Files)-1]), "hostname: " + quote(name)}
+	environment := lines{
+		"PGQUORUM_SECRET_FILE: /run/secrets/" + v.secret(SecretFile), `PGQUORUM_SHARE_SOCKETS: "on"`, "PGDATA: " + literal(v.server.nodeDataDir()),
+	}
+	sockets, _ := v.socketMount()
+	mounts := lines{replace(sockets, socketVolume(name))}
+	if i == 0 { // only one service builds, because parallel builds of one tag can fail
+		l.addf("build: !override {context: %s, args: {BASE: %s}}", v.file(""), quote(v.baseImage()))
+		environment.addf("PGQUORUM_ADOPT_FROM: %s", quote(v.server.dataDir.Raw))
+		if v.Checksums {
+			environment.addf(`PGQUORUM_ADOPT_CHECKSUMS: "yes"`)
+		}
+	} else {
+		l.addf("build: !reset null")
+		mounts = append(mounts, replace(v.server.data, name))
+	}
+	l = append(l, v.common(environment, mounts)...)
+	l.addf("secrets: [%s, %s]", quote(v.secret(SecretFile)), quote(v.secret(GatewayKeyFile)))
+	l.nest("networks: !override", v.networks(i))
+	if slices.ContainsFunc(v.server.Tmpfs, isSocketTmpfs) {
+		var others []string
+		for _, entry := range slices.DeleteFunc(slices.Clone(v.server.Tmpfs), isSocketTmpfs) {
+			others = append(others, literal(entry))
+		}
+		l.addf("tmpfs: !override [%s]", strings.Join(others, ", "))
+	}
+	if cmp.Or(v.server.Restart, "no") == "no" {
+		l.addf("restart: unless-stopped")
+	}
+	return append(l, "init: false", "stop_grace_period: 2m",
+		"healthcheck: !override {test: [CMD, pgquorum, health], interval: 30s, timeout: 5s, retries: 2, start_period: 30s}",
+		"container_name: !reset null", "mac_address: !reset null", "labels: !reset []", "ports: !reset []")
+}
+
+func (v override) networkNames() []string {
+	if len(v.server.Networks) == 0 {
+		return []string{"default"}
+	}
+	return slices.Sorted(maps.Keys(v.server.Networks))
+}
+
+// needsWayOut reports whether the nodes need another network to reach their bucket.
+func (v override) needsWayOut() bool {
+	routed := slices.ContainsFunc(v.networkNames(), func(name string) bool { return !v.project.Networks[name].Internal })
+	return v.Backups && v.BackupDir == "" && !routed
+}
+
+// networks are those of the service, whose aliases and addresses stay with the gateway.
+func (v override) networks(node int) (l lines) {
+	for _, name := range v.networkNames() {
+		var fixed []string
+		for _, addr := range v.addresses[node][name] {
+			key := "ipv4_address: "
+			if addr.Is6() {
+				key = "ipv6_address: "
+			}
+			fixed = append(fixed, key+quote(addr.String()))
+		}
+		l.addf("%s: {%s}", quote(name), strings.Join(fixed, ", "))
+	}
+	if v.needsWayOut() {
+		l.addf("%s: {}", quote(v.wayOut()))
+	}
+	return l
+}

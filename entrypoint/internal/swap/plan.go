@@ -1,0 +1,142 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package swap
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/composefile"
+)
+
+// The files in a Target's Dir.
+const (
+	Dockerfile     = "Dockerfile"
+	ProgramFile    = "pgquorum"
+	SecretFile     = "pgquorum_secret"
+	GatewayKeyFile = "pgquorum_gateway_key"
+	SettingsFile   = "settings.env"
+	BackupFile     = "backup.env"
+)
+
+// BackupMount is where containers have a backup directory of the host. Many users have their dumps at /backup.
+const BackupMount = "/pgquorum-backup"
+
+// Target is a service that can be swapped.
+type Target struct {
+	Service  string
+	Dir      string // for all files but the override
+	Override string
+	Swapped  bool // an earlier init has written the override
+
+	project composefile.Project
+	files   fileSet
+	loaded  bool // Compose loads the override without being told
+	server  server
+	port    int
+}
+
+// Options are the user's choices. They are stored, so that a later init need not repeat them.
+type Options struct {
+	Nodes     int    `json:"nodes"`
+	Checksums bool   `json:"checksums,omitempty"`
+	Backups   bool   `json:"backups,omitempty"`
+	BackupDir string `json:"backup_dir,omitempty"` // on the host; empty with a bucket
+	// ID lasts as long as the override. It keeps a new swap from reusing the image and containers of an earlier one.
+	ID string `json:"id"`
+}
+
+// Plan is the text of the files that depend on the project, and what to tell the user.
+type Plan struct{ Override, Dockerfile, Settings, Explanation string }
+
+// Find reads a project, and refuses it if its Postgres service cannot be swapped. The service's name may be empty.
+func Find(read composefile.ReadFile, shell composefile.Variables, from []string, service string) (t Target, err error) {
+	variables, err := composefile.ReadVariables(read, shell)
+	if err != nil {
+		return t, err
+	}
+	t.files = findFiles(read, variables, from)
+	if t.project, err = composefile.Load(read, variables, t.files.users()); err != nil {
+		return t, err
+	}
+	if t.server, err = findServer(t.project, service, read); err != nil {
+		return t, err
+	}
+	t.Service, t.Dir = t.server.Name, "pgquorum-"+t.server.Name
+	if err := t.check(); err != nil {
+		return t, fmt.Errorf("service %q: %w", t.Service, err)
+	}
+	t.Override, t.loaded = t.files.override(t.Service)
+	t.Swapped = t.files.inForce(t.Override)
+	return t, cmp.Or(t.files.checkReplaceable(t.Override, t.Service), t.files.checkReplaceable(path.Join(t.Dir, Dockerfile), t.Service))
+}
+
+func (t *Target) check() error {
+	if name := cluster.NodeName(t.nodes(1)[0]); !name.Valid() {
+		return fmt.Errorf("%q cannot be the name of its node: give it a name of up to 60 letters, digits and dashes", name)
+	}
+	if err := t.server.checkContainer(); err != nil {
+		return err
+	}
+	if err := t.server.locateData(); err != nil {
+		return err
+	}
+	if err := t.server.checkPaths(); err != nil {
+		return err
+	}
+	cfg, err := t.server.parseAsNode()
+	if err != nil {
+		return fmt.Errorf("a node would refuse its settings:\n%w", err)
+	}
+	t.port = cfg.ServerPort()
+	return nil
+}
+
+// stem is the service's name as a host name. All new names begin with it.
+func (t Target) stem() string {
+	return strings.NewReplacer("_", "-", ".", "-").Replace(strings.ToLower(t.Service))
+}
+
+func (t Target) nodes(count int) (names []string) {
+	prefix := t.stem()
+	if strings.TrimRight(prefix, "0123456789") != prefix {
+		prefix += "-"
+	}
+	for i := range count {
+		names = append(names, prefix+strconv.Itoa(i+1))
+	}
+	return names
+}
+
+// Plan decides the files. The program is part of the image's tag, because `up` builds only an image that is missing.
+func (t Target) Plan(o Options, program string) (Plan, error) {
+	dockerfile := t.server.dockerfile()
+	v := override{Target: t, Options: o, names: t.nodes(o.Nodes), tag: checksum(o.ID, t.server.Image.Value, dockerfile, program)}
+	if err := v.checkNames(); err != nil {
+		return Plan{}, err
+	}
+	var err error
+	if v.addresses, err = nodeAddresses(t.project, t.server.Service, o.Nodes); err != nil {
+		return Plan{}, err
+	}
+	return Plan{
+		Override: signed(t.Service, v.text()), Dockerfile: signed(t.Service, dockerfile), Explanation: v.explain(),
+		Settings: "# The names by which clients may verify the server's certificate.\nPGQUORUM_CERT_NAMES=" + strings.Join(hostNames(t.server.Service), ",") + "\n",
+	}, nil
+}
+
+// hostNames returns the names by which other containers find a service.
+func hostNames(s *composefile.Service) []string {
+	names := []string{s.Name, s.ContainerName, s.Hostname}
+	for attachment := range maps.Values(s.Networks) {
+		names = append(names, attachment.Aliases...)
+	}
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == "" || composefile.Unset(name) != "" })
+}

@@ -1,0 +1,2 @@
+CREATE ROLE worker LOGIN PASSWORD 'worker';
+GRANT CREATE ON SCHEMA public TO worker;
