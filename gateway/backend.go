@@ -198,7 +198,7 @@ func (cs *clientSession) trackBackend(b []byte) (msgs []byte, open bool, next af
 	if cs.state.Waiting() {
 		cs.routines.active(now)
 	}
-	held := cs.state.Full() || cs.state.Busy()
+	held := cs.state.Full() || cs.state.Busy() || cs.state.Resetting()
 	if msgs = cs.state.TrackBackend(b); !cs.state.Probing() { // without a probe, the server would still be silent
 		cs.silentSince = now
 	}

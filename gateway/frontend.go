@@ -22,12 +22,23 @@ func (cs *clientSession) forwardFrontend(ctx context.Context) {
 			cs.mu.Lock()
 			cs.state.TrackFrontendPart(b)
 			cs.mu.Unlock()
-		} else if to, b, err = cs.awaitBackend(ctx, b); err != nil {
-			return
+			to.send(b)
+			continue
 		}
-		if to != nil && len(b) > 0 {
-			_, _ = to.Write(b) // forwardBackend handles a broken connection
+		for rest := b; len(rest) > 0; {
+			b, rest = pgsession.CutReset(rest)
+			if to, b, err = cs.awaitBackend(ctx, b); err != nil {
+				return
+			}
+			to.send(b)
 		}
+	}
+}
+
+// send writes a client's messages. b is nil if the gateway has answered them.
+func (b *backend) send(msgs []byte) {
+	if b != nil && len(msgs) > 0 {
+		_, _ = b.Write(msgs) // forwardBackend handles a broken connection
 	}
 }
 
@@ -41,8 +52,8 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 		<-cs.wake
 		cs.mu.Lock()
 	}
-	var limit <-chan time.Time // created lazily: most messages never wait
-	var surveyed *backend
+	var limit <-chan time.Time   // created lazily: most messages never wait
+	var reset, surveyed *backend // where the messages have waited for those
 	late := false
 	for {
 		switch {
@@ -66,6 +77,10 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 			cs.busy = true
 			go cs.reconnect(ctx, pgsession.Verdict{})
 		case !cs.mayForward(b):
+		case reset != cs.server && cs.outcomes.enabled && cs.state.AwaitsReset(b):
+			reset = cs.server
+			cs.outcomes.waitWhile(cs.state.Resetting)
+			continue
 		case surveyed != cs.server:
 			surveyed = cs.server
 			if cs.outcomes.survey(b) {

@@ -34,8 +34,7 @@ func (g *Gateway) tracesCommits(to Target) bool {
 	return g.opt.Outcomes && !to.reads && g.withTable(func(t *routingTable) bool { return t.findsCommits(to) })
 }
 
-// survey runs a survey if one has to precede a client's messages, and reports whether it did. It releases the lock for a
-// moment. Only if that is not enough do the messages count as queued, which a cancel or a disconnect would drop.
+// survey runs a survey if one has to precede a client's messages, and reports whether it did.
 func (r *commitResolver) survey(next []byte) bool {
 	cs := r.cs
 	if !r.enabled && cs.port == ToPrimary { // the cluster may have changed to quorum mode
@@ -53,7 +52,15 @@ func (r *commitResolver) survey(next []byte) bool {
 	}
 	r.surveyedAt = time.Now()
 	_, _ = cs.server.Write(b) // as in inspect
-	for limit := time.After(lookupTimeout); limit != nil && cs.attached() && cs.state.Busy(); cs.mu.Lock() {
+	r.waitWhile(cs.state.Busy)
+	return true
+}
+
+// waitWhile releases the lock for a moment, until the server has answered. The client's messages do not count as queued
+// meanwhile, which a cancel or a disconnect would drop.
+func (r *commitResolver) waitWhile(unanswered func() bool) {
+	cs := r.cs
+	for limit := time.After(lookupTimeout); limit != nil && cs.attached() && unanswered(); cs.mu.Lock() {
 		cs.mu.Unlock()
 		select {
 		case <-cs.wake:
@@ -61,7 +68,6 @@ func (r *commitResolver) survey(next []byte) bool {
 			limit = nil
 		}
 	}
-	return true
 }
 
 // resolve looks up the unanswered commit, if there is one, and answers it if it has succeeded. The caller does not hold the lock.

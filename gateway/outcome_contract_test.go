@@ -117,7 +117,7 @@ func TestContractOutcomes(t *testing.T) {
 			insert, false, "57P02 08Q01 ok", "08007 08007 ok"},
 		{"create table u (); create rule r as on insert to u do instead nothing", insert, false, "57P02 08Q01 ok", "08007 08007 ok"},
 		{remote, "begin|" + insert + "|commit", false, "08007 ok ok", "08007 ok ok"},
-		{"create rule r as on insert to t do also select 'a'", insert, true, unknown, unknown},
+		{"create rule r as on insert to t do also select 'a'", insert, true, "57P02 08Q01 ok", "08007 08007 ok"},
 		{"", "do $$ begin " + insert + "; end $$", false, unknown, unknown},
 		{"", insert + "; select", true, unknown, unknown},
 		{"", "begin|" + insert + "|commit and chain", false, unknown, unknown},
@@ -220,6 +220,43 @@ func TestContractOutcomeAfterCrash(t *testing.T) {
 	})
 }
 
+// TestContractOutcomesOfDrivers: a commit that waits for a standby when its server crashes gets its whole answer, however a
+// driver has sent it.
+func TestContractOutcomesOfDrivers(t *testing.T) {
+	const (
+		insert      = "insert into t values ('x') returning v"
+		npgsqlReset = "SET SESSION AUTHORIZATION DEFAULT;RESET ALL;CLOSE ALL;UNLISTEN *;SELECT pg_advisory_unlock_all();DISCARD SEQUENCES;DISCARD TEMP"
+	)
+	extended := asBatch(insert, false)
+	batches := [][]request{
+		asBatch(insert, true),
+		slices.Concat(asBatch("DISCARD ALL", true), extended),
+		slices.Concat(asBatch(npgsqlReset, true), extended),
+		slices.Concat(extended[:len(extended)-1], []request{{FrontendMessage: &pgproto3.Flush{}}}, extended),
+	}
+	pgtest.Each(t, func(t *testing.T, lab *pgtest.Lab) {
+		f := newTracing(t, lab)
+		pgtest.Query(t, f.pg.Conn(), "create table t (v text)")
+		f.pg.Append("postgresql.conf", "synchronous_standby_names = 'absent'\n")
+		f.pg.Stop()
+		f.pg.Start()
+		var clients sync.WaitGroup
+		defer clients.Wait()
+		pid := 0
+		for _, batch := range batches {
+			c := newStrict((&bench{failoverLab: f.failoverLab, user: "app"}).connect(f.address, "", ""))
+			clients.Go(func() {
+				defer c.Conn.Close()
+				if err := c.exchange(batch); err != nil || c.code != "" {
+					t.Errorf("%q gets %q (%v)", encodeAll(batch), c.responses, err)
+				}
+			})
+			pid = f.backend(fmt.Sprint("wait_event = 'SyncRep' and pid = ", c.PID))
+		}
+		f.crash(pid)
+	})
+}
+
 // TestContractProbesDoNoHarm: transactions work whatever becomes of the probe's statement, and reads have none.
 func TestContractProbesDoNoHarm(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, lab *pgtest.Lab) {
@@ -241,8 +278,8 @@ func TestContractProbesDoNoHarm(t *testing.T) {
 		for _, kind := range []string{"temporary", "unlogged"} { // their commits wait for nothing, as long as they write no WAL
 			f.execAll(conn, "discard all|create "+kind+" table quick ()")
 			pgtest.Wait(t, "a write to the "+kind+" table without a marker", 2*testTimeout, func() bool {
-				f.execAll(conn, "insert into quick select")
-				return strings.HasSuffix(pgtest.Query(t, admin, "select query from pg_stat_activity where usename = 'app'")[0], "if_assigned()")
+				f.execAll(conn, "simple: insert into quick select")
+				return strings.Contains(pgtest.Query(t, admin, fmt.Sprint("select query from pg_stat_activity where pid = ", conn.PID()))[0], "if_assigned();")
 			})
 		}
 	})

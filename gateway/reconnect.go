@@ -49,7 +49,7 @@ func (cs *clientSession) reconnect(ctx context.Context, v pgsession.Verdict) {
 		cs.countVerdict(v)
 	}
 	if len(v.Again) > 0 {
-		_, _ = b.Write(v.Again)
+		_, _ = b.Write(cs.state.GuardStale(v.Again, !checked))
 	}
 	cs.attachBackend(ctx, b)
 }

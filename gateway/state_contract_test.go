@@ -13,7 +13,6 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
@@ -60,21 +59,6 @@ var pinnedSessions = []string{
 	"alter role app set synchronous_commit = off", // stays
 }
 
-// alteredTables are prepared statements whose table changes before the failover. A driver would encode or decode their
-// values with the old types.
-var alteredTables = []struct {
-	statement, change string
-	portal            bool // the driver asks for the columns of a portal, as pgjdbc does, and never about the statement
-	ends              bool
-}{
-	{"select a from changes where b > $1", "alter a type float4", false, true},
-	{"select a from changes where b > $1", "alter a type float4", true, true},
-	{"select * from changes where b > $1", "drop a, add a int4", false, true},
-	{"update changes set a = $1", "alter a type float4", false, true},
-	{"select a from changes where b > $1", "add c int", false, false},
-	{"select a, b from changes where b > $1", "alter b type varchar(9)", true, false},
-}
-
 // TestContractState: whatever a client did, after a failover its session is either unchanged or ended.
 func TestContractState(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, lab *pgtest.Lab) {
@@ -104,35 +88,7 @@ func TestContractState(t *testing.T) {
 				t.Errorf("%s: %s (%v)", did, got, err)
 			}
 		}
-		pgtest.Query(t, pg.Conn(), "alter role app reset all")
-		for _, a := range alteredTables {
-			pgtest.Query(t, pg.Conn(), "drop table if exists changes; create table changes (a int4, b varchar(5)); insert into changes values (1, 'b')")
-			err := c.execAcrossFailover(a.statement, a.portal, func() { pgtest.Query(t, pg.Conn(), "alter table changes "+a.change) })
-			if ends := err != nil && strings.Contains(err.Error(), "a table has changed"); ends != a.ends || err != nil && !ends {
-				t.Errorf("%s, and then %s: %v", a.statement, a.change, err)
-			}
-		}
-		c.tableIsGone(pg)
 	})
-}
-
-// tableIsGone shows a limit (docs/limits.md): a statement that cannot be prepared again ends its session, even if it is
-// never executed.
-func (c *failoverLab) tableIsGone(pg *pgtest.Server) {
-	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), testTimeout)
-	defer cancel()
-	conn := c.login(ctx)
-	defer conn.Close(ctx)
-	if _, err := conn.Prepare(ctx, "kept", "select from changes", nil); err != nil {
-		c.t.Fatal(err)
-	}
-	pgtest.Query(c.t, pg.Conn(), "drop table changes")
-	c.failover()
-	_, err := conn.Exec(ctx, "select 1").ReadAll()
-	if e := (*pgconn.PgError)(nil); !errors.As(err, &e) || e.Code != "57P01" || !strings.Contains(e.Message, `"changes" does not exist`) {
-		c.t.Errorf("a session whose statement has lost its table does not end for that: %v", err)
-	}
 }
 
 // failoverLab is a lab with repeated failovers.
@@ -178,29 +134,6 @@ func (c *failoverLab) login(ctx context.Context) *pgconn.PgConn {
 		c.t.Fatal(err)
 	}
 	return conn
-}
-
-// execAcrossFailover prepares a statement with one parameter, calls between, fails over, and executes the statement.
-func (c *failoverLab) execAcrossFailover(statement string, portal bool, between func()) error {
-	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), testTimeout)
-	defer cancel()
-	conn := c.login(ctx)
-	defer conn.Close(ctx)
-	run := func() error { return conn.ExecPrepared(ctx, "kept", [][]byte{[]byte("1")}, nil, nil).Read().Err }
-	var err error
-	if portal {
-		conn.Frontend().Send(&pgproto3.Parse{Name: "kept", Query: statement})
-		err = run()
-	} else {
-		_, err = conn.Prepare(ctx, "kept", statement, nil)
-	}
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	between()
-	c.failover()
-	return run()
 }
 
 // execAll runs statements as most drivers do.

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -18,6 +19,9 @@ import (
 	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
+// sourceLine matches the field of an error that has a line of Postgres' source.
+var sourceLine = regexp.MustCompile(`\x00L\d+`)
+
 var errFatal = errors.New("the session has ended")
 
 // strictClient is a client that accepts only the responses that Postgres may give to each message, and only rows with
@@ -25,6 +29,7 @@ var errFatal = errors.New("the session has ended")
 type strictClient struct {
 	*pgconn.HijackedConn
 	responses []string // since the last batch was sent
+	details   []string // notices and errors in full, with their places among the responses
 	read      func()   // is called before each answer is read
 	changes   int      // of the primary so far
 
@@ -157,6 +162,9 @@ func (c *strictClient) receive() (pgproto3.BackendMessage, byte, error) {
 		b, err := m.Encode(nil)
 		if err != nil {
 			return nil, 0, err
+		}
+		if b[0] == 'N' || b[0] == 'E' {
+			c.details = append(c.details, fmt.Sprint(len(c.responses), sourceLine.ReplaceAllString(string(b[5:]), "")))
 		}
 		switch m := m.(type) {
 		case *pgproto3.NoticeResponse, *pgproto3.ParameterStatus:

@@ -29,6 +29,7 @@ type tap struct {
 	answers  int      // that are still passed on; below zero: all
 	ifProbed int      // replaces answers if the batch has a probe
 	probed   bool     // then its ReadyForQuery is not passed on either
+	ownReady bool     // but that of a probe before COMMIT is
 	muted    bool     // Postgres gets nothing
 	got      int      // bytes from the gateway since hold
 }
@@ -60,6 +61,7 @@ func (p *tap) serve(_ *pgproto3.Backend, gateway net.Conn) {
 		muted := p.muted
 		if p.got += len(b); p.answers >= 0 && !p.muted && bytes.Contains(b, []byte("pgquorum_commit")) {
 			p.answers, p.probed = p.ifProbed, true
+			p.ownReady = bytes.Contains(b, []byte("pgquorum_commit\x00S\x00\x00\x00\x04"))
 		}
 		p.mu.Unlock()
 		if !muted {
@@ -83,8 +85,11 @@ func (p *tap) answer(gateway net.Conn) {
 		n := 0
 		for !part && n < len(b) && p.answers != 0 {
 			if p.probed && b[n] == 'Z' {
-				p.answers = 0
-				break
+				if !p.ownReady {
+					p.answers = 0
+					break
+				}
+				p.ownReady = false
 			}
 			if b[n] != 'N' && b[n] != 'S' {
 				p.answers--

@@ -10,6 +10,13 @@ import (
 // TrackBackend tracks backend messages, and returns the bytes to forward to the client. A FATAL error is withheld: what it
 // means for the client depends on why the server ended.
 func (s *Session) TrackBackend(b []byte) []byte {
+	if s.stale.retried != nil {
+		var fits bool
+		if b, fits = s.stale.filter(b); !fits {
+			s.phase = sessionEnded
+			return encodeError("FATAL", "08007", errSignatureChanged.Error()+": check whether your change was committed before you retry it")
+		}
+	}
 	if s.trace.probe.phase != noProbe {
 		if trailingFatal(b) == nil {
 			s.delivery = deliveryAnswered
@@ -102,7 +109,9 @@ func (s *Session) trackResponse(m message) (instead []byte) {
 		}
 	case 'E':
 		bt.failed = true
-		instead = s.endForSequence(m)
+		if instead = s.endForSequence(m); s.stale.caused(m) {
+			instead = staleError
+		}
 	case 'C':
 		instead, bt.ran, bt.completed = s.lostCommitError(bt), true, bt.completed+1
 	case '1', '3':

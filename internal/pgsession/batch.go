@@ -28,6 +28,8 @@ type batch struct {
 	verbs            batchVerbs
 	trace            commitTrace
 	messages         int
+	unflushed        int                 // messages since the last Flush, without Sync
+	lastBound        []byte              // the Parse message of the statement that it has bound last, if known
 	statements       []preparedStatement // statements prepared or closed, in order
 	requested        int                 // Parse and Close messages sent
 	confirmed        int                 // how many of those the server has confirmed

@@ -31,13 +31,16 @@ type effect struct {
 	name               string // of what it deallocates, holds, releases or executes; empty: unknown, but all if it releases
 	mayChange          string // settings that it may change to values that only the server knows, separated by spaces
 	startsWithRollback bool   // txUnknown, but starts with ROLLBACK
+	discards           bool   // it is DISCARD PLANS, SEQUENCES or TEMP
 	toSavepoint        bool   // it is ROLLBACK TO SAVEPOINT
 	command            bool   // see callsPgquorumCommand
 }
 
-// isReset reports whether the statement is DISCARD ALL, RESET ALL, CLOSE ALL, UNLISTEN * or pg_advisory_unlock_all().
+// isReset reports whether the statement is one with which pools reset a session: DISCARD, RESET ALL, CLOSE ALL, UNLISTEN *,
+// SET SESSION AUTHORIZATION or pg_advisory_unlock_all().
 func (e effect) isReset() bool {
-	return e.resets == resetEverything || e.resets == resetSettings || e.releases != "" && e.name == "" && e.pins == ""
+	return e.discards || e.setting == "session_authorization" ||
+		e.resets == resetEverything || e.resets == resetSettings || e.releases != "" && e.name == "" && e.pins == ""
 }
 
 // resetScope is the session state that a statement resets.

@@ -44,8 +44,8 @@ var setForms = sync.OnceValue(func() []setForm {
 		// It may set several parameters, so only an identical statement replaces it.
 		of(`(set\s+session\s+characteristics\s+as\s+transaction[a-z\s,]+)$`, named),
 		of(`discard\s+all$`, is(effect{resets: resetEverything})),
-		of(`discard\s+(?:plans|sequences)$`, is(effect{})),
-		of(`discard\s+(?:temp|temporary)$`, is(effect{releases: pinTemporary, name: someObject})),
+		of(`discard\s+(?:plans|sequences)$`, is(effect{discards: true})),
+		of(`discard\s+(?:temp|temporary)$`, is(effect{discards: true, releases: pinTemporary, name: someObject})),
 		of(`deallocate\s+(?:prepare\s+)?all$`, is(effect{resets: resetStatements, releases: pinPrepare})),
 		of(`deallocate\s+(?:prepare\s+)?([a-z_][\w$]*)$`, func(name string) effect { return deallocation(strings.ToLower(name)) }),
 		of(`deallocate\s+(?:prepare\s+)?"([^"]+)"$`, deallocation),

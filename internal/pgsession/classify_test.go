@@ -60,7 +60,7 @@ var classifyCases = map[string][]effect{
 	`set "role.x" = 1`:                                           {{setting: "role.x", sql: `set "role.x" = 1`}},
 	`SET "role" TO bob`:                                          {{setting: "role", sql: `SET "role" TO bob`}},
 	"set names 'utf8'":                                           {{setting: "client_encoding", sql: "set names 'utf8'"}},
-	"DISCARD TEMP":                                               {{releases: pinTemporary, name: someObject}},
+	"DISCARD TEMP":                                               {{discards: true, releases: pinTemporary, name: someObject}},
 	"reset all":                                                  {{resets: resetSettings}},
 	"discard all":                                                {{resets: resetEverything}},
 	"set synchronous_commit = off":                               {{setting: "synchronous_commit", sql: "set synchronous_commit = off", pins: "synchronous_commit"}},

@@ -4,7 +4,6 @@ package pgsession
 
 import (
 	"slices"
-	"strings"
 	"unsafe"
 )
 
@@ -69,24 +68,6 @@ func (c *Catalog) callsVolatile(sql []byte) (calls bool) {
 		new(callScanner).scan(sql, func(h nameHash) { calls = calls || c.volatile[h] })
 	}
 	return calls
-}
-
-// parsesAlike reports whether a simple query means the same in a Parse message, where $1 would be a parameter.
-func parsesAlike(sql string) bool {
-	if sql = strings.TrimRight(sql, ";"+spaces); hasWord(sql, "statement_timestamp") {
-		return false
-	}
-	if !strings.ContainsAny(sql, "$;") {
-		return true
-	}
-	for sql != "" {
-		n, _ := scanToken(sql)
-		if n < 0 || sql[0] == ';' || sql[0] == '$' && n == 1 {
-			return false
-		}
-		sql = sql[n:]
-	}
-	return true
 }
 
 // batchVerbs sums up the statements of a batch.

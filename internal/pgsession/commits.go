@@ -114,6 +114,9 @@ func (s *Session) onlyQueries() bool {
 // mayReportCommit reports whether backend messages tell of the success of a batch that may have committed.
 func (s *Session) mayReportCommit(b []byte) (reports bool) {
 	outcomes, failed := s.batchOutcomes(), s.batches[0].failed
+	if s.trace.probe.awaitsOwnReady() {
+		outcomes = slices.Insert(outcomes, 0, batchOutcome{certain: true})
+	}
 	eachMessage(b, func(m message) {
 		failed = failed || m.kind == 'E'
 		if len(outcomes) == 0 || m.kind != 'C' && m.kind != 'Z' {

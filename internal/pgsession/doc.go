@@ -12,9 +12,10 @@
 //   - inspect.go asks the server for both kinds of state, in an exchange (exchange.go) that the client does not see.
 //   - catalog.go and routinebody.go find out what a database's routines may do; calls.go and routines.go, which of them ran.
 //   - commits.go finds the responses that may report an unreplicated commit; commands.go, work that no rollback undoes.
-//   - survey.go, classify_writes.go, trace.go and probe.go make commits findable in the WAL; resolve.go answers them.
+//   - survey.go, classify_writes.go, trace.go, probe*.go and reset.go make commits findable in the WAL; resolve.go answers them.
 //   - reread.go proves that an unanswered query has only read, and runs it again.
 //   - failover.go handles the loss of the server, using outcome.go (rolled back or in doubt), crash.go and script.go.
 //   - intercept.go tells the client of a lost transaction, and restore.go recreates the session on the new server.
+//   - stale.go lets a prepared statement that no longer fits its tables fail alone.
 //   - spare.go logs in at that server before it is promoted.
 package pgsession

@@ -3,7 +3,6 @@
 package pgsession
 
 import (
-	"encoding/binary"
 	"slices"
 	"strings"
 )
@@ -106,8 +105,8 @@ func (x *exchange) run(b *Server, messages []byte) error {
 // decodeRow decodes a DataRow. NULL is the empty string.
 func decodeRow(body []byte) (columns []string) {
 	for rest := body[min(2, len(body)):]; len(rest) >= 4; {
-		n := min(max(0, int(int32(binary.BigEndian.Uint32(rest)))), len(rest)-4)
-		columns, rest = append(columns, string(rest[4:4+n])), rest[4+n:]
+		value, more := cutColumn(rest)
+		columns, rest = append(columns, string(value)), more
 	}
 	return columns
 }

@@ -13,20 +13,20 @@ func (s *Session) TrackFrontend(b []byte) { s.Forward(b) }
 // Forward tracks a client's messages, and returns what the server is to get for them. That is valid until the next call.
 func (s *Session) Forward(b []byte) []byte {
 	s.uninspected, s.listener.snapshot = true, ""
-	fresh, out, from := s.pipe.next() == 0, s.spare.request, 0 // out stands for b[:from]
-	for at := 0; at < len(b); {
-		m, probed := firstMessage(b[at:]), false
-		if s.trackFrontendMessage(m) {
-			out, probed = s.addProbe(out, b[from:at], m)
+	fresh, at := s.pipe.next() == 0, 0
+	var probed []byte
+	eachMessage(b, func(m message) {
+		at += len(m.all)
+		if s.trackFrontendMessage(m) && len(s.batches) == 1 && s.batches[0].isComplete() {
+			if probed = s.addProbe(b[:at], m); probed != nil {
+				probed = append(probed, b[at:]...)
+			}
 		}
-		if at += len(m.all); probed {
-			from = at
-		}
+	})
+	if probed != nil {
+		b, s.spare.request = probed, emptied(probed, maxSpareBytes)
 	}
-	if from > 0 {
-		out = append(out, b[from:]...)
-		b, s.spare.request = out, emptied(out, maxSpareBytes)
-	}
+	b = s.GuardStale(b, fresh)
 	s.countWrite(len(b), fresh)
 	return b
 }
@@ -65,6 +65,11 @@ func (s *Session) trackRequest(m message) {
 	bt := s.currentBatch()
 	if bt.messages++; oneOf(m.kind, readyTypes) {
 		bt.end = m.kind
+	}
+	if m.kind == 'H' {
+		bt.unflushed = 0
+	} else if m.kind != 'S' {
+		bt.unflushed++
 	}
 	if s.tracking != trackingAll {
 		bt.effects = []effect{{kind: txUnknown}}
@@ -171,7 +176,7 @@ func (s *Session) trackBind(bt *batch, m message) bool {
 	name := statementName(cBytes(rest))
 	p := s.lookupStatement(name)
 	if s.lastSignature, bt.verbs.bound = nil, verbOther; p != nil {
-		s.lastSignature, bt.verbs.bound = p.signature, p.verb
+		s.lastSignature, bt.verbs.bound, bt.lastBound = p.signature, p.verb, p.message
 	}
 	bt.verbs.boundOneRow = p != nil && p.oneRow
 	all := p.executionEffects()
@@ -224,9 +229,6 @@ func (s *Session) classifyMessage(m message, body []byte) []effect {
 	s.commits.noWarnings = s.commits.noWarnings || mayHideWarnings(sql)
 	if hasWord(borrow(sql), "notify") {
 		s.routines.hazards |= actsWithoutXID
-	}
-	if hasWord(borrow(sql), "rule") {
-		s.trace.survey.rules = rulesUnknown
 	}
 	return classify(string(sql))
 }

@@ -112,7 +112,7 @@ func (s *Session) finishInspection() {
 
 // adoptStatement keeps a prepared statement that the server has. text is the query string that had its PREPARE, if any.
 func (s *Session) adoptStatement(name, text string, known *preparedStatement) {
-	if name == ownStatement || name == probeName {
+	if name == ownStatement || name == probeName || name == labelName {
 		return
 	}
 	if text == "" {

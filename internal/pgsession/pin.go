@@ -175,6 +175,9 @@ func (s *Session) pinReason() string {
 // mayHaveBegun reports whether an unanswered batch may have opened a transaction, although the client would be told
 // that none is open.
 func (s *Session) mayHaveBegun() bool {
+	if !slices.ContainsFunc(s.batches, (*batch).controlsTransaction) { // most statements end here, without allocation
+		return false
+	}
 	state := s.txStatus
 	for i, o := range s.batchOutcomes() {
 		bt := s.batches[i]

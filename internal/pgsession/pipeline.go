@@ -162,6 +162,9 @@ func (p *pipeline) trackCopyIn() (dropped int, sure bool) {
 	return dropped, true
 }
 
+// oldestBatch returns the unanswered messages of the oldest batch, if that is complete.
+func (p *pipeline) oldestBatch() []byte { return p.queue[:bytes.IndexAny(p.queue, readyTypes)+1] }
+
 // abandonBatch removes the oldest batch's messages, for the gateway to answer. It returns the type of the first, or
 // zero if all were answered.
 func (p *pipeline) abandonBatch() (kind byte) {

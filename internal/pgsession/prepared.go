@@ -16,7 +16,25 @@ type preparedStatement struct {
 	message   []byte              // the Parse message; nil: closed
 	signature *statementSignature // nil for the unnamed statement
 	context   string              // see parseContext
-	position  int                 // position among its batch's Parse and Close messages
+	stale     staleness
+	position  int // position among its batch's Parse and Close messages
+}
+
+// hasParse reports whether message is the statement's own Parse, and does not run a PREPARE.
+func (p *preparedStatement) hasParse() bool { return countMessages(p.message, extendedTypes) == 1 }
+
+// encodeParse returns the messages that prepare the statement again. Its parameters keep their types, as they do in Postgres
+// when a table changes.
+func (p *preparedStatement) encodeParse(name string) []byte {
+	if !p.hasParse() {
+		return p.message
+	}
+	_, rest := cutCBytes(firstMessage(p.message).body)
+	sql, types := cutCBytes(rest)
+	if p.signature.types != nil {
+		types = p.signature.types
+	}
+	return encode('P', slices.Concat([]byte(name), []byte{0}, sql, []byte{0}, types))
 }
 
 // lookupStatement finds a statement by name, including those that unanswered batches prepare or close. It returns nil

@@ -4,6 +4,9 @@ package pgsession
 
 import (
 	"encoding/binary"
+	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
 )
@@ -20,26 +23,43 @@ const (
 	probeFailed              // or was skipped after an error
 )
 
+// probePlace is where a probe stands. A cancel or a timeout can hit any statement, so each place makes the probe's error one
+// that Postgres could have given without it.
+type probePlace uint8
+
+const (
+	beforeSync     probePlace = iota // outside a transaction block: the commit fails
+	afterStatement                   // in a block: that statement fails
+	inQuery                          // at the end of a simple query's string: that query fails
+	beforeCommit                     // with a Sync of its own, so that COMMIT still runs: it fails, and ends the transaction
+)
+
 // probe turns the responses to a batch with a probe into those that the client would have got without it.
 type probe struct {
-	phase       probePhase
-	ahead, left int  // unanswered messages before the probe, and of it
-	keeps       bool // its statement stays prepared
-	simple      bool // the client has sent a simple query
-	holds       bool // results arrive before their commit, and a driver might take them for its success
+	phase     probePhase
+	place     probePlace
+	ahead     int      // unanswered messages before the probe
+	unflushed int      // how many of the last of those no Flush of the client follows
+	left      int      // unanswered messages of the probe; inQuery, statements
+	keeps     bool     // its statement stays prepared
+	holds     bool     // results arrive before their commit, and a driver might take them for its success
+	end       queryEnd // only inQuery
 
-	held        []byte
-	description []byte // of a simple query, which has none if it fails
-	completion  []byte // of a simple query, which has none if its commit fails
-	out         []byte // backs the result of filter
+	held       []byte
+	completion []byte // of the statement that fails if the probe does
+	failure    []byte // the probe's error, until it has answered COMMIT
+	out        []byte // backs the result of filter
 }
 
-func (p *probe) start(ahead int, simple, holds bool) {
-	p.phase, p.ahead, p.simple, p.holds = probeSent, ahead, simple, holds
+func (p *probe) start(bt *batch, place probePlace, ahead int) {
+	p.phase, p.place, p.ahead, p.unflushed, p.holds = probeSent, place, ahead, bt.unflushed, bt.trace == tracedAutocommit
 }
 
 // Probing reports whether a batch with a probe awaits its ReadyForQuery.
 func (s *Session) Probing() bool { return s.trace.probe.phase != noProbe }
+
+// awaitsOwnReady reports whether the next ReadyForQuery is not the client's.
+func (p *probe) awaitsOwnReady() bool { return p.place == beforeCommit && p.left > 0 }
 
 // filter returns the backend messages that are the client's, and due. They are valid until the next call.
 func (t *tracer) filter(b []byte) []byte {
@@ -50,14 +70,10 @@ func (t *tracer) filter(b []byte) []byte {
 		if endsSession(m) {
 			break
 		}
-		if b = b[len(m.all):]; t.takeOwn(m) {
-			continue
-		}
-		if p.hold(m); p.releases(m) {
+		b = b[len(m.all):]
+		flushed := p.ahead > p.unflushed
+		if t.take(m); flushed || p.releases(m) {
 			out, p.held = append(out, p.held...), emptied(p.held, maxSpareBytes)
-		}
-		if m.kind == 'Z' {
-			p.phase = noProbe
 		}
 	}
 	out = append(out, b...)
@@ -65,70 +81,105 @@ func (t *tracer) filter(b []byte) []byte {
 	return out
 }
 
-// takeOwn reports whether a message answers the probe. An error is always the client's, since it ends its transaction.
-func (t *tracer) takeOwn(m message) bool {
-	p, final := &t.probe, oneOf(m.kind, "123nTCIs")
+// take adds to held what the client gets for a message.
+func (t *tracer) take(m message) {
+	p := &t.probe
 	switch {
-	case p.phase != probeSent, m.kind == 'S', m.kind == 'A':
-		return false
+	case oneOf(m.kind, "SAN"):
+	case p.failure != nil && p.left == 0 && oneOf(m.kind, "CE") && !m.long:
+		m.all, p.failure = p.failure, nil
 	case m.kind == 'E':
-		if p.phase = probeFailed; p.ahead == 0 { // a cancel, or the survey no longer holds
-			t.survey, t.prepared = survey{}, unsurveyed
+		m.all = t.takeError(m)
+	case p.left == 0:
+		if m.kind == 'Z' {
+			p.phase = noProbe
 		}
-		return false
-	case p.ahead > 0:
-		if final {
-			p.ahead--
-		}
-		return false
-	case m.kind == 'D':
-		t.takeRow(m.body)
-	case final:
-		if p.left--; p.left > 0 {
-			break
-		}
-		if p.phase = probeAnswered; p.keeps {
-			t.prepared = t.survey.method
-		}
-	}
-	return !m.long
-}
-
-// takeRow reads the probe's two columns, of which the second is NULL without an XID.
-func (t *tracer) takeRow(body []byte) {
-	const first, second = 2 + 4, 2 + 4 + 8 + 4
-	if len(body) < second {
+	case p.ahead == 0:
+		t.takeOwn(m)
 		return
-	}
-	t.survey.flushed = cluster.LSN(binary.BigEndian.Uint64(body[first:]))
-	if t.tx.hasXID = len(body) == second+8; t.tx.hasXID && t.survey.method == byXID {
-		t.tx.xid = binary.BigEndian.Uint32(body[second+4:])
-	}
-}
-
-// hold adds a message of the client's to held, in the protocol that the client has used.
-func (p *probe) hold(m message) {
-	switch {
-	case !p.simple:
-	case oneOf(m.kind, "123n"):
-		return
-	case m.kind == 'T' && !m.long:
-		p.description = append(p.description, m.all...)
-		return
-	case m.kind == 'E':
-		p.description, p.completion = p.description[:0], p.completion[:0]
-	case m.kind == 'D', m.kind == 'C':
-		if p.held, p.description = append(p.held, p.description...), emptied(p.description, maxSpareBytes); m.kind == 'C' {
+	case p.isFinal(m):
+		if p.ahead--; p.ahead == 0 && p.place != beforeSync {
 			p.completion = append(p.completion, m.all...)
 			return
 		}
-	case m.kind == 'Z':
-		p.held, p.completion = append(p.held, p.completion...), p.completion[:0]
 	}
 	p.held = append(p.held, m.all...)
 }
 
-// releases reports whether Postgres would have sent its buffer with this message.
+// isFinal reports whether m ends one of the answers that ahead and left count.
+func (p *probe) isFinal(m message) bool {
+	return m.kind == 'C' || p.place != inQuery && oneOf(m.kind, "123nTIsZ")
+}
+
+// takeError returns what the client gets for an error now.
+func (t *tracer) takeError(m message) []byte {
+	p := &t.probe
+	if p.phase == probeSent {
+		if p.phase = probeFailed; p.ahead == 0 { // a cancel, or the survey no longer holds
+			t.survey, t.prepared = survey{}, unsurveyed
+		}
+	}
+	if p.awaitsOwnReady() {
+		p.left, p.failure = 1, slices.Clone(m.all)
+		return nil
+	}
+	if p.left, p.completion = 0, p.completion[:0]; p.place == inQuery {
+		return p.end.restoreError(m)
+	}
+	return m.all
+}
+
+// takeOwn takes a response to the probe.
+func (t *tracer) takeOwn(m message) {
+	p := &t.probe
+	if m.kind == 'D' && p.phase == probeSent {
+		if t.takeRow(m.body); p.place == inQuery { // its CommandComplete may follow the commit
+			p.phase = probeAnswered
+		}
+	}
+	if !p.isFinal(m) {
+		return
+	}
+	if p.left--; p.left > 0 {
+		return
+	}
+	if p.held, p.completion = append(p.held, p.completion...), p.completion[:0]; p.phase == probeSent {
+		if p.phase = probeAnswered; p.keeps {
+			t.prepared = t.survey.method
+		}
+	}
+}
+
+// takeRow reads the probe's two columns, of which the second is NULL without an XID. It allocates nothing.
+func (t *tracer) takeRow(body []byte) {
+	lsn, rest := cutColumn(body[min(2, len(body)):])
+	second, _ := cutColumn(rest)
+	high, low, found := strings.Cut(borrow(lsn), "/")
+	if !found {
+		return
+	}
+	h, _ := strconv.ParseUint(high, 16, 32)
+	l, _ := strconv.ParseUint(low, 16, 32)
+	t.survey.flushed = cluster.LSN(h<<32 | l)
+	if t.tx.hasXID = len(second) > 0; t.tx.hasXID && t.survey.method == byXID {
+		xid, _ := strconv.ParseUint(borrow(second), 10, 64)
+		t.tx.xid = uint32(xid)
+	}
+}
+
+// cutColumn splits the columns of a DataRow after the first one. NULL is empty.
+func cutColumn(b []byte) (value, rest []byte) {
+	if len(b) < 4 {
+		return nil, nil
+	}
+	n := min(max(0, int(int32(binary.BigEndian.Uint32(b)))), len(b)-4)
+	return b[4 : 4+n], b[4+n:]
+}
+
+// releases reports whether Postgres would have sent its buffer with this message. Its warning of an unreplicated commit
+// may be its last message, and must not take the results along.
 func (p *probe) releases(m message) bool {
-	return !p.holds || m.long || oneOf(m.kind, "EZ") || m.kind == 'N' && p.phase == probeSent || len(p.held) > maxHeldBytes && m.kind != 'C'
+	notice := m.kind == 'N' && !warnsOfCancelledWait(m.all)
+	full := len(p.held) > maxHeldBytes && p.ahead > 0 && m.kind != 'C'
+	return !p.holds || m.long || oneOf(m.kind, "EZ") || notice || full
 }

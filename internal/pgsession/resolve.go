@@ -18,7 +18,7 @@ func resultLostError(severity string) []byte {
 func (s *Session) completeWith(tag string) (out []byte) {
 	done := encode('C', []byte(tag+"\x00"))
 	responses := map[byte][]byte{'P': encode('1', nil), 'B': encode('2', nil), 'C': encode('3', nil), 'D': encode('n', nil), 'E': done, 'Q': done}
-	for _, kind := range s.pipe.queue[:bytes.IndexAny(s.pipe.queue, readyTypes)+1] {
+	for _, kind := range s.pipe.oldestBatch() {
 		out = append(out, responses[kind]...)
 	}
 	return out
@@ -43,10 +43,10 @@ func (s *Session) UnansweredCommit() (trace committrace.Trace, ok bool) {
 // EarlyResults returns the first of these backend messages, as far as TrackBackend keeps them from the client until a commit is reported.
 func (s *Session) EarlyResults(b []byte) []byte {
 	p, n := &s.trace.probe, 0
-	if p.phase != probeSent || !p.holds || len(p.held)+len(p.description)+len(b) > maxHeldBytes {
+	if p.phase != probeSent || !p.holds {
 		return nil
 	}
-	for n < len(b) && oneOf(b[n], "123ntTDC") {
+	for n < len(b) && oneOf(b[n], "123ntTDC") && len(p.held)+n+len(firstMessage(b[n:]).all) <= maxHeldBytes {
 		n += len(firstMessage(b[n:]).all)
 	}
 	return b[:n]
@@ -62,12 +62,14 @@ func (s *Session) ResultNeedsCatalog() bool {
 func (s *Session) Committed(c *Catalog) []byte {
 	s.UseCatalog(c)
 	bt, p := s.batches[0], s.trace.probe
-	s.trace.probe = probe{}
+	s.trace.probe, s.stale.retried = probe{}, nil
+	undescribed := bytes.IndexByte(s.pipe.oldestBatch(), 'D') >= 0
+	commitLacksResults := bt.trace == tracedCommit && (undescribed || len(p.completion) > 0)
 	var rest []byte
 	switch {
 	case c != nil && s.reportsOneRow(bt):
 		rest = s.completeWith("INSERT 0 1")
-	case bt.verbs.results && p.ahead > 0:
+	case bt.verbs.results && (p.ahead > 0 || commitLacksResults):
 		if s.changesSettings() || s.runsScript() {
 			s.phase = sessionEnded
 			return resultLostError("FATAL")

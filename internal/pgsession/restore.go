@@ -14,7 +14,12 @@ import (
 // RestoreSteps returns the messages that recreate the session on a new server. One ReadyForQuery answers each step. If fails
 // is true the last step may fail, as it must to recreate a failed transaction.
 func (s *Session) RestoreSteps() (steps [][]byte, fails bool) {
-	steps = s.stateSteps()
+	steps, fails = s.finalSteps()
+	return append(s.stateSteps(), steps...), fails
+}
+
+// finalSteps are the steps that follow stateSteps.
+func (s *Session) finalSteps() (steps [][]byte, fails bool) {
 	if s.MovesListener() {
 		steps = append(steps, encodeQuery("LISTEN "+strings.Join(s.listener.channels, "; LISTEN ")))
 	}
@@ -35,26 +40,30 @@ func (s *Session) stateSteps() (steps [][]byte) {
 	for _, e := range s.settings {
 		steps = append(steps, encodeQuery(e.sql))
 	}
-	var parses []byte
+	if len(s.prepared) == 0 {
+		return steps
+	}
 	context := s.parseContext()
 	if len(s.reportedBeforeTx) > 0 { // the values are those of a lost transaction
 		context = ""
 	}
-	for _, p := range s.prepared {
-		if p.context != context && len(s.reported) > 0 {
+	return append(steps, encodeStatements(s.prepared, context))
+}
+
+// encodeStatements returns a step that prepares statements on a server with this parseContext.
+func encodeStatements(all []preparedStatement, context string) (parses []byte) {
+	for _, p := range all {
+		if p.context != context {
 			context, parses = p.context, append(parses, encodeRun("", p.context, nil, nil)...)
 		}
-		if parses = append(parses, p.message...); p.signature.isKnown() {
+		if parses = append(parses, p.encodeParse(p.name)...); p.signature.isKnown() {
 			parses = append(parses, encode('D', []byte("S"+p.name+"\x00"))...)
 		}
 	}
 	if bytes.Contains(parses, executeUnnamed) { // encodeRun has left the unnamed statement behind
 		parses = append(parses, encode('C', []byte("S\x00"))...)
 	}
-	if parses != nil {
-		steps = append(steps, append(parses, encode('S', nil)...))
-	}
-	return steps
+	return append(parses, syncMessage...)
 }
 
 // weakCommitQuery returns a row if the role or database sets synchronous_commit so that commits do not wait for
@@ -103,15 +112,54 @@ func (s *Session) Replay(b *Server) error {
 	if b.commits == commitsWeak {
 		return errWeakCommit
 	}
-	steps, fails := s.RestoreSteps()
+	if err := s.replayState(b); err != nil {
+		return err
+	}
+	steps, fails := s.finalSteps()
+	return runSteps(b, steps, func(step int, m message) error {
+		if fails && step == len(steps)-1 {
+			return nil
+		}
+		return refuseErrors(step, m)
+	})
+}
+
+// replayState runs stateSteps. A statement that no longer fits its tables does not fail it.
+func (s *Session) replayState(b *Server) error {
+	s.stale = staleStatements{}
+	for i := range s.prepared {
+		s.prepared[i].stale = notStale
+	}
+	same, fit := signatureCheck(s.prepared), true
+	err := runSteps(b, s.stateSteps(), func(step int, m message) error {
+		if step < len(s.settings) || m.kind == 'E' && isTransient(m) {
+			return refuseErrors(step, m)
+		}
+		fit = fit && m.kind != 'E' && same(m) == nil
+		return nil
+	})
+	if err != nil || fit {
+		return err
+	}
+	return s.stale.sortOut(b, s.prepared)
+}
+
+func refuseErrors(_ int, m message) error {
+	if m.kind == 'E' {
+		return &RefusedError{bytes.Clone(m.all)}
+	}
+	return nil
+}
+
+// runSteps sends steps together, and has their errors and descriptions checked.
+func runSteps(b *Server, steps [][]byte, check func(step int, m message) error) error {
 	if len(steps) == 0 {
 		return nil
 	}
 	if _, err := b.Write(slices.Concat(steps...)); err != nil {
 		return err
 	}
-	same := s.signatureCheck()
-	for left := len(steps); left > 0; {
+	for step := 0; step < len(steps); {
 		msgs, part, err := b.Next()
 		if err != nil {
 			return err
@@ -121,18 +169,14 @@ func (s *Session) Replay(b *Server) error {
 		}
 		eachMessage(msgs, func(m message) {
 			switch m.kind {
-			case 't', 'T', 'n':
-				err = cmp.Or(err, same(m))
+			case 't', 'T', 'n', 'E':
+				err = cmp.Or(err, check(min(step, len(steps)-1), m)) // a FATAL error may follow the last one
 			case 'Z':
-				left--
+				step++
 			case 'A':
 				err = cmp.Or(err, errMissedNotifications)
 			case 'S':
 				b.recordParameter(m.body)
-			case 'E':
-				if err == nil && (!fails || left > 1) {
-					err = &RefusedError{bytes.Clone(m.all)}
-				}
 			}
 		})
 		if err != nil {

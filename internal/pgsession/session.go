@@ -65,6 +65,7 @@ type Session struct {
 	routines       routineUse
 	commits        commitWatch
 	trace          tracer
+	stale          staleStatements
 
 	own       exchange
 	reread    rereadPhase

@@ -14,8 +14,11 @@ import (
 // server prepares the statement again (PROTOCOL 16.13).
 type statementSignature struct {
 	parameters, columns uint32
-	answered            bool // a Describe was answered, if only with NoData
+	types               []byte // the ParameterDescription, up to maxTypesBytes
+	answered            bool   // a Describe was answered, if only with NoData
 }
+
+const maxTypesBytes = 512
 
 var errSignatureChanged = errors.New("a table has changed since a statement on it was prepared")
 
@@ -62,6 +65,9 @@ func (s *statementSignature) recordOrCompare(m message) bool {
 	switch m.kind {
 	case 't':
 		sum := crc32.ChecksumIEEE(m.body) | 1
+		if s.parameters == 0 && len(m.body) <= maxTypesBytes {
+			s.types = slices.Clone(m.body)
+		}
 		s.parameters = cmp.Or(s.parameters, sum)
 		return s.parameters == sum
 	case 'T':
@@ -89,8 +95,8 @@ func (s *statementSignature) isKnown() bool { return s != nil && s.parameters|s.
 
 // signatureCheck returns a check for the descriptions that a new server sends during a restore. Each starts with a
 // ParameterDescription.
-func (s *Session) signatureCheck() func(message) error {
-	described := slices.DeleteFunc(slices.Clone(s.prepared), func(p preparedStatement) bool { return !p.signature.isKnown() })
+func signatureCheck(all []preparedStatement) func(message) error {
+	described := slices.DeleteFunc(slices.Clone(all), func(p preparedStatement) bool { return !p.signature.isKnown() })
 	var now *statementSignature // of the statement being described; nil: the columns belong to a query
 	return func(m message) error {
 		if m.kind == 't' && len(described) > 0 {

@@ -33,7 +33,7 @@ func (s *Session) MayResume() bool { return !s.pinnedForever }
 // Rehearsal returns steps that load a backend's caches with what Replay will need.
 func (s *Session) Rehearsal() [][]byte {
 	if method := s.trace.survey.method; method >= byXID {
-		return append(s.stateSteps(), encodeQuery(surveyQuery(s.trace.writesSimply)), slices.Concat(parseProbe[method], bindProbe, syncMessage))
+		return append(s.stateSteps(), encodeQuery(surveySQL), slices.Concat(parseProbe[method], bindProbe, syncMessage))
 	}
 	return s.stateSteps()
 }

@@ -4,7 +4,6 @@ package pgsession
 
 import (
 	"strconv"
-	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
@@ -12,22 +11,13 @@ import (
 
 // surveySQL finds out whether every role may run a probe, and from where its WAL would be searched (PROTOCOL 17.6). The OIDs
 // are those of the probes' functions, of which one has changed its signature. A spare rehearses it on a standby.
-const surveySQL = `SELECT pg_catalog.has_function_privilege('public', 3330, 'execute') AND pg_catalog.has_function_privilege('public', 5060, 'execute'),
+const surveySQL = `SELECT pg_catalog.has_function_privilege('public', 3330, 'execute') AND pg_catalog.has_function_privilege('public', 5060, 'execute')
+		AND pg_catalog.has_function_privilege('public', 1622, 'execute'),
 	pg_catalog.has_function_privilege('public', 3578, 'execute') AND pg_catalog.has_function_privilege('public', 2011, 'execute')
 		AND pg_catalog.has_function_privilege('public', 5083, 'execute'),
 	pg_catalog.current_setting('wal_level'), pg_catalog.current_setting('server_version_num'),
-	pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_flush_lsn()), pg_catalog.pg_current_wal_flush_lsn(), :rules
+	pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_flush_lsn()), pg_catalog.pg_current_wal_flush_lsn()
 WHERE NOT pg_catalog.pg_is_in_recovery()`
-
-// rulesSQL looks for rules on writes, whose queries return their rows only in the simple query protocol.
-const rulesSQL = `EXISTS (SELECT FROM pg_catalog.pg_rewrite WHERE oid OPERATOR(pg_catalog.>=) '16384' AND ev_type OPERATOR(pg_catalog.<>) '1')`
-
-func surveyQuery(rules bool) string {
-	if rules {
-		return strings.Replace(surveySQL, ":rules", rulesSQL, 1)
-	}
-	return strings.Replace(surveySQL, ":rules", "NULL", 1)
-}
 
 // traceMethod is how a session's transactions can be found in the WAL of its server.
 type traceMethod uint8
@@ -39,19 +29,9 @@ const (
 	byMarker
 )
 
-// ruleUse is whether a database has rules on writes.
-type ruleUse uint8
-
-const (
-	rulesUnknown ruleUse = iota
-	rulesAbsent
-	rulesPresent
-)
-
 // survey is the result of surveySQL. It comes from the session's own backend, and so from the same run of the server.
 type survey struct {
 	method   traceMethod
-	rules    ruleUse
 	timeline cluster.Timeline
 	flushed  cluster.LSN
 	expired  bool
@@ -59,7 +39,7 @@ type survey struct {
 
 // parseSurvey reads the result of surveySQL. decodable allows markers that logical decoding can show.
 func parseSurvey(x exchange, decodable bool) survey {
-	if x.failed || len(x.rows) != 1 || len(x.rows[0]) != 7 {
+	if x.failed || len(x.rows) != 1 || len(x.rows[0]) != 6 {
 		return survey{method: untraceable}
 	}
 	r := x.rows[0]
@@ -69,7 +49,7 @@ func parseSurvey(x exchange, decodable bool) survey {
 	if r[0] != "t" || err1 != nil || err2 != nil || err3 != nil {
 		return survey{method: untraceable}
 	}
-	v := survey{method: byXID, rules: map[string]ruleUse{"f": rulesAbsent, "t": rulesPresent}[r[6]], timeline: cluster.Timeline(timeline), flushed: flushed}
+	v := survey{method: byXID, timeline: cluster.Timeline(timeline), flushed: flushed}
 	if r[1] == "t" && (decodable || r[2] == "replica" && !pgmajors.DecodingOnDemand.In(version/10000)) {
 		v.method = byMarker
 	}
@@ -87,20 +67,19 @@ func (s *Session) ExpireSurvey() { s.trace.survey.expired = true }
 func (s *Session) Survey(next []byte) []byte {
 	t := &s.trace
 	due := t.survey.method == unsurveyed || t.survey.expired
-	if !due && (t.survey.method == untraceable || t.survey.rules != rulesUnknown || next[0] != 'Q') || !s.Idle() || s.pinnedBy == PinReplication {
+	if !due || !s.Idle() || s.pinnedBy == PinReplication {
 		return nil
 	}
 	wanted := false
 	eachMessage(next, func(m message) {
 		v := s.peekVerb(m)
-		t.writesSimply = t.writesSimply || m.kind == 'Q' && v == verbDML
-		wanted = wanted || m.kind == 'Q' && v == verbDML || due && (v == verbDML || v == verbWritingQuery || v == verbBegin && (t.writer || t.survey.method == unsurveyed))
+		wanted = wanted || v == verbDML || v == verbWritingQuery || v == verbBegin && (t.writer || t.survey.method == unsurveyed)
 	})
 	if !wanted {
 		return nil
 	}
 	s.own = exchange{readies: ownReadies, purpose: toSurvey}
-	return encodeOwn(surveyQuery(t.writesSimply), nil, nil)
+	return encodeOwn(surveySQL, nil, nil)
 }
 
 // SurveyResumed surveys a new server before Replay, if the session will be in a transaction there from the start.
@@ -108,7 +87,7 @@ func (s *Session) SurveyResumed(b *Server) error {
 	if s.trace.survey = (survey{}); s.begin == nil && (!s.trace.writer || !s.Waiting()) {
 		return nil
 	}
-	x, err := runOwn(b, encodeQuery(surveyQuery(s.trace.writesSimply)), 1)
+	x, err := runOwn(b, encodeQuery(surveySQL), 1)
 	s.trace.survey = parseSurvey(x, s.trace.decodable)
 	return err
 }

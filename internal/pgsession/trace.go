@@ -14,10 +14,9 @@ import (
 
 // tracer makes a session's transactions findable in the WAL, by adding a probe to each one that writes (PROTOCOL 17.7).
 type tracer struct {
-	decodable    bool // see AllowDecodableMarkers
-	writer       bool // the session has written
-	writesSimply bool // with a simple query
-	token        [committrace.TokenBytes]byte
+	decodable bool // see AllowDecodableMarkers
+	writer    bool // the session has written
+	token     [committrace.TokenBytes]byte
 
 	survey   survey
 	prepared traceMethod // whose probe the server surely has as a prepared statement
@@ -49,9 +48,6 @@ func (t *tracer) serverLost() {
 // finishBatch follows the transaction past a batch that has left it in this status.
 func (t *tracer) finishBatch(bt *batch, status byte) {
 	t.writer, t.tx.writes = t.writer || bt.verbs.writes, t.tx.writes || bt.verbs.writes
-	if bt.end == 'Q' && bt.verbs.last == verbDML && !t.writesSimply {
-		t.writesSimply, t.survey.expired = true, true
-	}
 	if status == txIdle || slices.ContainsFunc(bt.effects, func(e effect) bool { return e.kind > txBegin }) {
 		t.tx = tracedTransaction{writes: t.tx.writes && status != txIdle}
 	}
@@ -60,17 +56,12 @@ func (t *tracer) finishBatch(bt *batch, status byte) {
 	}
 }
 
-// addProbe is called when m has been tracked. If it returns true, it has appended before, m and a probe to out.
-func (s *Session) addProbe(out, before []byte, m message) ([]byte, bool) {
-	if s.trace.survey.method < byXID || len(s.batches) != 1 {
-		return out, false
-	}
+// addProbe is called when last has completed the only outstanding batch, of which b is the unsent part. It returns b with a
+// probe, or nil.
+func (s *Session) addProbe(b []byte, last message) []byte {
 	t, bt := &s.trace, s.batches[0]
-	if bt.trace != untraced || t.probe.phase != noProbe {
-		if !oneOf(m.kind, "SH") { // something follows its COMMIT
-			bt.trace = untraced
-		}
-		return out, false
+	if t.survey.method < byXID || !bt.verbs.writes && !t.tx.writes || !s.mayProbe(bt, last) {
+		return nil
 	}
 	if s.routines.unjudged {
 		s.judgeCalls()
@@ -78,26 +69,107 @@ func (s *Session) addProbe(out, before []byte, m message) ([]byte, bool) {
 	if s.routines.has(writesUnlogged) || slices.Contains(s.holds, hold{why: pinTemporary}) {
 		t.survey.method = byXID // a marker would make a commit without WAL wait for disks and standbys
 	}
-	trace, wanted := s.placeProbe(bt, m)
-	if bt.trace = trace; !wanted {
-		return out, false
+	switch explicit, commits, plain := bt.shape(s.txStatus); {
+	case !plain:
+	case commits:
+		if explicit && bt.verbs.last == verbCommit {
+			return s.probeCommit(bt, b)
+		}
+	// Without a marker, the XID has to be known before COMMIT is sent.
+	case !bt.verbs.writes, explicit && (t.survey.method == byMarker || t.tx.hasXID):
+	case last.kind == 'Q':
+		return s.probeQuery(bt, b, explicit)
+	default:
+		return s.probeExecute(bt, b, explicit)
 	}
-	out = append(out, before...)
-	t.probe.start(len(s.pipe.queue)-1, m.kind == 'Q', trace == tracedAutocommit)
-	if m.kind == 'Q' && trace != tracedCommit {
-		out, t.probe.ahead = appendAsExtended(out, m, trace == untraced)
+	return nil
+}
+
+// probeCommit is addProbe for a batch that ends with COMMIT. The probe precedes all of that statement's messages.
+func (s *Session) probeCommit(bt *batch, b []byte) []byte {
+	t := &s.trace
+	commit, end := lastMessage(b, "QE")
+	if countMessages(b[end:], extendedTypes) > 0 { // they would run although the client is told of an error before them
+		return nil
 	}
-	out = s.appendProbe(out, trace == untraced)
-	if s.needsEarlyResults(bt) {
+	if t.tx.xid != 0 && !bt.verbs.results {
+		if bt.trace = tracedCommit; !t.survey.expired {
+			return nil
+		}
+	}
+	_, at := lastMessage(b[:commit], "E")
+	ahead, place := s.unansweredBefore(b[at:]), afterStatement
+	switch {
+	case countMessages(b[at:], "QB") == 0: // an older portal would not survive the probe's error
+		return nil
+	case ahead == 0:
+		place = beforeCommit
+	case s.pipe.queue[ahead-1] != 'E':
+		return nil
+	}
+	bt.trace = tracedCommit
+	t.probe.start(bt, place, ahead)
+	out := t.appendProbe(append(s.spare.request, b[:at]...), s.keepsProbe())
+	if place == beforeCommit {
+		out = append(out, syncMessage...)
+	}
+	t.probe.left = countMessages(out[at:], extendedTypes+readyTypes)
+	if out = append(out, b[at:commit]...); bt.verbs.results {
 		out = append(out, flushMessage...)
 	}
-	if m.kind != 'Q' {
-		return append(out, m.all...), true
+	return append(out, b[commit:]...)
+}
+
+// probeQuery is addProbe for a write in a simple query. It leaves a string alone that the statement could read, and store.
+func (s *Session) probeQuery(bt *batch, b []byte, explicit bool) []byte {
+	at, _ := lastMessage(b, "Q")
+	t, query := &s.trace, firstMessage(b[at:])
+	sql, surplus := cutCBytes(query.body)
+	if bt.verbs.last != verbDML || len(surplus) > 0 || s.routines.has(seesProtocol) || hasWord(borrow(sql), "current_query") {
+		return nil
 	}
-	if trace == tracedCommit { // after a failed probe, the server would ignore a simple query and wait for a Sync
-		out, _ = appendAsExtended(out, m, false)
+	if t.probe.end = endOf(borrow(sql)); t.probe.end == endsUnknown {
+		return nil
 	}
-	return append(out, syncMessage...), true
+	if !explicit {
+		bt.trace = tracedAutocommit
+	}
+	t.probe.start(bt, inQuery, 1)
+	return t.appendProbedQuery(append(s.spare.request, b[:at]...), query, s.needsEarlyResults(bt))
+}
+
+// probeExecute is addProbe for writes in the extended protocol.
+func (s *Session) probeExecute(bt *batch, b []byte, explicit bool) []byte {
+	t := &s.trace
+	at, _ := lastMessage(b, "S")
+	if explicit {
+		_, at = lastMessage(b, "E")
+	}
+	switch ahead := s.unansweredBefore(b[at:]); {
+	case !explicit:
+		bt.trace = tracedAutocommit
+		t.probe.start(bt, beforeSync, ahead)
+	case ahead > 0 && s.pipe.queue[ahead-1] == 'E':
+		t.probe.start(bt, afterStatement, ahead)
+	default:
+		return nil
+	}
+	out := t.appendProbe(append(s.spare.request, b[:at]...), s.keepsProbe())
+	out = appendLabel(out, bt.lastBound, s.reported["client_encoding"])
+	if t.probe.left = countMessages(out[at:], extendedTypes); s.needsEarlyResults(bt) {
+		out = append(out, flushMessage...)
+	}
+	return append(out, b[at:]...)
+}
+
+// unansweredBefore counts the unanswered messages before the latest ones.
+func (s *Session) unansweredBefore(latest []byte) int {
+	return len(s.pipe.queue) - countMessages(latest, extendedTypes+readyTypes)
+}
+
+// keepsProbe reports whether no routine might deallocate the probe unseen.
+func (s *Session) keepsProbe() bool {
+	return s.routines.catalog != nil && !s.routines.has(leavesState|leavesUnlisted)
 }
 
 // needsEarlyResults reports whether a batch's responses are worth a packet of their own. What the server has not sent before
@@ -108,8 +180,6 @@ func (s *Session) needsEarlyResults(bt *batch) bool {
 		return false
 	case v.expired, v.method == byXID:
 		return true
-	case bt.trace == tracedCommit:
-		return bt.verbs.results
 	}
 	return !s.reportsOneRow(bt) || s.routines.has(actsWithoutXID) || s.pinReason() != "" // then NotCommitted needs the probe's
 }
@@ -119,37 +189,10 @@ func (s *Session) reportsOneRow(bt *batch) bool {
 	return !bt.verbs.notOneRow && s.routines.catalog != nil && !s.routines.has(altersInserts|writesRemotely)
 }
 
-// placeProbe returns what m, the latest message of the only batch, commits, and whether a probe goes with it.
-func (s *Session) placeProbe(bt *batch, m message) (trace commitTrace, wanted bool) {
-	t := &s.trace
-	if !oneOf(m.kind, "QES") || !bt.verbs.writes && !t.tx.writes || m.kind == 'E' && bt.verbs.last != verbCommit || !s.mayProbe(bt, m) {
-		return untraced, false
-	}
-	switch explicit, commits, plain := bt.shape(s.txStatus); {
-	case !plain:
-	case commits:
-		if explicit && m.kind != 'S' && bt.verbs.last == verbCommit {
-			return tracedCommit, t.tx.xid == 0 || bt.verbs.results || t.survey.expired
-		}
-	case m.kind == 'E', !bt.verbs.writes, explicit && (t.survey.method == byMarker || t.tx.hasXID):
-	case m.kind == 'Q' && !s.mayRewrite(bt, m):
-	case explicit: // without a marker, the XID has to be known before COMMIT is sent
-		return untraced, true
-	default:
-		return tracedAutocommit, true
-	}
-	return untraced, false
-}
-
 // mayProbe reports whether a probe would run in a sound transaction, at a known place among the responses.
 func (s *Session) mayProbe(bt *batch, m message) bool {
-	return s.tracking == trackingAll && s.txStatus != txFailed && !bt.failed && !bt.verbs.unusual && !bt.bindsUnconfirmed && !m.long &&
+	return s.tracking == trackingAll && s.txStatus != txFailed && !bt.failed && !bt.verbs.unusual && !bt.bindsUnconfirmed && !m.long && m.kind != 'F' &&
 		!bytes.ContainsAny(s.pipe.queue, copyEndTypes) && (m.kind != 'Q' || bt.messages == 1 && len(bt.effects) == 1)
-}
-
-// mayRewrite reports whether a simple query does the same in the extended protocol.
-func (s *Session) mayRewrite(bt *batch, m message) bool {
-	return bt.verbs.last == verbDML && s.trace.survey.rules == rulesAbsent && !s.routines.has(seesProtocol) && parsesAlike(borrow(cBytes(m.body)))
 }
 
 // shape reports whether a batch runs in a transaction block, and whether it ends with COMMIT. plain means that it controls its
@@ -170,67 +213,15 @@ const probeName = "pgquorum_commit"
 
 // The probes. The marker's functions are strict, so a transaction without an XID writes none.
 const (
-	xidProbeSQL    = "SELECT pg_catalog.pg_current_wal_flush_lsn(), pg_catalog.pg_current_xact_id_if_assigned()"
-	markerProbeSQL = "SELECT pg_catalog.pg_current_wal_flush_lsn(), pg_catalog.pg_logical_emit_message(true, '" + cluster.MessagePrefix +
-		"', pg_catalog.byteacat($1, pg_catalog.xid8send(pg_catalog.pg_current_xact_id_if_assigned())))"
+	xidProbeSQL     = "SELECT pg_catalog.pg_current_wal_flush_lsn(), pg_catalog.pg_current_xact_id_if_assigned()"
+	markerProbeHead = "SELECT pg_catalog.pg_current_wal_flush_lsn(), pg_catalog.pg_logical_emit_message(true, '" + cluster.MessagePrefix + "', pg_catalog.byteacat("
+	markerProbeTail = ", pg_catalog.xid8send(pg_catalog.pg_current_xact_id_if_assigned())))" // follows the token
 )
 
-// Both probes take the token, as a bytea. It and their results are binary.
-var (
-	parseProbe = map[traceMethod][]byte{
-		byXID:    encode('P', []byte(probeName+"\x00"+xidProbeSQL+"\x00\x00\x01\x00\x00\x00\x11")),
-		byMarker: encode('P', []byte(probeName+"\x00"+markerProbeSQL+"\x00\x00\x01\x00\x00\x00\x11")),
-	}
-	bindProbe = encode('B', slices.Concat([]byte(probeName+"\x00"+probeName+"\x00"), []byte{0, 1, 0, 1, 0, 1, 0, 0, 0, committrace.TokenBytes},
-		make([]byte, committrace.TokenBytes), []byte{0, 1, 0, 1}))
-	executeProbe     = encode('E', []byte(probeName+"\x00\x00\x00\x00\x00"))
-	closeProbe       = encode('C', []byte("S"+probeName+"\x00"))
-	closeProbePortal = encode('C', []byte("P"+probeName+"\x00"))
-
-	flushMessage = encode('H', nil)
-	syncMessage  = encode('S', nil)
-
-	// Like a simple query, these leave no unnamed statement or portal behind.
-	runUnnamed         = slices.Concat(encode('B', make([]byte, 8)), encode('C', []byte("S\x00")), encode('D', []byte("P\x00")), executeUnnamed)
-	closeUnnamedPortal = encode('C', []byte("P\x00"))
-)
-
-// appendProbe appends a probe's messages. staysOpen means that the transaction goes on after them.
-func (s *Session) appendProbe(out []byte, staysOpen bool) []byte {
-	t, from := &s.trace, len(out)
-	// A routine might deallocate it unseen.
-	keep := s.routines.catalog != nil && !s.routines.has(leavesState|leavesUnlisted)
-	if t.probe.keeps = keep; !keep || t.prepared != t.survey.method {
-		t.prepared, out = unsurveyed, append(append(out, closeProbe...), parseProbe[t.survey.method]...)
-	}
+func (t *tracer) nextToken() []byte {
 	if t.token == [committrace.TokenBytes]byte{} {
 		_, _ = rand.Read(t.token[:])
 	}
 	binary.BigEndian.PutUint64(t.token[:], binary.BigEndian.Uint64(t.token[:])+1)
-	out = append(out, bindProbe...)
-	copy(out[len(out)-4-len(t.token):], t.token[:])
-	if out = append(out, executeProbe...); staysOpen {
-		out = append(out, closeProbePortal...)
-	}
-	if !keep {
-		out = append(out, closeProbe...)
-	}
-	t.probe.left = countMessages(out[from:])
-	return out
-}
-
-// appendAsExtended appends a simple query as messages of the extended protocol, in which only Sync commits.
-func appendAsExtended(out []byte, query message, staysOpen bool) (_ []byte, messages int) {
-	from := len(out)
-	out = binary.BigEndian.AppendUint32(append(out, 'P'), uint32(len(query.body)+7))
-	out = append(append(append(append(out, 0), query.body...), 0, 0), runUnnamed...)
-	if staysOpen {
-		out = append(out, closeUnnamedPortal...)
-	}
-	return out, countMessages(out[from:])
-}
-
-func countMessages(b []byte) (n int) {
-	eachMessage(b, func(message) { n++ })
-	return n
+	return t.token[:]
 }

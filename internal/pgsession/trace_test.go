@@ -13,7 +13,7 @@ import (
 func tracingSession(method traceMethod) *Session {
 	s := NewSession()
 	s.UseCatalog(&Catalog{volatile: map[nameHash]bool{hashName("pay"): true}})
-	s.trace.survey, s.trace.prepared = survey{method: method, rules: rulesAbsent, timeline: 1, flushed: 8}, method
+	s.trace.survey, s.trace.prepared = survey{method: method, timeline: 1, flushed: 8}, method
 	return s
 }
 
@@ -29,18 +29,23 @@ func packet(script string) (b []byte) {
 func TestProbePlaces(t *testing.T) {
 	const begun, written = "Q begin | > C | > Z T", "Q begin | > C | > Z T | Q truncate t | > C | > Z T"
 	for _, c := range []struct{ before, sends, marker, xid string }{
-		{"", "P - insert | B - | E | S", "PBEbeHS", "PBEbeHS"},
-		{"", "P - select pay(1) | B - | E | S", "PBEbeHS", "PBEbeHS"},
+		{"", "P - insert | B - | E | S", "PBEbecpcHS", "PBEbecpcHS"},
+		{"", "P - select pay(1) | B - | E | S", "PBEbecpcHS", "PBEbecpcHS"},
 		{"", "P - select now() | B - | E | S", "PBES", "PBES"},
-		{"", "Q update", "PBCDEbeHS", "PBCDEbeHS"},
-		{"", "Q update t set a = $1", "Q", "Q"},
+		{"", "Q update", "q", "q"},
+		{"", "Q update t set a = 'b", "Q", "Q"},
+		{"", "Q update t set a = current_query()", "Q", "Q"},
 		{"", "P - vacuum | B - | E | P - insert | B - | E | S", "PBEPBES", "PBEPBES"},
 		{"", "P - commit prepared 'a' | B - | E | P - insert | B - | E | S", "PBEPBES", "PBEPBES"},
 		{"Q select", "Q insert", "Q", "Q"},
-		{begun, "Q insert", "Q", "PBCDECbecS"},
+		{begun, "Q insert", "Q", "q"},
+		{begun, "P - insert | B - | E | C-S | S", "PBECS", "PBEbecpcCS"},
+		{begun, "P - insert | B - | E | P - end | B - | E | S", "PBEbecPBHES", "PBEbecPBHES"},
 		{begun + " | Q select | > C | > Z T", "Q commit", "Q", "Q"},
-		{written, "Q commit", "bePBCDES", "beHPBCDES"},
-		{written, "P - end | B - | E | S", "PBbeES", "PBbeHES"},
+		{written, "Q commit", "becSQ", "becSQ"},
+		{written, "P - end | B - | E | S", "becSPBES", "becSPBES"},
+		{written, "P - end | B - | E | C-S | S", "PBECS", "PBECS"},
+		{written + " | P - end | B -", "E | S", "ES", "ES"},
 		{written, "Q prepare transaction 'a'", "Q", "Q"},
 		{written + " | Q x | > E 1 | > Z E", "Q commit", "Q", "Q"},
 	} {
@@ -71,7 +76,7 @@ func TestResultsWaitForTheCommit(t *testing.T) {
 	} {
 		s := tracingSession(byMarker)
 		s.Forward(packet("Q insert"))
-		if early := s.TrackBackend(packet("1 | 2 | 3 | T | D 7 | C INSERT | 2 | D | C SELECT")); len(early) > 0 {
+		if early := s.TrackBackend(packet("T | D 7 | C INSERT | T | D | C SELECT")); len(early) > 0 {
 			t.Errorf("before the commit, the client gets %s", summarize(early))
 		}
 		if _, traced := s.UnansweredCommit(); !traced {
@@ -83,17 +88,65 @@ func TestResultsWaitForTheCommit(t *testing.T) {
 	}
 }
 
-// TestCancelledProbe: a COMMIT that was skipped after the probe's error must not look successful.
+// TestCancelledProbe: the client gets an answer that Postgres could have given without the probe.
 func TestCancelledProbe(t *testing.T) {
+	const written = "Q begin | > C | > Z T | Q truncate t | > C | > Z T"
+	for _, c := range []struct{ before, sends, answers, want string }{
+		{written, "Q commit | Q begin", "2 | E 57014 | Z E | C ROLLBACK | Z I | C BEGIN | Z T", "57014, ZI, C BEGIN, ZT"},
+		{written, "P - commit | B - | E | S", "E 57014 | Z E | 1 | 2 | C ROLLBACK | Z I", "1 , 2 , 57014, ZI"},
+		{written, "P - insert | B - | E | P - commit | B - | E | S", "1 | 2 | C INSERT | 2 | E 57014 | Z E", "1 , 2 , 57014, ZE"},
+		{written, "Q insert", "C INSERT | T | E 57014 | Z E", "57014, ZE"},
+		{"", "Q insert", "C INSERT | T | D | C SELECT | E 57014 | Z I", "57014, ZI"},
+	} {
+		s := tracingSession(byXID)
+		play(s, c.before)
+		s.Forward(packet(c.sends))
+		if got := summarize(s.TrackBackend(packet(c.answers))); got != c.want || s.Waiting() {
+			t.Errorf("%s: the client gets %s, want %s", c.sends, got, c.want)
+		}
+	}
+}
+
+// TestLostReset: a write that waits behind Npgsql's reset is never in doubt, since the reset is sent again.
+func TestLostReset(t *testing.T) {
+	for _, sql := range []string{"DISCARD ALL", "SET SESSION AUTHORIZATION DEFAULT;RESET ALL;SELECT pg_advisory_unlock_all();DISCARD SEQUENCES;DISCARD TEMP"} {
+		s := tracingSession(byMarker)
+		reset, write := CutReset(packet("Q " + sql + " | P - insert | B - | E | S"))
+		if s.Forward(reset); !s.AwaitsReset(write) || s.AwaitsReset(packet("Q select | Q begin | Q insert")) {
+			t.Errorf("%s: the wrong messages wait", sql)
+		}
+		if v := s.ServerLost(); !slices.Equal(v.Again, reset) {
+			t.Errorf("%s: the client gets %s", sql, summarize(v.Tell))
+		}
+	}
+}
+
+func TestFlushedResultsAreNotHeld(t *testing.T) {
 	s := tracingSession(byMarker)
-	play(s, "Q begin | > C | > Z T | Q insert | > C | > Z T | Q commit")
-	if got := summarize(s.TrackBackend(packet("2 | E 57014 | Z E"))); got != "57014, ZE" {
-		t.Errorf("the client gets %s", got)
+	s.Forward(packet("P - insert | B - | E | H | B - | E | S"))
+	if got := summarize(s.TrackBackend(packet("1 | 2 | C first | 2 | C second"))); got != "1 , 2 , C first" {
+		t.Errorf("before the commit, the client gets %s", got)
+	}
+}
+
+// TestLabel: whatever a statement has, its label is one comment that is valid in the client's encoding.
+func TestLabel(t *testing.T) {
+	long := strings.Repeat("x", maxLabelBytes-1)
+	for _, c := range []struct{ sql, encoding, want string }{
+		{"\n a\r\nb é", "UTF8", "a  b é"},
+		{"é", "SJIS", "??"},
+		{"\xe9", "UTF8", "?"},
+		{long + "éé", "UTF8", long + "é"},
+	} {
+		_, rest := cutCBytes(firstMessage(appendLabel(nil, parseMessage("P - "+c.sql), c.encoding)).body)
+		if got := cString(rest); got != "-- "+c.want {
+			t.Errorf("%q in %s: %q", c.sql, c.encoding, got)
+		}
 	}
 }
 
 func TestProbesAllocateNothing(t *testing.T) {
-	s, request, response := tracingSession(byMarker), packet("Q insert into t values (1)"), packet("1 | 2 | 3 | n | C INSERT | 2 | D | C SELECT | Z I")
+	s, request, response := tracingSession(byMarker), packet("Q insert into t values (1)"), packet("C INSERT | T | D | C SELECT | Z I")
 	if n := testing.AllocsPerRun(10, func() { s.Forward(request); s.TrackBackend(response) }); n > 0 || s.Waiting() {
 		t.Errorf("%v allocations; waiting: %t", n, s.Waiting())
 	}
@@ -107,7 +160,7 @@ func TestSurvey(t *testing.T) {
 		"t f replica 180001": {byXID, byXID},
 		"f t replica 180001": {untraceable, untraceable},
 	} {
-		x := exchange{rows: [][]string{slices.Concat(strings.Fields(row), []string{"0000000B0000000000000001", "0/1000028", ""})}}
+		x := exchange{rows: [][]string{slices.Concat(strings.Fields(row), []string{"0000000B0000000000000001", "0/1000028"})}}
 		if got := [2]traceMethod{parseSurvey(x, false).method, parseSurvey(x, true).method}; got != want {
 			t.Errorf("%s: %v, want %v", row, got, want)
 		}

@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/hex"
+	"strconv"
+	"strings"
+)
+
+// flushSQL fills the server's send buffer. A query string has no other silent way to send its results before its commit.
+const flushSQL = ";SELECT pg_catalog.repeat(' ', 8192)"
+
+// queryEnd is how a query string ends.
+type queryEnd uint8
+
+const (
+	endsUnknown queryEnd = iota // perhaps within a literal or a comment, which would swallow the probe
+	endsBare
+	endsInLineComment
+	endsWithSemicolon // and perhaps comments
+)
+
+// endOf judges the string of a single statement.
+func endOf(sql string) queryEnd {
+	end := endsBare
+	for sql != "" {
+		n, comment := scanToken(sql)
+		switch {
+		case n < 0:
+			return endsUnknown
+		case sql[0] == ';':
+			end = endsWithSemicolon
+		case comment && sql[0] == '-' && n == len(sql) && end == endsBare:
+			end = endsInLineComment
+		}
+		sql = sql[n:]
+	}
+	return end
+}
+
+// appendProbedQuery appends a simple query whose string goes on with the probe. They share a transaction, and the
+// server's log and pg_stat_activity show them together.
+func (t *tracer) appendProbedQuery(out []byte, query message, flush bool) []byte {
+	from := len(out)
+	if out = append(append(out, "Q\x00\x00\x00\x00"...), cBytes(query.body)...); t.probe.end != endsBare {
+		out = append(out, '\n')
+	}
+	if out = append(out, ";/* "+probeName+" */"...); t.survey.method == byMarker {
+		out = hex.AppendEncode(append(out, markerProbeHead+`E'\\x`...), t.nextToken())
+		out = append(out, "'"+markerProbeTail...)
+	} else {
+		out = append(out, xidProbeSQL...)
+	}
+	if t.probe.left = 1; flush {
+		out, t.probe.left = append(out, flushSQL...), 2
+	}
+	return endMessage(append(out, 0), from)
+}
+
+// endMessage fills in the length of the message that begins at from.
+func endMessage(out []byte, from int) []byte {
+	binary.BigEndian.PutUint32(out[from+1:], uint32(len(out)-from-1))
+	return out
+}
+
+// restoreError returns the error that the query would have got alone. That of an incomplete statement names our semicolon.
+func (end queryEnd) restoreError(m message) []byte {
+	const ours, alone = ` at or near ";"`, " at end of input"
+	position, err := strconv.Atoi(errorField(m.body, 'P')) // errors in a routine's SQL have none
+	if err != nil || m.long || end == endsWithSemicolon || !strings.HasSuffix(errorField(m.body, 'M'), ours) {
+		return m.all
+	}
+	body := bytes.Replace(m.body, []byte(ours), []byte(alone), 1)
+	if end == endsInLineComment {
+		body = bytes.Replace(body, []byte("\x00P"+strconv.Itoa(position)), []byte("\x00P"+strconv.Itoa(position-1)), 1)
+	}
+	return encode('E', body)
+}

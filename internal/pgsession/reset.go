@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import "slices"
+
+// Npgsql's pool sends its reset together with the next statement. An autocommit write waits for the reset's answer, so that
+// it is the only outstanding batch and gets a probe (PROTOCOL 17.7).
+
+// CutReset splits a client's messages after a leading query that may be a pool's reset. Otherwise rest is empty.
+func CutReset(b []byte) (first, rest []byte) {
+	if m := firstMessage(b); m.kind == 'Q' && len(m.all) < len(b) && b[len(m.all)] != 'X' && hasWord(borrow(m.body), "discard", "reset") {
+		return m.all, b[len(m.all):]
+	}
+	return b, nil
+}
+
+// Resetting reports whether a reset is all that is unanswered.
+func (s *Session) Resetting() bool {
+	if len(s.batches) != 1 || s.txStatus != txIdle {
+		return false
+	}
+	bt := s.batches[0]
+	return bt.end == 'Q' && bt.messages == 1 && !bt.verbs.writes && slices.ContainsFunc(bt.effects, effect.isReset)
+}
+
+// AwaitsReset reports whether a client's messages have an autocommit write, and follow such a reset.
+func (s *Session) AwaitsReset(next []byte) bool {
+	if !s.Resetting() {
+		return false
+	}
+	begun, writes := false, false
+	eachMessage(next, func(m message) {
+		v := s.peekVerb(m)
+		begun = begun || v == verbBegin
+		writes = writes || !begun && (v == verbDML || v == verbWritingQuery)
+	})
+	return writes
+}
