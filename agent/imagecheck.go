@@ -18,6 +18,7 @@ type imageState struct {
 	lacks              bool // the image lacks something that clients use
 	indexCheck         cluster.IndexCheck
 	rebuild            string        // which indexes pgquorum reindex would rebuild; empty: none
+	stale              string        // which it would rebuild because they were not replicated to this primary
 	reindexRequested   bool          // an operator has requested that
 	updates            []string      // advice for updating the data
 	weakCommitSettings int           // how many roles, databases and functions lower synchronous_commit
@@ -65,6 +66,25 @@ func (d *imageState) advice(primary bool) (lines []string) {
 	return lines
 }
 
+func (d *imageState) addStaleProblem(l *cluster.Problems) {
+	if d.stale != "" {
+		*l = append(*l, cluster.Problem{
+			Code: "indexes_stale", Severity: cluster.SeverityError, Detail: d.stale, Remedy: "Run pgquorum reindex", Command: "pgquorum reindex",
+			Summary: "searches may fail or miss rows, because some indexes were not replicated to this primary",
+		})
+	}
+}
+
+// predecessor returns the last epoch whose primary was not self, or zero.
+func predecessor(s *cluster.State, self cluster.Incarnation) cluster.Epoch {
+	for _, e := range slices.Backward(s.Epochs) {
+		if e.Primary != self {
+			return e.Epoch
+		}
+	}
+	return 0
+}
+
 // startImageCheck compares the image with the data, and looks for what is not replicated, once this node is healthy and
 // idle (PROTOCOL 5.4.e).
 func (m *Machine) startImageCheck() {
@@ -73,14 +93,14 @@ func (m *Machine) startImageCheck() {
 	due := m.now >= d.next || d.reindexRequested || checks != d.checks
 	if up && due && m.tasks.foreground == nil && !m.switchover.active() && !m.tasks.inBackground(TaskCheckImage) && m.now >= m.epochAt+m.imageCheckDelay() {
 		m.runTask(Task{Kind: TaskCheckImage, Limit: imageCheckTimeout, Primary: m.node.serving, Checks: checks, Rebuild: d.reindexRequested && m.node.serving,
-			Upgraded: m.node.serving && !m.node.imageChecked && m.firstSinceUpgrade()})
+			Upgraded: m.node.serving && !m.node.imageChecked && m.firstSinceUpgrade(), Predecessor: predecessor(m.st, m.opt.Self)})
 		d.checks, d.reindexRequested = checks, false
 	}
 }
 
 // imageCheckDelay is how long after the start of an epoch the check waits. On a starving node the clients log in first.
 func (m *Machine) imageCheckDelay() time.Duration {
-	if m.starving() {
+	if m.starving() && !m.image.reindexRequested {
 		return starvedImageCheckDelay
 	}
 	return imageCheckDelay
@@ -126,7 +146,7 @@ func (m *Machine) onImageChecked(t *runningTask, e Done) {
 		m.logIndexCheck(e.Result.Texts)
 		d.amcheckCreated = t.Primary && t.Checks
 		d.lacks, d.indexCheck, d.rebuild, d.updates = e.Result.Lacks, e.Result.Texts, e.Result.Rebuild, e.Result.Advice
-		d.weakCommitSettings = e.Result.Weak
+		d.weakCommitSettings, d.stale = e.Result.Weak, e.Result.Stale
 		take := func(known *[]string, found []string, msg, none string) {
 			if now := strings.Join(found, "; "); now != strings.Join(*known, "; ") {
 				m.log(now != "", msg, "", cmp.Or(now, none))
@@ -164,7 +184,7 @@ func (m *Machine) logIndexCheck(now cluster.IndexCheck) {
 	}
 }
 
-// handleReindex has the primary rebuild the indexes that are misordered under its collations (PROTOCOL 5.4.j).
+// handleReindex has the primary rebuild the indexes that are misordered under its collations, or stale (PROTOCOL 5.4.j, 8.6.a).
 func (m *Machine) handleReindex(from cluster.Incarnation, r cluster.Request) {
 	other := slices.IndexFunc(m.peers, func(p *peer) bool { return m.present(p) && p.status.Texts == cluster.IndexCheckFailed })
 	switch d := &m.image; {
@@ -175,12 +195,18 @@ func (m *Machine) handleReindex(from cluster.Incarnation, r cluster.Request) {
 		d.reindexRequested = true
 		m.answer(from, r.ID, done("the primary rebuilds "+d.rebuild+". Clients are not interrupted. Unique indexes come first: if "+
 			"duplicates were inserted meanwhile, pgquorum status lists them. It also shows the progress"))
+	case d.stale != "" && m.node.imageChecked:
+		d.reindexRequested = true
+		m.answer(from, r.ID, done("the primary rebuilds "+d.stale+". pgquorum status shows the progress"))
 	case d.indexCheck != cluster.IndexCheckNotNeeded:
 		m.refuse(from, r, "the index check has not finished yet: see pgquorum status")
 	case other >= 0:
 		name := string(m.st.NameOf(m.peers[other].inc))
 		m.refuse(from, r, "the indexes match the collations of this primary's image, but not those of "+name+
 			". If all nodes are to run that image, run pgquorum switchover "+name+" first")
+	case !m.node.imageChecked: // as when a script reacts to a failover
+		d.reindexRequested = true
+		m.answer(from, r.ID, done("the primary examines its indexes, and rebuilds those that need it. pgquorum status shows the progress"))
 	default:
 		m.answer(from, r.ID, done("no index needs a rebuild"))
 	}

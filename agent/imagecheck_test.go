@@ -265,3 +265,30 @@ func TestNoSwitchoverToMissingLibrary(t *testing.T) {
 		t.Error(why)
 	}
 }
+
+// TestStaleIndexes: a new primary takes the command before its first check, and asks for it while indexes are stale.
+func TestStaleIndexes(t *testing.T) {
+	l := newPrimary(t)
+	for _, c := range []struct{ stale, command string }{{"the index a", "pgquorum reindex"}, {}} {
+		l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpReindex}})
+		for end := l.now + imageCheckDelay + time.Second; l.now < end; l.now += 100 * time.Millisecond {
+			l.observeSenders(2, 3)
+			l.grantLeases()
+		}
+		if !l.latestTask(TaskCheckImage).Rebuild {
+			t.Error("it does not rebuild")
+		}
+		l.step(Progress{ID: l.latestTask(TaskCheckImage).ID, Note: "rebuilds the index a"})
+		if d := &l.m.image; d.progress == "" || len(d.differences()) > 0 {
+			t.Errorf("during the rebuild: %q, %q", d.progress, d.differences())
+		}
+		l.finishTask(TaskCheckImage, Result{Stale: c.stale})
+		if p := l.m.listProblems().With("indexes_stale").Trouble(); p.Command != c.command || p.Detail != c.stale {
+			t.Errorf("stale %q: %+v", c.stale, p)
+		}
+	}
+	s := &cluster.State{Epochs: []cluster.EpochRecord{{Epoch: 1, Primary: 1}, {Epoch: 2, Primary: 2}, {Epoch: 3, Primary: 1}, {Epoch: 4, Primary: 1}}}
+	if got := predecessor(s, 1); got != 2 {
+		t.Errorf("the predecessor's epoch is %d", got)
+	}
+}

@@ -65,6 +65,9 @@ func (m *Machine) listProblems() (l cluster.Problems) {
 	l = append(l, n.found...)
 	m.addBackupProblems(&l)
 	m.addModeProblem(&l)
+	if n.serving && n.imageChecked {
+		m.image.addStaleProblem(&l)
+	}
 	m.upgrade.check.addProblem(&l, m.st)
 	l.Add("rotation_unfinished", cluster.SeverityWarning, m.rotation, "")
 	l.Add(cluster.ProblemFileAccess, cluster.SeverityError, m.fileTrouble, fileAccessRemedy)

@@ -111,6 +111,9 @@ func (m *Machine) onProgress(e Progress) {
 		d.took = m.now - m.tasks.background[i].began
 	}
 	d.progress = e.Note
+	if m.tasks.background[i].Rebuild { // which says nothing about collations
+		return
+	}
 	if d.indexCheck == cluster.IndexCheckNotNeeded || d.indexCheck == cluster.IndexCheckUnavailable {
 		d.indexCheck = cluster.IndexCheckPending
 	}

@@ -130,7 +130,10 @@ type Task struct {
 	Checks    bool          // TaskCheckImage: a standby has to check its indexes, so the primary creates amcheck
 	Rebuild   bool          // TaskCheckImage: an operator has requested a REINDEX of the misordered indexes
 	Upgraded  bool          // TaskCheckImage, TaskAnalyze: this is the first primary since an upgrade
-	Unopened  bool          // TaskWatchFlush: Postgres accepts no connections yet, so the WAL files are read, once
+
+	Predecessor cluster.Epoch // TaskCheckImage: the last in which another volume was the primary
+
+	Unopened bool // TaskWatchFlush: Postgres accepts no connections yet, so the WAL files are read, once
 
 	KillIfIdle bool // TaskSwitchover: 10.1.i may replace the shutdown
 	LastWAL    bool // TaskSwitchover: archive the rest of the WAL, because no successor will
@@ -190,6 +193,7 @@ type Result struct {
 	Lacks      bool                  // TaskCheckImage: the image lacks something that clients use
 	Texts      cluster.IndexCheck    // TaskCheckImage: the result of the index check after a collation change
 	Rebuild    string                // TaskCheckImage: which indexes pgquorum reindex would rebuild; empty: none
+	Stale      string                // TaskCheckImage: the indexes that this primary lacks, because they are not replicated
 	Altered    []string              // TaskMaintenance: see cluster.Status
 	Advice     []string              // TaskCheckImage, TaskMaintenance: what could be done for the data
 	Weak       int                   // TaskCheckImage: how many roles, databases and functions lower synchronous_commit

@@ -56,8 +56,13 @@ func (p *Postgres) CompareVersions(ctx context.Context, job indexcheck.Job, prog
 	if p.config.SyncCommit() != "on" { // in async mode no commit waits
 		found.Lowered = nil
 	}
+	stale, err := indexcheck.Stale(ctx, indexcheck.Params{Ask: p.queryDatabase, File: p.stateFile("stale-indexes.json"), Tell: progress, Job: job}, p.opt.DataDir, &found)
+	if err != nil {
+		return found, indexcheck.Result{}, err
+	}
 	indexes, err := indexcheck.Check(ctx, indexcheck.Params{
 		Ask: p.queryDatabase, File: filepath.Join(p.opt.StateDir, "sorted.json"), Role: conf.QuoteIdent(p.opt.ReplUser), Tell: progress, Job: job,
 	}, &found)
+	indexes.Stale = stale
 	return found, indexes, err
 }

@@ -126,11 +126,11 @@ func (s *localServer) comparePassword(ctx context.Context) error {
 func (s *localServer) checkVersions(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
 	job := indexcheck.Job{Needed: t.Checks, Rebuild: t.Rebuild, Upgraded: t.Upgraded}
 	if t.Primary {
-		job.Epoch = t.Epoch
+		job.Epoch, job.Cluster, job.Predecessor = t.Epoch, *s.n.clusterID.Load(), t.Predecessor
 	}
 	found, indexes, err := s.pg.CompareVersions(ctx, job, progress)
 	return agent.Result{
-		Differs: append(found.Differs, indexes.Differs...), Lacks: found.Lacks, Texts: indexes.Texts, Rebuild: indexes.Rebuild,
+		Differs: append(found.Differs, indexes.Differs...), Lacks: found.Lacks, Texts: indexes.Texts, Rebuild: indexes.Rebuild, Stale: indexes.Stale,
 		Advice: slices.Concat(found.Lowered.Advice(), found.Updates, indexes.Advice, found.Unlogged), Weak: len(found.Lowered), NotCopied: found.NotCopied,
 	}, err
 }

@@ -164,7 +164,7 @@ func manageCommands() []Spec {
 			},
 		},
 		{
-			Op: cluster.OpReindex, Help: "rebuild the indexes affected by a collation change in the image",
+			Op: cluster.OpReindex, Help: "rebuild the indexes affected by a collation change or a failover",
 			Params: []Param{Timeout}, Build: build,
 			Examples: []Example{{"", "when pgquorum status advises it"}},
 		},

@@ -35,6 +35,9 @@ type Job struct {
 	Rebuild bool          // an operator has requested pgquorum reindex
 
 	Upgraded bool // this is the first check since a major upgrade
+
+	Cluster     string        // its id
+	Predecessor cluster.Epoch // the last in which another volume was the primary; zero: none
 }
 
 // Result is the state of the indexes. Its strings are messages for operators.
@@ -43,6 +46,7 @@ type Result struct {
 	Differs []string
 	Advice  []string
 	Rebuild string // what pgquorum reindex would rebuild; empty: nothing
+	Stale   string // the result of Stale, which it would rebuild too
 }
 
 // mixedMarker is the role comment that a primary sets before it writes under collation versions other than the recorded

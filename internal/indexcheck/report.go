@@ -16,6 +16,8 @@ func (i index) String() string {
 	return fmt.Sprintf("%s in database %s (%s)", i.name, i.db, cluster.ApproxSize(uint64(i.size)))
 }
 
+const lastFailure = ". Last time, one of them could not be rebuilt: "
+
 // maxListed is how many indexes a message names.
 const maxListed = 5
 
@@ -55,7 +57,7 @@ func (c *check) result(found *versions.Findings) Result {
 	}
 	list, failed := c.describeSuspects(), ""
 	if c.rebuildErr != "" {
-		failed = ". Last time, one of them could not be rebuilt: " + c.rebuildErr
+		failed = lastFailure + c.rebuildErr
 	}
 	if !slices.ContainsFunc(c.suspect, func(i index) bool { return i.btree }) {
 		return Result{Texts: cluster.IndexCheckPassed, Rebuild: list, Advice: []string{"collation version mismatch between this image and the data. " +

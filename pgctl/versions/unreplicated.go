@@ -35,7 +35,7 @@ var unreplicatedIndexes = []struct {
 			return !u.stopsStandbys && before24.MatchString(u.version) || from27.MatchString(u.version)
 		},
 		"no standby has the bm25 indexes, unless this is ParadeDB Enterprise",
-		"run REINDEX on them after each failover",
+		"run pgquorum reindex after each change of primary",
 	},
 	{
 		"pgroonga", false, func(u extensionUse) bool { return !u.walLogged },
@@ -46,7 +46,7 @@ var unreplicatedIndexes = []struct {
 	{
 		"vectors", false, func(extensionUse) bool { return true },
 		"no standby has the indexes of pgvecto.rs",
-		"run REINDEX on them after each failover, or replace them by indexes of VectorChord or pgvector, which are copied",
+		"run pgquorum reindex after each change of primary, or replace them by indexes of VectorChord or pgvector, which are copied",
 	},
 }
 
@@ -96,6 +96,7 @@ func (c *comparison) findUnreplicated(db string, used [][]string) {
 		case n.future:
 			c.notCopied.add(n.text, n.remedy, "database "+db, 1)
 		case u.indexes > 0:
+			c.found.Unreplicated = append(c.found.Unreplicated, Extension{db, n.extension})
 			c.notCopied.add(n.text, n.remedy, "index "+u.first+" in database "+db, u.indexes)
 		}
 	}

@@ -91,7 +91,12 @@ type Findings struct {
 	Sorted     []string    // the same as messages, for when the indexes are unverified
 	Checkers   []string    // databases in which package indexcheck has created amcheck
 	ByTwin     bool        // the version of a default collation is that of its twin; see collate.TwinSQL
+
+	Unreplicated []Extension // those with indexes that standbys lack
 }
+
+// Extension is an extension in one database.
+type Extension struct{ DB, Name string }
 
 // Collation is a collation whose recorded version differs from this image's.
 type Collation struct {
