@@ -30,6 +30,10 @@ func (g *Gateway) forwardCancel(ctx context.Context, key []byte) {
 
 func (cs *clientSession) cancel(ctx context.Context) {
 	cs.mu.Lock()
+	if !cs.pause.delayCancel(cs) {
+		cs.mu.Unlock()
+		return
+	}
 	b, runs := cs.server, cs.state.Waiting()
 	cs.state.Cancel()
 	cs.cancelPending = cs.cancelPending || cs.queued || cs.retrying

@@ -52,8 +52,8 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 		<-cs.wake
 		cs.mu.Lock()
 	}
-	var limit <-chan time.Time   // created lazily: most messages never wait
-	var reset, surveyed *backend // where the messages have waited for those
+	var limit <-chan time.Time    // created lazily: most messages never wait
+	var paused, surveyed *backend // where the messages have had those waits
 	late := false
 	for {
 		switch {
@@ -61,6 +61,10 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 			return nil, nil, net.ErrClosed
 		case cs.cancelPending || cs.queued && peerClosed(cs.raw): // it must not run after the client has moved on (PROTOCOL 16.11)
 			return nil, nil, cs.failQueued(codeQueryCanceled, "the client cancelled while waiting for a primary")
+		case paused != cs.server && cs.attached() && cs.awaitsAnswer(b):
+			paused = cs.server
+			cs.pause.while(cs, func() bool { return cs.awaitsAnswer(b) })
+			continue
 		case cs.busy, cs.state.Busy(), cs.closing():
 		case cs.state.MustIntercept():
 			var toClient []byte
@@ -77,10 +81,6 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 			cs.busy = true
 			go cs.reconnect(ctx, pgsession.Verdict{})
 		case !cs.mayForward(b):
-		case reset != cs.server && cs.outcomes.enabled && cs.state.AwaitsReset(b):
-			reset = cs.server
-			cs.outcomes.waitWhile(cs.state.Resetting)
-			continue
 		case surveyed != cs.server:
 			surveyed = cs.server
 			if cs.outcomes.survey(b) {
@@ -105,6 +105,11 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 		}
 		cs.mu.Lock()
 	}
+}
+
+// awaitsAnswer reports whether messages have to follow the answer to a statement of the gateway, or to a pool's reset.
+func (cs *clientSession) awaitsAnswer(b []byte) bool {
+	return cs.state.Busy() || cs.outcomes.enabled && cs.state.AwaitsReset(b)
 }
 
 // mayForward reports whether the session's server may get these messages now. The caller holds cs.mu.

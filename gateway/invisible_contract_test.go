@@ -24,6 +24,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
@@ -194,6 +195,20 @@ func TestContractDifferentialCalm(t *testing.T) {
 		}
 		if l.t.Logf("%d sequences from seed %d, %d log entries", rounds, first, lines); min(lines, probes) < rounds {
 			l.t.Errorf("the log names a probe %d times, which is too little to show anything", probes)
+		}
+	})
+}
+
+// TestContractCancelDuringSurvey: a cancel reaches a statement that has waited for one of the gateway's.
+func TestContractCancelDuringSurvey(t *testing.T) {
+	needs.Declare(t, needs.Nightly, needs.Alone) // Postgres drops a cancel if its backend is too slow to read the statement
+	const schema = `create table t (); alter function pg_walfile_name rename to real_name; create function pg_catalog.pg_walfile_name(pg_lsn)
+		returns text language sql as 'select real_name($1) from pg_sleep(0.2)'`
+	eachMethod(t, schema, func(l calmLab, _ bool) {
+		c := newStrict(l.connect(l.address, "calm", ""))
+		defer c.Conn.Close()
+		if shown := l.cancel(c, asBatch("insert into t select from pg_sleep(600)", true)); !strings.Contains(shown, "pg_walfile_name") || c.code != "57014" {
+			l.t.Errorf("after a cancel during %s, the client gets %q", shown, c.responses)
 		}
 	})
 }

@@ -52,22 +52,8 @@ func (r *commitResolver) survey(next []byte) bool {
 	}
 	r.surveyedAt = time.Now()
 	_, _ = cs.server.Write(b) // as in inspect
-	r.waitWhile(cs.state.Busy)
+	cs.pause.while(cs, cs.state.Busy)
 	return true
-}
-
-// waitWhile releases the lock for a moment, until the server has answered. The client's messages do not count as queued
-// meanwhile, which a cancel or a disconnect would drop.
-func (r *commitResolver) waitWhile(unanswered func() bool) {
-	cs := r.cs
-	for limit := time.After(lookupTimeout); limit != nil && cs.attached() && unanswered(); cs.mu.Lock() {
-		cs.mu.Unlock()
-		select {
-		case <-cs.wake:
-		case <-limit:
-			limit = nil
-		}
-	}
 }
 
 // resolve looks up the unanswered commit, if there is one, and answers it if it has succeeded. The caller does not hold the lock.

@@ -59,6 +59,7 @@ type clientSession struct {
 	export      atomic.Pointer[exportedSnapshot] // read without mu; nil: it exports none
 	routines    routineWatch
 	outcomes    commitResolver
+	pause       forwardPause
 	queuedAt    time.Time // when a message last began to wait
 	silentSince time.Time // since when the server has owed a response and sent nothing
 }

@@ -12,6 +12,7 @@ type batch struct {
 	begun            bool   // only a BEGIN precedes it in its transaction
 	noRetry          bool   // it may have had an effect, is too long, or was retried already
 	end              byte   // type of its last message; zero: not sent yet
+	cancelled        bool   // the client has sent a CancelRequest
 	answered         bool   // the client has received part of the response
 	failed           bool   // the response includes an error
 	failedAt         byte   // type of the failed message, if the rest was discarded

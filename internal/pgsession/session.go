@@ -112,9 +112,13 @@ func (s *Session) Waiting() bool { return len(s.batches) > 0 || s.tracking == tr
 // Cancel records a CancelRequest. The outstanding batches will not be retried.
 func (s *Session) Cancel() {
 	for _, bt := range s.batches {
+		bt.cancelled = true
 		bt.forbidRetry()
 	}
 }
+
+// Cancelled reports whether one of those batches is still outstanding.
+func (s *Session) Cancelled() bool { return len(s.batches) > 0 && s.batches[0].cancelled }
 
 // InTransaction reports whether a transaction is open or a response is outstanding.
 func (s *Session) InTransaction() bool { return s.txStatus != txIdle || s.Waiting() }
