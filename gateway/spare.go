@@ -184,7 +184,7 @@ func (s *spareSet) prepare(ctx context.Context, cs *clientSession) error {
 	cs.mu.Lock()
 	cs.early = earlyInspection{before: s, due: true}
 	cs.inspectEarly()
-	moves := !cs.stopped && cs.state.MayResume()
+	moves := !cs.stopped && cs.state.MayResume() && !cs.client.LoadsLibraries()
 	if !cs.busy { // otherwise another goroutine uses the state
 		rehearsal = cs.state.Rehearsal()
 	}

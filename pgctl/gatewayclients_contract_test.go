@@ -83,3 +83,24 @@ func TestContractGatewayClients(t *testing.T) {
 		t.Errorf("the closed gate, which may open at once, yields the verdict %q", got)
 	}
 }
+
+// TestContractLoginLibraries: there is no stamp, and so no spare, wherever a login library is configured (PROTOCOL 16.28).
+func TestContractLoginLibraries(t *testing.T) {
+	w := newTestCluster(t)
+	n := w.initPrimary("a", 0xa)
+	w.sql(n, "CREATE ROLE ann")
+	clients := NewGatewayClients(n.Postgres)
+	for _, scope := range []string{"SYSTEM", "ROLE ann", "DATABASE template1"} {
+		for _, setting := range []string{"session_preload_libraries", "local_preload_libraries"} {
+			set := "ALTER " + scope + " SET " + setting + " = '$libdir/auto_explain'"
+			w.sql(n, set+", login_hook")
+			if _, err := clients.LoginStamp(w.ctx); err == nil || !strings.Contains(err.Error(), `"login_hook"`) {
+				t.Errorf("%s, login_hook: %v", set, err)
+			}
+			w.sql(n, set)
+			if _, err := clients.LoginStamp(w.ctx); err != nil {
+				t.Errorf("%s: %v", set, err)
+			}
+		}
+	}
+}

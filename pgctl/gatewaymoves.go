@@ -9,16 +9,19 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
-// loginStampSQL digests what a login reads from the shared catalogs, and finds login triggers. Row versions also show a
-// change that was undone.
-const loginStampSQL = `SELECT sum(hashtextextended(v, 0)), (SELECT min(datname::text) FROM pg_database d WHERE to_jsonb(d) @> '{"dathasloginevt": true}') FROM (
+// loginStampSQL digests what a login reads from the shared catalogs, and finds login triggers and libraries. Row versions also
+// show a change that was undone.
+const loginStampSQL = `SELECT sum(hashtextextended(v, 0)), (SELECT min(datname::text) FROM pg_database d WHERE to_jsonb(d) @> '{"dathasloginevt": true}'),
+	(SELECT string_agg(split_part(c, '=', 2), ',') FROM pg_db_role_setting, unnest(setconfig) c WHERE c ~* '^(session|local)_preload_libraries=') FROM (
 	SELECT concat(oid, ' ', xmin, rolvaliduntil < now()) FROM pg_authid WHERE rolname NOT IN (%s, %s)
 	UNION ALL SELECT concat(roleid, ' ', member, ' ', xmin) FROM pg_auth_members
 	UNION ALL SELECT concat(setdatabase, ' ', setrole, ' ', xmin) FROM pg_db_role_setting
@@ -41,9 +44,24 @@ func (c *GatewayClients) LoginStamp(ctx context.Context) (string, error) {
 	if database := out[0][0][1]; database != "" {
 		return "", fmt.Errorf("database %q has a login trigger, which has to run on the primary", database)
 	}
+	settings := c.p.config.UserSettings()
+	if name := loginLibrary(out[0][0][2], settings["session_preload_libraries"], settings["local_preload_libraries"]); name != "" {
+		return "", fmt.Errorf("library %q is loaded at login, and may set up a session", name)
+	}
 	sum := hmac.New(sha256.New, []byte(c.p.creds().Replication)) // the rules may hold secrets
 	fmt.Fprint(sum, out[0][0][0], conf.ClientRules(written.rules, c.p.opt.ReplUser))
 	return hex.EncodeToString(sum.Sum(nil)), nil
+}
+
+// loginLibrary returns the first library in these lists that is not known to leave a session alone, or "".
+func loginLibrary(lists ...string) string {
+	for name := range strings.SplitSeq(strings.Join(lists, ","), ",") {
+		name = strings.Trim(name, "\" \t")
+		if name != "" && strings.TrimSuffix(path.Base(name), ".so") != "auto_explain" {
+			return name
+		}
+	}
+	return ""
 }
 
 // Positions returns how far this server has replayed, and an LSN beyond which its readers have seen nothing. On a standby

@@ -38,10 +38,19 @@ func (s *Session) Rehearsal() [][]byte {
 	return s.stateSteps()
 }
 
+// LoadsLibraries reports whether the client asks for libraries at its login. A spare would discard what they set up.
+func (c *Client) LoadsLibraries() bool {
+	return strings.Contains(strings.ReplaceAll(strings.ToLower(string(c.startupMessage)), "-", "_"), "_preload_libraries")
+}
+
+// twin returns a client for a further login, which shares no state with the running session.
+func (c *Client) twin() *Client {
+	return &Client{startupMessage: c.startupMessage, usesTLS: c.usesTLS, verifier: c.verifier, clientKey: c.clientKey, saslFinal: c.saslFinal}
+}
+
 // OpenSpare logs in without involving the client, whose session may be running, and leaves the backend idle.
 func (c *Client) OpenSpare(ctx context.Context, raw net.Conn, rehearsal [][]byte) (Spare, error) {
-	twin := &Client{startupMessage: c.startupMessage, usesTLS: c.usesTLS, verifier: c.verifier, clientKey: c.clientKey, saslFinal: c.saslFinal}
-	b, err := twin.Reauthenticate(ctx, raw)
+	b, err := c.twin().Reauthenticate(ctx, raw)
 	if err != nil {
 		return Spare{}, err
 	}
