@@ -99,6 +99,9 @@ func redact(d status.Doc) status.Doc {
 	}
 	for i := range d.Gateways {
 		d.Gateways[i].Address = ""
+		for j, l := range d.Gateways[i].Limits {
+			d.Gateways[i].Limits[j] = status.GatewayLimit{Code: l.Code, Summary: l.Summary}
+		}
 	}
 	d.MissedRules = nil
 	redactConfig(&d)

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster/view"
@@ -30,7 +31,7 @@ func knownLabel(word string, words []string) string {
 }
 
 // gateways returns the linked gateways. A holder of the gateway key can send anything, and it ends up on an operator's
-// terminal, so only known labels and hostname characters pass.
+// terminal, so only known labels and printable names pass.
 func gateways(v *view.View) []status.Gateway {
 	out := make([]status.Gateway, 0, len(v.Gateways))
 	for _, g := range v.Gateways {
@@ -51,9 +52,40 @@ func gateways(v *view.View) []status.Gateway {
 			}
 			to.Pinned[knownLabel(why, view.PinLabels)] += n
 		}
+		for _, l := range g.Limits {
+			to.Limits = append(to.Limits, gatewayLimit(l))
+		}
+		to.MoreLimits = max(g.MoreLimits, 0)
 		out = append(out, to)
 	}
 	return out
+}
+
+var limitTexts = map[view.LimitCause]string{
+	view.LimitCatalogHidden: "a failover would end sessions, because their role may not read the system catalogs",
+	view.LimitLoginRefused:  "a failover may end sessions, because the gateway is refused one more connection with their role",
+	view.LimitHiddenState:   "a failover would end sessions, because a function may leave state that cannot be moved",
+	view.LimitUnknownCode:   "interrupted transactions would get 08007, because they can run code that a rollback may not undo",
+	view.LimitNoProbe:       "interrupted commits would get 08007, because the gateway may not ask for transaction IDs and WAL positions",
+	view.LimitNoMarkers:     "interrupted autocommit statements may get 08007, because markers need PGQUORUM_GATEWAY_LOGICAL_MARKERS=on or their functions are revoked",
+	view.LimitUnlogged:      "interrupted autocommit statements may get 08007, because there are unlogged tables",
+}
+
+func gatewayLimit(l view.GatewayLimit) status.GatewayLimit {
+	text, known := limitTexts[l.Cause]
+	if !known {
+		l.Cause, text = otherLabel, "the gateway reports a limit that this node is too old to explain"
+	}
+	return status.GatewayLimit{Database: sanitizeName(l.Database), Code: string(l.Cause), Object: sanitizeName(l.Object), Summary: text}
+}
+
+func sanitizeName(reported string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsPrint(r) {
+			return r
+		}
+		return '?'
+	}, reported)
 }
 
 func sanitizeHostname(reported string) string {

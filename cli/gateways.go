@@ -21,7 +21,7 @@ func renderGateways(all []status.Gateway) string {
 	if len(all) == 0 {
 		return ""
 	}
-	pinned := map[string]uint64{}
+	pinned, limits := map[string]uint64{}, renderLimits(all)
 	for _, g := range all {
 		for why, n := range g.Pinned {
 			pinned[why] += uint64(max(n, 0))
@@ -44,7 +44,34 @@ func renderGateways(all []status.Gateway) string {
 		rows = append(rows, []string{g.Name, cmp.Or(g.Address, none), strconv.Itoa(t.Clients), strconv.Itoa(t.Waiting), strconv.FormatUint(refused, 10)})
 	}
 	return "\n" + renderTable(rows, widthMax) + renderCounts("refused so far: ", total(ports(all)).Refused) +
-		renderCounts("sessions that a failover would end: ", pinned)
+		renderCounts("sessions that a failover would end: ", pinned) + limits
+}
+
+// renderLimits renders each limit once, with its databases, however many gateways report it.
+func renderLimits(all []status.Gateway) string {
+	places, more := map[string][]string{}, 0
+	for _, g := range all {
+		for _, l := range g.Limits {
+			text, place := l.Summary, "a database"
+			if l.Object != "" {
+				text += " (" + l.Object + ")"
+			}
+			if l.Database != "" {
+				place = "database " + l.Database
+			}
+			places[text] = append(places[text], place)
+		}
+		more = max(more, g.MoreLimits)
+	}
+	var lines []string
+	for text, in := range places {
+		slices.Sort(in)
+		lines = append(lines, wrap("", "In "+strings.Join(slices.Compact(in), ", ")+", "+text+"."))
+	}
+	if slices.Sort(lines); more > 0 {
+		lines = append(lines, fmt.Sprintf("Further limits of this kind: %d.\n", more))
+	}
+	return strings.Join(lines, "")
 }
 
 func renderMissedRules(rules []string) string {

@@ -141,8 +141,8 @@ func (cs *clientSession) followVerdict(ctx context.Context, reset bool) {
 	}
 	cs.mu.Unlock()
 	outcome := cs.outcomes.resolve(ctx)
+	cs.routines.judgeLoss(ctx)
 	cs.mu.Lock()
-	cs.routines.update()
 	v := cs.state.ServerLost()
 	listens := v.Over == "" && cs.state.MovesListener()
 	cs.mu.Unlock()
@@ -210,7 +210,6 @@ func (cs *clientSession) trackBackend(b []byte) (msgs []byte, open bool, next af
 		cs.depart()
 		cs.inspectEarly()
 		cs.scheduleInspection()
-		cs.routines.idle()
 	}
 	if cs.state.Ended() {
 		next = thenStop

@@ -11,14 +11,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
 const (
-	// catalogInterval is how often the routines of a database are checked for changes while its sessions work.
-	catalogInterval = 5 * time.Second
-	// catalogRetryDelay spares the server's log if a role may not read the catalog.
-	catalogRetryDelay = time.Minute
+	// rollbackCatalogWait is how long the error for a lost transaction waits for the next server's catalog.
+	rollbackCatalogWait = 2 * time.Second
 	// routineInspectionPause spaces the inspections of all sessions that routines may have changed, outside a switchover.
 	routineInspectionPause = 50 * time.Millisecond
 	maxCatalogs            = 1024
@@ -26,15 +25,22 @@ const (
 
 // catalogCache has the catalog of each database that clients use (PROTOCOL 16.25).
 type catalogCache struct {
+	asking sync.Mutex // held while a node is asked for a stamp: many databases must not use up maxLookups
+
 	mu        sync.Mutex
 	databases map[[3]string]*sharedCatalog // by cluster, name and standby
 	freeAt    time.Time                    // see nextTurn
 }
 
+func databaseOf(c *pgsession.Client) string {
+	name := cmp.Or(c.Parameter("database"), c.Parameter("user"))
+	return name[:min(len(name), pgsession.NameMax)]
+}
+
 func (cc *catalogCache) of(to Target, c *pgsession.Client) *sharedCatalog {
 	cc.mu.Lock()
 	defer cc.mu.Unlock()
-	key := [3]string{to.cluster, cmp.Or(c.Parameter("database"), c.Parameter("user"))}
+	key := [3]string{to.cluster, databaseOf(c)}
 	if to.reads { // it may lack a routine that other servers have
 		key[2] = string(to.Node)
 	}
@@ -42,7 +48,7 @@ func (cc *catalogCache) of(to Target, c *pgsession.Client) *sharedCatalog {
 		if cc.databases == nil || len(cc.databases) == maxCatalogs { // sessions keep theirs
 			cc.databases = map[[3]string]*sharedCatalog{}
 		}
-		cc.databases[key] = &sharedCatalog{}
+		cc.databases[key] = &sharedCatalog{visiting: make(chan struct{}, 1)}
 	}
 	return cc.databases[key]
 }
@@ -58,13 +64,14 @@ func (cc *catalogCache) nextTurn() time.Duration {
 
 // sharedCatalog is the catalog of one database. Any of its sessions reads it for all.
 type sharedCatalog struct {
-	visiting sync.Mutex // held while a session logs in only to read it
-	resuming sync.Mutex // held while it is read on a new server
+	visiting chan struct{} // held while a session logs in only to read it
+	resuming sync.Mutex    // held while it is read on a new server
 
 	mu      sync.Mutex
 	catalog *pgsession.Catalog
 	readAt  time.Time // when its reading began
-	askedAt time.Time // when the latest refresh began
+
+	refresher catalogRefresher
 }
 
 // since returns the catalog if it was read after t, or else nil.
@@ -106,25 +113,30 @@ func (sc *sharedCatalog) readSince(t time.Time, b *pgsession.Server) (*pgsession
 type routineWatch struct {
 	cs       *clientSession
 	shared   *sharedCatalog
-	oldest   time.Time // an earlier catalog may have routines that the session cannot have run
-	activeAt time.Time // when the client last had work on a server
-	failedAt time.Time // when this session could not read the catalog
+	user     string
+	failure  view.LimitCause // why the last refresh has failed for that user; empty: it has not
+	oldest   time.Time       // an earlier catalog may have routines that the session cannot have run
+	activeAt time.Time       // when the client last had work on a server
 	timer    *time.Timer
 	armed    bool
 	hasTurn  bool // the timer is set to its turn for an inspection
-	due      bool // the catalog is older than the last statement
 
+	limits sessionLimits
 	visits atomic.Bool // the session logs in only for the catalog, which decides an outcome even if the client has left
 }
 
 // start is called after the login.
 func (w *routineWatch) start(cs *clientSession, to Target) {
-	*w = routineWatch{cs: cs, shared: cs.g.catalogs.of(to, cs.client), oldest: time.Now().Add(-catalogInterval)}
+	shared := cs.g.catalogs.of(to, cs.client)
+	*w = routineWatch{cs: cs, shared: shared, user: cs.client.Parameter("user"), oldest: shared.refresher.dueBefore()}
 	w.update()
 }
 
 // update gives the session the latest catalog.
-func (w *routineWatch) update() { w.cs.state.UseCatalog(w.shared.since(w.oldest)) }
+func (w *routineWatch) update() {
+	w.failure = w.shared.refresher.failureOf(w.user)
+	w.cs.state.UseCatalog(w.shared.since(w.oldest))
+}
 
 func (w *routineWatch) delay() time.Duration {
 	return max(time.Duration(w.cs.g.inspectionDelay.Load()), minPollInterval)
@@ -151,9 +163,11 @@ func (w *routineWatch) check() {
 	if w.armed = cs.attached(); !w.armed {
 		return
 	}
-	stale := cs.state.NeedsCatalog() && w.shared.since(w.activeAt) == nil && w.failedAt.Before(w.activeAt)
+	stale := w.stale()
+	w.refresh(w.shared.refresher.dueBefore())
 	w.update()
 	cs.publishPin()
+	w.limits.publish(cs)
 	next, hadTurn := w.delay(), w.hasTurn
 	switch w.hasTurn = false; {
 	case !cs.state.MayHideState() || cs.state.InTransaction() || time.Since(w.activeAt) < w.delay()/2:
@@ -162,46 +176,50 @@ func (w *routineWatch) check() {
 	default:
 		next, w.hasTurn = cs.g.catalogs.nextTurn(), true
 	}
-	if w.due = stale; !cs.state.InTransaction() && !w.hasTurn {
-		w.idle()
-	}
 	if w.armed = stale || cs.state.MayHideState(); w.armed {
 		w.timer.Reset(next)
 	}
 }
 
-// idle is called between transactions, where a timer would never find a busy session.
-func (w *routineWatch) idle() {
-	if w.due && !w.cs.state.Busy() {
-		w.due = false
-		w.refresh(time.Now().Add(-catalogInterval))
-	}
+// stale reports whether the session has run statements that only a newer catalog can judge.
+func (w *routineWatch) stale() bool {
+	return w.cs.state.NeedsCatalog() && w.shared.since(w.activeAt) == nil
 }
 
-// refresh reads the catalog on the session's connection if that is idle, unless some session has begun to after t.
-func (w *routineWatch) refresh(t time.Time) {
-	cs, sc, began := w.cs, w.shared, time.Now()
-	if !cs.attached() || !cs.state.NeedsCatalog() || began.Sub(w.failedAt) < catalogRetryDelay {
+// refresh has a stale catalog checked in the background, unless that has begun after t. It reports whether a check is under way.
+func (w *routineWatch) refresh(t time.Time) (running bool) {
+	cs := w.cs
+	if !cs.attached() || !w.stale() {
+		return false
+	}
+	begin, running := w.shared.refresher.claim(w.user, t)
+	if begin {
+		go catalogRefresh{cs: cs, shared: w.shared, at: cs.server.to, user: w.user}.run(cs.g.linkCtx)
+	}
+	return running
+}
+
+// judgeLoss gives a session that has lost its server the best catalog to be had, if its work would count as rolled back
+// (PROTOCOL 16.27). The caller does not hold the session's lock.
+func (w *routineWatch) judgeLoss(ctx context.Context) {
+	cs := w.cs
+	cs.mu.Lock()
+	w.update()
+	needed, stale := cs.state.RollbackNeedsCatalog(), w.stale()
+	cs.mu.Unlock()
+	if !needed {
 		return
 	}
-	sc.mu.Lock()
-	defer sc.mu.Unlock()
-	if sc.askedAt.After(t) {
-		return
+	if stale {
+		ctx, cancel := context.WithTimeout(ctx, rollbackCatalogWait)
+		defer cancel()
+		_, _ = w.current(ctx) // otherwise the latest one has to do
 	}
-	b := cs.state.RefreshCatalog(sc.catalog, func(c *pgsession.Catalog, err error) {
-		if err != nil {
-			w.failedAt = began
-			cs.g.opt.Log.Warn("could not read the functions of a database: if that lasts, a failover ends its sessions",
-				"user", cs.client.Parameter("user"), "database", cs.client.Parameter("database"), "err", err)
-			return
-		}
-		sc.store(c, began)
-		w.update()
-	})
-	if b != nil {
-		sc.askedAt = began
-		_, _ = cs.server.Write(b) // as in inspect
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	c := w.shared.since(time.Time{})
+	if cs.state.UseCatalog(c); c == nil {
+		cs.state.MissCatalog()
 	}
 }
 
@@ -233,8 +251,12 @@ func (w *routineWatch) current(ctx context.Context) (*pgsession.Catalog, error) 
 	cs.mu.Lock()
 	shared, activeAt := w.shared, w.activeAt
 	cs.mu.Unlock()
-	shared.visiting.Lock()
-	defer shared.visiting.Unlock()
+	select {
+	case shared.visiting <- struct{}{}:
+		defer func() { <-shared.visiting }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
 	w.visits.Store(true)
 	defer w.visits.Store(false)
 	for {

@@ -5,11 +5,17 @@
 package gateway
 
 import (
+	"context"
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/pgsession"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
@@ -107,6 +113,118 @@ func TestContractUnknownState(t *testing.T) {
 				t.Errorf("%s: the session goes on with %q", c.name, got)
 			}
 			_ = conn.Close(ctx)
+		}
+	})
+}
+
+// TestContractAutonomous: a write that commits by itself is not doubled, even if its function is new (PROTOCOL 16.27).
+func TestContractAutonomous(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, lab *pgtest.Lab) {
+		f, ctx := newTracing(t, lab), t.Context()
+		admin := f.pg.Conn()
+		pgtest.Query(t, admin, "create extension dblink; create table booked (); create table gate as select 1")
+		book := fmt.Sprintf("perform dblink_exec('host=127.0.0.1 port=%d dbname=postgres user=app password=secret', 'insert into booked select')", f.pg.Port)
+		for i, c := range []struct{ before, code, volatility, want string }{
+			{"begin", "insert into booked select", "volatile", "1"},
+			{"begin", book, "volatile", "08007"},
+			{"begin|select", book, "volatile", "08007"},
+			{"select", book, "stable", "08007"},
+		} {
+			name, conn, answer := fmt.Sprint("f", i), f.execAll(f.login(ctx), c.before), make(chan string)
+			pgtest.Query(t, admin, plpgsql(name, c.code+"; perform from gate")+"alter function "+name+" "+c.volatility)
+			pgtest.Query(t, admin, "begin; lock gate")
+			go func() { answer <- ask(ctx, conn, "select "+name+"()") }()
+			f.switchover(f.backend("wait_event_type = 'Lock'"))
+			pgtest.Query(t, admin, "rollback")
+			got := <-answer
+			_ = f.execAll(conn, map[bool]string{true: "commit", false: "rollback"}[got == "1"]).Close(ctx)
+			if rows := len(pgtest.Query(t, admin, "delete from booked returning 1")); got != c.want || rows != 1 {
+				t.Errorf("%+v: %s, and %d rows", c, got, rows)
+			}
+		}
+	})
+}
+
+// TestContractCatalogAside: a client works on while the catalog is read, and that happens only after a change (PROTOCOL 16.25).
+func TestContractCatalogAside(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, pgLab *pgtest.Lab) {
+		var node *pgconn.PgConn
+		f, ctx := newFailing(t, pgLab, func(l *lab, _ *Options) {
+			l.a.server.Query = func(ctx context.Context, _, sql string) (string, error) {
+				all, err := node.Exec(ctx, sql).ReadAll()
+				if err != nil {
+					return "", err
+				}
+				return string(all[len(all)-1].Rows[0][0]), nil
+			}
+			l.b.server.Query = l.a.server.Query
+		}), t.Context()
+		node = f.pg.Conn()
+		f.g.inspectionDelay.Store(0)
+		admin, conn := f.pg.Conn(), f.login(ctx)
+		defer conn.Close(ctx)
+		var last *pgsession.Catalog
+		for _, c := range []struct {
+			change string
+			read   bool
+		}{
+			{"create table t (i int default 1)", true},
+			{"insert into t select; analyze t; create temp table u (i int default 1)", false},
+			{"alter table t alter i set default 2", true},
+			{"alter role app set client_min_messages = error", true},
+			{"select", false},
+		} {
+			pgtest.Query(t, admin, c.change)
+			f.execAll(conn, "select 7")
+			f.waitInspected()
+			now := f.g.allSessions()[0].routines.shared.since(time.Time{})
+			if (now != last) != c.read {
+				t.Errorf("after %s, the catalog is read: %t", c.change, !c.read)
+			}
+			last = now
+			if got := f.pg.One(fmt.Sprint("select query from pg_stat_activity where pid = ", conn.PID())); got != "select 7" {
+				t.Errorf("the client's backend has run %.60s", got)
+			}
+		}
+	})
+}
+
+// TestContractLimits: the statistics name a database in which a failover would end sessions or leave commits unanswered.
+func TestContractLimits(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, lab *pgtest.Lab) {
+		f, ctx := newTracing(t, lab), t.Context()
+		f.g.inspectionDelay.Store(0)
+		admin := f.pg.Conn()
+		for _, c := range []struct {
+			schema string
+			cause  view.LimitCause
+			object string
+		}{
+			{`create extension dblink; create extension postgres_fdw; create extension pg_stat_statements; create extension ltree;
+				create type r as range (subtype = int); create view v as select 1; create rule n as on insert to v do instead nothing`, "", ""},
+			{"create extension postgres_fdw; create server s foreign data wrapper postgres_fdw; create foreign table ft () server s", view.LimitUnknownCode, "postgres_fdw"},
+			{plpgsql("f", "perform setseed(0)") + "create view v as select f()", view.LimitHiddenState, "f"},
+			{"create unlogged table u ()", view.LimitUnlogged, ""},
+			{"revoke execute on function pg_current_wal_flush_lsn from public", view.LimitNoProbe, ""},
+			{"revoke select on pg_proc from public", view.LimitCatalogHidden, "app"},
+			{"alter role app connection limit 1", view.LimitLoginRefused, "app"},
+		} {
+			pgtest.Query(t, admin, `drop schema public cascade; create schema public authorization app; create table t (); grant all on t to app;
+				alter role app nosuperuser; grant execute on function pg_current_wal_flush_lsn to public; `+c.schema)
+			f.g.catalogs.mu.Lock()
+			clear(f.g.catalogs.databases)
+			f.g.catalogs.mu.Unlock()
+			conn := f.execAll(f.login(ctx), "insert into t select")
+			want := []view.GatewayLimit{{Database: "postgres", Cause: c.cause, Object: c.object}}
+			if c.cause == "" {
+				want = nil
+				f.waitInspected()
+			}
+			pgtest.Wait(t, fmt.Sprint("the limits ", want), testTimeout, func() bool { return slices.Equal(f.g.stats().Limits, want) })
+			_ = conn.Close(ctx)
+			pgtest.Wait(t, "the session and its limits have ended", testTimeout, func() bool {
+				return f.g.stats().Limits == nil && f.pg.One("select count(*) from pg_stat_activity where usename = 'app'") == "0"
+			})
 		}
 	})
 }

@@ -3,9 +3,14 @@
 package gateway
 
 import (
+	"encoding/json"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
 // TestInspectionTurns: the sessions of a pool, which become idle together, each get a turn.
@@ -18,4 +23,43 @@ func TestInspectionTurns(t *testing.T) {
 			}
 		}
 	})
+}
+
+// TestCatalogPace: slow checks and lasting refusals are repeated less often.
+func TestCatalogPace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, c := range []struct {
+			took time.Duration
+			err  error
+			want time.Duration
+		}{
+			{time.Millisecond, nil, catalogInterval},
+			{time.Second, nil, catalogPace * time.Second},
+			{0, pgsession.Refusal("55P03", "lock timeout"), catalogInterval},
+			{0, pgsession.Refusal("53300", "too many connections"), catalogRetryDelay},
+		} {
+			var r catalogRefresher
+			began := time.Now()
+			r.claim("app", began)
+			r.finish("app", c.took, c.err)
+			for begin := false; !begin; begin, _ = r.claim("app", r.dueBefore()) {
+				time.Sleep(time.Second)
+			}
+			if got := time.Since(began); got != c.want {
+				t.Errorf("%+v: the next check begins after %s", c, got)
+			}
+		}
+	})
+}
+
+// TestLimitsFit: many databases do not make nodes ignore the statistics, on which a switchover relies.
+func TestLimitsFit(t *testing.T) {
+	set := limitSet{}
+	for i := range 200 {
+		set.add([]view.GatewayLimit{{Database: fmt.Sprint("<<<<", i/2), Cause: view.LimitUnknownCode, Object: fmt.Sprint(i)}})
+	}
+	shown, more := set.report()
+	if b, _ := json.Marshal(shown); len(shown) == 0 || len(shown)+more != 100 || len(b) > maxStatsBytes/2 {
+		t.Errorf("%s, and %d more", b, more)
+	}
 }

@@ -77,7 +77,10 @@ func (g *Gateway) unprepared() bool {
 // prepareSwitchover inspects each session once its work has ended. Listeners come last: a commit after their
 // inspection would end them (PROTOCOL 16.20). Until then the gateway reports an open transaction.
 func (g *Gateway) prepareSwitchover(spares *spareSet, drain time.Duration) {
-	all, began := g.allSessions(), time.Now()
+	all, checkedAfter := g.allSessions(), time.Now()
+	if spares != nil { // the catalogs were checked while the primary still served
+		checkedAfter = spares.began
+	}
 	finish := time.Duration(g.finishTimeout.Load()) + cmp.Or(drain, time.Second) - time.Second
 	g.awaitSessions(slices.Clone(all), finish, func(cs *clientSession) bool {
 		holds, recently := cs.state.HoldsWork()
@@ -85,11 +88,11 @@ func (g *Gateway) prepareSwitchover(spares *spareSet, drain time.Duration) {
 			notify(cs.wake)
 		}
 		cs.finishing = holds && (recently || cs.finishing)
-		cs.routines.refresh(began)
+		refreshing := cs.routines.refresh(checkedAfter)
 		if cs.routines.update(); cs.state.Uninspected() && (!cs.early.covers(spares) || cs.state.PinnedBy() != "") {
 			cs.inspect(false)
 		}
-		return !cs.finishing && !cs.state.InTransaction() && !cs.state.Busy()
+		return !refreshing && !cs.finishing && !cs.state.InTransaction() && !cs.state.Busy()
 	})
 	for _, cs := range all {
 		cs.mu.Lock()

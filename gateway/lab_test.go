@@ -271,9 +271,13 @@ func acceptLogin(t *testing.T, c net.Conn, stored string, pair tls.Certificate) 
 		_, _ = c.Write([]byte{'S'})
 		c = tls.Server(c, &tls.Config{Certificates: []tls.Certificate{pair}})
 		b, check.Binding = pgproto3.NewBackend(c, c), pgsession.ChannelBinding(pair.Leaf)
-		_, err = b.ReceiveStartupMessage()
+		m, err = b.ReceiveStartupMessage()
 	}
 	if err != nil {
+		return nil
+	}
+	if s, ok := m.(*pgproto3.StartupMessage); ok && s.Parameters["application_name"] == "pgquorum_gateway" {
+		sendAll(&pgproto3.ErrorResponse{Severity: "FATAL", Code: "53300"}) // a test's script is for its clients' connections
 		return nil
 	}
 	sendAll(&pgproto3.AuthenticationSASL{AuthMechanisms: check.Mechanisms()})

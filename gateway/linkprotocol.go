@@ -54,7 +54,8 @@ type LoginLookup struct {
 	Stamp    bool `json:"stamp,omitempty"`    // only LoginInfo.Stamp is wanted
 	Position bool `json:"position,omitempty"` // only LoginInfo.Position is wanted
 
-	Commits *commitQuestion `json:"commits,omitempty"` // if set, only LoginInfo.Commits is wanted
+	Commits *commitQuestion  `json:"commits,omitempty"` // if set, only LoginInfo.Commits is wanted
+	Catalog *catalogQuestion `json:"catalog,omitempty"` // if set, only LoginInfo.Stamp is wanted, of that catalog
 }
 
 // LoginInfo is a node's response to a login lookup.

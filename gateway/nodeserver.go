@@ -60,6 +60,8 @@ type NodeServer struct {
 	ReaderLogins func() bool
 	// Commits, if set, lets gateways find out what became of unanswered commits.
 	Commits commitFinder
+	// Query, if set, returns the last value of statements in a database. It spares gateways a login to check for changed routines.
+	Query func(ctx context.Context, database, sql string) (string, error)
 	// Pulse, if set, paces the heartbeats.
 	Pulse *poll.Pulse
 
@@ -73,6 +75,7 @@ type NodeServer struct {
 
 	findMu    sync.Mutex // held during FindClient
 	commitsMu sync.Mutex // held during lookupCommits
+	catalogMu sync.Mutex // held during lookupCatalogStamp
 
 	openMu  sync.Mutex // guards open, and is held while Open is called
 	open    int
@@ -306,6 +309,8 @@ func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup, from netip.
 		a.Stamp, err = h.Moves.LoginStamp(ctx)
 	case r.Position && h.Moves != nil:
 		a.Position, err = h.lookupPosition(ctx)
+	case r.Catalog != nil:
+		a.Stamp, err = h.lookupCatalogStamp(ctx, r.Catalog.Database)
 	case r.Commits != nil:
 		a.Commits, err = h.lookupCommits(ctx, r.Commits)
 	case r.WAL:

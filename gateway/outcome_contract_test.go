@@ -116,6 +116,7 @@ func TestContractOutcomes(t *testing.T) {
 		{strings.NewReplacer("after", "before", "notify c; return null", "return new").Replace(notifier) + "row execute function f()",
 			insert, false, "57P02 08Q01 ok", "08007 08007 ok"},
 		{"create table u (); create rule r as on insert to u do instead nothing", insert, false, "57P02 08Q01 ok", "08007 08007 ok"},
+		{"create view u as select 1; create rule r as on insert to u do instead nothing", insert, false, "57P02 ok ok", "08007 08007 ok"},
 		{remote, "begin|" + insert + "|commit", false, "08007 ok ok", "08007 ok ok"},
 		{"create rule r as on insert to t do also select 'a'", insert, true, "57P02 08Q01 ok", "08007 08007 ok"},
 		{"", "do $$ begin " + insert + "; end $$", false, unknown, unknown},

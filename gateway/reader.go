@@ -91,7 +91,7 @@ func (cs *clientSession) depart() {
 	r.departure = cs.g.m.departureFrom(cs.server.to)
 	cs.g.mu.Unlock()
 	cs.routines.update()
-	pinned := cs.state.PinnedBy() != "" || !cs.routines.failedAt.IsZero()
+	pinned := cs.state.PinnedBy() != "" || cs.routines.failure == view.LimitCatalogHidden
 	switch {
 	case r.departure == stay, r.departure == mayReturn && (pinned || time.Since(r.arrivedAt) < returnDelay):
 		r.departure = stay

@@ -87,7 +87,7 @@ func (cs *clientSession) failResume(err error, undecided bool) {
 	}
 	code, why := "57P01", "the server has restarted, changed or become unreachable, and this session cannot be resumed: "+err.Error()
 	switch {
-	case undecided, errors.Is(err, pgsession.ErrCommandInDoubt):
+	case undecided, errors.Is(err, pgsession.ErrCommandInDoubt), errors.Is(err, pgsession.ErrActedOutside):
 		code, why = "08007", why+": check whether your change was committed before you retry it"
 	case errors.Is(err, errCancelled):
 		code = codeQueryCanceled

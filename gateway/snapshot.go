@@ -3,7 +3,6 @@
 package gateway
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -23,10 +22,6 @@ func (cs *clientSession) noteExport(b []byte) {
 	if cs.port == ToStandby && pgsession.MayExportSnapshot(b) {
 		cs.export.Store(&exportedSnapshot{from: remoteAddress(cs.raw).Addr().String(), database: databaseOf(cs.client), namedAt: time.Now()})
 	}
-}
-
-func databaseOf(c *pgsession.Client) string {
-	return cmp.Or(c.Parameter("database"), c.Parameter("user"))
 }
 
 // snapshotsFor returns the snapshots that a reader could import, newest first. The caller holds g.mu.

@@ -32,6 +32,7 @@ var (
 type spareSet struct {
 	g      *Gateway
 	at     Target
+	began  time.Time
 	link   *link
 	cancel context.CancelFunc
 	verify func() error // whether logins would still go as they did; set before the first spare
@@ -77,7 +78,7 @@ func (g *Gateway) reviewSpares() {
 	if g.spares == nil && announced && g.links[at.Link] != nil {
 		ctx, cancel := context.WithCancel(g.linkCtx)
 		all := slices.DeleteFunc(slices.Collect(maps.Values(g.sessions)), func(cs *clientSession) bool { return cs.port != ToPrimary })
-		g.spares = &spareSet{g: g, at: at, link: g.links[at.Link], cancel: cancel, idle: map[*clientSession]*spare{}, left: len(all)}
+		g.spares = &spareSet{g: g, at: at, began: time.Now(), link: g.links[at.Link], cancel: cancel, idle: map[*clientSession]*spare{}, left: len(all)}
 		g.reportStats()
 		if len(all) > 0 {
 			go g.spares.fill(ctx, all)
@@ -183,6 +184,7 @@ func (s *spareSet) prepare(ctx context.Context, cs *clientSession) error {
 	var rehearsal [][]byte
 	cs.mu.Lock()
 	cs.early = earlyInspection{before: s, due: true}
+	cs.routines.refresh(s.began)
 	cs.inspectEarly()
 	moves := !cs.stopped && cs.state.MayResume() && !cs.client.LoadsLibraries()
 	if !cs.busy { // otherwise another goroutine uses the state

@@ -35,8 +35,9 @@ func (g *Gateway) stats() *view.Gateway {
 	if g.opt.Key != nil {
 		v.Key = g.opt.Key()
 	}
-	pinned := map[string]int{}
+	pinned, limits := map[string]int{}, limitSet{}
 	for _, cs := range g.sessions {
+		limits.add(cs.routines.limits.load())
 		switch at := cs.at.Load(); {
 		case at == nil:
 			alone[cs.port]++
@@ -49,6 +50,7 @@ func (g *Gateway) stats() *view.Gateway {
 			pinned[pgsession.PinLabel(*why)]++
 		}
 	}
+	v.Limits, v.MoreLimits = limits.report()
 	if len(pinned) > 0 {
 		v.Pinned = pinned
 	}

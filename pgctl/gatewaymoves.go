@@ -64,6 +64,19 @@ func loginLibrary(lists ...string) string {
 	return ""
 }
 
+// Query runs statements of the node's own in a database, and returns the only value of the last one. It keeps no session
+// there, which would block DROP DATABASE.
+func (c *GatewayClients) Query(ctx context.Context, database, sql string) (string, error) {
+	if c == nil {
+		return "", ErrNotRunning
+	}
+	rows, err := c.p.queryDatabase(ctx, database, sql)
+	if err != nil || len(rows) != 1 {
+		return "", err
+	}
+	return rows[0][0], nil
+}
+
 // Positions returns how far this server has replayed, and an LSN beyond which its readers have seen nothing. On a standby
 // that is what it has received: a commit is visible a moment before it counts as replayed.
 func (c *GatewayClients) Positions(ctx context.Context) (replayed, end cluster.LSN, err error) {

@@ -183,6 +183,17 @@ type Gateway struct {
 	Ports   []GatewayPort `json:"ports"`
 
 	Pinned map[string]int `json:"pinned,omitempty"` // Sessions on the primary port that a failover would end, by reason.
+
+	Limits     []GatewayLimit `json:"limits,omitempty"`      // Databases whose connected sessions a failover would end, or leave without an answer.
+	MoreLimits int            `json:"more_limits,omitempty"` // How many further ones the gateway has left out.
+}
+
+// GatewayLimit is something that a gateway could not do at a failover in one database.
+type GatewayLimit struct {
+	Database string `json:"database,omitempty"` // Local socket only.
+	Code     string `json:"code"`               // catalog_hidden, login_refused, hidden_state, unknown_code, no_probe, no_markers, unlogged_tables or other.
+	Object   string `json:"object,omitempty"`   // One function, foreign-data wrapper or role that causes it. Local socket only.
+	Summary  string `json:"summary"`            // The consequence and its cause, for people.
 }
 
 // GatewayPort is one port of a gateway. The fields after Waiting count since the gateway started.

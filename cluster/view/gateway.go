@@ -16,7 +16,31 @@ type Gateway struct {
 	Pinned map[string]int `json:"pinned,omitempty"` // failover-safe sessions that a failover would end, by one of PinLabels
 
 	Commits InterruptedCommits `json:"commits,omitzero"`
+
+	Limits     []GatewayLimit `json:"limits,omitempty"`
+	MoreLimits int            `json:"more_limits,omitempty"` // that did not fit into the report
 }
+
+// GatewayLimit is something that a gateway could not do at a failover for sessions in one database.
+type GatewayLimit struct {
+	Database string     `json:"dbname"`
+	Cause    LimitCause `json:"cause"`
+	Object   string     `json:"object,omitempty"` // the routine, foreign-data wrapper or role
+}
+
+// LimitCause is the reason for a GatewayLimit.
+type LimitCause string
+
+// The causes.
+const (
+	LimitCatalogHidden LimitCause = "catalog_hidden"  // a role may not read the system catalogs
+	LimitLoginRefused  LimitCause = "login_refused"   // the gateway cannot log in as a role to read them
+	LimitHiddenState   LimitCause = "hidden_state"    // a routine leaves state that cannot be asked for
+	LimitUnknownCode   LimitCause = "unknown_code"    // a routine is not known to be transactional
+	LimitNoProbe       LimitCause = "no_probe"        // the functions of the probe are revoked
+	LimitNoMarkers     LimitCause = "no_markers"      // logical decoding could show them, or their functions are revoked
+	LimitUnlogged      LimitCause = "unlogged_tables" // there are no markers beside them
+)
 
 // InterruptedCommits counts the commits that have lost their server since a gateway started, by what their clients were told.
 type InterruptedCommits struct {

@@ -19,6 +19,10 @@ func (c gatewayClients) check(ctx context.Context, r clientauth.Request) (client
 	return c.n.clients.Check(ctx, r)
 }
 
+func (c gatewayClients) query(ctx context.Context, database, sql string) (string, error) {
+	return c.n.clients.Query(ctx, database, sql)
+}
+
 // missedRules returns the rules that some linked gateway does not apply to its clients.
 func (c gatewayClients) missedRules(linked []view.Gateway) []string {
 	if !slices.ContainsFunc(linked, func(g view.Gateway) bool { return !g.HBA }) {

@@ -4,44 +4,74 @@ package pgsession
 
 import (
 	"bytes"
-	"cmp"
+	"context"
+	"encoding/binary"
 	"encoding/hex"
 	"errors"
-	"regexp"
+	"fmt"
+	"maps"
+	"net"
 	"slices"
+	"strconv"
 	"strings"
-	"sync"
+	"time"
 )
 
-// catalogSettingsSQL shields catalogSQL from the client's settings, until their transaction ends.
-const catalogSettingsSQL = `SELECT pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true), pg_catalog.set_config('jit', 'off', true),
-	pg_catalog.set_config('statement_timeout', '4s', true), pg_catalog.set_config('lock_timeout', '500ms', true)`
+// catalogSettingsSQL shields the queries below from a client's settings, until their transaction ends.
+func catalogSettingsSQL(timeout time.Duration) string {
+	return `SELECT pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true), pg_catalog.set_config('jit', 'off', true),
+	pg_catalog.set_config('statement_timeout', '` + strconv.FormatInt(timeout.Milliseconds(), 10) + `', true), pg_catalog.set_config('lock_timeout', '500ms', true); `
+}
 
-// versionCTE computes a version that changes with any routine, and with what depends on it.
+// awaitedTimeout limits a query of the catalog that somebody waits for.
+const awaitedTimeout = 4 * time.Second
+
+// versionCTE computes a version that changes with any routine or expression, and with what depends on it. It takes row versions
+// instead of code, and leaves out the expressions of temporary tables, whose sessions are pinned. A view's rule that does nothing,
+// as PostGIS has, leaves no commit to be answered.
 const versionCTE = `WITH used AS (SELECT refobjid,
 	bool_and(classid = 'pg_trigger'::regclass AND (SELECT tgtype & 67 = 1 FROM pg_trigger t WHERE t.oid = objid)) AS after_row
-	FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid >= 16384 AND deptype = 'n' GROUP BY 1),
-storage AS (SELECT 'remote' AS kind FROM pg_foreign_data_wrapper WHERE fdwname <> 'file_fdw' AND fdwhandler <> 0 AND EXISTS (SELECT FROM pg_foreign_table)
-	UNION ALL SELECT 'remote' FROM pg_extension WHERE extname = 'citus'
-	UNION ALL (SELECT 'intercepted' FROM pg_trigger WHERE tgtype & 5 = 5 AND tgtype & 66 <> 0
-		UNION ALL SELECT 'intercepted' FROM pg_rewrite WHERE ev_type = '3' LIMIT 1)
-	UNION ALL (SELECT 'unlogged' FROM pg_class WHERE relpersistence = 'u' LIMIT 1)),
-builtin AS (SELECT ':funcid (' || string_agg(oid::text, '|') || ') ' AS calls FROM pg_proc WHERE proname = ANY (string_to_array(:builtin, ' ')::name[])),
-expression AS (SELECT * FROM (SELECT adrelid, adbin FROM pg_attrdef UNION ALL SELECT conrelid, conbin FROM pg_constraint
-	UNION ALL SELECT polrelid, polqual FROM pg_policy UNION ALL SELECT polrelid, polwithcheck FROM pg_policy
-	UNION ALL SELECT 0, typdefaultbin FROM pg_type) e (relation, tree) WHERE tree::text ~ (TABLE builtin)),
-condition AS (SELECT oid, tgname, tgqual FROM pg_trigger WHERE tgqual::text ~ (TABLE builtin)),
+	FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid >= 16384 AND deptype = 'n'
+		AND classid NOT IN ('pg_language'::regclass, 'pg_foreign_data_wrapper'::regclass) GROUP BY 1),
+transient AS (SELECT oid, relpersistence FROM pg_class WHERE relpersistence <> 'p'),
+storage (kind, name) AS (SELECT 'remote', fdwname::text FROM pg_foreign_data_wrapper w WHERE fdwhandler <> 0 AND EXISTS (
+		SELECT FROM pg_foreign_server s JOIN pg_foreign_table ON ftserver = s.oid
+		WHERE srvfdw = w.oid AND (fdwname <> 'file_fdw' OR ftoptions::text LIKE '%program=%'))
+	UNION ALL (SELECT 'intercepted', 'a table' FROM pg_trigger WHERE tgtype & 5 = 5 AND tgtype & 66 <> 0
+		UNION ALL SELECT 'intercepted', 'a table' FROM pg_rewrite WHERE ev_type = '3'
+			AND (ev_action::text ~ ':commandType [1-4] |NOTIFY' OR (SELECT relkind <> 'v' FROM pg_class c WHERE c.oid = ev_class)) LIMIT 1)
+	UNION ALL (SELECT 'unlogged', 'a table' FROM transient WHERE relpersistence = 'u' LIMIT 1)),
 version AS (SELECT concat(count(*), '.', sum(hashtextextended(v, 0))) AS v FROM (
-	SELECT concat(oid, ' ', xmin) FROM pg_proc WHERE oid >= 16384 UNION ALL SELECT concat(oid, ' ', xmin) FROM pg_rewrite WHERE oid >= 16384
-	UNION ALL SELECT tree::text FROM expression UNION ALL SELECT tgqual::text FROM condition UNION ALL SELECT used::text FROM used
-	UNION ALL SELECT kind FROM storage) o (v))`
+	SELECT concat(oid, ' ', xmin) FROM (
+		SELECT oid, xmin, adrelid FROM pg_attrdef UNION ALL SELECT oid, xmin, conrelid FROM pg_constraint WHERE contype = 'c'
+		UNION ALL SELECT oid, xmin, polrelid FROM pg_policy UNION ALL SELECT oid, xmin, 0 FROM pg_type WHERE typdefaultbin IS NOT NULL
+		UNION ALL SELECT oid, xmin, tgrelid FROM pg_trigger WHERE tgqual IS NOT NULL
+		UNION ALL SELECT oid, xmin, 0 FROM pg_proc UNION ALL SELECT oid, xmin, ev_class FROM pg_rewrite) r (oid, xmin, relation)
+	WHERE oid >= 16384 AND relation NOT IN (SELECT oid FROM transient WHERE relpersistence = 't')
+	UNION ALL SELECT used::text FROM used UNION ALL SELECT storage::text FROM storage) o (v))`
 
-// catalogSQL returns the version of a database's routines and, unless that is :known, their code in parts that fit into a
+// versionRowSQL returns the version, and whether a default hides warnings.
+const versionRowSQL = `
+SELECT 'version', v, NULL, NULL, NULL, CASE WHEN current_setting('client_min_messages') = 'error'
+	OR EXISTS (SELECT FROM pg_db_role_setting WHERE setconfig::text ILIKE '%client_min_messages=error%') THEN 't' END, NULL FROM version`
+
+// CatalogStampSQL ends with a value that changes whenever the Catalog of its database may. Any role gets the same one.
+func CatalogStampSQL() string {
+	return catalogSettingsSQL(awaitedTimeout) + versionCTE + `
+SELECT concat_ws(' ', v, extract(epoch FROM pg_conf_load_time()), (SELECT sum(hashtextextended(xmin::text, 0)) FROM pg_db_role_setting)) FROM version`
+}
+
+// catalogSQL returns the version of a database's routines and their code in parts that fit into a
 // buffer. Views and expressions that call a built-in function which leaves state count as routines. A routine is implicit
 // if it can run without its name before a parenthesis, as in a trigger, in a view, or as a computed field of a row.
 // Tables whose rows are not in the WAL count as an implicit routine in the language "remote" or "unlogged", and those
 // with a trigger or rule that can drop an inserted row as "intercepted".
 const catalogSQL = versionCTE + `,
+builtin AS (SELECT ':funcid (' || string_agg(oid::text, '|') || ') ' AS calls FROM pg_proc WHERE proname = ANY (string_to_array(:builtin, ' ')::name[])),
+expression AS (SELECT * FROM (SELECT adrelid, adbin FROM pg_attrdef UNION ALL SELECT conrelid, conbin FROM pg_constraint
+	UNION ALL SELECT polrelid, polqual FROM pg_policy UNION ALL SELECT polrelid, polwithcheck FROM pg_policy
+	UNION ALL SELECT 0, typdefaultbin FROM pg_type) e (relation, tree) WHERE tree::text ~ (TABLE builtin)),
+condition AS (SELECT oid, tgname, tgqual FROM pg_trigger WHERE tgqual::text ~ (TABLE builtin)),
 code (name, language, volatility, extension, implicit, body) AS (
 	SELECT proname, lanname, provolatile::text, extname,
 		CASE WHEN extname IS NULL AND pronargs - pronargdefaults <= 1 AND EXISTS (SELECT FROM pg_type t WHERE t.oid = proargtypes[0] AND typtype = 'c') THEN 't'
@@ -51,15 +81,13 @@ code (name, language, volatility, extension, implicit, body) AS (
 	LEFT JOIN (pg_depend JOIN pg_extension e ON e.oid = refobjid) ON classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e'
 	WHERE p.oid >= 16384 AND prokind <> 'a' AND prorettype NOT IN ('internal'::regtype, 'language_handler'::regtype)
 	UNION ALL SELECT ev_class::regclass::name, 'sql', 'v', NULL, 't', pg_get_ruledef(oid) FROM pg_rewrite WHERE oid >= 16384 AND ev_action::text ~ ((TABLE builtin) || '|NOTIFY')
-	UNION ALL SELECT 'a table', kind::name, 'v', NULL, 't', '' FROM storage
+	UNION ALL SELECT name::name, kind::name, 'v', NULL, 't', '' FROM storage
 	UNION ALL SELECT concat('an expression of ', coalesce(nullif(relation, 0)::regclass::text, 'a domain'))::name, 'sql', 'v', NULL, 't',
 		pg_get_expr(tree, relation) FROM expression
-	UNION ALL SELECT tgname, 'sql', 'v', NULL, 't', pg_get_triggerdef(oid) FROM condition)
-SELECT 'version', v, NULL, NULL, NULL, CASE WHEN (SELECT reset_val = 'error' FROM pg_show_all_settings() WHERE name = 'client_min_messages')
-	OR EXISTS (SELECT FROM pg_db_role_setting WHERE setconfig::text ILIKE '%client_min_messages=error%') THEN 't' END, NULL FROM version
+	UNION ALL SELECT tgname, 'sql', 'v', NULL, 't', pg_get_triggerdef(oid) FROM condition)` + versionRowSQL + `
 UNION ALL SELECT CASE at WHEN 1 THEN 'routine' ELSE 'more' END, regexp_replace(name::text, '[^ -~]', '?', 'g'), language::text, volatility,
 	extension::text, implicit, encode(substring(bytes FROM at FOR 8000), 'hex')
-FROM code, convert_to(body || ' ', getdatabaseencoding()) bytes, generate_series(1, length(bytes), 8000) at WHERE (TABLE version) <> :known`
+FROM code, convert_to(body || ' ', getdatabaseencoding()) bytes, generate_series(1, length(bytes), 8000) at`
 
 // Catalog is what the routines of a database may do to a session (PROTOCOL 16.25). It is never modified, so sessions share it.
 type Catalog struct {
@@ -78,12 +106,9 @@ type routine struct {
 	body                                  []byte
 }
 
-// statefulNamePattern matches how extensions name compiled functions that keep state, such as set_user and dblink_connect.
-var statefulNamePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(^|_)(set|connect|init|login)(_|$)|^pgv_`) })
-
 // effects returns what a routine may do by itself.
 func (r *routine) effects() routineEffects {
-	e, compiled := routineEffects{culprit: r.name}, r.language == "c" || r.language == "internal"
+	e, compiled := routineEffects{culprit: r.name, outsider: r.name}, r.compiled()
 	switch {
 	case r.extension == "pgquorum":
 		if slices.Contains(commandFunctions(), r.name) {
@@ -97,10 +122,10 @@ func (r *routine) effects() routineEffects {
 	case compiled:
 		if r.extension == "pg_trgm" && r.name == "set_limit" { // it changes an ordinary setting
 			e.hazards = leavesState
-		} else if r.volatility == "v" && (r.extension == "" || !r.implicit && statefulNamePattern().MatchString(r.name)) {
+		} else if r.mayKeepState() {
 			e.hazards = leavesUnlisted
 		}
-	case r.language == "sql", r.language == "plpgsql":
+	case r.readable():
 		e.readBody(string(r.body), 0)
 	default:
 		e.readOpaque(string(r.body))
@@ -120,13 +145,13 @@ func (r *routine) effects() routineEffects {
 
 // commitHazards returns what limits the tracing of a transaction that runs the routine (PROTOCOL 17.7, 17.9).
 func (r *routine) commitHazards() (h hazard) {
-	if r.language == "remote" || r.language == "plproxy" || r.extension == "dblink" && r.name != "dblink_fdw_validator" {
-		h |= writesRemotely
+	if !r.transactional() {
+		h |= actsOutside
 	}
 	if hasWord(borrow(r.body), "notify") {
 		h |= actsWithoutXID
 	}
-	if hasWord(borrow(r.body), "current_query", "statement_timestamp") {
+	if hasWord(borrow(r.body), "current_query") {
 		h |= seesProtocol
 	}
 	return h
@@ -134,13 +159,11 @@ func (r *routine) commitHazards() (h hazard) {
 
 // catalogReader builds a Catalog from the responses to its query. It keeps the code of one routine at a time.
 type catalogReader struct {
-	known    *Catalog // may be nil
 	catalog  Catalog
 	current  *routine
 	callers  map[nameHash][]nameHash
 	implicit []implicitRoutine
 	err      error
-	done     func(*Catalog, error) // see RefreshCatalog
 }
 
 type implicitRoutine struct {
@@ -148,18 +171,21 @@ type implicitRoutine struct {
 	afterRow bool
 }
 
-func newCatalogReader(known *Catalog) *catalogReader {
-	builtin := map[nameHash]*routineEffects{hashName("pg_notify"): {hazards: actsWithoutXID}}
-	return &catalogReader{known: known, catalog: Catalog{byName: builtin, volatile: map[nameHash]bool{}}, callers: map[nameHash][]nameHash{}}
+// anyRoutine stands for whatever a computed query calls. No SQL has that name.
+var anyRoutine = hashName("any routine")
+
+func newCatalogReader() *catalogReader {
+	builtin := map[nameHash]*routineEffects{hashName("pg_notify"): {hazards: actsWithoutXID}, anyRoutine: {}}
+	for _, name := range lastingBuiltins {
+		builtin[hashName(name)] = &routineEffects{hazards: actsOutside, outsider: name}
+	}
+	return &catalogReader{catalog: Catalog{byName: builtin, volatile: map[nameHash]bool{}}, callers: map[nameHash][]nameHash{}}
 }
 
-// query fills in the placeholders of sql.
-func (cr *catalogReader) query(sql string) string {
-	builtin := "set_config pg_notify"
-	for word := range pinningWords {
-		builtin += " " + word
-	}
-	return strings.NewReplacer(":builtin", quoteLiteral(builtin), ":known", quoteLiteral(cmp.Or(cr.known, &Catalog{}).version)).Replace(sql)
+// watchedBuiltins are the functions that catalogSQL looks for in expressions.
+func watchedBuiltins() string {
+	names := append([]string{"set_config", "pg_notify", emitMessage}, lastingBuiltins...)
+	return strings.Join(slices.AppendSeq(names, maps.Keys(pinningWords)), " ")
 }
 
 // track takes a response.
@@ -192,7 +218,12 @@ func (cr *catalogReader) endRoutine() {
 	if cr.catalog.byName[name] == nil {
 		cr.catalog.byName[name] = &routineEffects{}
 	}
-	cr.catalog.byName[name].merge(r.effects())
+	e := r.effects()
+	cr.catalog.byName[name].merge(e)
+	cr.catalog.byName[anyRoutine].merge(routineEffects{hazards: e.hazards & actsOutside, outsider: r.name})
+	if e.has(computesQuery) && !r.harmless() {
+		cr.callers[anyRoutine] = append(cr.callers[anyRoutine], name)
+	}
 	if r.volatility == "v" {
 		cr.catalog.volatile[name] = true
 	}
@@ -213,10 +244,6 @@ func (cr *catalogReader) finish() (*Catalog, error) {
 		return nil, cr.err
 	case c.version == "":
 		return nil, errors.New("the server has returned no rows")
-	case cr.known != nil && cr.known.version == c.version:
-		c = *cr.known
-		c.noWarnings = cr.catalog.noWarnings
-		return &c, nil
 	}
 	var pending []nameHash
 	for name := range c.byName {
@@ -241,30 +268,49 @@ func (cr *catalogReader) finish() (*Catalog, error) {
 
 // ReadCatalog reads the catalog on a server that no client uses yet. known is an earlier result, or nil.
 func ReadCatalog(b *Server, known *Catalog) (*Catalog, error) {
-	cr := newCatalogReader(known)
-	if known != nil { // clients are waiting, and a new backend plans this query much faster
-		x, err := runOwn(b, encodeQuery(catalogSettingsSQL+"; "+cr.query(versionCTE)+" TABLE version"), 1)
+	return readCatalog(b, known, awaitedTimeout)
+}
+
+// ReadCatalogAside is ReadCatalog on a connection of its own, with the client's privileges. Its session may be running.
+func (c *Client) ReadCatalogAside(ctx context.Context, raw net.Conn, known *Catalog, timeout time.Duration) (*Catalog, error) {
+	twin := c.twin()
+	twin.startupMessage = slices.Concat(c.startupMessage[:len(c.startupMessage)-1], []byte("application_name\x00"+ownStatement+"\x00\x00"))
+	binary.BigEndian.PutUint32(twin.startupMessage, uint32(len(twin.startupMessage)))
+	b, err := twin.Reauthenticate(ctx, raw)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _, _ = b.Write(encode('X', nil)) }()
+	catalog, err := readCatalog(b, known, timeout)
+	if refused, ok := errors.AsType[*RefusedError](err); ok && refused.Code() == "42501" {
+		return nil, fmt.Errorf("%w: %w", ErrCatalogHidden, err)
+	}
+	return catalog, err
+}
+
+// ErrCatalogHidden means that a role lacks the privileges for the catalog.
+var ErrCatalogHidden = errors.New("the role may not read the system catalogs")
+
+func readCatalog(b *Server, known *Catalog, timeout time.Duration) (*Catalog, error) {
+	settings := catalogSettingsSQL(timeout)
+	if known != nil {
+		head, err := queryCatalog(b, settings+versionCTE+versionRowSQL)
 		if err != nil {
 			return nil, err
 		}
-		if len(x.rows) == 2 && slices.Equal(x.rows[1], []string{known.version}) {
-			return known, nil
+		if head.version == known.version {
+			same := *known
+			same.noWarnings = head.noWarnings
+			return &same, nil
 		}
 	}
-	x := exchange{readies: 1, catalog: cr}
-	if err := x.run(b, encodeQuery(catalogSettingsSQL+"; "+cr.query(catalogSQL))); err != nil {
-		return nil, err
-	}
-	return cr.finish()
+	return queryCatalog(b, settings+strings.Replace(catalogSQL, ":builtin", quoteLiteral(watchedBuiltins()), 1))
 }
 
-// RefreshCatalog returns the messages that read the catalog on the session's own connection, or nil unless that is idle.
-// TrackBackend calls done with the result.
-func (s *Session) RefreshCatalog(known *Catalog, done func(*Catalog, error)) []byte {
-	if !s.Idle() {
-		return nil
+func queryCatalog(b *Server, sql string) (*Catalog, error) {
+	x := exchange{readies: 1, catalog: newCatalogReader()}
+	if err := x.run(b, encodeQuery(sql)); err != nil {
+		return nil, err
 	}
-	cr := newCatalogReader(known)
-	cr.done, s.own = done, exchange{readies: ownReadies, catalog: cr}
-	return slices.Concat(encodeRun(ownStatement, catalogSettingsSQL, nil, nil), closeOwn, encodeOwn(cr.query(catalogSQL), nil, nil))
+	return x.catalog.finish()
 }

@@ -89,7 +89,7 @@ func mayHaveEffects(text string) bool {
 		}
 		var word []byte
 		switch word, text = buffer.cut(text); string(word) {
-		case "set_config", "pg_settings", "temp", "temporary", "pgquorum", "store_put", "store_delete",
+		case "set_config", "pg_settings", "temp", "temporary", "pgquorum", "store_put", "store_delete", emitMessage,
 			"pg_advisory_unlock", "pg_advisory_unlock_shared", "pg_advisory_unlock_all":
 			return true
 		}

@@ -75,3 +75,6 @@ func (s *Session) Restore() ([][]byte, bool) { return s.RestoreSteps() }
 
 // Deprecated: Use [Session.TrackFrontend].
 func (s *Session) Send(b []byte) { s.TrackFrontend(b) }
+
+// Deprecated: Use [Client.ReadCatalogAside]. This always declines, as it did for a busy session.
+func (s *Session) RefreshCatalog(*Catalog, func(*Catalog, error)) []byte { return nil }

@@ -136,9 +136,6 @@ func (s *Session) trackOwn(m message) bool {
 			s.trace.survey = parseSurvey(s.own, s.trace.decodable)
 		case toDiscard:
 		}
-		if cr := s.own.catalog; cr != nil {
-			cr.done(cr.finish())
-		}
 		s.own = exchange{}
 	}
 	return true

@@ -68,6 +68,7 @@ func (s *Session) ServerLost() Verdict {
 	if s.judgeCalls(); s.commandInDoubt() {
 		return Verdict{Tell: encodeError("FATAL", "08007", msgCommandInDoubt), Over: ErrCommandInDoubt.Error()}
 	}
+	s.judgeLostWork()
 	if why := s.pinReason(); why != "" {
 		return s.endPinned("it used "+why, crashed)
 	}
@@ -76,11 +77,11 @@ func (s *Session) ServerLost() Verdict {
 	}
 	s.pendingSettings = nil
 	if s.txStatus == txOpen && !s.commitHasFailed() || s.txStatus == txFailed && s.commitError == nil {
-		s.commitError = rolledBackError
+		s.commitError = s.lostWorkError("ERROR", true, false)
 	}
 	s.closePrepareOnlyBatch()
 	var again []byte
-	if !crashed {
+	if mayDouble := s.routines.lasting && s.runsStatements(); !crashed && !mayDouble {
 		again = s.retryMessages()
 	}
 	if proof := s.readProof(); again == nil && proof != nil {
@@ -105,7 +106,7 @@ func (s *Session) commitHasFailed() bool {
 // retryMessages.
 func (s *Session) decideBatches(crashed bool, again []byte) Verdict {
 	if s.runsScript() && (s.txStatus != txIdle && s.begin == nil || again == nil && len(s.batches) > 0) {
-		return Verdict{Tell: serverLostError("FATAL", !s.InDoubt(), crashed), Over: "the client would continue after an error"}
+		return Verdict{Tell: s.lostWorkError("FATAL", !s.InDoubt(), crashed), Over: "the client would continue after an error"}
 	}
 	if again != nil {
 		if s.txStatus == txOpen && s.begin == nil {
@@ -126,8 +127,9 @@ func (s *Session) decideBatches(crashed bool, again []byte) Verdict {
 
 // endPinned ends a pinned session.
 func (s *Session) endPinned(why string, crashed bool) Verdict {
-	if doubtful := s.InDoubt(); doubtful || crashed {
-		return Verdict{Tell: serverLostError("FATAL", !doubtful, crashed), Over: why}
+	actedOutside := s.hasOpenWork() && s.routines.has(actsOutside)
+	if doubtful := s.InDoubt(); doubtful || crashed || actedOutside {
+		return Verdict{Tell: s.lostWorkError("FATAL", !doubtful, crashed), Over: why}
 	}
 	return Verdict{Tell: encodeError("FATAL", "57P01", "the server has restarted, changed or become unreachable, and this session cannot be resumed: "+why), Over: why}
 }
@@ -150,7 +152,7 @@ func (s *Session) answerAll(crashed bool) (v Verdict) {
 			return Verdict{Tell: serverLostError("FATAL", false, crashed), Over: "it used " + pinUnknownTxStatus}
 		case s.skipping, bt.failed, bt.onlySync() && (i > 0 || !begun): // the client has its error, or has lost nothing
 		default:
-			why := serverLostError("ERROR", o.certain, crashed)
+			why := s.lostWorkError("ERROR", o.certain, crashed)
 			told = true
 			if s.saveCommitError(bt, o, begun, why); asked == 0 {
 				s.deferredError = why

@@ -227,6 +227,9 @@ func (s *Session) classifyMessage(m message, body []byte) []effect {
 		return all
 	}
 	s.commits.noWarnings = s.commits.noWarnings || mayHideWarnings(sql)
+	if textActsOutside(borrow(sql)) {
+		s.routines.hazards |= actsOutside
+	}
 	if hasWord(borrow(sql), "notify") {
 		s.routines.hazards |= actsWithoutXID
 	}

@@ -30,7 +30,7 @@ func (s *Session) Intercept(b []byte) (left, toClient []byte) {
 			}
 		default:
 			s.txLost, s.txStatus = false, txFailed
-			toClient = s.answerWithError(toClient, m, rolledBackError)
+			toClient = s.answerWithError(toClient, m, s.lostWorkError("ERROR", true, false))
 		}
 	}
 	return b, toClient

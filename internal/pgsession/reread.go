@@ -115,6 +115,7 @@ func ProveRead(b *Server, proof []byte) (bool, error) {
 func (s *Session) ReadChecked(onlyReads bool) Verdict {
 	bt, crashed := s.batches[0], s.reread == rereadBarred
 	s.reread = noReread
+	onlyReads = onlyReads && !s.routines.has(actsOutside) // a read-only transaction does not stop that
 	bt.onlyReads = onlyReads && !s.routines.has(hidesWrite)
 	if !onlyReads || crashed || bt.answered || bt.noRetry {
 		return s.decideBatches(crashed, nil)

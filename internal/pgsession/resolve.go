@@ -91,7 +91,7 @@ func (s *Session) Committed(c *Catalog) []byte {
 func (s *Session) NotCommitted(f committrace.Finding, c *Catalog) bool {
 	s.UseCatalog(c)
 	bt, hasXID := s.batches[0], f.Marked || s.trace.tx.hasXID
-	if s.routines.has(writesRemotely) || !hasXID && (s.routines.has(actsWithoutXID) || s.pinReason() != "") {
+	if s.routines.has(actsOutside) || !hasXID && (s.routines.has(actsWithoutXID) || s.pinReason() != "") {
 		return false
 	}
 	if !bt.verbs.results || f.Marked || s.trace.probe.phase == probeAnswered { // its statements have ended without a crash

@@ -20,7 +20,7 @@ const (
 	hidesWarnings                     // it sets client_min_messages
 	computesQuery                     // which could call anything
 	actsWithoutXID                    // as NOTIFY does
-	writesRemotely                    // another server may commit although this one does not
+	actsOutside                       // it is not known that a rollback undoes it
 	writesUnlogged                    // its database has unlogged tables
 	seesProtocol                      // it could tell that a simple query was sent in the extended protocol
 	altersInserts                     // a trigger or rule may change how many rows an INSERT reports
@@ -31,6 +31,7 @@ type routineEffects struct {
 	hazards  hazard
 	settings []string // the custom settings that they name
 	culprit  string   // one that leaves the worst kind of state, for messages
+	outsider string   // one that has actsOutside, likewise
 }
 
 func (e *routineEffects) has(h hazard) bool { return e.hazards&h != 0 }
@@ -40,6 +41,9 @@ func (e *routineEffects) merge(other routineEffects) (changed bool) {
 	hazards, settings := e.hazards, len(e.settings)
 	if other.has(leavesUnlisted) && !e.has(leavesUnlisted) || other.has(leavesState) && e.culprit == "" {
 		e.culprit = other.culprit
+	}
+	if other.has(actsOutside) && e.outsider == "" {
+		e.outsider = other.outsider
 	}
 	e.hazards |= other.hazards
 	for _, name := range other.settings {

@@ -90,7 +90,7 @@ func TestCallsInParts(t *testing.T) {
 
 func catalogOf(t *testing.T, all ...routine) *Catalog {
 	t.Helper()
-	cr := newCatalogReader(nil)
+	cr := newCatalogReader()
 	cr.catalog.version = "1"
 	for _, r := range all {
 		cr.current = &r

@@ -25,6 +25,8 @@ type routineUse struct {
 	ran            bool     // it has sent a statement
 	unverified     bool     // and no inspection has succeeded since
 	pin            string   // pinRoutine with the culprit
+	missed         bool     // see MissCatalog
+	lasting        bool     // the work that was lost with the last server may have had an effect
 
 	scanner  callScanner
 	scanning bool // the rest of a long message is SQL
@@ -126,11 +128,17 @@ func (s *Session) MayHideState() bool {
 // ErrCommandInDoubt is the result of CheckRoutines if the lost work may have had a lasting effect.
 var ErrCommandInDoubt = errors.New("it may have run a pgquorum command")
 
+// ErrActedOutside is the result of CheckRoutines if the statements that were to be resent may have had an effect.
+var ErrActedOutside = errors.New("it may have run code that no rollback undoes")
+
 // CheckRoutines fails if the session must not be resumed. c was read after its last statement.
 func (s *Session) CheckRoutines(c *Catalog) error {
 	s.UseCatalog(c)
 	if s.commandInDoubt() {
 		return ErrCommandInDoubt
+	}
+	if s.routines.has(actsOutside) && s.runsStatements() && !s.InDoubt() { // otherwise ReadChecked decides
+		return ErrActedOutside
 	}
 	if why := s.routines.pinReason(); why != "" {
 		return errors.New("it used " + why)

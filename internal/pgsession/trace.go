@@ -186,7 +186,7 @@ func (s *Session) needsEarlyResults(bt *batch) bool {
 
 // reportsOneRow reports whether a batch that has committed can only have had the result INSERT 0 1.
 func (s *Session) reportsOneRow(bt *batch) bool {
-	return !bt.verbs.notOneRow && s.routines.catalog != nil && !s.routines.has(altersInserts|writesRemotely)
+	return !bt.verbs.notOneRow && s.routines.catalog != nil && !s.routines.has(altersInserts|actsOutside)
 }
 
 // mayProbe reports whether a probe would run in a sound transaction, at a known place among the responses.

@@ -1,0 +1,29 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"slices"
+
+	"github.com/pgquorum/pgquorum/cluster/view"
+)
+
+// Limits returns what the session's database would deny it at a failover, without the name of that database.
+func (s *Session) Limits() (all []view.GatewayLimit) {
+	u := &s.routines
+	if u.has(leavesUnlisted) {
+		all = append(all, view.GatewayLimit{Cause: view.LimitHiddenState, Object: u.culprit})
+	}
+	if u.has(actsOutside) {
+		all = append(all, view.GatewayLimit{Cause: view.LimitUnknownCode, Object: u.outsider})
+	}
+	switch method := s.trace.survey.method; {
+	case method == untraceable:
+		all = append(all, view.GatewayLimit{Cause: view.LimitNoProbe})
+	case method != unsurveyed && u.has(writesUnlogged):
+		all = append(all, view.GatewayLimit{Cause: view.LimitUnlogged})
+	case method == byXID && !slices.Contains(s.holds, hold{why: pinTemporary}):
+		all = append(all, view.GatewayLimit{Cause: view.LimitNoMarkers})
+	}
+	return all
+}
