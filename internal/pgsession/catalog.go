@@ -152,7 +152,7 @@ func (r *routine) commitHazards() (h hazard) {
 		h |= actsWithoutXID
 	}
 	if hasWord(borrow(r.body), "current_query") {
-		h |= seesProtocol
+		h |= readsQueryString
 	}
 	return h
 }

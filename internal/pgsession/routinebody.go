@@ -13,17 +13,17 @@ import (
 type hazard uint16
 
 const (
-	leavesState    hazard = 1 << iota // that an inspection finds
-	leavesUnlisted                    // state that no inspection finds
-	runsCommand                       // see callsPgquorumCommand
-	hidesWrite                        // it is not declared volatile, but Postgres lets it call a routine that writes
-	hidesWarnings                     // it sets client_min_messages
-	computesQuery                     // which could call anything
-	actsWithoutXID                    // as NOTIFY does
-	actsOutside                       // it is not known that a rollback undoes it
-	writesUnlogged                    // its database has unlogged tables
-	seesProtocol                      // it could tell that a simple query was sent in the extended protocol
-	altersInserts                     // a trigger or rule may change how many rows an INSERT reports
+	leavesState      hazard = 1 << iota // that an inspection finds
+	leavesUnlisted                      // state that no inspection finds
+	runsCommand                         // see callsPgquorumCommand
+	hidesWrite                          // it is not declared volatile, but Postgres lets it call a routine that writes
+	hidesWarnings                       // it sets client_min_messages
+	computesQuery                       // which could call anything
+	actsWithoutXID                      // as NOTIFY does
+	actsOutside                         // it is not known that a rollback undoes it
+	writesUnlogged                      // its database has unlogged tables
+	readsQueryString                    // it could see, and store, a probe in a query string
+	altersInserts                       // a trigger or rule may change how many rows an INSERT reports
 )
 
 // routineEffects is what some routines may do to a session.

@@ -125,7 +125,7 @@ func (s *Session) probeQuery(bt *batch, b []byte, explicit bool) []byte {
 	at, _ := lastMessage(b, "Q")
 	t, query := &s.trace, firstMessage(b[at:])
 	sql, surplus := cutCBytes(query.body)
-	if bt.verbs.last != verbDML || len(surplus) > 0 || s.routines.has(seesProtocol) || hasWord(borrow(sql), "current_query") {
+	if bt.verbs.last != verbDML || len(surplus) > 0 || s.routines.has(readsQueryString) || hasWord(borrow(sql), "current_query") {
 		return nil
 	}
 	if t.probe.end = endOf(borrow(sql)); t.probe.end == endsUnknown {
