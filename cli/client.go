@@ -71,7 +71,7 @@ func socketPath(runtime string, getenv func(string) string) string {
 		return filepath.Join(runtime, status.SocketName)
 	}
 	state := cmp.Or(getenv("PGQUORUM_STATE_DIR"), defaultStateDir)
-	for _, dir := range []string{filepath.Join(otherStateDir, "run"), waitingDir, gatewayDir} {
+	for _, dir := range []string{filepath.Join(otherStateDir, "run"), filepath.Join(getenv("PGDATA"), "../pgquorum/run"), waitingDir, gatewayDir} {
 		if path := filepath.Join(dir, status.SocketName); exists(path) {
 			return path
 		}

@@ -242,7 +242,7 @@ func renderExplanation(d status.Doc, h status.Change, without ...string) string 
 		if _, clock, ok := strings.Cut(e.At, "T"); ok {
 			label = strings.TrimSuffix(clock, "Z") + " "
 		}
-		text := strings.TrimSuffix(strings.ReplaceAll(e.What, "_", " ")+": "+e.Detail, ": ")
+		text := strings.TrimSuffix(strings.NewReplacer("_", " ", "initialized", "founded").Replace(e.What)+": "+e.Detail, ": ")
 		if e.Rule != "" {
 			text += " [" + e.Rule + "]"
 		}

@@ -10,6 +10,9 @@ type Demotion struct {
 	System  SystemID    `json:"system,string"`
 	Primary Incarnation `json:"primary"`            // the last one
 	MayLose bool        `json:"may_lose,omitempty"` // commits that the other site lacks may be discarded
+
+	// Left means that a single server follows instead (23.15). Nodes tell each other; it is never set in State.
+	Left bool `json:"left,omitempty"`
 }
 
 // Demote is the last command of a cluster.

@@ -24,6 +24,7 @@ const (
 	OpFailover Op = "failover"
 	OpPromote  Op = "promote"
 	OpDemote   Op = "demote"
+	OpLeave    Op = "leave"
 	OpRecover  Op = "recover"
 	OpAdd      Op = "member add"
 	OpRemove   Op = "member remove"
@@ -77,6 +78,8 @@ type Request struct {
 	RestoreTo string `json:"restore_to,omitempty"` // OpRestore, OpRestoreBeside: the recovery target. Their other fields are those of OpUpgrade
 
 	PID uint32 `json:"pid,omitempty"` // the backend whose client a peer is asked for
+
+	Epoch Epoch `json:"epoch,omitempty"` // in which a peer is to expect a departure
 
 	Blocks *Blocks `json:"blocks,omitempty"` // that a peer is asked to read into its cache
 

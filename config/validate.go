@@ -182,6 +182,7 @@ func (p *parser) validatePaths() {
 		}
 		p.cfg.Postgres.DataDir = filepath.Clean(data)
 	}
+	p.validateAdoptFrom()
 	state := p.cfg.StateDir
 	switch {
 	case state == "":
@@ -224,5 +225,19 @@ func (p *parser) validatePorts() {
 		take(gatewayPort, p.cfg.GatewayPort, "is ")
 		take(gatewayPort, p.cfg.GatewayPort+1, "needs the next two ports too, and one is ")
 		take(gatewayPort, p.cfg.GatewayPort+2, "needs the next two ports too, and one is ")
+	}
+}
+
+func (p *parser) validateAdoptFrom() {
+	switch from := p.cfg.AdoptFrom; {
+	case from == "":
+	case !filepath.IsAbs(from):
+		p.fail("PGQUORUM_ADOPT_FROM", "give the old server's PGDATA", "must be an absolute path")
+	case p.cfg.Role != RoleData:
+		p.fail("PGQUORUM_ADOPT_FROM", "remove it here, and give the data to a node without PGQUORUM_ROLE", "is set on a %s", p.cfg.Role)
+	case Inside(filepath.Clean(from), p.cfg.Postgres.DataDir):
+		p.fail("PGQUORUM_ADOPT_FROM", "set PGDATA to another directory on that volume", "must not be PGDATA or lie inside it: the old server could start on stale data")
+	default:
+		p.cfg.AdoptFrom = filepath.Clean(from)
 	}
 }

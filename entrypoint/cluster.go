@@ -128,6 +128,24 @@ func (m *member) run(ctx context.Context, signals <-chan os.Signal) int {
 	stop := make(chan struct{}, 8)
 	reload := make(chan struct{}, 1)
 	go clusterSignals(ctx, signals, stop, reload, m.in.stderr)
+	for left := m.departure != nil; ; {
+		if left {
+			if stopped, err := (departing{m}).complete(ctx, stop); err != nil {
+				m.log.Error("node exiting", "err", err)
+				return exitFailure
+			} else if stopped {
+				return exitOK
+			}
+		}
+		var code int
+		if code, left = m.runNode(ctx, stop, reload); !left {
+			return code
+		}
+	}
+}
+
+// runNode runs the node until it stops, or has left its cluster.
+func (m *member) runNode(ctx context.Context, stop, reload <-chan struct{}) (code int, left bool) {
 	opt := m.options()
 	if opt.Agent.Advice = ignoredRestoreWarning(m.cfg.Restore, m.stateDir, m.dataDir); opt.Agent.Advice != "" {
 		m.log.Warn("configuration", "reason", opt.Agent.Advice)
@@ -135,7 +153,9 @@ func (m *member) run(ctx context.Context, signals <-chan os.Signal) int {
 	opt.Postgres.Tune = tunedSettings(m.cfg, m.log)
 	opt.Postgres.StandbyFeedback = m.cfg.StandbyFeedback && m.cfg.Follow.Empty()
 	opt.Stop, opt.Reload = stop, reload
-	return node.Run(ctx, opt)
+	opt.LastEnd, opt.Left = m.lastEnd, func() { left = true }
+	code = node.Run(ctx, opt)
+	return code, left
 }
 
 func (m *member) options() node.Options {

@@ -54,7 +54,7 @@ func localCommands() map[cluster.Op]handler {
 	return map[cluster.Op]handler{
 		"backups": backupsCommand, "init": initCommand, "run": runCommand, "gateway": gatewayCommand, "kit": kitCommand,
 		"extension": extensionCommand, "version": versionCommand, "dump": dumpCommand, "copy": copyCommand,
-		cluster.OpAcceptSecret: acceptSecretCommand,
+		cluster.OpAcceptSecret: acceptSecretCommand, cluster.OpLeave: leaveCommand,
 	}
 }
 

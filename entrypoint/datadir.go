@@ -16,6 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/follow"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
 	"github.com/pgquorum/pgquorum/entrypoint/node"
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
 )
@@ -25,7 +26,7 @@ import (
 func (m *member) locateDataDir(ctx context.Context) error {
 	asked := volume.Request{
 		DataDir: m.cfg.Postgres.DataDir, StateDir: m.cfg.StateDir, Major: imageMajor(m.in.env, m.binDir), Node: string(m.cfg.Self.Name),
-		Ephemeral: m.cfg.AllowEphemeral, Member: true,
+		Ephemeral: m.cfg.AllowEphemeral, Member: true, Replaces: m.cfg.AdoptFrom,
 	}
 	facts, err := volume.Inspect(asked)
 	if err != nil {
@@ -33,6 +34,27 @@ func (m *member) locateDataDir(ctx context.Context) error {
 	}
 	l := volume.FindLayout(asked, facts)
 	m.dataDir, m.stateDir = l.DataDir, l.StateDir
+	if err := (departing{m}).load(); err != nil || (departing{m}).holdsVolume() {
+		return err
+	}
+	spareCopy := m.departure != nil && m.departure.Home == nil
+	if spareCopy {
+		if err := (departing{m}).freeVolume(ctx); err != nil {
+			return err
+		}
+	}
+	if spareCopy || m.awaitOldServer(ctx, facts, asked.ReplacedDir(facts)) {
+		if facts, err = volume.Inspect(asked); err != nil {
+			return err
+		}
+		l = volume.FindLayout(asked, facts)
+		m.dataDir = l.DataDir
+	}
+	return m.checkLayout(ctx, asked, facts, l)
+}
+
+// checkLayout completes an interrupted move, rejects a layout that cannot work, and plans the adoption.
+func (m *member) checkLayout(ctx context.Context, asked volume.Request, facts volume.Facts, l volume.Layout) (err error) {
 	if volume.MoveInterrupted(l.DataDir) {
 		if err := m.lockVolume(ctx); err != nil {
 			return err
@@ -87,6 +109,7 @@ func (m *member) planAdoption(asked volume.Request, facts volume.Facts, l volume
 		m.old.Sound = func() error { return l.CheckAdoptable(asked, d.Path) }
 		m.old.Move = func() error { return volume.Adopt(asked, l, d.Path) }
 	}
+	m.planOrigin(asked.ReplacedDir(facts))
 }
 
 // ownedByOtherUser reports whether the data belongs to another UID, as that of an Alpine image does. A chown would
@@ -107,7 +130,7 @@ func (m *member) alreadyOffered(id cluster.SystemID) bool {
 // prepareInactive prepares a node that must not touch its volume. To talk to its peers it still needs a state
 // directory, which it creates inside the container. The identity there is used only once.
 func (m *member) prepareInactive() error {
-	if !m.tryRunDir(runtimeDir) && !m.tryRunDir(filepath.Join(socketDir, "pgquorum")) {
+	if m.chooseSocketDir() != nil {
 		return fmt.Errorf("%w: %s", errEnvironment, m.old.Waits)
 	}
 	m.stateDir = filepath.Join(m.runDir, "waiting")
@@ -132,8 +155,8 @@ func exists(path string) bool {
 func singleDataDir(ctx context.Context, env []string) (string, error) {
 	pgdata := config.Lookup(env, "PGDATA")
 	asked, ok := volumeRequest(env, pgdata)
-	if !ok {
-		return pgdata, nil // the image's entrypoint reports what is missing
+	if !ok || origin.Guarded(pgdata) {
+		return pgdata, nil // the image's entrypoint reports what is missing, and Postgres where the data has gone
 	}
 	facts, err := inspectVolume(asked)
 	if errors.Is(err, os.ErrPermission) && !asked.HasCustomDataDir() && !exists(filepath.Join(pgdata, "PG_VERSION")) {
@@ -195,7 +218,7 @@ func inspectVolume(asked volume.Request) (f volume.Facts, err error) {
 func peekDataDir(env []string) string {
 	pgdata := config.Lookup(env, "PGDATA")
 	asked, ok := volumeRequest(env, pgdata)
-	if !ok {
+	if !ok || origin.Guarded(pgdata) {
 		return pgdata
 	}
 	facts, err := inspectVolume(asked)

@@ -71,7 +71,7 @@ func TestEveryInterface(t *testing.T) {
 			options := api.Options{Node: n, Token: "token", Log: slog.New(slog.DiscardHandler)}
 			program, port, session := serveLocalSocket(t, options), api.NewHTTP(options), connectToSQL(t, options)
 			for _, s := range command.All() {
-				if s.Op == cluster.OpAcceptSecret { // it needs a node's secret
+				if s.Op == cluster.OpAcceptSecret || s.Op == cluster.OpLeave { // they need a node's secret or volume
 					continue
 				}
 				if s.Build == nil || s.Op == cluster.OpVerify { // that one asks each node, and takes its result from the status

@@ -13,7 +13,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/departure"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/secrets"
 	"github.com/pgquorum/pgquorum/entrypoint/node"
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
@@ -44,6 +46,10 @@ type member struct {
 	stateDir      string
 	old           node.ExistingData
 	volumeProblem string // reported in the status
+
+	origin    string            // where a single server has had the data; empty: nowhere, or recorded by an earlier start
+	departure *departure.Record // nil: there is none to attend to
+	lastEnd   *cluster.Demotion // of the cluster that the volume has left
 }
 
 // prepare does everything that needs root, then switches to the postgres user.
@@ -64,10 +70,20 @@ func (m *member) prepare(ctx context.Context) error {
 	if err := m.locateDataDir(ctx); err != nil {
 		return err
 	}
+	if d := (departing{m}); d.holdsVolume() {
+		return d.prepare(ctx)
+	}
 	if m.old.Waits != "" {
+		m.departure = nil
 		return m.prepareInactive()
 	}
 	if err := m.lockVolume(ctx); err != nil {
+		return err
+	}
+	if err := (departing{m}).freeVolume(ctx); err != nil {
+		return err
+	}
+	if err := m.recordOrigin(); err != nil {
 		return err
 	}
 	if err := m.makeDirectories(); err != nil {
@@ -122,6 +138,16 @@ func (m *member) prepareWitness(ctx context.Context) error {
 		return fmt.Errorf("%w: %w", errEnvironment, err)
 	}
 	if err := m.lockVolume(ctx); err != nil {
+		return err
+	}
+	d := departing{m}
+	if err := d.load(); err != nil {
+		return err
+	}
+	if d.holdsVolume() {
+		return d.prepare(ctx)
+	}
+	if err := d.freeVolume(ctx); err != nil {
 		return err
 	}
 	if err := m.chooseSocketDir(); err != nil {

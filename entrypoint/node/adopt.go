@@ -25,6 +25,8 @@ type ExistingData struct {
 	Offered bool         // an earlier start offered it: the cluster may have been formed with it
 	Sound   func() error // checks the data again
 	Move    func() error // moves the data to the data directory
+
+	Guard func() error // without data to move: keeps the replaced server from making a database; may be nil
 }
 
 // adoptionRetryInterval is how often data that could not be offered is checked again.
@@ -38,6 +40,11 @@ func (n *node) adoptionBlocker(ctx context.Context) string {
 	o := n.opt.Old
 	if o.Waits != "" || o.Adopt == "" || o.Offered {
 		return o.Waits
+	}
+	if n.opt.Config.AdoptFrom != "" {
+		if err := n.adoption.recoverKilled(ctx); err != nil {
+			return err.Error()
+		}
 	}
 	if err := o.Sound(); err != nil {
 		return err.Error()
@@ -99,7 +106,15 @@ func (n *node) adopt(ctx context.Context, forms bool) (stopped bool) {
 	var logged waitLog
 	for {
 		err := move()
+		if err == nil && n.opt.Config.AdoptChecksums {
+			if stopped, err = n.adoption.enableChecksums(ctx); stopped {
+				return true
+			}
+		}
 		if err == nil {
+			if n.adoption != nil {
+				n.adoption.reportDue.Store(true)
+			}
 			if n.opt.Old.Adopt == n.opt.Postgres.DataDir {
 				n.log.Info("old data adopted in place", "path", n.opt.Postgres.DataDir)
 			} else {

@@ -163,6 +163,11 @@ func (n *node) applyGenesis(ctx context.Context, g genesisFile) (stopped bool, e
 	if stopped := n.adopt(ctx, g.isNewCluster()); stopped {
 		return true, nil
 	}
+	if guard := n.opt.Old.Guard; guard != nil {
+		if err := guard(); err != nil {
+			return false, err
+		}
+	}
 	return false, n.createRaftState(g)
 }
 

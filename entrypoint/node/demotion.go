@@ -31,7 +31,7 @@ const (
 
 // memberFiles mean nothing to the next cluster on this volume, which counts its epochs from the start.
 var memberFiles = []string{"genesis.json", "offer.json", "promise", "floor.json", "served.json", "beside.json", rolledBackFile,
-	"notified.json", "archived.json", "backups-refused", "restored-store.json"}
+	"notified.json", "archived.json", "backups-refused", "restored-store.json", leavingFile}
 
 var errDemoted = errors.New("the cluster was demoted")
 
@@ -44,6 +44,7 @@ type demotion struct {
 
 	mu       sync.Mutex // also held while the store is published
 	recorded bool       // the present cluster is demoted
+	left     bool       // and no standby cluster follows it
 }
 
 // prepare returns why this member could not follow the other site. A checkpoint shortens the primary's shutdown.
@@ -51,6 +52,9 @@ func (d *demotion) prepare(ctx context.Context, r cluster.Request) error {
 	o, s := &d.n.opt, d.n.fsm.State()
 	if s == nil {
 		return operator.ErrNotFormed
+	}
+	if err := durable.Remove(filepath.Join(d.n.files.dir, leavingFile)); err != nil { // of a departure that was given up
+		return err
 	}
 	var names []cluster.NodeName
 	for _, m := range s.Members {
@@ -77,6 +81,11 @@ func (d *demotion) record(end cluster.Demotion, store []byte) error {
 	defer d.mu.Unlock()
 	if d.recorded {
 		return nil
+	}
+	if d.left = end.Left; d.left {
+		err := leaving{d.n}.record(end, !exists(filepath.Join(d.n.files.dir, leavingFile)))
+		d.recorded = err == nil
+		return err
 	}
 	d.n.log.Info("demoting the cluster")
 	if data := d.n.opt.Postgres.DataDir; d.postgres != nil && exists(filepath.Join(data, "PG_VERSION")) {
@@ -131,6 +140,7 @@ func (d *demotion) load() error {
 	}
 	err := n.files.read(demotedFile, &d.last)
 	if errors.Is(err, os.ErrNotExist) {
+		d.last = n.opt.LastEnd
 		return nil
 	}
 	n.opt.Formed.Restore = "" // if it is left over on some nodes, their offers must still agree

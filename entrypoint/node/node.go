@@ -57,6 +57,9 @@ type Options struct {
 
 	Reincarnate func() (cluster.Incarnation, error) // gives the volume a new incarnation, for the next start; may be nil
 
+	LastEnd *cluster.Demotion // of the cluster that the volume has left; nil: none
+	Left    func()            // called before Run returns if pgquorum leave has ended the cluster; may be nil
+
 	Children *proc.Children
 	Stop     <-chan struct{} // a value for each request to stop
 	Reload   <-chan struct{} // a value for each request to reload Postgres
@@ -80,6 +83,7 @@ type node struct {
 	gatewayProc *gatewayproc.Supervisor // nil: this node has no gateway
 
 	collations collationCheck
+	adoption   *adoption // nil: this node runs no Postgres
 
 	follower   *follow.Follower // nil: this node neither follows another server nor has done so
 	followSeed string
@@ -144,6 +148,12 @@ func Run(ctx context.Context, opt Options) int {
 			backupAdvanced: make(chan struct{}, 1)}
 		if code := n.runToExit(ctx); code != exitOK || !n.demotion.continues(ctx) {
 			return code
+		}
+		if n.demotion.left {
+			if opt.Left != nil {
+				opt.Left()
+			}
+			return exitOK
 		}
 		reloaded = n.secrets
 		opt.Old, opt.Config = ExistingData{}, *reloaded.Current().Config

@@ -23,7 +23,7 @@ func newOperator(n *node) *operator.Service {
 	a := n.opt.Agent
 	return operator.New(operator.Options{
 		Name: a.Name, Witness: a.Witness, DataDir: n.opt.Postgres.DataDir, BootID: a.Boot.ID, Node: operatorNode{apiNode{n}}, Config: n.pg,
-		Process:    nodeSecrets{n},
+		Process: nodeSecrets{n}, Departure: leaving{n},
 		LoadBlocks: func(ctx context.Context, b cluster.Blocks) (int, error) { return n.server.cache.Load(ctx, b) },
 	})
 }

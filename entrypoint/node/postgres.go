@@ -276,7 +276,7 @@ func (n *node) openPostgres() error {
 	if err != nil {
 		return err
 	}
-	n.demotion.postgres = p
+	n.demotion.postgres, n.adoption = p, &adoption{n: n, pg: pgctl.StandaloneOf(p)}
 	n.pg, n.clients = p, pgctl.NewGatewayClients(p)
 	n.server = &localServer{n: n, pg: p, files: pgctl.FileCheckOf(p), subscriptions: pgctl.SubscriptionsOf(p), pages: newPageWatch(n, pgctl.PageServerOf(p))}
 	n.server.cache, n.server.counters = pgctl.WarmupOf(p)

@@ -26,8 +26,8 @@ func (n *node) stateChanged(c fsm.Change) error {
 	n.persistRegistration(c.State)
 	n.persistLevel(c.State)
 	n.passOnConfig(c.State)
-	if d := c.State.Demoted; d != nil {
-		if err := n.demotion.record(*d, encodeStore(&n.fsm.Store)); err != nil {
+	if c.State.Demoted != nil {
+		if err := n.demotion.record(leaving{n}.endOf(c.State), encodeStore(&n.fsm.Store)); err != nil {
 			return err
 		}
 	}

@@ -129,9 +129,13 @@ func (s *localServer) checkVersions(ctx context.Context, t agent.Task, progress 
 		job.Epoch, job.Cluster, job.Predecessor = t.Epoch, *s.n.clusterID.Load(), t.Predecessor
 	}
 	found, indexes, err := s.pg.CompareVersions(ctx, job, progress)
+	var inherited []string
+	if t.Primary && err == nil {
+		inherited, err = s.n.adoption.findings(ctx, found.Unlogged)
+	}
 	return agent.Result{
 		Differs: append(found.Differs, indexes.Differs...), Lacks: found.Lacks, Texts: indexes.Texts, Rebuild: indexes.Rebuild, Stale: indexes.Stale,
-		Advice: slices.Concat(found.Lowered.Advice(), found.Updates, indexes.Advice, found.Unlogged), Weak: len(found.Lowered), NotCopied: found.NotCopied,
+		Advice: slices.Concat(found.Lowered.Advice(), indexes.Advice, inherited, found.Updates), Weak: len(found.Lowered), NotCopied: found.NotCopied,
 	}, err
 }
 

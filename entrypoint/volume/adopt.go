@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
 )
 
 const (
@@ -58,7 +59,7 @@ func adopt(a Request, l Layout, from string) error {
 	}
 	j := journal{From: from}
 	for _, e := range entries {
-		if !l.staysBehind(f, filepath.Join(from, e.Name())) {
+		if e.Name() != origin.NoteFile && !l.staysBehind(f, filepath.Join(from, e.Name())) {
 			j.Names = append(j.Names, e.Name())
 		}
 	}
@@ -114,7 +115,9 @@ func finishMove(dataDir string) error {
 	path := filepath.Join(dataDir, journalFile)
 	var j journal
 	if text, err := os.ReadFile(path); err == nil && json.Unmarshal(text, &j) == nil {
-		leaveMovedNote(j.From, dataDir)
+		if err := origin.Guard(j.From, dataDir); err != nil && !isNotExist(err) {
+			return err
+		}
 	}
 	return durable.Remove(path)
 }
@@ -132,15 +135,17 @@ func (j journal) run(f Facts, dataDir string) error {
 	to := dataDir + adoptingSuffix
 	var why error
 	if !j.Back {
-		if why = j.moveForward(f, to); why == nil {
+		if why = origin.LeaveNote(j.From, dataDir); why == nil {
+			why = j.moveForward(f, to)
+		}
+		if why == nil {
 			why = durable.Remove(dataDir) // it is empty, or this fails
 		}
 		if why == nil {
 			if err := durable.Rename(to, dataDir); err != nil {
 				return err
 			}
-			leaveMovedNote(j.From, dataDir)
-			return durable.Remove(filepath.Join(dataDir, journalFile))
+			return finishMove(dataDir)
 		}
 		j.Back = true
 		if err := j.write(to); err != nil {
@@ -152,20 +157,11 @@ func (j journal) run(f Facts, dataDir string) error {
 	if err := renameAll(names, to, j.From); err != nil {
 		return errors.Join(why, err)
 	}
-	err := durable.Remove(filepath.Join(to, journalFile))
+	err := durable.Remove(filepath.Join(j.From, origin.NoteFile), filepath.Join(to, journalFile))
 	if err == nil {
 		err = durable.Remove(to)
 	}
 	return errors.Join(why, err)
-}
-
-// leaveMovedNote writes moved.txt into the emptied directory. Otherwise the old container, if restarted, would run
-// initdb there.
-func leaveMovedNote(from, dataDir string) {
-	if left, err := os.ReadDir(from); err == nil && len(left) == 0 {
-		text := "pgquorum has moved the database from here to " + dataDir + ", on the same volume.\nTo roll back, see docs/guides/migrate.md.\n"
-		_ = os.WriteFile(filepath.Join(from, "moved.txt"), []byte(text), 0o600)
-	}
 }
 
 // versionFileLast sorts PG_VERSION behind everything else. No server starts without it.

@@ -56,7 +56,7 @@ var (
 	before = []string{"16/docker/PG_VERSION", "PG_VERSION", "base/1/PG_VERSION", "global/1262", "pgquorum/identity.json", "postgresql.conf"}
 	after  = []string{
 		"16/docker/PG_VERSION", "17/docker/PG_VERSION", "17/docker/base/1/PG_VERSION", "17/docker/global/1262", "17/docker/postgresql.conf",
-		"pgquorum/identity.json",
+		"PG_VERSION", "moved.txt", "pgquorum/identity.json", "postgresql.auto.conf", "postgresql.conf",
 	}
 )
 
@@ -126,11 +126,11 @@ func TestOldPlaceIsNotEmpty(t *testing.T) {
 		t.Fatal(err)
 	}
 	left := files(t, from)
-	if len(left) != 1 {
+	if len(left) != 4 {
 		t.Fatalf("the old directory contains %q", left)
 	}
-	if note, err := os.ReadFile(filepath.Join(from, left[0])); err != nil || !strings.Contains(string(note), dataDir) {
-		t.Errorf("%s does not name the data directory: %q, %v", left[0], note, err)
+	if note, err := os.ReadFile(filepath.Join(from, left[1])); err != nil || !strings.Contains(string(note), dataDir) {
+		t.Errorf("%s does not name the data directory: %q, %v", left[1], note, err)
 	}
 }
 
@@ -147,7 +147,7 @@ func TestOldPlaceAfterCrash(t *testing.T) {
 	if err := ResumeMove(dataDir); err != nil {
 		t.Fatal(err)
 	}
-	if old, now := files(t, from), files(t, dataDir); len(old) != 1 || !slices.Equal(now, j.Names) {
+	if old, now := files(t, from), files(t, dataDir); len(old) != 4 || !slices.Equal(now, j.Names) {
 		t.Errorf("the old directory contains %q, in the new one %q", old, now)
 	}
 }
@@ -217,7 +217,7 @@ func TestMoveReplacesNothing(t *testing.T) {
 	if err := ResumeMove(l.DataDir); err == nil || !strings.Contains(err.Error(), "are there") {
 		t.Fatal(err)
 	}
-	if got := files(t, root); len(got) != len(before)+1 { // and the journal
+	if got := files(t, root); len(got) != len(before)+2 { // and the journal and the note
 		t.Fatalf("there are %q", got)
 	}
 }

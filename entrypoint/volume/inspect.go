@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
@@ -64,7 +65,8 @@ func inspect(a Request, mounts []Mount, home string) (Facts, error) {
 			f.resolve(state)
 		}
 	}
-	return f, nil
+	err = f.inspectReplaced(a)
+	return f, err
 }
 
 // add records a data directory once, although links and mounts may show it at several paths. It prefers a path without
@@ -164,6 +166,9 @@ func candidateDirs(a Request, mounts []Mount, home string) ([]string, error) {
 		}
 	}
 	add(a.DataDir)
+	if a.Replaces != "" {
+		add(a.Replaces)
+	}
 	if below, err := filepath.Rel(home, a.DataDir); err == nil && filepath.IsLocal(below) {
 		add(filepath.Join(home, "data", below))
 	}
@@ -240,7 +245,7 @@ func (f *Facts) resolve(path string) {
 // inspectDataDir describes a directory. found reports whether it is a data directory.
 func inspectDataDir(path string, mounts []Mount) (d Data, found bool, err error) {
 	version, err := readNoFollow(filepath.Join(path, versionFile))
-	if isNotExist(err) {
+	if isNotExist(err) || origin.Guarded(path) {
 		return d, false, nil
 	}
 	if err != nil {

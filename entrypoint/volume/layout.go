@@ -37,7 +37,8 @@ type Request struct {
 	Node     string
 	Member   bool // of a cluster: the image may be newer than the data (PROTOCOL 20)
 
-	Ephemeral bool // PGQUORUM_ALLOW_EPHEMERAL
+	Ephemeral bool   // PGQUORUM_ALLOW_EPHEMERAL
+	Replaces  string // PGQUORUM_ADOPT_FROM
 }
 
 // Facts are the results of Inspect.
@@ -49,6 +50,10 @@ type Facts struct {
 	Kits   map[string][]string // the major versions whose binaries each state directory has
 	Real   map[string]string   // paths that symbolic links redirect, and their targets
 	Same   map[string]string   // aliases of the directories in Data, and their paths there
+
+	// Only for Request.Replaces.
+	guarded map[string]bool
+	entries map[string][]string
 }
 
 // Layout is where a node has its data and its state.

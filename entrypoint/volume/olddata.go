@@ -121,6 +121,8 @@ func (l Layout) CheckAdoptable(a Request, path string) error {
 func (l Layout) ChooseAdoption(a Request, f Facts, adopt, member bool) AdoptionChoice {
 	ours, others := l.splitByMajor(a)
 	switch {
+	case a.Replaces != "" && !member:
+		return l.chooseReplaced(a, f)
 	case len(l.Old) == 0:
 		return AdoptionChoice{Adopt: f.dataAt(l.DataDir)} // PGQUORUM_ADOPT is about data in another place only
 	case len(ours) == 0 && member && majorNumber(others[0].Major) < majorNumber(a.Major):

@@ -207,5 +207,15 @@ func manageCommands() []Spec {
 			Build:    build,
 			Examples: []Example{{"", "before pgquorum promote on the other site"}, {"--may-lose-commits", "on a lost site that has come back"}},
 		},
+		{
+			Op: cluster.OpLeave, Help: "end the cluster, and leave its data on this node for a single server",
+			Params: []Param{
+				MayLoseCommits.described("if no primary serves, leave with the data that this node has"),
+				mayLoseSlots.described("go on if this node lacks logical replication slots of the primary"),
+				Timeout,
+			},
+			Build:    build,
+			Examples: []Example{{"", "on the node that has the original volume"}},
+		},
 	}
 }

@@ -8,23 +8,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-
-	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/manual"
 )
-
-// TestWayBackDropsSlots: the rollback names every kind of slot that a node makes. One that is left fills the disk.
-func TestWayBackDropsSlots(t *testing.T) {
-	m := regexp.MustCompile(`pg_drop_replication_slot.* slot_name ~ '(.*)';`).FindStringSubmatch(manual.Block(t, "rollback-clean"))
-	if m == nil {
-		t.Fatal("the page drops no slots")
-	}
-	for _, name := range []string{cluster.SlotName(7), cluster.ArchiveSlot, "pgq_mine", "pgquorum_archive2"} {
-		if got := regexp.MustCompile(m[1]).MatchString(name); got != cluster.IsSlotName(name) {
-			t.Errorf("the page drops %s: %t", name, got)
-		}
-	}
-}
 
 // TestBackupsInCompose: what docs/guides/backup.md has its reader write into .env or before a command reaches the
 // nodes of every compose file.

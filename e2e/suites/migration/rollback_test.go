@@ -29,7 +29,7 @@ func startSingleServer(tc *harness.Cluster, p *harness.DocShell) docker.Containe
 			tc.T.Error(err)
 		}
 	})
-	p.Run("rollback-start")
+	p.Run("rollback-start", "PROJECT_pg1", tc.Volume("pg1"))
 	c := docker.Container{ID: single}
 	harness.WaitLocalLogin(tc.T, c)
 	return c
@@ -51,17 +51,15 @@ func TestRollbackToSingleServer(t *testing.T) {
 	tc.Must(err)
 	tc.WaitOutput("pg1", "cat /var/lib/postgresql/extra/pgquorum.owner", "pg1", 0)
 	p := harness.NewDocShell(t, tc.Environ())
-	p.Run("rollback-stop")
-	c := startSingleServer(tc, p)
-	if got := harness.ExecIn(tc, c, listSlots); got != "mine pgq_ pgq_" {
+	if got := harness.ExecIn(tc, tc.ContainerOf("pg1"), listSlots); got != "mine pgq_ pgq_" {
 		t.Fatalf("the slots are %s: the test shows nothing", got)
 	}
-	p.Run("rollback-clean")
-	if got := harness.ExecIn(tc, c, listSlots+` -c "SELECT rolname FROM pg_roles WHERE rolname !~ '^pg_' ORDER BY 1" -c "INSERT INTO notes VALUES ('single')"; ls /var/lib/postgresql`); got != "mine postgres reporter writers 18 extra" {
+	p.Run("rollback-leave")
+	c := startSingleServer(tc, p)
+	if got := harness.ExecIn(tc, c, listSlots+` -c "SELECT rolname FROM pg_roles WHERE rolname !~ '^pg_' ORDER BY 1" -c "INSERT INTO notes VALUES ('single')"; ls /var/lib/postgresql`); got != "mine postgres reporter writers 18 extra pgquorum" {
 		t.Errorf("what is left: %s", got)
 	}
 	checkNoLeftovers(tc, c)
-	p.Run("rollback-remove")
 	p.Run("rollback-undo")
 	tc.AwaitRedundancy()
 	tc.WaitNotesOnAllNodes(all + " single")
@@ -95,7 +93,7 @@ func checkNoLeftovers(tc *harness.Cluster, c docker.Container) {
 	for _, look := range []string{
 		// Not in tables, which keep dead rows for a while. Postgres needs the history files, and wrote backup_label.old
 		// itself.
-		"grep -rlI --exclude=*.history --exclude=backup_label.old pgquorum /var/lib/postgresql || true",
+		"grep -rlI --exclude=departure.json --exclude=*.history --exclude=backup_label.old pgquorum /var/lib/postgresql || true",
 		`psql -XAtqU postgres -c "SELECT name, setting FROM pg_settings WHERE name || setting || coalesce(sourcefile, '') ~ 'pgq'"`,
 		`psql -XAtqU postgres -c "SELECT setconfig FROM pg_db_role_setting WHERE setconfig::text ~ 'pgq'"`,
 		`psql -XAtqU postgres -c "SELECT proname, proacl FROM pg_proc p JOIN pg_init_privs i ON objoid = p.oid AND classoid = 'pg_proc'::regclass WHERE proacl::text <> initprivs::text"`,

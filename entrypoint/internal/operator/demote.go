@@ -41,9 +41,9 @@ func (s *Service) demote(ctx context.Context, r cluster.Request) cluster.Respons
 	ctx, cancel := context.WithTimeout(ctx, requestWait)
 	defer cancel()
 	v := s.node.View()
-	final := cluster.OutcomeDone.Response("the demotion is final, and the primary shuts down")
+	const final = "the demotion is final, and the primary shuts down"
 	if v.State != nil && v.State.Demoted != nil {
-		return final
+		return cluster.OutcomeDone.Response(final)
 	}
 	if err := s.whyNotDemote(v); err != nil {
 		return refusal(err)
@@ -57,7 +57,11 @@ func (s *Service) demote(ctx context.Context, r cluster.Request) cluster.Respons
 			return cluster.OutcomeRefused.Response(a.Reason())
 		}
 	}
-	c, now := cluster.Demote{Epoch: v.Epoch().Epoch, MayLose: r.MayLose}, v.State
+	return s.proposeEnd(ctx, v.State, cluster.Demote{Epoch: v.Epoch().Epoch, MayLose: r.MayLose}, final)
+}
+
+// proposeEnd proposes the last command of the cluster, and answers with final once it is applied.
+func (s *Service) proposeEnd(ctx context.Context, now *cluster.State, c cluster.Demote, final string) cluster.Response {
 	var last time.Time
 	decided := waitFor(ctx, configCommitWait, func() bool {
 		if time.Since(last) > proposeInterval {
@@ -73,5 +77,5 @@ func (s *Service) demote(ctx context.Context, r cluster.Request) cluster.Respons
 	case now.Demoted == nil:
 		return refusal(errors.New("the primary has changed meanwhile: try again"))
 	}
-	return final
+	return cluster.OutcomeDone.Response(final)
 }

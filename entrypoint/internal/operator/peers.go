@@ -133,7 +133,7 @@ func (s *Service) AnswerPeer(to cluster.NodeName, r cluster.Request) {
 		a = encoded(processes{s}.here(r), nil)
 	case r.Op == cluster.OpRequestResult:
 		a = encoded(s.node.Operation(r.Transaction))
-	case s.opt.Witness:
+	case s.opt.Witness && r.Op != opPrepareDeparture:
 		a = cluster.OutcomeFailed.Response("a witness has no Postgres")
 	case r.Op == opClient:
 		a = encoded(s.node.Client(ctx, r.PID))

@@ -56,6 +56,8 @@ type Options struct {
 	Config  Config
 	Process Process
 
+	Departure Departure
+
 	LoadBlocks warmup.Loader // not called on a witness
 }
 
@@ -88,6 +90,7 @@ func handlers() map[cluster.Op]handler {
 		opRestartFollower:        (*Service).restartFollower,
 		opReinitFollower:         (*Service).reinitFollower,
 		opPrepareDemotion:        (*Service).prepareDemotion,
+		opPrepareDeparture:       (*Service).prepareDeparture,
 	}
 }
 
@@ -98,6 +101,8 @@ func (s *Service) Execute(ctx context.Context, r cluster.Request) (cluster.Respo
 		return processes{s}.change(ctx, r), nil
 	case cluster.OpReload:
 		return processes{s}.reload(ctx, r)
+	case cluster.OpLeave:
+		return leaver{s}.leave(ctx, r), nil
 	default:
 		return s.execute(ctx, r)
 	}

@@ -1,0 +1,178 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/pgquorum/pgquorum/cli"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/departure"
+	"github.com/pgquorum/pgquorum/entrypoint/volume"
+	"github.com/pgquorum/pgquorum/internal/command"
+	"github.com/pgquorum/pgquorum/internal/poll"
+	"github.com/pgquorum/pgquorum/pgctl/kit"
+)
+
+const (
+	leavePoll     = 100 * time.Millisecond
+	nodeStartWait = 15 * time.Second
+)
+
+// leaveCommand has the node in this container end its cluster, and follows the departure on the volume. The node does
+// not need it for that, so it may be interrupted and repeated.
+func leaveCommand(ctx context.Context, in invocation) int {
+	c := leaveClient{in: in}
+	if err := c.run(ctx); err != nil {
+		fmt.Fprintln(in.stderr, "pgquorum:", withoutControls(err.Error()))
+		return exitFailure
+	}
+	return exitOK
+}
+
+type leaveClient struct {
+	in       invocation
+	stateDir string
+	record   *departure.Record // as last read; nil: the cluster has not ended
+}
+
+func (c *leaveClient) run(ctx context.Context) error {
+	if err := c.findState(); err != nil {
+		return err
+	}
+	timeout := c.in.parsed.Duration(command.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if err := c.endCluster(ctx, timeout); err != nil {
+		return err
+	}
+	err := c.await(ctx, func(r *departure.Record) bool { return r != nil && (r.Step == departure.StepDone || r.Failure != "") })
+	switch r := c.record; {
+	case err != nil:
+		return fmt.Errorf("leave: the cluster has ended, and this node is still at work: run pgquorum leave again to wait for it (%w)", err)
+	case r.Home == nil:
+		return errors.New("leave: the cluster has ended, and this node has only a spare copy: repeat pgquorum leave on the node where it began")
+	case r.Failure != "":
+		return fmt.Errorf("leave: the cluster has ended, but its data is not ready: %s. This node keeps trying: remove the cause, and run pgquorum leave again", r.Failure)
+	}
+	if err := c.restoreOwner(); err != nil {
+		return err
+	}
+	c.report()
+	return nil
+}
+
+func (c *leaveClient) findState() error {
+	getenv := c.in.call().Getenv
+	asked, ok := volumeRequest(c.in.env, getenv("PGDATA"))
+	hasSecret := config.Lookup(c.in.env, "PGQUORUM_SECRET")+config.Lookup(c.in.env, "PGQUORUM_SECRET_FILE") != ""
+	if !ok || !hasSecret || !config.ClusterMode(c.in.env) {
+		return errors.New("leave: this container is not a data node of a cluster: run the command on the node whose volume is to keep the data, usually the first")
+	}
+	asked.StateDir = getenv("PGQUORUM_STATE_DIR")
+	facts, err := inspectVolume(asked)
+	c.stateDir = volume.FindLayout(asked, facts).StateDir
+	return err
+}
+
+// await reads the record until it is as wanted. One from an earlier container is about to be cleared, and does not count.
+func (c *leaveClient) await(ctx context.Context, wanted func(*departure.Record) bool) error {
+	container := departure.ThisContainer()
+	return poll.Until(ctx, leavePoll, func() (done bool, err error) {
+		if c.record, err = departure.Load(c.stateDir); c.record != nil && c.record.Returns(container) {
+			c.record = nil
+		}
+		return err == nil && wanted(c.record), err
+	})
+}
+
+func (c *leaveClient) endCluster(ctx context.Context, timeout time.Duration) error {
+	starting, cancel := context.WithTimeout(ctx, nodeStartWait)
+	defer cancel()
+	_ = c.await(starting, func(r *departure.Record) bool { // the request reports a node that does not answer
+		_, err := c.in.call().NodeStatus(starting)
+		return r != nil || err == nil
+	})
+	if c.record != nil {
+		return nil
+	}
+	r, err := command.Named(cluster.OpLeave).Request(c.in.parsed)
+	if err != nil {
+		return err
+	}
+	var refusal bytes.Buffer
+	quiet := c.in
+	quiet.stdout, quiet.stderr = io.Discard, &refusal
+	code := operatorCommand(func(ctx context.Context, call cli.Call) int { return call.Send(ctx, r, timeout) })(ctx, quiet)
+	if ended, _ := departure.Load(c.stateDir); code == exitOK || ended != nil && !ended.Returns(departure.ThisContainer()) {
+		return nil // the node may have closed its socket before it answered
+	}
+	return errors.New(strings.TrimPrefix(strings.TrimSpace(refusal.String()), "pgquorum: "))
+}
+
+// restoreOwner gives the data back to the user of another image. The node has dropped the privilege for that. Its user
+// can write the record, which therefore names neither root nor anything off the volume.
+func (c *leaveClient) restoreOwner() error {
+	home := c.record.Home
+	if home.UID <= 0 {
+		return nil
+	}
+	if os.Geteuid() != 0 {
+		return fmt.Errorf("leave: the data is in %s, and has to belong to user id %d again: repeat pgquorum leave as root", home.Dir, home.UID)
+	}
+	mount, err := volume.MountPointOf(c.stateDir)
+	if err != nil {
+		return err
+	}
+	if on, _ := volume.MountPointOf(home.Dir); mount == "/" || on != mount {
+		return fmt.Errorf("leave: %s is not on this node's volume: give it to user id %d yourself", home.Dir, home.UID)
+	}
+	owner := osUser{Name: strconv.Itoa(home.UID), UID: home.UID}
+	for dir := filepath.Dir(home.Dir); config.Inside(dir, mount); dir = filepath.Dir(dir) {
+		if info, err := os.Stat(dir); err == nil && ownerUID(info) == unprivilegedUser().UID { // the adoption has taken it
+			if err := owner.chown(dir, false); err != nil {
+				return err
+			}
+		}
+	}
+	return owner.chown(home.Dir, true)
+}
+
+func (c *leaveClient) report() {
+	r := c.record
+	text := "The cluster has ended. This node's volume has every commit.\n"
+	if r.End.MayLose {
+		text = "This node has left by itself. The other nodes may have newer commits, and may still serve.\n"
+	}
+	text += fmt.Sprintf("A single server of PostgreSQL %d can start on %s.\n", kit.DataMajor(r.Home.Dir), r.Home.Dir)
+	for _, note := range r.Notes {
+		text += "note: " + note + "\n"
+	}
+	if c.in.call().Getenv("PGQUORUM_ADOPT_FROM") != "" {
+		text += "Remove the override file, and run: docker compose up -d --remove-orphans\n"
+	} else {
+		text += "Remove the cluster's containers, but not this volume: docker compose down, without -v\n"
+	}
+	fmt.Fprint(c.in.stdout, withoutControls(text))
+}
+
+// withoutControls keeps text from the volume from controlling a terminal.
+func withoutControls(text string) string {
+	return strings.Map(func(r rune) rune {
+		if r != '\n' && unicode.IsControl(r) {
+			return '?'
+		}
+		return r
+	}, text)
+}

@@ -1,0 +1,94 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/departure"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
+	"github.com/pgquorum/pgquorum/entrypoint/volume"
+	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/datadir"
+)
+
+// leavingFile holds the epoch in which a Demote is a departure.
+const leavingFile = "leaving.json"
+
+// leaving is a member's part in pgquorum leave, until its cluster has ended (PROTOCOL 23.15).
+type leaving struct{ n *node }
+
+func (l leaving) HasOrigin() bool {
+	o, err := origin.Load(l.n.opt.Postgres.StateDir)
+	return o.Dir != "" || err != nil // Check reports the error
+}
+
+// home returns where the single server will find the data.
+func (l leaving) home() (*origin.Origin, error) {
+	o, err := origin.Load(l.n.opt.Postgres.StateDir)
+	o.Dir = cmp.Or(o.Dir, l.n.opt.Postgres.DataDir)
+	return &o, err
+}
+
+func (l leaving) Check(ctx context.Context) error {
+	pg := &l.n.opt.Postgres
+	disk, errDisk := l.n.pg.Disk(ctx)
+	plan, errPlan := datadir.ReadPlan(pg.StateDir)
+	home, errHome := l.home()
+	if err := errors.Join(errDisk, errPlan, errHome); err != nil {
+		return err
+	}
+	if disk.Kind != pgctl.Present || plan.Garbage || plan.Step == datadir.StepSwap {
+		return errors.New("this node has no complete copy of the data: see pgquorum status")
+	}
+	entries, err := os.ReadDir(pg.DataDir)
+	if err != nil || home.Dir == pg.DataDir {
+		return err
+	}
+	for _, e := range entries {
+		for _, path := range []string{filepath.Join(pg.DataDir, e.Name()), filepath.Join(home.Dir, e.Name())} {
+			if volume.IsMountPoint(path) {
+				return fmt.Errorf("the data cannot move while %s is a mount: put a copy in its place", path)
+			}
+		}
+	}
+	return origin.CheckMoveBack(pg.DataDir, home.Dir)
+}
+
+func (l leaving) Expect(epoch cluster.Epoch) error { return l.n.files.write(leavingFile, epoch) }
+
+// endOf returns the end of a demoted cluster, as a departure if this node expects one.
+func (l leaving) endOf(s *cluster.State) cluster.Demotion {
+	var epoch cluster.Epoch
+	end := *s.Demoted
+	end.Left = l.n.files.read(leavingFile, &epoch) == nil && epoch == s.Epoch().Epoch
+	return end
+}
+
+func (l leaving) Force() error {
+	s := l.n.fsm.State()
+	err := l.n.demotion.record(cluster.Demotion{Cluster: s.ClusterID, System: s.System, Primary: l.n.opt.Agent.Self, MayLose: true, Left: true}, nil)
+	if err == nil {
+		l.n.fail(errDemoted)
+	}
+	return err
+}
+
+// record makes the departure final on this volume.
+func (l leaving) record(end cluster.Demotion, missed bool) (err error) {
+	o := &l.n.opt
+	l.n.log.Info("leaving the cluster")
+	r := departure.Record{End: end, Step: departure.StepEnded, DataDir: o.Postgres.DataDir, Missed: missed}
+	if end.Primary == o.Agent.Self {
+		if r.Home, err = l.home(); err != nil {
+			return err
+		}
+	}
+	return r.Save(o.Postgres.StateDir)
+}

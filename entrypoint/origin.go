@@ -1,0 +1,70 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
+	"github.com/pgquorum/pgquorum/entrypoint/volume"
+	"github.com/pgquorum/pgquorum/internal/poll"
+)
+
+// oldServerWait is how long a node stays root, and has no status, while a server of another user stops.
+const oldServerWait = 10 * time.Minute
+
+// awaitOldServer waits for a stopping server whose files the node has to chown. It reports whether it has waited.
+func (m *member) awaitOldServer(ctx context.Context, facts volume.Facts, replaced string) (waited bool) {
+	ctx, cancel := context.WithTimeout(ctx, oldServerWait)
+	defer cancel()
+	for _, d := range facts.Data {
+		if d.PIDFile && m.ownedByOtherUser(d.Path) && (d.Path == replaced || origin.Stopping(d.Path)) {
+			m.log.Info("waiting for the old server to stop", "path", d.Path)
+			// After the limit, the status says what to do.
+			_ = poll.Until(ctx, lockPoll, func() (bool, error) { return !exists(filepath.Join(d.Path, "postmaster.pid")), nil })
+			waited = true
+		}
+	}
+	return waited
+}
+
+// planOrigin decides which directory the data returns to. replaced is the data directory of PGQUORUM_ADOPT_FROM.
+func (m *member) planOrigin(replaced string) {
+	if m.origin = replaced; replaced == "" && m.cfg.Adopt {
+		m.origin = m.old.Adopt
+	}
+	if replaced == "" || replaced == m.dataDir || m.old.Adopt != "" || m.old.Waits != "" {
+		return
+	}
+	m.old.Guard = func() error { return origin.Guard(replaced, m.dataDir) }
+	if origin.Guarded(replaced) { // this volume has had a database: the node may join a cluster, but forms no empty one
+		m.cfg.Adopt = true
+	} else if !m.cfg.Adopt {
+		m.log.Warn("there is no data to adopt, so a new cluster begins with an empty database: if you expected data, check the names of the project and the volume", "path", replaced)
+	}
+}
+
+// recordOrigin remembers where pgquorum leave puts the data. It precedes the chown of the data.
+func (m *member) recordOrigin() error {
+	if m.origin == "" {
+		return nil
+	}
+	o := origin.Origin{Dir: m.origin}
+	if info, err := os.Stat(filepath.Join(o.Dir, "PG_VERSION")); err == nil && ownerUID(info) != m.user.UID {
+		o.UID = ownerUID(info)
+	}
+	if err := m.user.makeDir(o.Dir, 0o700); err != nil {
+		return err
+	}
+	return m.user.runAs(func() error {
+		known, err := origin.Load(m.stateDir)
+		moved := known.Dir != "" && o.Dir == m.dataDir
+		if err != nil || moved || known.Dir == o.Dir && o.UID == 0 { // an earlier start has seen it as it was
+			return err
+		}
+		return o.Save(m.stateDir)
+	})
+}

@@ -1,0 +1,155 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/hacleanup"
+	"github.com/pgquorum/pgquorum/internal/pgremote"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// Standalone works on data that comes from a single server, or goes back to one.
+type Standalone struct{ p *Postgres }
+
+// StandaloneOf returns the Standalone of a server.
+func StandaloneOf(p *Postgres) Standalone { return Standalone{p} }
+
+// RecoverKilled runs crash recovery in the data directory of a dead server, with that server's settings.
+func (s Standalone) RecoverKilled(ctx context.Context, dir string) error {
+	if err := durable.Remove(filepath.Join(dir, "postmaster.pid")); err != nil { // its PID means nothing in this container
+		return err
+	}
+	args := slices.Concat([]string{"--single"}, s.p.opt.ServerArgs, []string{"-c", "data_directory=" + dir, "-c", "logging_collector=off", "template0"})
+	env := slices.DeleteFunc(slices.Clone(s.p.envWithUserName()), func(kv string) bool { return strings.HasPrefix(kv, "PGDATA=") })
+	_, err := s.p.runTool(ctx, toolSpec{name: "postgres", args: args, env: append(env, "PGDATA="+dir)})
+	return err
+}
+
+// EnableChecksums enables data checksums in cleanly stopped data. pg_checksums changes the control file last, so an
+// interrupted run only has to be repeated.
+func (s Standalone) EnableChecksums(ctx context.Context, progress func(string)) error {
+	c, err := wal.ReadControl(s.p.opt.DataDir)
+	if err != nil || c.DataChecksums {
+		return err
+	}
+	if _, err = s.p.runTool(ctx, toolSpec{name: "pg_checksums", args: []string{"--enable", "--progress", "-D", s.p.opt.DataDir}, stderr: progress}); err == nil {
+		s.p.opt.Log.Info("data checksums enabled")
+	}
+	return err
+}
+
+// habitsSQL finds what did no harm on a single server: its kind, how often it occurs, and an example.
+const habitsSQL = `SELECT 'trust', count(*), min(address) FROM pg_hba_file_rules WHERE auth_method = 'trust' AND type <> 'local'
+		AND address !~ '^(127[.][0-9.]+|::1|localhost|samehost)$' HAVING count(*) > 0
+	UNION ALL SELECT 'md5', count(*), min(rolname::text) FROM pg_authid WHERE rolcanlogin AND starts_with(rolpassword, 'md5') HAVING count(*) > 0
+	UNION ALL SELECT 'checksums', 1, '' WHERE current_setting('data_checksums') = 'off'`
+
+// Advice says what the running database does that matters more in a cluster. All of it may be intended.
+func (s Standalone) Advice(ctx context.Context) (advice []string, err error) {
+	rows, err := s.p.queryDatabase(ctx, "", habitsSQL)
+	for _, r := range rows {
+		example := strings.ToValidUTF8(r[2], "?")
+		if r[1] != "1" {
+			example += ", " + r[1] + " in all"
+		}
+		switch r[0] {
+		case "trust":
+			advice = append(advice, "pg_hba.conf admits network clients without a password (trust for "+example+
+				"): publish no port, or set passwords and replace the rule (pgquorum hba list)")
+		case "md5":
+			advice = append(advice, "a change of the primary ends the sessions of roles with an MD5 password ("+example+
+				"): set it again with password_encryption = 'scram-sha-256'")
+		case "checksums":
+			advice = append(advice, "data checksums are off, so most damage to pages is neither found nor repaired: see docs/guides/migrate.md#enable-checksums")
+		}
+	}
+	return advice, err
+}
+
+// Release makes a member's stopped data that of a single server, with all its WAL replayed. The notes say what could
+// not be removed: an object that the user's depend on must not keep the user from leaving. It can be repeated.
+func (s Standalone) Release(ctx context.Context) (notes []string, err error) {
+	p := s.p
+	p.lifecycleMu.Lock()
+	defer p.lifecycleMu.Unlock()
+	if err := p.endRecovery(ctx); err != nil {
+		return nil, fmt.Errorf("end recovery: %w", err)
+	}
+	databases, err := s.run(ctx, "", "SELECT "+answerSQL("datname")+" FROM pg_database WHERE datname <> 'template0' AND datconnlimit <> -2\n")
+	if err != nil {
+		return nil, fmt.Errorf("list the databases: %w", err)
+	}
+	roles := "SELECT oid::regrole::text FROM pg_roles WHERE oid <> 10 AND rolname IN ('" + conf.LocalRole + "', " + conf.QuoteLiteral(p.opt.ReplUser) + ")"
+	for _, db := range databases {
+		kept, err := s.run(ctx, db, tryEachSQL("SELECT 'pgquorum'", "DROP EXTENSION IF EXISTS %s")+
+			tryEachSQL(roles, "REASSIGN OWNED BY %1$s TO SESSION_USER; DROP OWNED BY %1$s")+
+			"SELECT "+answerSQL("extname")+" FROM pg_extension WHERE extname = 'pgquorum'\n")
+		switch {
+		case exitedByItself(err):
+			notes = append(notes, fmt.Sprintf("database %q was not cleaned: %q", db, err))
+		case err != nil:
+			return nil, err
+		case len(kept) > 0:
+			notes = append(notes, fmt.Sprintf("the extension pgquorum stays in database %q: DROP EXTENSION pgquorum names what depends on it", db))
+		}
+	}
+	kept, err := s.run(ctx, "", tryEachSQL(roles, "ALTER ROLE %s NOLOGIN NOSUPERUSER NOREPLICATION PASSWORD NULL")+tryEachSQL(roles, "DROP ROLE %s")+
+		"SELECT "+answerSQL("name")+" FROM ("+roles+") r (name)\n")
+	if err != nil {
+		return nil, fmt.Errorf("drop the cluster's roles: %w", err)
+	}
+	for _, role := range kept {
+		notes = append(notes, fmt.Sprintf("the role %s stays: DROP ROLE %[1]s names what depends on it", role))
+	}
+	return notes, s.removeFiles()
+}
+
+func (s Standalone) removeFiles() error {
+	if _, err := hacleanup.DropSlots(s.p.opt.DataDir, cluster.IsSlotName); err != nil {
+		return err
+	}
+	files, _ := filepath.Glob(s.p.dataFile("pg_tblspc/*/pgquorum.owner"))
+	for _, name := range []string{"pgquorum.hba", "pgquorum.ident", "pgquorum.settings", datadir.ConfigRecordFile, pgremote.StoreFile, postmasterOpts} {
+		files = append(files, s.p.dataFile(name), durable.TempName(s.p.dataFile(name)))
+	}
+	return durable.Remove(files...)
+}
+
+// tryEachSQL runs a statement for each row of a query, and ignores its errors.
+func tryEachSQL(query, format string) string {
+	return "DO " + conf.QuoteLiteral("DECLARE x text; BEGIN FOR x IN "+query+" LOOP BEGIN EXECUTE format('"+format+"', x); "+
+		"EXCEPTION WHEN OTHERS THEN NULL; END; END LOOP; END") + "\n"
+}
+
+// answerSQL encodes a name for run. A single-user server prints values without quoting.
+func answerSQL(column string) string {
+	return "'pgquorum_answer_' || encode(convert_to(" + column + ", getdatabaseencoding()), 'hex')"
+}
+
+// run runs statements in a database, or in any for "", and returns the values of answerSQL.
+func (s Standalone) run(ctx context.Context, db, input string) (answers []string, err error) {
+	input = "SET statement_timeout = 0\nSET lock_timeout = '5s'\n" + input // a prepared transaction keeps its locks
+	var out string
+	if db == "" {
+		out, err = s.p.runSingleUser(ctx, input)
+	} else {
+		out, err = s.p.runSingleUserIn(ctx, db, input)
+	}
+	for _, found := range regexp.MustCompile(`pgquorum_answer_((?:[0-9a-f]{2})+)`).FindAllStringSubmatch(out, -1) {
+		name, _ := hex.DecodeString(found[1])
+		answers = append(answers, string(name))
+	}
+	return answers, err
+}
