@@ -68,6 +68,7 @@ var limitTexts = map[view.LimitCause]string{
 	view.LimitUnknownCode:   "interrupted transactions would get 08007, because they can run code that a rollback may not undo",
 	view.LimitNoProbe:       "interrupted commits would get 08007, because the gateway may not ask for transaction IDs and WAL positions",
 	view.LimitNoMarkers:     "interrupted autocommit statements may get 08007, because markers need PGQUORUM_GATEWAY_LOGICAL_MARKERS=on or their functions are revoked",
+	view.LimitReadsQuery:    "interrupted autocommit statements may get 08007, because a function reads current_query()",
 	view.LimitUnlogged:      "interrupted autocommit statements may get 08007, because there are unlogged tables",
 }
 

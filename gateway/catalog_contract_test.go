@@ -204,6 +204,7 @@ func TestContractLimits(t *testing.T) {
 				create type r as range (subtype = int); create view v as select 1; create rule n as on insert to v do instead nothing`, "", ""},
 			{"create extension postgres_fdw; create server s foreign data wrapper postgres_fdw; create foreign table ft () server s", view.LimitUnknownCode, "postgres_fdw"},
 			{plpgsql("f", "perform setseed(0)") + "create view v as select f()", view.LimitHiddenState, "f"},
+			{plpgsql("f", "perform current_query()") + "create view v as select f()", view.LimitReadsQuery, ""},
 			{"create unlogged table u ()", view.LimitUnlogged, ""},
 			{"revoke execute on function pg_current_wal_flush_lsn from public", view.LimitNoProbe, ""},
 			{"revoke select on pg_proc from public", view.LimitCatalogHidden, "app"},

@@ -191,7 +191,7 @@ type Gateway struct {
 // GatewayLimit is something that a gateway could not do at a failover in one database.
 type GatewayLimit struct {
 	Database string `json:"database,omitempty"` // Local socket only.
-	Code     string `json:"code"`               // catalog_hidden, login_refused, hidden_state, unknown_code, no_probe, no_markers, unlogged_tables or other.
+	Code     string `json:"code"`               // catalog_hidden, login_refused, hidden_state, unknown_code, no_probe, no_markers, reads_query, unlogged_tables or other.
 	Object   string `json:"object,omitempty"`   // One function, foreign-data wrapper or role that causes it. Local socket only.
 	Summary  string `json:"summary"`            // The consequence and its cause, for people.
 }

@@ -39,6 +39,7 @@ const (
 	LimitUnknownCode   LimitCause = "unknown_code"    // a routine is not known to be transactional
 	LimitNoProbe       LimitCause = "no_probe"        // the functions of the probe are revoked
 	LimitNoMarkers     LimitCause = "no_markers"      // logical decoding could show them, or their functions are revoked
+	LimitReadsQuery    LimitCause = "reads_query"     // a routine would see the probe in a simple query
 	LimitUnlogged      LimitCause = "unlogged_tables" // there are no markers beside them
 )
 

@@ -31,6 +31,14 @@ var (
 		pg_logical_slot_get_changes pg_logical_slot_get_binary_changes pg_replication_origin_advance`)
 )
 
+var lastingByHash = sync.OnceValue(func() map[nameHash]string {
+	all := map[nameHash]string{}
+	for _, name := range lastingBuiltins {
+		all[hashName(name)] = name
+	}
+	return all
+})
+
 func (r *routine) compiled() bool { return r.language == "c" || r.language == "internal" }
 func (r *routine) readable() bool { return r.language == "sql" || r.language == "plpgsql" }
 func (r *routine) harmless() bool {

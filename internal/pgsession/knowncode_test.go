@@ -4,6 +4,7 @@ package pgsession
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 )
 
@@ -66,5 +67,19 @@ func TestUnknownCode(t *testing.T) {
 	play(s, "Q begin | > C | > Z T | Q select 1"+thenShutdown)
 	if s.MissCatalog(); !s.ServerLost().InDoubt() {
 		t.Error("without any catalog, work counts as rolled back")
+	}
+}
+
+// TestManyCallsWithoutCatalog: a session that has lost count of its calls is not suspected of the built-in functions.
+func TestManyCallsWithoutCatalog(t *testing.T) {
+	s := NewSession()
+	for i := range 2 * maxCalls {
+		play(s, fmt.Sprintf("Q select 'name%d (a remark)' | > C | > Z I", i))
+	}
+	if s.UseCatalog(catalogOf(t)); s.Limits() != nil {
+		t.Errorf("after remarks: %v", s.Limits())
+	}
+	if play(s, "Q select lo_export(1, 'a')"); s.Limits() == nil {
+		t.Error("a later call is missed")
 	}
 }

@@ -17,6 +17,9 @@ func (s *Session) Limits() (all []view.GatewayLimit) {
 	if u.has(actsOutside) {
 		all = append(all, view.GatewayLimit{Cause: view.LimitUnknownCode, Object: u.outsider})
 	}
+	if u.has(readsQueryString) && s.trace.survey.method >= byXID {
+		all = append(all, view.GatewayLimit{Cause: view.LimitReadsQuery})
+	}
 	switch method := s.trace.survey.method; {
 	case method == untraceable:
 		all = append(all, view.GatewayLimit{Cause: view.LimitNoProbe})

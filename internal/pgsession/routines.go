@@ -54,6 +54,9 @@ func (s *Session) TrackFrontendPart(b []byte) {
 }
 
 func (u *routineUse) addName(h nameHash) {
+	if name := lastingByHash()[h]; name != "" {
+		u.merge(routineEffects{hazards: actsOutside, outsider: name})
+	}
 	if u.anyName {
 		return
 	}
@@ -96,8 +99,10 @@ func (s *Session) judgeCalls() {
 		}
 	}
 	if u.anyName {
-		for _, e := range u.catalog.byName {
-			changed = u.merge(*e) || changed
+		for name, e := range u.catalog.byName {
+			if lastingByHash()[name] == "" { // addName misses none of those
+				changed = u.merge(*e) || changed
+			}
 		}
 	}
 	if !changed {

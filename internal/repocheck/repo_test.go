@@ -63,6 +63,7 @@ var forbidden = []struct {
 // cannot make it run his code. All but these go through connect in pgctl/session.go.
 var sessions = map[string]string{
 	"gateway/catalog.go":               "opens none: it uses those of clients, and pins the search path for its query",
+	"gateway/catalogrefresh.go":        "it repeats the login of a client, and pins the search path for its query",
 	"pgctl/prepared.go":                "opens none: it uses those of session.go",
 	"pgctl/session.go":                 "the one way to a session of ours: its first packet pins all that an owner may set",
 	"pgctl/source.go":                  "psql on the source: the service file pins the search path, and the role is no superuser",
