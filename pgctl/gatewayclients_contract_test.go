@@ -90,14 +90,18 @@ func TestContractLoginLibraries(t *testing.T) {
 	n := w.initPrimary("a", 0xa)
 	w.sql(n, "CREATE ROLE ann")
 	clients := NewGatewayClients(n.Postgres)
+	alter := func(sql string) {
+		_, err := n.execFresh(w.ctx, "test", sql)
+		w.must(err)
+	}
 	for _, scope := range []string{"SYSTEM", "ROLE ann", "DATABASE template1"} {
 		for _, setting := range []string{"session_preload_libraries", "local_preload_libraries"} {
 			set := "ALTER " + scope + " SET " + setting + " = '$libdir/auto_explain'"
-			w.sql(n, set+", login_hook")
+			alter(set + ", login_hook")
 			if _, err := clients.LoginStamp(w.ctx); err == nil || !strings.Contains(err.Error(), `"login_hook"`) {
 				t.Errorf("%s, login_hook: %v", set, err)
 			}
-			w.sql(n, set)
+			alter(set)
 			if _, err := clients.LoginStamp(w.ctx); err != nil {
 				t.Errorf("%s: %v", set, err)
 			}
