@@ -18,6 +18,7 @@ import (
 func Status(v *view.View) status.Doc {
 	d := describeCluster(v)
 	d.SetProblems(reportedProblems(v))
+	d.Problems.Advise(cluster.ProblemNoPrimary, v.QuorumCommand())
 	return d
 }
 

@@ -58,7 +58,7 @@ type Problem struct {
 	Summary  string      `json:"summary"`           // What is wrong.
 	Remedy   string      `json:"remedy,omitempty"`  // What to do. Absent if that depends on the cause.
 	Detail   string      `json:"detail,omitempty"`  // It may quote data, so only authenticated readers get it.
-	Command  string      `json:"command,omitempty"` // The remedy, or its next step, as a command for any node. The text says what it costs.
+	Command  string      `json:"command,omitempty"` // The remedy, or its next step, as a command for the node that has answered. The text says what it costs.
 }
 
 // NewProblem returns a problem whose text may be that of an error. What it quotes of Postgres becomes the Detail.

@@ -119,6 +119,9 @@ func followAdvice(t *testing.T, w *World) cluster.Op {
 		}
 		w.mustRun(t, 5*time.Second)
 	}
+	if got, want := at.life.m.View().QuorumCommand(), "pgquorum "+words[2]+words[3]; got != want {
+		t.Fatalf("the problem's command is %q, not %q\n%s", got, want, w.Tail())
+	}
 	w.mayLose = true
 	if a := runRequest(t, w, at, r); !a.OK || !w.commitsWithin(t, time.Minute) {
 		t.Fatalf("%q brings no primary back: %+v\n%s", advice, a, w.Tail())

@@ -13,18 +13,28 @@ import (
 
 // QuorumAdvice tells an operator what to do when too few nodes are reachable for a majority or for synchronous commits.
 // It returns "" if there are enough, or if this node has no vote.
-func (v *View) QuorumAdvice() string {
+func (v *View) QuorumAdvice() string { return v.quorumAdvice().text }
+
+// QuorumCommand returns the command with which QuorumAdvice ends, if this node can run it now. It loses no commit
+// without a confirmation.
+func (v *View) QuorumCommand() string { return v.quorumAdvice().command }
+
+type advice struct{ text, command string }
+
+func endingIn(text, command string) advice { return advice{text + ": " + command, command} }
+
+func (v *View) quorumAdvice() advice {
 	if v.State == nil || v.Removed != "" || v.ServingPrimary() != 0 {
-		return ""
+		return advice{}
 	}
 	if why := v.MismatchAdvice(); why != "" {
-		return why
+		return advice{text: why}
 	}
 	if !v.State.IsVoter(v.Self) {
-		return ""
+		return advice{}
 	}
 	if me := v.State.Member(v.Self); me == nil || me.Quarantined { // it takes no part, whoever else is there
-		return ""
+		return advice{}
 	}
 	voters := v.State.Voters()
 	needed := cluster.Majority(len(voters))
@@ -42,7 +52,7 @@ func (v *View) QuorumAdvice() string {
 		}
 	}
 	if missing <= 0 {
-		return cmp.Or(v.OtherDataAdvice(), v.missingCopiesAdvice())
+		return cmp.Or(v.otherDataAdvice(), v.missingCopiesAdvice())
 	}
 	text := fmt.Sprintf("%d of %d nodes are needed; ", needed, len(voters))
 	if len(stale) > 0 {
@@ -60,11 +70,11 @@ func (v *View) QuorumAdvice() string {
 	default:
 		text += fmt.Sprintf("start %d of %s, or fix the network", missing, strings.Join(away, ", "))
 	}
-	hasData := v.HasData || v.Local.Holds == cluster.HoldsUpgraded
+	hasData := v.HasData || v.Local.Holds == cluster.HoldsUpgraded || v.Local.Holds == cluster.HoldsSuperseded
 	if me := v.State.Member(v.Self); hasData && len(stale) == 0 && (me == nil || !me.Learner) { // a learner cannot continue alone
-		text += ". The data of " + string(v.Name) + " is here. Check the status of the others: they may be serving. Are they permanently lost? " + cluster.BackupsFirst + ". Otherwise: pgquorum recover"
+		return endingIn(text+". The data of "+string(v.Name)+" is here. Check the status of the others: they may be serving. Are they permanently lost? "+cluster.BackupsFirst+". Otherwise", "pgquorum recover")
 	}
-	return text
+	return advice{text: text}
 }
 
 // mismatched lists the nodes with this mismatch.
@@ -109,10 +119,10 @@ func (v *View) MismatchAdvice() string {
 
 // missingCopiesAdvice names the data nodes that are missing although a majority is reachable, which can happen when
 // witnesses vote.
-func (v *View) missingCopiesAdvice() string {
+func (v *View) missingCopiesAdvice() advice {
 	d := v.State.D
 	if d.Mode != cluster.ModeQuorum && slices.ContainsFunc(d.Set, v.Linked) {
-		return ""
+		return advice{}
 	}
 	var away []string
 	for _, inc := range d.Set {
@@ -123,10 +133,10 @@ func (v *View) missingCopiesAdvice() string {
 	start := "start " + strings.Join(away, " or ") + ", or fix the network"
 	switch here := len(d.Set) - len(away); {
 	case v.State.Phase == cluster.PhaseElecting && here < len(d.Set)-d.K:
-		return "the last commits may be on no other node than " + strings.Join(away, " and ") + ": " + start + ". Is that node permanently lost? " +
-			cluster.BackupsFirst + ". Otherwise: pgquorum failover"
+		return endingIn("the last commits may be on no other node than "+strings.Join(away, " and ")+": "+start+". Is that node permanently lost? "+
+			cluster.BackupsFirst+". Otherwise", "pgquorum failover")
 	case v.State.Phase == cluster.PhasePromoted && v.Linked(v.State.Primary()) && here < d.K+1:
-		return fmt.Sprintf("each commit has to be on %d nodes with data, and %d can be reached: %s", d.K+1, here, start)
+		return advice{text: fmt.Sprintf("each commit has to be on %d nodes with data, and %d can be reached: %s", d.K+1, here, start)}
 	}
-	return ""
+	return advice{}
 }

@@ -36,10 +36,12 @@ func (v *View) AwaitsSecondCopy() bool {
 
 // OtherDataAdvice names the command that ends an election in which no reachable node has the cluster's present data, but
 // one has other data (PROTOCOL 20.14). Otherwise it returns "".
-func (v *View) OtherDataAdvice() string {
+func (v *View) OtherDataAdvice() string { return v.otherDataAdvice().text }
+
+func (v *View) otherDataAdvice() advice {
 	s := v.State
 	if s.Phase != cluster.PhaseElecting {
-		return ""
+		return advice{}
 	}
 	var away []string
 	var newest *cluster.Status
@@ -50,7 +52,7 @@ func (v *View) OtherDataAdvice() string {
 		case !v.Linked(m.Inc):
 			away = append(away, string(m.Name))
 		case has == nil, has.Holds == "":
-			return ""
+			return advice{}
 		case has.Holds != cluster.HoldsNothing && (newest == nil || has.Position.Compare(newest.Position) > 0):
 			newest, holder = has, m.Name
 		}
@@ -62,11 +64,11 @@ func (v *View) OtherDataAdvice() string {
 	text += ". Is that data permanently lost? " + cluster.BackupsFirst + ". Otherwise"
 	switch b := s.WayBack; {
 	case b != nil && v.Linked(b.Keeper) && v.RollbackDefect() == "":
-		return fmt.Sprintf("%s go back to the data that %s keeps: pgquorum %s --undo", text, s.NameOf(b.Keeper), b.Op())
+		return endingIn(fmt.Sprintf("%s go back to the data that %s keeps", text, s.NameOf(b.Keeper)), fmt.Sprintf("pgquorum %s --undo", b.Op()))
 	case newest != nil && newest.Holds == cluster.HoldsUpgraded && s.Election.Cause == cluster.CauseUpgrade:
-		return fmt.Sprintf("%s continue with the upgraded data of %s: pgquorum failover", text, holder)
+		return endingIn(fmt.Sprintf("%s continue with the upgraded data of %s", text, holder), "pgquorum failover")
 	case newest != nil:
-		return fmt.Sprintf("%s continue with the %s data of %s. Stop all other nodes, and run on %[3]s: pgquorum recover", text, newest.Holds, holder)
+		return advice{text: fmt.Sprintf("%s continue with the %s data of %s. Stop all other nodes, and run on %[3]s: pgquorum recover", text, newest.Holds, holder)}
 	}
-	return ""
+	return advice{}
 }
