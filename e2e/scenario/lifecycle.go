@@ -19,6 +19,9 @@ type lifecycleWorld interface {
 	RestoreCluster(ctx context.Context) error
 	RestoreTable(ctx context.Context) error
 	RestoreAndUndo(ctx context.Context) error
+	LoseNodeDuring(ctx context.Context, command, step, victim string) error
+	ServeWithWrongClock(ctx context.Context, node string) error
+	ReplaceSecretFiles(ctx context.Context) error
 	Mishap(ctx context.Context, kind, node string) error
 	UndoMishaps(ctx context.Context) error
 	FollowAdvice(ctx context.Context, code string) error
@@ -91,6 +94,31 @@ var lifecycleSteps = []stepKind{
 		func(ctx context.Context, w lifecycleWorld, _ Step, _ string) error {
 			return w.RestoreAndUndo(ctx)
 		}),
+	lifecycleStep("interrupt restore|restore-undo|upgrade|upgrade-undo at KIND [losing NODE]",
+		"loses a node with its disk at `preparing`, `prepared` (neither in an undo), `stopped`, `first-copy`, `cloning` or `second-copy`, by default the node that takes the step; writes must return, at the latest by the status's advice",
+		func(ctx context.Context, w lifecycleWorld, s Step, node string) error {
+			return w.LoseNodeDuring(ctx, s.Word, s.Name, node)
+		}),
+	lifecycleStep("serve with wrong clock on NODE",
+		"makes a node the primary while its clock is two hours ahead; a dump of a later time must have its commits, or be refused",
+		func(ctx context.Context, w lifecycleWorld, _ Step, node string) error {
+			return w.ServeWithWrongClock(ctx, node)
+		}),
+	lifecycleStep("replace secret files",
+		"saves new secrets as new files, and follows the advice of `reload`; each restarted node must rejoin",
+		func(ctx context.Context, w lifecycleWorld, _ Step, _ string) error {
+			return w.ReplaceSecretFiles(ctx)
+		}),
+	lifecycleStep("mishap own-store|dropped-key on NODE",
+		"recreates a standby with a backup directory or a backup key of its own, which the status must name",
+		func(ctx context.Context, w lifecycleWorld, s Step, node string) error {
+			return w.Mishap(ctx, s.Word, node)
+		}),
+	lifecycleStep("mishap locked-store|lost-rollback|bad-index",
+		"keeps all nodes out of the store, deletes the old data after a restore, or damages the same index on all nodes",
+		func(ctx context.Context, w lifecycleWorld, s Step, _ string) error {
+			return w.Mishap(ctx, s.Word, "")
+		}),
 	lifecycleStep("mishap stray-file|full-disk|bad-page|own-setting|own-rule on NODE", "gives a node a file that PostgreSQL cannot read, a full disk, a damaged page that a scrub then meets, or a setting or access rule that was edited there",
 		func(ctx context.Context, w lifecycleWorld, s Step, node string) error {
 			return w.Mishap(ctx, s.Word, node)
@@ -142,9 +170,10 @@ var lifecycleSteps = []stepKind{
 }
 
 func (p *parser) lifecycle(rest string, _ []string) string {
-	p.s.Lifecycle, p.s.FromRelease, p.s.Only, p.s.Why = true, rest != "", Containers, "it is for make lifecycle"
-	if rest != "" && rest != "from release" {
-		return "write lifecycle, or lifecycle from release"
+	p.s.Lifecycle, p.s.Only, p.s.Why = true, Containers, "it is for make lifecycle"
+	p.s.FromRelease, p.s.FromOlderMajor = rest == "from release", rest == "from older major"
+	if rest != "" && !p.s.FromRelease && !p.s.FromOlderMajor {
+		return "write lifecycle, lifecycle from release, or lifecycle from older major"
 	}
 	return ""
 }

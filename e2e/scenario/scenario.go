@@ -30,8 +30,9 @@ type Scenario struct {
 	Open     string    // a known, unfixed defect: it must fail, and counts as skipped
 	Steps    []Step
 
-	Lifecycle   bool // it may have the steps of lifecycle.go
-	FromRelease bool // its nodes begin with the image of the last release
+	Lifecycle      bool // it may have the steps of lifecycle.go
+	FromRelease    bool // its nodes begin with the image of the last release
+	FromOlderMajor bool // they begin with data of an older major version
 }
 
 // Setting is an environment variable of one node or of all.

@@ -113,7 +113,7 @@ func (s Options) writeMounts(text *strings.Builder, node string) {
 	if s.SharedMount != "" {
 		fmt.Fprintf(text, "      - shared:%s\n", s.SharedMount)
 	}
-	if s.BackupDir != "" {
+	if s.BackupDir != "" && s.Mounts[node+":/backup"] == "" {
 		fmt.Fprintf(text, "      - %s:/backup\n", s.BackupDir)
 	}
 	if s.Volumes[node] != "" {

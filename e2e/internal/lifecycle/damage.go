@@ -40,3 +40,27 @@ func (w *world) awaitRepair(ctx context.Context, node, table string) error {
 	rows, err := w.query(ctx, node, "select count(t.ctid)::text from "+table+" t")
 	return cmp.Or(err, harness.ErrorIf(rows != "20000", node+" has "+rows+" rows"))
 }
+
+// damageIndexEverywhere leaves no clean copy to repair from, so only the advised command can end the problem.
+func (w *world) damageIndexEverywhere(ctx context.Context) error {
+	table := fmt.Sprint("cold_", w.random.Uint32())
+	w.CreateColdTable(table, w.data...)
+	for _, node := range w.data {
+		w.Damage(node, table+"_pkey", harness.GarbagePage)
+	}
+	w.undo = append(w.undo, func(ctx context.Context) error {
+		reindex := "REINDEX INDEX public." + table + "_pkey" // it names a relation, so it is no Problem.Command, which anyone may read
+		if err := w.Poll(ctx, "the status to name "+reindex, func(ctx context.Context) error {
+			res, err := w.pgquorum(ctx, w.PrimaryNode(), "status --json")
+			return cmp.Or(err, harness.ErrorIf(!strings.Contains(res.Stdout, reindex), "it does not"))
+		}); err != nil {
+			return err
+		}
+		w.MustSQL(w.PrimaryNode(), reindex)
+		w.AwaitNoProblem("data_damaged")
+		w.tried[claimAdvice]++
+		return nil
+	})
+	res, err := w.pgquorum(ctx, w.PrimaryNode(), "verify")
+	return cmp.Or(err, harness.ErrorIf(strings.Count(res.Stdout+res.Stderr, table) < len(w.data), "the scrub has missed a page: "+res.Stdout+res.Stderr))
+}

@@ -41,6 +41,16 @@ func (w *world) Mishap(ctx context.Context, kind, node string) (err error) {
 		err = w.fillDisk(node)
 	case "bad-page":
 		notice, err = 0, w.damagePage(ctx, node)
+	case "bad-index":
+		notice, err = 0, w.damageIndexEverywhere(ctx)
+	case "lost-rollback":
+		notice, err = 0, w.loseRollbackCopy(ctx)
+	case "own-store":
+		claim, notice, err = claimRestorable, noticeInStore, w.unshareStore(ctx, node)
+	case "dropped-key":
+		claim, notice, err = claimRestorable, noticeInStore, w.dropKey(ctx, node)
+	case "locked-store":
+		claim, notice, err = claimRestorable, noticeInStore, w.lockStore()
 	case "full-pools":
 		notice, err = 0, w.fillPools(ctx)
 	case "own-setting":

@@ -15,7 +15,7 @@ type writer struct {
 	strings.Builder
 	data    []string // the nodes with Postgres
 	rollout []string // the steps that are left until all of them have backups and a key
-	lost    bool     // this round has deleted objects
+	lost    bool     // this round has harmed the backups
 	damaged bool     // some round has damaged a page
 }
 
@@ -27,10 +27,14 @@ func Random(seed uint64, rounds int) string {
 		w.data = w.data[:2]
 		w.line("nodes 2\nwitness 1\nset PGQUORUM_DEGRADE=30s")
 	}
-	if w.IntN(4) == 0 {
+	switch w.IntN(4) {
+	case 0:
 		w.line("lifecycle from release\n")
 		w.update()
-	} else {
+	case 1:
+		w.line("lifecycle from older major\n")
+		w.interrupt("upgrade")
+	default:
 		w.line("lifecycle")
 	}
 	for _, what := range []string{"backups", "key"} {
@@ -46,7 +50,22 @@ func Random(seed uint64, rounds int) string {
 			w.visitSecondSite()
 		}
 	}
+	if w.IntN(4) == 0 && w.hasBackups() { // last, because later restores to a time may be refused
+		w.line("serve with wrong clock on standby1\nwait claims\nexpect no loss")
+	}
 	return w.String()
+}
+
+// replacementSteps are the steps of a restore or an upgrade. An undo has all but the first two.
+var replacementSteps = []string{"preparing", "prepared", "stopped", "first-copy", "cloning", "second-copy"}
+
+// interrupt loses any node at any step of a command or of its undo.
+func (w *writer) interrupt(command string) {
+	steps := replacementSteps
+	if w.IntN(2) == 0 {
+		command, steps = command+"-undo", steps[2:]
+	}
+	w.line("interrupt %s at %s losing %s\nwait claims", command, w.pick(steps...), w.pick("pg1", "pg2", "pg3"))
 }
 
 // HasSecondSite reports whether the life of a seed has one.
@@ -88,7 +107,7 @@ func (w *writer) round() {
 			w.line("wait claims")
 		}
 	}
-	switch node := w.pick(w.data...); w.IntN(10) {
+	switch node := w.pick(w.data...); w.IntN(12) {
 	case 0:
 		w.line("run %q\nrun %q\nwipe %s\nstart %[3]s\nwait redundant", "member remove "+node, "member add "+node, node)
 	case 1:
@@ -97,6 +116,12 @@ func (w *writer) round() {
 		}
 	case 2:
 		w.line("move %s\nwait redundant", node)
+	case 3, 4:
+		if w.hasBackups() {
+			w.interrupt("restore")
+		}
+	case 5:
+		w.line("replace secret files\nfinish rotation")
 	case 6:
 		w.line("overwrite secrets\nbegin \"reload\"\nbounce %s\nwait command\nfinish rotation", node)
 	case 7:
@@ -130,13 +155,16 @@ func (w *writer) changeMode(mode string) {
 
 // work writes commands, with a mishap before them or in their middle. It returns the command that ends a lasting state.
 func (w *writer) work() (afterwards string) {
-	switch node := w.pick(append(slices.Clone(w.data), "primary")...); w.IntN(11) {
+	switch node := w.pick(append(slices.Clone(w.data), "primary")...); w.IntN(14) {
 	case 0:
 		w.line(`run "pause"`)
 		afterwards = "resume"
 	case 1: // Postgres takes the value, and cannot start with it
 		w.line("run %q\nrun %q", "config set huge_pages=on", "restart")
 		afterwards = "config reset huge_pages"
+	case 11:
+		w.line("run %q\nrun %q\nrun %q", "config set log_directory=/absent", "config set logging_collector=on", "restart")
+		afterwards = "config reset logging_collector"
 	case 2:
 		w.line("kill %s container\nwait primary", node)
 	case 3, 4:
@@ -145,8 +173,15 @@ func (w *writer) work() (afterwards string) {
 		w.line("begin %q\nmishap %s\nwait command", w.longCommand(), w.pick("full-pools", "full-disk on "+w.pick(w.data...)))
 	case 10:
 		if !w.damaged { // damage that recurs is not repaired
-			w.line("mishap bad-page on %s", node)
+			w.line("mishap %s", w.pick("bad-page on "+node, "bad-index"))
 			w.damaged = true
+			break
+		}
+		fallthrough
+	case 12, 13:
+		if len(w.rollout) == 0 {
+			w.line("mishap %s", w.pick("own-store on standby1", "dropped-key on standby1", "locked-store\nrun \"backup\"", "lost-rollback"))
+			w.lost = true
 			break
 		}
 		fallthrough

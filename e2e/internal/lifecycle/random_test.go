@@ -19,7 +19,8 @@ func TestRandom(t *testing.T) {
 		all.WriteString(text)
 	}
 	for part := range strings.SplitSeq("witness,from release,with key,replace cluster,bring table back,go back and forth,member remove,pause,rotate-keys --finish,bounce,"+
-		"\nmove,overwrite secrets,with async,stray-file,full-disk,own-setting,own-rule,full-pools,lost-store,lost-wal,lost-base,trade sites,lose site", ",") {
+		"\nmove,overwrite secrets,with async,stray-file,full-disk,own-setting,own-rule,full-pools,lost-store,lost-wal,lost-base,trade sites,lose site,"+
+		"own-store,dropped-key,locked-store,lost-rollback,bad-index,log_directory,wrong clock,secret files,restore at,restore-undo,upgrade at,upgrade-undo", ",") {
 		if !strings.Contains(all.String(), part) {
 			t.Errorf("no seed has %s", part)
 		}

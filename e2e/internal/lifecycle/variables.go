@@ -7,6 +7,9 @@ package lifecycle
 import (
 	"cmp"
 	"context"
+	"errors"
+	"os"
+	"strings"
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
@@ -20,6 +23,35 @@ const (
 func (w *world) WriteNewSecrets() {
 	w.newSecrets = harness.NewSecrets()
 	w.oldSecrets = w.WriteSecrets(w.newSecrets)
+}
+
+// ReplaceSecretFiles saves new secrets as editors do, which a running container cannot see, and does what reload then advises.
+func (w *world) ReplaceSecretFiles(ctx context.Context) error {
+	for _, name := range []string{"pgquorum_secret", "pgquorum_gateway_key"} {
+		path := w.SecretFile(name)
+		info, errStat := os.Stat(path)
+		old, err := os.ReadFile(path)
+		w.Must(errors.Join(errStat, err))
+		w.Must(errors.Join(os.Remove(path), os.WriteFile(path, old, info.Mode())))
+	}
+	w.WriteNewSecrets()
+	primary := w.PrimaryNode()
+	res, err := w.pgquorum(ctx, primary, "reload")
+	w.Must(err)
+	for command, value := range map[string]string{"accept-secret": w.newSecrets.Secret, "accept-secret --gateway-key": w.newSecrets.GatewayKey} {
+		if !strings.Contains(res.Stdout+res.Stderr, "pgquorum "+command+" <") {
+			return FalseClaim{claimAdvice, errors.New("reload does not name " + command + ": " + res.Stdout + res.Stderr)}
+		}
+		w.MustExec(primary, "echo "+value+" | pgquorum "+command)
+	}
+	for _, node := range w.Nodes() {
+		w.StopNode(node)
+		if err := w.rejoin(ctx, node); err != nil {
+			return FalseClaim{claimAdvice, err}
+		}
+	}
+	w.tried[claimAdvice]++
+	return nil
 }
 
 // FinishRotation ignores the answers: a node that has restarted with the new secret may not reach the others yet.

@@ -113,10 +113,12 @@ func start(t *testing.T, s *scenario.Scenario, image string) *world {
 	w := &world{
 		image: image, images: map[string]string{}, data: harness.HostNames[:s.Nodes], key: key.String(),
 		random: rand.New(rand.NewPCG(uint64(len(s.Steps)), 1)), noticedBy: map[string]time.Time{},
-		options: harness.Options{Image: image, BackupDir: store, Minutes: 60, NoLogDump: true, SecondSite: true, Volumes: map[string]string{}, NodeEnv: map[string]map[string]string{}},
+		options: harness.Options{Image: image, BackupDir: store, Minutes: 60, NoLogDump: true, SecondSite: true, Volumes: map[string]string{}, Mounts: map[string]string{}, NodeEnv: map[string]map[string]string{}},
 	}
 	if all := release.All(); s.FromRelease {
 		w.options.Image = harness.ReleasedImage(t, all[len(all)-1])
+	} else if s.FromOlderMajor {
+		w.options.Image = harness.ImageOf(t, olderMajor)
 	}
 	for _, node := range harness.HostNames {
 		env := map[string]string{}
@@ -133,6 +135,9 @@ func start(t *testing.T, s *scenario.Scenario, image string) *world {
 	w.ScenarioCluster = harness.NewScenarioCluster(harness.StartCluster(t, w.options))
 	for _, role := range guests {
 		w.MustSQL(w.PrimaryNode(), "create role "+role+" login password 'x'")
+	}
+	if s.FromOlderMajor {
+		w.leaveOlderImage()
 	}
 	return w
 }

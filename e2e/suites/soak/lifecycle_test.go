@@ -80,10 +80,10 @@ func TestLifecycle(t *testing.T) {
 	}
 }
 
-// TestShortLifecycle plays the first round of a seed that enables backups, and then loses the store.
+// TestShortLifecycle plays one round. It is a file, so that new steps of the seeds do not change what CI runs.
 func TestShortLifecycle(t *testing.T) {
 	needs.Declare(t, needs.Root)
-	playLife(t, "short", lifecycle.Random(36, 1), lifecycle.Trials{})
+	playFiles(t, savedLives+"/short.txt", lifecycle.Trials{})
 }
 
 func TestSavedLifecycles(t *testing.T) {
