@@ -14,6 +14,7 @@ import (
 type disk struct {
 	w    *World
 	slow float64       // how many times as long an fsync takes; zero: as usual
+	iops int           // writes a second, of which an fsync needs one; zero: no limit
 	hung time.Duration // until when no fsync ends
 	fail time.Duration // until when every write fails
 
@@ -87,7 +88,7 @@ var errDisk = errors.New("no space left on device, or an error of it")
 
 func (d *disk) broken() bool { return d.w.now < d.fail }
 
-func (d *disk) heal() { d.slow, d.hung, d.fail, d.tight = 0, 0, 0, 0 }
+func (d *disk) heal() { d.slow, d.iops, d.hung, d.fail, d.tight = 0, 0, 0, 0, 0 }
 
 func (v *volume) broken() bool { return v.disk.broken() }
 
@@ -98,6 +99,9 @@ func (d *disk) fsync(a, b int64) time.Duration {
 	t := d.w.us(a, b)
 	if d.slow > 1 {
 		t = time.Duration(float64(t) * d.slow)
+	}
+	if d.iops > 0 {
+		t += time.Second / time.Duration(d.iops)
 	}
 	return t
 }

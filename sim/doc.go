@@ -10,12 +10,13 @@
 //   - node.go, container.go: a node with its volume, and one run of its container. bootstrap.go: a container without
 //     raft state. raft.go, watchdog.go: its raft loop and its watchdog.
 //   - disk.go, logstore.go: the device under a volume, and raft's log on it.
-//   - network.go: the links between the PID 1s, and which end of a link is evidence of death.
+//   - network.go: the links between the PID 1s, and which end of a link is evidence of death. path.go: delay,
+//     loss and limits, for those and for replication.
 //   - postgres.go, stream.go: a model of Postgres, whose WAL is a list of records with unique ids, and of streaming
 //     replication. tasks.go, upstream.go, upgrade.go: what the agent's tasks do to it.
 //   - config.go: the configuration files, and an operator who changes settings and restarts Postgres.
 //   - gateway.go, keptsession.go: a gateway with clients of its own, in some worlds.
-//   - faults.go: the kinds of fault. plan.go draws a plan of them from the seed, and shrinks one that fails.
+//   - faults.go, impair.go: the kinds of fault. plan.go draws a plan of them from the seed, and shrinks one that fails.
 //     nemesis.go carries it out.
 //   - check.go: checks the invariants of PROTOCOL 13 at every event.
 //   - mutant.go: broken builds that the checks must catch.

@@ -54,6 +54,11 @@ var faultKinds = []faultKind{
 	{name: "unasked promotion", do: (*nemesis).promote},
 	{name: "update", do: (*nemesis).rollingUpdate},
 	{name: "remove", do: (*nemesis).remove},
+	{name: "delay packets", do: (*nemesis).delayPackets},
+	{name: "lose packets", do: (*nemesis).losePackets},
+	{name: "limit bandwidth", do: (*nemesis).limitBandwidth},
+	{name: "lose large packets", do: (*nemesis).loseLargePackets},
+	{name: "throttle disk", do: (*nemesis).throttleDisk},
 }
 
 func (m *nemesis) kill(n *node) {

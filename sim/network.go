@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -19,12 +20,13 @@ const (
 
 // network connects the nodes: the links between their PID 1s, and the replication of Postgres.
 type network struct {
-	w     *World
-	conns [][]*conn // by dialler, by other
-	cut   [][]bool  // packets from i to j are lost: links of PID 1
-	cutPG [][]bool  // the same for replication
-	delay [][]time.Duration
-	envs  int // delivered
+	w       *World
+	conns   [][]*conn // by dialler, by other
+	cut     [][]bool  // packets from i to j are lost: links of PID 1
+	cutPG   [][]bool  // the same for replication
+	delay   [][]time.Duration
+	out, in []wire // by node
+	envs    int    // delivered
 }
 
 // conn is a link, dialled by from. Frames go both ways in reality; here each node sends on the one it dialled.
@@ -33,6 +35,7 @@ type conn struct {
 	held     []frame // sent while cut: TCP repeats them after the cut
 	last     time.Duration
 	since    time.Duration // since when it is silent; zero: it is not
+	jam      int           // the size of a held frame that was too large for the path; zero: none
 	closed   bool
 }
 
@@ -42,6 +45,13 @@ type frame struct {
 	env  *cluster.Envelope
 }
 
+func (f frame) size() int {
+	if f.env != nil {
+		return len(f.env.Encode())
+	}
+	return len(f.raft)
+}
+
 const wireEach = 16
 
 // maxDelay bounds how long a frame is on its way. A busy machine multiplies delays, but a real link would be closed and
@@ -49,7 +59,7 @@ const wireEach = 16
 const maxDelay = 10 * time.Second
 
 func newNetwork(w *World, n int) *network {
-	t := &network{w: w}
+	t := &network{w: w, out: make([]wire, n), in: make([]wire, n)}
 	for range n {
 		t.conns = append(t.conns, make([]*conn, n))
 		t.cut = append(t.cut, make([]bool, n))
@@ -130,9 +140,9 @@ func (l *container) acceptsLinkFrom(o *container) bool {
 // watch closes a link that has been silent for too long, on both sides. That is not evidence.
 func (t *network) watch(c *conn) {
 	i, j := c.from.n.idx, c.to.n.idx
-	if !t.anyCut(i, j) && !c.to.silent() && !c.to.dead {
+	if !t.anyCut(i, j) && !c.to.silent() && !c.to.dead && t.path(c.from.n, c.to.n).passes(c.jam) {
 		if c.since != 0 {
-			c.since = 0
+			c.since, c.jam = 0, 0
 			t.flush(c)
 		}
 		return
@@ -231,6 +241,14 @@ func (t *network) flush(c *conn) {
 }
 
 func (t *network) deliver(c *conn, f frame, extra time.Duration) {
+	if p := t.path(c.from.n, c.to.n); !p.perfect() {
+		size := f.size()
+		if c.jam != 0 || !p.passes(size) {
+			c.held, c.jam, c.since = append(c.held, f), cmp.Or(c.jam, size), cmp.Or(c.since, t.w.now)
+			return
+		}
+		extra += p.carry(size, false)
+	}
 	d := t.w.us(50, 500) + extra + t.delay[c.from.n.idx][c.to.n.idx]
 	if t.w.faults && t.w.chance(0.002) {
 		d += t.w.us(1000, 300000)
@@ -287,8 +305,10 @@ func (c *conn) receive(t *network, f frame) {
 	}
 }
 
-// heal ends every cut.
+// heal ends every cut and impairment.
 func (t *network) heal() {
+	clear(t.out)
+	clear(t.in)
 	for i := range t.cut {
 		clear(t.cut[i])
 		clear(t.cutPG[i])

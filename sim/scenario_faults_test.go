@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/impair"
 )
 
 // Kill implements scenario.Faults.
@@ -147,6 +148,24 @@ func (s *scenarioWorld) Cut(_ context.Context, what, name string, from ...string
 		}
 	}
 	return nil
+}
+
+// Impair makes the links of some nodes worse.
+func (s *scenarioWorld) Impair(_ context.Context, dir impair.Direction, link impair.Link, nodes ...string) error {
+	ls, err := s.these(nodes)
+	for _, l := range ls {
+		s.net.impair(l.n, dir, link)
+	}
+	return err
+}
+
+// ThrottleDisk limits their writes.
+func (s *scenarioWorld) ThrottleDisk(_ context.Context, iops int, nodes ...string) error {
+	ls, err := s.these(nodes)
+	for _, l := range ls {
+		l.vol.disk.iops = iops
+	}
+	return err
 }
 
 // Heal implements scenario.Faults. What the faults of a plan would undo later it undoes now.

@@ -24,6 +24,7 @@ type stream struct {
 	fed      bool        // WAL has come
 	diverged bool        // attached although it must not be: it acknowledges what it does not hold
 	flight   bool
+	jam      int // the size of a message that was too large for the path; zero: none
 	closed   bool
 	stuck    time.Duration // since when the network is cut
 	quiet    bool          // the receiver has gone; acknowledgements on their way still count
@@ -132,7 +133,7 @@ func (s *stream) watch() {
 		i, j := s.up.l.n.idx, s.down.l.n.idx
 		cut := s.w.net.cutPG[i][j] || s.w.net.cutPG[j][i] || s.up.l.paused() || s.down.l.paused() || s.up.l.postgresHalted() || s.down.l.postgresHalted()
 		switch {
-		case !cut:
+		case !cut && s.path().passes(s.jam):
 			s.stuck = 0
 			s.pump()
 			s.reply()
@@ -172,15 +173,41 @@ func (s *stream) pump() {
 	if s.w.net.cutPG[s.up.l.n.idx][s.down.l.n.idx] {
 		return
 	}
-	s.flight = true
+	var late time.Duration
+	if p := s.path(); !p.perfect() {
+		end, size := s.up.d.message(min(len(s.down.d.recs), n-1))
+		if !p.passes(size) {
+			s.jam = size
+			return
+		}
+		n, late = end, p.carry(size, true)
+	}
+	s.flight, s.jam = true, 0
 	batch := s.up.d.recs[:n]
-	d := s.w.us(50, 800)
+	d := s.w.us(50, 800) + late
 	if s.w.faults && s.w.chance(0.01) {
 		d += s.w.us(1000, 200000)
 	}
 	s.up.l.after(byPostgres, 0, func() {
 		s.down.l.after(byPostgres, d, func() { s.arrived(batch) })
 	})
+}
+
+func (s *stream) path() netPath { return s.w.net.path(s.up.l.n, s.down.l.n) }
+
+// Sizes on the wire, in bytes.
+const (
+	walMessage = 32 << 10
+	walPage    = 8 << 10 // a switch record counts as one, because a record cannot be sent in parts here
+	replySize  = 39
+)
+
+// message returns the end and the size of the message that begins with a record.
+func (d *dataDir) message(from int) (end, size int) {
+	for end = from; end < d.flushed && size < walMessage; end++ {
+		size += int(min(d.recs[end].end-d.posAt(end).LSN, walPage))
+	}
+	return end, size
 }
 
 func (s *stream) arrived(batch []walRecord) {
@@ -222,8 +249,8 @@ func (s *stream) reply() {
 	if s.w.net.cutPG[s.down.l.n.idx][s.up.l.n.idx] {
 		return
 	}
-	lsn := s.flushLSN
-	s.down.l.after(byPostgres, s.w.us(50, 800), func() {
+	lsn, late := s.flushLSN, s.w.net.path(s.down.l.n, s.up.l.n).carry(replySize, false)
+	s.down.l.after(byPostgres, s.w.us(50, 800)+late, func() {
 		s.up.l.runOrDefer(byPostgres, func() {
 			if s.up.dead || s.ended || s.w.net.cutPG[s.down.l.n.idx][s.up.l.n.idx] {
 				return

@@ -17,7 +17,12 @@ func (j *job) rejoin() {
 	l.vol.floor = j.t.Floor
 	d := l.vol.pg
 	rewind := j.t.Kind == agent.TaskRewind
-	source := func() *postgres { return l.upstream(j.t.Host) }
+	source := func() *postgres {
+		if p := l.upstream(j.t.Host); p != nil && l.w.net.path(p.l.n, l.n).passes(walPage) {
+			return p
+		}
+		return nil
+	}
 	j.later(5000, 100000, func() {
 		p := source()
 		if p == nil || l.pg != nil {

@@ -67,6 +67,12 @@ func (m *matcher) token(t, in string) (why string) {
 			return fmt.Sprintf("%q is not a %s", in, strings.ToLower(t))
 		}
 		m.s.Number = n
+	case "PERCENT":
+		return m.bounded(in, 1, 90)
+	case "RATE":
+		return m.bounded(in, 1, 100000)
+	case "BYTES":
+		return m.bounded(in, 576, 1499)
 	case "DURATION":
 		d, err := time.ParseDuration(in)
 		if err != nil || d <= 0 {
@@ -88,6 +94,13 @@ func (m *matcher) token(t, in string) (why string) {
 	default:
 		return m.literal(t, in)
 	}
+	return why
+}
+
+func (m *matcher) bounded(in string, low, high int) string {
+	var n int
+	why := number(&n, []string{in}, low, high)
+	m.s.Number = uint64(n)
 	return why
 }
 

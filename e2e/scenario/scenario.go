@@ -45,7 +45,7 @@ type Step struct {
 	Node     Ref    // NODE, NODES
 	Other    Ref    // OTHER
 	Word     string // the one taken of a|b|c
-	Number   uint64 // NUMBER, +NUMBER
+	Number   uint64 // NUMBER, +NUMBER, PERCENT, RATE, BYTES
 	Duration time.Duration
 	Name     string // NAME, COMMAND, KIND, RULE
 	Optional bool   // what stands in brackets is there

@@ -29,7 +29,7 @@ const (
 )
 
 // vocabulary lists all kinds of step.
-var vocabulary = slices.Concat(faultSteps, lifecycleSteps)
+var vocabulary = slices.Concat(faultSteps, impairSteps, lifecycleSteps)
 
 var faultSteps = []stepKind{
 	{pattern: "let NAME = NODE", means: "names a node for the rest of the scenario", call: func(ctx context.Context, p *play, s Step) error {
@@ -65,7 +65,7 @@ var faultSteps = []stepKind{
 	{pattern: "cut NODE raft|replication|all [from OTHER]", acts: true, means: "blocks the traffic of PID 1, of PostgreSQL, or of both, to all other nodes or to one", call: func(ctx context.Context, p *play, s Step) error {
 		return p.cut(ctx, s)
 	}},
-	{pattern: "heal", acts: true, means: "ends every cut and freeze", call: func(ctx context.Context, p *play, _ Step) error { return p.w.Heal(ctx) }},
+	{pattern: "heal", acts: true, means: "ends every cut, freeze and impairment", call: func(ctx context.Context, p *play, _ Step) error { return p.w.Heal(ctx) }},
 	{pattern: "wipe NODE", acts: true, means: "kills the node and removes its volume", call: func(ctx context.Context, p *play, s Step) error {
 		return p.withNode(ctx, s.Node, func(n string) error { return p.w.Wipe(ctx, n) })
 	}},

@@ -40,7 +40,7 @@ type Faults interface {
 	Freeze(ctx context.Context, part string, node string) error // part: container, postgres, postmaster, init
 	Thaw(ctx context.Context, node string) error
 	Cut(ctx context.Context, what, node string, from ...string) error // what: raft, replication, all
-	Heal(ctx context.Context) error                                   // ends every cut and freeze
+	Heal(ctx context.Context) error                                   // ends every cut, freeze and impairment
 	Wipe(ctx context.Context, node string) error                      // leaves it down, with an empty volume
 	Save(ctx context.Context, node string) error                      // a copy of the volume of a node that is down
 	Restore(ctx context.Context, node string) error                   // the copy again
