@@ -68,7 +68,7 @@ func (m *Machine) onAttach(p *peer, a cluster.Attach) {
 	case m.deferAttach(p, a):
 	case m.electing() && a.Election == m.st.Election.Index && m.node.end.known() && m.fencedEpoch() >= m.st.Election.Epoch:
 		m.checkAttach(Task{Kind: TaskCheckAttach, Slot: cluster.SlotName(p.inc), Peer: p.inc, Claim: a.Claim, CatchUp: true})
-	case a.Epoch != m.epoch() || !m.isPrimary() || m.promise.durable > m.epoch() || m.switchover.phase == switchoverStopping:
+	case a.Epoch != m.epoch() || !m.isPrimary() || m.promise.durable > m.epoch() || m.handover.phase == handoverStopping:
 		refuse("not the primary of that epoch")
 	default:
 		t := Task{Kind: TaskCheckAttach, Slot: cluster.SlotName(p.inc), Peer: p.inc, Claim: a.Claim}

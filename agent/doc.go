@@ -64,8 +64,10 @@
 //	pause.go, recover.go   pause, resume, recover                       requestState
 //	xactstatus.go          was a transaction committed?
 //	membership.go          registers, joins, adds and removes members   membershipState
-//	switchover*.go         planned change of primary                    switchoverState
-//	failover.go            failover on request                          switchoverState
+//	handover*.go           planned change of primary: kinds, losses     handover
+//	successor.go           which standby can take over
+//	switchover.go          switchover on request                        handover
+//	failover.go            failover on request                          handover
 //	stop.go, stopguard.go  planned stop                                 stopState, stopGuardState
 //	restart.go             rolling restart                              restartState
 //	schedule.go            scheduled switchover                         scheduleState

@@ -19,13 +19,13 @@ func (m *Machine) handleFailover(from cluster.Incarnation, r cluster.Request) {
 		m.forward(m.raftLeader, r)
 	case !m.isRaftLeader():
 		refuse(cmp.Or(m.View().QuorumAdvice(), "no majority of the nodes is reachable from "+string(m.opt.Name)))
-	case m.switchover.request != nil && (!m.switchover.upgrade && m.switchover.request.Op != cluster.OpRestore || !m.electing()):
+	case m.handover.request != nil && (m.handover.kind != handoverForUpgrade && m.handover.request.Op != cluster.OpRestore || !m.electing()):
 		refuse("a change of primary is in progress")
 	case serves && !m.leaderView().OthersCouldServe():
 		refuse("no other node can take over from " + string(m.st.NameOf(m.st.Primary())) + ", which is serving")
 	case m.electing():
-		m.answerSwitchover(unknown("an operator has requested a failover meanwhile: see pgquorum status")) // of an upgrade
-		m.switchover = switchoverState{phase: switchoverElection, began: m.now, epoch: m.epoch(), request: &r, from: from}
+		m.handover.answer(m, unknown("an operator has requested a failover meanwhile: see pgquorum status")) // of an upgrade
+		m.handover.awaitElection(m, handoverOrder{kind: handoverByElection, request: &r, from: from})
 	default:
 		m.requestElection(from, r)
 	}
@@ -53,7 +53,7 @@ func (m *Machine) requestElection(from cluster.Incarnation, r cluster.Request) {
 			return
 		}
 	}
-	m.switchover = switchoverState{phase: switchoverElection, target: target, began: m.now, epoch: m.epoch(), request: &r, from: from}
+	m.handover.awaitElection(m, handoverOrder{kind: handoverByElection, target: target, request: &r, from: from})
 	m.leader.down = &cluster.PgDown{Epoch: m.epoch(), Why: "an operator requested an election", Cause: cluster.CauseOperator, Target: target}
 }
 
@@ -63,7 +63,7 @@ const dataLossPromptDelay = time.Second
 // decideDataLoss handles a requested failover that cannot end without losing commits. It proceeds only with
 // --may-lose-commits.
 func (m *Machine) decideDataLoss() {
-	h := &m.switchover
+	h := &m.handover
 	if h.request == nil || h.request.Op != cluster.OpFailover || !m.isRaftLeader() || !m.electing() || m.now < m.phaseAt+dataLossPromptDelay {
 		return
 	}
@@ -71,13 +71,13 @@ func (m *Machine) decideDataLoss() {
 	switch {
 	case loss == "":
 		if advice := m.View().OtherDataAdvice(); advice != "" && m.st.Election.Cause != cluster.CauseUpgrade { // there a failover works (PROTOCOL 20.10)
-			h.phase = switchoverNone
-			m.answerSwitchover(failed(advice))
+			h.phase = handoverNone
+			m.handover.answer(m, failed(advice))
 		}
 	case h.request.MayLose:
 		m.leader.force = true
 	default:
-		h.phase = switchoverNone
-		m.answerSwitchover(toConfirm(failed(loss + ". Are the others permanently lost? " + cluster.BackupsFirst + ". Otherwise: pgquorum failover --may-lose-commits. After that, no restore brings these commits back")))
+		h.phase = handoverNone
+		m.handover.answer(m, toConfirm(failed(loss+". Are the others permanently lost? "+cluster.BackupsFirst+". Otherwise: pgquorum failover --may-lose-commits. After that, no restore brings these commits back")))
 	}
 }

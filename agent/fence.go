@@ -61,7 +61,7 @@ func (m *Machine) killPostgres() {
 		return
 	}
 	if m.tasks.inForeground(TaskSwitchover) {
-		m.failoverFromSwitchover("postgres was killed during the switchover")
+		m.handover.failOver(m, "postgres was killed during the switchover")
 	}
 	if m.tasks.foreground != nil {
 		m.emit(Cancel{ID: m.tasks.foreground.ID})

@@ -29,12 +29,12 @@ type commitProbes struct {
 // probeCommits checks that commits wait while WAL is written, and replaces a Postgres whose commits do not.
 func (m *Machine) probeCommits() {
 	p := &m.node.commitProbes
-	if !m.serves() || m.tasks.foreground != nil || m.stop.begun || m.switchover.active() {
+	if !m.serves() || m.tasks.foreground != nil || m.stop.begun || m.handover.active() {
 		return
 	}
 	if p.forged {
 		if target, _ := m.chooseTarget(""); target != 0 && !m.st.Paused && m.dueSince(&p.leftAt, forgerySwitchoverBackoff) {
-			m.beginSwitchover(target, "an acknowledgement was forged")
+			m.handover.begin(m, handoverOrder{kind: handoverForForgery, target: target})
 		}
 		return
 	}

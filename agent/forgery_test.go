@@ -49,11 +49,11 @@ func TestCommitProbes(t *testing.T) {
 	facts.Position.LSN++
 	l.serveFor(2*probeInterval, facts, TaskProbeCommits)
 	l.finishTask(TaskProbeCommits, Result{Forged: true})
-	if l.serveFor(probeInterval, facts, TaskCheckpoint) != nil || l.m.switchover.active() || !strings.Contains(l.m.Status().Trouble, "forged") {
-		t.Fatalf("paused: %q, %+v", l.m.Status().Trouble, l.m.switchover)
+	if l.serveFor(probeInterval, facts, TaskCheckpoint) != nil || l.m.handover.active() || !strings.Contains(l.m.Status().Trouble, "forged") {
+		t.Fatalf("paused: %q, %+v", l.m.Status().Trouble, l.m.handover)
 	}
 	l.apply(cluster.Command{Pause: &cluster.Pause{}})
-	if l.serveFor(time.Second, facts, TaskCheckpoint); !l.m.switchover.active() {
+	if l.serveFor(time.Second, facts, TaskCheckpoint); !l.m.handover.active() {
 		t.Error("it does not switch over")
 	}
 }

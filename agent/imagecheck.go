@@ -91,7 +91,7 @@ func (m *Machine) startImageCheck() {
 	d, up := &m.image, m.node.serving || m.following() && m.pg.Streaming
 	checks := m.indexCheckPending()
 	due := m.now >= d.next || d.reindexRequested || checks != d.checks
-	if up && due && m.tasks.foreground == nil && !m.switchover.active() && !m.tasks.inBackground(TaskCheckImage) && m.now >= m.epochAt+m.imageCheckDelay() {
+	if up && due && m.tasks.foreground == nil && !m.handover.active() && !m.tasks.inBackground(TaskCheckImage) && m.now >= m.epochAt+m.imageCheckDelay() {
 		m.runTask(Task{Kind: TaskCheckImage, Limit: imageCheckTimeout, Primary: m.node.serving, Checks: checks, Rebuild: d.reindexRequested && m.node.serving,
 			Upgraded: m.node.serving && !m.node.imageChecked && m.firstSinceUpgrade(), Predecessor: predecessor(m.st, m.opt.Self)})
 		d.checks, d.reindexRequested = checks, false

@@ -92,7 +92,7 @@ type Machine struct {
 	slots       slotState
 	requests    requestState
 	membership  membershipState
-	switchover  switchoverState
+	handover    handover
 	stop        stopState
 	upgrade     upgradeState
 	backups     backupState

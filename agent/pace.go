@@ -123,7 +123,7 @@ func (m *Machine) recordPulse(p *peer) {
 // calm reports whether nothing is under way, and the lease and the raft leader are on time. Whatever is late shows here
 // long before it counts as a fault.
 func (m *Machine) calm() bool {
-	if !m.Idle() || m.st.Async() || m.st.Lease() < defaultLease || m.st.Restarting() || m.stop.begun || m.switchover.phase != switchoverNone {
+	if !m.Idle() || m.st.Async() || m.st.Lease() < defaultLease || m.st.Restarting() || m.stop.begun || m.handover.phase != handoverNone {
 		return false
 	}
 	late := cluster.RenewEvery(m.st.Lease()) * 3 / 2

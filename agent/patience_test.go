@@ -93,7 +93,7 @@ func TestTargetThatGains(t *testing.T) {
 	waits := func(gaining int) (seconds int) {
 		second(1)
 		l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b"}})
-		for l.finishTask(TaskCheckpoint, Result{}); l.m.switchover.phase == switchoverCatchUp && seconds < 100; seconds++ {
+		for l.finishTask(TaskCheckpoint, Result{}); l.m.handover.phase == handoverCatchUp && seconds < 100; seconds++ {
 			second(cluster.LSN(1 + min(seconds+1, gaining)))
 		}
 		return seconds

@@ -72,9 +72,9 @@ func (m *Machine) onExited(e Exited) {
 	m.node.end.invalidate()
 	m.node.recordExit(e)
 	m.node.backoff(m.now)
-	if m.st != nil && m.isPrimary() && m.switchover.phase != switchoverStopping {
-		if m.switchover.active() {
-			m.abortSwitchover("postgres exited")
+	if m.st != nil && m.isPrimary() && m.handover.phase != handoverStopping {
+		if m.handover.active() {
+			m.handover.abort(m, "postgres exited")
 		}
 		if m.node.retryAt = 0; e.Shutdown > 0 {
 			m.node.shutdownAt = m.now - e.Shutdown

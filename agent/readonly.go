@@ -55,9 +55,9 @@ func (m *Machine) decideReadOnly() {
 		w.betterNodeSince = m.now
 	}
 	heard := w.betterNodeSince != 0 && m.now > w.betterNodeSince+cluster.StatusFresh // the others may be on the same disk, and not have reported yet
-	if heard && m.tasks.foreground == nil && !m.stop.begun && m.switchover.phase == switchoverNone && m.dueSince(&m.space.switchedOverAt, spaceSwitchoverInterval) {
+	if heard && m.tasks.foreground == nil && !m.stop.begun && m.handover.phase == handoverNone && m.dueSince(&m.space.switchedOverAt, spaceSwitchoverInterval) {
 		m.logDecision(true, "writes", d.Rule, o.Why)
-		m.beginSwitchover(o.HandTo, "its disk was nearly full")
+		m.handover.begin(m, handoverOrder{kind: handoverForSpace, target: o.HandTo})
 	}
 	switch {
 	case o.Refuse && w.why == "":

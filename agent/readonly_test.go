@@ -88,25 +88,25 @@ func TestSwitchoverForDiskSpace(t *testing.T) {
 	}
 	reportFreeSpace()
 	l.step(spaceWith(383, 128))
-	if l.finishReadOnlyTask(); l.m.switchover.active() {
+	if l.finishReadOnlyTask(); l.m.handover.active() {
 		t.Fatal("at once, though the other may have the same disk")
 	}
 	l.m.readOnly.betterNodeSince -= cluster.StatusFresh
 	l.finishReadOnlyTask()
-	if l.m.switchover.target != 2 || l.latestTask(TaskCheckpoint) == nil {
-		t.Fatalf("no switchover: %+v", l.m.switchover)
+	if l.m.handover.target != 2 || l.latestTask(TaskCheckpoint) == nil {
+		t.Fatalf("no switchover: %+v", l.m.handover)
 	}
 	l.step(Done{ID: l.latestTask(TaskCheckpoint).ID, Err: errors.New("interrupted")})
-	if l.m.switchover.active() {
+	if l.m.handover.active() {
 		t.Fatal("it has failed")
 	}
 	reportFreeSpace()
-	if l.finishReadOnlyTask(); l.m.switchover.active() {
+	if l.finishReadOnlyTask(); l.m.handover.active() {
 		t.Error("tried again at once")
 	}
 	l.m.space.switchedOverAt -= spaceSwitchoverInterval
 	reportFreeSpace()
-	if l.finishReadOnlyTask(); !l.m.switchover.active() {
+	if l.finishReadOnlyTask(); !l.m.handover.active() {
 		t.Error("never tried again")
 	}
 }

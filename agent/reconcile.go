@@ -20,7 +20,7 @@ func (m *Machine) reconcileNode() {
 	m.checkUpstream()
 	m.confirmVoters()
 	m.repeatProposals()
-	m.advancePrimaryChange()
+	m.handover.conclude(m)
 	if m.st.Demoted != nil && !m.stop.begun || m.stop.guard.on && m.stopGuardStep() {
 		m.beginStop()
 	}
@@ -31,8 +31,8 @@ func (m *Machine) reconcileNode() {
 	if m.suspended() && !m.tasks.inForeground(TaskKill) { // no task could succeed
 		return
 	}
-	if m.switchover.active() {
-		m.switchoverStep()
+	if m.handover.active() {
+		m.handover.step(m)
 		return
 	}
 	d := cluster.Decide(cluster.NodeTable(), m.nodeView())
@@ -134,7 +134,7 @@ func (m *Machine) applyNodeAction(a cluster.NodeAct) {
 		if n.down == nil { // a switchover may have left a reason that names its target
 			n.down = &cluster.PgDown{Epoch: m.epoch(), Why: m.stepDownReason(), Cause: cluster.CausePgDown}
 		}
-		m.advancePrimaryChange()
+		m.handover.conclude(m)
 	case cluster.ActClone, cluster.ActRewind:
 		m.rejoin(a)
 	case cluster.ActRequestAttach:

@@ -4,8 +4,8 @@ package agent
 
 import (
 	"fmt"
-	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -71,12 +71,8 @@ func (m *Machine) whyNotRepair() (why, command string) {
 		return "It will be repaired after `pgquorum resume`", "pgquorum resume"
 	case m.stop.begun || m.electing() || m.st.Pending != nil || m.st.Restarting() || m.upgradeProgress() != "" || p != nil && p.status.Upgrading != "" || m.restoreInProgress():
 		return "It will be repaired after the change that is in progress", ""
-	case m.isPrimary() && m.successor(func(s *cluster.Status) bool { return !s.Damaged() }) == 0:
-		return "It will be repaired when an undamaged standby can take over. " + m.lastCleanBackup(), ""
 	case m.isPrimary():
-		keepsSlots := m.successor(func(s *cluster.Status) bool { return !s.Damaged() && m.slots.surviveOn(s) }) != 0
-		cost := switchoverCost{slots: !keepsSlots, unlogged: m.scrub.seen.Unlogged, indexes: len(m.image.notReplicated) > 0}
-		return cost.objection(m.opt.Rejoin)
+		return m.whyNotLeaveDamage()
 	case m.scrub.seen.Recurred:
 		return "It was repaired less than a week ago, so nothing is changed. Check its disk and memory, then run `" + reinit + "`. " + m.lastCleanBackup(), reinit
 	case m.opt.Rejoin.NoClone:
@@ -118,37 +114,35 @@ func (m *Machine) commitsCanSpareSelf() bool {
 	return others >= m.st.D.K || m.st.Async() || !m.st.InSets(m.opt.Self)
 }
 
-// successor returns the best standby that can take over and fits, or zero.
-func (m *Machine) successor(fits func(*cluster.Status) bool) (best cluster.Incarnation) {
-	least := math.MaxInt
-	for _, p := range m.peers {
-		if mb := m.st.Member(p.inc); mb != nil {
-			if why, _ := m.whyNotTarget(p, mb); why == "" && fits(p.status) && p.status.CandidatePenalty() < least {
-				best, least = p.inc, p.status.CandidatePenalty()
-			}
-		}
+func (m *Machine) whyNotLeaveDamage() (why, command string) {
+	switch target, lost := m.cheapestSuccessor(func(p *peer) bool { return !p.status.Damaged() }); {
+	case target == 0:
+		return "It will be repaired when an undamaged standby can take over. " + m.lastCleanBackup(), ""
+	case lost != 0:
+		return lost.objection()
+	case m.opt.Rejoin.NoClone && m.opt.Rejoin.NoRewind:
+		return "PGQUORUM_REJOIN is manual, so nothing is changed. To leave the damaged copy, run `pgquorum switchover`", "pgquorum switchover"
 	}
-	return best
+	return "", ""
 }
 
 func (m *Machine) leaveDamage() {
-	if !m.wantsRepair() || !m.serves() || m.tasks.foreground != nil || m.switchover.phase != switchoverNone {
+	if !m.wantsRepair() || !m.serves() || m.tasks.foreground != nil || m.handover.phase != handoverNone {
 		return
 	}
-	if target := m.successor(func(s *cluster.Status) bool { return s.Repair.Clean && m.slots.surviveOn(s) }); target != 0 {
+	if target, lost := m.cheapestSuccessor(func(p *peer) bool { return p.status.Repair.Clean }); target != 0 && lost == 0 {
 		m.repair.backOff(m.now)
-		m.beginSwitchover(target, damageReason)
-		m.relistSlots()
+		m.handover.begin(m, handoverOrder{kind: handoverForDamage, target: target})
 	}
 }
 
 // joinRepair answers an operator who asks for the step of a repair that has just begun, and reports whether it did.
 func (m *Machine) joinRepair(from cluster.Incarnation, r cluster.Request) bool {
-	switch h, t := &m.switchover, m.tasks.foreground; {
+	switch h, t := &m.handover, m.tasks.foreground; {
 	case r.Op == cluster.OpReinit && r.Target == m.opt.Name && t != nil && t.Repair:
 		m.answer(from, r.ID, done(string(r.Target)+" is being cloned already, because "+damageReason))
-	case r.Op == cluster.OpSwitchover && r.Target == "" && h.phase != switchoverNone && h.why == damageReason && h.request == nil:
-		h.request, h.from, h.requestedAt = &r, from, m.now
+	case r.Op == cluster.OpSwitchover && r.Target == "" && h.phase != handoverNone && h.kind == handoverForDamage && h.request == nil:
+		h.request, h.from, h.orderedAt = &r, from, m.now
 	default:
 		return false
 	}
@@ -215,4 +209,28 @@ func (m *Machine) addDamageProblems(l *cluster.Problems) {
 		p = withReindex(p, m.scrub.seen.Damage)
 	}
 	*l = append(*l, p)
+}
+
+// withReindex adds the cure for damaged indexes to a problem. The statements name relations, so they belong to its Detail.
+func withReindex(p cluster.Problem, damage cluster.Pages) cluster.Problem {
+	var statements []string
+	onlyIndexes := true
+	for _, page := range damage {
+		statement := "`REINDEX INDEX " + page.Index + "`"
+		if page.Database != "" {
+			statement += fmt.Sprintf(" in database %q", page.Database)
+		}
+		if page.Index == "" {
+			onlyIndexes = false
+		} else if !slices.Contains(statements, statement) {
+			statements = append(statements, statement)
+		}
+	}
+	if len(statements) > 0 {
+		p.Detail += "; run " + strings.Join(statements, ", ")
+	}
+	if onlyIndexes {
+		p.Remedy, p.Command = "REINDEX on the primary repairs that without loss. "+p.Remedy, "" // no program is to take the costly way
+	}
+	return p
 }

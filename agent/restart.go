@@ -15,7 +15,6 @@ const (
 	// restartTargetWait is how long the primary of a rolling restart tries to switch over before it restarts in place.
 	restartTargetWait = 20 * time.Second
 	restartRetry      = time.Second
-	restartReason     = "a rolling restart"
 	msgUpdateFirst    = "some nodes run an older version, which does not support this command: update them first"
 )
 
@@ -142,40 +141,26 @@ func (m *Machine) restartDue() bool {
 // restartPrimaryStep takes the primary's turn: it switches over, or restarts in place if a switchover would not do
 // (PROTOCOL 22.3).
 func (m *Machine) restartPrimaryStep() {
-	if !m.restartDue() || !m.serves() || m.stop.begun || m.switchover.phase != switchoverNone && m.switchover.epoch == m.epoch() ||
+	if !m.restartDue() || !m.serves() || m.stop.begun || m.handover.ends(m.epoch()) ||
 		m.upgrade.attempt.phase != upgradeNone || m.tasks.foreground != nil {
 		return
 	}
+	kind := handoverForRestart
 	target, _ := m.chooseTarget("")
 	lowers := m.restart.config != nil && m.restart.config.Lowers
 	losesSlots := len(m.Status().Ending) > 0 || target != 0 && len(m.peers.get(target).status.Unready) > 0
 	switch {
 	case lowers, losesSlots, m.st.Paused, m.st.Restart.Only != 0, !m.standbyMayTakeOver(), m.now > m.restart.stepAt+restartTargetWait:
-		target = m.opt.Self
+		kind, target = handoverInPlace, m.opt.Self
 	case target == 0: // our poll of Postgres may not show the last standby yet
 		return
 	}
 	if m.due("restart", restartRetry) {
-		m.planSwitchover(target, restartReason, 0)
+		m.handover.begin(m, handoverOrder{kind: kind, target: target})
 	}
 }
 
 // standbyMayTakeOver reports whether another member of the durability set is present and eligible.
 func (m *Machine) standbyMayTakeOver() bool {
 	return slices.ContainsFunc(m.peers, func(p *peer) bool { return m.present(p) && m.st.InSets(p.inc) && p.status.Eligible })
-}
-
-// stopInPlace stops the primary, which then starts again in its epoch. Gateways hold their clients as in a switchover.
-func (m *Machine) stopInPlace() {
-	m.switchover.phase, m.node.serving = switchoverStopping, false
-	var slots []string
-	for _, q := range m.peers {
-		if m.present(q) && q.status.Streaming { // if the start fails, one of them takes over without a rewind of this node
-			slots = append(slots, cluster.SlotName(q.inc))
-		}
-	}
-	m.cancelBackground(TaskMaintenance)
-	t := m.switchoverTask(slots)
-	t.Shutdown = ShutdownLimit // a kill would only add an election to the outage
-	m.runTask(t)
 }

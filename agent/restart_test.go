@@ -110,11 +110,11 @@ func TestScheduledSwitchover(t *testing.T) {
 		t.Fatalf("%+v", a)
 	}
 	l.observeSenders(2, 3)
-	if l.step(WallClock{UnixMS: at - 1}); l.m.switchover.active() {
+	if l.step(WallClock{UnixMS: at - 1}); l.m.handover.active() {
 		t.Fatal("it began early")
 	}
-	if l.step(WallClock{UnixMS: at}); !l.m.switchover.active() || l.m.switchover.target != 3 {
-		t.Errorf("it has not begun: %+v", l.m.switchover)
+	if l.step(WallClock{UnixMS: at}); !l.m.handover.active() || l.m.handover.target != 3 {
+		t.Errorf("it has not begun: %+v", l.m.handover)
 	}
 
 	l = newPrimary(t) // no standby streams

@@ -14,8 +14,6 @@ import (
 // The restore of a running cluster (PROTOCOL 25). The primary leads it as an upgradeAttempt, in which the standby
 // restores a backup in place of a dry run.
 
-const restoreStopReason = "stopped for a restore"
-
 // beginRestore has one node restore the backup beside its data. Without MayLose, that node only says what would be lost.
 func (m *Machine) beginRestore(from cluster.Incarnation, r cluster.Request) {
 	if why := cmp.Or(m.whyBusy(), m.whyNotReplaceData()); why != "" {
@@ -39,12 +37,11 @@ func (m *Machine) onRestoreAnswer(a cluster.Response) {
 		m.answer(o.from, o.ID, toConfirm(done(fmt.Sprintf("%s\n%s restores the data while clients keep working. Then all sessions end, "+
 			"and it has the only copy until the others have cloned it. %s keeps the present data for --undo.\n"+
 			"Nothing was done yet. To do it: pgquorum restore --at %s --may-lose-commits", a.Msg, m.st.NameOf(by), m.opt.Name, shellWord(o.RestoreTo)))))
-	case !m.serves() || m.stop.begun || m.switchover.active():
+	case !m.serves() || m.stop.begun || m.handover.active():
 		m.upgradeFailed("the primary is changing")
 	default:
 		m.upgrade.attempt = upgradeAttempt{}
-		m.beginSwitchover(by, restoreStopReason)
-		m.switchover.request, m.switchover.from = &o.Request, o.from
+		m.handover.begin(m, handoverOrder{kind: handoverForRestore, target: by, request: &o.Request, from: o.from})
 	}
 }
 
@@ -56,9 +53,6 @@ func shellWord(text string) string {
 	}
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
-
-// restores reports whether the primary stops for a switch to restored data.
-func (h *switchoverState) restores() bool { return h.why == restoreStopReason }
 
 // mayReplaceAlternate reports whether a restore may begin here. A late request must not delete a rollback copy.
 func (m *Machine) mayReplaceAlternate(from cluster.Incarnation) bool {
@@ -82,7 +76,7 @@ func (m *Machine) restoreInProgress() bool {
 
 // restoreProgress describes the restore that this node leads, or its own part in one. Otherwise it returns "".
 func (m *Machine) restoreProgress() string {
-	u, h := &m.upgrade.attempt, &m.switchover
+	u, h := &m.upgrade.attempt, &m.handover
 	switch p := m.peers.get(u.dryRunNode); {
 	case m.tasks.inBackground(TaskRestore):
 		return string(m.opt.Name) + ": " + cmp.Or(m.upgrade.restoreNote, "reading the backups")
@@ -90,7 +84,7 @@ func (m *Machine) restoreProgress() string {
 		return p.status.Restoring
 	case u.restores():
 		return "waiting for " + string(m.st.NameOf(u.dryRunNode))
-	case h.restores() && h.phase != switchoverNone && h.epoch == m.epoch():
+	case h.kind == handoverForRestore && h.ends(m.epoch()):
 		return "switching to the restored data"
 	}
 	return ""
@@ -99,7 +93,7 @@ func (m *Machine) restoreProgress() string {
 // restoreAnswer tells the operator which data serves.
 func (m *Machine) restoreAnswer() (ok bool, msg string) {
 	name := string(m.st.NameOf(m.st.Primary()))
-	if m.st.System == m.switchover.system {
+	if m.st.System == m.handover.system {
 		return false, "the data is unchanged, and " + name + " serves: the restore was interrupted or undone: see pgquorum explain"
 	}
 	msg = "the data is restored, and " + name + " is the primary"

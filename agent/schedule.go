@@ -76,7 +76,7 @@ func (m *Machine) scheduleStep() {
 
 // onWallClock lets the primary begin the scheduled switchover, or drop it.
 func (m *Machine) onWallClock(e WallClock) {
-	if m.st == nil || !m.serves() || m.stop.begun || m.switchover.active() {
+	if m.st == nil || !m.serves() || m.stop.begun || m.handover.active() {
 		return
 	}
 	switch due, obsolete := m.st.ScheduledDue(e.UnixMS); {

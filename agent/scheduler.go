@@ -221,7 +221,7 @@ func (m *Machine) onForegroundDone(t *runningTask, e Done) {
 			m.scrub.cloned(t.Repair)
 		}
 	case TaskSwitchover, TaskCheckpoint:
-		m.onSwitchoverTaskDone(t, r)
+		m.handover.onTaskDone(m, t, r)
 	case TaskUpgrade:
 		m.onUpgradeDone(r.Beside)
 	case TaskInstall:
@@ -294,7 +294,7 @@ func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
 		}
 		n.requireInspection()
 	case TaskSwitchover, TaskCheckpoint:
-		m.onSwitchoverTaskFailed(e.Err)
+		m.handover.onTaskFailed(m, e.Err)
 	case TaskStop:
 		m.killPostgres()
 	case TaskUpgrade:

@@ -110,7 +110,7 @@ func (m *Machine) Status() cluster.Status {
 		if why := m.upgrade.attempt.failed; why != "" {
 			s.Advice = append(s.Advice, fmt.Sprintf("the last `pgquorum %s` failed, and the data is unchanged: %.1000s", m.upgrade.attempt.failedOp, why))
 		}
-		s.Switchover = m.switchoverProgress()
+		s.Switchover = m.handover.progress(m)
 		s.Checks, s.Upgrading, s.Weak = m.image.amcheckCreated, m.upgradeProgress(), m.image.weakCommitSettings
 		if text := m.node.cancelled.advice(m.now); text != "" {
 			s.Advice = append(s.Advice, text)
@@ -212,15 +212,15 @@ func (m *Machine) Service() view.Service {
 		return view.Service{}
 	}
 	s := view.Service{Cluster: m.st.ClusterID, Former: strings.Join(m.st.Former, " "), Epoch: m.epoch(), Port: m.opt.Port, Keys: m.keys.done.Step}
-	s.Next, s.Standby, s.KeptFrom = m.nextPrimary(), m.standbyService(), m.st.LosslessSince()
+	s.Next, s.Standby, s.KeptFrom = m.handover.nextPrimary(m), m.standbyService(), m.st.LosslessSince()
 	if m.electing() {
 		s.Epoch = m.st.Election.Epoch
 		return s
 	}
-	serves, ends := m.serves(), m.switchover.phase == switchoverHold || m.tasks.inForeground(TaskStop) && m.now >= m.tasks.foreground.began+m.tasks.foreground.Patience
+	serves, ends := m.serves(), m.handover.phase == handoverHold || m.tasks.inForeground(TaskStop) && m.now >= m.tasks.foreground.began+m.tasks.foreground.Patience
 	s.Writes, s.Holds = serves && !ends, serves && ends
-	if s.Holds && m.switchover.phase == switchoverHold {
-		s.DrainMS = m.drainLimit(m.switchover.drain).Milliseconds()
+	if s.Holds && m.handover.phase == handoverHold {
+		s.DrainMS = m.drainLimit(m.handover.drain).Milliseconds()
 	}
 	s.Reads = m.following() && m.pg.Streaming && m.standbyState() == view.StandbyOpen
 	return s

@@ -57,7 +57,7 @@ func (m *Machine) reportPrimaryDown() {
 	n := &m.node
 	if n.gaveUp() && !m.electing() && m.dueSince(&n.downAt, statusInterval) {
 		down := *n.down
-		if since := cmp.Or(m.switchover.heldSince(down.Epoch), n.shutdownAt, n.leaseLost); since != 0 {
+		if since := cmp.Or(m.handover.heldSince(down.Epoch), n.shutdownAt, n.leaseLost); since != 0 {
 			down.ForMS = (m.now - since).Milliseconds()
 		}
 		if m.isRaftLeader() {

@@ -70,20 +70,20 @@ func (m *Machine) beginStop() {
 			}
 		}
 	}
-	if primary && m.node.serving && !m.switchover.active() && !m.stop.forced && !m.st.Paused {
+	if primary && m.node.serving && !m.handover.active() && !m.stop.forced && !m.st.Paused {
 		if t, _ := m.chooseTarget(""); t != 0 {
-			m.planSwitchover(t, containerStopReason, 0)
+			m.handover.begin(m, handoverOrder{kind: handoverForStop, target: t})
 		}
 	}
 }
 
 // stopStep takes the next step of a planned stop. It reports whether the node may do nothing else.
 func (m *Machine) stopStep() bool {
-	h := &m.switchover
+	h := &m.handover
 	if m.stop.exited {
 		return true
 	}
-	if h.active() && h.phase != switchoverCheckpoint { // these phases end by themselves when they do not advance
+	if h.active() && h.phase != handoverCheckpoint { // these phases end by themselves when they do not advance
 		m.extendStop()
 	}
 	if m.awaitsDemotedPrimary() {
@@ -104,7 +104,7 @@ func (m *Machine) stopStep() bool {
 	case late:
 	case h.active():
 		return false
-	case h.phase == switchoverElection || m.electing() && m.node.killed: // it waits until another node is elected
+	case h.phase == handoverElection || m.electing() && m.node.killed: // it waits until another node is elected
 		if m.voterRemains() && (m.electing() || m.epoch() <= h.epoch || m.isPrimary()) {
 			return false
 		}
@@ -138,12 +138,12 @@ func (m *Machine) postgresMayRun() bool {
 
 // endPostgres shuts Postgres down, or kills it if time is up and something else is still under way.
 func (m *Machine) endPostgres(late bool) {
-	if !late || m.tasks.foreground == nil && !m.switchover.active() {
+	if !late || m.tasks.foreground == nil && !m.handover.active() {
 		m.runTask(m.shutdownTask(late))
 		return
 	}
-	if m.switchover.active() {
-		m.failoverFromSwitchover("it had to stop before the switchover was complete")
+	if m.handover.active() {
+		m.handover.failOver(m, "it had to stop before the switchover was complete")
 	}
 	m.killPostgres()
 }

@@ -22,13 +22,13 @@ func TestSwitchoverWaitsForReplay(t *testing.T) {
 	}
 	replayed(cluster.SegmentBytes)
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b"}})
-	l.m.switchover.began -= 2 * targetCatchUpTimeout
+	l.m.handover.began -= 2 * targetCatchUpTimeout
 	l.finishTask(TaskCheckpoint, Result{})
-	if l.step(Tick{}); l.m.switchover.phase != switchoverCatchUp {
-		t.Fatalf("phase %d with a backlog", l.m.switchover.phase)
+	if l.step(Tick{}); l.m.handover.phase != handoverCatchUp {
+		t.Fatalf("phase %d with a backlog", l.m.handover.phase)
 	}
-	if replayed(end); l.m.switchover.phase != switchoverHold {
-		t.Fatalf("phase %d without one", l.m.switchover.phase)
+	if replayed(end); l.m.handover.phase != handoverHold {
+		t.Fatalf("phase %d without one", l.m.handover.phase)
 	}
 }
 
@@ -41,19 +41,19 @@ func TestSwitchoverToAReconnectingStandby(t *testing.T) {
 		l.observeSenders()
 		l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: target}})
 		l.finishTask(TaskCheckpoint, Result{})
-		if l.step(Tick{}); l.m.switchover.phase != switchoverCatchUp {
-			t.Fatalf("to %q: phase %d without a stream", target, l.m.switchover.phase)
+		if l.step(Tick{}); l.m.handover.phase != handoverCatchUp {
+			t.Fatalf("to %q: phase %d without a stream", target, l.m.handover.phase)
 		}
-		if l.observeSenders(2); l.m.switchover.phase != switchoverHold {
-			t.Errorf("to %q: phase %d with one", target, l.m.switchover.phase)
+		if l.observeSenders(2); l.m.handover.phase != handoverHold {
+			t.Errorf("to %q: phase %d with one", target, l.m.handover.phase)
 		}
 	}
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
 	l.observeSenders(3)
 	l.m.peers.get(2).streamedAt -= 2 * targetCatchUpTimeout
-	if l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b"}}); l.m.switchover.phase != switchoverNone {
-		t.Errorf("phase %d for a standby that stopped streaming long ago", l.m.switchover.phase)
+	if l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b"}}); l.m.handover.phase != handoverNone {
+		t.Errorf("phase %d for a standby that stopped streaming long ago", l.m.handover.phase)
 	}
 }
 
@@ -137,7 +137,7 @@ func TestLeaseLostInSwitchover(t *testing.T) {
 	l.step(PromiseSaved{Epoch: 3})
 	l.step(Tick{})
 	if d := l.m.leader.down; d == nil || !d.Killed { // it is the raft leader itself, so it sends no message
-		t.Fatalf("it does not step down: rule %s %s, phase %d", l.m.decision.rule, l.m.decision.Why, l.m.switchover.phase)
+		t.Fatalf("it does not step down: rule %s %s, phase %d", l.m.decision.rule, l.m.decision.Why, l.m.handover.phase)
 	}
 }
 
@@ -209,7 +209,7 @@ func TestElectionAbortsSwitchover(t *testing.T) {
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: "switchover", Target: "b"}})
 	l.beginElection(cluster.CauseLeaseLapsed)
 	if a := l.answers(); len(a) != 1 || a[0].ID != 1 || a[0].OK {
-		t.Fatalf("answers %+v, phase %d", a, l.m.switchover.phase)
+		t.Fatalf("answers %+v, phase %d", a, l.m.handover.phase)
 	}
 }
 
@@ -221,8 +221,8 @@ func TestHoldWithoutTarget(t *testing.T) {
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b"}})
 	l.finishTask(TaskCheckpoint, Result{})
 	l.step(Tick{})
-	if l.m.switchover.phase != switchoverHold {
-		t.Fatalf("phase %d", l.m.switchover.phase)
+	if l.m.handover.phase != handoverHold {
+		t.Fatalf("phase %d", l.m.handover.phase)
 	}
 	l.observeSenders(3)
 	if !l.m.Service().Writes {

@@ -40,7 +40,7 @@ func (m *Machine) cancelSettle() {
 	if !m.tasks.inForeground(TaskSettle) || t.canceled {
 		return
 	}
-	if !t.Settings.listsAs(m.settings()) || t.FromAsync && (m.switchover.active() || m.stop.begun) {
+	if !t.Settings.listsAs(m.settings()) || t.FromAsync && (m.handover.active() || m.stop.begun) {
 		t.canceled = true
 		m.emit(Cancel{ID: t.ID})
 	}

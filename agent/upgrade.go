@@ -111,7 +111,7 @@ func (m *Machine) whyBusy() string {
 	switch {
 	case m.upgrade.attempt.phase != upgradeNone:
 		return withArticle(m.upgrade.attempt.request.Op) + " is in progress"
-	case m.switchover.phase != switchoverNone && m.switchover.epoch == m.epoch():
+	case m.handover.ends(m.epoch()):
 		return "a change of primary is in progress"
 	}
 	return ""
@@ -145,7 +145,7 @@ const (
 // cancelUpgrade ends an upgrade or a restore that has not stopped Postgres yet.
 func (m *Machine) cancelUpgrade(from cluster.Incarnation, r cluster.Request) {
 	switch u := &m.upgrade.attempt; {
-	case u.phase != upgradeNone && u.restores() != (r.Op == cluster.OpRestore), m.switchover.restores() && m.switchover.active():
+	case u.phase != upgradeNone && u.restores() != (r.Op == cluster.OpRestore), m.handover.kind == handoverForRestore && m.handover.active():
 		m.refuse(from, r, m.whyBusy())
 		return
 	case u.phase == upgradeInitTarget:
@@ -153,7 +153,7 @@ func (m *Machine) cancelUpgrade(from cluster.Incarnation, r cluster.Request) {
 		m.cancelBackground(TaskInitUpgradeTarget)
 	case u.phase == upgradeDryRun:
 		m.upgradeFailed(upgradeCancelled)
-	case m.switchover.upgrade && m.switchover.active():
+	case m.handover.kind == handoverForUpgrade && m.handover.active():
 		m.refuse(from, r, tooLateToCancel)
 		return
 	default:
@@ -297,8 +297,7 @@ func (m *Machine) stopForUpgrade() {
 	}
 	o := m.upgrade.attempt.request
 	m.upgrade.attempt = upgradeAttempt{}
-	m.beginSwitchover(t, upgradeStopReason)
-	m.switchover.request, m.switchover.from = &o.Request, o.from
+	m.handover.begin(m, handoverOrder{kind: handoverForUpgrade, target: t, request: &o.Request, from: o.from})
 }
 
 // upgradeStep ends an upgrade whose dry run cannot end.
@@ -356,7 +355,7 @@ func (m *Machine) upgradeProgress() string {
 			text += "; " + p.status.Upgrading
 		}
 		return text
-	case m.switchover.upgrade && m.switchover.active():
+	case m.handover.kind == handoverForUpgrade && m.handover.active():
 		return "the database is stopping for it"
 	}
 	return ""
@@ -456,7 +455,7 @@ func (m *Machine) analyzeAfterUpgrade() {
 // than one may have begun.
 func (m *Machine) upgradeAnswer() (ok bool, msg string) {
 	name := string(m.st.NameOf(m.st.Primary()))
-	if m.st.System == m.switchover.system {
+	if m.st.System == m.handover.system {
 		return false, "the data is unchanged, and " + name + " serves: " + cmp.Or(m.node.upgradeError, "the upgrade was interrupted or rolled back: see the logs")
 	}
 	if b := m.st.WayBack; b != nil {

@@ -98,8 +98,8 @@ func (m *Machine) handleUpgradeUndo(from cluster.Incarnation, r cluster.Request)
 	case b.Keeper != m.opt.Self && !m.present(m.peers.get(b.Keeper)):
 		m.refuse(from, r, string(m.st.NameOf(b.Keeper))+", which has the old data, is not reachable")
 	default:
-		m.answerSwitchover(unknown("an operator has requested a rollback meanwhile: see pgquorum status"))
-		m.switchover = switchoverState{phase: switchoverElection, target: b.Keeper, began: m.now, epoch: m.epoch(), system: m.st.System, request: &r, from: from}
+		m.handover.answer(m, unknown("an operator has requested a rollback meanwhile: see pgquorum status"))
+		m.handover.awaitElection(m, handoverOrder{kind: handoverByElection, target: b.Keeper, request: &r, from: from})
 		m.leader.undo = m.electing() // perhaps nobody else can win
 		m.leader.down = &cluster.PgDown{Epoch: m.epoch(), Why: "an operator undoes the " + string(r.Op), Cause: b.UndoCause(), Target: b.Keeper}
 	}
@@ -109,8 +109,8 @@ func (m *Machine) handleUpgradeUndo(from cluster.Incarnation, r cluster.Request)
 // data.
 func (m *Machine) undoAnswer() (ok bool, msg string) {
 	msg = string(m.st.NameOf(m.st.Primary())) + " is the primary now"
-	if m.st.System == m.switchover.system {
-		return false, "the " + string(m.switchover.request.Op) + " is not undone, and " + msg + ": " + cmp.Or(m.View().RollbackDefect(), "see pgquorum explain")
+	if m.st.System == m.handover.system {
+		return false, "the " + string(m.handover.request.Op) + " is not undone, and " + msg + ": " + cmp.Or(m.View().RollbackDefect(), "see pgquorum explain")
 	}
 	return true, "the old data is back, and " + msg
 }

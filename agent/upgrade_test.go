@@ -51,7 +51,7 @@ func TestLongUpgradeDryRun(t *testing.T) {
 	}
 	l.receive(l.m.upgrade.attempt.dryRunNode, cluster.Envelope{Response: &cluster.Response{ID: ask.ID, OK: true}})
 	l.finishTask(TaskInitUpgradeTarget, Result{})
-	if !l.m.switchover.upgrade {
+	if l.m.handover.kind != handoverForUpgrade {
 		t.Errorf("the upgrade does not continue: %s", l.m.upgrade.attempt.failed)
 	}
 }
@@ -117,8 +117,8 @@ func TestUpgradeAnswers(t *testing.T) {
 		r.ID, r.Op = 9, cluster.OpUpgrade
 		if c.request == up {
 			l.m.node.upgradeError = "an earlier failure"
-			l.m.beginSwitchover(2, upgradeStopReason)
-			l.m.switchover.phase, l.m.switchover.request, l.m.switchover.from = switchoverElection, &r, 1
+			l.m.handover.begin(l.m, handoverOrder{kind: handoverForUpgrade, target: 2})
+			l.m.handover.phase, l.m.handover.request, l.m.handover.from = handoverElection, &r, 1
 		} else {
 			l.m.node.system = upgraded
 			change(func(s *cluster.State) {

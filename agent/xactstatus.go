@@ -23,7 +23,7 @@ func (m *Machine) handleXactStatus(from cluster.Incarnation, r cluster.Request) 
 		m.answer(from, r.ID, failed(err.Error()))
 	case slices.ContainsFunc(m.tasks.background, func(r *runningTask) bool { return r.Kind == TaskXactStatus && r.Peer == from }):
 		m.answer(from, r.ID, unknown(msgXactLookupBusy))
-	case m.serves() && !m.switchover.active():
+	case m.serves() && !m.handover.active():
 		m.runTask(Task{Kind: TaskXactStatus, Limit: xactStatusTimeout, Peer: from, Request: r, Transaction: id})
 	case m.forwardToPrimary(from, r):
 	default:

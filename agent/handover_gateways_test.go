@@ -26,8 +26,8 @@ func TestSwitchoverAwaitsGateways(t *testing.T) {
 	for left := 3; left > 0; left-- {
 		pass(2*time.Second, OpenTransactions{Unprepared: left})
 	}
-	if s := l.m.Service(); !s.Writes || s.Next != "b" || l.m.switchover.phase != switchoverPrepare {
-		t.Fatalf("phase %d, and gateways receive %+v", l.m.switchover.phase, s)
+	if s := l.m.Service(); !s.Writes || s.Next != "b" || l.m.handover.phase != handoverPrepare {
+		t.Fatalf("phase %d, and gateways receive %+v", l.m.handover.phase, s)
 	}
 	stuck := OpenTransactions{Unprepared: 1, Transactions: 1}
 	pass(2*time.Second, stuck)

@@ -22,20 +22,9 @@ type preparation struct {
 	gainedAt  time.Duration
 }
 
-// planSwitchover begins a switchover that is in no hurry, so that clients come first. A drain of zero is the node's own.
-func (m *Machine) planSwitchover(target cluster.Incarnation, why string, drain time.Duration) {
-	m.announceSwitchover(target, why)
-	h := &m.switchover
-	h.phase, h.drain = switchoverPrepare, drain
-	h.preparation = preparation{announced: !m.inPlace(), left: m.gateways.Unprepared, gainedAt: m.now}
-	if !m.awaitsGateways() {
-		m.checkpointForSwitchover()
-	}
-}
-
 // awaitsGateways reports whether the gateways' preparation goes on, and is worth waiting for.
-func (m *Machine) awaitsGateways() bool {
-	h, p := &m.switchover, &m.switchover.preparation
+func (h *handover) awaitsGateways(m *Machine) bool {
+	p := &h.preparation
 	if m.gateways.Unprepared < p.left {
 		p.gainedAt = m.now
 	}
@@ -58,8 +47,8 @@ func (m *Machine) drainLimit(requested time.Duration) time.Duration {
 }
 
 // nextPrimary names the target of this node's switchover to the gateways, until it is elected.
-func (m *Machine) nextPrimary() cluster.NodeName {
-	if h := &m.switchover; h.phase != switchoverNone && h.preparation.announced && h.epoch == m.epoch() {
+func (h *handover) nextPrimary(m *Machine) cluster.NodeName {
+	if h.ends(m.epoch()) && h.preparation.announced {
 		return m.st.NameOf(h.target)
 	}
 	return ""

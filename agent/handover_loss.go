@@ -1,0 +1,108 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+const (
+	slotListWait = 2 * time.Second  // for a fresh list of the logical slots; after that the last one counts
+	slotSyncWait = 10 * time.Second // for the target to synchronize them
+
+	loseSlotsHint = "To give them up, drop them or run pgquorum switchover --may-lose-slots"
+)
+
+// losses are what a change of primary gives up, because standbys do not have it.
+type losses uint8
+
+const (
+	lossOfSlots    losses = 1 << iota // logical slots
+	lossOfUnlogged                    // the contents of unlogged relations
+	lossOfIndexes                     // those of an extension that writes no WAL
+
+	anyLoss = lossOfSlots | lossOfUnlogged | lossOfIndexes
+)
+
+func (l losses) include(other losses) bool { return l&other != 0 }
+
+// objection words why a handover is left to an operator, and the command that accepts the losses (PROTOCOL 24.5.a).
+func (l losses) objection() (why, command string) {
+	var effects []string
+	command = "pgquorum switchover"
+	if l.include(lossOfSlots) {
+		effects, command = append(effects, "lose logical slots"), command+" --may-lose-slots"
+	}
+	if l.include(lossOfUnlogged) {
+		effects = append(effects, "reset unlogged tables and sequences")
+	}
+	if l.include(lossOfIndexes) {
+		effects = append(effects, "lose any indexes that standbys lack")
+	}
+	return "A switchover would " + strings.Join(effects, ", and ") + ", so nothing is changed. To accept that, run `" + command + "`", command
+}
+
+// cheapestSuccessor returns the standby that fits and whose takeover loses least, or zero, and what it loses.
+func (m *Machine) cheapestSuccessor(fits func(*peer) bool) (target cluster.Incarnation, l losses) {
+	if target = m.successor(func(p *peer) bool { return fits(p) && m.slots.surviveOn(p.status) }); target == 0 {
+		target, l = m.successor(fits), lossOfSlots
+	}
+	if m.scrub.seen.Unlogged {
+		l |= lossOfUnlogged
+	}
+	if len(m.image.notReplicated) > 0 {
+		l |= lossOfIndexes
+	}
+	return target, l
+}
+
+// surviveOn reports whether a standby has all logical slots of this primary.
+func (s *slotState) surviveOn(standby *cluster.Status) bool {
+	return len(s.primaryOnly) == 0 && len(unsynchronized(s.failover, standby)) == 0
+}
+
+// slotsAllow reports whether a switchover may stop Postgres without destroying a logical slot
+// (PROTOCOL 10.1.g). If it may not, the switchover waits, or has been refused.
+func (h *handover) slotsAllow(m *Machine, target *peer) bool {
+	s := &m.slots
+	if !h.avoids(lossOfSlots) || !s.logicalDecoding || m.stop.begun {
+		return true
+	}
+	missing := unsynchronized(s.failover, target.status)
+	switch {
+	case s.listedAt < h.orderedAt && m.now < h.orderedAt+slotListWait:
+	case len(s.primaryOnly) > 0:
+		h.refuse(m, "these logical slots exist only on the primary, and would be lost: "+strings.Join(s.primaryOnly, ", ")+
+			". pgquorum status shows how to keep them. "+loseSlotsHint)
+		return false
+	case len(missing) == 0:
+		return true
+	case m.now > h.orderedAt+slotSyncWait:
+		h.refuse(m, string(target.name)+" has not synchronized these logical slots yet, and they would be lost: "+strings.Join(missing, ", ")+
+			". Let their consumers confirm newer changes, and try again. "+loseSlotsHint)
+		return false
+	}
+	m.startMaintenance()
+	h.phase, h.began = handoverCatchUp, m.now // clients need not wait meanwhile, and the other steps keep their time
+	return false
+}
+
+// unsynchronized are those of the primary's failover slots of which a standby has no usable copy.
+func unsynchronized(slots []string, standby *cluster.Status) []string {
+	return slices.DeleteFunc(slices.Clone(slots), func(name string) bool {
+		if standby.Synced == nil { // 0.1.0 names only what it lacks
+			return !slices.Contains(standby.Unready, name)
+		}
+		return slices.Contains(standby.Synced, name)
+	})
+}
+
+func (h *handover) refuse(m *Machine, why string) {
+	h.phase = handoverNone
+	m.log(true, "switchover refused", "", why)
+	h.answer(m, refused(why))
+}
