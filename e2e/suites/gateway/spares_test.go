@@ -79,7 +79,7 @@ func (p pooled) await(node, sql, want string) {
 }
 
 const (
-	appBackends = " from pg_stat_activity where usename = 'app'"
+	appBackends = " from pg_stat_activity where usename = 'app' and application_name <> 'pgquorum_gateway'"
 	insertRow   = "insert into rows values (1) returning pg_backend_pid()::text"
 )
 
@@ -181,7 +181,8 @@ func checkChangedRole(p pooled, a, b *pgx.Conn) {
 
 func checkLoginTrigger(p pooled, a, b *pgx.Conn) {
 	p.MustSQL(p.PrimaryNode(), `create function audit() returns event_trigger language plpgsql as
-		'begin if not pg_is_in_recovery() and session_user = ''app'' then insert into public.rows values (2); end if; end';
+		'begin if not pg_is_in_recovery() and session_user = ''app'' and current_setting(''application_name'') <> ''pgquorum_gateway''
+		then insert into public.rows values (2); end if; end';
 		create event trigger audit on login execute function audit()`)
 	h := p.holdSwitchover()
 	h.finish()
