@@ -104,17 +104,39 @@ func TestSwap(t *testing.T) {
 	newShop(t, "workflow", "18", "postgres", "owner").thereAndBack("")
 }
 
-// TestSwapRepeated: the two commands restart nothing the second time, and work again after the departure.
+// TestSwapRepeated: the two commands work again after the departure, and restart nothing the second time. A newer
+// pgquorum then reaches one node after the other.
 func TestSwapRepeated(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	s := newShop(t, "workflow", "15", "postgres", "owner")
 	s.thereAndBack("")
 	s.swap("")
+	s.Sh("docker compose exec -T -u postgres postgres1 test ! -r /run/secrets/postgres_pgquorum_secret")
 	const containers = "docker compose ps -q | sort"
 	before := s.Sh(containers)
 	s.swap("")
 	s.expect(containers, before)
-	s.failOver()
+
+	s.Sh(fmt.Sprintf(`docker build -q -t %s-newer - <<<$'FROM %s\nRUN printf newer >>/usr/local/bin/pgquorum'
+		docker run --rm -v "$PWD:/out" %[1]s-newer init --from compose.yml`, s.Name, harness.Image()))
+	for _, service := range []string{"postgres1", "postgres2", "postgres3", "postgres"} {
+		s.Sh("docker compose up -d --no-deps " + service)
+		s.expect("docker compose exec -T "+service+" tail -c 5 /usr/local/bin/pgquorum", "newer")
+		s.Sh("docker compose exec -T " + service + " pgquorum status --wait")
+		s.work("after the update of " + service)
+	}
+}
+
+// TestSwapSlowStop: Compose kills a server whose last checkpoint takes too long.
+func TestSwapSlowStop(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	s := newShop(t, "workflow", "18", "postgres", "owner")
+	s.start()
+	s.Sh(s.exec(`bash -c 'kill -STOP $(psql -XAtU owner flows -c "$0")' "select pid from pg_stat_activity where backend_type = 'checkpointer'"`))
+	old := s.Sh("docker compose ps -q postgres")
+	s.Sh("docker wait " + old + " >code 2>&1 &")
+	s.swap("--nodes 1")
+	s.expect("cat code", "137")
 }
 
 func TestSwapInternalNetwork(t *testing.T) {

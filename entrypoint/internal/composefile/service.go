@@ -26,6 +26,7 @@ type Service struct {
 	Command, Entrypoint []string
 	Mounts              []Mount
 	Tmpfs, VolumesFrom  []string
+	DroppedCapabilities []string
 	Networks            map[string]Attachment // empty: the default network
 	HealthCheck         bool                  // the files have one, and do not disable it
 	ReadOnly            bool
@@ -91,6 +92,8 @@ func (s *Service) merge(d *decoder, fields mapping) {
 			s.Tmpfs = append(kept(s.Tmpfs, n), d.values(n)...)
 		case "volumes_from":
 			s.VolumesFrom = append(kept(s.VolumesFrom, n), d.values(n)...)
+		case "cap_drop":
+			s.DroppedCapabilities = append(kept(s.DroppedCapabilities, n), d.values(n)...)
 		case "networks":
 			s.Networks = d.attachments(kept(s.Networks, n), n)
 		case "healthcheck":

@@ -204,21 +204,26 @@ func (s *swapper) backupAdvice() (text string) {
 
 // files returns what is to be written. The override comes last, so an interrupted run starts nothing.
 //
-// The UID of Postgres in the user's image is unknown. So secrets and backups are open to all, inside directories that
-// only their owner can enter on the host.
+// The UID of Postgres in the user's image is unknown. So what it must access is open to all, inside directories that only
+// their owner can enter on the host.
 func (s *swapper) files(plan swap.Plan, program string) []file {
 	private := []string{swap.SecretFile, swap.GatewayKeyFile, swap.BackupFile, swap.ProgramFile}
 	once := []file{
 		{path: s.path(".gitignore"), text: strings.Join(private, "\n") + "\n", mode: 0o644},
 		{path: s.path(".dockerignore"), text: "*\n!" + swap.ProgramFile + "\n", mode: 0o644},
-		{path: s.path(swap.SecretFile), text: randomHex(24) + "\n", mode: 0o644},
-		{path: s.path(swap.GatewayKeyFile), text: randomHex(24) + "\n", mode: 0o644},
 		{path: s.path(swap.SettingsFile), text: "# Variables for the nodes and the gateway. Add your own: init keeps this file.\n" + recommended + plan.Settings, mode: 0o600},
 	}
 	if dir := s.options.BackupDir; dir != "" && !path.IsAbs(dir) {
 		once = append(once, file{path: path.Clean(dir), mode: fs.ModeDir | fs.ModeSticky | 0o777})
 	}
 	files := []file{{path: s.target.Dir, mode: fs.ModeDir | 0o700}}
+	for _, name := range []string{swap.SecretFile, swap.GatewayKeyFile} {
+		secret := file{path: s.path(name), text: randomHex(24) + "\n", mode: 0o600, keepText: true} // PID 1 reads it, and SQL cannot
+		if s.target.Unprivileged() {
+			secret.mode = 0o644
+		}
+		files = append(files, secret)
+	}
 	for _, f := range once {
 		if _, err := s.root.Lstat(f.path); errors.Is(err, fs.ErrNotExist) {
 			files = append(files, f)

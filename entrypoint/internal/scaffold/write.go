@@ -91,6 +91,11 @@ func (w *writer) replace(f file) error {
 		}
 		return w.root.Chmod(f.path, f.mode)
 	}
+	if f.keepText {
+		if err := w.root.Chmod(f.path, f.mode); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
 	partial := file{path: f.path + ".partial", text: f.text, mode: f.mode}
 	_ = w.root.Remove(partial.path) // of an interrupted run; if it stays, create fails
 	err := w.create(partial)

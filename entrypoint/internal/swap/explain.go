@@ -42,7 +42,11 @@ func (v override) explain() string {
 	for _, note := range v.notes() {
 		l.addf("%s\n", note)
 	}
-	l.addf("To watch it:\n\n  docker compose exec %s pgquorum status --wait\n", v.Service)
+	status := "status --wait"
+	if v.Nodes == 1 { // it never becomes redundant
+		status = "status"
+	}
+	l.addf("To check it:\n\n  docker compose exec %s pgquorum %s\n", v.Service, status)
 	l.addf("To go back, with the newest data:\n\n  %s\n", v.leaveCommand())
 	return strings.Join(l, "\n")
 }
@@ -62,6 +66,9 @@ func (v override) notes() (l lines) {
 	}
 	if s.image.repository == "" && len(s.Command) == 0 {
 		l.addf("Nodes skip an image's own ENTRYPOINT and CMD. If yours differ from those of postgres, first see docs/guides/images.md.")
+	}
+	if v.needsWayOut() {
+		l.addf("The nodes also join the network %s, to reach the bucket. Run commands that read backups on %s.", v.wayOut(), v.names[0])
 	}
 	for _, m := range s.Mounts {
 		if v.Nodes > 1 && m != s.data && !m.ReadOnly && slices.Contains(v.project.Volumes, m.Source) {

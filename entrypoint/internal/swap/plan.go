@@ -98,6 +98,11 @@ func (t *Target) check() error {
 	return nil
 }
 
+// Unprivileged reports whether the service may start without the right to read another user's files.
+func (t Target) Unprivileged() bool {
+	return t.server.User != "" || len(t.server.DroppedCapabilities) > 0
+}
+
 // stem is the service's name as a host name. All new names begin with it.
 func (t Target) stem() string {
 	return strings.NewReplacer("_", "-", ".", "-").Replace(strings.ToLower(t.Service))
