@@ -130,10 +130,10 @@ func RunContainer(t *testing.T, flags []string, args ...string) docker.Result {
 }
 
 // NewNetwork creates a network that is removed after the test.
-func NewNetwork(t *testing.T) string {
+func NewNetwork(t *testing.T, flags ...string) string {
 	t.Helper()
 	name := UniqueName(t)
-	if _, err := docker.Command(Deadline(t, HangTimeout), "network", "create", "--label", OwnLabel, name); err != nil {
+	if _, err := docker.Command(Deadline(t, HangTimeout), append([]string{"network", "create", "--label", OwnLabel, name}, flags...)...); err != nil {
 		t.Fatal(err)
 	}
 	// Created before the containers, so removed after them.
