@@ -62,7 +62,8 @@ func (s *Session) ServerLost() Verdict {
 	if s.Ended() {
 		return Verdict{Tell: []byte{}, Over: "the client has had its last error"}
 	}
-	if s.phase == clientLeft && !s.Waiting() {
+	unsynced := len(s.batches) == 1 && !s.batches[0].isComplete() // a healthy server exits without answering that
+	if s.phase == clientLeft && (!s.Waiting() || unsynced) {
 		return Verdict{Over: "the client has disconnected"}
 	}
 	if s.judgeCalls(); s.commandInDoubt() {

@@ -235,3 +235,18 @@ func TestRetryOnce(t *testing.T) {
 		}
 	}
 }
+
+// TestTerminateWithoutSync: pgx gives up a batch like that. The server then exits without an answer, which is no failure.
+func TestTerminateWithoutSync(t *testing.T) {
+	for script, inDoubt := range map[string]bool{
+		"P - insert into t values (1) | B - | E | X":     false,
+		"P - select 1 | X":                               false,
+		"P - insert into t values (1) | B - | E | S | X": true,
+	} {
+		s := NewSession()
+		play(s, script)
+		if v := s.ServerLost(); v.InDoubt() != inDoubt || !inDoubt && (v.Over == "" || v.Tell != nil) {
+			t.Errorf("%s: %q", script, v)
+		}
+	}
+}
