@@ -20,6 +20,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/operator"
 	"github.com/pgquorum/pgquorum/internal/hacleanup"
 	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
@@ -120,11 +121,20 @@ func (d *demotion) continues(ctx context.Context) bool {
 		return false
 	}
 	if p := d.postgres; p != nil {
-		if err := errors.Join(p.Kill(), p.Gone(ctx), p.Close()); err != nil {
+		if err := errors.Join(d.killRemains(ctx), p.Close()); err != nil {
 			d.n.log.Warn("could not clean up after the demotion", "err", err)
 		}
 	}
 	return true
+}
+
+// killRemains ends what the stopped member has left running. With --user, pgquorum leave runs as the same user, so only
+// a kill of our descendants spares it.
+func (d *demotion) killRemains(ctx context.Context) error {
+	if d.left && !d.postgres.Running() && proc.KillDescendants(os.Getpid()) == nil {
+		return nil
+	}
+	return errors.Join(d.postgres.Kill(), d.postgres.Gone(ctx))
 }
 
 // load completes a recorded demotion. It is safe wherever it ends.
