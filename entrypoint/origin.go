@@ -40,9 +40,12 @@ func (m *member) planOrigin(replaced string) {
 		return
 	}
 	m.old.Guard = func() error { return origin.Guard(replaced, m.dataDir) }
-	if origin.Guarded(replaced) { // this volume has had a database: the node may join a cluster, but forms no empty one
-		m.cfg.Adopt = true
-	} else if !m.cfg.Adopt {
+	switch {
+	case m.cfg.Restore != "" || !m.cfg.Follow.Empty(): // the data comes from elsewhere
+	case origin.Guarded(replaced):
+		m.old.Missing = "its volume has had a database, but " + m.dataDir + " is empty: correct PGDATA, or restore a backup; " +
+			"if the database is to be empty, give it an empty volume"
+	case !m.cfg.Adopt:
 		m.log.Warn("there is no data to adopt, so a new cluster begins with an empty database: if you expected data, check the names of the project and the volume", "path", replaced)
 	}
 }

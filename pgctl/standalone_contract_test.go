@@ -39,7 +39,7 @@ func TestContractRelease(t *testing.T) {
 			t.Errorf("%s is left", e.Name())
 		}
 	}
-	got, err := s.run(w.ctx, "postgres", "SELECT "+answerSQL("x")+" FROM (TABLE t UNION SELECT slot_name::text FROM pg_replication_slots "+
+	got, err := s.run(w.ctx, "postgres", "SELECT "+answerSQL("x")+" FROM (TABLE public.t UNION SELECT slot_name::text FROM pg_replication_slots "+
 		"UNION SELECT rolname::text FROM pg_roles WHERE rolname !~ '^pg_') a ORDER BY 1\n")
 	if err != nil || !slices.Equal(got, []string{"kept", "mine", "postgres", "u"}) {
 		t.Error(got, err)

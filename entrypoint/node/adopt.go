@@ -26,7 +26,8 @@ type ExistingData struct {
 	Sound   func() error // checks the data again
 	Move    func() error // moves the data to the data directory
 
-	Guard func() error // without data to move: keeps the replaced server from making a database; may be nil
+	Guard   func() error // without data to move: keeps the replaced server from making a database; may be nil
+	Missing string       // why the node may join a cluster, but forms no empty one
 }
 
 // adoptionRetryInterval is how often data that could not be offered is checked again.

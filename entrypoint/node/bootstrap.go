@@ -212,6 +212,9 @@ func (n *node) makeOffer(ctx context.Context) (cluster.Offer, error) {
 		o.Waits = "its data directory " + n.opt.Postgres.DataDir + " cannot be used: " + d.Why
 		return o, nil
 	case pgctl.Empty, pgctl.Interrupted:
+		if o.Waits = n.opt.Old.Missing; o.Waits != "" {
+			return o, nil
+		}
 		if n.opt.Config.Adopt && n.opt.Old.Adopt == "" { // I7: a wrong path must not become an empty database
 			o.Waits = noOldData
 			return o, nil

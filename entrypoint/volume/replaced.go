@@ -33,9 +33,9 @@ func (l Layout) chooseReplaced(a Request, f Facts) AdoptionChoice {
 	case f.mountOf(dir) != f.mountOf(l.DataDir):
 		return AdoptionChoice{Waits: named + ", which is not on the volume of " + l.DataDir +
 			": mount the volume that has the old server's data; if that is an anonymous volume, copy it to a named one"}
-	case d != nil && dir != l.DataDir && f.hasData(l.DataDir):
+	case d != nil && f.hasData(l.DataDir):
 		return AdoptionChoice{Waits: named + ", and there is data in " + l.DataDir + " too: move one of them away"}
-	case d != nil && dir != l.DataDir:
+	case d != nil:
 		l.Old = []Data{*d}
 	case f.hasData(l.DataDir):
 	case len(l.Old) > 0:

@@ -158,16 +158,19 @@ func TestLeave(t *testing.T) {
 		r.expect(r.node("db1"), leaves, hasLeft)
 		r.awaitRows(r.original(), "a")
 	})
-	t.Run("another user", func(t *testing.T) {
-		r := newReplacement(t, volumeTop, volumeTop+"/pgdata", "db1")
+	t.Run("another user and a witness", func(t *testing.T) {
+		r := newReplacement(t, volumeTop, volumeTop+"/pgdata", "db1,db2,db3")
 		old := r.original("--user", "70")
 		r.write(old, "a")
 		db1 := r.node("db1")
 		harness.WaitLog(t, db1, "waiting for the old server to stop", 1)
 		r.write(old, "b")
 		r.docker("stop", "-t", "60", old.ID)
+		db2, witness := r.node("db2"), r.node("db3", "-e", "PGQUORUM_ROLE=witness")
 		r.write(db1, "c")
+		r.awaitRows(db2, "a,b,c")
 		r.expect(db1, leaves, hasLeft)
+		r.await(witness, "pgquorum status", "has ended this cluster")
 		r.awaitRows(r.original("--user", "70"), "a,b,c")
 	})
 }
