@@ -72,6 +72,7 @@ var sessions = map[string]string{
 	"internal/pgremote/replication.go": "a replication connection is in no database",
 	"internal/pgremote/receive.go":     "a replication connection is in no database",
 	"pgctl/singleuser.go":              "the single-user server: its first statements pin the same",
+	"pgctl/standalone.go":              "crash recovery alone, which runs no statement",
 	"pgctl/collate/collate.go":         "the single-user server, in a copy of a template: it obeys no settings of databases and roles",
 	"pgctl/upgrade_slots.go":           "a single-user server ignores the settings of databases, and gets only calls of pg_catalog",
 	"pgctl/major/major.go":             "the single-user server gets no statement; pg_upgrade does run functions of owners, as docs/guides/security.md says",
