@@ -63,18 +63,28 @@ func (n Nodes) forward(w http.ResponseWriter, r *http.Request, body []byte) {
 	_, _ = io.Copy(w, res.Body) // the command notices a truncated answer
 }
 
-// choose returns the first node that answers, beginning with the primary, or "".
+// choose returns the primary, or else the first node that answers promptly. On a busy machine none may, so it falls
+// back on the first that runs. It returns "" if none does.
 func (n Nodes) choose(ctx context.Context) cluster.NodeName {
-	if primary := n.Primary(); primary != "" && n.answers(ctx, primary) {
+	if primary := n.Primary(); primary != "" && n.listens(ctx, primary) { // its link shows that it is not frozen
 		return primary
 	}
+	var slow cluster.NodeName
 	entries, _ := os.ReadDir(n.Dir) // read at the start too
 	for _, e := range entries {
-		if node := cluster.NodeName(e.Name()); n.answers(ctx, node) {
+		switch node := cluster.NodeName(e.Name()); {
+		case n.answers(ctx, node):
 			return node
+		case slow == "" && n.listens(ctx, node):
+			slow = node
 		}
 	}
-	return ""
+	return slow
+}
+
+func (n Nodes) listens(ctx context.Context, node cluster.NodeName) bool {
+	c, err := dialUnix(ctx, n.path(node, CommandSocket))
+	return err == nil && c.Close() == nil
 }
 
 func (n Nodes) answers(ctx context.Context, node cluster.NodeName) bool {
