@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //
 // Stands in for ParadeDB's pg_search: an index named bm25 that stays empty, and the record that each build of one writes into the
-// WAL. A standby ends there, as with ParadeDB Community from 0.24 on.
+// WAL. Before version 0.27 a standby ends there, as with ParadeDB Community.
 #include "postgres.h"
 
 #include "access/amapi.h"
@@ -23,7 +23,7 @@ void _PG_init(void);
 #define INIT_INDEX 0x10
 
 static void redo(XLogReaderState *record) {
-	if (StandbyMode)
+	if (MINOR < 27 && StandbyMode)
 		elog(ERROR, "replicas are not supported on community and require paradedb enterprise, which guarantees physical replication safety on standbys.");
 }
 

@@ -5,90 +5,80 @@
 package manual
 
 import (
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/manual"
 	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
-// TestParadeDB follows examples/paradedb/README.md, with a custom user and database.
+const (
+	paradeDBVersion = "0.27.1" // of the example
+	paradeDBStatus  = "docker compose exec -T db pgquorum status"
+)
+
+// swapParadeDB follows examples/paradedb/README.md with a version of ParadeDB.
+func swapParadeDB(t *testing.T, version string) *harness.Project {
+	image := harness.BashIn(t, ".", nil, "images/paradedb/build "+version)
+	p := harness.NewProject(t, "examples/paradedb", "18")
+	pinned := "paradedb/paradedb:" + paradeDBVersion + "-pg18"
+	p.Sh("grep " + pinned + " compose.yml; sed -i 's#" + pinned + "#" + image + "#' compose.yml")
+	for _, id := range []string{"paradedb-start", "paradedb-swap", "paradedb-status"} {
+		t.Log(p.Sh(manual.Block(t, id)))
+	}
+	return p
+}
+
+// paradeSQL is the command that runs a statement as the example's user.
+func paradeSQL(statement string) string {
+	return `docker compose exec -T db psql -Atq -U myuser -d mydatabase -c "` + statement + `"`
+}
+
+// TestParadeDB: settings, jobs and vector indexes survive a failover, and the status asks for the rebuild of the search index.
 func TestParadeDB(t *testing.T) {
 	needs.Declare(t, needs.Nightly)
-	shell := harness.NewDocShell(t, nil)
-	example := filepath.Join(shell.Dir, "examples", "paradedb")
-	file := filepath.Join(example, "docker-compose.yml")
-	if err := os.CopyFS(example, os.DirFS("examples/paradedb")); err != nil {
-		t.Fatal(err)
-	}
-	tc := harness.NewClusterFromCopy(t, shell.Dir, file)
-	shell.Env = tc.Environ()
-	text, err := os.ReadFile(file)
-	tc.Must(err)
-	tc.Must(os.WriteFile(file, []byte(strings.Replace(string(text), "  # environment: {POSTGRES_USER: myuser", "  environment: {POSTGRES_USER: myuser", 1)), 0o644))
-	base, err := docker.Run(harness.Deadline(t, 4*time.Minute), nil, "images/paradedb/build")
-	tc.Must(err)
-	shell.Run("paradedb-build", "docker build", "docker build --build-arg BASE="+strings.TrimSpace(base.Stdout)+" --build-arg PGQUORUM="+harness.Image())
-	shell.Run("paradedb-start")
-	tc.AwaitRedundancy()
-	if got := shell.Run("paradedb-status"); !strings.Contains(got, "redundant yes") {
-		t.Errorf("the status is %s", got)
-	}
-	for _, n := range tc.Nodes() { // a quarter of mem_limit
-		if got := queryAsMyUser(tc, n, "select string_agg(setting, ' ' order by name) from pg_settings where name in ('shared_preload_libraries', 'cron.database_name', 'shared_buffers')"); got != "postgres 65536 pg_search,pg_cron,pg_stat_statements" {
-			t.Errorf("settings of %s: %s", n, got)
-		}
-	}
-	first := tc.PrimaryNode()
-	if got := queryAsMyUser(tc, first, "select string_agg(datname, ' ' order by datname) from pg_database where not datistemplate"); got != "mydatabase paradedb postgres" {
-		t.Errorf("databases: %s", got)
-	}
-	tc.WaitOutput(first, "pgquorum status", "each new bm25 index stops the standbys, because this is ParadeDB Community", 0)
+	p := swapParadeDB(t, paradeDBVersion)
+	const noneStale = `status=$(` + paradeDBStatus + ` --json); [[ $status != *indexes_stale* ]]`
+	p.Await(paradeDBStatus, "no standby has the bm25 indexes")
+	p.Sh(noneStale)
+	p.Sh(paradeSQL(`create table ticks (at timestamptz); create table items as select i id, array[i, i % 7, 1]::vector(3) v from generate_series(1, 5000) i;
+		create index nearest on items using hnsw (v vector_l2_ops)`))
+	p.Sh(paradeSQL("select cron.schedule_in_database('tick', '1 seconds', 'insert into ticks values (now())', 'mydatabase')") + " -d postgres")
+	files := paradeSQL("select pg_relation_filenode('words') || ' ' || pg_relation_filenode('nearest')")
+	before := strings.Fields(p.Sh(files))
 
-	// Jobs and indexes go on after a failover.
-	queryAsMyUser(tc, first, "create table ticks (at timestamptz); create table items (id int primary key, note text, v vector(3))")
-	queryAsMyUser(tc, first, "insert into items select i, 'note', array[i, i % 7, 1]::vector from generate_series(1, 5000) i")
-	queryAsMyUser(tc, first, "create index nearest on items using hnsw (v vector_l2_ops)")
-	psql(tc, first, "postgres", "select cron.schedule_in_database('tick', '1 seconds', 'insert into ticks values (now())', 'mydatabase')")
-	query := func(node, sql string) string { return queryAsMyUser(tc, node, sql) }
-	tc.WaitCronRuns(first, query)
-	second := tc.KillAndAwaitFailover(first)
-	tc.WaitCronRuns(second, query)
-	if plan := queryAsMyUser(tc, second, "explain select id from items order by v <-> '[5, 5, 1]' limit 1"); !strings.Contains(plan, "Index Scan using nearest") {
-		t.Errorf("the vector index is not used:\n%s", plan)
+	p.Sh("docker compose kill db1")
+	p.Await(paradeDBStatus+" --json", `"pgquorum reindex"`)
+	t.Log(p.Sh(paradeDBStatus))
+	t.Log(p.Sh(manual.Block(t, "paradedb-reindex")))
+	p.Await(noneStale, "")
+	if after := strings.Fields(p.Sh(files)); after[0] == before[0] || after[1] != before[1] {
+		t.Errorf("the files of the search index and the vector index were %s, and are %s", before, after)
 	}
-	if got := queryAsMyUser(tc, second, "select id from items order by v <-> '[5, 5, 1]' limit 1"); got != "5" {
-		t.Errorf("the nearest item is %s", got)
+	p.Sh(paradeSQL("truncate ticks"))
+	p.Await(paradeSQL("select count(*) > 0 from ticks"), "t")
+	const nearest = "select 'item ' || id || '.' from items order by v <-> '[5, 5, 1]' limit 1"
+	got := p.Sh(paradeSQL("show shared_buffers; show shared_preload_libraries; explain " + nearest + "; " + nearest))
+	if err := harness.ContainsAll(got, []string{"512MB", "pg_search,pg_cron", "Index Scan using nearest", "item 5."}); err != nil {
+		t.Error(err)
 	}
-	tc.Must(tc.ContainerOf(first).Restart(tc.Ctx))
-	tc.AwaitRedundancy()
 
-	// A WAL record that crashes every standby.
-	queryAsMyUser(tc, second, "create index words on items using bm25 (id, note) with (key_field = 'id')")
-	for _, n := range tc.Standbys(second) {
-		harness.WaitLog(t, tc.ContainerOf(n), `reason="postgres cannot replay a record of pg_search: FATAL:  replicas are not supported`, 1)
-	}
-	queryAsMyUser(tc, second, "insert into items values (0, 'waits for a copy', '[0, 0, 0]')")
-	tc.AwaitRedundancy()
-	tc.WaitCronRuns(tc.KillAndAwaitFailover(second), query)
+	// The node that built the first index has missed the second.
+	p.Sh("docker compose start db1; " + paradeDBStatus + " --wait; docker compose exec -T db pgquorum switchover db1")
+	p.Await(paradeDBStatus+" --json", "indexes_stale")
 }
 
-// queryAsMyUser runs a statement as the example's user, in that user's database.
-func queryAsMyUser(tc *harness.Cluster, node, statement string) string {
-	return psql(tc, node, "mydatabase", statement)
-}
-
-func psql(tc *harness.Cluster, node, db, statement string) string {
-	tc.T.Helper()
-	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
-	defer cancel()
-	res, err := tc.ContainerOf(node).Exec(ctx, "psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-U", "myuser", "-d", db, "-c", statement)
-	if err != nil || res.Code != 0 {
-		tc.T.Fatalf("%s: %s: %s, %v", node, statement, res.Stderr, err)
+// TestParadeDBStopsStandbys: the standbys are cloned after a WAL record that crashes them all, and can then take over.
+func TestParadeDBStopsStandbys(t *testing.T) {
+	needs.Declare(t, needs.Nightly)
+	p := swapParadeDB(t, "0.25.9")
+	p.Await(paradeDBStatus, "each new bm25 index stops the standbys")
+	p.Sh(paradeSQL("reindex index words"))
+	for _, node := range []string{"db2", "db3"} {
+		p.Await("docker compose logs "+node, `reason="postgres cannot replay a record of pg_search: FATAL:  replicas are not supported`)
 	}
-	return strings.TrimSpace(res.Stdout)
+	p.Sh(paradeSQL("insert into notes values (2, 'waits for a copy')"))
+	p.Sh(paradeDBStatus + " --wait; docker compose kill db1")
+	p.Await(paradeSQL("table notes"), "waits for a copy")
 }
