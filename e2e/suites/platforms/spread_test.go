@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build e2e
+
+package platforms
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/manual"
+	"github.com/pgquorum/pgquorum/internal/needs"
+)
+
+// TestSpread follows docs/guides/spread.md: a swapped-in database moves to three machines, with its last row and its settings.
+func TestSpread(t *testing.T) {
+	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
+	c := &composeSite{site: startSite(t, "com.docker.compose.service=")}
+	app := harness.NewDocShell(t, append(c.lab.Docker(harness.AppHost), "COMPOSE_PROJECT_NAME=shop"))
+	c.dir = filepath.Join(app.Dir, "machines")
+	on := func(machine string) *harness.DocShell {
+		return &harness.DocShell{T: t, Dir: c.home(machine), Env: c.lab.Docker(machine)}
+	}
+	app.Prelude = "ssh() { case $1 in "
+	for _, m := range harness.HostNames {
+		app.Prelude += c.lab.Address(m) + ") " + c.lab.Docker(m)[0] + ` "${@:2}" ;; `
+	}
+	app.Prelude += "esac; }\n"
+	sql := func(statement string) string {
+		return app.RunScript("sql", `docker compose exec -T app psql -Atqc "`+statement+`"`)
+	}
+	c.must(os.CopyFS(app.Dir, os.DirFS("e2e/testdata/shop")))
+	// The machines have only this image, which is an ordinary server too.
+	app.RunScript("start", "docker tag "+harness.Image()+" 'postgres:18'; sed -i '/POSTGRES_USER/a\\    command: -c work_mem=9MB' compose.yml; docker compose up -d")
+	sql("create table orders as select 1 n")
+	app.Run("swap")
+	app.RunScript("wait", "docker compose exec -T db pgquorum status --wait")
+
+	for _, id := range []string{"spread-source", "spread-image", "spread-init"} {
+		app.Run(id)
+	}
+	for _, m := range harness.HostNames {
+		on(m).Run("install-start")
+	}
+	first := on(harness.HostNames[0])
+	first.Run("spread-wait")
+	c.must(os.WriteFile(filepath.Join(c.dir, "override.yml"), []byte(manual.Block(t, "spread-override")), 0o600))
+	sql("insert into orders values (2)")
+	app.Run("spread-stop")
+	first.Run("follow-promote", "exec pg1", "exec -T pg")
+	app.Run("spread-switch")
+	sql("insert into orders values (4)")
+
+	primary := c.waitRedundant().Primary
+	c.must(c.lab.PowerCut(c.ctx, primary))
+	c.waitFailover(primary)
+	if got := strings.TrimSpace(sql("select sum(n), current_setting('work_mem') from orders")); got != "7|9MB" {
+		t.Errorf("the application reads %s", got)
+	}
+}
