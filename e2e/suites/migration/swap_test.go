@@ -28,7 +28,7 @@ type shop struct {
 func newShop(t *testing.T, name, major, service, superuser string) *shop {
 	p := harness.NewProject(t, "entrypoint/internal/swap/testdata/projects/"+name, major)
 	if major == "18" { // its image wants the volume one level up
-		p.Sh("grep -q PGDATA *compose.y*ml || sed -i s,/var/lib/postgresql/data,/var/lib/postgresql, *compose.y*ml")
+		p.Sh("grep -qw PGDATA *compose.y*ml || sed -i s,/var/lib/postgresql/data,/var/lib/postgresql, *compose.y*ml")
 	}
 	return &shop{Project: p, major: major, service: service, superuser: superuser, use: func() {}}
 }
