@@ -98,7 +98,7 @@ func awaitStatements(ctx context.Context, s *session, show func(string)) error {
 // settleBarrier names the session of Settle's barrier.
 const settleBarrier = "barrier"
 
-// maxBarriers limits how many barriers may wait at once. Each is a session that waits and is never cancelled.
+// maxBarriers limits how many barriers may wait at once. Each is a session.
 const maxBarriers = 3
 
 // openBarrierSession opens a session whose commits may wait forever. maxBarriers applies to each name.
@@ -114,7 +114,8 @@ func (p *Postgres) openBarrierSession(ctx context.Context, name, commit string) 
 	if name == settleBarrier {
 		connect = evenIfFull(connect)
 	}
-	return connect(ctx, name, map[string]string{"synchronous_commit": commit, "client_min_messages": "warning"})
+	// pgx cancels a statement that runs out of time. In the log, that warning would count as a client's (PROTOCOL 3.7.a).
+	return connect(ctx, name, map[string]string{"synchronous_commit": commit, "client_min_messages": "warning", "log_min_messages": "error"})
 }
 
 // writeBarrier commits a transaction that waits for the synchronous standbys. It emits a transactional logical message,

@@ -84,3 +84,28 @@ func TestContractSettleFromZero(t *testing.T) {
 		}
 	}
 }
+
+// TestContractOwnCancelledWait: a barrier or a probe of ours that runs out of time is no client's cancelled commit.
+func TestContractOwnCancelledWait(t *testing.T) {
+	w := newTestCluster(t)
+	a := w.node("a", 0xa)
+	w.must(a.Init(w.ctx))
+	w.must(a.Prepare(w.ctx))
+	w.must(a.Start(w.ctx, StartSpec{Settings: Settings{SyncNames: []string{"nobody"}, SyncK: 1}}))
+	for name, commit := range map[string]func(context.Context){
+		"probe":       func(ctx context.Context) { a.ProbeCommits(ctx, 1) },
+		settleBarrier: func(ctx context.Context) { a.writeBarrier(ctx, settleBarrier, "on") },
+	} {
+		session := "SELECT 1 FROM pg_stat_activity WHERE application_name = '" + applicationPrefix + name + "'"
+		ctx, giveUp := context.WithCancel(w.ctx)
+		go commit(ctx)
+		w.waitFor("the commit waits", func() bool { return len(w.sql(a, session+" AND wait_event = 'SyncRep'")) > 0 })
+		giveUp()
+		w.waitFor("its wait is cancelled", func() bool { return len(w.sql(a, session)) == 0 })
+	}
+	w.sql(a, "DO $$ BEGIN RAISE LOG 'the end'; END $$")
+	w.waitFor("the log is read", func() bool { return strings.Contains(strings.Join(a.supervisor.current().tail.lines(), ""), "the end") })
+	if n, _ := a.cancelledWaits(); n != 0 {
+		t.Errorf("%d cancelled commits are counted", n)
+	}
+}
