@@ -19,11 +19,11 @@ type leaderState struct {
 	electAt  time.Duration // when it last proposed an Elect
 	down     *cluster.PgDown
 	transfer time.Duration // when it last offered leadership to another node
-	cutAt    time.Duration // since when the primary has been partitioned
-	stuckAt  time.Duration // since when it has been unresponsive
+	stuckAt  time.Duration // since when the primary has been unable to serve
 	blockAt  time.Duration // since when a pending change has blocked commits
 	shortAt  time.Duration // since when commits have had too few standbys
 
+	progress walProgresses
 	replays  map[cluster.Incarnation]cluster.LSN // each node's replay LSN at the last step
 	headways map[cluster.Incarnation]headway
 	replayAt time.Duration // when anything that the new primary waits for last advanced
@@ -59,7 +59,7 @@ func (l *leaderState) becomeLeader(now time.Duration) {
 }
 
 func (l *leaderState) newEpoch() {
-	l.attempts, l.hasServed, l.down, l.headways = l.attempts+1, false, nil, nil
+	l.attempts, l.hasServed, l.down, l.headways, l.progress = l.attempts+1, false, nil, nil, nil
 }
 
 func (l *leaderState) markServed() { l.attempts, l.hasServed = 0, true }
@@ -196,7 +196,7 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 	m.trackReplayProgress(v.Peers)
 	v.Replayed = max(0, v.EpochAge-watched(m.leader.replayAt))
 	v.EnoughFor = m.heldFor(&m.leader.enoughAt, v.Enough())
-	v.CutFor = m.watched(m.now - m.heldFor(&m.leader.cutAt, v.PrimaryPartitioned()))
+	m.leader.progress.measure(m.now, v, watched)
 	v.StuckFor = m.watched(m.now - m.heldFor(&m.leader.stuckAt, v.Stuck()))
 	v.BlockedFor = m.heldFor(&m.leader.blockAt, v.Blocked())
 	v.Degrade, v.ShortFor = m.opt.Degrade, m.heldFor(&m.leader.shortAt, v.LacksSyncStandbys())

@@ -271,3 +271,20 @@ func StoreOperations() []Operation {
 		{Op: "store watch", HTTP: "GET /store?watch&prefix=PREFIX", Help: "list the keys that begin with PREFIX, and then each one that changes"},
 	}
 }
+
+// PrimaryPartitioned reports whether the raft leader gets no status from the primary, and too few standbys say that they stream.
+//
+// Deprecated: Use [LeaderView.Stuck], which judges by progress.
+func (v *LeaderView) PrimaryPartitioned() bool {
+	if p := v.peer(v.State.Primary()); v.State.Phase != PhasePromoted || v.State.Async() || v.State.D.K == 0 || p == nil || p.hasFreshStatus() {
+		return false
+	}
+	reached := 0
+	for _, inc := range v.State.D.Set {
+		q := v.peer(inc)
+		if inc != v.State.Primary() && (q == nil || !q.hasFreshStatus() || q.Status.Streaming) {
+			reached++
+		}
+	}
+	return reached < v.State.D.K
+}

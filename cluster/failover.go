@@ -30,7 +30,6 @@ type LeaderView struct {
 	Backoff  time.Duration // how old the epoch must be before it can fail by a timeout
 	Served   bool          // the primary has served in this epoch
 	Down     *PgDown       // the primary has resigned this epoch; nil: it has not
-	CutFor   time.Duration // how long PrimaryPartitioned has been true
 	StuckFor time.Duration // how long Stuck has been true
 	Degrade  time.Duration // PGQUORUM_DEGRADE: how long to wait with too few standbys; zero: forever
 	ShortFor time.Duration // how long LacksSyncStandbys has been true
@@ -50,6 +49,9 @@ type LeaderView struct {
 
 	LeaderAge   time.Duration // since this node became leader
 	TransferAge time.Duration // since it last tried to transfer raft leadership; zero: never
+
+	// Deprecated: No rule reads it. See [PeerView.StarvedFor].
+	CutFor time.Duration
 }
 
 // PeerView is what the raft leader knows of one node.
@@ -61,6 +63,9 @@ type PeerView struct {
 	StatusAge time.Duration
 	Evidence  *Evidence // the newest that the node has reported, or the raft leader's own
 	Join      *Member   // its join request; nil: none
+
+	// StarvedFor is how long it has neither received WAL nor been known to have all of it; zero while it is not heard.
+	StarvedFor time.Duration
 }
 
 // TimedReport is a report with its age.
@@ -252,24 +257,27 @@ func (v *LeaderView) Stuck() bool {
 	if reportsStuck && p.Status.Refuses != "" { // no client is waiting, so a node that just returned gets time to stream: the others would lack what clients can read (3.6.b)
 		return v.othersCouldServe(StuckDeadline)
 	}
-	return (reportsStuck || v.CutFor >= StuckDeadline) && v.OthersCouldServe()
+	return (reportsStuck || v.standbysStarve()) && v.OthersCouldServe()
 }
 
-// PrimaryPartitioned reports whether the primary is partitioned: the raft leader gets no status from it, and so many
-// standbys report that they do not stream that its commits cannot reach a quorum. It may still hold its lease, if only
-// its link to the raft leader is down.
-func (v *LeaderView) PrimaryPartitioned() bool {
-	if p := v.peer(v.State.Primary()); v.State.Phase != PhasePromoted || v.State.Async() || v.State.D.K == 0 || p == nil || p.hasFreshStatus() {
+// standbysStarve reports whether too few standbys have seen progress for commits to complete. That decides when the
+// primary's own account is of no use: it is not heard, or has no lease. Voters may still be granting it one.
+func (v *LeaderView) standbysStarve() bool {
+	s := v.State
+	p := v.peer(s.Primary())
+	heard := p != nil && p.hasFreshStatus()
+	commitsAlone := s.Async() || s.D.K == 0
+	mayCommit := heard && p.Status.LeaseLeftMS > 0 || !heard && commitsAlone
+	if s.Phase != PhasePromoted || mayCommit {
 		return false
 	}
-	reached := 0
-	for _, inc := range v.State.D.Set {
-		q := v.peer(inc)
-		if inc != v.State.Primary() && (q == nil || !q.hasFreshStatus() || q.Status.Streaming) {
-			reached++
+	fed := 0
+	for _, inc := range s.D.Set {
+		if q := v.peer(inc); inc != s.Primary() && (q == nil || q.StarvedFor < StuckDeadline) {
+			fed++
 		}
 	}
-	return reached < v.State.D.K
+	return fed < max(s.D.K, 1)
 }
 
 // promotionTimedOut reports whether the primary has failed to promote or to serve within the deadline and the back-off

@@ -7,41 +7,37 @@ import (
 	"time"
 )
 
-// TestPrimaryPartitioned checks when the leader considers a primary partitioned: it does not hear the primary, and the
-// others report that they do not stream from it. A node of which it knows nothing counts as reached (PROTOCOL 5.1.e).
-func TestPrimaryPartitioned(t *testing.T) {
-	view := func(change func(*LeaderView)) bool {
-		v := &LeaderView{
-			State: &State{
-				Phase: PhasePromoted, Epochs: []EpochRecord{{Epoch: 2, Primary: 1, Timeline: 1, Promoted: true}},
-				D: Durability{Set: []Incarnation{1, 2, 3}, K: 1, Mode: ModeQuorum},
-			},
-			Self: 2,
-		}
-		for _, i := range []Incarnation{1, 2, 3} {
-			v.Peers = append(v.Peers, PeerView{Inc: i, Linked: true, Status: &Status{Epoch: 2}})
-		}
-		v.Peers[0].Linked, v.Peers[0].StatusAge = false, time.Minute
-		if change != nil {
-			change(v)
-		}
-		return v.PrimaryPartitioned()
-	}
-	if !view(nil) {
-		t.Error("silent, and no standby streams from it, but not considered partitioned")
-	}
-	for what, change := range map[string]func(*LeaderView){
-		"heard":              func(v *LeaderView) { v.Peers[0].StatusAge = 0 },
-		"one streams":        func(v *LeaderView) { v.Peers[2].Status.Streaming = true },
-		"one is not heard":   func(v *LeaderView) { v.Peers[2].StatusAge = time.Minute },
-		"one sent no status": func(v *LeaderView) { v.Peers[2].Status = nil },
-		"one is not known":   func(v *LeaderView) { v.Peers = v.Peers[:2] },
-		"async":              func(v *LeaderView) { v.State.D.Mode = ModeAsync },
-		"k is 0":             func(v *LeaderView) { v.State.D.K = 0 },
-		"not promoted yet":   func(v *LeaderView) { v.State.Phase = PhasePromoting },
+// TestStandbysStarve varies a primary that is not heard, and whose standbys stream without progress (PROTOCOL 5.1.e).
+func TestStandbysStarve(t *testing.T) {
+	heard := func(v *LeaderView) { v.Peers[0].StatusAge = 0 }
+	for what, c := range map[string]struct {
+		change func(*LeaderView)
+		want   bool
+	}{
+		"not heard":              {func(*LeaderView) {}, true},
+		"without a lease":        {heard, true},
+		"async, without a lease": {func(v *LeaderView) { heard(v); v.State.D.Mode = ModeAsync }, true},
+		"one of two is fed":      {func(v *LeaderView) { v.State.D.K, v.Peers[2].StarvedFor = 2, 0 }, true},
+		"with a lease":           {func(v *LeaderView) { heard(v); v.Peers[0].Status.LeaseLeftMS = 1 }, false},
+		"one is fed":             {func(v *LeaderView) { v.Peers[2].StarvedFor-- }, false},
+		"one is not known":       {func(v *LeaderView) { v.Peers = v.Peers[:2] }, false},
+		"async":                  {func(v *LeaderView) { v.State.D.Mode = ModeAsync }, false},
+		"k is 0":                 {func(v *LeaderView) { v.State.D.K = 0 }, false},
+		"not promoted yet":       {func(v *LeaderView) { v.State.Phase = PhasePromoting }, false},
 	} {
-		if view(change) {
-			t.Errorf("%s: considered partitioned", what)
+		v := &LeaderView{Self: 2, State: &State{
+			Phase: PhasePromoted, Epochs: []EpochRecord{{Epoch: 2, Primary: 1, Timeline: 1, Promoted: true}},
+			D: Durability{Set: []Incarnation{1, 2, 3}, K: 1, Mode: ModeQuorum},
+		}}
+		for _, i := range v.State.D.Set {
+			v.Peers = append(v.Peers, PeerView{Inc: i, Linked: true, Status: &Status{Epoch: 2, Streaming: true}, StarvedFor: StuckDeadline})
+		}
+		v.Peers[0].StatusAge = time.Minute
+		if c.change(v); v.standbysStarve() != c.want {
+			t.Errorf("%s: got %v", what, !c.want)
+		}
+		if v.PrimaryPartitioned() {
+			t.Errorf("%s: standbys that stream count as partitioned", what)
 		}
 	}
 }

@@ -327,8 +327,6 @@ func (l *transcript) leader(d *datadriven.TestData) string {
 			l.v.EnoughFor = l.dur(a)
 		case "restart_age":
 			l.v.RestartAge = l.dur(a)
-		case "cut":
-			l.v.CutFor = l.dur(a)
 		case "stuck":
 			l.v.StuckFor = l.dur(a)
 		case "doubt":

@@ -28,6 +28,8 @@ func (l *transcript) peer(d *datadriven.TestData) string {
 			if !boolValue(a) {
 				p.Status = nil
 			}
+		case "starved":
+			p.StarvedFor = l.dur(a)
 		case "status_age":
 			p.StatusAge = l.dur(a)
 		case "evidence":

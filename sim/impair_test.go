@@ -38,3 +38,21 @@ func TestImpairmentsSlowCommits(t *testing.T) {
 		}
 	}
 }
+
+// TestUnheardPrimaryStays: the raft leader does not hear a primary that is idle, or whose commits go on (PROTOCOL 5.1.e).
+func TestUnheardPrimaryStays(t *testing.T) {
+	for _, clients := range []int{0, 3} {
+		w := newWorld(t, Options{Seed: 1, Data: 3, Clients: clients})
+		w.startAll()
+		w.mustRun(t, 30*time.Second)
+		s, primary, epoch := newScenarioWorld(w, false), string(w.serving().name), w.check.newest.Epoch().Epoch
+		leader, err := s.Leader(t.Context())
+		if err != nil || leader == primary {
+			t.Fatalf("%q leads raft: %v", leader, err)
+		}
+		s.Cut(t.Context(), "all", primary, leader)
+		if w.mustRun(t, time.Minute); w.check.newest.Epoch().Epoch != epoch {
+			t.Errorf("an election with %d clients:\n%s", clients, w.Summary())
+		}
+	}
+}
