@@ -6,16 +6,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
-	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/pgquorum/pgquorum/e2e/internal/netns"
 )
 
 // IP is the container's address on its networks; the first, if there are several.
@@ -170,37 +168,12 @@ func (c Container) probePort(ctx context.Context, ip string, port int, want bool
 
 // Dial connects from another network namespace.
 func Dial(ctx context.Context, namespace, network, addr string) (net.Conn, error) {
-	return openIn(namespace, func() (net.Conn, error) { return new(net.Dialer).DialContext(ctx, network, addr) })
+	return netns.Open(namespace, func() (net.Conn, error) { return new(net.Dialer).DialContext(ctx, network, addr) })
 }
 
 // Listen listens on a TCP address in another network namespace.
 func Listen(namespace, addr string) (net.Listener, error) {
-	return openIn(namespace, func() (net.Listener, error) { return net.Listen("tcp", addr) })
-}
-
-// openIn opens a socket there. A socket belongs to the namespace of the thread that created it.
-func openIn[T io.Closer](namespace string, open func() (T, error)) (none T, err error) {
-	there, err := os.Open(namespace)
-	if err != nil {
-		return none, fmt.Errorf("find the client's network: %w", err)
-	}
-	defer there.Close()
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	here, err := os.Open("/proc/thread-self/ns/net")
-	if err != nil {
-		return none, fmt.Errorf("find the own network: %w", err)
-	}
-	defer here.Close()
-	if err := unix.Setns(int(there.Fd()), unix.CLONE_NEWNET); err != nil {
-		return none, fmt.Errorf("enter the client's network: %w", err)
-	}
-	defer func() {
-		if err := unix.Setns(int(here.Fd()), unix.CLONE_NEWNET); err != nil {
-			panic(fmt.Sprintf("leave the client's network: %v", err)) // other code would run in it
-		}
-	}()
-	return open()
+	return netns.Open(namespace, func() (net.Listener, error) { return net.Listen("tcp", addr) })
 }
 
 // Disconnect drops every packet from and to the container, as if its cable were pulled, and verifies that. It lasts until

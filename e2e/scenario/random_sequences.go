@@ -15,13 +15,17 @@ func (d *generator) sequence() {
 	if d.rng.IntN(2) == 0 {
 		t.s, t.o = t.o, t.s
 	}
-	switch n := d.rng.IntN(12); {
+	switch n := d.rng.IntN(18); {
 	case n < 5:
 		d.duringElection(t)
 	case n < 7:
 		d.duringRewind(t)
 	case n < 9:
 		d.duringClone(t)
+	case n < 12:
+		d.badMachine(t)
+	case n < 15:
+		d.cheapMachines(t)
 	default:
 		d.operatorError(t)
 	}
@@ -56,6 +60,22 @@ func (d *generator) duringClone(t trio) {
 	d.emit("wipe %s", t.s)
 	d.triggerFault(d.pick("cloning", "changing"), d.pick(t.s, t.p, t.o, "leader"))
 	d.emit("start %s\nwait struck", t.s)
+}
+
+// badMachine gives one node a link or a disk that is nearly useless. Writes must go on, there or elsewhere.
+func (d *generator) badMachine(t trio) {
+	dir := d.pick("out", "in", "both")
+	d.emit("impair %s %s", d.pick(t.p, t.p, t.s, "leader"), d.pick(dir+" delay 400ms", dir+" loss 25", dir+" kbit 500", dir+" mtu 1400", dir+" mtu 576", "disk iops 5"))
+	d.emit("write 30")
+}
+
+// cheapMachines replaces the primary over links or disks that are merely poor.
+func (d *generator) cheapMachines(t trio) {
+	for range 1 + d.rng.IntN(2) {
+		dir := d.pick("out", "in", "both")
+		d.emit("impair %s %s", d.pick("all", "all", t.p, t.s), d.pick(dir+" delay 20ms", dir+" loss 2", dir+" kbit 20000", "disk iops 100"))
+	}
+	d.emit("write 10\n"+d.pick("kill %s container", "freeze %s container", "stop %s")+"\nwait primary not %[1]s", t.p)
 }
 
 // triggerFault arms a fault that has no precondition.

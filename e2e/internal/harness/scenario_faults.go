@@ -267,6 +267,7 @@ func (c *ScenarioCluster) Heal(ctx context.Context) error {
 	c.Mu.Lock()
 	frozen, heals := slices.Sorted(maps.Keys(c.frozen)), c.heals
 	c.heals = nil
+	clear(c.wires)
 	c.Mu.Unlock()
 	var errs []error
 	for _, n := range frozen {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
+	"github.com/pgquorum/pgquorum/e2e/internal/shaper"
 	"github.com/pgquorum/pgquorum/e2e/ledger"
 	"github.com/pgquorum/pgquorum/e2e/machines"
 	"github.com/pgquorum/pgquorum/e2e/scenario"
@@ -35,7 +36,8 @@ type ScenarioCluster struct {
 
 	Mu     sync.Mutex // guards the fields below: a triggered step runs concurrently with another
 	heals  []HealFunc
-	frozen map[string][]int // the stopped processes of a node, by the host's pids; none: the whole container
+	wires  map[wireKey]*shaper.Wire // each has an entry in heals
+	frozen map[string][]int         // the stopped processes of a node, by the host's pids; none: the whole container
 }
 
 // A step fails after StepLimit. Scenarios of known defects get the shorter OpenLimit.
@@ -314,5 +316,5 @@ func LoadScenarios(t *testing.T) (all []*scenario.Scenario) {
 
 // NewScenarioCluster gives a cluster the faults and questions of scenarios.
 func NewScenarioCluster(tc *Cluster) *ScenarioCluster {
-	return &ScenarioCluster{Cluster: tc, frozen: map[string][]int{}, StepTimeout: StepLimit}
+	return &ScenarioCluster{Cluster: tc, frozen: map[string][]int{}, wires: map[wireKey]*shaper.Wire{}, StepTimeout: StepLimit}
 }

@@ -131,7 +131,7 @@ func (t *chaosStats) round() {
 }
 
 // faultVerbs are the first words of steps that inject a fault.
-var faultVerbs = []string{"kill", "bounce", "stop", "freeze", "cut", "wipe", "restore", "drop", "block", "promote", "switchover", "missed", "abandoned"}
+var faultVerbs = []string{"kill", "bounce", "stop", "freeze", "cut", "impair", "wipe", "restore", "drop", "block", "promote", "switchover", "missed", "abandoned"}
 
 // step counts a fault. A step triggered in a protocol window is also counted under the window's name.
 func (t *chaosStats) step(text string) {

@@ -162,7 +162,7 @@ func (c *chaos) runRounds(life time.Duration, first int) {
 // stateDependentSteps need a node in a certain state, such as a running Postgres. That is not guaranteed: a lease may
 // just have expired. If one fails, the rest of its scenario is skipped and counted, and the cluster must still become
 // redundant.
-var stateDependentSteps = []string{"let", "kill", "bounce", "freeze", "cut", "drop", "grow", "block", "promote", "switchover", "wait ahead"}
+var stateDependentSteps = []string{"let", "kill", "bounce", "freeze", "cut", "impair", "drop", "grow", "block", "promote", "switchover", "wait ahead"}
 
 func isStateDependent(step string) bool {
 	return slices.ContainsFunc(stateDependentSteps, func(begin string) bool { return strings.HasPrefix(step+" ", begin+" ") })

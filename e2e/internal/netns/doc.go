@@ -1,0 +1,4 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package netns opens sockets and devices in other network namespaces. Start with open.go.
+package netns
