@@ -17,11 +17,13 @@ type writer struct {
 	rollout []string // the steps that are left until all of them have backups and a key
 	lost    bool     // this round has harmed the backups
 	damaged bool     // some round has damaged a page
+
+	machines *rand.Rand // draws the impairments, so that the other steps of a seed do not depend on them
 }
 
 // Random returns the scenario of a seed. Each of its rounds has some work, usually a mishap, and trials of the claims.
 func Random(seed uint64, rounds int) string {
-	w := &writer{Rand: rand.New(rand.NewPCG(seed, 1)), data: []string{"pg1", "pg2", "pg3"}}
+	w := &writer{Rand: rand.New(rand.NewPCG(seed, 1)), machines: rand.New(rand.NewPCG(seed, 2)), data: []string{"pg1", "pg2", "pg3"}}
 	w.line("about an operator's life, from seed %d", seed)
 	if w.IntN(4) == 0 {
 		w.data = w.data[:2]
@@ -132,7 +134,14 @@ func (w *writer) round() {
 			w.line("bring table back\ngo back and forth")
 		}
 	}
+	impaired := w.machines.IntN(3) == 0
+	if impaired {
+		w.impair()
+	}
 	afterwards := w.work()
+	if impaired {
+		w.line("heal")
+	}
 	w.line("expect claim configuration\nexpect claim encrypted\nexpect claim restorable")
 	w.line("expect claim redundant without %s\nundo mishaps\nstart all\nfollow advice", w.pick("elected", "elected", "pg1", "pg2", "pg3"))
 	if afterwards != "" {
@@ -143,6 +152,17 @@ func (w *writer) round() {
 		w.line("expect claim restorable") // after its repair
 	}
 	w.lost = false
+}
+
+// impair has the round's work meet poor links or disks. Hardly any command works without large packets, so that fault ends before.
+func (w *writer) impair() {
+	pick := func(of ...string) string { return of[w.machines.IntN(len(of))] }
+	dir := pick("out", "in", "both")
+	w.line("wait redundant")
+	if len(w.data) > 2 && w.machines.IntN(4) == 0 {
+		w.line("impair %s %s mtu 1400\nwrite 30\nheal\nwait redundant", pick("primary", "standby1"), dir)
+	}
+	w.line("impair %s %s", pick("all", "primary", "standby1"), pick(dir+" delay 15ms", dir+" loss 1", dir+" kbit 50000", "disk iops 300"))
 }
 
 // changeMode kills only a standby in its middle: in async mode, the loss of the primary may cost rows.
