@@ -34,3 +34,14 @@ func TestTroubleIsFirstSeriousProblem(t *testing.T) {
 		t.Errorf("the trouble of %v is %q", l, l.Trouble())
 	}
 }
+
+func TestProblemsSelect(t *testing.T) {
+	all := Problems{{Code: "full", Node: "a"}, {Code: "full", Node: "b"}, {Code: "paused"}}
+	all.Advise("paused", "pgquorum resume")
+	if got := all.On(""); len(got) != 1 || got[0].Command != "pgquorum resume" {
+		t.Errorf("of the cluster: %+v", got)
+	}
+	if got := all.With("full"); len(got) != 2 || got[0].Node != "a" || got[0].Command != "" {
+		t.Errorf("by code: %+v", got)
+	}
+}
