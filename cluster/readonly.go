@@ -179,6 +179,9 @@ func (v *WritesView) switchoverTarget() (best *OtherMember) {
 
 // hasClearlyMore reports whether a member has so much more of what the primary lacks that a switchover is worth it.
 func (v *WritesView) hasClearlyMore(o *OtherMember) bool {
+	if refuses := v.Room >= PressureReadOnly; refuses && o.Free >= v.Space.ResumeThreshold() { // with less it would soon refuse too
+		return o.Room < PressureSwitchover
+	}
 	if v.Space.inodesAreScarcer() {
 		return o.Room == PressureNone
 	}

@@ -63,7 +63,7 @@ func TestCloneLacks(t *testing.T) {
 // TestOutOfInodes: a primary without inodes names them, and hands over only to a node that has plenty.
 func TestOutOfInodes(t *testing.T) {
 	s := spaceWith(5<<30, 0).WithInodes(Quota{65536, 200})
-	other := OtherMember{Inc: 2, Name: "b", Room: PressureWarning, Free: 5 << 30, Streams: true, Fit: true}
+	other := OtherMember{Inc: 2, Name: "b", Room: PressureSwitchover, Free: 5 << 30, Streams: true, Fit: true}
 	v := &WritesView{Name: "a", Space: s, Room: s.Pressure(PressureNone), K: 1, Others: []OtherMember{other, other}}
 	if o := Decide(WritesTable(), v).Outcome; !o.Refuse || o.HandTo != 0 || !strings.Contains(o.Why, "resume automatically at 512 inodes") {
 		t.Errorf("all nodes lack inodes: %+v", o)
