@@ -57,6 +57,7 @@
 //	slots.go               physical and logical replication slots       slotState
 //	space.go               free disk space, the ballast                 spaceState
 //	readonly.go            refuses writes: full disk, missing standbys  readOnlyState
+//	speed*.go              finds slow nodes, replaces a slow primary    speedWatch, speedRounds, slowPrimary
 //	imagecheck.go          collation and extension versions             imageState
 //	backups.go             backups and the WAL archive                  backupState
 //

@@ -178,6 +178,8 @@ type Facts struct {
 	Image     int           // major version in the image
 	Data      int           // and of the data
 
+	Committing bool // a process waits for WAL to reach the disk or the standbys
+
 	Cancelled   int    // waits for synchronous replication that clients cancelled since the last poll
 	CancelledBy string // the client of the last one; empty: unknown
 }

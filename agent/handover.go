@@ -4,6 +4,7 @@ package agent
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -65,6 +66,8 @@ func (h *handover) begin(m *Machine, o handoverOrder) {
 		m.logInfo("stopping for the switch to the restored data")
 	case handoverInPlace:
 		m.logInfo("restarting Postgres in place: " + h.reason())
+	case handoverForSlowness: // the election chooses, and the target only shows that it can
+		m.logInfo("handing over: " + h.reason())
 	default:
 		m.logInfo("switching over to " + string(m.st.NameOf(h.target)) + ": " + h.reason())
 	}
@@ -74,7 +77,9 @@ func (h *handover) begin(m *Machine, o handoverOrder) {
 	} else {
 		h.drain = maxClientHold
 	}
-	if !h.awaitsGateways(m) {
+	if h.policy().abrupt {
+		h.phase = handoverCatchUp
+	} else if !h.awaitsGateways(m) {
 		h.checkpoint(m)
 	}
 	if h.policy().avoids.include(lossOfSlots) && m.slots.logicalDecoding { // a slot may be newer than the last list
@@ -139,6 +144,8 @@ func (h *handover) awaitTarget(m *Machine) {
 	}
 	switch {
 	case why == "" && !h.slotsAllow(m, q):
+	case why == "" && h.policy().abrupt: // on a slow link the backlog may only grow, and nobody was told that it is safe
+		h.holdClients(m, h.abandon)
 	case why == "" && h.targetLag(m, has) < cluster.SegmentBytes:
 		h.holdClients(m, h.stopForTarget)
 	case q.leaving: // if all nodes stop, the others would be gone before the end of the wait, and the lease with them (10.3)
@@ -157,12 +164,20 @@ const drainExpired = "the drain ran out, so transactions that were still open ar
 func (h *handover) holdClients(m *Machine, stop func(*Machine)) {
 	if h.phase == handoverCatchUp {
 		h.phase, h.held = handoverHold, m.now
-	} else if m.now >= h.held+minClientHold && m.gateways.Transactions == 0 || m.now >= h.held+m.drainLimit(h.drain) {
+	} else if m.now >= h.held+minClientHold && h.drained(m) || m.now >= h.held+m.drainLimit(h.drain) {
 		if h.began, h.undrained = m.now, m.gateways.Transactions > 0; h.undrained {
 			m.logInfo(drainExpired)
 		}
 		stop(m)
 	}
+}
+
+// drained reports whether clients have finished. Without a shutdown, their WAL must have reached the standbys too: then
+// priorities decide the election, and this node needs no rewind.
+func (h *handover) drained(m *Machine) bool {
+	lags := func(s cluster.Sender) bool { return s.Flush < m.pg.Position.LSN }
+	unsent := h.policy().abrupt && (m.pg.Committing || slices.ContainsFunc(m.pg.Senders, lags))
+	return m.gateways.Transactions == 0 && !unsent
 }
 
 // progress describes the phase of a switchover in progress, or returns "".
@@ -234,6 +249,18 @@ func (h *handover) stopForTarget(m *Machine) {
 	}
 	t.KillIfIdle = h.preparation.announced && !m.stop.begun // a stopped container leaves data that is shut down
 	m.runTask(t)
+}
+
+// abandon ends this primary without a shutdown (PROTOCOL 26.7). The raft leader hears of it before the promise is durable,
+// which may take longer than the lease lasts.
+func (h *handover) abandon(m *Machine) {
+	if m.st.Paused {
+		h.abort(m, "failover has been paused")
+		return
+	}
+	h.phase, m.node.down = handoverElection, h.resignation(h.epoch, m.opt.Self)
+	m.stepDown()
+	m.sendPrimaryDown()
 }
 
 // stopInPlace stops the primary, which then starts again in its epoch. Gateways hold their clients as in a switchover.

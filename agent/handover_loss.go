@@ -24,8 +24,9 @@ const (
 	lossOfSlots    losses = 1 << iota // logical slots
 	lossOfUnlogged                    // the contents of unlogged relations
 	lossOfIndexes                     // those of an extension that writes no WAL
+	lossOfCommits                     // those that wait for no standby, if the primary is not shut down
 
-	anyLoss = lossOfSlots | lossOfUnlogged | lossOfIndexes
+	anyLoss = lossOfSlots | lossOfUnlogged | lossOfIndexes | lossOfCommits
 )
 
 func (l losses) include(other losses) bool { return l&other != 0 }
@@ -34,6 +35,9 @@ func (l losses) include(other losses) bool { return l&other != 0 }
 func (l losses) objection() (why, command string) {
 	var effects []string
 	command = "pgquorum switchover"
+	if l == lossOfCommits {
+		return "A failover could lose commits that wait for no standby, so nothing is changed. To keep them, run `" + command + "`", command
+	}
 	if l.include(lossOfSlots) {
 		effects, command = append(effects, "lose logical slots"), command+" --may-lose-slots"
 	}
@@ -47,15 +51,18 @@ func (l losses) objection() (why, command string) {
 }
 
 // cheapestSuccessor returns the standby that fits and whose takeover loses least, or zero, and what it loses.
-func (m *Machine) cheapestSuccessor(fits func(*peer) bool) (target cluster.Incarnation, l losses) {
+func (m *Machine) cheapestSuccessor(kind handoverKind, fits func(*peer) bool) (target cluster.Incarnation, l losses) {
 	if target = m.successor(func(p *peer) bool { return fits(p) && m.slots.surviveOn(p.status) }); target == 0 {
 		target, l = m.successor(fits), lossOfSlots
 	}
-	if m.scrub.seen.Unlogged {
+	if m.scrub.seen.Unlogged || m.node.slowPrimary.unlogged {
 		l |= lossOfUnlogged
 	}
 	if len(m.image.notReplicated) > 0 {
 		l |= lossOfIndexes
+	}
+	if handoverPolicies[kind].abrupt && (m.st.Async() || m.image.weakCommitSettings > 0) {
+		l |= lossOfCommits
 	}
 	return target, l
 }

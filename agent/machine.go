@@ -35,6 +35,8 @@ type Options struct {
 	Rejoin      cluster.Rejoin
 	Archive     bool // this node keeps WAL for the backups
 
+	KeepSlowPrimary bool // PROTOCOL 26.6 is off
+
 	// What earlier runs have left, and what runs already.
 	State      *cluster.State
 	Promise    cluster.Epoch
@@ -101,6 +103,7 @@ type Machine struct {
 	keys        keysState
 	scrub       scrubState
 	repair      repairState
+	speed       speedWatch
 
 	interruptions interruptionState
 }
@@ -254,6 +257,7 @@ func (m *Machine) advance() {
 	m.restartPrimaryStep()
 	m.cloneFullStandby()
 	m.repairStep()
+	m.speed.step(m)
 	m.trackReaders()
 	m.reconcileNode()
 	m.scrubStep()

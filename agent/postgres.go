@@ -42,6 +42,7 @@ func (m *Machine) onObserved(f Facts) {
 	if m.node.serving {
 		m.node.cancelled.update(f, m.st.D.K, m.now)
 		m.recordStreams()
+		m.node.rounds.observe(m.now, &m.pg)
 		if !slices.Equal(m.settings().Awaited, m.slots.awaited) {
 			m.maintenance.startedAt = 0 // a standby has come or gone: consumers wait for the change
 		}

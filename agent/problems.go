@@ -63,6 +63,7 @@ func (m *Machine) listProblems() (l cluster.Problems) {
 		l.Add("unfit_for_primary", cluster.SeverityError, n.replicationBlocker, "")
 	}
 	l = append(l, n.found...)
+	m.speed.addProblem(&l, &n.slowPrimary)
 	m.addBackupProblems(&l)
 	m.addModeProblem(&l)
 	if n.serving && n.imageChecked {

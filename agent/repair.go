@@ -69,7 +69,7 @@ func (m *Machine) whyNotRepair() (why, command string) {
 		return "No node has a clean copy, so nothing is changed. " + m.lastCleanBackup(), ""
 	case m.st.Paused:
 		return "It will be repaired after `pgquorum resume`", "pgquorum resume"
-	case m.stop.begun || m.electing() || m.st.Pending != nil || m.st.Restarting() || m.upgradeProgress() != "" || p != nil && p.status.Upgrading != "" || m.restoreInProgress():
+	case m.changeInProgress() || p != nil && p.status.Upgrading != "":
 		return "It will be repaired after the change that is in progress", ""
 	case m.isPrimary():
 		return m.whyNotLeaveDamage()
@@ -83,6 +83,11 @@ func (m *Machine) whyNotRepair() (why, command string) {
 		return "Commits would wait during a repair: bring another standby back, or run `" + reinit + " --may-stop-writes`", reinit + " --may-stop-writes"
 	}
 	return "", ""
+}
+
+// changeInProgress reports whether a remedy that can wait should.
+func (m *Machine) changeInProgress() bool {
+	return m.stop.begun || m.electing() || m.st.Pending != nil || m.st.Restarting() || m.upgradeProgress() != "" || m.restoreInProgress()
 }
 
 func (m *Machine) otherCopyMayBeClean() bool {
@@ -115,7 +120,7 @@ func (m *Machine) commitsCanSpareSelf() bool {
 }
 
 func (m *Machine) whyNotLeaveDamage() (why, command string) {
-	switch target, lost := m.cheapestSuccessor(func(p *peer) bool { return !p.status.Damaged() }); {
+	switch target, lost := m.cheapestSuccessor(handoverForDamage, func(p *peer) bool { return !p.status.Damaged() }); {
 	case target == 0:
 		return "It will be repaired when an undamaged standby can take over. " + m.lastCleanBackup(), ""
 	case lost != 0:
@@ -130,7 +135,7 @@ func (m *Machine) leaveDamage() {
 	if !m.wantsRepair() || !m.serves() || m.tasks.foreground != nil || m.handover.phase != handoverNone {
 		return
 	}
-	if target, lost := m.cheapestSuccessor(func(p *peer) bool { return p.status.Repair.Clean }); target != 0 && lost == 0 {
+	if target, lost := m.cheapestSuccessor(handoverForDamage, func(p *peer) bool { return p.status.Repair.Clean }); target != 0 && lost == 0 {
 		m.repair.backOff(m.now)
 		m.handover.begin(m, handoverOrder{kind: handoverForDamage, target: target})
 	}

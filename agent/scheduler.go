@@ -337,6 +337,8 @@ func (m *Machine) onBackgroundDone(t *runningTask, e Done) {
 		m.onImageChecked(t, e)
 	case TaskProbeCommits:
 		m.onCommitsProbed(t, e)
+	case TaskMeasure:
+		m.speed.onMeasured(m, e)
 	case TaskAnalyze:
 		m.node.analyzed = e.Err == nil && t.Epoch == m.epoch()
 	case TaskKeys:

@@ -27,6 +27,8 @@ type epochState struct {
 	admissionState
 	syncRepState
 	stepDownState
+	rounds           speedRounds
+	slowPrimary      slowPrimary
 	deferredAttaches []deferredAttach // attach requests that wait until the gate is closed
 	lateTargets      int              // switchovers whose target did not catch up
 	analyzed         bool             // no statistics are missing since an upgrade

@@ -93,6 +93,7 @@ func (m *Machine) Status() cluster.Status {
 	s.Scrub, s.Repair = m.scrub.report(), cluster.Repair{Wanted: m.wantsRepair(), Clean: m.clean(), Turn: m.repair.turn}
 	s.Altered, s.Barred = m.maintenance.altered, m.node.replicationBlocker != ""
 	s.NoLogin, s.Config, s.Started = m.node.noLogin, m.restart.config, m.restart.started
+	s.Speed = m.speed.report(m.node.rounds.current)
 	m.addSlotStatus(&s)
 	if m.st == nil {
 		return s

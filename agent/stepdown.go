@@ -56,13 +56,18 @@ func (m *Machine) stepDown() {
 func (m *Machine) reportPrimaryDown() {
 	n := &m.node
 	if n.gaveUp() && !m.electing() && m.dueSince(&n.downAt, statusInterval) {
-		down := *n.down
-		if since := cmp.Or(m.handover.heldSince(down.Epoch), n.shutdownAt, n.leaseLost); since != 0 {
-			down.ForMS = (m.now - since).Milliseconds()
-		}
-		if m.isRaftLeader() {
-			m.leader.recordPrimaryDown(&down)
-		}
-		m.send(m.raftLeader, cluster.Envelope{PgDown: &down})
+		m.sendPrimaryDown()
 	}
+}
+
+func (m *Machine) sendPrimaryDown() {
+	n := &m.node
+	down := *n.down
+	if since := cmp.Or(m.handover.heldSince(down.Epoch), n.shutdownAt, n.leaseLost); since != 0 {
+		down.ForMS = (m.now - since).Milliseconds()
+	}
+	if m.isRaftLeader() {
+		m.leader.recordPrimaryDown(&down)
+	}
+	m.send(m.raftLeader, cluster.Envelope{PgDown: &down})
 }

@@ -54,6 +54,7 @@ const (
 	TaskDropAlternate     TaskKind = "drop_other"       // delete the data directory beside the one in use, which nobody needs any more (20.7)
 	TaskAnalyze           TaskKind = "analyze"          // collect the statistics that pg_upgrade did not transfer
 	TaskProbeCommits      TaskKind = "probe_commits"    // check that commits wait for standbys (3.8)
+	TaskMeasure           TaskKind = "measure"          // time the disk and the links (26.2)
 	TaskKeys              TaskKind = "keys"             // put rotated certificates and passwords into force (9.14)
 	TaskInitUpgradeTarget TaskKind = "make_new"         // initialise an empty data directory for an upgrade (20.4)
 )
@@ -72,7 +73,7 @@ var taskDescriptions = map[TaskKind]string{
 // isBackground reports whether a task of this kind may run concurrently with others.
 func (k TaskKind) isBackground() bool {
 	switch k {
-	case TaskCheckAttach, TaskWatchFlush, TaskMaintenance, TaskFirstCheckpoint, TaskConfirmClone, TaskResume, TaskCloseGate, TaskOpenGate, TaskMakeBallast, TaskReclaimWAL, TaskSetReadOnly, TaskCheckImage, TaskXactStatus, TaskDryRunUpgrade, TaskRestore, TaskInitUpgradeTarget, TaskCheckAlternate, TaskDropAlternate, TaskKeys, TaskAnalyze, TaskProbeCommits:
+	case TaskCheckAttach, TaskWatchFlush, TaskMaintenance, TaskFirstCheckpoint, TaskConfirmClone, TaskResume, TaskCloseGate, TaskOpenGate, TaskMakeBallast, TaskReclaimWAL, TaskSetReadOnly, TaskCheckImage, TaskXactStatus, TaskDryRunUpgrade, TaskRestore, TaskInitUpgradeTarget, TaskCheckAlternate, TaskDropAlternate, TaskKeys, TaskAnalyze, TaskMeasure, TaskProbeCommits:
 		return true
 	default:
 		return false
@@ -149,6 +150,15 @@ type Task struct {
 	Scrubbed bool // TaskClone: the state of the source's pages is known (24.6)
 
 	Keys KeysTask // TaskKeys; with Primary it also sets the passwords
+
+	Measure MeasureTask
+}
+
+// MeasureTask is what a TaskMeasure does besides timing an fsync. At its limit it returns what it has.
+type MeasureTask struct {
+	Disk     bool                  // a trial of the disk
+	Links    []cluster.Incarnation // trials of the links to these nodes
+	Unlogged bool                  // look for unlogged relations
 }
 
 // Result is what a task has found. Every task that inspects the data directory fills in the first fields.
@@ -199,6 +209,8 @@ type Result struct {
 	Weak       int                   // TaskCheckImage: how many roles, databases and functions lower synchronous_commit
 	NotCopied  []string              // TaskCheckImage: what is not replicated to standbys
 	Forged     bool                  // TaskProbeCommits: commits do not wait
+	Speed      cluster.SpeedSample   // TaskMeasure
+	Unlogged   bool                  // TaskMeasure: there may be unlogged relations
 	Keys       KeysResult            // TaskKeys
 	Fate       cluster.XactStatus    // TaskXactStatus
 	Beside     cluster.Upgraded      // the alternate data directory, if it is complete; zero: none

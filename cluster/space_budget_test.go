@@ -60,7 +60,7 @@ func TestCloneLacks(t *testing.T) {
 	}
 }
 
-// TestOutOfInodes: a primary without inodes names them, and hands over only to a node that has plenty.
+// TestOutOfInodes: a primary without inodes names them, and hands over only to a node that has enough.
 func TestOutOfInodes(t *testing.T) {
 	s := spaceWith(5<<30, 0).WithInodes(Quota{65536, 200})
 	other := OtherMember{Inc: 2, Name: "b", Room: PressureSwitchover, Free: 5 << 30, Streams: true, Fit: true}

@@ -96,6 +96,8 @@ type Status struct {
 	Scrub  Scrub  `json:"scrub,omitzero"`
 	Repair Repair `json:"repair,omitzero"`
 
+	Speed Speed `json:"speed,omitzero"`
+
 	Holds Holding `json:"holds,omitempty"`
 
 	// Only reports depend on these (4.11).
@@ -129,6 +131,9 @@ const NotCompared = "could not compare this image with the data"
 func (s *Status) CandidatePenalty() int {
 	n := len(s.Differs) + len(s.Unready)
 	if s.Disk.Short != "" {
+		n++
+	}
+	if s.Speed.Slow() {
 		n++
 	}
 	if s.Damaged() {

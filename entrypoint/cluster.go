@@ -178,9 +178,9 @@ func (m *member) options() node.Options {
 			Boot: m.id.boot, Boots: m.id.boots, Port: cfg.ServerPort(), Trouble: m.volumeProblem,
 			Witness: cfg.Witness(), Learner: cfg.Role == config.RoleLearner, Priority: cfg.Priority, LeaseMS: formed.LeaseMS, Mode: mode,
 			Degrade:     time.Duration(cfg.Degrade),
-			CommitLimit: time.Duration(cfg.CommitTimeout),
-			Archive:     cfg.Backup != "" && !cfg.Witness(),
-			Drain:       cfg.Drain, StopTimeout: cfg.StopTimeout, StopGuard: cfg.StopGuard, StopSmart: cfg.StopMode == "smart",
+			CommitLimit: time.Duration(cfg.CommitTimeout), KeepSlowPrimary: !cfg.ReplaceSlow,
+			Archive: cfg.Backup != "" && !cfg.Witness(),
+			Drain:   cfg.Drain, StopTimeout: cfg.StopTimeout, StopGuard: cfg.StopGuard, StopSmart: cfg.StopMode == "smart",
 			Rejoin: cluster.Rejoin{
 				NoRewind: !slices.Contains(cfg.Rejoin, "rewind"), NoClone: !slices.Contains(cfg.Rejoin, "clone"),
 			},

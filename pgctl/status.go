@@ -29,8 +29,9 @@ type Status struct {
 	Backlog     uint64 // bytes received and not replayed
 	NextXID     uint64 // on a primary: the ID after that of the newest finished transaction
 	Senders     []Sender
-	Sessions    int // of clients, ours included
-	SyncWaiting int // sessions whose commit waits for standbys
+	Sessions    int  // of clients, ours included
+	SyncWaiting int  // sessions whose commit waits for standbys
+	WritingWAL  bool // a process waits for a write or an fsync of WAL
 
 	Shut        time.Duration // how long the postmaster has hung: sessions continue, but no new one can connect
 	Hung        time.Duration // how long the disk has hung; if only tables hang and WAL is written, tableHangGrace less
@@ -157,7 +158,7 @@ func readStatus(out [][]row) Status {
 	s := Status{
 		InRecovery: f[0] == "t", Timeline: parseTimeline(f[1]), Flush: parseLSN(f[2]), Replay: parseLSN(f[3]), Receive: parseLSN(f[4]),
 		SyncWaiting: int(parseUint(f[5])), Paused: f[6] == "t", Starved: f[9] == "t", Sessions: int(parseUint(f[11])),
-		NextXID: parseUint(f[13]),
+		NextXID: parseUint(f[13]), WritingWAL: f[7] != "",
 	}
 	if s.InRecovery && s.Receive > s.Replay {
 		s.Backlog = uint64(s.Receive - s.Replay)

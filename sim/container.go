@@ -55,6 +55,7 @@ type container struct {
 	config       runningConfig
 	lastService  view.Service // the last one sent to the gateway
 	scrubOrder   agent.ScrubOrder
+	load         loadReading
 	mutantState  mutantState
 }
 
@@ -125,6 +126,7 @@ func (l *container) startAgent() {
 	l.m = agent.New(agent.Options{
 		Self: v.inc, Name: n.name, Program: l.program, Boot: l.boot, Boots: l.boots, Witness: n.witness, Learner: n.learner, Priority: n.priority(), Port: pgPort, Degrade: n.w.opt.Degrade,
 		Promise: v.promise, Floor: v.floor, LastServed: v.served || n.w.opt.Mutant == MutantReboot, Watchdog: true, LeaseMS: n.w.leaseMS, Mode: n.w.mode, StopTimeout: 8 * time.Second, Start: l.localTime(),
+		KeepSlowPrimary: n.w.opt.keepSlowPrimary,
 	})
 	l.steppedAt = l.localTime()
 	if err := l.fsm.ReadLog(v.store); err != nil {

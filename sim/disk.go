@@ -18,6 +18,8 @@ type disk struct {
 	hung time.Duration // until when no fsync ends
 	fail time.Duration // until when every write fails
 
+	writes int64 // so far
+
 	tight   time.Duration // until when other files leave little free space
 	left    uint64        // how much disk space they leave
 	ballast bool          // PROTOCOL 5.6.a
@@ -113,6 +115,7 @@ func (l *container) fsync(c processClass, a, b int64, fn func()) {
 		l.after(c, min(left, 100*time.Millisecond), func() { l.fsync(c, a, b, fn) })
 		return
 	}
+	d.writes++
 	l.after(c, d.fsync(a, b), fn)
 }
 

@@ -17,7 +17,8 @@ const (
 // wire is one direction of a node's link. PID 1 and Postgres share it.
 type wire struct {
 	impair.Link
-	freeAt time.Duration // when it has sent all that waits
+	freeAt  time.Duration // when it has sent all that waits
+	carried int64         // bytes, while it was impaired
 }
 
 // netPath is what TCP makes of the two wires between a sender and a receiver.
@@ -63,6 +64,7 @@ func (p netPath) carry(bytes int, bulk bool) (late time.Duration) {
 	for _, x := range p.wires {
 		backlog, own := max(0, x.freeAt-p.w.now), x.Occupies(bytes+packets*packetOverhead)
 		x.freeAt = p.w.now + min(backlog+own, maxDelay)
+		x.carried += int64(bytes)
 		if !bulk {
 			backlog = min(backlog, impair.MaxQueue)
 		}

@@ -441,7 +441,7 @@ func (p *postgres) facts() agent.Facts {
 		f.Senders = append(f.Senders, cluster.Sender{App: s.app, Flush: s.acked, Replay: s.acked, State: "streaming", Sync: "quorum"})
 	}
 	if len(p.waiting) > 0 {
-		f.Stuck = p.w.now - p.progress
+		f.Stuck, f.Committing = p.w.now-p.progress, true
 	}
 	return f
 }

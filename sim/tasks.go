@@ -39,7 +39,7 @@ func describeResult(r agent.Result) string {
 }
 
 func isUntraced(k agent.TaskKind) bool {
-	return k == agent.TaskMaintenance || k == agent.TaskCheckAttach || k == agent.TaskWatchFlush || k == agent.TaskCheckImage || k == agent.TaskProbeCommits
+	return k == agent.TaskMaintenance || k == agent.TaskCheckAttach || k == agent.TaskWatchFlush || k == agent.TaskCheckImage || k == agent.TaskProbeCommits || k == agent.TaskMeasure
 }
 
 // flushWatchers lists the jobs that watch how much WAL is flushed, in their order.
@@ -140,6 +140,8 @@ func (j *job) begin() {
 		j.later(1000, 100000, func() { j.finish(agent.Result{}, j.l.vol.disk.makeBallast()) })
 	case agent.TaskCheckImage:
 		j.l.after(byAgent, time.Millisecond, func() { j.finish(agent.Result{Differs: l.n.differs}, nil) })
+	case agent.TaskMeasure:
+		j.measure()
 	case agent.TaskSetReadOnly:
 		j.later(500, 5000, j.setReadOnly)
 	case agent.TaskMaintenance, agent.TaskConfirmClone, agent.TaskCloseGate, agent.TaskOpenGate, agent.TaskXactStatus, agent.TaskKeys, agent.TaskReclaimWAL,

@@ -19,6 +19,8 @@ import (
 
 // Options of a World.
 type Options struct {
+	keepSlowPrimary bool
+
 	Seed      uint64
 	Data      int // data nodes
 	Witnesses int

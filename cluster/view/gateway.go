@@ -96,6 +96,6 @@ type StandbyState string
 // The states of a standby.
 const (
 	StandbyOpen    StandbyState = "open"
-	StandbyLeaving StandbyState = "leaving" // it stops when its readers have moved
+	StandbyLeaving StandbyState = "leaving" // its readers are to move, because it is slow or about to stop
 	StandbyClosed  StandbyState = "closed"  // it is elected, rejects clients, or would give wrong answers
 )

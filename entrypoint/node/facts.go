@@ -17,16 +17,20 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
+	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
 // facts returns this node's diagnostics for `pgquorum doctor`.
 func (n *node) facts(ctx context.Context) (f status.Facts) {
 	v := apiNode{n}.View()
+	packets := make(chan []status.Check, 1)
+	go func() { packets <- checkPackets(ctx, n.tr.Load()) }()
 	pg := n.opt.Postgres
 	f = doctor.Inspect(doctor.DataLocation{DataDir: pg.DataDir, StateDir: pg.StateDir, Args: n.pg.Args(), User: pg.Superuser})
 	if v.OwnFollower() == nil { // the nodes of a standby cluster do not connect to each other's Postgres
 		f.Checks = append(f.Checks, checkPeerPorts(ctx, v))
 	}
+	f.Checks = append(f.Checks, <-packets...)
 	if n.server != nil {
 		f.Checks = append(f.Checks, checkPageFormat(pg.DataDir)...)
 	}
@@ -48,7 +52,25 @@ func toStatusDiscarded(d discarded.Summary) status.Discarded {
 	return out
 }
 
-const dialTimeout = time.Second
+const (
+	dialTimeout    = time.Second
+	packetsTimeout = 2 * time.Second
+)
+
+// checkPackets looks for a path with a wrong MTU. Other checks report the peers that do not answer at all.
+func checkPackets(ctx context.Context, tr *transport.Transport) []status.Check {
+	if tr == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, packetsTimeout)
+	defer cancel()
+	c := status.Check{Name: "packets", State: doctor.OK, Text: "no path to a node that answers loses large packets"}
+	if lossy := tr.CheckPaths(ctx); len(lossy) > 0 {
+		c.State, c.Text = doctor.Trouble, "large packets to or from "+strings.Join(lossy, ", ")+
+			" are lost, while small ones arrive: lower the MTU of the containers' network to that of the path, or let ICMP through"
+	}
+	return []status.Check{c}
+}
 
 // checkPeerPorts checks that this node reaches its peers' Postgres, as it must when one of them becomes primary.
 func checkPeerPorts(ctx context.Context, v *view.View) status.Check {

@@ -156,7 +156,7 @@ func (s *localServer) observeOnce(ctx context.Context, k *pollState) {
 	}
 	f := agent.Facts{
 		Running: true, ReadWrite: !st.InRecovery, Replay: st.Replay, Backlog: st.Backlog, Paused: st.Paused,
-		Hung: st.Hung, Shut: st.Shut, Sessions: st.Sessions, NextXID: st.NextXID,
+		Hung: st.Hung, Shut: st.Shut, Sessions: st.Sessions, NextXID: st.NextXID, Committing: st.SyncWaiting > 0 || st.WritingWAL,
 	}
 	f.Image, f.Data = s.pg.Majors()
 	if st.InRecovery {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/gauge"
 	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/internal/confsync"
 	"github.com/pgquorum/pgquorum/internal/indexcheck"
@@ -45,6 +46,7 @@ type localServer struct {
 	counters      warmup.Counters
 	pages         *pageWatch
 	restoreSite   pgctl.RestoreSite
+	gauge         gauge.Gauge
 
 	comparePasswordDue atomic.Bool // clients were admitted since the last comparison
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/loglevel"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/secrets"
 	"github.com/pgquorum/pgquorum/gateway"
+	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
 // nodeSecrets brings new secrets and log levels to the parts of a running node (PROTOCOL 9.17).
@@ -42,6 +43,8 @@ func (s nodeSecrets) serverTLS() *tls.Config {
 			id, protocols = now.Gateway, []string{gateway.Protocol}
 		} else if slices.Contains(hello.SupportedProtos, copyProtocol) {
 			protocols = []string{copyProtocol}
+		} else if slices.Contains(hello.SupportedProtos, transport.TrialProtocol) {
+			protocols = []string{transport.TrialProtocol}
 		}
 		conf := id.ServerTLS()
 		conf.NextProtos = protocols

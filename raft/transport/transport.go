@@ -107,13 +107,17 @@ func (t *Transport) DialProtocol(ctx context.Context, to cluster.Incarnation, pr
 	if err != nil {
 		return nil, fmt.Errorf("visit %s: %w", l.peer.Name, err)
 	}
-	conf := t.opts.clientTLS().Clone()
-	conf.ServerName, conf.NextProtos = string(l.peer.Name), []string{protocol}
-	c := tls.Client(raw, conf)
+	c := t.guestTLS(raw, l.peer.Name, protocol)
 	if err := c.HandshakeContext(ctx); err != nil {
 		return nil, fmt.Errorf("visit %s: %w", l.peer.Name, errors.Join(err, raw.Close()))
 	}
 	return c, nil
+}
+
+func (t *Transport) guestTLS(raw net.Conn, peer cluster.NodeName, protocol string) *tls.Conn {
+	conf := t.opts.clientTLS().Clone()
+	conf.ServerName, conf.NextProtos = string(peer), []string{protocol}
+	return tls.Client(raw, conf)
 }
 
 // pickLink prefers the newest link that we dialled.
@@ -253,7 +257,11 @@ func (t *Transport) handleAccepted(raw *net.TCPConn) {
 	l, err := t.establish(t.ctx, raw, Peer{}, false)
 	t.preAuth.Remove(raw)
 	if errors.Is(err, errALPN) {
-		t.opts.Guest(t.ctx, l.tls)
+		if l.tls.ConnectionState().NegotiatedProtocol == TrialProtocol {
+			discardTrial(t.ctx, l.tls)
+		} else {
+			t.opts.Guest(t.ctx, l.tls)
+		}
 		_ = raw.Close()
 		return
 	}
@@ -261,7 +269,8 @@ func (t *Transport) handleAccepted(raw *net.TCPConn) {
 		t.refused.Add(1)
 		// Another node may have had this address. If the configuration is wrong, the dialler reports that.
 		wanted := l.tls.ConnectionState().ServerName
-		if misdirected := wanted != "" && wanted != string(t.opts.Self); t.ctx.Err() == nil && !misdirected {
+		lateTrial := l.tls.ConnectionState().NegotiatedProtocol == TrialProtocol // to be expected on a slow link
+		if misdirected := wanted != "" && wanted != string(t.opts.Self); t.ctx.Err() == nil && !misdirected && !lateTrial {
 			host, _, _ := net.SplitHostPort(raw.RemoteAddr().String())
 			t.warnThrottled("accept "+host, "incoming connection refused", "host", host, "reason", explainAcceptError(err), "err", err)
 		}

@@ -58,7 +58,7 @@ func change(m moment, old cluster.EpochRecord, attempts []cluster.EpochRecord) M
 		text += fmt.Sprintf(" from %s to %s", before, after)
 	}
 	why := attempts[0].Cause.Describe(before)
-	if first := attempts[0]; first.Cause == cluster.CauseSwitchover { // a primary's other reasons may quote an error
+	if first := attempts[0]; first.Cause == cluster.CauseSwitchover || m.State.ReplacesSlowPrimary(first.Epoch) { // a primary's other reasons may quote an error
 		why = m.State.WhyElected(first.Epoch, first.Cause, before)
 	}
 	if why != "" {

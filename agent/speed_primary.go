@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"slices"
+	"time"
+)
+
+// PROTOCOL 26.6 and 26.8.
+const (
+	sufferingLimit     = 30 * time.Second
+	evidenceSpan       = 20 * time.Second // on a busy primary some commit has always been waiting
+	probation          = 10 * time.Minute
+	slowHandoverRepeat = time.Minute
+)
+
+// slowPrimary decides whether a primary that is slow hands over.
+type slowPrimary struct {
+	obstacle string // why it does not, as a sentence
+	command  string // that overcomes it
+	imminent bool   // it will if the next rounds agree
+	unlogged bool   // the data had unlogged relations in the last round; only known while this node is slow
+
+	slowAt  time.Duration // when it last was; zero: not in this epoch
+	proven  bool          // it has once served for the time of probation without being slow
+	triedAt time.Duration
+}
+
+// consider is called after each round.
+func (s *slowPrimary) consider(m *Machine, v *verdict) {
+	s.obstacle, s.command, s.imminent = "", "", false
+	if !v.slow {
+		return
+	}
+	s.proven, s.slowAt = s.proven || m.now >= max(s.slowAt, m.epochAt)+probation, m.now
+
+	better := func(p *peer) bool {
+		streams := m.present(p) && p.status.Streaming && m.st.InSets(p.inc)
+		return streams && slices.Contains(v.evidence.Better, p.inc) && !p.status.Speed.Slow()
+	}
+	own := m.Status()
+	target, lost := m.cheapestSuccessor(handoverForSlowness, func(p *peer) bool {
+		return better(p) && p.status.CandidatePenalty()-len(p.status.Unready) < own.CandidatePenalty() // slots count as a loss
+	})
+	fast := slices.DeleteFunc(slices.Clone(m.peers), func(p *peer) bool { return !better(p) })
+	switch {
+	case target == 0 || len(fast) <= m.st.D.K:
+		s.obstacle = "It stays the primary, because no other node could commit without a slow one"
+	case m.opt.KeepSlowPrimary:
+		s.obstacle = "It stays the primary, because PGQUORUM_REPLACE_SLOW_PRIMARY is off"
+	case m.st.Paused:
+		s.obstacle = "It stays the primary while failover is paused"
+	case !s.proven && m.st.ReplacesSlowPrimary(m.epoch()):
+		s.obstacle = "It stays the primary, because the last one was slow too"
+	case lost != 0:
+		s.obstacle, s.command = lost.objection()
+	case m.changeInProgress() || m.tasks.foreground != nil || m.handover.phase != handoverNone:
+	default:
+		waits := &m.node.rounds.waits
+		s.imminent = waits.reaches(strainToMeasure) && s.triedAt == 0
+		confirmed := v.foundAt == m.now && m.now >= v.since+evidenceSpan
+		if confirmed && waits.reaches(sufferingLimit) && m.dueSince(&s.triedAt, slowHandoverRepeat) {
+			m.handover.begin(m, handoverOrder{kind: handoverForSlowness, target: target, figures: v.evidence.Figures})
+		}
+	}
+}

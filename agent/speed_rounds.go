@@ -1,0 +1,106 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// PROTOCOL 26.1.
+const (
+	strainToMeasure   = 3 * time.Second
+	roundInterval     = 4 * time.Second // while a verdict is about to change
+	calmRoundInterval = 10 * time.Second
+	maxLinkTrialGap   = 2 * time.Minute
+	maxPollGap        = 5 * time.Second // a poll says nothing about earlier times
+)
+
+// strain is how long a condition has held, less the time in which it has not.
+type strain time.Duration
+
+func (s *strain) add(holds bool, elapsed, limit time.Duration) {
+	if !holds {
+		elapsed = -elapsed
+	}
+	*s = min(max(*s+strain(elapsed), 0), strain(limit))
+}
+
+func (s *strain) reaches(d time.Duration) bool { return time.Duration(*s) >= d }
+
+// speedRounds is how a primary decides when the nodes measure, and what. Trials cost traffic and writes, so each needs a
+// reason, and a cluster in which nothing waits measures nothing.
+type speedRounds struct {
+	waits    strain // commits wait for a disk or a standby
+	backlog  strain // a standby lacks WAL of the poll before
+	polledAt time.Duration
+	polled   cluster.LSN
+
+	current              cluster.SpeedRound // zero: none is needed
+	first                bool               // it follows no other, so it only begins to count the load
+	disksOpen, linksOpen bool               // the last round contradicts a verdict
+	linksSince           time.Duration      // since when links have been in question; zero: they are not
+	linksDue             time.Duration
+}
+
+// observe takes a poll of the serving primary.
+func (r *speedRounds) observe(now time.Duration, f *Facts) {
+	if elapsed := min(now-r.polledAt, maxPollGap); r.polledAt != 0 {
+		lags := func(s cluster.Sender) bool { return s.State == "streaming" && s.Flush < r.polled }
+		r.waits.add(f.Committing, elapsed, sufferingLimit+2*strainToMeasure)
+		r.backlog.add(slices.ContainsFunc(f.Senders, lags), elapsed, 2*strainToMeasure)
+	}
+	r.polledAt, r.polled = now, f.Position.LSN
+}
+
+// advance returns the current round, which it replaces when that is due.
+func (r *speedRounds) advance(m *Machine) cluster.SpeedRound {
+	interval, hurried := calmRoundInterval, r.disksOpen || r.linksOpen || m.node.slowPrimary.imminent
+	if hurried || r.first {
+		interval = roundInterval
+	}
+	running := m.now < time.Duration(r.current.ID)+interval || m.speed.round == r.current && !m.speed.judged
+	if r.current.ID != 0 && running {
+		return r.current
+	}
+	slowDisk, slowNetwork := m.speed.disk.slow, m.speed.network.slow
+	for _, p := range m.peers {
+		if m.present(p) {
+			slowDisk, slowNetwork = slowDisk || p.status.Speed.SlowDisk, slowNetwork || p.status.Speed.SlowNetwork
+		}
+	}
+	links := slowNetwork || r.linksOpen || r.backlog.reaches(strainToMeasure)
+	linksFor := m.heldFor(&r.linksSince, links)
+	needed := links || slowDisk || r.disksOpen || r.waits.reaches(strainToMeasure)
+	switch r.first = r.current.ID == 0; {
+	case !needed || !m.node.serving || len(m.st.Members) == 1:
+		r.current = cluster.SpeedRound{}
+	case r.first:
+		r.current = cluster.SpeedRound{ID: int64(m.now)}
+	default:
+		r.current = cluster.SpeedRound{ID: int64(m.now), Disks: r.disksOpen, Links: links && (hurried || m.now >= r.linksDue)}
+	}
+	if r.current.Links {
+		r.linksDue = m.now + min(linksFor/2, maxLinkTrialGap)
+	}
+	return r.current
+}
+
+// review notes whether a round calls for another one soon.
+func (r *speedRounds) review(m *Machine, all cluster.SpeedSamples) {
+	contradicts := func(f cluster.SpeedFinding, slow bool) bool {
+		return f.Grade != cluster.SpeedUnknown && slow == (f.Grade == cluster.SpeedFine)
+	}
+	own := &m.speed
+	r.disksOpen, r.linksOpen = own.disk.against > 0 && !own.disk.slow, own.network.against > 0 && !own.network.slow
+	for _, s := range all {
+		said := own.report(r.current)
+		if p := m.peers.get(s.Node); m.present(p) {
+			said = p.status.Speed
+		}
+		r.disksOpen = r.disksOpen || contradicts(all.JudgeDisk(s), said.SlowDisk)
+		r.linksOpen = r.linksOpen || contradicts(all.JudgeNetwork(s), said.SlowNetwork)
+	}
+}

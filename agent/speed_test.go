@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+func TestIdleClusterMeasuresNothing(t *testing.T) {
+	l := newPrimary(t)
+	facts := Facts{ReadWrite: true}
+	if l.serveFor(time.Minute, facts, TaskMeasure) != nil || l.m.Status().Speed != (cluster.Speed{}) {
+		t.Fatalf("it measures: %+v", l.m.Status().Speed)
+	}
+	facts.Committing = true
+	if task := l.serveFor(2*strainToMeasure, facts, TaskMeasure); task == nil || task.Measure.Disk || len(task.Measure.Links) > 0 {
+		t.Errorf("waiting commits call for a round without trials: %+v", task)
+	}
+}
+
+func TestSlowPrimaryAvoidsLosses(t *testing.T) {
+	for obstacle, change := range map[string]func(*Machine){
+		"":                   func(*Machine) {},
+		"unlogged tables":    func(m *Machine) { m.node.slowPrimary.unlogged = true },
+		"--may-lose-slots":   func(m *Machine) { m.slots.primaryOnly = []string{"cdc"} },
+		"could lose commits": func(m *Machine) { m.image.weakCommitSettings = 1 },
+		"no other node": func(m *Machine) {
+			for _, p := range m.peers {
+				p.status.Eligible, p.status.WhyNot = false, "priority 0"
+			}
+		},
+	} {
+		l := newPrimary(t)
+		l.observeSenders(2, 3)
+		m, s := l.m, &l.m.node.slowPrimary
+		change(m)
+		m.speed.disk = verdict{slow: true, since: m.now - evidenceSpan, foundAt: m.now, evidence: cluster.SpeedFinding{Better: []cluster.Incarnation{2, 3}}}
+		m.node.rounds.waits = strain(sufferingLimit)
+		s.consider(m, &m.speed.disk)
+		if m.handover.active() != (obstacle == "") || !strings.Contains(s.obstacle, obstacle) {
+			t.Errorf("want %q: phase %d, %q", obstacle, m.handover.phase, s.obstacle)
+		}
+	}
+}

@@ -1,0 +1,20 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"path/filepath"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/gauge"
+	"github.com/pgquorum/pgquorum/internal/pages"
+)
+
+// measure takes this node's sample of a round (PROTOCOL 26.2).
+func (s *localServer) measure(ctx context.Context, t agent.MeasureTask) agent.Result {
+	dir := s.n.opt.Postgres.DataDir
+	sample := s.gauge.Measure(ctx, gauge.Order{Dir: filepath.Join(dir, "pg_wal"), Disk: t.Disk, Links: t.Links, TryLink: s.n.tr.Load().TryLink})
+	s.n.log.Debug("measured the disk and the links", "sample", sample)
+	return agent.Result{Speed: sample, Unlogged: t.Unlogged && pages.MayHaveUnlogged(dir)}
+}
