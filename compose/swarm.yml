@@ -76,6 +76,7 @@ services:
       PGQUORUM_GATEWAY_HBA: ${PGQUORUM_GATEWAY_HBA:-}
       PGQUORUM_GATEWAY_MAX_LAG: ${PGQUORUM_GATEWAY_MAX_LAG:-}
       PGQUORUM_GATEWAY_OUTCOMES: ${PGQUORUM_GATEWAY_OUTCOMES:-}
+      PGQUORUM_GATEWAY_SPARES: ${PGQUORUM_GATEWAY_SPARES:-}
       PGQUORUM_GATEWAY_LOGICAL_MARKERS: ${PGQUORUM_GATEWAY_LOGICAL_MARKERS:-}
     secrets: [{source: pgquorum_gateway_key, mode: 0400}]
     volumes: [{type: tmpfs, target: /var/lib/postgresql}] # prevents an anonymous volume

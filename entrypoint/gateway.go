@@ -103,7 +103,7 @@ func newGateway(o gatewayproc.ChildConfig, nodeEvents chan struct{}, log *slog.L
 		return nil, fmt.Errorf("read the hostname: %w", err)
 	}
 	return gateway.New(gateway.Options{
-		Outcomes: o.Outcomes, DecodableMarkers: o.DecodableMarkers, AddressFile: o.AddressFile, NodeEvents: nodeEvents,
+		Spares: o.Spares, Outcomes: o.Outcomes, DecodableMarkers: o.DecodableMarkers, AddressFile: o.AddressFile, NodeEvents: nodeEvents,
 		Name: name, Nodes: o.Nodes, Wait: o.Wait, MaxLag: o.MaxLag, Log: log, TLSOnly: o.TLSOnly, HBA: o.HBA,
 		TLS: func(n cluster.NodeName) *tls.Config { return o.Identity().ClientTLS(n) }, Key: func() string { return o.Identity().Fingerprint },
 	}), nil
@@ -127,7 +127,7 @@ func runGateway(ctx context.Context, cfg config.Config, reread secrets.Source, l
 	}
 	nodeEvents := make(chan struct{}, 1)
 	g, err := newGateway(gatewayproc.ChildConfig{Nodes: gatewayproc.Nodes(cfg.Members), Identity: identity, Wait: cfg.GatewayWait,
-		Outcomes: cfg.GatewayOutcomes, DecodableMarkers: cfg.GatewayMarkers, AddressFile: "/var/lib/postgresql/" + gatewayproc.AddressFile,
+		Spares: cfg.GatewaySpares, Outcomes: cfg.GatewayOutcomes, DecodableMarkers: cfg.GatewayMarkers, AddressFile: "/var/lib/postgresql/" + gatewayproc.AddressFile,
 		TLSOnly: cfg.GatewayTLS == config.TLSRequire, HBA: cfg.GatewayHBA, MaxLag: time.Duration(cfg.GatewayMaxLag)}, nodeEvents, log)
 	if err != nil {
 		return err

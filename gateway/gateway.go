@@ -44,6 +44,8 @@ type Options struct {
 
 	MaxLag time.Duration // readers leave a standby whose data is older; zero: never
 
+	Spares bool // keep spares on the likely successors, not only before a switchover
+
 	Outcomes         bool // find out what became of unanswered commits
 	DecodableMarkers bool // even if consumers of logical decoding may get the markers for that
 

@@ -37,7 +37,7 @@ func (n *node) openGatewayPorts(ctx context.Context) error {
 	n.gatewayProc, err = gatewayproc.New(gatewayproc.Options{
 		Order: gatewayproc.ChildConfig{
 			Nodes: gatewayproc.Nodes(cfg.Members), MaxLag: time.Duration(cfg.GatewayMaxLag),
-			Outcomes: cfg.GatewayOutcomes, DecodableMarkers: cfg.GatewayMarkers,
+			Spares: cfg.GatewaySpares, Outcomes: cfg.GatewayOutcomes, DecodableMarkers: cfg.GatewayMarkers,
 			HBA: cfg.GatewayHBA, TLSOnly: cfg.GatewayTLS == config.TLSRequire, Wait: cfg.GatewayWait, LogFormat: cfg.LogFormat,
 			AddressFile: filepath.Join(n.opt.Postgres.StateDir, gatewayproc.AddressFile), Certificate: certificate,
 		},

@@ -34,6 +34,7 @@ type ChildConfig struct {
 	OtherKeys                  []certs.Key   // during a rotation
 	TLSOnly, HBA               bool          // as in gateway.Options
 	Outcomes, DecodableMarkers bool          // likewise
+	Spares                     bool          // likewise
 	Wait, MaxLag               time.Duration // likewise
 	LogLevel, LogFormat        string
 	AddressFile                string // as in gateway.Options
