@@ -75,7 +75,8 @@ func (cs *clientSession) acquireServer(ctx context.Context, reader readerKind, l
 	cs.mu.Unlock()
 	cs.g.mu.Lock()
 	spare := cs.g.spares.take(cs)
-	e.snapshots = cs.g.snapshotsFor(cs)
+	snapshots := cs.g.snapshotsFor(cs)
+	e.snapshots = &snapshots
 	cs.g.mu.Unlock()
 	if spare != nil {
 		e.Spare = spare.set.at

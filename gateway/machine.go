@@ -93,7 +93,7 @@ type (
 		Spare  Target // where it has logged in already; zero: nowhere
 
 		reader    readerKind
-		snapshots []exportedSnapshot // that it may come to import, newest first
+		snapshots *[]exportedSnapshot // that it may come to import, newest first; a pointer keeps the event comparable
 	}
 	// Connected reports that a Dial succeeded.
 	Connected struct {
@@ -215,7 +215,10 @@ func (m *Machine) Step(e Event) []Action {
 }
 
 func (m *Machine) addClient(e ClientArrived) {
-	m.clients[e.Client] = &clientState{port: e.Door, from: e.From, spare: e.Spare, reader: e.reader, snapshots: e.snapshots}
+	m.clients[e.Client] = &clientState{port: e.Door, from: e.From, spare: e.Spare, reader: e.reader}
+	if e.snapshots != nil {
+		m.clients[e.Client].snapshots = *e.snapshots
+	}
 	if e.Spare == (Target{}) {
 		m.queues[e.Door].add(e.Client, e.From)
 	} else {

@@ -27,7 +27,7 @@ func TestReadersShareSnapshots(t *testing.T) {
 		{"nothing else leads to the primary", "y", nil, "c"},
 		{"the snapshot's server is gone", "y", []exportedSnapshot{{from: "y", at: gone}}, "c"},
 	} {
-		e := ClientArrived{Client: ClientID(i + 1), Door: ToStandby, From: c.from, reader: keptReader, snapshots: c.snapshots}
+		e := ClientArrived{Client: ClientID(i + 1), Door: ToStandby, From: c.from, reader: keptReader, snapshots: &c.snapshots}
 		expectActions(t, m, c.name, []Event{e}, fmt.Sprintf("dial %d %s", e.Client, c.want))
 	}
 }
