@@ -17,14 +17,8 @@ func (j *job) rejoin() {
 	l.vol.floor = j.t.Floor
 	d := l.vol.pg
 	rewind := j.t.Kind == agent.TaskRewind
-	source := func() *postgres {
-		if p := l.upstream(j.t.Host); p != nil && l.w.net.path(p.l.n, l.n).passes(walPage) {
-			return p
-		}
-		return nil
-	}
 	j.later(5000, 100000, func() {
-		p := source()
+		p := j.copySource()
 		if p == nil || l.pg != nil {
 			j.finish(agent.Result{}, errors.New("source is not reachable, or postgres runs"))
 			return
@@ -43,7 +37,7 @@ func (j *job) rejoin() {
 			if !d.working && rewind {
 				return
 			}
-			q := source()
+			q := j.copySource()
 			d.working = false
 			if q != p || j.ended {
 				if rewind {
@@ -60,6 +54,15 @@ func (j *job) rejoin() {
 			j.finishBaseBackup(p, p.switchWAL())
 		})
 	})
+}
+
+// copySource returns the server that a clone or rewind reads from, or nil if its pages do not arrive.
+func (j *job) copySource() *postgres {
+	l := j.l
+	if p := l.upstream(j.t.Host); p != nil && l.w.net.path(p.l.n, l.n).passes(walPage) {
+		return p
+	}
+	return nil
 }
 
 // finishBaseBackup ends a base backup. A primary switches to a new segment for that, and the backup has the WAL up to

@@ -69,7 +69,7 @@ func (a *adoption) enableChecksums(ctx context.Context) (stopped bool, err error
 	select {
 	case <-a.n.opt.Stop:
 		cancel()
-		<-done
+		<-done //nolint:errcheck // The error is that of the cancellation.
 		return true, nil
 	case err = <-done:
 	}

@@ -25,10 +25,9 @@ type Departure interface {
 }
 
 // opPrepareDeparture has a member expect a departure in Request.Epoch, if that is set. It may answer hasOrigin.
-const (
-	opPrepareDeparture cluster.Op = "prepare departure"
-	hasOrigin                     = "origin"
-)
+const opPrepareDeparture cluster.Op = "prepare departure"
+
+const hasOrigin = "origin"
 
 // takeOverInterval is the pause between requests for a switchover to a node that is still catching up.
 const takeOverInterval = time.Second
