@@ -86,7 +86,7 @@ func (l *Lab) Replace(machine, address string) error {
 	l.mu.Lock()
 	l.at[machine] = address
 	l.mu.Unlock()
-	return os.RemoveAll(l.path(machine, "docker"))
+	return errors.Join(os.RemoveAll(l.path(machine, "docker")), os.RemoveAll(l.path(machine, "home")))
 }
 
 // ClientNetwork is how a client resolves names and dials, with the signatures that pgx uses.

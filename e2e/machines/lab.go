@@ -30,6 +30,8 @@ type Options struct {
 	Dir    string   // for the disks, on a file system that supports overlay2. Existing content is deleted
 	Names  []string // hostnames: the first machine gets the address 10.0.0.1, the next one 10.0.0.2
 	Images []string // of this box's Docker, which every new disk has
+	// System is what images/machine prints. The machines then run its Docker instead of this box's, and an sshd.
+	System string
 }
 
 // Lab is a switch and the machines at it.
@@ -121,7 +123,13 @@ func (l *Lab) runInNetwork(ctx context.Context, machine, line string) error {
 
 // Run runs a command on a machine.
 func (l *Lab) Run(ctx context.Context, machine string, args ...string) (docker.Result, error) {
-	return docker.Run(ctx, nil, "nsenter", append([]string{"-t", strconv.Itoa(l.pid(machine)), "-m", "-u", "-i", "-n", "-p", "--"}, args...)...)
+	line := append(l.Enter(machine), args...)
+	return docker.Run(ctx, nil, line[0], line[1:]...)
+}
+
+// Enter returns the words that make the command after them run on a machine, until its next boot.
+func (l *Lab) Enter(machine string) []string {
+	return []string{"nsenter", "-t", strconv.Itoa(l.pid(machine)), "-m", "-u", "-i", "-n", "-p", "--"}
 }
 
 // Socket is where a machine's Docker listens, as DOCKER_HOST has it.
@@ -137,6 +145,7 @@ mount --make-rprivate /
 mount -t proc proc /proc
 hostname "$1"
 mount -t tmpfs tmpfs /run
+if [ -n "$4" ]; then` + systemScript + `fi
 mount --bind "$2/etc" /etc/docker
 mount --bind "$2/docker" /var/lib/docker
 read -r _
@@ -155,7 +164,7 @@ func (l *Lab) Boot(ctx context.Context, machine string) error {
 		return fmt.Errorf("boot %s: %w", machine, err)
 	}
 	defer log.Close()
-	c := exec.Command("sh", "-ec", bootScript, "sh", machine, l.path(machine), l.cgroup(machine))
+	c := exec.Command("sh", "-ec", bootScript, "sh", machine, l.path(machine), l.cgroup(machine), l.opt.System)
 	c.Stdout, c.Stderr = log, log
 	const apart = syscall.CLONE_NEWNET | syscall.CLONE_NEWNS | syscall.CLONE_NEWPID | syscall.CLONE_NEWUTS | syscall.CLONE_NEWIPC
 	c.SysProcAttr = &syscall.SysProcAttr{Cloneflags: apart, Pdeathsig: syscall.SIGKILL, Setsid: true}

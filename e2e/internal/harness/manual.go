@@ -7,6 +7,7 @@ package harness
 import (
 	"context"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -19,9 +20,10 @@ import (
 type DocShell struct {
 	T       *testing.T
 	Env     []string
-	Dir     string // working directory; blocks leave files there, and variables in exportedVariables
-	Prelude string // run before every block
-	pending string // run before the next block
+	Dir     string   // working directory; blocks leave files there, and variables in exportedVariables
+	Prelude string   // run before every block
+	Enter   []string // from machines.Lab.Enter, for a terminal on a simulated machine
+	pending string   // run before the next block
 	names   map[string]string
 }
 
@@ -79,7 +81,11 @@ func (s *DocShell) RunScript(id, script string) string {
 	ctx, cancel := context.WithTimeout(testContext(s.T), 5*time.Minute)
 	defer cancel()
 	began := time.Now()
-	res, err := docker.RunIn(ctx, s.Dir, s.Env, "bash", "-c", prelude+script+"\nexport -p >"+exportedVariables)
+	line := []string{"bash", "-c", prelude + script + "\nexport -p >" + exportedVariables}
+	if s.Enter != nil {
+		line = slices.Concat(s.Enter, []string{"env", "-C", s.Dir}, line)
+	}
+	res, err := docker.RunIn(ctx, s.Dir, s.Env, line[0], line[1:]...)
 	if err != nil {
 		s.T.Fatalf("block %s\n%s\nfails: %v\n%s%s", id, script, err, res.Stdout, res.Stderr)
 	}

@@ -47,6 +47,21 @@ type writer struct {
 // containers together, so the test must declare needs.Alone.
 func startSite(t *testing.T, label string, spare ...string) *site {
 	t.Helper()
+	return startSiteOn(t, "", label, spare...)
+}
+
+// debianTesting returns a system for startSiteOn, with a current Docker and an sshd.
+func debianTesting(t *testing.T) string {
+	t.Helper()
+	res, err := docker.Run(harness.Deadline(t, 20*time.Minute), nil, "images/machine")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.TrimSpace(res.Stdout)
+}
+
+func startSiteOn(t *testing.T, system, label string, spare ...string) *site {
+	t.Helper()
 	name := harness.Reserve(t).Name
 	nextImage := "pgquorum:" + name
 	ctx := harness.Deadline(t, 30*time.Minute)
@@ -55,7 +70,10 @@ func startSite(t *testing.T, label string, spare ...string) *site {
 		t.Fatal(err)
 	}
 	began := time.Now()
-	lab, err := machines.New(ctx, machines.Options{Name: name, Dir: filepath.Join(os.TempDir(), name), Names: slices.Concat(harness.HostNames[:3], []string{harness.AppHost}, spare), Images: []string{harness.Image(), nextImage}})
+	lab, err := machines.New(ctx, machines.Options{
+		Name: name, Dir: filepath.Join(os.TempDir(), name), System: system,
+		Names: slices.Concat(harness.HostNames[:3], []string{harness.AppHost}, spare), Images: []string{harness.Image(), nextImage},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
