@@ -76,16 +76,16 @@ func parseTarget(text string, now time.Time) (m RecoveryTarget, err error) {
 		}
 	}
 	return m, errors.New(`must be latest, partial, or a time with its zone, such as 2026-12-17T05:59:00+01:00; ` +
-		`or "10m ago" (with d, h, m or s), an LSN, monthly:2026-12, or point:NAME for a restore point`)
+		`or "10 minutes ago" (in days, hours, minutes or seconds), an LSN, monthly:2026-12, or point:NAME for a restore point`)
 }
 
-// parseAgo returns zero unless text is like "1d12h ago".
+// parseAgo returns zero unless text is like "1d12h ago" or "1 minute ago".
 func parseAgo(text string) time.Duration {
-	length, found := strings.CutSuffix(text, " ago")
+	length, found := strings.CutSuffix(strings.ToLower(strings.TrimSpace(text)), " ago")
 	if !found {
 		return 0
 	}
-	d, _ := duration.Parse(strings.TrimRight(length, " "))
+	d, _ := duration.Parse(length)
 	return d
 }
 

@@ -29,6 +29,7 @@ func TestParseRecoveryTarget(t *testing.T) {
 // TestTargetText: a target is printed so that it means the same when it is confirmed later.
 func TestTargetText(t *testing.T) {
 	for text, want := range map[string]string{
+		"1 minute ago": "2026-12-24T11:59:00Z", "2 Hours 30 minutes AGO ": "2026-12-24T09:30:00Z",
 		"10m ago": "2026-12-24T11:50:00Z", "l-18@1d12h ago": "l-18@2026-12-23T00:00:00Z", "2d ago": "2026-12-22T12:00:00Z",
 		"0/3000148": "0/3000148", "point:a@b c": "point:a@b c", "l-18@point:latest": "l-18@point:latest", "partial": "partial", "latest": "latest",
 	} {

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"math"
 	"reflect"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -97,11 +96,8 @@ func parseBool(s string) (bool, error) {
 	return false, errBool
 }
 
-var unitGap = regexp.MustCompile(`([0-9]) +([a-z])`)
-
 func parseDuration(s string) (time.Duration, error) {
-	// As Postgres writes it: 2 min.
-	s = strings.Replace(unitGap.ReplaceAllString(strings.TrimSpace(s), "$1$2"), "min", "m", 1)
+	s = strings.TrimSpace(s)
 	if n, err := strconv.ParseInt(s, 10, 64); err == nil {
 		if n < 0 || n > math.MaxInt64/int64(time.Second) {
 			return 0, errDuration

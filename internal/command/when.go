@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/pgquorum/pgquorum/internal/duration"
 )
 
 // parseWhen parses the time of --at. Without a zone it is in UTC, like all times that pgquorum prints: the container
@@ -23,9 +25,9 @@ func parseWhen(text string, now time.Time) (time.Time, error) {
 }
 
 func parseTime(text string, now time.Time) (time.Time, bool) {
-	if strings.HasPrefix(text, "+") {
-		d, err := time.ParseDuration(text)
-		return now.Add(d), err == nil
+	if length, relative := strings.CutPrefix(text, "+"); relative {
+		d, ok := duration.Parse(length)
+		return now.Add(d), ok
 	}
 	text = strings.ToUpper(text)
 	// Abbreviations other than UTC are ambiguous, and package time would take them for UTC.
