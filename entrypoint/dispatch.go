@@ -15,7 +15,6 @@ import (
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/internal/command"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
@@ -51,10 +50,12 @@ func dispatch(args, env []string) (runMode, []string) {
 	return modeSingle, args
 }
 
+// bareCommands work without the word pgquorum, as in docker run IMAGE help. They need no node.
+var bareCommands = []string{"init", "help", "version"}
+
 func runCommand(ctx context.Context, in invocation) int {
-	if len(in.args) > 0 && in.args[0] == "init" { // docker run IMAGE init
-		in.args = in.args[1:]
-		return startCommand(ctx, command.Named("init"), in)
+	if len(in.args) > 0 && slices.Contains(bareCommands, in.args[0]) {
+		return run(ctx, in.args, in.env, in.stdin, in.stdout, in.stderr)
 	}
 	kind, args := dispatch(in.args, in.env)
 	switch kind {

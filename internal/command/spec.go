@@ -81,15 +81,32 @@ type Section struct {
 
 // Sections returns the commands in the order of the help. Callers must not change the result.
 var Sections = sync.OnceValue(func() []Section {
-	return []Section{
+	return withFirst("Common commands", []cluster.Op{"init", "status", cluster.OpBackup, cluster.OpRestore, cluster.OpSwitchover}, []Section{
 		{"Inspect the cluster", inspectCommands()},
 		{"Manage the cluster", slices.Concat(manageCommands(), processCommands())},
-		{"Go back in time", pastCommands()},
+		{"Read the data of an earlier time", pastCommands()},
 		{"Configure Postgres", slices.Concat(configCommands(), hbaCommands())},
 		{"Key-value store (works while Postgres is down)", StoreCommands()},
 		{"For containers and scripts", containerCommands()},
-	}
+	})
 })
+
+// withFirst moves some commands out of their sections, into a new one in front.
+func withFirst(title string, ops []cluster.Op, sections []Section) []Section {
+	all := []Section{{title, make([]Spec, len(ops))}}
+	for _, section := range sections {
+		rest := Section{Title: section.Title}
+		for _, s := range section.Commands {
+			if i := slices.Index(ops, s.Op); i >= 0 {
+				all[0].Commands[i] = s
+			} else {
+				rest.Commands = append(rest.Commands, s)
+			}
+		}
+		all = append(all, rest)
+	}
+	return all
+}
 
 // All returns all commands.
 func All() (all []Spec) {
