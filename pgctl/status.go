@@ -101,12 +101,20 @@ const tableHangGrace = 20 * time.Second
 const receiverSQL = "SELECT status, received_tli, flushed_lsn FROM pg_stat_wal_receiver"
 
 // hangDetector times processes that make no progress from one Observe to the next.
-type hangDetector struct{ postmaster, wal, tables procfs.HangDetector }
+type hangDetector struct {
+	postmaster, wal, tables procfs.HangDetector
+	walDevice               writeQueue
+}
 
 // measure returns Status.Shut and Status.Hung, given the processes that wait for I/O on WAL and on tables.
-func (h *hangDetector) measure(postmaster int, walEnd cluster.LSN, walWaiters, tableWaiters []int) (shut, hung time.Duration) {
+func (h *hangDetector) measure(postmaster int, walDir string, walEnd cluster.LSN, walWaiters, tableWaiters []int) (shut, hung time.Duration) {
 	shut = h.postmaster.Poll(0, postmaster)
-	return shut, max(h.wal.Poll(uint64(walEnd), walWaiters...), h.tables.Poll(0, tableWaiters...)-tableHangGrace)
+	h.walDevice.locate(walDir)
+	hung = h.wal.Poll(uint64(walEnd), walWaiters...)
+	if hung > 0 && h.walDevice.drains(hung, h.walDevice.completed()) {
+		hung -= queuedWALGrace
+	}
+	return shut, max(0, hung, h.tables.Poll(0, tableWaiters...)-tableHangGrace)
 }
 
 // Observe reads the status of a running Postgres in one round trip. It uses a pooled session, so it works when Postgres
@@ -133,7 +141,7 @@ func (p *Postgres) Observe(ctx context.Context) (Status, error) {
 		p.renewSessions(ctx)
 	}
 	s := readStatus(out)
-	s.Shut, s.Hung = p.hangs.measure(p.Pid(), max(s.Flush, s.Receive), parsePIDs(out[0][0][7]), parsePIDs(out[0][0][8]))
+	s.Shut, s.Hung = p.hangs.measure(p.Pid(), p.opt.DataDir+"/pg_wal", max(s.Flush, s.Receive), parsePIDs(out[0][0][7]), parsePIDs(out[0][0][8]))
 	if s.Cancelled = cancelled; cancelled > 0 {
 		s.CancelledBy = p.describeSession(ctx, pid)
 	}
