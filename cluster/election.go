@@ -219,8 +219,44 @@ func (t *Tally) deposedReason(inc Incarnation) string {
 		return "its data was to be upgraded"
 	case e.Cause == CauseOperator && e.Target != inc:
 		return "an operator has replaced it"
+	case !t.ranAsPrimary(inc): // nothing speaks against its links
+	case (e.Cause == CauseLeaseLapsed || e.Cause == CauseTimeout) && t.isFarAhead(inc):
+		return "it could not send its WAL"
+	case e.Cause == CauseTimeout && t.wasReelected():
+		return "it was elected again, and has not served"
 	}
 	return ""
+}
+
+func (t *Tally) ranAsPrimary(inc Incarnation) bool {
+	p := t.peer(inc)
+	return p != nil && p.Status != nil && p.Status.WasPrimary
+}
+
+// wasReelected reports whether the old primary had succeeded itself. Each promotion writes WAL, with which it would
+// win again.
+func (t *Tally) wasReelected() bool {
+	epochs := t.State.Epochs
+	return len(epochs) > 1 && epochs[len(epochs)-2].Primary == t.State.Primary()
+}
+
+// maxUnsentWAL takes four seconds on a link of 500 kbit/s.
+const maxUnsentWAL = 256 << 10
+
+// isFarAhead reports whether the old primary has much WAL that no other node has. Elected again, it
+// would admit no client until that WAL has crossed the same link.
+func (t *Tally) isFarAhead(old Incarnation) bool {
+	var own, others LSN
+	for i := range t.Reports {
+		switch r := &t.Reports[i]; {
+		case !t.hasPosition(r):
+		case r.Inc == old:
+			own = r.Position.LSN
+		default:
+			others = max(others, r.Position.LSN)
+		}
+	}
+	return own > others+maxUnsentWAL
 }
 
 // unavailableReason returns why a node's WAL cannot be fetched, or "" if it can (PROTOCOL 5.4.a, 5.4.c). A node that

@@ -39,21 +39,22 @@ type Status struct {
 	TaskNote    string        `json:"task_note,omitempty"` // the progress of that task
 	Trouble     string        `json:"trouble,omitempty"`   // the text of the first serious one of Problems
 	Problems    Problems      `json:"problems,omitempty"`
-	Said        string        `json:"said,omitempty"`       // output of the user's script that caused Trouble; may contain secrets
-	Guarded     bool          `json:"guarded,omitempty"`    // a planned stop waits for the others
-	OtherSystem bool          `json:"foreign,omitempty"`    // its data has another system identifier, so it takes no part
-	Senders     []Sender      `json:"senders,omitempty"`    // as primary: its WAL senders
-	StuckMS     int64         `json:"stuck_ms,omitempty"`   // as primary: how long commits have been blocked, or Postgres unresponsive
-	SlowMS      int64         `json:"slow_ms,omitempty"`    // how long its fence took in this outage, if that was slow (5.13)
-	Unused      bool          `json:"unused,omitempty"`     // it rests, and nothing happens in its Postgres (5.12)
-	ShutMS      int64         `json:"shut_ms,omitempty"`    // as primary: how long the postmaster has accepted no new connection
-	StuckWhy    string        `json:"stuck_why,omitempty"`  // why, if the reason is on this node
-	RaftMatch   uint64        `json:"raft_match,omitempty"` // the last index that it has applied
-	Port        int           `json:"port,omitempty"`       // of its Postgres
-	Image       int           `json:"image,omitempty"`      // the major version of Postgres in its image; zero: its Postgres does not run
-	Data        int           `json:"data,omitempty"`       // and that of its data (20.3)
-	Upgrading   string        `json:"upgrading,omitempty"`  // progress of a major upgrade, or as standby of its dry run
-	Restoring   string        `json:"restoring,omitempty"`  // progress of a restore, or as standby of its part in it
+	Said        string        `json:"said,omitempty"`        // output of the user's script that caused Trouble; may contain secrets
+	Guarded     bool          `json:"guarded,omitempty"`     // a planned stop waits for the others
+	OtherSystem bool          `json:"foreign,omitempty"`     // its data has another system identifier, so it takes no part
+	Senders     []Sender      `json:"senders,omitempty"`     // as primary: its WAL senders
+	StuckMS     int64         `json:"stuck_ms,omitempty"`    // as primary: how long commits have been blocked, or Postgres unresponsive
+	SlowMS      int64         `json:"slow_ms,omitempty"`     // how long its fence took in this outage, if that was slow (5.13)
+	Unused      bool          `json:"unused,omitempty"`      // it rests, and nothing happens in its Postgres (5.12)
+	ShutMS      int64         `json:"shut_ms,omitempty"`     // as primary: how long the postmaster has accepted no new connection
+	StuckWhy    string        `json:"stuck_why,omitempty"`   // why, if the reason is on this node
+	RaftMatch   uint64        `json:"raft_match,omitempty"`  // the last index that it has applied
+	Port        int           `json:"port,omitempty"`        // of its Postgres
+	Image       int           `json:"image,omitempty"`       // the major version of Postgres in its image; zero: its Postgres does not run
+	Data        int           `json:"data,omitempty"`        // and that of its data (20.3)
+	Upgrading   string        `json:"upgrading,omitempty"`   // progress of a major upgrade, or as standby of its dry run
+	Restoring   string        `json:"restoring,omitempty"`   // progress of a restore, or as standby of its part in it
+	WasPrimary  bool          `json:"was_primary,omitempty"` // it has been the primary since its PID 1 started
 	HeldTwice   bool          `json:"held_twice"`
 	DiskFree    uint64        `json:"disk_free,omitempty"` // bytes on the device of the WAL; zero: not known, or none
 	Ballast     uint64        `json:"ballast,omitempty"`

@@ -57,8 +57,8 @@ func (l *transcript) peer(d *datadriven.TestData) string {
 			st.Eligible = boolValue(a)
 		case "differs", "unready":
 			*map[string]*[]string{"differs": &st.Differs, "unready": &st.Unready}[a.Key] = make([]string, l.num(a))
-		case "leaving", "lacks", "barred", "copying":
-			*map[string]*bool{"leaving": &st.Leaving, "lacks": &st.Lacks, "barred": &st.Barred, "copying": &st.Copying}[a.Key] = true
+		case "leaving", "lacks", "barred", "copying", "was_primary":
+			*map[string]*bool{"leaving": &st.Leaving, "lacks": &st.Lacks, "barred": &st.Barred, "copying": &st.Copying, "was_primary": &st.WasPrimary}[a.Key] = true
 		case "stuck", "shut", "refuses":
 			st.stuckFor(a.Key, l.dur(a))
 		case "senders": // of these nodes, at their own end
