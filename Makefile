@@ -27,7 +27,7 @@ TESTRUN = $(call pass,PGQ_,SEED) go run ./internal/testrun -base '$(BASE)' -vers
 	$(if $(JOBS),-jobs '$(JOBS)') $(if $(filter no,$(BUILD)),-keep-images) $(if $(SINCE),-since '$(SINCE)')
 # Unexpanded, so that a pattern keeps its dollar signs.
 SELECTION = -suite '$(SUITE)' -run '$(subst ','\'',$(value RUN))'
-STACK := go run ./e2e/cmd/stack
+STACK := config="$$(images/compose)" && DOCKER_CONFIG="$$config" go run ./e2e/cmd/stack
 
 define HELP
 Try it

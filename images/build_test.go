@@ -52,6 +52,28 @@ func TestBaseImage(t *testing.T) {
 	}
 }
 
+// TestProductWithoutGNUTools gives the scripts only programs that macOS has, and Go.
+func TestProductWithoutGNUTools(t *testing.T) {
+	dir := t.TempDir()
+	for _, name := range strings.Fields("awk bash cat cut dirname go grep mktemp rm shasum") {
+		path, err := exec.LookPath(name)
+		if err != nil {
+			t.Skip(err)
+		}
+		if err := os.Symlink(path, filepath.Join(dir, name)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := os.WriteFile(filepath.Join(dir, "docker"), []byte(fakeDocker), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command("./product", "postgres:18", "name")
+	cmd.Env = append(os.Environ(), "PATH="+dir, "DIGEST=sha256:1", "PGQ_OFFLINE=", "NEW="+filepath.Join(dir, "new"))
+	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "name built on postgres:18") {
+		t.Errorf("%v: %s", err, out)
+	}
+}
+
 // TestProduct: what the base image has in its CMD stays, and what becomes of its entrypoint is said.
 func TestProduct(t *testing.T) {
 	const official, age = `["docker-entrypoint.sh"]`, `["postgres","-c","shared_preload_libraries=age"]`

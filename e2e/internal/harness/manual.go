@@ -33,9 +33,6 @@ func NewDocShell(t *testing.T, env []string) *DocShell {
 	return &DocShell{T: t, Env: env, Dir: t.TempDir(), names: map[string]string{}}
 }
 
-// ComposeV1 is shell code that turns `docker compose` into the v1 client.
-const ComposeV1 = `docker() { if [ "$1" = compose ]; then shift; docker-compose "$@"; else command docker "$@"; fi; }` + "\n"
-
 // SetEnv exports a variable, in place of any value that earlier blocks have given it.
 func (s *DocShell) SetEnv(name, value string) {
 	s.pending += "export " + name + "=" + value + "\n"

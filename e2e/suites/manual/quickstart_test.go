@@ -129,32 +129,11 @@ func checkShortStartupLog(tc *harness.Cluster) {
 }
 
 // TestTutorial: the commands of docs/tutorial.md start a cluster and fail it over, with nothing but Docker and the image.
-func TestTutorial(t *testing.T) { followTutorial(t, "") }
-
-// TestComposeV1: docker-compose 1.29, which Debian 12 and Ubuntu 22.04 have, reads the shipped files and runs the tutorial.
-func TestComposeV1(t *testing.T) {
-	needs.Declare(t, needs.Nightly)
-	ctx := harness.Deadline(t, harness.HangTimeout)
-	if res, err := docker.Run(ctx, nil, "docker-compose", "version", "--short"); err != nil || !strings.HasPrefix(res.Stdout, "1.") {
-		needs.Missing(t, "docker-compose 1 is not installed: %s %v", res.Stdout, err)
-	}
-	dir := t.TempDir()
-	runIn(ctx, t, "compose", "cp -r *.yml monitoring "+dir+" && touch "+dir+"/.env")
-	for _, files := range []string{"machines.yml", "docker-compose.yml:witness.yml:five.yml:haproxy.yml:monitoring/compose.yml"} {
-		if _, err := docker.RunIn(ctx, dir, []string{"COMPOSE_FILE=" + files}, "docker-compose", "config", "-q"); err != nil {
-			t.Error(err)
-		}
-	}
-	followTutorial(t, harness.ComposeV1)
-}
-
-// followTutorial runs its commands. prelude is shell code that chooses the Compose client.
-func followTutorial(t *testing.T, prelude string) {
+func TestTutorial(t *testing.T) {
 	env := append(harness.Reserve(t).PortEnv(), "PGQUORUM_IMAGE="+harness.Image())
 	p := harness.NewDocShell(t, env)
-	p.Prelude = prelude
 	compose := func(ctx context.Context, args string) (docker.Result, error) {
-		return docker.RunIn(ctx, p.Dir, env, "bash", "-c", prelude+"docker compose "+args)
+		return docker.RunIn(ctx, p.Dir, env, "bash", "-c", "docker compose "+args)
 	}
 	defer func() {
 		if _, err := compose(context.WithoutCancel(t.Context()), "down -v -t 5"); err != nil {
@@ -222,7 +201,7 @@ func checkVolumeGuard(p *harness.DocShell) {
 	p.Run("migrate-guard", "guard-", guard, " pgquorum:18", " "+harness.Image())
 	func() {
 		defer p.RunScript("remove the guard", "docker rm -v $(docker ps -aqf name="+guard+")")
-		output := p.RunScript("down -v", "docker compose down -v || true") // only 1.29 fails
+		output := p.RunScript("down -v", "docker compose down -v")
 		if n := volumes(); n != 3 || !strings.Contains(output, "in use") {
 			t.Errorf("the guard has saved %d volumes:\n%s", n, output)
 		}

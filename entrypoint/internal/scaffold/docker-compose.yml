@@ -5,8 +5,7 @@
 #   docker run --rm -v "$PWD:/out" pgquorum:18 init
 #   docker compose up -d
 #
-# docker-compose 1.29 or later works too. If a port is already allocated, set PGQUORUM_PORT and the others below in
-# .env.
+# If a port is already allocated, set PGQUORUM_PORT and the others below in .env.
 #
 # Applications in this project connect to the host `db`. With `depends_on: {db: {condition: service_healthy}}` they
 # start once there is a primary.
