@@ -58,12 +58,12 @@ func localCommands() map[cluster.Op]handler {
 	}
 }
 
-// hiddenCommands are run by pgquorum itself, by Postgres or by the build.
+// hiddenCommands are run by pgquorum itself, by Postgres, by the deploy script or by the build.
 func hiddenCommands() map[string]handler {
 	return map[string]handler{
 		strings.Join(gatewayproc.Args, " "): nodeGatewayCommand, "watchdog": watchdogCommand, "archive": archiveCommand,
 		"wal-get": walGetCommand, "entrypoint": entrypointCommand, "docs": docsCommand, scrub.Command: scrubCommand,
-		past.Command: restoreBesideCommand,
+		past.Command: restoreBesideCommand, "ports": portsCommand,
 	}
 }
 
@@ -240,6 +240,14 @@ func initCommand(_ context.Context, in invocation) int {
 		return exitUsage
 	}
 	return exitFailure
+}
+
+func portsCommand(ctx context.Context, in invocation) int {
+	if err := scaffold.Ports(ctx, in.args, in.stdout); err != nil {
+		fmt.Fprintln(in.stderr, err)
+		return exitFailure
+	}
+	return exitOK
 }
 
 // operatorCommand adapts a command of package cli, which talks to the node in this container.

@@ -57,7 +57,7 @@ func (s Slot) PortEnv() (env []string) {
 	for i, name := range []string{"PORT", "PORT1", "PORT2", "PORT3", "READ_PORT"} {
 		env = append(env, fmt.Sprintf("PGQUORUM_%s=%d", name, s.Port+i))
 	}
-	return env
+	return append(env, "STATUS_PORT1=0", "STATUS_PORT2=0", "STATUS_PORT3=0") // Docker chooses
 }
 
 // removeLeftovers removes what a killed test has left in the slot.

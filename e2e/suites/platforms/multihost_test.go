@@ -22,7 +22,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
-// TestMachines follows docs/guides/install.md on simulated hosts, and injects faults while clients write.
+// TestMachines runs the files of init --hosts on simulated hosts, and injects faults while clients write.
 func TestMachines(t *testing.T) {
 	needs.Declare(t, needs.Root, needs.Alone)
 	c := startComposeSite(t)
@@ -97,7 +97,7 @@ type composeSite struct {
 
 func (c *composeSite) home(machine string) string { return filepath.Join(c.dir, machine) }
 
-// bootstrap follows the page.
+// bootstrap starts each directory with Compose alone, which needs no sshd. TestDeploy uses the script.
 func (c *composeSite) bootstrap(image string) {
 	c.t.Helper()
 	p := harness.NewDocShell(c.t, nil)
@@ -184,7 +184,8 @@ func (c *composeSite) rebuildStandby(_ *site, primary string) {
 func (c *composeSite) changeVariable(s *site, primary string) {
 	for _, m := range append(harness.OtherHosts(primary), primary) {
 		c.replaceInFile(m, ".env", "PGQUORUM_NODE=", "PGQUORUM_TUNE=on\nPGQUORUM_NODE=")
-		c.shell(m).Run("operate-restart")
+		c.shell(m).Run("operate-start")
+		c.shell(m).Run("operate-wait")
 		node, err := s.container(s.ctx, m, "pg")
 		s.must(err)
 		harness.WaitLog(s.t, node, "tuned the memory", 1)

@@ -18,17 +18,9 @@ import (
 // TestSpread follows docs/guides/spread.md: a swapped-in database moves to three machines, with its last row and its settings.
 func TestSpread(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
-	c := &composeSite{site: startSite(t, "com.docker.compose.service=")}
-	app := harness.NewDocShell(t, append(c.lab.Docker(harness.AppHost), "COMPOSE_PROJECT_NAME=shop"))
-	c.dir = filepath.Join(app.Dir, "machines")
-	on := func(machine string) *harness.DocShell {
-		return &harness.DocShell{T: t, Dir: c.home(machine), Env: c.lab.Docker(machine)}
-	}
-	app.Prelude = "ssh() { case $1 in "
-	for _, m := range harness.HostNames {
-		app.Prelude += c.lab.Address(m) + ") " + c.lab.Docker(m)[0] + ` "${@:2}" ;; `
-	}
-	app.Prelude += "esac; }\n"
+	c := startSiteOn(t, debianTesting(t), "com.docker.compose.service=")
+	app := c.terminal()
+	app.SetEnv("COMPOSE_PROJECT_NAME", "shop")
 	sql := func(statement string) string {
 		return app.RunScript("sql", `docker compose exec -T app psql -Atqc "`+statement+`"`)
 	}
@@ -39,18 +31,13 @@ func TestSpread(t *testing.T) {
 	app.Run("swap")
 	app.RunScript("wait", "docker compose exec -T db pgquorum status --wait")
 
-	for _, id := range []string{"spread-source", "spread-image", "spread-init"} {
+	for _, id := range []string{"spread-source", "spread-image", "spread-init", "spread-deploy"} {
 		app.Run(id)
 	}
-	for _, m := range harness.HostNames {
-		on(m).Run("install-start")
-	}
-	first := on(harness.HostNames[0])
-	first.Run("spread-wait")
-	c.must(os.WriteFile(filepath.Join(c.dir, "override.yml"), []byte(manual.Block(t, "spread-override")), 0o600))
+	c.must(os.WriteFile(filepath.Join(app.Dir, "machines", "override.yml"), []byte(manual.Block(t, "spread-override")), 0o600))
 	sql("insert into orders values (2)")
 	app.Run("spread-stop")
-	first.Run("follow-promote", "exec pg1", "exec -T pg")
+	app.Run("spread-promote")
 	app.Run("spread-switch")
 	sql("insert into orders values (4)")
 

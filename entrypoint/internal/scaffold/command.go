@@ -80,6 +80,7 @@ func newProject(args command.Args, c Container) (p project, err error) {
 		image = args.Text(command.Image)
 	}
 	p.image, p.name, p.witness = image, args.Text(command.Project), args.Bool(command.Witness)
+	p.pagePort = randomPagePort()
 	hosts := args.List(command.Hosts)
 	if p.name == "" { // two directories of one name must not share their volumes
 		p.name = "pgquorum-" + randomHex(3)
@@ -125,18 +126,24 @@ func (h host) startCommand(up string) string {
 func (p project) nextSteps() string {
 	var b strings.Builder
 	runtime, up := p.runtime()
-	if len(p.hosts) == 0 {
+	switch {
+	case len(p.hosts) == 0:
 		fmt.Fprintf(&b, "Wrote %s, .env and %s/, for the image %s. Start the cluster:\n\n  %s\n", composeFile, secretsDir, p.image, up)
-	} else {
+	case p.podman:
 		fmt.Fprintf(&b, "Wrote a directory for each machine. Each needs %s and the image %s. Copy it there, and start its node:\n\n", runtime, p.image)
-	}
-	for _, h := range p.hosts {
-		b.WriteString(h.startCommand(up))
+		for _, h := range p.hosts {
+			b.WriteString(h.startCommand(up))
+		}
+	default:
+		fmt.Fprintf(&b, "Wrote a directory for each machine, for the image %s. Keep them for updates. Install the cluster over ssh:\n\n  ./%s\n", p.image, deployFile)
 	}
 	b.WriteString(p.backups.advice())
 	if p.podman {
 		b.WriteString("\nThe nodes return after a reboot only if podman-restart.service is enabled: see Podman in docs/guides/install.md.\n")
 	}
 	fmt.Fprintf(&b, "\nThe password of the user postgres is in %s.\n", p.files()[0].path)
+	if len(p.hosts) == 0 {
+		fmt.Fprintf(&b, "The status page of pg1 is http://127.0.0.1:%d/, and pg2 and pg3 have the next two ports.\n", p.pagePort)
+	}
 	return b.String()
 }

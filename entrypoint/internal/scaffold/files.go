@@ -6,6 +6,7 @@ import (
 	_ "embed" // the compose files
 	"fmt"
 	"io/fs"
+	"math/rand/v2"
 	"net/netip"
 	"path"
 	"regexp"
@@ -20,10 +21,13 @@ var (
 	oneMachine string
 	//go:embed machines.yml
 	machines string
+	//go:embed deploy
+	deployScript string
 )
 
 const (
 	composeFile = "docker-compose.yml"
+	deployFile  = "deploy"
 	secretsDir  = ".secrets"
 	envFile     = ".env"
 	// envFileLine is a comment in the shipped files, because Compose fails if the file is missing.
@@ -54,6 +58,7 @@ type project struct {
 	secrets     map[string]string // the content of each file
 	witness     bool              // the last node is one
 	backups     backups
+	pagePort    int // on one machine: of the first node's status page
 }
 
 type file struct {
@@ -66,12 +71,15 @@ type file struct {
 // files returns the files in write order. Each compose file comes last, so an incomplete directory starts nothing.
 func (p project) files() []file {
 	if len(p.hosts) == 0 {
-		return p.directory("", oneMachineFile(p.witness), "")
+		return p.directory("", withPages(oneMachineFile(p.witness), p.pagePort), "")
 	}
 	var all []file
 	for i, h := range p.hosts {
 		own := ownVariables(h.name, p.witness && i == len(p.hosts)-1)
 		all = append(all, p.directory(string(h.name), withHosts(machines, p.hosts), own)...)
+	}
+	if !p.podman {
+		all = append(all, file{path: deployFile, text: deployScript, mode: 0o700})
 	}
 	return all
 }
@@ -117,6 +125,19 @@ func oneMachineFile(witness bool) string {
 	}
 	return strings.NewReplacer("\n  environment:\n", "\n  environment: &environment\n",
 		"hostname: pg3\n", "hostname: pg3\n    environment:\n      <<: *environment\n      PGQUORUM_ROLE: witness\n").Replace(oneMachine)
+}
+
+// randomPagePort lies between the other published ports and the ephemeral ones. A fixed one would stop a second cluster
+// whose owner has moved only the ports of Postgres.
+func randomPagePort() int { return 26001 + 10*rand.IntN(600) }
+
+// withPages publishes the status page of each node, because a page is wanted most when a node is down.
+func withPages(compose string, firstPort int) string {
+	for i := range 3 {
+		postgres := regexp.MustCompile(fmt.Sprintf(`\{PGQUORUM_PORT%d:.*:5432"`, i+1))
+		compose = postgres.ReplaceAllString(compose, fmt.Sprintf(`$0, "127.0.0.1:$${STATUS_PORT%d:-%d}:8008"`, i+1, firstPort+i))
+	}
+	return compose
 }
 
 func gatewayName(node cluster.NodeName) cluster.NodeName { return "db-" + node }

@@ -50,9 +50,14 @@ type machine struct {
 // join writes the directory of the project's only host. The existing files stay as they are, or Compose would restart their node.
 func (p project) join(root *os.Root, stdout io.Writer) error {
 	h := p.hosts[0]
-	m, err := readMachine(root.FS())
+	model := modelDirectory(root.FS())
+	dir, err := fs.Sub(root.FS(), model)
 	if err != nil {
-		return fmt.Errorf("%w. Run init --join in the directory of a machine that init --hosts has set up", err)
+		return err
+	}
+	m, err := readMachine(dir)
+	if err != nil {
+		return fmt.Errorf("%w. Run init --join beside the deploy script, or in the directory of a machine that init --hosts has set up", err)
 	}
 	if _, err := root.Lstat(string(h.name)); err == nil {
 		return fmt.Errorf("%s exists, and init never overwrites: move it away", h.name)
@@ -64,21 +69,52 @@ func (p project) join(root *os.Root, stdout io.Writer) error {
 	if err != nil {
 		return fmt.Errorf("%w; nothing was written", err)
 	}
-	role := "a data node"
+	p.printJoinSteps(m, model, stdout)
+	return nil
+}
+
+// modelDirectory is the one whose settings a new machine gets: the first beside the deploy script, or else dir itself.
+func modelDirectory(dir fs.FS) string {
+	_, noScript := fs.Stat(dir, deployFile)
+	_, noProject := fs.Stat(dir, composeFile)
+	found, _ := fs.Glob(dir, "*/"+composeFile) // the pattern is valid
+	if besideScript := noScript == nil && noProject != nil; besideScript && len(found) > 0 {
+		return path.Dir(found[0])
+	}
+	return "."
+}
+
+func (p project) printJoinSteps(m machine, model string, stdout io.Writer) {
+	h, role := p.hosts[0], "a data node"
 	if p.witness {
 		role = "a witness"
 	}
 	runtime, up := p.runtime()
-	fmt.Fprintf(stdout, "Wrote the directory %s, for %s. Its machine needs %s and the cluster's image.\n", h.name, role, runtime)
+	needs, start := runtime+" and the cluster's image", h.startCommand(up)
+	admit := fmt.Sprintf("%s compose exec -T pg pgquorum member add %s", strings.ToLower(runtime), h.name)
+	if model != "." {
+		needs, start = runtime, "  ./"+deployFile+"\n"
+		admit = fmt.Sprintf("ssh %s 'cd %s && %s'", m.addressOf(model), model, admit)
+	}
+	fmt.Fprintf(stdout, "Wrote the directory %s, for %s. Its machine needs %s.\n", h.name, role, needs)
 	if len(m.others) > 0 {
 		fmt.Fprintf(stdout, "Add what it needs of these, which were not copied: %s.\n", strings.Join(m.others, ", "))
 	}
 	fmt.Fprint(stdout, "Then start it:\n\n")
 	if !slices.ContainsFunc(m.hosts, func(o host) bool { return o.name == h.name }) {
-		fmt.Fprintf(stdout, "  %s compose exec -T pg pgquorum member add %s\n", strings.ToLower(runtime), h.name)
+		fmt.Fprintf(stdout, "  %s\n", admit)
 	}
-	fmt.Fprint(stdout, h.startCommand(up))
-	return nil
+	fmt.Fprint(stdout, start)
+}
+
+// addressOf returns the name itself for a node that DNS resolves.
+func (m machine) addressOf(name string) string {
+	for _, h := range m.hosts {
+		if string(h.name) == name && h.addr.IsValid() {
+			return h.addr.String()
+		}
+	}
+	return name
 }
 
 func readMachine(dir fs.FS) (m machine, err error) {

@@ -59,7 +59,7 @@ func written(t *testing.T, args ...string) map[string]string {
 
 func TestShippedFiles(t *testing.T) {
 	for path, want := range map[string]string{
-		"../../../compose/docker-compose.yml": written(t)[composeFile],
+		"../../../compose/docker-compose.yml": regexp.MustCompile(`, "[^"]*:8008"`).ReplaceAllString(written(t)[composeFile], ""),
 		"../../../compose/machines.yml":       written(t, "--hosts", shippedHosts)["pg2/"+composeFile],
 	} {
 		want = strings.Replace(want, envFileLine, "# "+envFileLine, 1)
@@ -92,6 +92,9 @@ func TestEachProjectIsItsOwn(t *testing.T) {
 func TestPodman(t *testing.T) {
 	for env, args := range map[string][]string{".env": nil, "pg3/.env": {"--hosts", shippedHosts}} {
 		for podman, up := range map[bool]string{false: "docker compose up -d", true: "podman compose up -d"} {
+			if args != nil && !podman {
+				up = "./deploy"
+			}
 			var out strings.Builder
 			dir := t.TempDir()
 			must(t, runLine(podman, dir, args, &out))
@@ -142,7 +145,7 @@ func TestHosts(t *testing.T) {
 			t.Errorf("the compose file of %s lacks the hosts", n)
 		}
 	}
-	if !strings.Contains(said, "scp -rp b [fd00::2]: && ssh fd00::2 'cd b && docker compose up -d'") || !strings.Contains(said, " a/.secrets/postgres_password.") {
+	if !strings.Contains(said, "  ./deploy\n") || files[deployFile] != deployScript || !strings.Contains(said, " a/.secrets/postgres_password.") {
 		t.Errorf("it says\n%s", said)
 	}
 }
@@ -150,7 +153,7 @@ func TestHosts(t *testing.T) {
 func TestNeverOverwrites(t *testing.T) {
 	for there, hosts := range map[string]bool{
 		composeFile: false, "compose.yaml": false, ".env": false, ".secrets": false, ".secrets/pgquorum_secret": false,
-		"pg3/.env": true, "pg3/.secrets/pgquorum_secret": true,
+		deployFile: true, "pg3/.env": true, "pg3/.secrets/pgquorum_secret": true,
 		"pg3": true, // a file, which is found only after the other directories were written
 	} {
 		dir, args := t.TempDir(), []string{}
@@ -233,6 +236,18 @@ func TestWitnessAndBackups(t *testing.T) {
 	b, err := newBackups("'s3://shop/db?endpoint=127.0.0.1:9000'\r", backupMount, false, Container{Env: []string{"AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY=a$b"}})
 	must(t, err)
 	expectCounts(t, b.env, map[string]int{"=s3://shop/db?endpoint=127.0.0.1:9000\nAWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY='a$b'\n": 1})
+}
+
+func TestJoinBesideDeploy(t *testing.T) {
+	dir := t.TempDir()
+	_, err := run(dir, "--hosts", shippedHosts)
+	must(t, err)
+	said, err := run(dir, "--join", "pg4=10.0.0.4")
+	must(t, err)
+	expectCounts(t, said, map[string]int{"ssh 10.0.0.1 'cd pg1 && docker compose exec -T pg pgquorum member add pg4'\n  ./deploy\n": 1, "not copied": 0})
+	if files := contents(t, dir); files["pg4/.env"] != strings.ReplaceAll(files["pg1/.env"], "pg1", "pg4") {
+		t.Errorf("pg4/.env is %q", files["pg4/.env"])
+	}
 }
 
 func TestJoin(t *testing.T) {

@@ -1,0 +1,235 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build e2e
+
+package platforms
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/needs"
+)
+
+// TestDeploy installs and updates a cluster with the script that init writes, over ssh, while clients write.
+func TestDeploy(t *testing.T) {
+	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
+	d := newDeployment(t)
+	d.onEach("docker rmi " + harness.Image() + " " + d.nextImage)
+	d.install()
+	d.runEvent(event{"nothing has changed", 0, d.repeat})
+	d.runEvent(event{"a machine is unreachable", 0, d.unreachable})
+	d.runEvent(event{"a new build of the image", 1, d.update})
+	d.runEvent(event{"a broken image", 0, d.brokenImage})
+	d.stopAndVerify()
+}
+
+// TestDeployMishaps has the script's other checks, an interruption, and a new machine.
+func TestDeployMishaps(t *testing.T) {
+	needs.Declare(t, needs.Nightly, needs.Root, needs.Alone)
+	d := newDeployment(t)
+	d.checkFirewall()
+	d.install()
+	d.checkRefusals()
+	d.runEvent(event{"a bad variable, interrupted", 0, d.interruptBadVariable})
+	d.runEvent(event{"a good variable, interrupted", 1, d.interruptGoodVariable})
+	d.runEvent(event{"a machine is replaced", 1, d.replaceMachine})
+	d.stopAndVerify()
+}
+
+// deployment is a site whose operator works on the application's machine.
+type deployment struct {
+	*site
+	sh *harness.DocShell
+}
+
+func newDeployment(t *testing.T) *deployment {
+	d := &deployment{site: startSiteOn(t, debianTesting(t), "com.docker.compose.service=")}
+	d.sh = d.terminal()
+	d.sh.RunScript("name the image", "docker tag "+harness.Image()+" pgquorum:18; ssh 10.0.0.1 'docker version -f {{.Server.Version}}; docker compose version'")
+	d.sh.Run("install-init")
+	return d
+}
+
+// terminal is on the application's machine, and uses that machine's Docker and Compose.
+func (s *site) terminal() *harness.DocShell {
+	sh := harness.NewDocShell(s.t, append(s.lab.Docker(harness.AppHost), "DOCKER_CONFIG="+s.t.TempDir()))
+	sh.Enter = s.lab.Enter(harness.AppHost)
+	return sh
+}
+
+func (d *deployment) install() {
+	d.expect(d.sh.Run("install-deploy"), `ufw allow proto tcp from 10.0.0.2 to any port 5432,7432`, `postgresql://postgres@127.0.0.1:25430/postgres\n$`)
+	d.password = strings.TrimSpace(d.sh.RunScript("password", "cat pg1/.secrets/postgres_password"))
+	d.expect(d.onEach("stat -c %a pg? .deploy-pg? pg?/.env pg?/.secrets/*"), `^([67]00\n)+$`)
+	d.sh.RunScript("the application's gateway", "env -C pg1 PGQUORUM_GATEWAY_NAME=db-app docker compose up -d db")
+	d.startWriters("127.0.0.1:25430", d.lab.On(harness.AppHost))
+}
+
+func (d *deployment) expect(output string, patterns ...string) {
+	d.t.Helper()
+	for _, p := range patterns {
+		if !regexp.MustCompile(p).MatchString(output) {
+			d.t.Errorf("the output lacks %s:\n%s", p, output)
+		}
+	}
+}
+
+func (d *deployment) on(machine, command string) string {
+	d.t.Helper()
+	res, err := d.lab.Run(d.ctx, harness.AppHost, "ssh", d.lab.Address(machine), command)
+	d.must(err)
+	return res.Stdout
+}
+
+func (d *deployment) onEach(command string) (output string) {
+	d.t.Helper()
+	for _, m := range harness.HostNames {
+		output += d.on(m, command)
+	}
+	return output
+}
+
+// Commands that describe a machine.
+const (
+	filesAndImages = `find pg? -type f | sort | xargs cksum; docker inspect -f '{{.Image}}' $(docker ps -q); docker images -q pgquorum:18;`
+	gatewayStart   = `docker inspect -f '{{.State.StartedAt}}' $(docker ps -qf name=-db-);`
+	nodeStart      = `docker inspect -f '{{.State.StartedAt}}' $(docker ps -qf name=-pg-);`
+	everything     = filesAndImages + gatewayStart + nodeStart
+)
+
+// unchanged returns a check that a command still prints on these machines what it prints now.
+func (d *deployment) unchanged(command string, machines ...string) func() {
+	before := map[string]string{}
+	for _, m := range machines {
+		before[m] = d.on(m, command)
+	}
+	return func() {
+		for _, m := range machines {
+			if now := d.on(m, command); now != before[m] {
+				d.t.Errorf("%s has changed from\n%s\nto\n%s", m, before[m], now)
+			}
+		}
+	}
+}
+
+// fails runs the script after an edit, in a copy of the operator's directory.
+func (d *deployment) fails(edit string, says ...string) {
+	d.t.Helper()
+	dir := d.t.TempDir()
+	d.expect(d.sh.RunScript(edit, "(cp -a . "+dir+"; cd "+dir+"; "+edit+"; if ./deploy 2>&1; then exit 1; fi)"), says...)
+}
+
+// rebuild gives the image's name to a new image, as docker build does.
+func (d *deployment) rebuild(instruction string) {
+	d.sh.RunScript("build", "printf 'FROM pgquorum:18\n"+instruction+"' | docker build -q -t pgquorum:18 -")
+}
+
+func (d *deployment) repeat(*site, string) {
+	defer d.unchanged(everything, harness.HostNames...)()
+	d.expect(d.sh.Run("install-deploy"), `^(pg.: checking .*\n){3}(pg.: up to date\n){3}`)
+}
+
+func (d *deployment) unreachable(_ *site, primary string) {
+	defer d.unchanged(everything, harness.HostNames...)()
+	away := harness.OtherHosts(primary)[1]
+	d.must(d.lab.Disconnect(d.ctx, away))
+	d.fails("echo PGQUORUM_TUNE=on | tee -a */.env", away+": cannot log in", "before it changed any node")
+	d.must(d.lab.Heal(d.ctx, away))
+}
+
+func (d *deployment) update(_ *site, primary string) {
+	d.rebuild("RUN echo new >/build")
+	d.expect(d.sh.Run("update-deploy"), `(?s)(: started.*){2}`+primary+": started")
+	d.expect(d.onEach("for c in $(docker ps -q); do docker exec $c cat /build; done"), `^(new\n){6}$`)
+}
+
+// brokenImage has a pgquorum that runs, and a Postgres that does not.
+func (d *deployment) brokenImage(_ *site, primary string) {
+	standbys := harness.OtherHosts(primary)
+	defer d.unchanged(everything, primary, standbys[1])()
+	defer d.unchanged(filesAndImages+gatewayStart, standbys[0])()
+	d.rebuild("RUN ln -sf /bin/false $(command -v postgres)")
+	d.fails("echo PGQUORUM_TUNE=on | tee -a */.env pg{1,2,3}/notes", standbys[0]+": pg did not come back", "runs as before, and the cluster is redundant")
+}
+
+func (d *deployment) checkFirewall() {
+	firewall := func(verb string) {
+		_, err := d.lab.Run(d.ctx, "pg2", "iptables", verb, "INPUT", "-p", "tcp", "-s", "10.0.0.3", "--dport", "7432", "-j", "REJECT")
+		d.must(err)
+	}
+	firewall("-A")
+	d.fails(":", `5432,7432\npg3: dial tcp 10.0.0.2:7432.*\nThe nodes need`)
+	firewall("-D")
+	d.fails("echo PGPORT=22 >>pg1/.env", "pg1: .*stop the program that has port 22")
+	d.expect(d.onEach("ls; docker ps -aq; docker volume ls -q"), `^$`)
+}
+
+func (d *deployment) checkRefusals() {
+	defer d.unchanged(everything, harness.HostNames...)()
+	for edit, says := range map[string]string{
+		"echo new >pg1/.secrets/pgquorum_secret":             "never replaces a secret",
+		"rm pg1/.secrets/pgquorum_secret":                    "never replaces a secret",
+		"echo COMPOSE_PROJECT_NAME=other >>pg1/.env":         "would start with an empty volume",
+		"echo nonsense >>pg1/docker-compose.yml":             "Compose rejects",
+		`printf 'PGQUORUM_IMAGE="missing:1"\r\n' >>pg1/.env`: "pull the image missing:1 on",
+		"cp -a pg1 pg1-old":                                  "pg1-old is not named after",
+		"tar -c deploy | docker import --platform linux/s390x - other; echo PGQUORUM_IMAGE=other >>pg1/.env": "but other is s390x",
+	} {
+		d.fails(edit, says)
+	}
+	// The machines share a clock and a disk, so a program on one of them has to lie.
+	for program, c := range map[string]struct{ prints, says string }{
+		"date": {"1000", `clock of pg2 is \d+ s ahead of pg1`},
+		"df":   {`\\nsda 9 9 2048`, "pg1: Docker has 2 MB"},
+	} {
+		_, err := d.lab.Run(d.ctx, "pg1", "sh", "-ec", "mount -t tmpfs none /usr/local/bin; cd /usr/local/bin; printf %s \"$1\" >$0; chmod 755 $0",
+			program, "#!/bin/sh\nprintf '%b\\n' \""+c.prints+`"`)
+		d.must(err)
+		d.fails("tar -c deploy | docker import - small; echo PGQUORUM_IMAGE=small >>pg1/.env", c.says)
+		_, err = d.lab.Run(d.ctx, "pg1", "umount", "/usr/local/bin")
+		d.must(err)
+	}
+	d.on("pg1", "echo PGQUORUM_LEASE=3s >>pg1/.env")
+	d.fails(":", "pg1/.env was edited on the machine")
+	d.on("pg1", "sed -i /PGQUORUM_LEASE/d pg1/.env")
+}
+
+// interrupt ends the script and its connections as soon as a machine has a new line in its .env.
+func (d *deployment) interrupt(machine, line string) {
+	output := d.sh.RunScript("interrupt", "setsid ./deploy & ssh "+d.lab.Address(machine)+" 'until grep -q "+line+" pg?/.env; do sleep 0.1; done'\n"+
+		"kill -- -$!; wait $! || echo code $?")
+	if d.expect(output, "code 130"); strings.Contains(output, "redundant") {
+		d.t.Fatal("the interruption came too late")
+	}
+}
+
+func (d *deployment) interruptBadVariable(_ *site, primary string) {
+	defer d.unchanged(filesAndImages+gatewayStart, harness.HostNames...)()
+	first := harness.OtherHosts(primary)[0]
+	d.sh.Run("install-variable", "TUNE", "TYPO")
+	d.interrupt(first, "TYPO")
+	d.on(first, "flock .deploy-pg?/lock true")
+	d.sh.RunScript("correct it", "sed -i /TYPO/d */.env")
+}
+
+func (d *deployment) interruptGoodVariable(_ *site, primary string) {
+	defer d.unchanged(gatewayStart, harness.HostNames...)()
+	first := harness.OtherHosts(primary)[0]
+	d.sh.Run("install-variable")
+	d.interrupt(first, "TUNE")
+	d.expect(d.sh.Run("update-deploy"), first+": up to date", primary+": started")
+	d.expect(d.onEach("cd pg? && docker compose exec -T pg printenv PGQUORUM_TUNE"), `^(on\n){3}$`)
+}
+
+func (d *deployment) replaceMachine(*site, string) {
+	defer d.unchanged(everything, "pg1", "pg2")()
+	d.must(d.lab.PowerCut(d.ctx, "pg3"))
+	d.must(d.lab.Replace("pg3", "10.0.0.9"))
+	d.must(d.lab.Boot(d.ctx, "pg3"))
+	d.sh.RunScript("forget the old machine", "rm -r pg3")
+	d.sh.Run("operate-replace")
+	d.expect(d.sh.Run("install-deploy"), "pg3: started")
+}
