@@ -92,6 +92,9 @@ func (p project) directory(dir, compose, own string) []file {
 	files = append(files, p.backups.directory()...)
 	env := fmt.Sprintf("# The volumes are named after the project. With another name, the nodes start with empty ones.\n"+
 		"COMPOSE_PROJECT_NAME=%s\nPGQUORUM_IMAGE=%s\n", p.name, p.image) + recommended + p.backups.env
+	if len(p.hosts) > 0 { // on one machine, all spares would take its memory
+		env += "# Gateways keep spare logins on the standbys, so that sessions go on sooner after a crash.\nPGQUORUM_GATEWAY_SPARES=on\n"
+	}
 	if p.witness && len(p.hosts) <= 3 {
 		env += "# If one of the two data nodes is down for this long, the other accepts writes alone.\nPGQUORUM_DEGRADE=30s\n"
 	}
