@@ -61,7 +61,22 @@ func (m *Machine) standbyService() view.Standby {
 	if r.since == 0 {
 		return view.Standby{}
 	}
-	return view.Standby{State: m.standbyState(), Run: int64(r.since), Followed: r.followed, LagS: m.lagSeconds()}
+	s := view.Standby{State: m.standbyState(), Run: int64(r.since), Followed: r.followed, LagS: m.lagSeconds()}
+	if eligible, _ := m.eligible(); eligible && m.st.InSets(m.opt.Self) {
+		s.Rank = electionRank(m.st.Members, m.opt.Self, m.opt.Priority)
+	}
+	return s
+}
+
+// electionRank is a node's place among the members, from 1, by the lasting criteria of PROTOCOL 5.4.b.
+func electionRank(members []cluster.Member, self cluster.Incarnation, priority int) int {
+	rank := 1
+	for _, o := range members {
+		if o.Inc != self && cmp.Or(cmp.Compare(priority, o.Priority), cmp.Compare(o.Inc, self)) < 0 {
+			rank++
+		}
+	}
+	return rank
 }
 
 // lagSeconds is the age of a standby's data, or -1.

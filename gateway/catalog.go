@@ -278,11 +278,23 @@ func (w *routineWatch) current(ctx context.Context) (*pgsession.Catalog, error) 
 		done := closeAfter(b.proxyConn, reauthTimeout)
 		_, err = shared.readSince(activeAt, b.Server)
 		done()
-		_, _ = b.Write(terminate)
-		cs.g.unregister(b.proxyConn)
-		b.closeServer()
+		w.endVisit(b, err == nil)
 		if _, refused := errors.AsType[*pgsession.RefusedError](err); refused { // after other errors, this server is lost too
 			return nil, err
 		}
 	}
+}
+
+// endVisit gives up a server on which only the catalog was read. A spare is still good for the session's next message.
+func (w *routineWatch) endVisit(b *backend, succeeded bool) {
+	g := w.cs.g
+	g.unregister(b.proxyConn)
+	if b.spare == nil || !succeeded {
+		_, _ = b.Write(terminate)
+		b.closeServer()
+		return
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	b.spare.set.keep(w.cs, b.spare)
 }

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -33,7 +34,7 @@ const tokens = 1000
 // TestContractDifferential sends random message sequences to Postgres, both directly and through a gateway whose
 // primary changes between and during responses. Both clients must get the same bytes and leave the same rows. They may
 // differ only from an error on, after a failover that lost something; even then each message gets its own response
-// (PROTOCOL 16.16).
+// (PROTOCOL 16.16). In every third sequence, the session moves to standing spares.
 //
 // PGQ_CONTRACT_ROUNDS is the number of sequences, PGQ_CONTRACT_SEED the seed of the first one.
 func TestContractDifferential(t *testing.T) {
@@ -52,7 +53,7 @@ func TestContractDifferential(t *testing.T) {
 			workers.Go(func() {
 				t.Run(fmt.Sprint("gateway", i), func(t *testing.T) {
 					b := newBench(t, pg, i%4 > 0) // the others trace commits by their XIDs
-					defer all.addOutcomes(b.g)
+					defer all.addOutcomes(b)
 					for n := int(next.Add(1)) - 1; n < rounds; n = int(next.Add(1)) - 1 {
 						r := &sequenceRun{bench: b, runStats: &all, seed: first + n, s: &sequence{rng: rand.New(rand.NewPCG(uint64(first+n), 1)), token: n * tokens}}
 						r.s.holds = r.seed%4 == 0
@@ -76,6 +77,9 @@ func TestContractDifferential(t *testing.T) {
 		if t.Logf("looked up: %d committed, %d not", all.committed.Load(), all.notCommitted.Load()); rounds >= 600 && min(all.committed.Load(), all.notCommitted.Load()) < int64(rounds/100) {
 			t.Error("too few commits were interrupted to show anything")
 		}
+		if t.Logf("%d spares were used", all.spares.Load()); all.spares.Load() < int64(rounds/10) {
+			t.Error("too few spares were used to show anything")
+		}
 		if lab.Version < 14 { // it reports is_superuser again when the tap renews its backend, which ends many sessions
 			return
 		}
@@ -86,10 +90,11 @@ func TestContractDifferential(t *testing.T) {
 }
 
 // runStats counts what all runs have done.
-type runStats struct{ messages, answers, changes, cuts, survived, finished, finishedHolding, errors, rows, committed, notCommitted atomic.Int64 }
+type runStats struct{ messages, answers, changes, cuts, survived, finished, finishedHolding, errors, rows, committed, notCommitted, spares atomic.Int64 }
 
-func (s *runStats) addOutcomes(g *Gateway) {
-	c := g.stats().Commits
+func (s *runStats) addOutcomes(b *bench) {
+	s.spares.Add(b.tap.adopted.Load())
+	c := b.g.stats().Commits
 	s.committed.Add(int64(c.Committed))
 	s.notCommitted.Add(int64(c.NotCommitted))
 }
@@ -120,11 +125,24 @@ func newBench(t *testing.T, pg *pgtest.Server, markers bool) *bench {
 	t.Helper()
 	p := &tap{t: t}
 	finder := &labFinder{pg: pg, conn: pg.Conn(), tap: p}
-	b := &bench{failoverLab: &failoverLab{lab: newSessionLab(t, 3*testTimeout, p.serve, p.serve, finder.install(markers)), epoch: 1}, tap: p, user: "gateway_" + filepath.Base(t.Name())}
+	b := &bench{tap: p, user: "gateway_" + filepath.Base(t.Name())}
+	address := "127.0.0.1:" + strconv.Itoa(pg.Port)
+	serve := func(_ *pgproto3.Backend, c net.Conn) {
+		n := b.a
+		if c.LocalAddr().(*net.TCPAddr).Port != n.port {
+			n = b.b
+		}
+		if run := n.now.Load(); run.Reads {
+			p.serveSpare(c, &pgsession.Conn{Conn: b.connect(address, "gateway", "").Conn}, func() bool { return n.now.Load() != run })
+		} else {
+			p.serve(nil, c)
+		}
+	}
+	spares := spareHost{func() string { return "unchanged" }}
+	b.failoverLab = &failoverLab{lab: newSessionLab(t, 3*testTimeout, serve, serve, finder.install(markers), spares.install), epoch: 1}
 	b.g.inspectionDelay.Store(int64(time.Hour)) // a seed decides when sessions are inspected
 	b.g.surveyInterval.Store(int64(time.Hour))
 	b.addRole(pg, b.user)
-	address := "127.0.0.1:" + strconv.Itoa(pg.Port)
 	b.direct, p.backend = b.connect(address, "direct", ""), &pgsession.Conn{Conn: b.connect(address, "gateway", "").Conn}
 	t.Cleanup(func() {
 		p.idle()
@@ -240,6 +258,9 @@ func (r *sequenceRun) fail(takes bool) {
 		last, _ = (&pgproto3.ErrorResponse{Severity: "FATAL", SeverityUnlocalized: "FATAL", Code: "57P01"}).Encode(nil)
 	}
 	planned := last != nil && !takes && r.s.rng.IntN(4) > 0
+	if r.seed%3 == 0 {
+		r.standBy([]*fakeNode{r.a, r.b}[r.epoch%2], r.epoch)
+	}
 	if planned {
 		r.announce()
 	}

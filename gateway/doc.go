@@ -11,7 +11,8 @@
 //
 //   - session.go is its lifecycle, login.go authenticates it, preauth.go limits unauthenticated clients.
 //   - frontend.go forwards the client's messages, backend.go the server's, cancel.go a CancelRequest.
-//   - reconnect.go resumes it on the new primary; spare.go logs in there before a switchover.
+//   - reconnect.go resumes it on the new primary.
+//   - spare.go logs in there beforehand: spareplan.go for a switchover, spareupkeep.go all the time. sparekeeper.go has the servers.
 //   - reader.go moves a session of the read port between servers. nodemoves.go is the nodes' part in both.
 //
 // On both paths hba.go applies pg_hba.conf to the client's address; hbarelay.go reads as much of a relayed connection as

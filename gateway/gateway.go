@@ -97,7 +97,7 @@ type Gateway struct {
 	primarySince    time.Time                // when loggedPrimary appeared
 	losses          sessionLosses            // since the start
 	loggedLosses    sessionLosses
-	spares          *spareSet           // of the latest switchover; nil: none
+	spares          spareKeeper
 	heldAt          time.Time           // when a switchover was last known to wait for open transactions
 	advancedAt      [numPorts]time.Time // when a server last responded to a login
 
@@ -115,6 +115,8 @@ func New(opt Options) *Gateway {
 	g.linkErrors, g.sessions, g.pendingLookups = map[cluster.NodeName]string{}, map[string]*clientSession{}, map[uint64]chan LoginInfo{}
 	g.orphans, g.relayedCancels = map[cluster.NodeName][]orphan{}, map[string]chan struct{}{}
 	g.m.maxLag = opt.MaxLag
+	g.m.SetStandingSpares(opt.Spares)
+	g.spares = spareKeeper{g: g, sets: map[cluster.NodeName]*spareSet{}, times: defaultSpareTimes}
 	g.inspectionDelay.Store(int64(inspectionDelay))
 	g.finishTimeout.Store(int64(finishTimeout))
 	g.cancelledCommitWait.Store(int64(cancelledCommitWait))
@@ -218,7 +220,7 @@ func (g *Gateway) handleNodeEvent(e Event) {
 	if _, update := e.(UpdateReceived); update {
 		if now := g.m.primaryDraining(); g.primaryDraining.Swap(now) != now && now && len(g.sessions) > 0 {
 			g.preparing++
-			go g.prepareSwitchover(g.spares, g.m.drain())
+			go g.prepareSwitchover(g.spares.plan, g.m.drain())
 		}
 		g.requestStatsReport()
 	}
@@ -254,7 +256,7 @@ func (g *Gateway) followPlans() {
 	if g.m.drain() > 0 {
 		g.heldAt = time.Now()
 	}
-	g.reviewSpares()
+	g.spares.review()
 	g.reviewReaders()
 }
 
@@ -280,6 +282,9 @@ func (g *Gateway) execute(actions []Action) (ended int) {
 				notify(l.due)
 			}
 		case Dial:
+			if a.To.reads {
+				g.spares.giveWay(a.To.Node)
+			}
 			g.conns[a.Client].sendCommand(a)
 		case AbortDial:
 			g.conns[a.Client].sendCommand(a)

@@ -52,11 +52,13 @@ func (cs *clientSession) inspect(planned bool) bool {
 // earlyInspection is an inspection while the primary of a switchover still serves. It spares the session one while all
 // clients wait, unless its later statements or their routines may leave state.
 type earlyInspection struct {
-	before *spareSet // of that switchover; nil: none
+	before *switchoverPlan // nil: none
 	due    bool
 }
 
-func (e earlyInspection) covers(s *spareSet) bool { return s != nil && e == earlyInspection{before: s} }
+func (e earlyInspection) covers(p *switchoverPlan) bool {
+	return p != nil && e == earlyInspection{before: p}
+}
 
 // inspectEarly begins an early inspection that is due, if the session is idle. The caller holds cs.mu.
 func (cs *clientSession) inspectEarly() {
@@ -76,10 +78,10 @@ func (g *Gateway) unprepared() bool {
 
 // prepareSwitchover inspects each session once its work has ended. Listeners come last: a commit after their
 // inspection would end them (PROTOCOL 16.20). Until then the gateway reports an open transaction.
-func (g *Gateway) prepareSwitchover(spares *spareSet, drain time.Duration) {
+func (g *Gateway) prepareSwitchover(plan *switchoverPlan, drain time.Duration) {
 	all, checkedAfter := g.allSessions(), time.Now()
-	if spares != nil { // the catalogs were checked while the primary still served
-		checkedAfter = spares.began
+	if plan != nil { // the catalogs were checked while the primary still served
+		checkedAfter = plan.began
 	}
 	finish := time.Duration(g.finishTimeout.Load()) + cmp.Or(drain, time.Second) - time.Second
 	g.awaitSessions(slices.Clone(all), finish, func(cs *clientSession) bool {
@@ -89,7 +91,7 @@ func (g *Gateway) prepareSwitchover(spares *spareSet, drain time.Duration) {
 		}
 		cs.finishing = holds && (recently || cs.finishing)
 		refreshing := cs.routines.refresh(checkedAfter)
-		if cs.routines.update(); cs.state.Uninspected() && (!cs.early.covers(spares) || cs.state.PinnedBy() != "") {
+		if cs.routines.update(); cs.state.Uninspected() && (!cs.early.covers(plan) || cs.state.PinnedBy() != "") {
 			cs.inspect(false)
 		}
 		return !refreshing && !cs.finishing && !cs.state.InTransaction() && !cs.state.Busy()

@@ -131,6 +131,8 @@ type lab struct {
 	address string
 	port    PortKind // at address
 	stop    func() error
+
+	spareTimes spareTimes
 }
 
 func newLab(t *testing.T, wait time.Duration) *lab {
@@ -149,7 +151,7 @@ func labNodes(t *testing.T, wait time.Duration) (*lab, Options) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := &lab{t: t}
+	l := &lab{t: t, spareTimes: defaultSpareTimes}
 	opt := Options{Loopback: true, Wait: wait, Log: slog.New(slog.DiscardHandler), Nodes: make([]Node, 2), TLS: func(n cluster.NodeName) *tls.Config { return id.ClientTLS(n) }}
 	l.a, opt.Nodes[0] = startNode(t, "a", labKey)
 	l.b, opt.Nodes[1] = startNode(t, "b", labKey)
@@ -163,6 +165,7 @@ func (l *lab) run(opt Options) {
 	ctx, cancel := context.WithCancel(l.t.Context())
 	ended := make(chan error, 1)
 	l.g = New(opt)
+	l.g.spares.times = l.spareTimes
 	go func() { ended <- l.g.Run(ctx, map[PortKind]net.Listener{l.port: ln}) }()
 	l.stop = sync.OnceValue(func() error { cancel(); return <-ended })
 	l.t.Cleanup(func() { _ = l.stop() }) // a draining gateway redials its nodes, whose ports the next test may get

@@ -52,6 +52,7 @@ type LoginLookup struct {
 
 	WAL      bool `json:"wal,omitempty"`      // only LoginInfo.WAL is wanted; nodes before 0.3.0 answer without it
 	Stamp    bool `json:"stamp,omitempty"`    // only LoginInfo.Stamp is wanted
+	Room     bool `json:"room,omitempty"`     // with Stamp: and LoginInfo.Room
 	Position bool `json:"position,omitempty"` // only LoginInfo.Position is wanted
 
 	Commits *commitQuestion  `json:"commits,omitempty"` // if set, only LoginInfo.Commits is wanted
@@ -74,6 +75,7 @@ type LoginInfo struct {
 
 	WAL      *WALProgress    `json:"wal,omitempty"`
 	Stamp    string          `json:"stamp,omitempty"`
+	Room     int             `json:"room,omitempty"` // see NodeServer.SpareRoom
 	Position *serverPosition `json:"position,omitempty"`
 
 	Commits *commitAnswer `json:"commits,omitempty"`

@@ -74,26 +74,19 @@ func (cs *clientSession) acquireServer(ctx context.Context, reader readerKind, l
 	}
 	cs.mu.Unlock()
 	cs.g.mu.Lock()
-	spare := cs.g.spares.take(cs)
-	snapshots := cs.g.snapshotsFor(cs)
-	e.snapshots = &snapshots
+	e.Spares, e.snapshots = new(cs.g.spares.serversOf(cs)), new(cs.g.snapshotsFor(cs))
 	cs.g.mu.Unlock()
-	if spare != nil {
-		e.Spare = spare.set.at
-	}
 	s := cs.g.register(cs.raw, e)
 	if s == nil {
-		spare.close()
 		return nil, rejectReason(reasonTooMany)
 	}
-	s.preserved, s.spare, s.outlivesClient = true, spare, cs.routines.visits.Load()
+	s.preserved, s.session, s.outlivesClient = true, cs, cs.routines.visits.Load()
 	cs.mu.Lock()
 	cs.conn = s
 	cs.mu.Unlock()
 	if why := cs.g.acquireServer(ctx, s, cs.port, limit); why != "" {
 		cs.g.unregister(s)
 		s.closeServer()
-		spare.close()
 		return nil, rejectReason(why)
 	}
 	return s, nil
@@ -154,7 +147,7 @@ func (cs *clientSession) loginOn(ctx context.Context, s *proxyConn, timeout time
 			since = time.Time{}
 		}
 		cs.mu.Unlock()
-		return s.spare.adopt(since)
+		return s.spare.adopt(ctx, s.to.epoch, since)
 	}
 	defer closeAfter(s, timeout)()
 	cs.client.Responded = func() error {

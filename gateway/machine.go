@@ -33,7 +33,7 @@ type clientState struct {
 	try        int              // number of the latest dial
 	probe      uint64           // the probe that its node must answer
 	failedNode cluster.NodeName // the last node that it could not reach
-	spare      Target           // see ClientArrived
+	spares     []Target         // see ClientArrived
 	reader     readerKind
 	snapshots  []exportedSnapshot // see ClientArrived
 }
@@ -90,7 +90,8 @@ type (
 		Client ClientID
 		Door   PortKind
 		From   string
-		Spare  Target // where it has logged in already; zero: nowhere
+		Spares *[]Target // where it has logged in already; may be nil
+		Spare  Target    // one more of Spares, unless it is zero
 
 		reader    readerKind
 		snapshots *[]exportedSnapshot // that it may come to import, newest first; a pointer keeps the event comparable
@@ -139,7 +140,7 @@ type (
 		Client ClientID
 		Try    int // distinguishes the dials for one client
 		To     Target
-		Spare  bool // the client's spare is that connection
+		Spare  bool // the client's spare there is that connection; if it is gone, the dial fails
 	}
 	// AbortDial closes the server connection or aborts the dial. Nothing was forwarded yet, and the client waits again.
 	AbortDial struct{ Client ClientID }
@@ -215,11 +216,17 @@ func (m *Machine) Step(e Event) []Action {
 }
 
 func (m *Machine) addClient(e ClientArrived) {
-	m.clients[e.Client] = &clientState{port: e.Door, from: e.From, spare: e.Spare, reader: e.reader}
+	c := &clientState{port: e.Door, from: e.From, reader: e.reader}
 	if e.snapshots != nil {
-		m.clients[e.Client].snapshots = *e.snapshots
+		c.snapshots = *e.snapshots
 	}
-	if e.Spare == (Target{}) {
+	if e.Spare != (Target{}) {
+		c.spares = []Target{e.Spare}
+	}
+	if e.Spares != nil {
+		c.spares = append(c.spares, *e.Spares...)
+	}
+	if m.clients[e.Client] = c; len(c.spares) == 0 {
 		m.queues[e.Door].add(e.Client, e.From)
 	} else {
 		m.spared = append(m.spared, e.Client)
@@ -239,7 +246,7 @@ func (m *Machine) assignSpares(out []Action) []Action {
 	for _, id := range m.spared {
 		switch c := m.clients[id]; {
 		case c == nil:
-		case c.spare.Link == to.Link && m.KeepsSpares(c.spare):
+		case slices.ContainsFunc(c.spares, func(at Target) bool { return at.Link == to.Link && m.KeepsSpares(at) }):
 			c.phase, c.to, c.try, m.connecting[id] = phaseDialling, to, c.try+1, true
 			out = append(out, Dial{Client: id, Try: c.try, To: to, Spare: true})
 		default:

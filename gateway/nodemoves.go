@@ -51,7 +51,7 @@ func (h *NodeServer) reportPending() {
 // vouch is a gateway's promise to send a backend nothing until this node has confirmed that it serves as the primary.
 type vouch struct {
 	PID   uint32 `json:"pid,omitempty"`
-	Port  uint16 `json:"port,omitempty"`
+	Port  uint16 `json:"port,omitempty"`  // zero: that spare is closed
 	Reset bool   `json:"reset,omitempty"` // instead: the link's earlier spares are closed
 }
 
@@ -75,6 +75,10 @@ func (s *vouchedSpares) record(l *linkedGateway, v *vouch) {
 	switch {
 	case v.Reset:
 		maps.DeleteFunc(s.byPID, func(_ int, b vouchedSpare) bool { return b.by == l })
+	case v.Port == 0:
+		if s.byPID[int(v.PID)].by == l {
+			delete(s.byPID, int(v.PID))
+		}
 	case s.byPID == nil:
 		s.byPID = map[int]vouchedSpare{}
 		fallthrough
@@ -89,6 +93,13 @@ func (h *NodeServer) SparePort(pid int) (port uint16, vouched bool) {
 	defer h.spares.mu.Unlock()
 	b, vouched := h.spares.byPID[pid]
 	return b.port, vouched
+}
+
+func (h *NodeServer) lookupStamp(ctx context.Context, withRoom bool) (a LoginInfo, err error) {
+	if a.Stamp, err = h.Moves.LoginStamp(ctx); err == nil && withRoom && h.SpareRoom != nil {
+		a.Room, err = h.SpareRoom(ctx)
+	}
+	return a, err
 }
 
 // serverPosition is the result of MoveHost.Positions, with what it takes to compare it to another node's.

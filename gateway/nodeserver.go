@@ -56,6 +56,8 @@ type NodeServer struct {
 	Replicated func(context.Context) (flushed, replicated cluster.LSN, err error)
 	// Moves, if set, lets gateways open spares and move readers.
 	Moves MoveHost
+	// SpareRoom returns how many more standing spares fit, or below zero how many should go. If nil, none fits.
+	SpareRoom func(context.Context) (int, error)
 	// ReaderLogins, if set, is Moves.KeepsReaders for a gateway that has a certificate of the user's.
 	ReaderLogins func() bool
 	// Commits, if set, lets gateways find out what became of unanswered commits.
@@ -306,7 +308,7 @@ func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup, from netip.
 		r.Check.Gateway = from
 		a.Verdict, err = h.Check(ctx, *r.Check)
 	case r.Stamp && h.Moves != nil:
-		a.Stamp, err = h.Moves.LoginStamp(ctx)
+		a, err = h.lookupStamp(ctx, r.Room)
 	case r.Position && h.Moves != nil:
 		a.Position, err = h.lookupPosition(ctx)
 	case r.Catalog != nil:

@@ -16,7 +16,8 @@ import (
 type proxyConn struct {
 	id             ClientID
 	port           PortKind
-	spare          *spare // that server is, or may become; nil: none
+	session        *clientSession // whose spares it may use
+	spare          *spare         // that server is; nil: none
 	client, server *net.TCPConn
 	to             Target
 	commands       chan connCommand // the machine's latest command
@@ -119,6 +120,10 @@ func (g *Gateway) acquireServer(ctx context.Context, s *proxyConn, d PortKind, u
 
 // executeDial dials a server, and reports the result to the machine and the caller.
 func (g *Gateway) executeDial(ctx context.Context, s *proxyConn, a Dial) bool {
+	if s.spare = nil; a.Spare {
+		g.connectSpare(s, a)
+		return true
+	}
 	if err := s.dial(ctx, a); err != nil {
 		g.opt.Log.Debug("could not connect to a server", "peer", string(a.To.Node), "err", err)
 		g.handleClientEvent(DialFailed{Client: s.id, Try: a.Try})
@@ -126,6 +131,18 @@ func (g *Gateway) executeDial(ctx context.Context, s *proxyConn, a Dial) bool {
 	}
 	g.handleClientEvent(Connected{Client: s.id, Try: a.Try})
 	return true
+}
+
+// connectSpare makes a session's spare its connection. If that was closed meanwhile, the client queues for a login.
+func (g *Gateway) connectSpare(s *proxyConn, a Dial) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if s.spare = g.spares.take(s.session, a.To); s.spare == nil {
+		g.execute(g.m.Step(DialFailed{Client: s.id, Try: a.Try}))
+		return
+	}
+	s.setServer(s.spare.conn, a.To)
+	g.execute(g.m.Step(Connected{Client: s.id, Try: a.Try}))
 }
 
 // clientLeft reports whether nobody waits for this connection any more.
@@ -144,12 +161,6 @@ func (s *proxyConn) closeServer() {
 // dial connects to a server. The machine's next command aborts it, because a dead container's address drops packets.
 // After a failure it pauses, so that retries do not spin.
 func (s *proxyConn) dial(ctx context.Context, a Dial) error {
-	if a.Spare {
-		s.setServer(s.spare.conn, a.To)
-		return nil
-	}
-	s.spare.close()
-	s.spare = nil
 	dialer, began := net.Dialer{KeepAliveConfig: keepAlive}, time.Now()
 	c, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(a.To.Host, strconv.Itoa(a.To.Port)))
 	if err != nil {

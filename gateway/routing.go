@@ -47,6 +47,8 @@ type routingTable struct {
 	latestEpoch map[string]cluster.Epoch        // highest epoch seen per cluster: a node may have a foreign volume
 	maxLag      time.Duration                   // see Options
 
+	standingSpares bool
+
 	clusterChoice
 }
 

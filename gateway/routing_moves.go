@@ -31,25 +31,6 @@ func (t *routingTable) drain() (longest time.Duration) {
 	return longest
 }
 
-// SpareServer returns the standby at which sessions should log in ahead of its promotion (PROTOCOL 16.28).
-func (t *routingTable) SpareServer() (Target, bool) {
-	next := t.nextPrimary()
-	if _, serves := t.primary(); !serves || t.nodes[next] == nil {
-		return Target{}, false
-	}
-	to, e := t.target(next, true), t.nodes[next]
-	return to, e.moves && e.blocked == "" && to.epoch == t.latestEpoch[t.chosen] && !t.isObsolete(to) && t.stillServes(to)
-}
-
-// KeepsSpares reports whether spares at a server can still be of use: its switchover goes on, or has made it the primary.
-func (t *routingTable) KeepsSpares(at Target) bool {
-	if t.isObsolete(at) || t.nodes[at.Node].service.Standby.Run != at.run || t.latestEpoch[at.cluster] > at.epoch+1 {
-		return false
-	}
-	to, serves := t.primary()
-	return !serves || to.Node == at.Node || to.epoch == at.epoch && t.nextPrimary() == at.Node
-}
-
 // keepsReaders reports whether every linked node allows preserved sessions on the read port. ownCertificate means
 // that the gateway has one of the user's.
 func (t *routingTable) keepsReaders(ownCertificate bool) (yes bool) {

@@ -6,221 +6,209 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"net"
-	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
-const (
-	spareLogins = 3 // at once: the target replays and acknowledges commits meanwhile
-	spareRoom   = 3 // connections that spares leave to other clients
-)
+// spareRoom is how many connections the spares of a switchover leave to other clients.
+const spareRoom = 3
 
 var (
-	errNoRoom        = errors.New("the target is close to max_connections, or the gateway to its limit on open files")
-	errLoginsChanged = errors.New("roles, databases or pg_hba.conf have changed since")
+	errNoRoom          = errors.New("the standby is short of connections or memory, or the gateway of open files")
+	errLoginsChanged   = errors.New("roles, databases or pg_hba.conf have changed since")
+	errConnectionLimit = errors.New("the role or the database has a connection limit, which readers may need")
 )
-
-// spareSet is the logins that a gateway makes at the target of one switchover, while the old primary still serves
-// (PROTOCOL 16.28). A session without a usable spare logs in after the promotion.
-type spareSet struct {
-	g      *Gateway
-	at     Target
-	began  time.Time
-	link   *link
-	cancel context.CancelFunc
-	verify func() error // whether logins would still go as they did; set before the first spare
-	order  resumeOrder
-
-	// Guarded by Gateway.mu.
-	idle map[*clientSession]*spare
-	left int // sessions that have not had their turn
-}
 
 // spare is a connection that the gateway has vouched for. Nothing is sent on it before the machine's Forward.
 type spare struct {
-	set    *spareSet
-	conn   *net.TCPConn
-	server *pgsession.Server
+	pgsession.Spare
+	set      *spareSet
+	conn     *net.TCPConn
+	stamp    string // of its server, from before its login
+	standing bool   // otherwise it is for one switchover
 }
 
 func (s *spare) close() {
 	if s != nil {
-		_ = s.server.Close()
+		_ = s.Close()
 	}
 }
 
 // adopt stands in for a login at the primary. Its round trip shows that the backend has survived.
-func (s *spare) adopt(waitingSince time.Time) (*pgsession.Server, error) {
-	if err := s.set.verify(); err != nil {
-		return nil, err
+func (s *spare) adopt(ctx context.Context, epoch cluster.Epoch, waitingSince time.Time) (*pgsession.Server, error) {
+	if s.set.stampAsPrimary(ctx, epoch) != s.stamp {
+		return nil, errLoginsChanged
 	}
 	defer s.set.order.await(waitingSince)()
 	defer time.AfterFunc(reauthTimeout, func() { _ = s.conn.Close() }).Stop()
-	return s.server, s.server.CheckCommits()
+	return s.Server, s.CheckCommits()
 }
 
-// reviewSpares closes spares that are of no more use, and opens those of a new switchover. The caller holds g.mu.
-func (g *Gateway) reviewSpares() {
-	at, announced := g.m.SpareServer()
-	if s := g.spares; s != nil && (!g.m.KeepsSpares(s.at) || announced && at != s.at) {
-		s.cancel()
-		go s.release(s.idle)
-		g.spares, s.idle = nil, nil
-		g.reportStats()
+// spareSet is a gateway's logins at one run of a standby, ahead of its promotion (PROTOCOL 16.28). A session without a
+// usable spare logs in afterwards.
+type spareSet struct {
+	g      *Gateway
+	at     Target
+	link   *link
+	cancel context.CancelFunc
+	wake   chan struct{} // signalled when a switchover to this standby is announced
+	order  resumeOrder
+
+	admission struct {
+		sync.Mutex
+		epoch cluster.Epoch
+		stamp string
 	}
-	if g.spares == nil && announced && g.links[at.Link] != nil {
-		ctx, cancel := context.WithCancel(g.linkCtx)
-		all := slices.DeleteFunc(slices.Collect(maps.Values(g.sessions)), func(cs *clientSession) bool { return cs.port != ToPrimary })
-		g.spares = &spareSet{g: g, at: at, began: time.Now(), link: g.links[at.Link], cancel: cancel, idle: map[*clientSession]*spare{}, left: len(all)}
-		g.reportStats()
-		if len(all) > 0 {
-			go g.spares.fill(ctx, all)
+
+	// Guarded by Gateway.mu.
+	idle   map[*clientSession]*spare
+	stamp  string // that all of idle have; empty: unknown
+	budget int    // for standing spares and this gateway's readers together, as last measured
+}
+
+// run opens the set's spares, for a switchover or to stand, until ctx is done.
+func (s *spareSet) run(ctx context.Context) {
+	upkeep := spareUpkeep{set: s, retries: map[*clientSession]spareRetry{}}
+	var prepared *switchoverPlan
+	for ctx.Err() == nil {
+		s.g.mu.Lock()
+		plan := s.g.spares.planAt(s.at.Node)
+		s.g.mu.Unlock()
+		if plan != nil && plan != prepared {
+			prepared = plan
+			plan.prepare(ctx, s)
+		} else if plan == nil && s.g.opt.Spares {
+			upkeep.round(ctx)
+		}
+		select {
+		case <-ctx.Done():
+		case <-s.wake:
+		case <-time.After(s.g.spares.times.round):
 		}
 	}
 }
 
-func (s *spareSet) release(unused map[*clientSession]*spare) {
+// drop closes a session's spare, if it has one. The caller holds g.mu.
+func (s *spareSet) drop(cs *clientSession) {
+	if b := s.idle[cs]; b != nil {
+		delete(s.idle, cs)
+		go s.release(vouch{PID: b.PID}, map[*clientSession]*spare{cs: b})
+	}
+}
+
+// dropAll closes every spare. The caller holds g.mu.
+func (s *spareSet) dropAll() {
+	go s.release(vouch{Reset: true}, s.idle)
+	s.idle = map[*clientSession]*spare{}
+}
+
+func (s *spareSet) release(withdrawal vouch, unused map[*clientSession]*spare) {
+	_ = writeLine(s.link.conn, LinkRequest{Vouch: &withdrawal}) // the end of the link does the same
 	for _, b := range unused {
 		b.close()
 	}
-	_ = writeLine(s.link.conn, LinkRequest{Vouch: &vouch{Reset: true}}) // the end of the link does the same
 }
 
-// take removes a session's spare from the set, which may be nil. The caller holds g.mu.
-func (s *spareSet) take(cs *clientSession) *spare {
-	if s == nil {
-		return nil
-	}
-	defer delete(s.idle, cs)
-	return s.idle[cs]
-}
-
-// readStamp records what decides logins at the target now, for verify.
-func (s *spareSet) readStamp(ctx context.Context) error {
-	before := s.g.lookupOn(ctx, s.link, LoginLookup{Stamp: true}, reauthTimeout)
-	if before.Stamp == "" {
-		return errors.New(before.Error)
-	}
-	s.verify = sync.OnceValue(func() error {
-		now := s.g.lookupOn(ctx, s.link, LoginLookup{Stamp: true}, 2*lookupTimeout)
-		if now.Stamp == before.Stamp {
-			return nil
-		}
-		s.g.opt.Log.Info("discarding the logins from before the switchover", "reason", cmp.Or(now.Error, errLoginsChanged.Error()))
-		s.g.mu.Lock()
-		defer s.g.mu.Unlock()
-		go s.release(s.idle)
-		s.idle = nil
-		return errLoginsChanged
-	})
-	return nil
-}
-
-// fill gives each session its turn, the most recently used ones first.
-func (s *spareSet) fill(ctx context.Context, all []*clientSession) {
-	logins, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	if err := s.readStamp(ctx); err != nil {
-		stop(err)
-	}
-	var running sync.WaitGroup
-	var failure atomic.Pointer[error]
-	turns := make(chan struct{}, spareLogins)
-	for _, cs := range byLastUse(all) {
-		if turns <- struct{}{}; ctx.Err() != nil || s.g.withTable(s.tooLate) {
-			break
-		}
-		running.Go(func() {
-			defer func() { <-turns }()
-			defer cs.recoverPanic()
-			err := s.prepare(logins, cs)
-			if err != nil {
-				failure.CompareAndSwap(nil, &err)
-			}
-			if errors.Is(err, errNoRoom) {
-				stop(err)
-			}
-			s.g.mu.Lock()
-			defer s.g.mu.Unlock()
-			s.left--
-		})
-	}
-	running.Wait()
+// noteStamp records what decides logins at the server now, and closes the spares if that has changed or is unknown.
+func (s *spareSet) noteStamp(now LoginInfo) (changed bool) {
 	s.g.mu.Lock()
 	defer s.g.mu.Unlock()
-	s.left = 0
-	s.g.reportStats()
-	log := s.g.opt.Log
-	if err := failure.Load(); err != nil {
-		log = log.With("reason", (*err).Error())
+	changed, s.stamp = now.Stamp != s.stamp, now.Stamp
+	if changed && len(s.idle) > 0 {
+		s.g.opt.Log.Info("discarding the spare logins", "peer", string(s.at.Node), "reason", cmp.Or(now.Error, errLoginsChanged.Error()))
+		s.dropAll()
 	}
-	log.Info("logged in ahead of a switchover", "peer", string(s.at.Node), "sessions", len(s.idle), "of", len(all))
+	return changed
 }
 
-// tooLate reports whether the switchover has gone on, so that further logins would only delay it.
-func (s *spareSet) tooLate(t *routingTable) bool {
-	return t.primaryDraining() || t.latestEpoch[s.at.cluster] > s.at.epoch
-}
-
-func byLastUse(all []*clientSession) []*clientSession {
-	used := map[*clientSession]time.Time{}
-	for _, cs := range all {
-		cs.mu.Lock()
-		used[cs] = cs.routines.activeAt
-		cs.mu.Unlock()
+// stampAsPrimary returns a stamp from after the server's admission, which so covers the old primary's last commit.
+func (s *spareSet) stampAsPrimary(ctx context.Context, epoch cluster.Epoch) string {
+	a := &s.admission
+	a.Lock()
+	defer a.Unlock()
+	if a.epoch != epoch {
+		// The answer is for all sessions, even if this one gives up.
+		now := s.g.lookupOn(context.WithoutCancel(ctx), s.link, LoginLookup{Stamp: true}, 2*lookupTimeout)
+		a.epoch, a.stamp = epoch, now.Stamp
+		if !s.noteStamp(now) && now.Stamp != "" {
+			s.g.opt.Log.Info("sessions resume on their spare logins", "peer", string(s.at.Node))
+		}
 	}
-	return slices.SortedFunc(slices.Values(all), func(a, b *clientSession) int { return used[b].Compare(used[a]) })
+	return a.stamp
 }
 
-// prepare inspects a session, and opens its spare unless ctx is done.
-func (s *spareSet) prepare(ctx context.Context, cs *clientSession) error {
+// mayHaveSpare reports whether a spare could stand in for the session's next login. The caller holds cs.mu.
+func (cs *clientSession) mayHaveSpare() bool {
+	return cs.port == ToPrimary && !cs.stopped && cs.state.MayResume() && !cs.client.LoadsLibraries()
+}
+
+// open gives a session a spare, unless it has one or could not use it.
+func (s *spareSet) open(ctx context.Context, cs *clientSession, standing bool) error {
+	defer cs.recoverPanic()
 	var rehearsal [][]byte
 	cs.mu.Lock()
-	cs.early = earlyInspection{before: s, due: true}
-	cs.routines.refresh(s.began)
-	cs.inspectEarly()
-	moves := !cs.stopped && cs.state.MayResume() && !cs.client.LoadsLibraries()
+	wanted := cs.mayHaveSpare()
 	if !cs.busy { // otherwise another goroutine uses the state
 		rehearsal = cs.state.Rehearsal()
 	}
 	cs.mu.Unlock()
-	if !moves || ctx.Err() != nil {
+	s.g.mu.Lock()
+	b := &spare{set: s, stamp: s.stamp, standing: standing}
+	wanted = wanted && s.idle[cs] == nil && s.stamp != ""
+	s.g.mu.Unlock()
+	if !wanted || ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	c := &proxyConn{client: cs.raw}
-	b, err := s.login(ctx, cs.client, c, rehearsal)
-	if err == nil {
-		err = writeLine(s.link.conn, LinkRequest{Vouch: &vouch{PID: b.PID, Port: b.Port}})
-	}
-	s.g.mu.Lock()
-	defer s.g.mu.Unlock()
-	if err == nil && (b.Room < spareRoom || len(s.g.sessions)+len(s.g.conns)+len(s.idle) >= 2*s.g.maxClients) {
-		err = errNoRoom
-	}
-	if to, _ := s.g.m.primary(); err != nil || s.idle == nil || to.Node == s.at.Node || s.g.sessions[string(cs.client.CancelKey)] != cs {
+	if err := b.login(ctx, cs.client, c, rehearsal); err != nil {
 		c.closeServer()
 		return err
 	}
-	s.idle[cs] = &spare{set: s, conn: c.server, server: b.Server}
+	s.g.mu.Lock()
+	defer s.g.mu.Unlock()
+	s.keep(cs, b)
+	if b.Room < spareRoom || s.g.spares.openFiles() > 2*s.g.maxClients {
+		s.drop(cs)
+		return errNoRoom
+	}
+	if to, _ := s.g.m.primary(); to.Node == s.at.Node { // the session may have logged in there already
+		s.drop(cs)
+	}
 	return nil
 }
 
-func (s *spareSet) login(ctx context.Context, client *pgsession.Client, c *proxyConn, rehearsal [][]byte) (pgsession.Spare, error) {
+// keep adds a spare to the set, or closes it if it has been overtaken. The caller holds g.mu.
+func (s *spareSet) keep(cs *clientSession, b *spare) {
+	s.drop(cs)
+	s.idle[cs] = b
+	ended := s.g.spares.sets[s.at.Node] != s || s.g.sessions[string(cs.client.CancelKey)] != cs
+	if ended || b.stamp != s.stamp {
+		s.drop(cs)
+	}
+}
+
+// login opens the spare's connection, and vouches for it.
+func (s *spare) login(ctx context.Context, client *pgsession.Client, c *proxyConn, rehearsal [][]byte) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, reauthTimeout)
 	defer cancel()
-	if err := c.dial(ctx, Dial{To: s.at}); err != nil {
-		return pgsession.Spare{}, err
+	if err := c.dial(ctx, Dial{To: s.set.at}); err != nil {
+		return err
 	}
+	s.conn = c.server
 	defer closeAfter(c, reauthTimeout)()
-	if err := s.g.hbaCheckOf(c).admit(ctx, client); err != nil {
-		return pgsession.Spare{}, err
+	if err := s.set.g.hbaCheckOf(c).admit(ctx, client); err != nil {
+		return err
 	}
-	return client.OpenSpare(ctx, rawconn.New(c.server), rehearsal)
+	if s.Spare, err = client.OpenSpare(ctx, rawconn.New(c.server), rehearsal); err != nil {
+		return err
+	}
+	if s.standing && s.Limited {
+		return errConnectionLimit
+	}
+	return writeLine(s.set.link.conn, LinkRequest{Vouch: &vouch{PID: s.PID, Port: s.Port}})
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
@@ -100,9 +99,7 @@ type failoverLab struct {
 func (c *failoverLab) failover() {
 	c.t.Helper()
 	c.epoch++
-	n := c.primary()
-	n.publish(view.Service{Epoch: c.epoch, Writes: true})
-	c.waitPrimary(cluster.NodeName(n.name))
+	c.promote(c.primary(), c.epoch)
 }
 
 // primary differs in each epoch, the first included, so that its name tells when the gateway knows of a failover.

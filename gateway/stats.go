@@ -84,8 +84,8 @@ func (g *Gateway) pendingMoves(node cluster.NodeName) (p pendingMoves) {
 	next := g.m.nextPrimary()
 	if next == "" {
 		p.Sessions = len(g.sessions)
-	} else if g.spares != nil {
-		p.Sessions = g.spares.left
+	} else if g.spares.plan != nil {
+		p.Sessions = g.spares.plan.left
 	}
 	for _, cs := range g.sessions {
 		at := cs.at.Load()

@@ -7,9 +7,12 @@ package gateway
 import (
 	"bytes"
 	"encoding/binary"
+	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
@@ -23,6 +26,7 @@ type tap struct {
 	t       *testing.T
 	serving sync.Mutex // held as long as a connection has the backend
 	backend *pgsession.Conn
+	adopted atomic.Int64 // spares
 
 	mu       sync.Mutex
 	gateway  net.Conn // its last connection
@@ -47,6 +51,10 @@ var resetBackend = encodeAll([]request{
 func (p *tap) serve(_ *pgproto3.Backend, gateway net.Conn) {
 	p.serving.Lock()
 	defer p.serving.Unlock()
+	p.relay(gateway)
+}
+
+func (p *tap) relay(gateway net.Conn) {
 	p.mu.Lock()
 	p.gateway, p.answers, p.muted, p.probed = gateway, -1, false, false
 	p.mu.Unlock()
@@ -150,4 +158,32 @@ func (p *tap) end(gateway net.Conn, last []byte) {
 	defer p.mu.Unlock()
 	_, _ = gateway.Write(last)
 	_ = gateway.Close()
+}
+
+// serveSpare gives a spare a backend of its own. If it is used, that becomes the tap's, with whatever the rehearsal has left.
+func (p *tap) serveSpare(gateway net.Conn, backend *pgsession.Conn, serves func() bool) {
+	var answers sync.WaitGroup
+	answers.Go(func() { _, _ = io.Copy(gateway, backend.Conn) })
+	from := &pgsession.Conn{Conn: gateway}
+	b, _, err := from.Next()
+	for rehearsed := false; err == nil && !rehearsed; b, _, err = from.Next() {
+		rehearsed = bytes.Contains(b, []byte("pgquorum_spare"))
+		_, _ = backend.Write(b)
+	}
+	_ = backend.SetReadDeadline(time.Now())
+	answers.Wait()
+	if err != nil {
+		_ = backend.Close()
+		return
+	}
+	if p.adopted.Add(1); !serves() {
+		p.t.Errorf("a spare gets %q before its node serves", b)
+	}
+	_ = backend.SetReadDeadline(time.Time{})
+	p.serving.Lock()
+	defer p.serving.Unlock()
+	_ = p.backend.Close()
+	p.backend = backend
+	_, _ = backend.Write(b)
+	p.relay(gateway)
 }

@@ -9,7 +9,8 @@ const (
 	spareAdopted
 )
 
-// openSpare has a gateway log in at any standby, at any time. Only an answer to a later probe counts for it (16.4).
+// openSpare has a gateway log in at any standby, at any time, and keep that through elections (16.33).
+// Only an answer to a later probe counts for it (16.4).
 func (m *Model) openSpare(s *state, i int) bool {
 	n := &s.nodes[i]
 	if n.pg != pgRecovery || n.spare != spareNone {

@@ -41,6 +41,8 @@ type simGateway struct {
 	outcomes    xactOutcomes
 	open        agent.OpenTransactions // of kept clients, as last reported
 	adopted     int                    // spares that have got a client
+
+	adoptedStanding int
 }
 
 // gatewayLink is the link to one run of a node's container.
@@ -64,11 +66,12 @@ type gatewayClient struct {
 
 	kept  *keptClient    // the kept client that owns this connection; nil: a client that disconnects with its server
 	at    gateway.Target // of a kept client
-	spare spare          // that it arrived with, until another server is dialled
+	spare spare          // that its connection is, if any
 }
 
 func newSimGateway(w *World) *simGateway {
 	e := &simGateway{w: w, rng: rand.New(rand.NewPCG(w.opt.Seed, 0x67617465)), m: gateway.NewMachine(), clients: map[gateway.ClientID]*gatewayClient{}}
+	e.m.SetStandingSpares(w.opt.Spares)
 	e.links, e.cut = make([]*gatewayLink, len(w.nodes)), make([]bool, len(w.nodes))
 	for i := range w.nodes {
 		e.after(e.us(1000, 20000), func() { e.dial(i) })
@@ -238,14 +241,14 @@ func (e *simGateway) step(ev gateway.Event) {
 }
 
 // addClient is a new client. One that gets no server in time reconnects.
-func (e *simGateway) addClient() { e.accept(spare{}) }
+func (e *simGateway) addClient() { e.accept(nil) }
 
 // accept is a new connection to the gateway.
-func (e *simGateway) accept(s spare) *gatewayClient {
+func (e *simGateway) accept(spares []gateway.Target) *gatewayClient {
 	e.last++
-	g := &gatewayClient{id: e.last, spare: s, servers: map[int]*postgres{}}
+	g := &gatewayClient{id: e.last, servers: map[int]*postgres{}}
 	e.clients[g.id] = g
-	e.step(gateway.ClientArrived{Client: g.id, From: "client", Spare: s.at})
+	e.step(gateway.ClientArrived{Client: g.id, From: "client", Spares: &spares})
 	e.after(gatewayWait, func() {
 		if !g.connected {
 			e.closeClient(g)
@@ -272,12 +275,10 @@ func (e *simGateway) closeClient(g *gatewayClient) {
 func (e *simGateway) connect(g *gatewayClient, a gateway.Dial) {
 	i := slices.IndexFunc(e.w.nodes, func(n *node) bool { return n.name == a.To.Node })
 	g.try, g.epoch, g.at = a.Try, e.links[i].epoch, a.To
-	if a.Spare {
-		g.servers[a.Try] = g.spare.p
-		e.after(e.us(10, 100), func() { e.step(gateway.Connected{Client: g.id, Try: a.Try}) })
+	if g.spare = (spare{}); a.Spare {
+		e.after(e.us(10, 100), func() { e.connectSpare(g, a) })
 		return
 	}
-	g.spare = spare{}
 	e.w.after(e.us(50, 2000), func() {
 		switch l := e.w.nodes[i].life; {
 		case e.cut[i]:

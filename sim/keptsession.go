@@ -19,7 +19,7 @@ type keptClient struct {
 	s      *pgsession.Session
 	g      *gatewayClient // its connection to a server; nil: none
 	to     *backend
-	spare  spare
+	spares []*spare
 	todo   []string // what is left of its transaction
 	id     uint64   // of that
 	next   []byte   // not sent yet
@@ -80,7 +80,7 @@ func (t *keptClient) push() {
 	switch {
 	case t.next == nil && t.resend == nil, t.waits:
 	case t.g == nil:
-		t.g = t.e.accept(t.takeSpare())
+		t.g = t.e.accept(t.spareServers())
 		t.g.kept = t
 	case !t.g.connected: // onServerReady continues
 	case t.resend != nil:
@@ -230,7 +230,7 @@ func (t *keptClient) reportOpenTransactions() {
 		if o.s.InTransaction() {
 			n.Transactions++
 		}
-		if o.spare.p == nil {
+		if len(o.spareServers()) == 0 {
 			n.Unprepared++
 		}
 	}

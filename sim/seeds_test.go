@@ -19,7 +19,7 @@ func seedOptions(seed uint64) Options {
 	o := Options{Seed: seed, Data: 3, Clients: 3}
 	switch seed % 16 {
 	case 1, 9, 13:
-		o.Guests, o.Tenants = 2, 2
+		o.Guests, o.Tenants, o.Spares = 2, 2, seed%16 != 1
 	case 4:
 		o.Data, o.Clients = 1, 2
 	case 5:

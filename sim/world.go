@@ -28,8 +28,9 @@ type Options struct {
 	Later     int           // how many of the last nodes are not in the cluster when it is formed, and not in the others' PGQUORUM_PEERS
 	Degrade   time.Duration // PGQUORUM_DEGRADE
 	Clients   int
-	Guests    int // clients of a gateway; zero: there is none
-	Tenants   int // those whose sessions stay when the primary changes
+	Guests    int  // clients of a gateway; zero: there is none
+	Tenants   int  // those whose sessions stay when the primary changes
+	Spares    bool // those have standing spares
 	Mode      cluster.Mode
 	MaxLag    uint64 // in bytes; 1 MB
 	Adopted   bool   // the first node brings data, so clients come before a second one has it (9.4)

@@ -88,6 +88,8 @@ type Standby struct {
 	Run      int64         `json:"run"`      // tells the starts of Postgres under one PID 1 apart
 	Followed cluster.Epoch `json:"followed"` // the last epoch that it has followed
 	LagS     int64         `json:"lag_s"`    // the age of its data; negative: unknown
+
+	Rank int `json:"rank,omitempty"` // of standbys with equal WAL, the lowest wins an election; zero: it may not win
 }
 
 // StandbyState is whether a standby takes readers.

@@ -48,6 +48,10 @@ func (c gatewayClients) LoginStamp(ctx context.Context) (string, error) {
 	return c.n.clients.LoginStamp(ctx)
 }
 
+func (c gatewayClients) spareRoom(ctx context.Context) (int, error) {
+	return c.n.clients.SpareRoom(ctx)
+}
+
 func (c gatewayClients) Positions(ctx context.Context) (replayed, end cluster.LSN, err error) {
 	return c.n.clients.Positions(ctx)
 }

@@ -203,7 +203,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 		}
 		n.gateways.Open = n.links.setOpenTransactions
 		n.gateways.Moves, n.gateways.Commits = gatewayClients{n}, gatewayCommits{n}
-		n.gateways.Query = gatewayClients{n}.query
+		n.gateways.Query, n.gateways.SpareRoom = gatewayClients{n}.query, gatewayClients{n}.spareRoom
 		n.gateways.ReaderLogins = gatewayClients{n}.allowsReaderLogins
 	}
 	if n.opt.Old.Member {

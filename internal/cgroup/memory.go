@@ -63,3 +63,21 @@ func parseLimit(text string) int64 {
 	}
 	return noLimit // "max"
 }
+
+// Memory is in bytes. The page cache counts as available. A Total of zero means unlimited or unknown.
+type Memory struct{ Total, Available int64 }
+
+// OwnMemory returns the memory under MemoryLimit.
+func OwnMemory(dir, self string) Memory {
+	limit := MemoryLimit(dir, self)
+	used := sum(dir, "memory.stat", "memory/memory.stat", map[string]int64{
+		"anon": 1, "rss": 1, "shmem": 1, "pagetables": 1, "kernel_stack": 1, "slab_unreclaimable": 1,
+	})
+	return Memory{limit, limit - used}
+}
+
+// HostMemory returns the machine's memory, which bounds every cgroup.
+func HostMemory(proc string) Memory {
+	field := func(name string) int64 { return sum(proc, "meminfo", "meminfo", map[string]int64{name: 1 << 10}) }
+	return Memory{field("MemTotal:"), field("MemAvailable:")}
+}

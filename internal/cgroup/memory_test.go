@@ -39,3 +39,18 @@ func TestMemoryLimit(t *testing.T) {
 		}
 	}
 }
+
+func TestAvailableMemory(t *testing.T) {
+	dir := t.TempDir()
+	for name, text := range map[string]string{
+		"memory.max": "1000\n", "memory.stat": "anon 100\nfile 800\nshmem 200\npagetables 10\nactive_anon 300\n",
+		"meminfo": "MemTotal: 4 kB\nMemFree: 1 kB\nMemAvailable: 2 kB\n",
+	} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if own, host := OwnMemory(dir, "0::/\n"), HostMemory(dir); own != (Memory{1000, 690}) || host != (Memory{4096, 2048}) {
+		t.Errorf("own %v, host %v", own, host)
+	}
+}

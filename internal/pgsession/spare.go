@@ -13,18 +13,25 @@ import (
 	"strings"
 )
 
-// spareSQL returns the client's port as the server sees it, and how many connections are left for ordinary roles.
-const spareSQL = `SET LOCAL search_path = pg_catalog; SELECT inet_client_port(),
+// spareSQL returns the client's port as the server sees it, and how many connections are left for ordinary roles. It
+// stays in pg_stat_activity.
+const spareSQL = `/* pgquorum_spare */ SET LOCAL search_path = pg_catalog; SELECT inet_client_port(),
 	current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int - count(*)
 	FROM pg_stat_get_backend_idset() i WHERE pg_stat_get_backend_dbid(i) <> 0`
 
-// Spare is a session's second connection, to a standby that is about to be promoted (PROTOCOL 16.28). It has no state, so
+// unlimitedSQL returns a row unless the session counts against a limit of its role or its database.
+const unlimitedSQL = `SET LOCAL search_path = pg_catalog; SELECT 1 FROM pg_roles, pg_database
+	WHERE rolname = session_user AND datname = current_database() AND rolconnlimit < 0 AND datconnlimit < 0`
+
+// Spare is a session's second connection, to a standby that may be promoted (PROTOCOL 16.28). It has no state, so
 // the session may change meanwhile, and Replay makes all its checks on the promoted server.
 type Spare struct {
 	*Server
 	PID  uint32
 	Port uint16
 	Room int // for further connections
+
+	Limited bool // its role or its database may have a CONNECTION LIMIT
 }
 
 // MayResume reports whether the session is unpinned, or may yet become so.
@@ -32,10 +39,12 @@ func (s *Session) MayResume() bool { return !s.pinnedForever }
 
 // Rehearsal returns steps that load a backend's caches with what Replay will need.
 func (s *Session) Rehearsal() [][]byte {
+	// A backend that waits for a lock of replay keeps its own locks and its snapshot, even after its connection has ended.
+	steps := slices.Insert(s.stateSteps(), len(s.settings), encodeQuery("SET lock_timeout = 50"))
 	if method := s.trace.survey.method; method >= byXID {
-		return append(s.stateSteps(), encodeQuery(surveySQL), slices.Concat(parseProbe[method], bindProbe, syncMessage))
+		return append(steps, encodeQuery(surveySQL), slices.Concat(parseProbe[method], bindProbe, syncMessage))
 	}
-	return s.stateSteps()
+	return steps
 }
 
 // LoadsLibraries reports whether the client asks for libraries at its login. A spare would discard what they set up.
@@ -54,6 +63,10 @@ func (c *Client) OpenSpare(ctx context.Context, raw net.Conn, rehearsal [][]byte
 	if err != nil {
 		return Spare{}, err
 	}
+	unlimited, err := runOwn(b, encodeQuery(unlimitedSQL), 1)
+	if err != nil {
+		return Spare{}, err
+	}
 	// A step may fail on a standby, and still succeed after its promotion.
 	if _, err := runOwn(b, slices.Concat(rehearsal...), len(rehearsal)); err != nil {
 		return Spare{}, err
@@ -62,7 +75,7 @@ func (c *Client) OpenSpare(ctx context.Context, raw net.Conn, rehearsal [][]byte
 	if err != nil || x.failed || len(x.rows) != 1 || len(b.Key) < 4 {
 		return Spare{}, cmp.Or(err, errors.New("the standby refuses the session's queries"))
 	}
-	s := Spare{Server: b, PID: binary.BigEndian.Uint32(b.Key)}
+	s := Spare{Server: b, PID: binary.BigEndian.Uint32(b.Key), Limited: len(unlimited.rows) == 0}
 	_, err = fmt.Sscan(strings.Join(x.rows[0], " "), &s.Port, &s.Room)
 	return s, err
 }

@@ -18,6 +18,7 @@ import (
 
 // Believers are clients of a gateway that never retry, and take every answer to a commit for true.
 type Believers struct {
+	running context.Context
 	stop    context.CancelFunc
 	clients sync.WaitGroup
 
@@ -38,8 +39,15 @@ const BelieversTable = "create table if not exists believed (id int); truncate b
 // StartBelievers starts clients with and without transaction blocks, in both protocols. Each writes once in a pause at most.
 func StartBelievers(ctx context.Context, dsn string, pause time.Duration) *Believers {
 	running, stop := context.WithCancel(ctx)
-	b := &Believers{stop: stop}
-	for i := range 8 {
+	b := &Believers{running: running, stop: stop}
+	b.Add(ctx, dsn, 8, pause)
+	return b
+}
+
+// Add starts n more clients.
+func (b *Believers) Add(ctx context.Context, dsn string, n int, pause time.Duration) {
+	running := b.running
+	for i := range n {
 		mode := []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeSimpleProtocol}[i%2]
 		b.clients.Go(func() {
 			pace := time.NewTicker(pause)
@@ -56,7 +64,6 @@ func StartBelievers(ctx context.Context, dsn string, pause time.Duration) *Belie
 			}
 		})
 	}
-	return b
 }
 
 func (b *Believers) write(ctx context.Context, c *pgx.Conn, mode pgx.QueryExecMode, block bool) {

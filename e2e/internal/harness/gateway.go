@@ -59,3 +59,6 @@ func StartGatewayIn(t *testing.T, network, peers, key string, env ...string) doc
 	}
 	return g
 }
+
+// FromSpares follows a select list, and finds the spares of gateways on a node.
+const FromSpares = " from pg_stat_activity where state = 'idle' and query like '/* pgquorum_spare */%'"

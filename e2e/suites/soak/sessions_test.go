@@ -8,6 +8,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -21,10 +23,11 @@ import (
 
 // TestSoakSessions changes the primary PGQ_ROUNDS times under a gateway's clients, rotating through the faults.
 // No acknowledged row may be lost or duplicated, each in-doubt commit must be reported correctly, and none may be
-// retried.
+// retried. The sessions have standing spares, and are enough for PROTOCOL 10.1.i.
 func TestSoakSessions(t *testing.T) {
 	needs.Declare(t, needs.Long)
-	n := soakSessions(t, harness.Image())
+	tc := harness.StartIdleCluster(t, soakOptions(t))
+	n := soakSessions(tc, harness.Image(), tc.Nodes()...)
 	if n["committed"] == 0 || n["not committed"] == 0 || n["unknown"]*100 >= n["committed"]+n["not committed"]+n["unknown"] {
 		t.Errorf("interrupted commits: %v, want both outcomes, and under 1 %% unknown", n)
 	}
@@ -34,7 +37,22 @@ func TestSoakSessions(t *testing.T) {
 func TestSoakOldGateway(t *testing.T) {
 	needs.Declare(t, needs.Nightly)
 	all := release.All()
-	soakSessions(t, harness.ReleasedImage(t, all[len(all)-1]))
+	soakSessions(harness.StartIdleCluster(t, soakOptions(t)), harness.ReleasedImage(t, all[len(all)-1]))
+}
+
+// TestSoakOldNode is TestSoakSessions with one node of the last release.
+func TestSoakOldNode(t *testing.T) {
+	needs.Declare(t, needs.Nightly)
+	all, opt := release.All(), soakOptions(t)
+	last := all[len(all)-1]
+	opt.Image = harness.ReleasedImage(t, last)
+	tc := harness.StartReleasedCluster(t, last, opt, filepath.Join(t.TempDir(), "secrets"))
+	updated := tc.Standbys(tc.PrimaryNode())
+	for _, node := range updated {
+		tc.Must(tc.WithImage(harness.Image()).Up(tc.Ctx, node))
+		tc.AwaitRedundancy()
+	}
+	soakSessions(tc, harness.Image(), updated...)
 }
 
 // TestAnswersAfterRestore interrupts commits in a cluster with a witness, whose gateway has seen it go back in time.
@@ -67,10 +85,69 @@ func TestAnswersAfterRestore(t *testing.T) {
 	}
 }
 
-// soakSessions returns how the gateway has answered interrupted commits.
-func soakSessions(t *testing.T, gatewayImage string) map[string]int {
-	rounds := harness.Rounds(t, 20)
-	tc := harness.StartIdleCluster(t, harness.Options{Minutes: 10 + rounds})
+const (
+	soakRounds = 20
+	soakPool   = 60 // sessions, beside the busy ones
+)
+
+func soakOptions(t *testing.T) harness.Options {
+	return harness.Options{Minutes: 10 + harness.Rounds(t, soakRounds), Args: []string{"-c", "max_connections=200"}}
+}
+
+// soakFaults wait for the pool's spares on these nodes.
+func soakFaults(spareNodes []string) []harness.Fault {
+	faults := []harness.Fault{
+		harness.KillInit, harness.SwitchOver, harness.PausePrimary, twoFailovers, loseAnswers, isolatePrimary, harness.KillPostmaster, harness.StopPrimary,
+	}
+	for i, f := range faults {
+		faults[i].Prepare = func(ctx context.Context, tc *harness.Cluster) error {
+			for _, node := range tc.Standbys(tc.PrimaryNode()) {
+				if slices.Contains(spareNodes, node) {
+					awaitSpares(tc, node)
+				}
+			}
+			if f.Prepare == nil {
+				return nil
+			}
+			return f.Prepare(ctx, tc)
+		}
+	}
+	return faults
+}
+
+func awaitSpares(tc *harness.Cluster, node string) {
+	tc.Eventually("spares on "+node, func(ctx context.Context) error {
+		missing, err := tc.SQL(ctx, node, fmt.Sprint("select greatest(0, ", soakPool, " - count(*))", harness.FromSpares))
+		return errors.Join(err, harness.ErrorIf(missing != "0", missing+" are missing"))
+	})
+}
+
+// countLogged counts a text in the logs of services.
+func countLogged(tc *harness.Cluster, text string, services ...string) (n int) {
+	for _, s := range services {
+		n += strings.Count(harness.Logs(tc.T, tc.ContainerOf(s)), text)
+	}
+	return n
+}
+
+// reachIdleStop switches over until PROTOCOL 10.1.i has applied. Any WAL of the background writer rightly prevents that.
+func reachIdleStop(tc *harness.Cluster) {
+	for range 5 {
+		if n := countLogged(tc, "postgres is ended without a shutdown", tc.Nodes()...); n > 0 {
+			tc.T.Logf("%d primaries have ended without a shutdown", n)
+			return
+		}
+		tc.RunFault(harness.SwitchOver)
+	}
+	tc.T.Error("no primary has ended without a shutdown")
+}
+
+// soakSessions returns how the gateway has answered interrupted commits. It expects standing spares on spareNodes.
+func soakSessions(tc *harness.Cluster, gatewayImage string, spareNodes ...string) map[string]int {
+	t, rounds := tc.T, harness.Rounds(tc.T, soakRounds)
+	if len(spareNodes) > 0 {
+		t.Setenv("PGQUORUM_GATEWAY_SPARES", "on")
+	}
 	tc.RestartGatewayOn(gatewayImage)
 	address, err := tc.Address()
 	tc.Must(err)
@@ -79,9 +156,14 @@ func soakSessions(t *testing.T, gatewayImage string) map[string]int {
 	for done := 0; done < rounds; done += 20 { // a run that is cut off has shown something too
 		tc.MustSQL(tc.PrimaryNode(), harness.BelieversTable)
 		believers := harness.StartBelievers(tc.Ctx, address, 5*time.Millisecond)
-		tc.CommitThroughFaults(address, min(20, rounds-done), harness.KillInit, harness.PausePrimary, twoFailovers, loseAnswers, isolatePrimary,
-			harness.KillPostmaster, harness.SwitchOver, harness.StopPrimary)
+		believers.Add(tc.Ctx, address, soakPool, time.Second)
+		tc.CommitThroughFaults(address, min(20, rounds-done), soakFaults(spareNodes)...)
+		reachIdleStop(tc)
 		t.Logf("answers: %v; interrupted commits so far: %v", believers.StopAndVerify(tc), tc.InterruptedCommits())
+	}
+	resumed := countLogged(tc, "sessions resume on their spare logins", stack.Gateway)
+	if t.Logf("%d new primaries had spares", resumed); len(spareNodes) > 0 && resumed < rounds/2 {
+		t.Error("too few spares were used to show anything")
 	}
 	tc.StopAndVerify()
 	return tc.InterruptedCommits()

@@ -1,0 +1,110 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"context"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// spareKeeper has a spareSet at each server that the machine names. Gateway.mu guards it.
+type spareKeeper struct {
+	g     *Gateway
+	sets  map[cluster.NodeName]*spareSet
+	plan  *switchoverPlan // of the latest switchover; nil: none
+	times spareTimes      // constant
+}
+
+// review closes the sets that are of no more use, and starts new ones.
+func (k *spareKeeper) review() {
+	for node, s := range k.sets {
+		if !k.g.m.KeepsSpares(s.at) {
+			s.cancel()
+			s.dropAll()
+			delete(k.sets, node)
+		}
+	}
+	for _, at := range k.g.m.SpareServers() {
+		if l := k.g.links[at.Link]; l != nil && k.sets[at.Node] == nil {
+			ctx, cancel := context.WithCancel(k.g.linkCtx)
+			s := &spareSet{g: k.g, at: at, link: l, cancel: cancel, wake: make(chan struct{}, 1), idle: map[*clientSession]*spare{}}
+			k.sets[at.Node] = s
+			go s.run(ctx)
+		}
+	}
+	k.reviewPlan()
+}
+
+func (k *spareKeeper) reviewPlan() {
+	at, announced := k.g.m.SpareServer()
+	if p := k.plan; p != nil && (!k.g.m.switchesTo(p.at) || announced && at != p.at) {
+		k.plan = nil
+		k.g.reportStats()
+	}
+	if s := k.sets[at.Node]; k.plan == nil && announced && s != nil {
+		k.plan = &switchoverPlan{at: at, began: time.Now(), left: len(k.g.sessions)}
+		k.g.reportStats()
+		notify(s.wake)
+	}
+}
+
+// planAt returns the switchover that has this target, or nil.
+func (k *spareKeeper) planAt(node cluster.NodeName) *switchoverPlan {
+	if k.plan == nil || k.plan.at.Node != node {
+		return nil
+	}
+	return k.plan
+}
+
+// serversOf returns where a session has spares.
+func (k *spareKeeper) serversOf(cs *clientSession) (all []Target) {
+	for _, s := range k.sets {
+		if s.idle[cs] != nil {
+			all = append(all, s.at)
+		}
+	}
+	return all
+}
+
+// take removes a session's spare at a server from its set. It returns nil if there is none.
+func (k *spareKeeper) take(cs *clientSession, to Target) *spare {
+	s := k.sets[to.Node]
+	if s == nil || s.at.Link != to.Link {
+		return nil
+	}
+	defer delete(s.idle, cs)
+	return s.idle[cs]
+}
+
+// drop closes a session's spares.
+func (k *spareKeeper) drop(cs *clientSession) {
+	for _, s := range k.sets {
+		s.drop(cs)
+	}
+}
+
+// giveWay closes the standing spares that exceed a standby's budget, beside this gateway's readers.
+func (k *spareKeeper) giveWay(node cluster.NodeName) {
+	s := k.sets[node]
+	if s == nil || len(s.idle) == 0 || k.planAt(node) != nil || !k.g.m.stillServes(s.at) {
+		return
+	}
+	readers, _ := k.g.m.readersAt(node)
+	for cs := range s.idle {
+		if len(s.idle)+readers <= s.budget {
+			return
+		}
+		s.drop(cs)
+	}
+}
+
+// openFiles counts the sockets of sessions and their spares.
+func (k *spareKeeper) openFiles() int {
+	n := len(k.g.sessions) + len(k.g.conns)
+	for _, s := range k.sets {
+		n += len(s.idle)
+	}
+	return n
+}

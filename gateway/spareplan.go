@@ -1,0 +1,108 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// spareLogins run at once: the target replays and acknowledges commits meanwhile.
+const spareLogins = 3
+
+// switchoverPlan is a gateway's preparation for one switchover, while the old primary still serves (PROTOCOL 10.1.h).
+type switchoverPlan struct {
+	at    Target
+	began time.Time
+	left  int // sessions that have not had their turn; guarded by Gateway.mu
+}
+
+// prepare inspects each session and gives it a spare, the most recently used ones first.
+func (p *switchoverPlan) prepare(ctx context.Context, s *spareSet) {
+	g, log := s.g, s.g.opt.Log
+	all := g.byLastUse(func(cs *clientSession) bool { return cs.port == ToPrimary })
+	if len(all) > 0 {
+		if err := p.giveTurns(ctx, s, all); err != nil {
+			log = log.With("reason", err.Error())
+		}
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	p.left = 0
+	g.reportStats()
+	if len(all) > 0 {
+		log.Info("logged in ahead of a switchover", "peer", string(p.at.Node), "sessions", len(s.idle), "of", len(all))
+	}
+}
+
+// giveTurns returns the first reason why a session has got no spare.
+func (p *switchoverPlan) giveTurns(ctx context.Context, s *spareSet, all []*clientSession) error {
+	g := s.g
+	logins, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	before := g.lookupOn(ctx, s.link, LoginLookup{Stamp: true}, reauthTimeout)
+	if s.noteStamp(before); before.Stamp == "" {
+		stop(errors.New(before.Error))
+	}
+	var running sync.WaitGroup
+	var failure atomic.Pointer[error]
+	turns := make(chan struct{}, spareLogins)
+	for _, cs := range all {
+		if turns <- struct{}{}; ctx.Err() != nil || p.tooLate(g) {
+			break
+		}
+		running.Go(func() {
+			defer func() { <-turns }()
+			p.inspect(cs)
+			err := s.open(logins, cs, false)
+			if err != nil {
+				failure.CompareAndSwap(nil, &err)
+			}
+			if errors.Is(err, errNoRoom) {
+				stop(err)
+			}
+			g.mu.Lock()
+			defer g.mu.Unlock()
+			p.left = max(1, p.left-1) // sessions may have come since they were counted
+		})
+	}
+	running.Wait()
+	if err := failure.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// tooLate reports whether the switchover is off, or has gone on so that further logins would only delay it.
+func (p *switchoverPlan) tooLate(g *Gateway) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.spares.plan != p || g.m.primaryDraining() || g.m.latestEpoch[p.at.cluster] > p.at.epoch
+}
+
+func (p *switchoverPlan) inspect(cs *clientSession) {
+	defer cs.recoverPanic()
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	cs.early = earlyInspection{before: p, due: true}
+	cs.routines.refresh(p.began)
+	cs.inspectEarly()
+}
+
+// byLastUse returns the sessions that are wanted, the most recently used first. It calls wanted under the session's lock.
+func (g *Gateway) byLastUse(wanted func(*clientSession) bool) []*clientSession {
+	used := map[*clientSession]time.Time{}
+	for _, cs := range g.allSessions() {
+		cs.mu.Lock()
+		if wanted(cs) {
+			used[cs] = cs.routines.activeAt
+		}
+		cs.mu.Unlock()
+	}
+	return slices.SortedFunc(maps.Keys(used), func(a, b *clientSession) int { return used[b].Compare(used[a]) })
+}

@@ -1,0 +1,157 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+)
+
+const (
+	spareIdleLimit  = 5 * time.Minute       // a session that is unused for so long needs no standing spare
+	sparePause      = 25 * time.Millisecond // between two logins at a standby
+	spareSlack      = 2                     // of a budget stays unused, so that a passing connection closes no spare
+	maxFailedChecks = 3                     // in a row; a reload of pg_hba.conf can fail one
+	maxSpareRetry   = time.Hour
+	spareLogPause   = 10 * time.Minute
+)
+
+// spareTimes are the times that tests shorten.
+type spareTimes struct {
+	round  time.Duration // between two rounds of upkeep
+	settle time.Duration // the age of a session, and of its primary, before it gets standing spares
+	retry  time.Duration // after a session's first failed login
+}
+
+var defaultSpareTimes = spareTimes{round: time.Second, settle: 5 * time.Second, retry: 10 * time.Second}
+
+// deserveSpare reports whether a session of this age, and unused for so long, is worth standing spares.
+func (t spareTimes) deserveSpare(age, unused time.Duration) bool {
+	return age >= t.settle && unused < spareIdleLimit
+}
+
+// deservesSpare reports whether the session should have standing spares now. The caller holds cs.mu.
+func (cs *clientSession) deservesSpare() bool {
+	return cs.g.spares.times.deserveSpare(time.Since(cs.began), time.Since(cs.routines.activeAt)) && cs.mayHaveSpare()
+}
+
+// spareRetry keeps a session whose login fails, as with an old password, from filling the standby's log.
+type spareRetry struct {
+	at    time.Time
+	delay time.Duration
+}
+
+func (r spareRetry) next(now time.Time, first time.Duration) spareRetry {
+	delay := min(max(first, 4*r.delay), maxSpareRetry)
+	return spareRetry{now.Add(delay), delay}
+}
+
+// spareUpkeep keeps the standing spares of one set (PROTOCOL 16.33). Only the set's goroutine uses it.
+type spareUpkeep struct {
+	set          *spareSet
+	retries      map[*clientSession]spareRetry
+	failedChecks int
+	loggedAt     time.Time
+}
+
+// round closes the spares that are dead, void, needless or in the way, and opens the missing ones.
+func (u *spareUpkeep) round(ctx context.Context) {
+	s := u.set
+	missing, held := u.sortOut(s.g.byLastUse((*clientSession).deservesSpare))
+	if held == 0 && (len(missing) == 0 || !u.mayLogIn()) {
+		return
+	}
+	room := u.check(ctx)
+	for _, cs := range missing {
+		switch {
+		case time.Now().Before(u.retries[cs].at):
+			continue
+		case ctx.Err() != nil || u.failedChecks > 0 || !u.mayLogIn():
+			return
+		case room <= spareSlack:
+			u.report(errNoRoom)
+			return
+		}
+		if err := s.open(ctx, cs, true); err != nil && u.mayLogIn() {
+			u.retries[cs] = u.retries[cs].next(time.Now(), s.g.spares.times.retry)
+			u.report(err)
+		}
+		room = u.check(ctx) // at once, or a role's setting could come and go around the login
+		time.Sleep(sparePause)
+	}
+}
+
+// sortOut closes all spares but the living, standing ones of these sessions. It returns the sessions without one.
+func (u *spareUpkeep) sortOut(deserving []*clientSession) (missing []*clientSession, held int) {
+	s := u.set
+	s.g.mu.Lock()
+	unwanted := maps.Clone(s.idle)
+	s.g.mu.Unlock()
+	retries := map[*clientSession]spareRetry{}
+	for _, cs := range deserving {
+		if b := unwanted[cs]; b != nil && b.standing && !peerClosed(b.conn) {
+			delete(unwanted, cs)
+		} else {
+			missing, retries[cs] = append(missing, cs), u.retries[cs]
+		}
+	}
+	u.retries = retries
+	s.g.mu.Lock()
+	defer s.g.mu.Unlock()
+	for cs := range unwanted {
+		s.drop(cs)
+	}
+	return missing, len(s.idle)
+}
+
+// mayLogIn reports whether the cluster is at rest, so that a login takes no CPU from waiting clients.
+func (u *spareUpkeep) mayLogIn() bool {
+	g, at := u.set.g, u.set.at
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	settled := g.m.nextPrimary() == "" && time.Since(g.primarySince) >= g.spares.times.settle
+	return settled && slices.ContainsFunc(g.m.SpareServers(), func(to Target) bool { return to.Link == at.Link })
+}
+
+// check asks the node for its stamp and its room, acts on both, and returns how many more spares fit.
+func (u *spareUpkeep) check(ctx context.Context) (room int) {
+	s, g := u.set, u.set.g
+	g.mu.Lock()
+	_, readers := g.m.readersAt(s.at.Node)
+	counted := len(s.idle) + readers // by the node too
+	g.mu.Unlock()
+	now := g.lookupOn(ctx, s.link, LoginLookup{Stamp: true, Room: true}, reauthTimeout)
+	if now.Stamp == "" {
+		u.checkFailed(now)
+		return 0
+	}
+	if u.failedChecks = 0; s.noteStamp(now) {
+		clear(u.retries)
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	room = min(now.Room, 2*g.maxClients*3/4-g.spares.openFiles())
+	s.budget = counted + room
+	g.spares.giveWay(s.at.Node)
+	return room
+}
+
+func (u *spareUpkeep) checkFailed(answer LoginInfo) {
+	if !u.mayLogIn() { // the winner of an election has no stamp while its gate is closed
+		return
+	}
+	if u.failedChecks++; u.failedChecks >= maxFailedChecks {
+		u.set.noteStamp(answer)
+		u.report(errors.New(answer.Error))
+	}
+}
+
+func (u *spareUpkeep) report(err error) {
+	if time.Since(u.loggedAt) >= spareLogPause {
+		u.loggedAt = time.Now()
+		u.set.g.opt.Log.Info("some sessions have no spare login", "peer", string(u.set.at.Node), "reason", err.Error())
+	}
+}
