@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
@@ -87,7 +88,7 @@ func (p *Postgres) Parked() bool { return p.fencer.file.Parked() }
 // SetUpstream points a parked standby at the upstream at addr, with application_name app (PROTOCOL 1.8). The caller has
 // compared both timeline histories (5.5.c) and made its promise durable.
 func (p *Postgres) SetUpstream(addr string, port int, app string) error {
-	o := upstream.Target{Addr: addr, Port: port, AppName: app, Password: string(p.creds().Replication)}
+	o := upstream.Target{Addr: addr, Port: port, AppName: app, Password: string(p.creds().Replication), DirectTLS: pgmajors.DirectTLS.In(p.major())}
 	o.Options = conf.OptionsOn(p.major(), conf.PeerOptions)            // the slot sync worker logs in to database postgres
 	if _, set := p.config.UserSettings()["wal_sender_timeout"]; !set { // for standbys only: clones and logical consumers may be slow to answer
 		o.Options += " -c wal_sender_timeout=5s"

@@ -22,7 +22,7 @@ func TestTable(t *testing.T) {
 			t.Errorf("%d has the version of pg_control of %d, but another layout", m.Number, found.Number)
 		}
 	}
-	if seen != OriginLimit<<1-1 {
+	if seen != DirectTLS<<1-1 {
 		t.Errorf("not every feature has a version: %b", seen)
 	}
 }

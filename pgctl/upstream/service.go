@@ -27,6 +27,8 @@ type Target struct {
 	AppName  string // the name in synchronous_standby_names (3.1.b), or one that is in no list
 	Password string
 	Options  string // settings of the WAL sender
+
+	DirectTLS bool // both ends can begin TLS without asking first, which saves a round trip
 }
 
 // FileOptions describe the upstream file.
@@ -118,7 +120,7 @@ func (f *File) writeTarget(o Target) error {
 	if o.Addr == "" || o.Port <= 0 || o.AppName == "" {
 		return fmt.Errorf("set upstream %q: address, port and name are needed", o.Addr)
 	}
-	err := f.write([][2]string{
+	group := [][2]string{
 		{"host", o.Addr},
 		{"hostaddr", o.Addr},
 		{"port", strconv.Itoa(o.Port)},
@@ -132,8 +134,11 @@ func (f *File) writeTarget(o Target) error {
 		{"keepalives_idle", "5"},     // for a missing reply: wal_receiver_timeout applies only while streaming
 		{"keepalives_interval", "1"},
 		{"options", o.Options},
-	})
-	if err != nil {
+	}
+	if o.DirectTLS && !f.opt.Insecure {
+		group = append(group, [2]string{"sslnegotiation", "direct"})
+	}
+	if err := f.write(group); err != nil {
 		return fmt.Errorf("set upstream %s: %w", o.Addr, err)
 	}
 	return nil
