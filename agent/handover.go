@@ -72,6 +72,7 @@ func (h *handover) begin(m *Machine, o handoverOrder) {
 		m.logInfo("switching over to " + string(m.st.NameOf(h.target)) + ": " + h.reason())
 	}
 	m.cancelBackground(TaskCheckImage) // it may be rebuilding an index, which takes long to end by itself
+	m.cancelBackground(TaskAnalyze)
 	if h.policy().unhurried {
 		h.preparation = preparation{announced: h.kind != handoverInPlace, left: m.gateways.Unprepared, gainedAt: m.now}
 	} else {

@@ -50,7 +50,7 @@ func (s *localServer) rebuildCounters(ctx context.Context) {
 		case <-s.n.pulse.After(countersDelay / 2):
 		}
 		v := apiNode{s.n}.View()
-		if !v.Serving() {
+		if !v.Serving() || s.n.changesPrimary(ctx) {
 			continue
 		}
 		if now := (run{v.Epoch().Served, s.pg.Pid()}); now != last {
@@ -62,7 +62,9 @@ func (s *localServer) rebuildCounters(ctx context.Context) {
 		if space, err := s.pg.Space(); err != nil || space.Tight() { // ANALYZE writes WAL
 			continue
 		}
-		tables, err := s.counters.Rebuild(ctx, time.UnixMilli(last.served))
+		pass, cancel := cancelWhen(ctx, s.n.changesPrimary)
+		tables, err := s.counters.Rebuild(pass, time.UnixMilli(last.served))
+		cancel()
 		if tables > 0 {
 			s.n.log.Info("analyzed tables, so that autovacuum knows their dead rows", "tables", tables)
 		}
@@ -74,4 +76,23 @@ func (s *localServer) rebuildCounters(ctx context.Context) {
 		}
 		due = time.Now().Add(countersDelay << attempts)
 	}
+}
+
+// changesPrimary reports whether this primary's clients wait, or soon will. An ANALYZE would take CPU from them, and its
+// WAL would rule out the quick stop of PROTOCOL 10.1.i.
+func (n *node) changesPrimary(ctx context.Context) bool {
+	s, err := n.service(ctx)
+	return err != nil || !s.Writes || s.Next != ""
+}
+
+// cancelWhen returns a context that ends within a beat after the condition holds.
+func cancelWhen(ctx context.Context, holds func(context.Context) bool) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		defer cancel()
+		for tick := time.Tick(agent.Beat); ctx.Err() == nil && !holds(ctx); {
+			<-tick
+		}
+	}()
+	return ctx, cancel
 }
