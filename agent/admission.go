@@ -83,6 +83,9 @@ func (s peerSet) marginOver(now time.Duration) bool {
 // onAdmitted records that the gate is open, and proposes the timings for the history.
 func (m *Machine) onAdmitted() {
 	m.node.serving = true
+	if m.node.promoteTried {
+		m.beginYield()
+	}
 	m.image.next = 0 // a new primary reports what its standbys do not have
 	m.status.expedite()
 	m.leader.markServed()

@@ -31,12 +31,15 @@ func (m *Machine) requestAttach() {
 	if n.catchUp != nil {
 		p = m.peers.get(n.catchUp.Donor)
 	}
+	if p == nil || !p.linked() || !m.mayAttach() {
+		return
+	}
 	u := &n.upstream
 	every := min(minAttachInterval<<min(max(0, u.attachAttempts-20), 10), maxAttachInterval)
 	if u.state == upRequested { // a second request would end the stream that the first one allowed: see TaskCheckAttach
-		every = attachTimeout
+		every = attachTimeout + 2*p.roundTrip()
 	}
-	if p == nil || !p.linked() || !m.mayAttach() || u.requestedAt != 0 && m.now < u.requestedAt+every {
+	if u.requestedAt != 0 && m.now < u.requestedAt+every {
 		return
 	}
 	u.state, u.requestedAt = upRequested, m.now
@@ -75,6 +78,8 @@ func (m *Machine) onAttach(p *peer, a cluster.Attach) {
 		if !m.pg.ReadWrite {
 			m.addStubs(&t)
 			t.Fork = m.st.Epoch().Elected.LSN
+		} else if m.node.promotedHere && p.distant() {
+			t.HistoriesTo = m.st.Epoch().Timeline
 		}
 		m.checkAttach(t)
 	}
@@ -102,7 +107,7 @@ func (m *Machine) onAttachChecked(t *runningTask, e Done) {
 	claim, ep := t.Claim, m.st.Epoch()
 	ok := &cluster.AttachOK{
 		Epoch: ep.Epoch, Timeline: ep.Timeline, Port: m.opt.Port,
-		App: cluster.SyncName(mb.Name, mb.Inc, ep.Epoch),
+		App: cluster.SyncName(mb.Name, mb.Inc, ep.Epoch), Histories: e.Result.Histories,
 	}
 	var fit cluster.Fit
 	var fork cluster.LSN

@@ -26,6 +26,7 @@
 //	reconcile.go           runs the node table                          nodeDecision
 //	leader.go              runs the raft leader's tables                leaderState
 //	peers.go               links, messages, evidence of death           peerSet
+//	distance.go            the round trip to each peer                  distance
 //	status.go              what the node publishes                      statusState
 //	problems.go            what is wrong with this node                 problems
 //	pace.go                when the next tick and poll are due          paceState

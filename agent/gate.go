@@ -80,29 +80,29 @@ func (m *Machine) onGateDone(t *runningTask, e Done) {
 		}
 	case t.Kind == TaskCloseGate:
 		n.gate = gateClosed
-		held := n.deferredAttaches
-		n.deferredAttaches = nil
-		for _, h := range held {
-			if p := m.peers.get(h.from); p != nil {
-				m.onAttach(p, h.Attach)
-			}
-		}
+		m.retryDeferredAttaches()
 	default:
 		n.gate = gateOpen
 	}
 }
 
-// deferredAttach is an attach request that is answered once the gate is closed.
+// deferredAttach is an attach request that is answered once the gate is closed, or Postgres is promoted.
 type deferredAttach struct {
 	from cluster.Incarnation
 	cluster.Attach
 }
 
 // deferAttach defers a standby's attach request until the gate is closed. A WAL sender that is just connecting has no
-// process title yet, and would be terminated with the clients.
+// process title yet, and would be terminated with the clients. A distant standby that needs no WAL of the old timeline
+// waits for a short promotion too, and then skips that timeline (PROTOCOL 5.5.j).
 func (m *Machine) deferAttach(p *peer, a cluster.Attach) bool {
 	n := &m.node
-	if !m.isPrimary() || m.st.Phase != cluster.PhasePromoting || m.pg.ReadWrite || n.gate == gateClosed || a.Epoch != m.epoch() {
+	if !m.isPrimary() || m.st.Phase != cluster.PhasePromoting || a.Epoch != m.epoch() {
+		return false
+	}
+	awaitsGate := !m.pg.ReadWrite && n.gate != gateClosed
+	awaitsPromotion := !n.promotedHere && p.distant() && a.Claim == m.st.Epoch().Elected && m.pg.Backlog < cluster.SegmentBytes
+	if !awaitsGate && !awaitsPromotion {
 		return false
 	}
 	for i := range n.deferredAttaches {
@@ -113,4 +113,14 @@ func (m *Machine) deferAttach(p *peer, a cluster.Attach) bool {
 	}
 	n.deferredAttaches = append(n.deferredAttaches, deferredAttach{p.inc, a})
 	return true
+}
+
+func (m *Machine) retryDeferredAttaches() {
+	held := m.node.deferredAttaches
+	m.node.deferredAttaches = nil
+	for _, h := range held {
+		if p := m.peers.get(h.from); p != nil {
+			m.onAttach(p, h.Attach)
+		}
+	}
 }

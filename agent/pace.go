@@ -162,6 +162,9 @@ func (m *Machine) yields() bool {
 	return m.awaitsNewPrimary() || m.pace.yieldUntil != 0 && m.now < m.pace.yieldUntil+sessions
 }
 
+// beginYield leaves the next moments to the clients of a new primary.
+func (m *Machine) beginYield() { m.pace.yieldUntil = m.now + yieldToClients + slowLogin*m.slow.took }
+
 // awaitsNewPrimary reports whether a node was elected a moment ago, is linked, and does not serve yet.
 func (m *Machine) awaitsNewPrimary() bool {
 	if m.st == nil || m.electing() || m.st.Epoch().Elected.Timeline == 0 || m.now > m.epochAt+maxYield+m.doubt()+slowPromotion/2*m.slow.took {
@@ -184,7 +187,7 @@ func (m *Machine) recordActivity(e Event) {
 	tick, _ := e.(Tick)
 	m.pace.onBeat = tick.Beat
 	if m.awaitsNewPrimary() { // this event may end that
-		m.pace.yieldUntil = m.now + yieldToClients + slowLogin*m.slow.took
+		m.beginYield()
 	}
 	if m.showsUse(e) {
 		m.pace.usedAt = m.now

@@ -145,6 +145,18 @@ func TestHousekeepingYields(t *testing.T) {
 	}
 }
 
+// TestHousekeepingYieldsAfterSlowPromotion: the first clients come first, however long they have waited.
+func TestHousekeepingYieldsAfterSlowPromotion(t *testing.T) {
+	l := newStandby(t)
+	for end := l.now + 2*maxYield; l.now < end; {
+		l.receive(1, cluster.Envelope{Status: &cluster.Status{Epoch: 2}})
+	}
+	before := l.m.yields()
+	if l.receive(1, cluster.Envelope{Status: &cluster.Status{Epoch: 2, Serving: true}}); before || !l.m.yields() {
+		t.Errorf("yields before the admission: %t, after it: %t", before, l.m.yields())
+	}
+}
+
 // TestUnusedWithLogicalDecoding: a logical slot may appear without a sign, unless the first one writes WAL.
 func TestUnusedWithLogicalDecoding(t *testing.T) {
 	for _, dormant := range []bool{false, true} {

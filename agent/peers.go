@@ -46,6 +46,7 @@ type peer struct {
 	level     int           // of its program
 	out, in   bool          // the link that this node dialled, or the peer, is up
 	changedAt time.Duration // when linked changed last
+	distance
 
 	status           *cluster.Status
 	statusAt         time.Duration
@@ -86,7 +87,7 @@ func (m *Machine) onLinkUp(e LinkUp) {
 	was := p.linked()
 	if p.boot != e.Boot { // its PID 1 has started again: what was known about it is stale
 		m.onUpstreamRestarted(p, e.Boot)
-		*p = peer{inc: e.Inc, changedAt: m.now, ownEvidence: p.ownEvidence, evidenceAt: p.evidenceAt, host: p.host}
+		*p = peer{inc: e.Inc, changedAt: m.now, ownEvidence: p.ownEvidence, evidenceAt: p.evidenceAt, host: p.host, distance: p.distance}
 	}
 	p.boot, p.name, p.level = e.Boot, e.Name, e.Level
 	if e.Out {
@@ -191,6 +192,10 @@ func (m *Machine) onReceived(e Received) {
 		m.onRefuse(*env.Refuse)
 	case env.Status != nil:
 		m.onStatus(p, *env.Status)
+	case env.Ping != 0:
+		m.send(p.inc, cluster.Envelope{Pong: env.Ping})
+	case env.Pong != 0:
+		p.recordRoundTrip(m.now - time.Duration(env.Pong))
 	case env.Evidence != nil:
 		ev := *env.Evidence
 		p.reportedEvidence = &ev
@@ -230,7 +235,11 @@ func (m *Machine) onStatus(p *peer, s cluster.Status) {
 	if !s.Serving {
 		m.recordServiceEnd(p)
 	}
+	if admitted := s.Serving && p.status != nil && !p.status.Serving; admitted {
+		m.beginYield()
+	}
 	m.recordPulse(p)
+	p.ping(m)
 	p.status, p.statusAt = &s, m.now
 	p.leaving = s.Leaving
 	if s.Evidence != nil {

@@ -76,6 +76,7 @@ func (m *Machine) onReadWrite(t *runningTask, r Result) {
 		m.slots.recordPromotion(m.now)
 		n.promotedHere, n.promoted = true, r
 		delete(m.lastDone, "promoted")
+		m.retryDeferredAttaches()
 	}
 	if t.Kind == TaskStartPrimary {
 		n.hasCheckpoint = true // recovery ended with one on this timeline

@@ -170,7 +170,7 @@ func (m *Machine) repeatProposals() {
 }
 
 // promotionCanSpareSelf reports whether the promotion in progress can do without this node: enough other standbys are
-// linked to acknowledge commits.
+// linked to acknowledge commits. A distant one does not count, because this node may well stream sooner.
 func (m *Machine) promotionCanSpareSelf() bool {
 	if m.isPrimary() || !m.yields() {
 		return false
@@ -178,7 +178,7 @@ func (m *Machine) promotionCanSpareSelf() bool {
 	d, _ := m.st.ListedD()
 	n := 0
 	for _, p := range m.peers {
-		if m.present(p) && !p.leaving && p.inc != m.st.Primary() && slices.Contains(d.Set, p.inc) {
+		if m.present(p) && !p.leaving && !p.distant() && p.inc != m.st.Primary() && slices.Contains(d.Set, p.inc) {
 			n++
 		}
 	}

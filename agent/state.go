@@ -29,7 +29,7 @@ type epochState struct {
 	stepDownState
 	rounds           speedRounds
 	slowPrimary      slowPrimary
-	deferredAttaches []deferredAttach // attach requests that wait until the gate is closed
+	deferredAttaches []deferredAttach // see deferAttach
 	lateTargets      int              // switchovers whose target did not catch up
 	analyzed         bool             // no statistics are missing since an upgrade
 	imageChecked     bool             // a TaskCheckImage has succeeded

@@ -134,6 +134,9 @@ type Task struct {
 
 	Predecessor cluster.Epoch // TaskCheckImage: the last in which another volume was the primary
 
+	HistoriesTo cluster.Timeline      // TaskCheckAttach: read the history files after Claim's, up to this one; zero: none
+	Histories   *cluster.HistoryFiles // TaskSetUpstream: they are stored first (5.5.j)
+
 	Unopened bool // TaskWatchFlush: Postgres accepts no connections yet, so the WAL files are read, once
 
 	KillIfIdle bool // TaskSwitchover: 10.1.i may replace the shutdown
@@ -181,6 +184,7 @@ type Result struct {
 	Flush      cluster.LSN           // what Postgres has flushed
 	HalfRecord bool                  // TaskCheckAttach: a partial record follows the elected position
 	Oldest     cluster.Position      // TaskCheckAttach: the oldest timeline, and the oldest WAL, from which a standby can follow
+	Histories  *cluster.HistoryFiles // TaskCheckAttach: see Task.HistoriesTo
 	Switch     cluster.LSN           // TaskPromote: where the new timeline begins
 	NextXID    uint64                // TaskPromote
 	Barrier    cluster.LSN           // TaskSettle

@@ -111,6 +111,7 @@ func (m *Machine) followPrimary() {
 	m.runTask(Task{
 		Kind: TaskSetUpstream, Limit: 5 * time.Second, Host: n.upstream.host, Port: ok.Port, App: ok.App, Timeline: ok.Timeline,
 		Lineage: m.st.Lineage(), Members: m.slotTargets(), Tight: m.space.Tight(), LetGo: m.releaseBallastToFollow(ok.Timeline),
+		Histories: ok.Histories,
 	})
 }
 
@@ -185,6 +186,9 @@ func (m *Machine) checkUpstream() {
 	timeout := max(minSilenceTimeout, 2*n.fenceTook) // reattaching costs a fence
 	if m.starving() {                                // and a login, which may be what takes so long
 		timeout = maxSilenceTimeout
+	}
+	if p != nil {
+		timeout += receiverRoundTrips * p.roundTrip()
 	}
 	timeout = min(timeout<<min(u.silentAttempts, 10), maxSilenceTimeout) + slowLogin*m.slow.took
 	if m.overdue(u.silentAt, timeout) && u.state == upSet && p != nil && p.linked() {

@@ -37,6 +37,9 @@ type Envelope struct {
 	Join     *Join           `json:"join,omitempty"`
 	Offer    *Offer          `json:"offer,omitempty"`
 	Genesis  *GenesisCopy    `json:"genesis,omitempty"`
+
+	Ping int64 `json:"ping,omitempty"` // when it was sent, in nanoseconds on the sender's clock
+	Pong int64 `json:"pong,omitempty"` // echoes a Ping
 }
 
 // Renew asks a voter to extend the primary's lease.
@@ -96,6 +99,14 @@ type AttachOK struct {
 	Election uint64   `json:"election,omitempty"`
 	Clone    bool     `json:"clone,omitempty"`
 	Rewind   bool     `json:"rewind,omitempty"`
+
+	Histories *HistoryFiles `json:"histories,omitempty"` // nil: the WAL receiver fetches them
+}
+
+// HistoryFiles are the contents of consecutive timeline history files (PROTOCOL 5.5.j).
+type HistoryFiles struct {
+	First Timeline `json:"first"`
+	Files [][]byte `json:"files"`
 }
 
 // Diverged rejects an Attach.

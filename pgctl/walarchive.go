@@ -25,6 +25,19 @@ func (p *Postgres) ArchiveKeeper() *walarchive.Reconciler {
 	return walarchive.New(archiveServer{p}, p.opt.DataDir, p.opt.StateDir, p.opt.Log)
 }
 
+// HistoriesOf returns the timeline history files of a server.
+func HistoriesOf(p *Postgres) walarchive.Histories {
+	return walarchive.Histories{Dir: p.dataFile("pg_wal"), Mode: func(ctx context.Context) (string, error) {
+		ctx, cancel := context.WithTimeout(ctx, fenceLimit) // a standby may accept no session before it streams
+		defer cancel()
+		out, err := p.queryPooled(ctx, forUrgent, "SHOW archive_mode")
+		if err != nil {
+			return "", err
+		}
+		return out[0][0][0], nil
+	}}
+}
+
 // withArchiveSlot adds the slot that retains WAL which is not archived yet.
 func (p *Postgres) withArchiveSlot(members []cluster.SlotTarget) []cluster.SlotTarget {
 	a := walarchive.LoadProgress(p.opt.StateDir)

@@ -56,3 +56,29 @@ func TestUnheardPrimaryStays(t *testing.T) {
 		}
 	}
 }
+
+// TestDistantPrimariesFail kills the primary of distant nodes, and its successor at each step of PROTOCOL 5.5.j.
+func TestDistantPrimariesFail(t *testing.T) {
+	const delay = 20 * time.Millisecond
+	for step := range 12 {
+		w := newWorld(t, Options{Seed: uint64(step + 1), Data: 3, Clients: 2})
+		for _, n := range w.nodes {
+			w.net.impair(n, impair.Out, impair.Link{Delay: delay})
+		}
+		w.startAll()
+		healthy(t, w, time.Minute)
+		w.mustRun(t, 4*time.Second)
+		first, epoch := w.serving(), w.check.newest.Epoch().Epoch
+		first.kill()
+		if elected, err := w.Until(time.Minute, func() bool { return w.check.newest.Epoch().Epoch > epoch }); !elected {
+			t.Fatalf("no election: %v", err)
+		}
+		w.mustRun(t, time.Duration(step)*delay)
+		second := w.nodeNamed(string(w.check.newest.NameOf(w.check.newest.Primary())))
+		second.kill()
+		first.start()
+		w.after(3*time.Second, second.start)
+		w.mustRun(t, 4*time.Second)
+		healthy(t, w, recoveryTimeout)
+	}
+}

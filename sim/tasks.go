@@ -395,6 +395,9 @@ func (j *job) checkAttach() {
 		if p.rw {
 			r.Flush = p.d.end().LSN
 		}
+		if from := j.t.Claim.Timeline; j.t.HistoriesTo > from {
+			r.Histories = &cluster.HistoryFiles{First: from + 1, Files: make([][]byte, j.t.HistoriesTo-from)}
+		}
 		j.finish(r, nil)
 	})
 }

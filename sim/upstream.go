@@ -209,6 +209,9 @@ func (j *job) setUpstream() {
 		return
 	}
 	j.releaseBallast()
+	if j.t.Histories != nil {
+		l.pg.fetchHistoryFiles(j.t.Timeline)
+	}
 	l.setUpstream(upstreamFile{host: j.t.Host, app: j.t.App})
 	j.finish(agent.Result{}, nil)
 }

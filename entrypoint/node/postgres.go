@@ -44,6 +44,7 @@ type localServer struct {
 	subscriptions pgSubscriptions
 	cache         warmup.Cache
 	counters      warmup.Counters
+	histories     walarchive.Histories
 	pages         *pageWatch
 	restoreSite   pgctl.RestoreSite
 	gauge         gauge.Gauge
@@ -282,6 +283,7 @@ func (n *node) openPostgres() error {
 	n.pg, n.clients = p, pgctl.NewGatewayClients(p)
 	n.server = &localServer{n: n, pg: p, files: pgctl.FileCheckOf(p), subscriptions: pgctl.SubscriptionsOf(p), pages: newPageWatch(n, pgctl.PageServerOf(p))}
 	n.server.cache, n.server.counters = pgctl.WarmupOf(p)
+	n.server.histories = pgctl.HistoriesOf(p)
 	n.server.restoreSite = pgctl.RestoreSiteOf(p)
 	return n.openFollower(p)
 }

@@ -58,6 +58,11 @@ func (s *localServer) setUpstream(ctx context.Context, t agent.Task) error {
 	if err := s.fitToLineage(ctx, t); err != nil {
 		return err
 	}
+	if t.Histories != nil {
+		if err := s.histories.Store(ctx, *t.Histories); err != nil {
+			s.n.log.Debug("the history files are left to the wal receiver", "err", err)
+		}
+	}
 	// The reload for the new upstream applies this too. restoreWALInitZero reverts it.
 	if err := pg.SkipWALInitZero(!t.Tight); err != nil {
 		return err
@@ -134,7 +139,7 @@ func (s *localServer) checkAttach(ctx context.Context, t agent.Task) (agent.Resu
 		return agent.Result{}, err
 	}
 	flush, err := s.pg.TerminateSender(ctx, t.Slot)
-	return agent.Result{Flush: flush, Oldest: oldest}, err
+	return agent.Result{Flush: flush, Oldest: oldest, Histories: s.histories.Read(t.Claim.Timeline, t.HistoriesTo)}, err
 }
 
 // watchFlush reports this standby's flush LSN on a timeline to the agent whenever it advances (PROTOCOL 5.7.c).

@@ -1,0 +1,43 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+const (
+	pingInterval = time.Second
+
+	// From here on, the five round trips that PROTOCOL 5.5.j saves take longer than the promotion that it waits for.
+	distantRoundTrip = 15 * time.Millisecond
+
+	// A WAL receiver needs up to 14 round trips before it streams a new timeline, and polls may see no stream in between.
+	receiverRoundTrips = 16
+)
+
+// distance is the time of a round trip to a peer (PROTOCOL 5.14). It stays zero for a program that answers no ping.
+type distance struct {
+	pingedAt time.Duration
+	samples  [3]time.Duration // the latest first
+}
+
+// roundTrip is the least of the samples, because a busy machine only adds to them.
+func (d *distance) roundTrip() time.Duration { return slices.Min(d.samples[:]) }
+
+func (d *distance) distant() bool { return d.roundTrip() >= distantRoundTrip }
+
+func (d *distance) recordRoundTrip(took time.Duration) {
+	copy(d.samples[1:], d.samples[:])
+	d.samples[0] = max(took, 0)
+}
+
+// ping measures the distance again if that is due. An unused node keeps its samples, and saves the packets.
+func (p *peer) ping(m *Machine) {
+	if !m.unused() && m.dueSince(&p.pingedAt, pingInterval) {
+		m.send(p.inc, cluster.Envelope{Ping: int64(m.now)})
+	}
+}
