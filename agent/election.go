@@ -64,7 +64,7 @@ func (m *Machine) eligible() (bool, string) {
 	case m.node.upgrade != nil && m.node.upgrade.From == 0 && m.node.notUpgraded == "": // its position still shows that another node has all data (PROTOCOL 20.5)
 		return false, "pg_upgrade has run on its data"
 	case m.outdated():
-		return false, "its data was superseded by an upgrade, a restore or a rollback"
+		return false, "its data is from before " + lastReplacement(m.st)
 	case m.otherSystem():
 		return false, "data of another cluster"
 	case m.tablespaces.Unfit:
@@ -73,6 +73,20 @@ func (m *Machine) eligible() (bool, string) {
 		return false, m.space.shortage()
 	}
 	return true, ""
+}
+
+// lastReplacement names what last replaced the cluster's data.
+func lastReplacement(s *cluster.State) string {
+	names := map[cluster.Cause]string{
+		cluster.CauseUpgrade: "the upgrade", cluster.CauseUndo: "the upgrade was undone",
+		cluster.CauseRestore: "the restore", cluster.CauseUndoRestore: "the restore was undone",
+	}
+	for _, e := range slices.Backward(s.Epochs) {
+		if e.Root && names[e.Cause] != "" {
+			return names[e.Cause]
+		}
+	}
+	return "the cluster's data was replaced"
 }
 
 // nobodyMayWin reports whether an election could not end now, whatever the positions are.

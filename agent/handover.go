@@ -194,6 +194,11 @@ func (h *handover) progress(m *Machine) string {
 		return "waiting for open transactions"
 	case handoverStopping:
 		return "stopping Postgres"
+	case handoverElection:
+		if h.kind == handoverByElection || h.epoch != m.epoch() {
+			return ""
+		}
+		return "waiting for the election" // or the stopped primary would look crashed
 	default:
 		return ""
 	}

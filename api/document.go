@@ -26,7 +26,7 @@ func describeCluster(v *view.View) status.Doc {
 	d := status.Doc{
 		Node: string(v.Name), Version: v.Version, Phase: status.PhaseForming, Forming: v.Forming,
 		Decision: v.Decision, Rule: string(v.Rule), Members: members(v), Gateways: gateways(v), History: []status.Event{}, Changes: []status.Change{},
-		Durability: status.Durability{Set: []string{}}, MissedRules: v.MissedRules,
+		Durability: status.Durability{Set: []string{}}, MissedRules: v.MissedRules, Name: displayName(v),
 	}
 	s := v.State
 	if v.Removed != "" { // its copy of the cluster state is stale
@@ -65,7 +65,7 @@ func describeCluster(v *view.View) status.Doc {
 		p := durability(s, *s.Pending)
 		d.Durability.Pending = &p
 	}
-	d.Backups = backupStatus(v)
+	d.Backups, d.LastBackups, d.Risks, d.Planned = backupStatus(v), lastBackups(v), risks(v), plannedWork(v)
 	d.Redundant, d.OneCopy, d.Update, d.Upgrade, d.Waits = redundant(v), v.OneCopy(), updateStatus(s), upgradeStatus(v), commitWait(v)
 	d.Restore = restoreStatus(v)
 	if d.Redundancy = redundancy(v); d.Redundant {
@@ -126,10 +126,7 @@ func backupStatus(v *view.View) *status.Backups {
 	if p == nil || !p.Serving {
 		return nil
 	}
-	b := &status.Backups{Restorable: "unknown", Encrypted: "unknown"}
-	if p.Archive != nil && p.Archive.Sent != 0 {
-		b.ArchivedLSN = p.Archive.Sent.String()
-	}
+	b := archiveStatus(cmp.Or(p.Archive, &cluster.Archive{}))
 	var lacking []string
 	known := false
 	for i := range v.State.Members {
@@ -152,18 +149,37 @@ func backupStatus(v *view.View) *status.Backups {
 	if len(lacking) > 0 {
 		b.Lacking = "PGQUORUM_BACKUP is missing on " + strings.Join(lacking, ", ") + ": no backups are taken while such a node is the primary"
 	}
-	if a := p.Archive; a != nil {
-		b.BehindS, b.Since, b.Tried, b.TriedS = a.AgeS, formatTime(a.Since*1000), formatTime(a.Tried*1000), a.TriedS
-		b.Restorable, b.Encrypted = backupClaim(a.Since, a.Checked), backupClaim(a.Encrypted, a.Checked)
-		b.EncryptedSince, b.Checked = formatTime(a.Encrypted*1000), formatTime(a.Checked*1000)
-		if a.Answers && a.Asked > 0 {
-			b.Requests = &status.BackupRequests{Asked: a.Asked, Answered: a.Answered, Failure: a.Failure, Blocked: a.Blocked}
-		}
-		if a.Last != nil {
-			b.Last, b.By, b.Bytes = formatTime(a.Last.At*1000), string(a.Last.Node), a.Last.Bytes
-		}
+	if a := p.Archive; a != nil && a.Answers && a.Asked > 0 {
+		b.Requests = &status.BackupRequests{Asked: a.Asked, Answered: a.Answered, Failure: a.Failure, Blocked: a.Blocked}
 	}
 	return b
+}
+
+func archiveStatus(a *cluster.Archive) *status.Backups {
+	b := &status.Backups{
+		BehindS: a.AgeS, Since: formatTime(a.Since * 1000), Tried: formatTime(a.Tried * 1000), TriedS: a.TriedS,
+		Restorable: backupClaim(a.Since, a.Checked), Encrypted: backupClaim(a.Encrypted, a.Checked),
+		EncryptedSince: formatTime(a.Encrypted * 1000), Checked: formatTime(a.Checked * 1000),
+	}
+	if a.Sent != 0 {
+		b.ArchivedLSN = a.Sent.String()
+	}
+	if a.Last != nil {
+		b.Last, b.By, b.Bytes = formatTime(a.Last.At*1000), string(a.Last.Node), a.Last.Bytes
+	}
+	return b
+}
+
+// lastBackups returns what was last heard of the backups from a primary that no longer serves, or nil.
+func lastBackups(v *view.View) *status.Backups {
+	s, _ := v.StatusOf(v.State.Primary())
+	if p := v.Peer(v.State.Primary()); p != nil {
+		s = p.Status // however old
+	}
+	if v.ServingPrimary() != 0 || s == nil || s.Archive == nil || s.Archive.Last == nil {
+		return nil
+	}
+	return archiveStatus(s.Archive)
 }
 
 // remedy returns what the operator can do when the cluster waits for a command, or "".
@@ -245,6 +261,9 @@ func history(s *cluster.State) []status.Event {
 	out := make([]status.Event, 0, len(s.History))
 	for _, h := range s.History {
 		e := status.Event{Index: h.Index, Epoch: uint64(h.Epoch), What: h.What, Rule: string(h.Rule), Detail: h.Detail, At: formatTime(h.At), Reports: h.Reports}
+		if reason, down := strings.CutPrefix(h.Detail, string(cluster.CausePgDown)); down && h.What == "begin_election" {
+			e.Detail = string(s.ReportedCause(h.Epoch, cluster.CausePgDown)) + reason
+		}
 		for _, t := range h.Timings {
 			e.Timings = append(e.Timings, status.Timing{Name: t.Name, MS: t.MS})
 		}
@@ -262,6 +281,8 @@ func primaryChanges(v *view.View) []status.Change {
 		if i > 0 {
 			before := s.Epochs[i-1].Primary
 			c.Before, c.Why = v.Label(before), s.WhyElected(e.Epoch, e.Cause, v.NameOf(before))
+			wentBack := e.Cause == cluster.CauseRestore || e.Cause.Undoes()
+			c.Planned = wentBack || planned(s.ReportedCause(e.Epoch, e.Cause)) && !e.Lossy
 		}
 		if e.Down > 0 && e.Served != 0 {
 			ms := max(0, e.Served-e.Down)

@@ -18,6 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/verdict"
 	"github.com/pgquorum/pgquorum/store"
 )
 
@@ -67,7 +68,7 @@ func checks() map[string]check {
 	}
 }
 
-// page renders /status in a browser. It is self-contained.
+// page renders /verdict and /status in a browser. It is self-contained.
 //
 //go:embed page.html
 var page []byte
@@ -149,6 +150,8 @@ func (f *httpHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, http.StatusOK, patroniCluster(v, f.opt.Port))
 	case "/history":
 		writeJSON(w, http.StatusOK, patroniHistory(v))
+	case "/verdict":
+		writeJSON(w, http.StatusOK, verdict.Of(Public(v)))
 	case "/trends":
 		writeJSON(w, http.StatusOK, f.opt.Trends.document())
 	case "/config":

@@ -82,6 +82,9 @@ func member(v *view.View, name cluster.NodeName, inc cluster.Incarnation) status
 	if s != nil {
 		m.Said, m.Scrub, m.DataCopy = s.Said, scrubStatus(s.Scrub), s.DataCopy
 	}
+	if p := v.Peer(inc); m.State == status.StateUnreachable && p != nil && p.Status != nil {
+		m.UnreachableS = int64(p.StatusAge.Seconds())
+	}
 	m.WALKept = retainedWAL(v, inc, m)
 	m.Host, m.Port = postgresAddress(v, inc)
 	return m

@@ -34,6 +34,7 @@ func TestProblems(t *testing.T) {
 	h := NewHTTP(Options{Node: &fakeNode{view: v}})
 	for path, want := range map[string]string{
 		"/status":  `"trouble": "a slot: drop it"`,
+		"/verdict": `"remedy": "drop it"`,
 		"/metrics": `pgquorum_problem{code="paused",scope="cluster",severity="warning"} 1` + "\n" + `pgquorum_problem{code="slot",scope="node",severity="error"} 1` + "\n#",
 	} {
 		if text := serveRequest(h, http.MethodGet, path).Body.String(); !strings.Contains(text, want) || strings.Contains(text, "hunter") {
@@ -49,7 +50,7 @@ func TestProblems(t *testing.T) {
 // holds an error.
 func TestEveryTextIsRedacted(t *testing.T) {
 	harmless := strings.Fields(`ArchivedLSN At Before By Caveat Checked Cluster ClusterName Code Command DiskLeft Doing Down Encrypted EncryptedSince Ended For From Held Host Incarnation Lacking LSN Last Leader Leads Mode Name Node
-		PendingRestart Phase Primary Redundancy Remedy Repaired Restorable Role Rule Served Set Severity Since Source State Summary To Tried Turns Update Version WayOut What Witnesses`)
+		PendingRestart Phase Planned Primary Redundancy Remedy Repaired Restorable Risks Role Rule Served Set Severity Since Source State Summary To Tried Turns Update Version WayOut What Witnesses`)
 	var fill func(v reflect.Value, field string)
 	fill = func(v reflect.Value, field string) {
 		switch kind := v.Kind(); {

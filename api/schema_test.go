@@ -22,6 +22,7 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/command"
+	"github.com/pgquorum/pgquorum/internal/verdict"
 )
 
 const schemaFile = "../docs/reference/openapi.json"
@@ -37,6 +38,7 @@ var documents = map[string]struct {
 	says string
 }{
 	"/status":           {status.Doc{}, "The cluster as this node sees it."},
+	"/verdict":          {verdict.Verdict{}, "The top of the status page, for people."},
 	"/trends":           {trendDoc{}, "Commits, lag and free space in the last hour, as this node saw them."},
 	"/patroni":          {patroniNode{}, "This node, in Patroni's format."},
 	"/cluster":          {patroniMembers{}, "The members, in Patroni's format."},
@@ -127,7 +129,7 @@ func (m schemaBuilder) bodySchema(s command.Spec) object {
 
 // TestSchema writes docs/reference/openapi.json from the Go types and their comments, and validates real responses against it.
 func TestSchema(t *testing.T) {
-	m := schemaBuilder{notes: comments(t, ".", "status", "../store"), defs: object{}}
+	m := schemaBuilder{notes: comments(t, ".", "status", "../store", "../internal/verdict"), defs: object{}}
 	for name, note := range comments(t, "../cluster") {
 		if strings.HasPrefix(name, "Problem.") {
 			m.notes[name] = note
@@ -269,6 +271,9 @@ func (m schemaBuilder) schema(t reflect.Type) object {
 func (m schemaBuilder) fields(t reflect.Type) object {
 	properties, required := object{}, []string{}
 	for f := range t.Fields() {
+		if !f.IsExported() {
+			continue
+		}
 		name, rest, _ := strings.Cut(f.Tag.Get("json"), ",")
 		of := f.Type
 		if rest != "" && of.Kind() == reflect.Pointer {

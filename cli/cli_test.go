@@ -86,6 +86,7 @@ func docs() map[string]status.Doc {
 	healthy := status.Doc{
 		Cluster: "7c1f9a2b4d5e6f70", Node: "pg2", Version: "0.2.0", Primary: "pg1", Epoch: 3, Phase: "promoted", Timeline: 3, Leader: "pg2",
 		Redundant: true, Durability: u, Members: members(primary, standby("pg2"), standby("pg3")), Decision: "following", Rule: "R699",
+		Name: "shop", Backups: &status.Backups{Since: "2027-01-02T14:28:28.000Z", BehindS: 4},
 	}
 
 	degraded := healthy
@@ -112,6 +113,7 @@ func docs() map[string]status.Doc {
 
 	electing := healthy
 	electing.Primary, electing.Phase, electing.Redundant = "", "electing", false
+	electing.Backups, electing.LastBackups = nil, healthy.Backups
 	fenced := standby("pg2")
 	fenced.State, fenced.Streaming, fenced.Sync, fenced.LagBytes = status.StateFenced, false, false, nil
 	gone := status.Member{Name: "pg1", Role: status.RoleStandby, State: status.StateUnreachable, WhyNot: "no link for 1.2s"}
@@ -137,7 +139,7 @@ func docs() map[string]status.Doc {
 	p.Name, p.State, p.LSN, p.Timeline, p.Epoch, p.LeaseMS = long+"1", status.StateAdmitting, "FFFFFFFF/FFFFFFFF", 4294967295, 123456, 99999
 	q := standby(long + "2")
 	q.LSN, q.Timeline, q.LagBytes, q.State = "FFFFFFFF/FFFFFFFF", 4294967295, bytesBehind(1<<64-1), status.StateUnreachable
-	q.WhyNot = strings.Repeat("x", 200)
+	q.WhyNot, q.Said = "no link", strings.Repeat("x", 200)
 	widest.Primary, widest.Members, widest.Durability.Set = p.Name, members(p, q), []string{p.Name, q.Name}
 	waiting := healthy
 	waiting.Redundant, waiting.Members = false, members(primary, lost)
@@ -177,7 +179,7 @@ func bootstrapping() status.Doc {
 // chosen is a cluster whose primary does not serve yet.
 func chosen(d status.Doc) status.Doc {
 	d.Primary, d.Redundant, d.Members = "", false, slices.Clone(d.Members)
-	d.Members[0].State = status.StateStarting
+	d.Members[0].State, d.Backups = status.StateStarting, nil
 	return d
 }
 
@@ -222,10 +224,11 @@ func removed() status.Doc {
 func TestStatusTable(t *testing.T) {
 	all := docs()
 	maps.Copy(all, withConfig())
+	maps.Copy(all, verdictDocs())
 	maps.Copy(all, withGateways(all["healthy"]))
 	for name, d := range all {
 		t.Run(name, func(t *testing.T) {
-			got := Render(d)
+			got := renderStatus(d, slices.Contains([]string{"verbose", "widest", "async", "degraded", "updating"}, name))
 			for _, line := range strings.Split(got, "\n") {
 				if n := utf8.RuneCountInString(line); n > widthMax {
 					t.Errorf("%d columns: %s", n, line)

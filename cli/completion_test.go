@@ -26,7 +26,7 @@ func TestCompletion(t *testing.T) {
 		"member ":           "add",
 		"switchover ":       "pg1 pg2 pg3",
 		"switchover --":     "--at --cancel --drain --may-lose-slots --timeout",
-		"status --":         "--every --json --timeout --wait --watch",
+		"status --":         "--every --json --timeout --verbose --wait --watch",
 		"status ":           "",
 		"run ":              "",
 		"nonsense ":         "",

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/verdict"
 )
 
 // recorder is a node that accepts every request. take returns the last one, or nil.
@@ -272,7 +273,7 @@ func TestReplacedVolumeCountsOnce(t *testing.T) {
 	d := docs()["healthy"]
 	d.Redundant, d.Members[2] = false, status.Member{Name: "pg3", Role: status.RoleStandby, State: status.StateUnreachable}
 	d.Members = append(d.Members, status.Member{Name: "pg3", Role: status.RoleLearner, State: status.StateCloning, Linked: true})
-	if got := describeRedundancy(d); got != "no, 1 of 2 standbys stream" {
+	if got := verdict.Of(d).Redundant; got != "no, 1 of 2 standbys stream" {
 		t.Error(got)
 	}
 }
@@ -280,7 +281,7 @@ func TestReplacedVolumeCountsOnce(t *testing.T) {
 func TestStreamingIsNoReasonToWait(t *testing.T) {
 	d := docs()["healthy"]
 	d.Redundant = false
-	if got := obstacleToRedundancy(d); !strings.Contains(got, "not all are ready") {
+	if got := (Call{}).obstacleToRedundancy(d); !strings.Contains(got, "not all are ready") {
 		t.Error(got)
 	}
 }

@@ -45,7 +45,7 @@ func doctorExitCode(checks []status.Check) int {
 		switch {
 		case check.State == doctor.Trouble:
 			return exitFailure
-		case check.State != doctor.OK:
+		case check.State != doctor.OK && check.State != doctor.Note:
 			worst = exitUnknown
 		}
 	}
@@ -145,10 +145,14 @@ func (c Call) withoutStatus(ctx context.Context, cl *client, err error) []status
 	return []status.Check{{Name: name, State: doctor.OK, Text: text}}
 }
 
+func (c Call) peers() []string {
+	return strings.FieldsFunc(c.Getenv("PGQUORUM_PEERS"), func(r rune) bool { return strings.ContainsRune(",; ", r) })
+}
+
 // checkPeers dials the cluster port of every peer.
 func (c Call) checkPeers(ctx context.Context) []status.Check {
 	var checks []status.Check
-	for _, peer := range strings.FieldsFunc(c.Getenv("PGQUORUM_PEERS"), func(r rune) bool { return strings.ContainsRune(",; ", r) }) {
+	for _, peer := range c.peers() {
 		peer = peer[strings.IndexByte(peer, '=')+1:] // name=host
 		address := peer
 		if _, _, err := net.SplitHostPort(peer); err != nil {

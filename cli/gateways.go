@@ -5,6 +5,7 @@ package cli
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -84,13 +85,12 @@ func renderMissedRules(rules []string) string {
 // renderCounts renders a line of counts by reason, or "" if there are none.
 func renderCounts(title string, counts map[string]uint64) string {
 	var reasons []string
-	for why, n := range counts {
-		reasons = append(reasons, fmt.Sprintf("%s %d", why, n))
+	for _, why := range slices.Sorted(maps.Keys(counts)) {
+		reasons = append(reasons, fmt.Sprintf("%d (%s)", counts[why], why))
 	}
 	if len(reasons) == 0 {
 		return ""
 	}
-	slices.Sort(reasons)
 	return wrap(title, strings.Join(reasons, ", "))
 }
 

@@ -106,8 +106,8 @@ func renderChanges(list []status.Change) string {
 
 func changeReason(h status.Change) string {
 	text := cmp.Or(h.Why, none)
-	if h.MayLack {
-		text += "; commits lost?"
+	if h.MayLack && !h.Planned {
+		text += "; commits may be lost"
 	}
 	return text
 }
@@ -206,6 +206,12 @@ var stepNames = map[string]string{
 	"storing_the_promise": "storing the new epoch",
 }
 
+// eventNames does the same for the decisions in the history.
+var eventNames = map[string]string{
+	"initialized": "founded", "change_d": "changing the synchronous nodes", "merge_d": "changing the synchronous nodes",
+	"settle_d": "synchronous nodes changed", "order_name": "membership",
+}
+
 // renderExplanation renders one change with its decisions and discarded transactions.
 func renderExplanation(d status.Doc, h status.Change, without ...string) string {
 	var b strings.Builder
@@ -242,7 +248,7 @@ func renderExplanation(d status.Doc, h status.Change, without ...string) string 
 		if _, clock, ok := strings.Cut(e.At, "T"); ok {
 			label = strings.TrimSuffix(clock, "Z") + " "
 		}
-		text := strings.TrimSuffix(strings.NewReplacer("_", " ", "initialized", "founded").Replace(e.What)+": "+e.Detail, ": ")
+		text := strings.TrimSuffix(cmp.Or(eventNames[e.What], strings.ReplaceAll(e.What, "_", " "))+": "+e.Detail, ": ")
 		if e.Rule != "" {
 			text += " [" + e.Rule + "]"
 		}

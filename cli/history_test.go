@@ -38,7 +38,8 @@ func TestHistory(t *testing.T) {
 pg1      2026-12-22 09:00:00  -       1      -
 pg2      -                    -       2      pg1 was running, but did not answer
                                              its clients
-pg3      2026-12-23 03:05:12  0.34 s  3      pg1's container died; commits lost?
+pg3      2026-12-23 03:05:12  0.34 s  3      pg1's container died; commits may
+                                             be lost
 `},
 		{Explain, nil, exitOK, `primary   pg3, in epoch 3
 before    pg2

@@ -11,8 +11,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/api/status"
-	"github.com/pgquorum/pgquorum/cli/doctor"
-	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/verdict"
 )
 
 // commandLine is a heading line whose text may have a command to copy, or "" without text.
@@ -27,123 +26,108 @@ func commandLine(label, text string) string {
 var plainWords = strings.NewReplacer("durability set", "set of synchronous nodes", "the founder", "the first node", ". See pgquorum status", "")
 
 // Render formats the status as text, at most 80 columns wide.
-func Render(d status.Doc) string {
-	if d.Phase == status.PhaseFollowing {
-		return renderStandbyCluster(d)
+func Render(d status.Doc) string { return renderStatus(d, false) }
+
+func renderStatus(d status.Doc, verbose bool) string {
+	v := verdict.Of(d)
+	parts := []string{renderHeading(d, v, verbose)}
+	for _, f := range v.Findings {
+		parts = append(parts, renderFinding(f))
 	}
+	rows, notes := memberRows(d.Members, verbose), memberNotes(d, verbose)
+	if d.Phase == status.PhaseFollowing {
+		rows, notes = followerRows(d), followerNotes(d)
+	}
+	parts = append(parts, renderTable(rows, widthMax)+renderGateways(d.Gateways)+renderMissedRules(d.MissedRules))
+	if notes != "" {
+		parts = append(parts, notes)
+	}
+	return strings.Join(parts, "\n")
+}
+
+func renderHeading(d status.Doc, v verdict.Verdict, verbose bool) string {
 	var b strings.Builder
 	head := func(key, text string) {
 		if text != "" {
 			b.WriteString(wrap(fmt.Sprintf("%-9s ", key), text))
 		}
 	}
-	bootstrapping := d.Forming != "" && d.Cluster != "" // there is no data to report on yet
-	if bootstrapping {
-		b.WriteString(wrap("", sentence(d.Forming)))
+	b.WriteString(wrapWhole("", "  ", v.Headline))
+	head("primary", v.Primary)
+	head("redundant", v.Redundant)
+	if verbose {
+		head("backups", v.Backups+backupDetails(cmp.Or(d.Backups, d.LastBackups)))
+		head("version", describeVersions(d))
 	} else {
-		head(primaryLine(d))
+		b.WriteString(commandLine("backups   ", v.Backups))
 	}
-	for _, a := range doctor.Alarms(d) {
-		head(a.Name, a.Text)
+	head("checksums", v.Checksums)
+	if verbose || slices.ContainsFunc(d.Members, func(m status.Member) bool { return m.Data != 0 && m.Image != m.Data }) {
+		head("postgres", describeMajorVersions(d))
 	}
-	if d.Cluster != "" && !bootstrapping {
+	if verbose && d.Cluster == "" {
+		head("node", d.Node)
+	} else if verbose {
 		head("cluster", fmt.Sprintf("%s, epoch %d, timeline %d, %s", d.Cluster, d.Epoch, d.Timeline, d.Phase))
 		head("leader", fmt.Sprintf("%s (raft leader); seen from %s", cmp.Or(d.Leader, "none known"), d.Node))
-		if w := d.Waits; w != nil {
-			head("commits", fmt.Sprintf("WAIT for %d s now: %s", w.MS/1000, w.Why))
-			head("needed", describeCommits(d))
-		} else {
-			head("commits", describeCommits(d))
-		}
-		head("redundant", describeRedundancy(d))
-		if d.Backups != nil {
-			head("backups", describeBackups(*d.Backups))
-		}
-	} else {
-		head("node", d.Node)
+		head("commits", describeCommits(d))
+		head("free", describeFreeSpace(d.Members))
 	}
-	head("version", describeVersions(d))
-	head("postgres", describeMajorVersions(d))
-	head("free", describeFreeSpace(d.Members))
-	head("upgrade", d.Upgrade)
-	head("restore", d.Restore)
-	head("update", d.Update)
+	b.WriteString(commandLine("upgrade   ", d.Upgrade) + commandLine("restore   ", d.Restore))
 	head("switching", d.Switchover)
-	b.WriteString(commandLine("restart   ", describeRestart(d)) + commandLine("scheduled ", describeScheduled(d.Scheduled)))
-	b.WriteString("\n" + renderTable(memberRows(d.Members), widthMax) + renderGateways(d.Gateways) + renderMissedRules(d.MissedRules))
-	notes := strings.Builder{}
-	notes.WriteString(renderProblems(d))
-	for _, m := range d.Members {
-		for _, text := range notesOn(m) {
-			notes.WriteString(wrap(m.Name+": ", text))
-		}
-	}
-	notes.WriteString(renderConfigNotes(d))
-	if d.Decision != "" {
-		notes.WriteString(wrap("last decision on "+d.Node+": ", plainWords.Replace(d.Decision)))
-	}
-	if notes.Len() > 0 {
-		b.WriteString("\n" + notes.String())
-	}
-	return b.String()
+	return b.String() + commandLine("restart   ", describeRestart(d)) + commandLine("scheduled ", describeScheduled(d.Scheduled))
 }
 
-// primaryLine returns the first line of the status: the primary, or why there is none.
-func primaryLine(d status.Doc) (key, text string) {
-	chosen := slices.IndexFunc(d.Members, func(m status.Member) bool { return m.Role == status.RolePrimary })
-	switch {
-	case d.Primary != "":
-		return "primary", d.Primary
-	case d.Phase == status.PhaseRemoved:
-		return "REMOVED", d.Forming
-	case d.Phase == status.PhaseWaiting:
-		return "primary", "none, and this node waits: " + d.Forming
-	case d.Forming != "":
-		return "primary", "none, the cluster is not formed yet: " + d.Forming
-	case d.Lacking != "":
-		return "primary", "none: " + d.Lacking
-	case d.Phase == status.PhaseForming:
-		return "primary", "unknown: this node is waiting to join the cluster. Run pgquorum status on another node"
-	case chosen >= 0:
-		return "primary", "none: " + d.Members[chosen].Name + " was elected, but is not accepting clients"
+// renderFinding begins a new line for the remedy.
+func renderFinding(f verdict.Finding) string {
+	code := ""
+	if f.Code != "" {
+		code = " [" + string(f.Code) + "]"
 	}
-	return "primary", "none, " + d.Phase
+	if f.Remedy == "" {
+		return paragraph("", f.Label+f.Text, code)
+	}
+	return paragraph("", f.Label+f.Text, "") + paragraph("  ", f.Remedy, code)
 }
 
-// describeBackups describes the recovery window, and when it was last tested.
-func describeBackups(b status.Backups) string {
-	at := func(clock string) string { return strings.Replace(clock[:min(16, len(clock))], "T", " ", 1) }
-	second := func(clock string) string { return strings.Replace(clock[:min(19, len(clock))], "T", " ", 1) } // the minute alone would be too early to restore
-	text := "not known yet: the bucket is being read, or the first base backup is being taken and tested, unless a problem is named below"
-	if b.Last == "" && b.Lacking != "" {
-		return b.Lacking
+// paragraph keeps a docker command at the end of text on one line, after the suffix.
+func paragraph(margin, text, suffix string) string {
+	text, command, found := strings.Cut(text, "\ndocker ")
+	if found {
+		command = "  docker " + command + "\n"
 	}
-	switch {
-	case b.Since != "":
-		text = fmt.Sprintf("restorable to any time since %s UTC, %d s behind", second(b.Since), b.BehindS)
-	case b.Restorable == "no" && b.Last == "":
-		text = "nothing can be restored from the current folder: it has no complete base backup"
-	case b.Restorable == "no":
-		text = "the newest commits cannot be restored"
-	case b.Last != "":
-		text = "unknown: the bucket has not been checked lately"
+	return wrapWhole(margin, "  ", text+suffix) + command
+}
+
+// backupDetails continues the line about the backups.
+func backupDetails(b *status.Backups) (text string) {
+	if b == nil {
+		return ""
 	}
 	if b.Last != "" {
-		text += fmt.Sprintf("; newest base backup %s by %s, %d MB", at(b.Last), b.By, b.Bytes>>20)
+		text += fmt.Sprintf("; newest base backup %.16s by %s, %d MB", formatTime(b.Last), b.By, b.Bytes>>20)
 	}
 	if b.EncryptedSince != "" {
-		text += "; encrypted since " + second(b.EncryptedSince) + " UTC"
+		text += fmt.Sprintf("; encrypted since %.19s UTC", formatTime(b.EncryptedSince))
 	}
 	if b.Tried != "" {
-		text += fmt.Sprintf("; restore test passed on %s, in %d s", at(b.Tried), b.TriedS)
-	}
-	if b.Doing != "" {
-		text += "; now " + b.Doing
-	}
-	if b.Lacking != "" {
-		text += ". " + b.Lacking
+		text += fmt.Sprintf("; restore test passed on %.16s, in %d s", formatTime(b.Tried), b.TriedS)
 	}
 	return text
+}
+
+func memberNotes(d status.Doc, verbose bool) string {
+	var b strings.Builder
+	for _, m := range d.Members {
+		for _, text := range notesOn(m) {
+			b.WriteString(wrap(m.Name+": ", text))
+		}
+	}
+	b.WriteString(renderConfigNotes(d))
+	if verbose && d.Decision != "" {
+		b.WriteString(wrap("last decision on "+d.Node+": ", plainWords.Replace(d.Decision)))
+	}
+	return b.String()
 }
 
 // notesOn returns the notes about one member.
@@ -151,7 +135,7 @@ func notesOn(m status.Member) (all []string) {
 	if m.Said != "" {
 		all = append(all, m.Said)
 	}
-	if m.WhyNot != "" {
+	if m.WhyNot != "" && m.State != status.StateUnreachable { // that is a finding
 		all = append(all, plainWords.Replace(m.WhyNot))
 	}
 	all = append(all, m.Advice...)
@@ -159,41 +143,6 @@ func notesOn(m status.Member) (all []string) {
 		all = append(all, describeRetainedWAL(*k))
 	}
 	return all
-}
-
-// inHeading are the problems for which the top of the status has a line.
-var inHeading = []cluster.ProblemCode{
-	cluster.ProblemNoPrimary, cluster.ProblemPaused, cluster.ProblemReadOnly, cluster.ProblemOneCopy, cluster.ProblemCommitsWait,
-	cluster.ProblemNotRedundant, cluster.ProblemUpdate, cluster.ProblemBackupPartial, cluster.ProblemBackupNone,
-}
-
-// renderProblems lists all other problems. Nodes with the same warning share it.
-func renderProblems(d status.Doc) string {
-	var shown cluster.Problems
-	nodes := map[cluster.Problem][]string{}
-	for _, p := range d.AllProblems() {
-		node := cmp.Or(string(p.Node), "cluster")
-		if !p.Serious() {
-			p.Node = ""
-		}
-		if nodes[p] == nil && !slices.Contains(inHeading, p.Code) {
-			shown = append(shown, p)
-		}
-		nodes[p] = append(nodes[p], node)
-	}
-	var b strings.Builder
-	for _, p := range shown {
-		label, text := strings.Join(nodes[p], ", ")+": ", p.String()
-		if p.Serious() {
-			text = "TROUBLE: " + text
-		}
-		text, command, found := strings.Cut(text, "\ndocker ")
-		b.WriteString(wrapWhole(label, strings.Repeat(" ", min(len(label), widthMax/4)), text+" ["+string(p.Code)+"]"))
-		if found {
-			b.WriteString("  docker " + command + "\n")
-		}
-	}
-	return b.String()
 }
 
 // describeRetainedWAL describes the WAL retained for an absent node, or the consequence of having none.
@@ -248,7 +197,7 @@ func describeVersions(d status.Doc) string {
 	for _, m := range d.Members {
 		where[cmp.Or(m.Version, "unknown")] = append(where[cmp.Or(m.Version, "unknown")], m.Name)
 	}
-	if len(where) == 1 {
+	if len(where) <= 1 {
 		return d.Version
 	}
 	var parts []string
@@ -301,88 +250,51 @@ func describeMajorVersions(d status.Doc) string {
 	return text + ": `pgquorum upgrade` does a dry run on a copy first"
 }
 
-func describeRedundancy(d status.Doc) string {
-	switch {
-	case d.Caveat != "":
-		return "yes, but " + d.Caveat
-	case d.Redundant:
-		return "yes"
-	case d.Redundancy == "unknown":
-		return "unknown, see TROUBLE below"
-	case d.Primary == "":
-		return "no, there is no primary"
+func memberRows(list []status.Member, verbose bool) [][]string {
+	rows := [][]string{{"NAME", "ROLE", "STATE", "LAG", "SYNC", "FREE"}}
+	if verbose {
+		rows[0] = []string{"NAME", "ROLE", "STATE", "TL", "LSN", "LAG", "SYNC", "LEASE", "EPOCH"}
 	}
-	return whyNotRedundant(d)
-}
-
-func whyNotRedundant(d status.Doc) string {
-	streaming, data, voters := 0, 0, 0
-	for i, m := range d.Members {
-		if slices.ContainsFunc(d.Members[:i], func(o status.Member) bool { return o.Name == m.Name }) {
-			continue // a replaced volume and its successor are one node
-		}
-		if m = memberNamed(d, m.Name); m.Role != status.RoleLearner {
-			voters++
-		}
-		if m.Role == status.RoleWitness && !m.Linked {
-			return "no, the witness " + m.Name + " is unreachable"
-		}
-		if m.Role != status.RolePrimary && m.Role != status.RoleWitness {
-			data++
-			if m.Streaming {
-				streaming++
-			}
-		}
-	}
-	if streaming == data && voters == 2 {
-		return "no, only 2 nodes vote: add a third one"
-	}
-	if streaming == data && slices.ContainsFunc(d.Members, func(m status.Member) bool { return m.Trouble != "" }) {
-		return "no, see TROUBLE below"
-	}
-	impaired := slices.ContainsFunc(d.Members, func(m status.Member) bool { return !m.Linked || m.Trouble != "" })
-	if d.Durability.Pending != nil && !impaired { // its standbys reconnect for that
-		return "no, the synchronous standbys are being changed"
-	}
-	if streaming == data && data > 0 && !impaired {
-		return "no, all standbys stream, but not all are ready for a failover"
-	}
-	return fmt.Sprintf("no, %d of %d standbys stream", streaming, data)
-}
-
-func memberRows(list []status.Member) [][]string {
-	rows := [][]string{{"NAME", "ROLE", "STATE", "TL", "LSN", "LAG", "SYNC", "LEASE", "EPOCH"}}
 	for _, m := range list {
-		rows = append(rows, row(m))
+		cells := memberCells(m)
+		var row []string
+		for _, column := range rows[0] {
+			row = append(row, cmp.Or(cells[column], none))
+		}
+		rows = append(rows, row)
 	}
 	return rows
 }
 
-func row(m status.Member) []string {
-	r := []string{m.Name, m.Role, stateWord(m), none, cmp.Or(m.LSN, none), none, "no", none, none}
+// memberCells returns what is known of a member, by column.
+func memberCells(m status.Member) map[string]string {
+	r := map[string]string{"NAME": m.Name, "ROLE": m.Role, "STATE": stateWord(m), "LSN": m.LSN, "SYNC": "no"}
 	if m.Joining {
-		r[1] = "joining"
+		r["ROLE"] = "joining"
 	}
 	if m.Timeline != 0 {
-		r[3] = strconv.FormatUint(uint64(m.Timeline), 10)
+		r["TL"] = strconv.FormatUint(uint64(m.Timeline), 10)
 	}
 	if m.LagBytes != nil {
-		r[5] = formatSize(*m.LagBytes)
+		r["LAG"] = formatSize(*m.LagBytes)
 	}
 	if m.LagSeconds != nil && *m.LagSeconds > 1 { // a second passes between two polls
-		r[5] = strings.TrimPrefix(fmt.Sprintf("%s, %d s", r[5], *m.LagSeconds), none+", ")
+		r["LAG"] = strings.TrimPrefix(fmt.Sprintf("%s, %d s", r["LAG"], *m.LagSeconds), ", ")
 	}
 	switch {
 	case m.Role == status.RolePrimary || m.Role == status.RoleWitness:
-		r[6] = none
+		r["SYNC"] = none
 	case m.Sync:
-		r[6] = "yes"
+		r["SYNC"] = "yes"
 	}
 	if m.Role == status.RolePrimary && m.LeaseMS > 0 {
-		r[7] = fmt.Sprintf("%.1f s", float64(m.LeaseMS)/1000)
+		r["LEASE"] = fmt.Sprintf("%.1f s", float64(m.LeaseMS)/1000)
 	}
 	if m.Epoch != 0 {
-		r[8] = strconv.FormatUint(m.Epoch, 10)
+		r["EPOCH"] = strconv.FormatUint(m.Epoch, 10)
+	}
+	if m.DiskFree != 0 {
+		r["FREE"] = formatSize(m.DiskFree)
 	}
 	return r
 }

@@ -7,25 +7,64 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/cluster"
 )
 
 func TestBackups(t *testing.T) {
 	taken := status.Backups{BehindS: 3, Last: "2026-12-24T00:08:12Z", By: "pg2", Bytes: 23 << 20, Since: "2026-12-24T00:08:15Z", Doing: "pg3: copying the data"}
-	const text = "restorable to any time since 2026-12-24 00:08:15 UTC, 3 s behind; newest base backup 2026-12-24 00:08 by pg2, 23 MB; now pg3: copying the data"
-	lacking := taken
-	lacking.Lacking = "PGQUORUM_BACKUP is missing on pg3"
 	for want, b := range map[string]status.Backups{
-		"not known yet: the bucket is being read, or the first base backup is being taken and tested, unless a problem is named below": {}, text: taken, text + ". " + lacking.Lacking: lacking,
-		lacking.Lacking: {Lacking: lacking.Lacking}, // the primary says nothing
+		"not known yet": {},
+		"restorable to any time since 2026-12-24 00:08:15 UTC, 3 s behind; now pg3: copying the data; newest base backup 2026-12-24 00:08 by pg2, 23 MB": taken,
+		"unknown, see below": {Lacking: "PGQUORUM_BACKUP is missing on pg1"},
 
 		"nothing can be restored from the current folder: it has no complete base backup; encrypted since 2026-12-24 00:08:15 UTC": {Restorable: "no", EncryptedSince: taken.Since},
 		"the newest commits cannot be restored; newest base backup 2026-12-24 00:08 by pg2, 0 MB":                                  {Restorable: "no", Last: taken.Last, By: "pg2"},
 		"unknown: the bucket has not been checked lately; newest base backup 2026-12-24 00:08 by pg2, 0 MB":                        {Restorable: "unknown", Last: taken.Last, By: "pg2"},
 	} {
-		if got := describeBackups(b); got != want {
+		d := docs()["healthy"]
+		d.Backups = &b
+		if got := strings.Join(strings.Fields(renderStatus(d, true)), " "); !strings.Contains(got, "backups "+want+" version") {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}
 	}
+}
+
+// verdictDocs are further situations of the golden files.
+func verdictDocs() map[string]status.Doc {
+	all := map[string]status.Doc{}
+	for name, change := range map[string]func(*status.Doc){
+		"verbose":  func(*status.Doc) {},
+		"risks":    func(d *status.Doc) { d.Backups, d.Risks = nil, []string{status.RiskNoBackups, status.RiskNoChecksums} },
+		"one-node": func(d *status.Doc) { d.Node, d.Redundant, d.Members = "pg1", false, d.Members[:1] },
+		"lost-node": func(d *status.Doc) {
+			d.Redundant, d.Planned = false, "switchover" // which does not excuse it
+			d.Members[2] = status.Member{Name: "pg3", Role: status.RoleStandby, State: status.StateUnreachable, UnreachableS: 21, WhyNot: "no link for 21s: connection refused"}
+		},
+		"switchover": func(d *status.Doc) {
+			*d = chosen(*d)
+			d.Planned = "switchover"
+		},
+		"failing-backups": func(d *status.Doc) {
+			d.Backups.BehindS = 95
+			d.SetProblems(cluster.Problems{{Code: cluster.ProblemBackupBehind, Severity: cluster.SeverityError, Node: "pg1", Summary: "backups: WAL is not being archived: permission denied"}})
+		},
+		"restore": func(d *status.Doc) {
+			d.Planned, d.Redundant, d.OneCopy = "restore", false, true
+			d.Restore = "pg3 keeps the data from before the restore to 2027-01-02 15:00:00 UTC: `pgquorum restore --finish` deletes it once a second node has the new data, and `--undo` goes back to it"
+			for i := 1; i < 3; i++ {
+				d.Members[i] = status.Member{Name: d.Members[i].Name, Role: status.RoleStandby, State: status.StateCloning, Linked: true, WhyNot: "its data is from before the restore"}
+			}
+		},
+		"standby-cluster": func(d *status.Doc) {
+			*d = following()
+			d.Followers = d.Followers[1:2]
+		},
+	} {
+		d := docs()["healthy"]
+		change(&d)
+		all[name] = d
+	}
+	return all
 }
 
 func TestStatusWording(t *testing.T) {
@@ -43,8 +82,8 @@ func TestStatusWording(t *testing.T) {
 		"wal_level. Run `pgquorum restart`": func(d *status.Doc) { d.Members[2].Config = &status.MemberConfig{PendingRestart: []string{"wal_level"}} },
 	} {
 		d := docs()["healthy"]
-		if change(&d); !strings.Contains(Render(d), want) {
-			t.Errorf("%q is not in\n%s", want, Render(d))
+		if change(&d); !strings.Contains(renderStatus(d, true), want) {
+			t.Errorf("%q is not in\n%s", want, renderStatus(d, true))
 		}
 	}
 }

@@ -9,31 +9,31 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 )
 
-// renderStandbyCluster is Render for a cluster that follows another server.
-func renderStandbyCluster(d status.Doc) string {
+// followerRows is the table of a cluster that follows another server.
+func followerRows(d status.Doc) [][]string {
 	rows := [][]string{{"NODE", "STATE", "SOURCE", "REPLAYED", "LAG"}}
-	var notes strings.Builder
-	notes.WriteString(renderProblems(d) + renderConfigNotes(status.Doc{Members: nodesOf(d)}))
 	for _, f := range d.Followers {
 		lag := "-"
 		if f.LagBytes != nil && f.LagMS != nil {
 			lag = formatSize(*f.LagBytes) + ", " + seconds(*f.LagMS)
 		}
 		rows = append(rows, []string{f.Name, f.State, cmp.Or(f.Source, "-"), cmp.Or(f.LSN, "-"), lag})
-		if f.Trouble == "" && f.Task != "" {
-			notes.WriteString(wrap(f.Name+": ", f.Task))
-		}
 	}
 	for _, name := range d.Witnesses {
 		rows = append(rows, []string{name, status.RoleWitness, "-", "-", "-"})
 	}
-	text := wrap("primary   ", "none: this standby cluster serves only reads until pgquorum promote") +
-		wrap("node      ", d.Node) + wrap("version   ", d.Version) + "\n" + renderTable(rows, widthMax) + renderGateways(d.Gateways) +
-		renderMissedRules(d.MissedRules)
-	if notes.Len() > 0 {
-		text += "\n" + notes.String()
+	return rows
+}
+
+func followerNotes(d status.Doc) string {
+	var notes strings.Builder
+	notes.WriteString(renderConfigNotes(status.Doc{Members: nodesOf(d)}))
+	for _, f := range d.Followers {
+		if f.Trouble == "" && f.Task != "" {
+			notes.WriteString(wrap(f.Name+": ", f.Task))
+		}
 	}
-	return text
+	return notes.String()
 }
 
 // nodesOf returns the members of a cluster, or the nodes of a standby cluster in their form.

@@ -44,7 +44,7 @@ func Report(ctx context.Context, c Call) int {
 	if x.err != nil {
 		part("status", x.err.Error())
 	} else {
-		part("status", Render(d))
+		part("status", renderStatus(d, true))
 		part("history", renderChanges(d.Changes))
 		elected := slices.CompactFunc(slices.Clone(d.Changes), func(a, b status.Change) bool { return a.Epoch == b.Epoch })
 		for _, h := range elected[max(0, len(elected)-explainedChanges):] {

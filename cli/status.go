@@ -30,12 +30,12 @@ func Status(ctx context.Context, c Call) int {
 		return c.awaitStatus(ctx, a)
 	}
 	if a.Bool(command.Watch) {
-		return c.watch(ctx, cl, max(a.Duration(command.Every), 100*time.Millisecond), a.Bool(command.JSON))
+		return c.watch(ctx, cl, a)
 	}
-	return c.show(ctx, cl, a.Bool(command.JSON))
+	return c.show(ctx, cl, a)
 }
 
-func (c Call) show(ctx context.Context, cl *client, asJSON bool) int {
+func (c Call) show(ctx context.Context, cl *client, a command.Args) int {
 	d, err := cl.status(ctx)
 	if err != nil {
 		return c.fail(err)
@@ -44,15 +44,15 @@ func (c Call) show(ctx context.Context, cl *client, asJSON bool) int {
 	if d.Primary == "" {
 		code = exitNoPrimary
 	}
-	return c.printStatus(d, asJSON, code)
+	return c.printStatus(d, a, code)
 }
 
 // printStatus returns code, unless the output fails.
-func (c Call) printStatus(d status.Doc, asJSON bool, code int) int {
-	if asJSON {
+func (c Call) printStatus(d status.Doc, a command.Args, code int) int {
+	if a.Bool(command.JSON) {
 		return printJSON(c, d, code)
 	}
-	if _, err := io.WriteString(c.Stdout, Render(d)); err != nil {
+	if _, err := io.WriteString(c.Stdout, renderStatus(d, a.Bool(command.Verbose))); err != nil {
 		return c.fail(fmt.Errorf("print the status: %w", err))
 	}
 	return code
@@ -60,23 +60,23 @@ func (c Call) printStatus(d status.Doc, asJSON bool, code int) int {
 
 // watch repeats the status until interrupted. A terminal is redrawn in place; other outputs get each status under a
 // timestamp.
-func (c Call) watch(ctx context.Context, cl *client, every time.Duration, asJSON bool) int {
+func (c Call) watch(ctx context.Context, cl *client, a command.Args) int {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	tick := time.NewTicker(every)
+	tick := time.NewTicker(max(a.Duration(command.Every), 100*time.Millisecond))
 	defer tick.Stop()
 	above := 0
 	for {
 		var b bytes.Buffer
 		once := c
 		once.Stdout, once.Stderr = &b, &b
-		code := once.show(ctx, cl, asJSON)
+		code := once.show(ctx, cl, a)
 		rows, columns, live := terminal(c.Stdout)
 		text, ended := b.String(), ctx.Err() != nil
 		switch {
 		case ended:
 			text = "\n"
-		case !asJSON:
+		case !a.Bool(command.JSON):
 			text = time.Now().UTC().Format("2006-01-02 15:04:05 UTC") + "\n" + text + "\n"
 			if live {
 				text, above = redraw(text+"Press Ctrl-C to exit.", above, rows, columns)

@@ -14,12 +14,13 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/command"
+	"github.com/pgquorum/pgquorum/internal/verdict"
 )
 
 // awaitStatus prints the first status that meets the condition, or the last one before the timeout. A node that does not
 // answer is waited for too, because scripts call this just after they have started its container.
 func (c Call) awaitStatus(ctx context.Context, a command.Args) int {
-	goal, obstacle := "redundancy", obstacleToRedundancy
+	goal, obstacle := "redundancy", c.obstacleToRedundancy
 	if a.Text(command.Condition) == command.UntilPrimary {
 		goal, obstacle = "a primary", obstacleToPrimary
 	}
@@ -35,14 +36,14 @@ func (c Call) awaitStatus(ctx context.Context, a command.Args) int {
 		case d.Phase == status.PhaseRemoved:
 			return c.fail(errors.New(d.Forming))
 		case why == "":
-			return c.printStatus(d, a.Bool(command.JSON), exitOK)
+			return c.printStatus(d, a, exitOK)
 		}
 		if time.Now().Before(end) && sleep(ctx, progressPoll) {
 			printer.show("waiting: "+why, time.Now())
 			continue
 		}
 		if err == nil {
-			c.printStatus(d, a.Bool(command.JSON), exitFailure)
+			c.printStatus(d, a, exitFailure)
 			err = errors.New(why)
 		}
 		return c.fail(fmt.Errorf("gave up waiting for %s after %s (--timeout): %w", goal, limit, err))
@@ -63,7 +64,7 @@ func obstacleToPrimary(d status.Doc) string {
 
 // obstacleToRedundancy says why no node should be stopped yet, or returns "". The node that answers must be at work itself:
 // the others may be redundant without a newcomer or a read replica.
-func obstacleToRedundancy(d status.Doc) string {
+func (c Call) obstacleToRedundancy(d status.Doc) string {
 	if d.Phase == status.PhaseFollowing {
 		return obstacleToFollowing(d)
 	}
@@ -76,7 +77,11 @@ func obstacleToRedundancy(d status.Doc) string {
 			return strings.TrimSuffix(m.Name+": "+stateWord(m)+": "+plainWords.Replace(cmp.Or(m.Trouble, taskNote(m))), ": ")
 		}
 	}
-	if d.Redundant {
+	single := verdict.SingleNode(d)
+	if single && len(c.peers()) > len(d.Members) {
+		return "the other nodes of PGQUORUM_PEERS have not joined yet"
+	}
+	if d.Redundant || single {
 		return ""
 	}
 	if p := d.Problems.Trouble(); p.Node != "" {
@@ -85,7 +90,7 @@ func obstacleToRedundancy(d status.Doc) string {
 	if i := slices.IndexFunc(d.Members, func(m status.Member) bool { return m.Joining }); i >= 0 {
 		return d.Members[i].Name + ": does not vote yet"
 	}
-	return strings.TrimPrefix(describeRedundancy(d), "no, ")
+	return strings.TrimPrefix(verdict.Of(d).Redundant, "no, ")
 }
 
 // obstacleToFollowing names a node of a standby cluster that does not stream, or returns "".

@@ -26,7 +26,8 @@ func TestStatusWait(t *testing.T) {
 		code       int
 		want       string
 	}{
-		{"redundancy", "--wait", answers{away, ok(cloning), ok(healthy)}, exitOK, "answer yet\nwaiting: pg3: cloning: 3 of 9 MB\nprimary   pg1"},
+		{"redundancy", "--wait", answers{away, ok(cloning), ok(healthy)}, exitOK, "answer yet\nwaiting: pg3: cloning: 3 of 9 MB\nshop is healthy\nprimary   pg1"},
+		{"one node that grows", "--wait", answers{ok(verdictDocs()["one-node"]), ok(healthy)}, exitOK, "have not joined yet"},
 		{"primary", "--wait Primary", answers{ok(status.Doc{Lacking: "pg2 is missing"}), ok(cloning)}, exitOK, "waiting: pg2 is missing"},
 		{"this read replica", "--wait redundant", answers{ok(replica), ok(healthy)}, exitOK, "waiting: pg2: starting"},
 		{"standby cluster", "--wait --json", answers{following("cloning"), following("streaming")}, exitOK, `"state": "streaming"`},
@@ -64,5 +65,13 @@ func TestStatusWaitFindsLateSocket(t *testing.T) {
 	}
 	if code := Status(t.Context(), c); code != exitOK || !strings.HasPrefix(out.String(), "waiting: this node does not answer") {
 		t.Errorf("code %d:\n%s", code, out)
+	}
+}
+
+func TestStatusWaitForOneNode(t *testing.T) {
+	env := node(t, answer(http.StatusOK, verdictDocs()["one-node"]))
+	env["PGQUORUM_PEERS"] = "pg1"
+	if c, out := call(env, "--wait", "-v", "--timeout", "0"); Status(t.Context(), c) != exitOK || !strings.Contains(out.String(), "last decision") {
+		t.Errorf("got %s", out)
 	}
 }

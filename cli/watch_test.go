@@ -77,7 +77,7 @@ func TestWatchPipe(t *testing.T) {
 	c, _ := call(env, "--watch", "--every", "100ms")
 	out := &closingWriter{}
 	c.Stdout = out
-	if code := Status(t.Context(), c); code != exitOK || strings.Contains(out.text.String(), "\x1b") || strings.Count(out.text.String(), " UTC\nprimary   pg1\n") != 2 {
+	if code := Status(t.Context(), c); code != exitOK || strings.Contains(out.text.String(), "\x1b") || strings.Count(out.text.String(), " UTC\nshop is healthy\nprimary   pg1\n") != 2 {
 		t.Errorf("code %d:\n%s", code, &out.text)
 	}
 }

@@ -184,3 +184,12 @@ func (s *State) ReplacesSlowPrimary(e Epoch) bool {
 		return d.Epoch == e && d.What == "begin_election" && strings.HasPrefix(parts[len(parts)-1], HandedOver+WasSlow)
 	})
 }
+
+// ReportedCause returns the cause of an epoch's election as users are told it. A slow primary hands over with CausePgDown
+// only so that the election does not wait for it.
+func (s *State) ReportedCause(e Epoch, stored Cause) Cause {
+	if stored == CausePgDown && s.ReplacesSlowPrimary(e) {
+		return CauseSwitchover
+	}
+	return stored
+}

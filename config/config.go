@@ -110,6 +110,7 @@ type Config struct {
 	Args     []string        // the arguments for Postgres as they were given, without the word postgres
 	Self     Peer            // this node
 	Members  []Peer          // all nodes, this one included, in the order of PGQUORUM_PEERS
+	project  string          // COMPOSE_PROJECT_NAME
 	resolved map[string]bool // variables that were given by their _FILE variable
 }
 
@@ -140,4 +141,12 @@ type Peer struct {
 	Name cluster.NodeName
 	Host string
 	Port int
+}
+
+// GivenNames returns the names that the user has given the cluster and its Compose project. Either may be empty.
+func (c Config) GivenNames() (name, project string) {
+	if c.Cluster == "pgquorum" {
+		return "", c.project
+	}
+	return c.Cluster, c.project
 }

@@ -39,6 +39,7 @@ func Parse(
 func parseCommon(environ, args []string, hostname string, readFile func(string) ([]byte, error)) *parser {
 	p := &parser{vars: variables(), values: make(map[string]string), hostname: hostname, readFile: readFile}
 	p.cfg.resolved = make(map[string]bool)
+	p.cfg.project = env.ToMap(environ)["COMPOSE_PROJECT_NAME"]
 	p.readEnvironment(environ)
 	p.rejectUnknown(environ)
 	p.warnForeign(environ)

@@ -59,7 +59,7 @@ func (d Doc) WhyNoPrimary() string {
 	if d.Phase == PhaseForming && d.Forming == "" {
 		return "none known to this node, which is waiting to join the cluster. Try another node"
 	}
-	return cmp.Or(d.WayOut, d.Lacking, d.Forming, "none accepts clients yet. See `pgquorum status` for what the cluster waits for, and docs/guides/troubleshooting.md#writes-have-stopped for what to do")
+	return cmp.Or(d.WayOut, d.Lacking, d.Forming, "none accepts clients yet. See `pgquorum status --verbose` for what the cluster waits for, and docs/guides/troubleshooting.md#writes-have-stopped for what to do")
 }
 
 func (d *Doc) count(roles ...string) int {

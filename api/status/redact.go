@@ -36,8 +36,10 @@ func (d *Doc) RemoveDetails() {
 	if d.Restart != nil {
 		RemoveQuotes(&d.Restart.Failure)
 	}
-	if b := d.Backups; b != nil && b.Requests != nil {
-		RemoveQuotes(&b.Requests.Failure, &b.Requests.Blocked)
+	for _, b := range []*Backups{d.Backups, d.LastBackups} {
+		if b != nil && b.Requests != nil {
+			RemoveQuotes(&b.Requests.Failure, &b.Requests.Blocked)
+		}
 	}
 }
 

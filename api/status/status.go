@@ -41,16 +41,27 @@ type Doc struct {
 
 	ClusterName string `json:"cluster_name,omitempty"` // The Postgres setting. Absent if it is not set.
 
+	Name        string   `json:"display_name,omitempty"` // For people: PGQUORUM_CLUSTER if it is set, or else cluster_name, or else the Compose project.
+	Planned     string   `json:"planned,omitempty"`      // Planned work under way: switchover, restart, upgrade, undo, restore or undo_restore.
+	Risks       []string `json:"risks,omitempty"`        // Choices that raise no alert: no_backups and no_checksums.
+	LastBackups *Backups `json:"last_backups,omitempty"` // While there is no primary, what the last one reported.
+
 	Config     *Config    `json:"config,omitempty"`  // Absent until the configuration is replicated.
 	Restart    *Restart   `json:"restart,omitempty"` // Absent if there has been no rolling restart.
 	Scheduled  *Scheduled `json:"scheduled_switchover,omitempty"`
-	Switchover string     `json:"switchover,omitempty"` // The phase of a switchover, until the old primary has stopped.
+	Switchover string     `json:"switchover,omitempty"` // The phase of a switchover, until its election begins.
 
 	Followers []Follower `json:"followers,omitempty"` // The nodes of a standby cluster, sorted by name.
 	Witnesses []string   `json:"witnesses,omitempty"` // Its reachable witnesses, which are not among the followers.
 
 	MissedRules []string `json:"missed_rules,omitempty"` // Rules of pg_hba.conf that a gateway without PGQUORUM_GATEWAY_HBA does not apply to its clients. Local socket only.
 }
+
+// The values of Doc.Risks.
+const (
+	RiskNoBackups   = "no_backups"
+	RiskNoChecksums = "no_checksums"
+)
 
 // Follower is a node of a standby cluster.
 type Follower struct {
@@ -153,6 +164,8 @@ type Member struct {
 	DiskFree uint64 `json:"disk_free_bytes,omitempty"` // Free space on the volume of its WAL. Absent if unknown, or if there is none.
 	Joining  bool   `json:"joining,omitempty"`         // It is a learner only until it has caught up.
 	DataCopy int    `json:"data_copy,omitempty"`       // 1 when its container starts, and one more with each finished clone. Absent if unknown.
+
+	UnreachableS int64 `json:"unreachable_s,omitempty"` // Seconds since it was last heard. Absent if it is reachable, or if that is unknown.
 
 	Config *MemberConfig `json:"config,omitempty"` // Absent if unknown.
 	Scrub  *Scrub        `json:"scrub,omitempty"`  // Absent if none is known.
@@ -265,6 +278,7 @@ type Change struct {
 	Served   string `json:"served,omitempty"`    // When the new primary first accepted clients. Absent if never or unknown.
 	OutageMS *int64 `json:"outage_ms,omitempty"` // The time from down to served.
 	MayLack  bool   `json:"may_lack,omitempty"`  // Commits acknowledged before the change may be lost.
+	Planned  bool   `json:"planned,omitempty"`   // It was a restore or an undo, or a switchover or an upgrade that lost nothing.
 }
 
 // Timing is how long one step took.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/verdict"
 )
 
 // NodeFacts is a node's response to the request for its facts.
@@ -25,13 +26,19 @@ type NodeFacts struct {
 // Cluster checks a cluster, given its status and the answers of its members.
 func Cluster(d status.Doc, answers map[string]NodeFacts) []status.Check {
 	if d.Phase == status.PhaseFollowing {
-		return append([]status.Check{withProblems(d, checkFollowers(d))}, mergeNodeChecks(answers)...)
+		return append(withProblems(d, checkFollowers(d)), mergeNodeChecks(answers)...)
 	}
-	checks := []status.Check{
-		withProblems(d, ok("cluster", "%s is the primary", d.Primary)), withProblems(d, ok("nodes", "no reachable node reports a problem")), checkLinks(d),
+	return slices.Concat(
+		withProblems(d, ok("cluster", "%s is the primary", d.Primary)), withProblems(d, ok("nodes", "no reachable node reports a problem")),
+		[]status.Check{checkLinks(d)}, mergeNodeChecks(answers),
+		withProblems(d, checkClocks(d.Node, answers)), withProblems(d, checkVersions(d)), withProblems(d, checkSettings(d, answers)), noteBackups(d))
+}
+
+func noteBackups(d status.Doc) []status.Check {
+	if !slices.Contains(d.Risks, status.RiskNoBackups) {
+		return nil
 	}
-	checks = append(checks, mergeNodeChecks(answers)...)
-	return append(checks, withProblems(d, checkClocks(d.Node, answers)), withProblems(d, checkVersions(d)), withProblems(d, checkSettings(d, answers)))
+	return []status.Check{{Name: "backups", State: Note, Text: verdict.Of(d).Backups}}
 }
 
 // Alarm is a cluster-wide condition that needs an operator.
@@ -40,14 +47,12 @@ type Alarm struct{ Name, Text string }
 // Alarms returns the conditions that `pgquorum status` shows in capitals. Each fails a doctor check.
 func Alarms(d status.Doc) (all []Alarm) {
 	for _, p := range d.AllProblems() {
-		if name := alarmNames[p.Code]; name != "" {
+		if name := verdict.Alarms[p.Code]; name != "" {
 			all = append(all, Alarm{name, p.String()})
 		}
 	}
 	return all
 }
-
-var alarmNames = map[cluster.ProblemCode]string{cluster.ProblemPaused: "PAUSED", cluster.ProblemReadOnly: "READ ONLY", cluster.ProblemOneCopy: "ONE COPY"}
 
 // checkOf names the check that a problem fails.
 func checkOf(p cluster.Problem) string {
@@ -64,21 +69,18 @@ func checkOf(p cluster.Problem) string {
 	return "cluster"
 }
 
-// withProblems fails a check if the status has problems that belong to it.
-func withProblems(d status.Doc, c status.Check) status.Check {
-	var findings []string
+// withProblems fails a check once for each problem of the status that belongs to it.
+func withProblems(d status.Doc, c status.Check) (all []status.Check) {
 	for _, p := range d.AllProblems() {
 		if checkOf(p) == c.Name || d.Phase == status.PhaseFollowing { // which has only one
-			findings = append(findings, strings.TrimPrefix(fmt.Sprintf("%s: %s [%s]", cmp.Or(string(p.Node), alarmNames[p.Code]), p, p.Code), ": "))
+			text := fmt.Sprintf("%s: %s [%s]", cmp.Or(string(p.Node), verdict.Alarms[p.Code]), p, p.Code)
+			all = append(all, trouble(c.Name, "%s", strings.TrimPrefix(text, ": ")))
 		}
 	}
-	if c.State == Trouble {
-		findings = append(findings, c.Text)
+	if len(all) == 0 || c.State == Trouble {
+		all = append(all, c)
 	}
-	if len(findings) > 0 {
-		return trouble(c.Name, "%s", strings.Join(findings, "; "))
-	}
-	return c
+	return all
 }
 
 // checkFollowers checks that all nodes of a standby cluster stream.

@@ -30,6 +30,7 @@ type DataLocation struct {
 // The state of a check.
 const (
 	OK      = "ok"
+	Note    = "note" // a risk that the user may have chosen; it fails nothing
 	Trouble = "TROUBLE"
 	Unknown = "unknown" // the check could not run
 )

@@ -15,6 +15,9 @@ type View struct {
 	Self    cluster.Incarnation
 	Version string
 
+	ClusterName string // PGQUORUM_CLUSTER, unless it is the default
+	Project     string // of Compose; empty: unknown
+
 	Forming string // what the node waits for before it is part of a cluster
 	Aside   bool   // it takes no part in a bootstrap until an operator decides about its volume
 

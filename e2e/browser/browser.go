@@ -14,7 +14,7 @@ import (
 
 // launchScript connects the DevTools protocol, which uses file descriptors 3 and 4, to stdin and stdout.
 const launchScript = `exec chromium-headless-shell --no-sandbox --disable-gpu --disable-dev-shm-usage --remote-debugging-pipe \
-	--window-size=400,900 3<&0 4>&1 </dev/null >/dev/null 2>&1`
+	--no-proxy-server --disable-background-networking --hide-scrollbars --window-size=400,900 3<&0 4>&1 </dev/null >/dev/null 2>&1`
 
 // Page is one open page.
 type Page struct {
@@ -91,4 +91,14 @@ func (p *Page) Eval(js string) (string, error) {
 		return "", fmt.Errorf("evaluate %s: %s", js, out.ExceptionDetails.Text)
 	}
 	return fmt.Sprint(out.Result.Value), nil
+}
+
+// Screenshot gives the window a width and the scheme "light" or "dark", and returns the whole page as a PNG.
+func (p *Page) Screenshot(width int, scheme string) ([]byte, error) {
+	var out struct{ Data []byte }
+	err := errors.Join(
+		p.call("Emulation.setDeviceMetricsOverride", map[string]any{"width": width, "height": 700, "deviceScaleFactor": 1, "mobile": false}, &out),
+		p.call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": scheme}}}, &out),
+		p.call("Page.captureScreenshot", map[string]any{"captureBeyondViewport": true}, &out))
+	return out.Data, err
 }

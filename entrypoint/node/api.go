@@ -16,9 +16,16 @@ import (
 // apiNode adapts a node to package api.
 type apiNode struct{ n *node }
 
-// View returns the agent's view plus what only the transport knows. Before the agent runs, it reports what the node
-// waits for.
+// View implements api.Node.
 func (a apiNode) View() *view.View {
+	v := a.observe()
+	v.ClusterName, v.Project = a.n.opt.Config.GivenNames()
+	return v
+}
+
+// observe returns the agent's view plus what only the transport knows. Before the agent runs, it reports what the node
+// waits for.
+func (a apiNode) observe() *view.View {
 	n := a.n
 	v := &view.View{Name: n.opt.Agent.Name, Self: n.opt.Agent.Self, Version: n.opt.Agent.Program.Version, Now: Now()}
 	if f := n.forming.Load(); f != nil {

@@ -48,12 +48,12 @@ func (w *pageWatch) poll(ctx context.Context) error {
 
 // checkPageFormat tells doctor if a scrub finds less than usual. That may be intended, so it fails no check.
 func checkPageFormat(dataDir string) []status.Check {
-	c := status.Check{Name: "pages", State: doctor.OK}
+	c := status.Check{Name: "pages", State: doctor.Note}
 	switch dir, err := pages.Open(dataDir); {
 	case errors.Is(err, pages.ErrUnsupported):
 		c.Text = err.Error()
 	case err == nil && !dir.Checksums:
-		c.Text = "data checksums are off, so only page headers are verified, and most damage goes unnoticed"
+		c.Text = "data checksums are off, so only page headers are verified, and most damage goes unnoticed. See docs/guides/migrate.md#enable-checksums"
 	default:
 		return nil
 	}

@@ -21,7 +21,7 @@ func (n *node) stateChanged(c fsm.Change) error {
 	}
 	// Entries before this boot's registration are replayed history.
 	if c.Command != nil && c.Command.BeginElection != nil && c.State != c.Old && n.persisted.registered {
-		n.counters.Election(c.Command.BeginElection.Cause)
+		n.counters.Election(c.State.ReportedCause(c.Command.BeginElection.Epoch, c.Command.BeginElection.Cause))
 	}
 	n.persistRegistration(c.State)
 	n.persistLevel(c.State)

@@ -15,6 +15,7 @@ var (
 	Epoch = Param{Name: "epoch", Kind: KindText, Placeholder: "EPOCH", Positional: true}
 	PID   = Param{Name: "pid", Kind: KindText, Placeholder: "PID", Positional: true, Missing: "PID must be a number from the column pid of pg_stat_activity"}
 
+	Verbose   = Param{Name: "verbose", Short: "v", Help: "also show versions, epochs, timelines, leases and the last decision"}
 	Condition = Param{Name: "condition", Kind: KindText, Placeholder: "CONDITION", Positional: true, Help: "what --wait waits for: redundant (the default) or primary"}
 )
 
@@ -29,7 +30,7 @@ func inspectCommands() []Spec {
 		{
 			Op: "status", Help: "show the cluster as this node sees it (--watch: live; --wait: once it is redundant)",
 			Params: []Param{
-				Condition, JSON, Watch, Every, Timeout.described("how long --wait waits before it exits with 1"),
+				Condition, JSON, Verbose, Watch, Every, Timeout.described("how long --wait waits before it exits with 1"),
 				Wait.described("first wait until CONDITION holds: redundant (the default) or primary"),
 			},
 			Words: statusWords,

@@ -36,11 +36,13 @@ var levels = map[string]int{
 var partOf = map[string]string{
 	"confsync": "pgctl", "hacleanup": "pgctl", "indexcheck": "pgctl", "initdb": "pgctl", "libpq": "pgctl", "mounts": "pgctl",
 	"pages": "pgctl", "pgmajors": "pgctl", "pgremote": "pgctl", "restored": "pgctl", "walarchive": "pgctl", "warmup": "pgctl", "xactstatus": "pgctl", "committrace": "cluster", "pgsession": "gateway", "ceph": "e2e",
+	"verdict": "api",
 }
 
 // across are the imports between areas of one level that are allowed, with the reason.
 var across = map[[2]string]string{
-	{"cli", "api/status"}: "what the API says and what its client reads is one type",
+	{"cli", "api/status"}:       "what the API says and what its client reads is one type",
+	{"cli", "internal/verdict"}: "the status and the page have one verdict",
 }
 
 // testsOnly are areas that no part of the product imports.

@@ -125,12 +125,12 @@ func (tc *Cluster) WaitBackupStatus(good func(string) bool) {
 	ctx, cancel := tc.WithTimeout(HangTimeout)
 	defer cancel()
 	tc.Must(docker.Wait(ctx, "backups", func(ctx context.Context) error {
-		text, err := tc.Exec(ctx, tc.PrimaryNode(), "pgquorum status")
+		text, err := tc.Exec(ctx, tc.PrimaryNode(), "pgquorum status --verbose 2>/dev/null || pgquorum status") // earlier releases lack the flag
 		if err != nil {
 			return err
 		}
-		_, line, _ := strings.Cut(strings.Join(strings.Fields(text), " "), " backups ")
-		if line, _, _ = strings.Cut(line, " version "); !good(line) {
+		_, line, _ := strings.Cut(text, "\nbackups ")
+		if line, _, _ = strings.Cut(strings.Join(strings.Fields(line), " "), " version "); !good(line) {
 			return errors.New(line)
 		}
 		return nil

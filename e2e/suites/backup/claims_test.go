@@ -51,7 +51,7 @@ func TestBackupClaims(t *testing.T) {
 		admitted := d.Backups.Restorable == "no" && len(d.Problems.With("backup_undecryptable")) > 0
 		return harness.ErrorIf(!archived || !admitted, fmt.Sprintf("%+v, %v", d.Backups, d.Problems))
 	})
-	if out := tc.ExecOnPrimary("pgquorum backups; pgquorum status"); strings.Contains(out, "encrypted since") || !strings.Contains(out, "partly encrypted") {
+	if out := tc.ExecOnPrimary("pgquorum backups; pgquorum status --verbose"); strings.Contains(out, "encrypted since") || !strings.Contains(out, "partly encrypted") {
 		t.Errorf("while only the standbys have the key:\n%s", out)
 	}
 	giveKey(primary)

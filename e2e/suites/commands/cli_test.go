@@ -44,7 +44,7 @@ func checkCommands(tc *harness.Cluster) {
 	tc.CheckOutput(primary, 0, `mkdir /tmp/false && (umask 077; printf '1\n2\n3\n`+harness.SecretInSetting+`\n/x\n' >/tmp/false/postmaster.pid) &&
 		PGDATA=/tmp/false pgquorum psql -XAtc '\! [ "$(id -ru):$(id -rg)" = "$(id -u postgres):$(id -g postgres)" ] && echo "port $PGPORT"'`, "port 5432")
 	tc.CheckOutput(tc.OtherNode(primary), 2, "pgquorum psql -c 'select 1' </dev/null", "password")
-	tc.CheckWatch(primary, "--every 200ms", " UTC\nprimary   "+primary)
+	tc.CheckWatch(primary, "--every 200ms", " UTC\npgquorum is healthy\nprimary   "+primary)
 	tc.CheckOutput(primary, 0, `source <(pgquorum completion bash); COMP_WORDS=(pgquorum switchover ""); COMP_CWORD=2; _pgquorum; echo "${COMPREPLY[@]}"`, "pg1 pg2 pg3")
 	tc.CheckOutput(stack.Gateway, 0, "pgquorum doctor", "clients are routed to "+primary)
 

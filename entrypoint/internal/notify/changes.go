@@ -49,7 +49,7 @@ func change(m moment, old cluster.EpochRecord, attempts []cluster.EpochRecord) M
 	e := attempts[len(attempts)-1]
 	before, after := m.State.PrimaryOf(old), m.State.PrimaryOf(e)
 	event, text := Switchover, "Switchover"
-	if slices.ContainsFunc(attempts, func(a cluster.EpochRecord) bool { return !a.Cause.ByOperator() }) {
+	if slices.ContainsFunc(attempts, func(a cluster.EpochRecord) bool { return !m.State.ReportedCause(a.Epoch, a.Cause).ByOperator() }) {
 		event, text = Failover, "Failover"
 	}
 	if before == after {
@@ -58,7 +58,7 @@ func change(m moment, old cluster.EpochRecord, attempts []cluster.EpochRecord) M
 		text += fmt.Sprintf(" from %s to %s", before, after)
 	}
 	why := attempts[0].Cause.Describe(before)
-	if first := attempts[0]; first.Cause == cluster.CauseSwitchover || m.State.ReplacesSlowPrimary(first.Epoch) { // a primary's other reasons may quote an error
+	if first := attempts[0]; m.State.ReportedCause(first.Epoch, first.Cause) == cluster.CauseSwitchover { // a primary's other reasons may quote an error
 		why = m.State.WhyElected(first.Epoch, first.Cause, before)
 	}
 	if why != "" {
@@ -68,7 +68,10 @@ func change(m moment, old cluster.EpochRecord, attempts []cluster.EpochRecord) M
 	if e.Down > 0 && e.Served >= e.Down {
 		text += fmt.Sprintf(" Writes were interrupted for about %s.", (time.Duration(e.Served-e.Down) * time.Millisecond).Round(100*time.Millisecond))
 	}
-	if slices.ContainsFunc(attempts, func(a cluster.EpochRecord) bool { return a.Lossy }) {
+	switch {
+	case e.Cause == cluster.CauseRestore || e.Cause.Undoes():
+		text += " The data was replaced, as requested."
+	case slices.ContainsFunc(attempts, func(a cluster.EpochRecord) bool { return a.Lossy }):
 		text += " Acknowledged commits may be lost: see `pgquorum explain`."
 	}
 	msg := m.message(event, fmt.Sprint(uint64(e.Epoch)), text)

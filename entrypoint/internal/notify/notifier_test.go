@@ -222,7 +222,7 @@ func TestEvents(t *testing.T) {
 		"a slow primary gives its figures": func(w *world) {
 			w.elect(2, cluster.CausePgDown, true)
 			w.state.History = []cluster.DecisionRecord{{Epoch: 3, What: "begin_election", Detail: string(cluster.CausePgDown) + ": pg1: handed over: it was slow: an fsync takes 900 ms"}}
-			w.says(w.pass(minute, Failover)[0].Text, "because pg1 handed over: it was slow: an fsync takes 900 ms.")
+			w.says(w.pass(minute, Switchover)[0].Text, "because pg1 handed over: it was slow: an fsync takes 900 ms.")
 		},
 		"a switchover whose target fails is one failover": func(w *world) {
 			w.elect(2, cluster.CauseSwitchover, false)

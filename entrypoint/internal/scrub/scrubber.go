@@ -150,6 +150,10 @@ func (s *Scrubber) Run(ctx context.Context) {
 			s.opt.Log.Debug("the state of the scrub is not saved", "err", err)
 		}
 		s.unlogged = len(s.Damage) > 0 && pages.MayHaveUnlogged(s.opt.DataDir)
+		if s.order.Run { // the status names a lack of checksums before any scrub
+			dir, err := pages.Open(s.opt.DataDir)
+			s.headersOnly = err == nil && !dir.Checksums
+		}
 		s.publish()
 		if err := s.step(work); work.Err() == nil {
 			s.countError(work, err)

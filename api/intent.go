@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package api
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
+)
+
+// displayName is what the user calls the cluster, or "".
+func displayName(v *view.View) string {
+	setting := ""
+	if v.State != nil {
+		setting = clusterName(v)
+	}
+	return cmp.Or(v.ClusterName, setting, v.Project)
+}
+
+// risks lists what the user has chosen to do without, as far as the reachable data nodes tell.
+func risks(v *view.View) (all []string) {
+	var heard []*cluster.Status
+	for _, m := range v.State.Members {
+		if s, _ := v.StatusOf(m.Inc); s != nil && !m.Witness {
+			heard = append(heard, s)
+		}
+	}
+	archives := func(s *cluster.Status) bool { return s.Archive != nil || s.Archived != nil || s.BackupsExpected }
+	if len(heard) > 0 && !slices.ContainsFunc(heard, archives) {
+		all = append(all, status.RiskNoBackups)
+	}
+	if slices.ContainsFunc(heard, func(s *cluster.Status) bool { return s.Scrub.HeadersOnly }) {
+		all = append(all, status.RiskNoChecksums)
+	}
+	return all
+}
+
+// plannedPatience is how long the outage of a planned change, and then the standbys' return, count as part of it.
+const plannedPatience = time.Minute
+
+// planned excludes a failover on command, which answers a failure.
+func planned(c cluster.Cause) bool { return c.ByOperator() && c != cluster.CauseOperator }
+
+// plannedWork names the planned work that is under way, or returns "". A failure in the middle of it ends that.
+func plannedWork(v *view.View) string {
+	p, _ := v.PrimaryStatus()
+	change := plannedChange(v)
+	handsOver := p != nil && p.Switchover != ""
+	switch {
+	case v.ServingPrimary() == 0 && change == "" && !handsOver:
+		return ""
+	case p != nil && p.Restoring != "":
+		return string(cluster.CauseRestore)
+	case p != nil && p.Upgrading != "":
+		return string(cluster.CauseUpgrade)
+	case v.State.Restarting():
+		return string(cluster.OpRestart)
+	case handsOver:
+		return string(cluster.CauseSwitchover)
+	}
+	return string(change)
+}
+
+// plannedChange returns the cause of a planned change of primary, from its election until the standbys are back.
+func plannedChange(v *view.View) cluster.Cause {
+	s, e := v.State, v.Epoch()
+	if s.Phase == cluster.PhaseElecting {
+		e = cluster.EpochRecord{Epoch: s.Election.Epoch, Cause: s.Election.Cause, Down: s.Election.Down}
+	}
+	cause := s.ReportedCause(e.Epoch, e.Cause)
+	ongoing := v.Time.Sub(time.UnixMilli(max(e.Down, e.Served))) < plannedPatience
+	if e.Served == 0 {
+		ongoing = ongoing || cause == cluster.CauseUpgrade && s.Phase == cluster.PhaseElecting // its steps have their own limits
+	} else {
+		clonesNewData := cause != cluster.CauseSwitchover && slices.ContainsFunc(s.Members, func(m cluster.Member) bool {
+			has, _ := v.StatusOf(m.Inc)
+			return has != nil && has.Holds == cluster.HoldsSuperseded
+		})
+		ongoing = (ongoing || clonesNewData) && v.ServingPrimary() != 0 && len(s.Voters()) > 2 && !redundant(v)
+	}
+	if !planned(cause) || !ongoing {
+		return ""
+	}
+	return cause
+}
