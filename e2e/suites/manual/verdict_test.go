@@ -30,6 +30,7 @@ func TestVerdict(t *testing.T) {
 	}
 	slot := harness.Reserve(t)
 	p := harness.NewDocShell(t, append(slot.PortEnv(), "PGQUORUM_IMAGE="+harness.Image()))
+	p.Prelude = "unset STATUS_PORT1\n"
 	printed := p.Run("install-witness", "--witness", "--backup ./backups --name "+slot.Name)
 	defer p.RunScript("delete", "docker compose down -v -t 0")
 	o := onlooker{t: t, name: slot.Name, sh: func(script string) string {

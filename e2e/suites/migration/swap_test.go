@@ -7,6 +7,7 @@ package migration
 import (
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -70,7 +71,10 @@ func (s *shop) start() {
 func (s *shop) swap(flags string) {
 	s.printed = s.Swap(flags)
 	s.work("after the swap")
-	s.Sh(harness.LineWith(s.printed, "pgquorum status"))
+	name, _, _ := strings.Cut(s.Sh(harness.LineWith(s.printed, "pgquorum status")+" 2>/dev/null"), " ")
+	if page := regexp.MustCompile(`http://127.0.0.1:\d+`).FindString(s.printed); page != "" {
+		s.Sh(fmt.Sprintf(`curl -sS --noproxy '*' %s/verdict | grep '"headline": "%s '`, page, name))
+	}
 }
 
 // failOver kills the node with the original volume, which then lacks the newest rows.
@@ -175,7 +179,7 @@ func TestSwapBuiltImage(t *testing.T) {
 		s.Sh(fmt.Sprintf("echo DB_PORT=%d >>.env", s.Port))
 		s.use = func() {
 			s.expect(asApp("show work_mem; show datestyle"), "7MB\nGerman, DMY")
-			s.expect("docker compose ps -q | xargs -n 1 docker port", fmt.Sprint("5432/tcp -> 127.0.0.1:", s.Port))
+			s.expect("docker compose ps -q | xargs -n 1 docker port | grep -v '^8008/tcp -> 127.0.0.1:'", fmt.Sprint("5432/tcp -> 127.0.0.1:", s.Port))
 			s.expect("! docker compose exec -T -e PGPASSWORD= app psql -wl 2>refusal; grep -c 'no password supplied' refusal", "1")
 		}
 		s.thereAndBack("")

@@ -160,6 +160,7 @@ func (s *swapper) chooseOptions(args command.Args) error {
 	if o.Nodes = nodes; args.Given(command.Checksums) {
 		o.Checksums = args.Bool(command.Checksums)
 	}
+	o.PagePort = cmp.Or(o.PagePort, randomPagePort())
 	if !s.target.Swapped {
 		o.ID = randomHex(8)
 	}

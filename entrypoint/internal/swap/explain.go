@@ -42,11 +42,14 @@ func (v override) explain() string {
 	for _, note := range v.notes() {
 		l.addf("%s\n", note)
 	}
-	status := "status --wait"
-	if v.Nodes == 1 { // it never becomes redundant
-		status = "status"
+	l.addf("To check it:\n\n  docker compose exec %s pgquorum status --wait\n", v.Service)
+	if v.publishesPage() {
+		l.addf("The status page is at http://127.0.0.1:%d. If that port is taken, set %s in .env.", v.PagePort, pageVariable(v.names[0]))
+		if v.Nodes > 1 {
+			l.addf("The other nodes show it on the next ports.")
+		}
+		l.addf("")
 	}
-	l.addf("To check it:\n\n  docker compose exec %s pgquorum %s\n", v.Service, status)
 	l.addf("To go back, with the newest data:\n\n  %s\n", v.leaveCommand())
 	return strings.Join(l, "\n")
 }

@@ -204,6 +204,7 @@ func (v override) node(i int) lines {
 	l := lines{v.extends(v.server.Files[len(v.server.Files)-1]), "hostname: " + quote(name)}
 	environment := lines{
 		"PGQUORUM_SECRET_FILE: /run/secrets/" + v.secret(SecretFile), `PGQUORUM_SHARE_SOCKETS: "on"`, "PGDATA: " + literal(v.server.nodeDataDir()),
+		`COMPOSE_PROJECT_NAME: "${COMPOSE_PROJECT_NAME}"`, // the status shows it
 	}
 	sockets, _ := v.socketMount()
 	mounts := lines{replace(sockets, socketVolume(name))}
@@ -232,7 +233,25 @@ func (v override) node(i int) lines {
 	}
 	return append(l, "init: false", "stop_grace_period: 2m",
 		"healthcheck: !override {test: [CMD, pgquorum, health], interval: 30s, timeout: 5s, retries: 2, start_period: 30s}",
-		"container_name: !reset null", "mac_address: !reset null", "labels: !reset []", "ports: !reset []")
+		"container_name: !reset null", "mac_address: !reset null", "labels: !reset []", v.ports(i))
+}
+
+// publishesPage is false on internal networks, from which Docker publishes no port.
+func (v override) publishesPage() bool {
+	return v.PagePort != 0 && v.apiPort != 0 && (v.routed() || v.needsWayOut())
+}
+
+// pageVariable moves a node's status page. A variable's name cannot begin with a digit.
+func pageVariable(node string) string {
+	return strings.TrimLeft(strings.ToUpper(strings.ReplaceAll(node, "-", "_")), "0123456789") + "_STATUS_PORT"
+}
+
+// ports replaces those of the service, which stay with the gateway.
+func (v override) ports(node int) string {
+	if !v.publishesPage() {
+		return "ports: !reset []"
+	}
+	return fmt.Sprintf(`ports: !override ["127.0.0.1:${%s:-%d}:%d"]`, pageVariable(v.names[node]), v.PagePort+node, v.apiPort)
 }
 
 func (v override) networkNames() []string {
@@ -244,8 +263,11 @@ func (v override) networkNames() []string {
 
 // needsWayOut reports whether the nodes need another network to reach their bucket.
 func (v override) needsWayOut() bool {
-	routed := slices.ContainsFunc(v.networkNames(), func(name string) bool { return !v.project.Networks[name].Internal })
-	return v.Backups && v.BackupDir == "" && !routed
+	return v.Backups && v.BackupDir == "" && !v.routed()
+}
+
+func (v override) routed() bool {
+	return slices.ContainsFunc(v.networkNames(), func(name string) bool { return !v.project.Networks[name].Internal })
 }
 
 // networks are those of the service, whose aliases and addresses stay with the gateway.

@@ -40,6 +40,7 @@ type Target struct {
 	loaded  bool // Compose loads the override without being told
 	server  server
 	port    int
+	apiPort int // zero: off
 }
 
 // Options are the user's choices. They are stored, so that a later init need not repeat them.
@@ -48,6 +49,7 @@ type Options struct {
 	Checksums bool   `json:"checksums,omitempty"`
 	Backups   bool   `json:"backups,omitempty"`
 	BackupDir string `json:"backup_dir,omitempty"` // on the host; empty with a bucket
+	PagePort  int    `json:"page_port,omitempty"`  // on the host, of the first node's status page
 	// ID lasts as long as the override. It keeps a new swap from reusing the image and containers of an earlier one.
 	ID string `json:"id"`
 }
@@ -94,7 +96,7 @@ func (t *Target) check() error {
 	if err != nil {
 		return fmt.Errorf("a node would refuse its settings:\n%w", err)
 	}
-	t.port = cfg.ServerPort()
+	t.port, t.apiPort = cfg.ServerPort(), cfg.APIPort
 	return nil
 }
 

@@ -26,12 +26,12 @@ var projects = map[string]struct {
 	file string
 	Options
 }{
-	"workflow": {"compose.yml", Options{Nodes: 3}},
+	"workflow": {"compose.yml", Options{Nodes: 3, PagePort: 12401}},
 	"social":   {"docker-compose.yml", Options{Nodes: 3, Checksums: true, Backups: true}},
 	"photos":   {"docker-compose.yml", Options{Nodes: 1}},
 	"cloud":    {"compose.yaml", Options{Nodes: 3}},
 	"chat":     {"docker-compose.yaml", Options{Nodes: 3, Backups: true, BackupDir: "./backups/chat_db"}},
-	"feeds":    {"compose.yml", Options{Nodes: 1}},
+	"feeds":    {"compose.yml", Options{Nodes: 1, PagePort: 12401}},
 }
 
 type directory map[string]string
@@ -149,6 +149,9 @@ func TestAsComposeLoadsIt(t *testing.T) {
 					}
 				}
 				claims := len(s.Ports) + len(s.Labels) + len(s.ContainerName)
+				if len(s.Ports) == 1 && s.Ports[0].Target == 8008 && s.Ports[0].HostIP == "127.0.0.1" { // its status page
+					claims--
+				}
 				for _, network := range s.Networks {
 					if network != nil {
 						claims += len(network.Aliases)
@@ -235,7 +238,7 @@ func TestVariants(t *testing.T) {
 	for keys, want := range map[string]string{
 		"image: postgres:${TAG}":                      `BASE: "postgres:${TAG}"`,
 		"image: mirror:5000/apache/age:PG16@sha256:1": "shared_preload_libraries=age",
-		"image: mine": "skip an image's own ENTRYPOINT",
+		"image: mine":                                 "skip an image's own ENTRYPOINT",
 		"environment: ['PGDATA=${DIR:-/var/lib/postgresql/data/pg}']":  `ADOPT_FROM: "${DIR:-/var/lib/postgresql/data/pg}"`,
 		"extends: {file: sub/base.yml, service: base}":                 `ADOPT_FROM: "/var/lib/postgresql/data/a$$b"`,
 		"image: postgres\n    volumes: ['data:/var/lib/postgresql']":   "ADOPT_FROM: /var/lib/postgresql\n",
