@@ -74,6 +74,7 @@ BEGIN
         ('config_diff', '{name,node,value}'),
         ('config_history', '{version,at,node,how,file,name,old_value,new_value}'),
         ('hba_list', '{node,number,rule,source}'),
+        ('backup', '{operation,what,target,state,message,begun,duration_ms}'),
         ('switchover', '{node,operation,what,target,state,message,begun,duration_ms}'),
         ('switchover_at', '{at,node,may_lose_slots,operation,what,target,state,message,begun,duration_ms}'),
         ('switchover_cancel', '{operation,what,target,state,message,begun,duration_ms}'),
@@ -88,7 +89,6 @@ BEGIN
         ('rotate_keys', '{finish,operation,what,target,state,message,begun,duration_ms}'),
         ('member_add', '{node,operation,what,target,state,message,begun,duration_ms}'),
         ('member_remove', '{node,operation,what,target,state,message,begun,duration_ms}'),
-        ('backup', '{operation,what,target,state,message,begun,duration_ms}'),
         ('transaction', '{id,operation,what,target,state,message,begun,duration_ms}'),
         ('config_set', '{name,value,operation,what,target,state,message,begun,duration_ms}'),
         ('config_reset', '{name,node,operation,what,target,state,message,begun,duration_ms}'),
@@ -234,6 +234,14 @@ CREATE OR REPLACE FUNCTION pgquorum.hba_list(node text DEFAULT NULL)
 $$;
 COMMENT ON FUNCTION pgquorum.hba_list IS 'the rules in pg_hba.conf of this or another node';
 
+CREATE OR REPLACE FUNCTION pgquorum.backup()
+    RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT operation, what, target, state, message, begun, duration_ms FROM backup()')
+        AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
+$$;
+COMMENT ON FUNCTION pgquorum.backup IS 'take a base backup now';
+
 CREATE OR REPLACE FUNCTION pgquorum.switchover(node text DEFAULT NULL)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -345,14 +353,6 @@ CREATE OR REPLACE FUNCTION pgquorum.member_remove(node text)
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
 COMMENT ON FUNCTION pgquorum.member_remove IS 'remove node, running or not, and keep its data';
-
-CREATE OR REPLACE FUNCTION pgquorum.backup()
-    RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
-    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT operation, what, target, state, message, begun, duration_ms FROM backup()')
-        AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
-$$;
-COMMENT ON FUNCTION pgquorum.backup IS 'take a base backup now';
 
 CREATE OR REPLACE FUNCTION pgquorum.transaction(id text)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
