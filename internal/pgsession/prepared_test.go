@@ -4,6 +4,7 @@ package pgsession
 
 import (
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -12,8 +13,8 @@ import (
 // TestPreparedBytesLimit: a client that prepares statements without end costs the gateway little memory, and is pinned.
 func TestPreparedBytesLimit(t *testing.T) {
 	s := NewSession()
-	for i := range 2 * maxPreparedBytes >> 10 {
-		play(s, fmt.Sprintf("P p%d %s | S | > 1 | > Z I", i, strings.Repeat("x", 1<<10)))
+	for i := range 2 * maxPreparedBytes >> 14 {
+		play(s, fmt.Sprintf("P p%d %s | S | > 1 | > Z I", i, strings.Repeat("x", 1<<14)))
 	}
 	size := 0
 	for _, p := range s.prepared {
@@ -67,5 +68,33 @@ func TestUnnamedAfterOurError(t *testing.T) {
 		if got := summarize(slices.Concat(steps...)); strings.Contains(got, "select 42") != c.kept {
 			t.Errorf("%s, and then %s: the next server gets %s", c.before, c.after, got)
 		}
+	}
+}
+
+// TestPoolerStatementsMove: the most that compose/pgbouncer leaves in a session is restored, although the server reads only while
+// its responses are read.
+func TestPoolerStatementsMove(t *testing.T) {
+	const statements = 100
+	s := NewSession()
+	for i := range statements {
+		play(s, fmt.Sprintf("P p%d select %s | S | > 1 | > Z I", i, strings.Repeat("x", bufferSize-100)))
+	}
+	if v := s.ServerLost(); v.Over != "" {
+		t.Fatal(v.Over)
+	}
+	near, far := net.Pipe()
+	defer near.Close()
+	parsed := 0
+	go func() {
+		server := &Conn{Conn: far}
+		for b, _, err := server.Next(); err == nil; b, _, err = server.Next() {
+			parsed += countMessages(b, "P")
+			eachMessage(b, func(m message) {
+				_, _ = far.Write(map[byte][]byte{'P': encode('1', nil), 'S': encode('Z', []byte{txIdle})}[m.kind])
+			})
+		}
+	}()
+	if err := s.Replay(&Server{Conn: &Conn{Conn: near}, commits: commitsFit}); err != nil || parsed != statements {
+		t.Errorf("the server has %d statements: %v", parsed, err)
 	}
 }

@@ -156,9 +156,8 @@ func runSteps(b *Server, steps [][]byte, check func(step int, m message) error) 
 	if len(steps) == 0 {
 		return nil
 	}
-	if _, err := b.Write(slices.Concat(steps...)); err != nil {
-		return err
-	}
+	// The server stops reading while its responses are unread. A failed write fails the read too.
+	go func() { _, _ = b.Write(slices.Concat(steps...)) }()
 	for step := 0; step < len(steps); {
 		msgs, part, err := b.Next()
 		if err != nil {

@@ -10,14 +10,14 @@ const (
 )
 
 const (
-	maxRetryBytes    = 8 << 10   // of one batch
-	maxRetryBatches  = 16        // in one transaction
-	maxSettingsBytes = 8 << 10   // bytes of tracked SET statements
-	maxPreparedBytes = 256 << 10 // bytes of tracked Parse messages
-	maxBatches       = 4096      // unanswered batches; also limits portals and prepared statements
-	NameMax          = 63        // bytes of an identifier: NAMEDATALEN - 1
-	maxEffects       = 16        // per prepared statement: Postgres allows only one non-empty command
-	maxPendingBytes  = 4 << 20   // bytes tracked for unanswered batches
+	maxRetryBytes    = 8 << 10 // of one batch
+	maxRetryBatches  = 16      // in one transaction
+	maxSettingsBytes = 8 << 10 // bytes of tracked SET statements
+	maxPreparedBytes = 4 << 20 // bytes of tracked Parse messages: a pooler gathers those of all its clients
+	maxBatches       = 4096    // unanswered batches; also limits portals and prepared statements
+	NameMax          = 63      // bytes of an identifier: NAMEDATALEN - 1
+	maxEffects       = 16      // per prepared statement: Postgres allows only one non-empty command
+	maxPendingBytes  = 4 << 20 // bytes tracked for unanswered batches
 )
 
 // sessionPhase only ever advances.

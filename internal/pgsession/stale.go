@@ -46,37 +46,31 @@ type staleStatements struct {
 
 // sortOut prepares the statements one by one, after they have failed together.
 func (st *staleStatements) sortOut(b *Server, all []preparedStatement) error {
-	const atOnce = 32 // nothing reads the responses during a write
 	st.present = true
-	for some := range slices.Chunk(all, atOnce) {
-		var steps, placeholders [][]byte
-		var checks []func(message) error
-		for i, p := range some {
-			steps = append(steps, append(encodeClose(p.name), encodeStatements(some[i:i+1], "")...))
-			checks = append(checks, signatureCheck(some[i:i+1]))
-		}
-		err := runSteps(b, steps, func(i int, m message) error {
-			switch {
-			case m.kind == 'E' && isTransient(m):
-				return refuseErrors(i, m)
-			case m.kind == 'E':
-				some[i].stale = unparsable
-			case checks[i](m) != nil:
-				some[i].stale = otherResult
-			default:
-				return nil
-			}
-			placeholders = append(placeholders, slices.Concat(encodePlaceholder(some[i].name), encodeClose(""), syncMessage))
-			return nil
-		})
-		if err == nil {
-			err = runSteps(b, placeholders, refuseErrors)
-		}
-		if err != nil {
-			return err
-		}
+	var steps, placeholders [][]byte
+	var checks []func(message) error
+	for i, p := range all {
+		steps = append(steps, append(encodeClose(p.name), encodeStatements(all[i:i+1], "")...))
+		checks = append(checks, signatureCheck(all[i:i+1]))
 	}
-	return nil
+	err := runSteps(b, steps, func(i int, m message) error {
+		switch {
+		case m.kind == 'E' && isTransient(m):
+			return refuseErrors(i, m)
+		case m.kind == 'E':
+			all[i].stale = unparsable
+		case checks[i](m) != nil:
+			all[i].stale = otherResult
+		default:
+			return nil
+		}
+		placeholders = append(placeholders, slices.Concat(encodePlaceholder(all[i].name), encodeClose(""), syncMessage))
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return runSteps(b, placeholders, refuseErrors)
 }
 
 // GuardStale returns what the server is to get for tracked messages, which may use stale statements. first means that
