@@ -217,6 +217,7 @@ func (g *Gateway) clientTLSConfig(ctx context.Context) (*tls.Config, error) {
 		return nil, err
 	}
 	conf = &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12, NextProtos: []string{"postgresql"}, RootCAs: x509.NewCertPool()}
+	conf.SessionTicketsDisabled = true // as in Postgres, so drivers do not resume
 	conf.RootCAs.AppendCertsFromPEM([]byte(a.CA))
 	g.mu.Lock()
 	if g.keyChanges == changes { // else the answer may be from before the change

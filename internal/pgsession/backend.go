@@ -40,6 +40,8 @@ func (s *Session) TrackBackend(b []byte) []byte {
 				return out
 			}
 			from = at + len(m.all)
+		} else if isRow(m.kind) { // the further rows of the client's result change nothing
+			at += rowsLength(b[at+len(m.all):])
 		}
 		at += len(m.all)
 	}

@@ -79,7 +79,10 @@ func (s *Session) DoubtCommits(b []byte, slow bool) CommitDoubt {
 }
 
 func warnsOfCancelledWait(b []byte) (warns bool) {
-	eachMessage(b, func(m message) { warns = warns || m.kind == 'N' && errorField(m.body, 'R') == "SyncRepWaitForLSN" })
+	const routine = "SyncRepWaitForLSN"
+	if bytes.Contains(b, []byte(routine)) { // much faster than a walk over short rows
+		eachMessage(b, func(m message) { warns = warns || m.kind == 'N' && errorField(m.body, 'R') == routine })
+	}
 	return warns
 }
 

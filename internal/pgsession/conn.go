@@ -14,13 +14,16 @@ import (
 const (
 	bufferSize = rawconn.BufferSize
 	headerSize = 5 // message type and length
+	// bulkBytes is the size of Postgres' send buffer. A TLS record that is as long is rarely the last.
+	bulkBytes = 8 << 10
 )
 
 var errProtocol = errors.New("invalid PostgreSQL protocol message")
 
-// Conn frames incoming bytes into protocol messages. Writes pass through.
+// Conn frames incoming bytes into protocol messages.
 type Conn struct {
 	net.Conn
+	socket *rawconn.Conn   // under TLS; may be nil
 	buffer *rawconn.Buffer // nil while idle
 	from   int             // buffer[from:to] was not returned yet
 	to     int
@@ -58,11 +61,28 @@ func (c *Conn) Next() (b []byte, part bool, err error) {
 			c.from = whole
 			return c.buffer[:whole], false, nil
 		}
-		n, err := c.Read(c.buffer[c.to:])
+		n, err := c.fill(c.buffer[c.to:])
 		if c.to += n; n == 0 && err != nil {
 			return nil, false, err
 		}
 	}
+}
+
+// fill is Read, but in a bulk transfer it also takes the further TLS records that have arrived.
+func (c *Conn) fill(b []byte) (int, error) {
+	n, err := c.Read(b)
+	if err == nil && c.socket != nil && n >= bulkBytes/2 { // an earlier read may have taken the start of the record
+		n += c.socket.ReadArrived(c.Conn, b[n:])
+	}
+	return n, err
+}
+
+// Write sends b in as few packets as possible, although TLS writes record by record.
+func (c *Conn) Write(b []byte) (int, error) {
+	if c.socket != nil {
+		c.socket.Announce(len(b))
+	}
+	return c.Conn.Write(b)
 }
 
 // await waits for data without holding a buffer, and then fills one. TLS needs somewhere to read to while it waits, and
@@ -85,7 +105,7 @@ func (c *Conn) await() (err error) {
 func (c *Conn) nextChunk() ([]byte, bool, error) {
 	if c.buffer == nil {
 		b := rawconn.GetBuffer()
-		n, err := c.Read(b[:min(bufferSize, c.rest)])
+		n, err := c.fill(b[:min(bufferSize, c.rest)])
 		if n == 0 && err != nil {
 			b.Release()
 			return nil, false, err

@@ -4,10 +4,15 @@ package pgsession
 
 import (
 	"bytes"
+	"crypto/tls"
+	"errors"
+	"io"
 	"math/rand/v2"
 	"net"
 	"slices"
 	"testing"
+
+	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
 // TestConn: whatever the pieces in which the bytes arrive, and however long a message is, none is lost or cut.
@@ -79,5 +84,60 @@ func TestOneWriteIsOneRead(t *testing.T) {
 		if v := s.ServerLost(); v.Again == nil || len(toClient) > 0 {
 			t.Errorf("with a description of %d bytes, the client gets %d bytes and %q", description, len(toClient), summarize(v.Tell))
 		}
+	}
+}
+
+// heldConn keeps what is written while held is set.
+type heldConn struct {
+	net.Conn
+	held *bytes.Buffer
+}
+
+func (c *heldConn) Write(b []byte) (int, error) {
+	if c.held != nil {
+		return c.held.Write(b)
+	}
+	return c.Conn.Write(b)
+}
+
+// TestBulkOverTLS: records that have arrived are returned together. Half a record delays nothing, and neither it nor the end is lost.
+func TestBulkOverTLS(t *testing.T) {
+	must := func(err error) {
+		if t.Helper(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	must(err)
+	defer ln.Close()
+	near, err := net.Dial("tcp", ln.Addr().String())
+	must(err)
+	defer near.Close()
+	far, err := ln.Accept()
+	must(err)
+	socket, wire, conf := rawconn.New(near.(*net.TCPConn)), &heldConn{Conn: far}, configOf(t, "ours")
+	conf.DynamicRecordSizingDisabled = true
+	client, server := tls.Client(socket, &tls.Config{InsecureSkipVerify: true}), tls.Server(wire, conf)
+	go func() { _ = client.Handshake() }()
+	must(server.Handshake())
+
+	wire.held = new(bytes.Buffer)
+	row := encode('D', make([]byte, bulkBytes/2))
+	for range 3 {
+		_, _ = server.Write(row)
+	}
+	c := &Conn{Conn: client, socket: socket}
+	expect := func(rows int) {
+		if b, _, err := c.Next(); !bytes.Equal(b, bytes.Repeat(row, rows)) {
+			t.Fatalf("got %d bytes for %d rows of %d: %v", len(b), rows, len(row), err)
+		}
+	}
+	_, _ = far.Write(wire.held.Next(wire.held.Len() - 100))
+	expect(2)
+	_, _ = far.Write(wire.held.Bytes())
+	must(far.Close())
+	expect(1)
+	if _, _, err := c.Next(); !errors.Is(err, io.EOF) {
+		t.Errorf("the connection ends with %v", err)
 	}
 }

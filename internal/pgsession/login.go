@@ -17,6 +17,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
 // Server is a connection to Postgres on behalf of a client.
@@ -153,6 +155,7 @@ func (s *Server) startTLS(ctx context.Context, raw net.Conn, c *Client) (binding
 		return nil, err
 	}
 	s.Conn.Conn, s.cert = t, t.ConnectionState().PeerCertificates[0]
+	s.socket, _ = raw.(*rawconn.Conn)
 	// A man in the middle would pick such a certificate, and relay the login.
 	if binding = ChannelBinding(s.cert); binding == nil {
 		return nil, authError("", errors.New("channel binding is impossible: the signature of the server's certificate has no hash algorithm"))

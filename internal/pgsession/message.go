@@ -74,3 +74,14 @@ func firstMessage(b []byte) message {
 	n := min(size, len(b))
 	return message{kind: b[0], body: b[headerSize:n], all: b[:n], long: size > len(b)}
 }
+
+// isRow reports whether a backend message is a DataRow or CopyData.
+func isRow(kind byte) bool { return kind == 'D' || kind == 'd' }
+
+// rowsLength returns the length of the rows at the start of backend messages.
+func rowsLength(b []byte) (n int) {
+	for n < len(b) && isRow(b[n]) {
+		n += int(binary.BigEndian.Uint32(b[n+1:])) + 1
+	}
+	return min(n, len(b))
+}

@@ -11,7 +11,8 @@ import (
 )
 
 // flushSQL fills the server's send buffer. A query string has no other silent way to send its results before its commit.
-const flushSQL = ";SELECT pg_catalog.repeat(' ', 8192)"
+// repeat makes a call for each copy, so a longer text is cheaper.
+const flushSQL = ";SELECT pg_catalog.repeat('flush the result', 512)"
 
 // queryEnd is how a query string ends.
 type queryEnd uint8

@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/internal/clientauth"
+	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
 // Request codes that take the place of the protocol version in a startup packet.
@@ -92,6 +93,8 @@ func ReadStartup(ctx context.Context, client net.Conn, first []byte, conf *tls.C
 		default:
 			if c.startupMessage = body; !c.usesTLS {
 				c.Conn.Conn = client
+			} else {
+				c.socket, _ = client.(*rawconn.Conn)
 			}
 			return c, nil
 		}

@@ -25,6 +25,8 @@ type Conn struct {
 	in, out transfer
 	streak  int     // reads since one had to wait; guarded by in.mu
 	lent    *Buffer // the result of ReadBuffer; guarded by in.mu
+	polls   bool    // see ReadArrived; guarded by in.mu
+	coming  int     // see Announce; guarded by out.mu
 }
 
 // transfer holds the arguments and results of one direction's call. A closure over them would be allocated each time.
@@ -63,6 +65,26 @@ func (c *Conn) ReadBuffer() (b *Buffer, n int, err error) {
 	return b, n, err
 }
 
+// ReadArrived fills b from a layer above the connection, such as TLS, as far as it can without waiting. That layer has to
+// survive a temporary error, and to repeat any other at the next read.
+func (c *Conn) ReadArrived(layer io.Reader, b []byte) (n int) {
+	c.setPolling(true)
+	defer c.setPolling(false)
+	for n < len(b) {
+		more, err := layer.Read(b[n:])
+		if n += more; err != nil {
+			break
+		}
+	}
+	return n
+}
+
+func (c *Conn) setPolling(on bool) {
+	c.in.mu.Lock()
+	defer c.in.mu.Unlock()
+	c.polls = on
+}
+
 // read reads into b, or into c.lent if b is nil.
 func (c *Conn) read(b []byte) (int, error) {
 	c.in.b = b
@@ -70,6 +92,8 @@ func (c *Conn) read(b []byte) (int, error) {
 	switch c.in.b = nil; {
 	case err != nil:
 		return 0, err
+	case c.in.errno == unix.EAGAIN:
+		return 0, unix.EAGAIN // unwrapped, it is a temporary net.Error
 	case c.in.errno != 0:
 		return 0, os.NewSyscallError("read", c.in.errno)
 	case c.in.n == 0:
@@ -85,16 +109,23 @@ func (c *Conn) tryRead(fd uintptr) bool {
 		b = c.lent[:]
 	}
 	c.streak++
-	c.in.n, c.in.errno = call(unix.SYS_RECVFROM, fd, b, c.streak%maxRawReads != 0)
+	c.in.n, c.in.errno = call(unix.SYS_RECVFROM, fd, b, 0, c.streak%maxRawReads != 0)
 	if c.in.n == 0 && c.lent != nil {
 		c.lent.Release()
 		c.lent = nil
 	}
-	if c.in.errno == unix.EAGAIN {
+	if c.in.errno == unix.EAGAIN && !c.polls {
 		c.streak = 0
 		return false
 	}
 	return true
+}
+
+// Announce promises that at least n bytes are about to be written, so that those writes can share packets.
+func (c *Conn) Announce(n int) {
+	c.out.mu.Lock()
+	defer c.out.mu.Unlock()
+	c.coming = n
 }
 
 // Write writes all of b, before any other goroutine writes.
@@ -102,6 +133,7 @@ func (c *Conn) Write(b []byte) (int, error) {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
 	c.out.b, c.out.n, c.out.errno = b, 0, 0
+	c.coming = max(0, c.coming-len(b))
 	err := c.sys.Write(c.out.try)
 	if c.out.b = nil; err == nil && c.out.errno != 0 {
 		err = os.NewSyscallError("write", c.out.errno)
@@ -110,9 +142,13 @@ func (c *Conn) Write(b []byte) (int, error) {
 }
 
 func (c *Conn) tryWrite(fd uintptr) bool {
+	flags := uintptr(unix.MSG_NOSIGNAL)
+	if c.coming > 0 {
+		flags |= unix.MSG_MORE
+	}
 	for c.out.n < len(c.out.b) {
 		var n int
-		if n, c.out.errno = call(unix.SYS_SENDTO, fd, c.out.b[c.out.n:], true); c.out.errno != 0 {
+		if n, c.out.errno = call(unix.SYS_SENDTO, fd, c.out.b[c.out.n:], flags, true); c.out.errno != 0 {
 			return c.out.errno != unix.EAGAIN
 		}
 		c.out.n += n
@@ -121,14 +157,14 @@ func (c *Conn) tryWrite(fd uintptr) bool {
 }
 
 // call receives or sends once. Unlike read and write, these calls skip the kernel's checks for files.
-func call(trap, fd uintptr, b []byte, raw bool) (int, syscall.Errno) {
+func call(trap, fd uintptr, b []byte, flags uintptr, raw bool) (int, syscall.Errno) {
 	for {
 		var n uintptr
 		var errno syscall.Errno
 		if raw {
-			n, _, errno = syscall.RawSyscall6(trap, fd, uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)), unix.MSG_NOSIGNAL, 0, 0)
+			n, _, errno = syscall.RawSyscall6(trap, fd, uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)), flags, 0, 0)
 		} else {
-			n, _, errno = syscall.Syscall6(trap, fd, uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)), unix.MSG_NOSIGNAL, 0, 0)
+			n, _, errno = syscall.Syscall6(trap, fd, uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)), flags, 0, 0)
 		}
 		if errno == 0 {
 			return int(n), 0
