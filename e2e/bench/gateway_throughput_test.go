@@ -56,6 +56,7 @@ func (b *gatewayBench) compareProxies() (table string, goals []goal) {
 	for _, load := range throughputLoads {
 		all = append(all, arena.takeTurns(load, routes, 3*b.rounds, 200*time.Millisecond))
 	}
+	arena.requireMarkers()
 	for _, p := range gatewayPeers {
 		rate, cpu := meanRatios(all, viaGateway, p.peer)
 		goals = append(goals, goal{"gateway with TLS, throughput to " + p.peer, rate, p.throughput, true},

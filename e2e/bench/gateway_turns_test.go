@@ -187,8 +187,15 @@ func (a *proxyArena) turn(p *suspendedPgbench, length time.Duration) pgbenchTurn
 // queries counts those of all pgbench runs so far, without a gateway's probes. Unlike other statistics, pg_stat_statements has no delay.
 func (a *proxyArena) queries() (n float64) {
 	a.must(a.observe.QueryRow(a.ctx, `select coalesce(sum(calls), 0)::float8 from pg_stat_statements(true)
-		where query !~ 'pg_current_wal_flush_lsn' and dbid <> (select oid from pg_database where datname = current_database())`).Scan(&n))
+		where query !~ 'pg_current_wal_flush_lsn|pg_catalog.repeat' and dbid <> (select oid from pg_database where datname = current_database())`).Scan(&n))
 	return n
+}
+
+// requireMarkers fails unless a gateway has paid for answering commits.
+func (a *proxyArena) requireMarkers() {
+	var marked bool
+	a.must(a.observe.QueryRow(a.ctx, "select exists (select from pg_stat_statements where query ~ 'pg_logical_emit_message.*byteacat')").Scan(&marked))
+	a.must(harness.ErrorIf(!marked, "the gateway has written no markers, as it does by default"))
 }
 
 // settledQueries is queries, once those in flight have ended.
