@@ -220,7 +220,9 @@ func NewClusterFromCopy(t *testing.T, root string, more ...string) *Cluster {
 	t.Cleanup(cancel)
 	tc := &Cluster{Slot: Reserve(t), T: t, Ctx: ctx, Image: Image()}
 	tc.Must(os.Mkdir(filepath.Join(root, "compose"), 0o755))
-	tc.Must(os.CopyFS(filepath.Join(root, "compose", "monitoring"), os.DirFS("compose/monitoring")))
+	for _, dir := range []string{"compose/monitoring", "compose/pgbouncer"} {
+		tc.Must(os.CopyFS(filepath.Join(root, dir), os.DirFS(dir)))
+	}
 	tc.Must(os.WriteFile(filepath.Join(root, "compose", ".env"), nil, 0o600))
 	for _, name := range []string{"docker-compose.yml", "five.yml", "witness.yml", "haproxy.yml", "haproxy.cfg"} {
 		text, err := os.ReadFile(filepath.Join("compose", name))
