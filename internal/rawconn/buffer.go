@@ -17,3 +17,8 @@ func GetBuffer() *Buffer { return buffers.Get().(*Buffer) }
 
 // Release gives the buffer back. It must not be used afterwards.
 func (b *Buffer) Release() { buffers.Put(b) }
+
+// gatherBuffer has room for a Buffer in TLS records.
+type gatherBuffer [2 * BufferSize]byte
+
+var gatherBuffers = sync.Pool{New: func() any { return new(gatherBuffer) }}

@@ -27,6 +27,7 @@ type Conn struct {
 	lent    *Buffer // the result of ReadBuffer; guarded by in.mu
 	polls   bool    // see ReadArrived; guarded by in.mu
 	coming  int     // see Announce; guarded by out.mu
+	held    []byte  // what has come so far, in a gatherBuffer; guarded by out.mu
 }
 
 // transfer holds the arguments and results of one direction's call. A closure over them would be allocated each time.
@@ -109,7 +110,7 @@ func (c *Conn) tryRead(fd uintptr) bool {
 		b = c.lent[:]
 	}
 	c.streak++
-	c.in.n, c.in.errno = call(unix.SYS_RECVFROM, fd, b, 0, c.streak%maxRawReads != 0)
+	c.in.n, c.in.errno = call(unix.SYS_RECVFROM, fd, b, c.streak%maxRawReads != 0)
 	if c.in.n == 0 && c.lent != nil {
 		c.lent.Release()
 		c.lent = nil
@@ -121,7 +122,7 @@ func (c *Conn) tryRead(fd uintptr) bool {
 	return true
 }
 
-// Announce promises that at least n bytes are about to be written, so that those writes can share packets.
+// Announce promises that at least n bytes are about to be written, so that those writes can share one system call.
 func (c *Conn) Announce(n int) {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
@@ -132,8 +133,24 @@ func (c *Conn) Announce(n int) {
 func (c *Conn) Write(b []byte) (int, error) {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
+	if c.coming = max(0, c.coming-len(b)); c.coming == 0 && c.held == nil {
+		return c.write(b)
+	}
+	if c.held == nil {
+		c.held = gatherBuffers.Get().(*gatherBuffer)[:0]
+	}
+	if c.held = append(c.held, b...); c.coming > 0 && len(c.held) < BufferSize {
+		return len(b), nil
+	}
+	n, err := c.write(c.held)
+	unsent := len(c.held) - n
+	gatherBuffers.Put((*gatherBuffer)(c.held[:cap(c.held)]))
+	c.held = nil
+	return max(0, len(b)-unsent), err
+}
+
+func (c *Conn) write(b []byte) (int, error) {
 	c.out.b, c.out.n, c.out.errno = b, 0, 0
-	c.coming = max(0, c.coming-len(b))
 	err := c.sys.Write(c.out.try)
 	if c.out.b = nil; err == nil && c.out.errno != 0 {
 		err = os.NewSyscallError("write", c.out.errno)
@@ -142,13 +159,9 @@ func (c *Conn) Write(b []byte) (int, error) {
 }
 
 func (c *Conn) tryWrite(fd uintptr) bool {
-	flags := uintptr(unix.MSG_NOSIGNAL)
-	if c.coming > 0 {
-		flags |= unix.MSG_MORE
-	}
 	for c.out.n < len(c.out.b) {
 		var n int
-		if n, c.out.errno = call(unix.SYS_SENDTO, fd, c.out.b[c.out.n:], flags, true); c.out.errno != 0 {
+		if n, c.out.errno = call(unix.SYS_SENDTO, fd, c.out.b[c.out.n:], true); c.out.errno != 0 {
 			return c.out.errno != unix.EAGAIN
 		}
 		c.out.n += n
@@ -157,14 +170,14 @@ func (c *Conn) tryWrite(fd uintptr) bool {
 }
 
 // call receives or sends once. Unlike read and write, these calls skip the kernel's checks for files.
-func call(trap, fd uintptr, b []byte, flags uintptr, raw bool) (int, syscall.Errno) {
+func call(trap, fd uintptr, b []byte, raw bool) (int, syscall.Errno) {
 	for {
 		var n uintptr
 		var errno syscall.Errno
 		if raw {
-			n, _, errno = syscall.RawSyscall6(trap, fd, uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)), flags, 0, 0)
+			n, _, errno = syscall.RawSyscall6(trap, fd, uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)), unix.MSG_NOSIGNAL, 0, 0)
 		} else {
-			n, _, errno = syscall.Syscall6(trap, fd, uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)), flags, 0, 0)
+			n, _, errno = syscall.Syscall6(trap, fd, uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)), unix.MSG_NOSIGNAL, 0, 0)
 		}
 		if errno == 0 {
 			return int(n), 0

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"syscall"
 	"testing"
@@ -88,5 +89,23 @@ func TestNoAllocation(t *testing.T) {
 		}
 	}); n > 0 {
 		t.Errorf("%v allocations for a round trip", n)
+	}
+}
+
+// TestAnnouncedWritesAreGathered: they are sent with the last one, or when a buffer is full.
+func TestAnnouncedWritesAreGathered(t *testing.T) {
+	for size, want := range map[int]string{1: "-ab", BufferSize: "a-b"} {
+		near, far := pair(t)
+		go func() {
+			near.Announce(size + 1)
+			_, _ = near.Write(bytes.Repeat([]byte("a"), size))
+			_, _ = near.TCPConn.Write([]byte("-")) // overtakes what is held
+			_, _ = near.Write([]byte("bb"))
+			_ = near.Close()
+		}()
+		got, err := io.ReadAll(far)
+		if order := slices.Compact(got); len(got) != size+3 || string(order) != want {
+			t.Errorf("after a write of %d bytes, %d arrive in the order %q: %v", size, len(got), order, err)
+		}
 	}
 }
