@@ -29,6 +29,8 @@ const (
 	peerWorkers = 100 // connections of the application's pool
 	peerIdle    = 15 * time.Second
 	peerLoad    = 6 // seconds of each pgbench
+	// peerPoolAge is how long the pool has run at a fault. A gateway opens spare logins only for sessions that last.
+	peerPoolAge = 20 * time.Second
 )
 
 // peersBench measures all systems with the same clients.
@@ -283,8 +285,8 @@ func (b *peersBench) startApplication(c *peers.Cluster) (p *poolClients, steady 
 		p.readOutcomes(out)
 		_ = cmd.Wait() // it was killed
 	}()
-	for range 2 { // the first commit includes the login
-		steady = time.Now().Add(time.Second)
+	for _, after := range []time.Duration{peerPoolAge, time.Second} { // the first commit includes the login
+		steady = time.Now().Add(after)
 		b.must(p.wait(harness.Deadline(b.t, time.Minute), func(h ledger.History) bool { return workersSince(h, steady) == peerWorkers }))
 	}
 	return p, steady, func() {

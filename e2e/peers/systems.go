@@ -27,7 +27,10 @@ const Ours = "pgquorum"
 var Systems = []System{
 	{
 		Name: Ours,
-		env:  []string{"PGQUORUM_PEERS=pg1,pg2,pg3"},
+		env: []string{ // as `pgquorum init --hosts` writes them
+			"PGQUORUM_PEERS=pg1,pg2,pg3", "PGQUORUM_GATEWAY_SPARES=on", "PGQUORUM_GATEWAY_HBA=on", "PGQUORUM_GATEWAY_MAX_LAG=30s",
+			"PGQUORUM_STANDBY_FEEDBACK=on", "PGQUORUM_BACKUP_SCHEDULE=change",
+		},
 		node: []string{"pgquorum", "run", "postgres"}, sidecars: map[string][]string{"gateway": {"pgquorum", "gateway"}},
 		entry: "gateway/postgres?sslmode=require", switchover: "pgquorum switchover",
 		ready: shellCommand{"pg1", `pgquorum status --json | grep -Eq '"redundant": ?true'`},
