@@ -63,8 +63,8 @@ func TestPgBouncer(t *testing.T) {
 		tc.Must(tc.ContainerOf(old).Restart(tc.Ctx))
 		tc.AwaitRedundancy()
 	}
-	if log := harness.Logs(t, tc.ContainerOf("pgbouncer")); strings.Contains(log, "server conn crashed") {
-		t.Errorf("PgBouncer has lost sessions:\n%s", log)
+	if log := harness.Logs(t, tc.ContainerOf("pgbouncer")); strings.Contains(log, "from server when not linked") {
+		t.Errorf("PgBouncer has lost idle sessions:\n%s", log)
 	}
 	tc.StopNode(stack.Gateway)
 	tc.Must(tc.ContainerOf(stack.Gateway).Restart(tc.Ctx))
