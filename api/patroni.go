@@ -33,7 +33,8 @@ type patroniNode struct {
 	Scheduled        *status.Scheduled `json:"scheduled_switchover,omitempty"`
 	System           string            `json:"database_system_identifier,omitempty"`
 	Patroni          patroniSelf       `json:"patroni"`
-	Epoch            cluster.Epoch     `json:"epoch"` // Not in Patroni.
+	Version          string            `json:"pgquorum_version"` // Not in Patroni.
+	Epoch            cluster.Epoch     `json:"epoch"`            // Not in Patroni.
 	LeaseMS          int64             `json:"lease_ms,omitempty"`
 	Waits            *status.Wait      `json:"waits,omitempty"`
 	Decision         string            `json:"decision,omitempty"`
@@ -52,8 +53,12 @@ type patroniSender struct {
 	Sync        string `json:"sync_state"`
 }
 
+// patroniVersion is the first Patroni with the roles primary and quorum_standby. Tools choose by the version which roles
+// and states they accept.
+const patroniVersion = "4.0.0"
+
 type patroniSelf struct {
-	Version string `json:"version"`
+	Version string `json:"version"` // The version of Patroni whose API this matches.
 	Scope   string `json:"scope"`
 	Name    string `json:"name"`
 }
@@ -61,8 +66,8 @@ type patroniSelf struct {
 func patroniStatus(v *view.View, why string) patroniNode {
 	n := patroniNode{
 		State: "stopped", Role: "replica", Why: why, Timeline: uint32(v.Local.Position.Timeline),
-		Patroni: patroniSelf{Version: v.Version, Name: string(v.Name)},
-		Epoch:   v.Local.Epoch, Decision: v.Decision, Forming: v.Forming,
+		Patroni: patroniSelf{Version: patroniVersion, Name: string(v.Name)}, Version: v.Version,
+		Epoch: v.Local.Epoch, Decision: v.Decision, Forming: v.Forming,
 	}
 	status.RemoveQuotes(&n.Why, &n.Decision, &n.Forming) // it needs no token
 	switch {

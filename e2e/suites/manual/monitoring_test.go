@@ -109,11 +109,16 @@ func editFile(tc *harness.Cluster, path, old, new string) {
 // monitoringImage builds an image with Debian's Prometheus and Chromium.
 func monitoringImage(t *testing.T) string {
 	t.Helper()
-	const name = "localhost/onlooker"
+	return debianImage(t, "localhost/onlooker", "prometheus chromium-headless-shell", "prometheus")
+}
+
+// debianImage builds an image with some of Debian's packages, and returns its name.
+func debianImage(t *testing.T, name, packages, entrypoint string) string {
+	t.Helper()
 	dir := t.TempDir()
 	text := "FROM " + harness.OfficialImage(t, "18") + "\nRUN printf '#!/bin/sh\\nexit 101' >/usr/sbin/policy-rc.d && chmod +x /usr/sbin/policy-rc.d && " +
 		"apt-get update -qq -o Acquire::Check-Valid-Until=false && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends " +
-		"prometheus chromium-headless-shell >/dev/null\nUSER root\nENTRYPOINT [\"prometheus\"]\nCMD []\n"
+		packages + " >/dev/null\nUSER root\nENTRYPOINT [\"" + entrypoint + "\"]\nCMD []\n"
 	if err := os.WriteFile(filepath.Join(dir, "Dockerfile"), []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
