@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -152,6 +153,7 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 			_ = c.NetConn().Close()
 			return
 		}
+		l.screens.Store(m.Screens)
 		l.checksHBA.Store(m.ChecksHBA)
 		l.requiresHBA.Store(m.RequiresHBA)
 		for _, c := range m.Cancels {
@@ -187,8 +189,10 @@ type link struct {
 	due      chan struct{}   // signalled when a message is due
 	ended    chan struct{}   // closed with the link
 
-	checksHBA, requiresHBA atomic.Bool // as in the last NodeUpdate
-	wal, position          sharedLookup
+	checksHBA, requiresHBA, screens atomic.Bool // as in the last NodeUpdate
+
+	screenTurns   [maxScreens]sync.Mutex
+	wal, position sharedLookup
 }
 
 func (g *Gateway) addLink(n cluster.NodeName, host string, l *link) uint64 {

@@ -31,6 +31,7 @@ type NodeUpdate struct {
 
 	ChecksHBA   bool `json:"checks_hba,omitempty"`   // LoginLookup.Check is served
 	RequiresHBA bool `json:"requires_hba,omitempty"` // and has to precede every login here
+	Screens     bool `json:"screens,omitempty"`      // LoginLookup.Screen is served
 
 	Moves        bool `json:"moves,omitempty"`         // LinkRequest.Vouch, LoginLookup.Stamp and LoginLookup.Position are served
 	KeepsReaders bool `json:"keeps_readers,omitempty"` // no client of the read port needs passthrough here
@@ -48,7 +49,8 @@ type LoginLookup struct {
 	Ticket uint64 `json:"ticket"`
 	User   string `json:"user"` // empty: only the certificate is wanted
 
-	Check *clientauth.Request `json:"check,omitempty"` // if set, only the Verdict is wanted
+	Check  *clientauth.Request `json:"check,omitempty"`  // if set, only the Verdict is wanted
+	Screen *clientauth.Screen  `json:"screen,omitempty"` // if set, only the Screening is wanted
 
 	WAL      bool `json:"wal,omitempty"`      // only LoginInfo.WAL is wanted; nodes before 0.3.0 answer without it
 	Stamp    bool `json:"stamp,omitempty"`    // only LoginInfo.Stamp is wanted
@@ -71,7 +73,8 @@ type LoginInfo struct {
 
 	OwnCerts string `json:"own_certs,omitempty"` // SHA-256, in hex, of each certificate of the user's that this node's Postgres may present
 
-	Verdict clientauth.Verdict `json:"verdict,omitempty"`
+	Verdict   clientauth.Verdict   `json:"verdict,omitempty"`
+	Screening clientauth.Screening `json:"screening,omitzero"`
 
 	WAL      *WALProgress    `json:"wal,omitempty"`
 	Stamp    string          `json:"stamp,omitempty"`

@@ -65,6 +65,15 @@ func (l *loginSlot) serverResponded() {
 	l.g.advancedAt[l.conn.port] = time.Now()
 }
 
+// relayedResponse counts a response that the gateway does not read, and reports whether the login may have more.
+func (l *loginSlot) relayedResponse() bool {
+	if l.serverResponded(); l.responses < loginResponses {
+		return true
+	}
+	l.finish()
+	return false
+}
+
 // awaitClient is called when the gateway responds in the server's place. From then on, delays may be the client's.
 func (l *loginSlot) awaitClient() {
 	l.responses++

@@ -48,6 +48,8 @@ type NodeServer struct {
 	Check func(context.Context, clientauth.Request) (clientauth.Verdict, error)
 	// RequireCheck makes every gateway use Check, and blocks those that are too old for it.
 	RequireCheck bool
+	// Screen, if set, keeps the replication role from logging in on a relayed connection.
+	Screen func(context.Context, clientauth.Screen) (clientauth.Screening, error)
 
 	// Open, if set, is called when the number of open transactions in preserved sessions changes. A gateway that has yet
 	// to prepare its sessions for a switchover counts as one.
@@ -185,6 +187,7 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 	for heartbeatDue := true; ; {
 		// Read the probe first, so that the sample is newer than it.
 		n := NodeUpdate{Answer: l.lastProbe.Load(), Logins: h.Login != nil, Cancels: h.takeCancels(l), ChecksHBA: h.Check != nil, RequiresHBA: h.RequireCheck}
+		n.Screens = h.Screen != nil
 		n.Moves, n.KeepsReaders = h.Moves != nil, h.Moves != nil && h.Moves.KeepsReaders()
 		n.ReaderLogins = h.ReaderLogins != nil && h.ReaderLogins()
 		n.FindsCommits = h.Commits != nil && h.Commits.FindsCommits()
@@ -307,6 +310,8 @@ func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup, from netip.
 	case r.Check != nil && h.Check != nil:
 		r.Check.Gateway = from
 		a.Verdict, err = h.Check(ctx, *r.Check)
+	case r.Screen != nil && h.Screen != nil:
+		a.Screening, err = h.Screen(ctx, *r.Screen)
 	case r.Stamp && h.Moves != nil:
 		a, err = h.lookupStamp(ctx, r.Room)
 	case r.Position && h.Moves != nil:

@@ -14,17 +14,13 @@ func (s *proxyConn) forward(packet []byte) bool {
 	return err == nil
 }
 
-// relay copies bytes in both directions.
-func (s *proxyConn) relay(slot *loginSlot) {
+// relay copies bytes in both directions. admit gets the server's side first, and may end the connection.
+func (s *proxyConn) relay(slot *loginSlot, admit func() bool) {
 	client, server := rawconn.New(s.client), rawconn.New(s.server)
 	s.duplex(func() { pump(server, client, nil) }, func() {
-		pump(client, server, func() bool {
-			if slot.serverResponded(); slot.responses < loginResponses {
-				return true
-			}
-			slot.finish()
-			return false
-		})
+		if admit() {
+			pump(client, server, slot.relayedResponse)
+		}
 	})
 }
 

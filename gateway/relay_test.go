@@ -78,5 +78,5 @@ func TestSlowClient(t *testing.T) {
 func relayAlone(s *proxyConn) {
 	slot := New(Options{}).beginLogin(s)
 	defer slot.finish()
-	s.relay(slot)
+	s.relay(slot, func() bool { return true })
 }

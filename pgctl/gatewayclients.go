@@ -31,6 +31,8 @@ type GatewayClients struct {
 	confirming   atomic.Bool // in the background
 	passthrough  atomic.Pointer[passthroughNeed]
 
+	replicationLogins *replicationLogins
+
 	mu      sync.Mutex
 	written *hbaVersion // what the files say
 	loaded  *hbaVersion // the last that Postgres was seen to have loaded; nil: none yet
@@ -54,7 +56,9 @@ func (v *hbaVersion) ReadFile(path string) ([]byte, error) {
 func (v *hbaVersion) List(dir string) ([]string, error) { return v.files.List(dir) }
 
 // NewGatewayClients returns the GatewayClients of a server.
-func NewGatewayClients(p *Postgres) *GatewayClients { return &GatewayClients{p: p} }
+func NewGatewayClients(p *Postgres) *GatewayClients {
+	return &GatewayClients{p: p, replicationLogins: &replicationLogins{}}
+}
 
 // versions reads the files again if they have changed.
 func (c *GatewayClients) versions() (written, loaded *hbaVersion) {

@@ -19,6 +19,10 @@ func (c gatewayClients) check(ctx context.Context, r clientauth.Request) (client
 	return c.n.clients.Check(ctx, r)
 }
 
+func (c gatewayClients) screen(ctx context.Context, q clientauth.Screen) (clientauth.Screening, error) {
+	return c.n.clients.Screen(ctx, q)
+}
+
 func (c gatewayClients) query(ctx context.Context, database, sql string) (string, error) {
 	return c.n.clients.Query(ctx, database, sql)
 }

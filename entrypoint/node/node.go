@@ -195,6 +195,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 	n.links, n.gateways = newLinks(n), gateway.NewNodeServer(n.service, n.log)
 	n.gateways.Shut, n.gateways.Nodes, n.gateways.Pulse = n.gatewayTrustProblem, n.links.gatewayNodes, &n.pulse
 	n.gateways.Volumes = n.links.volumes
+	n.gateways.Screen = gatewayClients{n}.screen
 	n.gateways.Check, n.gateways.RequireCheck = gatewayClients{n}.check, n.opt.Config.GatewayHBA
 	if n.opt.Config.GatewayKeep {
 		n.gateways.Login = n.gatewayLogin

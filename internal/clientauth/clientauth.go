@@ -47,3 +47,15 @@ type Backend struct {
 	PID  uint32         `json:"pid"`
 	From netip.AddrPort `json:"from"`
 }
+
+// Screen asks whether what a server has sent so far on a relayed connection may reach the client (PROTOCOL 12.1.d).
+type Screen struct {
+	Port  uint16 `json:"port"`            // the gateway's end; a NAT may show Postgres another
+	Since uint64 `json:"since,omitempty"` // from the connection's first Screening
+}
+
+// Screening answers a Screen.
+type Screening struct {
+	Verdict Verdict `json:"verdict"` // NeedsLogin: it may, but the server's next bytes need another Screen
+	Since   uint64  `json:"since"`   // the connection's backend had started by then, on the node's clock
+}

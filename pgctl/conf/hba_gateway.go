@@ -100,7 +100,7 @@ var implicitReject = HBARule{
 }
 
 // judgeHidden admits a client if no user and database would get it further than a direct connection does. The
-// replication role does not count: its rules admit the nodes' machines, so that no gateway there could pass TLS through.
+// replication role does not count: PROTOCOL 12.1.d keeps it out.
 func (l GatewayLogin) judgeHidden(rules []HBARule, kind encryption) clientauth.Verdict {
 	rulesFor := func(from RemoteClient) (found []HBARule) {
 		for _, r := range rules {

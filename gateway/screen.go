@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/pgquorum/pgquorum/internal/clientauth"
+	"github.com/pgquorum/pgquorum/internal/rawconn"
+)
+
+// maxScreens leaves most of a node's lookups to other logins.
+const maxScreens = maxLookups / 4
+
+// screenLogin relays a server's first responses, each once its node has said that it is no challenge for the password of
+// the replication role (PROTOCOL 12.1.d). It reports whether the rest is to be relayed.
+func (g *Gateway) screenLogin(ctx context.Context, s *proxyConn, slot *loginSlot) bool {
+	g.mu.Lock()
+	l := g.links[s.to.Link]
+	g.mu.Unlock()
+	if l == nil || !l.screens.Load() {
+		return l != nil
+	}
+	server := rawconn.New(s.server)
+	last := clientauth.Screening{Verdict: clientauth.NeedsLogin}
+	for last.Verdict == clientauth.NeedsLogin {
+		b, n, err := server.ReadBuffer()
+		if err != nil {
+			return false
+		}
+		slot.relayedResponse()
+		if answersSSLRequest := n == 1 && slot.responses == 1; !answersSSLRequest {
+			last = g.askScreen(ctx, l, s, last.Since)
+		}
+		if last.Verdict == clientauth.NeedsLogin || last.Verdict == clientauth.Admitted {
+			_, err = s.client.Write(b[:n])
+		}
+		b.Release()
+		if err != nil {
+			return false
+		}
+	}
+	return last.Verdict == clientauth.Admitted
+}
+
+// askScreen logs a refusal, because the gateway cannot write one into the client's TLS connection.
+func (g *Gateway) askScreen(ctx context.Context, l *link, s *proxyConn, since uint64) clientauth.Screening {
+	turn := &l.screenTurns[s.id%maxScreens]
+	turn.Lock()
+	defer turn.Unlock()
+	a := g.lookupOn(ctx, l, LoginLookup{Screen: &clientauth.Screen{Port: s.end.Load().sourcePort, Since: since}}, reauthTimeout+lookupTimeout)
+	if a.Error != "" || a.Screening.Verdict == clientauth.Rejected {
+		g.opt.Log.Info("client rejected", "address", s.client.RemoteAddr().String(),
+			"reason", cmp.Or(a.Error, "the cluster's replication role cannot log in through a gateway: use a role of your own"))
+	}
+	return a.Screening
+}
