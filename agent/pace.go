@@ -64,11 +64,30 @@ type Pace struct {
 	PulseAt time.Duration
 
 	Unused bool // polls of Postgres are rare; when this ends, one is due
+
+	Planned bool // the primary may end its streams on purpose, which is then no error for the log
 }
 
 // Pace is the pace after the last step.
 func (m *Machine) Pace() Pace {
-	return Pace{Beat: m.beat(), Doubt: m.allowance().Truncate(SlowBeat), PulseAt: m.pace.pulseAt, Unused: m.unused()}
+	return Pace{Beat: m.beat(), Doubt: m.allowance().Truncate(SlowBeat), PulseAt: m.pace.pulseAt, Unused: m.unused(), Planned: streamsEndByPlan(m)}
+}
+
+// afterElection is how long the cause of an election explains the end of a stream.
+const afterElection = 3 * time.Second
+
+func streamsEndByPlan(m *Machine) bool {
+	switch {
+	case m.st == nil:
+		return false
+	case m.electing():
+		return m.st.Election.Cause.ByOperator()
+	case m.now < m.epochAt+afterElection && m.st.Epoch().Cause != "":
+		return m.st.Epoch().Cause.ByOperator()
+	}
+	p := m.peers.get(m.st.Primary())
+	announced := m.present(p) && (p.leaving || p.status.Switchover != "")
+	return announced || m.st.Pending != nil || m.stop.begun // a new durability set needs new WAL senders
 }
 
 func (m *Machine) beat() time.Duration {

@@ -102,7 +102,7 @@ type Config struct {
 
 	Entrypoint string `env:"PGQUORUM_ENTRYPOINT" envDefault:"docker-entrypoint.sh" type:"path" scope:"N" doc:"The base image's entrypoint, which [creates the database](../guides/images.md#initialize-the-database). One not derived from the official image's is skipped, except by a single server with this variable set."`
 	Prestart   string `env:"PGQUORUM_PRESTART" type:"shell command" scope:"N" file:"no" doc:"[Runs before PostgreSQL](../guides/images.md#run-a-command-before-each-start) at each container start, as root if the container starts as root. If it fails, the container exits with code 78."`
-	LogLevel   string `env:"PGQUORUM_LOG_LEVEL" envDefault:"info" type:"debug, info, warn or error" scope:"N" doc:"The level of pgquorum's own log, which pgquorum log-level changes at run time. The PostgreSQL log is always passed through."`
+	LogLevel   string `env:"PGQUORUM_LOG_LEVEL" envDefault:"info" type:"debug, info, warn or error" scope:"N" doc:"The level of pgquorum's own log, which pgquorum log-level changes at run time. The PostgreSQL log is passed through, but errors that pgquorum causes appear only with debug."`
 	LogFormat  string `env:"PGQUORUM_LOG_FORMAT" envDefault:"text" type:"text or json" scope:"N" doc:"The format of pgquorum's own log."`
 
 	Postgres Postgres

@@ -55,6 +55,7 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 	defer lines.flush(logExitWait)
 	log, flush := newLogger(cfg, lines)
 	defer flush()
+	log.Info("starting pgquorum", "version", version, "node", string(cfg.Self.Name))
 	parse := memberParser(in.env, args, hostname, files)
 	m := &member{cfg: cfg, in: in, log: log, reread: files.Source(cfg, func() (config.Config, error) { return parse(in.env) })}
 	for _, w := range warnings {

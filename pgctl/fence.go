@@ -59,8 +59,10 @@ func (f *fencer) recordAttempt(begin time.Time, result error) time.Time {
 	return f.waitingSince
 }
 
+func (o *Options) parkingDir() string { return filepath.Join(o.RunDir, "parked") }
+
 func (p *Postgres) openUpstream() error {
-	dir := filepath.Join(p.opt.RunDir, "parked")
+	dir := p.opt.parkingDir()
 	var err error
 	if p.fencer.parking, err = upstream.NewParking(dir); err != nil {
 		return err
@@ -93,6 +95,7 @@ func (p *Postgres) SetUpstream(addr string, port int, app string) error {
 	if _, set := p.config.UserSettings()["wal_sender_timeout"]; !set { // for standbys only: clones and logical consumers may be slow to answer
 		o.Options += " -c wal_sender_timeout=5s"
 	}
+	defer p.ending.Open()() // the slot sync worker
 	return upstream.Set(p.fencer.file, p.Pid(), o)
 }
 
@@ -102,6 +105,7 @@ func (p *Postgres) Fence(ctx context.Context) (Fenced, error) {
 	begin := time.Now()
 	limited, cancel := context.WithTimeout(ctx, fenceLimit+p.doubt()/2)
 	defer cancel()
+	defer p.ending.Open()()
 	receivers, err := upstream.Fence(limited, p.fencer.file, p.Pid())
 	if err = p.killOverdueReceivers(begin, receivers, err); err != nil {
 		return Fenced{Why: "a wal receiver has not exited"}, err

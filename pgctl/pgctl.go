@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/logfilter"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
@@ -99,6 +100,8 @@ type Options struct {
 	Reached func() []netip.Addr
 	// Doubt returns how much longer than usual Postgres may take, because this machine is starved. Default: zero.
 	Doubt func() time.Duration
+	// Planned is open while the primary may end its streams on purpose. Default: never.
+	Planned *logfilter.Window
 
 	Superuser  string // default postgres
 	EnsureInit string // default docker-ensure-initdb.sh
@@ -148,6 +151,8 @@ type Postgres struct {
 	idleSlots  idleSlots          // slots.go
 	slotLock   slotLock           // slots.go
 	checker    health.Checker     // diagnose.go
+	ending     logfilter.Window   // serverlog.go
+	abandoning logfilter.Window   // session.go
 	hangs      hangDetector       // status.go
 	kits       kitCache           // programs.go
 	writer     fileWriter         // files.go

@@ -27,6 +27,7 @@ func (p *Postgres) senderPID(ctx context.Context, slot string) int {
 // LSN, or zero in recovery. It also creates the slot if it is missing: the member is about to stream, and EnsureSlots
 // may not know a new member yet.
 func (p *Postgres) TerminateSender(ctx context.Context, slot string) (flush cluster.LSN, err error) {
+	defer p.ending.Open()()
 	err = poll.Until(ctx, 2*time.Millisecond, func() (bool, error) {
 		p.slotLock.mu.Lock()
 		out, err := p.queryPooled(ctx, forUrgent, `SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots

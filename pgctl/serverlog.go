@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/pgquorum/pgquorum/internal/logfilter"
+	"github.com/pgquorum/pgquorum/pgctl/gate"
 	"github.com/pgquorum/pgquorum/pgctl/internal/logmsg"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
@@ -112,6 +114,15 @@ func (p *Postgres) translations(bin, message string) []string {
 		messages = append(messages, text)
 	}
 	return messages
+}
+
+// newLogFilter returns the way from a server to the container's log. Whatever terminates its processes as a matter of
+// course opens p.ending meanwhile.
+func newLogFilter(p *Postgres, bin string) *logfilter.Filter {
+	return logfilter.New(logfilter.Options{
+		Out: p.opt.Stderr, Log: p.opt.Log, Translate: func(message string) []string { return p.translations(bin, message) },
+		ProbeRole: gate.ProbeRole, ParkingDir: p.opt.parkingDir(), Ending: &p.ending, Abandoning: &p.abandoning, Planned: p.opt.Planned,
+	})
 }
 
 // cancelledWaits returns how many synchronous replication waits were cancelled since the last call, and the PID of the

@@ -16,6 +16,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgquorum/pgquorum/internal/logfilter"
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
@@ -94,6 +95,8 @@ type session struct {
 	users   int                    // reference count of a pooled session; guarded by sessionPool.mu
 	grace   func() time.Duration   // see outliveDeadline; nil: none
 
+	abandoning *logfilter.Window
+
 	// Guarded by busy.
 	prepared        map[string]string // the names of prepared statements, by their text
 	prepareAttempts int
@@ -142,6 +145,7 @@ func (s *session) unlock() { <-s.busy }
 func (s *session) rows(results []*pgconn.Result, err error) ([][]row, error) {
 	if err != nil {
 		s.ended.CompareAndSwap(false, s.conn.IsClosed()) // cancelling a statement closes its connection
+		noteAbandoned(s.abandoning, err)
 		return nil, err
 	}
 	out := make([][]row, len(results))
@@ -158,12 +162,20 @@ func (s *session) rows(results []*pgconn.Result, err error) ([][]row, error) {
 	return out, nil
 }
 
+// noteAbandoned explains the errors that Postgres logs when we have stopped waiting for it.
+func noteAbandoned(w *logfilter.Window, err error) {
+	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) || pgconn.Timeout(err) {
+		w.Open()()
+	}
+}
+
 // close ends the session without waiting. If a statement is running, only the socket is closed and that statement
 // returns an error, because a pgx connection must not be used by two goroutines at once.
 func (s *session) close() {
 	select {
 	case s.busy <- struct{}{}:
 	default:
+		defer s.abandoning.Open()()
 		_ = s.conn.Conn().Close()
 		return
 	}
@@ -249,6 +261,7 @@ func (p *Postgres) connectAnyDatabase(ctx context.Context, params map[string]str
 			continue
 		}
 		s, err := p.login(ctx, db, params, moved)
+		noteAbandoned(&p.abandoning, err)
 		switch {
 		case databaseGone(err), errors.Is(err, errLoginsBlocked) && db == mainDB:
 			p.databases.demote(db, err)
@@ -344,7 +357,7 @@ func (p *Postgres) dial(ctx context.Context, s *server, db string, params map[st
 		cfg.ConnectTimeout = time.Hour // every later one waits for it
 	}
 	cfg.RuntimeParams = params
-	out := &session{busy: make(chan struct{}, 1), grace: p.loginTimeout, prepared: map[string]string{}}
+	out := &session{abandoning: &p.abandoning, busy: make(chan struct{}, 1), grace: p.loginTimeout, prepared: map[string]string{}}
 	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
 		if n.SeverityUnlocalized == "WARNING" {
 			out.warning.CompareAndSwap(nil, &n.Message)

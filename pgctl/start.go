@@ -81,7 +81,7 @@ func (p *Postgres) start(ctx context.Context, spec StartSpec, kills uint64) erro
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("start postgres: %w", err)
 	}
-	s := &server{unregistered: make(chan struct{}), dataDir: p.opt.DataDir, major: p.dataMajor(), began: time.Now(), tail: &logTail{out: p.opt.Stderr}, oomKills: oomKills()}
+	s := &server{unregistered: make(chan struct{}), dataDir: p.opt.DataDir, major: p.dataMajor(), began: time.Now(), tail: &logTail{}, oomKills: oomKills()}
 	child, err := p.spawnPostmaster(s)
 	if err != nil {
 		return fmt.Errorf("start postgres: %w", err)
@@ -172,7 +172,13 @@ func (p *Postgres) spawnPostmaster(s *server) (*proc.Child, error) {
 	if of.Bin == p.opt.BinDir { // with a bare name, Postgres locates its files through PATH
 		spec.Name = "postgres"
 	}
-	return p.opt.Children.Start(spec)
+	filter := newLogFilter(p, of.Bin)
+	s.tail.out = filter
+	child, err := p.opt.Children.Start(spec)
+	if err == nil {
+		go func() { <-child.Done(); filter.Flush() }()
+	}
+	return child, err
 }
 
 // fileArgs are the locations of our files. They are the only settings of ours on the command line, because they never

@@ -63,6 +63,7 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 	if s == nil {
 		return p.stoppedState(true)
 	}
+	defer p.ending.Open()()
 	if spec.Patience > 0 {
 		if err := p.smartShutdown(ctx, s, spec.Patience); err != nil {
 			return Stopped{}, fmt.Errorf("stop postgres: %w", err)

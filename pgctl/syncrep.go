@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/logfilter"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/internal/xactstatus"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
@@ -38,7 +39,7 @@ func (p *Postgres) SettleShowing(ctx context.Context, spec SettleSpec, show func
 		return 0, fmt.Errorf("settle: %w", err)
 	}
 	defer s.close()
-	if err := terminateStaleSenders(ctx, s, loaded); err != nil {
+	if err := terminateStaleSenders(ctx, s, loaded, &p.ending); err != nil {
 		return 0, fmt.Errorf("settle: %w", err)
 	}
 	if spec.FromZero {
@@ -60,7 +61,8 @@ func (p *Postgres) SettleShowing(ctx context.Context, spec SettleSpec, show func
 
 // terminateStaleSenders terminates every WAL sender that is older than the reload, because each has its own copy of
 // synchronous_standby_names. Those of a base backup or a rewind have a name that is in no list, and may stay.
-func terminateStaleSenders(ctx context.Context, s *session, loaded string) error {
+func terminateStaleSenders(ctx context.Context, s *session, loaded string, ending *logfilter.Window) error {
+	defer ending.Open()()
 	return poll.Until(ctx, 2*time.Millisecond, func() (bool, error) {
 		out, err := s.query(ctx, `SELECT pg_terminate_backend(pid) FROM pg_stat_replication
 			WHERE backend_start < '`+loaded+`'::timestamptz AND state <> 'backup'

@@ -81,6 +81,12 @@ func (b *sharedTicker) setTimer(next func(left time.Duration) time.Duration) err
 func (n *node) setPace(p agent.Pace) {
 	n.doubt.Store(int64(p.Doubt))
 	n.unused.Store(p.Unused)
+	if p.Planned && n.endPlan == nil {
+		n.endPlan = n.planned.Open()
+	} else if !p.Planned && n.endPlan != nil {
+		n.endPlan()
+		n.endPlan = nil
+	}
 	err := n.ticker.setInterval(p.Beat)
 	if err == nil && p.PulseAt != n.pulseAt {
 		n.pulseAt, err = p.PulseAt, n.ticker.follow()

@@ -30,6 +30,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/secrets"
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
 	"github.com/pgquorum/pgquorum/gateway"
+	"github.com/pgquorum/pgquorum/internal/logfilter"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
@@ -99,10 +100,12 @@ type node struct {
 	fatal     chan error
 	fresh     freshness
 	ticker    *sharedTicker
-	pulse     poll.Pulse    // of the ticker
-	pulseAt   time.Duration // see agent.Pace; only for the agent's loop
-	doubt     atomic.Int64  // a time.Duration
-	unused    atomic.Bool   // see agent.Pace
+	pulse     poll.Pulse       // of the ticker
+	pulseAt   time.Duration    // see agent.Pace; only for the agent's loop
+	planned   logfilter.Window // follows agent.Pace.Planned
+	endPlan   func()           // closes it; nil: it is closed
+	doubt     atomic.Int64     // a time.Duration
+	unused    atomic.Bool      // see agent.Pace
 
 	configChanged chan struct{} // wakes replicateConfig
 

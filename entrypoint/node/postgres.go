@@ -274,7 +274,7 @@ func (n *node) openPostgres() error {
 	}
 	o := n.opt.Postgres
 	o.Reached, o.Spares = n.links.reachedAddrs, n.gateways
-	o.Linked, o.Doubt, o.Pulse = n.links.memberSourceAddrs, n.currentDoubt, &n.pulse
+	o.Linked, o.Doubt, o.Pulse, o.Planned = n.links.memberSourceAddrs, n.currentDoubt, &n.pulse, &n.planned
 	p, err := pgctl.New(o)
 	if err != nil {
 		return err

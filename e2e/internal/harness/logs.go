@@ -44,25 +44,17 @@ func WaitLog(t *testing.T, c docker.Container, want string, n int) {
 // warningLine matches pgquorum's and Postgres' log lines of level WARNING and above.
 var warningLine = regexp.MustCompile(`\b(WRN|ERR|WARNING|ERROR|FATAL|PANIC)\b`)
 
-// CheckNoWarnings fails the test for each warning in a log that the troubleshooting guide does not list as harmless.
+// CheckNoWarnings fails the test for each warning in a log.
 func CheckNoWarnings(t *testing.T, log string) {
 	t.Helper()
-	harmless := MarkedTable(t, "guides/troubleshooting.md", "harmless-log-lines")
-lines:
 	for line := range strings.Lines(log) {
-		if !warningLine.MatchString(line) {
-			continue
+		if warningLine.MatchString(line) && !strings.Contains(line, "connection to client lost") { // a health check may give up
+			t.Errorf("a healthy cluster reports %s", line)
 		}
-		for _, row := range harmless {
-			if strings.Contains(line, strings.Trim(row[0], "`")) {
-				continue lines
-			}
-		}
-		t.Errorf("a healthy start reports %s", line)
 	}
 }
 
-// CheckNoWarnings fails the test for each unexpected warning of any node.
+// CheckNoWarnings fails the test for each warning of any node.
 func (tc *Cluster) CheckNoWarnings() {
 	tc.T.Helper()
 	CheckNoWarnings(tc.T, tc.Logs(tc.Ctx))

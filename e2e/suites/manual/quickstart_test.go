@@ -122,7 +122,7 @@ func checkShortStartupLog(tc *harness.Cluster) {
 				lines = append(lines, line)
 			}
 		}
-		if len(lines) == 0 || len(lines) > 10 {
+		if len(lines) == 0 || len(lines) > 11 {
 			tc.T.Errorf("%s logs %d lines for a bootstrap:\n%s", n, len(lines), strings.Join(lines, ""))
 		}
 	}

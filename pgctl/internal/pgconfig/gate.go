@@ -100,6 +100,7 @@ func (m *Manager) closeGate(ctx context.Context) error {
 		return fmt.Errorf("close gate: %w", err)
 	}
 	m.gate.reset(true)
+	defer m.Ending.Open()()
 	c, err := g.Close(ctx, pid, m.HBAText(true))
 	if err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/logfilter"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/internal/fswatch"
 )
@@ -33,6 +34,7 @@ type Options struct {
 	ReplFrom        []string
 	OwnSessions     int // how many sessions pgquorum keeps open
 	Log             *slog.Logger
+	Ending          *logfilter.Window // open while sessions are terminated
 
 	// What changes while the node runs.
 	Linked              func() []netip.Addr
