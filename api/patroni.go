@@ -125,7 +125,7 @@ type patroniMember struct {
 	APIURL   string `json:"api_url,omitempty"`
 	Host     string `json:"host,omitempty"`
 	Port     int    `json:"port,omitempty"`
-	Timeline uint32 `json:"timeline,omitempty"`
+	Timeline uint32 `json:"timeline"` // Zero if unknown: check_patroni fails without it.
 	LSN      string `json:"lsn,omitempty"`
 	Lag      any    `json:"lag,omitempty"` // In bytes, or "unknown". Absent for the primary.
 
