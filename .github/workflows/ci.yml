@@ -1,5 +1,6 @@
-# Tests every change, runs `make test-all` every night, and publishes a tag vVERSION that passes `make release-check`.
-# Publishing needs the repository variables REGISTRY (HOST/PATH) and REGISTRY_USER, and the secret REGISTRY_PASSWORD.
+# Tests every change, runs `make test-all` every night, and publishes a tag vVERSION that passes `make release-check` and
+# the job `bases`. The images go to the forge's own registry, with the job's token. For another one, set the repository
+# variables REGISTRY (HOST/PATH) and REGISTRY_USER, and the secret REGISTRY_PASSWORD.
 name: ci
 
 on:
@@ -114,17 +115,50 @@ jobs:
             .cache/results
             .cache/logs
 
+  # Every version and architecture that images/release publishes, and two other images that people swap pgquorum into.
+  bases:
+    if: github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        base:
+          - postgres:14
+          - postgres:15
+          - postgres:16
+          - postgres:17
+          - postgres:18
+          - postgres:18-alpine
+          - paradedb/paradedb:0.27.1-pg18
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 45
+    env:
+      TESTED: ${{ matrix.base }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: go.mod
+          cache: false
+      - run: docker pull "$TESTED" # without it, the tests could fall back to a stand-in
+      - name: Swap in, kill and restore
+        run: sudo env "PATH=$PATH" CI=true make e2e RUN=TestBases BASES="$TESTED"
+      - name: Run the Dockerfile's image
+        if: ${{ !contains(matrix.base, '-') }}
+        run: sudo env "PATH=$PATH" CI=true make e2e RUN=TestOtherMajors MAJORS="${TESTED#postgres:}"
+
   release:
     if: github.ref_type == 'tag'
-    needs: release-check
+    needs: [release-check, bases]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     concurrency: release
     permissions:
       contents: write # the release's page
       id-token: write # the identity that cosign signs with
-    env:
-      REGISTRY: ${{ vars.REGISTRY }}
+      packages: write # the forge's registry
     steps:
       - uses: actions/checkout@v5
         with:
@@ -144,9 +178,16 @@ jobs:
           cosign-release: v2.5.0 # the version that TestPublish uses
       - name: Log in
         run: |
-          : "${REGISTRY:?set the repository variable REGISTRY}"
-          docker login "${REGISTRY%%/*}" --username "$REGISTRY_USER" --password-stdin <<<"$REGISTRY_PASSWORD"
+          registry="$OTHER_REGISTRY"
+          if [ -z "$registry" ]; then
+            registry="ghcr.io/${GITHUB_REPOSITORY_OWNER,,}" REGISTRY_USER="$GITHUB_ACTOR" REGISTRY_PASSWORD="$JOB_TOKEN"
+          fi
+          docker login "${registry%%/*}" --username "${REGISTRY_USER:?set this repository variable}" \
+            --password-stdin <<<"${REGISTRY_PASSWORD:?set this repository secret}"
+          echo "REGISTRY=$registry" >>"$GITHUB_ENV"
         env:
+          JOB_TOKEN: ${{ github.token }}
+          OTHER_REGISTRY: ${{ vars.REGISTRY }}
           REGISTRY_USER: ${{ vars.REGISTRY_USER }}
           REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
       - run: make release SIGN=keyless SOURCE="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"

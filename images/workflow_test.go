@@ -1,0 +1,36 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package images
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// TestWorkflowRunsWhatItPublishes: the release waits for a test of each major version, and of the example's ParadeDB.
+func TestWorkflowRunsWhatItPublishes(t *testing.T) {
+	find := func(path, pattern string) string {
+		text, err := os.ReadFile(path)
+		found := regexp.MustCompile(pattern).FindSubmatch(text)
+		if found == nil {
+			t.Fatalf("%s lacks %s (%v)", path, pattern, err)
+		}
+		return string(found[1])
+	}
+	const workflow = "../.github/workflows/ci.yml"
+	bases := []string{find("../examples/paradedb/compose.yml", `image: (\S+)`)}
+	for major := range strings.FieldsSeq(find("release", `\$\{MAJORS:-([\d ]+)\}`)) {
+		bases = append(bases, "postgres:"+major)
+	}
+	tested := find(workflow, `(?s)\n  bases:\n(.*?)steps:`)
+	for _, base := range bases {
+		if !strings.Contains(tested, "- "+base+"\n") {
+			t.Errorf("the workflow does not test %s", base)
+		}
+	}
+	if awaited := find(workflow, `(?s)\n  release:\n.*?needs: ([^\n]*)`); !strings.Contains(awaited, "bases") {
+		t.Errorf("the release needs only %s", awaited)
+	}
+}
