@@ -19,6 +19,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"filippo.io/age"
 )
 
 // Defaults of Nomad and its Docker driver.
@@ -43,9 +45,14 @@ func newSite(t *testing.T, machines []string) *site {
 		t: t, name: "e2e-nomad-" + strings.ToLower(rand.Text()[:6]), image: cmp.Or(os.Getenv("PGQUORUM_IMAGE"), "pgquorum:18"),
 		addresses: map[string]string{}, variables: map[string]string{},
 	}
-	for _, name := range []string{"password", "secret", "gateway_key"} {
+	for _, name := range []string{"password", "secret", "gateway_key", "s3_secret"} {
 		s.variables[name] = rand.Text() + rand.Text()
 	}
+	key, err := age.GenerateX25519Identity()
+	s.must(err)
+	s.variables["backup_key"] = key.String()
+	s.docker("run", "--rm", "--network", "none", "-v", s.name+":/backup", "--entrypoint", "chown", s.image, "postgres", "/backup")
+	t.Cleanup(func() { s.docker("volume", "rm", s.name) })
 	s.docker("network", "create", s.name)
 	t.Cleanup(func() { s.docker("network", "rm", s.name) })
 	for _, m := range machines {
@@ -129,7 +136,11 @@ func (s *site) place(groupName, machine string) allocation {
 		args = append(args, "--network", s.name)
 	}
 	for name := range task.block("env").body.Attributes {
-		args = append(args, "-e", name+"="+task.block("env").text(name))
+		value := task.block("env").text(name)
+		if name == "PGQUORUM_BACKUP" { // a shared volume stands in for the bucket
+			args, value = append(args, "-v", s.name+":/backup"), "file:///backup"
+		}
+		args = append(args, "-e", name+"="+value)
 	}
 	for _, mount := range task.blocks("volume_mount") {
 		source := s.volume(machine, group.block("volume", mount.text("volume")).text("source"))

@@ -5,7 +5,10 @@
 #   1. Write the hostnames and addresses of the three machines into the next lines, and the hostnames into pgquorum.volume.hcl.
 #   2. Run `nomad volume create pgquorum.volume.hcl` three times. The job runs a node where such a volume is.
 #   3. Allow a stop to take two minutes: max_kill_timeout = "2m" in the configuration of the clients.
-#   4. nomad var put nomad/jobs/pgquorum password=... secret=... gateway_key=...     with three values of `openssl rand -hex 24`
+#   4. Write the address of your bucket, and the ID of its access key, into the next lines (docs/guides/backup.md).
+#   5. nomad var put nomad/jobs/pgquorum password=... secret=... gateway_key=... backup_key=... s3_secret=...
+#      The first three come from `openssl rand -hex 24`, and backup_key from `age-keygen`. Keep a copy of that key elsewhere:
+#      nothing can be restored without it.
 #
 # Applications connect to a host that runs a gateway: port 6432 routes to the primary, port 6433 to a standby.
 
@@ -13,6 +16,8 @@ locals {
   nodes     = "pg1,pg2,pg3"
   addresses = ["pg1:10.0.0.1", "pg2:10.0.0.2", "pg3:10.0.0.3"]
   image     = "registry.example/pgquorum:18"
+  backup    = "s3://BUCKET/PREFIX?endpoint=HOST"
+  s3_key_id = "KEY_ID"
 }
 
 job "pgquorum" {
@@ -98,6 +103,17 @@ job "pgquorum" {
         POSTGRES_PASSWORD_FILE    = "${NOMAD_SECRETS_DIR}/password"
         PGQUORUM_SECRET_FILE      = "${NOMAD_SECRETS_DIR}/secret"
         PGQUORUM_GATEWAY_KEY_FILE = "${NOMAD_SECRETS_DIR}/gateway_key"
+        PGQUORUM_GATEWAY_HBA      = "on"
+        PGQUORUM_GATEWAY_MAX_LAG  = "30s"
+        PGQUORUM_GATEWAY_SPARES   = "on"
+        PGQUORUM_STANDBY_FEEDBACK = "on"
+        PGQUORUM_STOP_GUARD       = "90s" # a stop waits until the other nodes are in sync
+
+        PGQUORUM_BACKUP            = local.backup
+        PGQUORUM_BACKUP_SCHEDULE   = "change"
+        PGQUORUM_BACKUP_KEY_FILE   = "${NOMAD_SECRETS_DIR}/backup_key"
+        AWS_ACCESS_KEY_ID          = local.s3_key_id
+        AWS_SECRET_ACCESS_KEY_FILE = "${NOMAD_SECRETS_DIR}/s3_secret"
       }
       # "noop": a new value must not restart all nodes at once.
       template {
@@ -115,6 +131,18 @@ job "pgquorum" {
       template {
         data        = "{{ with nomadVar \"nomad/jobs/pgquorum\" }}{{ .gateway_key }}{{ end }}"
         destination = "secrets/gateway_key"
+        perms       = "0400"
+        change_mode = "noop"
+      }
+      template {
+        data        = "{{ with nomadVar \"nomad/jobs/pgquorum\" }}{{ .backup_key }}{{ end }}"
+        destination = "secrets/backup_key"
+        perms       = "0400"
+        change_mode = "noop"
+      }
+      template {
+        data        = "{{ with nomadVar \"nomad/jobs/pgquorum\" }}{{ .s3_secret }}{{ end }}"
+        destination = "secrets/s3_secret"
         perms       = "0400"
         change_mode = "noop"
       }
@@ -172,11 +200,15 @@ job "pgquorum" {
       env {
         PGQUORUM_PEERS            = local.nodes
         PGQUORUM_GATEWAY_KEY_FILE = "${NOMAD_SECRETS_DIR}/gateway_key"
+        PGQUORUM_GATEWAY_HBA      = "on"
+        PGQUORUM_GATEWAY_MAX_LAG  = "30s"
+        PGQUORUM_GATEWAY_SPARES   = "on"
       }
       template {
         data        = "{{ with nomadVar \"nomad/jobs/pgquorum\" }}{{ .gateway_key }}{{ end }}"
         destination = "secrets/gateway_key"
         perms       = "0400"
+        change_mode = "noop" # the gateway reads a new key by itself
       }
       resources {
         cpu    = 100

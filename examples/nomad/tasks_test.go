@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// TestTasks runs the job's tasks with the job's capabilities, limits, secrets and volumes. They form a cluster and pass
-// their check. The primary's task is replaced, and the gateway is stopped under a query.
+// TestTasks runs the job's tasks with the job's capabilities, limits, secrets and volumes. They form a cluster, pass
+// their check and take a backup. The primary's task is replaced, and the gateway is stopped under a query.
 func TestTasks(t *testing.T) {
 	job := readSpec(t, jobFile, "")
 	machines := strings.Split(job.block("locals").text("nodes"), ",")
@@ -40,6 +40,9 @@ func TestTasks(t *testing.T) {
 	s.waitOutput("routed to", gateway.id, "pgquorum", "health", "--ready")
 	s.docker(append([]string{"exec"}, psql("CREATE TABLE notes AS SELECT 'kept' AS note")...)...)
 	s.waitOutput("db-"+first, other.id, "pgquorum", "status")
+
+	s.docker("exec", other.id, "pgquorum", "backup", "--wait")
+	s.waitOutput("encrypted", other.id, "pgquorum", "status")
 
 	address := s.docker(append([]string{"exec"}, psql("SELECT host(inet_server_addr())")...)...)
 	var primary string
