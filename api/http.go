@@ -48,6 +48,8 @@ type Options struct {
 	VerbatimToken string // another spelling of Token, such as with quotes; empty: none
 
 	Tokens func() (token, verbatim string) // if set, it replaces these two, and is asked at every request
+
+	FirstTask func(context.Context) bool // no node has a DNS name until one passes its health check; nil: never
 }
 
 // check is one health check on a view.

@@ -30,6 +30,7 @@ const (
 type localHandler struct {
 	opt      Options
 	liveness livenessTracker
+	rejoined rejoinTracker
 }
 
 // NewLocal returns the handler of the local socket: status, health and commands.
@@ -102,12 +103,15 @@ func (l *localHandler) configHistory(w http.ResponseWriter, _ *http.Request) {
 }
 
 // health serves the container's health check. The node is healthy while its loop runs, even if it waits for other
-// nodes. With ready=1 it must also serve or stream.
+// nodes. With ready=1 it must also serve or stream, and with rejoined=1 it must have been in sync once.
 func (l *localHandler) health(w http.ResponseWriter, r *http.Request) {
 	v := l.opt.Node.View()
 	a := l.liveness.check(v, time.Now())
 	if a.ok && r.URL.Query().Get("ready") != "" {
 		a = inService(v)
+	}
+	if a.ok && r.URL.Query().Get("rejoined") != "" {
+		a = l.rejoined.check(r.Context(), v, l.opt.FirstTask)
 	}
 	code := http.StatusOK
 	if !a.ok {

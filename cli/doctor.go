@@ -138,7 +138,7 @@ func (c Call) withoutStatus(ctx context.Context, cl *client, err error) []status
 	}
 	short, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
-	text, err := c.health(short, true)
+	text, err := c.health(short, true, false)
 	if err != nil {
 		return append([]status.Check{{Name: name, State: doctor.Trouble, Text: err.Error()}}, c.checkPeers(ctx)...)
 	}

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -35,7 +36,7 @@ func Health(ctx context.Context, c Call) int {
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
 	begun := time.Now()
-	text, err := c.health(ctx, a.Bool(command.Ready))
+	text, err := c.health(ctx, a.Bool(command.Ready), a.Bool(command.Rejoined))
 	switch took := time.Since(begun).Milliseconds(); {
 	case a.Bool(command.JSON) && err != nil:
 		return printJSON(c, status.Outcome{Message: err.Error(), DurationMS: took}, exitFailure)
@@ -48,17 +49,21 @@ func Health(ctx context.Context, c Call) int {
 	return exitOK
 }
 
-func (c Call) health(ctx context.Context, ready bool) (string, error) {
+func (c Call) health(ctx context.Context, ready, rejoined bool) (string, error) {
 	cl := c.client()
 	if _, err := os.Stat(cl.path); errors.Is(err, fs.ErrNotExist) && cl.standalone {
 		return c.checkStandalone(ctx, ready)
 	}
-	url := status.PathHealth
+	query := url.Values{}
 	if ready {
-		url += "?ready=1"
+		query.Set("ready", "1")
 	}
+	if rejoined {
+		query.Set("rejoined", "1")
+	}
+	target := url.URL{Path: status.PathHealth, RawQuery: query.Encode()}
 	var out status.Outcome
-	_, err := cl.call(ctx, http.MethodGet, url, nil, &out)
+	_, err := cl.call(ctx, http.MethodGet, target.String(), nil, &out)
 	return cmp.Or(out.Message, "ok"), err
 }
 

@@ -14,6 +14,7 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/pgquorum/pgquorum/api"
@@ -174,17 +175,19 @@ func gatewaySocket() (net.Listener, error) {
 }
 
 // gatewayHealth answers "pgquorum health". A gateway is alive while it answers, and ready while clients reach a
-// primary.
+// primary. It has rejoined once it has had a server.
 func gatewayHealth(g *gateway.Gateway) http.Handler {
+	var rejoined atomic.Bool
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+status.PathHealth, func(w http.ResponseWriter, r *http.Request) {
 		out := status.Outcome{OK: true, Message: "no primary serves: clients wait"}
 		if why := cmp.Or(g.ClusterMismatch(), g.BlockedReason(), g.LinkErrors()); why != "" {
 			out.Message += "; " + why
 		}
+		rejoined.CompareAndSwap(false, g.HasServer())
 		if p := g.Primary(); p != "" {
 			out.Message = strings.TrimSuffix("clients are routed to "+string(p)+"; "+g.ClusterMismatch(), "; ")
-		} else if r.URL.Query().Get("ready") != "" {
+		} else if q := r.URL.Query(); q.Get("ready") != "" || q.Get("rejoined") != "" && !rejoined.Load() {
 			out.OK = false
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}

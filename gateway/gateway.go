@@ -167,6 +167,14 @@ func (g *Gateway) Primary() cluster.NodeName {
 	return to.Node
 }
 
+// HasServer reports whether clients of any port get a server. In a standby cluster, only readers do.
+func (g *Gateway) HasServer() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	_, found := g.m.standby(nil)
+	return found
+}
+
 // BlockedReason returns which node blocks this gateway and why, or "" if none does.
 func (g *Gateway) BlockedReason() string {
 	g.mu.Lock()

@@ -351,7 +351,7 @@ const (
 	PathStatus  = "/v1/status"
 	PathRequest = "/v1/request"
 	PathCA      = "/v1/ca"
-	PathHealth  = "/v1/health" // ?ready=1
+	PathHealth  = "/v1/health" // ?ready=1, ?rejoined=1
 	PathFacts   = "/v1/facts"  // ?node=pg2; default: this node
 	PathStore   = "/v1/store"  // docs/reference/api.md
 )

@@ -51,7 +51,7 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 	cfg := &n.opt.Config
 	o := api.Options{
 		Node: apiNode{n}, CA: n.caCertificate, Facts: n.operator.Facts, Client: n.operator.Client, Log: n.log, Port: cfg.APIPort, Counters: n.counters,
-		Store: n.kv, Tokens: nodeSecrets{n}.tokens, Config: n.operator.NodeConfig,
+		Store: n.kv, Tokens: nodeSecrets{n}.tokens, Config: n.operator.NodeConfig, FirstTask: swarmService(cfg.SwarmService).hasNoNamedTask,
 	}
 	sock, err := api.ListenSocket(n.opt.Postgres.RunDir, -1, -1)
 	if err != nil {

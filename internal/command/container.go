@@ -7,6 +7,7 @@ import "fmt"
 // Parameters of the commands for containers and scripts.
 var (
 	Ready    = Param{Name: "ready", Help: "succeed only while the node serves or streams"}
+	Rejoined = Param{Name: "rejoined", Help: "fail until the node has once been in sync, or the gateway has found a server"}
 	Dir      = Param{Name: "dir", Kind: KindText, Placeholder: "DIRECTORY", Default: "/out", Help: "the directory to write to"}
 	Image    = Param{Name: "image", Kind: KindText, Placeholder: "IMAGE", Help: "the image that the cluster runs (default: pgquorum's, for this version of Postgres)"}
 	Project  = Param{Name: "name", Kind: KindText, Placeholder: "NAME", Help: "the name of the Compose project (default: pgquorum and a random suffix)"}
@@ -42,7 +43,7 @@ func containerCommands() []Spec {
 		},
 		{
 			Op: "health", Help: "check that this node is alive (--ready: and serving)",
-			Params:   []Param{Ready, JSON},
+			Params:   []Param{Ready, Rejoined, JSON},
 			Examples: []Example{{"--ready", "succeeds only while this node serves or streams"}},
 		},
 		{

@@ -30,7 +30,7 @@ func TestBackupsInCompose(t *testing.T) {
 			continue // it has no nodes of its own
 		}
 		for _, name := range regexp.MustCompile(`\b(?:PGQUORUM_(?:BACKUP|RESTORE)|AWS)(?:_[A-Z]+)*\b`).FindAllString(string(page), -1) {
-			if !strings.Contains(string(text), " "+name+": ${"+name+":-}\n") {
+			if !strings.Contains(string(text), " "+name+": ${"+name+":-") {
 				t.Errorf("%s does not give %s to its nodes", file, name)
 			}
 		}

@@ -33,6 +33,7 @@ type site struct {
 	label     string // of containers; the name of the service follows it
 	nextImage string // a second tag of the image under test, for updates
 	password  string
+	toNodes   machines.ClientNetwork // of the clients that connect without a gateway
 	writers   []writer
 	outages   []string // a line for each fault
 }
@@ -78,7 +79,7 @@ func startSiteOn(t *testing.T, system, label string, spare ...string) *site {
 		t.Fatal(err)
 	}
 	t.Logf("the machines run after %s", time.Since(began).Round(time.Millisecond))
-	s := &site{t: t, ctx: ctx, lab: lab, label: label, nextImage: nextImage}
+	s := &site{t: t, ctx: ctx, lab: lab, label: label, nextImage: nextImage, toNodes: lab.On(harness.AppHost)}
 	t.Cleanup(func() {
 		if t.Failed() {
 			s.logs()
@@ -176,23 +177,21 @@ func (s *site) dsn(hosts, options string) string {
 	return "postgresql://postgres:" + url.QueryEscape(s.password) + "@" + hosts + "/postgres" + options
 }
 
-// startWriters starts one writer through the gateway and one with a multi-host string. Both time out as fast as the
-// README's connection string.
+// startWriters starts one writer through the gateway and one with a multi-host string.
 func (s *site) startWriters(gateway string, from machines.ClientNetwork) {
 	s.t.Helper()
-	for _, w := range []struct {
-		way, dsn string
-		from     machines.ClientNetwork
-	}{
-		{"gateway", s.dsn(gateway, ""), from},
-		{"list of nodes", s.dsn(strings.Join(harness.HostNames, ","), "?target_session_attrs=read-write"), s.lab.On(harness.AppHost)},
-	} {
-		ctx, cancel := context.WithTimeout(s.ctx, 30*time.Second)
-		l, err := ledger.Start(ctx, ledger.Options{DSN: w.dsn, Lookup: w.from.Lookup, Dial: w.from.Dial, Silence: 3 * time.Second})
-		cancel()
-		s.must(err)
-		s.writers = append(s.writers, writer{w.way, l})
-	}
+	s.startWriter("gateway", s.dsn(gateway, ""), from)
+	s.startWriter("list of nodes", s.dsn(strings.Join(harness.HostNames, ","), "?target_session_attrs=read-write"), s.toNodes)
+}
+
+// startWriter starts a writer that times out as fast as the README's connection string.
+func (s *site) startWriter(way, dsn string, from machines.ClientNetwork) {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.ctx, 30*time.Second)
+	defer cancel()
+	l, err := ledger.Start(ctx, ledger.Options{DSN: dsn, Lookup: from.Lookup, Dial: from.Dial, Silence: 3 * time.Second})
+	s.must(err)
+	s.writers = append(s.writers, writer{way, l})
 }
 
 // event is a fault or an operation on a site.
@@ -251,8 +250,7 @@ func (s *site) checkRowsOnAllNodes() {
 				if err != nil {
 					return err
 				}
-				here := s.lab.On(harness.AppHost)
-				cfg.LookupFunc, cfg.DialFunc = here.Lookup, here.Dial
+				cfg.LookupFunc, cfg.DialFunc = s.toNodes.Lookup, s.toNodes.Dial
 				c, err := pgx.ConnectConfig(ctx, cfg)
 				if err != nil {
 					return err
@@ -269,14 +267,15 @@ func (s *site) checkRowsOnAllNodes() {
 // StopAndVerify stops the writers, compares their outcomes with the stored rows, and prints the outages.
 func (s *site) stopAndVerify() {
 	s.t.Helper()
+	heading := fmt.Sprintf("| %-43s |", "what happens")
 	for _, w := range s.writers {
+		heading += fmt.Sprintf(" %13s |", w.way)
 		rep, err := w.Verify(s.ctx, w.Stop())
 		s.must(err)
 		s.must(rep.Err())
 		s.t.Logf("%s: %d acknowledged, %d failed, %d unknown, 0 lost", w.way, rep.Acknowledged, rep.Failed, rep.Unknown)
 	}
-	s.t.Logf("write outage in ms\n| %-43s | %13s | %13s |\n|---|---|---|\n%s", "what happens",
-		s.writers[0].way, s.writers[1].way, strings.Join(s.outages, "\n"))
+	s.t.Logf("write outage in ms\n%s\n%s", heading, strings.Join(s.outages, "\n"))
 }
 
 func readPassword(secrets string) (string, error) {

@@ -9,36 +9,54 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/manual"
 	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
-// TestSwarm follows docs/guides/install.md on four hosts, and injects faults while clients write. One client runs in
-// its own container, like those of other stacks.
+var swarmServices = []string{"pgquorum_pg", "pgquorum_db"}
+
+// TestSwarm injects faults into a stack while clients write. ROUNDS repeats the kill, to measure its outage.
 func TestSwarm(t *testing.T) {
 	needs.Declare(t, needs.Nightly, needs.Root, needs.Alone)
-	s := &swarm{site: startSite(t, "com.docker.swarm.service.name=pgquorum_")}
-	s.bootstrap()
-	for _, e := range []event{
-		{"primary's container killed", 1, killContainer},
-		{"update of the stack", 2, func(*site, string) { s.deploy(harness.HostNames[0], s.nextImage) }},
-		{"primary's machine: drained", 1, s.drain},
-		{"primary's machine: power cut", 1, powerCut},
-		{"primary's machine: a new one, other address", 4, s.replace},
-	} {
-		s.runEvent(e)
+	onBothNetworks(t, func(s *swarm) []event {
+		return append(slices.Repeat([]event{{"primary's container killed", 1, killContainer}}, harness.Rounds(t, 1)),
+			event{"primary's machine: drained", 1, s.drain},
+			event{"primary's machine: power cut", 1, powerCut},
+			event{"all machines: power cut", 3, s.blackOut},
+			event{"primary's machine: a new one, other address", 1, s.replace})
+	})
+}
+
+// onBothNetworks follows docs/guides/swarm.md on four hosts, and plays events.
+func onBothNetworks(t *testing.T, events func(*swarm) []event) {
+	for _, network := range []string{"host", "overlay"} {
+		t.Run(network, func(t *testing.T) {
+			s := &swarm{site: startSite(t, "com.docker.swarm.service.name=pgquorum_"), image: harness.Image()}
+			s.bootstrap(network == "overlay")
+			for _, e := range events(s) {
+				s.runEvent(event{e.name, e.maxChanges, func(at *site, primary string) {
+					e.act(at, primary)
+					s.waitHealthy()
+				}})
+			}
+			s.stopAndVerify()
+		})
 	}
-	s.stopAndVerify()
 }
 
 type swarm struct {
 	*site
-	dir string
+	dir   string
+	image string // the last good one
 }
 
 // runDocker runs a Docker command on a machine.
@@ -75,8 +93,8 @@ func (s *swarm) join(manager, machine, role string) {
 	s.runDocker(machine, "swarm", "join", "--token", token, "--advertise-addr", s.lab.Address(machine), s.lab.Address(manager)+":2377")
 }
 
-// bootstrap follows the page and starts the clients.
-func (s *swarm) bootstrap() {
+// bootstrap follows the page and starts the clients, in a container like those of other stacks.
+func (s *swarm) bootstrap(overlay bool) {
 	s.t.Helper()
 	first := harness.HostNames[0]
 	p := harness.NewDocShell(s.t, append(s.lab.Docker(first), "PGQUORUM_IMAGE="+harness.Image()))
@@ -86,38 +104,93 @@ func (s *swarm) bootstrap() {
 		s.join(first, m, "manager")
 	}
 	s.join(first, harness.AppHost, "worker")
-	file, err := os.ReadFile("compose/swarm.yml")
-	s.must(errors.Join(err, os.WriteFile(filepath.Join(s.dir, "swarm.yml"), file, 0o600)))
+	s.writeStack(overlay)
 	began := time.Now()
 	p.Run("swarm-deploy")
+	var err error
 	s.password, err = readPassword(filepath.Join(s.dir, ".secrets"))
 	s.must(err)
+	s.waitHealthy()
 	s.waitRedundant()
 	s.t.Logf("three nodes replicate after %s", time.Since(began).Round(time.Millisecond))
 	if output := p.Run("swarm-status"); !strings.Contains(output, "redundant yes") {
 		s.t.Errorf("the status reports\n%s", output)
 	}
-	s.checkNoWarnings()
+	if !overlay { // there, nodes report the names that they wait for
+		s.checkNoWarnings()
+	}
+	p.Run("swarm-status", "status --wait", "backup --wait")
 	id := s.runDocker(harness.AppHost, "run", "-d", "--network", "pgquorum", "--entrypoint", "sleep", harness.Image(), "infinity")
 	c, err := docker.Container{ID: id, Host: s.lab.Socket(harness.AppHost)}.State(s.ctx)
 	s.must(err)
-	s.startWriters("db", s.lab.In(harness.AppHost, c.Pid))
+	inContainer := s.lab.In(harness.AppHost, c.Pid)
+	if overlay {
+		s.toNodes = inContainer
+		s.startWriter("gateway", s.dsn("db", ""), inContainer)
+		return
+	}
+	s.startWriters("db", inContainer)
 }
 
-// deploy deploys the stack as the file has it now, and waits until Swarm has updated both services.
+// writeStack edits the shipped file as the page says.
+func (s *swarm) writeStack(overlay bool) {
+	bucket, server, _ := strings.Cut(harness.StartS3(s.t, "").Address, "endpoint=")
+	endpoint, err := s.lab.Forward(s.ctx, server)
+	s.must(err)
+	edits := "PGQUORUM_BACKUP: " + bucket + "endpoint=" + endpoint + "\nAWS_ACCESS_KEY_ID: " + harness.S3KeyID + "\nAWS_SECRET_ACCESS_KEY: " + harness.S3Secret + "\n"
+	if overlay {
+		edits += manual.Block(s.t, "swarm-overlay")
+	}
+	file, err := os.ReadFile("compose/swarm.yml")
+	s.must(err)
+	for line := range strings.Lines(edits) {
+		key, _, _ := strings.Cut(line, " ")
+		file = regexp.MustCompile(key+" .*").ReplaceAllLiteral(file, []byte(strings.TrimSpace(line)))
+	}
+	s.must(os.WriteFile(filepath.Join(s.dir, "swarm.yml"), file, 0o600))
+}
+
+// waitHealthy waits until all nodes and gateways have passed their health checks.
+func (s *swarm) waitHealthy() {
+	s.t.Helper()
+	for _, m := range harness.HostNames {
+		s.waitDockerOutput(m, "running", "ps", "--filter", "name=pgquorum_pg", "--filter", "health=healthy", "--format", "{{.State}}")
+	}
+	s.waitDockerOutput(harness.HostNames[0], "Running\nRunning", "service", "ps", "pgquorum_db", "--filter", "desired-state=running", "--format", `{{printf "%.7s" .CurrentState}}`)
+}
+
 func (s *swarm) deploy(manager, image string) {
 	s.t.Helper()
-	before := map[string]string{"pgquorum_pg": "", "pgquorum_db": ""} // when the last update began
-	for service := range before {
-		before[service] = s.runDocker(manager, "service", "inspect", "--format", "{{with .UpdateStatus}}{{.StartedAt}}{{end}}", service)
-	}
 	env := append(s.lab.Docker(manager), "PGQUORUM_IMAGE="+image)
 	_, err := docker.RunIn(s.ctx, s.dir, env, "docker", "stack", "deploy", "-c", "swarm.yml", "pgquorum")
 	s.must(err)
+}
+
+// update deploys an image, and waits until the updates of both services have a state.
+func (s *swarm) update(manager, image, state string) {
+	s.t.Helper()
+	before := map[string]string{} // when the last update began
+	for _, service := range swarmServices {
+		before[service] = s.runDocker(manager, "service", "inspect", "--format", "{{with .UpdateStatus}}{{.StartedAt}}{{end}}", service)
+	}
+	s.deploy(manager, image)
 	for service, last := range before {
-		s.waitDockerOutput(manager, "completed", "service", "inspect", "--format",
+		s.waitDockerOutput(manager, state, "service", "inspect", "--format",
 			`{{with .UpdateStatus}}{{if ne (print .StartedAt) "`+last+`"}}{{.State}}{{end}}{{end}}`, service)
 	}
+}
+
+func (s *swarm) blackOut(*site, string) {
+	for _, m := range harness.HostNames {
+		s.must(s.lab.PowerCut(s.ctx, m))
+	}
+	var booting sync.WaitGroup // a manager's Docker waits for the others before it answers
+	errs := make([]error, len(harness.HostNames))
+	for i, m := range harness.HostNames {
+		booting.Go(func() { errs[i] = s.lab.Boot(s.ctx, m) })
+	}
+	booting.Wait()
+	s.must(errors.Join(errs...))
 }
 
 func (s *swarm) drain(_ *site, primary string) {
@@ -134,14 +207,8 @@ func (s *swarm) replace(_ *site, primary string) {
 	s.waitDockerOutput(manager, "down", "node", "inspect", "--format", "{{.Status.State}}", primary)
 	s.runDocker(manager, "node", "demote", primary)
 	s.runDocker(manager, "node", "rm", "--force", primary)
-	before, now := primary+":"+s.lab.Address(primary), "10.0.0.99"
-	s.must(s.lab.Replace(primary, now))
+	s.must(s.lab.Replace(primary, "10.0.0.99"))
 	s.must(s.lab.Boot(s.ctx, primary))
 	s.join(manager, primary, "manager")
 	s.runDocker(manager, "node", "update", "--label-add", "pgquorum=node", primary)
-	file := filepath.Join(s.dir, "swarm.yml")
-	text, err := os.ReadFile(file)
-	s.must(err)
-	s.must(os.WriteFile(file, []byte(strings.Replace(string(text), before, primary+":"+now, 1)), 0o600))
-	s.deploy(manager, s.nextImage)
 }
