@@ -26,13 +26,21 @@ func TestDeploy(t *testing.T) {
 	d.stopAndVerify()
 }
 
-// TestDeployMishaps has the script's other checks, an interruption, and a new machine.
-func TestDeployMishaps(t *testing.T) {
+// TestDeployChecks: each check stops the script before it changes a node.
+func TestDeployChecks(t *testing.T) {
 	needs.Declare(t, needs.Nightly, needs.Root, needs.Alone)
 	d := newDeployment(t)
 	d.checkFirewall()
 	d.install()
 	d.checkRefusals()
+	d.stopAndVerify()
+}
+
+// TestDeployMishaps interrupts the script, and gives it a new machine.
+func TestDeployMishaps(t *testing.T) {
+	needs.Declare(t, needs.Nightly, needs.Root, needs.Alone)
+	d := newDeployment(t)
+	d.install()
 	d.runEvent(event{"a bad variable, interrupted", 0, d.interruptBadVariable})
 	d.runEvent(event{"a good variable, interrupted", 1, d.interruptGoodVariable})
 	d.runEvent(event{"a machine is replaced", 1, d.replaceMachine})

@@ -34,7 +34,7 @@ func listen(ctx context.Context, ports []string, stdout io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, listenTime)
 	defer cancel()
 	for _, port := range ports {
-		ln, err := net.Listen("tcp", ":"+port)
+		ln, err := new(net.ListenConfig).Listen(ctx, "tcp", ":"+port)
 		if err != nil {
 			return fmt.Errorf("%w: stop the program that has port %s, which ss -ltnp names", err, port)
 		}
