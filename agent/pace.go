@@ -177,8 +177,12 @@ func (m *Machine) showsUse(e Event) bool {
 
 // yields reports whether work that can wait should, because a change of primary is about to end.
 func (m *Machine) yields() bool {
-	sessions := min(time.Duration(m.gateways.Unprepared)*yieldPerSession, maxSessionYield)
-	return m.awaitsNewPrimary() || m.pace.yieldUntil != 0 && m.now < m.pace.yieldUntil+sessions
+	return m.awaitsNewPrimary() || m.pace.yieldUntil != 0 && m.now < m.pace.yieldUntil+m.reloadCost()
+}
+
+// reloadCost is how long a reload may take, which wakes the backend or spare of every kept session.
+func (m *Machine) reloadCost() time.Duration {
+	return min(time.Duration(m.gateways.Unprepared)*yieldPerSession, maxSessionYield)
 }
 
 // beginYield leaves the next moments to the clients of a new primary.

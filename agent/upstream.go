@@ -187,6 +187,7 @@ func (m *Machine) checkUpstream() {
 	if m.starving() {                                // and a login, which may be what takes so long
 		timeout = maxSilenceTimeout
 	}
+	timeout += m.reloadCost() // the receiver starts only after the reload
 	if p != nil {
 		timeout += receiverRoundTrips * p.roundTrip()
 	}
