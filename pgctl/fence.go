@@ -96,6 +96,7 @@ func (p *Postgres) SetUpstream(addr string, port int, app string) error {
 		o.Options += " -c wal_sender_timeout=5s"
 	}
 	defer p.ending.Open()() // the slot sync worker
+	o.NoSlotSync = !p.config.SyncsSlots()
 	return upstream.Set(p.fencer.file, p.Pid(), o)
 }
 

@@ -20,6 +20,10 @@ type snapshot struct {
 	parent int
 	known  map[int]snapshotEntry
 	pidfds int
+
+	// ignores, if set, picks sessions by PID and title that are of no interest. A large pool then costs one read each.
+	ignores func(Process) bool
+	titles  map[int]string
 }
 
 type snapshotEntry struct {
@@ -28,8 +32,8 @@ type snapshotEntry struct {
 	fd    int // pidfd; -1: none
 }
 
-// children returns the parent's children. It never omits one that lives throughout the call, but may include one that
-// has exited. Titles are as first seen, and may be partial: see Reader.TitleSettled.
+// children returns the parent's children. It omits only ignored ones of those that live throughout the call, but may include
+// one that has exited. Titles are as first seen, and may be partial: see Reader.TitleSettled.
 func (s *snapshot) children() ([]Process, error) {
 	if err := s.reader.list(); err != nil {
 		return nil, err
@@ -37,7 +41,7 @@ func (s *snapshot) children() ([]Process, error) {
 	var out []Process
 	for _, pid := range s.reader.pids {
 		m, ok := s.known[pid]
-		if !ok {
+		if !ok && !s.isIgnored(pid) {
 			var err error
 			if m, err = s.read(pid); err != nil {
 				return nil, err
@@ -52,6 +56,18 @@ func (s *snapshot) children() ([]Process, error) {
 		}
 	}
 	return out, nil
+}
+
+func (s *snapshot) isIgnored(pid int) bool {
+	if s.ignores == nil {
+		return false
+	}
+	title, seen := s.titles[pid]
+	if !seen {
+		title = s.reader.Title(pid)
+		s.titles[pid] = title
+	}
+	return TitleComplete(title) && s.ignores(Process{PID: pid, Title: title})
 }
 
 // read reads one process; the zero one when it is gone.

@@ -33,7 +33,7 @@ type Terminator struct {
 	Ended    int // how many were sent SIGTERM
 	Untitled int // how many of these had no title
 
-	Exempt func(Process) bool // Add leaves these alone; may be nil
+	Exempt func(Process) bool // Add leaves these alone, by PID and title; may be nil
 
 	wanted   func(title string) bool
 	snapshot *snapshot
@@ -50,7 +50,9 @@ type target struct {
 
 // NewTerminator returns a Terminator for the children whose titles wanted selects. The caller must close it.
 func NewTerminator(postmaster int, wanted func(title string) bool) *Terminator {
-	return &Terminator{wanted: wanted, snapshot: &snapshot{reader: NewReader(), parent: postmaster, known: map[int]snapshotEntry{}}}
+	e := &Terminator{wanted: wanted, snapshot: &snapshot{reader: NewReader(), parent: postmaster, known: map[int]snapshotEntry{}, titles: map[int]string{}}}
+	e.snapshot.ignores = func(p Process) bool { return !wanted(p.Title) || e.Exempt != nil && e.Exempt(p) }
+	return e
 }
 
 // Close releases the pidfds. Only WaitExited and Kill may be called afterwards.

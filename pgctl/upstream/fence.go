@@ -55,8 +55,10 @@ func Set(file *File, postmaster int, o Target) error {
 	if postmaster == 0 {
 		return nil
 	}
-	if _, err := SignalSlotSync(postmaster, unix.SIGTERM); err != nil {
-		return fmt.Errorf("set upstream: %w", err)
+	if !o.NoSlotSync {
+		if _, err := SignalSlotSync(postmaster, unix.SIGTERM); err != nil {
+			return fmt.Errorf("set upstream: %w", err)
+		}
 	}
 	if err := unix.Kill(postmaster, unix.SIGHUP); err != nil {
 		return fmt.Errorf("wake postgres for its upstream: %w", err)

@@ -29,6 +29,8 @@ type Target struct {
 	Options  string // settings of the WAL sender
 
 	DirectTLS bool // both ends can begin TLS without asking first, which saves a round trip
+
+	NoSlotSync bool // there is no slot sync worker to look for among all the sessions
 }
 
 // FileOptions describe the upstream file.

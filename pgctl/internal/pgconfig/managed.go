@@ -477,6 +477,9 @@ func (m *Manager) ServerArgs() []string {
 	return args
 }
 
+// SyncsSlots reports whether slot synchronization is on.
+func (m *Manager) SyncsSlots() bool { return m.managed.snapshot().syncSlots }
+
 // StopSlotSync leaves slot synchronization out of the next managed.conf, and reports whether it was on.
 func (m *Manager) StopSlotSync() bool {
 	before, _ := m.managed.setSlotSync(false, false)
