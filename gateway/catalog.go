@@ -288,6 +288,7 @@ func (w *routineWatch) current(ctx context.Context) (*pgsession.Catalog, error) 
 // endVisit gives up a server on which only the catalog was read. A spare is still good for the session's next message.
 func (w *routineWatch) endVisit(b *backend, succeeded bool) {
 	g := w.cs.g
+	b.spare.endTurn()
 	g.unregister(b.proxyConn)
 	if b.spare == nil || !succeeded {
 		_, _ = b.Write(terminate)

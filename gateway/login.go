@@ -123,6 +123,7 @@ func (cs *clientSession) loginAtServer(ctx context.Context, timeout time.Duratio
 		cs.g.unregister(s)
 		s.closeServer()
 		if s.spare != nil { // an ordinary login follows, however late it is
+			s.spare.endTurn()
 			continue
 		}
 		if _, refused := errors.AsType[*pgsession.RefusedError](err); refused && cs.g.hasClosed(ctx, s.to) {

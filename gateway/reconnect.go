@@ -63,6 +63,7 @@ func (cs *clientSession) resume(ctx context.Context, proof []byte) (b *backend, 
 			return nil, false, err
 		}
 		onlyReads, err = cs.restoreState(b, proof)
+		b.spare.endTurn()
 		lost := first && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET))
 		if err == nil || time.Now().After(limit) || !lost && !cs.g.hasClosed(ctx, b.to) {
 			return b, onlyReads, err

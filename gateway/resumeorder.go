@@ -3,6 +3,7 @@
 package gateway
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"time"
@@ -10,20 +11,29 @@ import (
 
 const (
 	concurrentResumes = 4
-	resumeTurn        = 20 * time.Millisecond // after this, a distant server or a lock holds up no other session
+	resumeTurn        = 250 * time.Millisecond // after this, a lock holds up no other session
+	resumeStep        = 4 * time.Millisecond   // about what a server needs for one exchange with each of them
 )
 
 // resumeOrder restores sessions on their spares a few at a time, the longest waiting first. All at once, they would share
 // the server's CPUs, and the first client would wait as long as the last.
 type resumeOrder struct {
-	mu      sync.Mutex
-	running int
-	waiting []resumeTicket
+	mu        sync.Mutex
+	roundTrip time.Duration // the shortest to the server; zero: unknown
+	running   int
+	waiting   []resumeTicket
 }
 
 type resumeTicket struct {
 	since time.Time
 	turn  chan struct{}
+}
+
+// noteRoundTrip lets more sessions resume at once on a distant server, which would otherwise be idle most of the time.
+func (o *resumeOrder) noteRoundTrip(took time.Duration) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.roundTrip = min(cmp.Or(o.roundTrip, took), took)
 }
 
 // await returns when it is the turn of a client that has waited since then.
@@ -43,7 +53,8 @@ func (o *resumeOrder) await(since time.Time) (done func()) {
 func (o *resumeOrder) advance(finished int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for o.running -= finished; o.running < concurrentResumes && len(o.waiting) > 0; o.running++ {
+	limit := concurrentResumes * (1 + int(o.roundTrip/resumeStep))
+	for o.running -= finished; o.running < limit && len(o.waiting) > 0; o.running++ {
 		close(o.waiting[0].turn)
 		o.waiting = o.waiting[1:]
 	}

@@ -31,3 +31,18 @@ func TestLongestWaitResumesFirst(t *testing.T) {
 		}
 	})
 }
+
+func TestMoreResumesAtADistance(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var order resumeOrder
+		order.noteRoundTrip(2 * resumeStep)
+		order.noteRoundTrip(time.Second)
+		began, atOnce := time.Now(), 0
+		for order.await(began); time.Since(began) == 0; order.await(began) {
+			atOnce++
+		}
+		if atOnce != 3*concurrentResumes {
+			t.Errorf("%d sessions resume at once", atOnce)
+		}
+	})
+}

@@ -31,20 +31,23 @@ type spare struct {
 	conn     *net.TCPConn
 	stamp    string // of its server, from before its login
 	standing bool   // otherwise it is for one switchover
+	turnDone func() // nil: it has had no turn in the set's order
 }
 
-func (s *spare) close() {
-	if s != nil {
-		_ = s.Close()
+// endTurn lets the next session resume. s may be nil.
+func (s *spare) endTurn() {
+	if s != nil && s.turnDone != nil {
+		s.turnDone()
 	}
 }
 
-// adopt stands in for a login at the primary. Its round trip shows that the backend has survived.
+// adopt stands in for a login at the primary. Its round trip shows that the backend has survived. The caller calls
+// endTurn once the session is restored.
 func (s *spare) adopt(ctx context.Context, epoch cluster.Epoch, waitingSince time.Time) (*pgsession.Server, error) {
 	if s.set.stampAsPrimary(ctx, epoch) != s.stamp {
 		return nil, errLoginsChanged
 	}
-	defer s.set.order.await(waitingSince)()
+	s.turnDone = s.set.order.await(waitingSince)
 	defer time.AfterFunc(reauthTimeout, func() { _ = s.conn.Close() }).Stop()
 	return s.Server, s.CheckCommits()
 }
@@ -110,7 +113,7 @@ func (s *spareSet) dropAll() {
 func (s *spareSet) release(withdrawal vouch, unused map[*clientSession]*spare) {
 	_ = writeLine(s.link.conn, LinkRequest{Vouch: &withdrawal}) // the end of the link does the same
 	for _, b := range unused {
-		b.close()
+		_ = b.Close()
 	}
 }
 
@@ -200,6 +203,7 @@ func (s *spare) login(ctx context.Context, client *pgsession.Client, c *proxyCon
 		return err
 	}
 	s.conn = c.server
+	s.set.order.noteRoundTrip(c.dialTook)
 	defer closeAfter(c, reauthTimeout)()
 	if err := s.set.g.hbaCheckOf(c).admit(ctx, client); err != nil {
 		return err
