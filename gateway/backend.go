@@ -113,7 +113,7 @@ func (cs *clientSession) deliver(msgs []byte, part bool) (next afterResponse, hi
 		cs.publishTransaction(open)
 	}
 	if len(msgs) > 0 {
-		if _, err := cs.client.Write(msgs); err != nil {
+		if _, err := cs.client.Forward(msgs); err != nil {
 			return thenStop, hidden
 		}
 	}

@@ -38,7 +38,7 @@ func (cs *clientSession) forwardFrontend(ctx context.Context) {
 // send writes a client's messages. b is nil if the gateway has answered them.
 func (b *backend) send(msgs []byte) {
 	if b != nil && len(msgs) > 0 {
-		_, _ = b.Write(msgs) // forwardBackend handles a broken connection
+		_, _ = b.Forward(msgs) // forwardBackend handles a broken connection
 	}
 }
 

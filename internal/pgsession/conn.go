@@ -77,12 +77,12 @@ func (c *Conn) fill(b []byte) (int, error) {
 	return n, err
 }
 
-// Write sends b in as few packets as possible, although TLS writes record by record.
-func (c *Conn) Write(b []byte) (int, error) {
+// Forward sends b in as few packets as possible, although TLS writes record by record.
+func (c *Conn) Forward(b []byte) (int, error) {
 	if c.socket != nil {
 		c.socket.Announce(len(b))
 	}
-	return c.Conn.Write(b)
+	return c.Write(b)
 }
 
 // await waits for data without holding a buffer, and then fills one. TLS needs somewhere to read to while it waits, and
