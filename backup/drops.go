@@ -67,6 +67,8 @@ func (q Search) dropsIn(ctx context.Context, repo *Repository, since time.Time) 
 	var finder wal.DropFinder
 	if c, err := wal.ReadControl(q.DataDir); err == nil && c.SystemID == repo.System {
 		finder.DataDir = q.DataDir
+	} else if q.ReadCatalog != nil {
+		finder.ReadCatalog = func(path string) []byte { return q.ReadCatalog(ctx, uint64(repo.System), path) }
 	}
 	var newest time.Time // of the commits so far
 	wrongClock := false

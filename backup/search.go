@@ -30,6 +30,8 @@ type Search struct {
 	KeepWAL bool
 	// DataDir is that of the local node, or empty. Drops reads the names of schemas and databases there.
 	DataDir string
+	// ReadCatalog, if set, is asked where DataDir does not help. It returns a file of that system's data directory, or nil.
+	ReadCatalog func(ctx context.Context, system uint64, path string) []byte
 
 	// Patience is how long a target that the archive does not reach yet is waited for.
 	Patience time.Duration

@@ -204,8 +204,12 @@ func dropsCommand(ctx context.Context, in invocation) int {
 	if err != nil {
 		return pastFailure(in, err)
 	}
+	client := in.call().ClientEnv()
 	return c.run(ctx, in, func(ctx context.Context) (int, error) {
 		c.Search.Spool, c.Search.DataDir = c.scratchData(), c.layout.DataDir
+		if c.node != nil {
+			c.Search.ReadCatalog = past.LocalServer{SocketDir: socketDir, Env: client}.ReadFile
+		}
 		return exitOK, past.ListDrops(ctx, c.Search, in.parsed.Duration(command.Since), in.parsed.Bool(command.JSON), in.stdout)
 	})
 }

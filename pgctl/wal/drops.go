@@ -33,6 +33,8 @@ type Table struct {
 type DropFinder struct {
 	// DataDir may be a data directory of the same system. It names the schemas and databases that have not changed lately.
 	DataDir string
+	// ReadCatalog, if set, takes the place of DataDir. It returns a file by its path there, or nil.
+	ReadCatalog func(path string) []byte
 
 	rows   map[rowID][]byte // an update logs only what differs
 	tables map[relationFile]classRow
@@ -141,14 +143,14 @@ func (d *DropFinder) readCommit(r Record) (drop Drop, found bool) {
 
 // name returns that of a schema or database. Whatever the WAL has not shown was on disk at the last checkpoint.
 func (d *DropFinder) name(id objectID) string {
-	if name, known := d.names[id]; known || d.DataDir == "" {
+	if name, known := d.names[id]; known {
 		return name
 	}
 	dir, name := "global", ""
 	if id.catalog.database != 0 {
 		dir = fmt.Sprint("base/", id.catalog.database)
 	}
-	catalog, _ := os.ReadFile(filepath.Join(d.DataDir, dir, fmt.Sprint(id.catalog.node))) // its database may be gone
+	catalog := d.readCatalog(fmt.Sprint(dir, "/", id.catalog.node))
 	for page := range slices.Chunk(catalog, pageSize) {
 		eachRow(page, func(_ int, row fields, current bool) {
 			if row.number(4) == id.oid && (current || name == "") {
@@ -158,6 +160,16 @@ func (d *DropFinder) name(id objectID) string {
 	}
 	d.names[id] = name
 	return name
+}
+
+func (d *DropFinder) readCatalog(path string) (content []byte) {
+	if d.ReadCatalog != nil {
+		return d.ReadCatalog(path)
+	}
+	if d.DataDir != "" {
+		content, _ = os.ReadFile(filepath.Join(d.DataDir, path)) // its database may be gone
+	}
+	return content
 }
 
 // eachRow visits the rows of a heap page. A current one has been neither updated nor deleted.

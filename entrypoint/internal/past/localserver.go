@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package past
+
+import (
+	"cmp"
+	"context"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgquorum/pgquorum/config"
+)
+
+const localServerTimeout = 10 * time.Second
+
+// LocalServer is the server behind this container's socket. A gateway that stands in for one has that socket, but no data directory.
+type LocalServer struct {
+	SocketDir string
+	Env       []string // libpq's variables
+}
+
+// ReadFile returns a file of its data directory. It returns nil if the server refuses, or belongs to another system.
+func (s LocalServer) ReadFile(ctx context.Context, system uint64, path string) []byte {
+	ctx, cancel := context.WithTimeout(ctx, localServerTimeout)
+	defer cancel()
+	cfg, err := pgconn.ParseConfig("host=" + s.SocketDir)
+	if err != nil {
+		return nil
+	}
+	cfg.User, cfg.Database = cmp.Or(config.Lookup(s.Env, "PGUSER"), cfg.User), config.Lookup(s.Env, "PGDATABASE")
+	cfg.RuntimeParams["search_path"] = "pg_catalog"
+	conn, err := pgconn.ConnectConfig(ctx, cfg)
+	if err != nil {
+		return nil
+	}
+	defer conn.Close(ctx)
+	const binaryFormat = 1
+	result := conn.ExecParams(ctx, "SELECT pg_read_binary_file($1) FROM pg_control_system() WHERE system_identifier = $2",
+		[][]byte{[]byte(path), strconv.AppendInt(nil, int64(system), 10)}, nil, nil, []int16{binaryFormat}).Read()
+	if result.Err != nil || len(result.Rows) == 0 {
+		return nil
+	}
+	return result.Rows[0][0]
+}
