@@ -77,7 +77,7 @@ jobs:
         with:
           go-version-file: go.mod
           cache: false
-      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends debian-archive-keyring docker-compose
+      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends debian-archive-keyring
       - run: sudo env "PATH=$PATH" CI=true make test-all SUITE="$SUITE" SEED="$GITHUB_RUN_ID"
         timeout-minutes: 340 # leaves time to save the results
         env:

@@ -238,7 +238,9 @@ func TestVariants(t *testing.T) {
 	for keys, want := range map[string]string{
 		"image: postgres:${TAG}":                      `BASE: "postgres:${TAG}"`,
 		"image: mirror:5000/apache/age:PG16@sha256:1": "shared_preload_libraries=age",
-		"image: mine":                                 "skip an image's own ENTRYPOINT",
+
+		"image: mine": "skip an image's own ENTRYPOINT",
+
 		"environment: ['PGDATA=${DIR:-/var/lib/postgresql/data/pg}']":  `ADOPT_FROM: "${DIR:-/var/lib/postgresql/data/pg}"`,
 		"extends: {file: sub/base.yml, service: base}":                 `ADOPT_FROM: "/var/lib/postgresql/data/a$$b"`,
 		"image: postgres\n    volumes: ['data:/var/lib/postgresql']":   "ADOPT_FROM: /var/lib/postgresql\n",
