@@ -8,7 +8,7 @@ ARG BASE=postgres:18
 FROM ${BASE} AS packages
 RUN apt-get update -qq -o Acquire::Check-Valid-Until=false \
     && apt-get install -y -qq --no-install-recommends postgresql-${PG_MAJOR}-pgvector postgresql-${PG_MAJOR}-postgis-3 \
-        postgresql-${PG_MAJOR}-cron postgresql-${PG_MAJOR}-timescaledb >/dev/null \
+        postgresql-${PG_MAJOR}-cron postgresql-${PG_MAJOR}-timescaledb postgresql-${PG_MAJOR}-pg-textsearch >/dev/null \
     && rm -rf /var/lib/apt/lists/*
 COPY packages /
 

@@ -19,7 +19,7 @@ var (
 		pg_stat_statements pg_trgm pg_visibility pg_walinspect pgcrypto pgrowlocks pgstattuple plpgsql refint seg sslinfo
 		tablefunc tsm_system_rows tsm_system_time unaccent uuid-ossp xml2
 		address_standardizer postgis postgis_raster postgis_sfcgal postgis_tiger_geocoder postgis_topology pgrouting
-		pg_search rum vector vectorscale timescaledb timescaledb_toolkit
+		pg_search pg_textsearch rum vector vectorscale timescaledb timescaledb_toolkit
 		pg_cron pg_ivm pg_partman pg_repack pg_uuidv7 pgaudit pg_qualstats pg_stat_kcache pg_stat_monitor pg_wait_sampling`)
 	// statelessExtensions reach other servers, but keep nothing in a session that pinningWords would miss.
 	statelessExtensions = []string{"citus", "citus_columnar", "dblink", "pg_net", "postgres_fdw"}

@@ -9,23 +9,25 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/manual"
 	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
-// TestExtensions takes PostGIS, pgvector, pg_cron and TimescaleDB through a switchover and a failover with a kept session, a
-// scrub and a point-in-time restore.
+// TestExtensions takes PostGIS, pgvector, pg_cron, TimescaleDB and pg_textsearch through a switchover and a failover with a kept
+// session, a scrub and a point-in-time restore.
 func TestExtensions(t *testing.T) {
 	needs.Declare(t, needs.Nightly)
 	packages, timescale := families[0], families[1]
 	tc := harness.StartIdleCluster(t, harness.Options{
 		Image: packages.build(t), Env: harness.StartS3(t, "").Env(),
-		Args: []string{"-c", "shared_preload_libraries=timescaledb,pg_cron", "-c", "timescaledb.telemetry_level=off"},
+		Args: []string{"-c", "shared_preload_libraries=timescaledb,pg_cron,pg_textsearch", "-c", "timescaledb.telemetry_level=off"},
 	})
 	tc.RestartGatewayOn(harness.Image())
 	for _, name := range []string{"timescaledb", "postgis", "vector"} {
 		tc.MustSQL(tc.PrimaryNode(), "create extension if not exists "+name)
 	}
 	tc.MustSQL(tc.PrimaryNode(), packages.setupSQL+"; "+timescale.setupSQL)
+	tc.MustSQL(tc.PrimaryNode(), manual.Block(t, "bm25-index"))
 	t.Log(tc.MustSQL(tc.PrimaryNode(), "select extname, extversion from pg_extension"))
 	tc.WaitBackupStatus(func(line string) bool { return strings.Contains(line, "restorable to any time") })
 
@@ -41,13 +43,17 @@ func TestExtensions(t *testing.T) {
 	t.Log(tc.ExecOnPrimary("pgquorum verify"))
 
 	tc.MustSQL(primary, "select pg_create_restore_point('whole')")
-	tc.MustSQL(primary, "drop table places, items; drop table load; select cron.unschedule('tick')")
+	tc.MustSQL(primary, "drop table places, items, articles; drop table load; select cron.unschedule('tick')")
 	tc.CheckOutput(primary, 0, "pgquorum dump --at point:whole -t items", "[5,5,1]")
 	tc.Confirm(primary, "pgquorum restore --at point:whole")
 	tc.AwaitRedundancy()
 	openExtensionSession(tc)("after a restore")
 	tc.ExecOnPrimary("pgquorum verify")
 }
+
+// bootsMissingFromIndex also covers the rows that earlier primaries have added.
+const bootsMissingFromIndex = `select count(*)::text from articles where body like 'boots%'
+	and body <> all (array(select body from articles order by body <@> to_bm25query('boot', 'articles_body_idx') limit 100))`
 
 // openExtensionSession connects to the gateway. use writes and reads with each extension, always in that session.
 func openExtensionSession(tc *harness.Cluster) (use func(when string)) {
@@ -66,6 +72,9 @@ func openExtensionSession(tc *harness.Cluster) (use func(when string)) {
 			{"insert into load values ('2026-01-02', 0) returning value::text", "0"},
 			{families[0].checkSQL, families[0].want},
 			{families[1].checkSQL, families[1].want},
+			{"insert into articles values ('boots, " + when + "') returning 'added'", "added"},
+			{bootsMissingFromIndex, "0"},
+			{manual.Block(tc.T, "bm25-search"), "running shoes"},
 			{"show hnsw.ef_search", "77"},
 		} {
 			var got string
