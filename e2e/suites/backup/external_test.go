@@ -69,7 +69,7 @@ func TestArchiveCommand(t *testing.T) {
 	}
 }
 
-// TestOtherBackups follows docs/guides/backup.md with the real pgBackRest. The primary is killed during an archive
+// TestOtherBackups follows examples/migration/backup-tools.md with the real pgBackRest. The primary is killed during an archive
 // outage.
 func TestOtherBackups(t *testing.T) {
 	needs.Declare(t, needs.Nightly)

@@ -294,12 +294,12 @@ func addedFiles(base, files map[string]string) map[string]string {
 	return files
 }
 
-// checkPulledCluster follows the tutorial with nothing but the name of a published image.
+// checkPulledCluster follows the guide for one host with nothing but the name of a published image.
 func checkPulledCluster(t *testing.T, major string) {
 	p := harness.NewDocShell(t, harness.Reserve(t).PortEnv())
 	p.Prelude = "unset PGQUORUM_IMAGE\n" // make exports it, and it would override .env
-	defer p.Run("tutorial-delete")
-	p.Run("tutorial-start", "pgquorum:18", trialRegistry+"/pgquorum:"+major)
+	defer p.Run("one-host-delete")
+	p.Run("one-host-start", "pgquorum:18", trialRegistry+"/pgquorum:"+major)
 	var status string
 	err := docker.Wait(harness.Deadline(t, harness.HangTimeout), "three nodes that replicate", func(context.Context) error {
 		status = p.RunScript("status", "docker compose exec -T pg1 pgquorum status || true")
@@ -308,8 +308,8 @@ func checkPulledCluster(t *testing.T, major string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.Run("tutorial-write")
-	out := p.Run("tutorial-read") + p.RunScript("versions", `docker inspect -f '{{.Config.Image}}' $(docker compose ps -q pg1)
+	p.Run("one-host-write")
+	out := p.Run("one-host-read") + p.RunScript("versions", `docker inspect -f '{{.Config.Image}}' $(docker compose ps -q pg1)
 		docker compose exec -T pg1 pgquorum version
 		docker compose exec -T -e PGPASSWORD db psql -U postgres -c 'CREATE EXTENSION IF NOT EXISTS pgquorum' -c 'SELECT version()'`)
 	if err := harness.ContainsAll(out, []string{"still here", trialPrefix + major, "pgquorum " + trialVersion, "PostgreSQL " + major}); err != nil {

@@ -128,8 +128,8 @@ func checkShortStartupLog(tc *harness.Cluster) {
 	}
 }
 
-// TestTutorial: the commands of docs/tutorial.md start a cluster and fail it over, with nothing but Docker and the image.
-func TestTutorial(t *testing.T) {
+// TestOneHost: the commands of docs/guides/one-host.md start a cluster and fail it over, with nothing but Docker and the image.
+func TestOneHost(t *testing.T) {
 	env := append(harness.Reserve(t).PortEnv(), "PGQUORUM_IMAGE="+harness.Image())
 	p := harness.NewDocShell(t, env)
 	compose := func(ctx context.Context, args string) (docker.Result, error) {
@@ -141,7 +141,7 @@ func TestTutorial(t *testing.T) {
 		}
 	}()
 	began := time.Now()
-	p.Run("tutorial-start")
+	p.Run("one-host-start")
 	err := docker.Wait(harness.Deadline(t, harness.HangTimeout), "three nodes that replicate", func(ctx context.Context) error {
 		res, err := compose(ctx, "exec -T pg1 pgquorum status")
 		if err == nil && !strings.Contains(res.Stdout, "redundant yes") {
@@ -153,7 +153,7 @@ func TestTutorial(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Logf("a cluster after %s", time.Since(began).Round(time.Millisecond))
-	status := p.Run("tutorial-status")
+	status := p.Run("one-host-status")
 	primary := regexp.MustCompile(`(?m)^primary +(pg\d)`).FindStringSubmatch(status)
 	if primary == nil {
 		t.Fatalf("the status names no primary:\n%s", status)
@@ -177,20 +177,20 @@ func TestTutorial(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.Dir = original
-	p.Run("tutorial-write")
-	p.Run("tutorial-kill", "pg1", primary[1])
-	if output := p.Run("tutorial-read"); !strings.Contains(output, "still here") {
+	p.Run("one-host-write")
+	p.Run("one-host-kill", "pg1", primary[1])
+	if output := p.Run("one-host-read"); !strings.Contains(output, "still here") {
 		t.Errorf("after the failover, the query returns\n%s", output)
 	}
-	output := p.Run("tutorial-explain", "pg2", harness.OtherHosts(primary[1])[0])
+	output := p.Run("one-host-explain", "pg2", harness.OtherHosts(primary[1])[0])
 	if !regexp.MustCompile(`(?m)^before +` + primary[1]).MatchString(output) {
 		t.Errorf("the failover from %s is explained as\n%s", primary[1], output)
 	}
-	p.Run("tutorial-rejoin")
+	p.Run("one-host-rejoin")
 	checkVolumeGuard(p)
 }
 
-// checkVolumeGuard ends the tutorial twice: with the guard of docs/guides/migrate.md, which saves the volumes, and without.
+// checkVolumeGuard ends the guide for one host twice: with the guard of docs/guides/migrate.md, which saves the volumes, and without.
 func checkVolumeGuard(p *harness.DocShell) {
 	t := p.T
 	guard := harness.UniqueName(t) + "-guard-"
@@ -206,7 +206,7 @@ func checkVolumeGuard(p *harness.DocShell) {
 			t.Errorf("the guard has saved %d volumes:\n%s", n, output)
 		}
 	}()
-	p.Run("tutorial-delete")
+	p.Run("one-host-delete")
 	if n := volumes(); n != 0 {
 		t.Errorf("%d volumes are left without the guard", n)
 	}

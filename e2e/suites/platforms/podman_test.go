@@ -19,7 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
-// TestPodman follows the section Podman of docs/guides/install.md and the tutorial, on a machine with systemd. The cluster
+// TestPodman follows the section Podman of docs/guides/install.md and the guide for one host, on a machine with systemd. The cluster
 // returns after a crash of a node and after a reboot.
 func TestPodman(t *testing.T) {
 	needs.Declare(t, needs.Nightly, needs.Root)
@@ -122,7 +122,7 @@ func (m podmanMachine) waitAsRoot(script, want string) {
 // AwaitRedundancy returns the primary.
 func (m podmanMachine) waitRedundant() string {
 	m.t.Helper()
-	status := m.wait(manual.Block(m.t, "tutorial-status"), "redundant yes", m.try)
+	status := m.wait(manual.Block(m.t, "one-host-status"), "redundant yes", m.try)
 	primary := regexp.MustCompile(`(?m)^primary +(pg\d)`).FindStringSubmatch(status)
 	if primary == nil {
 		m.t.Fatalf("the status names no primary:\n%s", status)
@@ -132,11 +132,11 @@ func (m podmanMachine) waitRedundant() string {
 
 func (m podmanMachine) runCluster() {
 	t := m.t
-	defer m.run(manual.Block(t, "tutorial-delete"))
-	m.run(manual.Block(t, "tutorial-start"))
+	defer m.run(manual.Block(t, "one-host-delete"))
+	m.run(manual.Block(t, "one-host-start"))
 	primary := m.waitRedundant()
-	m.run(manual.Block(t, "tutorial-write"))
-	read := `export PGPASSWORD=$(cat .secrets/postgres_password)` + "\n" + manual.Block(t, "tutorial-read")
+	m.run(manual.Block(t, "one-host-write"))
+	read := `export PGPASSWORD=$(cat .secrets/postgres_password)` + "\n" + manual.Block(t, "one-host-read")
 
 	// A crash, unlike `podman kill`, is subject to the restart policy.
 	id := strings.TrimSpace(m.run("podman ps -qf label=com.docker.compose.service=" + primary))
