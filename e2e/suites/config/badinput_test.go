@@ -7,6 +7,7 @@ package config
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -33,7 +34,7 @@ func TestBadSettings(t *testing.T) {
 		name  string
 		flags []string
 		args  []string
-		want  string // all of stderr
+		want  string // all of stderr, after any versionLine
 	}{
 		{"missing secret", harness.MemberFlags("pg1", "pg1,pg2,pg3", "-e", "PGQUORUM_SECRET="), nil,
 			"error: PGQUORUM_SECRET: is missing; the nodes need it to authenticate each other\n" + secretText},
@@ -87,7 +88,7 @@ func TestBadSettings(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			res := harness.RunContainer(t, tt.flags, tt.args...)
-			if res.Code != 78 || res.Stderr != tt.want || res.Stdout != "" {
+			if res.Code != 78 || versionLine.ReplaceAllString(res.Stderr, "") != tt.want || res.Stdout != "" {
 				t.Fatalf("code %d, stdout %q, stderr\n%s\nwant code 78 and\n%s", res.Code, res.Stdout, res.Stderr, tt.want)
 			}
 		})
@@ -139,3 +140,6 @@ func TestForeignData(t *testing.T) {
 		t.Fatalf("the foreign data was touched, or Postgres runs on it: %q before, %q after, %v", res.Stdout, after.Stdout, err)
 	}
 }
+
+// versionLine begins the log of a node whose variables are valid.
+var versionLine = regexp.MustCompile(`^.* INF starting pgquorum version=.*\n`)
