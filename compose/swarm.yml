@@ -67,9 +67,10 @@ services:
       retries: 12
       start_period: 168h # Swarm would then kill a node that still clones or restores
     deploy:
-      mode: global
+      # Not mode: global, in which Swarm can replace a second node without waiting for the first.
+      replicas: 3
       endpoint_mode: dnsrr
-      placement: {constraints: ["node.labels.pgquorum == node"]}
+      placement: {constraints: ["node.labels.pgquorum == node"], max_replicas_per_node: 1}
       # Without a delay, Swarm may stop the next node before it notices that this one has exited.
       update_config: {order: stop-first, parallelism: 1, delay: 5s, failure_action: rollback}
       rollback_config: {order: stop-first, parallelism: 1, delay: 5s}
