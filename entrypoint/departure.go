@@ -15,7 +15,7 @@ import (
 
 const departureRetry = 10 * time.Second
 
-const hasLeft = "pgquorum leave has ended this cluster: remove its containers, or recreate them all to form a new one"
+const hasLeft = "pgquorum leave has ended this cluster: remove any override file and its containers, or recreate them all to form a new one"
 
 // departing is a member whose volume may have left its cluster (PROTOCOL 23.15).
 type departing struct{ *member }
@@ -75,7 +75,7 @@ func (m departing) complete(ctx context.Context, stop <-chan struct{}) (stopped 
 		// An exit would only have a restart policy start it again. The spare nodes keep their links open, for a last primary
 		// that was killed before it heard of the end.
 		m.lock.Close()
-		m.old = node.ExistingData{Waits: hasLeft, Member: m.departure.Home != nil}
+		m.old = node.ExistingData{Waits: hasLeft, Left: true, Member: m.departure.Home != nil}
 		m.departure, m.cfg.BootstrapTimeout = nil, 0
 		return false, m.prepareInactive()
 	}

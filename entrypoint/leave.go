@@ -160,7 +160,8 @@ func (c *leaveClient) report() {
 		text += "note: " + note + "\n"
 	}
 	if c.in.call().Getenv("PGQUORUM_ADOPT_FROM") != "" {
-		text += "Remove the override file, and run: docker compose up -d --remove-orphans\n"
+		text += "Remove the override file, and run: docker compose up -d --remove-orphans\n" +
+			"The other nodes' volumes stay until you delete them with docker volume rm.\n"
 	} else {
 		text += "Remove the cluster's containers, but not this volume: docker compose down, without -v\n"
 	}

@@ -28,6 +28,8 @@ type ExistingData struct {
 
 	Guard   func() error // without data to move: keeps the replaced server from making a database; may be nil
 	Missing string       // why the node may join a cluster, but forms no empty one
+
+	Left bool // its cluster has ended, so Waits is all that the status has to say
 }
 
 // adoptionRetryInterval is how often data that could not be offered is checked again.

@@ -30,6 +30,9 @@ func (a apiNode) observe() *view.View {
 	v := &view.View{Name: n.opt.Agent.Name, Self: n.opt.Agent.Self, Version: n.opt.Agent.Program.Version, Now: Now()}
 	if f := n.forming.Load(); f != nil {
 		v.Forming, v.Aside = f.why, f.inactive
+		if n.opt.Old.Left {
+			v.Forming, v.Aside = n.opt.Old.Waits, true
+		}
 		if f.witnessed != nil {
 			listFollowers(v, f.witnessed)
 		}
