@@ -35,7 +35,7 @@ func (s LocalServer) ReadFile(ctx context.Context, system uint64, path string) [
 	if err != nil {
 		return nil
 	}
-	defer conn.Close(ctx)
+	defer func() { _ = conn.Close(ctx) }()
 	const binaryFormat = 1
 	result := conn.ExecParams(ctx, "SELECT pg_read_binary_file($1) FROM pg_control_system() WHERE system_identifier = $2",
 		[][]byte{[]byte(path), strconv.AppendInt(nil, int64(system), 10)}, nil, nil, []int16{binaryFormat}).Read()
