@@ -137,7 +137,7 @@ func (cs *clientSession) stop() {
 func (cs *clientSession) close() {
 	cs.g.mu.Lock()
 	delete(cs.g.sessions, string(cs.client.CancelKey))
-	cs.g.spares.drop(cs)
+	cs.g.spares.retire(cs)
 	cs.g.mu.Unlock()
 	cs.mu.Lock()
 	cs.stopped = true

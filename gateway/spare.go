@@ -31,6 +31,7 @@ type spare struct {
 	conn     *net.TCPConn
 	stamp    string // of its server, from before its login
 	standing bool   // otherwise it is for one switchover
+	retired  bool   // it waits for its turn to be closed; guarded by Gateway.mu
 	turnDone func() // nil: it has had no turn in the set's order
 }
 
@@ -69,9 +70,10 @@ type spareSet struct {
 	}
 
 	// Guarded by Gateway.mu.
-	idle   map[*clientSession]*spare
-	stamp  string // that all of idle have; empty: unknown
-	budget int    // for standing spares and this gateway's readers together, as last measured
+	idle           map[*clientSession]*spare
+	stamp          string    // that all of idle have; empty: unknown
+	budget         int       // for standing spares and this gateway's readers together, as last measured
+	nextRetirement time.Time // the earliest time at which another needless spare may be closed
 }
 
 // run opens the set's spares, for a switchover or to stand, until ctx is done.
@@ -102,6 +104,29 @@ func (s *spareSet) drop(cs *clientSession) {
 		delete(s.idle, cs)
 		go s.release(vouch{PID: b.PID}, map[*clientSession]*spare{cs: b})
 	}
+}
+
+// retire closes a spare that is no longer needed, at the pace at which spares are opened. A backend's exit costs about as much
+// CPU as its login, so those of a whole pool would hold up the standby's acknowledgements. Until its turn, the spare
+// gives way like any other. The caller holds g.mu.
+func (s *spareSet) retire(cs *clientSession) {
+	b := s.idle[cs]
+	if b == nil || b.retired {
+		return
+	}
+	if !b.standing || !s.g.m.stillServes(s.at) { // on a primary, a client may need its connection or drop its database
+		s.drop(cs)
+		return
+	}
+	wait := max(0, time.Until(s.nextRetirement))
+	b.retired, s.nextRetirement = true, time.Now().Add(wait+sparePause)
+	time.AfterFunc(wait, func() {
+		s.g.mu.Lock()
+		defer s.g.mu.Unlock()
+		if s.idle[cs] == b {
+			s.drop(cs)
+		}
+	})
 }
 
 // dropAll closes every spare. The caller holds g.mu.

@@ -134,6 +134,38 @@ func TestStampAfterAdmission(t *testing.T) {
 	}
 }
 
+// TestSparesOfClosedPoolEndInTurn checks only the least time that they take, which no busy machine can shorten.
+func TestSparesOfClosedPoolEndInTurn(t *testing.T) {
+	const sessions = 8
+	ended := make(chan struct{}, sessions)
+	standby := func(b *pgproto3.Backend, c net.Conn) {
+		answerRehearsal(b)
+		answerQueries(b, c)
+		ended <- struct{}{}
+	}
+	l := newSessionLab(t, testTimeout, answerQueries, standby, spareHost{func() string { return "same" }}.install)
+	for range sessions {
+		c := l.login()
+		query(c, "select 1")
+		readUntilReady(t, c)
+	}
+	l.standBy(l.b, 1)
+	began := time.Now()
+	for _, cs := range l.g.allSessions() {
+		cs.stop()
+	}
+	for i := range sessions {
+		select {
+		case <-ended:
+		case <-time.After(testTimeout):
+			t.Fatalf("%d of %d spares were closed", i, sessions)
+		}
+	}
+	if took, least := time.Since(began), (sessions-1)*sparePause; took < least {
+		t.Errorf("all spares were closed within %s, want at least %s", took, least)
+	}
+}
+
 // answerRehearsal gives each query of a spare's login a port and some room.
 func answerRehearsal(b *pgproto3.Backend) {
 	for last := false; !last; {

@@ -78,10 +78,10 @@ func (k *spareKeeper) take(cs *clientSession, to Target) *spare {
 	return s.idle[cs]
 }
 
-// drop closes a session's spares.
-func (k *spareKeeper) drop(cs *clientSession) {
+// retire closes the spares of a session that has ended.
+func (k *spareKeeper) retire(cs *clientSession) {
 	for _, s := range k.sets {
-		s.drop(cs)
+		s.retire(cs)
 	}
 }
 

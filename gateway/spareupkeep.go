@@ -12,7 +12,7 @@ import (
 
 const (
 	spareIdleLimit  = 5 * time.Minute       // a session that is unused for so long needs no standing spare
-	sparePause      = 25 * time.Millisecond // between two logins at a standby
+	sparePause      = 25 * time.Millisecond // between two logins at a standby, and two logouts
 	spareSlack      = 2                     // of a budget stays unused, so that a passing connection closes no spare
 	maxFailedChecks = 3                     // in a row; a reload of pg_hba.conf can fail one
 	maxSpareRetry   = time.Hour
@@ -101,8 +101,11 @@ func (u *spareUpkeep) sortOut(deserving []*clientSession) (missing []*clientSess
 	u.retries = retries
 	s.g.mu.Lock()
 	defer s.g.mu.Unlock()
+	for _, cs := range missing {
+		s.drop(cs) // a dead one, or that of a past switchover
+	}
 	for cs := range unwanted {
-		s.drop(cs)
+		s.retire(cs)
 	}
 	return missing, len(s.idle)
 }
