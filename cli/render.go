@@ -34,7 +34,7 @@ func renderStatus(d status.Doc, verbose bool) string {
 	for _, f := range v.Findings {
 		parts = append(parts, renderFinding(f))
 	}
-	rows, notes := memberRows(d.Members, verbose), memberNotes(d, verbose)
+	rows, notes := memberRows(d, verbose), memberNotes(d, verbose)
 	if d.Phase == status.PhaseFollowing {
 		rows, notes = followerRows(d), followerNotes(d)
 	}
@@ -250,13 +250,14 @@ func describeMajorVersions(d status.Doc) string {
 	return text + ": `pgquorum upgrade` does a dry run on a copy first"
 }
 
-func memberRows(list []status.Member, verbose bool) [][]string {
+func memberRows(d status.Doc, verbose bool) [][]string {
 	rows := [][]string{{"NAME", "ROLE", "STATE", "LAG", "SYNC", "FREE"}}
 	if verbose {
 		rows[0] = []string{"NAME", "ROLE", "STATE", "TL", "LSN", "LAG", "SYNC", "LEASE", "EPOCH"}
 	}
-	for _, m := range list {
+	for _, m := range d.Members {
 		cells := memberCells(m)
+		cells["STATE"] = stateWord(d, m)
 		var row []string
 		for _, column := range rows[0] {
 			row = append(row, cmp.Or(cells[column], none))
@@ -268,7 +269,7 @@ func memberRows(list []status.Member, verbose bool) [][]string {
 
 // memberCells returns what is known of a member, by column.
 func memberCells(m status.Member) map[string]string {
-	r := map[string]string{"NAME": m.Name, "ROLE": m.Role, "STATE": stateWord(m), "LSN": m.LSN, "SYNC": "no"}
+	r := map[string]string{"NAME": m.Name, "ROLE": m.Role, "LSN": m.LSN, "SYNC": "no"}
 	if m.Joining {
 		r["ROLE"] = "joining"
 	}
@@ -300,7 +301,12 @@ func memberCells(m status.Member) map[string]string {
 }
 
 // stateWord is a member's state for people.
-func stateWord(m status.Member) string {
+func stateWord(d status.Doc, m status.Member) string {
+	for _, p := range d.AllProblems().With("postgres_suspended") {
+		if string(p.Node) == m.Name && m.State == status.StateServing {
+			return "suspended"
+		}
+	}
 	if m.State == status.StateFenced { // every restart and election passes through it
 		return "detached"
 	}

@@ -75,6 +75,9 @@ func TestStatusWording(t *testing.T) {
 		"free      20 GB on pg1; 30 MB on pg3\n": func(d *status.Doc) { d.Members[0].DiskFree, d.Members[2].DiskFree = 20<<30, 30<<20 },
 		"pg3   joining":                          func(d *status.Doc) { d.Members[2].Role, d.Members[2].Joining = status.RoleLearner, true },
 		"not in the set of synchronous nodes":    func(d *status.Doc) { d.Members[2].WhyNot = "not in the durability set" },
+		"primary  suspended": func(d *status.Doc) {
+			d.Problems = cluster.Problems{{Node: cluster.NodeName(d.Primary), Code: "postgres_suspended", Severity: cluster.SeverityCritical}}
+		},
 		"stopped early: it does not start\n": func(d *status.Doc) {
 			d.Restart = &status.Restart{Failure: "it does not start. See pgquorum status"}
 			d.Members[2].Config = &status.MemberConfig{Held: []string{"huge_pages"}}

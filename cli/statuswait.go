@@ -74,7 +74,7 @@ func (c Call) obstacleToRedundancy(d status.Doc) string {
 	for _, m := range d.Members {
 		needed := m.Name == d.Node || !d.Redundant && (m.Role != status.RoleLearner || m.Joining)
 		if needed && !slices.Contains([]string{status.StateServing, status.StateStreaming, status.StateVoting}, m.State) {
-			return strings.TrimSuffix(m.Name+": "+stateWord(m)+": "+plainWords.Replace(cmp.Or(m.Trouble, taskNote(m))), ": ")
+			return strings.TrimSuffix(m.Name+": "+stateWord(d, m)+": "+plainWords.Replace(cmp.Or(m.Trouble, taskNote(m))), ": ")
 		}
 	}
 	single := verdict.SingleNode(d)
