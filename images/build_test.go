@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
 // fakeDocker has the image HERE. A registry answers if there is a DIGEST. Every image that it makes or pulls is in the
@@ -58,7 +60,7 @@ func TestProductWithoutGNUTools(t *testing.T) {
 	for _, name := range strings.Fields("awk bash cat cut dirname go grep mktemp rm shasum") {
 		path, err := exec.LookPath(name)
 		if err != nil {
-			t.Skip(err)
+			needs.Missing(t, "%v", err)
 		}
 		if err := os.Symlink(path, filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
