@@ -68,7 +68,7 @@ services:
       start_period: 168h # Swarm would then kill a node that still clones or restores
     deploy:
       # Not mode: global, in which Swarm can replace a second node without waiting for the first.
-      replicas: 3
+      replicas: 3 # as many as x-nodes has
       endpoint_mode: dnsrr
       placement: {constraints: ["node.labels.pgquorum == node"], max_replicas_per_node: 1}
       # Without a delay, Swarm may stop the next node before it notices that this one has exited.
