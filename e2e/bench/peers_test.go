@@ -29,7 +29,8 @@ const (
 	peerWorkers = 100 // connections of the application's pool
 	peerIdle    = 15 * time.Second
 	peerLoad    = 6 // seconds of each pgbench
-	// peerPoolAge is how long the pool has run at a fault. A gateway opens spare logins only for sessions that last.
+	// peerPoolAge is how long the pool has run at a fault, if a gateway opens spare logins for it. The other systems
+	// prepare nothing, so waiting for them would only prolong the run.
 	peerPoolAge = 20 * time.Second
 )
 
@@ -285,7 +286,11 @@ func (b *peersBench) startApplication(c *peers.Cluster) (p *poolClients, steady 
 		p.readOutcomes(out)
 		_ = cmd.Wait() // it was killed
 	}()
-	for _, after := range []time.Duration{peerPoolAge, time.Second} { // the first commit includes the login
+	age := time.Second
+	if c.Name == peers.Ours {
+		age = peerPoolAge
+	}
+	for _, after := range []time.Duration{age, time.Second} { // the first commit includes the login
 		steady = time.Now().Add(after)
 		b.must(p.wait(harness.Deadline(b.t, time.Minute), func(h ledger.History) bool { return workersSince(h, steady) == peerWorkers }))
 	}

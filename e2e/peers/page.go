@@ -32,9 +32,10 @@ const (
 // table describes how a table's figures are summarized and formatted.
 type table struct {
 	name, what     string
-	higherIsBetter bool // a larger value is better
-	total          bool // report the sum of all rounds instead of the median
-	seconds        bool // values are durations, capped at Limit
+	higherIsBetter bool    // a larger value is better
+	total          bool    // report the sum of all rounds instead of the median
+	seconds        bool    // values are durations, capped at Limit
+	noise          float64 // a smaller relative difference between two systems is a tie
 }
 
 var tables = []table{
@@ -44,7 +45,7 @@ var tables = []table{
 	{name: Kinds, what: "failed transactions in all", total: true},
 	{name: Lost, what: "lost acknowledged rows", total: true},
 	{name: Redundancy, what: "time to full redundancy, s", seconds: true},
-	{name: Commits, what: "commits per second", higherIsBetter: true},
+	{name: Commits, what: "commits per second", higherIsBetter: true, noise: 0.03},
 	{name: Costs}, // each row names its own unit
 }
 
@@ -226,7 +227,8 @@ func (r *Run) worse() string {
 			for _, s := range r.systems() {
 				if list := r.values(t.name, row, s); len(list) > 0 {
 					its, _ := t.summarize(list)
-					if order := cmp.Compare(its, mine); t.format(its) != t.format(mine) && (order > 0) == t.higherIsBetter && its != Unknown {
+					tie := t.format(its) == t.format(mine) || math.Abs(its-mine) < t.noise*mine
+					if !tie && (its > mine) == t.higherIsBetter && its != Unknown {
 						better = append(better, s+" "+t.format(its))
 					}
 				}

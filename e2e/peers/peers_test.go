@@ -75,6 +75,10 @@ func TestTables(t *testing.T) {
 		change     func(*Run)
 	}{
 		{"as it is", "", func(*Run) {}},
+		{"a tie", "", func(r *Run) {
+			r.Add(Commits, "direct", Ours, 1255)
+			r.Add(Commits, "direct", "Patroni", 1260)
+		}},
 		{"a row was lost", "lost acknowledged rows: 1, but Patroni 0", func(r *Run) {
 			r.Add(Lost, "cut", Ours, 1)
 			r.Add(Lost, "cut", "Patroni", 0)
