@@ -111,15 +111,16 @@ func (sc *sharedCatalog) readSince(t time.Time, b *pgsession.Server) (*pgsession
 // routineWatch keeps a session informed of its database's routines. If they may have changed it, it has the session inspected
 // once that is idle, so that it survives a crash. The session's lock guards it.
 type routineWatch struct {
-	cs       *clientSession
-	shared   *sharedCatalog
-	user     string
-	failure  view.LimitCause // why the last refresh has failed for that user; empty: it has not
-	oldest   time.Time       // an earlier catalog may have routines that the session cannot have run
-	activeAt time.Time       // when the client last had work on a server
-	timer    *time.Timer
-	armed    bool
-	hasTurn  bool // the timer is set to its turn for an inspection
+	cs        *clientSession
+	shared    *sharedCatalog
+	user      string
+	failure   view.LimitCause // why the last refresh has failed for that user; empty: it has not
+	oldest    time.Time       // an earlier catalog may have routines that the session cannot have run
+	activeAt  time.Time       // when the client last had work on a server
+	usedSince time.Time       // when it first had
+	timer     *time.Timer
+	armed     bool
+	hasTurn   bool // the timer is set to its turn for an inspection
 
 	limits sessionLimits
 	visits atomic.Bool // the session logs in only for the catalog, which decides an outcome even if the client has left
@@ -144,6 +145,9 @@ func (w *routineWatch) delay() time.Duration {
 
 // active records that a statement was answered, or lost with its server.
 func (w *routineWatch) active(now time.Time) {
+	if w.usedSince.IsZero() {
+		w.usedSince = now
+	}
 	if w.activeAt = now; w.armed {
 		return
 	}

@@ -282,7 +282,9 @@ func (r *sequenceRun) compare(batch []request, cut bool) error {
 	if err := r.want.exchange(batch); err != nil {
 		return fmt.Errorf("the direct client, after %q: %v", r.want.responses, err) //nolint:errorlint // its end is never in order
 	}
-	detached := slices.ContainsFunc(r.g.allSessions(), func(cs *clientSession) bool { return cs.at.Load() == nil }) // it was answered by the gateway
+	// After a commit that the gateway has answered, the session has no server, or has ended.
+	sessions := r.g.allSessions()
+	detached := len(sessions) == 0 || slices.ContainsFunc(sessions, func(cs *clientSession) bool { return cs.at.Load() == nil })
 	if cut && r.served && !detached && len(r.want.responses) > 0 {
 		r.cutOff(encodeAll(batch))
 	}

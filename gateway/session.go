@@ -30,7 +30,6 @@ var terminate = []byte{'X', 0, 0, 0, 4}
 type clientSession struct {
 	g             *Gateway
 	port          PortKind
-	began         time.Time
 	raw           *net.TCPConn
 	client        *pgsession.Client
 	inTransaction atomic.Bool            // in a transaction, or awaiting a response
@@ -67,7 +66,7 @@ type clientSession struct {
 
 // serveSession runs a preserved session from its startup packet to its end.
 func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, d PortKind, first []byte) {
-	cs := &clientSession{g: g, port: d, began: time.Now(), raw: raw, state: pgsession.NewSession(), wake: make(chan struct{}, 1)}
+	cs := &clientSession{g: g, port: d, raw: raw, state: pgsession.NewSession(), wake: make(chan struct{}, 1)}
 	defer cs.recoverPanic()
 	stopCloseOnShutdown := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	defer stopCloseOnShutdown()

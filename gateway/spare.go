@@ -106,9 +106,9 @@ func (s *spareSet) drop(cs *clientSession) {
 	}
 }
 
-// retire closes a spare that is no longer needed, at the pace at which spares are opened. A backend's exit costs about as much
-// CPU as its login, so those of a whole pool would hold up the standby's acknowledgements. Until its turn, the spare
-// gives way like any other. The caller holds g.mu.
+// retire closes a spare that is no longer needed, with the delay and at the pace with which spares are opened. A backend's
+// exit costs about as much CPU as its login, so those of a whole pool would hold up the standby's acknowledgements. Until its
+// turn, the spare gives way like any other. The caller holds g.mu.
 func (s *spareSet) retire(cs *clientSession) {
 	b := s.idle[cs]
 	if b == nil || b.retired {
@@ -118,7 +118,7 @@ func (s *spareSet) retire(cs *clientSession) {
 		s.drop(cs)
 		return
 	}
-	wait := max(0, time.Until(s.nextRetirement))
+	wait := max(s.g.spares.times.settle, time.Until(s.nextRetirement))
 	b.retired, s.nextRetirement = true, time.Now().Add(wait+sparePause)
 	time.AfterFunc(wait, func() {
 		s.g.mu.Lock()

@@ -22,20 +22,21 @@ const (
 // spareTimes are the times that tests shorten.
 type spareTimes struct {
 	round  time.Duration // between two rounds of upkeep
-	settle time.Duration // the age of a session, and of its primary, before it gets standing spares
+	settle time.Duration // the age of a session, and of its primary, before it gets standing spares; they also outlast it so long
 	retry  time.Duration // after a session's first failed login
 }
 
 var defaultSpareTimes = spareTimes{round: time.Second, settle: 5 * time.Second, retry: 10 * time.Second}
 
-// deserveSpare reports whether a session of this age, and unused for so long, is worth standing spares.
+// deserveSpare reports whether a session of this age, and unused for so long, is worth standing spares. Its age counts from its
+// first statement, because a pool that warms up needs the CPU itself.
 func (t spareTimes) deserveSpare(age, unused time.Duration) bool {
 	return age >= t.settle && unused < spareIdleLimit
 }
 
 // deservesSpare reports whether the session should have standing spares now. The caller holds cs.mu.
 func (cs *clientSession) deservesSpare() bool {
-	return cs.g.spares.times.deserveSpare(time.Since(cs.began), time.Since(cs.routines.activeAt)) && cs.mayHaveSpare()
+	return cs.g.spares.times.deserveSpare(time.Since(cs.routines.usedSince), time.Since(cs.routines.activeAt)) && cs.mayHaveSpare()
 }
 
 // spareRetry keeps a session whose login fails, as with an old password, from filling the standby's log.

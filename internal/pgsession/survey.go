@@ -70,12 +70,14 @@ func (s *Session) Survey(next []byte) []byte {
 	if !due || !s.Idle() || s.pinnedBy == PinReplication {
 		return nil
 	}
-	wanted := false
+	var wanted, runs, synced bool
 	eachMessage(next, func(m message) {
+		runs, synced = runs || m.kind == 'Q' || m.kind == 'B', m.kind == 'S'
 		v := s.peekVerb(m)
 		wanted = wanted || v == verbDML || v == verbWritingQuery || v == verbBegin && (t.writer || t.survey.method == unsurveyed)
 	})
-	if !wanted {
+	onlyPrepares := synced && !runs // many drivers block meanwhile, and the statement's Bind is early enough
+	if !wanted || onlyPrepares {
 		return nil
 	}
 	s.own = exchange{readies: ownReadies, purpose: toSurvey}

@@ -165,7 +165,7 @@ func TestSurvey(t *testing.T) {
 			t.Errorf("%s: %v, want %v", row, got, want)
 		}
 	}
-	for sends, want := range map[string]bool{"Q select 1": false, "Q begin": true, "P - delete | S": true} {
+	for sends, want := range map[string]bool{"Q select 1": false, "Q begin": true, "P - delete | S": false, "P - delete": true, "P - delete | B - | E | S": true} {
 		if got := NewSession().Survey(packet(sends)) != nil; got != want {
 			t.Errorf("a survey before %s: %t", sends, got)
 		}
