@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/e2e/internal/release"
 )
@@ -27,7 +28,11 @@ type sessionsCase struct {
 	build    string
 }
 
-const thisBuild, lastRelease = "current", "0.2.0"
+const (
+	thisBuild   = "current"
+	withSpares  = "spares" // this build, with standing spares
+	lastRelease = "0.2.0"
+)
 
 // TestBenchSessions prints what pools of the sizes in PGQ_BENCH_LOAD notice of a change of primary, beside release 0.2.0.
 func TestBenchSessions(t *testing.T) {
@@ -46,7 +51,7 @@ func TestBenchSessions(t *testing.T) {
 			t.Fatalf("FAULT has %q, which is neither switchover nor killed", fault)
 		}
 		for _, n := range sizes {
-			for build := range strings.FieldsSeq(cmp.Or(os.Getenv("PGQ_BENCH_SYSTEM"), thisBuild+" "+lastRelease)) {
+			for build := range strings.FieldsSeq(cmp.Or(os.Getenv("PGQ_BENCH_SYSTEM"), thisBuild+" "+withSpares+" "+lastRelease)) {
 				if cases = append(cases, sessionsCase{fault, n, build}); clusters[build] == nil {
 					clusters[build] = startForSessions(t, build, slices.Max(sizes))
 				}
@@ -56,7 +61,7 @@ func TestBenchSessions(t *testing.T) {
 	results := map[sessionsCase][]poolOutage{}
 	for range harness.Rounds(t, 5) {
 		for _, c := range cases {
-			o := measurePool(clusters[c.build], c.sessions, faults[c.fault])
+			o := measurePool(clusters[c.build], c, faults[c.fault])
 			results[c] = append(results[c], o)
 			t.Logf("%v: %s", c, o)
 		}
@@ -65,27 +70,35 @@ func TestBenchSessions(t *testing.T) {
 }
 
 func startForSessions(t *testing.T, build string, sessions int) *harness.Cluster {
-	image := harness.Image()
-	if build == lastRelease {
-		image = harness.ReleasedImage(t, release.V020)
-	} else if build != thisBuild {
-		t.Fatalf("SYSTEM has %q, which is neither %s nor %s", build, thisBuild, lastRelease)
+	set := harness.Options{Image: harness.Image(), Args: []string{"-c", fmt.Sprint("max_connections=", sessions*4/3+100)}, Env: map[string]string{"PGQUORUM_LOG_LEVEL": "info"}}
+	var tc *harness.Cluster
+	switch build {
+	case thisBuild, withSpares:
+		t.Setenv("PGQUORUM_GATEWAY_SPARES", map[string]string{thisBuild: "off", withSpares: "on"}[build])
+		tc = harness.StartIdleCluster(t, set)
+	case lastRelease:
+		set.Image = harness.ReleasedImage(t, release.V020)
+		tc = harness.StartReleasedCluster(t, release.V020, set, filepath.Join(t.TempDir(), "secrets"))
+	default:
+		t.Fatalf("SYSTEM has %q, which is none of %s, %s and %s", build, thisBuild, withSpares, lastRelease)
 	}
-	set := harness.Options{Image: image, Args: []string{"-c", fmt.Sprint("max_connections=", sessions+100)}, Env: map[string]string{"PGQUORUM_LOG_LEVEL": "info"}}
-	tc := harness.StartReleasedCluster(t, release.V020, set, filepath.Join(t.TempDir(), "secrets"))
 	tc.Ctx = t.Context() // each round has its own limit
-	tc.RestartGatewayOn(image)
+	tc.RestartGatewayOn(set.Image)
 	tc.MustSQL(tc.PrimaryNode(), "create table paced (session int)")
 	return tc
 }
 
-func measurePool(tc *harness.Cluster, sessions int, f harness.Fault) poolOutage {
+func measurePool(tc *harness.Cluster, c sessionsCase, f harness.Fault) poolOutage {
 	ctx, cancel := context.WithTimeout(tc.Ctx, 10*time.Minute)
 	defer cancel()
 	tc.MustSQL(tc.PrimaryNode(), "truncate paced")
-	writers := startPacedPool(ctx, tc, 5432, sessions, 200, "insert into paced values ($1)")
+	writers := startPacedPool(ctx, tc, 5432, c.sessions, 200, "insert into paced values ($1)")
 	readers := startPacedPool(ctx, tc, 5433, 2, 50, "select $1::int")
 	tc.Must(cmp.Or(writers.awaitSteady(ctx), readers.awaitSteady(ctx)))
+	if c.build == withSpares {
+		awaitSpares(tc, c.sessions)
+		defer awaitSpares(tc, 0) // their exits would slow the next case down
+	}
 	began := time.Now()
 	heal, err := f.Inject(ctx, tc)
 	tc.Must(err)
@@ -103,6 +116,16 @@ func measurePool(tc *harness.Cluster, sessions int, f harness.Fault) poolOutage 
 	}
 	tc.AwaitRedundancy()
 	return o
+}
+
+// awaitSpares waits until each standby has so many spares.
+func awaitSpares(tc *harness.Cluster, want int) {
+	for _, node := range tc.Standbys(tc.PrimaryNode()) {
+		tc.Must(docker.Wait(harness.Deadline(tc.T, 5*time.Minute), "the spares on "+node, func(ctx context.Context) error {
+			got, err := tc.SQL(ctx, node, "select count(*)"+harness.FromSpares)
+			return cmp.Or(err, harness.ErrorIf(got != strconv.Itoa(want), fmt.Sprintf("%s, want %d", got, want)))
+		}))
+	}
 }
 
 func sessionsReport(cases []sessionsCase, results map[sessionsCase][]poolOutage) string {
@@ -132,5 +155,8 @@ func sessionsReport(cases []sessionsCase, results map[sessionsCase][]poolOutage)
 	compare(sessionsCase{"switchover", 20, thisBuild}, "20", 1.5)
 	compare(sessionsCase{"switchover", 200, lastRelease}, lastRelease, 0.15)
 	compare(sessionsCase{"killed", 200, lastRelease}, lastRelease, 0.5)
+	if few, many := waits[sessionsCase{"killed", 20, withSpares}], waits[sessionsCase{"killed", 200, withSpares}]; few > 0 && many > 0 {
+		goals = append(goals, goal{name: "killed, longest wait of 200 sessions with spares, to 20", got: many / few, bound: 2})
+	}
 	return text + goalTable(goals)
 }
