@@ -3,9 +3,11 @@
 package upstream
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"os"
 
 	"golang.org/x/sys/unix"
 
@@ -45,7 +47,7 @@ func connectsUpstream(title string) bool {
 }
 
 // Set points a parked node at an upstream. It renames the new file into place, closes the parked connections, and
-// sends SIGHUP, so that the startup process retries at once. It also terminates the slot sync worker, which would stay
+// reloads Postgres, unless that is crowded. It also terminates the slot sync worker, which would stay
 // connected to the old upstream. The caller has made the checks of 5.5.c, and its promise is durable. postmaster is 0
 // if Postgres is not running.
 func Set(file *File, postmaster int, o Target) error {
@@ -60,10 +62,23 @@ func Set(file *File, postmaster int, o Target) error {
 			return fmt.Errorf("set upstream: %w", err)
 		}
 	}
+	if crowded(postmaster) {
+		return nil
+	}
 	if err := unix.Kill(postmaster, unix.SIGHUP); err != nil {
 		return fmt.Errorf("wake postgres for its upstream: %w", err)
 	}
 	return nil
+}
+
+// crowdedChildren is the number of processes from which a reload, which wakes each of them, costs more time than it saves.
+// It saves at most one retry interval of the startup process, and the zero-filling of a segment (PROTOCOL 12.2.b).
+const crowdedChildren = 80
+
+// crowded reports whether the postmaster is known to have that many children.
+func crowded(postmaster int) bool {
+	pids, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", postmaster))
+	return len(bytes.Fields(pids)) >= crowdedChildren
 }
 
 // SignalSlotSync sends a signal to the slot sync worker, and reports whether there is one.
