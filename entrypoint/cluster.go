@@ -22,6 +22,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/node"
 	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/internal/bounded"
+	"github.com/pgquorum/pgquorum/internal/cgroup"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
@@ -65,7 +66,7 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 		m.log.Info("a planned stop may take long: the container's stop grace period has to be longer (Docker's default: 10s)", "up_to", d.String())
 	}
 	defer m.lock.Close()
-	if m.children, err = proc.New(proc.Options{Logger: m.log}); err != nil {
+	if m.children, err = proc.New(proc.Options{Logger: m.log, Nice: childrenNice()}); err != nil {
 		m.log.Error("start", "err", err)
 		return exitFailure
 	}
@@ -228,4 +229,13 @@ func sortedNames(names []cluster.NodeName) []cluster.NodeName {
 	names = slices.Clone(names)
 	slices.Sort(names)
 	return names
+}
+
+// childrenNice puts PID 1 and the watchdog ahead of hundreds of backends. Peers learn of a killed container only when the
+// watchdog has had the CPU to exit. It is zero where Postgres would fall behind the host's other programs too.
+func childrenNice() int {
+	if os.Getpid() == 1 && cgroup.SharesCPU(cgroup.Dir) {
+		return 10
+	}
+	return 0
 }

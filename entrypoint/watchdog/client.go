@@ -87,6 +87,7 @@ func Start(ctx context.Context, opt Options) (*Client, error) {
 		Stderr: opt.Stderr, ExtraFiles: []*os.File{theirs}, Credential: opt.Credential, Setsid: true,
 		KeepAfterUs: opt.Children.Scope().Own, // see doc.go
 		Aside:       true,
+		Urgent:      true,
 	})
 	if err != nil {
 		_ = ours.Close()

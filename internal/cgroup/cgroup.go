@@ -39,6 +39,12 @@ func MaxProcesses(dir string) (int, error) {
 	return strconv.Atoi(text)
 }
 
+// SharesCPU reports whether the cgroup competes for CPU time as a whole, so that nice values count only within it.
+func SharesCPU(dir string) bool {
+	_, err := read(dir, "cpu.weight", "cpu/cpu.shares")
+	return err == nil
+}
+
 func read(dir, v2, v1 string) (string, error) {
 	text, err := os.ReadFile(filepath.Join(dir, v2))
 	if err != nil {

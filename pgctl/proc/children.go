@@ -10,7 +10,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -57,6 +56,9 @@ type Spec struct {
 	// Aside: Gone ignores this child. KillAll may still kill it, and it may be restarted while Gone
 	// waits for others.
 	Aside bool
+
+	// Urgent: Options.Nice does not apply.
+	Urgent bool
 }
 
 // Options for New.
@@ -66,6 +68,8 @@ type Options struct {
 	// NoOrphans: another process reaps them. For a program that execs Postgres, which takes an orphan's exit for a
 	// backend crash.
 	NoOrphans bool
+	// Nice is added to the nice value of children, if the kernel allows it.
+	Nice int
 }
 
 // Children starts all processes of this program, and reaps them and every orphan that it inherits. A program has one.
@@ -78,11 +82,12 @@ type Children struct {
 
 	suspended atomic.Bool // see SuspendAll
 
-	spawn chan func()   // runs on a thread that never exits
-	wake  chan struct{} // reap orphans now
-	stop  chan struct{}
-	done  chan struct{}
-	once  sync.Once
+	ordinary, urgent spawner
+
+	wake chan struct{} // reap orphans now
+	stop chan struct{}
+	done chan struct{}
+	once sync.Once
 
 	mu     sync.Mutex // {fork, register} and {find orphans, reap them} exclude each other
 	own    map[int]*Child
@@ -110,11 +115,13 @@ func New(opt Options) (*Children, error) {
 	}
 	c := &Children{
 		opt: opt, scope: FindScope(),
-		spawn: make(chan func()), wake: make(chan struct{}, 1),
+		ordinary: newSpawner(opt.Nice), wake: make(chan struct{}, 1),
 		stop: make(chan struct{}), done: make(chan struct{}),
 		own: make(map[int]*Child), aside: map[int]bool{},
 	}
-	go c.spawner()
+	if c.urgent = c.ordinary; opt.Nice != 0 {
+		c.urgent = newSpawner(0)
+	}
 	go c.reaper()
 	return c, nil
 }
@@ -128,21 +135,6 @@ func (c *Children) Close() {
 		close(c.stop)
 	})
 	<-c.done
-}
-
-// spawner runs every fork on one thread. PR_SET_PDEATHSIG fires when the *thread* that forked exits. Go terminates
-// threads at any time, but never one that is locked by a living goroutine.
-func (c *Children) spawner() {
-	runtime.LockOSThread()
-	for f := range c.spawn {
-		f()
-	}
-}
-
-func (c *Children) onSpawner(f func()) {
-	done := make(chan struct{})
-	c.spawn <- func() { f(); close(done) }
-	<-done
 }
 
 // Run runs a program and waits for it. An unsuccessful exit is an error.
@@ -204,7 +196,11 @@ func (c *Children) fork(path, name string, spec Spec, pipes *pipes) (child *Chil
 		return nil, ErrClosed
 	}
 	var p *os.Process
-	c.onSpawner(func() { p, err = os.StartProcess(path, argv, attr) })
+	thread := c.ordinary
+	if spec.Urgent {
+		thread = c.urgent
+	}
+	thread.run(func() { p, err = os.StartProcess(path, argv, attr) })
 	if err != nil {
 		return nil, err
 	}

@@ -348,3 +348,22 @@ func parentMain() int {
 
 // lockAndLeave makes the runtime destroy the thread of the calling goroutine when that ends.
 func lockAndLeave() { runtime.LockOSThread() }
+
+func TestNice(t *testing.T) {
+	own, err := threadNice()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := New(Options{Nice: 3})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	for urgent, want := range map[bool]int{false: min(own+3, 19), true: own} {
+		var out bytes.Buffer
+		err := c.Run(t.Context(), Spec{Path: "nice", Env: os.Environ(), Stdout: &out, Urgent: urgent})
+		if err != nil || out.String() != fmt.Sprintln(want) {
+			t.Errorf("urgent %t: nice value %q, want %d; error: %v", urgent, out.String(), want, err)
+		}
+	}
+}
