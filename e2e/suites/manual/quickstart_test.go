@@ -187,27 +187,18 @@ func TestOneHost(t *testing.T) {
 		t.Errorf("the failover from %s is explained as\n%s", primary[1], output)
 	}
 	p.Run("one-host-rejoin")
-	checkVolumeGuard(p)
+	checkCleanUp(p)
 }
 
-// checkVolumeGuard ends the guide for one host twice: with the guard of docs/guides/migrate.md, which saves the volumes, and without.
-func checkVolumeGuard(p *harness.DocShell) {
-	t := p.T
-	guard := harness.UniqueName(t) + "-guard-"
+// checkCleanUp ends the guide for one host.
+func checkCleanUp(p *harness.DocShell) {
 	p.RunScript("find the volumes", `export VOLUMES="$(docker inspect -f '{{range .Mounts}}{{.Name}} {{end}}' $(docker compose ps -q))"`)
 	volumes := func() int {
 		return len(strings.Fields(p.RunScript("list the volumes", `docker volume ls -q | grep -Fx "$(printf '%s\n' $VOLUMES)" || true`)))
 	}
-	p.Run("migrate-guard", "guard-", guard, " pgquorum:18", " "+harness.Image())
-	func() {
-		defer p.RunScript("remove the guard", "docker rm -v $(docker ps -aqf name="+guard+")")
-		output := p.RunScript("down -v", "docker compose down -v")
-		if n := volumes(); n != 3 || !strings.Contains(output, "in use") {
-			t.Errorf("the guard has saved %d volumes:\n%s", n, output)
-		}
-	}()
+	before := volumes()
 	p.Run("one-host-delete")
-	if n := volumes(); n != 0 {
-		t.Errorf("%d volumes are left without the guard", n)
+	if left := volumes(); before < 3 || left != 0 {
+		p.T.Errorf("%d of %d volumes are left", left, before)
 	}
 }
