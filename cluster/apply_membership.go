@@ -163,3 +163,14 @@ func (s *State) ExclusionReason(n NodeName, inc Incarnation) string {
 	}
 	return ""
 }
+
+// LinkRefusal returns why a node with this state refuses a peer's link, or "". final means that the peer's volume can never return.
+// A removed name is refused only by a node that is up to date. Any other may have missed that the name was added again, and the
+// peer may be the leader from which alone it can learn that.
+func (s *State) LinkRefusal(n NodeName, inc Incarnation, upToDate bool) (why string, final bool) {
+	why = s.ExclusionReason(n, inc)
+	if final = why != "" && (s.WasRemoved(inc) || s.Member(inc) != nil); !final && !upToDate {
+		return "", false
+	}
+	return why, final
+}

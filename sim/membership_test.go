@@ -143,6 +143,36 @@ func TestGrow(t *testing.T) {
 	}
 }
 
+// TestAbsentNodeMissesAdd: a node that has seen a name removed is cut off while that name is added again. It must rejoin
+// although the newcomer leads raft.
+func TestAbsentNodeMissesAdd(t *testing.T) {
+	g := newMemberOperator(t, Options{Seed: 1, Data: 5, Clients: 1})
+	standbys := slices.DeleteFunc(slices.Clone(g.nodes), func(n *node) bool { return n == g.serving() })
+	absent, newcomer := standbys[0], standbys[1]
+	g.remove(newcomer)
+	for _, n := range g.nodes {
+		g.net.cut[absent.idx][n.idx], g.net.cut[n.idx][absent.idx] = true, true
+	}
+	g.mustRun(t, 10*time.Second) // until its links have ended
+	g.must(g.ask(g.serving(), cluster.OpAdd, newcomer.name))
+	newcomer.wipe()
+	newcomer.nonMember = false
+	newcomer.start()
+	g.mustRun(t, 10*time.Second)
+	for _, n := range g.nodes {
+		n.life.core.TransferLeader(uint64(newcomer.vol.inc))
+	}
+	g.mustRun(t, time.Second)
+	if newcomer.life.core.Role().Self != raft.Leader || !absent.life.fsm.State().Dismissed(newcomer.name) {
+		t.Fatalf("the newcomer does not lead, or the absent node knows of it\n%s", g.Tail())
+	}
+	g.net.heal()
+	g.mustRun(t, 10*time.Second)
+	if absent.life.fsm.State().Member(newcomer.vol.inc) == nil {
+		t.Errorf("the absent node has not caught up\n%s", g.Tail())
+	}
+}
+
 // TestMutantSmaller plays a case that random seeds do not hit. Of five nodes, two are removed that alone have the last
 // commits beside the primary, which dies then. They may not go before the others have these commits too.
 func TestMutantSmaller(t *testing.T) {

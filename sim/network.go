@@ -125,10 +125,12 @@ func (l *container) exitIfOutdatedBy(o *container) bool {
 
 // removalReasonAt returns why the peer no longer counts this node as a member, or "" (PROTOCOL 9.13).
 func (l *container) removalReasonAt(o *container) string {
-	if s := o.fsm.State(); s != nil {
-		return s.ExclusionReason(l.n.name, l.vol.inc)
+	s := o.fsm.State()
+	if s == nil {
+		return ""
 	}
-	return ""
+	why, _ := s.LinkRefusal(l.n.name, l.vol.inc, o.core != nil && o.core.Role().Leader != 0)
+	return why
 }
 
 // acceptsLinkFrom refuses links of nodes that have restarted since, and of volumes that were rolled back

@@ -62,11 +62,11 @@ func (n *node) acceptLink(h transport.Hello) error {
 		return fmt.Errorf("%s: %w", h.Name, err)
 	}
 	me := s.Member(n.opt.Agent.Self)
-	behind := me != nil && me.Boot != n.opt.Agent.Boot // just started: it may have missed that a name was added again
-	switch why := s.ExclusionReason(h.Name, h.Node); {
-	case s.WasRemoved(h.Node) || why != "" && s.Member(h.Node) != nil:
+	justStarted := me != nil && me.Boot != n.opt.Agent.Boot
+	switch why, final := s.LinkRefusal(h.Name, h.Node, n.hasLeader.Load() && !justStarted); {
+	case final:
 		return &transport.RemovedError{Why: why}
-	case why != "" && !behind:
+	case why != "":
 		return errors.New(why)
 	}
 	if !n.fsm.MayLink(h.Node, h.Boots) {

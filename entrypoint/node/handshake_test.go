@@ -171,6 +171,10 @@ func TestRemovedIsRefused(t *testing.T) {
 	if err := n.acceptLink(transport.Hello{Name: "b", Node: 2}); !errors.As(err, &removed) || !strings.Contains(err.Error(), "pgquorum member add b") {
 		t.Errorf("the old volume: %v", err)
 	}
+	if err := n.acceptLink(transport.Hello{Name: "b", Node: 3}); err != nil {
+		t.Errorf("a new volume, which may be the leader that this node lacks: %v", err)
+	}
+	n.hasLeader.Store(true)
 	if err := n.acceptLink(transport.Hello{Name: "b", Node: 3}); err == nil || errors.As(err, &removed) {
 		t.Errorf("a new volume: %v", err)
 	}
