@@ -17,6 +17,9 @@ const (
 
 	// A WAL receiver needs up to 14 round trips before it streams a new timeline, and polls may see no stream in between.
 	receiverRoundTrips = 16
+
+	// socketWAL fits into a socket's buffer. A WAL sender with more to send can hold up the shutdown checkpoint.
+	socketWAL = 32 << 10
 )
 
 // distance is the time of a round trip to a peer (PROTOCOL 5.14). It stays zero for a program that answers no ping.
@@ -40,4 +43,15 @@ func (p *peer) ping(m *Machine) {
 	if !m.unused() && m.dueSince(&p.pingedAt, pingInterval) {
 		m.send(p.inc, cluster.Envelope{Ping: int64(m.now)})
 	}
+}
+
+// streamsThroughShutdown reports whether a standby that is no switchover's target is to get the shutdown record too
+// (PROTOCOL 10.1.d). With that it can begin with the new timeline, which saves a distant one about eight round trips.
+func (p *peer) streamsThroughShutdown(m *Machine) bool {
+	mb := m.st.Member(p.inc)
+	if mb == nil || !p.distant() || !m.present(p) {
+		return false
+	}
+	has, streams := m.walSenderOf(mb)
+	return streams && has.Flush+socketWAL >= m.pg.Position.LSN
 }

@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -76,6 +77,37 @@ func TestWhoAwaitsThePromotion(t *testing.T) {
 		l.finishTask(TaskPromote, Result{Switch: claim.LSN, Flush: claim.LSN + 0x100})
 		if late := l.latestTask(TaskCheckAttach); c.waits && (late == nil || late.HistoriesTo != 2) {
 			t.Errorf("%s: after the promotion: %+v", name, late)
+		}
+	}
+}
+
+// TestWhoStreamsThroughShutdown: a switchover detaches the third node unless that is distant and has caught up (PROTOCOL 10.1.d).
+func TestWhoStreamsThroughShutdown(t *testing.T) {
+	const end = cluster.LSN(0x100000)
+	for name, c := range map[string]struct {
+		near, stays bool
+		behind      cluster.LSN
+	}{"distant": {stays: true}, "near": {near: true}, "far behind": {behind: 2 * socketWAL}} {
+		l := newPrimary(t)
+		if !c.near {
+			l.moveFarAway(3)
+		}
+		facts := Facts{Running: true, ReadWrite: true, Position: cluster.Position{Timeline: 2, LSN: end}, Senders: []cluster.Sender{
+			{App: cluster.SyncName("b", 2, 2), Flush: end, Replay: end, State: "streaming"},
+			{App: cluster.SyncName("c", 3, 2), Flush: end - c.behind, State: "streaming"},
+		}}
+		l.step(Observed{PG: facts})
+		l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b"}})
+		l.finishTask(TaskCheckpoint, Result{})
+		l.now += 2 * minClientHold
+		l.step(Observed{PG: facts})
+		stop := l.latestTask(TaskSwitchover)
+		if stop == nil {
+			t.Fatalf("%s: Postgres is not stopped: %+v", name, l.answers())
+		}
+		detached := len(l.sent(3, func(e cluster.Envelope) bool { return e.Detach != nil })) > 0
+		if detached == c.stays || slices.Contains(stop.Unawaited, cluster.SlotName(3)) != c.stays || len(stop.Slots) != 1 {
+			t.Errorf("%s: detached: %t; awaited: %v; not awaited: %v", name, detached, stop.Slots, stop.Unawaited)
 		}
 	}
 }

@@ -237,16 +237,20 @@ func (h *handover) stopForTarget(m *Machine) {
 	h.phase = handoverStopping
 	m.node.serving = false
 	slots := []string{cluster.SlotName(h.target)}
+	var unawaited []string
 	for _, q := range m.peers {
 		switch {
 		case q.inc == h.target:
 		case h.kind == handoverForUpgrade: // one of them keeps the old data, and needs all WAL
 			slots = append(slots, cluster.SlotName(q.inc))
+		case h.kind != handoverForRestore && q.streamsThroughShutdown(m):
+			unawaited = append(unawaited, cluster.SlotName(q.inc))
 		default:
 			m.send(q.inc, cluster.Envelope{Detach: &cluster.Detach{Epoch: m.epoch(), Why: "switchover"}})
 		}
 	}
 	t := h.shutdownTask(m, slots)
+	t.Unawaited = unawaited
 	if t.LastWAL = h.kind == handoverForRestore; t.LastWAL {
 		t.Limit += lastWALLimit
 	}

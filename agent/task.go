@@ -108,6 +108,7 @@ type Task struct {
 	App       string               // the sync name for this standby
 	Slot      string               // whose WAL sender is terminated by a TaskCheckAttach
 	Slots     []string             // TaskSwitchover: whose WAL senders are kept; TaskMaintenance: see slotsToCheck
+	Unawaited []string             // TaskSwitchover: further slots whose WAL senders are kept, but not waited for
 	Peer      cluster.Incarnation  // TaskCheckAttach: who asks to attach; TaskUpgrade: who has upgraded the data already
 	Claim     cluster.Position     // TaskCheckAttach: where its WAL ends
 	CatchUp   bool                 // TaskCheckAttach, TaskSetUpstream: it is for a catch-up

@@ -24,6 +24,7 @@ import (
 // StopSpec holds the parameters of Stop.
 type StopSpec struct {
 	KeepSlots []string      // the slots whose WAL senders still send the shutdown record; see Stop
+	Unawaited []string      // further slots whose WAL senders may send it, but are not waited for
 	Patience  time.Duration // duration of a smart shutdown before the fast one
 	Timeout   time.Duration // after this every process is killed; default 2 s
 	Idle      time.Duration // but not while the shutdown has advanced within this time,
@@ -84,6 +85,9 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 	var followers []int
 	if keep == nil { // after a switchover they get the rest from the next primary
 		followers = p.followerSenders(ctx)
+	}
+	for _, slot := range spec.Unawaited {
+		followers = append(followers, p.senderPID(ctx, slot))
 	}
 	var consumers []int
 	if spec.Consumers > 0 {

@@ -360,9 +360,9 @@ func (p *postgres) idleAndSentTo(slot string) bool {
 	return len(p.waiting) == 0 && n > 0 && slices.ContainsFunc(p.senders, func(s *stream) bool { return s.slot == slot && s.acked == p.d.recs[n-1].end })
 }
 
-// drained reports whether every standby that streams has flushed the last record. Then a fast shutdown ends.
-func (p *postgres) drained(last cluster.LSN) bool {
-	return !slices.ContainsFunc(p.senders, func(s *stream) bool { return s.acked < last })
+// drained reports whether every standby that streams, except on these slots, has flushed the last record. Then a fast shutdown ends.
+func (p *postgres) drained(last cluster.LSN, except ...string) bool {
+	return !slices.ContainsFunc(p.senders, func(s *stream) bool { return s.acked < last && !slices.Contains(except, s.slot) })
 }
 
 // terminateSessions terminates the clients' sessions, as closing the gate does.

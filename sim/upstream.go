@@ -241,7 +241,7 @@ func (j *job) switchover() {
 			return
 		}
 		for _, s := range slices.Clone(p.senders) {
-			if !slices.Contains(j.t.Slots, s.slot) {
+			if !slices.Contains(j.t.Slots, s.slot) && !slices.Contains(j.t.Unawaited, s.slot) {
 				s.ended = true
 				s.close()
 			}
@@ -250,7 +250,7 @@ func (j *job) switchover() {
 		until := l.w.now + j.t.Idle
 		var wait func()
 		wait = func() {
-			if (!p.drained(last) || p.postmasterStoppedAt != 0) && l.w.now < until && !p.dead {
+			if (!p.drained(last, j.t.Unawaited...) || p.postmasterStoppedAt != 0) && l.w.now < until && !p.dead {
 				j.later(500, 2000, wait)
 				return
 			}

@@ -84,7 +84,7 @@ const manySessions = 50
 
 // stopForSwitchover shuts the primary down and returns its final WAL position (PROTOCOL 10.1).
 func (s *localServer) stopForSwitchover(ctx context.Context, t agent.Task) (agent.Result, error) {
-	spec := pgctl.StopSpec{KeepSlots: t.Slots, Timeout: max(t.Shutdown, 2*time.Second), Idle: t.Idle, Longest: t.Longest, Consumers: t.Consumers}
+	spec := pgctl.StopSpec{KeepSlots: t.Slots, Unawaited: t.Unawaited, Timeout: max(t.Shutdown, 2*time.Second), Idle: t.Idle, Longest: t.Longest, Consumers: t.Consumers}
 	if dog := s.n.watchdog.Load(); dog != nil && t.KillIfIdle {
 		spec.IdleSessions, spec.Continue = manySessions, dog.Continue
 	}

@@ -21,8 +21,8 @@ const hangingAnalyze = `CREATE TABLE slow WITH (autovacuum_analyze_threshold = 1
 		$$BEGIN IF current_setting('application_name') = 'pgquorum_analyze' THEN PERFORM pg_sleep(3600); END IF; RETURN i; END$$;
 	CREATE INDEX ON slow (hang(i))`
 
-// TestDistantNodes: after a switchover, the old primary streams the new timeline at once (PROTOCOL 5.5.j). Its ANALYZE has
-// ended before the shutdown.
+// TestDistantNodes: after a switchover, both standbys stream the new timeline at once (PROTOCOL 5.5.j, 10.1.d). The old
+// primary's ANALYZE has ended before the shutdown.
 func TestDistantNodes(t *testing.T) {
 	needs.Declare(t, needs.Nightly, needs.Root)
 	c := harness.NewScenarioCluster(harness.StartCluster(t, harness.Options{}))
@@ -39,14 +39,20 @@ func TestDistantNodes(t *testing.T) {
 		}
 		return nil
 	})
-	c.SwitchOverTo(c.OtherNode(old))
+	standbys := c.Standbys(old)
+	target, third := standbys[0], standbys[1]
+	earlier := len(harness.Logs(t, c.ContainerOf(third)))
+	c.SwitchOverTo(target)
 	c.AwaitRedundancy()
 	before, after, _ := strings.Cut(harness.Logs(t, c.ContainerOf(old)), "received fast shutdown request")
 	if !strings.Contains(before, "canceling statement due to user request") {
 		t.Error("the ANALYZE went on until the shutdown")
 	}
-	if !strings.Contains(after, "started streaming WAL") || strings.Contains(after, "fetching timeline history") || strings.Contains(after, "End of WAL reached") {
-		t.Errorf("%s did not begin with the new timeline:\n%s", old, after)
+	for node, log := range map[string]string{old: after, third: harness.Logs(t, c.ContainerOf(third))[earlier:]} {
+		changedTimeline := strings.Contains(log, "fetching timeline history") || strings.Contains(log, "restarted WAL streaming")
+		if !strings.Contains(log, "started streaming WAL") || changedTimeline {
+			t.Errorf("%s did not begin with the new timeline:\n%s", node, log)
+		}
 	}
 	c.Must(c.Heal(c.Ctx))
 	c.StopAndVerify()
