@@ -33,7 +33,8 @@ func (s *strain) reaches(d time.Duration) bool { return time.Duration(*s) >= d }
 // speedRounds is how a primary decides when the nodes measure, and what. Trials cost traffic and writes, so each needs a
 // reason, and a cluster in which nothing waits measures nothing.
 type speedRounds struct {
-	waits    strain // commits wait for a disk or a standby
+	waits    strain // commits wait for a disk or a standby, and not behind a bulk write that is about to arrive
+	bulk     bulkWrite
 	backlog  strain // a standby lacks WAL of the poll before
 	polledAt time.Duration
 	polled   cluster.LSN
@@ -49,7 +50,8 @@ type speedRounds struct {
 func (r *speedRounds) observe(now time.Duration, f *Facts) {
 	if elapsed := min(now-r.polledAt, maxPollGap); r.polledAt != 0 {
 		lags := func(s cluster.Sender) bool { return s.State == "streaming" && s.Flush < r.polled }
-		r.waits.add(f.Committing, elapsed, sufferingLimit+2*strainToMeasure)
+		r.bulk.observe(now, f)
+		r.waits.add(f.Committing && !r.bulk.aboutToArrive(), elapsed, sufferingLimit+2*strainToMeasure)
 		r.backlog.add(slices.ContainsFunc(f.Senders, lags), elapsed, 2*strainToMeasure)
 	}
 	r.polledAt, r.polled = now, f.Position.LSN

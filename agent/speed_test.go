@@ -46,3 +46,35 @@ func TestSlowPrimaryAvoidsLosses(t *testing.T) {
 		}
 	}
 }
+
+// TestBulkWriteIsAwaited: commits that wait behind a bulk write count against the primary only if its end is far (PROTOCOL 26.6).
+func TestBulkWriteIsAwaited(t *testing.T) {
+	const mb, poll = 1 << 20, 100 * time.Millisecond
+	for name, c := range map[string]struct {
+		bulk, rate, laterRate cluster.LSN // bytes, and bytes a second before and after 20 s
+		suffers               bool
+	}{
+		"it arrives in 50 s":     {bulk: 50 * mb, rate: mb, laterRate: mb},
+		"it would take minutes":  {bulk: 50 * mb, rate: mb / 8, laterRate: mb / 8, suffers: true},
+		"the link gets worse":    {bulk: 50 * mb, rate: mb, laterRate: mb / 8, suffers: true},
+		"commits crawl after it": {bulk: 20 * mb, rate: mb, laterRate: mb / 8, suffers: true},
+		"small commits crawl":    {rate: mb / 8, laterRate: mb / 8, suffers: true},
+	} {
+		var r speedRounds
+		suffered, flushed := false, cluster.LSN(100*mb)
+		end := flushed + c.bulk
+		for now := poll; now < 65*time.Second; now += poll {
+			rate := c.rate
+			if now > 20*time.Second {
+				rate = c.laterRate
+			}
+			flushed += rate / cluster.LSN(time.Second/poll)
+			end = max(end, flushed+mb) // other commits keep waiting
+			r.observe(now, &Facts{Committing: true, Position: cluster.Position{LSN: end}, Senders: []cluster.Sender{{State: "streaming", Flush: flushed}}})
+			suffered = suffered || r.waits.reaches(sufferingLimit)
+		}
+		if suffered != c.suffers {
+			t.Errorf("%s: commits have suffered: %t", name, suffered)
+		}
+	}
+}
