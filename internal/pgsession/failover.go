@@ -114,7 +114,7 @@ func (s *Session) decideBatches(crashed bool, again []byte) Verdict {
 			s.txStatus = txFailed // the next server is put into this state, and answers ROLLBACK itself
 		}
 		for _, bt := range s.batches {
-			bt.noRetry = true // retry only once
+			bt.noRetry = bt.doesWork // work is retried only once, because it may be the cause
 		}
 		s.countWrite(len(again), true)
 		return Verdict{Again: again}

@@ -223,6 +223,20 @@ func TestServerLost(t *testing.T) {
 	}
 }
 
+// TestBeginIsAlwaysRetried: drivers do not roll a failed BEGIN back, so their session would stay in a failed transaction.
+func TestBeginIsAlwaysRetried(t *testing.T) {
+	for _, script := range []string{"Q begin", "P - begin | B - | E | S", "Q begin | > C | > Z T | Q insert | > C | > Z T | Q rollback", "Q discard all"} {
+		s := NewSession()
+		play(s, script)
+		for loss := range 3 {
+			if v := s.ServerLost(); v.Again == nil || len(v.Tell) > 0 {
+				t.Errorf("%s, loss %d: the client gets %q", script, loss+1, summarize(v.Tell))
+				break
+			}
+		}
+	}
+}
+
 // TestRetryOnce: a statement is retried only once.
 func TestRetryOnce(t *testing.T) {
 	for _, script := range []string{"Q begin | > C | > Z T | Q crash", "P - begin | B - | E | P - crash | B - | E | S"} {

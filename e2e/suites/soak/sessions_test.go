@@ -159,7 +159,11 @@ func soakSessions(tc *harness.Cluster, gatewayImage string, spareNodes ...string
 		believers.Add(tc.Ctx, address, soakPool, time.Second)
 		tc.CommitThroughFaults(address, min(20, rounds-done), soakFaults(spareNodes)...)
 		reachIdleStop(tc)
-		t.Logf("answers: %v; interrupted commits so far: %v", believers.StopAndVerify(tc), tc.InterruptedCommits())
+		answers := believers.StopAndVerify(tc)
+		t.Logf("answers: %v; interrupted commits so far: %v", answers, tc.InterruptedCommits())
+		if gatewayImage == harness.Image() && answers["25P02"] > 0 {
+			t.Error("a session was left in a failed transaction, which its driver had no reason to end")
+		}
 	}
 	resumed := countLogged(tc, "sessions resume on their spare logins", stack.Gateway)
 	if t.Logf("%d new primaries had spares", resumed); len(spareNodes) > 0 && resumed < rounds/2 {
