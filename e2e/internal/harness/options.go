@@ -27,6 +27,7 @@ type Options struct {
 	BackupDir   string            // host directory that every container mounts at /backup
 	Files       map[string]string // for every container: mount point to host file
 	Env         map[string]string // of every node
+	GatewayEnv  map[string]string // also what a release's compose file does not pass on
 	Mounts      map[string]string // for single nodes: "pg1:/mount/point" to host directory
 	NodeEnv     map[string]map[string]string
 	Disk        int           // size of each volume as a tmpfs, in MB; 0: named volumes
@@ -96,17 +97,25 @@ func (s Options) writeServices(hooks string) (string, error) {
 		if s.Disk > 0 {
 			env["PGQUORUM_ALLOW_EPHEMERAL"] = "1"
 		}
-		text.WriteString("    environment:\n")
-		for _, name := range slices.Sorted(maps.Keys(env)) {
-			fmt.Fprintf(&text, "      %s: %q\n", name, env[name])
-		}
+		writeEnvironment(&text, env)
 		if len(s.Args) > 0 {
 			fmt.Fprintf(&text, "    command: [%q, \"%s\"]\n", "postgres", strings.Join(s.Args, `", "`))
 		}
 	}
+	if len(s.GatewayEnv) > 0 {
+		text.WriteString("  db:\n")
+		writeEnvironment(&text, s.GatewayEnv)
+	}
 	s.declareVolumes(&text)
 	path := filepath.Join(filepath.Dir(hooks), "override.yml")
 	return path, os.WriteFile(path, []byte(text.String()), 0o644)
+}
+
+func writeEnvironment(text *strings.Builder, env map[string]string) {
+	text.WriteString("    environment:\n")
+	for _, name := range slices.Sorted(maps.Keys(env)) {
+		fmt.Fprintf(text, "      %s: %q\n", name, env[name])
+	}
 }
 
 func (s Options) writeMounts(text *strings.Builder, node string) {

@@ -152,7 +152,9 @@ func (b *testbed) switchOverScripts(ctx context.Context, met map[string]int) err
 	})
 	err = errors.Join(err, docker.Wait(draining, "the scripts to wait", func(context.Context) error {
 		var busy int
-		err := c.QueryRow(ctx, `select count(*) filter (where state <> 'idle' or state_change > clock_timestamp() - interval '300 ms'),
+		// CREATE INDEX CONCURRENTLY may wait for this transaction, and then finishes within the drain.
+		err := c.QueryRow(ctx, `select count(*) filter (where wait_event is distinct from 'virtualxid'
+				and (state <> 'idle' or state_change > clock_timestamp() - interval '300 ms')),
 			array_agg(split_part(application_name, '/', 2)), pg_stat_clear_snapshot()`+scriptSessions).Scan(&busy, &waiting, nil)
 		return errors.Join(err, harness.ErrorIf(busy > 0, "some work"))
 	}))

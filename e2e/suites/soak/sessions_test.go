@@ -36,8 +36,9 @@ func TestSoakSessions(t *testing.T) {
 // TestSoakOldGateway is TestSoakSessions with the last release's gateway, as in the middle of an update.
 func TestSoakOldGateway(t *testing.T) {
 	needs.Declare(t, needs.Nightly)
-	all := release.All()
-	soakSessions(harness.StartIdleCluster(t, soakOptions(t)), harness.ReleasedImage(t, all[len(all)-1]))
+	all, opt := release.All(), soakOptions(t)
+	opt.GatewayEnv = nil // it has no standing spares
+	soakSessions(harness.StartIdleCluster(t, opt), harness.ReleasedImage(t, all[len(all)-1]))
 }
 
 // TestSoakOldNode is TestSoakSessions with one node of the last release.
@@ -91,7 +92,10 @@ const (
 )
 
 func soakOptions(t *testing.T) harness.Options {
-	return harness.Options{Minutes: 10 + harness.Rounds(t, soakRounds), Args: []string{"-c", "max_connections=200"}}
+	return harness.Options{
+		Minutes: 10 + harness.Rounds(t, soakRounds), Args: []string{"-c", "max_connections=200"},
+		GatewayEnv: map[string]string{"PGQUORUM_GATEWAY_SPARES": "on"},
+	}
 }
 
 // soakFaults wait for the pool's spares on these nodes.
@@ -145,9 +149,6 @@ func reachIdleStop(tc *harness.Cluster) {
 // soakSessions returns how the gateway has answered interrupted commits. It expects standing spares on spareNodes.
 func soakSessions(tc *harness.Cluster, gatewayImage string, spareNodes ...string) map[string]int {
 	t, rounds := tc.T, harness.Rounds(tc.T, soakRounds)
-	if len(spareNodes) > 0 {
-		t.Setenv("PGQUORUM_GATEWAY_SPARES", "on")
-	}
 	tc.RestartGatewayOn(gatewayImage)
 	address, err := tc.Address()
 	tc.Must(err)
