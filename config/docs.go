@@ -29,7 +29,7 @@ pgquorum is configured by environment variables. A cluster needs 'POSTGRES_PASSW
 
 ## Variables
 
-Scope **C** variables need the same value on every node; scope **N** variables are per node. 'PGQUORUM_CLUSTER',
+Scope **C** variables need the same value on every node; scope **N** variables are per node or gateway. 'PGQUORUM_CLUSTER',
 'PGQUORUM_FAILOVER', 'PGQUORUM_FAST_FAILOVER' and 'PGQUORUM_MAX_LAG' are read at bootstrap only.
 `
 
