@@ -46,7 +46,7 @@ func (p *peer) ping(m *Machine) {
 }
 
 // streamsThroughShutdown reports whether a standby that is no switchover's target is to get the shutdown record too
-// (PROTOCOL 10.1.d). With that it can begin with the new timeline, which saves a distant one about eight round trips.
+// (PROTOCOL 10.1.d). With that it can begin with the new timeline, instead of streaming the last segment twice.
 func (p *peer) streamsThroughShutdown(m *Machine) bool {
 	mb := m.st.Member(p.inc)
 	if mb == nil || !p.distant() || !m.present(p) {
