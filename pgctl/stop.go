@@ -82,12 +82,12 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 			return p.stopByForce(ctx)
 		}
 	}
-	var followers []int
+	var unawaited []int // WAL senders that may send the shutdown record, but do not delay the stop for long
 	if keep == nil { // after a switchover they get the rest from the next primary
-		followers = p.followerSenders(ctx)
+		unawaited = p.followerSenders(ctx)
 	}
 	for _, slot := range spec.Unawaited {
-		followers = append(followers, p.senderPID(ctx, slot))
+		unawaited = append(unawaited, p.senderPID(ctx, slot))
 	}
 	var consumers []int
 	if spec.Consumers > 0 {
@@ -98,7 +98,7 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 	if err := s.child.Signal(syscall.SIGINT); err != nil {
 		return Stopped{}, fmt.Errorf("stop postgres: %w", err)
 	}
-	if err := p.awaitShutdown(ctx, s, keep, followers, consumers, spec); err != nil {
+	if err := p.awaitShutdown(ctx, s, keep, unawaited, consumers, spec); err != nil {
 		return p.stopByForce(ctx)
 	}
 	return p.stoppedState(true)
@@ -115,7 +115,7 @@ func (p *Postgres) stopByForce(ctx context.Context) (Stopped, error) {
 }
 
 // awaitShutdown waits for the end of a fast shutdown, within the limits of spec.
-func (p *Postgres) awaitShutdown(ctx context.Context, s *server, keep, followers, consumers []int, spec StopSpec) error {
+func (p *Postgres) awaitShutdown(ctx context.Context, s *server, keep, unawaited, consumers []int, spec StopSpec) error {
 	processes := procfs.NewReader()
 	var watch procfs.ShutdownWatch
 	var lastScan, advanced, unwritten time.Time
@@ -136,15 +136,15 @@ func (p *Postgres) awaitShutdown(ctx context.Context, s *server, keep, followers
 		if err != nil {
 			return false, fmt.Errorf("list the processes of postgres: %w", err)
 		}
-		if len(followers) > 0 && !p.shutdownRecordSent(nil) {
+		if len(unawaited) > 0 && !p.shutdownRecordSent(nil) {
 			unwritten = time.Now()
 		} else if time.Since(unwritten) > followerGrace {
-			followers = nil
+			unawaited = nil
 		}
 		if time.Since(began) > spec.Consumers {
 			consumers = nil
 		}
-		terminateSendersExcept(processes, children, slices.Concat(keep, followers, consumers)) // a standby that does not answer would delay the stop by wal_sender_timeout
+		terminateSendersExcept(processes, children, slices.Concat(keep, unawaited, consumers)) // a standby that does not answer would delay the stop by wal_sender_timeout
 		if lastScan = time.Now(); watch.Advances(children) {
 			advanced = lastScan
 		}
