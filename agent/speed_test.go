@@ -28,6 +28,9 @@ func TestSlowPrimaryAvoidsLosses(t *testing.T) {
 		"unlogged tables":    func(m *Machine) { m.node.slowPrimary.unlogged = true },
 		"--may-lose-slots":   func(m *Machine) { m.slots.primaryOnly = []string{"cdc"} },
 		"could lose commits": func(m *Machine) { m.image.weakCommitSettings = 1 },
+		"a bulk write": func(m *Machine) {
+			m.node.rounds.bulk, m.node.rounds.waits = bulkWrite{flushed: 1, end: 2, rate: 1}, 0
+		},
 		"no other node": func(m *Machine) {
 			for _, p := range m.peers {
 				p.status.Eligible, p.status.WhyNot = false, "priority 0"
@@ -37,9 +40,9 @@ func TestSlowPrimaryAvoidsLosses(t *testing.T) {
 		l := newPrimary(t)
 		l.observeSenders(2, 3)
 		m, s := l.m, &l.m.node.slowPrimary
-		change(m)
 		m.speed.disk = verdict{slow: true, since: m.now - evidenceSpan, foundAt: m.now, evidence: cluster.SpeedFinding{Better: []cluster.Incarnation{2, 3}}}
 		m.node.rounds.waits = strain(sufferingLimit)
+		change(m)
 		s.consider(m, &m.speed.disk)
 		if m.handover.active() != (obstacle == "") || !strings.Contains(s.obstacle, obstacle) {
 			t.Errorf("want %q: phase %d, %q", obstacle, m.handover.phase, s.obstacle)
