@@ -83,7 +83,7 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 		}
 	}
 	var unawaited []int // WAL senders that may send the shutdown record, but do not delay the stop for long
-	if keep == nil { // after a switchover they get the rest from the next primary
+	if keep == nil {    // after a switchover they get the rest from the next primary
 		unawaited = p.followerSenders(ctx)
 	}
 	for _, slot := range spec.Unawaited {
