@@ -161,9 +161,12 @@ func (c *leaveClient) report() {
 	}
 	if c.in.call().Getenv("PGQUORUM_ADOPT_FROM") != "" {
 		text += "Remove the override file, and run: docker compose up -d --remove-orphans\n" +
-			"The other nodes' volumes stay until you delete them with docker volume rm.\n"
+			"The cluster's own volumes stay until you delete them. They are then among those of: docker volume ls -f dangling=true\n"
 	} else {
-		text += "Remove the cluster's containers, but not this volume: docker compose down, without -v\n"
+		text += "Remove the cluster's containers on every machine, but not this volume: docker compose down, without -v\n"
+		if name, point := volume.NameAt(r.Home.Dir); name != "" {
+			text += fmt.Sprintf("Then start that server with: -e PGDATA=%s -v %s:%s\n", r.Home.Dir, name, point)
+		}
 	}
 	fmt.Fprint(c.in.stdout, withoutControls(text))
 }

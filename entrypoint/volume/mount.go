@@ -91,6 +91,13 @@ func MountPointOf(path string) (string, error) {
 	return findMount(mounts, path).Point, err
 }
 
+// NameAt returns the name and the mount point of the volume that contains a path. The name is empty for any other mount.
+func NameAt(path string) (name, point string) {
+	mounts, _ := readMounts() // without them no name is known
+	m := findMount(mounts, path)
+	return m.volumeName(), m.Point
+}
+
 // IsMountPoint reports whether path is a mount point.
 func IsMountPoint(path string) bool {
 	point, err := MountPointOf(path)

@@ -29,7 +29,7 @@ func startSingleServer(tc *harness.Cluster, p *harness.DocShell) docker.Containe
 			tc.T.Error(err)
 		}
 	})
-	p.Run("rollback-start", "PROJECT_pg1", tc.Volume("pg1"))
+	p.Run("rollback-start", "-p 127.0.0.1:25430:5432 ", "", "pgquorum-9e0513_data", tc.Volume("pg1"))
 	c := docker.Container{ID: single}
 	harness.WaitLocalLogin(tc.T, c)
 	return c
@@ -54,7 +54,7 @@ func TestRollbackToSingleServer(t *testing.T) {
 	if got := harness.ExecIn(tc, tc.ContainerOf("pg1"), listSlots); got != "mine pgq_ pgq_" {
 		t.Fatalf("the slots are %s: the test shows nothing", got)
 	}
-	p.Run("rollback-leave")
+	p.Run("rollback-leave", " pg ", " pg1 ")
 	c := startSingleServer(tc, p)
 	if got := harness.ExecIn(tc, c, listSlots+` -c "SELECT rolname FROM pg_roles WHERE rolname !~ '^pg_' ORDER BY 1" -c "INSERT INTO notes VALUES ('single')"; ls /var/lib/postgresql`); got != "mine postgres reporter writers 18 extra pgquorum" {
 		t.Errorf("what is left: %s", got)

@@ -10,10 +10,11 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/manual"
 	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
-// TestDeploy installs and updates a cluster with the script that init writes, over ssh, while clients write.
+// TestDeploy installs and updates a cluster with the script that init writes, over ssh, while clients write. Then it leaves.
 func TestDeploy(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
 	d := newDeployment(t)
@@ -24,6 +25,7 @@ func TestDeploy(t *testing.T) {
 	d.runEvent(event{"a new build of the image", 1, d.update})
 	d.runEvent(event{"a broken image", 0, d.brokenImage})
 	d.stopAndVerify()
+	d.leave()
 }
 
 // TestDeployChecks: each check stops the script before it changes a node.
@@ -150,7 +152,7 @@ func (d *deployment) unreachable(_ *site, primary string) {
 
 func (d *deployment) update(_ *site, primary string) {
 	d.rebuild("RUN echo new >/build")
-	d.expect(d.sh.Run("update-deploy"), `(?s)(: started.*){2}`+primary+": started")
+	d.expect(d.sh.Run("update-deploy"), `(?s)(: started.*){2}`+primary+`: started pgquorum \S+, `)
 	d.expect(d.onEach("for c in $(docker ps -q); do docker exec $c cat /build; done"), `^(new\n){6}$`)
 }
 
@@ -161,6 +163,27 @@ func (d *deployment) brokenImage(_ *site, primary string) {
 	defer d.unchanged(filesAndImages+gatewayStart, standbys[0])()
 	d.rebuild("RUN ln -sf /bin/false $(command -v postgres)")
 	d.fails("echo PGQUORUM_TUNE=on | tee -a */.env pg{1,2,3}/notes", standbys[0]+": pg did not come back", "runs as before, and the cluster is redundant")
+}
+
+// leave follows the manual on pg1, where the product's image stands in for the official one.
+func (d *deployment) leave() {
+	sh := d.terminal()
+	sh.Prelude = `docker() { ssh 10.0.0.1 "cd pg1 && docker ${*@Q}"; }` + "\n"
+	const rows = `psql -XAtU postgres -c 'SELECT count(*), sum(seq) FROM ledger'`
+	before := sh.RunScript("count", "docker compose exec -T -e PGPASSWORD="+d.password+" db "+rows)
+	said := regexp.MustCompile(`with: (-e .*)`)
+	printed, example := said.FindStringSubmatch(sh.Run("rollback-leave")), said.FindStringSubmatch(manual.Block(d.t, "rollback-options"))
+	if printed == nil {
+		d.t.Fatal("leave has not named the volume")
+	}
+	sh.RunScript("the image", "docker tag pgquorum:18 postgres:18")
+	sh.Run("rollback-start", example[1], printed[1])
+	if after := sh.RunScript("count again", "until docker exec single pg_isready -q; do sleep 1; done; docker exec single "+rows); after != before {
+		d.t.Errorf("the cluster had the rows %s, and the single server has %s", before, after)
+	}
+	d.on("pg1", "mv pg1/docker-compose.yml pg1/former.yml")
+	defer d.unchanged(filesAndImages, "pg1")()
+	d.fails(":", "as after pgquorum leave", "before it changed any node")
 }
 
 func (d *deployment) checkFirewall() {
