@@ -57,7 +57,8 @@ func TestDurabilityMode(t *testing.T) {
 	}
 
 	pid, session, primary := holdChange(), gatewaySession(tc), tc.PrimaryNode()
-	mustRun(tc, session, "CREATE TABLE marks (n int); SELECT pg_cancel_backend("+pid+")")
+	mustRun(tc, session, "CREATE TABLE marks (n int)")
+	tc.MustSQL(primary, "SELECT pg_cancel_backend("+pid+")") // a session that has sent a signal would get 08007
 	awaitMode("quorum", "on")
 	mustRun(tc, gatewaySession(tc), "BEGIN; LOCK marks IN SHARE MODE")
 	answer := make(chan error)
