@@ -99,7 +99,7 @@ func (r *replacement) expectGuard() {
 
 const (
 	leaves    = "pgquorum leave && echo left"
-	hasLeft   = "--remove-orphans left"
+	hasLeft   = "dangling=true left"
 	volumeTop = "/var/lib/postgresql"
 )
 
