@@ -60,6 +60,7 @@ type Sender struct {
 	App, State, SyncState string
 	Addr, User            string
 	Flush, Replay         cluster.LSN
+	Write                 cluster.LSN // below Flush while WAL that the standby has is sent again
 }
 
 // IsRogue reports whether this WAL sender acknowledges commits like a member, but does not use the replication role
@@ -86,7 +87,7 @@ const observeSQL = `SELECT r, CASE WHEN r THEN
 			count(*) FILTER (WHERE datid IS NOT NULL AND state IS DISTINCT FROM 'idle' AND pid <> pg_backend_pid()) AS working
 			FROM pg_stat_get_activity(NULL)) y;
 ` + receiverSQL + `;
-SELECT pid, application_name, s.state, sync_state, client_addr, pg_get_userbyid(usesysid), flush_lsn, replay_lsn
+SELECT pid, application_name, s.state, sync_state, client_addr, pg_get_userbyid(usesysid), flush_lsn, replay_lsn, write_lsn
 	FROM pg_stat_get_wal_senders() s JOIN pg_stat_get_activity(NULL) USING (pid)`
 
 // tableWait matches processes that wait for I/O on tables. The checkpointer and the background writer block nobody. The
@@ -177,6 +178,7 @@ func readStatus(out [][]row) Status {
 	for _, r := range out[2] {
 		s.Senders = append(s.Senders, Sender{
 			Pid: int(parseUint(r[0])), App: r[1], State: r[2], SyncState: r[3], Addr: r[4], User: r[5], Flush: parseLSN(r[6]), Replay: parseLSN(r[7]),
+			Write: parseLSN(r[8]),
 		})
 	}
 	return s

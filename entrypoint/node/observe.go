@@ -80,6 +80,7 @@ const clientRetryWindow = 3 * time.Second
 type pollState struct {
 	stalledSince time.Duration
 	flush        cluster.LSN
+	catchUps     catchUps
 	lastWaiter   time.Duration // when a client was last seen to wait
 	unresponsive time.Duration // how long Postgres has not answered
 	extra        time.Duration // how much longer than pollTimeout the next poll may take
@@ -166,13 +167,16 @@ func (s *localServer) observeOnce(ctx context.Context, k *pollState) {
 	} else {
 		f.Position = cluster.Position{Timeline: st.Timeline, LSN: st.Flush}
 	}
-	for _, x := range s.memberSenders(ctx, k, st.Senders) {
+	senders := s.memberSenders(ctx, k, st.Senders)
+	for _, x := range senders {
 		f.Senders = append(f.Senders, cluster.Sender{App: x.App, Flush: x.Flush, Replay: x.Replay, State: x.State, Sync: x.SyncState})
 	}
 	if st.InRecovery {
 		k.stalledSince, k.flush = 0, 0
 	} else {
-		f.Stuck = k.commitStall(Now(), st.SyncWaiting, s.n.syncStandbysNeeded(), f.Senders, st.Flush)
+		polled, need := Now(), s.n.syncStandbysNeeded()
+		stall := k.commitStall(polled, st.SyncWaiting, need, f.Senders, st.Flush)
+		f.Stuck = k.catchUps.shorten(stall, polled, need, senders, k.flush)
 		if f.Cancelled, f.CancelledBy = st.Cancelled, st.CancelledBy; st.Cancelled > 0 {
 			level := slog.LevelDebug
 			// While commits wait, many clients may give up.
