@@ -202,6 +202,26 @@ func SyncDir(path string) error {
 	return nil
 }
 
+// Sync makes files or directories durable that another program has written, with their entries. It passes over those that
+// are missing or unreadable, and file systems that have nothing to sync.
+func Sync(paths ...string) error {
+	all := slices.Clone(paths)
+	for _, path := range paths {
+		all = append(all, filepath.Dir(path))
+	}
+	slices.Sort(all)
+	for _, path := range slices.Compact(all) {
+		f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // it may be a pipe
+		if err != nil {
+			continue
+		}
+		if err := errors.Join(f.Sync(), f.Close()); err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.EROFS) {
+			return err
+		}
+	}
+	return nil
+}
+
 // SyncVolume syncs the whole file system that holds a directory.
 func SyncVolume(path string) error {
 	d, err := os.Open(path)

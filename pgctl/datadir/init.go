@@ -10,8 +10,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 )
 
@@ -146,7 +148,23 @@ func (d *Dir) FailInit() error {
 
 // EndInit records that the initialisation has finished.
 func (d *Dir) EndInit(id cluster.SystemID) error {
+	if err := durable.Sync(d.scriptFiles()...); err != nil {
+		return err
+	}
 	return writeJSON(d.stateFile(initFile), initMark{State: initDone, SystemID: id})
+}
+
+// scriptFiles are those that an init script may have written. Postgres syncs only its own, and the image's entrypoint appends
+// the rule for all network clients to pg_hba.conf after initdb has synced that.
+func (d *Dir) scriptFiles() (paths []string) {
+	_ = fs.WalkDir(os.DirFS(d.opt.Path), ".", func(name string, e fs.DirEntry, _ error) error { // a script could not write an unreadable one
+		if e != nil && e.IsDir() && (name == "base" || name == "global" || strings.HasPrefix(name, "pg_")) {
+			return fs.SkipDir
+		}
+		paths = append(paths, d.file(name))
+		return nil
+	})
+	return paths
 }
 
 // clearUnfinished removes the remains of an unfinished initialisation. After a failure they are deleted, unless a

@@ -313,6 +313,12 @@ func (m *Manager) loadConfigRecord() (*confsync.Record, error) {
 // commitConfig stores a record and the changed files. The record comes first and names the edits, so that after a crash
 // they are not mistaken for a user's (PROTOCOL 21.2).
 func (m *Manager) commitConfig(old *confsync.Record, r confsync.Record, files *confsync.Files, edits cluster.ConfigEdits) error {
+	// Few editors sync. If a power cut took an edit back after the record had it, that would be the next edit, for all nodes.
+	if old == nil || !maps.Equal(old.Seen, r.Seen) {
+		if err := durable.Sync(slices.Collect(maps.Keys(m.config.watched.user))...); err != nil {
+			return err
+		}
+	}
 	if len(edits) > 0 {
 		intent := r
 		intent.Writing = edits
