@@ -115,6 +115,12 @@ func allDisksFull(tc *harness.Cluster) {
 	if err == nil || !strings.Contains(err.Error(), "terminating connection") {
 		tc.T.Errorf("a transaction that would fill the disk: %v", err)
 	}
+	// The rollback frees disk space, and a standby with enough of it would take over.
+	rolledBack := tc.MustSQL(p, "select pg_current_wal_lsn()")
+	tc.WaitOutput(p, `pgquorum psql -c "SELECT FROM pg_stat_replication WHERE replay_lsn >= '`+rolledBack+`'"`, "(2 rows)", 0)
+	for _, n := range tc.Standbys(p) {
+		fillDisk(tc, n, 40)
+	}
 	fillDisk(tc, p, 30)
 	tc.WaitWritable(p, false)
 	tc.WaitOutput(p, "pgquorum status", "Writes resume automatically", 0)
