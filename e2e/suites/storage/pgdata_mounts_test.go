@@ -5,6 +5,7 @@
 package storage
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -172,8 +173,12 @@ func (h hostFiles) checkStillMounted(node string) {
 		if got, err := os.ReadFile(h.file(name)); err != nil || string(got) != want {
 			h.tc.T.Fatalf("the host's %s has %d bytes, and had %d: %v", name, len(got), len(want), err)
 		}
-		h.content[name] += "# later\n"
-		h.tc.Must(os.WriteFile(h.file(name), []byte(h.content[name]), 0o644))
+		const line = "# later\n"
+		h.content[name] += line
+		f, err := os.OpenFile(h.file(name), os.O_WRONLY|os.O_APPEND, 0) // a reload for the last file must not find this one empty
+		h.tc.Must(err)
+		_, err = f.WriteString(line)
+		h.tc.Must(errors.Join(err, f.Close()))
 		if got, err := h.tc.Exec(h.tc.Ctx, node, "cat "+h.pgdata+"/"+name); err != nil || got != strings.TrimSpace(h.content[name]) {
 			h.tc.T.Fatalf("%s does not see the host's %s: %v", node, name, err)
 		}
