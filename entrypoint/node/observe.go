@@ -72,16 +72,9 @@ func (k *pollState) adapt(took time.Duration, timedOut bool) {
 	k.extra = min(max(0, 4*took-pollTimeout), maxPollExtra)
 }
 
-// clientRetryWindow is how soon a client that gave up has usually begun its next commit.
-const clientRetryWindow = 3 * time.Second
-
-// pollState is what observe remembers between polls, mainly how long commits have stalled on synchronous replication
-// (PROTOCOL 5.1.e).
+// pollState is what observe remembers between polls.
 type pollState struct {
-	stalledSince time.Duration
-	flush        cluster.LSN
-	catchUps     catchUps
-	lastWaiter   time.Duration // when a client was last seen to wait
+	stall        commitStall
 	unresponsive time.Duration // how long Postgres has not answered
 	extra        time.Duration // how much longer than pollTimeout the next poll may take
 	absent       int           // consecutive polls that found no Postgres
@@ -89,31 +82,6 @@ type pollState struct {
 
 	lastCancelLog time.Duration // last warning about a cancelled wait
 	rogueSenders  []int         // PIDs at the last poll
-}
-
-// commitStall returns how long commits have stalled. Progress is WAL flushed by need synchronous standbys; a learner or
-// pg_receivewal does not count. If they have flushed everything up to end, clients wait for something else, such as
-// synchronous_commit=remote_apply. A client that gives up is not progress: most have a timeout.
-func (k *pollState) commitStall(now time.Duration, waiting, need int, senders []cluster.Sender, end cluster.LSN) time.Duration {
-	var on []cluster.LSN
-	for _, s := range senders {
-		if s.Sync == "quorum" || s.Sync == "sync" {
-			on = append(on, s.Flush)
-		}
-	}
-	slices.Sort(on)
-	var flush cluster.LSN
-	if need = max(need, 1); len(on) >= need {
-		flush = on[len(on)-need]
-	}
-	// Only a higher position is progress: when a WAL sender ends, its position is missing, and the result may fall.
-	if waiting > 0 {
-		k.lastWaiter = now
-	}
-	if now > k.lastWaiter+clientRetryWindow || flush > k.flush || flush >= end || k.stalledSince == 0 {
-		k.stalledSince, k.flush = now, flush
-	}
-	return now - k.stalledSince
 }
 
 // syncStandbysNeeded is how many standbys must have a commit on disk.
@@ -172,11 +140,9 @@ func (s *localServer) observeOnce(ctx context.Context, k *pollState) {
 		f.Senders = append(f.Senders, cluster.Sender{App: x.App, Flush: x.Flush, Replay: x.Replay, State: x.State, Sync: x.SyncState})
 	}
 	if st.InRecovery {
-		k.stalledSince, k.flush = 0, 0
+		k.stall = commitStall{}
 	} else {
-		polled, need := Now(), s.n.syncStandbysNeeded()
-		stall := k.commitStall(polled, st.SyncWaiting, need, f.Senders, st.Flush)
-		f.Stuck = k.catchUps.shorten(stall, polled, need, senders, k.flush)
+		f.Stuck = k.stall.update(Now(), st.SyncWaiting, s.n.syncStandbysNeeded(), senders, st.Flush)
 		if f.Cancelled, f.CancelledBy = st.Cancelled, st.CancelledBy; st.Cancelled > 0 {
 			level := slog.LevelDebug
 			// While commits wait, many clients may give up.

@@ -13,67 +13,6 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
-// Unacknowledged commits count as stalled since the last progress, even if the WAL senders exit one at a time.
-func TestCommitStall(t *testing.T) {
-	at := func(flushes ...cluster.LSN) (list []cluster.Sender) {
-		for _, f := range flushes {
-			list = append(list, cluster.Sender{Flush: f, Sync: "quorum"})
-		}
-		return append(list, cluster.Sender{Flush: 1000 + cluster.LSN(len(flushes)), Sync: "async"}) // in no list
-	}
-	var k pollState
-	for _, tt := range []struct {
-		now     time.Duration
-		waiting int
-		senders []cluster.Sender
-		want    time.Duration
-	}{
-		{1 * time.Second, 0, at(100, 90), 0},
-		{2 * time.Second, 3, at(100, 90), time.Second},
-		{3 * time.Second, 3, at(120, 90), 0}, // progress
-		{7 * time.Second, 3, at(90), 4 * time.Second},
-		{8 * time.Second, 3, at(), 5 * time.Second},
-		{9 * time.Second, 3, at(120), 6 * time.Second}, // back, with what it had
-		{10 * time.Second, 3, at(121), 0},
-		{14 * time.Second, 0, at(121), 0}, // no client has waited for a while
-		{15 * time.Second, 1, at(121), time.Second},
-		{18 * time.Second, 1, at(121), 4 * time.Second},
-		{20 * time.Second, 0, at(121), 6 * time.Second}, // they have only given up
-		{22 * time.Second, 1, at(121), 8 * time.Second},
-		{23 * time.Second, 1, at(500), 0},
-		{30 * time.Second, 1, at(500), 0}, // the standbys have flushed everything, so clients wait for something else
-	} {
-		if got := k.commitStall(tt.now, tt.waiting, 1, tt.senders, 500); got != tt.want {
-			t.Errorf("at %s: stuck for %s, want %s", tt.now, got, tt.want)
-		}
-	}
-}
-
-// If two standbys must acknowledge a commit, a flush by only one of them is not progress.
-func TestCommitStallWithTooFewStandbys(t *testing.T) {
-	at := func(flushes ...cluster.LSN) (list []cluster.Sender) {
-		for _, f := range flushes {
-			list = append(list, cluster.Sender{Flush: f, Sync: "quorum"})
-		}
-		return list
-	}
-	var k pollState
-	for i, tt := range []struct {
-		senders []cluster.Sender
-		want    time.Duration
-	}{
-		{at(100, 100, 90), 0},
-		{at(110, 100), 1 * time.Second},
-		{at(120), 2 * time.Second},
-		{at(130), 3 * time.Second},
-		{at(130, 130), 0},
-	} {
-		if got := k.commitStall(time.Duration(i+1)*time.Second, 3, 2, tt.senders, 500); got != tt.want {
-			t.Errorf("step %d: stuck for %s, want %s", i, got, tt.want)
-		}
-	}
-}
-
 // fullPG has no connection left.
 type fullPG struct{ fakePG }
 
