@@ -212,14 +212,25 @@ func Sync(paths ...string) error {
 	slices.Sort(all)
 	for _, path := range slices.Compact(all) {
 		f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // it may be a pipe
-		if err != nil {
+		if namesNoReadableFile(err) {
 			continue
+		}
+		if err != nil {
+			return err
 		}
 		if err := errors.Join(f.Sync(), f.Close()); err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.EROFS) {
 			return err
 		}
 	}
 	return nil
+}
+
+// namesNoReadableFile tells an error that lies in the path, which a user may have written, from a failure of the machine.
+func namesNoReadableFile(err error) bool {
+	const socket = unix.ENXIO
+	var code unix.Errno
+	return errors.As(err, &code) &&
+		slices.Contains([]unix.Errno{unix.ENOENT, unix.ENOTDIR, unix.ELOOP, unix.ENAMETOOLONG, unix.EINVAL, unix.EACCES, unix.EPERM, socket}, code)
 }
 
 // SyncVolume syncs the whole file system that holds a directory.
