@@ -92,3 +92,10 @@ func (tc *Cluster) IsBehind(ctx context.Context, standby, other string) (bool, e
 	ahead, err := tc.SQL(ctx, other, end+" > "+has)
 	return ahead == "t", err
 }
+
+// WaitReplayed waits until all standbys of the primary have replayed its WAL up to lsn.
+func (tc *Cluster) WaitReplayed(primary, lsn string) {
+	tc.T.Helper()
+	query := "SELECT FROM pg_stat_replication WHERE replay_lsn >= '" + lsn + "'"
+	tc.WaitOutput(primary, `pgquorum psql -c "`+query+`"`, fmt.Sprintf("(%d row", len(tc.Standbys(primary))), 0)
+}

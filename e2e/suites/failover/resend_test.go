@@ -24,7 +24,7 @@ func TestResentSegmentIsNoFault(t *testing.T) {
 	defer func() { c.Must(c.Heal(c.Ctx)) }()
 	c.MustSQL(primary, "select pg_switch_wal()")
 	end := c.MustSQL(primary, "select pg_logical_emit_message(true, 'load', repeat('x', 3000000))")
-	tc.WaitOutput(primary, `pgquorum psql -c "SELECT FROM pg_stat_replication WHERE replay_lsn >= '`+end+`'"`, "(2 rows)", 0)
+	tc.WaitReplayed(primary, end)
 
 	c.Must(c.Impair(c.Ctx, impair.Out, impair.Link{Kbit: 2000}))
 	began := time.Now()

@@ -117,7 +117,7 @@ func allDisksFull(tc *harness.Cluster) {
 	}
 	// The rollback frees disk space, and a standby with enough of it would take over.
 	rolledBack := tc.MustSQL(p, "select pg_current_wal_lsn()")
-	tc.WaitOutput(p, `pgquorum psql -c "SELECT FROM pg_stat_replication WHERE replay_lsn >= '`+rolledBack+`'"`, "(2 rows)", 0)
+	tc.WaitReplayed(p, rolledBack)
 	for _, n := range tc.Standbys(p) {
 		fillDisk(tc, n, 40)
 	}
