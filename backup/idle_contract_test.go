@@ -35,7 +35,7 @@ func TestContractIdleDay(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		p := l.Init("p", "full_page_writes=on\n", "--data-checksums")
 		p.Start()
-		p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
+		p.One("create role " + conf.LocalRole + " superuser login replication; " + createArchiveSlot)
 		server, address := startRewriteWatch(t)
 		synctest.Test(t, func(t *testing.T) {
 			c := startIdleCluster(t, p, address)

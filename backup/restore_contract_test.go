@@ -161,11 +161,14 @@ func serverTime(s *pgtest.Server) time.Time {
 	return at
 }
 
+// createArchiveSlot keeps a checkpoint from recycling WAL that is not archived. Every node of a cluster has that slot.
+const createArchiveSlot = "select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)"
+
 // startPrimary starts a server with small WAL segments, and with the role and the slot that an archiver needs.
 func startPrimary(l *pgtest.Lab, settings string, initdbArgs ...string) *pgtest.Server {
 	p := l.Init("p", "full_page_writes=on\n"+settings, append(initdbArgs, "--wal-segsize=1")...)
 	p.Start()
-	p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
+	p.One("create role " + conf.LocalRole + " superuser login replication; " + createArchiveSlot)
 	return p
 }
 
@@ -320,6 +323,7 @@ func failover(t *testing.T, l *pgtest.Lab, b bucket.Bucket, a *labArchiver, mome
 	a.ship(t)
 	a.stop()
 	q.One("select pg_promote()")
+	q.One(createArchiveSlot) // a base backup copies no slots
 	text, err := os.ReadFile(filepath.Join(q.Data, "pg_wal", wal.HistoryName(2)))
 	if err != nil {
 		t.Fatal(err)

@@ -38,7 +38,7 @@ func startAccounts(l *pgtest.Lab, name string, rows int) *pgtest.Server {
 	p.One(fmt.Sprintf(`create table accounts as select id, 0 changes, encode(sha512(int4send(id)), 'hex') || md5(id::text) filler from generate_series(0, %d) id;
 		alter table accounts add primary key (id); create view t as select 1 n, sum(changes)::text what from accounts; select 1`, rows-1))
 	pgtest.Query(l.T, p.Conn(), "vacuum freeze")
-	p.One("checkpoint; create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
+	p.One("checkpoint; create role " + conf.LocalRole + " superuser login replication; " + createArchiveSlot)
 	return p
 }
 
