@@ -15,7 +15,7 @@ import (
 
 const departureRetry = 10 * time.Second
 
-const hasLeft = "pgquorum leave has ended this cluster: remove any override file and its containers, or recreate them all to form a new one"
+const hasLeft = "pgquorum leave has ended this cluster: remove its containers and any override file, or recreate them all to form a new one"
 
 // departing is a member whose volume may have left its cluster (PROTOCOL 23.15).
 type departing struct{ *member }

@@ -61,7 +61,7 @@ func describeWindow(d status.Doc) string {
 	case b.Since != "":
 		return fmt.Sprintf("restorable to any time since %s, %d s behind", formatTime(b.Since), b.BehindS)
 	case b.Restorable == "no" && b.Last == "":
-		return "nothing can be restored from the current folder: it has no complete base backup"
+		return "nothing can be restored from the current backup folder: it has no complete base backup"
 	case b.Restorable == "no":
 		return "the newest commits cannot be restored"
 	case b.Last != "":

@@ -32,7 +32,7 @@ func (v override) explain() string {
 		l.addf("The next command restarts the containers that have changed. The nodes are %s.", strings.Join(v.names, ", "))
 	} else {
 		l.addf("The next command adds pgquorum to a copy of your image, and stops the server. Then:")
-		l.addf("- %s serves the data in %s, where it stays.", v.names[0], v.server.data.Source)
+		l.addf(`- %s serves the data in "%s", where it stays.`, v.names[0], v.server.data.Source)
 		if v.Nodes > 1 {
 			l.addf("- %s clone it. Each needs as much disk and memory as the server.", strings.Join(v.names[1:], ", "))
 		}
