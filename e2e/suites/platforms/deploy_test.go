@@ -176,12 +176,12 @@ func (d *deployment) leave() {
 	if printed == nil {
 		d.t.Fatal("leave has not named the volume")
 	}
+	d.on("pg1", "cd pg1 && "+manual.Block(d.t, "rollback-rename"))
 	sh.RunScript("the image", "docker tag pgquorum:18 postgres:18")
 	sh.Run("rollback-start", example[1], printed[1])
 	if after := sh.RunScript("count again", "until docker exec single pg_isready -q; do sleep 1; done; docker exec single "+rows); after != before {
 		d.t.Errorf("the cluster had the rows %s, and the single server has %s", before, after)
 	}
-	d.on("pg1", "mv pg1/docker-compose.yml pg1/former.yml")
 	defer d.unchanged(filesAndImages, "pg1")()
 	d.fails(":", "as after pgquorum leave", "before it changed any node")
 }
