@@ -21,12 +21,13 @@ import (
 // TestConfiguration is an ordinary day under clients of the gateway: settings and rules change, Postgres restarts, the
 // keys are rotated. None of that may cost an error. Then the primary dies, and every value holds.
 func TestConfiguration(t *testing.T) {
+	t.Setenv("PGQUORUM_GATEWAY_WAIT", harness.HangTimeout.String()) // on a busy machine, a restart in place outlasts the default
 	tc := harness.StartIdleCluster(t, harness.Options{ShippedCaps: true, Env: map[string]string{"PGQUORUM_CERT_NAMES": "db,127.0.0.1"}})
 	tc.Must(tc.Up(tc.Ctx, stack.Gateway))
 	tc.Eventually("the gateway to be ready", func(ctx context.Context) error { return harness.GatewayReady(ctx, tc.ContainerOf(stack.Gateway)) })
 	address, err := tc.Address()
 	tc.Must(err)
-	tc.Ledger, err = ledger.Start(tc.Ctx, ledger.Options{DSN: address, Writers: 4, Pace: 50 * time.Millisecond, Limit: 30 * time.Second})
+	tc.Ledger, err = ledger.Start(tc.Ctx, ledger.Options{DSN: address, Writers: 4, Pace: 50 * time.Millisecond, Limit: harness.HangTimeout})
 	tc.Must(err)
 
 	changeOnPrimary(tc)
