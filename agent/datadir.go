@@ -5,6 +5,7 @@ package agent
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 )
@@ -23,6 +24,7 @@ type dataDirState struct {
 	floor       cluster.Position // what this node must have again before its position counts (PROTOCOL 8.4)
 	copy        copyState
 	clones      int // that have finished
+	continuity  continuity
 }
 
 // knowsEnd reports whether the node has WAL, and knows where it ends.
@@ -41,17 +43,19 @@ func (d *dataDirState) requireInspection() {
 type walEnd struct {
 	pos     cluster.Position
 	quality endQuality
-	crashed bool // no shutdown record shows that nothing is missing after pos
+	crashed bool          // no shutdown record shows that nothing is missing after pos
+	readAt  time.Duration // when it was read
 }
 
 type endQuality uint8
 
 const (
-	endUnknown    endQuality = iota // it has not been read, or may have moved since
-	endClaimed                      // the data is not consistent yet: pos is good enough to attach a new clone, but not for an election
-	endKnown                        // pos is where it ends
-	endUnreadable                   // the files do not show it: it is read again once Postgres has run
-	endForeign                      // the data is on a timeline that no election assigned, or that began too early
+	endUnknown      endQuality = iota // it has not been read, or may have moved since
+	endClaimed                        // the data is not consistent yet: pos is good enough to attach a new clone, but not for an election
+	endKnown                          // pos is where it ends
+	endUnreadable                     // the files do not show it: it is read again once Postgres has run
+	endForeign                        // the data is on a timeline that no election assigned, or that began too early
+	endDiscontinued                   // pos is where it ends, but it was reset or has lost its end: see continuity
 )
 
 func walEndOf(r Result) walEnd {
@@ -91,6 +95,7 @@ func (m *Machine) recordDataDir(r Result) {
 		n.floor, r.Position = m.raisedFloor(r.Position), cluster.Position{}
 	}
 	m.recordWALEnd(r)
+	n.continuity.recordInspection(m, r)
 }
 
 // recordWALEnd records the end of WAL, which was read while nothing could move it.
@@ -98,6 +103,7 @@ func (m *Machine) recordWALEnd(r Result) {
 	n := &m.node
 	n.highestTL = max(n.highestTL, r.HighestTL)
 	n.end, n.lineage = walEndOf(r), r.History
+	n.end.readAt = m.now
 	if r.Claim { // a rewound directory on which Postgres has not run, also if PID 1 has started again since
 		n.copy = copyNew
 	}
@@ -142,7 +148,7 @@ func (m *Machine) checkPromotion(r Result) {
 // incomplete, but only after its position has been read: that is the floor of the clone (PROTOCOL 8.4).
 func (m *Machine) usableDiskKind() cluster.DiskKind {
 	n := &m.node
-	read := n.end.quality != endUnknown && n.end.quality != endForeign
+	read := n.end.quality != endUnknown && n.end.quality != endForeign && n.end.quality != endDiscontinued
 	if m.tablespaces.Unfit && n.disk == cluster.DiskPresent && !m.pg.Running && read && !m.otherSystem() {
 		return cluster.DiskInterrupted
 	}
@@ -208,6 +214,10 @@ func (m *Machine) holding() cluster.Holding {
 		return cluster.HoldsUpgraded
 	case n.disk == cluster.DiskEmpty, n.disk == cluster.DiskInterrupted, n.end.quality == endClaimed && !m.pg.Running:
 		return cluster.HoldsNothing
+	case n.end.quality == endDiscontinued && !n.continuity.canStart:
+		return cluster.HoldsNothing
+	case n.end.quality == endDiscontinued:
+		return cluster.HoldsDiscontinued
 	}
 	return ""
 }

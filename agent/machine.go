@@ -340,6 +340,7 @@ func (m *Machine) newEpoch() {
 	m.voter.grants.Last = m.now // a lease of the new epoch cannot have lapsed yet
 	m.voter.grants.Epoch = m.epoch()
 	m.leader.newEpoch()
+	m.node.continuity.acceptIfElected(m)
 }
 
 func (m *Machine) onRaftChanged(e RaftChanged) {

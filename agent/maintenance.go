@@ -52,6 +52,7 @@ func (m *Machine) startBackgroundTasks() {
 // startHousekeeping starts the background tasks that no client waits for.
 func (m *Machine) startHousekeeping() {
 	m.startMaintenance()
+	m.node.continuity.markWAL(m)
 	if m.isPrimary() && m.pg.ReadWrite && !m.node.hasCheckpoint && m.st.Phase == cluster.PhasePromoted && m.mayStart(TaskFirstCheckpoint, maxBackgroundDelay) {
 		m.runTask(Task{Kind: TaskFirstCheckpoint, Limit: 10 * time.Minute})
 	}

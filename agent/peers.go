@@ -245,7 +245,9 @@ func (m *Machine) onStatus(p *peer, s cluster.Status) {
 	if s.Evidence != nil {
 		p.reportedEvidence = s.Evidence
 	}
-	if p.inc == m.st.Primary() && s.Epoch == m.epoch() && s.Position.Compare(m.node.primaryEnd) > 0 {
+	isFromPrimary := p.inc == m.st.Primary() && s.Epoch == m.epoch()
+	hasTruePosition := s.Holds != cluster.HoldsDiscontinued // after a reset, the WAL ends beyond all commits
+	if isFromPrimary && hasTruePosition && s.Position.Compare(m.node.primaryEnd) > 0 {
 		m.node.primaryEnd = s.Position
 	}
 	if s.Serving && p.inc == m.st.Primary() {

@@ -51,6 +51,7 @@ func (m *Machine) listProblems() (l cluster.Problems) {
 		l.Add("tablespace_unusable", cluster.SeverityError, m.tablespaces.Trouble, "")
 	}
 	m.addForgeryProblem(&l)
+	n.continuity.addProblem(&l, n.end.quality)
 	l = append(l, n.trouble...)
 	m.addDamageProblems(&l)
 	l.Add("volume_ephemeral", cluster.SeverityError, m.opt.Trouble, "")

@@ -33,9 +33,17 @@ func (m *Machine) promote() {
 	})
 }
 
+// maxInspectionAge is how old an inspection may be that allows a read-write start. A primary can wait long for its lease,
+// and an impatient operator may reset its WAL meanwhile.
+const maxInspectionAge = 2 * time.Second
+
 // startPrimary starts Postgres read-write in this node's own epoch, with its gate closed (PROTOCOL 5.8).
 func (m *Machine) startPrimary() {
 	n := &m.node
+	if m.now > n.end.readAt+maxInspectionAge {
+		n.end.invalidate() // it is read again, and the start follows
+		return
+	}
 	n.flushed, n.leaseLost, n.shutdownAt, n.stoppedInPlace = nil, 0, 0, false
 	m.armWatchdog()
 	e := m.st.Epoch()

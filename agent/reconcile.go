@@ -69,7 +69,7 @@ func (m *Machine) nodeView() *cluster.NodeView {
 
 		Disk: m.usableDiskKind(), DiskSystem: n.system, DiskTL: n.diskTL, HighestTL: n.highestTL, Cloned: n.copy == copyNew,
 		Position: n.end.pos, PositionKnown: m.mayAttach(), Crashed: n.end.crashed,
-		Unreadable: n.end.quality == endUnreadable, ForeignWAL: n.end.quality == endForeign,
+		Unreadable: n.end.quality == endUnreadable, ForeignWAL: n.end.quality == endForeign, Discontinued: n.end.quality == endDiscontinued,
 		Initialized: n.initialized, InitFailed: n.initFailed != "",
 
 		Running: m.pg.Running, ReadWrite: m.pg.Running && m.pg.ReadWrite, NeverRan: !n.ran && !m.slowStart(), SameKernel: m.opt.LastServed || n.ran,

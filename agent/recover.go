@@ -19,7 +19,7 @@ func (m *Machine) recoverStep() {
 	if o == nil {
 		return
 	}
-	if s := m.Status(); s.Known || m.otherDataToRecover() != "" || m.now > o.began+requestTimeout {
+	if s := m.Status(); s.Known || s.Holds == cluster.HoldsDiscontinued || m.otherDataToRecover() != "" || m.now > o.began+requestTimeout {
 		m.requests.recovery = nil
 		m.handleRecover(o.from, o.Request, &s)
 	} else if m.tasks.foreground == nil && !m.pg.Running {
@@ -35,6 +35,9 @@ func (m *Machine) handleRecover(from cluster.Incarnation, r cluster.Request, me 
 	other := m.otherDataToRecover()
 	if other != "" { // any node with the data in use is the better choice
 		me.Eligible, me.Known, me.Position = true, true, cluster.Position{}
+	}
+	if me.Holds == cluster.HoldsDiscontinued { // and so is any whose WAL is sound
+		me.Known, me.Position = true, cluster.Position{}
 	}
 	why := m.whyNotRecover(me)
 	switch {
@@ -101,6 +104,7 @@ func (m *Machine) whyNotRecover(self *cluster.Status) string {
 		switch {
 		case mb == nil || mb.Witness || mb.Learner || !p.linked(): // these cannot continue alone
 		case m.present(p) && p.status.Holds == cluster.HoldsSuperseded: // it has no commit of the present data
+		case m.present(p) && p.status.Holds == cluster.HoldsDiscontinued: // its position proves no commit
 		case !m.present(p) || !p.status.Known:
 			return string(mb.Name) + " is reachable too, and does not report which commits it has"
 		case p.status.Position.Compare(self.Position) > 0:
@@ -121,6 +125,9 @@ func (m *Machine) describeRecoveryLoss(end cluster.Position, other cluster.Cause
 	}
 	if other == cluster.CauseRecovery {
 		return fmt.Sprintf(alone, m.opt.Name, "the data that it had before the last upgrade, restore or --undo: everything written since is lost")
+	}
+	if m.holding() == cluster.HoldsDiscontinued {
+		return fmt.Sprintf(alone, m.opt.Name, "data whose WAL was reset or has lost its end: it may lack any commit, and its tables may be damaged")
 	}
 	var others []string
 	for _, mb := range m.st.Members {

@@ -58,11 +58,15 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 		m.runTask(Task{Kind: TaskStop, Limit: 30 * time.Second})
 		return
 	}
+	if m.tasks.inBackground(TaskMarkWAL) { // it could store a mark of the old data after that was forgotten
+		return
+	}
 	ep := m.st.Epoch()
 	t := Task{
 		Kind: TaskClone, Limit: copyTimeout, Host: p.host, Port: p.status.Port, System: m.st.System,
 		Timeline: ep.Timeline, Lineage: m.st.Lineage(), Floor: m.newFloor(), Keep: a == cluster.ActClone && m.keepsRollbackData(),
-		GivenUp: m.now < n.mayDeleteUntil && !m.keepsRollbackData() && m.present(m.rewindSource()) && (n.lossAccepted || !m.mayBeAheadOfPrimary()),
+		KeepMark: n.end.quality == endDiscontinued,
+		GivenUp:  m.now < n.mayDeleteUntil && !m.keepsRollbackData() && m.present(m.rewindSource()) && (n.lossAccepted || !m.mayBeAheadOfPrimary()),
 	}
 	if a == cluster.ActRewind {
 		t.Kind = TaskRewind
@@ -179,7 +183,8 @@ func (m *Machine) commitsMayBeLost() bool {
 // (PROTOCOL 8.5.a).
 func (m *Machine) mayBeAheadOfPrimary() bool {
 	p := m.rewindSource()
-	return p == nil || m.commitsMayBeLost() || m.node.end.quality == endForeign || m.newFloor().Compare(p.status.Position) > 0
+	incomparable := m.node.end.quality == endForeign || m.node.end.quality == endDiscontinued
+	return p == nil || m.commitsMayBeLost() || incomparable || m.newFloor().Compare(p.status.Position) > 0
 }
 
 // walLost reports whether the WAL is unreadable for good, so that only a clone helps. The primary has all that was

@@ -213,7 +213,7 @@ func (m *Machine) onForegroundDone(t *runningTask, e Done) {
 	case TaskClone, TaskRewind:
 		m.resetRunState()
 		n.disk, n.system, n.diskTL, n.alternate = cluster.DiskPresent, t.System, r.DiskTL, r.Beside
-		n.end, n.incompatibility = walEndOf(r), incompatibility{}
+		n.end, n.incompatibility, n.continuity = walEndOf(r), incompatibility{}, continuity{}
 		n.copy, n.exitReason, n.sentFlush = copyNew, "", cluster.Position{}
 		m.tablespaces = TablespacesSeen{}
 		if t.Kind == TaskClone {
@@ -337,6 +337,8 @@ func (m *Machine) onBackgroundDone(t *runningTask, e Done) {
 		m.onImageChecked(t, e)
 	case TaskProbeCommits:
 		m.onCommitsProbed(t, e)
+	case TaskMarkWAL:
+		m.node.continuity.onMarked(t, e)
 	case TaskMeasure:
 		m.speed.onMeasured(m, e)
 	case TaskAnalyze:

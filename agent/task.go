@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/walmark"
 )
 
 // TaskKind is what a task does.
@@ -56,6 +57,7 @@ const (
 	TaskProbeCommits      TaskKind = "probe_commits"    // check that commits wait for standbys (3.8)
 	TaskMeasure           TaskKind = "measure"          // time the disk and the links (26.2)
 	TaskKeys              TaskKind = "keys"             // put rotated certificates and passwords into force (9.14)
+	TaskMarkWAL           TaskKind = "mark_wal"         // record how far the WAL is on disk (9.18)
 	TaskInitUpgradeTarget TaskKind = "make_new"         // initialise an empty data directory for an upgrade (20.4)
 )
 
@@ -73,7 +75,7 @@ var taskDescriptions = map[TaskKind]string{
 // isBackground reports whether a task of this kind may run concurrently with others.
 func (k TaskKind) isBackground() bool {
 	switch k {
-	case TaskCheckAttach, TaskWatchFlush, TaskMaintenance, TaskFirstCheckpoint, TaskConfirmClone, TaskResume, TaskCloseGate, TaskOpenGate, TaskMakeBallast, TaskReclaimWAL, TaskSetReadOnly, TaskCheckImage, TaskXactStatus, TaskDryRunUpgrade, TaskRestore, TaskInitUpgradeTarget, TaskCheckAlternate, TaskDropAlternate, TaskKeys, TaskAnalyze, TaskMeasure, TaskProbeCommits:
+	case TaskCheckAttach, TaskWatchFlush, TaskMaintenance, TaskFirstCheckpoint, TaskConfirmClone, TaskResume, TaskCloseGate, TaskOpenGate, TaskMakeBallast, TaskReclaimWAL, TaskSetReadOnly, TaskCheckImage, TaskXactStatus, TaskDryRunUpgrade, TaskRestore, TaskInitUpgradeTarget, TaskCheckAlternate, TaskDropAlternate, TaskKeys, TaskAnalyze, TaskMeasure, TaskProbeCommits, TaskMarkWAL:
 		return true
 	default:
 		return false
@@ -156,6 +158,10 @@ type Task struct {
 	Keys KeysTask // TaskKeys; with Primary it also sets the passwords
 
 	Measure MeasureTask
+
+	Mark cluster.Position // TaskMarkWAL: the end of a record that is on disk
+	// KeepMark is for a TaskClone: the mark shows that the old data is unsound, so it stays until that is replaced.
+	KeepMark bool
 }
 
 // MeasureTask is what a TaskMeasure does besides timing an fsync. At its limit it returns what it has.
@@ -181,6 +187,7 @@ type Result struct {
 	Position   cluster.Position      // the end of WAL
 	Known      bool                  // Position was found
 	Claim      bool                  // Position was found, but the data is not consistent: it will do for an attach, not for an election
+	Break      walmark.Break         // how the WAL fails to continue the node's mark
 	Backlog    uint64                // bytes of WAL that are not replayed yet
 	Flush      cluster.LSN           // what Postgres has flushed
 	HalfRecord bool                  // TaskCheckAttach: a partial record follows the elected position

@@ -140,7 +140,7 @@ func describeLoss(h status.Change) string {
 	case h.MayLack && h.Why == cluster.CauseUndoRestore.Describe(""):
 		return "what was written after the restore"
 	case h.MayLack:
-		return "possibly the last commits, because PGQUORUM_DURABILITY was async, or an operator passed --may-lose-commits: see pgquorum discarded"
+		return "possibly the last commits, because PGQUORUM_DURABILITY was async, an operator passed --may-lose-commits, or no node had all of its WAL: see pgquorum discarded"
 	case h.Before == "" || h.Why == "":
 		return ""
 	}

@@ -46,8 +46,9 @@ before    pg2
 why       pg1's container died
 outage    0.34 s: no primary from 2026-12-23 03:05:12 until 2026-12-23 03:05:12
           (UTC, by the nodes' clocks)
-lost      possibly the last commits, because PGQUORUM_DURABILITY was async, or
-          an operator passed --may-lose-commits: see pgquorum discarded
+lost      possibly the last commits, because PGQUORUM_DURABILITY was async, an
+          operator passed --may-lose-commits, or no node had all of its WAL: see
+          pgquorum discarded
 
 03:05:12.012 begin election: evidence: pg1 [F310]
 03:05:12.100 elect: pg3 leads epoch 3 [F250]

@@ -28,23 +28,26 @@ const (
 // ignoredPositions whose position does not count.
 type Tally struct {
 	*LeaderView
-	reports   []Report               // the valid ones, as Elect carries them
-	voters    []Incarnation          // who sent them
-	known     []Incarnation          // the data nodes among them whose position counts
-	ignored   map[Incarnation]string // whose position does not count although it is known, and why
-	best      Position               // the best position that counts
-	lost      uint64                 // how many bytes of the old primary's known WAL lie beyond it
-	forced    bool                   // the election can only end with data loss, and an operator has accepted that
-	wait      Wait                   // how the old primary's lease ends
-	leaseLeft time.Duration          // how long it may still last
-	winner    *TimedReport           // who holds the best position and may win; nil: nobody
-	donor     Incarnation            // a linked node that holds the best position; zero: none
-	taker     *TimedReport           // who can win once it has caught up from the donor; nil: nobody
+	reports    []Report               // the valid ones, as Elect carries them
+	voters     []Incarnation          // who sent them
+	known      []Incarnation          // the data nodes among them whose position counts
+	ignored    map[Incarnation]string // whose position does not count although it is known, and why
+	best       Position               // the best position that counts
+	lost       uint64                 // how many bytes of the old primary's known WAL lie beyond it
+	forced     bool                   // the election can only end with data loss, and an operator has accepted that, or lastResort holds
+	lastResort bool                   // no node has sound data, so the only position that counts is that of a discontinued WAL
+	wait       Wait                   // how the old primary's lease ends
+	leaseLeft  time.Duration          // how long it may still last
+	winner     *TimedReport           // who holds the best position and may win; nil: nobody
+	donor      Incarnation            // a linked node that holds the best position; zero: none
+	taker      *TimedReport           // who can win once it has caught up from the donor; nil: nobody
 }
 
 // tally counts the reports.
 func (v *LeaderView) tally() *Tally {
 	t := &Tally{LeaderView: v}
+	t.admitLastResort()
+	v = t.LeaderView // its reports may have changed
 	t.ignored = t.ignoredPositions()
 	for i := range v.Reports {
 		r := &v.Reports[i]
@@ -60,7 +63,7 @@ func (v *LeaderView) tally() *Tally {
 		}
 	}
 	t.lost = LostBytes(t.reports, t.best)
-	t.forced = t.mayForce()
+	t.forced = t.lastResort || t.mayForce()
 	t.wait, t.leaseLeft = t.leaseWait()
 	t.winner = t.bestCandidate(func(r *TimedReport) bool { return r.Position == t.best })
 	if i := slices.IndexFunc(v.Reports, func(r TimedReport) bool { return t.positionCounts(&r) && r.Position == t.best && t.linked(r.Inc) }); i >= 0 {
@@ -422,10 +425,14 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 
 // mayImprove reports whether a linked member of the durability set has yet to report a position that would count. A
 // silent node is frozen or partitioned, even if its link is still up. One that is being cloned will not know its
-// position soon.
+// position soon, and one whose WAL is discontinued never will.
 func (t *Tally) mayImprove() bool {
+	if t.lastResort {
+		return false
+	}
 	return slices.ContainsFunc(t.Peers, func(p PeerView) bool {
-		return p.Linked && p.hasFreshStatus() && !p.Status.Copying && t.State.InSets(p.Inc) && t.ignored[p.Inc] == "" && !slices.Contains(t.known, p.Inc)
+		mayReport := p.Linked && p.hasFreshStatus() && !p.Status.Copying && p.Status.Holds != HoldsDiscontinued
+		return mayReport && t.State.InSets(p.Inc) && t.ignored[p.Inc] == "" && !slices.Contains(t.known, p.Inc)
 	})
 }
 

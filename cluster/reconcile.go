@@ -47,8 +47,10 @@ type NodeView struct {
 	InitFailed    bool // the founder's init has failed since PID 1 started
 
 	ForeignWAL bool // there is WAL, or a control file, of a timeline that no election assigned, or that began too early (5.6.h)
-	Cloned     bool // a fresh clone on which Postgres has not run yet
-	Unreadable bool // the end of WAL could not be read from files; it is read once Postgres runs
+	// Discontinued: the WAL does not continue what this node last recorded, so the data may lack any commit (9.18).
+	Discontinued bool
+	Cloned       bool // a fresh clone on which Postgres has not run yet
+	Unreadable   bool // the end of WAL could not be read from files; it is read once Postgres runs
 
 	Attached   Epoch // the epoch whose upstream the upstream file names; zero: it is parked
 	Broken     bool  // no WAL has come from the upstream for too long, or the upstream has changed
@@ -281,7 +283,7 @@ func electionRules() []Rule[NodeView, NodeOutcome] {
 		{
 			"R230", "5.2.f", "a node that does not know its position reads it",
 			func(v *NodeView) bool {
-				return v.electing() && !v.PositionKnown && v.Disk == DiskPresent && !v.ForeignWAL && v.Attached == 0
+				return v.electing() && !v.PositionKnown && v.Disk == DiskPresent && !v.ForeignWAL && !v.Discontinued && v.Attached == 0
 			}, act(ActReadPosition, "reading the end of WAL"),
 		},
 		{
@@ -297,6 +299,10 @@ func primaryRules() []Rule[NodeView, NodeOutcome] {
 		{
 			"R310", "1.9", "a promise above the epoch is final: an election follows",
 			func(v *NodeView) bool { return v.primary() && (v.Promise > v.epochNo() || v.GaveUp) }, act(ActNone, "waiting for the next election"),
+		},
+		{
+			"R313", "9.18", "a primary whose WAL was reset or has lost its end must not serve, or the standbys would be cloned from it",
+			func(v *NodeView) bool { return v.primary() && v.Discontinued }, act(ActResign, "its WAL was reset, or has lost its end"),
 		},
 		{
 			"R315", "8.2, 5.5.h", "there is no complete data directory to start: the others elect",
@@ -441,6 +447,10 @@ func standbyRules() []Rule[NodeView, NodeOutcome] {
 				"to replace it", "allow clone there and start the node again, or give it an empty volume"),
 		},
 		{
+			"R516", "9.18", "WAL that was reset or has lost its end can neither be continued nor rewound: clone",
+			func(v *NodeView) bool { return v.Discontinued && v.CloneFrom }, act(ActClone, "cloning: its WAL was reset, or has lost its end"),
+		},
+		{
 			"R517", "5.5.h", "WAL of a timeline that no election assigned can neither be continued nor rewound: clone",
 			func(v *NodeView) bool { return v.ForeignWAL && v.CloneFrom }, act(ActClone, "cloning: its data is from a manual promotion, or from one that lacked WAL"),
 		},
@@ -498,7 +508,10 @@ func standbyRules() []Rule[NodeView, NodeOutcome] {
 
 // needsClone reports whether only a clone can make this node's data usable.
 func (v *NodeView) needsClone() bool {
-	return v.outdated() || v.Disk == DiskEmpty || v.Disk == DiskInterrupted || v.ForeignWAL || (v.NoRewind || v.Rejoin.NoRewind) && v.diverged()
+	noData := v.outdated() || v.Disk == DiskEmpty || v.Disk == DiskInterrupted
+	unusableWAL := v.ForeignWAL || v.Discontinued
+	cannotRewind := v.NoRewind || v.Rejoin.NoRewind
+	return noData || unusableWAL || (cannotRewind && v.diverged())
 }
 
 // cloneForbidden reports whether a non-empty data directory needs a clone, which PGQUORUM_REJOIN forbids.

@@ -40,11 +40,15 @@ func (s *State) knowsPrimaryEnd(reports []Report) bool {
 }
 
 // primaryMayReport reports whether the old primary has yet to report its position, and still can. It cannot if its
-// volume is lost or quarantined. A report without a position means nothing: every node sends one before it has read its
+// volume is lost or quarantined, or its WAL is discontinued. A report without a position means nothing: every node sends one before it has read its
 // WAL.
 func (t *Tally) primaryMayReport() bool {
 	p := t.State.Member(t.State.Primary())
 	if p == nil || p.Quarantined || slices.Contains(t.known, p.Inc) {
+		return false
+	}
+	status := t.currentStatus(p.Inc)
+	if status != nil && status.Holds == HoldsDiscontinued {
 		return false
 	}
 	return !slices.ContainsFunc(t.Peers, func(q PeerView) bool { return q.Linked && q.Join != nil && q.Join.Name == p.Name && q.Inc != p.Inc })
@@ -70,6 +74,10 @@ func (v *LeaderView) Loss() string {
 	next := cmp.Or(t.winner, t.taker)
 	if !t.forced || next == nil || !v.State.HasMajority(t.voters) {
 		return ""
+	}
+	if t.lastResort {
+		return fmt.Sprintf("no reachable node has sound data. %s would take over, although its WAL was reset or has lost its end: "+
+			"it may lack any commit, and its tables may be damaged", v.State.NameOf(next.Inc))
 	}
 	text := fmt.Sprintf("%s may hold acknowledged commits that no other node has. %s would take over with what it has, up to %s",
 		t.unreportedNames(), v.State.NameOf(next.Inc), t.best.LSN)

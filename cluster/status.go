@@ -115,6 +115,8 @@ const (
 	HoldsNothing    Holding = "nothing"
 	HoldsSuperseded Holding = "superseded" // data that an upgrade, a restore or a rollback has replaced
 	HoldsUpgraded   Holding = "upgraded"   // the result of a pg_upgrade with which no epoch has begun
+	// HoldsDiscontinued is the present data, with WAL that was reset or has lost its end (PROTOCOL 9.18).
+	HoldsDiscontinued Holding = "discontinued"
 )
 
 // StaleChecks are the checks of a running Postgres that have had no result for too long. Only reports depend on them,

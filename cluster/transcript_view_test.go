@@ -70,6 +70,8 @@ func (l *transcript) peer(d *datadriven.TestData) string {
 				}
 				st.Senders = append(st.Senders, s)
 			}
+		case "holds":
+			st.Holds, st.Known = Holding(firstValue(a)), false
 		case "pos":
 			st.Position = l.pos(firstValue(a))
 		case "started", "down", "pending", "held", "invalid", "version", "limit":
@@ -113,6 +115,8 @@ func (l *transcript) report(d *datadriven.TestData) string {
 			r.HighestTL = max(r.HighestTL, r.Position.Timeline)
 		case "unknown":
 			r.Known, r.Position = false, Position{}
+		case "uncounted": // it names a position, but does not vouch for it
+			r.Known = false
 		case "granted":
 			if r.GrantLeaseMS = 0; boolValue(a) {
 				r.GrantAgeMS, r.GrantLeaseMS = l.dur(a).Milliseconds(), l.s.LeaseMS
@@ -167,7 +171,7 @@ func (l *transcript) report(d *datadriven.TestData) string {
 func nodeFlags(n *NodeView) map[string]*bool {
 	return map[string]*bool{
 		"registered": &n.Registered, "running": &n.Running, "rw": &n.ReadWrite, "known": &n.PositionKnown, "initialized": &n.Initialized, "init_failed": &n.InitFailed,
-		"broken": &n.Broken, "attach_ok": &n.AttachOK, "cloned": &n.Cloned, "foreign": &n.ForeignWAL, "unreadable": &n.Unreadable, "diverged": &n.Diverged, "no_rewind": &n.NoRewind, "source": &n.Source, "clone_from": &n.CloneFrom,
+		"broken": &n.Broken, "attach_ok": &n.AttachOK, "cloned": &n.Cloned, "foreign": &n.ForeignWAL, "discontinued": &n.Discontinued, "unreadable": &n.Unreadable, "diverged": &n.Diverged, "no_rewind": &n.NoRewind, "source": &n.Source, "clone_from": &n.CloneFrom,
 		"catch_up": &n.CatchUp, "donor": &n.Donor, "catch_up_ok": &n.CatchUpOK, "catching_up": &n.CatchingUp, "lease": &n.LeaseValid, "promoted_here": &n.PromotedHere,
 		"tried": &n.PromoteTried, "serving": &n.Serving, "flushed": &n.FlushQuorum, "margin": &n.MarginOver, "settled": &n.Settled,
 		"same_kernel": &n.SameKernel, "crashed": &n.Crashed, "nobody_may_win": &n.NobodyMayWin, "could_failover": &n.CouldFailover, "spare": &n.Spare, "fresh": &n.NeverRan, "gave_up": &n.GaveUp,

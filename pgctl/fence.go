@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
+	"github.com/pgquorum/pgquorum/internal/walmark"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
@@ -27,6 +28,7 @@ type Fenced struct {
 	Why      string           // when not Known
 	Highest  cluster.Timeline // the highest timeline in any file; 0 when it could not be read
 	Backlog  uint64           // bytes of WAL that are not replayed yet
+	Extent   walmark.Extent   // if Postgres is down, and Known or Claim
 }
 
 const (
@@ -136,7 +138,7 @@ func (p *Postgres) Position(ctx context.Context) Fenced {
 	if pid := p.Pid(); pid != 0 && !p.isUnopened() {
 		end, out.Backlog, err = p.runningPosition(ctx, pid)
 	} else if err = p.dir.SyncWAL(); err == nil {
-		end, _, err = wal.EndOfDirectory(p.opt.DataDir)
+		end, out.Extent, err = wal.ReadExtent(p.opt.DataDir)
 		p.pending.set(end.Tablespaces)
 	}
 	if err != nil {

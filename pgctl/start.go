@@ -19,6 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 // StartSpec holds the parameters of Start.
@@ -128,6 +129,11 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 	}
 	if spec.Recovery && !exists(p.dataFile("standby.signal")) {
 		if err := p.writer.save(p.dataFile("standby.signal"), nil); err != nil {
+			return err
+		}
+	}
+	if spec.Elected { // if no node has sound data, one whose WAL was reset is elected
+		if err := wal.AllowRecovery(p.opt.DataDir); err != nil {
 			return err
 		}
 	}

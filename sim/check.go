@@ -235,7 +235,7 @@ const asyncLossWindow = 3 * time.Second
 // unless the old primary's data is gone.
 func (c *checker) checkAsyncLoss(old *cluster.State, e cluster.Elect, best cluster.Position) {
 	p := old.Member(old.Primary())
-	if e.Forced || p == nil || p.Quarantined || c.w.volume(p.Inc) == nil {
+	if e.Forced || p == nil || p.Quarantined || c.w.volume(p.Inc) == nil || c.w.volume(p.Inc).pg.tampered {
 		return
 	}
 	for _, a := range c.asyncAcks {
@@ -287,6 +287,9 @@ func (c *checker) checkWinnerWAL(s *cluster.State, e cluster.Elect) {
 		pg = v.alternate
 	}
 	elected := s.Epoch().Elected
+	if pg.tampered && pg.end() != elected { // since its report: it must not serve, as readWrite checks
+		return
+	}
 	canon, root := map[uint64]bool{}, c.root.uid == 0
 	for _, r := range pg.recs[:pg.flushed] {
 		if r.tl > elected.Timeline || r.tl == elected.Timeline && r.end > elected.LSN {

@@ -8,6 +8,7 @@ import (
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/agent/form"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/walmark"
 )
 
 // pageSet has a bit for each page.
@@ -68,6 +69,7 @@ func (j *job) copyData(source *dataDir) {
 	j.keepRollbackCopy()
 	d.copyFrom(source)
 	d.rotten = rotten
+	j.l.vol.mark = walmark.Mark{}
 }
 
 // awaitSuccession starts a container whose raft log is corrupt (PROTOCOL 24.8).

@@ -59,6 +59,7 @@ var faultKinds = []faultKind{
 	{name: "limit bandwidth", do: (*nemesis).limitBandwidth},
 	{name: "lose large packets", do: (*nemesis).loseLargePackets},
 	{name: "throttle disk", do: (*nemesis).throttleDisk},
+	{name: "reset wal", do: (*nemesis).resetWAL},
 }
 
 func (m *nemesis) kill(n *node) {
@@ -482,7 +483,7 @@ func (w *World) coveredWithout(n *node) bool {
 		v := o.vol
 		m := s.Member(v.inc)
 		if o != n && !o.witness && m != nil && !m.Quarantined && m.Follows(v.boots) && v.pg.kind == cluster.DiskPresent &&
-			!v.pg.working && s.Assigned(v.pg.end().Timeline) && v.floor.Compare(v.pg.end()) <= 0 {
+			!v.pg.working && !v.pg.tampered && s.Assigned(v.pg.end().Timeline) && v.floor.Compare(v.pg.end()) <= 0 {
 			who = append(who, v.inc)
 		}
 	}

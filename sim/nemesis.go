@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
 )
 
 // nemesis carries out a plan.
@@ -93,8 +95,8 @@ func (m *nemesis) finishUpdate() {
 }
 
 // restartAndRepair stands for the restart policy of the containers, and for the operator. It empties a volume that the
-// cluster refuses, and all of them if the log reports that the cluster never began (rule F100), and ends a pause of
-// failover.
+// cluster refuses, and all of them if the log reports that the cluster never began (rule F100). It ends a pause of
+// failover, and whatever else waits for a person.
 func (m *nemesis) restartAndRepair() {
 	s := m.w.check.newest
 	if slices.ContainsFunc(m.w.nodes, func(n *node) bool { return n.life != nil && n.life.m != nil && n.life.m.View().Rule == "F100" }) {
@@ -109,6 +111,8 @@ func (m *nemesis) restartAndRepair() {
 				n.wipe()
 			}
 			m.addAgain(n)
+			m.resumeReplay(s, n)
+			m.giveUpLostCommits(s, n)
 		}
 		n.start()
 	}
@@ -118,4 +122,34 @@ func (m *nemesis) restartAndRepair() {
 		}
 	}
 	m.w.after(500*time.Millisecond, m.restartAndRepair)
+}
+
+// resumeReplay ends a user's pause of replay where it keeps a standby out of the durability set. Within the set, the
+// product has to cope with it.
+func (m *nemesis) resumeReplay(s *cluster.State, n *node) {
+	l := n.life
+	if l == nil || l.pg == nil || s.InSets(n.vol.inc) {
+		return
+	}
+	p := l.pg
+	if !p.paused && !p.reader {
+		return
+	}
+	l.runOrDefer(byPostgres, func() {
+		if !p.dead {
+			p.unblock()
+		}
+	})
+}
+
+// giveUpLostCommits fails over by force if an asynchronous cluster waits for WAL that a fault has destroyed.
+func (m *nemesis) giveUpLostCommits(s *cluster.State, n *node) {
+	waitsForPrimary := n.life != nil && n.life.m != nil && n.life.m.View().Rule == "F245"
+	if !waitsForPrimary {
+		return
+	}
+	primary := m.w.volume(s.Primary())
+	if primary == nil || primary.pg.tampered {
+		m.request(n, cluster.Request{Op: cluster.OpFailover, MayLose: true})
+	}
 }

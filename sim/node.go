@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/walmark"
 	"github.com/pgquorum/pgquorum/store"
 )
 
@@ -41,6 +42,7 @@ type volume struct {
 	boots     []cluster.Boot // PROTOCOL 1.13
 	promise   cluster.Epoch
 	floor     cluster.Position
+	mark      walmark.Mark
 	served    bool
 	genesis   *cluster.GenesisCopy // nil: it belongs to no cluster yet
 	store     *simStore            // of raft's log; nil: there is none yet

@@ -234,7 +234,17 @@ func (s *scenarioWorld) DamageWAL(_ context.Context, name string) error {
 		d.flushed = min(d.flushed, s.nodeNamed(other).vol.pg.flushed)
 	}
 	d.flushed--
-	d.recs = slices.Clone(d.recs[:d.flushed])
+	d.recs, d.tampered = slices.Clone(d.recs[:d.flushed]), true
+	return nil
+}
+
+// ResetWAL loses the last commits of a node that is down.
+func (s *scenarioWorld) ResetWAL(_ context.Context, name string) error {
+	n := s.nodeNamed(name)
+	if n.life != nil {
+		return fmt.Errorf("%s is up: stop or kill it first", name)
+	}
+	n.vol.pg.resetWAL(s.World, 20)
 	return nil
 }
 

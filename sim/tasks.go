@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/walmark"
 )
 
 // job is a task that runs.
@@ -39,7 +40,7 @@ func describeResult(r agent.Result) string {
 }
 
 func isUntraced(k agent.TaskKind) bool {
-	return k == agent.TaskMaintenance || k == agent.TaskCheckAttach || k == agent.TaskWatchFlush || k == agent.TaskCheckImage || k == agent.TaskProbeCommits || k == agent.TaskMeasure
+	return k == agent.TaskMaintenance || k == agent.TaskCheckAttach || k == agent.TaskWatchFlush || k == agent.TaskCheckImage || k == agent.TaskProbeCommits || k == agent.TaskMeasure || k == agent.TaskMarkWAL
 }
 
 // flushWatchers lists the jobs that watch how much WAL is flushed, in their order.
@@ -140,6 +141,8 @@ func (j *job) begin() {
 		j.later(1000, 100000, func() { j.finish(agent.Result{}, j.l.vol.disk.makeBallast()) })
 	case agent.TaskCheckImage:
 		j.l.after(byAgent, time.Millisecond, func() { j.finish(agent.Result{Differs: l.n.differs}, nil) })
+	case agent.TaskMarkWAL:
+		j.markWAL()
 	case agent.TaskMeasure:
 		j.measure()
 	case agent.TaskSetReadOnly:
@@ -168,6 +171,7 @@ func (l *container) inspectDataDir() agent.Result {
 	}
 	d.flushed = len(d.recs) // its files are fsynced before they are read (5.2.f)
 	r.Known, r.Position, r.History, r.Crashed = true, d.end(), d.history(), d.crashed && l.w.opt.Mutant != MutantReboot
+	r.Break = l.checkMark()
 	l.w.opt.Mutant.position(l, &r)
 	return r
 }
@@ -196,7 +200,11 @@ func (j *job) stop() {
 		p.beginFastShutdown() // the product ends the WAL senders that hold the stop up
 		j.later(5000, 50000, func() {
 			l.terminatePostgres("stopped")
-			j.finish(l.inspectDataDir(), nil)
+			r := l.inspectDataDir()
+			if r.Known && r.Break == walmark.None {
+				l.vol.mark = walmark.Mark{System: r.System, Position: r.Position}
+			}
+			j.finish(r, nil)
 		})
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/walmark"
 )
 
 // Major versions of Postgres. All images have the new one, and nothing changes before somebody requests an upgrade.
@@ -121,6 +122,6 @@ func (j *job) install() {
 	v.alternate, n.restoredTo = nil, ""
 	j.keepRollbackCopy()
 	*v.pg = *n
-	v.floor = cluster.Position{}
+	v.floor, v.mark = cluster.Position{}, walmark.Mark{}
 	j.finish(l.inspectDataDir(), nil)
 }

@@ -9,12 +9,13 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/walmark"
 )
 
 // rejoin is a clone or a rewind.
 func (j *job) rejoin() {
 	l := j.l
-	l.vol.floor = j.t.Floor
+	j.prepareRejoin()
 	d := l.vol.pg
 	rewind := j.t.Kind == agent.TaskRewind
 	j.later(5000, 100000, func() {
@@ -54,6 +55,14 @@ func (j *job) rejoin() {
 			j.finishBaseBackup(p, p.switchWAL())
 		})
 	})
+}
+
+// prepareRejoin stores what has to be durable before the node's WAL is replaced.
+func (j *job) prepareRejoin() {
+	j.l.vol.floor = j.t.Floor
+	if !j.t.KeepMark {
+		j.l.vol.mark = walmark.Mark{}
+	}
 }
 
 // copySource returns the server that a clone or rewind reads from, or nil if its pages do not arrive.

@@ -65,7 +65,7 @@ func (r replacement) runSteps(t *testing.T, w *World, n int) bool {
 	post(w.serving(), r.request())
 	for range n {
 		before := step()
-		changed, err := w.Until(20*time.Second, func() bool { return step() != before })
+		changed, err := w.Until(40*time.Second, func() bool { return step() != before }) // a dry run may take 30 s
 		if err != nil {
 			t.Fatalf("%v\n%s", err, w.Tail())
 		}

@@ -125,15 +125,23 @@ func (v *View) missingCopiesAdvice() advice {
 		return advice{}
 	}
 	var away []string
+	discontinued := 0 // these nodes are reachable, but cannot show which commits were acknowledged
 	for _, inc := range d.Set {
-		if !v.Linked(inc) {
+		s, _ := v.StatusOf(inc)
+		switch {
+		case !v.Linked(inc):
 			away = append(away, string(v.State.NameOf(inc)))
+		case s != nil && s.Holds == cluster.HoldsDiscontinued:
+			discontinued++
 		}
 	}
 	start := "start " + strings.Join(away, " or ") + ", or fix the network"
 	switch here := len(d.Set) - len(away); {
-	case v.State.Phase == cluster.PhaseElecting && here < len(d.Set)-d.K:
+	case v.State.Phase == cluster.PhaseElecting && len(away) > 0 && here-discontinued < len(d.Set)-d.K:
 		return endingIn("the last commits may be on no other node than "+strings.Join(away, " and ")+": "+start+". Is that node permanently lost? "+
+			cluster.BackupsFirst+". Otherwise", "pgquorum failover")
+	case v.State.Phase == cluster.PhaseElecting && here-discontinued < len(d.Set)-d.K:
+		return endingIn("the last commits may have been only on nodes whose WAL was reset or has lost its end. "+
 			cluster.BackupsFirst+". Otherwise", "pgquorum failover")
 	case v.State.Phase == cluster.PhasePromoted && v.Linked(v.State.Primary()) && here < d.K+1:
 		return advice{text: fmt.Sprintf("each commit has to be on %d nodes with data, and %d can be reached: %s", d.K+1, here, start)}

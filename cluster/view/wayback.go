@@ -67,6 +67,8 @@ func (v *View) otherDataAdvice() advice {
 		return endingIn(fmt.Sprintf("%s go back to the data that %s keeps", text, s.NameOf(b.Keeper)), fmt.Sprintf("pgquorum %s --undo", b.Op()))
 	case newest != nil && newest.Holds == cluster.HoldsUpgraded && s.Election.Cause == cluster.CauseUpgrade:
 		return endingIn(fmt.Sprintf("%s continue with the upgraded data of %s", text, holder), "pgquorum failover")
+	case newest != nil && newest.Holds == cluster.HoldsDiscontinued:
+		return endingIn(fmt.Sprintf("%s continue with the data of %s, whose WAL was reset or has lost its end", text, holder), "pgquorum failover")
 	case newest != nil:
 		return advice{text: fmt.Sprintf("%s continue with the %s data of %s. Stop all other nodes, and run on %[3]s: pgquorum recover", text, newest.Holds, holder)}
 	}

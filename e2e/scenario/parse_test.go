@@ -82,7 +82,7 @@ func TestMistakes(t *testing.T) {
 		{"another choice", head + "kill primary docker\n" + tail,
 			`x.txt:2: kill primary docker: "docker" is not container or postgres; usage: kill NODES container|postgres`},
 		{"no such step", head + "shoot primary\n" + tail,
-			`x.txt:2: shoot primary: "shoot" is not a step: begin with one of let, write, kill, bounce, stop, start, reboot, freeze, thaw, cut, heal, wipe, save, restore, damage, drop, grow, block, promote, switchover, fault, at, pass, wait, expect, outage, impair, run, begin, recreate, overwrite, finish, move, replace, bring, go, interrupt, serve, mishap, undo, follow, add, trade, lose`},
+			`x.txt:2: shoot primary: "shoot" is not a step: begin with one of let, write, kill, bounce, stop, start, reboot, freeze, thaw, cut, heal, wipe, save, restore, damage, drop, grow, block, promote, switchover, fault, at, pass, wait, expect, outage, reset, impair, run, begin, recreate, overwrite, finish, move, replace, bring, go, interrupt, serve, mishap, undo, follow, add, trade, lose`},
 		{"fits none", head + "wait patiently\n" + tail,
 			`x.txt:2: wait patiently: "patiently" matches no step; usage: wait redundant; wait primary [is|not NODE]; wait leader not primary; wait ahead NODE [by NUMBER]; wait rule RULE [on NODE]; wait rewinding NODE; wait struck; wait refused NODE; wait command [failing with TEXT]; wait mode async|quorum; wait second site; wait claims`},
 		{"too early", head + tail + "expect\n",

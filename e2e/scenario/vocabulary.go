@@ -29,7 +29,7 @@ const (
 )
 
 // vocabulary lists all kinds of step.
-var vocabulary = slices.Concat(faultSteps, impairSteps, lifecycleSteps)
+var vocabulary = slices.Concat(faultSteps, walResetSteps, impairSteps, lifecycleSteps)
 
 var faultSteps = []stepKind{
 	{pattern: "let NAME = NODE", means: "names a node for the rest of the scenario", call: func(ctx context.Context, p *play, s Step) error {

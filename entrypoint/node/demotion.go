@@ -31,7 +31,7 @@ const (
 )
 
 // memberFiles mean nothing to the next cluster on this volume, which counts its epochs from the start.
-var memberFiles = []string{"genesis.json", "offer.json", "promise", "floor.json", "served.json", "beside.json", rolledBackFile,
+var memberFiles = []string{"genesis.json", "offer.json", "promise", "floor.json", walMarkFile, "served.json", "beside.json", rolledBackFile,
 	"notified.json", "archived.json", "backups-refused", "restored-store.json", leavingFile}
 
 var errDemoted = errors.New("the cluster was demoted")

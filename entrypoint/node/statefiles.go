@@ -20,6 +20,7 @@ import (
 type stateFiles struct {
 	dir        string
 	kernelBoot string
+	mark       *walMark
 
 	mu         sync.Mutex
 	promise    cluster.Epoch
@@ -55,7 +56,9 @@ func openStateFiles(dir, kernelBoot string) (*stateFiles, error) {
 			}
 		}
 	}
-	return s, nil
+	var err error
+	s.mark, err = openWALMark(s)
+	return s, err
 }
 
 // damagedFix is the remedy when a file on the volume cannot be read.

@@ -77,6 +77,9 @@ func (s *localServer) inspectDataDir(ctx context.Context) (agent.Result, error) 
 	}
 	r.Known, r.Claim, r.Position, r.Crashed = p.Known, p.Claim, p.Position, d.Control.State != wal.StateShutDown
 	r.History = s.timelineHistory(max(r.DiskTL, r.Position.Timeline))
+	if r.Known || r.Claim {
+		r.Break = s.n.files.mark.check(p.Extent)
+	}
 	return r, nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/entrypoint/archive"
+	"github.com/pgquorum/pgquorum/internal/walmark"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
@@ -34,6 +35,9 @@ func (s *localServer) prepareFounder(ctx context.Context) (agent.Result, error) 
 			return agent.Result{}, err
 		}
 	}
+	if err := s.n.files.mark.forget(); err != nil { // the volume may have been in an earlier cluster
+		return agent.Result{}, err
+	}
 	if err := s.pg.Prepare(ctx); err != nil {
 		return agent.Result{}, err
 	}
@@ -54,7 +58,15 @@ func (s *localServer) stop(ctx context.Context, t agent.Task) (agent.Result, err
 	if _, err := s.pg.Stop(ctx, spec); err != nil {
 		return agent.Result{}, err
 	}
-	return s.inspect(context.WithoutCancel(ctx)) // cancellation only cuts a smart shutdown short: Postgres has stopped
+	r, err := s.inspect(context.WithoutCancel(ctx)) // cancellation only cuts a smart shutdown short: Postgres has stopped
+	if err != nil || !r.Known || r.Break != walmark.None {
+		return r, err
+	}
+	// With the exact end as its mark, the node notices any copy from before this stop.
+	if err := s.n.files.mark.save(r.System, r.Position); err != nil {
+		s.n.log.Warn("the end of wal was not recorded", "err", err)
+	}
+	return r, nil
 }
 
 // checkpointPoll is how often a switchover looks whether its checkpoint advances.

@@ -20,6 +20,11 @@ func (s *localServer) rejoin(ctx context.Context, t agent.Task, show func(string
 	if err := s.n.files.saveFloor(t.Floor); err != nil {
 		return agent.Result{}, err
 	}
+	if !t.KeepMark { // the new data may end before the mark, also if this task is interrupted
+		if err := s.n.files.mark.forget(); err != nil {
+			return agent.Result{}, err
+		}
+	}
 	src := pgctl.Source{
 		Host: t.Host, Addr: t.Host, Port: t.Port, Keep: t.Keep, GivenUp: t.GivenUp, Scrubbed: t.Scrubbed,
 		Fork: discarded.Fork{LSN: t.Fork, Epoch: t.WentOn, Acked: t.Lossy},
@@ -44,6 +49,9 @@ func (s *localServer) rejoin(ctx context.Context, t agent.Task, show func(string
 		err = fmt.Errorf("%w; %w", err, agent.ErrOldDataKept)
 	} else if errors.Is(err, pgctl.ErrNoSpace) {
 		err = fmt.Errorf("%w; %w", err, agent.ErrNoSpace)
+	}
+	if err == nil {
+		err = s.n.files.mark.forget()
 	}
 	if err != nil {
 		return agent.Result{}, err

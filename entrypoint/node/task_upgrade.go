@@ -58,8 +58,8 @@ func (s *localServer) upgrade(ctx context.Context, t agent.Task, show func(strin
 	case agent.TaskCheckAlternate:
 		r.Beside, err = s.restoreSite.CheckAlternate()
 	case agent.TaskInstall:
-		// The floor belongs to the data that was in use.
-		if err = errors.Join(s.n.files.saveFloor(cluster.Position{}), pg.InstallAlternateDataDir(ctx, t.Keep)); err == nil {
+		// The floor and the mark belong to the data that was in use.
+		if err = errors.Join(s.n.files.saveFloor(cluster.Position{}), s.n.files.mark.forget(), pg.InstallAlternateDataDir(ctx, t.Keep)); err == nil {
 			return s.inspect(ctx)
 		}
 	default:

@@ -102,6 +102,8 @@ func (s *localServer) dispatchTask(ctx context.Context, t agent.Task, progress f
 		return agent.Result{}, s.makeBallast(ctx)
 	case agent.TaskCheckImage:
 		return s.checkVersions(ctx, t, progress)
+	case agent.TaskMarkWAL:
+		return agent.Result{}, s.n.files.mark.save(t.System, t.Mark)
 	case agent.TaskMeasure:
 		return s.measure(ctx, t.Measure), nil
 	case agent.TaskKeys:

@@ -64,6 +64,8 @@ type Control struct {
 	MockNonce [32]byte // from which Postgres derives the SCRAM salt of a role that has none
 
 	Limits map[string]int // the parameters that a hot standby needs at least as high as its primary
+
+	wasReset bool // it shows a shutdown with wal_level=minimal, as pg_resetwal leaves it; no server of ours runs with that
 }
 
 // Timeline is the newest timeline that the control file names.
@@ -131,6 +133,7 @@ func ParseControl(b []byte) (Control, error) {
 	c.BlockSize, c.SegmentBlocks = le.Uint32(b[at.BlockSize:]), le.Uint32(b[at.BlockSize+4:])
 	c.DataChecksums = le.Uint32(b[at.Checksums:]) == 1 // higher values: they are being turned on or off
 	copy(c.MockNonce[:], b[at.MockNonce:])
+	c.wasReset = c.State == StateShutDown && le.Uint32(b[walLevelAt(at):]) == walLevelMinimal
 	c.Limits = map[string]int{}
 	for i, name := range []string{"max_connections", "max_worker_processes", "max_wal_senders", "max_prepared_transactions", "max_locks_per_transaction"} {
 		c.Limits[name] = int(int32(le.Uint32(b[at.MaxConnections+4*i:])))
@@ -143,6 +146,38 @@ func ParseControl(b []byte) (Control, error) {
 
 // SetSystemID changes the system identifier of data on which no server runs. Its WAL must be reset afterwards.
 func SetSystemID(pgdata string, id cluster.SystemID) error {
+	return editControl(pgdata, func(b []byte, _ pgmajors.ControlLayout) {
+		binary.LittleEndian.PutUint64(b, uint64(id))
+	})
+}
+
+// The values of wal_level in pg_control.
+const (
+	walLevelMinimal = 0
+	walLevelReplica = 1
+)
+
+// walLevelAt returns the offset of wal_level, which wal_log_hints and max_connections follow.
+func walLevelAt(at pgmajors.ControlLayout) int { return at.MaxConnections - 8 }
+
+// AllowRecovery lets a server start in recovery on data whose WAL was reset, and leaves other data alone. PostgreSQL
+// refuses to replay WAL of wal_level=minimal, although none follows the shutdown checkpoint.
+func AllowRecovery(pgdata string) error {
+	c, err := ReadControl(pgdata)
+	if err != nil || !c.wasReset {
+		return err
+	}
+	if err := WriteStubs(filepath.Join(pgdata, "pg_wal"), 1, c.Timeline()+1); err != nil { // in place of deleted history files
+		return err
+	}
+	return editControl(pgdata, func(b []byte, at pgmajors.ControlLayout) {
+		binary.LittleEndian.PutUint32(b[walLevelAt(at):], walLevelReplica)
+	})
+}
+
+// editControl changes pg_control of data on which no server runs. Like PostgreSQL, it overwrites the file in place: what
+// counts fits into one sector.
+func editControl(pgdata string, edit func(b []byte, at pgmajors.ControlLayout)) error {
 	path := filepath.Join(pgdata, "global", "pg_control")
 	b, err := os.ReadFile(path)
 	if err == nil {
@@ -153,7 +188,12 @@ func SetSystemID(pgdata string, id cluster.SystemID) error {
 	}
 	le := binary.LittleEndian
 	m, _ := pgmajors.ByControlVersion(le.Uint32(b[8:]))
-	le.PutUint64(b, uint64(id))
+	edit(b, m.Control)
 	le.PutUint32(b[m.Control.CRC:], crc32.Checksum(b[:m.Control.CRC], castagnoli))
-	return os.WriteFile(path, b, 0o600)
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(b)
+	return errors.Join(err, f.Sync(), f.Close())
 }

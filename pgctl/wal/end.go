@@ -5,6 +5,7 @@ package wal
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"path/filepath"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -184,7 +185,7 @@ func EndOfDirectory(pgdata string) (EndResult, Control, error) {
 	if err != nil {
 		return EndResult{}, c, err
 	}
-	h, err := ReadHistory(dir, newest)
+	h, err := c.history(dir, newest)
 	if err != nil {
 		return EndResult{}, c, err
 	}
@@ -199,6 +200,16 @@ func EndOfDirectory(pgdata string) (EndResult, Control, error) {
 		return res, c, fmt.Errorf("walk wal: log ends at %s, before the minimum recovery point %s: %w", res.LSN, needed, ErrInconsistent)
 	}
 	return res, c, nil
+}
+
+// history reads the history of a timeline. Whoever resets the WAL may have emptied pg_wal before, and what begins anew
+// needs no ancestors.
+func (c Control) history(dir string, t cluster.Timeline) (cluster.History, error) {
+	h, err := ReadHistory(dir, t)
+	if errors.Is(err, fs.ErrNotExist) && c.wasReset {
+		return nil, nil
+	}
+	return h, err
 }
 
 // NewestTimeline is the newest timeline that pg_wal leads to from the control file's.

@@ -360,6 +360,18 @@ func (c *ScenarioCluster) DropWAL(ctx context.Context, node string) error {
 	return err
 }
 
+// ResetWAL loses what a node that is down has written since its last checkpoint.
+func (c *ScenarioCluster) ResetWAL(ctx context.Context, node string) error {
+	if c.isRunning(ctx, node) {
+		return fmt.Errorf("%s is up: stop or kill it first", node)
+	}
+	box, err := c.Container(ctx, node)
+	if err != nil {
+		return err
+	}
+	return EditStoppedData(ctx, box, ResetWALScript)
+}
+
 // GrowWAL implements scenario.Faults. It uses one statement: a partitioned primary is replaced after 10 s, and on a
 // busy host each statement takes a second.
 func (c *ScenarioCluster) GrowWAL(ctx context.Context, node string) error {

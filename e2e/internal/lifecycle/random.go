@@ -18,6 +18,8 @@ type writer struct {
 	lost    bool     // this round has harmed the backups
 	damaged bool     // some round has damaged a page
 
+	olderMajor bool // the data may be older than the image, whose tools then refuse it
+
 	machines *rand.Rand // draws the impairments, so that the other steps of a seed do not depend on them
 }
 
@@ -35,6 +37,7 @@ func Random(seed uint64, rounds int) string {
 		w.update()
 	case 1:
 		w.line("lifecycle from older major\n")
+		w.olderMajor = true
 		w.interrupt("upgrade")
 	default:
 		w.line("lifecycle")
@@ -132,6 +135,10 @@ func (w *writer) round() {
 	case 8, 9:
 		if w.hasBackups() {
 			w.line("bring table back\ngo back and forth")
+		}
+	case 10:
+		if !w.olderMajor {
+			w.line("kill %s container\nreset %[1]s wal\nstart %[1]s\nwait redundant", node)
 		}
 	}
 	impaired := w.machines.IntN(3) == 0
