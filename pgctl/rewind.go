@@ -253,8 +253,11 @@ func mayHaveModified(stderr string) bool {
 	return false
 }
 
-// harmlessPrefixes are the beginnings of those messages of pg_rewind that do not announce a change.
-var harmlessPrefixes = []string{"servers diverged at ", "source and target cluster are on the same timeline", "error: ", "detail: ", "hint: ", "warning: "}
+// harmlessPrefixes are the beginnings of those messages of pg_rewind that do not announce a change. Postgres 14
+// calls its last error fatal.
+var harmlessPrefixes = []string{
+	"servers diverged at ", "source and target cluster are on the same timeline", "error: ", "fatal: ", "detail: ", "hint: ", "warning: ",
+}
 
 // forceRecordLimit bounds forceWALRecord, which is only an optimisation.
 const forceRecordLimit = 5 * time.Second

@@ -61,8 +61,11 @@ func TestMayHaveModified(t *testing.T) {
 		rewinding + "pg_rewind: error: could not write file\n":                       true,
 		diverged + "pg_rewind: going back\npg_rewind: error: could not write file\n": true,
 	} {
-		if got := mayHaveModified(stderr); got != want {
-			t.Errorf("%q: modified is %t", stderr, got)
+		of14 := strings.ReplaceAll(stderr, "error: ", "fatal: ")
+		for _, stderr := range []string{stderr, of14} {
+			if got := mayHaveModified(stderr); got != want {
+				t.Errorf("%q: modified is %t", stderr, got)
+			}
 		}
 	}
 }
