@@ -26,23 +26,32 @@ const Dir = "kit"
 // Programs are postgres and its tools, all of one major version.
 type Programs struct {
 	Bin string   // their directory
-	Env []string // additional environment variables
+	Env []string // additional environment variables, each a list of directories
+}
+
+// Has reports whether the program is among them.
+func (p Programs) Has(program string) bool {
+	_, err := os.Stat(filepath.Join(p.Bin, program))
+	return err == nil
 }
 
 // librariesVar is the dynamic loader's search path.
 const librariesVar = "LD_LIBRARY_PATH="
 
-// Environ returns env with what these programs need.
+// Environ returns env with what these programs need. Directories that env lists already are searched after theirs.
 func (p Programs) Environ(env []string) []string {
 	if len(p.Env) == 0 {
 		return env
 	}
 	out, add := []string{}, slices.Clone(p.Env)
 	for _, kv := range env {
-		if users, ok := strings.CutPrefix(kv, librariesVar); ok && users != "" {
-			add[0] += ":" + users
-		} else {
+		name, users, _ := strings.Cut(kv, "=")
+		ours := slices.IndexFunc(add, func(kv string) bool { return strings.HasPrefix(kv, name+"=") })
+		switch {
+		case ours < 0:
 			out = append(out, kv)
+		case users != "":
+			add[ours] += ":" + users
 		}
 	}
 	return append(out, add...)
@@ -59,7 +68,7 @@ func DataMajor(dir string) int {
 // Postgres locates its files relative to its binary.
 type manifest struct {
 	Bin       string   `json:"bin"`
-	Libraries []string `json:"libraries"` // shared libraries from outside Postgres' own directory
+	Libraries []string `json:"libraries"` // shared libraries from outside Postgres' own directory, and ICU's data
 }
 
 const manifestFile = "kit.json"
@@ -89,7 +98,8 @@ func Find(state string, major int) (Programs, error) {
 	if err := linkMissingLibraries(root, c.Libraries); err != nil {
 		return Programs{}, fmt.Errorf("link libraries of the kit: %w", err)
 	}
-	return Programs{Bin: filepath.Join(root, c.Bin), Env: []string{librariesVar + filepath.Join(root, fallbackLibDir)}}, nil
+	fallback := filepath.Join(root, fallbackLibDir)
+	return Programs{Bin: filepath.Join(root, c.Bin), Env: append(icuEnv(c.Libraries, fallback), librariesVar+fallback)}, nil
 }
 
 // linkMissingLibraries links the libraries that this image lacks. Programs may be running from the kit, so correct

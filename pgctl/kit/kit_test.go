@@ -29,7 +29,7 @@ func image(t *testing.T) (i Image, root string) {
 		if slices.Equal(args, []string{"--version"}) {
 			return "postgres (PostgreSQL) 17.12 (Debian 17.12-1)\n", nil
 		}
-		if name != "ldd" || len(args) != 2 {
+		if name != "ldd" {
 			t.Errorf("runs %s %q", name, args)
 		}
 		return "\tlinux-vdso.so.1 (0x1)\n\tlibicu.so.76 => " + root + "/lib/libicu.so.76 (0x2)\n\tlibz.so.1 => " + root + "/lib/libz.so.1 (0x2)\n" +
@@ -102,6 +102,69 @@ func TestSave(t *testing.T) {
 	}
 	if _, err := os.Lstat(filepath.Join(kit, "lent/libicu.so.76")); err == nil {
 		t.Error("the kit's library overrides the image's")
+	}
+}
+
+// alpineImage makes the files of a Postgres in the layout of the official Alpine image. Its ldd answers as that of musl
+// does: about the first argument only, and with a failure for a module.
+func alpineImage(t *testing.T) (i Image, root string) {
+	root, err := filepath.EvalSymlinks(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	needs := map[string]string{"postgres": "libicudata.so.74", "pg_dump": "libzstd.so.1", "uuid-ossp.so": "libuuid.so.1"}
+	for _, name := range []string{
+		"local/bin/postgres", "local/bin/pg_dump", "local/lib/postgresql/plpgsql.so", "local/lib/postgresql/uuid-ossp.so", "local/share/postgresql/postgres.bki",
+		"lib/libicudata.so.74", "lib/libzstd.so.1", "lib/libuuid.so.1", "share/icu/74.2/icudt74l.dat",
+	} {
+		if err := createFile(filepath.Join(root, name), strings.NewReader(filepath.Base(name))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return Image{Bin: filepath.Join(root, "local/bin"), Run: func(_ context.Context, name string, args ...string) (string, error) {
+		if name != "ldd" {
+			return "postgres (PostgreSQL) 16.8\n", nil
+		}
+		out := "\t/lib/ld-musl-x86_64.so.1 (0x1)\n\tlibc.musl-x86_64.so.1 => /lib/ld-musl-x86_64.so.1 (0x1)\n"
+		if library := needs[filepath.Base(args[0])]; library != "" {
+			out += "\t" + library + " => " + root + "/lib/" + library + " (0x2)\n"
+		}
+		if strings.HasSuffix(args[0], ".so") {
+			return out, errors.New("exit code 127")
+		}
+		return out, nil
+	}}, root
+}
+
+// TestAlpine: the kit supplies the libraries of all programs and extensions, and the collations of its ICU.
+func TestAlpine(t *testing.T) {
+	i, root := alpineImage(t)
+	state := t.TempDir()
+	save(t, state, i)
+	p, err := Find(state, 16)
+	if err != nil {
+		t.Fatal(err)
+	}
+	lent := strings.TrimSuffix(p.Bin, i.Bin) + "/lent"
+	if env := p.Environ([]string{"LD_LIBRARY_PATH="}); !slices.Equal(env, []string{"LD_LIBRARY_PATH=" + lent}) {
+		t.Errorf("environment in an image with the same ICU: %q", env)
+	}
+
+	newer := filepath.Join(root, "share/icu/76.1")
+	if err := errors.Join(os.RemoveAll(filepath.Join(root, "lib")), os.Rename(filepath.Join(root, "share/icu/74.2"), newer)); err != nil {
+		t.Fatal(err)
+	}
+	if p, err = Find(state, 16); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"libicudata.so.74", "libzstd.so.1", "libuuid.so.1", "icudt74l.dat"} {
+		if text, err := os.ReadFile(filepath.Join(lent, name)); string(text) != name {
+			t.Errorf("the fallback for %s: %q, %v", name, text, err)
+		}
+	}
+	want := []string{"ICU_DATA=" + newer + ":" + lent + ":/users", "LD_LIBRARY_PATH=" + lent}
+	if env := p.Environ([]string{"ICU_DATA=/users"}); !slices.Equal(env, want) {
+		t.Errorf("environment in an image with a newer ICU: %q\nnot %q", env, want)
 	}
 }
 

@@ -22,10 +22,11 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// tools are the programs that must match the data's major version. Others, such as psql, work with older servers.
-var tools = []string{"postgres", "initdb", "pg_checksums", "pg_controldata", "pg_ctl", "pg_resetwal", "pg_rewind", "pg_waldump"}
+// tools are the programs that must match the data's major version. Others, such as psql, work with older servers. A newer
+// pg_dump can read such a server, but writes statements that it refuses.
+var tools = []string{"postgres", "initdb", "pg_checksums", "pg_controldata", "pg_ctl", "pg_dump", "pg_resetwal", "pg_rewind", "pg_waldump"}
 
-// HasProgram reports whether a kit has this program.
+// HasProgram reports whether a kit has this program. Those of release 0.3.0 and earlier lack pg_dump.
 func HasProgram(program string) bool { return slices.Contains(tools, program) }
 
 // excluded matches the files that a kit omits. Without llvmjit there is no JIT, and no need for 130 MB of LLVM.
@@ -146,23 +147,31 @@ var (
 	})
 )
 
-// libraries asks ldd for the shared libraries that Postgres' programs and modules depend on.
+// libraries asks ldd for the shared libraries that Postgres' programs and modules depend on, and adds the data of ICU.
+// It asks about one file at a time, because the ldd of musl ignores all but the first.
 func (i Image) libraries(ctx context.Context, files []file) ([]string, error) {
-	var objects []string
-	for _, f := range files {
-		if filepath.Dir(f.path) == i.Bin || strings.HasSuffix(f.path, ".so") {
-			objects = append(objects, f.path)
-		}
-	}
-	out, err := i.Run(ctx, "ldd", objects...) // fails if one of them is static
 	var found []string
-	for _, m := range lddLine().FindAllStringSubmatch(out, -1) {
-		if !systemLibrary().MatchString(filepath.Base(m[1])) && filepath.Dir(m[1]) != LibDir(i.Bin) {
-			found = append(found, m[1])
+	var lastErr error
+	ownDir := LibDir(i.Bin)
+	for _, f := range files {
+		isObject := filepath.Dir(f.path) == i.Bin || strings.HasSuffix(f.path, ".so")
+		if !isObject {
+			continue
+		}
+		// The exit code says nothing: ldd fails for a static program, and with musl for every module that uses the server's symbols.
+		out, err := i.Run(ctx, "ldd", f.path)
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		lastErr = err
+		for _, m := range lddLine().FindAllStringSubmatch(out, -1) {
+			if !systemLibrary().MatchString(filepath.Base(m[1])) && filepath.Dir(m[1]) != ownDir {
+				found = append(append(found, m[1]), icuDataOf(m[1])...)
+			}
 		}
 	}
 	if len(found) == 0 {
-		return nil, errors.Join(err, errors.New("ldd names no libraries"))
+		return nil, errors.Join(lastErr, errors.New("ldd names no libraries"))
 	}
 	slices.Sort(found)
 	return slices.Compact(found), nil
