@@ -27,6 +27,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/internal/command"
 	"github.com/pgquorum/pgquorum/internal/initdb"
+	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
@@ -55,20 +56,31 @@ func openPast(in invocation) (*pastCommand, error) {
 	if err != nil {
 		return nil, err
 	}
-	bin, err := binDir(in.env)
+	layout, programs, err := findPrograms(in)
 	if err != nil {
 		return nil, err
 	}
+	c := &pastCommand{layout: layout, bucket: b, node: node}
+	c.user = nodeUser(c.layout.StateDir)
+	c.Job = past.Job{Env: call.Env, Programs: programs}
+	return c, nil
+}
+
+// findPrograms locates the volume's directories, and with them the binaries of Postgres.
+func findPrograms(in invocation) (volume.Layout, past.Programs, error) {
+	bin, err := binDir(in.env)
+	if err != nil {
+		return volume.Layout{}, past.Programs{}, err
+	}
+	call := in.call()
 	asked := volume.Request{DataDir: filepath.Clean(cmp.Or(call.Getenv("PGDATA"), defaultHome+"/data")), StateDir: call.Getenv("PGQUORUM_STATE_DIR"), Major: imageMajor(in.env, bin)}
 	facts, err := inspectVolume(asked)
 	if err != nil {
-		return nil, err
+		return volume.Layout{}, past.Programs{}, err
 	}
-	c := &pastCommand{layout: volume.FindLayout(asked, facts), bucket: b, node: node}
+	layout := volume.FindLayout(asked, facts)
 	major, _ := strconv.Atoi(asked.Major)
-	c.user = nodeUser(c.layout.StateDir)
-	c.Job = past.Job{Env: call.Env, Programs: past.Programs{BinDir: bin, Major: major, StateDir: c.layout.StateDir}}
-	return c, nil
+	return layout, past.Programs{BinDir: bin, Major: major, StateDir: layout.StateDir}, nil
 }
 
 // onMember reports whether this container has the volume of a cluster's node.
@@ -142,7 +154,7 @@ func cutTarget(args []string) (target backup.RecoveryTarget, typed string, rest 
 func dumpCommand(ctx context.Context, in invocation) int {
 	target, typed, args, err := cutTarget(in.args)
 	if typed == "" && err == nil {
-		return operatorCommand(cli.Command("dump"))(ctx, in)
+		return operatorCommand(dumpPresent(in))(ctx, in)
 	}
 	if err = cmp.Or(err, past.CheckDumpArgs(args)); err != nil {
 		return pastUsage(in, "dump", err)
@@ -152,7 +164,27 @@ func dumpCommand(ctx context.Context, in invocation) int {
 		return pastFailure(in, err)
 	}
 	client := proc.Spec{Args: args, Env: dumpEnv(in.call()), Stdin: in.stdin, Stdout: in.stdout, Stderr: in.stderr}
-	return c.run(ctx, in, func(ctx context.Context) (int, error) { return c.Dump(ctx, target, c.scratchData(), client) })
+	return c.run(ctx, in, func(ctx context.Context) (int, error) {
+		c.Programs.DataMajor = kit.DataMajor(c.layout.DataDir)
+		return c.Dump(ctx, target, c.scratchData(), client)
+	})
+}
+
+// dumpPresent returns the command that dumps the present data. Its PATH leads to a kit's pg_dump, if that is the right one.
+func dumpPresent(in invocation) func(context.Context, cli.Call) int {
+	dump := cli.Command("dump")
+	layout, programs, err := findPrograms(in)
+	if err != nil { // an image of clients has no server, and may still have a pg_dump
+		return dump
+	}
+	return func(ctx context.Context, call cli.Call) int {
+		programs.DataMajor = kit.DataMajor(layout.DataDir)
+		client := programs.WithPgDump(proc.Spec{Env: call.Env}, 0, call.Stderr)
+		if bin := filepath.Dir(client.Path); bin != programs.BinDir {
+			call.Env = append(client.Env, "PATH="+bin)
+		}
+		return dump(ctx, call)
+	}
 }
 
 // dumpEnv has no default user: a container of its own lacks the cluster's variables, and only the data knows its superuser.

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/internal/needs"
 )
@@ -26,8 +27,18 @@ func TestOnlyUpgradedDataLeft(t *testing.T) {
 	tc.StopAndVerify()
 }
 
-// TestUpgradeWithBackups fails at each standby's own setting, cancels a dry run, and then upgrades. The backups of the old
-// version have its last commit, and the statistics are collected.
+// checkDumpsLoad drops a table, and brings it back from a dump of the past and from one of the present.
+func checkDumpsLoad(tc *harness.Cluster, backups bucket.Bucket) {
+	want := tc.AddNote("dumped")
+	tc.WaitArchived(backups)
+	for _, dump := range []string{"pgquorum dump --at latest", "pgquorum dump"} {
+		tc.ExecOnPrimary(dump + " -t notes >/tmp/notes.sql && pgquorum psql -1 -v ON_ERROR_STOP=1 -c 'DROP TABLE notes' -f /tmp/notes.sql")
+		tc.WaitNotesOnAllNodes(want)
+	}
+}
+
+// TestUpgradeWithBackups loads dumps into data that is older than the image, fails at each standby's own setting, cancels a
+// dry run, and then upgrades. The backups of the old version have its last commit, and the statistics are collected.
 func TestUpgradeWithBackups(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	s := harness.StartS3(t, "")
@@ -40,6 +51,7 @@ func TestUpgradeWithBackups(t *testing.T) {
 	tc.Must(tc.WithImage(harness.ImageOf(t, "18")).Up(tc.Ctx, tc.Nodes()...))
 	tc.AwaitRedundancy()
 	p, old := tc.PrimaryNode(), s.Folders(tc)[0]
+	checkDumpsLoad(tc, s.Local)
 	tc.WaitOutput(p, "pgquorum upgrade --cancel", "no upgrade is in progress", 1)
 	for _, n := range tc.Standbys(p) { // only one of them copies its data
 		_, err := tc.SQL(tc.Ctx, n, "alter system set vacuum_defer_cleanup_age = 1") // it is gone since 16
