@@ -44,13 +44,9 @@ func (u *Upgrade) InitNew(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	output, err := u.Run(ctx, filepath.Join(u.OldBin, "pg_controldata"), []string{"-D", u.Old})
-	if err != nil {
-		return err
-	}
 	args := []string{"--pgdata=" + u.New, "--username=" + u.User, "--auth=trust", "--no-sync", "--wal-segsize=" + strconv.Itoa(int(c.WALSegmentSize>>20))}
-	switch without := strings.Contains(strings.Join(strings.Fields(output), " "), "checksum version: 0"); {
-	case !without:
+	switch {
+	case c.DataChecksums:
 		args = append(args, "--data-checksums")
 	case pgmajors.ChecksumsByDefault.In(u.Major):
 		args = append(args, "--no-data-checksums")

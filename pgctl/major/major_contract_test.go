@@ -14,16 +14,21 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/major"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 
-// TestContractUpgrade: data with large WAL segments is upgraded, although the temporary servers do not read its
-// configuration. An image has one version, so that is the old one and the new one.
+// TestContractUpgrade: data with large WAL segments and no checksums is upgraded, although the temporary servers do not
+// read its configuration. An image has one version, so that is the old one and the new one.
 func TestContractUpgrade(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
-		s := l.Init("old", "jit=off\n", "--wal-segsize=64", "--encoding=UTF8")
+		args := []string{"--wal-segsize=64", "--encoding=UTF8"}
+		if pgmajors.ChecksumsByDefault.In(l.Version) {
+			args = append(args, "--no-data-checksums")
+		}
+		s := l.Init("old", "jit=off\n", args...)
 		s.Start()
 		s.One(`create table t (x text collate "de-x-icu" primary key); insert into t values ('kept');
 			update pg_collation set collversion = '1.0' where collname = 'de-x-icu'; select 1`)
@@ -49,7 +54,7 @@ func TestContractUpgrade(t *testing.T) {
 			if err != nil {
 				err = fmt.Errorf("%w: %s", err, out)
 			}
-			return string(out), err
+			return strings.ReplaceAll(string(out), "checksum", "Prüfsumme"), err // the image's language may be any
 		}
 		if err := u.InitNew(t.Context()); err != nil {
 			t.Fatal(err)
