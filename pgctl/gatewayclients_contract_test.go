@@ -23,6 +23,9 @@ func TestContractGatewayClients(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
 	w.sql(n, "CREATE ROLE staff; CREATE ROLE team NOINHERIT IN ROLE staff; CREATE ROLE ann IN ROLE team")
+	// Where no name server answers, musl waits 5 s for the name of an address.
+	_, err := n.execFresh(w.ctx, "test", "ALTER SYSTEM SET authentication_timeout = '1min'")
+	w.must(err)
 	clients, file := NewGatewayClients(n.Postgres), n.confFile("pg_hba.conf")
 	direct := func(from, user, db string) bool { // without a database: replication
 		c, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}).Dial("tcp", fmt.Sprintf("127.0.0.1:%d", n.port))

@@ -16,7 +16,7 @@ import (
 )
 
 // TestContractLogicalSlots takes a logical slot from one primary to the next and back. Versions before 17 report that
-// they cannot, and what is left of the slot is dropped (PROTOCOL 12.7 to 12.10).
+// they cannot, and those before 16 drop what is left of the slot (PROTOCOL 12.7 to 12.10).
 func TestContractLogicalSlots(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
@@ -164,8 +164,12 @@ func (w *testCluster) checkSlotEndsWithPrimary(a, b *node) {
 	w.must(a.Gone(w.ctx))
 	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.maintainLogical(a, LogicalSlotSpec{})
-	if n := w.sql(a, "SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'logical'")[0][0]; n != "0" {
-		w.t.Errorf("%s slots are left", n)
+	want := "0"
+	if pgmajors.DecodingOnStandby.In(a.major()) { // it cannot be told from one that a user has made on the standby
+		want = "1"
+	}
+	if n := w.sql(a, "SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'logical'")[0][0]; n != want {
+		w.t.Errorf("%s slots are left, want %s", n, want)
 	}
 }
 

@@ -283,7 +283,11 @@ func TestContractRewindKeepsItsWAL(t *testing.T) {
 	w.sql(a, "CREATE TABLE big AS SELECT generate_series(1, 200000)")
 	_, err := a.execFresh(w.ctx, "test", "ALTER SYSTEM SET checkpoint_timeout = '1h'")
 	w.must(errors.Join(err, a.Reload()))
-	go func() { _, _ = a.execFresh(w.ctx, "test", "SELECT pg_backup_start('a slow checkpoint', false)") }()
+	slowCheckpoint := "SELECT pg_backup_start('slow', false)"
+	if a.major() < 15 {
+		slowCheckpoint = "SELECT pg_start_backup('slow', false, false)"
+	}
+	go func() { _, _ = a.execFresh(w.ctx, "test", slowCheckpoint) }()
 	w.waitFor("the checkpoint has begun", func() bool {
 		return w.sql(a, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'CheckpointWriteDelay'")[0][0] == "1"
 	})

@@ -52,7 +52,8 @@ func TestContractCorrections(t *testing.T) {
 	}
 }
 
-// TestContractSessionDefaults: settings that break every session do not break a clone (PROTOCOL 12.2.e).
+// TestContractSessionDefaults: settings that break every session do not break a clone (PROTOCOL 12.2.e). On Postgres 14,
+// a missing library of the whole server does: the error names it, and the clone works once the setting is repaired.
 func TestContractSessionDefaults(t *testing.T) {
 	needs.Declare(t, needs.Postgres14)
 	w := newTestCluster(t)
@@ -83,6 +84,17 @@ func TestContractSessionDefaults(t *testing.T) {
 		}
 	}
 	w.ensureSlots(a, activeMember(b.inc))
+	if a.major() < 15 { // its physical WAL senders load the server's libraries, and read no settings of a role
+		if err := b.Clone(w.ctx, a.source(), 0, nil); err == nil || !strings.Contains(err.Error(), `"missing"`) {
+			t.Fatalf("the clone does not name the library: %v", err)
+		}
+		_, err := a.execFresh(w.ctx, "test", "ALTER SYSTEM RESET session_preload_libraries")
+		w.must(errors.Join(err, a.Reload()))
+		w.waitFor("the library is no longer loaded", func() bool {
+			_, err := b.runTool(w.ctx, toolSpec{name: "psql", env: env, args: []string{"-Xc", "IDENTIFY_SYSTEM", "service=" + sourceService + " replication=true"}})
+			return err == nil
+		})
+	}
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/internal/walarchive"
+	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -153,8 +154,9 @@ func (a *archiveCluster) failOver(to cluster.Timeline) {
 	}
 }
 
-func (a *archiveCluster) breakArchive()  { a.must(os.Rename(a.share, a.share+".away")) }
-func (a *archiveCluster) repairArchive() { a.must(os.Rename(a.share+".away", a.share)) }
+// breakArchive leaves the directory in place, because some releases of basic_archive do not even try without one.
+func (a *archiveCluster) breakArchive()  { a.must(os.Chmod(a.share, 0)) }
+func (a *archiveCluster) repairArchive() { a.must(os.Chmod(a.share, 0o700)) }
 
 // checkRestore checks that Postgres, given only the archive's location, restores every row.
 func (a *archiveCluster) checkRestore() {
@@ -188,6 +190,9 @@ func TestContractArchiveAfterFailover(t *testing.T) {
 		{"a library", "archive_library=basic_archive", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
+			if strings.HasPrefix(c.setting, "archive_library") && slices.Max(pgtest.Versions()) < 15 {
+				t.Skip("archive_library came with Postgres 15")
+			}
 			a := newArchiveCluster(t, 1, c.setting, "wal_keep_size=0", "basic_archive.archive_directory=SHARE")
 			a.write()
 			a.awaitComplete()

@@ -21,6 +21,7 @@ import (
 )
 
 func TestContractControl(t *testing.T) {
+	t.Setenv("LC_ALL", "C") // in which every C library writes a date alike
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		for i, args := range [][]string{nil, {"-k", "--wal-segsize=64"}} {
 			s := l.Init(fmt.Sprint("c", i), fmt.Sprintf("max_connections=%d\nmax_worker_processes=11\nmax_prepared_transactions=3\nwal_log_hints=on\nwal_level=logical\ntrack_commit_timestamp=on\n", 33+i), args...)
@@ -60,7 +61,7 @@ func compareControl(t *testing.T, l *pgtest.Lab, data string) {
 		"Catalog version number":             fmt.Sprint(c.CatalogVersion),
 		"Database cluster state":             c.State.String(),
 		"Latest checkpoint location":         c.Checkpoint.String(),
-		"Time of latest checkpoint":          c.CheckpointTime.UTC().Format("Mon 02 Jan 2006 03:04:05 PM MST"), // as the image's locale has it
+		"Time of latest checkpoint":          c.CheckpointTime.UTC().Format(time.ANSIC),
 		"Latest checkpoint's REDO location":  c.Redo.String(),
 		"Latest checkpoint's TimeLineID":     fmt.Sprint(c.CheckpointTimeline),
 		"Minimum recovery ending location":   c.MinRecoveryPoint.String(),
