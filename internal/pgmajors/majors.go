@@ -35,7 +35,7 @@ var table = [...]Major{
 	{15, 1300, control13, 0xD110, 0x8, 64, "BufferPin", BackupTargets | DatabaseCollationVersion | IdentView | SharedMemorySize | UpgradeNoSync | WALCompressionMethods},
 	{16, 1300, control13, 0xD113, 0x8, 64, "BufferPin", InitdbSettings | GrantsByGrantor | NoTriggerFile | DecodingOnStandby | HBARegex | RuleIncludes},
 	{17, 1700, control13, 0xD116, 0x8, 64, "BufferPin", FailoverSlots | LoginTriggers | TransactionTimeout | UpgradeKeepsSubscriptions | DirectTLS},
-	{18, 1800, control18, 0xD118, 0x8, 64, "BufferPin", ChecksumsByDefault | UpgradeKeepsStatistics | OriginLimit},
+	{18, 1800, control18, 0xD118, 0x8, 64, "BufferPin", ChecksumsByDefault | UpgradeKeepsStatistics | OriginLimit | WideStatisticsKeys},
 	{19, 1905, control19, 0xD122, 0x4, 128, "BufferCleanup", DecodingOnDemand},
 }
 
@@ -69,6 +69,7 @@ const (
 	DecodingOnDemand                              // logical slots work with wal_level=replica
 	WALCompressionMethods                         // a page image in the WAL names its method of compression
 	OriginLimit                                   // the setting max_active_replication_origins
+	WideStatisticsKeys                            // a commit record names dropped statistics by 64-bit IDs
 	DirectTLS                                     // sslnegotiation=direct
 )
 

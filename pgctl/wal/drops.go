@@ -20,6 +20,7 @@ type Drop struct {
 
 	DatabaseName string  // empty: unknown
 	Qualified    []Table // Tables with their schemas, sorted
+	Encoding     int     // of the names of schemas and tables, as in pg_database; zero, which is SQL_ASCII, if unknown
 }
 
 // Table names a table. Its JSON is output of pgquorum backups --drops --json.
@@ -36,10 +37,11 @@ type DropFinder struct {
 	// ReadCatalog, if set, takes the place of DataDir. It returns a file by its path there, or nil.
 	ReadCatalog func(path string) []byte
 
-	rows   map[rowID][]byte // an update logs only what differs
-	tables map[relationFile]classRow
-	names  map[objectID]string // of schemas and databases
-	refs   []blockRef
+	rows      map[rowID][]byte // an update logs only what differs
+	tables    map[relationFile]classRow
+	names     map[objectID]string // of schemas and databases
+	encodings map[int]int         // by the OID of the database
+	refs      []blockRef
 }
 
 type rowID struct {
@@ -66,11 +68,6 @@ const (
 	updatePrefix  = 0x20 // flags of an update
 	updateSuffix  = 0x40
 
-	infoHasXinfo  = 0x80 // a commit says which of these parts it has
-	xinfoDatabase = 1
-	xinfoSubxacts = 2
-	xinfoFiles    = 4
-
 	pageLower   = 12 // offsets in a page
 	pageItems   = 24
 	tupleXmax   = 4 // in a tuple
@@ -81,17 +78,19 @@ const (
 	databaseFile  = 1262
 	namespaceFile = 2615
 
-	rowName     = 4 // offsets in their rows, which begin with the OID
-	rowNameEnd  = 68
-	classSchema = 68
-	classType   = 72
-	classNode   = 88
+	rowName          = 4 // offsets in their rows, which begin with the OID
+	rowNameEnd       = 68
+	classSchema      = 68
+	classType        = 72
+	classNode        = 88
+	databaseEncoding = 72
 )
 
 // Read takes the next record, and reports whether it is a drop.
 func (d *DropFinder) Read(r Record) (Drop, bool) {
 	if d.rows == nil {
 		d.rows, d.tables, d.names = map[rowID][]byte{}, map[relationFile]classRow{}, map[objectID]string{}
+		d.encodings = map[int]int{}
 	}
 	if _, commits := r.Commit(); commits {
 		return d.readCommit(r)
@@ -112,19 +111,11 @@ func (d *DropFinder) Read(r Record) (Drop, bool) {
 }
 
 func (d *DropFinder) readCommit(r Record) (drop Drop, found bool) {
-	data := fields(mainData(r.body)).from(8)
-	parts := data.number(4)
-	if r.info&infoHasXinfo == 0 || parts&xinfoFiles == 0 {
+	files := r.transactionEnd().removedFiles
+	if len(files) == 0 {
 		return drop, false
 	}
-	if parts&xinfoDatabase != 0 {
-		data.take(8)
-	}
-	if parts&xinfoSubxacts != 0 {
-		data.take(4 * data.number(4))
-	}
-	for n := data.number(4); n > 0 && len(*data) > 0; n-- {
-		file := data.relationFile()
+	for _, file := range files {
 		drop.Database = uint32(file.database)
 		if table, known := d.tables[file]; !known {
 			drop.Unnamed++
@@ -138,6 +129,7 @@ func (d *DropFinder) readCommit(r Record) (drop Drop, found bool) {
 	slices.SortFunc(drop.Qualified, func(a, b Table) int { return cmp.Or(cmp.Compare(a.Schema, b.Schema), cmp.Compare(a.Name, b.Name)) })
 	drop.Tables, drop.Qualified = slices.Compact(drop.Tables), slices.Compact(drop.Qualified)
 	drop.DatabaseName = d.name(objectID{relationFile{0, databaseFile}, int(drop.Database)})
+	drop.Encoding = d.encodings[int(drop.Database)]
 	return drop, len(drop.Tables)+drop.Unnamed > 0
 }
 
@@ -146,20 +138,32 @@ func (d *DropFinder) name(id objectID) string {
 	if name, known := d.names[id]; known {
 		return name
 	}
-	dir, name := "global", ""
+	dir := "global"
 	if id.catalog.database != 0 {
 		dir = fmt.Sprint("base/", id.catalog.database)
 	}
+	d.names[id] = ""
 	catalog := d.readCatalog(fmt.Sprint(dir, "/", id.catalog.node))
 	for page := range slices.Chunk(catalog, pageSize) {
 		eachRow(page, func(_ int, row fields, current bool) {
-			if row.number(4) == id.oid && (current || name == "") {
-				name = cString(row)
+			if len(row) >= rowNameEnd && row.from(0).number(4) == id.oid {
+				d.learnName(id.catalog, row, current)
 			}
 		})
 	}
-	d.names[id] = name
-	return name
+	return d.names[id]
+}
+
+// learnName records the row of a schema or database.
+func (d *DropFinder) learnName(catalog relationFile, row fields, current bool) {
+	id := objectID{catalog, row.from(0).number(4)}
+	if !current && d.names[id] != "" {
+		return
+	}
+	d.names[id] = cString(row[rowName:])
+	if catalog.node == databaseFile {
+		d.encodings[id.oid] = row.from(databaseEncoding).number(4)
+	}
 }
 
 func (d *DropFinder) readCatalog(path string) (content []byte) {
@@ -219,13 +223,11 @@ func (d *DropFinder) learn(id rowID, row fields, current bool) {
 		return
 	}
 	d.rows[id] = bytes.Clone(row)
-	name := cString(row[rowName:])
 	if id.catalog.node != classFile {
-		if object := (objectID{id.catalog, row.number(4)}); current || d.names[object] == "" {
-			d.names[object] = name
-		}
+		d.learnName(id.catalog, row, current)
 		return
 	}
+	name := cString(row[rowName:])
 	if row.from(classType).number(4) == 0 || internalTable.MatchString(name) { // indexes and sequences have no row type
 		name = ""
 	}

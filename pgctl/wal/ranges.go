@@ -22,7 +22,7 @@ func search(ctx context.Context, pgdata string, from cluster.LSN, to cluster.Pos
 		if rec, err = r.read(at, rec.start, len(r.chain.timelines)-1); err != nil {
 			break
 		}
-		if rec.start >= from && match(Record{rec.start, rec.next, r.head[17], r.head[16], r.body, r.format.Number}) {
+		if rec.start >= from && match(Record{rec.start, rec.next, rec.prev, r.head[17], r.head[16], r.body, r.format.Number}) {
 			return true, nil
 		}
 	}

@@ -15,6 +15,7 @@ import (
 // Record is one record of the WAL. It is valid only during the visit.
 type Record struct {
 	Start, End cluster.LSN
+	Previous   cluster.LSN // the start of the record before it
 
 	rmgr, info byte
 	body       []byte // only the start of one that exceeds maxWholeBody
@@ -31,7 +32,7 @@ const (
 // p.Dir has all segments in which it continues: see ContinuedUntil.
 func Records(p EndParams, visit func(Record) (more bool)) error {
 	return eachRecord(p, anyRmgr, func(r *reader, rec record) bool {
-		return visit(Record{rec.start, rec.next, r.head[17], r.head[16], r.body, r.format.Number})
+		return visit(Record{rec.start, rec.next, rec.prev, r.head[17], r.head[16], r.body, r.format.Number})
 	})
 }
 
