@@ -36,7 +36,8 @@ type fetcher struct {
 	cutShort  map[string]error      // by segment name: why the spooled file lacks its end
 	mu        sync.Mutex
 
-	keepBytes int64 // how much more a search may leave in the spool
+	keepBytes int64        // how much more a search may leave in the spool
+	delivered *replayedWAL // nil: no server gets the files
 
 	from    cluster.LSN                 // where recovery begins
 	toEnd   bool                        // recovery must reach the end of the archive
@@ -159,6 +160,9 @@ func (f *fetcher) deliver(ctx context.Context, name, to string) error {
 		err = f.relocateTablespaces(p, name, n)
 	}
 	if err == nil {
+		err = f.makeRoomFor(p, name, n)
+	}
+	if err == nil {
 		err = f.copyToParentTimelines(name, filepath.Dir(to))
 	}
 	if err == nil {
@@ -168,6 +172,18 @@ func (f *fetcher) deliver(ctx context.Context, name, to string) error {
 		f.next.Store(max(f.next.Load(), n+1)) // Postgres asks for one file at a time
 	}
 	return err
+}
+
+// makeRoomFor deletes replayed segments before another one is delivered.
+func (f *fetcher) makeRoomFor(p wal.EndParams, name string, n uint64) error {
+	if f.delivered == nil {
+		return nil
+	}
+	defer f.delivered.add(name, n) // a repeated recovery asks for segments that count as passed
+	if f.damaged.Load() != nil {   // recovery ends at the damage, and not at the records after it
+		return nil
+	}
+	return f.delivered.advance(p)
 }
 
 // copyToParentTimelines puts a spooled segment into pg_wal under the names of the timelines that end in it. Postgres requests only the
@@ -184,6 +200,9 @@ func (f *fetcher) copyToParentTimelines(name, pgWAL string) error {
 			os.MkdirAll(status, 0o700), os.WriteFile(filepath.Join(status, parent+".done"), nil, 0o600))
 		if err != nil {
 			return err
+		}
+		if f.delivered != nil {
+			f.delivered.add(parent, n)
 		}
 	}
 	return nil

@@ -157,5 +157,5 @@ func (q Search) findMonthly(ctx context.Context, m RecoveryTarget) (Found, error
 		return Found{}, stop.notReached(repo)
 	}
 	p.lastRecord, p.Time = stop.start, p.Base.Ended
-	return Found{RestorePlan: p, LastCommit: stop.lastCommit, WALBytes: int64(stop.end - p.Base.Start.LSN)}, nil
+	return p.foundAt(stop), nil
 }

@@ -4,6 +4,7 @@ package backup
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 // TablespaceMapper returns the directory into which to restore the tablespace that was at path.
@@ -104,7 +106,8 @@ func copyWithWriteback(f *os.File, body io.Reader, buffer []byte) error {
 }
 
 // StartRecovery returns the settings with which Postgres recovers dir to the target, and serves it the WAL until done is
-// called. program is the pgquorum binary. If corrupt WAL has cut recovery short, done returns a DamageError.
+// called. program is the pgquorum binary. If corrupt WAL has cut recovery short, done returns a DamageError. Replayed
+// segments are deleted from pg_wal.
 func (p *RestorePlan) StartRecovery(ctx context.Context, dir, program string) (settings []string, done func() error, err error) {
 	spool := filepath.Join(dir, spoolDir)
 	if err := os.MkdirAll(spool, 0o700); err != nil {
@@ -118,12 +121,13 @@ func (p *RestorePlan) StartRecovery(ctx context.Context, dir, program string) (s
 	f := newFetcher(p.Line, p.lineage, spool)
 	f.from, f.toEnd = p.Base.Start.LSN, p.toEnd
 	maps.Copy(f.downloads, p.spooled)
-	target, until, err := p.targetSettings(ctx, spool)
+	last, err := p.findLastRecord(ctx, spool)
 	if err != nil {
 		cancel()
 		return nil, nil, errors.Join(err, ln.Close())
 	}
-	f.until, f.replayed = until, p.Steps.Begin("replaying WAL")
+	f.until, f.replayed = cmp.Or(last, p.end), p.Steps.Begin("replaying WAL")
+	f.delivered = newReplayedWAL(filepath.Join(dir, "pg_wal"), p.lineage, f.from, last)
 	go f.serve(ctx, ln)
 	settings = []string{
 		"restore_command='" + program + "' wal-get " + spoolDir + `/s %f "%p"`,
@@ -133,9 +137,15 @@ func (p *RestorePlan) StartRecovery(ctx context.Context, dir, program string) (s
 		"recovery_target_time=",
 		"allow_in_place_tablespaces=on", // see wal.InPlaceTablespaceEdits
 	}
-	return append(settings, target...), func() error {
+	if last != 0 {
+		settings = append(settings, "recovery_target_inclusive=on", "recovery_target_lsn="+last.String())
+	}
+	return settings, func() error {
 		cancel()
 		err := os.RemoveAll(spool)
+		if c, unread := wal.ReadControl(dir); unread == nil && c.State == wal.StateShutDown {
+			err = errors.Join(err, f.delivered.finish())
+		}
 		_, gone := os.Stat(filepath.Join(dir, "recovery.signal")) // Postgres removes it at the end
 		switch next := f.next.Load(); {
 		case gone == nil && f.damaged.Load() != nil:

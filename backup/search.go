@@ -28,10 +28,12 @@ type Search struct {
 	// KeepWAL leaves the segments that lead to the target in Spool, as far as there is space. Spool must then be
 	// pgquorum_restore in the directory that is restored.
 	KeepWAL bool
-	// DataDir is that of the local node, or empty. Drops reads the names of schemas and databases there.
+	// DataDir is that of the local node, or empty. ListDrops reads the names of schemas and databases there.
 	DataDir string
 	// ReadCatalog, if set, is asked where DataDir does not help. It returns a file of that system's data directory, or nil.
 	ReadCatalog func(ctx context.Context, system uint64, path string) []byte
+	// ToUTF8, if set, converts a name from the encoding of its database (see wal.Drop), or else returns it as it is.
+	ToUTF8 func(ctx context.Context, name string, encoding int) string
 
 	// Patience is how long a target that the archive does not reach yet is waited for.
 	Patience time.Duration
@@ -46,6 +48,18 @@ type Found struct {
 	*RestorePlan
 	LastCommit time.Time // that is restored; zero: unknown, or within the base backup
 	WALBytes   int64     // to replay
+
+	// These include what the WAL adds to the base backup, unless the target is the end.
+	DataBytes int64 // the size of the restored data
+	PeakBytes int64 // the most disk space that the restore takes
+}
+
+// foundAt describes a recovery that ends where stop has found.
+func (p *RestorePlan) foundAt(stop stopFinder) Found {
+	return Found{
+		RestorePlan: p, LastCommit: stop.lastCommit, WALBytes: int64(stop.end - p.Base.Start.LSN),
+		DataBytes: p.Base.Bytes + stop.grown, PeakBytes: p.Base.Bytes + stop.mostGrown + p.walSpace(),
+	}
 }
 
 // errBeyondArchive means that more WAL could bring the target.
@@ -69,6 +83,10 @@ func (q Search) Find(ctx context.Context, m RecoveryTarget) (Found, error) {
 	}
 	if warning := found.Warning(); warning != "" {
 		q.Steps.Begin(warning)
+	}
+	if q.KeepWAL && freeBytes(q.Spool) < found.PeakBytes { // the data may grow faster than replay frees that WAL
+		found.spooled = nil
+		return found, os.RemoveAll(q.Spool)
 	}
 	return found, nil
 }
@@ -130,12 +148,13 @@ func (q Search) findAmong(ctx context.Context, s inventory, m RecoveryTarget, co
 		return Found{}, err
 	}
 	if m.isEnd() {
-		return Found{RestorePlan: p, WALBytes: int64(max(p.end, p.Base.Start.LSN) - p.Base.Start.LSN)}, nil
+		return p.foundAt(stopFinder{end: max(p.end, p.Base.Start.LSN)}), nil
 	}
 	stop := stopFinder{target: m, consistent: p.Base.End.LSN}
 	if m.Point != "" {
 		p.Base, stop, err = q.findPoint(ctx, s, m)
 	} else {
+		stop.growth = s.repo.growthAfter(ctx, p.Base)
 		err = q.scan(ctx, p, p.Base.Start.LSN, stop.read)
 	}
 	if err == nil && stop.next != 0 {
@@ -150,7 +169,7 @@ func (q Search) findAmong(ctx context.Context, s inventory, m RecoveryTarget, co
 		return Found{}, fmt.Errorf("%s is within the base backup %s: name a time before %s, or a later one", m, p.Base.ID, p.Base.Began.UTC().Format(time.RFC3339))
 	}
 	p.lastRecord, p.Time = stop.start, cmp.Or(m.Time, stop.pointAt, later(stop.lastCommit, p.Base.Ended))
-	return Found{p, stop.lastCommit, int64(stop.end - p.Base.Start.LSN)}, nil
+	return p.foundAt(stop), nil
 }
 
 // findPoint searches the WAL after each base backup, the newest first.
@@ -158,7 +177,7 @@ func (q Search) findPoint(ctx context.Context, s inventory, m RecoveryTarget) (b
 	q.KeepWAL = false // most of what it reads is not replayed
 	until := ^cluster.LSN(0)
 	for _, base = range slices.Backward(s.consistentBases()) {
-		stop = stopFinder{target: m, consistent: base.End.LSN}
+		stop = stopFinder{target: m, consistent: base.End.LSN, growth: s.repo.growthAfter(ctx, base)}
 		err = q.scan(ctx, s.wholeWAL(), base.Start.LSN, func(r wal.Record) bool { return r.Start < until && stop.read(r) })
 		if until = base.End.LSN; err != nil || stop.reached {
 			break
@@ -187,6 +206,9 @@ type stopFinder struct {
 
 	next   cluster.LSN // the first transaction that ended after a target time; zero: none
 	nextAt time.Time
+
+	growth           *wal.Growth // nil: it is not measured
+	grown, mostGrown int64       // up to the last record to replay
 }
 
 func (f *stopFinder) read(r wal.Record) (more bool) {
@@ -211,7 +233,18 @@ func (f *stopFinder) read(r wal.Record) (more bool) {
 	if keep {
 		f.start, f.end, f.lastCommit = r.Start, r.End, f.seenCommit
 	}
+	f.measure(r, keep)
 	return !f.reached || f.target.Point != ""
+}
+
+func (f *stopFinder) measure(r wal.Record, replayed bool) {
+	if f.growth == nil {
+		return
+	}
+	f.growth.Read(r)
+	if replayed {
+		f.grown, f.mostGrown = f.growth.Bytes, f.growth.Peak
+	}
 }
 
 func (f *stopFinder) notReached(repo *Repository) error {

@@ -115,19 +115,15 @@ func (m RecoveryTarget) isEnd() bool {
 	return m.Time.IsZero() && m.LSN == 0 && m.Point == "" && m.Month == ""
 }
 
-// targetSettings returns the recovery_target settings for a point-in-time recovery (PROTOCOL 19.9), and where
-// recovery will end at the latest.
-func (p *RestorePlan) targetSettings(ctx context.Context, spool string) ([]string, cluster.LSN, error) {
-	last := p.lastRecord
-	if last == 0 && !p.Time.IsZero() { // PlanRestore reads no WAL
-		found, err := Search{Spool: filepath.Join(spool, "search"), Steps: p.Steps}.findIn(ctx, p.Line, RecoveryTarget{Time: p.Time}, false)
-		if err != nil {
-			return nil, 0, err
-		}
-		last = found.lastRecord
+// findLastRecord returns the start of the last record to replay (PROTOCOL 19.9), or zero for all of the WAL.
+func (p *RestorePlan) findLastRecord(ctx context.Context, spool string) (cluster.LSN, error) {
+	if p.lastRecord != 0 || p.Time.IsZero() {
+		return p.lastRecord, nil
 	}
-	if last == 0 {
-		return nil, p.end, nil
+	// PlanRestore reads no WAL.
+	found, err := Search{Spool: filepath.Join(spool, "search"), Steps: p.Steps}.findIn(ctx, p.Line, RecoveryTarget{Time: p.Time}, false)
+	if err != nil {
+		return 0, err
 	}
-	return []string{"recovery_target_inclusive=on", "recovery_target_lsn=" + last.String()}, last, nil
+	return found.lastRecord, nil
 }

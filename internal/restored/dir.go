@@ -133,8 +133,8 @@ func (d *Dir) QueryAny(ctx context.Context, input string, settings ...string) (s
 	return "", d.Explain(first)
 }
 
-// WhileSpaceLasts cancels work once check fails. How much space replay needs is not known in advance, and others write to
-// the volume too.
+// WhileSpaceLasts cancels work once check fails. How much replay adds to the data is not always known in advance, and
+// others write to the volume too.
 func WhileSpaceLasts(ctx context.Context, check func() error, work func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
