@@ -77,7 +77,8 @@ func TestContractWrongClock(t *testing.T) {
 				t.Errorf("%s: %q, want %q", c.name, got, c.want)
 			}
 		}
-		drops, err := q.Drops(t.Context(), after["a"])
+		list, err := q.ListDrops(t.Context(), after["a"])
+		drops := list.Drops
 		if err != nil || len(drops) != 1 || restoreTo(drops[0].Target) != "a b c d" {
 			t.Errorf("the drops lead elsewhere than before the truncation: %+v, %v", drops, err)
 		}

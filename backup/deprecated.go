@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Names of release 0.1.0. They keep programs compiling that were written against it.
+// Names of earlier releases. They keep programs compiling that were written against those.
 
 package backup
 
 import (
 	"context"
 	"io"
+	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 )
@@ -34,6 +35,12 @@ func Fetch(ctx context.Context, socket string, name string, to string) (int, err
 // Deprecated: Use [PlanRestore].
 func Find(ctx context.Context, b bucket.Bucket, m RecoveryTarget) (*RestorePlan, error) {
 	return PlanRestore(ctx, b, m)
+}
+
+// Deprecated: Use [Search.ListDrops], which also says what was searched.
+func (q Search) Drops(ctx context.Context, since time.Time) (drops []Drop, err error) {
+	list, err := q.ListDrops(ctx, since)
+	return append(drops, list.Drops...), err
 }
 
 // Deprecated: Use [Repository].

@@ -55,7 +55,8 @@ func TestContractSearch(t *testing.T) {
 		a.ship(t)
 
 		q := Search{Bucket: b, Spool: filepath.Join(t.TempDir(), "spool")}
-		drops, err := q.Drops(t.Context(), time.Now().Add(-time.Hour))
+		list, err := q.ListDrops(t.Context(), time.Now().Add(-time.Hour))
+		drops := list.Drops
 		listed := ""
 		for _, d := range drops {
 			listed += fmt.Sprint(d.Tables, d.Unnamed)
@@ -85,6 +86,12 @@ func TestContractSearch(t *testing.T) {
 		expect(idle.String(), "a b c d e")
 
 		q.DataDir = p.Data
+		successor := q // a cluster with the same data and a new ID, as after a promotion
+		successor.Cluster = "fedcba9876543210"
+		list, err = successor.ListDrops(t.Context(), time.Now().Add(-time.Hour))
+		if err != nil || len(list.Drops) != len(drops) || len(list.Folders) != 1 || !list.Folders[0].Shortened {
+			t.Errorf("a successor finds %+v (%v)", list, err)
+		}
 		methods := strings.Fields(p.One("select coalesce(array_to_string(enumvals, ' '), 'on') from pg_settings where name = 'wal_compression'"))
 		for _, method := range methods {
 			since := serverTime(p)
@@ -92,7 +99,8 @@ func TestContractSearch(t *testing.T) {
 			run("set wal_compression = "+method, "create schema gone create table t ()", "checkpoint", "alter table sales.packed rename to by_"+method,
 				"truncate sales.by_"+method+"; drop schema gone cascade", "alter table sales.by_"+method+" rename to packed")
 			a.ship(t)
-			drops, err := q.Drops(t.Context(), since)
+			list, err := q.ListDrops(t.Context(), since)
+			drops := list.Drops
 			if err != nil || len(drops) != 1 || fmt.Sprint(drops[0].DatabaseName, drops[0].Qualified) != "postgres[{gone t} {sales by_"+method+"}]" {
 				t.Errorf("with wal_compression=%s, the drops are %+v (%v)", method, drops, err)
 			}

@@ -240,9 +240,10 @@ func dropsCommand(ctx context.Context, in invocation) int {
 	return c.run(ctx, in, func(ctx context.Context) (int, error) {
 		c.Search.Spool, c.Search.DataDir = c.scratchData(), c.layout.DataDir
 		if c.node != nil {
-			c.Search.ReadCatalog = past.LocalServer{SocketDir: socketDir, Env: client}.ReadFile
+			server := past.LocalServer{SocketDir: socketDir, Env: client}
+			c.Search.ReadCatalog, c.Search.ToUTF8 = server.ReadFile, server.ToUTF8
 		}
-		return exitOK, past.ListDrops(ctx, c.Search, in.parsed.Duration(command.Since), in.parsed.Bool(command.JSON), in.stdout)
+		return exitOK, past.ListDrops(ctx, c.Search, in.parsed.Duration(command.Since), in.parsed.Bool(command.JSON), in.stdout, in.stderr)
 	})
 }
 

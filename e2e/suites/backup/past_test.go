@@ -85,6 +85,7 @@ func TestTableBack(t *testing.T) {
 	if out := p.RunScript("a container of its own", `docker compose run --rm -T --no-deps $NODE pgquorum dump --at "$MOMENT" -t invoices`); !strings.Contains(out, "\n1000\n") {
 		t.Errorf("the dump is:\n%s", out)
 	}
+	checkListedNamesAreAccepted(tc, p, standby)
 	tc.CheckOutput(standby, 1, "pgquorum dump --at "+lsn+" -t absent", "no matching tables")
 	tc.CheckOutput(standby, 1, "pgquorum dump --at "+lsn+" --tabel notes", "nothing was restored, because pg_dump refuses its arguments")
 	tc.CheckOutput(standby, 1, "pgquorum dump --at '9d ago'", "the earliest recovery target is")
@@ -121,6 +122,28 @@ func TestTableBack(t *testing.T) {
 	}
 }
 
+// checkListedNamesAreAccepted drops a table of a LATIN1 database, and dumps it by the names that the list of drops prints. A
+// container of its own has no server to tell it the database's name and encoding.
+func checkListedNamesAreAccepted(tc *harness.Cluster, p *harness.DocShell, node string) {
+	primary := tc.PrimaryNode()
+	tc.MustSQL(primary, "CREATE DATABASE büro TEMPLATE template0 ENCODING 'LATIN1' LOCALE 'C'")
+	tc.MustExec(primary, `PGCLIENTENCODING=UTF8 pgquorum psql -d büro -v ON_ERROR_STOP=1 -c 'CREATE SCHEMA verträge' `+
+		`-c 'CREATE TABLE verträge."Aufträge" AS SELECT 4711' -c 'DROP TABLE verträge."Aufträge"'`)
+	listed := tc.MustExec(node, "pgquorum backups --drops | tail -n 1")
+	target, names, _ := strings.Cut(strings.Join(strings.Fields(listed), " "), " ")
+	if names != `büro verträge."Aufträge"` {
+		tc.T.Fatalf("the drop is listed as %s", listed)
+	}
+	tc.CheckOutput(node, 0, "pgquorum dump -a --at "+target+` -d büro -t 'verträge."Aufträge"'`, `stdin; 4711 \.`)
+
+	const unconverted = `vertr*ge."Auftr"*ge`
+	if out := p.RunScript("the list in a container of its own", "docker compose run --rm -T --no-deps $NODE pgquorum backups --drops"); !strings.Contains(out, unconverted) {
+		tc.T.Errorf("the list is:\n%s", out)
+	}
+	oid := tc.MustSQL(primary, "SELECT oid FROM pg_database WHERE datname = 'büro'")
+	tc.CheckOutput(node, 0, "pgquorum dump -a --at "+target+" -d 'OID "+oid+"' -t '"+unconverted+"'", `stdin; 4711 \.`)
+}
+
 // TestClusterBack follows docs/guides/restore.md for the whole cluster. Later restores then choose among its folders.
 func TestClusterBack(t *testing.T) {
 	needs.Declare(t, needs.Long)
@@ -136,6 +159,8 @@ func TestClusterBack(t *testing.T) {
 	tc.AddNote("a")
 	p.SetEnv("MOMENT", "'"+clock(tc)+"'")
 	tc.AddNote("b")
+	tc.MustSQL(tc.PrimaryNode(), "CREATE TABLE album AS SELECT 4711")
+	tc.MustSQL(tc.PrimaryNode(), "DROP TABLE album")
 	tc.ExecOnPrimary("pgquorum rotate-keys && pgquorum rotate-keys --finish && pgquorum config set work_mem=13MB")
 	tc.Must(tc.Up(tc.Ctx, stack.Gateway))
 	tc.Must(tc.WaitGateway(tc.Ctx))
@@ -160,6 +185,8 @@ func TestClusterBack(t *testing.T) {
 	tc.CheckOutput("pg3", 0, "pgquorum status", "keeps the data from before the restore")
 	tc.CheckOutput("pg3", 1, "pgquorum upgrade --finish", "use pgquorum restore")
 	tc.CheckOutput("pg3", 1, "pgquorum restore --at latest", "restore --finish` first")
+	tc.CheckOutput("pg3", 0, `pgquorum backups --drops | grep album | sed -E 's/  +/\t/g' | { IFS=$'\t' read -r at database table; `+
+		`pgquorum dump -a --at "$at" -d "$database" -t "$table"; }`, `stdin; 4711 \.`) // from the folder before the restore
 	tc.AddNote("undone")
 	p.Run("restore-forth")
 	settle("a b")

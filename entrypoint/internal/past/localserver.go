@@ -5,8 +5,11 @@ package past
 import (
 	"cmp"
 	"context"
+	"encoding/hex"
 	"strconv"
+	"strings"
 	"time"
+	"unicode"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -23,6 +26,22 @@ type LocalServer struct {
 
 // ReadFile returns a file of its data directory. It returns nil if the server refuses, or belongs to another system.
 func (s LocalServer) ReadFile(ctx context.Context, system uint64, path string) []byte {
+	return s.selectBytes(ctx, "SELECT pg_read_binary_file($1) FROM pg_control_system() WHERE system_identifier = $2", path, strconv.FormatInt(int64(system), 10))
+}
+
+// ToUTF8 converts a name from one of Postgres' encodings. It returns the name as it is if the server cannot.
+func (s LocalServer) ToUTF8(ctx context.Context, name string, encoding int) string {
+	const sqlASCII, inUTF8 = 0, 6
+	isASCII := !strings.ContainsFunc(name, func(r rune) bool { return r > unicode.MaxASCII })
+	if isASCII || encoding == sqlASCII || encoding == inUTF8 {
+		return name
+	}
+	converted := s.selectBytes(ctx, "SELECT convert(decode($1, 'hex'), pg_encoding_to_char($2), 'UTF8')", hex.EncodeToString([]byte(name)), strconv.Itoa(encoding))
+	return cmp.Or(string(converted), name)
+}
+
+// selectBytes returns the bytea that a query selects, or nil.
+func (s LocalServer) selectBytes(ctx context.Context, query, first, second string) []byte {
 	ctx, cancel := context.WithTimeout(ctx, localServerTimeout)
 	defer cancel()
 	cfg, err := pgconn.ParseConfig("host=" + s.SocketDir)
@@ -37,8 +56,7 @@ func (s LocalServer) ReadFile(ctx context.Context, system uint64, path string) [
 	}
 	defer func() { _ = conn.Close(ctx) }()
 	const binaryFormat = 1
-	result := conn.ExecParams(ctx, "SELECT pg_read_binary_file($1) FROM pg_control_system() WHERE system_identifier = $2",
-		[][]byte{[]byte(path), strconv.AppendInt(nil, int64(system), 10)}, nil, nil, []int16{binaryFormat}).Read()
+	result := conn.ExecParams(ctx, query, [][]byte{[]byte(first), []byte(second)}, nil, nil, []int16{binaryFormat}).Read()
 	if result.Err != nil || len(result.Rows) == 0 {
 		return nil
 	}

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/cluster"
@@ -68,7 +69,49 @@ func TestDumpReadsNoOtherServer(t *testing.T) {
 
 func TestNamesCannotControlTheTerminal(t *testing.T) {
 	tables := []wal.Table{{Schema: "shop", Name: "bücher"}, {Name: "a, b"}, {Schema: "\a", Name: "\x1b[2J\n"}}
-	if got := tableNames(backup.Drop{Qualified: tables, Unnamed: 2}); got != `shop.bücher, *."a, b", "\a"."\x1b[2J\n", (unnamed relations: 2)` {
+	if got := tableNames(backup.Drop{Qualified: tables, Unnamed: 2}); got != `shop.bücher, *."a, b", ?.?"[2J"?, (unnamed relations: 2)` {
+		t.Error(got)
+	}
+}
+
+// TestNamesArePatterns: pg_dump reads quotes as SQL does, and characters such as + as a regular expression does.
+func TestNamesArePatterns(t *testing.T) {
+	for name, want := range map[string]string{
+		"Orders": `"Orders"`, `a"b\c`: `"a""b\c"`, "a+b": `"a+b"`, "auftr\xe4ge": "auftr*ge", "Gr\xf6\xdfe": `"Gr"*e`, "a\u202eb": "a*b",
+	} {
+		if got := tableNames(backup.Drop{Qualified: []wal.Table{{Schema: "s", Name: name}}}); got != "s."+want {
+			t.Errorf("%q is printed as %s, want s.%s", name, got, want)
+		}
+	}
+}
+
+func TestDatabaseArgument(t *testing.T) {
+	for name, want := range map[string]string{
+		"büro-2": "büro-2", "My shop": `"My shop"`, "": "OID 7", "b\xfcro": "OID 7", "a\x1b": "OID 7", "host=a": "OID 7", "$(a)": "OID 7",
+	} {
+		if got := databaseArgument(name, 7); got != want {
+			t.Errorf("%q is printed as %s, want %s", name, got, want)
+		}
+	}
+}
+
+func TestOnlyPatternsChangeTheEncoding(t *testing.T) {
+	for args, want := range map[string]bool{
+		"-t ä": true, "-atä": true, "--table=ä": true, "--exclude-table-data ä": true, "-d a -n ä": true,
+		"-d büro": false, "-t a büro": false, "-f ä -t a": false, "-t \xe4": false, "--schema-only büro": false,
+	} {
+		if got := hasUTF8Pattern(strings.Fields(args)); got != want {
+			t.Errorf("%q: %t", args, got)
+		}
+	}
+}
+
+func TestNoDropsOnlyWhereSearched(t *testing.T) {
+	folders := []backup.SearchedFolder{{ID: "new", Skipped: backup.SkippedNoBaseBackup}, {ID: "old", From: time.Unix(0, 0).UTC()}}
+	if got := describeNoDrops(folders); !strings.Contains(got, "table in old since 1970-01-01T00:00:00Z.") {
+		t.Error(got)
+	}
+	if got := describeNoDrops(folders[:1]); strings.Contains(got, "no dropped") {
 		t.Error(got)
 	}
 }
@@ -77,11 +120,11 @@ func TestOrderRefusesBeforehand(t *testing.T) {
 	o := Order{DataDir: t.TempDir(), Free: map[cluster.NodeName]int64{"pg1": 9 << 30, "pg2": 2 << 30}}
 	os.WriteFile(filepath.Join(o.DataDir, "PG_VERSION"), []byte("18\n"), 0o600)
 	for want, change := range map[string]func(*backup.Found){
-		"<nil>":               func(*backup.Found) {},
+		"<nil>":               func(f *backup.Found) { f.WALBytes = 50 << 30 },
 		"from Postgres 17":    func(f *backup.Found) { f.Line.Postgres = 17 },
-		"pg2 has 2.0 GB free": func(f *backup.Found) { f.WALBytes = 1 << 30 },
+		"pg2 has 2.0 GB free": func(f *backup.Found) { f.DataBytes = 2 << 30 },
 	} {
-		f := backup.Found{RestorePlan: &backup.RestorePlan{Line: &backup.Repository{Facts: backup.Facts{Postgres: 18}}, Base: backup.BaseBackup{Bytes: 1 << 30}}}
+		f := backup.Found{RestorePlan: &backup.RestorePlan{Line: &backup.Repository{Facts: backup.Facts{Postgres: 18}}, Base: backup.BaseBackup{Bytes: 1 << 30}}, DataBytes: 1 << 30}
 		if change(&f); !strings.Contains(fmt.Sprint(o.check(f)), want) {
 			t.Errorf("%v, want %s", o.check(f), want)
 		}
