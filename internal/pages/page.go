@@ -14,6 +14,8 @@ const (
 	atLower    = 12
 	atUpper    = 14
 	atSpecial  = 16
+	atLayout   = 18 // the size of the page, plus the version of its layout
+	headerSize = 24
 )
 
 const knownFlags = 7
@@ -31,6 +33,15 @@ func valid(p *page, block uint32, checksums bool) bool {
 	}
 	sane := field(atFlags) <= knownFlags && lower <= upper && upper <= special && special <= Size && special%8 == 0
 	return sane && (!checksums || field(atChecksum) == checksum(p, block))
+}
+
+// plain reports whether a page is new, or has a valid header in the one layout that Postgres writes. Postgres does not
+// check the layout when it reads a page.
+func plain(p *page) bool {
+	const layoutVersion = 4
+	le := binary.LittleEndian
+	inLayout := le.Uint16(p[atLayout:]) == Size|layoutVersion && le.Uint16(p[atLower:]) >= headerSize
+	return inLayout && valid(p, 0, false) || *p == zeroPage
 }
 
 // The checksum takes a page as rows of 32 words, and hashes each column from its own seed.
