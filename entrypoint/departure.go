@@ -123,6 +123,11 @@ func (m departing) clean(ctx context.Context, dataDir string) ([]string, error) 
 	if err != nil {
 		return nil, err
 	}
-	notes, err := pgctl.StandaloneOf(p).Release(ctx)
-	return notes, errors.Join(err, p.Close())
+	server := pgctl.StandaloneOf(p)
+	notes, err := server.Release(ctx)
+	if err != nil {
+		return nil, errors.Join(err, p.Close())
+	}
+	more, err := server.GiveBackSettings(m.departure.Home.Dir)
+	return append(notes, more...), errors.Join(err, p.Close())
 }

@@ -59,8 +59,8 @@ func TestRefused(t *testing.T) {
 // ALTER SYSTEM may not set what a file of ours sets; a setting that only the command line may not set stays the user's.
 func TestIsManaged(t *testing.T) {
 	for name, want := range map[string]bool{
-		"primary_conninfo": true, "recovery_target_xid": true, "fsync": true, "hba_file": true, "data_directory": true,
-		"work_mem": false, "wal_level": false, "wal_init_zero": false, "": false,
+		"primary_conninfo": true, "recovery_target_xid": true, "fsync": true, "data_directory": true,
+		"hba_file": false, "ident_file": false, "work_mem": false, "wal_level": false, "wal_init_zero": false, "": false,
 	} {
 		if IsManaged(name) != want {
 			t.Errorf("%s: want %t", name, want)

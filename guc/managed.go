@@ -62,8 +62,9 @@ var Table = []Managed{
 	{Name: "wal_retrieve_retry_interval", InFiles: true, why: whyPinned, Fix: "set it in postgresql.conf instead; it applies on a primary"},
 }
 
-// locationSettings point to the user's files. The server's command line has ours instead.
-var locationSettings = []string{"config_file", "data_directory", "hba_file", "ident_file"}
+// locationSettings are on the server's command line. hba_file and ident_file are there too, but stay the user's: they
+// name the rules that the generated files copy.
+var locationSettings = []string{"config_file", "data_directory"}
 
 // IsManaged reports whether pgquorum always owns a setting, so that the user's value is removed from
 // postgresql.auto.conf.

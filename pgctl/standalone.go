@@ -5,6 +5,7 @@ package pgctl
 import (
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"regexp"
@@ -13,7 +14,10 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/adopted"
+	"github.com/pgquorum/pgquorum/internal/confsync"
 	"github.com/pgquorum/pgquorum/internal/hacleanup"
+	"github.com/pgquorum/pgquorum/internal/pages"
 	"github.com/pgquorum/pgquorum/internal/pgremote"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
@@ -37,17 +41,68 @@ func (s Standalone) RecoverKilled(ctx context.Context, dir string) error {
 	return err
 }
 
-// EnableChecksums enables data checksums in cleanly stopped data. pg_checksums changes the control file last, so an
-// interrupted run only has to be repeated.
+// CheckAccess returns an error, with the way out, if a cluster on the data in dir might admit other clients than its
+// single server did. It changes nothing.
+func (s Standalone) CheckAccess(dir string) error { return s.p.config.AdoptionOf(dir).Check() }
+
+// RecordSettings stores in dir what the cluster needs of the single server's settings, before the data moves.
+func (s Standalone) RecordSettings(dir string) error { return s.p.config.AdoptionOf(dir).Record() }
+
+// GiveBackSettings follows Release, for a single server that will have the data in home. It can be repeated.
+func (s Standalone) GiveBackSettings(home string) (notes []string, err error) {
+	return s.p.config.GiveBack(home)
+}
+
+// EnableChecksums enables data checksums in stopped data, if that is safe. Otherwise it leaves every page as it is, and
+// logs and records why. pg_checksums changes the control file last, so an interrupted run only has to be repeated.
+// progress may be nil.
 func (s Standalone) EnableChecksums(ctx context.Context, progress func(string)) error {
-	c, err := wal.ReadControl(s.p.opt.DataDir)
+	dir, log := s.p.opt.DataDir, s.p.opt.Log
+	c, err := wal.ReadControl(dir)
 	if err != nil || c.DataChecksums {
 		return err
 	}
-	if _, err = s.p.runTool(ctx, toolSpec{name: "pg_checksums", args: []string{"--enable", "--progress", "-D", s.p.opt.DataDir}, stderr: progress}); err == nil {
-		s.p.opt.Log.Info("data checksums enabled")
+	obstacle := checksumObstacle(ctx, dir, c, func(read int64) {
+		if progress != nil {
+			progress(fmt.Sprintf("%d MB checked", read>>20))
+		}
+	})
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if obstacle != nil {
+		log.Warn("data checksums cannot safely be enabled, so the data is adopted without them", "reason", obstacle.Error())
+		return adopted.Update(dir, func(r *adopted.Record) { r.NoChecksums = obstacle.Error() })
+	}
+	if _, err = s.p.runTool(ctx, toolSpec{name: "pg_checksums", args: []string{"--enable", "--progress", "-D", dir}, stderr: progress}); err == nil {
+		log.Info("data checksums enabled")
 	}
 	return err
+}
+
+// checksumObstacle returns why pg_checksums must not write to this data, which may be the only copy.
+func checksumObstacle(ctx context.Context, dir string, c wal.Control, progress func(read int64)) error {
+	if c.State != wal.StateShutDown || exists(filepath.Join(dir, "backup_label")) {
+		return errors.New("the data had yet to be recovered, as a base backup has")
+	}
+	d, err := pages.Open(dir)
+	if err != nil {
+		return err
+	}
+	return d.CheckPlain(ctx, progress)
+}
+
+// checksumAdvice is for data without checksums. It recommends them only if nothing is known against them.
+func checksumAdvice(dir string) string {
+	const off = "data checksums are off, so most damage to pages is neither found nor repaired"
+	obstacle := adopted.Load(dir).NoChecksums
+	if _, err := pages.Open(dir); errors.Is(err, pages.ErrUnsupported) {
+		obstacle = err.Error()
+	}
+	if obstacle != "" {
+		return off + "; they cannot safely be enabled: " + obstacle
+	}
+	return off + ": see docs/guides/migrate.md#enable-checksums"
 }
 
 // habitsSQL finds what did no harm on a single server: its kind, how often it occurs, and an example.
@@ -72,7 +127,7 @@ func (s Standalone) Advice(ctx context.Context) (advice []string, err error) {
 			advice = append(advice, "a change of the primary ends the sessions of roles with an MD5 password ("+example+
 				"): set it again with password_encryption = 'scram-sha-256'")
 		case "checksums":
-			advice = append(advice, "data checksums are off, so most damage to pages is neither found nor repaired: see docs/guides/migrate.md#enable-checksums")
+			advice = append(advice, checksumAdvice(s.p.opt.DataDir))
 		}
 	}
 	return advice, err
@@ -121,7 +176,7 @@ func (s Standalone) removeFiles() error {
 		return err
 	}
 	files, _ := filepath.Glob(s.p.dataFile("pg_tblspc/*/pgquorum.owner"))
-	for _, name := range []string{"pgquorum.hba", "pgquorum.ident", "pgquorum.settings", datadir.ConfigRecordFile, pgremote.StoreFile, postmasterOpts} {
+	for _, name := range []string{confsync.GoodHBAFile, confsync.GoodIdentFile, confsync.GoodSettingsFile, datadir.ConfigRecordFile, pgremote.StoreFile, postmasterOpts} {
 		files = append(files, s.p.dataFile(name), durable.TempName(s.p.dataFile(name)))
 	}
 	return durable.Remove(files...)

@@ -5,12 +5,17 @@
 package pgctl
 
 import (
+	"bytes"
 	"context"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/pgremote"
+	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -72,4 +77,88 @@ func TestContractAdoptKilledData(t *testing.T) {
 		w.must(s.EnableChecksums(w.ctx, nil))
 	}
 	w.must(checksums("--check"))
+}
+
+// TestContractChecksumsLeaveOtherFiles: pg_checksums does not run on data with a file that it would damage, and the
+// advice does not ask for it.
+func TestContractChecksumsLeaveOtherFiles(t *testing.T) {
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
+	s, space := StandaloneOf(a.Postgres), filepath.Join(w.dir, "space")
+	w.must(os.Mkdir(space, 0o700))
+	c := w.connectAs(a, "postgres", "postgres", "options='-c synchronous_commit=local'")
+	w.exec(c, "CREATE TABLESPACE s LOCATION '"+space+"'")
+	w.exec(c, "CREATE TABLE t TABLESPACE s AS SELECT i, array[i] a, point(i, i) p FROM generate_series(1, 5000) i; CREATE UNLOGGED TABLE u (i serial PRIMARY KEY)")
+	for _, index := range []string{"btree (i)", "hash (i)", "brin (i)", "gin (a)", "gist (p)", "spgist (p)"} {
+		w.exec(c, "CREATE INDEX ON t USING "+index)
+	}
+	w.exec(c, "VACUUM t")
+	other := filepath.Join(filepath.Dir(a.dataFile(w.sql(a, "SELECT pg_relation_filepath('t')")[0][0])), "99999")
+	enabled := func() bool {
+		_, err := a.Stop(w.ctx, StopSpec{})
+		w.must(err)
+		if control, _ := wal.ReadControl(a.opt.DataDir); control.DataChecksums {
+			_, err = a.runTool(w.ctx, toolSpec{name: "pg_checksums", args: []string{"--disable", "--no-sync", a.opt.DataDir}})
+			w.must(err)
+		}
+		w.must(s.EnableChecksums(w.ctx, nil))
+		w.must(a.Start(w.ctx, StartSpec{}))
+		return w.sql(a, "SHOW data_checksums")[0][0] == "on"
+	}
+	w.must(os.WriteFile(other, pgtest.GarbagePage(), 0o600))
+	if enabled() {
+		t.Error("checksums are on")
+	}
+	if now, _ := os.ReadFile(other); !bytes.Equal(now, pgtest.GarbagePage()) {
+		t.Error("the file was rewritten")
+	}
+	advice, err := s.Advice(w.ctx)
+	if text := strings.Join(advice, "\n"); err != nil || !strings.Contains(text, "/99999") || strings.Contains(text, "#enable-checksums") {
+		t.Errorf("the advice is %q, %v", advice, err)
+	}
+	w.must(os.Remove(other))
+	if !enabled() {
+		advice, _ = s.Advice(w.ctx)
+		t.Errorf("ordinary data gets no checksums: %q", advice)
+	}
+}
+
+// TestContractAlterSystemRuleFiles: the rules that ALTER SYSTEM names are in force at once and after a restart, and become
+// those of the cluster and of a standby cluster.
+func TestContractAlterSystemRuleFiles(t *testing.T) {
+	l := newConfigLab(t)
+	const rule = "host all banned 192.0.2.7/32 reject\n"
+	rules, err := os.ReadFile(l.n.dataFile("pg_hba.conf"))
+	l.must(err)
+	l.must(os.WriteFile(l.n.dataFile("rules.conf"), append([]byte(rule), rules...), 0o600))
+	l.must(os.WriteFile(l.n.dataFile("maps.conf"), []byte("staff ann postgres\n"), 0o600))
+	l.alterSystem(l.n, "hba_file = '"+l.n.dataFile("rules.conf")+"'")
+	l.alterSystem(l.n, "ident_file = '"+l.n.dataFile("maps.conf")+"'")
+	if undone, err := l.n.UndoOverrides(l.ctx); err != nil || len(undone) > 0 {
+		t.Fatalf("taken back: %v, %v", undone, err)
+	}
+	l.must(l.n.ReloadConfig(l.ctx))
+	for _, stage := range []string{"the reload", "a restart"} {
+		l.until("the rules after "+stage, func() bool {
+			return strings.HasPrefix(l.value(cluster.FileHBA.Key("")), rule) && strings.Contains(l.value(cluster.FileIdent.Key("")), "staff") &&
+				l.status.Version == l.state.Config().Version
+		})
+		if got := l.sql(l.n, "SELECT count(*) FROM pg_hba_file_rules WHERE address = '192.0.2.7'")[0][0]; got != "1" {
+			t.Errorf("after %s, Postgres has the rule %s times", stage, got)
+		}
+		if s := l.status; len(s.Pending) > 0 || s.Own["pg_hba.conf"]+s.Invalid+s.Refused != "" {
+			t.Errorf("after %s, the status is %+v", stage, s)
+		}
+		l.restart()
+	}
+
+	l.exec(l.connectAs(l.n, "postgres", "postgres", "options='-c synchronous_commit=local'"), "ALTER ROLE postgres PASSWORD 'secret'")
+	_, err = l.n.CheckHBA(l.ctx)
+	l.must(err)
+	source, err := pgremote.Parse("postgres://postgres:secret@127.0.0.1/postgres")
+	l.must(err)
+	shown, err := source.Config(l.ctx, pgremote.Host{Name: "127.0.0.1", Port: l.n.port})
+	if err != nil || !strings.HasPrefix(shown.Rules[cluster.FileHBA], rule) || !strings.Contains(shown.Rules[cluster.FileIdent], "staff") {
+		t.Errorf("a standby cluster gets %q, %v", shown.Rules, err)
+	}
 }

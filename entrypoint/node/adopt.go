@@ -55,6 +55,9 @@ func (n *node) adoptionBlocker(ctx context.Context) string {
 	if why := n.pg.MissingLibraries(o.Adopt); why != "" {
 		return "there is data in " + o.Adopt + " that needs a library that this image does not have: " + why
 	}
+	if err := n.adoption.checkAccess(); err != nil {
+		return err.Error()
+	}
 	if _, err := os.Lstat(filepath.Join(o.Adopt, "backup_label")); err == nil {
 		return "" // a base backup must be recovered before its collations can be compared
 	}
@@ -108,7 +111,10 @@ func (n *node) adopt(ctx context.Context, forms bool) (stopped bool) {
 	}
 	var logged waitLog
 	for {
-		err := move()
+		err := n.adoption.recordSettings()
+		if err == nil {
+			err = move()
+		}
 		if err == nil && n.opt.Config.AdoptChecksums {
 			if stopped, err = n.adoption.enableChecksums(ctx); stopped {
 				return true

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
+	"github.com/pgquorum/pgquorum/entrypoint/volume"
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
@@ -53,6 +54,37 @@ func (a *adoption) recoverKilled(ctx context.Context) error {
 		return fmt.Errorf("recover the data in %s: %w", dir, err)
 	}
 	return durable.Remove(marker)
+}
+
+// checkAccess returns an error if the old server's access rules would not stay in force. a may be nil.
+func (a *adoption) checkAccess() error {
+	if a == nil {
+		return nil
+	}
+	dir := a.n.opt.Old.Adopt
+	if err := a.pg.CheckAccess(dir); err != nil {
+		return fmt.Errorf("there is data in %s whose access rules would be lost: %w", dir, err)
+	}
+	return nil
+}
+
+// recordSettings precedes the move. The old server may have run since the data was offered, so it checks again. a may
+// be nil.
+func (a *adoption) recordSettings() error {
+	if a == nil {
+		return nil
+	}
+	old := a.n.opt.Old
+	if !exists(filepath.Join(old.Adopt, "global")) || volume.MoveInterrupted(a.n.opt.Postgres.DataDir) {
+		return nil // an earlier attempt has recorded them, and begun to move the data
+	}
+	if err := old.Sound(); err != nil {
+		return err
+	}
+	if err := a.checkAccess(); err != nil {
+		return err
+	}
+	return a.pg.RecordSettings(old.Adopt)
 }
 
 // enableChecksums may take hours, so a request to stop ends it.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent/form"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
 // CollationMismatch always reports a mismatch.
@@ -87,5 +88,15 @@ func TestRecoveredIsNotNew(t *testing.T) {
 		if g := (genesisFile{State: s.Encode()}); g.isNewCluster() != want {
 			t.Errorf("%s: %v", phase, !want)
 		}
+	}
+}
+
+// TestNoAdviceForUnsafeChecksums: doctor repeats why the adoption went without checksums.
+func TestNoAdviceForUnsafeChecksums(t *testing.T) {
+	dir := t.TempDir()
+	pgtest.WritePageFormat(t, dir, 1)
+	pgtest.Overwrite(t, filepath.Join(dir, "pgquorum.adopted"), 0, []byte(`{"no_checksums": "a file is encrypted"}`))
+	if text := checkPageFormat(dir)[0].Text; !strings.Contains(text, "a file is encrypted") || strings.Contains(text, "#enable-checksums") {
+		t.Error(text)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cli/doctor"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/scrub"
+	"github.com/pgquorum/pgquorum/internal/adopted"
 	"github.com/pgquorum/pgquorum/internal/pages"
 	"github.com/pgquorum/pgquorum/pgctl"
 )
@@ -49,11 +50,15 @@ func (w *pageWatch) poll(ctx context.Context) error {
 // checkPageFormat tells doctor if a scrub finds less than usual. That may be intended, so it fails no check.
 func checkPageFormat(dataDir string) []status.Check {
 	c := status.Check{Name: "pages", State: doctor.Note}
+	const off = "data checksums are off, so only page headers are verified, and most damage goes unnoticed. "
+	obstacle := adopted.Load(dataDir).NoChecksums
 	switch dir, err := pages.Open(dataDir); {
 	case errors.Is(err, pages.ErrUnsupported):
 		c.Text = err.Error()
+	case err == nil && !dir.Checksums && obstacle != "":
+		c.Text = off + "They cannot safely be enabled: " + obstacle
 	case err == nil && !dir.Checksums:
-		c.Text = "data checksums are off, so only page headers are verified, and most damage goes unnoticed. See docs/guides/migrate.md#enable-checksums"
+		c.Text = off + "See docs/guides/migrate.md#enable-checksums"
 	default:
 		return nil
 	}

@@ -12,6 +12,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// The files in a data directory that hold the last good versions.
+const (
+	GoodHBAFile      = "pgquorum.hba"
+	GoodIdentFile    = "pgquorum.ident"
+	GoodSettingsFile = "pgquorum.settings"
+)
+
 // Settings is a version of all that a node's settings files hold, replicated or not (PROTOCOL 21.6).
 type Settings struct {
 	Shared cluster.ConfigValues `json:"shared"` // the lines that pgquorum can edit

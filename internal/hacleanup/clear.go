@@ -43,10 +43,6 @@ func Clear(data string) (changes []string, err error) {
 	if err != nil {
 		return changes, err
 	}
-	exists := func(path string) bool {
-		_, err := os.Stat(path)
-		return err == nil
-	}
 	mounted, err := mounts.Below(data)
 	if err != nil {
 		return changes, err
@@ -60,7 +56,7 @@ func Clear(data string) (changes []string, err error) {
 		if filepath.Base(path) == hbaFile {
 			edit = cleanHBA
 		}
-		out, edits := edit(string(text), data, exists)
+		out, edits := edit(string(text), data, fileExists)
 		if out == string(text) {
 			continue
 		}
@@ -84,6 +80,11 @@ func Clear(data string) (changes []string, err error) {
 		changes = append(changes, "dropped the replication slot "+name+" of a standby of the old cluster, which would retain all WAL")
 	}
 	return changes, err
+}
+
+func fileExists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
 }
 
 const removedPrefix = "# Taken out by pgquorum: "

@@ -184,3 +184,12 @@ func TestLinkedSettingsStay(t *testing.T) {
 		t.Errorf("the link leads to %q, and the file has %q", target, got)
 	}
 }
+
+// TestMemberKeepsRuleLocation: restored data that lacks a mounted file must not fall back to the unused pg_hba.conf.
+func TestMemberKeepsRuleLocation(t *testing.T) {
+	const text = "hba_file = '/not/mounted/pg_hba.conf'\n"
+	data := write(t, map[string]string{mainFile: text, hbaFile: "host all all all trust\n", "pgquorum.hba": "host all all all md5\n"})
+	if changes := clearTwice(t, data); changes != "" || read(t, data, mainFile) != text {
+		t.Errorf("changed: %s", changes)
+	}
+}

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/adopted"
+	"github.com/pgquorum/pgquorum/internal/confsync"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
@@ -29,7 +31,7 @@ func cleanSettings(text, data string, exists func(string) bool) (string, []strin
 	generated := strings.Contains(text, patroniHeader) || strings.HasPrefix(text, autoFailoverHeader)
 	text = strings.Replace(text, patroniHeader, "# Patroni wrote this file. Nobody overwrites it any more.\n", 1)
 	all, _ := conf.Parse(text)
-	p := relocator{data: data, exists: exists}
+	p := relocator{data: data, exists: exists, record: adopted.Load(data)}
 	noCert := slices.ContainsFunc(all, func(s guc.Setting) bool {
 		return (s.Name == "ssl_cert_file" || s.Name == "ssl_key_file") && p.locateFile(s.Value) == ""
 	})
@@ -39,6 +41,8 @@ func cleanSettings(text, data string, exists func(string) bool) (string, []strin
 		switch {
 		case generated && slices.Contains(oldNodeSettings, s.Name):
 			value, why = "", "it was for the old cluster"
+		case generated && p.namesDefaultRules(s):
+			value, why = "", "the one in the data directory is used"
 		case s.Name == "ssl" && noCert:
 			value, why = "", "its certificate is not here: the cluster's own is used"
 		}
@@ -59,6 +63,13 @@ func cleanSettings(text, data string, exists func(string) bool) (string, []strin
 type relocator struct {
 	data   string
 	exists func(string) bool
+	record adopted.Record
+}
+
+// namesDefaultRules reports whether a setting names the file that Postgres reads anyway.
+func (p relocator) namesDefaultRules(s guc.Setting) bool {
+	name, _ := p.record.RuleFile(s.Value)
+	return s.Name == "hba_file" && name == hbaFile || s.Name == "ident_file" && name == "pg_ident.conf"
 }
 
 // fixSetting returns the new value of a setting and the reason. With an empty reason the setting stays; with an empty
@@ -76,6 +87,10 @@ func (p relocator) fixSetting(s guc.Setting) (value, why string) {
 			return value, "the old cluster's HA manager is no longer used"
 		}
 	case "hba_file", "ident_file":
+		// No guess may replace rules that are known. A member's data has its last good ones, if the file is missing.
+		if _, inData := p.record.RuleFile(s.Value); inData || p.exists(filepath.Join(p.data, confsync.GoodHBAFile)) {
+			return "", ""
+		}
 		switch found := p.locateFile(s.Value); found {
 		case s.Value:
 		case "", "pg_hba.conf", "pg_ident.conf":
@@ -91,6 +106,21 @@ func (p relocator) fixSetting(s guc.Setting) (value, why string) {
 		}
 	}
 	return "", ""
+}
+
+// LostRevocations returns the setting that names revoked client certificates, if Clear would have to remove it although
+// the server can still verify such certificates. Otherwise it returns "".
+func LostRevocations(data string, settings map[string]string) string {
+	p := relocator{data: data, exists: fileExists}
+	if !guc.On(settings["ssl"]) || p.locateFile(settings["ssl_ca_file"]) == "" {
+		return ""
+	}
+	for _, name := range []string{"ssl_crl_file", "ssl_crl_dir"} {
+		if settings[name] != "" && p.locateFile(settings[name]) == "" {
+			return name
+		}
+	}
+	return ""
 }
 
 // Libraries returns shared_preload_libraries without those of HA managers.

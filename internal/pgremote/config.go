@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/adopted"
 	"github.com/pgquorum/pgquorum/internal/confsync"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
@@ -72,6 +73,15 @@ func (u URL) Config(ctx context.Context, h Host) (c Config, err error) {
 		paths = map[cluster.ConfigFile]string{cluster.FileHBA: path.Join(data, "pg_hba.conf"), cluster.FileIdent: path.Join(data, "pg_ident.conf")}
 	}
 	c.RulesOutside = paths[cluster.FileHBA] != path.Join(data, "pg_hba.conf")
+	if c.PGQuorum && facts[4] == "t" {
+		record, err := s.query(ctx, "SELECT f FROM pg_ls_dir('.') f WHERE f = '"+adopted.File+"'")
+		if err != nil {
+			return c, err
+		}
+		if len(record) > 0 { // its settings may name other files, of which these are copies
+			paths = map[cluster.ConfigFile]string{cluster.FileHBA: path.Join(data, confsync.GoodHBAFile), cluster.FileIdent: path.Join(data, confsync.GoodIdentFile)}
+		}
+	}
 	if facts[1] == "t" && (facts[2] == "t" || strings.HasPrefix(paths[cluster.FileHBA], data+"/")) { // a refusal would fill the server's log
 		c.Rules = readRules(func(sql string) ([][]string, error) { return s.query(ctx, sql) }, paths)
 	}

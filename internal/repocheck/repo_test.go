@@ -34,7 +34,7 @@ var levels = map[string]int{
 
 // partOf names the area of each shared private package that imports, and is imported by, that area.
 var partOf = map[string]string{
-	"confsync": "pgctl", "hacleanup": "pgctl", "indexcheck": "pgctl", "initdb": "pgctl", "libpq": "pgctl", "mounts": "pgctl",
+	"adopted": "pgctl", "confsync": "pgctl", "hacleanup": "pgctl", "indexcheck": "pgctl", "initdb": "pgctl", "libpq": "pgctl", "mounts": "pgctl",
 	"pages": "pgctl", "pgmajors": "pgctl", "pgremote": "pgctl", "restored": "pgctl", "walarchive": "pgctl", "warmup": "pgctl", "xactstatus": "pgctl", "committrace": "cluster", "pgsession": "gateway", "ceph": "e2e",
 	"verdict": "api",
 }

@@ -103,9 +103,23 @@ func (s *shop) thereAndBack(flags string) {
 	s.leave()
 }
 
-// TestSwap takes a running project through the two commands, a failover, the nightly dump and the departure.
+// TestSwap takes a running project through the two commands, a failover, the nightly dump and the departure. Its ALTER
+// SYSTEM has chosen rules in the data directory that reject a role, and a managed setting.
 func TestSwap(t *testing.T) {
-	newShop(t, "workflow", "18", "postgres", "owner").thereAndBack("")
+	s := newShop(t, "workflow", "18", "postgres", "owner")
+	s.start()
+	s.Sh(s.exec(`su postgres -c 'cd "$PGDATA" && echo host all banned all reject | cat - pg_hba.conf >rules.conf &&
+		psql -XU owner flows -v ON_ERROR_STOP=1 -c "create role banned login" -c "alter system set wal_log_hints = off" \
+			-c "alter system set hba_file = \"$PGDATA/rules.conf\""'`))
+	s.Sh("docker compose restart postgres")
+	s.use = func() {
+		s.expect(`! docker compose exec -T app psql -wlU banned 2>refusal; grep -q 'pg_hba.conf rejects' refusal && echo rejected || cat refusal`, "rejected")
+	}
+	s.work("with its own rules")
+	s.swap("")
+	s.failOver()
+	s.leave()
+	s.expect(asApp("select source from pg_settings where name = 'wal_log_hints'"), "configuration file")
 }
 
 // TestSwapRepeated: the two commands work again after the departure, and restart nothing the second time. A newer

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
+	"github.com/pgquorum/pgquorum/internal/adopted"
 )
 
 // Cleaner removes the cluster from a stopped data directory, and says what it had to leave. It can be repeated.
@@ -53,6 +54,9 @@ func (r *Record) advance(ctx context.Context, stateDir string, clean Cleaner) (e
 		return err
 	}
 	r.Step, r.Notes = StepDone, slices.Concat(r.Notes, r.keptCopies(stateDir))
+	if err := adopted.Remove(r.DataDir); err != nil { // only now: a repeated cleaning needs it
+		return err
+	}
 	if err := origin.MoveBack(r.DataDir, r.Home.Dir); err != nil {
 		return fmt.Errorf("move the data to %s: %w", r.Home.Dir, err)
 	}

@@ -90,11 +90,11 @@ func (f *fallbackState) forget(files ...cluster.ConfigFile) {
 func (g lastGood) path(file cluster.ConfigFile) string {
 	switch file {
 	case cluster.FileHBA:
-		return g.m.dataFile("pgquorum.hba")
+		return g.m.dataFile(confsync.GoodHBAFile)
 	case cluster.FileIdent:
-		return g.m.dataFile("pgquorum.ident")
+		return g.m.dataFile(confsync.GoodIdentFile)
 	default:
-		return g.m.dataFile("pgquorum.settings")
+		return g.m.dataFile(confsync.GoodSettingsFile)
 	}
 }
 

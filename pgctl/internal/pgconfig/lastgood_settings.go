@@ -145,7 +145,8 @@ func (g lastGood) proveSettings(ctx context.Context, loaded confsync.Settings, v
 	if !byStart {
 		ctx, cancel := context.WithTimeout(ctx, g.m.LoginTimeout())
 		defer cancel()
-		out, err := g.m.server.Query(ctx, "SELECT lower(name) FROM pg_settings WHERE context = 'postmaster'")
+		// The rules that hba_file and ident_file name are copied at once.
+		out, err := g.m.server.Query(ctx, "SELECT lower(name) FROM pg_settings WHERE context = 'postmaster' AND name NOT IN ('hba_file', 'ident_file')")
 		if err != nil {
 			return err
 		}

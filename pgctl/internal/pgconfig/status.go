@@ -87,7 +87,7 @@ func (m *Manager) readRunningSettings(ctx context.Context, s Postmaster) error {
 	if err != nil {
 		return err
 	}
-	out, err := m.server.Query(ctx, `SELECT lower(name), current_setting(name), pending_restart AND source <> 'command line',
+	out, err := m.server.Query(ctx, `SELECT lower(name), current_setting(name), pending_restart AND source NOT IN ('command line', 'override'),
 		source = 'configuration file' FROM pg_settings WHERE pending_restart OR name LIKE 'max%'`)
 	if err != nil {
 		return fmt.Errorf("read the settings: %w", err)

@@ -211,7 +211,7 @@ func (m *Manager) mergeConfig(ctx context.Context, reloaded bool, drop func(clus
 	c := &m.config
 	c.last, c.retryAt, c.checker.verdicts = c.cluster.Load(), time.Time{}, nil
 	old, err := m.loadConfigRecord()
-	if err != nil {
+	if err = errors.Join(err, m.recordRuleFiles()); err != nil {
 		return confsync.Plan{}, err
 	}
 	files := m.watchConfigFiles()

@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/internal/fswatch"
@@ -26,25 +27,11 @@ func (m *Manager) UserFile(name string) string { return m.userFileFrom(name, m.U
 
 // userFileFrom is UserFile for a caller that has read the settings already.
 func (m *Manager) userFileFrom(name string, user func() map[string]string) string {
-	switch name {
-	case "postgresql.conf":
-		if m.Args.ConfigFile != "" {
-			return m.Args.ConfigFile
-		}
-	case "pg_hba.conf":
-		if m.Args.HBAFile != "" {
-			return m.Args.HBAFile
-		}
-		if f := user()["hba_file"]; f != "" {
-			return f
-		}
-	case "pg_ident.conf":
-		if m.Args.IdentFile != "" {
-			return m.Args.IdentFile
-		}
-		if f := user()["ident_file"]; f != "" {
-			return f
-		}
+	switch file := cluster.ConfigFile(name); {
+	case file == cluster.FileConf && m.Args.ConfigFile != "":
+		return m.Args.ConfigFile
+	case slices.Contains(ruleFiles, file):
+		return m.rulePath(file, user)
 	}
 	return m.dataFile(name)
 }
@@ -64,7 +51,7 @@ func (m *Manager) SettingsIn(dir string) map[string]string {
 	}
 	out, err := m.userFiles.Load(file)
 	if err != nil {
-		out = map[string]string{}
+		out = m.lastGoodLocations(dir)
 	}
 	if auto, err := m.userFiles.Load(filepath.Join(dir, "postgresql.auto.conf")); err == nil {
 		for k, v := range auto {

@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package adopted
+
+import (
+	"bytes"
+	"encoding/json"
+	"os"
+	"path/filepath"
+
+	"github.com/pgquorum/pgquorum/durable"
+)
+
+// File is the name of the record in a data directory.
+const File = "pgquorum.adopted"
+
+// Record is the content of File.
+type Record struct {
+	// RuleFiles has the values of hba_file and ident_file that have named a file in the data directory, each with the
+	// name of that file in the directory. Postgres wants a full path there, and the directory moves.
+	RuleFiles map[string]string `json:"rule_files,omitempty"`
+	// Settings are those of the single server's ALTER SYSTEM that the cluster overrides, and a departure gives back.
+	Settings map[string]string `json:"settings,omitempty"`
+	// NoChecksums says why data checksums were asked for and not enabled.
+	NoChecksums string `json:"no_checksums,omitempty"`
+}
+
+// Load returns the record of a data directory. It is empty if there is none that can be read.
+func Load(dataDir string) Record {
+	var r Record
+	text, err := os.ReadFile(filepath.Join(dataDir, File))
+	if err != nil || json.Unmarshal(text, &r) != nil {
+		return Record{}
+	}
+	return r
+}
+
+// Update changes the record durably. It writes nothing if nothing changes. The maps that change gets are not nil.
+func Update(dataDir string, change func(*Record)) error {
+	r := Load(dataDir)
+	before, _ := json.Marshal(r) // strings: it cannot fail
+	if r.RuleFiles == nil {
+		r.RuleFiles = map[string]string{}
+	}
+	if r.Settings == nil {
+		r.Settings = map[string]string{}
+	}
+	change(&r)
+	after, _ := json.Marshal(r)
+	if bytes.Equal(before, after) {
+		return nil
+	}
+	return durable.WriteFile(filepath.Join(dataDir, File), after)
+}
+
+// Remove deletes the record.
+func Remove(dataDir string) error {
+	path := filepath.Join(dataDir, File)
+	return durable.Remove(path, durable.TempName(path))
+}
+
+// RuleFile returns the name in the data directory for a value of hba_file or ident_file, if it has one.
+func (r Record) RuleFile(value string) (name string, inData bool) {
+	name = r.RuleFiles[value]
+	return name, filepath.IsLocal(name)
+}
