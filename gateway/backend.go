@@ -202,6 +202,7 @@ func (cs *clientSession) trackBackend(b []byte) (msgs []byte, open bool, next af
 	if msgs = cs.state.TrackBackend(b); !cs.state.Probing() { // without a probe, the server would still be silent
 		cs.silentSince = now
 	}
+	cs.catalog.announce()
 	if held && !cs.state.Full() && !cs.state.Busy() {
 		notify(cs.wake)
 	}
@@ -225,6 +226,7 @@ func (cs *clientSession) detachBackend() (last []byte, stopped bool) {
 	defer cs.mu.Unlock()
 	cs.server, cs.busy = nil, true
 	cs.at.Store(nil)
+	cs.catalog.announce()
 	return cs.state.LastFatal(), cs.stopped
 }
 

@@ -84,6 +84,15 @@ func (sc *sharedCatalog) since(t time.Time) *pgsession.Catalog {
 	return sc.catalog
 }
 
+// current returns the catalog unless it is overdue for a check, or a session may have outdated it.
+func (sc *sharedCatalog) current() *pgsession.Catalog {
+	t, settled := sc.refresher.currentSince()
+	if !settled {
+		return nil
+	}
+	return sc.since(t)
+}
+
 func (sc *sharedCatalog) store(c *pgsession.Catalog, readAt time.Time) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
@@ -129,7 +138,7 @@ type routineWatch struct {
 // start is called after the login.
 func (w *routineWatch) start(cs *clientSession, to Target) {
 	shared := cs.g.catalogs.of(to, cs.client)
-	*w = routineWatch{cs: cs, shared: shared, user: cs.client.Parameter("user"), oldest: shared.refresher.dueBefore()}
+	*w = routineWatch{cs: cs, shared: shared, user: cs.client.Parameter("user"), oldest: shared.refresher.overdueBefore()}
 	w.update()
 }
 
@@ -192,10 +201,12 @@ func (w *routineWatch) stale() bool {
 
 // refresh has a stale catalog checked in the background, unless that has begun after t. It reports whether a check is under way.
 func (w *routineWatch) refresh(t time.Time) (running bool) {
+	return w.cs.attached() && w.stale() && w.beginRefresh(t)
+}
+
+// beginRefresh is refresh for any catalog. The session has a server.
+func (w *routineWatch) beginRefresh(t time.Time) (running bool) {
 	cs := w.cs
-	if !cs.attached() || !w.stale() {
-		return false
-	}
 	begin, running := w.shared.refresher.claim(w.user, t)
 	if begin {
 		go catalogRefresh{cs: cs, shared: w.shared, at: cs.server.to, user: w.user}.run(cs.g.linkCtx)

@@ -52,6 +52,39 @@ func TestCatalogPace(t *testing.T) {
 	})
 }
 
+// TestCurrentCatalog: a catalog stops deciding about probes when it is overdue, and from the beginning of a change to the next check.
+func TestCurrentCatalog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var sc sharedCatalog
+		r := &sc.refresher
+		expect := func(when string, current, checks bool) {
+			t.Helper()
+			time.Sleep(time.Millisecond)
+			isCurrent := sc.current() != nil
+			begin, _ := r.claim("app", r.dueOrChangedBefore())
+			if _, left := r.awaitable(catalogWait); isCurrent != current || begin != checks || (left > 0) != checks {
+				t.Errorf("%s: current: %t, a check begins: %t, and is awaited for %s", when, isCurrent, begin, left)
+			}
+			if begin {
+				sc.store(&pgsession.Catalog{}, time.Now())
+				r.finish("app", 0, nil)
+			}
+			time.Sleep(time.Millisecond)
+		}
+		expect("at first", false, true)
+		expect("after a check", true, false)
+		time.Sleep(catalogInterval)
+		expect("when the next is due", true, true)
+		time.Sleep(2 * catalogInterval)
+		expect("when it is overdue", false, true)
+		r.beginChange()
+		expect("during a change", false, false)
+		r.endChange()
+		expect("after it", false, true)
+		expect("after that check", true, false)
+	})
+}
+
 // TestLimitsFit: many databases do not make nodes ignore the statistics, on which a switchover relies.
 func TestLimitsFit(t *testing.T) {
 	set := limitSet{}

@@ -27,10 +27,13 @@ const (
 // catalogRefresher decides when the catalog of a database is checked, one check at a time.
 type catalogRefresher struct {
 	mu       sync.Mutex
-	running  bool
+	done     chan struct{} // closed at the end of the running check; nil: none runs
 	beganAt  time.Time
 	interval time.Duration             // if it is above catalogInterval
 	failures map[string]catalogFailure // by role, since the last success
+
+	changing  int       // open transactions that may outdate the catalog
+	changedAt time.Time // when the last one ended
 
 	// Only the running check uses these.
 	stamp   string // of the node, from before stamped was read; empty: none
@@ -49,21 +52,75 @@ func (r *catalogRefresher) dueBefore() time.Time {
 	return time.Now().Add(-max(r.interval, catalogInterval))
 }
 
+// overdueBefore returns the time before which a check should long have been followed by another.
+func (r *catalogRefresher) overdueBefore() time.Time {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return time.Now().Add(-2 * max(r.interval, catalogInterval))
+}
+
+// currentSince returns the time after which a current catalog was read. None is current unless the schema has settled.
+func (r *catalogRefresher) currentSince() (t time.Time, settled bool) {
+	t = r.overdueBefore()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.changedAt.After(t) {
+		t = r.changedAt
+	}
+	return t, r.changing == 0
+}
+
+// dueOrChangedBefore is dueBefore, but a change of the schema outdates a check as soon as catalogPace allows another.
+func (r *catalogRefresher) dueOrChangedBefore() time.Time {
+	due := r.dueBefore()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.changing == 0 && r.changedAt.After(due) && time.Since(r.beganAt) >= r.interval {
+		return r.changedAt
+	}
+	return due
+}
+
+func (r *catalogRefresher) beginChange() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.changing++
+}
+
+func (r *catalogRefresher) endChange() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.changing, r.changedAt = r.changing-1, time.Now()
+}
+
+// awaitable returns the end of the running check, and how much is left of a limit for it. Nothing is left if its result will
+// not be current, or if the last check has exceeded the limit.
+func (r *catalogRefresher) awaitable(limit time.Duration) (done <-chan struct{}, left time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	outdated, slow := r.changing > 0 || r.changedAt.After(r.beganAt), r.interval > catalogPace*limit
+	if r.done == nil || outdated || slow {
+		return nil, 0
+	}
+	return r.done, limit - time.Since(r.beganAt)
+}
+
 // claim reports whether a role's session is to begin a check, because none has begun after t.
 func (r *catalogRefresher) claim(user string, t time.Time) (begin, running bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if begin = !r.running && !r.beganAt.After(t) && time.Since(r.failures[user].at) >= catalogRetryDelay; begin {
-		r.running, r.beganAt = true, time.Now()
+	if begin = r.done == nil && !r.beganAt.After(t) && time.Since(r.failures[user].at) >= catalogRetryDelay; begin {
+		r.done, r.beganAt = make(chan struct{}), time.Now()
 	}
-	return begin, r.running
+	return begin, r.done != nil
 }
 
 // finish ends a check. Only a refusal that will last delays the role's next one.
 func (r *catalogRefresher) finish(user string, stampTook time.Duration, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.running, r.interval = false, min(catalogPace*stampTook, catalogRetryDelay)
+	close(r.done)
+	r.done, r.interval = nil, min(catalogPace*stampTook, catalogRetryDelay)
 	if err == nil {
 		r.failures = nil
 	} else if cause := lastingCause(err); cause != "" {
@@ -94,7 +151,7 @@ func (r *catalogRefresher) failureOf(user string) view.LimitCause {
 	return r.failures[user].cause
 }
 
-// catalogRefresh is one check, which no client waits for (PROTOCOL 16.25). The node says whether anything has changed. Only then does the
+// catalogRefresh is one check, in the background (PROTOCOL 16.25). The node says whether anything has changed. Only then does the
 // gateway log in, because that takes one of the role's connections and fires login triggers.
 type catalogRefresh struct {
 	cs     *clientSession // lends its login

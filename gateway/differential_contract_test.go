@@ -105,7 +105,7 @@ const labHost = "127.0.0.1"
 // startPostgres starts a server that asks for passwords.
 func startPostgres(t *testing.T, lab *pgtest.Lab, settings ...string) *pgtest.Server {
 	t.Helper()
-	pg := lab.Init("a", "fsync=off\nlog_min_messages=log\nmax_connections=80\nrestart_after_crash=on\n"+strings.Join(settings, ""))
+	pg := lab.Init("a", "fsync=off\nlog_min_messages=log\nmax_connections=100\nrestart_after_crash=on\n"+strings.Join(settings, ""))
 	if err := os.WriteFile(filepath.Join(pg.Data, "pg_hba.conf"), []byte("local all all trust\nhost all all 127.0.0.1/32 scram-sha-256\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -119,6 +119,8 @@ type bench struct {
 	tap    *tap
 	user   string
 	direct *pgconn.HijackedConn
+
+	catalogs *pgsession.Server // see supplyCatalog
 }
 
 func newBench(t *testing.T, pg *pgtest.Server, markers bool) *bench {
@@ -144,9 +146,10 @@ func newBench(t *testing.T, pg *pgtest.Server, markers bool) *bench {
 	b.g.surveyInterval.Store(int64(time.Hour))
 	b.addRole(pg, b.user)
 	b.direct, p.backend = b.connect(address, "direct", ""), &pgsession.Conn{Conn: b.connect(address, "gateway", "").Conn}
+	b.catalogs = &pgsession.Server{Conn: &pgsession.Conn{Conn: b.connect(address, "direct", "").Conn}}
 	t.Cleanup(func() {
 		p.idle()
-		_, _ = b.direct.Conn.Close(), p.backend.Close()
+		_, _, _ = b.direct.Conn.Close(), p.backend.Close(), b.catalogs.Close()
 	})
 	return b
 }
@@ -360,9 +363,23 @@ func (b *bench) settle(batch []byte) {
 		return !slices.ContainsFunc(b.g.allSessions(), func(cs *clientSession) bool {
 			cs.mu.Lock()
 			defer cs.mu.Unlock()
+			b.supplyCatalog(cs)
 			return cs.attached() && (cs.state.Busy() || cs.outcomes.survey(batch))
 		})
 	})
+}
+
+// supplyCatalog reads a session's catalog for the gateway, to which the tap refuses a second connection.
+func (b *bench) supplyCatalog(cs *clientSession) {
+	shared, began := cs.routines.shared, time.Now()
+	if shared.current() != nil {
+		return
+	}
+	c, err := pgsession.ReadCatalog(b.catalogs, shared.since(time.Time{}))
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	shared.store(c, began)
 }
 
 // equal records a batch that was answered as without a gateway.

@@ -83,7 +83,7 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 		case !cs.mayForward(b):
 		case surveyed != cs.server:
 			surveyed = cs.server
-			if cs.outcomes.survey(b) {
+			if cs.awaitTracing(b) {
 				continue
 			}
 			fallthrough
@@ -105,6 +105,12 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 		}
 		cs.mu.Lock()
 	}
+}
+
+// awaitTracing gets what a probe for the client's messages needs, and reports whether they have waited for that.
+func (cs *clientSession) awaitTracing(b []byte) bool {
+	surveyed := cs.outcomes.survey(b)
+	return cs.catalog.prepare(b) || surveyed
 }
 
 // awaitsAnswer reports whether messages have to follow the answer to a statement of the gateway, or to a pool's reset.
@@ -139,7 +145,11 @@ func (cs *clientSession) trackFrontend(b []byte) []byte {
 		cs.silentSince = time.Now()
 	}
 	cs.noteExport(b)
+	if cs.outcomes.enabled {
+		cs.state.UseCurrentCatalog(cs.routines.shared.current())
+	}
 	b = cs.state.Forward(b)
+	cs.catalog.announce()
 	cs.inTransaction.Store(cs.state.InTransaction())
 	return b
 }

@@ -105,6 +105,7 @@ type Gateway struct {
 	commits             commitLookups
 	cancelledCommitWait atomic.Int64 // the constant, but for tests
 	surveyInterval      atomic.Int64 // likewise
+	catalogWait         atomic.Int64 // likewise
 }
 
 // New returns a gateway. Run connects it to the nodes.
@@ -121,6 +122,7 @@ func New(opt Options) *Gateway {
 	g.finishTimeout.Store(int64(finishTimeout))
 	g.cancelledCommitWait.Store(int64(cancelledCommitWait))
 	g.surveyInterval.Store(int64(surveyInterval))
+	g.catalogWait.Store(int64(catalogWait))
 	_, _ = rand.Read(g.mockSecret[:])
 	for d, to := range [numPorts]string{ToPrimary: "primary", ToStandby: "standby", Passthrough: "passthrough"} {
 		g.ports[d] = view.GatewayPort{Leads: to, Refused: map[string]uint64{}}

@@ -166,6 +166,7 @@ func (l *lab) run(opt Options) {
 	ended := make(chan error, 1)
 	l.g = New(opt)
 	l.g.spares.times = l.spareTimes
+	l.g.catalogWait.Store(int64(testTimeout)) // a busy machine must not decide about probes
 	go func() { ended <- l.g.Run(ctx, map[PortKind]net.Listener{l.port: ln}) }()
 	l.stop = sync.OnceValue(func() error { cancel(); return <-ended })
 	l.t.Cleanup(func() { _ = l.stop() }) // a draining gateway redials its nodes, whose ports the next test may get

@@ -163,6 +163,7 @@ func (b *bench) interrupt(script string, simple bool, point int) string {
 	defer c.Conn.Close()
 	all := strings.Split("select 'a'|"+script, "|")
 	for _, sql := range all[:len(all)-1] {
+		b.settle(nil)
 		if err := c.exchange(asBatch(sql, simple)); err != nil {
 			b.t.Fatal(err)
 		}

@@ -12,16 +12,23 @@ type forwardPause struct {
 
 // while waits until the server has answered or is lost, and at most for lookupTimeout.
 func (p *forwardPause) while(cs *clientSession, unanswered func() bool) {
+	p.during(func() {
+		for limit := time.After(lookupTimeout); limit != nil && cs.attached() && unanswered(); cs.mu.Lock() {
+			cs.mu.Unlock()
+			select {
+			case <-cs.wake:
+			case <-limit:
+				limit = nil
+			}
+		}
+	})
+}
+
+// during runs a wait, which releases the lock itself.
+func (p *forwardPause) during(wait func()) {
 	over := make(chan struct{})
 	p.over = over
-	for limit := time.After(lookupTimeout); limit != nil && cs.attached() && unanswered(); cs.mu.Lock() {
-		cs.mu.Unlock()
-		select {
-		case <-cs.wake:
-		case <-limit:
-			limit = nil
-		}
-	}
+	wait()
 	p.over = nil
 	close(over)
 }

@@ -146,5 +146,11 @@ func (cs *clientSession) confirmCommits(ctx context.Context, to Target, msgs []b
 func (cs *clientSession) doubtCommits(msgs []byte) pgsession.CommitDoubt {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	return cs.state.DoubtCommits(msgs, time.Since(cs.silentSince) >= slowResponse)
+	slow := time.Since(cs.silentSince) >= slowResponse
+	if slow && !cs.lastTarget.reads && cs.state.QueryNeedsCatalog() {
+		cs.catalog.check()
+		cs.catalog.await()
+		cs.routines.update()
+	}
+	return cs.state.DoubtCommits(msgs, slow)
 }

@@ -116,6 +116,8 @@ func TestContractHeldCommitAtFailover(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close(t.Context())
+		b.execAll(conn, "set client_min_messages = error")
+		b.waitSession(func(cs *clientSession) bool { b.supplyCatalog(cs); return true })
 		answer := make(chan *pgconn.Result, 1)
 		go func() {
 			answer <- conn.ExecParams(t.Context(), "insert into t select 7 from pg_sleep(0.2) returning id", nil, nil, nil, nil).Read()

@@ -58,6 +58,7 @@ type clientSession struct {
 	reader      readerMove
 	export      atomic.Pointer[exportedSnapshot] // read without mu; nil: it exports none
 	routines    routineWatch
+	catalog     catalogKeeper
 	outcomes    commitResolver
 	pause       forwardPause
 	queuedAt    time.Time // when a message last began to wait
@@ -96,6 +97,7 @@ func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, d PortKind
 		cs.state.AllowDecodableMarkers()
 	}
 	cs.routines.start(cs, b.to)
+	cs.catalog.cs = cs
 	cs.publishPin()
 	g.mu.Lock()
 	g.sessions[string(cs.client.CancelKey)] = cs

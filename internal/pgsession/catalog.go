@@ -40,12 +40,13 @@ storage (kind, name) AS (SELECT 'remote', fdwname::text FROM pg_foreign_data_wra
 	UNION ALL (SELECT 'intercepted', 'a table' FROM pg_trigger WHERE tgtype & 5 = 5 AND tgtype & 66 <> 0
 		UNION ALL SELECT 'intercepted', 'a table' FROM pg_rewrite WHERE ev_type = '3'
 			AND (ev_action::text ~ ':commandType [1-4] |NOTIFY' OR (SELECT relkind <> 'v' FROM pg_class c WHERE c.oid = ev_class)) LIMIT 1)
+	UNION ALL (SELECT 'deferred', 'a table' FROM pg_trigger WHERE tgdeferrable AND NOT tgisinternal LIMIT 1)
 	UNION ALL (SELECT 'unlogged', 'a table' FROM transient WHERE relpersistence = 'u' LIMIT 1)),
 version AS (SELECT concat(count(*), '.', sum(hashtextextended(v, 0))) AS v FROM (
 	SELECT concat(oid, ' ', xmin) FROM (
 		SELECT oid, xmin, adrelid FROM pg_attrdef UNION ALL SELECT oid, xmin, conrelid FROM pg_constraint WHERE contype = 'c'
 		UNION ALL SELECT oid, xmin, polrelid FROM pg_policy UNION ALL SELECT oid, xmin, 0 FROM pg_type WHERE typdefaultbin IS NOT NULL
-		UNION ALL SELECT oid, xmin, tgrelid FROM pg_trigger WHERE tgqual IS NOT NULL
+		UNION ALL SELECT oid, xmin, tgrelid FROM pg_trigger WHERE tgqual IS NOT NULL OR tgnargs > 0
 		UNION ALL SELECT oid, xmin, 0 FROM pg_proc UNION ALL SELECT oid, xmin, ev_class FROM pg_rewrite) r (oid, xmin, relation)
 	WHERE oid >= 16384 AND relation NOT IN (SELECT oid FROM transient WHERE relpersistence = 't')
 	UNION ALL SELECT used::text FROM used UNION ALL SELECT storage::text FROM storage) o (v))`
@@ -62,16 +63,22 @@ SELECT concat_ws(' ', v, extract(epoch FROM pg_conf_load_time()), (SELECT sum(ha
 }
 
 // catalogSQL returns the version of a database's routines and their code in parts that fit into a
-// buffer. Views and expressions that call a built-in function which leaves state count as routines. A routine is implicit
+// buffer. Rules, views and expressions that use one of watchedBuiltins count as routines. A routine is implicit
 // if it can run without its name before a parenthesis, as in a trigger, in a view, or as a computed field of a row.
-// Tables whose rows are not in the WAL count as an implicit routine in the language "remote" or "unlogged", and those
-// with a trigger or rule that can drop an inserted row as "intercepted".
+// Tables whose rows are not in the WAL count as an implicit routine in the language "remote" or "unlogged", those
+// with a trigger or rule that can drop an inserted row as "intercepted", and those with a deferrable trigger as "deferred".
+// Views of pg_stat_activity are common and rarely used by writes, so they count only where code has their names, which come first.
 const catalogSQL = versionCTE + `,
 builtin AS (SELECT ':funcid (' || string_agg(oid::text, '|') || ') ' AS calls FROM pg_proc WHERE proname = ANY (string_to_array(:builtin, ' ')::name[])),
+activity AS (WITH RECURSIVE views (oid, relname) AS (SELECT oid, relname FROM pg_class WHERE oid = 'pg_stat_activity'::regclass
+	UNION SELECT c.oid, c.relname FROM views v
+	JOIN pg_depend d ON refclassid = 'pg_class'::regclass AND refobjid = v.oid AND classid = 'pg_rewrite'::regclass
+	JOIN pg_rewrite r ON r.oid = objid AND ev_type = '1' JOIN pg_class c ON c.oid = ev_class WHERE c.relname ~ '^[A-Za-z0-9_]+$') TABLE views),
+watched AS (SELECT (TABLE builtin) || '|:relid (' || string_agg(oid::text, '|') || ') ' AS uses FROM activity),
 expression AS (SELECT * FROM (SELECT adrelid, adbin FROM pg_attrdef UNION ALL SELECT conrelid, conbin FROM pg_constraint
 	UNION ALL SELECT polrelid, polqual FROM pg_policy UNION ALL SELECT polrelid, polwithcheck FROM pg_policy
-	UNION ALL SELECT 0, typdefaultbin FROM pg_type) e (relation, tree) WHERE tree::text ~ (TABLE builtin)),
-condition AS (SELECT oid, tgname, tgqual FROM pg_trigger WHERE tgqual::text ~ (TABLE builtin)),
+	UNION ALL SELECT 0, typdefaultbin FROM pg_type) e (relation, tree) WHERE tree::text ~ (TABLE watched)),
+condition AS (SELECT oid, tgname, tgqual FROM pg_trigger WHERE tgqual::text ~ (TABLE builtin) OR encode(tgargs, 'escape') ~* 'current_query|pg_stat_[a-z_]*activity'),
 code (name, language, volatility, extension, implicit, body) AS (
 	SELECT proname, lanname, provolatile::text, extname,
 		CASE WHEN extname IS NULL AND pronargs - pronargdefaults <= 1 AND EXISTS (SELECT FROM pg_type t WHERE t.oid = proargtypes[0] AND typtype = 'c') THEN 't'
@@ -80,11 +87,14 @@ code (name, language, volatility, extension, implicit, body) AS (
 	FROM pg_proc p JOIN pg_language l ON l.oid = prolang
 	LEFT JOIN (pg_depend JOIN pg_extension e ON e.oid = refobjid) ON classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e'
 	WHERE p.oid >= 16384 AND prokind <> 'a' AND prorettype NOT IN ('internal'::regtype, 'language_handler'::regtype)
-	UNION ALL SELECT ev_class::regclass::name, 'sql', 'v', NULL, 't', pg_get_ruledef(oid) FROM pg_rewrite WHERE oid >= 16384 AND ev_action::text ~ ((TABLE builtin) || '|NOTIFY')
+	UNION ALL SELECT ev_class::regclass::name, 'sql', 'v', NULL, 't', pg_get_ruledef(oid) FROM pg_rewrite
+		WHERE oid >= 16384 AND ev_action::text || ev_qual::text ~ ('NOTIFY|' ||
+			CASE WHEN ev_type = '1' AND ev_class IN (SELECT oid FROM activity) THEN (TABLE builtin) ELSE (TABLE watched) END)
 	UNION ALL SELECT name::name, kind::name, 'v', NULL, 't', '' FROM storage
 	UNION ALL SELECT concat('an expression of ', coalesce(nullif(relation, 0)::regclass::text, 'a domain'))::name, 'sql', 'v', NULL, 't',
 		pg_get_expr(tree, relation) FROM expression
 	UNION ALL SELECT tgname, 'sql', 'v', NULL, 't', pg_get_triggerdef(oid) FROM condition)` + versionRowSQL + `
+UNION ALL SELECT 'activity', relname::text, NULL, NULL, NULL, NULL, NULL FROM activity
 UNION ALL SELECT CASE at WHEN 1 THEN 'routine' ELSE 'more' END, regexp_replace(name::text, '[^ -~]', '?', 'g'), language::text, volatility,
 	extension::text, implicit, encode(substring(bytes FROM at FOR 8000), 'hex')
 FROM code, convert_to(body || ' ', getdatabaseencoding()) bytes, generate_series(1, length(bytes), 8000) at`
@@ -95,6 +105,7 @@ type Catalog struct {
 	byName     map[nameHash]*routineEffects // including those of the routines that they call
 	volatile   map[nameHash]bool
 	implicit   routineEffects // what any statement may do
+	activity   []string       // the views that show pg_stat_activity
 	noWarnings bool           // a default of client_min_messages may hide them
 }
 
@@ -119,6 +130,8 @@ func (r *routine) effects() routineEffects {
 		e.hazards = writesUnlogged
 	case r.language == "intercepted":
 		e.hazards = altersInserts
+	case r.language == "deferred":
+		e.hazards = defersTriggers
 	case compiled:
 		if r.extension == "pg_trgm" && r.name == "set_limit" { // it changes an ordinary setting
 			e.hazards = leavesState
@@ -139,6 +152,9 @@ func (r *routine) effects() routineEffects {
 	if mayHideWarnings(r.body) {
 		e.hazards |= hidesWarnings
 	}
+	if r.mayReadAnything(e) {
+		e.hazards |= readsText
+	}
 	e.hazards |= r.commitHazards()
 	return e
 }
@@ -151,8 +167,8 @@ func (r *routine) commitHazards() (h hazard) {
 	if hasWord(borrow(r.body), "notify") {
 		h |= actsWithoutXID
 	}
-	if hasWord(borrow(r.body), "current_query") {
-		h |= readsQueryString
+	if hasWord(borrow(r.body), "create") && hasWord(borrow(r.body), "trigger") {
+		h |= createsTrigger
 	}
 	return h
 }
@@ -185,6 +201,9 @@ func newCatalogReader() *catalogReader {
 // watchedBuiltins are the functions that catalogSQL looks for in expressions.
 func watchedBuiltins() string {
 	names := append([]string{"set_config", "pg_notify", emitMessage}, lastingBuiltins...)
+	for _, reader := range textReaders {
+		names = append(names, reader.name)
+	}
 	return strings.Join(slices.AppendSeq(names, maps.Keys(pinningWords)), " ")
 }
 
@@ -200,6 +219,8 @@ func (cr *catalogReader) track(m message) {
 	case len(r) != 7: // of catalogSettingsSQL
 	case r[0] == "version":
 		cr.catalog.version, cr.catalog.noWarnings = r[1], r[5] == "t"
+	case r[0] == "activity":
+		cr.catalog.activity = append(cr.catalog.activity, r[1])
 	case r[0] == "routine":
 		cr.endRoutine()
 		cr.current = &routine{name: r[1], language: r[2], volatility: r[3], extension: r[4], implicit: r[5] != "", afterRow: r[5] == "after row"}
@@ -219,8 +240,9 @@ func (cr *catalogReader) endRoutine() {
 		cr.catalog.byName[name] = &routineEffects{}
 	}
 	e := r.effects()
+	e.hazards |= cr.catalog.textHazards(borrow(r.body))
 	cr.catalog.byName[name].merge(e)
-	cr.catalog.byName[anyRoutine].merge(routineEffects{hazards: e.hazards & actsOutside, outsider: r.name})
+	cr.catalog.byName[anyRoutine].merge(routineEffects{hazards: e.hazards & (actsOutside | readsText), outsider: r.name})
 	if e.has(computesQuery) && !r.harmless() {
 		cr.callers[anyRoutine] = append(cr.callers[anyRoutine], name)
 	}

@@ -102,16 +102,30 @@ var (
 )
 
 // onlyQueries reports whether the only outstanding statement names no write and no volatile routine. Queries must go on while
-// replication is stalled.
+// replication is stalled. Without a catalog, any routine may be volatile.
 func (s *Session) onlyQueries() bool {
-	if len(s.batches) != 1 {
+	sql, isQuery := s.outstandingQuery()
+	return isQuery && !s.QueryNeedsCatalog() && !s.routines.catalog.callsVolatile([]byte(sql))
+}
+
+// QueryNeedsCatalog reports whether DoubtCommits would take a slow query for a write only because there is no catalog.
+func (s *Session) QueryNeedsCatalog() bool {
+	if s.routines.catalog != nil {
 		return false
 	}
-	sql, _, _ := s.queryOf(s.batches[0])
-	w, c := words(maskLiterals(skipComments(sql)).text), s.routines.catalog
-	return len(w) > 0 && slices.Contains(queryCommands, w[0]) && (w[0] != "copy" || slices.Contains(w, "stdout")) &&
-		!slices.ContainsFunc(w, func(word string) bool { return slices.Contains(writingWords, word) }) &&
-		!c.callsVolatile([]byte(sql))
+	sql, isQuery := s.outstandingQuery()
+	return isQuery && len(callsIn([]byte(sql))) > 0
+}
+
+// outstandingQuery returns the only outstanding statement, and whether it names no write.
+func (s *Session) outstandingQuery() (sql string, isQuery bool) {
+	if len(s.batches) != 1 {
+		return "", false
+	}
+	sql, _, _ = s.queryOf(s.batches[0])
+	w := words(maskLiterals(skipComments(sql)).text)
+	return sql, len(w) > 0 && slices.Contains(queryCommands, w[0]) && (w[0] != "copy" || slices.Contains(w, "stdout")) &&
+		!slices.ContainsFunc(w, func(word string) bool { return slices.Contains(writingWords, word) })
 }
 
 // mayReportCommit reports whether backend messages tell of the success of a batch that may have committed.

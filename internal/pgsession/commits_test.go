@@ -38,6 +38,17 @@ func TestDoubtCommits(t *testing.T) {
 	}
 }
 
+// TestDoubtWithoutCatalog: a slow query that calls anything may have written, until a catalog says otherwise.
+func TestDoubtWithoutCatalog(t *testing.T) {
+	for sql, want := range map[string]CommitDoubt{"select charge()": SlowAndUnwarned, "select a from t": NoDoubt} {
+		s := NewSession()
+		play(s, "Q "+sql)
+		if got := s.DoubtCommits(parseMessage("C"), true); got != want {
+			t.Errorf("%s: %d", sql, got)
+		}
+	}
+}
+
 // TestLateCancel: a cancel that is still on its way may hit the next statement.
 func TestLateCancel(t *testing.T) {
 	s := NewSession()

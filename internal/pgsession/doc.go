@@ -14,6 +14,7 @@
 //   - knowncode.go lists the code that a rollback is known to undo; limits.go, what the status says of the rest.
 //   - commits.go finds the responses that may report an unreplicated commit; commands.go, work that no rollback undoes.
 //   - survey.go, classify_writes.go, trace.go, probe*.go and reset.go make commits findable in the WAL; resolve.go answers them.
+//   - querytext.go finds the code that could store a probe; schema.go, whether the catalog is current enough to tell.
 //   - reread.go proves that an unanswered query has only read, and runs it again.
 //   - failover.go handles the loss of the server, using outcome.go (rolled back or in doubt), crash.go and script.go.
 //   - intercept.go tells the client of a lost transaction, and restore.go recreates the session on the new server.

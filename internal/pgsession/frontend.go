@@ -219,6 +219,7 @@ func (s *Session) classifyMessage(m message, body []byte) []effect {
 	sql := cBytes(body)
 	if m.long {
 		if classifyPlain(sql) == nil { // it may be anything
+			s.schema.changes = s.schema.changes || verbOf(sql, nil) != verbDML && hasWord(borrow(sql), "create", "alter")
 			return []effect{{kind: txUnknown, pins: "a very long query string"}}
 		}
 		return []effect{{kind: txUnknown, pins: pinLongStatement}}
@@ -226,6 +227,7 @@ func (s *Session) classifyMessage(m message, body []byte) []effect {
 	if all := classifyPlain(sql); all != nil {
 		return all
 	}
+	s.noteDefinition(sql)
 	s.commits.noWarnings = s.commits.noWarnings || mayHideWarnings(sql)
 	if textActsOutside(borrow(sql)) {
 		s.routines.hazards |= actsOutside

@@ -48,7 +48,7 @@ func (r *routine) harmless() bool {
 // transactional reports whether a rollback is known to undo all that a routine does by itself.
 func (r *routine) transactional() bool {
 	switch {
-	case r.harmless(), r.language == "unlogged", r.language == "intercepted":
+	case r.harmless(), r.language == "unlogged", r.language == "intercepted", r.language == "deferred":
 		return true
 	case r.readable():
 		return !textActsOutside(borrow(r.body))

@@ -17,7 +17,7 @@ func (s *Session) Limits() (all []view.GatewayLimit) {
 	if u.has(actsOutside) {
 		all = append(all, view.GatewayLimit{Cause: view.LimitUnknownCode, Object: u.outsider})
 	}
-	if u.has(readsQueryString) && s.trace.survey.method >= byXID {
+	if u.has(readsQueryString) && s.Traces() {
 		all = append(all, view.GatewayLimit{Cause: view.LimitReadsQuery})
 	}
 	switch method := s.trace.survey.method; {

@@ -145,7 +145,7 @@ func (t *tracer) takeOwn(m message) {
 	}
 	if p.held, p.completion = append(p.held, p.completion...), p.completion[:0]; p.phase == probeSent {
 		if p.phase = probeAnswered; p.keeps {
-			t.prepared = t.survey.method
+			t.prepared = t.method()
 		}
 	}
 }
@@ -161,7 +161,7 @@ func (t *tracer) takeRow(body []byte) {
 	h, _ := strconv.ParseUint(high, 16, 32)
 	l, _ := strconv.ParseUint(low, 16, 32)
 	t.survey.flushed = cluster.LSN(h<<32 | l)
-	if t.tx.hasXID = len(second) > 0; t.tx.hasXID && t.survey.method == byXID {
+	if t.tx.hasXID = len(second) > 0; t.tx.hasXID && t.method() == byXID {
 		xid, _ := strconv.ParseUint(borrow(second), 10, 64)
 		t.tx.xid = uint32(xid)
 	}

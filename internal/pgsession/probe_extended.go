@@ -36,9 +36,9 @@ func encodeClose(statement string) []byte { return encode('C', []byte("S"+statem
 
 // appendProbe appends a probe's messages. keep means that its statement may stay prepared.
 func (t *tracer) appendProbe(out []byte, keep bool) []byte {
-	if t.probe.keeps = keep; !keep || t.prepared != t.survey.method {
+	if t.probe.keeps = keep; !keep || t.prepared != t.method() {
 		out = append(append(out, closeProbe...), closeLabel...) // a cancel may have left them
-		t.prepared, out = unsurveyed, append(out, parseProbe[t.survey.method]...)
+		t.prepared, out = unsurveyed, append(out, parseProbe[t.method()]...)
 	}
 	out = append(out, bindProbe...)
 	copy(out[len(out)-2-len(t.token):], t.nextToken())

@@ -49,7 +49,7 @@ func (t *tracer) appendProbedQuery(out []byte, query message, flush bool) []byte
 	if out = append(append(out, "Q\x00\x00\x00\x00"...), cBytes(query.body)...); t.probe.end != endsBare {
 		out = append(out, '\n')
 	}
-	if out = append(out, ";/* "+probeName+" */"...); t.survey.method == byMarker {
+	if out = append(out, ";/* "+probeName+" */"...); t.method() == byMarker {
 		out = hex.AppendEncode(append(out, markerProbeHead+`E'\\x`...), t.nextToken())
 		out = append(out, "'"+markerProbeTail...)
 	} else {

@@ -26,9 +26,11 @@ func (s *Session) Resetting() bool {
 
 // AwaitsReset reports whether a client's messages have an autocommit write, and follow such a reset.
 func (s *Session) AwaitsReset(next []byte) bool {
-	if !s.Resetting() {
-		return false
-	}
+	return s.Resetting() && s.hasAutocommitWrite(next)
+}
+
+// hasAutocommitWrite reports whether messages that are not tracked yet have a write before any BEGIN.
+func (s *Session) hasAutocommitWrite(next []byte) bool {
 	begun, writes := false, false
 	eachMessage(next, func(m message) {
 		v := s.peekVerb(m)

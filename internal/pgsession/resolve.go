@@ -34,7 +34,7 @@ func (s *Session) UnansweredCommit() (trace committrace.Trace, ok bool) {
 	if bt.trace != tracedCommit && bt.trace != tracedAutocommit || bt.failed || !bt.isComplete() {
 		return trace, false
 	}
-	if trace = (committrace.Trace{Timeline: t.survey.timeline, From: t.survey.flushed, XID: t.tx.xid}); t.survey.method == byMarker {
+	if trace = (committrace.Trace{Timeline: t.survey.timeline, From: t.survey.flushed, XID: t.tx.xid}); t.method() == byMarker {
 		trace.Token = bytes.Clone(t.token[:])
 	}
 	return trace, trace.XID != 0 || trace.Token != nil

@@ -24,6 +24,9 @@ const (
 	writesUnlogged                      // its database has unlogged tables
 	readsQueryString                    // it could see, and store, a probe in a query string
 	altersInserts                       // a trigger or rule may change how many rows an INSERT reports
+	readsActivity                       // it could see a probe's label in pg_stat_activity
+	defersTriggers                      // its database has triggers that may run at the commit
+	createsTrigger                      // as the setup function of an audit schema does
 )
 
 // routineEffects is what some routines may do to a session.

@@ -49,7 +49,14 @@ func (s *Session) trackCalls(m message) {
 // TrackFrontendPart tracks a later part of a long frontend message.
 func (s *Session) TrackFrontendPart(b []byte) {
 	if s.routines.scanning {
-		s.routines.scanner.scan(b, s.routines.addName)
+		s.routines.scanner.scan(b, s.trackCall)
+	}
+}
+
+func (s *Session) trackCall(h nameHash) {
+	s.routines.addName(h)
+	if c := s.routines.catalog; c != nil && c.installsReader(h) {
+		s.schema.changes = true
 	}
 }
 

@@ -63,6 +63,7 @@ type Session struct {
 	loginUser      string   // session_authorization at the login
 	listener       listenerMove
 	routines       routineUse
+	schema         schemaWatch
 	commits        commitWatch
 	trace          tracer
 	stale          staleStatements

@@ -59,6 +59,9 @@ func parseSurvey(x exchange, decodable bool) survey {
 // AllowDecodableMarkers lets the session write markers although consumers of logical decoding may get them.
 func (s *Session) AllowDecodableMarkers() { s.trace.decodable = true }
 
+// Traces reports whether the session's writes on this server may get probes.
+func (s *Session) Traces() bool { return s.trace.survey.method >= byXID }
+
 // ExpireSurvey records that the server may have written much WAL since the last survey.
 func (s *Session) ExpireSurvey() { s.trace.survey.expired = true }
 

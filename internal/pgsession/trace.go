@@ -26,9 +26,18 @@ type tracer struct {
 
 // tracedTransaction is the open transaction, or the one that the oldest batch commits.
 type tracedTransaction struct {
-	writes bool
-	hasXID bool   // a probe has said so
-	xid    uint32 // only for byXID
+	writes   bool
+	hasXID   bool   // a probe has said so
+	xid      uint32 // only for byXID
+	unmarked bool   // it is traced byXID, whatever the survey allows
+}
+
+// method returns how that transaction is traced.
+func (t *tracer) method() traceMethod {
+	if t.tx.unmarked {
+		return min(t.survey.method, byXID)
+	}
+	return t.survey.method
 }
 
 // commitTrace is how a batch's transaction can be found.
@@ -60,15 +69,13 @@ func (t *tracer) finishBatch(bt *batch, status byte) {
 // probe, or nil.
 func (s *Session) addProbe(b []byte, last message) []byte {
 	t, bt := &s.trace, s.batches[0]
-	if t.survey.method < byXID || !bt.verbs.writes && !t.tx.writes || !s.mayProbe(bt, last) {
+	if !s.Traces() || !bt.verbs.writes && !t.tx.writes || !s.mayProbe(bt, last) {
 		return nil
 	}
 	if s.routines.unjudged {
 		s.judgeCalls()
 	}
-	if s.routines.has(writesUnlogged) || slices.Contains(s.holds, hold{why: pinTemporary}) {
-		t.survey.method = byXID // a marker would make a commit without WAL wait for disks and standbys
-	}
+	t.tx.unmarked = t.tx.xid != 0 || s.mayWriteWithoutWAL()
 	switch explicit, commits, plain := bt.shape(s.txStatus); {
 	case !plain:
 	case commits:
@@ -76,13 +83,18 @@ func (s *Session) addProbe(b []byte, last message) []byte {
 			return s.probeCommit(bt, b)
 		}
 	// Without a marker, the XID has to be known before COMMIT is sent.
-	case !bt.verbs.writes, explicit && (t.survey.method == byMarker || t.tx.hasXID):
+	case !bt.verbs.writes, explicit && (t.method() == byMarker || t.tx.hasXID):
 	case last.kind == 'Q':
 		return s.probeQuery(bt, b, explicit)
 	default:
 		return s.probeExecute(bt, b, explicit)
 	}
 	return nil
+}
+
+// mayWriteWithoutWAL reports whether a marker might make a commit wait for disks and standbys that would not wait otherwise.
+func (s *Session) mayWriteWithoutWAL() bool {
+	return !s.knowsSchema() || s.routines.has(writesUnlogged) || slices.Contains(s.holds, hold{why: pinTemporary})
 }
 
 // probeCommit is addProbe for a batch that ends with COMMIT. The probe precedes all of that statement's messages.
@@ -125,7 +137,7 @@ func (s *Session) probeQuery(bt *batch, b []byte, explicit bool) []byte {
 	at, _ := lastMessage(b, "Q")
 	t, query := &s.trace, firstMessage(b[at:])
 	sql, surplus := cutCBytes(query.body)
-	if bt.verbs.last != verbDML || len(surplus) > 0 || s.routines.has(readsQueryString) || hasWord(borrow(sql), "current_query") {
+	if bt.verbs.last != verbDML || len(surplus) > 0 || s.mayReadQueryString(sql) {
 		return nil
 	}
 	if t.probe.end = endOf(borrow(sql)); t.probe.end == endsUnknown {
@@ -146,6 +158,8 @@ func (s *Session) probeExecute(bt *batch, b []byte, explicit bool) []byte {
 		_, at = lastMessage(b, "E")
 	}
 	switch ahead := s.unansweredBefore(b[at:]); {
+	case !explicit && s.mayReadAtCommit():
+		return nil
 	case !explicit:
 		bt.trace = tracedAutocommit
 		t.probe.start(bt, beforeSync, ahead)
@@ -175,10 +189,10 @@ func (s *Session) keepsProbe() bool {
 // needsEarlyResults reports whether a batch's responses are worth a packet of their own. What the server has not sent before
 // the commit is lost with it.
 func (s *Session) needsEarlyResults(bt *batch) bool {
-	switch v := s.trace.survey; {
+	switch {
 	case bt.trace == untraced:
 		return false
-	case v.expired, v.method == byXID:
+	case s.trace.survey.expired, s.trace.method() == byXID:
 		return true
 	}
 	return !s.reportsOneRow(bt) || s.routines.has(actsWithoutXID) || s.pinReason() != "" // then NotCommitted needs the probe's

@@ -12,7 +12,7 @@ import (
 
 func tracingSession(method traceMethod) *Session {
 	s := NewSession()
-	s.UseCatalog(&Catalog{volatile: map[nameHash]bool{hashName("pay"): true}})
+	s.UseCurrentCatalog(&Catalog{volatile: map[nameHash]bool{hashName("pay"): true}})
 	s.trace.survey, s.trace.prepared = survey{method: method, timeline: 1, flushed: 8}, method
 	return s
 }
@@ -61,6 +61,94 @@ func TestProbePlaces(t *testing.T) {
 			if got != want {
 				t.Errorf("%s, then %s: %s, want %s", c.before, c.sends, got, want)
 			}
+		}
+	}
+}
+
+// probeOf returns what the server gets beside a client's messages: nothing, a question for the XID, or a marker.
+func probeOf(s *Session, sends string) string {
+	s.trace.prepared = unsurveyed
+	switch sent := string(s.Forward(packet(sends))); {
+	case strings.Contains(sent, emitMessage):
+		return "marker"
+	case strings.Contains(sent, probeName):
+		return "xid"
+	}
+	return ""
+}
+
+// TestProbesNeedCurrentCatalog: a catalog that is missing or outdated is not taken for a harmless one, and COMMIT is still traced.
+func TestProbesNeedCurrentCatalog(t *testing.T) {
+	const begun, written = "Q begin | > C | > Z T", "Q begin | > C | > Z T | Q insert | > C | > Z T"
+	for _, c := range []struct{ before, sends, want string }{
+		{"", "Q insert", ""},
+		{"", "P - insert | B - | E | S", ""},
+		{begun, "Q insert", ""},
+		{begun, "P - insert | B - | E | S", "xid"},
+		{written, "Q commit", "xid"},
+	} {
+		for _, old := range []*Catalog{nil, catalogOf(t)} {
+			s := NewSession()
+			s.trace.survey.method = byMarker
+			s.UseCatalog(old)
+			play(s, c.before)
+			if got := probeOf(s, c.sends); got != c.want {
+				t.Errorf("%+v, with an old catalog: %t. The probe is %q", c, old != nil, got)
+			}
+		}
+	}
+	s := NewSession()
+	s.trace.survey.method = byMarker
+	play(s, written)
+	if s.UseCurrentCatalog(catalogOf(t)); probeOf(s, "Q commit") != "marker" {
+		t.Error("a transaction gets no marker although the catalog has arrived before its COMMIT")
+	}
+}
+
+// TestUnreadableCode: code that may read the query string without showing it gets none with a probe.
+func TestUnreadableCode(t *testing.T) {
+	c := catalogOf(t,
+		routine{name: "novel", language: "c", volatility: "v", extension: "novel"},
+		routine{name: "distance", language: "c", volatility: "i", extension: "novel"},
+		routine{name: "gen_salt", language: "c", volatility: "v", extension: "pgcrypto"},
+		routine{name: "run", language: "plpgsql", volatility: "v", body: []byte("begin execute $1; end")},
+		routine{name: "quoted", language: "plpgsql", volatility: "v", body: []byte("begin execute $$insert into t table pg_stat_activity$$; end")},
+		routine{name: "computed", language: "plpgsql", volatility: "v", body: []byte("begin execute 'select ' || f; end")},
+	)
+	for name, want := range map[string]string{"novel": "", "run": "", "quoted": "", "computed": "", "distance": "marker", "gen_salt": "marker"} {
+		s := tracingSession(byMarker)
+		if s.UseCurrentCatalog(c); probeOf(s, "Q insert into t select "+name+"()") != want {
+			t.Errorf("%s: want the probe %q", name, want)
+		}
+	}
+}
+
+// TestSchemaChanges: only what may decide about probes outdates the catalog, from its execution to the end of its transaction.
+func TestSchemaChanges(t *testing.T) {
+	c := catalogOf(t,
+		routine{name: "asked", language: "sql", volatility: "v", body: []byte("select current_query()")},
+		routine{name: "watch", language: "plpgsql", volatility: "v", body: []byte("begin create trigger a after insert on t execute function asked(); end")},
+	)
+	for sql, want := range map[string]bool{
+		"create trigger a after insert on t execute function f()":      true,
+		"select; alter table t alter q set default current_query()":    true,
+		"do $$ begin alter table t add q text default asked(); end $$": true,
+		"alter table t set unlogged":                                   true,
+		"select watch()":                                               true,
+		"select asked()":                                               false,
+		"create table t (i int default 1)":                             false,
+		"select 'create trigger'; select":                              false,
+	} {
+		s := NewSession()
+		s.UseCurrentCatalog(c)
+		if play(s, "P s "+sql+" | S | > 1 | > Z I"); s.ChangesSchema() {
+			t.Errorf("%s: it counts although it is only prepared", sql)
+		}
+		if play(s, "B s | E | S"); s.ChangesSchema() != want {
+			t.Errorf("%s: want %t", sql, want)
+		}
+		if play(s, "> 2 | > C | > Z I | Q select"); s.ChangesSchema() {
+			t.Errorf("%s: it counts in the next transaction", sql)
 		}
 	}
 }
