@@ -20,6 +20,7 @@ type Project struct {
 	Services         map[string]*Service
 	Networks         map[string]Network
 	Volumes, Secrets []string // their names
+	LastingVolumes []string // those whose files `docker compose down -v` spares
 }
 
 // Network is an entry of the top-level networks.
@@ -100,7 +101,21 @@ func (p *Project) merge(d *decoder, doc document) {
 		p.Networks[name] = p.Networks[name].merged(d, entry)
 	}
 	p.Volumes = slices.AppendSeq(p.Volumes, maps.Keys(doc.Volumes))
+	for name, entry := range doc.Volumes {
+		if volumeLasts(d, entry) {
+			p.LastingVolumes = append(p.LastingVolumes, name)
+		}
+	}
 	p.Secrets = slices.AppendSeq(p.Secrets, maps.Keys(doc.Secrets))
+}
+
+// volumeLasts reports whether a volume is external, or only gives a name to a directory or device.
+func volumeLasts(d *decoder, entry yaml.Node) bool {
+	fields := decode[mapping](d, entry)
+	external := fields["external"]
+	hasOldForm := resolve(external).Kind == yaml.MappingNode // external: {name: ...}
+	_, hasDevice := decode[mapping](d, fields["driver_opts"])["device"]
+	return hasDevice || hasOldForm || d.boolean(external)
 }
 
 func (n Network) merged(d *decoder, entry networkEntry) Network {

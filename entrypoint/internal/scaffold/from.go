@@ -24,11 +24,14 @@ import (
 
 const optionsFile = "init.json"
 
+// gitIgnore names what may be committed, so that no later file can slip through.
+const gitIgnore = "# pgquorum init rewrites this file.\n*\n!.gitignore\n!" + optionsFile + "\n!" + swap.Dockerfile + "\n!.dockerignore\n"
+
 // imageVariables describe init's own container, although compose files use such names too.
 var imageVariables = []string{"HOME", "HOSTNAME", "LANG", "PATH", "PGDATA", "PG_MAJOR", "PG_VERSION", "PWD"}
 
 func checkCombination(args command.Args) error {
-	excluded, rule := []command.Param{command.Service, command.NodeCount, command.Checksums}, "needs --from"
+	excluded, rule := []command.Param{command.Service, command.NodeCount, command.Checksums, command.Build}, "needs --from"
 	if args.Given(command.From) {
 		excluded = []command.Param{command.Image, command.Project, command.Hosts, command.Join, command.Witness}
 		rule = "does not go with --from, which keeps the project, its image and its machine"
@@ -157,8 +160,16 @@ func (s *swapper) chooseOptions(args command.Args) error {
 		return fmt.Errorf("the cluster has %d nodes, and the newest data may be on any: go back to a single server as %s says, "+
 			"or delete that file if you have never started it", o.Nodes, s.target.Override)
 	}
-	if o.Nodes = nodes; args.Given(command.Checksums) {
+	hasClones := s.target.Swapped && o.Nodes > 1 // they stay where they are
+	if !hasClones {
+		o.Clones = s.target.ClonePrefix()
+	}
+	o.Nodes = nodes
+	if args.Given(command.Checksums) {
 		o.Checksums = args.Bool(command.Checksums)
+	}
+	if args.Given(command.Build) {
+		o.Build = args.Bool(command.Build)
 	}
 	o.PagePort = cmp.Or(o.PagePort, randomPagePort())
 	if !s.target.Swapped {
@@ -208,19 +219,22 @@ func (s *swapper) backupAdvice() (text string) {
 // The UID of Postgres in the user's image is unknown. So what it must access is open to all, inside directories that only
 // their owner can enter on the host.
 func (s *swapper) files(plan swap.Plan, program string) []file {
-	private := []string{swap.SecretFile, swap.GatewayKeyFile, swap.BackupFile, swap.ProgramFile}
 	once := []file{
-		{path: s.path(".gitignore"), text: strings.Join(private, "\n") + "\n", mode: 0o644},
-		{path: s.path(".dockerignore"), text: "*\n!" + swap.ProgramFile + "\n", mode: 0o644},
 		{path: s.path(swap.SettingsFile), text: "# Variables for the nodes and the gateway. Add your own: init keeps this file.\n" + recommended + plan.Settings, mode: 0o600},
 	}
 	if dir := s.options.BackupDir; dir != "" && !path.IsAbs(dir) {
 		once = append(once, file{path: path.Clean(dir), mode: fs.ModeDir | fs.ModeSticky | 0o777})
 	}
-	files := []file{{path: s.target.Dir, mode: fs.ModeDir | 0o700}}
+	for _, dir := range plan.NodeDirs {
+		once = append(once, file{path: dir, mode: fs.ModeDir | fs.ModeSticky | 0o777})
+	}
+	files := []file{
+		{path: s.target.Dir, mode: fs.ModeDir | 0o700},
+		{path: s.path(".gitignore"), text: gitIgnore, mode: 0o644}, // before anything that it has to cover
+	}
 	for _, name := range []string{swap.SecretFile, swap.GatewayKeyFile} {
 		secret := file{path: s.path(name), text: randomHex(24) + "\n", mode: 0o600, keepText: true} // PID 1 reads it, and SQL cannot
-		if s.target.Unprivileged() {
+		if s.target.Unprivileged() || name == swap.GatewayKeyFile { // the gateway starts as the image's user
 			secret.mode = 0o644
 		}
 		files = append(files, secret)
@@ -233,10 +247,14 @@ func (s *swapper) files(plan swap.Plan, program string) []file {
 	if s.backups.env != "" {
 		files = append(files, file{path: s.path(swap.BackupFile), text: "# init --backup rewrites this file, but keeps the keys.\n" + s.backups.env, mode: 0o600})
 	}
+	if plan.Dockerfile != "" {
+		files = append(files,
+			file{path: s.path(".dockerignore"), text: "*\n!" + plan.ProgramFile + "\n", mode: 0o644},
+			file{path: s.path(swap.Dockerfile), text: plan.Dockerfile, mode: 0o644})
+	}
 	options, _ := json.Marshal(s.options) // plain values
 	return append(files,
-		file{path: s.path(swap.ProgramFile), text: program, mode: 0o755},
-		file{path: s.path(swap.Dockerfile), text: plan.Dockerfile, mode: 0o644},
+		file{path: s.path(plan.ProgramFile), text: program, mode: 0o755},
 		file{path: s.path(optionsFile), text: string(options) + "\n", mode: 0o644},
 		file{path: s.target.Override, text: plan.Override, mode: 0o644})
 }

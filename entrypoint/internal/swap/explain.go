@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/pgquorum/pgquorum/entrypoint/internal/composefile"
@@ -31,10 +32,10 @@ func (v override) explain() string {
 	if v.Swapped {
 		l.addf("The next command restarts the containers that have changed. The nodes are %s.", strings.Join(v.names, ", "))
 	} else {
-		l.addf("The next command adds pgquorum to a copy of your image, and stops the server. Then:")
+		l.addf("The next command stops the server, and starts your image with pgquorum in it. Then:")
 		l.addf(`- %s serves the data in "%s", where it stays.`, v.names[0], v.server.data.Source)
 		if v.Nodes > 1 {
-			l.addf("- %s clone it. Each needs as much disk and memory as the server.", strings.Join(v.names[1:], ", "))
+			l.addf("- %s clone it%s. Each needs as much disk and memory as the server.", strings.Join(v.names[1:], ", "), v.cloneDestination())
 		}
 		l.addf("- %s keeps its names and ports, and leads to the primary.", v.Service)
 	}
@@ -54,13 +55,34 @@ func (v override) explain() string {
 	return strings.Join(l, "\n")
 }
 
+func (v override) cloneDestination() string {
+	if v.Clones == "" {
+		return ""
+	}
+	var dirs []string
+	for _, node := range v.names[1:] {
+		dirs = append(dirs, strconv.Quote(v.cloneSource(node)))
+	}
+	return ", into " + strings.Join(dirs, ", ")
+}
+
 // notes are about what init cannot check.
 func (v override) notes() (l lines) {
 	s := v.server
 	if !v.Swapped {
 		l.addf("If the server may need more than 10 seconds to stop, add --timeout 600.")
 	}
-	if s.Build != nil {
+	if v.builds() {
+		l.addf("%s", v.buildNote())
+	}
+	if v.volumesAtRisk() {
+		l.addf("WARNING: docker compose down -v spares \"%s\", but deletes the volumes of %s, which may have the newest commits.\n"+
+			"To have those in host directories too, go back to a single server, and run init again.", s.data.Source, strings.Join(v.names[1:], ", "))
+	}
+	if s.oldLayout {
+		l.addf("The cluster runs as it is. Before you go back to a single server of this image, add PGDATA=%s to the environment of %s.", legacyDataDir, s.Name)
+	}
+	if s.Build != nil && v.builds() {
 		var flags string
 		for _, file := range v.files.users() {
 			flags += " -f " + shellWord(file)
@@ -68,7 +90,7 @@ func (v override) notes() (l lines) {
 		l.addf("The nodes use your image as it was last built. To build it: docker compose%s build %s", flags, v.Service)
 	}
 	if s.image.repository == "" && len(s.Command) == 0 {
-		l.addf("Nodes skip an image's own ENTRYPOINT and CMD. If yours differ from those of postgres, first see docs/guides/images.md.")
+		l.addf("Nodes skip an image's own ENTRYPOINT and CMD. If the server had other options, %s leaves the data alone, and says what to add.", v.names[0])
 	}
 	if v.needsWayOut() {
 		l.addf("The nodes also join the network %s, to reach the bucket. Run commands that read backups on %s.", v.wayOut(), v.names[0])

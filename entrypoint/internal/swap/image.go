@@ -18,7 +18,7 @@ import (
 // family is what is known of an image. docs/guides/images.md has the same table for those who build by hand.
 type family struct {
 	repository string
-	lines      []string // for the Dockerfile, whose ENTRYPOINT discards the image's own and its CMD
+	lines      []string // as in a Dockerfile; they make up for the image's entrypoint and CMD, which ours discards
 	dataDir    string   // empty: as in the official image
 	majorFirst bool     // its tags begin with the version of Postgres; others have it behind "pg"
 	refusal    string

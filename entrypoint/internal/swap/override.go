@@ -5,7 +5,6 @@ package swap
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"net/netip"
 	"path"
 	"regexp"
@@ -26,7 +25,8 @@ type override struct {
 	Options
 	names     []string                  // of the nodes; the first has the user's volume
 	addresses []map[string][]netip.Addr // of each node, by network
-	tag       string
+	tag       string // of a built image
+	programSum string
 }
 
 // lines is a YAML block.
@@ -94,7 +94,10 @@ func (v override) wayOut() string            { return v.stem() + "-backup" }
 func socketVolume(node string) string        { return node + "-sockets" }
 
 func (v override) volumes() []string {
-	names := append([]string{v.gatewayVolume()}, v.names[1:]...)
+	names := []string{v.gatewayVolume()}
+	if v.Clones == "" {
+		names = append(names, v.names[1:]...)
+	}
 	for _, node := range v.names {
 		names = append(names, socketVolume(node))
 	}
@@ -124,8 +127,6 @@ func (v override) checkNames() error {
 
 // common returns what the gateway and the nodes have alike, with their own variables and mounts.
 func (v override) common(environment, mounts lines) (l lines) {
-	l.addf("image: %s", quote("${COMPOSE_PROJECT_NAME}-"+v.stem()+"-pgquorum:"+v.tag))
-	l.addf("pull_policy: never")
 	files := v.file(SettingsFile)
 	if v.Backups {
 		files += ", " + v.file(BackupFile)
@@ -138,7 +139,13 @@ func (v override) common(environment, mounts lines) (l lines) {
 	if v.BackupDir != "" {
 		mounts.addf("- %s", literal(v.BackupDir+":"+BackupMount))
 	}
+	if !v.builds() {
+		mounts = append(mounts, v.programMount())
+	}
 	l.nest("volumes:", mounts)
+	if cmp.Or(v.server.Restart, "no") == "no" {
+		l.addf("restart: unless-stopped")
+	}
 	return l
 }
 
@@ -175,10 +182,10 @@ func (v override) gateway() lines {
 		mounts.addf("- %s", quote(socketVolume(node)+":"+path.Join(nodeSockets, node)+":ro"))
 		dependencies.addf("%s: {condition: service_started}", quote(node))
 	}
-	l := append(lines{"command: [pgquorum, gateway]", "build: !reset null"}, v.common(environment, mounts)...)
+	l := slices.Concat(lines{"command: [pgquorum, gateway]"}, v.gatewayProgram(), v.common(environment, mounts))
 	l.addf("secrets: [%s]", quote(v.secret(GatewayKeyFile)))
 	l.nest("depends_on:", dependencies)
-	if v.server.Hostname == "" {
+	if v.server.Hostname == "" && !v.borrowsNetwork() {
 		l.addf("hostname: %s", quote(v.stem()))
 	}
 	if _, mounted := v.socketMount(); v.server.ReadOnly && !mounted && !slices.ContainsFunc(v.server.Tmpfs, isSocketTmpfs) {
@@ -194,11 +201,6 @@ func (v override) gateway() lines {
 	return l
 }
 
-// baseImage is the image that the service has run so far.
-func (v override) baseImage() string {
-	return cmp.Or(v.server.Image.Raw, "${COMPOSE_PROJECT_NAME}-"+v.Service)
-}
-
 func (v override) node(i int) lines {
 	name := v.names[i]
 	l := lines{v.extends(v.server.Files[len(v.server.Files)-1]), "hostname: " + quote(name)}
@@ -206,34 +208,32 @@ func (v override) node(i int) lines {
 		"PGQUORUM_SECRET_FILE: /run/secrets/" + v.secret(SecretFile), `PGQUORUM_SHARE_SOCKETS: "on"`, "PGDATA: " + literal(v.server.nodeDataDir()),
 		`COMPOSE_PROJECT_NAME: "${COMPOSE_PROJECT_NAME}"`, // the status shows it
 	}
+	environment = append(environment, v.imageEnvironment()...)
 	sockets, _ := v.socketMount()
 	mounts := lines{replace(sockets, socketVolume(name))}
-	if i == 0 { // only one service builds, because parallel builds of one tag can fail
-		l.addf("build: !override {context: %s, args: {BASE: %s}}", v.file(""), quote(v.baseImage()))
+	if i == 0 {
 		environment.addf("PGQUORUM_ADOPT_FROM: %s", quote(v.server.dataDir.Raw))
 		if v.Checksums {
 			environment.addf(`PGQUORUM_ADOPT_CHECKSUMS: "yes"`)
 		}
 	} else {
-		l.addf("build: !reset null")
-		mounts = append(mounts, replace(v.server.data, name))
+		mounts = append(mounts, v.cloneMount(name))
 	}
-	l = append(l, v.common(environment, mounts)...)
+	l = slices.Concat(l, v.nodeProgram(i), v.common(environment, mounts))
 	l.addf("secrets: [%s, %s]", quote(v.secret(SecretFile)), quote(v.secret(GatewayKeyFile)))
 	l.nest("networks: !override", v.networks(i))
-	if slices.ContainsFunc(v.server.Tmpfs, isSocketTmpfs) {
-		var others []string
-		for _, entry := range slices.DeleteFunc(slices.Clone(v.server.Tmpfs), isSocketTmpfs) {
-			others = append(others, literal(entry))
-		}
-		l.addf("tmpfs: !override [%s]", strings.Join(others, ", "))
+	if v.borrowsNetwork() {
+		l.addf("network_mode: !reset null")
 	}
-	if cmp.Or(v.server.Restart, "no") == "no" {
-		l.addf("restart: unless-stopped")
+	if slices.ContainsFunc(v.server.Tmpfs, isSocketTmpfs) {
+		l.addf("tmpfs: !override %s", literalList(slices.DeleteFunc(slices.Clone(v.server.Tmpfs), isSocketTmpfs)))
 	}
 	return append(l, "init: false", "stop_grace_period: 2m",
 		"healthcheck: !override {test: [CMD, pgquorum, health], interval: 30s, timeout: 5s, retries: 2, start_period: 30s}",
-		"container_name: !reset null", "mac_address: !reset null", "labels: !reset []", v.ports(i))
+		"container_name: !reset null", "mac_address: !reset null", v.ports(i),
+		// The service's labels stay with the gateway. This one keeps a new swap from reusing the containers of an earlier
+		// one, which stay idle after a departure.
+		"labels: !override {pgquorum.swap: "+literal(v.ID)+"}")
 }
 
 // publishesPage is false on internal networks, from which Docker publishes no port.
@@ -254,37 +254,3 @@ func (v override) ports(node int) string {
 	return fmt.Sprintf(`ports: !override ["127.0.0.1:${%s:-%d}:%d"]`, pageVariable(v.names[node]), v.PagePort+node, v.apiPort)
 }
 
-func (v override) networkNames() []string {
-	if len(v.server.Networks) == 0 {
-		return []string{"default"}
-	}
-	return slices.Sorted(maps.Keys(v.server.Networks))
-}
-
-// needsWayOut reports whether the nodes need another network to reach their bucket.
-func (v override) needsWayOut() bool {
-	return v.Backups && v.BackupDir == "" && !v.routed()
-}
-
-func (v override) routed() bool {
-	return slices.ContainsFunc(v.networkNames(), func(name string) bool { return !v.project.Networks[name].Internal })
-}
-
-// networks are those of the service, whose aliases and addresses stay with the gateway.
-func (v override) networks(node int) (l lines) {
-	for _, name := range v.networkNames() {
-		var fixed []string
-		for _, addr := range v.addresses[node][name] {
-			key := "ipv4_address: "
-			if addr.Is6() {
-				key = "ipv6_address: "
-			}
-			fixed = append(fixed, key+quote(addr.String()))
-		}
-		l.addf("%s: {%s}", quote(name), strings.Join(fixed, ", "))
-	}
-	if v.needsWayOut() {
-		l.addf("%s: {}", quote(v.wayOut()))
-	}
-	return l
-}

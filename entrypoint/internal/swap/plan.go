@@ -39,6 +39,7 @@ type Target struct {
 	files   fileSet
 	loaded  bool // Compose loads the override without being told
 	server  server
+	network *composefile.Service // whose networks the nodes join
 	port    int
 	apiPort int // zero: off
 }
@@ -50,12 +51,21 @@ type Options struct {
 	Backups   bool   `json:"backups,omitempty"`
 	BackupDir string `json:"backup_dir,omitempty"` // on the host; empty with a bucket
 	PagePort  int    `json:"page_port,omitempty"`  // on the host, of the first node's status page
+	Build bool `json:"build,omitempty"` // the host cannot run a mounted program
+	// Clones and a node's name are its directory on the host. Empty: it has a volume.
+	Clones string `json:"clones,omitempty"`
 	// ID lasts as long as the override. It keeps a new swap from reusing the image and containers of an earlier one.
 	ID string `json:"id"`
 }
 
 // Plan is the text of the files that depend on the project, and what to tell the user.
-type Plan struct{ Override, Dockerfile, Settings, Explanation string }
+type Plan struct {
+	Override, Settings, Explanation string
+
+	Dockerfile  string   // empty: the program is mounted
+	ProgramFile string   // in the Target's Dir
+	NodeDirs    []string // for data, from the project's directory
+}
 
 // Find reads a project, and refuses it if its Postgres service cannot be swapped. The service's name may be empty.
 func Find(read composefile.ReadFile, shell composefile.Variables, from []string, service string) (t Target, err error) {
@@ -71,22 +81,25 @@ func Find(read composefile.ReadFile, shell composefile.Variables, from []string,
 		return t, err
 	}
 	t.Service, t.Dir = t.server.Name, "pgquorum-"+t.server.Name
+	t.Override, t.loaded = t.files.override(t.Service)
+	t.Swapped = t.files.inForce(t.Override)
 	if err := t.check(); err != nil {
 		return t, fmt.Errorf("service %q: %w", t.Service, err)
 	}
-	t.Override, t.loaded = t.files.override(t.Service)
-	t.Swapped = t.files.inForce(t.Override)
 	return t, cmp.Or(t.files.checkReplaceable(t.Override, t.Service), t.files.checkReplaceable(path.Join(t.Dir, Dockerfile), t.Service))
 }
 
-func (t *Target) check() error {
+func (t *Target) check() (err error) {
 	if name := cluster.NodeName(t.nodes(1)[0]); !name.Valid() {
 		return fmt.Errorf("%q cannot be the name of its node: give it a name of up to 60 letters, digits and dashes", name)
 	}
 	if err := t.server.checkContainer(); err != nil {
 		return err
 	}
-	if err := t.server.locateData(); err != nil {
+	if t.network, err = networkOwner(t.project, t.server.Service); err != nil {
+		return err
+	}
+	if err := t.server.locateData(t.Swapped); err != nil {
 		return err
 	}
 	if err := t.server.checkPaths(); err != nil {
@@ -121,21 +134,25 @@ func (t Target) nodes(count int) (names []string) {
 	return names
 }
 
-// Plan decides the files. The program is part of the image's tag, because `up` builds only an image that is missing.
+// Plan decides the files. The program is part of a built image's tag, because `up` builds only an image that is missing.
 func (t Target) Plan(o Options, program string) (Plan, error) {
 	dockerfile := t.server.dockerfile()
-	v := override{Target: t, Options: o, names: t.nodes(o.Nodes), tag: checksum(o.ID, t.server.Image.Value, dockerfile, program)}
+	v := override{Target: t, Options: o, names: t.nodes(o.Nodes), tag: checksum(o.ID, t.server.Image.Value, dockerfile, program), programSum: checksum(program)}
 	if err := v.checkNames(); err != nil {
 		return Plan{}, err
 	}
 	var err error
-	if v.addresses, err = nodeAddresses(t.project, t.server.Service, o.Nodes); err != nil {
+	if v.addresses, err = nodeAddresses(t.project, t.network, o.Nodes); err != nil {
 		return Plan{}, err
 	}
-	return Plan{
-		Override: signed(t.Service, v.text()), Dockerfile: signed(t.Service, dockerfile), Explanation: v.explain(),
+	plan := Plan{
+		Override: signed(t.Service, v.text()), Explanation: v.explain(), ProgramFile: v.programFile(), NodeDirs: v.projectDirs(),
 		Settings: "# The names by which clients may verify the server's certificate.\nPGQUORUM_CERT_NAMES=" + strings.Join(hostNames(t.server.Service), ",") + "\n",
-	}, nil
+	}
+	if v.builds() {
+		plan.Dockerfile = signed(t.Service, dockerfile)
+	}
+	return plan, nil
 }
 
 // hostNames returns the names by which other containers find a service.
