@@ -228,13 +228,18 @@ func (p *parser) validatePorts() {
 	}
 }
 
+// AdoptFromDefault is the value of PGQUORUM_ADOPT_FROM for a server that had the default PGDATA of its image.
+const AdoptFromDefault = "default"
+
 func (p *parser) validateAdoptFrom() {
 	switch from := p.cfg.AdoptFrom; {
 	case from == "":
-	case !filepath.IsAbs(from):
-		p.fail("PGQUORUM_ADOPT_FROM", "give the old server's PGDATA", "must be an absolute path")
+	case !filepath.IsAbs(from) && !strings.EqualFold(from, AdoptFromDefault):
+		p.fail("PGQUORUM_ADOPT_FROM", "give the old server's PGDATA, or "+AdoptFromDefault, "must be an absolute path")
 	case p.cfg.Role != RoleData:
 		p.fail("PGQUORUM_ADOPT_FROM", "remove it here, and give the data to a node without PGQUORUM_ROLE", "is set on a %s", p.cfg.Role)
+	case strings.EqualFold(from, AdoptFromDefault):
+		p.cfg.AdoptFrom = AdoptFromDefault
 	case Inside(filepath.Clean(from), p.cfg.Postgres.DataDir):
 		p.fail("PGQUORUM_ADOPT_FROM", "set PGDATA to another directory on that volume", "must not be PGDATA or lie inside it: the old server could start on stale data")
 	default:

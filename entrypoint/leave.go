@@ -19,6 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/departure"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
 	"github.com/pgquorum/pgquorum/internal/command"
 	"github.com/pgquorum/pgquorum/internal/poll"
@@ -29,6 +30,8 @@ const (
 	leavePoll     = 100 * time.Millisecond
 	nodeStartWait = 15 * time.Second
 )
+
+const removeOverride = "Remove the override file, and run: docker compose up -d --remove-orphans\n"
 
 // leaveCommand has the node in this container end its cluster, and follows the departure on the volume. The node does
 // not need it for that, so it may be interrupted and repeated.
@@ -57,6 +60,9 @@ func (c *leaveClient) run(ctx context.Context) error {
 	if err := c.endCluster(ctx, timeout); err != nil {
 		return err
 	}
+	if c.hasAdoptedNothing() {
+		return c.reportUntouched()
+	}
 	err := c.await(ctx, func(r *departure.Record) bool { return r != nil && (r.Step == departure.StepDone || r.Failure != "") })
 	switch r := c.record; {
 	case err != nil:
@@ -66,7 +72,7 @@ func (c *leaveClient) run(ctx context.Context) error {
 	case r.Failure != "":
 		return fmt.Errorf("leave: the cluster has ended, but its data is not ready: %s. This node keeps trying: remove the cause, and run pgquorum leave again", r.Failure)
 	}
-	if err := c.restoreOwner(); err != nil {
+	if err := c.restoreOwner(c.record.Home); err != nil {
 		return err
 	}
 	c.report()
@@ -121,10 +127,31 @@ func (c *leaveClient) endCluster(ctx context.Context, timeout time.Duration) err
 	return errors.New(strings.TrimPrefix(strings.TrimSpace(refusal.String()), "pgquorum: "))
 }
 
+// hasAdoptedNothing follows a request that the node has accepted. A member deletes its raft state only after it has
+// written the record of its departure, so the order of these two looks matters.
+func (c *leaveClient) hasAdoptedNothing() bool {
+	if exists(filepath.Join(c.stateDir, "raft")) {
+		return false
+	}
+	record, err := departure.Load(c.stateDir)
+	return err == nil && (record == nil || record.Returns(departure.ThisContainer()))
+}
+
+func (c *leaveClient) reportUntouched() error {
+	home, err := origin.Load(c.stateDir)
+	if err == nil {
+		err = c.restoreOwner(&home)
+	}
+	if err != nil {
+		return err
+	}
+	fmt.Fprint(c.in.stdout, "No cluster has begun, and the data is where the single server left it.\n"+removeOverride)
+	return nil
+}
+
 // restoreOwner gives the data back to the user of another image. The node has dropped the privilege for that. Its user
 // can write the record, which therefore names neither root nor anything off the volume.
-func (c *leaveClient) restoreOwner() error {
-	home := c.record.Home
+func (c *leaveClient) restoreOwner(home *origin.Origin) error {
 	if home.UID <= 0 {
 		return nil
 	}
@@ -160,7 +187,7 @@ func (c *leaveClient) report() {
 		text += "note: " + note + "\n"
 	}
 	if c.in.call().Getenv("PGQUORUM_ADOPT_FROM") != "" {
-		text += "Remove the override file, and run: docker compose up -d --remove-orphans\n" +
+		text += removeOverride +
 			"The cluster's own volumes stay until you delete them. They are then among those of: docker volume ls -f dangling=true\n"
 	} else {
 		text += "Remove the cluster's containers on every machine, but not this volume: docker compose down, without -v\n"

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgquorum/pgquorum/api/sql"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/departure"
@@ -42,6 +43,7 @@ type member struct {
 	id            identity
 	dataDir       string
 	binDir        string
+	major         int // of the image's Postgres
 	runDir        string
 	stateDir      string
 	old           node.ExistingData
@@ -67,6 +69,9 @@ func (m *member) prepare(ctx context.Context) error {
 	if err := m.checkMajor(ctx); err != nil {
 		return err
 	}
+	if !m.checkMount() {
+		return m.prepareInactive()
+	}
 	if err := m.locateDataDir(ctx); err != nil {
 		return err
 	}
@@ -89,6 +94,8 @@ func (m *member) prepare(ctx context.Context) error {
 	if err := m.makeDirectories(); err != nil {
 		return err
 	}
+	m.renewGuards()
+	m.installExtension()
 	if err := m.runPrestart(ctx); err != nil {
 		return err
 	}
@@ -116,6 +123,7 @@ func (m *member) checkMajor(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", errEnvironment, err)
 	}
+	m.major = major
 	if major < pgmajors.Oldest {
 		m.log.Warn("configuration", "reason", fmt.Sprintf("this image has Postgres %d, which is not supported: use %s", major, pgmajors.Supported()))
 	}
@@ -183,6 +191,18 @@ func (m *member) makeDirectories() error {
 		return m.user.makeDir(m.runDir, 0o700)
 	}
 	return nil
+}
+
+// installExtension does for a program that is mounted into an image what a Dockerfile does with pgquorum extension.
+func (m *member) installExtension() {
+	program, err := os.Executable()
+	if err != nil || !volume.IsMountPoint(program) {
+		return
+	}
+	if err := sql.Install(m.binDir, "/usr/share"); err != nil {
+		first, _, _ := strings.Cut(err.Error(), "\n")
+		m.log.Warn("configuration", "reason", "CREATE EXTENSION pgquorum will fail, unless you repeat init with --build: "+first)
+	}
 }
 
 func (m *member) statePath(name string) string { return filepath.Join(m.stateDir, name) }

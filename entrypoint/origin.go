@@ -6,9 +6,13 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
+	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
+	"github.com/pgquorum/pgquorum/entrypoint/node"
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
@@ -39,7 +43,7 @@ func (m *member) planOrigin(replaced string) {
 	if replaced == "" || replaced == m.dataDir || m.old.Adopt != "" || m.old.Waits != "" {
 		return
 	}
-	m.old.Guard = func() error { return origin.Guard(replaced, m.dataDir) }
+	m.old.Guard = func() error { return origin.Guard(replaced, m.dataDir, m.major) }
 	switch {
 	case m.cfg.Restore != "" || !m.cfg.Follow.Empty(): // the data comes from elsewhere
 	case origin.Guarded(replaced):
@@ -64,10 +68,52 @@ func (m *member) recordOrigin() error {
 	}
 	return m.user.runAs(func() error {
 		known, err := origin.Load(m.stateDir)
-		moved := known.Dir != "" && o.Dir == m.dataDir
+		moved := known.Dir != "" && exists(filepath.Join(m.dataDir, "PG_VERSION"))
 		if err != nil || moved || known.Dir == o.Dir && o.UID == 0 { // an earlier start has seen it as it was
 			return err
 		}
 		return o.Save(m.stateDir)
 	})
+}
+
+// renewGuards keeps the single server out of a member's volume, although its image or the mount may have changed since
+// the last start. The node works without a guard, so a failure is only logged.
+func (m *member) renewGuards() {
+	if !exists(m.statePath("raft")) { // the data has not moved yet
+		return
+	}
+	err := m.user.runAs(func() error {
+		recorded, err := origin.Load(m.stateDir)
+		if err != nil || recorded.Dir == "" {
+			return err
+		}
+		for _, dir := range slices.Compact([]string{recorded.Dir, origin.Expected(m.cfg.AdoptFrom, recorded.Dir, m.major)}) {
+			needsGuard := origin.Guarded(dir) || m.cfg.AdoptFrom != ""
+			if !needsGuard || config.Inside(dir, m.dataDir) || !volume.OnSameMount(dir, m.dataDir) {
+				continue
+			}
+			if err := durable.Mkdir(dir, 0o700); err != nil {
+				return err
+			}
+			if err := origin.Guard(dir, m.dataDir, m.major); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		m.log.Warn("configuration", "reason", "a single server could start an empty database on this volume: "+err.Error())
+	}
+}
+
+// checkMount keeps a node of a swapped project from touching any volume while the override disagrees with the user's file
+// about where the data is mounted. It reports whether the node may go on.
+func (m *member) checkMount() bool {
+	moved := origin.MovedMount(m.cfg.Postgres.DataDir, volume.IsMountPoint)
+	if moved == "" {
+		return true
+	}
+	m.dataDir = m.cfg.Postgres.DataDir
+	m.old = node.ExistingData{Member: true, Waits: "your compose file now mounts the data at " + moved + ", and the override does not know that yet: " + origin.RepeatInit}
+	return false
 }

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -44,6 +45,12 @@ func (s Standalone) RecoverKilled(ctx context.Context, dir string) error {
 // CheckAccess returns an error, with the way out, if a cluster on the data in dir might admit other clients than its
 // single server did. It changes nothing.
 func (s Standalone) CheckAccess(dir string) error { return s.p.config.AdoptionOf(dir).Check() }
+
+// ConfiguredPort returns the port that the configuration of the data in dir sets, or zero.
+func (s Standalone) ConfiguredPort(dir string) int {
+	port, _ := strconv.Atoi(s.p.config.SettingsIn(dir)["port"]) // zero if there is none
+	return port
+}
 
 // RecordSettings stores in dir what the cluster needs of the single server's settings, before the data moves.
 func (s Standalone) RecordSettings(dir string) error { return s.p.config.AdoptionOf(dir).Record() }

@@ -52,8 +52,22 @@ func Install(bin, share string) error {
 	var err error
 	for name, text := range files() {
 		for _, dir := range slices.Compact(dirs) {
-			err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), text, 0o644))
+			err = errors.Join(err, replaceFile(filepath.Join(dir, name), text))
 		}
 	}
 	return err
+}
+
+// replaceFile follows no symbolic link: this may run as root, and some images let the postgres user write the directory.
+func replaceFile(path string, text []byte) error {
+	err := os.Remove(path)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(text)
+	return errors.Join(err, f.Close())
 }

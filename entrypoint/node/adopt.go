@@ -55,7 +55,7 @@ func (n *node) adoptionBlocker(ctx context.Context) string {
 	if why := n.pg.MissingLibraries(o.Adopt); why != "" {
 		return "there is data in " + o.Adopt + " that needs a library that this image does not have: " + why
 	}
-	if err := n.adoption.checkAccess(); err != nil {
+	if err := n.adoption.checkSettings(); err != nil {
 		return err.Error()
 	}
 	if _, err := os.Lstat(filepath.Join(o.Adopt, "backup_label")); err == nil {

@@ -56,14 +56,35 @@ func (a *adoption) recoverKilled(ctx context.Context) error {
 	return durable.Remove(marker)
 }
 
-// checkAccess returns an error if the old server's access rules would not stay in force. a may be nil.
-func (a *adoption) checkAccess() error {
+// checkSettings returns an error if the old server's access rules would not stay in force, or if clients would notice that
+// it has been replaced. a may be nil.
+func (a *adoption) checkSettings() error {
 	if a == nil {
 		return nil
 	}
 	dir := a.n.opt.Old.Adopt
+	if err := a.checkReplaced(dir); err != nil {
+		return err
+	}
 	if err := a.pg.CheckAccess(dir); err != nil {
 		return fmt.Errorf("there is data in %s whose access rules would be lost: %w", dir, err)
+	}
+	return nil
+}
+
+// checkReplaced compares the server that this node replaces with what the node and its gateway are about to use.
+func (a *adoption) checkReplaced(dir string) error {
+	cfg := &a.n.opt.Config
+	if cfg.AdoptFrom == "" || dir == a.n.opt.Postgres.DataDir {
+		return nil
+	}
+	if err := origin.CheckOptions(dir, cfg.Args); err != nil {
+		return err
+	}
+	port := a.pg.ConfiguredPort(dir)
+	if port != 0 && port != cfg.ServerPort() {
+		return fmt.Errorf("the server on %s listened on port %d, and the gateway would not, so the data is untouched: "+
+			"add PGPORT=%[2]d to the service's environment in your compose file, %s", dir, port, origin.RepeatInit)
 	}
 	return nil
 }
@@ -81,7 +102,7 @@ func (a *adoption) recordSettings() error {
 	if err := old.Sound(); err != nil {
 		return err
 	}
-	if err := a.checkAccess(); err != nil {
+	if err := a.checkSettings(); err != nil {
 		return err
 	}
 	return a.pg.RecordSettings(old.Adopt)

@@ -33,6 +33,9 @@ func (n *node) bootstrap(ctx context.Context) (stopped bool, err error) {
 		return false, nil
 	}
 	if g, err := n.files.genesis(); err == nil { // the last start ended between writing this file and raft's state
+		if !n.entry.begin() {
+			return true, nil
+		}
 		return n.applyGenesis(ctx, g)
 	}
 	if n.follower != nil {
@@ -84,7 +87,10 @@ func (n *node) exchangeOffers(ctx context.Context, offer cluster.Offer) (stopped
 			why = n.joinBlocker(r, offer)
 		}
 		if r != nil && why == "" {
-			return n.enter(ctx, r)
+			if n.entry.begin() {
+				return n.enter(ctx, r)
+			}
+			why = "form a cluster: pgquorum leave has run here: remove the override file, or restart this container"
 		}
 		reason := waitReason{why: why, inactive: r != nil}.asWitness(n.opt.Agent.Witness, f.Offers())
 		n.reportWaiting(&logged, reason)

@@ -3,12 +3,12 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/departure"
@@ -16,6 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/kit"
 )
 
 // leavingFile holds the epoch in which a Demote is a departure.
@@ -31,9 +32,32 @@ func (l leaving) HasOrigin() bool {
 
 // home returns where the single server will find the data.
 func (l leaving) home() (*origin.Origin, error) {
-	o, err := origin.Load(l.n.opt.Postgres.StateDir)
-	o.Dir = cmp.Or(o.Dir, l.n.opt.Postgres.DataDir)
+	pg := &l.n.opt.Postgres
+	o, err := origin.Load(pg.StateDir)
+	if o.Dir == "" {
+		o.Dir = pg.DataDir
+		return &o, err
+	}
+	recorded := o.Dir
+	o.Dir = origin.Expected(l.n.opt.Config.AdoptFrom, recorded, kit.DataMajor(pg.DataDir))
+	if volume.OnSameMount(o.Dir, pg.DataDir) {
+		return &o, nil
+	}
+	err = fmt.Errorf("a single server of this image would look for the data in %s, which is not on this volume: "+
+		"add PGDATA=%s to the service's environment in your compose file, %s; then leave", o.Dir, recorded, origin.RepeatInit)
+	o.Dir = recorded
 	return &o, err
+}
+
+// Withdraw keeps a node that has not adopted its data yet from ever doing so. It reports whether that has succeeded.
+func (l leaving) Withdraw() bool {
+	o := &l.n.opt
+	hasOldData := o.Old.Adopt != "" || o.Old.Waits != ""
+	hasBegun := o.Old.Member || o.Old.Left || exists(filepath.Join(o.Postgres.DataDir, "PG_VERSION")) || exists(l.n.raftDir())
+	if o.Config.AdoptFrom == "" || !hasOldData || hasBegun {
+		return false
+	}
+	return l.n.entry.withdraw()
 }
 
 func (l leaving) Check(ctx context.Context) error {
@@ -91,4 +115,21 @@ func (l leaving) record(end cluster.Demotion, missed bool) (err error) {
 		}
 	}
 	return r.Save(o.Postgres.StateDir)
+}
+
+// entry decides between entering a cluster and pgquorum leave before that. Whichever comes first excludes the other.
+type entry struct{ state atomic.Int32 }
+
+const (
+	entryOpen int32 = iota
+	entryBegun
+	entryWithdrawn
+)
+
+func (e *entry) begin() bool    { return e.decide(entryBegun) }
+func (e *entry) withdraw() bool { return e.decide(entryWithdrawn) }
+
+func (e *entry) decide(outcome int32) bool {
+	e.state.CompareAndSwap(entryOpen, outcome)
+	return e.state.Load() == outcome
 }

@@ -90,6 +90,7 @@ type node struct {
 	followSeed string
 	standby    atomic.Pointer[standbyCluster] // nil: it is not following now
 	demotion   demotion
+	entry      entry
 
 	raft      *raft.Node
 	fsm       fsm.FSM

@@ -14,6 +14,7 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
+	"github.com/pgquorum/pgquorum/pgctl/kit"
 )
 
 const (
@@ -115,7 +116,8 @@ func finishMove(dataDir string) error {
 	path := filepath.Join(dataDir, journalFile)
 	var j journal
 	if text, err := os.ReadFile(path); err == nil && json.Unmarshal(text, &j) == nil {
-		if err := origin.Guard(j.From, dataDir); err != nil && !isNotExist(err) {
+		major := kit.DataMajor(dataDir) // only data of the image's version is adopted
+		if err := origin.Guard(j.From, dataDir, major); err != nil && !isNotExist(err) {
 			return err
 		}
 	}

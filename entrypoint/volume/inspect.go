@@ -166,8 +166,8 @@ func candidateDirs(a Request, mounts []Mount, home string) ([]string, error) {
 		}
 	}
 	add(a.DataDir)
-	if a.Replaces != "" {
-		add(a.Replaces)
+	for _, path := range a.replacedCandidates() {
+		add(path)
 	}
 	if below, err := filepath.Rel(home, a.DataDir); err == nil && filepath.IsLocal(below) {
 		add(filepath.Join(home, "data", below))

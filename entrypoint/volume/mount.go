@@ -91,6 +91,15 @@ func MountPointOf(path string) (string, error) {
 	return findMount(mounts, path).Point, err
 }
 
+// OnSameMount reports whether a rename can lead from one path to the other.
+func OnSameMount(a, b string) bool {
+	mounts, _ := readMounts() // without them all is one
+	f := Facts{Mounts: mounts, Real: map[string]string{}}
+	f.resolve(a)
+	f.resolve(b)
+	return f.mountOf(a) == f.mountOf(b)
+}
+
 // NameAt returns the name and the mount point of the volume that contains a path. The name is empty for any other mount.
 func NameAt(path string) (name, point string) {
 	mounts, _ := readMounts() // without them no name is known

@@ -5,23 +5,59 @@ package volume
 import (
 	"os"
 	"path/filepath"
+	"strings"
 
+	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
 )
 
-// firstVersionedMajor is the first major version whose official image keeps its data in a directory of that name.
-const firstVersionedMajor = 18
-
-// ReplacedDir returns the data directory of the server that the node replaces, or "". The root of the volume stands for
-// the official image's default, unless that server had its data there.
+// ReplacedDir returns the data directory of the server that the node replaces, or "". An image's entrypoint may have
+// chosen another directory than the one that is named: what lies on the volume tells.
 func (a Request) ReplacedDir(f Facts) string {
-	switch {
-	case a.Replaces != volumeRoot || f.hasData(volumeRoot) || f.guarded[volumeRoot]:
-		return a.Replaces
-	case majorNumber(a.Major) < firstVersionedMajor:
-		return legacyVolumeRoot
+	named := a.namedDir(f)
+	if named == "" || f.hasData(named) || f.guarded[named] {
+		return named
 	}
-	return filepath.Join(volumeRoot, a.Major, "docker")
+	var found []string
+	for _, d := range f.Data {
+		isBelow := config.Inside(d.Path, named)
+		isOnVolume := a.Replaces == config.AdoptFromDefault && f.mountOf(d.Path) == f.mountOf(a.DataDir)
+		isOurs := strings.Contains(d.Path, "/"+origin.NodeDir+"/") || config.Inside(d.Path, a.DataDir)
+		if (isBelow || isOnVolume) && !isOurs && d.Major == a.Major {
+			found = append(found, d.Path)
+		}
+	}
+	if len(found) == 1 && !f.hasData(a.DataDir) {
+		return found[0]
+	}
+	return named
+}
+
+// namedDir returns the directory that PGQUORUM_ADOPT_FROM stands for.
+func (a Request) namedDir(f Facts) string {
+	official := origin.DefaultFor(majorNumber(a.Major))
+	switch a.Replaces {
+	case config.AdoptFromDefault:
+		mountedAsFor17 := f.mountOf(a.DataDir).Point == legacyVolumeRoot // a cluster goes to 18 without moving the mount
+		if mountedAsFor17 {
+			return legacyVolumeRoot
+		}
+		return official
+	case volumeRoot:
+		if f.hasData(volumeRoot) || f.guarded[volumeRoot] { // that server had its data there
+			return volumeRoot
+		}
+		return official
+	}
+	return a.Replaces
+}
+
+// replacedCandidates returns where the replaced server may have had its data, apart from the default directories.
+func (a Request) replacedCandidates() []string {
+	if !filepath.IsAbs(a.Replaces) {
+		return nil
+	}
+	return append([]string{a.Replaces}, findCustomDataDirs(a.Replaces)...)
 }
 
 // chooseReplaced is ChooseAdoption for a new node that replaces a server. It makes a new database only where that server
@@ -29,6 +65,7 @@ func (a Request) ReplacedDir(f Facts) string {
 func (l Layout) chooseReplaced(a Request, f Facts) AdoptionChoice {
 	dir := a.ReplacedDir(f)
 	named := "PGQUORUM_ADOPT_FROM names " + dir
+	const inSwap = " (in a swapped project: set PGDATA in your compose file, and repeat pgquorum init)"
 	switch d := f.dataAt(dir); {
 	case f.mountOf(dir) != f.mountOf(l.DataDir):
 		return AdoptionChoice{Waits: named + ", which is not on the volume of " + l.DataDir +
@@ -39,11 +76,11 @@ func (l Layout) chooseReplaced(a Request, f Facts) AdoptionChoice {
 		l.Old = []Data{*d}
 	case f.hasData(l.DataDir):
 	case len(l.Old) > 0:
-		return AdoptionChoice{Waits: named + ", which has no data, but " + describeData(l.Old) + ": correct the variable, or move that away"}
+		return AdoptionChoice{Waits: named + ", which has no data, but " + describeData(l.Old) + ": correct the variable" + inSwap + ", or move that away"}
 	case !f.guarded[dir]:
 		for _, path := range f.entries[dir] {
 			if !l.staysBehind(f, path) {
-				return AdoptionChoice{Waits: named + ", which has no database and is not empty: correct the variable or the mount, or move " + path + " away"}
+				return AdoptionChoice{Waits: named + ", which has no database and is not empty: correct the variable" + inSwap + " or the mount, or move " + path + " away"}
 			}
 		}
 	}
@@ -57,7 +94,7 @@ func (f *Facts) inspectReplaced(a Request) error {
 		return nil
 	}
 	f.guarded = map[string]bool{volumeRoot: origin.Guarded(volumeRoot)}
-	dir := a.ReplacedDir(*f)
+	dir := a.namedDir(*f)
 	f.resolve(dir)
 	f.guarded[dir], f.entries = origin.Guarded(dir), map[string][]string{}
 	entries, err := os.ReadDir(dir)

@@ -20,7 +20,7 @@ var (
 	Service   = Param{Name: "service", Kind: KindText, Placeholder: "NAME", Help: "with --from: that service, if there are several"}
 	NodeCount = Param{Name: "nodes", Kind: KindText, Placeholder: "1|3|5", Help: "with --from: the number of nodes (default: 3, or as before)"}
 	Checksums = Param{Name: "checksums", Help: "with --from: enable data checksums while the server is stopped"}
-	Build = Param{Name: "build", Help: "with --from: build the program into an image, if the host cannot run a mounted one"}
+	Build     = Param{Name: "build", Help: "with --from: build the program into an image, if the host cannot run a mounted one"}
 )
 
 func containerCommands() []Spec {

@@ -20,7 +20,7 @@ type Project struct {
 	Services         map[string]*Service
 	Networks         map[string]Network
 	Volumes, Secrets []string // their names
-	LastingVolumes []string // those whose files `docker compose down -v` spares
+	LastingVolumes   []string // those whose files `docker compose down -v` spares
 }
 
 // Network is an entry of the top-level networks.

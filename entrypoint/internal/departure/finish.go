@@ -60,6 +60,13 @@ func (r *Record) advance(ctx context.Context, stateDir string, clean Cleaner) (e
 	if err := origin.MoveBack(r.DataDir, r.Home.Dir); err != nil {
 		return fmt.Errorf("move the data to %s: %w", r.Home.Dir, err)
 	}
+	adoptedFrom, err := origin.Load(stateDir)
+	if err == nil {
+		err = origin.RemoveOtherGuards(adoptedFrom.Dir)
+	}
+	if err != nil {
+		return err
+	}
 	return clearState(stateDir)
 }
 

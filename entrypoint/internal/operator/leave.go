@@ -20,6 +20,8 @@ type Departure interface {
 	Check(context.Context) error
 	// Expect makes a Demote of this epoch a departure.
 	Expect(cluster.Epoch) error
+	// Withdraw keeps a node that has not adopted its data yet from ever doing so, and reports whether it has.
+	Withdraw() bool
 	// Force has this node leave by itself.
 	Force() error
 }
@@ -55,6 +57,9 @@ func (s leaver) leave(ctx context.Context, r cluster.Request) cluster.Response {
 	}
 	if s.following() {
 		return refusal(errors.New("this is a standby cluster: run pgquorum promote first"))
+	}
+	if s.opt.Departure.Withdraw() {
+		return cluster.OutcomeDone.Response("no cluster has begun")
 	}
 	serves := func() bool { return s.node.Running() && s.node.View().ServingPrimary() != 0 }
 	switch served := waitFor(ctx, requestWait/2, serves); { // the nodes may just have been started for this

@@ -79,7 +79,9 @@ func TestEveryCommandHasAHandler(t *testing.T) {
 		execute := func(op cluster.Op) (r cluster.Response, known bool) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 			defer cancel()
-			r, err := newStandby().service.Execute(ctx, cluster.Request{Op: op, Target: "a"})
+			service := newStandby().service
+			service.opt.Departure = memberDeparture{}
+			r, err := service.Execute(ctx, cluster.Request{Op: op, Target: "a"})
 			return r, err == nil && !strings.Contains(r.Msg, "does not support")
 		}
 		if r, known := execute("nonsense"); known {
@@ -135,3 +137,8 @@ func TestClientCannotChooseTheSeed(t *testing.T) {
 		t.Errorf("the seeds are %q and %q", begin.Seed, finish.Seed)
 	}
 }
+
+// memberDeparture is the Departure of a node that has entered its cluster, as far as a refusal needs it.
+type memberDeparture struct{ Departure }
+
+func (memberDeparture) Withdraw() bool { return false }

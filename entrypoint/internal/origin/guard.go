@@ -6,12 +6,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// The files of a guard. PG_VERSION keeps an image's entrypoint from running initdb. Postgres then reads autoFile, whatever
-// its config_file, and quotes the invalid value as it exits.
+// The files of a guard. PG_VERSION keeps an image's entrypoint from running initdb. It has the image's own major version,
+// because some entrypoints upgrade or delete a directory of any other. Postgres then reads autoFile, whatever its
+// config_file, and quotes the invalid value as it exits.
 const (
 	NoteFile    = "moved.txt"
 	versionFile = "PG_VERSION"
@@ -30,19 +32,41 @@ func LeaveNote(dir, dataDir string) error {
 	return durable.WriteFile(filepath.Join(dir, NoteFile), []byte("pgquorum keeps the database in "+dataDir+", on the same volume.\n"+wayOut+".\n"))
 }
 
-// Guard makes a server that starts on dir fail with the way out. It replaces no file of a server.
-func Guard(dir, dataDir string) error {
+// Guard makes a server of this major version that starts on dir fail with the way out. It replaces no file of a server,
+// and brings an earlier guard up to date.
+func Guard(dir, dataDir string, major int) error {
 	if hasDatabase(dir) {
 		return nil
 	}
+	wasGuarded := Guarded(dir)
 	if err := LeaveNote(dir, dataDir); err != nil {
 		return err
 	}
 	for _, f := range []struct{ name, text string }{
-		{autoFile, "port = '" + wayOut + "'\n"}, {configFile, "# See " + NoteFile + ".\n"}, {versionFile, "moved\n"},
+		{autoFile, "port = '" + wayOut + "'\n"}, {configFile, "# See " + NoteFile + ".\n"}, {versionFile, strconv.Itoa(major) + "\n"},
 	} {
-		if path := filepath.Join(dir, f.name); !exists(path) {
-			if err := durable.WriteFile(path, []byte(f.text)); err != nil {
+		path := filepath.Join(dir, f.name)
+		mayBeOutdated := wasGuarded && f.name == versionFile
+		if exists(path) && !mayBeOutdated {
+			continue
+		}
+		if err := durable.WriteFile(path, []byte(f.text)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// RemoveOtherGuards follows MoveBack. It removes the guards that the data has not replaced: the one where it came from,
+// and those for other major versions. It can be repeated.
+func RemoveOtherGuards(recorded string) error {
+	dirs, _ := filepath.Glob(VersionedDirs) // the pattern is valid
+	for _, dir := range append(dirs, recorded) {
+		if dir == "" || !Guarded(dir) {
+			continue
+		}
+		for _, name := range []string{versionFile, configFile, autoFile, NoteFile} { // the note marks the others as ours
+			if err := durable.Remove(filepath.Join(dir, name)); err != nil {
 				return err
 			}
 		}

@@ -2,20 +2,25 @@
 
 package origin
 
+// The official image has its data in /var/lib/postgresql/data up to version 17, and its users mount a volume there. From
+// 18 on, the data is in /var/lib/postgresql/MAJOR/docker, and they mount /var/lib/postgresql. A swapped project follows
+// its image's tag, so the place where a single server would look may change long after the data has left it.
+
 import (
 	"fmt"
 	"path/filepath"
+
+	"github.com/pgquorum/pgquorum/config"
 )
 
-// The official image's volume from version 18 on, and before.
 const (
 	volumeRoot          = "/var/lib/postgresql"
 	legacyVolumeRoot    = volumeRoot + "/data"
 	firstVersionedMajor = 18
 )
 
-// OfficialDefault stands, in PGQUORUM_ADOPT_FROM, for the official image's data directory, whatever its major version.
-const OfficialDefault = volumeRoot + "/*/docker"
+// VersionedDirs is a pattern for the official image's data directory from version 18 on.
+const VersionedDirs = volumeRoot + "/*/docker"
 
 // NodeDir is the directory on a swapped project's volumes that has a node's data and state.
 const NodeDir = "pgquorum-cluster"
@@ -29,32 +34,51 @@ func DefaultFor(major int) string {
 }
 
 // Expected returns where the user's own compose file has a server of this major version look for its data. named is
-// PGQUORUM_ADOPT_FROM, and recorded the directory from which the data came. The file may have changed since: a new tag
-// moves the official image's default, and so does a moved mount.
+// PGQUORUM_ADOPT_FROM, and recorded the directory from which the data came.
 func Expected(named, recorded string, major int) string {
-	if named == OfficialDefault && major >= firstVersionedMajor {
-		return DefaultFor(major)
+	if named == config.AdoptFromDefault {
+		if major >= firstVersionedMajor && isOfficial(recorded) {
+			return DefaultFor(major)
+		}
+		return recorded
 	}
-	below, err := filepath.Rel(named, recorded)
-	foundThere := err == nil && filepath.IsLocal(below) // an image's entrypoint may choose a directory below PGDATA
-	if named == "" || named == OfficialDefault || foundThere {
+	foundThere := config.Inside(recorded, named) // an image's entrypoint may choose a directory below PGDATA
+	if named == "" || foundThere {
 		return recorded
 	}
 	return named
 }
 
-// MovedMount returns the mount point of a swapped node's volume, if that is no longer the one that dataDir is below.
-// Otherwise it returns "". The official image asks for such a move from version 18 on. The override then still mounts the
-// other nodes' own volumes at the old place, and all nodes get the first one's at the new.
-func MovedMount(dataDir string) string {
-	if filepath.Base(filepath.Dir(dataDir)) != NodeDir {
+// isOfficial reports whether some version of the official image has had its data in dir. The root of the volume counts,
+// because the data of 17 appears there once the mount is moved for 18.
+func isOfficial(dir string) bool {
+	isVersioned, _ := filepath.Match(VersionedDirs, dir) // the pattern is valid
+	return isVersioned || dir == legacyVolumeRoot || dir == volumeRoot
+}
+
+// MovedMount returns where the user's file now mounts the volume of a swapped project, if the override still expects it
+// at the other of the two official places. Otherwise it returns "". Every node then sees the first node's volume there,
+// and the first node has none where its PGDATA is.
+func MovedMount(dataDir string, isMountPoint func(string) bool) string {
+	own := filepath.Dir(dataDir)
+	if filepath.Base(own) != NodeDir {
 		return ""
 	}
 	for _, root := range []string{volumeRoot, legacyVolumeRoot} {
-		nodeDir := filepath.Join(root, NodeDir)
-		if nodeDir != filepath.Dir(dataDir) && exists(filepath.Join(nodeDir, "pgquorum", "identity.json")) {
+		other := filepath.Join(root, NodeDir)
+		isOwn := resolved(other) == resolved(own) // some images of 18 link the old place to the new
+		if exists(other) && !isOwn && isMountPoint(root) {
 			return root
 		}
 	}
 	return ""
+}
+
+// resolved follows the symbolic links of a path that exists.
+func resolved(path string) string {
+	target, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return path
+	}
+	return target
 }

@@ -2,6 +2,10 @@
 
 package origin
 
+// A node replaces the entrypoint of the user's image, and Compose then discards the image's CMD too. Either may have given
+// the server settings on which clients depend. No compose file shows them, but the server has left its command line in
+// postmaster.opts.
+
 import (
 	"errors"
 	"fmt"
@@ -15,8 +19,10 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
-// CheckOptions returns an error if the last server on dir had a setting on its command line that args lacks. It came from
-// the image's entrypoint or CMD, which a node skips, and clients may depend on it.
+// RepeatInit ends the advice to change a swapped project's own file.
+const RepeatInit = "repeat pgquorum init, and run docker compose up -d"
+
+// CheckOptions returns an error if the last server on dir had a setting on its command line that args lacks.
 func CheckOptions(dir string, args []string) error {
 	line, err := os.ReadFile(filepath.Join(dir, "postmaster.opts"))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -25,7 +31,7 @@ func CheckOptions(dir string, args []string) error {
 	if err != nil {
 		return err
 	}
-	missing := missingOptions(serverArguments(string(line)), args)
+	missing := missingOptions(dir, serverArguments(string(line)), args)
 	if len(missing) == 0 {
 		return nil
 	}
@@ -33,8 +39,8 @@ func CheckOptions(dir string, args []string) error {
 	for _, word := range slices.Concat([]string{"postgres"}, args, missing) {
 		words = append(words, strconv.Quote(strings.ReplaceAll(word, "$", "$$")))
 	}
-	return fmt.Errorf("the server on %s had options that this node lacks, so the data is left as it is. "+
-		"Add this line to the service in your compose file, and run docker compose up -d:\ncommand: [%s]", dir, strings.Join(words, ", "))
+	return fmt.Errorf("the server on %s had options that this node lacks, so the data is untouched: "+
+		"add the line command: [%s] to the service in your compose file, %s", dir, strings.Join(words, ", "), RepeatInit)
 }
 
 // serverArguments parses postmaster.opts, in which each argument follows the program in double quotes, without escapes.
@@ -48,17 +54,35 @@ func serverArguments(line string) []string {
 
 // missingOptions returns the settings among old of which present has none by that name, as arguments. A value may differ,
 // because its owner has changed it.
-func missingOptions(old, present []string) (missing []string) {
+func missingOptions(dir string, old, present []string) (missing []string) {
 	had, has := guc.Options(old), guc.Options(present)
-	temporary := slices.ContainsFunc(had, func(o guc.Option) bool { return o.Name == "listen_addresses" && o.Value == "" })
-	if temporary { // as for init scripts or an upgrade
+	wasTemporary := slices.ContainsFunc(had, func(o guc.Option) bool { return o.Name == "listen_addresses" && o.Value == "" })
+	if wasTemporary { // as for init scripts or an upgrade
 		return nil
 	}
 	for _, o := range had {
-		kept := slices.ContainsFunc(has, func(p guc.Option) bool { return p.Name == o.Name })
-		if o.Name != "" && !kept && !guc.IsManaged(o.Name) {
-			missing = append(missing, "-c", o.Name+"="+o.Value)
+		isKept := slices.ContainsFunc(has, func(p guc.Option) bool { return p.Name == o.Name })
+		if !isKept && matters(dir, o) {
+			missing = append(missing, o.Args()...)
 		}
 	}
 	return missing
+}
+
+// defaultFiles are the files in the data directory that these settings name if nothing sets them.
+var defaultFiles = map[string]string{"config_file": configFile, "hba_file": "pg_hba.conf", "ident_file": "pg_ident.conf"}
+
+// matters reports whether a node on the data in dir would behave differently with this option.
+func matters(dir string, o guc.Option) bool {
+	refusal, _ := o.Refused()
+	file, namesFile := defaultFiles[o.Name]
+	switch {
+	case o.Name == "", o.Name == "listen_addresses", refusal != "":
+		return false
+	case namesFile:
+		return filepath.Clean(o.Value) != filepath.Join(dir, file)
+	case o.Name == "data_directory": // -D may name a directory that has only the configuration
+		return filepath.IsAbs(o.Value) && exists(filepath.Join(o.Value, configFile)) && !hasDatabase(o.Value)
+	}
+	return !guc.IsManaged(o.Name)
 }

@@ -28,7 +28,7 @@ var entries = []string{versionFile, "base", "global", "pg_wal", autoFile, config
 func adopted(t *testing.T) (dir, data string) {
 	dir = t.TempDir()
 	data = filepath.Join(dir, "cluster", "data")
-	must(t, os.MkdirAll(data, 0o700), Guard(dir, data))
+	must(t, os.MkdirAll(data, 0o700), Guard(dir, data, 18))
 	for _, name := range entries {
 		must(t, os.WriteFile(filepath.Join(data, name), []byte(name), 0o600))
 	}
@@ -52,7 +52,7 @@ func TestMoveBackInterrupted(t *testing.T) {
 		if !errors.Is(err, killed) {
 			t.Fatal(err)
 		}
-		must(t, MoveBack(data, dir), MoveBack(data, dir), Guard(dir, data))
+		must(t, MoveBack(data, dir), MoveBack(data, dir), Guard(dir, data, 18))
 		for _, name := range entries {
 			if got := read(dir, name); got != name {
 				t.Errorf("killed after %d renames: %s holds %q", last, name, got)

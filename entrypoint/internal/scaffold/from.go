@@ -234,7 +234,7 @@ func (s *swapper) files(plan swap.Plan, program string) []file {
 	}
 	for _, name := range []string{swap.SecretFile, swap.GatewayKeyFile} {
 		secret := file{path: s.path(name), text: randomHex(24) + "\n", mode: 0o600, keepText: true} // PID 1 reads it, and SQL cannot
-		if s.target.Unprivileged() || name == swap.GatewayKeyFile { // the gateway starts as the image's user
+		if s.target.Unprivileged() || name == swap.GatewayKeyFile {                                 // the gateway starts as the image's user
 			secret.mode = 0o644
 		}
 		files = append(files, secret)

@@ -32,7 +32,7 @@ func (s server) guessDataDir() string {
 	case s.image.dataDir != "":
 		return s.image.dataDir
 	case s.image.major >= versionedLayout, unknownMajor && s.mountOf(legacyDataDir).Path() == volumeRoot:
-		return origin.OfficialDefault
+		return origin.VersionedDirs
 	}
 	return legacyDataDir
 }
@@ -45,12 +45,12 @@ func (s *server) locateData(swapped bool) error {
 		s.dataDir = composefile.Literal(s.assumed)
 	}
 	// A cluster goes from 17 to 18 by a new tag alone, although a plain server of 18 would want its mount moved.
-	mountedAsBefore := s.mountOf(origin.OfficialDefault).Source == "" && s.mountOf(legacyDataDir).Source != ""
-	if swapped && s.assumed == origin.OfficialDefault && mountedAsBefore {
+	mountedAsBefore := s.mountOf(origin.VersionedDirs).Source == "" && s.mountOf(legacyDataDir).Source != ""
+	if swapped && s.assumed == origin.VersionedDirs && mountedAsBefore {
 		s.dataDir, s.assumed, s.oldLayout = composefile.Literal(legacyDataDir), "", true
 	}
 	dir := path.Clean(s.dataDir.Value)
-	if dir == origin.OfficialDefault && s.image.major != 0 {
+	if dir == origin.VersionedDirs && s.image.major != 0 {
 		dir = origin.DefaultFor(s.image.major)
 	}
 	err := known("PGDATA", dir)
@@ -65,10 +65,21 @@ func (s *server) locateData(swapped bool) error {
 	if s.data.Source == "" || hiddenByImage {
 		return s.errNoMount(dir)
 	}
-	if s.data.Path() != volumeRoot && s.dataDir.Value == origin.OfficialDefault { // the mount names one version
+	if s.data.Path() != volumeRoot && s.dataDir.Value == origin.VersionedDirs { // the mount names one version
 		s.dataDir = composefile.Literal(dir)
 	}
 	return nil
+}
+
+// adoptFrom returns the first node's PGQUORUM_ADOPT_FROM. Where the data is in the official image's directory, the value
+// holds for every version of it, so that a changed tag needs no new override.
+func (s server) adoptFrom() string {
+	hasOfficialLayout := s.image.repository != "" && s.image.dataDir == ""
+	inLegacyDir := s.assumed == legacyDataDir || s.oldLayout
+	if s.dataDir.Value == origin.VersionedDirs || (hasOfficialLayout && inLegacyDir) {
+		return config.AdoptFromDefault
+	}
+	return s.dataDir.Raw
 }
 
 // errNoMount says how data gets out of the container, or of its anonymous volume.
@@ -85,7 +96,7 @@ func (s server) errNoMount(dir string) error {
 // movesWithData reports whether a path is in the data directory, which the first node moves within its volume.
 func (s server) movesWithData(name string) bool {
 	dir := path.Clean(s.dataDir.Value)
-	if dir == origin.OfficialDefault {
+	if dir == origin.VersionedDirs {
 		parts := strings.Split(strings.TrimPrefix(name, volumeRoot+"/"), "/")
 		return config.Inside(name, volumeRoot) && len(parts) > 1 && parts[1] == "docker"
 	}

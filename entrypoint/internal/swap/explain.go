@@ -80,7 +80,7 @@ func (v override) notes() (l lines) {
 			"To have those in host directories too, go back to a single server, and run init again.", s.data.Source, strings.Join(v.names[1:], ", "))
 	}
 	if s.oldLayout {
-		l.addf("The cluster runs as it is. Before you go back to a single server of this image, add PGDATA=%s to the environment of %s.", legacyDataDir, s.Name)
+		l.addf("A single server of this image would not find the data. Before you go back to one, add PGDATA=%s\nto the environment of %s, and repeat init.", legacyDataDir, s.Name)
 	}
 	if s.Build != nil && v.builds() {
 		var flags string

@@ -23,9 +23,9 @@ const nodeSockets = "/run/pgquorum-nodes"
 type override struct {
 	Target
 	Options
-	names     []string                  // of the nodes; the first has the user's volume
-	addresses []map[string][]netip.Addr // of each node, by network
-	tag       string // of a built image
+	names      []string                  // of the nodes; the first has the user's volume
+	addresses  []map[string][]netip.Addr // of each node, by network
+	tag        string                    // of a built image
 	programSum string
 }
 
@@ -212,7 +212,7 @@ func (v override) node(i int) lines {
 	sockets, _ := v.socketMount()
 	mounts := lines{replace(sockets, socketVolume(name))}
 	if i == 0 {
-		environment.addf("PGQUORUM_ADOPT_FROM: %s", quote(v.server.dataDir.Raw))
+		environment.addf("PGQUORUM_ADOPT_FROM: %s", quote(v.server.adoptFrom()))
 		if v.Checksums {
 			environment.addf(`PGQUORUM_ADOPT_CHECKSUMS: "yes"`)
 		}
@@ -253,4 +253,3 @@ func (v override) ports(node int) string {
 	}
 	return fmt.Sprintf(`ports: !override ["127.0.0.1:${%s:-%d}:%d"]`, pageVariable(v.names[node]), v.PagePort+node, v.apiPort)
 }
-

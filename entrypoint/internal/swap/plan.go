@@ -51,7 +51,7 @@ type Options struct {
 	Backups   bool   `json:"backups,omitempty"`
 	BackupDir string `json:"backup_dir,omitempty"` // on the host; empty with a bucket
 	PagePort  int    `json:"page_port,omitempty"`  // on the host, of the first node's status page
-	Build bool `json:"build,omitempty"` // the host cannot run a mounted program
+	Build     bool   `json:"build,omitempty"`      // the host cannot run a mounted program
 	// Clones and a node's name are its directory on the host. Empty: it has a volume.
 	Clones string `json:"clones,omitempty"`
 	// ID lasts as long as the override. It keeps a new swap from reusing the image and containers of an earlier one.

@@ -109,7 +109,7 @@ func TestFilesAsPeopleSaveThem(t *testing.T) {
 			for file, text := range d {
 				d[file] = save(text)
 			}
-			if _, saved, err := d.plan(p.Options, p.file); err != nil || saved != clean {
+			if _, saved, err := d.plan(p.Options, p.file); err != nil || !cmp.Equal(saved, clean) {
 				t.Errorf("%s with %s: %v\n%s", name, editor, err, cmp.Diff(clean, saved))
 			}
 			d[target.Override] = save(clean.Override)
@@ -140,7 +140,10 @@ func TestAsComposeLoadsIt(t *testing.T) {
 				hasData := slices.ContainsFunc(s.Volumes, func(v types.ServiceVolumeConfig) bool {
 					return filepath.Base(v.Source) == filepath.Base(old.Volumes[0].Source)
 				})
-				if first := i == 0; hasData != first || (s.Build != nil) != first || s.Image == old.Image {
+				isFirst, isBuilt := i == 0, plan.Dockerfile != ""
+				builder := isBuilt && isFirst || !isBuilt && name == target.Service && old.Build != nil
+				followsImage := s.Image == old.Image || old.Build != nil && s.Image == "shop-"+target.Service
+				if hasData != isFirst || (s.Build != nil) != builder || followsImage == isBuilt {
 					t.Errorf("%s has the volumes %v, and builds %v as %s", name, s.Volumes, s.Build, s.Image)
 				}
 				for key, value := range old.Environment {
@@ -148,6 +151,7 @@ func TestAsComposeLoadsIt(t *testing.T) {
 						t.Errorf("%s lacks %s", name, key)
 					}
 				}
+				delete(s.Labels, "pgquorum.swap")
 				claims := len(s.Ports) + len(s.Labels) + len(s.ContainerName)
 				if len(s.Ports) == 1 && s.Ports[0].Target == 8008 && s.Ports[0].HostIP == "127.0.0.1" { // its status page
 					claims--
@@ -157,7 +161,7 @@ func TestAsComposeLoadsIt(t *testing.T) {
 						claims += len(network.Aliases)
 					}
 				}
-				if name != target.Service && (claims > 0 || !slices.Equal(s.Command, old.Command)) {
+				if name != target.Service && (claims > 0 || len(old.Command) > 0 && !slices.Equal(s.Command, old.Command)) {
 					t.Errorf("%s has %v, and runs %v", name, outside(s), s.Command)
 				}
 			}
@@ -198,7 +202,7 @@ func TestRefusals(t *testing.T) {
 		"image: ${IMAGE":                   "line 6: a ${ begins no variable",
 		"image: null":                      "neither image nor build",
 		"image: [a]":                       "line 6",
-		"image: postgres:18":               "/var/lib/postgresql/18/docker is on no named volume",
+		"image: postgres:18":               "/var/lib/postgresql is on no named volume",
 		"volumes: []":                      "on no named volume",
 		"entrypoint: /start.sh":            "entrypoint of its own",
 		"command: sh -c 'exec postgres'":   `begins with "sh"`,
@@ -236,14 +240,18 @@ func TestRefusals(t *testing.T) {
 
 func TestVariants(t *testing.T) {
 	for keys, want := range map[string]string{
-		"image: postgres:${TAG}":                      `BASE: "postgres:${TAG}"`,
-		"image: mirror:5000/apache/age:PG16@sha256:1": "shared_preload_libraries=age",
+		"image: postgres:${TAG}\n    user: me":                               `BASE: "postgres:${TAG}"`,
+		"read_only: true\n    image: postgres:16":                            "because with read_only",
+		"cap_add: [CHOWN]":                                                   "user: root",
+		"network_mode: service:vpn\n  vpn: {image: vpn, networks: [tunnel]}": "tunnel: {}",
+		"volumes: ['./db:/var/lib/postgresql/data']\n    user: me":           "WARNING: docker compose down -v",
+		"image: mirror:5000/apache/age:PG16@sha256:1":                        "shared_preload_libraries=age",
 
 		"image: mine": "skip an image's own ENTRYPOINT",
 
 		"environment: ['PGDATA=${DIR:-/var/lib/postgresql/data/pg}']":  `ADOPT_FROM: "${DIR:-/var/lib/postgresql/data/pg}"`,
 		"extends: {file: sub/base.yml, service: base}":                 `ADOPT_FROM: "/var/lib/postgresql/data/a$$b"`,
-		"image: postgres\n    volumes: ['data:/var/lib/postgresql']":   "ADOPT_FROM: /var/lib/postgresql\n",
+		"image: postgres\n    volumes: ['data:/var/lib/postgresql']":   "ADOPT_FROM: default\n",
 		`volumes: ['C:\db:/var/lib/postgresql/data']`:                  `the data in "C:\db"`,
 		"volumes: ['${DIR:?set it}:/var/lib/postgresql/data']":         `the data in "${DIR}"`,
 		"volumes: ['data:/var/lib/postgresql/data', 'fast:/mnt/fast']": "share the volume fast",
@@ -294,6 +302,49 @@ func TestFamiliesAreThoseOfTheManual(t *testing.T) {
 			if lines := fmt.Sprintf("`%s`", strings.Join(f.lines, "` `")); f.repository == "" || lines != strings.Replace(row[2], "none", "``", 1) {
 				t.Errorf("%s: init has %+v, and the manual %s", name[1], f.family, row[2])
 			}
+		}
+	}
+}
+
+// TestClonesLastAsLongAsTheOriginal: what `docker compose down -v` spares of the plain server, it spares of the cluster.
+func TestClonesLastAsLongAsTheOriginal(t *testing.T) {
+	for source, want := range map[string]string{
+		"data":       "db2",
+		"./db":       "./pgquorum-db/db2",
+		"/srv/db/":   "/srv/db-db2",
+		"../db":      "../db-db2",
+		"external":   "./pgquorum-db/db2",
+		"own-device": "./pgquorum-db/db2",
+	} {
+		d := directory{"compose.yml": "services: {db: {image: 'postgres:17', volumes: ['" + source + ":/var/lib/postgresql/data']}}\n" +
+			"volumes: {data: {}, external: {external: true}, own-device: {driver_opts: {o: bind, device: /mnt}}}"}
+		target, _, err := d.plan(Options{Nodes: 3}, "compose.yml")
+		must(t, err)
+		plan, err := target.Plan(Options{Nodes: 3, Clones: target.ClonePrefix()}, "program")
+		must(t, err)
+		if !strings.Contains(plan.Override, `"`+want+`:/var/lib/postgresql/data"`) || strings.Contains(plan.Explanation, "WARNING") {
+			t.Errorf("beside %s, db2 does not get %s:\n%s", source, want, plan)
+		}
+	}
+}
+
+// TestNewMajorVersion: a swapped project goes from 17 to 18 by its tag, with its mount where it was or where 18 wants it.
+func TestNewMajorVersion(t *testing.T) {
+	for keys, want := range map[string]string{
+		"image: postgres:18": "PGDATA: /var/lib/postgresql/data/pgquorum-cluster/data",
+		"image: postgres:18\n    volumes: ['data:/var/lib/postgresql']": "PGDATA: /var/lib/postgresql/pgquorum-cluster/data",
+	} {
+		target, before, err := changed("").plan(Options{Nodes: 3}, "compose.yml")
+		must(t, err)
+		d := changed(keys)
+		d[target.Override] = before.Override
+		_, after, err := d.plan(Options{Nodes: 3}, "compose.yml")
+		must(t, err)
+		if !strings.Contains(after.Override, want) || !strings.Contains(after.Override, "ADOPT_FROM: default\n") {
+			t.Errorf("%s: want %q in\n%s", keys, want, after.Override)
+		}
+		if mountStays := !strings.Contains(keys, "volumes"); mountStays && after.Override != before.Override {
+			t.Errorf("the tag alone changes the override:\n%s", cmp.Diff(before.Override, after.Override))
 		}
 	}
 }

@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package origin
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestExpected(t *testing.T) {
+	for name, c := range map[string]struct {
+		named, recorded string
+		major           int
+		want            string
+	}{
+		"as it was":                {"default", legacyVolumeRoot, 17, legacyVolumeRoot},
+		"upgraded, mount moved":    {"default", volumeRoot, 18, volumeRoot + "/18/docker"},
+		"not upgraded, but moved":  {"default", volumeRoot, 17, volumeRoot},
+		"upgraded from 18":         {"default", volumeRoot + "/18/docker", 19, volumeRoot + "/19/docker"},
+		"another image's default":  {"default", volumeRoot + "/18/data", 18, volumeRoot + "/18/data"},
+		"the entrypoint's choice":  {"/data", "/data/pg15", 15, "/data/pg15"},
+		"a changed PGDATA":         {"/data/new", "/data/old", 18, "/data/new"},
+		"no server was replaced":   {"", legacyVolumeRoot, 18, legacyVolumeRoot},
+		"what init of 0.3.0 wrote": {volumeRoot, volumeRoot + "/18/docker", 18, volumeRoot + "/18/docker"},
+	} {
+		if got := Expected(c.named, c.recorded, c.major); got != c.want {
+			t.Errorf("%s: %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+// TestGuardHasTheImagesVersion: an entrypoint that empties a directory of another version would delete the node's data.
+func TestGuardHasTheImagesVersion(t *testing.T) {
+	dir, data := adopted(t)
+	must(t, os.WriteFile(filepath.Join(dir, versionFile), []byte("moved\n"), 0o600), Guard(dir, data, 19))
+	if got := read(dir, versionFile); got != "19\n" {
+		t.Errorf("%s holds %q", versionFile, got)
+	}
+	must(t, RemoveOtherGuards(dir), RemoveOtherGuards(dir))
+	if left, _ := os.ReadDir(dir); len(left) != 1 || !hasDatabase(data) {
+		t.Errorf("the guard has left %v", left)
+	}
+}
+
+func TestCheckOptions(t *testing.T) {
+	dir, etc := t.TempDir(), t.TempDir()
+	must(t, os.WriteFile(filepath.Join(etc, configFile), nil, 0o600))
+	for old, c := range map[string]struct{ has, want string }{
+		``:                                      {},
+		` "-D" "` + dir + `" "-F" "-h" "*"`:     {},
+		` "-c" "work_mem=1MB"`:                  {has: "--work-mem=2MB"},
+		` "-c" "listen_addresses=" "-p" "1"`:    {},
+		` "--hba-file=` + dir + `/pg_hba.conf"`: {},
+		` "-c" "search_path=$user, a b"`:        {has: "-N 5", want: `["postgres", "-N", "5", "-c", "search_path=$$user, a b"]`},
+		` "-p" "5433"`:                          {want: `["postgres", "-p", "5433"]`},
+		` "-c" "config_file=/etc/my.conf"`:      {want: `"config_file=/etc/my.conf"]`},
+		` "-D" "` + etc + `"`:                   {want: `["postgres", "-D", "` + etc + `"]`},
+	} {
+		must(t, os.WriteFile(filepath.Join(dir, "postmaster.opts"), []byte("/usr/bin/postgres"+old+"\n"), 0o600))
+		err := CheckOptions(dir, strings.Fields(c.has))
+		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: %v; want %q", old, err, c.want)
+		}
+	}
+}
