@@ -32,6 +32,9 @@ func (m *Machine) startBackgroundTasks() {
 	m.openGate()
 	if !m.yields() {
 		m.startHousekeeping()
+	} else if !m.node.serving && m.allStandbysAreDown() {
+		// Clients wait for a standby, which may need a rewind or clone, which waits for this checkpoint.
+		m.startFirstCheckpoint()
 	}
 	if m.following() && !m.isPrimary() && m.mayStart(TaskWatchFlush, maxUrgentDelay) && !m.otherServes() && m.due("watch", statusInterval) {
 		m.runTask(Task{Kind: TaskWatchFlush, Limit: 10 * time.Second, Timeline: m.st.Epoch().Timeline})
@@ -53,15 +56,36 @@ func (m *Machine) startBackgroundTasks() {
 func (m *Machine) startHousekeeping() {
 	m.startMaintenance()
 	m.node.continuity.markWAL(m)
-	if m.isPrimary() && m.pg.ReadWrite && !m.node.hasCheckpoint && m.st.Phase == cluster.PhasePromoted && m.mayStart(TaskFirstCheckpoint, maxBackgroundDelay) {
-		m.runTask(Task{Kind: TaskFirstCheckpoint, Limit: 10 * time.Minute})
-	}
+	m.startFirstCheckpoint()
 	m.dropAlternate()
 	m.analyzeAfterUpgrade()
 	m.makeBallast()
 	m.reclaimWAL()
 	m.startImageCheck()
 	m.probeCommits()
+}
+
+// startFirstCheckpoint makes a new primary fit to be the source of a rewind or clone.
+func (m *Machine) startFirstCheckpoint() {
+	isPromoted := m.isPrimary() && m.pg.ReadWrite && m.st.Phase == cluster.PhasePromoted
+	if isPromoted && !m.node.hasCheckpoint && m.mayStart(TaskFirstCheckpoint, maxBackgroundDelay) {
+		m.runTask(Task{Kind: TaskFirstCheckpoint, Limit: 10 * time.Minute})
+	}
+}
+
+// allStandbysAreDown reports whether some synchronous standbys are reachable, and Postgres runs on none of them.
+func (m *Machine) allStandbysAreDown() bool {
+	found := false
+	for _, p := range m.peers {
+		if !m.present(p) || !m.st.InSets(p.inc) {
+			continue
+		}
+		if p.status.Role != cluster.RoleDown {
+			return false
+		}
+		found = true
+	}
+	return found
 }
 
 // startMaintenance starts the task that maintains slots, roles and settings, if it is due. A starved or unused node leaves

@@ -157,6 +157,23 @@ func TestHousekeepingYieldsAfterSlowPromotion(t *testing.T) {
 	}
 }
 
+// TestCheckpointPrecedesOnlyRejoin: a slow new primary puts off its housekeeping for more than a minute. If its only
+// standby needs a rewind or clone, it cannot serve before its first checkpoint, so that one must not wait.
+func TestCheckpointPrecedesOnlyRejoin(t *testing.T) {
+	l := newPrimary(t)
+	l.m.node.serving, l.m.node.promoteTried, l.m.node.hasCheckpoint, l.m.epochAt = false, true, false, l.now
+	l.m.peers.get(2).status.Role = cluster.RoleDown
+	l.m.startBackgroundTasks()
+	if !l.m.yields() || l.m.tasks.inBackground(TaskFirstCheckpoint) {
+		t.Fatal("the checkpoint competes with a standby that is about to stream")
+	}
+	l.m.peers.get(3).status.Role = cluster.RoleDown
+	l.m.startBackgroundTasks()
+	if !l.m.tasks.inBackground(TaskFirstCheckpoint) {
+		t.Fatal("the standbys wait for a checkpoint that waits for them")
+	}
+}
+
 // TestUnusedWithLogicalDecoding: a logical slot may appear without a sign, unless the first one writes WAL.
 func TestUnusedWithLogicalDecoding(t *testing.T) {
 	for _, dormant := range []bool{false, true} {
