@@ -23,6 +23,7 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/certfile"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/gatewayproc"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/secrets"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/signals"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/sockets"
@@ -44,6 +45,12 @@ func gatewayCommand(ctx context.Context, in invocation) int {
 	if err != nil {
 		fmt.Fprintln(in.stderr, err)
 		return exitConfig
+	}
+	if cfg.GatewaySockets != "" { // it is in a server's place
+		if err := origin.CheckLeftBehind(config.Lookup(in.env, "PGDATA")); err != nil {
+			fmt.Fprintf(in.stderr, "error: %v\n", err)
+			return exitConfig
+		}
 	}
 	lines := &logQueue{out: in.stderr}
 	defer lines.flush(logExitWait)

@@ -65,3 +65,11 @@ func TestCheckOptions(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckLeftBehind(t *testing.T) {
+	guarded, data := adopted(t)
+	must(t, CheckLeftBehind(""), CheckLeftBehind(guarded))
+	if CheckLeftBehind(data) == nil {
+		t.Error("a gateway would lead past the server's own data")
+	}
+}

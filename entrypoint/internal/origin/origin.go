@@ -50,6 +50,16 @@ func (o Origin) Save(stateDir string) (err error) {
 	return durable.WriteFile(filepath.Join(stateDir, recordFile), text)
 }
 
+// CheckLeftBehind is for the gateway that has taken a server's place, with that server's PGDATA. A database there means
+// that init has guessed the wrong mount, and that the nodes would serve an empty one.
+func CheckLeftBehind(dir string) error {
+	if dir == "" || !hasDatabase(dir) {
+		return nil
+	}
+	return fmt.Errorf("the server's database is still in %s, where no node has it: go back as init has printed, "+
+		"put that directory on a named volume, add PGDATA=%[1]s to the service's environment, and repeat init", dir)
+}
+
 // CheckMoveBack returns an error if MoveBack would have to replace anything but the guard.
 func CheckMoveBack(dataDir, dir string) error {
 	_, err := namesToMove(dataDir, dir)
