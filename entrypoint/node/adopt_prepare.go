@@ -72,7 +72,8 @@ func (a *adoption) checkSettings() error {
 	return nil
 }
 
-// checkReplaced compares the server that this node replaces with what the node and its gateway are about to use.
+// checkReplaced compares the server that this node replaces with what the node and its gateway are about to use
+// (PROTOCOL 9.3.i).
 func (a *adoption) checkReplaced(dir string) error {
 	cfg := &a.n.opt.Config
 	if cfg.AdoptFrom == "" || dir == a.n.opt.Postgres.DataDir {
