@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -229,8 +230,10 @@ func extensionCommand(_ context.Context, in invocation) int {
 
 // initCommand writes the files of a new cluster.
 func initCommand(_ context.Context, in invocation) int {
+	mountTable, _ := os.ReadFile("/proc/self/mountinfo") // init can do without
 	err := scaffold.Run(in.parsed, scaffold.Container{
 		Image: imagePrefix + cmp.Or(config.Lookup(in.env, "PG_MAJOR"), "18"), UID: unprivilegedUser().UID, Env: in.env, Program: "/proc/self/exe",
+		MountTable: string(mountTable),
 	}, in.stdout)
 	if err == nil {
 		return exitOK

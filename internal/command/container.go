@@ -20,6 +20,7 @@ var (
 	Service   = Param{Name: "service", Kind: KindText, Placeholder: "NAME", Help: "with --from: that service, if there are several"}
 	NodeCount = Param{Name: "nodes", Kind: KindText, Placeholder: "1|3|5", Help: "with --from: the number of nodes (default: 3, or as before)"}
 	Checksums = Param{Name: "checksums", Help: "with --from: enable data checksums while the server is stopped"}
+	EnvFile   = Param{Name: "env_file", Kind: KindText, Placeholder: "FILE", List: true, Help: "with --from: the --env-file with which you run docker compose (default: as before)"}
 	Build     = Param{Name: "build", Help: "with --from: build the program into an image, if the host cannot run a mounted one"}
 )
 
@@ -27,7 +28,7 @@ func containerCommands() []Spec {
 	return []Spec{
 		{
 			Op: "init", Help: "write Compose files for an existing database, a new cluster or a machine",
-			Params: []Param{From, Service, NodeCount, Checksums, Build, Dir, Image, Project, Hosts, Join, Witness, BackupTo}, Words: initWords,
+			Params: []Param{From, EnvFile, Service, NodeCount, Checksums, Build, Dir, Image, Project, Hosts, Join, Witness, BackupTo}, Words: initWords,
 			Examples: []Example{
 				{"--from compose.yml", "make the database of that project highly available"},
 				{"--dir /out --name shop", `three nodes on one machine; from the host: docker run --rm -v "$PWD:/out" IMAGE init`},

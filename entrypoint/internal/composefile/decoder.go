@@ -21,6 +21,9 @@ type decoder struct {
 	dir       string // what its paths are relative to; empty: the project's directory
 	depth     int    // of extends
 	err       error  // the first
+
+	projectVariables Variables // without those that an include adds
+	uninheritable    error     // for each service of the file
 }
 
 func (d *decoder) fail(n yaml.Node, err error) {
@@ -29,8 +32,20 @@ func (d *decoder) fail(n yaml.Node, err error) {
 	}
 }
 
+// isRelative is false also for a path that begins with a variable or a Windows drive.
+func isRelative(name string) bool {
+	hasDrive := len(name) > 1 && name[1] == ':'
+	return !path.IsAbs(name) && !strings.HasPrefix(name, "~") && !strings.HasPrefix(name, "${") && !hasDrive
+}
+
 func (d *decoder) path(name string) string {
-	if path.IsAbs(name) {
+	if rest, found := strings.CutPrefix(name, "${PWD}"); found { // people run Compose in the project's directory
+		return path.Clean("." + rest)
+	}
+	if rest, found := strings.CutPrefix(name, "${HOME}"); found {
+		return "~" + rest
+	}
+	if !isRelative(name) {
 		return name
 	}
 	return path.Join(d.dir, name)

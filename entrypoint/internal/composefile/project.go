@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"path"
 	"slices"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -21,6 +22,9 @@ type Project struct {
 	Networks         map[string]Network
 	Volumes, Secrets []string // their names
 	LastingVolumes   []string // those whose files `docker compose down -v` spares
+
+	profiles []string // that are enabled
+	included []string
 }
 
 // Network is an entry of the top-level networks.
@@ -34,6 +38,7 @@ type Network struct {
 type mapping map[string]yaml.Node
 
 type document struct {
+	Include          yaml.Node
 	Services         map[string]mapping
 	Networks         map[string]networkEntry
 	Volumes, Secrets mapping
@@ -55,39 +60,56 @@ const maxExtends = 16
 // Load merges files, each over those before it.
 func Load(read ReadFile, variables Variables, files []string) (Project, error) {
 	p := Project{Services: map[string]*Service{}, Networks: map[string]Network{}}
-	for _, file := range files {
-		documents, err := readDocuments(read, file)
+	for profile := range strings.SplitSeq(variables["COMPOSE_PROFILES"], ",") {
+		p.profiles = append(p.profiles, strings.TrimSpace(profile))
+	}
+	err := p.load(decoder{read: read, variables: variables, projectVariables: variables}, files)
+	return p, err
+}
+
+// Starts reports whether `docker compose up` starts a service, which depends on its profiles.
+func (p Project) Starts(s *Service) bool {
+	enabled := func(profile string) bool { return slices.Contains(p.profiles, profile) }
+	return len(s.Profiles) == 0 || enabled("*") || slices.ContainsFunc(s.Profiles, enabled)
+}
+
+func (p *Project) load(d decoder, files []string) error {
+	for _, d.file = range files {
+		documents, err := d.readDocuments()
 		if err != nil {
-			return p, err
+			return err
 		}
-		d := decoder{read: read, variables: variables, file: file}
 		for _, doc := range documents {
 			p.merge(&d, doc)
 		}
 		if d.err != nil {
-			return p, d.err
+			return d.err
 		}
 	}
-	return p, nil
+	return nil
 }
 
-func readDocuments(read ReadFile, file string) (documents []document, err error) {
-	text, err := read(file)
+func (d *decoder) readDocuments() (documents []document, err error) {
+	text, err := d.read(d.file)
 	if err != nil {
 		return nil, err
 	}
+	d.uninheritable = d.checkVariables(text)
 	for stream := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		var doc document
 		if err := stream.Decode(&doc); errors.Is(err, io.EOF) {
 			return documents, nil
 		} else if err != nil {
-			return nil, fmt.Errorf("%s is not a compose file, see docker compose config: %w", file, err)
+			return nil, fmt.Errorf("%s is not a compose file, see docker compose config: %w", d.file, err)
 		}
 		documents = append(documents, doc)
 	}
 }
 
 func (p *Project) merge(d *decoder, doc document) {
+	for _, entry := range d.list(doc.Include) {
+		p.include(d, entry)
+	}
 	for _, name := range slices.Sorted(maps.Keys(doc.Services)) {
 		s := p.Services[name]
 		if s == nil {
@@ -136,14 +158,14 @@ func (s *Service) extend(d *decoder, n yaml.Node) {
 	fields := d.longForm(n, "service")
 	base := *d
 	if file := d.value(fields["file"]); file != "" {
-		base.file = d.path(file)
+		base.file = s.inheritedPath(d, file)
 		base.dir = path.Dir(base.file)
 	}
 	if base.depth++; base.depth > maxExtends {
 		d.fail(n, errors.New("services extend each other in a circle"))
 		return
 	}
-	documents, err := readDocuments(d.read, base.file)
+	documents, err := base.readDocuments()
 	if err != nil {
 		s.Unreadable = err
 		return

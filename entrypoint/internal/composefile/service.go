@@ -20,6 +20,8 @@ type Service struct {
 	Name       string
 	Files      []string // that define it, in their order
 	Unreadable error    // of a file that it needs; that matters only if it is the one to be swapped
+	// Uninheritable says why a service that extends this one, in its Files, would differ from it.
+	Uninheritable error
 
 	Image               Text
 	Build               *Build
@@ -27,6 +29,7 @@ type Service struct {
 	Mounts              []Mount
 	Tmpfs, VolumesFrom  []string
 	DroppedCapabilities []string
+	Profiles            []string
 	Networks            map[string]Attachment // empty: the default network
 	HealthCheck         bool                  // the files have one, and do not disable it
 	ReadOnly            bool
@@ -37,11 +40,20 @@ type Service struct {
 }
 
 // Build says where the Dockerfile of a service is.
-type Build struct{ Context, Dockerfile, Inline, Target string }
+type Build struct {
+	Context, Dockerfile, Inline, Target string
+
+	additional []string // contexts
+}
+
+// Contexts returns the directories whose files the build can copy.
+func (b Build) Contexts() []string {
+	return slices.DeleteFunc(append([]string{b.Context}, b.additional...), isRemote)
+}
 
 // Mount is an entry of a service's volumes.
 type Mount struct {
-	Source   string // a volume or a path; empty: an anonymous volume or a tmpfs
+	Source   string // a volume, or a path from the project's directory; empty: an anonymous volume or a tmpfs
 	Target   string // as written: only the same text, in the same form, replaces it in every version of Compose
 	LongForm bool
 	ReadOnly bool
@@ -65,6 +77,7 @@ func (s *Service) Environment() map[string]Text {
 }
 
 func (s *Service) merge(d *decoder, fields mapping) {
+	s.Uninheritable = cmp.Or(s.Uninheritable, d.uninheritable)
 	if n, given := fields["extends"]; given {
 		s.extend(d, n)
 	}
@@ -87,13 +100,15 @@ func (s *Service) merge(d *decoder, fields mapping) {
 		case "env_file":
 			s.mergeEnvFiles(d, n)
 		case "volumes":
-			s.Mounts = d.mounts(kept(s.Mounts, n), n)
+			s.mergeMounts(d, n)
 		case "tmpfs":
 			s.Tmpfs = append(kept(s.Tmpfs, n), d.values(n)...)
 		case "volumes_from":
 			s.VolumesFrom = append(kept(s.VolumesFrom, n), d.values(n)...)
 		case "cap_drop":
 			s.DroppedCapabilities = append(kept(s.DroppedCapabilities, n), d.values(n)...)
+		case "profiles":
+			s.Profiles = append(kept(s.Profiles, n), d.values(n)...)
 		case "networks":
 			s.Networks = d.attachments(kept(s.Networks, n), n)
 		case "healthcheck":
@@ -126,12 +141,22 @@ func (d *decoder) build(earlier *Build, n yaml.Node) *Build {
 	}
 	b := *cmp.Or(earlier, &Build{Context: d.path("."), Dockerfile: "Dockerfile"})
 	if context := d.value(fields["context"]); context != "" {
-		b.Context = d.path(context)
+		b.Context = d.context(context)
+	}
+	for _, context := range d.pairs(fields["additional_contexts"]) {
+		b.additional = append(b.additional, d.context(d.value(context)))
 	}
 	b.Dockerfile = cmp.Or(d.value(fields["dockerfile"]), b.Dockerfile)
 	b.Inline = cmp.Or(d.value(fields["dockerfile_inline"]), b.Inline)
 	b.Target = cmp.Or(d.value(fields["target"]), b.Target)
 	return &b
+}
+
+func (d *decoder) context(name string) string {
+	if isRemote(name) {
+		return name
+	}
+	return d.path(name)
 }
 
 func (d *decoder) environment(earlier map[string]Text, n yaml.Node) map[string]Text {
@@ -156,7 +181,7 @@ func (s *Service) mergeEnvFiles(d *decoder, n yaml.Node) {
 	maps.Copy(all, kept(s.fromFiles, n))
 	for _, item := range d.list(n) {
 		fields := d.longForm(item, "path")
-		values, err := d.variables.ReadEnvFile(d.read, d.path(d.value(fields["path"])))
+		values, err := d.variables.ReadEnvFile(d.read, s.inheritedPath(d, d.value(fields["path"])))
 		required, stated := fields["required"]
 		mayBeAbsent := stated && !d.boolean(required) && errors.Is(err, fs.ErrNotExist)
 		if err != nil && !mayBeAbsent {
@@ -169,7 +194,8 @@ func (s *Service) mergeEnvFiles(d *decoder, n yaml.Node) {
 	s.fromFiles = all
 }
 
-func (d *decoder) mounts(all []Mount, n yaml.Node) []Mount {
+func (s *Service) mergeMounts(d *decoder, n yaml.Node) {
+	all := kept(s.Mounts, n)
 	for _, item := range d.list(n) {
 		var m Mount
 		if resolve(item).Kind == yaml.ScalarNode {
@@ -178,9 +204,20 @@ func (d *decoder) mounts(all []Mount, n yaml.Node) []Mount {
 			fields := decode[mapping](d, item)
 			m = Mount{Source: d.value(fields["source"]), Target: d.value(fields["target"]), LongForm: true, ReadOnly: d.boolean(fields["read_only"])}
 		}
+		if strings.HasPrefix(m.Source, ".") {
+			m.Source = dotted(s.inheritedPath(d, m.Source))
+		}
 		all = append(slices.DeleteFunc(all, func(o Mount) bool { return o.Path() == m.Path() }), m)
 	}
-	return all
+	s.Mounts = all
+}
+
+// dotted keeps a relative path from reading as the name of a volume.
+func dotted(name string) string {
+	if !isRelative(name) || name == "." || name == ".." || strings.HasPrefix(name, "../") {
+		return name
+	}
+	return "./" + name
 }
 
 // parseMount reads [SOURCE:]TARGET[:OPTIONS].

@@ -6,8 +6,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io/fs"
-	"maps"
 	"regexp"
 	"strings"
 
@@ -38,16 +36,17 @@ func Unset(value string) string {
 	return ""
 }
 
+// EnvFilesVariable stands for the options --env-file of docker compose. Commas separate its files.
+const EnvFilesVariable = "COMPOSE_ENV_FILES"
+
+// EnvFiles returns the files that the variables of a shell put in the place of .env.
+func (v Variables) EnvFiles() []string {
+	return strings.FieldsFunc(v[EnvFilesVariable], func(r rune) bool { return r == ',' })
+}
+
 // ReadVariables returns those of the project's .env, overridden by those of the shell.
 func ReadVariables(read ReadFile, shell Variables) (Variables, error) {
-	all := Variables{}
-	file, err := shell.ReadEnvFile(read, ".env")
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	maps.Copy(all, file)
-	maps.Copy(all, shell)
-	return all, nil
+	return shell.overFiles(read, ".", shell.EnvFiles())
 }
 
 // ReadEnvFile reads a file of NAME=VALUE lines, which may refer to these variables.
@@ -56,26 +55,33 @@ func (v Variables) ReadEnvFile(read ReadFile, name string) (Variables, error) {
 	if err != nil {
 		return nil, err
 	}
-	values, err := dotenv.ParseWithLookup(bytes.NewReader(text), func(name string) (string, bool) {
-		value, set := v[name]
-		return value, set
-	})
+	defined, err := dotenv.ParseWithLookup(bytes.NewReader(text), func(name string) (string, bool) { return v.lookup(name, string(text)) })
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	return values, nil
+	// The first pass tells which variables are the file's own. Only the others may stay in the values.
+	return dotenv.ParseWithLookup(bytes.NewReader(text), func(name string) (string, bool) {
+		_, set := v[name]
+		if _, own := defined[name]; own && !set {
+			return "", false
+		}
+		return v.lookup(name, string(text))
+	})
+}
+
+// lookup keeps a variable that is not set as ${NAME}, unless the text that refers to it says what to use then.
+func (v Variables) lookup(name, text string) (value string, found bool) {
+	if value, set := v[name]; set {
+		return value, true
+	}
+	if optional := regexp.MustCompile(`\$\{` + regexp.QuoteMeta(name) + `:?[-+]`); optional.MatchString(text) {
+		return "", false
+	}
+	return "${" + name + "}", true
 }
 
 func (v Variables) expand(raw string) (Text, error) {
-	value, err := template.Substitute(raw, func(name string) (string, bool) {
-		if value, set := v[name]; set {
-			return value, true
-		}
-		if optional := regexp.MustCompile(`\$\{` + regexp.QuoteMeta(name) + `:?[-+]`); optional.MatchString(raw) {
-			return "", false
-		}
-		return "${" + name + "}", true
-	})
+	value, err := template.Substitute(raw, func(name string) (string, bool) { return v.lookup(name, raw) })
 	if _, invalid := errors.AsType[*template.InvalidTemplateError](err); invalid { // its text may quote a password
 		err = errors.New("a ${ begins no variable: write $$ for a dollar sign")
 	}

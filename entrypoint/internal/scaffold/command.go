@@ -25,6 +25,8 @@ type Container struct {
 	Env   []string
 	// Program is the path of this program, which --from adds to the user's image.
 	Program string
+	// MountTable is the text of /proc/self/mountinfo, which tells a little of where a directory is on the host.
+	MountTable string
 }
 
 // Run implements the command.
@@ -70,7 +72,7 @@ func runUnder(podman bool, args command.Args, c Container, stdout io.Writer) err
 	if len(kept) > 0 {
 		fmt.Fprintf(stdout, "Kept and used %s.\n", strings.Join(kept, ", "))
 	}
-	fmt.Fprint(stdout, p.nextSteps())
+	fmt.Fprint(stdout, p.nextSteps(), aboveNote)
 	return nil
 }
 

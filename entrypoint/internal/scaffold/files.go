@@ -66,6 +66,7 @@ type file struct {
 	mode       fs.FileMode // it may be a directory
 	owner      int         // zero: that of the directory that init writes to
 	keepText   bool        // of a file that exists
+	appended   bool        // the text follows that of a file that exists
 }
 
 // files returns the files in write order. Each compose file comes last, so an incomplete directory starts nothing.

@@ -11,27 +11,22 @@ import (
 	"io/fs"
 	"os"
 	"path"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/pgquorum/pgquorum/entrypoint/internal/composefile"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/swap"
-	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
-const optionsFile = "init.json"
-
-// gitIgnore names what may be committed, so that no later file can slip through.
-const gitIgnore = "# pgquorum init rewrites this file.\n*\n!.gitignore\n!" + optionsFile + "\n!" + swap.Dockerfile + "\n!.dockerignore\n"
-
-// imageVariables describe init's own container, although compose files use such names too.
-var imageVariables = []string{"HOME", "HOSTNAME", "LANG", "PATH", "PGDATA", "PG_MAJOR", "PG_VERSION", "PWD"}
+const (
+	optionsFile = "init.json"
+	backupKey   = "PGQUORUM_BACKUP_KEY"
+)
 
 func checkCombination(args command.Args) error {
-	excluded, rule := []command.Param{command.Service, command.NodeCount, command.Checksums, command.Build}, "needs --from"
+	excluded, rule := []command.Param{command.EnvFile, command.Service, command.NodeCount, command.Checksums, command.Build}, "needs --from"
 	if args.Given(command.From) {
 		excluded = []command.Param{command.Image, command.Project, command.Hosts, command.Join, command.Witness}
 		rule = "does not go with --from, which keeps the project, its image and its machine"
@@ -47,113 +42,178 @@ func checkCombination(args command.Args) error {
 
 // swapper is one run of init --from.
 type swapper struct {
+	view    *view
 	root    *os.Root // the directory of the compose file
+	mounted *os.Root // that one, or one above
 	target  swap.Target
 	options swap.Options
 	backups backups // zero without --backup, even if an earlier run had it
 }
 
-func swapIn(podman bool, args command.Args, c Container, stdout io.Writer) error {
-	dir, from, err := locate(args.Text(command.Dir), args.List(command.From))
-	if err != nil {
+// changes are what a run does, in this order.
+type changes struct {
+	ignoreFiles []file // from the mounted directory
+	files       []file
+	needless    []string // of an earlier run
+	programFile string
+	explanation string
+}
+
+func swapIn(podman bool, args command.Args, c Container, stdout io.Writer) (err error) {
+	var s swapper
+	if s.view, err = newView(args.Text(command.Dir), args.List(command.From), c.MountTable); err != nil {
 		return err
 	}
-	var s swapper
-	if s.root, err = os.OpenRoot(dir); err != nil {
+	if s.mounted, err = os.OpenRoot(s.view.mounted); err != nil {
+		return err
+	}
+	defer s.mounted.Close() //nolint:errcheck // each file was synced
+	if s.root, err = os.OpenRoot(s.view.project); err != nil {
 		return err
 	}
 	defer s.root.Close() //nolint:errcheck // each file was synced
-	files, explanation, err := s.plan(from, args, c)
+	forRuntime := strings.NewReplacer()
+	if podman {
+		forRuntime = strings.NewReplacer("docker compose", "podman compose", "docker run", "podman run")
+	}
+	planned, err := s.plan(args, c)
+	if missed, unseen := errors.AsType[unseenError](err); unseen {
+		err = fmt.Errorf("%w\n%s", err, forRuntime.Replace(s.view.widerCommand(missed, args, c.Image)))
+	}
 	if err != nil {
 		return fmt.Errorf("%w\nnothing was written", err)
 	}
+	if err := s.apply(planned); err != nil {
+		return fmt.Errorf("%w; correct that, and run init again", err)
+	}
+	fmt.Fprint(stdout, forRuntime.Replace(planned.explanation))
+	return nil
+}
+
+func (s *swapper) apply(c changes) error {
 	w, err := newWriter(s.root)
 	if err != nil {
 		return err
 	}
-	for _, f := range files {
+	above := writer{root: s.mounted, uid: w.uid, gid: w.gid}
+	for _, f := range c.ignoreFiles {
+		if err := above.create(f); err != nil {
+			return err
+		}
+	}
+	for _, f := range c.files {
 		if err := w.replace(f); err != nil {
-			return fmt.Errorf("%w; correct that, and run init again", err)
+			return err
 		}
 	}
-	if podman {
-		explanation = strings.ReplaceAll(explanation, "docker compose", "podman compose")
-	}
-	fmt.Fprint(stdout, explanation)
-	return nil
-}
-
-// locate returns the directory of the first compose file, and the paths of all from there.
-func locate(mounted string, typed []string) (dir string, files []string, err error) {
-	if mounted, err = filepath.Abs(mounted); err != nil {
-		return "", nil, err
-	}
-	for _, name := range typed {
-		full := under(mounted, strings.ReplaceAll(unquote(name), `\`, "/"))
-		if info, err := os.Stat(full); err != nil || info.IsDir() {
-			return "", nil, fmt.Errorf(`there is no file %q: run init in your project's directory with -v "$PWD:%s", and give --from a path from there`, full, mounted)
+	for _, name := range c.needless {
+		if err := s.root.RemoveAll(name); err != nil {
+			return err
 		}
-		dir = cmp.Or(dir, path.Dir(full))
-		if name, err = filepath.Rel(dir, full); err != nil {
-			return "", nil, err
-		}
-		files = append(files, name)
 	}
-	return dir, files, nil
-}
-
-func under(dir, name string) string {
-	if path.IsAbs(name) {
-		return name
-	}
-	return path.Join(dir, name)
-}
-
-func (s *swapper) read(name string) ([]byte, error) {
-	return bounded.ReadSettingFile(under(s.root.Name(), name))
+	return removeOldPrograms(s.root, s.target.Dir, c.programFile)
 }
 
 func (s *swapper) path(name string) string { return path.Join(s.target.Dir, name) }
 
-func (s *swapper) plan(from []string, args command.Args, c Container) (files []file, explanation string, err error) {
-	shell := composefile.Variables{}
-	for _, entry := range c.Env {
-		if name, value, _ := strings.Cut(entry, "="); !slices.Contains(imageVariables, name) {
-			shell[name] = value
-		}
-	}
-	if s.target, err = swap.Find(s.read, shell, from, unquote(args.Text(command.Service))); err != nil {
-		return nil, "", err
+func (s *swapper) lacks(name string) bool {
+	_, err := s.root.Lstat(name)
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+func (s *swapper) plan(args command.Args, c Container) (planned changes, err error) {
+	shell := swap.Shell(c.Env)
+	if err := s.find(args, shell); err != nil {
+		return planned, err
 	}
 	if err := s.chooseOptions(args); err != nil {
-		return nil, "", err
+		return planned, err
+	}
+	lostKey := s.options.Backups && s.lacks(s.path(swap.BackupFile))
+	if lostKey && !args.Given(command.BackupTo) {
+		return planned, fmt.Errorf("%s is missing, which has the address and the key of the backups: put your copy there; "+
+			"or add --backup ADDRESS, and pass the old key, if you have it, with docker run -e %s", s.path(swap.BackupFile), backupKey)
 	}
 	if args.Given(command.BackupTo) {
 		if err := s.chooseBackups(args.Text(command.BackupTo), shell); err != nil {
-			return nil, "", fmt.Errorf("--backup: %w (%w)", err, ErrUsage)
+			return planned, fmt.Errorf("--backup: %w (%w)", err, ErrUsage)
 		}
 	}
 	program, err := os.ReadFile(c.Program)
 	if err != nil {
-		return nil, "", err
+		return planned, err
 	}
 	plan, err := s.target.Plan(s.options, string(program))
 	if err != nil {
-		return nil, "", err
+		return planned, err
 	}
-	return s.files(plan, string(program)), plan.Explanation + s.backupAdvice(), nil
+	ignoreFiles, note, err := s.ignoreFiles(newExclusions(s.mounted))
+	if err != nil {
+		return planned, err
+	}
+	if lostKey && shell[backupKey] == "" {
+		note += "WARNING: " + s.path(swap.BackupFile) + " was missing. Its new key cannot read the earlier backups.\n"
+	}
+	planned = changes{ignoreFiles: ignoreFiles, files: s.files(plan, string(program), c.Image), programFile: plan.ProgramFile}
+	if plan.Dockerfile == "" {
+		planned.needless = []string{s.path(swap.Dockerfile), s.path(dockerIgnoreFile), s.path(swap.ProgramFile)}
+	}
+	note = listChanges(relative(s.view.mounted, s.view.project), ignoreFiles) + note + s.exposureNote() + s.lossNote()
+	planned.explanation = note + plan.Explanation + s.backupAdvice()
+	return planned, nil
+}
+
+// find reads the project, and the options of the last run. Their env files may change the project, so it is then read again.
+func (s *swapper) find(args command.Args, shell composefile.Variables) (err error) {
+	var given []string
+	for _, name := range args.List(command.EnvFile) {
+		given = append(given, s.view.typedFile(name))
+	}
+	shell[composefile.EnvFilesVariable] = cmp.Or(strings.Join(given, ","), shell[composefile.EnvFilesVariable])
+	service := unquote(args.Text(command.Service))
+	if s.target, err = swap.Find(s.view.read, shell, s.view.files, service); err != nil {
+		return err
+	}
+	if err := s.readOptions(); err != nil {
+		return err
+	}
+	if len(shell.EnvFiles()) > 0 || len(s.options.EnvFiles) == 0 {
+		s.options.EnvFiles = shell.EnvFiles()
+		return nil
+	}
+	shell[composefile.EnvFilesVariable] = strings.Join(s.options.EnvFiles, ",")
+	s.target, err = swap.Find(s.view.read, shell, s.view.files, s.target.Service)
+	return err
+}
+
+func (s *swapper) readOptions() error {
+	text, err := s.view.read(s.path(optionsFile))
+	if err == nil {
+		err = json.Unmarshal(text, &s.options)
+	}
+	if err != nil && (s.target.Swapped || !errors.Is(err, fs.ErrNotExist)) {
+		return fmt.Errorf("%s: %w: restore it, or delete it and %s, and run init with all its earlier options", s.path(optionsFile), err, s.target.Override)
+	}
+	return nil
+}
+
+// lossNote names the files of an earlier run that this one has to make up, as in a fresh clone.
+func (s *swapper) lossNote() (note string) {
+	if !s.target.Swapped {
+		return ""
+	}
+	if s.lacks(s.path(swap.SettingsFile)) {
+		note += s.path(swap.SettingsFile) + " was missing. Put your own variables back into the new one.\n"
+	}
+	if s.lacks(s.path(swap.SecretFile)) || s.lacks(s.path(swap.GatewayKeyFile)) {
+		note += "A secret was missing, and is new. If the cluster runs with the old one, add --force-recreate to the next command.\n"
+	}
+	return note
 }
 
 // chooseOptions applies the arguments to the options of the last run.
 func (s *swapper) chooseOptions(args command.Args) error {
 	o := &s.options
-	text, err := s.read(s.path(optionsFile))
-	if err == nil {
-		err = json.Unmarshal(text, o)
-	}
-	if err != nil && (s.target.Swapped || !errors.Is(err, fs.ErrNotExist)) {
-		return fmt.Errorf("%s: %w: restore it, or delete it and %s, and run init with all its earlier options", s.path(optionsFile), err, s.target.Override)
-	}
 	nodes, _ := strconv.Atoi(unquote(args.Text(command.NodeCount))) // zero if not given
 	nodes = cmp.Or(nodes, max(o.Nodes, 0), 3)
 	if s.target.Swapped && nodes < o.Nodes {
@@ -180,16 +240,15 @@ func (s *swapper) chooseOptions(args command.Args) error {
 
 // chooseBackups keeps the keys of the last run, without which its backups could not be read.
 func (s *swapper) chooseBackups(address string, shell composefile.Variables) error {
-	const key = "PGQUORUM_BACKUP_KEY"
-	earlier, err := shell.ReadEnvFile(s.read, s.path(swap.BackupFile))
+	earlier, err := shell.ReadEnvFile(s.view.read, s.path(swap.BackupFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	keys := earlier[key]
-	if given := unquote(shell[key]); !strings.Contains(keys, given) {
+	keys := earlier[backupKey]
+	if given := unquote(shell[backupKey]); !strings.Contains(keys, given) {
 		keys = strings.TrimSuffix(given+","+keys, ",")
 	}
-	env := []string{key + "=" + keys}
+	env := []string{backupKey + "=" + keys}
 	for _, name := range []string{"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"} {
 		env = append(env, name+"="+cmp.Or(shell[name], earlier[name]))
 	}
@@ -218,7 +277,7 @@ func (s *swapper) backupAdvice() (text string) {
 //
 // The UID of Postgres in the user's image is unknown. So what it must access is open to all, inside directories that only
 // their owner can enter on the host.
-func (s *swapper) files(plan swap.Plan, program string) []file {
+func (s *swapper) files(plan swap.Plan, program, image string) []file {
 	once := []file{
 		{path: s.path(swap.SettingsFile), text: "# Variables for the nodes and the gateway. Add your own: init keeps this file.\n" + recommended + plan.Settings, mode: 0o600},
 	}
@@ -230,7 +289,8 @@ func (s *swapper) files(plan swap.Plan, program string) []file {
 	}
 	files := []file{
 		{path: s.target.Dir, mode: fs.ModeDir | 0o700},
-		{path: s.path(".gitignore"), text: gitIgnore, mode: 0o644}, // before anything that it has to cover
+		{path: s.path(gitIgnoreFile), text: gitIgnore, mode: 0o644}, // before anything that it has to cover
+		{path: s.path(swap.ReadmeFile), text: s.readme(image), mode: 0o644},
 	}
 	for _, name := range []string{swap.SecretFile, swap.GatewayKeyFile} {
 		secret := file{path: s.path(name), text: randomHex(24) + "\n", mode: 0o600, keepText: true} // PID 1 reads it, and SQL cannot
@@ -240,7 +300,7 @@ func (s *swapper) files(plan swap.Plan, program string) []file {
 		files = append(files, secret)
 	}
 	for _, f := range once {
-		if _, err := s.root.Lstat(f.path); errors.Is(err, fs.ErrNotExist) {
+		if s.lacks(f.path) {
 			files = append(files, f)
 		}
 	}
@@ -249,12 +309,12 @@ func (s *swapper) files(plan swap.Plan, program string) []file {
 	}
 	if plan.Dockerfile != "" {
 		files = append(files,
-			file{path: s.path(".dockerignore"), text: "*\n!" + plan.ProgramFile + "\n", mode: 0o644},
+			file{path: s.path(dockerIgnoreFile), text: "*\n!" + plan.ProgramFile + "\n", mode: 0o644},
 			file{path: s.path(swap.Dockerfile), text: plan.Dockerfile, mode: 0o644})
 	}
 	options, _ := json.Marshal(s.options) // plain values
 	return append(files,
-		file{path: s.path(plan.ProgramFile), text: program, mode: 0o755},
+		file{path: s.path(plan.ProgramFile), text: program, mode: 0o755, keepText: plan.ProgramFile != swap.ProgramFile},
 		file{path: s.path(optionsFile), text: string(options) + "\n", mode: 0o644},
 		file{path: s.target.Override, text: plan.Override, mode: 0o644})
 }

@@ -3,7 +3,6 @@
 package scaffold
 
 import (
-	"io"
 	"maps"
 	"os"
 	"path/filepath"
@@ -21,31 +20,46 @@ const override = "compose.override.yml"
 
 // userProject is a directory with a compose file.
 type userProject struct {
-	t   *testing.T
-	dir string
+	t          *testing.T
+	dir        string
+	mountTable string
 }
 
 func newUserProject(t *testing.T) userProject {
-	p := userProject{t, t.TempDir()}
+	p := userProject{t: t, dir: t.TempDir()}
 	p.write("compose.yml", "services: {db: {image: 'postgres:${PG_MAJOR:-17}', volumes: ['./data:/var/lib/postgresql/data']}}")
 	p.write("program", "version 1")
 	return p
 }
 
 func (p userProject) write(name, text string) {
+	must(p.t, os.MkdirAll(filepath.Dir(filepath.Join(p.dir, name)), 0o755))
 	must(p.t, os.WriteFile(filepath.Join(p.dir, name), []byte(text), 0o644))
 }
 
 func (p userProject) try(line string, env ...string) error {
+	_, err := p.told(line, env...)
+	return err
+}
+
+func (p userProject) told(line string, env ...string) (string, error) {
 	args, err := command.Named("init").Parse(append([]string{"--dir", p.dir}, strings.Fields(line)...), time.Now())
 	must(p.t, err)
-	return runUnder(false, args, Container{Program: filepath.Join(p.dir, "program"), Env: append(env, "PG_MAJOR=18")}, io.Discard)
+	var out strings.Builder
+	c := Container{Image: "pgquorum:18", Program: filepath.Join(p.dir, "program"), Env: append(env, "PG_MAJOR=18"), MountTable: p.mountTable}
+	err = runUnder(false, args, c, &out)
+	return out.String(), err
 }
 
 func (p userProject) swap(flags string, env ...string) map[string]string {
 	p.t.Helper()
 	must(p.t, p.try("--from ./compose.yml "+flags, env...))
 	return contents(p.t, p.dir)
+}
+
+// programFile is the one that the override mounts.
+func (p userProject) programFile() string {
+	return regexp.MustCompile(`pgquorum-db/pgquorum-[0-9a-f]{8}`).FindString(contents(p.t, p.dir)[override])
 }
 
 func (p userProject) refuses(line, want string) {
@@ -64,10 +78,10 @@ func TestFromRepeated(t *testing.T) {
 	if !maps.Equal(first, p.swap("")) || !maps.Equal(first, p.swap("--backup ./backups")) {
 		t.Error("a repeat has changed files")
 	}
-	image := regexp.MustCompile(`image: .*`).FindString(first[override])
-	expectCounts(t, p.swap("--nodes 3")[override], map[string]int{image: 4, "./backups/db:": 4})
+	program := regexp.MustCompile(`pgquorum-[0-9a-f]{8}`).FindString(first[override])
+	expectCounts(t, p.swap("--nodes 3")[override], map[string]int{program: 4, "./backups/db:": 4})
 	p.write("program", "version 2")
-	expectCounts(t, p.swap("")[override], map[string]int{image: 0, "hostname: db3": 1})
+	expectCounts(t, p.swap("")[override], map[string]int{program: 0, "hostname: db3": 1})
 	must(t, os.Remove(filepath.Join(p.dir, override)))
 	expectCounts(t, p.swap("")[override], map[string]int{"./backups/db:": 4})
 
@@ -102,13 +116,13 @@ func TestFromRefusals(t *testing.T) {
 
 func TestFromInterrupted(t *testing.T) {
 	p := newUserProject(t)
-	obstacle := filepath.Join(p.dir, "pgquorum-db/pgquorum.partial/file")
+	obstacle := filepath.Join(p.dir, "pgquorum-db/init.json.partial/file")
 	must(t, os.MkdirAll(obstacle, 0o700))
 	if err := p.try("--from compose.yml"); err == nil || contents(t, p.dir)[override] != "" {
-		t.Fatalf("the override came before the program: %v", err)
+		t.Fatalf("the override came before the other files: %v", err)
 	}
 	must(t, os.Remove(obstacle))
-	if files := p.swap(""); files[override] == "" || files["pgquorum-db/pgquorum"] != "version 1" {
+	if files := p.swap(""); files[override] == "" || files[p.programFile()] != "version 1" {
 		t.Error(files)
 	}
 }

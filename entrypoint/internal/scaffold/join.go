@@ -47,7 +47,7 @@ type machine struct {
 	others       []string // further entries, which are not copied
 }
 
-// join writes the directory of the project's only host. The existing files stay as they are, or Compose would restart their node.
+// join writes the directory of the project's only host. The existing compose file and .env stay as they are, or Compose would restart their node.
 func (p project) join(root *os.Root, stdout io.Writer) error {
 	h := p.hosts[0]
 	model := modelDirectory(root.FS())

@@ -119,7 +119,7 @@ func TestOwnerAndMode(t *testing.T) {
 	for p := range contents(t, dir) {
 		info, err := os.Stat(filepath.Join(dir, p))
 		must(t, err)
-		private := p != "." && filepath.Base(p) != composeFile
+		private := p != "." && filepath.Base(p) != composeFile && !strings.HasSuffix(p, "ignore")
 		if uid := int(info.Sys().(*syscall.Stat_t).Uid); uid != owner || private && info.Mode()&0o077 != 0 {
 			t.Errorf("%s: owner %d, mode %s", p, uid, info.Mode())
 		}
@@ -270,6 +270,9 @@ func TestJoin(t *testing.T) {
 	expectCounts(t, files["pg2/.env"], map[string]int{"pg3": 0, "ROLE": 0, "LISTEN": 0, "\nPGQUORUM_TUNE=on\n": 1, "NODE=pg2\n": 1, "AGE-SECRET": 1})
 	expectCounts(t, files["pg4/"+composeFile]+files["pg4/.env"], map[string]int{`"pg1,pg2,pg3,pg4"`: 1, `"pg4:fd00::4"`: 1, "ROLE=witness": 1, "${PGQUORUM_ROLE:-}": 1})
 	for name, text := range before {
+		if strings.HasSuffix(name, "ignore") { // no container reads it
+			continue
+		}
 		if files[name] != text || strings.HasPrefix(name, secretsDir) && files["pg2/"+name] != text {
 			t.Errorf("%s was changed, or not copied", name)
 		}

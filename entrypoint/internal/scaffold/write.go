@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 )
 
 // composeNames are the files that Compose looks for. With two of them in a directory, it ignores one.
@@ -92,7 +93,9 @@ func (w *writer) replace(f file) error {
 		return w.root.Chmod(f.path, f.mode)
 	}
 	if f.keepText {
-		if err := w.root.Chmod(f.path, f.mode); !errors.Is(err, fs.ErrNotExist) {
+		now := time.Now() // it tells which programs were chosen last
+		err := errors.Join(w.root.Chmod(f.path, f.mode), w.root.Chtimes(f.path, now, now))
+		if !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -109,16 +112,20 @@ func (w *writer) replace(f file) error {
 	return w.root.Rename(partial.path, f.path)
 }
 
-// write creates all files, or none.
+// write creates all files, and the ignore files that they need, or none.
 func write(root *os.Root, files []file) error {
 	if err := checkNoneExist(root, files); err != nil {
+		return err
+	}
+	ignoring, err := ignoreFiles(root, files)
+	if err != nil {
 		return err
 	}
 	w, err := newWriter(root)
 	if err != nil {
 		return err
 	}
-	for _, f := range files {
+	for _, f := range slices.Concat(files, ignoring) { // an addition to a file is not undone, so those come last
 		if err := w.create(f); err != nil {
 			for _, p := range slices.Backward(w.created) {
 				err = errors.Join(err, root.Remove(p))
@@ -129,7 +136,19 @@ func write(root *os.Root, files []file) error {
 	return nil
 }
 
+func (w *writer) extend(f file) error {
+	out, err := w.root.OpenFile(f.path, os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		return err
+	}
+	_, err = out.WriteString(f.text)
+	return errors.Join(err, out.Sync(), out.Close())
+}
+
 func (w *writer) create(f file) error {
+	if f.appended {
+		return w.extend(f)
+	}
 	if err := w.mkdir(path.Dir(f.path)); err != nil {
 		return err
 	}

@@ -23,7 +23,7 @@ func (t Target) ClonePrefix() string {
 		return ""
 	}
 	source := path.Clean(t.server.data.Source)
-	outsideProject := path.IsAbs(source) || strings.HasPrefix(source, "~/") || strings.HasPrefix(source, "../")
+	outsideProject := path.IsAbs(source) || strings.HasPrefix(source, "~/") // one that begins with .. may be in its repository
 	// Docker creates a missing directory for root, and only a node that starts as root can take it over.
 	if outsideProject && composefile.Unset(source) == "" && !t.Unprivileged() {
 		return source + "-" // on the disk that the user has chosen

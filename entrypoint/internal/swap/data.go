@@ -4,6 +4,7 @@ package swap
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -63,7 +64,7 @@ func (s *server) locateData(swapped bool) error {
 	s.data = s.mountOf(dir)
 	hiddenByImage := s.image.major < versionedLayout && config.Inside(dir, legacyDataDir) && !config.Inside(s.data.Path(), legacyDataDir)
 	if s.data.Source == "" || hiddenByImage {
-		return s.errNoMount(dir)
+		return s.errNoMount(dir, swapped)
 	}
 	if s.data.Path() != volumeRoot && s.dataDir.Value == origin.VersionedDirs { // the mount names one version
 		s.dataDir = composefile.Literal(dir)
@@ -83,14 +84,31 @@ func (s server) adoptFrom() string {
 }
 
 // errNoMount says how data gets out of the container, or of its anonymous volume.
-func (s server) errNoMount(dir string) error {
+func (s server) errNoMount(dir string, swapped bool) error {
+	problem := fmt.Sprintf("its data in %s is on no named volume or host directory, so no other container can get it", dir)
+	if swapped { // the service is the gateway, from which there is nothing to copy
+		return fmt.Errorf("%s: give it the mount and the PGDATA that it had at the last init", problem)
+	}
 	mountAt := dir
-	mayHaveNewLayout := s.image.major >= versionedLayout || s.image.major == 0 && s.image.majorFirst // as the tag latest has
-	if s.assumed != "" && s.image.dataDir == "" && mayHaveNewLayout {
+	followsTag := s.assumed != "" && s.image.dataDir == ""
+	tagTellsNoVersion := s.image.major == 0 && s.image.majorFirst // as latest
+	if followsTag && (s.image.major >= versionedLayout || tagTellsNoVersion) {
 		mountAt = volumeRoot
 	}
-	return fmt.Errorf("its data in %s is on no named volume or host directory, so no other container can get it: stop it, run "+
-		"docker compose cp -a %s ./data, and mount ./data at %s; if the data is elsewhere, set PGDATA", mountAt, shellWord(s.Name+":"+mountAt), mountAt)
+	copied := "./" + s.Name + "-data"
+	l := lines{problem + ". Copy it out:\n"}
+	l.addf("  docker compose stop %s && docker compose cp -a %[1]s:%s %s\n", s.Name, shellWord(mountAt), copied)
+	l.addf("Add %s:%s to its volumes, and %s to your .gitignore and .dockerignore. Start it, check your data, and run init again.", copied, mountAt, path.Base(copied))
+	oldMount := s.mountOf(legacyDataDir)
+	switch {
+	case mountAt != volumeRoot:
+	case oldMount.Source != "":
+		l.addf("Remove the mount of %s, which this version does not use. But if that has the data of an earlier version, go back to its tag instead.", oldMount.Source)
+	case tagTellsNoVersion:
+		l.addf("If the copy has data/PG_VERSION, the server is older than %d: mount %s/data at %s instead.", versionedLayout, copied, legacyDataDir)
+	}
+	l.addf("If the data is elsewhere, set PGDATA")
+	return errors.New(strings.Join(l, "\n"))
 }
 
 // movesWithData reports whether a path is in the data directory, which the first node moves within its volume.

@@ -24,7 +24,10 @@ func (v override) leaveCommand() string {
 // explain says what will happen, and how to go back.
 func (v override) explain() string {
 	var l lines
-	l.addf("Wrote %s and %s/. Your own files are unchanged.\n", v.Override, v.Dir)
+	l.addf("Wrote %s and %s/. Your compose file is unchanged.\n", v.Override, v.Dir)
+	if !v.Swapped {
+		l.addf("%s\n", optionsNote)
+	}
 	if !v.loaded {
 		list := strings.Join(append(slices.Clone(v.files.names), v.Override), v.files.separator)
 		l.addf("Compose does not find that file by itself. Put this line into .env, and leave out any -f from now on:\n\n  COMPOSE_FILE=%s\n", shellWord(list))

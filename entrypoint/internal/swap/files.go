@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -127,4 +128,25 @@ func (f fileSet) checkReplaceable(name, service string) error {
 		return fmt.Errorf("%s has changes that init would lose: rename it, run init again, and then carry them over", name)
 	}
 	return nil
+}
+
+// Builds returns those of the user's services, in the order of their names. An idle profile may be built later.
+func (t Target) Builds() (builds []composefile.Build) {
+	for _, name := range slices.Sorted(maps.Keys(t.project.Services)) {
+		if b := t.project.Services[name].Build; b != nil {
+			builds = append(builds, *b)
+		}
+	}
+	return builds
+}
+
+// CloneDirs returns the host directories of the nodes that clone the data.
+func (t Target) CloneDirs(o Options) (dirs []string) {
+	if o.Clones == "" {
+		return nil
+	}
+	for _, node := range t.nodes(o.Nodes)[1:] {
+		dirs = append(dirs, o.Clones+node)
+	}
+	return dirs
 }

@@ -55,6 +55,7 @@ func literal(value string) string { return quote(composefile.Literal(value).Raw)
 func (v override) text() string {
 	var out, services, volumes, secrets lines
 	out.addf("# Do not edit it: the nodes inherit from your own file, and read %s.", path.Join(v.Dir, SettingsFile))
+	out.addf("# If a file is missing, as in a fresh clone, see %s.", path.Join(v.Dir, ReadmeFile))
 	out.addf("# It needs Compose 2.26 or later. To go back to a single server:\n#\n#   %s\n", v.leaveCommand())
 	for _, file := range v.server.Files[:len(v.server.Files)-1] { // a service can extend only one file in each document
 		var earlier lines

@@ -22,6 +22,7 @@ const (
 	SecretFile     = "pgquorum_secret"
 	GatewayKeyFile = "pgquorum_gateway_key"
 	SettingsFile   = "settings.env"
+	ReadmeFile     = "README.md"
 	BackupFile     = "backup.env"
 )
 
@@ -35,13 +36,14 @@ type Target struct {
 	Override string
 	Swapped  bool // an earlier init has written the override
 
-	project composefile.Project
-	files   fileSet
-	loaded  bool // Compose loads the override without being told
-	server  server
-	network *composefile.Service // whose networks the nodes join
-	port    int
-	apiPort int // zero: off
+	project  composefile.Project
+	files    fileSet
+	envFiles []string // in the place of .env
+	loaded   bool     // Compose loads the override without being told
+	server   server
+	network  *composefile.Service // whose networks the nodes join
+	port     int
+	apiPort  int // zero: off
 }
 
 // Options are the user's choices. They are stored, so that a later init need not repeat them.
@@ -53,7 +55,8 @@ type Options struct {
 	PagePort  int    `json:"page_port,omitempty"`  // on the host, of the first node's status page
 	Build     bool   `json:"build,omitempty"`      // the host cannot run a mounted program
 	// Clones and a node's name are its directory on the host. Empty: it has a volume.
-	Clones string `json:"clones,omitempty"`
+	Clones   string   `json:"clones,omitempty"`
+	EnvFiles []string `json:"env_files,omitempty"` // the --env-file of docker compose
 	// ID lasts as long as the override. It keeps a new swap from reusing the image and containers of an earlier one.
 	ID string `json:"id"`
 }
@@ -73,7 +76,7 @@ func Find(read composefile.ReadFile, shell composefile.Variables, from []string,
 	if err != nil {
 		return t, err
 	}
-	t.files = findFiles(read, variables, from)
+	t.files, t.envFiles = findFiles(read, variables, from), shell.EnvFiles()
 	if t.project, err = composefile.Load(read, variables, t.files.users()); err != nil {
 		return t, err
 	}
@@ -84,7 +87,7 @@ func Find(read composefile.ReadFile, shell composefile.Variables, from []string,
 	t.Override, t.loaded = t.files.override(t.Service)
 	t.Swapped = t.files.inForce(t.Override)
 	if err := t.check(); err != nil {
-		return t, fmt.Errorf("service %q: %w", t.Service, err)
+		return t, fmt.Errorf("service %q: %w", t.Service, refusal{err, t.withOptions(err.Error())})
 	}
 	return t, cmp.Or(t.files.checkReplaceable(t.Override, t.Service), t.files.checkReplaceable(path.Join(t.Dir, Dockerfile), t.Service))
 }
@@ -146,7 +149,7 @@ func (t Target) Plan(o Options, program string) (Plan, error) {
 		return Plan{}, err
 	}
 	plan := Plan{
-		Override: signed(t.Service, v.text()), Explanation: v.explain(), ProgramFile: v.programFile(), NodeDirs: v.projectDirs(),
+		Override: signed(t.Service, t.withOptions(v.text())), Explanation: t.withOptions(v.explain()), ProgramFile: v.programFile(), NodeDirs: v.projectDirs(),
 		Settings: "# The names by which clients may verify the server's certificate.\nPGQUORUM_CERT_NAMES=" + strings.Join(hostNames(t.server.Service), ",") + "\n",
 	}
 	if v.builds() {

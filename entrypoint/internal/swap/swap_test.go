@@ -202,7 +202,7 @@ func TestRefusals(t *testing.T) {
 		"image: ${IMAGE":                   "line 6: a ${ begins no variable",
 		"image: null":                      "neither image nor build",
 		"image: [a]":                       "line 6",
-		"image: postgres:18":               "/var/lib/postgresql is on no named volume",
+		"image: postgres:18":               "/var/lib/postgresql/18/docker is on no named volume",
 		"volumes: []":                      "on no named volume",
 		"entrypoint: /start.sh":            "entrypoint of its own",
 		"command: sh -c 'exec postgres'":   `begins with "sh"`,
@@ -312,7 +312,7 @@ func TestClonesLastAsLongAsTheOriginal(t *testing.T) {
 		"data":       "db2",
 		"./db":       "./pgquorum-db/db2",
 		"/srv/db/":   "/srv/db-db2",
-		"../db":      "../db-db2",
+		"../db":      "./pgquorum-db/db2",
 		"external":   "./pgquorum-db/db2",
 		"own-device": "./pgquorum-db/db2",
 	} {
