@@ -64,6 +64,8 @@ type Gateway struct {
 
 	ownCertificate atomic.Pointer[tls.Certificate] // the user's; nil: clients get the cluster's
 
+	trustLostWarning sync.Once
+
 	mu            sync.Mutex
 	m             *Machine
 	links         map[uint64]*link
@@ -84,7 +86,7 @@ type Gateway struct {
 	keyChanges      uint64                    // how often clientTLS was dropped for a key rotation
 	mockSecret      [32]byte                  // for mock authentication of unknown roles
 	orphans         map[cluster.NodeName][]orphan
-	pendingLookups  map[uint64]chan LoginInfo
+	pendingLookups  map[uint64]pendingLookup
 	lastTicket      uint64
 	primaryDraining atomic.Bool // the primary waits for open transactions to finish
 
@@ -113,7 +115,7 @@ func New(opt Options) *Gateway {
 	preStartup, maxClients := connectionLimits(maxOpenFiles())
 	g := &Gateway{opt: opt, preStartup: connlimit.New(preStartup), preAuth: connlimit.New(maxPreAuth), maxClients: maxClients, m: NewMachine(), links: map[uint64]*link{}, conns: map[ClientID]*proxyConn{}}
 	g.linkCancels, g.directory = map[cluster.NodeName]context.CancelFunc{}, newDirectory(opt)
-	g.linkErrors, g.sessions, g.pendingLookups = map[cluster.NodeName]string{}, map[string]*clientSession{}, map[uint64]chan LoginInfo{}
+	g.linkErrors, g.sessions, g.pendingLookups = map[cluster.NodeName]string{}, map[string]*clientSession{}, map[uint64]pendingLookup{}
 	g.orphans, g.relayedCancels = map[cluster.NodeName][]orphan{}, map[string]chan struct{}{}
 	g.m.maxLag = opt.MaxLag
 	g.m.SetStandingSpares(opt.Spares)

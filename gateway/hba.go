@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"time"
 
 	"github.com/pgquorum/pgquorum/internal/clientauth"
 	"github.com/pgquorum/pgquorum/internal/pgsession"
@@ -34,21 +35,46 @@ func (g *Gateway) hbaCheckOf(s *proxyConn) *hbaCheck {
 	return &hbaCheck{g, s, l}
 }
 
-// admit returns nil if a client may send its StartupMessage to the server.
+// admit returns nil if a client may send its StartupMessage to the server. It may have asked for the client's password.
 func (h *hbaCheck) admit(ctx context.Context, c *pgsession.Client) error {
 	if h == nil {
 		return nil
 	}
+	needsPassword, err := h.judge(ctx, c)
+	if err != nil || !needsPassword {
+		return err
+	}
+	return h.checkPassword(ctx, c)
+}
+
+// judge fails unless the client may log in. needsPassword means that the server would not ask for what the client's rule demands.
+func (h *hbaCheck) judge(ctx context.Context, c *pgsession.Client) (needsPassword bool, err error) {
 	r, err := c.HBARequest()
 	if err != nil {
-		return err
+		return false, err
 	}
 	verdict, err := h.ask(ctx, r)
-	if err != nil || verdict == clientauth.Admitted {
-		return err
+	switch {
+	case err != nil || verdict == clientauth.Admitted:
+		return false, err
+	case verdict == clientauth.NeedsPassword && !c.CanReauthenticate(): // otherwise the client has logged in before
+		return true, nil
 	}
 	r.Client = remoteAddress(h.conn.client).Addr()
-	return pgsession.Refusal(codeInvalidAuthorization, describeVerdict(verdict, r))
+	return false, pgsession.Refusal(codeInvalidAuthorization, describeVerdict(verdict, r))
+}
+
+// checkPassword authenticates a client in the server's place. Only the server's own node is asked for the verifier: another
+// may not have replayed a change of the password, and nothing checks it again.
+func (h *hbaCheck) checkPassword(ctx context.Context, c *pgsession.Client) error {
+	return c.CheckPassword(func(user string) (pgsession.Verifier, error) {
+		a := h.g.lookupOn(ctx, h.link, LoginLookup{User: user[:min(len(user), pgsession.NameMax)]}, reauthTimeout+lookupTimeout)
+		if a.Error != "" {
+			h.g.opt.Log.Info("could not check a client's password", "peer", string(h.conn.to.Node), "reason", a.Error)
+			return pgsession.Verifier{}, errUnchecked
+		}
+		return h.g.verifierIn(a, user)
+	})
 }
 
 // ask asks the server's own node: another one may have other rules.
@@ -57,11 +83,17 @@ func (h *hbaCheck) ask(ctx context.Context, r clientauth.Request) (clientauth.Ve
 		return "", pgsession.Refusal(codeInvalidAuthorization, "the node is too old to apply pg_hba.conf to a gateway's clients: "+
 			"update it, or set PGQUORUM_GATEWAY_HBA=off on the gateway")
 	}
-	r.Client = remoteAddress(h.conn.client).Addr()
+	r.Client, r.Age = remoteAddress(h.conn.client).Addr(), time.Since(h.conn.dialedAt)
 	a := h.g.lookupOn(ctx, h.link, LoginLookup{Check: &r}, reauthTimeout+lookupTimeout)
 	if a.Error != "" {
 		h.g.opt.Log.Info("could not apply pg_hba.conf to a client", "peer", string(h.conn.to.Node), "reason", a.Error)
 		return "", errUnchecked
+	}
+	if a.TrustLost {
+		h.g.trustLostWarning.Do(func() {
+			h.g.opt.Log.Warn("pg_hba.conf trusts a client but not the gateway, so Postgres asks it for a password", "address", r.Client.String(),
+				"remedy", "add the same rule for the gateway's address, which pgquorum status shows")
+		})
 	}
 	return a.Verdict, nil
 }
@@ -78,7 +110,7 @@ func describeVerdict(v clientauth.Verdict, r clientauth.Request) string {
 		return "no pg_hba.conf entry for " + who
 	case clientauth.GatewayRejected:
 		return "pg_hba.conf admits " + who + ", but not the gateway: add the same rule for the gateway's address, which pgquorum status shows"
-	case clientauth.OtherMethod:
+	case clientauth.OtherMethod, clientauth.NeedsPassword:
 		return "pg_hba.conf authenticates " + who + " differently from the gateway: give the gateway's address the same method and options, or connect to a node"
 	default:
 		return "pg_hba.conf rejects connection for " + who

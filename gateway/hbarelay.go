@@ -20,7 +20,7 @@ func (h *hbaCheck) negotiate(ctx context.Context, packet []byte, slot *loginSlot
 	for range 3 { // GSSENCRequest, SSLRequest, StartupMessage
 		kind := requestedEncryption(packet)
 		if kind == clientauth.Plain {
-			return h.admitPlain(ctx, packet) && h.conn.forward(packet)
+			return h.admitPlain(ctx, packet, slot) && h.conn.forward(packet)
 		}
 		verdict, err := h.ask(ctx, clientauth.Request{Encryption: kind})
 		response := []byte{'N'}
@@ -61,15 +61,25 @@ func requestedEncryption(packet []byte) clientauth.Encryption {
 	return clientauth.Plain
 }
 
-// admitPlain checks an unencrypted StartupMessage. As in Postgres, anybody may send a CancelRequest.
-func (h *hbaCheck) admitPlain(ctx context.Context, packet []byte) bool {
+// admitPlain checks an unencrypted StartupMessage. As in Postgres, anybody may send a CancelRequest. It reports whether
+// the packet is to be relayed; otherwise the client was refused, or served here.
+func (h *hbaCheck) admitPlain(ctx context.Context, packet []byte, slot *loginSlot) bool {
 	c, err := pgsession.ReadStartup(ctx, h.conn.client, packet, nil)
-	if err == nil && c.Cancel == nil {
-		if err = h.admit(ctx, c); err != nil {
-			h.reject(c, err)
-		}
+	if err != nil || c.Cancel != nil {
+		return err == nil
 	}
-	return err == nil
+	needsPassword, err := h.judge(ctx, c)
+	switch {
+	case err != nil:
+		h.reject(c, err)
+	case needsPassword:
+		inTime := time.AfterFunc(authTimeout, h.conn.interrupt).Stop
+		defer inTime()
+		h.serve(ctx, c, true, slot, inTime)
+	default:
+		return true
+	}
+	return false
 }
 
 var errHiddenLogin = pgsession.Refusal(codeInvalidAuthorization, "pg_hba.conf restricts your address to some users or databases, which TLS hides from "+
@@ -99,8 +109,9 @@ func (h *hbaCheck) terminateTLS(ctx context.Context, first []byte, slot *loginSl
 		_ = sendCancel(ctx, s.to, c.Cancel, true, serverDialTimeout) // a CancelRequest has no response
 		return
 	}
+	needsPassword := false
 	if refused == nil {
-		refused = h.admit(ctx, c)
+		needsPassword, refused = h.judge(ctx, c)
 	}
 	if refused == nil && !mayLogIn {
 		refused = errHiddenLogin
@@ -110,7 +121,21 @@ func (h *hbaCheck) terminateTLS(ctx context.Context, first []byte, slot *loginSl
 		return
 	}
 	g.verifyServers(ctx, c, conf)
+	h.serve(ctx, c, needsPassword, slot, inTime)
+}
+
+// serve logs a client in, stops its timeout with inTime, and passes its messages on until either side ends.
+func (h *hbaCheck) serve(ctx context.Context, c *pgsession.Client, needsPassword bool, slot *loginSlot, inTime func() bool) {
+	g, s := h.g, h.conn
 	c.Relayed = true
+	if needsPassword {
+		slot.awaitClient()
+		err := h.checkPassword(ctx, c)
+		if err != nil {
+			h.reject(c, err)
+			return
+		}
+	}
 	server, err := c.Authenticate(ctx, rawconn.New(s.server), g.verifierLookup(ctx))
 	if err != nil {
 		h.reject(c, err)

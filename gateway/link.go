@@ -142,7 +142,7 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 	var replaced error
 	err = readLines(&idleTimeoutReader{conn: c}, func(m NodeUpdate, _ int) {
 		if m.Login != nil {
-			g.deliverLoginInfo(*m.Login)
+			g.deliverLoginInfo(l, *m.Login)
 			return
 		}
 		if m.Find != nil {
@@ -226,7 +226,7 @@ func (g *Gateway) sendProbes(c net.Conn, l *link) error {
 		}
 		g.mu.Unlock()
 		if report {
-			q.Self, q.KnowsClients = g.stats(), true
+			q.Self, q.KnowsClients, q.GuardsTrust = g.stats(), true, true
 		}
 		if err := writeLine(c, q); err != nil {
 			return err

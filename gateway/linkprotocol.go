@@ -74,6 +74,7 @@ type LoginInfo struct {
 	OwnCerts string `json:"own_certs,omitempty"` // SHA-256, in hex, of each certificate of the user's that this node's Postgres may present
 
 	Verdict   clientauth.Verdict   `json:"verdict,omitempty"`
+	TrustLost bool                 `json:"trust_lost,omitempty"` // with Admitted, in place of the verdict that older gateways do not know
 	Screening clientauth.Screening `json:"screening,omitzero"`
 
 	WAL      *WALProgress    `json:"wal,omitempty"`
@@ -95,6 +96,8 @@ type LinkRequest struct {
 	Pending pendingMoves `json:"pending,omitzero"`
 	// KnowsClients comes with Self: the gateway obeys RequiresHBA, and answers Find.
 	KnowsClients bool `json:"knows_clients,omitempty"`
+	// GuardsTrust comes with KnowsClients: the gateway lets no client gain by a trust rule for its own address.
+	GuardsTrust bool `json:"guards_trust,omitempty"`
 
 	Cancel *RelayedCancel `json:"cancel,omitempty"` // for other gateways
 

@@ -243,17 +243,21 @@ func (g *Gateway) verifierLookup(ctx context.Context) func(string) (pgsession.Ve
 		if err != nil {
 			return pgsession.Verifier{}, err
 		}
-		if a.Verifier == "" {
-			return pgsession.MockVerifier(user, g.mockSecret[:]).WithSalt(a.Salt), nil
-		}
-		return pgsession.ParseVerifier(a.Verifier)
+		return g.verifierIn(a, user)
 	}
+}
+
+func (g *Gateway) verifierIn(a LoginInfo, user string) (pgsession.Verifier, error) {
+	if a.Verifier == "" {
+		return pgsession.MockVerifier(user, g.mockSecret[:]).WithSalt(a.Salt), nil
+	}
+	return pgsession.ParseVerifier(a.Verifier)
 }
 
 // lookupLogin fetches a role's credentials from the nodes. It tries the primary first: a standby may not have replayed
 // a password change yet. A late answer still counts.
 func (g *Gateway) lookupLogin(ctx context.Context, user string) (LoginInfo, error) {
-	id, answer, done := g.newLookup()
+	id, answer, done := g.newLookup(nil)
 	defer done()
 	g.mu.Lock()
 	var links []net.Conn
@@ -296,7 +300,7 @@ func (g *Gateway) lookupLogin(ctx context.Context, user string) (LoginInfo, erro
 
 // lookupOn asks the node of one link, which may be nil. Any failure is in the answer's Error.
 func (g *Gateway) lookupOn(ctx context.Context, l *link, q LoginLookup, limit time.Duration) LoginInfo {
-	ticket, answer, done := g.newLookup()
+	ticket, answer, done := g.newLookup(l)
 	defer done()
 	a := LoginInfo{Error: "the link has ended"}
 	if q.Ticket = ticket; l != nil && writeLine(l.conn, LinkRequest{Login: &q}) == nil {
@@ -312,13 +316,19 @@ func (g *Gateway) lookupOn(ctx context.Context, l *link, q LoginLookup, limit ti
 	return a
 }
 
+// pendingLookup is a LoginLookup that awaits its answer.
+type pendingLookup struct {
+	answer chan LoginInfo
+	asked  *link // no other may answer, such as one to a holder of the gateway key; nil: any
+}
+
 // newLookup returns a ticket for a LoginLookup, and where its answers arrive until done is called.
-func (g *Gateway) newLookup() (ticket uint64, answer chan LoginInfo, done func()) {
+func (g *Gateway) newLookup(asked *link) (ticket uint64, answer chan LoginInfo, done func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.lastTicket++
 	ticket, answer = g.lastTicket, make(chan LoginInfo, 1)
-	g.pendingLookups[ticket] = answer
+	g.pendingLookups[ticket] = pendingLookup{answer, asked}
 	return ticket, answer, func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
@@ -327,13 +337,15 @@ func (g *Gateway) newLookup() (ticket uint64, answer chan LoginInfo, done func()
 }
 
 // deliverLoginInfo hands a node's response to the login that waits for it.
-func (g *Gateway) deliverLoginInfo(a LoginInfo) {
+func (g *Gateway) deliverLoginInfo(from *link, a LoginInfo) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if c := g.pendingLookups[a.Ticket]; c != nil {
-		select {
-		case c <- a:
-		default: // another node has responded already
-		}
+	pending, found := g.pendingLookups[a.Ticket]
+	if !found || pending.asked != nil && pending.asked != from {
+		return
+	}
+	select {
+	case pending.answer <- a:
+	default: // another node has responded already
 	}
 }

@@ -36,7 +36,8 @@ const maxGateways = 256
 
 // NodeServer is the node's end of the links to gateways. Set its exported fields before calling Serve.
 type NodeServer struct {
-	// Shut returns why a gateway at this address must not route clients here, or "". If nil, all may.
+	// Shut returns why a gateway at this address must not route clients here, or "". If nil, all may. Under RequireCheck,
+	// that concerns only gateways which are too old to guard a trusted address.
 	Shut func(context.Context, netip.Addr) string
 	// Nodes returns all known nodes, including this one. If nil, gateways use their own lists.
 	Nodes func() []Node
@@ -110,6 +111,7 @@ type linkedGateway struct {
 	conn         net.Conn
 	introduced   chan struct{} // signalled once knowsClients is set
 	knowsClients atomic.Bool   // see LinkRequest
+	guardsTrust  atomic.Bool   // likewise
 	found        chan clientLookup
 }
 
@@ -229,13 +231,19 @@ func (h *NodeServer) addMembers(n *NodeUpdate, sent nodeReport) nodeReport {
 
 // blockedReason returns why a gateway must not route clients here, or "".
 func (h *NodeServer) blockedReason(ctx context.Context, l *linkedGateway, from netip.Addr) string {
-	switch {
-	case h.RequireCheck && !l.knowsClients.Load():
-		return "the node has PGQUORUM_GATEWAY_HBA=on, and this gateway is too old to apply pg_hba.conf to its clients: update the gateway"
-	case h.Shut != nil:
-		return h.Shut(ctx, from)
+	why := ""
+	if h.Shut != nil { // for every gateway, because the node follows its rules by these calls
+		why = h.Shut(ctx, from)
 	}
-	return ""
+	switch {
+	case !h.RequireCheck:
+		return why
+	case !l.knowsClients.Load():
+		return "the node has PGQUORUM_GATEWAY_HBA=on, and this gateway is too old to apply pg_hba.conf to its clients: update the gateway"
+	case l.guardsTrust.Load():
+		return ""
+	}
+	return why
 }
 
 // readMessages handles a gateway's messages until the link ends.
@@ -270,6 +278,7 @@ func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGate
 			return
 		}
 		if q.KnowsClients {
+			l.guardsTrust.Store(q.GuardsTrust)
 			l.knowsClients.Store(true)
 		}
 		notify(l.introduced)
@@ -309,7 +318,7 @@ func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup, from netip.
 	switch {
 	case r.Check != nil && h.Check != nil:
 		r.Check.Gateway = from
-		a.Verdict, err = h.Check(ctx, *r.Check)
+		a, err = h.lookupVerdict(ctx, *r.Check)
 	case r.Screen != nil && h.Screen != nil:
 		a.Screening, err = h.Screen(ctx, *r.Screen)
 	case r.Stamp && h.Moves != nil:
@@ -330,6 +339,17 @@ func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup, from netip.
 	}
 	a.Ticket = r.Ticket
 	return &a
+}
+
+func (h *NodeServer) lookupVerdict(ctx context.Context, r clientauth.Request) (LoginInfo, error) {
+	verdict, err := h.Check(ctx, r)
+	switch {
+	case verdict == clientauth.TrustLost:
+		return LoginInfo{Verdict: clientauth.Admitted, TrustLost: true}, err
+	case verdict == clientauth.NeedsPassword && h.Login == nil: // the gateway would get no verifier
+		return LoginInfo{Verdict: clientauth.OtherMethod}, err
+	}
+	return LoginInfo{Verdict: verdict}, err
 }
 
 // sampleService returns the service state from a sample that started after the call.

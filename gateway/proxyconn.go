@@ -23,6 +23,7 @@ type proxyConn struct {
 	commands       chan connCommand // the machine's latest command
 	cancelDial     context.CancelFunc
 	dialTook       time.Duration // of the connection to the server: one round trip
+	dialedAt       time.Time     // its backend is no older
 	dialFailures   int
 	cancelKey      []byte // the backend's cancel key, in a preserved session; guarded by Gateway.mu
 	encrypted      bool   // with cancelKey: that session uses TLS
@@ -171,7 +172,7 @@ func (s *proxyConn) dial(ctx context.Context, a Dial) error {
 		}
 		return err
 	}
-	s.dialTook = time.Since(began)
+	s.dialedAt, s.dialTook = began, time.Since(began)
 	s.setServer(c.(*net.TCPConn), a.To)
 	return nil
 }

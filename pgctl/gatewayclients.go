@@ -34,9 +34,21 @@ type GatewayClients struct {
 	replicationLogins *replicationLogins
 
 	mu      sync.Mutex
-	written *hbaVersion // what the files say
-	loaded  *hbaVersion // the last that Postgres was seen to have loaded; nil: none yet
+	written *hbaVersion  // what the files say
+	loaded  *hbaVersion  // the last that Postgres was seen to have loaded; nil: none yet
+	former  *[]formerHBA // the oldest first; a pointer, because this type was released as comparable
 }
+
+// formerHBA are rules that a backend may still authenticate by, if it started before they were replaced.
+type formerHBA struct {
+	rules []conf.HBARule
+	until time.Time // at the latest
+}
+
+const (
+	longestLogin = 10 * time.Minute // the upper limit of authentication_timeout
+	linkDelay    = 6 * time.Second  // a gateway does not wait longer for a verdict, so a question is no older
+)
 
 // hbaVersion is one reading of the generated pg_hba.conf and its includes.
 type hbaVersion struct {
@@ -57,7 +69,7 @@ func (v *hbaVersion) List(dir string) ([]string, error) { return v.files.List(di
 
 // NewGatewayClients returns the GatewayClients of a server.
 func NewGatewayClients(p *Postgres) *GatewayClients {
-	return &GatewayClients{p: p, replicationLogins: &replicationLogins{}}
+	return &GatewayClients{p: p, replicationLogins: &replicationLogins{}, former: new([]formerHBA)}
 }
 
 // versions reads the files again if they have changed.
@@ -65,6 +77,9 @@ func (c *GatewayClients) versions() (written, loaded *hbaVersion) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.written == nil || c.written.files.changed() {
+		if c.written != c.loaded { // Postgres may have loaded it unseen
+			c.retire(c.written)
+		}
 		v := &hbaVersion{files: stampedFiles{}}
 		v.rules = conf.ReadHBA(v, c.p.confFile("pg_hba.conf"))
 		if c.loaded != nil && slices.EqualFunc(v.rules, c.loaded.rules, func(a, b conf.HBARule) bool { return a.String() == b.String() }) {
@@ -84,10 +99,32 @@ func (c *GatewayClients) confirm(ctx context.Context, v *hbaVersion) hbaState {
 	if v.files.changed() { // the answer may be about other files
 		return hbaUnconfirmed
 	}
-	if state == hbaInForce {
-		c.loaded = v
+	if state != hbaInForce || c.loaded == v {
+		return state
 	}
+	c.retire(c.loaded)
+	c.loaded = v
 	return state
+}
+
+// retire remembers a version, if any, for as long as a login may use it. The caller holds c.mu.
+func (c *GatewayClients) retire(v *hbaVersion) {
+	*c.former = slices.DeleteFunc(*c.former, func(f formerHBA) bool { return time.Since(f.until) > longestLogin })
+	if v != nil {
+		*c.former = append(*c.former, formerHBA{v.rules, time.Now()})
+	}
+}
+
+// replacedSince returns the rules that have gone out of force after a moment.
+func (c *GatewayClients) replacedSince(moment time.Time) (found [][]conf.HBARule) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, f := range *c.former {
+		if f.until.After(moment) {
+			found = append(found, f.rules)
+		}
+	}
+	return found
 }
 
 // Refresh follows the files, so that the rules in force are known when an invalid edit replaces them. It does not wait
@@ -115,10 +152,12 @@ func (c *GatewayClients) AddressRules() []string {
 }
 
 // Check applies the rules in force to a client. Until Postgres confirms an edit, the client has to pass both versions.
+// It gains nothing by a backend that has started under earlier rules, which trusted the gateway.
 func (c *GatewayClients) Check(ctx context.Context, r clientauth.Request) (clientauth.Verdict, error) {
 	if c == nil {
 		return "", ErrNotRunning
 	}
+	connected := time.Now().Add(-r.Age - linkDelay)
 	written, loaded := c.versions()
 	if !written.open {
 		return "", errors.New("check a client: the server accepts none now")
@@ -131,9 +170,19 @@ func (c *GatewayClients) Check(ctx context.Context, r clientauth.Request) (clien
 	verdict := login.Judge(written.rules)
 	if loaded != nil && loaded != written {
 		if old := login.Judge(loaded.rules); old != verdict {
-			if state := c.confirm(ctx, written); state == hbaInvalid || state == hbaUnconfirmed && verdict == clientauth.Admitted {
+			switch c.confirm(ctx, written) {
+			case hbaInvalid:
 				verdict = old
+			case hbaUnconfirmed:
+				verdict = verdict.Stricter(old)
+			case hbaInForce:
 			}
+		}
+	}
+	for _, former := range c.replacedSince(connected) {
+		if conf.FindTrustRule(former, login.Gateway) != "" {
+			login.BackendRules = former
+			verdict = verdict.Stricter(login.Judge(written.rules))
 		}
 	}
 	if end, ok := ctx.Deadline(); ok && !time.Now().Before(end) { // a DNS lookup may give up before ctx says so

@@ -11,6 +11,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
@@ -85,6 +86,42 @@ func TestContractGatewayClients(t *testing.T) {
 	if got, err := clients.Check(w.ctx, clientauth.Request{Encryption: clientauth.TLS}); err == nil {
 		t.Errorf("the closed gate, which may open at once, yields the verdict %q", got)
 	}
+}
+
+// TestContractFormerTrust: a client cannot gain by holding a backend that has started while the gateway was trusted (PROTOCOL 16.23).
+func TestContractFormerTrust(t *testing.T) {
+	w := newTestCluster(t)
+	n := w.initPrimary("a", 0xa)
+	clients := NewGatewayClients(n.Postgres)
+	login := clientauth.Request{
+		Client: netip.MustParseAddr("198.51.100.1"), Gateway: netip.MustParseAddr("192.0.2.1"), Encryption: clientauth.Plain,
+		Login: &clientauth.Login{User: []byte("postgres"), Database: []byte("postgres")},
+	}
+	load := func(rules string) {
+		w.must(os.WriteFile(n.confFile("pg_hba.conf"), []byte(gate.ProbeLine+"local all all trust\n"+rules+"host all all all scram-sha-256\n"), 0o600))
+		w.waitFor("Postgres loads the rules", func() bool {
+			w.must(n.signalReload())
+			written, _ := clients.versions()
+			return clients.confirm(w.ctx, written) == hbaInForce
+		})
+	}
+	expect := func(when string, r clientauth.Request, want clientauth.Verdict) {
+		if got, err := clients.Check(w.ctx, r); got != want || err != nil {
+			t.Errorf("%s: %q (%v), want %q", when, got, err, want)
+		}
+	}
+	load("host all all 192.0.2.0/24 trust\n")
+	expect("while the gateway is trusted", login, clientauth.NeedsPassword)
+
+	load("")
+	for i := range *clients.former {
+		(*clients.former)[i].until = time.Now().Add(-time.Minute)
+	}
+	expect("on a new connection", login, clientauth.Admitted)
+	login.Age = 2 * time.Minute
+	expect("on an older connection", login, clientauth.NeedsPassword)
+	login.Login, login.Encryption = nil, clientauth.TLS
+	expect("on an older connection with TLS", login, clientauth.NeedsLogin)
 }
 
 // TestContractLoginLibraries: there is no stamp, and so no spare, wherever a login library is configured (PROTOCOL 16.28).

@@ -2,7 +2,10 @@
 
 package clientauth
 
-import "net/netip"
+import (
+	"net/netip"
+	"time"
+)
 
 // Encryption is how a connection is encrypted, in the words of Postgres' errors.
 type Encryption string
@@ -20,6 +23,9 @@ type Request struct {
 	Gateway    netip.Addr `json:"-"` // as the node sees it
 	Encryption Encryption `json:"encryption"`
 	Login      *Login     `json:"login,omitempty"` // nil: the encryption hides it
+
+	// Age is that of the gateway's connection to Postgres. A backend keeps the rules that were in force when it started.
+	Age time.Duration `json:"age,omitempty"`
 }
 
 // Login is what pg_hba.conf matches of a StartupMessage. Names are bytes, because JSON would alter all but UTF-8.
@@ -29,18 +35,31 @@ type Login struct {
 	Physical bool   `json:"physical,omitempty"` // replication, in no database
 }
 
-// Verdict answers a Request. Only Admitted lets the client go on.
+// Verdict answers a Request.
 type Verdict string
 
 // The verdicts.
 const (
 	Admitted        Verdict = "admitted"         // Postgres will demand at least what the client's own rule does
+	TrustLost       Verdict = "trust lost"       // likewise, although that rule demands nothing; a link carries it as Admitted
+	NeedsPassword   Verdict = "needs password"   // Postgres trusts the gateway, which has to check the client's password itself
 	Rejected        Verdict = "rejected"         // by a rule for the client's address
 	NoEntry         Verdict = "no entry"         // for the client's address
 	GatewayRejected Verdict = "gateway rejected" // Postgres would admit the client, but not the gateway
 	OtherMethod     Verdict = "other method"     // Postgres would not demand what the client's own rule does
 	NeedsLogin      Verdict = "needs login"      // it depends on the hidden Login
 )
+
+// LetsIn reports whether the client may go on to the server without a further step.
+func (v Verdict) LetsIn() bool { return v == Admitted || v == TrustLost }
+
+// Stricter returns the verdict that demands more of a client, or else v.
+func (v Verdict) Stricter(other Verdict) Verdict {
+	if !other.LetsIn() && (v.LetsIn() || v == NeedsPassword) {
+		return other
+	}
+	return v
+}
 
 // Backend is a server process, as pg_stat_activity shows it.
 type Backend struct {

@@ -72,6 +72,20 @@ func (c *Client) Authenticate(ctx context.Context, raw net.Conn, verifier func(u
 	return c.login(ctx, raw, &firstLogin{client: c, lookupVerifier: verifier, out: c.saslFinal})
 }
 
+// CheckPassword authenticates a client by SCRAM before its first login, for a server that will ask for nothing. Such a
+// login cannot be repeated without the client. Once the client has passed, further calls do nothing.
+func (c *Client) CheckPassword(verifier func(user string) (Verifier, error)) error {
+	if c.checkedKey != nil {
+		return nil
+	}
+	err := (&firstLogin{client: c, lookupVerifier: verifier}).authenticateSCRAM()
+	if err != nil {
+		return err
+	}
+	c.checkedKey, c.clientKey = c.clientKey, nil // with a clientKey, the server has to prove that it knows the password
+	return nil
+}
+
 // Reauthenticate logs in at another server without involving the client.
 func (c *Client) Reauthenticate(ctx context.Context, raw net.Conn) (*Server, error) {
 	return c.login(ctx, raw, nil)
@@ -245,6 +259,10 @@ func (s *Server) handleAuthRequest(all []byte, l *SCRAMClient, c *Client, fl *fi
 				return err
 			}
 			l.Verifier, l.Key = c.verifier, c.clientKey
+		}
+		if l.Key == nil && c.checkedKey != nil { // the rules are changing, and the server asks after all
+			c.clientKey = c.checkedKey
+			l.Key = c.clientKey
 		}
 		mechanism, first, err := l.Begin(strings.Split(strings.Trim(string(body[4:]), "\x00"), "\x00"))
 		if err != nil {

@@ -55,6 +55,7 @@ type Client struct {
 	clusterCA      *x509.CertPool // verifies the servers' certificates
 	verifier       Verifier
 	clientKey      []byte // the SCRAM ClientKey; nil: the login cannot be repeated
+	checkedKey     []byte // the same from CheckPassword, until a server asks for it
 	authenticating bool   // the client is in the middle of an authentication exchange
 	saslFinal      []byte // AuthenticationSASLFinal, once the client has authenticated
 }

@@ -16,6 +16,8 @@ type GatewayLogin struct {
 	Encryption      clientauth.Encryption
 	Login           *clientauth.Login // nil: it may be any
 
+	BackendRules []HBARule // by which Postgres will authenticate the gateway; nil: those that are judged
+
 	ReplUser string
 	MemberOf func(role string) bool          // whether the login's user is that role, or a member of it
 	Matches  func(name, pattern string) bool // nil: this Postgres takes a regular expression for a name
@@ -24,31 +26,45 @@ type GatewayLogin struct {
 var encryptions = map[clientauth.Encryption]encryption{clientauth.Plain: plain, clientauth.TLS: tls, clientauth.GSS: gss}
 
 // Judge decides whether the login may go on. Postgres authenticates it by the rule for the gateway's address, so that
-// rule has to demand what the one for the client's address does (PROTOCOL 16.23).
+// rule has to demand what the one for the client's address does, or leave a password to the gateway (PROTOCOL 16.23).
 func (l GatewayLogin) Judge(rules []HBARule) clientauth.Verdict {
 	kind := encryptions[l.Encryption]
 	if kind == 0 {
 		return clientauth.NoEntry
 	}
+	if l.BackendRules == nil {
+		l.BackendRules = rules
+	}
 	if l.Login == nil {
 		return l.judgeHidden(rules, kind)
 	}
-	first := func(from RemoteClient) int {
-		return slices.IndexFunc(rules, func(r HBARule) bool {
-			return r.kinds&kind != 0 && r.matchesAddress(from) && slices.ContainsFunc(r.databases, l.isDatabase) && slices.ContainsFunc(r.users, l.isUser)
-		})
-	}
-	switch own, applied := first(l.Client), first(l.Gateway); {
-	case own < 0:
+	own, listed := l.firstRule(rules, l.Client, kind)
+	applied, _ := l.firstRule(l.BackendRules, l.Gateway, kind)
+	switch {
+	case !listed:
 		return clientauth.NoEntry
-	case rules[own].rejects():
+	case own.rejects():
 		return clientauth.Rejected
-	case applied < 0 || rules[applied].rejects():
+	case applied.rejects():
 		return clientauth.GatewayRejected
-	case !rules[applied].enforces(rules[own]):
+	case applied.trusts() && own.demandsOnlyPassword():
+		return clientauth.NeedsPassword
+	case !applied.enforces(own):
 		return clientauth.OtherMethod
+	case own.trusts() && !applied.trusts():
+		return clientauth.TrustLost
 	}
 	return clientauth.Admitted
+}
+
+// firstRule returns the rule that decides the login if it comes from there.
+func (l GatewayLogin) firstRule(rules []HBARule, from RemoteClient, kind encryption) (rule HBARule, listed bool) {
+	for _, r := range rules {
+		if r.kinds&kind != 0 && r.matchesAddress(from) && slices.ContainsFunc(r.databases, l.isDatabase) && slices.ContainsFunc(r.users, l.isUser) {
+			return r, true
+		}
+	}
+	return implicitReject, false
 }
 
 func (l GatewayLogin) isDatabase(e hbaEntry) bool {
@@ -79,6 +95,11 @@ func (l GatewayLogin) isName(e hbaEntry, name string) bool {
 }
 
 func (r HBARule) rejects() bool { return r.method == "reject" }
+func (r HBARule) trusts() bool  { return r.method == "trust" }
+
+func (r HBARule) demandsOnlyPassword() bool {
+	return slices.Contains(passwordMethods, r.method) && r.options == ""
+}
 
 // passwordMethods check the same password. Each may stand in for those before it.
 var passwordMethods = []string{"password", "md5", "scram-sha-256"}
@@ -102,7 +123,7 @@ var implicitReject = HBARule{
 // judgeHidden admits a client if no user and database would get it further than a direct connection does. The
 // replication role does not count: PROTOCOL 12.1.d keeps it out.
 func (l GatewayLogin) judgeHidden(rules []HBARule, kind encryption) clientauth.Verdict {
-	rulesFor := func(from RemoteClient) (found []HBARule) {
+	rulesFor := func(rules []HBARule, from RemoteClient) (found []HBARule) {
 		for _, r := range rules {
 			if r.kinds&kind != 0 && !r.isOnlyFor(l.ReplUser) && r.matchesAddress(from) {
 				found = append(found, r)
@@ -110,7 +131,7 @@ func (l GatewayLogin) judgeHidden(rules []HBARule, kind encryption) clientauth.V
 		}
 		return found
 	}
-	own, applied := rulesFor(l.Client), rulesFor(l.Gateway)
+	own, applied := rulesFor(rules, l.Client), rulesFor(l.BackendRules, l.Gateway)
 	if slices.EqualFunc(own, applied, func(a, b HBARule) bool { return a.text == b.text }) {
 		return clientauth.Admitted
 	}

@@ -44,7 +44,15 @@ func TestJudge(t *testing.T) {
 		{"hostnossl all all C reject; host all all all md5", clientauth.Admitted, true},
 		{"host all all G md5", clientauth.NoEntry, false},
 		{"host all all C md5", clientauth.GatewayRejected, true},
-		{"host all all C trust; host all all all scram-sha-256", clientauth.Admitted, true},
+		{"host all all C trust; host all all all scram-sha-256", clientauth.TrustLost, true},
+		{"host all all 10.0.0.0/24 trust; host all all all scram-sha-256", clientauth.Admitted, true},
+		{"host all all G trust; host all all all scram-sha-256", clientauth.NeedsPassword, false},
+		{"host all all G trust; host all all C md5", clientauth.NeedsPassword, false},
+		{"host all bob 10.0.0.0/24 trust; host all all G trust; host all all all password", clientauth.NeedsPassword, false},
+		{"host all all G trust", clientauth.NoEntry, false},
+		{"host all all G trust; host all all all reject", clientauth.Rejected, false},
+		{"host all all G trust; hostssl all all all md5 clientcert=verify-full", clientauth.OtherMethod, false},
+		{"host all all G trust; host all all all ldap ldapserver=a", clientauth.OtherMethod, false},
 		{"host all all C md5; host all all all scram-sha-256", clientauth.Admitted, true},
 		{"host all all C scram-sha-256; host all all all md5", clientauth.OtherMethod, false},
 		{"hostssl all all C cert; host all all all md5", clientauth.OtherMethod, false},
@@ -68,7 +76,7 @@ func TestHiddenLoginGainsNothing(t *testing.T) {
 	for range 5000 {
 		var lines []string
 		for range 1 + rnd.IntN(5) {
-			lines = append(lines, "host "+pick("all all a b a,b /a sameuser samerole replication all,replication")+pick("all all a b +a +b /b")+pick("C G all")+pick("reject md5 md5 cert"))
+			lines = append(lines, "host "+pick("all all a b a,b /a sameuser samerole replication all,replication")+pick("all all a b +a +b /b")+pick("C G all")+pick("reject md5 md5 cert trust"))
 		}
 		text := strings.Join(lines, ";")
 		rules := rulesOf(text)
@@ -80,7 +88,7 @@ func TestHiddenLoginGainsNothing(t *testing.T) {
 		for _, db := range []string{"a", "b", "ab", "c", ""} {
 			for _, user := range []string{"a", "b", "ab", "c"} {
 				l := &clientauth.Login{User: []byte(user), Database: []byte(db), Physical: db == ""}
-				if got := judge(rules, l); got != clientauth.Admitted && judge(forPostgres, l) == clientauth.Admitted {
+				if got := judge(rules, l); !got.LetsIn() && judge(forPostgres, l) == clientauth.Admitted {
 					t.Fatalf("%s: TLS passes through, but for %s in %q the verdict is %s", text, user, db, got)
 				}
 			}
