@@ -38,7 +38,8 @@ type Message struct {
 	Event    Event            `json:"event"`
 	ID       string           `json:"id"` // the same in every attempt, on every node
 	Cluster  string           `json:"cluster"`
-	Node     cluster.NodeName `json:"node"` // that noticed the event
+	Project  string           `json:"project,omitempty"` // of Compose
+	Node     cluster.NodeName `json:"node"`              // that noticed the event
 	Time     time.Time        `json:"time"`
 	Primary  cluster.NodeName `json:"primary"` // empty: none accepts writes
 	Epoch    cluster.Epoch    `json:"epoch"`
@@ -61,8 +62,8 @@ func (m moment) has(code cluster.ProblemCode) bool { return len(m.doc.Problems.W
 // message returns a message about the present. key tells it from the cluster's other messages of that event.
 func (m moment) message(e Event, key, text string) Message {
 	msg := Message{
-		Text: m.cluster + ": " + text, Event: e, ID: fmt.Sprintf("%s-%s-%s", cmp.Or(m.doc.Cluster, m.cluster), e, key),
-		Cluster: m.cluster, Node: m.Name, Time: m.time.UTC().Truncate(time.Second), Epoch: m.Epoch().Epoch,
+		Text: cmp.Or(m.doc.Name, m.cluster) + ": " + text, Event: e, ID: fmt.Sprintf("%s-%s-%s", cmp.Or(m.doc.Cluster, m.cluster), e, key),
+		Cluster: m.cluster, Project: m.Project, Node: m.Name, Time: m.time.UTC().Truncate(time.Second), Epoch: m.Epoch().Epoch,
 	}
 	if p := m.ServingPrimary(); p != 0 {
 		msg.Primary = m.State.NameOf(p)
