@@ -85,7 +85,7 @@ func nodeGatewayCommand(ctx context.Context, in invocation) int {
 			log, flush := newLogger(config.Config{LogLevel: o.LogLevel, LogFormat: o.LogFormat}, lines)
 			defer flush()
 			log = log.With("process", "gateway")
-			g, err := newGateway(o, nil, log)
+			g, err := newGateway(o, gateway.Options{}, log)
 			if err == nil {
 				err = o.Certificate.Follow(ctx, g.UseCertificate, log)
 			}
@@ -102,7 +102,8 @@ func nodeGatewayCommand(ctx context.Context, in invocation) int {
 	return exitOK
 }
 
-func newGateway(o gatewayproc.ChildConfig, nodeEvents chan struct{}, log *slog.Logger) (*gateway.Gateway, error) {
+// newGateway takes from opt what only a standalone gateway sets.
+func newGateway(o gatewayproc.ChildConfig, opt gateway.Options, log *slog.Logger) (*gateway.Gateway, error) {
 	if o.Identity() == nil {
 		return nil, errors.New("there is no gateway key")
 	}
@@ -111,7 +112,8 @@ func newGateway(o gatewayproc.ChildConfig, nodeEvents chan struct{}, log *slog.L
 		return nil, fmt.Errorf("read the hostname: %w", err)
 	}
 	return gateway.New(gateway.Options{
-		Spares: o.Spares, Outcomes: o.Outcomes, DecodableMarkers: o.DecodableMarkers, AddressFile: o.AddressFile, NodeEvents: nodeEvents,
+		NodeEvents: opt.NodeEvents, PassesEncryption: opt.PassesEncryption, Advice: opt.Advice,
+		Spares: o.Spares, Outcomes: o.Outcomes, DecodableMarkers: o.DecodableMarkers, AddressFile: o.AddressFile,
 		Name: name, Nodes: o.Nodes, Wait: o.Wait, MaxLag: o.MaxLag, Log: log, TLSOnly: o.TLSOnly, HBA: o.HBA,
 		TLS: func(n cluster.NodeName) *tls.Config { return o.Identity().ClientTLS(n) }, Key: func() string { return o.Identity().Fingerprint },
 	}), nil
@@ -133,10 +135,19 @@ func runGateway(ctx context.Context, cfg config.Config, reread secrets.Source, l
 		s := keys.Current()
 		return &gatewayproc.Identity{Identity: s.Gateway, Fingerprint: s.Gateways.Current.Fingerprint()}
 	}
-	nodeEvents := make(chan struct{}, 1)
+	opt := gateway.Options{NodeEvents: make(chan struct{}, 1)}
+	nodes := sockets.Nodes{Dir: cfg.GatewaySockets}
+	var primaryTLS sockets.PrimaryTLS
+	followsTLS := cfg.GatewaySockets != "" && cfg.GatewayCertFile == ""
+	if followsTLS {
+		opt.PassesEncryption = primaryTLS.PassesThrough
+	}
+	if cfg.GatewaySockets != "" {
+		opt.Advice = nodes.StartAdvice
+	}
 	g, err := newGateway(gatewayproc.ChildConfig{Nodes: gatewayproc.Nodes(cfg.Members), Identity: identity, Wait: cfg.GatewayWait,
 		Spares: cfg.GatewaySpares, Outcomes: cfg.GatewayOutcomes, DecodableMarkers: cfg.GatewayMarkers, AddressFile: "/var/lib/postgresql/" + gatewayproc.AddressFile,
-		TLSOnly: cfg.GatewayTLS == config.TLSRequire, HBA: cfg.GatewayHBA, MaxLag: time.Duration(cfg.GatewayMaxLag)}, nodeEvents, log)
+		TLSOnly: cfg.GatewayTLS == config.TLSRequire, HBA: cfg.GatewayHBA, MaxLag: time.Duration(cfg.GatewayMaxLag)}, opt, log)
 	if err != nil {
 		return err
 	}
@@ -149,15 +160,19 @@ func runGateway(ctx context.Context, cfg config.Config, reread secrets.Source, l
 	}
 	commands := gatewayHealth(g)
 	if cfg.GatewaySockets != "" {
-		nodes := sockets.Nodes{Dir: cfg.GatewaySockets, Primary: g.Primary}
+		nodes.Primary = g.Primary
 		local := sockets.Clients{Nodes: nodes, SocketDir: socketDir, Port: cfg.ServerPort(), Wait: cfg.GatewayWait, Log: log}
-		if err := local.Start(ctx, nodeEvents); err != nil {
+		if err := local.Start(ctx, opt.NodeEvents); err != nil {
 			return fmt.Errorf("%w: %w", errNoGateway, err)
 		}
 		if cfg.GatewayTLS != config.TLSRequire { // which only the gateway's own path enforces
 			listeners[gateway.ToPrimary] = local.TakeLoopback(ctx, listeners[gateway.ToPrimary])
 		}
 		commands = nodes.Commands(commands)
+		go (&sockets.LogGuide{Nodes: nodes, Log: log}).Run(ctx)
+	}
+	if followsTLS {
+		go primaryTLS.Follow(ctx, nodes, g.UseCertificate, log)
 	}
 	go func() { // a failure shows in the health check
 		if err := api.ServeLocal(ctx, socket, commands, log); err != nil {

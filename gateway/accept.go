@@ -9,10 +9,12 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
 
+	"github.com/pgquorum/pgquorum/internal/clientauth"
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
@@ -40,11 +42,21 @@ const (
 )
 
 // noServerMessage tells a client why it is rejected. It has not logged in, so details stay in the log.
-func (g *Gateway) noServerMessage(why string) string {
-	if why == reasonBlocked {
+func (g *Gateway) noServerMessage(ctx context.Context, why string) string {
+	switch why {
+	case reasonBlocked:
 		why += ", because of the nodes' pg_hba.conf: see the gateway's log"
+	case reasonNoPrimary:
+		why = g.withAdvice(ctx, why)
 	}
 	return "the gateway found no server within " + g.opt.Wait.String() + ": " + why
+}
+
+func (g *Gateway) withAdvice(ctx context.Context, message string) string {
+	if g.opt.Advice == nil {
+		return message
+	}
+	return strings.TrimSuffix(message+": "+g.opt.Advice(ctx), ": ")
 }
 
 // keepAlive detects dead peers.
@@ -121,7 +133,7 @@ func (g *Gateway) routeClient(ctx context.Context, client *net.TCPConn, d PortKi
 		}
 	}
 	until := time.Now().Add(g.opt.Wait)
-	if d != Passthrough && g.preservesSessions(ctx, client, until) && (d == ToPrimary || g.keepsReader(first)) {
+	if g.keepsClient(ctx, client, d, first, until) {
 		g.serveSession(ctx, client, d, first)
 		return nil, nil
 	}
@@ -137,7 +149,7 @@ func (g *Gateway) routeClient(ctx context.Context, client *net.TCPConn, d PortKi
 		s.closeServer()
 		if ctx.Err() == nil {
 			g.countRejection(d, why)
-			g.refuse(ctx, client, first, codeCannotConnectNow, g.noServerMessage(why))
+			g.refuse(ctx, client, first, codeCannotConnectNow, g.noServerMessage(ctx, why))
 		}
 		return nil, nil
 	}
@@ -167,6 +179,28 @@ func (g *Gateway) readStartupPacket(ctx context.Context, client *net.TCPConn) []
 		return nil
 	}
 	return first
+}
+
+// keepsClient reports whether a client gets a preserved session.
+func (g *Gateway) keepsClient(ctx context.Context, client *net.TCPConn, d PortKind, first []byte, until time.Time) bool {
+	switch {
+	case d == Passthrough || !g.preservesSessions(ctx, client, until):
+		return false
+	case d == ToStandby:
+		return g.keepsReader(first)
+	case g.opt.PassesEncryption == nil || requestedEncryption(first) == clientauth.Plain:
+		return true
+	}
+	for {
+		passes, known := g.opt.PassesEncryption()
+		if known {
+			return !passes
+		}
+		if time.Now().After(until) || ctx.Err() != nil || peerClosed(client) {
+			return false
+		}
+		time.Sleep(retryDelay)
+	}
 }
 
 // preservesSessions reports whether the nodes allow preserved sessions. It waits for the first node's update,

@@ -3,8 +3,11 @@
 package gateway
 
 import (
+	"context"
 	"net"
+	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -70,6 +73,19 @@ func TestDeadPeers(t *testing.T) {
 			if err := raw.Control(func(fd uintptr) { idle, _ = unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_KEEPIDLE) }); err != nil || idle != 30 {
 				t.Errorf("the %s is probed after being idle for %d s (%v)", who, idle, err)
 			}
+		}
+	}
+}
+
+// TestAdviceWithoutPrimary: a client learns what to do, whether or not a node is linked.
+func TestAdviceWithoutPrimary(t *testing.T) {
+	for _, nodes := range []int{0, 2} {
+		l := newSessionLab(t, 100*time.Millisecond, nil, nil, func(l *lab, o *Options) {
+			o.Nodes, o.Advice = o.Nodes[:nodes], func(context.Context) string { return "start the rest" }
+			l.a.setService(view.Service{})
+		})
+		if got := l.loginError("app", "disable"); !strings.Contains(got, ": start the rest (SQLSTATE 57P03)") {
+			t.Errorf("with %d nodes: %s", nodes, got)
 		}
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"sync/atomic"
@@ -14,6 +16,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/cluster"
@@ -85,5 +88,62 @@ func TestUsersCertificate(t *testing.T) {
 	err := connect(newSessionLab(t, time.Millisecond, nil, nil, func(_ *lab, o *Options) { o.Nodes = nil }), "first")
 	if refusal, ok := errors.AsType[*pgconn.PgError](err); !ok || refusal.Code != codeCannotConnectNow {
 		t.Errorf("without a node: %v", err)
+	}
+}
+
+// TestPassesEncryption: the first port relays only encrypted clients, which wait for that decision. Others keep their sessions
+// (PROTOCOL 16.41).
+func TestPassesEncryption(t *testing.T) {
+	for _, passes := range []bool{false, true} {
+		var asked atomic.Int64
+		l := newSessionLab(t, testTimeout, answerQueries, nil, func(_ *lab, o *Options) {
+			o.PassesEncryption = func() (yes, known bool) {
+				known = asked.Add(1) > 2
+				return passes == known, known // wrong until it is known
+			}
+		})
+		for sslmode, wantRelayed := range map[string]bool{"disable": false, "require": passes} {
+			c, err := pgconn.Connect(t.Context(), "postgres://app:secret@"+l.address+"/app?sslmode="+sslmode)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if relayed := string(c.SecretKey()) == serverSecret; relayed != wantRelayed {
+				t.Errorf("passes: %t, sslmode=%s: relayed: %t", passes, sslmode, relayed)
+			}
+			_ = c.Close(t.Context())
+		}
+	}
+}
+
+// TestCancelOfPassedClient: most drivers cancel in plaintext, which the first port does not relay.
+func TestCancelOfPassedClient(t *testing.T) {
+	postgres, cancelled := listen(t), make(chan uint32, 1)
+	go acceptEach(postgres, func(c net.Conn) {
+		m, _ := pgproto3.NewBackend(c, c).ReceiveStartupMessage()
+		if request, ok := m.(*pgproto3.CancelRequest); ok {
+			cancelled <- request.ProcessID
+			return
+		}
+		_, _ = c.Write([]byte{'S'})
+		_, _ = io.Copy(io.Discard, c)
+	})
+	l := newSessionLab(t, testTimeout, nil, nil, func(l *lab, o *Options) {
+		o.PassesEncryption = func() (yes, known bool) { return true, true }
+		l.a.port = postgres.Addr().(*net.TCPAddr).Port
+		l.a.setService(view.Service{Epoch: 1, Writes: true})
+	})
+	client := l.client()
+	packet, _ := (&pgproto3.SSLRequest{}).Encode(nil)
+	l.send(client, string(packet))
+	l.expect(client, "S")
+	packet, _ = (&pgproto3.CancelRequest{ProcessID: 7, SecretKey: []byte("abcd")}).Encode(nil)
+	l.send(l.client(), string(packet))
+	select {
+	case pid := <-cancelled:
+		if pid != 7 {
+			t.Errorf("process %d is cancelled", pid)
+		}
+	case <-time.After(testTimeout):
+		t.Error("the server gets no CancelRequest")
 	}
 }

@@ -42,6 +42,12 @@ type Options struct {
 
 	NodeEvents chan struct{} // signalled, without blocking, whenever Primary may have changed; may be nil
 
+	// PassesEncryption, if set, tells whether the first port relays a client that asks for encryption. Such clients wait until
+	// that is known.
+	PassesEncryption func() (yes, known bool)
+	// Advice, if set, returns what to tell a client that has found no primary, or "". That client has not logged in.
+	Advice func(context.Context) string
+
 	MaxLag time.Duration // readers leave a standby whose data is older; zero: never
 
 	Spares bool // keep spares on the likely successors, not only before a switchover

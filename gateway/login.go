@@ -33,16 +33,14 @@ func (cs *clientSession) readStartup(ctx context.Context, first []byte) bool {
 	}
 	if err != nil {
 		cs.g.countRejection(cs.port, reasonNoPrimary)
-		cs.g.refuse(ctx, cs.raw, first, codeCannotConnectNow, "the gateway cannot accept logins now, try again: "+err.Error())
+		cs.g.refuse(ctx, cs.raw, first, codeCannotConnectNow, cs.g.withAdvice(ctx, "the gateway cannot accept logins now, try again: "+err.Error()))
 		return false
 	}
 	if cs.client, err = pgsession.ReadStartup(ctx, rawconn.New(cs.raw), first, cs.g.handshakeConfig(conf)); err != nil {
 		return false
 	}
 	if cs.client.Cancel != nil {
-		if cs.port == ToStandby {
-			cs.g.cancelRelayedReader(ctx, cs.raw, cs.client.Cancel, requestedEncryption(first) == clientauth.TLS)
-		}
+		cs.g.cancelRelayedClient(ctx, cs.raw, cs.port, cs.client.Cancel, requestedEncryption(first) == clientauth.TLS)
 		cs.g.forwardCancel(ctx, cs.client.Cancel)
 		_ = cs.client.Close() // sends close_notify, which libpq waits for
 		return false
@@ -184,7 +182,7 @@ type rejectReason string
 func (u rejectReason) Error() string { return string(u) }
 
 // rejectLogin reports a failed login to the client.
-func (cs *clientSession) rejectLogin(err error) {
+func (cs *clientSession) rejectLogin(ctx context.Context, err error) {
 	if cs.g.sendRefusal(cs.client, err) {
 		return
 	}
@@ -195,7 +193,7 @@ func (cs *clientSession) rejectLogin(err error) {
 	why := rejectReason(reasonUnreachable)
 	errors.As(err, &why)
 	cs.g.countRejection(cs.port, string(why))
-	cs.client.Fail(codeCannotConnectNow, cs.g.noServerMessage(err.Error()))
+	cs.client.Fail(codeCannotConnectNow, cs.g.noServerMessage(ctx, err.Error()))
 }
 
 // clientTLSConfig returns the TLS configuration for preserved sessions. Its RootCAs verify the cluster's servers.

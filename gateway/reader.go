@@ -39,13 +39,13 @@ func (g *Gateway) keepsReader(first []byte) bool {
 	return allowed && requestedEncryption(first) != clientauth.GSS || g.sessions[string(first[minStartupPacket:])] != nil
 }
 
-// cancelRelayedReader passes a CancelRequest with an unknown key to the server of its address's relayed readers, which
-// may date from before the nodes allowed preserved ones.
-func (g *Gateway) cancelRelayedReader(ctx context.Context, client net.Conn, key []byte, encrypted bool) {
+// cancelRelayedClient passes a CancelRequest with an unknown key to the server of its address's relayed clients. They
+// may date from before the nodes allowed preserved ones, or use encryption although their requests do not.
+func (g *Gateway) cancelRelayedClient(ctx context.Context, client net.Conn, d PortKind, key []byte, encrypted bool) {
 	servers, from := map[cluster.NodeName]Target{}, remoteAddress(client).Addr().String()
 	g.mu.Lock()
 	for _, c := range g.m.clients {
-		if c.port == ToStandby && c.reader == relayedReader && c.phase == phaseForwarding && c.from == from && g.sessions[string(key)] == nil {
+		if c.port == d && c.reader == relayedReader && c.phase == phaseForwarding && c.from == from && g.sessions[string(key)] == nil {
 			servers[c.to.Node] = c.to
 		}
 	}

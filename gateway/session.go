@@ -78,7 +78,7 @@ func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, d PortKind
 		return cs.client.Authenticate(ctx, c, g.verifierLookup(ctx))
 	})
 	if err != nil {
-		cs.rejectLogin(err)
+		cs.rejectLogin(ctx, err)
 		return
 	}
 	stopCloseOnShutdown()

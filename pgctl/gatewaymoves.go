@@ -108,6 +108,15 @@ func (c *GatewayClients) NeedPassthrough() bool {
 // LoginsNeedPassthrough is NeedPassthrough, apart from the server's certificate.
 func (c *GatewayClients) LoginsNeedPassthrough() bool { return c.passthroughNeed().forLogins }
 
+// ServerTLS returns the files of the user's certificate, if Postgres has one, and LoginsNeedPassthrough as of now.
+func (c *GatewayClients) ServerTLS() (cert, key string, loginsNeedPassthrough bool) {
+	if c == nil {
+		return "", "", false
+	}
+	cert, key = c.p.config.OwnCertificateFiles()
+	return cert, key, c.findPassthroughNeed().forLogins
+}
+
 func (c *GatewayClients) passthroughNeed() passthroughNeed {
 	if c == nil {
 		return passthroughNeed{}
@@ -116,6 +125,11 @@ func (c *GatewayClients) passthroughNeed() passthroughNeed {
 	if last != nil && time.Since(last.at) < passthroughTTL {
 		return *last
 	}
+	return c.findPassthroughNeed()
+}
+
+func (c *GatewayClients) findPassthroughNeed() passthroughNeed {
+	last := c.passthrough.Load()
 	written, _ := c.versions()
 	need := passthroughNeed{forCertificate: c.p.OwnCertificates() != "", at: time.Now()}
 	need.forLogins = c.p.config.UserSettings()["ssl_ca_file"] != "" ||

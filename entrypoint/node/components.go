@@ -11,6 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/api/sql"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/sockets"
 )
 
 // component is a goroutine of a node that runs until its context is cancelled. If it fails earlier, the node exits and
@@ -60,7 +61,7 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 	local := api.NewLocal(o)
 	list := []component{{"local api", func(ctx context.Context) error { return api.ServeLocal(ctx, sock, local, n.log) }}}
 	if cfg.ShareSockets && !cfg.Witness() {
-		shared, err := sharedSockets(local, n.server, n.log)
+		shared, err := sharedSockets(sockets.ShareTLS(local, n.clients.ServerTLS), n.server, n.log)
 		if err != nil {
 			return nil, err
 		}

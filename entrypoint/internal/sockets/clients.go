@@ -34,6 +34,14 @@ func (n Nodes) path(node cluster.NodeName, socket string) string {
 	return filepath.Join(n.Dir, string(node), socket)
 }
 
+func (n Nodes) names() (names []cluster.NodeName) {
+	entries, _ := os.ReadDir(n.Dir) // Clients.Start reports an error
+	for _, e := range entries {
+		names = append(names, cluster.NodeName(e.Name()))
+	}
+	return names
+}
+
 const sharingAdvice = "give each node PGQUORUM_SHARE_SOCKETS=on, this gateway's user and PGPORT, and a volume at /var/run/postgresql, " +
 	"and mount that volume under the node's name in PGQUORUM_GATEWAY_SOCKETS"
 
@@ -110,12 +118,21 @@ func (c Clients) link(target string) error {
 
 var errNoPrimary = errors.New("there is no primary at the moment: see pgquorum status")
 
+// explainNoPrimary names the nodes to start, if there are any.
+func (c Clients) explainNoPrimary(ctx context.Context) error {
+	start := c.StartAdvice(ctx)
+	if start == "" {
+		return errNoPrimary
+	}
+	return errors.New("there is no primary at the moment: " + start)
+}
+
 // hold relays a client of the socket once there is a primary. That primary sees the gateway's user, so only those
 // may wait who can act as that user anyway.
 func (c Clients) hold(ctx context.Context, client *net.UnixConn) {
 	defer func() { _ = client.Close() }()
 	if !isOwnUserOrRoot(client) {
-		refuse(client, errNoPrimary)
+		refuse(client, c.explainNoPrimary(ctx))
 		return
 	}
 	c.connect(ctx, client, func(node cluster.NodeName) (net.Conn, error) { return dialUnix(ctx, c.path(node, c.serverSocket())) })
@@ -162,10 +179,10 @@ func (l remoteListener) Accept() (net.Conn, error) {
 
 // connect waits for a primary that dial can reach, and relays the client to it.
 func (c Clients) connect(ctx context.Context, client net.Conn, dial func(cluster.NodeName) (net.Conn, error)) {
-	ctx, cancel := context.WithTimeout(ctx, c.Wait)
+	waiting, cancel := context.WithTimeout(ctx, c.Wait)
 	defer cancel()
 	why := errNoPrimary
-	for pace, again := poll.Begin(retryDelay), true; again; again = pace.Next(ctx) {
+	for pace, again := poll.Begin(retryDelay), true; again; again = pace.Next(waiting) {
 		node := c.Primary()
 		if node == "" {
 			why = errNoPrimary
@@ -178,7 +195,10 @@ func (c Clients) connect(ctx context.Context, client net.Conn, dial func(cluster
 		}
 		why = fmt.Errorf("the gateway cannot reach the primary %s: %w", node, err)
 	}
-	if errors.Is(why, fs.ErrNotExist) || errors.Is(why, fs.ErrPermission) {
+	switch {
+	case errors.Is(why, errNoPrimary):
+		why = c.explainNoPrimary(ctx)
+	case errors.Is(why, fs.ErrNotExist), errors.Is(why, fs.ErrPermission):
 		why = fmt.Errorf("%w: %s", why, sharingAdvice)
 	}
 	refuse(client, why)

@@ -6,10 +6,10 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
@@ -49,7 +49,7 @@ func (n Nodes) Commands(own http.Handler) http.Handler {
 func (n Nodes) forward(w http.ResponseWriter, r *http.Request, body []byte) {
 	node := n.choose(r.Context())
 	if node == "" {
-		fail(w, http.StatusServiceUnavailable, "no node answers in "+n.Dir+": start the nodes, or read their logs. If they run, "+sharingAdvice)
+		fail(w, http.StatusServiceUnavailable, "no node answers: "+n.whyNoneAnswers(r.Context()))
 		return
 	}
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // the node knows how long a command may take
@@ -63,6 +63,14 @@ func (n Nodes) forward(w http.ResponseWriter, r *http.Request, body []byte) {
 	_, _ = io.Copy(w, res.Body) // the command notices a truncated answer
 }
 
+func (n Nodes) whyNoneAnswers(ctx context.Context) string {
+	start := n.StartAdvice(ctx)
+	if start == "" {
+		return sharingAdvice
+	}
+	return start + ". If that changes nothing, read `" + logCommand(n.names()) + "`"
+}
+
 // choose returns the primary, or else the first node that answers promptly. On a busy machine none may, so it falls
 // back on the first that runs. It returns "" if none does.
 func (n Nodes) choose(ctx context.Context) cluster.NodeName {
@@ -70,9 +78,8 @@ func (n Nodes) choose(ctx context.Context) cluster.NodeName {
 		return primary
 	}
 	var slow cluster.NodeName
-	entries, _ := os.ReadDir(n.Dir) // read at the start too
-	for _, e := range entries {
-		switch node := cluster.NodeName(e.Name()); {
+	for _, node := range n.names() {
+		switch {
 		case n.answers(ctx, node):
 			return node
 		case slow == "" && n.listens(ctx, node):
@@ -103,6 +110,21 @@ func (n Nodes) ask(ctx context.Context, node cluster.NodeName, method, uri strin
 		return dialUnix(ctx, n.path(node, CommandSocket))
 	}
 	return (&http.Transport{DialContext: dial, DisableKeepAlives: true}).RoundTrip(r)
+}
+
+// get decodes a node's answer to a request that changes nothing.
+func (n Nodes) get(ctx context.Context, node cluster.NodeName, path string, answer any) error {
+	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
+	defer cancel()
+	res, err := n.ask(ctx, node, http.MethodGet, path, nil)
+	if err != nil {
+		return err
+	}
+	defer res.Body.Close()
+	if res.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s answers %s", node, res.Status)
+	}
+	return json.NewDecoder(res.Body).Decode(answer)
 }
 
 func fail(w http.ResponseWriter, code int, message string) {

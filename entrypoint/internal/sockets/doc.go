@@ -5,5 +5,6 @@
 // credential: nothing here can be reached from the network, or with the gateway key.
 //
 // Start with clients.go, which takes the container's own clients to the primary. loopback.go lends them the primary's
-// loopback address, and commands.go forwards pgquorum's commands.
+// loopback address, and commands.go forwards pgquorum's commands. tls.go gets the server's own certificate for the clients
+// from the network, and advice.go leads from the gateway's errors and log to the nodes.
 package sockets

@@ -62,6 +62,19 @@ const maxOwnCertificates = 8
 // OwnCertificates lists the SHA-256 of each certificate of the user's that Postgres may present (PROTOCOL 16.10).
 func (m *Manager) OwnCertificates() string { return m.noteOwnCertificate(m.UserSettings()) }
 
+// OwnCertificateFiles returns the files from which Postgres loads a certificate of the user's, or "" if it uses none.
+func (m *Manager) OwnCertificateFiles() (cert, key string) {
+	user := m.UserSettings()
+	cert, key = user["ssl_cert_file"], user["ssl_key_file"]
+	ssl, decided := user["ssl"]
+	named := cert != "" || key != ""
+	atDefaultPlace := decided && exists(m.dataFile("server.crt"))
+	if decided && !guc.On(ssl) || !named && !atDefaultPlace {
+		return "", ""
+	}
+	return m.resolveInDataDir(cmp.Or(cert, "server.crt")), m.resolveInDataDir(cmp.Or(key, "server.key"))
+}
+
 func (m *Manager) noteOwnCertificate(user map[string]string) string {
 	cert := firstCertificate(m.resolveInDataDir(cmp.Or(user["ssl_cert_file"], "server.crt")))
 	c := &m.ownCerts

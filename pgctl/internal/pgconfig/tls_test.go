@@ -52,3 +52,33 @@ func TestCertificateWithoutDigest(t *testing.T) {
 		}
 	}
 }
+
+func TestOwnCertificateFiles(t *testing.T) {
+	for _, c := range []struct {
+		settings string
+		inData   bool // there is a server.crt
+		want     string
+	}{
+		{"", false, " "},
+		{"", true, " "},
+		{"ssl = on", false, " "},
+		{"ssl = on", true, "DATA/server.crt DATA/server.key"},
+		{"ssl_cert_file = '/tls/c'\nssl_key_file = 'k'", false, "/tls/c DATA/k"},
+		{"ssl = off\nssl_cert_file = '/tls/c'", true, " "},
+	} {
+		dir := t.TempDir()
+		err := os.WriteFile(filepath.Join(dir, "postgresql.conf"), []byte(c.settings+"\n"), 0o600)
+		if err == nil && c.inData {
+			err = os.WriteFile(filepath.Join(dir, "server.crt"), nil, 0o600)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		m := New(&muteServer{}, Options{DataDir: dir})
+		cert, key := m.OwnCertificateFiles()
+		m.Close()
+		if got := strings.ReplaceAll(cert+" "+key, dir, "DATA"); got != c.want {
+			t.Errorf("%+v: %q", c, got)
+		}
+	}
+}
