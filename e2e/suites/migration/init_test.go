@@ -48,7 +48,7 @@ func TestInitInRepository(t *testing.T) {
 		printf 'FROM scratch\nCOPY . /\nCMD ["none"]\n' >Dockerfile
 		{ printf 'include: [parts/db.yml]\nservices:\n  web: {build: .., profiles: [later]}\n'; grep app: compose.yml; } >deploy/compose.yml; rm compose.yml
 		echo 'services: {db: {image: "localhost/library/postgres:18", env_file: ../../db.env, volumes: ["./data:/var/lib/postgresql"]}}' >deploy/parts/db.yml
-		printf '\r\ndeploy/parts/data' >>.dockerignore; echo /deploy/parts/data >.gitignore; chown -R 1234:1234 .`)
+		printf '\r\ndeploy/parts/data' >>.dockerignore; echo /deploy/parts/data >.gitignore; chown -R 1234:1234 .; chmod 755 ..`)
 	const there, compose = "cd deploy; ", "docker compose --env-file ../prod.env "
 	s.Sh(there + compose + "up -d")
 	s.Await(there+compose+`exec -T app psql -XAtw -c 'create table orders as select 42'`, "SELECT 1")
@@ -63,6 +63,16 @@ func TestInitInRepository(t *testing.T) {
 	s.Sh(fmt.Sprintf(`setpriv --reuid 1234 --regid 1234 --groups "$(stat -c %%g /var/run/docker.sock)" env DOCKER_CONFIG=/nonexistent docker build -q -t %s-web .
 		id=$(docker create %[1]s-web); docker export $id | tar -t >copied; docker rm $id; grep -q deploy/compose.override.yml copied`, s.Name))
 	s.expect("cat copied"+private, "")
+
+	s.T.Log("the program that runs stays, although three versions are newer")
+	s.Sh(there + "ls pgquorum-db/pgquorum-* >running; touch pgquorum-db/pgquorum-0000000{1,2,3}; " + wider + " --build")
+	s.expect(there+"test -f $(cat running); ls pgquorum-db/pgquorum-0000000? | wc -l", "2")
+
+	s.T.Log("the data is served again with all that a fresh clone gets from init")
+	s.Sh(there + "rm pgquorum-db/pgquorum[-_]* pgquorum-db/settings.env")
+	s.Sh(there + harness.LineWith(s.Sh(there+wider+" --build=false"), " up -d") + " --force-recreate")
+	s.Await(there+compose+`exec -T app psql -XAtw -c 'table orders'`, "42")
+	s.Sh(there + compose + "exec -T db pgquorum status --wait")
 }
 
 // TestInitRemedyWithoutVolume: the tag tells no version.

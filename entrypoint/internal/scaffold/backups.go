@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"path/filepath"
 	"regexp"
 	"strings"
 
@@ -83,6 +84,17 @@ func (b backups) directory() []file {
 		return nil
 	}
 	return []file{{path: b.dir, mode: fs.ModeDir, owner: b.uid}}
+}
+
+// below returns the directory as a path from the mounted one, if it is there. The user may have typed an absolute path.
+func (b backups) below(mounted, mountTable string) []string {
+	v := view{mounted: path.Clean(mounted), project: path.Clean(mounted)}
+	v.locate(mountTable)
+	dir, near := v.fromProject(b.dir)
+	if !near || !filepath.IsLocal(dir) {
+		return nil
+	}
+	return []string{dir}
 }
 
 // mount adds the directory to the nodes of a compose file.

@@ -66,7 +66,8 @@ func runUnder(podman bool, args command.Args, c Container, stdout io.Writer) err
 	if p.secrets, kept, err = readSecrets(root); err != nil {
 		return err
 	}
-	if err := write(root, slices.DeleteFunc(p.files(), func(f file) bool { return slices.Contains(kept, f.path) })); err != nil {
+	files := slices.DeleteFunc(p.files(), func(f file) bool { return slices.Contains(kept, f.path) })
+	if err := write(root, files, p.backups.below(dir, c.MountTable)); err != nil {
 		return fmt.Errorf("%w; nothing was written", err)
 	}
 	if len(kept) > 0 {

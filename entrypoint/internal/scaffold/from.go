@@ -107,7 +107,8 @@ func (s *swapper) apply(c changes) error {
 		}
 	}
 	for _, name := range c.needless {
-		if err := s.root.RemoveAll(name); err != nil {
+		err := s.root.Remove(name)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}

@@ -118,29 +118,28 @@ func lacking(text string, patterns []string) string {
 	return added
 }
 
-// ignoreFiles covers the secrets and backups among the files of a cluster, and those of the machines that are there
+// ignoreFiles covers the backups, the secrets among the files of a cluster, and those of the machines that are there
 // already. Each machine's directory has ignore files of its own, because it is copied to that machine.
-func ignoreFiles(root *os.Root, files []file) ([]file, error) {
-	var private, newDirs []string
+func ignoreFiles(root *os.Root, files []file, backupDirs []string) ([]file, error) {
+	var newDirs, earlierDirs []string
 	for _, f := range files {
-		if f.mode.IsDir() {
-			private = append(private, f.path)
-		}
 		if path.Base(f.path) == composeFile {
 			newDirs = append(newDirs, path.Dir(f.path))
 		}
 	}
-	e := newExclusions(root)
-	earlier, _ := fs.Glob(root.FS(), "*/"+secretsDir+"/"+secretNames[1]) // the pattern is valid
-	dirs := slices.Clone(newDirs)
-	for _, secret := range earlier {
-		dirs = append(dirs, path.Dir(path.Dir(secret)))
+	for _, pattern := range []string{".", "*"} {
+		found, _ := fs.Glob(root.FS(), path.Join(pattern, secretsDir, "pgquorum_secret")) // the pattern is valid
+		for _, secret := range found {
+			earlierDirs = append(earlierDirs, path.Dir(path.Dir(secret)))
+		}
 	}
-	if e.exists(secretsDir) {
-		dirs = append(dirs, ".")
-	}
-	for _, dir := range dirs {
+	private := slices.Clone(backupDirs)
+	for _, dir := range slices.Concat(newDirs, earlierDirs) {
 		private = append(private, path.Join(dir, secretsDir), path.Join(dir, envFile))
+	}
+	e := newExclusions(root)
+	if e.exists(secretsDir) { // the user may have put a password there for all machines
+		private = append(private, secretsDir)
 	}
 	for _, dir := range append(newDirs, ".") {
 		e.fromGit(dir, private)

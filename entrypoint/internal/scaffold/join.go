@@ -64,7 +64,7 @@ func (p project) join(root *os.Root, stdout io.Writer) error {
 	}
 	files, err := m.filesFor(h, p.witness)
 	if err == nil {
-		err = write(root, files)
+		err = write(root, files, nil)
 	}
 	if err != nil {
 		return fmt.Errorf("%w; nothing was written", err)
@@ -104,7 +104,7 @@ func (p project) printJoinSteps(m machine, model string, stdout io.Writer) {
 	if !slices.ContainsFunc(m.hosts, func(o host) bool { return o.name == h.name }) {
 		fmt.Fprintf(stdout, "  %s\n", admit)
 	}
-	fmt.Fprint(stdout, start)
+	fmt.Fprint(stdout, start, aboveNote)
 }
 
 // addressOf returns the name itself for a node that DNS resolves.

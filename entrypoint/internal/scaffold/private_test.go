@@ -86,7 +86,7 @@ func TestClusterStaysOutOfGitAndBuilds(t *testing.T) {
 				p.write("backups/base/1", "rows")
 			} else {
 				want = map[string]string{
-					".dockerignore": "node_modules\n" + excluding("/pg1/.secrets", "/pg1/.env", "/pg2/.secrets", "/pg2/.env", "/pg3/.secrets", "/pg3/.env", "/.secrets", "/.env") +
+					".dockerignore": "node_modules\n" + excluding("/pg1/.secrets", "/pg1/.env", "/pg2/.secrets", "/pg2/.env", "/pg3/.secrets", "/pg3/.env", "/.secrets") +
 						excluding("/pg4/.secrets", "/pg4/.env"),
 					"pg1/.dockerignore": excluding("/.secrets", "/.env") + excluding("/pg5/.secrets", "/pg5/.env"),
 					"pg4/.dockerignore": excluding("/.secrets", "/.env"),
@@ -144,6 +144,14 @@ func TestAbsolutePathsIntoProject(t *testing.T) {
 		p.swap("--backup /home/me/shop/b")
 		expectFiles(t, p.dir, map[string]string{".gitignore": want, ".dockerignore": strings.Replace(want, "\n", "\n/pgquorum-db\n", 1)})
 	}
+}
+
+func TestAbsoluteBackupsOfNewCluster(t *testing.T) {
+	p := userProject{t: t, dir: t.TempDir()}
+	p.mountTable = "1 0 8:1 /@/srv/shop " + p.dir + " rw - btrfs /dev/sda1 rw\n"
+	must(t, p.try("--backup /srv/shop/b"))
+	want := excluding("/b", "/.secrets", "/.env")
+	expectFiles(t, p.dir, map[string]string{".gitignore": want, ".dockerignore": want})
 }
 
 func TestFreshClone(t *testing.T) {

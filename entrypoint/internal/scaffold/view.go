@@ -59,13 +59,18 @@ func newView(mounted string, typed []string, mountTable string) (v *view, err er
 	if !config.Inside(v.project, v.mounted) { // it has a mount of its own
 		v.mounted = v.project
 	}
+	v.locate(mountTable)
+	return v, nil
+}
+
+// locate finds the project in the text of /proc/self/mountinfo.
+func (v *view) locate(mountTable string) {
 	for _, m := range mounts.Parse(mountTable) {
 		if m.Mountpoint == v.mounted {
 			root := regexp.MustCompile(`^/@[^/]*`).ReplaceAllString(m.Root, "") // the name of a Btrfs subvolume
 			v.onHost = path.Join("/", root, relative(v.mounted, v.project))
 		}
 	}
-	return v, nil
 }
 
 func typedPath(name string) string { return strings.ReplaceAll(unquote(name), `\`, "/") }

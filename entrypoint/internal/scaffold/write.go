@@ -113,11 +113,11 @@ func (w *writer) replace(f file) error {
 }
 
 // write creates all files, and the ignore files that they need, or none.
-func write(root *os.Root, files []file) error {
+func write(root *os.Root, files []file, backupDirs []string) error {
 	if err := checkNoneExist(root, files); err != nil {
 		return err
 	}
-	ignoring, err := ignoreFiles(root, files)
+	ignoring, err := ignoreFiles(root, files, backupDirs)
 	if err != nil {
 		return err
 	}
