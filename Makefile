@@ -20,7 +20,7 @@ export PGQUORUM_GATEWAY_IMAGE = $(GATEWAY)
 given = $(if $(filter file,$(origin $1)),,$($1))
 # $(call pass,PREFIX,NAME) hands a variable to the tests if it has a value. They have the defaults.
 pass = $(if $($2),$1$2='$($2)')
-PARAMETERS = $(foreach name,ROUNDS MAJORS BASES,$(call pass,PGQ_,$(name))) \
+PARAMETERS = $(foreach name,ROUNDS MAJORS BASES HABITS,$(call pass,PGQ_,$(name))) \
 	$(foreach name,HOURS ROUND SCENARIO SITES,$(call pass,PGQ_CHAOS_,$(name))) \
 	$(foreach name,FAULT GB LENGTH LOAD MB PART SIZE_MB SYSTEM TABLES,$(call pass,PGQ_BENCH_,$(name)))
 TESTRUN = $(call pass,PGQ_,SEED) go run ./internal/testrun -base '$(BASE)' -version '$(VERSION)' \

@@ -12,48 +12,22 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"testing"
 
-	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 )
 
 // registryHost is fixed because a release compiles its registry's name in: another port would miss the build cache.
 const registryHost = "127.0.0.1:25690"
 
-// startRegistry runs Debian's docker-registry. Its repositories below bases/ stay for the next run, and the others do not.
+// startRegistry runs the registry of releases. Its repositories below bases/ stay for the next run, and the others do not.
 func startRegistry(t *testing.T) {
 	t.Helper()
-	free, err := new(net.ListenConfig).Listen(t.Context(), "tcp", registryHost)
-	if err != nil {
-		t.Fatalf("the registry's port is taken: %v", err)
-	}
-	_ = free.Close()
-	program := harness.BashIn(t, ".", nil, "images/unpack docker-registry") + "/usr/bin/docker-registry"
 	storage := harness.BashIn(t, ".", nil, `mkdir -p .cache/registry; cd .cache/registry; pwd
 		find docker/registry/v2/repositories -mindepth 1 -maxdepth 1 ! -name bases -exec rm -r {} + 2>/dev/null || [ ! -d docker ]`)
-	config := filepath.Join(t.TempDir(), "config.yml")
-	text := fmt.Sprintf("version: 0.1\nstorage: {filesystem: {rootdirectory: %q}}\nhttp: {addr: %q}\n", storage, registryHost)
-	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	server := exec.CommandContext(t.Context(), program, "serve", config)
-	if err := server.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = server.Wait() })
-	err = docker.Wait(harness.Deadline(t, harness.HangTimeout), "the registry", func(ctx context.Context) error {
-		_, err := registryGet(ctx, "")
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.StartRegistry(t, registryHost, storage)
 }
 
 var errNotInRegistry = errors.New("not in the registry")

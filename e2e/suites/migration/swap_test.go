@@ -106,6 +106,7 @@ func (s *shop) thereAndBack(flags string) {
 // TestSwap takes a running project through the two commands, a failover, the nightly dump and the departure. Its ALTER
 // SYSTEM has chosen rules in the data directory that reject a role, and a managed setting.
 func TestSwap(t *testing.T) {
+	needs.Declare(t, needs.Long)
 	s := newShop(t, "workflow", "18", "postgres", "owner")
 	s.start()
 	s.Sh(s.exec(`su postgres -c 'cd "$PGDATA" && echo host all banned all reject | cat - pg_hba.conf >rules.conf &&
@@ -251,16 +252,43 @@ func TestSwapBeforeFirstStart(t *testing.T) {
 	s.leave()
 }
 
-// TestSwapAnonymousData: the data is in the image's anonymous volume, which init cannot tell from the compose file. The
-// build notices it while the old server still runs.
+// TestSwapAnonymousData: the data is in the image's anonymous volume, which init cannot tell from the compose file. A build
+// notices it while the old server still runs. Otherwise the first node does, and the way back finds that volume again.
 func TestSwapAnonymousData(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	s := newShop(t, "cloud", "15", "db", "cloud")
 	s.Sh("rm compose.override.yaml; sed -i s,/var/lib/postgresql/data,/var/lib/postgresql, compose.yaml")
 	s.start()
-	out, err := s.Try("exec 2>&1; " + strings.Replace(manual.Block(t, "swap"), "compose.yml", "compose.yaml", 1))
-	if err == nil || !strings.Contains(out, "add PGDATA=/var/lib/postgresql/data to") {
-		t.Fatalf("%v\n%s", err, out)
+	said := s.refusal(strings.Replace(manual.Block(t, "swap"), "compose.yml", "compose.yaml --build", 1))
+	if !strings.Contains(said, "add PGDATA=/var/lib/postgresql/data to") {
+		t.Fatal(said)
 	}
 	s.work("after the refusal")
+
+	s.Sh("rm -r compose.override.yaml pgquorum-db")
+	s.printed = s.Swap("")
+	s.Await(firstNodeSays, "if that is an anonymous volume, copy it to a named one")
+	s.leave()
+}
+
+// TestSwapWithBuild: the nodes run a copy of the image, which a new tag reaches through init. Without the flag, the same
+// cluster goes on with the image itself. TestSwapOneNode has the build that read_only and user need.
+func TestSwapWithBuild(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	s := newShop(t, "workflow", "18", "postgres", "owner")
+	const node = "docker inspect $(docker compose ps -q postgres2) -f "
+	s.start()
+	s.swap("--build")
+	s.expect(node+`'{{range .Mounts}}{{if eq .Destination "/usr/local/bin/pgquorum"}}mounted{{end}}{{end}}'`, "")
+	s.failOver()
+
+	newer := s.Name + "-postgres:pg18"
+	s.Sh(fmt.Sprintf(`docker build -q -t %s - <<<$'FROM localhost/library/postgres:18\nLABEL release=newer'
+		sed -i '0,/image: .*/s##image: %[1]s#' compose.yml; sha256sum compose.yml >sums`, newer))
+	s.swap("")
+	s.expect(node+"'{{.Config.Labels.release}}'", "newer")
+
+	s.swap("--build=false")
+	s.expect(node+"'{{.Config.Image}}'", newer)
+	s.leave()
 }

@@ -1,0 +1,3 @@
+FROM postgres:18
+COPY . /app
+ENTRYPOINT ["bash", "/app/write-orders"]
