@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/manual"
 	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
@@ -91,7 +92,7 @@ func TestSwapNewMajorVersion(t *testing.T) {
 	s.work("with the new tag")
 	s.expect(asApp(version), "15")
 	s.expect("docker compose exec -T db1 cat "+volume+"/data/PG_VERSION", "18")
-	s.Sh(s.exec("pgquorum status --wait") + "; " + s.exec("pgquorum upgrade"))
+	s.Sh(manual.Block(t, "swap-upgrade"))
 	s.work("after the upgrade")
 	s.expect(asApp(version), "18")
 	s.Sh(s.exec("pgquorum status --wait") + "; " + s.exec("pgquorum upgrade --finish"))
