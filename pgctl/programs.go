@@ -67,7 +67,7 @@ func (p *Postgres) programsFor(major int) (kit.Programs, error) {
 		_, err = p.probeMajor(found) // it may need another C library or CPU
 	}
 	if err != nil {
-		return found, fmt.Errorf("the data is from Postgres %d, this image has %d, and cannot run %d: start the image of %d for a few minutes, which saves its binaries on the volume (%w)",
+		return found, fmt.Errorf("the data is from Postgres %d, this image has %d, and cannot run %d: start the image of %d until the node serves, which saves its binaries on the volume (%w)",
 			major, p.imageMajor, major, major, err)
 	}
 	p.kits.put(major, found)

@@ -120,7 +120,7 @@ func (n *node) watchers() []component {
 		observed := n.ticker.subscribe()
 		list = append(list, component{"postgres", infallible(func(ctx context.Context) { s.observe(ctx, observed) })})
 		list = append(list, component{"disk space", infallible(s.watchSpace)}, component{"tablespaces", infallible(s.watchTablespaces)},
-			component{"kit", infallible(n.saveKit)}, component{"wal archive", infallible(s.maintainWALArchive)})
+			component{"wal archive", infallible(s.maintainWALArchive)})
 		list = append(list, component{"autovacuum counters", infallible(s.rebuildCounters)}, component{"scratch", infallible(n.sweepScratch)})
 		list = append(list, component{"file access", infallible(fileWatcher{s.files, n.pulse.After, n.loop.Post, &n.fresh.files}.run)})
 		list = append(list, component{"store for standby clusters", infallible(n.demotion.publishStore)})

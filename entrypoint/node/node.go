@@ -112,6 +112,7 @@ type node struct {
 
 	backups        atomic.Pointer[archive.Supervisor] // nil: there are none
 	finishBackups  func()                             // waits until the last WAL is archived
+	finishKit      func()                             // waits briefly until the binaries are saved
 	backupAdvanced chan struct{}                      // from the agent to the supervisor
 
 	operator  *operator.Service
@@ -264,6 +265,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 	_ = n.raft.Close()
 	if err == nil {
 		n.finishBackups() // archive the last WAL; peers no longer wait for us
+		n.finishKit()
 	}
 	if errors.Is(err, errRecover) {
 		waitForExecs(procfs.List)
@@ -358,6 +360,7 @@ func (n *node) runAgent(ctx context.Context) (int, error) {
 	n.tr.Load().RefreshHello()
 	n.startComponents(ctx, n.watchers())
 	n.finishBackups = n.startComponents(ctx, n.backupComponents())
+	n.finishKit = n.startComponents(ctx, n.kitComponents())
 	select {
 	case code := <-done:
 		return code, nil

@@ -4,20 +4,15 @@ package node
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
-	"os"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/progress"
 	"github.com/pgquorum/pgquorum/pgctl"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
 // copyProtocol is the ALPN protocol on the raft port in which one node sends the output of pg_upgrade to another.
@@ -98,39 +93,4 @@ func (s *localServer) receiveUpgrade(ctx context.Context, t agent.Task) (u clust
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	u, err = pg.ReceiveUpgrade(ctx, bufio.NewReaderSize(c, 1<<18))
 	return u, errors.Join(err, c.Close())
-}
-
-const (
-	kitDelay         = 2 * time.Minute // a short-lived container needs no kit
-	kitRetryInterval = time.Hour
-)
-
-// saveKit runs "pgquorum kit" to save the image's binaries to the volume, once Postgres has run for a while
-// (PROTOCOL 20.1).
-func (n *node) saveKit(ctx context.Context) {
-	for wait := kitDelay; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(wait):
-		}
-		if !n.pg.Running() {
-			continue
-		}
-		var output bytes.Buffer
-		program, err := os.Executable()
-		if err == nil {
-			err = n.opt.Children.Run(ctx, proc.Spec{
-				Path: program, Args: []string{"kit"}, Stderr: &output, Setpgid: true, Aside: true,
-				Env: append(slices.Clone(n.opt.Postgres.Env), "PGQUORUM_STATE_DIR="+n.opt.Postgres.StateDir),
-			})
-		}
-		if err == nil {
-			return
-		}
-		if ctx.Err() == nil {
-			n.log.Info("could not save the postgres binaries for a major upgrade, will retry", "err", err, "reason", strings.TrimSpace(output.String()))
-		}
-		wait = kitRetryInterval
-	}
 }

@@ -154,6 +154,9 @@ func writeKit(ctx context.Context, state string, major int, name *string, fill f
 		err = durable.Mkdir(of, 0o700)
 	}
 	if err == nil {
+		err = removePartial(filepath.Join(of, *name))
+	}
+	if err == nil {
 		err = durable.Rename(root, filepath.Join(of, *name))
 		if errors.Is(err, fs.ErrExist) { // the previous lock holder wrote the same kit
 			return nil
@@ -162,13 +165,33 @@ func writeKit(ctx context.Context, state string, major int, name *string, fill f
 	if err != nil {
 		return err
 	}
-	others, err := os.ReadDir(of)
-	for _, e := range others {
-		if e.Name() != *name {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(of, e.Name())))
+	return removeOthers(of, *name)
+}
+
+// removeOthers deletes the kits in a major version's directory, except the named one. Each loses its manifest first, so
+// that Find never returns a half deleted one.
+func removeOthers(of, name string) error {
+	all, err := os.ReadDir(of)
+	for _, e := range all {
+		if e.Name() == name {
+			continue
 		}
+		root := filepath.Join(of, e.Name())
+		if err := durable.Remove(filepath.Join(root, manifestFile)); err != nil {
+			return err
+		}
+		err = errors.Join(err, os.RemoveAll(root))
 	}
 	return err
+}
+
+// removePartial deletes what an interrupted removeOthers has left of a kit.
+func removePartial(root string) error {
+	_, err := os.Stat(filepath.Join(root, manifestFile))
+	if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return os.RemoveAll(root)
 }
 
 // lockDir locks a directory. The node and `pgquorum kit` may both be about to write there.

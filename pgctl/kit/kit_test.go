@@ -220,3 +220,32 @@ func TestSaveTwice(t *testing.T) {
 	}
 	save(t, state, second)
 }
+
+// TestInterruptedUpdate: a Save that was killed while it deleted the kit of an earlier minor release leaves nothing that
+// a newer image could take for the current kit, whichever of the two images runs next.
+func TestInterruptedUpdate(t *testing.T) {
+	i, _ := image(t)
+	state := t.TempDir()
+	save(t, state, i)
+	current, err := Find(state, 17)
+	if err != nil {
+		t.Fatal(err)
+	}
+	manifests, _ := filepath.Glob(filepath.Join(state, Dir, "17", "*", manifestFile))
+	earlier := filepath.Join(state, Dir, "17", "0")
+	if err := errors.Join(os.Mkdir(earlier, 0o700), os.Link(manifests[0], filepath.Join(earlier, manifestFile))); err != nil {
+		t.Fatal(err)
+	}
+	save(t, state, i)
+	if found, err := Find(state, 17); err != nil || found.Bin != current.Bin {
+		t.Errorf("beside an earlier kit, the programs are in %s, %v", found.Bin, err)
+	}
+
+	if err := errors.Join(os.Remove(manifests[0]), os.Remove(filepath.Join(current.Bin, "postgres"))); err != nil {
+		t.Fatal(err)
+	}
+	save(t, state, i)
+	if found, err := Find(state, 17); err != nil || !found.Has("postgres") {
+		t.Errorf("the half deleted kit is not saved again: %v", err)
+	}
+}

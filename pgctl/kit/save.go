@@ -63,8 +63,9 @@ func Save(ctx context.Context, state string, i Image) (saved bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("save postgres %d for newer images: %w", i.major, err)
 	}
-	if _, err := os.Stat(filepath.Join(state, Dir, strconv.Itoa(i.major), name)); err == nil {
-		return false, nil
+	of := filepath.Join(state, Dir, strconv.Itoa(i.major))
+	if _, err := os.Stat(filepath.Join(of, name, manifestFile)); err == nil {
+		return false, removeOthers(of, name) // an interrupted Save may have left the kit of an earlier image
 	}
 	libraries, err := i.libraries(ctx, files)
 	if err == nil {

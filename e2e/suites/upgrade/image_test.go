@@ -22,7 +22,7 @@ func TestNewerImage(t *testing.T) {
 	older, newer := harness.ImageOf(t, "17"), harness.ImageOf(t, "18")
 	tc := harness.StartCluster(t, harness.Options{Image: older})
 	for _, n := range tc.Nodes() {
-		_, err := tc.Exec(tc.Ctx, n, "pgquorum kit") // nodes do this by themselves after 2 minutes
+		_, err := tc.Exec(tc.Ctx, n, "pgquorum kit") // nodes do this by themselves, but may not have finished
 		tc.Must(err)
 	}
 	p := tc.PrimaryNode()
