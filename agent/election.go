@@ -33,6 +33,9 @@ func (m *Machine) sendReport() {
 	r.Eligible, r.WhyNot = m.eligible()
 	r.PrimaryEnd = cmp.Or(n.primaryEnd, cluster.Position{Timeline: n.lastPrimaryTimeline}) // a former primary also counts as knowing the end (PROTOCOL 3.5.b)
 	r.Upgraded, r.NotUpgraded = m.upgradedData(), n.notUpgraded
+	if n.upgraded != nil && m.st.UpgradesCopy() && (!r.Known || !r.Eligible) { // it would win by PROTOCOL 20.10, which keeps no old data
+		r.Upgraded = nil
+	}
 	r.Back = m.mayRollBack()
 	if m.st.Primary() == m.opt.Self {
 		r.Evidence = nil
@@ -61,7 +64,7 @@ func (m *Machine) eligible() (bool, string) {
 		return false, "its data directory has not been read yet"
 	case m.node.disk != cluster.DiskPresent:
 		return false, "no usable data"
-	case m.node.upgrade != nil && m.node.upgrade.From == 0 && m.node.notUpgraded == "": // its position still shows that another node has all data (PROTOCOL 20.5)
+	case m.node.usesUpData(m.st): // its position still shows that another node has all data (PROTOCOL 20.5)
 		return false, "pg_upgrade has run on its data"
 	case m.outdated():
 		return false, "its data is from before " + lastReplacement(m.st)

@@ -119,10 +119,10 @@ func (h *handover) step(m *Machine) {
 	case handoverCheckpoint: // the checkpoint has not begun, because another task was in progress
 		m.runTask(h.checkpointTask())
 	case handoverCatchUp, handoverHold:
-		switch h.kind {
-		case handoverInPlace:
+		switch {
+		case h.kind == handoverInPlace:
 			h.holdClients(m, h.stopInPlace)
-		case handoverForRestore: // the target needs none of this WAL
+		case h.kind == handoverForRestore, h.target == m.opt.Self: // the target needs none of this WAL
 			h.holdClients(m, h.stopForTarget)
 		default:
 			h.awaitTarget(m)
@@ -367,6 +367,8 @@ func (h *handover) conclude(m *Machine) {
 	}
 	timeout := requestTimeout
 	switch {
+	case h.kind == handoverForUpgrade && h.target == m.opt.Self:
+		timeout = upgradeCopyTimeout + cluster.UpgradeLimit
 	case h.kind == handoverForUpgrade, h.request != nil && h.request.Op == cluster.OpRestore:
 		timeout = 3 * cluster.UpgradeLimit
 	case h.request != nil && h.request.Op == cluster.OpSwitchover && (m.electing() || m.epoch() > h.epoch):

@@ -26,7 +26,7 @@ const (
 	handoverForForgery  // 3.8
 	handoverForSpace    // 12.11.b
 	handoverForDamage   // 24.5
-	handoverForUpgrade  // 20.5: the target is only the standby that has to be close
+	handoverForUpgrade  // 20.5: the target is only the standby that has to be close, or this node if there is none (20.15)
 	handoverForRestore  // 25.4
 	handoverForSlowness // 26.6
 )

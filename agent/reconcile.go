@@ -144,7 +144,7 @@ func (m *Machine) applyNodeAction(a cluster.NodeAct) {
 	case cluster.ActSetDonorUpstream:
 		m.startCatchUp()
 	case cluster.ActUpgrade:
-		m.runTask(Task{Kind: TaskUpgrade, Limit: cluster.UpgradeLimit, Peer: n.upgrade.From, Timeline: m.st.FreeTimeline(max(n.highestTL, n.diskTL))})
+		m.runTask(n.upgradeTask(m.st, m.st.FreeTimeline(max(n.highestTL, n.diskTL))))
 	case cluster.ActInstall:
 		m.installAlternate()
 	}

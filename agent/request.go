@@ -165,6 +165,6 @@ func (m *Machine) onResponse(from cluster.Incarnation, a cluster.Response) {
 	default:
 		m.logInfo("the dry run succeeded: " + a.Msg)
 		m.upgrade.attempt.phase, m.upgrade.attempt.dryRunPassed = upgradeInitTarget, true
-		m.runTask(Task{Kind: TaskInitUpgradeTarget, Limit: cluster.UpgradeLimit})
+		m.runTask(initUpgradeTask(m.st))
 	}
 }

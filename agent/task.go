@@ -116,7 +116,7 @@ type Task struct {
 	CatchUp   bool                 // TaskCheckAttach, TaskSetUpstream: it is for a catch-up
 	Members   []cluster.SlotTarget // for whom WAL is kept (12.4)
 	System    cluster.SystemID
-	Keep      bool // TaskClone, TaskInstall: keep the replaced data directory for a rollback (20.7)
+	Keep      bool // TaskClone, TaskInstall: keep the replaced data directory for a rollback (20.7); TaskInitUpgradeTarget, TaskUpgrade: upgrade a copy (20.15)
 	Standby   bool // TaskCloseGate: Postgres keeps the settings of a standby
 	GivenUp   bool // TaskClone: the old data may be deleted first, if the copy does not fit beside it (8.5.a)
 	Lineage   cluster.History

@@ -27,6 +27,19 @@ type electionUpgrade struct {
 	notUpgraded string                  // or why it failed
 }
 
+// upgradeTask carries out the raft leader's instruction. The new data begins on timeline t.
+func (e *electionUpgrade) upgradeTask(s *cluster.State, t cluster.Timeline) Task {
+	if s.UpgradesCopy() {
+		return Task{Kind: TaskUpgrade, Limit: upgradeCopyTimeout, Keep: true, Timeline: t}
+	}
+	return Task{Kind: TaskUpgrade, Limit: cluster.UpgradeLimit, Peer: e.upgrade.From, Timeline: t}
+}
+
+// usesUpData reports whether pg_upgrade runs, or has run, on this node's data itself.
+func (e *electionUpgrade) usesUpData(s *cluster.State) bool {
+	return e.upgrade != nil && e.upgrade.From == 0 && e.notUpgraded == "" && !s.UpgradesCopy()
+}
+
 // upgradeAttempt is the part of an upgrade or a restore before the switchover, at the primary (PROTOCOL 20.4, 25.1).
 type upgradeAttempt struct {
 	request       *pendingRequest
@@ -64,6 +77,9 @@ const (
 
 // dryRunTimeout: a dry run reads all data once, while the cluster keeps serving.
 const dryRunTimeout = 24 * time.Hour
+
+// upgradeCopyTimeout: the only data node copies all its data before pg_upgrade runs.
+const upgradeCopyTimeout = 24 * time.Hour
 
 // consumerWait is how long consumers of logical slots may prolong the outage.
 const consumerWait = 10 * time.Second
@@ -119,7 +135,7 @@ func (m *Machine) whyBusy() string {
 
 // beginUpgrade prepares an upgrade while the cluster keeps serving.
 func (m *Machine) beginUpgrade(from cluster.Incarnation, r cluster.Request) {
-	by, why := m.chooseTarget("")
+	by, why := upgradePartner(m)
 	if by != 0 {
 		why = m.whyNotUpgrade()
 	}
@@ -134,7 +150,30 @@ func (m *Machine) beginUpgrade(from cluster.Incarnation, r cluster.Request) {
 		}
 	}
 	m.upgrade.attempt.next = append(m.upgrade.attempt.next, by)
-	m.runTask(Task{Kind: TaskInitUpgradeTarget, Limit: cluster.UpgradeLimit})
+	m.runTask(initUpgradeTask(m.st))
+}
+
+// upgradePartner returns the node that does the dry run and is the target of the handover: the best standby, or else the
+// only data node itself (PROTOCOL 20.15). Otherwise it returns why there is none.
+func upgradePartner(m *Machine) (cluster.Incarnation, string) {
+	switch {
+	case hasOtherDataVoter(m.st, m.opt.Self):
+		return m.chooseTarget("")
+	case m.st.Level < cluster.LevelUpgradeCopy:
+		return 0, "some nodes run an older version, which cannot upgrade a cluster with one data node: update them first"
+	case !m.st.UpgradesCopy():
+		return 0, "the members are changing: try again"
+	}
+	return m.opt.Self, ""
+}
+
+// hasOtherDataVoter reports whether another member is a data node and no read replica. One that is joining counts.
+func hasOtherDataVoter(s *cluster.State, self cluster.Incarnation) bool {
+	return slices.ContainsFunc(s.Members, func(mb cluster.Member) bool { return mb.Inc != self && !mb.Witness && !mb.Learner })
+}
+
+func initUpgradeTask(s *cluster.State) Task {
+	return Task{Kind: TaskInitUpgradeTarget, Limit: cluster.UpgradeLimit, Keep: s.UpgradesCopy()}
 }
 
 const (
@@ -290,7 +329,7 @@ func (m *Machine) onDryRunDone(t *runningTask, e Done) {
 
 // stopForUpgrade has the primary stop, and step down. The upgrade takes place in the election.
 func (m *Machine) stopForUpgrade() {
-	t, why := m.chooseTarget("")
+	t, why := upgradePartner(m)
 	if t == 0 {
 		m.upgradeFailed(why)
 		return
@@ -353,6 +392,8 @@ func (m *Machine) upgradeProgress() string {
 		text := string(m.st.NameOf(m.upgrade.attempt.dryRunNode)) + " does a dry run on a copy of its data"
 		if p := m.peers.get(m.upgrade.attempt.dryRunNode); m.present(p) && p.status.Upgrading != "" {
 			text += "; " + p.status.Upgrading
+		} else if note := m.tasks.dryRunNote(); note != "" {
+			text += "; " + note
 		}
 		return text
 	case m.handover.kind == handoverForUpgrade && m.handover.active():
@@ -367,9 +408,17 @@ func (m *Machine) addUpgradeCopyStatus(s *cluster.Status) {
 	case note == "":
 	case m.tasks.inForeground(TaskUpgrade): // in an election, the status does not print TaskNote
 		s.Advice = append(s.Advice, note)
-	case m.tasks.foreground == nil && m.tasks.inBackground(TaskDryRunUpgrade): // otherwise the note may be another task's
-		s.Upgrading = note // the primary shows it
+	default:
+		s.Upgrading = m.tasks.dryRunNote() // the primary shows it
 	}
+}
+
+// dryRunNote returns the progress of a dry run on this node, or "".
+func (s *taskState) dryRunNote() string {
+	if s.foreground != nil || !s.inBackground(TaskDryRunUpgrade) { // the note may be another task's
+		return ""
+	}
+	return s.note
 }
 
 // sendUpgradeOrder sends the raft leader's instruction to upgrade.
@@ -424,7 +473,8 @@ func (m *Machine) upgradedData() *cluster.Upgraded {
 // hasOnlyUpgradedData reports whether pg_upgrade has used up this node's old data, and no clone has replaced it. The
 // election may have ended since, or be unknown after a restart.
 func (m *Machine) hasOnlyUpgradedData() bool {
-	s, usedUp := m.node.alternate.System, m.node.upgraded != nil && m.st.Primary() == m.opt.Self || m.node.disk == cluster.DiskInterrupted
+	justUsedUp := m.node.upgraded != nil && m.node.usesUpData(m.st)
+	s, usedUp := m.node.alternate.System, justUsedUp || m.node.disk == cluster.DiskInterrupted
 	return usedUp && m.node.alternate.RestoredTo == "" && s != 0 && s != m.st.System && !slices.Contains(m.st.Replaced, s)
 }
 

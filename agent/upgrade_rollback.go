@@ -55,6 +55,8 @@ func (f *finishRequest) advance(v *view.View) (answer *cluster.Response, propose
 	switch late := v.Now > f.began+requestTimeout; {
 	case v.State.System != f.system:
 		return new(failed("the " + string(f.Op) + " was undone meanwhile: see pgquorum status")), false
+	case v.State.WayBack == nil && !hasOtherDataVoter(v.State, v.State.Primary()):
+		return new(done("the data from before the " + string(f.Op) + " is deleted in the background")), false
 	case v.State.WayBack == nil:
 		return new(done("the data from before the " + string(f.Op) + " is deleted as soon as its node has cloned the new data")), false
 	case late && f.proposed:
@@ -129,7 +131,11 @@ func (m *Machine) describeUndoLoss() string {
 	if i := lastRoot(m.st.Epochs); i >= 0 && end.LSN > m.st.Epochs[i].Elected.LSN {
 		text += fmt.Sprintf(", up to %s of changes", cluster.ApproxSize(uint64(end.LSN-m.st.Epochs[i].Elected.LSN)))
 	}
-	return text + fmt.Sprintf(". %s continues with the data that it has kept, which is the only copy until the others have cloned it", m.st.NameOf(b.Keeper))
+	text += fmt.Sprintf(". %s continues with the data that it has kept", m.st.NameOf(b.Keeper))
+	if hasOtherDataVoter(m.st, b.Keeper) {
+		text += ", which is the only copy until the others have cloned it"
+	}
+	return text
 }
 
 // lastRoot finds the epoch with which the present data began; -1: it is too long ago.

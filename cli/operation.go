@@ -34,7 +34,7 @@ func (c Call) runRequest(ctx context.Context, s command.Spec) int {
 	case r.Op == cluster.OpTransaction && a.Bool(command.JSON):
 		return c.printTransaction(limited, r, timeout)
 	case r.Op == cluster.OpUpgrade && !r.Undo && !r.Finish && !r.Cancel:
-		fmt.Fprintln(c.Stderr, "If an upgrade can begin, a standby does a dry run first. `pgquorum status` shows the progress.")
+		fmt.Fprintln(c.Stderr, "If an upgrade can begin, a dry run on a copy comes first. `pgquorum status` shows the progress.")
 	case r.Finish && r.Op != cluster.OpRotateKeys && !r.MayLose:
 		fmt.Fprintln(c.Stderr, "If no standby has the new data yet, this waits for one. --may-lose-commits does not wait.")
 	}

@@ -44,7 +44,7 @@ func TestProgress(t *testing.T) {
 			"pg1: its turn to restart Postgres\npg1: stopping Postgres\n", "answer\n"},
 		{"upgrade", "", []change{
 			func(d *status.Doc) { d.Upgrade, d.Members[1].Task = "under way: a dry run", "rehearse: 281 of 321 MB" },
-		}, "If an upgrade can begin, a standby does a dry run first. `pgquorum status` shows the progress.\na dry run; pg2: 281 of 321 MB\n", "answer\n"},
+		}, "If an upgrade can begin, a dry run on a copy comes first. `pgquorum status` shows the progress.\na dry run; pg2: 281 of 321 MB\n", "answer\n"},
 		{"reinit", "pg3", []change{
 			func(*status.Doc) {}, // before the request
 			func(*status.Doc) {}, // with its old data

@@ -348,7 +348,7 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 		func(*Tally) LeaderOutcome { return wait("waiting for reports from a majority of voters") },
 	},
 	{
-		"F212", "20.5", "upgrade the data and copy it to a second node; if that fails, the election continues with the old data",
+		"F212", "20.5, 20.15", "upgrade the data and copy it to a second node, or upgrade a copy on the only one; if that fails, the election continues with the old data",
 		(*Tally).upgrading, (*Tally).upgrade,
 	},
 	{

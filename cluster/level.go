@@ -29,7 +29,11 @@ import (
 //	   Interruptions in State
 //	13 a running cluster can be restored: CauseRestore, CauseUndoRestore, RestoredTo in Upgraded, and it and Folder in WayBack
 //	14 a cluster can become a standby cluster: Demote, and Demoted in State
-const Level = 14
+//	15 the only data node can be upgraded: Keeper in Elect may be the candidate
+const Level = 15
+
+// LevelUpgradeCopy is the level from which a cluster with one data node can be upgraded.
+const LevelUpgradeCopy = 15
 
 // LevelDemote is the level from which a cluster can be demoted, and the nodes of a standby cluster take commands.
 const LevelDemote = 14

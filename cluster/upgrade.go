@@ -12,7 +12,7 @@ import (
 // Major version upgrades (PROTOCOL 20). An upgrade runs inside an election: no node serves, and every node is fenced
 // and has reported its position. The old primary runs pg_upgrade, and a second node receives the result. Only then does
 // Elect begin an epoch with it. Any earlier failure ends in an ordinary election among nodes that have all data of the
-// old version.
+// old version. upgrade_copy.go has the variant for one data node.
 
 // Upgraded is a data directory created by pg_upgrade, or by a restore. It stays beside the old one until an epoch begins with it.
 type Upgraded struct {
@@ -86,7 +86,7 @@ func (c *Elect) reportOf(inc Incarnation) *Report {
 }
 
 // electUpgraded begins an epoch with upgraded data. Two nodes have it, and every other node that may have acknowledged
-// commits has all of the old data, unless an operator forces it (PROTOCOL 20.10).
+// commits has all of the old data, unless an operator forces it (PROTOCOL 20.10). The only data node has both (20.15).
 func (s *State) electUpgraded(index uint64, at int64, c Elect) (string, error) {
 	best, err := s.checkReports(c)
 	if err != nil {
@@ -100,14 +100,15 @@ func (s *State) electUpgraded(index uint64, at int64, c Elect) (string, error) {
 	}
 	slices.Sort(set)
 	k := c.reportOf(u.Keeper)
+	ownKeeper := s.UpgradesCopy() && u.Keeper == c.Candidate
 	switch {
 	case s.Election.Cause != CauseUpgrade || c.Candidate != s.Election.Target || c.Candidate != s.Primary() && !alone:
 		return "", fmt.Errorf("no upgrade was ordered on %s", s.NameOf(c.Candidate))
-	case len(set) < 2 && !alone || !slices.Contains(set, c.Candidate):
+	case len(set) < 2 && !alone && !ownKeeper || !slices.Contains(set, c.Candidate):
 		return "", fmt.Errorf("fewer than two nodes have the upgraded data")
 	case !s.isNewData(u.Upgraded, best):
 		return "", fmt.Errorf("these are no new data")
-	case u.Keeper != 0 && (k == nil || !k.Known || k.Position != best || slices.Contains(set, k.Inc)):
+	case u.Keeper != 0 && (k == nil || !k.Known || k.Position != best || slices.Contains(set, k.Inc) && !ownKeeper):
 		return "", fmt.Errorf("%s does not have all of the old data", s.NameOf(u.Keeper))
 	}
 	if err := s.checkWait(c); err != nil {
@@ -256,6 +257,9 @@ func (t *Tally) upgrade() LeaderOutcome {
 			return wait(fmt.Sprintf("waiting for the report of %s, which is to upgrade the data", t.State.NameOf(first)))
 		}
 		return LeaderOutcome{}
+	}
+	if t.State.UpgradesCopy() {
+		return t.upgradeCopy(mine)
 	}
 	var others []*TimedReport
 	for _, inc := range t.State.D.Set {

@@ -91,3 +91,38 @@ func TestFinishUpgrade(t *testing.T) {
 		t.Errorf("timeline %d after 9", free)
 	}
 }
+
+// TestElectUpgradedCopy: a node is its own keeper only if no other has acknowledged commits, and only from the level that
+// knows of that (PROTOCOL 20.15).
+func TestElectUpgradedCopy(t *testing.T) {
+	data := Upgraded{System: 9, Major: 18, End: Position{5, 0x5000}}
+	for _, c := range []struct {
+		want   string
+		change func(*State, *Elect)
+	}{
+		{"a leads epoch 3 with the data of Postgres 18", func(*State, *Elect) {}},
+		{"fewer than two nodes", func(s *State, _ *Elect) { s.Level = LevelUpgradeCopy - 1 }},
+		{"fewer than two nodes", func(s *State, _ *Elect) { s.D.Set = []Incarnation{1, 2} }},
+		{"fewer than two nodes", func(s *State, _ *Elect) { s.Pending = &Durability{Set: []Incarnation{1, 2}, K: 1, Mode: ModeQuorum} }},
+		{"fewer than two nodes", func(_ *State, e *Elect) { e.Upgrade.Keeper = 0 }},
+		{"fewer than two nodes", func(_ *State, e *Elect) { e.Reports[0].Upgraded = nil }},
+		{"do not cover", func(_ *State, e *Elect) { e.Reports[0].Known = false }},
+	} {
+		s := baseState()
+		s.Phase, s.Election = PhaseElecting, Election{Epoch: 3, Index: 50, Cause: CauseUpgrade, Target: 1}
+		s.D = Durability{Set: []Incarnation{1}, Mode: ModeQuorum}
+		e := &Elect{Epoch: 3, Election: 50, Candidate: 1, Wait: WaitLease, Rule: "F212", Upgrade: &UpgradedData{Upgraded: data, Keeper: 1}}
+		for i := Incarnation(1); i <= 2; i++ {
+			e.Reports = append(e.Reports, Report{Inc: i, Boot: boot(i), Election: 50, Promise: 3, Known: true, Position: Position{2, 0x3000}, HighestTL: 2, Eligible: true})
+		}
+		e.Reports[0].Upgraded = &data
+		c.change(s, e)
+		n, events := Apply(s, 60, Command{Elect: e})
+		if !strings.Contains(events[0].Detail, c.want) {
+			t.Errorf("%s: %s", c.want, events[0].Detail)
+		}
+		if n.System == data.System && (!n.KeepsRollbackData(1) || n.WayBack.End != e.Reports[0].Position || n.Epoch().Lossy) {
+			t.Errorf("the way back is %+v, in epoch %+v", n.WayBack, n.Epoch())
+		}
+	}
+}

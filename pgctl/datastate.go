@@ -110,5 +110,5 @@ func (p *Postgres) Recover(_ context.Context) error {
 	if err != nil || o.Path == p.upgradeDir() || o.Path == p.restoreDir() {
 		return err
 	}
-	return errors.Join(p.dir.Destroy(p.upgradeDir()), p.dir.Destroy(p.restoreDir()), p.removeDryRunDirs())
+	return errors.Join(p.dir.Destroy(p.upgradeDir()), p.dir.Destroy(p.upgradeSourceDir()), p.dir.Destroy(p.restoreDir()), p.removeDryRunDirs())
 }

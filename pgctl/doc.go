@@ -12,7 +12,7 @@
 //   - Replication: replication.go, slots.go, logical.go, walarchive.go.
 //   - Monitoring: status.go, diagnose.go, compat.go (does the data fit this image?).
 //   - Full disk: space.go, readonly.go.
-//   - Data directory: datastate.go, bootstrap.go, restore.go, tablespaces.go, upgrade.go, upgrade_dryrun.go.
+//   - Data directory: datastate.go, bootstrap.go, restore.go, tablespaces.go, upgrade*.go.
 //   - Rejoin: rewind.go, clone.go, source.go, diverged.go.
 //   - SQL: session.go, sessionpool.go, sessiondb.go.
 //   - Other programs: programs.go, tool.go, singleuser.go.

@@ -138,28 +138,9 @@ var ErrUpgradeDeclined = errors.New("the upgrade did not begin")
 func (p *Postgres) Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upgraded, error) {
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
-	u := p.upgrade.swapPrepared(nil)
-	err := p.awaitPreviousExit(ctx) // a switchover does not wait for the last process to exit
-	if err == nil && (u == nil || p.Running()) {
-		err = errors.New("nothing is prepared, or postgres is running")
-	}
-	var c wal.Control
-	if err == nil {
-		c, err = wal.ReadControl(p.opt.DataDir)
-	}
-	if err == nil && c.State != wal.StateShutDown { // before the data is given up
-		err = errors.New("postgres did not shut down in time: try again when less is written")
-	}
+	u, c, err := p.takePreparedUpgrade(ctx)
 	if err != nil {
-		return cluster.Upgraded{}, fmt.Errorf("upgrade the data: %w", err)
-	}
-	if prepared, _ := os.ReadDir(p.dataFile("pg_twophase")); len(prepared) > 0 { // pg_upgrade would refuse, but too late
-		err = errors.New("a transaction is prepared: stop the applications that use PREPARE TRANSACTION, empty pg_prepared_xacts, and try again")
-	} else {
-		err = u.checkSlots(ctx, cluster.Position{Timeline: c.CheckpointTimeline, LSN: c.Checkpoint})
-	}
-	if err != nil {
-		return cluster.Upgraded{}, errors.Join(fmt.Errorf("%w: %w", ErrUpgradeDeclined, err), p.dir.Destroy(p.upgradeDir()))
+		return cluster.Upgraded{}, err
 	}
 	if err := p.dir.SetPlan(datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRewind, Garbage: true, Intact: true}); err != nil {
 		return cluster.Upgraded{}, err
@@ -170,6 +151,34 @@ func (p *Postgres) Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upg
 	}
 	p.upgrade.setCheckpoint(c.Checkpoint.String())
 	return p.recordUpgradedDir()
+}
+
+// takePreparedUpgrade returns the upgrade from PrepareUpgrade and the data's control file, if pg_upgrade can begin.
+func (p *Postgres) takePreparedUpgrade(ctx context.Context) (*preparedUpgrade, wal.Control, error) {
+	u := p.upgrade.swapPrepared(nil)
+	err := p.awaitPreviousExit(ctx) // a switchover does not wait for the last process to exit
+	if err == nil && (u == nil || p.Running()) {
+		err = errors.New("the node has restarted since the dry run, or postgres is running")
+	}
+	var c wal.Control
+	if err == nil {
+		c, err = wal.ReadControl(p.opt.DataDir)
+	}
+	if err == nil && c.State != wal.StateShutDown { // before the data is given up
+		err = errors.New("postgres did not shut down in time: try again when less is written")
+	}
+	if err != nil {
+		return nil, c, fmt.Errorf("upgrade the data: %w", err)
+	}
+	if prepared, _ := os.ReadDir(p.dataFile("pg_twophase")); len(prepared) > 0 { // pg_upgrade would refuse, but too late
+		err = errors.New("a transaction is prepared: stop the applications that use PREPARE TRANSACTION, empty pg_prepared_xacts, and try again")
+	} else {
+		err = u.checkSlots(ctx, cluster.Position{Timeline: c.CheckpointTimeline, LSN: c.Checkpoint})
+	}
+	if err != nil {
+		return nil, c, errors.Join(fmt.Errorf("%w: %w", ErrUpgradeDeclined, err), p.dir.Destroy(p.upgradeDir()))
+	}
+	return u, c, nil
 }
 
 // recordUpgradedDir records the complete new directory as the alternate one.
@@ -213,7 +222,8 @@ func (p *Postgres) AlternateDataDir() (cluster.Upgraded, error) {
 
 // DropAlternateDataDir deletes the alternate data directory, and the leftovers of an upgrade or restore that never began.
 func (p *Postgres) DropAlternateDataDir() error {
-	return errors.Join(p.dir.DropAlternate(), p.dir.Destroy(p.upgradeDir()), p.dir.Destroy(p.restoreDir()), os.RemoveAll(p.stateFile("upgrade")))
+	return errors.Join(p.dir.DropAlternate(), p.dir.Destroy(p.upgradeDir()), p.dir.Destroy(p.upgradeSourceDir()),
+		p.dir.Destroy(p.restoreDir()), os.RemoveAll(p.stateFile("upgrade")))
 }
 
 // InstallAlternateDataDir makes the alternate data directory the current one. With keep, the replaced one becomes the
@@ -232,7 +242,7 @@ func (p *Postgres) installAlternate(keep bool) error {
 	if err != nil || o.Path == "" || p.Running() {
 		return errors.Join(err, errors.New("it does not exist, or postgres is running"))
 	}
-	if o.Path == p.upgradeDir() {
+	if o.Path == p.upgradeDir() && !keep { // a rollback copy must share no files, so CopyUpgrade has copied them
 		if err := p.dir.LinkExtensionData(o.Path); err != nil {
 			return err
 		}

@@ -232,10 +232,10 @@ func (c *checker) checkCoverage(old *cluster.State, e cluster.Elect, known map[c
 const asyncLossWindow = 3 * time.Second
 
 // checkAsyncLoss checks that async mode loses no more than its limit and the commits of the last moments (3.5.b),
-// unless the old primary's data is gone.
+// unless the old primary's data is gone, or an operator gives it up.
 func (c *checker) checkAsyncLoss(old *cluster.State, e cluster.Elect, best cluster.Position) {
 	p := old.Member(old.Primary())
-	if e.Forced || p == nil || p.Quarantined || c.w.volume(p.Inc) == nil || c.w.volume(p.Inc).pg.tampered {
+	if e.Forced || e.Back || p == nil || p.Quarantined || c.w.volume(p.Inc) == nil || c.w.volume(p.Inc).pg.tampered {
 		return
 	}
 	for _, a := range c.asyncAcks {

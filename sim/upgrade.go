@@ -45,7 +45,7 @@ func (j *job) upgrade() {
 			return
 		}
 		if l.w.chance(0.2) && !l.w.upgradeWorks { // it may have changed the files
-			*d = dataDir{kind: cluster.DiskInterrupted}
+			j.useUpData()
 			j.finish(agent.Result{}, errors.New("pg_upgrade failed"))
 			return
 		}
@@ -54,9 +54,16 @@ func (j *job) upgrade() {
 		n.flushed, n.controlTL, n.highest = len(n.recs), j.t.Timeline, j.t.Timeline
 		n.system, n.major, n.stubsBelow = cluster.SystemID(l.w.rng.Uint64()>>1+1), newMajor, j.t.Timeline+1
 		l.vol.alternate = &n
-		*d = dataDir{kind: cluster.DiskInterrupted} // another server has run on it
+		j.useUpData()
 		j.finish(agent.Result{Beside: l.vol.describeAlternate()}, nil)
 	})
+}
+
+// useUpData is what pg_upgrade does to the data on which it runs, unless that is a copy (PROTOCOL 20.15).
+func (j *job) useUpData() {
+	if !j.t.Keep {
+		*j.l.vol.pg = dataDir{kind: cluster.DiskInterrupted}
+	}
 }
 
 func (j *job) receiveUpgrade() {

@@ -35,6 +35,9 @@ func upgraded(t *testing.T, w *World) {
 		if try == 30 {
 			t.Fatalf("seed %d: the answer is %+v\n%s", w.opt.Seed, a, w.Tail())
 		}
+		if !a.OK { // a refusal takes no time, and the primary may not have heard yet that all is well
+			w.mustRun(t, time.Second)
+		}
 		healthy(t, w, time.Minute)
 		if a.OK != (w.major() == newMajor) {
 			t.Fatalf("seed %d: the answer is %+v, and the data is of version %d\n%s", w.opt.Seed, a, w.major(), w.Tail())

@@ -47,6 +47,7 @@ type localServer struct {
 	histories     walarchive.Histories
 	pages         *pageWatch
 	restoreSite   pgctl.RestoreSite
+	copyUpgrade   pgctl.CopyUpgrade
 	gauge         gauge.Gauge
 
 	comparePasswordDue atomic.Bool // clients were admitted since the last comparison
@@ -285,5 +286,6 @@ func (n *node) openPostgres() error {
 	n.server.cache, n.server.counters = pgctl.WarmupOf(p)
 	n.server.histories = pgctl.HistoriesOf(p)
 	n.server.restoreSite = pgctl.RestoreSiteOf(p)
+	n.server.copyUpgrade = pgctl.CopyUpgradeOf(p)
 	return n.openFollower(p)
 }

@@ -45,6 +45,9 @@ func (s *localServer) upgrade(ctx context.Context, t agent.Task, show func(strin
 			r.Note, err = pg.DryRunUpgrade(ctx)
 		}
 	case agent.TaskInitUpgradeTarget:
+		if t.Keep {
+			return r, s.copyUpgrade.Prepare(ctx)
+		}
 		err = pg.PrepareUpgrade(ctx)
 	case agent.TaskAnalyze:
 		err = pg.CollectStatistics(ctx, t.Upgraded)
@@ -61,8 +64,12 @@ func (s *localServer) upgrade(ctx context.Context, t agent.Task, show func(strin
 		if t.Peer != 0 {
 			r.Beside, err = s.receiveUpgrade(ctx, t)
 		} else {
+			upgrade := pg.Upgrade
+			if t.Keep {
+				upgrade = s.copyUpgrade.Run
+			}
 			s.n.archiveLastWAL(ctx)
-			r.Beside, err = pg.Upgrade(ctx, t.Timeline)
+			r.Beside, err = upgrade(ctx, t.Timeline)
 			r.Untouched = errors.Is(err, pgctl.ErrUpgradeDeclined)
 		}
 	}
