@@ -207,8 +207,11 @@ func durability(s *cluster.State, d cluster.Durability) status.Durability {
 func upgradeStatus(v *view.View) string {
 	s := v.State
 	p, _ := v.PrimaryStatus()
+	stopped := s.Phase == cluster.PhaseElecting && s.Election.Cause == cluster.CauseUpgrade
 	switch {
-	case s.Phase == cluster.PhaseElecting && s.Election.Cause == cluster.CauseUpgrade:
+	case stopped && s.UpgradesCopy():
+		return "under way: the database is stopped for it. A restart of the node would end it"
+	case stopped:
 		return "under way: the database is stopped for it. Do not restart the nodes"
 	case p != nil && p.Upgrading != "":
 		return "under way: " + p.Upgrading
