@@ -52,7 +52,7 @@ func newTwin(t *testing.T, l layout, registry string) *twin {
 	return p
 }
 
-// removeImages removes the releases of the server, and the builds of the application that lost their tag.
+// removeImages removes the releases of the server, of which a pull leaves some under their digests, and the application's earlier builds.
 func (p *twin) removeImages() {
 	if p.Project == nil {
 		return
@@ -61,7 +61,8 @@ func (p *twin) removeImages() {
 	defer cancel()
 	_, err := docker.Run(ctx, nil, "bash", "-euo", "pipefail", "-c", fmt.Sprintf(`
 		docker images --format '{{.Repository}}:{{.Tag}}' %s | sed /none/d | xargs -r docker rmi --no-prune
-		docker images -qf dangling=true -f label=com.docker.compose.project=%s | xargs -r docker rmi`, p.repository, p.Name))
+		docker images --digests --format '{{.Repository}}@{{.Digest}}' %[1]s | xargs -r docker rmi --no-prune
+		docker images -qf dangling=true -f label=com.docker.compose.project=%[2]s | xargs -r docker rmi`, p.repository, p.Name))
 	if err != nil {
 		p.T.Errorf("clean up: %v", err)
 	}
