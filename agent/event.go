@@ -87,6 +87,8 @@ type (
 	}
 	// FilesSeen lists files whose permissions would make a rewind, clone or base backup fail (PROTOCOL 8.13).
 	FilesSeen struct{ Denied []string }
+	// EntranceSeen lists what keeps the clients of gateways from this node, if it is the primary (PROTOCOL 16.51).
+	EntranceSeen struct{ Problems cluster.Problems }
 	// RotationSeen says what is left to do in a rotation of secrets, if anything (PROTOCOL 9.17).
 	RotationSeen struct{ Unfinished string }
 	// StaleSeen names the checks that have had no result for too long.
@@ -145,6 +147,7 @@ func (Exited) event()           {}
 func (SpaceSeen) event()        {}
 func (TablespacesSeen) event()  {}
 func (FilesSeen) event()        {}
+func (EntranceSeen) event()     {}
 func (RotationSeen) event()     {}
 func (StaleSeen) event()        {}
 func (PromiseSaved) event()     {}

@@ -69,6 +69,7 @@ type Machine struct {
 	stale       cluster.StaleChecks
 	rotation    string // see RotationSeen
 	fileTrouble string
+	entrance    cluster.Problems // of the last EntranceSeen
 	gateways    OpenTransactions
 
 	// The state of each job. The package comment maps them to files.
@@ -200,6 +201,8 @@ func (m *Machine) handle(e Event) {
 		m.stale = e.Checks
 	case ScrubSeen:
 		m.onScrubSeen(e)
+	case EntranceSeen:
+		m.entrance = e.Problems
 	case FilesSeen:
 		m.onFilesSeen(e)
 	case Exited:

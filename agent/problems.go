@@ -64,6 +64,9 @@ func (m *Machine) listProblems() (l cluster.Problems) {
 		l.Add("unfit_for_primary", cluster.SeverityError, n.replicationBlocker, "")
 	}
 	l = append(l, n.found...)
+	if n.serving { // after their possible causes
+		l = append(l, m.entrance...)
+	}
 	m.speed.addProblem(&l, &n.slowPrimary)
 	m.addBackupProblems(&l)
 	m.addModeProblem(&l)

@@ -49,6 +49,10 @@ func (g *Gateway) noServerMessage(ctx context.Context, why string) string {
 	case reasonNoPrimary:
 		why = g.withAdvice(ctx, why)
 	}
+	return g.foundNoServer(why)
+}
+
+func (g *Gateway) foundNoServer(why string) string {
 	return "the gateway found no server within " + g.opt.Wait.String() + ": " + why
 }
 

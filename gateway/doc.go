@@ -21,7 +21,7 @@
 // Routing is a pure state machine, which the simulator runs too:
 //
 //   - machine.go decides, from routing*.go (node states), clusterchoice.go and waitqueue.go.
-//   - gateway.go executes its actions, and stats.go counts.
+//   - gateway.go executes its actions, stats.go counts, and pathcheck.go finds out whether a new client would get through.
 //
 // link.go is the gateway's end of the links to the nodes, nodeserver.go the nodes' end, linkprotocol.go their messages.
 package gateway

@@ -109,6 +109,7 @@ type Gateway struct {
 	heldAt          time.Time           // when a switchover was last known to wait for open transactions
 	advancedAt      [numPorts]time.Time // when a server last responded to a login
 
+	path                pathCheck
 	catalogs            catalogCache
 	commits             commitLookups
 	cancelledCommitWait atomic.Int64 // the constant, but for tests
@@ -143,12 +144,18 @@ func New(opt Options) *Gateway {
 func (g *Gateway) Run(ctx context.Context, listeners map[PortKind]net.Listener) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+	if ln := listeners[ToPrimary]; ln != nil {
+		g.mu.Lock()
+		g.path.port = portOf(ln)
+		g.mu.Unlock()
+	}
 	var unlink context.CancelFunc
 	// Draining needs the links: a transaction continues only while its primary is known to serve.
 	g.linkCtx, unlink = context.WithCancel(context.WithoutCancel(ctx))
 	g.addNodes(slices.Concat(g.opt.Nodes, g.directory.remembered()))
 	defer g.directory.book.Flush()
 	var clients sync.WaitGroup
+	clients.Go(func() { g.watchPath(ctx) })
 	for d, ln := range listeners {
 		clients.Go(func() { cancel(g.accept(ctx, ln, d, &clients)) })
 	}

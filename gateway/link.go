@@ -154,6 +154,7 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 			return
 		}
 		l.screens.Store(m.Screens)
+		l.admitsProbe.Store(m.AdmitsProbe)
 		l.checksHBA.Store(m.ChecksHBA)
 		l.requiresHBA.Store(m.RequiresHBA)
 		for _, c := range m.Cancels {
@@ -189,7 +190,7 @@ type link struct {
 	due      chan struct{}   // signalled when a message is due
 	ended    chan struct{}   // closed with the link
 
-	checksHBA, requiresHBA, screens atomic.Bool // as in the last NodeUpdate
+	checksHBA, requiresHBA, screens, admitsProbe atomic.Bool // as in the last NodeUpdate
 
 	screenTurns   [maxScreens]sync.Mutex
 	wal, position sharedLookup

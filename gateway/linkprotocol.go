@@ -32,6 +32,7 @@ type NodeUpdate struct {
 	ChecksHBA   bool `json:"checks_hba,omitempty"`   // LoginLookup.Check is served
 	RequiresHBA bool `json:"requires_hba,omitempty"` // and has to precede every login here
 	Screens     bool `json:"screens,omitempty"`      // LoginLookup.Screen is served
+	AdmitsProbe bool `json:"admits_probe,omitempty"` // its pg_hba.conf has clientauth.ProbeRule
 
 	Moves        bool `json:"moves,omitempty"`         // LinkRequest.Vouch, LoginLookup.Stamp and LoginLookup.Position are served
 	KeepsReaders bool `json:"keeps_readers,omitempty"` // no client of the read port needs passthrough here

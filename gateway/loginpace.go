@@ -63,6 +63,9 @@ func (l *loginSlot) serverResponded() {
 	l.g.mu.Lock()
 	defer l.g.mu.Unlock()
 	l.g.advancedAt[l.conn.port] = time.Now()
+	if l.conn.port == ToPrimary && l.conn.spare == nil { // a spare's connection is not new
+		l.g.path.logins++
+	}
 }
 
 // relayedResponse counts a response that the gateway does not read, and reports whether the login may have more.

@@ -49,6 +49,8 @@ type NodeServer struct {
 	Check func(context.Context, clientauth.Request) (clientauth.Verdict, error)
 	// RequireCheck makes every gateway use Check, and blocks those that are too old for it.
 	RequireCheck bool
+	// AdmitsProbe lets gateways begin logins, to check their way to this node. Its pg_hba.conf must have the rule for that.
+	AdmitsProbe bool
 	// Screen, if set, keeps the replication role from logging in on a relayed connection.
 	Screen func(context.Context, clientauth.Screen) (clientauth.Screening, error)
 
@@ -189,7 +191,7 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 	for heartbeatDue := true; ; {
 		// Read the probe first, so that the sample is newer than it.
 		n := NodeUpdate{Answer: l.lastProbe.Load(), Logins: h.Login != nil, Cancels: h.takeCancels(l), ChecksHBA: h.Check != nil, RequiresHBA: h.RequireCheck}
-		n.Screens = h.Screen != nil
+		n.Screens, n.AdmitsProbe = h.Screen != nil, h.AdmitsProbe
 		n.Moves, n.KeepsReaders = h.Moves != nil, h.Moves != nil && h.Moves.KeepsReaders()
 		n.ReaderLogins = h.ReaderLogins != nil && h.ReaderLogins()
 		n.FindsCommits = h.Commits != nil && h.Commits.FindsCommits()

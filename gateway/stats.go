@@ -32,6 +32,7 @@ func (g *Gateway) stats() *view.Gateway {
 	defer g.mu.Unlock()
 	v, alone := &view.Gateway{Name: g.opt.Name, Open: g.preparing, HBA: g.opt.HBA}, [numPorts]int{}
 	v.Commits = view.InterruptedCommits{Committed: g.losses.committed, NotCommitted: g.losses.notCommitted, Unknown: g.losses.inDoubt}
+	v.Path = g.path.report(time.Now())
 	if g.opt.Key != nil {
 		v.Key = g.opt.Key()
 	}

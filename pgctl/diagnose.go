@@ -68,6 +68,8 @@ func (s checkedServer) Query(ctx context.Context, sql string) ([][]string, error
 	return lastResult(out), err
 }
 
+func (s checkedServer) UserSetting(name string) string { return s.p.config.UserSettings()[name] }
+
 func (s checkedServer) FreeBytes() uint64 {
 	if space, err := s.p.Space(); err == nil && space.Known {
 		return space.Free

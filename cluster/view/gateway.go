@@ -16,9 +16,18 @@ type Gateway struct {
 	Pinned map[string]int `json:"pinned,omitempty"` // failover-safe sessions that a failover would end, by one of PinLabels
 
 	Commits InterruptedCommits `json:"commits,omitzero"`
+	Path    GatewayPath        `json:"path,omitzero"` // zero from a gateway of 0.3.0 or before
 
 	Limits     []GatewayLimit `json:"limits,omitempty"`
 	MoreLimits int            `json:"more_limits,omitempty"` // that did not fit into the report
+}
+
+// GatewayPath is what a gateway knows of the way of a new client to the primary.
+type GatewayPath struct {
+	Port      int    `json:"port,omitempty"`       // on which such clients arrive
+	Logins    uint64 `json:"logins,omitempty"`     // to which the primary has responded, since the gateway started
+	Failure   string `json:"failure,omitempty"`    // what a client would be told; empty: nothing is known to be wrong
+	FailingMS int64  `json:"failing_ms,omitempty"` // for how long every check has failed
 }
 
 // GatewayLimit is something that a gateway could not do at a failover for sessions in one database.

@@ -199,7 +199,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 	n.demotion.n = n
 	n.links, n.gateways = newLinks(n), gateway.NewNodeServer(n.service, n.log)
 	n.gateways.Shut, n.gateways.Nodes, n.gateways.Pulse = n.gatewayTrustProblem, n.links.gatewayNodes, &n.pulse
-	n.gateways.Volumes = n.links.volumes
+	n.gateways.Volumes, n.gateways.AdmitsProbe = n.links.volumes, true
 	n.gateways.Screen = gatewayClients{n}.screen
 	n.gateways.Check, n.gateways.RequireCheck = gatewayClients{n}.check, n.opt.Config.GatewayHBA
 	if n.opt.Config.GatewayKeep {

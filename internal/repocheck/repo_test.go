@@ -82,6 +82,7 @@ var sessions = map[string]string{
 	"pgctl/collate/collate.go":         "the single-user server, in a copy of a template: it obeys no settings of databases and roles",
 	"pgctl/upgrade_slots.go":           "a single-user server ignores the settings of databases, and gets only calls of pg_catalog",
 	"pgctl/major/major.go":             "the single-user server gets no statement; pg_upgrade does run functions of owners, as docs/guides/security.md says",
+	"internal/clientauth/probe.go":     "opens none: it hangs up when it is asked for the password",
 	"internal/initdb/initdb.go":        "the user's own scripts, before anybody else could log in",
 	"pgctl/basebackup/basebackup.go":   "a base backup: a replication connection is in no database",
 	"pgctl/basebackup/legacy.go":       "opens none: it reads the answers of that connection",

@@ -13,12 +13,15 @@ import (
 )
 
 // All returns the checks in the order in which they run, about once a second.
-func All() []Check { return []Check{LoginLock, Connections, RetainedWAL, Archiver, ForgottenSlot} }
+func All() []Check {
+	return []Check{LoginLock, Connections, RetainedWAL, Archiver, ForgottenSlot, ReadOnlyByUser}
+}
 
 // Server is the Postgres that is checked.
 type Server interface {
 	Query(ctx context.Context, sql string) ([][]string, error)
-	FreeBytes() uint64 // on the device of the WAL; unlimited if that is unknown
+	FreeBytes() uint64              // on the device of the WAL; unlimited if that is unknown
+	UserSetting(name string) string // as the configuration files and the arguments have it
 }
 
 // Check finds one kind of problem.
@@ -26,7 +29,8 @@ type Check struct {
 	Code                 cluster.ProblemCode
 	Severity             cluster.Severity
 	OnPrimary, OnStandby bool
-	Blocks               bool // while it finds something, the later queries would hang
+	Blocks               bool              // while it finds something, the later queries would hang
+	Applies              func(Server) bool // if set, the query is needless unless this is true
 	SQL                  string
 	// Judge returns the texts for one row, or the zero value if the row is in order.
 	Judge func(s Server, row []string) cluster.Problem
@@ -61,6 +65,9 @@ func (k *Checker) Run(ctx context.Context, s Server, primary bool, checks ...Che
 }
 
 func (c Check) run(ctx context.Context, s Server) (found cluster.Problems, err error) {
+	if c.Applies != nil && !c.Applies(s) {
+		return nil, nil
+	}
 	rows, err := s.Query(ctx, c.SQL)
 	if err != nil {
 		return nil, fmt.Errorf("check for %s: %w", c.Code, err)

@@ -33,10 +33,13 @@ func TestRetainedWAL(t *testing.T) {
 }
 
 type server struct {
-	rows  map[string][][]string
-	fails string
-	free  uint64
+	rows     map[string][][]string
+	fails    string
+	free     uint64
+	settings map[string]string
 }
+
+func (s server) UserSetting(name string) string { return s.settings[name] }
 
 func (s server) FreeBytes() uint64 { return s.free }
 

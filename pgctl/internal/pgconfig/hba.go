@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/clientauth"
 	"github.com/pgquorum/pgquorum/internal/confsync"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/gate"
@@ -38,7 +39,7 @@ func (m *Manager) hbaText(closed bool, from []string, user func() map[string]str
 func (m *Manager) renderHBA(closed bool, from []string, r ruleVersion) []byte {
 	return []byte(confsync.SealRules(conf.HBA(conf.HBAParams{
 		ReplUser: m.ReplUser, ReplTLS: m.ReplTLS, LocalPassword: m.OSUser == "", From: from, Borrowed: m.BorrowedRole(),
-		Closed: closed, Probe: gate.VersionLine(r.inForce) + gate.ProbeLine, User: strings.TrimPrefix(r.given, confsync.BOM), UserFile: r.path, HostNetwork: hostNetwork(),
+		Closed: closed, Probe: gate.VersionLine(r.inForce) + gate.ProbeLine + clientauth.ProbeRule, User: strings.TrimPrefix(r.given, confsync.BOM), UserFile: r.path, HostNetwork: hostNetwork(),
 	}), r.path))
 }
 

@@ -1,0 +1,142 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package entrance
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
+)
+
+// story plays gateways against the roster of a primary that has served for long.
+type story struct {
+	t *testing.T
+	Roster
+	Situation
+}
+
+func newStory(t *testing.T) *story {
+	start := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
+	return &story{t: t, Situation: Situation{Now: start, ServingSince: start.Add(-time.Hour)}}
+}
+
+func named(names ...string) (all []view.Gateway) {
+	for _, name := range names {
+		all = append(all, view.Gateway{Name: name, Address: "192.0.2.1"})
+	}
+	return all
+}
+
+// pass has these gateways linked for a time, after which the problems must contain want, or be none.
+func (s *story) pass(d time.Duration, linked []view.Gateway, want string) {
+	s.t.Helper()
+	s.Observe(s.Now, linked)
+	s.Now = s.Now.Add(d)
+	s.Observe(s.Now, linked)
+	got := ""
+	for _, p := range s.Problems(s.Situation) {
+		got += string(p.Severity) + ": " + p.String() + "\n"
+	}
+	if (got == "") != (want == "") || !strings.Contains(got, want) {
+		s.t.Fatalf("the problems are %q, want %q", got, want)
+	}
+}
+
+func TestGoneGateways(t *testing.T) {
+	s := newStory(t)
+	s.pass(time.Hour, nil, "") // a cluster without gateways
+	s.pass(time.Hour, named("a", "b"), "")
+	s.pass(patience-time.Second, named("a"), "")
+	s.pass(time.Second, named("a"), "warning: the gateway b is gone")
+	s.pass(patience, nil, "critical: no gateway is left to let clients in: the gateways a, b are gone")
+	s.pass(time.Second, named("a", "renamed"), "")
+	s.pass(forgetOne, named("a"), "warning: the gateway renamed is gone")
+	s.pass(time.Second, named("a"), "")
+	s.pass(time.Minute, named("a", "updated"), "") // the new container starts first
+	s.pass(time.Hour, named("updated"), "")
+	s.pass(forgetLast, nil, "critical")
+	s.pass(time.Second, nil, "")
+}
+
+func TestGatewaysStartedTogetherReplaceNone(t *testing.T) {
+	s := newStory(t)
+	s.pass(5*time.Second, named("a"), "")
+	s.pass(time.Minute, named("a", "b"), "")
+	s.pass(patience, named("b"), "the gateway a is gone")
+}
+
+func TestExpectedGateway(t *testing.T) {
+	s := newStory(t)
+	s.Expected, s.ServingSince = true, s.Now
+	s.pass(patience-time.Second, nil, "")
+	s.pass(time.Second, nil, "critical: no gateway is there")
+	s.pass(time.Second, named("db"), "")
+	s.pass(patience-time.Second, nil, "")
+	s.pass(2*forgetLast, nil, "critical")
+	s.ServingSince = time.Time{}
+	s.pass(time.Second, nil, "") // a standby cannot tell
+}
+
+func TestGatewayOfAbsentNode(t *testing.T) {
+	s := newStory(t)
+	s.pass(time.Hour, named("pg1", "pg2"), "")
+	s.Absent = []cluster.NodeName{"pg2"}
+	s.pass(time.Minute, named("pg1"), "")
+}
+
+func TestRefusedClients(t *testing.T) {
+	s := newStory(t)
+	db := named("db")
+	db[0].Path = view.GatewayPath{Port: 5432, Failure: "un\x1breachable", FailingMS: patience.Milliseconds() - 1}
+	s.pass(time.Second, db, "")
+	db[0].Path.FailingMS++
+	s.pass(time.Second, db, "critical: new clients of the gateway db cannot connect: un?reachable")
+
+	db[0].Path = view.GatewayPath{Port: 5432}
+	closed := errors.New("i/o timeout")
+	s.Entries[0].recordPort(s.Now, closed)
+	s.pass(time.Hour, db, "") // it may never have been open to the nodes
+	s.Entries[0].recordPort(s.Now, nil)
+	s.Entries[0].recordPort(s.Now, closed)
+	s.pass(patience, db, "Open its port 5432")
+}
+
+// TestWatcher: the roster outlasts the node, and clients that get in overrule a port that is closed to the node.
+func TestWatcher(t *testing.T) {
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	linked := []view.Gateway{{Name: "db", Address: "127.0.0.1", Path: view.GatewayPath{Port: ln.Addr().(*net.TCPAddr).Port}}}
+	var problems cluster.Problems
+	template := Watcher{
+		StateDir: t.TempDir(), Linked: func() []view.Gateway { return linked }, Serves: func(context.Context) bool { return true },
+		Absent: func() []cluster.NodeName { return nil }, Report: func(l cluster.Problems) { problems = l },
+	}
+	w, now := template, time.Now()
+	expect := func(want cluster.ProblemCode) {
+		t.Helper()
+		now = now.Add(patience)
+		w.step(t.Context(), now)
+		if problems.Trouble().Code != want {
+			t.Fatalf("the problems are %v, want %q", problems, want)
+		}
+	}
+	expect("")
+	_ = ln.Close()
+	expect("")
+	expect("clients_refused")
+	linked[0].Path.Logins++
+	expect("")
+
+	w, linked = template, nil
+	w.load()
+	expect("")
+	expect("gateway_gone")
+}

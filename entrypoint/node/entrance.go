@@ -1,0 +1,49 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"slices"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/entrance"
+	"github.com/pgquorum/pgquorum/raft/transport"
+)
+
+// entranceWatch tells the agent what keeps the gateways' clients from this node.
+type entranceWatch struct{ n *node }
+
+func (e entranceWatch) run(ctx context.Context) {
+	cfg, stateDir := &e.n.opt.Config, e.n.opt.Postgres.StateDir
+	if cfg.GatewayKey.Empty() && cfg.GatewayPort == 0 {
+		_ = entrance.Forget(stateDir) // it would only be read once there is a key again
+		return
+	}
+	w := entrance.Watcher{
+		StateDir: stateDir, Expected: cfg.ShareSockets, Linked: e.n.gateways.Gateways, Serves: e.serves, Absent: e.absentMembers, After: e.n.pulse.After,
+		Report: func(l cluster.Problems) { e.n.loop.Post(agent.EntranceSeen{Problems: l}) },
+	}
+	w.Run(ctx)
+}
+
+func (e entranceWatch) serves(ctx context.Context) bool {
+	s, err := e.n.service(ctx)
+	return err == nil && s.Writes
+}
+
+func (e entranceWatch) absentMembers() (names []cluster.NodeName) {
+	state := e.n.fsm.State()
+	if state == nil {
+		return nil
+	}
+	links := e.n.tr.Load().Links()
+	for _, m := range state.Members {
+		isLinked := slices.ContainsFunc(links, func(l transport.LinkInfo) bool { return l.Peer.Name == m.Name })
+		if !isLinked && m.Inc != e.n.opt.Agent.Self {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}

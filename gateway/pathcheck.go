@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+// A link to the primary's node does not show that a client could log in: PostgreSQL has another port, which a firewall may
+// close, and the node may block this gateway. So the gateway tells the nodes whether new connections reach the primary. Its
+// clients prove that as they come. While none comes, it begins a login itself, and hangs up when it is asked for the password
+// (PROTOCOL 16.50).
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/clientauth"
+)
+
+const (
+	pathCheckInterval = 10 * time.Second
+	// pathRecheckInterval applies after a failure, so that the end of an outage is soon known.
+	pathRecheckInterval = 2 * time.Second
+	// pathCheckTimeout is about what a client waits. An overloaded server that answers within it is no failure.
+	pathCheckTimeout = 10 * time.Second
+	maxFailureBytes  = 200 // so that the statistics stay below maxStatsBytes
+)
+
+// pathCheck is what the gateway knows of the way of a new client to the primary. Gateway.mu guards it.
+type pathCheck struct {
+	port     int    // on which clients of the primary arrive
+	logins   uint64 // of clients of the primary, to which a server has responded
+	failure  string // what a client would be told; empty: nothing is known to be wrong
+	failedAt time.Time
+}
+
+// record takes the result of a check that began at some time. The first of several failures counts.
+func (p *pathCheck) record(failure string, began time.Time) {
+	if p.failure == "" {
+		p.failedAt = began
+	}
+	p.failure = strings.ToValidUTF8(failure[:min(len(failure), maxFailureBytes)], "")
+}
+
+func (p *pathCheck) report(now time.Time) view.GatewayPath {
+	report := view.GatewayPath{Port: p.port, Logins: p.logins, Failure: p.failure}
+	if p.failure != "" {
+		report.FailingMS = now.Sub(p.failedAt).Milliseconds()
+	}
+	return report
+}
+
+// watchPath checks the path until ctx is done.
+func (g *Gateway) watchPath(ctx context.Context) {
+	var logins uint64
+	for pause := pathCheckInterval; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(pause + untilHeartbeat(time.Now())): // an idle gateway wakes then anyway
+		}
+		logins, pause = g.checkPath(ctx, logins)
+	}
+}
+
+// checkPath checks the path once, unless clients have logged in since their count was before. It returns the present count,
+// and the time until the next check.
+func (g *Gateway) checkPath(ctx context.Context, before uint64) (logins uint64, pause time.Duration) {
+	began := time.Now()
+	g.mu.Lock()
+	logins = g.path.logins
+	to, hasPrimary := g.m.primary()
+	isBlocked := g.m.blockedReason() != ""
+	l := g.links[to.Link]
+	g.mu.Unlock()
+
+	failure := ""
+	switch {
+	case logins != before:
+	case !hasPrimary && isBlocked:
+		failure = g.noServerMessage(ctx, reasonBlocked)
+	case !hasPrimary:
+		failure = g.foundNoServer(reasonNoPrimary)
+	case l != nil && l.admitsProbe.Load(): // an older node would log a failed login
+		failure = g.beginLoginAt(ctx, to)
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.path.record(failure, began)
+	if failure != "" {
+		return logins, pathRecheckInterval
+	}
+	return logins, pathCheckInterval
+}
+
+// beginLoginAt returns what a client of this server would be told in place of a request for its password, or "".
+func (g *Gateway) beginLoginAt(ctx context.Context, to Target) string {
+	ctx, cancel := context.WithTimeout(ctx, pathCheckTimeout)
+	defer cancel()
+	c, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(to.Host, strconv.Itoa(to.Port)))
+	if err != nil {
+		return fmt.Sprintf("%s (%v)", g.foundNoServer(reasonUnreachable), err)
+	}
+	defer c.Close()
+	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
+	err = clientauth.Probe(c)
+	switch {
+	case err == nil:
+		return ""
+	case ctx.Err() != nil:
+		return "the server does not answer within " + pathCheckTimeout.String()
+	}
+	return err.Error()
+}
+
+// portOf returns the port of a TCP listener, or zero.
+func portOf(ln net.Listener) int {
+	address, isTCP := ln.Addr().(*net.TCPAddr)
+	if !isTCP {
+		return 0
+	}
+	return address.Port
+}

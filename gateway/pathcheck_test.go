@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/pgquorum/pgquorum/cluster/view"
+)
+
+// TestPathCheck: the gateway reports what a new client would be told, and spares the server while clients prove the path.
+func TestPathCheck(t *testing.T) {
+	l, opt := labNodes(t, testTimeout)
+	var refuses atomic.Bool
+	var probes atomic.Int64
+	postgres := listen(t)
+	go acceptEach(postgres, func(c net.Conn) {
+		backend := pgproto3.NewBackend(c, c)
+		if _, err := backend.ReceiveStartupMessage(); err != nil {
+			return
+		}
+		probes.Add(1)
+		if refuses.Load() {
+			backend.Send(&pgproto3.ErrorResponse{Severity: "FATAL", Code: "53300", Message: "too many clients"})
+		} else {
+			backend.Send(&pgproto3.AuthenticationSASL{AuthMechanisms: []string{"SCRAM-SHA-256"}})
+		}
+		_ = backend.Flush()
+	})
+	l.a.port, l.a.server.AdmitsProbe = portOf(postgres), true
+	l.run(opt)
+	check := func(logins uint64, want string) view.GatewayPath {
+		t.Helper()
+		l.g.checkPath(t.Context(), logins)
+		got := l.g.stats().Path
+		if (got.Failure == "") != (want == "") || !strings.Contains(got.Failure, want) {
+			t.Fatalf("the failure is %q, want %q", got.Failure, want)
+		}
+		return got
+	}
+	check(0, "no primary")
+
+	l.b.publish(view.Service{Cluster: "c", Epoch: 1, Writes: true})
+	l.a.publish(view.Service{Cluster: "c", Epoch: 1})
+	l.waitPrimary("b")
+	if check(0, ""); l.b.conns.Load() != 0 {
+		t.Error("a node without the rule for the probe has got one")
+	}
+
+	l.a.publish(view.Service{Cluster: "c", Epoch: 2, Writes: true})
+	l.waitPrimary("a")
+	check(0, "")
+	refuses.Store(true)
+	check(0, "FATAL:  too many clients")
+	l.g.mu.Lock()
+	l.g.path.failedAt = time.Now().Add(-time.Minute)
+	l.g.mu.Unlock()
+	_ = postgres.Close()
+	if got := check(0, "unreachable"); got.FailingMS < time.Minute.Milliseconds() || got.Port == 0 {
+		t.Errorf("a second failure gives %+v", got)
+	}
+	if check(1, ""); probes.Load() != 2 { // a count that differs stands for a client's login
+		t.Errorf("%d probes", probes.Load())
+	}
+}

@@ -1,0 +1,40 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package clientauth
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+)
+
+// The role does not exist. Even if somebody creates it, the database admits nobody.
+const probeRole, probeDatabase = "pgquorum_probe", "template0"
+
+// ProbeRule is the line of pg_hba.conf with which a server asks Probe for a password, whatever the user's rules are.
+const ProbeRule = "host " + probeDatabase + " " + probeRole + " all scram-sha-256\n"
+
+const maxProbeAnswer = 4 << 10 // bytes
+
+// Probe begins a login on a new connection, and returns an error unless the server asks for a password. PostgreSQL does not
+// log a client that hangs up then.
+func Probe(server io.ReadWriter) error {
+	frontend := pgproto3.NewFrontend(server, server)
+	frontend.SetMaxBodyLen(maxProbeAnswer)
+	frontend.Send(&pgproto3.StartupMessage{
+		ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: map[string]string{"user": probeRole, "database": probeDatabase},
+	})
+	if err := frontend.Flush(); err != nil {
+		return err
+	}
+	answer, err := frontend.Receive()
+	if err != nil {
+		return fmt.Errorf("the server has not answered a login: %w", err)
+	}
+	if refusal, refused := answer.(*pgproto3.ErrorResponse); refused {
+		return errors.New("FATAL:  " + refusal.Message)
+	}
+	return nil
+}
