@@ -14,6 +14,7 @@ import (
 type BackupSettings struct {
 	Lost    bool // this volume has run with PGQUORUM_BACKUP, which is now neither set nor off
 	Restore bool // PGQUORUM_RESTORE is set
+	OnDisk  bool // PGQUORUM_BACKUP is a directory on a disk of this machine
 }
 
 func (BackupSettings) event() {}
@@ -110,6 +111,7 @@ func (m *Machine) addBackupStatus(s *cluster.Status) {
 		a.Inquiry = nil
 		a.Problems = nil // peers get them as the node's
 		a.Asked, a.Answers, a.Claim = m.backups.asked, true, cluster.ClaimArchive{}
+		a.OnDisk = m.backups.OnDisk
 		s.Archive, s.BackupsExpected = &a, true
 		if a.TrialSkipped != "" && !a.TrialOverdue { // then it is a problem
 			s.Advice = append(s.Advice, "the restore test was skipped: "+a.TrialSkipped+". It is tried again after the next base backup")

@@ -36,7 +36,30 @@ func risks(v *view.View) (all []string) {
 	if slices.ContainsFunc(heard, func(s *cluster.Status) bool { return s.Scrub.HeadersOnly }) {
 		all = append(all, status.RiskNoChecksums)
 	}
+	if !onOneMachine(v) {
+		return all
+	}
+	all = append(all, status.RiskOneMachine)
+	if p, _ := v.PrimaryStatus(); p != nil && p.Archive != nil && p.Archive.OnDisk {
+		all = append(all, status.RiskLocalBackups)
+	}
 	return all
+}
+
+// onOneMachine reports whether all nodes with data are known to run on one kernel. Nothing is known of a node without a link.
+func onOneMachine(v *view.View) bool {
+	machineOf := map[cluster.Incarnation]string{v.Self: v.Machine}
+	for _, p := range v.Peers {
+		machineOf[p.Inc] = p.Machine
+	}
+	var machines []string
+	for _, m := range v.State.Members {
+		if !m.Witness {
+			machines = append(machines, machineOf[m.Inc])
+		}
+	}
+	machines = slices.Compact(machines)
+	return len(machines) == 1 && machines[0] != ""
 }
 
 // plannedPatience is how long the outage of a planned change, and then the standbys' return, count as part of it.

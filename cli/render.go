@@ -62,6 +62,7 @@ func renderHeading(d status.Doc, v verdict.Verdict, verbose bool) string {
 		b.WriteString(commandLine("backups   ", v.Backups))
 	}
 	head("checksums", v.Checksums)
+	head("next step", v.NextStep)
 	if verbose || slices.ContainsFunc(d.Members, func(m status.Member) bool { return m.Data != 0 && m.Image != m.Data }) {
 		head("postgres", describeMajorVersions(d))
 	}

@@ -33,9 +33,10 @@ func TestBackups(t *testing.T) {
 func verdictDocs() map[string]status.Doc {
 	all := map[string]status.Doc{}
 	for name, change := range map[string]func(*status.Doc){
-		"verbose":  func(*status.Doc) {},
-		"risks":    func(d *status.Doc) { d.Backups, d.Risks = nil, []string{status.RiskNoBackups, status.RiskNoChecksums} },
-		"one-node": func(d *status.Doc) { d.Node, d.Redundant, d.Members = "pg1", false, d.Members[:1] },
+		"verbose":     func(*status.Doc) {},
+		"risks":       func(d *status.Doc) { d.Backups, d.Risks = nil, []string{status.RiskNoBackups, status.RiskNoChecksums} },
+		"one-machine": func(d *status.Doc) { d.Risks = []string{status.RiskOneMachine, status.RiskLocalBackups} },
+		"one-node":    func(d *status.Doc) { d.Node, d.Redundant, d.Members = "pg1", false, d.Members[:1] },
 		"lost-node": func(d *status.Doc) {
 			d.Redundant, d.Planned = false, "switchover" // which does not excuse it
 			d.Members[2] = status.Member{Name: "pg3", Role: status.RoleStandby, State: status.StateUnreachable, UnreachableS: 21, WhyNot: "no link for 21s: connection refused"}
@@ -69,7 +70,11 @@ func verdictDocs() map[string]status.Doc {
 
 func TestStatusWording(t *testing.T) {
 	for want, change := range map[string]func(*status.Doc){
-		"redundant yes, but writes stop\n":       func(d *status.Doc) { d.Caveat = "writes stop" },
+		"redundant yes, but writes stop\n": func(d *status.Doc) { d.Caveat = "writes stop" },
+		"yes, but writes stop, and all nodes with data are on one machine\n": func(d *status.Doc) {
+			d.Caveat, d.Members[2].Role, d.Risks = "writes stop", status.RoleWitness, []string{status.RiskOneMachine}
+		},
+		"next step move to three":                func(d *status.Doc) { d.Risks = []string{status.RiskOneMachine} },
 		"redundant unknown":                      func(d *status.Doc) { d.Redundant, d.Redundancy = false, "unknown" },
 		"postgres  18\n":                         func(d *status.Doc) { d.Members[0].Data, d.Members[0].Image = 18, 18 },
 		"free      20 GB on pg1; 30 MB on pg3\n": func(d *status.Doc) { d.Members[0].DiskFree, d.Members[2].DiskFree = 20<<30, 30<<20 },

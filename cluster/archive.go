@@ -120,6 +120,7 @@ type Archive struct {
 	Awaits  LSN    `json:"awaits,omitempty"`  // its base backup needs the WAL before this in the archive
 	Doing   string `json:"doing,omitempty"`   // current activity, human-readable
 	Trouble string `json:"trouble,omitempty"` // the first serious one of Problems
+	OnDisk  bool   `json:"on_disk,omitempty"` // the backups are a directory on a disk of its machine
 
 	KeepMonthly  int   `json:"keep_monthly,omitempty"`   // its number of monthly backups
 	KeepEarlierS int64 `json:"keep_earlier_s,omitempty"` // its retention of earlier folders; zero: for good

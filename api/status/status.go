@@ -43,7 +43,7 @@ type Doc struct {
 
 	Name        string   `json:"display_name,omitempty"` // For people: PGQUORUM_CLUSTER if it is set, or else cluster_name, or else the Compose project.
 	Planned     string   `json:"planned,omitempty"`      // Planned work under way: switchover, restart, upgrade, undo, restore or undo_restore.
-	Risks       []string `json:"risks,omitempty"`        // Choices that raise no alert: no_backups and no_checksums.
+	Risks       []string `json:"risks,omitempty"`        // Choices that raise no alert: no_backups, no_checksums, one_machine (it has all nodes with data) and local_backups (they are on its disk too).
 	LastBackups *Backups `json:"last_backups,omitempty"` // While there is no primary, what the last one reported.
 
 	Config     *Config    `json:"config,omitempty"`  // Absent until the configuration is replicated.
@@ -59,8 +59,10 @@ type Doc struct {
 
 // The values of Doc.Risks.
 const (
-	RiskNoBackups   = "no_backups"
-	RiskNoChecksums = "no_checksums"
+	RiskNoBackups    = "no_backups"
+	RiskNoChecksums  = "no_checksums"
+	RiskOneMachine   = "one_machine"
+	RiskLocalBackups = "local_backups"
 )
 
 // Follower is a node of a standby cluster.

@@ -31,7 +31,18 @@ func Cluster(d status.Doc, answers map[string]NodeFacts) []status.Check {
 	return slices.Concat(
 		withProblems(d, ok("cluster", "%s is the primary", d.Primary)), withProblems(d, ok("nodes", "no reachable node reports a problem")),
 		[]status.Check{checkLinks(d)}, mergeNodeChecks(answers),
-		withProblems(d, checkClocks(d.Node, answers)), withProblems(d, checkVersions(d)), withProblems(d, checkSettings(d, answers)), noteBackups(d))
+		withProblems(d, checkClocks(d.Node, answers)), withProblems(d, checkVersions(d)), withProblems(d, checkSettings(d, answers)), noteBackups(d), noteMachine(d))
+}
+
+func noteMachine(d status.Doc) []status.Check {
+	text := verdict.SharedMachine(d)
+	if text == "" {
+		return nil
+	}
+	if slices.Contains(d.Risks, status.RiskLocalBackups) {
+		text += ", and the backups are on its disk"
+	}
+	return []status.Check{{Name: "machine", State: Note, Text: text + ": " + verdict.NextStep(d)}}
 }
 
 func noteBackups(d status.Doc) []status.Check {

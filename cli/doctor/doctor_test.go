@@ -106,7 +106,10 @@ func TestCluster(t *testing.T) {
 		change func(*status.Doc, map[string]NodeFacts)
 		want   []string // what is not ok
 	}{
-		"healthy":    {func(*status.Doc, map[string]NodeFacts) {}, nil},
+		"healthy": {func(*status.Doc, map[string]NodeFacts) {}, nil},
+		"one machine": {func(d *status.Doc, _ map[string]NodeFacts) {
+			d.Risks = []string{status.RiskOneMachine, status.RiskLocalBackups}
+		}, []string{"note machine all nodes are on one machine, and the backups are on its disk: back up to a bucket"}},
 		"no primary": {func(d *status.Doc, _ map[string]NodeFacts) { d.Primary, d.Lacking = "", "start pg1" }, []string{"TROUBLE cluster there is no primary: start pg1"}},
 		"forming": {func(d *status.Doc, _ map[string]NodeFacts) {
 			d.Primary, d.Forming = "", "waiting for pg3"

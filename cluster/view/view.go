@@ -14,6 +14,7 @@ type View struct {
 	Name    cluster.NodeName
 	Self    cluster.Incarnation
 	Version string
+	Machine string // the boot ID of its kernel, which the containers of a machine share; empty: unknown
 
 	ClusterName string // PGQUORUM_CLUSTER, unless it is the default
 	Project     string // of Compose; empty: unknown
@@ -60,6 +61,7 @@ type Peer struct {
 	StatusAge time.Duration
 	Version   string // of the program at the other end of the link
 	Host      string // at which this node reaches it; empty: unknown
+	Machine   string // as in View; empty without a link
 }
 
 // Peer is what is known of another node; nil: nothing.

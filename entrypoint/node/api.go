@@ -11,6 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
 // apiNode adapts a node to package api.
@@ -52,16 +53,18 @@ func (a apiNode) observe() *view.View {
 		v.Now = 0
 		return v
 	}
-	runs, at := map[cluster.Incarnation]string{}, map[cluster.Incarnation]string{}
+	hellos, at := map[cluster.Incarnation]transport.Hello{}, map[cluster.Incarnation]string{}
 	for _, l := range n.tr.Load().Links() {
-		runs[l.Peer.Node] = l.Peer.Version
+		hellos[l.Peer.Node] = l.Peer
 		if host, _, err := net.SplitHostPort(l.RemoteAddress); err == nil && l.Dialled {
 			at[l.Peer.Node] = host
 		}
 	}
 	for i := range v.Peers {
-		v.Peers[i].Version, v.Peers[i].Host = runs[v.Peers[i].Inc], at[v.Peers[i].Inc]
+		p := &v.Peers[i]
+		p.Version, p.Machine, p.Host = hellos[p.Inc].Version, hellos[p.Inc].HostBootID, at[p.Inc]
 	}
+	v.Machine = n.opt.KernelBoot
 	v.Time, v.Local.AheadMS = time.Now(), n.links.clocks.ahead(Now())
 	v.Applied = n.fsm.Applied() // the agent does not see the key-value store's entries
 	v.Unreached, v.Gateways = n.tr.Load().Unreached(), n.gateways.Gateways()

@@ -6,6 +6,7 @@ import (
 	"context"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/agent"
@@ -14,6 +15,7 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/entrypoint/archive"
 	"github.com/pgquorum/pgquorum/internal/initdb"
+	"github.com/pgquorum/pgquorum/internal/mounts"
 )
 
 // backupComponents run until Postgres has exited, so that its last WAL is archived.
@@ -37,7 +39,8 @@ func (n *node) reportBackupSettings(context.Context) {
 	if lost {
 		n.log.Warn("configuration", "reason", "PGQUORUM_BACKUP was set on this node and is missing now: set it again, or set it to off")
 	}
-	n.loop.Post(agent.BackupSettings{Lost: lost, Restore: n.opt.Config.Restore != ""})
+	dir, isDirectory := strings.CutPrefix(n.opt.Config.Backup, "file://")
+	n.loop.Post(agent.BackupSettings{Lost: lost, Restore: n.opt.Config.Restore != "", OnDisk: isDirectory && mounts.OnDisk(dir)})
 }
 
 // archiveLastWAL completes the backups of data that is about to be upgraded, or replaced by a restore.

@@ -58,6 +58,8 @@ func describeBackups(d status.Doc) string {
 
 func describeWindow(d status.Doc) string {
 	switch b := d.Backups; {
+	case b.Since != "" && slices.Contains(d.Risks, status.RiskLocalBackups):
+		return fmt.Sprintf("restorable to any time since %s, %d s behind, from this machine's disk only", formatTime(b.Since), b.BehindS)
 	case b.Since != "":
 		return fmt.Sprintf("restorable to any time since %s, %d s behind", formatTime(b.Since), b.BehindS)
 	case b.Restorable == "no" && b.Last == "":
@@ -105,9 +107,14 @@ func nodes(d status.Doc) (all []status.Member) {
 }
 
 func describeRedundancy(d status.Doc) string {
+	shared := SharedMachine(d)
 	switch {
+	case d.Caveat != "" && shared != "":
+		return "yes, but " + d.Caveat + ", and " + shared
 	case d.Caveat != "":
 		return "yes, but " + d.Caveat
+	case d.Redundant && shared != "":
+		return "yes, but " + shared
 	case d.Redundant:
 		return "yes"
 	case d.Redundancy == "unknown":

@@ -36,6 +36,7 @@ type Verdict struct {
 	Redundant string    `json:"redundant,omitempty"` // Absent outside a cluster.
 	Backups   string    `json:"backups,omitempty"`   // Likewise.
 	Checksums string    `json:"checksums,omitempty"` // Absent unless they are off.
+	NextStep  string    `json:"next_step,omitempty"` // How to survive more. Absent unless all data is on one machine, and while something is more urgent.
 	Findings  []Finding `json:"findings,omitempty"`  // The worst comes first.
 }
 
@@ -53,6 +54,9 @@ func Of(d status.Doc) Verdict {
 	}
 	level, predicate := judge(d, v.Findings)
 	v.Level, v.Headline = level, cmp.Or(d.Name, d.ClusterName, "pgquorum")+" "+predicate
+	if d.Primary != "" && level.rank() <= Warning.rank() {
+		v.NextStep = NextStep(d)
+	}
 	return v
 }
 

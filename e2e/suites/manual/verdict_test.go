@@ -43,7 +43,7 @@ func TestVerdict(t *testing.T) {
 	}
 	o.sees("forming", "warning", "is not ready yet.* waiting for pg2")
 	o.sh("docker compose up -d; pgq status --wait; pgq backup --wait")
-	o.sees("healthy", "healthy", "is healthy primary pg. redundant yes backups restorable to any time")
+	o.sees("healthy", "healthy", "is healthy primary pg. redundant yes, but .*all nodes.* are on one machine backups restorable to any time.* disk only next step")
 
 	o.sh("pgq restore --at latest --may-lose-commits >restore.log 2>&1 &")
 	o.sees("restoring", "planned", "is being restored")
