@@ -3,9 +3,12 @@
 package node
 
 import (
+	"context"
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/pgquorum/pgquorum/cli/doctor"
 	"github.com/pgquorum/pgquorum/cluster"
@@ -33,15 +36,47 @@ func TestCheckPeerPorts(t *testing.T) {
 		{[]view.Peer{peer("b", cluster.RoleServing), peer("a", cluster.RoleFollowing)}, doctor.OK, "the others"},
 		{[]view.Peer{peer("a", cluster.RoleServing), shut}, doctor.Trouble, "shut (dial tcp 127.0.0.2"},
 	} {
-		if got := checkPeerPorts(t.Context(), &view.View{Peers: c.peers}); got.State != c.state || !strings.Contains(got.Text, c.wantText) {
+		if got := probeOf(&view.View{Peers: c.peers}).check(t.Context()); got.State != c.state || !strings.Contains(got.Text, c.wantText) {
 			t.Errorf("got %+v, want %s with %q", got, c.state, c.wantText)
 		}
 	}
 	replaced, fresh := peer("a", cluster.RoleDown), peer("a", cluster.RoleFollowing)
 	replaced.Inc, fresh.Inc = 1, 2
 	v := &view.View{Peers: []view.Peer{replaced, fresh}, State: &cluster.State{Members: []cluster.Member{{Name: "a", Inc: 2}}}}
-	if got := checkPeerPorts(t.Context(), v); got.State != doctor.OK {
+	if got := probeOf(v).check(t.Context()); got.State != doctor.OK {
 		t.Errorf("a node that has a new volume: %+v", got)
 	}
 	ln.Close()
+}
+
+func probeOf(v *view.View) portProbe {
+	return portProbe{view: func() *view.View { return v }, dial: dialPort}
+}
+
+// TestSlowAnswerIsNoClosedPort: only a port that stays silent while its node is heard is called closed.
+func TestSlowAnswerIsNoClosedPort(t *testing.T) {
+	for name, c := range map[string]struct {
+		answerTakes, statusAge time.Duration
+		want                   string
+	}{
+		"slow":            {2 * time.Second, 0, doctor.OK},
+		"all of it stops": {time.Hour, 3 * time.Second, doctor.Unknown},
+		"firewall":        {time.Hour, 0, doctor.Trouble},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			peer := view.Peer{Name: "b", Inc: 2, Host: "b", StatusAge: c.statusAge, Status: &cluster.Status{Role: cluster.RoleServing, Port: 5432}}
+			p := probeOf(&view.View{Self: 1, Peers: []view.Peer{peer}})
+			p.dial = func(ctx context.Context, _ string) error {
+				select {
+				case <-time.After(c.answerTakes):
+					return nil
+				case <-ctx.Done():
+					return ctx.Err()
+				}
+			}
+			if got := p.check(t.Context()); got.State != c.want {
+				t.Errorf("%s: %+v", name, got)
+			}
+		})
+	}
 }

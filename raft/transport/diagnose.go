@@ -32,6 +32,9 @@ type notFoundError struct {
 
 func (e *notFoundError) Unwrap() error { return e.error }
 
+// errSlowHandshake marks a timeout after the connection was accepted, which shows that the port is open.
+var errSlowHandshake = errors.New("the handshake is slow")
+
 // answeredAs reports whether a failed handshake was with a node of this name.
 func answeredAs(name cluster.NodeName, err error) bool {
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
@@ -121,6 +124,8 @@ func (t *Transport) explainDialError(p Peer, err error) (kind, text string) {
 		return "stranger", fmt.Sprintf("what listens on %s is not a pgquorum node", address)
 	case isRemoteAlert(err):
 		return "distrusted", fmt.Sprintf("%s refuses this node's certificate (%v)", p.Name, err)
+	case errors.Is(err, errSlowHandshake):
+		return "silent", fmt.Sprintf("%s is open, but answers too slowly: that node is overloaded or frozen, or the network loses packets", address)
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "listen", fmt.Sprintf("nothing listens on %s (connection refused)", address)
 	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH), isTimeout(err):

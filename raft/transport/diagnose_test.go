@@ -38,6 +38,11 @@ func TestUnreachedReportsCause(t *testing.T) {
 			_ = c.Close()
 		}
 	}()
+	mute, err := net.Listen("tcp", "127.0.0.1:0") // the kernel accepts connections, and nobody reads them
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer mute.Close()
 	a := startNode(t, auth, "pg1", func(o *Options) {
 		o.Accept = func(h Hello) error {
 			if h.Name == "pg9" {
@@ -51,7 +56,8 @@ func TestUnreachedReportsCause(t *testing.T) {
 	reached := startNode(t, auth, "pg11", nil)
 	a.setPeers(twin.peer("pg2"), secret.peer("pg3"), nobody, Peer{Name: "pg5", Host: "pg5.invalid", Port: 1},
 		a.peer("pg6"), renamed.peer("pg8"), refused.peer("pg9"), both.peer("pg10"), reached.peer("pg11"),
-		Peer{Name: "pg12", Host: "127.0.0.1", Port: web.Addr().(*net.TCPAddr).Port})
+		Peer{Name: "pg12", Host: "127.0.0.1", Port: web.Addr().(*net.TCPAddr).Port},
+		Peer{Name: "pg13", Host: "127.0.0.1", Port: mute.Addr().(*net.TCPAddr).Port})
 	want := map[cluster.NodeName]string{
 		"pg2":  "the container reached as 127.0.0.1 is called pg1, as this one is: give each container its own hostname",
 		"pg3":  "pg3 has another PGQUORUM_SECRET than this node: give every node the same",
@@ -62,6 +68,7 @@ func TestUnreachedReportsCause(t *testing.T) {
 		"pg9":  "pg9 is of another cluster",
 		"pg10": "pg10 has another PGQUORUM_SECRET",
 		"pg12": "is not a pgquorum node",
+		"pg13": "is open, but answers too slowly",
 	}
 	matches := func(name cluster.NodeName, got string) bool { return strings.Contains(got, want[name]) }
 	eventually(t, "a reason for each peer", func() bool { return len(a.Unreached()) == len(want) })

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"strconv"
 	"syscall"
@@ -90,6 +91,9 @@ func (t *Transport) dial(ctx context.Context, names *lookup.Dialer, p Peer) (l *
 	err = names.DialAny(ctx, [][]string{{configured, cmp.Or(last, configured)}, hints}, dialTimeout, func(raw net.Conn) (err error) {
 		if l, err = t.establish(ctx, raw.(*net.TCPConn), p, true); answeredAs(p.Name, err) {
 			answer = err
+		}
+		if isTimeout(err) {
+			return fmt.Errorf("%w: %w", errSlowHandshake, err)
 		}
 		return err
 	})

@@ -118,7 +118,7 @@ func (s *Service) AnswerPeer(to cluster.NodeName, r cluster.Request) {
 	limit := queryWait
 	if handlers()[r.Op] != nil {
 		limit = requestWait
-	} else if r.Op == opPrewarm {
+	} else if r.Op == opPrewarm || r.Op == cluster.OpFacts {
 		limit = peerWait
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
