@@ -23,8 +23,8 @@ type problems struct {
 
 // failures lists why Postgres exited, and why the last task failed.
 func (m *Machine) failures() (l cluster.Problems) {
-	l.Add("postgres_exited", cluster.SeverityError, m.node.exitReason, "")
-	l.Add("task_failed", cluster.SeverityError, m.node.taskFailure, "")
+	l.Add(cluster.ProblemPostgresExited, cluster.SeverityError, m.node.exitReason, "")
+	l.Add(cluster.ProblemTaskFailed, cluster.SeverityError, m.node.taskFailure, "")
 	return l
 }
 

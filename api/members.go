@@ -85,6 +85,7 @@ func member(v *view.View, name cluster.NodeName, inc cluster.Incarnation) status
 	if p := v.Peer(inc); m.State == status.StateUnreachable && p != nil && p.Status != nil {
 		m.UnreachableS = int64(p.StatusAge.Seconds())
 	}
+	m.LinkRefused = m.State == status.StateUnreachable && slices.Contains(v.Refusals, name)
 	m.WALKept = retainedWAL(v, inc, m)
 	m.Host, m.Port = postgresAddress(v, inc)
 	return m

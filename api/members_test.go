@@ -12,6 +12,7 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/verdict"
 )
 
 // A replaced member is neither listed nor waited for. A joining one is listed.
@@ -172,5 +173,34 @@ func TestMembersSayWhatIsWrong(t *testing.T) {
 	}
 	if want := "standby, unreachable, no link: it was rolled back"; got["pg2"] != want {
 		t.Errorf("pg2: %q, want %q", got["pg2"], want)
+	}
+}
+
+// TestRefusedLinks: a node that answers needs no start, and is no reason for a recovery.
+func TestRefusedLinks(t *testing.T) {
+	const why = "pg2 belongs to the cluster from before the recovery"
+	both := []cluster.NodeName{"pg1", "pg3"}
+	for name, c := range map[string]struct {
+		refusals []cluster.NodeName
+		mismatch cluster.Mismatch
+		want     []string // how each finding ends
+	}{
+		"all refuse":     {both, "", []string{"the link to pg1 and pg3 is refused: " + why}},
+		"another secret": {both, cluster.OtherSecret, []string{"pg2 has another PGQUORUM_SECRET than pg1 and pg3: give every node the same"}},
+		"one is down":    {both[:1], "", []string{"pgquorum recover", "pg1: no link for 1m0s: " + why, "check the network"}},
+	} {
+		v := partitionedStandby()
+		v.HasData, v.Refusals, v.Unreached = true, c.refusals, map[cluster.NodeName]string{"pg1": why, "pg3": why}
+		v.Apart = map[cluster.NodeName]cluster.Mismatch{"pg1": c.mismatch, "pg3": c.mismatch}
+		found := verdict.Of(Status(v)).Findings
+		if len(found) != len(c.want) {
+			t.Fatalf("%s: %+v", name, found)
+		}
+		for i, f := range found {
+			text := f.Label + f.Text + f.Remedy
+			if !strings.HasSuffix(text, c.want[i]) {
+				t.Errorf("%s: %s", name, text)
+			}
+		}
 	}
 }

@@ -56,6 +56,24 @@ func verdictDocs() map[string]status.Doc {
 				d.Members[i] = status.Member{Name: d.Members[i].Name, Role: status.RoleStandby, State: status.StateCloning, Linked: true, WhyNot: "its data is from before the restore"}
 			}
 		},
+		"mistyped-option": func(d *status.Doc) {
+			const exit = `postgres exited (exit code 1): FATAL:  unrecognized configuration parameter "shared_bufers"`
+			d.Primary, d.Phase, d.Redundant, d.Backups = "", string(cluster.PhaseElecting), false, nil
+			var reported cluster.Problems
+			report := func(node string, code cluster.ProblemCode, text string) {
+				reported.Add(code, cluster.SeverityError, text, "")
+				reported[len(reported)-1].Node = cluster.NodeName(node)
+			}
+			report("pg1", cluster.ProblemTaskFailed, "starting Postgres as the primary: start postgres: "+exit)
+			for _, node := range []string{"pg2", "pg3"} {
+				report(node, cluster.ProblemPostgresExited, exit)
+				report(node, cluster.ProblemTaskFailed, "starting Postgres as a standby: start postgres: "+exit)
+			}
+			for i, m := range d.Members {
+				d.Members[i] = status.Member{Name: m.Name, Role: status.RoleStandby, State: status.StateDown, Linked: true}
+			}
+			d.SetProblems(reported)
+		},
 		"standby-cluster": func(d *status.Doc) {
 			*d = following()
 			d.Followers = d.Followers[1:2]
@@ -92,6 +110,22 @@ func TestStatusWording(t *testing.T) {
 		d := docs()["healthy"]
 		if change(&d); !strings.Contains(renderStatus(d, true), want) {
 			t.Errorf("%q is not in\n%s", want, renderStatus(d, true))
+		}
+	}
+}
+
+// TestOtherCausesAreNotMerged: an outage is blamed on a cause only if every node has it.
+func TestOtherCausesAreNotMerged(t *testing.T) {
+	d := verdictDocs()["mistyped-option"]
+	for i, p := range d.Problems {
+		if p.Node == "pg3" {
+			d.Problems[i].Detail = "FATAL: could not write lock file"
+		}
+	}
+	got := Render(d)
+	for _, want := range []string{"none accepts clients yet", "\npg1, pg2: TROUBLE: postgres exited", "\npg3: TROUBLE: postgres exited"} {
+		if !strings.Contains(got, want) || strings.Count(got, "TROUBLE") != 2 {
+			t.Errorf("want %q, and two troubles, in\n%s", want, got)
 		}
 	}
 }

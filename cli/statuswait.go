@@ -25,6 +25,7 @@ func (c Call) awaitStatus(ctx context.Context, a command.Args) int {
 		goal, obstacle = "a primary", obstacleToPrimary
 	}
 	printer, limit := c.progressPrinter(), a.Duration(command.Timeout)
+	var steps startSteps
 	for end := time.Now().Add(limit); ; {
 		d, err := c.NodeStatus(ctx) // a starting node has yet to choose the place of its socket
 		why := obstacle(d)
@@ -39,7 +40,7 @@ func (c Call) awaitStatus(ctx context.Context, a command.Args) int {
 			return c.printStatus(d, a, exitOK)
 		}
 		if time.Now().Before(end) && sleep(ctx, progressPoll) {
-			printer.show("waiting: "+why, time.Now())
+			printer.show("waiting: "+steps.describe(d, why, time.Now()), time.Now())
 			continue
 		}
 		if err == nil {
@@ -59,7 +60,16 @@ func obstacleToPrimary(d status.Doc) string {
 		return "a standby cluster has no primary until pgquorum promote"
 	}
 	lacking, _, _ := strings.Cut(d.Lacking, ". ") // every start passes through this, so leave out the advice for a disaster
-	return strings.ReplaceAll(cmp.Or(d.Forming, d.WayOut, lacking, switchoverPhase(d), "this node knows of no primary"), "\n", ": ")
+	return strings.ReplaceAll(cmp.Or(d.Forming, d.WayOut, lacking, postgresFailure(d), switchoverPhase(d), "this node knows of no primary"), "\n", ": ")
+}
+
+// postgresFailure says where and why Postgres does not run, or returns "".
+func postgresFailure(d status.Doc) string {
+	causes := verdict.Causes(d.Problems.With(cluster.ProblemPostgresExited, cluster.ProblemTaskFailed))
+	if len(causes) == 0 {
+		return ""
+	}
+	return causes[0].Label() + causes[0].Problem.String()
 }
 
 // obstacleToRedundancy says why no node should be stopped yet, or returns "". The node that answers must be at work itself:

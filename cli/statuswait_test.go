@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
 )
@@ -29,9 +30,10 @@ func TestStatusWait(t *testing.T) {
 		{"redundancy", "--wait", answers{away, ok(cloning), ok(healthy)}, exitOK, "answer yet\nwaiting: pg3: cloning: 3 of 9 MB\nshop is healthy\nprimary   pg1"},
 		{"one node that grows", "--wait", answers{ok(verdictDocs()["one-node"]), ok(healthy)}, exitOK, "have not joined yet"},
 		{"primary", "--wait Primary", answers{ok(status.Doc{Lacking: "pg2 is missing"}), ok(cloning)}, exitOK, "waiting: pg2 is missing"},
-		{"this read replica", "--wait redundant", answers{ok(replica), ok(healthy)}, exitOK, "waiting: pg2: starting"},
+		{"this read replica", "--wait redundant", answers{ok(replica), ok(healthy)}, exitOK, "waiting: the standbys are getting ready"},
 		{"standby cluster", "--wait --json", answers{following("cloning"), following("streaming")}, exitOK, `"state": "streaming"`},
 		{"timeout", "--wait --timeout 0", answers{ok(cloning)}, exitFailure, "for redundancy after 0s (--timeout): pg3: cloning"},
+		{"no node starts", "--wait --timeout 0", answers{ok(verdictDocs()["mistyped-option"])}, exitFailure, "(--timeout): pg1, pg2, pg3: postgres exited"},
 		{"no answer", "--wait --timeout 0", answers{away}, exitFailure, "restarting"},
 		{"removed", "--wait", answers{ok(status.Doc{Phase: status.PhaseRemoved, Forming: "it was removed"})}, exitFailure, "it was removed"},
 		{"gateway", "--wait", answers{answer(http.StatusNotFound, status.Outcome{})}, exitFailure, "is a gateway"},
@@ -73,5 +75,39 @@ func TestStatusWaitForOneNode(t *testing.T) {
 	env["PGQUORUM_PEERS"] = "pg1"
 	if c, out := call(env, "--wait", "-v", "--timeout", "0"); Status(t.Context(), c) != exitOK || !strings.Contains(out.String(), "last decision") {
 		t.Errorf("got %s", out)
+	}
+}
+
+// TestGoodStartIsProgress: the states of a start make a few calm lines, until one lasts or a node is in trouble.
+func TestGoodStartIsProgress(t *testing.T) {
+	var out strings.Builder
+	var steps startSteps
+	printer, now := progressPrinter{w: &out}, time.Unix(0, 0)
+	see := func(primary string, pg2 status.Member) {
+		d := docs()["healthy"]
+		pg2.Name, pg2.Role = "pg2", status.RoleStandby
+		d.Primary, d.Redundant, d.Members[1] = primary, false, pg2
+		printer.show(steps.describe(d, Call{}.obstacleToRedundancy(d), now), now)
+	}
+	see("", status.Member{State: status.StateDown})
+	see("", status.Member{State: status.StateFenced})
+	see("pg1", status.Member{State: status.StateUnreachable})
+	see("pg1", status.Member{State: status.StateCloning, Task: "clone: copying the data"})
+	see("pg1", status.Member{State: status.StateDown})
+	see("pg1", status.Member{State: status.StateStarting})
+	see("pg1", status.Member{State: status.StateFenced, Task: "fence: disconnecting from the last primary"})
+	see("pg1", status.Member{State: status.StateCatchingUp})
+	now = now.Add(stepPatience)
+	see("pg1", status.Member{State: status.StateCatchingUp})
+	see("pg1", status.Member{State: status.StateDown, Trouble: "postgres exited"})
+	const want = `the primary is starting
+no word yet from pg2
+pg2: cloning: copying the data
+the standbys are getting ready for a failover
+pg2: catching up
+pg2: down: postgres exited
+`
+	if out.String() != want {
+		t.Errorf("got\n%swant\n%s", &out, want)
 	}
 }

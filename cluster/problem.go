@@ -37,6 +37,8 @@ const (
 	ProblemBackupNone     ProblemCode = "backup_none"
 	ProblemBackupOld      ProblemCode = "backup_old"
 	ProblemRollbackLost   ProblemCode = "rollback_lost"
+	ProblemPostgresExited ProblemCode = "postgres_exited"
+	ProblemTaskFailed     ProblemCode = "task_failed"
 	ProblemClock          ProblemCode = "clock_differs"
 )
 

@@ -168,6 +168,7 @@ type Member struct {
 	DataCopy int    `json:"data_copy,omitempty"`       // 1 when its container starts, and one more with each finished clone. Absent if unknown.
 
 	UnreachableS int64 `json:"unreachable_s,omitempty"` // Seconds since it was last heard. Absent if it is reachable, or if that is unknown.
+	LinkRefused  bool  `json:"link_refused,omitempty"`  // It runs, but is unreachable because it or the answering node refuses the link.
 
 	Config *MemberConfig `json:"config,omitempty"` // Absent if unknown.
 	Scrub  *Scrub        `json:"scrub,omitempty"`  // Absent if none is known.

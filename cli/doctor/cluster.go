@@ -82,11 +82,15 @@ func checkOf(p cluster.Problem) string {
 
 // withProblems fails a check once for each problem of the status that belongs to it.
 func withProblems(d status.Doc, c status.Check) (all []status.Check) {
-	for _, p := range d.AllProblems() {
-		if checkOf(p) == c.Name || d.Phase == status.PhaseFollowing { // which has only one
-			text := fmt.Sprintf("%s: %s [%s]", cmp.Or(string(p.Node), verdict.Alarms[p.Code]), p, p.Code)
-			all = append(all, trouble(c.Name, "%s", strings.TrimPrefix(text, ": ")))
-		}
+	problems := slices.DeleteFunc(slices.Clone(d.AllProblems()), func(p cluster.Problem) bool {
+		return checkOf(p) != c.Name && d.Phase != status.PhaseFollowing // which has only one check
+	})
+	for _, p := range problems.On("") {
+		text := fmt.Sprintf("%s: %s [%s]", verdict.Alarms[p.Code], p, p.Code)
+		all = append(all, trouble(c.Name, "%s", strings.TrimPrefix(text, ": ")))
+	}
+	for _, cause := range verdict.Causes(problems) {
+		all = append(all, trouble(c.Name, "%s%s [%s]", cause.Label(), cause.Problem, cause.Problem.Code))
 	}
 	if len(all) == 0 || c.State == Trouble {
 		all = append(all, c)

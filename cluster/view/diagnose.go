@@ -39,7 +39,7 @@ func (v *View) quorumAdvice() advice {
 	voters := v.State.Voters()
 	needed := cluster.Majority(len(voters))
 	missing := needed
-	var away, emptied []string
+	var away, emptied, refused []string
 	stale := v.mismatched(cluster.StalePeer)
 	for _, inc := range voters {
 		switch m := v.State.Member(inc); {
@@ -47,6 +47,8 @@ func (v *View) quorumAdvice() advice {
 			missing--
 		case m != nil && (v.Replaced(m) || slices.Contains(stale, string(m.Name))):
 			emptied = append(emptied, string(m.Name))
+		case slices.Contains(v.Refusals, v.State.NameOf(inc)):
+			refused = append(refused, string(v.State.NameOf(inc)))
 		default:
 			away = append(away, string(v.State.NameOf(inc)))
 		}
@@ -55,6 +57,9 @@ func (v *View) quorumAdvice() advice {
 		return cmp.Or(v.otherDataAdvice(), v.missingCopiesAdvice())
 	}
 	text := fmt.Sprintf("%d of %d nodes are needed; ", needed, len(voters))
+	if missing > len(away) && len(refused) > 0 { // they run, and may be serving, so neither a start nor a recovery is the remedy
+		return advice{text: text + "the link to " + strings.Join(refused, " and ") + " is refused: " + v.Unreached[cluster.NodeName(refused[0])]}
+	}
 	if len(stale) > 0 {
 		text += strings.Join(stale, " and ") + " cannot help with a volume that was rolled back or copied; "
 	}

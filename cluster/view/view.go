@@ -42,6 +42,7 @@ type View struct {
 	Local     cluster.Status              // the node's own status
 	Peers     []Peer                      // the other nodes, members or not
 	Unreached map[cluster.NodeName]string // why there is no link to a node
+	Refusals  []cluster.NodeName          // those of Unreached that run: one side refuses the link
 	Gateways  []Gateway                   // those that are linked to this node
 	Decision  string                      // the last decision, human-readable
 	Rule      cluster.RuleID              // that made it

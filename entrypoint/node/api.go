@@ -67,7 +67,7 @@ func (a apiNode) observe() *view.View {
 	v.Machine = n.opt.KernelBoot
 	v.Time, v.Local.AheadMS = time.Now(), n.links.clocks.ahead(Now())
 	v.Applied = n.fsm.Applied() // the agent does not see the key-value store's entries
-	v.Unreached, v.Gateways = n.tr.Load().Unreached(), n.gateways.Gateways()
+	v.Unreached, v.Refusals, v.Gateways = n.tr.Load().Unreached(), n.tr.Load().Refusals(), n.gateways.Gateways()
 	v.MissedRules = gatewayClients(a).missedRules(v.Gateways)
 	return v
 }

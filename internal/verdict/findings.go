@@ -31,7 +31,13 @@ func findings(d status.Doc) []Finding {
 	if d.Phase == status.PhaseRemoved {
 		return []Finding{{Level: Error, Label: "REMOVED: ", Text: d.Forming}}
 	}
-	all := slices.Concat(noPrimary(d), absentNodes(d), nodeFindings(d), busyNodes(d))
+	outage, causes := noPrimary(d), Causes(d.AllProblems())
+	i := slices.IndexFunc(causes, func(c Cause) bool { return c.stopsEveryCandidate(d) })
+	if outage != nil && i >= 0 && d.WayOut == "" && d.Lacking == "" {
+		outage = []Finding{causes[i].asOutage()}
+		causes = slices.Delete(causes, i, i+1)
+	}
+	all := slices.Concat(outage, absentNodes(d), nodeFindings(d, causes), busyNodes(d))
 	for _, p := range d.AllProblems().On("") {
 		if f, shown := clusterFinding(d, p, all); shown {
 			all = append(all, f)
@@ -89,25 +95,13 @@ func clusterFinding(d status.Doc, p cluster.Problem, others []Finding) (f Findin
 	return f, true
 }
 
-// nodeFindings words what the nodes report. Nodes with the same warning share it.
-func nodeFindings(d status.Doc) (all []Finding) {
-	var distinct cluster.Problems
-	on := map[cluster.Problem][]string{}
-	for _, p := range d.AllProblems() {
-		node := string(p.Node)
-		if node == "" || p.Code == cluster.ProblemBackupNone && backupsFail(d) { // there may be some that it cannot see
+// nodeFindings words what the nodes report.
+func nodeFindings(d status.Doc, causes []Cause) (all []Finding) {
+	for _, c := range causes {
+		p, label := c.Problem, c.Label()
+		if p.Code == cluster.ProblemBackupNone && backupsFail(d) { // there may be some that it cannot see
 			continue
 		}
-		if !p.Serious() {
-			p.Node = ""
-		}
-		if on[p] == nil {
-			distinct = append(distinct, p)
-		}
-		on[p] = append(on[p], node)
-	}
-	for _, p := range distinct {
-		label := strings.Join(on[p], ", ") + ": "
 		switch {
 		case p.Remedy != "":
 		case isBackupFailure(p):
@@ -128,24 +122,42 @@ func nodeFindings(d status.Doc) (all []Finding) {
 
 // absentNodes names the members that cannot report for themselves.
 func absentNodes(d status.Doc) (all []Finding) {
+	refusedByAll := !slices.ContainsFunc(nodes(d), func(m status.Member) bool { return m.Name != d.Node && !m.LinkRefused })
+	if refusedByAll && d.Lacking != "" {
+		return nil // noPrimary says why
+	}
 	for _, m := range nodes(d) {
 		if m.State != status.StateUnreachable || d.Phase == status.PhaseFollowing {
 			continue
 		}
-		f := Finding{Level: Error, Label: m.Name + ": ", Text: m.WhyNot, Remedy: "Start its container or, if it runs, read its log and check the network", gist: m.Name + " is unreachable"}
-		if m.UnreachableS > 0 {
-			f.gist = m.Name + " has been unreachable for " + formatSeconds(m.UnreachableS)
-		}
-		if forming(d) {
-			f.Level = Warning
-		}
-		if d.Primary != "" && !d.Redundant && !readReplica(m) {
-			f.Code = cluster.ProblemNotRedundant
-			f.Remedy += ". If its disk is lost, start it with an empty volume. Until then, the loss of another node may stop writes"
-		}
-		all = append(all, f)
+		all = append(all, absentNode(d, m))
 	}
 	return all
+}
+
+func absentNode(d status.Doc, m status.Member) Finding {
+	f := Finding{Level: Error, Label: m.Name + ": ", Text: m.WhyNot, gist: m.Name + " is unreachable"}
+	if m.UnreachableS > 0 {
+		f.gist = m.Name + " has been unreachable for " + formatSeconds(m.UnreachableS)
+	}
+	if forming(d) {
+		f.Level = Warning
+	}
+	const start, risk = "Start its container or, if it runs, read its log and check the network", "Until then, the loss of another node may stop writes"
+	costsRedundancy := d.Primary != "" && !d.Redundant && !readReplica(m)
+	if costsRedundancy {
+		f.Code = cluster.ProblemNotRedundant
+	}
+	switch {
+	case m.LinkRefused && costsRedundancy: // the reason for a refusal has its remedy
+		f.Remedy = risk
+	case m.LinkRefused:
+	case costsRedundancy:
+		f.Remedy = start + ". If its disk is lost, start it with an empty volume. " + risk
+	default:
+		f.Remedy = start
+	}
+	return f
 }
 
 // busyNodes names the nodes that report no problem, but do not replicate yet.

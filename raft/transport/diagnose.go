@@ -22,6 +22,7 @@ type failedDial struct {
 	reason   string
 	since    time.Time
 	mismatch cluster.Mismatch
+	refused  bool // the peer runs, and one side refuses the link
 }
 
 // notFoundError is the error of a peer's configured address, when its last known one has failed too.
@@ -54,6 +55,19 @@ func (t *Transport) Unreached() map[cluster.NodeName]string {
 	return why
 }
 
+// Refusals lists those of Unreached that have answered under their name: they run, and one side refuses the link.
+func (t *Transport) Refusals() (names []cluster.NodeName) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	for name, f := range t.unreached {
+		if f.refused {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
 // recordDialError records and logs why a peer has no link. It logs once a minute per kind of error, so that an early
 // DNS failure does not hide a wrong secret. A peer that may still be starting gets a grace period.
 func (t *Transport) recordDialError(p Peer, err error) {
@@ -67,7 +81,7 @@ func (t *Transport) recordDialError(p Peer, err error) {
 	if since.IsZero() {
 		since = time.Now()
 	}
-	now := failedDial{text, since, mismatchOf(err)}
+	now := failedDial{reason: text, since: since, mismatch: mismatchOf(err), refused: answeredAs(p.Name, err)}
 	if kind == "secret" {
 		now.mismatch = cluster.OtherSecret
 	}

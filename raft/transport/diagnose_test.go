@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -76,6 +77,9 @@ func TestUnreachedReportsCause(t *testing.T) {
 		if !matches(name, got) {
 			t.Errorf("%s: %q, want %q", name, got, want[name])
 		}
+	}
+	if got := a.Refusals(); !slices.Equal(got, []cluster.NodeName{"pg3", "pg9"}) {
+		t.Errorf("the links of %v are refused", got)
 	}
 	// A peer that is reached in the end is no longer in it.
 	_ = secret.Close(false)

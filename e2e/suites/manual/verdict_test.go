@@ -57,7 +57,7 @@ func TestVerdict(t *testing.T) {
 	o.sees("no-primary", "critical", "accepts no writes.* backups last known to reach back.* pgquorum recover")
 
 	o.sh("chmod 0 backups; docker compose start; pgq status --wait")
-	o.sees("failing-backups", "error", "needs attention: pg.: backups: .*permission denied")
+	o.sees("failing-backups", "error", "needs attention: pg.(, pg.)*: backups: .*permission denied")
 
 	o.sh(`docker compose down -v -t 0; chmod 755 backups; sed -i s/^PGQUORUM_BACKUP=/PGQUORUM_FOLLOW=/ .env`)
 	o.awaitPage("silent", "error", regexp.MustCompile("^This node does not answer"))

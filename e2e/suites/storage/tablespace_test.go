@@ -41,7 +41,7 @@ func TestTablespaces(t *testing.T) {
 	tc.WaitSettled("in the container's own file system")
 	tc.CheckLogged(tc.Standbys(p)[0], "needs the directory /srv/layer: give it to the user that runs Postgres")
 	tc.CheckLogged(tc.Standbys(p)[1], "needs the directory /srv/layer, which does not exist")
-	tc.WaitOutput(p, "pgquorum status", p+": TROUBLE: ", 0)
+	tc.WaitOutput(p, "pgquorum status | grep "+p, ": TROUBLE: ", 0) // other nodes may share the line
 	tc.WaitOutput(p, "pgquorum status", "in /srv/layer is on the container's own file system", 0)
 
 	// A new container has the volume of the old one, and nothing of its file system.
