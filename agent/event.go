@@ -89,6 +89,8 @@ type (
 	FilesSeen struct{ Denied []string }
 	// EntranceSeen lists what keeps the clients of gateways from this node, if it is the primary (PROTOCOL 16.51).
 	EntranceSeen struct{ Problems cluster.Problems }
+	// LogSeen counts the lines that the container's log has lost since its reader last caught up (PROTOCOL 4.10).
+	LogSeen struct{ Dropped uint64 }
 	// RotationSeen says what is left to do in a rotation of secrets, if anything (PROTOCOL 9.17).
 	RotationSeen struct{ Unfinished string }
 	// StaleSeen names the checks that have had no result for too long.
@@ -146,6 +148,7 @@ func (FlushSeen) event()        {}
 func (Exited) event()           {}
 func (SpaceSeen) event()        {}
 func (TablespacesSeen) event()  {}
+func (LogSeen) event()          {}
 func (FilesSeen) event()        {}
 func (EntranceSeen) event()     {}
 func (RotationSeen) event()     {}

@@ -70,7 +70,9 @@ type Machine struct {
 	rotation    string // see RotationSeen
 	fileTrouble string
 	entrance    cluster.Problems // of the last EntranceSeen
-	gateways    OpenTransactions
+
+	droppedLogLines uint64 // see LogSeen
+	gateways        OpenTransactions
 
 	// The state of each job. The package comment maps them to files.
 	node        nodeState
@@ -203,6 +205,8 @@ func (m *Machine) handle(e Event) {
 		m.onScrubSeen(e)
 	case EntranceSeen:
 		m.entrance = e.Problems
+	case LogSeen:
+		m.droppedLogLines = e.Dropped
 	case FilesSeen:
 		m.onFilesSeen(e)
 	case Exited:

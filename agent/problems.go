@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -76,6 +77,10 @@ func (m *Machine) listProblems() (l cluster.Problems) {
 	m.upgrade.check.addProblem(&l, m.st)
 	l.Add("rotation_unfinished", cluster.SeverityWarning, m.rotation, "")
 	l.Add(cluster.ProblemFileAccess, cluster.SeverityError, m.fileTrouble, fileAccessRemedy)
+	if m.droppedLogLines > 0 {
+		l.Add("log_stalled", cluster.SeverityWarning, fmt.Sprintf("its container's log is not being read, and has lost %d lines", m.droppedLogLines),
+			"check Docker's logging driver, and the server or disk that it writes to")
+	}
 	return l
 }
 

@@ -45,3 +45,16 @@ func TestProblemsAreBounded(t *testing.T) {
 		t.Errorf("%d problems in %d bytes, %v", len(s.Problems), len(text), err)
 	}
 }
+
+func TestStalledLogIsAWarning(t *testing.T) {
+	l := newPrimary(t)
+	l.step(LogSeen{Dropped: 12})
+	s := l.m.Status()
+	if found := s.Problems.With("log_stalled"); len(found) != 1 || !strings.Contains(found[0].Summary, "12 lines") || s.Trouble != "" {
+		t.Errorf("the problems are %q, and the trouble is %q", s.Problems, s.Trouble)
+	}
+	l.step(LogSeen{})
+	if found := l.m.Status().Problems.With("log_stalled"); len(found) > 0 {
+		t.Errorf("after the stall: %q", found)
+	}
+}

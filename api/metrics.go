@@ -216,6 +216,10 @@ func nodeGauges() []metric {
 			boolSeries(func(v *view.View) bool { return v.State != nil && v.State.Paused }), kindGauge,
 		},
 		{
+			"pgquorum_log_lines_dropped_total", nil, "Lines of Postgres and pgquorum that were left out because the container's log was not read.",
+			singleSeries(func(v *view.View) float64 { return float64(v.DroppedLogLines) }), kindCounter,
+		},
+		{
 			"pgquorum_trouble", nil, "1 while this node needs an operator; `pgquorum status` shows why.",
 			boolSeries(func(v *view.View) bool { return v.Local.Trouble != "" }), kindGauge,
 		},

@@ -52,13 +52,13 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 		}
 		return exitConfig
 	}
-	lines := &logQueue{out: in.stderr}
-	defer lines.flush(logExitWait)
+	lines := queueOutput(&in)
+	defer lines.Flush()
 	log, flush := newLogger(cfg, lines)
 	defer flush()
 	log.Info("starting pgquorum", "version", version, "node", string(cfg.Self.Name))
 	parse := memberParser(in.env, args, hostname, files)
-	m := &member{cfg: cfg, in: in, log: log, reread: files.Source(cfg, func() (config.Config, error) { return parse(in.env) })}
+	m := &member{cfg: cfg, in: in, log: log, logQueue: lines.Queue, reread: files.Source(cfg, func() (config.Config, error) { return parse(in.env) })}
 	for _, w := range warnings {
 		m.log.Warn("configuration", "reason", string(w))
 	}
@@ -66,7 +66,7 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 		m.log.Info("a planned stop may take long: the container's stop grace period has to be longer (Docker's default: 10s)", "up_to", d.String())
 	}
 	defer m.lock.Close()
-	if m.children, err = proc.New(proc.Options{Logger: m.log, Nice: childrenNice()}); err != nil {
+	if err := m.startReaper(); err != nil {
 		m.log.Error("start", "err", err)
 		return exitFailure
 	}
@@ -94,6 +94,12 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 		return exitConfig
 	}
 	return exitFailure
+}
+
+// startReaper prepares for children, whose output goes through the log's queue.
+func (m *member) startReaper() (err error) {
+	m.children, err = proc.New(proc.Options{Logger: m.log, Nice: childrenNice(), Stdout: m.in.stdout, Stderr: m.in.stderr})
+	return err
 }
 
 // secretExposure returns how PGQUORUM_SECRET can be read from SQL, or "". SQL reads server files as the postgres user,
@@ -190,13 +196,14 @@ func (m *member) options() node.Options {
 		Postgres: pgctl.Options{
 			DataDir: m.dataDir, StateDir: m.stateDir, RunDir: m.runDir, BinDir: m.binDir,
 			ServerArgs: cfg.Args, Env: m.serverEnv(), OSUser: m.user.Name, Children: children, Log: m.log,
+			Stdout: m.in.stdout, Stderr: m.in.stderr,
 			Node: cfg.Self.Name, Incarnation: m.id.incarnation,
 			ReplUser: cfg.ReplicationUser, ReplTLS: cfg.ReplicationTLS, ReplFrom: cfg.HBAReplication, ReservedPorts: reservedPorts(cfg),
 			Superuser: cfg.Postgres.User, Entrypoint: cfg.Entrypoint, KeepOld: cfg.RejoinKeep, Lost: m.ephemeralReason,
 		},
 		Config: cfg, Formed: formed, Old: m.old, Reread: m.reread,
 		Registered: m.id.markRegistered, KernelBoot: m.id.kernelBootID, PID1: children.Scope().Own,
-		Children: children, Log: m.log,
+		Children: children, Log: m.log, LogQueue: m.logQueue,
 		Reincarnate: func() (cluster.Incarnation, error) { return newIncarnation(m.stateDir, cfg.Role) },
 	}
 }

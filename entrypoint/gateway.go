@@ -52,8 +52,8 @@ func gatewayCommand(ctx context.Context, in invocation) int {
 			return exitConfig
 		}
 	}
-	lines := &logQueue{out: in.stderr}
-	defer lines.flush(logExitWait)
+	lines := queueOutput(&in)
+	defer lines.Flush()
 	log, flush := newLogger(cfg, lines)
 	defer flush()
 	for _, w := range warnings {
@@ -78,8 +78,8 @@ func gatewayCommand(ctx context.Context, in invocation) int {
 func nodeGatewayCommand(ctx context.Context, in invocation) int {
 	signals, release := signals.Signals()
 	defer release()
-	lines := &logQueue{out: in.stderr}
-	defer lines.flush(logExitWait)
+	lines := queueOutput(&in)
+	defer lines.Flush()
 	_, err := untilStop(ctx, signals, func(ctx context.Context) error {
 		return gatewayproc.Serve(ctx, func(ctx context.Context, o gatewayproc.ChildConfig, ports map[gateway.PortKind]net.Listener) error {
 			log, flush := newLogger(config.Config{LogLevel: o.LogLevel, LogFormat: o.LogFormat}, lines)

@@ -3,41 +3,17 @@
 package main
 
 import (
-	"bufio"
-	"fmt"
-	"io"
-	"strconv"
+	"context"
+	"log/slog"
+	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/subprocess"
+	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
-
-// TestBlockedLogOutput: logging does not block. Queued lines come out in order, and dropped ones are counted.
-func TestBlockedLogOutput(t *testing.T) {
-	r, w := io.Pipe()
-	q := &logQueue{out: w}
-	const lines = 100_000
-	for i := range lines {
-		fmt.Fprintln(q, i)
-	}
-	go func() {
-		q.flush(time.Minute)
-		_ = w.Close()
-	}()
-	next, dropped := 0, 0
-	for s := bufio.NewScanner(r); s.Scan(); {
-		if _, err := fmt.Sscanf(s.Text(), "pgquorum: %d lines are left out", &dropped); err == nil {
-			next += dropped
-		} else if next++; s.Text() != strconv.Itoa(next-1) {
-			t.Fatalf("line %d is %q", next-1, s.Text())
-		}
-	}
-	if next != lines || dropped == 0 {
-		t.Errorf("%d lines are accounted for, %d were left out", next, dropped)
-	}
-}
 
 // TestLoggerCountsRepeats: in both formats, a flood of one line ends with its count.
 func TestLoggerCountsRepeats(t *testing.T) {
@@ -50,6 +26,38 @@ func TestLoggerCountsRepeats(t *testing.T) {
 		flush()
 		if got := out.String(); strings.Count(got, "\n") != 6 || !strings.Contains(got, want) {
 			t.Errorf("%s:\n%s", format, got)
+		}
+	}
+}
+
+// Postgres and our own subprocesses write through the queue, and never to the container's outputs themselves.
+func TestChildrenDoNotWaitForTheLog(t *testing.T) {
+	unread, log, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unread.Close()
+	defer log.Close()
+	m := &member{in: invocation{stdout: log, stderr: log}, log: slog.New(slog.DiscardHandler)}
+	m.logQueue = queueOutput(&m.in).Queue
+	if err := m.startReaper(); err != nil {
+		t.Fatal(err)
+	}
+	defer m.children.Close()
+	own, err := subprocess.Spec(nil, nil, log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	postgres := m.options().Postgres
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for name, spec := range map[string]proc.Spec{"subprocess": own, "postgres": {Stdout: postgres.Stdout, Stderr: postgres.Stderr}} {
+		const lines = 200_000
+		before := m.logQueue.Dropped().Total
+		spec.Path, spec.Name, spec.Env, spec.Args = "/bin/sh", "", os.Environ(), []string{"-c", "seq $0; seq $0 >&2", itoa(lines)}
+		err := m.children.Run(ctx, spec)
+		if dropped := m.logQueue.Dropped().Total - before; err != nil || dropped <= lines {
+			t.Errorf("%s: %d lines were dropped: %v", name, dropped, err)
 		}
 	}
 }

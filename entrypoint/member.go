@@ -17,6 +17,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/departure"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/logqueue"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/secrets"
 	"github.com/pgquorum/pgquorum/entrypoint/node"
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
@@ -35,6 +36,7 @@ type member struct {
 	in  invocation
 	log *slog.Logger
 
+	logQueue *logqueue.Queue
 	children *proc.Children
 	reread   secrets.Source
 

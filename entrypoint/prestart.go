@@ -20,7 +20,7 @@ func runPrestart(ctx context.Context, children *proc.Children, command string, i
 	}
 	env := slices.DeleteFunc(config.ServerEnv(in.env), func(kv string) bool { return strings.HasPrefix(kv, "PGDATA=") })
 	child, err := children.Start(proc.Spec{
-		Path: "/bin/sh", Args: []string{"-c", command}, Env: append(env, "PGDATA="+dataDir), Setpgid: true, Stdout: in.stdout, Stderr: in.stderr,
+		Path: "/bin/sh", Args: []string{"-c", command}, Env: append(env, "PGDATA="+dataDir), Setpgid: true, Stdout: in.stdout, Stderr: in.stderr, ToLog: true,
 	})
 	var exit proc.Exit
 	if err == nil {

@@ -50,6 +50,8 @@ type View struct {
 	Time      time.Time                   // by the wall clock; zero: unknown
 
 	MissedRules []string // of pg_hba.conf, which some of Gateways do not apply to their clients
+
+	DroppedLogLines uint64 // since PID 1 started
 }
 
 // Peer is what a node knows of another one.

@@ -21,6 +21,9 @@ type apiNode struct{ n *node }
 func (a apiNode) View() *view.View {
 	v := a.observe()
 	v.ClusterName, v.Project = a.n.opt.Config.GivenNames()
+	if q := a.n.opt.LogQueue; q != nil {
+		v.DroppedLogLines = q.Dropped().Total
+	}
 	return v
 }
 

@@ -26,6 +26,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/follow"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/format1"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/gatewayproc"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/logqueue"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/operator"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/secrets"
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
@@ -65,6 +66,7 @@ type Options struct {
 	Stop     <-chan struct{} // a value for each request to stop
 	Reload   <-chan struct{} // a value for each request to reload Postgres
 	Log      *slog.Logger
+	LogQueue *logqueue.Queue // through which Log and the children write; may be nil
 }
 
 // node is one run of a member.

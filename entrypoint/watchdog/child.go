@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/logqueue"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
@@ -33,6 +34,7 @@ type child struct {
 	lapsed        bool          // they were suspended for the present deadline
 	limit         time.Duration // of a suspension
 	held          map[uint64]int
+	log           *logqueue.Queue // its own, because it must also speak while PID 1 hangs
 }
 
 // Main is the watchdog process. It returns an exit code only when told to quit or when it cannot work.
@@ -48,17 +50,18 @@ func run(limit time.Duration) int {
 	runtime.LockOSThread()
 	// Ctrl-C and the like are for PID 1. We start no programs that could inherit the ignored signals.
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
-	c := &child{socket: socketFD, parent: os.Getppid(), limit: limit, held: make(map[uint64]int)}
+	c := &child{socket: socketFD, parent: os.Getppid(), limit: limit, held: make(map[uint64]int), log: logqueue.New(os.Stdout, os.Stderr)}
+	defer c.log.Flush()
 	c.ownsNamespace = c.parent == 1 && proc.OwnNamespace() == nil
 	timer, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_CLOEXEC|unix.TFD_NONBLOCK)
 	if err != nil {
-		fmt.Fprintf(os.Stderr, "pgquorum watchdog: make timer: %v\n", err)
+		fmt.Fprintf(c.log, "pgquorum watchdog: make timer: %v\n", err)
 		return 1
 	}
 	c.timer = timer
 	unix.CloseOnExec(c.socket)
 	if err := unix.SetNonblock(c.socket, true); err != nil {
-		fmt.Fprintf(os.Stderr, "pgquorum watchdog: use socket: %v\n", err)
+		fmt.Fprintf(c.log, "pgquorum watchdog: use socket: %v\n", err)
 		return 1
 	}
 	debug.FreeOSMemory() // what package initialisation needed
@@ -70,21 +73,21 @@ func (c *child) loop() int {
 	for {
 		fds := []unix.PollFd{{Fd: int32(c.timer), Events: unix.POLLIN}, {Fd: int32(c.socket), Events: unix.POLLIN}}
 		if _, err := unix.Poll(fds, -1); err != nil && !errors.Is(err, syscall.EINTR) {
-			fmt.Fprintf(os.Stderr, "pgquorum watchdog: poll: %v\n", err)
+			fmt.Fprintf(c.log, "pgquorum watchdog: poll: %v\n", err)
 			return 1
 		}
 		// Read messages before checking the clock: a deadline that was extended in time counts, even if we were not
 		// scheduled in time to read the message.
 		quit, err := c.readMessages()
 		if err != nil {
-			fmt.Fprintf(os.Stderr, "pgquorum watchdog: %v\n", err)
+			fmt.Fprintf(c.log, "pgquorum watchdog: %v\n", err)
 			return 1
 		}
 		if quit {
 			return 0
 		}
 		if err := c.setTimer(c.enforce()); err != nil {
-			fmt.Fprintf(os.Stderr, "pgquorum watchdog: set timer: %v\n", err)
+			fmt.Fprintf(c.log, "pgquorum watchdog: set timer: %v\n", err)
 			return 1
 		}
 	}
@@ -176,14 +179,14 @@ func (c *child) enforce() (next time.Duration) {
 	case c.deadline == 0 || c.killAt != 0 && now >= c.killAt:
 		c.deadline, c.killAt, c.lapsed = 0, 0, false
 		c.signal(proc.KillNamespace, proc.KillDescendants)
-		fmt.Fprintln(os.Stderr, "pgquorum watchdog: the lease was not renewed: killed every process")
+		fmt.Fprintln(c.log, "pgquorum watchdog: the lease was not renewed: killed every process")
 	default:
 		return c.suspend(now)
 	}
 	return c.deadline
 }
 
-// suspend stops the other processes, and returns when to look again. It writes no log line, which could block.
+// suspend stops the other processes, and returns when to look again. It writes no log line, which could delay it.
 func (c *child) suspend(now time.Duration) (next time.Duration) {
 	if !c.lapsed || !c.ownsNamespace {
 		c.signal(func() error { return proc.SuspendNamespace(0) }, func(root int) error { return proc.SuspendDescendants(root, 0) })
@@ -207,7 +210,7 @@ func (c *child) signal(namespace func() error, descendants func(root int) error)
 		err = descendants(c.parent)
 	}
 	if err != nil {
-		fmt.Fprintf(os.Stderr, "pgquorum watchdog: %v\n", err)
+		fmt.Fprintf(c.log, "pgquorum watchdog: %v\n", err)
 	}
 }
 

@@ -123,6 +123,45 @@ func TestDeadlineKills(t *testing.T) {
 	}
 }
 
+// The line about a kill must not keep the watchdog from guarding the next lease (PROTOCOL 4.10).
+func TestStalledLog(t *testing.T) {
+	unread, log, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unread.Close()
+	defer log.Close()
+	_ = log.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))
+	if _, err := log.Write(make([]byte, 4<<20)); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Fatalf("the pipe is not full: %v", err)
+	}
+	children, err := proc.New(proc.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer children.Close()
+	opt := options(children)
+	opt.Stderr = log
+	c, err := Start(t.Context(), opt)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	victim, err := children.Start(proc.Spec{Path: "sleep", Args: []string{"3600"}, Env: os.Environ()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := c.Extend(Now()); err != nil {
+		t.Fatal(err)
+	}
+	<-victim.Done()
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	if err := arm(ctx, c, Now()+time.Hour); err != nil {
+		t.Error(err)
+	}
+}
+
 // TestSuspension: whoever has suspended the processes, only a deadline in the future continues them (PROTOCOL 4.5).
 func TestSuspension(t *testing.T) {
 	children, c := start(t)

@@ -45,6 +45,10 @@ type Spec struct {
 	Stdout, Stderr io.Writer
 	ExtraFiles     []*os.File // descriptors 3, 4, ...
 
+	// ToLog: the outputs of Options take the place of Stdout and Stderr, if there are any. Processes that the child leaves
+	// behind can go on writing there.
+	ToLog bool
+
 	Credential *syscall.Credential // nil: ours
 	Setsid     bool                // a session of its own
 	Setpgid    bool                // a process group of its own
@@ -70,6 +74,8 @@ type Options struct {
 	NoOrphans bool
 	// Nice is added to the nice value of children, if the kernel allows it.
 	Nice int
+	// Stdout and Stderr are for the children with Spec.ToLog. They must be safe for concurrent use.
+	Stdout, Stderr io.Writer
 }
 
 // Children starts all processes of this program, and reaps them and every orphan that it inherits. A program has one.
@@ -156,6 +162,9 @@ func (c *Children) Start(spec Spec) (*Child, error) {
 	path, err := Lookup(spec.Path, spec.Env)
 	if err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
+	}
+	if spec.ToLog && c.opt.Stderr != nil {
+		spec.Stdout, spec.Stderr = c.opt.Stdout, c.opt.Stderr
 	}
 	pipes, err := openPipes(spec)
 	if err != nil {

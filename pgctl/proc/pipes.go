@@ -3,10 +3,13 @@
 package proc
 
 import (
+	"errors"
 	"io"
 	"os"
 	"sync"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // pipes connects the standard input and outputs of a child. Files are given to it as they are; for anything else a
@@ -14,13 +17,15 @@ import (
 type pipes struct {
 	childFiles [3]*os.File
 	childEnds  []*os.File // our copies of their ends
-	parentEnds []*os.File
+	inputEnd   *os.File   // our end; nil: there is no pipe
+	outputEnds []*os.File // likewise
+	keepOpen   bool       // the outputs, for as long as any process has them
 	copies     []func()
 	wg         sync.WaitGroup
 }
 
 func openPipes(spec Spec) (p *pipes, err error) {
-	p = &pipes{}
+	p = &pipes{keepOpen: spec.ToLog}
 	defer func() {
 		if err != nil {
 			p.closeChildEnds()
@@ -52,7 +57,7 @@ func (p *pipes) input(r io.Reader) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.childEnds, p.parentEnds = append(p.childEnds, rd), append(p.parentEnds, wr)
+	p.childEnds, p.inputEnd = append(p.childEnds, rd), wr
 	// Nobody waits for this goroutine: a reader that never ends must not delay the exit of a child that no longer
 	// reads.
 	p.copies = append(p.copies, func() {
@@ -72,11 +77,27 @@ func (p *pipes) output(w io.Writer) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.childEnds, p.parentEnds = append(p.childEnds, wr), append(p.parentEnds, rd)
+	p.childEnds, p.outputEnds = append(p.childEnds, wr), append(p.outputEnds, rd)
 	p.copies = append(p.copies, func() {
-		p.wg.Go(func() { _, _ = io.Copy(w, rd) })
+		p.wg.Go(func() { p.copyOutput(w, rd) })
 	})
 	return wr, nil
+}
+
+// copyOutput returns when the pipe has ended, or its deadline has passed. Even then it has copied all that the child wrote:
+// a slow w may have used up the time.
+func (p *pipes) copyOutput(w io.Writer, pipe *os.File) {
+	_, err := io.Copy(w, pipe)
+	mayBeInherited := errors.Is(err, os.ErrDeadlineExceeded)
+	if mayBeInherited {
+		_ = pipe.SetReadDeadline(time.Time{}) // it has just had one
+		_, _ = io.CopyN(w, pipe, unreadBytes(pipe))
+	}
+	if mayBeInherited && p.keepOpen {
+		go func() { _, _ = io.Copy(w, pipe); _ = pipe.Close() }()
+		return
+	}
+	_ = pipe.Close()
 }
 
 func (p *pipes) null(flag int) (*os.File, error) {
@@ -100,20 +121,27 @@ func (p *pipes) run() {
 }
 
 func (p *pipes) abort() {
-	for _, f := range p.parentEnds {
-		_ = f.Close()
+	for _, f := range append(p.outputEnds, p.inputEnd) {
+		_ = f.Close() // which a nil file allows
 	}
 }
 
 // drain waits until all output was read, but only for a limited time, because a grandchild may have inherited the
 // pipe.
 func (p *pipes) drain(limit time.Duration) {
-	done := make(chan struct{})
-	go func() { p.wg.Wait(); close(done) }()
-	select {
-	case <-done:
-	case <-time.After(limit):
+	for _, f := range p.outputEnds {
+		_ = f.SetReadDeadline(time.Now().Add(limit)) // it may have ended
 	}
-	p.abort()
-	<-done
+	p.wg.Wait()
+	_ = p.inputEnd.Close()
+}
+
+// unreadBytes returns how much a pipe holds, or zero if that is not known.
+func unreadBytes(pipe *os.File) int64 {
+	var n uint32
+	raw, err := pipe.SyscallConn()
+	if err == nil {
+		_ = raw.Control(func(fd uintptr) { n, _ = unix.IoctlGetUint32(int(fd), unix.TIOCINQ) })
+	}
+	return int64(n)
 }

@@ -3,10 +3,12 @@
 package proc
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"runtime"
 	"strconv"
@@ -365,5 +367,55 @@ func TestNice(t *testing.T) {
 		if err != nil || out.String() != fmt.Sprintln(want) {
 			t.Errorf("urgent %t: nice value %q, want %d; error: %v", urgent, out.String(), want, err)
 		}
+	}
+}
+
+// slowWriter takes longer for its first write than the output of a dead child is waited for.
+type slowWriter struct {
+	began chan struct{}
+	once  sync.Once
+	got   bytes.Buffer
+}
+
+func (w *slowWriter) Write(b []byte) (int, error) {
+	w.once.Do(func() {
+		close(w.began)
+		time.Sleep(2 * outputDelay)
+	})
+	return w.got.Write(b)
+}
+
+func TestSlowWriterGetsTheLastLines(t *testing.T) {
+	input, proceed := io.Pipe()
+	w := &slowWriter{began: make(chan struct{})}
+	spec := sh("echo first; read x; echo last")
+	spec.Stdin, spec.Stdout = input, w
+	go func() { <-w.began; _ = proceed.Close() }()
+	if err := newChildren(t).Run(t.Context(), spec); err != nil || w.got.String() != "first\nlast\n" {
+		t.Errorf("got %q, %v", w.got.String(), err)
+	}
+}
+
+// A daemon that a script has started keeps the log, and the script's end does not wait for the daemon.
+func TestToLogOutlivesTheChild(t *testing.T) {
+	log, w := io.Pipe()
+	c, err := New(Options{Stdout: w, Stderr: w})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	wait, proceed, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer wait.Close()
+	spec := sh("(read x <&3; echo later >&2) &")
+	spec.ToLog, spec.ExtraFiles = true, []*os.File{wait}
+	if err := errors.Join(c.Run(t.Context(), spec), proceed.Close()); err != nil {
+		t.Fatal(err)
+	}
+	defer time.AfterFunc(20*time.Second, func() { _ = w.Close() }).Stop()
+	if line, err := bufio.NewReader(log).ReadString('\n'); line != "later\n" {
+		t.Errorf("got %q, %v", line, err)
 	}
 }

@@ -75,7 +75,7 @@ func Spec(args, env []string, theirs *os.File, more ...*os.File) (proc.Spec, err
 	path, err := os.Executable()
 	return proc.Spec{
 		Path: path, Name: "pgquorum", Args: args, Env: append([]string{"GOMAXPROCS=1", "GOMEMLIMIT=off"}, env...),
-		Stdout: os.Stdout, Stderr: os.Stderr, ExtraFiles: append([]*os.File{theirs}, more...), Setsid: true,
+		Stdout: os.Stdout, Stderr: os.Stderr, ToLog: true, ExtraFiles: append([]*os.File{theirs}, more...), Setsid: true,
 		Aside: true, // no fence waits for it
 	}, err
 }
