@@ -78,6 +78,14 @@ var alerts = []alert{
 		"A clone would not fit beside the data of {{ $labels.instance }}.", "Enlarge the volume.",
 	},
 	{
+		"WraparoundAhead", `max by (cluster) (pgquorum_problem{code="wraparound"}) == 1`, "10m", false,
+		"VACUUM has fallen far behind, and transaction or multixact IDs will run out.", "`pgquorum status` shows the database, and what holds it back.",
+	},
+	{
+		"WraparoundNear", `max by (cluster) (pgquorum_problem{code="wraparound", severity!="warning"}) == 1`, "1m", true,
+		"Postgres will refuse writes for lack of transaction or multixact IDs, or already does.", "`pgquorum status` shows the database, and what holds it back.",
+	},
+	{
 		"WritesRefused", `max by (cluster) (pgquorum_writes_refused) == 1`, "30s", true,
 		"The primary is read-only.", "`pgquorum status` shows why, usually a nearly full disk.",
 	},

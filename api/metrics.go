@@ -41,7 +41,8 @@ func boolSeries(f func(*view.View) bool) func(*view.View, func(float64, ...strin
 
 // viewMetrics returns the metrics that are computed from the View at each scrape.
 func viewMetrics() []metric {
-	return slices.Concat(clusterGauges(), changeGauges(), commitGauges(), nodeGauges(), configGauges(), diskGauges(), backupGauges(), gatewayMetrics(), followGauges())
+	return slices.Concat(clusterGauges(), changeGauges(), commitGauges(), nodeGauges(), configGauges(), diskGauges(), wraparoundGauges(),
+		backupGauges(), gatewayMetrics(), followGauges())
 }
 
 func clusterGauges() []metric {
@@ -287,6 +288,26 @@ func diskGauges() []metric {
 		{
 			"pgquorum_ballast_bytes", nil, "Size of the reserve file that is deleted to promote this node on a full disk; 0 if there is none.",
 			singleSeries(func(v *view.View) float64 { return float64(v.Local.Ballast) }), kindGauge,
+		},
+	}
+}
+
+func wraparoundGauges() []metric {
+	of := func(f func(*view.IDAges) uint64) func(*view.View, func(float64, ...string)) {
+		return func(v *view.View, emit func(float64, ...string)) {
+			if v.IDAges != nil && v.Serving() {
+				emit(float64(f(v.IDAges)))
+			}
+		}
+	}
+	return []metric{
+		{
+			"pgquorum_transaction_id_age", nil, "Highest `age(datfrozenxid)` of any database. Postgres refuses writes at 2.14 billion. Primary only.",
+			of(func(a *view.IDAges) uint64 { return a.Transaction }), kindGauge,
+		},
+		{
+			"pgquorum_multixact_id_age", nil, "Highest `mxid_age(datminmxid)` of any database, with the same limit. Primary only.",
+			of(func(a *view.IDAges) uint64 { return a.Multixact }), kindGauge,
 		},
 	}
 }

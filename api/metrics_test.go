@@ -41,6 +41,7 @@ func TestMetrics(t *testing.T) {
 	c.request("switchover", "ok")
 	v := onPrimary()
 	v.Local.LagS = new(int64(3))
+	v.DroppedLogLines, v.IDAges = 4, &view.IDAges{Transaction: 5000, Multixact: 60}
 	text := scrape(t, v, c)
 	for line := range strings.Lines(scrape(t, following("pg2"), nil)) {
 		if strings.Contains(line, "pgquorum_follow_") {

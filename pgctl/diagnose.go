@@ -61,6 +61,24 @@ func (p *Postgres) Problems(ctx context.Context, primary bool) (cluster.Problems
 	return p.checker.Run(ctx, checkedServer{p}, primary, health.All()...)
 }
 
+// IDAges has the ages of the oldest transaction ID and multixact ID.
+type IDAges struct{ checker *health.Checker }
+
+// IDAgesOf returns those of a server.
+func IDAgesOf(p *Postgres) *IDAges { return &IDAges{&p.checker} }
+
+// Last returns what Problems last found on a primary. A nil IDAges knows nothing.
+func (a *IDAges) Last() (transaction, multixact uint64, known bool) {
+	if a == nil {
+		return 0, 0, false
+	}
+	f := a.checker.Figures()
+	if f == nil {
+		return 0, 0, false
+	}
+	return f.TransactionIDAge, f.MultixactIDAge, true
+}
+
 type checkedServer struct{ p *Postgres }
 
 func (s checkedServer) Query(ctx context.Context, sql string) ([][]string, error) {

@@ -51,8 +51,12 @@ type View struct {
 
 	MissedRules []string // of pg_hba.conf, which some of Gateways do not apply to their clients
 
-	DroppedLogLines uint64 // since PID 1 started
+	DroppedLogLines uint64  // since PID 1 started
+	IDAges          *IDAges // as this node last measured them as the primary; nil: it has not
 }
+
+// IDAges are the ages of the oldest IDs that VACUUM has yet to freeze, in any database.
+type IDAges struct{ Transaction, Multixact uint64 }
 
 // Peer is what a node knows of another one.
 type Peer struct {

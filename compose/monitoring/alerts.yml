@@ -123,6 +123,22 @@ groups:
           summary: "A clone would not fit beside the data of {{ $labels.instance }}."
           description: "Enlarge the volume."
           runbook: docs/guides/troubleshooting.md#pgquorumnospaceforclone
+      - alert: PgquorumWraparoundAhead
+        expr: max by (cluster) (pgquorum_problem{code="wraparound"}) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "VACUUM has fallen far behind, and transaction or multixact IDs will run out."
+          description: "`pgquorum status` shows the database, and what holds it back."
+          runbook: docs/guides/troubleshooting.md#pgquorumwraparoundahead
+      - alert: PgquorumWraparoundNear
+        expr: max by (cluster) (pgquorum_problem{code="wraparound", severity!="warning"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Postgres will refuse writes for lack of transaction or multixact IDs, or already does."
+          description: "`pgquorum status` shows the database, and what holds it back."
+          runbook: docs/guides/troubleshooting.md#pgquorumwraparoundnear
       - alert: PgquorumWritesRefused
         expr: max by (cluster) (pgquorum_writes_refused) == 1
         for: 30s

@@ -24,6 +24,10 @@ func (a apiNode) View() *view.View {
 	if q := a.n.opt.LogQueue; q != nil {
 		v.DroppedLogLines = q.Dropped().Total
 	}
+	transaction, multixact, known := a.n.idAges.Last()
+	if known {
+		v.IDAges = &view.IDAges{Transaction: transaction, Multixact: multixact}
+	}
 	return v
 }
 

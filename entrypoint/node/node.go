@@ -78,6 +78,7 @@ type node struct {
 	pg      postgres
 	server  *localServer          // nil: this node runs no Postgres
 	clients *pgctl.GatewayClients // likewise, which its methods allow for
+	idAges  *pgctl.IDAges         // likewise
 
 	tr          atomic.Pointer[transport.Transport]
 	links       *links

@@ -287,5 +287,6 @@ func (n *node) openPostgres() error {
 	n.server.histories = pgctl.HistoriesOf(p)
 	n.server.restoreSite = pgctl.RestoreSiteOf(p)
 	n.server.copyUpgrade = pgctl.CopyUpgradeOf(p)
+	n.idAges = pgctl.IDAgesOf(p)
 	return n.openFollower(p)
 }

@@ -341,6 +341,7 @@ const hours = `
   pgquorum_backup_behind_seconds{cluster="c"} 3 _
   pgquorum_backup_last_timestamp_seconds{cluster="c"} -86400 -172800
   pgquorum_backup_trial_overdue{cluster="c"} 0 1
+  pgquorum_problem{cluster="c", code="wraparound", severity="error"} 0 1
   pgquorum_paused{cluster="c"} 0 1
   pgquorum_writes_refused{cluster="c"} 0 1
   pgquorum_gateway_waiting{cluster="c", gateway="db"} 0 1

@@ -3,6 +3,7 @@
 package health
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -14,7 +15,7 @@ import (
 
 // All returns the checks in the order in which they run, about once a second.
 func All() []Check {
-	return []Check{LoginLock, Connections, RetainedWAL, Archiver, ForgottenSlot, ReadOnlyByUser}
+	return []Check{LoginLock, Connections, RetainedWAL, Archiver, ForgottenSlot, Wraparound, ReadOnlyByUser}
 }
 
 // Server is the Postgres that is checked.
@@ -32,8 +33,15 @@ type Check struct {
 	Blocks               bool              // while it finds something, the later queries would hang
 	Applies              func(Server) bool // if set, the query is needless unless this is true
 	SQL                  string
-	// Judge returns the texts for one row, or the zero value if the row is in order.
+	// Judge returns the texts for one row, or the zero value if the row is in order. It may raise the severity.
 	Judge func(s Server, row []string) cluster.Problem
+	// Measure takes what the metrics need from one row. It may be nil.
+	Measure func(f *Figures, row []string)
+}
+
+// Figures are what the checks have measured.
+type Figures struct {
+	TransactionIDAge, MultixactIDAge uint64 // in the database in which they are highest
 }
 
 // maxPerCheck keeps one check from filling the status.
@@ -41,8 +49,12 @@ const maxPerCheck = 3
 
 // Checker runs checks repeatedly. The zero value is ready.
 type Checker struct {
-	last atomic.Pointer[cluster.Problems]
+	last    atomic.Pointer[cluster.Problems]
+	figures atomic.Pointer[Figures]
 }
+
+// Figures returns the last measurements, or nil if there are none yet.
+func (k *Checker) Figures() *Figures { return k.figures.Load() }
 
 // Run runs checks until one fails or blocks. The rest keep their last findings: those problems have not ended.
 func (k *Checker) Run(ctx context.Context, s Server, primary bool, checks ...Check) (all cluster.Problems, err error) {
@@ -53,7 +65,7 @@ func (k *Checker) Run(ctx context.Context, s Server, primary bool, checks ...Che
 		}
 		var found cluster.Problems
 		if !blocked && err == nil {
-			found, err = c.run(ctx, s)
+			found, err = k.run(ctx, s, c)
 		}
 		if last := k.last.Load(); last != nil && (blocked || err != nil) {
 			found = last.With(c.Code)
@@ -64,7 +76,7 @@ func (k *Checker) Run(ctx context.Context, s Server, primary bool, checks ...Che
 	return all, err
 }
 
-func (c Check) run(ctx context.Context, s Server) (found cluster.Problems, err error) {
+func (k *Checker) run(ctx context.Context, s Server, c Check) (found cluster.Problems, err error) {
 	if c.Applies != nil && !c.Applies(s) {
 		return nil, nil
 	}
@@ -74,11 +86,22 @@ func (c Check) run(ctx context.Context, s Server) (found cluster.Problems, err e
 	}
 	for _, row := range rows {
 		if p := c.Judge(s, row); p.Summary != "" && len(found) < maxPerCheck {
-			p.Code, p.Severity = c.Code, c.Severity
+			p.Code, p.Severity = c.Code, cmp.Or(p.Severity, c.Severity)
 			found = append(found, p)
 		}
 	}
+	if c.Measure != nil {
+		k.measure(c, rows)
+	}
 	return found, nil
+}
+
+func (k *Checker) measure(c Check, rows [][]string) {
+	f := *cmp.Or(k.figures.Load(), &Figures{})
+	for _, row := range rows {
+		c.Measure(&f, row)
+	}
+	k.figures.Store(&f)
 }
 
 // number reads a column. NULL and negative numbers are zero.

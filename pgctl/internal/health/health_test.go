@@ -3,10 +3,13 @@
 package health
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/pgquorum/pgquorum/cluster"
 )
 
 // Retained WAL is reported when nothing consumes it and it is large for this disk.
@@ -84,6 +87,48 @@ func TestEveryCheckRunsSomewhere(t *testing.T) {
 	for _, c := range All() {
 		if !c.OnPrimary && !c.OnStandby {
 			t.Errorf("%s needs OnPrimary or OnStandby", c.Code)
+		}
+	}
+}
+
+// The severity grows with the share of IDs that were used since a VACUUM became due.
+func TestWraparound(t *testing.T) {
+	for _, c := range []struct {
+		kind, age, due, version string
+		want                    cluster.Severity
+	}{
+		{"transaction", "686000000", "200000000", "180000", ""},
+		{"transaction", "687000000", "200000000", "180000", cluster.SeverityWarning},
+		{"transaction", "1173000000", "200000000", "180000", cluster.SeverityError},
+		{"transaction", "2010000000", "2000000000", "180000", ""},
+		{"transaction", "2100000000", "2000000000", "180000", cluster.SeverityError},
+		{"transaction", "2145000000", "200000000", "140000", cluster.SeverityCritical},
+		{"transaction", "2145000000", "200000000", "130000", cluster.SeverityError},
+		{"multixact", "836000000", "400000000", "180000", ""},
+		{"multixact", "1273000000", "400000000", "180000", cluster.SeverityError},
+	} {
+		rows := [][]string{{c.kind, c.age, c.due, "shop", c.version, "t", "", "", "", "", ""}}
+		l, _ := new(Checker).Run(t.Context(), server{rows: map[string][][]string{Wraparound.SQL: rows}}, true, Wraparound)
+		if got := append(l, cluster.Problem{})[0]; got.Severity != c.want {
+			t.Errorf("%+v: %q: %s", c, got.Severity, got)
+		}
+	}
+}
+
+func TestWraparoundHolders(t *testing.T) {
+	member := cluster.SlotName(0x2222)
+	for want, h := range map[string]holder{
+		"ROLLBACK PREPARED 'secret''s'":      {kind: "prepared", id: "secret's"},
+		"pg_terminate_backend(7)":            {kind: "session", id: "7"},
+		"pg_drop_replication_slot('secret')": {kind: "slot", id: "secret"},
+		"Start the absent node":              {kind: "slot", id: member},
+		`the standby "pg2" at`:               {kind: "feedback", id: member, name: cluster.SyncName("pg2", 0x2222, 3)},
+		"autovacuum is off":                  {},
+	} {
+		h.name, h.place = cmp.Or(h.name, "secret"), "secret"
+		p := oldestID{kind: "transaction", age: 1e9, due: 2e8, datname: "secret", holder: h}.judge()
+		if !strings.Contains(p.String(), want) || strings.Contains(p.Public().String(), "secret") {
+			t.Errorf("want %q, and no name in public: %s", want, p)
 		}
 	}
 }
