@@ -21,8 +21,8 @@ type apiNode struct{ n *node }
 func (a apiNode) View() *view.View {
 	v := a.observe()
 	v.ClusterName, v.Project = a.n.opt.Config.GivenNames()
-	if q := a.n.opt.LogQueue; q != nil {
-		v.DroppedLogLines = q.Dropped().Total
+	if a.n.opt.LogQueue != nil {
+		v.DroppedLogLines = a.n.opt.LogQueue.Dropped().Total
 	}
 	transaction, multixact, known := a.n.idAges.Last()
 	if known {

@@ -113,8 +113,8 @@ func (n *node) watchers() []component {
 	if _, err := os.Stat(n.restoredStoreFile()); err == nil || n.opt.Config.Restore != "" || n.hasFollowed() {
 		list = append(list, component{"restored store", infallible(n.restoreStore)})
 	}
-	if q := n.opt.LogQueue; q != nil {
-		list = append(list, component{"log", infallible(logWatcher{q.Dropped, n.pulse.After, n.loop.Post}.run)})
+	if n.opt.LogQueue != nil {
+		list = append(list, component{"log", infallible(logWatcher{n.opt.LogQueue.Dropped, n.pulse.After, n.loop.Post}.run)})
 	}
 	if n.follower != nil {
 		list = append(list, component{"former source", infallible(n.follower.DropSlot)})

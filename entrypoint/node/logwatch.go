@@ -22,7 +22,8 @@ type logWatcher struct {
 func (w logWatcher) run(ctx context.Context) {
 	var last uint64
 	for ctx.Err() == nil {
-		if recent := w.dropped().Recent; recent != last {
+		recent := w.dropped().Recent
+		if recent != last {
 			last = recent
 			w.post(agent.LogSeen{Dropped: recent})
 		}

@@ -37,7 +37,8 @@ var Wraparound = Check{
 	ORDER BY oldest.age DESC`,
 	Judge: func(_ Server, row []string) cluster.Problem { return readOldestID(row).judge() },
 	Measure: func(f *Figures, row []string) {
-		if o := readOldestID(row); o.kind == multixactKind {
+		o := readOldestID(row)
+		if o.kind == multixactKind {
 			f.MultixactIDAge = o.age
 		} else {
 			f.TransactionIDAge = o.age
