@@ -13,9 +13,10 @@ import (
 
 // Wraparound finds transaction and multixact IDs that VACUUM does not get to freeze, long before Postgres refuses new ones.
 //
-// It has a row for each kind of ID. Like Postgres, it ignores a database whose DROP was interrupted. Only for a database that is overdue
-// for a VACUUM does it look for the oldest ID that is still in use, in any database: each has the shared catalogs. A holder counts if it
-// is overdue too, or has been open for too long, because its locks stop VACUUM as well, and its multixacts cannot be seen.
+// It has a row for each kind of ID, the more urgent one first. Like Postgres, it ignores a database whose DROP was interrupted.
+// Only for a database that is overdue for a VACUUM does it look for the oldest ID that is still in use, in any database: each has
+// the shared catalogs. A holder counts if it is overdue too, or has been open for too long, because its locks stop VACUUM as well,
+// and its multixacts cannot be seen.
 var Wraparound = Check{
 	Code: "wraparound", Severity: cluster.SeverityWarning, OnPrimary: true,
 	SQL: `WITH d AS (SELECT datname, age(datfrozenxid) AS xids, mxid_age(datminmxid) AS multixacts FROM pg_database WHERE datconnlimit <> -2),
@@ -34,7 +35,7 @@ var Wraparound = Check{
 			FROM pg_replication_slots LEFT JOIN pg_stat_activity ON pid = active_pid
 		) x WHERE oldest.age > oldest.due AND x.age IS NOT NULL AND (stays OR x.age > current_setting('autovacuum_freeze_max_age')::int) AND (oldest.kind = 'transaction' OR NOT slot)
 		ORDER BY x.age DESC LIMIT 1) h ON true
-	ORDER BY oldest.age DESC`,
+	ORDER BY (oldest.age::float8 - due) / (2147483647 - due) DESC`,
 	Judge: func(_ Server, row []string) cluster.Problem { return readOldestID(row).judge() },
 	Measure: func(f *Figures, row []string) {
 		o := readOldestID(row)
