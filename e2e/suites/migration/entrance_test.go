@@ -15,7 +15,7 @@ import (
 // The checks behind that leave no line in any log.
 func TestVerdictIsTheClients(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root)
-	s := newPlainShop(t, "18", func(*harness.Project) string { return "localhost/library/postgres:18" })
+	s := newPlainShop(t, "15", func(*harness.Project) string { return "localhost/library/postgres:15" })
 	s.swap("--nodes 1")
 	filter := func(service, rule string) string {
 		return "nsenter -n -t $(docker inspect -f '{{.State.Pid}}' $(docker compose ps -q " + service + ")) iptables " + rule
