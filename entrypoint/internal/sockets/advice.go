@@ -137,16 +137,23 @@ func (n Nodes) whyNoPrimary(ctx context.Context) string {
 	return describeOutage(verdict.Of(doc), n.StartAdvice(ctx))
 }
 
-// describeOutage is the top of the status in one line.
+// describeOutage is the top of the status in one line. A stopped node comes first, and replaces the status's remedies: the
+// nodes cannot see that it is merely stopped, and go as far as a recovery.
 func describeOutage(v verdict.Verdict, startAdvice string) string {
-	parts := []string{"the primary is " + v.Primary}
-	for _, f := range v.Findings {
-		if f.Level == verdict.Error || f.Level == verdict.Critical {
-			parts = append(parts, strings.TrimSpace(f.Label+f.Text+" "+f.Remedy))
-		}
-	}
+	var parts []string
 	if startAdvice != "" {
 		parts = append(parts, startAdvice)
 	}
-	return strings.Join(parts, "; ")
+	for _, f := range v.Findings {
+		isSerious := f.Level == verdict.Error || f.Level == verdict.Critical
+		text := strings.TrimPrefix(f.Label+f.Text, "there is no primary: ")
+		switch {
+		case !isSerious:
+		case startAdvice != "":
+			parts = append(parts, text)
+		default:
+			parts = append(parts, strings.TrimSpace(text+" "+f.Remedy))
+		}
+	}
+	return cmp.Or(strings.Join(parts, "; "), "the primary is "+v.Primary)
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/verdict"
 )
 
 // kill leaves a node's socket behind, as the end of its container does.
@@ -88,4 +89,14 @@ func TestLogGuide(t *testing.T) {
 	pass(time.Hour, "docker compose up -d a b")
 	l.elect("b")
 	pass(time.Hour, `"docker compose logs b"`)
+}
+
+// TestStoppedNodeComesFirst: whoever reads only the beginning of the line starts the node, and recovers no cluster.
+func TestStoppedNodeComesFirst(t *testing.T) {
+	v := verdict.Verdict{Primary: "none: 2 of 3 nodes are needed", Findings: []verdict.Finding{
+		{Level: verdict.Critical, Text: "there is no primary: 2 of 3 nodes are needed.", Remedy: "Otherwise: pgquorum recover"},
+	}}
+	if got := describeOutage(v, "start b"); got != "start b; 2 of 3 nodes are needed." {
+		t.Errorf("the reason is %q", got)
+	}
 }
