@@ -188,7 +188,8 @@ func (c *leaveClient) report() {
 	}
 	if c.in.call().Getenv("PGQUORUM_ADOPT_FROM") != "" {
 		text += removeOverride +
-			"The cluster's own volumes stay until you delete them. They are then among those of: docker volume ls -f dangling=true\n"
+			"If that file gives the other nodes host directories, those stay until you delete them.\n" +
+			"So do the cluster's own volumes. They are then among those of: docker volume ls -f dangling=true\n"
 	} else {
 		text += "Remove the cluster's containers on every machine, but not this volume: docker compose down, without -v\n"
 		if name, point := volume.NameAt(r.Home.Dir); name != "" {

@@ -83,7 +83,11 @@ printf '%s\n' 'FROM localhost/library/postgres:18' 'ENV PGDATA=/var/lib/postgres
 func TestSwapNewMajorVersion(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	s := newPlainShop(t, "15", func(*harness.Project) string { return "localhost/library/postgres:15" })
-	s.swap("")
+	s.swap("--backup ./backups")
+	s.Sh(s.exec("pgquorum backup --wait"))
+	s.Sh(asApp("create table dropped as select 'before the upgrade' a"))
+	s.Sh(asApp("drop table dropped"))
+	s.Await(s.exec("pgquorum backups --drops"), "dropped")
 	const version, volume = "select current_setting('server_version_num')::int / 10000", "/var/lib/postgresql"
 	for _, node := range []string{"db1", "db2", "db3"} {
 		s.Await("docker compose exec -T "+node+" ls "+volume+"/data/pgquorum-cluster/pgquorum/kit | grep -x 15", "15")
@@ -96,6 +100,9 @@ func TestSwapNewMajorVersion(t *testing.T) {
 	s.work("after the upgrade")
 	s.expect(asApp(version), "18")
 	s.Sh(s.exec("pgquorum status --wait") + "; " + s.exec("pgquorum upgrade --finish"))
+	at := strings.Fields(harness.LineWith(s.Sh(s.exec("pgquorum backups --drops")), "dropped"))[0]
+	dump := strings.Replace(manual.Block(t, "swap-dump-old"), "postgres:15", "localhost/library/postgres:15", 1)
+	s.Sh("MOMENT=" + at + " DATABASE=postgres TABLE=dropped\n" + dump + "\ngrep 'before the upgrade' table.sql")
 	s.Sh("! docker compose exec -T db1 pgquorum leave 2>refusal && grep 'add PGDATA=" + volume + "/data ' refusal")
 	s.work("after the refused departure")
 
