@@ -5,11 +5,13 @@
 package pgctl
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"os"
+	"strings"
 	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgquorum/pgquorum/internal/clientauth"
 )
@@ -21,7 +23,14 @@ func TestContractClientPath(t *testing.T) {
 	n := w.initPrimary("a", 0xa)
 	w.must(os.WriteFile(n.dataFile("pg_hba.conf"), []byte("local all all trust\nhost all all all reject\n"), 0o600))
 	_, err := n.RefreshHBA()
-	w.must(errors.Join(err, n.ReloadConfig(w.ctx)))
+	w.must(err)
+	w.waitFor("the new rules", func() bool {
+		user, err := pgconn.Connect(w.ctx, fmt.Sprintf("host=127.0.0.1 port=%d user=postgres sslmode=disable", n.port))
+		if err == nil {
+			w.must(user.Close(w.ctx))
+		}
+		return err != nil && strings.Contains(err.Error(), "pg_hba.conf rejects")
+	})
 	c, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", n.port))
 	w.must(err)
 	w.must(clientauth.Probe(c))
