@@ -26,6 +26,7 @@ func TestSpread(t *testing.T) {
 	}
 	c.must(os.CopyFS(app.Dir, os.DirFS("e2e/testdata/shop")))
 	// The machines have only this image, which is an ordinary server too.
+	app.RunScript("name the image", "docker tag "+harness.Image()+" pgquorum:18")
 	app.RunScript("start", "docker tag "+harness.Image()+" 'postgres:18'; sed -i '/POSTGRES_USER/a\\    command: -c work_mem=9MB' compose.yml; docker compose up -d")
 	sql("create table orders as select 1 n")
 	app.Run("swap")
