@@ -11,13 +11,14 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
 )
 
 // volumeRoot is the mount point of the official images from Postgres 18 on, and of all of ours. Images up to 17 use
 // legacyVolumeRoot.
 const (
-	volumeRoot       = "/var/lib/postgresql"
-	legacyVolumeRoot = volumeRoot + "/data"
+	volumeRoot       = origin.VolumeRoot
+	legacyVolumeRoot = origin.LegacyVolumeRoot
 )
 
 // stateName is the base name of the state directory.

@@ -13,31 +13,32 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 )
 
+// The official image's volume from version 18 on, its volume before that, and the version that changed it.
 const (
-	volumeRoot          = "/var/lib/postgresql"
-	legacyVolumeRoot    = volumeRoot + "/data"
-	firstVersionedMajor = 18
+	VolumeRoot          = "/var/lib/postgresql"
+	LegacyVolumeRoot    = VolumeRoot + "/data"
+	FirstVersionedMajor = 18
 )
 
 // VersionedDirs is a pattern for the official image's data directory from version 18 on.
-const VersionedDirs = volumeRoot + "/*/docker"
+const VersionedDirs = VolumeRoot + "/*/docker"
 
 // NodeDir is the directory on a swapped project's volumes that has a node's data and state.
 const NodeDir = "pgquorum-cluster"
 
 // DefaultFor returns the official image's data directory.
 func DefaultFor(major int) string {
-	if major < firstVersionedMajor {
-		return legacyVolumeRoot
+	if major < FirstVersionedMajor {
+		return LegacyVolumeRoot
 	}
-	return fmt.Sprintf("%s/%d/docker", volumeRoot, major)
+	return fmt.Sprintf("%s/%d/docker", VolumeRoot, major)
 }
 
 // Expected returns where the user's own compose file has a server of this major version look for its data. named is
 // PGQUORUM_ADOPT_FROM, and recorded the directory from which the data came.
 func Expected(named, recorded string, major int) string {
 	if named == config.AdoptFromDefault {
-		if major >= firstVersionedMajor && isOfficial(recorded) {
+		if major >= FirstVersionedMajor && isOfficial(recorded) {
 			return DefaultFor(major)
 		}
 		return recorded
@@ -53,7 +54,7 @@ func Expected(named, recorded string, major int) string {
 // because the data of 17 appears there once the mount is moved for 18.
 func isOfficial(dir string) bool {
 	isVersioned, _ := filepath.Match(VersionedDirs, dir) // the pattern is valid
-	return isVersioned || dir == legacyVolumeRoot || dir == volumeRoot
+	return isVersioned || dir == LegacyVolumeRoot || dir == VolumeRoot
 }
 
 // MovedMount returns where the user's file now mounts the volume of a swapped project, if the override still expects it
@@ -64,7 +65,7 @@ func MovedMount(dataDir string, isMountPoint func(string) bool) string {
 	if filepath.Base(own) != NodeDir {
 		return ""
 	}
-	for _, root := range []string{volumeRoot, legacyVolumeRoot} {
+	for _, root := range []string{VolumeRoot, LegacyVolumeRoot} {
 		other := filepath.Join(root, NodeDir)
 		isOwn := resolved(other) == resolved(own) // some images of 18 link the old place to the new
 		if exists(other) && !isOwn && isMountPoint(root) {

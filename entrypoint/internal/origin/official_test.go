@@ -15,15 +15,15 @@ func TestExpected(t *testing.T) {
 		major           int
 		want            string
 	}{
-		"as it was":                {"default", legacyVolumeRoot, 17, legacyVolumeRoot},
-		"upgraded, mount moved":    {"default", volumeRoot, 18, volumeRoot + "/18/docker"},
-		"not upgraded, but moved":  {"default", volumeRoot, 17, volumeRoot},
-		"upgraded from 18":         {"default", volumeRoot + "/18/docker", 19, volumeRoot + "/19/docker"},
-		"another image's default":  {"default", volumeRoot + "/18/data", 18, volumeRoot + "/18/data"},
+		"as it was":                {"default", LegacyVolumeRoot, 17, LegacyVolumeRoot},
+		"upgraded, mount moved":    {"default", VolumeRoot, 18, VolumeRoot + "/18/docker"},
+		"not upgraded, but moved":  {"default", VolumeRoot, 17, VolumeRoot},
+		"upgraded from 18":         {"default", VolumeRoot + "/18/docker", 19, VolumeRoot + "/19/docker"},
+		"another image's default":  {"default", VolumeRoot + "/18/data", 18, VolumeRoot + "/18/data"},
 		"the entrypoint's choice":  {"/data", "/data/pg15", 15, "/data/pg15"},
 		"a changed PGDATA":         {"/data/new", "/data/old", 18, "/data/new"},
-		"no server was replaced":   {"", legacyVolumeRoot, 18, legacyVolumeRoot},
-		"what init of 0.3.0 wrote": {volumeRoot, volumeRoot + "/18/docker", 18, volumeRoot + "/18/docker"},
+		"no server was replaced":   {"", LegacyVolumeRoot, 18, LegacyVolumeRoot},
+		"what init of 0.3.0 wrote": {VolumeRoot, VolumeRoot + "/18/docker", 18, VolumeRoot + "/18/docker"},
 	} {
 		if got := Expected(c.named, c.recorded, c.major); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)

@@ -12,15 +12,16 @@ import (
 
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/composefile"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
 )
 
 // Paths of the official image. Before version 18, it declares a volume at legacyDataDir.
 const (
-	volumeRoot      = "/var/lib/postgresql"
-	legacyDataDir   = volumeRoot + "/data"
+	volumeRoot      = origin.VolumeRoot
+	legacyDataDir   = origin.LegacyVolumeRoot
 	socketDir       = "/var/run/postgresql"
-	versionedLayout = 18
+	versionedLayout = origin.FirstVersionedMajor
 )
 
 // server is the user's Postgres service.
