@@ -19,7 +19,7 @@ import (
 //
 // Recovery asks restore_command for every segment that it opens, even for one that it has had. Only at its end does it read pg_wal
 // directly: it copies the segment of the last record, and reads the PREPARE record of each transaction that is still prepared.
-// So those stay. An interrupted recovery begins again at the base backup, and fetches the others anew.
+// So those stay. An interrupted recovery begins again at the base backup, and fetches the others again.
 type replayedWAL struct {
 	pgWAL   string
 	lineage lineage

@@ -40,7 +40,7 @@ type dataDir struct {
 	stubsBelow cluster.Timeline // all timelines below this one have a history file, or a stub in its place
 	rotten     pageSet          // damaged on disk
 	noStubs    bool             // a start does not make these stubs
-	firstEnd   cluster.LSN      // of the record with which a reset began the WAL anew; zero: there was none
+	firstEnd   cluster.LSN      // of the record with which a reset began a new WAL; zero: there was none
 	tampered   bool             // somebody has reset or shortened the WAL
 
 	restoredTo string // of an alternate data directory

@@ -27,7 +27,7 @@ type Break string
 // The breaks.
 const (
 	None    Break = ""
-	Reset   Break = "reset"   // the WAL begins anew after the mark
+	Reset   Break = "reset"   // a new WAL begins after the mark
 	Shorter Break = "shorter" // the WAL ends before the mark
 )
 

@@ -202,7 +202,7 @@ func EndOfDirectory(pgdata string) (EndResult, Control, error) {
 	return res, c, nil
 }
 
-// history reads the history of a timeline. Whoever resets the WAL may have emptied pg_wal before, and what begins anew
+// history reads the history of a timeline. Whoever resets the WAL may have emptied pg_wal before, and a new WAL
 // needs no ancestors.
 func (c Control) history(dir string, t cluster.Timeline) (cluster.History, error) {
 	h, err := ReadHistory(dir, t)
