@@ -21,7 +21,7 @@ const (
 // has not run yet may also ask with a claimed one.
 func (m *Machine) mayAttach() bool {
 	n := &m.node
-	return n.end.known() || n.end.quality == endClaimed && n.copy == copyNew && !m.pg.Running
+	return n.end.known() || (n.end.quality == endClaimed && n.copy == copyNew && !m.pg.Running)
 }
 
 // requestAttach asks the upstream whether this node may attach, often at first and then less often (PROTOCOL 5.5.c).

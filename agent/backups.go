@@ -151,7 +151,7 @@ func (m *Machine) restoreIgnored() bool {
 	if !b.Restore || m.st == nil || m.st.Phase == cluster.PhaseBlank || strings.Contains(m.opt.Advice, "PGQUORUM_RESTORE") {
 		return false
 	}
-	return !b.founded || m.st.Founder == m.opt.Self && !b.madeData
+	return !b.founded || (m.st.Founder == m.opt.Self && !b.madeData)
 }
 
 // archivedUpTo is the LSN before which the backups have all WAL, or zero if unknown. The primary knows it

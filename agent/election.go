@@ -11,7 +11,7 @@ import (
 
 // sendReport sends the raft leader this node's position and whether it may win the open election (PROTOCOL 5.2).
 func (m *Machine) sendReport() {
-	if !m.electing() || m.catchingUp() || m.fencedEpoch() < m.st.Election.Epoch || !m.registered() || m.opt.Witness && m.promise.durable < m.st.Election.Epoch {
+	if !m.electing() || m.catchingUp() || m.fencedEpoch() < m.st.Election.Epoch || !m.registered() || (m.opt.Witness && m.promise.durable < m.st.Election.Epoch) {
 		return
 	}
 	n := &m.node

@@ -13,13 +13,13 @@ import (
 func (m *Machine) handleFailover(from cluster.Incarnation, r cluster.Request) {
 	refuse := func(why string) { m.refuse(from, r, why) }
 	p := m.peers.get(m.st.Primary())
-	serves := !m.electing() && (m.serves() || p != nil && m.present(p) && p.status.Serving)
+	serves := !m.electing() && (m.serves() || (p != nil && m.present(p) && p.status.Serving))
 	switch {
 	case !m.isRaftLeader() && from == m.opt.Self && m.raftLeader != 0:
 		m.forward(m.raftLeader, r)
 	case !m.isRaftLeader():
 		refuse(cmp.Or(m.View().QuorumAdvice(), "no majority of the nodes is reachable from "+string(m.opt.Name)))
-	case m.handover.request != nil && (m.handover.kind != handoverForUpgrade && m.handover.request.Op != cluster.OpRestore || !m.electing()):
+	case m.handover.request != nil && ((m.handover.kind != handoverForUpgrade && m.handover.request.Op != cluster.OpRestore) || !m.electing()):
 		refuse("a change of primary is in progress")
 	case serves && !m.leaderView().OthersCouldServe():
 		refuse("no other node can take over from " + string(m.st.NameOf(m.st.Primary())) + ", which is serving")

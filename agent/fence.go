@@ -18,7 +18,7 @@ type promiseState struct {
 // durable promise, provided that nothing here can write, and that the upstream file is parked or set for a catch-up. In
 // a catch-up the node streams under a name that no primary lists, so it acknowledges nothing.
 func (m *Machine) fencedEpoch() cluster.Epoch {
-	if m.node.upstream.attached() != 0 && !m.catchingUp() || m.mayWrite() || m.killing() {
+	if (m.node.upstream.attached() != 0 && !m.catchingUp()) || m.mayWrite() || m.killing() {
 		return 0
 	}
 	return m.promise.durable

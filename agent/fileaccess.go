@@ -10,7 +10,8 @@ import (
 const fileAccessRemedy = "move your own files out of the data directory, or correct their owner and mode"
 
 func (m *Machine) onFilesSeen(e FilesSeen) {
-	if m.fileTrouble = describeDenied(e.Denied); m.fileTrouble != "" {
+	m.fileTrouble = describeDenied(e.Denied)
+	if m.fileTrouble != "" {
 		m.log(true, "files are not accessible", "", m.fileTrouble+": "+fileAccessRemedy)
 	}
 }

@@ -31,7 +31,7 @@ const gateTimeout = 5 * time.Second
 // closeGate keeps clients out. The same reload gives Postgres the sync names of the epoch.
 func (m *Machine) closeGate(s Settings) {
 	n := &m.node
-	if n.gate == gateClosing || n.gate == gateClosed && !m.isPrimary() || m.now < n.retryAt {
+	if n.gate == gateClosing || (n.gate == gateClosed && !m.isPrimary()) || m.now < n.retryAt {
 		return
 	}
 	n.gate = gateClosing
@@ -46,7 +46,7 @@ const readerBlockTime = 30 * time.Second
 // Otherwise one of them could keep it from following the next primary (PROTOCOL 12.12).
 func (m *Machine) blockReaders() {
 	n := &m.node
-	if m.st == nil || m.isPrimary() || !m.pg.Running || n.gate != gateOpen && n.gate != gateUnknown {
+	if m.st == nil || m.isPrimary() || !m.pg.Running || (n.gate != gateOpen && n.gate != gateUnknown) {
 		return
 	}
 	m.log(true, "read-only clients are rejected", "", "this standby is out of shared memory, usually because a session holds too many locks: all sessions are terminated, and connections are rejected for 30 s")

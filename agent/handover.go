@@ -165,8 +165,9 @@ const drainExpired = "the drain ran out, so transactions that were still open ar
 func (h *handover) holdClients(m *Machine, stop func(*Machine)) {
 	if h.phase == handoverCatchUp {
 		h.phase, h.held = handoverHold, m.now
-	} else if m.now >= h.held+minClientHold && h.drained(m) || m.now >= h.held+m.drainLimit(h.drain) {
-		if h.began, h.undrained = m.now, m.gateways.Transactions > 0; h.undrained {
+	} else if (m.now >= h.held+minClientHold && h.drained(m)) || m.now >= h.held+m.drainLimit(h.drain) {
+		h.began, h.undrained = m.now, m.gateways.Transactions > 0
+		if h.undrained {
 			m.logInfo(drainExpired)
 		}
 		stop(m)
@@ -251,7 +252,8 @@ func (h *handover) stopForTarget(m *Machine) {
 	}
 	t := h.shutdownTask(m, slots)
 	t.Unawaited = unawaited
-	if t.LastWAL = h.kind == handoverForRestore; t.LastWAL {
+	t.LastWAL = h.kind == handoverForRestore
+	if t.LastWAL {
 		t.Limit += lastWALLimit
 	}
 	if h.kind == handoverForUpgrade {
@@ -360,7 +362,7 @@ func (h *handover) conclude(m *Machine) {
 		return
 	}
 	if m.epoch() > h.epoch && !m.electing() {
-		if m.isPrimary() && m.node.serving || m.otherServes() {
+		if (m.isPrimary() && m.node.serving) || m.otherServes() {
 			h.phase = handoverNone
 			h.answer(m, doneIf(h.result(m)))
 		}

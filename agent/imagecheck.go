@@ -88,7 +88,7 @@ func predecessor(s *cluster.State, self cluster.Incarnation) cluster.Epoch {
 // startImageCheck compares the image with the data, and looks for what is not replicated, once this node is healthy and
 // idle (PROTOCOL 5.4.e).
 func (m *Machine) startImageCheck() {
-	d, up := &m.image, m.node.serving || m.following() && m.pg.Streaming
+	d, up := &m.image, m.node.serving || (m.following() && m.pg.Streaming)
 	checks := m.indexCheckPending()
 	due := m.now >= d.next || d.reindexRequested || checks != d.checks
 	if up && due && m.tasks.foreground == nil && !m.handover.active() && !m.tasks.inBackground(TaskCheckImage) && m.now >= m.epochAt+m.imageCheckDelay() {

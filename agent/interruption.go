@@ -32,7 +32,7 @@ const (
 // trackInterruptions follows each step.
 func (m *Machine) trackInterruptions() {
 	s := &m.interruptions
-	if m.st == nil || !m.isPrimary() || s.epoch != m.epoch() && !m.node.serving {
+	if m.st == nil || !m.isPrimary() || (s.epoch != m.epoch() && !m.node.serving) {
 		return
 	}
 	switch {

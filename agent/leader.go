@@ -229,7 +229,7 @@ func (m *Machine) trackReplayProgress(peers []cluster.PeerView) {
 		if q.Inc == m.st.Primary() {
 			further = further && m.st.Phase == cluster.PhasePromoting
 		} else {
-			further = (further || s.Task == string(TaskStartStandby) && !s.Copying) && m.st.Phase == cluster.PhasePromoted && s.Eligible && !s.Streaming && m.st.InSets(q.Inc)
+			further = (further || (s.Task == string(TaskStartStandby) && !s.Copying)) && m.st.Phase == cluster.PhasePromoted && s.Eligible && !s.Streaming && m.st.InSets(q.Inc)
 		}
 		if m.advances(q.Inc, s) || further {
 			l.replayAt = m.now

@@ -57,7 +57,7 @@ func (m *Machine) maintainLease() {
 		return
 	}
 	// The deadline remains through an election and after it, because a planned stop may take longer.
-	if !m.mayWrite() || m.st.Primary() != m.opt.Self && !m.stop.begun {
+	if !m.mayWrite() || (m.st.Primary() != m.opt.Self && !m.stop.begun) {
 		m.setDeadline(0)
 		return
 	}
@@ -65,7 +65,8 @@ func (m *Machine) maintainLease() {
 		return
 	}
 	m.armWatchdog()
-	if m.noticeLapse(); m.suspended() {
+	m.noticeLapse()
+	if m.suspended() {
 		m.endSuspension()
 	}
 }

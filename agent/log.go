@@ -42,7 +42,7 @@ func (m *Machine) logStatusChanges() {
 	if m.tasks.foreground != nil || !m.registered() {
 		waits = "" // the node is running a task, or has only just started
 	}
-	if m.raftLeader == 0 || m.isPrimary() && !m.node.serving {
+	if m.raftLeader == 0 || (m.isPrimary() && !m.node.serving) {
 		waits = cmp.Or(m.View().QuorumAdvice(), waits)
 	}
 	m.logInfo(m.statusLog.Update(statuslog.Snapshot{

@@ -61,7 +61,7 @@ func (m *Machine) countBackgroundFailure(t *runningTask, err error) {
 		err = nil
 	}
 	all := &m.node.backgroundRetries
-	*all = slices.DeleteFunc(*all, func(r backgroundRetry) bool { return r.epoch != t.Epoch || r.kind == t.Kind && r.peer == t.Peer })
+	*all = slices.DeleteFunc(*all, func(r backgroundRetry) bool { return r.epoch != t.Epoch || (r.kind == t.Kind && r.peer == t.Peer) })
 	if err != nil {
 		*all = append(*all, backgroundRetry{kind: t.Kind, peer: t.Peer, epoch: t.Epoch, failures: failures, failedAt: m.now})
 	}

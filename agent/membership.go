@@ -100,7 +100,7 @@ func (m *Machine) membershipStep() {
 		switch {
 		case known && !want.Out:
 			answer = done(m.joinInstructions(o.Target))
-		case known && mb == nil && m.st.VotersConfirmed() || want.Out && o.Target == m.opt.Name && m.removalReason() != "":
+		case (known && mb == nil && m.st.VotersConfirmed()) || (want.Out && o.Target == m.opt.Name && m.removalReason() != ""):
 			answer = done(fmt.Sprintf("%s is removed, and its data is left unchanged; it can rejoin only after `pgquorum member add %s`", o.Target, o.Target))
 		case known && m.now > o.began+removeTimeout:
 			answer = unknown(fmt.Sprintf("%s is not removed yet, and will be: %s", o.Target, cmp.Or(blocker(), "see pgquorum status")))

@@ -128,7 +128,7 @@ func (m *Machine) needsFasterBeat(p *peer) bool {
 	if !p.in && !p.out {
 		return false
 	}
-	return p.status == nil || !p.status.Unused || p.inc == m.raftLeader && m.now >= p.statusAt+PulseBeat+PulseSlack/2
+	return p.status == nil || !p.status.Unused || (p.inc == m.raftLeader && m.now >= p.statusAt+PulseBeat+PulseSlack/2)
 }
 
 // recordPulse is called before a peer's status is stored. One that follows the last too closely is no pulse: that leader
@@ -146,11 +146,11 @@ func (m *Machine) calm() bool {
 		return false
 	}
 	late := cluster.RenewEvery(m.st.Lease()) * 3 / 2
-	if m.now >= m.voter.grants.Last+late || m.isPrimary() && m.leaseEnds()-m.now < m.st.Lease()/2 {
+	if m.now >= m.voter.grants.Last+late || (m.isPrimary() && m.leaseEnds()-m.now < m.st.Lease()/2) {
 		return false
 	}
 	leader := m.peers.get(m.raftLeader)
-	return m.isRaftLeader() || m.present(leader) && m.now < leader.statusAt+leaderLate
+	return m.isRaftLeader() || (m.present(leader) && m.now < leader.statusAt+leaderLate)
 }
 
 // unused reports whether this node rests and nothing happens in Postgres, so that there is little to look for. Without a
@@ -177,7 +177,7 @@ func (m *Machine) showsUse(e Event) bool {
 
 // yields reports whether work that can wait should, because a change of primary is about to end.
 func (m *Machine) yields() bool {
-	return m.awaitsNewPrimary() || m.pace.yieldUntil != 0 && m.now < m.pace.yieldUntil+m.reloadCost()
+	return m.awaitsNewPrimary() || (m.pace.yieldUntil != 0 && m.now < m.pace.yieldUntil+m.reloadCost())
 }
 
 // reloadCost is how long a reload may take, which wakes the backend or spare of every kept session.
@@ -202,7 +202,7 @@ func (m *Machine) awaitsNewPrimary() bool {
 
 // starving reports whether this node gets so little CPU that its own periodic work would crowd out Postgres.
 func (m *Machine) starving() bool {
-	return m.slow.took != 0 || m.doubts.repeats >= starvedRepeats && m.doubt() >= starvedDoubt
+	return m.slow.took != 0 || (m.doubts.repeats >= starvedRepeats && m.doubt() >= starvedDoubt)
 }
 
 // recordActivity is called before an event is handled.
@@ -231,7 +231,7 @@ func (m *Machine) Idle() bool {
 		return m.node.serving && m.st.Pending == nil
 	}
 	p := m.peers.get(m.st.Primary())
-	return (m.opt.Witness || m.following() && m.pg.Streaming) && p != nil && p.linked() && p.status != nil && p.status.Serving
+	return (m.opt.Witness || (m.following() && m.pg.Streaming)) && p != nil && p.linked() && p.status != nil && p.status.Serving
 }
 
 // beginsWait reports whether the next step of a change may follow an event within milliseconds.

@@ -119,7 +119,8 @@ func (m *Machine) onLinkDown(e LinkDown) {
 		p.changedAt = m.now
 	}
 	if e.Evidence == nil || m.st == nil {
-		if how := " is unreachable"; !p.out && !p.in {
+		how := " is unreachable"
+		if !p.out && !p.in {
 			if p.leaving {
 				how = " has stopped"
 				m.failForwarded(p)

@@ -24,12 +24,12 @@ type postgresHistory struct {
 
 // mayWrite reports whether Postgres runs read-write here, or is about to.
 func (m *Machine) mayWrite() bool {
-	return m.pg.Running && m.pg.ReadWrite || m.tasks.inForeground(TaskPromote) || m.tasks.inForeground(TaskStartPrimary)
+	return (m.pg.Running && m.pg.ReadWrite) || m.tasks.inForeground(TaskPromote) || m.tasks.inForeground(TaskStartPrimary)
 }
 
 // onObserved records the result of a poll of Postgres.
 func (m *Machine) onObserved(f Facts) {
-	if !m.pg.Running || m.tasks.foreground != nil && m.tasks.inForeground(TaskKill) {
+	if !m.pg.Running || (m.tasks.foreground != nil && m.tasks.inForeground(TaskKill)) {
 		return // the poll predates the exit of Postgres
 	}
 	m.discountPauses(&f)
@@ -77,7 +77,8 @@ func (m *Machine) onExited(e Exited) {
 		if m.handover.active() {
 			m.handover.abort(m, "postgres exited")
 		}
-		if m.node.retryAt = 0; e.Shutdown > 0 {
+		m.node.retryAt = 0
+		if e.Shutdown > 0 {
 			m.node.shutdownAt = m.now - e.Shutdown
 		}
 		m.killPostgres() // backends can outlive the postmaster (PROTOCOL 4.5.b)

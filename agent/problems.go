@@ -33,7 +33,8 @@ func (m *Machine) failures() (l cluster.Problems) {
 func (m *Machine) recordTrouble(o cluster.NodeOutcome) {
 	n := &m.node
 	// A task that fails after Postgres exited is seldom the cause, unless it is the clone that was to fix that.
-	if n.trouble = m.failures(); n.notCloned {
+	n.trouble = m.failures()
+	if n.notCloned {
 		slices.Reverse(n.trouble)
 	}
 	if o.Trouble {

@@ -41,7 +41,7 @@ func (m *Machine) awaitsReaders() bool {
 
 func (m *Machine) standbyState() view.StandbyState {
 	switch {
-	case m.isPrimary() || m.pg.ReadWrite || m.node.gate != gateOpen || m.image.indexCheck.MissesRows() || m.scrub.damaged() && !m.noCleanCopy():
+	case m.isPrimary() || m.pg.ReadWrite || m.node.gate != gateOpen || m.image.indexCheck.MissesRows() || (m.scrub.damaged() && !m.noCleanCopy()):
 		return view.StandbyClosed
 	case m.stop.begun || m.restartDue() || m.tasks.inForeground(TaskStop) || m.speed.shedsReaders(m):
 		return view.StandbyLeaving

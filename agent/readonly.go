@@ -86,7 +86,8 @@ func (w *readOnlyState) recordResult(t *runningTask, e Done, now time.Duration) 
 	if t.canceled {
 		return
 	}
-	if w.unsure = e.Err != nil; !w.unsure && t.Refuse != w.refuses {
+	w.unsure = e.Err != nil
+	if !w.unsure && t.Refuse != w.refuses {
 		w.refuses, w.since = t.Refuse, now
 	}
 }

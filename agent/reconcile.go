@@ -21,7 +21,7 @@ func (m *Machine) reconcileNode() {
 	m.confirmVoters()
 	m.repeatProposals()
 	m.handover.conclude(m)
-	if m.st.Demoted != nil && !m.stop.begun || m.stop.guard.on && m.stopGuardStep() {
+	if (m.st.Demoted != nil && !m.stop.begun) || (m.stop.guard.on && m.stopGuardStep()) {
 		m.beginStop()
 	}
 	m.cancelSettle()
@@ -36,7 +36,7 @@ func (m *Machine) reconcileNode() {
 		return
 	}
 	d := cluster.Decide(cluster.NodeTable(), m.nodeView())
-	early := d.Outcome.Act == cluster.ActResign && (m.tasks.inForeground(TaskKill) && !m.killing() || m.slowStart())
+	early := d.Outcome.Act == cluster.ActResign && ((m.tasks.inForeground(TaskKill) && !m.killing()) || m.slowStart())
 	if m.tasks.foreground != nil && d.Outcome.Act != cluster.ActFence && !early {
 		if m.tasks.inForeground(TaskSettle) { // it may wait for a member that has to be cloned first, and a clone needs a maintained primary
 			m.startBackgroundTasks()
@@ -62,8 +62,8 @@ func (m *Machine) nodeView() *cluster.NodeView {
 	n, u := &m.node, &m.node.upstream
 	agreed := u.state == upAgreed
 	noReplay := n.refusedRecord || m.now < n.mayDeleteUntil
-	onlyClone := n.walGone || n.reinit || n.repairs || m.walLost() || noReplay && (n.end.known() || n.end.quality == endClaimed) // the floor of the clone is read first
-	lastCopy := m.commitsMayBeLost() && !m.st.Async()                                                                            // a clone keeps the old data, and a rewind does not (PROTOCOL 5.9.c)
+	onlyClone := n.walGone || n.reinit || n.repairs || m.walLost() || (noReplay && (n.end.known() || n.end.quality == endClaimed)) // the floor of the clone is read first
+	lastCopy := m.commitsMayBeLost() && !m.st.Async()                                                                              // a clone keeps the old data, and a rewind does not (PROTOCOL 5.9.c)
 	return &cluster.NodeView{
 		State: m.st, Self: m.opt.Self, Registered: m.registered(), Removed: m.removalReason(), Promise: m.promise.durable, FencedFor: m.fencedEpoch(),
 

@@ -30,7 +30,8 @@ func (m *Machine) handleReinit(from cluster.Incarnation, r cluster.Request) {
 }
 
 func (m *Machine) whyNotReinit(r cluster.Request) string {
-	switch name := string(m.opt.Name); {
+	name := string(m.opt.Name)
+	switch {
 	case m.opt.Rejoin.NoClone:
 		return "PGQUORUM_REJOIN does not allow a clone on " + name
 	case m.tasks.inForeground(TaskClone):

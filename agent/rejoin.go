@@ -72,7 +72,8 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 		t.Kind = TaskRewind
 	}
 	if n.end.known() && !m.outdated() {
-		if _, t.Fork = m.st.FitsState(n.end.pos, 0); t.Fork != 0 { // the WAL after it is saved for the operator
+		_, t.Fork = m.st.FitsState(n.end.pos, 0)
+		if t.Fork != 0 { // the WAL after it is saved for the operator
 			t.WentOn, t.Lossy = m.st.FirstEpochWithout(n.end.pos)
 		}
 	}
@@ -103,7 +104,7 @@ func (m *Machine) rewindSource() *peer {
 	}
 	p := m.peers.get(m.st.Primary())
 	if p == nil || !p.linked() || p.status == nil || !p.status.Checkpoint || p.status.Epoch != m.epoch() ||
-		p.status.Role != cluster.RoleServing && p.status.Role != cluster.RolePromoting {
+		(p.status.Role != cluster.RoleServing && p.status.Role != cluster.RolePromoting) {
 		return nil
 	}
 	return p
@@ -127,7 +128,7 @@ func (m *Machine) cloneSource() *peer {
 	}
 	for _, p := range m.peers {
 		s := p.status
-		if m.node.cloneFailed && !primary.status.Damaged() || p == primary || m.st.Member(p.inc) == nil || !m.present(p) || p.leaving || s.Damaged() ||
+		if (m.node.cloneFailed && !primary.status.Damaged()) || p == primary || m.st.Member(p.inc) == nil || !m.present(p) || p.leaving || s.Damaged() ||
 			s.Role != cluster.RoleFollowing || s.Epoch != m.epoch() || !s.Streaming ||
 			!s.Known || s.Position.LSN+cluster.SegmentBytes < primary.status.Position.LSN || s.Backlog > cluster.SegmentBytes {
 			continue
@@ -196,8 +197,9 @@ func (m *Machine) walLost() bool {
 // handleMakeRoom has this node cloned, and allows the clone to delete the old data first. It is for a node whose clone
 // does not fit, or whose Postgres exited on a full disk (PROTOCOL 8.5.a).
 func (m *Machine) handleMakeRoom(from cluster.Incarnation, r cluster.Request) {
-	switch name := string(m.opt.Name); {
-	case m.isPrimary() || !m.node.cloneLacksSpace && (m.node.exitReason == "" || !m.space.Tight()):
+	name := string(m.opt.Name)
+	switch {
+	case m.isPrimary() || (!m.node.cloneLacksSpace && (m.node.exitReason == "" || !m.space.Tight())):
 		m.refuse(from, r, name+" is not waiting for disk space: run this on a node for which pgquorum status proposes it")
 	case m.opt.Rejoin.NoClone:
 		m.refuse(from, r, "PGQUORUM_REJOIN does not allow a clone on "+name)

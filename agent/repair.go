@@ -46,7 +46,8 @@ func (m *Machine) repairStep() {
 	if !m.scrub.damaged() || m.tasks.inForeground(TaskClone) {
 		return
 	}
-	if r.blocker, r.command = m.whyNotRepair(); r.primary {
+	r.blocker, r.command = m.whyNotRepair()
+	if r.primary {
 		m.leaveDamage()
 		return
 	}
@@ -69,7 +70,7 @@ func (m *Machine) whyNotRepair() (why, command string) {
 		return "No node has a clean copy, so nothing is changed. " + m.lastCleanBackup(), ""
 	case m.st.Paused:
 		return "It will be repaired after `pgquorum resume`", "pgquorum resume"
-	case m.changeInProgress() || p != nil && p.status.Upgrading != "":
+	case m.changeInProgress() || (p != nil && p.status.Upgrading != ""):
 		return "It will be repaired after the change that is in progress", ""
 	case m.isPrimary():
 		return m.whyNotLeaveDamage()
@@ -77,7 +78,7 @@ func (m *Machine) whyNotRepair() (why, command string) {
 		return "It was repaired less than a week ago, so nothing is changed. Check its disk and memory, then run `" + reinit + "`. " + m.lastCleanBackup(), reinit
 	case m.opt.Rejoin.NoClone:
 		return "PGQUORUM_REJOIN does not allow a clone: allow it, or give the node an empty volume", ""
-	case !m.present(p) || !p.status.Serving || p.status.Damaged() || !m.node.repairs && (!m.following() || !m.pg.Streaming):
+	case !m.present(p) || !p.status.Serving || p.status.Damaged() || (!m.node.repairs && (!m.following() || !m.pg.Streaming)):
 		return "It will be repaired when it streams from an undamaged primary", ""
 	case !m.commitsCanSpareSelf():
 		return "Commits would wait during a repair: bring another standby back, or run `" + reinit + " --may-stop-writes`", reinit + " --may-stop-writes"
@@ -182,7 +183,7 @@ func (m *Machine) onRepairFailed(err error) {
 // primaryToClone is the primary, unless it is damaged and this node may have the last good copy of a page (PROTOCOL 24.4).
 func (m *Machine) primaryToClone() *peer {
 	p := m.rewindSource()
-	if p != nil && p.status.Damaged() && (m.node.disk == cluster.DiskPresent && !m.outdated() || p.status.Repair.Wanted) {
+	if p != nil && p.status.Damaged() && ((m.node.disk == cluster.DiskPresent && !m.outdated()) || p.status.Repair.Wanted) {
 		return nil
 	}
 	return p

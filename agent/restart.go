@@ -28,7 +28,8 @@ type restartState struct {
 
 // recordStart records a start of Postgres. What waited for it is out of date until the shell reports again.
 func (s *restartState) recordStart(applied uint64) {
-	if s.started = applied; s.config != nil {
+	s.started = applied
+	if s.config != nil {
 		stale := *s.config
 		stale.Unsent, s.config = true, &stale
 	}
@@ -148,7 +149,7 @@ func (m *Machine) restartPrimaryStep() {
 	kind := handoverForRestart
 	target, _ := m.chooseTarget("")
 	lowers := m.restart.config != nil && m.restart.config.Lowers
-	losesSlots := len(m.Status().Ending) > 0 || target != 0 && len(m.peers.get(target).status.Unready) > 0
+	losesSlots := len(m.Status().Ending) > 0 || (target != 0 && len(m.peers.get(target).status.Unready) > 0)
 	switch {
 	case lowers, losesSlots, m.st.Paused, m.st.Restart.Only != 0, !m.standbyMayTakeOver(), m.now > m.restart.stepAt+restartTargetWait:
 		kind, target = handoverInPlace, m.opt.Self

@@ -71,7 +71,7 @@ func (m *Machine) onRestoreDone(t *runningTask, e Done) {
 // restoreInProgress reports whether the primary may still switch to the data that this node restores (PROTOCOL 25.3).
 func (m *Machine) restoreInProgress() bool {
 	p := m.peers.get(m.st.Primary())
-	return m.restoreProgress() != "" || p != nil && p.status != nil && p.status.Restoring != ""
+	return m.restoreProgress() != "" || (p != nil && p.status != nil && p.status.Restoring != "")
 }
 
 // restoreProgress describes the restore that this node leads, or its own part in one. Otherwise it returns "".

@@ -130,7 +130,8 @@ func (m *Machine) onTaskDone(e Done) {
 	if m.tasks.foreground != nil && m.tasks.foreground.ID == e.ID {
 		t := m.tasks.foreground
 		m.tasks.foreground, m.tasks.note = nil, ""
-		if m.countTimeout(t, e.Err); t.Kind == TaskFence {
+		m.countTimeout(t, e.Err)
+		if t.Kind == TaskFence {
 			m.measureFence(t.began, e.Err == nil)
 		}
 		m.onForegroundDone(t, e)

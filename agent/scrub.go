@@ -72,7 +72,8 @@ func (s *scrubState) cloned(repair bool) {
 
 func (m *Machine) onScrubSeen(e ScrubSeen) {
 	s := &m.scrub
-	if s.exists = true; e.Copy != s.order.Copy { // it describes the replaced data
+	s.exists = true
+	if e.Copy != s.order.Copy { // it describes the replaced data
 		return
 	}
 	if len(e.Damage) != len(s.seen.Damage) {
@@ -97,7 +98,7 @@ func (m *Machine) scrubStep() {
 	case s.endedAt == 0 && !r.Running && r.Failure == "":
 		s.endedAt = m.now
 	}
-	up := m.pg.Running && (m.node.serving || m.following() && !m.node.copying())
+	up := m.pg.Running && (m.node.serving || (m.following() && !m.node.copying()))
 	s.order.Run = up && m.tasks.foreground == nil && !m.electing() && !m.yields() && !m.suspended() && !m.stop.begun
 	s.order.Urgent = wanted && s.forPeer && s.endedAt == 0
 	if s.order != s.sent {

@@ -45,7 +45,7 @@ func (m *Machine) measureFence(began time.Duration, succeeded bool) {
 
 // expireSlowness is called at the end of a step.
 func (m *Machine) expireSlowness() {
-	if s := &m.slow; s.took != 0 && (!m.lacksPrimary() && !m.yields() || m.now > s.measuredAt+slownessLasts*s.took) {
+	if s := &m.slow; s.took != 0 && ((!m.lacksPrimary() && !m.yields()) || m.now > s.measuredAt+slownessLasts*s.took) {
 		s.took = 0
 	}
 }
@@ -53,7 +53,7 @@ func (m *Machine) expireSlowness() {
 // lacksPrimary reports whether there is an outage, as far as this node can tell. A standby may fence before the election.
 func (m *Machine) lacksPrimary() bool {
 	p := m.peers.get(m.st.Primary())
-	return m.timeline.doing != "" || p != nil && !p.linked()
+	return m.timeline.doing != "" || (p != nil && !p.linked())
 }
 
 // allowance is what this node adds to the timeouts of its own work.

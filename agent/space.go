@@ -46,9 +46,9 @@ func (m *Machine) onSpaceSeen(seen cluster.Space) {
 	s.samples = append(slices.DeleteFunc(s.samples, func(l spaceSample) bool { return m.now-l.at > cluster.SpaceWindow }), spaceSample{m.now, seen})
 	s.Space = seen.Since(s.samples[0].Space)
 	s.pressure = s.Pressure(s.pressure)
-	if why := s.NoBallastReason(); s.Known && !s.loggedNoBallast {
+	if s.Known && !s.loggedNoBallast {
 		s.loggedNoBallast = true
-		if why != "" {
+		if why := s.NoBallastReason(); why != "" {
 			m.logInfo("no ballast: " + why)
 		}
 	}
@@ -80,7 +80,7 @@ func (m *Machine) addSpaceStatus(s *cluster.Status) {
 // makeBallast creates the ballast once this node is healthy and idle (PROTOCOL 5.6.a).
 func (m *Machine) makeBallast() {
 	s, n := &m.space, &m.node
-	up := n.serving || m.following() && m.pg.Streaming
+	up := n.serving || (m.following() && m.pg.Streaming)
 	if up && m.tasks.foreground == nil && s.ShouldCreateBallast() && !m.tasks.inBackground(TaskMakeBallast) && m.dueSince(&s.ballastTriedAt, ballastInterval) {
 		m.runTask(Task{Kind: TaskMakeBallast, Limit: ballastTimeout})
 	}
@@ -88,7 +88,7 @@ func (m *Machine) makeBallast() {
 
 // reclaimWAL requests a checkpoint while disk space is low, here or on the standbys, so that old WAL can be removed.
 func (m *Machine) reclaimWAL() {
-	short := m.space.pressure >= cluster.PressureSwitchover || m.readOnly.why != "" && !m.readOnly.lacksStandbys
+	short := m.space.pressure >= cluster.PressureSwitchover || (m.readOnly.why != "" && !m.readOnly.lacksStandbys)
 	if short && !m.tasks.inBackground(TaskReclaimWAL) && m.due("room", reclaimInterval) {
 		m.runTask(Task{Kind: TaskReclaimWAL, Limit: 10 * time.Minute})
 	}

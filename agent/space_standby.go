@@ -32,7 +32,7 @@ type fullStandby struct {
 // space. It never delays an election or the first starts in a new epoch.
 func (m *Machine) mayStartStandby() bool {
 	f := &m.space.full
-	if f.epoch != m.epoch() || m.node.exitReason == "" || !m.space.Exhausted() && !m.space.TablespaceExhausted() {
+	if f.epoch != m.epoch() || m.node.exitReason == "" || (!m.space.Exhausted() && !m.space.TablespaceExhausted()) {
 		f.epoch, f.starts = m.epoch(), 0
 	}
 	n := f.starts - freeFullStarts
@@ -47,7 +47,7 @@ func (m *Machine) mayStartStandby() bool {
 // DROP that would free space is in WAL that a full standby never reaches.
 func (m *Machine) cloneFullStandby() {
 	f, n := &m.space.full, &m.node
-	lacksSpace := m.space.Exhausted() || n.cloneLacksSpace && n.walGone
+	lacksSpace := m.space.Exhausted() || (n.cloneLacksSpace && n.walGone)
 	spare := lacksSpace && m.dataIsDispensable()
 	if f.cloneUntil != 0 && (!spare || m.tasks.inForeground(TaskClone)) { // the permission is for one attempt
 		if n.mayDeleteUntil == f.cloneUntil { // otherwise it is an operator's

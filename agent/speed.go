@@ -48,14 +48,15 @@ func (v *verdict) record(now time.Duration, f cluster.SpeedFinding) {
 		v.against++
 		v.slow, v.evidence, v.since, v.foundAt, v.inFavor = v.against >= roundsToName, f, cmp.Or(v.since, now), now, 0
 	case f.Grade == cluster.SpeedFine:
-		if v.inFavor++; !v.slow || v.inFavor >= roundsToClear {
+		v.inFavor++
+		if !v.slow || v.inFavor >= roundsToClear {
 			*v = verdict{}
 		}
 	}
 }
 
 func (v *verdict) expire(now time.Duration) {
-	if age := now - v.foundAt; age > verdictLife || age > suspicionLife && !v.slow {
+	if age := now - v.foundAt; age > verdictLife || (age > suspicionLife && !v.slow) {
 		*v = verdict{}
 	}
 }
@@ -112,7 +113,8 @@ func (w *speedWatch) begin(m *Machine, r cluster.SpeedRound) {
 }
 
 func (w *speedWatch) onMeasured(m *Machine, e Done) {
-	if s := e.Result.Speed; e.Err == nil {
+	s := e.Result.Speed
+	if e.Err == nil {
 		s.Node, s.Round = m.opt.Self, w.round.ID
 		w.sample, m.node.slowPrimary.unlogged = &s, e.Result.Unlogged
 	}

@@ -48,7 +48,8 @@ type speedRounds struct {
 
 // observe takes a poll of the serving primary.
 func (r *speedRounds) observe(now time.Duration, f *Facts) {
-	if elapsed := min(now-r.polledAt, maxPollGap); r.polledAt != 0 {
+	elapsed := min(now-r.polledAt, maxPollGap)
+	if r.polledAt != 0 {
 		lags := func(s cluster.Sender) bool { return s.State == "streaming" && s.Flush < r.polled }
 		r.bulk.observe(now, f)
 		r.waits.add(f.Committing && !r.bulk.aboutToArrive(), elapsed, sufferingLimit+2*strainToMeasure)
@@ -63,7 +64,7 @@ func (r *speedRounds) advance(m *Machine) cluster.SpeedRound {
 	if hurried || r.first {
 		interval = roundInterval
 	}
-	running := m.now < time.Duration(r.current.ID)+interval || m.speed.round == r.current && !m.speed.judged
+	running := m.now < time.Duration(r.current.ID)+interval || (m.speed.round == r.current && !m.speed.judged)
 	if r.current.ID != 0 && running {
 		return r.current
 	}
@@ -76,7 +77,8 @@ func (r *speedRounds) advance(m *Machine) cluster.SpeedRound {
 	links := slowNetwork || r.linksOpen || r.backlog.reaches(strainToMeasure)
 	linksFor := m.heldFor(&r.linksSince, links)
 	needed := links || slowDisk || r.disksOpen || r.waits.reaches(strainToMeasure)
-	switch r.first = r.current.ID == 0; {
+	r.first = r.current.ID == 0
+	switch {
 	case !needed || !m.node.serving || len(m.st.Members) == 1:
 		r.current = cluster.SpeedRound{}
 	case r.first:

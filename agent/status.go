@@ -33,7 +33,7 @@ func (s *statusState) expedite() { s.sentAt = 0 }
 // While the node is idle a status may wait to be batched with other messages, and only the raft leader gets each one: the others get
 // enough to satisfy StatusFresh.
 func (m *Machine) sendStatus() {
-	urgent, slack := m.status.sentAt == 0 || m.status.wasUnused && !m.unused(), max(statusSlack, m.beatSlack())
+	urgent, slack := m.status.sentAt == 0 || (m.status.wasUnused && !m.unused()), max(statusSlack, m.beatSlack())
 	last := m.status.sentAt
 	if m.pace.pulse { // each one goes to every peer, but the last one before the pulse may not have
 		last = m.status.broadcastAt
@@ -133,7 +133,7 @@ func (m *Machine) Status() cluster.Status {
 // role is what this node does for the cluster at present (PROTOCOL 1.11).
 func (m *Machine) role() cluster.Role {
 	switch {
-	case m.st == nil || !m.pg.Running && !m.isPrimary():
+	case m.st == nil || (!m.pg.Running && !m.isPrimary()):
 		return cluster.RoleDown
 	case m.isPrimary() && m.node.serving:
 		return cluster.RoleServing
@@ -189,7 +189,7 @@ func (m *Machine) View() *view.View {
 		State: m.st, Applied: m.applied, Term: m.term, Leader: m.raftLeader, Registered: m.st != nil && m.registered(),
 		Removed: m.removalReason(), Apart: m.membership.mismatches, Shut: m.now < m.node.readersBlockedUntil,
 		AllDamaged: m.st != nil && m.scrub.damaged() && m.noCleanCopy(),
-		HasData:    m.node.disk == cluster.DiskPresent || m.node.disk == cluster.DiskUnknown && m.opt.HasData,
+		HasData:    m.node.disk == cluster.DiskPresent || (m.node.disk == cluster.DiskUnknown && m.opt.HasData),
 		Local:      m.Status(), Decision: m.decision.Why, Rule: m.decision.rule, Now: m.now,
 	}
 	if m.isRaftLeader() && m.leader.why != "" {
@@ -219,7 +219,7 @@ func (m *Machine) Service() view.Service {
 		s.Epoch = m.st.Election.Epoch
 		return s
 	}
-	serves, ends := m.serves(), m.handover.phase == handoverHold || m.tasks.inForeground(TaskStop) && m.now >= m.tasks.foreground.began+m.tasks.foreground.Patience
+	serves, ends := m.serves(), m.handover.phase == handoverHold || (m.tasks.inForeground(TaskStop) && m.now >= m.tasks.foreground.began+m.tasks.foreground.Patience)
 	s.Writes, s.Holds = serves && !ends, serves && ends
 	if s.Holds && m.handover.phase == handoverHold {
 		s.DrainMS = m.drainLimit(m.handover.drain).Milliseconds()

@@ -39,7 +39,7 @@ func (m *Machine) stepDownReason() string {
 func (m *Machine) stepDown() {
 	n := &m.node
 	m.promiseTo(m.epoch() + 1)
-	if m.mayWrite() || m.pg.Running && !n.killed {
+	if m.mayWrite() || (m.pg.Running && !n.killed) {
 		m.killPostgres()
 		return
 	}

@@ -104,7 +104,7 @@ func (m *Machine) stopStep() bool {
 	case late:
 	case h.active():
 		return false
-	case h.phase == handoverElection || m.electing() && m.node.killed: // it waits until another node is elected
+	case h.phase == handoverElection || (m.electing() && m.node.killed): // it waits until another node is elected
 		if m.voterRemains() && (m.electing() || m.epoch() <= h.epoch || m.isPrimary()) {
 			return false
 		}
@@ -138,7 +138,7 @@ func (m *Machine) postgresMayRun() bool {
 
 // endPostgres shuts Postgres down, or kills it if time is up and something else is still under way.
 func (m *Machine) endPostgres(late bool) {
-	if !late || m.tasks.foreground == nil && !m.handover.active() {
+	if !late || (m.tasks.foreground == nil && !m.handover.active()) {
 		m.runTask(m.shutdownTask(late))
 		return
 	}

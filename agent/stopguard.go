@@ -102,7 +102,7 @@ func (m *Machine) stopPeers() (self stopPeer, others []stopPeer) {
 		if p := m.peers.get(mb.Inc); m.present(p) {
 			s := p.status
 			o.present, o.leaving, o.guarded = true, p.leaving || s.Leaving, s.Guarded
-			o.healthy = s.Serving || s.Role == cluster.RoleFollowing && s.Streaming && slices.Contains(m.st.D.Set, mb.Inc)
+			o.healthy = s.Serving || (s.Role == cluster.RoleFollowing && s.Streaming && slices.Contains(m.st.D.Set, mb.Inc))
 		}
 		others = append(others, o)
 	}

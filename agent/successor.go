@@ -15,7 +15,7 @@ func (m *Machine) chooseTarget(name cluster.NodeName) (cluster.Incarnation, stri
 	var bestHas cluster.Sender
 	for _, p := range m.peers {
 		mb := m.st.Member(p.inc)
-		if mb == nil || name != "" && mb.Name != name {
+		if mb == nil || (name != "" && mb.Name != name) {
 			continue
 		}
 		why, has := m.whyNotTarget(p, mb)
@@ -48,7 +48,7 @@ func (m *Machine) chooseTarget(name cluster.NodeName) (cluster.Incarnation, stri
 func (m *Machine) reconnectingTarget(name cluster.NodeName) cluster.Incarnation {
 	for _, p := range m.peers {
 		mb := m.st.Member(p.inc)
-		if mb == nil || name != "" && mb.Name != name || p.streamedAt == 0 || m.overdue(p.streamedAt, targetCatchUpTimeout) {
+		if mb == nil || (name != "" && mb.Name != name) || p.streamedAt == 0 || m.overdue(p.streamedAt, targetCatchUpTimeout) {
 			continue
 		}
 		if why, _ := m.whyNotTarget(p, mb); why == notStreaming {

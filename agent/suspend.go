@@ -27,7 +27,7 @@ func (m *Machine) noticeLapse() {
 func (m *Machine) endSuspension() {
 	switch {
 	case m.tasks.inForeground(TaskKill):
-	case !m.mayServe() || !m.mayWrite() || m.node.superseded || m.stop.begun && !m.voterRemains() && !m.leaseValid():
+	case !m.mayServe() || !m.mayWrite() || m.node.superseded || (m.stop.begun && !m.voterRemains() && !m.leaseValid()):
 		m.killSuspended()
 	case m.leaseValid():
 		// From the deadline, because a PID 1 that was frozen too has noticed it only now.

@@ -20,7 +20,7 @@ func (m *Machine) handleSwitchover(from cluster.Incarnation, r cluster.Request) 
 		m.switchoverOnPrimary(from, r)
 	case serves && from != m.opt.Self:
 		refuse("there is a primary, " + string(p.name) + ", which the node that received the command cannot reach: run the command there")
-	case from == m.opt.Self && (serves || reachable && !m.st.Paused):
+	case from == m.opt.Self && (serves || (reachable && !m.st.Paused)):
 		m.forward(p.inc, r)
 	case m.electing():
 		refuse("an election is open")

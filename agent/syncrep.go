@@ -40,7 +40,7 @@ func (m *Machine) cancelSettle() {
 	if !m.tasks.inForeground(TaskSettle) || t.canceled {
 		return
 	}
-	if !t.Settings.listsAs(m.settings()) || t.FromAsync && (m.handover.active() || m.stop.begun) {
+	if !t.Settings.listsAs(m.settings()) || (t.FromAsync && (m.handover.active() || m.stop.begun)) {
 		t.canceled = true
 		m.emit(Cancel{ID: t.ID})
 	}
@@ -84,7 +84,8 @@ func (c *cancelledCommits) update(f Facts, need int, now time.Duration) {
 			have++
 		}
 	}
-	if c.replicated = c.replicated || have >= need; c.replicated && now > c.at+cancelledAdviceTime {
+	c.replicated = c.replicated || have >= need
+	if c.replicated && now > c.at+cancelledAdviceTime {
 		*c = cancelledCommits{}
 	}
 }

@@ -222,7 +222,8 @@ func (m *Machine) whyNotUpgrade() string {
 	}
 	for i := range m.st.Members {
 		mb := &m.st.Members[i]
-		if p := m.peers.get(mb.Inc); mb.Witness || mb.Inc == m.opt.Self {
+		p := m.peers.get(mb.Inc)
+		if mb.Witness || mb.Inc == m.opt.Self {
 			continue
 		} else if !m.present(p) {
 			return string(mb.Name) + " is not reachable"
@@ -277,7 +278,8 @@ func (m *Machine) askDryRunNode(r cluster.Request) {
 
 // answerDryRun answers the primary, which may be this node.
 func (m *Machine) answerDryRun(to cluster.Incarnation, id uint64, a cluster.Response) {
-	if a.ID = id; to == m.opt.Self {
+	a.ID = id
+	if to == m.opt.Self {
 		m.onResponse(to, a)
 	} else {
 		m.answer(to, id, a)
@@ -302,7 +304,7 @@ func (m *Machine) handleDryRun(from cluster.Incarnation, r cluster.Request) {
 		m.answerDryRun(from, r.ID, m.upgrade.dryRunAnswer)
 		return
 	}
-	if m.tasks.inBackground(kind) || kind == TaskRestore && !m.mayReplaceAlternate(from) || !m.pg.Running {
+	if m.tasks.inBackground(kind) || (kind == TaskRestore && !m.mayReplaceAlternate(from)) || !m.pg.Running {
 		m.cancelBackground(kind) // nobody waits for it any more
 		m.answerDryRun(from, r.ID, refused(string(m.opt.Name)+" is busy: try again"))
 		return
@@ -353,7 +355,7 @@ func (m *Machine) upgradeStep() {
 	switch {
 	case !m.serves():
 		m.upgradeFailed("the primary has changed")
-	case u.phase == upgradeDryRun && (away > dryRunUnlinkedLimit || p != nil && p.linked() && p.boot != u.boot):
+	case u.phase == upgradeDryRun && (away > dryRunUnlinkedLimit || (p != nil && p.linked() && p.boot != u.boot)):
 		work := "doing the dry run"
 		if u.restores() {
 			work = "restoring the data"
@@ -370,7 +372,8 @@ func (m *Machine) upgradeFailed(why string) {
 	if u := m.upgrade.attempt; u.phase == upgradeDryRun && m.st.Level >= cluster.LevelUpgradeAlone {
 		m.askDryRunNode(cluster.Request{ID: o.ID, Op: u.order().Op, Cancel: true})
 	}
-	if m.upgrade.attempt = (upgradeAttempt{}); why != upgradeCancelled && (o.Op != cluster.OpRestore || o.MayLose) {
+	m.upgrade.attempt = (upgradeAttempt{})
+	if why != upgradeCancelled && (o.Op != cluster.OpRestore || o.MayLose) {
 		m.upgrade.attempt.failed, m.upgrade.attempt.failedOp = why, o.Op
 	}
 	m.log(true, string(o.Op)+" failed", "", why)
@@ -496,7 +499,7 @@ func (m *Machine) analyzeAfterUpgrade() {
 	if len(m.st.Replaced) == 0 || !m.serves() || m.node.analyzed || m.tasks.inBackground(TaskAnalyze) {
 		return
 	}
-	if r := m.retryOf(TaskAnalyze, 0); r.failures == 0 || r.failures < maxAnalyzeAttempts && m.now >= r.failedAt+analyzeRetryDelay {
+	if r := m.retryOf(TaskAnalyze, 0); r.failures == 0 || (r.failures < maxAnalyzeAttempts && m.now >= r.failedAt+analyzeRetryDelay) {
 		m.runTask(Task{Kind: TaskAnalyze, Limit: 24 * time.Hour, Upgraded: m.firstSinceUpgrade()})
 	}
 }

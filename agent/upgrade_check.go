@@ -60,7 +60,8 @@ func (m *Machine) onRollbackCopyChecked(t *runningTask, e Done) {
 		return
 	}
 	before := c.defect
-	if c.record(m.st.WayBack, e, t.began, m.now); c.passed {
+	c.record(m.st.WayBack, e, t.began, m.now)
+	if c.passed {
 		m.node.alternate = e.Result.Beside // it may have been put back since the last inspection
 	} else if c.defect != before {
 		m.log(true, "the rollback copy cannot be used", "", c.defect)

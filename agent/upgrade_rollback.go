@@ -21,7 +21,7 @@ func (m *Machine) keepsRollbackData() bool {
 // hasRollbackData reports whether this node has all data from before the last upgrade.
 func (m *Machine) hasRollbackData() bool {
 	n, b := &m.node, m.st.WayBack
-	return b != nil && (n.alternate.System == b.System && n.alternate.End == b.End || n.system == b.System && n.end.known() && n.end.pos == b.End)
+	return b != nil && ((n.alternate.System == b.System && n.alternate.End == b.End) || (n.system == b.System && n.end.known() && n.end.pos == b.End))
 }
 
 // whyNotReplaceData refuses an upgrade or a restore while the last one is not finished (PROTOCOL 20.9).

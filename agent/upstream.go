@@ -159,7 +159,7 @@ func (m *Machine) checkUpstream() {
 		m.killPostgres() // the start of a new clone may wait for WAL of that upstream
 		return
 	}
-	if u.attached() == 0 || !m.pg.Running || m.tasks.inForeground(TaskSetUpstream) || n.catchUp != nil && m.electing() {
+	if u.attached() == 0 || !m.pg.Running || m.tasks.inForeground(TaskSetUpstream) || (n.catchUp != nil && m.electing()) {
 		u.silentAt = 0
 		m.finishCatchUp()
 		return

@@ -83,7 +83,7 @@ func isBlank(raw json.RawMessage) bool {
 
 func addField(a command.Args, p command.Param, raw json.RawMessage) error {
 	kind, _ := p.Kind.Types()
-	if isBlank(raw) && (string(raw) != `""` || kind == "string" && !p.List) {
+	if isBlank(raw) && (string(raw) != `""` || (kind == "string" && !p.List)) {
 		return nil
 	}
 	items := []json.RawMessage{bytes.Clone(raw)}
@@ -92,7 +92,7 @@ func addField(a command.Args, p command.Param, raw json.RawMessage) error {
 	}
 	for _, item := range items {
 		text := string(item)
-		if jsonKind(text) != kind || kind == "string" && json.Unmarshal(item, &text) != nil {
+		if jsonKind(text) != kind || (kind == "string" && json.Unmarshal(item, &text) != nil) {
 			return errors.New("must be of type " + kind)
 		}
 		if err := a.Add(p, text); err != nil {

@@ -52,7 +52,7 @@ func (f *httpHandler) serveCommand(w http.ResponseWriter, r *http.Request, path 
 }
 
 func nothingToCancel(s *cluster.State, op cluster.Op) bool {
-	return s != nil && (op == cluster.OpRestart && !s.Restarting() || op == cluster.OpSwitchover && s.Scheduled == nil)
+	return s != nil && ((op == cluster.OpRestart && !s.Restarting()) || (op == cluster.OpSwitchover && s.Scheduled == nil))
 }
 
 func outcomeOf(r cluster.Response) status.Outcome {

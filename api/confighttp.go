@@ -141,7 +141,8 @@ func parsePostgresPatch(raw json.RawMessage) (*cluster.ConfigRequest, error) {
 		r.Set, r.Reset, errs[0] = parseParameters(raw)
 	}
 	if raw, ok := o["pg_hba"]; ok {
-		if r.HBA, errs[1] = parseLines("postgresql.pg_hba", raw); errs[1] == nil && len(cluster.ConfigRules(*r.HBA)) == 0 {
+		r.HBA, errs[1] = parseLines("postgresql.pg_hba", raw)
+		if errs[1] == nil && len(cluster.ConfigRules(*r.HBA)) == 0 {
 			errs[1] = errors.New("postgresql.pg_hba replaces all rules, and without any nobody could connect")
 		}
 	}

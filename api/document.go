@@ -38,7 +38,8 @@ func describeCluster(v *view.View) status.Doc {
 		if v.Aside {
 			d.Phase = status.PhaseWaiting
 		}
-		if d.Followers = followers(v); d.Followers != nil {
+		d.Followers = followers(v)
+		if d.Followers != nil {
 			d.Phase = status.PhaseFollowing
 		}
 		for _, name := range v.FollowWitnesses {
@@ -68,7 +69,8 @@ func describeCluster(v *view.View) status.Doc {
 	d.Backups, d.LastBackups, d.Risks, d.Planned = backupStatus(v), lastBackups(v), risks(v), plannedWork(v)
 	d.Redundant, d.OneCopy, d.Update, d.Upgrade, d.Waits = redundant(v), v.OneCopy(), updateStatus(s), upgradeStatus(v), commitWait(v)
 	d.Restore = restoreStatus(v)
-	if d.Redundancy = redundancy(v); d.Redundant {
+	d.Redundancy = redundancy(v)
+	if d.Redundant {
 		d.Caveat = redundancyCaveat(s)
 	}
 	d.History, d.Changes, d.Refuses = history(s), allOutages(v), readOnlyReason(v)
@@ -285,7 +287,7 @@ func primaryChanges(v *view.View) []status.Change {
 			before := s.Epochs[i-1].Primary
 			c.Before, c.Why = v.Label(before), s.WhyElected(e.Epoch, e.Cause, v.NameOf(before))
 			wentBack := e.Cause == cluster.CauseRestore || e.Cause.Undoes()
-			c.Planned = wentBack || planned(s.ReportedCause(e.Epoch, e.Cause)) && !e.Lossy
+			c.Planned = wentBack || (planned(s.ReportedCause(e.Epoch, e.Cause)) && !e.Lossy)
 		}
 		if e.Down > 0 && e.Served != 0 {
 			ms := max(0, e.Served-e.Down)
@@ -385,7 +387,7 @@ func reportedRedundant(v *view.View) bool {
 		if m.Witness || m.Learner {
 			continue
 		}
-		if reported.Damaged() || blocksReplication(reported) || cannotRestart(reported) || !s.IsVoter(m.Inc) || !slices.Contains(s.D.Set, m.Inc) || m.Inc != s.Primary() && !v.Streaming(m.Inc) {
+		if reported.Damaged() || blocksReplication(reported) || cannotRestart(reported) || !s.IsVoter(m.Inc) || !slices.Contains(s.D.Set, m.Inc) || (m.Inc != s.Primary() && !v.Streaming(m.Inc)) {
 			return false
 		}
 	}

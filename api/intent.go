@@ -97,7 +97,7 @@ func plannedChange(v *view.View) cluster.Cause {
 	cause := s.ReportedCause(e.Epoch, e.Cause)
 	ongoing := v.Time.Sub(time.UnixMilli(max(e.Down, e.Served))) < plannedPatience
 	if e.Served == 0 {
-		ongoing = ongoing || cause == cluster.CauseUpgrade && s.Phase == cluster.PhaseElecting // its steps have their own limits
+		ongoing = ongoing || (cause == cluster.CauseUpgrade && s.Phase == cluster.PhaseElecting) // its steps have their own limits
 	} else {
 		clonesNewData := cause != cluster.CauseSwitchover && slices.ContainsFunc(s.Members, func(m cluster.Member) bool {
 			has, _ := v.StatusOf(m.Inc)

@@ -24,7 +24,7 @@ type livenessTracker struct {
 func (p *livenessTracker) check(v *view.View, at time.Time) checkResult {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.since.IsZero() || v.Now != 0 && v.Now != p.now {
+	if p.since.IsZero() || (v.Now != 0 && v.Now != p.now) {
 		p.now, p.since = v.Now, at
 		return checkPassed
 	}

@@ -71,7 +71,8 @@ func member(v *view.View, name cluster.NodeName, inc cluster.Incarnation) status
 			m.Timeline, m.LSN = uint32(s.Position.Timeline), s.Position.LSN.String()
 		}
 		m.Task = strings.TrimSuffix(s.Task+": "+s.TaskNote, ": ")
-		if m.Config = memberConfig(s.Config, inc == v.Primary()); m.Config != nil {
+		m.Config = memberConfig(s.Config, inc == v.Primary())
+		if m.Config != nil {
 			m.Config.Stale = s.Stale.Config || s.Role == cluster.RoleDown
 		}
 		if inc == v.Primary() {
@@ -126,7 +127,8 @@ func alterSystemWarnings(v *view.View, primary *cluster.Status) []string {
 			}
 		}
 	}
-	if slices.Sort(names); names == nil {
+	slices.Sort(names)
+	if names == nil {
 		return nil
 	}
 	return []string{"ALTER SYSTEM changes one node only, so the next primary may have a different " + strings.Join(slices.Compact(names), ", ") +
@@ -152,7 +154,7 @@ func retainedWAL(v *view.View, inc cluster.Incarnation, m status.Member) *status
 		return nil
 	}
 	i := slices.IndexFunc(p.Kept, func(k cluster.RetainedWAL) bool { return k.Inc == inc })
-	if m.State == status.StateCloning || i < 0 || p.Kept[i].Gone && m.Linked && m.Trouble == "" || !p.Kept[i].Gone && p.Kept[i].Bytes < cluster.SegmentBytes {
+	if m.State == status.StateCloning || i < 0 || (p.Kept[i].Gone && m.Linked && m.Trouble == "") || (!p.Kept[i].Gone && p.Kept[i].Bytes < cluster.SegmentBytes) {
 		return nil
 	}
 	k := p.Kept[i]
@@ -220,7 +222,7 @@ func stateOf(v *view.View, inc cluster.Incarnation) string {
 		return status.StateVoting
 	case taskStates[cluster.Task(s.Task)] != "":
 		return taskStates[cluster.Task(s.Task)]
-	case v.State == nil || v.State.Member(inc) == nil || v.Initializing() && s.Role == cluster.RoleDown:
+	case v.State == nil || v.State.Member(inc) == nil || (v.Initializing() && s.Role == cluster.RoleDown):
 		return status.StateWaiting
 	case s.Serving:
 		return status.StateServing

@@ -77,7 +77,8 @@ func patroniStatus(v *view.View, why string) patroniNode {
 		n.State = "starting"
 	}
 	if f := v.OwnFollower(); f != nil && f.Reads() {
-		if n.XLog.Received, n.XLog.Replayed = uint64(f.Received), uint64(f.Replayed); v.StandbyLeader() == v.Name {
+		n.XLog.Received, n.XLog.Replayed = uint64(f.Received), uint64(f.Replayed)
+		if v.StandbyLeader() == v.Name {
 			n.Role = "standby_leader"
 		}
 		return n
@@ -93,7 +94,8 @@ func patroniStatus(v *view.View, why string) patroniNode {
 	}
 	n.ClusterUnlocked = v.LeaseLeft() == 0
 	if v.Primary() == v.Self {
-		if n.Waits = commitWait(v); n.Waits != nil {
+		n.Waits = commitWait(v)
+		if n.Waits != nil {
 			status.RemoveQuotes(&n.Waits.Why)
 		}
 		n.Role, n.LeaseMS, n.XLog.Location = "primary", v.Local.LeaseLeftMS, uint64(v.Local.Position.LSN)

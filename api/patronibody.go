@@ -132,7 +132,7 @@ func (o restartBody) apply(_ command.Spec, a command.Args, v *view.View) error {
 
 // unmet returns which condition does not hold for a node, or for the cluster if target is empty.
 func (o restartBody) unmet(v *view.View, target cluster.NodeName) string {
-	if v.State == nil || target != "" && v.State.MemberNamed(target) == nil {
+	if v.State == nil || (target != "" && v.State.MemberNamed(target) == nil) {
 		return "" // the node refuses it, and says why
 	}
 	pending := slices.ContainsFunc(v.State.Members, func(m cluster.Member) bool {

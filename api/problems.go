@@ -83,7 +83,7 @@ func backupProblems(primary *cluster.Status, now time.Time) (l cluster.Problems)
 	if a == nil {
 		return nil
 	}
-	if age := time.Duration(a.AgeS) * time.Second; age >= maxWALAge || a.Trouble != "" && age >= time.Minute {
+	if age := time.Duration(a.AgeS) * time.Second; age >= maxWALAge || (a.Trouble != "" && age >= time.Minute) {
 		l.Add(cluster.ProblemBackupBehind, cluster.SeverityError, "WAL is not being archived", remedy)
 	}
 	if a.TrialOverdue {

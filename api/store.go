@@ -108,14 +108,16 @@ func storeCommand(w http.ResponseWriter, r *http.Request) (cluster.StoreCommand,
 
 // ParseStoreConditions parses the optional if_version and ttl parameters into c.
 func ParseStoreConditions(c *cluster.StoreCommand, q url.Values) error {
-	if v := q.Get("if_version"); q.Has("if_version") { // a script that has lost its token sends an empty one
+	if q.Has("if_version") { // a script that has lost its token sends an empty one
+		v := q.Get("if_version")
 		n, err := strconv.ParseUint(v, 10, 64)
 		if err != nil {
 			return store.InvalidError(fmt.Sprintf("%q is not a version number", v))
 		}
 		c.If = &n
 	}
-	if v := q.Get("ttl"); q.Has("ttl") {
+	if q.Has("ttl") {
+		v := q.Get("ttl")
 		ttl, err := time.ParseDuration(v)
 		if err != nil || ttl < time.Millisecond {
 			return store.InvalidError(fmt.Sprintf("%q is not a time to live, such as 30s", v))

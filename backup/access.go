@@ -65,7 +65,8 @@ func (c *accessCheck) run(ctx context.Context) {
 // conclude reports the result of a check, and schedules the next.
 func (c *accessCheck) conclude(state ClusterState, err error) {
 	next, problem := auditRetry, ""
-	switch c.failures++; {
+	c.failures++
+	switch {
 	case err == nil:
 		next, c.failures = accessInterval, 0
 	case c.failures >= accessAttempts:

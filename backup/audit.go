@@ -121,7 +121,8 @@ func (a *Archiver) auditIfDue(ctx context.Context, au *auditor, state ClusterSta
 	began := time.Now()
 	au.firstAt = cmp.Or(au.firstAt, began)
 	next := auditInterval
-	switch au.listErr = a.audit(ctx, au, state, want); {
+	au.listErr = a.audit(ctx, au, state, want)
+	switch {
 	case au.listErr != nil:
 		next = auditRetry
 	case began.Sub(later(au.firstAt, au.lostAt)) < auditAgain:
@@ -152,10 +153,11 @@ func (a *Archiver) audit(ctx context.Context, au *auditor, state ClusterState, w
 	}
 	repairs := a.planRepairs(s, state, before, want, indexed)
 	a.reportFindings(au, state, len(repairs) == 0) // a repair may take long
-	if len(repairs) > 0 || au.reship || !before.since.IsZero() && au.since.IsZero() {
+	if len(repairs) > 0 || au.reship || (!before.since.IsZero() && au.since.IsZero()) {
 		au.lostAt = time.Now()
 	}
-	if au.repairErr = a.repair(ctx, au, state, repairs); len(repairs) > 0 {
+	au.repairErr = a.repair(ctx, au, state, repairs)
+	if len(repairs) > 0 {
 		if _, err := au.examine(ctx, state, want); err != nil {
 			return err
 		}

@@ -196,7 +196,8 @@ func (repo *Repository) commitBaseBackup(ctx context.Context, b *BaseBackup, che
 	if b.Damage, err = check.damage(ctx); err != nil {
 		return err
 	}
-	if b.Ended = time.Now().UTC(); len(b.Damage) > 0 {
+	b.Ended = time.Now().UTC()
+	if len(b.Damage) > 0 {
 		return cmp.Or(repo.writeJSON(ctx, repo.damagedKey(b.ID), b, false), fmt.Errorf("%w: %s. See pgquorum status", errDamaged, b.Damage))
 	}
 	return repo.writeJSON(ctx, repo.baseMetadataKey(b.ID), b, false)

@@ -23,7 +23,8 @@ type span struct {
 // narrowByTime leaves out the repositories that cannot be meant by a time, which is zero for the end (PROTOCOL 25.7). own is
 // the ID of the cluster that asks, or empty.
 func narrowByTime(ctx context.Context, all []*Repository, at time.Time, own string) ([]*Repository, error) {
-	if b := all[0].bucket; own != "" {
+	b := all[0].bucket
+	if own != "" {
 		if all = ancestry(all, at, own); len(all) == 0 {
 			return nil, fmt.Errorf("%s has no backups of this cluster: to use another's, write its ID and @ before the target (pgquorum backups lists them)", b)
 		}
@@ -102,7 +103,8 @@ func unsearchedFolders(ctx context.Context, searched *Repository, m RecoveryTarg
 	all, _ := Repositories(ctx, searched.bucket) // the search's own error matters more
 	var targets []string
 	for _, repo := range slices.Backward(all) {
-		if m.Line = repo.ID; repo.ID != searched.ID && repo.existedAt(m.Time) {
+		m.Line = repo.ID
+		if repo.ID != searched.ID && repo.existedAt(m.Time) {
 			targets = append(targets, m.String())
 		}
 	}

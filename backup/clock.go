@@ -31,7 +31,8 @@ func (c *clockCheck) read(at time.Time, end cluster.LSN) {
 	if c.older.IsZero() && c.first.Sub(at) > commitJitter {
 		c.older, c.through = at, c.lastEnd
 	}
-	if c.lastEnd = end; !at.After(c.target) {
+	c.lastEnd = end
+	if !at.After(c.target) {
 		c.through = end
 	}
 }

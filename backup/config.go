@@ -106,7 +106,7 @@ func (repo *Repository) storeConfigs(ctx context.Context, versions []cluster.Con
 	}
 	for _, v := range versions {
 		c := storedVersion{v.Version, v.At}
-		if slices.Contains(stored, c) || len(stored) > 0 && v.Version < stored[0].version {
+		if slices.Contains(stored, c) || (len(stored) > 0 && v.Version < stored[0].version) {
 			continue
 		}
 		if i := slices.IndexFunc(stored, func(s storedVersion) bool { return s.version == v.Version }); i >= 0 {

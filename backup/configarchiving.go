@@ -64,7 +64,8 @@ func (a *Archiver) archiveConfig(ctx context.Context, s *shipper, versions []clu
 			a.Log.Warn("the configuration is not archived, will retry", "err", err)
 		}
 		c.backoff = min(max(2*c.backoff, minBackoff), maxBackoff)
-		if c.retryAt = s.now().Add(c.backoff); s.now().Sub(c.failedSince) > maxLagOnError {
+		c.retryAt = s.now().Add(c.backoff)
+		if s.now().Sub(c.failedSince) > maxLagOnError {
 			problem = "the configuration is not archived, so a restore would get an older one: " + err.Error()
 		}
 	}

@@ -89,7 +89,8 @@ type trackingReader struct {
 
 func (w *trackingReader) Read(b []byte) (int, error) {
 	n, err := w.Reader.Read(b)
-	if w.bytes += int64(n); err != nil && !errors.Is(err, io.EOF) {
+	w.bytes += int64(n)
+	if err != nil && !errors.Is(err, io.EOF) {
 		w.err = err
 	}
 	return n, err
@@ -110,7 +111,7 @@ func (f *fetcher) checkRecords(p wal.EndParams, key, name string) error {
 		p.Start = f.from
 	}
 	at, err := wal.FindCorruption(p, key == f.repo.walKey(name) && !left)
-	if err != nil || at == 0 || left && at >= fork {
+	if err != nil || at == 0 || (left && at >= fork) {
 		return err
 	}
 	return f.repo.newDamageError(key, "there is no valid record at "+at.String())

@@ -72,7 +72,8 @@ func (d walDownload) attempt(ctx context.Context) (key string, err error) {
 	if len(all) == 0 {
 		return key, errAbsent
 	}
-	if key = d.repo.pieceKey(d.name, all[len(all)-1]); all[0] == paddedCopy {
+	key = d.repo.pieceKey(d.name, all[len(all)-1])
+	if all[0] == paddedCopy {
 		return key, d.copyObject(ctx, key)
 	}
 	return key, d.assemble(ctx, all)

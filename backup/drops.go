@@ -155,7 +155,8 @@ func (q Search) dropsIn(ctx context.Context, s inventory, since time.Time) (drop
 		return true
 	})
 	for i, d := range drops {
-		if drops[i].Target = d.LSN; !wrongClock {
+		drops[i].Target = d.LSN
+		if !wrongClock {
 			drops[i].Target = RecoveryTarget{Time: d.At.Add(-time.Microsecond)}.String()
 		}
 	}

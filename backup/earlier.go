@@ -31,7 +31,7 @@ func possiblePredecessors(of *Repository, named string, all []*Repository) []*Re
 	var own, sameData []*Repository
 	for _, repo := range all {
 		switch {
-		case repo.ID == of.ID || repo.Cluster != of.Cluster || !repo.Began.Before(of.Began) || named != "" && repo.ID != named:
+		case repo.ID == of.ID || repo.Cluster != of.Cluster || !repo.Began.Before(of.Began) || (named != "" && repo.ID != named):
 		case repo.writtenBy(of.ID):
 			own = append(own, repo)
 		case repo.System == of.System:
@@ -78,7 +78,7 @@ func countKept(now time.Time, r retention, line []listing) (kept int) {
 	months := map[string]bool{}
 	for i, l := range line {
 		monthly := l.folder(monthlyFolder)
-		if i == 0 || now.Sub(line[i-1].repo.Began) <= max(r.earlier, r.window) || len(monthly) > 0 && (r.months == 0 || len(months) < r.months) {
+		if i == 0 || now.Sub(line[i-1].repo.Began) <= max(r.earlier, r.window) || (len(monthly) > 0 && (r.months == 0 || len(months) < r.months)) {
 			kept = i + 1
 		}
 		for _, o := range monthly {

@@ -101,7 +101,7 @@ func (repo *Repository) copyVersion(ctx context.Context, folder string, limit in
 // the end.
 func (repo *Repository) checkKeyFor(ctx context.Context, target time.Time) error {
 	k, err := repo.readKeyRecord(ctx)
-	if err != nil || !target.IsZero() && target.Before(k.Since) {
+	if err != nil || (!target.IsZero() && target.Before(k.Since)) {
 		return err
 	}
 	return repo.requireKey(k)

@@ -69,7 +69,7 @@ func (a *Archiver) pollQuestion(ctx context.Context, repo *Repository) (nonce st
 		return "", err
 	}
 	a.updateStatus(func(out *cluster.Archive, _ *problems) {
-		if nonce == "" && !e.emptied || time.Since(cmp.Or(e.silentSince, time.Now())) > maxSilence {
+		if (nonce == "" && !e.emptied) || time.Since(cmp.Or(e.silentSince, time.Now())) > maxSilence {
 			*out, a.auditWanted = out.Unverified(), true
 			a.wakeLocked()
 		}
@@ -100,7 +100,8 @@ func (a *Archiver) reportFindings(au *auditor, state ClusterState, final bool) {
 			out.Encrypted = since.Unix()
 		}
 		if loss := au.describeLoss(e.window != 0); loss != t.lost {
-			if t.lost = loss; loss != "" {
+			t.lost = loss
+			if loss != "" {
 				a.Log.Warn("the backups are incomplete", "reason", loss)
 			}
 		}

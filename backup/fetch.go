@@ -368,7 +368,8 @@ func (f *fetcher) prefetch(ctx context.Context, name string) *download {
 		g.key, g.err = f.fetch(ctx, name, filepath.Join(f.spool, name))
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if delete(f.cutShort, name); isCutShort(g.err) { // the target may precede the damage, so checkRecords reports it
+		delete(f.cutShort, name)
+		if isCutShort(g.err) { // the target may precede the damage, so checkRecords reports it
 			f.cutShort[name], g.err = g.err, nil
 		}
 	}()

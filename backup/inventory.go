@@ -49,7 +49,8 @@ func (l listing) inventory(lin lineage, bases []BaseBackup) inventory {
 		s.lostHistory = wal.HistoryName(top)
 	}
 	for _, b := range lin.filterBases(bases) {
-		if s.lostFile = l.missingFile(b); s.lostFile == "" {
+		s.lostFile = l.missingFile(b)
+		if s.lostFile == "" {
 			s.bases = append(s.bases, b)
 		}
 	}

@@ -136,7 +136,8 @@ func (l *CatalogLine) markUndecryptable(ctx context.Context, s inventory, curren
 	for i, b := range l.Monthly {
 		l.Monthly[i].KeyMissing = slices.Contains(u.monthly, b.ID)
 	}
-	if l.From = u.limitWindow(l.From); l.From.IsZero() || l.To.Before(l.From) {
+	l.From = u.limitWindow(l.From)
+	if l.From.IsZero() || l.To.Before(l.From) {
 		l.To = l.From
 	}
 	return nil
@@ -156,9 +157,11 @@ func (repo *Repository) catalogLine(s inventory, test restoreTest) CatalogLine {
 	for _, b := range s.bases {
 		line.Bases = append(line.Bases, b.catalogEntry())
 	}
-	if line.Missing = s.missingObject(); line.Missing == "" && len(s.bases) > 0 {
+	line.Missing = s.missingObject()
+	if line.Missing == "" && len(s.bases) > 0 {
 		line.From = second(test.limitWindow(nextSecond(recoverableSince(s.names, s.lineage, s.bases, s.lineage.endOf(s.names))), s.bases))
-		if line.To = second(s.last); line.To.Before(line.From) || line.From.IsZero() { // no writes since, or no window
+		line.To = second(s.last)
+		if line.To.Before(line.From) || line.From.IsZero() { // no writes since, or no window
 			line.To = line.From
 		}
 	}

@@ -55,7 +55,8 @@ func chooseMonthly(count int, stored, bases []BaseBackup, sound func(BaseBackup)
 		if count == 0 {
 			break
 		}
-		if keep = append(keep, byMonth[month]); sound(byMonth[month]) {
+		keep = append(keep, byMonth[month])
+		if sound(byMonth[month]) {
 			count--
 		}
 	}
@@ -95,7 +96,7 @@ func (s inventory) spareMonthly(keys []string, b BaseBackup) []string {
 	files := s.repo.key("base", b.ID)
 	return slices.DeleteFunc(keys, func(key string) bool {
 		_, n, isWAL := s.lineage.parseSegment(walName(key))
-		return versions[key] || path.Dir(key) == files || isWAL && s.lineage.segmentNo(b.Start.LSN) <= n && n <= s.lineage.segmentNo(b.End.LSN)
+		return versions[key] || path.Dir(key) == files || (isWAL && s.lineage.segmentNo(b.Start.LSN) <= n && n <= s.lineage.segmentNo(b.End.LSN))
 	})
 }
 

@@ -35,12 +35,13 @@ func (repo *Repository) pieceKey(segment string, p piece) string {
 // parsePieceKey is the inverse of pieceKey.
 func (repo *Repository) parsePieceKey(key string) (segment string, p piece, ok bool) {
 	segment, offsets, ranged := strings.Cut(strings.TrimSuffix(path.Base(key), zstdSuffix), ".")
-	if p = paddedCopy; ranged {
+	p = paddedCopy
+	if ranged {
 		from, to, _ := strings.Cut(offsets, "-")
 		p.from, _ = strconv.ParseInt(from, 16, 64) // a malformed number gives another key
 		p.to, _ = strconv.ParseInt(to, 16, 64)
 	}
-	return segment, p, repo.pieceKey(segment, p) == key && (!ranged || p.from < p.to && p.to <= int64(repo.Segment))
+	return segment, p, repo.pieceKey(segment, p) == key && (!ranged || (p.from < p.to && p.to <= int64(repo.Segment)))
 }
 
 // pieces are those of one segment, sorted by their start.

@@ -182,7 +182,7 @@ func (s inventory) plan(ctx context.Context, m RecoveryTarget) (*RestorePlan, er
 			"or accept their loss with PGQUORUM_RESTORE=partial", repo.bucket, s.missingKey(name))
 	}
 	i := len(bases) - 1
-	for ; !at.IsZero() && !bases[i].Ended.Before(at) || m.LSN != 0 && bases[i].End.LSN > m.LSN; i-- {
+	for ; (!at.IsZero() && !bases[i].Ended.Before(at)) || (m.LSN != 0 && bases[i].End.LSN > m.LSN); i-- {
 		if i == 0 {
 			return nil, fmt.Errorf("%s is before the first backup of %s in %s: the earliest recovery target is %s",
 				m, repo.ID, repo.bucket, nextSecond(bases[0].Ended).Format(time.RFC3339))

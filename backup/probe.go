@@ -59,7 +59,8 @@ func (a *Archiver) acquireWriter(ctx context.Context, probe *writerProbe, state 
 	// A cluster whose ownership is in doubt does not probe: that would delay the original's probes.
 	if err := a.checkOwnership(ctx, probe.repo, state); err != nil {
 		// A node with its original volume may still report.
-		if probe.nonce = ""; errors.Is(err, errCopiedVolumes) && now.Sub(probe.began) < probeWait {
+		probe.nonce = ""
+		if errors.Is(err, errCopiedVolumes) && now.Sub(probe.began) < probeWait {
 			return false, nil
 		}
 		return false, err
@@ -204,10 +205,12 @@ func (a *Archiver) isCopy(state ClusterState) bool {
 // have another one.
 func (a *Archiver) reportProbe(state ClusterState, writes bool, err error) {
 	a.updateStatus(func(out *cluster.Archive, _ *problems) {
-		if out.Writes = ""; writes {
+		out.Writes = ""
+		if writes {
 			out.Writes = a.destinationSum(state)
 		}
-		if out.Refused = ""; errors.Is(err, errObjection) {
+		out.Refused = ""
+		if errors.Is(err, errObjection) {
 			out.Refused = a.destinationSum(state)
 		}
 	})

@@ -90,7 +90,8 @@ func (a *Archiver) watchProbes(ctx context.Context, w *probeWatch, now time.Time
 	if err := a.answerProbe(ctx, &w.answered); err != nil { // the shipper reports bucket errors
 		return
 	}
-	if w.polledAt = now; w.answered != before { // the objection has replaced the announcement
+	w.polledAt = now
+	if w.answered != before { // the objection has replaced the announcement
 		w.activeAt, w.announced, idle = now, false, false
 	}
 	switch {

@@ -109,7 +109,8 @@ func expiredKeys(now time.Time, keep time.Duration, repo *Repository, lin lineag
 		return b.Ended.Before(now.Add(-keep)) && lin.contains(b.End) && l.missingFile(b) == ""
 	})
 	for _, b := range expired { // metadata first: without it the files no longer count as a backup
-		if keys = append(keys, repo.baseMetadataKey(b.ID)); len(b.Damage) > 0 {
+		keys = append(keys, repo.baseMetadataKey(b.ID))
+		if len(b.Damage) > 0 {
 			keys = append(keys, repo.damagedKey(b.ID))
 		}
 	}

@@ -55,7 +55,8 @@ func (a *Archiver) runScheduler(ctx context.Context) {
 		}
 		err := a.schedule(ctx, &sched, state)
 		if text := fmt.Sprint(err); text != logged {
-			if logged = text; err != nil {
+			logged = text
+			if err != nil {
 				a.Log.Warn("the base backups cannot be listed", "err", err)
 			}
 		}
@@ -72,7 +73,7 @@ func (a *Archiver) assignedJob(state ClusterState) int64 {
 		told = a.status
 		a.mu.Unlock()
 	}
-	if state.Cluster == "" || !writes && !state.Follows || told.Maker != state.Self {
+	if state.Cluster == "" || (!writes && !state.Follows) || told.Maker != state.Self {
 		return 0
 	}
 	return told.Order
@@ -117,7 +118,7 @@ func (a *Archiver) schedule(ctx context.Context, sched *baseScheduler, state Clu
 			failedAt: map[cluster.Incarnation]time.Time{}}
 	}
 	ended := sched.job != 0 && !a.jobRunning(sched, state, time.Now())
-	if ended && sched.listErr == nil || state.Asked != sched.askedAtAudit {
+	if (ended && sched.listErr == nil) || state.Asked != sched.askedAtAudit {
 		sched.dueAt, sched.askedAtAudit = time.Time{}, state.Asked
 	}
 	// The backup that ends an unrestorable time counts before its restore test has ended, which can take hours.
@@ -151,14 +152,16 @@ func (a *Archiver) concludeJob(sched *baseScheduler, state ClusterState) {
 	n := len(have.bases)
 	failed := n == 0 || have.bases[n-1].Began.UnixMilli() < sched.job || have.gap != 0 || sched.keyLost
 	// A loss during the job is not the node's fault. But a bucket that keeps losing must not cause backup after backup.
-	if sched.excused = failed && !sched.excused && sched.lostAt.UnixMilli() > sched.job; failed && !sched.excused {
+	sched.excused = failed && !sched.excused && sched.lostAt.UnixMilli() > sched.job
+	if failed && !sched.excused {
 		sched.failedAt[sched.assignee] = time.Now()
 	}
-	if sched.failures++; !failed {
+	sched.failures++
+	if !failed {
 		sched.failures, sched.neededSince = 0, time.Time{}
 	}
 	damaged := slices.ContainsFunc(sched.withDamaged.bases, func(b BaseBackup) bool { return b.Began.UnixMilli() == sched.job && len(b.Damage) > 0 })
-	otherNode := chooseStandby(time.Now(), state.backupCandidates(), sched.failedAt) != 0 || !state.Damaged && sched.assignee != state.Self
+	otherNode := chooseStandby(time.Now(), state.backupCandidates(), sched.failedAt) != 0 || (!state.Damaged && sched.assignee != state.Self)
 	sched.again = damaged && otherNode && !state.noCleanCopy()
 	if sched.requested > sched.answered && !sched.again {
 		sched.answered, sched.failure = sched.requested, sched.jobFailure(a.assigneeError(sched, state))
@@ -173,7 +176,8 @@ func (a *Archiver) assignIfDue(sched *baseScheduler, state ClusterState, now tim
 	usual, have := a.cadence(), sched.counted(state)
 	usual.onChange = usual.onChange && (sched.lastTest.Error == "" || a.NoTrial) // only a base backup repeats the test
 	why := cmp.Or(replacementDue(now, have.bases, have.gap, sched.keyUsed.Since), usual.due(now, have.bases, sent, sched.repo.Segment))
-	if sched.neededSince = cmp.Or(sched.neededSince, now); why == "" {
+	sched.neededSince = cmp.Or(sched.neededSince, now)
+	if why == "" {
 		sched.neededSince = time.Time{}
 	}
 	if n := len(have.bases); n > 0 && preloadsMoreThan(a.DataDir, have.bases[n-1]) {
@@ -216,7 +220,7 @@ func (a *Archiver) assignIfDue(sched *baseScheduler, state ClusterState, now tim
 // still be cloning, and get the usual time.
 func (sched *baseScheduler) primaryWait() time.Duration {
 	lost := sched.gap != 0 || sched.lostFile != "" || sched.keyLost
-	if lost || len(sched.bases) == 0 && (sched.failures > 0 || !sched.lostAt.IsZero()) {
+	if lost || (len(sched.bases) == 0 && (sched.failures > 0 || !sched.lostAt.IsZero())) {
 		return min(urgentWait<<min(sched.failures, 10), standbyWait)
 	}
 	return standbyWait
@@ -314,14 +318,15 @@ func (a *Archiver) reportSchedule(sched *baseScheduler, err error) {
 // isOverdue reports whether the newest base backup should long have had a successor.
 func (sched *baseScheduler) isOverdue(now time.Time, c cadence) bool {
 	age := now.Sub(sched.bases[len(sched.bases)-1].Began)
-	return age > c.interval()+baseGrace || age > maxBaseAge && now.Sub(cmp.Or(sched.neededSince, now)) > baseGrace
+	return age > c.interval()+baseGrace || (age > maxBaseAge && now.Sub(cmp.Or(sched.neededSince, now)) > baseGrace)
 }
 
 func (a *Archiver) reportRestoreTest(au *auditor, out *cluster.Archive, t *problems) {
 	test := au.lastTest
 	t.testFailed, t.testOverdue, out.TrialSkipped = test.failureProblem(), "", ""
 	if !a.NoTrial {
-		if out.TrialSkipped = test.Skipped; t.testFailed == "" && len(au.bases) > 0 {
+		out.TrialSkipped = test.Skipped
+		if t.testFailed == "" && len(au.bases) > 0 {
 			t.testOverdue = test.overdueProblem(time.Now(), au.repo.Began, a.cadence())
 		}
 	}
@@ -355,10 +360,10 @@ func chooseStandby(now time.Time, all []StandbyInfo, failedAt map[cluster.Incarn
 	var best *StandbyInfo
 	for i := range all {
 		c := &all[i]
-		if at, ok := failedAt[c.ID]; !c.Streams || !c.Archives || ok && now.Sub(at) < time.Hour {
+		if at, ok := failedAt[c.ID]; !c.Streams || !c.Archives || (ok && now.Sub(at) < time.Hour) {
 			continue
 		}
-		if best == nil || c.Learner && !best.Learner || c.Learner == best.Learner && c.Backlog < best.Backlog {
+		if best == nil || (c.Learner && !best.Learner) || (c.Learner == best.Learner && c.Backlog < best.Backlog) {
 			best = c
 		}
 	}

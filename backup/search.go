@@ -179,7 +179,8 @@ func (q Search) findPoint(ctx context.Context, s inventory, m RecoveryTarget) (b
 	for _, base = range slices.Backward(s.consistentBases()) {
 		stop = stopFinder{target: m, consistent: base.End.LSN, growth: s.repo.growthAfter(ctx, base)}
 		err = q.scan(ctx, s.wholeWAL(), base.Start.LSN, func(r wal.Record) bool { return r.Start < until && stop.read(r) })
-		if until = base.End.LSN; err != nil || stop.reached {
+		until = base.End.LSN
+		if err != nil || stop.reached {
 			break
 		}
 	}
@@ -222,7 +223,8 @@ func (f *stopFinder) read(r wal.Record) (more bool) {
 		keep, f.reached = r.Start < m.LSN, r.End >= m.LSN
 	default:
 		at, ends := r.TransactionEnd()
-		if f.reached = ends && at.After(m.Time); f.reached {
+		f.reached = ends && at.After(m.Time)
+		if f.reached {
 			f.next, f.nextAt = r.Start, at
 		}
 		keep = !f.reached && (keep || ends || r.PreparedBy(m.Time))
@@ -263,7 +265,8 @@ const maxCounted = 256 << 20
 
 // CommitsAfter counts archived commits that a restore leaves out. There may be more.
 func (q Search) CommitsAfter(ctx context.Context, f Found) (n int) {
-	if q.Steps = nil; f.lastRecord == 0 {
+	q.Steps = nil
+	if f.lastRecord == 0 {
 		return 0
 	}
 	_ = q.scan(ctx, f.RestorePlan, f.lastRecord, func(r wal.Record) bool { // damage after the target is no obstacle
@@ -283,7 +286,8 @@ func (q Search) scan(ctx context.Context, p *RestorePlan, from cluster.LSN, visi
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	f := newFetcher(p.Line, p.lineage, q.Spool)
-	if f.from = from; q.KeepWAL {
+	f.from = from
+	if q.KeepWAL {
 		f.keepBytes = (freeBytes(q.Spool) - p.Base.Bytes) / 2 // replay needs the rest
 	}
 	defer func() {
@@ -340,7 +344,8 @@ func (f *fetcher) readSegment(ctx context.Context, n uint64, visit func(wal.Reco
 
 // keepOrRemove leaves a searched segment in the spool for recovery, as long as keepBytes lasts.
 func (f *fetcher) keepOrRemove(name string, got *download) error {
-	if f.keepBytes -= int64(f.lineage.segmentSize); f.keepBytes < 0 {
+	f.keepBytes -= int64(f.lineage.segmentSize)
+	if f.keepBytes < 0 {
 		return os.Remove(filepath.Join(f.spool, name))
 	}
 	f.mu.Lock()

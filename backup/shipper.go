@@ -224,7 +224,7 @@ func (s *shipper) archivePartial(ctx context.Context, end cluster.LSN) error {
 	if s.resend && s.sent == s.lineage.segmentStart(s.next) { // the complete segment has replaced it
 		s.resend, s.resent = false, true
 	}
-	if end < s.sent || !s.resend && (end == s.sent || !completesBackup && s.now().Sub(s.partialAt) < partialInterval) {
+	if end < s.sent || (!s.resend && (end == s.sent || (!completesBackup && s.now().Sub(s.partialAt) < partialInterval))) {
 		return nil
 	}
 	if name := s.lineage.segmentName(s.next); s.tail.segment != name {

@@ -110,7 +110,8 @@ func (a *Archiver) SetState(s ClusterState) {
 		a.status, a.folder, a.evidence = nodeStatus(a.status), s.Folder, evidence{}
 		a.evidence.begin(time.Now())
 	}
-	if a.state = s; s.Primary {
+	a.state = s
+	if s.Primary {
 		a.lastPrimary = s
 	} else if s.Told.Sent != 0 || s.Told.AgeS != 0 {
 		a.status = withBucketStatus(a.status, s.Told)

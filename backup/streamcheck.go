@@ -45,12 +45,14 @@ func (c *streamCheck) readManifest(r io.Reader) error {
 		if err != nil {
 			return err
 		}
-		if want.Encoded = ""; len(c.files) == 0 || c.files[0] != maphash.Comparable(c.seed, want) {
+		want.Encoded = ""
+		if len(c.files) == 0 || c.files[0] != maphash.Comparable(c.seed, want) {
 			return fmt.Errorf("%s did not arrive as the manifest describes it: if this recurs, check the machine's memory", want.Path)
 		}
 		c.files = c.files[1:]
 	}
-	if c.done = len(c.files) == 0; !c.done {
+	c.done = len(c.files) == 0
+	if !c.done {
 		return fmt.Errorf("the manifest lacks the last %d files", len(c.files))
 	}
 	return nil
@@ -90,7 +92,8 @@ func (t *tap) Read(b []byte) (int, error) {
 
 func (t *tap) Write(b []byte) (int, error) {
 	t.pending = b
-	if t.resume(); t.err != nil {
+	t.resume()
+	if t.err != nil {
 		return 0, t.err
 	}
 	return t.to.Write(b)

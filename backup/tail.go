@@ -55,7 +55,8 @@ func (w *tailWriter) upload(ctx context.Context, dir string, to int64, padded bo
 	put := func(p piece, r io.Reader) error {
 		return w.repo.putCompressed(ctx, w.repo.pieceKey(w.segment, p), r, bucket.Options{Private: true})
 	}
-	if w.ranged = w.ranged || !padded; !w.ranged {
+	w.ranged = w.ranged || !padded
+	if !w.ranged {
 		return put(paddedCopy, zeroPadded(f, to, int64(w.repo.Segment)))
 	}
 	p, kept := w.nextPiece(to)
@@ -78,6 +79,6 @@ func (w *tailWriter) sweep(ctx context.Context, now time.Time) error {
 	}
 	w.merged = piece{}
 	return w.repo.deletePieces(ctx, w.segment, func(p piece) bool {
-		return p == paddedCopy || p != by && by.from <= p.from && p.to <= by.to
+		return p == paddedCopy || (p != by && by.from <= p.from && p.to <= by.to)
 	})
 }

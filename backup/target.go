@@ -42,7 +42,8 @@ func parseTarget(text string, now time.Time) (m RecoveryTarget, err error) {
 	if id, rest, ok := strings.Cut(text, "@"); ok && !strings.HasPrefix(text, pointPrefix) {
 		m.Line, text = id, rest
 	}
-	if m.Partial = text == "partial"; m.Partial || text == "latest" {
+	m.Partial = text == "partial"
+	if m.Partial || text == "latest" {
 		return m, nil
 	}
 	if name, ok := strings.CutPrefix(text, pointPrefix); ok && name != "" {

@@ -25,7 +25,8 @@ func (repo *Repository) uploadBaseBackup(ctx context.Context, node string, from 
 	t := repo.newUploader(ctx, &b, check, progress)
 	var err error
 	b.Start, b.End, b.Libraries, err = runBaseBackup(ctx, from, false, t)
-	if b.Stored = t.stored.Load(); err == nil && !t.files.done {
+	b.Stored = t.stored.Load()
+	if err == nil && !t.files.done {
 		err = errors.New("the server sent a base backup without a manifest")
 	}
 	return b, err
@@ -112,7 +113,8 @@ func (s *splitWriter) Write(b []byte) (int, error) {
 	}
 	n, err := s.pipe.Write(b)
 	s.stored.Add(int64(n))
-	if s.remaining -= int64(n); err == nil && s.remaining <= 0 {
+	s.remaining -= int64(n)
+	if err == nil && s.remaining <= 0 {
 		err = s.close()
 	}
 	return n, err

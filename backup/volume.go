@@ -33,7 +33,8 @@ func (a *Archiver) inspectVolume() {
 		return
 	}
 	a.updateStatus(func(out *cluster.Archive, _ *problems) {
-		if out.Volume = cluster.VolumeCopied; string(recorded) == birth {
+		out.Volume = cluster.VolumeCopied
+		if string(recorded) == birth {
 			out.Volume = cluster.VolumeOriginal
 		}
 	})
@@ -43,7 +44,7 @@ func (a *Archiver) inspectVolume() {
 // without a takeover.
 func (a *Archiver) adoptVolume() {
 	state, _ := a.currentState()
-	writing := a.writerFor(state) != nil || state.Follows && state.Told.Sent != 0 && !state.Told.Doubt
+	writing := a.writerFor(state) != nil || (state.Follows && state.Told.Sent != 0 && !state.Told.Doubt)
 	if !writing || a.VolumeFile == "" || a.volume() == cluster.VolumeOriginal {
 		return
 	}

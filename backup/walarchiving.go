@@ -39,7 +39,7 @@ func (a *Archiver) runShipper(ctx context.Context) {
 		if !state.Primary && state.Told.Refused == a.destinationSum(state) {
 			_ = a.markCopy(state) // retried with the next state
 		}
-		if state.Cluster == "" || !state.Primary && (!state.Follows || state.Told.LackTo == 0) {
+		if state.Cluster == "" || (!state.Primary && (!state.Follows || state.Told.LackTo == 0)) {
 			s, probe = nil, writerProbe{}
 			wait(ctx, changed, time.Minute)
 			continue
@@ -121,7 +121,7 @@ func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state ClusterStat
 	if s != nil {
 		sent = s.sent
 	}
-	r.succeeded = r.succeeded || err == nil && s != nil
+	r.succeeded = r.succeeded || (err == nil && s != nil)
 	a.mu.Lock()
 	switch { // an upload may take long, and lacks what was written meanwhile
 	case sent == 0:
@@ -134,7 +134,7 @@ func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state ClusterStat
 	a.mu.Unlock()
 	r.end, r.endAt = state.End, r.roundAt
 	problem := ""
-	if lag > maxLag && s != nil || err != nil && (lag > maxLagOnError || !r.succeeded && now.Sub(r.started) > startupGrace) {
+	if (lag > maxLag && s != nil) || (err != nil && (lag > maxLagOnError || (!r.succeeded && now.Sub(r.started) > startupGrace))) {
 		problem = "the archive is " + lag.Round(time.Second).String() + " behind: " + cmp.Or(err, errSlow).Error()
 	}
 	message := ""
@@ -151,7 +151,8 @@ func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state ClusterStat
 	hint := takeOverHintFor(err)
 	message += hint
 	if message != r.loggedError {
-		if r.loggedError = message; err != nil {
+		r.loggedError = message
+		if err != nil {
 			a.Log.Warn("wal archiving failed", "err", message)
 		} else {
 			a.Log.Info("wal archiving resumed")

@@ -55,7 +55,8 @@ func newNamedAuthority(purpose, name string, root []byte) (*authority, error) {
 	t.SubjectKeyId = sum[:20]
 	t.IsCA = true
 	t.BasicConstraintsValid = true
-	if t.MaxPathLenZero = purpose == purposePostgres; !t.MaxPathLenZero {
+	t.MaxPathLenZero = purpose == purposePostgres
+	if !t.MaxPathLenZero {
 		t.MaxPathLen = 1 // see crossSign
 	}
 	t.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign

@@ -89,7 +89,8 @@ func (w *backupWait) observe(d status.Doc, now time.Time) (text string, complete
 		w.blockedSince = time.Time{}
 		return cmp.Or(b.Doing, "waiting for the nodes"), false, nil
 	}
-	if w.blockedSince = cmp.Or(w.blockedSince, now); now.Sub(w.blockedSince) >= backupGrace {
+	w.blockedSince = cmp.Or(w.blockedSince, now)
+	if now.Sub(w.blockedSince) >= backupGrace {
 		return "", false, errors.New(obstacle)
 	}
 	if now.Sub(w.blockedSince) < backupQuiet {

@@ -189,7 +189,7 @@ func (c *client) serverBypassesNode() bool {
 		if filepath.Base(program) == "pgquorum" && strings.HasPrefix(args, "run\x00") {
 			return false
 		}
-		server = server || strings.HasPrefix(program, "postgres: ") && strings.Contains(program, "checkpointer")
+		server = server || (strings.HasPrefix(program, "postgres: ") && strings.Contains(program, "checkpointer"))
 	}
 	return server
 }

@@ -40,7 +40,8 @@ func (c Call) parseFor(s command.Spec) (a command.Args, code int, done bool) {
 	a, err := s.Parse(c.Args, time.Now())
 	switch {
 	case errors.Is(err, command.ErrHelp):
-		if s.Help = cmp.Or(c.Help, s.Help); c.Examples != "" {
+		s.Help = cmp.Or(c.Help, s.Help)
+		if c.Examples != "" {
 			s.Examples = nil
 		}
 		fmt.Fprint(c.Stdout, s.HelpText(), c.Examples)

@@ -117,7 +117,7 @@ func combineChanges(earlier, next []status.ConfigChange) []status.ConfigChange {
 	var added []status.ConfigChange
 	for _, x := range next {
 		i := slices.IndexFunc(earlier, func(e status.ConfigChange) bool {
-			return e.File == x.File && e.Name == x.Name && (x.Name != "" || x.Old != nil && sameValue(e.New, x.Old))
+			return e.File == x.File && e.Name == x.Name && (x.Name != "" || (x.Old != nil && sameValue(e.New, x.Old)))
 		})
 		switch {
 		case i < 0:
@@ -131,4 +131,4 @@ func combineChanges(earlier, next []status.ConfigChange) []status.ConfigChange {
 	return append(earlier, added...)
 }
 
-func sameValue(a, b *string) bool { return a == b || a != nil && b != nil && *a == *b }
+func sameValue(a, b *string) bool { return a == b || (a != nil && b != nil && *a == *b) }

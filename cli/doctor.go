@@ -71,7 +71,8 @@ type diagnosis struct {
 func (c Call) diagnose(ctx context.Context) diagnosis {
 	cl := c.client()
 	x := diagnosis{settings: map[string]map[string]string{}}
-	if x.status, x.err = cl.status(ctx); x.err != nil {
+	x.status, x.err = cl.status(ctx)
+	if x.err != nil {
 		here := doctor.Inspect(c.dataLocation(cl, x.err))
 		if len(here.Settings) > 0 {
 			x.settings["this node"] = here.Settings

@@ -69,7 +69,8 @@ func renderLimits(all []status.Gateway) string {
 		slices.Sort(in)
 		lines = append(lines, wrap("", "In "+strings.Join(slices.Compact(in), ", ")+", "+text+"."))
 	}
-	if slices.Sort(lines); more > 0 {
+	slices.Sort(lines)
+	if more > 0 {
 		lines = append(lines, fmt.Sprintf("Further limits of this kind: %d.\n", more))
 	}
 	return strings.Join(lines, "")

@@ -37,7 +37,8 @@ func Health(ctx context.Context, c Call) int {
 	defer cancel()
 	begun := time.Now()
 	text, err := c.health(ctx, a.Bool(command.Ready), a.Bool(command.Rejoined))
-	switch took := time.Since(begun).Milliseconds(); {
+	took := time.Since(begun).Milliseconds()
+	switch {
 	case a.Bool(command.JSON) && err != nil:
 		return printJSON(c, status.Outcome{Message: err.Error(), DurationMS: took}, exitFailure)
 	case a.Bool(command.JSON):

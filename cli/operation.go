@@ -39,7 +39,7 @@ func (c Call) runRequest(ctx context.Context, s command.Spec) int {
 		fmt.Fprintln(c.Stderr, "If no standby has the new data yet, this waits for one. --may-lose-commits does not wait.")
 	}
 	var before status.Doc
-	if r.Op == cluster.OpDemote || r.Op == cluster.OpReinit && !a.Bool(command.NoWait) {
+	if r.Op == cluster.OpDemote || (r.Op == cluster.OpReinit && !a.Bool(command.NoWait)) {
 		before, _ = c.client().status(limited) // without it, the request fails too
 	}
 	stop := c.follow(limited, progressOf(r))

@@ -189,7 +189,7 @@ type restartProgress struct {
 
 func (p *restartProgress) observe(d status.Doc) (lines []string) {
 	r := d.Restart
-	if r == nil || !r.Running && !p.begun {
+	if r == nil || (!r.Running && !p.begun) {
 		return nil
 	}
 	for _, name := range r.Turns[min(p.turns, len(r.Turns)):] {

@@ -60,10 +60,11 @@ type cloneWait struct {
 // observe processes the node's status from after the request. text is the progress.
 func (w *cloneWait) observe(m status.Member, now time.Time) (text string, streams bool, err error) {
 	var obstacle string
-	w.cloned = w.cloned || w.dataCopy != 0 && m.DataCopy > w.dataCopy
+	w.cloned = w.cloned || (w.dataCopy != 0 && m.DataCopy > w.dataCopy)
 	w.dataCopy = cmp.Or(m.DataCopy, w.dataCopy)
-	switch text = m.State; {
-	case m.State == status.StateStreaming && (w.cloned || w.begun && w.dataCopy == 0):
+	text = m.State
+	switch {
+	case m.State == status.StateStreaming && (w.cloned || (w.begun && w.dataCopy == 0)):
 		return "", true, nil
 	case m.State == status.StateStreaming && w.begun:
 		text = "it streams, but has reported no finished clone"
@@ -82,8 +83,11 @@ func (w *cloneWait) observe(m status.Member, now time.Time) (text string, stream
 	}
 	if obstacle == "" {
 		w.blockedSince = time.Time{}
-	} else if w.blockedSince = cmp.Or(w.blockedSince, now); now.Sub(w.blockedSince) >= reinitGrace {
-		return "", false, errors.New(obstacle)
+	} else {
+		w.blockedSince = cmp.Or(w.blockedSince, now)
+		if now.Sub(w.blockedSince) >= reinitGrace {
+			return "", false, errors.New(obstacle)
+		}
 	}
 	return text, false, nil
 }

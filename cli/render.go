@@ -235,7 +235,7 @@ func describeMajorVersions(d status.Doc) string {
 	if len(images) == 0 {
 		return ""
 	}
-	if d.Upgrade != "" || len(images) == 1 && images[data] != nil {
+	if d.Upgrade != "" || (len(images) == 1 && images[data] != nil) {
 		return strconv.Itoa(data)
 	}
 	text := fmt.Sprintf("data %d", data)

@@ -26,7 +26,7 @@ func describeRestart(d status.Doc) string {
 		}
 		return text + ". `pgquorum restart --cancel` ends it"
 	case r.Failure != "" && slices.ContainsFunc(d.Members, func(m status.Member) bool {
-		return blocksRestart(m) || m.Config != nil && len(m.Config.PendingRestart) > 0
+		return blocksRestart(m) || (m.Config != nil && len(m.Config.PendingRestart) > 0)
 	}):
 		return "the last one stopped early: " + plainWords.Replace(r.Failure)
 	}

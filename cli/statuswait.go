@@ -82,7 +82,7 @@ func (c Call) obstacleToRedundancy(d status.Doc) string {
 		return why
 	}
 	for _, m := range d.Members {
-		needed := m.Name == d.Node || !d.Redundant && (m.Role != status.RoleLearner || m.Joining)
+		needed := m.Name == d.Node || (!d.Redundant && (m.Role != status.RoleLearner || m.Joining))
 		if needed && !slices.Contains([]string{status.StateServing, status.StateStreaming, status.StateVoting}, m.State) {
 			return strings.TrimSuffix(m.Name+": "+stateWord(d, m)+": "+plainWords.Replace(cmp.Or(m.Trouble, taskNote(m))), ": ")
 		}

@@ -122,7 +122,8 @@ func (c Call) printEntry(e store.Entry) {
 func escapeControls(text string) string {
 	var out strings.Builder
 	for _, r := range text {
-		if quoted := strconv.QuoteRune(r); unicode.In(r, unicode.Cc, unicode.Bidi_Control, unicode.Zl, unicode.Zp) {
+		quoted := strconv.QuoteRune(r)
+		if unicode.In(r, unicode.Cc, unicode.Bidi_Control, unicode.Zl, unicode.Zp) {
 			out.WriteString(quoted[1 : len(quoted)-1])
 		} else {
 			out.WriteRune(r)

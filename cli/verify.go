@@ -73,12 +73,14 @@ func (c Call) awaitScrubs(ctx context.Context, waits []*scrubWait) (code int) {
 				return false
 			}
 			fmt.Fprintln(c.Stdout, w.name+": "+text)
-			if printer.shown = ""; !clean { // the next progress must not replace that line
+			printer.shown = ""
+			if !clean { // the next progress must not replace that line
 				code = exitFailure
 			}
 			return true
 		})
-		if printer.show(strings.Join(doing, "; "), time.Now()); len(waits) > 0 {
+		printer.show(strings.Join(doing, "; "), time.Now())
+		if len(waits) > 0 {
 			pace.Next(ctx)
 		}
 	}
@@ -100,7 +102,7 @@ func (w *scrubWait) observe(m status.Member, now time.Time) (text string, ended,
 	s := scrubOf(m)
 	up := m.State == status.StateServing || m.State == status.StateStreaming || m.State == status.StateCatchingUp
 	repaired := s.Repaired != "" && s.Repaired != w.repaired
-	if len(s.Damage) > 0 || up && !repaired {
+	if len(s.Damage) > 0 || (up && !repaired) {
 		w.damage = s.Damage
 	}
 	switch {
@@ -118,7 +120,8 @@ func (w *scrubWait) observe(m status.Member, now time.Time) (text string, ended,
 		w.downSince = time.Time{}
 		return cmp.Or(s.Progress, "verifying"), false, false
 	}
-	if w.downSince = cmp.Or(w.downSince, now); now.Sub(w.downSince) >= verifyGrace {
+	w.downSince = cmp.Or(w.downSince, now)
+	if now.Sub(w.downSince) >= verifyGrace {
 		return "not verified: it is " + m.State, true, false
 	}
 	return m.State, false, false

@@ -57,7 +57,7 @@ func (s *State) applyElect(index uint64, at int64, c Elect) (string, error) {
 		return "", err
 	}
 	m := s.Member(c.Candidate)
-	if m == nil || m.Witness || m.Quarantined || !s.IsVoter(c.Candidate) || !s.InSets(c.Candidate) && !c.Forced {
+	if m == nil || m.Witness || m.Quarantined || !s.IsVoter(c.Candidate) || (!s.InSets(c.Candidate) && !c.Forced) {
 		return "", fmt.Errorf("candidate %s may not win", s.NameOf(c.Candidate))
 	}
 	i := slices.IndexFunc(c.Reports, func(r Report) bool { return r.Inc == c.Candidate })

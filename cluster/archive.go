@@ -58,7 +58,7 @@ func (s *State) applyClaimArchive(c ClaimArchive) error {
 		if old.Target == c.Target {
 			ofTarget++
 		}
-		if old.Token == c.Stored || len(kept) < claimsMax && (old.Target != c.Target || ofTarget <= claimsPerTarget) {
+		if old.Token == c.Stored || (len(kept) < claimsMax && (old.Target != c.Target || ofTarget <= claimsPerTarget)) {
 			kept = append(kept, old)
 		}
 	}
@@ -140,7 +140,8 @@ func (a Archive) AllProblems() Problems {
 
 // WithProblems returns the status with these problems. It equals a if they are the same.
 func (a Archive) WithProblems(l Problems) Archive {
-	if a.Trouble = l.Trouble().String(); len(l) == 0 {
+	a.Trouble = l.Trouble().String()
+	if len(l) == 0 {
 		a.Problems = nil
 	} else if !slices.Equal(a.AllProblems(), l) {
 		a.Problems = &l

@@ -283,7 +283,7 @@ func ConfigRules(text string) (rules []string) {
 		var rule strings.Builder
 		quoted = false
 		for _, r := range strings.TrimSpace(line) {
-			if quoted = quoted != (r == '"'); quoted || r != ' ' && r != '\t' {
+			if quoted = quoted != (r == '"'); quoted || (r != ' ' && r != '\t') {
 				rule.WriteRune(r)
 			} else if !strings.HasSuffix(rule.String(), " ") {
 				rule.WriteByte(' ')
@@ -315,5 +315,5 @@ func SameValue(k ConfigKey, a, b *string) bool {
 	if a == nil || b == nil {
 		return a == b
 	}
-	return *a == *b || !k.IsSetting() && effectiveRules(*a) == effectiveRules(*b)
+	return *a == *b || (!k.IsSetting() && effectiveRules(*a) == effectiveRules(*b))
 }

@@ -77,7 +77,7 @@ func (s *State) Covered(who []Incarnation) bool {
 // includes the current primary: that was elected with all earlier commits, and flushed each of its own before
 // acknowledging it (PROTOCOL 5.3.b).
 func (s *State) Decisive(who []Incarnation) bool {
-	return s.Covered(who) || s.Primary() != 0 && slices.Contains(who, s.Primary())
+	return s.Covered(who) || (s.Primary() != 0 && slices.Contains(who, s.Primary()))
 }
 
 // Async reports whether the primary may acknowledge commits alone (PROTOCOL 3.5.c). A change to async mode has this

@@ -85,7 +85,7 @@ func maxPosition(a, b Position) Position {
 func (t *Tally) isValid(r *TimedReport) bool {
 	m, e := t.State.Member(r.Inc), t.State.Election
 	return m != nil && !m.Quarantined && r.Boot == m.Boot && r.Election == e.Index && r.Promise >= e.Epoch &&
-		(!r.Known || r.Position.Timeline != 0 && r.Position.LSN != 0)
+		(!r.Known || (r.Position.Timeline != 0 && r.Position.LSN != 0))
 }
 
 // hasPosition reports whether r is a valid report of a data node that knows its position.
@@ -303,7 +303,7 @@ func (v *LeaderView) Enough() bool {
 // decisive reports whether the positions contain every acknowledged commit. The old primary's position alone does too,
 // but then nobody would notice if its disk had lost WAL: the others get time to report first.
 func (t *Tally) decisive() bool {
-	return t.forced || t.State.Covered(t.known) || t.PhaseAge >= PrimaryAlone && t.State.Decisive(t.known)
+	return t.forced || t.State.Covered(t.known) || (t.PhaseAge >= PrimaryAlone && t.State.Decisive(t.known))
 }
 
 // oldLeaseMayRun reports whether the old primary may still hold a lease.
@@ -385,7 +385,7 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 	{
 		"F240", "5.3.d", "a short wait for a better position costs less than a rewind",
 		func(t *Tally) bool {
-			return t.EnoughFor < t.betterWait() && t.mayImprove() || t.EnoughFor < TargetWait+t.Doubt && t.awaitsTarget()
+			return (t.EnoughFor < t.betterWait() && t.mayImprove()) || (t.EnoughFor < TargetWait+t.Doubt && t.awaitsTarget())
 		},
 		func(t *Tally) LeaderOutcome {
 			return wait(fmt.Sprintf("waiting up to %d ms for reports of linked members", t.betterWait().Milliseconds()))
@@ -466,7 +466,7 @@ func (t *Tally) mayReplaceWinner() bool {
 	if w == nil || n == nil || w.Inc == t.State.Election.Target {
 		return false
 	}
-	if t.penalty(w.Inc) == maxPenalty || t.penalty(w.Inc) >= damagePenalty && t.penalty(n.Inc) < damagePenalty {
+	if t.penalty(w.Inc) == maxPenalty || (t.penalty(w.Inc) >= damagePenalty && t.penalty(n.Inc) < damagePenalty) {
 		return t.EnoughFor < LacksWait
 	}
 	return t.penalty(w.Inc) > 0 && w.Running && n.Running && t.EnoughFor < ReplaceWait && n.Position.LSN+SegmentBytes > w.Position.LSN

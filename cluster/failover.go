@@ -267,7 +267,7 @@ func (v *LeaderView) standbysStarve() bool {
 	p := v.peer(s.Primary())
 	heard := p != nil && p.hasFreshStatus()
 	commitsAlone := s.Async() || s.D.K == 0
-	mayCommit := heard && p.Status.LeaseLeftMS > 0 || !heard && commitsAlone
+	mayCommit := (heard && p.Status.LeaseLeftMS > 0) || (!heard && commitsAlone)
 	if s.Phase != PhasePromoted || mayCommit {
 		return false
 	}
@@ -293,7 +293,7 @@ func (v *LeaderView) promotionTimedOut() bool {
 		return false
 	}
 	serving := p != nil && p.Status != nil && p.Status.Serving
-	return v.State.Phase == PhasePromoting || !serving && v.OthersCouldServe()
+	return v.State.Phase == PhasePromoting || (!serving && v.OthersCouldServe())
 }
 
 // OthersCouldServe reports whether a majority of voters and a covering set of data nodes are linked without the

@@ -57,13 +57,15 @@ func promotedFounder(offers []Offer) (founder *Offer, copies int, err error) {
 	promoted := false
 	for i := range offers {
 		o := &offers[i]
-		if promoted = promoted || o.Follow != nil; o.Follow == nil || o.Learner || o.Follow.End == (Position{}) {
+		promoted = promoted || o.Follow != nil
+		if o.Follow == nil || o.Learner || o.Follow.End == (Position{}) {
 			continue
 		}
 		if founder != nil && founder.System != o.System {
 			return nil, 0, fmt.Errorf("form a cluster: %s and %s have followed different servers: empty the volume of one", founder.Name, o.Name)
 		}
-		if copies++; founder == nil || o.Follow.End.Compare(founder.Follow.End) > 0 {
+		copies++
+		if founder == nil || o.Follow.End.Compare(founder.Follow.End) > 0 {
 			founder = o
 		}
 	}

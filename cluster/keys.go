@@ -89,7 +89,8 @@ func (s *State) applyRotateKeys(index uint64, c RotateKeys) (string, error) {
 	case !s.RotatingKeys():
 		return "", errors.New("no rotation has begun")
 	default:
-		if keys.Former = append(keys.Former, now); len(keys.Former) > maxFormerSeeds {
+		keys.Former = append(keys.Former, now)
+		if len(keys.Former) > maxFormerSeeds {
 			keys.Former = slices.Delete(keys.Former, 1, 2)
 		}
 		keys.Generation++

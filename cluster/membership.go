@@ -160,7 +160,7 @@ func (v *LeaderView) requestedLease() int64 {
 	var l int64
 	for i, inc := range v.State.Voters() {
 		q := v.peer(inc)
-		if q == nil || !q.Linked || q.Status == nil || i > 0 && q.Status.LeaseMS != l {
+		if q == nil || !q.Linked || q.Status == nil || (i > 0 && q.Status.LeaseMS != l) {
 			return 0
 		}
 		l = q.Status.LeaseMS
@@ -207,7 +207,7 @@ func (v *LeaderView) proposeMemberChange(rule RuleID, kind ChangeKind, m Member)
 func (v *LeaderView) addsNoQuarantined(d Durability) bool {
 	return !slices.ContainsFunc(d.Set, func(i Incarnation) bool {
 		m := v.State.Member(i)
-		return m == nil || m.Quarantined && !slices.Contains(v.State.D.Set, i)
+		return m == nil || (m.Quarantined && !slices.Contains(v.State.D.Set, i))
 	})
 }
 
@@ -215,7 +215,7 @@ func (v *LeaderView) addsNoQuarantined(d Durability) bool {
 // new member.
 func (v *LeaderView) primarySenders() []Sender {
 	p := v.peer(v.State.Primary())
-	if p == nil || !p.hasFreshStatus() || !p.Status.Serving && !v.State.NeedsCopy && v.EpochAge < ServeDeadline {
+	if p == nil || !p.hasFreshStatus() || (!p.Status.Serving && !v.State.NeedsCopy && v.EpochAge < ServeDeadline) {
 		return nil
 	}
 	return p.Status.Senders
@@ -337,7 +337,7 @@ func (v *LeaderView) replacedMember() *Member {
 		if o == nil || o.Inc == v.State.Primary() {
 			continue
 		}
-		if q := v.peer(o.Inc); q == nil || !q.Linked && q.LinkAge >= ReplacedAfter {
+		if q := v.peer(o.Inc); q == nil || (!q.Linked && q.LinkAge >= ReplacedAfter) {
 			return o
 		}
 	}
@@ -368,7 +368,7 @@ func (v *LeaderView) memberToAdd() *Member {
 // would be proposed forever and block all others.
 func (v *LeaderView) validJoin(p *PeerView) *Member {
 	j := p.Join
-	if j == nil || j.Learner && v.State.Level < LevelLearner || !p.Linked || j.Inc != p.Inc || j.Inc == 0 || j.Name == "" || v.State.Member(j.Inc) != nil || v.State.ExclusionReason(j.Name, j.Inc) != "" ||
+	if j == nil || (j.Learner && v.State.Level < LevelLearner) || !p.Linked || j.Inc != p.Inc || j.Inc == 0 || j.Name == "" || v.State.Member(j.Inc) != nil || v.State.ExclusionReason(j.Name, j.Inc) != "" ||
 		j.Meets(v.State.Needs()) != nil {
 		return nil
 	}
@@ -407,7 +407,7 @@ func (v *LeaderView) pendingMemberLost() bool {
 		if slices.Contains(v.State.D.Set, inc) && !fewer {
 			continue
 		}
-		if q := v.peer(inc); q == nil || !q.Linked && q.LinkAge >= LostAfter {
+		if q := v.peer(inc); q == nil || (!q.Linked && q.LinkAge >= LostAfter) {
 			return true
 		}
 	}
@@ -416,7 +416,7 @@ func (v *LeaderView) pendingMemberLost() bool {
 
 // transferTarget returns a healthy voter to transfer raft leadership to, or zero.
 func (v *LeaderView) transferTarget() Incarnation {
-	if v.LeaderAge < TransferAfter || v.TransferAge != 0 && v.TransferAge < TransferAgain {
+	if v.LeaderAge < TransferAfter || (v.TransferAge != 0 && v.TransferAge < TransferAgain) {
 		return 0
 	}
 	for i := range v.Peers {

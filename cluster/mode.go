@@ -15,7 +15,8 @@ func (s *State) ModeInForce() Mode {
 // otherMode returns the durability in force with the other mode.
 func (s *State) otherMode() Durability {
 	d := s.D
-	if d.Mode = ModeAsync; s.Async() {
+	d.Mode = ModeAsync
+	if s.Async() {
 		d.Mode = ModeQuorum
 	}
 	return d
@@ -28,7 +29,7 @@ func (v *LeaderView) mayChangeMode() bool {
 	s, d := v.State, v.State.otherMode()
 	return !slices.ContainsFunc(s.Voters(), func(inc Incarnation) bool {
 		q := v.peer(inc)
-		return q == nil || !q.Linked || !q.hasFreshStatus() || q.Status.Mode != d.Mode || inc != s.Primary() && !s.Member(inc).Witness && !v.streams(inc)
+		return q == nil || !q.Linked || !q.hasFreshStatus() || q.Status.Mode != d.Mode || (inc != s.Primary() && !s.Member(inc).Witness && !v.streams(inc))
 	}) && v.commitsComplete(d)
 }
 

@@ -212,7 +212,7 @@ func (v *LeaderView) awaitedLimits(primary *PeerView) string {
 
 // backSince reports whether a node serves or streams, with a Postgres that was started after an entry.
 func (p *PeerView) backSince(index uint64) bool {
-	return p.Linked && p.hasFreshStatus() && p.Status.Started >= index && (p.Status.Serving || p.Status.Role == RoleFollowing && p.Status.Streaming)
+	return p.Linked && p.hasFreshStatus() && p.Status.Started >= index && (p.Status.Serving || (p.Status.Role == RoleFollowing && p.Status.Streaming))
 }
 
 // CommitsContinueWithout reports whether commits that are acknowledged now still are while a standby is down. It is
@@ -246,7 +246,7 @@ func (v *LeaderView) nextToRestart() (next Incarnation) {
 	r := v.State.Restart
 	for _, q := range v.restartScope(r.Only) {
 		pending := q.Status.Config != nil && len(q.Status.Config.Pending) > 0
-		if !v.hasRestartTurnLeft(q) || q.Status.Started >= r.Index && !pending {
+		if !v.hasRestartTurnLeft(q) || (q.Status.Started >= r.Index && !pending) {
 			continue
 		}
 		if next = q.Inc; next != v.State.Primary() {

@@ -124,7 +124,7 @@ func (s Space) ShortageOver() bool { return s.Known && s.Free >= 2*s.PromotionRe
 // MayPromote reports whether there is enough space for a promotion once the ballast is deleted. That also frees
 // inodes on a file system that makes them from free blocks, such as XFS.
 func (s Space) MayPromote() bool {
-	return !s.Known || s.Free+s.Ballast >= s.PromotionReserve() && (!s.outOfInodes() || s.MustReleaseBallast())
+	return !s.Known || (s.Free+s.Ballast >= s.PromotionReserve() && (!s.outOfInodes() || s.MustReleaseBallast()))
 }
 
 // MustReleaseBallast reports whether the ballast must be deleted before Postgres becomes read-write (PROTOCOL 5.6.a).

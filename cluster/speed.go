@@ -100,7 +100,7 @@ type SpeedSamples []*SpeedSample
 // show that they could carry several times its load.
 func (all SpeedSamples) JudgeDisk(n *SpeedSample) SpeedFinding {
 	load := diskHeadroom * max(n.DiskOps, n.DiskBytes/DiskTrialBlock)
-	if n.Fsync != 0 && n.Fsync < slowFsync || load > DiskTrialWrites {
+	if (n.Fsync != 0 && n.Fsync < slowFsync) || load > DiskTrialWrites {
 		return SpeedFinding{}
 	}
 	f := SpeedFinding{Grade: SpeedSlow}
@@ -110,8 +110,10 @@ func (all SpeedSamples) JudgeDisk(n *SpeedSample) SpeedFinding {
 			continue
 		}
 		untried := o.TrialWrites == 0
-		if others++; farBetter*o.Fsync <= n.Fsync && (untried || o.TrialWrites >= load) {
-			if f.Better, theirs = append(f.Better, o.Node), max(theirs, o.Fsync); untried {
+		others++
+		if farBetter*o.Fsync <= n.Fsync && (untried || o.TrialWrites >= load) {
+			f.Better, theirs = append(f.Better, o.Node), max(theirs, o.Fsync)
+			if untried {
 				f.Grade = SpeedUnproven
 			}
 		}
@@ -155,7 +157,8 @@ func (all SpeedSamples) judgeDirection(n *SpeedSample, verb string, link func(ne
 		rate, best := max(own.rate(), n.Traffic), int64(0)
 		for _, third := range all {
 			if l := link(third, far); l != nil && third != n {
-				if best = max(best, l.rate()); l.rate() >= farBetter*rate {
+				best = max(best, l.rate())
+				if l.rate() >= farBetter*rate {
 					f.Better = append(f.Better, third.Node, far.Node)
 				}
 			}

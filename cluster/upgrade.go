@@ -94,7 +94,7 @@ func (s *State) electUpgraded(index uint64, at int64, c Elect) (string, error) {
 	}
 	u, set, alone := c.Upgrade, []Incarnation{}, c.Forced && s.Level >= LevelUpgradeAlone
 	for _, r := range c.Reports {
-		if r.Upgraded != nil && *r.Upgraded == u.Upgraded && s.InSets(r.Inc) && (alone && r.Inc == c.Candidate || !alone && r.Position == best) {
+		if r.Upgraded != nil && *r.Upgraded == u.Upgraded && s.InSets(r.Inc) && ((alone && r.Inc == c.Candidate) || (!alone && r.Position == best)) {
 			set = append(set, r.Inc)
 		}
 	}
@@ -102,13 +102,13 @@ func (s *State) electUpgraded(index uint64, at int64, c Elect) (string, error) {
 	k := c.reportOf(u.Keeper)
 	ownKeeper := s.UpgradesCopy() && u.Keeper == c.Candidate
 	switch {
-	case s.Election.Cause != CauseUpgrade || c.Candidate != s.Election.Target || c.Candidate != s.Primary() && !alone:
+	case s.Election.Cause != CauseUpgrade || c.Candidate != s.Election.Target || (c.Candidate != s.Primary() && !alone):
 		return "", fmt.Errorf("no upgrade was ordered on %s", s.NameOf(c.Candidate))
-	case len(set) < 2 && !alone && !ownKeeper || !slices.Contains(set, c.Candidate):
+	case (len(set) < 2 && !alone && !ownKeeper) || !slices.Contains(set, c.Candidate):
 		return "", fmt.Errorf("fewer than two nodes have the upgraded data")
 	case !s.isNewData(u.Upgraded, best):
 		return "", fmt.Errorf("these are no new data")
-	case u.Keeper != 0 && (k == nil || !k.Known || k.Position != best || slices.Contains(set, k.Inc) && !ownKeeper):
+	case u.Keeper != 0 && (k == nil || !k.Known || k.Position != best || (slices.Contains(set, k.Inc) && !ownKeeper)):
 		return "", fmt.Errorf("%s does not have all of the old data", s.NameOf(u.Keeper))
 	}
 	if err := s.checkWait(c); err != nil {
@@ -225,7 +225,7 @@ func (t *Tally) validReport(inc Incarnation) *TimedReport {
 // isResponsive reports whether a node is available for an upgrade request.
 func (t *Tally) isResponsive(inc Incarnation) bool {
 	p := t.peer(inc)
-	return p != nil && p.Linked && (t.PhaseAge < UpgradeSilence || p.Status != nil && p.StatusAge < UpgradeSilence && !p.Status.Leaving)
+	return p != nil && p.Linked && (t.PhaseAge < UpgradeSilence || (p.Status != nil && p.StatusAge < UpgradeSilence && !p.Status.Leaving))
 }
 
 // survivesUpgrade reports whether a node is still responsive in the election of an upgrade. If a lost node won, another
@@ -314,7 +314,7 @@ func (t *Tally) undoing() bool {
 	}
 	p := t.peer(t.State.WayBack.Keeper)
 	lost := p != nil && p.hasFreshStatus() && len(p.Status.Problems.With(ProblemRollbackLost)) > 0
-	return t.mayUndo() || t.PhaseAge < undoWait && !lost
+	return t.mayUndo() || (t.PhaseAge < undoWait && !lost)
 }
 
 func (t *Tally) mayUndo() bool {

@@ -16,7 +16,7 @@ func (t *Tally) onlyUpgraded() *TimedReport {
 	mine := t.validReport(s.Election.Target)
 	switch {
 	case s.Level < LevelUpgradeAlone || s.Election.Cause != CauseUpgrade:
-	case mine == nil || mine.Upgraded == nil || t.PhaseAge < PrimaryAlone && len(s.Voters()) > 1:
+	case mine == nil || mine.Upgraded == nil || (t.PhaseAge < PrimaryAlone && len(s.Voters()) > 1):
 	case !slices.ContainsFunc(t.Reports, func(r TimedReport) bool { return t.hasPosition(&r) && r.Eligible }):
 		return mine
 	}

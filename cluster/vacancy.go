@@ -18,7 +18,7 @@ func (s *State) vacancies() []Incarnation {
 func (s *State) changesOneMember(d Durability) bool {
 	kept, vacant := Count(s.D.Set, d.Set), s.vacancies()
 	leave, join, closed := len(s.D.Set)-kept, len(d.Set)-kept, len(vacant)-Count(vacant, d.Set)
-	return leave+join <= 1 || s.Level >= LevelVacancy && leave == closed && join <= closed
+	return leave+join <= 1 || (s.Level >= LevelVacancy && leave == closed && join <= closed)
 }
 
 // memberToVacate returns a replaced member that could not leave the durability set, for lack of standbys.
@@ -51,7 +51,8 @@ func (v *LeaderView) withoutVacancies() (d Durability, ok bool) {
 	}
 	ready := v.caughtUpMembers(true)
 	for i, inc := range vacant {
-		if d = d.Without(inc); i < len(ready) {
+		d = d.Without(inc)
+		if i < len(ready) {
 			d = d.With(ready[i])
 		}
 	}

@@ -60,7 +60,7 @@ func (v variable) isKeywordValue() bool {
 	if slices.Contains([]string{nodeVar, "PGQUORUM_ADVERTISE", "PGQUORUM_LISTEN", "PGQUORUM_RESTORE", "PGPORT"}, v.name) {
 		return true
 	}
-	return strings.HasPrefix(v.name, envPrefix) && (v.list || v.def != "" && v.kind != kindPath)
+	return strings.HasPrefix(v.name, envPrefix) && (v.list || (v.def != "" && v.kind != kindPath))
 }
 
 // isBackupURL reports whether the value is the URL of a backup repository.

@@ -25,7 +25,7 @@ func (p *parser) validateWebhook(name, text string) {
 		p.fail(name, "give one URL, and write a space as %20", "contains white space")
 	case err != nil || strings.Contains(u.Fragment, "@"):
 		p.fail(name, "percent-encode special characters in the user name and password, such as # as %23", "is not a valid URL")
-	case u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "":
+	case (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "":
 		p.fail(name, "for example https://chat.example.com/hooks/KEY", "must begin with https:// or http:// and a host")
 	case u.Port() != "":
 		if port, err := strconv.Atoi(u.Port()); err != nil || port < 1 || port > 65535 {

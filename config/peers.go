@@ -47,7 +47,8 @@ func (p *parser) parseMembers() bool {
 	var entries []string // of the members
 	for _, entry := range p.cfg.Peers {
 		peer, good := p.parseNamedPeer(entry)
-		if ok = ok && good; good {
+		ok = ok && good
+		if good {
 			p.cfg.Members, entries = append(p.cfg.Members, peer), append(entries, entry)
 		}
 	}
@@ -76,7 +77,8 @@ func (p *parser) parseNamedPeer(entry string) (Peer, bool) {
 		return p.parsePeer(entry)
 	}
 	peer, ok := p.parsePeer(address)
-	if peer.Name = cluster.NameOf(name); ok && !peer.Name.Valid() {
+	peer.Name = cluster.NameOf(name)
+	if ok && !peer.Name.Valid() {
 		p.fail(peersName, "", "%q: a node's name %s", entry, cluster.NodeNameRule)
 		return Peer{}, false
 	}

@@ -60,7 +60,8 @@ func (l *Limit) Remove(c net.Conn) bool {
 func (l *Limit) drop(i int) {
 	from := l.open[i].from
 	l.open = slices.Delete(l.open, i, i+1)
-	if l.from[from]--; l.from[from] == 0 {
+	l.from[from]--
+	if l.from[from] == 0 {
 		delete(l.from, from)
 	}
 }

@@ -155,7 +155,8 @@ func (m *member) run(ctx context.Context, signals <-chan os.Signal) int {
 // runNode runs the node until it stops, or has left its cluster.
 func (m *member) runNode(ctx context.Context, stop, reload <-chan struct{}) (code int, left bool) {
 	opt := m.options()
-	if opt.Agent.Advice = ignoredRestoreWarning(m.cfg.Restore, m.stateDir, m.dataDir); opt.Agent.Advice != "" {
+	opt.Agent.Advice = ignoredRestoreWarning(m.cfg.Restore, m.stateDir, m.dataDir)
+	if opt.Agent.Advice != "" {
 		m.log.Warn("configuration", "reason", opt.Agent.Advice)
 	}
 	opt.Postgres.Tune = tunedSettings(m.cfg, m.log)

@@ -56,7 +56,8 @@ func (m departing) freeVolume(ctx context.Context) error {
 	}
 	return m.user.runAs(func() error {
 		aside, err := m.departure.Return(m.stateDir)
-		if m.departure = nil; aside != "" {
+		m.departure = nil
+		if aside != "" {
 			m.log.Warn("the data from before pgquorum leave is set aside: delete it if you do not need it", "path", aside)
 		}
 		return err

@@ -209,7 +209,7 @@ func gatewayHealth(g *gateway.Gateway) http.Handler {
 		rejoined.CompareAndSwap(false, g.HasServer())
 		if p := g.Primary(); p != "" {
 			out.Message = strings.TrimSuffix("clients are routed to "+string(p)+"; "+g.ClusterMismatch(), "; ")
-		} else if q := r.URL.Query(); q.Get("ready") != "" || q.Get("rejoined") != "" && !rejoined.Load() {
+		} else if q := r.URL.Query(); q.Get("ready") != "" || (q.Get("rejoined") != "" && !rejoined.Load()) {
 			out.OK = false
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}

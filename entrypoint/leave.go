@@ -96,7 +96,8 @@ func (c *leaveClient) findState() error {
 func (c *leaveClient) await(ctx context.Context, wanted func(*departure.Record) bool) error {
 	container := departure.ThisContainer()
 	return poll.Until(ctx, leavePoll, func() (done bool, err error) {
-		if c.record, err = departure.Load(c.stateDir); c.record != nil && c.record.Returns(container) {
+		c.record, err = departure.Load(c.stateDir)
+		if c.record != nil && c.record.Returns(container) {
 			c.record = nil
 		}
 		return err == nil && wanted(c.record), err
@@ -121,7 +122,7 @@ func (c *leaveClient) endCluster(ctx context.Context, timeout time.Duration) err
 	quiet := c.in
 	quiet.stdout, quiet.stderr = io.Discard, &refusal
 	code := operatorCommand(func(ctx context.Context, call cli.Call) int { return call.Send(ctx, r, timeout) })(ctx, quiet)
-	if ended, _ := departure.Load(c.stateDir); code == exitOK || ended != nil && !ended.Returns(departure.ThisContainer()) {
+	if ended, _ := departure.Load(c.stateDir); code == exitOK || (ended != nil && !ended.Returns(departure.ThisContainer())) {
 		return nil // the node may have closed its socket before it answered
 	}
 	return errors.New(strings.TrimPrefix(strings.TrimSpace(refusal.String()), "pgquorum: "))

@@ -37,7 +37,8 @@ func (m *member) awaitOldServer(ctx context.Context, facts volume.Facts, replace
 
 // planOrigin decides which directory the data returns to. replaced is the data directory of PGQUORUM_ADOPT_FROM.
 func (m *member) planOrigin(replaced string) {
-	if m.origin = replaced; replaced == "" && m.cfg.Adopt {
+	m.origin = replaced
+	if replaced == "" && m.cfg.Adopt {
 		m.origin = m.old.Adopt
 	}
 	if replaced == "" || replaced == m.dataDir || m.old.Adopt != "" || m.old.Waits != "" {
@@ -69,7 +70,7 @@ func (m *member) recordOrigin() error {
 	return m.user.runAs(func() error {
 		known, err := origin.Load(m.stateDir)
 		moved := known.Dir != "" && exists(filepath.Join(m.dataDir, "PG_VERSION"))
-		if err != nil || moved || known.Dir == o.Dir && o.UID == 0 { // an earlier start has seen it as it was
+		if err != nil || moved || (known.Dir == o.Dir && o.UID == 0) { // an earlier start has seen it as it was
 			return err
 		}
 		return o.Save(m.stateDir)

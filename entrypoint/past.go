@@ -198,7 +198,7 @@ func dumpEnv(call cli.Call) []string {
 	}
 	return slices.DeleteFunc(call.ClientEnv(), func(variable string) bool {
 		name, _, _ := strings.Cut(variable, "=")
-		return name == "PGUSER" || name == "PGDATABASE" && !given(name, "POSTGRES_DB")
+		return name == "PGUSER" || (name == "PGDATABASE" && !given(name, "POSTGRES_DB"))
 	})
 }
 

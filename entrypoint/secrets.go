@@ -101,7 +101,8 @@ func watchGatewayKey(ctx context.Context, keys *secrets.Keeper, g *gateway.Gatew
 			notes = append(notes, err.Error())
 		}
 		if text := strings.Join(notes, "; "); text != logged {
-			if logged = text; text != "" {
+			logged = text
+			if text != "" {
 				log.Warn("configuration", "reason", text)
 			}
 		}

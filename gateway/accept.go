@@ -118,7 +118,7 @@ func (g *Gateway) serveClient(ctx context.Context, client *net.TCPConn, d PortKi
 	defer context.AfterFunc(ctx, s.interrupt)()
 	slot := g.beginLogin(s)
 	defer slot.finish()
-	if h := g.hbaCheckOf(s); h == nil && s.forward(first) || h != nil && h.negotiate(ctx, first, slot) {
+	if h := g.hbaCheckOf(s); (h == nil && s.forward(first)) || (h != nil && h.negotiate(ctx, first, slot)) {
 		s.relay(slot, func() bool { return g.screenLogin(ctx, s, slot) })
 	}
 }

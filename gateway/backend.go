@@ -165,7 +165,8 @@ func (cs *clientSession) awaitClient() {
 	cs.mu.Lock()
 	cs.busy = false
 	draining := cs.draining
-	if cs.mu.Unlock(); draining {
+	cs.mu.Unlock()
+	if draining {
 		cs.dismiss(false)
 	}
 	notify(cs.wake)
@@ -199,7 +200,8 @@ func (cs *clientSession) trackBackend(b []byte) (msgs []byte, open bool, next af
 		cs.routines.active(now)
 	}
 	held := cs.state.Full() || cs.state.Busy() || cs.state.Resetting()
-	if msgs = cs.state.TrackBackend(b); !cs.state.Probing() { // without a probe, the server would still be silent
+	msgs = cs.state.TrackBackend(b)
+	if !cs.state.Probing() { // without a probe, the server would still be silent
 		cs.silentSince = now
 	}
 	cs.catalog.announce()

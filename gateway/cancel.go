@@ -88,7 +88,8 @@ func (g *Gateway) cancelOrphans(ctx context.Context, n cluster.NodeName) {
 		case errors.Is(err, syscall.ECONNREFUSED): // their server is down
 			return
 		default:
-			if missed++; missed == maxCancelAttempts {
+			missed++
+			if missed == maxCancelAttempts {
 				g.opt.Log.Warn("could not cancel statements of abandoned sessions", "peer", string(n), "err", err)
 				return
 			}

@@ -62,7 +62,8 @@ func (l *link) nextCancel() *RelayedCancel {
 		return nil
 	}
 	c := l.cancels[0]
-	if l.cancels = l.cancels[1:]; len(l.cancels) > 0 {
+	l.cancels = l.cancels[1:]
+	if len(l.cancels) > 0 {
 		notify(l.due)
 	}
 	return &c

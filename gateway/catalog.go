@@ -157,10 +157,12 @@ func (w *routineWatch) active(now time.Time) {
 	if w.usedSince.IsZero() {
 		w.usedSince = now
 	}
-	if w.activeAt = now; w.armed {
+	w.activeAt = now
+	if w.armed {
 		return
 	}
-	if w.armed = true; w.timer == nil {
+	w.armed = true
+	if w.timer == nil {
 		w.timer = time.AfterFunc(w.delay(), w.check)
 	} else {
 		w.timer.Reset(w.delay())
@@ -173,7 +175,8 @@ func (w *routineWatch) check() {
 	defer cs.recoverPanic()
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if w.armed = cs.attached(); !w.armed {
+	w.armed = cs.attached()
+	if !w.armed {
 		return
 	}
 	stale := w.stale()
@@ -182,14 +185,16 @@ func (w *routineWatch) check() {
 	cs.publishPin()
 	w.limits.publish(cs)
 	next, hadTurn := w.delay(), w.hasTurn
-	switch w.hasTurn = false; {
+	w.hasTurn = false
+	switch {
 	case !cs.state.MayHideState() || cs.state.InTransaction() || time.Since(w.activeAt) < w.delay()/2:
 	case hadTurn:
 		cs.inspect(false)
 	default:
 		next, w.hasTurn = cs.g.catalogs.nextTurn(), true
 	}
-	if w.armed = stale || cs.state.MayHideState(); w.armed {
+	w.armed = stale || cs.state.MayHideState()
+	if w.armed {
 		w.timer.Reset(next)
 	}
 }
@@ -233,7 +238,8 @@ func (w *routineWatch) judgeLoss(ctx context.Context) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	c := w.shared.since(time.Time{})
-	if cs.state.UseCatalog(c); c == nil {
+	cs.state.UseCatalog(c)
+	if c == nil {
 		cs.state.MissCatalog()
 	}
 }
@@ -242,7 +248,8 @@ func (w *routineWatch) judgeLoss(ctx context.Context) {
 // session's lock.
 func (w *routineWatch) checkResume(b *backend) error {
 	w.cs.mu.Lock()
-	if w.shared = w.cs.g.catalogs.of(b.to, w.cs.client); b.to.reads {
+	w.shared = w.cs.g.catalogs.of(b.to, w.cs.client)
+	if b.to.reads {
 		w.activeAt = time.Now() // the standby has only just been seen to have all that the session has used
 	}
 	needed, activeAt := w.cs.state.NeedsCatalog(), w.activeAt

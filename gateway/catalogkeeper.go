@@ -32,7 +32,8 @@ func (k *catalogKeeper) prepare(next []byte) (waited bool) {
 	if cs.routines.shared.current() != nil {
 		return false
 	}
-	if k.check(); cs.state.AwaitsCatalog(next) {
+	k.check()
+	if cs.state.AwaitsCatalog(next) {
 		cs.pause.during(func() { waited = k.await() })
 	}
 	return waited

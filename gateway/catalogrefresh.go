@@ -182,7 +182,8 @@ func (c catalogRefresh) run(ctx context.Context) {
 	}
 	c.cs.mu.Lock()
 	defer c.cs.mu.Unlock()
-	if c.shared.store(r.stamped, began); c.cs.attached() { // other sessions take it at their next check
+	c.shared.store(r.stamped, began)
+	if c.cs.attached() { // other sessions take it at their next check
 		c.cs.routines.update()
 	}
 }

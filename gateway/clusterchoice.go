@@ -43,7 +43,7 @@ func (t *routingTable) chooseCluster() {
 	for _, e := range t.nodes {
 		switch {
 		case e.service.Cluster == most:
-			serves = serves || e.service.Writes && e.service.Epoch == t.latestEpoch[most]
+			serves = serves || (e.service.Writes && e.service.Epoch == t.latestEpoch[most])
 			former = e.service.Former
 		case e.service.Cluster != "":
 			rest++

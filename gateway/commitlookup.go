@@ -55,7 +55,7 @@ func (c *commitLookups) find(ctx context.Context, g *Gateway, lost Target, trace
 		switch {
 		case !linked && time.Since(began) > g.opt.Wait:
 			return none, errNoPrimary
-		case !serves || at.cluster == lost.cluster && at.epoch < lost.epoch:
+		case !serves || (at.cluster == lost.cluster && at.epoch < lost.epoch):
 			continue
 		case at.mayLackCommitsOf(lost):
 			return none, errCommitsMayBeLost
@@ -63,7 +63,8 @@ func (c *commitLookups) find(ctx context.Context, g *Gateway, lost Target, trace
 			return none, errNoLookup
 		}
 		q := &commitLookup{at: at, trace: trace}
-		switch c.ask(ctx, g, q); {
+		c.ask(ctx, g, q)
+		switch {
 		case !q.answered:
 		case q.finding.Run == committrace.Ended:
 			return q.finding, nil
@@ -92,7 +93,8 @@ func (c *commitLookups) ask(ctx context.Context, g *Gateway, q *commitLookup) {
 		g.mu.Unlock()
 		a := g.lookupOn(ctx, l, LoginLookup{Commits: question}, reauthTimeout+lookupTimeout)
 		for i, each := range batch {
-			if each.asked, each.answered = true, a.Commits != nil && len(a.Commits.Findings) == len(batch); each.answered {
+			each.asked, each.answered = true, a.Commits != nil && len(a.Commits.Findings) == len(batch)
+			if each.answered {
 				each.finding = a.Commits.Findings[i]
 			}
 		}

@@ -88,7 +88,8 @@ func (d *directory) observe(from Node, m *NodeUpdate) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	r := d.reports[from.Name]
-	if r.cluster = m.Cluster; len(m.Nodes) > 0 {
+	r.cluster = m.Cluster
+	if len(m.Nodes) > 0 {
 		r.nodes, r.volumes = m.Nodes, m.Volumes
 	}
 	d.reports[from.Name] = r

@@ -15,7 +15,7 @@ func (cs *clientSession) forwardFrontend(ctx context.Context) {
 	var to *backend // receives the remaining parts of a long message
 	for {
 		b, part, err := cs.client.Next()
-		if err != nil || !part && b[0] == 'X' {
+		if err != nil || (!part && b[0] == 'X') {
 			return
 		}
 		if part {
@@ -59,7 +59,7 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 		switch {
 		case cs.stopped:
 			return nil, nil, net.ErrClosed
-		case cs.cancelPending || cs.queued && peerClosed(cs.raw): // it must not run after the client has moved on (PROTOCOL 16.11)
+		case cs.cancelPending || (cs.queued && peerClosed(cs.raw)): // it must not run after the client has moved on (PROTOCOL 16.11)
 			return nil, nil, cs.failQueued(codeQueryCanceled, "the client cancelled while waiting for a primary")
 		case paused != cs.server && cs.attached() && cs.awaitsAnswer(b):
 			paused = cs.server
@@ -90,7 +90,8 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 		default:
 			return cs.server, cs.trackFrontend(b), nil
 		}
-		if cs.queued = true; limit == nil {
+		cs.queued = true
+		if limit == nil {
 			cs.queuedAt, limit = time.Now(), time.After(cs.g.opt.Wait)
 		}
 		cs.mu.Unlock()
@@ -115,14 +116,14 @@ func (cs *clientSession) awaitTracing(b []byte) bool {
 
 // awaitsAnswer reports whether messages have to follow the answer to a statement of the gateway, or to a pool's reset.
 func (cs *clientSession) awaitsAnswer(b []byte) bool {
-	return cs.state.Busy() || cs.outcomes.enabled && cs.state.AwaitsReset(b)
+	return cs.state.Busy() || (cs.outcomes.enabled && cs.state.AwaitsReset(b))
 }
 
 // mayForward reports whether the session's server may get these messages now. The caller holds cs.mu.
 func (cs *clientSession) mayForward(b []byte) bool {
 	return cs.server.to.reads || cs.g.withTable(func(t *routingTable) bool {
 		draining := cs.g.primaryDraining.Load()
-		finishes := cs.state.InTransaction() || cs.finishing || draining && pgsession.MayReadSequence(b)
+		finishes := cs.state.InTransaction() || cs.finishing || (draining && pgsession.MayReadSequence(b))
 		return t.Serves(cs.server.to, finishes) && (draining || !cs.g.awaitsListeners())
 	})
 }
@@ -141,7 +142,8 @@ func (cs *clientSession) extendWait(late bool) (<-chan time.Time, bool) {
 
 // trackFrontend tracks messages that go to the server now, and returns what it gets. The caller holds cs.mu.
 func (cs *clientSession) trackFrontend(b []byte) []byte {
-	if cs.queued = false; !cs.state.Waiting() {
+	cs.queued = false
+	if !cs.state.Waiting() {
 		cs.silentSince = time.Now()
 	}
 	cs.noteExport(b)

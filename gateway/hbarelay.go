@@ -25,7 +25,7 @@ func (h *hbaCheck) negotiate(ctx context.Context, packet []byte, slot *loginSlot
 		verdict, err := h.ask(ctx, clientauth.Request{Encryption: kind})
 		response := []byte{'N'}
 		switch {
-		case err != nil || verdict != clientauth.Admitted && kind == clientauth.TLS:
+		case err != nil || (verdict != clientauth.Admitted && kind == clientauth.TLS):
 			slot.awaitClient()
 			h.terminateTLS(ctx, packet, slot, err)
 			return false

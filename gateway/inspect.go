@@ -91,7 +91,8 @@ func (g *Gateway) prepareSwitchover(plan *switchoverPlan, drain time.Duration) {
 		}
 		cs.finishing = holds && (recently || cs.finishing)
 		refreshing := cs.routines.refresh(checkedAfter)
-		if cs.routines.update(); cs.state.Uninspected() && (!cs.early.covers(plan) || cs.state.PinnedBy() != "") {
+		cs.routines.update()
+		if cs.state.Uninspected() && (!cs.early.covers(plan) || cs.state.PinnedBy() != "") {
 			cs.inspect(false)
 		}
 		return !refreshing && !cs.finishing && !cs.state.InTransaction() && !cs.state.Busy()
@@ -103,7 +104,8 @@ func (g *Gateway) prepareSwitchover(plan *switchoverPlan, drain time.Duration) {
 	}
 	asked := map[*clientSession]bool{}
 	g.awaitSessions(all, inspectionDelay, func(cs *clientSession) bool {
-		if cs.routines.update(); !asked[cs] && cs.state.Listens() {
+		cs.routines.update()
+		if !asked[cs] && cs.state.Listens() {
 			asked[cs] = cs.inspect(true)
 		} else if cs.state.MayHideState() { // the new catalog names more settings, or its work has ended late
 			cs.inspect(false)

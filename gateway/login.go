@@ -301,7 +301,8 @@ func (g *Gateway) lookupOn(ctx context.Context, l *link, q LoginLookup, limit ti
 	ticket, answer, done := g.newLookup(l)
 	defer done()
 	a := LoginInfo{Error: "the link has ended"}
-	if q.Ticket = ticket; l != nil && writeLine(l.conn, LinkRequest{Login: &q}) == nil {
+	q.Ticket = ticket
+	if l != nil && writeLine(l.conn, LinkRequest{Login: &q}) == nil {
 		select {
 		case a = <-answer:
 		case <-l.ended:
@@ -339,7 +340,7 @@ func (g *Gateway) deliverLoginInfo(from *link, a LoginInfo) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	pending, found := g.pendingLookups[a.Ticket]
-	if !found || pending.asked != nil && pending.asked != from {
+	if !found || (pending.asked != nil && pending.asked != from) {
 		return
 	}
 	select {

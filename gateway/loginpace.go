@@ -54,7 +54,8 @@ func (g *Gateway) beginLogin(s *proxyConn) *loginSlot {
 
 // serverResponded is called for each response of the server.
 func (l *loginSlot) serverResponded() {
-	if l.responses++; l.responses > 1 {
+	l.responses++
+	if l.responses > 1 {
 		return
 	}
 	starved, rest := judgeFirstResponse(time.Since(l.began), l.conn.dialTook)
@@ -70,7 +71,8 @@ func (l *loginSlot) serverResponded() {
 
 // relayedResponse counts a response that the gateway does not read, and reports whether the login may have more.
 func (l *loginSlot) relayedResponse() bool {
-	if l.serverResponded(); l.responses < loginResponses {
+	l.serverResponded()
+	if l.responses < loginResponses {
 		return true
 	}
 	l.finish()

@@ -226,7 +226,8 @@ func (m *Machine) addClient(e ClientArrived) {
 	if e.Spares != nil {
 		c.spares = append(c.spares, *e.Spares...)
 	}
-	if m.clients[e.Client] = c; len(c.spares) == 0 {
+	m.clients[e.Client] = c
+	if len(c.spares) == 0 {
 		m.queues[e.Door].add(e.Client, e.From)
 	} else {
 		m.spared = append(m.spared, e.Client)

@@ -59,7 +59,7 @@ func (h *NodeServer) requireFinal(ctx context.Context, epoch cluster.Epoch) erro
 
 func (h *NodeServer) requireServing(ctx context.Context, epoch cluster.Epoch) error {
 	s, err := h.sampleService(ctx)
-	if err == nil && (s.Epoch != epoch || !s.Writes && !s.Holds) {
+	if err == nil && (s.Epoch != epoch || (!s.Writes && !s.Holds)) {
 		return errors.New("the node is no longer the primary")
 	}
 	return err

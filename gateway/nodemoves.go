@@ -124,7 +124,8 @@ func (h *NodeServer) lookupPosition(ctx context.Context) (*serverPosition, error
 	if err != nil || s.Epoch != before.Epoch || s.Standby.Run != before.Standby.Run || s.Standby.Followed != before.Standby.Followed {
 		return nil, cmp.Or(err, errors.New("the node has changed its role meanwhile"))
 	}
-	if p.Epoch, p.Standby, p.Primary = s.Standby.Followed, s.Standby, s.Writes || s.Holds; p.Primary {
+	p.Epoch, p.Standby, p.Primary = s.Standby.Followed, s.Standby, s.Writes || s.Holds
+	if p.Primary {
 		p.Epoch = s.Epoch
 	}
 	return &p, nil

@@ -121,7 +121,8 @@ func (g *Gateway) acquireServer(ctx context.Context, s *proxyConn, d PortKind, u
 
 // executeDial dials a server, and reports the result to the machine and the caller.
 func (g *Gateway) executeDial(ctx context.Context, s *proxyConn, a Dial) bool {
-	if s.spare = nil; a.Spare {
+	s.spare = nil
+	if a.Spare {
 		g.connectSpare(s, a)
 		return true
 	}
@@ -138,7 +139,8 @@ func (g *Gateway) executeDial(ctx context.Context, s *proxyConn, a Dial) bool {
 func (g *Gateway) connectSpare(s *proxyConn, a Dial) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if s.spare = g.spares.take(s.session, a.To); s.spare == nil {
+	s.spare = g.spares.take(s.session, a.To)
+	if s.spare == nil {
 		g.execute(g.m.Step(DialFailed{Client: s.id, Try: a.Try}))
 		return
 	}
@@ -206,7 +208,8 @@ func (g *Gateway) register(client *net.TCPConn, e ClientArrived) *proxyConn {
 	g.lastID++
 	s := &proxyConn{id: g.lastID, port: e.Door, client: client, commands: make(chan connCommand, 1)}
 	g.conns[s.id] = s
-	if e.Client = s.id; e.From == "" {
+	e.Client = s.id
+	if e.From == "" {
 		e.From = remoteAddress(client).Addr().String()
 	}
 	g.execute(g.m.Step(e))

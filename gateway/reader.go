@@ -36,7 +36,7 @@ func (g *Gateway) keepsReader(first []byte) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	allowed := g.m.keepsReaders(g.ownCertificate.Load() != nil)
-	return allowed && requestedEncryption(first) != clientauth.GSS || g.sessions[string(first[minStartupPacket:])] != nil
+	return (allowed && requestedEncryption(first) != clientauth.GSS) || g.sessions[string(first[minStartupPacket:])] != nil
 }
 
 // cancelRelayedClient passes a CancelRequest with an unknown key to the server of its address's relayed clients. They
@@ -133,7 +133,7 @@ func (g *Gateway) hasClosed(ctx context.Context, to Target) bool {
 		return false
 	}
 	p := g.positionOf(ctx, to.Node)
-	return p != nil && p.Standby.State != view.StandbyOpen || !g.withTable(func(t *routingTable) bool { return t.stillServes(to) })
+	return (p != nil && p.Standby.State != view.StandbyOpen) || !g.withTable(func(t *routingTable) bool { return t.stillServes(to) })
 }
 
 // readerFloor keeps a reader from going back in time when it changes servers (PROTOCOL 16.30).

@@ -24,7 +24,8 @@ func (cs *clientSession) reconnect(ctx context.Context, v pgsession.Verdict) {
 	b, onlyReads, err := cs.resume(ctx, v.Proof)
 	cs.mu.Lock()
 	cs.state.ListenerMoved()
-	if cs.retrying = false; cs.cancelPending && retries {
+	cs.retrying = false
+	if cs.cancelPending && retries {
 		err = errCancelled
 	}
 	checked := v.Proof != nil
@@ -35,7 +36,7 @@ func (cs *clientSession) reconnect(ctx context.Context, v pgsession.Verdict) {
 	if err != nil {
 		cs.failResume(err, checked)
 	}
-	if err != nil || checked && v.Again == nil { // an error of ours changes the session, so it is restored again
+	if err != nil || (checked && v.Again == nil) { // an error of ours changes the session, so it is restored again
 		if b != nil {
 			cs.g.unregister(b.proxyConn)
 			b.closeServer()
@@ -65,7 +66,7 @@ func (cs *clientSession) resume(ctx context.Context, proof []byte) (b *backend, 
 		onlyReads, err = cs.restoreState(b, proof)
 		b.spare.endTurn()
 		lost := first && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET))
-		if err == nil || time.Now().After(limit) || !lost && !cs.g.hasClosed(ctx, b.to) {
+		if err == nil || time.Now().After(limit) || (!lost && !cs.g.hasClosed(ctx, b.to)) {
 			return b, onlyReads, err
 		}
 		cs.g.unregister(b.proxyConn)
@@ -107,7 +108,7 @@ func (cs *clientSession) restoreState(b *backend, proof []byte) (onlyReads bool,
 		return false, errCommitsMayBeLost
 	}
 	defer closeAfter(b.proxyConn, reauthTimeout)()
-	if cs.lastTarget.reads || b.to.reads && b.to.epoch == cs.lastTarget.epoch {
+	if cs.lastTarget.reads || (b.to.reads && b.to.epoch == cs.lastTarget.epoch) {
 		b.AllowWeakCommits()
 	}
 	if err := cs.routines.checkResume(b); err != nil {

@@ -228,7 +228,7 @@ func (t *routingTable) findsCommits(to Target) bool {
 // Serves reports whether messages may be sent to a server. During a switchover it still serves open transactions.
 func (t *routingTable) Serves(to Target, inTransaction bool) bool {
 	e := t.nodes[to.Node]
-	return t.stillServes(to) || inTransaction && e != nil && e.service.Holds && e.service.Epoch == to.epoch && !t.isObsolete(to)
+	return t.stillServes(to) || (inTransaction && e != nil && e.service.Holds && e.service.Epoch == to.epoch && !t.isObsolete(to))
 }
 
 // nextProbe returns the sequence number for a new probe.

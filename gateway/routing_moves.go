@@ -35,7 +35,7 @@ func (t *routingTable) drain() (longest time.Duration) {
 // that the gateway has one of the user's.
 func (t *routingTable) keepsReaders(ownCertificate bool) (yes bool) {
 	for _, e := range t.nodes {
-		if allows := e.keepsReaders || ownCertificate && e.readerLogins; e.reported && !allows {
+		if allows := e.keepsReaders || (ownCertificate && e.readerLogins); e.reported && !allows {
 			return false
 		}
 		yes = yes || e.reported

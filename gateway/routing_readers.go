@@ -16,7 +16,7 @@ const (
 // serverFor picks a client's server (PROTOCOL 16.3). The readers of one address share a server, because some things work only
 // there: the import of a snapshot that another has exported, and the CancelRequest of a relayed reader.
 func (m *Machine) serverFor(c *clientState) (Target, bool) {
-	if to, serves := m.primary(); c.port != ToStandby || serves && c.reader == aheadReader {
+	if to, serves := m.primary(); c.port != ToStandby || (serves && c.reader == aheadReader) {
 		return to, serves
 	}
 	if _, ok := m.standby(nil); !ok {

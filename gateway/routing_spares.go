@@ -72,7 +72,7 @@ func (t *routingTable) switchesTo(at Target) bool {
 		return false
 	}
 	to, serves := t.primary()
-	return !serves || to.Node == at.Node || to.epoch == at.epoch && t.nextPrimary() == at.Node
+	return !serves || to.Node == at.Node || (to.epoch == at.epoch && t.nextPrimary() == at.Node)
 }
 
 // stillRuns reports whether a standby has the same link and the same run of Postgres, promoted or not.
@@ -86,7 +86,8 @@ func (m *Machine) readersAt(node cluster.NodeName) (all, loggedIn int) {
 		if c.phase == phaseQueued || !c.to.reads || c.to.Node != node {
 			continue
 		}
-		if all++; !m.connecting[id] {
+		all++
+		if !m.connecting[id] {
 			loggedIn++
 		}
 	}

@@ -93,7 +93,8 @@ func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, d PortKind
 	}
 	cs.state.SetParameters(b.Reported)
 	cs.state.IdentifyClient(cs.client)
-	if cs.outcomes.cs = cs; g.opt.DecodableMarkers {
+	cs.outcomes.cs = cs
+	if g.opt.DecodableMarkers {
 		cs.state.AllowDecodableMarkers()
 	}
 	cs.routines.start(cs, b.to)
@@ -171,7 +172,8 @@ func (cs *clientSession) recoverPanic() {
 		if s == nil {
 			return
 		}
-		if cs.g.unregister(s); s.server != nil {
+		cs.g.unregister(s)
+		if s.server != nil {
 			_ = s.server.Close() // it stays set: the session's other goroutine may use it
 		}
 	}

@@ -19,7 +19,7 @@ func (cs *clientSession) dismiss(late bool) {
 	cs.failing.Lock()
 	defer cs.failing.Unlock()
 	cs.mu.Lock()
-	over := late || !cs.state.InTransaction() || cs.server == nil && !cs.busy
+	over := late || !cs.state.InTransaction() || (cs.server == nil && !cs.busy)
 	tell := over && !cs.failed && !cs.stopped && !cs.busy && !cs.state.Waiting() && !cs.state.InDoubt()
 	cs.failed = cs.failed || tell
 	open, message := cs.state.InTransaction(), "the gateway is shutting down: connect again"
@@ -37,4 +37,6 @@ func (cs *clientSession) dismiss(late bool) {
 }
 
 // closing reports whether the session is about to end, so that none of its messages may reach a server. The caller holds cs.mu.
-func (cs *clientSession) closing() bool { return cs.failed || cs.draining && !cs.state.InTransaction() }
+func (cs *clientSession) closing() bool {
+	return cs.failed || (cs.draining && !cs.state.InTransaction())
+}

@@ -39,7 +39,7 @@ func (k *spareKeeper) review() {
 
 func (k *spareKeeper) reviewPlan() {
 	at, announced := k.g.m.SpareServer()
-	if p := k.plan; p != nil && (!k.g.m.switchesTo(p.at) || announced && at != p.at) {
+	if p := k.plan; p != nil && (!k.g.m.switchesTo(p.at) || (announced && at != p.at)) {
 		k.plan = nil
 		k.g.reportStats()
 	}

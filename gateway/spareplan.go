@@ -46,14 +46,16 @@ func (p *switchoverPlan) giveTurns(ctx context.Context, s *spareSet, all []*clie
 	logins, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	before := g.lookupOn(ctx, s.link, LoginLookup{Stamp: true}, reauthTimeout)
-	if s.noteStamp(before); before.Stamp == "" {
+	s.noteStamp(before)
+	if before.Stamp == "" {
 		stop(errors.New(before.Error))
 	}
 	var running sync.WaitGroup
 	var failure atomic.Pointer[error]
 	turns := make(chan struct{}, spareLogins)
 	for _, cs := range all {
-		if turns <- struct{}{}; ctx.Err() != nil || p.tooLate(g) {
+		turns <- struct{}{}
+		if ctx.Err() != nil || p.tooLate(g) {
 			break
 		}
 		running.Go(func() {

@@ -132,7 +132,8 @@ func (u *spareUpkeep) check(ctx context.Context) (room int) {
 		u.checkFailed(now)
 		return 0
 	}
-	if u.failedChecks = 0; s.noteStamp(now) {
+	u.failedChecks = 0
+	if s.noteStamp(now) {
 		clear(u.retries)
 	}
 	g.mu.Lock()
@@ -147,7 +148,8 @@ func (u *spareUpkeep) checkFailed(answer LoginInfo) {
 	if !u.mayLogIn() { // the winner of an election has no stamp while its gate is closed
 		return
 	}
-	if u.failedChecks++; u.failedChecks >= maxFailedChecks {
+	u.failedChecks++
+	if u.failedChecks >= maxFailedChecks {
 		u.set.noteStamp(answer)
 		u.report(errors.New(answer.Error))
 	}

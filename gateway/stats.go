@@ -166,7 +166,8 @@ func (cs *clientSession) countLoss(ended, inDoubt bool) {
 func (g *Gateway) countEnded(undecided bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.losses.ended++; undecided {
+	g.losses.ended++
+	if undecided {
 		g.losses.all++
 		g.losses.inDoubt++
 	}

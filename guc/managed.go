@@ -70,7 +70,7 @@ var locationSettings = []string{"config_file", "data_directory"}
 // postgresql.auto.conf.
 func IsManaged(name string) bool {
 	m, ok := findManaged(name)
-	return ok && !m.InFiles || slices.Contains(locationSettings, name)
+	return (ok && !m.InFiles) || slices.Contains(locationSettings, name)
 }
 
 // BlocksReplication reports whether no standby could follow a server with this value. Elsewhere ours corrects it, but postgresql.auto.conf is read last.
@@ -83,7 +83,7 @@ func BlocksReplication(name, value string) bool {
 // returns "" for any other.
 func ManagedReason(name, value string) string {
 	m, ok := findManaged(name)
-	if !ok || m.InFiles && (value == "" || !BlocksReplication(name, value)) {
+	if !ok || (m.InFiles && (value == "" || !BlocksReplication(name, value))) {
 		return ""
 	}
 	if m.Fix == fixSession {
@@ -95,7 +95,7 @@ func ManagedReason(name, value string) string {
 func findManaged(name string) (Managed, bool) {
 	for _, m := range Table {
 		prefix, many := strings.CutSuffix(m.Name, "*")
-		if name == m.Name || many && strings.HasPrefix(name, prefix) {
+		if name == m.Name || (many && strings.HasPrefix(name, prefix)) {
 			return m, true
 		}
 	}
@@ -105,12 +105,12 @@ func findManaged(name string) (Managed, bool) {
 // On reports whether Postgres parses a value as true. Postgres also accepts prefixes.
 func On(v string) bool {
 	v = strings.ToLower(v)
-	return v != "" && (strings.HasPrefix("true", v) || strings.HasPrefix("yes", v)) || v == "on" || v == "1"
+	return (v != "" && (strings.HasPrefix("true", v) || strings.HasPrefix("yes", v))) || v == "on" || v == "1"
 }
 
 func isOff(v string) bool {
 	v = strings.ToLower(v)
-	return v != "" && (strings.HasPrefix("false", v) || strings.HasPrefix("no", v)) || v == "off" || v == "of" || v == "0"
+	return (v != "" && (strings.HasPrefix("false", v) || strings.HasPrefix("no", v))) || v == "off" || v == "of" || v == "0"
 }
 
 func isZero(v string) bool {

@@ -28,7 +28,7 @@ var publicSettings = []string{
 func IsPublic(name, value string) bool {
 	name = strings.ToLower(name)
 	// Users choose the names with a dot themselves.
-	return value == "" || slices.Contains(publicSettings, name) || harmlessValue().MatchString(value) && !strings.Contains(name, ".")
+	return value == "" || slices.Contains(publicSettings, name) || (harmlessValue().MatchString(value) && !strings.Contains(name, "."))
 }
 
 // perNodeSettings say where one server listens and where its files are.

@@ -83,7 +83,7 @@ func (s *search) accepts(a attempt) bool {
 	if a.err == nil {
 		a.err = s.accept(a.conn)
 	}
-	if s.err == nil || errors.Is(s.err, errRepeated) || a.address == s.first && !errors.Is(a.err, errRepeated) {
+	if s.err == nil || errors.Is(s.err, errRepeated) || (a.address == s.first && !errors.Is(a.err, errRepeated)) {
 		s.err = a.err
 	}
 	return a.err == nil

@@ -43,7 +43,7 @@ func (m *Model) elections(s *state) {
 	p := &m.cache.states[from]
 	have := 0
 	for i := range m.Nodes {
-		if n := &s.nodes[i]; n.repE == p.election || m.mut == OldReports && n.repE > 1 {
+		if n := &s.nodes[i]; n.repE == p.election || (m.mut == OldReports && n.repE > 1) {
 			have |= 1 << i
 		}
 	}

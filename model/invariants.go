@@ -105,7 +105,7 @@ func (m *Model) checkElect(s *state, old *cachedState, mask int, o outcome) {
 		}
 		known |= s.id(i).set()
 		alone = alone || s.id(i).inc() == old.state.Primary() // the old primary's report suffices (5.3.b); I1 checks that
-		if n.repN > n.n || n.repN > 0 && n.wal[n.repN-1].timeline() != n.repTL {
+		if n.repN > n.n || (n.repN > 0 && n.wal[n.repN-1].timeline() != n.repTL) {
 			m.fail(s, brokenI13)
 		}
 		if n.floor().Compare(n.position()) > 0 {
@@ -172,10 +172,10 @@ func (m *Model) afterAction(was, s *state) {
 func (m *Model) checkHead(was, s *state) {
 	h := m.newest(s)
 	if o := m.newest(was); h != o {
-		if h.epoch < o.epoch || h.state.HighestTL < o.state.HighestTL || h.epoch > o.epoch && h.timeline <= o.timeline {
+		if h.epoch < o.epoch || h.state.HighestTL < o.state.HighestTL || (h.epoch > o.epoch && h.timeline <= o.timeline) {
 			m.fail(s, brokenI3)
 		}
-		if h.pending && len(h.state.Configs) > 1 || len(h.state.Configs) > 2 {
+		if (h.pending && len(h.state.Configs) > 1) || len(h.state.Configs) > 2 {
 			m.fail(s, brokenI14)
 		}
 	}

@@ -129,7 +129,7 @@ func (m *Model) outstanding(s *state, v id) bool {
 func (m *Model) sawDeath(s *state, i int) bool {
 	n, v := &s.nodes[i], m.view(s, i)
 	p := s.at(v.primary)
-	if p < 0 || p == i || s.nodes[p].up == 1 && m.mut != TimeoutIsEvidence || n.deadID == uint8(v.primary)+1 && n.deadBoot == s.nodes[p].boot {
+	if p < 0 || p == i || (s.nodes[p].up == 1 && m.mut != TimeoutIsEvidence) || (n.deadID == uint8(v.primary)+1 && n.deadBoot == s.nodes[p].boot) {
 		return false
 	}
 	n.deadID, n.deadBoot = uint8(v.primary)+1, s.nodes[p].boot

@@ -72,7 +72,7 @@ func (m *Model) reload(s *state, i int) bool {
 	if p := v.state.Pending; m.mut == PrimaryOutsideSet && p != nil {
 		list, k = setOf(p.Set)&^s.id(i).set(), uint8(p.K)
 	}
-	if n.pg != pgReadWrite || v.primary != s.id(i) || v.phase != cluster.PhasePromoted || n.list == list && n.k == k {
+	if n.pg != pgReadWrite || v.primary != s.id(i) || v.phase != cluster.PhasePromoted || (n.list == list && n.k == k) {
 		return false
 	}
 	n.list, n.k, n.barrier = list, k, n.n
@@ -88,7 +88,7 @@ func (m *Model) settle(s *state, i int) bool {
 	if m.mut != SettledUnlisted && (n.list != v.list || n.k != v.listK) {
 		return false
 	}
-	free := m.mut == NoBarrier || m.mut == NoBarrierBack && v.reverting
+	free := m.mut == NoBarrier || (m.mut == NoBarrierBack && v.reverting)
 	if !free && n.acknowledged(m, s, i) < n.barrier {
 		return false
 	}
@@ -198,7 +198,7 @@ func (m *Model) confirm(s *state, i int) bool {
 // and no promise. So the next boot gets a number that was registered already (1.13).
 func (m *Model) rollback(s *state, i int) bool {
 	n := &s.nodes[i]
-	if n.boot < 2 && !m.SameBoot || n.boot > rolledBackBit || n.n < 2 {
+	if (n.boot < 2 && !m.SameBoot) || n.boot > rolledBackBit || n.n < 2 {
 		return false
 	}
 	s.left.rollbacks--

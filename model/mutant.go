@@ -140,7 +140,7 @@ func (mut Mutant) elect(b *stateCache, seen, real *cluster.State, e cluster.Elec
 			p := *real.Pending
 			t.Pending = &p
 		}
-		t.Reverting = real.Reverting || t.Pending != nil && !slices.Contains(t.Pending.Set, e.Candidate)
+		t.Reverting = real.Reverting || (t.Pending != nil && !slices.Contains(t.Pending.Set, e.Candidate))
 	case ByLSNAlone, VoidDiscounted:
 		for _, r := range e.Reports {
 			if r.Inc == e.Candidate {

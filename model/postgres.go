@@ -8,7 +8,7 @@ import "github.com/pgquorum/pgquorum/cluster"
 func (m *Model) attach(s *state, i int) bool {
 	n, v := &s.nodes[i], m.view(s, i)
 	u := s.at(v.primary)
-	if u < 0 || u == i || n.n == 0 || v.phase == cluster.PhaseElecting || n.promise > v.epoch || n.upstreamEpoch == v.epoch && n.upstream != 0 ||
+	if u < 0 || u == i || n.n == 0 || v.phase == cluster.PhaseElecting || n.promise > v.epoch || (n.upstreamEpoch == v.epoch && n.upstream != 0) ||
 		!v.members.has(s.id(i)) || v.quarantined.has(s.id(i)) || n.pg == pgReadWrite {
 		return false
 	}
@@ -43,7 +43,7 @@ func (m *Model) fits(view uint16, claim cluster.Position, end uint8) bool {
 	case RecoveringUnchecked, SendersAndUnchecked:
 		return fit == cluster.FitPrefix || end == 0
 	case VoidAttached:
-		return fit == cluster.FitPrefix || claim.Timeline < p.timeline && claim.LSN <= p.elected.LSN
+		return fit == cluster.FitPrefix || (claim.Timeline < p.timeline && claim.LSN <= p.elected.LSN)
 	default:
 		return fit == cluster.FitPrefix
 	}
@@ -103,7 +103,7 @@ func (m *Model) promote(s *state, i int) bool {
 	if v.phase != cluster.PhasePromoting || v.primary != s.id(i) || n.pg == pgReadWrite || n.n >= maxWAL || n.promise > v.epoch {
 		return false
 	}
-	if n.position().Timeline == v.timeline || !m.leased(s, i) && m.mut != PromotionWithoutLease {
+	if n.position().Timeline == v.timeline || (!m.leased(s, i) && m.mut != PromotionWithoutLease) {
 		return false
 	}
 	if n.position().Compare(v.elected) != 0 {
@@ -171,14 +171,14 @@ func (m *Model) promoted(s *state, i int) bool {
 // admit has a primary let clients in (5.7).
 func (m *Model) admit(s *state, i int) bool {
 	n, v := &s.nodes[i], m.view(s, i)
-	if n.pg != pgReadWrite || n.gate == 1 || v.primary != s.id(i) || v.phase != cluster.PhasePromoted && m.mut != AdmittedEarly ||
-		!m.mayServe(s, i) || !m.leased(s, i) && m.mut != PromotionWithoutLease && m.mut != RestartWithoutLease {
+	if n.pg != pgReadWrite || n.gate == 1 || v.primary != s.id(i) || (v.phase != cluster.PhasePromoted && m.mut != AdmittedEarly) ||
+		!m.mayServe(s, i) || (!m.leased(s, i) && m.mut != PromotionWithoutLease && m.mut != RestartWithoutLease) {
 		return false
 	}
 	if n.k > 0 && m.mut != AdmittedUnflushed {
 		have := 0
 		for f := range m.Nodes {
-			if n.list.has(s.id(f)) && (n.flushed&(1<<f) != 0 || (m.mut == SendersAsProof || m.mut == SendersAndUnchecked) && n.ack[f] >= n.restored) {
+			if n.list.has(s.id(f)) && (n.flushed&(1<<f) != 0 || ((m.mut == SendersAsProof || m.mut == SendersAndUnchecked) && n.ack[f] >= n.restored)) {
 				have++
 			}
 		}

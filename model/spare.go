@@ -16,7 +16,8 @@ func (m *Model) openSpare(s *state, i int) bool {
 	if n.pg != pgRecovery || n.spare != spareNone {
 		return false
 	}
-	if n.spare = spareHeld; m.mut != SpareUsedUnconfirmed {
+	n.spare = spareHeld
+	if m.mut != SpareUsedUnconfirmed {
 		n.confirmed = 0
 	}
 	return true
@@ -25,7 +26,7 @@ func (m *Model) openSpare(s *state, i int) bool {
 // adoptSpare has the gateway act on a report, whatever has become of the node since.
 func (m *Model) adoptSpare(s *state, i int) bool {
 	n := &s.nodes[i]
-	if n.spare != spareHeld || n.confirmed == 0 && (m.mut != SpareUsedAtPromotion || n.pg != pgReadWrite) {
+	if n.spare != spareHeld || (n.confirmed == 0 && (m.mut != SpareUsedAtPromotion || n.pg != pgReadWrite)) {
 		return false
 	}
 	n.spare = spareAdopted

@@ -235,7 +235,7 @@ func (m *Model) fence(s *state, i int) {
 	if v.primary == s.id(i) {
 		n.repFlags |= repKilled
 	}
-	if m.mut == ReportBeforeFence || m.mut == OwnFenceBeforeKill && n.pg == pgReadWrite {
+	if m.mut == ReportBeforeFence || (m.mut == OwnFenceBeforeKill && n.pg == pgReadWrite) {
 		return
 	}
 	if n.pg == pgReadWrite {
@@ -250,7 +250,7 @@ func (m *Model) fence(s *state, i int) {
 // fenceLate is the second half of a fence, for mutants that report before it.
 func (m *Model) fenceLate(s *state, i int) bool {
 	n := &s.nodes[i]
-	if n.repE == 0 || n.upstream == 0 && n.pg != pgReadWrite {
+	if n.repE == 0 || (n.upstream == 0 && n.pg != pgReadWrite) {
 		return false
 	}
 	if n.pg == pgReadWrite {

@@ -186,7 +186,8 @@ func (o *initOutput) stderr(line string) {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.lines = append(o.lines, strings.TrimSpace(line)); len(o.lines) > initLinesMax {
+	o.lines = append(o.lines, strings.TrimSpace(line))
+	if len(o.lines) > initLinesMax {
 		o.lines, o.from = o.lines[1:], max(0, o.from-1)
 	}
 }

@@ -298,7 +298,8 @@ func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.S
 		stderr: func(line string) { streamed.readLine(line); report(line) },
 	})
 	if strings.Contains(fmt.Sprint(err), "No space left on device") && ctx.Err() == nil { // before any progress report, or on the source
-		if totalSize.Store(p.measureSource(ctx, env)); totalSize.Load() > 0 && totalSize.Load()+cloneReserve > freeAtStart {
+		totalSize.Store(p.measureSource(ctx, env))
+		if totalSize.Load() > 0 && totalSize.Load()+cloneReserve > freeAtStart {
 			cancel(ErrNoSpace)
 		}
 	}

@@ -35,7 +35,7 @@ type cloneWAL struct {
 // separateWALDir is where a clone puts its WAL: in POSTGRES_INITDB_WALDIR, unless that would be lost with the container.
 func (o *Options) separateWALDir() string {
 	dir := proc.Getenv(o.Env, "POSTGRES_INITDB_WALDIR")
-	if !filepath.IsAbs(dir) || o.Lost != nil && o.Lost(dir) != "" {
+	if !filepath.IsAbs(dir) || (o.Lost != nil && o.Lost(dir) != "") {
 		return ""
 	}
 	return filepath.Clean(dir)
@@ -78,7 +78,7 @@ func (c *cloneWAL) readLine(line string) {
 func (c *cloneWAL) trimLocked(streaming bool) (err error) {
 	free, err := c.free()
 	lacking := c.remaining + cloneReserve - free
-	if err != nil || c.cut == "" && (lacking <= 0 || !streaming) {
+	if err != nil || (c.cut == "" && (lacking <= 0 || !streaming)) {
 		return err
 	}
 	dir := filepath.Join(c.dir, "pg_wal")

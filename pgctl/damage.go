@@ -59,8 +59,10 @@ func (s PageServer) Name(ctx context.Context, p cluster.Page) (named cluster.Pag
 		}
 		return name
 	}
-	if p.Database = ""; database != "" {
-		if p.Database = lookUp("SELECT (SELECT datname FROM pg_database WHERE oid = " + database + ")"); p.Database == "" {
+	p.Database = ""
+	if database != "" {
+		p.Database = lookUp("SELECT (SELECT datname FROM pg_database WHERE oid = " + database + ")")
+		if p.Database == "" {
 			return p, orphan
 		}
 	}

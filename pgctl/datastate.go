@@ -91,8 +91,9 @@ func (p *Postgres) Disk(_ context.Context) (Disk, error) {
 	if d.Outside, err = p.startedExternally(); err != nil {
 		return d, err
 	}
-	d.Outside = d.Outside && !d.Standby || exists(p.dataFile(foreignWriteMarker))
-	if d.Why, err = p.missingTablespace(); d.Why != "" {
+	d.Outside = (d.Outside && !d.Standby) || exists(p.dataFile(foreignWriteMarker))
+	d.Why, err = p.missingTablespace()
+	if d.Why != "" {
 		d.Kind = Incomplete
 	}
 	return d, err

@@ -69,7 +69,7 @@ func (p *Postgres) countDiscarded(ctx context.Context, c wal.Control, count *dis
 	late := ctx.Err() != nil
 	s.More = late || s.Left > 0
 	count.Summarize(s)
-	if _, ended := errors.AsType[*toolError](err); ended && count.Lines > 0 || late { // pg_waldump always fails at the end of WAL
+	if _, ended := errors.AsType[*toolError](err); (ended && count.Lines > 0) || late { // pg_waldump always fails at the end of WAL
 		return nil
 	}
 	return err

@@ -34,7 +34,7 @@ func (c *GatewayClients) LoginStamp(ctx context.Context) (string, error) {
 		return "", ErrNotRunning
 	}
 	written, loaded := c.versions()
-	if !written.open || written != loaded && c.confirm(ctx, written) != hbaInForce {
+	if !written.open || (written != loaded && c.confirm(ctx, written) != hbaInForce) {
 		return "", errors.New("the rules of pg_hba.conf that are in force are unknown")
 	}
 	out, err := c.p.queryForGateway(ctx, fmt.Sprintf(loginStampSQL, conf.QuoteLiteral(c.p.opt.ReplUser), conf.QuoteLiteral(conf.LocalRole)))
@@ -133,7 +133,7 @@ func (c *GatewayClients) findPassthroughNeed() passthroughNeed {
 	written, _ := c.versions()
 	need := passthroughNeed{forCertificate: c.p.OwnCertificates() != "", at: time.Now()}
 	need.forLogins = c.p.config.UserSettings()["ssl_ca_file"] != "" ||
-		slices.ContainsFunc(written.rules, conf.HBARule.NeedsPassthrough) || !written.open && last != nil && last.forLogins
+		slices.ContainsFunc(written.rules, conf.HBARule.NeedsPassthrough) || (!written.open && last != nil && last.forLogins)
 	c.passthrough.Store(&need)
 	return need
 }

@@ -91,7 +91,8 @@ func (i *idleStop) prove(ctx context.Context, suspension time.Duration) (sent cl
 		if err != nil {
 			return false, err
 		}
-		if sent = parseLSN(at[2]); at[0] != at[1] {
+		sent = parseLSN(at[2])
+		if at[0] != at[1] {
 			return false, errors.New("WAL was written after the checkpoint")
 		}
 		return sent == parseLSN(at[0]), nil

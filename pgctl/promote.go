@@ -24,7 +24,8 @@ type promoter struct {
 func (p *Postgres) AddStubs(own, next cluster.Timeline) error {
 	p.promoter.mu.RLock()
 	exist := wal.HasStubs(p.dataFile("pg_wal"), own, next)
-	if p.promoter.mu.RUnlock(); exist {
+	p.promoter.mu.RUnlock()
+	if exist {
 		return nil
 	}
 	p.promoter.mu.Lock()

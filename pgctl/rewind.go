@@ -176,7 +176,7 @@ func (p *Postgres) recoverPast(ctx context.Context, fork cluster.LSN) error {
 }
 
 func isRecovered(c wal.Control, fork cluster.LSN) bool {
-	return c.State == wal.StateShutDown || c.State == wal.StateShutDownInRecovery && (fork == 0 || c.MinRecoveryPoint > fork)
+	return c.State == wal.StateShutDown || (c.State == wal.StateShutDownInRecovery && (fork == 0 || c.MinRecoveryPoint > fork))
 }
 
 // recoveryTaintsWAL reports whether recoverPast would write into the WAL of a standby. Its primary may have written

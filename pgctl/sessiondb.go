@@ -68,7 +68,7 @@ func (h *databaseChooser) demote(db string, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.known = append(slices.DeleteFunc(home.LoginOrder(h.known), func(name string) bool { return name == db }), db)
-	h.mainAbsent = h.mainAbsent || db == mainDB && databaseGone(err)
+	h.mainAbsent = h.mainAbsent || (db == mainDB && databaseGone(err))
 }
 
 func (h *databaseChooser) applySurvey(s home.Survey) {
@@ -81,7 +81,8 @@ func (h *databaseChooser) applySurvey(s home.Survey) {
 	}
 	best, free := s.Best()
 	h.known, h.offMain, h.allClaimed = names, best.Name != mainDB, !free && len(s.Claims) > 0
-	if h.mainAbsent = !slices.Contains(names, mainDB); !h.mainAbsent {
+	h.mainAbsent = !slices.Contains(names, mainDB)
+	if !h.mainAbsent {
 		h.mainSeen = time.Now()
 	}
 }
@@ -154,7 +155,7 @@ func (p *Postgres) surveyIfDue(ctx context.Context, quiet string) {
 	if quiet != "" && quiet == h.surveyedQuiet && !lacking {
 		next = next.Add(quietSurveyDelay)
 	}
-	if !up || time.Now().Before(next) && len(h.claims) == 0 && !h.isOffMain() {
+	if !up || (time.Now().Before(next) && len(h.claims) == 0 && !h.isOffMain()) {
 		h.surveyMu.Unlock()
 		return
 	}
@@ -217,7 +218,7 @@ func (p *Postgres) movePooledSessions(ctx context.Context, srv *server, s home.S
 	defer cancel()
 	for i, old := range pooled {
 		as := poolSlot(i)
-		if old == nil && as != forUrgent || old != nil && s.Sessions[old.pid()] == best.OID {
+		if (old == nil && as != forUrgent) || (old != nil && s.Sessions[old.pid()] == best.OID) {
 			continue
 		}
 		opened, err := p.login(ctx, best.Name, p.startupParams(as.name(), as.settings()), nil)

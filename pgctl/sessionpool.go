@@ -50,7 +50,7 @@ type sessionPool struct {
 // evictions before the statement.
 func (sp *sessionPool) wasEvicted(err error, before uint64) bool {
 	code := sqlState(err)
-	return code == codeDropped || code == codeTerminated && sp.evictions.Load() != before
+	return code == codeDropped || (code == codeTerminated && sp.evictions.Load() != before)
 }
 
 // acquire returns the pooled session, which may be nil. Only if it is usable must the caller release it.
@@ -163,7 +163,7 @@ func (p *Postgres) poolLateLogin(of *server, applicationName string, opened *ses
 		return false
 	}
 	for slot, lost := range p.sessions.snapshot() {
-		if applicationName != applicationPrefix+poolSlot(slot).name() || lost != nil && !lost.ended.Load() {
+		if applicationName != applicationPrefix+poolSlot(slot).name() || (lost != nil && !lost.ended.Load()) {
 			continue
 		}
 		swapped, unused := p.sessions.compareAndSwap(poolSlot(slot), lost, opened)

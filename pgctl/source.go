@@ -122,7 +122,7 @@ func loginRefused(err error) bool {
 func (p *Postgres) querySourceAnyDB(ctx context.Context, env []string, sql string) (string, error) {
 	out, err := p.querySource(ctx, mainDB, env, sql)
 	if err != nil && ctx.Err() == nil { // the source may have no database postgres
-		if other, e := p.querySource(ctx, templateDB, env, sql); e == nil || loginRefused(err) && !loginRefused(e) {
+		if other, e := p.querySource(ctx, templateDB, env, sql); e == nil || (loginRefused(err) && !loginRefused(e)) {
 			out, err = other, e
 		}
 	}

@@ -168,7 +168,8 @@ func (p *Postgres) spawnPostmaster(s *server) (*proc.Child, error) {
 	s.tail.cancelMessages = p.translations(of.Bin, waitCancelled)
 	s.tail.pages = newPageComplaints(func(message string) []string { return p.translations(of.Bin, message) }, p.complaints)
 	args, user := p.Args(), p.config.UserSettings()
-	if s.preload, s.clusterName = user["shared_preload_libraries"], procfs.SanitizeClusterName(user["cluster_name"]); s.clusterName != user["cluster_name"] {
+	s.preload, s.clusterName = user["shared_preload_libraries"], procfs.SanitizeClusterName(user["cluster_name"])
+	if s.clusterName != user["cluster_name"] {
 		args = append(args, "-c", "cluster_name="+s.clusterName)
 	}
 	spec := proc.Spec{
@@ -278,7 +279,8 @@ func (w *starvationDetector) starved(postmaster int, parked bool) bool {
 		return false
 	}
 	if !parked {
-		if w.refused++; receivers[0].PID == w.receiver {
+		w.refused++
+		if receivers[0].PID == w.receiver {
 			w.refused = 0
 		}
 		w.since, w.receiver = time.Time{}, receivers[0].PID

@@ -143,7 +143,8 @@ func (p *Postgres) Observe(ctx context.Context) (Status, error) {
 	}
 	s := readStatus(out)
 	s.Shut, s.Hung = p.hangs.measure(p.Pid(), p.opt.DataDir+"/pg_wal", max(s.Flush, s.Receive), parsePIDs(out[0][0][7]), parsePIDs(out[0][0][8]))
-	if s.Cancelled = cancelled; cancelled > 0 {
+	s.Cancelled = cancelled
+	if cancelled > 0 {
 		s.CancelledBy = p.describeSession(ctx, pid)
 	}
 	if s.Paused {

@@ -145,7 +145,8 @@ func (p *Postgres) awaitShutdown(ctx context.Context, s *server, keep, unawaited
 			consumers = nil
 		}
 		terminateSendersExcept(processes, children, slices.Concat(keep, unawaited, consumers)) // a standby that does not answer would delay the stop by wal_sender_timeout
-		if lastScan = time.Now(); watch.Advances(children) {
+		lastScan = time.Now()
+		if watch.Advances(children) {
 			advanced = lastScan
 		}
 		if spec.exceeded(lastScan.Sub(began), lastScan.Sub(advanced)) {

@@ -33,7 +33,7 @@ type trustCache struct {
 // reverseLookup starts a reverse DNS lookup for an address, unless there is a recent one.
 func (t *trustCache) reverseLookup(a netip.Addr) *dnsLookup {
 	l := t.names[a]
-	if l == nil || time.Since(l.began) > trustCacheTTL && isClosed(l.done) {
+	if l == nil || (time.Since(l.began) > trustCacheTTL && isClosed(l.done)) {
 		l = &dnsLookup{began: time.Now(), done: make(chan struct{})}
 		if t.names == nil {
 			t.names = map[netip.Addr]*dnsLookup{}
@@ -180,7 +180,7 @@ func (p *Postgres) hbaStateOf(ctx context.Context, files stampedFiles) hbaState 
 // hostMatches reports whether the host field of a rule matches a name. A leading dot matches a whole domain.
 func hostMatches(name, host string) bool {
 	name, host = strings.ToLower(strings.TrimSuffix(name, ".")), strings.ToLower(host)
-	return name == host || strings.HasPrefix(host, ".") && strings.HasSuffix(name, host)
+	return name == host || (strings.HasPrefix(host, ".") && strings.HasSuffix(name, host))
 }
 
 // ownAddresses are those of this machine, with their networks.

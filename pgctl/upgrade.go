@@ -146,7 +146,8 @@ func (p *Postgres) Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upg
 		return cluster.Upgraded{}, err
 	}
 	err = u.run(ctx, t)
-	if gone := os.RemoveAll(u.Work); err != nil {
+	gone := os.RemoveAll(u.Work)
+	if err != nil {
 		return cluster.Upgraded{}, errors.Join(fmt.Errorf("upgrade the data: %w", err), gone, p.dir.Destroy(p.upgradeDir()))
 	}
 	p.upgrade.setCheckpoint(c.Checkpoint.String())

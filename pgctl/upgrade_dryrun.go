@@ -219,7 +219,7 @@ func (s *catalogExtractor) write(t io.Reader, h *tar.Header, path string) error 
 	if err != nil {
 		return err
 	}
-	if h.Size <= largeTable || !strings.HasPrefix(h.Name, "base/") && !strings.HasPrefix(h.Name, "pg_tblspc/") || s.copyWhole[relationPath(h.Name)] {
+	if h.Size <= largeTable || (!strings.HasPrefix(h.Name, "base/") && !strings.HasPrefix(h.Name, "pg_tblspc/")) || s.copyWhole[relationPath(h.Name)] {
 		_, err = io.Copy(f, t)
 	} else {
 		err = f.Truncate(h.Size) // a sparse file takes no space. In a shorter file, replay would write all blocks before the one that it needs

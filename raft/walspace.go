@@ -14,7 +14,7 @@ var diskIsFull = func(dir string) bool {
 	if syscall.Statfs(dir, &vol) != nil {
 		return false
 	}
-	return vol.Blocks != 0 && vol.Bavail*uint64(max(vol.Frsize, 1)) < 2*segmentBytes || vol.Files != 0 && vol.Ffree < 2
+	return (vol.Blocks != 0 && vol.Bavail*uint64(max(vol.Frsize, 1)) < 2*segmentBytes) || (vol.Files != 0 && vol.Ffree < 2)
 }
 
 // allocationSaves is for how many heartbeats after a write the log may still be allocating its next segment.
@@ -23,14 +23,16 @@ const allocationSaves = 100
 // reopenAfterFullDisk reopens the log once a full disk has space again. etcd's log allocates its next segment in advance
 // and only once: after a failure it would fail when it needs that segment, however much is free by then.
 func (s *WALStore) reopenAfterFullDisk(writes bool) error {
-	if s.idle++; writes {
+	s.idle++
+	if writes {
 		s.idle = 0
 	}
 	was := s.wasFull
 	if !was && s.idle > allocationSaves {
 		return nil
 	}
-	if s.wasFull = diskIsFull(s.opts.Dir); !was || s.wasFull {
+	s.wasFull = diskIsFull(s.opts.Dir)
+	if !was || s.wasFull {
 		return nil
 	}
 	if err := errors.Join(s.wal.Sync(), s.wal.Close()); err != nil {

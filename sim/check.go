@@ -292,7 +292,7 @@ func (c *checker) checkWinnerWAL(s *cluster.State, e cluster.Elect) {
 	}
 	canon, root := map[uint64]bool{}, c.root.uid == 0
 	for _, r := range pg.recs[:pg.flushed] {
-		if r.tl > elected.Timeline || r.tl == elected.Timeline && r.end > elected.LSN {
+		if r.tl > elected.Timeline || (r.tl == elected.Timeline && r.end > elected.LSN) {
 			break
 		}
 		root = root || r.uid == c.root.uid
@@ -357,7 +357,7 @@ func (c *checker) acked(p *postgres, t *commit) {
 // deadline it is being killed already.
 func (c *checker) underLease(p *postgres, what string) {
 	l := p.l
-	if over := l.localTime() - l.deadline - cluster.KillMargin; l.suspended || l.deadline != 0 && over >= 0 && !l.justThawed() {
+	if over := l.localTime() - l.deadline - cluster.KillMargin; l.suspended || (l.deadline != 0 && over >= 0 && !l.justThawed()) {
 		c.fail("4.5.a", "%s %s, %s after the end of its lease", l.n.name, what, over)
 	}
 }
@@ -455,7 +455,7 @@ func (c *checker) checkUpstreamSet(l *container, f upstreamFile) {
 		return
 	}
 	mine, theirs := l.pg.d.recs, o.vol.pg.recs
-	if n := len(mine); n > len(theirs) || n > 0 && mine[n-1].uid != theirs[n-1].uid {
+	if n := len(mine); n > len(theirs) || (n > 0 && mine[n-1].uid != theirs[n-1].uid) {
 		c.fail("I12", "the upstream file of %s is set to %s, which does not have all of its WAL", l.n.name, f.host)
 	}
 }

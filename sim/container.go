@@ -84,7 +84,7 @@ func (l *container) after(c processClass, d time.Duration, fn func()) {
 func (l *container) runOrDefer(c processClass, fn func()) {
 	switch {
 	case l.dead:
-	case l.frozen || l.stopped[c] || c == byPostgres && l.suspended:
+	case l.frozen || l.stopped[c] || (c == byPostgres && l.suspended):
 		l.deferred[c] = append(l.deferred[c], fn)
 	default:
 		fn()
@@ -234,7 +234,8 @@ func (l *container) drain() {
 func (l *container) step(e agent.Event) {
 	m := l.w.opt.Mutant
 	if m != MutantNone {
-		if e = m.event(l, e); l.dead {
+		e = m.event(l, e)
+		if l.dead {
 			return
 		}
 	}
@@ -267,10 +268,12 @@ func (l *container) step(e agent.Event) {
 // awaitTick is the timer of the agent's loop, which each event resets.
 func (l *container) awaitTick() {
 	needed, after := l.m.NextTick()
-	if l.tickAt = 0; !needed {
+	l.tickAt = 0
+	if !needed {
 		return
 	}
-	if l.tickAt = l.w.now + after; l.timerAt == 0 || l.tickAt < l.timerAt {
+	l.tickAt = l.w.now + after
+	if l.timerAt == 0 || l.tickAt < l.timerAt {
 		l.startTick()
 	}
 }
@@ -316,7 +319,8 @@ func (l *container) beat() {
 		l.core.Tick()
 	}
 	l.ticked = l.saving
-	if l.pumpRaft(); !l.dead {
+	l.pumpRaft()
+	if !l.dead {
 		l.step(agent.Tick{Beat: true})
 	}
 }

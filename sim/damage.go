@@ -45,7 +45,8 @@ func (l *container) scrub() {
 		r.found &= l.vol.pg.rotten
 	}
 	if o.Run && r.left > 0 {
-		if r.left -= scrubTick; r.left <= 0 {
+		r.left -= scrubTick
+		if r.left <= 0 {
 			r.found = l.vol.pg.rotten
 		}
 	}

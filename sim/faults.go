@@ -186,7 +186,7 @@ func (m *nemesis) closeLink(n *node) {
 	all := m.chance(0.5)
 	for _, o := range m.w.nodes {
 		c := m.w.net.conns[o.idx][n.idx]
-		if c == nil || !all && m.chance(0.5) {
+		if c == nil || (!all && m.chance(0.5)) {
 			continue
 		}
 		var ev *cluster.Evidence
@@ -249,7 +249,8 @@ func (m *nemesis) rollingUpdate(*node) {
 	for _, i := range m.rng.Perm(len(m.w.nodes)) {
 		n := m.w.nodes[i]
 		m.w.after(at, func() { m.replaceImage(n, nextLevel) })
-		if at += m.between(2*time.Second, 10*time.Second); m.chance(0.3) {
+		at += m.between(2*time.Second, 10*time.Second)
+		if m.chance(0.3) {
 			m.w.after(at, func() { m.replaceImage(n, cluster.Level) })
 		}
 	}
@@ -319,7 +320,7 @@ func (m *nemesis) setLease(n *node) {
 // wipe empties a volume, one at a time and only while the cluster is whole: no protocol survives the loss of two.
 // Before there is data, any volume but the founder's may be emptied.
 func (m *nemesis) wipe(n *node) {
-	if m.w.opt.Data == 1 && !n.witness || m.w.Healthy() != "" && (m.wiped > 0 || !m.w.isUninitialized(n)) {
+	if (m.w.opt.Data == 1 && !n.witness) || (m.w.Healthy() != "" && (m.wiped > 0 || !m.w.isUninitialized(n))) {
 		return
 	}
 	m.wiped++
@@ -335,7 +336,7 @@ func (w *World) isUninitialized(n *node) bool {
 		if l := o.life; o != n && (l == nil || l.forming == nil || l.forming.f == nil || l.forming.f.HasOffer(n.vol.inc)) {
 			held++
 		}
-		if o.vol.pg.kind != cluster.DiskEmpty || o.life != nil && o.life.pg != nil {
+		if o.vol.pg.kind != cluster.DiskEmpty || (o.life != nil && o.life.pg != nil) {
 			return false
 		}
 		if g := o.vol.genesis; g != nil {
@@ -397,7 +398,7 @@ func (m *nemesis) request(n *node, r cluster.Request) {
 // addAgain reverts the removal of a node, or adds it with an empty volume.
 func (m *nemesis) addAgain(n *node) {
 	s := m.w.check.newest
-	if s == nil || !s.Dismissed(n.name) && !s.WasRemoved(n.vol.inc) {
+	if s == nil || (!s.Dismissed(n.name) && !s.WasRemoved(n.vol.inc)) {
 		return
 	}
 	if s.WasRemoved(n.vol.inc) {

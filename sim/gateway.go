@@ -138,7 +138,7 @@ func (e *simGateway) dial(i int) {
 	e.after(e.us(20_000, 500_000), func() { e.dial(i) })
 	k, l := e.links[i], e.w.nodes[i].life
 	switch {
-	case k != nil && (e.w.now > k.heardAt+gatewaySilence || k.to.dead && !e.cut[i]):
+	case k != nil && (e.w.now > k.heardAt+gatewaySilence || (k.to.dead && !e.cut[i])):
 		e.links[i] = nil
 		e.step(gateway.LinkDown{Node: k.to.n.name, Link: k.id})
 	case k == nil && l != nil && !l.silent() && !e.cut[i]:
@@ -179,7 +179,8 @@ func (e *simGateway) sendUpdate(i int, k *gatewayLink) {
 			return
 		}
 		news := gateway.NodeUpdate{Answer: k.asked, Moves: true}
-		if l.step(agent.Tick{}); l.dead {
+		l.step(agent.Tick{})
+		if l.dead {
 			return
 		}
 		news.Service = l.m.Service()
@@ -227,7 +228,8 @@ func (e *simGateway) step(ev gateway.Event) {
 		case gateway.Forward:
 			g := e.clients[a.Client]
 			e.checkSpare(g.spare)
-			if g.connected = true; g.kept != nil {
+			g.connected = true
+			if g.kept != nil {
 				g.kept.onServerReady(g.servers[g.try])
 			} else {
 				e.runTransactions(g, g.servers[g.try])
@@ -275,7 +277,8 @@ func (e *simGateway) closeClient(g *gatewayClient) {
 func (e *simGateway) connect(g *gatewayClient, a gateway.Dial) {
 	i := slices.IndexFunc(e.w.nodes, func(n *node) bool { return n.name == a.To.Node })
 	g.try, g.epoch, g.at = a.Try, e.links[i].epoch, a.To
-	if g.spare = (spare{}); a.Spare {
+	g.spare = (spare{})
+	if a.Spare {
 		e.after(e.us(10, 100), func() { e.connectSpare(g, a) })
 		return
 	}

@@ -72,7 +72,8 @@ func message(kind byte, body string) []byte {
 func (t *keptClient) push() {
 	for t.next != nil && t.s.MustIntercept() { // the transaction may have been lost since the client sent the statement
 		left, reply := t.s.Intercept(t.next)
-		if t.next = left; len(left) == 0 {
+		t.next = left
+		if len(left) == 0 {
 			t.next = nil
 		}
 		t.receive(reply)
@@ -150,7 +151,7 @@ func (t *keptClient) execute(to *backend, id uint64, text string, answer func(bo
 	case "commit", "rollback":
 		to.state = 'I'
 	}
-	if word == "commit" && was == 'T' || word == "insert" && was == 'I' {
+	if (word == "commit" && was == 'T') || (word == "insert" && was == 'I') {
 		if t.e.outcomes.begun[id] {
 			t.e.w.check.fail("16.12", "transaction %d is sent to a second server", id)
 		}
@@ -207,7 +208,7 @@ func (t *keptClient) receive(b []byte) {
 func (t *keptClient) checkAnswer(code string, state byte) {
 	statement := t.todo[0]
 	t.todo = t.todo[1:]
-	ends := statement == "commit" || strings.HasPrefix(statement, "insert") && state == 'I'
+	ends := statement == "commit" || (strings.HasPrefix(statement, "insert") && state == 'I')
 	switch {
 	case code == "" && ends && !t.e.outcomes.acked[t.id]:
 		t.e.w.check.fail("16.12", "transaction %d is called committed, and nobody has committed it", t.id)

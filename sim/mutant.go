@@ -390,7 +390,8 @@ func (m Mutant) send(l *container, x *agent.Send) {
 		env.Status = &s
 	case env.Report != nil:
 		r := *env.Report
-		if l.n.lastReport = env.Report; m == MutantForgets && !l.mutantState.granted {
+		l.n.lastReport = env.Report
+		if m == MutantForgets && !l.mutantState.granted {
 			r.GrantLeaseMS = 0
 		}
 		if m == MutantShorter {

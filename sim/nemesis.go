@@ -107,7 +107,7 @@ func (m *nemesis) restartAndRepair() {
 	for _, n := range m.w.nodes {
 		if s != nil {
 			mb := s.Member(n.vol.inc)
-			if mb != nil && (mb.Quarantined || n.life != nil && !mb.Follows(n.life.boots)) {
+			if mb != nil && (mb.Quarantined || (n.life != nil && !mb.Follows(n.life.boots))) {
 				n.wipe()
 			}
 			m.addAgain(n)

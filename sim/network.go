@@ -224,7 +224,7 @@ func (t *network) sendNode(from *container, to *node, f frame) {
 	if c == nil || c.closed || c.from != from {
 		return
 	}
-	if t.cut[i][j] || c.since != 0 && len(c.held) > 0 {
+	if t.cut[i][j] || (c.since != 0 && len(c.held) > 0) {
 		if len(c.held) < 4096 {
 			c.held = append(c.held, f)
 		}
@@ -278,7 +278,8 @@ func (c *conn) receive(t *network, f frame) {
 		c.to.pumpRaft()
 	default:
 		env := *f.env
-		if t.envs++; t.envs%wireEach == 0 {
+		t.envs++
+		if t.envs%wireEach == 0 {
 			var err error
 			if env, err = cluster.DecodeEnvelope(f.env.Encode()); err != nil {
 				t.w.check.fail("wire", "%v", err)

@@ -139,7 +139,7 @@ func (n *node) thaw() {
 	if l != nil && l.pg != nil {
 		l.pg.postmasterStoppedAt = 0
 	}
-	if l == nil || !l.frozen && l.stopped == [3]bool{} {
+	if l == nil || (!l.frozen && l.stopped == [3]bool{}) {
 		return
 	}
 	l.note("thawed")

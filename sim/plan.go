@@ -54,7 +54,7 @@ func DrawPlan(opt Options) Plan {
 	share := []float64{0.1, 0.3, 0.5}[m.rng.IntN(3)]
 	var kinds []string
 	for _, k := range faultKinds {
-		if slices.Contains(opt.With, k.name) || m.chance(share) && !slices.Contains(opt.Without, k.name) {
+		if slices.Contains(opt.With, k.name) || (m.chance(share) && !slices.Contains(opt.Without, k.name)) {
 			kinds = append(kinds, k.name)
 		}
 	}

@@ -216,7 +216,7 @@ func (p *postgres) add(r walRecord) walRecord {
 
 // replay applies what is flushed, unless something blocks it.
 func (p *postgres) replay() {
-	if !p.paused && !p.reader || p.rw {
+	if (!p.paused && !p.reader) || p.rw {
 		p.replayed = min(p.d.flushed, p.recoveryLimit)
 	}
 }
@@ -296,7 +296,7 @@ func (p *postgres) commit(id uint64, done func(acked bool)) bool {
 // release answers the commits that enough listed senders have acknowledged.
 func (p *postgres) release() {
 	p.waiting = slices.DeleteFunc(p.waiting, func(c *commit) bool {
-		if p.d.flushed < c.n || !c.free && p.acks(c.lsn) < p.k {
+		if p.d.flushed < c.n || (!c.free && p.acks(c.lsn) < p.k) {
 			return false
 		}
 		p.progress = p.w.now
@@ -418,7 +418,8 @@ func (p *postgres) promoteExternally() {
 		return
 	}
 	p.paused = false
-	if p.promoteRequested = p.reader; p.promoteRequested {
+	p.promoteRequested = p.reader
+	if p.promoteRequested {
 		return
 	}
 	end := p.d.posAt(len(p.d.recs))

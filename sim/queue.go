@@ -13,7 +13,7 @@ type scheduled struct {
 	fn    func()
 }
 
-func (a *scheduled) before(b *scheduled) bool { return a.at < b.at || a.at == b.at && a.seq < b.seq }
+func (a *scheduled) before(b *scheduled) bool { return a.at < b.at || (a.at == b.at && a.seq < b.seq) }
 
 // queue is a heap in which each element has four children. It is written out here because it takes a quarter of a run's
 // time.

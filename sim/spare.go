@@ -78,7 +78,8 @@ func (e *simGateway) checkSpare(s spare) {
 	if s.standing {
 		e.adoptedStanding++
 	}
-	if e.adopted++; !s.p.admitted {
+	e.adopted++
+	if !s.p.admitted {
 		e.w.check.fail("16.28", "a spare on %s gets a client before admission", s.p.l.n.name)
 	}
 }

@@ -72,7 +72,7 @@ func (p *postgres) connect(s *stream) {
 	}
 	s.up = u
 	mine, theirs := p.d.recs, u.d.recs[:u.d.flushed]
-	if n := len(mine); n > len(theirs) || n > 0 && mine[n-1].uid != theirs[n-1].uid {
+	if n := len(mine); n > len(theirs) || (n > 0 && mine[n-1].uid != theirs[n-1].uid) {
 		if u.d.system != p.d.system || !u.d.acceptsReceiverAt(p.d.end()) {
 			return
 		}
@@ -167,7 +167,7 @@ func (s *stream) pump() {
 		return
 	}
 	n := s.up.d.flushed
-	if !s.diverged && n <= len(s.down.d.recs) || s.diverged && s.up.d.end().LSN <= s.flushLSN {
+	if (!s.diverged && n <= len(s.down.d.recs)) || (s.diverged && s.up.d.end().LSN <= s.flushLSN) {
 		return
 	}
 	if s.w.net.cutPG[s.up.l.n.idx][s.down.l.n.idx] {

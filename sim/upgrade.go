@@ -107,7 +107,8 @@ func (j *job) restore() {
 
 // keepRollbackCopy keeps the replaced data as the alternate data directory, if the task requests that.
 func (j *job) keepRollbackCopy() {
-	if v := j.l.vol; j.t.Keep {
+	v := j.l.vol
+	if j.t.Keep {
 		old := *v.pg
 		v.alternate = &old
 	}

@@ -95,12 +95,14 @@ func New(opt Options) *World {
 	}
 	w.formation = cluster.FormationSettings{Cluster: "sim", LeaseMS: 2000, Mode: opt.Mode, MaxLag: opt.MaxLag}
 	for i, n := range w.nodes {
-		if n.nonMember = i >= len(w.nodes)-opt.Later; !n.nonMember {
+		n.nonMember = i >= len(w.nodes)-opt.Later
+		if !n.nonMember {
 			w.formation.Peers = append(w.formation.Peers, n.name)
 		}
 	}
 	for _, n := range w.nodes {
-		if n.peers = w.formation.Peers; n.nonMember {
+		n.peers = w.formation.Peers
+		if n.nonMember {
 			n.peers = append(slices.Clone(n.peers), n.name)
 		}
 	}

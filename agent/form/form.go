@@ -149,7 +149,8 @@ func (f *Former) Offer(now time.Duration, linked ...cluster.NodeName) (e cluster
 	slices.Sort(to)
 	to = slices.DeleteFunc(slices.Compact(to), func(n cluster.NodeName) bool { return n == f.own.Name })
 	o := f.own
-	if o.Seen = seen; o.Waits != "" {
+	o.Seen = seen
+	if o.Waits != "" {
 		o.Seen = nil // an older version does not know Waits, but it forms no cluster with a node that hears nobody
 	}
 	return cluster.Envelope{From: f.own.Inc, Offer: &o}, to, true

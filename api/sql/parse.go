@@ -89,7 +89,8 @@ func parseArguments(text string) ([]value, error) {
 		quoted := strings.ReplaceAll(m[2], "''", "'")
 		if m[1] != "" { // quote_literal uses E'' for a string with a backslash
 			parts := strings.Split(quoted, `\\`)
-			if quoted = strings.Join(parts, `\`); slices.ContainsFunc(parts, func(p string) bool { return strings.Contains(p, `\`) }) {
+			quoted = strings.Join(parts, `\`)
+			if slices.ContainsFunc(parts, func(p string) bool { return strings.Contains(p, `\`) }) {
 				return nil, errStatement
 			}
 		}

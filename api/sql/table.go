@@ -202,7 +202,8 @@ func logStats(v *view.View, _ uint64) []logStatsRow {
 	var out []logStatsRow
 	for _, m := range v.State.Members {
 		a := logStatsRow{Node: string(m.Name), Leads: m.Inc == v.Leader, Votes: v.State.IsVoter(m.Inc)}
-		if s, _ := v.StatusOf(m.Inc); m.Inc == v.Self {
+		s, _ := v.StatusOf(m.Inc)
+		if m.Inc == v.Self {
 			a.Term, a.Applied = &v.Term, &v.Applied
 		} else if s != nil {
 			a.Applied = &s.RaftMatch

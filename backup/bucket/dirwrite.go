@@ -137,7 +137,7 @@ func publish(temp, target string, once bool) error {
 // removeObject removes an object and its checksum file.
 func removeObject(path string) error {
 	info, err := os.Lstat(path)
-	if isNotExist(err) || err == nil && info.IsDir() {
+	if isNotExist(err) || (err == nil && info.IsDir()) {
 		return nil
 	}
 	if err == nil {

@@ -18,7 +18,8 @@ func rootCAs(system *x509.CertPool) *x509.CertPool {
 			continue
 		}
 		with := system.Clone()
-		if with.AddCert(certificate); with.Equal(system) {
+		with.AddCert(certificate)
+		if with.Equal(system) {
 			return nil
 		}
 		pool.AddCertWithConstraint(certificate, root.Constraint)

@@ -71,7 +71,7 @@ func (p location) host(region string) string {
 // bucket names with dots.
 func (p location) virtualHosted(region string) bool {
 	onAWS := strings.HasSuffix(p.host(region), ".amazonaws.com")
-	return p.pathStyle == "off" || p.pathStyle == "" && onAWS && !strings.Contains(p.bucket, ".")
+	return p.pathStyle == "off" || (p.pathStyle == "" && onAWS && !strings.Contains(p.bucket, "."))
 }
 
 // newCore returns a minio-go client for one region that decides as little as possible by itself.
@@ -126,7 +126,8 @@ func (s *s3Bucket) do(ctx context.Context, op string, call func(context.Context,
 			if err = call(context.WithValue(ctx, attemptKey{}, a), a); err == nil {
 				return nil
 			}
-			if err = s.translateError(op, a, err); a.progressed {
+			err = s.translateError(op, a, err)
+			if a.progressed {
 				try = 0
 			}
 		}

@@ -107,7 +107,7 @@ func (s *s3Bucket) advise(f *responseError, date string) string {
 	if f.Region != "" && s.loc.region != "" && f.Region != s.loc.region {
 		return "write region=" + f.Region + " in the address"
 	}
-	if f.status/100 == 3 || f.status == http.StatusNotFound && f.Code != "NoSuchKey" && f.Code != "NoSuchUpload" {
+	if f.status/100 == 3 || (f.status == http.StatusNotFound && f.Code != "NoSuchKey" && f.Code != "NoSuchUpload") {
 		return "is endpoint=" + host + " the address of an S3 store?"
 	}
 	return ""
@@ -151,7 +151,7 @@ func isRetryable(err error) bool {
 		case "BadDigest", "XAmzContentSHA256Mismatch": // the payload was altered on its way
 			return true
 		}
-		return e.status >= 500 && e.status != http.StatusNotImplemented ||
+		return (e.status >= 500 && e.status != http.StatusNotImplemented) ||
 			e.status == http.StatusTooManyRequests || e.status == http.StatusRequestTimeout
 	}
 	permanent := errors.Is(err, errNotS3) || errors.Is(err, errListStuck) || errors.Is(err, errRejected)

@@ -74,7 +74,8 @@ func (b *resumingReader) Read(p []byte) (int, error) {
 	if err == nil || errors.Is(err, io.EOF) {
 		return n, err
 	}
-	if b.failures++; b.failures < len(retryDelays) && b.ctx.Err() == nil && b.etag != "" {
+	b.failures++
+	if b.failures < len(retryDelays) && b.ctx.Err() == nil && b.etag != "" {
 		next, _, resumeErr := b.s.get(b.ctx, b.key, b.offset, b.etag)
 		if resumeErr == nil {
 			_ = b.r.Close()

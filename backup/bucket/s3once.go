@@ -68,7 +68,7 @@ func (in *intents) acquire(ctx context.Context, key string) ([]string, error) {
 		if err == nil {
 			err = in.bucket.checkAbsent(ctx, key, true) // after the listing: a finished writer has deleted its intent
 		}
-		if err != nil || rival == "" && in.own != "" {
+		if err != nil || (rival == "" && in.own != "") {
 			return same, err
 		}
 		if announce = rival == ""; announce {
@@ -100,7 +100,8 @@ func (in *intents) announce(ctx context.Context) error {
 
 func (in *intents) withdraw(ctx context.Context) error {
 	own := in.own
-	if in.own = ""; own == "" {
+	in.own = ""
+	if own == "" {
 		return nil
 	}
 	return in.bucket.delete(ctx, own)

@@ -140,7 +140,7 @@ func (s *partReader) next(buffer []byte) ([]byte, bool, error) {
 	if err != nil && !last {
 		return nil, false, err
 	}
-	if s.size > 0 && (last && s.n != s.size || !last && s.n >= s.size) {
+	if s.size > 0 && ((last && s.n != s.size) || (!last && s.n >= s.size)) {
 		if !last {
 			s.n++ // at least one more byte
 		}
@@ -255,7 +255,8 @@ func (s *s3Bucket) putParts(ctx context.Context, name, id string, in *partReader
 			free <- extra
 		}
 		payload, end, err := in.next(<-free)
-		switch last = end; {
+		last = end
+		switch {
 		case err != nil:
 			fail(err)
 		case len(results) == maxParts:

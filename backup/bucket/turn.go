@@ -61,7 +61,7 @@ var errHeldTooLong = errors.New("an earlier object is still being written")
 // bodyInTurn returns a request body that keeps back its last byte until the turn has come. A server stores no object before
 // it has the whole body, so all that remains to be done in sequence is one round trip.
 func (s *s3Bucket) bodyInTurn(ctx context.Context, t *Turn, payload []byte) (io.Reader, error) {
-	if at := s.heldTooLongAt.Load(); t == nil || len(payload) == 0 || at != nil && time.Since(*at) < holdPause {
+	if at := s.heldTooLongAt.Load(); t == nil || len(payload) == 0 || (at != nil && time.Since(*at) < holdPause) {
 		return bytes.NewReader(payload), t.Wait(ctx)
 	}
 	last := bytes.NewReader(payload[len(payload)-1:])

@@ -210,7 +210,7 @@ func checkSettings(d status.Doc, answers map[string]NodeFacts) status.Check {
 		a, asked := answers[m.Name]
 		switch {
 		case m.Role == status.RoleWitness || m.Role == status.RoleLearner: // they never become primary
-		case !asked || a.Err != nil || len(a.Settings) == 0 || a.Settings[hbaFile] == "" && m.State != status.StateServing && m.State != status.StateStreaming: // no data yet
+		case !asked || a.Err != nil || len(a.Settings) == 0 || (a.Settings[hbaFile] == "" && m.State != status.StateServing && m.State != status.StateStreaming): // no data yet
 			missing = append(missing, m.Name)
 		default:
 			known[m.Name] = a.Settings

@@ -99,7 +99,8 @@ func checkDisk(dir string) status.Check {
 		if path == dir {
 			forData = free
 		}
-		if c := judgeDisk(path, free, size); worst.State != Trouble {
+		c := judgeDisk(path, free, size)
+		if worst.State != Trouble {
 			worst = c
 		}
 	}

@@ -38,7 +38,8 @@ func checkReplicatedSettings(d status.Doc, answers map[string]NodeFacts) status.
 	if len(missing) > 0 {
 		return unknown("settings", errors.New("the current configuration is not known to be on "+strings.Join(missing, ", ")))
 	}
-	if slices.Sort(pending); len(pending) > 0 {
+	slices.Sort(pending)
+	if len(pending) > 0 {
 		notes = append(notes, "Pending until pgquorum restart: "+strings.Join(slices.Compact(pending), ", "))
 	}
 	return ok("settings", "%s", strings.Join(append([]string{describeSameness(*d.Config, current)}, notes...), ". "))

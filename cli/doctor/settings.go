@@ -54,7 +54,7 @@ func Settings(p DataLocation) map[string]string {
 		if i == 0 && p.StateDir != "" {                                                                 // pgquorum sizes these by the volume, unless the user has set them
 			yours, _ := conf.Load(conf.Disk{}, filepath.Join(p.DataDir, "postgresql.conf"))
 			maps.DeleteFunc(found, func(name, _ string) bool {
-				return name == "wal_keep_size" && yours[name] == "" || name == "max_wal_size" && (yours[name] == "" || yours[name] == "1GB")
+				return (name == "wal_keep_size" && yours[name] == "") || (name == "max_wal_size" && (yours[name] == "" || yours[name] == "1GB"))
 			})
 		}
 		maps.Copy(all, found)

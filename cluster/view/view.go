@@ -82,7 +82,7 @@ func (v *View) Peer(inc cluster.Incarnation) *Peer {
 // Linked reports whether a node is this one or has a link to it.
 func (v *View) Linked(inc cluster.Incarnation) bool {
 	p := v.Peer(inc)
-	return inc == v.Self || p != nil && p.Linked
+	return inc == v.Self || (p != nil && p.Linked)
 }
 
 // VersionOf is the version that a node runs, or ran when it was last there.
@@ -120,7 +120,7 @@ func (v *View) Reachable() []cluster.Incarnation {
 // Initializing reports whether the cluster is still being initialised or first cloned, and has never accepted clients.
 func (v *View) Initializing() bool {
 	s := v.State
-	return s != nil && v.Linked(s.Founder) && v.ServingPrimary() == 0 && (s.Phase == cluster.PhaseBlank || s.Phase == cluster.PhasePromoted && s.NeedsCopy)
+	return s != nil && v.Linked(s.Founder) && v.ServingPrimary() == 0 && (s.Phase == cluster.PhaseBlank || (s.Phase == cluster.PhasePromoted && s.NeedsCopy))
 }
 
 // OneCopy reports whether an acknowledged commit may be on a single node although more nodes have data (PROTOCOL 3.4).
@@ -139,7 +139,7 @@ func (v *View) OneCopy() bool {
 	if data == 1 {
 		return len(s.Former) > 0
 	}
-	return data > 1 && !s.Async() && (s.D.K == 0 || s.Pending != nil && s.Pending.K == 0)
+	return data > 1 && !s.Async() && (s.D.K == 0 || (s.Pending != nil && s.Pending.K == 0))
 }
 
 // StatusOf returns a node's status and its age, or nil if there is no fresh one.

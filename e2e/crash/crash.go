@@ -80,7 +80,8 @@ func PowerCut(volumes ...*Volume) (time.Duration, error) {
 	roots := make([]*os.File, len(volumes))
 	for i, v := range volumes {
 		wg.Go(func() {
-			if errs[i] = v.writeBackRandomBlocks(); errs[i] == nil {
+			errs[i] = v.writeBackRandomBlocks()
+			if errs[i] == nil {
 				roots[i], errs[i] = os.Open(v.path)
 			}
 		})
@@ -107,7 +108,7 @@ func PowerCut(volumes ...*Volume) (time.Duration, error) {
 func (v *Volume) writeBackRandomBlocks() error {
 	const block = 4096
 	return filepath.WalkDir(v.Dir(), func(path string, d fs.DirEntry, err error) error {
-		if errors.Is(err, fs.ErrNotExist) || err == nil && !d.Type().IsRegular() {
+		if errors.Is(err, fs.ErrNotExist) || (err == nil && !d.Type().IsRegular()) {
 			return nil // files come and go while the node runs
 		}
 		if err != nil {

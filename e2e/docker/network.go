@@ -160,7 +160,7 @@ func (c Container) probePort(ctx context.Context, ip string, port int, want bool
 	}
 	late, ok := errors.AsType[net.Error](err)
 	silent, answered := ok && late.Timeout(), err == nil || errors.Is(err, syscall.ECONNREFUSED)
-	if want && answered || !want && silent {
+	if (want && answered) || (!want && silent) {
 		return nil
 	}
 	return fmt.Errorf("port %d of %s: answered %t (%w), want %t", port, ip, answered, err, want)

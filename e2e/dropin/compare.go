@@ -71,7 +71,7 @@ const prefixMarker = " ..."
 func matchesTable(table, diff []string) bool {
 	for i, line := range table {
 		start, long := strings.CutSuffix(line, prefixMarker)
-		if len(diff) == 0 || long && !strings.HasPrefix(diff[0], start) || !long && diff[0] != line {
+		if len(diff) == 0 || (long && !strings.HasPrefix(diff[0], start)) || (!long && diff[0] != line) {
 			return false
 		}
 		sign := diff[0][0]
@@ -138,7 +138,7 @@ func diff(first, second string) []string {
 		switch {
 		case i < len(a) && j < len(b) && a[i] == b[j]:
 			i, j = i+1, j+1
-		case j == len(b) || i < len(a) && common[i+1][j] >= common[i][j+1]:
+		case j == len(b) || (i < len(a) && common[i+1][j] >= common[i][j+1]):
 			out, i = append(out, "-"+a[i]), i+1
 		default:
 			out, j = append(out, "+"+b[j]), j+1

@@ -253,7 +253,8 @@ func (s stream) Write(p []byte) (int, error) {
 	defer s.mu.Unlock()
 	*s.text += string(p)
 	if s.found == "" {
-		if s.found = s.match(s.log); s.found != "" {
+		s.found = s.match(s.log)
+		if s.found != "" {
 			s.stop()
 		}
 	}

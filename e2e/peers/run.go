@@ -39,7 +39,8 @@ const Limit = 2 * time.Minute
 func (r *Run) rounds() string {
 	most, times := 1, map[Figure]int{}
 	for _, f := range r.Figures {
-		if f.Value = 0; f.Table == Outage {
+		f.Value = 0
+		if f.Table == Outage {
 			times[f]++
 			most = max(most, times[f])
 		}

@@ -80,11 +80,13 @@ func (m *matcher) token(t, in string) (why string) {
 		}
 		m.s.Duration = d
 	case "RULE":
-		if m.s.Name = in; !ruleForm.MatchString(in) {
+		m.s.Name = in
+		if !ruleForm.MatchString(in) {
 			return fmt.Sprintf("%q is not a rule number (see docs/internals/rules.md)", in)
 		}
 	case "NAME":
-		if m.s.Name = in; !nameForm.MatchString(in) || m.p.isNodeName(in) {
+		m.s.Name = in
+		if !nameForm.MatchString(in) || m.p.isNodeName(in) {
 			return fmt.Sprintf("%q is taken or invalid: choose a new name of lower-case letters and digits", in)
 		}
 	case "KIND", "COMMAND", "TEXT":
@@ -142,7 +144,7 @@ func (p *parser) isNodeName(name string) bool {
 func (p *parser) ref(in string, all, or bool) (Ref, string) {
 	first, second, two := strings.Cut(in, "/")
 	r := Ref{Name: first, Else: second}
-	if p.isNodeName(first) && (first != "all" || all) && (!two || or && first == "primary" && slices.Contains(p.nodes(), second)) {
+	if p.isNodeName(first) && (first != "all" || all) && (!two || (or && first == "primary" && slices.Contains(p.nodes(), second))) {
 		return r, ""
 	}
 	names := slices.Concat(p.nodes(), roles, []string{"standby1"}, p.names)

@@ -198,7 +198,7 @@ func (p *parser) setting(rest string, args []string) string {
 func (p *parser) onlyIn(rest string, _ []string) string {
 	world, why, ok := strings.Cut(rest, ":")
 	p.s.Only, p.s.Why = strings.TrimSpace(world), strings.TrimSpace(why)
-	if !ok || p.s.Why == "" || p.s.Only != Sim && p.s.Only != Containers {
+	if !ok || p.s.Why == "" || (p.s.Only != Sim && p.s.Only != Containers) {
 		return fmt.Sprintf("%q lacks a world or a reason: write only sim: REASON, or only containers: REASON", rest)
 	}
 	return ""
@@ -226,7 +226,7 @@ func (p *parser) checkFile() {
 			p.fail("set "+set.Name, "the simulation does not support this setting: add only containers: REASON, or use one of %s", strings.Join(simSettings, ", "))
 		}
 	}
-	if s.Only != Sim && (s.Nodes+s.Witness != 3 || s.Witness != 0 && !s.Lifecycle || s.Noise) {
+	if s.Only != Sim && (s.Nodes+s.Witness != 3 || (s.Witness != 0 && !s.Lifecycle) || s.Noise) {
 		p.fail("the file", "%s and no noise: add only sim: REASON", threeOnly)
 	}
 	if s.Quick && s.Only == Sim {
@@ -309,7 +309,7 @@ func (p *parser) add(s Step) {
 	if s.kind.pattern == "let NAME = NODE" {
 		p.names = append(p.names, s.Name)
 	}
-	p.armed = s.Then != nil || p.armed && w.pattern != "wait struck"
+	p.armed = s.Then != nil || (p.armed && w.pattern != "wait struck")
 	p.did = p.did || w.acts
 	p.base = p.base || w.pattern == "wait redundant"
 	p.s.Steps = append(p.s.Steps, s)

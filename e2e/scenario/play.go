@@ -176,7 +176,7 @@ func (p *play) epochs(ctx context.Context, s Step) error {
 	}
 	was := p.base
 	p.base = e
-	if e == was+s.Number || s.Optional && e > was+s.Number {
+	if e == was+s.Number || (s.Optional && e > was+s.Number) {
 		return nil
 	}
 	return fmt.Errorf("epoch %d after %d", e, was)

@@ -192,7 +192,7 @@ func (s Status) CheckRedundant(nodes int) error {
 		}
 	}
 	never := learners > 0 && nodes-learners < 3
-	if s.Primary == "" || !s.Redundant && !never || streaming < nodes-1 {
+	if s.Primary == "" || (!s.Redundant && !never) || streaming < nodes-1 {
 		return fmt.Errorf("primary %q, %d of %d standbys stream, redundant: %t (%s)", s.Primary, streaming, nodes-1, s.Redundant, s)
 	}
 	return nil

@@ -93,7 +93,7 @@ func (w *Watch) probe(ctx context.Context, c *client, node string, local bool) {
 			return conn.QueryRow(ctx, "insert into probe values ($1) returning "+timelineSQL, node).Scan(&x.timeline)
 		})
 		x.done = time.Now()
-		if err != nil || standby || outcome != ledger.Acknowledged || local && w.justThawed(x.done) {
+		if err != nil || standby || outcome != ledger.Acknowledged || (local && w.justThawed(x.done)) {
 			return
 		}
 		w.twoWriters(w.order.add(x))

@@ -69,7 +69,8 @@ func Start(ctx context.Context, opt Options) (*Watch, error) {
 	ctx, w.stop = context.WithCancel(context.WithoutCancel(ctx))
 	start := func(dsn string, set map[string]string, run func(*client)) {
 		c, e := opt.newClient(dsn, set)
-		if err = errors.Join(err, e); e == nil {
+		err = errors.Join(err, e)
+		if e == nil {
 			w.clients.Go(func() { run(c) })
 		}
 	}

@@ -66,7 +66,7 @@ func Serve(ctx context.Context, env []string, logger func(level, format string) 
 		Tell: func(s cluster.Archive) {
 			writeMu.Lock()
 			defer writeMu.Unlock()
-			cpus.use(s.Doing != "" || s.AgeS > 0 && s.Sent == s.Until)
+			cpus.use(s.Doing != "" || (s.AgeS > 0 && s.Sent == s.Until))
 			if text, err := json.Marshal(s); err == nil {
 				_, _ = control.Write(append(text, '\n')) // if PID 1 is gone, this process ends too
 			}
@@ -86,7 +86,8 @@ func Serve(ctx context.Context, env []string, logger func(level, format string) 
 				return
 			}
 			_ = loglevel.Set(s.LogLevel) // the line of ArchiveLastWAL has none
-			if a.SetState(s.ClusterState); s.Stopped {
+			a.SetState(s.ClusterState)
+			if s.Stopped {
 				return
 			}
 		}

@@ -44,7 +44,8 @@ func (s *stallDetector) observe(state backup.ClusterState, status cluster.Archiv
 func (s *stallDetector) amend(status cluster.Archive) cluster.Archive {
 	text := ""
 	if s.duration >= stallReportDelay {
-		if status.AgeS = max(status.AgeS, int64(s.duration.Seconds())); status.Blocked == "" || status.Trouble == "" {
+		status.AgeS = max(status.AgeS, int64(s.duration.Seconds()))
+		if status.Blocked == "" || status.Trouble == "" {
 			text = "nothing has reached the bucket for " + s.duration.Round(time.Second).String()
 		}
 	}

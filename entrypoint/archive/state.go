@@ -25,7 +25,8 @@ func ClusterState(v *view.View, server basebackup.Server) backup.ClusterState {
 	}
 	s.Follows = !s.Primary && v.Streaming(v.Self)
 	if p, age := v.PrimaryStatus(); p != nil && p.Archive != nil {
-		if s.Told = *p.Archive; s.Told.Sent != 0 || s.Told.AgeS != 0 { // or it says nothing of the lag
+		s.Told = *p.Archive
+		if s.Told.Sent != 0 || s.Told.AgeS != 0 { // or it says nothing of the lag
 			s.Told.AgeS += int64((age + lagRounding).Seconds())
 		}
 	}

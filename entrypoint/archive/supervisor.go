@@ -157,7 +157,8 @@ const lastWALTimeout = 5 * time.Second
 // child for that alone.
 func (k *Supervisor) ArchiveLastWAL(ctx context.Context) {
 	last := k.Last()
-	if last.Wrote = k.wrote.Load(); last.Wrote == nil {
+	last.Wrote = k.wrote.Load()
+	if last.Wrote == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, lastWALTimeout)
@@ -242,7 +243,8 @@ func (k *Supervisor) SetCredentials(c bucket.Credentials) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	changed := c != k.currentCredentials()
-	if k.credentials.Store(&c); changed && k.kill != nil {
+	k.credentials.Store(&c)
+	if changed && k.kill != nil {
 		_ = k.kill() // it may have exited
 	}
 }
@@ -282,7 +284,7 @@ func (k *Supervisor) sendState(state backup.ClusterState) {
 	if n := len(state.Config); n > 0 {
 		config = state.Config[n-1].Version
 	}
-	if k.control == nil || bytes.Equal(text, k.sent) && config == k.config {
+	if k.control == nil || (bytes.Equal(text, k.sent) && config == k.config) {
 		return
 	}
 	line, limit := text, stateInterval

@@ -158,7 +158,7 @@ type waitLog struct {
 func (n *node) reportWaiting(last *waitLog, reason waitReason) {
 	n.forming.Store(&reason)
 	now, why := Now(), reason.why
-	if why != last.why && now > last.at+waitLogMinInterval || now > last.at+waitLogInterval {
+	if (why != last.why && now > last.at+waitLogMinInterval) || now > last.at+waitLogInterval {
 		last.why, last.at = why, now
 		n.log.Info("formation", "reason", strings.ReplaceAll(why, "\n", ": "))
 	}
@@ -205,10 +205,12 @@ func (n *node) makeOffer(ctx context.Context) (cluster.Offer, error) {
 		return cluster.Offer{}, err
 	}
 	o := n.baseOffer()
-	if o.Seed = n.files.seed(); n.follower != nil {
+	o.Seed = n.files.seed()
+	if n.follower != nil {
 		return n.promotedOffer(ctx, o)
 	}
-	if o.Waits = n.adoptionBlocker(ctx); o.Waits != "" {
+	o.Waits = n.adoptionBlocker(ctx)
+	if o.Waits != "" {
 		return o, nil // peers do not count such an offer, so it need not be durable
 	}
 	switch d.Kind {
@@ -218,7 +220,8 @@ func (n *node) makeOffer(ctx context.Context) (cluster.Offer, error) {
 		o.Waits = "its data directory " + n.opt.Postgres.DataDir + " cannot be used: " + d.Why
 		return o, nil
 	case pgctl.Empty, pgctl.Interrupted:
-		if o.Waits = n.opt.Old.Missing; o.Waits != "" {
+		o.Waits = n.opt.Old.Missing
+		if o.Waits != "" {
 			return o, nil
 		}
 		if n.opt.Config.Adopt && n.opt.Old.Adopt == "" { // I7: a wrong path must not become an empty database

@@ -45,7 +45,8 @@ func (n *node) credentials(s *cluster.State) (pgctl.Credentials, error) {
 		if err != nil {
 			return pgctl.Credentials{}, err
 		}
-		if c.Generations = append(c.Generations, p); seed == current {
+		c.Generations = append(c.Generations, p)
+		if seed == current {
 			c.Replication, c.Local = p.Replication, p.Local
 		}
 	}

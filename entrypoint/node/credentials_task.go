@@ -24,7 +24,8 @@ func (s *localServer) refreshKeys(ctx context.Context, t agent.Task) (r agent.Re
 		return r, err
 	}
 	err = pg.ReloadCertificate()
-	if r.Keys.Busy = errors.Is(err, pgctl.ErrBusy); r.Keys.Busy {
+	r.Keys.Busy = errors.Is(err, pgctl.ErrBusy)
+	if r.Keys.Busy {
 		return r, nil
 	}
 	if err == nil && t.Primary {

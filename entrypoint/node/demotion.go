@@ -61,7 +61,8 @@ func (d *demotion) prepare(ctx context.Context, r cluster.Request) error {
 	for _, m := range s.Members {
 		names = append(names, m.Name)
 	}
-	if slices.Sort(names); !slices.Equal(names, o.Formed.Peers) {
+	slices.Sort(names)
+	if !slices.Equal(names, o.Formed.Peers) {
 		return fmt.Errorf("a standby cluster consists of the nodes in PGQUORUM_PEERS: make that list exactly %s", cluster.JoinNames(names, ", "))
 	}
 	if err := follow.CheckDemotion(ctx, o.Config.Follow.Reveal(), s, r.MayLose); err != nil || s.Primary() != o.Agent.Self {
@@ -83,7 +84,8 @@ func (d *demotion) record(end cluster.Demotion, store []byte) error {
 	if d.recorded {
 		return nil
 	}
-	if d.left = end.Left; d.left {
+	d.left = end.Left
+	if d.left {
 		err := leaving{d.n}.record(end, !exists(filepath.Join(d.n.files.dir, leavingFile)))
 		d.recorded = err == nil
 		return err
@@ -182,7 +184,7 @@ const changeoverWait = 30 * time.Second
 func peersRejoin(peers []cluster.Offer, absent int, waited time.Duration) bool {
 	hasData := func(o cluster.Offer) bool { return o.Follow != nil }
 	streams := func(o cluster.Offer) bool { return hasData(o) && o.Follow.State == cluster.FollowStreaming }
-	expected := slices.ContainsFunc(peers, hasData) || absent > 0 && waited < changeoverWait
+	expected := slices.ContainsFunc(peers, hasData) || (absent > 0 && waited < changeoverWait)
 	return expected && !slices.ContainsFunc(peers, streams)
 }
 
@@ -204,10 +206,12 @@ func (d *demotion) publishStore(ctx context.Context) {
 			store = encodeStore(&n.fsm.Store)
 		}
 		var err error
-		if d.mu.Lock(); !d.recorded {
+		d.mu.Lock()
+		if !d.recorded {
 			err = follow.PublishStore(data, store)
 		}
-		if d.mu.Unlock(); err != nil && !warned {
+		d.mu.Unlock()
+		if err != nil && !warned {
 			n.log.Warn("the key-value store does not reach the standby cluster", "err", err)
 		}
 		warned = err != nil

@@ -81,7 +81,7 @@ func (p portProbe) probe(ctx context.Context, peer view.Peer) (result portResult
 		return portOpen, label
 	}
 	heard, _ := p.view().StatusOf(peer.Inc)
-	if ctx.Err() != nil || timedOut(err) && heard == nil {
+	if ctx.Err() != nil || (timedOut(err) && heard == nil) {
 		return portSlow, label
 	}
 	return portClosed, fmt.Sprintf("%s (%v)", label, err)

@@ -82,7 +82,7 @@ func (n *node) openFollower(p *pgctl.Postgres) (err error) {
 		n.log.Warn("PGQUORUM_FOLLOW is ignored, because PGQUORUM_RESTORE is set: this cluster will take writes")
 		address = ""
 	}
-	if n.opt.Agent.Learner && n.demotion.last == nil || n.opt.Old.Waits != "" || n.opt.Old.Adopt != "" {
+	if (n.opt.Agent.Learner && n.demotion.last == nil) || n.opt.Old.Waits != "" || n.opt.Old.Adopt != "" {
 		address = ""
 	}
 	opened := Now()
@@ -148,7 +148,8 @@ func (n *node) exchangeFollowers(ctx context.Context, f *form.Former, keys *clus
 			f.ReplaceOffer(own)
 		}
 		n.sendOffer(f)
-		if n.standby.Store(&standbyCluster{f.Offers(), keys, n.follower.Config()}); before.Reads() != own.Follow.Reads() {
+		n.standby.Store(&standbyCluster{f.Offers(), keys, n.follower.Config()})
+		if before.Reads() != own.Follow.Reads() {
 			n.gateways.Changed()
 		}
 		if slices.ContainsFunc(f.Offers(), func(o cluster.Offer) bool { return o.Follow != nil && o.Follow.Promoted }) {

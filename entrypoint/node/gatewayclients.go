@@ -72,7 +72,8 @@ func (c gatewayClients) Pending(sessions, readers int) {
 	k := c.n.links
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.open.Unprepared, k.open.Readers = sessions, readers; k.agentLoop != nil {
+	k.open.Unprepared, k.open.Readers = sessions, readers
+	if k.agentLoop != nil {
 		k.agentLoop.Post(k.open)
 	}
 }

@@ -107,7 +107,8 @@ func (k *links) attach(l *agent.Loop) {
 func (k *links) setOpenTransactions(n int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.open.Transactions = n; k.agentLoop != nil {
+	k.open.Transactions = n
+	if k.agentLoop != nil {
 		k.agentLoop.Post(k.open)
 	}
 }
@@ -298,7 +299,7 @@ func (k *links) handleEnvelope(from transport.Hello, env cluster.Envelope) {
 		}
 		return
 	}
-	if id := *k.n.clusterID.Load(); id == "" && k.n.standby.Load() == nil || env.ClusterID != id {
+	if id := *k.n.clusterID.Load(); (id == "" && k.n.standby.Load() == nil) || env.ClusterID != id {
 		return
 	}
 	if env.ClusterID == "" && env.Response != nil { // a standby cluster has no agent to pass it on

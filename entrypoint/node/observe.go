@@ -106,8 +106,11 @@ func (s *localServer) observeOnce(ctx context.Context, k *pollState) {
 	}
 	if !errors.Is(err, pgctl.ErrNotRunning) {
 		k.absent = 0
-	} else if k.absent++; k.absent%absentPolls == 0 { // its exit is reported elsewhere, unless it came just as a task ended
-		s.n.loop.Post(agent.PostgresAbsent{})
+	} else {
+		k.absent++
+		if k.absent%absentPolls == 0 { // its exit is reported elsewhere, unless it came just as a task ended
+			s.n.loop.Post(agent.PostgresAbsent{})
+		}
 	}
 	if err != nil {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) && !errors.Is(err, pgctl.ErrTemplateBusy) {
@@ -118,7 +121,8 @@ func (s *localServer) observeOnce(ctx context.Context, k *pollState) {
 	}
 	k.unresponsive = 0
 	if now := Now(); now > k.lastPIDCheck+time.Second {
-		if k.lastPIDCheck = now; s.pg.KillIfForeignPostmaster() {
+		k.lastPIDCheck = now
+		if s.pg.KillIfForeignPostmaster() {
 			s.n.log.Error("another server was started on this node's volume: postgres is stopped here immediately. Stop that container. What it wrote is only on this volume: save that, and then give this node an empty one")
 			return
 		}
@@ -143,7 +147,8 @@ func (s *localServer) observeOnce(ctx context.Context, k *pollState) {
 		k.stall = commitStall{}
 	} else {
 		f.Stuck = k.stall.update(Now(), st.SyncWaiting, s.n.syncStandbysNeeded(), senders, st.Flush)
-		if f.Cancelled, f.CancelledBy = st.Cancelled, st.CancelledBy; st.Cancelled > 0 {
+		f.Cancelled, f.CancelledBy = st.Cancelled, st.CancelledBy
+		if st.Cancelled > 0 {
 			level := slog.LevelDebug
 			// While commits wait, many clients may give up.
 			if now := Now(); k.lastCancelLog == 0 || now-k.lastCancelLog > time.Minute {
@@ -167,7 +172,8 @@ func (s *localServer) memberSenders(ctx context.Context, k *pollState, senders [
 			ours = append(ours, x)
 			continue
 		}
-		if found = append(found, x.Pid); !slices.Contains(k.rogueSenders, x.Pid) {
+		found = append(found, x.Pid)
+		if !slices.Contains(k.rogueSenders, x.Pid) {
 			s.n.log.Warn("terminating a wal sender: it acknowledges commits under the name of a member, for a role that is not the members'. "+
 				"Take REPLICATION from that role",
 				"role", x.User, "address", x.Addr, "name", x.App)

@@ -118,7 +118,8 @@ func (s nodeSecrets) holders() (ofSecret, ofGatewayKey secrets.Holders) {
 	if tr := s.n.tr.Load(); tr != nil {
 		for _, l := range tr.Links() {
 			name := string(l.Peer.Name)
-			if ofSecret[name], ofGatewayKey[name] = l.Peer.Secret, l.Peer.GatewayKey; l.Peer.GatewayKey == "" {
+			ofSecret[name], ofGatewayKey[name] = l.Peer.Secret, l.Peer.GatewayKey
+			if l.Peer.GatewayKey == "" {
 				delete(ofGatewayKey, name)
 			}
 		}

@@ -142,7 +142,7 @@ func (s *stateFiles) exclusionReason(hasData bool) (string, error) {
 	if errors.Is(err, os.ErrNotExist) {
 		return "", nil
 	}
-	if g, e := s.genesis(); err == nil && !hasData && s.needs.Level == 0 && (errors.Is(e, os.ErrNotExist) || e == nil && len(g.State) == 0) {
+	if g, e := s.genesis(); err == nil && !hasData && s.needs.Level == 0 && (errors.Is(e, os.ErrNotExist) || (e == nil && len(g.State) == 0)) {
 		if err := os.RemoveAll(filepath.Join(s.dir, "raft")); err != nil {
 			return "", err
 		}

@@ -59,7 +59,8 @@ func (c *storeCopy) refresh(now time.Time, minAge time.Duration) uint64 {
 		}
 	}
 	if err != nil {
-		if c.changed = nil; !c.warned {
+		c.changed = nil
+		if !c.warned {
 			c.log.Warn("the key-value store is not backed up", "err", err)
 		}
 	}

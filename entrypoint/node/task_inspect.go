@@ -87,7 +87,7 @@ func (s *localServer) inspectDataDir(ctx context.Context) (agent.Result, error) 
 // other node holds its commits.
 func (s *localServer) isSoleCopy() bool {
 	st := s.n.fsm.State()
-	return st == nil || st.Phase == cluster.PhaseBlank || st.Primary() == s.n.opt.Agent.Self && len(st.D.Set) == 1 && st.Pending == nil
+	return st == nil || st.Phase == cluster.PhaseBlank || (st.Primary() == s.n.opt.Agent.Self && len(st.D.Set) == 1 && st.Pending == nil)
 }
 
 // timelineHistory reads the history file of a timeline. A failure is only logged.

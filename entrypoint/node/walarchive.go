@@ -45,7 +45,8 @@ func (s *localServer) maintainWALArchive(ctx context.Context) {
 			continue
 		}
 		r, err := keeper.Reconcile(ctx, archiveCluster(v))
-		if epoch = v.Epoch().Epoch; !r.Busy {
+		epoch = v.Epoch().Epoch
+		if !r.Busy {
 			due = time.Now().Add(archiveInterval)
 		} else {
 			due = time.Time{}

@@ -68,7 +68,8 @@ func (s *localServer) rebuildCounters(ctx context.Context) {
 		if tables > 0 {
 			s.n.log.Info("analyzed tables, so that autovacuum knows their dead rows", "tables", tables)
 		}
-		switch attempts++; {
+		attempts++
+		switch {
 		case err == nil:
 			attempts = countersAttempts
 		case attempts == countersAttempts:

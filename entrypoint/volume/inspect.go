@@ -50,7 +50,8 @@ func inspect(a Request, mounts []Mount, home string) (Facts, error) {
 		if err != nil {
 			return f, fmt.Errorf("search for data in %s: %w", path, err)
 		}
-		if f.resolve(path); found {
+		f.resolve(path)
+		if found {
 			f.add(d)
 		}
 		state := filepath.Join(path, stateName) // pointless but harmless if path is a data directory

@@ -168,7 +168,7 @@ func (l Layout) StandaloneDataDir(a Request, f Facts) (string, error) {
 func (l Layout) inPlace(a Request, f Facts) (string, error) {
 	ours, others := l.splitByMajor(a)
 	switch {
-	case len(l.Old) == 0 || !config.Inside(l.DataDir, volumeRoot) || a.HasCustomDataDir() && len(f.States) == 0 && !f.hasData(l.DataDir):
+	case len(l.Old) == 0 || !config.Inside(l.DataDir, volumeRoot) || (a.HasCustomDataDir() && len(f.States) == 0 && !f.hasData(l.DataDir)):
 		return l.DataDir, nil
 	case len(ours) == 0:
 		return "", errors.New(majorMismatch(a, others))

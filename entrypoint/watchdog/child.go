@@ -176,7 +176,7 @@ func (c *child) enforce() (next time.Duration) {
 	case now < c.deadline:
 		c.killAt, c.lapsed = 0, false
 		c.signal(proc.ContinueNamespace, proc.ContinueDescendants)
-	case c.deadline == 0 || c.killAt != 0 && now >= c.killAt:
+	case c.deadline == 0 || (c.killAt != 0 && now >= c.killAt):
 		c.deadline, c.killAt, c.lapsed = 0, 0, false
 		c.signal(proc.KillNamespace, proc.KillDescendants)
 		fmt.Fprintln(c.log, "pgquorum watchdog: the lease was not renewed: killed every process")

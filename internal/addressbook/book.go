@@ -92,7 +92,8 @@ func (b *Book) Set(name cluster.NodeName, address string) (former string) {
 	if b.entries == nil {
 		b.entries = map[cluster.NodeName]string{}
 	}
-	if former, b.entries[name] = b.entries[name], address; address == "" {
+	former, b.entries[name] = b.entries[name], address
+	if address == "" {
 		delete(b.entries, name)
 	}
 	if b.file != "" && (former != address || b.unsaved) {

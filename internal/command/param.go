@@ -106,14 +106,16 @@ func (k Kind) parse(text string) (v value, err error) {
 		v.number, err = parseNumber(text, "the number of a rule: they count from 1, and pgquorum hba list shows them")
 	case KindDuration:
 		d, ok := duration.Parse(text)
-		if v.number = int64(d); !ok {
+		v.number = int64(d)
+		if !ok {
 			err = errors.New("give a duration such as 30s, 5m or 2h")
 		}
 	case KindTime:
 		v.number, err = ParseSchedule(text)
 	case KindNode, KindAnyNode:
 		// An unset variable in a script must not make a command act on all nodes.
-		if v.text = string(cluster.NameOf(text)); text == "" && k == KindNode {
+		v.text = string(cluster.NameOf(text))
+		if text == "" && k == KindNode {
 			err = errors.New("the name of the node is empty")
 		}
 	case KindSetting:

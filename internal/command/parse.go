@@ -31,7 +31,7 @@ func (s Spec) Parse(words []string, now time.Time) (Args, error) {
 			positional, words, literal = append(positional, words[:next]...), words[next:], true
 		case known:
 			words, err = a.addFlag(p, word, words, now)
-		case name == typed || word == "-" || literal || isNumber(word) && s.takesValues():
+		case name == typed || word == "-" || literal || (isNumber(word) && s.takesValues()):
 			positional = append(positional, word)
 		case name == "h" || name == "help":
 			err = ErrHelp

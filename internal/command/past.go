@@ -48,7 +48,7 @@ func pastCommands() []Spec {
 func buildRestore(a Args) (cluster.Request, error) {
 	r, err := build(a)
 	r.RestoreTo = a.Text(Target)
-	if other := r.Undo || r.Finish || r.Cancel; other == a.Given(Target) || !other && r.RestoreTo == "" {
+	if other := r.Undo || r.Finish || r.Cancel; other == a.Given(Target) || (!other && r.RestoreTo == "") {
 		err = errors.New("give one of --at TARGET, --undo, --finish and --cancel")
 	}
 	return r, err

@@ -94,7 +94,7 @@ func (f *Files) linesOf(path string, shared bool, depth int) (lines []Line, err 
 	for i, text := range strings.Split(string(content), "\n") {
 		l := Line{Path: path, Number: i + 1, Text: text, Shared: shared}
 		switch settings, bad := conf.Parse(text); {
-		case len(bad) > 0 || len(settings) > 0 && lacksQuotes(text, settings[0].Value):
+		case len(bad) > 0 || (len(settings) > 0 && lacksQuotes(text, settings[0].Value)):
 			l.Invalid = true
 			lines = append(lines, l)
 		case len(settings) == 0:
@@ -246,7 +246,8 @@ func (f *Files) set(k cluster.ConfigKey, value *string, keep bool) error {
 		case value == nil:
 			old = "#" + l.Text + "\n"
 		}
-		if f.replaceLine(l, old+line); value != nil {
+		f.replaceLine(l, old+line)
+		if value != nil {
 			return nil
 		}
 	}

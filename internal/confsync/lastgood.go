@@ -34,7 +34,7 @@ func (f *Files) Settings() Settings {
 	var text strings.Builder
 	for _, file := range []cluster.ConfigFile{cluster.FileConf, cluster.FileAuto} {
 		lines, err := f.Lines(file)
-		s.Broken = s.Broken || err != nil && f.Paths[file] != ""
+		s.Broken = s.Broken || (err != nil && f.Paths[file] != "")
 		for _, l := range lines {
 			text.WriteString(l.Text + "\n")
 			s.Broken = s.Broken || l.Invalid || l.Missing != nil

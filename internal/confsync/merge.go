@@ -91,7 +91,7 @@ func Merge(old *Record, in Input) Plan {
 	m.follow(copied)
 	m.propose()
 	r := &m.Record
-	r.Primary = in.Primary || r.Primary && m.Again
+	r.Primary = in.Primary || (r.Primary && m.Again)
 	m.Reload = m.Reload || len(m.TakeBack)+len(m.Write) > 0
 	if len(r.Held) == 0 {
 		r.Held = nil
@@ -155,7 +155,8 @@ func (m *merger) takeEdits() {
 		delete(r.Held, k)
 		switch {
 		case primary:
-			if r.Unsent, m.Reload = append(r.Unsent, k), true; m.in.Primary {
+			r.Unsent, m.Reload = append(r.Unsent, k), true
+			if m.in.Primary {
 				m.wins = append(m.wins, k)
 			}
 		case value == nil && k.File() == cluster.FileAuto && r.Base.Get(k) != nil: // ALTER SYSTEM RESET returns to the cluster's value
@@ -167,7 +168,7 @@ func (m *merger) takeEdits() {
 	for _, k := range slices.Sorted(maps.Keys(v.bad)) {
 		// Until the reload, further edits may complete a change: a certificate and its key take two ALTER SYSTEM. Invalid
 		// rules have a fallback of their own.
-		if k.IsSetting() && (m.in.Reloaded || k.File() == cluster.FileAuto && !strings.HasPrefix(k.Name(), "ssl")) {
+		if k.IsSetting() && (m.in.Reloaded || (k.File() == cluster.FileAuto && !strings.HasPrefix(k.Name(), "ssl"))) {
 			m.TakeBack[k], r.Refused = r.Seen.Get(k), k.Name()+": "+v.bad[k]
 		}
 	}
@@ -223,7 +224,8 @@ func (m *merger) findCulprits(v *verdict, edits cluster.ConfigEdits) {
 			with := maps.Clone(accepted)
 			with[k] = edits[k]
 			err := m.in.Check(m.Record.Seen, with)
-			if v.add(k, edits[k], err); err == nil {
+			v.add(k, edits[k], err)
+			if err == nil {
 				accepted = with
 			}
 		}
@@ -288,7 +290,7 @@ func (m *merger) follows(k cluster.ConfigKey, copied []cluster.ConfigFile) bool 
 	return changed && cluster.SameValue(k, r.Seen.Get(k), r.Base.Get(k))
 }
 
-func equal(a, b *string) bool { return a == b || a != nil && b != nil && *a == *b }
+func equal(a, b *string) bool { return a == b || (a != nil && b != nil && *a == *b) }
 
 func proposes(c *cluster.ChangeConfig, k cluster.ConfigKey, value *string) bool {
 	proposed, ok := c.Edits[k]

@@ -129,7 +129,8 @@ func rollbackTarget(s *cluster.State, version uint64) (*cluster.ConfigVersion, e
 func splitRules(text string) (parts []string, rules []int) {
 	part := ""
 	for line := range strings.Lines(strings.TrimSuffix(text, "\n") + "\n") {
-		if part += line; strings.HasSuffix(strings.TrimRight(line, "\r\n"), `\`) {
+		part += line
+		if strings.HasSuffix(strings.TrimRight(line, "\r\n"), `\`) {
 			continue
 		}
 		if len(cluster.ConfigRules(part)) > 0 {
@@ -185,13 +186,13 @@ func shadows(earlier, later string) bool {
 	if len(a) < 4 || len(b) < 4 {
 		return false
 	}
-	databases := a[1] == b[1] || a[1] == "all" && !strings.Contains(b[1], "replication") && !strings.Contains(b[1], "@")
-	if !databases || a[2] != b[2] && a[2] != "all" || a[0] != b[0] && (a[0] != "host" || b[0] == "local") {
+	databases := a[1] == b[1] || (a[1] == "all" && !strings.Contains(b[1], "replication") && !strings.Contains(b[1], "@"))
+	if !databases || (a[2] != b[2] && a[2] != "all") || (a[0] != b[0] && (a[0] != "host" || b[0] == "local")) {
 		return false
 	}
 	wide, _ := netip.ParsePrefix(a[3]) // an invalid one contains nothing
 	narrow, _ := netip.ParsePrefix(b[3])
-	return a[0] == "local" || a[3] == "all" || wide.Bits() <= narrow.Bits() && wide.Contains(narrow.Addr())
+	return a[0] == "local" || a[3] == "all" || (wide.Bits() <= narrow.Bits() && wide.Contains(narrow.Addr()))
 }
 
 // removeRule removes the rule with a number, or every copy of one.

@@ -71,7 +71,7 @@ func (n nodeRules) read(name string, optional bool) (string, bool) {
 		return "", false
 	}
 	text, err := n.files.ReadFile(n.path(name))
-	return ToText(string(text)), err == nil || optional && errors.Is(err, fs.ErrNotExist)
+	return ToText(string(text)), err == nil || (optional && errors.Is(err, fs.ErrNotExist))
 }
 
 func (n nodeRules) list(dir string) ([]string, bool) {
@@ -139,7 +139,8 @@ func (x *expansion) rulesOf(file, text string, depth int) (rules []placedRule) {
 			found = []placedRule{{text: listed, at: here}}
 		}
 		for _, r := range found {
-			if r.top = here; r.at == here {
+			r.top = here
+			if r.at == here {
 				r.written = rule
 			}
 			rules = append(rules, r)
@@ -150,7 +151,8 @@ func (x *expansion) rulesOf(file, text string, depth int) (rules []placedRule) {
 
 // read returns "" for a file without rules, so that it is the same as a missing one.
 func (x *expansion) read(name string, optional bool, depth int) (string, bool) {
-	if x.reads++; depth > maxIncludeDepth || x.reads > maxIncludes || name == mainFile {
+	x.reads++
+	if depth > maxIncludeDepth || x.reads > maxIncludes || name == mainFile {
 		return "", false
 	}
 	text, ok := x.source.read(name, optional)
@@ -184,7 +186,8 @@ func (x *expansion) readDir(dir string, depth int) (ruleFiles, bool) {
 	for _, name := range slices.DeleteFunc(names, notIncluded) {
 		name = filepath.Join(dir, ToText(name))
 		text, readable := x.read(name, false, depth)
-		if ok = ok && readable; text != "" {
+		ok = ok && readable
+		if text != "" {
 			files[name] = text
 		}
 	}
@@ -310,7 +313,7 @@ func (f *Files) setRules(file cluster.ConfigFile, value string) {
 // write changes a file. The lines of one that is to be empty stay as comments.
 func (n nodeRules) write(name, text string) {
 	old, exists := n.read(name, false)
-	if !n.files.Shared(n.path(name)) || exists && (old == text || text == "" && len(cluster.ConfigRules(old)) == 0) {
+	if !n.files.Shared(n.path(name)) || (exists && (old == text || (text == "" && len(cluster.ConfigRules(old)) == 0))) {
 		return
 	}
 	if text == "" && exists {

@@ -69,7 +69,7 @@ type relocator struct {
 // namesDefaultRules reports whether a setting names the file that Postgres reads anyway.
 func (p relocator) namesDefaultRules(s guc.Setting) bool {
 	name, _ := p.record.RuleFile(s.Value)
-	return s.Name == "hba_file" && name == hbaFile || s.Name == "ident_file" && name == "pg_ident.conf"
+	return (s.Name == "hba_file" && name == hbaFile) || (s.Name == "ident_file" && name == "pg_ident.conf")
 }
 
 // fixSetting returns the new value of a setting and the reason. With an empty reason the setting stays; with an empty

@@ -35,7 +35,7 @@ func standbySlotFilter(data string) (func(name string) bool, error) {
 	known := json.Unmarshal(text, &patroni) == nil && len(patroni.Ignore) == 0
 	return func(name string) bool {
 		_, listed := patroni.Slots[name]
-		return standbySlot.MatchString(name) || known && !listed && isPhysicalSlot(filepath.Join(data, "pg_replslot", name))
+		return standbySlot.MatchString(name) || (known && !listed && isPhysicalSlot(filepath.Join(data, "pg_replslot", name)))
 	}, nil
 }
 

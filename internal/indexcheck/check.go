@@ -199,7 +199,8 @@ func (c *check) listIndexes(ctx context.Context, db string) (list []index, schem
 	}
 	if c.Epoch != 0 && len(list) > 0 && schema == "" {
 		schema = "pg_catalog" // only a superuser can create objects there
-		if _, err := c.Ask(ctx, db, "CREATE EXTENSION "+versions.AmcheckExtension+" SCHEMA pg_catalog"); ctx.Err() != nil {
+		_, err := c.Ask(ctx, db, "CREATE EXTENSION "+versions.AmcheckExtension+" SCHEMA pg_catalog")
+		if ctx.Err() != nil {
 			return nil, "", false, err
 		} else if err != nil { // this image may not have it
 			schema, c.amcheckFailedIn = "", db

@@ -12,7 +12,7 @@ import (
 // from the copy. pgx reads the variables at every connect, and no connection string overrides PGSERVICE.
 func Unset(env []string) {
 	for _, kv := range env {
-		if name, _, _ := strings.Cut(kv, "="); strings.HasPrefix(name, "PG") && !strings.Contains(name, "_") || name == "PGCONNECT_TIMEOUT" {
+		if name, _, _ := strings.Cut(kv, "="); (strings.HasPrefix(name, "PG") && !strings.Contains(name, "_")) || name == "PGCONNECT_TIMEOUT" {
 			_ = os.Unsetenv(name) // it cannot fail on Linux
 		}
 	}

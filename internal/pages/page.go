@@ -41,7 +41,7 @@ func plain(p *page) bool {
 	const layoutVersion = 4
 	le := binary.LittleEndian
 	inLayout := le.Uint16(p[atLayout:]) == Size|layoutVersion && le.Uint16(p[atLower:]) >= headerSize
-	return inLayout && valid(p, 0, false) || *p == zeroPage
+	return (inLayout && valid(p, 0, false)) || *p == zeroPage
 }
 
 // The checksum takes a page as rows of 32 words, and hashes each column from its own seed.

@@ -105,7 +105,8 @@ func readRules(query func(string) ([][]string, error), paths map[cluster.ConfigF
 	for file, name := range paths {
 		files := &serverFiles{query: query}
 		text, err := files.ReadFile(name)
-		if flat := (&confsync.Files{Source: files}).FlatRules(name, string(text)); err == nil && !files.failed {
+		flat := (&confsync.Files{Source: files}).FlatRules(name, string(text))
+		if err == nil && !files.failed {
 			rules[file] = confsync.ToText(flat)
 		}
 	}

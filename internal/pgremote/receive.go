@@ -45,7 +45,8 @@ func (u URL) Receive(ctx context.Context, h Host, slot string, from cluster.Posi
 			err = r.confirm()
 		}
 	}
-	if _, flushed := to.Flush(); errors.Is(err, errStreamEnded) {
+	_, flushed := to.Flush()
+	if errors.Is(err, errStreamEnded) {
 		return flushed
 	}
 	return err

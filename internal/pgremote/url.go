@@ -83,7 +83,8 @@ func (u *URL) parseOptions(query string) error {
 		return errors.New("has options that are not NAME=VALUE&NAME=VALUE")
 	}
 	for name := range options {
-		switch value := options.Get(name); {
+		value := options.Get(name)
+		switch {
 		case name == "target_session_attrs": // as in the applications' URL; the primary is preferred anyway
 		case slices.Contains(tlsOptions, name):
 			u.tls[name] = value

@@ -36,7 +36,8 @@ func (s *Session) TrackBackend(b []byte) []byte {
 			break // nothing follows
 		}
 		if instead := s.trackMessage(m); instead != nil {
-			if out = slices.Concat(out, b[from:at], instead); s.Ended() {
+			out = slices.Concat(out, b[from:at], instead)
+			if s.Ended() {
 				return out
 			}
 			from = at + len(m.all)
@@ -57,7 +58,7 @@ func isFatal(m message) bool {
 
 // endsSession reports whether m is a server's last message. A function can raise any SQLSTATE, but not from quickdie.
 func endsSession(m message) bool {
-	return isFatal(m) || m.kind == 'N' && errorField(m.body, 'R') == "quickdie"
+	return isFatal(m) || (m.kind == 'N' && errorField(m.body, 'R') == "quickdie")
 }
 
 // trackMessage tracks one message. It returns what to send in its place, which may be empty, or nil.
@@ -106,12 +107,14 @@ func (s *Session) trackResponse(m message) (instead []byte) {
 	switch m.kind {
 	case 'Z':
 		implicit := m.body[0] == txOpen && bt.staysImplicit(s.txStatus)
-		if s.finishBatch(bt, m.body[0]); implicit {
+		s.finishBatch(bt, m.body[0])
+		if implicit {
 			s.markOutOfSync()
 		}
 	case 'E':
 		bt.failed = true
-		if instead = s.endForSequence(m); s.stale.caused(m) {
+		instead = s.endForSequence(m)
+		if s.stale.caused(m) {
 			instead = staleError
 		}
 	case 'C':
@@ -133,7 +136,7 @@ func (bt *batch) staysImplicit(before byte) bool {
 	}
 	begun := before != txIdle
 	for _, e := range bt.effects {
-		begun = e.kind == txBegin || begun && e.kind == txNone
+		begun = e.kind == txBegin || (begun && e.kind == txNone)
 	}
 	return !begun
 }
@@ -149,7 +152,8 @@ func (s *Session) realignBatches(got, asked byte, dropped int) bool {
 		s.dropBatches(dropped)
 	default:
 		s.dropBatches(dropped - 1)
-		if s.batches[0].end = 0; len(s.batches) > 1 {
+		s.batches[0].end = 0
+		if len(s.batches) > 1 {
 			if !s.batches[1].onlySync() {
 				return false
 			}
@@ -168,7 +172,8 @@ func (s *Session) skipToSync(asked byte, dropped int) bool {
 	unmade := slices.ContainsFunc(s.batches[:last+1], func(bt *batch) bool { return bt.confirmed < bt.requested })
 	s.dropBatches(last)
 	bt.statements = slices.DeleteFunc(bt.statements, func(p preparedStatement) bool { return p.position > bt.confirmed })
-	if bt.end = 'S'; s.pipe.skipping {
+	bt.end = 'S'
+	if s.pipe.skipping {
 		bt.end = 0
 	}
 	// A later batch may then run an older statement of the same name than was assumed.
@@ -221,7 +226,7 @@ func trailingFatal(b []byte) (last []byte) {
 func (s *Session) finishBatch(bt *batch, state byte) {
 	before := s.txStatus
 	s.txStatus, s.begin = state, nil
-	if !bt.refused && (bt.ran || len(bt.effects) > 0 && (before != txFailed || state != txFailed)) {
+	if !bt.refused && (bt.ran || (len(bt.effects) > 0 && (before != txFailed || state != txFailed))) {
 		s.commitError = nil
 	}
 	// It is just a BEGIN.
@@ -239,7 +244,7 @@ func (s *Session) finishBatch(bt *batch, state byte) {
 		s.schema.finishBatch(bt, state)
 	}
 	if bt.preparesNamed() && slices.ContainsFunc(bt.effects, func(e effect) bool {
-		return e.resets > resetStatement || e.resets == resetStatement && findStatement(bt.statements, []byte(e.name)) != nil
+		return e.resets > resetStatement || (e.resets == resetStatement && findStatement(bt.statements, []byte(e.name)) != nil)
 	}) {
 		s.pin("DEALLOCATE in a pipeline") // which statements remain depends on their order
 	}

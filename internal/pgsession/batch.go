@@ -48,7 +48,7 @@ func (bt *batch) size() int        { return len(bt.statements) + len(bt.effects)
 // saveForRetry saves a message of a batch that can be retried.
 func (bt *batch) saveForRetry(m message) {
 	harmless, _ := bt.isRetrySafe(bt.begun)
-	if bt.noRetry || m.long || len(bt.retryBytes)+len(m.all) > maxRetryBytes || !harmless && !bt.mayOnlyRead() {
+	if bt.noRetry || m.long || len(bt.retryBytes)+len(m.all) > maxRetryBytes || (!harmless && !bt.mayOnlyRead()) {
 		bt.forbidRetry()
 		return
 	}
@@ -81,7 +81,7 @@ func (s *Session) currentBatch() *batch {
 // onlyResets reports whether a batch is the reset of a connection pool, which writes nothing. DISCARD ALL must stand alone.
 func (bt *batch) onlyResets() bool {
 	return len(bt.effects) > 0 && !slices.ContainsFunc(bt.effects, func(e effect) bool {
-		return !e.isReset() || e.resets == resetEverything && len(bt.effects) > 1
+		return !e.isReset() || (e.resets == resetEverything && len(bt.effects) > 1)
 	})
 }
 

@@ -146,7 +146,7 @@ func (r *routine) effects() routineEffects {
 	if e.has(computesQuery) && r.extension == "" { // extensions such as PostGIS compute only the names of tables
 		e.hazards |= leavesState
 	}
-	if r.volatility != "v" && (r.extension == "" || !compiled && r.volatility == "s") {
+	if r.volatility != "v" && (r.extension == "" || (!compiled && r.volatility == "s")) {
 		e.hazards |= hidesWrite
 	}
 	if mayHideWarnings(r.body) {
@@ -232,7 +232,8 @@ func (cr *catalogReader) track(m message) {
 
 func (cr *catalogReader) endRoutine() {
 	r := cr.current
-	if cr.current = nil; r == nil {
+	cr.current = nil
+	if r == nil {
 		return
 	}
 	name := hashName(r.name)

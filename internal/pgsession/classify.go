@@ -40,7 +40,7 @@ type effect struct {
 // SET SESSION AUTHORIZATION or pg_advisory_unlock_all().
 func (e effect) isReset() bool {
 	return e.discards || e.setting == "session_authorization" ||
-		e.resets == resetEverything || e.resets == resetSettings || e.releases != "" && e.name == "" && e.pins == ""
+		e.resets == resetEverything || e.resets == resetSettings || (e.releases != "" && e.name == "" && e.pins == "")
 }
 
 // resetScope is the session state that a statement resets.
@@ -81,7 +81,8 @@ func classify(text string) []effect {
 	}
 	all := make([]effect, max(len(parts), 1))
 	for i, p := range parts {
-		if all[i] = classifyStatement(p.text, p.bare); len(parts) > 1 && all[i].kind != txNone {
+		all[i] = classifyStatement(p.text, p.bare)
+		if len(parts) > 1 && all[i].kind != txNone {
 			all[i].kind = txUnknown // it is one of several statements
 		}
 		if all[i].kind == txUnknown {
@@ -106,7 +107,8 @@ func classifyStatement(text, body string) effect {
 	e := classifyHolds(body, masked, w)
 	switch w[0] {
 	case "begin", "start":
-		if e.kind = txUnknown; beginPattern().MatchString(body) {
+		e.kind = txUnknown
+		if beginPattern().MatchString(body) {
 			e.kind = txBegin
 		}
 	case "commit", "end", "rollback", "abort":
@@ -119,7 +121,7 @@ func classifyStatement(text, body string) effect {
 	case "set", "reset", "discard", "deallocate":
 		e = classifySet(words(body), body, text, e.pins)
 	default:
-		if callsPgquorumCommand(w) || w[0] == "do" && callsPgquorumCommand(words(body)) {
+		if callsPgquorumCommand(w) || (w[0] == "do" && callsPgquorumCommand(words(body))) {
 			e.kind, e.command = txUnknown, true
 		}
 	}
@@ -147,6 +149,6 @@ func classifyTxEnd(w []string, body string, e effect) effect {
 // words returns the lower-case words of a statement.
 func words(text string) []string {
 	return strings.FieldsFunc(strings.ToLower(text), func(r rune) bool {
-		return r < 0x80 && r != '_' && r != '$' && (r < '0' || r > '9' && r < 'a' || r > 'z')
+		return r < 0x80 && r != '_' && r != '$' && (r < '0' || (r > '9' && r < 'a') || r > 'z')
 	})
 }

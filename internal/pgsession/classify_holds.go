@@ -65,7 +65,7 @@ func maskLiterals(body string) maskedText {
 		switch {
 		case n < 0:
 			return maskedText{text: body}
-		case rest[0] == '\'' || rest[0] == '$' && n > 1:
+		case rest[0] == '\'' || (rest[0] == '$' && n > 1):
 			masked.WriteString("'" + strconv.Itoa(len(literals)) + "'")
 			literals = append(literals, rest[:n])
 		case rest[0] == '"': // it may name a function, but has no punctuation
@@ -103,7 +103,8 @@ func splitArguments(text string) (all []string) {
 		case c == '(' || c == '[':
 			depth++
 		case depth == 0 && (c == ',' || c == ')'):
-			if all, from = append(all, text[from:i]), i+1; c == ')' {
+			all, from = append(all, text[from:i]), i+1
+			if c == ')' {
 				return all
 			}
 		case c == ')' || c == ']':
@@ -130,7 +131,7 @@ func classifySetConfig(m maskedText) (e effect) {
 			return effect{pins: pinWeakCommit}
 		case name == "seed":
 			return effect{pins: "setseed"}
-		case local == "true" || local == "t" || quoted && name == "jit": // jit affects only planning, and asyncpg sets it often
+		case local == "true" || local == "t" || (quoted && name == "jit"): // jit affects only planning, and asyncpg sets it often
 		case !quoted || !settingNamePattern().MatchString(name):
 			e.pins = pinHiddenSetting
 		default:
@@ -169,7 +170,8 @@ func classifyHolds(body string, m maskedText, w []string) (e effect) {
 	}
 	inner := strongerPin(e.pins, pinningWordOf(w))
 	if w[0] == "do" || executesString(w) { // its literals are code
-		if inner = strongerPin(cmp.Or(pinningCommands[w[0]], inner), pinningWordOf(words(body))); hiddenSettingPattern().MatchString(body) {
+		inner = strongerPin(cmp.Or(pinningCommands[w[0]], inner), pinningWordOf(words(body)))
+		if hiddenSettingPattern().MatchString(body) {
 			inner = strongerPin(inner, pinHiddenSetting)
 		}
 	}
@@ -184,7 +186,7 @@ func classifyHolds(body string, m maskedText, w []string) (e effect) {
 		}
 	}
 	e.pins = strongerPin(inner, pinningCommands[w[0]])
-	if inner == "" || w[0] == "execute" && inner == pinExecute && pinningWordOf(w) == "" && e.mayChange == "" {
+	if inner == "" || (w[0] == "execute" && inner == pinExecute && pinningWordOf(w) == "" && e.mayChange == "") {
 		e = withObject(e, body, w)
 	}
 	return e
@@ -228,10 +230,11 @@ func withObject(e effect, body string, w []string) effect {
 // pinningWordOf returns why the words of a statement pin its session, or "".
 func pinningWordOf(w []string) (why string) {
 	for i, word := range w {
-		switch why = strongerPin(why, pinningWords[word]); {
+		why = strongerPin(why, pinningWords[word])
+		switch {
 		case word == "pg_settings" && slices.Contains(w[:i], "update"):
 			why = strongerPin(why, word)
-		case slices.Contains(temporary, word) && (slices.Contains(w[:i], "create") || i > 0 && slices.Contains(beforeTemp, w[i-1])):
+		case slices.Contains(temporary, word) && (slices.Contains(w[:i], "create") || (i > 0 && slices.Contains(beforeTemp, w[i-1]))):
 			why = strongerPin(why, pinTemporary)
 		}
 	}
@@ -257,5 +260,5 @@ func runsPrepared(w []string) bool {
 func createsTemporary(searchPath string) bool {
 	w := words(searchPath)
 	i := slices.Index(w, "pg_temp")
-	return i == 0 || i > 0 && i < len(w)-1
+	return i == 0 || (i > 0 && i < len(w)-1)
 }

@@ -52,7 +52,7 @@ func cutPlainList(sql string) (rest string, found bool) {
 		case token == ")", token == "":
 			return sql, token != ""
 		case isWordByte(token[0]), oneOf(token[0], `'",:`):
-		case (token == "." || token == "-" && first) && sql != "" && isDigit(sql[0]):
+		case (token == "." || (token == "-" && first)) && sql != "" && isDigit(sql[0]):
 		default:
 			return "", false
 		}

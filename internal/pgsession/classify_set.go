@@ -76,7 +76,8 @@ func classifySet(w []string, body, text, pin string) effect {
 		pin = pinWeakCommit // its commits may be lost with the server
 	}
 	if i := slices.Index(w, "pg_temp"); i > 0 && (pin == "" || pin == pinTemporary) {
-		if pin = ""; w[i-1] == "to" || w[i-1] == "schema" || w[i-1] == "search_path" || i < len(w)-1 { // see createsTemporary
+		pin = ""
+		if w[i-1] == "to" || w[i-1] == "schema" || w[i-1] == "search_path" || i < len(w)-1 { // see createsTemporary
 			pin = pinTemporary
 		}
 	}

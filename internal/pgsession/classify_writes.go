@@ -31,7 +31,7 @@ func verbOf(sql []byte, c *Catalog) verb {
 	case "insert", "update", "delete", "merge":
 		return verbDML
 	case "with", "select", "values":
-		if first[0] == 'w' && hasWord(rest, "insert", "update", "delete", "merge") || c.callsVolatile(sql) {
+		if (first[0] == 'w' && hasWord(rest, "insert", "update", "delete", "merge")) || c.callsVolatile(sql) {
 			return verbWritingQuery
 		}
 		return verbRead
@@ -88,14 +88,16 @@ func (s *Session) trackVerbs(bt *batch, m message) {
 	oneRow := v.boundOneRow
 	switch m.kind {
 	case 'Q':
-		if v.last = verbOf(cBytes(m.body), s.routines.catalog); len(bt.effects) > 1 && hasWord(borrow(m.body), writingWords...) {
+		v.last = verbOf(cBytes(m.body), s.routines.catalog)
+		if len(bt.effects) > 1 && hasWord(borrow(m.body), writingWords...) {
 			v.last = verbUtility
 		}
 		oneRow = v.last == verbDML && s.txStatus == txIdle && insertsOneRow(borrow(cBytes(m.body)))
 	case 'F':
 		v.last = verbUtility
 	case 'E':
-		if v.last = v.bound; string(cBytes(m.body)) != s.lastPortal {
+		v.last = v.bound
+		if string(cBytes(m.body)) != s.lastPortal {
 			v.last = verbOther
 		}
 	case 'D':

@@ -28,7 +28,7 @@ var commandFunctions = sync.OnceValue(func() (all []string) {
 func callsPgquorumCommand(w []string) bool {
 	for i, word := range w {
 		// Only the store's names are distinctive enough without their schema.
-		if (strings.HasPrefix(word, "store_") || i > 0 && w[i-1] == "pgquorum") && slices.Contains(commandFunctions(), word) {
+		if (strings.HasPrefix(word, "store_") || (i > 0 && w[i-1] == "pgquorum")) && slices.Contains(commandFunctions(), word) {
 			return true
 		}
 	}
@@ -51,5 +51,5 @@ func (s *Session) recordCommands(bt *batch) {
 
 // commandInDoubt reports whether the open work may include a command that the unanswered statements do not show.
 func (s *Session) commandInDoubt() bool {
-	return s.ranCommand || s.routines.has(runsCommand) && s.InTransaction()
+	return s.ranCommand || (s.routines.has(runsCommand) && s.InTransaction())
 }

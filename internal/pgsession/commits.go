@@ -81,7 +81,7 @@ func (s *Session) DoubtCommits(b []byte, slow bool) CommitDoubt {
 func warnsOfCancelledWait(b []byte) (warns bool) {
 	const routine = "SyncRepWaitForLSN"
 	if bytes.Contains(b, []byte(routine)) { // much faster than a walk over short rows
-		eachMessage(b, func(m message) { warns = warns || m.kind == 'N' && errorField(m.body, 'R') == routine })
+		eachMessage(b, func(m message) { warns = warns || (m.kind == 'N' && errorField(m.body, 'R') == routine) })
 	}
 	return warns
 }
@@ -136,10 +136,11 @@ func (s *Session) mayReportCommit(b []byte) (reports bool) {
 	}
 	eachMessage(b, func(m message) {
 		failed = failed || m.kind == 'E'
-		if len(outcomes) == 0 || m.kind != 'C' && m.kind != 'Z' {
+		if len(outcomes) == 0 || (m.kind != 'C' && m.kind != 'Z') {
 			return
 		}
-		if reports = reports || !failed && !outcomes[0].certain; m.kind == 'Z' {
+		reports = reports || (!failed && !outcomes[0].certain)
+		if m.kind == 'Z' {
 			outcomes, failed = outcomes[1:], false
 		}
 	})

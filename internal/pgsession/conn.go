@@ -62,7 +62,8 @@ func (c *Conn) Next() (b []byte, part bool, err error) {
 			return c.buffer[:whole], false, nil
 		}
 		n, err := c.fill(c.buffer[c.to:])
-		if c.to += n; n == 0 && err != nil {
+		c.to += n
+		if n == 0 && err != nil {
 			return nil, false, err
 		}
 	}

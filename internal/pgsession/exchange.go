@@ -70,7 +70,8 @@ func (x *exchange) track(m message) {
 		x.failed = true
 	case 'D':
 		x.bytes += len(m.all)
-		if x.failed = x.failed || m.long || x.bytes > maxPreparedBytes; !x.failed {
+		x.failed = x.failed || m.long || x.bytes > maxPreparedBytes
+		if !x.failed {
 			x.rows = append(x.rows, decodeRow(m.body))
 		}
 	}
@@ -90,7 +91,8 @@ func (x *exchange) run(b *Server, messages []byte) error {
 		msgs, part, readErr := b.Next()
 		if err = readErr; err == nil && !part {
 			eachMessage(msgs, func(m message) {
-				switch x.track(m); m.kind {
+				x.track(m)
+				switch m.kind {
 				case 'A':
 					err = errMissedNotifications
 				case 'S':
@@ -125,10 +127,12 @@ func (s *Session) HidesRest() bool { return s.hidesRest }
 // trackOwn reports whether a message answers a statement of the gateway, and takes it if so.
 func (s *Session) trackOwn(m message) bool {
 	own := s.own.readies > 0 && m.kind != 'S' && m.kind != 'A'
-	if s.hidesRest = own && m.long; !own {
+	s.hidesRest = own && m.long
+	if !own {
 		return false
 	}
-	if s.own.track(m); s.own.readies == 0 {
+	s.own.track(m)
+	if s.own.readies == 0 {
 		switch s.own.purpose {
 		case toUnpin, beforeSwitchover:
 			s.finishInspection()

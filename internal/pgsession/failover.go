@@ -48,7 +48,7 @@ type Verdict struct {
 
 // InDoubt reports whether the client is told that a statement may have committed.
 func (v Verdict) InDoubt() (yes bool) {
-	eachMessage(v.Tell, func(m message) { yes = yes || m.kind == 'E' && errorField(m.body, 'C') == "08007" })
+	eachMessage(v.Tell, func(m message) { yes = yes || (m.kind == 'E' && errorField(m.body, 'C') == "08007") })
 	return yes
 }
 
@@ -66,7 +66,8 @@ func (s *Session) ServerLost() Verdict {
 	if s.phase == clientLeft && (!s.Waiting() || unsynced) {
 		return Verdict{Over: "the client has disconnected"}
 	}
-	if s.judgeCalls(); s.commandInDoubt() {
+	s.judgeCalls()
+	if s.commandInDoubt() {
 		return Verdict{Tell: encodeError("FATAL", "08007", msgCommandInDoubt), Over: ErrCommandInDoubt.Error()}
 	}
 	s.judgeLostWork()
@@ -77,7 +78,7 @@ func (s *Session) ServerLost() Verdict {
 		return Verdict{Tell: serverLostError("FATAL", false, crashed), Over: "it used " + pinUncertainSetting}
 	}
 	s.pendingSettings = nil
-	if s.txStatus == txOpen && !s.commitHasFailed() || s.txStatus == txFailed && s.commitError == nil {
+	if (s.txStatus == txOpen && !s.commitHasFailed()) || (s.txStatus == txFailed && s.commitError == nil) {
 		s.commitError = s.lostWorkError("ERROR", true, false)
 	}
 	s.closePrepareOnlyBatch()
@@ -106,7 +107,7 @@ func (s *Session) commitHasFailed() bool {
 // decideBatches decides about the unanswered batches of a session that can be resumed. again is the result of
 // retryMessages.
 func (s *Session) decideBatches(crashed bool, again []byte) Verdict {
-	if s.runsScript() && (s.txStatus != txIdle && s.begin == nil || again == nil && len(s.batches) > 0) {
+	if s.runsScript() && ((s.txStatus != txIdle && s.begin == nil) || (again == nil && len(s.batches) > 0)) {
 		return Verdict{Tell: s.lostWorkError("FATAL", !s.InDoubt(), crashed), Over: "the client would continue after an error"}
 	}
 	if again != nil {
@@ -155,7 +156,8 @@ func (s *Session) answerAll(crashed bool) (v Verdict) {
 		default:
 			why := s.lostWorkError("ERROR", o.certain, crashed)
 			told = true
-			if s.saveCommitError(bt, o, begun, why); asked == 0 {
+			s.saveCommitError(bt, o, begun, why)
+			if asked == 0 {
 				s.deferredError = why
 				break
 			}
@@ -173,7 +175,7 @@ func (s *Session) answerAll(crashed bool) (v Verdict) {
 // statement, unless the query is skipped.
 func (s *Session) endAbandoned(bt *batch, toClient []byte) []byte {
 	s.skipping = s.skipping && bt.end != 'S'
-	bt.dropsUnnamed = bt.dropsUnnamed || bt.end == 'Q' && !s.skipping
+	bt.dropsUnnamed = bt.dropsUnnamed || (bt.end == 'Q' && !s.skipping)
 	s.recordPrepared(bt)
 	if bt.isComplete() && !s.skipping {
 		return s.appendReady(toClient)
@@ -183,7 +185,7 @@ func (s *Session) endAbandoned(bt *batch, toClient []byte) []byte {
 
 // saveCommitError saves a batch's error for a later COMMIT. An earlier in-doubt error is not downgraded.
 func (s *Session) saveCommitError(bt *batch, o batchOutcome, begun bool, why []byte) {
-	if o.certain && s.commitError == nil || !o.certain && (begun || s.commitError != nil || slices.ContainsFunc(bt.effects, func(e effect) bool { return e.kind != txNone })) {
+	if (o.certain && s.commitError == nil) || (!o.certain && (begun || s.commitError != nil || slices.ContainsFunc(bt.effects, func(e effect) bool { return e.kind != txNone }))) {
 		s.commitError = why
 	}
 }
@@ -199,7 +201,7 @@ func (s *Session) lostCommitError(bt *batch) []byte {
 	case oneOf(s.pipe.next(), readyTypes) && len(bt.effects) == 1 && bt.effects[0].kind == txCommit:
 		bt.refused = true
 		return s.commitError
-	case s.txStatus == txIdle || len(bt.effects) > 0 && (bt.effects[0].kind == txRollback || bt.effects[0].startsWithRollback):
+	case s.txStatus == txIdle || (len(bt.effects) > 0 && (bt.effects[0].kind == txRollback || bt.effects[0].startsWithRollback)):
 		return nil
 	}
 	s.phase = sessionEnded // the server runs what follows, which it would not after an error
@@ -238,7 +240,8 @@ func (s *Session) closePrepareOnlyBatch() {
 	if len(s.batches) != 1 || !s.batches[0].isPrepareOnly() || s.pipe.next() != 0 {
 		return
 	}
-	if s.recordPrepared(s.batches[0]); findStatement(s.batches[0].statements, nil) != nil {
+	s.recordPrepared(s.batches[0])
+	if findStatement(s.batches[0].statements, nil) != nil {
 		s.begin = nil // replaying BEGIN would destroy the unnamed statement, so the client retries the transaction
 	}
 	s.batches, s.pipe, s.pendingBytes = nil, pipeline{}, 0

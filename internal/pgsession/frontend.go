@@ -63,7 +63,8 @@ func isCopyMessage(m message) bool { return m.kind == 'd' || oneOf(m.kind, copyE
 
 func (s *Session) trackRequest(m message) {
 	bt := s.currentBatch()
-	if bt.messages++; oneOf(m.kind, readyTypes) {
+	bt.messages++
+	if oneOf(m.kind, readyTypes) {
 		bt.end = m.kind
 	}
 	if m.kind == 'H' {
@@ -124,7 +125,7 @@ func (s *Session) resolveExecutes(all []effect) {
 			continue
 		}
 		p, bySQL := s.lookupStatement([]byte(e.name)), func(h hold) bool { return h == hold{pinPrepare, e.name} }
-		if p != nil && slices.Equal(p.effects, plainEffects) || p == nil && slices.ContainsFunc(s.holds, bySQL) {
+		if (p != nil && slices.Equal(p.effects, plainEffects)) || (p == nil && slices.ContainsFunc(s.holds, bySQL)) {
 			all[i] = effect{kind: e.kind}
 		}
 	}
@@ -140,7 +141,8 @@ func (s *Session) trackParse(bt *batch, m message) {
 	}
 	p := preparedStatement{name: name, effects: s.classifyMessage(m, rest), verb: verbOf(cBytes(rest), s.routines.catalog), position: bt.requested}
 	p.oneRow = p.verb == verbDML && !m.long && insertsOneRow(borrow(cBytes(rest)))
-	if bt.doesWork = bt.doesWork || doesWork(p.effects); name != "" {
+	bt.doesWork = bt.doesWork || doesWork(p.effects)
+	if name != "" {
 		p.signature = &statementSignature{}
 	} else {
 		s.resolveExecutes(p.effects) // it is run at once
@@ -175,13 +177,14 @@ func (s *Session) trackBind(bt *batch, m message) bool {
 	}
 	name := statementName(cBytes(rest))
 	p := s.lookupStatement(name)
-	if s.lastSignature, bt.verbs.bound = nil, verbOther; p != nil {
+	s.lastSignature, bt.verbs.bound = nil, verbOther
+	if p != nil {
 		s.lastSignature, bt.verbs.bound, bt.lastBound = p.signature, p.verb, p.message
 	}
 	bt.verbs.boundOneRow = p != nil && p.oneRow
 	all := p.executionEffects()
 	bt.doesWork = bt.doesWork || doesWork(all)
-	bt.bindsUnconfirmed = bt.bindsUnconfirmed || len(s.batches) > 1 && p != s.lookupConfirmed(name) && findStatement(bt.statements, name) == nil
+	bt.bindsUnconfirmed = bt.bindsUnconfirmed || (len(s.batches) > 1 && p != s.lookupConfirmed(name) && findStatement(bt.statements, name) == nil)
 	if slices.ContainsFunc(all, func(e effect) bool { return len(e.sql) > NameMax*16 }) { // a portal lives as long as its transaction
 		all = []effect{{kind: txUnknown, pins: "a very long setting"}}
 	}
@@ -219,7 +222,7 @@ func (s *Session) classifyMessage(m message, body []byte) []effect {
 	sql := cBytes(body)
 	if m.long {
 		if classifyPlain(sql) == nil { // it may be anything
-			s.schema.changes = s.schema.changes || verbOf(sql, nil) != verbDML && hasWord(borrow(sql), "create", "alter")
+			s.schema.changes = s.schema.changes || (verbOf(sql, nil) != verbDML && hasWord(borrow(sql), "create", "alter"))
 			return []effect{{kind: txUnknown, pins: "a very long query string"}}
 		}
 		return []effect{{kind: txUnknown, pins: pinLongStatement}}

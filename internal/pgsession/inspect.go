@@ -62,7 +62,8 @@ func (s *Session) Inspect(planned bool) []byte {
 	if !s.Idle() {
 		return nil
 	}
-	if s.own.readies, s.own.purpose = ownReadies, toUnpin; planned {
+	s.own.readies, s.own.purpose = ownReadies, toUnpin
+	if planned {
 		s.own.purpose = beforeSwitchover
 	}
 	s.doubtsHolds, s.uninspected = false, false

@@ -25,7 +25,8 @@ func (s *Session) Intercept(b []byte) (left, toClient []byte) {
 		case m.kind == 'S':
 			toClient = s.appendReady(toClient)
 		case m.kind == 'C': // some drivers send this before a ROLLBACK
-			if toClient = append(toClient, encode('3', nil)...); len(m.body) > 1 && m.body[0] == 'S' {
+			toClient = append(toClient, encode('3', nil)...)
+			if len(m.body) > 1 && m.body[0] == 'S' {
 				s.closeStatement(cString(m.body[1:]))
 			}
 		default:
@@ -41,10 +42,11 @@ func (s *Session) answerWithError(toClient []byte, m message, why []byte) []byte
 	if k := s.kindOf(m); k == txCommit || k == txRollback {
 		s.txStatus = txIdle
 	}
-	if m.kind == 'Q' || m.kind == 'P' && cString(m.body) == "" { // these drop the unnamed statement even if they fail
+	if m.kind == 'Q' || (m.kind == 'P' && cString(m.body) == "") { // these drop the unnamed statement even if they fail
 		s.closeStatement("")
 	}
-	if toClient, s.skipping = append(toClient, why...), !oneOf(m.kind, readyTypes); s.skipping {
+	toClient, s.skipping = append(toClient, why...), !oneOf(m.kind, readyTypes)
+	if s.skipping {
 		return toClient
 	}
 	return s.appendReady(toClient)

@@ -92,7 +92,7 @@ func (s *Session) runsStatements() bool {
 
 // hasOpenWork reports whether statements have run, or may be running, in a transaction that the client has not seen end.
 func (s *Session) hasOpenWork() bool {
-	return s.txStatus != txIdle && s.begin == nil || s.runsStatements()
+	return (s.txStatus != txIdle && s.begin == nil) || s.runsStatements()
 }
 
 // RollbackNeedsCatalog reports whether ServerLost would rely on a rollback, which a newer catalog could forbid.

@@ -60,7 +60,7 @@ func (c *Client) CanReauthenticate() bool { return c.clientKey != nil }
 // prompted twice. too_many_connections is retried only when a session reconnects.
 func (c *Client) MayRetry(err error, reconnecting bool) bool {
 	var refused *RefusedError
-	return (!c.authenticating || c.saslFinal != nil) && (!errors.As(err, &refused) || slices.Contains([]string{"57P01", "57P02", "57P03"}, refused.Code()) || reconnecting && refused.Code() == "53300")
+	return (!c.authenticating || c.saslFinal != nil) && (!errors.As(err, &refused) || slices.Contains([]string{"57P01", "57P02", "57P03"}, refused.Code()) || (reconnecting && refused.Code() == "53300"))
 }
 
 // Fail sends the client a FATAL error.
@@ -194,7 +194,8 @@ func (s *Server) verifyIdentity(l *SCRAMClient, c *Client) error {
 	if _, err := s.cert.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: s.cert.NotBefore}); err == nil {
 		return nil
 	}
-	if s.vouched = c.NodeVouches != nil && c.NodeVouches(s.cert); !s.vouched {
+	s.vouched = c.NodeVouches != nil && c.NodeVouches(s.cert)
+	if !s.vouched {
 		return authError("", errors.New("the server's certificate is neither signed by the cluster's CA nor the one in the primary's ssl_cert_file, "+
 			"so this gateway port requires SCRAM: run pgquorum reload, or use the passthrough port (5434)"))
 	}
@@ -210,7 +211,8 @@ func (s *Server) handleStartupMessage(all []byte, l *SCRAMClient, c *Client, fl 
 	case all[0] == 'R':
 		return false, s.handleAuthRequest(all, l, c, fl)
 	case all[0] == 'v' && !s.negotiated:
-		if s.negotiated = true; c.saslFinal != nil { // the client got it from an earlier server, and accepts it only once
+		s.negotiated = true
+		if c.saslFinal != nil { // the client got it from an earlier server, and accepts it only once
 			return false, nil
 		}
 	case !s.authenticated: // a rogue server may skip authentication, or send without end
@@ -218,7 +220,8 @@ func (s *Server) handleStartupMessage(all []byte, l *SCRAMClient, c *Client, fl 
 	}
 	switch all[0] {
 	case 'K':
-		if s.Key = body; fl != nil && !c.Relayed {
+		s.Key = body
+		if fl != nil && !c.Relayed {
 			c.CancelKey = slices.Clone(body)
 			_, _ = rand.Read(c.CancelKey[min(4, len(body)):])
 			all = encode('K', c.CancelKey)
@@ -229,7 +232,8 @@ func (s *Server) handleStartupMessage(all []byte, l *SCRAMClient, c *Client, fl 
 	if fl == nil {
 		return all[0] == 'Z', nil
 	}
-	if fl.out = append(fl.out, all...); all[0] != 'Z' {
+	fl.out = append(fl.out, all...)
+	if all[0] != 'Z' {
 		return false, nil
 	}
 	c.authenticating = false
@@ -249,7 +253,8 @@ func (s *Server) handleAuthRequest(all []byte, l *SCRAMClient, c *Client, fl *fi
 		if err := s.verifyIdentity(l, c); err != nil {
 			return err
 		}
-		if s.authenticated = true; fl != nil {
+		s.authenticated = true
+		if fl != nil {
 			fl.out = append(fl.out, all...)
 		}
 		return nil

@@ -25,7 +25,7 @@ func (o batchOutcome) reportedStatus(begun bool, bt *batch) byte {
 	// Possibly including the end of the transaction.
 	discarded := bt.failedAt != 0 && (bt.failedAt != 'E' || len(bt.effects) > 1)
 	begins := bt.ran && len(bt.effects) > 0 && bt.effects[0].kind == txBegin
-	if o.state == txOpen || (begun || begins) && discarded || begun && (!o.certain || bt.trace == provedRolledBack) && !alone {
+	if o.state == txOpen || ((begun || begins) && discarded) || (begun && (!o.certain || bt.trace == provedRolledBack) && !alone) {
 		return txFailed
 	}
 	return o.state

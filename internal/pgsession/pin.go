@@ -64,7 +64,8 @@ func (s *Session) pinFor(why, name string) {
 	case !slices.Contains(inspectablePins, why):
 		s.pinnedBy, s.pinnedForever = why, slices.Contains(permanentPins, why)
 	default:
-		if s.doubtsHolds = true; len(s.holds) >= maxHolds {
+		s.doubtsHolds = true
+		if len(s.holds) >= maxHolds {
 			name = ""
 		}
 		if !slices.Contains(s.holds, hold{why, name}) {
@@ -82,7 +83,7 @@ func (s *Session) recordHolds(bt *batch, before byte) {
 		if e.releases != "" {
 			s.doubtsHolds = true
 			// Only UNLISTEN can be rolled back.
-			if !bt.failed && (e.releases != pinListen || before == txIdle && s.txStatus == txIdle && !bt.controlsTransaction()) {
+			if !bt.failed && (e.releases != pinListen || (before == txIdle && s.txStatus == txIdle && !bt.controlsTransaction())) {
 				s.release(e)
 			}
 		}
@@ -182,7 +183,7 @@ func (s *Session) mayHaveBegun() bool {
 	for i, o := range s.batchOutcomes() {
 		bt := s.batches[i]
 		for j, e := range bt.effects {
-			if (e.kind == txUnknown || e.kind == txBegin && j > 0) && o.reportedStatus(state != txIdle, bt) == txIdle {
+			if (e.kind == txUnknown || (e.kind == txBegin && j > 0)) && o.reportedStatus(state != txIdle, bt) == txIdle {
 				return true
 			}
 		}

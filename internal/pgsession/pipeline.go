@@ -38,8 +38,8 @@ type pipeline struct {
 // unknown.
 func (p *pipeline) trackRequest(kind byte) (ignored, sure bool) {
 	if kind != 'H' {
-		p.lateSync = len(p.queue) > 0 && (p.lateSync || p.inData && kind == 'S')
-		p.inData = kind == 'd' || p.inData && kind == 'S'
+		p.lateSync = len(p.queue) > 0 && (p.lateSync || (p.inData && kind == 'S'))
+		p.inData = kind == 'd' || (p.inData && kind == 'S')
 	}
 	switch {
 	case kind == 'd', kind == 'H':
@@ -103,7 +103,8 @@ func (p *pipeline) trackResponse(m message) (dropped int, sure bool) {
 		ends = readyTypes
 	}
 	kind := p.next()
-	if p.started = oneOf(kind, continues); p.started {
+	p.started = oneOf(kind, continues)
+	if p.started {
 		return 0, true
 	}
 	if !oneOf(kind, ends) || p.copying {
@@ -116,14 +117,15 @@ func (p *pipeline) trackResponse(m message) (dropped int, sure bool) {
 // trackError tracks an ErrorResponse.
 func (p *pipeline) trackError(m message) (dropped int, sure bool) {
 	kind := p.next()
-	if kind == 0 || p.copying && p.copySyncs && (p.lateSync || !failedInCopyLine(m)) {
+	if kind == 0 || (p.copying && p.copySyncs && (p.lateSync || !failedInCopyLine(m))) {
 		return 0, false
 	}
 	// A cancel may hit the previous message just after its response, and then this one is discarded.
 	if oneOf(kind, "QF") && p.unsynced && !p.started && errorField(m.body, 'C') == "57014" {
 		return 0, false
 	}
-	if p.copying, p.started = false, true; !oneOf(kind, extendedTypes) {
+	p.copying, p.started = false, true
+	if !oneOf(kind, extendedTypes) {
 		return 0, true
 	}
 	for len(p.queue) > 0 && p.queue[0] != 'S' {

@@ -95,7 +95,8 @@ func (s *Session) recordPrepared(bt *batch) {
 			continue
 		}
 		s.deallocate(p.name)
-		if p.context = s.parseContext(); p.message != nil {
+		p.context = s.parseContext()
+		if p.message != nil {
 			s.prepared = append(s.prepared, p)
 		}
 	}

@@ -72,7 +72,8 @@ func (t *tracer) filter(b []byte) []byte {
 		}
 		b = b[len(m.all):]
 		flushed := p.ahead > p.unflushed
-		if t.take(m); flushed || p.releases(m) {
+		t.take(m)
+		if flushed || p.releases(m) {
 			out, p.held = append(out, p.held...), emptied(p.held, maxSpareBytes)
 		}
 	}
@@ -98,7 +99,8 @@ func (t *tracer) take(m message) {
 		t.takeOwn(m)
 		return
 	case p.isFinal(m):
-		if p.ahead--; p.ahead == 0 && p.place != beforeSync {
+		p.ahead--
+		if p.ahead == 0 && p.place != beforeSync {
 			p.completion = append(p.completion, m.all...)
 			return
 		}
@@ -108,14 +110,15 @@ func (t *tracer) take(m message) {
 
 // isFinal reports whether m ends one of the answers that ahead and left count.
 func (p *probe) isFinal(m message) bool {
-	return m.kind == 'C' || p.place != inQuery && oneOf(m.kind, "123nTIsZ")
+	return m.kind == 'C' || (p.place != inQuery && oneOf(m.kind, "123nTIsZ"))
 }
 
 // takeError returns what the client gets for an error now.
 func (t *tracer) takeError(m message) []byte {
 	p := &t.probe
 	if p.phase == probeSent {
-		if p.phase = probeFailed; p.ahead == 0 { // a cancel, or the survey no longer holds
+		p.phase = probeFailed
+		if p.ahead == 0 { // a cancel, or the survey no longer holds
 			t.survey, t.prepared = survey{}, unsurveyed
 		}
 	}
@@ -123,7 +126,8 @@ func (t *tracer) takeError(m message) []byte {
 		p.left, p.failure = 1, slices.Clone(m.all)
 		return nil
 	}
-	if p.left, p.completion = 0, p.completion[:0]; p.place == inQuery {
+	p.left, p.completion = 0, p.completion[:0]
+	if p.place == inQuery {
 		return p.end.restoreError(m)
 	}
 	return m.all
@@ -133,18 +137,22 @@ func (t *tracer) takeError(m message) []byte {
 func (t *tracer) takeOwn(m message) {
 	p := &t.probe
 	if m.kind == 'D' && p.phase == probeSent {
-		if t.takeRow(m.body); p.place == inQuery { // its CommandComplete may follow the commit
+		t.takeRow(m.body)
+		if p.place == inQuery { // its CommandComplete may follow the commit
 			p.phase = probeAnswered
 		}
 	}
 	if !p.isFinal(m) {
 		return
 	}
-	if p.left--; p.left > 0 {
+	p.left--
+	if p.left > 0 {
 		return
 	}
-	if p.held, p.completion = append(p.held, p.completion...), p.completion[:0]; p.phase == probeSent {
-		if p.phase = probeAnswered; p.keeps {
+	p.held, p.completion = append(p.held, p.completion...), p.completion[:0]
+	if p.phase == probeSent {
+		p.phase = probeAnswered
+		if p.keeps {
 			t.prepared = t.method()
 		}
 	}
@@ -161,7 +169,8 @@ func (t *tracer) takeRow(body []byte) {
 	h, _ := strconv.ParseUint(high, 16, 32)
 	l, _ := strconv.ParseUint(low, 16, 32)
 	t.survey.flushed = cluster.LSN(h<<32 | l)
-	if t.tx.hasXID = len(second) > 0; t.tx.hasXID && t.method() == byXID {
+	t.tx.hasXID = len(second) > 0
+	if t.tx.hasXID && t.method() == byXID {
 		xid, _ := strconv.ParseUint(borrow(second), 10, 64)
 		t.tx.xid = uint32(xid)
 	}

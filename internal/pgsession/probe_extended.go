@@ -36,13 +36,15 @@ func encodeClose(statement string) []byte { return encode('C', []byte("S"+statem
 
 // appendProbe appends a probe's messages. keep means that its statement may stay prepared.
 func (t *tracer) appendProbe(out []byte, keep bool) []byte {
-	if t.probe.keeps = keep; !keep || t.prepared != t.method() {
+	t.probe.keeps = keep
+	if !keep || t.prepared != t.method() {
 		out = append(append(out, closeProbe...), closeLabel...) // a cancel may have left them
 		t.prepared, out = unsurveyed, append(out, parseProbe[t.method()]...)
 	}
 	out = append(out, bindProbe...)
 	copy(out[len(out)-2-len(t.token):], t.nextToken())
-	if out = append(append(out, executeProbe...), closeProbePortal...); !keep {
+	out = append(append(out, executeProbe...), closeProbePortal...)
+	if !keep {
 		out = append(out, closeProbe...)
 	}
 	return out
@@ -76,7 +78,8 @@ func appendLabel(out, parse []byte, encoding string) []byte {
 func lastMessage(b []byte, kinds string) (from, to int) {
 	at := 0
 	eachMessage(b, func(m message) {
-		if at += len(m.all); oneOf(m.kind, kinds) {
+		at += len(m.all)
+		if oneOf(m.kind, kinds) {
 			from, to = at-len(m.all), at
 		}
 	})

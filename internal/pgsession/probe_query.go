@@ -46,16 +46,19 @@ func endOf(sql string) queryEnd {
 // server's log and pg_stat_activity show them together.
 func (t *tracer) appendProbedQuery(out []byte, query message, flush bool) []byte {
 	from := len(out)
-	if out = append(append(out, "Q\x00\x00\x00\x00"...), cBytes(query.body)...); t.probe.end != endsBare {
+	out = append(append(out, "Q\x00\x00\x00\x00"...), cBytes(query.body)...)
+	if t.probe.end != endsBare {
 		out = append(out, '\n')
 	}
-	if out = append(out, ";/* "+probeName+" */"...); t.method() == byMarker {
+	out = append(out, ";/* "+probeName+" */"...)
+	if t.method() == byMarker {
 		out = hex.AppendEncode(append(out, markerProbeHead+`E'\\x`...), t.nextToken())
 		out = append(out, "'"+markerProbeTail...)
 	} else {
 		out = append(out, xidProbeSQL...)
 	}
-	if t.probe.left = 1; flush {
+	t.probe.left = 1
+	if flush {
 		out, t.probe.left = append(out, flushSQL...), 2
 	}
 	return endMessage(append(out, 0), from)

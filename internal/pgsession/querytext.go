@@ -61,5 +61,5 @@ func (s *Session) mayReadQueryString(sql []byte) bool {
 // mayReadAtCommit reports whether a deferred trigger could see the label that follows a probe. After an Execute has ended, only
 // pg_stat_activity has a statement's text.
 func (s *Session) mayReadAtCommit() bool {
-	return !s.knowsSchema() || s.routines.has(defersTriggers) && s.routines.has(readsActivity)
+	return !s.knowsSchema() || (s.routines.has(defersTriggers) && s.routines.has(readsActivity))
 }

@@ -28,7 +28,7 @@ const (
 
 // mayOnlyRead reports whether a batch could be one autocommit query so far.
 func (bt *batch) mayOnlyRead() bool {
-	return !bt.begun && (len(bt.effects) == 0 || len(bt.effects) == 1 && bt.effects[0] == effect{})
+	return !bt.begun && (len(bt.effects) == 0 || (len(bt.effects) == 1 && bt.effects[0] == effect{}))
 }
 
 // readProof returns the messages with which a server can prove that the unanswered statement has written nothing, or
@@ -62,7 +62,8 @@ func (s *Session) queryOf(bt *batch) (sql string, types, values []byte) {
 		if oneOf(m.kind, "QFBE") {
 			runs += string(m.kind)
 		}
-		switch name, rest := cutCString(m.body); m.kind {
+		name, rest := cutCString(m.body)
+		switch m.kind {
 		case 'Q':
 			sql = name
 		case 'P':

@@ -35,7 +35,7 @@ func (s *Session) hasAutocommitWrite(next []byte) bool {
 	eachMessage(next, func(m message) {
 		v := s.peekVerb(m)
 		begun = begun || v == verbBegin
-		writes = writes || !begun && (v == verbDML || v == verbWritingQuery)
+		writes = writes || (!begun && (v == verbDML || v == verbWritingQuery))
 	})
 	return writes
 }

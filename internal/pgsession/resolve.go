@@ -31,10 +31,11 @@ func (s *Session) UnansweredCommit() (trace committrace.Trace, ok bool) {
 		return trace, false
 	}
 	t, bt := &s.trace, s.batches[0]
-	if bt.trace != tracedCommit && bt.trace != tracedAutocommit || bt.failed || !bt.isComplete() {
+	if (bt.trace != tracedCommit && bt.trace != tracedAutocommit) || bt.failed || !bt.isComplete() {
 		return trace, false
 	}
-	if trace = (committrace.Trace{Timeline: t.survey.timeline, From: t.survey.flushed, XID: t.tx.xid}); t.method() == byMarker {
+	trace = (committrace.Trace{Timeline: t.survey.timeline, From: t.survey.flushed, XID: t.tx.xid})
+	if t.method() == byMarker {
 		trace.Token = bytes.Clone(t.token[:])
 	}
 	return trace, trace.XID != 0 || trace.Token != nil
@@ -80,7 +81,8 @@ func (s *Session) Committed(c *Catalog) []byte {
 	case bt.end != 'Q' || !bt.ran:
 		rest = s.completeWith("COMMIT")
 	}
-	if rest = s.TrackBackend(rest); !s.changesSettings() {
+	rest = s.TrackBackend(rest)
+	if !s.changesSettings() {
 		rest = s.revertParameters(rest)
 	}
 	return append(rest, s.TrackBackend(encode('Z', []byte{txIdle}))...)
@@ -91,7 +93,7 @@ func (s *Session) Committed(c *Catalog) []byte {
 func (s *Session) NotCommitted(f committrace.Finding, c *Catalog) bool {
 	s.UseCatalog(c)
 	bt, hasXID := s.batches[0], f.Marked || s.trace.tx.hasXID
-	if s.routines.has(actsOutside) || !hasXID && (s.routines.has(actsWithoutXID) || s.pinReason() != "") {
+	if s.routines.has(actsOutside) || (!hasXID && (s.routines.has(actsWithoutXID) || s.pinReason() != "")) {
 		return false
 	}
 	if !bt.verbs.results || f.Marked || s.trace.probe.phase == probeAnswered { // its statements have ended without a crash

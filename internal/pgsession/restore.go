@@ -56,7 +56,8 @@ func encodeStatements(all []preparedStatement, context string) (parses []byte) {
 		if p.context != context {
 			context, parses = p.context, append(parses, encodeRun("", p.context, nil, nil)...)
 		}
-		if parses = append(parses, p.encodeParse(p.name)...); p.signature.isKnown() {
+		parses = append(parses, p.encodeParse(p.name)...)
+		if p.signature.isKnown() {
 			parses = append(parses, encode('D', []byte("S"+p.name+"\x00"))...)
 		}
 	}
@@ -81,7 +82,8 @@ func (s *Server) CheckCommits() error {
 	if err == nil && (x.failed || len(x.rows) > 0) {
 		x, err = runOwn(s, encodeQuery(weakCommitQuery), 1)
 	}
-	if s.commits = commitsFit; len(x.rows) > 0 {
+	s.commits = commitsFit
+	if len(x.rows) > 0 {
 		s.commits = commitsWeak
 	}
 	if err == nil && x.failed {
@@ -132,7 +134,7 @@ func (s *Session) replayState(b *Server) error {
 	}
 	same, fit := signatureCheck(s.prepared), true
 	err := runSteps(b, s.stateSteps(), func(step int, m message) error {
-		if step < len(s.settings) || m.kind == 'E' && isTransient(m) {
+		if step < len(s.settings) || (m.kind == 'E' && isTransient(m)) {
 			return refuseErrors(step, m)
 		}
 		fit = fit && m.kind != 'E' && same(m) == nil

@@ -42,7 +42,7 @@ func (e *routineEffects) has(h hazard) bool { return e.hazards&h != 0 }
 // merge adds other, and reports whether that was news.
 func (e *routineEffects) merge(other routineEffects) (changed bool) {
 	hazards, settings := e.hazards, len(e.settings)
-	if other.has(leavesUnlisted) && !e.has(leavesUnlisted) || other.has(leavesState) && e.culprit == "" {
+	if (other.has(leavesUnlisted) && !e.has(leavesUnlisted)) || (other.has(leavesState) && e.culprit == "") {
 		e.culprit = other.culprit
 	}
 	if other.has(actsOutside) && e.outsider == "" {
@@ -57,7 +57,8 @@ func (e *routineEffects) merge(other routineEffects) (changed bool) {
 
 // addSetting records a change of a setting for the whole session.
 func (e *routineEffects) addSetting(name string) {
-	switch e.hazards |= leavesState; {
+	e.hazards |= leavesState
+	switch {
 	case slices.Contains(e.settings, name):
 	case name == "seed", !settingNamePattern().MatchString(name), strings.HasSuffix(name, "."), len(e.settings) == maxHolds:
 		e.hazards |= leavesUnlisted

@@ -37,7 +37,8 @@ func (s *Session) trackCalls(m message) {
 	u := &s.routines
 	u.unjudged = u.unjudged || !u.ran
 	u.ran, u.unverified = true, true
-	if u.scanning = m.kind == 'Q' || m.kind == 'P'; u.scanning {
+	u.scanning = m.kind == 'Q' || m.kind == 'P'
+	if u.scanning {
 		u.scanner = callScanner{}
 		s.TrackFrontendPart(m.body)
 	}
@@ -70,10 +71,12 @@ func (u *routineUse) addName(h nameHash) {
 	if u.catalog != nil && u.catalog.byName[h] != nil { // a probe may follow this very statement
 		u.unjudged = u.unjudged || !slices.Contains(u.names, h)
 	}
-	if u.names.add(h); len(u.names) < u.kept+maxCalls {
+	u.names.add(h)
+	if len(u.names) < u.kept+maxCalls {
 		return
 	}
-	if u.anyName = u.catalog == nil; !u.anyName { // most come from the text in literals
+	u.anyName = u.catalog == nil
+	if !u.anyName { // most come from the text in literals
 		u.names = slices.DeleteFunc(u.names, func(h nameHash) bool { return u.catalog.byName[h] == nil })
 		u.kept = len(u.names)
 	}
@@ -84,9 +87,11 @@ func (s *Session) NeedsCatalog() bool { return s.routines.ran && !s.pinnedForeve
 
 // UseCatalog judges the statements so far by the previous catalog and by c, which may be nil.
 func (s *Session) UseCatalog(c *Catalog) {
-	if s.judgeCalls(); c != nil && c != s.routines.catalog {
+	s.judgeCalls()
+	if c != nil && c != s.routines.catalog {
 		changed := s.routines.catalog == nil || s.routines.catalog.version != c.version
-		if s.routines.catalog = c; changed {
+		s.routines.catalog = c
+		if changed {
 			s.reviewVerbs()
 		}
 		s.judgeCalls()
@@ -126,7 +131,7 @@ func (s *Session) judgeCalls() {
 
 // pinReason returns why the state of the session is unknown, or "".
 func (u *routineUse) pinReason() string {
-	if u.has(leavesUnlisted) || u.has(leavesState) && u.unverified {
+	if u.has(leavesUnlisted) || (u.has(leavesState) && u.unverified) {
 		return u.pin
 	}
 	return ""

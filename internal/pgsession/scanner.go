@@ -73,7 +73,7 @@ func scanToken(s string) (n int, comment bool) {
 		}
 		return n, false
 	case c == '$':
-		for n = 1; n < len(s) && (isLetter(s[n]) || n > 1 && isDigit(s[n])); n++ {
+		for n = 1; n < len(s) && (isLetter(s[n]) || (n > 1 && isDigit(s[n]))); n++ {
 		}
 		if n < len(s) && s[n] == '$' {
 			return scanQuoted(s, s[:n+1]), false
@@ -111,7 +111,7 @@ func scanBlockComment(s string) int {
 }
 
 func isLetter(c byte) bool {
-	return c >= 0x80 || c == '_' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z'
+	return c >= 0x80 || c == '_' || ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z')
 }
 
 func isDigit(c byte) bool { return '0' <= c && c <= '9' }

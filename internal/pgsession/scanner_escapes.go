@@ -51,7 +51,7 @@ func (s *quoteSearch) fromCode(at int) reading {
 			continue
 		}
 		n, _ := scanToken(s.text[at:])
-		if n < 0 || s.text[at] == '\\' && (at == 0 || s.text[at-1] < 0x80) { // otherwise it may be part of a character
+		if n < 0 || (s.text[at] == '\\' && (at == 0 || s.text[at-1] < 0x80)) { // otherwise it may be part of a character
 			return reading{}
 		}
 		at += n

@@ -129,7 +129,7 @@ func (c *SCRAMServer) Begin(mechanism string, message []byte) ([]byte, error) {
 		return nil, errMalformedSCRAM
 	case mechanism == ScramPlus && c.Binding != nil && header == gs2ChannelBinding:
 		c.channel += string(c.Binding)
-	case mechanism != Scram || header != "n,," && header != "y,,":
+	case mechanism != Scram || (header != "n,," && header != "y,,"):
 		return nil, errMalformedSCRAM
 	case header == "y,," && c.Binding != nil: // a downgrade: the client supports ScramPlus, but did not see our offer
 		return nil, errors.New("SCRAM channel binding negotiation error")

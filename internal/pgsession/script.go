@@ -61,5 +61,5 @@ func (p *clientProgram) observe(m message) {
 // application_name with SET.
 func (s *Session) runsScript() bool {
 	p := s.program
-	return p.tool || p.maybe && (p.named || p.semicolons) || slices.Contains(scriptTools, s.reported["application_name"])
+	return p.tool || (p.maybe && (p.named || p.semicolons)) || slices.Contains(scriptTools, s.reported["application_name"])
 }

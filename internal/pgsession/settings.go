@@ -24,7 +24,8 @@ func (s *Session) recordSettings(bt *batch, before byte) {
 			}
 		case s.pinnedForever: // no other server will need it
 		case e.setting != "" || e.resets != resetNothing:
-			if s.pendingSettings = withChange(s.pendingSettings, e); sizeOf(s.pendingSettings) > maxSettingsBytes {
+			s.pendingSettings = withChange(s.pendingSettings, e)
+			if sizeOf(s.pendingSettings) > maxSettingsBytes {
 				s.Pin(pinManySettings)
 				s.pendingSettings = nil
 			}
@@ -40,7 +41,7 @@ func (s *Session) recordSettings(bt *batch, before byte) {
 	case len(s.pendingSettings) == 0:
 	case !alone && slices.ContainsFunc(bt.effects, func(e effect) bool { return e.resets == resetEverything }): // DISCARD ALL commits at once
 		s.pin(pinUncertainSetting)
-	case is(txUnknown), !alone && (is(txRollback) || (undone || s.txStatus != txIdle) && is(txCommit)):
+	case is(txUnknown), !alone && (is(txRollback) || ((undone || s.txStatus != txIdle) && is(txCommit))):
 		s.pin(pinUncertainSetting)
 	case s.txStatus == txIdle && !undone && !is(txRollback):
 		for _, e := range s.pendingSettings {

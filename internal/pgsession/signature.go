@@ -55,7 +55,8 @@ func (bt *batch) trackDescription(m message) {
 	if m.kind == 't' {
 		return
 	}
-	if bt.describesAnswered++; asked {
+	bt.describesAnswered++
+	if asked {
 		bt.pendingDescribes[0].signature.answered, bt.pendingDescribes = true, bt.pendingDescribes[1:]
 	}
 }

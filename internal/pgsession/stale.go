@@ -101,7 +101,8 @@ func (s *Session) GuardStale(b []byte, first bool) []byte {
 
 // usedStatement returns the statement that a message binds or describes, or nil.
 func (s *Session) usedStatement(m message) *preparedStatement {
-	switch _, rest := cutCBytes(m.body); {
+	_, rest := cutCBytes(m.body)
+	switch {
 	case m.kind == 'B':
 		return s.lookupStatement(cBytes(rest))
 	case m.kind == 'D' && bytes.HasPrefix(m.body, []byte("S")):
@@ -122,9 +123,11 @@ func (st *staleStatements) filter(b []byte) (rest []byte, fits bool) {
 	var kept []byte
 	for len(b) > 0 && st.retried != nil {
 		m := firstMessage(b)
-		switch b = b[len(m.all):]; {
+		b = b[len(m.all):]
+		switch {
 		case !oneOf(m.kind, "13tTn"):
-			if kept = append(kept, m.all...); m.kind == 'E' {
+			kept = append(kept, m.all...)
+			if m.kind == 'E' {
 				st.retried = nil
 			}
 		case m.long || !st.retried.signature.recordOrCompare(m):

@@ -92,7 +92,8 @@ func ReadStartup(ctx context.Context, client net.Conn, first []byte, conf *tls.C
 			c.Cancel = body[8:]
 			return c, nil
 		default:
-			if c.startupMessage = body; !c.usesTLS {
+			c.startupMessage = body
+			if !c.usesTLS {
 				c.Conn.Conn = client
 			} else {
 				c.socket, _ = client.(*rawconn.Conn)
@@ -106,7 +107,7 @@ func ReadStartup(ctx context.Context, client net.Conn, first []byte, conf *tls.C
 // readStartupPacket reads an untyped startup packet, or only the first bytes of a direct TLS handshake.
 func (c *Client) readStartupPacket() ([]byte, error) {
 	head := make([]byte, 8)
-	if _, err := io.ReadFull(c.Conn.Conn, head); err != nil || head[0] == DirectTLS && !c.usesTLS {
+	if _, err := io.ReadFull(c.Conn.Conn, head); err != nil || (head[0] == DirectTLS && !c.usesTLS) {
 		return head, err
 	}
 	n := int(binary.BigEndian.Uint32(head))
@@ -177,7 +178,7 @@ func (c *Client) HBARequest() (clientauth.Request, error) {
 	}
 	truncated := func(name string) []byte { return []byte(name[:min(len(name), NameMax)]) }
 	flag := strings.ToLower(replication) // Postgres takes any prefix of a boolean, and refuses what is none
-	physical := flag == "1" || flag == "on" || flag != "" && (strings.HasPrefix("true", flag) || strings.HasPrefix("yes", flag))
+	physical := flag == "1" || flag == "on" || (flag != "" && (strings.HasPrefix("true", flag) || strings.HasPrefix("yes", flag)))
 	r.Login = &clientauth.Login{User: truncated(user), Database: truncated(cmp.Or(database, user)), Physical: physical}
 	return r, nil
 }

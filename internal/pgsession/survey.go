@@ -50,7 +50,7 @@ func parseSurvey(x exchange, decodable bool) survey {
 		return survey{method: untraceable}
 	}
 	v := survey{method: byXID, timeline: cluster.Timeline(timeline), flushed: flushed}
-	if r[1] == "t" && (decodable || r[2] == "replica" && !pgmajors.DecodingOnDemand.In(version/10000)) {
+	if r[1] == "t" && (decodable || (r[2] == "replica" && !pgmajors.DecodingOnDemand.In(version/10000))) {
 		v.method = byMarker
 	}
 	return v
@@ -77,7 +77,7 @@ func (s *Session) Survey(next []byte) []byte {
 	eachMessage(next, func(m message) {
 		runs, synced = runs || m.kind == 'Q' || m.kind == 'B', m.kind == 'S'
 		v := s.peekVerb(m)
-		wanted = wanted || v == verbDML || v == verbWritingQuery || v == verbBegin && (t.writer || t.survey.method == unsurveyed)
+		wanted = wanted || v == verbDML || v == verbWritingQuery || (v == verbBegin && (t.writer || t.survey.method == unsurveyed))
 	})
 	onlyPrepares := synced && !runs // many drivers block meanwhile, and the statement's Bind is early enough
 	if !wanted || onlyPrepares {
@@ -89,7 +89,8 @@ func (s *Session) Survey(next []byte) []byte {
 
 // SurveyResumed surveys a new server before Replay, if the session will be in a transaction there from the start.
 func (s *Session) SurveyResumed(b *Server) error {
-	if s.trace.survey = (survey{}); s.begin == nil && (!s.trace.writer || !s.Waiting()) {
+	s.trace.survey = (survey{})
+	if s.begin == nil && (!s.trace.writer || !s.Waiting()) {
 		return nil
 	}
 	x, err := runOwn(b, encodeQuery(surveySQL), 1)
@@ -99,7 +100,8 @@ func (s *Session) SurveyResumed(b *Server) error {
 
 // peekVerb returns the verb of a message that is not tracked yet.
 func (s *Session) peekVerb(m message) verb {
-	switch first, rest := cutCBytes(m.body); m.kind {
+	first, rest := cutCBytes(m.body)
+	switch m.kind {
 	case 'Q':
 		return verbOf(first, s.routines.catalog)
 	case 'P':

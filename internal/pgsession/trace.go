@@ -69,7 +69,7 @@ func (t *tracer) finishBatch(bt *batch, status byte) {
 // probe, or nil.
 func (s *Session) addProbe(b []byte, last message) []byte {
 	t, bt := &s.trace, s.batches[0]
-	if !s.Traces() || !bt.verbs.writes && !t.tx.writes || !s.mayProbe(bt, last) {
+	if !s.Traces() || (!bt.verbs.writes && !t.tx.writes) || !s.mayProbe(bt, last) {
 		return nil
 	}
 	if s.routines.unjudged {
@@ -105,7 +105,8 @@ func (s *Session) probeCommit(bt *batch, b []byte) []byte {
 		return nil
 	}
 	if t.tx.xid != 0 && !bt.verbs.results {
-		if bt.trace = tracedCommit; !t.survey.expired {
+		bt.trace = tracedCommit
+		if !t.survey.expired {
 			return nil
 		}
 	}
@@ -126,7 +127,8 @@ func (s *Session) probeCommit(bt *batch, b []byte) []byte {
 		out = append(out, syncMessage...)
 	}
 	t.probe.left = countMessages(out[at:], extendedTypes+readyTypes)
-	if out = append(out, b[at:commit]...); bt.verbs.results {
+	out = append(out, b[at:commit]...)
+	if bt.verbs.results {
 		out = append(out, flushMessage...)
 	}
 	return append(out, b[commit:]...)
@@ -140,7 +142,8 @@ func (s *Session) probeQuery(bt *batch, b []byte, explicit bool) []byte {
 	if bt.verbs.last != verbDML || len(surplus) > 0 || s.mayReadQueryString(sql) {
 		return nil
 	}
-	if t.probe.end = endOf(borrow(sql)); t.probe.end == endsUnknown {
+	t.probe.end = endOf(borrow(sql))
+	if t.probe.end == endsUnknown {
 		return nil
 	}
 	if !explicit {
@@ -170,7 +173,8 @@ func (s *Session) probeExecute(bt *batch, b []byte, explicit bool) []byte {
 	}
 	out := t.appendProbe(append(s.spare.request, b[:at]...), s.keepsProbe())
 	out = appendLabel(out, bt.lastBound, s.reported["client_encoding"])
-	if t.probe.left = countMessages(out[at:], extendedTypes); s.needsEarlyResults(bt) {
+	t.probe.left = countMessages(out[at:], extendedTypes)
+	if s.needsEarlyResults(bt) {
 		out = append(out, flushMessage...)
 	}
 	return append(out, b[at:]...)
@@ -206,14 +210,15 @@ func (s *Session) reportsOneRow(bt *batch) bool {
 // mayProbe reports whether a probe would run in a sound transaction, at a known place among the responses.
 func (s *Session) mayProbe(bt *batch, m message) bool {
 	return s.tracking == trackingAll && s.txStatus != txFailed && !bt.failed && !bt.verbs.unusual && !bt.bindsUnconfirmed && !m.long && m.kind != 'F' &&
-		!bytes.ContainsAny(s.pipe.queue, copyEndTypes) && (m.kind != 'Q' || bt.messages == 1 && len(bt.effects) == 1)
+		!bytes.ContainsAny(s.pipe.queue, copyEndTypes) && (m.kind != 'Q' || (bt.messages == 1 && len(bt.effects) == 1))
 }
 
 // shape reports whether a batch runs in a transaction block, and whether it ends with COMMIT. plain means that it controls its
 // transaction in no other way.
 func (bt *batch) shape(status byte) (explicit, commits, plain bool) {
 	rest := bt.effects
-	if explicit = status != txIdle; len(rest) > 0 && rest[0].kind == txBegin {
+	explicit = status != txIdle
+	if len(rest) > 0 && rest[0].kind == txBegin {
 		explicit, rest = true, rest[1:]
 	}
 	if n := len(rest); n > 0 && rest[n-1].kind == txCommit {

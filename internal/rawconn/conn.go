@@ -73,7 +73,8 @@ func (c *Conn) ReadArrived(layer io.Reader, b []byte) (n int) {
 	defer c.setPolling(false)
 	for n < len(b) {
 		more, err := layer.Read(b[n:])
-		if n += more; err != nil {
+		n += more
+		if err != nil {
 			break
 		}
 	}
@@ -90,7 +91,8 @@ func (c *Conn) setPolling(on bool) {
 func (c *Conn) read(b []byte) (int, error) {
 	c.in.b = b
 	err := c.sys.Read(c.in.try)
-	switch c.in.b = nil; {
+	c.in.b = nil
+	switch {
 	case err != nil:
 		return 0, err
 	case c.in.errno == unix.EAGAIN:
@@ -133,13 +135,15 @@ func (c *Conn) Announce(n int) {
 func (c *Conn) Write(b []byte) (int, error) {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
-	if c.coming = max(0, c.coming-len(b)); c.coming == 0 && c.held == nil {
+	c.coming = max(0, c.coming-len(b))
+	if c.coming == 0 && c.held == nil {
 		return c.write(b)
 	}
 	if c.held == nil {
 		c.held = gatherBuffers.Get().(*gatherBuffer)[:0]
 	}
-	if c.held = append(c.held, b...); c.coming > 0 && len(c.held) < BufferSize {
+	c.held = append(c.held, b...)
+	if c.coming > 0 && len(c.held) < BufferSize {
 		return len(b), nil
 	}
 	n, err := c.write(c.held)
@@ -152,7 +156,8 @@ func (c *Conn) Write(b []byte) (int, error) {
 func (c *Conn) write(b []byte) (int, error) {
 	c.out.b, c.out.n, c.out.errno = b, 0, 0
 	err := c.sys.Write(c.out.try)
-	if c.out.b = nil; err == nil && c.out.errno != 0 {
+	c.out.b = nil
+	if err == nil && c.out.errno != 0 {
 		err = os.NewSyscallError("write", c.out.errno)
 	}
 	return c.out.n, err
@@ -161,7 +166,8 @@ func (c *Conn) write(b []byte) (int, error) {
 func (c *Conn) tryWrite(fd uintptr) bool {
 	for c.out.n < len(c.out.b) {
 		var n int
-		if n, c.out.errno = call(unix.SYS_SENDTO, fd, c.out.b[c.out.n:], true); c.out.errno != 0 {
+		n, c.out.errno = call(unix.SYS_SENDTO, fd, c.out.b[c.out.n:], true)
+		if c.out.errno != 0 {
 			return c.out.errno != unix.EAGAIN
 		}
 		c.out.n += n

@@ -101,7 +101,7 @@ func judge(d status.Doc, all []Finding) (Level, string) {
 
 // forming reports whether the node has yet to be part of a cluster that serves. The line about the primary says why.
 func forming(d status.Doc) bool {
-	return d.Phase == status.PhaseForming || d.Forming != "" && d.Phase != status.PhaseFollowing
+	return d.Phase == status.PhaseForming || (d.Forming != "" && d.Phase != status.PhaseFollowing)
 }
 
 // SingleNode reports whether the cluster is meant to have one voting node, and so never becomes redundant.

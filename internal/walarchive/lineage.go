@@ -122,7 +122,8 @@ func ancestorHistory(descendant string, t cluster.Timeline) string {
 		if len(words) > 0 && words[0] == strconv.Itoa(int(t)) {
 			break
 		}
-		if at += len(line); len(words) > 0 {
+		at += len(line)
+		if len(words) > 0 {
 			end = at
 		}
 	}

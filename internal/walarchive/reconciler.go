@@ -123,7 +123,8 @@ func (k *Reconciler) reconcile(ctx context.Context, c Cluster) error {
 	if err != nil {
 		return err
 	}
-	if k.disabledPID = 0; s.Mode == "off" {
+	k.disabledPID = 0
+	if s.Mode == "off" {
 		k.disabledPID, k.archived, k.term = pid, cluster.Archived{}, nil
 		return nil
 	}
@@ -203,7 +204,7 @@ func (k *Reconciler) unblockArchiver(s State, have fileStatuses) error {
 			k.log.Debug("cannot inspect the archive", "err", err) // Postgres reports that its command fails
 		}
 		// The guard exists for this case: another server may use the directory.
-		if f == notFound || f == foundDifferent && isSegment(name) {
+		if f == notFound || (f == foundDifferent && isSegment(name)) {
 			break
 		}
 		if f == foundDifferent {

@@ -64,7 +64,8 @@ func (c cachedBlocks) batches() iter.Seq[[]cluster.BlockRange] {
 				} else {
 					batch = append(batch, cluster.BlockRange{Tablespace: f.tablespace, Filenode: f.filenode, Fork: f.number, First: block, Last: block})
 				}
-				if size++; size == batchBlocks || len(batch) == batchRanges {
+				size++
+				if size == batchBlocks || len(batch) == batchRanges {
 					if !yield(batch) {
 						return
 					}

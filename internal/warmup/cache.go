@@ -89,7 +89,8 @@ func (c Cache) copyDatabase(ctx context.Context, name string, oid uint32, blocks
 	}
 	for ranges := range blocks.batches() {
 		n, errBatch := load(ctx, cluster.Blocks{Database: oid, Ranges: ranges})
-		if loaded, err = loaded+n, cmp.Or(err, errBatch); ctx.Err() != nil {
+		loaded, err = loaded+n, cmp.Or(err, errBatch)
+		if ctx.Err() != nil {
 			break
 		}
 	}

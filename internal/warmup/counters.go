@@ -44,7 +44,8 @@ func (c Counters) Rebuild(ctx context.Context, since time.Time) (done int, err e
 	databases, err := c.Query(ctx, "", databasesSQL)
 	for _, db := range databases {
 		n, errDatabase := c.rebuildIn(ctx, db[0], fmt.Sprintf(uncountedSQL, since.UnixMilli()))
-		if done += n; errDatabase != nil && err == nil {
+		done += n
+		if errDatabase != nil && err == nil {
 			err = fmt.Errorf("database %s: %w", db[0], errDatabase)
 		}
 	}

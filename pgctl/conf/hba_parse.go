@@ -72,7 +72,8 @@ type limitedSource struct {
 
 // ReadFile reads a file unless the limit is reached.
 func (b *limitedSource) ReadFile(path string) ([]byte, error) {
-	if b.left--; b.left < 0 {
+	b.left--
+	if b.left < 0 {
 		return nil, fmt.Errorf("read %s: too many files", path)
 	}
 	return b.Source.ReadFile(path)
@@ -197,7 +198,8 @@ func parseRule(f fields) (r HBARule, ok bool) {
 			}
 			err, method, options = nil, f[5][0], f[6:]
 		}
-		if r.net = netip.PrefixFrom(ip, bits); err != nil || !r.net.IsValid() {
+		r.net = netip.PrefixFrom(ip, bits)
+		if err != nil || !r.net.IsValid() {
 			return r, false
 		}
 	} else if at.text == "all" && !at.quoted {
@@ -218,7 +220,7 @@ func parseAddress(text string) (netip.Addr, bool) {
 	last, sum := len(parts)-1, uint64(0)
 	for i, p := range parts {
 		n, err := strconv.ParseUint(p, 0, 32)
-		if err != nil || last > 3 || i < last && n > 0xff || i == last && n>>(8*(4-last)) > 0 {
+		if err != nil || last > 3 || (i < last && n > 0xff) || (i == last && n>>(8*(4-last)) > 0) {
 			return netip.Addr{}, false
 		}
 		if i < last {

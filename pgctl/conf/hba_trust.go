@@ -59,7 +59,7 @@ func firstMatch(rules []HBARule, v RemoteClient, a access) int {
 }
 
 func (r HBARule) byName() bool {
-	return r.host != "" && (r.quoted || r.host != "samehost" && r.host != "samenet")
+	return r.host != "" && (r.quoted || (r.host != "samehost" && r.host != "samenet"))
 }
 
 // trustsAll reports whether a trust rule for all addresses applies, with no earlier rule that might restrict it.
@@ -77,7 +77,7 @@ func trustsAll(rules []HBARule, family netip.Addr, a access) bool {
 
 // matchesAllAddresses reports whether a rule is for all addresses of a family.
 func (r HBARule) matchesAllAddresses(family netip.Addr) bool {
-	return r.all || r.net.IsValid() && r.net.Bits() == 0 && r.net.Addr().Is4() == family.Is4()
+	return r.all || (r.net.IsValid() && r.net.Bits() == 0 && r.net.Addr().Is4() == family.Is4())
 }
 
 // matchesAddress reports whether a rule matches the client's address.

@@ -31,7 +31,7 @@ func parseLine(line string) (s guc.Setting, ok bool, err error) {
 		return s, false, nil
 	}
 	n := 0
-	for n < len(rest) && (isLetter(rest[n]) || n > 0 && (isDigit(rest[n]) || rest[n] == '.')) {
+	for n < len(rest) && (isLetter(rest[n]) || (n > 0 && (isDigit(rest[n]) || rest[n] == '.'))) {
 		n++
 	}
 	if n == 0 {
@@ -109,7 +109,7 @@ func unescape(b *strings.Builder, in string) int {
 }
 
 func isLetter(c byte) bool {
-	return c == '_' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= 0x80
+	return c == '_' || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || c >= 0x80
 }
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }

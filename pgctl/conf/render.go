@@ -118,7 +118,7 @@ func maxWALSize(disk uint64) string {
 // tlsLines turns TLS on, unless the user has decided about it (PROTOCOL 12.2.c). A user who names a certificate but
 // does not set `ssl` wants that certificate. One who sets `ssl=on` and has no certificate gets ours.
 func tlsLines(p MainParams) string {
-	if v, set := p.User["ssl"]; set && (!guc.On(v) || p.CertInData) || p.Cert == "" {
+	if v, set := p.User["ssl"]; (set && (!guc.On(v) || p.CertInData)) || p.Cert == "" {
 		return ""
 	}
 	_, cert := p.User["ssl_cert_file"]

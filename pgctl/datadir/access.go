@@ -71,8 +71,8 @@ type accessWalk struct {
 
 func (w *accessWalk) visit(name string, mode fs.FileMode) {
 	link := mode&fs.ModeSymlink != 0
-	dir := mode.IsDir() || link && w.use != DeleteData && (name == walDir || filepath.Dir(name) == "pg_tblspc")
-	if len(w.denied) == maxDenied || link && !dir && (w.use == RewindData || w.use == DeleteData) {
+	dir := mode.IsDir() || (link && w.use != DeleteData && (name == walDir || filepath.Dir(name) == "pg_tblspc"))
+	if len(w.denied) == maxDenied || (link && !dir && (w.use == RewindData || w.use == DeleteData)) {
 		return
 	}
 	path := filepath.Join(w.root, name)

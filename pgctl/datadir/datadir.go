@@ -112,7 +112,7 @@ func (d *Dir) Size() (bytes int64, err error) {
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
 			return nil
-		case name != "." && (m.mounted(name) || filepath.Dir(name) == "." && isOwn(name)):
+		case name != "." && (m.mounted(name) || (filepath.Dir(name) == "." && isOwn(name))):
 			if info != nil && info.IsDir() {
 				return filepath.SkipDir
 			}

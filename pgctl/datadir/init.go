@@ -88,7 +88,7 @@ func (d *Dir) beginInit(next initMark) error {
 // createdBy returns a predicate for the entries that an unfinished initialisation or restore has created.
 func (d *Dir) createdBy(mark initMark) func(name string) bool {
 	return func(name string) bool {
-		return isData(name) || !mark.Dropped && !slices.Contains(mark.Own, name) && !d.ownLink(name)
+		return isData(name) || (!mark.Dropped && !slices.Contains(mark.Own, name) && !d.ownLink(name))
 	}
 }
 

@@ -136,7 +136,7 @@ func (d *Dir) recover(plan Plan) error {
 // because the database is split across two directories.
 func (d *Dir) FinishSwap() (Plan, error) {
 	plan, err := d.Plan()
-	if err != nil || plan.Step != StepMoveOut && plan.Step != StepMoveIn {
+	if err != nil || (plan.Step != StepMoveOut && plan.Step != StepMoveIn) {
 		return plan, err
 	}
 	if err := d.recover(plan); err != nil {

@@ -53,7 +53,8 @@ func (d *Dir) space() (s cluster.Space, err error) {
 	if err != nil {
 		return s, err
 	}
-	if s.Apart = of.Sys().(*syscall.Stat_t).Dev != ours.Sys().(*syscall.Stat_t).Dev; s.Apart {
+	s.Apart = of.Sys().(*syscall.Stat_t).Dev != ours.Sys().(*syscall.Stat_t).Dev
+	if s.Apart {
 		if vol, err = readFileSystem(d.opt.Path); err != nil {
 			return s, err
 		}

@@ -72,7 +72,7 @@ func (d *Dir) beginSwap(m *mover, plan Plan) (Plan, error) {
 		was = plan.Old
 	}
 	plan.Config = kit.DataMajor(plan.Clone) < kit.DataMajor(was)
-	plan.Fill = unfinished || plan.Garbage && !plan.Intact || !exists(filepath.Join(was, versionFile))
+	plan.Fill = unfinished || (plan.Garbage && !plan.Intact) || !exists(filepath.Join(was, versionFile))
 	if !plan.Intact {
 		err = d.reclaimOwnFiles(plan)
 	}
@@ -109,7 +109,7 @@ func (d *Dir) moveOut(m *mover, plan Plan) error {
 	}
 	m.changed[plan.Old] = true
 	return m.moveOut(plan.Old, func(name string) bool {
-		return moves(name) && name != versionFile || plan.Config && isConfig(name) && !isLink(d.file(name))
+		return (moves(name) && name != versionFile) || (plan.Config && isConfig(name) && !isLink(d.file(name)))
 	})
 }
 
@@ -198,7 +198,7 @@ func (d *Dir) reclaimOwnFiles(plan Plan) error {
 	}
 	err = m.mergeOwnFiles(original, func(name string, incoming, _ fs.FileInfo) bool {
 		// An empty file or directory may be what was under a mount, or what a rewind has left.
-		return incoming.Mode()&fs.ModeSymlink != 0 || !isConfig(name) && incoming.Mode().IsRegular() && incoming.Size() > 0
+		return incoming.Mode()&fs.ModeSymlink != 0 || (!isConfig(name) && incoming.Mode().IsRegular() && incoming.Size() > 0)
 	})
 	if err != nil || !exists(filepath.Join(original, versionFile)) {
 		return err

@@ -91,7 +91,8 @@ func (g *Gate) probeDatabase(ctx context.Context, database string) (a probeRespo
 	if _, err := io.ReadFull(c, body); err != nil {
 		return a, fmt.Errorf("probe gate: %w", err)
 	}
-	if a.kind = head[0]; a.kind == 'E' {
+	a.kind = head[0]
+	if a.kind == 'E' {
 		err = a.refusal.Decode(body)
 	}
 	a.cleartext = a.kind == 'R' && n == 4 && binary.BigEndian.Uint32(body) == pgproto3.AuthTypeCleartextPassword

@@ -97,7 +97,7 @@ func (i Image) files() (out []file, name string, err error) {
 	id := fnv.New64a()
 	add := func(path string) error {
 		info, err := os.Stat(path) // some files are links
-		if errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode().IsRegular() {
+		if errors.Is(err, fs.ErrNotExist) || (err == nil && !info.Mode().IsRegular()) {
 			return nil
 		}
 		if err == nil {

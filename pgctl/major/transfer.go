@@ -169,7 +169,7 @@ func unpackEntries(t *tar.Reader, old, dir string) error {
 		if err != nil {
 			return fmt.Errorf("receive the upgraded data: %w", err)
 		}
-		if !filepath.IsLocal(h.Name) || h.Typeflag == tar.TypeLink && !filepath.IsLocal(h.Linkname) {
+		if !filepath.IsLocal(h.Name) || (h.Typeflag == tar.TypeLink && !filepath.IsLocal(h.Linkname)) {
 			return fmt.Errorf("receive the upgraded data: %s is outside the directory", h.Name)
 		}
 		if main, ok := strings.CutSuffix(h.Name, "_init"); ok {

@@ -125,7 +125,8 @@ func New(opt Options) (*Children, error) {
 		stop: make(chan struct{}), done: make(chan struct{}),
 		own: make(map[int]*Child), aside: map[int]bool{},
 	}
-	if c.urgent = c.ordinary; opt.Nice != 0 {
+	c.urgent = c.ordinary
+	if opt.Nice != 0 {
 		c.urgent = newSpawner(0)
 	}
 	go c.reaper()

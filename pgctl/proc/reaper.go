@@ -52,7 +52,7 @@ func (c *Children) reapOrphans() error {
 	// registered child, which is reaped elsewhere.
 	for {
 		pid, err := nextZombie()
-		if errors.Is(err, syscall.ECHILD) || err == nil && pid == 0 {
+		if errors.Is(err, syscall.ECHILD) || (err == nil && pid == 0) {
 			return nil
 		}
 		if err != nil || c.own[pid] != nil || !c.reap(pid) {

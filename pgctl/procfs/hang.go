@@ -46,7 +46,7 @@ func (h *HangDetector) Poll(progress uint64, pids ...int) time.Duration {
 // told from slow I/O and does not count.
 func (h *HangDetector) isBlocked(pid int) (ran uint64, hangs bool) {
 	p, ok := h.reader.Stat(pid)
-	if !ok || p.State != 'T' && p.State != 't' && p.State != 'D' {
+	if !ok || (p.State != 'T' && p.State != 't' && p.State != 'D') {
 		return 0, false
 	}
 	ran = h.reader.cpuTime(pid)

@@ -33,7 +33,7 @@ func (p Process) Comm() string { return string(bytes.TrimRight(p.comm[:], "\x00"
 // Dead reports whether the process only waits to be reaped. A thread group leader can be a zombie while its other
 // threads still exit, hence the thread count.
 func (p Process) Dead() bool {
-	return p.State == 'X' || p.State == 'x' || p.State == 'Z' && p.Threads <= 1
+	return p.State == 'X' || p.State == 'x' || (p.State == 'Z' && p.Threads <= 1)
 }
 
 // Reader reads /proc without allocating for processes that are of no interest. It is not safe for
@@ -88,7 +88,8 @@ func (r *Reader) FirstChild(parent int, matches func(title string) bool) (Proces
 			return Process{}, err
 		}
 		if p.PID != 0 && p.Parent == parent {
-			if p.Title = r.Title(pid); matches(p.Title) {
+			p.Title = r.Title(pid)
+			if matches(p.Title) {
 				return p, nil
 			}
 		}
@@ -236,7 +237,8 @@ func parseStat(b []byte) (Process, bool) {
 
 // readTitle reads the title of a process that was just found.
 func (r *Reader) readTitle(p *Process) {
-	if p.Title = r.Title(p.PID); !TitleComplete(p.Title) {
+	p.Title = r.Title(p.PID)
+	if !TitleComplete(p.Title) {
 		p.cpuTime = r.cpuTime(p.PID)
 	}
 }

@@ -51,7 +51,7 @@ type target struct {
 // NewTerminator returns a Terminator for the children whose titles wanted selects. The caller must close it.
 func NewTerminator(postmaster int, wanted func(title string) bool) *Terminator {
 	e := &Terminator{wanted: wanted, snapshot: &snapshot{reader: NewReader(), parent: postmaster, known: map[int]snapshotEntry{}, titles: map[int]string{}}}
-	e.snapshot.ignores = func(p Process) bool { return !wanted(p.Title) || e.Exempt != nil && e.Exempt(p) }
+	e.snapshot.ignores = func(p Process) bool { return !wanted(p.Title) || (e.Exempt != nil && e.Exempt(p)) }
 	return e
 }
 
@@ -86,7 +86,7 @@ func (e *Terminator) Add() error {
 		}
 		settled := TitleComplete(c.Title) || e.snapshot.reader.TitleSettled(&c)
 		wanted := e.wanted(c.Title)
-		if settled && !wanted || c.Dead() || c.Start > begin || e.has(c) {
+		if (settled && !wanted) || c.Dead() || c.Start > begin || e.has(c) {
 			continue
 		}
 		e.targets = append(e.targets, target{Process: c, wanted: wanted, added: now})
@@ -137,7 +137,8 @@ func (e *Terminator) step() error {
 		}
 		if !t.wanted {
 			settled := r.TitleSettled(&t.Process)
-			if t.wanted = e.wanted(t.Title); settled && !t.wanted {
+			t.wanted = e.wanted(t.Title)
+			if settled && !t.wanted {
 				continue // its title is final, and exempts it
 			}
 		}

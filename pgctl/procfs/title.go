@@ -73,7 +73,7 @@ func Classify(title string) Kind {
 		return KindParallel
 	}
 	for _, a := range auxiliary {
-		if tail == a.name || a.next != nil && strings.HasPrefix(tail, a.name+" ") {
+		if tail == a.name || (a.next != nil && strings.HasPrefix(tail, a.name+" ")) {
 			return KindAuxiliary
 		}
 	}
@@ -158,7 +158,7 @@ func SenderOf(title, role, clusterName string) bool {
 	if len(words) < 3 || words[0] != "walsender" || words[1] != role {
 		return false
 	}
-	return hasHost(words[2]) || len(words) > 3 && hasHost(words[3])
+	return hasHost(words[2]) || (len(words) > 3 && hasHost(words[3]))
 }
 
 // SanitizeClusterName returns a cluster_name that Postgres puts into titles unchanged, and that does not look like a

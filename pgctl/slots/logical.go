@@ -73,7 +73,7 @@ func (s Logical) remedy(version int) string {
 func replicationConnString(db string) string {
 	name := ""
 	for _, c := range []byte(db) {
-		if c == '_' || '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' {
+		if c == '_' || ('0' <= c && c <= '9') || ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z') {
 			name += string(rune(c))
 		} else {
 			name += fmt.Sprintf("%%%02X", c)

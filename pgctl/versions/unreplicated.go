@@ -32,7 +32,7 @@ var unreplicatedIndexes = []struct {
 	},
 	{
 		"pg_search", false, func(u extensionUse) bool {
-			return !u.stopsStandbys && before24.MatchString(u.version) || from27.MatchString(u.version)
+			return (!u.stopsStandbys && before24.MatchString(u.version)) || from27.MatchString(u.version)
 		},
 		"no standby has the bm25 indexes, unless this is ParadeDB Enterprise",
 		"run pgquorum reindex after each change of primary",

@@ -107,7 +107,7 @@ func (r *reader) matchRecord(open []commitSearch, rec record) {
 	for i := 0; i < len(open) && open[i].From <= rec.start; i++ {
 		switch s := &open[i]; {
 		case commit:
-			s.Committed = s.Committed || s.XID != 0 && s.XID == binary.LittleEndian.Uint32(r.head[4:])
+			s.Committed = s.Committed || (s.XID != 0 && s.XID == binary.LittleEndian.Uint32(r.head[4:]))
 		case !s.Marked && bytes.Equal(token, s.Token):
 			s.Marked, s.XID = true, xid
 		}

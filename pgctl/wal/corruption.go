@@ -31,7 +31,7 @@ func FindCorruption(p EndParams, whole bool) (cluster.LSN, error) {
 	if rest := at - (end - size); rest > longHeader && rest < longHeader+recordHeader { // perhaps the tail of a switch record, after which the segment is empty
 		whole = false
 	}
-	if r.lastPage == end-size && at == r.lastPage || whole && r.lastPage < end { // no file is sent before its first page is written
+	if (r.lastPage == end-size && at == r.lastPage) || (whole && r.lastPage < end) { // no file is sent before its first page is written
 		return at, nil
 	}
 	if whole {
@@ -82,7 +82,7 @@ func (r *reader) validRecordFollows(from, to cluster.LSN, limit int) (bool, erro
 				continue
 			}
 		}
-		if rec, err := r.read(at, 0, limit); err == nil && rec.prev >= from || err != nil && !errors.Is(err, errEnd) {
+		if rec, err := r.read(at, 0, limit); (err == nil && rec.prev >= from) || (err != nil && !errors.Is(err, errEnd)) {
 			return err == nil, err
 		}
 	}

@@ -55,7 +55,8 @@ func End(p EndParams) (EndResult, error) {
 	c := w.r.chain
 	w.current = c.at(p.Start, len(c.timelines))
 	if p.StartIn != 0 {
-		if w.current = c.index(p.StartIn); w.current < 0 {
+		w.current = c.index(p.StartIn)
+		if w.current < 0 {
 			return EndResult{}, fmt.Errorf("walk wal from %s: timeline %d is not in the history of %d", p.Start, p.StartIn, p.Timeline)
 		}
 	}
@@ -73,7 +74,7 @@ func (w *walker) run() (EndResult, error) {
 	var prev cluster.LSN
 	for {
 		rec, err := w.next(res.LSN, prev)
-		if errors.Is(err, errEnd) || err == nil && w.p.Limit != 0 && rec.next > w.p.Limit {
+		if errors.Is(err, errEnd) || (err == nil && w.p.Limit != 0 && rec.next > w.p.Limit) {
 			if res.Records == 0 && w.p.RedoPoint {
 				return res, fmt.Errorf("walk wal from redo point %s: %w", w.p.Start, ErrStart)
 			}
@@ -146,7 +147,7 @@ func (w *walker) follows(rec record) (bool, error) {
 		return false, nil
 	}
 	first, err := w.r.firstBoundary(segment, len(w.r.chain.timelines)-1)
-	if errors.Is(err, errEnd) || err == nil && w.normalize(first) != w.normalize(w.p.Start) {
+	if errors.Is(err, errEnd) || (err == nil && w.normalize(first) != w.normalize(w.p.Start)) {
 		return false, nil
 	}
 	if err != nil {

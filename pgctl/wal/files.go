@@ -43,7 +43,7 @@ func parseName(name string) (walFile, bool) {
 	}
 	f.segment = seg
 	rest = rest[16:]
-	return f, rest == "" || rest == ".partial" || strings.HasPrefix(rest, ".") && strings.HasSuffix(rest, ".backup")
+	return f, rest == "" || rest == ".partial" || (strings.HasPrefix(rest, ".") && strings.HasSuffix(rest, ".backup"))
 }
 
 // SegmentName is the name of the segment that holds the byte at lsn.

@@ -207,7 +207,7 @@ restart:
 		off = header
 	}
 	info := binary.LittleEndian.Uint16(page[2:])
-	if off < header || off%alignment != 0 || off == header && info&flagContRecord != 0 {
+	if off < header || off%alignment != 0 || (off == header && info&flagContRecord != 0) {
 		return record{}, errEnd
 	}
 	rec := record{start: pageAt + cluster.LSN(off)}
@@ -253,7 +253,7 @@ restart:
 
 // keepsBody reports whether the next part of the record being read is wanted.
 func (r *reader) keepsBody() bool {
-	return r.head[17] == r.keepRmgr && len(r.body) < maxBody || r.keepRmgr == anyRmgr && len(r.body) < maxWholeBody
+	return (r.head[17] == r.keepRmgr && len(r.body) < maxBody) || (r.keepRmgr == anyRmgr && len(r.body) < maxWholeBody)
 }
 
 // complete verifies the CRC of a fully read record, and decodes its header.
@@ -313,7 +313,8 @@ func continuationEnd(lsn, header, rest, segmentSize cluster.LSN) cluster.LSN {
 		}
 		rest -= capacity
 		lsn += pageSize
-		if header = shortHeader; lsn%segmentSize == 0 {
+		header = shortHeader
+		if lsn%segmentSize == 0 {
 			header = longHeader
 		}
 	}

@@ -44,7 +44,8 @@ func FindTargetTime(p EndParams, moment time.Time) (last, later cluster.LSN, err
 // xactEndTime returns the timestamp of a commit or abort record, and false for other records of the transaction
 // resource manager.
 func xactEndTime(info byte, body []byte) (time.Time, bool) {
-	switch data := mainData(body); info & infoXactOpMask {
+	data := mainData(body)
+	switch info & infoXactOpMask {
 	case infoCommit, infoAbort, infoCommitPrepared, infoAbortPrepared:
 		if len(data) >= 8 {
 			return timestamp(data), true

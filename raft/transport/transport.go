@@ -90,7 +90,7 @@ func (t *Transport) SendName(to cluster.NodeName, payload []byte) bool {
 }
 
 func (t *Transport) send(kind Kind, payload []byte, wait bool, match func(*Hello) bool) bool {
-	if kind != KindRaft && kind != KindAgent || len(payload) > kind.MaxPayload() {
+	if (kind != KindRaft && kind != KindAgent) || len(payload) > kind.MaxPayload() {
 		return false
 	}
 	l := t.pickLink(match)

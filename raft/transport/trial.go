@@ -67,7 +67,8 @@ func (t *Transport) runTrial(ctx context.Context, peer cluster.NodeName, address
 	interrupt := func() { _ = raw.SetDeadline(time.Now()) } // a closed socket would have no statistics
 	defer context.AfterFunc(ctx, interrupt)()
 	c := t.guestTLS(raw, peer, TrialProtocol)
-	if r.err = c.HandshakeContext(context.WithoutCancel(ctx)); r.err != nil {
+	r.err = c.HandshakeContext(context.WithoutCancel(ctx))
+	if r.err != nil {
 		return r
 	}
 	if c.ConnectionState().NegotiatedProtocol != TrialProtocol { // an older version
@@ -78,7 +79,8 @@ func (t *Transport) runTrial(ctx context.Context, peer cluster.NodeName, address
 	defer context.AfterFunc(ctx, interrupt)()
 	r.before, r.began = socketStats(raw), true
 	for chunk := make([]byte, trialChunk); bytes > 0; bytes -= len(chunk) {
-		if _, r.err = c.Write(chunk); r.err != nil {
+		_, r.err = c.Write(chunk)
+		if r.err != nil {
 			return r
 		}
 	}
@@ -101,7 +103,7 @@ func (r *trial) busy() time.Duration {
 // and again, or on a gap in the peer's handshake, of which only the short end has arrived.
 func (r *trial) losesLargePackets() bool {
 	sentInVain := r.after.Unacked > 0 && r.after.Retransmits >= 2
-	return r.err != nil && (sentInVain || !r.began && r.after.Rcv_ooopack > 0)
+	return r.err != nil && (sentInVain || (!r.began && r.after.Rcv_ooopack > 0))
 }
 
 // TryLink measures the path to a linked peer (PROTOCOL 26.2).

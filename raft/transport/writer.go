@@ -79,7 +79,8 @@ func (l *link) writeLoop() {
 		if !ok {
 			continue // it left with an earlier one
 		}
-		if l.writerErr = l.writeBatch(w, f); l.writerErr != nil {
+		l.writerErr = l.writeBatch(w, f)
+		if l.writerErr != nil {
 			<-l.stop // closed when the reader ends, or by closeLocally
 			_ = l.raw.CloseRead()
 			return

@@ -104,7 +104,7 @@ func (b *Believers) StopAndVerify(tc *Cluster) map[string]int {
 	for id, answer := range b.answers {
 		count[answer]++
 		n, unknown := rows[strconv.Itoa(id)], answer == "08007" || answer == AnswerClosed
-		if n > 1 || answer == answerWrong || !unknown && (n == 1) != (answer == AnswerOK || answer == "08Q01") {
+		if n > 1 || answer == answerWrong || (!unknown && (n == 1) != (answer == AnswerOK || answer == "08Q01")) {
 			tc.T.Errorf("row %d was answered with %s, and is there %d times", id, answer, n)
 		}
 	}

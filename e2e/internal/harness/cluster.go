@@ -302,7 +302,8 @@ func (tc *Cluster) StopNode(node string) string {
 	tc.Must(err)
 	tc.T.Logf("%s has stopped in %s", node, time.Since(began).Round(100*time.Millisecond))
 	log, err := c.Logs(tc.Ctx)
-	if tc.Must(err); code != 0 {
+	tc.Must(err)
+	if code != 0 {
 		tc.T.Fatalf("%s has ended with %d:\n%s", node, code, log)
 	}
 	return log

@@ -32,7 +32,8 @@ const SecretInSetting = "hunter2"
 func (tc *Cluster) CheckReport(node string, parts ...string) {
 	tc.T.Helper()
 	res, err := tc.ContainerOf(node).Exec(tc.Ctx, "pgquorum", "report")
-	if tc.Must(err); res.Code != 0 {
+	tc.Must(err)
+	if res.Code != 0 {
 		tc.T.Errorf("%s: the report exits with code %d: %s", node, res.Code, res.Stderr)
 	}
 	for _, part := range parts {

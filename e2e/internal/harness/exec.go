@@ -68,7 +68,8 @@ func (tc *Cluster) WaitOutput(node, command, want string, code int) {
 func (tc *Cluster) CheckOutput(node string, code int, line, part string) {
 	tc.T.Helper()
 	res, err := tc.ContainerOf(node).Exec(tc.Ctx, "bash", "-c", line)
-	if tc.Must(err); res.Code != code || !strings.Contains(strings.Join(strings.Fields(res.Stdout+res.Stderr), " "), strings.Join(strings.Fields(part), " ")) {
+	tc.Must(err)
+	if res.Code != code || !strings.Contains(strings.Join(strings.Fields(res.Stdout+res.Stderr), " "), strings.Join(strings.Fields(part), " ")) {
 		tc.T.Errorf("%s: %s: code %d, want %d and %q:\n%s%s", node, line, res.Code, code, part, res.Stdout, res.Stderr)
 	}
 }

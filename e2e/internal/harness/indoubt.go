@@ -68,7 +68,7 @@ func (tc *Cluster) CommitThroughFaults(dsn string, rounds int, faults ...Fault) 
 		if rows[d.id] > 0 {
 			truth = "committed"
 		}
-		if d.reported != truth || d.acknowledged && truth != "committed" || rows[d.id] > 1 {
+		if d.reported != truth || (d.acknowledged && truth != "committed") || rows[d.id] > 1 {
 			tc.T.Errorf("%s (acknowledged: %t) is reported as %q, and is there %d times", d.id, d.acknowledged, d.reported, rows[d.id])
 		}
 		if d.acknowledged {

@@ -67,7 +67,8 @@ func (c *ScenarioCluster) At(ctx context.Context, moment string, do func(context
 	c.triggers = append(c.triggers, s)
 	go func() {
 		defer close(s.done)
-		if s.err = c.waitWindow(looking, moment); s.err != nil {
+		s.err = c.waitWindow(looking, moment)
+		if s.err != nil {
 			return
 		}
 		ctx, cancel := context.WithTimeout(context.WithValue(ctx, triggeredKey{}, held), triggerLimit)

@@ -68,7 +68,7 @@ func (tc *Cluster) CheckSecrets(ctx context.Context, s Secrets, trusted bool) er
 			if err == nil {
 				_ = c.Close()
 			}
-			if _, distrusted := errors.AsType[*tls.CertificateVerificationError](err); trusted && err != nil || !trusted && !distrusted {
+			if _, distrusted := errors.AsType[*tls.CertificateVerificationError](err); (trusted && err != nil) || (!trusted && !distrusted) {
 				return errors.Join(err, fmt.Errorf("%s %v: the secret should be in use: %v", node, conf.NextProtos, trusted))
 			}
 		}

@@ -156,7 +156,7 @@ func (tc *Cluster) WaitWritable(node string, want bool) {
 		_, err = c.Exec(ctx, "insert into orders select coalesce(max(id), 0) + 1 from orders")
 		var pg *pgconn.PgError
 		refused := errors.As(err, &pg) && pg.Code == "25006"
-		if want && err == nil || !want && refused {
+		if (want && err == nil) || (!want && refused) {
 			return nil
 		}
 		return errors.Join(fmt.Errorf("it was refused: %t", refused), err)

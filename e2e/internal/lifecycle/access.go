@@ -17,7 +17,8 @@ import (
 func (w *world) misconfigure(ctx context.Context, node string, entries map[string]string, name, value string, code cluster.ProblemCode) error {
 	old, had := entries[name]
 	w.undo = append(w.undo, func(ctx context.Context) error {
-		if entries[name] = old; !had {
+		entries[name] = old
+		if !had {
 			delete(entries, name)
 		}
 		return w.Recreate(ctx, node, "")

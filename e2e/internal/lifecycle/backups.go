@@ -28,7 +28,7 @@ import (
 
 // restorable reports whether the status claims that. Release 0.2.0 does whenever it names a base backup.
 func restorable(b *status.Backups) bool {
-	return b != nil && (b.Restorable == "yes" || b.Restorable == "" && b.Last != "")
+	return b != nil && (b.Restorable == "yes" || (b.Restorable == "" && b.Last != ""))
 }
 
 // newestObject returns the path of the last object written that matches a pattern in any cluster's folder, or "".

@@ -203,7 +203,8 @@ func (w *world) Mark(ctx context.Context) error {
 // EndCommand checks the result. Unless failure is empty, the command must fail with that text.
 func (w *world) EndCommand(ctx context.Context, failure string) error {
 	c := w.command
-	if w.command = nil; c == nil {
+	w.command = nil
+	if c == nil {
 		return errors.New("no command was begun")
 	}
 	<-c.ended
@@ -214,14 +215,14 @@ func (w *world) EndCommand(ctx context.Context, failure string) error {
 		return cmp.Or(c.err, fmt.Errorf("%s is %s: %s", c.line, answer.Outcome, answer.Msg))
 	}
 	e := c.effect
-	if c.err != nil || e == nil || answer.Outcome == cluster.OutcomeUnknown || !answer.OK && e.spontaneous && (!c.quiet || len(w.undo) > 0) {
+	if c.err != nil || e == nil || answer.Outcome == cluster.OutcomeUnknown || (!answer.OK && e.spontaneous && (!c.quiet || len(w.undo) > 0)) {
 		return c.err
 	}
 	// The node that answers may have applied a log entry just before the primary does.
 	w.noticedBy[claimCommand] = time.Now().Add(cluster.StatusFresh)
 	return w.hold(ctx, claimCommand, func(ctx context.Context) (made bool, err error) {
 		after, _, err := w.observe(ctx, e)
-		if err == nil && (answer.OK && !e.done(c.before, after) || !answer.OK && after != c.before) {
+		if err == nil && ((answer.OK && !e.done(c.before, after)) || (!answer.OK && after != c.before)) {
 			return true, fmt.Errorf("%s is %s, but what it changes went from %q to %q", c.line, answer.Outcome, c.before, after)
 		}
 		return err == nil, err

@@ -51,7 +51,8 @@ func Random(seed uint64, rounds int) string {
 		w.line("add second site")
 	}
 	for range rounds {
-		if w.round(); HasSecondSite(seed) {
+		w.round()
+		if HasSecondSite(seed) {
 			w.visitSecondSite()
 		}
 	}
@@ -108,11 +109,13 @@ func (w *writer) round() {
 	w.line("")
 	for range min(w.IntN(4), len(w.rollout)) {
 		w.line("%s\nwait redundant", w.rollout[0])
-		if w.rollout = w.rollout[1:]; len(w.rollout)%len(w.data) == 0 {
+		w.rollout = w.rollout[1:]
+		if len(w.rollout)%len(w.data) == 0 {
 			w.line("wait claims")
 		}
 	}
-	switch node := w.pick(w.data...); w.IntN(12) {
+	node := w.pick(w.data...)
+	switch w.IntN(12) {
 	case 0:
 		w.line("run %q\nrun %q\nwipe %s\nstart %[3]s\nwait redundant", "member remove "+node, "member add "+node, node)
 	case 1:
@@ -182,7 +185,8 @@ func (w *writer) changeMode(mode string) {
 
 // work writes commands, with a mishap before them or in their middle. It returns the command that ends a lasting state.
 func (w *writer) work() (afterwards string) {
-	switch node := w.pick(append(slices.Clone(w.data), "primary")...); w.IntN(14) {
+	node := w.pick(append(slices.Clone(w.data), "primary")...)
+	switch w.IntN(14) {
 	case 0:
 		w.line(`run "pause"`)
 		afterwards = "resume"

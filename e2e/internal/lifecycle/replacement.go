@@ -131,7 +131,8 @@ func (w *world) wipeAtStep(ctx context.Context, line, step, victim string) error
 	})
 	at := ""
 	for tick := time.Tick(2 * time.Millisecond); at == ""; at = nodeAtStep() {
-		if <-tick; watching.Err() != nil {
+		<-tick
+		if watching.Err() != nil {
 			return fmt.Errorf("%s has not reached the step", line)
 		}
 	}

@@ -75,7 +75,7 @@ func (w *world) AwaitMode(ctx context.Context, mode string) error {
 	var d status.Doc
 	if err := w.Poll(ctx, mode+" mode", func(ctx context.Context) (err error) {
 		d, err = w.primaryStatus(ctx)
-		return cmp.Or(err, harness.ErrorIf(d.Durability.Mode != mode || mode == "async" && d.Durability.Pending != nil, "it is not in force"))
+		return cmp.Or(err, harness.ErrorIf(d.Durability.Mode != mode || (mode == "async" && d.Durability.Pending != nil), "it is not in force"))
 	}); err != nil {
 		return err
 	}

@@ -115,7 +115,8 @@ func start(t *testing.T, s *scenario.Scenario, image string) *world {
 		random: rand.New(rand.NewPCG(uint64(len(s.Steps)), 1)), noticedBy: map[string]time.Time{},
 		options: harness.Options{Image: image, BackupDir: store, Minutes: 60, NoLogDump: true, SecondSite: true, Volumes: map[string]string{}, Mounts: map[string]string{}, NodeEnv: map[string]map[string]string{}},
 	}
-	if all := release.All(); s.FromRelease {
+	all := release.All()
+	if s.FromRelease {
 		w.options.Image = harness.ReleasedImage(t, all[len(all)-1])
 	} else if s.FromOlderMajor {
 		w.options.Image = harness.ImageOf(t, olderMajor)
@@ -240,7 +241,8 @@ func (w *world) login(ctx context.Context, node, role string) (*pgx.Conn, error)
 	if err = cmp.Or(err, errParse); err != nil {
 		return nil, err
 	}
-	if config.ConnectTimeout, config.Fallbacks = 20*time.Second, nil; role != "" {
+	config.ConnectTimeout, config.Fallbacks = 20*time.Second, nil
+	if role != "" {
 		config.User, config.Password = role, "x"
 	}
 	return pgx.ConnectConfig(ctx, config)

@@ -53,7 +53,8 @@ func (s *surface) program(ctx context.Context) error {
 		}
 	}
 	for _, m := range variableLine.FindAllStringSubmatch(ask(nil, "docs configuration"), -1) {
-		if s.add("variable %s", m[1]); !strings.Contains(m[0], "cannot be read from a file") && !strings.Contains(m[0], "No `_FILE`") {
+		s.add("variable %s", m[1])
+		if !strings.Contains(m[0], "cannot be read from a file") && !strings.Contains(m[0], "No `_FILE`") {
 			s.add("variable %s_FILE", m[1])
 		}
 	}

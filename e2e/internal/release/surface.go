@@ -96,7 +96,8 @@ func (s *surface) sqlFunctions() error {
 		name, required := m[2], 0
 		for i, argument := range list(m[3]) {
 			argument, _, optional := strings.Cut(argument, " DEFAULT ")
-			if s.add("sql %s argument %d %s", name, i+1, argument); !optional {
+			s.add("sql %s argument %d %s", name, i+1, argument)
+			if !optional {
 				required++
 			}
 		}

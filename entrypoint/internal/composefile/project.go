@@ -161,7 +161,8 @@ func (s *Service) extend(d *decoder, n yaml.Node) {
 		base.file = s.inheritedPath(d, file)
 		base.dir = path.Dir(base.file)
 	}
-	if base.depth++; base.depth > maxExtends {
+	base.depth++
+	if base.depth > maxExtends {
 		d.fail(n, errors.New("services extend each other in a circle"))
 		return
 	}

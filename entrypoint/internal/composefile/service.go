@@ -86,7 +86,8 @@ func (s *Service) merge(d *decoder, fields mapping) {
 		"restart": &s.Restart, "scale": &s.Replicas, "user": &s.User,
 	}
 	for _, key := range slices.Sorted(maps.Keys(fields)) {
-		switch n := fields[key]; key {
+		n := fields[key]
+		switch key {
 		case "image":
 			s.Image = d.text(n)
 		case "build":
@@ -239,7 +240,8 @@ func (d *decoder) attachments(earlier map[string]Attachment, n yaml.Node) map[st
 		a, fields := kept(all[name], value), decode[mapping](d, value)
 		a.Aliases = append(a.Aliases, d.values(fields["aliases"])...)
 		a.Addresses = append(a.Addresses, d.addresses(fields["ipv4_address"], fields["ipv6_address"])...)
-		if all[name] = a; value.Tag == "!reset" {
+		all[name] = a
+		if value.Tag == "!reset" {
 			delete(all, name)
 		}
 	}

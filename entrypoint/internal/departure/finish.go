@@ -90,7 +90,7 @@ var (
 func clearState(stateDir string) error {
 	entries, err := os.ReadDir(stateDir)
 	for _, e := range entries {
-		if name := e.Name(); slices.Contains(memberDirs, name) || !e.IsDir() && !slices.Contains(keptFiles, name) {
+		if name := e.Name(); slices.Contains(memberDirs, name) || (!e.IsDir() && !slices.Contains(keptFiles, name)) {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(stateDir, name)))
 		}
 	}

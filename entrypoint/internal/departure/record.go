@@ -107,7 +107,7 @@ func LastEnd(stateDir string) (*cluster.Demotion, error) {
 
 // Returns reports whether a node in this container takes the volume into a new cluster.
 func (r *Record) Returns(container string) bool {
-	return r.Step == StepDone && (r.Container != container || r.Missed && r.Home == nil)
+	return r.Step == StepDone && (r.Container != container || (r.Missed && r.Home == nil))
 }
 
 // ThisContainer returns a text that is the same after a restart, and differs in a new container: the source of the

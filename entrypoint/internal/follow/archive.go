@@ -77,7 +77,7 @@ func (a *archive) refresh(ctx context.Context, fresh bool) error {
 		}
 		a.repo, a.line, a.mirror = p.Line, p.Line.ID, backup.NewMirror(p.Line)
 	}
-	if err := a.mirror.Refresh(ctx); err != nil || !fresh && time.Since(a.searched) < rareInterval {
+	if err := a.mirror.Refresh(ctx); err != nil || (!fresh && time.Since(a.searched) < rareInterval) {
 		return err
 	}
 	margin := rareInterval

@@ -76,7 +76,7 @@ func better(a, b answer, aPresent, bPresent bool) bool {
 		return a.End.Timeline > b.End.Timeline
 	case a.Standby != b.Standby:
 		return b.Standby
-	case a.Standby && a.End != b.End && (aPresent && a.idle || bPresent && b.idle):
+	case a.Standby && a.End != b.End && ((aPresent && a.idle) || (bPresent && b.idle)):
 	case aPresent || bPresent:
 		return aPresent
 	}
@@ -92,7 +92,8 @@ func forkOf(a cluster.Timeline, beforeA cluster.History, b cluster.Timeline, bef
 	x := append(slices.Clone(beforeA), cluster.HistoryEntry{Timeline: a, Switch: math.MaxUint64})
 	y := append(slices.Clone(beforeB), cluster.HistoryEntry{Timeline: b, Switch: math.MaxUint64})
 	for i := 0; i < min(len(x), len(y)) && x[i].Timeline == y[i].Timeline; i++ {
-		if fork = min(x[i].Switch, y[i].Switch); x[i].Switch != y[i].Switch {
+		fork = min(x[i].Switch, y[i].Switch)
+		if x[i].Switch != y[i].Switch {
 			break
 		}
 	}
@@ -111,7 +112,7 @@ func (e walEnd) fork(a answer) cluster.LSN {
 	if e.history == nil && e.Timeline > 1 { // a clone may lack the file
 		_, fork = cluster.CheckAttach(a.History, a.End.Timeline, math.MaxUint64, e.Position)
 	}
-	if e.LSN <= fork || a.Standby && a.End.LSN <= fork {
+	if e.LSN <= fork || (a.Standby && a.End.LSN <= fork) {
 		return 0
 	}
 	return fork

@@ -83,7 +83,7 @@ func (f *Follower) becomeStandby(ctx context.Context) error {
 
 // completeDemotion makes this an ordinary node of a standby cluster, once it has replayed WAL of the other site's primary.
 func (f *Follower) completeDemotion(ctx context.Context, s cluster.FollowStatus, a answer) error {
-	if !f.Demoted() || s.State != cluster.FollowStreaming || a.Standby || len(a.History) > 0 && s.Replayed <= a.History[len(a.History)-1].Switch {
+	if !f.Demoted() || s.State != cluster.FollowStreaming || a.Standby || (len(a.History) > 0 && s.Replayed <= a.History[len(a.History)-1].Switch) {
 		return nil
 	}
 	if err := f.config.copy().DropFollowerSlots(ctx); err != nil {

@@ -89,7 +89,7 @@ func SlotName(seed string, node cluster.NodeName) string {
 // Open returns nil for a node that neither follows nor has followed.
 func Open(opt Options) (*Follower, error) {
 	r, found, err := loadRecord(opt.StateDir)
-	if err != nil || !found && opt.Address == "" {
+	if err != nil || (!found && opt.Address == "") {
 		return nil, err
 	}
 	opt.Slot = cmp.Or(r.Slot, opt.Slot)
@@ -193,7 +193,7 @@ func (f *Follower) step(ctx context.Context, s *cluster.FollowStatus) error {
 	switch {
 	case err != nil:
 		return err
-	case disk.Kind == pgctl.Empty || disk.Kind == pgctl.Interrupted && f.Begun():
+	case disk.Kind == pgctl.Empty || (disk.Kind == pgctl.Interrupted && f.Begun()):
 		return f.withBackoff(func() error { return f.clone(ctx, s, f.source, r.System, 0) })
 	case disk.Kind != pgctl.Present || !f.Begun() || disk.Control.SystemID != r.System || !disk.Standby:
 		return fmt.Errorf("%s holds something else than a standby of the source, and is left as it is: PGQUORUM_FOLLOW needs an empty volume", f.opt.DataDir)
@@ -372,7 +372,8 @@ func (f *Follower) attach(ctx context.Context, s *cluster.FollowStatus, c wal.Co
 	if given, err = f.source.supply(ctx, i, from, f.spool.Load()); err != nil {
 		return a, given, err
 	}
-	if f.following = given.Following; given.ConnInfo != "" && a.End.Timeline != own.Timeline {
+	f.following = given.Following
+	if given.ConnInfo != "" && a.End.Timeline != own.Timeline {
 		// The WAL receiver would ask for the history of every number on the way, which a clone lacks.
 		err = wal.WriteLineage(filepath.Join(f.opt.DataDir, "pg_wal"), a.End.Timeline, a.History)
 	}
@@ -405,7 +406,8 @@ func (f *Follower) runPostgres(ctx context.Context, s *cluster.FollowStatus, c w
 		f.streamed = time.Now()
 		limited, cancel := context.WithTimeout(ctx, startPatience)
 		defer cancel()
-		if err := f.config.copy().Start(limited, f.following); limited.Err() == nil || !pg.Running() {
+		err := f.config.copy().Start(limited, f.following)
+		if limited.Err() == nil || !pg.Running() {
 			return err
 		}
 		return nil
@@ -429,7 +431,8 @@ func (f *Follower) withBackoff(work func() error) error {
 	if time.Now().Before(f.retryAt) {
 		return f.failure
 	}
-	switch f.failure = work(); {
+	f.failure = work()
+	switch {
 	case f.failure == nil:
 		f.backoff = 0
 	case errors.As(f.failure, new(obstacle)):

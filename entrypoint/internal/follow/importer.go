@@ -143,7 +143,8 @@ func (im *importer) refresh(ctx context.Context, from source, i int, fresh bool)
 		err = im.apply(c)
 		im.cluster.sync(ctx)
 	}
-	if im.due, im.failure = time.Now().Add(configInterval), nil; err != nil {
+	im.due, im.failure = time.Now().Add(configInterval), nil
+	if err != nil {
 		im.failure = fmt.Errorf("the source's settings and rules do not follow: %w", err)
 	}
 }

@@ -57,7 +57,8 @@ func (c *collationCheck) run(ctx context.Context, of pgctl.SourceCopy) error {
 	default:
 		c.mismatch = nil
 	}
-	if c.due = time.Now().Add(compareInterval); c.mismatch != nil { // replay may bring the correction
+	c.due = time.Now().Add(compareInterval)
+	if c.mismatch != nil { // replay may bring the correction
 		c.due = time.Now().Add(configInterval)
 	}
 	return c.mismatch

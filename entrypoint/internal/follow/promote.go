@@ -84,7 +84,8 @@ func (f *Follower) checkSource(ctx context.Context, from source, mayLose bool) (
 	if p.shutdown, err = wal.EndsWithShutdown(f.opt.DataDir, end.Position); err != nil {
 		return "", err
 	}
-	if p.end = end.Position; held != nil {
+	p.end = end.Position
+	if held != nil {
 		if last, shutdown, err := held.lastRecord(); err != nil {
 			return "", err
 		} else if last.LSN > p.end.LSN {
@@ -159,7 +160,8 @@ func (f *Follower) importLast(ctx context.Context) {
 		defer from.close()
 	}
 	if i, err := choose(from.ask(ctx, false), r.System, -1); err == nil && i >= 0 {
-		if f.config.refresh(ctx, from, i, true); f.config.failure != nil {
+		f.config.refresh(ctx, from, i, true)
+		if f.config.failure != nil {
 			f.opt.Log.Warn("standby cluster", "trouble", f.config.failure.Error())
 		}
 	}

@@ -101,7 +101,8 @@ func (s *servers) identify(ctx context.Context, h *server) (err error) {
 		h.known = id
 		return nil
 	}
-	if h.disconnect(); reused { // the server may have restarted
+	h.disconnect()
+	if reused { // the server may have restarted
 		return s.identify(ctx, h)
 	}
 	return fmt.Errorf("%s %w (%w)", h, pgremote.ErrDown, err)
@@ -232,7 +233,8 @@ func (s *servers) receive(i int, into *spool) (supply, error) {
 
 // ensureSlot looks often while our slot is unused, because Patroni drops such a slot.
 func (s *servers) ensureSlot(ctx context.Context, h *server) error {
-	if h.cleared = false; time.Now().Before(h.slotsDue) {
+	h.cleared = false
+	if time.Now().Before(h.slotsDue) {
 		return nil
 	}
 	slots, _ := s.url.Slots(ctx, h.Host) // without the list, creating ours shows whether it exists

@@ -119,7 +119,8 @@ func (c sourceConfig) edits(before, found cluster.ConfigValues) cluster.ConfigEd
 	}
 	all := cluster.ConfigEdits{}
 	for k, value := range before.EditsTo(c.Values) {
-		if all[k] = value; value != nil && k.File() == cluster.FileConf && !c.Whole { // the clone's ALTER SYSTEM would override it
+		all[k] = value
+		if value != nil && k.File() == cluster.FileConf && !c.Whole { // the clone's ALTER SYSTEM would override it
 			all[cluster.FileAuto.Key(k.Name())] = nil
 		}
 	}
@@ -148,7 +149,8 @@ func (c sourceConfig) differences(base, here cluster.ConfigValues) (all []string
 			names = append(names, name)
 		}
 	}
-	if slices.Sort(names); len(names) > 0 {
+	slices.Sort(names)
+	if len(names) > 0 {
 		all = append(all, "settings: this node has other values for "+strings.Join(names, ", "))
 	}
 	return all

@@ -71,7 +71,8 @@ func probePeer(ctx context.Context, address string, client *tls.Config) bool {
 		if c, err := (&tls.Dialer{Config: client}).DialContext(ctx, "tcp", address); err == nil {
 			secure, _ := c.(*tls.Conn)
 			agreed := secure.ConnectionState().NegotiatedProtocol == Protocol
-			if _ = c.Close(); agreed {
+			_ = c.Close()
+			if agreed {
 				return true
 			}
 		}

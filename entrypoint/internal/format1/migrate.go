@@ -108,7 +108,8 @@ func editStates(stateDir string, edit func(*cluster.State) (changed bool, err er
 	if json.Unmarshal(text, &g) != nil {
 		return nil //nolint:nilerr // missing or damaged
 	}
-	if g.State, err = encoded(g.State); g.State == nil {
+	g.State, err = encoded(g.State)
+	if g.State == nil {
 		return err
 	}
 	if text, err = json.Marshal(g); err != nil {

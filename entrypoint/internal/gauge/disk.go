@@ -91,7 +91,8 @@ func (d *disk) writeBlocks(ctx context.Context, dir string, size int, ended chan
 		d.pending.Store(w)
 		_, err := d.file.WriteAt(block, 0)
 		err = errors.Join(err, unix.Fdatasync(int(d.file.Fd())))
-		if d.pending.Store(nil); err != nil {
+		d.pending.Store(nil)
+		if err != nil {
 			return err
 		}
 		ended <- w.elapsed()

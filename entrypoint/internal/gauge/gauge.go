@@ -52,7 +52,8 @@ func (g *Gauge) Measure(ctx context.Context, o Order) (s cluster.SpeedSample) {
 		s.TrialWrites = g.disk.try(ctx, o.Dir)
 		g.diskLoad()
 	}
-	if trials.Wait(); len(o.Links) > 0 {
+	trials.Wait()
+	if len(o.Links) > 0 {
 		g.traffic()
 	}
 	return s
@@ -96,7 +97,8 @@ type counter struct {
 // rate returns the growth per second since the last reading, or zero if that is too old.
 func (c *counter) rate(now time.Time, total int64) int64 {
 	grown, elapsed := total-c.total, now.Sub(c.at)
-	if *c = (counter{total, now}); grown < 0 || elapsed <= 0 || elapsed > maxLoadAge {
+	*c = (counter{total, now})
+	if grown < 0 || elapsed <= 0 || elapsed > maxLoadAge {
 		return 0
 	}
 	return int64(math.Ceil(float64(grown) / elapsed.Seconds()))

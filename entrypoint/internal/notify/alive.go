@@ -50,7 +50,8 @@ func (h *Heartbeat) step(ctx context.Context) time.Duration {
 	if err != nil && !h.failing && ctx.Err() == nil {
 		h.Log.Warn("heartbeat not delivered", "host", h.Webhook.url.Host, "err", err)
 	}
-	if h.failing = err != nil; h.failing {
+	h.failing = err != nil
+	if h.failing {
 		return aliveRetry
 	}
 	return aliveInterval
@@ -58,7 +59,7 @@ func (h *Heartbeat) step(ctx context.Context) time.Duration {
 
 // vouches reports whether this node speaks for the cluster, and all is well.
 func vouches(v *view.View) bool {
-	speaks := v.Leader != 0 && v.Leader == v.Self || v.StandbyLeader() == v.Name
+	speaks := (v.Leader != 0 && v.Leader == v.Self) || v.StandbyLeader() == v.Name
 	return speaks && !slices.ContainsFunc(api.Status(v).Problems, cluster.Problem.Serious)
 }
 

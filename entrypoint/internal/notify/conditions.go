@@ -77,7 +77,7 @@ func redundancyCondition(m moment, wasRedundant bool) condition {
 	}
 	for _, n := range m.doc.Members {
 		member := m.State.MemberNamed(cluster.NodeName(n.Name))
-		if member != nil && member.Learner || n.State == status.StateServing || n.State == status.StateStreaming || n.State == status.StateVoting {
+		if (member != nil && member.Learner) || n.State == status.StateServing || n.State == status.StateStreaming || n.State == status.StateVoting {
 			continue
 		}
 		c.findings = append(c.findings, finding{n.Name, redundancyDelay, fmt.Sprintf("Redundancy is lost: %s is %s.", n.Name, n.State)})
@@ -147,7 +147,7 @@ func settingNames(names []string) string {
 // plain leaves no markup or mention for a chat server in a text, whose names users have chosen.
 func plain(text string) string {
 	return strings.Map(func(r rune) rune {
-		if strings.ContainsRune("_.,;'()/- ", r) || '0' <= r && r <= '9' || 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' {
+		if strings.ContainsRune("_.,;'()/- ", r) || ('0' <= r && r <= '9') || ('a' <= r && r <= 'z') || ('A' <= r && r <= 'Z') {
 			return r
 		}
 		return '?'

@@ -166,7 +166,7 @@ func (l *ledger) record(m moment, c condition, k *clock, version string) {
 		return
 	}
 	if !slices.ContainsFunc(c.findings, func(f finding) bool {
-		return k.lasted[f.subject] >= f.delay && (!open || f.subject != "" && !slices.Contains(reported, f.subject))
+		return k.lasted[f.subject] >= f.delay && (!open || (f.subject != "" && !slices.Contains(reported, f.subject)))
 	}) {
 		return
 	}

@@ -40,7 +40,8 @@ func problemConditions(problems cluster.Problems, unknown []string, l ledger, ti
 		c := condition{begins: Problem, ends: ProblemResolved, code: code, calm: problemCalm, unknown: unknown, endText: "The problem " + name + " is over."}
 		for _, p := range problems.With(code) {
 			delay := errorDelay
-			if c.severity = p.Severity; p.Severity == cluster.SeverityCritical {
+			c.severity = p.Severity
+			if p.Severity == cluster.SeverityCritical {
 				delay = criticalDelay
 			}
 			headline, _, _ := strings.Cut(p.Summary, ": ") // an error may follow
@@ -78,7 +79,7 @@ func (d *decider) alone(m moment, step time.Duration) (send *Message, dropped []
 	var mine cluster.Problems
 	for _, p := range m.doc.Problems {
 		absent := slices.ContainsFunc(m.Followers, func(f view.Follower) bool { return f.Name == p.Node && f.State == cluster.FollowUnreachable })
-		if !m.keepsLedger() && (p.Node == m.Name || absent && m.StandbyLeader() == m.Name) || slices.Contains(l.Open[problemKey+Event(p.Code)], string(p.Node)) {
+		if (!m.keepsLedger() && (p.Node == m.Name || (absent && m.StandbyLeader() == m.Name))) || slices.Contains(l.Open[problemKey+Event(p.Code)], string(p.Node)) {
 			mine = append(mine, p)
 		}
 	}
@@ -88,7 +89,8 @@ func (d *decider) alone(m moment, step time.Duration) (send *Message, dropped []
 		l.record(m, c, d.ownClocks[c.key()], fmt.Sprintf("%s-%d", m.Name, m.time.Unix()))
 	}
 	l.Queue = slices.DeleteFunc(l.Queue, d.memory.isDone)
-	if dropped = l.trim(m.time); len(l.Queue) > 0 {
+	dropped = l.trim(m.time)
+	if len(l.Queue) > 0 {
 		send = &l.Queue[0]
 	}
 	return send, dropped

@@ -84,7 +84,8 @@ func (s *Service) reload(ctx context.Context, _ cluster.Request) cluster.Respons
 // configure changes the cluster's configuration, or drops this node's own.
 func (s *Service) configure(ctx context.Context, r cluster.Request) cluster.Response {
 	defer s.node.ConfigChanged()
-	switch c := cmp.Or(r.Config, &cluster.ConfigRequest{}); {
+	c := cmp.Or(r.Config, &cluster.ConfigRequest{})
+	switch {
 	case r.Target == "":
 		return s.changeConfig(ctx, r.Op, *c)
 	case r.Op == cluster.OpConfigReset:

@@ -72,7 +72,7 @@ func (e configEffect) without(name string, set bool) (nodes []string) {
 		if own {
 			overriding = append(overriding, string(node))
 		}
-		if slices.Contains(s.Held, name) || own && (file == cluster.FileHBA || file == cluster.FileIdent) && !e.usesFile(node, file) {
+		if slices.Contains(s.Held, name) || (own && (file == cluster.FileHBA || file == cluster.FileIdent) && !e.usesFile(node, file)) {
 			nodes = append(nodes, string(node))
 		}
 	}
@@ -99,7 +99,8 @@ func configNotes(v *view.View, changed []string) (notes []string) {
 		}
 		pending = append(pending, s.Config.Pending...)
 		for _, name := range changed {
-			if _, own := s.Config.Own[name]; slices.Contains(s.Config.Held, name) {
+			_, own := s.Config.Own[name]
+			if slices.Contains(s.Config.Held, name) {
 				notes = append(notes, fmt.Sprintf("%s cannot use this %s: %s", m.Name, name, s.Config.HeldWhy))
 			} else if own {
 				notes = append(notes, fmt.Sprintf("%s has its own %s, set or tuned there: see pgquorum config show --node %[1]s", m.Name, name))
@@ -109,7 +110,8 @@ func configNotes(v *view.View, changed []string) (notes []string) {
 	if len(behind) > 0 {
 		notes = append(notes, "It is not applied yet on "+strings.Join(behind, ", "))
 	}
-	if slices.Sort(pending); len(pending) > 0 {
+	slices.Sort(pending)
+	if len(pending) > 0 {
 		notes = append(notes, "A restart is pending for "+strings.Join(slices.Compact(pending), ", ")+": pgquorum restart")
 	}
 	return notes

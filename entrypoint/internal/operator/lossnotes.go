@@ -20,7 +20,7 @@ func (s *Service) lossNotes(ctx context.Context, r cluster.Request, res cluster.
 	switch {
 	case r.Op == cluster.OpRecover && res.OK && r.Old == "":
 		return lastCommitNote(ctx, name, dir, s.node.View().Local.Position) + slotsNote(dir)
-	case r.Op == cluster.OpRecover && res.OK, r.Op == cluster.OpFailover && (r.MayLose && res.OK || res.NeedsConfirmation):
+	case r.Op == cluster.OpRecover && res.OK, r.Op == cluster.OpFailover && ((r.MayLose && res.OK) || res.NeedsConfirmation):
 		return slotsNote(dir)
 	}
 	return ""

@@ -33,7 +33,7 @@ func (s *Service) NodeConfig(ctx context.Context, name string) (c cluster.NodeCo
 	if name == "" && s.opt.Witness {
 		name = string(state.NameOf(state.Primary()))
 	}
-	if name == "" || name == string(s.opt.Name) && !s.opt.Witness {
+	if name == "" || (name == string(s.opt.Name) && !s.opt.Witness) {
 		return s.opt.Config.DescribeConfig(), nil
 	}
 	if err := checkDataNode(state, cluster.NodeName(name)); err != nil {

@@ -110,7 +110,7 @@ func (s *Service) Execute(ctx context.Context, r cluster.Request) (cluster.Respo
 
 func (s *Service) execute(ctx context.Context, r cluster.Request) (cluster.Response, error) {
 	switch {
-	case s.opt.Witness && (r.Op == cluster.OpPromote || !s.node.Running() && s.node.View().FollowWitnesses != nil):
+	case s.opt.Witness && (r.Op == cluster.OpPromote || (!s.node.Running() && s.node.View().FollowWitnesses != nil)):
 		return refusal(errOnWitness), nil
 	case r.Op == cluster.OpPromote:
 		return s.promote(ctx, r), nil

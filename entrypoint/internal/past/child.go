@@ -36,7 +36,8 @@ func (o Order) Run(ctx context.Context, children *proc.Children, env []string, s
 	if err == nil {
 		child, err = children.Start(spec)
 	}
-	if theirs.Close(); err != nil {
+	theirs.Close()
+	if err != nil {
 		return "", err
 	}
 	defer context.AfterFunc(ctx, func() { _ = ours.Close() })() // the child then ends its programs
@@ -44,7 +45,8 @@ func (o Order) Run(ctx context.Context, children *proc.Children, env []string, s
 	for lines := json.NewDecoder(ours); lines.Decode(&last) == nil && last.Note != ""; {
 		show(last.Note)
 	}
-	switch <-child.Done(); {
+	<-child.Done()
+	switch {
 	case ctx.Err() != nil:
 		return "", ctx.Err()
 	case last.Error != "":

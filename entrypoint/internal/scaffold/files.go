@@ -153,7 +153,8 @@ const hostLines = `(?m)^x-nodes: +&nodes +(.*)\nx-addresses: +&addresses +\[([^\
 func withHosts(compose string, hosts []host) string {
 	var names, addresses []string
 	for _, h := range hosts {
-		if names = append(names, string(h.name)); h.addr.IsValid() {
+		names = append(names, string(h.name))
+		if h.addr.IsValid() {
 			addresses = append(addresses, fmt.Sprintf(`"%s:%s"`, h.name, h.addr))
 		}
 	}

@@ -256,14 +256,16 @@ func (s *swapper) chooseBackups(address string, shell composefile.Variables) err
 	if s.backups, err = newBackups(address, swap.BackupMount, true, Container{Env: env}); err != nil {
 		return err
 	}
-	if s.options.Backups, s.options.BackupDir = true, s.backups.dir; s.backups.inProject() {
+	s.options.Backups, s.options.BackupDir = true, s.backups.dir
+	if s.backups.inProject() {
 		s.options.BackupDir = "./" + path.Join(s.backups.dir, s.target.Service)
 	}
 	return nil
 }
 
 func (s *swapper) backupAdvice() (text string) {
-	switch file := s.path(swap.BackupFile); {
+	file := s.path(swap.BackupFile)
+	switch {
 	case s.backups.env == "":
 		return ""
 	case s.backups.noAccessKey:

@@ -51,7 +51,8 @@ func dial(ctx context.Context, addresses []string) error {
 	for i, address := range addresses {
 		all.Go(func() {
 			var conn net.Conn
-			if conn, errs[i] = dialer.DialContext(ctx, "tcp", address); errs[i] == nil {
+			conn, errs[i] = dialer.DialContext(ctx, "tcp", address)
+			if errs[i] == nil {
 				conn.Close()
 			}
 		})

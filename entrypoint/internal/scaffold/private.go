@@ -101,7 +101,7 @@ func (s *swapper) excludeFrom(e exclusions, onHost, dockerfile string, private [
 	context, near := s.view.fromProject(onHost)
 	holds := func(dir string) bool { return config.Inside(dir, context) }
 	isAbove := path.Base(context) == ".."
-	if !near || !isAbove && !slices.ContainsFunc(s.privateDirs(), holds) {
+	if !near || (!isAbove && !slices.ContainsFunc(s.privateDirs(), holds)) {
 		return nil
 	}
 	reached, err := s.view.reach(context)

@@ -74,7 +74,8 @@ func (l leg) read(tell func(report) error) error {
 	if err == nil {
 		err = l.scan(dir, &r, tell)
 	}
-	if r.Complete = err == nil; err != nil && !errors.Is(err, errLegOver) {
+	r.Complete = err == nil
+	if err != nil && !errors.Is(err, errLegOver) {
 		r.Failure = err.Error()
 	}
 	return tell(r)
@@ -120,7 +121,8 @@ func (l leg) readInChild(ctx context.Context, children *proc.Children, tell func
 	if err == nil {
 		child, err = children.Start(spec)
 	}
-	if theirs.Close(); err != nil {
+	theirs.Close()
+	if err != nil {
 		return err
 	}
 	defer context.AfterFunc(ctx, func() { _ = ours.Close() })()

@@ -36,7 +36,7 @@ type record struct {
 func loadRecord(path string, now time.Time) record {
 	r := record{Since: now.UnixMilli()}
 	text, err := os.ReadFile(path)
-	if errors.Is(err, os.ErrNotExist) || err == nil && json.Unmarshal(text, &r) == nil {
+	if errors.Is(err, os.ErrNotExist) || (err == nil && json.Unmarshal(text, &r) == nil) {
 		return r
 	}
 	return record{Since: now.UnixMilli(), Pass: &position{}}

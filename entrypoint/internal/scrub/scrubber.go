@@ -155,7 +155,8 @@ func (s *Scrubber) Run(ctx context.Context) {
 			s.headersOnly = err == nil && !dir.Checksums
 		}
 		s.publish()
-		if err := s.step(work); work.Err() == nil {
+		err = s.step(work)
+		if work.Err() == nil {
 			s.countError(work, err)
 		}
 		cancel()
@@ -251,7 +252,8 @@ func (s *Scrubber) countError(ctx context.Context, err error) {
 		s.answerWith(nil)
 		s.Pass, s.complete, s.Suspects, s.Damage, s.failure = nil, false, nil, nil, err.Error()
 	default:
-		if s.errors++; s.errors > quietFailures && s.Pass != nil {
+		s.errors++
+		if s.errors > quietFailures && s.Pass != nil {
 			s.failure = fmt.Sprintf("%.300s", err)
 			s.publish()
 		}
@@ -280,7 +282,8 @@ func (s *Scrubber) recheckDamage(ctx context.Context) (changed bool, err error) 
 	if err = cmp.Or(ctx.Err(), err); err != nil || len(left) == len(s.Damage) {
 		return false, err
 	}
-	if s.Damage = left; len(left) == 0 {
+	s.Damage = left
+	if len(left) == 0 {
 		s.opt.Log.Info("the damaged pages were overwritten or dropped")
 		s.begin()
 	}
@@ -305,7 +308,8 @@ func (s *Scrubber) readLeg(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if s.headersOnly = !dir.Checksums; s.count == nil {
+	s.headersOnly = !dir.Checksums
+	if s.count == nil {
 		s.count = progress.Report(time.Now, func(note string) { s.note = note }, slog.New(slog.DiscardHandler)).Begin("verifying")
 	}
 	l := leg{DataDir: s.opt.DataDir, From: *s.Pass, Rate: s.opt.Rate}
@@ -324,7 +328,8 @@ func (s *Scrubber) takeReport(ctx context.Context, r report) error {
 		return ctx.Err()
 	}
 	s.Pass, s.complete = &r.At, r.Complete
-	if s.suspect(r.Invalid); r.Failure != "" {
+	s.suspect(r.Invalid)
+	if r.Failure != "" {
 		return errors.New(r.Failure)
 	}
 	select {

@@ -109,7 +109,7 @@ func isReplaced(file *os.File) bool {
 		return true
 	}
 	named, err := os.Stat(file.Name())
-	return errors.Is(err, fs.ErrNotExist) || err == nil && !os.SameFile(held, named)
+	return errors.Is(err, fs.ErrNotExist) || (err == nil && !os.SameFile(held, named))
 }
 
 // Source reads a configuration again.

@@ -117,7 +117,8 @@ func (k *Keeper) adopt(cfg *config.Config) (err error) {
 	if cfg.GatewayKey != s.Config.GatewayKey {
 		s.Gateways = s.Gateways.rotated(stretch(cfg.GatewayKey, cfg.Verbatim.GatewayKey))
 	}
-	if s.Config = cfg; err != nil {
+	s.Config = cfg
+	if err != nil {
 		return err
 	}
 	return k.publish(s)
@@ -177,7 +178,8 @@ func (k *Keeper) Rerun(ctx context.Context, of func(*config.Config) config.Secre
 		}()
 		err := run(valid, value)
 		ended := valid.Err() == nil
-		if cancel(); ended {
+		cancel()
+		if ended {
 			return err
 		}
 	}

@@ -60,7 +60,7 @@ func (k *Checker) Figures() *Figures { return k.figures.Load() }
 func (k *Checker) Run(ctx context.Context, s Server, primary bool, checks ...Check) (all cluster.Problems, err error) {
 	blocked := false
 	for _, c := range checks {
-		if primary && !c.OnPrimary || !primary && !c.OnStandby {
+		if (primary && !c.OnPrimary) || (!primary && !c.OnStandby) {
 			continue
 		}
 		var found cluster.Problems
@@ -70,7 +70,7 @@ func (k *Checker) Run(ctx context.Context, s Server, primary bool, checks ...Che
 		if last := k.last.Load(); last != nil && (blocked || err != nil) {
 			found = last.With(c.Code)
 		}
-		all, blocked = append(all, found...), blocked || c.Blocks && len(found) > 0
+		all, blocked = append(all, found...), blocked || (c.Blocks && len(found) > 0)
 	}
 	k.last.Store(new(slices.Clone(all)))
 	return all, err

@@ -19,7 +19,7 @@ var RetainedWAL = Check{
 	AND NOT (pg_is_in_recovery() AND to_jsonb(s)->>'synced' IS NOT DISTINCT FROM 'true') ORDER BY restart_lsn`,
 	Judge: func(s Server, row []string) cluster.Problem {
 		slot, kept := row[0], number(row[1])
-		if cluster.IsSlotName(slot) || kept < slots.RetainedWALLow || kept < slots.RetainedWALHigh && kept <= s.FreeBytes()/10 {
+		if cluster.IsSlotName(slot) || kept < slots.RetainedWALLow || (kept < slots.RetainedWALHigh && kept <= s.FreeBytes()/10) {
 			return cluster.Problem{}
 		}
 		return cluster.Problem{

@@ -222,7 +222,7 @@ func (m *Manager) GiveBack(home string) (notes []string, err error) {
 		setting, location := locationOf[file], ruleLocation(file, m.Args, func() map[string]string { return user })
 		name, inData := record.RuleFile(location)
 		path := filepath.Join(home, name)
-		if was, inside := nameIn(home, location); !inData || inside && was == name {
+		if was, inside := nameIn(home, location); !inData || (inside && was == name) {
 			continue
 		}
 		_, inAuto := auto[setting]

@@ -302,7 +302,7 @@ func describeRefusal(messages []string, file string, lines []confsync.Line) stri
 		if _, text, found := strings.Cut(m, ":  "); found { // after the severity
 			m = text
 		}
-		if m = strings.TrimPrefix(m, "postgres: "); m == "" || strings.Contains(m, filepath.Dir(file)) && !place.MatchString(m) {
+		if m = strings.TrimPrefix(m, "postgres: "); m == "" || (strings.Contains(m, filepath.Dir(file)) && !place.MatchString(m)) {
 			continue
 		}
 		for _, l := range lines { // see unshadowed
@@ -355,7 +355,7 @@ func (m *Manager) judgeFiles(ctx context.Context, files *confsync.Files) {
 // calibrateCheck checks the files with which Postgres is running. If that fails, the check is at fault.
 func (m *Manager) calibrateCheck(ctx context.Context, s Postmaster) {
 	c := &m.config
-	if c.checker.calibrated || time.Since(s.Began) < calibrateAfter && c.invalid == "" {
+	if c.checker.calibrated || (time.Since(s.Began) < calibrateAfter && c.invalid == "") {
 		return
 	}
 	c.checker.calibrated, c.checker.verdicts = true, nil

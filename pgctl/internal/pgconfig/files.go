@@ -92,7 +92,7 @@ func (w *watchedFiles) unchanged() bool {
 // watch reports whether an edit of any of these paths will be an event. A mounted file's directory does not get it.
 func (w *watchedFiles) watch(stamps map[string]fswatch.Stamp) bool {
 	for path := range stamps {
-		if err := w.events.Add(path); err != nil && !errors.Is(err, fs.ErrNotExist) || w.events.Add(filepath.Dir(path)) != nil {
+		if err := w.events.Add(path); (err != nil && !errors.Is(err, fs.ErrNotExist)) || w.events.Add(filepath.Dir(path)) != nil {
 			return false
 		}
 	}

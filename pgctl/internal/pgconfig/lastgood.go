@@ -187,7 +187,7 @@ func (g lastGood) blameRules(failure error, gateClosed bool) bool {
 	// With logging_collector the reason goes to a file, so any rules that never loaded are suspects.
 	r := g.rules(cluster.FileHBA, g.m.UserSettings)
 	named := slices.ContainsFunc(x.Tail, func(line string) bool { return strings.Contains(line, g.m.confFile("pg_hba.conf")) })
-	return (named || r.use == useFile && r.flat != g.goodRules(r.file)) && g.stepBack(r)
+	return (named || (r.use == useFile && r.flat != g.goodRules(r.file))) && g.stepBack(r)
 }
 
 // afterStart notes what a start has proved. settings and ident are what the postmaster has read.

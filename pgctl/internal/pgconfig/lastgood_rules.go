@@ -122,7 +122,7 @@ func (g lastGood) openGate(ctx context.Context, server *gate.Gate, postmaster in
 func (g lastGood) proveRules(ctx context.Context, file cluster.ConfigFile) error {
 	m, generated := g.m, g.m.confFile(string(file))
 	r := g.rules(file, m.UserSettings)
-	if r.judged || m.gate.snapshot().closed || file == cluster.FileIdent && !pgmajors.IdentView.In(m.server.Major()) {
+	if r.judged || m.gate.snapshot().closed || (file == cluster.FileIdent && !pgmajors.IdentView.In(m.server.Major())) {
 		return nil
 	}
 	before := fswatch.StampOf(generated)

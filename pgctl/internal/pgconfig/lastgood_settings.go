@@ -113,7 +113,7 @@ func (g lastGood) afterRound(ctx context.Context, allChecked bool) error {
 		return g.m.reloadAndWait(ctx)
 	}
 	now := g.m.configFiles().Settings()
-	if c.unread || c.watched.userChanged() || c.invalid != "" && g.unblockReload(ctx) {
+	if c.unread || c.watched.userChanged() || (c.invalid != "" && g.unblockReload(ctx)) {
 		return nil
 	}
 	return g.proveSettings(ctx, now, allChecked && c.invalid == "")
@@ -155,7 +155,8 @@ func (g lastGood) proveSettings(ctx context.Context, loaded confsync.Settings, v
 	loaded = loaded.InEffect(g.started, func(name string) bool {
 		return slices.ContainsFunc(needRestart, func(r []string) bool { return r[0] == name })
 	})
-	if proven.Settings = loaded; byStart {
+	proven.Settings = loaded
+	if byStart {
 		proven.Started = &loaded
 	}
 	text, _ := json.Marshal(proven) // strings: it cannot fail
@@ -184,7 +185,8 @@ func (g lastGood) loginAsClient(ctx context.Context, user map[string]string) err
 		return suspectLogin(err)
 	}
 	out, err := s.Query(ctx, "SELECT current_database()")
-	if s.Close(); err != nil {
+	s.Close()
+	if err != nil {
 		return err
 	}
 	if s, err = g.m.server.Connect(ctx, Login{Database: out[0][0], Settings: g.clientSettings(user)}); err == nil {
@@ -228,7 +230,7 @@ func (g lastGood) fallBack(ctx context.Context, failure error, attempt func() er
 			failure = errors.Join(failure, err)
 			continue
 		}
-		if err = attempt(); isSuspect(err) || err != nil && !m.running() {
+		if err = attempt(); isSuspect(err) || (err != nil && !m.running()) {
 			if undoErr := undo(); undoErr != nil || !isSuspect(err) {
 				return errors.Join(err, undoErr)
 			}
@@ -239,7 +241,8 @@ func (g lastGood) fallBack(ctx context.Context, failure error, attempt func() er
 		}
 		return err
 	}
-	if g.hopeless = now.Text; m.running() {
+	g.hopeless = now.Text
+	if m.running() {
 		return errors.Join(failure, g.reload(ctx))
 	}
 	return failure
@@ -285,7 +288,8 @@ func (g lastGood) take(step confsync.Fallback, good confsync.Settings, why strin
 	}
 	files := m.configFiles()
 	before, substituted, note := files.Settings().Shared, g.substitute() != "", g.note
-	if files.Repair(good.Shared); len(step.Edits) > 0 {
+	files.Repair(good.Shared)
+	if len(step.Edits) > 0 {
 		err = files.Apply(step.Edits, true)
 	}
 	ours, original := maps.Clone(files.Changed), map[string]string{}
@@ -294,12 +298,14 @@ func (g lastGood) take(step confsync.Fallback, good confsync.Settings, why strin
 		original[path] = string(text)
 	}
 	recorded := record != nil && record.Node == m.Incarnation
-	switch m.config.refusedAt = time.Now(); {
+	m.config.refusedAt = time.Now()
+	switch {
 	case err != nil:
 	case recorded:
 		err = m.commitConfig(nil, record.TakenBack(step.Edits, why), files, step.Edits)
 	default:
-		if err = m.writeUserFiles(files); len(step.Edits) > 0 {
+		err = m.writeUserFiles(files)
+		if len(step.Edits) > 0 {
 			g.note = strings.Join(step.Edits.Names(), ", ") + ": " + why
 		}
 	}
@@ -307,7 +313,8 @@ func (g lastGood) take(step confsync.Fallback, good confsync.Settings, why strin
 		err = g.useSubstitute(good, files.Settings().Text, why)
 	}
 	return func() error {
-		if g.note = note; !substituted {
+		g.note = note
+		if !substituted {
 			g.forget(cluster.FileConf)
 		}
 		back := before.With(step.Edits).EditsTo(before)

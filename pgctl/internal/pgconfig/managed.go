@@ -253,7 +253,7 @@ func (m *Manager) writeManagedLocked(s Settings, durably bool) (changed bool, er
 	text, err := conf.Managed(conf.ManagedParams{
 		Version: m.server.Major(), SyncNames: s.SyncNames, SyncK: s.SyncK, SyncCommit: s.syncCommit(), Recovery: s.Recovery,
 		WALInitZero: s.WALInitZero, SlotName: cluster.SlotName(m.Incarnation),
-		Awaited: s.Awaited, CopySlots: syncSlots, Feedback: syncSlots || s.Recovery && hacleanup.HasLogicalSlots(m.DataDir),
+		Awaited: s.Awaited, CopySlots: syncSlots, Feedback: syncSlots || (s.Recovery && hacleanup.HasLogicalSlots(m.DataDir)),
 		User: m.UserSettings(), Limits: st.limits, Extra: st.extra, ReadOnly: st.readOnly,
 	})
 	if err != nil {

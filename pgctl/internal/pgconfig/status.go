@@ -227,7 +227,7 @@ func (m *Manager) updateConfigStatus() {
 		if raised || !c.running.recovery {
 			s.Limits[name] = now
 		}
-		s.Lowers = s.Lowers || raised && !c.running.recovery
+		s.Lowers = s.Lowers || (raised && !c.running.recovery)
 	}
 	c.status = s
 }

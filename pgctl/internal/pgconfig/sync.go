@@ -62,7 +62,7 @@ func (c *configSync) refusalExpired() bool {
 // refusalOutdated reports whether a record has the refusal of an earlier run of PID 1, or one that a later change has
 // followed. The good lines of the same edit make a version too, but at once.
 func (c *configSync) refusalOutdated(old *confsync.Record, now confsync.Record) bool {
-	return old != nil && old.Refused == now.Refused && (!c.retried || now.Version > old.Version && time.Since(c.refusedAt) > 10*time.Second)
+	return old != nil && old.Refused == now.Refused && (!c.retried || (now.Version > old.Version && time.Since(c.refusedAt) > 10*time.Second))
 }
 
 // SetCluster passes on the replicated state, and reports whether that concerns the files.
@@ -132,7 +132,8 @@ func (m *Manager) logConfigFailure(err error) {
 		return
 	}
 	c.retryAt = time.Now().Add(configRetry)
-	if c.failures++; c.failures == 3 { // one is normal while Postgres stops
+	c.failures++
+	if c.failures == 3 { // one is normal while Postgres stops
 		m.Log.Warn("the configuration files cannot be synchronized with the cluster's", "err", err)
 	}
 }
@@ -153,7 +154,7 @@ func (m *Manager) syncRunning(ctx context.Context, s Postmaster, drop func(clust
 		}
 	}
 	edited := !unchanged && c.watched.userChanged()
-	due := edited || c.last != c.cluster.Load() || c.refusalExpired() || !c.retryAt.IsZero() && time.Now().After(c.retryAt)
+	due := edited || c.last != c.cluster.Load() || c.refusalExpired() || (!c.retryAt.IsZero() && time.Now().After(c.retryAt))
 	if edited || c.unread {
 		reloaded, err := m.noticeReload(ctx, edited)
 		if err != nil {
@@ -244,7 +245,8 @@ func (m *Manager) mergeConfig(ctx context.Context, reloaded bool, drop func(clus
 		return plan, err
 	}
 	m.logConfigChanges(before, plan)
-	if c.retried, c.failures = true, 0; m.running() {
+	c.retried, c.failures = true, 0
+	if m.running() {
 		m.judgeFiles(ctx, files)
 	}
 	if plan.Again || c.invalid != "" {
@@ -361,7 +363,7 @@ func (m *Manager) writeUserFiles(files *confsync.Files) error {
 			return err
 		}
 		altering := time.Since(fswatch.StampOf(path+".tmp").Modified) < configRetry && filepath.Base(path) == string(cluster.FileAuto)
-		if altering || watching && source.changedSinceRead(path) {
+		if altering || (watching && source.changedSinceRead(path)) {
 			return errors.Join(fmt.Errorf("write %s: %w", path, errEditedMeanwhile), os.Remove(staged))
 		}
 		if err := durable.Rename(staged, path); err != nil {
@@ -395,7 +397,8 @@ func (m *Manager) syncBeforeStart(ctx context.Context) {
 	if err == nil {
 		_, err = m.mergeConfig(ctx, true, nil)
 	}
-	if c.unread = false; err != nil {
+	c.unread = false
+	if err != nil {
 		m.Log.Warn("postgres starts without the cluster's newest configuration", "err", err)
 		c.last = nil
 	}

@@ -69,7 +69,7 @@ func (m *Manager) OwnCertificateFiles() (cert, key string) {
 	ssl, decided := user["ssl"]
 	named := cert != "" || key != ""
 	atDefaultPlace := decided && exists(m.dataFile("server.crt"))
-	if decided && !guc.On(ssl) || !named && !atDefaultPlace {
+	if (decided && !guc.On(ssl)) || (!named && !atDefaultPlace) {
 		return "", ""
 	}
 	return m.resolveInDataDir(cmp.Or(cert, "server.crt")), m.resolveInDataDir(cmp.Or(key, "server.key"))

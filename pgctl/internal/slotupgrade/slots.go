@@ -52,7 +52,8 @@ func Read(pgdata string) (all []Slot, err error) {
 			return nil, fmt.Errorf("the logical replication slot %s would be lost, because only those of Postgres 17 or later are upgraded: "+
 				"drop it, and resynchronize its consumer afterwards", name)
 		}
-		if plugin, _, _ := bytes.Cut(s.Plugin[:], []byte{0}); s.Persistency == 0 {
+		plugin, _, _ := bytes.Cut(s.Plugin[:], []byte{0})
+		if s.Persistency == 0 {
 			all = append(all, Slot{name, string(plugin), s.Database, cluster.LSN(s.Confirmed), s.TwoPhase, s.Failover, s.Invalidated != 0})
 		}
 	}

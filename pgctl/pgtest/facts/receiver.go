@@ -159,7 +159,8 @@ func noReceiverBehindPause(s *stage) {
 	b := s.follow(p, "b")
 	for try := 0; ; try++ { // an idle primary still logs a record every 15 s
 		s.catchUp(p, b)
-		if b.PauseReplay(); b.Replayed() >= b.Received().LSN {
+		b.PauseReplay()
+		if b.Replayed() >= b.Received().LSN {
 			break
 		}
 		s.must(try < 2, "there is something left to replay")
