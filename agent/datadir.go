@@ -221,3 +221,35 @@ func (m *Machine) holding() cluster.Holding {
 	}
 	return ""
 }
+
+// onInspected records what an inspection has found, or what the first initialisation has made.
+func (m *Machine) onInspected(r Result) {
+	m.recordDataDir(r)
+	m.countWALRead()
+}
+
+// onPrepared records that the founder's data is ready for the cluster, which is then proposed to raft.
+func (m *Machine) onPrepared(r Result) {
+	m.recordDataDir(r)
+	m.node.initialized = r.System != 0
+	m.node.base = r.Base
+}
+
+// onInitFailed records why the first initialisation has failed. It is not run again before PID 1 restarts
+// (PROTOCOL 9.3), so there is nothing to wait for, and the node table's rule R115 reports the reason.
+func (m *Machine) onInitFailed(err error) {
+	n := &m.node
+	n.initFailed = err.Error()
+	n.taskFailure = ""
+	n.retryAt = 0
+	n.requireInspection()
+}
+
+// onInspectionFailed has the data directory inspected again after a failed TaskInspect or TaskPrepare. That failure
+// takes the place of an earlier clone's.
+func (m *Machine) onInspectionFailed(err error) {
+	n := &m.node
+	n.cloneFailed, n.notCloned = false, false
+	n.cloneLacksSpace = isLackOfSpace(err)
+	n.requireInspection()
+}

@@ -16,8 +16,8 @@
 // operator's request.
 //
 // Each file has one job, and defines the state of that job. Any file may read any state. Most writes are in the file
-// that defines it; the main exceptions are the resets in machine.go and postgres.go, and the results of tasks in
-// scheduler.go.
+// that defines it; the main exceptions are the resets in machine.go and postgres.go. A task's result is handled in
+// the file of the job that starts it.
 //
 //	File                   Job                                          State
 //	machine.go             Step, and what a new phase or epoch resets   Machine

@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"slices"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -78,4 +79,30 @@ func (m *Machine) killPostgres() {
 // (PROTOCOL 4.5.b).
 func (m *Machine) killing() bool {
 	return m.tasks.inForeground(TaskKill) && (!m.tasks.killSent || m.st.Primary() != m.opt.Self)
+}
+
+// onKillDone records that no process of Postgres is left.
+func (m *Machine) onKillDone() {
+	m.node.killed = true
+	m.resetRunState()
+	m.node.end.invalidate()
+}
+
+// onKillFailed kills again without a delay: nothing else may happen before a kill has worked.
+func (m *Machine) onKillFailed(t *runningTask) {
+	m.node.trouble = m.failures()
+	slices.Reverse(m.node.trouble) // the status names the failed kill first, and then any exit of Postgres
+	m.startTask(Task{Kind: TaskKill, Limit: t.Limit})
+}
+
+// onFenced records the end of WAL of a standby whose WAL receivers have ended.
+func (m *Machine) onFenced(t *runningTask, r Result) {
+	m.node.fenceTook = m.now - t.began
+	m.recordWALEnd(r)
+}
+
+// onFenceFailed forgets the end of WAL, because a WAL receiver may still move it. That causes another attempt.
+func (m *Machine) onFenceFailed(t *runningTask) {
+	m.node.fenceTook = m.now - t.began
+	m.node.end.invalidate()
 }

@@ -136,6 +136,7 @@ func (m *Machine) recordImageCheckError(t *runningTask, err error) {
 
 // onImageChecked records the differences, and schedules the next check.
 func (m *Machine) onImageChecked(t *runningTask, e Done) {
+	m.recordImageCheckError(t, e.Err)
 	d, took := &m.image, m.now-t.began
 	if d.progress != "" && e.Result.Texts != cluster.IndexCheckPending { // otherwise a check has failed, usually cancelled by a recovery conflict
 		took = d.took
@@ -209,5 +210,21 @@ func (m *Machine) handleReindex(from cluster.Incarnation, r cluster.Request) {
 		m.answer(from, r.ID, done("the primary examines its indexes, and rebuilds those that need it. pgquorum status shows the progress"))
 	default:
 		m.answer(from, r.ID, done("no index needs a rebuild"))
+	}
+}
+
+// recordProgress notes which index is being checked or rebuilt. Once a check has reached the indexes, their order counts
+// as unverified.
+func (d *imageState) recordProgress(t *runningTask, note string, now time.Duration) {
+	isFirstIndex := d.progress == ""
+	if isFirstIndex {
+		d.took = now - t.began
+	}
+	d.progress = note
+	if t.Rebuild { // which says nothing about collations
+		return
+	}
+	if d.indexCheck == cluster.IndexCheckNotNeeded || d.indexCheck == cluster.IndexCheckUnavailable {
+		d.indexCheck = cluster.IndexCheckPending
 	}
 }

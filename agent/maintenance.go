@@ -136,3 +136,17 @@ func (m *Machine) onMaintenanceDone(t *runningTask, e Done) {
 	}
 	m.slots.listedAt = t.began
 }
+
+// onFirstCheckpointDone tells the peers at once whether they can be rewound to this primary now.
+func (m *Machine) onFirstCheckpointDone(t *runningTask, e Done) {
+	m.node.hasCheckpoint = e.Err == nil && t.Epoch == m.epoch()
+	m.status.expedite()
+}
+
+// onCloneConfirmed records that the replaced data directory is deleted. If a rewind or clone has ended meanwhile, the
+// result is not about that one.
+func (m *Machine) onCloneConfirmed(e Done) {
+	if e.Err == nil && !m.node.copying() {
+		m.node.copy = copyConfirmed
+	}
+}

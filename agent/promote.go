@@ -92,3 +92,17 @@ func (m *Machine) onReadWrite(t *runningTask, r Result) {
 	}
 	m.maintenance.startedAt = 0
 }
+
+// onReadWriteFailed kills Postgres after a failed promotion or read-write start. If the task was for the present epoch,
+// this node also gives that epoch up, so that an election follows.
+func (m *Machine) onReadWriteFailed(t *runningTask) {
+	n := &m.node
+	if t.Epoch == m.epoch() {
+		m.promiseTo(m.epoch() + 1)
+		n.promoteTried = true
+		m.decision.Why = n.taskFailure
+		n.down = &cluster.PgDown{Epoch: t.Epoch, Why: n.taskFailure, Cause: cluster.CausePgDown}
+	}
+	m.pg.Running, m.pg.ReadWrite = true, true // processes may be left, and may be able to write
+	m.killPostgres()
+}

@@ -219,3 +219,64 @@ func (m *Machine) handleMakeRoom(from cluster.Incarnation, r cluster.Request) {
 		m.answer(from, r.ID, done(name+" clones the primary again, and deletes its old data first if it needs the disk space; pgquorum status shows the progress"))
 	}
 }
+
+// onDataReplaced forgets all that was known of the old data, after a rewind or clone has succeeded.
+func (m *Machine) onDataReplaced(t *runningTask, r Result) {
+	n := &m.node
+	m.resetRunState()
+	n.disk = cluster.DiskPresent
+	n.system = t.System
+	n.diskTL = r.DiskTL
+	n.alternate = r.Beside
+	n.end = walEndOf(r)
+	n.copy = copyNew
+
+	n.incompatibility = incompatibility{}
+	n.continuity = continuity{}
+	n.exitReason = ""
+	n.sentFlush = cluster.Position{}
+	m.tablespaces = TablespacesSeen{}
+	if t.Kind == TaskClone {
+		n.clones++
+		m.scrub.cloned(t.Repair)
+	}
+}
+
+// onRewindFailed decides whether the next attempt is another rewind, or a clone.
+func (m *Machine) onRewindFailed(t *runningTask, err error) {
+	n := &m.node
+	n.rewindBlocked = errors.Is(err, ErrFileAccess)
+	if t.Epoch == m.epoch() && !retriesRewind(err, n.failures, n.notCloned) {
+		n.noRewind = !m.opt.Rejoin.NoClone // without a clone, all that is left is to try again
+	}
+	n.requireInspection()
+}
+
+// onCloneAdvanced takes the last failure out of the status: the clone that runs now makes progress.
+func (m *Machine) onCloneAdvanced() {
+	m.node.taskFailure = ""
+	m.node.cloneLacksSpace = false
+	m.node.trouble = m.failures()
+}
+
+// onCloneFailed records why a clone has failed, and prepares the next attempt.
+func (m *Machine) onCloneFailed(t *runningTask, err error) {
+	n := &m.node
+	// If the clone only stood in for a rewind that a file has blocked, the node returns to rewinds (PROTOCOL 8.13). It
+	// does not while the clone waits for the operator to make room.
+	if n.rewindBlocked && !errors.Is(err, ErrOldDataKept) {
+		n.noRewind = false
+	}
+	n.cloneFailed = !n.cloneFailed // so the attempts alternate between a standby and the primary as their source
+	n.notCloned = true
+	n.cloneLacksSpace = isLackOfSpace(err)
+	if t.Repair {
+		m.onRepairFailed(err)
+	}
+	n.requireInspection()
+}
+
+// isLackOfSpace reports whether a task has failed because a clone does not fit on the disk.
+func isLackOfSpace(err error) bool {
+	return errors.Is(err, ErrOldDataKept) || errors.Is(err, ErrNoSpace)
+}

@@ -2,13 +2,18 @@
 
 package agent
 
+// A Machine never blocks, so all work on Postgres is done in tasks: the machine emits Run, the shell does the work, and
+// a Done event brings the result. This file keeps the list of running tasks, and passes each result to the job that
+// started the task. What a result means is decided in that job's file.
+//
+// At most one task runs in the foreground. Only that one starts, stops or promotes Postgres or replaces its data, so two
+// such changes never interleave. Any number of background tasks run beside it. A failed foreground task is not simply
+// run again: after a delay, the node table (cluster.NodeTable) decides anew from what is known by then.
+
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"time"
-
-	"github.com/pgquorum/pgquorum/cluster"
 )
 
 const (
@@ -18,12 +23,16 @@ const (
 
 // taskState is the tasks that have been started and have not ended.
 type taskState struct {
-	foreground *runningTask   // the only one that may change Postgres
-	background []*runningTask // the others, and cancelled foreground tasks that have not ended yet
-	lastID     uint64
-	note       string           // progress of the foreground task
-	timeouts   map[TaskKind]int // since the last success of that kind
-	killSent   bool             // the foreground task is a TaskKill that has signalled every process, and waits for them to exit
+	foreground *runningTask // nil: none is running
+	// background also holds the foreground tasks that a kill has displaced, until their Done arrives.
+	background []*runningTask
+
+	lastID   uint64           // of the task that was started last
+	note     string           // the latest progress of the foreground task, or of an upgrade's dry run
+	timeouts map[TaskKind]int // how many tasks of a kind have used up their time since the last one succeeded
+	// killSent is set once a TaskKill has signalled every process, and only waits for them to exit. It means something
+	// only while that task is in the foreground.
+	killSent bool
 }
 
 // inForeground reports whether the foreground task is of this kind.
@@ -36,10 +45,20 @@ func (s *taskState) inBackground(k TaskKind) bool {
 	return slices.ContainsFunc(s.background, func(r *runningTask) bool { return r.Kind == k })
 }
 
-// retryState is the recent outcome of tasks.
+// findBackground returns the background task with this ID if it is of this kind, or nil.
+func (s *taskState) findBackground(id uint64, k TaskKind) *runningTask {
+	for _, r := range s.background {
+		if r.ID == id && r.Kind == k {
+			return r
+		}
+	}
+	return nil
+}
+
+// retryState slows the node down while its foreground tasks keep failing, or Postgres keeps exiting.
 type retryState struct {
-	failures int           // consecutive ones
-	retryAt  time.Duration // the node table's decisions wait until then
+	failures int           // since the last task that counts as a success: see recordSuccess
+	retryAt  time.Duration // until then, the node table's decisions wait, except those to fence or to resign
 }
 
 // backoff counts a failure, and doubles the delay before the next attempt.
@@ -62,22 +81,26 @@ func (m *Machine) runTask(t Task) {
 	}
 }
 
+// startTask hands a task to the shell. For a foreground task, the caller has made sure that no other one runs.
 func (m *Machine) startTask(t Task) {
 	m.tasks.lastID++
-	t.ID, t.Epoch, t.Limit = m.tasks.lastID, m.epoch(), m.taskLimit(t)
-	r := &runningTask{Task: t, began: m.now}
+	t.ID = m.tasks.lastID
+	t.Epoch = m.epoch() // the result may arrive in a later epoch, for which it may not count
+	t.Limit = m.taskLimit(t)
 	if t.Kind == TaskStartStandby || t.Kind == TaskStartPrimary {
 		m.restart.recordStart(m.applied)
 	}
+	r := &runningTask{Task: t, began: m.now}
 	if t.Kind.isBackground() {
 		m.tasks.background = append(m.tasks.background, r)
 	} else {
-		m.tasks.foreground, m.tasks.note = r, ""
+		m.tasks.foreground = r
+		m.tasks.note = ""
 	}
 	m.emit(Run{Task: t})
 }
 
-// cancelBackground cancels the background tasks of a kind.
+// cancelBackground cancels the background tasks of a kind. They stay in the list until their Done arrives.
 func (m *Machine) cancelBackground(k TaskKind) {
 	for _, r := range m.tasks.background {
 		if r.Kind == k {
@@ -87,49 +110,38 @@ func (m *Machine) cancelBackground(k TaskKind) {
 	}
 }
 
-// onProgress records a task's progress. Once an image check has begun to check indexes, their order counts as
-// unverified.
+// onProgress passes a task's progress to its job.
 func (m *Machine) onProgress(e Progress) {
-	if slices.ContainsFunc(m.tasks.background, func(r *runningTask) bool { return r.ID == e.ID && r.Kind == TaskRestore }) {
+	if m.tasks.findBackground(e.ID, TaskRestore) != nil {
 		m.upgrade.restoreNote = e.Note
 		return
 	}
-	i := slices.IndexFunc(m.tasks.background, func(r *runningTask) bool { return r.ID == e.ID && r.Kind == TaskCheckImage })
-	if i < 0 {
-		m.tasks.note = e.Note
-		if m.tasks.inForeground(TaskCheckpoint) {
-			m.extendStop()
-		}
-		if m.tasks.inForeground(TaskClone) { // it makes progress, so its last failure is obsolete
-			m.node.taskFailure, m.node.cloneLacksSpace = "", false
-			m.node.trouble = m.failures()
-		}
+	if t := m.tasks.findBackground(e.ID, TaskCheckImage); t != nil {
+		m.image.recordProgress(t, e.Note, m.now)
 		return
 	}
-	d := &m.image
-	if d.progress == "" {
-		d.took = m.now - m.tasks.background[i].began
+	m.tasks.note = e.Note
+	if m.tasks.inForeground(TaskCheckpoint) {
+		m.extendStop() // a planned stop does not cut short a switchover that advances
 	}
-	d.progress = e.Note
-	if m.tasks.background[i].Rebuild { // which says nothing about collations
-		return
-	}
-	if d.indexCheck == cluster.IndexCheckNotNeeded || d.indexCheck == cluster.IndexCheckUnavailable {
-		d.indexCheck = cluster.IndexCheckPending
+	if m.tasks.inForeground(TaskClone) {
+		m.onCloneAdvanced()
 	}
 }
 
-// onTaskDone handles the end of a task. The result of a task that a kill has cancelled is ignored.
+// onTaskDone takes a task off the list, and passes its result on.
 func (m *Machine) onTaskDone(e Done) {
+	// Tasks of many kinds can find out these two things.
 	if e.Result.Port != 0 {
 		m.opt.Port = e.Result.Port
 	}
 	if e.Result.NoLocks {
 		m.blockReaders()
 	}
-	if m.tasks.foreground != nil && m.tasks.foreground.ID == e.ID {
-		t := m.tasks.foreground
-		m.tasks.foreground, m.tasks.note = nil, ""
+
+	if t := m.tasks.foreground; t != nil && t.ID == e.ID {
+		m.tasks.foreground = nil
+		m.tasks.note = ""
 		m.countTimeout(t, e.Err)
 		if t.Kind == TaskFence {
 			m.measureFence(t.began, e.Err == nil)
@@ -137,33 +149,59 @@ func (m *Machine) onTaskDone(e Done) {
 		m.onForegroundDone(t, e)
 		return
 	}
+
 	i := slices.IndexFunc(m.tasks.background, func(r *runningTask) bool { return r.ID == e.ID })
 	if i < 0 {
 		return
 	}
 	t := m.tasks.background[i]
 	m.tasks.background = slices.Delete(m.tasks.background, i, i+1)
-	if t.Kind.isBackground() {
-		m.countTimeout(t, e.Err)
-		m.onBackgroundDone(t, e)
+	displacedByKill := !t.Kind.isBackground()
+	if displacedByKill { // what it has found may not be true any more
+		return
 	}
+	m.countTimeout(t, e.Err)
+	m.onBackgroundDone(t, e)
 }
 
 // longTaskMessages are logged when a task that can take long has succeeded.
 var longTaskMessages = map[TaskKind]string{
-	TaskInit: "the new database is initialised", TaskClone: "the data is copied", TaskRewind: "the data is rewound", TaskUpgrade: "the data is upgraded",
+	TaskInit:    "the new database is initialised",
+	TaskClone:   "the data is copied",
+	TaskRewind:  "the data is rewound",
+	TaskUpgrade: "the data is upgraded",
 }
 
-// recordSuccess resets the retry delay, and logs the task's duration.
+// recordSuccess ends the delay that earlier failures have caused, and logs the duration of a foreground task.
 func (m *Machine) recordSuccess(t *runningTask) {
-	n := &m.node
-	if t.Kind != TaskInspect && t.Kind != TaskKill {
-		n.failures, n.retryAt, n.taskFailure = 0, 0, ""
+	// These two run between the attempts at a task that keeps failing. If they counted, the delay would never grow.
+	cleansUp := t.Kind == TaskInspect || t.Kind == TaskKill
+	if !cleansUp {
+		m.node.retryState = retryState{}
+		m.node.taskFailure = ""
 	}
-	m.log(false, "task done", m.decision.rule, string(t.Kind)+" in "+(m.now-t.began).String())
+	took := m.now - t.began
+	m.log(false, "task done", m.decision.rule, string(t.Kind)+" in "+took.String())
 	if what := longTaskMessages[t.Kind]; what != "" {
-		m.logInfo(fmt.Sprintf("%s (%.1f s)", what, (m.now - t.began).Seconds()))
+		m.logInfo(fmt.Sprintf("%s (%.1f s)", what, took.Seconds()))
 	}
+}
+
+// recordFailure reports the failure of a foreground task, and delays the next decision.
+func (m *Machine) recordFailure(t *runningTask, e Done) {
+	n := &m.node
+	// The end of a WAL receiver can take longer than a fence waits. The next fence finds that it has ended, so a first
+	// failure is nothing for the operator.
+	harmless := t.Kind == TaskFence && n.failures == 0
+	m.log(!harmless, "task failed", m.decision.rule, string(t.Kind)+": "+e.Err.Error())
+	m.tasks.note = ""
+	if !harmless {
+		n.taskFailure = taskDescriptions[t.Kind] + ": " + e.Err.Error()
+	}
+	if e.Result.Ended.Why != "" { // Postgres has exited during the task
+		n.recordExit(e.Result.Ended)
+	}
+	n.backoff(m.now)
 }
 
 // onForegroundDone passes the result of the foreground task to its job.
@@ -176,165 +214,93 @@ func (m *Machine) onForegroundDone(t *runningTask, e Done) {
 		return
 	}
 	m.recordSuccess(t)
-	n, r := &m.node, e.Result
+	r := e.Result
 	switch t.Kind {
 	case TaskKill:
-		n.killed = true
-		m.resetRunState()
-		n.end.invalidate()
+		m.onKillDone()
 	case TaskStop:
-		m.resetRunState()
-		m.recordDataDir(r)
+		m.onStopped(r)
 	case TaskFence:
-		n.fenceTook = m.now - t.began
-		m.recordWALEnd(r)
+		m.onFenced(t, r)
 	case TaskInspect, TaskInit:
-		m.recordDataDir(r)
-		m.countWALRead()
+		m.onInspected(r)
 	case TaskPrepare:
-		m.recordDataDir(r)
-		n.initialized, n.base = r.System != 0, r.Base
+		m.onPrepared(r)
 	case TaskStartStandby:
-		m.pg = Facts{Running: true}
-		n.ran = true
-		if n.copy == copyNew {
-			n.copy = copyRan
-		}
+		m.onStandbyStarted()
 	case TaskStartPrimary, TaskPromote:
 		m.onReadWrite(t, r)
 	case TaskAdmit:
 		m.onAdmitted()
 	case TaskSettle:
-		d, _ := m.st.ListedD()
-		if t.Epoch == m.epoch() && m.st.Pending != nil && t.Settings.listsAs(m.settings()) {
-			n.settled = &cluster.SettleD{Epoch: t.Epoch, From: m.opt.Self, X: d, Barrier: r.Barrier}
-		}
+		m.onSettled(t, r)
 	case TaskSetUpstream:
-		n.upstream.since, n.upstream.silentAt = m.now, 0
+		m.onUpstreamSet()
 	case TaskClone, TaskRewind:
-		m.resetRunState()
-		n.disk, n.system, n.diskTL, n.alternate = cluster.DiskPresent, t.System, r.DiskTL, r.Beside
-		n.end, n.incompatibility, n.continuity = walEndOf(r), incompatibility{}, continuity{}
-		n.copy, n.exitReason, n.sentFlush = copyNew, "", cluster.Position{}
-		m.tablespaces = TablespacesSeen{}
-		if t.Kind == TaskClone {
-			n.clones++
-			m.scrub.cloned(t.Repair)
-		}
+		m.onDataReplaced(t, r)
 	case TaskSwitchover, TaskCheckpoint:
 		m.handover.onTaskDone(m, t, r)
 	case TaskUpgrade:
 		m.onUpgradeDone(r.Beside)
 	case TaskInstall:
-		n.floor, n.incompatibility, n.copy = cluster.Position{}, incompatibility{}, copyStreams
-		m.scrub.cloned(false)
-		m.recordDataDir(r)
+		m.onAlternateInstalled(r)
 	default: // a background task
 	}
 }
 
-// onForegroundFailed decides what follows from the failure of the foreground task.
+// onForegroundFailed passes the failure of the foreground task to its job.
 func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
-	n := &m.node
-	// The end of a WAL receiver can take longer than a fence waits. The next fence finds that it has ended.
-	slow := t.Kind == TaskFence && n.failures == 0
-	m.log(!slow, "task failed", m.decision.rule, string(t.Kind)+": "+e.Err.Error())
-	m.tasks.note = ""
-	if !slow {
-		n.taskFailure = taskDescriptions[t.Kind] + ": " + e.Err.Error()
-	}
-	if e.Result.Ended.Why != "" {
-		n.recordExit(e.Result.Ended)
-	}
-	m.node.backoff(m.now)
+	m.recordFailure(t, e)
 	switch t.Kind {
-	case TaskInit:
-		n.initFailed, n.taskFailure, n.retryAt = e.Err.Error(), "", 0 // it is not run again, and rule R115 reports why
-		n.requireInspection()
-	case TaskKill: // nothing else may happen before it has worked
-		n.trouble = m.failures()
-		slices.Reverse(n.trouble)
-		m.startTask(Task{Kind: TaskKill, Limit: t.Limit})
-	case TaskPromote, TaskStartPrimary:
-		if t.Epoch == m.epoch() {
-			m.promiseTo(m.epoch() + 1)
-			n.promoteTried = true
-			m.decision.Why = n.taskFailure
-			n.down = &cluster.PgDown{Epoch: t.Epoch, Why: n.taskFailure, Cause: cluster.CausePgDown}
-		}
-		m.pg.Running, m.pg.ReadWrite = true, true // processes may be left
-		m.killPostgres()
-	case TaskStartStandby:
-		if errors.Is(e.Err, ErrNeedsWAL) {
-			n.copy = copyNew // like a new clone, it gets its upstream before it starts
-		}
-		m.pg.Running = true // processes may be left
-		m.killPostgres()
-	case TaskFence: // it is tried again
-		n.fenceTook = m.now - t.began
-		n.end.invalidate()
-	case TaskSetUpstream:
-		n.upstream.fail()
-		n.end.invalidate()
-		if errors.Is(e.Err, ErrHalfStarted) {
-			m.pg.Running = true
-			m.killPostgres()
-		}
-	case TaskRewind:
-		n.rewindBlocked = errors.Is(e.Err, ErrFileAccess)
-		if t.Epoch == m.epoch() && !retriesRewind(e.Err, n.failures, n.notCloned) {
-			n.noRewind = !m.opt.Rejoin.NoClone // without a clone, all that is left is to try again
-		}
-		n.requireInspection()
-	case TaskClone, TaskPrepare, TaskInspect:
-		n.noRewind = n.noRewind && (t.Kind != TaskClone || !n.rewindBlocked || errors.Is(e.Err, ErrOldDataKept))
-		n.cloneFailed = t.Kind == TaskClone && !n.cloneFailed
-		n.notCloned, n.cloneLacksSpace = t.Kind == TaskClone, errors.Is(e.Err, ErrOldDataKept) || errors.Is(e.Err, ErrNoSpace)
-		if t.Repair {
-			m.onRepairFailed(e.Err)
-		}
-		n.requireInspection()
-	case TaskSwitchover, TaskCheckpoint:
-		m.handover.onTaskFailed(m, e.Err)
+	case TaskKill:
+		m.onKillFailed(t)
 	case TaskStop:
 		m.killPostgres()
+	case TaskFence:
+		m.onFenceFailed(t)
+	case TaskInit:
+		m.onInitFailed(e.Err)
+	case TaskInspect, TaskPrepare:
+		m.onInspectionFailed(e.Err)
+	case TaskStartStandby:
+		m.onStandbyStartFailed(e.Err)
+	case TaskStartPrimary, TaskPromote:
+		m.onReadWriteFailed(t)
+	case TaskAdmit, TaskSettle: // the node table asks for them again
+	case TaskSetUpstream:
+		m.onSetUpstreamFailed(e.Err)
+	case TaskClone:
+		m.onCloneFailed(t, e.Err)
+	case TaskRewind:
+		m.onRewindFailed(t, e.Err)
+	case TaskSwitchover, TaskCheckpoint:
+		m.handover.onTaskFailed(m, e.Err)
 	case TaskUpgrade:
-		n.notUpgraded, n.upgradeError = e.Err.Error(), e.Err.Error()
-		if e.Result.Untouched {
-			return
-		}
-		n.requireInspection()
-		m.pg.Running = true // it may not have been stopped yet
-		m.killPostgres()
+		m.onUpgradeTaskFailed(e)
 	case TaskInstall:
-		n.requireInspection()
-	case TaskAdmit, TaskSettle:
+		m.node.requireInspection()
 	default: // a background task
 	}
 }
 
-// onBackgroundDone passes the result of a background task to its job.
+// onBackgroundDone passes the result of a background task to its job, whether it has succeeded or not.
 func (m *Machine) onBackgroundDone(t *runningTask, e Done) {
 	m.countBackgroundFailure(t, e.Err)
-	if e.Err != nil && !t.canceled && t.Kind != TaskWatchFlush && t.Kind != TaskCheckAlternate {
-		m.log(t.Kind != TaskCheckImage && t.Kind != TaskProbeCommits, "task failed", "", string(t.Kind)+": "+e.Err.Error()) // Postgres may just be starting: it compares again
+	if e.Err != nil && !t.canceled {
+		m.logBackgroundFailure(t.Kind, e.Err)
 	}
 	switch t.Kind {
 	case TaskCheckAttach:
 		m.onAttachChecked(t, e)
 	case TaskFirstCheckpoint:
-		m.node.hasCheckpoint = e.Err == nil && t.Epoch == m.epoch()
-		m.status.expedite()
+		m.onFirstCheckpointDone(t, e)
 	case TaskConfirmClone:
-		if e.Err == nil && !m.node.copying() {
-			m.node.copy = copyConfirmed
-		}
+		m.onCloneConfirmed(e)
 	case TaskMaintenance:
 		m.onMaintenanceDone(t, e)
 	case TaskCloseGate, TaskOpenGate:
 		m.onGateDone(t, e)
 	case TaskCheckImage:
-		m.recordImageCheckError(t, e.Err)
 		m.onImageChecked(t, e)
 	case TaskProbeCommits:
 		m.onCommitsProbed(t, e)
@@ -343,7 +309,7 @@ func (m *Machine) onBackgroundDone(t *runningTask, e Done) {
 	case TaskMeasure:
 		m.speed.onMeasured(m, e)
 	case TaskAnalyze:
-		m.node.analyzed = e.Err == nil && t.Epoch == m.epoch()
+		m.onAnalyzed(t, e)
 	case TaskKeys:
 		m.onKeysDone(t, e)
 	case TaskXactStatus:
@@ -357,11 +323,21 @@ func (m *Machine) onBackgroundDone(t *runningTask, e Done) {
 	case TaskCheckAlternate:
 		m.onRollbackCopyChecked(t, e)
 	case TaskDropAlternate:
-		if e.Err == nil {
-			m.node.alternate = cluster.Upgraded{}
-		}
+		m.onAlternateDropped(e)
 	case TaskInitUpgradeTarget:
 		m.onUpgradeTargetReady(e)
+	default: // the others have no result: their effect shows in later observations
+	}
+}
+
+// logBackgroundFailure warns of a failed background task, unless such failures are normal or reported elsewhere.
+func (m *Machine) logBackgroundFailure(k TaskKind, err error) {
+	switch k {
+	case TaskWatchFlush: // it runs until it fails
+	case TaskCheckAlternate: // its job logs each new defect once
+	case TaskCheckImage, TaskProbeCommits: // Postgres may just be starting or stopping, and they run again
+		m.log(false, "task failed", "", string(k)+": "+err.Error())
 	default:
+		m.log(true, "task failed", "", string(k)+": "+err.Error())
 	}
 }

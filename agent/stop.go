@@ -203,3 +203,9 @@ func (m *Machine) exit(code int) {
 		m.emit(Exit{Code: code})
 	}
 }
+
+// onStopped records that Postgres has shut down, and what it has left in the data directory.
+func (m *Machine) onStopped(r Result) {
+	m.resetRunState()
+	m.recordDataDir(r)
+}

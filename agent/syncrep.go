@@ -109,3 +109,14 @@ func (c *cancelledCommits) advice(now time.Duration) string {
 	}
 	return text + ". No other node has that commit yet: a failover now would lose it"
 }
+
+// onSettled records that Postgres has carried out a change of durability, which is then proposed to raft. The result
+// counts only if that change is still the pending one: it may have been reverted while the task ran.
+func (m *Machine) onSettled(t *runningTask, r Result) {
+	stillPending := t.Epoch == m.epoch() && m.st.Pending != nil && t.Settings.listsAs(m.settings())
+	if !stillPending {
+		return
+	}
+	d, _ := m.st.ListedD()
+	m.node.settled = &cluster.SettleD{Epoch: t.Epoch, From: m.opt.Self, X: d, Barrier: r.Barrier}
+}

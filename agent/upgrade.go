@@ -517,3 +517,31 @@ func (m *Machine) upgradeAnswer() (ok bool, msg string) {
 	}
 	return true, "the data is upgraded"
 }
+
+// onUpgradeTaskFailed records why the data was not upgraded. The next report tells the raft leader.
+func (m *Machine) onUpgradeTaskFailed(e Done) {
+	n := &m.node
+	n.notUpgraded = e.Err.Error()
+	n.upgradeError = e.Err.Error()
+	if e.Result.Untouched {
+		return
+	}
+	n.requireInspection()
+	m.pg.Running = true // it may not have been stopped yet
+	m.killPostgres()
+}
+
+// onAlternateInstalled forgets all that was known of the data that the alternate data directory has replaced.
+func (m *Machine) onAlternateInstalled(r Result) {
+	n := &m.node
+	n.floor = cluster.Position{}
+	n.incompatibility = incompatibility{}
+	n.copy = copyStreams
+	m.scrub.cloned(false)
+	m.recordDataDir(r)
+}
+
+// onAnalyzed records whether this epoch's primary has collected the missing statistics.
+func (m *Machine) onAnalyzed(t *runningTask, e Done) {
+	m.node.analyzed = e.Err == nil && t.Epoch == m.epoch()
+}

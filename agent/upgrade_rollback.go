@@ -147,3 +147,10 @@ func lastRoot(epochs []cluster.EpochRecord) int {
 	}
 	return -1
 }
+
+// onAlternateDropped forgets the alternate data directory once it is deleted.
+func (m *Machine) onAlternateDropped(e Done) {
+	if e.Err == nil {
+		m.node.alternate = cluster.Upgraded{}
+	}
+}

@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"errors"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -215,5 +216,40 @@ func (m *Machine) onUpstreamRestarted(p *peer, b cluster.Boot) {
 	if m.st != nil && m.following() && m.st.Primary() == p.inc && m.node.upstream.boot != b {
 		m.node.upstream.fail()
 		m.node.end.invalidate()
+	}
+}
+
+// onStandbyStarted records that Postgres runs in recovery.
+func (m *Machine) onStandbyStarted() {
+	n := &m.node
+	m.pg = Facts{Running: true}
+	n.ran = true
+	if n.copy == copyNew {
+		n.copy = copyRan
+	}
+}
+
+// onStandbyStartFailed kills what a failed start has left.
+func (m *Machine) onStandbyStartFailed(err error) {
+	if errors.Is(err, ErrNeedsWAL) {
+		m.node.copy = copyNew // like a new clone, it gets its upstream before it starts
+	}
+	m.pg.Running = true // processes may be left
+	m.killPostgres()
+}
+
+// onUpstreamSet begins to wait for WAL: the time that the task took does not count as the upstream's silence.
+func (m *Machine) onUpstreamSet() {
+	m.node.upstream.since = m.now
+	m.node.upstream.silentAt = 0
+}
+
+// onSetUpstreamFailed gives up the upstream. Its file may have been written all the same, so WAL may have arrived.
+func (m *Machine) onSetUpstreamFailed(err error) {
+	m.node.upstream.fail()
+	m.node.end.invalidate()
+	if errors.Is(err, ErrHalfStarted) {
+		m.pg.Running = true // processes may be left
+		m.killPostgres()
 	}
 }
