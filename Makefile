@@ -45,6 +45,7 @@ Test it (docs/internals/testing.md)
   make lifecycle     play an operator's life, and try what the status claims: HOURS=2, SEED=7
   make contract      tests against real PostgreSQL: RUN=TestName, PG=17
   make sim           the simulation: SEEDS=500; make sim-seed SEED=161 replays one seed
+  make sim-same      show that a rewrite has changed no decision since BASE=COMMIT
   make bench         compare with Patroni and pg_auto_failover, or RUN=TestBenchGateway
   make lint          go vet, golangci-lint and govulncheck; make fmt formats the code
 Build it
@@ -55,7 +56,7 @@ Build it
 endef
 
 .PHONY: help needs needs-go up down destroy status logs kill-primary unit test test-slow lint race mutants mutants-containers \
-	release-check test-all e2e lifecycle contract bench sim sim-seed sim-soak model model-large fuzz build image gateway-image release pictures fmt clean
+	release-check test-all e2e lifecycle contract bench sim sim-seed sim-soak sim-same sim-reach model model-large fuzz build image gateway-image release pictures fmt clean
 
 help:
 	@: $(info $(HELP))
@@ -95,6 +96,12 @@ sim-seed:
 
 sim-soak:
 	go test -count=1 -timeout 0 -v ./sim -run 'TestSeeds$$' -args -seeds $(SEEDS) -start $(START)
+
+sim-same:
+	@go run ./internal/testrun/simsame -base '$(call given,BASE)' -commit '$(COMMIT)' $(if $(call given,SEEDS),-seeds $(SEEDS))
+
+sim-reach:
+	@go run ./internal/testrun/simsame -reach $(if $(call given,SEEDS),-seeds $(SEEDS))
 
 model:
 	go test -count=1 -timeout 30m -v ./model
