@@ -258,7 +258,9 @@ func TestPrivatePackagesAreNearTheirUsers(t *testing.T) {
 	for _, s := range sources(t) {
 		folder, _, _ := strings.Cut(s.dir, "/")
 		for _, path := range s.imports() {
-			if name, ok := strings.CutPrefix(path, module+"/internal/"); ok && s.dir != "internal/"+name && !slices.Contains(users[name], folder) {
+			name, shared := strings.CutPrefix(path, module+"/internal/")
+			isOwnPart := strings.HasPrefix("internal/"+name+"/", s.dir+"/")
+			if shared && !isOwnPart && !slices.Contains(users[name], folder) {
 				users[name] = append(users[name], folder)
 			}
 		}
