@@ -21,8 +21,6 @@ var (
 	oneMachine string
 	//go:embed machines.yml
 	machines string
-	//go:embed deploy
-	deployScript string
 )
 
 const (
@@ -149,6 +147,14 @@ func gatewayName(node cluster.NodeName) cluster.NodeName { return "db-" + node }
 // hostLines matches the names and the addresses in machines.yml.
 const hostLines = `(?m)^x-nodes: +&nodes +(.*)\nx-addresses: +&addresses +\[([^\]]*)\]`
 
+// ipv6Network has no subnet, which Docker chooses from version 27 on. Older versions also route no IPv6 by default.
+const ipv6Network = `
+# The gateway reaches the nodes by IPv6. That needs Docker 27 or later.
+networks:
+  default:
+    enable_ipv6: true
+`
+
 // withHosts replaces the hosts in a machine's compose file.
 func withHosts(compose string, hosts []host) string {
 	var names, addresses []string
@@ -157,6 +163,11 @@ func withHosts(compose string, hosts []host) string {
 		if h.addr.IsValid() {
 			addresses = append(addresses, fmt.Sprintf(`"%s:%s"`, h.name, h.addr))
 		}
+	}
+	hasIPv6 := slices.ContainsFunc(hosts, func(h host) bool { return h.addr.Is6() })
+	hasNetworks := strings.Contains(compose, "\nnetworks:")
+	if hasIPv6 && !hasNetworks {
+		compose += ipv6Network
 	}
 	return regexp.MustCompile(hostLines).ReplaceAllLiteralString(compose,
 		fmt.Sprintf("x-nodes: &nodes %q\nx-addresses: &addresses [%s]", strings.Join(names, ","), strings.Join(addresses, ", ")))

@@ -145,6 +145,7 @@ func TestHosts(t *testing.T) {
 		if !strings.Contains(files[n+"/"+composeFile], `&nodes "a,b,c"`+"\n"+`x-addresses: &addresses ["a:192.168.1.5", "b:fd00::2", "c:192.168.1.7"]`) {
 			t.Errorf("the compose file of %s lacks the hosts", n)
 		}
+		expectCounts(t, files[n+"/"+composeFile], map[string]int{"enable_ipv6: true": 1})
 	}
 	if !strings.Contains(said, "  ./deploy\n") || files[deployFile] != deployScript || !strings.Contains(said, " a/.secrets/postgres_password.") {
 		t.Errorf("it says\n%s", said)

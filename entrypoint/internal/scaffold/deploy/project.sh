@@ -1,0 +1,296 @@
+# ---- The same layout, on the machine where you run deploy.
+
+usage='usage: deploy [--timeout SECONDS]         install or update the database on all machines
+       deploy leave [--timeout SECONDS]   go back to a single server, on the first machine
+SECONDS is how long to wait for each node (default 300).'
+
+is_command() { is_among "$1" deploy leave; }
+
+read_layout() {
+	own=${PWD##*/}
+	cd ..
+	read_manifest
+	if [ "$command" = deploy ]; then refresh; fi
+	nodes=$(all_nodes) first=$(first_node) marker=.${work##*/}
+	find_this_machine
+	case $PWD/ in
+		"${HOME%/}"/?*) root=. place=${PWD#"${HOME%/}"/} ;;
+		*) root=/ place=${PWD#/} ;;
+	esac
+	project=''
+	config=$(compose_in "$(root_here)" own config) || fail "Compose rejects the project's files. Correct them."
+	project=$(configured_project)
+	images=pgquorum-deploy-$(echo "$project $(entry service)" | checksum) # not every name of a project can name an image
+}
+
+root_here() { (cd && cd "$root" && pwd); }
+
+read_manifest() {
+	[ -f "$own/manifest" ] || fail "The project has no other machines. 'pgquorum init --from FILE --hosts ADDRESSES' names them."
+	manifest=$(cat "$own/manifest")
+	[ "$(entry format)" = 1 ] || fail "$own/manifest is of another version of pgquorum than this script. Repeat init."
+}
+
+# refresh repeats init, which checks the compose file as it is now, and finds the files that it needs.
+refresh() {
+	[ "$(uname -s)" = Linux ] || fail "Run init and deploy on one of the machines, in the project's directory."
+	eval "$(quoted "./$(entry program)") $(quoted_entries refresh) --dir ." >/dev/null
+	read_manifest
+	[ -z "$(entry compose-file)" ] || fail "Compose does not load $(entry override) yet. Put this line into .env, and deploy again:" \
+		"  COMPOSE_FILE=$(entry compose-file)"
+}
+
+find_this_machine() {
+	addresses=$({ PATH=$PATH:/usr/sbin:/sbin ip -o address || hostname -I; } 2>/dev/null | tr -s ' /' '\n')
+	for here in $nodes; do
+		if is_among "$(address "$here")" "$addresses"; then return; fi
+	done
+	fail "This machine has none of the addresses of --hosts. Run init and deploy on one that has, in the project's directory."
+}
+
+# print_layout gives the script on a machine the variables that read_layout has set.
+print_layout() {
+	for name in manifest root place own project images here marker; do
+		eval "value=\$$name"
+		# shellcheck disable=SC2154 # set by eval
+		printf '%s=%s\n' "$name" "$(quoted "$value")"
+	done
+}
+
+# -- The files.
+
+# from_root PATH names a file of the project from root. It fails for one that is not below root, or is named from /.
+from_root() {
+	case $1 in /* | \~*) return 1 ;; esac
+	absolute=$(cd "$(dirname "./$1")" && pwd)/${1##*/}
+	top=$(root_here)
+	case $absolute in "${top%/}"/*) echo "${absolute#"${top%/}"/}" ;; *) return 1 ;; esac
+}
+
+# collect_files fills $work/files with what every machine gets. What a copy would spoil becomes the user's job, as a further line
+# of the manifest: a file outside root, and one that only another user may read, such as a key that belongs to Postgres.
+collect_files() {
+	top=$(root_here) owner=$(stat -c %u "$own")
+	{ entry copy; entry secret; echo "$own/manifest"; } | while IFS= read -r path; do
+		[ -e "$path" ] || continue
+		if name=$(from_root "$path") && [ -z "$(find -L "./$path" ! -user "$owner" ! -user "$(id -u)" ! -perm -004 -prune)" ]; then
+			(cd "$top" && find -L "./$name" -type f) | sed 's|/\./|/|g; s|^\./||' | copy "$top" "$work/files"
+		else
+			echo "needs $path"
+		fi
+	done >"$work/uncopied"
+	cp "$own/override.yml" "$work/files/$place/$(entry override)"
+	manifest=$(printf '%s\n' "$manifest" | cat - "$work/uncopied")
+}
+
+send_files_of_node() {
+	cp "$own/machines/$node.yml" "$work/files/$place/$own/machine.yml"
+	send_files "$work/files" ".deploy-$project-$(entry service)"
+}
+
+# build_image builds what `docker compose up` would: only an image that is missing.
+build_image() {
+	[ -n "$(entry build)" ] || return 0
+	pg=$(entry node-service)
+	cp "$own/machines/$here.yml" "$work/files/$place/$own/machine.yml"
+	read_config "$work/files"
+	if docker image inspect "$(setting image)" >/dev/null 2>&1; then return; fi
+	for service in $(entry build); do
+		echo "building $service"
+		if [ "$service" = "$pg" ]; then
+			quietly compose_in "$work/files" all build "$service"
+		else
+			quietly compose_in "$(root_here)" own build "$service"
+		fi
+	done
+}
+
+# -- Checks across the machines.
+
+check_project() {
+	variables=$(db=$(entry service) && describe_service "$(root_here)")
+	for node in $nodes; do
+		[ "$(fact "$node" variables)" = "$variables" ] ||
+			fail "$node: the service would have another image or other variables there. If your shell sets some, put them into .env."
+	done
+}
+
+# check_architecture comes before the image, which a registry may have for each architecture.
+check_architecture() {
+	found=$(on "$node" docker version -f '{{.Server.Arch}}')
+	[ "$found" = "$(entry architecture)" ] ||
+		fail "$node: the machine is $found, but the project's pgquorum and its data are for $(entry architecture). All machines need one architecture."
+}
+
+# check_one_database refuses unless the data is either on the first machine alone, or in the cluster.
+check_one_database() {
+	for node in $(nodes_that_are alone); do
+		[ "$node" = "$first" ] || fail "$node: the project has a database of its own there, and only that of the first machine is kept." \
+			"Name the machine first in --hosts, or run 'docker compose down' there and move its data away."
+	done
+	if [ "$(fact "$first" state)" != alone ]; then
+		[ -n "$(nodes_with installed)" ] || fail "$first: the project $project has no database there. Run 'docker compose up -d $(entry service)', and deploy again." \
+			"If you start it with -p NAME, put COMPOSE_PROJECT_NAME=NAME into .env."
+		return
+	fi
+	for node in $(nodes_with ready); do
+		fail "$first has a database of its own, but $node serves in a cluster. Stop the one that you do not want, and move its data away."
+	done
+	on "$first" check_trust
+}
+
+nodes_with() {
+	for each in $nodes; do
+		if [ "$(fact "$each" "$1")" = yes ]; then echo "$each"; fi
+	done
+}
+
+check_volumes() {
+	for node in $(nodes_that_are absent); do
+		[ -n "$(fact "$node" installed)" ] || on "$node" check_no_database "$(fact "$node" tag)"
+	done
+}
+
+in_backups() { on "$1" in_shared_directory "$(fact "$1" tag)" "$(fact "$1" user)" "$2" "$marker"; }
+
+# check_backup_directory leaves a file on one machine, and looks for it on the others.
+check_backup_directory() {
+	[ -n "$(entry shared)" ] || return 0
+	in_backups "$first" touch || fail "$first: Postgres cannot write to the backup directory $(entry shared). Its UID is usually 999, and 70 on Alpine."
+	apart=''
+	for node in $nodes; do
+		is_witness "$node" || in_backups "$node" cat 2>/dev/null || apart="$apart $node"
+	done
+	in_backups "$first" rm
+	[ -z "$apart" ] || fail "The backup directory $(entry shared) of $first is not the same on:$apart." \
+		"Mount one share there on all data machines, or give init a bucket with --backup."
+}
+
+print_firewall_rules() {
+	echo "The nodes publish the ports $1 on their addresses. A firewall between the machines must admit those, and should close them to others."
+}
+
+# endpoints_to_dial leaves out the machine's own node, which its gateway reaches within the project's network.
+endpoints_to_dial() { grep -v "^$node " | cut -d' ' -f2; }
+
+# -- Changes.
+
+# open_first_machine takes the database from the first machine alone to a node that the others can reach.
+open_first_machine() {
+	if [ -n "$(fact "$first" swapped)" ]; then
+		step "$first" gather # the other machines cannot start before, because its nodes have their names
+		return
+	fi
+	# shellcheck disable=SC2046 # a list
+	together stand_by $(all_nodes | grep -vx "$first")
+	step "$first" adopt
+}
+
+# former_machines prints the name and address of each machine that the last deploy had, and --hosts no longer has.
+former_machines() {
+	[ -f "$own/deployed" ] || return 0
+	sed -n 's/^machine //p' "$own/deployed" | while read -r name at _; do
+		entry machine | grep -qF " $at " || echo "$name $at"
+	done
+}
+
+# on_former ADDRESS NODE FUNCTION ARGUMENT... is the function on, for such a machine.
+on_former() (
+	manifest=$(printf '%s\n' "$manifest" | grep -v "^machine $2 "; echo "machine $2 $1 data") here=''
+	shift
+	on "$@"
+)
+
+# find_predecessors notes the former machines whose node still runs. Until it stops, no other can take its name.
+find_predecessors() {
+	former_machines | while read -r name at; do
+		if [ -n "$(on_former "$at" "$name" running "$(entry node-service)" 2>/dev/null)" ]; then echo "$name $at"; fi
+	done >"$work/predecessors"
+}
+
+predecessor() { sed -n "s/^$1 //p" "$work/predecessors"; }
+
+# start_missing_nodes starts them together, because they may need each other. But it replaces running machines one at a time.
+start_missing_nodes() {
+	missing='' stopped=''
+	for node in $(nodes_that_are absent down alone); do
+		[ -z "$(predecessor "$node")" ] || continue
+		missing="$missing $node"
+		[ -z "$(fact "$node" installed)" ] || stopped="$stopped $node"
+	done
+	# shellcheck disable=SC2086 # a list
+	together start $stopped
+	on "$member" to_the_end admit
+	# shellcheck disable=SC2086 # a list
+	together apply $missing
+	for node in $nodes; do
+		at=$(predecessor "$node")
+		[ -n "$at" ] || continue
+		on "$member" await_redundancy || fail "$node stays on $at, because the cluster is not redundant."
+		on_former "$at" "$node" to_the_end retire "$at"
+		step "$node" apply
+	done
+}
+
+remove_surplus_nodes() {
+	on "$member" to_the_end dismiss
+	while read -r name at; do
+		# shellcheck disable=SC2086 # a list
+		is_among "$name" $nodes || on_former "$at" "$name" to_the_end retire "$at"
+	done <"$work/predecessors"
+}
+
+check_all() {
+	collect_files
+	build_image
+	check_logins
+	for node in $nodes; do check_architecture; done
+	# A machine that sees this file shares the directory.
+	: >"$own/$marker"
+	leftover=$PWD/$own/$marker
+	check_machines
+	check_project
+	check_one_database
+	deliver_images
+	check_volumes
+	check_backup_directory
+	check_ports
+	find_predecessors
+}
+
+deploy() {
+	check_all
+	begin_changes
+	if [ "$(fact "$first" state)" = alone ]; then
+		open_first_machine
+		member=$first
+	else
+		member=$({ nodes_that_are up; nodes_with installed; } | head -n 1) # the node that takes the commands
+	fi
+	start_missing_nodes
+	remove_surplus_nodes
+	update_in_turn
+	for node in $nodes; do on "$node" note_deployed; done
+	echo
+	echo "The database runs on all machines. To start the application on another, put its files there, and run 'docker compose up -d'."
+	page=$(entry page-port)
+	[ -z "$page" ] || echo "Each machine has the status page at http://127.0.0.1:$page/."
+}
+
+leave() {
+	remote "$first" "mkdir -p -m 700 .deploy-$project-$(entry service)" </dev/null ||
+		fail "$first: cannot log in with 'ssh $(address "$first")'. To keep the data on another machine, name that first in --hosts, and deploy."
+	begin_changes
+	on "$first" to_the_end leave_here
+	for node in $nodes; do
+		[ "$node" != "$first" ] || continue
+		on "$node" to_the_end leave_elsewhere ||
+			echo "$node: once the machine is back, run 'docker compose down' there."
+	done
+	on "$first" forget_hosts
+	on "$here" forget_hosts
+	echo
+	echo "Only $(address "$first") has a database now. Once you have checked your newest rows, run 'docker compose down -v' on the other machines."
+}
+
+main "$@"
