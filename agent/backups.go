@@ -15,6 +15,8 @@ type BackupSettings struct {
 	Lost    bool // this volume has run with PGQUORUM_BACKUP, which is now neither set nor off
 	Restore bool // PGQUORUM_RESTORE is set
 	OnDisk  bool // PGQUORUM_BACKUP is a directory on a disk of this machine
+
+	OrderRefused bool // the order of PGQUORUM_RESTORE_ONCE is pending, although the cluster has data
 }
 
 func (BackupSettings) event() {}
@@ -123,6 +125,10 @@ func (m *Machine) addBackupStatus(s *cluster.Status) {
 
 func (m *Machine) addBackupProblems(l *cluster.Problems) {
 	*l = append(*l, m.backups.archive.AllProblems()...)
+	if m.backups.OrderRefused && m.isPrimary() {
+		l.Add("restore_refused", cluster.SeverityError, "init --restore has restored nothing, because the volumes already had data, which is unchanged",
+			"To restore, give all nodes empty volumes. To keep the data, repeat init with --restore off")
+	}
 	l.Add("archive_incomplete", cluster.SeverityError, m.backups.walArchive.Trouble, "")
 	if !m.opt.Archive {
 		l.Add(cluster.ProblemBackupUnset, cluster.SeverityError, m.backupsMissing(), "Set it and restart this node. To do without backups, set PGQUORUM_BACKUP=off on all nodes")

@@ -142,6 +142,7 @@ func (a *Archiver) audit(ctx context.Context, au *auditor, state ClusterState, w
 		au.repo = repo
 		a.forgetWindowBefore(repo.Began)
 	}
+	a.reportForerunners(ctx, au.repo)
 	indexed, err := au.repo.exists(ctx, au.repo.indexKey())
 	if err != nil {
 		return err

@@ -43,6 +43,14 @@ func PlanRestore(ctx context.Context, b bucket.Bucket, m RecoveryTarget) (*Resto
 	return repo.planRestore(ctx, m)
 }
 
+// ErrSeveralClusters matches the error for a target that has to name a repository, because several could be meant.
+var ErrSeveralClusters = errors.New("several clusters could be meant")
+
+// undecided is ErrSeveralClusters with a text of its own.
+type undecided struct{ error }
+
+func (undecided) Is(target error) bool { return target == ErrSeveralClusters }
+
 // chooseRepository returns the repository that holds a target. own is the ID of the cluster that asks, or empty.
 func chooseRepository(ctx context.Context, b bucket.Bucket, m RecoveryTarget, own string) (*Repository, error) {
 	lines, err := Repositories(ctx, b)
@@ -79,14 +87,14 @@ func chooseRepository(ctx context.Context, b bucket.Bucket, m RecoveryTarget, ow
 	case len(found) == 0:
 		return nil, fmt.Errorf("%s has no backups of %s, but of %s", b, m.Line, strings.Join(known, ", "))
 	case len(found) == 1 && slices.ContainsFunc(empty, func(repo *Repository) bool { return repo.Cluster != found[0].Cluster }):
-		return nil, fmt.Errorf("%s is used by several clusters, and only %s has a complete base backup. "+
-			"If that is yours, write %s@ before the value of PGQUORUM_RESTORE", b, known[0], found[0].ID)
+		return nil, undecided{fmt.Errorf("%s is used by several clusters, and only %s has a complete base backup. "+
+			"If that is yours, write %s@ before the value of PGQUORUM_RESTORE", b, known[0], found[0].ID)}
 	case len(found) > 1:
 		for _, text := range without {
 			known = append(known, text+" without a base backup")
 		}
-		return nil, fmt.Errorf("%s has backups of several clusters: %s. Say which, "+
-			"as in PGQUORUM_RESTORE=<id>@<time> or <id>@latest (pgquorum backups shows what each has)", b, strings.Join(known, ", "))
+		return nil, undecided{fmt.Errorf("%s has backups of several clusters: %s. Say which, "+
+			"as in PGQUORUM_RESTORE=<id>@<time> or <id>@latest (pgquorum backups shows what each has)", b, strings.Join(known, ", "))}
 	}
 	return found[0], checkNoNewerCluster(ctx, found[0], empty, m)
 }
@@ -111,13 +119,13 @@ func checkNoNewerCluster(ctx context.Context, repo *Repository, empty []*Reposit
 	if len(empty) == 0 {
 		return nil
 	}
-	last, err := repo.lastWrite(ctx)
+	last, err := repo.LastWrite(ctx)
 	if err != nil {
 		return err
 	}
 	var newer []string
 	for _, e := range empty {
-		wrote, err := e.lastWrite(ctx)
+		wrote, err := e.LastWrite(ctx)
 		if err != nil {
 			return err
 		}
@@ -128,15 +136,15 @@ func checkNoNewerCluster(ctx context.Context, repo *Repository, empty []*Reposit
 	if len(newer) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s has a newer cluster without a complete base backup, which cannot be restored: %s. "+
+	return undecided{fmt.Errorf("%s has a newer cluster without a complete base backup, which cannot be restored: %s. "+
 		"If its volumes still exist, start it and run pgquorum backup --wait. "+
 		"If it was started by mistake, or to give up its data, restore %s, last written %s: "+
 		"write %s@ before the value of PGQUORUM_RESTORE",
-		repo.bucket, strings.Join(newer, "; "), repo.describe(), last.UTC().Format(time.RFC3339), repo.ID)
+		repo.bucket, strings.Join(newer, "; "), repo.describe(), last.UTC().Format(time.RFC3339), repo.ID)}
 }
 
-// lastWrite returns when WAL was last archived, or else when the repository was created.
-func (repo *Repository) lastWrite(ctx context.Context) (time.Time, error) {
+// LastWrite returns when WAL was last archived, or else when the repository was created.
+func (repo *Repository) LastWrite(ctx context.Context) (time.Time, error) {
 	_, whole, errWhole := repo.listFolder(ctx, "wal")
 	_, part, err := repo.listFolder(ctx, "part")
 	return slices.MaxFunc([]time.Time{repo.Began, whole, part}, time.Time.Compare), errors.Join(errWhole, err)

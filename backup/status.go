@@ -11,12 +11,13 @@ import (
 
 // problems are the conditions to report to an operator. Each is a text, and empty while it does not apply.
 type problems struct {
-	foreign, noKey, walArchiving, walAwaited, config, store string // of the shipper
-	walKept, walDropped                                     string // of pg_wal, while walArchiving is set
-	unlisted, unverified, lost, unrepaired, shortened       string // of the audits
-	noAccess, undecryptable                                 string // of this node, also as a standby
-	noBase, oldBase, testFailed, testOverdue, fallback      string // of the scheduler
-	walError, listError                                     string // reported without delay, for backup --wait
+	foreign, noKey, walArchiving, walAwaited, config, store string          // of the shipper
+	walKept, walDropped                                     string          // of pg_wal, while walArchiving is set
+	unlisted, unverified, lost, unrepaired, shortened       string          // of the audits
+	noAccess, undecryptable                                 string          // of this node, also as a standby
+	noBase, oldBase, testFailed, testOverdue, fallback      string          // of the scheduler
+	forerunner                                              cluster.Problem // its code is empty while it does not apply
+	walError, listError                                     string          // reported without delay, for backup --wait
 }
 
 // problemsLocked lists all problems of the primary, causes first. The caller holds a.mu.
@@ -49,6 +50,9 @@ func (a *Archiver) problemsLocked() (l cluster.Problems) {
 	l.Add(cluster.ProblemBackupWindow, cluster.SeverityWarning, t.shortened, "Unless the bucket had an outage, find out what deletes objects there")
 	l.Add("backup_fallback", cluster.SeverityWarning, t.fallback, "Remove the cause, and run pgquorum backup --wait")
 	l.Add("backup_key_differs", cluster.SeverityWarning, keyDifference(a.Node, a.status.Key, a.state.Standbys), "Give all nodes the same PGQUORUM_BACKUP_KEY")
+	if t.forerunner.Code != "" {
+		l = append(l, t.forerunner)
+	}
 	for _, code := range []cluster.ProblemCode{cluster.ProblemBackupFailing, cluster.ProblemBackupOld, cluster.ProblemBackupUntested, "backup_test_failed", "backup_fallback"} {
 		l.Advise(code, "pgquorum backup --wait")
 	}

@@ -41,6 +41,7 @@ func parseCommon(environ, args []string, hostname string, readFile func(string) 
 	p.cfg.resolved = make(map[string]bool)
 	p.cfg.project = env.ToMap(environ)["COMPOSE_PROJECT_NAME"]
 	p.readEnvironment(environ)
+	p.readComposeVariables(environ)
 	p.rejectUnknown(environ)
 	p.warnForeign(environ)
 	p.decodeValues()

@@ -155,7 +155,7 @@ func (m *member) run(ctx context.Context, signals <-chan os.Signal) int {
 // runNode runs the node until it stops, or has left its cluster.
 func (m *member) runNode(ctx context.Context, stop, reload <-chan struct{}) (code int, left bool) {
 	opt := m.options()
-	opt.Agent.Advice = ignoredRestoreWarning(m.cfg.Restore, m.stateDir, m.dataDir)
+	opt.Agent.Advice = ignoredRestoreWarning(m.standingRestore(), m.stateDir, m.dataDir)
 	if opt.Agent.Advice != "" {
 		m.log.Warn("configuration", "reason", opt.Agent.Advice)
 	}
@@ -202,7 +202,7 @@ func (m *member) options() node.Options {
 			ReplUser: cfg.ReplicationUser, ReplTLS: cfg.ReplicationTLS, ReplFrom: cfg.HBAReplication, ReservedPorts: reservedPorts(cfg),
 			Superuser: cfg.Postgres.User, Entrypoint: cfg.Entrypoint, KeepOld: cfg.RejoinKeep, Lost: m.ephemeralReason,
 		},
-		Config: cfg, Formed: formed, Old: m.old, Reread: m.reread,
+		Config: cfg, Formed: formed, RestoresOnce: m.restoresOnce, Old: m.old, Reread: m.reread,
 		Registered: m.id.markRegistered, KernelBoot: m.id.kernelBootID, PID1: children.Scope().Own,
 		Children: children, Log: m.log, LogQueue: m.logQueue,
 		Reincarnate: func() (cluster.Incarnation, error) { return newIncarnation(m.stateDir, cfg.Role) },

@@ -50,6 +50,7 @@ type member struct {
 	stateDir      string
 	old           node.ExistingData
 	volumeProblem string // reported in the status
+	restoresOnce  bool   // cfg.Restore is that of PGQUORUM_RESTORE_ONCE
 
 	origin    string            // where a single server has had the data; empty: nowhere, or recorded by an earlier start
 	departure *departure.Record // nil: there is none to attend to
@@ -58,6 +59,9 @@ type member struct {
 
 // prepare does everything that needs root, then switches to the postgres user.
 func (m *member) prepare(ctx context.Context) error {
+	if err := m.readRestoreOrder(); err != nil {
+		return err
+	}
 	if m.cfg.Witness() {
 		return m.prepareWitness(ctx)
 	}
@@ -97,6 +101,7 @@ func (m *member) prepare(ctx context.Context) error {
 		return err
 	}
 	m.renewGuards()
+	m.takeOverBackups()
 	m.installExtension()
 	if err := m.runPrestart(ctx); err != nil {
 		return err

@@ -31,7 +31,7 @@ func (n *node) backupComponents() []component {
 	return list
 }
 
-func (n *node) reportBackupSettings(context.Context) {
+func (n *node) reportBackupSettings(ctx context.Context) {
 	lost, err := archive.BackupSettingMissing(&n.opt.Config, n.opt.Postgres.StateDir, n.opt.Postgres.DataDir)
 	if err != nil {
 		n.log.Warn("the volume does not record whether backups are expected", "err", err)
@@ -40,7 +40,9 @@ func (n *node) reportBackupSettings(context.Context) {
 		n.log.Warn("configuration", "reason", "PGQUORUM_BACKUP was set on this node and is missing now: set it again, or set it to off")
 	}
 	dir, isDirectory := strings.CutPrefix(n.opt.Config.Backup, "file://")
-	n.loop.Post(agent.BackupSettings{Lost: lost, Restore: n.opt.Config.Restore != "", OnDisk: isDirectory && mounts.OnDisk(dir)})
+	settings := agent.BackupSettings{Lost: lost, Restore: n.opt.Config.Restore != "" && !n.opt.RestoresOnce, OnDisk: isDirectory && mounts.OnDisk(dir)}
+	n.loop.Post(settings)
+	n.watchRestoreOrder(ctx, settings)
 }
 
 // archiveLastWAL completes the backups of data that is about to be upgraded, or replaced by a restore.

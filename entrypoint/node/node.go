@@ -48,9 +48,10 @@ type Options struct {
 	Agent    agent.Options // the node adds the persisted state
 	Postgres pgctl.Options // without Linked and Doubt
 
-	Config config.Config // for peers, secrets, ports and timeouts
-	Formed cluster.FormationSettings
-	Reread func() (cfg config.Config, notes []string, err error) // reads the secret files again; may be nil
+	Config       config.Config // for peers, secrets, ports and timeouts
+	Formed       cluster.FormationSettings
+	RestoresOnce bool                                                  // Config.Restore is that of PGQUORUM_RESTORE_ONCE
+	Reread       func() (cfg config.Config, notes []string, err error) // reads the secret files again; may be nil
 
 	Old        ExistingData // existing data on the volume
 	Registered func() error // truncates the list of boots to this one

@@ -35,6 +35,9 @@ func (s *localServer) prepareFounder(ctx context.Context) (agent.Result, error) 
 			return agent.Result{}, err
 		}
 	}
+	if err := s.n.completeRestoreOrder(); err != nil {
+		return agent.Result{}, err
+	}
 	if err := s.n.files.mark.forget(); err != nil { // the volume may have been in an earlier cluster
 		return agent.Result{}, err
 	}

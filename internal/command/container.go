@@ -22,15 +22,18 @@ var (
 	Checksums = Param{Name: "checksums", Help: "with --from: enable data checksums while the server is stopped"}
 	EnvFile   = Param{Name: "env_file", Kind: KindText, Placeholder: "FILE", List: true, Help: "with --from: the --env-file with which you run docker compose (default: as before)"}
 	Build     = Param{Name: "build", Help: "with --from: build the program into an image, if the host cannot run a mounted one"}
+
+	RestoreTarget = Param{Name: "restore", Kind: KindText, Placeholder: "TARGET", Help: "with --from: fill the empty volumes once from the backups; latest, a time, or off to withdraw it"}
 )
 
 func containerCommands() []Spec {
 	return []Spec{
 		{
 			Op: "init", Help: "write Compose files for an existing database, a new cluster or a machine",
-			Params: []Param{From, EnvFile, Service, NodeCount, Checksums, Build, Dir, Image, Project, Hosts, Join, Witness, BackupTo}, Words: initWords,
+			Params: []Param{From, EnvFile, Service, NodeCount, Checksums, Build, RestoreTarget, Dir, Image, Project, Hosts, Join, Witness, BackupTo}, Words: initWords,
 			Examples: []Example{
 				{"--from compose.yml", "make the database of that project highly available"},
+				{"--from compose.yml --restore latest", "on a new host, bring its database back from the backups"},
 				{"--dir /out --name shop", `three nodes on one machine; from the host: docker run --rm -v "$PWD:/out" IMAGE init`},
 			},
 		},

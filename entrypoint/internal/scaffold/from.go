@@ -4,6 +4,7 @@ package scaffold
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -26,7 +27,7 @@ const (
 )
 
 func checkCombination(args command.Args) error {
-	excluded, rule := []command.Param{command.EnvFile, command.Service, command.NodeCount, command.Checksums, command.Build}, "needs --from"
+	excluded, rule := []command.Param{command.EnvFile, command.Service, command.NodeCount, command.Checksums, command.Build, command.RestoreTarget}, "needs --from"
 	if args.Given(command.From) {
 		excluded = []command.Param{command.Image, command.Project, command.Hosts, command.Join, command.Witness}
 		rule = "does not go with --from, which keeps the project, its image and its machine"
@@ -127,18 +128,27 @@ func (s *swapper) plan(args command.Args, c Container) (planned changes, err err
 	if err := s.find(args, shell); err != nil {
 		return planned, err
 	}
+	restore, err := newRestoreRequest(s, args, shell)
+	if err != nil {
+		return planned, err
+	}
 	if err := s.chooseOptions(args); err != nil {
 		return planned, err
 	}
 	lostKey := s.options.Backups && s.lacks(s.path(swap.BackupFile))
-	if lostKey && !args.Given(command.BackupTo) {
+	address := cmp.Or(args.Text(command.BackupTo), restore.impliedAddress())
+	if lostKey && address == "" {
 		return planned, fmt.Errorf("%s is missing, which has the address and the key of the backups: put your copy there; "+
 			"or add --backup ADDRESS, and pass the old key, if you have it, with docker run -e %s", s.path(swap.BackupFile), backupKey)
 	}
-	if args.Given(command.BackupTo) {
-		if err := s.chooseBackups(args.Text(command.BackupTo), shell); err != nil {
+	if address != "" || args.Given(command.BackupTo) {
+		if err := s.chooseBackups(address, shell); err != nil {
 			return planned, fmt.Errorf("--backup: %w (%w)", err, ErrUsage)
 		}
+	}
+	order, err := restore.plan(context.Background(), c.MountTable)
+	if err != nil {
+		return planned, err
 	}
 	program, err := os.ReadFile(c.Program)
 	if err != nil {
@@ -152,14 +162,15 @@ func (s *swapper) plan(args command.Args, c Container) (planned changes, err err
 	if err != nil {
 		return planned, err
 	}
-	if lostKey && shell[backupKey] == "" {
+	if lostKey && shell[backupKey] == "" && !restore.given {
 		note += "WARNING: " + s.path(swap.BackupFile) + " was missing. Its new key cannot read the earlier backups.\n"
 	}
 	planned = changes{ignoreFiles: ignoreFiles, files: s.files(plan, string(program), c.Image), programFile: plan.ProgramFile}
 	if plan.Dockerfile == "" {
 		planned.needless = []string{s.path(swap.Dockerfile), s.path(dockerIgnoreFile), s.path(swap.ProgramFile)}
 	}
-	note = listChanges(relative(s.view.mounted, s.view.project), ignoreFiles) + note + s.exposureNote() + s.lossNote()
+	order.addTo(&planned)
+	note = order.note + listChanges(relative(s.view.mounted, s.view.project), ignoreFiles) + note + s.exposureNote() + s.lossNote()
 	planned.explanation = note + plan.Explanation + s.backupAdvice()
 	return planned, nil
 }

@@ -36,7 +36,8 @@ It writes what is missing, with the options in %[5]s. Then put your own variable
 `, s.target.Service, swap.SettingsFile, image, arguments, optionsFile)
 	if s.options.Backups {
 		text += "\nFirst put your copy of " + swap.BackupFile + " here, because nothing can replace its key. For a database that needs none of the\n" +
-			"old backups, add `--backup ADDRESS` instead.\n"
+			"old backups, add `--backup ADDRESS` instead.\n" +
+			"\nIf the host is lost, and its database with it, add `--restore latest`. Without that, the database starts empty.\n"
 	}
 	return text
 }

@@ -174,7 +174,7 @@ func (v *view) widerCommand(missed unseenError, args command.Args, image string)
 	for _, name := range args.List(command.EnvFile) {
 		flags += " --env-file " + swap.ShellWord(v.typedFile(name))
 	}
-	for _, p := range []command.Param{command.Service, command.NodeCount, command.BackupTo} {
+	for _, p := range []command.Param{command.Service, command.NodeCount, command.BackupTo, command.RestoreTarget} {
 		if args.Given(p) {
 			flags += " --" + p.FlagName() + " " + swap.ShellWord(args.Text(p))
 		}

@@ -32,7 +32,9 @@ func (v override) explain() string {
 		list := strings.Join(append(slices.Clone(v.files.names), v.Override), v.files.separator)
 		l.addf("Compose does not find that file by itself. Put this line into .env, and leave out any -f from now on:\n\n  COMPOSE_FILE=%s\n", shellWord(list))
 	}
-	if v.Swapped {
+	if v.RestoreOrder != "" {
+		l.addf("%s", v.restoreExplanation())
+	} else if v.Swapped {
 		l.addf("The next command restarts the containers that have changed. The nodes are %s.", strings.Join(v.names, ", "))
 	} else {
 		l.addf("The next command stops the server, and starts your image with pgquorum in it. Then:")

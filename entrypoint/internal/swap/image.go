@@ -143,7 +143,7 @@ func (s server) dockerfile() string {
 }
 
 func shellWord(text string) string {
-	if regexp.MustCompile(`^[\w./:=-]+$`).MatchString(text) {
+	if regexp.MustCompile(`^[\w./:=@-]+$`).MatchString(text) {
 		return text
 	}
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"

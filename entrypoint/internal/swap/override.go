@@ -209,9 +209,9 @@ func (v override) node(i int) lines {
 		"PGQUORUM_SECRET_FILE: /run/secrets/" + v.secret(SecretFile), `PGQUORUM_SHARE_SOCKETS: "on"`, "PGDATA: " + literal(v.server.nodeDataDir()),
 		`COMPOSE_PROJECT_NAME: "${COMPOSE_PROJECT_NAME}"`, // the status shows it
 	}
-	environment = append(environment, v.imageEnvironment()...)
+	environment = slices.Concat(environment, v.imageEnvironment(), v.restoreEnvironment())
 	sockets, _ := v.socketMount()
-	mounts := lines{replace(sockets, socketVolume(name))}
+	mounts := append(lines{replace(sockets, socketVolume(name))}, v.restoreMounts()...)
 	if i == 0 {
 		environment.addf("PGQUORUM_ADOPT_FROM: %s", quote(v.server.adoptFrom()))
 		if v.Checksums {

@@ -57,6 +57,8 @@ type Options struct {
 	// Clones and a node's name are its directory on the host. Empty: it has a volume.
 	Clones   string   `json:"clones,omitempty"`
 	EnvFiles []string `json:"env_files,omitempty"` // the --env-file of docker compose
+	// RestoreOrder is the name of a file in RestoreDir. Empty: no restore was pending at the last init.
+	RestoreOrder string `json:"restore_order,omitempty"`
 	// ID lasts as long as the override. It keeps a new swap from reusing the image and containers of an earlier one.
 	ID string `json:"id"`
 }

@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"strings"
+
+	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/restoreorder"
+)
+
+// readRestoreOrder lets a pending order of PGQUORUM_RESTORE_ONCE stand for PGQUORUM_RESTORE.
+func (m *member) readRestoreOrder() error {
+	refuse := func(rule, fix string) error {
+		return &config.Error{Problems: []config.Problem{{Variable: "PGQUORUM_RESTORE_ONCE", Value: m.cfg.RestoreOnce, Rule: rule, Fix: fix}}}
+	}
+	target, err := restoreorder.Order(m.cfg.RestoreOnce).Target()
+	switch {
+	case err != nil:
+		return refuse(err.Error(), "repeat init with --restore")
+	case target == "":
+		return nil
+	case m.cfg.Restore != "":
+		return refuse("orders the restore of "+target+", and PGQUORUM_RESTORE that of "+m.cfg.Restore, "remove PGQUORUM_RESTORE")
+	case m.cfg.Backup == "" && m.cfg.RestoreFrom == "":
+		return refuse("orders a restore, but no backup location is set", "set PGQUORUM_BACKUP")
+	}
+	m.cfg.Restore, m.restoresOnce = target, true
+	return nil
+}
+
+// takeOverBackups gives a backup directory to the user of Postgres, whose UID init cannot know. Backups that were fetched
+// from elsewhere belong to whoever copied them. A share may forbid the change and yet be readable, so the restore has the
+// last word.
+func (m *member) takeOverBackups() {
+	dir, isDirectory := strings.CutPrefix(m.cfg.Backup, "file://")
+	if !m.restoresOnce || !isDirectory {
+		return
+	}
+	err := m.user.chown(dir, true)
+	if err != nil {
+		m.log.Warn("configuration", "reason", err.Error())
+	}
+}
+
+// standingRestore returns the value of PGQUORUM_RESTORE itself. The status has its own words for an order that cannot act.
+func (m *member) standingRestore() string {
+	if m.restoresOnce {
+		return ""
+	}
+	return m.cfg.Restore
+}
