@@ -5,9 +5,11 @@ package release
 import (
 	"bytes"
 	"context"
+	"encoding/gob"
 	"fmt"
 	"go/token"
 	"go/types"
+	"maps"
 	"slices"
 	"strings"
 
@@ -44,14 +46,40 @@ func Exports(ctx context.Context, tree string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	var b bytes.Buffer
-	err = gcexportdata.WriteBundle(&b, set, pkgs)
-	return b.Bytes(), err
+	byPath := map[string][]byte{}
+	for _, p := range pkgs {
+		var b bytes.Buffer
+		if err := gcexportdata.Write(&b, set, p); err != nil {
+			return nil, err
+		}
+		byPath[p.Path()] = b.Bytes()
+	}
+	var all bytes.Buffer
+	err = gob.NewEncoder(&all).Encode(byPath)
+	return all.Bytes(), err
+}
+
+// readExports decodes what Exports has returned.
+func readExports(exports []byte) ([]*types.Package, error) {
+	var byPath map[string][]byte
+	if err := gob.NewDecoder(bytes.NewReader(exports)).Decode(&byPath); err != nil {
+		return nil, err
+	}
+	var pkgs []*types.Package
+	set, imports := token.NewFileSet(), map[string]*types.Package{}
+	for _, path := range slices.Sorted(maps.Keys(byPath)) {
+		p, err := gcexportdata.Read(bytes.NewReader(byPath[path]), set, imports, path)
+		if err != nil {
+			return nil, err
+		}
+		pkgs = append(pkgs, p)
+	}
+	return pkgs, nil
 }
 
 // Incompatible lists what in a source tree breaks a Go program that was written against these exports.
 func Incompatible(ctx context.Context, exports []byte, tree string) ([]string, error) {
-	old, err := gcexportdata.ReadBundle(bytes.NewReader(exports), token.NewFileSet(), map[string]*types.Package{})
+	old, err := readExports(exports)
 	if err != nil {
 		return nil, err
 	}
