@@ -13,4 +13,6 @@
 //
 // These files never change after a release. If a test here fails, the code is wrong. The tests on containers are in
 // e2e/suites/upgrade.
+//
+// testdata/unreleased.txt lists the Go names that have been exported since the last release (newexports.go).
 package release
