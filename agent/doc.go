@@ -79,6 +79,13 @@
 //	repair.go              the replacement of damaged data              repairState
 //	keys.go                rotation of certificates and passwords       keysState
 //	upgrade*.go            major upgrade and its rollback               upgradeState, electionUpgrade
+//	restore.go             the restore of a running cluster
+//	fileaccess.go          files that Postgres may not open
+//	forgery.go             acknowledgements that no standby has sent
+//	maintenance_retry.go   delays of background tasks that have failed
+//	outage.go              when the primary stopped working for clients
+//	space_standby.go       a standby whose disk is full
+//	walprogress.go         when a standby last held up no commit
 //
 // Package form bootstraps the cluster before there is a Machine, and package statuslog words the changes of role.
 package agent

@@ -5,8 +5,13 @@
 //
 // Responses are computed from the node's view.View without querying Postgres, except for /transaction/.
 //
-//   - document.go, members.go and commitwait.go build the status document; patroni.go builds Patroni's.
+//   - serve.go and tls.go are the server and its limits.
+//   - document.go builds the status document, from members.go, problems.go, clocks.go, commitwait.go, configstatus.go,
+//     follow.go (standby clusters), intent.go and rejoined.go. trends.go has the plots of the status page.
+//   - patroni*.go are Patroni's document and requests.
 //   - health.go and liveness.go are the health checks.
 //   - metrics.go, counters.go and gateways.go define the metrics; docs/reference/metrics.md is generated from them.
-//   - commands.go runs commands. The socket's file mode authorizes them, or TLS and a token (auth.go).
+//   - command*.go run commands. The socket's file mode authorizes them, or TLS and a token (auth.go).
+//   - config*.go, store.go and transaction.go serve the configuration, the key-value store and the outcome of a commit.
+//   - sql.go backs the SQL functions of package sql.
 package api

@@ -13,5 +13,9 @@
 //     slots.go, space.go (disk space).
 //   - Procedures: formation.go (bootstrap), upgrade.go, recover.go, archive.go (backups), config.go (Postgres'
 //     configuration), restart.go (rolling restart), schedule.go (scheduled switchover), keys.go (key rotation).
-//   - Messages: message.go, status.go, report.go, operation.go (operators' requests), xact.go.
+//   - Messages: message.go, status.go, report.go, operation.go (operators' requests), xact.go,
+//     response.go, problem.go.
+//   - Basic types: ids.go, position.go, blocks.go, interruption.go.
+//   - Rare cases of durability: mode.go, merge.go, vacancy.go, lastresort.go.
+//   - Other procedures: upgrade_*.go, restore.go, demote.go, follow.go, scrub.go, speed.go, space_budget.go.
 package cluster

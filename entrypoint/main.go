@@ -6,6 +6,15 @@
 // Start with commands.go, the table of subcommands, and dispatch.go, which decides what "pgquorum run" starts: a
 // standalone server (single.go), a cluster member (cluster.go, then member.go and package node), or the image's own
 // entrypoint (image.go).
+//
+//   - Before Postgres starts: user.go chooses the user. ownership.go, hostdir.go, rundir.go, datadir.go and lock.go
+//     prepare and lock the directories, and identity.go identifies the volume. secrets.go reads the secrets, and
+//     prestart.go runs the user's own command.
+//   - Data with another past: origin.go (a single server's), format1.go (the first release's) and formermember.go (a
+//     cluster's, under a single server). restore.go is for data that comes from a backup.
+//   - Other subcommands: gateway*.go, leave.go with departure.go, past.go (an earlier state of the data), kit.go (saves
+//     the image's binaries for an upgrade), help.go and version.go.
+//   - For all of them: logger.go and signals.go.
 package main
 
 import (

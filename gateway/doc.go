@@ -9,14 +9,20 @@
 //
 // A preserved session stays connected when the primary changes. Package pgsession tracks its state:
 //
-//   - session.go is its lifecycle, login.go authenticates it, preauth.go limits unauthenticated clients.
-//   - frontend.go forwards the client's messages, backend.go the server's, cancel.go a CancelRequest.
-//   - reconnect.go resumes it on the new primary.
+//   - session.go is its lifecycle, login.go authenticates it, preauth.go limits unauthenticated clients, and
+//     loginpace.go concurrent logins. certificate.go is what clients see in TLS. shutdown.go ends sessions at a stop.
+//   - frontend.go forwards the client's messages, backend.go the server's, and cancel*.go a CancelRequest. pause.go
+//     holds the client's messages for a moment. replication.go holds back WAL that is not yet safe.
+//   - inspect.go asks the server for the session's state, and catalog*.go for what a database's code may do. limits.go
+//     reports what keeps sessions from being preserved.
+//   - reconnect.go resumes it on the new primary, in the order of resumeorder.go.
+//   - outcome.go and commitlookup.go answer a commit in doubt. nodecommits.go is the nodes' part.
 //   - spare.go logs in there beforehand: spareplan.go for a switchover, spareupkeep.go all the time. sparekeeper.go has the servers.
-//   - reader.go moves a session of the read port between servers. nodemoves.go is the nodes' part in both.
+//   - reader.go moves a session of the read port between servers, unless it holds a snapshot (snapshot.go).
+//     nodemoves.go is the nodes' part in spares and moves.
 //
 // On both paths hba.go applies pg_hba.conf to the client's address; hbarelay.go reads as much of a relayed connection as
-// that needs. locate.go finds the client of a backend.
+// that needs. screen.go asks a node about a login that the gateway cannot read. locate.go finds the client of a backend.
 //
 // Routing is a pure state machine, which the simulator runs too:
 //
@@ -24,4 +30,5 @@
 //   - gateway.go executes its actions, stats.go counts, and pathcheck.go finds out whether a new client would get through.
 //
 // link.go is the gateway's end of the links to the nodes, nodeserver.go the nodes' end, linkprotocol.go their messages.
+// linksilence.go decides when a link is dead, directory.go which addresses to dial, and keys.go which keys the nodes accept.
 package gateway

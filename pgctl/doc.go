@@ -5,16 +5,19 @@
 //
 // Start with pgctl.go: the Postgres type, its parts and the lock order. The other files have one job each:
 //
-//   - Process: start.go, stop.go, server.go, exit.go, serverlog.go, foreign.go (another postmaster on our data).
-//   - Failover: fence.go, promote.go, timeline.go, syncrep.go.
-//   - Configuration: config.go and configserver.go connect internal/pgconfig, which also has the gate.
-//   - Logins: trust.go, roles.go, passwords.go.
-//   - Replication: replication.go, slots.go, logical.go, walarchive.go.
-//   - Monitoring: status.go, diagnose.go, compat.go (does the data fit this image?).
+//   - Process: start.go, stop.go, idlestop.go, server*.go, exit.go, foreign.go (another postmaster on our data).
+//   - Failover: fence.go, promote.go, timeline.go, syncrep.go, commitprobe.go, warmup.go.
+//   - Configuration: config.go and configserver.go connect internal/pgconfig, which also has the gate. files.go writes files.
+//   - Logins: trust.go, roles.go, borrowedrole.go, passwords*.go.
+//   - Replication: replication.go, slots.go, logical.go, subscriptions.go, walarchive.go, follow.go (a standby cluster).
+//   - Monitoring: status.go, diagnose.go, damage.go, writequeue.go (is the disk busy or hung?), and compat.go with
+//     imagesurvey.go (does the data fit this image?).
 //   - Full disk: space.go, readonly.go.
-//   - Data directory: datastate.go, bootstrap.go, restore.go, tablespaces.go, upgrade*.go.
-//   - Rejoin: rewind.go, clone.go, source.go, diverged.go.
-//   - SQL: session.go, sessionpool.go, sessiondb.go.
+//   - Data directory: datastate.go, bootstrap.go, restore*.go, tablespaces.go, upgrade*.go, and standalone.go for the
+//     data of a single server.
+//   - Rejoin: rewind*.go, clone*.go, source.go, diverged.go, fileaccess.go.
+//   - Answers for the gateways: gateway*.go.
+//   - SQL: session*.go, prepared.go, row.go.
 //   - Other programs: programs.go, tool.go, singleuser.go.
 //
 // All sessions use the role pgquorum_local over the Unix socket. Three stay open in a pool, so that Postgres can be

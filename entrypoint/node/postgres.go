@@ -172,7 +172,7 @@ type pgSettings interface {
 	TerminateSessions(ctx context.Context, which cluster.Sessions, since time.Duration) (int, error)
 }
 
-// pgConfig replicates the user's configuration files (config.go, configrequest.go).
+// pgConfig replicates the user's configuration files (config.go).
 type pgConfig interface {
 	SetClusterConfig(c confsync.Cluster) (changed bool)
 	SyncConfig(ctx context.Context) (*cluster.ConfigStatus, *cluster.ChangeConfig)

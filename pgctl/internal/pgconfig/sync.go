@@ -46,7 +46,7 @@ type configSync struct {
 	renewedAt time.Time // when Postgres started, or the verdict on its files last expired
 	refusedAt time.Time // when the refusal in the record was logged
 
-	checker configChecker   // configcheck.go
+	checker configChecker   // check.go
 	running runningSettings // configstatus.go
 	status  *cluster.ConfigStatus
 }
