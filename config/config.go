@@ -29,6 +29,7 @@ type Config struct {
 	AdoptChecksums bool   `env:"PGQUORUM_ADOPT_CHECKSUMS" envDefault:"no" type:"boolean" scope:"N" doc:"[Enable data checksums](../guides/migrate.md#enable-checksums) in adopted data before its first start. Ignored afterwards."`
 	AllowEphemeral bool   `env:"PGQUORUM_ALLOW_EPHEMERAL" envDefault:"false" type:"boolean" scope:"N" doc:"For tests only: allow an empty volume that is lost with the container, along with the node's votes and data."`
 	Advertise      string `env:"PGQUORUM_ADVERTISE" type:"host" scope:"N" doc:"The host at which peers reach this node. Default: its entry in PGQUORUM_PEERS."`
+	AdvertisePort  int    `env:"PGQUORUM_ADVERTISE_PORT" envDefault:"0" type:"port, 0 = its own" scope:"N" doc:"The port at which other machines reach this node's PostgreSQL, if Docker publishes it under another number. Gateways on the node's own network still use the real one."`
 	SwarmService   string `env:"PGQUORUM_SWARM_SERVICE" type:"name" scope:"C" doc:"The nodes' service in [Swarm](../guides/swarm.md). On an overlay network, pgquorum health --rejoined passes while that service has no healthy task, so that a stopped cluster can start."`
 	Listen         string `env:"PGQUORUM_LISTEN" type:"address" scope:"N" doc:"The bind address of the raft, API and gateway ports. Default: all, IPv4 and IPv6."`
 	RaftPort       int    `env:"PGQUORUM_RAFT_PORT" envDefault:"7432" type:"port" scope:"C" doc:"The port for traffic between nodes. An entry of PGQUORUM_PEERS can override it."`

@@ -35,6 +35,7 @@ func (p *parser) validate() {
 	p.requireOneOf("PGQUORUM_LOG_LEVEL", p.cfg.LogLevel, "debug", "info", "warn", "error")
 	p.requireOneOf("PGQUORUM_LOG_FORMAT", p.cfg.LogFormat, "text", "json")
 	p.requireIntRange("PGQUORUM_RAFT_PORT", p.cfg.RaftPort, 1, 65535)
+	p.requireIntRange("PGQUORUM_ADVERTISE_PORT", p.cfg.AdvertisePort, 0, 65535)
 	p.requireIntRange("PGQUORUM_API_PORT", p.cfg.APIPort, 0, 65535)
 	p.requireIntRange("PGQUORUM_GATEWAY_PORT", p.cfg.GatewayPort, 0, 65533)
 	p.requireIntRange("PGQUORUM_PRIORITY", p.cfg.Priority, 0, 100)

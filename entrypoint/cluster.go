@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -184,7 +185,7 @@ func (m *member) options() node.Options {
 	return node.Options{
 		Agent: agent.Options{
 			Self: m.id.incarnation, Name: cfg.Self.Name, Program: cluster.Program{Level: cluster.Level, Version: version},
-			Boot: m.id.boot, Boots: m.id.boots, Port: cfg.ServerPort(), Trouble: m.volumeProblem,
+			Boot: m.id.boot, Boots: m.id.boots, Port: cmp.Or(cfg.AdvertisePort, cfg.ServerPort()), Trouble: m.volumeProblem,
 			Witness: cfg.Witness(), Learner: cfg.Role == config.RoleLearner, Priority: cfg.Priority, LeaseMS: formed.LeaseMS, Mode: mode,
 			Degrade:     time.Duration(cfg.Degrade),
 			CommitLimit: time.Duration(cfg.CommitTimeout), KeepSlowPrimary: !cfg.ReplaceSlow,

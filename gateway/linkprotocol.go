@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster/view"
@@ -28,6 +29,10 @@ type NodeUpdate struct {
 	Nodes  []Node `json:"nodes,omitempty"` // all known nodes, once for each address; absent: unchanged
 
 	Volumes volumes `json:"volumes,omitzero"` // comes with Nodes
+
+	// Direct is the node's own address on this link, with the real port of Postgres. It is set if Service has a published
+	// port, which exists only on the address of the node's machine.
+	Direct netip.AddrPort `json:"direct,omitzero"`
 
 	ChecksHBA   bool `json:"checks_hba,omitempty"`   // LoginLookup.Check is served
 	RequiresHBA bool `json:"requires_hba,omitempty"` // and has to precede every login here

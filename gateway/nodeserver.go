@@ -51,6 +51,8 @@ type NodeServer struct {
 	RequireCheck bool
 	// AdmitsProbe lets gateways begin logins, to check their way to this node. Its pg_hba.conf must have the rule for that.
 	AdmitsProbe bool
+	// DirectPort, if set, is the real port of a Postgres whose service names a published one.
+	DirectPort int
 	// Screen, if set, keeps the replication role from logging in on a relayed connection.
 	Screen func(context.Context, clientauth.Screen) (clientauth.Screening, error)
 
@@ -169,6 +171,15 @@ func (h *NodeServer) reportOpenTransactions() {
 	}
 }
 
+// directAddress returns the NodeUpdate.Direct for a link.
+func (h *NodeServer) directAddress(link net.Conn) netip.AddrPort {
+	own, err := netip.ParseAddrPort(link.LocalAddr().String())
+	if err != nil || h.DirectPort == 0 {
+		return netip.AddrPort{}
+	}
+	return netip.AddrPortFrom(own.Addr().Unmap().WithZone(""), uint16(h.DirectPort))
+}
+
 func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGateway) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -186,12 +197,14 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 		case <-ctx.Done():
 		}
 	}
+	direct := h.directAddress(c)
 	var sent nodeReport
 	heartbeat := h.Pulse.After(heartbeatInterval)
 	for heartbeatDue := true; ; {
 		// Read the probe first, so that the sample is newer than it.
 		n := NodeUpdate{Answer: l.lastProbe.Load(), Logins: h.Login != nil, Cancels: h.takeCancels(l), ChecksHBA: h.Check != nil, RequiresHBA: h.RequireCheck}
 		n.Screens, n.AdmitsProbe = h.Screen != nil, h.AdmitsProbe
+		n.Direct = direct
 		n.Moves, n.KeepsReaders = h.Moves != nil, h.Moves != nil && h.Moves.KeepsReaders()
 		n.ReaderLogins = h.ReaderLogins != nil && h.ReaderLogins()
 		n.FindsCommits = h.Commits != nil && h.Commits.FindsCommits()

@@ -194,3 +194,26 @@ func TestBlockedGatewayKeepsSessions(t *testing.T) {
 		t.Errorf("an existing session receives: %s %s %s", e.Severity, e.Code, e.Message)
 	}
 }
+
+// TestPublishedPort: the port that a machine publishes does not exist on the network of the node's container.
+func TestPublishedPort(t *testing.T) {
+	const own, published = 5432, 7433
+	ln := listen(t)
+	link, err := new(net.Dialer).DialContext(t.Context(), "tcp", ln.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer link.Close()
+	for _, c := range []struct {
+		dialled          string
+		directPort, want int
+	}{{"127.0.0.1", own, own}, {"10.0.0.1", own, published}, {"127.0.0.1", 0, published}} {
+		table := newRoutingTable()
+		table.addLink("a", 1, c.dialled)
+		server := NodeServer{DirectPort: c.directPort}
+		table.applyUpdate("a", 1, NodeUpdate{Service: view.Service{Port: published}, Direct: server.directAddress(link)})
+		if got := table.target("a", false).Port; got != c.want {
+			t.Errorf("%+v: port %d", c, got)
+		}
+	}
+}

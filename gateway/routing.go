@@ -107,6 +107,9 @@ func (e nodeState) after(n NodeUpdate) nodeState {
 	e.service, e.probeAnswered, e.blocked, e.reported = n.Service, n.Answer, n.Shut, true
 	e.servesLogins, e.moves, e.keepsReaders, e.findsCommits = n.Logins, n.Moves, n.KeepsReaders, n.FindsCommits
 	e.readerLogins = n.ReaderLogins
+	if n.Direct.IsValid() && n.Direct.Addr().String() == e.host { // nothing translates addresses on the way to this node
+		e.service.Port = int(n.Direct.Port())
+	}
 	return e
 }
 

@@ -205,6 +205,9 @@ func (n *node) run(ctx context.Context) (int, error) {
 	n.gateways.Shut, n.gateways.Nodes, n.gateways.Pulse = n.gatewayTrustProblem, n.links.gatewayNodes, &n.pulse
 	n.gateways.Volumes, n.gateways.AdmitsProbe = n.links.volumes, true
 	n.gateways.Screen = gatewayClients{n}.screen
+	if n.opt.Config.AdvertisePort != 0 {
+		n.gateways.DirectPort = n.opt.Config.ServerPort()
+	}
 	n.gateways.Check, n.gateways.RequireCheck = gatewayClients{n}.check, n.opt.Config.GatewayHBA
 	if n.opt.Config.GatewayKeep {
 		n.gateways.Login = n.gatewayLogin

@@ -3,6 +3,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,7 +30,7 @@ func (s *shell) Work(ctx context.Context, t agent.Task, progress func(string)) (
 		result = "error"
 	}
 	s.n.counters.Task(string(t.Kind), result, Now()-begun)
-	r.Port, r.NoLocks = server.pg.Port(), pgctl.IsOutOfMemory(err)
+	r.Port, r.NoLocks = cmp.Or(s.n.opt.Config.AdvertisePort, server.pg.Port()), pgctl.IsOutOfMemory(err)
 	return r, err
 }
 
