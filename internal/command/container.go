@@ -11,7 +11,7 @@ var (
 	Dir      = Param{Name: "dir", Kind: KindText, Placeholder: "DIRECTORY", Default: "/out", Help: "the directory to write to"}
 	Image    = Param{Name: "image", Kind: KindText, Placeholder: "IMAGE", Help: "the image that the cluster runs (default: pgquorum's, for this version of Postgres)"}
 	Project  = Param{Name: "name", Kind: KindText, Placeholder: "NAME", Help: "the name of the Compose project (default: pgquorum and a random suffix)"}
-	Hosts    = Param{Name: "hosts", Kind: KindText, Placeholder: "NAME=IP,...", List: true, Help: "write a directory for each of three or more machines, and the script deploy"}
+	Hosts    = Param{Name: "hosts", Kind: KindText, Placeholder: "[NAME=]IP,...", List: true, Help: "three or more machines, for the script deploy: addresses with --from, this machine's first; otherwise NAME=IP"}
 	Join     = Param{Name: "join", Kind: KindText, Placeholder: "NAME=IP", List: true, Help: "beside deploy, or in a machine's directory: write that of a new or replaced one"}
 	Witness  = Param{Name: "witness", Help: "make the last node, or the one of --join, a witness, which votes and stores no data"}
 	BackupTo = Param{Name: "backup", Kind: KindText, Placeholder: "ADDRESS", Help: "enable encrypted backups to s3://BUCKET/PREFIX or to a directory of the host"}
@@ -33,6 +33,7 @@ func containerCommands() []Spec {
 			Params: []Param{From, EnvFile, Service, NodeCount, Checksums, Build, RestoreTarget, Dir, Image, Project, Hosts, Join, Witness, BackupTo}, Words: initWords,
 			Examples: []Example{
 				{"--from compose.yml", "make the database of that project highly available"},
+				{"--from compose.yml --hosts 10.0.0.1,10.0.0.2,10.0.0.3", "and let it survive the loss of a machine"},
 				{"--from compose.yml --restore latest", "on a new host, bring its database back from the backups"},
 				{"--dir /out --name shop", `three nodes on one machine; from the host: docker run --rm -v "$PWD:/out" IMAGE init`},
 			},

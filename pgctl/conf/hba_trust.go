@@ -44,6 +44,16 @@ func FindTrustRule(rules []HBARule, v RemoteClient) string {
 	return ""
 }
 
+// TrustsNetwork reports whether a rule lets clients in without a password that do not come from the loopback address.
+func (r HBARule) TrustsNetwork() bool {
+	const loopbackBits = 8 // of 127.0.0.0/8
+	isLoopbackNet := r.net.Addr().IsLoopback() && r.net.Bits() >= loopbackBits && !r.mask.IsValid()
+	if r.net.Addr().Is6() {
+		isLoopbackNet = isLoopbackNet && r.net.IsSingleIP()
+	}
+	return r.trusts() && !isLoopbackNet && r.host != "localhost"
+}
+
 // access is a connection request.
 type access struct {
 	database, user hbaEntry

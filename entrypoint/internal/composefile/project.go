@@ -22,6 +22,8 @@ type Project struct {
 	Networks         map[string]Network
 	Volumes, Secrets []string // their names
 	LastingVolumes   []string // those whose files `docker compose down -v` spares
+	// SecretFiles and ConfigFiles have the path of each secret and config that is a file, by its name.
+	SecretFiles, ConfigFiles map[string]string
 
 	profiles []string // that are enabled
 	included []string
@@ -42,6 +44,7 @@ type document struct {
 	Services         map[string]mapping
 	Networks         map[string]networkEntry
 	Volumes, Secrets mapping
+	Configs          mapping
 }
 
 type networkEntry struct {
@@ -59,7 +62,7 @@ const maxExtends = 16
 
 // Load merges files, each over those before it.
 func Load(read ReadFile, variables Variables, files []string) (Project, error) {
-	p := Project{Services: map[string]*Service{}, Networks: map[string]Network{}}
+	p := Project{Services: map[string]*Service{}, Networks: map[string]Network{}, SecretFiles: map[string]string{}, ConfigFiles: map[string]string{}}
 	for profile := range strings.SplitSeq(variables["COMPOSE_PROFILES"], ",") {
 		p.profiles = append(p.profiles, strings.TrimSpace(profile))
 	}
@@ -129,6 +132,18 @@ func (p *Project) merge(d *decoder, doc document) {
 		}
 	}
 	p.Secrets = slices.AppendSeq(p.Secrets, maps.Keys(doc.Secrets))
+	d.addFiles(p.SecretFiles, doc.Secrets)
+	d.addFiles(p.ConfigFiles, doc.Configs)
+}
+
+// addFiles reads the top-level secrets or configs.
+func (d *decoder) addFiles(files map[string]string, entries mapping) {
+	for name, entry := range entries {
+		file := d.value(decode[mapping](d, entry)["file"])
+		if file != "" {
+			files[name] = d.path(file)
+		}
+	}
 }
 
 // volumeLasts reports whether a volume is external, or only gives a name to a directory or device.

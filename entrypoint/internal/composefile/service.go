@@ -30,6 +30,8 @@ type Service struct {
 	Tmpfs, VolumesFrom  []string
 	DroppedCapabilities []string
 	Profiles            []string
+	Secrets, Configs    []string // their names in the project
+	Published           []Ports
 	Networks            map[string]Attachment // empty: the default network
 	HealthCheck         bool                  // the files have one, and do not disable it
 	ReadOnly            bool
@@ -110,6 +112,12 @@ func (s *Service) merge(d *decoder, fields mapping) {
 			s.DroppedCapabilities = append(kept(s.DroppedCapabilities, n), d.values(n)...)
 		case "profiles":
 			s.Profiles = append(kept(s.Profiles, n), d.values(n)...)
+		case "secrets":
+			s.Secrets = append(kept(s.Secrets, n), d.sources(n)...)
+		case "configs":
+			s.Configs = append(kept(s.Configs, n), d.sources(n)...)
+		case "ports":
+			s.Published = append(kept(s.Published, n), d.published(n)...)
 		case "networks":
 			s.Networks = d.attachments(kept(s.Networks, n), n)
 		case "healthcheck":
@@ -211,6 +219,14 @@ func (s *Service) mergeMounts(d *decoder, n yaml.Node) {
 		all = append(slices.DeleteFunc(all, func(o Mount) bool { return o.Path() == m.Path() }), m)
 	}
 	s.Mounts = all
+}
+
+// sources reads a service's secrets or configs.
+func (d *decoder) sources(n yaml.Node) (names []string) {
+	for _, item := range d.list(n) {
+		names = append(names, d.value(d.longForm(item, "source")["source"]))
+	}
+	return names
 }
 
 // dotted keeps a relative path from reading as the name of a volume.

@@ -22,21 +22,27 @@ import (
 )
 
 const (
-	optionsFile = "init.json"
+	optionsFile = swap.OptionsFile
 	backupKey   = "PGQUORUM_BACKUP_KEY"
 )
 
 func checkCombination(args command.Args) error {
 	excluded, rule := []command.Param{command.EnvFile, command.Service, command.NodeCount, command.Checksums, command.Build, command.RestoreTarget}, "needs --from"
 	if args.Given(command.From) {
-		excluded = []command.Param{command.Image, command.Project, command.Hosts, command.Join, command.Witness}
-		rule = "does not go with --from, which keeps the project, its image and its machine"
+		excluded = []command.Param{command.Image, command.Project, command.Join}
+		rule = "does not go with --from, which keeps the project and its image"
 	}
 	if i := slices.IndexFunc(excluded, args.Given); i >= 0 {
 		return fmt.Errorf("--%s %s", excluded[i].FlagName(), rule)
 	}
 	if args.Given(command.NodeCount) && !slices.Contains([]string{"1", "3", "5"}, unquote(args.Text(command.NodeCount))) {
 		return errors.New("--nodes takes 1, 3 or 5, because a failover needs a majority")
+	}
+	if args.Given(command.Hosts) && args.Given(command.NodeCount) {
+		return errors.New("--nodes does not go with --hosts, which gives each machine one node")
+	}
+	if args.Given(command.From) && args.Given(command.Witness) && !args.Given(command.Hosts) {
+		return errors.New("--witness needs --hosts, whose last machine it concerns")
 	}
 	return nil
 }
@@ -113,7 +119,8 @@ func (s *swapper) apply(c changes) error {
 			return err
 		}
 	}
-	return removeOldPrograms(s.root, s.target.Dir, c.programFile)
+	inForce, _ := s.root.ReadFile(s.target.Override) // it may not exist until the deploy script has run
+	return removeOldPrograms(s.root, s.target.Dir, c.programFile+"\n"+string(inForce))
 }
 
 func (s *swapper) path(name string) string { return path.Join(s.target.Dir, name) }
@@ -130,6 +137,9 @@ func (s *swapper) plan(args command.Args, c Container) (planned changes, err err
 	}
 	restore, err := newRestoreRequest(s, args, shell)
 	if err != nil {
+		return planned, err
+	}
+	if err := s.chooseMachines(args, restore); err != nil {
 		return planned, err
 	}
 	if err := s.chooseOptions(args); err != nil {
@@ -166,8 +176,9 @@ func (s *swapper) plan(args command.Args, c Container) (planned changes, err err
 		note += "WARNING: " + s.path(swap.BackupFile) + " was missing. Its new key cannot read the earlier backups.\n"
 	}
 	planned = changes{ignoreFiles: ignoreFiles, files: s.files(plan, string(program), c.Image), programFile: plan.ProgramFile}
-	if plan.Dockerfile == "" {
-		planned.needless = []string{s.path(swap.Dockerfile), s.path(dockerIgnoreFile), s.path(swap.ProgramFile)}
+	planned.needless = s.needlessStaged(plan)
+	if plan.Dockerfile == "" && !s.buildsUntilDeployed(plan) {
+		planned.needless = append(planned.needless, s.path(swap.Dockerfile), s.path(dockerIgnoreFile), s.path(swap.ProgramFile))
 	}
 	order.addTo(&planned)
 	note = order.note + listChanges(relative(s.view.mounted, s.view.project), ignoreFiles) + note + s.exposureNote() + s.lossNote()
@@ -217,7 +228,10 @@ func (s *swapper) lossNote() (note string) {
 	if s.lacks(s.path(swap.SettingsFile)) {
 		note += s.path(swap.SettingsFile) + " was missing. Put your own variables back into the new one.\n"
 	}
-	if s.lacks(s.path(swap.SecretFile)) || s.lacks(s.path(swap.GatewayKeyFile)) {
+	lacksSecret := s.lacks(s.path(swap.SecretFile)) || s.lacks(s.path(swap.GatewayKeyFile))
+	if lacksSecret && len(s.options.Machines) > 0 {
+		note += "A secret was missing, and is new. If the cluster runs, copy " + s.target.Dir + "/pgquorum_* from one of its machines.\n"
+	} else if lacksSecret {
 		note += "A secret was missing, and is new. If the cluster runs with the old one, add --force-recreate to the next command.\n"
 	}
 	return note
@@ -228,7 +242,7 @@ func (s *swapper) chooseOptions(args command.Args) error {
 	o := &s.options
 	nodes, _ := strconv.Atoi(unquote(args.Text(command.NodeCount))) // zero if not given
 	nodes = cmp.Or(nodes, max(o.Nodes, 0), 3)
-	if s.target.Swapped && nodes < o.Nodes {
+	if s.target.Swapped && !s.target.Spread && nodes < o.Nodes {
 		return fmt.Errorf("the cluster has %d nodes, and the newest data may be on any: go back to a single server as %s says, "+
 			"or delete that file if you have never started it", o.Nodes, s.target.Override)
 	}
@@ -244,7 +258,7 @@ func (s *swapper) chooseOptions(args command.Args) error {
 		o.Build = args.Bool(command.Build)
 	}
 	o.PagePort = cmp.Or(o.PagePort, randomPagePort())
-	if !s.target.Swapped {
+	if !s.target.Swapped && !s.isStaged() {
 		o.ID = randomHex(8)
 	}
 	return nil
@@ -267,7 +281,7 @@ func (s *swapper) chooseBackups(address string, shell composefile.Variables) err
 	if s.backups, err = newBackups(address, swap.BackupMount, true, Container{Env: env}); err != nil {
 		return err
 	}
-	s.options.Backups, s.options.BackupDir = true, s.backups.dir
+	s.options.Backups, s.options.BackupDir, s.options.BackupAddress = true, s.backups.dir, unquote(address)
 	if s.backups.inProject() {
 		s.options.BackupDir = "./" + path.Join(s.backups.dir, s.target.Service)
 	}
@@ -327,8 +341,11 @@ func (s *swapper) files(plan swap.Plan, program, image string) []file {
 			file{path: s.path(swap.Dockerfile), text: plan.Dockerfile, mode: 0o644})
 	}
 	options, _ := json.Marshal(s.options) // plain values
-	return append(files,
+	files = append(files,
 		file{path: s.path(plan.ProgramFile), text: program, mode: 0o755, keepText: plan.ProgramFile != swap.ProgramFile},
-		file{path: s.path(optionsFile), text: string(options) + "\n", mode: 0o644},
-		file{path: s.target.Override, text: plan.Override, mode: 0o644})
+		file{path: s.path(optionsFile), text: string(options) + "\n", mode: 0o644})
+	if plan.Manifest != "" {
+		return append(files, s.stagedFiles(plan)...)
+	}
+	return append(files, file{path: s.target.Override, text: plan.Override, mode: 0o644})
 }

@@ -100,7 +100,7 @@ func TestFromRepeated(t *testing.T) {
 func TestFromRefusals(t *testing.T) {
 	p := newUserProject(t)
 	p.refuses("--nodes 1", "needs --from")
-	p.refuses("--from compose.yml --witness", "does not go with --from")
+	p.refuses("--from compose.yml --name shop", "does not go with --from")
 	p.refuses("--from compose.yml --nodes 2", "1, 3 or 5")
 	p.refuses("--from /home/me/compose.yml", "a path from there")
 	p.refuses("--from compose.yml --service pg", "only db")

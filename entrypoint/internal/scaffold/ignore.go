@@ -19,11 +19,12 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/swap"
 )
 
 const (
-	gitIgnoreFile    = ".gitignore"
-	dockerIgnoreFile = ".dockerignore"
+	gitIgnoreFile    = swap.GitIgnoreFile
+	dockerIgnoreFile = swap.DockerIgnoreFile
 	podmanIgnoreFile = ".containerignore" // takes the place of the former, if it exists
 	ignoreHeading    = "# Secrets and data of pgquorum."
 )

@@ -34,6 +34,12 @@ directory above. Use the same version of pgquorum as before, or a newer one.
 
 It writes what is missing, with the options in %[5]s. Then put your own variables back into %[2]s.
 `, s.target.Service, swap.SettingsFile, image, arguments, optionsFile)
+	if len(s.options.Machines) > 0 {
+		text += fmt.Sprintf(`
+The database runs on several machines, and %[1]s says which one this is. Only %[2]s/%[3]s writes that file: run it in
+the project on a machine that is a member. Until then, Compose starts nothing here. See docs/guides/spread.md, also if all are lost.
+`, swap.MachineFile, s.target.Dir, swap.DeployFile)
+	}
 	if s.options.Backups {
 		text += "\nFirst put your copy of " + swap.BackupFile + " here, because nothing can replace its key. For a database that needs none of the\n" +
 			"old backups, add `--backup ADDRESS` instead.\n" +

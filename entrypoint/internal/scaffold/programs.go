@@ -9,6 +9,7 @@ import (
 	"path"
 	"regexp"
 	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/entrypoint/internal/swap"
@@ -18,8 +19,9 @@ import (
 // a still older version fails to start, until `docker compose up` recreates it.
 const keptPrograms = 2
 
-// removeOldPrograms deletes the earlier versions of the program that no container is likely to mount again.
-func removeOldPrograms(root *os.Root, dir, current string) error {
+// removeOldPrograms deletes the earlier versions of the program that no container is likely to mount again. It keeps
+// those that the text wanted names.
+func removeOldPrograms(root *os.Root, dir, wanted string) error {
 	entries, err := fs.ReadDir(root.FS(), dir)
 	if err != nil {
 		return err
@@ -27,7 +29,7 @@ func removeOldPrograms(root *os.Root, dir, current string) error {
 	var earlier []fs.FileInfo
 	for _, entry := range entries {
 		isProgram := regexp.MustCompile(`^` + swap.ProgramFile + `-[0-9a-f]{8}$`).MatchString(entry.Name())
-		if !isProgram || !entry.Type().IsRegular() || entry.Name() == current {
+		if !isProgram || !entry.Type().IsRegular() || strings.Contains(wanted, entry.Name()) {
 			continue
 		}
 		info, err := entry.Info()

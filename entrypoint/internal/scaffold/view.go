@@ -179,7 +179,10 @@ func (v *view) widerCommand(missed unseenError, args command.Args, image string)
 			flags += " --" + p.FlagName() + " " + swap.ShellWord(args.Text(p))
 		}
 	}
-	for _, p := range []command.Param{command.Checksums, command.Build} {
+	if args.Given(command.Hosts) {
+		flags += " --hosts " + swap.ShellWord(strings.Join(args.List(command.Hosts), ","))
+	}
+	for _, p := range []command.Param{command.Checksums, command.Build, command.Witness} {
 		if args.Given(p) {
 			flags += fmt.Sprintf(" --%s=%t", p.FlagName(), args.Bool(p))
 		}

@@ -12,10 +12,29 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/composefile"
 )
 
-// leaveCommand empties an override that COMPOSE_FILE names, because Compose fails if such a file is missing.
+// IsListed reports whether COMPOSE_FILE has to name the override. Compose fails if such a file is missing.
+func (t Target) IsListed() bool { return !t.files.discovered || !t.loaded }
+
+// composeFileValue is the COMPOSE_FILE with which Compose would load the override.
+func (t Target) composeFileValue() string {
+	return strings.Join(append(slices.Clone(t.files.names), t.Override), t.files.separator)
+}
+
+// loadingNote says how to make Compose load the override, unless it does.
+func (t Target) loadingNote() lines {
+	if t.loaded {
+		return nil
+	}
+	return lines{"Compose does not find that file by itself. Put this line into .env, and leave out any -f from now on:\n\n  COMPOSE_FILE=" +
+		shellWord(t.composeFileValue()) + "\n"}
+}
+
 func (v override) leaveCommand() string {
+	if v.spreads() {
+		return v.deployCommand() + " leave"
+	}
 	remove := "rm "
-	if !v.files.discovered || !v.loaded {
+	if v.IsListed() {
 		remove = "echo '" + emptied + "' >"
 	}
 	return fmt.Sprintf("docker compose exec %s pgquorum leave && %s%s && docker compose up -d --remove-orphans", v.names[0], remove, shellWord(v.Override))
@@ -28,10 +47,7 @@ func (v override) explain() string {
 	if !v.Swapped {
 		l.addf("%s\n", optionsNote)
 	}
-	if !v.loaded {
-		list := strings.Join(append(slices.Clone(v.files.names), v.Override), v.files.separator)
-		l.addf("Compose does not find that file by itself. Put this line into .env, and leave out any -f from now on:\n\n  COMPOSE_FILE=%s\n", shellWord(list))
-	}
+	l = append(l, v.loadingNote()...)
 	if v.RestoreOrder != "" {
 		l.addf("%s", v.restoreExplanation())
 	} else if v.Swapped {

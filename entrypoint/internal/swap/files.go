@@ -117,10 +117,18 @@ func (f fileSet) writtenFor(name string) (service string, edited bool) {
 // emptied is the text of an included override after the departure.
 const emptied = "services: {}"
 
+// EmptyOverride changes nothing. It lets COMPOSE_FILE name a file that the deploy script has yet to write.
+const EmptyOverride = emptied + "\n"
+
 // inForce reports whether one of init's files exists, and was not emptied.
 func (f fileSet) inForce(name string) bool {
 	text, err := f.read(name)
 	return err == nil && strings.TrimSpace(string(text)) != emptied
+}
+
+func (f fileSet) mentions(name, word string) bool {
+	text, _ := f.read(name) // a missing file mentions nothing
+	return strings.Contains(string(text), word)
 }
 
 func (f fileSet) checkReplaceable(name, service string) error {

@@ -52,9 +52,51 @@ func (v override) networkNames() []string {
 	return slices.Sorted(maps.Keys(v.network.Networks))
 }
 
-// needsWayOut reports whether the nodes need another network to reach their bucket.
+// needsWayOut reports whether the nodes need another network to reach their bucket, or the other machines.
 func (v override) needsWayOut() bool {
+	if v.spreads() {
+		return v.spreadsByIPv6() || !v.routed()
+	}
 	return v.Backups && v.BackupDir == "" && !v.routed()
+}
+
+// wayOut names that network.
+func (v override) wayOut() string {
+	if v.spreads() {
+		return v.stem() + "-machines"
+	}
+	return v.stem() + "-backup"
+}
+
+// wayOutOptions give the network a private IPv6 subnet if it needs one, because Docker chooses one itself only from
+// version 27 on. All machines have the same, which Docker hides behind their own addresses.
+func (v override) wayOutOptions() string {
+	if !v.spreadsByIPv6() {
+		return "{}"
+	}
+	random := checksum(v.ID, v.Service)
+	return fmt.Sprintf(`{enable_ipv6: true, ipam: {config: [{subnet: "fd71:%s:%s::/64"}]}}`, random[:4], random[4:])
+}
+
+// gatewayNetworks has the keys with which the gateway, and no other service of the user's, reaches the other machines.
+func (v override) gatewayNetworks() (l lines) {
+	// The gateway has another hostname on each machine, but clients may know it by the user's.
+	attachment := "{}"
+	if v.server.Hostname != "" {
+		attachment = "{aliases: [" + quote(v.server.Hostname) + "]}"
+	}
+	var networks lines
+	for _, name := range v.networkNames() {
+		networks.addf("%s: %s", quote(name), attachment)
+	}
+	if v.needsWayOut() {
+		networks.addf("%s: {}", quote(v.wayOut()))
+	}
+	l.nest("networks:", networks)
+	if !v.routed() { // Docker has ignored the service's ports so far, and would now open them
+		l.addf("ports: !reset []")
+	}
+	return l
 }
 
 func (v override) routed() bool {

@@ -23,7 +23,7 @@ const nodeSockets = "/run/pgquorum-nodes"
 type override struct {
 	Target
 	Options
-	names      []string                  // of the nodes; the first has the user's volume
+	names      []string                  // of the nodes' services; the first has the user's volume
 	addresses  []map[string][]netip.Addr // of each node, by network
 	tag        string                    // of a built image
 	programSum string
@@ -79,7 +79,10 @@ func (v override) text() string {
 	}
 	out.nest("secrets:", secrets)
 	if v.needsWayOut() {
-		out.nest("networks:", lines{quote(v.wayOut()) + ": {}"})
+		out.nest("networks:", lines{quote(v.wayOut()) + ": " + v.wayOutOptions()})
+	}
+	if v.spreads() {
+		out = append(out, v.machineDocument()...)
 	}
 	return strings.Join(out, "\n") + "\n"
 }
@@ -91,7 +94,6 @@ func (v override) extends(file string) string {
 func (v override) file(name string) string   { return literal("./" + path.Join(v.Dir, name)) }
 func (v override) secret(file string) string { return v.stem() + "_" + file }
 func (v override) gatewayVolume() string     { return v.stem() + "-gateway" }
-func (v override) wayOut() string            { return v.stem() + "-backup" }
 func socketVolume(node string) string        { return node + "-sockets" }
 
 func (v override) volumes() []string {
@@ -115,7 +117,7 @@ func (v override) checkNames() error {
 		kind         string
 		ours, theirs []string
 	}{
-		{"host", v.names, hosts},
+		{"host", slices.Concat(v.names, v.machineNames()), hosts},
 		{"volume", v.volumes(), v.project.Volumes},
 		{"secret", []string{v.secret(SecretFile), v.secret(GatewayKeyFile)}, v.project.Secrets},
 	} {
@@ -133,10 +135,11 @@ func (v override) common(environment, mounts lines) (l lines) {
 		files += ", " + v.file(BackupFile)
 	}
 	l.addf("env_file: [%s]", files)
-	l.nest("environment:", append(lines{
-		"PGQUORUM_PEERS: " + quote(strings.Join(v.names, ",")),
-		"PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/" + v.secret(GatewayKeyFile),
-	}, environment...))
+	var peers lines
+	if !v.spreads() {
+		peers.addf("PGQUORUM_PEERS: %s", quote(strings.Join(v.names, ",")))
+	}
+	l.nest("environment:", slices.Concat(peers, lines{"PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/" + v.secret(GatewayKeyFile)}, environment))
 	if v.BackupDir != "" {
 		mounts.addf("- %s", literal(v.BackupDir+":"+BackupMount))
 	}
@@ -171,6 +174,11 @@ func (v override) socketMount() (m composefile.Mount, found bool) {
 	return composefile.Mount{Target: socketDir}, false
 }
 
+// nodeSocketsMount gives the gateway the sockets of a node.
+func nodeSocketsMount(service, node string) string {
+	return "- " + quote(socketVolume(service)+":"+path.Join(nodeSockets, node)+":ro")
+}
+
 func (v override) gateway() lines {
 	environment := lines{"PGQUORUM_GATEWAY_SOCKETS: " + nodeSockets}
 	if slices.ContainsFunc(guc.Options(v.server.Command), func(o guc.Option) bool { return o.Name == "port" }) {
@@ -180,13 +188,17 @@ func (v override) gateway() lines {
 	mounts := lines{replace(v.server.data, v.gatewayVolume())}
 	var dependencies lines
 	for _, node := range v.names {
-		mounts.addf("- %s", quote(socketVolume(node)+":"+path.Join(nodeSockets, node)+":ro"))
+		if !v.spreads() { // otherwise the machine's file knows the node's name
+			mounts = append(mounts, nodeSocketsMount(node, node))
+		}
 		dependencies.addf("%s: {condition: service_started}", quote(node))
 	}
 	l := slices.Concat(lines{"command: [pgquorum, gateway]"}, v.gatewayProgram(), v.common(environment, mounts))
 	l.addf("secrets: [%s]", quote(v.secret(GatewayKeyFile)))
 	l.nest("depends_on:", dependencies)
-	if v.server.Hostname == "" && !v.borrowsNetwork() {
+	if v.spreads() {
+		l = append(l, v.gatewayNetworks()...)
+	} else if v.server.Hostname == "" && !v.borrowsNetwork() {
 		l.addf("hostname: %s", quote(v.stem()))
 	}
 	if _, mounted := v.socketMount(); v.server.ReadOnly && !mounted && !slices.ContainsFunc(v.server.Tmpfs, isSocketTmpfs) {
@@ -204,7 +216,10 @@ func (v override) gateway() lines {
 
 func (v override) node(i int) lines {
 	name := v.names[i]
-	l := lines{v.extends(v.server.Files[len(v.server.Files)-1]), "hostname: " + quote(name)}
+	l := lines{v.extends(v.server.Files[len(v.server.Files)-1])}
+	if !v.spreads() {
+		l.addf("hostname: %s", quote(name))
+	}
 	environment := lines{
 		"PGQUORUM_SECRET_FILE: /run/secrets/" + v.secret(SecretFile), `PGQUORUM_SHARE_SOCKETS: "on"`, "PGDATA: " + literal(v.server.nodeDataDir()),
 		`COMPOSE_PROJECT_NAME: "${COMPOSE_PROJECT_NAME}"`, // the status shows it
@@ -212,12 +227,11 @@ func (v override) node(i int) lines {
 	environment = slices.Concat(environment, v.imageEnvironment(), v.restoreEnvironment())
 	sockets, _ := v.socketMount()
 	mounts := append(lines{replace(sockets, socketVolume(name))}, v.restoreMounts()...)
-	if i == 0 {
-		environment.addf("PGQUORUM_ADOPT_FROM: %s", quote(v.server.adoptFrom()))
-		if v.Checksums {
-			environment.addf(`PGQUORUM_ADOPT_CHECKSUMS: "yes"`)
-		}
-	} else {
+	switch {
+	case v.spreads(): // a witness adopts nothing, and only the machine's file knows the role
+	case i == 0:
+		environment = append(environment, v.adoption()...)
+	default:
 		mounts = append(mounts, v.cloneMount(name))
 	}
 	l = slices.Concat(l, v.nodeProgram(i), v.common(environment, mounts))
@@ -237,6 +251,15 @@ func (v override) node(i int) lines {
 		"labels: !override {pgquorum.swap: "+literal(v.ID)+"}")
 }
 
+// adoption has the variables of a node that takes the place of the server on the user's volume.
+func (v override) adoption() (l lines) {
+	l.addf("PGQUORUM_ADOPT_FROM: %s", quote(v.server.adoptFrom()))
+	if v.Checksums {
+		l.addf(`PGQUORUM_ADOPT_CHECKSUMS: "yes"`)
+	}
+	return l
+}
+
 // publishesPage is false on internal networks, from which Docker publishes no port.
 func (v override) publishesPage() bool {
 	return v.PagePort != 0 && v.apiPort != 0 && (v.routed() || v.needsWayOut())
@@ -252,5 +275,5 @@ func (v override) ports(node int) string {
 	if !v.publishesPage() {
 		return "ports: !reset []"
 	}
-	return fmt.Sprintf(`ports: !override ["127.0.0.1:${%s:-%d}:%d"]`, pageVariable(v.names[node]), v.PagePort+node, v.apiPort)
+	return fmt.Sprintf(`ports: !override ["127.0.0.1:${%s:-%d}:%d"]`, pageVariable(v.nodeName(node+1)), v.PagePort+node, v.apiPort)
 }
