@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -129,8 +130,22 @@ type source struct {
 	test      bool
 }
 
+// sources returns all Go files. They are parsed once, so a test must not change them.
 func sources(t *testing.T) []source {
 	t.Helper()
+	out, err := parsedSources()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(out) < 20 {
+		t.Fatalf("only %d files found: not run at the top of the repository?", len(out))
+	}
+	return out
+}
+
+var parsedSources = sync.OnceValues(parseSources)
+
+func parseSources() ([]source, error) {
 	var out []source
 	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -161,13 +176,7 @@ func sources(t *testing.T) []source {
 		})
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(out) < 20 {
-		t.Fatalf("only %d files found: not run at the top of the repository?", len(out))
-	}
-	return out
+	return out, err
 }
 
 func (s source) imports() []string {
