@@ -42,7 +42,7 @@ func (c Call) execClient(ctx context.Context, program string, standbyWillDo bool
 	case d.Primary == "":
 		fmt.Fprintf(c.Stderr, "pgquorum: there is no primary: %s\n", doctor.NoPrimary(d))
 		return exitNoPrimary
-	case d.Primary == d.Node:
+	case d.Primary == d.Node, c.isInPlaceOfServer():
 		to = c.socketEnv()
 	case standbyWillDo && memberNamed(d, d.Node).Streaming:
 		fmt.Fprintf(c.Stderr, "pgquorum: reading the standby %s, which may lag, and has no rows of unlogged tables; the primary is %s\n", d.Node, d.Primary)
@@ -60,6 +60,12 @@ func (c Call) execClient(ctx context.Context, program string, standbyWillDo bool
 		return c.fail(fmt.Errorf("drop root privileges: %w", err))
 	}
 	return c.fail(fmt.Errorf("run %s: %w", program, syscall.Exec(path, append([]string{program}, c.Args...), c.psqlEnv(to))))
+}
+
+// isInPlaceOfServer reports whether this is a gateway's container whose socket leads to the primary, whichever node has
+// answered. A node that extends the gateway's service has its variables too.
+func (c Call) isInPlaceOfServer() bool {
+	return c.envOrFile("PGQUORUM_GATEWAY_SOCKETS") != "" && c.envOrFile("PGQUORUM_SHARE_SOCKETS") == ""
 }
 
 // primaryEnv returns the libpq variables for the primary's address.

@@ -60,8 +60,8 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 	}
 	local := api.NewLocal(o)
 	list := []component{{"local api", func(ctx context.Context) error { return api.ServeLocal(ctx, sock, local, n.log) }}}
-	if cfg.ShareSockets && !cfg.Witness() {
-		shared, err := sharedSockets(sockets.ShareTLS(local, n.clients.ServerTLS), n.server, n.log)
+	if n.relayed != nil {
+		shared, err := sharedSockets(sockets.ShareTLS(local, n.clients.ServerTLS), n.server, n.relayed, n.log)
 		if err != nil {
 			return nil, err
 		}

@@ -29,6 +29,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/logqueue"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/operator"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/secrets"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/sockets"
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
 	"github.com/pgquorum/pgquorum/gateway"
 	"github.com/pgquorum/pgquorum/internal/logfilter"
@@ -86,6 +87,8 @@ type node struct {
 	gateways    *gateway.NodeServer
 	secrets     *secrets.Keeper
 	gatewayProc *gatewayproc.Supervisor // nil: this node has no gateway
+
+	relayed *sockets.Receiver // nil: this node shares no sockets
 
 	collations collationCheck
 	adoption   *adoption // nil: this node runs no Postgres
@@ -218,6 +221,9 @@ func (n *node) run(ctx context.Context) (int, error) {
 		n.gateways.Moves, n.gateways.Commits = gatewayClients{n}, gatewayCommits{n}
 		n.gateways.Query, n.gateways.SpareRoom = gatewayClients{n}.query, gatewayClients{n}.spareRoom
 		n.gateways.ReaderLogins = gatewayClients{n}.allowsReaderLogins
+	}
+	if n.opt.Config.ShareSockets && !n.opt.Config.Witness() {
+		n.relayed = newRelayReceiver(n)
 	}
 	if n.opt.Old.Member {
 		return n.runInactive(ctx)

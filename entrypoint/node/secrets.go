@@ -15,6 +15,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/archive"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/loglevel"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/secrets"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/sockets"
 	"github.com/pgquorum/pgquorum/gateway"
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
@@ -45,6 +46,8 @@ func (s nodeSecrets) serverTLS() *tls.Config {
 			protocols = []string{copyProtocol}
 		} else if slices.Contains(hello.SupportedProtos, transport.TrialProtocol) {
 			protocols = []string{transport.TrialProtocol}
+		} else if s.n.relayed != nil && slices.Contains(hello.SupportedProtos, sockets.RelayProtocol) {
+			protocols = []string{sockets.RelayProtocol}
 		}
 		conf := id.ServerTLS()
 		conf.NextProtos = protocols

@@ -12,12 +12,13 @@ import (
 	"path/filepath"
 
 	"github.com/pgquorum/pgquorum/api"
+	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/sockets"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
 // sharedSockets opens the sockets of PGQUORUM_SHARE_SOCKETS, and returns the components that serve them.
-func sharedSockets(local http.Handler, server *localServer, log *slog.Logger) ([]component, error) {
+func sharedSockets(local http.Handler, server *localServer, relayed *sockets.Receiver, log *slog.Logger) ([]component, error) {
 	port := func() int { return 0 } // a node that waits for its data has no server, but its status says why
 	if server != nil {
 		port = server.pg.Port
@@ -30,7 +31,16 @@ func sharedSockets(local http.Handler, server *localServer, log *slog.Logger) ([
 	if err != nil {
 		return nil, errors.Join(err, commands.Close())
 	}
+	relay, err := listenShared(sockets.RelaySocket)
+	if err != nil {
+		return nil, errors.Join(err, commands.Close(), loopback.Close())
+	}
+	err = durable.Replace(filepath.Join(conf.DefaultSocketDir, sockets.NameFile), []byte(relayed.Self))
+	if err != nil { // a full disk must not keep the node from starting
+		log.Warn("could not write the node's name beside its sockets", "err", err)
+	}
 	return []component{
+		{"shared relay", infallible(func(ctx context.Context) { sockets.NewForwarder(relayed).Serve(ctx, relay) })},
 		{"shared api", func(ctx context.Context) error { return api.ServeLocal(ctx, commands, local, log) }},
 		{"shared loopback", infallible(func(ctx context.Context) { sockets.ServeLoopback(ctx, loopback, port) })},
 	}, nil

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/sockets"
 	"github.com/pgquorum/pgquorum/internal/progress"
 	"github.com/pgquorum/pgquorum/pgctl"
 )
@@ -21,13 +22,20 @@ const copyProtocol = "pgquorum-copy/1"
 // replayLimit is how long a standby may take to replay what it has, before its data can be replaced.
 const replayLimit = 10 * time.Second
 
-// serveNonLink serves a connection to the raft port that is not a member link: a gateway, or the transfer of upgraded
-// data.
+// serveNonLink serves a connection to the raft port that is not a member link: a gateway, a relayed client, or the
+// transfer of upgraded data.
 func (n *node) serveNonLink(ctx context.Context, c *tls.Conn) {
-	if c.ConnectionState().NegotiatedProtocol != copyProtocol {
+	switch c.ConnectionState().NegotiatedProtocol {
+	case copyProtocol:
+		n.sendUpgraded(ctx, c)
+	case sockets.RelayProtocol:
+		n.relayed.Serve(ctx, c)
+	default:
 		n.gateways.Serve(ctx, c)
-		return
 	}
+}
+
+func (n *node) sendUpgraded(ctx context.Context, c *tls.Conn) {
 	defer context.AfterFunc(ctx, func() { _ = c.NetConn().Close() })()
 	w := bufio.NewWriterSize(c, 1<<18)
 	if err := errors.Join(n.pg.PackUpgraded(w), w.Flush(), c.Close()); err != nil {

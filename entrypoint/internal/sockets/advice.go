@@ -98,8 +98,12 @@ func (g *LogGuide) step(ctx context.Context, now time.Time) {
 		return
 	}
 	g.outage = outage{}
-	if g.primary != before {
-		g.Log.Info("postgres logs its errors on the primary", "command", logCommand([]cluster.NodeName{g.primary}))
+	switch {
+	case g.primary == before:
+	case g.isMounted(g.primary):
+		g.Log.Info("postgres logs its errors on the primary", "command", logCommand([]cluster.NodeName{g.directoryOf(g.primary)}))
+	default:
+		g.Log.Info("postgres logs its errors on the primary, which is on another machine", "peer", string(g.primary))
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"net"
@@ -24,43 +23,28 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
-// Nodes are the nodes whose socket directories a gateway's container has.
-type Nodes struct {
-	Dir     string                  // has a directory for each, by its name
-	Primary func() cluster.NodeName // empty while clients have to wait
-}
-
-func (n Nodes) path(node cluster.NodeName, socket string) string {
-	return filepath.Join(n.Dir, string(node), socket)
-}
-
-func (n Nodes) names() (names []cluster.NodeName) {
-	entries, _ := os.ReadDir(n.Dir) // Clients.Start reports an error
-	for _, e := range entries {
-		names = append(names, cluster.NodeName(e.Name()))
-	}
-	return names
-}
-
-const sharingAdvice = "give each node PGQUORUM_SHARE_SOCKETS=on, this gateway's user and PGPORT, and a volume at /var/run/postgresql, " +
-	"and mount that volume under the node's name in PGQUORUM_GATEWAY_SOCKETS"
-
 // Clients takes the clients in a gateway's container to the primary, which sees them as its own local ones.
 type Clients struct {
 	Nodes
-	SocketDir string // where they look for a server
-	Port      int    // of the gateway, and of every node's Postgres
-	Wait      time.Duration
-	Log       *slog.Logger
+	SocketDir   string     // where they look for a server
+	Port        int        // of the gateway
+	PrimaryPort func() int // which may be another
+	Wait        time.Duration
+	Log         *slog.Logger
 }
 
-func (c Clients) serverSocket() string { return ".s.PGSQL." + strconv.Itoa(c.Port) }
+func socketName(port int) string { return ".s.PGSQL." + strconv.Itoa(port) }
 
-// waitingSocket is where clients are sent while there is no primary.
+// primarySocket is where the primary's Postgres listens, if it runs on this machine.
+func (c Clients) primarySocket(primary cluster.NodeName) string {
+	return c.path(primary, socketName(c.PrimaryPort()))
+}
+
+// waitingSocket is where clients are sent while there is no primary on this machine.
 func (c Clients) waitingSocket() string { return filepath.Join(c.SocketDir, "pgquorum-waiting.sock") }
 
-// Start makes the server's socket a symbolic link, which follows the primary at each event until ctx ends. A relay
-// would hide the client's user from peer authentication.
+// Start makes the server's socket a symbolic link, which follows the primary at each event until ctx ends. Unlike a relay,
+// a link shows the client's user to peer authentication.
 func (c Clients) Start(ctx context.Context, events <-chan struct{}) error {
 	if _, err := os.ReadDir(c.Dir); err != nil {
 		return fmt.Errorf("find the nodes' sockets: %w: %s", err, sharingAdvice)
@@ -85,8 +69,8 @@ func (c Clients) followPrimary(ctx context.Context, events <-chan struct{}) {
 		case <-events:
 		}
 		target := c.waitingSocket() // which can also say why a socket is missing
-		if node := c.Primary(); node != "" && exists(c.path(node, c.serverSocket())) {
-			target = c.path(node, c.serverSocket())
+		if node := c.Primary(); node != "" && exists(c.primarySocket(node)) {
+			target = c.primarySocket(node)
 		}
 		if target == linked {
 			continue
@@ -105,7 +89,7 @@ func exists(path string) bool {
 }
 
 func (c Clients) link(target string) error {
-	name := filepath.Join(c.SocketDir, c.serverSocket())
+	name := filepath.Join(c.SocketDir, socketName(c.Port))
 	if exists(name + ".lock") {
 		return fmt.Errorf("%s belongs to a server: give the gateway a directory of its own", name)
 	}
@@ -127,15 +111,38 @@ func (c Clients) explainNoPrimary(ctx context.Context) error {
 	return errors.New("there is no primary at the moment: " + start)
 }
 
-// hold relays a client of the socket once there is a primary. That primary sees the gateway's user, so only those
-// may wait who can act as that user anyway.
+// hold relays a client of the socket once there is a primary. Postgres then sees the node's user, which is also the
+// gateway's. So a client that cannot act as that user anyway goes through a node even on this machine, to be checked there.
 func (c Clients) hold(ctx context.Context, client *net.UnixConn) {
 	defer func() { _ = client.Close() }()
-	if !isOwnUserOrRoot(client) {
-		refuse(client, c.explainNoPrimary(ctx))
-		return
+	isOwnUser := isOwnUserOrRoot(client)
+	c.connect(ctx, client, func(primary cluster.NodeName) (net.Conn, error) {
+		if isOwnUser && c.isMounted(primary) {
+			return dialUnix(ctx, c.primarySocket(primary))
+		}
+		return c.dialRelay(ctx, relayRequest{Primary: primary, OwnUser: isOwnUser})
+	})
+}
+
+// dialRelay returns a connection to the primary's Postgres, through the first node on this machine that makes one.
+func (c Clients) dialRelay(ctx context.Context, request relayRequest) (net.Conn, error) {
+	nodes := c.names()
+	if c.isMounted(request.Primary) {
+		nodes = []cluster.NodeName{request.Primary}
 	}
-	c.connect(ctx, client, func(node cluster.NodeName) (net.Conn, error) { return dialUnix(ctx, c.path(node, c.serverSocket())) })
+	err := fmt.Errorf("no node is mounted in %s: %w", c.Dir, fs.ErrNotExist)
+	for _, node := range nodes {
+		var server net.Conn
+		server, err = dialUnix(ctx, c.path(node, RelaySocket))
+		if err != nil {
+			continue
+		}
+		err = requestRelay(server, request)
+		if err == nil {
+			return server, nil
+		}
+	}
+	return nil, err
 }
 
 func isOwnUserOrRoot(client *net.UnixConn) (yes bool) {
@@ -153,7 +160,10 @@ func (c Clients) TakeLoopback(ctx context.Context, ln net.Listener) net.Listener
 	return remoteListener{ln, func(client net.Conn, address int) {
 		defer client.Close()
 		c.connect(ctx, client, func(node cluster.NodeName) (net.Conn, error) {
-			return borrowLoopback(ctx, c.path(node, LoopbackSocket), address)
+			if c.isMounted(node) {
+				return borrowLoopback(ctx, c.path(node, LoopbackSocket), address)
+			}
+			return c.dialRelay(ctx, relayRequest{Primary: node, Loopback: loopbacks[address]})
 		})
 	}}
 }
@@ -190,28 +200,30 @@ func (c Clients) connect(ctx context.Context, client net.Conn, dial func(cluster
 		}
 		server, err := dial(node)
 		if err == nil {
-			relay(client, server)
+			relay(context.WithoutCancel(ctx), client, server) // a stopping gateway serves its sessions until it exits
 			return
 		}
 		why = fmt.Errorf("the gateway cannot reach the primary %s: %w", node, err)
+		if isLasting(err) {
+			break
+		}
 	}
-	switch {
-	case errors.Is(why, errNoPrimary):
-		why = c.explainNoPrimary(ctx)
-	case errors.Is(why, fs.ErrNotExist), errors.Is(why, fs.ErrPermission):
-		why = fmt.Errorf("%w: %s", why, sharingAdvice)
-	}
-	refuse(client, why)
+	refuse(client, c.explain(ctx, why))
 }
 
-// relay returns when the server has closed its side.
-func relay(client, server net.Conn) {
-	defer server.Close()
-	go func() {
-		_, _ = io.Copy(server, client)
-		_ = server.(interface{ CloseWrite() error }).CloseWrite()
-	}()
-	_, _ = io.Copy(client, server)
+// explain adds the way out to the reason for which a client has not reached the primary.
+func (c Clients) explain(ctx context.Context, why error) error {
+	if errors.Is(why, errNoPrimary) {
+		return c.explainNoPrimary(ctx)
+	}
+	start := c.StartAdvice(ctx)
+	switch {
+	case start != "":
+		return fmt.Errorf("%w: %s", why, start)
+	case errors.Is(why, fs.ErrNotExist), errors.Is(why, fs.ErrPermission):
+		return fmt.Errorf("%w: %s", why, sharingAdvice)
+	}
+	return why
 }
 
 // refuse answers like a server that is starting, which pg_isready reports as a failure.

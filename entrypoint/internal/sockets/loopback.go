@@ -19,6 +19,7 @@ import (
 const (
 	CommandSocket  = "pgquorum-commands.sock"
 	LoopbackSocket = "pgquorum-loopback.sock"
+	RelaySocket    = "pgquorum-relay.sock"
 )
 
 const (
@@ -63,8 +64,7 @@ func lendLoopback(ctx context.Context, to *net.UnixConn, port int) error {
 	if int(request[0]) >= len(loopbacks) {
 		return errors.New("unknown request")
 	}
-	dialer := net.Dialer{Timeout: exchangeTimeout}
-	server, err := dialer.DialContext(ctx, "tcp", netip.AddrPortFrom(loopbacks[request[0]], uint16(port)).String())
+	server, err := dialLoopback(ctx, loopbacks[request[0]], port)
 	if err != nil {
 		return err
 	}
@@ -104,6 +104,11 @@ func borrowLoopback(ctx context.Context, socket string, address int) (net.Conn, 
 	f := os.NewFile(uintptr(fds[0]), socket)
 	defer f.Close()
 	return net.FileConn(f)
+}
+
+func dialLoopback(ctx context.Context, address netip.Addr, port int) (net.Conn, error) {
+	dialer := net.Dialer{Timeout: exchangeTimeout}
+	return dialer.DialContext(ctx, "tcp", netip.AddrPortFrom(address, uint16(port)).String())
 }
 
 func dialUnix(ctx context.Context, path string) (net.Conn, error) {

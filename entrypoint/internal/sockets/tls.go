@@ -3,6 +3,7 @@
 package sockets
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -115,9 +116,13 @@ func (p *PrimaryTLS) refresh(ctx context.Context, nodes Nodes, use func(*tls.Cer
 	if primary == "" {
 		return
 	}
-	next, cert, err := askServerTLS(ctx, nodes, primary)
+	asked := primary
+	if !nodes.isMounted(primary) { // the nodes of one project have the same files and settings
+		asked = cmp.Or(nodes.choose(ctx), primary)
+	}
+	next, cert, err := askServerTLS(ctx, nodes, asked)
 	if err != nil {
-		log.Debug("could not ask for the server's certificate", "peer", string(primary), "err", err)
+		log.Debug("could not ask for the server's certificate", "peer", string(asked), "err", err)
 		neverAnswers := !errors.Is(err, context.DeadlineExceeded) // such as an older node, or one that shares no sockets
 		if neverAnswers {
 			p.current.CompareAndSwap(nil, &serverTLS{})
