@@ -68,6 +68,7 @@
 //	xactstatus.go          was a transaction committed?
 //	membership.go          registers, joins, adds and removes members   membershipState
 //	handover*.go           planned change of primary: kinds, losses     handover
+//	handover_port.go       a primary to which nobody can connect        portWatch, closedPrimary
 //	successor.go           which standby can take over
 //	switchover.go          switchover on request                        handover
 //	failover.go            failover on request                          handover

@@ -66,7 +66,7 @@ func (h *handover) begin(m *Machine, o handoverOrder) {
 		m.logInfo("stopping for the switch to the restored data")
 	case handoverInPlace:
 		m.logInfo("restarting Postgres in place: " + h.reason())
-	case handoverForSlowness: // the election chooses, and the target only shows that it can
+	case handoverForSlowness, handoverForCutOff: // the election chooses, and the target only shows that it can
 		m.logInfo("handing over: " + h.reason())
 	default:
 		m.logInfo("switching over to " + string(m.st.NameOf(h.target)) + ": " + h.reason())
@@ -122,6 +122,8 @@ func (h *handover) step(m *Machine) {
 		switch {
 		case h.kind == handoverInPlace:
 			h.holdClients(m, h.stopInPlace)
+		case h.kind == handoverForCutOff: // no standby can catch up
+			h.holdClients(m, h.abandon)
 		case h.kind == handoverForRestore, h.target == m.opt.Self: // the target needs none of this WAL
 			h.holdClients(m, h.stopForTarget)
 		default:

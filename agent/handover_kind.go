@@ -20,15 +20,17 @@ const (
 	handoverByElection handoverKind = iota // a failover or rollback on command, in which the raft leader only awaits the election
 	handoverRequested
 	handoverScheduled
-	handoverForStop     // PROTOCOL 10.2
-	handoverForRestart  // 22.3
-	handoverInPlace     // 22.3: the primary restarts in its epoch
-	handoverForForgery  // 3.8
-	handoverForSpace    // 12.11.b
-	handoverForDamage   // 24.5
-	handoverForUpgrade  // 20.5: the target is only the standby that has to be close, or this node if there is none (20.15)
-	handoverForRestore  // 25.4
-	handoverForSlowness // 26.6
+	handoverForStop       // PROTOCOL 10.2
+	handoverForRestart    // 22.3
+	handoverInPlace       // 22.3: the primary restarts in its epoch
+	handoverForForgery    // 3.8
+	handoverForSpace      // 12.11.b
+	handoverForDamage     // 24.5
+	handoverForUpgrade    // 20.5: the target is only the standby that has to be close, or this node if there is none (20.15)
+	handoverForRestore    // 25.4
+	handoverForSlowness   // 26.6
+	handoverForClosedPort // 10.8: nobody can connect, but standbys still stream
+	handoverForCutOff     // 10.8: nobody can connect, and no standby streams
 )
 
 // handoverPolicy is how a kind of handover weighs clients and data against time.
@@ -41,17 +43,19 @@ type handoverPolicy struct {
 }
 
 var handoverPolicies = [...]handoverPolicy{
-	handoverRequested:   {reason: "an operator requested it", unhurried: true, prewarm: prewarmLimit, avoids: lossOfSlots},
-	handoverScheduled:   {reason: "an operator scheduled it", unhurried: true, prewarm: prewarmLimit, avoids: lossOfSlots},
-	handoverForStop:     {reason: "its container was stopped", unhurried: true, prewarm: prewarmLimitAtStop},
-	handoverForRestart:  {reason: "a rolling restart", unhurried: true, prewarm: prewarmLimit},
-	handoverInPlace:     {reason: "a rolling restart", unhurried: true},
-	handoverForForgery:  {reason: "an acknowledgement was forged"},
-	handoverForSpace:    {reason: "its disk was nearly full"},
-	handoverForDamage:   {reason: damageReason, avoids: anyLoss},
-	handoverForUpgrade:  {reason: "stopped for an upgrade"},
-	handoverForRestore:  {reason: "stopped for a restore"},
-	handoverForSlowness: {reason: cluster.WasSlow, abrupt: true, avoids: anyLoss},
+	handoverRequested:     {reason: "an operator requested it", unhurried: true, prewarm: prewarmLimit, avoids: lossOfSlots},
+	handoverScheduled:     {reason: "an operator scheduled it", unhurried: true, prewarm: prewarmLimit, avoids: lossOfSlots},
+	handoverForStop:       {reason: "its container was stopped", unhurried: true, prewarm: prewarmLimitAtStop},
+	handoverForRestart:    {reason: "a rolling restart", unhurried: true, prewarm: prewarmLimit},
+	handoverInPlace:       {reason: "a rolling restart", unhurried: true},
+	handoverForForgery:    {reason: "an acknowledgement was forged"},
+	handoverForSpace:      {reason: "its disk was nearly full"},
+	handoverForDamage:     {reason: damageReason, avoids: anyLoss},
+	handoverForUpgrade:    {reason: "stopped for an upgrade"},
+	handoverForRestore:    {reason: "stopped for a restore"},
+	handoverForSlowness:   {reason: cluster.WasSlow, abrupt: true, avoids: anyLoss},
+	handoverForClosedPort: {reason: cluster.WasUnreachable, avoids: anyLoss},
+	handoverForCutOff:     {reason: cluster.WasUnreachable, abrupt: true, avoids: anyLoss},
 }
 
 // handoverOrder is what a handover is to do.
@@ -94,7 +98,7 @@ func (o *handoverOrder) resignation(e cluster.Epoch, self cluster.Incarnation) *
 		return &cluster.PgDown{Epoch: e, Why: o.reason(), Cause: cluster.CauseUpgrade, Target: self}
 	case handoverForRestore:
 		return &cluster.PgDown{Epoch: e, Why: o.reason(), Cause: cluster.CauseRestore, Target: o.target}
-	case handoverForSlowness: // with this cause, the election does not wait for this node
+	case handoverForSlowness, handoverForCutOff: // with this cause, the election does not wait for this node
 		return &cluster.PgDown{Epoch: e, Why: cluster.HandedOver + o.reason(), Cause: cluster.CausePgDown}
 	default:
 		return &cluster.PgDown{Epoch: e, Why: cluster.HandedOver + o.reason(), Cause: cluster.CauseSwitchover, Target: o.target}

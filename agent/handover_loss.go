@@ -33,13 +33,27 @@ func (l losses) include(other losses) bool { return l&other != 0 }
 
 // objection words why a handover is left to an operator, and the command that accepts the losses (PROTOCOL 24.5.a).
 func (l losses) objection() (why, command string) {
-	var effects []string
 	command = "pgquorum switchover"
 	if l == lossOfCommits {
 		return "A failover could lose commits that wait for no standby, so nothing is changed. To keep them, run `" + command + "`", command
 	}
 	if l.include(lossOfSlots) {
-		effects, command = append(effects, "lose logical slots"), command+" --may-lose-slots"
+		command += " --may-lose-slots"
+	}
+	effects := (l &^ lossOfCommits).effects() // a switchover keeps the commits
+	return "A switchover would " + effects + ", so nothing is changed. To accept that, run `" + command + "`", command
+}
+
+// objectionToFailover is the objection of a primary from which no standby streams, so that there can be no switchover.
+func (l losses) objectionToFailover() (why, command string) {
+	command = "pgquorum failover"
+	return "A failover would " + l.effects() + ", so nothing is changed. To accept that, run `" + command + "`", command
+}
+
+func (l losses) effects() string {
+	var effects []string
+	if l.include(lossOfSlots) {
+		effects = append(effects, "lose logical slots")
 	}
 	if l.include(lossOfUnlogged) {
 		effects = append(effects, "reset unlogged tables and sequences")
@@ -47,7 +61,10 @@ func (l losses) objection() (why, command string) {
 	if l.include(lossOfIndexes) {
 		effects = append(effects, "lose any indexes that standbys lack")
 	}
-	return "A switchover would " + strings.Join(effects, ", and ") + ", so nothing is changed. To accept that, run `" + command + "`", command
+	if l.include(lossOfCommits) {
+		effects = append(effects, "lose any commits that waited for no standby")
+	}
+	return strings.Join(effects, ", and ")
 }
 
 // cheapestSuccessor returns the standby that fits and whose takeover loses least, or zero, and what it loses.
@@ -55,7 +72,12 @@ func (m *Machine) cheapestSuccessor(kind handoverKind, fits func(*peer) bool) (t
 	if target = m.successor(func(p *peer) bool { return fits(p) && m.slots.surviveOn(p.status) }); target == 0 {
 		target, l = m.successor(fits), lossOfSlots
 	}
-	if m.scrub.seen.Unlogged || m.node.slowPrimary.unlogged {
+	return target, l | m.lossesWithAnySuccessor(kind)
+}
+
+// lossesWithAnySuccessor returns what a kind of handover would lose, whichever standby takes over.
+func (m *Machine) lossesWithAnySuccessor(kind handoverKind) (l losses) {
+	if m.scrub.seen.Unlogged || m.node.slowPrimary.unlogged || m.ports.seen.Unlogged {
 		l |= lossOfUnlogged
 	}
 	if len(m.image.notReplicated) > 0 {
@@ -64,7 +86,7 @@ func (m *Machine) cheapestSuccessor(kind handoverKind, fits func(*peer) bool) (t
 	if handoverPolicies[kind].abrupt && (m.st.Async() || m.image.weakCommitSettings > 0) {
 		l |= lossOfCommits
 	}
-	return target, l
+	return l
 }
 
 // surviveOn reports whether a standby has all logical slots of this primary.

@@ -107,6 +107,7 @@ type Machine struct {
 	scrub       scrubState
 	repair      repairState
 	speed       speedWatch
+	ports       portWatch
 
 	interruptions interruptionState
 }
@@ -205,6 +206,8 @@ func (m *Machine) handle(e Event) {
 		m.onScrubSeen(e)
 	case EntranceSeen:
 		m.entrance = e.Problems
+	case PortsSeen:
+		m.ports.seen = e
 	case LogSeen:
 		m.droppedLogLines = e.Dropped
 	case FilesSeen:
@@ -265,6 +268,7 @@ func (m *Machine) advance() {
 	m.cloneFullStandby()
 	m.repairStep()
 	m.speed.step(m)
+	m.ports.step(m)
 	m.trackReaders()
 	m.reconcileNode()
 	m.scrubStep()

@@ -66,6 +66,7 @@ func (m *Machine) listProblems() (l cluster.Problems) {
 		l.Add("unfit_for_primary", cluster.SeverityError, n.replicationBlocker, "")
 	}
 	l = append(l, n.found...)
+	m.ports.addProblem(&l, m.opt.Port, &n.closedPrimary)
 	if n.serving { // after their possible causes
 		l = append(l, m.entrance...)
 	}

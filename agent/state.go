@@ -29,6 +29,7 @@ type epochState struct {
 	stepDownState
 	rounds           speedRounds
 	slowPrimary      slowPrimary
+	closedPrimary    closedPrimary
 	deferredAttaches []deferredAttach // see deferAttach
 	lateTargets      int              // switchovers whose target did not catch up
 	analyzed         bool             // no statistics are missing since an upgrade

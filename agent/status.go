@@ -95,6 +95,7 @@ func (m *Machine) Status() cluster.Status {
 	s.Altered, s.Barred = m.maintenance.altered, m.node.replicationBlocker != ""
 	s.NoLogin, s.Config, s.Started = m.node.noLogin, m.restart.config, m.restart.started
 	s.Speed = m.speed.report(m.node.rounds.current)
+	s.ClosedPorts, s.PortClosed = m.ports.seen.Closed, m.ports.isClosed
 	m.addSlotStatus(&s)
 	if m.st == nil {
 		return s

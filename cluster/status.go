@@ -99,6 +99,9 @@ type Status struct {
 
 	Speed Speed `json:"speed,omitzero"`
 
+	ClosedPorts []Incarnation `json:"closed_ports,omitempty"` // the nodes to whose Postgres its last connection has failed (10.7)
+	PortClosed  bool          `json:"port_closed,omitempty"`  // the other nodes have long failed to connect to its own
+
 	Holds Holding `json:"holds,omitempty"`
 
 	// Only reports depend on these (4.11).
@@ -137,6 +140,9 @@ func (s *Status) CandidatePenalty() int {
 		n++
 	}
 	if s.Speed.Slow() {
+		n++
+	}
+	if s.PortClosed {
 		n++
 	}
 	if s.Damaged() {

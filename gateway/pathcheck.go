@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/internal/clientauth"
 )
@@ -34,6 +35,8 @@ type pathCheck struct {
 	logins   uint64 // of clients of the primary, to which a server has responded
 	failure  string // what a client would be told; empty: nothing is known to be wrong
 	failedAt time.Time
+	// unreachable is the primary, if the failure is that of TCP's handshake with it. That node may then hand over.
+	unreachable cluster.NodeName
 }
 
 // record takes the result of a check that began at some time. The first of several failures counts.
@@ -45,7 +48,7 @@ func (p *pathCheck) record(failure string, began time.Time) {
 }
 
 func (p *pathCheck) report(now time.Time) view.GatewayPath {
-	report := view.GatewayPath{Port: p.port, Logins: p.logins, Failure: p.failure}
+	report := view.GatewayPath{Port: p.port, Logins: p.logins, Failure: p.failure, Unreachable: p.unreachable}
 	if p.failure != "" {
 		report.FailingMS = now.Sub(p.failedAt).Milliseconds()
 	}
@@ -76,7 +79,7 @@ func (g *Gateway) checkPath(ctx context.Context, before uint64) (logins uint64, 
 	l := g.links[to.Link]
 	g.mu.Unlock()
 
-	failure := ""
+	failure, unreachable := "", cluster.NodeName("")
 	switch {
 	case logins != before:
 	case !hasPrimary && isBlocked:
@@ -84,35 +87,37 @@ func (g *Gateway) checkPath(ctx context.Context, before uint64) (logins uint64, 
 	case !hasPrimary:
 		failure = g.foundNoServer(reasonNoPrimary)
 	case l != nil && l.admitsProbe.Load(): // an older node would log a failed login
-		failure = g.beginLoginAt(ctx, to)
+		failure, unreachable = g.beginLoginAt(ctx, to)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.path.record(failure, began)
+	g.path.unreachable = unreachable
 	if failure != "" {
 		return logins, pathRecheckInterval
 	}
 	return logins, pathCheckInterval
 }
 
-// beginLoginAt returns what a client of this server would be told in place of a request for its password, or "".
-func (g *Gateway) beginLoginAt(ctx context.Context, to Target) string {
+// beginLoginAt returns what a client of this server would be told in place of a request for its password, or "". If there is not
+// even a connection, it also returns the server's node.
+func (g *Gateway) beginLoginAt(ctx context.Context, to Target) (failure string, unreachable cluster.NodeName) {
 	ctx, cancel := context.WithTimeout(ctx, pathCheckTimeout)
 	defer cancel()
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(to.Host, strconv.Itoa(to.Port)))
 	if err != nil {
-		return fmt.Sprintf("%s (%v)", g.foundNoServer(reasonUnreachable), err)
+		return fmt.Sprintf("%s (%v)", g.foundNoServer(reasonUnreachable), err), to.Node
 	}
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	err = clientauth.Probe(c)
 	switch {
 	case err == nil:
-		return ""
+		return "", ""
 	case ctx.Err() != nil:
-		return "the server does not answer within " + pathCheckTimeout.String()
+		return "the server does not answer within " + pathCheckTimeout.String(), ""
 	}
-	return err.Error()
+	return err.Error(), ""
 }
 
 // portOf returns the port of a TCP listener, or zero.

@@ -57,12 +57,14 @@ func TestPathCheck(t *testing.T) {
 	l.waitPrimary("a")
 	check(0, "")
 	refuses.Store(true)
-	check(0, "FATAL:  too many clients")
+	if check(0, "FATAL:  too many clients").Unreachable != "" {
+		t.Error("a server that answers counts as unreachable")
+	}
 	l.g.mu.Lock()
 	l.g.path.failedAt = time.Now().Add(-time.Minute)
 	l.g.mu.Unlock()
 	_ = postgres.Close()
-	if got := check(0, "unreachable"); got.FailingMS < time.Minute.Milliseconds() || got.Port == 0 {
+	if got := check(0, "unreachable"); got.FailingMS < time.Minute.Milliseconds() || got.Port == 0 || got.Unreachable != "a" {
 		t.Errorf("a second failure gives %+v", got)
 	}
 	if check(1, ""); probes.Load() != 2 { // a count that differs stands for a client's login

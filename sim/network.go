@@ -24,6 +24,7 @@ type network struct {
 	conns   [][]*conn // by dialler, by other
 	cut     [][]bool  // packets from i to j are lost: links of PID 1
 	cutPG   [][]bool  // the same for replication
+	closed  [][]bool  // i gets no new connection to the Postgres of j, while those that are open go on
 	delay   [][]time.Duration
 	out, in []wire // by node
 	envs    int    // delivered
@@ -64,6 +65,7 @@ func newNetwork(w *World, n int) *network {
 		t.conns = append(t.conns, make([]*conn, n))
 		t.cut = append(t.cut, make([]bool, n))
 		t.cutPG = append(t.cutPG, make([]bool, n))
+		t.closed = append(t.closed, make([]bool, n))
 		t.delay = append(t.delay, make([]time.Duration, n))
 	}
 	return t
@@ -315,6 +317,7 @@ func (t *network) heal() {
 	for i := range t.cut {
 		clear(t.cut[i])
 		clear(t.cutPG[i])
+		clear(t.closed[i])
 		clear(t.delay[i])
 	}
 }

@@ -57,7 +57,7 @@ func (p *postgres) asksForWAL() bool { return !p.paused && p.replayed == len(p.d
 // upstream is the Postgres at the other end of a name, if packets get there.
 func (l *container) upstream(host string) *postgres {
 	o := l.w.nodeNamed(host)
-	if o == nil || o.life == nil || o.life.pg == nil || o.life.paused() || o.life.postgresHalted() ||
+	if o == nil || o.life == nil || o.life.pg == nil || o.life.paused() || o.life.postgresHalted() || l.w.net.closed[l.n.idx][o.idx] ||
 		l.w.net.cutPG[o.idx][l.n.idx] || l.w.net.cutPG[l.n.idx][o.idx] {
 		return nil
 	}

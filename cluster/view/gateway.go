@@ -28,6 +28,8 @@ type GatewayPath struct {
 	Logins    uint64 `json:"logins,omitempty"`     // to which the primary has responded, since the gateway started
 	Failure   string `json:"failure,omitempty"`    // what a client would be told; empty: nothing is known to be wrong
 	FailingMS int64  `json:"failing_ms,omitempty"` // for how long every check has failed
+	// Unreachable is the primary, if the last check did not even get a TCP connection to it.
+	Unreachable cluster.NodeName `json:"unreachable,omitempty"`
 }
 
 // GatewayLimit is something that a gateway could not do at a failover for sessions in one database.

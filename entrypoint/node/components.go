@@ -127,7 +127,7 @@ func (n *node) watchers() []component {
 		list = append(list, component{"autovacuum counters", infallible(s.rebuildCounters)}, component{"scratch", infallible(n.sweepScratch)})
 		list = append(list, component{"file access", infallible(fileWatcher{s.files, n.pulse.After, n.loop.Post, &n.fresh.files}.run)})
 		list = append(list, component{"store for standby clusters", infallible(n.demotion.publishStore)})
-		list = append(list, component{"entrance", infallible(entranceWatch{n}.run)})
+		list = append(list, component{"entrance", infallible(entranceWatch{n}.run)}, component{"ports", infallible(portWatcher{n}.run)})
 		list = append(list, component{"scrub", infallible(func(ctx context.Context) { s.pages.Run(ctx) })})
 		list = append(list, component{"freshness", infallible(func(ctx context.Context) { n.fresh.watch(ctx, n.pulse.After, n.loop.Post) })})
 	}
