@@ -6,10 +6,10 @@ import (
 	"cmp"
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/printable"
 )
 
 // The label values that a gateway may report. Any other is published as otherLabel, to bound the metrics' cardinality.
@@ -77,16 +77,7 @@ func gatewayLimit(l view.GatewayLimit) status.GatewayLimit {
 	if !known {
 		l.Cause, text = otherLabel, "the gateway reports a limit that this node is too old to explain"
 	}
-	return status.GatewayLimit{Database: sanitizeName(l.Database), Code: string(l.Cause), Object: sanitizeName(l.Object), Summary: text}
-}
-
-func sanitizeName(reported string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return '?'
-	}, reported)
+	return status.GatewayLimit{Database: printable.Text(l.Database), Code: string(l.Cause), Object: printable.Text(l.Object), Summary: text}
 }
 
 func sanitizeHostname(reported string) string {

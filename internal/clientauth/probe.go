@@ -10,11 +10,14 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// The role does not exist. Even if somebody creates it, the database admits nobody.
-const probeRole, probeDatabase = "pgquorum_probe", "template0"
+// ProbeRole is the role of every login that is only begun, here and at a node's own socket. It does not exist.
+const ProbeRole = "pgquorum_probe"
+
+// probeDatabase admits nobody, even if somebody creates the role.
+const probeDatabase = "template0"
 
 // ProbeRule is the line of pg_hba.conf with which a server asks Probe for a password, whatever the user's rules are.
-const ProbeRule = "host " + probeDatabase + " " + probeRole + " all scram-sha-256\n"
+const ProbeRule = "host " + probeDatabase + " " + ProbeRole + " all scram-sha-256\n"
 
 const maxProbeAnswer = 4 << 10 // bytes
 
@@ -24,7 +27,7 @@ func Probe(server io.ReadWriter) error {
 	frontend := pgproto3.NewFrontend(server, server)
 	frontend.SetMaxBodyLen(maxProbeAnswer)
 	frontend.Send(&pgproto3.StartupMessage{
-		ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: map[string]string{"user": probeRole, "database": probeDatabase},
+		ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: map[string]string{"user": ProbeRole, "database": probeDatabase},
 	})
 	if err := frontend.Flush(); err != nil {
 		return err

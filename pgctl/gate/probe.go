@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/pgquorum/pgquorum/internal/clientauth"
 )
 
 // probeResponse is the server's first response to a startup packet.
@@ -27,7 +29,7 @@ type probeResponse struct {
 // line before any of the user's, ProbeLine, and the closed file must reject it: otherwise a user's file without a
 // line for unix sockets would look closed while it is open.
 const (
-	ProbeRole = "pgquorum_probe"
+	ProbeRole = clientauth.ProbeRole
 	ProbeLine = "local all " + ProbeRole + " scram-sha-256\n"
 )
 

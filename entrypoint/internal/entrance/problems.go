@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/printable"
 )
 
 // patience is how long clients may fail before that is a problem. Restarts and failovers take less.
@@ -42,7 +42,7 @@ func (r *Roster) Problems(s Situation) (l cluster.Problems) {
 		case !s.hasLasted(e.Gone):
 			mayReturn = true
 		case !slices.Contains(s.Absent, cluster.NodeName(e.Name)):
-			gone = append(gone, printable(e.Name))
+			gone = append(gone, printable.Text(e.Name))
 		}
 	}
 	const remedy = "Start its container or, if it runs, read its log and check the network"
@@ -67,13 +67,13 @@ func describeGone(names []string) string {
 
 // problems returns at most one problem of a linked gateway.
 func (e Entry) problems(s Situation) cluster.Problems {
-	summary := "new clients of the gateway " + printable(e.Name) + " cannot connect"
+	summary := "new clients of the gateway " + printable.Text(e.Name) + " cannot connect"
 	pathFails := e.path.Failure != "" && time.Duration(e.path.FailingMS)*time.Millisecond >= patience
 	portFails := e.Reached && e.portError != "" && s.hasLasted(e.portFailed)
 	switch {
 	case pathFails:
 		return cluster.Problems{{
-			Code: "clients_refused", Severity: cluster.SeverityCritical, Summary: summary, Detail: printable(e.path.Failure),
+			Code: "clients_refused", Severity: cluster.SeverityCritical, Summary: summary, Detail: printable.Text(e.path.Failure),
 			Remedy: "Read its log, and check with `pgquorum doctor` that PostgreSQL's port is open", Command: "pgquorum doctor",
 		}}
 	case portFails:
@@ -83,14 +83,4 @@ func (e Entry) problems(s Situation) cluster.Problems {
 		}}
 	}
 	return nil
-}
-
-// printable keeps a gateway's words from controlling a terminal.
-func printable(text string) string {
-	return strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return '?'
-		}
-		return r
-	}, text)
 }
