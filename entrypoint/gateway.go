@@ -28,6 +28,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/signals"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/sockets"
 	"github.com/pgquorum/pgquorum/gateway"
+	"github.com/pgquorum/pgquorum/internal/printable"
 )
 
 // gatewayPorts are the consecutive ports on which a gateway listens.
@@ -207,9 +208,18 @@ func gatewayHealth(g *gateway.Gateway) http.Handler {
 			out.Message += "; " + why
 		}
 		rejoined.CompareAndSwap(false, g.HasServer())
-		if p := g.Primary(); p != "" {
-			out.Message = strings.TrimSuffix("clients are routed to "+string(p)+"; "+g.ClusterMismatch(), "; ")
-		} else if q := r.URL.Query(); q.Get("ready") != "" || (q.Get("rejoined") != "" && !rejoined.Load()) {
+		primary, failure := string(g.Primary()), g.PathFailure()
+		switch {
+		case primary == "":
+		case failure != "":
+			out.Message = "new clients cannot connect to " + primary + ": " + printable.Text(failure)
+		default:
+			out.Message = strings.TrimSuffix("clients are routed to "+primary+"; "+g.ClusterMismatch(), "; ")
+		}
+		query := r.URL.Query()
+		failsReady := query.Get("ready") != "" && (primary == "" || failure != "")
+		failsRejoined := query.Get("rejoined") != "" && primary == "" && !rejoined.Load()
+		if failsReady || failsRejoined {
 			out.OK = false
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}

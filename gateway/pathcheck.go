@@ -26,7 +26,9 @@ const (
 	pathRecheckInterval = 2 * time.Second
 	// pathCheckTimeout is about what a client waits. An overloaded server that answers within it is no failure.
 	pathCheckTimeout = 10 * time.Second
-	maxFailureBytes  = 200 // so that the statistics stay below maxStatsBytes
+	// failuresToDistrust is how many checks of one primary must fail in a row. A single one may have met its crash.
+	failuresToDistrust = 2
+	maxFailureBytes    = 200 // so that the statistics stay below maxStatsBytes
 )
 
 // pathCheck is what the gateway knows of the way of a new client to the primary. Gateway.mu guards it.
@@ -37,6 +39,9 @@ type pathCheck struct {
 	failedAt time.Time
 	// unreachable is the primary, if the failure is that of TCP's handshake with it. That node may then hand over.
 	unreachable cluster.NodeName
+
+	server   cluster.NodeName // the primary at the last check; empty: there was none
+	failures int              // of checks in a row that began with that primary
 }
 
 // record takes the result of a check that began at some time. The first of several failures counts.
@@ -45,6 +50,27 @@ func (p *pathCheck) record(failure string, began time.Time) {
 		p.failedAt = began
 	}
 	p.failure = strings.ToValidUTF8(failure[:min(len(failure), maxFailureBytes)], "")
+}
+
+// countAgainst notes which primary the last result is about. A new primary is not blamed for the outage before it.
+func (p *pathCheck) countAgainst(server cluster.NodeName) {
+	if p.failure == "" || server != p.server {
+		p.server, p.failures = server, 0
+	}
+	if p.failure != "" {
+		p.failures++
+	}
+}
+
+// PathFailure returns what a new client is told although there is a primary, or "" if it is not known to fail.
+func (g *Gateway) PathFailure() string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	to, hasPrimary := g.m.primary()
+	if !hasPrimary || to.Node != g.path.server || g.path.failures < failuresToDistrust {
+		return ""
+	}
+	return g.path.failure
 }
 
 func (p *pathCheck) report(now time.Time) view.GatewayPath {
@@ -92,6 +118,7 @@ func (g *Gateway) checkPath(ctx context.Context, before uint64) (logins uint64, 
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.path.record(failure, began)
+	g.path.countAgainst(to.Node)
 	g.path.unreachable = unreachable
 	if failure != "" {
 		return logins, pathRecheckInterval

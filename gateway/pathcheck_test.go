@@ -60,12 +60,23 @@ func TestPathCheck(t *testing.T) {
 	if check(0, "FATAL:  too many clients").Unreachable != "" {
 		t.Error("a server that answers counts as unreachable")
 	}
+	if got := l.g.PathFailure(); got != "" {
+		t.Errorf("one failure counts against the primary: %s", got)
+	}
 	l.g.mu.Lock()
 	l.g.path.failedAt = time.Now().Add(-time.Minute)
 	l.g.mu.Unlock()
 	_ = postgres.Close()
 	if got := check(0, "unreachable"); got.FailingMS < time.Minute.Milliseconds() || got.Port == 0 || got.Unreachable != "a" {
 		t.Errorf("a second failure gives %+v", got)
+	}
+	if got := l.g.PathFailure(); !strings.Contains(got, "unreachable") {
+		t.Errorf("after two failures the gateway says %q", got)
+	}
+	l.b.publish(view.Service{Cluster: "c", Epoch: 3, Writes: true})
+	l.waitPrimary("b")
+	if got := l.g.PathFailure(); got != "" {
+		t.Errorf("the next primary inherits %q", got)
 	}
 	if check(1, ""); probes.Load() != 2 { // a count that differs stands for a client's login
 		t.Errorf("%d probes", probes.Load())

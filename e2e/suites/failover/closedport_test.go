@@ -36,6 +36,10 @@ func TestClosedPort(t *testing.T) {
 	notes = tc.AddNote("before the second")
 	old = tc.PrimaryNode()
 	iptables(tc, old, dropAll)
+	tc.Eventually("the gateway to fail its health check", func(ctx context.Context) error {
+		err := harness.GatewayReady(ctx, gateway)
+		return harness.ContainsAll(fmt.Sprint(err), []string{"new clients cannot connect to " + old})
+	})
 	expectHandover(tc, old)
 	tc.Eventually("the gateway to be ready", func(ctx context.Context) error { return harness.GatewayReady(ctx, gateway) })
 	iptables(tc, old, "-F INPUT")
