@@ -87,7 +87,7 @@ type (
 	}
 	// FilesSeen lists files whose permissions would make a rewind, clone or base backup fail (PROTOCOL 8.13).
 	FilesSeen struct{ Denied []string }
-	// EntranceSeen lists what keeps the clients of gateways from this node, if it is the primary (PROTOCOL 16.51).
+	// EntranceSeen lists what keeps the clients of gateways from the primary, as far as this node can tell (PROTOCOL 16.51).
 	EntranceSeen struct{ Problems cluster.Problems }
 	// LogSeen counts the lines that the container's log has lost since its reader last caught up (PROTOCOL 4.10).
 	LogSeen struct{ Dropped uint64 }

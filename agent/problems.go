@@ -67,8 +67,10 @@ func (m *Machine) listProblems() (l cluster.Problems) {
 	}
 	l = append(l, n.found...)
 	m.ports.addProblem(&l, m.opt.Port, &n.closedPrimary)
-	if n.serving { // after their possible causes
-		l = append(l, m.entrance...)
+	for _, p := range m.entrance { // after their possible causes
+		if n.serving || p.Severity != cluster.SeverityCritical { // a former primary no longer knows whether clients fail
+			l = append(l, p)
+		}
 	}
 	m.speed.addProblem(&l, &n.slowPrimary)
 	m.addBackupProblems(&l)

@@ -4,6 +4,7 @@ package node
 
 import (
 	"context"
+	"net"
 	"slices"
 
 	"github.com/pgquorum/pgquorum/agent"
@@ -22,7 +23,8 @@ func (e entranceWatch) run(ctx context.Context) {
 		return
 	}
 	w := entrance.Watcher{
-		StateDir: stateDir, Expected: cfg.ShareSockets, Linked: e.n.gateways.Gateways, Serves: e.serves, Absent: e.absentMembers, After: e.n.pulse.After,
+		StateDir: stateDir, Expected: cfg.GatewayExpected || cfg.ShareSockets, Linked: e.n.gateways.Gateways, Serves: e.serves,
+		Absent: e.absentMembers, Machines: e.otherMachines, After: e.n.pulse.After,
 		Report: func(l cluster.Problems) { e.n.loop.Post(agent.EntranceSeen{Problems: l}) },
 	}
 	w.Run(ctx)
@@ -46,4 +48,23 @@ func (e entranceWatch) absentMembers() (names []cluster.NodeName) {
 		}
 	}
 	return names
+}
+
+// otherMachines returns the other members by the addresses at which they were last reached, without those that share this
+// node's address.
+func (e entranceWatch) otherMachines() map[string]cluster.Member {
+	state := e.n.fsm.State()
+	if state == nil {
+		return nil
+	}
+	self := e.n.opt.Agent.Self
+	reached, own := e.n.links.book.All(), hostOfNode(e.n.tr.Load().Links(), self, self)
+	machines := map[string]cluster.Member{}
+	for _, m := range state.Members {
+		host, _, err := net.SplitHostPort(reached[m.Name])
+		if err == nil && m.Inc != self && host != own {
+			machines[host] = m
+		}
+	}
+	return machines
 }

@@ -15,50 +15,100 @@ import (
 // patience is how long clients may fail before that is a problem. Restarts and failovers take less.
 const patience = 30 * time.Second
 
-// Situation is what the primary knows apart from its Roster.
+const goneRemedy = "Start its container or, if it runs, read its log and check the network"
+
+// Situation is what a node knows apart from its Roster.
 type Situation struct {
 	Now          time.Time
 	ServingSince time.Time // zero: this node is not the serving primary
-	// Expected means that the project's files have a gateway, and that the application has no other way in.
+	// Expected means that the project's files have a gateway on each node's machine, for the applications there.
 	Expected bool
-	// Absent are the members without a link. Their own gateways have their names, and need no second message.
+	// WithoutOwnSince is since when no gateway has been linked but those of other members' machines. Zero: one is.
+	WithoutOwnSince time.Time
+	// Absent are the members without a link.
 	Absent []cluster.NodeName
+	// Machines are the other members by their IP addresses. A gateway that links from such an address is on that machine.
+	Machines map[string]cluster.Member
 }
 
-func (s Situation) hasLasted(since time.Time) bool { return s.Now.Sub(since) >= patience }
+func (s Situation) hasLasted(since time.Time) bool {
+	return !since.IsZero() && s.Now.Sub(since) >= patience
+}
 
-// Problems returns what keeps clients from the primary. Only that node can tell: a gateway works without its links to the others.
-func (r *Roster) Problems(s Situation) (l cluster.Problems) {
-	if s.ServingSince.IsZero() || !s.hasLasted(s.ServingSince) { // gateways may still describe the outage before
-		return nil
+// isReportedElsewhere reports whether another message covers a gateway that is gone: that about the node which has gone with
+// it, or that of the node which expects it.
+func (s Situation) isReportedElsewhere(e Entry) bool {
+	if slices.Contains(s.Absent, cluster.NodeName(e.Name)) { // a node's own gateway has its name
+		return true
 	}
-	var gone []string
-	linked, mayReturn := 0, false
+	neighbor, hasNeighbor := s.Machines[e.Address]
+	if !hasNeighbor {
+		return false
+	}
+	return slices.Contains(s.Absent, neighbor.Name) || (s.Expected && !neighbor.Witness)
+}
+
+// Problems returns what keeps clients from the primary. Only that node can tell, because a gateway works without its links to
+// the others. A standby only reports that its own machine lacks the gateway that is expected there.
+func (r *Roster) Problems(s Situation) (l cluster.Problems) {
+	var linked, gone []Entry
+	mayReturn := false
 	for _, e := range r.Entries {
 		switch {
 		case !e.isGone():
-			linked++
-			l = append(l, e.problems(s)...)
-		case !s.hasLasted(e.Gone):
+			linked = append(linked, e)
+		case s.hasLasted(e.Gone):
+			gone = append(gone, e)
+		default:
 			mayReturn = true
-		case !slices.Contains(s.Absent, cluster.NodeName(e.Name)):
-			gone = append(gone, printable.Text(e.Name))
 		}
 	}
-	const remedy = "Start its container or, if it runs, read its log and check the network"
+	isPrimary := s.hasLasted(s.ServingSince) // until then, gateways may still describe the outage before
+	if len(linked) == 0 {
+		if !isPrimary || mayReturn {
+			return nil
+		}
+		return problemsWithoutGateways(s, gone)
+	}
+
+	if isPrimary {
+		for _, e := range linked {
+			l = append(l, e.problems(s)...)
+		}
+	}
+	gone = slices.DeleteFunc(gone, s.isReportedElsewhere)
 	switch {
-	case linked == 0 && mayReturn:
-	case linked == 0 && len(gone) > 0:
-		l.Add("gateway_gone", cluster.SeverityCritical, "no gateway is left to let clients in: "+describeGone(gone), remedy)
-	case linked == 0 && s.Expected:
-		l.Add("gateway_gone", cluster.SeverityCritical, "no gateway is there to let clients in", remedy)
-	case len(gone) > 0:
-		l.Add("gateway_gone", cluster.SeverityWarning, describeGone(gone), remedy+". If you have removed it, this ends within an hour")
+	case s.Expected && s.hasLasted(s.WithoutOwnSince):
+		l.Add("gateway_gone", cluster.SeverityError, "its machine has no gateway for the applications there", goneRemedy)
+	case isPrimary && len(gone) > 0:
+		l.Add("gateway_gone", cluster.SeverityWarning, describeGone(gone), goneRemedy+". If you have removed it, this ends within an hour")
 	}
 	return l
 }
 
-func describeGone(names []string) string {
+func problemsWithoutGateways(s Situation, gone []Entry) (l cluster.Problems) {
+	switch {
+	case len(gone) > 0:
+		l.Add("gateway_gone", cluster.SeverityCritical, "no gateway is left to let clients in: "+describeGone(gone), goneRemedy)
+	case s.Expected:
+		l.Add("gateway_gone", cluster.SeverityCritical, "no gateway is there to let clients in", goneRemedy)
+	}
+	return l
+}
+
+// hasOwn reports whether a gateway is linked that is not on another member's machine.
+func (r *Roster) hasOwn(machines map[string]cluster.Member) bool {
+	return slices.ContainsFunc(r.Entries, func(e Entry) bool {
+		_, isElsewhere := machines[e.Address]
+		return !e.isGone() && !isElsewhere
+	})
+}
+
+func describeGone(gone []Entry) string {
+	var names []string
+	for _, e := range gone {
+		names = append(names, printable.Text(e.Name))
+	}
 	if len(names) > 1 {
 		return "the gateways " + strings.Join(names, ", ") + " are gone"
 	}

@@ -90,6 +90,54 @@ func TestGatewayOfAbsentNode(t *testing.T) {
 	s.pass(time.Minute, named("pg1"), "")
 }
 
+// TestGatewayOnEachMachine: three machines have a node and a gateway each. Whatever is lost, the nodes give one message at most.
+func TestGatewayOnEachMachine(t *testing.T) {
+	addresses := map[cluster.NodeName]string{"db1": "192.0.2.1", "db2": "192.0.2.2", "db3": "192.0.2.3"}
+	all := []cluster.NodeName{"db1", "db2", "db3"}
+	for name, c := range map[string]struct {
+		gateways []cluster.NodeName // the machines on which one is left
+		lost     []cluster.NodeName
+		want     string
+	}{
+		"nothing":               {gateways: all},
+		"a machine":             {gateways: all[:2], lost: all[2:]},
+		"a standby's gateway":   {gateways: all[:2], want: "db3 error: its machine has no gateway for the applications there"},
+		"the primary's gateway": {gateways: all[1:], want: "db1 error: its machine has no gateway for the applications there"},
+		"all gateways":          {want: "db1 critical: no gateway is left to let clients in: the gateways db, db, db are gone"},
+	} {
+		got := ""
+		for _, node := range all[:len(all)-len(c.lost)] {
+			machines, running := map[string]cluster.Member{}, all
+			for other, address := range addresses {
+				if other != node {
+					machines[address] = cluster.Member{Name: other}
+				}
+			}
+			w := Watcher{
+				StateDir: t.TempDir(), Expected: true, Serves: func(context.Context) bool { return node == "db1" }, Report: func(cluster.Problems) {},
+				Absent: func() []cluster.NodeName { return c.lost }, Machines: func() map[string]cluster.Member { return machines },
+				Linked: func() (linked []view.Gateway) {
+					for _, machine := range running {
+						linked = append(linked, view.Gateway{Name: "db", Address: addresses[machine]})
+					}
+					return linked
+				},
+			}
+			now := time.Now()
+			w.step(t.Context(), now)
+			running = c.gateways
+			w.step(t.Context(), now.Add(time.Hour))
+			w.step(t.Context(), now.Add(time.Hour+patience))
+			for _, p := range w.reported {
+				got += string(node) + " " + string(p.Severity) + ": " + p.Summary
+			}
+		}
+		if got != c.want {
+			t.Errorf("after the loss of %s the nodes say %q, want %q", name, got, c.want)
+		}
+	}
+}
+
 func TestRefusedClients(t *testing.T) {
 	s := newStory(t)
 	db := named("db")
@@ -117,7 +165,8 @@ func TestWatcher(t *testing.T) {
 	var problems cluster.Problems
 	template := Watcher{
 		StateDir: t.TempDir(), Linked: func() []view.Gateway { return linked }, Serves: func(context.Context) bool { return true },
-		Absent: func() []cluster.NodeName { return nil }, Report: func(l cluster.Problems) { problems = l },
+		Machines: func() map[string]cluster.Member { return nil },
+		Absent:   func() []cluster.NodeName { return nil }, Report: func(l cluster.Problems) { problems = l },
 	}
 	w, now := template, time.Now()
 	expect := func(want cluster.ProblemCode) {

@@ -33,14 +33,16 @@ type Watcher struct {
 	Linked   func() []view.Gateway
 	Serves   func(context.Context) bool
 	Absent   func() []cluster.NodeName
+	Machines func() map[string]cluster.Member
 	After    func(time.Duration) <-chan time.Time
 	// Report is called whenever the problems change.
 	Report func(cluster.Problems)
 
-	roster       Roster
-	saved        []byte
-	servingSince time.Time
-	reported     cluster.Problems
+	roster          Roster
+	saved           []byte
+	servingSince    time.Time
+	withoutOwnSince time.Time
+	reported        cluster.Problems
 }
 
 // Forget deletes the roster of a node that no longer accepts gateways. They were then removed on purpose.
@@ -67,7 +69,14 @@ func (w *Watcher) step(ctx context.Context, now time.Time) {
 	w.roster.Observe(now, w.Linked())
 	w.tryPorts(ctx, now)
 	w.save()
-	problems := w.roster.Problems(Situation{Now: now, ServingSince: w.servingSince, Expected: w.Expected, Absent: w.Absent()})
+	machines := w.Machines()
+	w.withoutOwnSince = cmp.Or(w.withoutOwnSince, now)
+	if w.roster.hasOwn(machines) {
+		w.withoutOwnSince = time.Time{}
+	}
+	problems := w.roster.Problems(Situation{
+		Now: now, ServingSince: w.servingSince, Expected: w.Expected, WithoutOwnSince: w.withoutOwnSince, Absent: w.Absent(), Machines: machines,
+	})
 	if !slices.Equal(problems, w.reported) {
 		w.reported = problems
 		w.Report(slices.Clone(problems))

@@ -91,6 +91,7 @@ func (p project) directory(dir, compose, own string) []file {
 	files = append(files, p.backups.directory()...)
 	env := fmt.Sprintf("# The volumes are named after the project. With another name, the nodes start with empty ones.\n"+
 		"COMPOSE_PROJECT_NAME=%s\nPGQUORUM_IMAGE=%s\n", p.name, p.image) + recommended + p.backups.env
+	env += "# It is a serious problem if the gateway db does not run. If you remove that service, delete the line.\nPGQUORUM_GATEWAY_EXPECTED=on\n"
 	if len(p.hosts) > 0 { // on one machine, all spares would take its memory
 		env += "# Gateways keep spare logins on the standbys, so that sessions go on sooner after a crash.\nPGQUORUM_GATEWAY_SPARES=on\n"
 	}

@@ -16,7 +16,8 @@ func TestOrchestratorsFollowInit(t *testing.T) {
 	shared, _, _ := strings.Cut(files["pg1/"+envFile], ownHeading)
 	_, initsGateway, _ := strings.Cut(files["pg1/"+composeFile], "\n  db:\n")
 	settings := regexp.MustCompile(`(?m)^(PGQUORUM_\w+)=(.*)$`).FindAllStringSubmatch(shared, -1)
-	settings = slices.DeleteFunc(settings, func(s []string) bool { return s[1] == "PGQUORUM_IMAGE" })
+	// An orchestrator puts its gateways on any machines, so no node can expect one on its own.
+	settings = slices.DeleteFunc(settings, func(s []string) bool { return s[1] == "PGQUORUM_IMAGE" || s[1] == "PGQUORUM_GATEWAY_EXPECTED" })
 	if len(settings) == 0 || initsGateway == "" {
 		t.Fatal("init writes no settings, or no gateway")
 	}

@@ -138,7 +138,7 @@ func TestHosts(t *testing.T) {
 		if files[n+"/.secrets/postgres_password"] != "old" || files[n+"/.secrets/pgquorum_secret"] != files["a/.secrets/pgquorum_secret"] {
 			t.Errorf("%s has other secrets", n)
 		}
-		expectCounts(t, files[n+"/.env"], map[string]int{"\nPGQUORUM_GATEWAY_SPARES=on\n": 1})
+		expectCounts(t, files[n+"/.env"], map[string]int{"\nPGQUORUM_GATEWAY_SPARES=on\n": 1, "\nPGQUORUM_GATEWAY_EXPECTED=on\n": 1})
 		if env := files[n+"/.env"]; !strings.Contains(env, "\nPGQUORUM_GATEWAY_HBA=on\n") || !strings.HasSuffix(env, "PGQUORUM_NODE="+n+"\nPGQUORUM_GATEWAY_NAME=db-"+n+"\n") {
 			t.Errorf("%s/.env is %q", n, env)
 		}
