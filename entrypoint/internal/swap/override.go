@@ -174,11 +174,6 @@ func (v override) socketMount() (m composefile.Mount, found bool) {
 	return composefile.Mount{Target: socketDir}, false
 }
 
-// nodeSocketsMount gives the gateway the sockets of a node.
-func nodeSocketsMount(service, node string) string {
-	return "- " + quote(socketVolume(service)+":"+path.Join(nodeSockets, node)+":ro")
-}
-
 func (v override) gateway() lines {
 	environment := lines{"PGQUORUM_GATEWAY_SOCKETS: " + nodeSockets}
 	if slices.ContainsFunc(guc.Options(v.server.Command), func(o guc.Option) bool { return o.Name == "port" }) {
@@ -188,9 +183,7 @@ func (v override) gateway() lines {
 	mounts := lines{replace(v.server.data, v.gatewayVolume())}
 	var dependencies lines
 	for _, node := range v.names {
-		if !v.spreads() { // otherwise the machine's file knows the node's name
-			mounts = append(mounts, nodeSocketsMount(node, node))
-		}
+		mounts.addf("- %s", quote(socketVolume(node)+":"+path.Join(nodeSockets, node)+":ro"))
 		dependencies.addf("%s: {condition: service_started}", quote(node))
 	}
 	l := slices.Concat(lines{"command: [pgquorum, gateway]"}, v.gatewayProgram(), v.common(environment, mounts))

@@ -143,9 +143,7 @@ func (s spread) peers(own Machine, environment lines) (l lines) {
 
 func (s spread) gatewayOn(m Machine) lines {
 	l := lines{"hostname: " + quote("gateway-"+m.Name)} // its name in the status
-	l = append(l, s.peers(m, nil)...)
-	l.nest("volumes:", lines{nodeSocketsMount(s.nodeService(), m.Name)})
-	return l
+	return append(l, s.peers(m, nil)...)
 }
 
 func (s spread) nodeOn(m Machine) lines {

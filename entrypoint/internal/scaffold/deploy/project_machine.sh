@@ -232,7 +232,7 @@ start_node() {
 # runs_single_server: the service's container is not the gateway of this layout yet, which alone mounts the node's sockets.
 runs_single_server() {
 	server=$(containers "$db" -a)
-	[ -n "$server" ] && ! docker inspect -f '{{range .Mounts}}{{.Destination}} {{end}}' "$server" | grep -qF "/run/pgquorum-nodes/$node "
+	[ -n "$server" ] && ! docker inspect -f '{{range .Mounts}}{{.Destination}} {{end}}' "$server" | grep -qF "/run/pgquorum-nodes/$pg "
 }
 
 start_gateway() { bring_up "$db"; }
