@@ -162,7 +162,7 @@ func runGateway(ctx context.Context, cfg config.Config, reread secrets.Source, l
 	commands := gatewayHealth(g)
 	if cfg.GatewaySockets != "" {
 		nodes.Primary = g.Primary
-		local := sockets.Clients{Nodes: nodes, SocketDir: socketDir, Port: cfg.ServerPort(), PrimaryPort: g.PrimaryPort, Wait: cfg.GatewayWait, Log: log}
+		local := sockets.Clients{Nodes: nodes, SocketDir: socketDir, Port: cfg.ServerPort(), Wait: cfg.GatewayWait, Log: log}
 		if err := local.Start(ctx, opt.NodeEvents); err != nil {
 			return fmt.Errorf("%w: %w", errNoGateway, err)
 		}

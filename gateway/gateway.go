@@ -184,14 +184,6 @@ func (g *Gateway) Primary() cluster.NodeName {
 	return to.Node
 }
 
-// PrimaryPort returns the port of that node's Postgres, or 0 if clients have to wait.
-func (g *Gateway) PrimaryPort() int {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	to, _ := g.m.primary()
-	return to.Port
-}
-
 // HasServer reports whether clients of any port get a server. In a standby cluster, only readers do.
 func (g *Gateway) HasServer() bool {
 	g.mu.Lock()

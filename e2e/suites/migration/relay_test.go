@@ -139,14 +139,14 @@ func (p besideStandby) checkSilentPrimary() {
 // checkLargeStreams reads 400 MB in eight sessions, which must not cost the primary its lease.
 func (p besideStandby) checkLargeStreams() {
 	p.T.Helper()
-	const history = inGateway + "pgquorum history --json"
-	before := strings.Count(p.Sh(history), "election")
+	epoch := func() string { return harness.LineWith(p.Sh(inGateway+"pgquorum status --json || true"), `"epoch"`) }
+	before := epoch()
 	p.expect(`bash -c 'for i in $(seq 8); do
 		psql -U shop -c "copy (select repeat(chr(120), 99999) from generate_series(1, 500)) to stdout" &
 	done | wc -c'`, "400000000")
-	after := p.Sh(history)
-	if strings.Count(after, "election") != before {
-		p.T.Errorf("an election has begun during large streams:\n%s", after)
+	after := epoch()
+	if before == "" || after != before {
+		p.T.Errorf("before large streams: %s; after them: %s", before, after)
 	}
 }
 

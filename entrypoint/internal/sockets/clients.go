@@ -26,19 +26,13 @@ import (
 // Clients takes the clients in a gateway's container to the primary, which sees them as its own local ones.
 type Clients struct {
 	Nodes
-	SocketDir   string     // where they look for a server
-	Port        int        // of the gateway
-	PrimaryPort func() int // which may be another
-	Wait        time.Duration
-	Log         *slog.Logger
+	SocketDir string // where they look for a server
+	Port      int    // of the gateway, and of every node's Postgres
+	Wait      time.Duration
+	Log       *slog.Logger
 }
 
-func socketName(port int) string { return ".s.PGSQL." + strconv.Itoa(port) }
-
-// primarySocket is where the primary's Postgres listens, if it runs on this machine.
-func (c Clients) primarySocket(primary cluster.NodeName) string {
-	return c.path(primary, socketName(c.PrimaryPort()))
-}
+func (c Clients) serverSocket() string { return ".s.PGSQL." + strconv.Itoa(c.Port) }
 
 // waitingSocket is where clients are sent while there is no primary on this machine.
 func (c Clients) waitingSocket() string { return filepath.Join(c.SocketDir, "pgquorum-waiting.sock") }
@@ -69,8 +63,8 @@ func (c Clients) followPrimary(ctx context.Context, events <-chan struct{}) {
 		case <-events:
 		}
 		target := c.waitingSocket() // which can also say why a socket is missing
-		if node := c.Primary(); node != "" && exists(c.primarySocket(node)) {
-			target = c.primarySocket(node)
+		if node := c.Primary(); node != "" && exists(c.path(node, c.serverSocket())) {
+			target = c.path(node, c.serverSocket())
 		}
 		if target == linked {
 			continue
@@ -89,7 +83,7 @@ func exists(path string) bool {
 }
 
 func (c Clients) link(target string) error {
-	name := filepath.Join(c.SocketDir, socketName(c.Port))
+	name := filepath.Join(c.SocketDir, c.serverSocket())
 	if exists(name + ".lock") {
 		return fmt.Errorf("%s belongs to a server: give the gateway a directory of its own", name)
 	}
@@ -118,7 +112,7 @@ func (c Clients) hold(ctx context.Context, client *net.UnixConn) {
 	isOwnUser := isOwnUserOrRoot(client)
 	c.connect(ctx, client, func(primary cluster.NodeName) (net.Conn, error) {
 		if isOwnUser && c.isMounted(primary) {
-			return dialUnix(ctx, c.primarySocket(primary))
+			return dialUnix(ctx, c.path(primary, c.serverSocket()))
 		}
 		return c.dialRelay(ctx, relayRequest{Primary: primary, OwnUser: isOwnUser})
 	})

@@ -12,7 +12,7 @@ import (
 // NameFile is the file in a node's socket directory that holds the node's name.
 const NameFile = "pgquorum-node"
 
-const sharingAdvice = "give each node PGQUORUM_SHARE_SOCKETS=on, this gateway's version and user, and a volume at /var/run/postgresql, " +
+const sharingAdvice = "give each node PGQUORUM_SHARE_SOCKETS=on, this gateway's version, user and PGPORT, and a volume at /var/run/postgresql, " +
 	"and mount that volume under the node's name in PGQUORUM_GATEWAY_SOCKETS"
 
 // Nodes are the nodes whose socket directories a gateway's container has. Each directory has the name of its node's

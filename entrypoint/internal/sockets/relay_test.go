@@ -141,7 +141,7 @@ func TestRelayToAnotherMachine(t *testing.T) {
 	f := newFarNode(t, time.Minute)
 	port := f.listen("tcp", "127.0.0.1:0")
 	go greet(f.TakeLoopback(t.Context(), port), "gateway")
-	socket, dump := filepath.Join(f.SocketDir, socketName(5432)), strings.Repeat("a row of a dump\n", 1<<19)
+	socket, dump := filepath.Join(f.SocketDir, f.serverSocket()), strings.Repeat("a row of a dump\n", 1<<19)
 
 	c, err := net.Dial("unix", socket)
 	if got := exchange(t, c, err, dump); got != "socket:"+dump {
@@ -290,24 +290,16 @@ type halfCloser struct{ net.Conn }
 
 func (halfCloser) CloseWrite() error { return nil }
 
-// TestDirectoryOfService: a node is found in a directory with its service's name, and on another port than the gateway's.
+// TestDirectoryOfService: a node is found in a directory that has the name of its service.
 func TestDirectoryOfService(t *testing.T) {
 	l := newLab(t, time.Minute)
 	err := os.WriteFile(l.path("a", NameFile), []byte("db2"), 0o600)
 	if err != nil {
 		t.Fatal(err)
 	}
-	other := l.Clients
-	other.SocketDir, other.Port = filepath.Join(l.SocketDir, "other"), 6000
 	l.elect("db2")
-	l.events = make(chan struct{})
-	err = errors.Join(os.Mkdir(other.SocketDir, 0o700), other.Start(t.Context(), l.events))
-	if err != nil {
-		t.Fatal(err)
-	}
-	l.elect("db2")
-	target, _ := os.Readlink(filepath.Join(other.SocketDir, socketName(6000)))
-	if target != filepath.Join(l.Dir, "a", socketName(5432)) {
+	target, _ := os.Readlink(filepath.Join(l.SocketDir, l.serverSocket()))
+	if target != filepath.Join(l.Dir, "a", l.serverSocket()) {
 		t.Errorf("the socket leads to %s", target)
 	}
 }

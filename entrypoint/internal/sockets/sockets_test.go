@@ -38,12 +38,12 @@ func newLab(t *testing.T, wait time.Duration) *lab {
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	l := &lab{t: t, events: make(chan struct{})}
 	nodes := Nodes{Dir: filepath.Join(dir, "nodes"), Primary: func() cluster.NodeName { return l.primary.Load().(cluster.NodeName) }}
-	l.Clients = Clients{Nodes: nodes, SocketDir: dir, Port: 5432, PrimaryPort: func() int { return 5432 }, Wait: wait, Log: slog.New(slog.DiscardHandler)}
+	l.Clients = Clients{Nodes: nodes, SocketDir: dir, Port: 5432, Wait: wait, Log: slog.New(slog.DiscardHandler)}
 	for _, node := range []cluster.NodeName{"a", "b"} {
 		os.MkdirAll(l.path(node, ""), 0o700)
 		tcp := l.listen("tcp", "127.0.0.1:0")
 		go greet(tcp, "loopback of "+string(node))
-		go greet(l.listen("unix", l.path(node, socketName(5432))), "socket of "+string(node))
+		go greet(l.listen("unix", l.path(node, l.serverSocket())), "socket of "+string(node))
 		go ServeLoopback(t.Context(), l.listen("unix", l.path(node, LoopbackSocket)), func() int { return tcp.Addr().(*net.TCPAddr).Port })
 		go http.Serve(l.listen("unix", l.path(node, CommandSocket)), echo(string(node)))
 	}
@@ -102,13 +102,13 @@ func TestClientsFollowThePrimary(t *testing.T) {
 	l := newLab(t, time.Minute)
 	port := l.listen("tcp", "127.0.0.1:0")
 	go greet(l.TakeLoopback(t.Context(), port), "gateway")
-	socket, localhost := filepath.Join(l.SocketDir, socketName(5432)), port.Addr().String()
+	socket, localhost := filepath.Join(l.SocketDir, l.serverSocket()), port.Addr().String()
 	bySocket, byPort := l.dial(nil, "unix", socket), l.dial(nil, "tcp", localhost)
 	l.elect("a")
 	bySocket("socket of a")
 	byPort("loopback of a")
 	l.elect("b")
-	if target, _ := os.Readlink(socket); target != l.path("b", socketName(5432)) {
+	if target, _ := os.Readlink(socket); target != l.path("b", l.serverSocket()) {
 		t.Errorf("the socket leads to %s", target)
 	}
 	l.dial(nil, "tcp", localhost)("loopback of b")
