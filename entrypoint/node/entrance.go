@@ -22,8 +22,9 @@ func (e entranceWatch) run(ctx context.Context) {
 		_ = entrance.Forget(stateDir) // it would only be read once there is a key again
 		return
 	}
+	standsBehindGateway := cfg.ShareSockets && !cfg.Witness() // a witness may have the variables of the data nodes, but no application
 	w := entrance.Watcher{
-		StateDir: stateDir, Expected: cfg.GatewayExpected || cfg.ShareSockets, Linked: e.n.gateways.Gateways, Serves: e.serves,
+		StateDir: stateDir, Expected: cfg.GatewayExpected || standsBehindGateway, Linked: e.n.gateways.Gateways, Serves: e.serves,
 		Absent: e.absentMembers, Machines: e.otherMachines, After: e.n.pulse.After,
 		Report: func(l cluster.Problems) { e.n.loop.Post(agent.EntranceSeen{Problems: l}) },
 	}
