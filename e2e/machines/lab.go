@@ -203,8 +203,9 @@ func (l *Lab) Boot(ctx context.Context, machine string) error {
 	return nil
 }
 
-// daemonConfig pins the storage layout that loadImages relies on. Newer Docker versions default to another one.
-const daemonConfig = `{"storage-driver": "overlay2", "features": {"containerd-snapshotter": false}}`
+// daemonConfig pins the storage layout that loadImages relies on. Newer Docker versions default to another one. A
+// registry that Forward has put at the switch needs no TLS.
+const daemonConfig = `{"storage-driver": "overlay2", "features": {"containerd-snapshotter": false}, "insecure-registries": ["10.0.0.254/32"]}`
 
 // ensureDisk makes a machine's disk, with the images and nothing else, unless it has one.
 func (l *Lab) ensureDisk(ctx context.Context, machine string) error {

@@ -53,6 +53,18 @@ func OfficialImage(t *testing.T, major string) string {
 	return strings.TrimSpace(res.Stdout)
 }
 
+// MinifluxImage builds a real application from Debian's package, with psql and curl beside it.
+func MinifluxImage(t *testing.T) string {
+	t.Helper()
+	const name = "pgquorum-miniflux"
+	BashIn(t, ".", nil, `docker build -q -t `+name+` - <<-'END'
+		FROM `+OfficialImage(t, "18")+`
+		RUN cd /tmp && apt-get update -qq && apt-get install -y -qq --no-install-recommends curl && apt-get download miniflux && dpkg -x miniflux_*.deb /
+		ENTRYPOINT ["miniflux"]
+		END`)
+	return name
+}
+
 // ReleasedImage builds a past release on the base of the image under test.
 func ReleasedImage(t *testing.T, r release.Release) string {
 	t.Helper()

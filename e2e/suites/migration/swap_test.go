@@ -228,11 +228,7 @@ func flagsOf(t *testing.T, id string) string {
 // TestSwapRealApplication uses Miniflux through its API at each stage.
 func TestSwapRealApplication(t *testing.T) {
 	needs.Declare(t, needs.Long)
-	harness.BashIn(t, ".", nil, `docker build -q -t pgquorum-miniflux - <<-'END'
-		FROM `+harness.OfficialImage(t, "18")+`
-		RUN cd /tmp && apt-get update -qq && apt-get install -y -qq --no-install-recommends curl && apt-get download miniflux && dpkg -x miniflux_*.deb /
-		ENTRYPOINT ["miniflux"]
-		END`)
+	harness.MinifluxImage(t)
 	inBothLayouts(t, "feeds", "db", "feeds", func(s *shop) {
 		const categories = "docker compose exec -T app curl -fsS --noproxy '*' -u admin:hunter2 localhost:8080/v1/categories"
 		s.use = func() {

@@ -63,6 +63,12 @@ func debianTesting(t *testing.T) string {
 
 func startSiteOn(t *testing.T, system, label string, spare ...string) *site {
 	t.Helper()
+	return startSiteWith(t, system, label, nil, spare)
+}
+
+// startSiteWith gives the machines further images.
+func startSiteWith(t *testing.T, system, label string, images, spare []string) *site {
+	t.Helper()
 	name := harness.Reserve(t).Name
 	nextImage := "pgquorum:" + name
 	ctx := harness.Deadline(t, 30*time.Minute)
@@ -73,7 +79,7 @@ func startSiteOn(t *testing.T, system, label string, spare ...string) *site {
 	began := time.Now()
 	lab, err := machines.New(ctx, machines.Options{
 		Name: name, Dir: filepath.Join(os.TempDir(), name), System: system,
-		Names: slices.Concat(harness.HostNames[:3], []string{harness.AppHost}, spare), Images: []string{harness.Image(), nextImage},
+		Names: slices.Concat(harness.HostNames[:3], []string{harness.AppHost}, spare), Images: append([]string{harness.Image(), nextImage}, images...),
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -67,12 +67,18 @@ from_root() {
 	case $absolute in "${top%/}"/*) echo "${absolute#"${top%/}"/}" ;; *) return 1 ;; esac
 }
 
+# holds_output PATH: a large directory to which the service may write has dumps or logs, and nothing that it needs.
+holds_output() {
+	[ -d "$1" ] && is_among "$1" "$(entry writable)" && [ "$(du -sk "./$1" 2>/dev/null | cut -f1)" -gt 10240 ] || return 1
+	echo "$1 is not copied, because the service may write to it, and it has over 10 MB. Mount it with :ro if the service needs it." >&2
+}
+
 # collect_files fills $work/files with what every machine gets. What a copy would spoil becomes the user's job, as a further line
 # of the manifest: a file outside root, and one that only another user may read, such as a key that belongs to Postgres.
 collect_files() {
 	top=$(root_here) owner=$(stat -c %u "$own")
-	{ entry copy; entry secret; echo "$own/manifest"; } | while IFS= read -r path; do
-		[ -e "$path" ] || continue
+	{ entry copy; entry secret; } | while IFS= read -r path; do
+		[ -e "$path" ] && ! holds_output "$path" || continue
 		if name=$(from_root "$path") && [ -z "$(find -L "./$path" ! -user "$owner" ! -user "$(id -u)" ! -perm -004 -prune)" ]; then
 			(cd "$top" && find -L "./$name" -type f) | sed 's|/\./|/|g; s|^\./||' | copy "$top" "$work/files"
 		else

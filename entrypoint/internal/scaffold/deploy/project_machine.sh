@@ -51,10 +51,13 @@ is_installed() { [ -f "$dir/$machine_file" ] && grep -qsF "$own/machine.yml" "$d
 # is_superseded FILE: the two files that deploy puts in force replace those of a swap on one host, which init has found unedited.
 is_superseded() { is_among "$1" "$override" "$machine_file" && ! is_installed; }
 
-# one_host_nodes OPTION... prints the containers of a swap on one host. Their services are the first node's name with each number.
+# one_host_nodes prints the containers of a swap on one host. Their services are the first node's name with each number, but the
+# user may have a service of such a name too.
 one_host_nodes() {
 	stem=$(first_node | sed 's/[0-9]*$//')
-	for number in 1 2 3 4 5; do containers "$stem$number" "$@"; done
+	for container in $(for number in 1 2 3 4 5; do containers "$stem$number" -a; done); do
+		if docker inspect -f '{{.Config.Env}}' "$container" | grep -q PGQUORUM_SHARE_SOCKETS=; then echo "$container"; fi
+	done
 }
 
 # run_program OPTIONS IMAGE ARGUMENT... runs pgquorum in a container of its own.
@@ -86,14 +89,14 @@ check_files() {
 	check_place
 	check_edits
 	read_config "$state/new" || fail "$node: Compose rejects the files. Correct them. It needs version 2.26 or later."
-	if ! is_installed && [ -n "$(containers "$db" -a; one_host_nodes -a)" ]; then
+	if ! is_installed && [ -n "$(containers "$db" -a; one_host_nodes)" ]; then
 		echo "state alone"
 	else
 		echo "state $(node_state)"
 	fi
 	if is_installed; then echo "installed yes"; fi
 	if is_ready; then echo "ready yes"; fi
-	if [ -n "$(one_host_nodes -a)" ]; then echo "swapped yes"; fi
+	if [ -n "$(one_host_nodes)" ]; then echo "swapped yes"; fi
 	echo "raft $(entry raft-port)"
 	is_witness "$node" || echo "postgres $(entry postgres-port)"
 	echo "user $(setting user | grep -vx root || echo postgres)"
@@ -218,7 +221,7 @@ make_data_directory() {
 # start_node [OPTION...] also replaces what has served on this machine alone, which must let go of the data.
 start_node() {
 	make_data_directory || return
-	former=$(one_host_nodes -a)
+	former=$(one_host_nodes)
 	if [ -z "$former" ] && ! runs_single_server; then
 		bring_up "$@" "$pg"
 		return
