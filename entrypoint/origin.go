@@ -47,11 +47,12 @@ func (m *member) planOrigin(replaced string) {
 	m.old.Guard = func() error { return origin.Guard(replaced, m.dataDir, m.major) }
 	switch {
 	case m.cfg.Restore != "" || !m.cfg.Follow.Empty(): // the data comes from elsewhere
+	case m.lastEnd != nil: // the guard is that of a spare copy, whose cluster has left its data on another node
 	case origin.Guarded(replaced):
 		m.old.Missing = "its volume has had a database, but " + m.dataDir + " is empty: correct PGDATA, or restore a backup; " +
 			"if the database is to be empty, give it an empty volume"
 	case !m.cfg.Adopt:
-		m.log.Warn("there is no data to adopt, so a new cluster begins with an empty database: if you expected data, check the names of the project and the volume", "path", replaced)
+		m.log.Warn("there is no data to adopt, so unless another node has some, the database begins empty: if you expected data here, check the names of the project and the volume", "path", replaced)
 	}
 }
 

@@ -5,6 +5,8 @@ package main
 import (
 	"log/slog"
 	"testing"
+
+	"github.com/pgquorum/pgquorum/cluster"
 )
 
 func TestGuardedVolumeFormsNoEmptyCluster(t *testing.T) {
@@ -20,5 +22,10 @@ func TestGuardedVolumeFormsNoEmptyCluster(t *testing.T) {
 	}
 	if plan("").old.Missing == "" || plan("latest").old.Missing != "" {
 		t.Error("once the data is gone, only a restore may form a cluster")
+	}
+	spare := &member{dataDir: dir + "/cluster/data", lastEnd: &cluster.Demotion{}}
+	spare.planOrigin(dir)
+	if spare.old.Missing != "" {
+		t.Errorf("after a departure to another node: %s", spare.old.Missing)
 	}
 }
