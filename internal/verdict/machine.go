@@ -30,5 +30,5 @@ func NextStep(d status.Doc) string {
 	case slices.Contains(d.Risks, status.RiskNoBackups), slices.Contains(d.Risks, status.RiskLocalBackups):
 		return "back up to a bucket elsewhere, so that the data outlives this machine (docs/guides/backup.md)"
 	}
-	return "move to three machines, so that the database survives the loss of one (docs/guides/spread.md)"
+	return "move to three machines with `init --from FILE --hosts A,B,C`, so that the database survives the loss of one (docs/guides/spread.md)"
 }
