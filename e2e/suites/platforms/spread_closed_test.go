@@ -1,0 +1,104 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build e2e
+
+package platforms
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/e2e/internal/harness"
+	"github.com/pgquorum/pgquorum/internal/needs"
+)
+
+// sharedBackups is one directory on all machines.
+const sharedBackups = "/run/backups"
+
+// TestSpreadClosed spreads a swap of one node whose network is internal, and whose image has to be built. Nothing may open but the
+// nodes' two ports. Then it goes back to a single server, and is spread again.
+func TestSpreadClosed(t *testing.T) {
+	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
+	p := startHardenedProject(t)
+	p.run(first, initLine+" --nodes 1 --backup ./backups >/dev/null; docker compose --progress quiet up -d")
+	p.await(first, asApp("INSERT INTO notes VALUES ('swapped')"))
+	p.run(first, "docker compose exec -T db pgquorum backup --wait")
+
+	p.run(first, "if "+initLine+" --hosts 10.0.0.1,10.0.0.2,10.0.0.3; then exit 1; fi", "other machines cannot reach", "nothing was written")
+	p.sh(first, `docker run --rm -v "$PWD/backups/db:/from" -v `+sharedBackups+":/to --entrypoint cp postgres:18 -a /from/. /to")
+	earlierBackups := p.baseBackups(first)
+	p.run(first, initHosts("10.0.0.1,10.0.0.2,10.0.0.3 --backup "+sharedBackups)+deployLine)
+	for _, machine := range []string{first, second, third} {
+		p.sh(machine, "docker compose up -d")
+		p.run(machine, asApp("INSERT INTO notes VALUES ('"+machine+"')"))
+		p.checkClosed(machine)
+	}
+	if now := p.baseBackups(second); !strings.Contains(now, earlierBackups) {
+		t.Errorf("the base backups were %s, and are %s", earlierBackups, now)
+	}
+
+	p.run(first, p.block("spread-leave"))
+	p.await(first, asApp("SELECT 1"))
+	p.run(first, initHosts("10.0.0.1,10.0.0.2,10.0.0.3")+deployLine) // the other machines still have their guards and copies
+
+	p.must(p.lab.PowerCut(p.ctx, first))
+	p.await(second, asApp("INSERT INTO notes VALUES ('without the first') ON CONFLICT DO NOTHING"))
+	p.run(third, asApp("INSERT INTO notes VALUES ('last')"))
+	p.run(third, psql("SELECT count(*) FROM notes"), `^7\n$`)
+}
+
+// startHardenedProject starts the single server on the first machine, with one row.
+func startHardenedProject(t *testing.T) *project {
+	official := harness.OfficialImage(t, "18")
+	p := &project{site: startSiteWith(t, debianTesting(t), "com.docker.compose.service=", []string{official}, nil)}
+	share := t.TempDir()
+	for _, machine := range []string{first, second, third} {
+		p.sh(machine, "docker tag "+harness.Image()+" pgquorum:18; docker tag "+official+" postgres:18")
+		p.asRoot(machine, fmt.Sprintf("mkdir %s; mount --bind %s %[1]s; chmod 1777 %[1]s", sharedBackups, share))
+	}
+	compose, err := os.ReadFile("e2e/testdata/hardened/compose.yml")
+	p.must(err)
+	p.sh(first, "mkdir -p feeds/data; cd feeds; chmod 1777 data; echo hunter2 >password.txt; chmod 644 password.txt\n"+
+		"cat >compose.yml <<'END'\n"+string(compose)+"END\ndocker compose up -d")
+	p.await(first, asApp("CREATE TABLE notes (note text PRIMARY KEY); INSERT INTO notes VALUES ('plain')"))
+	return p
+}
+
+func asApp(statement string) string {
+	return `docker compose exec -T app psql -XAtqw -c "` + statement + `"`
+}
+
+// baseBackups names the oldest base backup that a machine's node sees, with its cluster's folder.
+func (p *project) baseBackups(machine string) string {
+	p.t.Helper()
+	found := p.sh(machine, "docker compose exec -T db sh -c 'ls -d /pgquorum-backup/*/base/* | head -n 1'")
+	if !strings.Contains(found, "/base/") || strings.Contains(found, "*") {
+		p.t.Fatalf("there is no base backup: %s", found)
+	}
+	return found
+}
+
+func (p *project) checkClosed(machine string) {
+	p.t.Helper()
+	own := p.lab.Address(machine)
+	const published = "docker ps --format '{{.Ports}}' | tr -s ', ' '\\n' | sed -n 's/->.*//p' | grep -v '^127.0.0.1:' | sort"
+	p.run(machine, published, "^"+own+":7432\n"+own+":7433\n$")
+
+	// The application has no way to any machine, although its gateway has.
+	other := p.lab.Address(second)
+	if machine == second {
+		other = p.lab.Address(third)
+	}
+	probe := " pg_isready -t 2 -p 7433 -h " + other + " || true"
+	p.run(machine, "docker compose exec -T db"+probe, "accepting connections")
+	p.run(machine, "docker compose exec -T app"+probe, "no response")
+
+	// The rules trust 127.0.0.1, which is not the machine's.
+	p.run(machine, psql("SELECT auth_method FROM pg_hba_file_rules WHERE address = '127.0.0.1' AND database = '{all}' AND user_name = '{all}'"), "trust")
+	const onHost = "docker run --rm --network host --entrypoint psql postgres:18 -XAtw -U feeds -c 'SELECT 1' "
+	p.run(machine, onHost+"-h "+own+" -p 7433 || true", "no password supplied")
+	p.run(machine, onHost+"-h 127.0.0.1 -p 7433 || true", "Connection refused")
+	p.run(machine, onHost+"-h "+own+" -p 5544 || true", "Connection refused")
+}
