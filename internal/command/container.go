@@ -22,6 +22,7 @@ var (
 	Checksums = Param{Name: "checksums", Help: "with --from: enable data checksums while the server is stopped"}
 	EnvFile   = Param{Name: "env_file", Kind: KindText, Placeholder: "FILE", List: true, Help: "with --from: the --env-file with which you run docker compose (default: as before)"}
 	Build     = Param{Name: "build", Help: "with --from: build the program into an image, if the host cannot run a mounted one"}
+	Refresh   = Param{Name: "refresh", Help: "for the script deploy: repeat --from outside a container, and leave the ignore files and the README alone"}
 
 	RestoreTarget = Param{Name: "restore", Kind: KindText, Placeholder: "TARGET", Help: "with --from: fill the empty volumes once from the backups; latest, a time, or off to withdraw it"}
 )
@@ -30,7 +31,7 @@ func containerCommands() []Spec {
 	return []Spec{
 		{
 			Op: "init", Help: "write Compose files for an existing database, a new cluster or a machine",
-			Params: []Param{From, EnvFile, Service, NodeCount, Checksums, Build, RestoreTarget, Dir, Image, Project, Hosts, Join, Witness, BackupTo}, Words: initWords,
+			Params: []Param{From, EnvFile, Service, NodeCount, Checksums, Build, RestoreTarget, Dir, Image, Project, Hosts, Join, Witness, BackupTo, Refresh}, Words: initWords,
 			Examples: []Example{
 				{"--from compose.yml", "make the database of that project highly available"},
 				{"--from compose.yml --hosts 10.0.0.1,10.0.0.2,10.0.0.3", "and let it survive the loss of a machine"},

@@ -16,6 +16,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/composefile"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/swap"
 	"github.com/pgquorum/pgquorum/internal/command"
@@ -27,7 +28,7 @@ const (
 )
 
 func checkCombination(args command.Args) error {
-	excluded, rule := []command.Param{command.EnvFile, command.Service, command.NodeCount, command.Checksums, command.Build, command.RestoreTarget}, "needs --from"
+	excluded, rule := []command.Param{command.EnvFile, command.Service, command.NodeCount, command.Checksums, command.Build, command.RestoreTarget, command.Refresh}, "needs --from"
 	if args.Given(command.From) {
 		excluded = []command.Param{command.Image, command.Project, command.Join}
 		rule = "does not go with --from, which keeps the project and its image"
@@ -55,6 +56,8 @@ type swapper struct {
 	target  swap.Target
 	options swap.Options
 	backups backups // zero without --backup, even if an earlier run had it
+	// refreshes: the deploy script runs init on the host itself, perhaps on one that has only the database's part of the project.
+	refreshes bool
 }
 
 // changes are what a run does, in this order.
@@ -67,9 +70,15 @@ type changes struct {
 }
 
 func swapIn(podman bool, args command.Args, c Container, stdout io.Writer) (err error) {
-	var s swapper
+	if podman && args.Given(command.Hosts) {
+		return fmt.Errorf("--from with --hosts needs Docker, as its script %s does: for Podman, see docs/guides/install.md", swap.DeployFile)
+	}
+	s := swapper{refreshes: args.Bool(command.Refresh)}
 	if s.view, err = newView(args.Text(command.Dir), args.List(command.From), c.MountTable); err != nil {
 		return err
+	}
+	if s.refreshes {
+		s.view.home = config.Lookup(c.Env, "HOME")
 	}
 	if s.mounted, err = os.OpenRoot(s.view.mounted); err != nil {
 		return err
@@ -84,7 +93,7 @@ func swapIn(podman bool, args command.Args, c Container, stdout io.Writer) (err 
 		forRuntime = strings.NewReplacer("docker compose", "podman compose", "docker run", "podman run")
 	}
 	planned, err := s.plan(args, c)
-	if missed, unseen := errors.AsType[unseenError](err); unseen {
+	if missed, unseen := errors.AsType[unseenError](err); unseen && !s.refreshes {
 		err = fmt.Errorf("%w\n%s", err, forRuntime.Replace(s.view.widerCommand(missed, args, c.Image)))
 	}
 	if err != nil {
@@ -318,7 +327,7 @@ func (s *swapper) files(plan swap.Plan, program, image string) []file {
 	files := []file{
 		{path: s.target.Dir, mode: fs.ModeDir | 0o700},
 		{path: s.path(gitIgnoreFile), text: gitIgnore, mode: 0o644}, // before anything that it has to cover
-		{path: s.path(swap.ReadmeFile), text: s.readme(image), mode: 0o644},
+		{path: s.path(swap.ReadmeFile), text: s.readme(image), mode: 0o644, keepText: s.refreshes},
 	}
 	for _, name := range []string{swap.SecretFile, swap.GatewayKeyFile} {
 		secret := file{path: s.path(name), text: randomHex(24) + "\n", mode: 0o600, keepText: true} // PID 1 reads it, and SQL cannot

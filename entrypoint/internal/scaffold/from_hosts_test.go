@@ -89,6 +89,28 @@ func TestHostsRepeated(t *testing.T) {
 	expectCounts(t, p.swap("")[override], map[string]int{"machine.yml": 0, "hostname: db3": 1})
 }
 
+// TestHostsRefresh: on the host, init finds the files outside the project without mounts, and writes nothing outside its directory.
+func TestHostsRefresh(t *testing.T) {
+	p, home := newUserProject(t), newUserProject(t)
+	before := p.swap(hostsFlag)
+	home.write("db.env", "POSTGRES_USER=shop")
+	must(t, os.Remove(filepath.Join(p.dir, dockerIgnoreFile)))
+	p.write("compose.yml", "services: {app: {build: ..}, db: {image: 'postgres:17', volumes: ['./data:/var/lib/postgresql/data'], "+
+		"env_file: ['~/db.env', {path: ../optional.env, required: false}]}}")
+	after := p.swap("--refresh", "HOME="+home.dir)
+	expectCounts(t, after[manifest], map[string]int{"needs ~/db.env": 1, "optional": 0})
+	if after[dockerIgnoreFile] != "" || after["pgquorum-db/README.md"] != before["pgquorum-db/README.md"] {
+		t.Error("it has written more than the script needs")
+	}
+}
+
+func TestHostsRefuseRestoreOnAMember(t *testing.T) {
+	p := newUserProject(t)
+	p.swap(hostsFlag + " --backup /mnt/backups")
+	p.deploy()
+	p.refuses("--from compose.yml --restore latest", "a machine of the cluster")
+}
+
 // TestHostsBesideAnOverride: COMPOSE_FILE has to name the override before the script writes it.
 func TestHostsBesideAnOverride(t *testing.T) {
 	p := newUserProject(t)

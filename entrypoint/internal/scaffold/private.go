@@ -72,6 +72,9 @@ func (s *swapper) privateDirs() []string {
 
 // ignoreFiles returns the additions to the user's ignore files, and a note on the builds that init cannot locate.
 func (s *swapper) ignoreFiles(e exclusions) (files []file, note string, err error) {
+	if s.refreshes {
+		return nil, "", nil
+	}
 	var private []string
 	for _, dir := range s.privateDirs() {
 		reached, err := s.view.reach(dir)

@@ -28,6 +28,7 @@ type view struct {
 	project string   // that of the first compose file
 	files   []string // of --from, from there
 	onHost  string   // the project's directory within its file system; empty if unknown
+	home    string   // the user's directory, if init runs on the host itself
 
 	levels    int      // how far above the project a path has led
 	elsewhere []string // files that were read by an absolute path, or from the home directory
@@ -110,6 +111,12 @@ func (v *view) reach(name string) (string, error) {
 }
 
 func (v *view) read(name string) ([]byte, error) {
+	if v.home != "" { // nothing is hidden
+		if rest, inHome := strings.CutPrefix(name, "~/"); inHome {
+			name = path.Join(v.home, rest)
+		}
+		return bounded.ReadSettingFile(under(v.project, name))
+	}
 	if isElsewhere(name) {
 		return v.readElsewhere(name)
 	}

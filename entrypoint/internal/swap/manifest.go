@@ -116,7 +116,7 @@ func (s spread) dataFacts() (l lines) {
 
 // initArguments repeat this run. The options that they leave out are remembered.
 func (s spread) initArguments() []string {
-	words := []string{"init"}
+	words := []string{"init", "--refresh"}
 	for _, file := range s.files.users() {
 		words = append(words, "--from", file)
 	}
@@ -168,8 +168,11 @@ func (s spread) neededFiles() (l lines, err error) {
 	return l, nil
 }
 
-// serviceFiles returns what the service mounts from the host, except its data.
+// serviceFiles returns what the service mounts from the host, except its data, and the Dockerfile by which init knows its image.
 func (s spread) serviceFiles() (names []string) {
+	if b := s.server.Build; b != nil && s.files.exists(path.Join(b.Context, b.Dockerfile)) {
+		names = append(names, path.Join(b.Context, b.Dockerfile))
+	}
 	for _, m := range s.server.Mounts {
 		if m != s.server.data && s.isHostPath(m.Source) {
 			names = append(names, m.Source)
