@@ -2,6 +2,10 @@
 
 package agent
 
+// Between data centres, a change of primary spends most of its time on round trips. Some of them can be saved, at a cost
+// that does not pay on a LAN. So each node pings its peers, and treats the distant ones differently (PROTOCOL 5.14).
+// Safety never depends on these measurements.
+
 import (
 	"slices"
 	"time"
@@ -12,7 +16,8 @@ import (
 const (
 	pingInterval = time.Second
 
-	// From here on, the five round trips that PROTOCOL 5.5.j saves take longer than the promotion that it waits for.
+	// A standby that waits for the promotion before it attaches gets the history files with the answer, which saves five
+	// round trips (PROTOCOL 5.5.j). From this distance on, those take longer than the promotion.
 	distantRoundTrip = 15 * time.Millisecond
 
 	// A WAL receiver needs up to 14 round trips before it streams a new timeline, and polls may see no stream in between.
@@ -22,10 +27,10 @@ const (
 	socketWAL = 32 << 10
 )
 
-// distance is the time of a round trip to a peer (PROTOCOL 5.14). It stays zero for a program that answers no ping.
+// distance is the time of a round trip to a peer. It stays zero for a program that answers no ping.
 type distance struct {
-	pingedAt time.Duration
-	samples  [3]time.Duration // the latest first
+	pingedAt time.Duration    // zero: never
+	samples  [3]time.Duration // the last round trips, the latest first; zero: not measured yet
 }
 
 // roundTrip is the least of the samples, because a busy machine only adds to them.
@@ -40,7 +45,10 @@ func (d *distance) recordRoundTrip(took time.Duration) {
 
 // ping measures the distance again if that is due. An unused node keeps its samples, and saves the packets.
 func (p *peer) ping(m *Machine) {
-	if !m.unused() && m.dueSince(&p.pingedAt, pingInterval) {
+	if m.unused() {
+		return
+	}
+	if m.dueSince(&p.pingedAt, pingInterval) {
 		m.send(p.inc, cluster.Envelope{Ping: int64(m.now)})
 	}
 }
@@ -52,6 +60,7 @@ func (p *peer) streamsThroughShutdown(m *Machine) bool {
 	if mb == nil || !p.distant() || !m.present(p) {
 		return false
 	}
-	has, streams := m.walSenderOf(mb)
-	return streams && has.Flush+socketWAL >= m.pg.Position.LSN
+	sender, streams := m.walSenderOf(mb)
+	restFitsInSocket := sender.Flush+socketWAL >= m.pg.Position.LSN
+	return streams && restFitsInSocket
 }
