@@ -112,12 +112,41 @@ func (m *Machine) sendFlushed(pos cluster.Position) {
 	}
 }
 
-// watchFlushDuringStartup reports the flush position of a standby that does not accept connections yet to a primary
-// that waits for it. A prepared transaction can keep the standby from accepting connections, and only a client of the
-// primary can end that (PROTOCOL 5.6.g).
+// watchFlush has a standby watch its own flush position until the primary serves. Each advance comes as FlushSeen.
+func (m *Machine) watchFlush() {
+	isStandby := m.following() && !m.isPrimary()
+	if !isStandby || m.otherServes() || !m.mayStart(TaskWatchFlush, maxUrgentDelay) {
+		return
+	}
+	if m.due("watch", statusInterval) {
+		m.runTask(Task{Kind: TaskWatchFlush, Limit: 10 * time.Second, Timeline: m.st.Epoch().Timeline})
+	}
+}
+
+// repeatFlushReport sends the last flush position again while the watch lasts. The message may have been lost, and the
+// watch reports only changes.
+func (m *Machine) repeatFlushReport() {
+	if m.node.sentFlush.LSN == 0 || !m.tasks.inBackground(TaskWatchFlush) {
+		return
+	}
+	if m.due("flushed", statusInterval) {
+		m.sendFlushed(m.node.sentFlush)
+	}
+}
+
+// watchFlushDuringStartup reads the flush position from the WAL files of a standby that does not accept connections
+// yet. Without that, two nodes could wait for each other (PROTOCOL 5.6.g):
+//
+//  1. The standby accepts no connections until a certain transaction ends, which may be a prepared one.
+//  2. Only a client of the primary can end that transaction.
+//  3. The primary admits no clients until the standby has reported its flush position.
 func (m *Machine) watchFlushDuringStartup() {
-	if m.tasks.inForeground(TaskStartStandby) && m.now > m.tasks.foreground.began+time.Second && m.following() && !m.electing() && !m.otherServes() &&
-		!m.tasks.inBackground(TaskWatchFlush) && m.due("watch", time.Second) {
+	startIsSlow := m.tasks.inForeground(TaskStartStandby) && m.now > m.tasks.foreground.began+time.Second
+	primaryMayWait := m.following() && !m.electing() && !m.otherServes()
+	if !startIsSlow || !primaryMayWait || m.tasks.inBackground(TaskWatchFlush) {
+		return
+	}
+	if m.due("watch", time.Second) {
 		m.runTask(Task{Kind: TaskWatchFlush, Limit: time.Minute, Timeline: m.st.Epoch().Timeline, Unopened: true})
 	}
 }

@@ -2,6 +2,18 @@
 
 package agent
 
+// A node's image may differ from the one that wrote the data. Such a difference is silent and can be costly: under other
+// collations an index on text misses rows, and without an extension's library queries fail. So every node compares its
+// image with the data shortly after each epoch begins, and then every few minutes, in a background task (TaskCheckImage).
+//
+// If the collations differ, the same task goes on to check the indexes, which can take hours. A standby needs the
+// extension amcheck for that, which only the primary can create: the standby's status shows that it needs it, and the
+// primary's that it is there. On the primary, the task also lists what is not replicated, and carries out
+// `pgquorum reindex`.
+//
+// The findings never stop a node. They count against it in an election, and can keep readers away (PROTOCOL 5.4.e to
+// 5.4.j).
+
 import (
 	"cmp"
 	"fmt"
@@ -12,47 +24,59 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// imageState is how this image differs from the one that created the data, for example in collation versions.
+// imageState is what the image checks have found, and when the next one is due.
 type imageState struct {
-	found              []string
-	lacks              bool // the image lacks something that clients use
-	indexCheck         cluster.IndexCheck
-	rebuild            string        // which indexes pgquorum reindex would rebuild; empty: none
-	stale              string        // which it would rebuild because they were not replicated to this primary
-	reindexRequested   bool          // an operator has requested that
-	updates            []string      // advice for updating the data
-	weakCommitSettings int           // how many roles, databases and functions lower synchronous_commit
-	notReplicated      []string      // what standbys of this primary do not have
-	checks             bool          // the result of indexCheckPending at the last image check
-	amcheckCreated     bool          // this primary has created the extension with which standbys check their indexes
-	progress           string        // which index is being checked or rebuilt
-	failed             bool          // the last image check failed
-	failure            string        // why the check keeps failing; empty after a success or a single quick failure
-	took               time.Duration // how long the image check ran before it reached the first index
-	next               time.Duration // when to compare again
+	// Of the last check that succeeded.
+	found              []string           // the differences between the image and the data, in words
+	lacks              bool               // the image lacks something that clients use
+	indexCheck         cluster.IndexCheck // also set to pending as soon as a running check reaches the indexes
+	rebuild            string             // the indexes that these collations misorder; empty: none
+	stale              string             // the indexes that were not replicated to this primary; empty: none
+	updates            []string           // advice for updating the data
+	weakCommitSettings int                // how many roles, databases and functions lower synchronous_commit
+	notReplicated      []string           // what the standbys of this primary do not have; nil on a standby
+	amcheckCreated     bool               // this primary has created amcheck for its standbys
+
+	// Of the running check.
+	progress      string        // which index is being checked or rebuilt; empty: it has not reached one
+	beforeIndexes time.Duration // how long it ran before the first index; valid while progress is set
+
+	// Of the checks that have failed since the last success.
+	failed  bool   // there is one
+	failure string // the error for the status; empty after a single quick failure
+
+	// Each of these can make the next check due.
+	next             time.Duration // when to compare again
+	reindexRequested bool          // an operator has run pgquorum reindex since the last check began
+	withAmcheck      bool          // what amcheckInUse said when the last check began
 }
 
 const (
-	imageCheckDelay = 2 * time.Second // after an epoch has begun
-
-	starvedImageCheckDelay = 5 * time.Minute
+	imageCheckDelay        = 2 * time.Second // after an epoch has begun
+	starvedImageCheckDelay = 5 * time.Minute // the same on a node that lacks CPU
 	imageCheckInterval     = 5 * time.Minute
 	imageRecheckInterval   = 15 * time.Second // while there are differences, or after a failure
-	imageCheckPauseFactor  = 100              // a check may take a hundredth of the time: with many databases it is slow
-	imageRetryPauseFactor  = 10               // and a tenth while it fails, or finds what bars switchovers: a slow start must not prolong that
 	imageCheckTimeout      = 24 * time.Hour   // checking and rebuilding large indexes takes hours
-	maxStatusItems         = 5                // how many items of a list a status carries
+
+	// With many databases a check is slow, so the pause after it is at least this many times its duration.
+	imageCheckPauseFactor = 100
+	// The factor is lower while the check fails, or finds what bars switchovers: a slow start must not prolong that.
+	imageRetryPauseFactor = 10
+
+	maxStatusItems = 5 // how many items of a list a status carries
 )
 
 // differences lists the differences for the status.
 func (d *imageState) differences() []string {
 	lines := slices.Clone(d.found[:min(maxStatusItems, len(d.found))])
 	if d.indexCheck == cluster.IndexCheckPending {
-		lines = append(lines, "the collation versions of this image differ from those recorded in the data: its indexes on collatable columns are being checked")
+		lines = append(lines, "the collation versions of this image differ from those recorded in the data: "+
+			"its indexes on collatable columns are being checked")
 	}
 	return lines
 }
 
+// advice lists the advice for the status. Updates of the data can only be made on the primary.
 func (d *imageState) advice(primary bool) (lines []string) {
 	if primary {
 		lines = slices.Clone(d.updates[:min(maxStatusItems, len(d.updates))])
@@ -66,13 +90,18 @@ func (d *imageState) advice(primary bool) (lines []string) {
 	return lines
 }
 
+// addStaleProblem reports indexes that missed the writes of an earlier primary (PROTOCOL 8.6.a).
 func (d *imageState) addStaleProblem(l *cluster.Problems) {
-	if d.stale != "" {
-		*l = append(*l, cluster.Problem{
-			Code: "indexes_stale", Severity: cluster.SeverityError, Detail: d.stale, Remedy: "Run pgquorum reindex", Command: "pgquorum reindex",
-			Summary: "searches may fail or miss rows, because some indexes were not replicated to this primary",
-		})
+	if d.stale == "" {
+		return
 	}
+	*l = append(*l, cluster.Problem{
+		Code: "indexes_stale", Severity: cluster.SeverityError,
+		Summary: "searches may fail or miss rows, because some indexes were not replicated to this primary",
+		Detail:  d.stale,
+		Remedy:  "Run pgquorum reindex",
+		Command: "pgquorum reindex",
+	})
 }
 
 // predecessor returns the last epoch whose primary was not self, or zero.
@@ -85,17 +114,34 @@ func predecessor(s *cluster.State, self cluster.Incarnation) cluster.Epoch {
 	return 0
 }
 
-// startImageCheck compares the image with the data, and looks for what is not replicated, once this node is healthy and
-// idle (PROTOCOL 5.4.e).
+// startImageCheck starts a check if one is due, and this node has time for it.
 func (m *Machine) startImageCheck() {
-	d, up := &m.image, m.node.serving || (m.following() && m.pg.Streaming)
-	checks := m.indexCheckPending()
-	due := m.now >= d.next || d.reindexRequested || checks != d.checks
-	if up && due && m.tasks.foreground == nil && !m.handover.active() && !m.tasks.inBackground(TaskCheckImage) && m.now >= m.epochAt+m.imageCheckDelay() {
-		m.runTask(Task{Kind: TaskCheckImage, Limit: imageCheckTimeout, Primary: m.node.serving, Checks: checks, Rebuild: d.reindexRequested && m.node.serving,
-			Upgraded: m.node.serving && !m.node.imageChecked && m.firstSinceUpgrade(), Predecessor: predecessor(m.st, m.opt.Self)})
-		d.checks, d.reindexRequested = checks, false
+	d := &m.image
+	withAmcheck := m.amcheckInUse()
+	due := m.now >= d.next || d.reindexRequested || withAmcheck != d.withAmcheck
+	if !due || !m.mayCheckImage() {
+		return
 	}
+	primary := m.node.serving
+	m.runTask(Task{
+		Kind:        TaskCheckImage,
+		Limit:       imageCheckTimeout,
+		Primary:     primary,
+		Checks:      withAmcheck,
+		Rebuild:     primary && d.reindexRequested,
+		Upgraded:    primary && !m.node.imageChecked && m.firstSinceUpgrade(),
+		Predecessor: predecessor(m.st, m.opt.Self),
+	})
+	d.withAmcheck = withAmcheck
+	d.reindexRequested = false
+}
+
+// mayCheckImage reports whether a check would delay nothing that clients wait for.
+func (m *Machine) mayCheckImage() bool {
+	healthy := m.node.serving || (m.following() && m.pg.Streaming)
+	busy := m.tasks.foreground != nil || m.handover.active() || m.tasks.inBackground(TaskCheckImage)
+	epochIsOldEnough := m.now >= m.epochAt+m.imageCheckDelay()
+	return healthy && !busy && epochIsOldEnough
 }
 
 // imageCheckDelay is how long after the start of an epoch the check waits. On a starving node the clients log in first.
@@ -106,111 +152,16 @@ func (m *Machine) imageCheckDelay() time.Duration {
 	return imageCheckDelay
 }
 
-// indexCheckPending reports, on a primary, whether a standby has to check its indexes, and on a standby, whether the
-// primary has created amcheck for that. A change makes an image check due.
-func (m *Machine) indexCheckPending() bool {
+// amcheckInUse reports, on a primary, whether a standby needs amcheck to check its indexes, and on a standby, whether the
+// primary has created it. A change makes an image check due, so that neither side waits for its next periodic one.
+func (m *Machine) amcheckInUse() bool {
 	if m.node.serving {
-		return slices.ContainsFunc(m.peers, func(p *peer) bool { return p.status != nil && p.status.Texts != cluster.IndexCheckNotNeeded })
+		return slices.ContainsFunc(m.peers, func(p *peer) bool {
+			return p.status != nil && p.status.Texts != cluster.IndexCheckNotNeeded
+		})
 	}
-	p := m.peers.get(m.st.Primary())
-	return p != nil && p.status != nil && p.status.Checks
-}
-
-// recordImageCheckError records whether an image check completed. A single quick failure is not reported: Postgres may
-// be starting, or busy.
-func (m *Machine) recordImageCheckError(t *runningTask, err error) {
-	d := &m.image
-	switch {
-	case err == nil:
-		d.failed, d.failure = false, ""
-	case t.canceled:
-	case !d.failed && m.now < t.began+imageRecheckInterval:
-		d.failed = true
-	default:
-		if d.failure == "" {
-			m.log(true, cluster.NotCompared, "", err.Error())
-		}
-		d.failed, d.failure = true, err.Error()
-	}
-}
-
-// onImageChecked records the differences, and schedules the next check.
-func (m *Machine) onImageChecked(t *runningTask, e Done) {
-	m.recordImageCheckError(t, e.Err)
-	d, took := &m.image, m.now-t.began
-	if d.progress != "" && e.Result.Texts != cluster.IndexCheckPending { // otherwise a check has failed, usually cancelled by a recovery conflict
-		took = d.took
-	}
-	d.progress = ""
-	if e.Err == nil {
-		m.node.imageChecked = t.Primary && t.Epoch == m.epoch()
-		m.logIndexCheck(e.Result.Texts)
-		d.amcheckCreated = t.Primary && t.Checks
-		d.lacks, d.indexCheck, d.rebuild, d.updates = e.Result.Lacks, e.Result.Texts, e.Result.Rebuild, e.Result.Advice
-		d.weakCommitSettings, d.stale = e.Result.Weak, e.Result.Stale
-		take := func(known *[]string, found []string, msg, none string) {
-			if now := strings.Join(found, "; "); now != strings.Join(*known, "; ") {
-				m.log(now != "", msg, "", cmp.Or(now, none))
-			}
-			*known = found
-		}
-		take(&d.found, e.Result.Differs, "this image compared with the data", "all versions are the same")
-		if m.node.serving {
-			take(&d.notReplicated, e.Result.NotCopied, "some objects are not replicated", "everything is replicated now")
-		} else {
-			d.notReplicated = nil
-		}
-	}
-	every := imageCheckInterval
-	if e.Err != nil || len(d.found)+len(d.notReplicated) > 0 || d.indexCheck != cluster.IndexCheckNotNeeded {
-		every = imageRecheckInterval
-	}
-	pause := imageCheckPauseFactor * took
-	if e.Err != nil && d.failure == "" { // the failure is not reported yet
-		pause = 0
-	} else if e.Err != nil || d.lacks {
-		pause = imageRetryPauseFactor * took
-	}
-	d.next = m.now + max(every, pause)
-}
-
-// logIndexCheck logs that a change of collation version has not affected the indexes.
-func (m *Machine) logIndexCheck(now cluster.IndexCheck) {
-	switch before := m.image.indexCheck; {
-	case now == before:
-	case now == cluster.IndexCheckPassed:
-		m.log(false, "indexes checked", "", "this image has different collation versions, and all indexes on collatable columns passed the check")
-	case now == cluster.IndexCheckNotNeeded && before != cluster.IndexCheckUnavailable:
-		m.log(false, "indexes checked", "", "all indexes on collatable columns passed the check, and the data records the collation versions of this image")
-	}
-}
-
-// handleReindex has the primary rebuild the indexes that are misordered under its collations, or stale (PROTOCOL 5.4.j, 8.6.a).
-func (m *Machine) handleReindex(from cluster.Incarnation, r cluster.Request) {
-	other := slices.IndexFunc(m.peers, func(p *peer) bool { return m.present(p) && p.status.Texts == cluster.IndexCheckFailed })
-	switch d := &m.image; {
-	case !m.serves() && m.forwardToPrimary(from, r):
-	case !m.serves():
-		m.refuse(from, r, msgNoPrimary)
-	case d.rebuild != "":
-		d.reindexRequested = true
-		m.answer(from, r.ID, done("the primary rebuilds "+d.rebuild+". Clients are not interrupted. Unique indexes come first: if "+
-			"duplicates were inserted meanwhile, pgquorum status lists them. It also shows the progress"))
-	case d.stale != "" && m.node.imageChecked:
-		d.reindexRequested = true
-		m.answer(from, r.ID, done("the primary rebuilds "+d.stale+". pgquorum status shows the progress"))
-	case d.indexCheck != cluster.IndexCheckNotNeeded:
-		m.refuse(from, r, "the index check has not finished yet: see pgquorum status")
-	case other >= 0:
-		name := string(m.st.NameOf(m.peers[other].inc))
-		m.refuse(from, r, "the indexes match the collations of this primary's image, but not those of "+name+
-			". If all nodes are to run that image, run pgquorum switchover "+name+" first")
-	case !m.node.imageChecked: // as when a script reacts to a failover
-		d.reindexRequested = true
-		m.answer(from, r.ID, done("the primary examines its indexes, and rebuilds those that need it. pgquorum status shows the progress"))
-	default:
-		m.answer(from, r.ID, done("no index needs a rebuild"))
-	}
+	primary := m.peers.get(m.st.Primary())
+	return primary != nil && primary.status != nil && primary.status.Checks
 }
 
 // recordProgress notes which index is being checked or rebuilt. Once a check has reached the indexes, their order counts
@@ -218,7 +169,7 @@ func (m *Machine) handleReindex(from cluster.Incarnation, r cluster.Request) {
 func (d *imageState) recordProgress(t *runningTask, note string, now time.Duration) {
 	isFirstIndex := d.progress == ""
 	if isFirstIndex {
-		d.took = now - t.began
+		d.beforeIndexes = now - t.began
 	}
 	d.progress = note
 	if t.Rebuild { // which says nothing about collations
@@ -226,5 +177,139 @@ func (d *imageState) recordProgress(t *runningTask, note string, now time.Durati
 	}
 	if d.indexCheck == cluster.IndexCheckNotNeeded || d.indexCheck == cluster.IndexCheckUnavailable {
 		d.indexCheck = cluster.IndexCheckPending
+	}
+}
+
+// onImageChecked records the end of a check, and schedules the next one.
+func (m *Machine) onImageChecked(t *runningTask, e Done) {
+	m.recordImageCheckError(t, e.Err)
+	d := &m.image
+	// The pause grows with the work that the next check will repeat. The time spent on indexes counts only if their check
+	// is still pending: then it was cut short, usually by a recovery conflict.
+	repeatedWork := m.now - t.began
+	if d.progress != "" && e.Result.Texts != cluster.IndexCheckPending {
+		repeatedWork = d.beforeIndexes
+	}
+	d.progress = ""
+	if e.Err == nil {
+		m.recordImageFindings(t, &e.Result)
+	}
+	d.next = m.now + d.pauseAfter(repeatedWork, e.Err != nil)
+}
+
+// recordImageCheckError records whether an image check completed. A single quick failure is not reported: Postgres may
+// be starting, or busy.
+func (m *Machine) recordImageCheckError(t *runningTask, err error) {
+	d := &m.image
+	if err == nil {
+		d.failed, d.failure = false, ""
+		return
+	}
+	if t.canceled {
+		return
+	}
+	isFirstAndQuick := !d.failed && m.now < t.began+imageRecheckInterval
+	d.failed = true
+	if isFirstAndQuick {
+		return
+	}
+	if d.failure == "" {
+		m.log(true, cluster.NotCompared, "", err.Error())
+	}
+	d.failure = err.Error()
+}
+
+// recordImageFindings takes over the result of a check, and logs what has changed.
+func (m *Machine) recordImageFindings(t *runningTask, r *Result) {
+	d := &m.image
+	m.node.imageChecked = t.Primary && t.Epoch == m.epoch()
+	m.logIndexCheck(r.Texts)
+	m.logListChange(d.found, r.Differs, "this image compared with the data", "all versions are the same")
+	d.found = r.Differs
+	d.lacks = r.Lacks
+	d.indexCheck = r.Texts
+	d.rebuild = r.Rebuild
+	d.stale = r.Stale
+	d.updates = r.Advice
+	d.weakCommitSettings = r.Weak
+	d.amcheckCreated = t.Primary && t.Checks
+	if !m.node.serving { // only a primary knows what its standbys lack
+		d.notReplicated = nil
+		return
+	}
+	m.logListChange(d.notReplicated, r.NotCopied, "some objects are not replicated", "everything is replicated now")
+	d.notReplicated = r.NotCopied
+}
+
+// logListChange warns of a list of findings that has changed. If it has become empty, ifEmpty is logged in its place.
+func (m *Machine) logListChange(before, after []string, msg, ifEmpty string) {
+	if now := strings.Join(after, "; "); now != strings.Join(before, "; ") {
+		m.log(now != "", msg, "", cmp.Or(now, ifEmpty))
+	}
+}
+
+// logIndexCheck logs that a change of collation version has not affected the indexes.
+func (m *Machine) logIndexCheck(now cluster.IndexCheck) {
+	before := m.image.indexCheck
+	switch {
+	case now == before:
+	case now == cluster.IndexCheckPassed:
+		m.log(false, "indexes checked", "",
+			"this image has different collation versions, and all indexes on collatable columns passed the check")
+	case now == cluster.IndexCheckNotNeeded && before != cluster.IndexCheckUnavailable:
+		m.log(false, "indexes checked", "",
+			"all indexes on collatable columns passed the check, and the data records the collation versions of this image")
+	}
+}
+
+// pauseAfter is how long the next check waits. It comes sooner while something is wrong, so that a repair shows soon.
+func (d *imageState) pauseAfter(work time.Duration, failed bool) time.Duration {
+	hasFindings := len(d.found) > 0 || len(d.notReplicated) > 0 || d.indexCheck != cluster.IndexCheckNotNeeded
+	interval := imageCheckInterval
+	if failed || hasFindings {
+		interval = imageRecheckInterval
+	}
+	switch {
+	case failed && d.failure == "": // the failure is not reported yet
+		return interval
+	case failed || d.lacks:
+		return max(interval, imageRetryPauseFactor*work)
+	}
+	return max(interval, imageCheckPauseFactor*work)
+}
+
+// handleReindex has the primary rebuild the indexes that are misordered under its collations, or stale (PROTOCOL 5.4.j,
+// 8.6.a). It answers at once, and the next image check does the work.
+func (m *Machine) handleReindex(from cluster.Incarnation, r cluster.Request) {
+	if !m.serves() {
+		if !m.forwardToPrimary(from, r) {
+			m.refuse(from, r, msgNoPrimary)
+		}
+		return
+	}
+	d := &m.image
+	misorderedOn := slices.IndexFunc(m.peers, func(p *peer) bool {
+		return m.present(p) && p.status.Texts == cluster.IndexCheckFailed
+	})
+	accept := func(msg string) {
+		d.reindexRequested = true
+		m.answer(from, r.ID, done(msg))
+	}
+	switch {
+	case d.rebuild != "":
+		accept("the primary rebuilds " + d.rebuild + ". Clients are not interrupted. Unique indexes come first: if " +
+			"duplicates were inserted meanwhile, pgquorum status lists them. It also shows the progress")
+	case d.stale != "" && m.node.imageChecked:
+		accept("the primary rebuilds " + d.stale + ". pgquorum status shows the progress")
+	case d.indexCheck != cluster.IndexCheckNotNeeded:
+		m.refuse(from, r, "the index check has not finished yet: see pgquorum status")
+	case misorderedOn >= 0:
+		name := string(m.st.NameOf(m.peers[misorderedOn].inc))
+		m.refuse(from, r, "the indexes match the collations of this primary's image, but not those of "+name+
+			". If all nodes are to run that image, run pgquorum switchover "+name+" first")
+	case !m.node.imageChecked: // no check has ended in this epoch, as when a script reacts to a failover
+		accept("the primary examines its indexes, and rebuilds those that need it. pgquorum status shows the progress")
+	default:
+		m.answer(from, r.ID, done("no index needs a rebuild"))
 	}
 }

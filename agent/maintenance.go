@@ -2,6 +2,14 @@
 
 package agent
 
+// The node table decides about the big steps, such as a start, a promotion or a clone. A running Postgres also needs
+// many small things done again and again, and this file starts them as background tasks. Each has a function that is
+// called at every step, and does nothing unless its task is needed and due.
+//
+// Some of these tasks are urgent, because a new primary may be waiting for them. The others are housekeeping, which
+// pauses during a change of primary so that the CPU goes to that. The largest is the round of maintenance: about once a
+// second, it restores slots, roles and managed settings, and looks for problems.
+
 import (
 	"slices"
 	"time"
@@ -11,21 +19,20 @@ import (
 
 const maintenanceInterval = time.Second
 
-// maintenanceState belongs to the periodic task that maintains slots, roles and settings.
+// maintenanceState belongs to the rounds of maintenance.
 type maintenanceState struct {
-	startedAt time.Duration // of the last round; zero: the next one is due
-	altered   []string      // see cluster.Status
+	startedAt time.Duration // of the last round; zero: the next one is due at once
+	altered   []string      // the settings of ALTER SYSTEM that the last successful round found: see cluster.Status
 }
 
-// diagnosis is what the last round of maintenance found in the running Postgres.
+// diagnosis is what the last round of maintenance found in the running Postgres. It is forgotten when that exits.
 type diagnosis struct {
-	retainedWAL []cluster.RetainedWAL // for absent members
+	retainedWAL []cluster.RetainedWAL // what the slots of absent members keep
 	found       cluster.Problems      // by the checks
 }
 
 // startBackgroundTasks starts the background tasks that are due.
 func (m *Machine) startBackgroundTasks() {
-	n := &m.node
 	if !m.pg.Running {
 		return
 	}
@@ -36,20 +43,10 @@ func (m *Machine) startBackgroundTasks() {
 		// Clients wait for a standby, which may need a rewind or clone, which waits for this checkpoint.
 		m.startFirstCheckpoint()
 	}
-	if m.following() && !m.isPrimary() && m.mayStart(TaskWatchFlush, maxUrgentDelay) && !m.otherServes() && m.due("watch", statusInterval) {
-		m.runTask(Task{Kind: TaskWatchFlush, Limit: 10 * time.Second, Timeline: m.st.Epoch().Timeline})
-	}
-	if n.sentFlush.LSN != 0 && m.tasks.inBackground(TaskWatchFlush) && m.due("flushed", statusInterval) {
-		m.sendFlushed(n.sentFlush) // the message may have been lost, and there may be nothing new to report
-	}
-	// Postgres starts no WAL receiver while replay is paused or waits for a query (PROTOCOL 5.5.g).
-	if m.following() && !m.isPrimary() && !m.pg.Streaming && !m.pg.WantsWAL && m.st.Member(m.opt.Self) != nil &&
-		m.mayStart(TaskResume, maxUrgentDelay) && m.due("resume", 2*statusInterval) {
-		m.runTask(Task{Kind: TaskResume, Limit: 5 * time.Second})
-	}
-	if m.pg.Streaming && m.following() && n.copy != copyConfirmed && m.mayStart(TaskConfirmClone, maxBackgroundDelay) && m.due("confirm", maintenanceInterval) {
-		m.runTask(Task{Kind: TaskConfirmClone, Limit: time.Hour})
-	}
+	m.watchFlush()
+	m.repeatFlushReport()
+	m.resumeReplay()
+	m.confirmClone()
 }
 
 // startHousekeeping starts the background tasks that no client waits for.
@@ -65,12 +62,56 @@ func (m *Machine) startHousekeeping() {
 	m.probeCommits()
 }
 
-// startFirstCheckpoint makes a new primary fit to be the source of a rewind or clone.
+// resumeReplay frees a standby that neither streams nor asks for WAL. Postgres starts no WAL receiver while replay is
+// paused or waits for a query, so a primary that needs this standby could wait for ever (PROTOCOL 5.5.g).
+func (m *Machine) resumeReplay() {
+	isStandby := m.following() && !m.isPrimary()
+	replayMayBeBlocked := !m.pg.Streaming && !m.pg.WantsWAL
+	if !isStandby || !replayMayBeBlocked {
+		return
+	}
+	isMember := m.st.Member(m.opt.Self) != nil
+	if !isMember || !m.mayStart(TaskResume, maxUrgentDelay) {
+		return
+	}
+	if m.due("resume", 2*statusInterval) {
+		m.runTask(Task{Kind: TaskResume, Limit: 5 * time.Second})
+	}
+}
+
+// confirmClone deletes the data directory that a clone has replaced. That is kept until the new one streams, which
+// proves that the clone is usable (PROTOCOL 8.5).
+func (m *Machine) confirmClone() {
+	streams := m.pg.Streaming && m.following()
+	if !streams || m.node.copy == copyConfirmed || !m.mayStart(TaskConfirmClone, maxBackgroundDelay) {
+		return
+	}
+	if m.due("confirm", maintenanceInterval) {
+		m.runTask(Task{Kind: TaskConfirmClone, Limit: time.Hour})
+	}
+}
+
+// onCloneConfirmed records that the replaced data directory is deleted. If a rewind or clone has ended meanwhile, the
+// result is not about that one.
+func (m *Machine) onCloneConfirmed(e Done) {
+	if e.Err == nil && !m.node.copying() {
+		m.node.copy = copyConfirmed
+	}
+}
+
+// startFirstCheckpoint makes a new primary fit to be the source of a rewind or clone. Before its first checkpoint on the
+// new timeline, pg_rewind can wrongly find nothing to do (PROTOCOL 8.3.c).
 func (m *Machine) startFirstCheckpoint() {
 	isPromoted := m.isPrimary() && m.pg.ReadWrite && m.st.Phase == cluster.PhasePromoted
 	if isPromoted && !m.node.hasCheckpoint && m.mayStart(TaskFirstCheckpoint, maxBackgroundDelay) {
 		m.runTask(Task{Kind: TaskFirstCheckpoint, Limit: 10 * time.Minute})
 	}
+}
+
+// onFirstCheckpointDone tells the peers at once whether they can be rewound to this primary now.
+func (m *Machine) onFirstCheckpointDone(t *runningTask, e Done) {
+	m.node.hasCheckpoint = e.Err == nil && t.Epoch == m.epoch()
+	m.status.expedite()
 }
 
 // allStandbysAreDown reports whether some synchronous standbys are reachable, and Postgres runs on none of them.
@@ -88,65 +129,81 @@ func (m *Machine) allStandbysAreDown() bool {
 	return found
 }
 
-// startMaintenance starts the task that maintains slots, roles and settings, if it is due. A starved or unused node leaves
-// more time between the rounds.
+// startMaintenance starts a round of maintenance if one is due.
 func (m *Machine) startMaintenance() {
-	every := maintenanceInterval + 2*m.doubt()
-	if m.unused() {
-		every = unusedMaintenanceInterval
+	last := m.maintenance.startedAt
+	due := last == 0 || m.now >= last+m.maintenancePause()
+	inService := m.pg.ReadWrite || m.following()
+	if !due || !inService || m.tasks.inBackground(TaskMaintenance) {
+		return
 	}
-	due := m.maintenance.startedAt == 0 || m.now >= m.maintenance.startedAt+every
-	if due && !m.tasks.inBackground(TaskMaintenance) && (m.pg.ReadWrite || m.following()) {
-		m.maintenance.startedAt = m.now
-		primary := m.pg.ReadWrite && m.isPrimary()
-		s := m.settings()
-		s.FastWAL = primary && !m.node.serving && !m.space.Tight()
-		m.slots.awaited = s.Awaited
-		m.runTask(Task{
-			Kind: TaskMaintenance, Limit: 10 * time.Second, Members: m.slotTargets(), Primary: primary, Slots: m.slotsToCheck(primary),
-			Timeline: m.st.Epoch().Timeline, Tight: m.space.Tight(), Settings: s,
-		})
-	}
+	m.maintenance.startedAt = m.now
+	primary := m.pg.ReadWrite && m.isPrimary()
+	settings := m.settings()
+	// A promotion turns wal_init_zero off. It stays so until clients are admitted, if the disk has room (PROTOCOL 12.2.b).
+	settings.FastWAL = primary && !m.node.serving && !m.space.Tight()
+	m.slots.awaited = settings.Awaited
+	m.runTask(Task{
+		Kind:     TaskMaintenance,
+		Limit:    10 * time.Second,
+		Members:  m.slotTargets(),
+		Primary:  primary,
+		Slots:    m.slotsToCheck(primary),
+		Timeline: m.st.Epoch().Timeline,
+		Tight:    m.space.Tight(),
+		Settings: settings,
+	})
 }
 
-// onMaintenanceDone records what a round of maintenance found, and logs new problems.
+// maintenancePause is the time between the starts of two rounds. It is longer on a node that is unused, or stalls.
+func (m *Machine) maintenancePause() time.Duration {
+	if m.unused() {
+		return unusedMaintenanceInterval
+	}
+	return maintenanceInterval + 2*m.doubt()
+}
+
+// onMaintenanceDone records what a round of maintenance found. The problems count even if the round has failed: they
+// are looked for first, and may be the reason.
 func (m *Machine) onMaintenanceDone(t *runningTask, e Done) {
-	r, n := &e.Result, &m.node
+	r := &e.Result
+	m.recordDiagnosis(t, r)
+	// The round has raised a subscription's synchronous_commit, which the last image check may have reported as too low.
+	if r.Raised && m.image.weakCommitSettings > 0 {
+		m.image.next = m.now
+	}
+	m.slots.listedAt = t.began
+	if e.Err != nil {
+		return
+	}
+	m.maintenance.altered = r.Altered
+	m.node.noLogin = r.NoLogin
+	m.recordSlots(t.Primary, e.Result)
+	// A standby was asked about the primary's failover slots. It has a usable copy of each that it does not call unready.
+	m.slots.synced = slices.DeleteFunc(slices.Clone(t.Slots), func(name string) bool {
+		return t.Primary || slices.Contains(r.Unready, name)
+	})
+}
+
+// recordDiagnosis takes over the problems that a round has found, and logs the new ones.
+func (m *Machine) recordDiagnosis(t *runningTask, r *Result) {
+	n := &m.node
 	found := r.problems()
 	if r.NoLocks && t.Primary {
 		found.Add("locks_exhausted", cluster.SeverityCritical, "no client can log in: Postgres is out of shared memory",
-			"Usually one session holds too many locks, and the Postgres log shows its statement. Stop that application, or run `pgquorum failover`")
-	}
-	if r.Raised && m.image.weakCommitSettings > 0 { // the status may name that subscription
-		m.image.next = m.now
+			"Usually one session holds too many locks, and the Postgres log shows its statement. "+
+				"Stop that application, or run `pgquorum failover`")
 	}
 	for _, p := range found {
-		if len(n.found.With(p.Code)) == 0 {
+		isNew := len(n.found.With(p.Code)) == 0
+		if isNew {
 			m.log(true, "problem found", "", string(p.Code)+": "+p.String())
 		}
 	}
 	if r.Barred != "" && r.Barred != n.replicationBlocker {
 		m.log(true, "this node is not fit to be the primary", "", r.Barred)
 	}
-	n.retainedWAL, n.found, n.replicationBlocker = r.Kept, found, r.Barred
-	if e.Err == nil {
-		m.maintenance.altered, n.noLogin = r.Altered, r.NoLogin
-		m.recordSlots(t.Primary, e.Result)
-		m.slots.synced = slices.DeleteFunc(slices.Clone(t.Slots), func(name string) bool { return t.Primary || slices.Contains(r.Unready, name) })
-	}
-	m.slots.listedAt = t.began
-}
-
-// onFirstCheckpointDone tells the peers at once whether they can be rewound to this primary now.
-func (m *Machine) onFirstCheckpointDone(t *runningTask, e Done) {
-	m.node.hasCheckpoint = e.Err == nil && t.Epoch == m.epoch()
-	m.status.expedite()
-}
-
-// onCloneConfirmed records that the replaced data directory is deleted. If a rewind or clone has ended meanwhile, the
-// result is not about that one.
-func (m *Machine) onCloneConfirmed(e Done) {
-	if e.Err == nil && !m.node.copying() {
-		m.node.copy = copyConfirmed
-	}
+	n.found = found
+	n.retainedWAL = r.Kept
+	n.replicationBlocker = r.Barred
 }
