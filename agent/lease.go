@@ -2,6 +2,14 @@
 
 package agent
 
+// A primary that is cut off cannot know that another one is being elected, so it must stop by itself first. It therefore
+// serves only under a lease, which it asks every voter to renew several times before it ends. The lease holds while a
+// majority has granted it. A voter that takes part in an election grants no more, and reports its last grant, so the
+// raft leader knows how long to wait before it elects (PROTOCOL 4).
+//
+// This file has both sides: the primary's and the voter's. PID 1 may itself hang when the lease ends, so a separate
+// watchdog process is told each deadline, and suspends Postgres when one passes. suspend.go handles what follows.
+
 import (
 	"cmp"
 	"time"
@@ -15,12 +23,14 @@ const defaultLease = 2 * time.Second
 // voterState is the leases that this node has granted as a voter.
 type voterState struct {
 	grants cluster.GrantMemory
-	joined bool // this boot has been registered, so grants holds every grant from now on
+	// joined is set once this boot has been registered. Until then, grants holds a guess at what the last boot may have
+	// granted, which grows with the leases that raft's log shows.
+	joined bool
 }
 
 // watchdogState is what is known about the process that suspends Postgres when the lease expires (PROTOCOL 4.5).
 type watchdogState struct {
-	alive    bool
+	alive    bool          // without a watchdog, this node asks for no lease
 	deadline time.Duration // the last one sent to it; zero: disarmed
 }
 
@@ -28,10 +38,11 @@ type watchdogState struct {
 // the voters.
 type primaryLease struct {
 	cluster.Lease
-	renewedAt time.Duration
+	renewedAt time.Duration // when the voters were last asked; zero: not since the reset
 	before    time.Duration // when the lease that the previous voters granted ends (PROTOCOL 4.6.a)
 }
 
+// minRenewInterval bounds how often a lease is renewed because it has little time left.
 const minRenewInterval = 200 * time.Millisecond
 
 // A primary asks for its first lease very often, but only for a short time.
@@ -47,9 +58,9 @@ func (m *Machine) resetLease(before time.Duration) {
 }
 
 // maintainLease renews the lease of a primary, tells the watchdog the deadline, and suspends Postgres when the lease is
-// about to end (PROTOCOL 4).
+// about to end.
 func (m *Machine) maintainLease() {
-	if m.mayServe() && (m.lease.renewedAt == 0 || m.now >= m.lease.renewedAt+m.renewInterval()-m.beatSlack()) {
+	if m.mayServe() && m.renewalDue() {
 		m.renewLease()
 	}
 	if m.suspended() { // the deadline stays in the past, or the watchdog would continue Postgres
@@ -57,11 +68,12 @@ func (m *Machine) maintainLease() {
 		return
 	}
 	// The deadline remains through an election and after it, because a planned stop may take longer.
-	if !m.mayWrite() || (m.st.Primary() != m.opt.Self && !m.stop.begun) {
+	leaseApplies := m.st.Primary() == m.opt.Self || m.stop.begun
+	if !m.mayWrite() || !leaseApplies {
 		m.setDeadline(0)
 		return
 	}
-	if m.tasks.inForeground(TaskKill) && m.watchdog.deadline != 0 {
+	if m.tasks.inForeground(TaskKill) && m.watchdog.deadline != 0 { // the last deadline stands until the kill has ended
 		return
 	}
 	m.armWatchdog()
@@ -77,13 +89,22 @@ func (m *Machine) loseLease(how string) {
 	m.log(true, "lease lost", "", "no majority of voters renewed it: "+how)
 }
 
+// renewalDue reports whether it is time to ask the voters again.
+func (m *Machine) renewalDue() bool {
+	last := m.lease.renewedAt
+	return last == 0 || m.now >= last+m.renewInterval()-m.beatSlack()
+}
+
 // renewInterval is a fifth of the lease. It is much less until there is a lease, because voters refuse until they have
 // applied the Elect.
 func (m *Machine) renewInterval() time.Duration {
 	every := cluster.RenewEvery(m.st.Lease())
-	switch e := m.lease.Ends(m.st.Voters()); {
-	case e > m.now: // the lease that it has may be a much shorter one, from before a change
-		return min(every, max((e-m.lease.renewedAt)/3, minRenewInterval))
+	ends := m.lease.Ends(m.st.Voters())
+	switch {
+	case ends > m.now:
+		// If the lease has just been made longer, the one that is held is still short. It gets a renewal in time.
+		thirdOfRest := (ends - m.lease.renewedAt) / 3
+		return min(every, max(thirdOfRest, minRenewInterval))
 	case m.now < m.epochAt+eagerRenewWindow:
 		return eagerRenewInterval
 	}
@@ -92,7 +113,11 @@ func (m *Machine) renewInterval() time.Duration {
 
 // mayServe reports whether this node may be the primary of the present epoch, except for the lease.
 func (m *Machine) mayServe() bool {
-	return m.isPrimary() && m.registered() && m.promise.inMemory <= m.epoch() && m.watchdog.alive && !m.node.gaveUp()
+	if !m.isPrimary() || !m.registered() {
+		return false
+	}
+	leftEpoch := m.promise.inMemory > m.epoch() || m.node.gaveUp()
+	return !leftEpoch && m.watchdog.alive
 }
 
 // renewLease asks every voter for a grant, this node included.
@@ -119,15 +144,17 @@ func (m *Machine) leaseEnds() time.Duration {
 	return e
 }
 
+// leaseValid reports whether this node holds a lease, with enough time left to suspend Postgres before it ends.
 func (m *Machine) leaseValid() bool {
-	e := m.leaseEnds()
-	return m.mayServe() && e != 0 && m.now < e-cluster.KillMargin
+	ends := m.leaseEnds()
+	return m.mayServe() && ends != 0 && m.now < ends-cluster.KillMargin
 }
 
-// confirmVoters tells the log that a majority of the newest voters has granted the lease (PROTOCOL 4.6.a).
+// confirmVoters tells raft's log that a majority of the newest voters has granted the lease. Only then may the voters
+// change again, and an election no longer needs a majority of the previous ones (PROTOCOL 4.6).
 func (m *Machine) confirmVoters() {
-	if m.st.VotersConfirmed() || !m.isPrimary() || m.st.Phase != cluster.PhasePromoted ||
-		!m.lease.Valid(m.st.Voters(), m.now) {
+	isPromoted := m.isPrimary() && m.st.Phase == cluster.PhasePromoted
+	if m.st.VotersConfirmed() || !isPromoted || !m.lease.Valid(m.st.Voters(), m.now) {
 		return
 	}
 	m.propose("confirm_voters", cluster.Command{ConfirmVoters: &cluster.ConfirmVoters{
@@ -139,6 +166,7 @@ func (m *Machine) confirmVoters() {
 // and that task waits for the watchdog's answer (PROTOCOL 4.5.c).
 func (m *Machine) armWatchdog() { m.setDeadline(m.leaseEnds() - cluster.KillMargin) }
 
+// setDeadline tells the watchdog a deadline that has changed. Zero disarms it.
 func (m *Machine) setDeadline(at time.Duration) {
 	if at != m.watchdog.deadline {
 		m.watchdog.deadline = at
@@ -152,15 +180,16 @@ func (m *Machine) onRenew(p *peer, r cluster.Renew) {
 		m.send(p.inc, cluster.Envelope{Refuse: &cluster.Refuse{Epoch: r.Epoch, Promise: m.promise.inMemory}})
 		return
 	}
-	p.ownEvidence = nil // it is alive, whatever this node has seen (6.4)
+	p.ownEvidence = nil // the primary is alive, whatever this node has seen of its death (PROTOCOL 6.4)
 	g := cluster.Grant(r)
 	m.send(p.inc, cluster.Envelope{Grant: &g})
 }
 
-// grantLease decides as a voter (PROTOCOL 4.2). It uses the promise in memory, so that a fence stops grants before the
-// promise is durable.
-func (m *Machine) grantLease(from cluster.Incarnation, r cluster.Renew) bool {
-	if !m.registered() || r.Config != newestConfig(m.st) || !cluster.MayGrant(m.st, m.opt.Self, from, m.promise.inMemory, r) {
+// grantLease decides on a request as a voter, and remembers the grant if it gives one (PROTOCOL 4.2). It uses the promise
+// in memory, so that a fence stops grants before the promise is durable.
+func (m *Machine) grantLease(from cluster.Incarnation, r cluster.Renew) (granted bool) {
+	knowsSameVoters := r.Config == newestConfig(m.st)
+	if !m.registered() || !knowsSameVoters || !cluster.MayGrant(m.st, m.opt.Self, from, m.promise.inMemory, r) {
 		return false
 	}
 	m.voter.grants.Granted(m.now, r.Epoch, time.Duration(r.LeaseMS)*time.Millisecond)

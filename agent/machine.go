@@ -215,7 +215,7 @@ func (m *Machine) handle(e Event) {
 	case Exited:
 		m.onExited(e)
 	case Killed:
-		m.tasks.killSent = m.tasks.inForeground(TaskKill) && m.tasks.foreground.ID == e.ID
+		m.onKillSent(e)
 	case PromiseSaved:
 		m.promise.durable = max(m.promise.durable, e.Epoch)
 	case Done:
