@@ -2,6 +2,11 @@
 
 package agent
 
+// This is a node's own part in an election. Once it has fenced the old epoch (fence.go), it sends the raft leader a
+// report: where its WAL ends, when its last lease grant expires, and whether it may win. It repeats that until the
+// election ends, because messages get lost and the raft leader may change. The leader's part is in leader.go, and the
+// choice of the winner in package cluster (PROTOCOL 5.2 to 5.4).
+
 import (
 	"cmp"
 	"slices"
@@ -9,44 +14,82 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// sendReport sends the raft leader this node's position and whether it may win the open election (PROTOCOL 5.2).
+// sendReport sends the raft leader this node's report for the open election, if that is possible and due.
 func (m *Machine) sendReport() {
-	if !m.electing() || m.catchingUp() || m.fencedEpoch() < m.st.Election.Epoch || !m.registered() || (m.opt.Witness && m.promise.durable < m.st.Election.Epoch) {
+	if !m.mayReport() {
 		return
 	}
-	n := &m.node
+	// A report with a position has an interval of its own, so that it does not wait behind one without.
 	key := "report"
-	if n.end.known() {
+	if m.node.end.known() {
 		key = "report of position"
 	}
 	if !m.due(key, statusInterval) {
 		return
 	}
+	r := m.electionReport()
+	if m.isRaftLeader() {
+		m.leader.recordReport(m.now, r)
+	}
+	m.send(m.raftLeader, cluster.Envelope{Report: &r})
+}
+
+// mayReport reports whether this node is fenced for the open election, and its WAL stands still.
+func (m *Machine) mayReport() bool {
+	if !m.electing() || m.catchingUp() {
+		return false
+	}
+	return m.fencedEpoch() >= m.st.Election.Epoch && m.registered()
+}
+
+// electionReport is what the raft leader needs to know of this node (PROTOCOL 5.2.c).
+func (m *Machine) electionReport() cluster.Report {
+	n := &m.node
+	isOldPrimary := m.st.Primary() == m.opt.Self
+	// After a rewind or clone, the node may have less than it once acknowledged. Until it has that again, its position
+	// must not count as proof of what was committed (PROTOCOL 8.4).
+	reachesFloor := n.floor.Compare(n.end.pos) <= 0
 	r := cluster.Report{
-		Inc: m.opt.Self, Boot: m.opt.Boot, Election: m.st.Election.Index, Promise: m.promise.durable,
-		Known: n.end.known() && !m.otherSystem() && n.floor.Compare(n.end.pos) <= 0, Position: n.end.pos,
-		HighestTL:  max(n.highestTL, n.diskTL, n.end.pos.Timeline),
-		GrantAgeMS: (m.now - m.voter.grants.At).Milliseconds(), GrantLeaseMS: m.voter.grants.Lease.Milliseconds(),
-		Killed:   m.st.Primary() == m.opt.Self,
-		Evidence: m.evidence(), Priority: m.opt.Priority, Backlog: m.pg.Backlog, Running: m.pg.Running,
+		Inc:      m.opt.Self,
+		Boot:     m.opt.Boot,
+		Election: m.st.Election.Index,
+		Promise:  m.promise.durable,
+
+		Known:     n.end.known() && !m.otherSystem() && reachesFloor,
+		Position:  n.end.pos,
+		HighestTL: max(n.highestTL, n.diskTL, n.end.pos.Timeline),
+		// In async mode this bounds the loss. A former primary counts as knowing it, even without an LSN (PROTOCOL 3.5.b).
+		PrimaryEnd: cmp.Or(n.primaryEnd, cluster.Position{Timeline: n.lastPrimaryTimeline}),
+
+		GrantAgeMS:   (m.now - m.voter.grants.At).Milliseconds(),
+		GrantLeaseMS: m.voter.grants.Lease.Milliseconds(),
+		Killed:       isOldPrimary, // it is fenced, so its Postgres writes no more
+		Evidence:     m.evidence(),
+
+		Priority: m.opt.Priority,
+		Backlog:  m.pg.Backlog,
+		Running:  m.pg.Running,
+
+		Upgraded:    m.upgradedData(),
+		NotUpgraded: n.notUpgraded,
+		Back:        m.mayRollBack(),
 	}
 	r.Eligible, r.WhyNot = m.eligible()
-	r.PrimaryEnd = cmp.Or(n.primaryEnd, cluster.Position{Timeline: n.lastPrimaryTimeline}) // a former primary also counts as knowing the end (PROTOCOL 3.5.b)
-	r.Upgraded, r.NotUpgraded = m.upgradedData(), n.notUpgraded
-	if n.upgraded != nil && m.st.UpgradesCopy() && (!r.Known || !r.Eligible) { // it would win by PROTOCOL 20.10, which keeps no old data
+
+	// A single data node offers its upgraded copy only together with old data that could win. Otherwise the copy would win
+	// as a last resort (PROTOCOL 20.10), which keeps no old data.
+	hasUpgradedCopy := n.upgraded != nil && m.st.UpgradesCopy()
+	oldDataCouldWin := r.Known && r.Eligible
+	if hasUpgradedCopy && !oldDataCouldWin {
 		r.Upgraded = nil
 	}
-	r.Back = m.mayRollBack()
-	if m.st.Primary() == m.opt.Self {
+	if isOldPrimary {
 		r.Evidence = nil
 		if r.Known && r.Position.Compare(r.PrimaryEnd) > 0 {
 			r.PrimaryEnd = r.Position
 		}
 	}
-	if m.isRaftLeader() {
-		m.leader.recordReport(m.now, r)
-	}
-	m.send(m.raftLeader, cluster.Envelope{Report: &r})
+	return r
 }
 
 // eligible reports whether this node may win an election and, if not, why.
@@ -94,23 +137,27 @@ func lastReplacement(s *cluster.State) string {
 
 // nobodyMayWin reports whether an election could not end now, whatever the positions are.
 func (m *Machine) nobodyMayWin() bool {
-	self, _ := m.eligible()
-	return !self && !slices.ContainsFunc(m.peers, func(p *peer) bool { return m.present(p) && p.status.Eligible && m.st.InSets(p.inc) })
+	if selfMayWin, _ := m.eligible(); selfMayWin {
+		return false
+	}
+	mayWin := func(p *peer) bool { return m.present(p) && p.status.Eligible && m.st.InSets(p.inc) }
+	return !slices.ContainsFunc(m.peers, mayWin)
 }
 
-// couldFailover reports whether the other nodes that are linked could elect a primary: with this node's vote they have
-// a majority, and they have coverage without its data (PROTOCOL 5.1.b).
+// couldFailover reports whether the other nodes that are linked could elect a primary (PROTOCOL 5.1.b). With this node's
+// vote they must have a majority. Without its data they must have coverage: enough members of the durability set that
+// one of them is sure to have every acknowledged commit.
 func (m *Machine) couldFailover() bool {
-	voters := []cluster.Incarnation{m.opt.Self}
-	var data []cluster.Incarnation
+	linked := []cluster.Incarnation{m.opt.Self}
+	var candidates []cluster.Incarnation
 	for _, p := range m.peers {
 		if !p.linked() {
 			continue
 		}
-		voters = append(voters, p.inc)
+		linked = append(linked, p.inc)
 		if m.present(p) && p.status.Known && p.status.Eligible {
-			data = append(data, p.inc)
+			candidates = append(candidates, p.inc)
 		}
 	}
-	return m.st.HasMajority(voters) && m.st.Covered(data) && slices.ContainsFunc(data, m.st.InSets)
+	return m.st.HasMajority(linked) && m.st.Covered(candidates) && slices.ContainsFunc(candidates, m.st.InSets)
 }
