@@ -2,6 +2,14 @@
 
 package agent
 
+// A primary that has just been promoted or restarted may have transactions that no other node has: commits that still
+// waited for a standby when the last server ended. If clients saw them, the next failover could take them back. So the
+// primary keeps its gate closed until enough standbys have flushed all that recovery has replayed (PROTOCOL 5.7).
+//
+// Postgres' own view of its standbys is no proof of that, because their acknowledgements name no timeline. Each standby
+// therefore watches its own WAL receiver, and sends the position in a Flushed message. This file has both sides. The
+// node table then decides on the admission, and TaskAdmit opens the gate.
+
 import (
 	"slices"
 	"time"
@@ -9,18 +17,22 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// How long admission waits after the death of a container was seen (PROTOCOL 5.7.d).
+// How long admission waits after the death of a container was seen. The election may not have waited for that
+// primary's lease, and its last processes may still be answering queries (PROTOCOL 5.7.d).
 const (
 	defaultMargin = 20 * time.Millisecond
 	largeMargin   = 150 * time.Millisecond // if only its PID 1 held the link, and not its watchdog too
 )
 
-// admissionState is what decides when a new primary lets clients in (PROTOCOL 5.7).
+// admissionState is what decides when a new primary lets clients in. It is reset with each epoch.
 type admissionState struct {
-	admissionLSN cluster.LSN // what the quorum must have flushed first: R of PROTOCOL 5.7.c
-	flushed      []standbyFlush
-	serving      bool             // clients are admitted
-	sentFlush    cluster.Position // on a standby: the flush position last sent to the primary
+	// On the primary.
+	admissionLSN cluster.LSN    // the end of WAL after recovery, which standbys must flush; zero: not read-write yet
+	flushed      []standbyFlush // the last report of each standby
+	serving      bool           // clients are admitted; it stays set while the lease has lapsed: see serves
+
+	// On a standby.
+	sentFlush cluster.Position // the flush position last sent to the primary; zero: none
 }
 
 // recordFlush records how far a standby has flushed.
@@ -43,8 +55,8 @@ type standbyFlush struct {
 // serves reports whether this node is the primary for its clients, under a valid lease.
 func (m *Machine) serves() bool { return m.isPrimary() && m.node.serving && m.leaseValid() }
 
-// flushQuorum reports whether k other members of the listed Set have flushed, on this timeline, all that recovery has
-// replayed (5.7.c).
+// flushQuorum reports whether as many synchronous standbys as a commit needs have flushed, on this epoch's timeline, all
+// that recovery has replayed (PROTOCOL 5.7.c). Async mode does not wait for them.
 func (m *Machine) flushQuorum() bool {
 	if !m.isPrimary() || m.node.admissionLSN == 0 {
 		return false
@@ -53,17 +65,18 @@ func (m *Machine) flushQuorum() bool {
 	if d.Mode == cluster.ModeAsync {
 		return true
 	}
-	n := 0
+	standbys := 0
 	for _, f := range m.node.flushed {
-		if f.inc != m.opt.Self && slices.Contains(d.Set, f.inc) &&
-			f.pos.Timeline == m.st.Epoch().Timeline && f.pos.LSN >= m.node.admissionLSN {
-			n++
+		isSynchronous := f.inc != m.opt.Self && slices.Contains(d.Set, f.inc)
+		hasAll := f.pos.Timeline == m.st.Epoch().Timeline && f.pos.LSN >= m.node.admissionLSN
+		if isSynchronous && hasAll {
+			standbys++
 		}
 	}
-	return n >= d.K
+	return standbys >= d.K
 }
 
-// marginOver reports whether every container whose death was seen has had time to end its last process (5.7.d).
+// marginOver reports whether every container whose death was seen has had time to end its last process.
 func (s peerSet) marginOver(now time.Duration) bool {
 	for _, p := range s {
 		if p.ownEvidence == nil {
@@ -83,10 +96,10 @@ func (s peerSet) marginOver(now time.Duration) bool {
 // onAdmitted records that the gate is open, and proposes the timings for the history.
 func (m *Machine) onAdmitted() {
 	m.node.serving = true
-	if m.node.promoteTried {
+	if m.node.promoteTried { // not after a mere restart
 		m.beginYield()
 	}
-	m.image.next = 0 // a new primary reports what its standbys do not have
+	m.image.next = 0 // a new primary's image check is due: it reports what the standbys do not have
 	m.status.expedite()
 	m.leader.markServed()
 	m.leader.outageClock = outageClock{seenAt: m.now}
@@ -104,12 +117,15 @@ func (m *Machine) onFlushed(p *peer, f cluster.Flushed) {
 	m.node.recordFlush(p.inc, cluster.Position{Timeline: f.Timeline, LSN: f.LSN})
 }
 
-// sendFlushed reports to the primary how far this standby has flushed its WAL.
+// sendFlushed reports to the primary how far this standby has flushed its WAL. During an election it must not: the node
+// has promised to help that primary no more.
 func (m *Machine) sendFlushed(pos cluster.Position) {
-	if m.following() && !m.isPrimary() && !m.electing() {
-		m.node.sentFlush = pos
-		m.send(m.st.Primary(), cluster.Envelope{Flushed: &cluster.Flushed{Epoch: m.epoch(), Timeline: pos.Timeline, LSN: pos.LSN}})
+	if !m.following() || m.isPrimary() || m.electing() {
+		return
 	}
+	m.node.sentFlush = pos
+	flushed := cluster.Flushed{Epoch: m.epoch(), Timeline: pos.Timeline, LSN: pos.LSN}
+	m.send(m.st.Primary(), cluster.Envelope{Flushed: &flushed})
 }
 
 // watchFlush has a standby watch its own flush position until the primary serves. Each advance comes as FlushSeen.

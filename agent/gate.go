@@ -2,17 +2,25 @@
 
 package agent
 
+// Postgres accepts writes as soon as it is promoted, but clients must not see the new primary before enough standbys have
+// its WAL (admission.go). The gate keeps them out: a pg_hba.conf that rejects every role but pgquorum's. Closing it also
+// terminates the clients' sessions (PROTOCOL 1.10).
+//
+// This file tracks the gate of a standby. It closes for the standby's promotion, and for a while if readers have filled
+// the lock table. It opens again if no promotion follows. The gate of a primary is opened by TaskAdmit, and
+// admissionState.serving records that.
+
 import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// gateControl is the gate of the running Postgres: the part of pg_hba.conf that rejects clients (PROTOCOL 1.10).
+// gateControl is the gate of the running Postgres. Each run begins with the zero value.
 type gateControl struct {
 	gate                gateState
-	gateTask            uint64        // the task that opens or closes it
-	readersBlockedUntil time.Duration // on a standby (PROTOCOL 12.12)
+	gateTask            uint64        // the ID of the last task that opens or closes it; only its result counts
+	readersBlockedUntil time.Duration // the gate of a standby stays closed until then: see blockReaders
 }
 
 // gateState is the state of the gate of a standby, which closes for a promotion.
@@ -23,20 +31,28 @@ const (
 	gateClosing
 	gateClosed
 	gateOpening
-	gateUnknown // closing or opening has failed, so it may be either. An elected node closes it again; any other node opens it
+	// Closing or opening has failed, so it may be either. An elected node closes it again, and any other node opens it.
+	gateUnknown
 )
 
 const gateTimeout = 5 * time.Second
 
-// closeGate keeps clients out. The same reload gives Postgres the sync names of the epoch.
+// closeGate keeps clients out before a promotion. The same reload gives Postgres the synchronous standbys of the epoch.
 func (m *Machine) closeGate(s Settings) {
 	n := &m.node
-	if n.gate == gateClosing || (n.gate == gateClosed && !m.isPrimary()) || m.now < n.retryAt {
+	closedEarly := n.gate == gateClosed && !m.isPrimary() // for an election that has been proposed, and is not applied yet
+	if n.gate == gateClosing || closedEarly || m.now < n.retryAt {
 		return
 	}
-	n.gate = gateClosing
-	m.runTask(Task{Kind: TaskCloseGate, Limit: gateTimeout, Settings: s})
-	n.gateTask = m.tasks.lastID
+	m.startGateTask(gateClosing, Task{Kind: TaskCloseGate, Settings: s})
+}
+
+// startGateTask starts a task that opens or closes the gate, which is in this state meanwhile.
+func (m *Machine) startGateTask(state gateState, t Task) {
+	t.Limit = gateTimeout
+	m.runTask(t)
+	m.node.gate = state
+	m.node.gateTask = m.tasks.lastID
 }
 
 // readerBlockTime is long enough for a failover.
@@ -46,27 +62,36 @@ const readerBlockTime = 30 * time.Second
 // Otherwise one of them could keep it from following the next primary (PROTOCOL 12.12).
 func (m *Machine) blockReaders() {
 	n := &m.node
-	if m.st == nil || m.isPrimary() || !m.pg.Running || (n.gate != gateOpen && n.gate != gateUnknown) {
+	runsAsStandby := m.st != nil && !m.isPrimary() && m.pg.Running
+	mayBeOpen := n.gate == gateOpen || n.gate == gateUnknown
+	if !runsAsStandby || !mayBeOpen {
 		return
 	}
-	m.log(true, "read-only clients are rejected", "", "this standby is out of shared memory, usually because a session holds too many locks: all sessions are terminated, and connections are rejected for 30 s")
-	n.gate, n.readersBlockedUntil = gateClosing, m.now+readerBlockTime
-	m.runTask(Task{Kind: TaskCloseGate, Limit: gateTimeout, Standby: true})
-	n.gateTask = m.tasks.lastID
+	m.log(true, "read-only clients are rejected", "",
+		"this standby is out of shared memory, usually because a session holds too many locks: "+
+			"all sessions are terminated, and connections are rejected for 30 s")
+	n.readersBlockedUntil = m.now + readerBlockTime
+	m.startGateTask(gateClosing, Task{Kind: TaskCloseGate, Standby: true})
 }
 
 // openGate lets clients of a standby in again, after another node was elected or after blockReaders.
 func (m *Machine) openGate() {
 	n := &m.node
-	if (n.gate == gateClosed || n.gate == gateUnknown) && m.now >= n.readersBlockedUntil && !m.electing() && !m.isPrimary() && m.pg.Running &&
-		!m.retryOf(TaskOpenGate, 0).waits(m.now, maxUrgentDelay) && m.due("open gate", statusInterval) {
-		n.gate = gateOpening
-		m.runTask(Task{Kind: TaskOpenGate, Limit: gateTimeout})
-		n.gateTask = m.tasks.lastID
+	mayBeClosed := n.gate == gateClosed || n.gate == gateUnknown
+	if !mayBeClosed || !m.pg.Running || m.now < n.readersBlockedUntil {
+		return
+	}
+	mayBePromoted := m.electing() || m.isPrimary()
+	if mayBePromoted || m.retryOf(TaskOpenGate, 0).waits(m.now, maxUrgentDelay) {
+		return
+	}
+	if m.due("open gate", statusInterval) {
+		m.startGateTask(gateOpening, Task{Kind: TaskOpenGate})
 	}
 }
 
-// onGateDone handles the end of a task on the gate. Tasks of an earlier run of Postgres are ignored.
+// onGateDone handles the end of a task on the gate. It is ignored if another has been started since, or Postgres has
+// exited.
 func (m *Machine) onGateDone(t *runningTask, e Done) {
 	n := &m.node
 	if t.ID != n.gateTask {
@@ -92,29 +117,34 @@ type deferredAttach struct {
 	cluster.Attach
 }
 
-// deferAttach defers a standby's attach request until the gate is closed. A WAL sender that is just connecting has no
-// process title yet, and would be terminated with the clients. A distant standby that needs no WAL of the old timeline
-// waits for a short promotion too, and then skips that timeline (PROTOCOL 5.5.j).
-func (m *Machine) deferAttach(p *peer, a cluster.Attach) bool {
+// attachMustWait reports whether this node, which is being promoted, should put off a standby's attach request.
+func (m *Machine) attachMustWait(p *peer, a cluster.Attach) bool {
 	n := &m.node
 	if !m.isPrimary() || m.st.Phase != cluster.PhasePromoting || a.Epoch != m.epoch() {
 		return false
 	}
+	// A WAL sender that is just connecting has no process title yet, and would be terminated with the clients.
 	awaitsGate := !m.pg.ReadWrite && n.gate != gateClosed
-	awaitsPromotion := !n.promotedHere && p.distant() && a.Claim == m.st.Epoch().Elected && m.pg.Backlog < cluster.SegmentBytes
-	if !awaitsGate && !awaitsPromotion {
-		return false
-	}
+	// A distant standby that needs no WAL of the old timeline saves round trips if it begins with the new one. That pays
+	// if the promotion is short (PROTOCOL 5.5.j).
+	canSkipOldTimeline := p.distant() && a.Claim == m.st.Epoch().Elected
+	promotionIsNear := !n.promotedHere && m.pg.Backlog < cluster.SegmentBytes
+	return awaitsGate || (canSkipOldTimeline && promotionIsNear)
+}
+
+// deferAttach keeps the latest request of a standby for retryDeferredAttaches.
+func (m *Machine) deferAttach(p *peer, a cluster.Attach) {
+	n := &m.node
 	for i := range n.deferredAttaches {
 		if n.deferredAttaches[i].from == p.inc {
 			n.deferredAttaches[i].Attach = a
-			return true
+			return
 		}
 	}
 	n.deferredAttaches = append(n.deferredAttaches, deferredAttach{p.inc, a})
-	return true
 }
 
+// retryDeferredAttaches handles the deferred requests as if they had just arrived. Some may be deferred again.
 func (m *Machine) retryDeferredAttaches() {
 	held := m.node.deferredAttaches
 	m.node.deferredAttaches = nil
