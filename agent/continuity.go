@@ -30,8 +30,8 @@ type continuity struct {
 	markedAt time.Duration    // when the last attempt began
 
 	// Of the last inspection. They mean something while the end of WAL is endDiscontinued.
-	found    walmark.Break
-	canStart bool // there is enough WAL to make the data consistent
+	found    walmark.Break // how the WAL fails to continue the mark
+	canStart bool          // there is enough WAL to make the data consistent
 
 	accepted walmark.Break // this node was elected in spite of it; the warning lasts until PID 1 exits
 }
@@ -60,7 +60,8 @@ func markableLSN(m *Machine) cluster.LSN {
 		return 0
 	case m.isPrimary() && m.node.serving:
 		flushed := m.pg.Position.LSN
-		mayBeWithinRecord := flushed%walPageBytes <= walPageHeaderBytes // Postgres flushes whole records, or whole pages
+		// Postgres flushes whole records, or whole pages.
+		mayBeWithinRecord := flushed%walPageBytes <= walPageHeaderBytes
 		if mayBeWithinRecord {
 			return 0
 		}
@@ -71,6 +72,7 @@ func markableLSN(m *Machine) cluster.LSN {
 	return 0
 }
 
+// onMarked records a mark that has been stored.
 func (c *continuity) onMarked(t *runningTask, e Done) {
 	if e.Err == nil {
 		c.marked = t.Mark
@@ -81,11 +83,13 @@ func (c *continuity) onMarked(t *runningTask, e Done) {
 func (c *continuity) recordInspection(m *Machine, r Result) {
 	end := &m.node.end
 	isFoundersData := m.st.Phase == cluster.PhaseBlank // the cluster begins with whatever it holds
-	if r.Break == walmark.None || end.quality == endForeign || isFoundersData || m.otherSystem() {
+	barredAnyway := end.quality == endForeign || m.otherSystem()
+	if r.Break == walmark.None || isFoundersData || barredAnyway {
 		return
 	}
 	isNew := c.found != r.Break
-	c.found, c.canStart = r.Break, r.Known
+	c.found = r.Break
+	c.canStart = r.Known
 	end.quality = endDiscontinued
 	c.acceptIfElected(m)
 	if isNew {
@@ -99,19 +103,23 @@ func (c *continuity) acceptIfElected(m *Machine) {
 	if end.quality != endDiscontinued || !m.isPrimary() || m.st.Phase != cluster.PhasePromoting {
 		return
 	}
-	isOnlyCopy := len(m.st.D.Set) == 1
-	if epoch.Lossy && isOnlyCopy && c.canStart && epoch.Elected == end.pos {
-		end.quality, c.accepted = endKnown, c.found
+	// Such an election marks its epoch as lossy, and makes the winner the only member of the durability set.
+	electedAsLastResort := epoch.Lossy && len(m.st.D.Set) == 1
+	if electedAsLastResort && c.canStart && epoch.Elected == end.pos {
+		end.quality = endKnown
+		c.accepted = c.found
 	}
 }
 
+// addProblem reports a WAL that is discontinued, or was when this node was elected with it.
 func (c *continuity) addProblem(l *cluster.Problems, quality endQuality) {
 	switch {
 	case quality == endDiscontinued:
 		l.Add("wal_discontinued", cluster.SeverityError, describeBreak(c.found)+", so its data may lack commits",
 			"It is cloned once another node serves, and keeps its old data directory")
 	case c.accepted != walmark.None:
-		l.Add("wal_discontinued", cluster.SeverityWarning, describeBreak(c.accepted)+", and no node had a better copy: commits may be missing, and tables damaged",
+		l.Add("wal_discontinued", cluster.SeverityWarning,
+			describeBreak(c.accepted)+", and no node had a better copy: commits may be missing, and tables damaged",
 			"Check the data, or restore a backup. Restarting this node ends the warning")
 	}
 }
