@@ -2,6 +2,12 @@
 
 package agent
 
+// Backups are made by a separate process on each node (package backup), so that their load cannot delay a lease. Those
+// processes cannot talk to each other, or to raft. The agent does that for them: it publishes the local one's reports in
+// the node's status, which reaches the others, and proposes what they need in the replicated state (PROTOCOL 19).
+//
+// This file also takes `pgquorum backup`, and warns of backup settings that are missing or have no effect.
+
 import (
 	"fmt"
 	"slices"
@@ -30,14 +36,18 @@ type ArchivedSeen struct {
 
 func (ArchivedSeen) event() {}
 
-// backupState is the agent's part in backups and restores (PROTOCOL 19).
+// backupState is the agent's part in backups and restores.
 type backupState struct {
 	BackupSettings
-	asked int // how often an operator has asked for a base backup
+	// asked is how often an operator has asked this node for a base backup. The backup process starts one when it rises.
+	asked int
 
-	takeover *pendingRequest
-	move     cluster.MoveArchive // what that request proposes
+	// Of `pgquorum backup --take-over`, with which backups continue in a new folder, because the old one may belong to
+	// another cluster (PROTOCOL 19.13).
+	takeover *pendingRequest     // waits until raft has applied move; nil: none
+	move     cluster.MoveArchive // means something only while takeover is set
 
+	// Since PID 1 started. These show whether PGQUORUM_RESTORE has had an effect.
 	founded  bool // this node was a member before the cluster had data
 	madeData bool // and has initialised it
 
@@ -52,50 +62,87 @@ func (m *Machine) handleBackup(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, "PGQUORUM_BACKUP is not set on "+string(m.opt.Name)+", or is off")
 	case r.TakeOver && m.st.Level < cluster.LevelClaims:
 		m.refuse(from, r, "some nodes run an older version, which does not support --take-over: update them first")
-	case !m.serves() && m.forwardToPrimary(from, r):
 	case !m.serves():
-		m.refuse(from, r, msgNoPrimary)
-	case !r.TakeOver && m.backups.archive.Trouble != "": // no reason to refuse: the backup may be the remedy
+		if !m.forwardToPrimary(from, r) {
+			m.refuse(from, r, msgNoPrimary)
+		}
+	case r.TakeOver:
+		m.beginTakeover(from, r)
+	case m.backups.archive.Trouble != "": // no reason to refuse: the backup may be the remedy
 		m.beginBackup(from, r, "a base backup begins", ". It may fail, because there is TROUBLE: "+m.backups.archive.Trouble)
-	case !r.TakeOver:
-		m.beginBackup(from, r, "a base backup begins", "")
-	case m.backups.takeover != nil:
-		m.refuse(from, r, "another takeover is in progress")
-	case !m.backups.archive.Doubt:
-		m.refuse(from, r, "the primary has found no sign of another cluster in its backups, so there is nothing to take over: omit --take-over")
 	default:
-		m.backups.takeover = &pendingRequest{Request: r, from: from, began: m.now}
-		// The id of a boot is random, so a cluster and its copy choose different folders.
-		to := fmt.Sprintf("%08x", uint32(m.opt.Boot.ID+m.applied))
-		m.backups.move = cluster.MoveArchive{Epoch: m.epoch(), From: m.st.ArchiveFolder, To: to}
+		m.beginBackup(from, r, "a base backup begins", "")
 	}
 }
 
+// beginTakeover chooses the new folder for the backups. takeoverStep proposes it, and answers.
+func (m *Machine) beginTakeover(from cluster.Incarnation, r cluster.Request) {
+	b := &m.backups
+	if b.takeover != nil {
+		m.refuse(from, r, "another takeover is in progress")
+		return
+	}
+	if !b.archive.Doubt {
+		m.refuse(from, r, "the primary has found no sign of another cluster in its backups, "+
+			"so there is nothing to take over: omit --take-over")
+		return
+	}
+	b.takeover = &pendingRequest{Request: r, from: from, began: m.now}
+	// The id of a boot is random, so a cluster and its copy choose different folders.
+	to := fmt.Sprintf("%08x", uint32(m.opt.Boot.ID+m.applied))
+	b.move = cluster.MoveArchive{Epoch: m.epoch(), From: m.st.ArchiveFolder, To: to}
+}
+
+// beginBackup asks the backup process for a base backup, and answers the operator without waiting for it.
 func (m *Machine) beginBackup(from cluster.Incarnation, r cluster.Request, what, warning string) {
 	m.backups.asked++
 	s := m.Status() // before the answer: a waiting client reads the request number from it
 	m.send(from, cluster.Envelope{Status: &s})
-	m.answer(from, r.ID, done(what+", and nothing is saved yet. To wait until a backup is complete, use pgquorum backup --wait"+warning))
+	m.answer(from, r.ID, done(what+", and nothing is saved yet. "+
+		"To wait until a backup is complete, use pgquorum backup --wait"+warning))
 }
 
-// backupStep proposes what the backups need in the replicated state.
+// backupStep notes this node's part in the founding of the cluster, and proposes what the backups need.
 func (m *Machine) backupStep() {
 	b := &m.backups
 	if m.st.Phase == cluster.PhaseBlank && m.st.Member(m.opt.Self) != nil {
-		b.founded, b.madeData = true, b.madeData || m.tasks.inForeground(TaskInit)
+		b.founded = true
+		b.madeData = b.madeData || m.tasks.inForeground(TaskInit)
 	}
-	if c := m.backups.archive.Claim; c.Token != "" && m.st.Level >= cluster.LevelClaims && c.Epoch == m.epoch() && m.serves() && !m.st.HasClaim(c.Token) {
+	m.proposeArchiveClaim()
+	m.takeoverStep()
+}
+
+// proposeArchiveClaim proposes the random token that the primary's backup process wants to store with the backups. It
+// stores it only once raft has it. A cluster that was started from a copy of the volumes then finds a token that it does
+// not know, and leaves those backups alone (PROTOCOL 19.12).
+func (m *Machine) proposeArchiveClaim() {
+	c := m.backups.archive.Claim
+	if c.Token == "" || m.st.Level < cluster.LevelClaims {
+		return
+	}
+	if c.Epoch == m.epoch() && m.serves() && !m.st.HasClaim(c.Token) {
 		m.propose("claim", cluster.Command{ClaimArchive: &c})
 	}
-	switch o := b.takeover; {
-	case o == nil:
+}
+
+// takeoverStep proposes the new folder until it is in the replicated state, and then begins a base backup there.
+func (m *Machine) takeoverStep() {
+	b := &m.backups
+	request := b.takeover
+	if request == nil {
+		return
+	}
+	switch {
 	case m.st.ArchiveFolder == b.move.To:
 		b.takeover = nil
 		m.logInfo("backups continue in a new folder, at an operator's request; the old folder is left unchanged")
-		m.beginBackup(o.from, o.Request, "backups continue in a new folder, and the old one is left unchanged. A base backup begins", "")
-	case m.now > o.began+requestTimeout:
+		m.beginBackup(request.from, request.Request,
+			"backups continue in a new folder, and the old one is left unchanged. A base backup begins", "")
+	case m.now > request.began+requestTimeout:
 		b.takeover = nil
-		m.answer(o.from, o.ID, unknown("no majority of the nodes has confirmed the takeover; it may still happen: see pgquorum status"))
+		m.answer(request.from, request.ID,
+			unknown("no majority of the nodes has confirmed the takeover; it may still happen: see pgquorum status"))
 	default:
 		m.propose("takeover", cluster.Command{MoveArchive: new(b.move)})
 	}
@@ -105,24 +152,31 @@ func (m *Machine) backupStep() {
 func (m *Machine) addBackupStatus(s *cluster.Status) {
 	m.addUpgradeCopyStatus(s)
 	if m.restoreIgnored() {
-		s.Advice = append(s.Advice, "PGQUORUM_RESTORE has no effect on this node, because the cluster already had data. If you expected a restore now, "+
-			"this is the old data: start over with new volumes for all nodes. If it was done earlier, remove the setting")
+		s.Advice = append(s.Advice, "PGQUORUM_RESTORE has no effect on this node, because the cluster already had data. "+
+			"If you expected a restore now, this is the old data: start over with new volumes for all nodes. "+
+			"If it was done earlier, remove the setting")
 	}
-	if m.opt.Archive {
-		a := m.backups.archive
-		a.Inquiry = nil
-		a.Problems = nil // peers get them as the node's
-		a.Asked, a.Answers, a.Claim = m.backups.asked, true, cluster.ClaimArchive{}
-		a.OnDisk = m.backups.OnDisk
-		s.Archive, s.BackupsExpected = &a, true
-		if a.TrialSkipped != "" && !a.TrialOverdue { // then it is a problem
-			s.Advice = append(s.Advice, "the restore test was skipped: "+a.TrialSkipped+". It is tried again after the next base backup")
-		}
+	if !m.opt.Archive {
+		s.BackupsExpected = m.backupsMissing() != ""
 		return
 	}
-	s.BackupsExpected = m.backupsMissing() != ""
+	s.BackupsExpected = true
+
+	a := m.backups.archive
+	a.Inquiry = nil                  // it is for this node's PID 1
+	a.Claim = cluster.ClaimArchive{} // likewise
+	a.Problems = nil                 // peers get them as the node's
+	a.Asked = m.backups.asked
+	a.Answers = true // unlike older versions, this one reports which request a backup has answered
+	a.OnDisk = m.backups.OnDisk
+	s.Archive = &a
+	if a.TrialSkipped != "" && !a.TrialOverdue { // an overdue test is reported as a problem instead
+		s.Advice = append(s.Advice,
+			"the restore test was skipped: "+a.TrialSkipped+". It is tried again after the next base backup")
+	}
 }
 
+// addBackupProblems adds the problems of the backups, and of the user's archive_command.
 func (m *Machine) addBackupProblems(l *cluster.Problems) {
 	*l = append(*l, m.backups.archive.AllProblems()...)
 	if m.backups.OrderRefused && m.isPrimary() {
@@ -131,7 +185,8 @@ func (m *Machine) addBackupProblems(l *cluster.Problems) {
 	}
 	l.Add("archive_incomplete", cluster.SeverityError, m.backups.walArchive.Trouble, "")
 	if !m.opt.Archive {
-		l.Add(cluster.ProblemBackupUnset, cluster.SeverityError, m.backupsMissing(), "Set it and restart this node. To do without backups, set PGQUORUM_BACKUP=off on all nodes")
+		l.Add(cluster.ProblemBackupUnset, cluster.SeverityError, m.backupsMissing(),
+			"Set it and restart this node. To do without backups, set PGQUORUM_BACKUP=off on all nodes")
 	}
 }
 
@@ -146,18 +201,24 @@ func (m *Machine) backupsMissing() string {
 	return ""
 }
 
+// makesBackups reports whether a peer is a reachable member that has PGQUORUM_BACKUP.
 func (m *Machine) makesBackups(p *peer) bool {
 	return m.present(p) && p.status.Archive != nil && m.st.Member(p.inc) != nil
 }
 
-// restoreIgnored reports whether the cluster has data that PGQUORUM_RESTORE did not bring, and Options.Advice does not
-// say so already: the founder has adopted old data, or this node has joined with an empty volume.
+// restoreIgnored reports whether the status has to say that PGQUORUM_RESTORE is set, but has not brought the cluster's
+// data. A restore takes place only in the founder's first initialisation.
 func (m *Machine) restoreIgnored() bool {
 	b := &m.backups
-	if !b.Restore || m.st == nil || m.st.Phase == cluster.PhaseBlank || strings.Contains(m.opt.Advice, "PGQUORUM_RESTORE") {
+	if !b.Restore || m.st == nil || m.st.Phase == cluster.PhaseBlank {
 		return false
 	}
-	return !b.founded || (m.st.Founder == m.opt.Self && !b.madeData)
+	if saidAlready := strings.Contains(m.opt.Advice, "PGQUORUM_RESTORE"); saidAlready {
+		return false
+	}
+	cameLater := !b.founded
+	adoptedOldData := m.st.Founder == m.opt.Self && !b.madeData
+	return cameLater || adoptedOldData
 }
 
 // archivedUpTo is the LSN before which the backups have all WAL, or zero if unknown. The primary knows it
@@ -166,25 +227,31 @@ func (m *Machine) archivedUpTo() cluster.LSN {
 	if m.isPrimary() {
 		return m.backups.archive.Until
 	}
-	if p := m.peers.get(m.st.Primary()); m.present(p) && p.status.Archive != nil && p.status.Serving && p.status.Epoch == m.epoch() {
-		return p.status.Archive.Until
+	primary := m.peers.get(m.st.Primary())
+	if !m.present(primary) || !m.otherServes() || primary.status.Archive == nil {
+		return 0
 	}
-	return 0
+	return primary.status.Archive.Until
 }
 
-// backupStage changes whenever one node's step in a base backup lets another take the next.
+// backupStage changes whenever one node's step in a base backup lets another take the next. The loop then wakes the
+// backup process, which would otherwise notice that only later. Each number is the highest that any node reports.
 type backupStage struct {
-	asked              int
-	assigned, finished int64
-	awaited            cluster.LSN
-	archived           bool // up to awaited
+	asked    int         // by operators, of this node
+	assigned int64       // the last base backup that the primary has requested of a node
+	finished int64       // the last one that a node has completed or abandoned
+	awaited  cluster.LSN // a base backup needs the WAL before this in the archive; zero: none does
+	archived bool        // that WAL has been sent
 }
 
 func (m *Machine) backupStage() backupStage {
-	s, sent := backupStage{asked: m.backups.asked}, cluster.LSN(0)
+	s := backupStage{asked: m.backups.asked}
+	var sent cluster.LSN
 	add := func(a *cluster.Archive) {
-		s.assigned, s.finished = max(s.assigned, a.Order), max(s.finished, a.Made)
-		s.awaited, sent = max(s.awaited, a.Awaits), max(sent, a.Sent)
+		s.assigned = max(s.assigned, a.Order)
+		s.finished = max(s.finished, a.Made)
+		s.awaited = max(s.awaited, a.Awaits)
+		sent = max(sent, a.Sent)
 	}
 	add(&m.backups.archive)
 	for _, p := range m.peers {

@@ -2,14 +2,18 @@
 
 package agent
 
+// Postgres remembers the highest position that was ever acknowledged. Any role with REPLICATION can connect under a
+// standby's name, and acknowledge a position far in the future. All later commits then return at once, without being on
+// a standby, until the server stops.
+//
+// So the primary probes now and then: it commits a record, and looks whether the standbys really have it. If they do not,
+// it switches over, which stops that server (PROTOCOL 3.8).
+
 import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 )
-
-// Postgres remembers the highest position that was ever acknowledged. One message under a standby's name can thus let all
-// later commits return at once, until the server stops (PROTOCOL 3.8).
 
 const (
 	probeInterval            = 10 * time.Second
@@ -20,30 +24,44 @@ const (
 
 // commitProbes belongs to one run of a primary's Postgres.
 type commitProbes struct {
-	probedAt      time.Duration
-	probedThrough cluster.LSN // the end of WAL when the last probe began
-	forged        bool
-	leftAt        time.Duration // when the last switchover for that began
+	probedAt      time.Duration // when the last probe began, or the wait for the first; zero: not yet
+	probedThrough cluster.LSN   // the end of WAL when the last probe began
+	forged        bool          // a probe has found that commits do not wait; it stays set until Postgres exits
+	leftAt        time.Duration // when the last switchover for that began; zero: none has
 }
 
 // probeCommits checks that commits wait while WAL is written, and replaces a Postgres whose commits do not.
 func (m *Machine) probeCommits() {
 	p := &m.node.commitProbes
-	if !m.serves() || m.tasks.foreground != nil || m.stop.begun || m.handover.active() {
+	busy := m.tasks.foreground != nil || m.stop.begun || m.handover.active()
+	if busy || !m.serves() {
 		return
 	}
 	if p.forged {
-		if target, _ := m.chooseTarget(""); target != 0 && !m.st.Paused && m.dueSince(&p.leftAt, forgerySwitchoverBackoff) {
-			m.handover.begin(m, handoverOrder{kind: handoverForForgery, target: target})
-		}
+		m.leaveForgedServer()
 		return
 	}
 	if p.probedAt == 0 { // the first seconds are for clients
 		p.probedAt = m.now
 	}
-	if m.now >= p.probedAt+probeInterval && m.pg.Position.LSN != p.probedThrough && m.commitsComplete() && !m.tasks.inBackground(TaskProbeCommits) {
-		p.probedAt, p.probedThrough = m.now, m.pg.Position.LSN
-		m.runTask(Task{Kind: TaskProbeCommits, Limit: probeInterval, Settings: m.settings()})
+	walHasGrown := m.pg.Position.LSN != p.probedThrough
+	due := walHasGrown && m.now >= p.probedAt+probeInterval
+	if !due || !m.commitsComplete() || m.tasks.inBackground(TaskProbeCommits) {
+		return
+	}
+	p.probedAt = m.now
+	p.probedThrough = m.pg.Position.LSN
+	m.runTask(Task{Kind: TaskProbeCommits, Limit: probeInterval, Settings: m.settings()})
+}
+
+// leaveForgedServer switches over, if a standby can take over and failover is not paused.
+func (m *Machine) leaveForgedServer() {
+	target, _ := m.chooseTarget("")
+	if target == 0 || m.st.Paused {
+		return
+	}
+	if m.dueSince(&m.node.commitProbes.leftAt, forgerySwitchoverBackoff) {
+		m.handover.begin(m, handoverOrder{kind: handoverForForgery, target: target})
 	}
 }
 
@@ -55,11 +73,20 @@ func (m *Machine) commitsComplete() bool {
 			standbys++
 		}
 	}
-	return !m.st.Async() && m.st.Pending == nil && m.st.D.K > 0 && standbys >= m.st.D.K && m.readOnly.why == ""
+	commitsWait := !m.st.Async() && m.st.Pending == nil && m.st.D.K > 0 // otherwise there is nothing certain to probe
+	acceptsWrites := m.readOnly.why == ""
+	return commitsWait && acceptsWrites && standbys >= m.st.D.K
 }
 
+// onCommitsProbed records a forgery. The finding does not count if the number of standbys that a commit needs has
+// changed since the probe began, or is changing.
 func (m *Machine) onCommitsProbed(t *runningTask, e Done) {
-	if e.Result.Forged && t.Epoch == m.epoch() && m.serves() && m.st.Pending == nil && t.Settings.K == m.st.D.K {
+	if !e.Result.Forged {
+		return
+	}
+	stillServes := t.Epoch == m.epoch() && m.serves()
+	sameDurability := m.st.Pending == nil && t.Settings.K == m.st.D.K
+	if stillServes && sameDurability {
 		m.node.commitProbes.forged = true
 		m.log(true, "synchronous replication is not in force", "", forgeryProblem+". A switchover ends that: "+forgeryRemedy)
 	}
@@ -68,6 +95,7 @@ func (m *Machine) onCommitsProbed(t *runningTask, e Done) {
 // addForgeryProblem adds a problem that lasts as long as the switchover cannot take place.
 func (m *Machine) addForgeryProblem(l *cluster.Problems) {
 	if m.node.commitProbes.forged {
-		l.Add("acknowledgement_forged", cluster.SeverityCritical, forgeryProblem, "First "+forgeryRemedy+", then run pgquorum switchover")
+		l.Add("acknowledgement_forged", cluster.SeverityCritical, forgeryProblem,
+			"First "+forgeryRemedy+", then run pgquorum switchover")
 	}
 }

@@ -2,6 +2,15 @@
 
 package agent
 
+// The servers' certificates and the cluster's own passwords all derive from a seed in the replicated state.
+// `pgquorum rotate-keys` replaces it in two steps, so that no client is locked out (PROTOCOL 9.14):
+//
+//  1. The next seed is announced. Clients can be given both certificate authorities.
+//  2. With --finish it becomes the seed. Each node reloads its certificate, and the primary changes the passwords.
+//
+// Passwords reach the standbys through WAL, so the data of a node may have older ones than the state. Seeds are numbered
+// by generation, and each node reports the generation in its data. A standby logs in with that of its upstream.
+
 import (
 	"slices"
 	"strings"
@@ -26,20 +35,20 @@ type KeysTask struct {
 	Running  bool   // reload the certificate, and find out which passwords the data has
 }
 
-// keysState belongs to the rotation of certificates and passwords (PROTOCOL 9.14).
+// keysState belongs to the rotation of certificates and passwords.
 type keysState struct {
-	done     KeysTask      // by the last task that succeeded
-	inData   uint64        // the generation of the passwords in this node's data; zero: not known
-	nextAt   time.Duration // the same task is not repeated before
-	retryAt  time.Duration // no task runs before
-	requests []*keysRequest
+	done     KeysTask       // what the last successful task has put into force
+	inData   uint64         // the generation of the passwords in this node's data; zero: not known
+	nextAt   time.Duration  // the same task is not repeated before
+	retryAt  time.Duration  // no task runs before
+	requests []*keysRequest // that were made on this node, and are not answered yet
 }
 
 // keysRequest is an operator's request that waits for its step, and then for the nodes to apply it.
 type keysRequest struct {
 	pendingRequest
-	step  cluster.RotateKeys
-	index uint64 // the applied index that showed the step; zero: not taken yet
+	step  cluster.RotateKeys // the command, which names the step that it follows
+	index uint64             // the applied index that showed the step; zero: not taken yet
 }
 
 // handleRotateKeys begins or finishes a rotation. Any node proposes that itself, so the request is never forwarded.
@@ -51,7 +60,7 @@ func (m *Machine) handleRotateKeys(from cluster.Incarnation, r cluster.Request) 
 		m.refuse(from, r, "no key rotation is unfinished: `pgquorum rotate-keys` begins one")
 	case !r.Finish && m.st.RotatingKeys(): // another CA would invalidate the files that clients were given
 		m.refuse(from, r, "a key rotation is unfinished: "+keysNextStep)
-	case r.Finish != (r.Seed == ""):
+	case r.Finish && r.Seed != "", !r.Finish && r.Seed == "":
 		m.refuse(from, r, "a new seed is needed to begin a key rotation, and none to finish it")
 	case !m.serves() && !m.otherServes():
 		m.refuse(from, r, msgNoPrimary)
@@ -63,8 +72,9 @@ func (m *Machine) handleRotateKeys(from cluster.Incarnation, r cluster.Request) 
 	}
 }
 
+// keysStep puts rotated keys into force on this node, and advances the operators' requests.
 func (m *Machine) keysStep() {
-	if m.st.Keys != nil {
+	if m.st.Keys != nil { // nil: there has never been a rotation
 		m.refreshKeys()
 	}
 	m.keys.requests = slices.DeleteFunc(m.keys.requests, m.advanceKeysRequest)
@@ -74,18 +84,24 @@ func (m *Machine) keysStep() {
 func (m *Machine) refreshKeys() {
 	k := &m.keys
 	want := KeysTask{Step: m.st.KeyStep(), Upstream: m.upstreamKeys(), Running: m.pg.Running}
-	if !want.Running { // its data may be replaced
-		k.inData, k.done.Running = 0, false
+	if !want.Running { // its data may be replaced, so what was known of it does not count
+		k.inData = 0
+		k.done.Running = false
 	}
-	behind := want.Running && k.inData != m.st.CurrentSeed().Generation && m.now >= k.nextAt
-	switch {
-	case m.opt.Witness:
+	if m.opt.Witness { // it has no Postgres
 		k.done = want
-	case (want != k.done || behind) && m.now >= k.retryAt && !m.tasks.inBackground(TaskKeys):
-		// Before admission too: a node that must be rewound to complete the quorum needs the present password.
-		writes := m.isPrimary() && m.pg.ReadWrite && !m.electing() && m.tasks.foreground == nil
-		m.runTask(Task{Kind: TaskKeys, Limit: keysTaskLimit, Keys: want, Primary: writes})
+		return
 	}
+	// No event tells when the new passwords have been replayed, so the task is repeated until it finds them.
+	dataIsBehind := want.Running && k.inData != m.st.CurrentSeed().Generation
+	due := want != k.done || (dataIsBehind && m.now >= k.nextAt)
+	if !due || m.now < k.retryAt || m.tasks.inBackground(TaskKeys) {
+		return
+	}
+	// The primary does not wait for its admission: a node that must be rewound to complete the quorum needs the present
+	// password.
+	setsPasswords := m.isPrimary() && m.pg.ReadWrite && m.tasks.foreground == nil
+	m.runTask(Task{Kind: TaskKeys, Limit: keysTaskLimit, Keys: want, Primary: setsPasswords})
 }
 
 // upstreamKeys is the generation of the password that this node's upstream accepts. A password changes through WAL, so
@@ -102,6 +118,7 @@ func (m *Machine) upstreamKeys() uint64 {
 	return m.st.CurrentSeed().Generation
 }
 
+// onKeysDone records what a TaskKeys has put into force, or when to try again.
 func (m *Machine) onKeysDone(t *runningTask, e Done) {
 	k := &m.keys
 	switch {
@@ -110,10 +127,12 @@ func (m *Machine) onKeysDone(t *runningTask, e Done) {
 	case e.Result.Keys.Busy:
 		k.retryAt = m.now + keysPoll
 	default:
-		if k.inData != e.Result.Keys.InData {
+		if k.inData != e.Result.Keys.InData { // standbys choose their password by it
 			m.status.expedite()
 		}
-		k.done, k.inData, k.nextAt = t.Keys, e.Result.Keys.InData, m.now+keysPoll
+		k.done = t.Keys
+		k.inData = e.Result.Keys.InData
+		k.nextAt = m.now + keysPoll
 	}
 }
 
@@ -123,38 +142,48 @@ type KeysResult struct {
 	Busy   bool   // Postgres is starting or stopping, so the certificate was not reloaded
 }
 
-// advanceKeysRequest proposes a request's step, and reports whether the request is answered.
-func (m *Machine) advanceKeysRequest(o *keysRequest) bool {
+// advanceKeysRequest proposes a request's step until raft has applied it. It then waits for the running nodes to carry
+// the step out, and answers.
+func (m *Machine) advanceKeysRequest(o *keysRequest) (answered bool) {
 	late := m.now > o.began+requestTimeout
-	if m.st.KeyStep() == o.step.After {
-		if late {
-			m.answer(o.from, o.ID, unknown(msgUnconfirmed))
-		} else {
-			m.propose("rotate keys", cluster.Command{RotateKeys: &o.step})
-		}
-		return late
+	applied := m.st.KeyStep() != o.step.After
+	switch {
+	case !applied && late:
+		m.answer(o.from, o.ID, unknown(msgUnconfirmed))
+		return true
+	case !applied:
+		m.propose("rotate keys", cluster.Command{RotateKeys: &o.step})
+		return false
 	}
 	if o.index == 0 {
 		o.index = m.applied
 	}
 	behind, absent := m.nodesWithOldKeys(o)
-	primaryBehind := o.Finish && slices.Contains(slices.Concat(behind, absent), string(m.st.NameOf(m.st.Primary())))
-	if (len(behind) > 0 || primaryBehind) && !late {
+	missing := slices.Concat(behind, absent)
+	// Only the primary changes the passwords, so it is waited for even while it is down.
+	primaryMissing := o.Finish && slices.Contains(missing, string(m.st.NameOf(m.st.Primary())))
+	worthWaiting := len(behind) > 0 || primaryMissing
+	if worthWaiting && !late {
 		return false
 	}
-	outcome, text := cluster.OutcomeDone, "the new CA is announced: "+keysNextStep
-	switch {
-	case primaryBehind:
-		outcome, text = cluster.OutcomeUnknown, "the new keys are recorded, but the primary does not use them yet, and keeps trying: see its log"
-	case o.Finish:
-		text = "certificates, keys and the cluster's passwords are replaced: " + distributeCA + " again, so that it no longer trusts the old CA"
-	}
-	if rest := slices.Concat(behind, absent); len(rest) > 0 {
-		slices.Sort(rest)
-		text += ". Not applied yet, until it has caught up: " + strings.Join(rest, ", ")
-	}
-	m.answer(o.from, o.ID, outcome.Response(text))
+	m.answer(o.from, o.ID, keysAnswer(o.Finish, primaryMissing, missing))
 	return true
+}
+
+// keysAnswer words the result of a step that raft has applied. missing names the nodes that have not carried it out.
+func keysAnswer(finish, primaryMissing bool, missing []string) cluster.Response {
+	note := ""
+	if len(missing) > 0 {
+		note = ". Not applied yet, until it has caught up: " + strings.Join(slices.Sorted(slices.Values(missing)), ", ")
+	}
+	switch {
+	case primaryMissing:
+		return unknown("the new keys are recorded, but the primary does not use them yet, and keeps trying: see its log" + note)
+	case finish:
+		return done("certificates, keys and the cluster's passwords are replaced: " +
+			distributeCA + " again, so that it no longer trusts the old CA" + note)
+	}
+	return done("the new CA is announced: " + keysNextStep + note)
 }
 
 // nodesWithOldKeys names the members that have not applied a request's step: those that soon will, and those that are
@@ -162,22 +191,28 @@ func (m *Machine) advanceKeysRequest(o *keysRequest) bool {
 func (m *Machine) nodesWithOldKeys(o *keysRequest) (behind, absent []string) {
 	generation := cluster.KeyGenerationAt(o.step.After + 1)
 	for _, mb := range m.st.Members {
-		s := &cluster.Status{Role: m.role(), RaftMatch: m.applied, Keys: m.keys.inData}
-		if mb.Inc != m.opt.Self {
-			s = nil
-			if p := m.peers.get(mb.Inc); m.present(p) {
-				s = p.status
-			}
-		}
-		hasPasswords := o.Finish && !mb.Witness
+		s := m.keysStatusOf(mb.Inc)
+		needsPasswords := o.Finish && !mb.Witness // otherwise it is enough that it has applied raft's entry
 		switch {
-		case s == nil, hasPasswords && s.Role == cluster.RoleDown:
+		case s == nil, needsPasswords && s.Role == cluster.RoleDown:
 			absent = append(absent, string(mb.Name))
-		case s.RaftMatch < o.index, hasPasswords && s.Keys < generation:
+		case s.RaftMatch < o.index, needsPasswords && s.Keys < generation:
 			behind = append(behind, string(mb.Name))
 		}
 	}
 	return behind, absent
+}
+
+// keysStatusOf returns a member's status, or nil if it has not been heard lately. That of this node has only the fields
+// that nodesWithOldKeys reads.
+func (m *Machine) keysStatusOf(inc cluster.Incarnation) *cluster.Status {
+	if inc == m.opt.Self {
+		return &cluster.Status{Role: m.role(), RaftMatch: m.applied, Keys: m.keys.inData}
+	}
+	if p := m.peers.get(inc); m.present(p) {
+		return p.status
+	}
+	return nil
 }
 
 // addKeysStatus reports which passwords the data has, and reminds the operator of an unfinished rotation.
