@@ -2,6 +2,10 @@
 
 package agent
 
+// Actions are all that a Machine can do to the world. Step returns them, and the shell carries them out in that order:
+// the Loop in the real process, or the simulator. An action has no return value. If its outcome matters, an event
+// brings it later.
+
 import (
 	"log/slog"
 	"time"
@@ -20,7 +24,7 @@ type (
 		Env   cluster.Envelope
 		Later bool // it may wait a tick, to leave together with other messages
 	}
-	// Propose proposes a command to raft.
+	// Propose proposes a command to raft. It may get lost: only an Applied shows that it has not.
 	Propose struct{ Command cluster.Command }
 	// ProposeConf proposes a membership change.
 	ProposeConf struct{ Change cluster.MemberChange }
@@ -50,8 +54,8 @@ type (
 	Log struct {
 		Level  slog.Level
 		Msg    string
-		Rule   cluster.RuleID
-		Reason string
+		Rule   cluster.RuleID // the row of a rule table that led to it; may be empty
+		Reason string         // details; may be empty
 		Epoch  cluster.Epoch
 
 		Decision bool // one of the rule tables has made a new decision

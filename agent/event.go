@@ -2,6 +2,10 @@
 
 package agent
 
+// Events are all that a Machine learns of the world: the passing of time, raft's progress, links and messages, the ends
+// of tasks, and operators' requests. Those named ...Seen come from checks that the shell runs by itself. Each of them
+// replaces the last one of its kind.
+
 import (
 	"time"
 
@@ -13,7 +17,7 @@ type Event interface{ event() }
 
 // The events.
 type (
-	// Tick comes every few milliseconds.
+	// Tick says only that time has passed. It comes at each beat, and more often during a change.
 	Tick struct {
 		Beat bool // it is the periodic one, at the machine's Pace
 	}
@@ -21,9 +25,9 @@ type (
 	Stalled struct{ For time.Duration }
 	// Applied: a log entry or a snapshot has changed the replicated state.
 	Applied struct {
-		Index  uint64
+		Index  uint64 // in raft's log
 		State  *cluster.State
-		Events []cluster.Event
+		Events []cluster.Event // what the entry has done, for the log
 	}
 	// RaftChanged: raft has another term or leader.
 	RaftChanged struct {
@@ -37,8 +41,8 @@ type (
 		Boot      cluster.Boot
 		Out       bool
 		Host      string // the far end's address
-		HeldTwice bool
-		Level     int // of its program
+		HeldTwice bool   // its watchdog holds the socket too, so a close means that all its processes are dead
+		Level     int    // of its program
 	}
 	// LinkDown: a connection has ended. Evidence is set if that proves the death of the peer's PID 1 (PROTOCOL 6.2).
 	LinkDown struct {
@@ -71,8 +75,10 @@ type (
 	FlushSeen struct{ Position cluster.Position }
 	// Exited: Postgres has exited unexpectedly.
 	Exited struct {
-		Why     string
-		Refused bool // no standby with this image can replay the next record: only a clone that starts after it helps (PROTOCOL 8.6)
+		Why string
+		// Refused: no standby with this image can replay the next record. Only a clone that starts after it helps
+		// (PROTOCOL 8.6).
+		Refused bool
 
 		OutOfMemory bool          // the kernel's OOM killer ended one of its processes
 		Shutdown    time.Duration // how long it had been shutting down
@@ -115,7 +121,7 @@ type (
 	OpenTransactions struct {
 		Transactions int
 		Unprepared   int // sessions that gateways would prepare for a switchover, and have not yet (PROTOCOL 10.1.h)
-		Readers      int // sessions that they would move off this standby before it stops (16.29)
+		Readers      int // sessions that they would move off this standby before it stops (PROTOCOL 16.29)
 	}
 	// ArchiveSeen reports the progress of WAL archiving and base backups on this node.
 	ArchiveSeen struct{ Archive cluster.Archive }
@@ -167,22 +173,22 @@ func (StopRequested) event()    {}
 // Facts are the result of polling the running Postgres.
 type Facts struct {
 	Running   bool
-	ReadWrite bool
-	Streaming bool // its WAL receiver streams
-	WantsWAL  bool // replay has used all local WAL and waits for more
-	Position  cluster.Position
-	Replay    cluster.LSN
-	Backlog   uint64
-	NextXID   uint64 // see cluster.Status
-	Paused    bool   // somebody has paused replay
-	Senders   []cluster.Sender
-	Sessions  int           // of clients
-	Stuck     time.Duration // how long commits have waited without progress
-	Mute      time.Duration // how long it has not answered a poll
-	Hung      time.Duration // how long its disk has not responded
-	Shut      time.Duration // how long the postmaster has accepted no connection because it hangs
-	Image     int           // major version in the image
-	Data      int           // and of the data
+	ReadWrite bool             // it is not in recovery
+	Streaming bool             // its WAL receiver streams
+	WantsWAL  bool             // replay has used all local WAL and waits for more
+	Position  cluster.Position // the end of its flushed WAL
+	Replay    cluster.LSN      // how far a standby has replayed
+	Backlog   uint64           // bytes of WAL that it has not replayed yet
+	NextXID   uint64           // see cluster.Status
+	Paused    bool             // somebody has paused replay
+	Senders   []cluster.Sender // its WAL senders
+	Sessions  int              // of clients
+	Stuck     time.Duration    // how long commits have waited without progress
+	Mute      time.Duration    // how long it has not answered a poll
+	Hung      time.Duration    // how long its disk has not responded
+	Shut      time.Duration    // how long the postmaster has accepted no connection because it hangs
+	Image     int              // major version in the image
+	Data      int              // and of the data
 
 	Committing bool // a process waits for WAL to reach the disk or the standbys
 

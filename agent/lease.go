@@ -174,6 +174,14 @@ func (m *Machine) setDeadline(at time.Duration) {
 	}
 }
 
+// onWatchdogChanged records whether there is a watchdog. A new one does not know the deadline, so it is told again.
+func (m *Machine) onWatchdogChanged(e WatchdogChanged) {
+	m.watchdog.alive = e.Alive
+	if e.Alive && m.watchdog.deadline != 0 {
+		m.emit(Deadline{At: m.watchdog.deadline})
+	}
+}
+
 // onRenew answers a primary that asks for a grant.
 func (m *Machine) onRenew(p *peer, r cluster.Renew) {
 	if !m.grantLease(p.inc, r) {
@@ -183,6 +191,19 @@ func (m *Machine) onRenew(p *peer, r cluster.Renew) {
 	p.ownEvidence = nil // the primary is alive, whatever this node has seen of its death (PROTOCOL 6.4)
 	g := cluster.Grant(r)
 	m.send(p.inc, cluster.Envelope{Grant: &g})
+}
+
+// assumeEarlierGrants is called with each new replicated state. Grants are not stored, so a voter that has just started
+// assumes that it gave one a moment ago, for the longest lease that it can have known. Raft's log up to this boot's
+// registration shows that length (PROTOCOL 4.2).
+func (m *Machine) assumeEarlierGrants(isFirstState bool) {
+	if isFirstState {
+		m.voter.grants = cluster.RestartedGrantMemory(m.now, defaultLease)
+	}
+	if !m.voter.joined {
+		m.voter.grants.Raise(m.st.LongestLease())
+		m.voter.joined = m.registered()
+	}
 }
 
 // grantLease decides on a request as a voter, and remembers the grant if it gives one (PROTOCOL 4.2). It uses the promise

@@ -2,6 +2,12 @@
 
 package agent
 
+// A Machine does no I/O, reads no clock and is not safe for concurrent use. The Loop joins it to the real process. One
+// goroutine takes the events from a queue, steps the machine, and hands each action to the Shell. Whatever can block runs
+// on a goroutine of its own and posts its result as an event, so a hanging disk or query never delays the lease.
+//
+// The simulator has a shell of its own, and does not use this file. So nothing here makes a decision.
+
 import (
 	"context"
 	"errors"
@@ -50,7 +56,8 @@ type LoopOptions struct {
 	Scrub func(ScrubOrder)
 }
 
-// A machine is stepped at each Beat, or as its Pace says. During a change it is stepped after a BusyTick, at first: see NextTick.
+// A machine is stepped at each Beat, or as its Pace says. During a change it is stepped after a BusyTick, at first: see
+// NextTick.
 const (
 	Beat     = 50 * time.Millisecond
 	BusyTick = 4 * time.Millisecond
@@ -61,12 +68,19 @@ const eventQueue = 4096
 // Loop runs a Machine. One goroutine steps it, and each task has one of its own.
 type Loop struct {
 	opt     LoopOptions
-	m       *Machine
 	events  chan Event
 	queries chan func(*Machine)
-	cancel  map[uint64]context.CancelFunc
-	done    chan struct{}
+	done    chan struct{} // closed when Run returns
+
+	// Only Run's goroutine uses the rest.
+	m      *Machine
+	cancel map[uint64]context.CancelFunc // of each task whose Done has not been handled yet
+
+	// What was last reported, so that only changes are.
+	calm    bool
+	pace    Pace
 	backup  backupStage
+	service view.Service
 }
 
 // NewLoop makes a loop. Run runs it.
@@ -74,7 +88,7 @@ func NewLoop(opt LoopOptions) *Loop {
 	opt.Machine.Start = opt.Clock()
 	return &Loop{
 		opt: opt, m: New(opt.Machine), events: make(chan Event, eventQueue), queries: make(chan func(*Machine)),
-		cancel: map[uint64]context.CancelFunc{}, done: make(chan struct{}),
+		cancel: map[uint64]context.CancelFunc{}, done: make(chan struct{}), pace: Pace{Beat: Beat},
 	}
 }
 
@@ -110,24 +124,22 @@ var errEnded = errors.New("the agent has stopped")
 // Run steps the machine until it exits on purpose, and returns the exit code.
 func (l *Loop) Run(ctx context.Context) int {
 	defer close(l.done)
-	ctx, stop := context.WithCancel(ctx)
+	ctx, stop := context.WithCancel(ctx) // ends the tasks that are still running
 	defer stop()
-	timer := time.NewTimer(BusyTick)
+	timer := time.NewTimer(BusyTick) // for the ticks between two beats
 	defer timer.Stop()
-	idle, pace := false, Pace{Beat: Beat}
-	var lastService view.Service
-	at := l.opt.Machine.Start // of the last step
+	steppedAt := l.opt.Machine.Start
 	for {
 		var e Event
 		var query func(*Machine)
 		select {
 		case e = <-l.events:
 		case query = <-l.queries:
-			if l.opt.Clock() <= at+2*Beat {
+			if isCurrent := l.opt.Clock() <= steppedAt+2*Beat; isCurrent {
 				query(l.m)
 				continue
 			}
-			e = Tick{}
+			e = Tick{} // the machine's time is old, and its lease may have ended since: a step comes first
 		case <-timer.C:
 			e = Tick{}
 		case <-l.opt.Beat:
@@ -136,9 +148,11 @@ func (l *Loop) Run(ctx context.Context) int {
 		if d, ok := e.(Done); ok {
 			delete(l.cancel, d.ID)
 		}
-		last := at
-		at = l.opt.Clock()
-		for _, a := range l.m.StepAfter(at, at-last, e) {
+
+		now := l.opt.Clock()
+		gap := now - steppedAt
+		steppedAt = now
+		for _, a := range l.m.StepAfter(now, gap, e) {
 			if x, ok := a.(Exit); ok {
 				return x.Code
 			}
@@ -147,16 +161,11 @@ func (l *Loop) Run(ctx context.Context) int {
 		if query != nil {
 			query(l.m)
 		}
-		if now := l.m.Idle() || l.m.starving(); now != idle {
-			idle = now
-			l.opt.Shell.Calm(idle)
-		}
-		pace = l.reportPace(pace)
+
+		l.reportCalm()
+		l.reportPace()
 		l.reportBackup()
-		if now := l.m.Service(); now != lastService {
-			lastService = now
-			l.opt.Shell.Service(now)
-		}
+		l.reportService()
 		if needed, after := l.m.NextTick(); needed {
 			timer.Reset(after)
 		} else {
@@ -165,15 +174,32 @@ func (l *Loop) Run(ctx context.Context) int {
 	}
 }
 
-// reportPace returns the pace, and reports it if it differs from the last one.
-func (l *Loop) reportPace(last Pace) Pace {
-	now := l.m.Pace()
-	if now != last && l.opt.Paced != nil {
-		l.opt.Paced(now)
+// reportCalm tells the shell when one CPU begins or ceases to be enough.
+func (l *Loop) reportCalm() {
+	if now := l.m.Idle() || l.m.starving(); now != l.calm {
+		l.calm = now
+		l.opt.Shell.Calm(now)
 	}
-	return now
 }
 
+// reportService tells the shell when what this node does for clients has changed.
+func (l *Loop) reportService() {
+	if now := l.m.Service(); now != l.service {
+		l.service = now
+		l.opt.Shell.Service(now)
+	}
+}
+
+// reportPace reports the pace if it has changed.
+func (l *Loop) reportPace() {
+	now := l.m.Pace()
+	if now != l.pace && l.opt.Paced != nil {
+		l.opt.Paced(now)
+	}
+	l.pace = now
+}
+
+// reportBackup signals that a base backup is ready for its next step. It never waits for the receiver.
 func (l *Loop) reportBackup() {
 	if now := l.m.backupStage(); now != l.backup {
 		l.backup = now
@@ -184,6 +210,7 @@ func (l *Loop) reportBackup() {
 	}
 }
 
+// execute carries out an action without blocking.
 func (l *Loop) execute(ctx context.Context, a Action) {
 	sh := l.opt.Shell
 	switch a := a.(type) {
@@ -219,6 +246,7 @@ func (l *Loop) execute(ctx context.Context, a Action) {
 	}
 }
 
+// savePromise makes a promise durable. A failure ends PID 1, because a repeated fsync could falsely succeed.
 func (l *Loop) savePromise(e cluster.Epoch) {
 	if err := l.opt.Shell.SavePromise(e); err != nil {
 		l.opt.Shell.Fatal(err)
@@ -227,6 +255,7 @@ func (l *Loop) savePromise(e cluster.Epoch) {
 	l.Post(PromiseSaved{Epoch: e})
 }
 
+// start runs a task on a goroutine of its own, until its limit. It ends with exactly one Done.
 func (l *Loop) start(ctx context.Context, t Task) {
 	ctx, cancel := context.WithTimeout(ctx, t.Limit)
 	l.cancel[t.ID] = cancel
@@ -237,6 +266,7 @@ func (l *Loop) start(ctx context.Context, t Task) {
 	}()
 }
 
+// log writes a line, and counts it if it is a decision.
 func (l *Loop) log(a Log) {
 	if a.Decision && l.opt.Decided != nil {
 		l.opt.Decided(a.Rule)
@@ -248,5 +278,6 @@ func (l *Loop) log(a Log) {
 	if a.Reason != "" {
 		attrs = append(attrs, slog.String("reason", a.Reason))
 	}
-	l.opt.Log.LogAttrs(context.Background(), a.Level, a.Msg, attrs...) //nolint:sloglint // messages for operators contain node names
+	//nolint:sloglint // messages for operators contain node names
+	l.opt.Log.LogAttrs(context.Background(), a.Level, a.Msg, attrs...)
 }

@@ -2,6 +2,16 @@
 
 package agent
 
+// A node has to react to raft, its peers, Postgres, operators and the clock, in any order and with any of them failing.
+// To keep that testable, all of it goes through one function without I/O: Step takes an event, and returns actions.
+//
+// A step has two halves. First, handle records what the event says. Then advance gives each job a turn, in which it
+// looks at the whole state and does what is due. Most jobs do not care which event came last, so a lost message or a
+// failed task needs no handling of its own: a later step finds the same thing undone, and tries again.
+//
+// The replicated state divides time into epochs, each with one primary, and into phases, of which an election is one.
+// What a node knew in the last one may be wrong in the next, so this file also resets that.
+
 import (
 	"time"
 
@@ -11,68 +21,67 @@ import (
 
 // Options are what a Machine knows about its node from the start.
 type Options struct {
-	Self    cluster.Incarnation
+	Self    cluster.Incarnation // the identity of this volume, and its id in raft
 	Name    cluster.NodeName
 	Program cluster.Program
-	Boot    cluster.Boot
+	Boot    cluster.Boot   // this start of PID 1
 	Boots   []cluster.Boot // the last boot of this volume that is known to be registered, and all since, up to Boot
-	Port    int            // of Postgres, by its configuration
+	Port    int            // of Postgres, by its configuration; the machine corrects it by what tasks report
 	Trouble string         // a problem for the operator to fix, found before the start
 	Advice  string         // advice for the operator, likewise
 
 	// Settings of the node.
-	Witness     bool
-	Learner     bool
-	Priority    int
-	LeaseMS     int64         // the lease that the environment asks for; zero: any will do
-	Mode        cluster.Mode  // likewise
-	Degrade     time.Duration // how long synchronous standbys may be missing before fewer suffice; zero: never
-	CommitLimit time.Duration // how long commits may wait without progress before they are terminated; zero: never
-	Drain       time.Duration // how long a planned change waits for open transactions; zero: a second
-	StopTimeout time.Duration
-	StopGuard   time.Duration // how long a planned stop may wait for the other nodes to be healthy
-	StopSmart   bool          // a planned stop gives sessions time to end by themselves
-	Rejoin      cluster.Rejoin
-	Archive     bool // this node keeps WAL for the backups
+	Witness     bool           // it only votes, and has no Postgres
+	Learner     bool           // it is a read replica, which never votes or wins
+	Priority    int            // breaks ties in an election; zero: it never wins
+	LeaseMS     int64          // the lease that the environment asks for; zero: any will do
+	Mode        cluster.Mode   // likewise
+	Degrade     time.Duration  // how long synchronous standbys may be missing before fewer suffice; zero: never
+	CommitLimit time.Duration  // how long commits may wait without progress before they are terminated; zero: never
+	Drain       time.Duration  // how long a planned change waits for open transactions; zero: a second
+	StopTimeout time.Duration  // how long a planned stop may take, unless it still advances
+	StopGuard   time.Duration  // how long a planned stop may wait for the other nodes to be healthy
+	StopSmart   bool           // a planned stop gives sessions time to end by themselves
+	Rejoin      cluster.Rejoin // whether it may be rewound or cloned
+	Archive     bool           // this node keeps WAL for the backups
 
-	KeepSlowPrimary bool // PROTOCOL 26.6 is off
+	KeepSlowPrimary bool // a primary with a slow disk or network does not hand over (PROTOCOL 26.6)
 
 	// What earlier runs have left, and what runs already.
-	State      *cluster.State
-	Promise    cluster.Epoch
-	Floor      cluster.Position
-	HasData    bool          // the data directory is complete
-	LastServed bool          // this node was the primary and served, and the host has not been rebooted since
-	StoppedFor time.Duration // how long before Start a primary was shut down on this data; zero: unknown
-	Watchdog   bool          // the watchdog is running
-	Start      time.Duration // when the machine is made
+	State      *cluster.State   // nil: it comes with the first Applied
+	Promise    cluster.Epoch    // the node helps no older epoch than this
+	Floor      cluster.Position // how much WAL it must have before its position counts (PROTOCOL 8.4)
+	HasData    bool             // the data directory is complete
+	LastServed bool             // this node was the primary and served, and the host has not been rebooted since
+	StoppedFor time.Duration    // how long before Start a primary was shut down on this data; zero: unknown
+	Watchdog   bool             // the watchdog is running
+	Start      time.Duration    // when the machine is made
 }
 
 // Machine is the state machine of one node. Every event goes through Step. It is not safe for concurrent use.
 type Machine struct {
 	opt      Options
-	now      time.Duration
-	out      []Action                 // of the current step
-	lastDone map[string]time.Duration // see due
+	now      time.Duration            // the time of the current or last step; it never goes back
+	out      []Action                 // what the current step has emitted so far
+	lastDone map[string]time.Duration // when each repeated action was last taken in this phase: see due
 
 	// Raft and the replicated state.
-	st         *cluster.State // nil until the formation has been applied
-	applied    uint64         // raft's index of st
-	term       uint64
-	raftLeader cluster.Incarnation
-	epochAt    time.Duration // when this node learnt of the epoch
-	phaseAt    time.Duration // when this node learnt of the phase or election
+	st         *cluster.State      // nil until the formation has been applied; it is replaced, and never changed
+	applied    uint64              // raft's index of st
+	term       uint64              // raft's
+	raftLeader cluster.Incarnation // zero: none is known
+	epochAt    time.Duration       // when this node learnt of the epoch
+	phaseAt    time.Duration       // when this node learnt of the phase or election
 
 	// The latest reports of the shell.
-	pg          Facts
-	tablespaces TablespacesSeen
-	stale       cluster.StaleChecks
-	rotation    string // see RotationSeen
-	fileTrouble string
-	entrance    cluster.Problems // of the last EntranceSeen
-
-	droppedLogLines uint64 // see LogSeen
+	pg              Facts // the last poll, corrected by what tasks and exits have shown since
 	gateways        OpenTransactions
+	tablespaces     TablespacesSeen
+	stale           cluster.StaleChecks // of the last StaleSeen
+	rotation        string              // of the last RotationSeen
+	fileTrouble     string              // of the last FilesSeen, in words
+	entrance        cluster.Problems    // of the last EntranceSeen
+	droppedLogLines uint64              // of the last LogSeen
 
 	// The state of each job. The package comment maps them to files.
 	node        nodeState
@@ -135,21 +144,27 @@ func New(opt Options) *Machine {
 func (m *Machine) Step(now time.Duration, e Event) []Action {
 	m.now = max(m.now, now)
 	m.out = nil
+
+	// These two need the state as it was before the event.
 	m.recordActivity(e)
 	m.noticeLapse()
+
 	m.handle(e)
 	m.advance()
+
+	// These observe what the step has led to.
 	m.timeline.advance(m.now, m.outageStep())
 	m.trackInterruptions()
 	m.expireSlowness()
 	m.chooseBeat()
+
 	out := m.out
 	m.out = nil
 	return out
 }
 
 // StepAfter is Step for a shell that steps the machine at least at each beat of its Pace. gap is the time since the last
-// step.
+// step. If that is much more than a beat, this process did not run, and the machine learns of that before the event.
 func (m *Machine) StepAfter(now, gap time.Duration, e Event) []Action {
 	late := gap - m.beat()
 	if late < StallThreshold-Beat {
@@ -159,9 +174,10 @@ func (m *Machine) StepAfter(now, gap time.Duration, e Event) []Action {
 	return append(out, m.Step(now, e)...)
 }
 
+// handle records an event, or passes it to its job.
 func (m *Machine) handle(e Event) {
 	switch e := e.(type) {
-	case Tick:
+	case Tick: // only time has passed
 	case Stalled:
 		m.onStalled(e.For)
 	case Applied:
@@ -236,10 +252,7 @@ func (m *Machine) handle(e Event) {
 	case WallClock:
 		m.onWallClock(e)
 	case WatchdogChanged:
-		m.watchdog.alive = e.Alive
-		if e.Alive && m.watchdog.deadline != 0 { // a new watchdog does not know the deadline
-			m.emit(Deadline{At: m.watchdog.deadline})
-		}
+		m.onWatchdogChanged(e)
 	case Requested:
 		m.handleRequest(m.opt.Self, e.Request)
 	case StopRequested:
@@ -247,7 +260,8 @@ func (m *Machine) handle(e Event) {
 	}
 }
 
-// advance does what is due after every event. The lease comes first, because nothing else has a deadline.
+// advance gives each job its turn, after every event. The lease comes first, because nothing else has a deadline. The
+// status comes at the end, so that it shows what the others have done.
 func (m *Machine) advance() {
 	if m.st == nil {
 		m.askToJoin()
@@ -280,42 +294,51 @@ func (m *Machine) advance() {
 	m.logStatusChanges()
 }
 
-// setState takes the new replicated state and forgets what belonged to the old one.
+// setState takes the new replicated state and forgets what belonged to the old one. It compares the two and does not go
+// by raft's entries, because a snapshot can skip any number of those.
 func (m *Machine) setState(s *cluster.State) {
 	old := m.st
 	m.st = s
-	if old == nil { // this node has just started, and does not know what it granted before (PROTOCOL 4.2)
-		m.voter.grants = cluster.RestartedGrantMemory(m.now, defaultLease)
-	}
-	if !m.voter.joined { // the log up to our Register shows the longest lease that we may have granted before the start
-		m.voter.grants.Raise(s.LongestLease())
-		m.voter.joined = m.registered()
-	}
-	if old == nil || old.Phase != s.Phase || old.Election.Index != s.Election.Index {
+	isFirst := old == nil
+	m.assumeEarlierGrants(isFirst)
+	if isFirst || old.Phase != s.Phase || old.Election.Index != s.Election.Index {
 		m.newPhase()
 	}
-	if old == nil || old.Epoch().Epoch != s.Epoch().Epoch {
+	if isFirst || old.Epoch().Epoch != s.Epoch().Epoch {
 		m.newEpoch()
 	}
-	if s.Restart != nil && (old == nil || old.Restart == nil || old.Restart.Step != s.Restart.Step) {
+	if restartHasAdvanced(old, s) {
 		m.restart.stepAt = m.now
 	}
-	if old != nil && old.NeedsCopy && !s.NeedsCopy { // the primary of a new cluster may serve from now on, so the time of 5.1.f begins here
+	// The primary of a new cluster admits no clients until its data has a second copy. The time in which it has to serve
+	// or be replaced counts from then (PROTOCOL 5.1.f).
+	if !isFirst && old.NeedsCopy && !s.NeedsCopy {
 		m.epochAt = m.now
 	}
-	if old != nil && m.isPrimary() && newestConfig(old) != newestConfig(s) {
+	// New voters have to grant the lease anew. That of the previous ones counts until then (PROTOCOL 4.6.a).
+	if !isFirst && m.isPrimary() && newestConfig(old) != newestConfig(s) {
 		m.resetLease(max(m.lease.before, m.lease.Ends(old.Voters())))
 	}
-	if x := m.node.settled; x != nil {
-		if d, pending := s.ListedD(); !pending || !x.X.Equal(d) { // the change that was settled may have been reverted meanwhile
+	// The change of durability that Postgres has carried out may have been committed by now, or reverted.
+	if settled := m.node.settled; settled != nil {
+		if d, pending := s.ListedD(); !pending || !settled.X.Equal(d) {
 			m.node.settled = nil
 		}
 	}
-	if p := s.Member(s.Primary()); p != nil {
-		m.peers.dropEvidence(p.Inc, p.Boot)
+	if primary := s.Member(s.Primary()); primary != nil {
+		m.peers.dropEvidence(primary.Inc, primary.Boot)
 	}
 }
 
+// restartHasAdvanced reports whether s shows a step of a rolling restart that old, which may be nil, did not.
+func restartHasAdvanced(old, s *cluster.State) bool {
+	if s.Restart == nil {
+		return false
+	}
+	return old == nil || old.Restart == nil || old.Restart.Step != s.Restart.Step
+}
+
+// newestConfig identifies the present set of voters, by the raft index at which it began.
 func newestConfig(s *cluster.State) uint64 { return s.Configs[len(s.Configs)-1].Index }
 
 // newPhase begins a phase or an election, and forgets what belonged to the last one.
@@ -324,10 +347,12 @@ func (m *Machine) newPhase() {
 	if m.tasks.inForeground(TaskUpgrade) { // the election continued without it
 		m.emit(Cancel{ID: m.tasks.foreground.ID})
 	}
-	if m.electing() && m.tasks.inForeground(TaskClone) && m.outdated() { // this node's data may be needed again, and the clone may hang
+	// In an election, data from before an upgrade or restore may be needed again. The clone that was to replace it may
+	// hang, since its source may be gone (PROTOCOL 20.14).
+	if m.electing() && m.tasks.inForeground(TaskClone) && m.outdated() {
 		m.emit(Cancel{ID: m.tasks.foreground.ID})
 	}
-	m.cancelBackground(TaskCheckAlternate)
+	m.cancelBackground(TaskCheckAlternate) // the rollback copy is read anew for each election
 	m.upgrade.check.expire()
 	m.leader.electionProgress = electionProgress{}
 	if m.node.upgraded != nil { // what counts now is decided by the next inspection of the data directory
@@ -335,34 +360,37 @@ func (m *Machine) newPhase() {
 	}
 	m.node.electionState = electionState{}
 	m.node.upstream.withdraw()
-	clear(m.lastDone)
+	clear(m.lastDone) // nothing in the new phase waits for an interval of the old one
 }
 
 // newEpoch begins an epoch, and forgets what belonged to the last one.
 func (m *Machine) newEpoch() {
 	m.epochAt = m.now
 	m.node.epochState = epochState{}
+	// The first epoch begins without a promotion, so its primary needs no checkpoint to be the source of a clone.
 	m.node.hasCheckpoint = m.epoch() == 1 && m.st.Primary() == m.opt.Self && m.st.Member(m.opt.Self) != nil
 	m.node.upstream.newEpoch()
 	m.resetLease(0)
 	m.cancelBackground(TaskWatchFlush)    // it watches the old timeline
 	m.cancelBackground(TaskDryRunUpgrade) // the primary that has asked for it does not wait any more
-	m.cancelBackground(TaskRestore)
-	m.voter.grants.Last = m.now // a lease of the new epoch cannot have lapsed yet
+	m.cancelBackground(TaskRestore)       // likewise
+	m.voter.grants.Last = m.now           // a lease of the new epoch cannot have lapsed yet
 	m.voter.grants.Epoch = m.epoch()
 	m.leader.newEpoch()
 	m.node.continuity.acceptIfElected(m)
 }
 
+// onRaftChanged records raft's term and leader.
 func (m *Machine) onRaftChanged(e RaftChanged) {
 	if e.Leader == m.opt.Self && m.raftLeader != m.opt.Self {
 		m.leader.becomeLeader(m.now)
 	}
 	m.term, m.raftLeader = e.Term, e.Leader
-	m.status.expedite() // the new leader should hear from us at once
-	delete(m.lastDone, "register")
+	m.status.expedite()            // the new leader should hear from us at once
+	delete(m.lastDone, "register") // a proposal to the old one may be lost
 }
 
+// epoch is the present epoch, or zero without a state. During an election it is still the old one.
 func (m *Machine) epoch() cluster.Epoch {
 	if m.st == nil {
 		return 0
@@ -370,20 +398,27 @@ func (m *Machine) epoch() cluster.Epoch {
 	return m.st.Epoch().Epoch
 }
 
+// electing reports whether an election is open.
 func (m *Machine) electing() bool { return m.st.Phase == cluster.PhaseElecting }
 
+// isPrimary reports whether the state names this node as the primary, and no election is open. Postgres need not be
+// promoted yet, or even run: see serves.
 func (m *Machine) isPrimary() bool { return m.st.Primary() == m.opt.Self && !m.electing() }
 
 func (m *Machine) isRaftLeader() bool { return m.raftLeader == m.opt.Self }
 
+// emit adds an action to the result of the current step.
 func (m *Machine) emit(a Action) { m.out = append(m.out, a) }
 
+// send sends a message to a peer. One to nobody or to this node is dropped, so a caller handles its own case itself.
 func (m *Machine) send(to cluster.Incarnation, env cluster.Envelope) {
 	if to != 0 && to != m.opt.Self {
 		m.emit(Send{To: to, Env: env})
 	}
 }
 
+// propose proposes a command to raft, unless one under the same name was proposed a moment ago. Proposals can get lost,
+// so a job calls this at every step until the state shows the effect.
 func (m *Machine) propose(what string, c cluster.Command) {
 	if m.due(what, proposeInterval+m.allowance()/4) {
 		m.emit(Propose{Command: c})

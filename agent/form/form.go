@@ -2,6 +2,19 @@
 
 package form
 
+// New nodes have to agree on a first state before raft can run, and must never found a second cluster beside one that
+// has data. So every listed node takes part. Each sends an offer, which says who it is and what data it has. From the
+// same offers every node computes the same first state, the genesis, without a leader or a vote (PROTOCOL 9.2).
+//
+// It is not enough that a node holds an offer of every other one:
+//
+//  1. Node a gets the offers of b and c, and forms a cluster.
+//  2. The volume of c is emptied. It starts again, and makes a new offer.
+//  3. Node b, which has missed the first one, gets that, and forms another cluster.
+//
+// So each offer also lists the offers that its sender holds, and a node forms a cluster only when all those lists are
+// the same as its own. A node that comes after the genesis gets a copy of it from a member, or is told to join.
+
 import (
 	"errors"
 	"slices"
@@ -11,24 +24,27 @@ import (
 )
 
 // Former exchanges offers with the other nodes until they can form a cluster. Its own offer must be durable before it
-// is sent. Each offer lists the offers that its sender holds, and a cluster is formed only when all nodes hold the same
-// ones. Otherwise two nodes could form two clusters with a third node that was emptied in between (PROTOCOL 9.2, I7).
+// is sent: a peer may form a cluster with it, which this node must recognise after a crash.
 type Former struct {
-	own          cluster.Offer
-	peers        []peerOffer // the newest offer of each incarnation
-	sent         time.Duration
-	sentSeen     []cluster.Incarnation // the offers that the last message listed
-	began        time.Duration
-	now          time.Duration
-	until        time.Duration // zero: it never gives up
-	result       *Formation
-	genesisError string // why an existing genesis could not be used
+	own   cluster.Offer
+	peers []peerOffer // the newest offer of each incarnation, until it expires or its link ends
+
+	sent     time.Duration         // when the own offer was last sent; zero: it is due at once
+	sentSeen []cluster.Incarnation // the offers that this node held then
+
+	began time.Duration
+	now   time.Duration // as of the last call of Offer
+	until time.Duration // when it gives up; zero: never
+
+	result       *Formation // nil: there is none yet
+	genesisError string     // why an existing genesis could not be used
 }
 
+// peerOffer is the offer of another node.
 type peerOffer struct {
 	offer cluster.Offer
-	seen  []cluster.Incarnation // the offers that its sender holds
-	at    time.Duration
+	seen  []cluster.Incarnation // the offers that its sender holds, sorted
+	at    time.Duration         // when it last arrived
 }
 
 // Formation is the result: the genesis that this node is part of or, without a state, the id of the cluster to join.
@@ -52,7 +68,8 @@ const (
 	// offerTTL is how long an offer counts after it was last repeated: only nodes that are present form a cluster.
 	offerTTL = 10 * offerInterval
 	// SingleNodeWait is how long a node that lists nobody else waits for others. The members of a cluster that has
-	// grown dial this node within that time, if it is one of them and has lost its volume (I7).
+	// grown dial this node within that time, if it is one of them and has lost its volume. It must not
+	// found a second cluster then.
 	SingleNodeWait = 3 * time.Second
 )
 
@@ -66,7 +83,10 @@ func New(own cluster.Offer, now, limit time.Duration) *Former {
 }
 
 // ReplaceOffer replaces the offer of a node that did not take part so far. The new offer must be durable.
-func (f *Former) ReplaceOffer(own cluster.Offer) { f.own, f.sent = own, 0 }
+func (f *Former) ReplaceOffer(own cluster.Offer) {
+	f.own = own
+	f.sent = 0
+}
 
 // TimedOut reports that the limit has passed and no cluster was formed. The program may then end as if it had crashed:
 // the offer is on disk, and if others did form a cluster with it, the next start finds that cluster.
@@ -96,7 +116,7 @@ func (f *Former) waitingForUnlisted() bool {
 	return len(f.own.Settings.Peers) == 1 && f.now < f.began+SingleNodeWait
 }
 
-// seen lists the nodes whose offers this node holds, itself among them.
+// seen lists the nodes whose offers this node holds, itself among them, sorted.
 func (f *Former) seen() []cluster.Incarnation {
 	all := []cluster.Incarnation{f.own.Inc}
 	for _, p := range f.peers {
@@ -133,27 +153,37 @@ func (f *Former) disagreement() string {
 
 // Offer is the message for every listed peer, for every other node that made an offer, and for those that are linked: a
 // node that lists this one has to hear which peers this one lists, and a member of a cluster answers. due reports
-// whether it is time to send it again.
+// whether it is time to send it again, and then it counts as sent.
+//
+// The caller calls this regularly. That is how the Former learns the time, and drops the offers that have expired.
 func (f *Former) Offer(now time.Duration, linked ...cluster.NodeName) (e cluster.Envelope, to []cluster.NodeName, due bool) {
 	f.now = now
 	f.peers = slices.DeleteFunc(f.peers, func(p peerOffer) bool { return now > p.at+offerTTL })
 	seen := f.seen()
-	if f.sent != 0 && now < f.sent+offerInterval && slices.Equal(seen, f.sentSeen) {
+	sentLately := f.sent != 0 && now < f.sent+offerInterval
+	if sentLately && slices.Equal(seen, f.sentSeen) {
 		return e, nil, false
 	}
-	f.sent, f.sentSeen = max(now, 1), seen
-	to = slices.Concat(f.own.Settings.Peers, linked)
-	for _, p := range f.peers {
-		to = append(to, p.offer.Name)
-	}
-	slices.Sort(to)
-	to = slices.DeleteFunc(slices.Compact(to), func(n cluster.NodeName) bool { return n == f.own.Name })
+	f.sent = max(now, 1) // zero would mean that it is due
+	f.sentSeen = seen
 	o := f.own
 	o.Seen = seen
 	if o.Waits != "" {
-		o.Seen = nil // an older version does not know Waits, but it forms no cluster with a node that hears nobody
+		// This node does not want a cluster yet. An older version does not know Waits, but it forms no cluster with a node
+		// that hears nobody.
+		o.Seen = nil
 	}
-	return cluster.Envelope{From: f.own.Inc, Offer: &o}, to, true
+	return cluster.Envelope{From: f.own.Inc, Offer: &o}, f.recipients(linked), true
+}
+
+// recipients names each node that is listed, linked or has made an offer once, except this one.
+func (f *Former) recipients(linked []cluster.NodeName) []cluster.NodeName {
+	names := slices.Concat(f.own.Settings.Peers, linked)
+	for _, p := range f.peers {
+		names = append(names, p.offer.Name)
+	}
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(n cluster.NodeName) bool { return n == f.own.Name })
 }
 
 // Received takes a peer's offer or its copy of an existing genesis.
@@ -163,12 +193,14 @@ func (f *Former) Received(e cluster.Envelope) {
 		f.RemovePeer(e.Offer.Inc)
 		o := *e.Offer
 		o.Seen = nil // it is not part of the genesis
-		f.peers = append(f.peers, peerOffer{o, e.Offer.Seen, f.now})
+		f.peers = append(f.peers, peerOffer{offer: o, seen: e.Offer.Seen, at: f.now})
 	case e.Genesis != nil:
 		f.adoptGenesis(*e.Genesis)
 	}
 }
 
+// adoptGenesis takes the answer of a cluster that exists. It has a state only if this node is part of its genesis.
+// Otherwise the node has to join.
 func (f *Former) adoptGenesis(g cluster.GenesisCopy) {
 	if len(g.State) == 0 {
 		f.result = &Formation{ClusterID: g.ClusterID, System: g.System}
@@ -197,7 +229,7 @@ func (f *Former) Offers() []cluster.Offer {
 }
 
 // Result is the formation, or nil until it can be made. Every listed peer has to be present and to hold the same
-// offers.
+// offers. Once it has been made, it stays, even if those offers expire.
 func (f *Former) Result() *Formation {
 	if f.result != nil {
 		return f.result

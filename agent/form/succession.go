@@ -2,17 +2,21 @@
 
 package form
 
+// A member whose raft state is corrupt can only start over under a new identity. But it may have granted a lease or cast
+// a vote that the cluster still relies on. So it first stays silent and listens, until it hears that a primary serves
+// under a lease to which it cannot have contributed. That proves that the others work without it (PROTOCOL 24.8).
+
 import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Succession decides when a member whose raft state is corrupt may give up its incarnation (PROTOCOL 24.8). That member
-// sends nothing meanwhile. The zero value is ready.
+// Succession decides when a member whose raft state is corrupt may give up its incarnation. That member sends nothing
+// meanwhile. The zero value is ready.
 type Succession struct {
-	primary cluster.Incarnation
-	after   time.Duration // the end of the first lease that was heard of, which this member may have granted
+	primary cluster.Incarnation // the last one that was heard to serve; zero: none
+	after   time.Duration       // when the first lease that it reported has surely ended; this member may have granted that one
 }
 
 // Heard takes a peer's message, and reports whether a primary serves under a lease that the others alone have granted.
@@ -21,7 +25,9 @@ func (s *Succession) Heard(now time.Duration, e cluster.Envelope) bool {
 		return false
 	}
 	if s.primary != e.From {
-		s.primary, s.after = e.From, now+time.Duration(e.Status.LeaseLeftMS)*time.Millisecond+cluster.StatusFresh
+		leaseLeft := time.Duration(e.Status.LeaseLeftMS) * time.Millisecond
+		s.primary = e.From
+		s.after = now + leaseLeft + cluster.StatusFresh
 	}
 	return now > s.after
 }
