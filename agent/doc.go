@@ -11,6 +11,11 @@
 // repeated, has a deadline, and ends with one Done event. Nothing in memory has to survive a crash: each step starts
 // from what is observed.
 //
+// A few words recur in all files. The shell is what carries out the actions. The node table is the rule table by which
+// each node decides about its own Postgres. An epoch is one primary's time in office, an incarnation (inc) the identity
+// of a node's volume, and a boot one start of its PID 1. The durability set is the primary and its synchronous
+// standbys, of which K must have a commit. "PROTOCOL 5.2" cites a rule of docs/internals/protocol.md.
+//
 // Start with event.go, action.go and task.go, which define the interface, and then machine.go. loop.go runs a Machine
 // in the real process. Methods named on... handle an event, a message or a task's result; those named handle... an
 // operator's request.
@@ -19,12 +24,15 @@
 // that defines it; the main exceptions are the resets in machine.go and postgres.go. A task's result is handled in
 // the file of the job that starts it.
 //
+// The frame of the machine:
+//
 //	File                   Job                                          State
 //	machine.go             Step, and what a new phase or epoch resets   Machine
 //	state.go               the parts of Machine.node, by lifetime       nodeState
 //	scheduler.go           starts tasks, routes their results           taskState, retryState
 //	reconcile.go           runs the node table                          nodeDecision
 //	leader.go              runs the raft leader's tables                leaderState
+//	walprogress.go         when a standby last held up no commit        walProgress
 //	peers.go               links, messages, evidence of death           peerSet
 //	distance.go            the round trip to each peer                  distance
 //	status.go              what the node publishes                      statusState
@@ -32,7 +40,10 @@
 //	pace.go                when the next tick and poll are due          paceState
 //	interruption.go        outages that end without an election         interruptionState
 //	timeline.go            where the time of an outage goes             timeline
+//	outage.go              when the primary stopped working for clients outageClock
 //	log.go                 log lines                                    statuslog.Tracker
+//
+// Who may write: the lease, elections and promotion:
 //
 //	lease.go               renews and grants leases, arms the watchdog  primaryLease, voterState, watchdogState
 //	suspend.go             Postgres waits for a lease that has lapsed   suspension
@@ -47,6 +58,9 @@
 //	gate.go                blocks and unblocks clients                  gateControl
 //	admission.go           when a new primary lets clients in           admissionState
 //	syncrep.go             synchronous replication                      syncRepState
+//	forgery.go             acknowledgements that no standby has sent    commitProbes
+//
+// Postgres and its data:
 //
 //	postgres.go            polls and exits of Postgres                  postgresHistory
 //	datadir.go             the data directory and its end of WAL        dataDirState
@@ -55,13 +69,16 @@
 //	upstream.go            sets and watches a standby's upstream        upstream
 //	readers.go             a standby's lag, and its readers' departure  readerState
 //	rejoin.go              rewind and clone                             incompatibility
-//	maintenance.go         periodic background tasks                    maintenanceState, diagnosis
+//	fileaccess.go          files that Postgres may not open
+//	maintenance*.go        periodic background tasks, their retries     maintenanceState, backgroundRetries
 //	slots.go               physical and logical replication slots       slotState
-//	space.go               free disk space, the ballast                 spaceState
+//	space*.go              free disk space, the ballast, a full standby spaceState, fullStandby
 //	readonly.go            refuses writes: full disk, missing standbys  readOnlyState
 //	speed*.go              finds slow nodes, replaces a slow primary    speedWatch, speedRounds, slowPrimary
 //	imagecheck.go          collation and extension versions             imageState
 //	backups.go             backups and the WAL archive                  backupState
+//
+// Operators' requests and planned changes:
 //
 //	request.go             dispatches and forwards operators' requests  requestState
 //	pause.go, recover.go   pause, resume, recover                       requestState
@@ -80,13 +97,7 @@
 //	repair.go              the replacement of damaged data              repairState
 //	keys.go                rotation of certificates and passwords       keysState
 //	upgrade*.go            major upgrade and its rollback               upgradeState, electionUpgrade
-//	restore.go             the restore of a running cluster
-//	fileaccess.go          files that Postgres may not open
-//	forgery.go             acknowledgements that no standby has sent
-//	maintenance_retry.go   delays of background tasks that have failed
-//	outage.go              when the primary stopped working for clients
-//	space_standby.go       a standby whose disk is full
-//	walprogress.go         when a standby last held up no commit
+//	restore.go             the restore of a running cluster             upgradeState
 //
 // Package form bootstraps the cluster before there is a Machine, and package statuslog words the changes of role.
 package agent
