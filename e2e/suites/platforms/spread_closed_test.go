@@ -14,49 +14,74 @@ import (
 	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
-// sharedBackups is one directory on all machines.
+// sharedBackups is at first a directory of each machine, because each has its own /run.
 const sharedBackups = "/run/backups"
 
 // TestSpreadClosed spreads a swap of one node whose network is internal, and whose image has to be built. Nothing may open but the
-// nodes' two ports. Then it goes back to a single server, and is spread again.
+// nodes' two ports. Then it goes back to a single server, and is spread again over IPv6.
 func TestSpreadClosed(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
 	p := startHardenedProject(t)
 	p.run(first, initLine+" --nodes 1 --backup ./backups >/dev/null; docker compose --progress quiet up -d")
-	p.await(first, asApp("INSERT INTO notes VALUES ('swapped')"))
+	p.await(first, asApp("INSERT INTO notes VALUES ('swapped') ON CONFLICT DO NOTHING"))
 	p.run(first, "docker compose exec -T db pgquorum backup --wait")
+	earlierBackup := p.oldestBaseBackup(first)
 
 	p.run(first, "if "+initLine+" --hosts 10.0.0.1,10.0.0.2,10.0.0.3; then exit 1; fi", "other machines cannot reach", "nothing was written")
-	p.sh(first, `docker run --rm -v "$PWD/backups/db:/from" -v `+sharedBackups+":/to --entrypoint cp postgres:18 -a /from/. /to")
-	earlierBackups := p.baseBackups(first)
-	p.run(first, initHosts("10.0.0.1,10.0.0.2,10.0.0.3 --backup "+sharedBackups)+deployLine)
+	p.sh(first, initHosts("10.0.0.1,10.0.0.2,10.0.0.3 --backup "+sharedBackups))
+	p.checkRefusals()
+	const copyBackups = `docker run --rm -v "$PWD/backups/db:/from" -v ` + sharedBackups + ":/to --entrypoint cp postgres:18 -a -n /from/. /to"
+	p.sh(first, copyBackups)
+	p.run(first, deployLine)
+	p.sh(first, copyBackups)
 	for _, machine := range []string{first, second, third} {
 		p.sh(machine, "docker compose up -d")
 		p.run(machine, asApp("INSERT INTO notes VALUES ('"+machine+"')"))
-		p.checkClosed(machine)
 	}
-	if now := p.baseBackups(second); !strings.Contains(now, earlierBackups) {
-		t.Errorf("the base backups were %s, and are %s", earlierBackups, now)
+	p.checkClosed(first)
+	p.checkClosed(second)
+	if now := p.oldestBaseBackup(second); now != earlierBackup {
+		t.Errorf("the oldest base backup was %s, and is %s", earlierBackup, now)
 	}
+	p.run(second, "docker compose exec -T db pgquorum dump --at latest -d feeds -t notes", `(?s)\nplain\n.*\n`+third+`\n`)
+	p.run(first, "docker compose exec -T db pgquorum status", "is healthy")
 
 	p.run(first, p.block("spread-leave"))
 	p.await(first, asApp("SELECT 1"))
-	p.run(first, initHosts("10.0.0.1,10.0.0.2,10.0.0.3")+deployLine) // the other machines still have their guards and copies
-
+	for i, machine := range []string{first, second, third} {
+		p.asRoot(machine, fmt.Sprintf("ip address add fd00::%d/64 dev eth0 nodad", i+1))
+	}
+	p.run(first, initHosts("fd00::1,fd00::2,fd00::3")+deployLine) // the other machines still have their guards and copies
+	p.run(second, publishedPorts, `^\[fd00::2]:7432\n\[fd00::2]:7433\n$`)
 	p.must(p.lab.PowerCut(p.ctx, first))
 	p.await(second, asApp("INSERT INTO notes VALUES ('without the first') ON CONFLICT DO NOTHING"))
-	p.run(third, asApp("INSERT INTO notes VALUES ('last')"))
-	p.run(third, psql("SELECT count(*) FROM notes"), `^7\n$`)
+	p.run(third, psql("SELECT count(*) FROM notes"), `^6\n$`)
+}
+
+// checkRefusals lets deploy find what only the server and the machines know. In the end, the machines share their directory for backups.
+func (p *project) checkRefusals() {
+	p.t.Helper()
+	const hba, unchanged = "docker compose exec -T db pgquorum hba ", "before it changed any node"
+	const trusting, everybody, neighbors = "'host all all samenet trust'", "'host all all all scram-sha-256'", "'host all all 10.0.0.0/31 md5'"
+	p.run(first, hba+"add "+trusting+"; "+failingDeploy, "without a password", ": samenet", unchanged)
+	p.sh(first, hba+"remove "+trusting+"; "+hba+"add "+neighbors+"; "+hba+"remove "+everybody)
+	p.run(first, failingDeploy, "no rule for clients from 10.0.0.2, 10.0.0.3,", unchanged)
+	p.sh(first, hba+"add "+everybody+"; "+hba+"remove "+neighbors)
+
+	p.run(first, failingDeploy, sharedBackups+" of db1 is not the same on: db2 db3", unchanged)
+	share := p.t.TempDir()
+	for _, machine := range []string{first, second, third} {
+		p.asRoot(machine, fmt.Sprintf("mount --bind %s %s; chmod 1777 %[2]s", share, sharedBackups))
+	}
 }
 
 // startHardenedProject starts the single server on the first machine, with one row.
 func startHardenedProject(t *testing.T) *project {
 	official := harness.OfficialImage(t, "18")
 	p := &project{site: startSiteWith(t, debianTesting(t), "com.docker.compose.service=", []string{official}, nil)}
-	share := t.TempDir()
 	for _, machine := range []string{first, second, third} {
 		p.sh(machine, "docker tag "+harness.Image()+" pgquorum:18; docker tag "+official+" postgres:18")
-		p.asRoot(machine, fmt.Sprintf("mkdir %s; mount --bind %s %[1]s; chmod 1777 %[1]s", sharedBackups, share))
+		p.asRoot(machine, "install -d -m 1777 "+sharedBackups)
 	}
 	compose, err := os.ReadFile("e2e/testdata/hardened/compose.yml")
 	p.must(err)
@@ -70,8 +95,8 @@ func asApp(statement string) string {
 	return `docker compose exec -T app psql -XAtqw -c "` + statement + `"`
 }
 
-// baseBackups names the oldest base backup that a machine's node sees, with its cluster's folder.
-func (p *project) baseBackups(machine string) string {
+// oldestBaseBackup names the oldest base backup that a machine's node sees, with its cluster's folder.
+func (p *project) oldestBaseBackup(machine string) string {
 	p.t.Helper()
 	found := p.sh(machine, "docker compose exec -T db sh -c 'ls -d /pgquorum-backup/*/base/* | head -n 1'")
 	if !strings.Contains(found, "/base/") || strings.Contains(found, "*") {
@@ -80,11 +105,13 @@ func (p *project) baseBackups(machine string) string {
 	return found
 }
 
+// publishedPorts prints those that are not on the loopback address.
+const publishedPorts = "docker ps --format '{{.Ports}}' | tr -s ', ' '\\n' | sed -n 's/->.*//p' | grep -v '^127.0.0.1:' | sort"
+
 func (p *project) checkClosed(machine string) {
 	p.t.Helper()
 	own := p.lab.Address(machine)
-	const published = "docker ps --format '{{.Ports}}' | tr -s ', ' '\\n' | sed -n 's/->.*//p' | grep -v '^127.0.0.1:' | sort"
-	p.run(machine, published, "^"+own+":7432\n"+own+":7433\n$")
+	p.run(machine, publishedPorts, "^"+own+":7432\n"+own+":7433\n$")
 
 	// The application has no way to any machine, although its gateway has.
 	other := p.lab.Address(second)

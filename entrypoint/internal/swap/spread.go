@@ -6,8 +6,8 @@ package swap
 // file that the override extends, and that git does not have. init writes neither in its place: the deploy script does,
 // one machine at a time, so that no `docker compose up` can run ahead of it.
 //
-// The nodes stay on the project's networks, and publish two ports on their machine's address. On the host's network, any
-// account could connect from 127.0.0.1, which the pg_hba.conf of the official image trusts.
+// The nodes stay on the project's networks, and publish two ports on their machine's address. On the host's network, they
+// would lose the other services, and the rules that trust 127.0.0.1, on which health checks and scripts rely.
 
 import (
 	"cmp"

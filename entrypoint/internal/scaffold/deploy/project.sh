@@ -143,6 +143,7 @@ check_one_database() {
 		fail "$first has a database of its own, but $node serves in a cluster. Stop the one that you do not want, and move its data away."
 	done
 	on "$first" check_trust
+	on "$first" check_admission
 }
 
 nodes_with() {

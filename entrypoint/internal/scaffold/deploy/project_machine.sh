@@ -131,12 +131,10 @@ check_place() {
 	done
 }
 
-# check_trust refuses access rules that the Compose network has made harmless so far. Only the server knows all files that hold rules.
-check_trust() {
+# query_server SQL asks the database that runs on this machine alone, as its superuser.
+query_server() {
 	server=$(running "$db")
 	[ -n "$server" ] || fail "$node: the database must run, so that deploy can check it. Run 'docker compose up -d $db', and deploy again."
-	query="SELECT 'line ' || line_number || ': ' || address FROM pg_hba_file_rules WHERE type <> 'local' AND auth_method = 'trust'
-		AND NOT (address = 'localhost' OR address LIKE '127.%' AND netmask LIKE '255.%' OR address = '::1' AND netmask LIKE '%:ffff')"
 	# shellcheck disable=SC2016 # for the container's shell
 	login='
 		export PGUSER="${1:-${POSTGRES_USER:-$(cat "${POSTGRES_USER_FILE:-/dev/null}")}}"
@@ -144,13 +142,32 @@ check_trust() {
 		port=$(ls -a /var/run/postgresql | sed -n "s/^.s.PGSQL.\([0-9]*\)$/\1/p" | head -n 1)
 		psql -XAtw -U "${PGUSER:-postgres}" ${port:+-p "$port"} -d template1 -c "$0"'
 	for account in '' postgres; do # the second is for peer authentication
-		if rules=$(docker exec ${account:+-u $account} "$server" sh -c "$login" "$query" "${PGUSER:-}" "${PGPASSWORD:-}" 2>"$state/said"); then
-			[ -n "$rules" ] || return 0
-			fail "$node: pg_hba.conf admits clients from the network without a password, and the nodes would open that to other machines:" "$rules" \
-				"Give your roles passwords, replace trust by scram-sha-256 in those rules, reload the server, and deploy again."
-		fi
+		if docker exec ${account:+-u $account} "$server" sh -c "$login" "$1" "${PGUSER:-}" "${PGPASSWORD:-}" 2>"$state/said"; then return; fi
 	done
 	fail "$(cat "$state/said")" "$node: deploy cannot read the server's access rules. Run it on that machine, with a superuser in PGUSER and PGPASSWORD."
+}
+
+# check_trust refuses access rules that the Compose network has made harmless so far. Only the server knows all files that hold rules.
+check_trust() {
+	rules=$(query_server "SELECT 'line ' || line_number || ': ' || address FROM pg_hba_file_rules WHERE type <> 'local' AND auth_method = 'trust'
+		AND NOT (address = 'localhost' OR address LIKE '127.%' AND netmask LIKE '255.%' OR address = '::1' AND netmask LIKE '%:ffff')")
+	[ -z "$rules" ] ||
+		fail "$node: pg_hba.conf admits clients from the network without a password, and the nodes would open that to other machines:" "$rules" \
+			"Give your roles passwords, replace trust by scram-sha-256 in those rules, reload the server, and deploy again."
+}
+
+# check_admission refuses rules that know only the Compose network. A gateway reaches another machine's node from its own machine's
+# address, so the application would be locked out at the first failover. A rule with a host's name may match.
+check_admission() {
+	addresses=$(entry machine | awk '$3 == "data" {print $2}' | paste -sd, -)
+	strangers=$(query_server "SELECT string_agg(host(machine), ', ') FROM unnest('{$addresses}'::inet[]) machine WHERE NOT EXISTS (
+		SELECT FROM pg_hba_file_rules WHERE type <> 'local' AND auth_method <> 'reject'
+			AND database <> '{replication}' AND user_name[1] NOT LIKE 'pgquorum%'
+			AND CASE WHEN netmask IS NULL THEN address NOT IN ('samehost', 'samenet', 'localhost')
+				WHEN family(address::inet) <> family(machine) THEN false
+				ELSE machine & netmask::inet = address::inet & netmask::inet END)")
+	[ -z "$strangers" ] || fail "$node: pg_hba.conf has no rule for clients from $strangers, so your application could not follow a failover." \
+		"Add rules with a password for those addresses, reload the server, and deploy again."
 }
 
 # data_source prints the host directory or the volume that the node gets for its data, if that exists.
