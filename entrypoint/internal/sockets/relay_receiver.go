@@ -43,6 +43,7 @@ type Receiver struct {
 
 // Serve takes a client from another node, whose certificate was verified as that of a member.
 func (r *Receiver) Serve(ctx context.Context, client *tls.Conn) {
+	defer context.AfterFunc(ctx, func() { _ = client.NetConn().Close() })() // a stopping node waits for this call
 	defer func() { _ = client.Close() }()
 	request, err := receiveRequest(client)
 	if err != nil {
@@ -163,6 +164,7 @@ func (r *Receiver) beginLogin(ctx context.Context, client net.Conn) (net.Conn, e
 	if err != nil {
 		return nil, err
 	}
+	defer context.AfterFunc(ctx, func() { _ = server.Close() })()
 	err = confirmRules(client, server, outdated)
 	if err != nil {
 		_ = server.Close()

@@ -264,6 +264,30 @@ func TestRelayOfOtherUsers(t *testing.T) {
 	}
 }
 
+// TestSilentClientDelaysNoStop: a stopping node waits for its Receiver.
+func TestSilentClientDelaysNoStop(t *testing.T) {
+	f := newFarNode(t, time.Minute)
+	ours, theirs := net.Pipe()
+	defer ours.Close()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	served := make(chan struct{})
+	go func() {
+		f.receiver.Serve(ctx, tls.Server(theirs, memberIdentities()["far"].ServerTLS()))
+		close(served)
+	}()
+	err := requestRelay(tls.Client(ours, memberIdentities()["a"].ClientTLS("far")), relayRequest{Primary: "far"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	stop()
+	select {
+	case <-served:
+	case <-time.After(loginTimeout / 2):
+		t.Error("the node still waits for the client's first packet")
+	}
+}
+
 func TestRelayEndsWithoutLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var isLinked atomic.Bool
