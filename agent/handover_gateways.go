@@ -17,24 +17,30 @@ const (
 
 // preparation is the gateways' progress in preparing their sessions for a switchover.
 type preparation struct {
-	announced bool
-	left      int // sessions, at the last step
-	gainedAt  time.Duration
+	announced bool          // the gateways are told the target
+	left      int           // sessions that were not prepared at the last step
+	gainedAt  time.Duration // when that number last fell
 }
 
-// awaitsGateways reports whether the gateways' preparation goes on, and is worth waiting for.
+// awaitsGateways reports whether the gateways' preparation goes on, and is worth waiting for. It also records their
+// progress, so it is called at each step.
 func (h *handover) awaitsGateways(m *Machine) bool {
 	p := &h.preparation
 	if m.gateways.Unprepared < p.left {
 		p.gainedAt = m.now
 	}
 	p.left = m.gateways.Unprepared
-	drain, target := m.drainLimit(h.drain), m.peers.get(h.target) // the target's readers finish their transactions too
+	target := m.peers.get(h.target)
+	if !p.announced || p.left <= 0 || !m.present(target) || target.leaving {
+		return false
+	}
+	drain := m.drainLimit(h.drain) // the target's readers finish their transactions too
 	limit := max(maxPreparation, drain)
 	if m.stop.begun {
 		limit = m.opt.StopTimeout / 4
 	}
-	return p.announced && p.left > 0 && m.present(target) && !target.leaving && m.now < min(p.gainedAt+max(preparationIdle, drain), h.began+limit)
+	isAdvancing := m.now < p.gainedAt+max(preparationIdle, drain)
+	return isAdvancing && m.now < h.began+limit
 }
 
 // drainLimit is how long open transactions may delay a planned change. A container's grace period does not wait for them.

@@ -17,20 +17,20 @@ const (
 type handoverKind uint8
 
 const (
-	handoverByElection handoverKind = iota // a failover or rollback on command, in which the raft leader only awaits the election
-	handoverRequested
-	handoverScheduled
-	handoverForStop       // PROTOCOL 10.2
-	handoverForRestart    // 22.3
-	handoverInPlace       // 22.3: the primary restarts in its epoch
-	handoverForForgery    // 3.8
-	handoverForSpace      // 12.11.b
-	handoverForDamage     // 24.5
-	handoverForUpgrade    // 20.5: the target is only the standby that has to be close, or this node if there is none (20.15)
-	handoverForRestore    // 25.4
-	handoverForSlowness   // 26.6
-	handoverForClosedPort // 10.8: nobody can connect, but standbys still stream
-	handoverForCutOff     // 10.8: nobody can connect, and no standby streams
+	handoverByElection    handoverKind = iota // a failover or rollback on command, in which the raft leader only awaits the election
+	handoverRequested                         // pgquorum switchover
+	handoverScheduled                         // the same, at a time that was set before
+	handoverForStop                           // the container got SIGTERM (PROTOCOL 10.2)
+	handoverForRestart                        // a rolling restart has reached the primary (22.3)
+	handoverInPlace                           // likewise, but the primary restarts in its epoch
+	handoverForForgery                        // commits may no longer wait for standbys (3.8)
+	handoverForSpace                          // the disk is nearly full (12.11.b)
+	handoverForDamage                         // pages are damaged (24.5)
+	handoverForUpgrade                        // a major upgrade (20.5); the target is only the standby that has to be close, or else this node (20.15)
+	handoverForRestore                        // restored data replaces the present data (25.4)
+	handoverForSlowness                       // the disk or the network is slow (26.6)
+	handoverForClosedPort                     // nobody can connect, but standbys still stream (10.8)
+	handoverForCutOff                         // nobody can connect, and no standby streams (10.8)
 )
 
 // handoverPolicy is how a kind of handover weighs clients and data against time.
@@ -62,10 +62,10 @@ var handoverPolicies = [...]handoverPolicy{
 type handoverOrder struct {
 	kind    handoverKind
 	target  cluster.Incarnation
-	figures string           // that support the reason
-	drain   time.Duration    // how long open transactions may go on; zero: the default of its kind
-	request *cluster.Request // nil: nobody waits for an answer
-	from    cluster.Incarnation
+	figures string              // that support the reason
+	drain   time.Duration       // how long open transactions may go on; zero: the default of its kind
+	request *cluster.Request    // nil: nobody waits for an answer
+	from    cluster.Incarnation // the node on which the request was made
 }
 
 func (o *handoverOrder) policy() handoverPolicy { return handoverPolicies[o.kind] }
@@ -85,13 +85,19 @@ func (o *handoverOrder) avoids(l losses) bool {
 	return o.policy().avoids.include(l)
 }
 
-// checkpointTask is the task of PROTOCOL 10.1.a.
+// checkpointTask fills the target's cache, and then writes the checkpoint before the shutdown (PROTOCOL 10.1.a).
 func (o *handoverOrder) checkpointTask() Task {
 	prewarm := o.policy().prewarm
-	return Task{Kind: TaskCheckpoint, Peer: o.target, Repair: o.avoids(lossOfUnlogged), Patience: prewarm, Limit: time.Minute + prewarm}
+	return Task{
+		Kind:     TaskCheckpoint,
+		Limit:    time.Minute + prewarm,
+		Peer:     o.target,
+		Patience: prewarm,
+		Repair:   o.avoids(lossOfUnlogged), // it then fails if there are unlogged relations
+	}
 }
 
-// resignation asks for the election.
+// resignation is the message with which the primary asks the raft leader for the election.
 func (o *handoverOrder) resignation(e cluster.Epoch, self cluster.Incarnation) *cluster.PgDown {
 	switch o.kind {
 	case handoverForUpgrade:

@@ -69,10 +69,12 @@ func (l losses) effects() string {
 
 // cheapestSuccessor returns the standby that fits and whose takeover loses least, or zero, and what it loses.
 func (m *Machine) cheapestSuccessor(kind handoverKind, fits func(*peer) bool) (target cluster.Incarnation, l losses) {
-	if target = m.successor(func(p *peer) bool { return fits(p) && m.slots.surviveOn(p.status) }); target == 0 {
-		target, l = m.successor(fits), lossOfSlots
+	l = m.lossesWithAnySuccessor(kind)
+	target = m.successor(func(p *peer) bool { return fits(p) && m.slots.surviveOn(p.status) })
+	if target != 0 {
+		return target, l
 	}
-	return target, l | m.lossesWithAnySuccessor(kind)
+	return m.successor(fits), l | lossOfSlots
 }
 
 // lossesWithAnySuccessor returns what a kind of handover would lose, whichever standby takes over.
@@ -102,8 +104,9 @@ func (h *handover) slotsAllow(m *Machine, target *peer) bool {
 		return true
 	}
 	missing := unsynchronized(s.failover, target.status)
+	awaitsList := s.listedAt < h.orderedAt && m.now < h.orderedAt+slotListWait
 	switch {
-	case s.listedAt < h.orderedAt && m.now < h.orderedAt+slotListWait:
+	case awaitsList: // a slot may have been created since the last one
 	case len(s.primaryOnly) > 0:
 		h.refuse(m, "these logical slots exist only on the primary, and would be lost: "+strings.Join(s.primaryOnly, ", ")+
 			". pgquorum status shows how to keep them. "+loseSlotsHint)
@@ -115,7 +118,7 @@ func (h *handover) slotsAllow(m *Machine, target *peer) bool {
 			". Let their consumers confirm newer changes, and try again. "+loseSlotsHint)
 		return false
 	}
-	m.startMaintenance()
+	m.startMaintenance()                      // it lists the slots
 	h.phase, h.began = handoverCatchUp, m.now // clients need not wait meanwhile, and the other steps keep their time
 	return false
 }
@@ -130,6 +133,7 @@ func unsynchronized(slots []string, standby *cluster.Status) []string {
 	})
 }
 
+// refuse ends a switchover that the operator has to allow first. Nothing was stopped.
 func (h *handover) refuse(m *Machine, why string) {
 	h.phase = handoverNone
 	m.log(true, "switchover refused", "", why)

@@ -1,0 +1,108 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+// The ways in which a handover ends Postgres: a shutdown for the target, a shutdown for a restart in place, or a kill.
+
+import (
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+const (
+	maxSwitchoverShutdown = 30 * time.Second // PROTOCOL 10.1.e
+	lastWALLimit          = 5 * time.Second  // to archive the end of the WAL before a restore (25.4)
+)
+
+// stopForTarget stops Postgres so that the target gets all WAL (PROTOCOL 10.1.c to e).
+func (h *handover) stopForTarget(m *Machine) {
+	h.phase, m.node.serving = handoverStopping, false
+	awaited, unawaited := h.detachStandbys(m)
+	t := h.shutdownTask(m, awaited)
+	t.Unawaited = unawaited
+	t.KillIfIdle = h.preparation.announced && !m.stop.begun // a stopped container leaves data that is shut down
+	if h.kind == handoverForRestore {
+		t.LastWAL = true
+		t.Limit += lastWALLimit
+	}
+	if h.kind == handoverForUpgrade {
+		t.Consumers = consumerWait
+	}
+	m.runTask(t)
+}
+
+// detachStandbys sends away the standbys that need not stream to the end, because a shutdown waits for every WAL sender. It
+// returns the slots of the others: those for which the shutdown waits, and those that only stream as long as it lasts.
+func (h *handover) detachStandbys(m *Machine) (awaited, unawaited []string) {
+	awaited = []string{cluster.SlotName(h.target)}
+	for _, p := range m.peers {
+		switch {
+		case p.inc == h.target:
+		case h.kind == handoverForUpgrade: // one of them keeps the old data, and needs all WAL
+			awaited = append(awaited, cluster.SlotName(p.inc))
+		case h.kind != handoverForRestore && p.streamsThroughShutdown(m):
+			unawaited = append(unawaited, cluster.SlotName(p.inc))
+		default:
+			m.send(p.inc, cluster.Envelope{Detach: &cluster.Detach{Epoch: m.epoch(), Why: "switchover"}})
+		}
+	}
+	return awaited, unawaited
+}
+
+// stopInPlace stops the primary, which then starts again in its epoch. Gateways hold their clients as in a switchover.
+func (h *handover) stopInPlace(m *Machine) {
+	h.phase, m.node.serving = handoverStopping, false
+	var slots []string
+	for _, p := range m.peers {
+		if m.present(p) && p.status.Streaming { // if the start fails, one of them takes over without a rewind of this node
+			slots = append(slots, cluster.SlotName(p.inc))
+		}
+	}
+	m.cancelBackground(TaskMaintenance)
+	t := h.shutdownTask(m, slots)
+	t.Shutdown = ShutdownLimit // a kill would only add an election to the outage
+	m.runTask(t)
+}
+
+// shutdownTask is the shutdown of a planned change of primary. Clients wait meanwhile, so even one that advances ends.
+func (h *handover) shutdownTask(m *Machine, slots []string) Task {
+	return Task{
+		Kind:    TaskSwitchover,
+		Limit:   maxSwitchoverShutdown + 4*time.Second,
+		Slots:   slots,
+		Idle:    shutdownIdle + m.doubt(),
+		Longest: maxSwitchoverShutdown,
+	}
+}
+
+// onStopped follows the shutdown. Unless Postgres starts again here, this node resigns its epoch.
+func (h *handover) onStopped(m *Machine, epoch cluster.Epoch, r Result) {
+	m.resetRunState()
+	m.recordWALEnd(r)
+	if h.kind == handoverInPlace {
+		h.phase, m.node.stoppedInPlace = handoverNone, true
+		return
+	}
+	h.phase, m.node.killed = handoverElection, true
+	m.node.down = h.resignation(epoch, m.opt.Self)
+}
+
+// abandon ends this primary without a shutdown (PROTOCOL 26.7). The raft leader hears of it before the promise is durable,
+// which may take longer than the lease lasts.
+func (h *handover) abandon(m *Machine) {
+	if m.st.Paused {
+		h.abort(m, "failover has been paused")
+		return
+	}
+	h.phase, m.node.down = handoverElection, h.resignation(h.epoch, m.opt.Self)
+	m.stepDown()
+	m.sendPrimaryDown()
+}
+
+// failOver ends a switchover whose shutdown was interrupted. This node cannot remain the primary, so the
+// others have to elect one.
+func (h *handover) failOver(m *Machine, why string) {
+	h.phase = handoverElection
+	m.node.down = &cluster.PgDown{Epoch: h.epoch, Why: why, Cause: cluster.CauseSwitchover, Target: h.target}
+}
