@@ -11,7 +11,7 @@ var (
 	Dir      = Param{Name: "dir", Kind: KindText, Placeholder: "DIRECTORY", Default: "/out", Help: "the directory to write to"}
 	Image    = Param{Name: "image", Kind: KindText, Placeholder: "IMAGE", Help: "the image that the cluster runs (default: pgquorum's, for this version of Postgres)"}
 	Project  = Param{Name: "name", Kind: KindText, Placeholder: "NAME", Help: "the name of the Compose project (default: pgquorum and a random suffix)"}
-	Hosts    = Param{Name: "hosts", Kind: KindText, Placeholder: "[NAME=]IP,...", List: true, Help: "three or more machines, for the script deploy: addresses with --from, this machine's first; otherwise NAME=IP"}
+	Hosts    = Param{Name: "hosts", Kind: KindText, Placeholder: "IP,...", List: true, Help: "three or more machines for the script deploy, this one first; without --from, each as NAME=IP"}
 	Join     = Param{Name: "join", Kind: KindText, Placeholder: "NAME=IP", List: true, Help: "beside deploy, or in a machine's directory: write that of a new or replaced one"}
 	Witness  = Param{Name: "witness", Help: "make the last node, or the one of --join, a witness, which votes and stores no data"}
 	BackupTo = Param{Name: "backup", Kind: KindText, Placeholder: "ADDRESS", Help: "enable encrypted backups to s3://BUCKET/PREFIX or to a directory of the host"}
