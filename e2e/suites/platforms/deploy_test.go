@@ -5,6 +5,7 @@
 package platforms
 
 import (
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
@@ -47,6 +48,70 @@ func TestDeployMishaps(t *testing.T) {
 	d.runEvent(event{"a good variable, interrupted", 1, d.interruptGoodVariable})
 	d.runEvent(event{"a machine is replaced", 1, d.replaceMachine})
 	d.stopAndVerify()
+}
+
+// TestDeployElsewhere has what the other tests lack: a user ID from a directory service, an image of two platforms, and IPv6.
+func TestDeployElsewhere(t *testing.T) {
+	needs.Declare(t, needs.Nightly, needs.Root, needs.Alone)
+	d := newDeployment(t)
+	d.sendOtherPlatform()
+
+	for i, machine := range []string{"pg1", "pg2", "pg3", harness.AppHost} {
+		_, err := d.lab.Run(d.ctx, machine, "ip", "address", "add", fmt.Sprintf("fd00::%d/64", i+1), "dev", "eth0", "nodad")
+		d.must(err)
+	}
+	d.sh.RunScript("begin again", "rm -r pg? deploy")
+	d.sh.Run("install-init", "10.0.0.", "fd00::")
+	d.sh.RunScript("a large user ID", "chown -R 1234567890:1234567890 .")
+	d.sh.Run("install-deploy")
+	const query = `cd pg? && docker compose exec -T -e PGPASSWORD=$(cat .secrets/postgres_password) db psql -XAtU postgres -c 'SELECT inet_server_addr()'`
+	d.expect(d.onEach(query), `^(fd00::[123]\n){3}$`)
+}
+
+// twoPlatforms starts a second Docker with the containerd store, and gives it the image two:1 for amd64, arm64 and s390x.
+const twoPlatforms = `
+echo '{"features": {"containerd-snapshotter": true}}' >/run/second.json
+dockerd --config-file /run/second.json -H unix:///run/second.sock --data-root /run/second --exec-root /run/second-exec \
+	--pidfile /run/second.pid --bridge none --iptables=false --ip6tables=false >/run/second.log 2>&1 &
+export DOCKER_HOST=unix:///run/second.sock
+timeout 60 sh -c 'until docker version >/dev/null 2>&1; do sleep 0.2; done'
+cd "$(mktemp -dp /run)"; mkdir -p blobs/sha256
+blob() { cat >b; sum=$(sha256sum b | cut -c1-64); printf '"digest": "sha256:%s", "size": %s' $sum $(wc -c <b); mv b blobs/sha256/$sum; }
+oci=application/vnd.oci.image
+for architecture in amd64 arm64 s390x; do
+	layer=$(tar -cC /etc hosts | blob)
+	config=$(echo '{"os": "linux", "architecture": "'$architecture'", "rootfs": {"type": "layers", "diff_ids": ['"$(echo $layer | cut -d' ' -f2 | tr -d ,)"']}}' | blob)
+	manifest=$(echo '{"schemaVersion": 2, "mediaType": "'$oci'.manifest.v1+json", "config": {"mediaType": "'$oci'.config.v1+json", '"$config"'},
+		"layers": [{"mediaType": "'$oci'.layer.v1.tar", '"$layer"'}]}' | blob)
+	list=$list${list:+,}'{"mediaType": "'$oci'.manifest.v1+json", '$manifest', "platform": {"os": "linux", "architecture": "'$architecture'"}}'
+done
+index=$(echo '{"schemaVersion": 2, "mediaType": "'$oci'.index.v1+json", "manifests": ['"$list"']}' | blob)
+echo '{"schemaVersion": 2, "manifests": [{"mediaType": "'$oci'.index.v1+json", '"$index"',
+	"annotations": {"io.containerd.image.name": "docker.io/library/two:1"}}]}' >index.json
+echo '{"imageLayoutVersion": "1.0.0"}' >oci-layout
+tar -c * | docker load
+docker image inspect -f 'prefers {{.Architecture}}' two:1`
+
+// sendOtherPlatform: a machine gets its own platform of an image, although the operator's Docker prefers another. That image runs nothing.
+func (d *deployment) sendOtherPlatform() {
+	res, err := d.lab.Run(d.ctx, harness.AppHost, "sh", "-ec", twoPlatforms)
+	d.must(err)
+	d.expect(res.Stdout, "prefers a")
+	restore := d.fakeDocker("pg2", "*Server.Arch*) echo s390x")
+	d.fails("export DOCKER_HOST=unix:///run/second.sock; echo PGQUORUM_IMAGE=two:1 | tee -a */.env", "pg2: sending two:1")
+	restore()
+	d.expect(d.on("pg2", "docker image inspect -f '{{.Architecture}}' $(docker images -q pgquorum-deploy)"), `^s390x\n$`)
+}
+
+// fakeDocker has a machine's docker give one other answer, as a branch of a case statement, because the machines are all alike.
+func (s *site) fakeDocker(machine, answer string) (restore func()) {
+	script := "#!/bin/sh\n" + `case "$*" in ` + answer + ` ;; *) exec /usr/bin/docker "$@" ;; esac`
+	_, err := s.lab.Run(s.ctx, machine, "sh", "-ec", `mount -t tmpfs none /usr/local/bin; cd /usr/local/bin; printf %s "$0" >docker; chmod 755 docker`, script)
+	s.must(err)
+	return func() {
+		_, err := s.lab.Run(s.ctx, machine, "umount", "--lazy", "/usr/local/bin")
+		s.must(err)
+	}
 }
 
 // deployment is a site whose operator works on the application's machine.

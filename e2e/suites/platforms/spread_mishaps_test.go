@@ -99,15 +99,13 @@ func TestSpreadChecks(t *testing.T) {
 
 	for answer, says := range map[string]string{
 		`*DockerRootDir*) echo /var/snap/docker/common/var-lib-docker`: "db3: Docker is installed as a snap",
-		`*SecurityOptions*) echo '[name=seccomp name=rootless]'`:       "db3: Docker runs rootless",
+		`*SecurityOptions*) echo '/home/admin/docker [name=rootless]'`: "db3: Docker runs rootless",
 		`*Server.Arch*) echo s390x`:                                    "db3: the machine is s390x",
-	} { // the machines are all alike, so a program on one of them has to lie
-		p.asRoot(third, "mount -t tmpfs none /usr/local/bin; cd /usr/local/bin; cat >docker <<'END'\n#!/bin/sh\n"+
-			`case "$*" in `+answer+` ;; *) exec /usr/bin/docker "$@" ;; esac`+"\nEND\nchmod 755 docker")
+	} {
+		restore := p.fakeDocker(third, answer)
 		refuses(says)
-		p.asRoot(third, "umount /usr/local/bin")
+		restore()
 	}
-
 	if p.containers(first, "db") != server {
 		t.Fatal("the server was restarted")
 	}

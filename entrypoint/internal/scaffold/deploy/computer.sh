@@ -169,7 +169,7 @@ main() {
 	outcome="deploy stopped before it changed any node."
 	trap finish EXIT
 	trap 'exit 130' HUP INT TERM
-	quietly docker info || fail "Docker does not answer on this computer, which has the image."
+	quietly docker version || fail "Docker does not answer on this computer, which has the image."
 	read_layout
 	"$command"
 }

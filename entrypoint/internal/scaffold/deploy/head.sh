@@ -25,8 +25,16 @@ quietly() {
 is_among() {
 	sought=$1
 	shift
-	printf '%s\n' "$@" | grep -qxF -e "$sought"
+	for candidate; do
+		if [ "$candidate" = "$sought" ]; then return 0; fi
+	done
+	return 1
 }
 
 # quoted WORD... prints words so that another shell reads them as they are.
-quoted() { for word; do printf "'%s' " "$(printf %s "$word" | sed "s/'/'\\\\''/g")"; done; }
+quoted() {
+	for word; do
+		case $word in *\'*) word=$(printf %s "$word" | sed "s/'/'\\\\''/g") ;; esac
+		printf "'%s' " "$word"
+	done
+}

@@ -43,12 +43,13 @@ configured_project() { printf '%s\n' "$config" | sed -n 's/^name: //p' | tr -d "
 files() { [ ! -d "$1" ] || (cd "$1" && find . -type f | cut -c3-); }
 
 check_docker() {
-	quietly docker info || fail "$node: Docker does not answer $(id -un). Install it, and add that user to the group docker."
-	case $(docker info -f '{{.DockerRootDir}}') in /var/snap/*)
+	quietly docker version || fail "$node: Docker does not answer $(id -un). Install it, and add that user to the group docker."
+	kind=$(docker info -f '{{.DockerRootDir}} {{.SecurityOptions}}')
+	case $kind in /var/snap/*)
 		fail "$node: Docker is installed as a snap, which reads no hidden directory, and starts no container with no-new-privileges." \
 			"Install Docker Engine from its own packages, or from those of your distribution." ;;
 	esac
-	case $(docker info -f '{{.SecurityOptions}}') in *name=rootless*)
+	case $kind in *name=rootless*)
 		fail "$node: Docker runs rootless, so its containers may have neither the machine's address nor those of their clients." \
 			"Use the machine's ordinary Docker, with a user in the group docker." ;;
 	esac
@@ -195,6 +196,7 @@ roll_back() {
 # apply IMAGE starts the node and then the gateway, so that a bad image never reaches the gateway's clients.
 apply() {
 	before=$(running "$pg"; running "$db")
+	if [ -d "$state/trial" ]; then before=unfinished; fi
 	begin_trial "$1"
 	quietly start_node || roll_back "$pg"
 	if ! await_redundancy; then

@@ -43,7 +43,7 @@ refresh() {
 find_this_machine() {
 	addresses=$({ PATH=$PATH:/usr/sbin:/sbin ip -o address || hostname -I; } 2>/dev/null | tr -s ' /' '\n')
 	for here in $nodes; do
-		if is_among "$(address "$here")" "$addresses"; then return; fi
+		if echo "$addresses" | grep -qxF "$(address "$here")"; then return; fi
 	done
 	fail "This machine has none of the addresses of --hosts. Run init and deploy on one that has, in the project's directory."
 }
@@ -69,7 +69,7 @@ from_root() {
 
 # holds_output PATH: a large directory to which the service may write has dumps or logs, and nothing that it needs.
 holds_output() {
-	[ -d "$1" ] && is_among "$1" "$(entry writable)" && [ "$(du -sk "./$1" 2>/dev/null | cut -f1)" -gt 10240 ] || return 1
+	[ -d "$1" ] && entry writable | grep -qxF -e "$1" && [ "$(du -sk "./$1" 2>/dev/null | cut -f1)" -gt 10240 ] || return 1
 	echo "$1 is not copied, because the service may write to it, and it has over 10 MB. Mount it with :ro if the service needs it." >&2
 }
 
@@ -78,7 +78,7 @@ holds_output() {
 collect_files() {
 	top=$(root_here) owner=$(stat -c %u "$own")
 	{ entry copy; entry secret; } | while IFS= read -r path; do
-		[ -e "$path" ] && ! holds_output "$path" || continue
+		if [ ! -e "$path" ] || holds_output "$path"; then continue; fi
 		if name=$(from_root "$path") && [ -z "$(find -L "./$path" ! -user "$owner" ! -user "$(id -u)" ! -perm -004 -prune)" ]; then
 			(cd "$top" && find -L "./$name" -type f) | sed 's|/\./|/|g; s|^\./||' | copy "$top" "$work/files"
 		else

@@ -48,14 +48,23 @@ has_gateway() { ! is_witness "$node"; }
 # is_installed: the machine's files describe a node of several machines. Before that, they describe the server or a swap on one host.
 is_installed() { [ -f "$dir/$machine_file" ] && grep -qsF "$own/machine.yml" "$dir/$override"; }
 
-# is_superseded FILE: the two files that deploy puts in force replace those of a swap on one host, which init has found unedited.
-is_superseded() { is_among "$1" "$override" "$machine_file" && ! is_installed; }
+# is_superseded FILE: what init writes anew at each run holds nobody's edits. Nor does the override of a swap on one host, or init
+# would have refused.
+is_superseded() {
+	case $1 in
+		"$override" | "$machine_file") ! is_installed ;;
+		*.env) false ;;
+		"$place/$own"/*) ! is_secret "$1" ;;
+		*) false ;;
+	esac
+}
 
 # one_host_nodes prints the containers of a swap on one host. Their services are the first node's name with each number, but the
 # user may have a service of such a name too.
 one_host_nodes() {
 	stem=$(first_node | sed 's/[0-9]*$//')
-	for container in $(for number in 1 2 3 4 5; do containers "$stem$number" -a; done); do
+	all=$(docker ps -a -f "label=com.docker.compose.project=$project" --format '{{.ID}} {{.Label "com.docker.compose.service"}}')
+	for container in $(echo "$all" | sed -n "s/ ${stem}[1-5]$//p"); do
 		if docker inspect -f '{{.Config.Env}}' "$container" | grep -q PGQUORUM_SHARE_SOCKETS=; then echo "$container"; fi
 	done
 }
@@ -89,14 +98,15 @@ check_files() {
 	check_place
 	check_edits
 	read_config "$state/new" || fail "$node: Compose rejects the files. Correct them. It needs version 2.26 or later."
-	if ! is_installed && [ -n "$(containers "$db" -a; one_host_nodes)" ]; then
+	former=$(one_host_nodes)
+	if ! is_installed && [ -n "$former$(containers "$db" -a)" ]; then
 		echo "state alone"
 	else
 		echo "state $(node_state)"
 	fi
 	if is_installed; then echo "installed yes"; fi
 	if is_ready; then echo "ready yes"; fi
-	if [ -n "$(one_host_nodes)" ]; then echo "swapped yes"; fi
+	if [ -n "$former" ]; then echo "swapped yes"; fi
 	echo "raft $(entry raft-port)"
 	is_witness "$node" || echo "postgres $(entry postgres-port)"
 	echo "user $(setting user | grep -vx root || echo postgres)"
@@ -304,7 +314,11 @@ adopt() {
 
 # gather IMAGE reduces a swap on one host to its first node, and then opens that to the other machines.
 gather() {
-	(pg=$node && keep_only "$node")
+	(
+		pg=$node
+		keep_only "$node"
+		[ "$(members)" = "$node" ] || fail "still has other members, without which it could not restart. Deploy again."
+	)
 	rm -rf "$state/good" "$state/trial"
 	echo "restarting with ports for the other machines"
 	start "$1"
