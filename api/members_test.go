@@ -187,7 +187,7 @@ func TestRefusedLinks(t *testing.T) {
 	}{
 		"all refuse":     {both, "", []string{"the link to pg1 and pg3 is refused: " + why}},
 		"another secret": {both, cluster.OtherSecret, []string{"pg2 has another PGQUORUM_SECRET than pg1 and pg3: give every node the same"}},
-		"one is down":    {both[:1], "", []string{"pgquorum recover", "pg1: no link for 1m0s: " + why, "check the network"}},
+		"one is down":    {both[:1], "", []string{"pgquorum recover"}},
 	} {
 		v := partitionedStandby()
 		v.HasData, v.Refusals, v.Unreached = true, c.refusals, map[cluster.NodeName]string{"pg1": why, "pg3": why}

@@ -37,7 +37,11 @@ func findings(d status.Doc) []Finding {
 		outage = []Finding{causes[i].asOutage()}
 		causes = slices.Delete(causes, i, i+1)
 	}
-	all := slices.Concat(outage, absentNodes(d), nodeFindings(d, causes), busyNodes(d))
+	absent := absentNodes(d)
+	if outage != nil && d.Lacking != "" && absent != nil { // their absence is the outage, whose text says which to start
+		outage[0], absent = withAbsentNodes(outage[0], absent), nil
+	}
+	all := slices.Concat(outage, absent, nodeFindings(d, causes), busyNodes(d))
 	for _, p := range d.AllProblems().On("") {
 		if f, shown := clusterFinding(d, p, all); shown {
 			all = append(all, f)
@@ -45,6 +49,16 @@ func findings(d status.Doc) []Finding {
 	}
 	slices.SortStableFunc(all, func(a, b Finding) int { return cmp.Compare(b.Level.rank(), a.Level.rank()) })
 	return all
+}
+
+// withAbsentNodes adds to an outage what is known about each node that is missing.
+func withAbsentNodes(outage Finding, absent []Finding) Finding {
+	var reasons []string
+	for _, f := range absent {
+		reasons = append(reasons, f.Label+f.Text)
+	}
+	outage.Text = strings.TrimSuffix(outage.Text, ".") + " (" + strings.Join(reasons, "; ") + ")."
+	return outage
 }
 
 func newFinding(p cluster.Problem) Finding {

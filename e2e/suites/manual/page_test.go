@@ -19,6 +19,9 @@ import (
 	"github.com/pgquorum/pgquorum/internal/verdict"
 )
 
+// countFindings is a script that counts the boxes below the verdict.
+const countFindings = `document.querySelectorAll("#findings > div").length`
+
 // TestPageOfOutage shows the page two statuses of a real cluster: while a mistyped option kept Postgres from starting on
 // any node, and afterwards. All containers had been replaced, so no node knew when the outage began.
 func TestPageOfOutage(t *testing.T) {
@@ -26,11 +29,8 @@ func TestPageOfOutage(t *testing.T) {
 	if _, err := docker.Run(t.Context(), nil, "images/prepare", "chromium"); err != nil {
 		t.Fatal(err)
 	}
-	const (
-		boxes = `document.querySelectorAll("#findings > div").length`
-		// The share of the bar that shows no primary, in tenths.
-		gaps = `Math.round(10 * [...document.querySelectorAll("#bar .gap")].reduce((n, e) => n + e.offsetWidth, 0) / at("bar").offsetWidth)`
-	)
+	// The share of the bar that shows no primary, in tenths.
+	const gaps = `Math.round(10 * [...document.querySelectorAll("#bar .gap")].reduce((n, e) => n + e.offsetWidth, 0) / at("bar").offsetWidth)`
 	for _, c := range []struct{ name, now, level, text, boxes, gaps string }{
 		{"outage", "2027-01-04T09:08:27Z", "critical", "because Postgres fails on db1, db2, db3: postgres exited", "1", "5"},
 		{"outage-over", "2027-01-04T09:09:39Z", "healthy", "no primary for at least 1 min", "0", "5"},
@@ -40,7 +40,7 @@ func TestPageOfOutage(t *testing.T) {
 			t.Fatal(err)
 		}
 		onlooker{t: t, page: page}.awaitPage(c.name, c.level, regexp.MustCompile(c.text))
-		for script, want := range map[string]string{boxes: c.boxes, gaps: c.gaps} {
+		for script, want := range map[string]string{countFindings: c.boxes, gaps: c.gaps} {
 			if got, err := page.Eval(script); got != want {
 				t.Errorf("%s: %s is %s, want %s (%v)", c.name, script, got, want, err)
 			}

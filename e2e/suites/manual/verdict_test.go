@@ -55,6 +55,10 @@ func TestVerdict(t *testing.T) {
 	o.sees("lost-node", "error", `needs attention: pg2 has been unreachable for \d+ s.* Start its container`)
 	o.sh("docker compose kill pg3")
 	o.sees("no-primary", "critical", "accepts no writes.* backups last known to reach back.* pgquorum recover")
+	shown, err := o.page.Eval(countFindings)
+	if shown != "1" {
+		t.Errorf("a lost majority is shown in %s boxes (%v)", shown, err)
+	}
 
 	o.sh("chmod 0 backups; docker compose start; pgq status --wait")
 	o.sees("failing-backups", "error", "needs attention: pg.(, pg.)*: backups: .*permission denied")
