@@ -39,6 +39,8 @@ const (
 	ProblemRollbackLost   ProblemCode = "rollback_lost"
 	ProblemPostgresExited ProblemCode = "postgres_exited"
 	ProblemTaskFailed     ProblemCode = "task_failed"
+	ProblemClientsRefused ProblemCode = "clients_refused"
+	ProblemGatewayGone    ProblemCode = "gateway_gone"
 	ProblemClock          ProblemCode = "clock_differs"
 )
 

@@ -79,9 +79,9 @@ func (r *Roster) Problems(s Situation) (l cluster.Problems) {
 	gone = slices.DeleteFunc(gone, s.isReportedElsewhere)
 	switch {
 	case s.Expected && s.hasLasted(s.WithoutOwnSince):
-		l.Add("gateway_gone", cluster.SeverityError, "its machine has no gateway for the applications there", goneRemedy)
+		l.Add(cluster.ProblemGatewayGone, cluster.SeverityError, "its machine has no gateway for the applications there", goneRemedy)
 	case isPrimary && len(gone) > 0:
-		l.Add("gateway_gone", cluster.SeverityWarning, describeGone(gone), goneRemedy+". If you have removed it, this ends within an hour")
+		l.Add(cluster.ProblemGatewayGone, cluster.SeverityWarning, describeGone(gone), goneRemedy+". If you have removed it, this ends within an hour")
 	}
 	return l
 }
@@ -89,9 +89,9 @@ func (r *Roster) Problems(s Situation) (l cluster.Problems) {
 func problemsWithoutGateways(s Situation, gone []Entry) (l cluster.Problems) {
 	switch {
 	case len(gone) > 0:
-		l.Add("gateway_gone", cluster.SeverityCritical, "no gateway is left to let clients in: "+describeGone(gone), goneRemedy)
+		l.Add(cluster.ProblemGatewayGone, cluster.SeverityCritical, "no gateway is left to let clients in: "+describeGone(gone), goneRemedy)
 	case s.Expected:
-		l.Add("gateway_gone", cluster.SeverityCritical, "no gateway is there to let clients in", goneRemedy)
+		l.Add(cluster.ProblemGatewayGone, cluster.SeverityCritical, "no gateway is there to let clients in", goneRemedy)
 	}
 	return l
 }
@@ -123,12 +123,12 @@ func (e Entry) problems(s Situation) cluster.Problems {
 	switch {
 	case pathFails:
 		return cluster.Problems{{
-			Code: "clients_refused", Severity: cluster.SeverityCritical, Summary: summary, Detail: printable.Text(e.path.Failure),
+			Code: cluster.ProblemClientsRefused, Severity: cluster.SeverityCritical, Summary: summary, Detail: printable.Text(e.path.Failure),
 			Remedy: "Read its log, and check with `pgquorum doctor` that PostgreSQL's port is open", Command: "pgquorum doctor",
 		}}
 	case portFails:
 		return cluster.Problems{{
-			Code: "clients_refused", Severity: cluster.SeverityCritical, Summary: summary, Detail: e.portError,
+			Code: cluster.ProblemClientsRefused, Severity: cluster.SeverityCritical, Summary: summary, Detail: e.portError,
 			Remedy: fmt.Sprintf("Open its port %d in the firewall of its machine", e.path.Port),
 		}}
 	}

@@ -39,18 +39,25 @@ func problemConditions(problems cluster.Problems, unknown []string, l ledger, ti
 		name := "`" + plain(string(code)) + "`"
 		c := condition{begins: Problem, ends: ProblemResolved, code: code, calm: problemCalm, unknown: unknown, endText: "The problem " + name + " is over."}
 		for _, p := range problems.With(code) {
-			delay := errorDelay
 			c.severity = p.Severity
-			if p.Severity == cluster.SeverityCritical {
-				delay = criticalDelay
-			}
 			headline, _, _ := strings.Cut(p.Summary, ": ") // an error may follow
 			text := fmt.Sprintf("Problem %s on %s: %.200s.", name, cmp.Or(p.Node, "the cluster"), plain(headline))
-			c.findings = append(c.findings, finding{string(p.Node), delay, text})
+			c.findings = append(c.findings, finding{string(p.Node), delayOf(p), text})
 		}
 		all = append(all, c)
 	}
 	return all
+}
+
+// delayOf is how long a problem must last before it is reported.
+func delayOf(p cluster.Problem) time.Duration {
+	switch {
+	case p.Code == cluster.ProblemClientsRefused, p.Code == cluster.ProblemGatewayGone:
+		return 0 // clients have failed for half a minute before these begin
+	case p.Severity == cluster.SeverityCritical:
+		return criticalDelay
+	}
+	return errorDelay
 }
 
 // otherProblems returns the problems of a cluster that have no event of their own, and the subjects that are silent.
