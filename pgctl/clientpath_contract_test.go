@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/internal/clientauth"
 )
 
-// TestContractClientPath: a gateway's probe is asked for a password although the user's rules admit nobody, and a read-only
-// default is found without a write (PROTOCOL 16.50).
+// TestContractClientPath: a gateway's probe is asked for a password although the user's rules admit nobody
+// (PROTOCOL 16.50).
 func TestContractClientPath(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
@@ -35,17 +35,39 @@ func TestContractClientPath(t *testing.T) {
 	w.must(err)
 	w.must(clientauth.Probe(c))
 	w.must(c.Close())
+}
 
-	refusesWrites := func() bool {
+// Writes count as refused if every database of the user's is read-only by default, wherever that is set.
+func TestContractWritesRefused(t *testing.T) {
+	w := newTestCluster(t)
+	n := w.initPrimary("a", 0xa)
+	const setting = " default_transaction_read_only "
+	for _, step := range []struct{ sql, blames string }{
+		{"SELECT", ""},
+		{"ALTER DATABASE postgres SET" + setting + "= on", "their database"},
+		{"CREATE DATABASE shop", ""},
+		{"ALTER DATABASE postgres RESET" + setting, ""},
+		{"ALTER DATABASE shop SET" + setting + "= true", "their database"},
+		{"CREATE TABLE public.orders ()", ""}, // the application is in postgres, and shop is an archive
+		{"ALTER ROLE ALL SET" + setting + "= on", "their database"},
+		{"ALTER DATABASE shop SET" + setting + "= off", ""},
+		{"ALTER DATABASE shop RESET" + setting, "every role"},
+		{"ALTER ROLE ALL RESET" + setting, ""},
+		{"ALTER SYSTEM", "the configuration"},
+		{"CREATE ROLE writer", "the configuration"},
+		{"ALTER ROLE writer SET" + setting + "= false", ""},
+	} {
+		if step.sql == "ALTER SYSTEM" {
+			w.alterSystem(n, setting+"= on")
+		} else {
+			_, err := n.execFresh(w.ctx, "test", step.sql)
+			w.must(err)
+		}
 		l, err := n.Problems(w.ctx, true)
 		w.must(err)
-		return len(l.With("writes_refused")) > 0
-	}
-	before := refusesWrites()
-	w.alterSystem(n, "default_transaction_read_only = on")
-	during := refusesWrites()
-	w.sql(n, "CREATE ROLE writer; ALTER ROLE writer SET default_transaction_read_only = false")
-	if after := refusesWrites(); before || !during || after {
-		t.Errorf("writes count as refused: %t by default, %t with the setting, %t with a role that may write", before, during, after)
+		summary := l.With("writes_refused").Trouble().Summary
+		if (summary == "") != (step.blames == "") || !strings.Contains(summary, step.blames) {
+			t.Errorf("after %s: %q, want %q", step.sql, summary, step.blames)
+		}
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/internal/health"
@@ -87,6 +89,10 @@ func (s checkedServer) Query(ctx context.Context, sql string) ([][]string, error
 }
 
 func (s checkedServer) UserSetting(name string) string { return s.p.config.UserSettings()[name] }
+
+func (s checkedServer) CheckWritable(file string) error {
+	return unix.Access(s.p.dataFile(file), unix.W_OK)
+}
 
 func (s checkedServer) FreeBytes() uint64 {
 	if space, err := s.p.Space(); err == nil && space.Known {

@@ -15,14 +15,15 @@ import (
 
 // All returns the checks in the order in which they run, about once a second.
 func All() []Check {
-	return []Check{LoginLock, Connections, RetainedWAL, Archiver, ForgottenSlot, Wraparound, ReadOnlyByUser}
+	return []Check{LoginLock, UnwritableTables, Connections, RetainedWAL, Archiver, ForgottenSlot, Wraparound, ReadOnlyByUser}
 }
 
 // Server is the Postgres that is checked.
 type Server interface {
 	Query(ctx context.Context, sql string) ([][]string, error)
-	FreeBytes() uint64              // on the device of the WAL; unlimited if that is unknown
-	UserSetting(name string) string // as the configuration files and the arguments have it
+	FreeBytes() uint64               // on the device of the WAL; unlimited if that is unknown
+	CheckWritable(file string) error // the path is relative to the data directory
+	UserSetting(name string) string  // as the configuration files and the arguments have it
 }
 
 // Check finds one kind of problem.
@@ -30,8 +31,7 @@ type Check struct {
 	Code                 cluster.ProblemCode
 	Severity             cluster.Severity
 	OnPrimary, OnStandby bool
-	Blocks               bool              // while it finds something, the later queries would hang
-	Applies              func(Server) bool // if set, the query is needless unless this is true
+	Blocks               bool // while it finds something, the later queries would hang
 	SQL                  string
 	// Judge returns the texts for one row, or the zero value if the row is in order. It may raise the severity.
 	Judge func(s Server, row []string) cluster.Problem
@@ -77,9 +77,6 @@ func (k *Checker) Run(ctx context.Context, s Server, primary bool, checks ...Che
 }
 
 func (k *Checker) run(ctx context.Context, s Server, c Check) (found cluster.Problems, err error) {
-	if c.Applies != nil && !c.Applies(s) {
-		return nil, nil
-	}
 	rows, err := s.Query(ctx, c.SQL)
 	if err != nil {
 		return nil, fmt.Errorf("check for %s: %w", c.Code, err)

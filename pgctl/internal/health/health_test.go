@@ -7,6 +7,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -36,11 +37,14 @@ func TestRetainedWAL(t *testing.T) {
 }
 
 type server struct {
-	rows     map[string][][]string
-	fails    string
-	free     uint64
-	settings map[string]string
+	rows      map[string][][]string
+	fails     string
+	free      uint64
+	settings  map[string]string
+	fileError error
 }
+
+func (s server) CheckWritable(string) error { return s.fileError }
 
 func (s server) UserSetting(name string) string { return s.settings[name] }
 
@@ -81,6 +85,16 @@ func TestRun(t *testing.T) {
 	check(true, false, "logins_locked", "connections_exhausted", "archive_command_failing")
 	s = server{}
 	check(true, false)
+}
+
+func TestUnwritableTables(t *testing.T) {
+	for err, want := range map[error]bool{nil: false, syscall.ENOENT: false, syscall.EROFS: true, syscall.EPERM: true, syscall.EACCES: true} {
+		s := server{rows: map[string][][]string{UnwritableTables.SQL: {{"base/5/1259"}}}, fileError: err}
+		l, _ := new(Checker).Run(t.Context(), s, true, All()...)
+		if (len(l) > 0) != want {
+			t.Errorf("%v: %v", err, l)
+		}
+	}
 }
 
 func TestEveryCheckRunsSomewhere(t *testing.T) {
