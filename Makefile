@@ -79,7 +79,7 @@ release-check test-all e2e: needs-go
 	@$(PARAMETERS) $(TESTRUN) $(SELECTION) $@
 
 lifecycle: needs-go
-	@$(PARAMETERS) $(TESTRUN) -run TestLifecycle e2e
+	@$(PARAMETERS) $(TESTRUN) -run '$(if $(SCENARIO)$(SITES),TestLifecycle,TestLifecycle.*)' e2e
 
 contract: needs-go
 	@$(call pass,PGQ_CONTRACT_,ROUNDS) $(TESTRUN) $(SELECTION) $(if $(call given,PG),-pg '$(PG)') $@

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -38,20 +37,11 @@ const (
 // StartS3 stores the objects in dir, or in memory if dir is empty.
 func StartS3(t *testing.T, dir string) *S3Store {
 	t.Helper()
-	bridge, err := net.InterfaceByName("docker0") // containers of all networks reach this address
-	if err != nil {
-		t.Fatal(err)
-	}
-	addresses, err := bridge.Addrs()
-	if err != nil || len(addresses) == 0 {
-		t.Fatalf("docker0 has no address: %v", err)
-	}
-	ln, err := net.Listen("tcp", net.JoinHostPort(addresses[0].(*net.IPNet).IP.String(), "0"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	ln := ListenForContainers(t)
 	s := &S3Store{Address: "s3://backups/shop?tls=off&region=fsn1&endpoint=" + ln.Addr().String()}
-	if s.Server, err = s3.New(s3.Options{Bucket: "backups", Dir: dir, KeyID: S3KeyID, Secret: S3Secret, Region: "fsn1"}); err != nil {
+	var err error
+	s.Server, err = s3.New(s3.Options{Bucket: "backups", Dir: dir, KeyID: S3KeyID, Secret: S3Secret, Region: "fsn1"})
+	if err != nil {
 		t.Fatal(err)
 	}
 	server := &http.Server{Handler: s.Server}

@@ -89,3 +89,21 @@ func (s Slot) portsAreFree() bool {
 func listen(port int) (net.Listener, error) {
 	return net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 }
+
+// ListenForContainers opens a port of this machine that containers can connect to.
+func ListenForContainers(t *testing.T) net.Listener {
+	t.Helper()
+	bridge, err := net.InterfaceByName("docker0") // containers of all networks reach this address
+	if err != nil {
+		t.Fatal(err)
+	}
+	addresses, err := bridge.Addrs()
+	if err != nil || len(addresses) == 0 {
+		t.Fatalf("docker0 has no address: %v", err)
+	}
+	ln, err := net.Listen("tcp", net.JoinHostPort(addresses[0].(*net.IPNet).IP.String(), "0"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return ln
+}
