@@ -29,7 +29,7 @@
 // What the node reports:
 //
 //   - api.go and operator.go adapt it to the API and to operators' commands, and notify.go calls the webhook.
-//   - clocks.go, commitstall.go, entrance.go, fileaccess.go and logwatch.go each watch for one kind of problem.
+//   - clocks.go, commitstall.go, entrance.go, fileaccess.go, logwatch.go and portwatch.go each watch for one kind of problem.
 //     freshness.go notices a check that has no recent result.
 //   - facts*.go has the diagnostics of `pgquorum doctor`, and swarm.go finds the node's Swarm service.
 package node
