@@ -2,6 +2,13 @@
 
 package agent
 
+// There are two cases in which a primary does better to refuse new writes. A full disk would crash it, or the standbys
+// that its commits need (PROTOCOL 12.11). And with PGQUORUM_COMMIT_TIMEOUT, clients prefer an error to a commit that
+// waits for missing standbys without end (PROTOCOL 3.6).
+//
+// The writes table of package cluster decides. This file asks it, and carries out its answer: a TaskSetReadOnly sets
+// default_transaction_read_only and terminates sessions, and a switchover moves the primary to a node with more space.
+
 import (
 	"slices"
 	"time"
@@ -10,22 +17,26 @@ import (
 )
 
 const (
-	readOnlyInterval        = 200 * time.Millisecond
-	spaceSwitchoverInterval = 10 * time.Minute // between switchovers to a node with more free space
+	readOnlyInterval        = 200 * time.Millisecond // between two TaskSetReadOnly
+	spaceSwitchoverInterval = 10 * time.Minute       // between switchovers to a node with more free space
 )
 
 // readOnlyState is whether this primary refuses new writes. Each run of Postgres starts by accepting them.
 type readOnlyState struct {
-	why             string        // why new writes are refused; empty: they are accepted
-	refuses         bool          // Postgres has been set to refuse them
-	unsure          bool          // it may do either, because the last task failed
-	since           time.Duration // when that setting last changed
-	lacksStandbys   bool          // commits found too few synchronous standbys
-	stuck           time.Duration // since when
+	// What the table has decided.
+	why             string        // why new writes are to be refused; empty: they are to be accepted
+	lacksStandbys   bool          // the reason is that commits found too few synchronous standbys
+	stuck           time.Duration // with lacksStandbys: when commits last made progress
 	betterNodeSince time.Duration // since when another node has had clearly more free space; zero: none has
+
+	// What is in force in Postgres.
+	refuses bool          // it refuses new writes
+	unsure  bool          // it may do either, because the last task failed
+	since   time.Duration // when refuses last changed
 }
 
-// commitsStalledFor is how long commits have made no progress. Refusing them does not count as progress.
+// commitsStalledFor is how long commits have made no progress. Refusing them does not count as progress, although none
+// waits any more (PROTOCOL 3.6.c).
 func (m *Machine) commitsStalledFor() time.Duration {
 	if m.readOnly.lacksStandbys {
 		return m.now - m.readOnly.stuck
@@ -33,13 +44,12 @@ func (m *Machine) commitsStalledFor() time.Duration {
 	return max(m.pg.Stuck, m.pg.Mute, m.pg.Hung)
 }
 
-// decideReadOnly has Postgres refuse new writes, or accept them again (PROTOCOL 3.6, 12.11).
+// decideReadOnly has Postgres refuse new writes, or accept them again.
 func (m *Machine) decideReadOnly() {
-	w := &m.readOnly
 	if !m.isPrimary() || !m.node.serving {
-		if *w != (readOnlyState{}) {
+		if m.readOnly != (readOnlyState{}) {
 			m.cancelBackground(TaskSetReadOnly) // it was for a Postgres that has ended
-			*w = readOnlyState{}
+			m.readOnly = readOnlyState{}
 		}
 		return
 	}
@@ -47,38 +57,59 @@ func (m *Machine) decideReadOnly() {
 		return
 	}
 	d := cluster.Decide(cluster.WritesTable(), m.writesView())
-	o := d.Outcome
-	switch {
-	case o.HandTo == 0:
-		w.betterNodeSince = 0
-	case w.betterNodeSince == 0:
-		w.betterNodeSince = m.now
+	m.switchOverForSpace(d.Rule, d.Outcome)
+	m.recordWritesDecision(d.Rule, d.Outcome)
+	m.enforceWritesDecision(d.Outcome)
+}
+
+// switchOverForSpace hands over to the node with more free space that the table names. It first waits until every node
+// has had time to report: they may all be on the same disk, and the other's figure only be older.
+func (m *Machine) switchOverForSpace(rule cluster.RuleID, o cluster.WritesOutcome) {
+	isBetterFor := m.heldFor(&m.readOnly.betterNodeSince, o.HandTo != 0)
+	busy := m.tasks.foreground != nil || m.stop.begun || m.handover.phase != handoverNone
+	if isBetterFor <= cluster.StatusFresh || busy {
+		return
 	}
-	heard := w.betterNodeSince != 0 && m.now > w.betterNodeSince+cluster.StatusFresh // the others may be on the same disk, and not have reported yet
-	if heard && m.tasks.foreground == nil && !m.stop.begun && m.handover.phase == handoverNone && m.dueSince(&m.space.switchedOverAt, spaceSwitchoverInterval) {
-		m.logDecision(true, "writes", d.Rule, o.Why)
+	if m.dueSince(&m.space.switchedOverAt, spaceSwitchoverInterval) {
+		m.logDecision(true, "writes", rule, o.Why)
 		m.handover.begin(m, handoverOrder{kind: handoverForSpace, target: o.HandTo})
 	}
+}
+
+// recordWritesDecision keeps the decision for the status and the next one, and logs when it changes.
+func (m *Machine) recordWritesDecision(rule cluster.RuleID, o cluster.WritesOutcome) {
+	w := &m.readOnly
 	switch {
 	case o.Refuse && w.why == "":
-		m.logDecision(true, "new writes are refused", d.Rule, o.Why)
+		m.logDecision(true, "new writes are refused", rule, o.Why)
 	case !o.Refuse && w.why != "":
 		m.logInfo("new writes are accepted again")
 	}
 	if o.Lonely && !w.lacksStandbys {
 		w.stuck = m.now - m.pg.Stuck
 	}
-	w.why, w.lacksStandbys = "", o.Lonely
+	w.lacksStandbys = o.Lonely
+	w.why = ""
 	if o.Refuse {
 		w.why = o.Why
 	}
-	if (o.Refuse != w.refuses || w.unsure || o.End != "") && m.mayStart(TaskSetReadOnly, maxUrgentDelay) && m.due("writes", readOnlyInterval) {
-		since := m.now - w.since
-		if !w.refuses { // every transaction predates the change; short ones get time to finish
-			since = readOnlyInterval
-		}
-		m.runTask(Task{Kind: TaskSetReadOnly, Limit: 10 * time.Second, Refuse: o.Refuse, End: o.End, Since: since})
+}
+
+// enforceWritesDecision starts a task if Postgres may not do what was decided, or sessions are to be terminated.
+func (m *Machine) enforceWritesDecision(o cluster.WritesOutcome) {
+	w := &m.readOnly
+	needed := o.Refuse != w.refuses || w.unsure || o.End != cluster.SessionsNone
+	if !needed || !m.mayStart(TaskSetReadOnly, maxUrgentDelay) {
+		return
 	}
+	if !m.due("writes", readOnlyInterval) {
+		return
+	}
+	refusedFor := m.now - w.since
+	if !w.refuses { // every transaction predates the change; short ones get time to finish
+		refusedFor = readOnlyInterval
+	}
+	m.runTask(Task{Kind: TaskSetReadOnly, Limit: 10 * time.Second, Refuse: o.Refuse, End: o.End, Since: refusedFor})
 }
 
 // recordResult records the new setting, unless the task was for an earlier run of Postgres.
@@ -92,13 +123,20 @@ func (w *readOnlyState) recordResult(t *runningTask, e Done, now time.Duration) 
 	}
 }
 
+// writesView is the input of the writes table. cluster.WritesView explains each field.
 func (m *Machine) writesView() *cluster.WritesView {
 	d, _ := m.st.ListedD()
 	v := &cluster.WritesView{
-		Name: m.opt.Name, Space: m.space.Space, Room: m.space.pressure, K: d.K, Paused: m.st.Paused,
-		Stuck: m.pg.Stuck, Limit: m.opt.CommitLimit, Lonely: m.readOnly.lacksStandbys,
+		Name:   m.opt.Name,
+		Space:  m.space.Space,
+		Room:   m.space.pressure,
+		K:      d.K,
+		Paused: m.st.Paused,
+		Stuck:  m.pg.Stuck,
+		Limit:  m.opt.CommitLimit,
+		Lonely: m.readOnly.lacksStandbys,
 	}
-	if d.Mode == cluster.ModeAsync {
+	if d.Mode == cluster.ModeAsync { // commits wait for nobody
 		v.K = 0
 	}
 	for _, p := range m.peers {
@@ -106,11 +144,12 @@ func (m *Machine) writesView() *cluster.WritesView {
 		if mb == nil || !slices.Contains(d.Set, p.inc) || !m.present(p) {
 			continue
 		}
-		why, _ := m.whyNotTarget(p, mb)
+		whyNot, _ := m.whyNotTarget(p, mb)
+		imageIsNoWorse := len(p.status.Differs) <= len(m.image.differences())
 		_, streams := m.walSenderOf(mb)
 		v.Others = append(v.Others, cluster.OtherMember{
 			Inc: p.inc, Name: mb.Name, Room: p.status.Room, Free: p.status.DiskFree, Streams: streams,
-			Fit: why == "" && len(p.status.Differs) <= len(m.image.differences()),
+			Fit: whyNot == "" && imageIsNoWorse,
 		})
 	}
 	return v

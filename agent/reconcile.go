@@ -118,9 +118,7 @@ func (m *Machine) applyNodeAction(a cluster.NodeAct) {
 	case cluster.ActStartPrimary:
 		m.startPrimary()
 	case cluster.ActStartRecovery:
-		if m.mayStartStandby() {
-			m.startStandby()
-		}
+		m.startStandbyUnlessDelayed()
 	case cluster.ActAdmit:
 		m.runTask(Task{Kind: TaskAdmit, Limit: 5 * time.Second, Settings: m.settings()})
 	case cluster.ActSettle:

@@ -2,6 +2,11 @@
 
 package agent
 
+// A standby whose disk is full cannot free itself. Postgres exits at the record that does not fit, and the DROP TABLE
+// with which the operator has made room comes later in the WAL. So the node first restarts Postgres, less and less
+// often. If replay stays stuck, and other nodes have all its data, it replaces that with a clone of the primary, which
+// may be smaller by now (PROTOCOL 8.5.b).
+
 import (
 	"slices"
 	"time"
@@ -10,69 +15,102 @@ import (
 )
 
 const (
-	freeFullStarts    = 2 // starts on a full disk without a delay: a restartpoint may free what replay needs
-	maxFullStartDelay = 16 * time.Second
-	minFullCloneDelay = 30 * time.Second // time without progress before a full standby is cloned; it doubles with each attempt
+	freeFullStarts    = 2                // starts without a delay: a restartpoint may free what replay needs
+	maxFullStartDelay = 16 * time.Second // the delay of later ones doubles from a second to this
+	minFullCloneDelay = 30 * time.Second // time without progress before a clone; it doubles with each attempt
 	maxFullCloneDelay = 10 * time.Minute // each attempt costs the primary a checkpoint
 )
 
-// fullStandby is what a standby has tried since its disk became full (PROTOCOL 8.5.b).
+// fullStandby is what a standby has tried since its disk became full.
 type fullStandby struct {
-	epoch     cluster.Epoch // of the starts
-	starts    int
-	startedAt time.Duration
+	epoch     cluster.Epoch // in which starts were counted
+	starts    int           // the first one, and those that have followed exits on a full disk since
+	startedAt time.Duration // the last one
 
 	replayed   cluster.LSN   // the furthest that replay has come
-	stuckSince time.Duration // zero: it advances, or the cluster cannot do without its data
-	clones     int
+	stuckSince time.Duration // zero: replay advances, or the cluster cannot do without this data
+	clones     int           // attempts since it last streamed with enough space
 	cloneUntil time.Duration // the mayDeleteUntil that this node has set for itself; zero: none
 }
 
-// mayStartStandby slows down the restarts of a Postgres that exits on a full disk, and ends the delay as soon as there is
-// space. It never delays an election or the first starts in a new epoch.
-func (m *Machine) mayStartStandby() bool {
+// startStandbyUnlessDelayed starts Postgres as a standby, but slows down the restarts of one that exits on a full disk.
+// The delay ends as soon as there is space. It never holds up an election or the first starts in a new epoch.
+func (m *Machine) startStandbyUnlessDelayed() {
 	f := &m.space.full
-	if f.epoch != m.epoch() || m.node.exitReason == "" || (!m.space.Exhausted() && !m.space.TablespaceExhausted()) {
+	diskIsFull := m.space.Exhausted() || m.space.TablespaceExhausted()
+	exitedOnFullDisk := m.node.exitReason != "" && diskIsFull
+	if f.epoch != m.epoch() || !exitedOnFullDisk {
 		f.epoch, f.starts = m.epoch(), 0
 	}
-	n := f.starts - freeFullStarts
-	if n >= 0 && !m.electing() && !m.isPrimary() && m.now < f.startedAt+min(time.Second<<min(n, 10), maxFullStartDelay) {
-		return false
+	urgent := m.electing() || m.isPrimary()
+	if !urgent && f.delaysStart(m.now) {
+		return
 	}
-	f.starts, f.startedAt = f.starts+1, m.now
-	return true
+	f.starts++
+	f.startedAt = m.now
+	m.startStandby()
 }
 
-// cloneFullStandby does what `pgquorum make-room` does, once the cluster is known not to need this node's data. The
-// DROP that would free space is in WAL that a full standby never reaches.
+func (f *fullStandby) delaysStart(now time.Duration) bool {
+	doublings := f.starts - freeFullStarts
+	return doublings >= 0 && now < f.startedAt+min(time.Second<<min(doublings, 10), maxFullStartDelay)
+}
+
+// cloneFullStandby does what `pgquorum make-room` does, once replay has been stuck for long enough, and the cluster is
+// known not to need this node's data. It only gives the permission; the node table then starts the clone.
 func (m *Machine) cloneFullStandby() {
 	f, n := &m.space.full, &m.node
 	lacksSpace := m.space.Exhausted() || (n.cloneLacksSpace && n.walGone)
-	spare := lacksSpace && m.dataIsDispensable()
-	if f.cloneUntil != 0 && (!spare || m.tasks.inForeground(TaskClone)) { // the permission is for one attempt
-		if n.mayDeleteUntil == f.cloneUntil { // otherwise it is an operator's
-			n.mayDeleteUntil = 0
-		}
-		f.cloneUntil = 0
+	replaceable := lacksSpace && m.dataIsDispensable()
+	if !replaceable || m.tasks.inForeground(TaskClone) { // the permission is for one attempt
+		m.withdrawOwnPermission()
 	}
 	if m.pg.Replay > f.replayed || m.caughtUp() {
-		f.replayed, f.stuckSince = m.pg.Replay, 0
+		f.replayed = m.pg.Replay
+		f.stuckSince = 0
 	}
 	if !lacksSpace && m.pg.Streaming {
 		f.clones = 0
 	}
-	stuck := m.heldFor(&f.stuckSince, spare && (m.tasks.foreground == nil || !m.tasks.foreground.GivenUp))
-	stopped := n.exitReason != "" || n.walGone || m.pg.WantsWAL
-	if stuck < min(minFullCloneDelay<<min(f.clones, 10), maxFullCloneDelay) || !stopped || !n.knowsEnd() || m.now < n.mayDeleteUntil {
+	beingReplaced := m.tasks.foreground != nil && m.tasks.foreground.GivenUp
+	stuckFor := m.heldFor(&f.stuckSince, replaceable && !beingReplaced)
+	delay := min(minFullCloneDelay<<min(f.clones, 10), maxFullCloneDelay)
+	replayHasStopped := n.exitReason != "" || n.walGone || m.pg.WantsWAL
+	alreadyPermitted := m.now < n.mayDeleteUntil
+	if stuckFor < delay || !replayHasStopped || alreadyPermitted {
 		return
 	}
-	if fit, _ := m.st.FitsState(n.end.pos, 0); fit != cluster.FitPrefix || n.diverged || m.mayBeAheadOfPrimary() {
+	if !m.primaryHasAllWAL() {
 		return
 	}
-	f.clones, f.stuckSince, f.cloneUntil = f.clones+1, 0, m.now+time.Minute
-	n.mayDeleteUntil, n.lossAccepted, n.retryAt = f.cloneUntil, false, 0
+	f.clones++
+	f.stuckSince = 0
+	f.cloneUntil = m.now + time.Minute
+	n.mayDeleteUntil = f.cloneUntil
+	n.lossAccepted = false
+	n.retryAt = 0
 	m.log(true, "this standby cannot go on for lack of disk space", "",
 		"other nodes have all its data, so it clones the primary, and deletes its old data first if the clone then fits")
+}
+
+// withdrawOwnPermission ends the permission to delete the old data, if cloneFullStandby has given it. One that an
+// operator has given since then stays.
+func (m *Machine) withdrawOwnPermission() {
+	f := &m.space.full
+	if f.cloneUntil != 0 && m.node.mayDeleteUntil == f.cloneUntil {
+		m.node.mayDeleteUntil = 0
+	}
+	f.cloneUntil = 0
+}
+
+// primaryHasAllWAL reports whether this node's WAL is known to be a prefix of the primary's.
+func (m *Machine) primaryHasAllWAL() bool {
+	n := &m.node
+	if !n.knowsEnd() || n.diverged {
+		return false
+	}
+	fit, _ := m.st.FitsState(n.end.pos, 0)
+	return fit == cluster.FitPrefix && !m.mayBeAheadOfPrimary()
 }
 
 // caughtUp reports whether this standby streams and has all WAL that the primary has reported.
@@ -80,10 +118,12 @@ func (m *Machine) caughtUp() bool {
 	return m.pg.Streaming && m.pg.Position.Compare(m.node.primaryEnd) >= 0
 }
 
-// dataIsDispensable reports whether a serving primary and enough standbys for its commits, at least one, have all WAL of
-// this node and space to go on, and whether this node may be cloned.
+// dataIsDispensable reports whether this node may be cloned, and the cluster could go on without its data meanwhile.
+// That takes a sound primary that serves, and enough other standbys for its commits, at least one.
 func (m *Machine) dataIsDispensable() bool {
-	if m.opt.Rejoin.NoClone || m.keepsRollbackData() || m.st.Pending != nil || m.stop.begun {
+	mustKeepData := m.opt.Rejoin.NoClone || m.keepsRollbackData()
+	changeUnderWay := m.st.Pending != nil || m.stop.begun
+	if mustKeepData || changeUnderWay {
 		return false
 	}
 	primary := m.rewindSource()
@@ -92,12 +132,21 @@ func (m *Machine) dataIsDispensable() bool {
 	}
 	copies := 0
 	for _, p := range m.peers {
-		if p == primary || !m.present(p) || p.leaving || !slices.Contains(m.st.D.Set, p.inc) {
-			continue
-		}
-		if s := p.status; s.Streaming && s.Epoch == m.epoch() && s.Known && s.Position.Compare(m.node.end.pos) >= 0 && s.Room < cluster.PressureReadOnly && s.Disk.Short == "" {
+		if p != primary && m.standsInForSelf(p) {
 			copies++
 		}
 	}
 	return copies >= max(m.st.D.K, 1)
+}
+
+// standsInForSelf reports whether p is a synchronous standby with all WAL of this node, and with space to go on.
+func (m *Machine) standsInForSelf(p *peer) bool {
+	if !m.present(p) || p.leaving || !slices.Contains(m.st.D.Set, p.inc) {
+		return false
+	}
+	s := p.status
+	streams := s.Streaming && s.Epoch == m.epoch()
+	hasOurWAL := s.Known && s.Position.Compare(m.node.end.pos) >= 0
+	hasSpace := s.Room < cluster.PressureReadOnly && s.Disk.Short == ""
+	return streams && hasOurWAL && hasSpace
 }
