@@ -2,6 +2,13 @@
 
 package agent
 
+// What a node does next to its own Postgres is decided by the node table, a list of rules in cluster/reconcile.go of
+// which the first that matches wins. This file asks that table after every event: it collects the facts (nodeView), and
+// turns the answer into a task or a message (applyNodeAction).
+//
+// There is no plan of several steps. When a task ends, its result changes the facts, and the table then names the next
+// step. A decision that cannot be carried out yet is simply dropped, because the next event repeats it.
+
 import (
 	"slices"
 	"time"
@@ -9,40 +16,45 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// nodeDecision is the last decision of the node table.
+// nodeDecision is the last decision of the node table that was acted on. The status and the log show it.
 type nodeDecision struct {
 	cluster.NodeOutcome
-	rule cluster.RuleID
+	rule cluster.RuleID // the row that has matched
 }
 
-// reconcileNode evaluates the node table and carries out its decision. A planned stop and a switchover take precedence.
+// reconcileNode takes the next step for this node's Postgres. A planned stop, a suspension and a handover of the
+// primary's role take precedence over the node table, in this order.
 func (m *Machine) reconcileNode() {
 	m.checkUpstream()
 	m.confirmVoters()
 	m.repeatProposals()
 	m.handover.conclude(m)
-	if (m.st.Demoted != nil && !m.stop.begun) || (m.stop.guard.on && m.stopGuardStep()) {
-		m.beginStop()
-	}
+	m.beginStopIfDue()
 	m.cancelSettle()
 	if m.stop.begun && m.stopStep() {
 		return
 	}
-	if m.suspended() && !m.tasks.inForeground(TaskKill) { // no task could succeed
+	if m.suspended() && !m.tasks.inForeground(TaskKill) { // no task could succeed while Postgres is frozen
 		return
 	}
 	if m.handover.active() {
 		m.handover.step(m)
 		return
 	}
+	m.followNodeTable()
+}
+
+// followNodeTable evaluates the node table, and carries out its decision unless that has to wait for a task.
+func (m *Machine) followNodeTable() {
 	d := cluster.Decide(cluster.NodeTable(), m.nodeView())
-	early := d.Outcome.Act == cluster.ActResign && ((m.tasks.inForeground(TaskKill) && !m.killing()) || m.slowStart())
-	if m.tasks.foreground != nil && d.Outcome.Act != cluster.ActFence && !early {
-		if m.tasks.inForeground(TaskSettle) { // it may wait for a member that has to be cloned first, and a clone needs a maintained primary
+	if m.tasks.foreground != nil && !m.cannotWaitForTask(d.Outcome.Act) {
+		// A change of the synchronous standbys may wait for a member that has to be cloned first, and a clone needs a
+		// maintained primary.
+		if m.tasks.inForeground(TaskSettle) {
 			m.startBackgroundTasks()
 		}
 		m.watchFlushDuringStartup()
-		return // the table is asked again when the task has ended
+		return
 	}
 	if d.Rule != m.decision.rule || d.Outcome.Why != m.decision.Why {
 		m.logDecision(d.Outcome.Trouble, "node", d.Rule, d.Outcome.Why)
@@ -57,47 +69,117 @@ func (m *Machine) reconcileNode() {
 	m.startBackgroundTasks()
 }
 
-// nodeView is the input of the node table.
-func (m *Machine) nodeView() *cluster.NodeView {
-	n, u := &m.node, &m.node.upstream
-	agreed := u.state == upAgreed
-	noReplay := n.refusedRecord || m.now < n.mayDeleteUntil
-	onlyClone := n.walGone || n.reinit || n.repairs || m.walLost() || (noReplay && (n.end.known() || n.end.quality == endClaimed)) // the floor of the clone is read first
-	lastCopy := m.commitsMayBeLost() && !m.st.Async()                                                                              // a clone keeps the old data, and a rewind does not (PROTOCOL 5.9.c)
-	return &cluster.NodeView{
-		State: m.st, Self: m.opt.Self, Registered: m.registered(), Removed: m.removalReason(), Promise: m.promise.durable, FencedFor: m.fencedEpoch(),
-
-		Disk: m.usableDiskKind(), DiskSystem: n.system, DiskTL: n.diskTL, HighestTL: n.highestTL, Cloned: n.copy == copyNew,
-		Position: n.end.pos, PositionKnown: m.mayAttach(), Crashed: n.end.crashed,
-		Unreadable: n.end.quality == endUnreadable, ForeignWAL: n.end.quality == endForeign, Discontinued: n.end.quality == endDiscontinued,
-		Initialized: n.initialized, InitFailed: n.initFailed != "",
-
-		Running: m.pg.Running, ReadWrite: m.pg.Running && m.pg.ReadWrite, NeverRan: !n.ran && !m.slowStart(), SameKernel: m.opt.LastServed || n.ran,
-
-		Attached: u.attached(), Broken: u.state == upBroken, AttachOK: agreed,
-		Diverged: n.diverged || onlyClone, NoRewind: n.noRewind || onlyClone || lastCopy, Rejoin: m.opt.Rejoin,
-		Source: m.rewindSource() != nil, CloneFrom: m.cloneSource() != nil,
-		CatchUp: n.catchUp != nil, CatchingUp: n.catchUp != nil && u.attached() != 0,
-		CatchUpOK: n.catchUp != nil && agreed && u.ok.Election == n.catchUp.Election && n.catchUp.Election != 0,
-		Donor:     m.electing() && n.donor,
-
-		LeaseValid: m.leaseValid(), GaveUp: n.gaveUp(),
-		PromotedHere: n.promotedHere, PromoteTried: n.promoteTried && !m.tasks.inForeground(TaskPromote), Serving: n.serving,
-		FlushQuorum: m.flushQuorum(), MarginOver: m.peers.marginOver(m.now), Settled: n.settled != nil && m.st.Pending != nil,
-		Spare: m.promotionCanSpareSelf(), NobodyMayWin: m.nobodyMayWin(), CouldFailover: m.couldFailover(),
-		Beside: n.alternate.System, UpgradeOrdered: n.upgrade != nil && n.upgraded == nil && n.notUpgraded == "",
-		RestartDue: m.restartDue() && !m.awaitsReaders(), StoppedInPlace: n.stoppedInPlace,
+// cannotWaitForTask reports whether an action is carried out although a foreground task runs, because a failover
+// depends on it.
+func (m *Machine) cannotWaitForTask(a cluster.NodeAct) bool {
+	switch a {
+	case cluster.ActFence:
+		return true
+	case cluster.ActResign:
+		killedButNotGone := m.tasks.inForeground(TaskKill) && !m.killing() // such processes acknowledge nothing
+		return killedButNotGone || m.slowStart()
+	default:
+		return false
 	}
 }
 
-// applyNodeAction carries out a decision of the node table.
+// nodeView is the input of the node table. cluster.NodeView explains each field.
+func (m *Machine) nodeView() *cluster.NodeView {
+	n, u := &m.node, &m.node.upstream
+	agreed := u.state == upAgreed
+	onlyClone := m.onlyCloneHelps()
+	// The data may be the last copy of acknowledged commits. A clone keeps it, and a rewind does not (PROTOCOL 5.9.c).
+	mayBeLastCopy := m.commitsMayBeLost() && !m.st.Async()
+	donorAgreed := n.catchUp != nil && n.catchUp.Election != 0 && u.ok.Election == n.catchUp.Election
+	return &cluster.NodeView{
+		// Membership and promises.
+		State:      m.st,
+		Self:       m.opt.Self,
+		Registered: m.registered(),
+		Removed:    m.removalReason(),
+		Promise:    m.promise.durable,
+		FencedFor:  m.fencedEpoch(),
+
+		// The data directory.
+		Disk:          m.usableDiskKind(),
+		DiskSystem:    n.system,
+		DiskTL:        n.diskTL,
+		HighestTL:     n.highestTL,
+		Cloned:        n.copy == copyNew,
+		Position:      n.end.pos,
+		PositionKnown: m.mayAttach(),
+		Crashed:       n.end.crashed,
+		Unreadable:    n.end.quality == endUnreadable,
+		ForeignWAL:    n.end.quality == endForeign,
+		Discontinued:  n.end.quality == endDiscontinued,
+		Initialized:   n.initialized,
+		InitFailed:    n.initFailed != "",
+
+		// The server.
+		Running:    m.pg.Running,
+		ReadWrite:  m.pg.Running && m.pg.ReadWrite,
+		NeverRan:   !n.ran && !m.slowStart(), // a start that takes too long counts as a crash
+		SameKernel: m.opt.LastServed || n.ran,
+
+		// As a standby.
+		Attached:  u.attached(),
+		Broken:    u.state == upBroken,
+		AttachOK:  agreed,
+		Diverged:  n.diverged || onlyClone,
+		NoRewind:  n.noRewind || onlyClone || mayBeLastCopy,
+		Rejoin:    m.opt.Rejoin,
+		Source:    m.rewindSource() != nil,
+		CloneFrom: m.cloneSource() != nil,
+		Spare:     m.promotionCanSpareSelf(),
+
+		// In an election, a candidate may fetch missing WAL from another node, its donor.
+		CatchUp:    n.catchUp != nil,
+		CatchingUp: n.catchUp != nil && u.attached() != 0,
+		CatchUpOK:  agreed && donorAgreed,
+		Donor:      m.electing() && n.donor,
+
+		// As the primary.
+		LeaseValid:    m.leaseValid(),
+		GaveUp:        n.gaveUp(),
+		PromotedHere:  n.promotedHere,
+		PromoteTried:  n.promoteTried && !m.tasks.inForeground(TaskPromote),
+		Serving:       n.serving,
+		FlushQuorum:   m.flushQuorum(),
+		MarginOver:    m.peers.marginOver(m.now),
+		Settled:       n.settled != nil && m.st.Pending != nil,
+		NobodyMayWin:  m.nobodyMayWin(),
+		CouldFailover: m.couldFailover(),
+
+		// Upgrades and rolling restarts.
+		Beside:         n.alternate.System,
+		UpgradeOrdered: n.upgrade != nil && n.upgraded == nil && n.notUpgraded == "",
+		RestartDue:     m.restartDue() && !m.awaitsReaders(),
+		StoppedInPlace: n.stoppedInPlace,
+	}
+}
+
+// onlyCloneHelps reports whether this standby needs a clone, even if its WAL is a prefix of the primary's.
+func (m *Machine) onlyCloneHelps() bool {
+	n := &m.node
+	ordered := n.reinit || n.repairs
+	if ordered || n.walGone || m.walLost() {
+		return true
+	}
+	// Replay cannot go on, because of a record or a full disk. The clone waits until the end of the old WAL has been
+	// read, which becomes its floor: the position that it must regain before it counts in an election.
+	replayIsStuck := n.refusedRecord || m.now < n.mayDeleteUntil
+	endWasRead := n.end.known() || n.end.quality == endClaimed
+	return replayIsStuck && endWasRead
+}
+
+// applyNodeAction carries out a decision of the node table. After a failure, all but a resignation wait for a while.
 func (m *Machine) applyNodeAction(a cluster.NodeAct) {
-	if m.now < m.node.retryAt && a != cluster.ActResign {
+	n := &m.node
+	if m.now < n.retryAt && a != cluster.ActResign {
 		return
 	}
-	n := &m.node
 	switch a {
-	case cluster.ActNone, cluster.ActFence:
+	case cluster.ActNone, cluster.ActFence: // the caller fences, without that wait
 	case cluster.ActStop:
 		if m.pg.Running {
 			m.cancelBackground(TaskMaintenance) // or its failure would be logged
@@ -108,7 +190,7 @@ func (m *Machine) applyNodeAction(a cluster.NodeAct) {
 	case cluster.ActPrepare:
 		m.runTask(Task{Kind: TaskPrepare, Limit: time.Hour})
 	case cluster.ActReadPosition:
-		if m.pg.Running {
+		if m.pg.Running { // the end of WAL holds still only once the WAL receiver has ended
 			m.runTask(Task{Kind: TaskFence, Limit: 5 * time.Second})
 		} else {
 			m.runTask(Task{Kind: TaskInspect, Limit: time.Minute})
@@ -122,17 +204,12 @@ func (m *Machine) applyNodeAction(a cluster.NodeAct) {
 	case cluster.ActAdmit:
 		m.runTask(Task{Kind: TaskAdmit, Limit: 5 * time.Second, Settings: m.settings()})
 	case cluster.ActSettle:
-		x := m.settings()
-		m.logInfo("the list of synchronous standbys changes, so they reconnect: Postgres log messages about terminated connections are expected")
-		m.runTask(Task{
-			Kind: TaskSettle, Limit: time.Hour, Settings: x, FromZero: m.st.D.K == 0,
-			FromAsync: !x.Async && m.st.Async(), // true as well when a change to async is reverted
-		})
+		m.startSettle()
 	case cluster.ActResign:
 		if n.down == nil { // a switchover may have left a reason that names its target
 			n.down = &cluster.PgDown{Epoch: m.epoch(), Why: m.stepDownReason(), Cause: cluster.CausePgDown}
 		}
-		m.handover.conclude(m)
+		m.handover.conclude(m) // steps down, now that there is a reason
 	case cluster.ActClone, cluster.ActRewind:
 		m.rejoin(a)
 	case cluster.ActRequestAttach:
@@ -148,7 +225,8 @@ func (m *Machine) applyNodeAction(a cluster.NodeAct) {
 	}
 }
 
-// repeatProposals repeats what raft's log or the raft leader has not accepted yet.
+// repeatProposals reports what this node has done, until the replicated state shows it. Raft may drop a proposal, for
+// example when its leader changes.
 func (m *Machine) repeatProposals() {
 	n := &m.node
 	switch {
@@ -168,17 +246,20 @@ func (m *Machine) repeatProposals() {
 }
 
 // promotionCanSpareSelf reports whether the promotion in progress can do without this node: enough other standbys are
-// linked to acknowledge commits. A distant one does not count, because this node may well stream sooner.
+// linked to acknowledge commits. This node then delays its start, which would compete for disk and CPU. A distant
+// standby does not count, because this node may well stream sooner (PROTOCOL 5.5.b).
 func (m *Machine) promotionCanSpareSelf() bool {
 	if m.isPrimary() || !m.yields() {
 		return false
 	}
 	d, _ := m.st.ListedD()
-	n := 0
+	others := 0
 	for _, p := range m.peers {
-		if m.present(p) && !p.leaving && !p.distant() && p.inc != m.st.Primary() && slices.Contains(d.Set, p.inc) {
-			n++
+		isSyncStandby := p.inc != m.st.Primary() && slices.Contains(d.Set, p.inc)
+		isAtHand := m.present(p) && !p.leaving && !p.distant()
+		if isSyncStandby && isAtHand {
+			others++
 		}
 	}
-	return n >= max(d.K, 1)
+	return others >= max(d.K, 1)
 }

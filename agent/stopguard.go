@@ -2,6 +2,11 @@
 
 package agent
 
+// An orchestrator that updates a service may stop all its containers at once. With PGQUORUM_STOP_GUARD, a node that is
+// told to stop first waits, for at most that long, until every other data node is healthy. Nodes that wait say so in
+// their status, and all apply the same order, so they stop one at a time. Until its wait is over a node works as
+// before, and may even become the primary.
+
 import (
 	"cmp"
 	"slices"
@@ -11,13 +16,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// stopGuardState is the wait before a planned stop (PGQUORUM_STOP_GUARD). If an orchestrator stops all containers at
-// once, it turns that into a rolling stop. Until the wait is over the node works as before, and may even become the
-// primary.
+// stopGuardState is the wait before a planned stop.
 type stopGuardState struct {
-	on      bool
-	since   time.Duration
-	waiting string // what it waits for, as logged last
+	on      bool          // the node waits
+	since   time.Duration // when the signal came
+	waiting string        // what it waits for, as logged last
 }
 
 // stopGuardMinWait is how long a node waits before it believes that the others are healthy. They may have been told to
@@ -28,7 +31,7 @@ const stopGuardMinWait = 5 * statusInterval
 type stopPeer struct {
 	name    cluster.NodeName
 	present bool // it is linked and sends its status
-	leaving bool
+	leaving bool // its stop has begun
 	healthy bool // it serves, or it streams and is in the durability set
 	guarded bool // it waits to stop, too
 	primary bool
@@ -61,8 +64,8 @@ func stopBlockers(self stopPeer, others []stopPeer) string {
 	return strings.Join(why, ", ")
 }
 
-// stopGuardStep begins the wait, or reports that it is over.
-func (m *Machine) stopGuardStep() bool {
+// stopGuardStep begins the wait, continues it or ends it. It reports whether the stop may begin.
+func (m *Machine) stopGuardStep() (mayStop bool) {
 	g := &m.stop.guard
 	self, others := m.stopPeers()
 	if !g.on {
@@ -73,24 +76,27 @@ func (m *Machine) stopGuardStep() bool {
 		m.status.expedite()
 		return false
 	}
-	waits := stopBlockers(self, others)
-	switch {
-	case m.now > g.since+m.opt.StopGuard:
-		m.log(waits != "", "planned stop waits no longer", "", cmp.Or(waits, "the other nodes are healthy"))
-	case m.now < g.since+stopGuardMinWait:
-		return false
-	case waits != "":
-		if waits != g.waiting {
-			g.waiting = waits
-			m.logInfo("the planned stop waits: " + waits)
-		}
+	blockers := stopBlockers(self, others)
+	if m.now > g.since+m.opt.StopGuard {
+		m.log(blockers != "", "planned stop waits no longer", "", cmp.Or(blockers, "the other nodes are healthy"))
+		g.on = false
+		return true
+	}
+	if m.now < g.since+stopGuardMinWait {
 		return false
 	}
-	g.on = false
-	return true
+	if blockers == "" {
+		g.on = false
+		return true
+	}
+	if blockers != g.waiting {
+		g.waiting = blockers
+		m.logInfo("the planned stop waits: " + blockers)
+	}
+	return false
 }
 
-// stopPeers are this node and the other data nodes.
+// stopPeers are this node and the other data nodes. Read replicas are left out, because no commit waits for them.
 func (m *Machine) stopPeers() (self stopPeer, others []stopPeer) {
 	self = stopPeer{name: m.opt.Name, primary: m.isPrimary()}
 	for i := range m.st.Members {
@@ -101,8 +107,11 @@ func (m *Machine) stopPeers() (self stopPeer, others []stopPeer) {
 		o := stopPeer{name: mb.Name, primary: mb.Inc == m.st.Primary() && !m.electing()}
 		if p := m.peers.get(mb.Inc); m.present(p) {
 			s := p.status
-			o.present, o.leaving, o.guarded = true, p.leaving || s.Leaving, s.Guarded
-			o.healthy = s.Serving || (s.Role == cluster.RoleFollowing && s.Streaming && slices.Contains(m.st.D.Set, mb.Inc))
+			inSync := s.Role == cluster.RoleFollowing && s.Streaming && slices.Contains(m.st.D.Set, mb.Inc)
+			o.present = true
+			o.leaving = p.leaving || s.Leaving
+			o.guarded = s.Guarded
+			o.healthy = s.Serving || inSync
 		}
 		others = append(others, o)
 	}
