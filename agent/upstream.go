@@ -2,6 +2,14 @@
 
 package agent
 
+// A standby gets its WAL from the server that its upstream file names: a libpq service file to which primary_conninfo
+// points. While that file is parked, it names nobody, and the standby acknowledges nothing (PROTOCOL 1.8).
+//
+// The file is set only after the upstream has agreed that this node's WAL is a prefix of its own (attach.go). That
+// agreement is with one run of PID 1, at one address, in one epoch. This file sets the upstream, and gives it up if any
+// of these changes, or no WAL arrives. The node table then has the file parked and the end of WAL read, and asks again
+// (PROTOCOL 5.5.c).
+
 import (
 	"errors"
 	"time"
@@ -9,32 +17,34 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// How long an upstream may send no WAL before it is set again (PROTOCOL 5.5.c).
+// How long an upstream may send no WAL before it is set again.
 const (
 	minSilenceTimeout = 300 * time.Millisecond
 	maxSilenceTimeout = 10 * time.Second // after several silent attempts
 )
 
-// upstream is the server that this node's Postgres follows, or asks to follow (PROTOCOL 5.5).
+// upstream is the server that this node's Postgres follows, or asks to follow. That is the primary or, during an
+// election, a node from which it fetches missing WAL (catchup.go).
 type upstream struct {
 	state upstreamState
 
 	// Until it agrees.
-	attachAttempts int           // since the end of WAL was read
-	requestedAt    time.Duration // the last time; zero: not yet
+	attachAttempts int           // requests since the end of WAL was read
+	requestedAt    time.Duration // the last one; zero: none yet
 
 	// Once it has agreed.
-	ok   cluster.AttachOK
-	host string
+	ok   cluster.AttachOK // its answer
+	host string           // its address at that time
 
 	// Once the upstream file names it.
-	epoch          cluster.Epoch // in which the upstream was set
+	epoch          cluster.Epoch // in which the file was set
 	boot           cluster.Boot  // of the upstream's PID 1
-	since          time.Duration
+	since          time.Duration // when the file was set
 	silentAt       time.Duration // since when replay has wanted WAL and nothing has streamed; zero: not now
-	silentAttempts int           // consecutive upstream settings that brought no WAL
+	silentAttempts int           // consecutive settings of the file that brought no lasting stream
 }
 
+// upstreamState normally advances in the order of these constants, and then returns to upParked.
 type upstreamState uint8
 
 const (
@@ -42,7 +52,7 @@ const (
 	upRequested                      // parked, and an attach request is on its way
 	upAgreed                         // parked, and the upstream lets us follow from our present end of WAL
 	upSet                            // the upstream file names it, or is about to
-	upBroken                         // set, but it brings no WAL, or its PID 1 is another one now
+	upBroken                         // still set, but given up: the file has to be parked
 )
 
 // attached is the epoch in which the upstream file was set, or zero if it is parked.
@@ -79,11 +89,15 @@ func (u *upstream) newEpoch() {
 }
 
 func (u *upstream) agree(ok cluster.AttachOK, host string) {
-	u.state, u.ok, u.host = upAgreed, ok, host
+	u.state = upAgreed
+	u.ok, u.host = ok, host
 }
 
 func (u *upstream) set(e cluster.Epoch, boot cluster.Boot, now time.Duration) {
-	u.state, u.epoch, u.boot, u.since, u.silentAt = upSet, e, boot, now, 0
+	u.state = upSet
+	u.epoch, u.boot = e, boot
+	u.since = now
+	u.silentAt = 0
 }
 
 // fail marks the upstream as broken, so that it is set again.
@@ -93,130 +107,80 @@ func (u *upstream) fail() {
 	}
 }
 
-// following reports whether the upstream file was set in the current epoch.
+// following reports whether the upstream file was set in the current epoch. WAL need not be streaming.
 func (m *Machine) following() bool { return m.node.upstream.attached() == m.epoch() }
 
-// followPrimary points the upstream file at the primary.
+// followPrimary points the upstream file at the primary, which has agreed.
 func (m *Machine) followPrimary() {
-	n := &m.node
-	if m.promise.durable < m.epoch() { // a node that follows an epoch has promised at least that epoch (5.5.b)
+	// A node that follows an epoch must never help an older one again, so its promise comes first (PROTOCOL 5.5.b).
+	if m.promise.durable < m.epoch() {
 		m.promiseTo(m.epoch())
 		return
 	}
-	p := m.peers.get(m.st.Primary())
-	if p == nil || n.upstream.state != upAgreed {
+	u := &m.node.upstream
+	primary := m.peers.get(m.st.Primary())
+	if primary == nil || u.state != upAgreed {
 		return
 	}
-	ok := n.upstream.ok
-	m.recordUpstream(p)
+	m.recordUpstream(primary)
 	m.runTask(Task{
-		Kind: TaskSetUpstream, Limit: 5 * time.Second, Host: n.upstream.host, Port: ok.Port, App: ok.App, Timeline: ok.Timeline,
-		Lineage: m.st.Lineage(), Members: m.slotTargets(), Tight: m.space.Tight(), LetGo: m.releaseBallastToFollow(ok.Timeline),
-		Histories: ok.Histories,
+		Kind:      TaskSetUpstream,
+		Limit:     5 * time.Second,
+		Host:      u.host,
+		Port:      u.ok.Port,
+		App:       u.ok.App,
+		Timeline:  u.ok.Timeline,
+		Histories: u.ok.Histories,
+		Lineage:   m.st.Lineage(),
+		Members:   m.slotTargets(),
+		Tight:     m.space.Tight(),
+		LetGo:     m.releaseBallastToFollow(u.ok.Timeline),
 	})
 }
 
-// startStandby starts Postgres as a standby. It follows nobody yet, unless it is a new clone and the primary has
-// agreed: a copy may need WAL from the primary before it is consistent.
+// onUpstreamSet begins to wait for WAL: the time that the task took does not count as the upstream's silence.
+func (m *Machine) onUpstreamSet() {
+	m.node.upstream.since = m.now
+	m.node.upstream.silentAt = 0
+}
+
+// onSetUpstreamFailed gives up the upstream. Its file may have been written all the same, so WAL may have arrived.
+func (m *Machine) onSetUpstreamFailed(err error) {
+	m.giveUpUpstream()
+	if errors.Is(err, ErrHalfStarted) {
+		m.pg.Running = true // processes may be left
+		m.killPostgres()
+	}
+}
+
+// startStandby starts Postgres as a standby. It follows nobody yet, unless the data has just been cloned or rewound and
+// the primary has agreed: such data may need WAL from the primary before it is consistent.
 func (m *Machine) startStandby() {
-	n := &m.node
-	t := Task{Kind: TaskStartStandby, Limit: time.Hour, Members: m.slotTargets()}
-	if n.copy == copyNew {
+	n, u := &m.node, &m.node.upstream
+	t := Task{Kind: TaskStartStandby, Limit: time.Hour, Members: m.slotTargets(), Primary: m.isPrimary()}
+	isNewCopy := n.copy == copyNew
+	if isNewCopy {
 		t.Limit = copyTimeout // until it is consistent, it replays all that was written while it was made
 	}
-	if fit, _ := m.st.FitsState(n.end.pos, 0); n.end.known() && fit == cluster.FitPrefix && !m.electing() {
+	// If the task knows the epoch's lineage, it first moves WAL files of other timelines aside (PROTOCOL 5.5.f).
+	fit, _ := m.st.FitsState(n.end.pos, 0)
+	if n.end.known() && fit == cluster.FitPrefix && !m.electing() {
 		t.Timeline, t.Lineage = m.st.Epoch().Timeline, m.st.Lineage()
 	}
-	if p := m.peers.get(m.st.Primary()); n.copy == copyNew && n.upstream.state == upAgreed && p != nil && !m.electing() {
-		if m.promise.durable < m.epoch() {
+	primary := m.peers.get(m.st.Primary())
+	primaryAgreed := u.state == upAgreed && primary != nil && !m.electing()
+	if isNewCopy && primaryAgreed {
+		if m.promise.durable < m.epoch() { // as in followPrimary
 			m.promiseTo(m.epoch())
 			return
 		}
-		t.Host, t.Port, t.App = n.upstream.host, n.upstream.ok.Port, n.upstream.ok.App
-		m.recordUpstream(p)
+		t.Host, t.Port, t.App = u.host, u.ok.Port, u.ok.App
+		m.recordUpstream(primary)
 	}
-	t.Primary = m.isPrimary() && !m.electing()
-	if m.isPrimary() && t.Timeline != 0 {
+	if m.isPrimary() && t.Timeline != 0 { // it is promoted next
 		m.addStubs(&t)
 	}
 	m.runTask(t)
-}
-
-// recordUpstream records that the upstream file names p, or is about to. From now on the end of WAL moves.
-func (m *Machine) recordUpstream(p *peer) {
-	m.node.end.invalidate()
-	m.node.upstream.set(m.epoch(), p.boot, m.now)
-	delete(m.lastDone, "watch")
-}
-
-// checkUpstream gives up the upstream if the primary's address has changed, because another node may have taken the old
-// one. It also does so if replay has waited for WAL for some time and nothing has streamed (PROTOCOL 5.5.c).
-func (m *Machine) checkUpstream() {
-	n := &m.node
-	u := &n.upstream
-	p := m.peers.get(m.st.Primary())
-	elsewhere := m.following() && u.state == upSet && p != nil && p.linked() && p.host != u.host
-	if m.tasks.inForeground(TaskStartStandby) && u.attached() != 0 && (elsewhere || u.state == upBroken || !m.following()) {
-		m.killPostgres() // the start of a new clone may wait for WAL of that upstream
-		return
-	}
-	if u.attached() == 0 || !m.pg.Running || m.tasks.inForeground(TaskSetUpstream) || (n.catchUp != nil && m.electing()) {
-		u.silentAt = 0
-		m.finishCatchUp()
-		return
-	}
-	if elsewhere {
-		u.fail()
-		n.end.invalidate()
-		return
-	}
-	if m.pg.Streaming {
-		u.silentAt = 0
-		if u.state == upSet && m.now >= u.since+maxSilenceTimeout { // a stream pauses once more where the timeline changes
-			u.silentAttempts = 0
-		}
-		return
-	}
-	if !m.pg.WantsWAL {
-		u.silentAt = 0
-		return
-	}
-	if u.silentAt == 0 {
-		u.silentAt = m.now
-	}
-	timeout := max(minSilenceTimeout, 2*n.fenceTook) // reattaching costs a fence
-	if m.starving() {                                // and a login, which may be what takes so long
-		timeout = maxSilenceTimeout
-	}
-	timeout += m.reloadCost() // the receiver starts only after the reload
-	if p != nil {
-		timeout += receiverRoundTrips * p.roundTrip()
-	}
-	timeout = min(timeout<<min(u.silentAttempts, 10), maxSilenceTimeout) + slowLogin*m.slow.took
-	if m.overdue(u.silentAt, timeout) && u.state == upSet && p != nil && p.linked() {
-		u.fail()
-		u.silentAttempts++
-		u.silentAt = 0
-		n.end.invalidate()
-	}
-}
-
-// onDetach handles the primary's request to stop following it.
-func (m *Machine) onDetach(p *peer, d cluster.Detach) {
-	if p.inc == m.st.Primary() && d.Epoch == m.epoch() && m.following() {
-		m.node.upstream.fail()
-		m.node.end.invalidate()
-		m.log(false, "upstream asks to detach", "", d.Why)
-	}
-}
-
-// onUpstreamRestarted gives up the upstream when its PID 1 has restarted: the new boot has not agreed to the attach
-// (PROTOCOL 5.5.c).
-func (m *Machine) onUpstreamRestarted(p *peer, b cluster.Boot) {
-	if m.st != nil && m.following() && m.st.Primary() == p.inc && m.node.upstream.boot != b {
-		m.node.upstream.fail()
-		m.node.end.invalidate()
-	}
 }
 
 // onStandbyStarted records that Postgres runs in recovery.
@@ -238,18 +202,102 @@ func (m *Machine) onStandbyStartFailed(err error) {
 	m.killPostgres()
 }
 
-// onUpstreamSet begins to wait for WAL: the time that the task took does not count as the upstream's silence.
-func (m *Machine) onUpstreamSet() {
-	m.node.upstream.since = m.now
-	m.node.upstream.silentAt = 0
+// recordUpstream records that the upstream file names p, or is about to. From now on the end of WAL moves.
+func (m *Machine) recordUpstream(p *peer) {
+	m.node.end.invalidate()
+	m.node.upstream.set(m.epoch(), p.boot, m.now)
+	delete(m.lastDone, "watch") // a new primary waits for this node's flush position, so TaskWatchFlush is due at once
 }
 
-// onSetUpstreamFailed gives up the upstream. Its file may have been written all the same, so WAL may have arrived.
-func (m *Machine) onSetUpstreamFailed(err error) {
+// giveUpUpstream leads the node table to park the upstream file, read the end of WAL, and ask the primary again.
+func (m *Machine) giveUpUpstream() {
 	m.node.upstream.fail()
 	m.node.end.invalidate()
-	if errors.Is(err, ErrHalfStarted) {
-		m.pg.Running = true // processes may be left
+}
+
+// checkUpstream gives up an upstream that has another address now, or sends no WAL. It is called after every event.
+func (m *Machine) checkUpstream() {
+	u := &m.node.upstream
+	primary := m.peers.get(m.st.Primary())
+	// Another node may have taken the old address, and has not agreed to anything.
+	hasMoved := m.following() && u.state == upSet && primary.isLinkedElsewhere(u.host)
+
+	// The start of a new clone may wait for WAL of its upstream for ever, and no other task could park the file.
+	startsWithUpstream := m.tasks.inForeground(TaskStartStandby) && u.attached() != 0
+	obsolete := hasMoved || u.state == upBroken || !m.following()
+	if startsWithUpstream && obsolete {
 		m.killPostgres()
+		return
+	}
+
+	expectsWAL := u.attached() != 0 && m.pg.Running && !m.tasks.inForeground(TaskSetUpstream)
+	inCatchUp := m.node.catchUp != nil && m.electing() // which has its own timeout
+	switch {
+	case !expectsWAL || inCatchUp:
+		u.silentAt = 0
+		m.finishCatchUp()
+	case hasMoved:
+		m.giveUpUpstream()
+	case m.pg.Streaming:
+		u.silentAt = 0
+		// Only a lasting stream counts as a success: one pauses once more where the timeline changes.
+		if u.state == upSet && m.now >= u.since+maxSilenceTimeout {
+			u.silentAttempts = 0
+		}
+	case m.pg.WantsWAL:
+		m.timeSilence(primary)
+	default: // Postgres replays the WAL that it has, and needs no receiver before the end of that
+		u.silentAt = 0
+	}
+}
+
+// isLinkedElsewhere reports whether p, which may be nil, is linked at another address than host.
+func (p *peer) isLinkedElsewhere(host string) bool {
+	return p != nil && p.linked() && p.host != host
+}
+
+// timeSilence is called while replay waits for WAL and nothing streams. It gives the upstream up if that lasts too
+// long, but only while the primary is linked, and so can be asked again.
+func (m *Machine) timeSilence(primary *peer) {
+	u := &m.node.upstream
+	if u.silentAt == 0 {
+		u.silentAt = m.now
+	}
+	if u.state != upSet || primary == nil || !primary.linked() {
+		return
+	}
+	if m.overdue(u.silentAt, m.silenceTimeout(primary)) {
+		m.giveUpUpstream()
+		u.silentAttempts++
+		u.silentAt = 0
+	}
+}
+
+// silenceTimeout is how long a WAL receiver may take to stream. It doubles with each attempt that has failed.
+func (m *Machine) silenceTimeout(primary *peer) time.Duration {
+	timeout := max(minSilenceTimeout, 2*m.node.fenceTook) // another attempt costs a TaskFence
+	if m.starving() {
+		timeout = maxSilenceTimeout // it also costs a login, which may be what takes so long without CPU
+	}
+	timeout += m.reloadCost() // the receiver starts only after the reload
+	timeout += receiverRoundTrips * primary.roundTrip()
+	timeout = min(timeout<<min(m.node.upstream.silentAttempts, 10), maxSilenceTimeout)
+	return timeout + slowLogin*m.slow.took
+}
+
+// onDetach handles the primary's request to stop following it, as before a switchover.
+func (m *Machine) onDetach(p *peer, d cluster.Detach) {
+	if p.inc == m.st.Primary() && d.Epoch == m.epoch() && m.following() {
+		m.giveUpUpstream()
+		m.log(false, "upstream asks to detach", "", d.Why)
+	}
+}
+
+// onUpstreamRestarted is called when any peer links with a new boot of its PID 1. If it is the upstream, that is given
+// up, because the new boot has not agreed to anything.
+func (m *Machine) onUpstreamRestarted(p *peer, b cluster.Boot) {
+	isUpstream := m.st != nil && m.following() && m.st.Primary() == p.inc
+	if isUpstream && m.node.upstream.boot != b {
+		m.giveUpUpstream()
 	}
 }
