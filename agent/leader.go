@@ -354,7 +354,7 @@ func (m *Machine) trackReplayProgress(peers []cluster.PeerView) {
 		was, seen := l.replays[q.Inc]
 		l.replays[q.Inc] = s.ReplayLSN
 		replayedMore := seen && s.ReplayLSN > was
-		cameFurther := m.advances(q.Inc, s)
+		cameFurther := m.recordHeadway(q.Inc, s)
 		if cameFurther || m.replayHelpsNewPrimary(q.Inc, s, replayedMore) {
 			l.replayAt = m.now
 		}

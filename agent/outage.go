@@ -2,6 +2,11 @@
 
 package agent
 
+// The history says how long clients were without a primary before each election. No node sees that directly, so it is
+// estimated from the primary's statuses: the outage began with the last one in which it served, or earlier, if its
+// commits or logins were already hanging then. Every node keeps this clock, because any may become the raft leader.
+// No decision depends on it.
+
 import (
 	"cmp"
 	"time"
@@ -9,9 +14,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// outageClock tells when the primary stopped working for its clients. It is only for the history.
+// outageClock tells when the primary stopped working for its clients.
 type outageClock struct {
-	seenAt    time.Duration // when the primary last reported that it serves
+	seenAt    time.Duration // when the primary was last known to serve
 	hungSince time.Duration // since when it has served no commit or no login; zero: it works
 }
 
@@ -22,27 +27,34 @@ const minHang = time.Second
 // beginning is the best estimate.
 func (c *outageClock) observe(now time.Duration, s *cluster.Status) {
 	c.seenAt = now
-	if hang := time.Duration(max(s.StuckMS, s.ShutMS)) * time.Millisecond; hang >= minHang {
+	hang := time.Duration(max(s.StuckMS, s.ShutMS)) * time.Millisecond
+	switch {
+	case hang >= minHang:
 		c.hungSince = min(cmp.Or(c.hungSince, now), now-hang)
-	} else if s.LeaseLeftMS > 0 { // a suspended primary reports no hang
+	case s.LeaseLeftMS > 0: // without a lease the primary is suspended, and reports no hang although it does not work
 		c.hungSince = 0
 	}
 }
 
-// recordServiceEnd is called when a peer dies or reports that it does not serve. If it is the primary and its reports
-// were on time, the outage begins now, and not with the last of them.
+// recordServiceEnd is called when a peer dies or reports that it does not serve, before that is recorded. If it is the
+// primary and its reports were on time, the outage begins now, and not with the last of them.
 func (m *Machine) recordServiceEnd(p *peer) {
-	if p.inc == m.st.Primary() && p.status != nil && p.status.Serving && p.ownEvidence == nil && m.now < m.leader.seenAt+leaderLate {
+	wasServing := p.inc == m.st.Primary() && p.status != nil && p.status.Serving
+	knownDead := p.ownEvidence != nil
+	wasOnTime := m.now < m.leader.seenAt+leaderLate
+	if wasServing && !knownDead && wasOnTime {
 		m.leader.seenAt = m.now
 	}
 }
 
-// outageMS is how long no primary has served, as far as the raft leader can tell when it opens an election.
+// outageMS is how long no primary has served, as far as the raft leader can tell when it opens an election. A primary
+// that has stepped down gives its own figure in down, which may be nil.
 func (m *Machine) outageMS(down *cluster.PgDown) int64 {
 	if !m.leader.hasServed { // this node has not seen the primary serve
 		return cluster.SilentUnknown
 	}
-	ms := (m.now - cmp.Or(m.leader.hungSince, m.leader.seenAt)).Milliseconds()
+	began := cmp.Or(m.leader.hungSince, m.leader.seenAt)
+	ms := (m.now - began).Milliseconds()
 	if down != nil {
 		ms = max(ms, down.ForMS)
 	}

@@ -2,6 +2,14 @@
 
 package agent
 
+// Every node has two connections to every other one: each side dials one, and sends on it. A peer is linked while both
+// are up, and present while its status also keeps arriving. This file keeps what is known about each peer, and passes
+// its messages to the jobs that they concern.
+//
+// It also spreads evidence of death. If the kernel has closed a healthy connection, and a redial is refused, the peer's
+// PID 1 is gone, and with it every process in its container. A failover then need not wait for the primary's lease to
+// expire (PROTOCOL 6).
+
 import (
 	"cmp"
 	"slices"
@@ -10,14 +18,15 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// peerSet is the other nodes, sorted by incarnation.
+// peerSet is the other nodes, sorted by incarnation, so that every walk over them has the same order. It includes nodes
+// that are not members yet, or not any more.
 type peerSet []*peer
 
 func (s peerSet) search(inc cluster.Incarnation) (int, bool) {
 	return slices.BinarySearchFunc(s, inc, func(p *peer, i cluster.Incarnation) int { return cmp.Compare(p.inc, i) })
 }
 
-// get returns a peer, or nil if it is unknown.
+// get returns a peer, or nil if it is unknown. This node is no peer of its own.
 func (s peerSet) get(inc cluster.Incarnation) *peer {
 	i, ok := s.search(inc)
 	if !ok {
@@ -37,57 +46,74 @@ func (s *peerSet) add(inc cluster.Incarnation, now time.Duration) *peer {
 	return p
 }
 
-// peer is what this node knows about another one.
+// peer is what this node knows about another one. Most of it is forgotten when that node's PID 1 starts again.
 type peer struct {
-	inc       cluster.Incarnation
+	inc       cluster.Incarnation // the identity of its volume
 	name      cluster.NodeName
-	boot      cluster.Boot
-	host      string        // the address at which it was reached
+	boot      cluster.Boot  // the run of its PID 1 that the last connection was with; zero: there was none
+	host      string        // the address at which this node has reached it
 	level     int           // of its program
-	out, in   bool          // the link that this node dialled, or the peer, is up
+	out       bool          // the connection that this node has dialled is up
+	in        bool          // the one that the peer has dialled is up
 	changedAt time.Duration // when linked changed last
 	distance
 
-	status           *cluster.Status
-	statusAt         time.Duration
-	streamedAt       time.Duration     // when it was last seen to stream from this node; zero: never
-	reportedEvidence *cluster.Evidence // of the primary's death, seen by this peer
+	status     *cluster.Status // the last one, however old; nil: none has come from this boot
+	statusAt   time.Duration   // when it came
+	streamedAt time.Duration   // when it was last seen to stream from this node; zero: never
+
+	reportedEvidence *cluster.Evidence // of another node's death, seen by this peer
 	ownEvidence      *cluster.Evidence // of this peer's own death, seen by this node
-	evidenceAt       time.Duration
-	join             *cluster.Member // it asks to be added
-	leaving          bool            // it begins a planned stop
-	leftAsPrimary    bool            // and was the primary then
+	evidenceAt       time.Duration     // when ownEvidence was seen
+
+	join          *cluster.Member // it asks to be added as this member
+	leaving       bool            // its planned stop has begun
+	leftAsPrimary bool            // it was the primary at that time
 }
 
 func (p *peer) linked() bool { return p.out && p.in }
 
-// dropEvidence forgets evidence about another boot of the primary than the registered one (PROTOCOL 6.4).
+// dropEvidence forgets evidence about another boot of the primary than the registered one. That an earlier boot is dead
+// says nothing about the lease of the present one (PROTOCOL 6.4).
 func (s peerSet) dropEvidence(inc cluster.Incarnation, b cluster.Boot) {
 	if p := s.get(inc); p != nil && p.ownEvidence != nil && p.ownEvidence.Boot != b {
 		p.ownEvidence = nil
 	}
 }
 
-// present reports whether a peer is linked and has sent its status lately.
+// present reports whether a peer is linked and has sent its status lately. p may be nil. If the answer is yes, neither
+// p nor p.status is.
 func (m *Machine) present(p *peer) bool {
-	return p != nil && p.linked() && p.status != nil && m.now-p.statusAt <= cluster.StatusFresh
+	if p == nil || !p.linked() {
+		return false
+	}
+	return p.status != nil && m.now-p.statusAt <= cluster.StatusFresh
 }
 
-// otherServes reports whether another node serves as the primary of this epoch.
+// otherServes reports whether another node serves as the primary of this epoch, by its last status.
 func (m *Machine) otherServes() bool {
 	p := m.peers.get(m.st.Primary())
-	return p != nil && p.status != nil && p.status.Serving && p.status.Epoch == m.epoch()
+	if p == nil || p.status == nil {
+		return false
+	}
+	return p.status.Serving && p.status.Epoch == m.epoch()
 }
 
+// onLinkUp records a new connection in one direction.
 func (m *Machine) onLinkUp(e LinkUp) {
 	if e.Inc == m.opt.Self || e.Inc == 0 {
 		return
 	}
 	p := m.peers.add(e.Inc, m.now)
-	was := p.linked()
-	if p.boot != e.Boot { // its PID 1 has started again: what was known about it is stale
+	wasLinked := p.linked()
+	if p.boot != e.Boot {
+		// Its PID 1 has started again, so what was known about it is stale. The evidence of the last boot's death
+		// stays, because an election may still use it.
 		m.onUpstreamRestarted(p, e.Boot)
-		*p = peer{inc: e.Inc, changedAt: m.now, ownEvidence: p.ownEvidence, evidenceAt: p.evidenceAt, host: p.host, distance: p.distance}
+		*p = peer{
+			inc: e.Inc, changedAt: m.now, host: p.host, distance: p.distance,
+			ownEvidence: p.ownEvidence, evidenceAt: p.evidenceAt,
+		}
 	}
 	p.boot, p.name, p.level = e.Boot, e.Name, e.Level
 	if e.Out {
@@ -98,48 +124,53 @@ func (m *Machine) onLinkUp(e LinkUp) {
 	if p.linked() {
 		m.logInfo(m.statusLog.PeerUp(p.name)...)
 	}
-	if p.linked() != was {
+	if p.linked() != wasLinked {
 		p.changedAt = m.now
 		m.status.expedite()
 	}
 }
 
+// onLinkDown records the end of a connection in one direction.
 func (m *Machine) onLinkDown(e LinkDown) {
 	p := m.peers.get(e.Inc)
 	if p == nil || p.boot != e.Boot {
 		return
 	}
-	was := p.linked()
+	if p.linked() {
+		p.changedAt = m.now
+	}
 	if e.Out {
 		p.out = false
 	} else {
 		p.in = false
 	}
-	if was {
-		p.changedAt = m.now
+	switch {
+	case e.Evidence != nil && m.st != nil:
+		m.onPeerDied(p, *e.Evidence)
+	case p.out || p.in: // the log waits for the other connection
+	case p.leaving:
+		m.failForwarded(p)
+		m.logInfo(m.statusLog.PeerDown(p.name, " has stopped")...)
+	default:
+		m.logInfo(m.statusLog.PeerDown(p.name, " is unreachable")...)
 	}
-	if e.Evidence == nil || m.st == nil {
-		how := " is unreachable"
-		if !p.out && !p.in {
-			if p.leaving {
-				how = " has stopped"
-				m.failForwarded(p)
-			}
-			m.logInfo(m.statusLog.PeerDown(p.name, how)...)
-		}
-		return
-	}
-	ev := *e.Evidence
+}
+
+// onPeerDied records evidence of a peer's death, and tells all other nodes. Any of them may be the next raft leader,
+// which needs it from every reachable voter.
+func (m *Machine) onPeerDied(p *peer, evidence cluster.Evidence) {
 	m.recordServiceEnd(p)
-	p.ownEvidence, p.evidenceAt = &ev, m.now
+	p.ownEvidence, p.evidenceAt = &evidence, m.now
 	p.out, p.in = false, false
 	m.logInfo(m.statusLog.PeerDown(p.name, "'s container died")...)
 	m.failForwarded(p)
-	for _, q := range m.peers {
-		m.send(q.inc, cluster.Envelope{Evidence: &ev})
+	for _, other := range m.peers {
+		m.send(other.inc, cluster.Envelope{Evidence: &evidence})
 	}
 	m.status.expedite()
-	if m.raftLeader == p.inc { // PROTOCOL 6.6
+	// Raft would notice the death of its leader only by a timeout. Only one node campaigns at once, so that the vote
+	// is not split (PROTOCOL 6.6).
+	if m.raftLeader == p.inc {
 		m.emit(ForgetLeader{Campaign: m.lowestAlive()})
 	}
 }
@@ -154,7 +185,7 @@ func (m *Machine) lowestAlive() bool {
 	return m.st.IsVoter(m.opt.Self)
 }
 
-// evidence is what this node itself has seen of the present primary's death.
+// evidence is what this node itself has seen of the present primary's death, or nil.
 func (m *Machine) evidence() *cluster.Evidence {
 	if p := m.peers.get(m.st.Primary()); p != nil {
 		return p.ownEvidence
@@ -162,35 +193,44 @@ func (m *Machine) evidence() *cluster.Evidence {
 	return nil
 }
 
+// onReceived handles a message from a peer.
 func (m *Machine) onReceived(e Received) {
 	m.recordHeard()
 	p := m.peers.add(e.From, m.now)
 	if p.boot != (cluster.Boot{}) && p.boot != e.Boot {
 		return // it comes from another boot than the link
 	}
+	// A message proves that the connection which the peer has dialled is up, whatever was reported:
+	//
+	//  1. That connection falls silent, and the peer dials a new one. LinkUp reports it.
+	//  2. Only then does this node give up the old one. LinkDown clears p.in.
+	//  3. No further LinkUp comes, so the peer would count as unlinked for ever.
 	if !p.in && p.boot == e.Boot {
-		// It comes on a link that the peer dialled. After a silence, the end of the old link may be reported after the
-		// beginning of the new one. Without this line the peer would count as unlinked forever.
 		p.in = true
 		if p.linked() {
 			p.changedAt = m.now
 		}
 	}
-	env := e.Env
-	if env.Join != nil {
-		j := env.Join.Member
-		p.join = &j
+	if e.Env.Join != nil {
+		p.join = new(e.Env.Join.Member)
 	}
-	if m.st == nil {
-		return
+	if m.st != nil {
+		m.dispatchMessage(p, e.Env)
 	}
+}
+
+// dispatchMessage passes the content of an envelope to its job.
+func (m *Machine) dispatchMessage(p *peer, env cluster.Envelope) {
 	switch {
+	// The primary's lease.
 	case env.Renew != nil:
 		m.onRenew(p, *env.Renew)
 	case env.Grant != nil:
 		m.lease.Granted(p.inc, *env.Grant)
 	case env.Refuse != nil:
 		m.onRefuse(*env.Refuse)
+
+	// Signs of life and death.
 	case env.Status != nil:
 		m.onStatus(p, *env.Status)
 	case env.Ping != 0:
@@ -198,12 +238,12 @@ func (m *Machine) onReceived(e Received) {
 	case env.Pong != 0:
 		p.recordRoundTrip(m.now - time.Duration(env.Pong))
 	case env.Evidence != nil:
-		ev := *env.Evidence
-		p.reportedEvidence = &ev
+		p.reportedEvidence = new(*env.Evidence)
+
+	// Elections.
 	case env.PgDown != nil:
 		if p.inc == m.st.Primary() && env.PgDown.Epoch == m.epoch() {
-			d := *env.PgDown
-			m.leader.recordPrimaryDown(&d)
+			m.leader.recordPrimaryDown(new(*env.PgDown))
 		}
 	case env.Report != nil:
 		m.onReport(p, *env.Report)
@@ -213,6 +253,8 @@ func (m *Machine) onReceived(e Received) {
 		m.onUpgradeOrder(*env.Upgrade)
 	case env.Proposed != nil:
 		m.onElectionProposed(*env.Proposed)
+
+	// Between a standby and its upstream.
 	case env.Attach != nil:
 		m.onAttach(p, *env.Attach)
 	case env.AttachOK != nil:
@@ -223,6 +265,8 @@ func (m *Machine) onReceived(e Received) {
 		m.onDetach(p, *env.Detach)
 	case env.Flushed != nil:
 		m.onFlushed(p, *env.Flushed)
+
+	// What operators have asked for.
 	case env.Leaving != nil:
 		p.leaving, p.leftAsPrimary = true, env.Leaving.Primary
 	case env.Request != nil:
@@ -232,29 +276,42 @@ func (m *Machine) onReceived(e Received) {
 	}
 }
 
+// onStatus records a peer's status.
 func (m *Machine) onStatus(p *peer, s cluster.Status) {
+	// These come first, because they compare it with the previous one.
 	if !s.Serving {
 		m.recordServiceEnd(p)
 	}
-	if admitted := s.Serving && p.status != nil && !p.status.Serving; admitted {
+	beginsToServe := s.Serving && p.status != nil && !p.status.Serving
+	if beginsToServe {
 		m.beginYield()
 	}
 	m.recordPulse(p)
 	p.ping(m)
+
 	p.status, p.statusAt = &s, m.now
 	p.leaving = s.Leaving
 	if s.Evidence != nil {
 		p.reportedEvidence = s.Evidence
 	}
-	isFromPrimary := p.inc == m.st.Primary() && s.Epoch == m.epoch()
-	hasTruePosition := s.Holds != cluster.HoldsDiscontinued // after a reset, the WAL ends beyond all commits
-	if isFromPrimary && hasTruePosition && s.Position.Compare(m.node.primaryEnd) > 0 {
+	if p.inc == m.st.Primary() {
+		m.onPrimaryStatus(&s)
+	}
+}
+
+// onPrimaryStatus records how far the primary has written, and that it serves.
+func (m *Machine) onPrimaryStatus(s *cluster.Status) {
+	if s.Serving {
+		m.leader.observe(m.now, s)
+	}
+	if s.Epoch != m.epoch() {
+		return
+	}
+	hasTruePosition := s.Holds != cluster.HoldsDiscontinued // after pg_resetwal, the WAL ends beyond all commits
+	if hasTruePosition && s.Position.Compare(m.node.primaryEnd) > 0 {
 		m.node.primaryEnd = s.Position
 	}
-	if s.Serving && p.inc == m.st.Primary() {
-		m.leader.observe(m.now, &s)
-	}
-	if s.Serving && s.Epoch == m.epoch() && p.inc == m.st.Primary() {
+	if s.Serving {
 		m.leader.markServed()
 		m.node.readers.lag.hear(m.now, s.Epoch, s.Position.LSN)
 		m.cancelBackground(TaskWatchFlush) // a primary that serves does not wait for flushes any more

@@ -2,6 +2,10 @@
 
 package agent
 
+// `pgquorum explain` shows where the time of an outage went. For that, every node notes after each event what keeps it
+// from serving: a task, or a wait. The node that becomes the primary puts its totals into the history when it admits
+// clients. No decision depends on the totals, and this timeline has nothing to do with those of Postgres.
+
 import (
 	"slices"
 	"time"
@@ -21,11 +25,11 @@ const (
 	waitOther     = "waiting"
 )
 
-// timeline divides the time in which no primary serves into steps, without gaps, for `pgquorum explain`.
+// timeline divides the time in which no primary serves into steps, without gaps.
 type timeline struct {
-	steps []timedStep // in the order of their first beginning
-	doing string      // since the last step of the machine; empty: a primary serves
-	at    time.Duration
+	steps []timedStep   // one for each name, in the order of their first beginning
+	doing string        // the name of the present step; empty: a primary serves
+	at    time.Duration // up to when the time has been added to steps
 }
 
 type timedStep struct {
@@ -33,7 +37,8 @@ type timedStep struct {
 	took time.Duration
 }
 
-// advance counts the time up to now, and begins next. An empty one drops all steps.
+// advance adds the time up to now to the present step, and begins next. An empty one ends the outage, and drops all
+// steps.
 func (t *timeline) advance(now time.Duration, next string) {
 	i := slices.IndexFunc(t.steps, func(s timedStep) bool { return s.name == t.doing })
 	switch {
@@ -47,13 +52,14 @@ func (t *timeline) advance(now time.Duration, next string) {
 	t.doing, t.at = next, now
 }
 
-// timings lists the steps up to now. They are rounded so that their sum is exact.
+// timings brings the steps up to now, and lists them. They are rounded so that their sum is exact.
 func (t *timeline) timings(now time.Duration) (list []cluster.NamedDuration) {
 	t.advance(now, t.doing)
-	var sum time.Duration
+	var begin time.Duration
 	for _, s := range t.steps {
-		list = append(list, cluster.NamedDuration{Name: s.name, MS: (sum + s.took).Milliseconds() - sum.Milliseconds()})
-		sum += s.took
+		end := begin + s.took
+		list = append(list, cluster.NamedDuration{Name: s.name, MS: end.Milliseconds() - begin.Milliseconds()})
+		begin = end
 	}
 	return list
 }
@@ -67,13 +73,15 @@ func (m *Machine) outageStep() string {
 		if m.timeline.doing == "" || m.otherServes() {
 			return ""
 		}
-		return waitCandidate
+		return waitCandidate // if that one fails, this node may win the next election of the same outage
 	case m.tasks.foreground != nil:
 		return string(m.tasks.foreground.Kind)
 	case m.electing() && m.promise.durable < m.st.Election.Epoch:
 		return waitPromise
 	case m.electing():
 		return waitElection
+
+	// This node has been elected.
 	case !m.leaseValid():
 		return waitLease
 	case m.node.gate == gateClosing:
