@@ -2,6 +2,10 @@
 
 package agent
 
+// Each node reports what is wrong with it in its status, as a list of problems with a code, a severity and a remedy.
+// Every job knows its own, and this file collects them. Their order matters: the first serious one becomes the node's
+// TROUBLE in `pgquorum status`, so a cause has to come before its effects.
+
 import (
 	"fmt"
 	"slices"
@@ -10,16 +14,19 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// problems are the failures that the status reports.
+// problems are failures that outlast a run of Postgres. An empty string means that there is none.
 type problems struct {
-	trouble            cluster.Problems // the failures as of the last decision
-	taskFailure        string           // the last failed task, until one succeeds
-	initFailed         string           // why the first initialisation failed
-	exitReason         string           // why Postgres last exited unexpectedly, until it serves or streams again
-	oomKilled          bool             // that was the OOM killer
-	upgradeError       string           // why the last upgrade on this node failed
-	replicationBlocker string           // what keeps other nodes from connecting; an election needs it after Postgres has exited
-	noLogin            string           // why pg_hba.conf rejects every client
+	trouble      cluster.Problems // that of the node table, exitReason and taskFailure, as of the last decision
+	taskFailure  string           // the last failed task, until one succeeds
+	initFailed   string           // why the first initialisation failed
+	exitReason   string           // why Postgres last exited unexpectedly, until it serves or streams again
+	oomKilled    bool             // with exitReason: that was the OOM killer
+	upgradeError string           // why the last upgrade on this node failed
+	noLogin      string           // why pg_hba.conf rejects every client
+
+	// replicationBlocker is what would keep other nodes from following this one. An election needs to know that even
+	// after Postgres has exited.
+	replicationBlocker string
 }
 
 // failures lists why Postgres exited, and why the last task failed.
@@ -29,11 +36,11 @@ func (m *Machine) failures() (l cluster.Problems) {
 	return l
 }
 
-// recordTrouble records what stands in the way of a decision.
+// recordTrouble records the failures, and before them the problem for which the node table needs an operator, if any.
 func (m *Machine) recordTrouble(o cluster.NodeOutcome) {
 	n := &m.node
-	// A task that fails after Postgres exited is seldom the cause, unless it is the clone that was to fix that.
 	n.trouble = m.failures()
+	// A task that fails after Postgres exited is seldom the cause, unless it is the clone that was to fix that.
 	if n.notCloned {
 		slices.Reverse(n.trouble)
 	}
@@ -42,12 +49,17 @@ func (m *Machine) recordTrouble(o cluster.NodeOutcome) {
 	}
 }
 
-// listProblems lists all that is wrong with this node. It allocates nothing on a healthy one.
+// listProblems lists all that is wrong with this node. Add ignores a problem whose text is empty, so nothing is
+// allocated on a healthy one.
 func (m *Machine) listProblems() (l cluster.Problems) {
-	n, stuck := &m.node, m.pg.unresponsiveReason()
+	n := &m.node
+	unresponsive := m.pg.unresponsiveReason()
+
+	// What keeps Postgres from running, or its data from being used.
 	if m.st != nil && m.isPrimary() && m.suspended() {
-		l.Add("postgres_suspended", cluster.SeverityCritical, "postgres is suspended until a majority renews the lease", "")
-		stuck = ""
+		l.Add("postgres_suspended", cluster.SeverityCritical,
+			"postgres is suspended until a majority renews the lease", "")
+		unresponsive = "" // that is only the effect
 	}
 	if m.tablespaces.Unfit {
 		l.Add("tablespace_unusable", cluster.SeverityError, m.tablespaces.Trouble, "")
@@ -57,21 +69,27 @@ func (m *Machine) listProblems() (l cluster.Problems) {
 	l = append(l, n.trouble...)
 	m.addDamageProblems(&l)
 	l.Add("volume_ephemeral", cluster.SeverityError, m.opt.Trouble, "")
-	l.Add("postgres_unresponsive", cluster.SeverityCritical, stuck, "")
+
+	// What is wrong with a Postgres that runs.
+	l.Add("postgres_unresponsive", cluster.SeverityCritical, unresponsive, "")
 	if !m.tablespaces.Unfit {
 		l.Add("tablespace_at_risk", cluster.SeverityError, m.tablespaces.Trouble, "")
 	}
 	l.Add("logins_rejected", cluster.SeverityCritical, n.noLogin, "")
-	if n.replicationBlocker != n.noLogin {
+	if n.replicationBlocker != n.noLogin { // or it would be listed twice
 		l.Add("unfit_for_primary", cluster.SeverityError, n.replicationBlocker, "")
 	}
-	l = append(l, n.found...)
+	l = append(l, n.found...) // by the last round of maintenance
 	m.ports.addProblem(&l, m.opt.Port, &n.closedPrimary)
-	for _, p := range m.entrance { // after their possible causes
-		if n.serving || p.Severity != cluster.SeverityCritical { // a former primary no longer knows whether clients fail
+	// That the gateways' clients do not get in comes after its possible causes. A former primary no longer knows
+	// whether they fail, so it leaves out the critical problems.
+	for _, p := range m.entrance {
+		if n.serving || p.Severity != cluster.SeverityCritical {
 			l = append(l, p)
 		}
 	}
+
+	// The other jobs.
 	m.speed.addProblem(&l, &n.slowPrimary)
 	m.addBackupProblems(&l)
 	m.addModeProblem(&l)
@@ -82,13 +100,15 @@ func (m *Machine) listProblems() (l cluster.Problems) {
 	l.Add("rotation_unfinished", cluster.SeverityWarning, m.rotation, "")
 	l.Add(cluster.ProblemFileAccess, cluster.SeverityError, m.fileTrouble, fileAccessRemedy)
 	if m.droppedLogLines > 0 {
-		l.Add("log_stalled", cluster.SeverityWarning, fmt.Sprintf("its container's log is not being read, and has lost %d lines", m.droppedLogLines),
+		l.Add("log_stalled", cluster.SeverityWarning,
+			fmt.Sprintf("its container's log is not being read, and has lost %d lines", m.droppedLogLines),
 			"check Docker's logging driver, and the server or disk that it writes to")
 	}
 	return l
 }
 
-// troubleText is for Status.Trouble, of which readers hide only a quote of Postgres. Any other detail stays out.
+// troubleText words a problem for Status.Trouble. A problem's detail may name users' data. Those who publish that field
+// can cut off only a quote of Postgres, so any other detail is left out here.
 func troubleText(p cluster.Problem) string {
 	if public, _ := cluster.CutQuote(p.String()); public != p.Summary {
 		p = p.Public()
@@ -99,21 +119,22 @@ func troubleText(p cluster.Problem) string {
 // A status goes to every peer ten times a second, and an error may be of any length.
 const (
 	maxProblems    = 16
-	longTextBytes  = 2000 // of a summary or detail,
-	longTextsBytes = 4000 // until they add up to this;
-	shortTextBytes = 200  // and afterwards
+	longTextBytes  = 2000 // the limit of a summary or detail at first
+	longTextsBytes = 4000 // what they may add up to
+	shortTextBytes = 200  // the limit of each once that is used up
 )
 
 // bounded shortens the texts of a list in place, so that a long problem displaces no other.
 func bounded(l cluster.Problems) cluster.Problems {
 	l = l[:min(len(l), maxProblems)]
-	left := longTextsBytes
+	budget := longTextsBytes
 	for i := range l {
 		for _, text := range [...]*string{&l[i].Summary, &l[i].Detail} {
-			if most := max(min(left, longTextBytes), shortTextBytes); len(*text) > most {
-				*text = strings.ToValidUTF8((*text)[:most], "") + "..."
+			limit := max(min(budget, longTextBytes), shortTextBytes)
+			if len(*text) > limit {
+				*text = strings.ToValidUTF8((*text)[:limit], "") + "..." // the cut may split a character
 			}
-			left -= len(*text)
+			budget -= len(*text)
 		}
 	}
 	return l

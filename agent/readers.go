@@ -2,6 +2,11 @@
 
 package agent
 
+// Gateways send read-only sessions to standbys, and move them to another node when one stops or falls behind. They
+// decide that by what each standby tells them, which this file provides: whether it takes readers, is about to leave or
+// is closed, and how old its data is. A standby that is to stop also waits a moment, so that its readers can finish
+// their transactions and move (PROTOCOL 16.29 to 16.31).
+
 import (
 	"cmp"
 	"math"
@@ -12,26 +17,30 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// readerState is what a standby tells the gateways for the sake of its readers (PROTOCOL 16.29 to 16.31).
+// readerState is what one run of a standby's Postgres tells the gateways.
 type readerState struct {
-	since        time.Duration // when this run of Postgres first followed a primary; zero: it has not
-	followed     cluster.Epoch
-	leavingSince time.Duration
+	since        time.Duration // when this run first followed a primary, which also identifies it; zero: it has not
+	followed     cluster.Epoch // the last epoch that it has followed
+	leavingSince time.Duration // since when it is to stop or restart; zero: it is not
 	lag          lagClock
 }
 
+// trackReaders keeps readerState up to date. It is called after every event.
 func (m *Machine) trackReaders() {
 	r := &m.node.readers
 	m.heldFor(&r.leavingSince, m.stop.begun || m.restartDue())
 	if !m.pg.Running || m.isPrimary() || !m.following() {
 		return
 	}
-	r.since, r.followed = cmp.Or(r.since, m.now), m.epoch()
-	at := m.pg.Replay
-	if m.pg.WantsWAL && m.pg.Streaming { // the primary's flushed WAL may end within a record
-		at = max(at, m.pg.Position.LSN)
+	r.since = cmp.Or(r.since, m.now)
+	r.followed = m.epoch()
+	replayed := m.pg.Replay
+	// The primary's flushed WAL may end within a record, which replay cannot pass. If it waits for more, it has done
+	// all that it can with the WAL received.
+	if m.pg.WantsWAL && m.pg.Streaming {
+		replayed = max(replayed, m.pg.Position.LSN)
 	}
-	r.lag.replay(r.followed, at)
+	r.lag.replay(r.followed, replayed)
 }
 
 // awaitsReaders reports whether a standby that is to stop still gives the gateways time to move its readers.
@@ -39,11 +48,15 @@ func (m *Machine) awaitsReaders() bool {
 	return m.gateways.Readers > 0 && m.pg.Running && m.now < m.node.readers.leavingSince+m.drainLimit(0)
 }
 
+// standbyState tells the gateways whether readers may come, should leave when they can, or must leave.
 func (m *Machine) standbyState() view.StandbyState {
-	switch {
-	case m.isPrimary() || m.pg.ReadWrite || m.node.gate != gateOpen || m.image.indexCheck.MissesRows() || (m.scrub.damaged() && !m.noCleanCopy()):
+	isOpenStandby := !m.isPrimary() && !m.pg.ReadWrite && m.node.gate == gateOpen
+	othersAreSounder := m.scrub.damaged() && !m.noCleanCopy()
+	if !isOpenStandby || othersAreSounder || m.image.indexCheck.MissesRows() {
 		return view.StandbyClosed
-	case m.stop.begun || m.restartDue() || m.tasks.inForeground(TaskStop) || m.speed.shedsReaders(m):
+	}
+	isAboutToStop := m.stop.begun || m.restartDue() || m.tasks.inForeground(TaskStop)
+	if isAboutToStop || m.speed.shedsReaders(m) {
 		return view.StandbyLeaving
 	}
 	return view.StandbyOpen
@@ -56,6 +69,7 @@ func (m *Machine) noCleanCopy() bool {
 	return primary != nil && primary.status.Damaged() && !m.anyMember(cleanStandby)
 }
 
+// standbyService is what the gateways learn about this node as a standby.
 func (m *Machine) standbyService() view.Standby {
 	r := &m.node.readers
 	if r.since == 0 {
@@ -68,34 +82,40 @@ func (m *Machine) standbyService() view.Standby {
 	return s
 }
 
-// electionRank is a node's place among the members, from 1, by the lasting criteria of PROTOCOL 5.4.b.
+// electionRank is a node's place among the members, from 1, if an election finds them equal in all that changes over
+// time (PROTOCOL 5.4.b). Gateways log in ahead of time at the standbys that are most likely to win.
 func electionRank(members []cluster.Member, self cluster.Incarnation, priority int) int {
 	rank := 1
-	for _, o := range members {
-		if o.Inc != self && cmp.Or(cmp.Compare(priority, o.Priority), cmp.Compare(o.Inc, self)) < 0 {
+	for _, other := range members {
+		isAhead := other.Priority > priority || (other.Priority == priority && other.Inc < self)
+		if other.Inc != self && isAhead {
 			rank++
 		}
 	}
 	return rank
 }
 
-// lagSeconds is the age of a standby's data, or -1.
+// lagSeconds is the age of a standby's data, or -1 if that is unknown or this is no standby.
 func (m *Machine) lagSeconds() int64 {
-	if c := &m.node.readers.lag; c.known && !m.isPrimary() && !m.pg.ReadWrite {
-		return int64(c.age(m.now) / time.Second)
+	lag := &m.node.readers.lag
+	if !lag.known || m.isPrimary() || m.pg.ReadWrite {
+		return -1
 	}
-	return -1
+	return int64(lag.age(m.now) / time.Second)
 }
 
 const maxLagMarks = 256
 
-// lagClock times how long ago a standby last had all that its primary had, on the standby's own clock. The time of the last
-// replayed commit would not do: it ages while the primary is idle.
+// lagClock times how long ago a standby last had all that its primary had. The time of the last replayed commit would
+// not do: it ages while the primary is idle, and is on another machine's clock.
+//
+// Each status of the primary leaves a mark with its position and the time, and replay removes the marks that it passes.
+// The lag is the age of the oldest mark that is left or, if none is, the time since the primary was last heard.
 type lagClock struct {
-	epoch   cluster.Epoch
-	marks   []lagMark // not replayed yet, oldest first
-	heardAt time.Duration
-	known   bool // replay has reached a mark; nothing tells how old the WAL before the first one is
+	epoch   cluster.Epoch // of all marks
+	marks   []lagMark     // not replayed yet, oldest first; at most maxLagMarks
+	heardAt time.Duration // when the last mark was made
+	known   bool          // replay has reached a mark; nothing tells how old the WAL before the first one is
 }
 
 // lagMark is a position of the primary, and since when it can have had more than at the previous mark.
@@ -109,25 +129,32 @@ func (c *lagClock) hear(now time.Duration, epoch cluster.Epoch, lsn cluster.LSN)
 	if lsn == 0 { // it has not polled its Postgres yet
 		return
 	}
-	mark := lagMark{lsn, now}
-	if now > c.heardAt+time.Second {
+	mark := lagMark{lsn: lsn, since: now}
+	if now > c.heardAt+time.Second { // after a silence, the new WAL may be as old as that
 		mark.since = c.heardAt
 	}
-	if epoch != c.epoch && len(c.marks) > 0 { // the new timeline may fork before them
-		mark.since, c.marks = c.marks[0].since, nil
+	// The new timeline may fork before the old marks, so their positions mean nothing. The lag goes on all the same.
+	if epoch != c.epoch && len(c.marks) > 0 {
+		mark.since = c.marks[0].since
+		c.marks = nil
 	}
 	if len(c.marks) == maxLagMarks {
 		c.thin(now)
 	}
-	c.epoch, c.heardAt, c.marks = epoch, now, append(c.marks, mark)
+	c.epoch = epoch
+	c.heardAt = now
+	c.marks = append(c.marks, mark)
 }
 
-// thin merges the two marks that overstate the lag by the smallest share.
+// thin makes room by merging two neighbouring marks into one, with the earlier time and the later position. That can
+// only overstate the lag, and it takes the pair where the error is the smallest share of the lag.
 func (c *lagClock) thin(now time.Duration) {
-	best, least := 0, math.Inf(1)
+	best, leastShare := 0, math.Inf(1)
 	for i := range len(c.marks) - 2 {
-		if share := float64(c.marks[i+2].since-c.marks[i].since) / float64(now-c.marks[i].since); share < least {
-			best, least = i, share
+		span := c.marks[i+2].since - c.marks[i].since
+		age := now - c.marks[i].since
+		if share := float64(span) / float64(age); share < leastShare {
+			best, leastShare = i, share
 		}
 	}
 	c.marks[best].lsn = c.marks[best+1].lsn
@@ -136,8 +163,12 @@ func (c *lagClock) thin(now time.Duration) {
 
 // replay records how far the standby has replayed the WAL of an epoch.
 func (c *lagClock) replay(epoch cluster.Epoch, lsn cluster.LSN) {
-	for epoch == c.epoch && len(c.marks) > 0 && c.marks[0].lsn <= lsn {
-		c.marks, c.known = slices.Delete(c.marks, 0, 1), true
+	if epoch != c.epoch {
+		return
+	}
+	for len(c.marks) > 0 && c.marks[0].lsn <= lsn {
+		c.marks = slices.Delete(c.marks, 0, 1)
+		c.known = true
 	}
 }
 

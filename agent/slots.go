@@ -2,6 +2,15 @@
 
 package agent
 
+// Replication slots are not replicated, so a failover would lose them. This file provides for both kinds, and the
+// periodic TaskMaintenance does the work in Postgres.
+//
+// Physical slots keep WAL for the members. Any node may become the primary, so every node has one for each other
+// member, and a standby advances its own by the positions that they report (PROTOCOL 12.4).
+//
+// Logical slots belong to users. From PostgreSQL 17, standbys can keep copies of those that are marked as failover
+// slots. Every other one ends with its primary, and this file finds out which were lost (PROTOCOL 12.7 to 12.10).
+
 import (
 	"fmt"
 	"slices"
@@ -11,47 +20,39 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// slotState is what this node knows of logical slots (PROTOCOL 12.7 to 12.10).
+// slotState is what this node knows of logical slots.
 type slotState struct {
-	// Of the primary: of this node, or of the last one that has reported.
-	failover, primaryOnly []string
+	// The primary's slots. A standby has them from the last status that it has taken.
+	failover    []string // those that are to survive a failover
+	primaryOnly []string // those that will not
 
-	unready    []string // as a standby: the failover slots that would not survive its promotion
-	synced     []string // and those that would
-	lost       []string // as a primary: slots of the previous primary that were missing at promotion
-	lostAt     time.Duration
-	loggedLost bool // in the log
-	advice     []string
-	awaited    []string // as a primary: for whose slots consumers wait
+	// As a standby.
+	unready []string // the failover slots that would not survive its promotion
+	synced  []string // those that would
 
+	// As the primary.
+	lost       []string      // slots of the previous primary that were missing at the promotion, and still are
+	lostAt     time.Duration // when that promotion was
+	loggedLost bool          // the log has warned of them
+	awaited    []string      // the physical slots for which consumers wait, as given to the last TaskMaintenance
+
+	// Of the last TaskMaintenance.
+	advice          []string
 	logicalDecoding bool          // wal_level allows logical slots
 	dormant         bool          // but there is none, and the first one will write WAL
-	listedAt        time.Duration // when the last listing began
+	listedAt        time.Duration // when it began
 }
 
 // lostSlotAdviceTime is how long the status mentions lost slots. Perhaps nobody needs them.
 const lostSlotAdviceTime = 24 * time.Hour
 
-// slotTargets lists the other data nodes. This node keeps WAL for each of them, so that it has what they need after a
-// failover (PROTOCOL 12.4). On a standby, End is the position of the primary and of each member that follows the
-// present epoch. The others have none, because they may have to give up their WAL. On the primary, End is empty: the
-// WAL senders advance the slots.
+// slotTargets lists those for whom this node keeps WAL: the other data nodes, and the backups.
 func (m *Machine) slotTargets() []cluster.SlotTarget {
 	var list []cluster.SlotTarget
 	for _, mb := range m.st.Members {
-		if mb.Inc == m.opt.Self || mb.Witness {
-			continue
+		if mb.Inc != m.opt.Self && !mb.Witness {
+			list = append(list, m.slotTargetOf(mb.Inc))
 		}
-		at := cluster.SlotTarget{Inc: mb.Inc}
-		if p := m.peers.get(mb.Inc); m.present(p) {
-			s := p.status
-			follows := s.Known && s.Epoch == m.epoch() && (s.Streaming || mb.Inc == m.st.Primary())
-			at.Busy = follows || s.Copying
-			if follows && !m.isPrimary() {
-				at.End = s.Position.LSN
-			}
-		}
-		list = append(list, at)
 	}
 	if m.opt.Archive {
 		list = append(list, cluster.SlotTarget{Archive: true, End: m.archivedUpTo()})
@@ -59,12 +60,34 @@ func (m *Machine) slotTargets() []cluster.SlotTarget {
 	return list
 }
 
-// awaitedSlots chooses the standbys that logical consumers wait for. One that is silent may be frozen.
+// slotTargetOf says what a member's slot is needed for, and how far it may be advanced. It is advanced only for the
+// primary and members that follow the present epoch, because the others may have to give up their WAL. On the primary,
+// the WAL senders advance the slots.
+func (m *Machine) slotTargetOf(inc cluster.Incarnation) cluster.SlotTarget {
+	target := cluster.SlotTarget{Inc: inc}
+	p := m.peers.get(inc)
+	if !m.present(p) {
+		return target
+	}
+	s := p.status
+	getsNewWAL := s.Streaming || inc == m.st.Primary()
+	isCurrent := getsNewWAL && s.Known && s.Epoch == m.epoch()
+	target.Busy = isCurrent || s.Copying
+	if isCurrent && !m.isPrimary() {
+		target.End = s.Position.LSN
+	}
+	return target
+}
+
+// awaitedSlots chooses the standbys that logical consumers wait for, so that they see no change that a failover could
+// lose (PROTOCOL 12.8). A standby that is silent is left out, because it may be frozen.
 func (m *Machine) awaitedSlots(st *cluster.State, d cluster.Durability) []string {
 	var streaming []cluster.Follower
 	for _, inc := range d.Set {
 		name := cluster.SyncName(st.NameOf(inc), inc, st.Epoch().Epoch)
-		i := slices.IndexFunc(m.pg.Senders, func(s cluster.Sender) bool { return s.App == name && s.State == "streaming" && s.Flush != 0 })
+		i := slices.IndexFunc(m.pg.Senders, func(s cluster.Sender) bool {
+			return s.App == name && s.State == "streaming" && s.Flush != 0
+		})
 		if i >= 0 && m.present(m.peers.get(inc)) {
 			streaming = append(streaming, cluster.Follower{Inc: inc, Flush: m.pg.Senders[i].Flush})
 		}
@@ -72,18 +95,21 @@ func (m *Machine) awaitedSlots(st *cluster.State, d cluster.Durability) []string
 	return cluster.SynchronizedSlots(d.K, streaming, m.slots.awaited)
 }
 
-// slotsToCheck are the logical slots that a TaskMaintenance has to check: on a standby the primary's failover slots,
-// and on the primary those that some standby lacks. A node that cannot be elected needs none.
-func (m *Machine) slotsToCheck(primary bool) (names []string) {
-	if !primary {
-		if p := m.peers.get(m.st.Primary()); m.present(p) && p.status.Serving && p.status.Epoch == m.epoch() {
-			m.slots.failover, m.slots.primaryOnly = p.status.Slots, p.status.Ending
-		}
-		if !m.st.InSets(m.opt.Self) {
-			return nil
-		}
-		return m.slots.failover
+// slotsToCheck prepares a TaskMaintenance, and returns the logical slots that it has to look after. On the primary they
+// are those whose copy is not ready on some standby. A standby first takes over the primary's latest lists, and then
+// checks the failover slots, unless it cannot be elected.
+func (m *Machine) slotsToCheck(primary bool) []string {
+	if primary {
+		return m.slotsThatStandbysLack()
 	}
+	m.takeOverSlotLists()
+	if !m.st.InSets(m.opt.Self) {
+		return nil
+	}
+	return m.slots.failover
+}
+
+func (m *Machine) slotsThatStandbysLack() (names []string) {
 	for _, p := range m.peers {
 		if m.present(p) {
 			names = append(names, p.status.Unready...)
@@ -92,16 +118,28 @@ func (m *Machine) slotsToCheck(primary bool) (names []string) {
 	return names
 }
 
+// takeOverSlotLists stores the serving primary's lists. If it fails, they tell its successor what was lost.
+func (m *Machine) takeOverSlotLists() {
+	p := m.peers.get(m.st.Primary())
+	if m.present(p) && p.status.Serving && p.status.Epoch == m.epoch() {
+		m.slots.failover, m.slots.primaryOnly = p.status.Slots, p.status.Ending
+	}
+}
+
 // recordSlots records the slots that a TaskMaintenance found.
 func (m *Machine) recordSlots(primary bool, r Result) {
 	s := &m.slots
-	s.advice, s.unready, s.logicalDecoding, s.dormant = r.Advice, r.Unready, r.Decoding, r.Dormant
+	s.advice = r.Advice
+	s.unready = r.Unready
+	s.logicalDecoding, s.dormant = r.Decoding, r.Dormant
 	if !primary {
 		return
 	}
 	s.failover, s.primaryOnly = r.Slots, r.Ending
+	adviceHasExpired := m.now > s.lostAt+lostSlotAdviceTime
 	s.lost = slices.DeleteFunc(s.lost, func(name string) bool {
-		return m.now > s.lostAt+lostSlotAdviceTime || slices.Contains(s.failover, name) || slices.Contains(s.primaryOnly, name)
+		exists := slices.Contains(s.failover, name) || slices.Contains(s.primaryOnly, name)
+		return exists || adviceHasExpired
 	})
 	if len(s.lost) > 0 && !s.loggedLost {
 		s.loggedLost = true
@@ -109,24 +147,31 @@ func (m *Machine) recordSlots(primary bool, r Result) {
 	}
 }
 
-// recordPromotion records which logical slots of the last primary this one does not have.
+// recordPromotion records which logical slots of the last primary this one does not have. The lists are copied, because
+// they may belong to a status.
 func (s *slotState) recordPromotion(now time.Duration) {
-	s.lost, s.lostAt = append(slices.Clone(s.primaryOnly), s.unready...), now
-	s.failover = slices.DeleteFunc(slices.Clone(s.failover), func(name string) bool { return slices.Contains(s.unready, name) })
-	s.primaryOnly, s.unready, s.advice, s.loggedLost = nil, nil, nil, false
+	s.lost = append(slices.Clone(s.primaryOnly), s.unready...)
+	s.lostAt = now
+	s.loggedLost = false
+	s.failover = slices.DeleteFunc(slices.Clone(s.failover), func(name string) bool {
+		return slices.Contains(s.unready, name)
+	})
+	s.primaryOnly, s.unready, s.advice = nil, nil, nil
 }
 
 // addSlotStatus adds the logical slots to a status.
 func (m *Machine) addSlotStatus(status *cluster.Status) {
 	s := &m.slots
 	status.Advice = append(status.Advice, s.advice[:min(maxStatusItems, len(s.advice))]...)
-	status.Unready, status.Synced = s.unready, append([]string{}, s.synced...)
+	status.Unready = s.unready
+	status.Synced = append([]string{}, s.synced...) // never nil, which stands for a version that does not report it
 	if !m.node.serving {
 		return
 	}
 	status.Slots, status.Ending = s.failover, s.primaryOnly
 	if len(s.lost) > 0 {
-		status.Advice = append(status.Advice, fmt.Sprintf("logical slots that did not survive the last change of primary: %s. Their consumers have to resynchronize (docs/guides/logical-replication.md)",
-			strings.Join(s.lost, ", ")))
+		status.Advice = append(status.Advice, fmt.Sprintf(
+			"logical slots that did not survive the last change of primary: %s. "+
+				"Their consumers have to resynchronize (docs/guides/logical-replication.md)", strings.Join(s.lost, ", ")))
 	}
 }

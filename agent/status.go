@@ -2,6 +2,13 @@
 
 package agent
 
+// A node describes itself to three audiences, and this file builds all three descriptions from the machine's state:
+//
+//   - Status goes to the peers, several times a second. The raft leader and the primary decide by it, and its arrival
+//     is the sign that the node is alive.
+//   - View goes to the node's own API, for operators and monitoring. It includes the statuses of the peers.
+//   - Service goes to the gateways, which route clients by it.
+
 import (
 	"cmp"
 	"fmt"
@@ -22,37 +29,48 @@ const (
 type statusState struct {
 	sentAt      time.Duration // zero: the next one goes out at once
 	broadcastAt time.Duration // the last one that went to every peer
-	wasIdle     bool          // the node was idle at the last one
-	wasUnused   bool          // and unused: its peers may be on the pulse
+	wasIdle     bool          // at the last one, the node waited for nothing, and the primary's lease was on time
+	wasUnused   bool          // at the last one, nothing happened in Postgres, so the peers may have slowed down
 }
 
 // expedite has the next status go out in this step.
 func (s *statusState) expedite() { s.sentAt = 0 }
 
-// sendStatus sends this node's status to its peers, every 100 ms or slow beat, and at once after an important change.
-// While the node is idle a status may wait to be batched with other messages, and only the raft leader gets each one: the others get
-// enough to satisfy StatusFresh.
+// sendStatus sends this node's status to its peers: every statusInterval, or every tick if those are rarer, and at once
+// after an important change.
+//
+// An idle cluster should cost little CPU and few packets (PROTOCOL 5.12). So a routine status goes only to the raft
+// leader, and may wait to leave with other messages. The other peers get enough to stay within cluster.StatusFresh.
 func (m *Machine) sendStatus() {
-	urgent, slack := m.status.sentAt == 0 || (m.status.wasUnused && !m.unused()), max(statusSlack, m.beatSlack())
-	last := m.status.sentAt
-	if m.pace.pulse { // each one goes to every peer, but the last one before the pulse may not have
-		last = m.status.broadcastAt
+	st := &m.status
+	wakesUp := st.wasUnused && !m.unused()
+	urgent := st.sentAt == 0 || wakesUp
+	slack := max(statusSlack, m.beatSlack())
+	last := st.sentAt
+	// On the pulse, all nodes tick with the raft leader, so rarely that each status must go to every peer. The last one
+	// before that began may not have.
+	if m.pace.pulse {
+		last = st.broadcastAt
 	}
 	if !urgent && m.now < last+max(statusInterval, m.beat())-slack {
 		return
 	}
-	m.status.sentAt = m.now
-	idle := m.Idle() && !m.st.Async() && m.now < m.voter.grants.Last+cluster.RenewEvery(m.st.Lease())*3/2
-	batch := idle && m.status.wasIdle && !urgent
-	all := !batch || m.raftLeader == 0 || m.now >= m.status.broadcastAt+idleStatusInterval-slack
-	if all {
-		m.status.broadcastAt = m.now
+
+	leaseIsOnTime := m.now < m.voter.grants.Last+cluster.RenewEvery(m.st.Lease())*3/2
+	idle := m.Idle() && !m.st.Async() && leaseIsOnTime
+	routine := idle && st.wasIdle && !urgent
+	toAll := !routine || m.raftLeader == 0 || m.now >= st.broadcastAt+idleStatusInterval-slack
+	st.sentAt = m.now
+	if toAll {
+		st.broadcastAt = m.now
 	}
-	m.status.wasIdle, m.status.wasUnused = idle, m.unused()
+	st.wasIdle = idle
+	st.wasUnused = m.unused()
+
 	s := m.Status()
 	for _, p := range m.peers {
-		if p.out && (all || p.inc == m.raftLeader) {
-			m.emit(Send{To: p.inc, Env: cluster.Envelope{Status: &s}, Later: batch && !m.pace.pulse})
+		if p.out && (toAll || p.inc == m.raftLeader) {
+			m.emit(Send{To: p.inc, Env: cluster.Envelope{Status: &s}, Later: routine && !m.pace.pulse})
 		}
 	}
 	if m.st.Member(m.opt.Self) == nil && m.removalReason() == "" {
@@ -60,30 +78,70 @@ func (m *Machine) sendStatus() {
 	}
 }
 
-// Status is what this node reports to its peers.
+// Status is what this node reports to its peers. cluster.Status explains each field.
 func (m *Machine) Status() cluster.Status {
+	n := &m.node
 	s := cluster.Status{
-		Role: m.role(), Epoch: m.epoch(), Promise: m.promise.durable, Position: m.node.end.pos, Known: m.node.end.known(),
-		Streaming: m.pg.Streaming, GrantAgeMS: -1, Backlog: m.pg.Backlog, ReplayLSN: m.pg.Replay,
-		Serving: m.node.serving, Checkpoint: m.node.hasCheckpoint, Task: m.currentActivity(), TaskNote: m.taskProgress(),
-		WasPrimary: m.node.lastPrimaryTimeline != 0,
-		Said:       m.node.initFailed, Leaving: m.stop.begun, RaftMatch: m.applied, Port: m.opt.Port,
-		LeaseMS: m.opt.LeaseMS, Mode: m.opt.Mode, DiskFree: m.space.Free, Ballast: m.space.Ballast, Room: m.space.pressure, Kept: m.node.retainedWAL,
-		Image: m.pg.Image, Data: m.pg.Data, Unused: m.unused(), DataCopy: m.node.clones + 1,
-		Copying: m.node.copying() || m.tasks.inForeground(TaskClone) || m.tasks.inForeground(TaskRewind),
+		// The node.
+		Role:       m.role(),
+		Epoch:      m.epoch(),
+		Promise:    m.promise.durable,
+		RaftMatch:  m.applied,
+		GrantAgeMS: -1,
+		LeaseMS:    m.opt.LeaseMS,
+		Mode:       m.opt.Mode,
+		Leaving:    m.stop.begun,
+		Unused:     m.unused(),
+		Task:       m.currentActivity(),
+		TaskNote:   m.taskProgress(),
+		Said:       n.initFailed,
+
+		// Its Postgres.
+		Port:       m.opt.Port,
+		Image:      m.pg.Image,
+		Data:       m.pg.Data,
+		Serving:    n.serving,
+		Checkpoint: n.hasCheckpoint,
+		WasPrimary: n.lastPrimaryTimeline != 0,
+		Streaming:  m.pg.Streaming,
+		Backlog:    m.pg.Backlog,
+		ReplayLSN:  m.pg.Replay,
+		StuckWhy:   m.pg.unresponsiveReason(),
+		Altered:    m.maintenance.altered,
+		Barred:     n.replicationBlocker != "",
+		NoLogin:    n.noLogin,
+		Config:     m.restart.config,
+		Started:    m.restart.started,
+
+		// Its data and its disk.
+		DataCopy: n.clones + 1,
+		Copying:  n.copying() || m.tasks.inForeground(TaskClone) || m.tasks.inForeground(TaskRewind),
+		DiskFree: m.space.Free,
+		Ballast:  m.space.Ballast,
+		Room:     m.space.pressure,
+		Kept:     n.retainedWAL,
+		Archived: m.backups.walArchive.Archived,
+		Scrub:    m.scrub.report(),
+		Repair:   cluster.Repair{Wanted: m.wantsRepair(), Clean: m.clean(), Turn: m.repair.turn},
+		Speed:    m.speed.report(n.rounds.current),
+
+		// Its image, compared with the data.
+		Differs: m.image.differences(),
+		Lacks:   m.image.lacks,
+		Texts:   m.image.indexCheck,
 	}
-	if m.pg.Running && !m.node.end.known() && m.node.end.quality != endForeign {
-		s.Position, s.Known = m.pg.Position, m.node.floor.Compare(m.pg.Position) <= 0
-	}
-	if m.pg.Running {
-		s.Stale, s.NextXID = m.stale, m.pg.NextXID
-	}
-	s.StuckWhy = m.pg.unresponsiveReason()
-	s.Archived, s.Problems = m.backups.walArchive.Archived, bounded(m.listProblems())
-	s.Trouble = troubleText(s.Problems.Trouble())
-	s.Known = s.Known && !m.otherSystem()
+	s.Position, s.Known = m.statusPosition()
 	s.Eligible, s.WhyNot = m.eligible()
-	s.Differs, s.Lacks, s.Texts, s.Advice = m.image.differences(), m.image.lacks, m.image.indexCheck, m.image.advice(m.node.serving)
+	s.ClosedPorts, s.PortClosed = m.ports.seen.Closed, m.ports.isClosed
+	if m.pg.Running {
+		s.Stale = m.stale
+		s.NextXID = m.pg.NextXID
+	}
+	s.Problems = bounded(m.listProblems())
+	s.Trouble = troubleText(s.Problems.Trouble())
+
+	// Each of these may add advice, which the operator sees in this order.
+	s.Advice = m.image.advice(n.serving)
 	if m.opt.Advice != "" {
 		s.Advice = append([]string{m.opt.Advice}, s.Advice...)
 	}
@@ -91,69 +149,100 @@ func (m *Machine) Status() cluster.Status {
 	m.addReplayAdvice(&s)
 	m.addSpaceStatus(&s)
 	m.addKeysStatus(&s)
-	s.Scrub, s.Repair = m.scrub.report(), cluster.Repair{Wanted: m.wantsRepair(), Clean: m.clean(), Turn: m.repair.turn}
-	s.Altered, s.Barred = m.maintenance.altered, m.node.replicationBlocker != ""
-	s.NoLogin, s.Config, s.Started = m.node.noLogin, m.restart.config, m.restart.started
-	s.Speed = m.speed.report(m.node.rounds.current)
-	s.ClosedPorts, s.PortClosed = m.ports.seen.Closed, m.ports.isClosed
 	m.addSlotStatus(&s)
 	if m.st == nil {
 		return s
 	}
-	if s.Eligible && m.node.exitReason != "" && !m.electing() { // it may exit again, so nothing but an election may choose it
+	m.addMemberStatus(&s)
+	if m.isPrimary() {
+		m.addPrimaryStatus(&s)
+	}
+	return s
+}
+
+// statusPosition is where this node's WAL ends, and whether peers may rely on that. If no task has read the end, as
+// while WAL streams, the last poll stands in. That counts only once a rewound or cloned node has regained its floor,
+// the position that it had before (PROTOCOL 8.4).
+func (m *Machine) statusPosition() (pos cluster.Position, known bool) {
+	end := &m.node.end
+	pos, known = end.pos, end.known()
+	if m.pg.Running && !end.known() && end.quality != endForeign {
+		pos = m.pg.Position
+		known = pos.Compare(m.node.floor) >= 0
+	}
+	return pos, known && !m.otherSystem()
+}
+
+// addMemberStatus adds what needs the replicated state.
+func (m *Machine) addMemberStatus(s *cluster.Status) {
+	// A Postgres that has exited may do so again, so nothing but an election may choose it.
+	if s.Eligible && m.node.exitReason != "" && !m.electing() {
 		s.Eligible, s.WhyNot = false, "its postgres exited, and has not streamed since"
 	}
-	s.OtherSystem, s.Guarded = m.otherSystem() && !m.outdated(), m.stop.guard.on
-	s.GrantAgeMS, s.SlowMS = m.primarySilence().Milliseconds(), m.slow.took.Milliseconds()
-	s.Evidence, s.Restoring, s.Holds = m.evidence(), m.restoreProgress(), m.holding()
+	s.OtherSystem = m.otherSystem() && !m.outdated()
+	s.Holds = m.holding()
+	s.Guarded = m.stop.guard.on
+	s.GrantAgeMS = m.primarySilence().Milliseconds()
+	s.Evidence = m.evidence()
+	s.SlowMS = m.slow.took.Milliseconds()
+	s.Restoring = m.restoreProgress()
 	if lag := m.lagSeconds(); lag >= 0 {
 		s.LagS = &lag
 	}
-	if m.isPrimary() {
-		if why := m.upgrade.attempt.failed; why != "" {
-			s.Advice = append(s.Advice, fmt.Sprintf("the last `pgquorum %s` failed, and the data is unchanged: %.1000s", m.upgrade.attempt.failedOp, why))
-		}
-		s.Switchover = m.handover.progress(m)
-		s.Checks, s.Upgrading, s.Weak = m.image.amcheckCreated, m.upgradeProgress(), m.image.weakCommitSettings
-		if text := m.node.cancelled.advice(m.now); text != "" {
-			s.Advice = append(s.Advice, text)
-		}
-		s.Senders, s.NotCopied = m.pg.Senders, m.image.notReplicated[:min(maxStatusItems, len(m.image.notReplicated))]
-		s.LeaseLeftMS = max(0, m.leaseEnds()-m.now).Milliseconds()
-		s.StuckMS, s.ShutMS, s.Refuses = m.commitsStalledFor().Milliseconds(), m.pg.Shut.Milliseconds(), m.readOnly.why
-		if m.suspended() { // Postgres does not hang, and its lease is of no more use
-			s.LeaseLeftMS, s.StuckMS, s.ShutMS, s.StuckWhy = 0, 0, 0, ""
-		}
-		if m.pg.ReadWrite {
-			s.Position, s.Known = m.pg.Position, true
-		}
+}
+
+// addPrimaryStatus adds what only the primary reports.
+func (m *Machine) addPrimaryStatus(s *cluster.Status) {
+	if attempt := &m.upgrade.attempt; attempt.failed != "" {
+		s.Advice = append(s.Advice, fmt.Sprintf("the last `pgquorum %s` failed, and the data is unchanged: %.1000s",
+			attempt.failedOp, attempt.failed))
 	}
-	return s
+	if text := m.node.cancelled.advice(m.now); text != "" {
+		s.Advice = append(s.Advice, text)
+	}
+	s.Switchover = m.handover.progress(m)
+	s.Upgrading = m.upgradeProgress()
+	s.Checks = m.image.amcheckCreated
+	s.Weak = m.image.weakCommitSettings
+	s.NotCopied = m.image.notReplicated[:min(maxStatusItems, len(m.image.notReplicated))]
+	s.Senders = m.pg.Senders
+	s.Refuses = m.readOnly.why
+	if m.pg.ReadWrite {
+		s.Position, s.Known = m.pg.Position, true
+	}
+	if m.suspended() { // Postgres does not hang, and its lease is of no more use
+		s.StuckWhy = ""
+		return
+	}
+	s.LeaseLeftMS = max(0, m.leaseEnds()-m.now).Milliseconds()
+	s.StuckMS = m.commitsStalledFor().Milliseconds()
+	s.ShutMS = m.pg.Shut.Milliseconds()
 }
 
 // role is what this node does for the cluster at present (PROTOCOL 1.11).
 func (m *Machine) role() cluster.Role {
 	switch {
-	case m.st == nil || (!m.pg.Running && !m.isPrimary()):
+	case m.st == nil:
 		return cluster.RoleDown
 	case m.isPrimary() && m.node.serving:
 		return cluster.RoleServing
-	case m.isPrimary() && m.promise.durable <= m.epoch() && m.pg.Running:
-		return cluster.RolePromoting
 	case !m.pg.Running:
 		return cluster.RoleDown
+	case m.isPrimary() && m.promise.durable <= m.epoch(): // with a higher promise it has given its epoch up
+		return cluster.RolePromoting
 	case m.following() && !m.electing():
 		return cluster.RoleFollowing
 	}
 	return cluster.RoleFenced
 }
 
+// currentActivity is the kind of the foreground task or, without one, what the node waits for.
 func (m *Machine) currentActivity() string {
-	if m.suspended() && m.tasks.foreground == nil {
-		return "suspended until a majority renews the lease"
-	}
-	if m.tasks.foreground != nil {
+	switch {
+	case m.tasks.foreground != nil:
 		return string(m.tasks.foreground.Kind)
+	case m.suspended():
+		return "suspended until a majority renews the lease"
 	}
 	return m.decision.Why
 }
@@ -163,8 +252,10 @@ func (m *Machine) taskProgress() string {
 	if m.tasks.foreground == nil {
 		return ""
 	}
+	n := &m.node
 	text := cmp.Or(m.tasks.note, taskDescriptions[m.tasks.foreground.Kind])
-	if m.tasks.inForeground(TaskClone) && m.node.end.quality == endForeign && !m.st.Assigned(max(m.node.diskTL, m.node.end.pos.Timeline)) {
+	replacesForeignWAL := m.tasks.inForeground(TaskClone) && n.end.quality == endForeign
+	if replacesForeignWAL && !m.st.Assigned(max(n.diskTL, n.end.pos.Timeline)) {
 		text += "; its Postgres was promoted manually, which only pgquorum may do"
 	}
 	return text
@@ -175,27 +266,46 @@ func (m *Machine) taskProgress() string {
 const backlogAdviceBytes = 256e6
 
 func (m *Machine) addReplayAdvice(s *cluster.Status) {
-	if m.pg.Running && m.pg.Paused {
+	if !m.pg.Running {
+		return
+	}
+	if m.pg.Paused {
 		s.Advice = append(s.Advice, "its replay is paused, so its readers see old data: SELECT pg_wal_replay_resume()")
 	}
-	if m.pg.Running && m.pg.Backlog > backlogAdviceBytes {
-		s.Advice = append(s.Advice, cluster.ApproxSize(m.pg.Backlog)+" of WAL are not replayed yet: its readers see old data, and a failover to it takes longer")
+	if m.pg.Backlog > backlogAdviceBytes {
+		s.Advice = append(s.Advice, cluster.ApproxSize(m.pg.Backlog)+
+			" of WAL are not replayed yet: its readers see old data, and a failover to it takes longer")
 	}
 }
 
 // View is what this node publishes.
 func (m *Machine) View() *view.View {
+	n := &m.node
+	hadDataAtStart := n.disk == cluster.DiskUnknown && m.opt.HasData
 	v := &view.View{
-		Name: m.opt.Name, Self: m.opt.Self, Version: m.opt.Program.Version,
-		State: m.st, Applied: m.applied, Term: m.term, Leader: m.raftLeader, Registered: m.st != nil && m.registered(),
-		Removed: m.removalReason(), Apart: m.membership.mismatches, Shut: m.now < m.node.readersBlockedUntil,
+		Name:       m.opt.Name,
+		Self:       m.opt.Self,
+		Version:    m.opt.Program.Version,
+		Now:        m.now,
+		State:      m.st,
+		Applied:    m.applied,
+		Term:       m.term,
+		Leader:     m.raftLeader,
+		Registered: m.st != nil && m.registered(),
+		Removed:    m.removalReason(),
+		Apart:      m.membership.mismatches,
+		Shut:       m.now < n.readersBlockedUntil,
 		AllDamaged: m.st != nil && m.scrub.damaged() && m.noCleanCopy(),
-		HasData:    m.node.disk == cluster.DiskPresent || (m.node.disk == cluster.DiskUnknown && m.opt.HasData),
-		Local:      m.Status(), Decision: m.decision.Why, Rule: m.decision.rule, Now: m.now,
+		HasData:    n.disk == cluster.DiskPresent || hadDataAtStart,
+		Local:      m.Status(),
+		Decision:   m.decision.Why,
+		Rule:       m.decision.rule,
 	}
-	if m.isRaftLeader() && m.leader.why != "" {
+	// What the cluster waits for says more than the decision about this node.
+	switch {
+	case m.isRaftLeader() && m.leader.why != "":
 		v.Decision, v.Rule = m.leader.why, m.leader.rule
-	} else if m.Idle() && m.st.Restarting() { // the operator may be watching on any node
+	case m.Idle() && m.st.Restarting(): // the operator may watch on any node, so each works out the leader's row M420
 		if why := m.leaderView().RestartWait(); why != "" {
 			v.Decision, v.Rule = cluster.RestartWaits+why, "M420"
 		}
@@ -214,17 +324,34 @@ func (m *Machine) Service() view.Service {
 	if m.st == nil {
 		return view.Service{}
 	}
-	s := view.Service{Cluster: m.st.ClusterID, Former: strings.Join(m.st.Former, " "), Epoch: m.epoch(), Port: m.opt.Port, Keys: m.keys.done.Step}
-	s.Next, s.Standby, s.KeptFrom = m.handover.nextPrimary(m), m.standbyService(), m.st.LosslessSince()
-	if m.electing() {
+	s := view.Service{
+		Cluster:  m.st.ClusterID,
+		Former:   strings.Join(m.st.Former, " "),
+		Epoch:    m.epoch(),
+		Port:     m.opt.Port,
+		Keys:     m.keys.done.Step,
+		Next:     m.handover.nextPrimary(m),
+		Standby:  m.standbyService(),
+		KeptFrom: m.st.LosslessSince(),
+	}
+	if m.electing() { // the open election counts, so that gateways leave the old primary at once (PROTOCOL 16.2)
 		s.Epoch = m.st.Election.Epoch
 		return s
 	}
-	serves, ends := m.serves(), m.handover.phase == handoverHold || (m.tasks.inForeground(TaskStop) && m.now >= m.tasks.foreground.began+m.tasks.foreground.Patience)
-	s.Writes, s.Holds = serves && !ends, serves && ends
-	if s.Holds && m.handover.phase == handoverHold {
+	// Shortly before the primary stops, the gateways hold new clients back, and let open transactions finish.
+	drains := m.handover.phase == handoverHold
+	isEnding := drains || m.inFastShutdown()
+	s.Writes = m.serves() && !isEnding
+	s.Holds = m.serves() && isEnding
+	if s.Holds && drains {
 		s.DrainMS = m.drainLimit(m.handover.drain).Milliseconds()
 	}
 	s.Reads = m.following() && m.pg.Streaming && m.standbyState() == view.StandbyOpen
 	return s
+}
+
+// inFastShutdown reports whether Postgres is being stopped, and no longer waits for sessions to end by themselves.
+func (m *Machine) inFastShutdown() bool {
+	t := m.tasks.foreground
+	return m.tasks.inForeground(TaskStop) && m.now >= t.began+t.Patience
 }
