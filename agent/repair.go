@@ -2,6 +2,17 @@
 
 package agent
 
+// A node with a damaged page is repaired by replacing all its data with a clone. The danger is to replace the last good
+// copy of some other page, or to stop commits meanwhile. So a repair has these steps (PROTOCOL 24.5):
+//
+//  1. The node reports its damage, and that it wants a repair, unless something speaks against one (whyNotRepair).
+//  2. The others verify all their pages (scrub.go). One that finds no damage reports that it is clean.
+//  3. A damaged primary switches over to a clean standby, and is then a damaged standby.
+//  4. A clean primary gives one damaged standby at a time its turn, in its status.
+//  5. That standby clones the primary (rejoin.go). If the clone fails, it runs on its old data, and tries again later.
+//
+// Whenever a repair would lose something, nothing is changed, and the status tells the operator what to do.
+
 import (
 	"fmt"
 	"slices"
@@ -15,20 +26,20 @@ const (
 	damageReason   = "its data is damaged"
 	minRepairDelay = 30 * time.Second // after an attempt; it doubles with each
 	maxRepairDelay = 6 * time.Hour
-	turnSilence    = 10 * time.Second // a standby that is not heard may have begun its repair
+	turnSilence    = 10 * time.Second // a standby that is not heard keeps its turn so long: it may have begun its repair
 )
 
-// repairState belongs to the replacement of damaged data (PROTOCOL 24.5).
+// repairState belongs to the replacement of damaged data.
 type repairState struct {
-	// Of a damaged node.
-	blocker  string // why it does not ask for a repair, and the way out
-	command  string // that way out, if it is one command
-	attempts int
-	retryAt  time.Duration
-	failure  string // of its last clone
-	primary  bool   // the attempts were switchovers
+	// Of a damaged node. They are reset when the damage is gone, or the node changes its role.
+	primary  bool          // that role is the primary's, whose attempts are switchovers
+	blocker  string        // why it does not ask for a repair, and the way out; empty: nothing speaks against one
+	command  string        // that way out, if it is one command
+	attempts int           // failed clones, or switchovers that were begun
+	retryAt  time.Duration // it wants no repair before this time
+	failure  string        // why its last clone failed
 
-	turn cluster.Incarnation // of the primary
+	turn cluster.Incarnation // on the primary: the standby that may clone it now; zero: none
 }
 
 func (r *repairState) backOff(now time.Duration) {
@@ -40,64 +51,88 @@ func (r *repairState) backOff(now time.Duration) {
 func (m *Machine) repairStep() {
 	r := &m.repair
 	m.passRepairTurn()
-	if primary := m.st.Primary() == m.opt.Self; !m.scrub.damaged() || primary != r.primary {
-		*r, m.node.repairs = repairState{turn: r.turn, primary: primary}, false
+	isPrimary := m.st.Primary() == m.opt.Self
+	if !m.scrub.damaged() || isPrimary != r.primary {
+		*r = repairState{primary: isPrimary, turn: r.turn}
+		m.node.repairs = false
 	}
 	if !m.scrub.damaged() || m.tasks.inForeground(TaskClone) {
 		return
 	}
 	r.blocker, r.command = m.whyNotRepair()
-	if r.primary {
+	if isPrimary {
 		m.leaveDamage()
-		return
-	}
-	p, was := m.rewindSource(), m.node.repairs
-	m.node.repairs = m.wantsRepair() && m.present(p) && p.status.Repair.Clean && p.status.Repair.Turn == m.opt.Self
-	if m.node.repairs && !was {
-		m.logInfo("replacing the damaged data with a clone of " + string(p.name) + ", which has just been verified")
+	} else {
+		m.takeRepairTurn()
 	}
 }
 
+// takeRepairTurn has the node table clone this standby, for as long as a clean primary gives it the turn.
+func (m *Machine) takeRepairTurn() {
+	primary := m.rewindSource()
+	hasTurn := m.present(primary) && primary.status.Repair.Clean && primary.status.Repair.Turn == m.opt.Self
+	repairs := hasTurn && m.wantsRepair()
+	if repairs && !m.node.repairs {
+		m.logInfo("replacing the damaged data with a clone of " + string(primary.name) + ", which has just been verified")
+	}
+	m.node.repairs = repairs
+}
+
+// wantsRepair reports whether this node is damaged, and waits only for a clean node and its turn.
 func (m *Machine) wantsRepair() bool {
 	return m.scrub.damaged() && m.repair.blocker == "" && m.now >= m.repair.retryAt
 }
 
-// whyNotRepair returns what keeps this damaged node from handing over or being cloned, or "".
+// whyNotRepair returns what keeps this damaged node from handing over or being cloned, or "". If one command of the
+// operator would end that, it returns that too.
 func (m *Machine) whyNotRepair() (why, command string) {
-	reinit, p := "pgquorum reinit "+string(m.opt.Name), m.rewindSource()
+	reinit := "pgquorum reinit " + string(m.opt.Name)
+	primary := m.rewindSource()
+	primaryUpgrades := primary != nil && primary.status.Upgrading != ""
+	primaryIsSound := m.present(primary) && primary.status.Serving && !primary.status.Damaged()
+	// A repair that has begun has stopped Postgres, and must not be called off for that.
+	streamsOrRepairs := m.node.repairs || (m.following() && m.pg.Streaming)
 	switch {
 	case !m.otherCopyMayBeClean():
 		return "No node has a clean copy, so nothing is changed. " + m.lastCleanBackup(), ""
 	case m.st.Paused:
 		return "It will be repaired after `pgquorum resume`", "pgquorum resume"
-	case m.changeInProgress() || (p != nil && p.status.Upgrading != ""):
+	case m.changeInProgress() || primaryUpgrades:
 		return "It will be repaired after the change that is in progress", ""
 	case m.isPrimary():
 		return m.whyNotLeaveDamage()
 	case m.scrub.seen.Recurred:
-		return "It was repaired less than a week ago, so nothing is changed. Check its disk and memory, then run `" + reinit + "`. " + m.lastCleanBackup(), reinit
+		return "It was repaired less than a week ago, so nothing is changed. Check its disk and memory, then run `" +
+			reinit + "`. " + m.lastCleanBackup(), reinit
 	case m.opt.Rejoin.NoClone:
 		return "PGQUORUM_REJOIN does not allow a clone: allow it, or give the node an empty volume", ""
-	case !m.present(p) || !p.status.Serving || p.status.Damaged() || (!m.node.repairs && (!m.following() || !m.pg.Streaming)):
+	case !primaryIsSound || !streamsOrRepairs:
 		return "It will be repaired when it streams from an undamaged primary", ""
 	case !m.commitsCanSpareSelf():
-		return "Commits would wait during a repair: bring another standby back, or run `" + reinit + " --may-stop-writes`", reinit + " --may-stop-writes"
+		command = reinit + " --may-stop-writes"
+		return "Commits would wait during a repair: bring another standby back, or run `" + command + "`", command
 	}
 	return "", ""
 }
 
-// changeInProgress reports whether a remedy that can wait should.
+// changeInProgress reports whether something is under way for which a remedy that is not urgent should wait.
 func (m *Machine) changeInProgress() bool {
-	return m.stop.begun || m.electing() || m.st.Pending != nil || m.st.Restarting() || m.upgradeProgress() != "" || m.restoreInProgress()
+	rolesChange := m.electing() || m.st.Pending != nil
+	nodesStop := m.stop.begun || m.st.Restarting()
+	dataChanges := m.upgradeProgress() != "" || m.restoreInProgress()
+	return rolesChange || nodesStop || dataChanges
 }
 
+// otherCopyMayBeClean reports whether there is another data node that is not known to be damaged.
 func (m *Machine) otherCopyMayBeClean() bool {
 	return slices.ContainsFunc(m.st.Members, func(mb cluster.Member) bool {
 		p := m.peers.get(mb.Inc)
-		return mb.Inc != m.opt.Self && !mb.Witness && (p == nil || !p.status.Damaged())
+		knownDamaged := p != nil && p.status.Damaged()
+		return mb.Inc != m.opt.Self && !mb.Witness && !knownDamaged
 	})
 }
 
+// lastCleanBackup tells the operator which backup could replace the damaged data. The primary knows that best.
 func (m *Machine) lastCleanBackup() string {
 	const guide = " (docs/guides/troubleshooting.md#a-page-is-damaged)"
 	last := m.backups.archive.Last
@@ -110,125 +145,180 @@ func (m *Machine) lastCleanBackup() string {
 	return "The last base backup without known damage is from " + time.Unix(last.At, 0).UTC().Format(time.RFC3339) + guide
 }
 
+// commitsCanSpareSelf reports whether commits go on while this standby is being cloned.
 func (m *Machine) commitsCanSpareSelf() bool {
+	if m.st.Async() || !m.st.InSets(m.opt.Self) {
+		return true
+	}
 	others := 0
 	for _, p := range m.peers {
-		if m.present(p) && !p.leaving && p.status.Streaming && p.status.Epoch == m.epoch() && m.st.InSets(p.inc) {
+		streams := m.present(p) && p.status.Streaming && p.status.Epoch == m.epoch()
+		if streams && !p.leaving && m.st.InSets(p.inc) {
 			others++
 		}
 	}
-	return others >= m.st.D.K || m.st.Async() || !m.st.InSets(m.opt.Self)
+	return others >= m.st.D.K
 }
 
+// whyNotLeaveDamage is whyNotRepair for the primary. Any standby that is not known to be damaged will do here, because
+// it may not have been verified yet (PROTOCOL 24.5.a).
 func (m *Machine) whyNotLeaveDamage() (why, command string) {
-	switch target, lost := m.cheapestSuccessor(handoverForDamage, func(p *peer) bool { return !p.status.Damaged() }); {
+	target, lost := m.cheapestSuccessor(handoverForDamage, func(p *peer) bool { return !p.status.Damaged() })
+	switch {
 	case target == 0:
 		return "It will be repaired when an undamaged standby can take over. " + m.lastCleanBackup(), ""
 	case lost != 0:
 		return lost.objection()
 	case m.opt.Rejoin.NoClone && m.opt.Rejoin.NoRewind:
-		return "PGQUORUM_REJOIN is manual, so nothing is changed. To leave the damaged copy, run `pgquorum switchover`", "pgquorum switchover"
+		command = "pgquorum switchover"
+		return "PGQUORUM_REJOIN is manual, so nothing is changed. To leave the damaged copy, run `" +
+			command + "`", command
 	}
 	return "", ""
 }
 
+// leaveDamage has a damaged primary switch over, once a standby has been verified, and would lose nothing.
 func (m *Machine) leaveDamage() {
-	if !m.wantsRepair() || !m.serves() || m.tasks.foreground != nil || m.handover.phase != handoverNone {
+	busy := m.tasks.foreground != nil || m.handover.phase != handoverNone
+	if !m.wantsRepair() || !m.serves() || busy {
 		return
 	}
-	if target, lost := m.cheapestSuccessor(handoverForDamage, func(p *peer) bool { return p.status.Repair.Clean }); target != 0 && lost == 0 {
-		m.repair.backOff(m.now)
+	target, lost := m.cheapestSuccessor(handoverForDamage, func(p *peer) bool { return p.status.Repair.Clean })
+	if target != 0 && lost == 0 {
+		m.repair.backOff(m.now) // in case the switchover fails
 		m.handover.begin(m, handoverOrder{kind: handoverForDamage, target: target})
 	}
 }
 
-// joinRepair answers an operator who asks for the step of a repair that has just begun, and reports whether it did.
-func (m *Machine) joinRepair(from cluster.Incarnation, r cluster.Request) bool {
-	switch h, t := &m.handover, m.tasks.foreground; {
-	case r.Op == cluster.OpReinit && r.Target == m.opt.Name && t != nil && t.Repair:
+// joinRepair takes an operator's request for the very step that a repair has just begun. That would otherwise be
+// refused, although the operator has only followed the status. It returns whether it has taken the request.
+func (m *Machine) joinRepair(from cluster.Incarnation, r cluster.Request) (joined bool) {
+	asksForClone := r.Op == cluster.OpReinit && r.Target == m.opt.Name
+	if t := m.tasks.foreground; asksForClone && t != nil && t.Repair {
 		m.answer(from, r.ID, done(string(r.Target)+" is being cloned already, because "+damageReason))
-	case r.Op == cluster.OpSwitchover && r.Target == "" && h.phase != handoverNone && h.kind == handoverForDamage && h.request == nil:
-		h.request, h.from, h.orderedAt = &r, from, m.now
-	default:
-		return false
+		return true
 	}
-	return true
+	h := &m.handover
+	asksForSwitchover := r.Op == cluster.OpSwitchover && r.Target == ""
+	leavesDamage := h.phase != handoverNone && h.kind == handoverForDamage
+	if asksForSwitchover && leavesDamage && h.request == nil {
+		h.request, h.from, h.orderedAt = &r, from, m.now // it is answered when that switchover ends
+		return true
+	}
+	return false
 }
 
-// passRepairTurn lets one standby at a time replace its data.
+// passRepairTurn lets one standby at a time replace its data. Only a primary that serves gives turns.
 func (m *Machine) passRepairTurn() {
 	r := &m.repair
-	if p := m.peers.get(r.turn); m.node.serving && p != nil && p.status != nil && m.now < p.statusAt+turnSilence && p.status.Repair.Wanted {
+	if m.node.serving && m.keepsRepairTurn(m.peers.get(r.turn)) {
 		return
 	}
 	r.turn = 0
-	if !m.node.serving || !m.clean() || m.anyMember(func(p *peer) bool { return p.linked() && p.status != nil && p.status.Copying }) {
+	isBeingCopied := func(p *peer) bool { return p.linked() && p.status != nil && p.status.Copying }
+	if !m.node.serving || !m.clean() || m.anyMember(isBeingCopied) {
 		return
 	}
-	if i := slices.IndexFunc(m.peers, func(p *peer) bool { return m.present(p) && p.status.Repair.Wanted }); i >= 0 {
+	waits := func(p *peer) bool { return m.present(p) && p.status.Repair.Wanted }
+	if i := slices.IndexFunc(m.peers, waits); i >= 0 {
 		r.turn = m.peers[i].inc
 	}
 }
 
-// onRepairFailed goes back to the old data: a standby with a damaged page is better than none.
-func (m *Machine) onRepairFailed(err error) {
-	m.repair.backOff(m.now)
-	m.repair.failure, _ = cluster.CutQuote(err.Error())
-	if m.node.cloneLacksSpace { // that error proposes make-room, which is for a node that is down
-		m.repair.failure = "no space for a clone beside the old data"
+// keepsRepairTurn reports whether the standby whose turn it is, which may be nil, still needs that.
+func (m *Machine) keepsRepairTurn(p *peer) bool {
+	if p == nil || p.status == nil {
+		return false
 	}
-	m.node.repairs, m.node.notCloned, m.node.cloneLacksSpace = false, false, false
+	return p.status.Repair.Wanted && m.now < p.statusAt+turnSilence
 }
 
-// primaryToClone is the primary, unless it is damaged and this node may have the last good copy of a page (PROTOCOL 24.4).
+// onRepairFailed goes back to the old data: a standby with a damaged page is better than none.
+func (m *Machine) onRepairFailed(err error) {
+	n := &m.node
+	m.repair.backOff(m.now)
+	m.repair.failure, _ = cluster.CutQuote(err.Error()) // a message of Postgres may contain data
+	if n.cloneLacksSpace {
+		// That error proposes make-room, which is for a node that is down.
+		m.repair.failure = "no space for a clone beside the old data"
+	}
+	n.repairs = false
+	n.notCloned = false
+	n.cloneLacksSpace = false
+}
+
+// primaryToClone returns the primary as the source of a clone, or nil. A damaged one will do only as a last resort:
+// this node has no data that could be the last good copy of a page, and the primary cannot hand over (PROTOCOL 24.4).
 func (m *Machine) primaryToClone() *peer {
 	p := m.rewindSource()
-	if p != nil && p.status.Damaged() && ((m.node.disk == cluster.DiskPresent && !m.outdated()) || p.status.Repair.Wanted) {
+	if p == nil || !p.status.Damaged() {
+		return p
+	}
+	hasUsableData := m.node.disk == cluster.DiskPresent && !m.outdated()
+	isAboutToHandOver := p.status.Repair.Wanted
+	if hasUsableData || isAboutToHandOver {
 		return nil
 	}
 	return p
 }
 
+// addDamageProblems reports this node's damage, and what the scrub or the primary's damage keeps it from.
 func (m *Machine) addDamageProblems(l *cluster.Problems) {
 	if r := m.scrub.report(); r.Running && r.Failure != "" {
 		l.Add("scrub_failed", cluster.SeverityWarning, "its pages cannot be verified: "+r.Failure, "")
 	}
-	if m.decision.rule == "R530" && m.rewindSource() != nil && m.cloneSource() == nil {
+	waitsForCloneSource := m.decision.rule == "R530" // the node table's row for that
+	if waitsForCloneSource && m.rewindSource() != nil && m.cloneSource() == nil {
 		l.Add("clone_source_damaged", cluster.SeverityError, "it needs a clone, but the primary's data is damaged",
-			"If no other node takes over, keep this volume, which may have the last good copy of those pages, and give the node an empty one")
+			"If no other node takes over, keep this volume, which may have the last good copy of those pages, "+
+				"and give the node an empty one")
 	}
 	if !m.scrub.damaged() {
 		return
 	}
-	remedy, command := "It will be repaired as soon as another node has been verified", ""
-	switch {
-	case m.tasks.inForeground(TaskClone):
-		remedy = "A clone is replacing it"
-	case m.repair.blocker != "":
-		remedy, command = m.repair.blocker, m.repair.command
-	case m.repair.failure != "":
-		command = "pgquorum reinit " + string(m.opt.Name)
-		remedy = fmt.Sprintf("Its repair has failed (%.300s), and will be repeated: `%s` does that now", m.repair.failure, command)
+	damage := m.scrub.seen.Damage
+	p := cluster.Problem{
+		Code: "data_damaged", Severity: cluster.SeverityError, Summary: damageReason, Detail: damage.String(),
 	}
-	p := cluster.Problem{Code: "data_damaged", Severity: cluster.SeverityError, Summary: damageReason, Detail: m.scrub.seen.Damage.String(), Remedy: remedy, Command: command}
+	p.Remedy, p.Command = m.damageRemedy()
 	if stalled := m.repair.blocker != "" || m.repair.failure != ""; stalled {
-		p = withReindex(p, m.scrub.seen.Damage)
+		p = withReindex(p, damage)
 	}
 	*l = append(*l, p)
 }
 
-// withReindex adds the cure for damaged indexes to a problem. The statements name relations, so they belong to its Detail.
+// damageRemedy says how far the repair is, or what the operator can do.
+func (m *Machine) damageRemedy() (remedy, command string) {
+	r := &m.repair
+	switch {
+	case m.tasks.inForeground(TaskClone):
+		return "A clone is replacing it", ""
+	case r.blocker != "":
+		return r.blocker, r.command
+	case r.failure != "":
+		command = "pgquorum reinit " + string(m.opt.Name)
+		remedy = fmt.Sprintf("Its repair has failed (%.300s), and will be repeated: `%s` does that now",
+			r.failure, command)
+		return remedy, command
+	}
+	return "It will be repaired as soon as another node has been verified", ""
+}
+
+// withReindex adds the cure for damaged indexes to a problem. The statements name relations, so they belong to its
+// Detail, which is not public.
 func withReindex(p cluster.Problem, damage cluster.Pages) cluster.Problem {
 	var statements []string
 	onlyIndexes := true
 	for _, page := range damage {
+		if page.Index == "" {
+			onlyIndexes = false
+			continue
+		}
 		statement := "`REINDEX INDEX " + page.Index + "`"
 		if page.Database != "" {
 			statement += fmt.Sprintf(" in database %q", page.Database)
 		}
-		if page.Index == "" {
-			onlyIndexes = false
-		} else if !slices.Contains(statements, statement) {
+		if !slices.Contains(statements, statement) {
 			statements = append(statements, statement)
 		}
 	}
@@ -236,7 +326,8 @@ func withReindex(p cluster.Problem, damage cluster.Pages) cluster.Problem {
 		p.Detail += "; run " + strings.Join(statements, ", ")
 	}
 	if onlyIndexes {
-		p.Remedy, p.Command = "REINDEX on the primary repairs that without loss. "+p.Remedy, "" // no program is to take the costly way
+		p.Remedy = "REINDEX on the primary repairs that without loss. " + p.Remedy
+		p.Command = "" // a script that runs this command would take the costly way
 	}
 	return p
 }

@@ -2,6 +2,13 @@
 
 package agent
 
+// A scrub reads every page of the data, to find damage before a query or a clone does (PROTOCOL 24.3). It takes long,
+// so it is no task: the shell's scrubber runs it, and has its own schedule. This file tells the scrubber when the data
+// may be read, and orders the scrubs that the cluster needs: after a clone, on command, and when a peer reports damage.
+// That last one shows whether this node is clean, and so may be the source of the peer's repair (repair.go).
+//
+// Orders and reports cross each other. So both carry two counters, by which a report shows which order it reflects.
+
 import (
 	"cmp"
 	"slices"
@@ -10,7 +17,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// ScrubOrder is what the shell's scrubber is to do, until the next order (PROTOCOL 24.3). None comes before a ScrubSeen.
+// ScrubOrder is what the shell's scrubber is to do, until the next order. None comes before a ScrubSeen.
 type ScrubOrder struct {
 	Run    bool   // the data is consistent and in use, so it may be read
 	Pass   uint64 // when this rises, a scrub begins from the start
@@ -37,23 +44,27 @@ const (
 
 // scrubState is the agent's side of the scrubber.
 type scrubState struct {
-	exists      bool
-	seen        ScrubSeen
-	order, sent ScrubOrder
+	exists bool       // a scrubber has reported; a witness has none
+	seen   ScrubSeen  // its last report about the present data
+	order  ScrubOrder // what it is to do
+	sent   ScrubOrder // the last order that was emitted
 
 	forPeer bool          // the last scrub was ordered after a peer had reported damage
 	endedAt time.Duration // when that one ended; zero: it has not
 
-	checkpointAt, checkpointEvery time.Duration
+	// On the primary; see checkpointForSuspects.
+	checkpointAt    time.Duration // the last checkpoint
+	checkpointEvery time.Duration // the wait for the next one; zero: no standby needs any
 }
 
 func (s *scrubState) damaged() bool { return len(s.seen.Damage) > 0 }
 
-// report counts a scrub as running from the moment when it is ordered.
+// report is for the status. It counts a scrub as running from the moment when it is ordered.
 func (s *scrubState) report() cluster.Scrub {
 	r := s.seen.Scrub
 	if s.exists && s.seen.Pass != s.order.Pass {
-		r.Running, r.Progress, r.Failure = true, "", ""
+		r.Running = true
+		r.Progress, r.Failure = "", "" // these are of the last scrub
 	}
 	return r
 }
@@ -64,10 +75,12 @@ func (s *scrubState) cloneBegins() {
 	s.forPeer, s.endedAt = false, 0
 }
 
+// cloned forgets all findings when other data has replaced this node's, and orders a scrub of that.
 func (s *scrubState) cloned(repair bool) {
 	s.cloneBegins()
 	s.order.Copy++
-	s.order.Repair, s.seen.Scrub = repair, cluster.Scrub{}
+	s.order.Repair = repair
+	s.seen.Scrub = cluster.Scrub{}
 }
 
 func (m *Machine) onScrubSeen(e ScrubSeen) {
@@ -88,19 +101,10 @@ func (m *Machine) scrubStep() {
 	if !s.exists {
 		return
 	}
-	wanted := m.anyMember(func(p *peer) bool { return m.present(p) && p.status.Repair.Wanted })
-	switch r := s.report(); {
-	case s.damaged() || !m.anyMember(func(p *peer) bool { return p.status.Damaged() }):
-		s.forPeer, s.endedAt = false, 0
-	case !s.forPeer, wanted && s.endedAt != 0 && m.now >= s.endedAt+cleanFor:
-		s.forPeer, s.endedAt = true, 0
-		s.order.Pass++
-	case s.endedAt == 0 && !r.Running && r.Failure == "":
-		s.endedAt = m.now
-	}
-	up := m.pg.Running && (m.node.serving || (m.following() && !m.node.copying()))
-	s.order.Run = up && m.tasks.foreground == nil && !m.electing() && !m.yields() && !m.suspended() && !m.stop.begun
-	s.order.Urgent = wanted && s.forPeer && s.endedAt == 0
+	repairWaits := m.anyMember(func(p *peer) bool { return m.present(p) && p.status.Repair.Wanted })
+	m.scrubForPeers(repairWaits)
+	s.order.Run = m.mayScrub()
+	s.order.Urgent = repairWaits && s.forPeer && s.endedAt == 0
 	if s.order != s.sent {
 		s.sent = s.order
 		m.emit(s.order)
@@ -108,32 +112,77 @@ func (m *Machine) scrubStep() {
 	m.checkpointForSuspects()
 }
 
+// scrubForPeers orders a scrub when a peer reports damage, and notes its end. If its result has expired when a repair
+// waits for it, it orders another.
+func (m *Machine) scrubForPeers(repairWaits bool) {
+	s := &m.scrub
+	if s.damaged() || !m.anyMemberIsDamaged() {
+		s.forPeer, s.endedAt = false, 0
+		return
+	}
+	hasExpired := s.endedAt != 0 && m.now >= s.endedAt+cleanFor
+	if !s.forPeer || (hasExpired && repairWaits) {
+		s.forPeer, s.endedAt = true, 0
+		s.order.Pass++
+		return
+	}
+	if r := s.report(); s.endedAt == 0 && !r.Running && r.Failure == "" {
+		s.endedAt = m.now
+	}
+}
+
+// mayScrub reports whether the data is consistent, and reading all of it would delay nothing that clients wait for.
+func (m *Machine) mayScrub() bool {
+	isProvenStandby := m.following() && !m.node.copying()
+	inUse := m.pg.Running && (m.node.serving || isProvenStandby)
+	inFailover := m.electing() || m.yields() || m.suspended()
+	busy := m.tasks.foreground != nil || m.stop.begun
+	return inUse && !inFailover && !busy
+}
+
+// anyMember reports whether a peer that is a member satisfies is. That is also called for peers without a status.
 func (m *Machine) anyMember(is func(*peer) bool) bool {
 	return slices.ContainsFunc(m.peers, func(p *peer) bool { return is(p) && m.st.Member(p.inc) != nil })
 }
 
-// clean reports whether a repair may rely on this node's data (PROTOCOL 24.5).
-func (m *Machine) clean() bool {
-	s := &m.scrub
-	return s.endedAt != 0 && m.now < s.endedAt+cleanFor && !s.damaged() && !s.seen.Suspects
+// anyMemberIsDamaged reports whether the last status of another member, however old, shows damage.
+func (m *Machine) anyMemberIsDamaged() bool {
+	return m.anyMember(func(p *peer) bool { return p.status.Damaged() })
 }
 
-// checkpointForSuspects writes the checkpoint without which a standby can make no restartpoint (PROTOCOL 24.2).
+// clean reports whether a repair may rely on this node's data. That takes a recent scrub which began after the peer had
+// reported its damage, and has found none (PROTOCOL 24.5).
+func (m *Machine) clean() bool {
+	s := &m.scrub
+	isRecent := s.endedAt != 0 && m.now < s.endedAt+cleanFor
+	return isRecent && !s.damaged() && !s.seen.Suspects
+}
+
+// checkpointForSuspects helps a standby that has found an invalid page. Replay may be about to overwrite that, so it
+// counts as damage only if it is still invalid after a later restartpoint. And a standby can make none until the
+// primary writes a checkpoint (PROTOCOL 24.2). These come less and less often, in case the standby does not replay
+// them.
 func (m *Machine) checkpointForSuspects() {
 	s := &m.scrub
-	switch {
-	case !m.node.serving || !m.anyMember(func(p *peer) bool { return p.status != nil && p.status.Scrub.Suspects && p.linked() }):
+	hasSuspects := func(p *peer) bool { return p.linked() && p.status != nil && p.status.Scrub.Suspects }
+	if !m.node.serving || !m.anyMember(hasSuspects) {
 		s.checkpointEvery = 0
-	case s.order.Run && !m.tasks.inBackground(TaskReclaimWAL) && m.dueSince(&s.checkpointAt, s.checkpointEvery):
+		return
+	}
+	if !s.order.Run || m.tasks.inBackground(TaskReclaimWAL) {
+		return
+	}
+	if m.dueSince(&s.checkpointAt, s.checkpointEvery) {
 		s.checkpointEvery = min(2*max(s.checkpointEvery, time.Second), maxCheckpointInterval)
-		m.runTask(Task{Kind: TaskReclaimWAL, Limit: 10 * time.Minute})
+		m.runTask(Task{Kind: TaskReclaimWAL, Limit: 10 * time.Minute}) // that task is just a checkpoint
 	}
 }
 
-// handleVerify has one node begin a scrub.
+// handleVerify has one node begin a scrub, for `pgquorum verify`.
 func (m *Machine) handleVerify(from cluster.Incarnation, r cluster.Request) {
 	name := cmp.Or(r.Target, m.opt.Name)
-	switch mb := m.st.MemberNamed(name); {
+	mb := m.st.MemberNamed(name)
+	switch {
 	case mb == nil || mb.Witness:
 		m.refuse(from, r, string(name)+" is not a member of this cluster that runs Postgres")
 	case mb.Inc != m.opt.Self && from == m.opt.Self && m.present(m.peers.get(mb.Inc)):
@@ -142,7 +191,9 @@ func (m *Machine) handleVerify(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, string(name)+" is not reachable")
 	default:
 		m.scrub.order.Pass++
-		m.send(from, cluster.Envelope{Status: new(m.Status())}) // before the answer: the last scrub must not pass for this one
+		// After the answer, the command watches this node's status for the end of the scrub. So one that shows it
+		// running goes first, or the last scrub could pass for this one.
+		m.send(from, cluster.Envelope{Status: new(m.Status())})
 		m.answer(from, r.ID, done(string(name)+" begins to verify its pages"))
 	}
 }
