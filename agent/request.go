@@ -143,28 +143,14 @@ func (m *Machine) failForwarded(p *peer) {
 	})
 }
 
-// onResponse handles a peer's response. The response to a dry run is for this node; the others are for an operator.
-// After a successful dry run the preconditions of the upgrade are checked again, because hours may have passed.
+// onResponse passes a peer's answer on to the operator, unless it is one that an upgrade or a restore waits for.
 func (m *Machine) onResponse(from cluster.Incarnation, a cluster.Response) {
-	m.requests.forwarded = slices.DeleteFunc(m.requests.forwarded, func(o forwardedRequest) bool { return o.id == a.ID && o.to == from })
-	u := m.upgrade.attempt
-	if u.phase != upgradeDryRun || u.dryRunNode != from || u.request.ID != a.ID {
-		m.emit(Answer{Response: a})
+	m.requests.forwarded = slices.DeleteFunc(m.requests.forwarded, func(f forwardedRequest) bool {
+		return f.id == a.ID && f.to == from
+	})
+	if m.upgrade.attempt.awaitsAnswer(from, a.ID) {
+		m.onDryRunAnswer(a)
 		return
 	}
-	why := m.whyNotUpgrade()
-	switch {
-	case u.restores():
-		m.onRestoreAnswer(a)
-	case !a.OK:
-		m.upgradeFailed("the dry run on " + string(m.st.NameOf(from)) + " failed: " + a.Reason())
-	case why != "":
-		m.upgradeFailed(why)
-	case len(u.next) > 0:
-		m.nextDryRun()
-	default:
-		m.logInfo("the dry run succeeded: " + a.Msg)
-		m.upgrade.attempt.phase, m.upgrade.attempt.dryRunPassed = upgradeInitTarget, true
-		m.runTask(initUpgradeTask(m.st))
-	}
+	m.emit(Answer{Response: a})
 }
