@@ -2,32 +2,44 @@
 
 package agent
 
+// `pgquorum pause` turns automatic failover off, and `pgquorum resume` on again. Either is one entry in raft's log,
+// which any node may propose. Unlike most entries, it does not name the state that it follows, so a duplicate does
+// harm:
+//
+//  1. A pause is proposed twice, and the first copy is committed.
+//  2. The operator gets the answer, does the work, and resumes.
+//  3. The second copy arrives, and pauses the cluster again.
+//
+// So a request is proposed only once to each raft leader, and not repeated like other proposals.
+
 import (
 	"slices"
 
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// pauseStep proposes pending pause and resume requests, and answers them once they are in the replicated state. It
-// proposes once per raft leader: a duplicate could arrive after the next request, and undo it.
+// pauseStep proposes pending pause and resume requests, and answers them once they are in the replicated state.
 func (m *Machine) pauseStep() {
-	m.requests.pauses = slices.DeleteFunc(m.requests.pauses, func(o *pendingRequest) bool {
-		pause := o.Op == cluster.OpPause
-		switch {
-		case m.st.Paused == pause && m.raftLeader != 0: // a node that is partitioned may not know the last request
-			msg := "automatic failover is on"
-			if pause {
-				msg = "automatic failover is off until pgquorum resume"
-			}
-			m.answer(o.from, o.ID, done(msg))
-			return true
-		case m.now > o.began+requestTimeout:
-			m.answer(o.from, o.ID, unknown(msgUnconfirmed))
-			return true
-		case m.raftLeader != 0 && o.term != m.term:
-			o.term = m.term
-			m.emit(Propose{Command: cluster.Command{Pause: &cluster.Pause{Paused: pause}}})
+	m.requests.pauses = slices.DeleteFunc(m.requests.pauses, m.advancePause)
+}
+
+func (m *Machine) advancePause(r *pendingRequest) (answered bool) {
+	pause := r.Op == cluster.OpPause
+	hasLeader := m.raftLeader != 0 // a node without one may be cut off, and not know of the last request
+	switch {
+	case hasLeader && m.st.Paused == pause:
+		msg := "automatic failover is on"
+		if pause {
+			msg = "automatic failover is off until pgquorum resume"
 		}
-		return false
-	})
+		m.answer(r.from, r.ID, done(msg))
+		return true
+	case m.now > r.began+requestTimeout:
+		m.answer(r.from, r.ID, unknown(msgUnconfirmed))
+		return true
+	case hasLeader && r.term != m.term:
+		r.term = m.term
+		m.emit(Propose{Command: cluster.Command{Pause: &cluster.Pause{Paused: pause}}})
+	}
+	return false
 }

@@ -2,6 +2,13 @@
 
 package agent
 
+// When a majority of the nodes is lost for good, raft can decide nothing any more. `pgquorum recover` is the way out:
+// one survivor founds a new cluster from its own data, and the old members can never join that (PROTOCOL 9.10).
+//
+// This may lose commits, and if the others are only unreachable there are two primaries. A node cannot rule either out.
+// So it refuses whenever it sees a better choice, and the command has two steps: the first only describes the loss, and
+// the second must name the old cluster's id. PID 1 then stores the new state and exits, and its next start uses that.
+
 import (
 	"cmp"
 	"crypto/sha256"
@@ -13,66 +20,96 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// recoverStep reads the end of WAL if it is unknown, and then carries out a pending recover request.
-func (m *Machine) recoverStep() {
-	o := m.requests.recovery
-	if o == nil {
+// splitBrainWarning warns of what a node cannot see: it may itself be the partitioned one.
+const splitBrainWarning = "First make sure that the others are off and stay off: " +
+	"if they are only unreachable, two databases would accept writes"
+
+// queueRecover keeps a request until this node knows which commits it has.
+func (m *Machine) queueRecover(from cluster.Incarnation, r cluster.Request) {
+	if m.requests.recovery != nil {
+		m.refuse(from, r, "another recover command is in progress")
 		return
 	}
-	if s := m.Status(); s.Known || s.Holds == cluster.HoldsDiscontinued || m.otherDataToRecover() != "" || m.now > o.began+requestTimeout {
+	m.requests.recovery = &pendingRequest{Request: r, from: from, began: m.now}
+}
+
+// recoverStep reads the end of WAL if it is unknown, and then carries out a pending recover request.
+func (m *Machine) recoverStep() {
+	r := m.requests.recovery
+	if r == nil {
+		return
+	}
+	self := m.Status()
+	knowsItsData := self.Known || self.Holds == cluster.HoldsDiscontinued || m.otherDataToRecover() != ""
+	switch {
+	case knowsItsData || m.now > r.began+requestTimeout:
 		m.requests.recovery = nil
-		m.handleRecover(o.from, o.Request, &s)
-	} else if m.tasks.foreground == nil && !m.pg.Running {
+		m.handleRecover(r.from, r.Request, &self)
+	case m.tasks.foreground == nil && !m.pg.Running:
 		m.runTask(Task{Kind: TaskInspect, Limit: 10 * time.Second})
-	} else if m.outdated() { // it has missed the election, whose fence would have read the end of its WAL
+	case m.outdated(): // it has missed the election that replaced the data, which would have read the end of its WAL
 		m.runTask(Task{Kind: TaskStop, Limit: 30 * time.Second})
 	}
 }
 
-// handleRecover starts a new cluster with this node alone (PROTOCOL 9.10). Without the old cluster's id it only reports
-// what would be lost.
-func (m *Machine) handleRecover(from cluster.Incarnation, r cluster.Request, me *cluster.Status) {
-	other := m.otherDataToRecover()
-	if other != "" { // any node with the data in use is the better choice
-		me.Eligible, me.Known, me.Position = true, true, cluster.Position{}
+// handleRecover starts a new cluster with this node alone. Without the old cluster's id it only reports what would be
+// lost. self is this node's status, which it changes.
+func (m *Machine) handleRecover(from cluster.Incarnation, r cluster.Request, self *cluster.Status) {
+	// Other data than the cluster's present one, or WAL that was reset or has lost its end, is a last resort. It counts
+	// as the lowest position, so that any reachable node with sound data is the better choice.
+	otherData := m.otherDataToRecover()
+	if otherData != "" {
+		self.Eligible = true
 	}
-	if me.Holds == cluster.HoldsDiscontinued { // and so is any whose WAL is sound
-		me.Known, me.Position = true, cluster.Position{}
+	if otherData != "" || self.Holds == cluster.HoldsDiscontinued {
+		self.Known, self.Position = true, cluster.Position{}
 	}
-	why := m.whyNotRecover(me)
+	why := m.whyNotRecover(self)
 	switch {
 	case from != m.opt.Self:
 		m.refuse(from, r, "run this command on the node that is to continue alone")
 	case why != "":
 		m.refuse(from, r, why)
 	case r.Old == "":
-		text := cluster.BackupsFirst + ". " + m.describeRecoveryLoss(me.Position, other)
-		m.answer(from, r.ID, toConfirm(done(text+". "+splitBrainWarning+". Nothing was done yet. To do it: pgquorum recover "+m.st.ClusterID)))
+		text := cluster.BackupsFirst + ". " + m.describeRecoveryLoss(self.Position, otherData) + ". " +
+			splitBrainWarning + ". Nothing was done yet. To do it: pgquorum recover " + m.st.ClusterID
+		m.answer(from, r.ID, toConfirm(done(text)))
 	case r.Old != m.st.ClusterID:
 		m.refuse(from, r, "the id of this cluster is "+m.st.ClusterID+", not "+r.Old)
 	default:
-		id := sha256.Sum256(fmt.Append(nil, m.st.ClusterID, m.opt.Self, m.opt.Boot))
-		st := m.st.Recover(m.opt.Self, hex.EncodeToString(id[:16]))
-		if other == cluster.CauseRecovery {
-			st = m.st.RecoverSuperseded(m.opt.Self, st.ClusterID, m.node.system, m.node.lineage)
-		} else if other != "" {
-			st.Election.Cause, st.Election.Target = other, m.opt.Self
-		}
-		answer := done(string(m.opt.Name) + " continues alone. Its container exits now; start it again unless a restart policy does")
+		answer := done(string(m.opt.Name) + " continues alone. Its container exits now; " +
+			"start it again unless a restart policy does")
 		answer.ID = r.ID
-		m.emit(Recover{State: st, Response: answer})
+		m.emit(Recover{State: m.recoveredState(otherData), Response: answer})
 	}
 }
 
-// otherDataToRecover returns the cause of the election in which this node can win, if it has only other data than the
-// cluster's present one (PROTOCOL 20.10, 20.14). Otherwise it returns "".
+// recoveredState is the first state of the new cluster. It has an open election, which only this node can win.
+func (m *Machine) recoveredState(otherData cluster.Cause) *cluster.State {
+	// The machine draws no random numbers, but the id of the boot is one.
+	hash := sha256.Sum256(fmt.Append(nil, m.st.ClusterID, m.opt.Self, m.opt.Boot))
+	id := hex.EncodeToString(hash[:16])
+	if otherData == cluster.CauseRecovery {
+		return m.st.RecoverSuperseded(m.opt.Self, id, m.node.system, m.node.lineage)
+	}
+	st := m.st.Recover(m.opt.Self, id)
+	if otherData != "" {
+		st.Election.Cause, st.Election.Target = otherData, m.opt.Self
+	}
+	return st
+}
+
+// otherDataToRecover is for a node that lacks the cluster's present data, but has other data from an upgrade or a
+// restore. It returns the cause of the election in which that data can win, or else "" (PROTOCOL 20.10, 20.14).
 func (m *Machine) otherDataToRecover() cluster.Cause {
-	switch holds := m.holding(); {
-	case holds != "" && m.mayRollBack():
+	holds := m.holding()
+	mayBePrimary := !m.opt.Learner && m.opt.Priority > 0
+	switch {
+	case holds != "" && m.mayRollBack(): // the copy that it keeps for --undo
 		return m.st.WayBack.UndoCause()
-	case holds == cluster.HoldsUpgraded:
+	case holds == cluster.HoldsUpgraded: // the result of a pg_upgrade with which no epoch has begun
 		return cluster.CauseUpgrade
-	case holds == cluster.HoldsSuperseded && m.node.knowsEnd() && !m.opt.Learner && m.opt.Priority > 0:
+	case holds == cluster.HoldsSuperseded && m.node.knowsEnd() && mayBePrimary: // data that no clone has replaced yet
 		return cluster.CauseRecovery
 	}
 	return ""
@@ -80,19 +117,21 @@ func (m *Machine) otherDataToRecover() cluster.Cause {
 
 // whyNotRecover returns why this node may not start a new cluster alone, or "".
 func (m *Machine) whyNotRecover(self *cluster.Status) string {
-	name, me := string(m.opt.Name), m.st.Member(m.opt.Self)
+	name := string(m.opt.Name)
+	member := m.st.Member(m.opt.Self)
 	v := m.View()
-	linked, mismatch := v.Reachable(), v.MismatchAdvice()
+	mismatch := v.MismatchAdvice()
 	switch {
 	case m.removalReason() != "":
 		return m.removalReason()
-	case mismatch != "":
+	case mismatch != "": // other nodes answer, and only refuse to link
 		return mismatch
-	case m.st.HasMajority(linked):
-		return "a majority of the nodes is reachable: " + cmp.Or(v.OtherDataAdvice(), "see pgquorum status, and pgquorum failover")
+	case m.st.HasMajority(v.Reachable()):
+		return "a majority of the nodes is reachable: " +
+			cmp.Or(v.OtherDataAdvice(), "see pgquorum status, and pgquorum failover")
 	case m.st.Phase == cluster.PhaseBlank:
 		return "this cluster has no data yet"
-	case me == nil || me.Quarantined:
+	case member == nil || member.Quarantined:
 		return name + " is not a member of the cluster any more"
 	case !self.Eligible:
 		return name + " cannot be the primary: " + self.WhyNot
@@ -100,34 +139,66 @@ func (m *Machine) whyNotRecover(self *cluster.Status) string {
 		return name + " does not know yet which commits it has: if this persists, restart its container"
 	}
 	for _, p := range m.peers {
-		mb := m.st.Member(p.inc)
-		switch {
-		case mb == nil || mb.Witness || mb.Learner || !p.linked(): // these cannot continue alone
-		case m.present(p) && p.status.Holds == cluster.HoldsSuperseded: // it has no commit of the present data
-		case m.present(p) && p.status.Holds == cluster.HoldsDiscontinued: // its position proves no commit
-		case !m.present(p) || !p.status.Known:
-			return string(mb.Name) + " is reachable too, and does not report which commits it has"
-		case p.status.Position.Compare(self.Position) > 0:
-			return string(mb.Name) + " is reachable too, and has newer commits: run the command there"
+		if why := m.whyPeerMayBeBetter(p, self.Position); why != "" {
+			return why
 		}
 	}
 	return ""
 }
 
+// whyPeerMayBeBetter returns why p may be a better survivor than this node, whose WAL ends at end, or "".
+func (m *Machine) whyPeerMayBeBetter(p *peer, end cluster.Position) string {
+	mb := m.st.Member(p.inc)
+	canContinueAlone := mb != nil && !mb.Witness && !mb.Learner
+	if !canContinueAlone || !p.linked() {
+		return ""
+	}
+	switch {
+	case m.present(p) && p.status.Holds == cluster.HoldsSuperseded: // it has no commit of the present data
+	case m.present(p) && p.status.Holds == cluster.HoldsDiscontinued: // its position proves no commit
+	case !m.present(p) || !p.status.Known:
+		return string(mb.Name) + " is reachable too, and does not report which commits it has"
+	case p.status.Position.Compare(end) > 0:
+		return string(mb.Name) + " is reachable too, and has newer commits: run the command there"
+	}
+	return ""
+}
+
 // describeRecoveryLoss describes what a recovery loses.
-func (m *Machine) describeRecoveryLoss(end cluster.Position, other cluster.Cause) string {
-	const alone = "%s would continue alone, as a new cluster, with %s. The volumes of the others can never be used with it again"
-	if other.Undoes() {
-		return fmt.Sprintf(alone, m.opt.Name, "the data from before the "+string(m.st.WayBack.Op())+": everything written since is lost")
+func (m *Machine) describeRecoveryLoss(end cluster.Position, otherData cluster.Cause) string {
+	var data string
+	switch {
+	case otherData.Undoes():
+		data = "the data from before the " + string(m.st.WayBack.Op()) + ": everything written since is lost"
+	case otherData == cluster.CauseUpgrade:
+		data = "the data that it has upgraded: only commits made on other nodes since then are lost"
+	case otherData == cluster.CauseRecovery:
+		data = "the data that it had before the last upgrade, restore or --undo: everything written since is lost"
+	case m.holding() == cluster.HoldsDiscontinued:
+		data = "data whose WAL was reset or has lost its end: it may lack any commit, and its tables may be damaged"
+	default:
+		return m.describeLostCommits(end)
 	}
-	if other == cluster.CauseUpgrade {
-		return fmt.Sprintf(alone, m.opt.Name, "the data that it has upgraded: only commits made on other nodes since then are lost")
+	return fmt.Sprintf("%s would continue alone, as a new cluster, with %s. "+
+		"The volumes of the others can never be used with it again", m.opt.Name, data)
+}
+
+// describeLostCommits describes the loss of a survivor that has the cluster's present data, with WAL up to end.
+func (m *Machine) describeLostCommits(end cluster.Position) string {
+	text := fmt.Sprintf("%s would continue alone, as a new cluster, with the commits that it has, up to %s",
+		m.opt.Name, end.LSN)
+	if n := cluster.LostBytes([]cluster.Report{{PrimaryEnd: m.node.primaryEnd}}, end); n > 0 {
+		text += fmt.Sprintf(", which is at least %s of WAL less than the last primary had", cluster.ApproxSize(n))
 	}
-	if other == cluster.CauseRecovery {
-		return fmt.Sprintf(alone, m.opt.Name, "the data that it had before the last upgrade, restore or --undo: everything written since is lost")
-	}
-	if m.holding() == cluster.HoldsDiscontinued {
-		return fmt.Sprintf(alone, m.opt.Name, "data whose WAL was reset or has lost its end: it may lack any commit, and its tables may be damaged")
+	for _, p := range m.peers {
+		mb := m.st.Member(p.inc)
+		if mb == nil || !mb.Learner || !m.present(p) {
+			continue
+		}
+		if !p.status.Known || p.status.Position.Compare(end) > 0 {
+			text += ". The read replica " + string(mb.Name) +
+				" may have newer commits, and cannot continue alone: save its data first"
+		}
 	}
 	var others []string
 	for _, mb := range m.st.Members {
@@ -135,17 +206,6 @@ func (m *Machine) describeRecoveryLoss(end cluster.Position, other cluster.Cause
 			others = append(others, string(mb.Name))
 		}
 	}
-	text := fmt.Sprintf("%s would continue alone, as a new cluster, with the commits that it has, up to %s", m.opt.Name, end.LSN)
-	if n := cluster.LostBytes([]cluster.Report{{PrimaryEnd: m.node.primaryEnd}}, end); n > 0 {
-		text += fmt.Sprintf(", which is at least %s of WAL less than the last primary had", cluster.ApproxSize(n))
-	}
-	for _, p := range m.peers {
-		if mb := m.st.Member(p.inc); mb != nil && mb.Learner && m.present(p) && (!p.status.Known || p.status.Position.Compare(end) > 0) {
-			text += ". The read replica " + string(mb.Name) + " may have newer commits, and cannot continue alone: save its data first"
-		}
-	}
-	return text + ". Commits that only " + strings.Join(others, " or ") + " had are lost, and their volumes can never be used with it again"
+	return text + ". Commits that only " + strings.Join(others, " or ") +
+		" had are lost, and their volumes can never be used with it again"
 }
-
-// splitBrainWarning warns of what a node cannot see: it may itself be the partitioned one.
-const splitBrainWarning = "First make sure that the others are off and stay off: if they are only unreachable, two databases would accept writes"

@@ -2,6 +2,13 @@
 
 package agent
 
+// An operator may run a command on any node. Those that concern who may write arrive here as a Request; package
+// operator executes the others itself. This file passes each request to its job, and carries the answer back.
+//
+// Many requests can be served only by one node, such as the primary or the raft leader, and are forwarded there. So
+// every handler takes `from`, the node on which the operator waits. A handler forwards a request only if that is this
+// node, so none goes round in circles while the nodes disagree about their roles.
+
 import (
 	"slices"
 	"time"
@@ -9,28 +16,29 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// requestTimeout is how long an operator waits for an answer.
+// requestTimeout is how long a request waits for raft or for this node, before it is answered without a result.
 const requestTimeout = 15 * time.Second
 
 const (
 	msgNoPrimary      = "no primary is serving: try again"
-	msgPrimaryDamaged = "the primary's data is damaged, and this node may have the last good copy of those pages: see pgquorum status"
 	msgUnconfirmed    = "no majority of the nodes has confirmed it; it may still take effect: see pgquorum status"
+	msgPrimaryDamaged = "the primary's data is damaged, and this node may have the last good copy of those pages: " +
+		"see pgquorum status"
 )
 
 // requestState is the operators' requests that wait for an answer, unless their job keeps them in its own state.
 type requestState struct {
-	forwarded []forwardedRequest
-	pauses    []*pendingRequest
-	recovery  *pendingRequest // waits until this node knows its end of WAL
+	forwarded []forwardedRequest // wait for another node
+	pauses    []*pendingRequest  // pause and resume; they wait for raft
+	recovery  *pendingRequest    // waits until this node knows its end of WAL
 }
 
 // pendingRequest is an operator's request that has not been answered yet.
 type pendingRequest struct {
 	cluster.Request
-	from  cluster.Incarnation
-	began time.Duration
-	term  uint64 // of the raft leader to which it was last proposed
+	from  cluster.Incarnation // the node that gets the answer
+	began time.Duration       // from when its timeout counts
+	term  uint64              // of the raft leader to which it was last proposed; zero: none
 }
 
 // forwardedRequest is a request that this node has forwarded to another one.
@@ -39,50 +47,56 @@ type forwardedRequest struct {
 	to cluster.Incarnation
 }
 
-// handleRequest dispatches an operator's request. Package operator executes those that do not concern who may write.
+// handleRequest passes a request to its job.
 func (m *Machine) handleRequest(from cluster.Incarnation, r cluster.Request) {
-	switch {
-	case m.st == nil:
+	if m.st == nil {
 		m.refuse(from, r, "this node has not joined a cluster yet: pgquorum status shows why")
-	case r.Op == cluster.OpSwitchover && (r.At != 0 || r.Cancel):
+		return
+	}
+	if r.Op == cluster.OpSwitchover && (r.At != 0 || r.Cancel) {
 		m.handleSchedule(from, r)
-	case m.joinRepair(from, r):
-	case r.Op == cluster.OpVerify:
+		return
+	}
+	if joined := m.joinRepair(from, r); joined {
+		return
+	}
+	switch r.Op {
+	case cluster.OpVerify:
 		m.handleVerify(from, r)
-	case r.Op == cluster.OpRestart:
+	case cluster.OpRestart:
 		m.handleRestart(from, r)
-	case r.Op == cluster.OpReinit:
+	case cluster.OpReinit:
 		m.handleReinit(from, r)
-	case r.Op == cluster.OpRotateKeys:
+	case cluster.OpRotateKeys:
 		m.handleRotateKeys(from, r)
-	case r.Op == cluster.OpSwitchover:
+	case cluster.OpSwitchover:
 		m.handleSwitchover(from, r)
-	case r.Op == cluster.OpPause, r.Op == cluster.OpResume:
+	case cluster.OpPause, cluster.OpResume:
 		m.requests.pauses = append(m.requests.pauses, &pendingRequest{Request: r, from: from, began: m.now})
-	case r.Op == cluster.OpAdd, r.Op == cluster.OpRemove:
+	case cluster.OpAdd, cluster.OpRemove:
 		m.handleMemberChange(from, r)
-	case r.Op == cluster.OpFailover:
+	case cluster.OpFailover:
 		m.handleFailover(from, r)
-	case r.Op == cluster.OpRecover && m.requests.recovery != nil:
-		m.refuse(from, r, "another recover command is in progress")
-	case r.Op == cluster.OpRecover:
-		m.requests.recovery = &pendingRequest{Request: r, from: from, began: m.now}
-	case r.Op == cluster.OpBackup:
+	case cluster.OpRecover:
+		m.queueRecover(from, r)
+	case cluster.OpBackup:
 		m.handleBackup(from, r)
-	case r.Op == cluster.OpReindex:
+	case cluster.OpReindex:
 		m.handleReindex(from, r)
-	case r.Op == cluster.OpMakeRoom:
+	case cluster.OpMakeRoom:
 		m.handleMakeRoom(from, r)
-	case r.Op == cluster.OpTransaction:
+	case cluster.OpTransaction:
 		m.handleXactStatus(from, r)
-	case r.Op == cluster.OpUpgrade, r.Op == cluster.OpRestore:
+	case cluster.OpUpgrade, cluster.OpRestore:
 		m.handleUpgrade(from, r)
-	case r.Op == cluster.OpDryRunUpgrade, r.Op == cluster.OpRestoreBeside:
+	case cluster.OpDryRunUpgrade, cluster.OpRestoreBeside: // these come from the primary, and not from an operator
 		m.handleDryRun(from, r)
 	default:
 		m.refuse(from, r, "this node does not support the command "+string(r.Op))
 	}
 }
+
+// The answers, one for each cluster.Outcome.
 
 func done(msg string) cluster.Response    { return cluster.OutcomeDone.Response(msg) }
 func refused(why string) cluster.Response { return cluster.OutcomeRefused.Response(why) }
@@ -96,15 +110,17 @@ func doneIf(ok bool, msg string) cluster.Response {
 	return failed(msg)
 }
 
+// toConfirm marks an answer that only shows what a command would lose. The operator has to repeat it, and accept that.
 func toConfirm(r cluster.Response) cluster.Response {
 	r.NeedsConfirmation = true
 	return r
 }
 
+// answer sends the answer to a request to the node on which it was made.
 func (m *Machine) answer(to cluster.Incarnation, id uint64, r cluster.Response) {
 	r.ID = id
 	switch to {
-	case nobody:
+	case nobody: // a scheduled switchover
 		m.onScheduledAnswer(r)
 	case m.opt.Self:
 		m.emit(Answer{Response: r})
@@ -117,16 +133,17 @@ func (m *Machine) refuse(from cluster.Incarnation, r cluster.Request, why string
 	m.answer(from, r.ID, refused(why))
 }
 
+// forward passes on a request that was made on this node. The answer arrives in onResponse.
 func (m *Machine) forward(to cluster.Incarnation, r cluster.Request) {
 	m.requests.forwarded = append(m.requests.forwarded, forwardedRequest{r.ID, to})
 	m.send(to, cluster.Envelope{Request: &r})
 }
 
-// forwardToPrimary forwards a request made on this node to the primary, and reports whether it could. A request is
-// forwarded at most once.
-func (m *Machine) forwardToPrimary(from cluster.Incarnation, r cluster.Request) bool {
+// forwardToPrimary forwards a request to the primary, if it was made on this node and another one is the primary.
+func (m *Machine) forwardToPrimary(from cluster.Incarnation, r cluster.Request) (forwarded bool) {
 	p := m.peers.get(m.st.Primary())
-	if from != m.opt.Self || m.electing() || p == nil || !p.linked() {
+	reachable := !m.electing() && p != nil && p.linked()
+	if from != m.opt.Self || !reachable {
 		return false
 	}
 	m.forward(p.inc, r)
@@ -135,11 +152,12 @@ func (m *Machine) forwardToPrimary(from cluster.Incarnation, r cluster.Request) 
 
 // failForwarded answers the requests that were forwarded to a peer that has exited.
 func (m *Machine) failForwarded(p *peer) {
-	m.requests.forwarded = slices.DeleteFunc(m.requests.forwarded, func(o forwardedRequest) bool {
-		if o.to == p.inc {
-			m.answer(m.opt.Self, o.id, unknown(string(p.name)+" exited before it could answer: see pgquorum status"))
+	m.requests.forwarded = slices.DeleteFunc(m.requests.forwarded, func(f forwardedRequest) bool {
+		if f.to != p.inc {
+			return false
 		}
-		return o.to == p.inc
+		m.answer(m.opt.Self, f.id, unknown(string(p.name)+" exited before it could answer: see pgquorum status"))
+		return true
 	})
 }
 

@@ -2,6 +2,11 @@
 
 package agent
 
+// An operator may schedule one switchover for later, for example for the night (PROTOCOL 10.6). It is kept in the
+// replicated state, so any node can take the request. The primary compares its time with its own clock, and then
+// handles it like a request for which no operator waits. If the primary has changed by then, or the switchover cannot
+// begin within cluster.ScheduleWindow, it is dropped.
+
 import (
 	"cmp"
 	"slices"
@@ -13,12 +18,16 @@ import (
 // scheduleRetry is how often a scheduled switchover that was refused is tried again, within its window.
 const scheduleRetry = 10 * time.Second
 
-// scheduleState belongs to switchovers that are requested for later (PROTOCOL 10.6).
+// nobody is the sender of a request that no operator waits for.
+const nobody cluster.Incarnation = 0
+
+// scheduleState belongs to switchovers that are requested for later.
 type scheduleState struct {
 	requests []*scheduleRequest
-	refusal  string // why the last attempt failed
+	refusal  string // on the primary: why the last attempt at the scheduled switchover failed
 }
 
+// scheduleRequest is an operator's request that waits until its command has been applied.
 type scheduleRequest struct {
 	pendingRequest
 	command cluster.Schedule
@@ -26,75 +35,105 @@ type scheduleRequest struct {
 
 // handleSchedule schedules a switchover, or cancels the scheduled one.
 func (m *Machine) handleSchedule(from cluster.Incarnation, r cluster.Request) {
-	c, why := cluster.Schedule{Was: m.st.ScheduledID(), Outcome: "an operator cancelled it"}, ""
-	mb := m.st.MemberNamed(r.Target)
-	switch {
-	case m.st.Level < cluster.LevelConfig:
-		why = msgUpdateFirst
-	case r.Cancel && m.st.Scheduled == nil:
-		why = "no switchover is scheduled"
-	case r.Cancel:
-	case r.Target != "" && (mb == nil || mb.Witness || mb.Learner):
-		why = string(r.Target) + " is not a member of this cluster that can be the primary"
-	case mb != nil && mb.Inc == m.st.Primary():
-		why = string(r.Target) + " is the primary already"
-	case m.st.Phase != cluster.PhasePromoted:
-		why = msgNoPrimary
-	default:
-		c.Outcome, c.Next = "", &cluster.ScheduledSwitchover{ID: r.ID, At: r.At, From: m.st.Primary(), Target: r.Target, MayLoseSlots: r.MayLoseSlots}
-	}
-	if why != "" {
+	if why := m.whyNotSchedule(r); why != "" {
 		m.refuse(from, r, why)
 		return
 	}
-	m.schedule.requests = append(m.schedule.requests, &scheduleRequest{pendingRequest{Request: r, from: from, began: m.now}, c})
+	command := cluster.Schedule{Was: m.st.ScheduledID()}
+	if r.Cancel {
+		command.Outcome = "an operator cancelled it"
+	} else {
+		command.Next = &cluster.ScheduledSwitchover{
+			ID: r.ID, At: r.At, From: m.st.Primary(), Target: r.Target, MayLoseSlots: r.MayLoseSlots,
+		}
+	}
+	pending := pendingRequest{Request: r, from: from, began: m.now}
+	m.schedule.requests = append(m.schedule.requests, &scheduleRequest{pending, command})
 }
 
-// scheduleStep proposes those requests, and answers them. Like pauseStep, it proposes once per raft leader.
+// whyNotSchedule returns why a request is refused, or "". Whether the target is healthy matters only when it is due.
+func (m *Machine) whyNotSchedule(r cluster.Request) string {
+	mb := m.st.MemberNamed(r.Target)
+	canBePrimary := mb != nil && !mb.Witness && !mb.Learner
+	switch {
+	case m.st.Level < cluster.LevelConfig:
+		return msgUpdateFirst
+	case r.Cancel && m.st.Scheduled == nil:
+		return "no switchover is scheduled"
+	case r.Cancel:
+		return ""
+	case r.Target != "" && !canBePrimary:
+		return string(r.Target) + " is not a member of this cluster that can be the primary"
+	case mb != nil && mb.Inc == m.st.Primary():
+		return string(r.Target) + " is the primary already"
+	case m.st.Phase != cluster.PhasePromoted:
+		return msgNoPrimary
+	}
+	return ""
+}
+
+// scheduleStep proposes the pending requests, and answers them.
 func (m *Machine) scheduleStep() {
-	m.schedule.requests = slices.DeleteFunc(m.schedule.requests, func(o *scheduleRequest) bool {
-		var answer cluster.Response
-		switch now, next := m.st.ScheduledID(), o.command.Next; {
-		case next == nil && now == 0:
-			answer = done("the scheduled switchover is cancelled")
-		case next != nil && now == next.ID:
-			answer = done("the switchover is scheduled for " + next.Time() + "; pgquorum switchover --cancel cancels it")
-		case now != o.command.Was:
-			answer = refused("the scheduled switchover was changed meanwhile")
-		case m.now > o.began+requestTimeout:
-			answer = unknown(msgUnconfirmed)
-		case m.raftLeader != 0 && o.term != m.term:
-			o.term = m.term
-			m.emit(Propose{Command: cluster.Command{Schedule: &o.command}})
+	m.schedule.requests = slices.DeleteFunc(m.schedule.requests, func(r *scheduleRequest) bool {
+		answer := m.advanceScheduleRequest(r)
+		if answer != nil {
+			m.answer(r.from, r.ID, *answer)
 		}
-		if answer.Outcome != "" {
-			m.answer(o.from, o.ID, answer)
-		}
-		return answer.Outcome != ""
+		return answer != nil
 	})
+}
+
+// advanceScheduleRequest returns the answer to a request, or nil if there is none yet. It proposes the command only
+// once to each raft leader, because a late duplicate could bring back a switchover that has been cancelled since.
+func (m *Machine) advanceScheduleRequest(r *scheduleRequest) *cluster.Response {
+	scheduled, wanted := m.st.ScheduledID(), r.command.Next
+	switch {
+	case wanted == nil && scheduled == 0:
+		return new(done("the scheduled switchover is cancelled"))
+	case wanted != nil && scheduled == wanted.ID:
+		return new(done("the switchover is scheduled for " + wanted.Time() + "; pgquorum switchover --cancel cancels it"))
+	case scheduled != r.command.Was:
+		return new(refused("the scheduled switchover was changed meanwhile"))
+	case m.now > r.began+requestTimeout:
+		return new(unknown(msgUnconfirmed))
+	case m.raftLeader != 0 && r.term != m.term:
+		r.term = m.term
+		m.emit(Propose{Command: cluster.Command{Schedule: &r.command}})
+	}
+	return nil
 }
 
 // onWallClock lets the primary begin the scheduled switchover, or drop it.
 func (m *Machine) onWallClock(e WallClock) {
-	if m.st == nil || !m.serves() || m.stop.begun || m.handover.active() {
+	if m.st == nil || !m.serves() {
 		return
 	}
-	switch due, obsolete := m.st.ScheduledDue(e.UnixMS); {
-	case obsolete != "":
-		if m.st.Scheduled.From == m.opt.Self && m.schedule.refusal != "" {
-			obsolete += ": " + m.schedule.refusal
-		}
-		m.propose("unschedule", cluster.Command{Schedule: &cluster.Schedule{Was: m.st.ScheduledID(), Outcome: obsolete}})
-	case !due:
+	if m.stop.begun || m.handover.active() {
+		return
+	}
+	isTime, whyObsolete := m.st.ScheduledDue(e.UnixMS)
+	if whyObsolete != "" {
+		m.dropScheduled(whyObsolete)
+		return
+	}
+	if !isTime {
 		m.schedule.refusal = ""
-	case m.due("scheduled", scheduleRetry):
-		w := m.st.Scheduled
-		m.switchoverOnPrimary(nobody, cluster.Request{Op: cluster.OpSwitchover, Target: w.Target, MayLoseSlots: w.MayLoseSlots, At: w.At})
+		return
+	}
+	if m.due("scheduled", scheduleRetry) {
+		s := m.st.Scheduled
+		r := cluster.Request{Op: cluster.OpSwitchover, Target: s.Target, MayLoseSlots: s.MayLoseSlots, At: s.At}
+		m.switchoverOnPrimary(nobody, r)
 	}
 }
 
-// nobody is the sender of a request that no operator waits for.
-const nobody cluster.Incarnation = 0
+// dropScheduled takes the scheduled switchover out of the replicated state. The history records why.
+func (m *Machine) dropScheduled(why string) {
+	if m.st.Scheduled.From == m.opt.Self && m.schedule.refusal != "" {
+		why += ": " + m.schedule.refusal
+	}
+	m.propose("unschedule", cluster.Command{Schedule: &cluster.Schedule{Was: m.st.ScheduledID(), Outcome: why}})
+}
 
 // onScheduledAnswer takes the answer to a scheduled switchover.
 func (m *Machine) onScheduledAnswer(r cluster.Response) {

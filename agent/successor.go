@@ -2,6 +2,11 @@
 
 package agent
 
+// Before a planned change, the primary chooses its target: the standby that gets all WAL, and is favoured in the
+// election that follows. A bad choice would stop a healthy primary for a node that cannot serve, so the target must be
+// a synchronous standby that streams and reports no obstacle. Among those, the one with the fewest shortcomings is
+// best, and then the one that is least behind.
+
 import (
 	"cmp"
 	"math"
@@ -9,38 +14,64 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// chooseTarget chooses the next primary. If name is not empty, it can only be that node.
+// notStreaming is the reason of whyNotTarget for a standby that is fit in every other way.
+const notStreaming = "not streaming"
+
+// chooseTarget chooses the next primary. If name is not empty, it can only be that node. If there is none, it returns
+// zero and the reason.
 func (m *Machine) chooseTarget(name cluster.NodeName) (cluster.Incarnation, string) {
+	if name != "" {
+		return m.namedTarget(name)
+	}
 	var best *peer
-	var bestHas cluster.Sender
+	var bestSender cluster.Sender
 	for _, p := range m.peers {
 		mb := m.st.Member(p.inc)
-		if mb == nil || (name != "" && mb.Name != name) {
+		if mb == nil {
 			continue
 		}
-		why, has := m.whyNotTarget(p, mb)
-		if why == "" && name != "" && p.status.Damaged() && !m.scrub.damaged() && !m.st.Paused {
+		why, sender := m.whyNotTarget(p, mb)
+		if why != "" {
+			continue
+		}
+		if best == nil || m.isBetterTarget(p, sender, best, bestSender) {
+			best, bestSender = p, sender
+		}
+	}
+	if best == nil {
+		return 0, "no standby can take over"
+	}
+	return best.inc, ""
+}
+
+func (m *Machine) isBetterTarget(a *peer, senderA cluster.Sender, b *peer, senderB cluster.Sender) bool {
+	if penaltyA, penaltyB := a.status.CandidatePenalty(), b.status.CandidatePenalty(); penaltyA != penaltyB {
+		return penaltyA < penaltyB
+	}
+	return m.pg.compareStandbys(senderA, senderB) > 0
+}
+
+// namedTarget returns the target that an operator has named, or zero and why it cannot take over.
+func (m *Machine) namedTarget(name cluster.NodeName) (cluster.Incarnation, string) {
+	for _, p := range m.peers {
+		mb := m.st.Member(p.inc)
+		if mb == nil || mb.Name != name {
+			continue
+		}
+		why, _ := m.whyNotTarget(p, mb)
+		wouldHandBack := p.status.Damaged() && !m.scrub.damaged() && !m.st.Paused
+		if why == "" && wouldHandBack {
 			why = damageReason + ", so it may hand over again unless failover is paused"
 		}
 		if why != "" {
-			if name != "" {
-				return 0, string(name) + " cannot take over: " + why
-			}
-			continue
+			return 0, string(name) + " cannot take over: " + why
 		}
-		if best == nil || cmp.Or(cmp.Compare(best.status.CandidatePenalty(), p.status.CandidatePenalty()), m.pg.compareStandbys(has, bestHas)) > 0 {
-			best, bestHas = p, has
-		}
+		return p.inc, ""
 	}
-	switch {
-	case best != nil:
-		return best.inc, ""
-	case name == m.opt.Name:
+	if name == m.opt.Name {
 		return 0, string(name) + " is the primary already"
-	case name != "":
-		return 0, string(name) + " is not a member of this cluster"
 	}
-	return 0, "no standby can take over"
+	return 0, string(name) + " is not a member of this cluster"
 }
 
 // reconnectingTarget returns a standby that could take over but for a stream that ended a moment ago, or 0. Each change
@@ -48,10 +79,11 @@ func (m *Machine) chooseTarget(name cluster.NodeName) (cluster.Incarnation, stri
 func (m *Machine) reconnectingTarget(name cluster.NodeName) cluster.Incarnation {
 	for _, p := range m.peers {
 		mb := m.st.Member(p.inc)
-		if mb == nil || (name != "" && mb.Name != name) || p.streamedAt == 0 || m.overdue(p.streamedAt, targetCatchUpTimeout) {
+		if mb == nil || (name != "" && mb.Name != name) {
 			continue
 		}
-		if why, _ := m.whyNotTarget(p, mb); why == notStreaming {
+		streamedLately := p.streamedAt != 0 && !m.overdue(p.streamedAt, targetCatchUpTimeout)
+		if why, _ := m.whyNotTarget(p, mb); why == notStreaming && streamedLately {
 			return p.inc
 		}
 	}
@@ -61,22 +93,25 @@ func (m *Machine) reconnectingTarget(name cluster.NodeName) cluster.Incarnation 
 // recordStreams notes which members stream from this primary.
 func (m *Machine) recordStreams() {
 	for _, p := range m.peers {
-		if mb := m.st.Member(p.inc); mb != nil {
-			if _, streams := m.walSenderOf(mb); streams {
-				p.streamedAt = m.now
-			}
+		mb := m.st.Member(p.inc)
+		if mb == nil {
+			continue
+		}
+		if _, streams := m.walSenderOf(mb); streams {
+			p.streamedAt = m.now
 		}
 	}
 }
 
-// compareStandbys compares two standbys. If both have almost all WAL, it compares their replay positions; otherwise
-// their flush positions.
+// compareStandbys is positive if a could take over sooner than b. If both have almost all WAL, what remains is their
+// replay. Otherwise the one that has flushed more is ahead.
 func (f *Facts) compareStandbys(a, b cluster.Sender) int {
-	flush := cmp.Compare(a.Flush, b.Flush)
-	if min(a.Flush, b.Flush)+cluster.SegmentBytes <= f.Position.LSN {
-		return flush
+	byFlush := cmp.Compare(a.Flush, b.Flush)
+	oneIsFarBehind := min(a.Flush, b.Flush)+cluster.SegmentBytes <= f.Position.LSN
+	if oneIsFarBehind {
+		return byFlush
 	}
-	return cmp.Or(cmp.Compare(a.Replay, b.Replay), flush)
+	return cmp.Or(cmp.Compare(a.Replay, b.Replay), byFlush)
 }
 
 // whyNotTarget returns why a peer cannot take over. If it can, it returns "" and the peer's WAL sender.
@@ -99,36 +134,40 @@ func (m *Machine) whyNotTarget(p *peer, mb *cluster.Member) (string, cluster.Sen
 		return "its postgres is still starting", none
 	case p.status.Barred:
 		return "other nodes could not follow it, or its pg_hba.conf is wrong: see its TROUBLE in pgquorum status", none
-	case p.status.Lacks && !m.image.lacks:
+	case p.status.Lacks && !m.image.lacks: // an extension or a library (PROTOCOL 5.4.f)
 		return "its image lacks what clients use: see pgquorum status", none
 	}
-	if has, streams := m.walSenderOf(mb); streams {
-		return "", has
+	if sender, streams := m.walSenderOf(mb); streams {
+		return "", sender
 	}
 	return notStreaming, none
 }
 
-const notStreaming = "not streaming"
-
-// walSenderOf returns a member's WAL sender, if the member streams from this primary.
-func (m *Machine) walSenderOf(mb *cluster.Member) (has cluster.Sender, streams bool) {
+// walSenderOf returns a member's WAL sender as of the last poll, if the member streams from this primary in this epoch.
+func (m *Machine) walSenderOf(mb *cluster.Member) (sender cluster.Sender, streams bool) {
 	name := cluster.SyncName(mb.Name, mb.Inc, m.epoch())
 	for _, s := range m.pg.Senders {
 		if s.App == name && s.State == "streaming" {
 			return s, true
 		}
 	}
-	return has, false
+	return cluster.Sender{}, false
 }
 
-// successor returns the best standby that can take over and fits, or zero.
+// successor returns the standby with the fewest shortcomings among those that can take over and satisfy fits, or zero.
+// Unlike chooseTarget, it does not compare their positions.
 func (m *Machine) successor(fits func(*peer) bool) (best cluster.Incarnation) {
-	least := math.MaxInt
+	leastPenalty := math.MaxInt
 	for _, p := range m.peers {
-		if mb := m.st.Member(p.inc); mb != nil {
-			if why, _ := m.whyNotTarget(p, mb); why == "" && fits(p) && p.status.CandidatePenalty() < least {
-				best, least = p.inc, p.status.CandidatePenalty()
-			}
+		mb := m.st.Member(p.inc)
+		if mb == nil {
+			continue
+		}
+		if why, _ := m.whyNotTarget(p, mb); why != "" || !fits(p) {
+			continue
+		}
+		if penalty := p.status.CandidatePenalty(); penalty < leastPenalty {
+			best, leastPenalty = p.inc, penalty
 		}
 	}
 	return best

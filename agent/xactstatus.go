@@ -2,6 +2,10 @@
 
 package agent
 
+// A client that loses its connection during COMMIT does not know the outcome. If it has taken an id for its transaction
+// before, it can ask any node afterwards. The answer is in the WAL of the serving primary, so the request is forwarded
+// there, and a TaskXactStatus looks it up (PROTOCOL 17).
+
 import (
 	"slices"
 	"time"
@@ -14,19 +18,24 @@ const (
 	msgXactLookupBusy = "another transaction is being looked up: try again"
 )
 
-// handleXactStatus finds out whether a transaction was committed. Only a serving primary can know; any other node
-// forwards the request. Unauthenticated clients may ask (PROTOCOL 17.5).
+// handleXactStatus starts the lookup on a serving primary, or forwards the request.
 func (m *Machine) handleXactStatus(from cluster.Incarnation, r cluster.Request) {
 	id, err := cluster.ParseTransactionID(r.Transaction)
-	switch {
-	case err != nil:
+	if err != nil {
 		m.answer(from, r.ID, failed(err.Error()))
-	case slices.ContainsFunc(m.tasks.background, func(r *runningTask) bool { return r.Kind == TaskXactStatus && r.Peer == from }):
+		return
+	}
+	// Unauthenticated clients may ask, so each node gets only one lookup at a time (PROTOCOL 17.5).
+	isForSameNode := func(t *runningTask) bool { return t.Kind == TaskXactStatus && t.Peer == from }
+	if slices.ContainsFunc(m.tasks.background, isForSameNode) {
 		m.answer(from, r.ID, unknown(msgXactLookupBusy))
-	case m.serves() && !m.handover.active():
+		return
+	}
+	if m.serves() && !m.handover.active() {
 		m.runTask(Task{Kind: TaskXactStatus, Limit: xactStatusTimeout, Peer: from, Request: r, Transaction: id})
-	case m.forwardToPrimary(from, r):
-	default:
+		return
+	}
+	if forwarded := m.forwardToPrimary(from, r); !forwarded {
 		m.answer(from, r.ID, unknown(msgNoPrimary))
 	}
 }
@@ -34,16 +43,16 @@ func (m *Machine) handleXactStatus(from cluster.Incarnation, r cluster.Request) 
 // onXactStatusDone answers the request. What a primary has read counts only if it still serves the same epoch: the next
 // one may have another history (PROTOCOL 17.4).
 func (m *Machine) onXactStatusDone(t *runningTask, e Done) {
-	f := e.Result.Fate
+	status := e.Result.Fate
 	switch {
 	case !m.serves() || t.Epoch != m.epoch():
-		f = cluster.XactStatus{Why: msgNoPrimary}
+		status = cluster.XactStatus{Why: msgNoPrimary}
 	case e.Err != nil: // the error itself goes only to the log
-		f = cluster.XactStatus{Why: "the lookup failed on the primary (see its log): try again"}
+		status = cluster.XactStatus{Why: "the lookup failed on the primary (see its log): try again"}
 	}
-	answer := unknown
-	if f.Known {
-		answer = done
+	answer := unknown(status.String())
+	if status.Known {
+		answer = done(status.String())
 	}
-	m.answer(t.Peer, t.Request.ID, answer(f.String()))
+	m.answer(t.Peer, t.Request.ID, answer)
 }
