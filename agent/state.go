@@ -2,21 +2,25 @@
 
 package agent
 
-// nodeState is what the machine knows about its own Postgres, grouped by lifetime: what belongs to an epoch, an
-// election or one run of Postgres is reset together, as one value. Each part is defined in the file of its job.
+// Much of what a node knows is true only for one epoch, one election or one run of Postgres. A field that outlives its
+// time is a bug that shows only in a later failover. So these fields are grouped by lifetime, and each group is reset
+// as one value: a new field needs only to be put into the right one. The groups are embedded, so other files write
+// m.node.serving, and not m.node.epochState.admissionState.serving.
+
+// nodeState is what the machine knows about its own Postgres. Each part is defined in the file of its job.
 type nodeState struct {
 	epochState
 	electionState
 	runState
 
-	// Since PID 1 started.
+	// These last until PID 1 exits.
 	dataDirState
 	postgresHistory
 	problems
 	upstream upstream
 }
 
-// epochState is reset when an epoch begins.
+// epochState is reset when an epoch begins, by newEpoch.
 type epochState struct {
 	retryState
 
@@ -30,8 +34,8 @@ type epochState struct {
 	rounds           speedRounds
 	slowPrimary      slowPrimary
 	closedPrimary    closedPrimary
-	deferredAttaches []deferredAttach // see deferAttach
-	lateTargets      int              // switchovers whose target did not catch up
+	deferredAttaches []deferredAttach // standbys' requests that wait for the gate to close, or for the promotion
+	lateTargets      int              // switchovers whose target did not catch up; each doubles the next one's wait
 	analyzed         bool             // no statistics are missing since an upgrade
 	imageChecked     bool             // a TaskCheckImage has succeeded
 
@@ -40,13 +44,13 @@ type epochState struct {
 	loggedRefusal bool // the primary has refused our position, and the log has warned of it
 }
 
-// electionState is reset when a phase or an election begins.
+// electionState is reset when a phase or an election begins, by newPhase.
 type electionState struct {
 	catchUpState
 	electionUpgrade
 }
 
-// runState is reset when Postgres exits.
+// runState is reset when Postgres exits, by resetRunState.
 type runState struct {
 	suspension
 	gateControl
@@ -54,5 +58,5 @@ type runState struct {
 	readers            readerState
 	commitProbes       commitProbes
 	backgroundRetries  backgroundRetries
-	loggedUnresponsive bool
+	loggedUnresponsive bool // the log has warned that Postgres is stuck, and has not reported the end of that
 }
