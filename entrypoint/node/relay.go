@@ -33,11 +33,15 @@ func (r relayNode) linkedDataNode(name cluster.NodeName) *cluster.Member {
 	if state == nil || links == nil {
 		return nil
 	}
+	return linkedDataMember(state, links.Links(), name)
+}
+
+func linkedDataMember(state *cluster.State, links []transport.LinkInfo, name cluster.NodeName) *cluster.Member {
 	member := state.MemberNamed(name)
 	if member == nil || member.Witness {
 		return nil
 	}
-	isLinked := slices.ContainsFunc(links.Links(), func(l transport.LinkInfo) bool { return l.Peer.Node == member.Inc })
+	isLinked := slices.ContainsFunc(links, func(l transport.LinkInfo) bool { return l.Peer.Node == member.Inc })
 	if !isLinked {
 		return nil
 	}

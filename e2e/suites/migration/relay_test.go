@@ -7,6 +7,7 @@ package migration
 import (
 	"crypto/tls"
 	"encoding/binary"
+	"fmt"
 	"io"
 	"net"
 	"strings"
@@ -28,7 +29,7 @@ const otherUserScript = `docker compose exec -T -u nobody db sh -c 'for role in 
 
 const otherUserLogins = "shop/=t shop/secret=t postgres/= postgres/secret= guarded/= guarded/secret=t pgquorum_local/= pgquorum_local/secret="
 
-// besideStandby is a swapped project whose gateway has only the sockets of db2, as on the second of three machines.
+// besideStandby is a project whose gateway has only the sockets of db2, as on the second of three machines.
 type besideStandby struct{ *harness.Project }
 
 const inGateway = "docker compose exec -T db "
@@ -37,35 +38,30 @@ const inGateway = "docker compose exec -T db "
 // gains a login by that (PROTOCOL 16.42).
 func TestSocketBesideStandby(t *testing.T) {
 	needs.Declare(t, needs.Long)
-	p := besideStandby{harness.NewProject(t, "e2e/testdata/shop", "18")}
-	p.Sh("docker compose up -d")
-	p.Sh(`printf '%s\n' 'local all shop trust' 'local all guarded scram-sha-256' 'local all all peer' 'host all looped 127.0.0.1/32 trust' \
-		'host all looped ::1/128 trust' 'host all all all scram-sha-256' | ` + inGateway + `sh -c 'cat >$PGDATA/pg_hba.conf'`)
-	p.Sh(inGateway + `psql -U shop -c "create user postgres; create user looped; create user guarded password 'secret';
-		create table orders as select repeat('x', 500) from generate_series(1, 100000); select pg_reload_conf()"`)
-	p.Swap("")
-	p.Sh(inGateway + "pgquorum status --wait")
-	p.Sh(`sed -i -e '\#/run/pgquorum-nodes/db[13]#d' -e 's#/run/pgquorum-nodes/db2#/run/pgquorum-nodes/db-node#' compose.override.yml
-		docker compose up -d --no-deps --wait db`)
-	mounted, primary := p.Sh(inGateway+"ls /run/pgquorum-nodes"), p.Primary("db")
-	if mounted != "db-node" || primary != "db1" {
-		t.Fatalf("the gateway has the sockets of %q, and the primary is %s", mounted, primary)
+	p := besideStandby{harness.NewProject(t, "e2e/testdata/relay", "18")}
+	p.Sh(fmt.Sprintf(`printf '%%s\n' RELAY_IMAGE=%s RELAY_SECRET=%s RELAY_GATEWAY_KEY=%s >>.env; docker compose up -d`,
+		harness.Image(), harness.ASecret, harness.AnotherSecret))
+	p.Await(inGateway+"pg_isready", "accepting connections")
+	primary := p.Primary("db")
+	if primary != "db1" {
+		t.Fatalf("the primary is %s", primary)
 	}
 
 	// Root can act as postgres on any server, and the relay does that for it.
 	relayedLogins := strings.Replace(wantedLogins, "postgres/= postgres/secret=", "postgres/=t postgres/secret=t", 1)
 	p.checkLogins("beside a standby", relayedLogins)
-	p.expect("pg_isready", "accepting connections")
 	p.expect("pgquorum psql -Atc \"select 'from ' || coalesce(host(inet_client_addr()), 'the socket')\"", "from the socket")
-	p.expect("pgquorum config set work_mem=9MB", "changes work_mem")
 	p.checkCancel("-U shop")
 	p.checkCancel("-h localhost -U looped shop")
-	p.expect(`bash -c 'pg_dumpall -U shop | (sleep 8; grep -c ^xxx)'`, "100000") // a reader that pauses, as less does
-	p.checkLargeStreams()
 	p.checkStrangers()
+	p.Sh(inGateway + "pgquorum status --wait")
+	p.expect("pgquorum config set work_mem=9MB", "changes work_mem")
+	p.expect(`psql -U shop -c "create table orders as select repeat('x', 500000) from generate_series(1, 100)"`, "SELECT 100")
+	p.expect(`bash -c 'pg_dumpall -U shop | (sleep 8; echo rows=$(grep -c ^xxx))'`, "rows=100") // a reader that pauses, as less does
+	p.checkLargeStreams()
 
 	p.switchOverDuringSession("db3")
-	p.expect(`bash -c 'pg_dumpall -U shop | grep -c ^xxx'`, "100000")
+	p.expect(`bash -c 'echo rows=$(pg_dumpall -U shop | grep -c ^xxx)'`, "rows=100")
 	p.switchOverDuringSession("db2")
 	p.checkLogins("beside the primary", wantedLogins)
 	p.switchOverDuringSession("db1")
@@ -132,7 +128,7 @@ func (p besideStandby) checkSilentPrimary() {
 	p.startSession("-U shop")
 	p.Sh("docker compose pause db1")
 	p.awaitSessionEnd("closed the connection")
-	p.Await(inGateway+"psql -U shop -c 'delete from orders'", "DELETE 100000")
+	p.Await(inGateway+"psql -U shop -c 'delete from orders'", "DELETE 100")
 	p.Sh("docker compose unpause db1")
 }
 
@@ -169,7 +165,7 @@ func (p besideStandby) checkStrangers() {
 	p.expect("stat -c %a /run/pgquorum-nodes/db-node/pgquorum-relay.sock", "600")
 
 	const relayProtocol = "pgquorum-relay/1"
-	secret, gatewayKey := p.key("secret"), p.key("gateway_key")
+	secret, gatewayKey := p.key(harness.ASecret), p.key(harness.AnotherSecret)
 	for _, c := range []struct {
 		name      string
 		identity  *certs.Identity
@@ -194,9 +190,9 @@ func (p besideStandby) checkStrangers() {
 	}
 }
 
-func (p besideStandby) key(name string) certs.Key {
+func (p besideStandby) key(secret string) certs.Key {
 	p.T.Helper()
-	key, err := certs.StretchKey(p.Sh("docker compose exec -T db1 cat /run/secrets/db_pgquorum_"+name), "")
+	key, err := certs.StretchKey(secret, "")
 	if err != nil {
 		p.T.Fatal(err)
 	}
