@@ -63,7 +63,7 @@ func (g *Gateway) withAdvice(ctx context.Context, message string) string {
 	return strings.TrimSuffix(message+": "+g.opt.Advice(ctx), ": ")
 }
 
-// keepAlive detects dead peers.
+// keepAlive detects dead servers, and dead clients unless Postgres has settings for that.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 30 * time.Second, Interval: 10 * time.Second, Count: 3}
 
 // maxOpenFiles returns the process's limit on file descriptors.
@@ -109,6 +109,8 @@ func (g *Gateway) accept(ctx context.Context, ln net.Listener, d PortKind, runni
 // connection, which shrinks to 4 kB only while the frames are small.
 func (g *Gateway) serveClient(ctx context.Context, client *net.TCPConn, d PortKind) {
 	defer func() { _ = client.Close() }()
+	socket := g.clientSockets.add(client)
+	defer g.clientSockets.remove(socket)
 	s, first := g.routeClient(ctx, client, d)
 	if s == nil {
 		return
@@ -126,7 +128,6 @@ func (g *Gateway) serveClient(ctx context.Context, client *net.TCPConn, d PortKi
 // routeClient returns the connection to relay, and the client's first packet. It returns nil once it has rejected the
 // client, or served it as a preserved session.
 func (g *Gateway) routeClient(ctx context.Context, client *net.TCPConn, d PortKind) (s *proxyConn, first []byte) {
-	_ = client.SetKeepAliveConfig(keepAlive) // on failure, a dead peer is just detected later
 	first = g.readStartupPacket(ctx, client)
 	if first == nil {
 		return nil, nil // a TCP health check costs the server nothing

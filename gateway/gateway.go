@@ -68,6 +68,8 @@ type Gateway struct {
 
 	preAuth *connlimit.Limit // server connections held by unauthenticated clients
 
+	clientSockets *clientSockets
+
 	ownCertificate atomic.Pointer[tls.Certificate] // the user's; nil: clients get the cluster's
 
 	trustLostWarning sync.Once
@@ -124,6 +126,7 @@ func New(opt Options) *Gateway {
 	g.linkCancels, g.directory = map[cluster.NodeName]context.CancelFunc{}, newDirectory(opt)
 	g.linkErrors, g.sessions, g.pendingLookups = map[cluster.NodeName]string{}, map[string]*clientSession{}, map[uint64]pendingLookup{}
 	g.orphans, g.relayedCancels = map[cluster.NodeName][]orphan{}, map[string]chan struct{}{}
+	g.clientSockets = newClientSockets()
 	g.m.maxLag = opt.MaxLag
 	g.m.SetStandingSpares(opt.Spares)
 	g.spares = spareKeeper{g: g, sets: map[cluster.NodeName]*spareSet{}, times: defaultSpareTimes}
@@ -156,6 +159,7 @@ func (g *Gateway) Run(ctx context.Context, listeners map[PortKind]net.Listener) 
 	defer g.directory.book.Flush()
 	var clients sync.WaitGroup
 	clients.Go(func() { g.watchPath(ctx) })
+	clients.Go(func() { g.clientSockets.run(ctx) })
 	for d, ln := range listeners {
 		clients.Go(func() { cancel(g.accept(ctx, ln, d, &clients)) })
 	}

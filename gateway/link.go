@@ -168,6 +168,7 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 			nodes = m.Nodes
 			g.addNodes(nodes)
 		}
+		g.clientSockets.learn(m)
 		g.handleNodeEvent(UpdateReceived{Node: n.Name, Link: id, News: m})
 		if m.Writes && nodes != nil && g.trustsNodeList(n.Name) { // only the primary is sure to know of removals
 			g.removeNodes(nodes)

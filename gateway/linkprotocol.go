@@ -44,6 +44,8 @@ type NodeUpdate struct {
 	ReaderLogins bool `json:"reader_logins,omitempty"` // or only to see the user's certificate
 	FindsCommits bool `json:"finds_commits,omitempty"` // LoginLookup.Commits is served
 
+	ClientTCP *clientauth.TCPSettings `json:"client_tcp,omitempty"` // of its Postgres; nil: it has none, or is too old
+
 	Cancels []RelayedCancel `json:"cancels,omitempty"` // from other gateways
 
 	Login *LoginInfo    `json:"login,omitempty"` // response to a login lookup; the other fields are unset

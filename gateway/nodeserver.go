@@ -71,6 +71,8 @@ type NodeServer struct {
 	Commits commitFinder
 	// Query, if set, returns the last value of statements in a database. It spares gateways a login to check for changed routines.
 	Query func(ctx context.Context, database, sql string) (string, error)
+	// ClientTCP, if set, returns the settings that gateways apply to their clients' connections, or nil.
+	ClientTCP func() *clientauth.TCPSettings
 	// Pulse, if set, paces the heartbeats.
 	Pulse *poll.Pulse
 
@@ -208,6 +210,9 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 		n.Moves, n.KeepsReaders = h.Moves != nil, h.Moves != nil && h.Moves.KeepsReaders()
 		n.ReaderLogins = h.ReaderLogins != nil && h.ReaderLogins()
 		n.FindsCommits = h.Commits != nil && h.Commits.FindsCommits()
+		if h.ClientTCP != nil {
+			n.ClientTCP = h.ClientTCP()
+		}
 		var err error
 		if n.Service, err = h.sampleService(ctx); err == nil {
 			// After the sample: a serving node has already applied its current pg_hba.conf.

@@ -30,6 +30,7 @@ type GatewayClients struct {
 	addressRules atomic.Pointer[[]string]
 	confirming   atomic.Bool // in the background
 	passthrough  atomic.Pointer[passthroughNeed]
+	tcp          atomic.Pointer[tcpReading]
 
 	replicationLogins *replicationLogins
 

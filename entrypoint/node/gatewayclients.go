@@ -27,6 +27,8 @@ func (c gatewayClients) query(ctx context.Context, database, sql string) (string
 	return c.n.clients.Query(ctx, database, sql)
 }
 
+func (c gatewayClients) tcpSettings() *clientauth.TCPSettings { return c.n.clients.TCPSettings() }
+
 // missedRules returns the rules that some linked gateway does not apply to its clients.
 func (c gatewayClients) missedRules(linked []view.Gateway) []string {
 	if !slices.ContainsFunc(linked, func(g view.Gateway) bool { return !g.HBA }) {

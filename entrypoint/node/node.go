@@ -207,7 +207,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 	n.links, n.gateways = newLinks(n), gateway.NewNodeServer(n.service, n.log)
 	n.gateways.Shut, n.gateways.Nodes, n.gateways.Pulse = n.gatewayTrustProblem, n.links.gatewayNodes, &n.pulse
 	n.gateways.Volumes, n.gateways.AdmitsProbe = n.links.volumes, true
-	n.gateways.Screen = gatewayClients{n}.screen
+	n.gateways.Screen, n.gateways.ClientTCP = gatewayClients{n}.screen, gatewayClients{n}.tcpSettings
 	if n.opt.Config.AdvertisePort != 0 {
 		n.gateways.DirectPort = n.opt.Config.ServerPort()
 	}

@@ -36,20 +36,12 @@ func Main(p MainParams) string {
 	var b strings.Builder
 	b.WriteString(header)
 	b.WriteString("\n# Defaults. Any of them may be set in the file included next, by -c or by ALTER SYSTEM.\n")
-	for _, s := range [][2]string{
+	for _, s := range slices.Concat([][2]string{
 		{"listen_addresses", "*"},
 		{"wal_receiver_status_interval", "1s"},
 		{"wal_keep_size", walKeepSize(p.Disk)},
 		{"authentication_timeout", "5s"}, // an idle unauthenticated client holds a connection slot this long
-		// A client on a dead host keeps its locks this long. It also disconnects a client that pauses in a large
-		// result.
-		{"tcp_user_timeout", "2min"},
-		// Middleboxes drop idle connections; a Docker Swarm VIP does after 15 minutes. Also, a client that gave up
-		// during a partition keeps its locks until the next probe.
-		{"tcp_keepalives_idle", "10"},
-		{"tcp_keepalives_interval", "10"},
-		{"tcp_keepalives_count", "6"},
-	} {
+	}, tcpDefaults) {
 		b.WriteString(Line(s[0], s[1]))
 	}
 	if n, err := strconv.Atoi(p.User["max_connections"]); err != nil || n >= 20 { // we always use two, and a third during gateway logins

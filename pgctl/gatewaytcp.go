@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"time"
+
+	"github.com/pgquorum/pgquorum/internal/clientauth"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+)
+
+// tcpReadingTTL spares each update to a gateway a look at the configuration files.
+const tcpReadingTTL = 2 * time.Second
+
+type tcpReading struct {
+	settings clientauth.TCPSettings
+	at       time.Time
+}
+
+// TCPSettings returns the keepalives and the user timeout in Postgres' configuration, or nil on a node without Postgres.
+// The caller must not change them.
+func (c *GatewayClients) TCPSettings() *clientauth.TCPSettings {
+	if c == nil {
+		return nil
+	}
+	last := c.tcp.Load()
+	if last == nil || time.Since(last.at) >= tcpReadingTTL {
+		last = &tcpReading{conf.ClientTCP(c.p.config.UserSettings()), time.Now()}
+		c.tcp.Store(last)
+	}
+	return &last.settings
+}
