@@ -4,6 +4,7 @@
 // (PROTOCOL 16.10 to 16.28). Start with session.go. Session has no clock and does no I/O of its own.
 //
 //   - startup.go, login.go and scram.go authenticate a client, and later log in for it without having its password.
+//   - local.go reads the first packet of a client that a node relays to a Unix socket.
 //   - conn.go and message.go frame and encode protocol messages.
 //   - frontend.go and backend.go track the two directions; pipeline.go and batch.go match responses to requests.
 //   - scanner*.go and classify*.go find out what a statement does to its session.
