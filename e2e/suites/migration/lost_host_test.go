@@ -28,7 +28,7 @@ type mortalHost struct {
 
 func newMortalHost(t *testing.T, major string) mortalHost {
 	h := mortalHost{newShop(t, "workflow", major, "postgres", "owner"), t.TempDir()}
-	h.Sh("sed -i 's/retries: 60/retries: 600/' compose.yml")
+	h.Sh(`sed -i 's/retries: 60/retries: 600/; s/^      - POSTGRES_USER$/&\n      - PGQUORUM_BACKUP_TRIAL=no/' compose.yml`) // each test is a restore itself
 	return h
 }
 
@@ -54,10 +54,15 @@ func (h mortalHost) refuses(script string, wants ...string) string {
 	return told
 }
 
-// fill takes a base backup, and then adds rows that only the WAL has. It returns a time between two of those commits, and
+// awaitBaseBackup waits for the one with which each cluster begins. Then so many folders can be restored.
+func (h mortalHost) awaitBaseBackup(folders int) {
+	h.Await(h.exec("pgquorum backups | grep -c 'restorable from'"), strconv.Itoa(folders))
+}
+
+// fill waits for a base backup, and then adds rows that only the WAL has. It returns a time between two of those commits, and
 // the rows that existed then.
 func (h mortalHost) fill() (moment string, rows int) {
-	h.Sh(h.exec("pgquorum backup --wait"))
+	h.awaitBaseBackup(1)
 	h.work("after the base backup")
 	moment, rows = h.Sh(asApp(`select to_json(now())#>>'{}'`)), h.rows
 	h.work("after the moment")
@@ -93,8 +98,7 @@ func (h mortalHost) settle() {
 func TestLostHost(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root)
 	h := newMortalHost(t, "18")
-	h.start()
-	h.swap("--backup ./backups")
+	h.swap("--nodes 1 --backup ./backups")
 	h.fill()
 	h.lose()
 
@@ -105,8 +109,7 @@ func TestLostHost(t *testing.T) {
 	h.printed = h.Sh(h.typed("lost-host"))
 	t.Log(h.printed)
 	h.work("after the restore")
-	h.settle()
-	h.Sh(h.exec("pgquorum backup --wait"))
+	h.awaitBaseBackup(2)
 	h.settle()
 
 	t.Log("it acts once, and the empty cluster names the way back")
@@ -119,7 +122,7 @@ func TestLostHost(t *testing.T) {
 	remedy := regexp.MustCompile(`pgquorum restore --at \S+@latest`).FindString(strings.Join(strings.Fields(status), " "))
 	h.Sh(h.exec(remedy + " --may-lose-commits"))
 	h.work("after the status's command")
-	h.Sh(h.exec("pgquorum backup --wait"))
+	h.Await(h.exec("pgquorum status"), "restorable to any time")
 	h.settle()
 }
 
@@ -127,14 +130,13 @@ func TestLostHost(t *testing.T) {
 func TestLostHostChoice(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root)
 	h := newMortalHost(t, "15")
-	h.start()
 	h.swap("--nodes 1 --backup ./backups")
 	h.fill()
 	h.lose()
 	h.Sh("cp -a " + h.safe + "/backups .; chown -R 999 backups/postgres; cp " + h.safe + "/backup.env pgquorum-postgres")
 	h.Sh(h.init("") + "; docker compose up -d")
 	h.Await(asApp("create table mistake ()"), "")
-	h.Sh(h.exec("pgquorum backup --wait"))
+	h.awaitBaseBackup(2)
 
 	list := h.refuses(h.typed("lost-host"), "several clusters", "SIZE", "LAST WRITE")
 	options := regexp.MustCompile(`--restore \S+@latest`).FindAllString(list, -1)
@@ -160,7 +162,6 @@ func TestLostHostChoice(t *testing.T) {
 func TestLostHostBucket(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root)
 	h, store := newMortalHost(t, "18"), harness.StartS3(t, "")
-	h.start()
 	h.Sh(fmt.Sprintf(`docker run --rm -v "$PWD:/out" -e AWS_ACCESS_KEY_ID=%s -e AWS_SECRET_ACCESS_KEY=%s pgquorum:18 init --from compose.yml --nodes 1 --backup '%s'
 		sed -i /^PGQUORUM_BACKUP_KEY/d pgquorum-postgres/backup.env; docker compose up -d`, harness.S3KeyID, harness.S3Secret, store.Address))
 	h.work("after the swap")
