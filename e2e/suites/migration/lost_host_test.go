@@ -185,7 +185,7 @@ func TestLostHostBucket(t *testing.T) {
 	fault("distant", -1)
 	h.Sh("docker compose up -d postgres1")
 	err := docker.Wait(harness.Deadline(t, harness.HangTimeout), "the download", func(context.Context) error {
-		if !slices.ContainsFunc(store.Requests(), func(r string) bool { return strings.Contains(r, "/base/") }) {
+		if !slices.ContainsFunc(store.Requests(), func(r string) bool { return strings.Contains(r, "/base.tar") }) {
 			return errors.New("it has not begun")
 		}
 		return nil

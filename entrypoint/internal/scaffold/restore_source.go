@@ -158,6 +158,7 @@ func firstOwnedByOther(dir string, uid int) (other string, err error) {
 // find plans the restore as a node will. Unless the target is the end, that reads the WAL which leads to it.
 func (s restoreSource) find(ctx context.Context, target backup.RecoveryTarget) (restorable, error) {
 	spool := filepath.Join(os.TempDir(), "pgquorum-search-"+randomHex(4))
+	defer os.RemoveAll(spool) //nolint:errcheck // it is scratch space
 	found, err := backup.Search{Bucket: s.bucket, Spool: spool}.Find(ctx, target)
 	if err != nil {
 		return restorable{}, s.explain(ctx, target, err)

@@ -88,6 +88,21 @@ func TestRestoreOrder(t *testing.T) {
 	}
 }
 
+// TestRestoreOfSpreadProject has what git has of a project whose machines are all lost.
+func TestRestoreOfSpreadProject(t *testing.T) {
+	p, share := newUserProject(t), newUserProject(t)
+	share.addBackups("b", "aaaaaaaa-17", 17, 1, "")
+	p.mountTable = "30 20 8:1 / " + share.dir + " ro - nfs host:/ rw\n"
+	const hosts = " --hosts 10.0.0.1,10.0.0.2,10.0.0.3"
+	staged := p.swap("--backup " + share.dir + "/b" + hosts)
+	p.write(override, staged["pgquorum-db/override.yml"]) // as deploy does
+	p.refuses(restoreLatest+hosts, "on this host alone")
+	files := p.swap("--restore latest")
+	p.expectOrder("aaaaaaaa-17@latest")
+	expectCounts(t, files[override]+files["pgquorum-db/init.json"], map[string]int{"machine.yml": 0, "10.0.0.": 0, "hostname: db1": 1})
+	p.refuses("--from compose.yml"+hosts, "has not been carried out")
+}
+
 func TestRestoreOfSeveralClusters(t *testing.T) {
 	p := newUserProject(t)
 	p.swap("--backup ./backups")
