@@ -9,6 +9,21 @@ import (
 	"time"
 )
 
+// Who becomes the next primary, and when.
+//
+// While an election is open, each voter fences the old epoch: it stops receiving and acknowledging its WAL. Then it
+// reports where its own WAL ends, its "position". The raft leader collects these reports. It may end the election once
+//
+//  1. a majority of voters have reported, so that the old primary gets no new lease;
+//  2. the reports "cover" the durability set: so many of its members have reported a position that each acknowledged
+//     commit is on one of them. The best of these positions then contains all such commits;
+//  3. the old primary's last lease is over, so that it no longer serves.
+//
+// A node with the best position wins. If none of those may win, another one, the "taker", first streams the missing
+// WAL from such a node, the "donor".
+//
+// This file only proposes. Every node checks the proposal again when it applies it, in apply_election.go.
+
 // How long an open election waits.
 const (
 	BetterWait   = 50 * time.Millisecond // 5.3.d: for a better position
@@ -43,34 +58,43 @@ type Tally struct {
 	taker      *TimedReport           // who can win once it has caught up from the donor; nil: nobody
 }
 
-// tally counts the reports.
+// tally counts the reports. Each step uses the results of those before it.
 func (v *LeaderView) tally() *Tally {
 	t := &Tally{LeaderView: v}
-	t.admitLastResort()
-	v = t.LeaderView // its reports may have changed
+	t.admitLastResort() // it may replace t.Reports
 	t.ignored = t.ignoredPositions()
-	for i := range v.Reports {
-		r := &v.Reports[i]
-		if !t.isValid(r) {
-			continue
-		}
-		report := r.Report
-		report.Known = r.Known && t.ignored[r.Inc] == ""
-		t.reports, t.voters = append(t.reports, report), append(t.voters, r.Inc)
-		if t.positionCounts(r) {
-			t.known = append(t.known, r.Inc)
-			t.best = maxPosition(t.best, r.Position)
-		}
+	for i := range t.Reports {
+		t.count(&t.Reports[i])
 	}
 	t.lost = LostBytes(t.reports, t.best)
 	t.forced = t.lastResort || t.mayForce()
 	t.wait, t.leaseLeft = t.leaseWait()
 	t.winner = t.bestCandidate(func(r *TimedReport) bool { return r.Position == t.best })
-	if i := slices.IndexFunc(v.Reports, func(r TimedReport) bool { return t.positionCounts(&r) && r.Position == t.best && t.linked(r.Inc) }); i >= 0 {
-		t.donor = v.Reports[i].Inc
+
+	donor := slices.IndexFunc(t.Reports, func(r TimedReport) bool {
+		return t.positionCounts(&r) && r.Position == t.best && t.linked(r.Inc)
+	})
+	if donor >= 0 {
+		t.donor = t.Reports[donor].Inc
 		t.taker = t.bestCandidate(t.canCatchUp)
 	}
 	return t
+}
+
+// count adds one report to the tally. An ignored position goes into Elect as unknown, so that the nodes that check the
+// proposal find the same best position.
+func (t *Tally) count(r *TimedReport) {
+	if !t.isValid(r) {
+		return
+	}
+	report := r.Report
+	report.Known = r.Known && t.ignored[r.Inc] == ""
+	t.reports = append(t.reports, report)
+	t.voters = append(t.voters, r.Inc)
+	if t.positionCounts(r) {
+		t.known = append(t.known, r.Inc)
+		t.best = maxPosition(t.best, r.Position)
+	}
 }
 
 // maxPosition returns the more advanced of two positions.
@@ -83,9 +107,18 @@ func maxPosition(a, b Position) Position {
 
 // isValid reports whether Elect accepts the report (PROTOCOL 5.2.g). An Elect that carries an invalid one is rejected.
 func (t *Tally) isValid(r *TimedReport) bool {
-	m, e := t.State.Member(r.Inc), t.State.Election
-	return m != nil && !m.Quarantined && r.Boot == m.Boot && r.Election == e.Index && r.Promise >= e.Epoch &&
-		(!r.Known || (r.Position.Timeline != 0 && r.Position.LSN != 0))
+	member, election := t.State.Member(r.Inc), t.State.Election
+	if member == nil || member.Quarantined {
+		return false
+	}
+	isCurrent := r.Boot == member.Boot && r.Election == election.Index
+	hasFenced := r.Promise >= election.Epoch
+	return isCurrent && hasFenced && !r.claimsEmptyPosition()
+}
+
+// claimsEmptyPosition reports whether a report contradicts itself: it knows its position, and names none.
+func (r Report) claimsEmptyPosition() bool {
+	return r.Known && (r.Position.Timeline == 0 || r.Position.LSN == 0)
 }
 
 // hasPosition reports whether r is a valid report of a data node that knows its position.
@@ -98,26 +131,33 @@ func (t *Tally) positionCounts(r *TimedReport) bool {
 	return t.hasPosition(r) && t.ignored[r.Inc] == ""
 }
 
-// mayWin reports whether a node may become primary, whatever its position.
+// mayWin reports whether a node may become primary, whatever its position. One outside the durability set may do so
+// only if the election is forced.
 func (t *Tally) mayWin(r *TimedReport) bool {
-	return r.Eligible && t.State.IsVoter(r.Inc) && (t.State.InSets(r.Inc) || t.forced)
+	if !r.Eligible || !t.State.IsVoter(r.Inc) {
+		return false
+	}
+	return t.State.InSets(r.Inc) || t.forced
 }
 
-// compareCandidates ranks two nodes that may win: negative when a is preferred (PROTOCOL 5.4.a, 5.4.b).
+// compareCandidates ranks two nodes that may win: negative when a is preferred. The first criterion in which they
+// differ decides (PROTOCOL 5.4.a, 5.4.b).
 func (t *Tally) compareCandidates(a, b *TimedReport) int {
-	target, old := t.State.Election.Target, t.State.Primary()
+	target := t.State.Election.Target // the node that an operator chose
+	staysPrimary := func(r *TimedReport) bool { return r.Inc == t.State.Primary() && r.Running && target == 0 }
 	return cmp.Or(
 		b.Position.Compare(a.Position),
 		trueFirst(t.survivesUpgrade(a.Inc), t.survivesUpgrade(b.Inc)),
-		trueFirst(a.Inc == target, b.Inc == target), // the node that an operator chose
+		trueFirst(a.Inc == target, b.Inc == target),
 		cmp.Compare(t.penalty(a.Inc), t.penalty(b.Inc)),
 		cmp.Compare(b.Priority, a.Priority),
 		trueFirst(a.Running, b.Running), // a start takes longer than a promotion
-		trueFirst(a.Inc == old && a.Running && target == 0, b.Inc == old && b.Running && target == 0),
-		cmp.Compare(a.Backlog, b.Backlog),
+		trueFirst(staysPrimary(a), staysPrimary(b)),
+		cmp.Compare(a.Backlog, b.Backlog), // a promotion first replays all WAL
 		cmp.Compare(a.Inc, b.Inc))
 }
 
+// trueFirst is a comparison by which true sorts before false.
 func trueFirst(a, b bool) int {
 	switch {
 	case a == b:
@@ -133,7 +173,10 @@ func (t *Tally) bestCandidate(fits func(*TimedReport) bool) *TimedReport {
 	var top *TimedReport
 	for i := range t.Reports {
 		r := &t.Reports[i]
-		if t.positionCounts(r) && t.mayWin(r) && fits(r) && (top == nil || t.compareCandidates(r, top) < 0) {
+		if !t.positionCounts(r) || !t.mayWin(r) || !fits(r) {
+			continue
+		}
+		if top == nil || t.compareCandidates(r, top) < 0 {
 			top = r
 		}
 	}
@@ -143,7 +186,10 @@ func (t *Tally) bestCandidate(fits func(*TimedReport) bool) *TimedReport {
 // canCatchUp reports whether a node can stream up to the best position. If there is a winner already, only a node with
 // a lower penalty is worth the time.
 func (t *Tally) canCatchUp(r *TimedReport) bool {
-	return t.linked(r.Inc) && t.reaches(r.Position, t.best) && (t.winner == nil || t.penalty(r.Inc) < t.penalty(t.winner.Inc))
+	if !t.linked(r.Inc) || !t.reaches(r.Position, t.best) {
+		return false
+	}
+	return t.winner == nil || t.penalty(r.Inc) < t.penalty(t.winner.Inc)
 }
 
 // reaches reports whether a node at pos is at end, or gets there by streaming. A node that has diverged does not.
@@ -166,8 +212,8 @@ func (t *Tally) penalty(inc Incarnation) int {
 }
 
 const (
-	damagePenalty = 500 // above any number of differences in a status (PROTOCOL 24.4)
-	maxPenalty    = 1000
+	damagePenalty = 500  // for a damaged page: above any number of differences in a status (PROTOCOL 24.4)
+	maxPenalty    = 1000 // for a node that could hardly work as the primary
 )
 
 // ignoredPositions returns the nodes whose position is treated as unknown, with the reason. WAL that only such a node
@@ -178,25 +224,28 @@ func (t *Tally) ignoredPositions() map[Incarnation]string {
 		return t.ignoredPositionsAsync()
 	}
 	deposed := func(i Incarnation) bool { return t.deposedReason(i) != "" }
-	withoutDeposed := t.canElectWithout(deposed)
-	withoutGone := t.canElectWithout(func(i Incarnation) bool { return deposed(i) || t.unavailableReason(i) != "" })
+	unavailable := func(i Incarnation) bool { return t.unavailableReason(i) != "" }
+	mayIgnoreDeposed := t.canElectWithout(deposed)
+	mayIgnoreBoth := t.canElectWithout(func(i Incarnation) bool { return deposed(i) || unavailable(i) })
 	ignored := map[Incarnation]string{}
 	for _, m := range t.State.Members {
-		if why := t.deposedReason(m.Inc); why != "" && withoutDeposed {
-			ignored[m.Inc] = why
-		} else if why := t.unavailableReason(m.Inc); why != "" && withoutGone {
-			ignored[m.Inc] = why
+		switch {
+		case mayIgnoreDeposed && deposed(m.Inc):
+			ignored[m.Inc] = t.deposedReason(m.Inc)
+		case mayIgnoreBoth && unavailable(m.Inc):
+			ignored[m.Inc] = t.unavailableReason(m.Inc)
 		}
 	}
 	return ignored
 }
 
 // ignoredPositionsAsync returns the disconnected nodes that may not win: no node could win while one of them has the
-// best position. F245 still checks the primary's last known end of WAL.
+// best position. The loss stays bounded, because row F245 still compares the winner with the primary's last known end.
 func (t *Tally) ignoredPositionsAsync() map[Incarnation]string {
 	ignored := map[Incarnation]string{}
 	for i := range t.Reports {
-		if r := &t.Reports[i]; t.hasPosition(r) && !t.mayWin(r) && t.isDisconnected(r.Inc) {
+		r := &t.Reports[i]
+		if t.hasPosition(r) && !t.mayWin(r) && t.isDisconnected(r.Inc) {
 			ignored[r.Inc] = "it is disconnected"
 		}
 	}
@@ -209,11 +258,14 @@ func (t *Tally) isDisconnected(inc Incarnation) bool {
 }
 
 // deposedReason returns why the old primary should not win with WAL that it alone holds, or "" if it may or inc is
-// another node (PROTOCOL 5.4.a).
+// another node. A primary nearly always has the most WAL, and so would otherwise win the very election that its own
+// failure has caused (PROTOCOL 5.4.a).
 func (t *Tally) deposedReason(inc Incarnation) string {
+	if inc != t.State.Primary() {
+		return ""
+	}
 	e := t.State.Election
 	switch {
-	case inc != t.State.Primary():
 	case e.Cause == CauseNoProgress:
 		return "its commits reached no standby"
 	case e.Cause == CausePgDown:
@@ -222,8 +274,15 @@ func (t *Tally) deposedReason(inc Incarnation) string {
 		return "its data was to be upgraded"
 	case e.Cause == CauseOperator && e.Target != inc:
 		return "an operator has replaced it"
-	case !t.ranAsPrimary(inc): // nothing speaks against its links
-	case (e.Cause == CauseLeaseLapsed || e.Cause == CauseTimeout) && t.isFarAhead(inc):
+	}
+
+	// The other reasons blame its network. A node that has only just started has not tried that yet.
+	if !t.ranAsPrimary(inc) {
+		return ""
+	}
+	timedOut := e.Cause == CauseLeaseLapsed || e.Cause == CauseTimeout
+	switch {
+	case timedOut && t.isFarAhead(inc):
 		return "it could not send its WAL"
 	case e.Cause == CauseTimeout && t.wasReelected():
 		return "it was elected again, and has not served"
@@ -231,6 +290,7 @@ func (t *Tally) deposedReason(inc Incarnation) string {
 	return ""
 }
 
+// ranAsPrimary reports whether a node has been the primary since its PID 1 started.
 func (t *Tally) ranAsPrimary(inc Incarnation) bool {
 	p := t.peer(inc)
 	return p != nil && p.Status != nil && p.Status.WasPrimary
@@ -251,11 +311,13 @@ const maxUnsentWAL = 256 << 10
 func (t *Tally) isFarAhead(old Incarnation) bool {
 	var own, others LSN
 	for i := range t.Reports {
-		switch r := &t.Reports[i]; {
-		case !t.hasPosition(r):
-		case r.Inc == old:
+		r := &t.Reports[i]
+		if !t.hasPosition(r) {
+			continue
+		}
+		if r.Inc == old {
 			own = r.Position.LSN
-		default:
+		} else {
 			others = max(others, r.Position.LSN)
 		}
 	}
@@ -284,11 +346,16 @@ func (t *Tally) canElectWithout(without func(Incarnation) bool) bool {
 	var who []Incarnation
 	var best Position
 	for i := range t.Reports {
-		if r := &t.Reports[i]; t.hasPosition(r) && !without(r.Inc) {
-			others, who, best = append(others, r), append(who, r.Inc), maxPosition(best, r.Position)
+		r := &t.Reports[i]
+		if !t.hasPosition(r) || without(r.Inc) {
+			continue
 		}
+		others = append(others, r)
+		who = append(who, r.Inc)
+		best = maxPosition(best, r.Position)
 	}
-	return t.State.Covered(who) && slices.ContainsFunc(others, func(r *TimedReport) bool { return t.mayWin(r) && t.reaches(r.Position, best) })
+	couldWin := func(r *TimedReport) bool { return t.mayWin(r) && t.reaches(r.Position, best) }
+	return t.State.Covered(who) && slices.ContainsFunc(others, couldWin)
 }
 
 // Enough reports whether an open election has a majority and coverage, and the old lease is over.
@@ -303,20 +370,27 @@ func (v *LeaderView) Enough() bool {
 // decisive reports whether the positions contain every acknowledged commit. The old primary's position alone does too,
 // but then nobody would notice if its disk had lost WAL: the others get time to report first.
 func (t *Tally) decisive() bool {
-	return t.forced || t.State.Covered(t.known) || (t.PhaseAge >= PrimaryAlone && t.State.Decisive(t.known))
+	if t.forced || t.State.Covered(t.known) {
+		return true
+	}
+	othersHadTime := t.PhaseAge >= PrimaryAlone
+	return othersHadTime && t.State.Decisive(t.known)
 }
 
 // oldLeaseMayRun reports whether the old primary may still hold a lease.
 func (t *Tally) oldLeaseMayRun() bool { return t.wait == WaitLease && t.leaseLeft > 0 }
 
-// leaseWait returns how the old primary's lease ends, and how long it may still last (PROTOCOL 5.3.c).
+// leaseWait returns how the old primary's lease ends, and how long it may still last (PROTOCOL 5.3.c). There is no need
+// to wait if the old primary reports that it has killed its Postgres, or if every reporting voter has seen it die.
+// Otherwise the lease lasts as long as the longest grant in the reports. These are a majority, so one of them took part
+// in the last lease.
 func (t *Tally) leaseWait() (Wait, time.Duration) {
-	old := t.State.Primary()
 	if len(t.State.Voters()) == 1 {
 		return WaitNone, 0
 	}
-	p := t.State.Member(old)
-	evidence := p != nil && !t.State.Async() && !t.State.FastOff
+	old := t.State.Primary()
+	oldMember := t.State.Member(old)
+	allSawDeath := oldMember != nil && t.State.acceptsEvidence()
 	var left time.Duration
 	for i := range t.Reports {
 		r := &t.Reports[i]
@@ -330,15 +404,21 @@ func (t *Tally) leaseWait() (Wait, time.Duration) {
 			continue
 		}
 		left = max(left, LeaseRemaining(r.Report)-r.Age)
-		evidence = evidence && r.Evidence.About(old, p.Boot)
+		allSawDeath = allSawDeath && r.Evidence.About(old, oldMember.Boot)
 	}
-	if evidence {
+	if allSawDeath {
 		return WaitEvidence, 0
 	}
 	return WaitLease, left
 }
 
-// ElectionTable is what the raft leader does while an election is open (PROTOCOL 5.3, 5.4).
+// acceptsEvidence reports whether evidence of the primary's death may replace the wait for its lease. Evidence can be
+// forged. In quorum mode that loses no commit, because the fenced standbys acknowledge none, but in async mode the old
+// primary would go on committing alone (PROTOCOL 3.5.c, 6.7).
+func (s *State) acceptsEvidence() bool { return !s.Async() && !s.FastOff }
+
+// ElectionTable is what the raft leader does while an election is open. The first row whose condition holds decides,
+// so a row that elects is reached only when no row above it has a reason to wait (PROTOCOL 5.3, 5.4).
 func ElectionTable() []Rule[Tally, LeaderOutcome] { return electionTable }
 
 var electionTable = []Rule[Tally, LeaderOutcome]{
@@ -385,7 +465,9 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 	{
 		"F240", "5.3.d", "a short wait for a better position costs less than a rewind",
 		func(t *Tally) bool {
-			return (t.EnoughFor < t.betterWait() && t.mayImprove()) || (t.EnoughFor < TargetWait+t.Doubt && t.awaitsTarget())
+			waitsForBetter := t.EnoughFor < t.betterWait() && t.mayImprove()
+			waitsForTarget := t.EnoughFor < TargetWait+t.Doubt && t.awaitsTarget()
+			return waitsForBetter || waitsForTarget
 		},
 		func(t *Tally) LeaderOutcome {
 			return wait(fmt.Sprintf("waiting up to %d ms for reports of linked members", t.betterWait().Milliseconds()))
@@ -431,8 +513,9 @@ func (t *Tally) mayImprove() bool {
 		return false
 	}
 	return slices.ContainsFunc(t.Peers, func(p PeerView) bool {
-		mayReport := p.Linked && p.hasFreshStatus() && !p.Status.Copying && p.Status.Holds != HoldsDiscontinued
-		return mayReport && t.State.InSets(p.Inc) && t.ignored[p.Inc] == "" && !slices.Contains(t.known, p.Inc)
+		mayReport := p.isHeard() && !p.Status.Copying && p.Status.Holds != HoldsDiscontinued
+		wouldCount := t.State.InSets(p.Inc) && t.ignored[p.Inc] == ""
+		return mayReport && wouldCount && !slices.Contains(t.known, p.Inc)
 	})
 }
 
@@ -458,20 +541,28 @@ func (t *Tally) awaitsTarget() bool {
 	return target != 0 && t.linked(target) && !slices.Contains(t.known, target)
 }
 
-// mayReplaceWinner reports whether the winner's versions differ from those that wrote the data, and the taker is less
-// than a segment behind. Both must be running: a start would cost more than the versions are worth. A missing library
-// or damage on the winner justifies a longer, but bounded, wait.
+// mayReplaceWinner reports whether it is worth waiting for the taker to catch up, because it would be a better primary
+// than the winner. An operator's choice is never replaced.
 func (t *Tally) mayReplaceWinner() bool {
-	w, n := t.winner, t.taker
-	if w == nil || n == nil || w.Inc == t.State.Election.Target {
+	winner, taker := t.winner, t.taker
+	if winner == nil || taker == nil || winner.Inc == t.State.Election.Target {
 		return false
 	}
-	if t.penalty(w.Inc) == maxPenalty || (t.penalty(w.Inc) >= damagePenalty && t.penalty(n.Inc) < damagePenalty) {
+
+	// A missing library or a damaged page justifies a long wait, however far behind the taker is.
+	penalty := t.penalty(winner.Inc)
+	onlyWinnerIsDamaged := penalty >= damagePenalty && t.penalty(taker.Inc) < damagePenalty
+	if penalty == maxPenalty || onlyWinnerIsDamaged {
 		return t.EnoughFor < LacksWait
 	}
-	return t.penalty(w.Inc) > 0 && w.Running && n.Running && t.EnoughFor < ReplaceWait && n.Position.LSN+SegmentBytes > w.Position.LSN
+
+	// Other differences are worth only a moment, and not a start of Postgres.
+	takerIsClose := taker.Position.LSN+SegmentBytes > winner.Position.LSN
+	wouldBeQuick := winner.Running && taker.Running && takerIsClose
+	return penalty > 0 && wouldBeQuick && t.EnoughFor < ReplaceWait
 }
 
+// catchUp tells the taker to stream from the donor, or waits if it has just been told.
 func (t *Tally) catchUp() LeaderOutcome {
 	taker := t.State.NameOf(t.taker.Inc)
 	if t.LastTaker == t.taker.Inc {
@@ -486,8 +577,10 @@ func (t *Tally) catchUp() LeaderOutcome {
 // donorAdvice names the way out if the only node with the best position has priority 0 and sends no WAL. A standby that
 // starts during some transactions accepts no connection before its promotion (PROTOCOL 5.6.g).
 func (t *Tally) donorAdvice() string {
-	barred := slices.ContainsFunc(t.reports, func(r Report) bool { return r.Inc == t.donor && r.Priority == 0 && t.State.InSets(r.Inc) })
-	if !barred || t.winner != nil || !slices.Contains(t.FailedDonors, t.donor) {
+	barredByPriority := slices.ContainsFunc(t.reports, func(r Report) bool {
+		return r.Inc == t.donor && r.Priority == 0 && t.State.InSets(r.Inc)
+	})
+	if !barredByPriority || t.winner != nil || !slices.Contains(t.FailedDonors, t.donor) {
 		return ""
 	}
 	return fmt.Sprintf("; %s cannot send that WAL, and could be promoted instead if it were started with PGQUORUM_PRIORITY=1", t.State.NameOf(t.donor))
@@ -499,6 +592,7 @@ func (t *Tally) electWinner() LeaderOutcome {
 	return o
 }
 
+// elect proposes the end of the election. The command carries the reports, so that every node can check it.
 func (t *Tally) elect(rule RuleID, candidate Incarnation, why string) LeaderOutcome {
 	return LeaderOutcome{Why: why, Command: &Command{Elect: &Elect{
 		Epoch: t.State.Election.Epoch, Election: t.State.Election.Index, Candidate: candidate,
@@ -510,12 +604,13 @@ func (t *Tally) whyNotCovered() LeaderOutcome {
 	return wait(fmt.Sprintf("waiting for %s, which may hold acknowledged commits that no other node has", t.unreportedNames()))
 }
 
+// whyNoCandidate tells the operator, for each node that has reported, what keeps it from winning.
 func (t *Tally) whyNoCandidate() LeaderOutcome {
 	text := "no node can be promoted:"
 	for _, r := range t.Reports {
 		why := r.WhyNot
 		switch {
-		case why != "":
+		case why != "": // the node has given its own reason
 		case !r.Known:
 			why = "position unknown"
 		case !t.State.InSets(r.Inc):

@@ -8,6 +8,14 @@ import (
 	"time"
 )
 
+// When the raft leader gives up on the primary and opens an election.
+//
+// An election costs an outage, and cannot be taken back once it is open. So each cause needs proof: the primary's own
+// word, the evidence of every reachable voter, or a timeout that a majority confirms. A primary that is alive but makes
+// no progress is replaced only if the others could do better. election.go decides how an open election ends.
+//
+// Raft's leader and the primary are different roles: the leader decides, and the primary runs Postgres read-write.
+
 // Timeouts that decide when an epoch has failed.
 const (
 	PromoteDeadline = 2 * time.Second  // 5.1.f: for a new primary that sends no status
@@ -34,7 +42,9 @@ type LeaderView struct {
 	Degrade  time.Duration // PGQUORUM_DEGRADE: how long to wait with too few standbys; zero: forever
 	ShortFor time.Duration // how long LacksSyncStandbys has been true
 
-	Doubt time.Duration // how much longer this leader waits, because its own timers ran late (5.10)
+	// Doubt is added to timeouts while this leader's own timers run late. On an overloaded machine, a peer's silence may
+	// only mean that the leader has not read its messages yet (PROTOCOL 5.10).
+	Doubt time.Duration
 
 	BlockedFor time.Duration // how long Blocked has been true
 	RestartAge time.Duration // since the last step of a rolling restart
@@ -142,8 +152,11 @@ var causeRules = []Rule[LeaderView, LeaderOutcome]{
 		(*LeaderView).operatorRequested,
 		func(v *LeaderView) LeaderOutcome {
 			o := v.proposeElection("F320", v.Down.Cause, v.primaryName()+": "+v.Down.Why)
-			if t := v.Down.Target; v.State.Member(t) != nil && (v.State.InSets(t) || v.Down.Cause.Undoes()) {
-				o.Command.BeginElection.Target = t
+			// BeginElection would be rejected for a target that cannot win, so such a one is left out.
+			target := v.Down.Target
+			targetMayWin := v.State.InSets(target) || v.Down.Cause.Undoes()
+			if v.State.Member(target) != nil && targetMayWin {
+				o.Command.BeginElection.Target = target
 			}
 			return o
 		},
@@ -173,8 +186,8 @@ var causeRules = []Rule[LeaderView, LeaderOutcome]{
 		"F360", "5.1.e", "the primary runs but cannot serve clients, although others could",
 		func(v *LeaderView) bool { return v.Stuck() && v.StuckFor >= StatusFresh+v.Doubt },
 		func(v *LeaderView) LeaderOutcome {
-			if p := v.peer(v.State.Primary()); p != nil && p.hasFreshStatus() && p.Status.StuckWhy != "" {
-				return v.proposeElection("F360", CauseNoProgress, v.primaryName()+": "+p.Status.StuckWhy)
+			if status := v.primaryStatus(); status != nil && status.StuckWhy != "" {
+				return v.proposeElection("F360", CauseNoProgress, v.primaryName()+": "+status.StuckWhy)
 			}
 			return v.proposeElection("F360", CauseNoProgress, fmt.Sprintf("commits on %s have been blocked, or reached no standby, for %s", v.primaryName(), StuckDeadline))
 		},
@@ -201,6 +214,15 @@ func (v *LeaderView) proposeElection(rule RuleID, c Cause, detail string) Leader
 // primaryName names the current epoch's primary.
 func (v *LeaderView) primaryName() string { return string(v.State.NameOf(v.State.Primary())) }
 
+// primaryStatus returns what the primary has just reported, or nil if it is not heard.
+func (v *LeaderView) primaryStatus() *Status {
+	p := v.peer(v.State.Primary())
+	if p == nil || !p.hasFreshStatus() {
+		return nil
+	}
+	return p.Status
+}
+
 // primaryResigned reports whether the primary has announced the end of its epoch.
 func (v *LeaderView) primaryResigned() bool { return v.Down != nil && v.Down.Epoch == v.epoch() }
 
@@ -213,7 +235,7 @@ func (v *LeaderView) operatorRequested() bool {
 // has died in its present boot.
 func (v *LeaderView) allSawDeath() bool {
 	p := v.State.Member(v.State.Primary())
-	if p == nil || v.State.FastOff || v.State.Async() {
+	if p == nil || !v.State.acceptsEvidence() {
 		return false
 	}
 	var saw []Incarnation
@@ -222,7 +244,8 @@ func (v *LeaderView) allSawDeath() bool {
 		if !q.Linked || !v.State.votesInAnyConfig(q.Inc) {
 			continue
 		}
-		if q.Inc == p.Inc || !q.Evidence.About(p.Inc, p.Boot) {
+		primaryIsLinked := q.Inc == p.Inc
+		if primaryIsLinked || !q.Evidence.About(p.Inc, p.Boot) {
 			return false
 		}
 		saw = append(saw, q.Inc)
@@ -241,8 +264,11 @@ func (v *LeaderView) leaseLapsed() bool {
 		if !q.hasFreshStatus() || q.Status.Epoch != v.epoch() {
 			continue
 		}
-		age := time.Duration(q.Status.GrantAgeMS)*time.Millisecond + max(0, q.StatusAge-v.Doubt) // a newer status may be unread
-		if q.Status.GrantAgeMS < 0 || age >= v.State.Lease() {
+		// While the leader is in doubt, a newer status may lie unread, so that time does not count.
+		sinceStatus := max(0, q.StatusAge-v.Doubt)
+		sinceGrant := time.Duration(q.Status.GrantAgeMS)*time.Millisecond + sinceStatus
+		neverGranted := q.Status.GrantAgeMS < 0
+		if neverGranted || sinceGrant >= v.State.Lease() {
 			lapsed = append(lapsed, q.Inc)
 		}
 	}
@@ -252,9 +278,11 @@ func (v *LeaderView) leaseLapsed() bool {
 // Stuck reports whether the primary has long been unable to serve clients although others could. It is also briefly
 // true when storage shared by all nodes recovers, because they do not report that at the same instant.
 func (v *LeaderView) Stuck() bool {
-	p := v.peer(v.State.Primary())
-	reportsStuck := p != nil && p.hasFreshStatus() && time.Duration(max(p.Status.StuckMS, p.Status.ShutMS))*time.Millisecond >= StuckDeadline
-	if reportsStuck && p.Status.Refuses != "" { // no client is waiting, so a node that just returned gets time to stream: the others would lack what clients can read (3.6.b)
+	status := v.primaryStatus()
+	reportsStuck := status != nil && time.Duration(max(status.StuckMS, status.ShutMS))*time.Millisecond >= StuckDeadline
+	if reportsStuck && status.Refuses != "" {
+		// The primary refuses writes, so no client is waiting. But clients can read commits there that no standby has,
+		// and a failover would lose those. A node that has just returned thus gets time to stream them (PROTOCOL 3.6.b).
 		return v.othersCouldServe(StuckDeadline)
 	}
 	return (reportsStuck || v.standbysStarve()) && v.OthersCouldServe()
@@ -264,20 +292,22 @@ func (v *LeaderView) Stuck() bool {
 // primary's own account is of no use: it is not heard, or has no lease. Voters may still be granting it one.
 func (v *LeaderView) standbysStarve() bool {
 	s := v.State
-	p := v.peer(s.Primary())
-	heard := p != nil && p.hasFreshStatus()
-	commitsAlone := s.Async() || s.D.K == 0
-	mayCommit := (heard && p.Status.LeaseLeftMS > 0) || (!heard && commitsAlone)
-	if s.Phase != PhasePromoted || mayCommit {
+	status := v.primaryStatus()
+	speaksForItself := status != nil && status.LeaseLeftMS > 0
+	needsNoStandby := s.Async() || s.D.K == 0
+	mayCommitUnheard := status == nil && needsNoStandby
+	if s.Phase != PhasePromoted || speaksForItself || mayCommitUnheard {
 		return false
 	}
-	fed := 0
+	progressing := 0
 	for _, inc := range s.D.Set {
-		if q := v.peer(inc); inc != s.Primary() && (q == nil || q.StarvedFor < StuckDeadline) {
-			fed++
+		standby := v.peer(inc)
+		starves := standby != nil && standby.StarvedFor >= StuckDeadline
+		if inc != s.Primary() && !starves {
+			progressing++
 		}
 	}
-	return fed < max(s.D.K, 1)
+	return progressing < max(s.D.K, 1)
 }
 
 // promotionTimedOut reports whether the primary has failed to promote or to serve within the deadline and the back-off
@@ -285,15 +315,22 @@ func (v *LeaderView) standbysStarve() bool {
 // would only add delay, and each attempt gets more than the last.
 func (v *LeaderView) promotionTimedOut() bool {
 	p := v.peer(v.State.Primary())
-	age, limit := v.EpochAge-v.Replayed, StuckDeadline+min(5*v.Backoff, BackoffMax)
-	if p == nil || p.Status == nil || p.StatusAge >= PromoteDeadline+v.Doubt {
-		age, limit = v.EpochAge, PromoteDeadline
+	hasStatus := p != nil && p.Status != nil
+
+	waited, limit := v.EpochAge, PromoteDeadline
+	if hasStatus && p.StatusAge < PromoteDeadline+v.Doubt {
+		waited = v.EpochAge - v.Replayed // since its last progress
+		limit = StuckDeadline + min(5*v.Backoff, BackoffMax)
 	}
-	if v.Served || age < max(limit, v.Backoff)+v.Doubt {
+	if v.Served || waited < max(limit, v.Backoff)+v.Doubt {
 		return false
 	}
-	serving := p != nil && p.Status != nil && p.Status.Serving
-	return v.State.Phase == PhasePromoting || (!serving && v.OthersCouldServe())
+	if v.State.Phase == PhasePromoting {
+		return true
+	}
+	// A promoted primary may be waiting for a standby, as any other would have to.
+	serving := hasStatus && p.Status.Serving
+	return !serving && v.OthersCouldServe()
 }
 
 // OthersCouldServe reports whether a majority of voters and a covering set of data nodes are linked without the
@@ -310,7 +347,8 @@ func (v *LeaderView) othersCouldServe(linked time.Duration) bool {
 			continue
 		}
 		voters = append(voters, q.Inc)
-		if q.hasFreshStatus() && q.Status.Eligible && q.Status.Known && q.Status.StuckWhy == "" {
+		couldWin := q.hasFreshStatus() && q.Status.Eligible && q.Status.Known
+		if couldWin && q.Status.StuckWhy == "" {
 			data = append(data, q.Inc)
 		}
 	}
@@ -333,6 +371,15 @@ func (v *LeaderView) linked(inc Incarnation) bool {
 
 // hasFreshStatus reports whether the last status is recent enough to rely on.
 func (p *PeerView) hasFreshStatus() bool { return p.Status != nil && p.StatusAge <= StatusFresh }
+
+// isHeard reports whether the node is linked and sends its status. A frozen node may keep its link for a while.
+func (p *PeerView) isHeard() bool { return p.Linked && p.hasFreshStatus() }
+
+// goneFor reports whether a node has had no link for that long, or is not known at all.
+func (v *LeaderView) goneFor(inc Incarnation, d time.Duration) bool {
+	p := v.peer(inc)
+	return p == nil || (!p.Linked && p.LinkAge >= d)
+}
 
 // NextBackoff is the delay after this many consecutive epochs that never served (PROTOCOL 5.1.f).
 func NextBackoff(attempts int) time.Duration {

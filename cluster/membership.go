@@ -8,6 +8,18 @@ import (
 	"time"
 )
 
+// How the raft leader adds, replaces and removes nodes.
+//
+// A node has up to three standings, which it gains in this order and loses in the opposite one:
+//
+//  1. As a raft learner it gets the log, and clones the data.
+//  2. As a voter it counts for majorities.
+//  3. As a member of the durability set it is a synchronous standby, and may win an election.
+//
+// Each step goes through the raft log, and begins only when the one before is complete. The leader keeps no plan: it
+// derives the next step from the state, so that a new leader simply goes on. A change of the durability set is first
+// "pending", until the primary has put it into effect and "settled" it.
+
 // Bounds of the membership table.
 const (
 	SegmentBytes  = 16 << 20         // 9.6: a node that lags less is caught up; independent of wal_segment_size
@@ -91,7 +103,10 @@ func membershipSteps() []Rule[LeaderView, LeaderOutcome] {
 		},
 		{
 			"M210", "9.7, 9.8, 9.13", "a member that is replaced, or removed by an operator, leaves the durability set first",
-			func(v *LeaderView) bool { o := v.memberToRemove(); return o != nil && v.State.InSets(o.Inc) },
+			func(v *LeaderView) bool {
+				m := v.memberToRemove()
+				return m != nil && v.State.InSets(m.Inc)
+			},
 			func(v *LeaderView) LeaderOutcome {
 				return v.proposeDurability("M210", v.State.D.Without(v.memberToRemove().Inc))
 			},
@@ -141,8 +156,9 @@ func membershipSteps() []Rule[LeaderView, LeaderOutcome] {
 		{
 			"M330", "3.4", "a pair has had one copy for PGQUORUM_DEGRADE: the one that does not stream leaves the durability set",
 			func(v *LeaderView) bool {
-				return v.shouldDegrade() && len(v.State.D.Set) == 2 && v.nonStreamingMember() != 0
-			}, // with more members, shrinking may need one that is down
+				isPair := len(v.State.D.Set) == 2 // with more members, shrinking may need one that is down
+				return isPair && v.shouldDegrade() && v.nonStreamingMember() != 0
+			},
 			func(v *LeaderView) LeaderOutcome {
 				return v.proposeDurability("M330", v.State.D.Without(v.nonStreamingMember()))
 			},
@@ -154,21 +170,25 @@ func membershipSteps() []Rule[LeaderView, LeaderOutcome] {
 	}
 }
 
-// requestedLease returns the L that all voters request, or zero if they disagree, one is not linked, or it is already
-// in force. A stale status will do: a node requests the same L as long as it runs.
+// requestedLease returns the length of the lease, in ms, that all voters request. It returns zero if they disagree, if
+// one is not linked, or if it is already in force. A stale status will do: a node requests the same as long as it runs.
 func (v *LeaderView) requestedLease() int64 {
-	var l int64
+	var requested int64
 	for i, inc := range v.State.Voters() {
-		q := v.peer(inc)
-		if q == nil || !q.Linked || q.Status == nil || (i > 0 && q.Status.LeaseMS != l) {
+		voter := v.peer(inc)
+		if voter == nil || !voter.Linked || voter.Status == nil {
 			return 0
 		}
-		l = q.Status.LeaseMS
+		if i > 0 && voter.Status.LeaseMS != requested {
+			return 0
+		}
+		requested = voter.Status.LeaseMS
 	}
-	if l == v.State.LeaseMS || l < LeaseMinMS || l > LeaseMaxMS {
+	isValid := requested >= LeaseMinMS && requested <= LeaseMaxMS
+	if !isValid || requested == v.State.LeaseMS {
 		return 0
 	}
-	return l
+	return requested
 }
 
 func (v *LeaderView) epoch() Epoch { return v.State.Epoch().Epoch }
@@ -186,13 +206,18 @@ func (v *LeaderView) proposeDurability(rule RuleID, d Durability) LeaderOutcome 
 // replayDelaysCommits reports whether changing to d would stop commits that complete now. The change ends all WAL
 // senders, and a standby reconnects only when its replay has caught up (PROTOCOL 3.3.g).
 func (v *LeaderView) replayDelaysCommits(d Durability) bool {
-	quick := 0
+	if d.Mode == ModeAsync || !v.commitsComplete(d) || !v.commitsComplete(v.State.D) {
+		return false
+	}
+	reconnectAtOnce := 0
 	for _, inc := range d.Set {
-		if q := v.peer(inc); inc != v.State.Primary() && v.streams(inc) && (q == nil || q.Status == nil || q.Status.Backlog <= SegmentBytes) {
-			quick++
+		standby := v.peer(inc)
+		replayLags := standby != nil && standby.Status != nil && standby.Status.Backlog > SegmentBytes
+		if inc != v.State.Primary() && v.streams(inc) && !replayLags {
+			reconnectAtOnce++
 		}
 	}
-	return d.Mode != ModeAsync && quick < d.K && v.commitsComplete(d) && v.commitsComplete(v.State.D)
+	return reconnectAtOnce < d.K
 }
 
 func (v *LeaderView) proposeMemberChange(rule RuleID, kind ChangeKind, m Member) LeaderOutcome {
@@ -211,14 +236,19 @@ func (v *LeaderView) addsNoQuarantined(d Durability) bool {
 	})
 }
 
-// primarySenders returns the primary's WAL senders if it serves, must not serve yet, or cannot: it may be waiting for a
-// new member.
+// primarySenders returns the primary's WAL senders, or nil while it is about to admit clients: a change of members must
+// not delay the end of a failover. A primary that does not serve for long, or that of a new cluster, may on the
+// contrary be waiting for a new member.
 func (v *LeaderView) primarySenders() []Sender {
-	p := v.peer(v.State.Primary())
-	if p == nil || !p.hasFreshStatus() || (!p.Status.Serving && !v.State.NeedsCopy && v.EpochAge < ServeDeadline) {
+	status := v.primaryStatus()
+	if status == nil {
 		return nil
 	}
-	return p.Status.Senders
+	aboutToServe := !status.Serving && !v.State.NeedsCopy && v.EpochAge < ServeDeadline
+	if aboutToServe {
+		return nil
+	}
+	return status.Senders
 }
 
 // caughtUpMember returns a node that streams from the primary with little lag: a voter outside the Set if voter is
@@ -230,50 +260,82 @@ func (v *LeaderView) caughtUpMember(voter bool) Incarnation {
 	return 0
 }
 
+// caughtUpMembers returns the members that are ready for their next standing: voters for the durability set if voter
+// is true, and else learners for a vote.
 func (v *LeaderView) caughtUpMembers(voter bool) (all []Incarnation) {
-	senders := v.primarySenders()
-	p := v.peer(v.State.Primary())
-	for _, m := range v.State.Members {
-		q := v.peer(m.Inc)
-		if m.Witness && !m.Learner && !m.Voter && !voter && !m.Quarantined && !v.State.Dismissed(m.Name) && q != nil && q.Linked && q.hasFreshStatus() {
-			all = append(all, m.Inc) // it has nothing to stream
-		}
-		if m.Witness || m.Learner || m.Quarantined || v.State.Dismissed(m.Name) || m.Voter != voter || (voter && v.State.InSets(m.Inc)) || m.Inc == v.State.Primary() ||
-			q == nil || !q.Linked || !q.hasFreshStatus() || !q.Status.Streaming || q.Status.Epoch != v.epoch() {
+	for i := range v.State.Members {
+		m := &v.State.Members[i]
+		if m.Voter != voter || !v.mayAdvance(m) {
 			continue
 		}
-		if voter && q.Status.Backlog > SegmentBytes { // the change restarts its WAL receiver, which reconnects only after replay has caught up (5.5.g)
-			continue
-		}
-		name := SyncName(m.Name, m.Inc, v.epoch())
-		if slices.ContainsFunc(senders, func(s Sender) bool {
-			return s.App == name && s.State == "streaming" && s.Flush+SegmentBytes > p.Status.Position.LSN
-		}) {
+		if (voter && v.readyForSet(m)) || (!voter && v.readyToVote(m)) {
 			all = append(all, m.Inc)
 		}
 	}
 	return all
 }
 
+// mayAdvance reports whether a member is heard, and is meant to gain a standing. A read replica is not.
+func (v *LeaderView) mayAdvance(m *Member) bool {
+	if m.Learner || m.Quarantined || v.State.Dismissed(m.Name) {
+		return false
+	}
+	p := v.peer(m.Inc)
+	return p != nil && p.isHeard()
+}
+
+// readyToVote reports whether a learner that is heard may become a voter. A witness has nothing to stream.
+func (v *LeaderView) readyToVote(m *Member) bool { return m.Witness || v.streamsWithLittleLag(m) }
+
+// readyForSet reports whether a voter that is heard may join the durability set. It must have replayed its WAL too:
+// the change restarts its WAL receiver, which reconnects only after replay has caught up (PROTOCOL 5.5.g).
+func (v *LeaderView) readyForSet(m *Member) bool {
+	if m.Witness || v.State.InSets(m.Inc) {
+		return false
+	}
+	return v.peer(m.Inc).Status.Backlog <= SegmentBytes && v.streamsWithLittleLag(m)
+}
+
+// streamsWithLittleLag reports whether both a member that is heard and the primary say that it streams in this epoch,
+// and whether it has flushed all but the last segment.
+func (v *LeaderView) streamsWithLittleLag(m *Member) bool {
+	status := v.peer(m.Inc).Status
+	if m.Inc == v.State.Primary() || !status.Streaming || status.Epoch != v.epoch() {
+		return false
+	}
+	name := SyncName(m.Name, m.Inc, v.epoch())
+	return slices.ContainsFunc(v.primarySenders(), func(s Sender) bool {
+		return s.streamsTo(name) && s.Flush+SegmentBytes > v.primaryStatus().Position.LSN
+	})
+}
+
+// streamsTo reports whether a WAL sender streams to the standby with this application_name.
+func (s Sender) streamsTo(name string) bool { return s.App == name && s.State == "streaming" }
+
 // streams reports whether a member acknowledges commits of this epoch, as the primary's Postgres sees it.
 func (v *LeaderView) streams(inc Incarnation) bool {
-	p := v.peer(v.State.Primary())
+	status := v.primaryStatus()
 	name := SyncName(v.State.NameOf(inc), inc, v.epoch())
-	return p != nil && p.hasFreshStatus() && slices.ContainsFunc(p.Status.Senders, func(s Sender) bool { return s.App == name && s.State == "streaming" })
+	return status != nil && slices.ContainsFunc(status.Senders, func(s Sender) bool { return s.streamsTo(name) })
 }
 
 // LacksSyncStandbys reports whether commits lack synchronous standbys. An election or a silent primary does not end
 // that: while two data nodes are partitioned from each other, each may be elected in turn, and neither serves.
 func (v *LeaderView) LacksSyncStandbys() bool {
 	d := v.State.D
-	return !v.State.Async() && d.K > 0 && (v.electing() || v.liveCopies(d) <= d.K)
+	if v.State.Async() || d.K <= 0 {
+		return false
+	}
+	return v.electing() || v.liveCopies(d) <= d.K
 }
 
 // shouldDegrade reports whether to shrink the durability set (PROTOCOL 3.4). A new epoch first gets time to find
 // standbys.
 func (v *LeaderView) shouldDegrade() bool {
-	p := v.peer(v.State.Primary())
-	return v.Degrade != 0 && v.ShortFor >= v.Degrade && v.EpochAge >= ServeDeadline && !v.State.Paused && p != nil && p.hasFreshStatus()
+	if v.Degrade == 0 || v.State.Paused || v.primaryStatus() == nil {
+		return false
+	}
+	return v.ShortFor >= v.Degrade && v.EpochAge >= ServeDeadline
 }
 
 // nonStreamingMember returns the standby of a durability set of two if it does not stream, else zero.
@@ -290,7 +352,8 @@ func (v *LeaderView) nonStreamingMember() Incarnation {
 // that name. The raft leader never removes itself.
 func (v *LeaderView) memberToRemove() *Member {
 	for i := range v.State.Members {
-		if m := &v.State.Members[i]; m.Inc != v.Self && v.State.Dismissed(m.Name) && v.RemovalBlocker(m) == "" {
+		m := &v.State.Members[i]
+		if m.Inc != v.Self && v.State.Dismissed(m.Name) && v.RemovalBlocker(m) == "" {
 			return m
 		}
 	}
@@ -311,34 +374,46 @@ func (v *LeaderView) RemovalBlocker(m *Member) string {
 	if s.KeepsRollbackData(m.Inc) {
 		return fmt.Sprintf("it keeps the data from before the %s: run `pgquorum %[1]s --finish` first", v.State.WayBack.Op())
 	}
-	others := slices.DeleteFunc(slices.Clone(s.Voters()), func(i Incarnation) bool { return i == m.Inc || !v.linked(i) || s.Member(i).Quarantined })
-	if left := len(s.Voters()) - 1; s.IsVoter(m.Inc) && len(others) < Majority(left) {
+
+	remaining := len(s.Voters()) - 1
+	reachable := slices.DeleteFunc(slices.Clone(s.Voters()), func(i Incarnation) bool {
+		return i == m.Inc || !v.linked(i) || s.Member(i).Quarantined
+	})
+	if s.IsVoter(m.Inc) && len(reachable) < Majority(remaining) {
 		return fmt.Sprintf("%d of the %d remaining voters are reachable, and %d are needed: start the others, or remove them first",
-			len(others), left, Majority(left))
+			len(reachable), remaining, Majority(remaining))
 	}
-	if p := v.peer(s.Primary()); slices.Contains(s.D.Set, m.Inc) && v.linked(m.Inc) && (p == nil || !p.hasFreshStatus() || !p.Status.Serving) {
+
+	if !slices.Contains(s.D.Set, m.Inc) {
+		return ""
+	}
+	primary := v.primaryStatus()
+	primaryServes := primary != nil && primary.Serving
+	if v.linked(m.Inc) && !primaryServes {
 		return "no primary is serving, so it may still be needed: see pgquorum status, or stop it first"
 	}
-	d := s.D.Without(m.Inc)
-	if n := v.liveCopies(d); slices.Contains(s.D.Set, m.Inc) && v.streams(m.Inc) && n <= d.K {
-		return fmt.Sprintf("without it each commit has to be on %d nodes with data, and %d are available: start the others, or remove them first", d.K+1, n)
+	without := s.D.Without(m.Inc)
+	copies := v.liveCopies(without)
+	if v.streams(m.Inc) && copies <= without.K {
+		return fmt.Sprintf("without it each commit has to be on %d nodes with data, and %d are available: start the others, or remove them first", without.K+1, copies)
 	}
 	return ""
 }
 
-// replacedMember returns a disconnected member whose name asks to join with a new incarnation.
+// replacedMember returns a disconnected member whose name asks to join with a new incarnation: that node has got an
+// empty volume.
 func (v *LeaderView) replacedMember() *Member {
 	for i := range v.Peers {
-		j := v.validJoin(&v.Peers[i])
-		if j == nil {
+		newcomer := v.validJoin(&v.Peers[i])
+		if newcomer == nil {
 			continue
 		}
-		o := v.State.MemberNamed(j.Name)
-		if o == nil || o.Inc == v.State.Primary() {
+		old := v.State.MemberNamed(newcomer.Name)
+		if old == nil || old.Inc == v.State.Primary() {
 			continue
 		}
-		if q := v.peer(o.Inc); q == nil || (!q.Linked && q.LinkAge >= ReplacedAfter) {
-			return o
+		if v.goneFor(old.Inc, ReplacedAfter) {
+			return old
 		}
 	}
 	return nil
@@ -367,12 +442,21 @@ func (v *LeaderView) memberToAdd() *Member {
 // validJoin returns a linked node's join request, or nil if there is none or it would be rejected. A rejected request
 // would be proposed forever and block all others.
 func (v *LeaderView) validJoin(p *PeerView) *Member {
-	j := p.Join
-	if j == nil || (j.Learner && v.State.Level < LevelLearner) || !p.Linked || j.Inc != p.Inc || j.Inc == 0 || j.Name == "" || v.State.Member(j.Inc) != nil || v.State.ExclusionReason(j.Name, j.Inc) != "" ||
-		j.Meets(v.State.Needs()) != nil {
+	s, join := v.State, p.Join
+	if join == nil || !p.Linked {
 		return nil
 	}
-	return j
+	asksForItself := join.Inc == p.Inc && join.Inc != 0 && join.Name != ""
+	isNew := s.Member(join.Inc) == nil && s.ExclusionReason(join.Name, join.Inc) == ""
+	if !asksForItself || !isNew {
+		return nil
+	}
+	programIsTooOld := join.Meets(s.Needs()) != nil
+	clusterIsTooOld := join.Learner && s.Level < LevelLearner
+	if programIsTooOld || clusterIsTooOld {
+		return nil
+	}
+	return join
 }
 
 // liveCopies is how many members of a durability set get the commits now, the primary included.
@@ -399,15 +483,13 @@ func (v *LeaderView) pendingMemberLost() bool {
 	if p == nil || v.State.Reverting || !slices.Contains(v.State.D.Set, v.State.Primary()) {
 		return false
 	}
-	fewer := v.Blocked()
-	if fewer && v.BlockedFor >= BlockedAfter {
+	blocksCommits := v.Blocked()
+	if blocksCommits && v.BlockedFor >= BlockedAfter {
 		return true
 	}
 	for _, inc := range p.Set {
-		if slices.Contains(v.State.D.Set, inc) && !fewer {
-			continue
-		}
-		if q := v.peer(inc); q == nil || (!q.Linked && q.LinkAge >= LostAfter) {
+		isAdded := !slices.Contains(v.State.D.Set, inc)
+		if (isAdded || blocksCommits) && v.goneFor(inc, LostAfter) {
 			return true
 		}
 	}
@@ -416,13 +498,17 @@ func (v *LeaderView) pendingMemberLost() bool {
 
 // transferTarget returns a healthy voter to transfer raft leadership to, or zero.
 func (v *LeaderView) transferTarget() Incarnation {
-	if v.LeaderAge < TransferAfter || (v.TransferAge != 0 && v.TransferAge < TransferAgain) {
+	triedRecently := v.TransferAge != 0 && v.TransferAge < TransferAgain
+	if v.LeaderAge < TransferAfter || triedRecently {
 		return 0
 	}
 	for i := range v.Peers {
 		q := &v.Peers[i]
-		if q.Inc != v.Self && q.Linked && q.LinkAge >= TransferAfter && q.hasFreshStatus() &&
-			!q.Status.Leaving && v.State.IsVoter(q.Inc) && !v.State.Member(q.Inc).Quarantined && !v.State.Dismissed(v.State.NameOf(q.Inc)) {
+		if q.Inc == v.Self || !v.State.IsVoter(q.Inc) {
+			continue
+		}
+		isSteady := q.isHeard() && q.LinkAge >= TransferAfter && !q.Status.Leaving
+		if isSteady && !v.State.Member(q.Inc).Quarantined && !v.State.Dismissed(v.State.NameOf(q.Inc)) {
 			return q.Inc
 		}
 	}
