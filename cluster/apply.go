@@ -8,6 +8,12 @@ import (
 	"slices"
 )
 
+// The state machine that raft replicates.
+//
+// A command is proposed on one node's view, and committed some time later. Meanwhile the state may have changed, or the
+// same command may have been committed already. So each command has a guard, which every node checks when it applies
+// the entry. A command whose guard fails is rejected on all nodes alike, and changes nothing.
+
 // Event describes the effect of an applied log entry, for the log and for the agent.
 type Event struct {
 	Kind   string `json:"kind"` // the command's name; "rejected" when its guard failed
@@ -23,17 +29,24 @@ func Apply(s *State, index uint64, c Command) (*State, []Event) {
 	if s.Level < LevelTimes {
 		c.At = 0
 	}
-	n := s.Clone()
-	kind, rule, detail, err := n.apply(index, c)
-	if err = cmp.Or(s.checkLevel(kind), err); err != nil {
+	next := s.Clone() // a command may fail halfway, and the copy is then thrown away
+	kind, rule, detail, err := next.apply(index, c)
+	err = cmp.Or(s.checkLevel(kind), err)
+	if err != nil {
 		return s, []Event{{Kind: "rejected", Detail: kind + ": " + err.Error(), Rule: rule}}
 	}
-	for i := len(n.History) - 1; i >= 0 && n.History[i].Index == index; i-- {
-		n.History[i].At = c.At
+	// The records that this entry has added to the history get its time.
+	for i := len(next.History) - 1; i >= 0 && next.History[i].Index == index; i-- {
+		next.History[i].At = c.At
 	}
-	return n, []Event{{Kind: kind, Detail: detail, Rule: rule}}
+	return next, []Event{{Kind: kind, Detail: detail, Rule: rule}}
 }
 
+// promotedIn reports whether e is the current epoch, and its primary runs on its timeline. Most guards begin with this,
+// because a command that was proposed in an earlier epoch rests on a view that no longer holds.
+func (s *State) promotedIn(e Epoch) bool { return s.Phase == PhasePromoted && e == s.Epoch().Epoch }
+
+// apply changes s by the one command that c holds. kind names that command in events and in commandLevels.
 func (s *State) apply(index uint64, c Command) (kind string, rule RuleID, detail string, err error) {
 	switch {
 	case s.Demoted != nil:
@@ -110,6 +123,7 @@ func (s *State) apply(index uint64, c Command) (kind string, rule RuleID, detail
 	return "unknown", "", "", fmt.Errorf("no command of this version")
 }
 
+// applyInitialized begins the first epoch, without an election: the founder has the only data.
 func (s *State) applyInitialized(index uint64, c Initialized) (string, error) {
 	if s.Phase != PhaseBlank {
 		return "", fmt.Errorf("phase is %s", s.Phase)

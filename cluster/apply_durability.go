@@ -7,9 +7,21 @@ import (
 	"slices"
 )
 
+// Changes of synchronous replication: of the durability set, and of k, the number of its standbys that a commit needs.
+//
+// Postgres cannot switch at one instant, so a change takes two commands (PROTOCOL 3.3):
+//
+//  1. ChangeD makes the new durability pending. From now on a commit may have been acknowledged under either one, and an
+//     election has to hear from enough nodes of both.
+//  2. The primary reloads Postgres, and waits until a record written after that, the "barrier", is acknowledged under the
+//     new durability. WAL is a sequence, so all earlier commits then satisfy it too.
+//  3. SettleD puts the new durability in force, and forgets the old one.
+//
+// RevertD turns a pending change around: steps 2 and 3 then lead back to the old durability.
+
 func (s *State) applyChangeD(index uint64, c ChangeD) (string, error) {
 	switch {
-	case s.Phase != PhasePromoted || c.Epoch != s.Epoch().Epoch:
+	case !s.promotedIn(c.Epoch):
 		return "", fmt.Errorf("not in epoch %d's settled phase", c.Epoch)
 	case s.Pending != nil:
 		return "", fmt.Errorf("another change is pending")
@@ -27,8 +39,9 @@ func (s *State) applyChangeD(index uint64, c ChangeD) (string, error) {
 		return "", fmt.Errorf("more than one member changes")
 	}
 	for _, inc := range c.D.Set {
-		// Existing members may stay: otherwise a quarantined one would block every change.
-		if m := s.Member(inc); !slices.Contains(s.D.Set, inc) && (m == nil || m.Witness || m.Quarantined || !s.IsVoter(inc)) {
+		// Only newcomers are checked. Otherwise a quarantined member of the set would block every change.
+		isNewcomer := !slices.Contains(s.D.Set, inc)
+		if isNewcomer && !s.isDataVoter(inc) {
 			return "", fmt.Errorf("%s is not a data voter", s.NameOf(inc))
 		}
 	}
@@ -36,6 +49,15 @@ func (s *State) applyChangeD(index uint64, c ChangeD) (string, error) {
 	d.Set = slices.Clone(d.Set)
 	s.Pending, s.Reverting = &d, false
 	return s.recordDurability(index, "change_d", c.Rule, d), nil
+}
+
+// isDataVoter reports whether a node is a voter that has data and is not quarantined.
+func (s *State) isDataVoter(inc Incarnation) bool {
+	m := s.Member(inc)
+	if m == nil || m.Witness || m.Quarantined {
+		return false
+	}
+	return s.IsVoter(inc)
 }
 
 // recordDurability appends a durability change to the history and returns its description.
@@ -51,7 +73,7 @@ func (s *State) recordDurability(index uint64, what string, rule RuleID, d Durab
 
 func (s *State) applyRevertD(c RevertD) (string, error) {
 	switch {
-	case s.Phase != PhasePromoted || c.Epoch != s.Epoch().Epoch:
+	case !s.promotedIn(c.Epoch):
 		return "", fmt.Errorf("not in epoch %d's settled phase", c.Epoch)
 	case s.Pending == nil || s.Reverting:
 		return "", fmt.Errorf("nothing to revert")
@@ -75,8 +97,10 @@ func strictlyAscending(set []Incarnation) bool {
 // inheritPending decides whether a newly elected primary completes a pending change or reverts it (PROTOCOL 3.3.b). The
 // primary must be in the resulting set; if it is in both, the direction is unchanged.
 func (s *State) inheritPending(primary Incarnation) {
+	if s.Pending == nil {
+		return
+	}
 	switch {
-	case s.Pending == nil:
 	case !slices.Contains(s.Pending.Set, primary):
 		s.Reverting = true
 	case !slices.Contains(s.D.Set, primary):
@@ -85,7 +109,7 @@ func (s *State) inheritPending(primary Incarnation) {
 }
 
 func (s *State) applySettleD(index uint64, c SettleD) (string, error) {
-	if s.Phase != PhasePromoted || c.Epoch != s.Epoch().Epoch || c.From != s.Primary() {
+	if !s.promotedIn(c.Epoch) || c.From != s.Primary() {
 		return "", fmt.Errorf("not from the promoted primary")
 	}
 	if s.Pending == nil {
@@ -95,13 +119,20 @@ func (s *State) applySettleD(index uint64, c SettleD) (string, error) {
 	if s.Reverting {
 		target = s.D
 	}
-	if !c.X.Equal(target) {
+	if !c.X.Equal(target) { // the change may have been reverted since the primary wrote its barrier
 		return "", fmt.Errorf("not the pending target")
 	}
 	if !slices.Contains(target.Set, c.From) {
 		return "", fmt.Errorf("the primary is not in the target")
 	}
-	s.D, s.Pending, s.Reverting = target, nil, false
-	s.NeedsCopy = s.NeedsCopy && target.K == 0
+	s.putInForce(target)
+	s.NeedsCopy = s.NeedsCopy && target.K == 0 // a new cluster lets clients in once it has a synchronous standby
 	return s.recordDurability(index, "settle_d", "", target), nil
+}
+
+// putInForce makes d the only durability, and ends any pending change.
+func (s *State) putInForce(d Durability) {
+	s.D = d
+	s.Pending = nil
+	s.Reverting = false
 }

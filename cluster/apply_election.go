@@ -7,7 +7,18 @@ import (
 	"slices"
 )
 
+// Applies the commands by which one primary follows another:
+//
+//	BeginElection  the raft leader gives up on the primary; the nodes fence its epoch, and report their positions
+//	Elect          the raft leader names the winner, and the next epoch begins
+//	Promoted       the winner's Postgres has left recovery, on the timeline that Elect has assigned
+//	Admitted       it lets clients in; this is only for the history
+//
+// Elect carries the reports that it rests on, and each node checks the decision again. So neither a delayed proposal nor
+// a mistake in the leader's tally can elect a node that lacks an acknowledged commit (PROTOCOL 2.4).
+
 func (s *State) applyBeginElection(index uint64, at int64, c BeginElection) (string, error) {
+	targetMayWin := s.Member(c.Target) != nil && s.InSets(c.Target)
 	switch {
 	case s.Phase != PhasePromoting && s.Phase != PhasePromoted:
 		return "", fmt.Errorf("phase is %s", s.Phase)
@@ -21,20 +32,31 @@ func (s *State) applyBeginElection(index uint64, at int64, c BeginElection) (str
 		return "", fmt.Errorf("a restore requires level %d", LevelRestore)
 	case c.Cause.Undoes() && (c.Target == 0 || !s.KeepsRollbackData(c.Target)):
 		return "", fmt.Errorf("%s has no data from before an upgrade", s.NameOf(c.Target))
-	case c.Target != 0 && !c.Cause.Undoes() && (s.Member(c.Target) == nil || !s.InSets(c.Target)):
+	case c.Target != 0 && !c.Cause.Undoes() && !targetMayWin:
 		return "", fmt.Errorf("target %s cannot win", c.Target)
 	}
 	s.Phase = PhaseElecting
 	s.Election = Election{Epoch: c.Epoch, Index: index, Cause: c.Cause, Target: c.Target}
-	if e := s.Epoch(); at != 0 && e.Served == 0 && e.Down != 0 { // nobody has served since then
-		s.Election.Down = e.Down
-	} else if at != 0 {
-		s.Election.Down = at - c.Silent
-	}
+	s.Election.Down = s.outageStart(at, c)
 	s.appendHistory(DecisionRecord{Index: index, Epoch: c.Epoch, What: "begin_election", Rule: c.Rule, Detail: string(c.Cause) + ": " + c.Detail})
 	return fmt.Sprintf("epoch %d: %s", c.Epoch, c.Cause), nil
 }
 
+// outageStart returns when the outage began that this election is to end, in Unix ms, or zero if the command has no time.
+func (s *State) outageStart(at int64, c BeginElection) int64 {
+	if at == 0 {
+		return 0
+	}
+	current := s.Epoch()
+	outageGoesOn := current.Served == 0 && current.Down != 0 // the current epoch has never served
+	if outageGoesOn {
+		return current.Down
+	}
+	return at - c.Silent
+}
+
+// applyElect ends the open election. Most epochs continue the cluster's data. After an upgrade, a restore or their
+// rollback, one begins with other data.
 func (s *State) applyElect(index uint64, at int64, c Elect) (string, error) {
 	if s.Phase != PhaseElecting || s.Election.Index != c.Election || s.Election.Epoch != c.Epoch {
 		return "", fmt.Errorf("no such election open")
@@ -51,18 +73,19 @@ func (s *State) applyElect(index uint64, at int64, c Elect) (string, error) {
 		return s.electUpgraded(index, at, c)
 	case c.Back:
 		return s.electRollback(index, at, c)
+	default:
+		return s.electSuccessor(index, at, c)
 	}
+}
+
+// electSuccessor begins an epoch that continues the WAL at the best reported position.
+func (s *State) electSuccessor(index uint64, at int64, c Elect) (string, error) {
 	best, err := s.checkReports(c)
 	if err != nil {
 		return "", err
 	}
-	m := s.Member(c.Candidate)
-	if m == nil || m.Witness || m.Quarantined || !s.IsVoter(c.Candidate) || (!s.InSets(c.Candidate) && !c.Forced) {
-		return "", fmt.Errorf("candidate %s may not win", s.NameOf(c.Candidate))
-	}
-	i := slices.IndexFunc(c.Reports, func(r Report) bool { return r.Inc == c.Candidate })
-	if i < 0 || !c.Reports[i].Eligible || !c.Reports[i].Known || c.Reports[i].Position.Compare(best) != 0 {
-		return "", fmt.Errorf("candidate %s does not hold the best position %s", m.Name, best)
+	if err := s.checkCandidate(c, best); err != nil {
+		return "", err
 	}
 	if err := s.checkWait(c); err != nil {
 		return "", err
@@ -75,38 +98,63 @@ func (s *State) applyElect(index uint64, at int64, c Elect) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	s.Epochs = append(s.Epochs, EpochRecord{
-		Epoch: c.Epoch, Primary: c.Candidate, Timeline: next, Elected: best, Index: index, Lossy: s.Level >= LevelForced && (c.Forced || s.Async() || s.Election.Cause == CauseRecovery),
-	})
+
+	mayLoseCommits := c.Forced || s.Async() || s.Election.Cause == CauseRecovery
+	epoch := EpochRecord{
+		Epoch: c.Epoch, Primary: c.Candidate, Timeline: next, Elected: best, Index: index,
+		Lossy: mayLoseCommits && s.Level >= LevelForced,
+	}
 	decided := DecisionRecord{Index: index, Epoch: c.Epoch, What: "elect", Rule: c.Rule}
-	if at != 0 {
-		e := &s.Epochs[len(s.Epochs)-1]
-		e.Cause, e.Down = s.Election.Cause, s.Election.Down
+	if at != 0 { // these fields came with the level that gave commands a time
+		epoch.Cause, epoch.Down = s.Election.Cause, s.Election.Down
 		decided.Reports = s.describeReports(c.Reports)
 	}
-	s.compactEpochs()
-	s.Configs = s.Configs[len(s.Configs)-1:] // 4.6.b: Elect confirms the newest configuration
+	s.beginEpoch(epoch)
 	if c.Forced {
 		loss += s.acceptDataLoss(c)
 	} else {
 		s.inheritPending(c.Candidate)
 	}
-	s.Phase = PhasePromoting
-	s.Election = Election{}
-	d := fmt.Sprintf("%s leads epoch %d from %s on timeline %d (%s)%s", m.Name, c.Epoch, best, next, c.Wait, loss)
-	decided.Detail = d
+	m := s.Member(c.Candidate)
+	decided.Detail = fmt.Sprintf("%s leads epoch %d from %s on timeline %d (%s)%s", m.Name, c.Epoch, best, next, c.Wait, loss)
 	s.appendHistory(decided)
-	return d, nil
+	return decided.Detail, nil
 }
 
-// assignTimeline assigns the timeline of the next epoch (PROTOCOL 5.5.a).
+// beginEpoch closes the election. The old primary's lease is over, so no lease rests on earlier voters (PROTOCOL 4.6.b).
+func (s *State) beginEpoch(e EpochRecord) {
+	s.Epochs = append(s.Epochs, e)
+	s.compactEpochs()
+	s.confirmVoters()
+	s.Phase = PhasePromoting
+	s.Election = Election{}
+}
+
+// checkCandidate rejects a winner that may not be the primary, or lacks WAL that another reporter has.
+func (s *State) checkCandidate(c Elect, best Position) error {
+	isAdmissible := s.InSets(c.Candidate) || c.Forced
+	if !s.isDataVoter(c.Candidate) || !isAdmissible {
+		return fmt.Errorf("candidate %s may not win", s.NameOf(c.Candidate))
+	}
+	report := c.reportOf(c.Candidate)
+	if !report.standsAt(best) || !report.Eligible {
+		return fmt.Errorf("candidate %s does not hold the best position %s", s.NameOf(c.Candidate), best)
+	}
+	return nil
+}
+
+// standsAt reports whether there is a report, and its node knows that its WAL ends exactly there.
+func (r *Report) standsAt(end Position) bool { return r != nil && r.Known && r.Position == end }
+
+// assignTimeline assigns the timeline of the next epoch. It is above all that any reporter has files of, so that no two
+// histories ever share a number (PROTOCOL 5.5.a).
 func (s *State) assignTimeline(reports []Report) (Timeline, error) {
 	high := s.HighestTL
 	for _, r := range reports {
 		high = max(high, r.HighestTL, r.Position.Timeline)
 	}
 	next := s.nextTimeline(high)
-	if next <= high { // I3: timeline numbers only grow
+	if next <= high { // the number has wrapped around
 		return 0, fmt.Errorf("timeline numbers are used up")
 	}
 	s.HighestTL = next
@@ -123,7 +171,7 @@ func (s *State) describeReports(reports []Report) []string {
 			text += " had " + r.Position.String()
 		case s.Member(r.Inc) != nil && s.Member(r.Inc).Witness:
 			text += " is a witness"
-		default: // unknown, or ignored (5.4.a)
+		default: // the node does not know its position, or the leader has ignored it
 			text += " gave no position that counts"
 		}
 		if !r.Eligible && r.WhyNot != "" {
@@ -176,14 +224,12 @@ func (s *State) checkReports(c Elect) (Position, error) {
 			return best, fmt.Errorf("two reports of %s", m.Name)
 		}
 		voters = append(voters, r.Inc)
-		if r.Known && (r.Position.Timeline == 0 || r.Position.LSN == 0) {
+		if r.claimsEmptyPosition() {
 			return best, fmt.Errorf("report of %s knows its position and names none", m.Name)
 		}
 		if r.Known && !m.Witness {
 			known = append(known, r.Inc)
-			if r.Position.Compare(best) > 0 {
-				best = r.Position
-			}
+			best = maxPosition(best, r.Position)
 		}
 	}
 	if !s.HasMajority(voters) {
@@ -215,7 +261,7 @@ func (s *State) checkWait(c Elect) error {
 		return fmt.Errorf("no report of the old primary's own fence")
 	case WaitEvidence:
 		p := s.Member(old.Primary)
-		if p == nil || s.Async() || s.FastOff {
+		if p == nil || !s.acceptsEvidence() {
 			return fmt.Errorf("evidence does not count here")
 		}
 		for _, r := range c.Reports {
@@ -233,6 +279,8 @@ func (s *State) votesInAnyConfig(inc Incarnation) bool {
 	return slices.ContainsFunc(s.Configs, func(c VoterConfig) bool { return slices.Contains(c.Voters, inc) })
 }
 
+// applyPromoted records the promotion, if Postgres has branched off exactly where the election said. Any earlier, and it
+// would have dropped commits.
 func (s *State) applyPromoted(index uint64, c Promoted) (string, error) {
 	e := s.Epoch()
 	switch {
@@ -244,7 +292,9 @@ func (s *State) applyPromoted(index uint64, c Promoted) (string, error) {
 		return "", fmt.Errorf("left the parent at %s, elected at %s", c.Switch, e.Elected.LSN)
 	}
 	r := &s.Epochs[len(s.Epochs)-1]
-	r.Promoted, r.Switch, r.NextXID = true, c.Switch, c.NextXID
+	r.Promoted = true
+	r.Switch = c.Switch
+	r.NextXID = c.NextXID
 	s.Phase = PhasePromoted
 	d := fmt.Sprintf("%s on timeline %d", s.NameOf(c.From), c.Timeline)
 	s.appendHistory(DecisionRecord{Index: index, Epoch: c.Epoch, What: "promoted", Detail: d})

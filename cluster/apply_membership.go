@@ -8,6 +8,12 @@ import (
 	"slices"
 )
 
+// Applies changes of membership, and an operator's decisions about the names that may join.
+//
+// A change of voters does not end with its entry. The primary's lease may still rest on a majority of the old voters,
+// which need not overlap with a majority of later ones. So State.Configs keeps both configurations, and an election
+// needs a majority of each, until the primary has renewed its lease and says so with ConfirmVoters (PROTOCOL 4.6).
+
 // ApplyConf applies a membership change, as Apply does a command. If its guard fails, ok is false, and raft must be
 // given an empty change instead (PROTOCOL 2.4).
 func ApplyConf(s *State, index uint64, c MemberChange) (n *State, events []Event, ok bool) {
@@ -20,7 +26,7 @@ func ApplyConf(s *State, index uint64, c MemberChange) (n *State, events []Event
 
 func (s *State) applyConf(index uint64, c MemberChange) error {
 	switch {
-	case s.Phase != PhasePromoted || c.Epoch != s.Epoch().Epoch:
+	case !s.promotedIn(c.Epoch):
 		return fmt.Errorf("not in epoch %d's settled phase", c.Epoch)
 	case !s.VotersConfirmed():
 		return fmt.Errorf("voters not confirmed")
@@ -32,21 +38,28 @@ func (s *State) applyConf(index uint64, c MemberChange) error {
 	case AddLearner:
 		return s.addLearner(c, have)
 	case AddVoter:
-		if have == nil || have.Voter || have.Learner || have.Quarantined {
-			return fmt.Errorf("%s is not a learner in good standing", c.Member.Inc)
-		}
-		have.Voter = true
-		voters := append(slices.Clone(s.Voters()), have.Inc)
-		slices.Sort(voters)
-		s.Configs = append(slices.Clone(s.Configs), VoterConfig{Index: index, Voters: voters})
+		return s.addVoter(index, c, have)
 	case Remove:
 		return s.removeMember(index, have, c.Vacates && s.Level >= LevelVacancy)
 	default:
 		return fmt.Errorf("unknown change %q", c.Kind)
 	}
+}
+
+// addVoter gives a learner its vote. Member.Learner marks a read replica, which never gets one.
+func (s *State) addVoter(index uint64, c MemberChange, have *Member) error {
+	awaitsVote := have != nil && !have.Voter && !have.Learner
+	if !awaitsVote || have.Quarantined {
+		return fmt.Errorf("%s is not a learner in good standing", c.Member.Inc)
+	}
+	have.Voter = true
+	voters := append(slices.Clone(s.Voters()), have.Inc)
+	slices.Sort(voters)
+	s.Configs = append(slices.Clone(s.Configs), VoterConfig{Index: index, Voters: voters})
 	return nil
 }
 
+// addLearner makes a node a member without a vote. have is the member that has its incarnation already, or nil.
 func (s *State) addLearner(c MemberChange, have *Member) error {
 	if c.Member.Inc == 0 || c.Member.Name == "" { // raft has no node 0
 		return fmt.Errorf("a member needs an incarnation and a name")
@@ -76,6 +89,7 @@ func (s *State) addLearner(c MemberChange, have *Member) error {
 	return nil
 }
 
+// removeMember removes a member for good. If vacates is true, it may still be in the durability set: see vacancy.go.
 func (s *State) removeMember(index uint64, have *Member, vacates bool) error {
 	switch {
 	case have == nil:
@@ -85,7 +99,7 @@ func (s *State) removeMember(index uint64, have *Member, vacates bool) error {
 	case s.InSets(have.Inc) && !vacates:
 		return fmt.Errorf("%s is in the durability set", have.Name)
 	}
-	inc, voter := have.Inc, have.Voter
+	inc, voter := have.Inc, have.Voter // have points into s.Members, which is about to shift
 	if s.KeepsRollbackData(inc) {
 		s.WayBack = nil
 	}
@@ -98,7 +112,7 @@ func (s *State) removeMember(index uint64, have *Member, vacates bool) error {
 		voters := slices.DeleteFunc(slices.Clone(s.Voters()), func(i Incarnation) bool { return i == inc })
 		s.Configs = append(slices.Clone(s.Configs), VoterConfig{Index: index, Voters: voters})
 	}
-	s.raiseLevel(index)
+	s.raiseLevel(index) // it may have been the last one with an older program
 	return nil
 }
 
@@ -106,15 +120,18 @@ func (s *State) applyConfirmVoters(c ConfirmVoters) error {
 	if len(s.Configs) == 0 {
 		return fmt.Errorf("no configuration")
 	}
-	switch last := s.Configs[len(s.Configs)-1]; {
-	case s.Phase != PhasePromoted || c.Epoch != s.Epoch().Epoch || c.From != s.Primary():
+	if !s.promotedIn(c.Epoch) || c.From != s.Primary() {
 		return fmt.Errorf("not from the promoted primary")
-	case last.Index != c.Config:
+	}
+	if s.Configs[len(s.Configs)-1].Index != c.Config {
 		return fmt.Errorf("configuration %d is not the newest", c.Config)
 	}
-	s.Configs = s.Configs[len(s.Configs)-1:]
+	s.confirmVoters()
 	return nil
 }
+
+// confirmVoters forgets all configurations but the newest. No lease may rest on the others any more.
+func (s *State) confirmVoters() { s.Configs = s.Configs[len(s.Configs)-1:] }
 
 // applyNameRequest records an operator's `member add` or `member remove`.
 func (s *State) applyNameRequest(index uint64, o NameRequest) (string, error) {
@@ -144,7 +161,11 @@ func (s *State) Dismissed(n NodeName) bool {
 // MayJoin reports whether a new node may use a name: an operator has added it, a member has it, or PGQUORUM_PEERS lists
 // it.
 func (s *State) MayJoin(n NodeName, listed bool) bool {
-	return !s.Dismissed(n) && (listed || s.MemberNamed(n) != nil || slices.Contains(s.Names, NameRequest{Name: n}))
+	if s.Dismissed(n) {
+		return false
+	}
+	wasAdded := slices.Contains(s.Names, NameRequest{Name: n})
+	return listed || wasAdded || s.MemberNamed(n) != nil
 }
 
 // ExclusionReason returns why a node is excluded from the cluster, or "" if it is a member or may become one.
@@ -164,12 +185,16 @@ func (s *State) ExclusionReason(n NodeName, inc Incarnation) string {
 	return ""
 }
 
-// LinkRefusal returns why a node with this state refuses a peer's link, or "". final means that the peer's volume can never return.
-// A removed name is refused only by a node that is up to date. Any other may have missed that the name was added again, and the
-// peer may be the leader from which alone it can learn that.
+// LinkRefusal returns why a node with this state refuses a peer's link, or "". final means that the peer's volume can
+// never return.
+//
+// A removed name is refused only by a node that is up to date. Any other may have missed that the name was added again,
+// and the peer may be the leader from which alone it can learn that.
 func (s *State) LinkRefusal(n NodeName, inc Incarnation, upToDate bool) (why string, final bool) {
 	why = s.ExclusionReason(n, inc)
-	if final = why != "" && (s.WasRemoved(inc) || s.Member(inc) != nil); !final && !upToDate {
+	volumeIsKnown := s.WasRemoved(inc) || s.Member(inc) != nil
+	final = why != "" && volumeIsKnown
+	if !final && !upToDate {
 		return "", false
 	}
 	return why, final

@@ -8,6 +8,12 @@ import (
 	"slices"
 )
 
+// Finds volumes that were rolled back to a snapshot, or copied.
+//
+// Such a volume has forgotten promises, raft votes and WAL that the cluster relies on, and cannot notice that itself.
+// So each start of a node is a "boot" with a random id. The volume lists its boots, and the cluster registers the
+// newest. A volume from before that boot does not list it, and is quarantined: it takes no part any more.
+
 // Boot identifies one run of a node's PID 1 (PROTOCOL 1.7). The number grows by one at each start, and is durable
 // before the node sends anything. The id is random.
 type Boot struct {
@@ -54,7 +60,10 @@ func (m *Member) registerBoot(c Register) {
 // MayLink is Follows for a peer whose state may be out of date. If the list begins above the boot that the peer knows,
 // it begins with one that was registered later.
 func (m *Member) MayLink(boots []Boot) bool {
-	return !m.Quarantined && len(boots) > 0 && (m.Follows(boots) || boots[0].Number > m.Boot.Number)
+	if m.Quarantined || len(boots) == 0 {
+		return false
+	}
+	return m.Follows(boots) || boots[0].Number > m.Boot.Number
 }
 
 // LoggedBoots are the boots that are registered in a node's log, committed or not. After a crash a node does not know

@@ -7,6 +7,12 @@ import (
 	"slices"
 )
 
+// The arithmetic of synchronous replication.
+//
+// A Durability is a set of n data nodes, among them the primary, and a number k. A commit is acknowledged when the
+// primary and k others of the set have flushed it: synchronous_standby_names is "ANY k (...)". A group of nodes "covers"
+// the set if each such commit must be on one of them.
+
 // Majority is the smallest number that is more than half of n.
 func Majority(n int) int { return n/2 + 1 }
 
@@ -109,11 +115,12 @@ func (d Durability) Without(inc Incarnation) Durability {
 	return Durability{Set: set, K: QuorumK(len(set)), Mode: d.Mode}
 }
 
-// syncNodeBytes bounds the node's part of a sync name. Postgres truncates application_name to 63 bytes: 24 + 1 + 16 + 2
-// + 20.
+// syncNodeBytes bounds the node's part of a sync name. Postgres truncates application_name to 63 bytes, of which the
+// incarnation takes 16, the epoch up to 20, and the separators 3.
 const syncNodeBytes = 24
 
-// SyncName is the application_name under which a member acknowledges commits of one epoch (PROTOCOL 3.1.b).
+// SyncName is the application_name under which a member acknowledges commits of one epoch. A connection that is left
+// from another epoch, or from an earlier volume of that node, thus never counts (PROTOCOL 3.1.b).
 func SyncName(node NodeName, inc Incarnation, e Epoch) string {
 	n := string(node)
 	if len(n) > syncNodeBytes {

@@ -36,7 +36,8 @@ func (t *Tally) bestDiscontinued() *TimedReport {
 			continue
 		}
 		hasReadWAL := r.Position == status.Position // a node sends its first report before that
-		if !hasReadWAL || !t.isValid(r) || !r.Eligible || !t.State.IsVoter(r.Inc) {
+		mayBePrimary := r.Eligible && t.State.IsVoter(r.Inc)
+		if !hasReadWAL || !t.isValid(r) || !mayBePrimary {
 			continue
 		}
 		if best == nil || t.compareCandidates(r, best) < 0 {
@@ -75,7 +76,7 @@ func (t *Tally) soundCopiesGivenUp() bool {
 // currentStatus returns what a linked node has just reported, or nil.
 func (t *Tally) currentStatus(inc Incarnation) *Status {
 	p := t.peer(inc)
-	if p == nil || !p.Linked || !p.hasFreshStatus() {
+	if p == nil || !p.isHeard() {
 		return nil
 	}
 	return p.Status

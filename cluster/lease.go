@@ -9,6 +9,15 @@ import (
 	"time"
 )
 
+// The lease keeps two primaries from serving at the same time.
+//
+// A primary that is cut off cannot learn that it has been replaced. So it serves only for a fixed time, L, after it has
+// asked the voters, and only if a majority has granted that. A voter that takes part in an election grants no more, and
+// reports the age of its last grant. The raft leader waits until the grants of a majority have run out.
+//
+// No two clocks are compared. The primary counts from before it has asked, and a voter from after that, so the voter's
+// count ends later. The clocks only have to run at nearly the same rate (PROTOCOL 4).
+
 // KillMargin is how long before the end of its lease a primary suspends Postgres (PROTOCOL 4.5.a). It is twice the
 // slowest kill that was measured.
 const KillMargin = 150 * time.Millisecond
@@ -107,13 +116,14 @@ func (m *GrantMemory) Granted(now time.Duration, e Epoch, lease time.Duration) {
 // epoch, or knows another epoch, another primary, or an open election.
 func MayGrant(s *State, self, from Incarnation, promise Epoch, r Renew) bool {
 	e := s.Epoch()
-	for _, inc := range []Incarnation{self, from} { // 9.9: a quarantined node neither gives nor gets a grant
+	for _, inc := range []Incarnation{self, from} { // a quarantined node neither gives nor gets a grant (PROTOCOL 9.9)
 		if m := s.Member(inc); m == nil || m.Quarantined {
 			return false
 		}
 	}
-	return s.votesInAnyConfig(self) && promise <= r.Epoch && e.Epoch == r.Epoch && e.Primary == from &&
-		s.Phase != PhaseElecting
+	isFromPrimary := e.Epoch == r.Epoch && e.Primary == from
+	epochIsEnding := promise > r.Epoch || s.Phase == PhaseElecting
+	return s.votesInAnyConfig(self) && isFromPrimary && !epochIsEnding
 }
 
 // LeaseRemaining returns how long the lease that a reporter has granted may still last when its report arrives
@@ -139,6 +149,7 @@ func (s *State) applySetLease(index uint64, c SetLease) (string, error) {
 		return "", fmt.Errorf("the lease is %d ms by now, not %d", s.LeaseMS, c.Was)
 	}
 	d := fmt.Sprintf("the lease of %d ms becomes %d ms", s.LeaseMS, c.LeaseMS)
+	// A voter that restarts has forgotten its grants, and must assume the longest that it can have given.
 	s.LongestMS = max(s.LongestMS, s.LeaseMS, c.LeaseMS)
 	s.LeaseMS = c.LeaseMS
 	s.appendHistory(DecisionRecord{Index: index, Epoch: s.Epoch().Epoch, What: "set_lease", Rule: c.Rule, Detail: d})

@@ -7,40 +7,55 @@ import (
 	"slices"
 )
 
+// Whose WAL belongs to the cluster's history?
+//
+// Each epoch writes on a timeline of its own, which branches off an earlier one at the elected position. The path from
+// the first timeline to the current one is the "lineage". WAL beside that path was never acknowledged, or its loss was
+// accepted. A node that has some has diverged, and must be rewound or cloned before it follows the primary.
+//
+// The lineage comes from the replicated list of epochs, and not from history files, which any node's Postgres may write.
+// State.Base has the ancestors that are older than that list.
+
 // Lineage is the ancestry of the current epoch's timeline, oldest first, by the replicated list of epochs
 // (PROTOCOL 1.6). It does not contain that timeline itself.
 func (s *State) Lineage() History {
 	return s.lineageAt(len(s.Epochs) - 1)
 }
 
-// lineageAt is the lineage of the i-th epoch in the list.
+// lineageAt is the lineage of the i-th epoch in the list. It walks from that epoch to its parent, and so on.
 func (s *State) lineageAt(i int) History {
 	if i < 0 {
 		return nil
 	}
-	var h History
+	var newestFirst History
 	for {
 		e := s.Epochs[i]
-		if e.Elected.Timeline != 0 {
-			h = append(h, HistoryEntry{Timeline: e.Elected.Timeline, Switch: e.Elected.LSN})
+		parent := e.Elected.Timeline // zero for the first epoch
+		if parent != 0 {
+			newestFirst = append(newestFirst, HistoryEntry{Timeline: parent, Switch: e.Elected.LSN})
 		}
-		if e.Elected.Timeline == 0 || e.Root {
-			h = append(h, reversed(s.Base)...)
+		if parent == 0 || e.Root {
+			newestFirst = append(newestFirst, reversed(s.Base)...)
 			break
 		}
-		p := s.epochOfTimeline(e.Elected.Timeline, i)
-		if p < 0 { // its epoch is not in the list any more: its ancestors are in Base
-			for _, b := range reversed(s.Base) {
-				if b.Timeline < e.Elected.Timeline {
-					h = append(h, b)
-				}
-			}
+		i = s.epochOfTimeline(parent, i)
+		if i < 0 { // the parent's epoch is not in the list any more: its ancestors are in Base
+			newestFirst = append(newestFirst, reversed(olderThan(s.Base, parent))...)
 			break
 		}
-		i = p
 	}
-	slices.Reverse(h)
-	return h
+	slices.Reverse(newestFirst)
+	return newestFirst
+}
+
+// olderThan returns the entries of the timelines below t.
+func olderThan(h History, t Timeline) (older History) {
+	for _, entry := range h {
+		if entry.Timeline < t {
+			older = append(older, entry)
+		}
+	}
+	return older
 }
 
 func reversed(h History) History {
@@ -108,7 +123,7 @@ func (s *State) FitsState(claim Position, end LSN) (Fit, LSN) {
 	e := s.Epoch()
 	if e.Elected.Timeline == 0 || e.Promoted {
 		if end == 0 {
-			end = ^LSN(0)
+			end = ^LSN(0) // no claim is beyond this
 		}
 		return CheckAttach(s.Lineage(), e.Timeline, end, claim)
 	}
@@ -129,7 +144,8 @@ func (s *State) NeverReaches(system SystemID, needs Position) bool {
 func (s *State) FirstEpochWithout(end Position) (first Epoch, lossy bool) {
 	for _, e := range slices.Backward(s.Epochs) {
 		if e.Timeline > end.Timeline {
-			first, lossy = e.Epoch, lossy || e.Lossy
+			first = e.Epoch
+			lossy = lossy || e.Lossy
 		}
 	}
 	return first, lossy
@@ -138,16 +154,11 @@ func (s *State) FirstEpochWithout(end Position) (first Epoch, lossy bool) {
 // compactEpochs keeps the list of epochs bounded. The ancestors that it drops from the list stay in Base.
 func (s *State) compactEpochs() {
 	for len(s.Epochs) > epochsMax {
-		lin := s.Lineage()
-		first := s.Epochs[1]
-		var base History
-		for _, h := range lin {
-			if h.Timeline < first.Timeline {
-				base = append(base, h)
-			}
-		}
-		if !slices.ContainsFunc(s.Epochs[1:], func(e EpochRecord) bool { return e.Root }) { // Base is the root's
-			s.Base = base
+		remaining := s.Epochs[1:]
+		// After an upgrade or a restore, Base belongs to the epoch that began with that data, and not to the oldest.
+		baseIsOfRoot := slices.ContainsFunc(remaining, func(e EpochRecord) bool { return e.Root })
+		if !baseIsOfRoot {
+			s.Base = olderThan(s.Lineage(), remaining[0].Timeline)
 		}
 		s.Epochs = slices.Delete(s.Epochs, 0, 1)
 	}
@@ -166,7 +177,8 @@ func (s *State) FitsTimeline(pos, claim Position) (Fit, LSN) {
 // TimelineAt is the timeline that the byte before lsn is on in the current lineage. Before the first epoch it is own.
 func (s *State) TimelineAt(lsn LSN, own Timeline) Timeline {
 	t := cmp.Or(s.Epoch().Timeline, own)
-	for _, h := range slices.Backward(s.Lineage()) { // after point-in-time recovery to before a failover, an older timeline may seem to end later
+	// The search goes backward. After point-in-time recovery to before a failover, an older timeline may seem to end later.
+	for _, h := range slices.Backward(s.Lineage()) {
 		if lsn > h.Switch {
 			break
 		}
@@ -179,11 +191,14 @@ func (s *State) TimelineAt(lsn LSN, own Timeline) Timeline {
 // number after an assigned one: Postgres takes that number when it is promoted manually (PROTOCOL 5.5.a, 5.5.h).
 func (s *State) nextTimeline(high Timeline) Timeline {
 	next := high + 1
-	if (next^s.Epoch().Timeline)&1 != 0 {
+	if !sameParity(next, s.Epoch().Timeline) {
 		next++
 	}
 	return next
 }
+
+// sameParity reports whether two numbers are both odd or both even.
+func sameParity(a, b Timeline) bool { return a%2 == b%2 }
 
 // BranchedEarly reports whether the history of a node's timeline t branches off before the elected position, and
 // returns that position. Such a promotion has dropped commits (PROTOCOL 5.6.h).
@@ -200,6 +215,10 @@ func (s *State) BranchedEarly(t Timeline, h History) (Position, bool) {
 // assigned numbers are all odd or all even. Only the ancestors of adopted data may have others. WAL on a timeline that
 // was not assigned is foreign (PROTOCOL 5.5.h).
 func (s *State) Assigned(t Timeline) bool {
-	return t == 0 || len(s.Epochs) == 0 || (t^s.Epoch().Timeline)&1 == 0 || s.epochOfTimeline(t, len(s.Epochs)) >= 0 ||
-		slices.ContainsFunc(s.Base, func(h HistoryEntry) bool { return h.Timeline == t })
+	nothingToCompare := t == 0 || len(s.Epochs) == 0
+	if nothingToCompare || sameParity(t, s.Epoch().Timeline) {
+		return true
+	}
+	isAncestor := slices.ContainsFunc(s.Base, func(h HistoryEntry) bool { return h.Timeline == t })
+	return isAncestor || s.epochOfTimeline(t, len(s.Epochs)) >= 0
 }

@@ -14,7 +14,11 @@ import (
 // mergedD returns the durability that the one in force and the pending one both satisfy. ok is false if nothing is
 // pending, or if one of the two waits for no standby: the change can always go that way.
 func (s *State) mergedD() (d Durability, ok bool) {
-	if s.Pending == nil || s.Async() || s.D.K == 0 || s.Pending.K == 0 {
+	if s.Pending == nil {
+		return d, false
+	}
+	oneNeedsNoStandby := s.Async() || s.D.K == 0 || s.Pending.K == 0
+	if oneNeedsNoStandby {
 		return d, false
 	}
 	set := slices.Concat(s.D.Set, s.Pending.Set)
@@ -25,21 +29,27 @@ func (s *State) mergedD() (d Durability, ok bool) {
 func (s *State) applyMergeD(index uint64, c MergeD) (string, error) {
 	d, ok := s.mergedD()
 	switch {
-	case s.Phase != PhasePromoted || c.Epoch != s.Epoch().Epoch:
+	case !s.promotedIn(c.Epoch):
 		return "", fmt.Errorf("not in epoch %d's settled phase", c.Epoch)
 	case !ok:
 		return "", fmt.Errorf("nothing to merge")
 	}
-	s.D, s.Pending, s.Reverting = d, nil, false
+	s.putInForce(d)
 	return s.recordDurability(index, "merge_d", c.Rule, d), nil
 }
 
 // mustMerge reports whether a node waits to join behind a change that no standby can complete.
 func (v *LeaderView) mustMerge() bool {
-	_, ok := v.State.mergedD()
+	_, canMerge := v.State.mergedD()
+	if !canMerge || v.State.Level < LevelMerge {
+		return false
+	}
 	listed, _ := v.State.ListedD()
-	return ok && v.State.Level >= LevelMerge && v.ShortFor >= ReplacedAfter && v.liveCopies(listed) <= listed.K &&
-		(v.replacedMember() != nil || v.memberToAdd() != nil)
+	barrierIsStuck := v.ShortFor >= ReplacedAfter && v.liveCopies(listed) <= listed.K
+	if !barrierIsStuck {
+		return false
+	}
+	return v.replacedMember() != nil || v.memberToAdd() != nil
 }
 
 // withQuorumK returns d with the k for its size.

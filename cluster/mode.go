@@ -2,7 +2,9 @@
 
 package cluster
 
-import "slices"
+// The change between quorum mode, in which a commit waits for standbys, and async mode, in which it does not. A user
+// orders it by restarting the nodes one by one with another PGQUORUM_DURABILITY. The raft leader then makes it like any
+// other change of durability.
 
 // ModeInForce is the mode that holds for every commit acknowledged now (PROTOCOL 3.5.c).
 func (s *State) ModeInForce() Mode {
@@ -27,10 +29,17 @@ func (s *State) otherMode() Durability {
 // that a gateway has reported as not committed.
 func (v *LeaderView) mayChangeMode() bool {
 	s, d := v.State, v.State.otherMode()
-	return !slices.ContainsFunc(s.Voters(), func(inc Incarnation) bool {
-		q := v.peer(inc)
-		return q == nil || !q.Linked || !q.hasFreshStatus() || q.Status.Mode != d.Mode || (inc != s.Primary() && !s.Member(inc).Witness && !v.streams(inc))
-	}) && v.commitsComplete(d)
+	for _, inc := range s.Voters() {
+		voter := v.peer(inc)
+		if voter == nil || !voter.isHeard() || voter.Status.Mode != d.Mode {
+			return false
+		}
+		isStandby := inc != s.Primary() && !s.Member(inc).Witness
+		if isStandby && !v.streams(inc) {
+			return false
+		}
+	}
+	return v.commitsComplete(d)
 }
 
 // commitsComplete reports whether enough standbys stream for a durability.

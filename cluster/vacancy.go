@@ -16,21 +16,33 @@ func (s *State) vacancies() []Incarnation {
 // changesOneMember reports whether d is one step away from the durability in force. Vacant places may all be given up or
 // filled at once, as a barrier may need several newcomers.
 func (s *State) changesOneMember(d Durability) bool {
-	kept, vacant := Count(s.D.Set, d.Set), s.vacancies()
-	leave, join, closed := len(s.D.Set)-kept, len(d.Set)-kept, len(vacant)-Count(vacant, d.Set)
-	return leave+join <= 1 || (s.Level >= LevelVacancy && leave == closed && join <= closed)
+	staying := Count(s.D.Set, d.Set)
+	leaving := len(s.D.Set) - staying
+	joining := len(d.Set) - staying
+	if leaving+joining <= 1 {
+		return true
+	}
+	vacant := s.vacancies()
+	vacanciesEnded := len(vacant) - Count(vacant, d.Set)
+	onlyEndsVacancies := leaving == vacanciesEnded && joining <= vacanciesEnded
+	return onlyEndsVacancies && s.Level >= LevelVacancy
 }
 
 // memberToVacate returns a replaced member that could not leave the durability set, for lack of standbys.
 func (v *LeaderView) memberToVacate() *Member {
-	o := v.replacedMember()
-	if o == nil || v.State.Level < LevelVacancy || !v.State.InSets(o.Inc) || !v.LacksSyncStandbys() {
+	if v.State.Level < LevelVacancy || !v.LacksSyncStandbys() {
 		return nil
 	}
-	if d := v.State.D.Without(o.Inc); v.liveCopies(d) > d.K {
+	replaced := v.replacedMember()
+	if replaced == nil || !v.State.InSets(replaced.Inc) {
 		return nil
 	}
-	return o
+	without := v.State.D.Without(replaced.Inc)
+	canLeaveNormally := v.liveCopies(without) > without.K
+	if canLeaveNormally {
+		return nil
+	}
+	return replaced
 }
 
 func (v *LeaderView) vacate() LeaderOutcome {
