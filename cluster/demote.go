@@ -22,7 +22,7 @@ type Demote struct {
 }
 
 func (s *State) applyDemote(c Demote) (string, error) {
-	if s.Phase != PhasePromoted || s.Epoch().Epoch != c.Epoch {
+	if !s.promotedIn(c.Epoch) {
 		return "", errors.New("the primary has changed")
 	}
 	s.Demoted = &Demotion{Cluster: s.ClusterID, System: s.System, Primary: s.Primary(), MayLose: c.MayLose}

@@ -7,6 +7,9 @@ import (
 	"fmt"
 )
 
+// A standby cluster follows a server elsewhere, its source, and has neither a primary nor raft. Its nodes stay before
+// the bootstrap, and exchange their status in their offers. At a promotion they form a cluster from those offers.
+
 // FollowSlotPrefix begins the names of a standby cluster's replication slots on its source.
 const FollowSlotPrefix = "pgquorum_follow_"
 
@@ -69,7 +72,7 @@ func promotedFounder(offers []Offer) (founder *Offer, copies int, err error) {
 			founder = o
 		}
 	}
-	if promoted && founder == nil { // I7
+	if promoted && founder == nil { // an empty database must not take the source's place
 		return nil, 0, errors.New("form a cluster: no node has a complete copy of the server in PGQUORUM_FOLLOW")
 	}
 	return founder, copies, nil

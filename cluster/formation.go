@@ -13,6 +13,13 @@ import (
 	"time"
 )
 
+// How nodes with empty state directories become one cluster.
+//
+// There is no raft yet through which they could agree. So each node sends all others an Offer, and computes the first
+// state, the "genesis", from the same offers by the same function. That takes every listed node, and not only a
+// majority: the missing one might be the one with the user's data. The node whose data the cluster begins with is the
+// "founder".
+
 // Offer is what a node contributes to the bootstrap of its cluster (PROTOCOL 9.2). It is durable before it is sent.
 type Offer struct {
 	Name     NodeName          `json:"name"`
@@ -136,33 +143,20 @@ func Genesis(offers []Offer) (*State, error) {
 		return nil, fmt.Errorf("form a cluster: no offers")
 	}
 	for _, o := range offers {
-		if o.Waits != "" { // I7: an operator must first decide about the data that this node has found
+		if o.Waits != "" { // an operator must first decide about the data that this node has found
 			return nil, fmt.Errorf("form a cluster: waiting for %s: %s", o.Name, o.Waits)
 		}
 	}
-	f := offers[0].Settings
-	var founder *Offer
-	for i := range offers {
-		o := &offers[i]
-		if err := o.checkCompatible(offers[:i]); err != nil {
-			return nil, err
-		}
-		if !o.HasData {
-			continue
-		}
-		if o.Witness || o.Learner { // I7: the data may belong to a cluster
-			return nil, fmt.Errorf("form a cluster: %s is a %s and has data (system identifier %d); run it as a data node or empty its volume",
-				o.Name, ifElse(o.Witness, "witness", "learner"), o.System)
-		}
-		if founder != nil {
-			return nil, fmt.Errorf("form a cluster: %s (system identifier %d) and %s (%d) both have data; keep the volume of one and empty the others",
-				founder.Name, founder.System, o.Name, o.System)
-		}
-		founder = o
+	founder, err := onlyOfferWithData(offers)
+	if err != nil {
+		return nil, err
 	}
+	f := offers[0].Settings // all have the same
 	if m := f.Missing(offers); len(m) > 0 || len(offers) != len(f.Peers) {
 		return nil, &WaitingError{For: m}
 	}
+
+	// The nodes of a standby cluster that is promoted all have copies of the same data.
 	promoted, copies, err := promotedFounder(offers)
 	switch {
 	case err != nil:
@@ -174,6 +168,7 @@ func Genesis(offers []Offer) (*State, error) {
 		s.NeedsCopy = copies > 1 // a second copy attaches in a moment, but a clone would prolong the outage
 		return s, nil
 	}
+
 	if founder == nil { // nobody has data: take the first data node by name
 		i := slices.IndexFunc(offers, func(o Offer) bool { return !o.Witness && !o.Learner })
 		if i < 0 {
@@ -182,6 +177,30 @@ func Genesis(offers []Offer) (*State, error) {
 		founder = &offers[i]
 	}
 	return genesisState(offers, founder, f), nil
+}
+
+// onlyOfferWithData checks that the offers fit together, and returns the one that brings data, or nil. All other nodes
+// will be cloned from it, so data anywhere else is an error: only an operator can tell which matters.
+func onlyOfferWithData(offers []Offer) (founder *Offer, err error) {
+	for i := range offers {
+		o := &offers[i]
+		if err := o.checkCompatible(offers[:i]); err != nil {
+			return nil, err
+		}
+		if !o.HasData {
+			continue
+		}
+		if o.Witness || o.Learner {
+			return nil, fmt.Errorf("form a cluster: %s is a %s and has data (system identifier %d); run it as a data node or empty its volume",
+				o.Name, ifElse(o.Witness, "witness", "learner"), o.System)
+		}
+		if founder != nil {
+			return nil, fmt.Errorf("form a cluster: %s (system identifier %d) and %s (%d) both have data; keep the volume of one and empty the others",
+				founder.Name, founder.System, o.Name, o.System)
+		}
+		founder = o
+	}
+	return founder, nil
 }
 
 // checkCompatible returns an error if an offer conflicts with those before it, which are sorted by name.
@@ -206,13 +225,23 @@ func (o *Offer) checkCompatible(before []Offer) error {
 	return nil
 }
 
+// genesisState makes all nodes but read replicas voters. Only the founder has data, so it alone is the durability set.
+// The cluster's ID and its secret seed are hashes of all offers, each of which has a random part.
 func genesisState(offers []Offer, founder *Offer, f FormationSettings) *State {
 	all := mustJSON(offers)
-	sum, seed := sha256.Sum256(all), sha256.Sum256(append([]byte("seed:"), all...))
+	id := sha256.Sum256(all)
+	seed := sha256.Sum256(append([]byte("seed:"), all...))
 	s := &State{
-		Level: offers[0].Level, ClusterID: hex.EncodeToString(sum[:16]), Seed: hex.EncodeToString(seed[:]), Founder: founder.Inc, Phase: PhaseBlank,
-		D:       Durability{Set: []Incarnation{founder.Inc}, K: 0, Mode: f.Mode},
-		LeaseMS: f.LeaseMS, FastOff: f.FastOff, MaxLag: f.MaxLag, Paused: f.Paused,
+		Level:     offers[0].Level,
+		ClusterID: hex.EncodeToString(id[:16]),
+		Seed:      hex.EncodeToString(seed[:]),
+		Founder:   founder.Inc,
+		Phase:     PhaseBlank,
+		D:         Durability{Set: []Incarnation{founder.Inc}, K: 0, Mode: f.Mode},
+		LeaseMS:   f.LeaseMS,
+		FastOff:   f.FastOff,
+		MaxLag:    f.MaxLag,
+		Paused:    f.Paused,
 	}
 	var voters []Incarnation
 	data := 0

@@ -20,8 +20,11 @@ func (t *Tally) wouldLose() bool {
 
 // tooFarBehind reports whether the best position lacks more than async mode may lose, or may do so.
 func (t *Tally) tooFarBehind() bool {
-	unknown := !t.State.knowsPrimaryEnd(t.reports) && t.primaryMayReport()
-	return t.State.Async() && t.best != (Position{}) && (t.lost > t.State.MaxLag || unknown)
+	if !t.State.Async() || t.best == (Position{}) {
+		return false
+	}
+	lossIsUnknown := !t.State.knowsPrimaryEnd(t.reports) && t.primaryMayReport()
+	return t.lost > t.State.MaxLag || lossIsUnknown
 }
 
 // knowsPrimaryEnd reports whether the reports show the old primary's end of WAL. It may report that itself. What others
@@ -40,8 +43,8 @@ func (s *State) knowsPrimaryEnd(reports []Report) bool {
 }
 
 // primaryMayReport reports whether the old primary has yet to report its position, and still can. It cannot if its
-// volume is lost or quarantined, or its WAL is discontinued. A report without a position means nothing: every node sends one before it has read its
-// WAL.
+// volume is lost or quarantined, or its WAL is discontinued. A report without a position means nothing: every node
+// sends one before it has read its WAL.
 func (t *Tally) primaryMayReport() bool {
 	p := t.State.Member(t.State.Primary())
 	if p == nil || p.Quarantined || slices.Contains(t.known, p.Inc) {
@@ -51,12 +54,19 @@ func (t *Tally) primaryMayReport() bool {
 	if status != nil && status.Holds == HoldsDiscontinued {
 		return false
 	}
-	return !slices.ContainsFunc(t.Peers, func(q PeerView) bool { return q.Linked && q.Join != nil && q.Join.Name == p.Name && q.Inc != p.Inc })
+	isBackWithNewVolume := slices.ContainsFunc(t.Peers, func(q PeerView) bool {
+		asksToJoin := q.Linked && q.Join != nil
+		return asksToJoin && q.Join.Name == p.Name && q.Inc != p.Inc
+	})
+	return !isBackWithNewVolume
 }
 
 // mayForce reports whether --may-lose-commits takes effect. Reachable nodes first get time to report their positions.
 func (t *Tally) mayForce() bool {
-	return t.Force && t.State.Level >= LevelForced && t.wouldLose() && (t.PhaseAge >= PrimaryAlone || !t.mayImprove())
+	if !t.Force || t.State.Level < LevelForced || !t.wouldLose() {
+		return false
+	}
+	return t.PhaseAge >= PrimaryAlone || !t.mayImprove()
 }
 
 // Loss describes what forcing the open election would lose. It returns "" if no force is needed, or if it would not
@@ -65,7 +75,7 @@ func (v *LeaderView) Loss() string {
 	if !v.electing() {
 		return ""
 	}
-	forced := *v
+	forced := *v // a copy, in which the operator has consented and all waits are over
 	forced.Force, forced.PhaseAge = true, max(v.PhaseAge, PrimaryAlone)
 	t := forced.tally()
 	if r := t.onlyUpgraded(); r != nil && v.State.HasMajority(t.voters) && !t.upgrading() {
@@ -108,12 +118,12 @@ func (s *State) acceptDataLoss(c Elect) string {
 	text := "; an operator gives up what only others hold"
 	for i := range s.Members {
 		m := &s.Members[i]
-		if s.InSets(m.Inc) && !slices.ContainsFunc(c.Reports, func(r Report) bool { return r.Inc == m.Inc }) {
+		if s.InSets(m.Inc) && c.reportOf(m.Inc) == nil {
 			m.Quarantined, m.GivenUp = true, c.Epoch
 			text += ": " + string(m.Name) + " stands aside"
 		}
 	}
-	s.D, s.Pending, s.Reverting = Durability{Set: []Incarnation{c.Candidate}, Mode: s.D.Mode}, nil, false
+	s.putInForce(Durability{Set: []Incarnation{c.Candidate}, Mode: s.D.Mode})
 	return text
 }
 
@@ -141,11 +151,13 @@ func (s *State) Recover(survivor Incarnation, id string) *State {
 	}
 	n.Names = slices.DeleteFunc(n.Names, func(o NameRequest) bool { return o.Name == me.Name }) // it may have been about to leave
 	n.Configs = []VoterConfig{{Index: 1, Voters: []Incarnation{survivor}}}
-	n.D, n.Pending, n.Reverting, n.NeedsCopy = Durability{Set: []Incarnation{survivor}, Mode: s.D.Mode}, nil, false, false
+	n.putInForce(Durability{Set: []Incarnation{survivor}, Mode: s.D.Mode})
+	n.NeedsCopy = false
 	n.HighestTL += RecoveryGap
 	n.Phase = PhaseElecting
 	n.Election = Election{Epoch: max(s.Epoch().Epoch, s.Election.Epoch) + RecoveryGap, Index: 1, Cause: CauseRecovery}
-	n.appendHistory(DecisionRecord{Index: 1, Epoch: n.Election.Epoch, What: "begin_election", Rule: "9.10", Detail: fmt.Sprintf("recovery: %s goes on alone; before, this was cluster %s", me.Name, s.ClusterID)})
+	detail := fmt.Sprintf("recovery: %s goes on alone; before, this was cluster %s", me.Name, s.ClusterID)
+	n.appendHistory(DecisionRecord{Index: 1, Epoch: n.Election.Epoch, What: "begin_election", Rule: "9.10", Detail: detail})
 	return n
 }
 
@@ -155,7 +167,9 @@ func (s *State) RecoverSuperseded(survivor Incarnation, id string, system System
 	n := s.Recover(survivor, id)
 	n.replaceSystem(system)
 	// Earlier epochs would lead the lineage to a root whose Base is gone.
-	n.Epochs, n.Base, n.WayBack = n.Epochs[len(n.Epochs)-1:], slices.Clone(lineage), nil
+	n.Epochs = n.Epochs[len(n.Epochs)-1:]
+	n.Base = slices.Clone(lineage)
+	n.WayBack = nil
 	return n
 }
 

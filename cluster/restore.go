@@ -33,15 +33,17 @@ func (s *State) electRestored(index uint64, at int64, c Elect) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	u, mine, keeper := c.Upgrade, c.reportOf(c.Candidate), c.reportOf(c.Upgrade.Keeper)
+	u := c.Upgrade
+	restorer := c.reportOf(c.Candidate)
+	hasRestoredData := restorer != nil && restorer.Upgraded != nil && *restorer.Upgraded == u.Upgraded
 	switch {
 	case c.Candidate != s.Election.Target || !s.IsVoter(c.Candidate) || s.WayBack != nil:
 		return "", fmt.Errorf("no restore was ordered on %s", s.NameOf(c.Candidate))
-	case mine == nil || mine.Upgraded == nil || *mine.Upgraded != u.Upgraded || u.RestoredTo == "":
+	case !hasRestoredData || u.RestoredTo == "":
 		return "", fmt.Errorf("%s does not have the restored data", s.NameOf(c.Candidate))
 	case !s.isNewData(u.Upgraded, best):
 		return "", fmt.Errorf("these are no new data")
-	case keeper == nil || !keeper.Known || keeper.Position != best:
+	case !c.reportOf(u.Keeper).standsAt(best):
 		return "", fmt.Errorf("%s does not have all of the old data", s.NameOf(u.Keeper))
 	}
 	if err := s.checkWait(c); err != nil {
@@ -55,7 +57,9 @@ func (s *State) electRestored(index uint64, at int64, c Elect) (string, error) {
 	}
 	e.Lossy = true
 	s.replaceSystem(u.System)
-	s.Base, s.WayBack, s.ArchiveFolder = nil, back, fmt.Sprintf("%08x", uint32(u.System))
+	s.Base = nil
+	s.WayBack = back
+	s.ArchiveFolder = fmt.Sprintf("%08x", uint32(u.System)) // the old data's backups stay as they are, for a rollback
 	d := fmt.Sprintf("%s leads epoch %d with the data of %s on timeline %d", s.NameOf(c.Candidate), c.Epoch, u.RestoredTo, e.Timeline)
 	s.appendHistory(DecisionRecord{Index: index, Epoch: c.Epoch, What: "elect", Rule: c.Rule, Detail: d})
 	return d, nil
@@ -70,18 +74,23 @@ func (t *Tally) restoring() bool {
 // any other, with the old data.
 func (t *Tally) restore() LeaderOutcome {
 	s := t.State
-	restorer, keeper := t.validReport(s.Election.Target), t.validReport(s.Primary())
-	switch {
-	case s.WayBack != nil || !t.isResponsive(s.Election.Target) || !t.isResponsive(s.Primary()):
+	if s.WayBack != nil || !t.isResponsive(s.Election.Target) || !t.isResponsive(s.Primary()) {
 		return LeaderOutcome{}
-	case restorer == nil || keeper == nil || !keeper.Known || !s.Decisive(t.known):
+	}
+	restorer, keeper := t.validReport(s.Election.Target), t.validReport(s.Primary())
+	bothReported := restorer != nil && keeper != nil && keeper.Known
+	if !bothReported || !s.Decisive(t.known) {
 		if t.PhaseAge >= undoWait {
 			return LeaderOutcome{}
 		}
 		return wait("waiting for the nodes with the restored and the old data")
-	case restorer.Upgraded == nil || !t.mayWin(restorer) || !s.isNewData(*restorer.Upgraded, t.best), !t.positionCounts(keeper) || keeper.Position != t.best:
+	}
+	restorerIsReady := restorer.Upgraded != nil && t.mayWin(restorer) && s.isNewData(*restorer.Upgraded, t.best)
+	keeperHasEveryCommit := t.positionCounts(keeper) && keeper.Position == t.best
+	if !restorerIsReady || !keeperHasEveryCommit {
 		return LeaderOutcome{}
-	case t.oldLeaseMayRun():
+	}
+	if t.oldLeaseMayRun() {
 		return wait("waiting for the old primary's lease to end")
 	}
 	o := t.elect("F213", restorer.Inc, fmt.Sprintf("%s has the restored data, and %s keeps the old", s.NameOf(restorer.Inc), s.NameOf(keeper.Inc)))

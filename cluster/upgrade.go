@@ -13,6 +13,11 @@ import (
 // and has reported its position. The old primary runs pg_upgrade, and a second node receives the result. Only then does
 // Elect begin an epoch with it. Any earlier failure ends in an ordinary election among nodes that have all data of the
 // old version. upgrade_copy.go has the variant for one data node.
+//
+// A third data node, the "keeper", keeps its old data after the upgrade, so that an operator can roll it back. The new
+// data has another system identifier, and its WAL continues no earlier epoch's: it begins a "root" epoch.
+//
+// The methods of State apply the result on every node. Those of Tally are the raft leader's steps toward it.
 
 // Upgraded is a data directory created by pg_upgrade, or by a restore. It stays beside the old one until an epoch begins with it.
 type Upgraded struct {
@@ -92,23 +97,25 @@ func (s *State) electUpgraded(index uint64, at int64, c Elect) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	u, set, alone := c.Upgrade, []Incarnation{}, c.Forced && s.Level >= LevelUpgradeAlone
-	for _, r := range c.Reports {
-		if r.Upgraded != nil && *r.Upgraded == u.Upgraded && s.InSets(r.Inc) && ((alone && r.Inc == c.Candidate) || (!alone && r.Position == best)) {
-			set = append(set, r.Inc)
-		}
-	}
-	slices.Sort(set)
-	k := c.reportOf(u.Keeper)
+	u := c.Upgrade
+	alone := c.Forced && s.Level >= LevelUpgradeAlone
 	ownKeeper := s.UpgradesCopy() && u.Keeper == c.Candidate
+	set := s.holdersOfUpgraded(c, best, alone)
+
+	wasOrdered := s.Election.Cause == CauseUpgrade && c.Candidate == s.Election.Target
+	mayUpgrade := c.Candidate == s.Primary() || alone
+	enoughCopies := len(set) >= 2 || alone || ownKeeper
+	// A node that has received the upgraded data shares its files with it, and so cannot keep the old.
+	keeperSharesFiles := slices.Contains(set, u.Keeper) && !ownKeeper
+	keeperIsFit := c.reportOf(u.Keeper).standsAt(best) && !keeperSharesFiles
 	switch {
-	case s.Election.Cause != CauseUpgrade || c.Candidate != s.Election.Target || (c.Candidate != s.Primary() && !alone):
+	case !wasOrdered || !mayUpgrade:
 		return "", fmt.Errorf("no upgrade was ordered on %s", s.NameOf(c.Candidate))
-	case (len(set) < 2 && !alone && !ownKeeper) || !slices.Contains(set, c.Candidate):
+	case !enoughCopies || !slices.Contains(set, c.Candidate):
 		return "", fmt.Errorf("fewer than two nodes have the upgraded data")
 	case !s.isNewData(u.Upgraded, best):
 		return "", fmt.Errorf("these are no new data")
-	case u.Keeper != 0 && (k == nil || !k.Known || k.Position != best || (slices.Contains(set, k.Inc) && !ownKeeper)):
+	case u.Keeper != 0 && !keeperIsFit:
 		return "", fmt.Errorf("%s does not have all of the old data", s.NameOf(u.Keeper))
 	}
 	if err := s.checkWait(c); err != nil {
@@ -129,9 +136,28 @@ func (s *State) electUpgraded(index uint64, at int64, c Elect) (string, error) {
 	return d, nil
 }
 
+// holdersOfUpgraded returns the durability set of the new epoch, sorted: the members of the old one that report the
+// upgraded data, made from all of the old. If the candidate goes on alone, only it counts, whatever its old position.
+func (s *State) holdersOfUpgraded(c Elect, best Position, alone bool) []Incarnation {
+	set := []Incarnation{}
+	for _, r := range c.Reports {
+		hasUpgraded := r.Upgraded != nil && *r.Upgraded == c.Upgrade.Upgraded
+		counts := r.Position == best
+		if alone {
+			counts = r.Inc == c.Candidate
+		}
+		if hasUpgraded && counts && s.InSets(r.Inc) {
+			set = append(set, r.Inc)
+		}
+	}
+	slices.Sort(set)
+	return set
+}
+
 // isNewData reports whether no node can mistake u for the present data, which ends at end, or for earlier data.
 func (s *State) isNewData(u Upgraded, end Position) bool {
-	return u.System != 0 && u.System != s.System && !slices.Contains(s.Replaced, u.System) && u.End.Timeline > end.Timeline
+	systemIsNew := u.System != 0 && u.System != s.System && !slices.Contains(s.Replaced, u.System)
+	return systemIsNew && u.End.Timeline > end.Timeline
 }
 
 // rollbackFrom describes the present data, which ends at end, as the way back from u.
@@ -144,9 +170,10 @@ func (s *State) rollbackFrom(u *UpgradedData, end Position, at int64) *UpgradeRo
 
 // electRollback begins an epoch with the data from before the last upgrade. Everything written since is lost.
 func (s *State) electRollback(index uint64, at int64, c Elect) (string, error) {
-	covered := c
-	covered.Forced = true
-	if _, err := s.checkReports(covered); err != nil {
+	// The present data is given up, so the reports need not contain its commits. They must still be a majority.
+	forced := c
+	forced.Forced = true
+	if _, err := s.checkReports(forced); err != nil {
 		return "", err
 	}
 	b, r := s.WayBack, c.reportOf(c.Candidate)
@@ -184,11 +211,9 @@ func (s *State) beginRootEpoch(index uint64, at int64, c Elect, end Position, d 
 	if at != 0 {
 		r.Cause, r.Down = s.Election.Cause, s.Election.Down
 	}
-	s.Epochs = append(s.Epochs, r)
-	s.compactEpochs()
-	s.Configs = s.Configs[len(s.Configs)-1:]
-	s.D, s.Pending, s.Reverting, s.NeedsCopy = d, nil, false, false
-	s.Phase, s.Election = PhasePromoting, Election{}
+	s.beginEpoch(r)
+	s.putInForce(d)
+	s.NeedsCopy = false
 	return &s.Epochs[len(s.Epochs)-1], nil
 }
 
@@ -225,7 +250,12 @@ func (t *Tally) validReport(inc Incarnation) *TimedReport {
 // isResponsive reports whether a node is available for an upgrade request.
 func (t *Tally) isResponsive(inc Incarnation) bool {
 	p := t.peer(inc)
-	return p != nil && p.Linked && (t.PhaseAge < UpgradeSilence || (p.Status != nil && p.StatusAge < UpgradeSilence && !p.Status.Leaving))
+	if p == nil || !p.Linked {
+		return false
+	}
+	tooEarlyToTell := t.PhaseAge < UpgradeSilence
+	answersAndStays := p.Status != nil && p.StatusAge < UpgradeSilence && !p.Status.Leaving
+	return tooEarlyToTell || answersAndStays
 }
 
 // survivesUpgrade reports whether a node is still responsive in the election of an upgrade. If a lost node won, another
@@ -239,7 +269,8 @@ func (t *Tally) survivesUpgrade(inc Incarnation) bool {
 // because it alone has all logical slots (PROTOCOL 20.12).
 func (t *Tally) declinedUpgrade(inc Incarnation) bool {
 	r := t.validReport(inc)
-	return r != nil && r.NotUpgraded != "" && r.Known && r.Eligible
+	hasDeclined := r != nil && r.NotUpgraded != ""
+	return hasDeclined && r.Known && r.Eligible
 }
 
 // upgrading reports whether the open election is still about an upgrade.
@@ -250,66 +281,82 @@ func (t *Tally) upgrading() bool {
 // upgrade is the next step of the upgrade in the open election. An empty Why means there is none: the election ends
 // like any other.
 func (t *Tally) upgrade() LeaderOutcome {
-	first := t.State.Election.Target
-	mine := t.validReport(first)
-	if mine == nil || mine.NotUpgraded != "" || !t.isResponsive(first) {
-		if mine == nil && t.PhaseAge < UpgradeReports && t.linked(first) {
-			return wait(fmt.Sprintf("waiting for the report of %s, which is to upgrade the data", t.State.NameOf(first)))
-		}
+	upgrader := t.State.Election.Target // the old primary
+	mine := t.validReport(upgrader)
+	if mine == nil && t.PhaseAge < UpgradeReports && t.linked(upgrader) {
+		return wait(fmt.Sprintf("waiting for the report of %s, which is to upgrade the data", t.State.NameOf(upgrader)))
+	}
+	if mine == nil || mine.NotUpgraded != "" || !t.isResponsive(upgrader) {
 		return LeaderOutcome{}
 	}
 	if t.State.UpgradesCopy() {
 		return t.upgradeCopy(mine)
 	}
-	var others []*TimedReport
+
+	// pg_upgrade uses up the old primary's data, so all of that must first be safe on every other node.
+	var standbys []*TimedReport
 	for _, inc := range t.State.D.Set {
+		if inc == upgrader {
+			continue
+		}
 		r := t.validReport(inc)
+		hasAllData := r != nil && r.standsAt(mine.Position)
 		switch {
-		case inc == first:
-		case r != nil && r.Known && r.Position == mine.Position && r.NotUpgraded == "":
-			others = append(others, r)
+		case hasAllData && r.NotUpgraded == "":
+			standbys = append(standbys, r)
 		case t.PhaseAge < UpgradeReports && mine.Upgraded == nil:
 			return wait(fmt.Sprintf("waiting until %s has all data, before it is upgraded", t.State.NameOf(inc)))
 		default:
-			return LeaderOutcome{} // the old data must be safe on every node
+			return LeaderOutcome{}
 		}
 	}
-	if len(others) == 0 || slices.ContainsFunc(others, func(r *TimedReport) bool { return !t.isResponsive(r.Inc) }) {
+	isSilent := func(r *TimedReport) bool { return !t.isResponsive(r.Inc) }
+	if len(standbys) == 0 || slices.ContainsFunc(standbys, isSilent) {
 		return LeaderOutcome{}
 	}
-	// The sort order must not change during the election: a keeper that was told to receive the upgrade would share its
+	return t.upgradeBeside(mine, standbys)
+}
+
+// upgradeBeside is the next step once the standbys have all of the old data. The first of them receives the upgraded
+// data, and the last, if it is another one, is the keeper. mine is the old primary's report.
+func (t *Tally) upgradeBeside(mine *TimedReport, standbys []*TimedReport) LeaderOutcome {
+	// The order must not change during the election: a keeper that was told to receive the upgrade would share its
 	// files with the new data.
-	slices.SortFunc(others, func(a, b *TimedReport) int {
+	slices.SortFunc(standbys, func(a, b *TimedReport) int {
 		return cmp.Or(trueFirst(a.Upgraded != nil, b.Upgraded != nil), cmp.Compare(b.Priority, a.Priority), cmp.Compare(a.Inc, b.Inc))
 	})
-	second := others[0]
-	name := t.State.NameOf(first)
+	receiver := standbys[0]
+	name := t.State.NameOf(mine.Inc)
 	switch {
 	case mine.Upgraded == nil:
-		return LeaderOutcome{To: first, Upgrade: &UpgradeRequest{Election: t.State.Election.Index}, Why: fmt.Sprintf("%s upgrades the data", name)}
-	case second.Upgraded == nil || *second.Upgraded != *mine.Upgraded:
 		return LeaderOutcome{
-			To: second.Inc, Upgrade: &UpgradeRequest{Election: t.State.Election.Index, From: first},
-			Why: fmt.Sprintf("%s receives the upgraded data of %s", t.State.NameOf(second.Inc), name),
+			To: mine.Inc, Upgrade: &UpgradeRequest{Election: t.State.Election.Index},
+			Why: fmt.Sprintf("%s upgrades the data", name),
+		}
+	case receiver.Upgraded == nil || *receiver.Upgraded != *mine.Upgraded:
+		return LeaderOutcome{
+			To: receiver.Inc, Upgrade: &UpgradeRequest{Election: t.State.Election.Index, From: mine.Inc},
+			Why: fmt.Sprintf("%s receives the upgraded data of %s", t.State.NameOf(receiver.Inc), name),
 		}
 	case t.oldLeaseMayRun():
 		return wait("waiting for the old primary's lease to end")
 	}
 	u := UpgradedData{Upgraded: *mine.Upgraded}
-	if len(others) > 1 {
-		u.Keeper = others[len(others)-1].Inc
+	if len(standbys) > 1 {
+		u.Keeper = standbys[len(standbys)-1].Inc
 		if !t.peer(u.Keeper).hasFreshStatus() { // the two others are about to discard the old data
 			return wait(fmt.Sprintf("waiting to hear from %s, which is to keep the old data", t.State.NameOf(u.Keeper)))
 		}
 	}
-	o := t.elect("F212", first, fmt.Sprintf("%s and %s have the data of Postgres %d", name, t.State.NameOf(second.Inc), u.Major))
+	o := t.elect("F212", mine.Inc, fmt.Sprintf("%s and %s have the data of Postgres %d", name, t.State.NameOf(receiver.Inc), u.Major))
 	o.Command.Elect.Upgrade = &u
 	return o
 }
 
 // undoing reports whether the open election is to roll back an upgrade. The wait for the keeper is bounded.
 func (t *Tally) undoing() bool {
-	if ordered := t.State.Election.Cause.Undoes() || t.Undo; !ordered || t.State.WayBack == nil {
+	ordered := t.State.Election.Cause.Undoes() || t.Undo
+	if !ordered || t.State.WayBack == nil {
 		return false
 	}
 	p := t.peer(t.State.WayBack.Keeper)
@@ -317,6 +364,7 @@ func (t *Tally) undoing() bool {
 	return t.mayUndo() || (t.PhaseAge < undoWait && !lost)
 }
 
+// mayUndo reports whether the keeper has checked its old data in this election, and offers it.
 func (t *Tally) mayUndo() bool {
 	r := t.validReport(t.State.WayBack.Keeper)
 	return r != nil && r.Back

@@ -13,21 +13,27 @@ import (
 // onlyUpgraded returns the old primary's report, if it has upgraded data and no reporter can win with the old data.
 func (t *Tally) onlyUpgraded() *TimedReport {
 	s := t.State
-	mine := t.validReport(s.Election.Target)
-	switch {
-	case s.Level < LevelUpgradeAlone || s.Election.Cause != CauseUpgrade:
-	case mine == nil || mine.Upgraded == nil || (t.PhaseAge < PrimaryAlone && len(s.Voters()) > 1):
-	case !slices.ContainsFunc(t.Reports, func(r TimedReport) bool { return t.hasPosition(&r) && r.Eligible }):
-		return mine
+	if s.Level < LevelUpgradeAlone || s.Election.Cause != CauseUpgrade {
+		return nil
 	}
-	return nil
+	mine := t.validReport(s.Election.Target)
+	if mine == nil || mine.Upgraded == nil {
+		return nil
+	}
+	othersMayYetReport := t.PhaseAge < PrimaryAlone && len(s.Voters()) > 1
+	oldDataCouldWin := slices.ContainsFunc(t.Reports, func(r TimedReport) bool { return t.hasPosition(&r) && r.Eligible })
+	if othersMayYetReport || oldDataCouldWin {
+		return nil
+	}
+	return mine
 }
 
 func (t *Tally) describeOnlyUpgraded(r *TimedReport) string {
 	return fmt.Sprintf("%s has every commit, upgraded to Postgres %d, and no node that reports can serve the old data", t.State.NameOf(r.Inc), r.Upgraded.Major)
 }
 
-// electOnlyUpgraded needs an operator, because commits are then on one disk. pgquorum recover leaves a single voter.
+// electOnlyUpgraded needs an operator's consent, because commits are then on one disk. A single voter has that already:
+// it is what `pgquorum recover` leaves.
 func (t *Tally) electOnlyUpgraded() LeaderOutcome {
 	r := t.onlyUpgraded()
 	switch {
