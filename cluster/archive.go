@@ -7,6 +7,10 @@ import (
 	"slices"
 )
 
+// The cluster's part in backups. A cluster that was started from a snapshot of the volumes has the same identity as the
+// original, and must not write into the original's backups. Claims tell the two apart. Archive is what the nodes tell
+// each other about their backups; package backup does the work.
+
 // Claim is a random token that the primary commits to the raft log and only then writes to the backup repository. The
 // token there is thus always known to the cluster, while a cluster started from a snapshot of the volumes does not know
 // later ones (PROTOCOL 19.12).
@@ -40,7 +44,7 @@ func (s *State) HasClaim(token string) bool {
 }
 
 func (s *State) checkPromotedIn(e Epoch) error {
-	if s.Phase != PhasePromoted || e != s.Epoch().Epoch {
+	if !s.promotedIn(e) {
 		return fmt.Errorf("it is for epoch %d, and epoch %d is %s", e, s.Epoch().Epoch, s.Phase)
 	}
 	return nil
@@ -53,12 +57,15 @@ func (s *State) applyClaimArchive(c ClaimArchive) error {
 	if c.Token == "" || s.HasClaim(c.Token) {
 		return fmt.Errorf("the token %q is not new", c.Token)
 	}
-	kept, ofTarget := []Claim{c.Claim}, 1
+	kept := []Claim{c.Claim} // newest first
+	ofTarget := 1
 	for _, old := range slices.Backward(s.Claims) {
 		if old.Target == c.Target {
 			ofTarget++
 		}
-		if old.Token == c.Stored || (len(kept) < claimsMax && (old.Target != c.Target || ofTarget <= claimsPerTarget)) {
+		isInRepository := old.Token == c.Stored
+		isRecent := old.Target != c.Target || ofTarget <= claimsPerTarget
+		if isInRepository || (isRecent && len(kept) < claimsMax) {
 			kept = append(kept, old)
 		}
 	}
@@ -97,7 +104,8 @@ type Archive struct {
 	Refused  string      `json:"refused,omitempty"`   // checksum of the address, if another cluster owns it (PROTOCOL 19.10)
 	Writes   string      `json:"writes,omitempty"`    // the same checksum, while this node is the writer there
 
-	// These and Since are the claims (PROTOCOL 19.17).
+	// These and Since are what the status promises about the backups. They are zero without a recent audit of the
+	// repository (PROTOCOL 19.17).
 	Checked   int64 `json:"checked,omitempty"`   // time of the audit that they rest on; zero: they are unknown
 	Encrypted int64 `json:"encrypted,omitempty"` // all data stored since this time is encrypted
 
@@ -152,7 +160,7 @@ func (a Archive) WithProblems(l Problems) Archive {
 // ArchiveAuditMaxS is how many seconds an audit counts as evidence.
 const ArchiveAuditMaxS = 45 * 60
 
-// Unverified returns the status without its claims.
+// Unverified returns the status without the promises that rest on an audit.
 func (a Archive) Unverified() Archive {
 	a.Checked, a.Since, a.Encrypted = 0, 0, 0
 	return a

@@ -12,6 +12,10 @@ import (
 	"strings"
 )
 
+// The configuration of Postgres as a part of the replicated state. Physical replication does not carry configuration
+// files, so without this a failover would silently change settings and access rules. The state keeps numbered versions,
+// and each node writes the newest into its own files (PROTOCOL 21).
+
 // ConfigFile is one of the configuration files of Postgres that the cluster replicates (PROTOCOL 21).
 type ConfigFile string
 
@@ -186,7 +190,7 @@ type ConfigStatus struct {
 	Unsent  bool   `json:"unsent,omitempty"` // an edit made here is not replicated yet, or Postgres has been started since this status
 
 	Pending []string       `json:"pending,omitempty"` // settings that a restart of its Postgres would put into effect
-	Limits  map[string]int `json:"limits,omitempty"`  // max_connections and the like, as in effect; as standby, only those that 12.3 has raised
+	Limits  map[string]int `json:"limits,omitempty"`  // max_connections and the like, as in effect; as standby, only those that it has raised to the primary's
 	Lowers  bool           `json:"lowers,omitempty"`  // as primary: a limit is to be lowered, which a switchover cannot do
 	Primary bool           `json:"primary,omitempty"` // Limits are from its time as primary, which may be over
 
@@ -232,7 +236,7 @@ type NodeSetting struct {
 	Value    string       `json:"value"`
 	Source   ConfigSource `json:"source"`
 	Pending  bool         `json:"pending_restart,omitempty"`
-	InEffect string       `json:"in_effect,omitempty"` // while Pending, or raised by PROTOCOL 12.3
+	InEffect string       `json:"in_effect,omitempty"` // while Pending, or if a standby has raised it to the primary's
 }
 
 // NodeFile is the pg_hba.conf or pg_ident.conf of one node.
@@ -275,25 +279,46 @@ func ShownValue(value string, public bool) string {
 // ConfigRules lists the lines of a pg_hba.conf or pg_ident.conf that have an effect, without comments, and with single
 // spaces between their fields.
 func ConfigRules(text string) (rules []string) {
-	for line := range strings.Lines(strings.NewReplacer("\\\r\n", "", "\\\n", "").Replace(text)) {
-		quoted := false
-		if i := strings.IndexFunc(line, func(r rune) bool { quoted = quoted != (r == '"'); return r == '#' && !quoted }); i >= 0 {
-			line = line[:i]
-		}
-		var rule strings.Builder
-		quoted = false
-		for _, r := range strings.TrimSpace(line) {
-			if quoted = quoted != (r == '"'); quoted || (r != ' ' && r != '\t') {
-				rule.WriteRune(r)
-			} else if !strings.HasSuffix(rule.String(), " ") {
-				rule.WriteByte(' ')
-			}
-		}
-		if rule.Len() > 0 {
-			rules = append(rules, rule.String())
+	joinContinuations := strings.NewReplacer("\\\r\n", "", "\\\n", "")
+	for line := range strings.Lines(joinContinuations.Replace(text)) {
+		rule := singleSpaced(strings.TrimSpace(withoutComment(line)))
+		if rule != "" {
+			rules = append(rules, rule)
 		}
 	}
 	return rules
+}
+
+// withoutComment cuts a line at its first # outside quotes.
+func withoutComment(line string) string {
+	quoted := false
+	for i, r := range line {
+		if r == '"' {
+			quoted = !quoted
+		}
+		if r == '#' && !quoted {
+			return line[:i]
+		}
+	}
+	return line
+}
+
+// singleSpaced replaces each run of blanks outside quotes by one space.
+func singleSpaced(line string) string {
+	var out strings.Builder
+	quoted := false
+	for _, r := range line {
+		if r == '"' {
+			quoted = !quoted
+		}
+		separates := !quoted && (r == ' ' || r == '\t')
+		if !separates {
+			out.WriteRune(r)
+		} else if !strings.HasSuffix(out.String(), " ") {
+			out.WriteByte(' ')
+		}
+	}
+	return out.String()
 }
 
 // ShownFile is how a pg_hba.conf or pg_ident.conf appears in ConfigStatus.Own. Files that differ only in comments,

@@ -6,16 +6,17 @@
 // It does no I/O, reads no clock, draws no random number and starts no goroutine. Start with state.go and apply.go,
 // then read failover.go and election.go.
 //
-//   - Replicated state: state.go, command.go, apply*.go (guards and effects), history.go, level.go (mixed versions).
+//   - Basic types: ids.go, position.go, blocks.go.
+//   - Replicated state: state.go, command.go, apply*.go (guards and effects), level.go (mixed versions), and history.go
+//     with interruption.go (what operators are shown).
 //   - Decision tables, whose rows cite docs/internals/protocol.md (rule.go): failover.go (when an election begins), election.go
 //     (who wins), membership.go, reconcile.go (a node's own Postgres), readonly.go (when a primary refuses writes).
 //   - Protocol arithmetic: durability.go (quorums), lease.go, lineage.go (timelines), boot.go (rolled-back volumes),
-//     slots.go, space.go (disk space).
-//   - Procedures: formation.go (bootstrap), upgrade.go, recover.go, archive.go (backups), config.go (Postgres'
-//     configuration), restart.go (rolling restart), schedule.go (scheduled switchover), keys.go (key rotation).
+//     slots.go, space*.go (disk space), speed.go (slow nodes).
+//   - Rare changes of durability: mode.go, merge.go, vacancy.go.
+//   - Procedures: formation.go (bootstrap), upgrade*.go, restore.go, recover.go and lastresort.go (elections that lose
+//     commits), follow.go and demote.go (standby clusters), archive.go (backups), config.go (Postgres' configuration),
+//     restart.go (rolling restart), schedule.go (scheduled switchover), keys.go (key rotation), scrub.go (damaged pages).
 //   - Messages: message.go, status.go, report.go, operation.go (operators' requests), xact.go,
 //     response.go, problem.go.
-//   - Basic types: ids.go, position.go, blocks.go, interruption.go.
-//   - Rare cases of durability: mode.go, merge.go, vacancy.go, lastresort.go.
-//   - Other procedures: upgrade_*.go, restore.go, demote.go, follow.go, scrub.go, speed.go, space_budget.go.
 package cluster

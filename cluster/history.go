@@ -8,6 +8,9 @@ import (
 	"strings"
 )
 
+// The history is a bounded list of the cluster's decisions, for operators. Its texts are replicated state, and do not
+// change within a level. That is why some functions here can match on them.
+
 // DecisionRecord is one record of the history that `pgquorum history` shows (I10).
 type DecisionRecord struct {
 	Index   uint64          `json:"index"`
@@ -44,6 +47,7 @@ func (s *State) PrimaryOf(e EpochRecord) NodeName {
 
 // FormerName returns the name of an incarnation that the history still has as the primary of any epoch, or "".
 func (s *State) FormerName(inc Incarnation) NodeName {
+	// These records begin with the primary's name, which this text follows.
 	texts := map[string]string{"initialized": " founds the cluster ", "elect": " leads epoch ", "promoted": " on timeline "}
 	for _, d := range s.History {
 		text, names := texts[d.What]
@@ -100,8 +104,11 @@ const (
 // WhyElected describes why an epoch began. It prefers the old primary's own reason, while the history still has it.
 func (s *State) WhyElected(epoch Epoch, c Cause, before NodeName) string {
 	for _, d := range s.History {
-		switch reason := strings.TrimPrefix(d.Detail, string(c)+": "+string(before)+": "); {
-		case d.Epoch != epoch || d.What != "begin_election":
+		if d.Epoch != epoch || d.What != "begin_election" {
+			continue
+		}
+		reason := strings.TrimPrefix(d.Detail, string(c)+": "+string(before)+": ")
+		switch {
 		case strings.HasPrefix(reason, HandedOver), strings.HasPrefix(reason, StartedAgain):
 			return string(before) + " " + reason
 		case reason == OutOfMemory:

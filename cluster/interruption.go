@@ -69,6 +69,7 @@ func (s *State) applyResumed(index uint64, at int64, c Resumed) (string, error) 
 	if c.ForMS > 0 {
 		i.Down = i.Served - c.ForMS
 	}
-	s.Interruptions = append(slices.Clone(s.Interruptions[max(0, len(s.Interruptions)+1-interruptionsMax):]), i)
+	tooMany := max(0, len(s.Interruptions)+1-interruptionsMax)
+	s.Interruptions = append(slices.Clone(s.Interruptions[tooMany:]), i)
 	return c.Cause.Describe(s.NameOf(s.Primary())), nil
 }

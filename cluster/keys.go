@@ -8,6 +8,10 @@ import (
 	"slices"
 )
 
+// Certificates and the passwords of our roles are derived from one secret seed in the replicated state. A rotation takes
+// two steps. The first only announces the next seed, so that clients can be given its CA beside the present one. The
+// second puts it in force.
+
 // maxFormerSeeds bounds KeyRotation.Former.
 const maxFormerSeeds = 16
 
@@ -91,7 +95,7 @@ func (s *State) applyRotateKeys(index uint64, c RotateKeys) (string, error) {
 	default:
 		keys.Former = append(keys.Former, now)
 		if len(keys.Former) > maxFormerSeeds {
-			keys.Former = slices.Delete(keys.Former, 1, 2)
+			keys.Former = slices.Delete(keys.Former, 1, 2) // the first seed stays: see FirstSeed
 		}
 		keys.Generation++
 		s.Seed = s.Keys.Next

@@ -8,6 +8,12 @@ import (
 	"time"
 )
 
+// When a serving primary refuses writes, and goes on serving reads.
+//
+// It does so before a full disk crashes Postgres, here or on a standby that commits need. If the user has set
+// PGQUORUM_COMMIT_TIMEOUT, it also does so while commits would wait for standbys for ever. If only its own disk is
+// short, it prefers to hand over to a node with more space. The first row of the table whose condition holds decides.
+
 // WritesView is the input of WritesTable: what a serving primary knows when it decides whether to become read-only
 // (PROTOCOL 3.6, 12.11).
 type WritesView struct {
@@ -112,7 +118,6 @@ var writesTable = []Rule[WritesView, WritesOutcome]{
 
 // freeSpaceHint tells an operator how to free disk space, which itself needs a write.
 const freeSpaceHint = "enlarge the volume, or delete data. `SET default_transaction_read_only = off` lets your own session write: " +
-
 	"then TRUNCATE or DROP a table"
 
 func (v *WritesView) diskFullMessage() string {
@@ -163,14 +168,21 @@ func (v *WritesView) needsFullStandby() bool {
 // needs enough standbys without this node, which cannot follow on a full disk; otherwise it would not even admit
 // readers.
 func (v *WritesView) switchoverTarget() (best *OtherMember) {
-	able := 0
-	for i := range v.Others {
-		if o := &v.Others[i]; o.Streams && o.Room < PressureReadOnly {
-			able++
+	withSpace := 0
+	for _, o := range v.Others {
+		if o.Streams && o.Room < PressureReadOnly {
+			withSpace++
 		}
 	}
+	if withSpace <= v.K { // one of them would be the primary
+		return nil
+	}
 	for i := range v.Others {
-		if o := &v.Others[i]; able > v.K && o.Fit && v.hasClearlyMore(o) && (best == nil || o.Free > best.Free) {
+		o := &v.Others[i]
+		if !o.Fit || !v.hasClearlyMore(o) {
+			continue
+		}
+		if best == nil || o.Free > best.Free {
 			best = o
 		}
 	}
@@ -179,7 +191,9 @@ func (v *WritesView) switchoverTarget() (best *OtherMember) {
 
 // hasClearlyMore reports whether a member has so much more of what the primary lacks that a switchover is worth it.
 func (v *WritesView) hasClearlyMore(o *OtherMember) bool {
-	if refuses := v.Room >= PressureReadOnly; refuses && o.Free >= v.Space.ResumeThreshold() { // with less it would soon refuse too
+	// Once writes are refused, any node will do that would not soon refuse them too.
+	refuses := v.Room >= PressureReadOnly
+	if refuses && o.Free >= v.Space.ResumeThreshold() {
 		return o.Room < PressureSwitchover
 	}
 	if v.Space.inodesAreScarcer() {

@@ -9,6 +9,15 @@ import (
 	"time"
 )
 
+// A rolling restart restarts Postgres on one node at a time, the primary last, so that new settings take effect.
+//
+// Whose turn it is stands in the replicated state, so the restart goes on under another raft leader. Raft indexes serve
+// as its clock: each node reports the index that it had applied when it last started Postgres. A node has had its turn
+// when that is no lower than the index of the entry that gave it the turn.
+//
+// "Limits" are max_connections and the like. A standby needs them at least as high as the primary's, so it can lower one
+// only after it has replayed the primary's restart, in a second turn (PROTOCOL 22.3).
+
 // RollingRestart is the last rolling restart of Postgres (PROTOCOL 22).
 type RollingRestart struct {
 	Index   uint64        `json:"index"`           // of the entry that began it
@@ -36,7 +45,7 @@ type RestartStep struct {
 
 // Bounds of a rolling restart.
 const (
-	RestartPatience = 30 * time.Second // 22.2: how long it waits for a standby without which commits would wait
+	RestartPatience = 30 * time.Second // how long it waits for a standby without which commits would wait (22.2)
 	restartTurnsMax = 3                // for each node: a limit is lowered in two, and a setting may change meanwhile
 )
 
@@ -75,15 +84,20 @@ func (s *State) applyRestartStep(index uint64, c RestartStep) (string, error) {
 	var detail string
 	switch {
 	case c.Begin:
-		r, detail = RollingRestart{Index: index, Only: c.Node}, "a rolling restart begins"
+		r = RollingRestart{Index: index, Only: c.Node}
+		detail = "a rolling restart begins"
 	case c.Node != 0:
-		r.Turns, detail = append(slices.Clone(r.Turns), RestartTurn{c.Node, index}), string(s.NameOf(c.Node))+" restarts Postgres"
+		r.Turns = append(slices.Clone(r.Turns), RestartTurn{c.Node, index})
+		detail = string(s.NameOf(c.Node)) + " restarts Postgres"
 	case c.Failure != "":
-		r.Ended, r.Failure, detail = true, c.Failure, "the rolling restart stops: "+c.Failure
+		r.Ended, r.Failure = true, c.Failure
+		detail = "the rolling restart stops: " + c.Failure
 	default:
-		r.Ended, detail = true, "the rolling restart is complete"
+		r.Ended = true
+		detail = "the rolling restart is complete"
 	}
-	r.Step, s.Restart = index, &r
+	r.Step = index
+	s.Restart = &r
 	if c.Begin || r.Ended {
 		s.appendHistory(DecisionRecord{Index: index, Epoch: s.Epoch().Epoch, What: "restart", Rule: c.Rule, Detail: detail})
 	}
@@ -132,7 +146,10 @@ func (v *LeaderView) restartScope(only Incarnation) (all []*PeerView) {
 	for i := range v.Peers {
 		q := &v.Peers[i]
 		m := v.State.Member(q.Inc)
-		if m != nil && !m.Witness && !m.Quarantined && q.Linked && q.Status != nil && (only == 0 || only == q.Inc) {
+		isDataNode := m != nil && !m.Witness && !m.Quarantined
+		isPresent := q.Linked && q.Status != nil
+		isMeant := only == 0 || only == q.Inc
+		if isDataNode && isPresent && isMeant {
 			all = append(all, q)
 		}
 	}
@@ -142,8 +159,11 @@ func (v *LeaderView) restartScope(only Incarnation) (all []*PeerView) {
 // RestartBlocker returns why a restart of all nodes, or only of one, must not begin or continue, or "".
 func (v *LeaderView) RestartBlocker(only Incarnation) string {
 	for _, q := range v.restartScope(only) {
-		switch c, name := q.Status.Config, v.State.NameOf(q.Inc); {
-		case c == nil:
+		c, name := q.Status.Config, v.State.NameOf(q.Inc)
+		if c == nil {
+			continue
+		}
+		switch {
 		case len(c.Held) > 0:
 			return fmt.Sprintf("Postgres does not start on %s with the new %s, which was taken back there. See pgquorum status", name, strings.Join(c.Held, ", "))
 		case c.Invalid != "":
@@ -153,13 +173,20 @@ func (v *LeaderView) RestartBlocker(only Incarnation) string {
 	return ""
 }
 
+// restartFailure returns why the rolling restart in progress has to stop, or "". Going on would take down the next node
+// in the same way.
 func (v *LeaderView) restartFailure() string {
 	if why := v.RestartBlocker(v.State.Restart.Only); why != "" {
 		return why
 	}
-	t := v.State.RestartTurn()
-	if q := v.peer(t.Node); q != nil && q.Linked && q.hasFreshStatus() && q.Status.Role == RoleDown && q.Status.Trouble != "" && v.RestartAge >= StuckDeadline {
-		return fmt.Sprintf("Postgres does not start on %s. See pgquorum status", v.State.NameOf(t.Node))
+	turn := v.State.RestartTurn()
+	node := v.peer(turn.Node)
+	if node == nil || !node.isHeard() {
+		return ""
+	}
+	staysDown := node.Status.Role == RoleDown && node.Status.Trouble != "" && v.RestartAge >= StuckDeadline
+	if staysDown {
+		return fmt.Sprintf("Postgres does not start on %s. See pgquorum status", v.State.NameOf(turn.Node))
 	}
 	return ""
 }
@@ -170,9 +197,10 @@ const RestartWaits = "the rolling restart waits: "
 // RestartWait returns what the rolling restart in progress waits for, or "".
 func (v *LeaderView) RestartWait() string {
 	s := v.State
-	t := s.RestartTurn()
-	if q := v.peer(t.Node); q != nil && s.Member(t.Node) != nil && (q.Linked || q.LinkAge < LostAfter) && !q.backSince(t.Index) {
-		return string(s.NameOf(t.Node)) + " is restarting Postgres"
+	turn := s.RestartTurn()
+	isAwaited := s.Member(turn.Node) != nil && !v.goneFor(turn.Node, LostAfter)
+	if isAwaited && !v.peer(turn.Node).backSince(turn.Index) {
+		return string(s.NameOf(turn.Node)) + " is restarting Postgres"
 	}
 	p := v.peer(s.Primary())
 	if p == nil || !p.backSince(0) {
@@ -180,7 +208,10 @@ func (v *LeaderView) RestartWait() string {
 	}
 	for _, q := range v.restartScope(0) {
 		c := q.Status.Config
-		if c != nil && q.Status.Role != RoleDown && (c.Unsent || c.Version != s.Config().Version) {
+		if c == nil || q.Status.Role == RoleDown {
+			continue
+		}
+		if c.Unsent || c.Version != s.Config().Version {
 			return string(s.NameOf(q.Inc)) + " is updating its configuration"
 		}
 	}
@@ -198,7 +229,8 @@ func (v *LeaderView) RestartWait() string {
 // awaitedLimits names a standby that can lower a limit once it has replayed the primary's restart (PROTOCOL 22.3).
 func (v *LeaderView) awaitedLimits(primary *PeerView) string {
 	for _, q := range v.restartScope(v.State.Restart.Only) {
-		if q == primary || q.Status.Config == nil || primary.Status.Config == nil || !v.hasRestartTurnLeft(q) {
+		limitsAreKnown := q.Status.Config != nil && primary.Status.Config != nil
+		if q == primary || !limitsAreKnown || !v.hasRestartTurnLeft(q) {
 			continue
 		}
 		for name, raised := range q.Status.Config.Limits {
@@ -212,46 +244,52 @@ func (v *LeaderView) awaitedLimits(primary *PeerView) string {
 
 // backSince reports whether a node serves or streams, with a Postgres that was started after an entry.
 func (p *PeerView) backSince(index uint64) bool {
-	return p.Linked && p.hasFreshStatus() && p.Status.Started >= index && (p.Status.Serving || (p.Status.Role == RoleFollowing && p.Status.Streaming))
+	if !p.isHeard() || p.Status.Started < index {
+		return false
+	}
+	streams := p.Status.Role == RoleFollowing && p.Status.Streaming
+	return p.Status.Serving || streams
 }
 
 // CommitsContinueWithout reports whether commits that are acknowledged now still are while a standby is down. It is
 // also true where every standby is needed, since waiting for another cannot help there.
 func (v *LeaderView) CommitsContinueWithout(standby Incarnation) bool {
-	return !v.CommitsNeed(standby) || len(v.State.D.Set)-2 < v.State.D.K
+	otherStandbys := len(v.State.D.Set) - 2 // less the primary and this one
+	return !v.CommitsNeed(standby) || otherStandbys < v.State.D.K
 }
 
 // CommitsNeed reports whether commits would begin to wait if a standby stopped.
 func (v *LeaderView) CommitsNeed(standby Incarnation) bool {
-	d, streams, others := v.State.D, false, 0
+	d := v.State.D
+	var streaming []Incarnation
 	for _, inc := range d.Set {
-		switch q := v.peer(inc); {
-		case inc == v.State.Primary() || q == nil || !q.backSince(0):
-		case inc == standby:
-			streams = true
-		default:
-			others++
+		q := v.peer(inc)
+		if inc != v.State.Primary() && q != nil && q.backSince(0) {
+			streaming = append(streaming, inc)
 		}
 	}
-	return streams && d.Mode != ModeAsync && others < d.K
+	return d.Mode != ModeAsync && slices.Contains(streaming, standby) && len(streaming)-1 < d.K
 }
 
+// hasRestartTurnLeft reports whether a node may get a turn: it is up, and has not had too many.
 func (v *LeaderView) hasRestartTurnLeft(q *PeerView) bool {
 	turns := slices.DeleteFunc(slices.Clone(v.State.Restart.Turns), func(t RestartTurn) bool { return t.Node != q.Inc })
 	return len(turns) < restartTurnsMax && q.backSince(0)
 }
 
-// nextToRestart is the next node of the rolling restart, or zero.
+// nextToRestart is the next node of the rolling restart, or zero. That is the primary only if no standby is left.
 func (v *LeaderView) nextToRestart() (next Incarnation) {
 	r := v.State.Restart
 	for _, q := range v.restartScope(r.Only) {
-		pending := q.Status.Config != nil && len(q.Status.Config.Pending) > 0
-		if !v.hasRestartTurnLeft(q) || (q.Status.Started >= r.Index && !pending) {
+		settingsArePending := q.Status.Config != nil && len(q.Status.Config.Pending) > 0
+		isDone := q.Status.Started >= r.Index && !settingsArePending
+		if isDone || !v.hasRestartTurnLeft(q) {
 			continue
 		}
-		if next = q.Inc; next != v.State.Primary() {
-			break
+		if q.Inc != v.State.Primary() {
+			return q.Inc
 		}
+		next = q.Inc
 	}
 	return next
 }

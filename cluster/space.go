@@ -7,6 +7,12 @@ import (
 	"time"
 )
 
+// The thresholds of disk space on the devices of a node's WAL and data.
+//
+// Postgres crashes when it cannot write WAL, and may then not even start. So a node warns, hands over and refuses
+// writes while there is still room. The nodes of a cluster tend to fill up together, so each also holds a "ballast": a
+// file that only reserves space, and is deleted when a promotion would not fit otherwise (PROTOCOL 12.5, 12.11).
+
 // Space describes the file system that holds a node's WAL (PROTOCOL 5.2.c). The zero value means unknown.
 type Space struct {
 	Known   bool
@@ -81,7 +87,7 @@ func (s Space) Pressure(was DiskPressure) DiskPressure {
 	switch {
 	case !s.Known:
 		return PressureNone
-	case free < min(s.ResumeThreshold(), s.Taken):
+	case free < min(s.ResumeThreshold(), s.Taken): // at this rate it is full within SpaceWindow
 		return PressureCritical
 	}
 	return max(s.bytePressure(Quota{size, free}, was), s.Inodes.inodePressure(was))
@@ -124,7 +130,12 @@ func (s Space) ShortageOver() bool { return s.Known && s.Free >= 2*s.PromotionRe
 // MayPromote reports whether there is enough space for a promotion once the ballast is deleted. That also frees
 // inodes on a file system that makes them from free blocks, such as XFS.
 func (s Space) MayPromote() bool {
-	return !s.Known || (s.Free+s.Ballast >= s.PromotionReserve() && (!s.outOfInodes() || s.MustReleaseBallast()))
+	if !s.Known {
+		return true
+	}
+	hasBytes := s.Free+s.Ballast >= s.PromotionReserve()
+	hasInodes := !s.outOfInodes() || s.MustReleaseBallast()
+	return hasBytes && hasInodes
 }
 
 // MustReleaseBallast reports whether the ballast must be deleted before Postgres becomes read-write (PROTOCOL 5.6.a).
@@ -153,7 +164,8 @@ func (s Space) NoBallastReason() string {
 // ShouldCreateBallast reports whether the ballast is missing and fits. Enough must stay free that the ballast itself
 // never causes a shortage.
 func (s Space) ShouldCreateBallast() bool {
-	return s.NoBallastReason() == "" && s.Ballast == 0 && s.Free >= BallastSize+max(BallastSize+s.PromotionReserve(), s.ResumeThreshold())
+	mustStayFree := max(BallastSize+s.PromotionReserve(), s.ResumeThreshold())
+	return s.NoBallastReason() == "" && s.Ballast == 0 && s.Free >= BallastSize+mustStayFree
 }
 
 // MaxRetainedWAL is how much WAL may be retained for a disconnected member, given that held bytes are retained now

@@ -4,6 +4,8 @@ package cluster
 
 import "fmt"
 
+// Grades all volumes of a node, in bytes and in inodes: those of tablespaces too, beside the two devices of space.go.
+
 // Quota is the total and the free amount of bytes or of inodes on a file system. The zero value means that there is no
 // limit, or none is known: btrfs has no fixed number of inodes.
 type Quota struct{ Total, Free uint64 }
@@ -25,17 +27,20 @@ type DiskBudget struct {
 const CloneReserve = 256 << 20
 
 const (
-	minFreeInodes   = 256     // the minimum of PROTOCOL 12.11, in inodes
+	minFreeInodes   = 256     // with fewer, a primary refuses writes (PROTOCOL 12.11)
 	lowInodesMax    = 100_000 // more free inodes are never a reason to warn
 	promotionInodes = 16      // for segments, history files and our own
 )
 
-// grade returns the pressure on a quota. least is the minimum of PROTOCOL 12.11, and above plenty there is no warning.
+// grade returns the pressure on a quota. Below least, writes are refused; a small volume gets by with less. Above plenty
+// there is no warning, however small a share that is. was is the previous result: writes resume only at twice the least.
 func (q Quota) grade(least, plenty uint64, was DiskPressure) DiskPressure {
-	switch least = min(least, q.Total/minFreeDivisor); {
+	least = min(least, q.Total/minFreeDivisor)
+	staysReadOnly := was >= PressureReadOnly && q.Free < 2*least
+	switch {
 	case q.Free < least/2:
 		return PressureCritical
-	case q.Free < least, q.Free < 2*least && was >= PressureReadOnly:
+	case q.Free < least || staysReadOnly:
 		return PressureReadOnly
 	case q.Free < 2*least:
 		return PressureSwitchover

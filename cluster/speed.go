@@ -9,6 +9,10 @@ import (
 	"time"
 )
 
+// Is a node's disk or network slow? Fixed limits cannot tell: a slow fsync may only mean a busy disk, or storage that all
+// nodes share. So the nodes measure at the same time, in a "round", and each is judged against the others. A "trial" is
+// a short burst of writes or traffic that shows what a device could carry (PROTOCOL 26).
+
 // The sizes of the trials, which are alike on all nodes (PROTOCOL 26.2).
 const (
 	DiskTrialWrites = 512
@@ -100,28 +104,34 @@ type SpeedSamples []*SpeedSample
 // show that they could carry several times its load.
 func (all SpeedSamples) JudgeDisk(n *SpeedSample) SpeedFinding {
 	load := diskHeadroom * max(n.DiskOps, n.DiskBytes/DiskTrialBlock)
-	if (n.Fsync != 0 && n.Fsync < slowFsync) || load > DiskTrialWrites {
+	isFast := n.Fsync != 0 && n.Fsync < slowFsync
+	isBusierThanAnyTrial := load > DiskTrialWrites
+	if isFast || isBusierThanAnyTrial {
 		return SpeedFinding{}
 	}
 	f := SpeedFinding{Grade: SpeedSlow}
-	others, theirs := 0, time.Duration(0)
+	others := 0
+	var theirs time.Duration // the slowest fsync of the better nodes
 	for _, o := range all {
 		if o == n || o.Fsync == 0 {
 			continue
 		}
-		untried := o.TrialWrites == 0
 		others++
-		if farBetter*o.Fsync <= n.Fsync && (untried || o.TrialWrites >= load) {
-			f.Better, theirs = append(f.Better, o.Node), max(theirs, o.Fsync)
-			if untried {
-				f.Grade = SpeedUnproven
-			}
+		untried := o.TrialWrites == 0
+		mayCarryLoad := untried || o.TrialWrites >= load
+		if farBetter*o.Fsync > n.Fsync || !mayCarryLoad {
+			continue
+		}
+		f.Better = append(f.Better, o.Node)
+		theirs = max(theirs, o.Fsync)
+		if untried {
+			f.Grade = SpeedUnproven
 		}
 	}
 	switch {
 	case n.Fsync == 0 || n.DiskOps == 0 || others == 0:
 		return SpeedFinding{Grade: SpeedUnknown}
-	case 2*len(f.Better) <= others:
+	case 2*len(f.Better) <= others: // most of the others must be better
 		return SpeedFinding{}
 	}
 	f.Figures = fmt.Sprintf("an fsync takes %d ms at %d disk operations a second, and %.1f ms on other nodes", n.Fsync.Milliseconds(), n.DiskOps, 1000*theirs.Seconds())
@@ -163,8 +173,9 @@ func (all SpeedSamples) judgeDirection(n *SpeedSample, verb string, link func(ne
 				}
 			}
 		}
+		othersAreNoBetter := best != 0 && best < farBetter*rate
 		switch {
-		case !own.slow(), best != 0 && best < farBetter*rate:
+		case !own.slow() || othersAreNoBetter:
 			return SpeedFinding{}
 		case best != 0 && n.Traffic != 0:
 			f.Grade = SpeedSlow

@@ -74,7 +74,8 @@ type State struct {
 	Demoted *Demotion `json:"demoted,omitempty"` // no command follows it (23.12)
 }
 
-// Member is one incarnation of a node.
+// Member is one incarnation of a node. An incarnation is the identity of a volume: a node that gets an empty one keeps
+// its name, and is another member.
 type Member struct {
 	Inc         Incarnation `json:"inc"`
 	Name        NodeName    `json:"name"`
@@ -188,7 +189,7 @@ func (s *State) NameOf(inc Incarnation) NodeName {
 // Primary is the incarnation of the current epoch's primary; zero before the first epoch.
 func (s *State) Primary() Incarnation { return s.Epoch().Primary }
 
-// Lease is L (PROTOCOL 4.1).
+// Lease is the length of the primary's lease, which the protocol calls L (PROTOCOL 4.1).
 func (s *State) Lease() time.Duration { return time.Duration(s.LeaseMS) * time.Millisecond }
 
 // LongestLease is the largest L that was ever in force. No grant that a node made before a restart used a longer lease:
@@ -223,7 +224,8 @@ func (s *State) ListedD() (d Durability, pending bool) {
 	return *s.Pending, true
 }
 
-// Clone copies everything that Apply may change.
+// Clone copies everything that Apply changes in place. The other slices and pointers stay shared with s, so Apply must
+// replace them and never write through them.
 func (s *State) Clone() *State {
 	c := *s
 	c.Members = slices.Clone(s.Members)

@@ -2,6 +2,10 @@
 
 package cluster
 
+// What each node tells the others about itself. A status is not replicated state: it may be lost, late or from another
+// version, and the raft leader trusts it only while it is fresh. The JSON keys are released, so some differ from their
+// field's name. A number in brackets is a rule of docs/internals/protocol.md.
+
 // Role is what a node's Postgres does at the moment (PROTOCOL 1.11).
 type Role string
 
@@ -20,15 +24,15 @@ type Status struct {
 	Epoch       Epoch         `json:"epoch"`
 	Promise     Epoch         `json:"promise"`
 	Position    Position      `json:"position"`
-	Known       bool          `json:"known"`
+	Known       bool          `json:"known"` // it knows its Position
 	Streaming   bool          `json:"streaming"`
 	GrantAgeMS  int64         `json:"grant_age_ms"` // since the last grant for Epoch, less its own doubt (5.10); -1: there was none
 	Evidence    *Evidence     `json:"evidence,omitempty"`
-	Backlog     uint64        `json:"backlog"`
+	Backlog     uint64        `json:"backlog"` // bytes of WAL that it has not replayed yet
 	ReplayLSN   LSN           `json:"replay_lsn"`
 	LagS        *int64        `json:"lag_s,omitempty"` // the age of a standby's data (PROTOCOL 16.31); nil: unknown
 	Leaving     bool          `json:"leaving,omitempty"`
-	Eligible    bool          `json:"eligible"`
+	Eligible    bool          `json:"eligible"` // it could be the primary; otherwise WhyNot has the reason
 	WhyNot      string        `json:"why_not,omitempty"`
 	Serving     bool          `json:"serving"`             // it accepts clients
 	Checkpoint  bool          `json:"checkpoint"`          // the checkpoint on the new timeline is done (8.3.c)
@@ -55,8 +59,8 @@ type Status struct {
 	Upgrading   string        `json:"upgrading,omitempty"`   // progress of a major upgrade, or as standby of its dry run
 	Restoring   string        `json:"restoring,omitempty"`   // progress of a restore, or as standby of its part in it
 	WasPrimary  bool          `json:"was_primary,omitempty"` // it has been the primary since its PID 1 started
-	HeldTwice   bool          `json:"held_twice"`
-	DiskFree    uint64        `json:"disk_free,omitempty"` // bytes on the device of the WAL; zero: not known, or none
+	HeldTwice   bool          `json:"held_twice"`            // its watchdog holds its links too, so they close only when all its processes are dead (6.2.b)
+	DiskFree    uint64        `json:"disk_free,omitempty"`   // bytes on the device of the WAL; zero: not known, or none
 	Ballast     uint64        `json:"ballast,omitempty"`
 	Room        DiskPressure  `json:"room,omitempty"`       // disk pressure (12.11)
 	DiskLeft    string        `json:"disk_left,omitempty"`  // free space, human-readable; set only if it is low
@@ -104,7 +108,7 @@ type Status struct {
 
 	Holds Holding `json:"holds,omitempty"`
 
-	// Only reports depend on these (4.11).
+	// These find clocks that are wrong. That is only reported: no decision depends on the time of day (4.11).
 	SentMS  int64                 `json:"sent_ms,omitempty"`  // Unix time by its clock; zero: an older version
 	AheadMS map[Incarnation]int64 `json:"ahead_ms,omitempty"` // the peers whose clocks are far ahead of its own, and by how much at least
 }
