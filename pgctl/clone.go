@@ -26,6 +26,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A clone replaces this node's data with a base backup of another node, the source.
+//
+// The old data may be the last copy of something, and the source may fail at any moment. So the copy is made beside the
+// data directory, and takes its place only when it is complete. The old data is kept at least until the copy streams.
+// Only if both do not fit, and the old data has been given up, is that deleted first. Each step is first recorded in a
+// plan, from which package datadir resumes after a crash.
+
 // ErrNoSpace means that the volume is too small for a clone (PROTOCOL 8.5).
 var ErrNoSpace = errors.New("no space for a clone")
 
@@ -65,6 +72,7 @@ const recoverLimit = 30 * time.Second
 func (p *Postgres) Clone(ctx context.Context, src Source, id cluster.SystemID, progress func(done, total int64)) error {
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
+	// The spare file reserves the few blocks that the plan needs on a full disk.
 	defer p.dir.MakeSpare()
 	if err := p.dir.DropSpare(); err != nil {
 		return err
@@ -74,20 +82,24 @@ func (p *Postgres) Clone(ctx context.Context, src Source, id cluster.SystemID, p
 	}
 	began := time.Now()
 	err := p.clone(ctx, src, id, progress)
-	if p.shortfall.at.After(began) { // the size is known now, and the diverged WAL is saved
-		src.Fork.LSN, src.GivenUp = 0, src.GivenUp && time.Since(began) < shortfallTTL
+	ranOutOfSpace := p.shortfall.at.After(began)
+	if ranOutOfSpace {
+		// The size is known now. So the second attempt can delete the old data if that helps, or tell how much is missing.
+		src.Fork.LSN = 0 // the diverged WAL is saved already
+		src.GivenUp = src.GivenUp && time.Since(began) < shortfallTTL
 		err = p.clone(ctx, src, id, progress)
 	}
 	if err != nil {
 		return fmt.Errorf("clone from %s: %w", src.Host, err)
 	}
 	p.shortfall = spaceShortfall{}
-	if src.External == nil {
+	if src.External == nil { // a member's data has our own role, so none has to be borrowed any more
 		return p.returnRole()
 	}
 	return nil
 }
 
+// clone is one attempt.
 func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, progress func(done, total int64)) error {
 	if p.Running() {
 		return errors.New("postgres is running")
@@ -96,22 +108,16 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	if err != nil {
 		return err
 	}
-	if src.Fork.LSN != 0 && plan.Kind == "" {
-		limited, cancel := context.WithTimeout(ctx, recoverLimit)
-		if p.recoveryTaintsWAL(0) { // and the clone may fail
-			discarded.RemoveDatabaseNames(p.opt.StateDir)
-			p.saveDiverged(ctx, src.Fork)
-		} else if err := p.recoverCrash(limited); err != nil {
-			p.opt.Log.Warn("cannot save the discarded transactions", "err", err)
-		} else {
-			p.saveDiverged(ctx, src.Fork)
-		}
-		cancel()
+	hasDiverged := src.Fork.LSN != 0
+	isUntouched := plan.Kind == "" // by an earlier rewind or clone
+	if hasDiverged && isUntouched {
+		p.saveDivergedBeforeClone(ctx, src.Fork)
 	}
 	// Old directories that would be deleted once this clone streams are removed now, to free space for it.
 	if err := p.dir.PruneReplaced(); err != nil {
 		return err
 	}
+
 	plan = p.planClone(plan)
 	env, err := p.sourceEnv(src, "pg_basebackup")
 	if err != nil {
@@ -120,7 +126,7 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	if err := p.ensureSourcePrograms(ctx, env); err != nil {
 		return err
 	}
-	if src.GivenUp {
+	if src.GivenUp { // the old data must not be deleted for a clone that could not read the source's files
 		if err := checkCopy(ctx, p, env, datadir.DeleteData); err != nil {
 			return err
 		}
@@ -131,21 +137,46 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	if err := p.dir.SetPlan(plan); err != nil {
 		return err
 	}
-	mapping, err := p.mapTablespaces(ctx, env, &plan)
-	if src.External != nil && src.External.Slot != "" {
-		mapping = append(mapping, "--slot="+src.External.Slot)
-	}
-	if src.Scrubbed {
-		mapping = append(mapping, "--no-verify-checksums")
-	}
-	if err == nil {
-		err = p.runBaseBackup(ctx, env, id, plan, mapping, src.External == nil, progress)
-	}
+
+	args, err := p.mapTablespaces(ctx, env, &plan)
 	if err != nil {
 		return errors.Join(err, p.dir.DropClone(plan))
 	}
+	if src.External != nil && src.External.Slot != "" {
+		args = append(args, "--slot="+src.External.Slot)
+	}
+	if src.Scrubbed {
+		args = append(args, "--no-verify-checksums")
+	}
+	sourceIsMember := src.External == nil
+	if err := p.runBaseBackup(ctx, env, id, plan, args, sourceIsMember, progress); err != nil {
+		return errors.Join(err, p.dir.DropClone(plan))
+	}
+	return p.installClone(plan, src.Keep)
+}
+
+// saveDivergedBeforeClone saves what the old data has after the fork. Its rows can be exported only after crash recovery.
+// That would spoil a standby's data, which must stay usable in case the clone fails, so there only the WAL is saved.
+func (p *Postgres) saveDivergedBeforeClone(ctx context.Context, fork discarded.Fork) {
+	if p.recoveryTaintsWAL(0) {
+		discarded.RemoveDatabaseNames(p.opt.StateDir)
+		p.saveDiverged(ctx, fork)
+		return
+	}
+	limited, cancel := context.WithTimeout(ctx, recoverLimit)
+	defer cancel()
+	if err := p.recoverCrash(limited); err != nil {
+		p.opt.Log.Warn("cannot save the discarded transactions", "err", err)
+		return
+	}
+	p.saveDiverged(ctx, fork)
+}
+
+// installClone puts the complete copy in the place of the old data. With keep, that becomes the rollback copy of an
+// upgrade or a restore.
+func (p *Postgres) installClone(plan datadir.Plan, keep bool) error {
 	p.pending.set(nil) // they belonged to the WAL of the old directory
-	if src.Keep {
+	if keep {
 		was, err := p.describeIfKept(true)
 		if err != nil {
 			return errors.Join(err, p.dir.DropClone(plan))
@@ -153,7 +184,7 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 		return p.dir.SwapFor(plan, was)
 	}
 	plan.Step = datadir.StepSwap
-	if err := p.dir.SetPlan(plan); err != nil {
+	if err := p.dir.SetPlan(plan); err != nil { // from here on, a restart finishes the swap
 		return err
 	}
 	return p.dir.Swap(plan)
@@ -166,8 +197,13 @@ func (p *Postgres) planClone(last datadir.Plan) datadir.Plan {
 		older = append(older, last.Old)
 	}
 	return datadir.Plan{
-		Kind: datadir.PlanClone, Step: datadir.StepBackup, Garbage: last.Garbage, Clone: p.dir.UnusedSiblingPath("clone"),
-		Old: p.dir.UnusedSiblingPath("old"), Older: older, Intact: last.Intact || !last.Garbage,
+		Kind:    datadir.PlanClone,
+		Step:    datadir.StepBackup,
+		Garbage: last.Garbage,
+		Clone:   p.dir.UnusedSiblingPath("clone"),
+		Old:     p.dir.UnusedSiblingPath("old"),
+		Older:   older,
+		Intact:  last.Intact || !last.Garbage,
 	}
 }
 
@@ -193,7 +229,8 @@ func (p *Postgres) resolveShortfall(plan *datadir.Plan, givenUp bool, freeIn fun
 		ErrNoSpace, p.shortfall.bytes>>20, free>>20, strings.Join(p.shortfall.dirs, ", "))
 	old, err := p.dir.Size()
 	links, linksErr := tablespace.Links(p.opt.DataDir)
-	switch err := errors.Join(err, linksErr); {
+	err = errors.Join(err, linksErr)
+	switch {
 	case err != nil:
 		return errors.Join(noSpace, err)
 	case len(links) > 0 || len(p.shortfall.dirs) > 1: // it is unknown which volume is short of space
@@ -209,7 +246,7 @@ func (p *Postgres) resolveShortfall(plan *datadir.Plan, givenUp bool, freeIn fun
 }
 
 // ensureSourcePrograms ensures that this node can run a clone of the source: if that has an older major version than
-// this image, it fetches the kit from there too (PROTOCOL 20.2).
+// this image, it fetches the binaries of that version, the "kit", from there too (PROTOCOL 20.2).
 func (p *Postgres) ensureSourcePrograms(ctx context.Context, env []string) error {
 	out, err := p.querySourceAnyDB(ctx, env, "SHOW server_version_num")
 	if err != nil {
@@ -220,7 +257,8 @@ func (p *Postgres) ensureSourcePrograms(ctx context.Context, env []string) error
 		return fmt.Errorf("query the source's version: %w", err)
 	}
 	major := number / 10000
-	if _, err = p.programsFor(major); err == nil || major > p.imageMajor {
+	_, err = p.programsFor(major)
+	if err == nil || major > p.imageMajor { // it has them, or no kit would help
 		return err
 	}
 	path := p.stateFile("kit.copy")
@@ -279,11 +317,14 @@ func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.S
 		go streamed.watch(ctx)
 	}
 	report := onProgress(func(done, total int64) {
-		tooLarge := totalSize.Swap(total) == 0 && total+cloneReserve > freeAtStart
+		isFirstReport := totalSize.Swap(total) == 0
+		tooLarge := isFirstReport && total+cloneReserve > freeAtStart
 		if trim {
 			streamed.makeRoom(total - done)
 		}
-		if free, err := freeSpace(dirs); err != nil || tooLarge || free < total-done+cloneMinFree {
+		// The clone ends before it fills the disk, which the node itself needs.
+		free, err := freeSpace(dirs)
+		if err != nil || tooLarge || free < total-done+cloneMinFree {
 			cancel(cmp.Or(err, ErrNoSpace))
 		}
 		if progress != nil {
@@ -297,7 +338,8 @@ func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.S
 		),
 		stderr: func(line string) { streamed.readLine(line); report(line) },
 	})
-	if strings.Contains(fmt.Sprint(err), "No space left on device") && ctx.Err() == nil { // before any progress report, or on the source
+	// A disk may have been full before any progress report, and it may be the source's. The size tells which.
+	if strings.Contains(fmt.Sprint(err), "No space left on device") && ctx.Err() == nil {
 		totalSize.Store(p.measureSource(ctx, env))
 		if totalSize.Load() > 0 && totalSize.Load()+cloneReserve > freeAtStart {
 			cancel(ErrNoSpace)
@@ -315,9 +357,11 @@ func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.S
 	if err != nil {
 		return err
 	}
-	if trimmed, err := streamed.finish(); err != nil {
+	trimmed, err := streamed.finish()
+	if err != nil {
 		return err
-	} else if trimmed {
+	}
+	if trimmed {
 		p.opt.Log.Info("the wal of the copy does not fit: its rest will be streamed from the primary")
 	}
 	return p.finishClone(dir, id)

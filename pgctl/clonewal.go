@@ -77,9 +77,14 @@ func (c *cloneWAL) readLine(line string) {
 // trimLocked is best effort: if it frees nothing, the clone fails for lack of space.
 func (c *cloneWAL) trimLocked(streaming bool) (err error) {
 	free, err := c.free()
-	lacking := c.remaining + cloneReserve - free
-	if err != nil || (c.cut == "" && (lacking <= 0 || !streaming)) {
+	if err != nil {
 		return err
+	}
+	lacking := c.remaining + cloneReserve - free
+	hasTrimmed := c.cut != "" // all later segments are then useless, whatever the free space
+	mustBegin := streaming && lacking > 0
+	if !hasTrimmed && !mustBegin {
+		return nil
 	}
 	dir := filepath.Join(c.dir, "pg_wal")
 	files, err := wal.Segments(dir)
@@ -126,19 +131,22 @@ func (p *Postgres) paceReceiver(s *server) {
 	if !exists(marker) {
 		return
 	}
-	var most int64
+	var most int64 // the most free space since the receiver was last ended
+	heldBackAt := time.Now()
 	tick := time.Tick(spacePollInterval)
-	for held := time.Now(); !s.ready() || time.Since(held) < catchUpQuiet; {
+	for !s.ready() || time.Since(heldBackAt) < catchUpQuiet {
 		select {
 		case <-s.child.Done():
 			return
 		case <-tick:
 		}
 		free, err := freeSpace([]string{filepath.Dir(marker)})
-		if most = max(most, free); err != nil || free >= most/2 {
+		most = max(most, free)
+		if err != nil || free >= most/2 {
 			continue
 		}
-		most, held = free, time.Now()
+		most = free
+		heldBackAt = time.Now()
 		p.endReceivers(s)
 	}
 	_ = os.Remove(marker)

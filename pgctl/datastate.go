@@ -59,9 +59,11 @@ func (p *Postgres) Disk(_ context.Context) (Disk, error) {
 	if err != nil || empty {
 		return d, err
 	}
-	if unfinished, err := p.dir.InitUnfinished(); err != nil {
+	unfinished, err := p.dir.InitUnfinished()
+	if err != nil {
 		return d, err
-	} else if unfinished {
+	}
+	if unfinished {
 		d.Kind, d.Why = Interrupted, "the first initialisation did not finish"
 		return d, nil
 	}
@@ -108,7 +110,8 @@ func (p *Postgres) Recover(_ context.Context) error {
 	}
 	// An interrupted upgrade leaves hard links to the old data, whose space could otherwise never be freed.
 	o, err := p.dir.Alternate()
-	if err != nil || o.Path == p.upgradeDir() || o.Path == p.restoreDir() {
+	isComplete := o.Path == p.upgradeDir() || o.Path == p.restoreDir() // an epoch may have begun with it
+	if err != nil || isComplete {
 		return err
 	}
 	return errors.Join(p.dir.Destroy(p.upgradeDir()), p.dir.Destroy(p.upgradeSourceDir()), p.dir.Destroy(p.restoreDir()), p.removeDryRunDirs())

@@ -13,6 +13,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A rewind or a clone discards what this node wrote after the cluster went on without it. No client that waited for the
+// standbys was told that this had committed, unless the election was allowed to lose commits. An operator may want it
+// all the same. So the node first saves that WAL, and exports the rows, as far as tight limits of time and space allow.
+
 // Time limits for describing what is discarded. The node is unavailable meanwhile.
 const (
 	countLimit = 2 * time.Second
@@ -66,10 +70,12 @@ func (p *Postgres) countDiscarded(ctx context.Context, c wal.Control, count *dis
 	_, err := p.runTool(ctx, toolSpec{name: "pg_waldump", env: append([]string{"LC_ALL=C", "TZ=UTC"}, p.env...), stdout: count.AddLine, args: []string{
 		"--path=" + s.Dir, fmt.Sprintf("--timeline=%d", c.Timeline()), "--start=" + count.Start(c.WALSegmentSize).String(),
 	}})
-	late := ctx.Err() != nil
-	s.More = late || s.Left > 0
+	timedOut := ctx.Err() != nil
+	s.More = timedOut || s.Left > 0
 	count.Summarize(s)
-	if _, ended := errors.AsType[*toolError](err); (ended && count.Lines > 0) || late { // pg_waldump always fails at the end of WAL
+	_, exitedWithError := errors.AsType[*toolError](err)
+	reachedEndOfWAL := exitedWithError && count.Lines > 0 // pg_waldump always fails there
+	if reachedEndOfWAL || timedOut {
 		return nil
 	}
 	return err
@@ -99,8 +105,8 @@ func (p *Postgres) exportDiscardedRows(ctx context.Context, c wal.Control, count
 	}
 	for _, db := range databases {
 		name := names[db]
-		if name != "" && time.Now().After(until) {
-			name = ""
+		if time.Now().After(until) {
+			name = "" // its tables are then only counted
 		}
 		if name != "" {
 			_, e := p.runSingleUserIn(ctx, name, count.Script(db, s.Dir, until), "exit_on_error=off")

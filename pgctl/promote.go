@@ -14,6 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// The election assigns the new primary's timeline, but Postgres takes no such argument. It looks for history files, from
+// its own timeline upward, and takes the first number that has none. So the numbers in between get placeholder history
+// files, the "stubs". Package promote gives the signal, and checks the result.
+
 // promoter keeps the stub history files from changing during a promotion, which picks its timeline by them.
 type promoter struct {
 	mu sync.RWMutex // locked while stubs are written, and read-locked during a promotion
@@ -45,7 +49,10 @@ func (p *Postgres) Promote(ctx context.Context, t cluster.Timeline, elected clus
 	}
 	p.promoter.mu.RLock()
 	defer p.promoter.mu.RUnlock()
-	unproved := p.config.GateUnproved()
+
+	// The gate, the pg_hba.conf that rejects clients, was closed before, and a refused test login normally proves that.
+	// But a lock that replay holds can block every login, ours too, until the promotion ends.
+	gateIsUnproved := p.config.GateUnproved()
 	if p.config.StopSlotSync() {
 		// Promotion waits for the slot sync worker to exit, and older minor versions cannot stop it while it waits for
 		// the parked upstream. The settings for the promotion keep Postgres from starting another one.
@@ -54,9 +61,14 @@ func (p *Postgres) Promote(ctx context.Context, t cluster.Timeline, elected clus
 		}
 	}
 	res, err := promote.Promote(ctx, promote.Params{
-		PGDATA: p.opt.DataDir, PostmasterPID: pid, Timeline: t, Elected: elected, Ask: p.urgentQuerier(), Unopened: unproved || p.isUnopened(),
+		PGDATA:        p.opt.DataDir,
+		PostmasterPID: pid,
+		Timeline:      t,
+		Elected:       elected,
+		Ask:           p.urgentQuerier(),
+		Unopened:      gateIsUnproved || p.isUnopened(), // either way, no login works before the promotion
 	})
-	if err == nil && unproved { // the locks of replay are gone now (PROTOCOL 1.10.b)
+	if err == nil && gateIsUnproved { // the locks of replay are gone, so the test login works now (PROTOCOL 1.10.b)
 		err = p.config.CloseGateAgain(ctx)
 	}
 	return res, err

@@ -21,6 +21,16 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A rewind lets a node follow the new primary although it has WAL that the cluster went on without. pg_rewind copies
+// only the blocks that changed since the timelines forked, which is much faster than a clone.
+//
+// But pg_rewind writes in place, and a data directory on which it was interrupted is garbage. So the steps are:
+//
+//  1. Check whatever can be checked beforehand, since a failure up to here costs nothing.
+//  2. Run crash recovery, because pg_rewind needs a cleanly shut down target. Save what will be discarded.
+//  3. Record in the plan, which survives a crash, that the directory is garbage.
+//  4. Run pg_rewind, and verify the result. Only then is the plan cleared.
+
 // rewindApp and the incarnation are the application_name of a rewind.
 const rewindApp = "pgq_rewind_"
 
@@ -59,13 +69,15 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want RewindTarget) er
 	if err := checkCopy(ctx, p, env, datadir.RewindData); err != nil {
 		return err
 	}
-	// ifFails is the plan that is left if pg_rewind changes nothing.
-	first, ifFails := datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRecover}, datadir.Plan{}
-	garbage := datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRewind, Garbage: true, Intact: true}
+
+	// Recovery leaves a former primary's data usable, so a rewind that then changes nothing can be tried again. It
+	// spoils a standby's: see recoveryTaintsWAL.
+	duringRecovery := datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRecover}
+	ifUnchanged := datadir.Plan{}
 	if p.recoveryTaintsWAL(src.Fork.LSN) {
-		first, ifFails = garbage, garbage
+		duringRecovery, ifUnchanged = garbagePlan(), garbagePlan()
 	}
-	if err := p.dir.SetPlan(first); err != nil {
+	if err := p.dir.SetPlan(duringRecovery); err != nil {
 		return err
 	}
 	if err := p.recoverPast(ctx, src.Fork.LSN); err != nil {
@@ -76,9 +88,11 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want RewindTarget) er
 		return err
 	}
 	if err := p.checkRewindTablespaces(ctx, env); err != nil {
-		return errors.Join(wrapUnreachable(err, ""), p.dir.SetPlan(ifFails))
+		return errors.Join(wrapUnreachable(err, ""), p.dir.SetPlan(ifUnchanged))
 	}
-	if err := p.dir.SetPlan(garbage); err != nil {
+
+	// From here on, a crash leaves a directory that only a clone can replace.
+	if err := p.dir.SetPlan(garbagePlan()); err != nil {
 		return err
 	}
 	p.dir.HoldWAL()
@@ -88,25 +102,47 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want RewindTarget) er
 		if moveErr := p.dir.EndRewind(false); moveErr != nil {
 			return errors.Join(err, moveErr)
 		}
-		return errors.Join(err, p.dir.SetPlan(ifFails))
+		return errors.Join(err, p.dir.SetPlan(ifUnchanged))
 	}
-	stderr, err := p.runRewind(ctx, target, mainDB, env, login)
-	if err != nil && ctx.Err() == nil && !mayHaveModified(stderr) && !connectionLost(stderr) { // the source may have no database postgres
-		if again, other := p.runRewind(ctx, target, templateDB, env, login); mayHaveModified(again) || !strings.Contains(again, libpqConnectFailure) {
-			stderr, err = again, other
-		}
-	}
+	stderr, err := p.runRewindInAnyDatabase(ctx, target, env, login)
 	if moveErr := p.dir.EndRewind(err == nil); moveErr != nil {
 		return errors.Join(err, moveErr)
 	}
-	if err != nil {
-		// Most failures mean that the source cannot be reached. They must not make a clone necessary.
-		if ctx.Err() == nil && !mayHaveModified(stderr) {
-			err = errors.Join(wrapUnreachable(err, stderr), p.dir.SetPlan(ifFails))
-		}
-		return err
+	if err == nil {
+		return p.verifyRewind(want, stderr)
 	}
-	return p.verifyRewind(want, stderr)
+	// Most failures mean that the source cannot be reached. They must not make a clone necessary.
+	if isUnchanged(ctx, stderr) {
+		return errors.Join(wrapUnreachable(err, stderr), p.dir.SetPlan(ifUnchanged))
+	}
+	return err
+}
+
+// garbagePlan marks the database as unusable: it is never started, and the next clone replaces it. The node's own files
+// beside it, such as its configuration, are still intact. Whatever has spoilt the database, plan.json calls this state
+// an unfinished rewind, which every release understands.
+func garbagePlan() datadir.Plan {
+	return datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRewind, Garbage: true, Intact: true}
+}
+
+// isUnchanged reports whether a failed pg_rewind has certainly changed no file. The messages of one that was cancelled
+// may be incomplete, and prove nothing.
+func isUnchanged(ctx context.Context, stderr string) bool {
+	return ctx.Err() == nil && !mayHaveModified(stderr)
+}
+
+// runRewindInAnyDatabase runs pg_rewind through the source's database postgres, or else template1: users may drop the former.
+func (p *Postgres) runRewindInAnyDatabase(ctx context.Context, target string, env []string, login [][2]string) (stderr string, err error) {
+	stderr, err = p.runRewind(ctx, target, mainDB, env, login)
+	if err == nil || !isUnchanged(ctx, stderr) || connectionLost(stderr) {
+		return stderr, err
+	}
+	secondStderr, secondErr := p.runRewind(ctx, target, templateDB, env, login)
+	couldNotConnect := !mayHaveModified(secondStderr) && strings.Contains(secondStderr, libpqConnectFailure)
+	if couldNotConnect { // the first error says more
+		return stderr, err
+	}
+	return secondStderr, secondErr
 }
 
 // checkRewindable checks that the data directory has this system identifier, and that no server runs on it.
@@ -175,8 +211,13 @@ func (p *Postgres) recoverPast(ctx context.Context, fork cluster.LSN) error {
 	return nil
 }
 
+// isRecovered reports whether the data was shut down cleanly, and as a standby only after it had replayed past the fork.
 func isRecovered(c wal.Control, fork cluster.LSN) bool {
-	return c.State == wal.StateShutDown || (c.State == wal.StateShutDownInRecovery && (fork == 0 || c.MinRecoveryPoint > fork))
+	if c.State == wal.StateShutDown {
+		return true
+	}
+	replayedPastFork := fork == 0 || c.MinRecoveryPoint > fork
+	return c.State == wal.StateShutDownInRecovery && replayedPastFork
 }
 
 // recoveryTaintsWAL reports whether recoverPast would write into the WAL of a standby. Its primary may have written
@@ -184,7 +225,11 @@ func isRecovered(c wal.Control, fork cluster.LSN) bool {
 // that WAL (PROTOCOL 8.3.a).
 func (p *Postgres) recoveryTaintsWAL(fork cluster.LSN) bool {
 	c, err := wal.ReadControl(p.opt.DataDir)
-	return err == nil && !isRecovered(c, fork) && (c.State == wal.StateShutDownInRecovery || c.State == wal.StateInArchiveRecovery)
+	if err != nil {
+		return false
+	}
+	wasStandby := c.State == wal.StateShutDownInRecovery || c.State == wal.StateInArchiveRecovery
+	return wasStandby && !isRecovered(c, fork)
 }
 
 // grantsWait is how long a rewind waits for its privileges on the source, which grants them within seconds in a
@@ -209,22 +254,28 @@ func (p *Postgres) awaitGrants(ctx context.Context, env []string) {
 	})
 }
 
-// runRewind runs pg_rewind, through a WAL sender if its login is refused (PROTOCOL 8.12).
+// runRewind runs pg_rewind. If the source refuses its login, as when max_connections is used up, it runs again through a
+// local relay that logs in as a WAL sender, which needs no such slot (PROTOCOL 8.12).
 func (p *Postgres) runRewind(ctx context.Context, target, db string, env []string, login [][2]string) (stderr string, err error) {
-	var b strings.Builder
+	var messages strings.Builder
 	run := func(source string, env []string) error {
-		b.Reset()
-		_, err := p.runTool(ctx, toolSpec{name: "pg_rewind", env: env, stderr: func(l string) { b.WriteString(l + "\n") }, args: []string{
-			"--target-pgdata=" + target, "--no-ensure-shutdown", "--source-server=" + source,
-		}})
+		messages.Reset()
+		_, err := p.runTool(ctx, toolSpec{
+			name:   "pg_rewind",
+			env:    env,
+			args:   []string{"--target-pgdata=" + target, "--no-ensure-shutdown", "--source-server=" + source},
+			stderr: func(line string) { messages.WriteString(line + "\n") },
+		})
 		return err
 	}
-	if err = run("service="+sourceService+" dbname="+db, env); loginRefused(err) && !mayHaveModified(b.String()) {
+	err = run("service="+sourceService+" dbname="+db, env)
+	if loginRefused(err) && !mayHaveModified(messages.String()) {
 		relay, relayErr := rewindrelay.Open(ctx, filepath.Join(p.opt.RunDir, "rewind"), db, login)
 		if relayErr == nil {
 			p.opt.Log.Info("rewinding through a wal sender", "reason", err.Error())
 			// The user's libpq variables may demand a password or encryption, which the relay's socket lacks.
-			err = run(relay.ConnInfo(), slices.DeleteFunc(slices.Clone(env), func(kv string) bool { return strings.HasPrefix(kv, "PG") }))
+			plainEnv := slices.DeleteFunc(slices.Clone(env), func(kv string) bool { return strings.HasPrefix(kv, "PG") })
+			err = run(relay.ConnInfo(), plainEnv)
 			relayErr = relay.Close()
 		}
 		if err != nil && relayErr != nil {
@@ -234,7 +285,7 @@ func (p *Postgres) runRewind(ctx context.Context, target, db string, env []strin
 	if err == nil {
 		p.forceWALRecord(ctx, db, env)
 	}
-	return b.String(), err
+	return messages.String(), err
 }
 
 // mayHaveModified reports whether a failed pg_rewind may have changed files. Before it does, it prints where it rewinds
@@ -272,6 +323,7 @@ func (p *Postgres) forceWALRecord(ctx context.Context, db string, env []string) 
 	}
 }
 
+// verifyRewind checks that the data is now the source's and can start as its standby, and only then clears the plan.
 func (p *Postgres) verifyRewind(want RewindTarget, stderr string) error {
 	c, err := wal.ReadControl(p.opt.DataDir)
 	if err != nil {

@@ -56,7 +56,7 @@ type Params struct {
 type Result struct {
 	Switch  cluster.LSN // where the new timeline begins: the elected position
 	NextXID uint64      // the first transaction id of the epoch, with its 32 bits of wrap-around count
-	Flushed cluster.LSN // the end of flushed WAL, read right after recovery ended (R in 5.7.c)
+	Flushed cluster.LSN // the end of flushed WAL, read right after recovery ended; standbys must reach it before clients come
 }
 
 // Promote promotes Postgres and verifies the result. An error may come after the signal was sent: the caller must
@@ -67,15 +67,19 @@ func Promote(ctx context.Context, p Params) (Result, error) {
 		return res, fmt.Errorf("promote to timeline %d: not above the elected position %s", p.Timeline, p.Elected)
 	}
 	dir := filepath.Join(p.PGDATA, "pg_wal")
-	if _, err := os.Lstat(filepath.Join(dir, wal.HistoryName(p.Timeline))); err == nil {
+	_, err := os.Lstat(filepath.Join(dir, wal.HistoryName(p.Timeline)))
+	if err == nil {
 		return res, fmt.Errorf("promote to timeline %d: %w", p.Timeline, ErrTimelineTaken)
-	} else if !errors.Is(err, fs.ErrNotExist) {
+	}
+	if !errors.Is(err, fs.ErrNotExist) {
 		return res, fmt.Errorf("promote to timeline %d: %w", p.Timeline, err)
 	}
+	// Postgres takes the first number above its own that has no history file. The stubs leave it only the assigned one.
 	if err := wal.WriteStubs(dir, p.Elected.Timeline, p.Timeline); err != nil {
 		return res, fmt.Errorf("promote to timeline %d: %w", p.Timeline, err)
 	}
 	_ = walarchive.PreventPartialRename(p.PGDATA, p.Elected) // a failure must not block the promotion
+	// This is what pg_ctl promote does, without the start of a program and its slow polling.
 	if err := os.WriteFile(filepath.Join(p.PGDATA, "promote"), nil, 0o600); err != nil {
 		return res, fmt.Errorf("write promotion signal: %w", err)
 	}
@@ -100,7 +104,9 @@ func waitReadWrite(ctx context.Context, p Params) error {
 	}
 	var hint poll.Hint
 	for pace := poll.Begin(every); pace.Next(ctx); {
-		if _, err := os.Lstat(filepath.Join(p.PGDATA, "standby.signal")); !hint.Due(err != nil) {
+		_, err := os.Lstat(filepath.Join(p.PGDATA, "standby.signal"))
+		signalIsGone := err != nil
+		if !hint.Due(signalIsGone) {
 			continue
 		}
 		row, err := queryRow(ctx, p.Ask, "select pg_is_in_recovery()", 1)
