@@ -18,6 +18,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// The first data of a new cluster, from a backup. Package backup supplies the files and the WAL. Recovery runs here in
+// a single-user server, so that no client can see or change the data before it has reached its target.
+
 // FetchBackup unpacks a base backup into a directory without a database; see datadir.Unpack. place creates the
 // directory for a tablespace that was at source. It returns the settings with which recovery fetches WAL, and a
 // function to call after recovery.
@@ -31,41 +34,53 @@ func (p *Postgres) Restore(ctx context.Context, fetch FetchBackup) error {
 	if err := p.dir.BeginRestore(); err != nil {
 		return fmt.Errorf("restore a backup: %w", err)
 	}
-	settings, done, err := fetch(ctx, p.opt.DataDir, func(oid uint32, source string) (string, error) {
-		dir, err := p.tablespaces.CreateCloneDir(oid, source)
-		if err != nil {
-			return "", err
-		}
-		link := p.dataFile("pg_tblspc/" + strconv.FormatUint(uint64(oid), 10)) // DropRestore follows this link
-		return dir, errors.Join(os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(dir, link))
-	})
-	var output string
-	if err == nil {
-		if err = errors.Join(p.moveWAL(), p.config.ApplyRestored()); err == nil {
-			output, err = replayBackup(ctx, p, settings)
-		}
-		err = errors.Join(err, done())
-	}
-	var c wal.Control
-	if err == nil {
-		c, err = wal.ReadControl(p.opt.DataDir)
-	}
-	if err == nil && c.State != wal.StateShutDown {
-		err = fmt.Errorf("its recovery left the server %s", c.State)
-	}
-	if err == nil {
-		err = p.tablespaces.MoveOut()
-	}
+	c, output, err := p.fetchAndRecover(ctx, fetch)
 	if err != nil {
 		return fmt.Errorf("restore a backup: %w", errors.Join(err, p.dir.DropRestore()))
 	}
-	if strings.Contains(output, `subname = "`) {
+	hadSubscriptions := strings.Contains(output, `subname = "`) // what disableSubscriptionsSQL returns
+	if hadSubscriptions {
 		p.opt.Log.Warn("the subscriptions of the restored data are disabled: use ALTER SUBSCRIPTION ... ENABLE (docs/guides/restore.md)")
 	}
 	return p.dir.EndInit(c.SystemID)
 }
 
-// replayBackup recovers with the node's own configuration, widened by the libraries and limits among settings.
+// fetchAndRecover fills the data directory. It returns its control file, and the output of the last server that ran there.
+func (p *Postgres) fetchAndRecover(ctx context.Context, fetch FetchBackup) (c wal.Control, output string, err error) {
+	settings, done, err := fetch(ctx, p.opt.DataDir, p.placeRestoredTablespace)
+	if err != nil {
+		return c, "", err
+	}
+	err = errors.Join(p.moveWAL(), p.config.ApplyRestored())
+	if err == nil {
+		output, err = replayBackup(ctx, p, settings)
+	}
+	if err := errors.Join(err, done()); err != nil {
+		return c, "", err
+	}
+	c, err = wal.ReadControl(p.opt.DataDir)
+	if err != nil {
+		return c, "", err
+	}
+	if c.State != wal.StateShutDown {
+		return c, "", fmt.Errorf("its recovery left the server %s", c.State)
+	}
+	return c, output, p.tablespaces.MoveOut()
+}
+
+// placeRestoredTablespace creates the directory for a tablespace that was at source. It links it at once, because
+// DropRestore finds it by that link.
+func (p *Postgres) placeRestoredTablespace(oid uint32, source string) (string, error) {
+	dir, err := p.tablespaces.CreateCloneDir(oid, source)
+	if err != nil {
+		return "", err
+	}
+	link := p.dataFile("pg_tblspc/" + strconv.FormatUint(uint64(oid), 10))
+	return dir, errors.Join(os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(dir, link))
+}
+
+// replayBackup recovers with the node's own configuration. Replay needs the libraries that wrote the WAL, and limits such
+// as max_connections at least as high as they were then, so those among settings are added.
 func replayBackup(ctx context.Context, p *Postgres, settings []string) (output string, err error) {
 	d := restored.Dir{Path: p.opt.DataDir, Run: func(ctx context.Context, args []string, input string) (string, error) {
 		return p.runTool(ctx, toolSpec{name: "postgres", args: args, env: p.envWithUserName(), input: input})

@@ -12,6 +12,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/major"
 )
 
+// The restore of a running cluster. One node restores the backup beside its data while the cluster goes on serving, and
+// records the result as its "alternate" data directory. An election then makes that the cluster's data, as after a major
+// upgrade.
+
 // restoreDir is where a backup is restored while the cluster runs (PROTOCOL 25.2).
 func (p *Postgres) restoreDir() string { return p.opt.DataDir + ".restore" }
 
@@ -31,17 +35,19 @@ func (s RestoreSite) RoleSQL() string { return s.p.localRoleSQL() }
 // target. After an error, or with an empty target, it is deleted too.
 func (s RestoreSite) Fill(target string, restore func(dir string) error) (data cluster.Upgraded, err error) {
 	dir := s.p.restoreDir()
-	if err = cmp.Or(s.p.DropAlternateDataDir(), durable.Mkdir(dir, 0o700)); err == nil {
-		err = restore(dir)
+	discard := func(cause error) error { return errors.Join(cause, s.p.dir.Destroy(dir)) }
+	if err := cmp.Or(s.p.DropAlternateDataDir(), durable.Mkdir(dir, 0o700)); err != nil {
+		return data, discard(err)
 	}
-	if err == nil && target != "" {
-		err = s.p.tablespaces.Relocate(dir)
+	if err := restore(dir); err != nil || target == "" {
+		return data, discard(err)
 	}
-	if err == nil && target != "" {
-		data, err = major.Describe(dir)
+	if err := s.p.tablespaces.Relocate(dir); err != nil {
+		return data, discard(err)
 	}
-	if err != nil || target == "" {
-		return data, errors.Join(err, s.p.dir.Destroy(dir))
+	data, err = major.Describe(dir)
+	if err != nil {
+		return data, discard(err)
 	}
 	data.RestoredTo = target
 	return data, s.p.dir.SetAlternate(datadir.Alternate{Path: dir, Upgraded: data})

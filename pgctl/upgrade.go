@@ -21,6 +21,16 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A node's steps in a major upgrade. The new data directory is always built beside the one in use, and recorded as the
+// "alternate" one. It takes the other's place only when the cluster has elected a primary with it.
+//
+//  1. PrepareUpgrade runs initdb and all checks, while the primary still serves.
+//  2. Upgrade runs pg_upgrade on the stopped primary. That uses up its old data: the standbys still have theirs.
+//  3. PackUpgraded and ReceiveUpgrade give one standby the result. It links its own table files, which do not change.
+//  4. InstallAlternateDataDir exchanges the directories.
+//
+// A restore and a rollback use the last step too. upgrade_copy.go has step 2 for a node without standbys.
+
 // upgradeState is what one step of a major upgrade leaves for the next.
 type upgradeState struct {
 	mu         sync.Mutex
@@ -60,9 +70,12 @@ func (p *Postgres) newUpgrade(old, to, user string) (*major.Upgrade, error) {
 	if err != nil {
 		return nil, err
 	}
-	u := &major.Upgrade{OldBin: from.Bin, NewBin: own.Bin, Major: p.imageMajor, Old: old, New: to, Work: p.stateFile("upgrade"), Sockets: p.opt.RunDir, User: user}
-	for name, value := range p.config.SettingsIn(old) { // without these, libraries of extensions do not load
-		if strings.Contains(name, ".") || name == "shared_preload_libraries" || name == "dynamic_library_path" || name == "output_plugin_libraries" {
+	u := &major.Upgrade{
+		OldBin: from.Bin, NewBin: own.Bin, Major: p.imageMajor, Old: old, New: to,
+		Work: p.stateFile("upgrade"), Sockets: p.opt.RunDir, User: user,
+	}
+	for name, value := range p.config.SettingsIn(old) {
+		if concernsLibraries(name) {
 			u.Settings = append(u.Settings, guc.Setting{Name: name, Value: value})
 		}
 	}
@@ -71,6 +84,16 @@ func (p *Postgres) newUpgrade(old, to, user string) (*major.Upgrade, error) {
 		return p.runTool(ctx, toolSpec{name: path, args: args, env: env, dir: u.Work, input: "\n"})
 	}
 	return u, nil
+}
+
+// concernsLibraries reports whether the library of an extension may need a setting in order to load.
+func concernsLibraries(setting string) bool {
+	switch setting {
+	case "shared_preload_libraries", "dynamic_library_path", "output_plugin_libraries":
+		return true
+	default:
+		return strings.Contains(setting, ".") // an extension's own
+	}
 }
 
 // plainSessionEnv undoes what the owner of a database may have set for every session there.
@@ -142,7 +165,10 @@ func (p *Postgres) Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upg
 	if err != nil {
 		return cluster.Upgraded{}, err
 	}
-	if err := p.dir.SetPlan(datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRewind, Garbage: true, Intact: true}); err != nil {
+	// This is the point of no return. pg_upgrade starts a server on the old data, which writes WAL that no standby has,
+	// and then shares its files with the new data. So the old data is marked as garbage first: whatever happens, it is
+	// never started again. If the upgrade fails, this node clones a standby.
+	if err := p.dir.SetPlan(garbagePlan()); err != nil {
 		return cluster.Upgraded{}, err
 	}
 	err = u.run(ctx, t)
@@ -155,23 +181,15 @@ func (p *Postgres) Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upg
 }
 
 // takePreparedUpgrade returns the upgrade from PrepareUpgrade and the data's control file, if pg_upgrade can begin.
+// These are the last checks before the old data is given up.
 func (p *Postgres) takePreparedUpgrade(ctx context.Context) (*preparedUpgrade, wal.Control, error) {
 	u := p.upgrade.swapPrepared(nil)
-	err := p.awaitPreviousExit(ctx) // a switchover does not wait for the last process to exit
-	if err == nil && (u == nil || p.Running()) {
-		err = errors.New("the node has restarted since the dry run, or postgres is running")
-	}
-	var c wal.Control
-	if err == nil {
-		c, err = wal.ReadControl(p.opt.DataDir)
-	}
-	if err == nil && c.State != wal.StateShutDown { // before the data is given up
-		err = errors.New("postgres did not shut down in time: try again when less is written")
-	}
+	c, err := p.awaitCleanShutdown(ctx, u != nil)
 	if err != nil {
 		return nil, c, fmt.Errorf("upgrade the data: %w", err)
 	}
-	if prepared, _ := os.ReadDir(p.dataFile("pg_twophase")); len(prepared) > 0 { // pg_upgrade would refuse, but too late
+	prepared, _ := os.ReadDir(p.dataFile("pg_twophase"))
+	if len(prepared) > 0 { // pg_upgrade would refuse, but too late
 		err = errors.New("a transaction is prepared: stop the applications that use PREPARE TRANSACTION, empty pg_prepared_xacts, and try again")
 	} else {
 		err = u.checkSlots(ctx, cluster.Position{Timeline: c.CheckpointTimeline, LSN: c.Checkpoint})
@@ -180,6 +198,21 @@ func (p *Postgres) takePreparedUpgrade(ctx context.Context) (*preparedUpgrade, w
 		return nil, c, errors.Join(fmt.Errorf("%w: %w", ErrUpgradeDeclined, err), p.dir.Destroy(p.upgradeDir()))
 	}
 	return u, c, nil
+}
+
+// awaitCleanShutdown returns the control file of data on which pg_upgrade may run.
+func (p *Postgres) awaitCleanShutdown(ctx context.Context, isPrepared bool) (wal.Control, error) {
+	if err := p.awaitPreviousExit(ctx); err != nil { // a switchover does not wait for the last process to exit
+		return wal.Control{}, err
+	}
+	if !isPrepared || p.Running() {
+		return wal.Control{}, errors.New("the node has restarted since the dry run, or postgres is running")
+	}
+	c, err := wal.ReadControl(p.opt.DataDir)
+	if err == nil && c.State != wal.StateShutDown {
+		return c, errors.New("postgres did not shut down in time: try again when less is written")
+	}
+	return c, err
 }
 
 // recordUpgradedDir records the complete new directory as the alternate one.
@@ -262,7 +295,7 @@ func (p *Postgres) ResumeInstall() error {
 		plan, err := p.dir.Plan()
 		return err == nil && plan.Apart && plan.Step != datadir.StepSwapped
 	}
-	if !unfinished() {
+	if !unfinished() { // the usual case must not wait for the lock, which a clone holds for as long as it runs
 		return nil
 	}
 	p.lifecycleMu.Lock()

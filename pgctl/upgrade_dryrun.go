@@ -25,6 +25,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// The dry run of a major upgrade. The real pg_upgrade runs during an outage, and on data that it uses up, so it must not
+// be the first to find a missing extension or a rejected setting. The dry run takes a base backup in which large tables
+// are empty, upgrades that, and starts the result with the user's settings. Its directories and sessions are called
+// "rehearsal"; a later release must still find and delete them under that name.
+
 // DryRunUpgrade upgrades a copy of the running server's data, and reports how long that took. Large tables are empty in
 // the copy: pg_upgrade does not read them.
 func (p *Postgres) DryRunUpgrade(ctx context.Context) (note string, err error) {
@@ -107,6 +112,7 @@ func (p *Postgres) removeDryRunDirs() error {
 func (p *Postgres) copyCatalogs(ctx context.Context, dir string) error {
 	count := upgradeSteps(ctx).Begin("reading the data")
 	whole := map[string]bool{}
+	// A limit of -2 marks a database whose DROP was interrupted.
 	out, err := p.queryPooled(ctx, forUrgent, "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2")
 	if err != nil {
 		return err
@@ -219,10 +225,13 @@ func (s *catalogExtractor) write(t io.Reader, h *tar.Header, path string) error 
 	if err != nil {
 		return err
 	}
-	if h.Size <= largeTable || (!strings.HasPrefix(h.Name, "base/") && !strings.HasPrefix(h.Name, "pg_tblspc/")) || s.copyWhole[relationPath(h.Name)] {
-		_, err = io.Copy(f, t)
+	isInDatabase := strings.HasPrefix(h.Name, "base/") || strings.HasPrefix(h.Name, "pg_tblspc/")
+	staysEmpty := isInDatabase && h.Size > largeTable && !s.copyWhole[relationPath(h.Name)]
+	if staysEmpty {
+		// A sparse file takes no space. In a shorter file, replay would write all blocks before the one that it needs.
+		err = f.Truncate(h.Size)
 	} else {
-		err = f.Truncate(h.Size) // a sparse file takes no space. In a shorter file, replay would write all blocks before the one that it needs
+		_, err = io.Copy(f, t)
 	}
 	return errors.Join(err, f.Close())
 }
