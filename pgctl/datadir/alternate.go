@@ -13,6 +13,9 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// An upgrade or a restore leaves two complete data directories on a node. The one that is not in use is the "alternate":
+// first the new data, until the cluster begins with it, and then the old data, until the operator gives up the rollback.
+
 // alternateFile records the complete data directory that lies beside the one in use (PROTOCOL 20.7): the upgraded one
 // until an epoch begins on it, or the one kept for a rollback.
 const alternateFile = "other.json"
@@ -100,7 +103,8 @@ func (d *Dir) Replace(with string, keep *cluster.Upgraded) error {
 func (d *Dir) SwapFor(plan Plan, keep *cluster.Upgraded) error {
 	plan.Step, plan.Apart, plan.Was = StepSwap, true, keep
 	plan.Old = d.UnusedSiblingPath("way-back") // not "old": operators are told that they may delete those
-	if err := d.SetPlan(plan); err != nil {    // from here on, a restart resumes the swap
+	// From here on, a restart resumes the swap.
+	if err := d.SetPlan(plan); err != nil {
 		return err
 	}
 	return d.swapAlternate(plan)
@@ -122,7 +126,7 @@ func (d *Dir) swapAlternate(plan Plan) error {
 		err = d.Destroy(plan.Old)
 	} else {
 		kept := Alternate{Path: plan.Old, Upgraded: *plan.Was}
-		kept.Files = kept.countFiles()
+		kept.Files = kept.countFiles() // only now are all files there
 		err = d.SetAlternate(kept)
 	}
 	return errors.Join(err, d.SetPlan(Plan{}))

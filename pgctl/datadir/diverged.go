@@ -54,7 +54,8 @@ func (d *Dir) SaveDiverged(c wal.Control, fork cluster.LSN) (left int, err error
 	for _, n := range names { // a later timeline comes later, because ReadDir sorts
 		t, number, ok := wal.ParseSegment(n.Name(), c.WALSegmentSize)
 		start := cluster.LSN(number * size)
-		if ok && slices.Contains(lineage, t) && number >= uint64(fork)/size && wal.SegmentInUse(filepath.Join(d.WALDir(), n.Name()), start) {
+		isAfterFork := ok && slices.Contains(lineage, t) && number >= uint64(fork)/size
+		if isAfterFork && wal.SegmentInUse(filepath.Join(d.WALDir(), n.Name()), start) {
 			from[wal.SegmentName(c.Timeline(), start, c.WALSegmentSize)] = n.Name()
 		}
 	}

@@ -53,12 +53,15 @@ func (d *Dir) RestoreHeldWAL(c wal.Control) error {
 	checkpoint, err2 := cluster.ParseLSN(locations[2])
 	held, _ := os.ReadDir(d.stateFile(heldDir)) // there may be none
 	size := uint64(c.WALSegmentSize)
-	first := uint64(redo) / size
+	first, last := uint64(redo)/size, uint64(checkpoint)/size
 	for _, e := range held {
-		if _, n, ok := wal.ParseSegment(e.Name(), c.WALSegmentSize); ok && first <= n && n <= uint64(checkpoint)/size {
-			if err := os.Link(filepath.Join(d.stateFile(heldDir), e.Name()), filepath.Join(d.WALDir(), e.Name())); err != nil && !errors.Is(err, fs.ErrExist) {
-				return err
-			}
+		_, number, isSegment := wal.ParseSegment(e.Name(), c.WALSegmentSize)
+		if !isSegment || number < first || number > last {
+			continue
+		}
+		err := os.Link(filepath.Join(d.stateFile(heldDir), e.Name()), filepath.Join(d.WALDir(), e.Name()))
+		if err != nil && !errors.Is(err, fs.ErrExist) {
+			return err
 		}
 	}
 	if err := errors.Join(err1, err2, durable.SyncDir(d.WALDir())); err != nil {

@@ -48,18 +48,21 @@ func (m *mover) isStorageMount(name string) bool {
 	return holdsData(name) && err == nil && info.IsDir() && !errors.Is(unix.Access(m.path(name), unix.W_OK), unix.EROFS)
 }
 
-// listEntries returns the wanted entries of a directory, global first. A missing directory has none.
+// listEntries returns the wanted entries of a directory. A missing directory has none. global, which has the control file,
+// comes first: it moves out first and in last, so that no server can start on half a database.
 func listEntries(dir string, want func(name string) bool) (names []string, err error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	for _, e := range entries {
-		switch name := e.Name(); {
-		case !want(name):
-		case name == globalDir:
+		name := e.Name()
+		if !want(name) {
+			continue
+		}
+		if name == globalDir {
 			names = slices.Insert(names, 0, name)
-		default:
+		} else {
 			names = append(names, name)
 		}
 	}
@@ -70,17 +73,11 @@ func listEntries(dir string, want func(name string) bool) (names []string, err e
 func (m *mover) walkMovable(dir string, names []string, f func(name string) error) error {
 	for _, name := range names {
 		var err error
-		switch mounted := m.mounted(name); {
-		case mounted && !m.isStorageMount(name):
-		case mounted || m.mountBelow(name):
-			var inside []string
-			inside, err = listEntries(filepath.Join(dir, name), func(name string) bool { return name != "lost+found" })
-			for i := range inside {
-				inside[i] = filepath.Join(name, inside[i])
-			}
-			if err == nil {
-				err = m.walkMovable(dir, inside, f)
-			}
+		switch {
+		case m.mounted(name) && !m.isStorageMount(name):
+			continue // it is the user's, with all that is in it
+		case m.mounted(name) || m.mountBelow(name):
+			err = m.walkInside(dir, name, f)
 		default:
 			err = f(name)
 		}
@@ -89,6 +86,18 @@ func (m *mover) walkMovable(dir string, names []string, f func(name string) erro
 		}
 	}
 	return nil
+}
+
+// walkInside is walkMovable for the content of a directory that cannot move as a whole.
+func (m *mover) walkInside(dir, name string, f func(name string) error) error {
+	inside, err := listEntries(filepath.Join(dir, name), func(name string) bool { return name != "lost+found" })
+	if err != nil {
+		return err
+	}
+	for i := range inside {
+		inside[i] = filepath.Join(name, inside[i])
+	}
+	return m.walkMovable(dir, inside, f)
 }
 
 // movable lists what walkMovable visits in the wanted entries of the data directory.
@@ -159,8 +168,12 @@ func (m *mover) mergeEntry(from, name string, replaces conflictFunc) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return m.move(source, target)
 	}
-	if err != nil || replaces == nil || m.mounted(name) || existing.Mode()&fs.ModeSymlink != 0 {
+	if err != nil {
 		return err
+	}
+	leadsElsewhere := m.mounted(name) || existing.Mode()&fs.ModeSymlink != 0
+	if replaces == nil || leadsElsewhere {
+		return nil
 	}
 	incoming, err := os.Lstat(source)
 	switch {
@@ -194,6 +207,7 @@ func (m *mover) move(from, to string) error {
 	if !errors.Is(failed, syscall.EXDEV) && !errors.Is(failed, syscall.EEXIST) {
 		return failed
 	}
+	// The source is removed only when its copy is durable.
 	info, err := os.Lstat(from)
 	switch {
 	case err != nil:

@@ -12,6 +12,19 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// The plan is the journal of a rewind or a clone. A step is recorded durably before it begins, so after a crash the plan
+// tells what may have happened, and Recover either finishes that or undoes it:
+//
+//	rewind  recover   the data is still good: forget the plan
+//	        rewind    the data is garbage: leave it for a clone to replace
+//	clone   backup    the copy is incomplete: delete it
+//	        swap, move-out, move-in
+//	                  the copy is complete, and the old data may be in two places: finish the swap
+//	        swapped   nothing to do until the copy streams
+//
+// The node's "own files" are all entries of the data directory that are not the database, such as its configuration.
+// Volumes of every release have such plans, so the meaning of a field never changes.
+
 // PlanKind is how a data directory is being replaced.
 type PlanKind string
 
@@ -70,7 +83,8 @@ const PlanFile = "plan.json"
 
 // ReadPlan reads the plan in a state directory.
 func ReadPlan(state string) (plan Plan, err error) {
-	return plan, readJSON(filepath.Join(state, PlanFile), &plan)
+	err = readJSON(filepath.Join(state, PlanFile), &plan)
+	return plan, err
 }
 
 // Plan reads the plan.
@@ -87,28 +101,42 @@ func (d *Dir) SetPlan(plan Plan) error {
 // Recover resumes the journalled plan after a restart. It completes a swap, removes a partial clone or ballast file,
 // and marks the directory as garbage after an interrupted rewind. Call it first at startup.
 func (d *Dir) Recover() error {
-	plan, err := d.Plan()
-	if err == nil && plan.Garbage {
-		err = errors.Join(d.EndRewind(false), d.unhideAutoFile())
-	}
-	if err == nil && plan.Kind != "" {
-		err = d.recover(plan)
-	}
-	if err == nil {
-		plan, err = d.Plan()
-	}
-	if err == nil && plan.Step == StepSwapped && !plan.Intact { // ConfirmStreaming would delete the node's files
-		if plan.Intact, err = true, d.reclaimOwnFiles(plan); err == nil {
-			err = d.SetPlan(plan)
-		}
-	}
-	if err != nil {
+	if err := d.resumePlan(); err != nil {
 		return fmt.Errorf("recover plan: %w", err)
 	}
 	d.MakeSpare()
 	return errors.Join(d.DropHeldWAL(), durable.Remove(durable.TempName(d.ballastFile())))
 }
 
+func (d *Dir) resumePlan() error {
+	plan, err := d.Plan()
+	if err != nil {
+		return err
+	}
+	if plan.Garbage { // an interrupted pg_rewind or pg_upgrade has left files out of place
+		if err := errors.Join(d.EndRewind(false), d.unhideAutoFile()); err != nil {
+			return err
+		}
+	}
+	if plan.Kind != "" {
+		if err := d.recover(plan); err != nil {
+			return err
+		}
+	}
+
+	// A swap of release 0.1.0 has left the node's own files in the old directory, which ConfirmStreaming may delete.
+	plan, err = d.Plan()
+	if err != nil || plan.Step != StepSwapped || plan.Intact {
+		return err
+	}
+	if err := d.reclaimOwnFiles(plan); err != nil {
+		return err
+	}
+	plan.Intact = true
+	return d.SetPlan(plan)
+}
+
+// recover finishes or undoes the step of a plan.
 func (d *Dir) recover(plan Plan) error {
 	if plan.Apart {
 		return d.swapAlternate(plan)
@@ -117,7 +145,7 @@ func (d *Dir) recover(plan Plan) error {
 	case StepRecover:
 		return d.SetPlan(Plan{})
 	case StepRewind:
-		if plan.Garbage { // the disk may be full
+		if plan.Garbage { // do not write it again: the disk may be full
 			return nil
 		}
 		plan.Garbage = true
@@ -136,7 +164,8 @@ func (d *Dir) recover(plan Plan) error {
 // because the database is split across two directories.
 func (d *Dir) FinishSwap() (Plan, error) {
 	plan, err := d.Plan()
-	if err != nil || (plan.Step != StepMoveOut && plan.Step != StepMoveIn) {
+	isMoving := plan.Step == StepMoveOut || plan.Step == StepMoveIn
+	if err != nil || !isMoving {
 		return plan, err
 	}
 	if err := d.recover(plan); err != nil {
@@ -145,7 +174,8 @@ func (d *Dir) FinishSwap() (Plan, error) {
 	return d.Plan()
 }
 
-// DropClone removes a partial clone. The data directory is unchanged, and the plan describes it again.
+// DropClone removes a partial clone, and puts back the plan that describes the data directory without it. The data
+// directory is unchanged, unless the plan has Discard: then what is left of the database is deleted too.
 func (d *Dir) DropClone(plan Plan) error {
 	if plan.Discard {
 		m, err := d.mover()
@@ -163,9 +193,9 @@ func (d *Dir) DropClone(plan Plan) error {
 		}
 	}
 	switch {
-	case plan.Garbage:
+	case plan.Garbage: // whatever has caused it, garbage is recorded as an unfinished rewind
 		return d.SetPlan(Plan{Kind: PlanRewind, Step: StepRewind, Garbage: true, Intact: plan.Intact, Older: plan.Older})
-	case len(plan.Older) > 0:
+	case len(plan.Older) > 0: // the data is an earlier clone, which has yet to stream
 		return d.SetPlan(Plan{Kind: PlanClone, Step: StepSwapped, Intact: plan.Intact, Older: plan.Older})
 	}
 	return d.SetPlan(Plan{})

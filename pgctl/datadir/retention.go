@@ -26,7 +26,9 @@ func (d *Dir) ConfirmStreaming() error {
 		return d.swapAlternate(plan)
 	}
 	n := d.opt.KeepOld
-	if n > 0 && len(plan.Older) > 0 { // the first is the original, the last may have been a primary: either may have unique rows
+	// After several clones in a row, one more is kept. The first directory is the original, and the last may have been
+	// a primary's: either may have rows that are nowhere else.
+	if n > 0 && len(plan.Older) > 0 {
 		n++
 	}
 	if err := d.retainReplaced(append([]string{plan.Old}, plan.Older...), n); err != nil {
@@ -48,12 +50,15 @@ func (d *Dir) retainReplaced(newest []string, n int) error {
 		if dir == "" || slices.Contains(stay, dir) {
 			continue
 		}
-		if empty, err := isEmpty(dir); err != nil {
+		empty, err := isEmpty(dir)
+		if err != nil {
 			return err
-		} else if !empty && len(stay) < n {
+		}
+		if !empty && len(stay) < n {
 			stay = append(stay, dir)
 			continue
-		} else if !empty {
+		}
+		if !empty {
 			d.opt.Log.Info("replaced data directory is deleted", "path", dir)
 		}
 		if err := errors.Join(d.opt.Spaces.Remove(dir), os.RemoveAll(dir)); err != nil {

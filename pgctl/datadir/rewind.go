@@ -49,7 +49,9 @@ func (d *Dir) BeginRewind() (string, error) {
 	}
 	if err == nil {
 		err = m.moveOut(target, func(name string) bool {
-			return isData(name) && name != rewindDir && name != versionFile && (name != walDir || !m.walIsExternal())
+			isLinkedWAL := name == walDir && m.walIsExternal()
+			stays := name == rewindDir || name == versionFile || isLinkedWAL
+			return isData(name) && !stays
 		})
 	}
 	if err != nil {

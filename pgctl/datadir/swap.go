@@ -16,26 +16,18 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A swap puts a complete clone in the place of the old database. The data directory may be a mount point and contain
+// mounts, so it cannot be renamed. The database therefore moves entry by entry: first out into plan.Old, and then in from
+// plan.Clone. Meanwhile the plan says that the directory is garbage, and every step can be repeated after a crash.
+//
+// The node's own files, such as its configuration, stay where they are.
+
 // Swap moves the database out of the data directory, and that of a complete clone into it. It resumes after an
 // interruption.
 func (d *Dir) Swap(plan Plan) error {
 	m, err := d.mover()
 	if err == nil {
-		err = m.mkdir(d.opt.Path)
-	}
-	if err == nil && plan.Step == StepSwap {
-		plan, err = d.beginSwap(m, plan)
-	}
-	if err == nil && plan.Step == StepMoveOut {
-		if plan.Step, err = StepMoveIn, d.moveOut(m, plan); err == nil {
-			err = d.SetPlan(plan)
-		}
-	}
-	if err == nil && plan.Step == StepMoveIn {
-		err = moveIn(m, plan)
-	}
-	if err == nil && !plan.Intact {
-		err = d.reclaimOwnFiles(plan)
+		plan, err = d.exchange(m, plan)
 	}
 	if err != nil {
 		return fmt.Errorf("swap in the new data directory: %w", err)
@@ -55,34 +47,73 @@ func (d *Dir) Swap(plan Plan) error {
 	return d.SetPlan(Plan{Kind: plan.Kind, Step: StepSwapped, Intact: true, Old: plan.Old, Older: plan.Older, Apart: plan.Apart, Was: plan.Was})
 }
 
+// exchange takes the steps of a swap, from the plan's on, and returns the plan as they have left it.
+func (d *Dir) exchange(m *mover, plan Plan) (_ Plan, err error) {
+	if err := m.mkdir(d.opt.Path); err != nil {
+		return plan, err
+	}
+	if plan.Step == StepSwap {
+		plan, err = d.beginSwap(m, plan)
+		if err != nil {
+			return plan, err
+		}
+	}
+	if plan.Step == StepMoveOut {
+		if err := d.moveOut(m, plan); err != nil {
+			return plan, err
+		}
+		// This must be durable first. A repeated move-out would take the clone's files for the old ones.
+		plan.Step = StepMoveIn
+		if err := d.SetPlan(plan); err != nil {
+			return plan, err
+		}
+	}
+	if plan.Step == StepMoveIn {
+		if err := moveIn(m, plan); err != nil {
+			return plan, err
+		}
+	}
+	if !plan.Intact {
+		return plan, d.reclaimOwnFiles(plan)
+	}
+	return plan, nil
+}
+
 // beginSwap decides what moves. Release 0.1.0 swapped by two renames of whole directories, and each of them may have
 // happened.
 func (d *Dir) beginSwap(m *mover, plan Plan) (Plan, error) {
-	if _, err := os.Lstat(plan.Clone); errors.Is(err, fs.ErrNotExist) { // both renames happened
+	_, err := os.Lstat(plan.Clone)
+	if errors.Is(err, fs.ErrNotExist) { // both renames happened
 		return plan, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return plan, err
 	}
 	unfinished, err := d.InitUnfinished()
 	if err != nil {
 		return plan, err
 	}
-	was := d.opt.Path
-	if exists(plan.Old) {
-		was = plan.Old
+	oldData := d.opt.Path
+	if exists(plan.Old) { // the first rename happened
+		oldData = plan.Old
 	}
-	plan.Config = kit.DataMajor(plan.Clone) < kit.DataMajor(was)
-	plan.Fill = unfinished || (plan.Garbage && !plan.Intact) || !exists(filepath.Join(was, versionFile))
+	plan.Config = kit.DataMajor(plan.Clone) < kit.DataMajor(oldData)
+	ownFilesAreDamaged := plan.Garbage && !plan.Intact
+	hadNoDatabase := unfinished || !exists(filepath.Join(oldData, versionFile))
+	plan.Fill = ownFilesAreDamaged || hadNoDatabase
 	if !plan.Intact {
 		err = d.reclaimOwnFiles(plan)
 	}
-	data, e := m.movable(isData)
-	if err = errors.Join(err, e); err != nil {
+	data, listErr := m.movable(isData)
+	if err := errors.Join(err, listErr); err != nil {
 		return plan, err
 	}
-	plan.Step = StepMoveOut
-	if discarded := plan.Garbage && slices.Equal(data, []string{versionFile}); !plan.Config && !unfinished && (len(data) == 0 || discarded) {
-		plan.Step = StepMoveIn // there is nothing to keep
+
+	wasDiscarded := plan.Garbage && slices.Equal(data, []string{versionFile})
+	hasDatabase := len(data) > 0 && !wasDiscarded
+	plan.Step = StepMoveIn
+	if hasDatabase || plan.Config || unfinished { // there is something to keep
+		plan.Step = StepMoveOut
 	}
 	plan.Garbage, plan.Intact = true, true
 	return plan, d.SetPlan(plan)
@@ -96,7 +127,7 @@ func (d *Dir) moveOut(m *mover, plan Plan) error {
 		return err
 	}
 	moves := isData
-	if mark.State == initBegun {
+	if mark.State == initBegun { // an interrupted initialisation has also written configuration files
 		moves = d.createdBy(mark)
 	}
 	if err := m.shareOwnFiles(plan.Old); err != nil { // the database matters more
@@ -109,7 +140,8 @@ func (d *Dir) moveOut(m *mover, plan Plan) error {
 	}
 	m.changed[plan.Old] = true
 	return m.moveOut(plan.Old, func(name string) bool {
-		return (moves(name) && name != versionFile) || (plan.Config && isConfig(name) && !isLink(d.file(name)))
+		isReplacedConfig := plan.Config && isConfig(name) && !isLink(d.file(name))
+		return isReplacedConfig || (moves(name) && name != versionFile)
 	})
 }
 
@@ -156,6 +188,7 @@ func (m *mover) hardLinkTree(name, dir string, size int64) error {
 	})
 }
 
+// moveIn moves the clone's database into the data directory, with those of its other files that this node lacks.
 func moveIn(m *mover, plan Plan) error {
 	info, err := os.Stat(plan.Clone)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -198,11 +231,15 @@ func (d *Dir) reclaimOwnFiles(plan Plan) error {
 	}
 	err = m.mergeOwnFiles(original, func(name string, incoming, _ fs.FileInfo) bool {
 		// An empty file or directory may be what was under a mount, or what a rewind has left.
-		return incoming.Mode()&fs.ModeSymlink != 0 || (!isConfig(name) && incoming.Mode().IsRegular() && incoming.Size() > 0)
+		hasContent := incoming.Mode().IsRegular() && incoming.Size() > 0
+		wasLink := incoming.Mode()&fs.ModeSymlink != 0
+		return wasLink || (hasContent && !isConfig(name))
 	})
 	if err != nil || !exists(filepath.Join(original, versionFile)) {
 		return err
 	}
+	// A server must still be able to start in the old directory, so that gets links to what was just taken from it.
 	names, err := listEntries(d.opt.Path, func(name string) bool { return isOwn(name) && !exists(filepath.Join(original, name)) })
-	return errors.Join(err, m.walkMovable(m.root, names, func(name string) error { return m.hardLinkTree(name, original, maxSharedSize) }), m.sync())
+	linkBack := func(name string) error { return m.hardLinkTree(name, original, maxSharedSize) }
+	return errors.Join(err, m.walkMovable(m.root, names, linkBack), m.sync())
 }

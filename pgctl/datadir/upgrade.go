@@ -31,10 +31,12 @@ func (d *Dir) LinkExtensionData(upgraded string) error {
 func (d *Dir) CheckUpgrade() error {
 	m, err := d.mover()
 	for _, name := range m.mounts {
-		switch top, _, _ := strings.Cut(name, "/"); {
+		top, _, _ := strings.Cut(name, "/")
+		getsLinked := top == "base" || top == globalDir || slices.Contains(extensionEntries, top)
+		switch {
 		case name == autoFile:
 			return fmt.Errorf("%s is mounted, and has to be moved aside during the upgrade: move its settings to the command line, and remove the mount", d.file(name))
-		case holdsData(name) && name != "base/pgsql_tmp" && (top == "base" || top == globalDir || slices.Contains(extensionEntries, top)):
+		case holdsData(name) && name != "base/pgsql_tmp" && getsLinked:
 			return fmt.Errorf("%s is mounted, so its files cannot be linked: copy them into the data directory in its place, or dump and restore the data", d.file(name))
 		}
 	}
