@@ -9,15 +9,49 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// What the backup process tells PID 1. Its loops each record their results and problems here, under Archiver.mu, and the
+// whole status is sent again whenever it has changed. Only the primary speaks for the archive; a standby reports its own
+// work, and whether it could use the backups.
+
 // problems are the conditions to report to an operator. Each is a text, and empty while it does not apply.
 type problems struct {
-	foreign, noKey, walArchiving, walAwaited, config, store string          // of the shipper
-	walKept, walDropped                                     string          // of pg_wal, while walArchiving is set
-	unlisted, unverified, lost, unrepaired, shortened       string          // of the audits
-	noAccess, undecryptable                                 string          // of this node, also as a standby
-	noBase, oldBase, testFailed, testOverdue, fallback      string          // of the scheduler
-	forerunner                                              cluster.Problem // its code is empty while it does not apply
-	walError, listError                                     string          // reported without delay, for backup --wait
+	// Set by the loop that archives the WAL and the files that go with it.
+	foreign      string // the backups may be another cluster's, so nothing is written
+	noKey        string // the backups are encrypted, and this node lacks the key
+	walArchiving string // WAL has waited too long for the archive
+	walAwaited   string // the archive needs WAL that only a stopped node has
+	config       string // the newest configuration is not stored
+	store        string // nor is the newest key-value store
+
+	// What that delay does to pg_wal. They count only while walArchiving is set.
+	walKept    string // how much WAL is retained for the archive
+	walDropped string // some of it had to be given up
+
+	// Set by the audits, which list the bucket to find out what could really be restored.
+	unlisted   string // the bucket cannot be listed
+	unverified string // the last audit is too old to prove anything
+	lost       string // a restore of the newest commits would lack objects
+	unrepaired string // objects have vanished, and cannot be stored again
+	shortened  string // earlier times can no longer be restored
+
+	// Set by every node for itself, also as a standby.
+	noAccess      string // it cannot read or write the bucket
+	undecryptable string // it lacks a key that stored backups need
+
+	// Set by the scheduler of base backups and restore tests.
+	noBase      string // there is no usable base backup
+	oldBase     string // the newest is overdue
+	testFailed  string // the last restore test has failed
+	testOverdue string // or is too long ago
+	fallback    string // a standby failed to take the base backup, and another node took it
+
+	// forerunner is about an earlier cluster's backups in the same bucket. Its code is empty while it does not apply.
+	forerunner cluster.Problem
+
+	// The last errors of archiving and of listing. They are no problems yet, since the next attempt may work, but
+	// `pgquorum backup --wait` shows them at once.
+	walError  string
+	listError string
 }
 
 // problemsLocked lists all problems of the primary, causes first. The caller holds a.mu.

@@ -14,6 +14,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// The task by which the agent learns what is in the data directory, and where its WAL ends. That position decides
+// elections, so it must never claim WAL that the node lacks, and the WAL must not grow after it is read.
+
 // orphanLimit bounds the wait for leftover processes before the end of WAL is read. One may be a user's shell.
 const orphanLimit = 500 * time.Millisecond
 
@@ -24,7 +27,7 @@ func (s *localServer) inspect(ctx context.Context) (agent.Result, error) {
 	}
 	r, err := s.inspectDataDir(ctx)
 	if err == nil {
-		r.Beside, err = s.pg.AlternateDataDir()
+		r.Beside, err = s.pg.AlternateDataDir() // the second data directory of an upgrade or a restore, if any
 	}
 	return r, err
 }
@@ -37,6 +40,7 @@ func (s *localServer) inspectDataDir(ctx context.Context) (agent.Result, error) 
 	if err != nil {
 		return agent.Result{}, err
 	}
+	// Somebody has run a server of their own on this data. Its writes are on no other node, and the others' are not here.
 	if d.Outside && !s.isSoleCopy() {
 		return agent.Result{Disk: cluster.DiskOutside, System: d.Control.SystemID}, nil
 	}
@@ -45,7 +49,7 @@ func (s *localServer) inspectDataDir(ctx context.Context) (agent.Result, error) 
 		return agent.Result{Disk: cluster.DiskEmpty}, nil
 	case pgctl.Interrupted:
 		return agent.Result{Disk: cluster.DiskInterrupted}, nil
-	case pgctl.Incomplete:
+	case pgctl.Incomplete: // it lacks a tablespace, so only a clone helps; but its WAL shows what the node has acknowledged
 		s.n.log.Warn("data directory is incomplete", "reason", d.Why)
 		p := s.pg.Position(ctx)
 		return agent.Result{Disk: cluster.DiskInterrupted, Position: p.Position}, nil
@@ -70,15 +74,21 @@ func (s *localServer) inspectDataDir(ctx context.Context) (agent.Result, error) 
 	if !p.Known {
 		s.n.log.Warn("end of wal is not known", "reason", p.Why)
 	}
+
+	// After a rewind or a clone, the end of WAL is only a "claim": the data is consistent once replay has got further.
+	// If the cluster has meanwhile gone on without that WAL, it never will.
 	needs := cluster.Position{Timeline: d.Control.MinRecoveryTimeline, LSN: d.Control.MinRecoveryPoint}
-	if st := s.n.fsm.State(); p.Claim && st != nil && st.NeverReaches(r.System, needs) {
+	state := s.n.fsm.State()
+	if p.Claim && state != nil && state.NeverReaches(r.System, needs) {
 		s.n.log.Warn("data directory is incomplete", "reason", "it needs WAL that the cluster has abandoned")
-		return agent.Result{Disk: cluster.DiskInterrupted}, nil // the floor was stored before the rewind
+		// No position is needed: the node has stored how far its WAL reached before the rewind.
+		return agent.Result{Disk: cluster.DiskInterrupted}, nil
 	}
-	r.Known, r.Claim, r.Position, r.Crashed = p.Known, p.Claim, p.Position, d.Control.State != wal.StateShutDown
+	r.Known, r.Claim, r.Position = p.Known, p.Claim, p.Position
+	r.Crashed = d.Control.State != wal.StateShutDown
 	r.History = s.timelineHistory(max(r.DiskTL, r.Position.Timeline))
 	if r.Known || r.Claim {
-		r.Break = s.n.files.mark.check(p.Extent)
+		r.Break = s.n.files.mark.check(p.Extent) // does the WAL still reach as far as this node last recorded?
 	}
 	return r, nil
 }
@@ -87,7 +97,11 @@ func (s *localServer) inspectDataDir(ctx context.Context) (agent.Result, error) 
 // other node holds its commits.
 func (s *localServer) isSoleCopy() bool {
 	st := s.n.fsm.State()
-	return st == nil || st.Phase == cluster.PhaseBlank || (st.Primary() == s.n.opt.Agent.Self && len(st.D.Set) == 1 && st.Pending == nil)
+	if st == nil || st.Phase == cluster.PhaseBlank {
+		return true
+	}
+	hasNoSynchronousStandby := len(st.D.Set) == 1 && st.Pending == nil
+	return st.Primary() == s.n.opt.Agent.Self && hasNoSynchronousStandby
 }
 
 // timelineHistory reads the history file of a timeline. A failure is only logged.

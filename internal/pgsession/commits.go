@@ -9,6 +9,14 @@ import (
 	"sync"
 )
 
+// Finds the responses that may report a commit which no standby has.
+//
+// A backend first commits locally, and then waits for its standbys. If a cancel ends that wait, Postgres warns, and
+// reports success all the same. A failover could then lose a commit that the client believes in. So the gateway holds
+// back such a response until the WAL is replicated. The warning is not enough to go by, because a client can turn it off.
+//
+// A "batch" is the client's messages up to a Sync or a simple Query, which the server answers with one ReadyForQuery.
+
 // CommitDoubt is why a commit that Postgres reports as successful may not be replicated. A cancel ends the wait for
 // synchronous replication with no more than a warning (PROTOCOL 16.26).
 type CommitDoubt uint8
@@ -22,13 +30,17 @@ const (
 
 // commitWatch is what a session knows of cancels.
 type commitWatch struct {
-	server     int  // counts the lost ones
+	server     int  // how many servers the session has lost; a cancel for an earlier one no longer matters
 	cancels    int  // on their way to the server
 	cancelled  bool // there was one on this server
-	noWarnings bool // the client may have turned them off
+	noWarnings bool // the client may have turned warnings off
 }
 
-func (w *commitWatch) serverLost() { w.cancels, w.cancelled, w.server = 0, false, w.server+1 }
+func (w *commitWatch) serverLost() {
+	w.server++
+	w.cancels = 0
+	w.cancelled = false
+}
 
 // lowMessagesPattern matches the name of the setting, and a value after it that leaves warnings on.
 var lowMessagesPattern = sync.OnceValue(func() *regexp.Regexp {
@@ -70,7 +82,7 @@ func (s *Session) DoubtCommits(b []byte, slow bool) CommitDoubt {
 		s.doubtBatches(SlowAndUnwarned)
 	}
 	switch {
-	case s.tracking == trackingNothing && s.commits.cancelled:
+	case s.tracking == trackingNothing && s.commits.cancelled: // any response may be that of a commit
 		return Cancelled
 	case len(s.batches) == 0 || s.batches[0].commitDoubt == NoDoubt || !s.mayReportCommit(b):
 		return NoDoubt
@@ -88,12 +100,14 @@ func warnsOfCancelledWait(b []byte) (warns bool) {
 
 // mayLackWarnings reports whether the session expects synchronous commits, and might not hear of a cancelled one.
 func (s *Session) mayLackWarnings() bool {
-	if s.pinnedBy == pinWeakCommit || s.pinnedBy == PinReplication {
+	expectsNoReplication := s.pinnedBy == pinWeakCommit || s.pinnedBy == PinReplication
+	if expectsNoReplication {
 		return false
 	}
 	s.judgeCalls()
 	c := s.routines.catalog
-	return s.commits.noWarnings || c == nil || c.noWarnings || s.routines.has(hidesWarnings)
+	mayBeOffByDefault := c == nil || c.noWarnings
+	return s.commits.noWarnings || mayBeOffByDefault || s.routines.has(hidesWarnings)
 }
 
 var (
@@ -124,24 +138,36 @@ func (s *Session) outstandingQuery() (sql string, isQuery bool) {
 	}
 	sql, _, _ = s.queryOf(s.batches[0])
 	w := words(maskLiterals(skipComments(sql)).text)
-	return sql, len(w) > 0 && slices.Contains(queryCommands, w[0]) && (w[0] != "copy" || slices.Contains(w, "stdout")) &&
-		!slices.ContainsFunc(w, func(word string) bool { return slices.Contains(writingWords, word) })
+	if len(w) == 0 || !slices.Contains(queryCommands, w[0]) {
+		return sql, false
+	}
+	copiesElsewhere := w[0] == "copy" && !slices.Contains(w, "stdout")
+	namesWrite := slices.ContainsFunc(w, func(word string) bool { return slices.Contains(writingWords, word) })
+	return sql, !copiesElsewhere && !namesWrite
 }
 
 // mayReportCommit reports whether backend messages tell of the success of a batch that may have committed.
 func (s *Session) mayReportCommit(b []byte) (reports bool) {
-	outcomes, failed := s.batchOutcomes(), s.batches[0].failed
-	if s.trace.probe.awaitsOwnReady() {
+	const errorResponse, commandComplete, readyForQuery = 'E', 'C', 'Z'
+	outcomes := s.batchOutcomes()       // one for each outstanding batch; it is certain if that cannot have committed
+	if s.trace.probe.awaitsOwnReady() { // the first ReadyForQuery answers a query of the gateway's own
 		outcomes = slices.Insert(outcomes, 0, batchOutcome{certain: true})
 	}
+	failed := s.batches[0].failed
 	eachMessage(b, func(m message) {
-		failed = failed || m.kind == 'E'
-		if len(outcomes) == 0 || (m.kind != 'C' && m.kind != 'Z') {
+		if m.kind == errorResponse {
+			failed = true
+		}
+		tellsOfSuccess := m.kind == commandComplete || m.kind == readyForQuery
+		if len(outcomes) == 0 || !tellsOfSuccess {
 			return
 		}
-		reports = reports || (!failed && !outcomes[0].certain)
-		if m.kind == 'Z' {
-			outcomes, failed = outcomes[1:], false
+		if !failed && !outcomes[0].certain {
+			reports = true
+		}
+		if m.kind == readyForQuery { // the next batch begins
+			outcomes = outcomes[1:]
+			failed = false
 		}
 	})
 	return reports

@@ -18,19 +18,25 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
-// valueCheck finds bad values with which Postgres would start all the same (PROTOCOL 21.7).
+// valueCheck finds bad values with which Postgres would start all the same, and then lock out its clients or ignore the
+// setting. Each method named by... is one way to find them, and looks only at the settings that the edits change. Their
+// argument user has all of the user's settings, with the edits (PROTOCOL 21.7).
 type valueCheck struct {
 	m     *Manager
 	edits cluster.ConfigEdits
 }
 
-// unshadowed returns lines that make Postgres check the new values. It skips a line if a later one, such as a managed
-// setting or an argument, spells the name alike.
+// unshadowed returns lines that make Postgres check the new values. Postgres skips a line if a later one, such as a
+// managed setting or an argument, spells the name alike. So these lines have it in upper case.
 func unshadowed(files *confsync.Files, edits cluster.ConfigEdits) (lines []confsync.Line) {
 	for _, k := range slices.Sorted(maps.Keys(edits)) {
-		if value := edits[k]; value != nil && !confsync.IsDirective(k.Name()) && !strings.Contains(k.Name(), ".") {
-			lines = append(lines, confsync.Line{Path: files.Paths[k.File()], Text: strings.ToUpper(k.Name()) + " = " + conf.Quote(confsync.FromText(*value))})
+		value := edits[k]
+		isBuiltIn := !confsync.IsDirective(k.Name()) && !strings.Contains(k.Name(), ".")
+		if value == nil || !isBuiltIn {
+			continue
 		}
+		text := strings.ToUpper(k.Name()) + " = " + conf.Quote(confsync.FromText(*value))
+		lines = append(lines, confsync.Line{Path: files.Paths[k.File()], Text: text})
 	}
 	return lines
 }
@@ -66,7 +72,8 @@ func (c valueCheck) bySlots(user map[string]string) error {
 func (c valueCheck) byLibraries(ctx context.Context, lines []confsync.Line, user map[string]string) (refusal error) {
 	names := slices.DeleteFunc(c.edits.Names(), func(name string) bool { return !strings.Contains(name, ".") })
 	libraries := strings.TrimSpace(user["shared_preload_libraries"])
-	if len(names) == 0 || libraries == "" || c.m.config.checker.valuesOnly {
+	cannotLoadLibraries := c.m.config.checker.valuesOnly // one of them works only in a real server
+	if len(names) == 0 || libraries == "" || cannotLoadLibraries {
 		return nil
 	}
 	dir := filepath.Join(c.m.RunDir, "check")
@@ -75,8 +82,10 @@ func (c valueCheck) byLibraries(ctx context.Context, lines []confsync.Line, user
 	if err != nil {
 		return fmt.Errorf("%w: %w", confsync.ErrUnchecked, err)
 	}
-	// A malformed list loads nothing. The start then ends for lack of a socket, and has no data anyway.
-	args = append(args[2:], "-c", "shared_preload_libraries="+libraries+",/dev/null", "-c", "listen_addresses=", "-c", "unix_socket_directories=",
+	// Without its first two arguments, -C and the setting to print, the dry start is a real one. The library /dev/null ends
+	// it. A malformed list loads nothing: the start then ends for lack of a socket, and has no data anyway.
+	realStart := args[2:]
+	args = append(realStart, "-c", "shared_preload_libraries="+libraries+",/dev/null", "-c", "listen_addresses=", "-c", "unix_socket_directories=",
 		"-c", "log_min_messages=warning", "-c", "lc_messages=C")
 	_, _, _ = c.m.server.Run(ctx, args, func(line string) {
 		text, warns := strings.CutPrefix(line, "WARNING:  ")
@@ -90,10 +99,14 @@ func (c valueCheck) byLibraries(ctx context.Context, lines []confsync.Line, user
 // byLogin checks the settings that our own sessions override, such as session_preload_libraries.
 func (c valueCheck) byLogin(ctx context.Context, user map[string]string) error {
 	changed := c.edits.Names()
-	if slices.ContainsFunc(slices.Collect(maps.Keys(c.m.server.PinnedSettings())), func(name string) bool { return slices.Contains(changed, strings.ToLower(name)) }) {
-		if err := c.m.lastGood().loginAsClient(ctx, user); isSuspect(err) {
-			return err
-		}
+	overridden := slices.Collect(maps.Keys(c.m.server.PinnedSettings()))
+	isChanged := func(name string) bool { return slices.Contains(changed, strings.ToLower(name)) }
+	if !slices.ContainsFunc(overridden, isChanged) {
+		return nil
+	}
+	err := c.m.lastGood().loginAsClient(ctx, user)
+	if isSuspect(err) { // the configuration may have caused it, and not a server that is down or full
+		return err
 	}
 	return nil
 }
