@@ -7,6 +7,11 @@ import (
 	"slices"
 )
 
+// Reads the server's messages on their way to the client, and matches them to the oldest batch of requests. When that is
+// fully answered, its effects become the session's state. Letters are the message types of the PostgreSQL protocol: Z is
+// ReadyForQuery, C CommandComplete, E ErrorResponse, N NoticeResponse, S ParameterStatus, A NotificationResponse, 1
+// ParseComplete, 2 BindComplete, 3 CloseComplete, and t, T and n are the answers to a Describe.
+
 // TrackBackend tracks backend messages, and returns the bytes to forward to the client. A FATAL error is withheld: what it
 // means for the client depends on why the server ended.
 func (s *Session) TrackBackend(b []byte) []byte {

@@ -8,6 +8,17 @@ import (
 	"slices"
 )
 
+// Decides what the loss of its server means for a client. The cases, from the worst to the best:
+//
+//  1. The session has state that cannot be made again. It ends, as a direct connection would.
+//  2. An unanswered request may have committed. The client gets 08007, and must check before it retries.
+//  3. Its work is certainly rolled back. It gets 40001, which invites a retry.
+//  4. The unanswered requests had no lasting effect, and the client has seen none of their results. They go to the next
+//     server, and the client only waits.
+//
+// In cases 2 and 3 the gateway writes the responses that Postgres sends for a failed statement, so that the driver stays
+// in step, and the session goes on.
+
 // msgInDoubt must also be true if the server is alive and only the network has failed (PROTOCOL 16.5).
 const msgInDoubt = "the server has restarted, changed or become unreachable, and has not answered: " +
 	"check whether your change was committed, or still runs, before you retry it"

@@ -7,6 +7,11 @@ import (
 	"slices"
 )
 
+// Reads the client's messages on their way to the server, groups them into batches, and notes what each statement would
+// do to the session: its "effects". They count only when the server has answered, in backend.go. Letters are the message
+// types of the PostgreSQL protocol: Q is Query, P Parse, B Bind, D Describe, E Execute, C Close, H Flush, S Sync, F
+// FunctionCall, d CopyData and X Terminate.
+
 // TrackFrontend is Forward for a session that is never surveyed.
 func (s *Session) TrackFrontend(b []byte) { s.Forward(b) }
 
