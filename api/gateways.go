@@ -94,7 +94,7 @@ func gatewayMetrics() []metric {
 	labels := []string{"gateway", "port"}
 	return []metric{
 		{
-			"pgquorum_gateway_clients", labels, "Clients connected through a gateway. `port` is `primary`, `standby` or `passthrough` (to the primary, without session preservation).",
+			"pgquorum_gateway_clients", labels, "Clients connected through a gateway. `port` is `primary`, `standby` or `passthrough` (to the primary, with sessions that are not kept).",
 			perPort(func(p status.GatewayPort) float64 { return float64(p.Clients) }), kindGauge,
 		},
 		{

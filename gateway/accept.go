@@ -126,7 +126,7 @@ func (g *Gateway) serveClient(ctx context.Context, client *net.TCPConn, d PortKi
 }
 
 // routeClient returns the connection to relay, and the client's first packet. It returns nil once it has rejected the
-// client, or served it as a preserved session.
+// client, or served it as a kept session.
 func (g *Gateway) routeClient(ctx context.Context, client *net.TCPConn, d PortKind) (s *proxyConn, first []byte) {
 	first = g.readStartupPacket(ctx, client)
 	if first == nil {
@@ -186,10 +186,10 @@ func (g *Gateway) readStartupPacket(ctx context.Context, client *net.TCPConn) []
 	return first
 }
 
-// keepsClient reports whether a client gets a preserved session.
+// keepsClient reports whether a client gets a kept session.
 func (g *Gateway) keepsClient(ctx context.Context, client *net.TCPConn, d PortKind, first []byte, until time.Time) bool {
 	switch {
-	case d == Passthrough || !g.preservesSessions(ctx, client, until):
+	case d == Passthrough || !g.keepsSessions(ctx, client, until):
 		return false
 	case d == ToStandby:
 		return g.keepsReader(first)
@@ -208,12 +208,12 @@ func (g *Gateway) keepsClient(ctx context.Context, client *net.TCPConn, d PortKi
 	}
 }
 
-// preservesSessions reports whether the nodes allow preserved sessions. It waits for the first node's update,
+// keepsSessions reports whether the nodes allow kept sessions. It waits for the first node's update,
 // unless the gateway has such sessions: the client may come to cancel a statement that waits for a node too.
-func (g *Gateway) preservesSessions(ctx context.Context, client *net.TCPConn, until time.Time) (yes bool) {
+func (g *Gateway) keepsSessions(ctx context.Context, client *net.TCPConn, until time.Time) (yes bool) {
 	known := false
 	for {
-		if g.withTable(func(t *routingTable) bool { yes, known = t.preservesSessions(); return known }) || time.Now().After(until) || ctx.Err() != nil || peerClosed(client) {
+		if g.withTable(func(t *routingTable) bool { yes, known = t.keepsSessions(); return known }) || time.Now().After(until) || ctx.Err() != nil || peerClosed(client) {
 			return yes
 		}
 		if g.hasSessions() {

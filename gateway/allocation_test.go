@@ -87,6 +87,6 @@ func TestPlainQueriesAllocateNothing(t *testing.T) {
 
 	loggedIn := make(chan net.Conn, 1)
 	l := newSessionLab(t, testTimeout, func(_ *pgproto3.Backend, c net.Conn) { loggedIn <- c; <-t.Context().Done() }, nil)
-	check("preserved", l.login().Conn, <-loggedIn)
+	check("kept", l.login().Conn, <-loggedIn)
 	l.waitSession(func(cs *clientSession) bool { return !cs.state.InTransaction() }) // it was tracked to the end
 }

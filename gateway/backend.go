@@ -12,7 +12,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
-// backend is a preserved session's connection to Postgres.
+// backend is a kept session's connection to Postgres.
 type backend struct {
 	*proxyConn
 	*pgsession.Server

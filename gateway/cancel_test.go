@@ -84,7 +84,7 @@ func TestCancelWithoutNodes(t *testing.T) {
 	l.b.links.setBlocked(true)
 	l.closeLink("b")
 	l.cutOff()
-	for end := time.Now().Add(testTimeout); l.g.withTable(func(t *routingTable) bool { _, known := t.preservesSessions(); return known }); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(testTimeout); l.g.withTable(func(t *routingTable) bool { _, known := t.keepsSessions(); return known }); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("a node is still linked")
 		}

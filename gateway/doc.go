@@ -7,14 +7,14 @@
 //
 //   - proxyconn.go gets a server for a client, relay.go copies the bytes, refuse.go rejects a client.
 //
-// A preserved session stays connected when the primary changes. Package pgsession tracks its state:
+// A kept session stays connected when the primary changes. Package pgsession tracks its state:
 //
 //   - session.go is its lifecycle, login.go authenticates it, preauth.go limits unauthenticated clients, and
 //     loginpace.go concurrent logins. certificate.go is what clients see in TLS. shutdown.go ends sessions at a stop.
 //   - frontend.go forwards the client's messages, backend.go the server's, and cancel*.go a CancelRequest. pause.go
 //     holds the client's messages for a moment. replication.go holds back WAL that is not yet safe.
 //   - inspect.go asks the server for the session's state, and catalog*.go for what a database's code may do. limits.go
-//     reports what keeps sessions from being preserved.
+//     reports what would end sessions at a failover.
 //   - reconnect.go resumes it on the new primary, in the order of resumeorder.go.
 //   - outcome.go and commitlookup.go answer a commit in doubt. nodecommits.go is the nodes' part.
 //   - spare.go logs in there beforehand: spareplan.go for a switchover, spareupkeep.go all the time. sparekeeper.go has the servers.

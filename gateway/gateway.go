@@ -89,7 +89,7 @@ type Gateway struct {
 	linkLoops     sync.WaitGroup                          // the link loops
 	linkCtx       context.Context                         // lifetime of the link loops
 
-	sessions        map[string]*clientSession // preserved sessions, by cancel key
+	sessions        map[string]*clientSession // kept sessions, by cancel key
 	clientTLS       *tls.Config               // presented to their clients; nil: not fetched yet
 	keyChanges      uint64                    // how often clientTLS was dropped for a key rotation
 	mockSecret      [32]byte                  // for mock authentication of unknown roles
@@ -143,7 +143,7 @@ func New(opt Options) *Gateway {
 }
 
 // Run serves clients until ctx is done or a listener fails. It then closes the listeners and drains: a relayed
-// connection ends once pending responses are delivered, a preserved session after its transaction.
+// connection ends once pending responses are delivered, a kept session after its transaction.
 func (g *Gateway) Run(ctx context.Context, listeners map[PortKind]net.Listener) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

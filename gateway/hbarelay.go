@@ -86,13 +86,13 @@ var errHiddenLogin = pgsession.Refusal(codeInvalidAuthorization, "pg_hba.conf re
 	"a gateway with PGQUORUM_GATEWAY_KEEP=off or of a standby cluster: connect to a node")
 
 // terminateTLS serves a client whose user and database have to be seen, or tells it why it is refused. It logs in like a
-// preserved session, but ends with its server.
+// kept session, but ends with its server.
 func (h *hbaCheck) terminateTLS(ctx context.Context, first []byte, slot *loginSlot, refused error) {
 	g, s := h.g, h.conn
 	inTime := time.AfterFunc(authTimeout, s.interrupt).Stop
 	defer inTime()
 	conf, err := g.clientTLSConfig(ctx)
-	mayLogIn := err == nil && g.withTable(func(t *routingTable) bool { yes, _ := t.preservesSessions(); return yes })
+	mayLogIn := err == nil && g.withTable(func(t *routingTable) bool { yes, _ := t.keepsSessions(); return yes })
 	if err != nil {
 		if conf, err = g.refusalTLSConfig(ctx); err != nil {
 			return

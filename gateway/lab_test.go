@@ -219,7 +219,7 @@ type fakeBackend func(*pgproto3.Backend, net.Conn)
 
 type labOption = func(*lab, *Options)
 
-// newSessionLab returns a lab that preserves sessions. a is the primary.
+// newSessionLab returns a lab that keeps sessions. a is the primary.
 func newSessionLab(t *testing.T, wait time.Duration, a, b fakeBackend, prepare ...labOption) *lab {
 	t.Helper()
 	stored := password.Verifier("secret", 1)
@@ -340,7 +340,7 @@ func (l *lab) waitPrimary(name cluster.NodeName) {
 	}
 }
 
-// waitSession waits until the gateway's only preserved session meets a condition.
+// waitSession waits until the gateway's only kept session meets a condition.
 func (l *lab) waitSession(until func(*clientSession) bool) {
 	l.t.Helper()
 	for end := time.Now().Add(testTimeout); ; time.Sleep(time.Millisecond) {

@@ -78,7 +78,7 @@ func TestMovedNode(t *testing.T) {
 	l.waitPrimary("b")
 }
 
-// TestSessionSurvivesRelink: a link that breaks and reconnects does not harm a preserved session, since the primary and
+// TestSessionSurvivesRelink: a link that breaks and reconnects does not harm a kept session, since the primary and
 // its epoch are unchanged.
 func TestSessionSurvivesRelink(t *testing.T) {
 	l := newSessionLab(t, 2*time.Second, answerQueries, answerQueries)

@@ -25,7 +25,7 @@ type NodeUpdate struct {
 	view.Service
 	Answer uint64 `json:"answer"`          // the last probe received before Service was sampled
 	Shut   string `json:"shut,omitempty"`  // why this gateway must not route new clients here
-	Logins bool   `json:"logins"`          // login lookups are served, so sessions can be preserved
+	Logins bool   `json:"logins"`          // login lookups are served, so sessions can be kept
 	Nodes  []Node `json:"nodes,omitempty"` // all known nodes, once for each address; absent: unchanged
 
 	Volumes volumes `json:"volumes,omitzero"` // comes with Nodes
@@ -52,7 +52,7 @@ type NodeUpdate struct {
 	Find  *clientLookup `json:"find,omitempty"`  // if set, the other fields are unset
 }
 
-// LoginLookup asks a node for a role's credentials. A gateway that preserves sessions authenticates clients itself.
+// LoginLookup asks a node for a role's credentials. A gateway that keeps sessions authenticates clients itself.
 type LoginLookup struct {
 	Ticket uint64 `json:"ticket"`
 	User   string `json:"user"` // empty: only the certificate is wanted

@@ -27,7 +27,7 @@ type serverEnd struct {
 	sourcePort uint16
 }
 
-// findClient answers a node's question. The gateway knows the PID only of a preserved session.
+// findClient answers a node's question. The gateway knows the PID only of a kept session.
 func (g *Gateway) findClient(node cluster.NodeName, b clientauth.Backend) *clientLookup {
 	g.mu.Lock()
 	defer g.mu.Unlock()

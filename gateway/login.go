@@ -78,7 +78,7 @@ func (cs *clientSession) acquireServer(ctx context.Context, reader readerKind, l
 	if s == nil {
 		return nil, rejectReason(reasonTooMany)
 	}
-	s.preserved, s.session, s.outlivesClient = true, cs, cs.routines.visits.Load()
+	s.kept, s.session, s.outlivesClient = true, cs, cs.routines.visits.Load()
 	cs.mu.Lock()
 	cs.conn = s
 	cs.mu.Unlock()
@@ -196,11 +196,11 @@ func (cs *clientSession) rejectLogin(ctx context.Context, err error) {
 	cs.client.Fail(codeCannotConnectNow, cs.g.noServerMessage(ctx, err.Error()))
 }
 
-// clientTLSConfig returns the TLS configuration for preserved sessions. Its RootCAs verify the cluster's servers.
+// clientTLSConfig returns the TLS configuration for kept sessions. Its RootCAs verify the cluster's servers.
 func (g *Gateway) clientTLSConfig(ctx context.Context) (*tls.Config, error) {
 	g.mu.Lock()
 	conf, changes := g.clientTLS, g.keyChanges
-	if _, linked := g.m.preservesSessions(); conf == nil && !linked && len(g.sessions) > 0 {
+	if _, linked := g.m.keepsSessions(); conf == nil && !linked && len(g.sessions) > 0 {
 		conf = g.refusalTLS // nobody can be asked, and a cancel request must not wait
 	}
 	g.mu.Unlock()

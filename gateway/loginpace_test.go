@@ -49,7 +49,7 @@ func startupMessage(t *testing.T) string {
 // TestStarvedServer: a server gets no more logins while it has not responded to those that it has (PROTOCOL 16.3).
 func TestStarvedServer(t *testing.T) {
 	t.Parallel()
-	for name, l := range map[string]*lab{"relayed": newLab(t, testTimeout), "preserved": newSessionLab(t, testTimeout, nil, nil)} {
+	for name, l := range map[string]*lab{"relayed": newLab(t, testTimeout), "kept": newSessionLab(t, testTimeout, nil, nil)} {
 		conns := l.silentServer()
 		for range 2 * maxConnecting {
 			l.send(l.client(), startupMessage(t))

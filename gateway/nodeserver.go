@@ -43,7 +43,7 @@ type NodeServer struct {
 	Nodes func() []Node
 	// Volumes, if set, returns this node's incarnation, and those that were removed from the cluster.
 	Volumes func() (own cluster.Incarnation, removed []cluster.Incarnation)
-	// Login looks up a role's credentials. If nil, gateways do not preserve sessions.
+	// Login looks up a role's credentials. If nil, gateways do not keep sessions.
 	Login func(ctx context.Context, user string) (LoginInfo, error)
 	// Check applies pg_hba.conf to a gateway's client. If nil, gateways that want that refuse their clients.
 	Check func(context.Context, clientauth.Request) (clientauth.Verdict, error)
@@ -56,7 +56,7 @@ type NodeServer struct {
 	// Screen, if set, keeps the replication role from logging in on a relayed connection.
 	Screen func(context.Context, clientauth.Screen) (clientauth.Screening, error)
 
-	// Open, if set, is called when the number of open transactions in preserved sessions changes. A gateway that has yet
+	// Open, if set, is called when the number of open transactions in kept sessions changes. A gateway that has yet
 	// to prepare its sessions for a switchover counts as one.
 	Open func(int)
 	// Replicated returns the positions of WALProgress. If nil, gateways cannot confirm a cancelled commit.
@@ -332,7 +332,7 @@ func (h *NodeServer) lineDelay(size int) time.Duration {
 
 func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup, from netip.Addr) *LoginInfo {
 	var a LoginInfo
-	err := errors.New("this node does not allow gateways to preserve sessions")
+	err := errors.New("this node does not allow gateways to keep sessions")
 	ctx, cancel := context.WithTimeout(ctx, reauthTimeout)
 	defer cancel()
 	switch {

@@ -25,10 +25,10 @@ type proxyConn struct {
 	dialTook       time.Duration // of the connection to the server: one round trip
 	dialedAt       time.Time     // its backend is no older
 	dialFailures   int
-	cancelKey      []byte // the backend's cancel key, in a preserved session; guarded by Gateway.mu
+	cancelKey      []byte // the backend's cancel key, in a kept session; guarded by Gateway.mu
 	encrypted      bool   // with cancelKey: that session uses TLS
 	outlivesClient bool   // a CancelRequest, after which some drivers disconnect at once; see also routineWatch.visits
-	preserved      bool   // the client stays connected when the server connection ends
+	kept           bool   // the client stays connected when the server connection ends
 
 	end atomic.Pointer[serverEnd] // of server, for other goroutines
 }
@@ -61,7 +61,7 @@ func (s *proxyConn) interrupt() {
 	now := time.Now()
 	_ = s.server.SetWriteDeadline(now)
 	_ = s.server.SetReadDeadline(now.Add(flushGrace))
-	if s.preserved {
+	if s.kept {
 		return
 	}
 	_ = s.client.SetReadDeadline(now)

@@ -31,7 +31,7 @@ type readerMove struct {
 	arrivedAt time.Time
 }
 
-// keepsReader reports whether a client of the read port gets a preserved session, or comes to cancel a statement of one.
+// keepsReader reports whether a client of the read port gets a kept session, or comes to cancel a statement of one.
 func (g *Gateway) keepsReader(first []byte) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -40,7 +40,7 @@ func (g *Gateway) keepsReader(first []byte) bool {
 }
 
 // cancelRelayedClient passes a CancelRequest with an unknown key to the server of its address's relayed clients. They
-// may date from before the nodes allowed preserved ones, or use encryption although their requests do not.
+// may date from before the nodes allowed kept ones, or use encryption although their requests do not.
 func (g *Gateway) cancelRelayedClient(ctx context.Context, client net.Conn, d PortKind, key []byte, encrypted bool) {
 	servers, from := map[cluster.NodeName]Target{}, remoteAddress(client).Addr().String()
 	g.mu.Lock()

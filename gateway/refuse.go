@@ -43,7 +43,7 @@ func (g *Gateway) refuse(ctx context.Context, client net.Conn, first []byte, cod
 // which is enough for clients that do not verify it.
 func (g *Gateway) refusalTLSConfig(ctx context.Context) (*tls.Config, error) {
 	g.mu.Lock()
-	_, known := g.m.preservesSessions()
+	_, known := g.m.keepsSessions()
 	conf := g.refusalTLS
 	g.mu.Unlock()
 	if known {

@@ -16,7 +16,7 @@ type PortKind int
 
 // The gateway's ports.
 const (
-	ToPrimary   PortKind = iota // preserves sessions across failovers, if the nodes allow it
+	ToPrimary   PortKind = iota // keeps sessions across failovers, if the nodes allow it
 	ToStandby                   // for reads; falls back to the primary if no standby streams
 	Passthrough                 // to the primary, without parsing the protocol
 	numPorts
@@ -213,9 +213,9 @@ func (t *routingTable) drainingNode() cluster.NodeName {
 	return ""
 }
 
-// preservesSessions reports whether every linked node allows preserved sessions. known is false before the first
+// keepsSessions reports whether every linked node allows kept sessions. known is false before the first
 // update.
-func (t *routingTable) preservesSessions() (yes, known bool) {
+func (t *routingTable) keepsSessions() (yes, known bool) {
 	yes = true
 	for _, e := range t.nodes {
 		known, yes = known || e.reported, yes && (e.servesLogins || !e.reported)

@@ -31,7 +31,7 @@ func (t *routingTable) drain() (longest time.Duration) {
 	return longest
 }
 
-// keepsReaders reports whether every linked node allows preserved sessions on the read port. ownCertificate means
+// keepsReaders reports whether every linked node allows kept sessions on the read port. ownCertificate means
 // that the gateway has one of the user's.
 func (t *routingTable) keepsReaders(ownCertificate bool) (yes bool) {
 	for _, e := range t.nodes {

@@ -26,7 +26,7 @@ const (
 
 var terminate = []byte{'X', 0, 0, 0, 4}
 
-// clientSession is a preserved session: the client stays connected when the primary changes (PROTOCOL 16.10).
+// clientSession is a kept session: the client stays connected when the primary changes (PROTOCOL 16.10).
 type clientSession struct {
 	g             *Gateway
 	port          PortKind
@@ -65,7 +65,7 @@ type clientSession struct {
 	silentSince time.Time // since when the server has owed a response and sent nothing
 }
 
-// serveSession runs a preserved session from its startup packet to its end.
+// serveSession runs a kept session from its startup packet to its end.
 func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, d PortKind, first []byte) {
 	cs := &clientSession{g: g, port: d, raw: raw, state: pgsession.NewSession(), wake: make(chan struct{}, 1)}
 	defer cs.recoverPanic()

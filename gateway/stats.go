@@ -113,7 +113,7 @@ func (cs *clientSession) publishPin() {
 	}
 }
 
-// sessionLosses counts the preserved sessions that have lost their server.
+// sessionLosses counts the kept sessions that have lost their server.
 type sessionLosses struct{ all, ended, committed, notCommitted, inDoubt int }
 
 // countOutcome counts a commit that was looked up. countVerdict counts those that stay unknown.
