@@ -1,6 +1,8 @@
 # Tests every change, runs `make test-all` every night, and publishes a tag vVERSION that passes `make release-check` and
 # the job `bases`. The images go to the forge's own registry, with the job's token. For another one, set the repository
 # variables REGISTRY (HOST/PATH) and REGISTRY_USER, and the secret REGISTRY_PASSWORD.
+#
+# Started by hand, it runs `make test-all`. With the input `release`, it rehearses a release instead, and publishes nothing.
 name: ci
 
 on:
@@ -11,6 +13,11 @@ on:
   schedule:
     - cron: "17 1 * * *"
   workflow_dispatch:
+    inputs:
+      release:
+        description: Rehearse a release, and publish nothing
+        type: boolean
+        default: false
 
 permissions:
   contents: read
@@ -22,6 +29,7 @@ jobs:
       matrix:
         include:
           - {runner: ubuntu-24.04, target: test}
+          - {runner: ubuntu-24.04, target: lint}
           - {runner: ubuntu-24.04, target: test-slow}
           - {runner: ubuntu-24.04, target: workflows}
           - {runner: ubuntu-24.04-arm, target: unit}
@@ -43,7 +51,7 @@ jobs:
 
   # A job may take six hours, so each part of `make test-all` gets its own.
   parts:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    if: github.event_name == 'schedule' || (github.event_name == 'workflow_dispatch' && !inputs.release)
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     outputs:
@@ -77,7 +85,6 @@ jobs:
         with:
           go-version-file: go.mod
           cache: false
-      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends debian-archive-keyring
       - run: sudo env "PATH=$PATH" CI=true make test-all SUITE="$SUITE" SEED="$GITHUB_RUN_ID"
         timeout-minutes: 340 # leaves time to save the results
         env:
@@ -92,9 +99,9 @@ jobs:
             .cache/logs
 
   release-check:
-    if: github.ref_type == 'tag'
+    if: github.ref_type == 'tag' || inputs.release
     runs-on: ubuntu-24.04
-    timeout-minutes: 255
+    timeout-minutes: 355
     steps:
       - uses: actions/checkout@v5
         with:
@@ -104,8 +111,19 @@ jobs:
         with:
           go-version-file: go.mod
           cache: false
+      # A further attempt runs only what has not passed. Artifacts would not do for that: re-running all jobs deletes them.
+      - uses: actions/cache/restore@v4
+        with:
+          path: .cache/results
+          key: results-${{ github.sha }}-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: results-${{ github.sha }}-
       - run: sudo env "PATH=$PATH" CI=true make release-check SEED="$GITHUB_RUN_ID"
-        timeout-minutes: 240 # leaves time to save the results
+        timeout-minutes: 340 # leaves time to save the results
+      - uses: actions/cache/save@v4
+        if: always()
+        with:
+          path: .cache/results
+          key: results-${{ github.sha }}-${{ github.run_id }}-${{ github.run_attempt }}
       - uses: actions/upload-artifact@v4
         if: always()
         with:
@@ -150,7 +168,7 @@ jobs:
         run: sudo env "PATH=$PATH" CI=true make e2e RUN=TestOtherMajors MAJORS="${TESTED#postgres:}"
 
   release:
-    if: github.ref_type == 'tag'
+    if: github.ref_type == 'tag' || inputs.release
     needs: [release-check, bases]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
@@ -168,11 +186,12 @@ jobs:
         with:
           go-version-file: go.mod
           cache: false
-      - uses: actions/download-artifact@v5 # the results that `make release` asks for
+      - uses: actions/cache/restore@v4 # the results that `make release` asks for
         with:
-          pattern: release-check-*
-          merge-multiple: true
-          path: .cache
+          path: .cache/results
+          key: results-${{ github.sha }}-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: results-${{ github.sha }}-
+          fail-on-cache-miss: true
       - uses: sigstore/cosign-installer@v3
         with:
           cosign-release: v2.5.0 # the version that TestPublish uses
@@ -191,7 +210,10 @@ jobs:
           REGISTRY_USER: ${{ vars.REGISTRY_USER }}
           REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
       - run: make release SIGN=keyless SOURCE="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
+        env:
+          REHEARSE: ${{ inputs.release && 'yes' || 'no' }}
       - name: Publish the files
+        if: ${{ !inputs.release }}
         run: |
           candidate=false
           if [[ "$GITHUB_REF_NAME" == *-* ]]; then candidate=true; fi

@@ -13,7 +13,10 @@ import (
 )
 
 // launchScript connects the DevTools protocol, which uses file descriptors 3 and 4, to stdin and stdout.
-const launchScript = `exec chromium-headless-shell --no-sandbox --disable-gpu --disable-dev-shm-usage --remote-debugging-pipe \
+// Chrome has no such pipe with its default profile.
+const launchScript = `browser=chromium-headless-shell
+	command -v $browser >/dev/null || browser="google-chrome --headless --user-data-dir=$(mktemp -d)"
+	exec $browser --no-sandbox --disable-gpu --disable-dev-shm-usage --remote-debugging-pipe \
 	--no-proxy-server --disable-background-networking --hide-scrollbars --window-size=400,900 3<&0 4>&1 </dev/null >/dev/null 2>&1`
 
 // Page is one open page.

@@ -149,6 +149,7 @@ if [ -n "$4" ]; then` + systemScript + `fi
 mount --bind "$2/etc" /etc/docker
 mount --bind "$2/docker" /var/lib/docker
 read -r _
+PATH="$PATH:/usr/libexec/docker" # where Docker's own packages have docker-init
 exec docker-init -- dockerd --cgroup-parent="$3" --host "unix://$2/docker.sock"`
 
 // Boot switches a machine on and waits for its Docker. A machine that is on stays as it is.
