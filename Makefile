@@ -37,10 +37,11 @@ Try it
   make down          stop the cluster; make destroy also deletes its data
 Test it (docs/internals/testing.md)
   make unit          unit tests, which need only Go
-  make test          before a commit: lint, unit tests, 50 simulation seeds, one failover
-  make test-slow     the rest of CI: races, simulation, model, contract and container tests
+  make test          before a commit: unit tests, 50 simulation seeds, one failover
+  make test-slow     with make lint, the rest of CI: races, simulation, model, contract and container tests
   make release-check before a release: CI, and the long tests of data and availability
   make test-all      nightly: every test; both resume, and SINCE=COMMIT counts earlier results
+  make passes        note in the repository which long tests those two have passed
   make e2e           container tests: SUITE=backup, RUN=TestName, JOBS=2
   make lifecycle     play an operator's life, and try what the status claims: HOURS=2, SEED=7
   make contract      tests against real PostgreSQL: RUN=TestName, PG=17
@@ -51,12 +52,12 @@ Test it (docs/internals/testing.md)
 Build it
   make build         the program, in bin/
   make image         the image pgquorum:18, or PG=17; make gateway-image has only the program
-  make release       publish the tagged commit to REGISTRY=, once it has passed make release-check
+  make release       publish the tagged commit to REGISTRY=, once it has passed make release-check; REHEARSE=yes only builds
   make clean         delete bin/ and .cache/, with the results of tests; images and volumes stay
 endef
 
 .PHONY: help needs needs-go up down destroy status logs kill-primary unit test test-slow lint race mutants mutants-containers \
-	release-check test-all e2e lifecycle contract bench sim sim-seed sim-soak sim-same sim-reach model model-large fuzz build image gateway-image release pictures fmt clean
+	release-check test-all passes e2e lifecycle contract bench sim sim-seed sim-soak sim-same sim-reach model model-large fuzz build image gateway-image release pictures fmt clean
 
 help:
 	@: $(info $(HELP))
@@ -71,7 +72,7 @@ up: image
 up down destroy status logs kill-primary:
 	@$(STACK) $@
 
-unit test test-slow lint race mutants mutants-containers: needs-go
+unit test test-slow lint race mutants mutants-containers passes: needs-go
 	$(if $(SUITE)$(value RUN),$(error make $@ takes no SUITE or RUN: they are for e2e, contract, bench, release-check and test-all))
 	@$(TESTRUN) $@
 

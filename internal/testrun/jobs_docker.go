@@ -20,6 +20,8 @@ const (
 	// contractBatch tests share a container, since many take less time than its start.
 	contractBatch = 6
 
+	sampleSuffix = "-sample" // ends the name of a job that plays only some rows of a matrix
+
 	containerMutantsTest = "TestContainerMutants"
 )
 
@@ -91,7 +93,7 @@ func (p planner) containers(tests []test, subtests string, timeoutIfLong time.Du
 		j := p.onHost("e2e/"+t.suite(), t, subtests, timeout)
 		j.suite = t.suite()
 		if p.sample && t.has(needs.Matrix) { // under its own name, so that it does not count as the whole matrix
-			j.name, j.env = j.name+"-sample", []string{needs.SampleVariable + "=1"}
+			j.name, j.env = j.name+sampleSuffix, []string{needs.SampleVariable + "=1"}
 		}
 		jobs = append(jobs, j)
 	}

@@ -4,7 +4,7 @@
 //
 // It finds the tests (discover.go), turns a target into jobs (plan.go), runs them in a pool (pool.go), counts what they
 // report (events.go) and prints it (report.go). For `make release-check` and `make test-all` it also keeps the results
-// by commit (all.go).
+// by commit (all.go), from which `make passes` takes the last pass of each long test (passes.go).
 package main
 
 import (
@@ -69,7 +69,11 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p := planner{options: o, tests: tests, concurrent: concurrent}
+	passes, err := readPasses(o.root)
+	if err != nil {
+		return err
+	}
+	p := planner{options: o, tests: tests, passes: passes, concurrent: concurrent}
 	switch target := flag.Arg(0); target {
 	case "release-check":
 		return runRecorded(ctx, p, planner.releaseCheck)
@@ -77,6 +81,8 @@ func run(ctx context.Context) error {
 		return runRecorded(ctx, p, planner.everything)
 	case "verify":
 		return verify(ctx, os.Stdout, p.since, p.releaseCheck())
+	case "passes":
+		return updatePasses(os.Stdout, p)
 	case "parts":
 		fmt.Println(strings.Join(parts(p.everything().jobs), "\n"))
 		return nil

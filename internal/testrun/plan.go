@@ -21,6 +21,7 @@ const (
 type planner struct {
 	options
 	tests      []test
+	passes     passes
 	concurrent []string // the packages for the race detector
 	sample     bool     // a matrix plays only the rows that the seed chooses
 }
@@ -29,10 +30,10 @@ func (p planner) plan(target string) ([]job, error) {
 	switch target {
 	case "test":
 		smoke := filter(p.ofKind(containerTest), func(t test) bool { return t.has(needs.Smoke) })
-		return slices.Concat(p.lint(), p.unit("-count=1"), p.fewSeeds(), p.size(), p.containers(smoke, "", longLimit)), nil
+		return slices.Concat(p.unit("-count=1"), p.fewSeeds(), p.size(), p.containers(smoke, "", longLimit)), nil
 	case "test-slow":
 		// The contract tests are short, so they fill the pool while the last container tests end.
-		return slices.Concat(p.vulnerabilities(), p.race(), p.simulation(), model(),
+		return slices.Concat(p.race(), p.simulation(), model(),
 			p.containers(filter(p.ofKind(containerTest), inTestSlow), "", longLimit),
 			p.contract(filter(p.ofKind(contractTest), inTestSlow), "", []string{defaultMajor})), nil
 	case "e2e":
@@ -68,7 +69,8 @@ func (p planner) plan(target string) ([]job, error) {
 // releaseCheck is the plan of `make release-check`, and so what `make release` requires.
 func (p planner) releaseCheck() checklist {
 	p.sample = true
-	p.tests = filter(p.tests, func(t test) bool { return t.kind == unitTest || !t.nightly() })
+	always := filter(p.tests, func(t test) bool { return t.kind == unitTest || !t.nightly() })
+	p.tests = append(always, p.passes.stalest(p.tests, stalestPerRelease)...)
 	return checklist{"release-check", p.behaviour(releaseMajors)}
 }
 

@@ -48,7 +48,7 @@ func TestSelection(t *testing.T) {
 		{"e2e", "", "(", "read RUN: error parsing regexp: missing closing ): `(`"},
 		{"bench", "", "", "TestBenchStore"},
 		{"contract", "", "", "TestOld TestNew TestOld"},
-		{"release-check", "", "", "TestIdle TestRestore TestRestoreAll TestKept TestOld TestNew TestOld TestNew"},
+		{"release-check", "", "", "TestIdle TestRestore TestRestoreAll TestKept TestTasks TestOdd TestOld TestNew TestOld TestNew"},
 		{"test-all", "image nomad", "", "TestTasks TestOdd"},
 		{"test-all", "backup fuzz", "", "TestRestore TestRestoreAll FuzzParse"},
 		{"test-all", "", "TestKept", "TestKept"},
@@ -81,8 +81,9 @@ func TestReleaseCheckHasTheStagesOfCI(t *testing.T) {
 		return slices.Sorted(slices.Values(distinct(jobs, func(j job) string { return stageOf(j.name) })))
 	}
 	quick, _ := p.plan("test")
+	lint, _ := p.plan("lint")
 	slow, _ := p.plan("test-slow")
-	if got, want := stages(p.releaseCheck().jobs), stages(slices.Concat(quick, slow)); !slices.Equal(got, want) {
+	if got, want := stages(p.releaseCheck().jobs), stages(slices.Concat(quick, lint, slow)); !slices.Equal(got, want) {
 		t.Errorf("the stages are %v, want %v", got, want)
 	}
 }

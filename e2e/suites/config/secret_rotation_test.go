@@ -41,7 +41,7 @@ func mustRun(tc *harness.Cluster, c *pgx.Conn, statement string) {
 
 // TestReloadSecrets rotates the secret and the gateway key from files that only root can read, without a restart.
 func TestReloadSecrets(t *testing.T) {
-	needs.Declare(t, needs.Nightly)
+	needs.Declare(t, needs.Long)
 	tc := harness.StartCluster(t, harness.Options{ShippedCaps: true, Env: harness.NodeGatewayEnv()})
 	tc.RestartGatewayOn(tc.Image)
 	session, primary, began := gatewaySession(tc), tc.PrimaryNode(), time.Now()
@@ -103,7 +103,7 @@ func checkLogLevel(tc *harness.Cluster) {
 
 // TestReloadOtherSecrets replaces the API token and the backup key, and corrects the key of the bucket.
 func TestReloadOtherSecrets(t *testing.T) {
-	needs.Declare(t, needs.Nightly)
+	needs.Declare(t, needs.Long)
 	dir, tokens := t.TempDir(), harness.NewSecrets()
 	set := harness.Options{Env: harness.StartS3(t, t.TempDir()).Env(), Files: map[string]string{}}
 	write := func(name, value string) {
@@ -136,7 +136,7 @@ func TestReloadOtherSecrets(t *testing.T) {
 
 // TestNewSecret rotates secrets that are in no file with one rolling restart.
 func TestNewSecret(t *testing.T) {
-	needs.Declare(t, needs.Nightly)
+	needs.Declare(t, needs.Long)
 	with := func(s harness.Secrets) harness.Options {
 		return harness.Options{ShippedCaps: true, Env: map[string]string{
 			"PGQUORUM_SECRET_FILE": "", "PGQUORUM_SECRET": s.Secret, "PGQUORUM_GATEWAY_KEY_FILE": "", "PGQUORUM_GATEWAY_KEY": s.GatewayKey,

@@ -16,7 +16,7 @@ import (
 // TestGatewayHBA: a rule for a client's address holds on every port of a standalone gateway and of a node's, and the
 // client of a backend can be found.
 func TestGatewayHBA(t *testing.T) {
-	needs.Declare(t, needs.Nightly)
+	needs.Declare(t, needs.Long)
 	env := harness.NodeGatewayEnv()
 	env["PGQUORUM_GATEWAY_HBA"] = "on"
 	tc := harness.StartIdleCluster(t, harness.Options{Env: env})

@@ -24,7 +24,7 @@ import (
 
 // TestOfficial: a single server behaves like its base image, except for the differences in docs/reference/single-server.md.
 func TestOfficial(t *testing.T) {
-	needs.Declare(t, needs.Nightly)
+	needs.Declare(t, needs.Long)
 	compareImages(t, harness.OfficialImage(t, "18"), harness.Image(), dropin.Setups[:1])
 }
 

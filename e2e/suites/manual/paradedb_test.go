@@ -37,7 +37,7 @@ func paradeSQL(statement string) string {
 
 // TestParadeDB: settings, jobs and vector indexes survive a failover, and the status asks for the rebuild of the search index.
 func TestParadeDB(t *testing.T) {
-	needs.Declare(t, needs.Nightly)
+	needs.Declare(t, needs.Long)
 	p := swapParadeDB(t, paradeDBVersion)
 	const noneStale = `status=$(` + paradeDBStatus + ` --json); [[ $status != *indexes_stale* ]]`
 	p.Await(paradeDBStatus, "no standby has the bm25 indexes")

@@ -26,7 +26,7 @@ var swarmServices = []string{"pgquorum_pg", "pgquorum_db"}
 
 // TestSwarm injects faults into a stack while clients write. ROUNDS repeats the kill, to measure its outage.
 func TestSwarm(t *testing.T) {
-	needs.Declare(t, needs.Nightly, needs.Root, needs.Alone)
+	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
 	onBothNetworks(t, func(s *swarm) []event {
 		return append(slices.Repeat([]event{{"primary's container killed", 1, killContainer}}, harness.Rounds(t, 1)),
 			event{"primary's machine: drained", 1, s.drain},

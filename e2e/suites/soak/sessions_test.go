@@ -58,7 +58,7 @@ func TestSoakOldNode(t *testing.T) {
 
 // TestAnswersAfterRestore interrupts commits in a cluster with a witness, whose gateway has seen it go back in time.
 func TestAnswersAfterRestore(t *testing.T) {
-	needs.Declare(t, needs.Nightly)
+	needs.Declare(t, needs.Long)
 	tc := harness.StartIdleCluster(t, harness.Options{
 		Env: harness.StartS3(t, "").Env(), NodeEnv: map[string]map[string]string{"pg3": {"PGQUORUM_ROLE": "witness"}},
 	})
