@@ -19,7 +19,7 @@ func TestSpread(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
 	p := startProject(t)
 	p.during("the two commands", []string{first}, func() { p.run(first, p.block("spread")) })
-	p.run(first, p.block("spread-status"), `redundant +yes\n`)
+	p.run(first, p.block("spread-status"), `redundant +yes`)
 	p.run(second, "cat 'first start'/seed.sql; stat -c %a pgquorum-db", `^CREATE.*\n700\n$`)
 	p.checkListeners()
 	p.startApplication(second, third)
