@@ -33,7 +33,8 @@ type evidence struct {
 	answers   []answer // of the nodes that answer
 	alarms    []string // the outages and problems that the webhook was told of, and whose end it was not
 	lastAlive time.Time
-	victim    string // the service that has, or last had, a fault
+	revived   time.Time // when a node last answered again, after none had for briefStall
+	victim    string    // the service that has, or last had, a fault
 }
 
 // streak is the client's latest attempts that had the same outcome.
@@ -83,6 +84,10 @@ func judge(looks []evidence) error {
 }
 
 func falseHealth(e evidence) error {
+	// Nodes that were all frozen or stopped have seen nothing of the outage, and get the same time as from its start.
+	if e.now.Sub(e.revived) < alarmWithin {
+		return nil
+	}
 	var wrong []error
 	for _, a := range e.answers {
 		if !a.isSerious() {

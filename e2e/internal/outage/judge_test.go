@@ -15,11 +15,11 @@ import (
 
 var now = time.Unix(1e9, 0)
 
-func ago(seconds time.Duration) time.Time { return now.Add(-seconds * time.Second) }
+func ago(seconds int) time.Time { return now.Add(-time.Duration(seconds) * time.Second) }
 
-func failsFor(seconds time.Duration) streak { return streak{ago(seconds), now, errors.New("refused")} }
+func failsFor(seconds int) streak { return streak{ago(seconds), now, errors.New("refused")} }
 
-func worksFor(seconds time.Duration) streak { return streak{since: ago(seconds), last: now} }
+func worksFor(seconds int) streak { return streak{since: ago(seconds), last: now} }
 
 // db2Says is the answer of the standby db2, with a problem of this level on a node or, for "", on the cluster.
 func db2Says(level verdict.Level, code cluster.ProblemCode, on cluster.NodeName) []answer {
@@ -50,6 +50,8 @@ func TestJudge(t *testing.T) {
 		"a silent webhook":      {evidence{client: failsFor(60), answers: refused}, "the webhook has no alarm"},
 		"calls go on":           {evidence{client: failsFor(90), answers: refused, alarms: alarm, lastAlive: ago(30)}, "the alive calls go on"},
 		"no node is left":       {evidence{client: failsFor(90), lastAlive: ago(90)}, ""},
+		"the only node is back": {evidence{client: failsFor(90), answers: healthy, revived: ago(59)}, ""},
+		"it has had its minute": {evidence{client: failsFor(200), answers: healthy, revived: ago(60)}, "db1 says"},
 		"an outage just ended":  {evidence{client: worksFor(9), answers: refused}, ""},
 		"a false alarm":         {evidence{client: worksFor(10), answers: refused}, "false alarm"},
 		"an error beside work":  {evidence{client: worksFor(99), answers: db2Says(verdict.Error, cluster.ProblemNotRedundant, "")}, ""},

@@ -37,11 +37,14 @@ const gatewayService = "db"
 // Site is a running project, with its client and its monitor.
 type Site struct {
 	*harness.Project
-	layout  Layout
-	client  *client
-	monitor *monitor
-	victim  string     // see evidence
-	looks   []evidence // the oldest comes first
+	layout   Layout
+	client   *client
+	monitor  *monitor
+	victim   string     // see evidence
+	revived  time.Time  // likewise
+	answered time.Time  // when a node last answered
+	isSilent bool       // no node answered at the last look
+	looks    []evidence // the oldest comes first
 }
 
 // Start installs a layout, and returns once the client works and the alive calls arrive.
@@ -147,6 +150,13 @@ func (s *Site) gather(ctx context.Context) evidence {
 		})
 	}
 	asking.Wait()
+	if len(e.answers) > 0 {
+		if s.isSilent && e.now.Sub(s.answered) > briefStall {
+			s.revived = e.now
+		}
+		s.answered = e.now
+	}
+	s.isSilent, e.revived = len(e.answers) == 0, s.revived
 	e.alarms, e.lastAlive = s.monitor.latest()
 	return e
 }
