@@ -134,7 +134,7 @@ func (m *Machine) watchFlush() {
 	if !isStandby || m.otherServes() || !m.mayStart(TaskWatchFlush, maxUrgentDelay) {
 		return
 	}
-	if m.due("watch", statusInterval) {
+	if m.tryRepeat("watch", statusInterval) {
 		m.runTask(Task{Kind: TaskWatchFlush, Limit: 10 * time.Second, Timeline: m.st.Epoch().Timeline})
 	}
 }
@@ -145,7 +145,7 @@ func (m *Machine) repeatFlushReport() {
 	if m.node.sentFlush.LSN == 0 || !m.tasks.inBackground(TaskWatchFlush) {
 		return
 	}
-	if m.due("flushed", statusInterval) {
+	if m.tryRepeat("flushed", statusInterval) {
 		m.sendFlushed(m.node.sentFlush)
 	}
 }
@@ -162,7 +162,7 @@ func (m *Machine) watchFlushDuringStartup() {
 	if !startIsSlow || !primaryMayWait || m.tasks.inBackground(TaskWatchFlush) {
 		return
 	}
-	if m.due("watch", time.Second) {
+	if m.tryRepeat("watch", time.Second) {
 		m.runTask(Task{Kind: TaskWatchFlush, Limit: time.Minute, Timeline: m.st.Epoch().Timeline, Unopened: true})
 	}
 }

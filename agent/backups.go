@@ -180,7 +180,8 @@ func (m *Machine) addBackupStatus(s *cluster.Status) {
 func (m *Machine) addBackupProblems(l *cluster.Problems) {
 	*l = append(*l, m.backups.archive.AllProblems()...)
 	if m.backups.OrderRefused && m.isPrimary() {
-		l.Add("restore_refused", cluster.SeverityError, "init --restore has restored nothing, because the volumes already had data, which is unchanged",
+		l.Add("restore_refused", cluster.SeverityError,
+			"init --restore has restored nothing, because the volumes already had data, which is unchanged",
 			"To restore, give all nodes empty volumes. To keep the data, repeat init with --restore off")
 	}
 	l.Add("archive_incomplete", cluster.SeverityError, m.backups.walArchive.Trouble, "")

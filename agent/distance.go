@@ -48,7 +48,7 @@ func (p *peer) ping(m *Machine) {
 	if m.unused() {
 		return
 	}
-	if m.dueSince(&p.pingedAt, pingInterval) {
+	if m.tryRepeatSince(&p.pingedAt, pingInterval) {
 		m.send(p.inc, cluster.Envelope{Ping: int64(m.now)})
 	}
 }

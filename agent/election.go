@@ -24,7 +24,7 @@ func (m *Machine) sendReport() {
 	if m.node.end.known() {
 		key = "report of position"
 	}
-	if !m.due(key, statusInterval) {
+	if !m.tryRepeat(key, statusInterval) {
 		return
 	}
 	r := m.electionReport()

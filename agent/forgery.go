@@ -60,7 +60,7 @@ func (m *Machine) leaveForgedServer() {
 	if target == 0 || m.st.Paused {
 		return
 	}
-	if m.dueSince(&m.node.commitProbes.leftAt, forgerySwitchoverBackoff) {
+	if m.tryRepeatSince(&m.node.commitProbes.leftAt, forgerySwitchoverBackoff) {
 		m.handover.begin(m, handoverOrder{kind: handoverForForgery, target: target})
 	}
 }

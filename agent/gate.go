@@ -85,7 +85,7 @@ func (m *Machine) openGate() {
 	if mayBePromoted || m.retryOf(TaskOpenGate, 0).waits(m.now, maxUrgentDelay) {
 		return
 	}
-	if m.due("open gate", statusInterval) {
+	if m.tryRepeat("open gate", statusInterval) {
 		m.startGateTask(gateOpening, Task{Kind: TaskOpenGate})
 	}
 }

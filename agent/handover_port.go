@@ -109,7 +109,7 @@ func (w *portWatch) isClosedToAllGateways(self cluster.NodeName) bool {
 
 func (w *portWatch) step(m *Machine) {
 	shouldListen := m.node.serving || m.pg.Streaming
-	w.isClosed = m.heldFor(&w.closedSince, shouldListen && isClosedToAllPeers(m)) >= closedPortLimit
+	w.isClosed = m.timeCondition(&w.closedSince, shouldListen && isClosedToAllPeers(m)) >= closedPortLimit
 	m.node.closedPrimary.step(m, w)
 }
 
@@ -141,7 +141,7 @@ type closedPrimary struct {
 func (c *closedPrimary) step(m *Machine, w *portWatch) {
 	c.obstacle, c.command = "", ""
 	nobodyConnects := m.node.serving && w.closedSince != 0 && w.isClosedToAllGateways(m.opt.Name)
-	closedFor := m.heldFor(&c.since, nobodyConnects && !w.findsClosed(m.opt.Self))
+	closedFor := m.timeCondition(&c.since, nobodyConnects && !w.findsClosed(m.opt.Self))
 	if !nobodyConnects {
 		return
 	}
@@ -165,7 +165,7 @@ func (c *closedPrimary) step(m *Machine, w *portWatch) {
 		c.obstacle, c.command = lost.objectionToFailover()
 	case lost != 0:
 		c.obstacle, c.command = lost.objection()
-	case m.dueSince(&c.triedAt, closedHandoverRepeat):
+	case m.tryRepeatSince(&c.triedAt, closedHandoverRepeat):
 		m.handover.begin(m, order)
 	}
 }

@@ -178,7 +178,8 @@ func keysAnswer(finish, primaryMissing bool, missing []string) cluster.Response 
 	}
 	switch {
 	case primaryMissing:
-		return unknown("the new keys are recorded, but the primary does not use them yet, and keeps trying: see its log" + note)
+		return unknown("the new keys are recorded, but the primary does not use them yet, " +
+			"and keeps trying: see its log" + note)
 	case finish:
 		return done("certificates, keys and the cluster's passwords are replaced: " +
 			distributeCA + " again, so that it no longer trusts the old CA" + note)

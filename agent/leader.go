@@ -148,7 +148,7 @@ func (m *Machine) decideLeader() {
 	v := m.leaderView()
 	d := cluster.Failover(v)
 	if d.Rule == ruleNoFailover {
-		if m.due("membership", statusInterval) {
+		if m.tryRepeat("membership", statusInterval) {
 			if change := cluster.Decide(cluster.MembershipTable(), v); change.Rule != ruleNoMemberChange {
 				d = change
 			}
@@ -179,7 +179,7 @@ func (m *Machine) applyLeaderOutcome(rule cluster.RuleID, o cluster.LeaderOutcom
 			m.notifyCandidate(elect)
 		}
 	case o.Conf != nil:
-		if m.due("conf", time.Second) {
+		if m.tryRepeat("conf", time.Second) {
 			m.emit(ProposeConf{Change: *o.Conf})
 		}
 	case o.CatchUp != nil:
@@ -195,7 +195,7 @@ func (m *Machine) applyLeaderOutcome(rule cluster.RuleID, o cluster.LeaderOutcom
 // notifyCandidate tells the candidate that its election has been proposed, so that it can close its gate while raft
 // commits the entry.
 func (m *Machine) notifyCandidate(e *cluster.Elect) {
-	if !m.due("foretell", proposeInterval) {
+	if !m.tryRepeat("foretell", proposeInterval) {
 		return
 	}
 	p := cluster.Proposed{Elect: *e}
@@ -324,12 +324,12 @@ func (m *Machine) timeConditions(v *cluster.LeaderView) {
 	l := &m.leader
 	m.trackReplayProgress(v.Peers)
 	v.Replayed = max(0, v.EpochAge-m.watchedAsLeader(l.replayAt))
-	v.EnoughFor = m.heldFor(&l.enoughAt, v.Enough())
+	v.EnoughFor = m.timeCondition(&l.enoughAt, v.Enough())
 	l.progress.measure(m.now, v, m.watchedAsLeader)
-	stuckFor := m.heldFor(&l.stuckAt, v.Stuck())
+	stuckFor := m.timeCondition(&l.stuckAt, v.Stuck())
 	v.StuckFor = m.watched(m.now - stuckFor) // this one can replace a primary, so the leader's own stalls do not count
-	v.BlockedFor = m.heldFor(&l.blockAt, v.Blocked())
-	v.ShortFor = m.heldFor(&l.shortAt, v.LacksSyncStandbys())
+	v.BlockedFor = m.timeCondition(&l.blockAt, v.Blocked())
+	v.ShortFor = m.timeCondition(&l.shortAt, v.LacksSyncStandbys())
 }
 
 // trackReplayProgress records when a new primary last came closer to serving. One that does not serve in time is

@@ -63,7 +63,7 @@ type Machine struct {
 	opt      Options
 	now      time.Duration            // the time of the current or last step; it never goes back
 	out      []Action                 // what the current step has emitted so far
-	lastDone map[string]time.Duration // when each repeated action was last taken in this phase: see due
+	lastDone map[string]time.Duration // when each repeated action was last taken in this phase: see tryRepeat
 
 	// Raft and the replicated state.
 	st         *cluster.State      // nil until the formation has been applied; it is replaced, and never changed
@@ -420,14 +420,15 @@ func (m *Machine) send(to cluster.Incarnation, env cluster.Envelope) {
 // propose proposes a command to raft, unless one under the same name was proposed a moment ago. Proposals can get lost,
 // so a job calls this at every step until the state shows the effect.
 func (m *Machine) propose(what string, c cluster.Command) {
-	if m.due(what, proposeInterval+m.allowance()/4) {
+	if m.tryRepeat(what, proposeInterval+m.allowance()/4) {
 		m.emit(Propose{Command: c})
 	}
 }
 
-// due rate-limits a repeated action: it reports whether the interval has passed, and if so starts the next one. A new
-// phase resets all intervals.
-func (m *Machine) due(what string, every time.Duration) bool {
+// tryRepeat limits how often an action is repeated. If the interval since the last time has passed, it records that the
+// action is taken now, and returns true. So it has to be the last test before the action: one that failed after it
+// would waste the interval. A new phase resets all intervals.
+func (m *Machine) tryRepeat(what string, every time.Duration) bool {
 	if at, ok := m.lastDone[what]; ok && m.now < at+every {
 		return false
 	}
@@ -435,8 +436,9 @@ func (m *Machine) due(what string, every time.Duration) bool {
 	return true
 }
 
-// dueSince is like due, for an interval that outlasts a change of phase. last is zero if the action never happened.
-func (m *Machine) dueSince(last *time.Duration, every time.Duration) bool {
+// tryRepeatSince is like tryRepeat, for an interval that outlasts a change of phase. It keeps the time in last, which is
+// zero if the action never happened.
+func (m *Machine) tryRepeatSince(last *time.Duration, every time.Duration) bool {
 	if *last != 0 && m.now < *last+every {
 		return false
 	}
@@ -444,8 +446,9 @@ func (m *Machine) dueSince(last *time.Duration, every time.Duration) bool {
 	return true
 }
 
-// heldFor returns how long a condition has held. It records the beginning in since.
-func (m *Machine) heldFor(since *time.Duration, holds bool) time.Duration {
+// timeCondition is a stopwatch for a condition, and returns how long that has held. It keeps the beginning in since, which
+// is zero while the condition does not hold.
+func (m *Machine) timeCondition(since *time.Duration, holds bool) time.Duration {
 	switch {
 	case !holds:
 		*since = 0

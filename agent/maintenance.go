@@ -74,7 +74,7 @@ func (m *Machine) resumeReplay() {
 	if !isMember || !m.mayStart(TaskResume, maxUrgentDelay) {
 		return
 	}
-	if m.due("resume", 2*statusInterval) {
+	if m.tryRepeat("resume", 2*statusInterval) {
 		m.runTask(Task{Kind: TaskResume, Limit: 5 * time.Second})
 	}
 }
@@ -86,7 +86,7 @@ func (m *Machine) confirmClone() {
 	if !streams || m.node.copy == copyConfirmed || !m.mayStart(TaskConfirmClone, maxBackgroundDelay) {
 		return
 	}
-	if m.due("confirm", maintenanceInterval) {
+	if m.tryRepeat("confirm", maintenanceInterval) {
 		m.runTask(Task{Kind: TaskConfirmClone, Limit: time.Hour})
 	}
 }

@@ -57,7 +57,7 @@ func (m *Machine) registerBoot() {
 // askToJoin asks to be added to the cluster. A node that is not a member does so, even if it has no state yet. It may
 // not know the raft leader, so it asks every peer.
 func (m *Machine) askToJoin() {
-	if !m.due("join", statusInterval) {
+	if !m.tryRepeat("join", statusInterval) {
 		return
 	}
 	j := cluster.Join{Member: m.member()}

@@ -28,7 +28,7 @@ type readerState struct {
 // trackReaders keeps readerState up to date. It is called after every event.
 func (m *Machine) trackReaders() {
 	r := &m.node.readers
-	m.heldFor(&r.leavingSince, m.stop.begun || m.restartDue())
+	m.timeCondition(&r.leavingSince, m.stop.begun || m.restartDue())
 	if !m.pg.Running || m.isPrimary() || !m.following() {
 		return
 	}

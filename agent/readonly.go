@@ -53,7 +53,7 @@ func (m *Machine) decideReadOnly() {
 		}
 		return
 	}
-	if !m.due("weigh", statusInterval) {
+	if !m.tryRepeat("weigh", statusInterval) {
 		return
 	}
 	d := cluster.Decide(cluster.WritesTable(), m.writesView())
@@ -65,12 +65,12 @@ func (m *Machine) decideReadOnly() {
 // switchOverForSpace hands over to the node with more free space that the table names. It first waits until every node
 // has had time to report: they may all be on the same disk, and the other's figure only be older.
 func (m *Machine) switchOverForSpace(rule cluster.RuleID, o cluster.WritesOutcome) {
-	isBetterFor := m.heldFor(&m.readOnly.betterNodeSince, o.HandTo != 0)
+	isBetterFor := m.timeCondition(&m.readOnly.betterNodeSince, o.HandTo != 0)
 	busy := m.tasks.foreground != nil || m.stop.begun || m.handover.phase != handoverNone
 	if isBetterFor <= cluster.StatusFresh || busy {
 		return
 	}
-	if m.dueSince(&m.space.switchedOverAt, spaceSwitchoverInterval) {
+	if m.tryRepeatSince(&m.space.switchedOverAt, spaceSwitchoverInterval) {
 		m.logDecision(true, "writes", rule, o.Why)
 		m.handover.begin(m, handoverOrder{kind: handoverForSpace, target: o.HandTo})
 	}
@@ -102,7 +102,7 @@ func (m *Machine) enforceWritesDecision(o cluster.WritesOutcome) {
 	if !needed || !m.mayStart(TaskSetReadOnly, maxUrgentDelay) {
 		return
 	}
-	if !m.due("writes", readOnlyInterval) {
+	if !m.tryRepeat("writes", readOnlyInterval) {
 		return
 	}
 	refusedFor := m.now - w.since

@@ -198,7 +198,7 @@ func (m *Machine) restartPrimaryStep() {
 	case target == 0: // our poll of Postgres may not show the last standby yet
 		return
 	}
-	if m.due("restart", restartRetry) {
+	if m.tryRepeat("restart", restartRetry) {
 		m.handover.begin(m, order)
 	}
 }

@@ -120,7 +120,7 @@ func (m *Machine) onWallClock(e WallClock) {
 		m.schedule.refusal = ""
 		return
 	}
-	if m.due("scheduled", scheduleRetry) {
+	if m.tryRepeat("scheduled", scheduleRetry) {
 		s := m.st.Scheduled
 		r := cluster.Request{Op: cluster.OpSwitchover, Target: s.Target, MayLoseSlots: s.MayLoseSlots, At: s.At}
 		m.switchoverOnPrimary(nobody, r)

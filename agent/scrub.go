@@ -172,7 +172,7 @@ func (m *Machine) checkpointForSuspects() {
 	if !s.order.Run || m.tasks.inBackground(TaskReclaimWAL) {
 		return
 	}
-	if m.dueSince(&s.checkpointAt, s.checkpointEvery) {
+	if m.tryRepeatSince(&s.checkpointAt, s.checkpointEvery) {
 		s.checkpointEvery = min(2*max(s.checkpointEvery, time.Second), maxCheckpointInterval)
 		m.runTask(Task{Kind: TaskReclaimWAL, Limit: 10 * time.Minute}) // that task is just a checkpoint
 	}

@@ -94,7 +94,7 @@ func (m *Machine) makeBallast() {
 	if !healthy || busy || !m.space.ShouldCreateBallast() {
 		return
 	}
-	if m.dueSince(&m.space.ballastTriedAt, ballastInterval) {
+	if m.tryRepeatSince(&m.space.ballastTriedAt, ballastInterval) {
 		m.runTask(Task{Kind: TaskMakeBallast, Limit: ballastTimeout})
 	}
 }
@@ -108,7 +108,7 @@ func (m *Machine) reclaimWAL() {
 	if !wanted || m.tasks.inBackground(TaskReclaimWAL) {
 		return
 	}
-	if m.due("room", reclaimInterval) {
+	if m.tryRepeat("room", reclaimInterval) {
 		m.runTask(Task{Kind: TaskReclaimWAL, Limit: 10 * time.Minute})
 	}
 }

@@ -73,7 +73,7 @@ func (m *Machine) cloneFullStandby() {
 		f.clones = 0
 	}
 	beingReplaced := m.tasks.foreground != nil && m.tasks.foreground.GivenUp
-	stuckFor := m.heldFor(&f.stuckSince, replaceable && !beingReplaced)
+	stuckFor := m.timeCondition(&f.stuckSince, replaceable && !beingReplaced)
 	delay := min(minFullCloneDelay<<min(f.clones, 10), maxFullCloneDelay)
 	replayHasStopped := n.exitReason != "" || n.walGone || m.pg.WantsWAL
 	alreadyPermitted := m.now < n.mayDeleteUntil

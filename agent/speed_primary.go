@@ -60,7 +60,7 @@ func (s *slowPrimary) consider(m *Machine, v *verdict) {
 		waits := &m.node.rounds.waits
 		s.imminent = waits.reaches(strainToMeasure) && s.triedAt == 0
 		confirmed := v.foundAt == m.now && m.now >= v.since+evidenceSpan
-		if confirmed && waits.reaches(sufferingLimit) && m.dueSince(&s.triedAt, slowHandoverRepeat) {
+		if confirmed && waits.reaches(sufferingLimit) && m.tryRepeatSince(&s.triedAt, slowHandoverRepeat) {
 			m.handover.begin(m, handoverOrder{kind: handoverForSlowness, target: target, figures: v.evidence.Figures})
 		} else if m.node.rounds.bulk.aboutToArrive() {
 			s.obstacle = "It stays the primary for now, because a bulk write is about to reach a standby"

@@ -75,7 +75,7 @@ func (r *speedRounds) advance(m *Machine) cluster.SpeedRound {
 		}
 	}
 	links := slowNetwork || r.linksOpen || r.backlog.reaches(strainToMeasure)
-	linksFor := m.heldFor(&r.linksSince, links)
+	linksFor := m.timeCondition(&r.linksSince, links)
 	needed := links || slowDisk || r.disksOpen || r.waits.reaches(strainToMeasure)
 	r.first = r.current.ID == 0
 	switch {

@@ -72,7 +72,7 @@ func (m *Machine) reportPrimaryDown() {
 	if !m.node.gaveUp() || m.electing() {
 		return
 	}
-	if m.dueSince(&m.node.downAt, statusInterval) {
+	if m.tryRepeatSince(&m.node.downAt, statusInterval) {
 		m.sendPrimaryDown()
 	}
 }

@@ -69,7 +69,7 @@ func (m *Machine) watchDryRunNode() (gone bool) {
 	p := m.peers.get(attempt.dryRunNode)
 	isLinked := p != nil && p.linked()
 	wasAway := attempt.unlinkedSince != 0
-	awayFor := m.heldFor(&attempt.unlinkedSince, attempt.dryRunNode != m.opt.Self && !isLinked)
+	awayFor := m.timeCondition(&attempt.unlinkedSince, attempt.dryRunNode != m.opt.Self && !isLinked)
 	if attempt.phase != upgradeDryRun {
 		return false
 	}

@@ -46,7 +46,7 @@ func (e *electionUpgrade) usesUpData(s *cluster.State) bool {
 
 // sendUpgradeOrder sends the raft leader's instruction to upgrade, and repeats it for as long as it is called.
 func (m *Machine) sendUpgradeOrder(o cluster.LeaderOutcome) {
-	if !m.due("upgrade", proposeInterval) {
+	if !m.tryRepeat("upgrade", proposeInterval) {
 		return
 	}
 	if o.To == m.opt.Self {

@@ -60,7 +60,7 @@ func (m *Machine) dropAlternate() {
 	if !stateIsSettled || isNeeded {
 		return
 	}
-	if m.due("drop", maintenanceInterval) {
+	if m.tryRepeat("drop", maintenanceInterval) {
 		m.node.restored = false
 		m.runTask(Task{Kind: TaskDropAlternate, Limit: time.Hour})
 	}

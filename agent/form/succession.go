@@ -16,7 +16,8 @@ import (
 // meanwhile. The zero value is ready.
 type Succession struct {
 	primary cluster.Incarnation // the last one that was heard to serve; zero: none
-	after   time.Duration       // when the first lease that it reported has surely ended; this member may have granted that one
+	// after is when the first lease that it reported has surely ended. This member may have granted that one.
+	after time.Duration
 }
 
 // Heard takes a peer's message, and reports whether a primary serves under a lease that the others alone have granted.
