@@ -53,7 +53,7 @@ check_clocks() {
 
 # send_files DIRECTORY STATE gives $node its new files. Only the format pax has room for every user ID.
 send_files() {
-	COPYFILE_DISABLE=1 tar -chf "$work/files.tar" --format pax --exclude .DS_Store -C "$1" .
+	COPYFILE_DISABLE=1 tar -chf "$work/files.tar" --format pax --no-xattrs --exclude .DS_Store -C "$1" .
 	# The lock waits for the last step of an interrupted run.
 	remote "$node" "mkdir -p -m 700 $(quoted "$2") && cd $(quoted "$2") &&
 		flock lock sh -c 'rm -rf new && mkdir new && tar -xmopf - -C new'" <"$work/files.tar"

@@ -218,7 +218,7 @@ apply() {
 # update IMAGE is apply for a node that is at work.
 update() {
 	await_redundancy || fail "was left as it is, because the cluster is not redundant. If a node needs the change to recover," \
-		"run 'docker compose stop' with its service on its machine, and deploy again: stopped nodes come first."
+		"run 'docker compose stop $pg' on its machine, and deploy again: stopped nodes come first."
 	apply "$1"
 }
 
