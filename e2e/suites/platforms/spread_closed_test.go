@@ -18,7 +18,7 @@ import (
 const sharedBackups = "/run/backups"
 
 // TestSpreadClosed spreads a swap of one node whose network is internal, and whose image has to be built. Nothing may open but the
-// nodes' two ports. Then it goes back to a single server, and is spread again over IPv6.
+// nodes' two ports.
 func TestSpreadClosed(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
 	p := startHardenedProject(t)
@@ -29,7 +29,7 @@ func TestSpreadClosed(t *testing.T) {
 
 	p.run(first, "if "+initLine+" --hosts 10.0.0.1,10.0.0.2,10.0.0.3; then exit 1; fi", "other machines cannot reach", "nothing was written")
 	p.sh(first, initHosts("10.0.0.1,10.0.0.2,10.0.0.3 --backup "+sharedBackups))
-	p.checkRefusals()
+	p.shareBackups()
 	const copyBackups = `docker run --rm -v "$PWD/backups/db:/from" -v ` + sharedBackups + ":/to --entrypoint cp postgres:18 -a -n /from/. /to"
 	p.sh(first, copyBackups)
 	p.run(first, deployLine)
@@ -46,29 +46,39 @@ func TestSpreadClosed(t *testing.T) {
 	p.run(second, "docker compose exec -T db pgquorum dump --at latest -d feeds -t notes", `(?s)\nplain\n.*\n`+third+`\n`)
 	p.run(first, "docker compose exec -T db pgquorum status", "is healthy")
 
-	p.run(first, p.block("spread-leave"))
-	p.await(first, asApp("SELECT 1"))
-	for i, machine := range []string{first, second, third} {
-		p.asRoot(machine, fmt.Sprintf("ip address add fd00::%d/64 dev eth0 nodad", i+1))
-	}
-	p.run(first, initHosts("fd00::1,fd00::2,fd00::3")+deployLine) // the other machines still have their guards and copies
-	p.run(second, publishedPorts, `^\[fd00::2]:7432\n\[fd00::2]:7433\n$`)
 	p.must(p.lab.PowerCut(p.ctx, first))
 	p.await(second, asApp("INSERT INTO notes VALUES ('without the first') ON CONFLICT DO NOTHING"))
 	p.run(third, psql("SELECT count(*) FROM notes"), `^6\n$`)
 }
 
-// checkRefusals lets deploy find what only the server and the machines know. In the end, the machines share their directory for backups.
-func (p *project) checkRefusals() {
-	p.t.Helper()
-	const hba, unchanged = "docker compose exec -T db pgquorum hba ", "before it changed any node"
-	const trusting, everybody, neighbors = "'host all all samenet trust'", "'host all all all scram-sha-256'", "'host all all 10.0.0.0/31 md5'"
-	p.run(first, hba+"add "+trusting+"; "+failingDeploy, "without a password", ": samenet", unchanged)
-	p.sh(first, hba+"remove "+trusting+"; "+hba+"add "+neighbors+"; "+hba+"remove "+everybody)
-	p.run(first, failingDeploy, "no rule for clients from 10.0.0.2, 10.0.0.3,", unchanged)
-	p.sh(first, hba+"add "+everybody+"; "+hba+"remove "+neighbors)
+// TestSpreadIPv6 is first refused for what only the server and the machines know. In the end it goes back to a single server, and is
+// spread again while the other machines still have their guards and copies.
+func TestSpreadIPv6(t *testing.T) {
+	needs.Declare(t, needs.Nightly, needs.Root, needs.Alone)
+	p := startHardenedProject(t)
+	for i, machine := range []string{first, second, third} {
+		p.asRoot(machine, fmt.Sprintf("ip address add fd00::%d/64 dev eth0 nodad", i+1))
+	}
+	p.sh(first, initHosts("fd00::1,fd00::2,fd00::3 --backup "+sharedBackups))
+	const editRules, unchanged = `docker compose exec -T db sh -c 'sed -i "%s" $PGDATA/pg_hba.conf'; `, "before it changed any node"
+	p.run(first, fmt.Sprintf(editRules, "s/^host all all all .*/host all all samenet trust/")+failingDeploy, "without a password", ": samenet", unchanged)
+	p.run(first, fmt.Sprintf(editRules, "s|samenet trust|fd00::/127 md5|")+failingDeploy, "no rule for clients from fd00::2, fd00::3,", unchanged)
+	p.run(first, fmt.Sprintf(editRules, "s|fd00::/127|all|")+failingDeploy, sharedBackups+" of db1 is not the same on: db2 db3", unchanged)
+	p.shareBackups()
 
-	p.run(first, failingDeploy, sharedBackups+" of db1 is not the same on: db2 db3", unchanged)
+	p.run(first, deployLine)
+	p.run(second, publishedPorts, `^\[fd00::2]:7432\n\[fd00::2]:7433\n$`)
+	p.run(second, "docker compose up -d; "+asApp("INSERT INTO notes VALUES ('to the first')"))
+	p.run(second, nodeCommand+"switchover db3; "+asApp("INSERT INTO notes VALUES ('to the third')"))
+
+	p.run(first, p.block("spread-leave"))
+	p.await(first, asApp("INSERT INTO notes VALUES ('alone') ON CONFLICT DO NOTHING"))
+	p.run(first, initHosts("fd00::1,fd00::2,fd00::3")+deployLine)
+	p.run(third, psql("SELECT count(*) FROM notes"), `^4\n$`)
+}
+
+func (p *project) shareBackups() {
+	p.t.Helper()
 	share := p.t.TempDir()
 	for _, machine := range []string{first, second, third} {
 		p.asRoot(machine, fmt.Sprintf("mount --bind %s %s; chmod 1777 %[2]s", share, sharedBackups))
@@ -118,7 +128,7 @@ func (p *project) checkClosed(machine string) {
 	if machine == second {
 		other = p.lab.Address(third)
 	}
-	probe := " pg_isready -t 2 -p 7433 -h " + other + " || true"
+	probe := " pg_isready -U feeds -t 2 -p 7433 -h " + other + " || true"
 	p.run(machine, "docker compose exec -T db"+probe, "accepting connections")
 	p.run(machine, "docker compose exec -T app"+probe, "no response")
 
