@@ -104,13 +104,12 @@ func (s *localServer) observeOnce(ctx context.Context, k *pollState) {
 		k.unresponsive = 0
 		s.n.loop.Post(agent.Unanswered{})
 	}
+	k.absent++
 	if !errors.Is(err, pgctl.ErrNotRunning) {
 		k.absent = 0
-	} else {
-		k.absent++
-		if k.absent%absentPolls == 0 { // its exit is reported elsewhere, unless it came just as a task ended
-			s.n.loop.Post(agent.PostgresAbsent{})
-		}
+	}
+	if k.absent > 0 && k.absent%absentPolls == 0 { // its exit is reported elsewhere, unless it came just as a task ended
+		s.n.loop.Post(agent.PostgresAbsent{})
 	}
 	if err != nil {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) && !errors.Is(err, pgctl.ErrTemplateBusy) {
