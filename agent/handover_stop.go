@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	maxSwitchoverShutdown = 30 * time.Second // PROTOCOL 10.1.e
+	maxSwitchoverShutdown = 30 * time.Second // then Postgres is killed, even if its shutdown still advances (10.1.e)
 	lastWALLimit          = 5 * time.Second  // to archive the end of the WAL before a restore (25.4)
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// PROTOCOL 26.6.
+// A bulk write is waited for if, at the rate of the last bulkRateWindow, a standby has it within bulkPatience (PROTOCOL 26.6).
 const (
 	bulkPatience   = time.Minute
 	bulkRateWindow = 5 * time.Second

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// PROTOCOL 26.6 and 26.8.
+// How long a primary must have been slow before it hands over, and how seldom that happens (PROTOCOL 26.6, 26.8).
 const (
 	sufferingLimit     = 30 * time.Second
 	evidenceSpan       = 20 * time.Second // on a busy primary some commit has always been waiting

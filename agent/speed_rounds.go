@@ -9,7 +9,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// PROTOCOL 26.1.
+// When rounds begin, and how often they come (PROTOCOL 26.1).
 const (
 	strainToMeasure   = 3 * time.Second
 	roundInterval     = 4 * time.Second // while a verdict is about to change

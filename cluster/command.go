@@ -59,18 +59,18 @@ type Cause string
 
 // The causes.
 const (
-	CauseLeaseLapsed Cause = "lease_lapsed"  // 5.1.a
-	CausePgDown      Cause = "postgres_down" // 5.1.b
-	CauseEvidence    Cause = "evidence"      // 5.1.c
-	CauseOperator    Cause = "operator"      // 5.1.d
-	CauseSwitchover  Cause = "switchover"    // 5.1.d
-	CauseNoProgress  Cause = "no_progress"   // 5.1.e
-	CauseTimeout     Cause = "timeout"       // 5.1.f
-	CauseRecovery    Cause = "recovery"      // 9.10
-	CauseUpgrade     Cause = "upgrade"       // 20.5
-	CauseUndo        Cause = "undo"          // 20.8
-	CauseRestore     Cause = "restore"       // 25.4
-	CauseUndoRestore Cause = "undo_restore"  // 25.6
+	CauseLeaseLapsed Cause = "lease_lapsed"  // a majority has granted the primary no lease for a whole period (5.1.a)
+	CausePgDown      Cause = "postgres_down" // the primary has resigned, usually because its Postgres has exited (5.1.b)
+	CauseEvidence    Cause = "evidence"      // every reachable voter has seen the primary's container die (5.1.c)
+	CauseOperator    Cause = "operator"      // an operator has asked for a failover (5.1.d)
+	CauseSwitchover  Cause = "switchover"    // the primary has handed over (5.1.d)
+	CauseNoProgress  Cause = "no_progress"   // the primary runs, but its commits or its Postgres hang (5.1.e)
+	CauseTimeout     Cause = "timeout"       // a new primary has not begun to serve in time (5.1.f)
+	CauseRecovery    Cause = "recovery"      // an operator has made a new cluster of one survivor (9.10)
+	CauseUpgrade     Cause = "upgrade"       // a major upgrade (20.5)
+	CauseUndo        Cause = "undo"          // the rollback of one (20.8)
+	CauseRestore     Cause = "restore"       // the restore of a running cluster (25.4)
+	CauseUndoRestore Cause = "undo_restore"  // the rollback of one (25.6)
 )
 
 // ByOperator reports whether an operator requested the election. Such elections also run while failover is paused

@@ -20,9 +20,9 @@ import (
 const (
 	PromoteDeadline = 2 * time.Second  // 5.1.f: for a new primary that sends no status
 	ServeDeadline   = 3 * time.Second  // until then a new primary is expected to serve soon (3.4, 5.1.g)
-	StuckDeadline   = 10 * time.Second // 5.1.e, 5.1.f
+	StuckDeadline   = 10 * time.Second // for a primary that is heard, and makes no progress (5.1.e, 5.1.f)
 	StatusFresh     = time.Second      // an older status is stale
-	BackoffFirst    = time.Second      // 5.1.f
+	BackoffFirst    = time.Second      // the pause before a second attempt, when a new primary has never served; it doubles (5.1.f)
 	BackoffMax      = 30 * time.Second
 )
 

@@ -66,8 +66,8 @@ type State struct {
 
 	ConfigVersions []ConfigVersion      `json:"config,omitempty"`    // of Postgres' configuration, oldest first; bounded (21.1)
 	Restart        *RollingRestart      `json:"restart,omitempty"`   // the last rolling restart (22)
-	Scheduled      *ScheduledSwitchover `json:"scheduled,omitempty"` // (10.6)
-	Keys           *KeyRotation         `json:"keys,omitempty"`      // (9.14)
+	Scheduled      *ScheduledSwitchover `json:"scheduled,omitempty"` // a switchover that an operator has ordered for later (10.6)
+	Keys           *KeyRotation         `json:"keys,omitempty"`      // the rotation of certificates and passwords; nil: there was none (9.14)
 
 	Interruptions []Interruption `json:"interruptions,omitempty"` // oldest first; bounded
 

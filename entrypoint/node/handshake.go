@@ -47,7 +47,7 @@ func (n *node) acceptLink(h transport.Hello) error {
 	if h.Node == n.opt.Agent.Self {
 		return n.rejectCopiedVolume(h)
 	}
-	if err := n.opt.Agent.Program.Meets(h.Needs); err != nil { // 2.5.c
+	if err := n.opt.Agent.Program.Meets(h.Needs); err != nil { // this program is too old for the cluster's log (PROTOCOL 2.5.c)
 		n.shell.Fatal(err)
 		return err
 	}

@@ -20,7 +20,7 @@ import (
 // initialisation.
 func (s *localServer) initDataDir(ctx context.Context, progress func(string)) error {
 	cfg := &s.n.opt.Config
-	if s.n.hasFollowed() { // I7
+	if s.n.hasFollowed() { // an empty database must not take the followed server's place
 		return errors.New("the copy of the followed server is gone from this volume: give all nodes empty volumes, and follow it again")
 	}
 	if cfg.Restore == "" {

@@ -53,7 +53,7 @@ func (d *Dir) beginInit(next initMark) error {
 	if err := readJSON(d.stateFile(initFile), &mark); err != nil {
 		return err
 	}
-	if mark.State == initBegun && mark.Restore && !next.Restore { // PROTOCOL 19.9
+	if mark.State == initBegun && mark.Restore && !next.Restore { // an empty database would pass for the restored one
 		return errors.New("a restore was started here and has not finished, but PGQUORUM_RESTORE is no longer set: set it again. " +
 			"If you want an empty database, give all nodes empty volumes")
 	}

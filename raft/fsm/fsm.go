@@ -79,10 +79,10 @@ func (f *FSM) dropLoggedBoots(index uint64) {
 // applyStore applies a store command. The agent is not notified.
 func (f *FSM) applyStore(index uint64, c cluster.StoreCommand) {
 	f.dropLoggedBoots(index)
-	if f.State().Level < cluster.LevelStore { // PROTOCOL 2.5.a
+	if f.State().Level < cluster.LevelStore { // nodes with an older program ignore it, so all must (PROTOCOL 2.5.a)
 		return
 	}
-	if f.State().Demoted != nil { // PROTOCOL 23.12
+	if f.State().Demoted != nil { // no command follows the end of a cluster (PROTOCOL 23.12)
 		return
 	}
 	e, err := f.Store.Apply(index, c)

@@ -218,7 +218,7 @@ func (f *Follower) follow(ctx context.Context, s *cluster.FollowStatus, c wal.Co
 	} else if f.takesConfig(a) {
 		f.config.refresh(ctx, f.source, f.chosen, false)
 	}
-	if before.Paused && !maps.Equal(c.Limits, f.limits) { // PROTOCOL 12.3
+	if before.Paused && !maps.Equal(c.Limits, f.limits) { // replay pauses at a limit above its own (PROTOCOL 12.3)
 		f.opt.Log.Info("restarting Postgres: the source has raised a limit such as max_connections")
 		return f.stopPostgres(ctx)
 	}
