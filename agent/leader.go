@@ -268,7 +268,7 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 	if l.down != nil && l.down.Epoch == m.epoch() {
 		v.Down = l.down
 	}
-	l.electionProgress.addTo(v, m.now)
+	l.addElectionTo(v, m.now)
 	m.timeConditions(v)
 	return v
 }
@@ -305,8 +305,8 @@ func (m *Machine) peerViews(self *cluster.Status) []cluster.PeerView {
 	return slices.Insert(views, i, me)
 }
 
-// addTo adds what has been collected for the open election to a view.
-func (e *electionProgress) addTo(v *cluster.LeaderView, now time.Duration) {
+// addElectionTo adds what has been collected for the open election to a view.
+func (e *electionProgress) addElectionTo(v *cluster.LeaderView, now time.Duration) {
 	for _, r := range e.reports {
 		v.Reports = append(v.Reports, cluster.TimedReport{Report: r.Report, Age: now - r.at})
 	}
