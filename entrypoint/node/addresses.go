@@ -11,6 +11,10 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
+// Members are known by name, and a name may stop resolving to the right address, as when a machine has moved. So a node
+// remembers in its address book where it last reached each peer, and tells the others. The transport tries these
+// addresses, and then the hints of this file, when the configured one fails (PROTOCOL 9.16).
+
 // addressHints returns where a node may be, by what it announces, where it dials from, and where other peers have reached it.
 //
 // Its own hints end with its link. They are thus tried only if its configured address fails while it runs, and a machine with

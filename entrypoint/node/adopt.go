@@ -14,6 +14,14 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// To "adopt" is to begin a cluster with the data that a single server has left on this node's volume.
+//
+//  1. Before the cluster exists, the node checks that data, and "offers" it to its peers. If anything is wrong, the
+//     offer says what the node waits for, and no cluster forms. The data is not touched, so the old server can start again.
+//  2. Only when all nodes have agreed on the cluster does the data move to this node's data directory.
+//
+// Data on a node that merely joins an existing cluster is never adopted, since that cluster has its own.
+
 // ExistingData describes existing data on the volume that this node did not create (PROTOCOL 9.3). The zero value means there is
 // none.
 type ExistingData struct {

@@ -16,6 +16,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
+// The steps that run Postgres' own programs on a single server's data before a cluster begins with it, which is called
+// adopting it: crash recovery, a check of its settings and access rules, and pg_checksums. Until the data has moved, the
+// old server may be started on it again, so each check is repeated just before that.
+
 // recoveringFile exists while this node runs crash recovery on the old server's data.
 const recoveringFile = "recovering"
 

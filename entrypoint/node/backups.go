@@ -18,6 +18,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/mounts"
 )
 
+// Backups run in a child process, so that compression and uploads cannot delay this one, which renews the primary's
+// lease. This file starts that child's supervisor, and connects it to the node: Look and Last tell the child about the
+// cluster, and Tell passes its status to the agent.
+
 // backupComponents run until Postgres has exited, so that its last WAL is archived.
 func (n *node) backupComponents() []component {
 	if n.server == nil {

@@ -17,6 +17,19 @@ import (
 	"github.com/pgquorum/pgquorum/raft/fsm"
 )
 
+// How a node with an empty state directory gets its first raft state.
+//
+// There is no raft yet through which the nodes could agree. So each sends the others an "offer": its identity, its
+// settings, whether it has data, and a random part of the cluster's secret seed. Once all have the same offers, each
+// computes the same first state, the "genesis". A peer that is in a cluster already answers an offer with that
+// cluster's genesis, and the node then joins it.
+//
+// An offer is durable before it is sent. The peers may form the cluster with it while this node is down, and after a
+// restart it must still be the node that they have counted on.
+//
+// The volume may hold the data of a single server, which Options.Old describes. A new cluster then begins with that
+// data, which is called adopting it (PROTOCOL 9.2, 9.3).
+
 // errNotFormed stops a node after PGQUORUM_BOOTSTRAP_TIMEOUT.
 var errNotFormed = errors.New("the cluster was not formed in time (PGQUORUM_BOOTSTRAP_TIMEOUT)")
 
@@ -107,6 +120,8 @@ func (n *node) exchangeOffers(ctx context.Context, offer cluster.Offer) (stopped
 		case <-tick.C:
 			n.sendOffer(f)
 		case <-again.C:
+			// What kept the data from being offered may be over, as when the old server has stopped. Old.Waits is
+			// the exception: it needs an operator, and a restart.
 			if offer.Waits != "" && n.opt.Old.Waits == "" {
 				if offer, err = n.makeOffer(ctx); err != nil {
 					return false, err
@@ -169,6 +184,7 @@ func (n *node) applyGenesis(ctx context.Context, g genesisFile) (stopped bool, e
 	if stopped := n.adopt(ctx, g.isNewCluster()); stopped {
 		return true, nil
 	}
+	// A "guard" is files in the replaced server's data directory with which its image creates no empty database there.
 	if guard := n.opt.Old.Guard; guard != nil {
 		if err := guard(); err != nil {
 			return false, err
@@ -224,7 +240,7 @@ func (n *node) makeOffer(ctx context.Context) (cluster.Offer, error) {
 		if o.Waits != "" {
 			return o, nil
 		}
-		if n.opt.Config.Adopt && n.opt.Old.Adopt == "" { // I7: a wrong path must not become an empty database
+		if n.opt.Config.Adopt && n.opt.Old.Adopt == "" { // a wrong path must not become an empty database
 			o.Waits = noOldData
 			return o, nil
 		}

@@ -11,6 +11,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/confsync"
 )
 
+// Postgres' configuration is a part of the replicated state, since physical replication does not carry it. This file
+// drives both directions: a new version of the cluster's goes into this node's files, and an edit of those on the primary
+// is proposed as the next version. pgctl does the work on the files.
+
 // configInterval is how often the configuration files are looked at, and a proposal is repeated. At rest it is
 // two slow beats.
 const configInterval = 250 * time.Millisecond

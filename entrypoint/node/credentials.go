@@ -14,6 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/raft/fsm"
 )
 
+// The passwords of pgquorum's own roles and the certificates of Postgres are stored nowhere else: each node derives them
+// from a secret seed in the replicated state. A rotation of the keys replaces the seed, and begins a new "generation".
+// Passwords change through WAL, so a standby's data may still have those of an earlier one (PROTOCOL 9.12, 9.14).
+
 // applyCredentials gives Postgres the credentials of a new state. It runs on raft's goroutine, so it leaves
 // all I/O to refreshKeys.
 func (n *node) applyCredentials(c fsm.Change) error {

@@ -24,6 +24,15 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
+// `pgquorum demote` ends a cluster, and its nodes go on as a standby cluster: standbys of a server at another site, with
+// no raft and no primary of their own. Each volume goes through these steps, and may crash between any two:
+//
+//  1. record writes demotingFile, when the node applies the last command of its cluster, or hears of that from a peer.
+//  2. The member stops, and Run starts the node again within the same process.
+//  3. load deletes the raft state and the member's other files, and renames demotingFile to demotedFile.
+//
+// `pgquorum leave` ends a cluster with the same command, but a single server follows: see departure.go.
+
 // Files in the state directory. Each holds a cluster.Demotion.
 const (
 	demotingFile = "demoting.json" // the volume is still a member's
@@ -159,6 +168,8 @@ func (d *demotion) load() error {
 	return err
 }
 
+// leave turns a member's volume into that of a standby cluster's node. The rename comes last, so that an interrupted
+// call is repeated.
 func (d *demotion) leave(end cluster.Demotion) error {
 	o, dir := &d.n.opt, d.n.files.dir
 	if !o.Agent.Witness { // first, or the next start would take the data for another image's

@@ -19,12 +19,24 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 )
 
+// `pgquorum leave` ends the cluster, and gives the data back to a single server. That is called a departure.
+//
+//  1. The node that is to keep the data checks that it can (Check), and becomes the primary.
+//  2. Every member stores the number of that primary's epoch, its term of office (Expect).
+//  3. The command Demote ends the cluster, so that no other primary can follow. The same command also makes a standby
+//     cluster, and a node tells the two apart by the stored epoch (endOf).
+//  4. Each node records the end on its volume, and stops. The last primary's data then moves back to its "origin", the
+//     directory from which the cluster once adopted the single server's.
+//
+// This file ends with the record of step 4. Package departure does the rest (PROTOCOL 23.15).
+
 // leavingFile holds the epoch in which a Demote is a departure.
 const leavingFile = "leaving.json"
 
 // leaving is a member's part in pgquorum leave, until its cluster has ended (PROTOCOL 23.15).
 type leaving struct{ n *node }
 
+// HasOrigin reports whether this volume has a directory of a single server to which the data could return.
 func (l leaving) HasOrigin() bool {
 	o, err := origin.Load(l.n.opt.Postgres.StateDir)
 	return o.Dir != "" || err != nil // Check reports the error
@@ -60,6 +72,8 @@ func (l leaving) Withdraw() bool {
 	return l.n.entry.withdraw()
 }
 
+// Check returns why this node could not give the data back: it has no complete copy, as in the middle of a rewind or a
+// clone, or a mount would keep the files from moving.
 func (l leaving) Check(ctx context.Context) error {
 	pg := &l.n.opt.Postgres
 	disk, errDisk := l.n.pg.Disk(ctx)
@@ -85,6 +99,7 @@ func (l leaving) Check(ctx context.Context) error {
 	return origin.CheckMoveBack(pg.DataDir, home.Dir)
 }
 
+// Expect notes that the end of the cluster in this epoch will be a departure.
 func (l leaving) Expect(epoch cluster.Epoch) error { return l.n.files.write(leavingFile, epoch) }
 
 // endOf returns the end of a demoted cluster, as a departure if this node expects one.
@@ -95,6 +110,8 @@ func (l leaving) endOf(s *cluster.State) cluster.Demotion {
 	return end
 }
 
+// Force lets this node depart alone, when no primary serves and the operator accepts that other nodes may have more
+// commits. It tells no other node, and stops this one.
 func (l leaving) Force() error {
 	s := l.n.fsm.State()
 	err := l.n.demotion.record(cluster.Demotion{Cluster: s.ClusterID, System: s.System, Primary: l.n.opt.Agent.Self, MayLose: true, Left: true}, nil)
@@ -104,7 +121,7 @@ func (l leaving) Force() error {
 	return err
 }
 
-// record makes the departure final on this volume.
+// record makes the departure final on this volume. missed means that this node was not told to expect it.
 func (l leaving) record(end cluster.Demotion, missed bool) (err error) {
 	o := &l.n.opt
 	l.n.log.Info("leaving the cluster")

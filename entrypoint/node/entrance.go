@@ -13,6 +13,10 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
+// A healthy Postgres is of no use if clients cannot get to it. The gateways, which are the clients' entrance, tell the
+// nodes whether new connections reach the primary. Package entrance turns that into problems for the status, such as a
+// gateway that is gone. This file gives it what it needs to know of the node.
+
 // entranceWatch tells the agent what keeps the gateways' clients from this node.
 type entranceWatch struct{ n *node }
 

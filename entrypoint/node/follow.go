@@ -21,6 +21,14 @@ import (
 	"github.com/pgquorum/pgquorum/raft"
 )
 
+// A standby cluster follows a server elsewhere, its "source", and accepts no writes. It runs no raft: its nodes stay in
+// the first step of a bootstrap, in which they send each other "offers" that describe them. Here an offer carries the
+// node's replication status, and keeps a cluster from forming. After `pgquorum promote`, each node makes a final offer
+// with the end of its WAL, and they form an ordinary cluster on the most advanced copy (PROTOCOL 23).
+//
+// Package follow does the cloning and streaming. Commands, gateways and certificates expect a replicated state, so this
+// file makes up a stand-in for it from the offers.
+
 // followsSource is the Offer.Waits of a node of a standby cluster.
 const followsSource = "it belongs to a standby cluster, which takes no writes until pgquorum promote"
 
@@ -74,6 +82,7 @@ func (s *standbyCluster) former() (id string) {
 // openFollower sets n.follower if this node follows another server, or has done so (PROTOCOL 23.1).
 func (n *node) openFollower(p *pgctl.Postgres) (err error) {
 	cfg := &n.opt.Config
+	// An empty address means that the node follows nothing from now on. It may still have done so before.
 	address := cfg.Follow.Reveal()
 	if address != "" && (cfg.Restore != "" || cfg.Adopt) && !raft.Exists(n.raftDir()) && n.demotion.last == nil {
 		if cfg.Adopt || exists(filepath.Join(n.opt.Postgres.StateDir, follow.RecordFile)) {

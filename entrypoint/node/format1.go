@@ -12,6 +12,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
+// "Format 1" is the state that the first release wrote. It has no seed, the replicated secret from which later releases
+// derive passwords and certificates. Such a volume gets one before raft starts, and its roles keep their passwords.
+
 // migrateFormat1 opens a volume of release 950565f (PROTOCOL 2.5.f). That release read the secret byte for byte.
 func (n *node) migrateFormat1() error {
 	c := &n.opt.Config

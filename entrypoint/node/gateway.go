@@ -23,6 +23,10 @@ import (
 	"github.com/pgquorum/pgquorum/gateway"
 )
 
+// The node's side of the gateways, the proxies that lead clients to the primary. A node may run one itself, as a child
+// process. To every gateway it tells which nodes there are and whether it serves. A gateway that authenticates clients
+// itself, so that it can log them in again after a failover, also gets SCRAM verifiers and a certificate here.
+
 // openGatewayPorts opens the ports of this node's own gateway.
 func (n *node) openGatewayPorts(ctx context.Context) error {
 	cfg := &n.opt.Config

@@ -12,6 +12,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/clientauth"
 )
 
+// Postgres sees every client of a gateway at the gateway's address, and a gateway has no connection of its own to
+// Postgres. So a gateway asks the node: whether pg_hba.conf would admit a client's real address, how far a standby has
+// replayed, and whether logins that it has made in advance at a standby, its "spares", are still valid and have room.
+// These methods pass those questions on to pgctl.
+
 // gatewayClients joins what Postgres and the gateways know about clients (PROTOCOL 16.23, 16.24).
 type gatewayClients struct{ n *node }
 
@@ -37,6 +42,7 @@ func (c gatewayClients) missedRules(linked []view.Gateway) []string {
 	return c.n.clients.AddressRules()
 }
 
+// find returns the client of a backend. If that comes through a gateway, only the gateway knows its address.
 func (c gatewayClients) find(ctx context.Context, pid uint32) (status.Client, error) {
 	b, err := c.n.clients.Backend(ctx, pid)
 	if err != nil {
@@ -70,6 +76,8 @@ func (c gatewayClients) allowsReaderLogins() bool {
 	return c.n.standby.Load() == nil && !c.n.clients.LoginsNeedPassthrough()
 }
 
+// Pending tells the agent what a switchover still waits for at the gateways: sessions that have yet to log in at the next
+// primary, and readers that have yet to leave this node.
 func (c gatewayClients) Pending(sessions, readers int) {
 	k := c.n.links
 	k.mu.Lock()

@@ -9,7 +9,9 @@ import (
 	"github.com/pgquorum/pgquorum/internal/xactstatus"
 )
 
-// gatewayCommits looks up the commits that earlier primaries have left unanswered (PROTOCOL 17.8).
+// gatewayCommits looks up the commits that earlier primaries have left unanswered. A gateway asks for them after a
+// failover, to tell its clients whether they have committed, and the new primary searches its WAL. In async mode no answer
+// would be final, because another failover could change it (PROTOCOL 17.8).
 type gatewayCommits struct{ n *node }
 
 func (g gatewayCommits) FindsCommits() bool {

@@ -14,6 +14,13 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
+// Each link between two nodes begins with a Hello, and this file decides whether the link may stay. TLS has already proved
+// that the peer knows the cluster's secret. But it may run on the wrong volume: one of another cluster, of a removed
+// member, or a copy or an old snapshot of a member's. Such a node has forgotten votes and WAL that the others rely on.
+//
+// An "incarnation" identifies a volume, and a "boot" one start of its node. A volume that does not list a boot which the
+// cluster has registered is older than that start.
+
 func (n *node) hello() transport.Hello {
 	var needs cluster.Program
 	former := n.formerClusters

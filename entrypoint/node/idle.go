@@ -19,6 +19,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
+// What keeps an idle node cheap: one timer for all periodic work, and one thread for Go. The agent chooses the time
+// between ticks, its "beat". When all nodes are at rest, they tick on the raft leader's message, its "pulse", so that each
+// wakes only once for both.
+
 // sharedTicker drives all periodic work, so that an idle node wakes once per tick. It is a timerfd, because each Go
 // timer also wakes another runtime thread.
 type sharedTicker struct {
@@ -96,7 +100,7 @@ func (n *node) setPace(p agent.Pace) {
 	}
 }
 
-// currentDoubt is what this node adds to its timeouts now (PROTOCOL 5.10).
+// currentDoubt is what this node adds to its timeouts now, because it has itself been running late (PROTOCOL 5.10).
 func (n *node) currentDoubt() time.Duration { return time.Duration(n.doubt.Load()) }
 
 // awaitTicks waits for the first tick at about until, or later. It returns false if ctx ends first.

@@ -23,8 +23,8 @@ const (
 	kitLastRetry    = time.Hour
 )
 
-// kitSaver saves the image's Postgres binaries to the volume (PROTOCOL 20.1). The next container may have the image of
-// another major version at any time, and cannot start the data without them.
+// kitSaver saves the image's Postgres binaries, the "kit", to the volume (PROTOCOL 20.1). The next container may have the
+// image of another major version at any time, and cannot start the data without them.
 type kitSaver struct {
 	running func() bool // this node's Postgres
 	serving func() bool // the cluster's primary

@@ -20,6 +20,11 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
+// A "link" is an authenticated TLS connection between two nodes. Each node dials each other one, so a pair has two. They
+// carry raft's messages and the agent's, the state machine that decides what this node does. The transport calls the
+// exported methods here, from its own goroutines. A link that ends in a certain way is also evidence that the peer's
+// container has died, which spares a failover the wait for the primary's lease.
+
 // links turns transport events into agent events. Before the agent's loop runs, it remembers which links are up and
 // passes bootstrap messages to bootstrap.go.
 type links struct {
@@ -210,6 +215,7 @@ func (k *links) reachedAddrs() (all []netip.Addr) {
 // HelloChanged is called by the transport.
 func (k *links) HelloChanged(e transport.HelloChanged) { k.recordLink(e.Peer, e.Dialled, 0) }
 
+// recordLink tells the agent of a link that is up. more is 1 for a new one, and 0 if only the peer's Hello has changed.
 func (k *links) recordLink(h transport.Hello, dialled bool, more int) {
 	up := agent.LinkUp{Inc: h.Node, Name: h.Name, Boot: h.Boot, Out: dialled, HeldTwice: h.HeldTwice, Level: h.Level}
 	if dialled {

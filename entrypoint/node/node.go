@@ -44,6 +44,11 @@ import (
 	keys "github.com/pgquorum/pgquorum/store"
 )
 
+// The life of one node, in order: it reads its state files, starts the watchdog, and listens for peers and operators. It
+// then forms or joins a cluster, starts raft, and runs the agent until that has stopped Postgres. The agent is the state
+// machine that makes all decisions; its "shell" carries them out. The watchdog is a second process, which stops Postgres
+// when the primary's lease ends, even if this one hangs.
+
 // Options configure a node. The caller has validated them.
 type Options struct {
 	Agent    agent.Options // the node adds the persisted state
@@ -152,7 +157,8 @@ func Now() time.Duration {
 	return time.Duration(ts.Nano())
 }
 
-// Run runs a member until it stops, and returns the exit code of PID 1.
+// Run runs a member until it stops, and returns the exit code of PID 1. If its cluster is demoted to a standby cluster,
+// the node starts again as a part of that, in the same process.
 func Run(ctx context.Context, opt Options) int {
 	var reloaded *secrets.Keeper // a demotion must not bring back the secrets of the start
 	for {
