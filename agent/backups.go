@@ -179,7 +179,7 @@ func (m *Machine) addBackupStatus(s *cluster.Status) {
 // addBackupProblems adds the problems of the backups, and of the user's archive_command.
 func (m *Machine) addBackupProblems(l *cluster.Problems) {
 	*l = append(*l, m.backups.archive.AllProblems()...)
-	if m.backups.OrderRefused && m.isPrimary() {
+	if m.backups.OrderRefused && m.st != nil && m.isPrimary() {
 		l.Add("restore_refused", cluster.SeverityError,
 			"init --restore has restored nothing, because the volumes already had data, which is unchanged",
 			"To restore, give all nodes empty volumes. To keep the data, repeat init with --restore off")
