@@ -51,13 +51,13 @@ func findings(d status.Doc) []Finding {
 	return all
 }
 
-// withAbsentNodes adds to an outage what is known about each node that is missing.
+// withAbsentNodes begins the remedy of an outage with what is known about each node that is missing.
 func withAbsentNodes(outage Finding, absent []Finding) Finding {
 	var reasons []string
 	for _, f := range absent {
 		reasons = append(reasons, f.Label+f.Text)
 	}
-	outage.Text = strings.TrimSuffix(outage.Text, ".") + " (" + strings.Join(reasons, "; ") + ")."
+	outage.Remedy = strings.TrimSpace(strings.Join(reasons, "; ") + ". " + outage.Remedy)
 	return outage
 }
 
