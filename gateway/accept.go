@@ -18,6 +18,14 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
+// Takes a client from its first byte to one of two paths:
+//
+//   - A "kept" session is parsed, and stays connected when the primary changes. session.go serves it.
+//   - A "relayed" connection is copied byte for byte, and ends with its server.
+//
+// The choice depends on the port, on what the nodes allow, and on whether the client asks for encryption. A client for
+// which there is no server, as during a failover, waits for one before it gets an error.
+
 const (
 	startupTimeout    = time.Minute           // for the startup packet, like authentication_timeout
 	serverDialTimeout = time.Second           // to connect to Postgres
@@ -120,6 +128,7 @@ func (g *Gateway) serveClient(ctx context.Context, client *net.TCPConn, d PortKi
 	defer context.AfterFunc(ctx, s.interrupt)()
 	slot := g.beginLogin(s)
 	defer slot.finish()
+	// If pg_hba.conf is to be applied to the client's own address, the first packets have to be read before the relay.
 	if h := g.hbaCheckOf(s); (h == nil && s.forward(first)) || (h != nil && h.negotiate(ctx, first, slot)) {
 		s.relay(slot, func() bool { return g.screenLogin(ctx, s, slot) })
 	}
@@ -173,7 +182,7 @@ func (g *Gateway) readStartupPacket(ctx context.Context, client *net.TCPConn) []
 		return nil
 	}
 	n := int(binary.BigEndian.Uint32(head))
-	if head[0] == pgsession.DirectTLS {
+	if head[0] == pgsession.DirectTLS { // a TLS record, whose header has the length elsewhere
 		n = tlsHeader + int(binary.BigEndian.Uint16(head[3:]))
 	}
 	if n < minStartupPacket || n > maxStartupPacket {
@@ -196,6 +205,7 @@ func (g *Gateway) keepsClient(ctx context.Context, client *net.TCPConn, d PortKi
 	case g.opt.PassesEncryption == nil || requestedEncryption(first) == clientauth.Plain:
 		return true
 	}
+	// An encrypted client is relayed if it may need TLS with the server itself, as for a client certificate.
 	for {
 		passes, known := g.opt.PassesEncryption()
 		if known {

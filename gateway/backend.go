@@ -12,6 +12,15 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
+// The server's side of a kept session, which is one that stays connected when the primary changes. One goroutine for
+// each server connection passes the responses on. When that connection ends:
+//
+//  1. If a healthy server has ended the session on purpose, the client gets its FATAL error, and the session ends.
+//  2. Otherwise an unanswered commit is looked up in the WAL of the next primary.
+//  3. pgsession gives a "verdict": which errors the client gets, what is sent again, and whether the session goes on.
+//  4. The session reconnects at once if something is to be sent again, or if it has used LISTEN and must not miss a
+//     notification. Any other reconnects at its client's next message.
+
 // backend is a kept session's connection to Postgres.
 type backend struct {
 	*proxyConn
@@ -42,6 +51,8 @@ func (cs *clientSession) attachBackend(ctx context.Context, b *backend) {
 // to the client, and reconnects if statements can be retried.
 func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
 	defer cs.recoverPanic()
+	// reset: the connection has ended with a TCP reset. hidden: the present long message answers a query of the
+	// gateway.
 	reset, hidden := false, false
 	for {
 		msgs, part, err := b.Next()
@@ -99,7 +110,7 @@ type afterResponse uint8
 
 const (
 	thenContinue afterResponse = iota
-	thenDismiss
+	thenDismiss                // the gateway is shutting down, and the transaction has ended
 	thenStop
 )
 
@@ -199,6 +210,7 @@ func (cs *clientSession) trackBackend(b []byte) (msgs []byte, open bool, next af
 	if cs.state.Waiting() {
 		cs.routines.active(now)
 	}
+	// In these states the client's next message may be waiting, and has to be woken when they end.
 	held := cs.state.Full() || cs.state.Busy() || cs.state.Resetting()
 	msgs = cs.state.TrackBackend(b)
 	if !cs.state.Probing() { // without a probe, the server would still be silent
@@ -208,6 +220,8 @@ func (cs *clientSession) trackBackend(b []byte) (msgs []byte, open bool, next af
 	if held && !cs.state.Full() && !cs.state.Busy() {
 		notify(cs.wake)
 	}
+	// Only between transactions can a session of the read port move, or the gateway ask the server for the session's
+	// state.
 	if open = cs.state.InTransaction(); !open {
 		cs.publishPin()
 		cs.depart()
@@ -245,6 +259,8 @@ func (g *Gateway) wasTerminated(ctx context.Context, to Target, last []byte) boo
 	default:
 		return true
 	}
+	// The message is the same for both. In a shutdown, the node soon reports that it no longer serves, or its link
+	// ends.
 	for end := time.Now().Add(terminateProbeWindow); time.Now().Before(end) && ctx.Err() == nil; time.Sleep(minPollInterval) {
 		if !g.withTable(func(t *routingTable) bool { return t.stillServes(to) }) {
 			return false

@@ -15,6 +15,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
+// Cancels statements of kept sessions, which outlive their backends. Such a client has a cancel key of the gateway's,
+// so its CancelRequest is sent on with the key of the present backend. The gateway also cancels on its own: a backend
+// that it had to give up while its node was unreachable may still be running a statement.
+
 // forwardCancel forwards a CancelRequest to the backend that runs the session's statement. A statement that is still
 // queued for a primary is dropped.
 func (g *Gateway) forwardCancel(ctx context.Context, key []byte) {
@@ -28,6 +32,7 @@ func (g *Gateway) forwardCancel(ctx context.Context, key []byte) {
 	cs.cancel(ctx)
 }
 
+// cancel drops the message that waits for a primary, if there is one, and has the server cancel a running statement.
 func (cs *clientSession) cancel(ctx context.Context) {
 	cs.mu.Lock()
 	if !cs.pause.delayCancel(cs) {
@@ -42,6 +47,7 @@ func (cs *clientSession) cancel(ctx context.Context) {
 		cs.mu.Unlock()
 		return
 	}
+	// A cancel can end a commit's wait for the standbys, so commits are doubted until the request has been delivered.
 	delivered, done := cs.state.CancelSent(), make(chan struct{})
 	cs.mu.Unlock()
 	go func() { // a starved server may act on it long after the client has stopped waiting

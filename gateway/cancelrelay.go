@@ -8,6 +8,13 @@ import (
 	"time"
 )
 
+// A CancelRequest comes on a connection of its own. If several gateways share a name, it may so reach one that does not
+// have the session. Gateways are not connected to each other, but each has a link to every node:
+//
+//  1. The gateway that does not know the key sends it to one node, the primary if it can.
+//  2. That node passes it on to all its other gateways.
+//  3. The one that has the session cancels its statement, and confirms that by the same way.
+
 const (
 	maxRelayedCancels = 8           // at once, for each gateway: anybody may send a CancelRequest
 	cancelRelayWait   = time.Second // for the gateway that has the session; there may be none

@@ -15,6 +15,14 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
+// A function can leave state in a session, such as a setting or a temporary table, although the statement that calls it
+// shows nothing of that. Such a session must not be resumed on another server as if it had none. An "inspection", the
+// gateway's own query for a session's state, would tell, but one after each statement would double the round trips.
+//
+// So the gateway keeps a "catalog" for each database: what its functions and procedures (routines) may do. Only the
+// sessions that can have run a routine which leaves state are inspected. A routine may be created at any time, so only
+// a catalog that was read after a session's last statement can clear that session.
+
 const (
 	// rollbackCatalogWait is how long the error for a lost transaction waits for the next server's catalog.
 	rollbackCatalogWait = 2 * time.Second
@@ -25,7 +33,7 @@ const (
 
 // catalogCache has the catalog of each database that clients use (PROTOCOL 16.25).
 type catalogCache struct {
-	asking sync.Mutex // held while a node is asked for a stamp: many databases must not use up maxLookups
+	asking sync.Mutex // held while a node is asked for changes: many databases must not use up maxLookups
 
 	mu        sync.Mutex
 	databases map[[3]string]*sharedCatalog // by cluster, name and standby
@@ -186,6 +194,8 @@ func (w *routineWatch) check() {
 	w.limits.publish(cs)
 	next, hadTurn := w.delay(), w.hasTurn
 	w.hasTurn = false
+	// A session that needs an inspection, and has been idle for a while, first reserves a turn. The next call inspects
+	// it.
 	switch {
 	case !cs.state.MayHideState() || cs.state.InTransaction() || time.Since(w.activeAt) < w.delay()/2:
 	case hadTurn:
@@ -266,8 +276,9 @@ func (w *routineWatch) checkResume(b *backend) error {
 	return w.cs.state.CheckRoutines(c)
 }
 
-// current returns a catalog that was read after the last statement of a session that has no server. The caller does not
-// hold the session's lock.
+// current returns a catalog that was read after the last statement of a session that has no server. Unless another
+// session has read one, it logs in at the next server just for that: a "visit". The caller does not hold the session's
+// lock.
 func (w *routineWatch) current(ctx context.Context) (*pgsession.Catalog, error) {
 	cs, limit := w.cs, time.Now().Add(2*w.cs.g.opt.Wait) // there was a primary a moment ago, so this is a second failover
 	cs.mu.Lock()
@@ -307,7 +318,8 @@ func (w *routineWatch) current(ctx context.Context) (*pgsession.Catalog, error) 
 	}
 }
 
-// endVisit gives up a server on which only the catalog was read. A spare is still good for the session's next message.
+// endVisit gives up a server on which only the catalog was read. A spare, which is a connection that was opened for the
+// session before the promotion, is put back: it is still good for the session's next message.
 func (w *routineWatch) endVisit(b *backend, succeeded bool) {
 	g := w.cs.g
 	b.spare.endTurn()

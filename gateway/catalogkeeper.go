@@ -4,6 +4,12 @@ package gateway
 
 import "time"
 
+// The gateway adds a statement of its own, a "probe", to a transaction that writes, by which it can find the commit in
+// the WAL after a failover. Some code makes that harmful: an audit trigger could store the probe's text. So some probes
+// need a current "catalog", the gateway's summary of the database's code. One is current if it was checked recently,
+// and no session of this gateway has changed the schema since. A write without one may go without a probe, and stay in
+// doubt.
+
 const (
 	// catalogWait is how long after the beginning of a check a session still waits for it.
 	catalogWait = 200 * time.Millisecond

@@ -14,6 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
+// Keeps a "catalog" up to date: the gateway's summary of what the functions of one database may do to a session.
+// Reading it takes a login and a large query. So a check first asks the node for a "stamp", a short value that changes
+// whenever the catalog may have. If that is the same as before, the known catalog counts as read again.
+
 const (
 	// catalogInterval is how often the routines of a database are checked for changes while its sessions work.
 	catalogInterval = 5 * time.Second
@@ -81,6 +85,7 @@ func (r *catalogRefresher) dueOrChangedBefore() time.Time {
 	return due
 }
 
+// beginChange and endChange bracket a transaction that may change the schema.
 func (r *catalogRefresher) beginChange() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -168,7 +173,7 @@ func (c catalogRefresh) run(ctx context.Context) {
 	var err error
 	defer func() { r.finish(c.user, took, err) }()
 	if stamp == "" || stamp != r.stamp {
-		r.stamp, began = "", time.Now()
+		r.stamp, began = "", time.Now() // after a failure, no stamp may match
 		if r.stamped, err = c.read(ctx); err != nil {
 			if c.cs.g.withTable(func(t *routingTable) bool { return t.stillServes(c.at) }) {
 				c.cs.g.opt.Log.Warn("could not read the functions of a database: if that lasts, a failover may end its sessions",

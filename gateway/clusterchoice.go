@@ -10,6 +10,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A node may be started with the wrong volume, and then be the primary of another cluster. The gateway must not send
+// clients there. So it chooses one cluster by the nodes' reports, and changes its choice only if all of this holds:
+//
+//   - The cluster has more nodes than those that belong to another or have yet to answer.
+//   - It has over half of all nodes, or it descends from every other known cluster: it was recovered from them.
+//   - It has a serving primary, unless this is the first choice.
+
 // clusterChoice is the cluster that clients are routed to. Nodes disagree only if one has a volume of another cluster,
 // or was recovered alone.
 type clusterChoice struct {
@@ -39,7 +46,7 @@ func (t *routingTable) chooseCluster() {
 			rest++
 		}
 	}
-	serves, former := false, ""
+	serves, former := false, "" // former lists the clusters from which most was recovered
 	for _, e := range t.nodes {
 		switch {
 		case e.service.Cluster == most:

@@ -12,6 +12,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/committrace"
 )
 
+// A server was lost before it had answered a commit. The gateway waits for a primary, and has its node search the WAL
+// for that transaction, which a "trace" identifies. The result, a "finding", is final only if the "run" of the old
+// server has ended, by a change of timeline or a restart. While that server runs on, the transaction may yet commit. An
+// epoch is the term of one primary: each change of primary increments it.
+
 // stillRunningWait is how long a primary that has dropped a connection may take to fail.
 const stillRunningWait = time.Second
 
@@ -37,10 +42,10 @@ type commitLookups struct {
 }
 
 type commitLookup struct {
-	at       Target
+	at       Target // the primary that is to be asked
 	trace    committrace.Trace
-	asked    bool
-	answered bool
+	asked    bool // it was part of a question; commitLookups.asking guards this and the results
+	answered bool // that question has succeeded, so finding is set
 	finding  committrace.Finding
 }
 
@@ -101,6 +106,7 @@ func (c *commitLookups) ask(ctx context.Context, g *Gateway, q *commitLookup) {
 	}
 }
 
+// take removes the pending lookups for one primary, as many as fit into a question.
 func (c *commitLookups) take(at Target) (batch []*commitLookup, question *commitQuestion) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

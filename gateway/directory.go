@@ -14,6 +14,13 @@ import (
 	"github.com/pgquorum/pgquorum/internal/addressbook"
 )
 
+// Finds the nodes, whose addresses may change. The gateway tries a node's configured address, then the one at which it
+// last reached it, then those that other nodes report.
+//
+// A name alone does not identify a member: a machine that was replaced may be switched on again. So each node reports
+// the "incarnation" of its volume, a random ID, and those that the cluster has removed. A link to one of these is
+// ended.
+
 // avoidReplacedFor is how long the address of a replaced volume is passed over. It may get an empty volume, and join again.
 const avoidReplacedFor = 5 * time.Second
 

@@ -10,12 +10,23 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
+// The client's side of a kept session, which is one that stays connected when the primary changes. A message that was
+// sent to a lost server may be in doubt, but one that was held back never is. So messages wait here, in the order of
+// the cases in awaitBackend:
+//
+//   - for the answer to a query of the gateway's own on that connection, or for the end of a reconnect;
+//   - for a server, and for its node to report that it serves;
+//   - for a "survey", the query that precedes a write so that a "probe", a statement that the gateway adds to the
+//     transaction, can make its commit findable in the WAL.
+//
+// Messages for a transaction that was lost with its server are answered by the gateway itself.
+
 // forwardFrontend forwards the client's messages until it disconnects.
 func (cs *clientSession) forwardFrontend(ctx context.Context) {
 	var to *backend // receives the remaining parts of a long message
 	for {
 		b, part, err := cs.client.Next()
-		if err != nil || (!part && b[0] == 'X') {
+		if err != nil || (!part && b[0] == 'X') { // Terminate
 			return
 		}
 		if part {
@@ -26,7 +37,7 @@ func (cs *clientSession) forwardFrontend(ctx context.Context) {
 			continue
 		}
 		for rest := b; len(rest) > 0; {
-			b, rest = pgsession.CutReset(rest)
+			b, rest = pgsession.CutReset(rest) // what follows a pool's reset may have to wait for its answer
 			if to, b, err = cs.awaitBackend(ctx, b); err != nil {
 				return
 			}
@@ -47,7 +58,7 @@ func (b *backend) send(msgs []byte) {
 func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, []byte, error) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	for cs.state.Full() && !cs.stopped {
+	for cs.state.Full() && !cs.stopped { // too many requests are unanswered
 		cs.mu.Unlock()
 		<-cs.wake
 		cs.mu.Lock()
@@ -56,6 +67,7 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 	var paused, surveyed *backend // where the messages have had those waits
 	late := false
 	for {
+		// A case that neither returns nor continues queues the messages until something changes.
 		switch {
 		case cs.stopped:
 			return nil, nil, net.ErrClosed
@@ -119,7 +131,9 @@ func (cs *clientSession) awaitsAnswer(b []byte) bool {
 	return cs.state.Busy() || (cs.outcomes.enabled && cs.state.AwaitsReset(b))
 }
 
-// mayForward reports whether the session's server may get these messages now. The caller holds cs.mu.
+// mayForward reports whether the session's server may get these messages now. A primary that drains before a switchover
+// gets only the rest of open work, and calls of currval and lastval, whose values would be lost with it. On the next
+// primary, sessions with LISTEN are resumed first, so that they miss no notification. The caller holds cs.mu.
 func (cs *clientSession) mayForward(b []byte) bool {
 	return cs.server.to.reads || cs.g.withTable(func(t *routingTable) bool {
 		draining := cs.g.primaryDraining.Load()

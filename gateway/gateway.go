@@ -22,6 +22,14 @@ import (
 	"github.com/pgquorum/pgquorum/connlimit"
 )
 
+// Gateway has the sockets, goroutines and clocks around Machine, which decides where clients go. It has a link to each
+// node, on which the node reports whether it serves and in which epoch; each change of primary increments that number.
+// Reports and arriving clients are the machine's events, and execute carries out its actions.
+//
+// A "kept" session is parsed, and stays connected when the primary changes; a "relayed" connection is only copied. A
+// "reader" is a client of the read port. A "spare" is a kept session's second login, at a standby that may be promoted.
+// Before a switchover the primary "drains": open transactions finish, and others wait.
+
 // Node is a cluster member and the address of its PID 1.
 type Node struct {
 	Name    cluster.NodeName `json:"name"`
@@ -247,6 +255,7 @@ func (g *Gateway) handleNodeEvent(e Event) {
 		g.opt.Log.Info("closing the connections to a server that lost its role", "sessions", ended)
 	}
 	if _, update := e.(UpdateReceived); update {
+		// When a drain begins, the sessions' state is read from the primary while that is still possible.
 		if now := g.m.primaryDraining(); g.primaryDraining.Swap(now) != now && now && len(g.sessions) > 0 {
 			g.preparing++
 			go g.prepareSwitchover(g.spares.plan, g.m.drain())
@@ -267,6 +276,7 @@ func (g *Gateway) handleNodeEvent(e Event) {
 	case ok && (to.Node != g.loggedPrimary.Node || to.epoch != g.loggedPrimary.epoch):
 		g.opt.Log.Info("routing clients to the primary", "peer", string(to.Node), "epoch", uint64(to.epoch))
 		g.loggedPrimary, g.primarySince = to, time.Now()
+		// Other sessions wait so long at most for those with LISTEN to be resumed.
 		time.AfterFunc(maxListenerWait, func() {
 			g.wakeSessions()
 			g.logLosses()
@@ -311,7 +321,7 @@ func (g *Gateway) execute(actions []Action) (ended int) {
 				notify(l.due)
 			}
 		case Dial:
-			if a.To.reads {
+			if a.To.reads { // the reader may need a connection that a spare takes
 				g.spares.giveWay(a.To.Node)
 			}
 			g.conns[a.Client].sendCommand(a)

@@ -14,6 +14,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
+// Postgres sees every client of a gateway at the gateway's address, so its pg_hba.conf cannot tell them apart. With
+// PGQUORUM_GATEWAY_HBA=on, the gateway asks the server's node before each login. The node compares the rule for the
+// client's address with that for the gateway's, and answers with a verdict. If Postgres would trust the gateway
+// although the client's rule demands a password, the gateway checks that password itself.
+
 // hbaCheck applies the pg_hba.conf of a connection's server to the address of its client (PROTOCOL 16.23).
 type hbaCheck struct {
 	g    *Gateway

@@ -14,6 +14,15 @@ import (
 	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
+// Applies pg_hba.conf to the address of a client whose connection is relayed, that is, copied without parsing. The
+// rules depend on the user and the database, which encryption hides. So the gateway first asks the server's node
+// whether the client could gain anything by the gateway's address, whatever its user and database:
+//
+//   - If not, encryption passes through.
+//   - Otherwise the gateway declines GSSAPI, and terminates TLS itself, so that it can read the StartupMessage.
+//
+// The "slot" is the client's place among the few logins that may run at once.
+
 // negotiate takes a relayed connection from its first packet to where the client can no longer change what was checked.
 // It reports whether the rest is to be relayed; otherwise the connection is over.
 func (h *hbaCheck) negotiate(ctx context.Context, packet []byte, slot *loginSlot) bool {
@@ -23,7 +32,7 @@ func (h *hbaCheck) negotiate(ctx context.Context, packet []byte, slot *loginSlot
 			return h.admitPlain(ctx, packet, slot) && h.conn.forward(packet)
 		}
 		verdict, err := h.ask(ctx, clientauth.Request{Encryption: kind})
-		response := []byte{'N'}
+		response := []byte{'N'} // declines the encryption, unless the server's response replaces it
 		switch {
 		case err != nil || (verdict != clientauth.Admitted && kind == clientauth.TLS):
 			slot.awaitClient()

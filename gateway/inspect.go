@@ -9,6 +9,14 @@ import (
 	"time"
 )
 
+// Decides when sessions are inspected. A session is "pinned" if it may have state that no other server would have, such
+// as a temporary table, and then ends with its server. The text of its statements gives only a guess of that. An
+// "inspection" replaces the guess: it is a query of the gateway on the idle session, whose answer the client never
+// sees. There is one soon after a session is pinned, and one before a switchover.
+//
+// A "listener" is a session with LISTEN. It can move only if no transaction ends between its last inspection and its
+// LISTEN on the next primary, since that might have notified it. So it is inspected last, and resumed first.
+
 const (
 	// inspectionDelay is how long a session may be pinned on suspicion. It also limits what inspections cost the server.
 	inspectionDelay = time.Second
@@ -53,9 +61,10 @@ func (cs *clientSession) inspect(planned bool) bool {
 // clients wait, unless its later statements or their routines may leave state.
 type earlyInspection struct {
 	before *switchoverPlan // nil: none
-	due    bool
+	due    bool            // it has yet to begin, because the session was not idle
 }
 
+// covers reports whether the session has had its early inspection for this switchover.
 func (e earlyInspection) covers(p *switchoverPlan) bool {
 	return p != nil && e == earlyInspection{before: p}
 }
@@ -83,6 +92,8 @@ func (g *Gateway) prepareSwitchover(plan *switchoverPlan, drain time.Duration) {
 	if plan != nil { // the catalogs were checked while the primary still served
 		checkedAfter = plan.began
 	}
+	// First, the sessions end their work. One that has just taken a lock, a cursor or a temporary table may go on like
+	// an open transaction, so that it can release that. The last part of the drain is left for the second step.
 	finish := time.Duration(g.finishTimeout.Load()) + cmp.Or(drain, time.Second) - time.Second
 	g.awaitSessions(slices.Clone(all), finish, func(cs *clientSession) bool {
 		holds, recently := cs.state.HoldsWork()
@@ -102,6 +113,7 @@ func (g *Gateway) prepareSwitchover(plan *switchoverPlan, drain time.Duration) {
 		cs.finishing = false
 		cs.mu.Unlock()
 	}
+	// Second, when nothing should commit any more, each listener is inspected once.
 	asked := map[*clientSession]bool{}
 	g.awaitSessions(all, inspectionDelay, func(cs *clientSession) bool {
 		cs.routines.update()

@@ -2,7 +2,8 @@
 
 package gateway
 
-// AcceptedKeys returns the Service.GatewayKeys of the linked nodes if they agree and are a majority, and otherwise "".
+// AcceptedKeys returns the fingerprints of the gateway keys that the nodes accept, which differ while that key is being
+// changed. It returns "" unless all linked nodes agree, and are a majority of the known ones.
 func (g *Gateway) AcceptedKeys() string {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -12,6 +12,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
+// Some things in a database keep the gateway from resuming its sessions after a failover, or from finding out whether a
+// commit has succeeded: a function that leaves state in a session, or an unlogged table. These "limits" are collected
+// from the sessions and reported to the nodes, so that the status shows them before a failover does.
+
 // maxLimitsBytes leaves room for the other statistics: a node ignores a report that exceeds maxStatsBytes.
 const maxLimitsBytes = maxStatsBytes * 3 / 8
 
@@ -45,7 +49,7 @@ type limitSet map[[2]string]view.GatewayLimit
 func (set limitSet) add(all []view.GatewayLimit) {
 	for _, l := range all {
 		key := [2]string{l.Database, string(l.Cause)}
-		if known, ok := set[key]; !ok || l.Object > known.Object {
+		if known, ok := set[key]; !ok || l.Object > known.Object { // the same example in whatever order sessions come
 			set[key] = l
 		}
 	}

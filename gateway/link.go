@@ -19,6 +19,12 @@ import (
 	"github.com/pgquorum/pgquorum/lookup"
 )
 
+// The gateway's end of its "links": one TLS connection to the PID 1 of each node, authenticated by the gateway key. A
+// node sends updates on it: its role, its epoch (the number of the primary's term) and the other members, to which the
+// gateway then links too. The gateway sends statistics and "probes". A probe is a sequence number that the node repeats
+// in its next update, which proves that update to be newer than the probe. What a node has reported is void when its
+// link ends.
+
 const (
 	linkDialTimeout      = time.Second
 	handshakeTimeout     = 2 * time.Second // for the TLS handshake
@@ -45,7 +51,7 @@ func (g *Gateway) maintainLink(ctx context.Context, n Node) {
 		c, err := g.dialNode(ctx, &names, n)
 		if err == nil {
 			g.opt.Log.Info("linked to a node", "peer", string(n.Name))
-			g.cancelOrphans(ctx, n.Name)
+			g.cancelOrphans(ctx, n.Name) // the statements of sessions that were reset while there was no link
 			err = g.runLink(ctx, n, c)
 			if ctx.Err() == nil {
 				g.opt.Log.Info("lost the link to a node", "peer", string(n.Name), "reason", err.Error())
@@ -61,7 +67,8 @@ func (g *Gateway) maintainLink(ctx context.Context, n Node) {
 				g.opt.Log.Warn("no link to a node", "peer", string(n.Name), "reason", reason)
 				warned = now
 			}
-			// There may be no node left to report a later epoch (PROTOCOL 16.5).
+			// Sessions normally end when some node reports a later epoch. There may be no node left to do that, so
+			// they also end after a time without a link (PROTOCOL 16.5).
 			if !away && time.Since(since) > min(g.opt.Wait, maxUnlinked) {
 				away = true
 				g.handleNodeEvent(NodeTimedOut{Node: n.Name})
@@ -160,7 +167,7 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 		for _, c := range m.Cancels {
 			g.onRelayedCancel(ctx, l, c)
 		}
-		if m.Keys != keys {
+		if m.Keys != keys { // a key rotation has advanced, so the certificate for clients may have changed
 			keys = m.Keys
 			g.dropCertificate()
 		}
@@ -193,8 +200,8 @@ type link struct {
 
 	checksHBA, requiresHBA, screens, admitsProbe atomic.Bool // as in the last NodeUpdate
 
-	screenTurns   [maxScreens]sync.Mutex
-	wal, position sharedLookup
+	screenTurns   [maxScreens]sync.Mutex // limit the concurrent calls of askScreen
+	wal, position sharedLookup           // see Gateway.poll
 }
 
 func (g *Gateway) addLink(n cluster.NodeName, host string, l *link) uint64 {

@@ -16,6 +16,16 @@ import (
 	"github.com/pgquorum/pgquorum/internal/clientauth"
 )
 
+// The messages on a "link", the connection between a gateway and the PID 1 of a node. There are two exchanges:
+//
+//   - The node sends its state as updates. A "probe" is a sequence number of the gateway's, which the next update
+//     repeats to prove that it is newer. A gateway forwards no client before such a fresh answer.
+//   - The gateway sends "lookups", and the node answers each under its ticket. Despite their name, LoginLookup and
+//     LoginInfo carry every such question. A "stamp" is a value that changes whenever what it stands for may have.
+//
+// Gateways and nodes may differ in their versions, so each side announces what it supports. A "kept" session is one
+// that stays connected when the primary changes, and a "spare" its second login, at a standby that may be promoted.
+
 // Protocol is the ALPN name of the links between gateways and nodes. Each message is one line of JSON. Unknown fields
 // are ignored.
 const Protocol = "pgquorum-gateway"

@@ -14,6 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/clientauth"
 )
 
+// For a client of a gateway, pg_stat_activity shows the gateway's address. To find the real one, a node asks the
+// gateways that are linked to it from that address. A gateway knows the backend's process ID if it has parsed the
+// login, as in a "kept" session. For a connection that it only relays, it goes by the source port.
+
 // clientLookup is a node's question for the client of a backend, and a gateway's answer (PROTOCOL 16.24).
 type clientLookup struct {
 	Backend clientauth.Backend `json:"backend"`

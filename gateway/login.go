@@ -21,6 +21,13 @@ import (
 	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
+// The logins of a kept session, which is one that stays connected when the primary changes. The gateway terminates TLS,
+// and does the SCRAM exchange with the client itself, because that yields a key with which it can log in again at the
+// next server. It gets the certificate and the role's verifier from a node, by a "lookup" on its link to that node.
+//
+// Each login waits in the port's queue for a server, and is retried while servers stop or start. A session that has a
+// "spare", a connection that was opened at the server before its promotion, takes that instead.
+
 // readStartup negotiates TLS and reads the StartupMessage. It returns false if there is no session to serve, as for a
 // CancelRequest.
 func (cs *clientSession) readStartup(ctx context.Context, first []byte) bool {
@@ -68,7 +75,7 @@ func (cs *clientSession) acquireServer(ctx context.Context, reader readerKind, l
 	e := ClientArrived{Door: cs.port, reader: reader}
 	cs.mu.Lock()
 	if cs.state.MovesListener() {
-		e.From, e.reader = fromListeners, aheadReader
+		e.From, e.reader = fromListeners, aheadReader // with LISTEN, it goes first and to the primary
 	}
 	cs.mu.Unlock()
 	cs.g.mu.Lock()
@@ -95,6 +102,7 @@ type serverLogin func(net.Conn) (*pgsession.Server, error)
 
 // loginAtServer gets a server and runs login there, with a timeout for each attempt. It retries for up to Options.Wait.
 func (cs *clientSession) loginAtServer(ctx context.Context, timeout time.Duration, login serverLogin) (*backend, error) {
+	// A session of the read port may only move to a server that has replayed all that it can have read.
 	floor := readerFloor{g: cs.g, from: cs.lastTarget, kind: keptReader}
 	for limit, attempt := time.Now().Add(cs.g.opt.Wait), 1; ; attempt++ {
 		s, err := cs.acquireServer(ctx, floor.kind, limit)

@@ -7,6 +7,10 @@ import (
 	"time"
 )
 
+// Only so many logins may run at once, or the crowd that has waited for a failover would starve the next primary. Each
+// has a "slot". The gateway cannot see where an encrypted login ends, and a slow client must not hold up the others. So
+// a slot is also freed after a time, which follows from how long the server has taken for its first response.
+
 // How long a login counts against the limit on concurrent ones (PROTOCOL 16.3).
 const (
 	loginSlotTimeout    = 100 * time.Millisecond // after the server's first response, at least

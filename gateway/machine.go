@@ -9,6 +9,18 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// Takes each client through these steps:
+//
+//  1. It waits in the queue of its port until there is a server, and few enough others are logging in.
+//  2. The gateway connects to that server.
+//  3. It sends the server's node a "probe", and waits for an update that answers it. The node's last report may be old,
+//     so only this shows that the server still had its role after the connection was made.
+//  4. The client's bytes are forwarded, until it leaves or its server is obsolete, as when a node reports a later
+//     epoch. Each change of primary increments the epoch.
+//
+// Before step 4 nothing has been sent, so a client can go back to the queue. One with a "spare", a connection that has
+// logged in at the server before its promotion, skips the queue. A "reader" is a client of the read port.
+
 // Machine is the gateway's state machine. It decides which server a client gets, who waits, and which connections end.
 // It has no clock and does no I/O, so the simulator runs it too.
 type Machine struct {
@@ -88,7 +100,7 @@ type (
 	// ClientArrived reports a new client's startup packet.
 	ClientArrived struct {
 		Client ClientID
-		Door   PortKind
+		Door   PortKind // the port at which it has arrived
 		From   string
 		Spares *[]Target // where it has logged in already; may be nil
 		Spare  Target    // one more of Spares, unless it is zero
@@ -192,6 +204,7 @@ func (m *Machine) Step(e Event) []Action {
 		m.removeLink(e.Node, e.Link)
 		out = m.endObsolete(out)
 	case NodeTimedOut:
+		// Its Postgres may be alive behind a broken network, so the connections are aborted.
 		out = m.endIf(out, true, func(c *clientState) bool { return c.to.Node == e.Node })
 	case UpdateReceived:
 		epoch := m.latestEpoch[e.News.Cluster]

@@ -10,6 +10,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/committrace"
 )
 
+// Runs in a node. A gateway whose server was lost before it had answered a commit asks the primary to search its WAL. A
+// "trace" identifies the transaction, and a "finding" says whether its commit record is there. The gateway tells its
+// client that as a fact. So it counts only if the node is the primary of the same epoch (term) before and after the
+// search, and replication is synchronous: in async mode, another failover could still lose the commit.
+
 // commitFinder is a node's part in answering commits (PROTOCOL 17.8).
 type commitFinder interface {
 	// FindsCommits reports whether a finding would outlast a failover.

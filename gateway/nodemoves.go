@@ -13,6 +13,16 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
+// Runs in a node, and helps gateways to move sessions between servers:
+//
+//   - A "spare" is a session's second login, at a standby that may be promoted. A promotion ends all other sessions, so
+//     the gateway "vouches" for each spare: it promises to leave that backend idle until the node serves as the
+//     primary.
+//   - The "stamp" changes with roles, databases and pg_hba.conf. It tells whether a spare's login would still succeed.
+//   - A "reader", a session of the read port, must not go back in time when it moves, so gateways compare WAL
+//     positions.
+//   - Before a switchover or a stop, the node waits for the sessions that gateways report as pending.
+
 // MoveHost is a node's part in moving sessions ahead of a planned change (PROTOCOL 16.28 to 16.30).
 type MoveHost interface {
 	// LoginStamp returns a value that changes with whatever decides a login. After an error, no spare is opened or used.
@@ -31,6 +41,7 @@ type pendingMoves struct {
 	Readers  int `json:"readers,omitempty"`
 }
 
+// reportPending calls Moves.Pending if the sum over all gateways has changed.
 func (h *NodeServer) reportPending() {
 	h.openMu.Lock()
 	defer h.openMu.Unlock()
@@ -111,6 +122,8 @@ type serverPosition struct {
 	Standby  view.Standby  `json:"standby,omitzero"`
 }
 
+// lookupPosition reads the node's role before and after the LSNs, because those mean nothing without the history that
+// they belong to. The epoch, which each change of primary increments, names that history.
 func (h *NodeServer) lookupPosition(ctx context.Context) (*serverPosition, error) {
 	before, err := h.sampleService(ctx)
 	if err != nil {

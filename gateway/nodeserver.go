@@ -23,6 +23,17 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
+// Runs in the PID 1 of a node, and serves the "links": the connections that gateways make to it. Each has two
+// goroutines:
+//
+//   - sendUpdates reports the node's role at each change and heartbeat, and after a "probe". That is a sequence number
+//     of the gateway's, which the update repeats to prove that the role was read afterwards.
+//   - readMessages takes probes and statistics, and answers "lookups": questions for a verifier, a WAL position and the
+//     like.
+//
+// PID 1 also renews the primary's lease, so all that a gateway can cause here is limited. A "kept" session is one that
+// a gateway resumes on the next primary, and a "spare" its second login, at a standby that may be promoted.
+
 // These limits keep a holder of the gateway key from exhausting the CPU or memory of PID 1 (PROTOCOL 16.1).
 const (
 	lineCost      = 100 * time.Microsecond // delay after each line, multiplied by the number of links
@@ -268,7 +279,7 @@ func (h *NodeServer) blockedReason(ctx context.Context, l *linkedGateway, from n
 
 // readMessages handles a gateway's messages until the link ends.
 func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGateway, from netip.Addr) error {
-	defer h.spares.record(l, &vouch{Reset: true})
+	defer h.spares.record(l, &vouch{Reset: true}) // a gateway's promise to leave its spares idle ends with its link
 	logins := make(chan struct{}, maxLookups)
 	var next time.Time // the earliest time for the next line
 	return readLines(&idleTimeoutReader{conn: c}, func(q LinkRequest, size int) {
@@ -330,6 +341,7 @@ func (h *NodeServer) lineDelay(size int) time.Duration {
 	return time.Duration(links) * (lineCost + time.Duration(size)*byteCost)
 }
 
+// lookupLogin answers any kind of lookup. from is the gateway's address.
 func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup, from netip.Addr) *LoginInfo {
 	var a LoginInfo
 	err := errors.New("this node does not allow gateways to keep sessions")
@@ -390,6 +402,8 @@ func (h *NodeServer) sampleService(ctx context.Context) (view.Service, error) {
 	}
 }
 
+// runSample reads the service state, at most once in minPollInterval. Callers may join the sample until the reading
+// begins.
 func (h *NodeServer) runSample(ctx context.Context, l *serviceSample) {
 	h.sampleMu.Lock()
 	defer h.sampleMu.Unlock()

@@ -10,6 +10,15 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
+// Tells a client what became of a commit that its server did not answer, instead of leaving it in doubt:
+//
+//  1. Before a write, a "survey" asks the session's server for its timeline and flushed LSN, from where WAL would be
+//     searched.
+//  2. pgsession adds a statement to the transaction that makes it findable there, and keeps that "trace".
+//  3. After the loss of the server, the next primary searches its WAL.
+//  4. With a commit record, the client gets its success. Without one, it is told that nothing was committed, unless the
+//     "catalog", the gateway's summary of the database's functions, shows that it may have had effects outside the WAL.
+
 // surveyInterval bounds the WAL that is searched for a commit, and how long a revoked privilege goes unnoticed.
 const surveyInterval = 5 * time.Second
 

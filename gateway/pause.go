@@ -43,10 +43,10 @@ func (p *forwardPause) delayCancel(cs *clientSession) bool {
 		<-over
 		cs.mu.Lock()
 	}
-	if cs.queued {
+	if cs.queued { // they wait for a primary, and the cancel drops them
 		return true
 	}
-	cs.state.Cancel()
+	cs.state.Cancel() // they have just been sent
 	cs.mu.Unlock()
 	time.Sleep(slowResponse) // Postgres drops a cancel until it has read the statement, and does not say when it has
 	cs.mu.Lock()

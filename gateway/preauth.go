@@ -7,6 +7,9 @@ import (
 	"time"
 )
 
+// The server chooses the authentication method, so the gateway has to connect to it before it asks a client for its
+// password. Clients that never answer could so use up max_connections. Their number and their time are limited here.
+
 // maxPreAuth limits how many unauthenticated clients may hold a server connection.
 const maxPreAuth = 32
 

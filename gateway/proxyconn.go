@@ -12,6 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// Gets a client a connection to a server. The routing machine (machine.go) decides under the gateway's lock, and must
+// not block. So it leaves a command for the client's own goroutine, which dials and reports the result as an event.
+// Only the latest command counts: a dial is given up as soon as the machine has chosen another server. A "spare" is a
+// connection that has logged in at the server before its promotion, and takes the place of a dial.
+
 // proxyConn is a client past its startup packet, and its connection to a server.
 type proxyConn struct {
 	id             ClientID

@@ -13,6 +13,16 @@ import (
 	"github.com/pgquorum/pgquorum/internal/clientauth"
 )
 
+// Moves "readers", the sessions of the read port, between servers: off a standby that stops, is promoted or lags, and
+// from the primary back to a standby. A reader moves between two transactions:
+//
+//  1. The gateway "inspects" it, by asking its server for the session's state. One with state that cannot be made again
+//     is "pinned", and stays unless it has to leave.
+//  2. The gateway closes the server connection.
+//  3. At the client's next message it reads a WAL position beyond which the session cannot have seen anything, its
+//     "floor", and logs in at a server that has replayed that. Otherwise the client might no longer find rows that it
+//     has read.
+
 const (
 	// catchUpWait is how long a reader waits for a standby's replay, if the primary could serve it.
 	catchUpWait = 500 * time.Millisecond
@@ -72,6 +82,7 @@ func (g *Gateway) reviewReaders() {
 	}
 }
 
+// urge makes a reader leave at once if it is idle, and otherwise after its transaction.
 func (cs *clientSession) urge() {
 	defer cs.recoverPanic()
 	cs.mu.Lock()
@@ -91,6 +102,7 @@ func (cs *clientSession) depart() {
 	r.departure = cs.g.m.departureFrom(cs.server.to)
 	cs.g.mu.Unlock()
 	cs.routines.update()
+	// A role that may not read the system catalogs cannot show that its functions have left no state.
 	pinned := cs.state.PinnedBy() != "" || cs.routines.failure == view.LimitCatalogHidden
 	switch {
 	case r.departure == stay, r.departure == mayReturn && (pinned || time.Since(r.arrivedAt) < returnDelay):
@@ -156,13 +168,13 @@ func (f *readerFloor) await(ctx context.Context, to Target) error {
 		p := f.g.positionOf(ctx, to.Node)
 		switch {
 		case p == nil:
-		case p.Standby.State != view.StandbyOpen || p.Standby.Run != to.run:
+		case p.Standby.State != view.StandbyOpen || p.Standby.Run != to.run: // a restart changes Run
 			return errStandbyClosed
 		case f.seen != nil && p.Epoch >= f.seen.Epoch && p.Replayed >= f.seen.End:
 			return nil
 		}
 	}
-	f.kind = aheadReader
+	f.kind = aheadReader // the next attempt prefers the primary
 	return errStandbyBehind
 }
 

@@ -13,6 +13,13 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
+// Resumes a session on the next server, without involving its client. It ends instead if the client could come to harm
+// by not noticing: if commits may have been lost, if it may have state that the server lacks, or if settings differ.
+//
+// The "verdict" on the loss of the old server may have messages to send again. For an unanswered autocommit query it
+// has a "proof" instead: an EXPLAIN by which the next server shows whether the query can have written. The verdict is
+// then still open, and is completed here.
+
 // reconnect logs in at the next server, restores the session state there, and resends the messages that are safe to
 // retry.
 func (cs *clientSession) reconnect(ctx context.Context, v pgsession.Verdict) {
@@ -108,6 +115,8 @@ func (cs *clientSession) restoreState(b *backend, proof []byte) (onlyReads bool,
 		return false, errCommitsMayBeLost
 	}
 	defer closeAfter(b.proxyConn, reauthTimeout)()
+	// A session with a lowered synchronous_commit is not resumed, since its commits may be gone. That cannot have
+	// happened if it comes from a standby, or goes to one without a change of primary.
 	if cs.lastTarget.reads || (b.to.reads && b.to.epoch == cs.lastTarget.epoch) {
 		b.AllowWeakCommits()
 	}

@@ -8,6 +8,9 @@ import (
 	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
+// Copies a connection between a client and its server without parsing it, so that TLS and every authentication method
+// work end to end. The server's first responses are counted, to guess when the login has ended and another may begin.
+
 // forward sends a packet to the server, and reports whether that worked.
 func (s *proxyConn) forward(packet []byte) bool {
 	_, err := s.server.Write(packet)

@@ -12,6 +12,16 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
+// A backend commits locally, and then waits for its standbys. If a cancel ends that wait, Postgres reports success all
+// the same, and a failover could lose a commit that the client believes in. So a response that may be such a report is
+// held back (PROTOCOL 16.26):
+//
+//  1. The gateway asks the primary's node how far its WAL is flushed. That covers the commit.
+//  2. It asks again until the synchronous standbys have that much, and then passes the response on.
+//  3. If that takes too long, the session ends with 08007: the outcome is unknown.
+//
+// Only answers from the session's own epoch count. Each change of primary increments it, and LSNs may then be reused.
+
 const (
 	// slowResponse is the least time in which a timeout or another session is expected to cancel a commit.
 	slowResponse = 100 * time.Millisecond
@@ -101,7 +111,7 @@ func (g *Gateway) awaitReplication(ctx context.Context, to Target, doubt pgsessi
 	for goal := cluster.LSN(0); ctx.Err() == nil; {
 		now, err := g.askWALProgress(ctx, to.Node)
 		switch {
-		case errors.Is(err, errNoWALProgress):
+		case errors.Is(err, errNoWALProgress): // with an older node, a response that was merely slow passes
 			return doubt != pgsession.Cancelled
 		case g.withTable(func(t *routingTable) bool { return t.isObsolete(to) }):
 			return false
@@ -125,6 +135,8 @@ func (cs *clientSession) confirmCommits(ctx context.Context, to Target, msgs []b
 		return true
 	}
 	replaced := cs.g.withTable(func(t *routingTable) bool { return t.isObsolete(to) })
+	// The report of the commit is dropped. The results before it are tracked, for the case that the next primary has
+	// it.
 	if replaced && doubt != pgsession.Cancelled {
 		cs.mu.Lock()
 		results := cs.state.EarlyResults(msgs)
@@ -147,6 +159,7 @@ func (cs *clientSession) doubtCommits(msgs []byte) pgsession.CommitDoubt {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	slow := time.Since(cs.silentSince) >= slowResponse
+	// Without the catalog of the database's functions, a slow query that calls one would be held back like a write.
 	if slow && !cs.lastTarget.reads && cs.state.QueryNeedsCatalog() {
 		cs.catalog.check()
 		cs.catalog.await()

@@ -15,8 +15,9 @@ const (
 	resumeStep        = 4 * time.Millisecond   // about what a server needs for one exchange with each of them
 )
 
-// resumeOrder restores sessions on their spares a few at a time, the longest waiting first. All at once, they would share
-// the server's CPUs, and the first client would wait as long as the last.
+// resumeOrder restores sessions on a promoted server a few at a time, the longest waiting first. These sessions have
+// "spares", connections that have logged in before the promotion, so the limit on logins does not pace them. All at
+// once, they would share the server's CPUs, and the first client would wait as long as the last.
 type resumeOrder struct {
 	mu        sync.Mutex
 	roundTrip time.Duration // the shortest to the server; zero: unknown
@@ -50,6 +51,7 @@ func (o *resumeOrder) await(since time.Time) (done func()) {
 	return done
 }
 
+// advance ends so many turns, and begins as many as the limit allows.
 func (o *resumeOrder) advance(finished int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

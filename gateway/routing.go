@@ -11,6 +11,14 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
+// Says which servers clients may use, from what each node reports on its "link", the gateway's connection to it.
+//
+// Each change of primary increments the "epoch", already when the election opens. An old primary may not know yet that
+// it is replaced, so a node counts as the primary only if no node has reported a later epoch. Before a switchover it
+// "drains", and reports Holds instead of Writes: open transactions go on, and others wait. A standby is not bound to an
+// epoch, but to its "run": one start of its Postgres. A "probe" is a sequence number that a node repeats to prove a
+// report fresh.
+
 // PortKind identifies one of the gateway's ports, in port order.
 type PortKind int
 

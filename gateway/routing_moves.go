@@ -10,6 +10,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
+// Reads planned changes from the nodes' reports, and decides which standbys get "readers", the clients of the read
+// port, and which must lose them. A "kept" reader is one whose session the gateway can move to another server. An epoch
+// is the term of one primary: only a report from the latest one is about the present primary.
+
 // maxUnattachedLag is how old a standby's data may be for new readers while no primary serves: an election's length.
 const maxUnattachedLag = 10 // seconds
 
@@ -59,6 +63,7 @@ func (t *routingTable) takesReaders(to Target) bool {
 	if s := &t.nodes[to.Node].service; s.Reads && (s.Epoch == t.latestEpoch[to.cluster] || s.Epoch == 0) { // a demoted cluster has no epochs
 		return true
 	}
+	// It does not stream from the present primary. That will do only while there is none, and its data is recent.
 	_, serves := t.primary()
 	return !serves && to.run != 0 && !t.lagsBeyond(to, maxUnattachedLag*time.Second)
 }
@@ -73,6 +78,7 @@ const (
 	mustLeave             // even if the session cannot be resumed
 )
 
+// departureFrom judges the server of a reader. One on the primary may return once a standby has under a second of lag.
 func (t *routingTable) departureFrom(at Target) departure {
 	switch e := t.nodes[at.Node]; {
 	case !at.reads:

@@ -4,6 +4,13 @@ package gateway
 
 import "github.com/pgquorum/pgquorum/cluster"
 
+// Chooses the server of a "reader", a client of the read port. The first of these that takes clients wins:
+//
+//  1. The server where its address may hold an exported snapshot: the workers of pg_dump --jobs have to import that.
+//  2. The server of the latest reader from its address.
+//  3. A server where any address may hold such a snapshot.
+//  4. The standby with the fewest readers, or else the primary.
+
 // readerKind is how a client of the read port gets its server.
 type readerKind uint8
 

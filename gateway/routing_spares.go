@@ -10,6 +10,12 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
+// Decides on which standbys sessions have "spares": second logins that wait there idle, so that no login is needed
+// after a promotion. The target of a switchover always gets them. "Standing" spares are optional, and wait all the time
+// on the standbys that are likeliest to win an election. A spare is of use only while its standby has the same link to
+// the gateway and the same run of Postgres. Each election increments the epoch, so a switchover spans exactly one
+// increment.
+
 // maxSpareServers is how many standbys have a gateway's spares.
 const maxSpareServers = 2
 
@@ -49,6 +55,8 @@ func (t *routingTable) SpareServers() (all []Target) {
 // SpareServer returns the one of SpareServers that is the target of a switchover (PROTOCOL 16.28).
 func (t *routingTable) SpareServer() (Target, bool) { return t.takesSpares(t.nextPrimary()) }
 
+// takesSpares reports whether spares may be opened at a standby: a primary serves, and the standby is in its epoch,
+// supports spares and admits this gateway.
 func (t *routingTable) takesSpares(node cluster.NodeName) (Target, bool) {
 	if _, serves := t.primary(); !serves || t.nodes[node] == nil {
 		return Target{}, false

@@ -10,6 +10,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
+// The cluster's replication role must not log in through a gateway. pg_hba.conf cannot ensure that, because a gateway
+// may share a member's address. Nor can the gateway read the user's name in a connection that it only relays, which may
+// be encrypted. But the node can see it in the backend's process title. So the gateway holds each of the server's first
+// responses until the node has "screened" it, and that role's password challenge never reaches a client.
+
 // maxScreens leaves most of a node's lookups to other logins.
 const maxScreens = maxLookups / 4
 
@@ -23,6 +28,7 @@ func (g *Gateway) screenLogin(ctx context.Context, s *proxyConn, slot *loginSlot
 		return l != nil
 	}
 	server := rawconn.New(s.server)
+	// NeedsLogin lets one response pass, and Admitted all further ones.
 	last := clientauth.Screening{Verdict: clientauth.NeedsLogin}
 	for last.Verdict == clientauth.NeedsLogin {
 		b, n, err := server.ReadBuffer()

@@ -16,6 +16,13 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
+// The life of a "kept" session. The gateway logs in for the client, and tracks the messages in both directions with
+// pgsession, so that it can make the same session again on the next server. One goroutine forwards the client's
+// messages (frontend.go), and one for each server connection forwards the responses (backend.go). A session that cannot
+// be made again is "pinned", and ends with its server like a direct connection.
+//
+// Locks are taken in this order: failing, mu, Gateway.mu.
+
 const (
 	authTimeout          = time.Minute            // for a client's login, like authentication_timeout
 	reauthTimeout        = 5 * time.Second        // for the gateway's login on the client's behalf
@@ -54,15 +61,15 @@ type clientSession struct {
 
 	inspectionScheduled, inspectionDue bool // see scheduleInspection
 
-	early       earlyInspection
-	reader      readerMove
+	early       earlyInspection                  // the query for its state ahead of a switchover
+	reader      readerMove                       // on the read port: whether it is to leave its server
 	export      atomic.Pointer[exportedSnapshot] // read without mu; nil: it exports none
-	routines    routineWatch
-	catalog     catalogKeeper
-	outcomes    commitResolver
-	pause       forwardPause
-	queuedAt    time.Time // when a message last began to wait
-	silentSince time.Time // since when the server has owed a response and sent nothing
+	routines    routineWatch                     // finds out whether functions may have left state in it
+	catalog     catalogKeeper                    // keeps the knowledge of its database's code current while it writes
+	outcomes    commitResolver                   // finds out what became of an unanswered commit
+	pause       forwardPause                     // holds its messages for a moment
+	queuedAt    time.Time                        // when a message last began to wait
+	silentSince time.Time                        // since when the server has owed a response and sent nothing
 }
 
 // serveSession runs a kept session from its startup packet to its end.
@@ -83,6 +90,8 @@ func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, d PortKind
 	}
 	stopCloseOnShutdown()
 	_ = raw.SetDeadline(time.Time{})
+	// The login alone may pin the session. With a synchronous_commit of its own, a failover may lose its commits, which
+	// the client has to notice.
 	switch {
 	case !cs.client.CanReauthenticate():
 		cs.state.Pin(pgsession.PinLogin)

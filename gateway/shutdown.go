@@ -20,6 +20,7 @@ func (cs *clientSession) dismiss(late bool) {
 	defer cs.failing.Unlock()
 	cs.mu.Lock()
 	over := late || !cs.state.InTransaction() || (cs.server == nil && !cs.busy)
+	// While a message is unanswered, the client would take an error for its failure. So it is only disconnected then.
 	tell := over && !cs.failed && !cs.stopped && !cs.busy && !cs.state.Waiting() && !cs.state.InDoubt()
 	cs.failed = cs.failed || tell
 	open, message := cs.state.InTransaction(), "the gateway is shutting down: connect again"

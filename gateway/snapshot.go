@@ -9,6 +9,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
+// A snapshot from pg_export_snapshot can be imported only on the same server, as the workers of pg_dump --jobs do. The
+// read port spreads its clients, the "readers", over several servers. So the gateway notes which sessions may hold an
+// exported snapshot, and readers of the same database prefer their servers.
+
 // exportedSnapshot is a snapshot that a reader may hold for others. It exists on one server, until its transaction ends.
 type exportedSnapshot struct {
 	from, database string // of that reader

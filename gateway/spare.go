@@ -15,6 +15,18 @@ import (
 	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
+// After a promotion, all sessions would log in at once while their clients wait. A "spare" is a session's second
+// connection, which logs in at a standby beforehand and stays idle:
+//
+//  1. The gateway asks the standby's node for its "stamp", a value that changes with roles, databases and pg_hba.conf.
+//  2. It logs in, warms the backend's caches with a rehearsal of the session's state, and discards that state.
+//  3. It "vouches" for the backend: it promises the node to send nothing there until that serves as the primary. The
+//     promotion ends all other sessions.
+//  4. When the node admits clients, the gateway asks for the stamp again. If that is the same, a login would still
+//     succeed, and the session "adopts" its spare in place of one.
+//
+// Spares are opened for one switchover, or are "standing": kept all the time, for a failover.
+
 // spareRoom is how many connections the spares of a switchover leave to other clients.
 const spareRoom = 3
 
@@ -63,6 +75,7 @@ type spareSet struct {
 	wake   chan struct{} // signalled when a switchover to this standby is announced
 	order  resumeOrder
 
+	// admission caches the result of stampAsPrimary for one epoch, which is the term of one primary.
 	admission struct {
 		sync.Mutex
 		epoch cluster.Epoch
@@ -135,6 +148,7 @@ func (s *spareSet) dropAll() {
 	s.idle = map[*clientSession]*spare{}
 }
 
+// release withdraws the gateway's promise for spares, and closes them.
 func (s *spareSet) release(withdrawal vouch, unused map[*clientSession]*spare) {
 	_ = writeLine(s.link.conn, LinkRequest{Vouch: &withdrawal}) // the end of the link does the same
 	for _, b := range unused {

@@ -9,6 +9,12 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A "spare" is a session's second connection, which logs in at a standby ahead of its promotion (spare.go). This file
+// follows the nodes' reports: it starts a set of spares for each standby that may be promoted, and ends it when that no
+// longer holds. A "plan" stands for an announced switchover. Without one, spares are "standing": they wait for a
+// failover, and give way to "readers", the clients of the read port, when the standby is short of connections or
+// memory.
+
 // spareKeeper has a spareSet at each server that the machine names. Gateway.mu guards it.
 type spareKeeper struct {
 	g     *Gateway
@@ -37,6 +43,8 @@ func (k *spareKeeper) review() {
 	k.reviewPlan()
 }
 
+// reviewPlan drops the plan of a switchover that is over or has another target, and makes one for an announced
+// switchover. The nodes are told at once, because the primary waits for the plan's sessions.
 func (k *spareKeeper) reviewPlan() {
 	at, announced := k.g.m.SpareServer()
 	if p := k.plan; p != nil && (!k.g.m.switchesTo(p.at) || (announced && at != p.at)) {

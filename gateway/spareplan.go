@@ -12,6 +12,11 @@ import (
 	"time"
 )
 
+// Before a switchover, the primary names its successor and goes on serving for a while. The gateway uses that time for
+// work that would otherwise be part of the outage. It "inspects" each session, by asking its server for the session's
+// state, and opens a "spare" for it: an idle second login at the successor. It reports how many sessions are left, and
+// the primary waits while that number falls.
+
 // spareLogins run at once: the target replays and acknowledges commits meanwhile.
 const spareLogins = 3
 
@@ -45,6 +50,8 @@ func (p *switchoverPlan) giveTurns(ctx context.Context, s *spareSet, all []*clie
 	g := s.g
 	logins, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
+	// The stamp changes with roles, databases and pg_hba.conf. Without one from before its login, a spare could not be
+	// checked after the promotion, so the sessions are then only inspected.
 	before := g.lookupOn(ctx, s.link, LoginLookup{Stamp: true}, reauthTimeout)
 	s.noteStamp(before)
 	if before.Stamp == "" {

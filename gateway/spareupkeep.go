@@ -10,6 +10,13 @@ import (
 	"time"
 )
 
+// A failover is not announced. So with PGQUORUM_GATEWAY_SPARES=on, sessions that are in use have "standing spares":
+// idle second logins at the standbys that are likeliest to be promoted. These must cost the standby little, so they are
+// opened slowly, and only while the cluster is at rest. In each round the standby's node is asked for two things:
+//
+//   - its "stamp", which changes with roles, databases and pg_hba.conf. A change voids all spares there.
+//   - its "room": how many more connections fit. With those that the gateway has there already, that is its "budget".
+
 const (
 	spareIdleLimit  = 5 * time.Minute       // a session that is unused for so long needs no standing spare
 	sparePause      = 25 * time.Millisecond // between two logins at a standby, and two logouts
@@ -134,10 +141,11 @@ func (u *spareUpkeep) check(ctx context.Context) (room int) {
 	}
 	u.failedChecks = 0
 	if s.noteStamp(now) {
-		clear(u.retries)
+		clear(u.retries) // a login that has failed may succeed after the change
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	// Spares also leave a quarter of the gateway's own sockets, of which each client takes two.
 	room = min(now.Room, 2*g.maxClients*3/4-g.spares.openFiles())
 	s.budget = counted + room
 	g.spares.giveWay(s.at.Node)
@@ -145,7 +153,7 @@ func (u *spareUpkeep) check(ctx context.Context) (room int) {
 }
 
 func (u *spareUpkeep) checkFailed(answer LoginInfo) {
-	if !u.mayLogIn() { // the winner of an election has no stamp while its gate is closed
+	if !u.mayLogIn() { // the winner of an election has no stamp while it blocks logins for its promotion
 		return
 	}
 	u.failedChecks++

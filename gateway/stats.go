@@ -11,6 +11,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
+// The statistics that a gateway sends to the nodes, and logs after a change of primary. They are not only for the
+// status: before a switchover the primary "drains", which means that it waits until the gateways report no open
+// transaction, so changes are then reported at once. A "kept" session is one that can be resumed on the next server. It
+// is "pinned" if it has state that prevents this. A "verdict" is what the loss of its server means for it.
+
 // countWait counts a client that had to wait for a server.
 func (g *Gateway) countWait(d PortKind, took time.Duration) {
 	g.mu.Lock()
@@ -30,6 +35,8 @@ func (g *Gateway) countRejection(d PortKind, why string) {
 func (g *Gateway) stats() *view.Gateway {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	// A running preparation for a switchover counts as an open transaction. alone counts the sessions without a server,
+	// which the machine does not know.
 	v, alone := &view.Gateway{Name: g.opt.Name, Open: g.preparing, HBA: g.opt.HBA}, [numPorts]int{}
 	v.Commits = view.InterruptedCommits{Committed: g.losses.committed, NotCommitted: g.losses.notCommitted, Unknown: g.losses.inDoubt}
 	v.Path = g.path.report(time.Now())
@@ -82,6 +89,8 @@ func (g *Gateway) reportStats() {
 
 // pendingMoves counts what a node would wait for before a planned change. The caller holds g.mu.
 func (g *Gateway) pendingMoves(node cluster.NodeName) (p pendingMoves) {
+	// Until a switchover names its target, every session counts. Then it is those that have yet to log in there ahead
+	// of time, and the sessions of the read port that have yet to leave it.
 	next := g.m.nextPrimary()
 	if next == "" {
 		p.Sessions = len(g.sessions)
@@ -140,7 +149,7 @@ func (g *Gateway) scheduleLossLog() {
 
 // countVerdict counts a session that has lost its server.
 func (cs *clientSession) countVerdict(v pgsession.Verdict) {
-	if left := v.Over != "" && v.Tell == nil; !left {
+	if left := v.Over != "" && v.Tell == nil; !left { // a client that had disconnected has lost nothing
 		cs.countLoss(v.Over != "", v.InDoubt())
 	}
 }
