@@ -11,10 +11,15 @@ import (
 // fully answered, its effects become the session's state. Letters are the message types of the PostgreSQL protocol: Z is
 // ReadyForQuery, C CommandComplete, E ErrorResponse, N NoticeResponse, S ParameterStatus, A NotificationResponse, 1
 // ParseComplete, 2 BindComplete, 3 CloseComplete, and t, T and n are the answers to a Describe.
+//
+// A "batch" is the client's messages that one ReadyForQuery answers, and its "effects" are what its statements do to
+// the session. To "pin" a session is to note that it cannot be resumed on another server.
 
 // TrackBackend tracks backend messages, and returns the bytes to forward to the client. A FATAL error is withheld: what it
 // means for the client depends on why the server ended.
 func (s *Session) TrackBackend(b []byte) []byte {
+	// First the responses to what the gateway has added to the client's messages are removed: a Parse of a statement
+	// that had not fitted its tables (stale.go), and the "probe" that makes a commit findable (probe.go).
 	if s.stale.retried != nil {
 		var fits bool
 		if b, fits = s.stale.filter(b); !fits {
@@ -234,7 +239,7 @@ func (s *Session) finishBatch(bt *batch, state byte) {
 	if !bt.refused && (bt.ran || (len(bt.effects) > 0 && (before != txFailed || state != txFailed))) {
 		s.commitError = nil
 	}
-	// It is just a BEGIN.
+	// If the batch is just a BEGIN, the client has seen no data, and the transaction can begin again on another server.
 	if before == txIdle && state == txOpen && slices.Equal(bt.effects, beginEffects) && !bt.preparesNamed() && !slices.ContainsFunc(bt.statements, preparedStatement.isNotBegin) {
 		s.begin = copyTo(&s.spare.begin, bt.retryBytes)
 	}

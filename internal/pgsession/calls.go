@@ -6,6 +6,9 @@ import (
 	"slices"
 )
 
+// Finds the names of the functions and procedures (routines) that SQL may call, so that a session is judged only by the
+// routines that it can have run. It does not parse: a name too many is safe, and every statement passes through here.
+
 // nameHash identifies a routine by its name alone, in lower case. A collision can only end a session needlessly.
 type nameHash uint32
 
@@ -42,10 +45,11 @@ func (sc *callScanner) scan(sql []byte, found func(nameHash)) {
 				sc.name, sc.length = sc.name.with(c), sc.length+1
 			}
 		case sc.length == 0:
+		// The parenthesis of a call may follow a comment.
 		case c == '(', c == '-' && sc.previous == '-', c == '*' && sc.previous == '/':
 			found(sc.name)
 			sc.length = 0
-		case c > ' ' && c != '"' && c != '-' && c != '/':
+		case c > ' ' && c != '"' && c != '-' && c != '/': // those may end a quoted name, or begin a comment
 			sc.length = 0
 		}
 		sc.previous = c

@@ -17,6 +17,19 @@ import (
 	"time"
 )
 
+// The text of a statement does not show what the functions, procedures and triggers that it runs will do. One may leave
+// a setting in the session, which the next server would lack, or act where no rollback undoes it. A "catalog" has the
+// answer for all such "routines" of one database:
+//
+//  1. A query returns the code of every routine that is not built in. A cheaper one tells whether that has changed.
+//  2. Each routine's code is reduced to its "hazards": flags for what it may do.
+//  3. The hazards are passed on to its callers, until nothing changes.
+//  4. Those of "implicit" routines, which can run without being named, count for every statement.
+//
+// In the SQL, OIDs from 16384 on are the user's. The bits of tgtype are 1 for ROW, 2 BEFORE, 4 INSERT and 64 INSTEAD
+// OF. An ev_type of 1 is a rule on SELECT, and 3 one on INSERT. A "pinned" session is one that cannot be resumed on
+// another server.
+
 // catalogSettingsSQL shields the queries below from a client's settings, until their transaction ends.
 func catalogSettingsSQL(timeout time.Duration) string {
 	return `SELECT pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true), pg_catalog.set_config('jit', 'off', true),
@@ -125,6 +138,7 @@ func (r *routine) effects() routineEffects {
 		if slices.Contains(commandFunctions(), r.name) {
 			e.hazards = runsCommand
 		}
+	// These four are no languages: catalogSQL reports kinds of tables so. For foreign ones, see commitHazards.
 	case r.language == "remote":
 	case r.language == "unlogged":
 		e.hazards = writesUnlogged
@@ -146,6 +160,8 @@ func (r *routine) effects() routineEffects {
 	if e.has(computesQuery) && r.extension == "" { // extensions such as PostGIS compute only the names of tables
 		e.hazards |= leavesState
 	}
+	// A stable or immutable routine can still write, through a volatile one. Of an extension's, only those that are
+	// stable and not compiled are suspected of that.
 	if r.volatility != "v" && (r.extension == "" || (!compiled && r.volatility == "s")) {
 		e.hazards |= hidesWrite
 	}
@@ -159,7 +175,8 @@ func (r *routine) effects() routineEffects {
 	return e
 }
 
-// commitHazards returns what limits the tracing of a transaction that runs the routine (PROTOCOL 17.7, 17.9).
+// commitHazards returns what makes it harder to tell from the WAL whether a transaction that runs the routine has had
+// an effect (PROTOCOL 17.7, 17.9).
 func (r *routine) commitHazards() (h hazard) {
 	if !r.transactional() {
 		h |= actsOutside
@@ -177,7 +194,7 @@ func (r *routine) commitHazards() (h hazard) {
 type catalogReader struct {
 	catalog  Catalog
 	current  *routine
-	callers  map[nameHash][]nameHash
+	callers  map[nameHash][]nameHash // for each name, the routines whose code may call it
 	implicit []implicitRoutine
 	err      error
 }
@@ -281,7 +298,7 @@ func (cr *catalogReader) finish() (*Catalog, error) {
 	}
 	for _, r := range cr.implicit {
 		e := *c.byName[r.name]
-		if r.afterRow {
+		if r.afterRow { // a row was written before it runs, so the transaction has an XID
 			e.hazards &^= actsWithoutXID
 		}
 		c.implicit.merge(e)

@@ -9,6 +9,14 @@ import (
 	"sync"
 )
 
+// Reads from the text of a statement what it does to its transaction and its session: its "effect". After the loss of a
+// server, the effects decide whether unanswered statements may have committed, and what the next server has to be sent.
+// A statement "pins" its session if it may leave state that cannot be made again, so that the session ends with its
+// server.
+//
+// This is no parser. Only exact, well-known forms count as BEGIN, COMMIT, ROLLBACK or a setting that can be repeated.
+// Similar ones get txUnknown, or pin the session.
+
 // txKind is what a statement does to its transaction.
 type txKind uint8
 
@@ -100,6 +108,7 @@ func classifyStatement(text, body string) effect {
 	if len(w) == 0 {
 		return effect{}
 	}
+	// A lone set_config counts as SET. The exceptions pin the session, and are left to classifyHolds.
 	if set := setConfigPattern().FindStringSubmatch(body); set != nil && !slices.Contains([]string{"synchronous_commit", "seed"}, strings.ToLower(set[1])) &&
 		!strings.Contains(strings.ToLower(body), "pg_temp") {
 		return effect{setting: strings.ToLower(set[1]), sql: text}
@@ -136,11 +145,11 @@ func classifyTxEnd(w []string, body string, e effect) effect {
 	}
 	switch {
 	case endPattern().MatchString(strings.Join(w, " ")):
-	case twoPhasePattern().MatchString(body):
+	case twoPhasePattern().MatchString(body): // it ends another transaction than the session's
 		e.kind = txNone
 	case rollbackToPattern().MatchString(body):
 		e.kind, e.toSavepoint = txNone, true
-	default:
+	default: // such as COMMIT AND CHAIN
 		e.kind = txUnknown
 	}
 	return e

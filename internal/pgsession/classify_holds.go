@@ -11,6 +11,15 @@ import (
 	"sync"
 )
 
+// Finds the statements that may leave something on their server which the next one would lack: a temporary table, an
+// advisory lock, a cursor WITH HOLD and the like. That "pins" the session, so that it ends with its server. Words are
+// enough for a suspicion, because a wrong one costs at most a session. The reasons for a pin have three strengths:
+//
+//  1. A "hold" is dismissed if the client releases it, or if an "inspection" does not find it. That is the gateway's
+//     own query for the session's state.
+//  2. Others cannot be seen by an inspection, and last until DISCARD ALL.
+//  3. Permanent ones last as long as the session.
+
 // someObject is the name in an effect that releases something, which only an inspection can identify.
 const someObject = "\x00"
 
@@ -165,9 +174,10 @@ func classifyHolds(body string, m maskedText, w []string) (e effect) {
 	if slices.Contains(w, "set_config") {
 		e = classifySetConfig(m)
 	}
-	if strings.Contains(m.text, `U&"`) || strings.Contains(m.text, `u&"`) {
+	if strings.Contains(m.text, `U&"`) || strings.Contains(m.text, `u&"`) { // it could spell any of pinningWords
 		e.pins = strongerPin(e.pins, "a name in Unicode escapes")
 	}
+	// inner is a reason that comes from within the statement, and not from its command.
 	inner := strongerPin(e.pins, pinningWordOf(w))
 	if w[0] == "do" || executesString(w) { // its literals are code
 		inner = strongerPin(cmp.Or(pinningCommands[w[0]], inner), pinningWordOf(words(body)))
@@ -186,6 +196,7 @@ func classifyHolds(body string, m maskedText, w []string) (e effect) {
 		}
 	}
 	e.pins = strongerPin(inner, pinningCommands[w[0]])
+	// The release of a named object dismisses its pin. So the name is noted only if there is no further reason to pin.
 	if inner == "" || (w[0] == "execute" && inner == pinExecute && pinningWordOf(w) == "" && e.mayChange == "") {
 		e = withObject(e, body, w)
 	}

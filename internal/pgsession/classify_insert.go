@@ -4,6 +4,9 @@ package pgsession
 
 import "strings"
 
+// If a server is lost after a commit but before its response, the WAL shows the commit, but not the statement's result.
+// The gateway can still answer the client if only one result was possible. This file recognises such statements.
+
 // insertsOneRow reports whether a statement is INSERT INTO name [(columns)] VALUES (constants), and nothing more. Unless its
 // table interferes (see altersInserts), its only possible result is INSERT 0 1. A function or operator could return a set.
 func insertsOneRow(sql string) bool {

@@ -7,6 +7,10 @@ import (
 	"strings"
 )
 
+// A fast path for classify (classify.go), which finds what a statement does to its session: its "effects". Every
+// statement passes through the gateway, and most are "plain": they only read or write rows. This path must give the
+// same result as classify or none, so mayHaveEffects has to know every word that classify looks for.
+
 // The effects of common statements. All sessions share them, so they are never modified.
 var (
 	plainEffects    = []effect{{}}

@@ -9,6 +9,10 @@ import (
 	"sync"
 )
 
+// The gateway repeats a session's SET statements on the next server. For that it has to know which setting each one
+// changes, so that a later one replaces it, and what RESET, DISCARD and DEALLOCATE remove. Where it cannot be sure, or
+// a repetition would not give the same state, the statement "pins" the session: that then ends with its server.
+
 // setForm is one syntax of SET, RESET, DISCARD or DEALLOCATE.
 type setForm struct {
 	pattern  *regexp.Regexp
@@ -81,7 +85,7 @@ func classifySet(w []string, body, text, pin string) effect {
 			pin = pinTemporary
 		}
 	}
-	if e.setting == "seed" {
+	if e.setting == "seed" { // repeating it would start the sequence of random numbers again
 		pin = "setseed"
 	}
 	e.pins = strongerPin(pin, e.pins)

@@ -7,6 +7,11 @@ import (
 	"unsafe"
 )
 
+// Guesses from its text whether a statement writes. A transaction that does gets a "probe": a statement of the
+// gateway's that makes its commit findable in the WAL, in case the server is lost before it answers. The "catalog"
+// knows which of the database's functions are volatile, and so may write. A "batch" is the client's messages up to a
+// Sync or a simple Query.
+
 // verb is what a statement is expected to do. It decides where a probe is worth its cost and does no harm. A write that
 // is taken for a read only stays in doubt.
 type verb uint8
@@ -86,7 +91,7 @@ type batchVerbs struct {
 func (s *Session) trackVerbs(bt *batch, m message) {
 	v := &bt.verbs
 	oneRow := v.boundOneRow
-	switch m.kind {
+	switch m.kind { // Query, FunctionCall, Execute or Describe
 	case 'Q':
 		v.last = verbOf(cBytes(m.body), s.routines.catalog)
 		if len(bt.effects) > 1 && hasWord(borrow(m.body), writingWords...) {
@@ -97,7 +102,7 @@ func (s *Session) trackVerbs(bt *batch, m message) {
 		v.last = verbUtility
 	case 'E':
 		v.last = v.bound
-		if string(cBytes(m.body)) != s.lastPortal {
+		if string(cBytes(m.body)) != s.lastPortal { // only the verb of the latest Bind is known
 			v.last = verbOther
 		}
 	case 'D':

@@ -10,7 +10,9 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
-// No rollback undoes a command of pgquorum, so it is never resent, and its client is never told to retry (PROTOCOL 16.27).
+// The SQL functions in schema pgquorum can run "commands", such as a switchover or a write to the key-value store. No
+// rollback undoes those. So if the server is lost, a transaction that may have called one is never sent to the next
+// server, and its client is never told to retry (PROTOCOL 16.27).
 
 // commandFunctions are the functions in schema pgquorum that change the cluster or its key-value store.
 var commandFunctions = sync.OnceValue(func() (all []string) {

@@ -11,6 +11,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
+// Reads the PostgreSQL protocol in a fixed buffer, whatever the length of a message. A long one is returned in chunks,
+// so that a client cannot make the gateway allocate its size. An idle connection holds no buffer, since a gateway may
+// have thousands.
+
 const (
 	bufferSize = rawconn.BufferSize
 	headerSize = 5 // message type and length

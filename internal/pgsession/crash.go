@@ -4,6 +4,10 @@ package pgsession
 
 import "slices"
 
+// A statement can crash its server, as by exhausting memory. If the gateway sent it to the next one, or invited the
+// client to retry, it could bring down one node after another. So every unanswered statement that does work is a
+// suspect, unless the server has shut down in order, or provably never read it.
+
 // minSegmentBytes is how many bytes fit into one TCP segment on any network, with TLS overhead.
 const minSegmentBytes = 1100
 
@@ -24,11 +28,11 @@ func (s *Session) MarkConnReset() { s.delivery = max(s.delivery, deliveryReset) 
 // statement's parallel worker, or a victim of its memory use.
 func (s *Session) mayHaveCrashed() bool {
 	switch {
-	case s.pipe.next() == 0:
+	case s.pipe.next() == 0: // nothing is unanswered
 		return false
 	case s.lastFatal != nil && s.lastFatal[0] == 'E' && errorField(s.lastFatal[headerSize:], 'C') == "57P01": // an orderly shutdown
 		return false
-	// The kernel sends a reset if the process exits with unread data.
+	// The kernel sends a reset if the process exits with unread data. If all was sent in one segment, it has read none.
 	case s.delivery == deliveryReset && s.writes == 1 && s.written <= minSegmentBytes:
 		return false
 	}

@@ -7,6 +7,12 @@ import (
 	"strings"
 )
 
+// Runs the gateway's own SQL in a client's session, unnoticed by the client. That happens on a running session
+// while it is idle, or on the next server before the client gets it. An "inspection" asks for the session's state, to
+// see whether it can be resumed elsewhere or is "pinned" to its server. A "survey" asks for the WAL position from which
+// a commit would be searched. Letters are message types: P is Parse, B Bind, E Execute, C Close and S Sync from the
+// client; Z is ReadyForQuery, E ErrorResponse, D DataRow, S ParameterStatus and A NotificationResponse from the server.
+
 // ownStatement is the name under which the gateway prepares its own SQL. A simple query would destroy the client's unnamed
 // statement.
 const ownStatement = "pgquorum_gateway"
@@ -29,7 +35,8 @@ func encodeRun(name, sql string, types, values []byte) []byte {
 		encode('B', slices.Concat([]byte("\x00"+name+"\x00"), values, make([]byte, 2))), executeUnnamed)
 }
 
-// encodeOwn encodes a statement of the gateway that leaves nothing behind, even if it fails.
+// encodeOwn encodes a statement of the gateway that leaves nothing behind, even if it fails. The Close has a Sync of
+// its own, because the server skips to the first Sync after an error.
 func encodeOwn(sql string, types, values []byte) []byte {
 	return slices.Concat(encodeRun(ownStatement, sql, types, values), encode('S', nil), closeOwn, encode('S', nil))
 }

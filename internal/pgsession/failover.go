@@ -16,8 +16,9 @@ import (
 //  4. The unanswered requests had no lasting effect, and the client has seen none of their results. They go to the next
 //     server, and the client only waits.
 //
-// In cases 2 and 3 the gateway writes the responses that Postgres sends for a failed statement, so that the driver stays
-// in step, and the session goes on.
+// In cases 2 and 3 the gateway writes the responses that Postgres sends for a failed statement, so that the driver
+// stays in step, and the session goes on. A "batch" is the client's messages up to a Sync or a simple Query. A session
+// in case 1 is called "pinned".
 
 // msgInDoubt must also be true if the server is alive and only the network has failed (PROTOCOL 16.5).
 const msgInDoubt = "the server has restarted, changed or become unreachable, and has not answered: " +
@@ -94,9 +95,11 @@ func (s *Session) ServerLost() Verdict {
 	}
 	s.closePrepareOnlyBatch()
 	var again []byte
+	// Work that may have had an effect outside its transaction must not run twice.
 	if mayDouble := s.routines.lasting && s.runsStatements(); !crashed && !mayDouble {
 		again = s.retryMessages()
 	}
+	// An autocommit query is in doubt unless the next server proves that it only reads, so its verdict has to wait.
 	if proof := s.readProof(); again == nil && proof != nil {
 		if crashed {
 			s.reread = rereadBarred
@@ -118,6 +121,7 @@ func (s *Session) commitHasFailed() bool {
 // decideBatches decides about the unanswered batches of a session that can be resumed. again is the result of
 // retryMessages.
 func (s *Session) decideBatches(crashed bool, again []byte) Verdict {
+	// psql and pg_restore go on with the next statement after an error, so only the end of the connection stops them.
 	if s.runsScript() && ((s.txStatus != txIdle && s.begin == nil) || (again == nil && len(s.batches) > 0)) {
 		return Verdict{Tell: s.lostWorkError("FATAL", !s.InDoubt(), crashed), Over: "the client would continue after an error"}
 	}
@@ -168,7 +172,7 @@ func (s *Session) answerAll(crashed bool) (v Verdict) {
 			why := s.lostWorkError("ERROR", o.certain, crashed)
 			told = true
 			s.saveCommitError(bt, o, begun, why)
-			if asked == 0 {
+			if asked == 0 { // the client awaits no response, so its next message gets the error
 				s.deferredError = why
 				break
 			}

@@ -11,8 +11,12 @@ import (
 // do to the session: its "effects". They count only when the server has answered, in backend.go. Letters are the message
 // types of the PostgreSQL protocol: Q is Query, P Parse, B Bind, D Describe, E Execute, C Close, H Flush, S Sync, F
 // FunctionCall, d CopyData and X Terminate.
+//
+// A "batch" is the messages that one ReadyForQuery answers. An effect may "pin" the session, which then cannot be
+// resumed on another server. A "probe" is a statement that the gateway adds to a write, to find its commit after a
+// failover.
 
-// TrackFrontend is Forward for a session that is never surveyed.
+// TrackFrontend is Forward for a session that gets no probes, because Survey is never called for it.
 func (s *Session) TrackFrontend(b []byte) { s.Forward(b) }
 
 // Forward tracks a client's messages, and returns what the server is to get for them. That is valid until the next call.
@@ -114,6 +118,7 @@ func (s *Session) trackRequest(m message) {
 	if n := len(bt.effects); n > 2 && bt.effects[n-1] == (effect{}) && bt.effects[n-2] == (effect{}) {
 		bt.effects = bt.effects[:n-1]
 	}
+	// This estimates the memory that the message keeps in use until it is answered.
 	if more := bt.size() + len(s.portals) - was; more > 0 {
 		bt.pendingBytes += len(m.all) + 100*more
 		s.pendingBytes += len(m.all) + 100*more

@@ -7,8 +7,18 @@ import (
 	"strings"
 )
 
-// inspectionSQL lists what a session has on its server (PROTOCOL 16.19). It calls functions instead of reading their views,
-// which a backend would first have to load. Its operators are qualified, because search_path is the client's.
+// The text of a session's statements gives only a guess of its state: a function may have changed a setting unseen, and
+// a suspected temporary table may be gone. An "inspection" replaces that guess. It is one query of the gateway on the
+// idle session, whose answer the client never sees. Settings and prepared statements from it can be made again on the
+// next server. The rest are "holds", such as cursors and advisory locks. Any hold "pins" the session: it ends with its
+// server.
+//
+// A "listener", whose only holds are LISTEN channels, can move in a switchover. Every transaction that notifies changes
+// pg_current_snapshot(). So if the next primary has the snapshot of the last inspection, nothing was missed.
+
+// inspectionSQL lists what a session has on its server (PROTOCOL 16.19). It calls functions instead of reading their
+// views, which a backend would first have to load. Its operators are qualified, because search_path is the client's.
+// 2615 is the OID of pg_namespace.
 const inspectionSQL = `SELECT 'hold', '` + pinCursor + `', name FROM pg_catalog.pg_cursor() WHERE is_holdable
 UNION ALL (SELECT 'hold', '` + pinLock + `', '' FROM pg_catalog.pg_lock_status()
 	WHERE locktype OPERATOR(pg_catalog.=) 'advisory' AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() LIMIT 1)
@@ -116,7 +126,7 @@ func (s *Session) adoptStatement(name, text string, known *preparedStatement) {
 	if name == ownStatement || name == probeName || name == labelName {
 		return
 	}
-	if text == "" {
+	if text == "" { // it came in a Parse message, so it can be made again only from the gateway's copy
 		if known == nil || known.message == nil {
 			s.pin(pinManyStatements)
 		}
@@ -125,6 +135,7 @@ func (s *Session) adoptStatement(name, text string, known *preparedStatement) {
 		}
 		return
 	}
+	// The string may have had other statements, which must not run again.
 	parts, _ := splitStatements(text)
 	parts = slices.DeleteFunc(parts, func(p rawStatement) bool {
 		return classifyStatement(p.text, p.bare) != effect{pins: pinPrepare, name: name}
@@ -143,7 +154,7 @@ func (s *Session) adoptStatement(name, text string, known *preparedStatement) {
 // adoptSetting keeps the value of a setting, given as a literal.
 func (s *Session) adoptSetting(name, literal string) {
 	switch name = strings.ToLower(name); {
-	case strings.HasPrefix(name, "transaction_") && name != "transaction_timeout":
+	case strings.HasPrefix(name, "transaction_") && name != "transaction_timeout": // these belong to one transaction
 		return
 	case name == "session_authorization" && s.reported[name] == s.loginUser: // only a superuser may set it
 		return

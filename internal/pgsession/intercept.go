@@ -2,6 +2,11 @@
 
 package pgsession
 
+// If a server is lost while its client is idle in a transaction, the client cannot be told at once: the protocol has
+// errors only as responses. So the gateway answers the next statement itself with that error, and then behaves as
+// Postgres does: it discards messages until the next Sync. Letters are message types: Q is Query, P Parse, B Bind, C
+// Close, H Flush, S Sync, X Terminate, and 3 CloseComplete.
+
 // MustIntercept reports whether the gateway itself must answer the client's next messages.
 func (s *Session) MustIntercept() bool { return s.txLost || s.skipping || s.deferredError != nil }
 

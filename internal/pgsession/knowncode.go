@@ -9,7 +9,11 @@ import (
 	"sync"
 )
 
-// Work is resent, or reported as rolled back, only if all that it can have run is known to be transactional (PROTOCOL 16.27).
+// A transaction that is lost with its server is rolled back, but not all of its work need be: it may have written
+// through dblink, run a program or dropped a slot. A retry would do that twice. So work is resent, or reported as
+// rolled back, only if all that it can have run is known to be transactional (PROTOCOL 16.27). This file lists what is
+// known. All else "acts outside", and its client gets 08007. The "catalog" is the gateway's summary of a database's
+// functions (routines).
 
 var (
 	// harmlessExtensions change no data outside their transaction. Their compiled functions keep nothing in a session.

@@ -8,7 +8,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// Limits returns what the session's database would deny it at a failover, without the name of that database.
+// Limits returns, for the status, what in the session's database would make a failover worse for it: functions that end
+// the session or leave its work in doubt, and whatever keeps the gateway from finding its commits in the WAL. The
+// gateway does that with a "probe", a statement of its own, which writes a "marker" into the WAL or else only returns
+// the XID. The caller fills in the name of the database.
 func (s *Session) Limits() (all []view.GatewayLimit) {
 	u := &s.routines
 	if u.has(leavesUnlisted) {

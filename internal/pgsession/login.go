@@ -21,6 +21,16 @@ import (
 	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
+// Logs a client in so that the gateway can later log in for it at another server, without knowing its password:
+//
+//  1. The server gets the client's StartupMessage, and chooses the method by its pg_hba.conf.
+//  2. If that is SCRAM, the gateway does the exchange with the client itself, with the role's verifier from a node.
+//  3. The client's proof and the verifier yield the ClientKey. With that, the gateway answers this server and later
+//     ones.
+//
+// Other methods are relayed, and cannot be repeated. Letters are message types: R is an authentication request, p the
+// response to it, E ErrorResponse, v NegotiateProtocolVersion, K BackendKeyData, S ParameterStatus and Z ReadyForQuery.
+
 // Server is a connection to Postgres on behalf of a client.
 type Server struct {
 	*Conn
@@ -31,7 +41,7 @@ type Server struct {
 	vouched       bool              // a node has vouched for cert
 	negotiated    bool              // it has sent NegotiateProtocolVersion
 	authenticated bool              // it is verified, and has sent AuthenticationOk
-	commits       commitCheck
+	commits       commitCheck       // whether the session's commits wait for standbys there
 }
 
 func (s *Server) recordParameter(body []byte) {
@@ -221,7 +231,7 @@ func (s *Server) handleStartupMessage(all []byte, l *SCRAMClient, c *Client, fl 
 	switch all[0] {
 	case 'K':
 		s.Key = body
-		if fl != nil && !c.Relayed {
+		if fl != nil && !c.Relayed { // the client gets a secret of the gateway's, which stays valid on later servers
 			c.CancelKey = slices.Clone(body)
 			_, _ = rand.Read(c.CancelKey[min(4, len(body)):])
 			all = encode('K', c.CancelKey)

@@ -2,6 +2,11 @@
 
 package pgsession
 
+// Decides whether the requests that a lost server has not answered may have committed. The server may have got anywhere
+// in them, so one is "certain" to be rolled back only if it could not commit even by running to its end. All others are
+// "in doubt". Requests are judged by "batch": the messages up to a Sync or a simple Query. A batch's "effects" say for
+// each of its statements whether that begins, commits or rolls back a transaction.
+
 // InDoubt reports whether an unanswered batch may have committed.
 func (s *Session) InDoubt() bool {
 	for i, o := range s.batchOutcomes() {
@@ -22,7 +27,7 @@ type batchOutcome struct {
 // txFailed: what follows must not commit without the rest.
 func (o batchOutcome) reportedStatus(begun bool, bt *batch) byte {
 	alone := len(bt.effects) == 1 && bt.effects[0].kind == txCommit
-	// Possibly including the end of the transaction.
+	// After an error the server has discarded the rest of the batch, which may include the end of the transaction.
 	discarded := bt.failedAt != 0 && (bt.failedAt != 'E' || len(bt.effects) > 1)
 	begins := bt.ran && len(bt.effects) > 0 && bt.effects[0].kind == txBegin
 	if o.state == txOpen || ((begun || begins) && discarded) || (begun && (!o.certain || bt.trace == provedRolledBack) && !alone) {
@@ -52,6 +57,7 @@ func (bt *batch) outcome(state byte) batchOutcome {
 	if state == txFailed && bt.failedAt != 0 && !bt.ran { // its COMMIT or ROLLBACK was discarded
 		return batchOutcome{true, txFailed}
 	}
+	// begun: the batch runs in a transaction block. ends: how it ends that, or txUnknown if more follows the end.
 	ends, begun := txNone, state != txIdle
 	for i, e := range bt.effects {
 		if e.toSavepoint && state == txFailed {
@@ -73,8 +79,9 @@ func (bt *batch) outcome(state byte) batchOutcome {
 		return batchOutcome{true, txFailed}
 	case begun && ends == txNone:
 		return batchOutcome{true, txOpen}
-	case begun && ends == txRollback, state == txFailed && ends == txCommit:
+	case begun && ends == txRollback, state == txFailed && ends == txCommit: // such a COMMIT rolls back
 		return batchOutcome{true, txIdle}
 	}
+	// It may have committed, unless the next primary's WAL has shown otherwise.
 	return batchOutcome{bt.trace == provedRolledBack, txIdle}
 }

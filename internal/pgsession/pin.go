@@ -8,6 +8,17 @@ import (
 	"strings"
 )
 
+// A session is "pinned" if it may have state that the gateway cannot make again on another server. It then ends with
+// its server, so that its client does not go on without that state. The reasons are texts for the client's error, of
+// three kinds:
+//
+//   - A "hold" lasts until the client releases it, or an "inspection" does not find it. That is the gateway's own query
+//     for the session's state.
+//   - What no inspection can see lasts until DISCARD ALL.
+//   - The rest lasts for good.
+//
+// A "batch" is the client's messages up to a Sync or a simple Query, and its "effects" are what its statements do.
+
 // Reasons for pinning that an inspection can confirm or dismiss (PROTOCOL 16.19).
 const (
 	pinListen           = "LISTEN"
@@ -28,6 +39,7 @@ var inspectablePins = []string{
 	pinQueryString, "DO", "CALL", "pg_settings",
 }
 
+// Reasons for pinning that no inspection can dismiss.
 const (
 	pinUnknownTxStatus = "statements that leave the transaction status unknown"
 	pinHiddenSetting   = "a setting whose name the gateway cannot see"
@@ -65,7 +77,7 @@ func (s *Session) pinFor(why, name string) {
 		s.pinnedBy, s.pinnedForever = why, slices.Contains(permanentPins, why)
 	default:
 		s.doubtsHolds = true
-		if len(s.holds) >= maxHolds {
+		if len(s.holds) >= maxHolds { // further ones share an entry, which no release by name removes
 			name = ""
 		}
 		if !slices.Contains(s.holds, hold{why, name}) {

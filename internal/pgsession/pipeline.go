@@ -9,6 +9,17 @@ import (
 	"sync"
 )
 
+// A client may send many messages without waiting, and responses do not name their requests. To know what is unanswered
+// when a server is lost, the gateway repeats Postgres' rules for which message gets which response. Where those are
+// ambiguous, as around COPY and cancels, it reports that it is not sure, and the session can no longer be resumed.
+//
+// From the client, Q is Query, F FunctionCall, P Parse, B Bind, D Describe, E Execute, C Close, H Flush, S Sync, d
+// CopyData, c CopyDone and f CopyFail.
+//
+// From the server, Z is ReadyForQuery, E ErrorResponse, C CommandComplete, I EmptyQueryResponse, s PortalSuspended, D
+// DataRow, V FunctionCallResponse, G CopyInResponse and H CopyOutResponse. 1, 2 and 3 complete a Parse, a Bind and a
+// Close; t, T and n answer a Describe. N, S and A (notices, parameters and notifications) may come at any time.
+
 // Frontend message types, grouped by how Postgres treats them.
 const (
 	extendedTypes = "PBDEC" // an error in one of these discards everything up to the next Sync

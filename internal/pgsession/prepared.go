@@ -7,17 +7,23 @@ import (
 	"strings"
 )
 
+// Drivers prepare a statement once, and expect it to exist for the rest of the session. So the gateway keeps each Parse
+// message that the server has confirmed, to send it to the next server. If they take too much memory, the session is
+// "pinned" instead: it ends with its server. A "batch" is the client's messages up to a Sync or a simple Query. An
+// "inspection" is the gateway's own query for the session's state, which also finds the statements that SQL's PREPARE
+// has made.
+
 // preparedStatement is a statement prepared with a Parse message.
 type preparedStatement struct {
 	name      string
-	effects   []effect
-	verb      verb
+	effects   []effect            // what executing it does to the session
+	verb      verb                // whether it is expected to write
 	oneRow    bool                // see insertsOneRow
 	message   []byte              // the Parse message; nil: closed
 	signature *statementSignature // nil for the unnamed statement
 	context   string              // see parseContext
-	stale     staleness
-	position  int // position among its batch's Parse and Close messages
+	stale     staleness           // whether it has failed to fit its tables on the present server
+	position  int                 // position among its batch's Parse and Close messages
 }
 
 // hasParse reports whether message is the statement's own Parse, and does not run a PREPARE.

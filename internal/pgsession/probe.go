@@ -11,6 +11,20 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A "probe" is a statement that the gateway inserts among a client's messages, so that their commit can be found in the
+// WAL if the server is lost (trace.go). The client must not notice it. This file filters the responses up to the next
+// ReadyForQuery:
+//
+//  1. Those to the messages ahead of the probe are the client's. If the last of these statements is to fail with the
+//     probe, its CommandComplete is kept back until the probe has succeeded.
+//  2. Those to the probe are dropped. Its row has the flushed LSN, and tells whether the transaction has an XID.
+//  3. The rest is the client's again.
+//
+// The gateway makes the server send an autocommit statement's results before the commit, so that they are not lost with
+// it. They are held here until Postgres would have sent them. Letters are message types: C is CommandComplete, E
+// ErrorResponse, D DataRow, Z ReadyForQuery, and S, A and N are parameters, notifications and notices. The "survey" is
+// the gateway's earlier query for whether probes may run.
+
 // maxHeldBytes is the size of Postgres' own send buffer.
 const maxHeldBytes = 8 << 10
 
@@ -45,7 +59,7 @@ type probe struct {
 	holds     bool     // results arrive before their commit, and a driver might take them for its success
 	end       queryEnd // only inQuery
 
-	held       []byte
+	held       []byte // the client's responses that are not due yet
 	completion []byte // of the statement that fails if the probe does
 	failure    []byte // the probe's error, until it has answered COMMIT
 	out        []byte // backs the result of filter
@@ -87,15 +101,17 @@ func (t *tracer) take(m message) {
 	p := &t.probe
 	switch {
 	case oneOf(m.kind, "SAN"):
+	// The probe has failed the transaction, so COMMIT has rolled back. The client gets the error in place of that
+	// answer.
 	case p.failure != nil && p.left == 0 && oneOf(m.kind, "CE") && !m.long:
 		m.all, p.failure = p.failure, nil
 	case m.kind == 'E':
 		m.all = t.takeError(m)
-	case p.left == 0:
+	case p.left == 0: // the probe is over
 		if m.kind == 'Z' {
 			p.phase = noProbe
 		}
-	case p.ahead == 0:
+	case p.ahead == 0: // it answers the probe
 		t.takeOwn(m)
 		return
 	case p.isFinal(m):
@@ -122,7 +138,7 @@ func (t *tracer) takeError(m message) []byte {
 			t.survey, t.prepared = survey{}, unsurveyed
 		}
 	}
-	if p.awaitsOwnReady() {
+	if p.awaitsOwnReady() { // the server skips to the probe's own Sync, and then runs COMMIT
 		p.left, p.failure = 1, slices.Clone(m.all)
 		return nil
 	}

@@ -10,6 +10,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/committrace"
 )
 
+// Encodes a "probe" in the extended query protocol. That is a statement which the gateway adds to a transaction that
+// writes, to find its commit in the WAL if the server is lost. It either returns the XID, or writes a "marker": a WAL
+// message with the XID and a random "token". Its statement and portal have names, so that the client's unnamed ones
+// survive. A "label" is a Parse of a mere comment after it, which makes pg_stat_activity show the client's SQL again.
+
 const (
 	labelName     = probeName + "_label"
 	maxLabelBytes = 1024 // the default of track_activity_query_size
@@ -42,7 +47,7 @@ func (t *tracer) appendProbe(out []byte, keep bool) []byte {
 		t.prepared, out = unsurveyed, append(out, parseProbe[t.method()]...)
 	}
 	out = append(out, bindProbe...)
-	copy(out[len(out)-2-len(t.token):], t.nextToken())
+	copy(out[len(out)-2-len(t.token):], t.nextToken()) // only the count of result formats follows the token
 	out = append(append(out, executeProbe...), closeProbePortal...)
 	if !keep {
 		out = append(out, closeProbe...)

@@ -10,6 +10,11 @@ import (
 	"strings"
 )
 
+// Adds a "probe" to a simple query. That is a statement of the gateway's by which the commit can be found in the WAL if
+// the server is lost: it returns the XID, or writes a "marker" with the XID and a random token. An autocommit query
+// commits at the end of its string, so the probe has to be part of that string. It must neither be swallowed by an open
+// comment or literal, nor change the error of an incomplete statement.
+
 // flushSQL fills the server's send buffer. A query string has no other silent way to send its results before its commit.
 // repeat makes a call for each copy, so a longer text is cheaper.
 const flushSQL = ";SELECT pg_catalog.repeat('flush the result', 512)"
@@ -78,7 +83,7 @@ func (end queryEnd) restoreError(m message) []byte {
 		return m.all
 	}
 	body := bytes.Replace(m.body, []byte(ours), []byte(alone), 1)
-	if end == endsInLineComment {
+	if end == endsInLineComment { // the position counts the newline that was added
 		body = bytes.Replace(body, []byte("\x00P"+strconv.Itoa(position)), []byte("\x00P"+strconv.Itoa(position-1)), 1)
 	}
 	return encode('E', body)

@@ -8,8 +8,11 @@ import (
 	"unicode/utf8"
 )
 
-// Code can read the text of the statement that runs it, and store it as an audit trigger does. A probe must not be part of
-// that text then (PROTOCOL 17.7).
+// The gateway adds a statement of its own to writes, a "probe", by which it can find their commits after a failover. In
+// a simple query it is appended to the client's string. In the extended protocol a "label" follows it: a comment with
+// the client's SQL, for pg_stat_activity. But code can read the text of the statement that runs it, and store it as an
+// audit trigger does. A probe must not be part of that text then (PROTOCOL 17.7). This file finds such code. "Hazards"
+// are flags for what a function may do, and the "catalog" has them for a whole database.
 
 // readsText are the hazards of such code.
 const readsText = readsQueryString | readsActivity

@@ -8,6 +8,17 @@ import (
 	"strings"
 )
 
+// An unanswered autocommit query may have written and committed, since even a SELECT can. Most only read, and their
+// clients should get a result instead of an error. So after the loss of the server:
+//
+//  1. The next server gets a "proof": an EXPLAIN of the query, whose plan shows whether it can write.
+//  2. If it cannot, it is sent again. That happens in a read-only transaction, because a function may write although it
+//     is declared not to.
+//  3. The client gets the responses, with a ReadyForQuery that hides the gateway's transaction.
+//
+// A "batch" is the client's messages up to a Sync or a simple Query (Q). P is Parse, B Bind, E Execute and F
+// FunctionCall.
+
 // readName names the query in the proof that it only reads (PROTOCOL 16.21). Postgres inlines a WITH query unless it writes,
 // locks rows or calls a volatile function, also in a view or a policy. Otherwise the plan has it as a CTE.
 const readName = "pgquorum_read"
@@ -117,6 +128,7 @@ func (s *Session) ReadChecked(onlyReads bool) Verdict {
 	bt, crashed := s.batches[0], s.reread == rereadBarred
 	s.reread = noReread
 	onlyReads = onlyReads && !s.routines.has(actsOutside) // a read-only transaction does not stop that
+	// Only if no function can have written unseen is the first run certain to have had no effect.
 	bt.onlyReads = onlyReads && !s.routines.has(hidesWrite)
 	if !onlyReads || crashed || bt.answered || bt.noRetry {
 		return s.decideBatches(crashed, nil)

@@ -4,8 +4,10 @@ package pgsession
 
 import "slices"
 
-// Npgsql's pool sends its reset together with the next statement. An autocommit write waits for the reset's answer, so that
-// it is the only outstanding batch and gets a probe (PROTOCOL 17.7).
+// A connection pool "resets" a session for its next user, as with DISCARD ALL. Npgsql's pool sends that together with
+// the next statement. But the gateway adds its "probe", the statement by which it can find a commit after a failover,
+// only to a request that is the only unanswered one. So an autocommit write waits for the reset's answer
+// (PROTOCOL 17.7).
 
 // CutReset splits a client's messages after a leading query that may be a pool's reset. Otherwise rest is empty.
 func CutReset(b []byte) (first, rest []byte) {

@@ -9,6 +9,18 @@ import (
 	"github.com/pgquorum/pgquorum/internal/committrace"
 )
 
+// Answers a commit whose server was lost, once the next primary has searched its WAL for the transaction. The "trace"
+// says what to search for: the XID, or the token of a "marker". That is a WAL message which the "probe" has written, a
+// statement that the gateway had added to the transaction.
+//
+//   - If it has committed, the client gets the responses that it still lacks. They are those that had arrived early and
+//     were held, or are made up if only one result is possible. Otherwise the client gets 08Q01: committed, but the
+//     result is lost.
+//   - If not, it counts as rolled back, unless it may have had effects that leave no commit record.
+//
+// A "batch" is the client's messages up to a Sync or a simple Query. The "catalog" tells what the database's functions
+// may do.
+
 // resultLostError is in the class of 08007, so that a client which does not know it does not take it for a rollback.
 func resultLostError(severity string) []byte {
 	return encodeError(severity, "08Q01", "this change is committed, but its result was lost with the server: do not run it again")
@@ -71,6 +83,7 @@ func (s *Session) Committed(c *Catalog) []byte {
 	case c != nil && s.reportsOneRow(bt):
 		rest = s.completeWith("INSERT 0 1")
 	case bt.verbs.results && (p.ahead > 0 || commitLacksResults):
+		// An error would be tracked as a rollback of the settings, and a script would go on after it.
 		if s.changesSettings() || s.runsScript() {
 			s.phase = sessionEnded
 			return resultLostError("FATAL")
@@ -93,6 +106,7 @@ func (s *Session) Committed(c *Catalog) []byte {
 func (s *Session) NotCommitted(f committrace.Finding, c *Catalog) bool {
 	s.UseCatalog(c)
 	bt, hasXID := s.batches[0], f.Marked || s.trace.tx.hasXID
+	// A transaction that is not known to have an XID may have succeeded unseen, as by only notifying.
 	if s.routines.has(actsOutside) || (!hasXID && (s.routines.has(actsWithoutXID) || s.pinReason() != "")) {
 		return false
 	}

@@ -11,6 +11,17 @@ import (
 	"strings"
 )
 
+// Makes a client's session again on the next server, before the client gets to use it. It sends, in this order:
+//
+//  1. the committed settings, and the named prepared statements;
+//  2. LISTEN, if the session listens and can have missed no notification;
+//  3. the unnamed statement, and the transaction that the client believes to be in. That is a BEGIN if it has seen no
+//     data yet. If it was told that its transaction has failed, one is begun and made to fail, so that its ROLLBACK
+//     works as usual.
+//
+// The client sees none of the responses. Letters are message types: from the server, E is ErrorResponse, Z
+// ReadyForQuery, A NotificationResponse and S ParameterStatus, and t, T and n answer a Describe (D).
+
 // RestoreSteps returns the messages that recreate the session on a new server. One ReadyForQuery answers each step. If fails
 // is true the last step may fail, as it must to recreate a failed transaction.
 func (s *Session) RestoreSteps() (steps [][]byte, fails bool) {
@@ -23,7 +34,9 @@ func (s *Session) finalSteps() (steps [][]byte, fails bool) {
 	if s.MovesListener() {
 		steps = append(steps, encodeQuery("LISTEN "+strings.Join(s.listener.channels, "; LISTEN ")))
 	}
-	if s.txStatus == txFailed { // not with a simple query, which would destroy the unnamed statement
+	// The transaction fails by a Describe of a portal that does not exist. A simple query would destroy the unnamed
+	// statement.
+	if s.txStatus == txFailed {
 		return append(steps, encodeQuery("BEGIN"), slices.Concat(s.unnamed.message, encode('D', []byte("Pthe_primary_has_ended\x00")), encode('S', nil))), true
 	}
 	if s.unnamed.message != nil { // some drivers prepare in one round trip and execute in the next
@@ -50,7 +63,9 @@ func (s *Session) stateSteps() (steps [][]byte) {
 	return append(steps, encodeStatements(s.prepared, context))
 }
 
-// encodeStatements returns a step that prepares statements on a server with this parseContext.
+// encodeStatements returns a step that prepares statements, each under the settings by which its text was first read,
+// such as DateStyle. context is the server's present parseContext. Statements whose types the client knows are also
+// described.
 func encodeStatements(all []preparedStatement, context string) (parses []byte) {
 	for _, p := range all {
 		if p.context != context {

@@ -9,6 +9,15 @@ import (
 	"sync"
 )
 
+// Reads the code of a function or procedure (routine) for what it may do to the session that calls it. The main
+// question is whether it leaves state, such as a setting or a temporary table, which a session would lack on the next
+// server. An "inspection", the gateway's own query for a session's state, finds most of that. State that it cannot find
+// "pins" the session, which then ends with its server.
+//
+// The code is not parsed, but searched for words and patterns, and what is unclear counts as the worse case. A "probe"
+// is a statement that the gateway adds to a write, and its "label" a comment with the client's SQL, for
+// pg_stat_activity.
+
 // hazard is a set of things that a routine may do, and that the text of its call does not show.
 type hazard uint16
 
@@ -55,7 +64,9 @@ func (e *routineEffects) merge(other routineEffects) (changed bool) {
 	return e.hazards != hazards || len(e.settings) != settings
 }
 
-// addSetting records a change of a setting for the whole session.
+// addSetting records a change of a setting for the whole session. Postgres does not list custom settings, whose names
+// have a dot, so an inspection has to ask for each by its name. One whose name is incomplete or computed cannot be
+// found.
 func (e *routineEffects) addSetting(name string) {
 	e.hazards |= leavesState
 	switch {
@@ -120,7 +131,7 @@ func (e *routineEffects) readBody(code string, depth int) {
 			continue
 		}
 		dynamic = e.readStatement(m) || dynamic
-		if !slices.Contains(words(m.text), "raise") {
+		if !slices.Contains(words(m.text), "raise") { // the text of a message is no code
 			literals = append(literals, unquoteAll(m)...)
 		}
 	}
@@ -131,6 +142,8 @@ func (e *routineEffects) readBody(code string, depth int) {
 
 // readDynamic reads the literals from which dynamic SQL may be put together.
 func (e *routineEffects) readDynamic(literals []string, depth int) {
+	// ownCommand: some literal begins a statement. awaitsSet: an UPDATE or ALTER has begun, and its SET has yet to
+	// come.
 	ownCommand, awaitsSet := false, false
 	for _, text := range literals {
 		w := words(text)

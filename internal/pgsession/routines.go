@@ -8,6 +8,14 @@ import (
 	"slices"
 )
 
+// A function or procedure (routine) may leave state in a session, or act where no rollback undoes it. The "catalog"
+// knows which routines of a database do, as flags called "hazards". This file collects the names that one session may
+// have called, and looks them up in every catalog that it is given: a routine may be created just before its call, or
+// dropped after it.
+//
+// A session that may have such state is "pinned", and ends with its server, unless an "inspection" has followed its
+// last statement. That is the gateway's own query for the session's state.
+
 const (
 	maxCalls     = 512   // names that a session remembers, besides those of routines
 	firstUserOID = 16384 // FirstNormalObjectId
@@ -42,6 +50,7 @@ func (s *Session) trackCalls(m message) {
 		u.scanner = callScanner{}
 		s.TrackFrontendPart(m.body)
 	}
+	// A FunctionCall message has an OID and no name, so it may call any routine of the user's.
 	if m.kind == 'F' && len(m.body) >= 4 && binary.BigEndian.Uint32(m.body) >= firstUserOID {
 		u.anyName = true
 	}
@@ -61,6 +70,8 @@ func (s *Session) trackCall(h nameHash) {
 	}
 }
 
+// addName remembers a name. When there are too many, it forgets those that are no routines. Without a catalog it cannot
+// tell, and from then on the session may have called anything.
 func (u *routineUse) addName(h nameHash) {
 	if name := lastingByHash()[h]; name != "" {
 		u.merge(routineEffects{hazards: actsOutside, outsider: name})
@@ -98,6 +109,7 @@ func (s *Session) UseCatalog(c *Catalog) {
 	}
 }
 
+// judgeCalls adds what the session's statements may have done according to its present catalog.
 func (s *Session) judgeCalls() {
 	u := &s.routines
 	if u.catalog == nil || !u.ran {

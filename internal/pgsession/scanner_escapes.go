@@ -6,6 +6,8 @@ import "strings"
 
 // Whether \' ends a literal depends on the literal's kind, standard_conforming_strings and the encoding. But a wrong guess
 // nearly always leaves a literal unterminated or a backslash outside one, and Postgres runs nothing of such a string.
+// So to split a query string into statements, both meanings of each such "doubtful" quote are tried. If exactly one
+// "reading" of the whole string is valid, it is the only one that Postgres can run.
 
 // maxEscapedQuotes bounds the recursion of quoteSearch.
 const maxEscapedQuotes = 4096

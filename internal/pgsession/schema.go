@@ -4,6 +4,11 @@ package pgsession
 
 import "slices"
 
+// The gateway adds a "probe" to writes: a statement by which it can find their commits after a failover. Whether that
+// is harmless depends on the database, where an audit trigger, for example, could store the probe's text. The "catalog"
+// is the gateway's summary of the database's code. This file finds the statements that may outdate it in that respect.
+// From such a statement until the end of its transaction, the catalog is not relied on for probes.
+
 // schemaWatch is whether a session's catalog can decide about probes (PROTOCOL 17.7). Everything else that a catalog decides can
 // wait for one that is read afterwards, but a probe that was stored stays.
 type schemaWatch struct {

@@ -15,6 +15,10 @@ import (
 	"strings"
 )
 
+// Both sides of SCRAM-SHA-256 (RFC 5802), so that a gateway can log in for a client without knowing its password. The
+// client's proof is its ClientKey, masked with a value that follows from the verifier. So the gateway, as the client's
+// server, learns that key. As a client of Postgres, it can then make a proof for any later challenge.
+
 // The SASL mechanisms that the gateway can repeat.
 const (
 	Scram     = "SCRAM-SHA-256"

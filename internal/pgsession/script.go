@@ -8,6 +8,10 @@ import (
 	"strings"
 )
 
+// After a failover a driver gets an error for its lost transaction, and stays connected. A script must not: it would go
+// on with its next statement, and apply the rest without what was lost. So the gateway guesses whether a client runs
+// one, and disconnects such a client instead.
+
 // scriptTools continue with the next statement after an error, but not after losing the connection (PROTOCOL 16.18).
 var scriptTools = []string{"psql", "pg_restore"}
 

@@ -4,14 +4,16 @@ package pgsession
 
 import "bytes"
 
-// The values of currval and lastval cannot move, but pin nothing: on a new server each is either right or undefined
-// (PROTOCOL 16.13).
+// The values of currval and lastval cannot be carried to another server. That need not keep a session from being
+// resumed: there each is either right, after another nextval, or undefined, which is an error (PROTOCOL 16.13).
 
 const msgLostSequence = "the primary has changed, and this session has lost its currval and lastval"
 
 // endForSequence ends a resumed session that misses such a value, since its client might go on after a mere error. It
 // returns what the client gets in place of the server's error, or nil.
 func (s *Session) endForSequence(m message) []byte {
+	// It must have lost a server before, and the error must be object_not_in_prerequisite_state from one of those
+	// functions.
 	if s.commits.server == 0 || errorField(m.body, 'C') != "55000" {
 		return nil
 	}

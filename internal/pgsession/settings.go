@@ -8,9 +8,15 @@ import (
 	"unicode/utf8"
 )
 
+// Keeps the SET statements that the next server has to be sent. SET is transactional, so a change is pending until its
+// transaction commits. The gateway sees only the transaction status after each "batch": the client's messages up to a
+// Sync or a simple Query, whose "effects" are what its statements do. If that leaves open whether a change has lasted,
+// as after a rollback to a savepoint, the session is "pinned": it ends with its server, unless the gateway can ask for
+// its settings first.
+
 // recordSettings collects the settings that a batch changed. They take effect when their transaction commits.
 func (s *Session) recordSettings(bt *batch, before byte) {
-	if bt.failed && !bt.ran && len(bt.effects) == 1 {
+	if bt.failed && !bt.ran && len(bt.effects) == 1 { // its only statement has failed
 		return
 	}
 	alone := len(bt.effects) == 1 && !bt.failed // an error after a statement counts as a second one
@@ -41,6 +47,7 @@ func (s *Session) recordSettings(bt *batch, before byte) {
 	case len(s.pendingSettings) == 0:
 	case !alone && slices.ContainsFunc(bt.effects, func(e effect) bool { return e.resets == resetEverything }): // DISCARD ALL commits at once
 		s.pin(pinUncertainSetting)
+	// A transaction may have ended within the batch, and it is unknown on which side of that each change was.
 	case is(txUnknown), !alone && (is(txRollback) || ((undone || s.txStatus != txIdle) && is(txCommit))):
 		s.pin(pinUncertainSetting)
 	case s.txStatus == txIdle && !undone && !is(txRollback):
@@ -79,6 +86,7 @@ func (s *Session) commitChange(e effect) {
 	}
 }
 
+// dependsOnLexer reports whether the meaning of a statement depends on client_encoding or standard_conforming_strings.
 func dependsOnLexer(e effect) bool {
 	return strings.ContainsFunc(e.sql, func(r rune) bool { return r == '\\' || r >= utf8.RuneSelf })
 }

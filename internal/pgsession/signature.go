@@ -9,6 +9,10 @@ import (
 	"slices"
 )
 
+// Notes the types that a client is told for its prepared statements, and checks that the next server has the same. They
+// come in the responses to Describe: t is ParameterDescription, T RowDescription, and n NoData. A Describe names a
+// statement (S) or a portal. The lowest bit of each checksum is set, so that none is zero.
+
 // statementSignature holds checksums of the types that a client was told for a prepared statement; zero means not told.
 // Drivers cache these types to encode and decode values. Postgres keeps them fixed when a table changes, but the next
 // server prepares the statement again (PROTOCOL 16.13).

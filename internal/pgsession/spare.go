@@ -13,6 +13,11 @@ import (
 	"strings"
 )
 
+// Opens a "spare": a session's second connection, which logs in at a standby so that no login is needed after its
+// promotion. A fresh backend is slow until it has loaded its caches. So the spare gets a "rehearsal" of the session's
+// settings and prepared statements, and of the gateway's own SQL for finding commits. It then discards all that, and
+// stays idle.
+
 // spareSQL returns the client's port as the server sees it, and how many connections are left for ordinary roles. It
 // stays in pg_stat_activity.
 const spareSQL = `/* pgquorum_spare */ SET LOCAL search_path = pg_catalog; SELECT inet_client_port(),

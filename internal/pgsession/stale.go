@@ -7,6 +7,18 @@ import (
 	"slices"
 )
 
+// A session's prepared statements are prepared again on the next server. One may be "stale" there: its table was
+// dropped or changed since, so it fails to parse, or has other columns than the client was told. Postgres would fail
+// only its next use, so that must not end the session:
+//
+//  1. The server gets a placeholder under the statement's name.
+//  2. When the client uses it, the gateway first sends a message that fails, so that the server discards what follows
+//     as after any error. The client gets Postgres' own error for a changed statement instead.
+//  3. If it had only failed to parse, and nothing else is unanswered, it is parsed again in place of step 2.
+//
+// Letters are message types: P is Parse, B Bind, D Describe, E ErrorResponse, 1 ParseComplete and 3 CloseComplete, and
+// t, T and n answer a Describe.
+
 // staleness is why the current server has a placeholder under a statement's name (PROTOCOL 16.13). That lets the client
 // close or deallocate it as usual.
 type staleness uint8

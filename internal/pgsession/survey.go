@@ -9,6 +9,16 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
 )
 
+// To find a commit in the WAL after the loss of its server, the gateway adds a statement to each transaction that
+// writes: a "probe". That either returns the XID, or writes a "marker", a WAL message with the XID and a random token.
+// A "survey" is the query that comes first, outside the client's transaction, which a failing probe would abort. It
+// finds out:
+//
+//   - whether the probe's functions may be called;
+//   - whether logical decoding is possible, whose consumers would get the markers;
+//   - the timeline and the flushed LSN, from which the search would begin. A session that writes repeats the survey, to
+//     keep that search short.
+
 // surveySQL finds out whether every role may run a probe, and from where its WAL would be searched (PROTOCOL 17.6). The OIDs
 // are those of the probes' functions, of which one has changed its signature. A spare rehearses it on a standby.
 const surveySQL = `SELECT pg_catalog.has_function_privilege('public', 3330, 'execute') AND pg_catalog.has_function_privilege('public', 5060, 'execute')
@@ -23,10 +33,10 @@ WHERE NOT pg_catalog.pg_is_in_recovery()`
 type traceMethod uint8
 
 const (
-	unsurveyed traceMethod = iota
-	untraceable
-	byXID
-	byMarker
+	unsurveyed  traceMethod = iota
+	untraceable             // the survey has failed, or no probe may run
+	byXID                   // the probe's response has to arrive before the server is lost
+	byMarker                // no response is needed
 )
 
 // survey is the result of surveySQL. It comes from the session's own backend, and so from the same run of the server.
@@ -44,7 +54,7 @@ func parseSurvey(x exchange, decodable bool) survey {
 	}
 	r := x.rows[0]
 	version, err1 := strconv.Atoi(r[3])
-	timeline, err2 := strconv.ParseUint(r[4][:min(8, len(r[4]))], 16, 32)
+	timeline, err2 := strconv.ParseUint(r[4][:min(8, len(r[4]))], 16, 32) // a WAL file's name begins with it
 	flushed, err3 := cluster.ParseLSN(r[5])
 	if r[0] != "t" || err1 != nil || err2 != nil || err3 != nil {
 		return survey{method: untraceable}

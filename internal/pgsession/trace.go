@@ -12,11 +12,23 @@ import (
 	"github.com/pgquorum/pgquorum/internal/committrace"
 )
 
+// If a server is lost before it answers a commit, only the next primary's WAL can tell whether that has succeeded. So
+// the gateway adds a statement of its own to each transaction that writes, a "probe", of one of two kinds:
+//
+//   - byMarker: just before the commit, it writes a "marker", a WAL message with the XID and a random token of the
+//     gateway's. The token finds the transaction even if no response ever arrives.
+//   - byXID: it only returns the XID, which has to reach the gateway before the commit. In a transaction block it
+//     therefore follows the first write.
+//
+// The "survey", an earlier query, says which kind the server allows. This file decides where a probe goes in a "batch":
+// the client's messages up to a Sync (S) or a simple Query (Q); B is Bind and E Execute. It adds none where the client
+// could notice it, and that commit stays in doubt. probe.go removes the responses.
+
 // tracer makes a session's transactions findable in the WAL, by adding a probe to each one that writes (PROTOCOL 17.7).
 type tracer struct {
-	decodable bool // see AllowDecodableMarkers
-	writer    bool // the session has written
-	token     [committrace.TokenBytes]byte
+	decodable bool                         // see AllowDecodableMarkers
+	writer    bool                         // the session has written
+	token     [committrace.TokenBytes]byte // of the latest probe
 
 	survey   survey
 	prepared traceMethod // whose probe the server surely has as a prepared statement
@@ -44,10 +56,10 @@ func (t *tracer) method() traceMethod {
 type commitTrace uint8
 
 const (
-	untraced commitTrace = iota
-	tracedCommit
-	tracedAutocommit
-	provedRolledBack
+	untraced         commitTrace = iota
+	tracedCommit                 // it ends with the COMMIT of a transaction that has a probe
+	tracedAutocommit             // it commits by itself, and has a probe
+	provedRolledBack             // the next primary's WAL lacks its commit
 )
 
 func (t *tracer) serverLost() {
@@ -60,6 +72,7 @@ func (t *tracer) finishBatch(bt *batch, status byte) {
 	if status == txIdle || slices.ContainsFunc(bt.effects, func(e effect) bool { return e.kind > txBegin }) {
 		t.tx = tracedTransaction{writes: t.tx.writes && status != txIdle}
 	}
+	// Such a statement may have deallocated the probe.
 	if slices.ContainsFunc(bt.effects, func(e effect) bool { return e.resets != resetNothing || e.pins != "" }) {
 		t.prepared = unsurveyed
 	}
@@ -104,6 +117,7 @@ func (s *Session) probeCommit(bt *batch, b []byte) []byte {
 	if countMessages(b[end:], extendedTypes) > 0 { // they would run although the client is told of an error before them
 		return nil
 	}
+	// The XID is known, so a lone COMMIT needs no probe, except to bring the LSN for the search up to date.
 	if t.tx.xid != 0 && !bt.verbs.results {
 		bt.trace = tracedCommit
 		if !t.survey.expired {
@@ -128,7 +142,7 @@ func (s *Session) probeCommit(bt *batch, b []byte) []byte {
 	}
 	t.probe.left = countMessages(out[at:], extendedTypes+readyTypes)
 	out = append(out, b[at:commit]...)
-	if bt.verbs.results {
+	if bt.verbs.results { // the earlier statements' results are to arrive before the commit
 		out = append(out, flushMessage...)
 	}
 	return append(out, b[commit:]...)
@@ -237,6 +251,7 @@ const (
 	markerProbeTail = ", pg_catalog.xid8send(pg_catalog.pg_current_xact_id_if_assigned())))" // follows the token
 )
 
+// nextToken returns a token that no other transaction has: it is random for the session, and counts its probes.
 func (t *tracer) nextToken() []byte {
 	if t.token == [committrace.TokenBytes]byte{} {
 		_, _ = rand.Read(t.token[:])
