@@ -13,6 +13,10 @@ import (
 	"time"
 )
 
+// Backups go to an S3 bucket or to a directory, and the code above this package does not know which. Both implement
+// Bucket with the same guarantees: an object appears whole or not at all, and a failure never looks like a missing
+// object, which a restore would take for the end of the WAL. Open wraps either in a layer that encrypts with age.
+
 // Info is the metadata of an object.
 type Info struct {
 	Key      string

@@ -16,6 +16,10 @@ import (
 	"time"
 )
 
+// A directory must behave like an object store, although several nodes write to it and any may crash. So an object is
+// written and fsynced under a temporary name, and then gets its own: by a rename, or by a hard link if it must not
+// replace another. Files have no metadata header, so its checksum goes into a hidden file beside it.
+//
 // The file system must rename atomically, honour fsync and preserve modification times, as NFS and CIFS do. Without
 // hard links, two concurrent writers of one new key may both succeed.
 

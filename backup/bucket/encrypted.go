@@ -14,6 +14,10 @@ import (
 	"filippo.io/age"
 )
 
+// Encryption is a layer around any Bucket. Objects that the caller marks as private are encrypted on this machine, in
+// the format of the age tool. A reader must be able to tell three failures apart, since each has its own remedy: the
+// store has failed, the key is missing, or the object is corrupt.
+
 // ageMagic begins every age file. An object is recognised by it and keeps its name, so a bucket may hold objects from
 // before and after encryption was turned on.
 const ageMagic = "age-encryption.org/"
@@ -28,7 +32,7 @@ var (
 type keyring struct {
 	recipient  age.Recipient
 	identities []age.Identity
-	ids        []string
+	ids        []string // the last characters of each public key, which name it in messages and metadata
 }
 
 // CheckKeys validates Credentials.AgeKeys. Its error quotes none of them.
@@ -119,7 +123,7 @@ func (e encrypted) Put(ctx context.Context, key string, r io.Reader, o Options) 
 		if r, err = age.EncryptReader(r, e.recipient); err != nil {
 			return fmt.Errorf("encrypt %s: %w", key, err)
 		}
-		o.Size = 0
+		o.Size = 0 // encryption changes the length
 	}
 	if o.Confirm {
 		return putConfirmed(ctx, e.Bucket, key, r, o)
@@ -143,7 +147,7 @@ type decrypter struct {
 
 	plain     io.Reader // nil before the first Read
 	storedErr error     // of the bucket, as opposed to the content
-	err       error
+	err       error     // the first error, which every later Read repeats
 }
 
 type readFunc func([]byte) (int, error)

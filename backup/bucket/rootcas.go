@@ -17,6 +17,7 @@ func rootCAs(system *x509.CertPool) *x509.CertPool {
 		if err != nil {
 			continue
 		}
+		// A pool cannot be searched. If adding a certificate leaves it equal, it had that one already.
 		with := system.Clone()
 		with.AddCert(certificate)
 		if with.Equal(system) {

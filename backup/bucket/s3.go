@@ -27,7 +27,7 @@ type s3Bucket struct {
 	minPartSize    int64
 	buffers        sync.Pool                 // part buffers for Put
 	noConditionals atomic.Bool               // the server rejects If-None-Match
-	heldTooLongAt  atomic.Pointer[time.Time] // see holdLimit
+	heldTooLongAt  atomic.Pointer[time.Time] // when an upload last gave up waiting for an earlier one
 
 	mu        sync.Mutex
 	region    string      // as configured, or as the server has named it
@@ -111,7 +111,8 @@ func (s *s3Bucket) List(ctx context.Context, prefix string) ([]Info, error) {
 	if err != nil {
 		return nil, s.wrapError("list", cmp.Or(prefix, "all"), err)
 	}
-	out = slices.DeleteFunc(out, func(o Info) bool { return checkKey(o.Key) != nil }) // intents, or the folder markers of web consoles
+	// Invalid keys are the hidden objects by which writers exclude each other, or the folder markers of web consoles.
+	out = slices.DeleteFunc(out, func(o Info) bool { return checkKey(o.Key) != nil })
 	slices.SortFunc(out, func(a, b Info) int { return strings.Compare(a.Key, b.Key) })
 	return out, nil
 }

@@ -15,6 +15,10 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 )
 
+// minio-go signs and encodes the requests, but its own retries, region lookup and choice of endpoint do not suit every
+// S3-compatible server. So they are turned off, and every operation runs through s3Bucket.do. That makes one attempt at
+// a time, follows the region that an error names, and repeats what may be a passing failure.
+
 // retryDelays are the waits between the attempts of one request. Callers retry too, but must restart the whole object.
 var retryDelays = []time.Duration{200 * time.Millisecond, time.Second, 5 * time.Second}
 
@@ -127,7 +131,7 @@ func (s *s3Bucket) do(ctx context.Context, op string, call func(context.Context,
 				return nil
 			}
 			err = s.translateError(op, a, err)
-			if a.progressed {
+			if a.progressed { // as a listing does that has received further pages
 				try = 0
 			}
 		}

@@ -22,6 +22,11 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
+// An S3 error decides three things: whether an object is really missing, whether a retry can help, and what the
+// operator should change. minio-go's errors do not suffice for that, since it guesses a code when a proxy or another
+// kind of server has answered. So they are corrected here by what the attempt, one try of a request, has seen on the
+// wire.
+
 var (
 	errNotS3     = errors.New("the response is not that of an S3 server: check endpoint= in the address")
 	errListStuck = errors.New("the listing is truncated and does not advance: try &list=1 or &list=2 in the address")

@@ -12,9 +12,15 @@ import (
 	"time"
 )
 
-// Some servers accept If-None-Match and overwrite anyway, as Ceph does in a bucket with versions. So a writer stores an
-// intent, lists the intents for its key, and writes only if all are for the same checksum. Of two writers, at least one
-// sees the other's intent, or else its object (PROTOCOL 19.4).
+// An archived WAL segment must never be replaced by other content, even if two clusters write to the bucket at once.
+// But some servers accept If-None-Match and overwrite anyway, as Ceph does in a bucket with versions. So a writer:
+//
+//  1. stores an intent, a small hidden object whose name has the key and a hash of the checksum;
+//  2. lists the intents for that key, and then checks that the object is still absent;
+//  3. writes only if all intents are for the same checksum, and then deletes them.
+//
+// Of two writers, at least one sees the other's intent, or else its object (PROTOCOL 19.4). An intent for other content
+// is called a rival.
 
 // intentFolder begins with a dot, so List leaves it out and no key collides with it.
 const intentFolder = ".intents/"
@@ -71,7 +77,7 @@ func (in *intents) acquire(ctx context.Context, key string) ([]string, error) {
 		if err != nil || (rival == "" && in.own != "") {
 			return same, err
 		}
-		if announce = rival == ""; announce {
+		if announce = rival == ""; announce { // this writer had given way, and the rival has gone
 			continue
 		}
 		if time.Since(began) > rivalTimeout {

@@ -21,6 +21,11 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
+// Put takes a stream whose length may be unknown, and that can be read only once. So it is buffered in parts, each of
+// which can be hashed and sent again. An object that fits into one part takes one PutObject, and any other a multipart
+// upload. Either way one last request, the commit, makes it visible. Two options act there: Once forbids replacing an
+// object, and a Turn holds the commit back until the objects before it exist.
+
 const (
 	sumHeader    = "X-Amz-Meta-Sum"
 	writerHeader = "X-Amz-Meta-Writer" // a random ID, by which a Put recognises its own object after a lost response
@@ -231,7 +236,7 @@ func (s *s3Bucket) putMultipart(ctx context.Context, u upload, in *partReader, b
 func (s *s3Bucket) putParts(ctx context.Context, name, id string, in *partReader, first []byte) ([]minio.CompletePart, error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	free := make(chan []byte, partsAtOnce)
+	free := make(chan []byte, partsAtOnce) // buffers that no upload uses; waiting for one limits the uploads
 	var uploads sync.WaitGroup
 	var results []*minio.CompletePart
 	start := func(payload []byte) {

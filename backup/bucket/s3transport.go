@@ -19,6 +19,10 @@ import (
 	"github.com/minio/minio-go/v7/pkg/signer"
 )
 
+// This is the HTTP layer below minio-go. It corrects what that library cannot be configured to do, and records what it
+// hides from its caller, such as the real status code. Its timeouts count from the last progress, because a large
+// object on a slow link may take any time.
+
 // stallTimeout is how long a connection may make no progress. A slow one that does is never timed out.
 const stallTimeout = 30 * time.Second
 

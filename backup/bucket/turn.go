@@ -11,6 +11,9 @@ import (
 	"time"
 )
 
+// WAL segments are uploaded in parallel for speed, but must appear in order: after a crash, a later segment without an
+// earlier one would be a gap. So each upload does most of its work at once, and waits only with its last step.
+
 // Turn is a place in a sequence of concurrent Puts, whose objects appear in that order. A nil Turn waits for nothing.
 // The caller must cancel the later Puts if one fails.
 type Turn struct {
