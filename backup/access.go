@@ -15,8 +15,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Any node may be the next primary, or the last one left to restore on, and each has its own mount, credentials and keys. So each
-// proves that it can use the writer's repository (PROTOCOL 19.25).
+// Only the primary writes WAL to the repository, the cluster's folder in the bucket. But any node may be the next
+// primary, or the last one left to restore on, and each has its own mount, credentials and keys. So each node proves
+// that it could use the repository (PROTOCOL 19.25):
+//
+//  1. A standby lists it, and must find the WAL that the primary has reported as sent. A directory that is not shared,
+//     or an old copy of the bucket, fails here. It also tries its keys on what is stored.
+//  2. Only then does it write a small object. The primary begins with this step, since it lists regularly anyway.
 
 const (
 	accessInterval = time.Hour // requests cost money
@@ -28,8 +33,8 @@ const (
 type accessCause struct {
 	key             shipperKey
 	writes          string // the primary's destination
-	asked           int
-	since, lastBase int64
+	asked           int    // the number of base backups that operators have requested
+	since, lastBase int64  // the start of the recovery window, and the time of the newest base backup
 }
 
 // accessCheck is a node's state between its checks.
@@ -39,7 +44,7 @@ type accessCheck struct {
 	dueAt    time.Time
 	failures int // in a row
 
-	metadata map[objectVersion]json.RawMessage
+	metadata map[objectVersion]json.RawMessage // from the last listing, so that unchanged objects are not read again
 	keys     keyCheck
 }
 
@@ -48,7 +53,8 @@ func (c *accessCheck) run(ctx context.Context) {
 		state, changed := c.a.currentState()
 		told := state.Told
 		cause := accessCause{state.shipperKey(), told.Writes, told.Asked, told.Since, cmp.Or(told.Last, &cluster.BaseBackup{}).At}
-		// Otherwise the primary reports why not, and the repository may be another cluster's.
+		// Nothing is checked unless the primary archives. If it does not, it reports the reason itself, and the
+		// repository may be another cluster's.
 		archiving := told.Writes != "" && told.Sent != 0 && told.Blocked == ""
 		takesPart := state.Follows || c.a.writerFor(state) != nil
 		if due := cause != c.cause || !time.Now().Before(c.dueAt); due && archiving && takesPart {
@@ -105,7 +111,7 @@ func (c *accessCheck) check(ctx context.Context, state ClusterState) error {
 
 // read returns the writer's repository, once this node has found the newest WAL there, and has tried its keys.
 func (c *accessCheck) read(ctx context.Context, state ClusterState) (*Repository, error) {
-	if probe := c.a.writerFor(state); probe != nil { // its audits do that
+	if probe := c.a.writerFor(state); probe != nil { // the primary's own audits list and try the keys
 		return probe.repo, nil
 	}
 	facts, err := c.a.repositoryFacts(state)
@@ -122,7 +128,9 @@ func (c *accessCheck) read(ctx context.Context, state ClusterState) (*Repository
 	}
 	bases, errBases := l.baseBackups(ctx)
 	key, _, errKey := readListed[keyRecord](ctx, l, repo.key(keyFile))
-	now, _ := c.a.currentState() // the listing may have outlasted a token
+	// The primary keeps replacing a random token in the repository, and the cluster remembers the last few. An unknown
+	// one means that this node sees another repository. The state is read again, since the listing may have taken long.
+	now, _ := c.a.currentState()
 	_, errClaim := repo.checkClaim(ctx, now)
 	if err := cmp.Or(errBases, errKey, errClaim); err != nil && !errors.Is(err, errForeignWriter) {
 		return nil, err

@@ -19,6 +19,14 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// Every data node runs an Archiver. PID 1 tells it the cluster's state, and it reports a status back. In between,
+// independent loops share that state under one mutex, so that one which waits for the bucket holds up no other.
+//
+// A cluster's backups are a folder in the bucket, its repository. A copy of the cluster's volumes would write to the
+// same folder. So a primary first probes: it posts a question there, and becomes the writer if no other primary
+// objects. The writer uploads the WAL, assigns base backups to nodes, and audits: it lists the repository to find out
+// what could really be restored. In a takeover, an operator has the cluster begin another folder.
+
 // Setup is the static configuration of an Archiver.
 type Setup struct {
 	Address     string
@@ -50,30 +58,30 @@ type Archiver struct {
 
 	mu           sync.Mutex
 	state        ClusterState
-	changed      chan struct{} // closed when state changes, or one loop has work for another
-	lastPrimary  ClusterState  // the last state in which this node was the primary
-	writer       activeWriter
+	changed      chan struct{}   // closed when state changes, or one loop has work for another
+	lastPrimary  ClusterState    // the last state in which this node was the primary
+	writer       activeWriter    // counts only while its key is that of the current state
 	pendingProbe activeWriter    // the probe that was pending when the work loops ended
 	status       cluster.Archive // the current archive status
 	published    cluster.Archive // the status last passed to Tell
 	caughtUpAt   time.Time       // the archive has all WAL from before this time
 	folder       string          // the takeover folder that status describes
-	shipped      shipped
-	auditWanted  bool
-	reship       atomic.Bool // an audit has found something for the shipper to store again
-	evidence     evidence
+	shipped      shipped         // what the next audit must find in the bucket
+	auditWanted  bool            // the next audit is not to wait for its usual time
+	reship       atomic.Bool     // an audit has found something for the shipper to store again
+	evidence     evidence        // how recent the last audit and the last answer of the bucket are
 	problems     problems
 }
 
 // Serve archives WAL and takes base backups until ctx ends.
 func (a *Archiver) Serve(ctx context.Context) {
-	_ = os.RemoveAll(a.TrialDir)
+	_ = os.RemoveAll(a.TrialDir) // a killed process may have left a restore test
 	a.inspectVolume()
 	a.updateStatus(func(out *cluster.Archive, _ *problems) { out.Key = cmp.Or(currentKey(a.Bucket), noKey) })
 	var all sync.WaitGroup
-	all.Go(func() { a.runShipper(ctx) })
-	all.Go(func() { a.runScheduler(ctx) })
-	all.Go(func() { a.runBaseBackups(ctx) })
+	all.Go(func() { a.runShipper(ctx) })     // probes, and uploads WAL
+	all.Go(func() { a.runScheduler(ctx) })   // audits, and assigns base backups
+	all.Go(func() { a.runBaseBackups(ctx) }) // takes those that are assigned to this node
 	all.Go(func() { (&accessCheck{a: a}).run(ctx) })
 	all.Go(func() { // the lag grows and the evidence ages also while the other loops are blocked on the bucket
 		for ; ctx.Err() == nil; wait(ctx, nil, pollInterval) {
@@ -81,13 +89,13 @@ func (a *Archiver) Serve(ctx context.Context) {
 			a.measureBacklog()
 		}
 	})
-	all.Go(func() {
+	all.Go(func() { // the writer objects to the probes of other primaries
 		var w probeWatch
 		for ; ctx.Err() == nil; wait(ctx, nil, probePollInterval) {
 			a.watchProbes(ctx, &w, time.Now())
 		}
 	})
-	all.Go(func() {
+	all.Go(func() { // these leave the signs by which a copy is recognized while the original is down
 		var c claimRenewal
 		for ; ctx.Err() == nil; wait(ctx, nil, pollInterval) {
 			a.adoptVolume()

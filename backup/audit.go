@@ -13,8 +13,14 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// Any object may vanish. So the writer does not report what it has stored, but what it has lately found: an audit lists the
-// repository, derives the claims from that alone, and repairs what it can (PROTOCOL 19.17).
+// Any object in the bucket may vanish, through a lifecycle rule or by mistake. So the primary that writes the backups
+// does not report what it has stored, but what it has lately found. That is an audit (PROTOCOL 19.17):
+//
+//  1. Note how far the shipper, which uploads the WAL, has come. All that must be in a later listing.
+//  2. List the repository, the cluster's folder in the bucket, and derive from that alone what can be restored.
+//  3. Store again what is lost and this node still has, and list once more.
+//
+// Whatever stays lost shortens the reported recovery window, or makes the scheduler order a base backup.
 
 const (
 	auditInterval = 15 * time.Minute
@@ -26,8 +32,8 @@ const (
 
 // shipped is what the writer's shipper has stored.
 type shipped struct {
-	sent          cluster.LSN
-	config, store uint64 // the newest versions
+	sent          cluster.LSN // the end of the archived WAL
+	config, store uint64      // the newest versions of the configuration and of the key-value store
 }
 
 // findings are the result of an audit.
@@ -38,7 +44,7 @@ type findings struct {
 	missing  string       // the first object that a restore of the newest commits lacks
 	since    time.Time    // the start of the window for point-in-time recovery; zero: there is none
 	lastTest restoreTest
-	keyUsed  keyRecord
+	keyUsed  keyRecord // the encryption key that the repository names
 
 	undecryptable undecryptable // since does not allow for it: no object is lost
 
@@ -50,6 +56,7 @@ type findings struct {
 func judge(s inventory, want shipped, config []cluster.ConfigVersion) findings {
 	f := findings{bases: s.bases, lostFile: s.lostFile, missing: s.lostFile}
 	tail, sent := s.lineage.segmentName(s.lineage.segmentNo(want.sent)), int64(uint64(want.sent)%s.lineage.segmentSize)
+	// The segment that is still being written is stored in pieces, which must reach from its start to the end of WAL.
 	_, reached, hole := s.piecesOf(tail).cover(0, sent)
 	f.lostTail = reached < sent
 	f.reship = f.lostTail || s.lostVersion(want, config)
@@ -63,6 +70,7 @@ func judge(s inventory, want shipped, config []cluster.ConfigVersion) findings {
 		f.missing = s.repo.walKey(s.lineage.segmentName(s.lineage.segmentNo(f.gap)))
 	case f.lostTail:
 		f.missing = s.repo.pieceKey(tail, cmp.Or(hole, piece{reached, sent}))
+	// A base backup of the current timeline has that history in its metadata, and needs no history file.
 	case s.lacksHistoryFile() && (newest.End.Timeline != s.lineage.Timeline || len(newest.History) == 0):
 		f.missing = s.repo.walKey(wal.HistoryName(s.lineage.Timeline))
 	default:
@@ -78,6 +86,7 @@ func (s inventory) lacksHistoryFile() bool {
 // lostVersion reports whether the newest key-value store is gone, or a configuration that the cluster still knows and that
 // has not expired.
 func (l listing) lostVersion(want shipped, config []cluster.ConfigVersion) bool {
+	// A version below the oldest stored one has expired, and is no loss.
 	lacks := func(all []storedVersion, n uint64) bool {
 		return n != 0 && (len(all) == 0 || n > all[0].version) && !slices.ContainsFunc(all, func(v storedVersion) bool { return v.version == n })
 	}
@@ -90,14 +99,14 @@ func (l listing) lostVersion(want shipped, config []cluster.ConfigVersion) bool 
 type auditor struct {
 	findings
 	repo       *Repository
-	metadata   map[objectVersion]json.RawMessage
+	metadata   map[objectVersion]json.RawMessage // from the last listing, so that unchanged objects are not read again
 	encryption encryptionCheck
 	keys       keyCheck
 	keyless    bool // a standby had no key
 
 	listedAt  time.Time // of the findings
-	firstAt   time.Time
-	dueAt     time.Time
+	firstAt   time.Time // when this primary's first audit began
+	dueAt     time.Time // of the next audit; zero: at once
 	lostAt    time.Time // when a loss was last noticed
 	listErr   error
 	repairErr error
@@ -105,12 +114,14 @@ type auditor struct {
 	withDamaged findings // the same audit, if base backups with damaged pages counted
 }
 
-// auditIfDue returns why the findings are not current.
+// auditIfDue audits if the time has come, or another loop has asked for it. It returns the error of the last audit,
+// which means that the findings are not current.
 func (a *Archiver) auditIfDue(ctx context.Context, au *auditor, state ClusterState) error {
 	a.mu.Lock()
 	want, wanted := a.shipped, a.auditWanted
 	want.sent, a.auditWanted = a.status.Sent, false
 	a.mu.Unlock()
+	// A standby without an encryption key may write plain objects, so a change in that is audited at once.
 	keyless := slices.ContainsFunc(state.Standbys, func(s StandbyInfo) bool { return s.Key == noKey })
 	if wanted || keyless != au.keyless {
 		au.dueAt, au.keyless = time.Time{}, keyless
@@ -143,6 +154,7 @@ func (a *Archiver) audit(ctx context.Context, au *auditor, state ClusterState, w
 		a.forgetWindowBefore(repo.Began)
 	}
 	a.reportForerunners(ctx, au.repo)
+	// The repository's entry in the bucket's index lies outside its folder, so the listing does not show it.
 	indexed, err := au.repo.exists(ctx, au.repo.indexKey())
 	if err != nil {
 		return err
@@ -153,7 +165,7 @@ func (a *Archiver) audit(ctx context.Context, au *auditor, state ClusterState, w
 		return err
 	}
 	repairs := a.planRepairs(s, state, before, want, indexed)
-	a.reportFindings(au, state, len(repairs) == 0) // a repair may take long
+	a.reportFindings(au, state, len(repairs) == 0) // a repair may take long, so the loss is reported first
 	if len(repairs) > 0 || au.reship || (!before.since.IsZero() && au.since.IsZero()) {
 		au.lostAt = time.Now()
 	}
@@ -198,6 +210,6 @@ func (au *auditor) examine(ctx context.Context, state ClusterState, want shipped
 	au.findings, au.metadata, au.listedAt = judge(s, want, state.Config), l.read, time.Now()
 	au.lastTest, au.keyUsed, au.since = test, key, test.limitWindow(au.since, s.bases)
 	au.undecryptable = lacking
-	au.reship = au.reship || key.ID != currentKey(au.repo.bucket)
+	au.reship = au.reship || key.ID != currentKey(au.repo.bucket) // the shipper also records this node's key
 	return s, nil
 }

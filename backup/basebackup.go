@@ -16,6 +16,15 @@ import (
 	"github.com/pgquorum/pgquorum/internal/progress"
 )
 
+// A base backup must never count before it can be restored, and old ones must never go before their successor counts.
+// It counts once its description, a small JSON object, is in the repository (the cluster's folder in the bucket). So
+// the node that the primary has chosen, usually a standby, works in this order:
+//
+//  1. Stream BASE_BACKUP from the local server to the bucket, checking its files and pages on the way.
+//  2. Wait until the primary has archived the WAL that the backup needs, and check that the bucket lists everything.
+//  3. Write the description. That of a backup with damaged pages is set apart, as a last resort.
+//  4. Run a restore test if one is due, and only then delete what has expired.
+
 // BaseBackup is the metadata of a base backup. It is written last, after verification: without it the backup does not count
 // (PROTOCOL 19.5).
 type BaseBackup struct {
@@ -31,7 +40,8 @@ type BaseBackup struct {
 
 	Libraries string `json:"libraries,omitempty"` // shared_preload_libraries: a restore may need them
 
-	// These make a restore independent of the objects that hold the same (PROTOCOL 19.18). Releases up to 0.2.0 wrote none.
+	// These repeat the repository's metadata, a history file and the name of the key, so that a restore works even if
+	// those objects are lost (PROTOCOL 19.18). Releases up to 0.2.0 wrote none.
 	Line    Facts           `json:"line,omitzero"`
 	History cluster.History `json:"history,omitempty"` // of End.Timeline
 	Key     string          `json:"key,omitempty"`     // how the public key ends that it is encrypted with
@@ -83,6 +93,7 @@ func baseID(node string, at time.Time) string {
 }
 
 // takeBaseBackup takes and verifies a base backup, runs a restore test if one is due, and applies the retention policy.
+// when is the time at which the primary ordered it, by the primary's clock, and becomes part of its ID.
 func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when time.Time) (err error) {
 	doing := func(text string) { a.updateStatus(func(out *cluster.Archive, _ *problems) { out.Doing = text }) }
 	doing("beginning a base backup")
@@ -111,7 +122,8 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 	if err != nil {
 		return err
 	}
-	// On a standby, b.End may precede commits that were made before the backup began.
+	// On a standby, b.End may precede commits that were made before the backup began. A user expects those to be safe
+	// once the backup is complete, so it also waits for the WAL that this node has flushed by now.
 	copied, _ := a.currentState()
 	a.requestWAL(max(b.End.LSN, copied.End))
 	defer a.requestWAL(0)
@@ -123,7 +135,7 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 		return state.lineage(repo), err
 	}
 	if err := repo.commitBaseBackup(ctx, &b, check, archived); err != nil {
-		if errors.Is(err, errDamaged) {
+		if errors.Is(err, errDamaged) { // the backup is kept, and such backups must not pile up (PROTOCOL 24.7.a)
 			a.deleteExpired(ctx, repo, state, doing)
 		}
 		return err
@@ -142,7 +154,9 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when 
 func (a *Archiver) deleteExpired(ctx context.Context, repo *Repository, state ClusterState, doing func(string)) {
 	doing("deleting old backups")
 	policy := a.retention(state)
-	if now, _ := a.currentState(); now.shipperKey() != state.shipperKey() { // the restore test may have taken hours
+	// The restore test may have taken hours. If the timeline, role or folder has changed since, the cluster may have
+	// gone back to one of its earlier repositories, so none of those is deleted.
+	if now, _ := a.currentState(); now.shipperKey() != state.shipperKey() {
 		policy.earlier = 0
 	}
 	folders, err := repo.applyRetention(ctx, state.lineage(repo), policy)

@@ -10,6 +10,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/restored"
 )
 
+// A restore test of the newest base backup would replay almost no WAL, because it runs right after that backup. So the
+// test takes an earlier base backup with the WAL that follows it, a chain. This file chooses the chain from a listing
+// of the bucket, and leaves a chain that has failed twice out of the window for point-in-time recovery.
+
 // chain is a base backup with the WAL up to the next one, which is the most that a restore from it replays.
 type chain struct {
 	base  BaseBackup
@@ -17,6 +21,7 @@ type chain struct {
 	bytes int64       // the size that the data reaches, as far as is known
 }
 
+// chainAt returns the chain that begins with bases[i]. bases are oldest first.
 func chainAt(bases []BaseBackup, i int) chain {
 	c := chain{base: bases[i], bytes: bases[i].Bytes}
 	for j := i + 1; j < len(bases) && c.until == 0; j++ {
@@ -36,7 +41,8 @@ func (s inventory) chainToTest(last restoreTest) chain {
 	newest, longest := bases[best], int64(s.storedEnd()-bases[best].Start.LSN)
 	for i := best - 1; i >= 0; i-- {
 		b, next := bases[i], bases[i+1]
-		// This node may lack an earlier key or library, and the audit reports gaps.
+		// The search ends at a chain that could fail for a reason other than its content: this node may lack an earlier
+		// encryption key or library. It also ends at a known broken one, and at missing WAL, which is reported anyway.
 		outdated := b.Key != newest.Key || len(restored.LibrariesBeyond(b.Libraries, newest.Libraries)) > 0
 		if outdated || b.ID == last.Broken || s.missingBetween(b.Start.LSN, next.End.LSN) != "" {
 			break

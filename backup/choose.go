@@ -12,12 +12,19 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A bucket may hold many repositories, one folder for each period in the life of a cluster. A restore, a major upgrade,
+// a forced recovery and a takeover (an operator's command to start afresh) each begin another, and a copy of the
+// cluster has its own. A user who names only a time means the one that was in use then.
+//
+// Nothing records that, so it is inferred from when each was written, from the cluster's ID, with which the folder's
+// name begins, and from the system identifier of its data. In doubt several are left, and the user must name one.
+
 // span is when a repository was written.
 type span struct {
 	*Repository
-	last       time.Time
-	timeline   cluster.Timeline
-	restorable bool
+	last       time.Time        // when its last WAL was stored, or else when it began
+	timeline   cluster.Timeline // its latest
+	restorable bool             // it has a base backup, if only a damaged one
 }
 
 // narrowByTime leaves out the repositories that cannot be meant by a time, which is zero for the end (PROTOCOL 25.7). own is
@@ -29,7 +36,7 @@ func narrowByTime(ctx context.Context, all []*Repository, at time.Time, own stri
 			return nil, fmt.Errorf("%s has no backups of this cluster: to use another's, write its ID and @ before the target (pgquorum backups lists them)", b)
 		}
 	} else if slices.ContainsFunc(all, func(r *Repository) bool { return r.Cluster != all[0].Cluster }) {
-		return all, nil
+		return all, nil // clusters with different names never replace each other
 	}
 	if len(all) == 1 {
 		return all, nil
@@ -82,6 +89,7 @@ func inForce(spans []span, at time.Time) (left []*Repository) {
 	return left
 }
 
+// replaces reports whether s had taken the place of old by a time, which is zero for the end.
 func (s span) replaces(old span, at time.Time) bool {
 	ended := func(s span) bool { return at.IsZero() || s.last.Before(at) }
 	sameCluster := s.writtenBy(old.ID)
@@ -94,6 +102,7 @@ func (s span) replaces(old span, at time.Time) bool {
 	case at.IsZero() && !sameCluster, !ended(old): // the newer one may be a rehearsal, or a mistake
 		return false
 	}
+	// old had fallen silent by that time. Either s began after that, or old was a short-lived copy of s.
 	outlivedCopy := !ended(s) && s.System == old.System && s.Began.Before(old.Began)
 	return s.Began.After(old.last) || outlivedCopy
 }

@@ -13,9 +13,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// An original cluster that is down cannot object to a copy of its volumes. Two signs reveal the copy even then
-// (PROTOCOL 19.12): the repository holds a claim token that the copy never committed, or the copy's files are not those
-// on which the cluster wrote backups (volume.go).
+// A cluster that is started from a copy of another's volumes must not write into the original's repository, its folder
+// in the bucket. A running original objects (probe.go), but one that is down cannot. Two signs reveal the copy even
+// then (PROTOCOL 19.12):
+//
+//   - The primary that writes the backups regularly commits a random token, its claim, through raft, and then stores it
+//     in the repository. In that order, the original knows every token there. A copy lacks those made after it.
+//   - The volumes are not the ones on which the cluster wrote backups, as their creation times show (volume.go).
 
 // claimFile holds the repository's claim token.
 const claimFile = "claim.json"
@@ -46,7 +50,7 @@ func (a *Archiver) checkOwnership(ctx context.Context, repo *Repository, state C
 	if err != nil || !onCopiedVolumes(a.volume(), state.Standbys) {
 		return err
 	}
-	if token == "" {
+	if token == "" { // on copied volumes, only a repository without a token and without WAL may be written
 		if names, err := repo.listWAL(ctx); err != nil || len(names) == 0 { // a copy with its own prefix can corrupt nothing
 			return err
 		}
@@ -66,9 +70,9 @@ func (repo *Repository) checkClaim(ctx context.Context, state ClusterState) (str
 
 // claimRenewal tracks a writer's progress towards its next token.
 type claimRenewal struct {
-	key     shipperKey
-	token   string // proposed, and not yet in the repository
-	written time.Time
+	key     shipperKey // the cluster, timeline and folder that this is for
+	token   string     // proposed, and not yet in the repository
+	written time.Time  // when the last token was stored
 }
 
 // renewClaim takes the next step towards a new token: commit it through raft, then write it to the repository. A writer
@@ -83,9 +87,10 @@ func (a *Archiver) renewClaim(ctx context.Context, c *claimRenewal, now time.Tim
 		*c = claimRenewal{key: state.shipperKey()}
 	}
 	committed, interval := slices.Contains(state.Claims, c.token), claimInterval
-	if a.isResting() {
+	if a.isResting() { // no WAL is being written, and requests cost money
 		interval = restClaimInterval
 	}
+	// Either raft has yet to commit the proposed token, or the next one is not due.
 	if !committed && (c.token != "" || now.Sub(c.written) < interval) {
 		return
 	}
@@ -98,7 +103,7 @@ func (a *Archiver) renewClaim(ctx context.Context, c *claimRenewal, now time.Tim
 			a.writer = activeWriter{}
 		}
 	case err != nil: // the shipper reports bucket errors
-	case !committed:
+	case !committed: // PID 1 proposes what the status holds, and a later state shows it in Claims
 		c.token = rand.Text()
 		claim := cluster.Claim{Target: checksum([]byte(a.Address + " " + probe.repo.ID)), Token: c.token}
 		a.updateStatus(func(out *cluster.Archive, _ *problems) {

@@ -13,6 +13,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A restore to a time stops before the first transaction that ended after it, by the timestamps in the WAL. If the
+// primary's clock was ahead for a while, that transaction may really be older than the target, and the restore would
+// silently lack commits. Two signs show this: a later record has an earlier time, or the bucket already had the record
+// long before its time. The restore is then refused, and the error offers LSNs as targets instead.
+
 // commitJitter is how far the times of commits may be out of order under a right clock: a backend reads it before it writes
 // its record.
 const commitJitter = 5 * time.Second
@@ -20,9 +25,9 @@ const commitJitter = 5 * time.Second
 // clockCheck reads on after the first transaction that ended after a target time. If a later one claims to be older, a clock
 // was wrong, and the first may really precede the target (PROTOCOL 19.9).
 type clockCheck struct {
-	target, first time.Time
+	target, first time.Time // first is the time of the first transaction that ended after target
 
-	older   time.Time   // of the first such transaction; zero: the times are in order
+	older   time.Time   // of the first later transaction that claims to precede first; zero: the times are in order
 	through cluster.LSN // the end of the last transaction that may precede the target
 	lastEnd cluster.LSN // of the last transaction read
 }
@@ -47,7 +52,7 @@ func (q Search) checkClocks(ctx context.Context, s inventory, p *RestorePlan, st
 		}
 	}
 	c := clockCheck{target: stop.target.Time, first: stop.nextAt}
-	q.Spool, q.KeepWAL = q.Spool+"/later", false
+	q.Spool, q.KeepWAL = q.Spool+"/later", false // scan removes its spool, and the one above holds WAL for the replay
 	err := q.scan(ctx, p, stop.next, func(r wal.Record) bool {
 		if at, ends := r.TransactionEnd(); ends {
 			c.read(at, r.End)

@@ -22,7 +22,8 @@ import (
 
 // The configuration files in a base backup are older than later changes, and may have a standby's own values. So a
 // repository also holds each version of the cluster's configuration (PROTOCOL 21.8), in a folder that release 0.1.0
-// does not look at.
+// does not look at. The repository is the cluster's folder in the bucket. Raft numbers the versions, the primary stores
+// them, and a restore applies the one that was in force at its target time.
 
 const (
 	configFolder     = "config"
@@ -126,7 +127,8 @@ func (repo *Repository) storeConfigs(ctx context.Context, versions []cluster.Con
 	return nil
 }
 
-// requireCopy tells a copy of v, whose original has expired, from another cluster's version of that number.
+// requireCopy checks a stored version that has v's number but another time. Each encrypted base backup copies the
+// version in force under its own time, and the original expires earlier. Anything else was written by another cluster.
 func (repo *Repository) requireCopy(ctx context.Context, c storedVersion, v cluster.ConfigVersion) error {
 	got, damage, err := repo.readConfig(ctx, c)
 	if err == nil && damage == "" && (got.ID != v.ID || got.At != v.At) {

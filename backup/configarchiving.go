@@ -10,6 +10,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// Besides the WAL, a restore needs the cluster's configuration and its key-value store, which live in raft. The writer,
+// which is the primary once it may write to the bucket, stores them in the loop that uploads the WAL. The WAL goes
+// first, and their errors do not delay it. The exception is a version that another cluster has stored under the same
+// number: that shows a second writer, so all archiving stops until an operator requests a base backup.
+
 // configProgress is how far a writer has stored the cluster's configuration (PROTOCOL 21.8).
 type configProgress struct {
 	stored   uint64 // the repository has this version, and those before it
@@ -31,7 +36,7 @@ func (a *Archiver) shipAsWriter(ctx context.Context, s *shipper, state ClusterSt
 	if err := a.reshipIfAsked(ctx, s); err != nil {
 		return false, err
 	}
-	var others []cluster.LSN
+	var others []cluster.LSN // where each standby's pg_wal begins: it may have segments that this node lacks
 	for _, o := range state.Standbys {
 		others = append(others, o.Oldest)
 	}

@@ -13,6 +13,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// PostgreSQL takes an invalid WAL record for the end of the WAL. A restore from a damaged archive would thus succeed,
+// and silently lack all later commits. So the fetcher, which serves restore_command, checks each segment twice before
+// recovery gets it: the object against its size and checksum, and then the records in it. Damage is told apart from a
+// failing bucket, because a retry helps only with the latter.
+
 // DamageError reports a corrupt WAL segment in the archive. Recovery would take it for the end of the WAL (PROTOCOL
 // 19.9).
 type DamageError struct {
@@ -63,6 +68,7 @@ func (repo *Repository) readWAL(object io.Reader, key, sum string, size int64, u
 	if err = use(text); err == nil {
 		_, err = io.Copy(io.Discard, text)
 	}
+	// An error of the bucket also fails the decompression, so from.err is judged before text.err.
 	switch {
 	case errors.Is(from.err, bucket.ErrCorrupt):
 		return repo.newDamageError(key, from.err.Error())
@@ -100,7 +106,7 @@ func (w *trackingReader) Read(b []byte) (int, error) {
 // is the segment's start.
 func (f *fetcher) checkRecords(p wal.EndParams, key, name string) error {
 	f.mu.Lock()
-	err := f.cutShort[name]
+	err := f.cutShort[name] // an unfinished segment is stored in pieces, one of which may be lost
 	f.mu.Unlock()
 	if err != nil {
 		return err
@@ -110,6 +116,8 @@ func (f *fetcher) checkRecords(p wal.EndParams, key, name string) error {
 	if f.lineage.segmentNo(f.from) == n { // recovery reads nothing before its starting point
 		p.Start = f.from
 	}
+	// Records must fill the segment only if it was archived complete, and the history does not leave its timeline in
+	// it. What follows such a fork is never replayed.
 	at, err := wal.FindCorruption(p, key == f.repo.walKey(name) && !left)
 	if err != nil || at == 0 || (left && at >= fork) {
 		return err
@@ -117,8 +125,9 @@ func (f *fetcher) checkRecords(p wal.EndParams, key, name string) error {
 	return f.repo.newDamageError(key, "there is no valid record at "+at.String())
 }
 
-// noteDamage records corruption that recovery has reached. Unless recovery must replay all WAL, it returns instead:
-// Postgres may reach its target before the damage, and fails by itself otherwise.
+// noteDamage records corruption that recovery has reached, and returns the error for restore_command. That is err if
+// recovery must replay all WAL. Otherwise it is the argument instead: Postgres may reach its target before the damage,
+// and fails by itself if it does not.
 func (f *fetcher) noteDamage(err, instead error) error {
 	d := asDamage(err)
 	if d == nil {

@@ -11,6 +11,11 @@ import (
 	"github.com/pgquorum/pgquorum/backup/bucket"
 )
 
+// A complete WAL segment is one object in the bucket. The segment that the primary is still writing is stored in
+// pieces, each a range of its bytes, which are deleted once the complete object exists. Older releases, and a primary
+// that may not delete, store one copy padded with zeros instead. Recovery needs a full-sized file in every case, and
+// the primary may be replacing one form by another while this reads them (PROTOCOL 19.20).
+
 // walDownload writes one WAL file to disk, from its complete object or else from its pieces.
 type walDownload struct {
 	repo *Repository
@@ -110,6 +115,8 @@ func (d walDownload) assemble(ctx context.Context, all pieces) error {
 		return err
 	}
 	chain, _, hole := all.cover(d.held, d.fork)
+	// Pieces may overlap, so piece i supplies only the bytes from starts[i] to starts[i+1]. The first good of them
+	// arrive intact, and zeros replace everything after those.
 	starts := []int64{d.held}
 	for _, p := range chain {
 		starts = append(starts, min(p.to, d.fork))

@@ -13,6 +13,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// Someone who has dropped a table by mistake rarely knows exactly when. pgquorum backups --drops therefore reads the
+// archived WAL, and lists each commit that dropped or truncated tables, with the recovery target just before it. The
+// period may span several repositories, which are folders in the bucket: a restore or an upgrade begins another. The
+// result says what was read of each, so that an empty list is not taken for more than it proves.
+
 // Drop is a commit that has dropped or truncated tables. Its JSON is output of pgquorum backups --drops --json, so keys are
 // only added.
 type Drop struct {
@@ -124,6 +129,8 @@ func (q Search) searchFolder(ctx context.Context, repo *Repository, since time.T
 	return drops, SearchedFolder{ID: repo.ID, From: nextSecond(from).UTC(), Until: s.last.UTC(), Shortened: from.After(since)}, err
 }
 
+// dropsIn reads one repository's WAL. It begins at the last base backup that ended by since, or namesLead before since
+// if that is later.
 func (q Search) dropsIn(ctx context.Context, s inventory, since time.Time) (drops []Drop, err error) {
 	from := s.archivedBefore(since.Add(-namesLead))
 	for _, b := range s.consistentBases() {
@@ -154,6 +161,7 @@ func (q Search) dropsIn(ctx context.Context, s inventory, since time.Time) (drop
 		}
 		return true
 	})
+	// A time is easier to read, but under a wrong clock only the LSN is sure to precede the drop.
 	for i, d := range drops {
 		drops[i].Target = d.LSN
 		if !wrongClock {

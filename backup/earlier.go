@@ -9,13 +9,18 @@ import (
 	"time"
 )
 
-// A restore, takeover, recovery or upgrade leaves a cluster's earlier repository behind. A copy of the cluster has the same
-// name and identifiers, so a predecessor must also have fallen silent when its successor began (PROTOCOL 19.23).
+// A cluster's backups are a folder in the bucket, its repository. A restore, a forced recovery, a major upgrade or a
+// takeover (an operator's command to start afresh) begins another, and nothing would ever delete the one left behind,
+// its predecessor. This file does, once the successor is old enough (PROTOCOL 19.23).
+//
+// The danger is to delete the backups of another cluster. A copy of this one has the same name and identifiers, so a
+// predecessor must also have fallen silent when its successor began.
 
 // predecessorFile names a repository's predecessor, from just before that is deleted. Otherwise another one, such as that of a
 // copy, would then be taken for it.
 const predecessorFile = "predecessor.json"
 
+// lastWrite returns when the repository's own cluster last wrote to it. A successor may write predecessorFile later.
 func (l listing) lastWrite() time.Time {
 	last := l.repo.Began
 	for _, o := range l.objects {
@@ -61,6 +66,7 @@ func (repo *Repository) succession(ctx context.Context) (line []listing, err err
 				last = l
 			}
 		}
+		// One that was still written after its supposed successor began is no predecessor, and ends the succession.
 		if n := len(line); n > 0 && last.lastWrite().After(line[n-1].repo.Began.Add(maxClockSkew)) {
 			break
 		}
@@ -78,6 +84,8 @@ func countKept(now time.Time, r retention, line []listing) (kept int) {
 	months := map[string]bool{}
 	for i, l := range line {
 		monthly := l.folder(monthlyFolder)
+		// A predecessor stays while its successor is young, or while it has monthly backups that are still wanted: the
+		// later repositories have too few, or no number is set.
 		if i == 0 || now.Sub(line[i-1].repo.Began) <= max(r.earlier, r.window) || (len(monthly) > 0 && (r.months == 0 || len(months) < r.months)) {
 			kept = i + 1
 		}
@@ -107,7 +115,9 @@ func (repo *Repository) deletePredecessors(ctx context.Context, now time.Time, r
 	return ids, nil
 }
 
-// deletionOrder allows for an interruption: no incomplete backup stays described, and the index leads the next attempt here.
+// deletionOrder allows for an interruption. The descriptions of backups go before their files, so that no incomplete
+// backup counts. The entry in the bucket's list of repositories goes after them, so that the next attempt finds the
+// rest.
 func (l listing) deletionOrder() (keys []string) {
 	link := l.repo.key(predecessorFile)
 	for _, o := range slices.Concat(l.folder(monthlyFolder), l.objects) { // backups/ sorts first

@@ -14,7 +14,11 @@ import (
 )
 
 // A repository names the key that encrypts it. A node that lacks this key would write what a restore cannot read, or what
-// anyone can, so it writes nothing (PROTOCOL 19.16).
+// anyone can, so it writes nothing (PROTOCOL 19.16). The repository is the cluster's folder in the bucket, and the
+// writer is the primary that archives to it.
+//
+// A node may have several keys: the first encrypts, and all decrypt. A key is named by the end of its public key. To
+// change it, the user puts another in front, and the writer records that one.
 
 const keyFile = "key.json"
 

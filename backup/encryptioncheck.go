@@ -13,8 +13,10 @@ import (
 	"github.com/pgquorum/pgquorum/backup/bucket"
 )
 
-// key.json says what the writer intends. "Encrypted since" rests on the objects themselves, because a node without the key
-// may have been writing already, and one of release 0.2.0 goes on (PROTOCOL 19.19).
+// The status claims that the backups are "encrypted since" some time. key.json, which names the key of the cluster's
+// folder in the bucket, says only what the primary intends: a node without the key may have been writing already, and
+// one of release 0.2.0 goes on. So the claim rests on the first bytes of the objects themselves, and begins after the
+// last plain one (PROTOCOL 19.19). That takes a request for each object, so the bucket records how far they are read.
 
 const (
 	checkedFile = "encrypted.json"
@@ -33,11 +35,12 @@ type checkedRange struct {
 
 // encryptionCheck reads the first bytes of each object with data, once.
 type encryptionCheck struct {
-	stored, found checkedRange
+	stored, found checkedRange           // what checkedFile has, and what it should have after the last update
 	encrypted     map[objectVersion]bool // of the objects after stored.Until
 	since         time.Time              // the claim; zero: there is none
 }
 
+// update reads the listed objects that no earlier check has covered, and sets c.since.
 func (c *encryptionCheck) update(ctx context.Context, l listing, key keyRecord, now time.Time) (err error) {
 	if key.ID == "" {
 		*c = encryptionCheck{}
@@ -62,7 +65,7 @@ func (c *encryptionCheck) update(ctx context.Context, l listing, key keyRecord, 
 		return nil
 	}
 	newest := objects[0].Modified
-	if !newest.After(c.found.After) {
+	if !newest.After(c.found.After) { // the newest object is plain, so more such may follow
 		c.since = time.Time{}
 	}
 	if newest.Before(now.Add(maxClockSkew)) { // or a wrong clock would exempt the objects to come

@@ -10,8 +10,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// The claims "restorable" and "encrypted" rest on the last audit, and on question.json, which the writer has stored and keeps
-// reading anyway. When either is too old they become unknown, until the next audit (PROTOCOL 19.17).
+// The status claims that the backups are "restorable" and "encrypted". That must not outlive a bucket that has been
+// emptied, or has stopped answering. So the claims rest on two kinds of evidence. When either is too old they become
+// unknown, until the next audit (PROTOCOL 19.17):
+//
+//   - The last audit, in which the primary listed its repository, the cluster's folder in the bucket.
+//   - question.json there. The primary has stored it before it began to write, and polls it anyway, to notice another
+//     primary that asks to write (a probe). Between audits, that shows that the repository is still there.
 
 const (
 	maxSilence  = 90 * time.Second // for which polls or audits may fail
@@ -27,8 +32,8 @@ type evidence struct {
 	silentSince  time.Time // the first poll without an answer; zero: none
 	emptied      bool      // the last poll found no question.json
 
-	window      int64 // the last cluster.Archive.Since that was claimed
-	shortenedAt time.Time
+	window      int64     // the last cluster.Archive.Since that was claimed
+	shortenedAt time.Time // when that window was last found to have shrunk
 }
 
 // begin gives a new primary the time for the longest probe. Until then it repeats the claims of its predecessor.
@@ -64,6 +69,7 @@ func (a *Archiver) expireClaims(now time.Time) {
 // pollQuestion reads question.json for the writer. If that is gone, everything may be.
 func (a *Archiver) pollQuestion(ctx context.Context, repo *Repository) (nonce string, err error) {
 	e := &a.evidence
+	// The silence is noted before the request, which may never return.
 	a.updateStatus(func(*cluster.Archive, *problems) { e.silentSince = cmp.Or(e.silentSince, time.Now()) })
 	if nonce, err = repo.readToken(ctx, "question.json"); err != nil {
 		return "", err
@@ -78,10 +84,11 @@ func (a *Archiver) pollQuestion(ctx context.Context, repo *Repository) (nonce st
 	return nonce, nil
 }
 
-// reportFindings publishes the claims that an audit supports. All repairs that it could make precede the final one.
+// reportFindings publishes the claims that an audit supports. final means that no repair is pending; only then can the
+// recovery window count as shrunk.
 func (a *Archiver) reportFindings(au *auditor, state ClusterState, final bool) {
 	a.updateStatus(func(out *cluster.Archive, t *problems) {
-		if a.state.shipperKey() != state.shipperKey() {
+		if a.state.shipperKey() != state.shipperKey() { // the role, timeline or folder has changed during the audit
 			return
 		}
 		e := &a.evidence

@@ -25,14 +25,24 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// restore_command starts a process for each WAL file, which could keep neither connections nor downloads ahead. So that
+// process only asks a fetcher in the restoring process, over a Unix socket. The fetcher downloads the next segments
+// into a spool directory, and prepares each before PostgreSQL gets it:
+//
+//  1. Check its records, since recovery would take damage for the end of the WAL.
+//  2. Rewrite CREATE TABLESPACE, whose location may belong to a running server.
+//  3. Delete from pg_wal what is replayed, since a single-user server never does.
+//
+// A search for the recovery target reads the WAL through a fetcher too, but without a server.
+
 // fetcher serves the WAL of one timeline history to a recovering Postgres. Postgres requests each file through
 // restore_command, which runs pgquorum with the path of the fetcher's socket.
 type fetcher struct {
 	repo      *Repository
 	lineage   lineage
-	spool     string // directory for prefetched segments
-	downloads map[string]*download
-	edits     map[uint64][]wal.Edit // by segment number
+	spool     string                // directory for prefetched segments
+	downloads map[string]*download  // by segment name, until that segment is requested
+	edits     map[uint64][]wal.Edit // by segment number: a rewritten record may continue in the next segment
 	cutShort  map[string]error      // by segment name: why the spooled file lacks its end
 	mu        sync.Mutex
 
@@ -44,9 +54,9 @@ type fetcher struct {
 	next    atomic.Uint64               // the segment after the last one delivered
 	damaged atomic.Pointer[DamageError] // the first corrupt segment that Postgres requested
 
-	until    cluster.LSN // where recovery will end at the latest
-	reached  cluster.LSN // the start of the highest segment that Postgres has requested; guarded by mu
-	replayed func(done, total int64)
+	until    cluster.LSN             // where recovery will end at the latest
+	reached  cluster.LSN             // the start of the highest segment that Postgres has requested; guarded by mu
+	replayed func(done, total int64) // reports the progress, in bytes of WAL
 }
 
 func newFetcher(repo *Repository, lin lineage, spool string) *fetcher {
@@ -141,6 +151,8 @@ func (f *fetcher) deliver(ctx context.Context, name, to string) error {
 		}
 		return err
 	}
+	// Recovery tries each timeline for a segment. It gets only the one that the history has there, or the one that the
+	// history leaves in that segment. Any other holds WAL that the cluster went on without.
 	if _, left := f.lineage.switchpointIn(t, n); f.lineage.segmentName(n) != name && !left {
 		return errAbsent
 	}

@@ -13,7 +13,9 @@ import (
 )
 
 // A project that has lost its volumes starts with an empty database, and everything about that new cluster is healthy. Only
-// the bucket shows that there was another one before it: its forerunner (PROTOCOL 19.26).
+// the bucket shows that there was another one before it: its forerunner (PROTOCOL 19.26). Each cluster has its
+// own folder there, a repository. So for a week after initdb, the primary warns of older repositories under the same
+// cluster name that have a base backup and are no longer written.
 
 const (
 	// forerunnerNotice is how long a new cluster reports its forerunner. After that, the fresh start counts as intended.
@@ -86,7 +88,8 @@ func forerunnerProblem(found []forerunner) cluster.Problem {
 	return p
 }
 
-// reportForerunners follows an audit. Another cluster's damaged repository must not fail that, so an error is only logged.
+// reportForerunners is part of each audit, the primary's regular listing of its backups. Another cluster's damaged
+// repository must not fail that, so an error is only logged.
 func (a *Archiver) reportForerunners(ctx context.Context, own *Repository) {
 	found, err := findForerunners(ctx, own, time.Now())
 	if err != nil {

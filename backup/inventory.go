@@ -12,6 +12,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// What a repository, a cluster's folder in the bucket, can restore is derived from one listing of it: any object may
+// have vanished, so no record of what was stored is trusted. Only what lies in the lineage counts, which is the latest
+// timeline with its ancestors. A complete segment is one object. A partial one, which was still being written, is
+// stored in pieces, each a range of its bytes.
+
 // inventory is what a repository offers for a restore.
 type inventory struct {
 	listing
@@ -48,7 +53,7 @@ func (l listing) inventory(lin lineage, bases []BaseBackup) inventory {
 	if top := max(wal.HighestTimeline(s.names), wal.HighestTimeline(s.partials)); top > lin.Timeline {
 		s.lostHistory = wal.HistoryName(top)
 	}
-	for _, b := range lin.filterBases(bases) {
+	for _, b := range lin.filterBases(bases) { // oldest first, so lostFile ends as that of the newest
 		s.lostFile = l.missingFile(b)
 		if s.lostFile == "" {
 			s.bases = append(s.bases, b)
@@ -155,7 +160,8 @@ func firstGap(names []string, lin lineage, from, to cluster.LSN) cluster.LSN {
 	return 0
 }
 
-// recoverableSince returns the start of the unbroken window for point-in-time recovery.
+// recoverableSince returns the start of the unbroken window for point-in-time recovery: the end of the oldest base
+// backup from which the WAL has no gap up to end. bases must not be empty, and the caller has checked the newest.
 func recoverableSince(names []string, lin lineage, bases []BaseBackup, end cluster.LSN) time.Time {
 	first := len(bases) - 1
 	for ; first > 0 && firstGap(names, lin, bases[first-1].Start.LSN, end) == 0; first-- {

@@ -15,8 +15,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// A backup is restorable only with the keys that a node has now. Its description does not settle that: one from a standby begins
-// at the last restartpoint, whose WAL may have an earlier key (PROTOCOL 19.24).
+// After a change of the encryption key, a user may remove the old one too early. All objects are then still there, but
+// some backups cannot be restored, and the reported recovery window must begin after them (PROTOCOL 19.24).
+//
+// Each base backup's metadata names its key, but that does not settle it: one from a standby begins at the last
+// restartpoint, whose WAL may have an earlier key. So a few WAL segments are tried too.
 
 // undecryptable is what a node lacks a key for.
 type undecryptable struct {
@@ -56,6 +59,7 @@ type keyCheck struct {
 	tried, earlier map[objectVersion]bool // whether a key is missing, in this run and the one before
 }
 
+// run returns the backups that this node cannot decrypt. current is the key that their folder in the bucket names.
 func (c *keyCheck) run(ctx context.Context, s inventory, current keyRecord) (u undecryptable, err error) {
 	if current.ID == "" && !slices.ContainsFunc(s.bases, func(b BaseBackup) bool { return b.Key != "" }) {
 		return u, nil
@@ -97,7 +101,7 @@ func (c *keyCheck) run(ctx context.Context, s inventory, current keyRecord) (u u
 // decryptableWAL returns the end of the last segment for which a key is missing, or zero. It tries the first one of each base
 // backup, and the last from before the current key: during a rollout, a failover may bring the old key back for a while.
 func (c *keyCheck) decryptableWAL(ctx context.Context, s inventory, current keyRecord) (from cluster.LSN, err error) {
-	segments := []uint64{0}
+	segments := []uint64{0} // the first element becomes the last segment from before the current key
 	for _, o := range s.folder("wal") {
 		if _, n, ok := s.lineage.parseSegment(walName(o.Key)); ok && o.Modified.Before(current.Since) {
 			segments[0] = max(segments[0], n)

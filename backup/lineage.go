@@ -14,10 +14,14 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// After failovers, the archive has WAL of several timelines, and some of it was written by a failed primary after the
+// cluster had gone on without it. A restore follows one path through them: the latest timeline with its ancestors,
+// each up to its switch point. This file says which segments and base backups lie on that path.
+
 // lineage is a timeline with its history and its WAL segment size.
 type lineage struct {
 	Timeline    cluster.Timeline
-	Before      cluster.History
+	Before      cluster.History // its ancestors, oldest first, each with the LSN at which the next one left it
 	segmentSize uint64
 }
 

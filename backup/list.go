@@ -14,6 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// This is the output of pgquorum backups, as text or JSON. It is read from the bucket alone, so it works when no node
+// is left. A bucket has one folder for each cluster, and another after each restore or major upgrade. The code calls
+// such a folder a repository, and the JSON a line.
+
 const listTimeLayout = "2006-01-02 15:04:05Z07:00"
 
 // Catalog is what can be restored from a bucket. Its JSON is output of pgquorum backups --json, so keys are only added.

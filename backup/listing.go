@@ -13,6 +13,11 @@ import (
 	"github.com/pgquorum/pgquorum/backup/bucket"
 )
 
+// Requests to a bucket are slow and cost money. So a repository, the folder with a cluster's backups, is listed once,
+// and questions about it are answered from that listing. backups/ has the description of each complete base backup,
+// base/ their files, wal/ the complete segments, and part/ what there is of the unfinished one. Descriptions and other
+// JSON objects are read again only if their size or time has changed since the previous listing.
+
 // listing is the objects of a repository. A cluster may be archiving meanwhile, but keys are listed in order, and so show no
 // false loss: backups/ precedes base/, which is written before it, and part/ precedes wal/, which replaces it.
 type listing struct {
@@ -98,8 +103,8 @@ func (l listing) describedIn(ctx context.Context, folder string) (all []BaseBack
 // missingFile returns the key of an object that a base backup has lost, or "".
 func (l listing) missingFile(b BaseBackup) string {
 	for _, a := range b.Archives {
-		keys := []string{l.repo.baseKey(b.ID, manifestFile)} // no archive is read without it
-		for n := 0; n < a.Parts && n <= len(l.objects); n++ {
+		keys := []string{l.repo.baseKey(b.ID, manifestFile)}  // no archive is read without it
+		for n := 0; n < a.Parts && n <= len(l.objects); n++ { // a damaged description may claim any number
 			keys = append(keys, l.repo.tarKey(b.ID, a.Name, n))
 		}
 		if i := slices.IndexFunc(keys, func(key string) bool { return !l.has(key) }); i >= 0 {

@@ -18,6 +18,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A standby cluster can follow its source through the source's backups, without any connection to it. Its nodes poll
+// the repository, the source's folder in the bucket, and put the WAL into pg_wal. wal/ there has the complete segments.
+// part/ has the one that the source is still writing, in pieces that are ranges of its bytes. That segment is written
+// to pg_wal again whenever it has grown, padded with zeros, and only the added pieces are downloaded.
+
 // Mirror copies a repository's WAL into the pg_wal of a standby, which finds it there. It only reads the bucket (PROTOCOL
 // 23.3).
 type Mirror struct {
@@ -28,7 +33,7 @@ type Mirror struct {
 	next    uint64        // the first segment that pg_wal may not have whole
 	held    int64         // how much of it pg_wal has
 	current bool          // Copy has reached what Refresh last saw
-	end     cluster.LSN
+	end     cluster.LSN   // of the WAL in the segment that was downloaded last
 }
 
 // NewMirror returns a Mirror that has yet to be refreshed.
@@ -41,6 +46,7 @@ func (m *Mirror) Refresh(ctx context.Context) error {
 		return err
 	}
 	names, _ := walNames(objects)
+	// The pieces show how far the archive reaches. Without any, or after a failover, it takes the whole listing.
 	if len(names) == 0 || wal.HighestTimeline(names) != m.lineage.Timeline {
 		s, err := m.repo.loadInventory(ctx)
 		if err != nil {
@@ -129,7 +135,7 @@ func (m *Mirror) copySegment(ctx context.Context, dir string) (whole bool, err e
 		return false, err
 	}
 	if damage != nil && d.held == 0 && wal.SegmentInUse(filepath.Join(dir, name), m.lineage.segmentStart(m.next)) {
-		return false, damage // an earlier process may have copied what is lost now
+		return false, damage // the file stays: an earlier process may have copied the WAL that the bucket has lost
 	}
 	if err := durable.Rename(temporary, filepath.Join(dir, name)); err != nil {
 		return false, err

@@ -13,8 +13,10 @@ import (
 	"github.com/pgquorum/pgquorum/backup/bucket"
 )
 
-// A monthly backup is a base backup with a second description, which outlives the one in backups/. It keeps only its own WAL,
-// and so is no part of the recovery window (PROTOCOL 19.22).
+// Users may keep one base backup of each month for far longer than the window for point-in-time recovery. Nothing is
+// copied for that. A base backup counts through its description, a JSON object in backups/, and a monthly one has a
+// second description in monthly/, which outlives the first. Retention spares its files and the WAL that makes it
+// consistent. So it can be restored only to its own end, and is no part of the recovery window (PROTOCOL 19.22).
 
 const (
 	monthlyFolder = "monthly"
@@ -37,7 +39,9 @@ func (s inventory) lacks(b BaseBackup) string {
 }
 
 // chooseMonthly returns the monthly backups to keep, oldest first: the first sound base backup of each month, and count sound
-// ones in all. A count of zero changes nothing, because the setting may be missing by mistake.
+// ones in all. A count of zero changes nothing, because the setting may be missing by mistake. stored are the monthly
+// backups so far, and sound tells whether a backup is complete and undamaged. An unsound one takes up none of the
+// count.
 func chooseMonthly(count int, stored, bases []BaseBackup, sound func(BaseBackup) bool) (keep []BaseBackup) {
 	if count == 0 {
 		return stored
@@ -150,6 +154,7 @@ func (q Search) findMonthly(ctx context.Context, m RecoveryTarget) (Found, error
 	if lost := s.lacks(p.Base); lost != "" {
 		return Found{}, fmt.Errorf("%s lacks the object %s, which %s needs: put it back if you have it, or name another month", repo.bucket, lost, m)
 	}
+	// The WAL after the backup may have expired, so recovery gets the backup's last record as its target.
 	stop := stopFinder{target: RecoveryTarget{LSN: p.Base.End.LSN}}
 	if err := q.scan(ctx, p, p.Base.Start.LSN, stop.read); err != nil {
 		return Found{}, err

@@ -15,12 +15,19 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pages"
 )
 
+// A base backup with a corrupt page must not replace the last sound one, but it is better than none. So its pages are
+// checked during the upload (PROTOCOL 24.7):
+//
+//  1. A page that is invalid both in the copy and on disk is a suspect. PostgreSQL may be about to overwrite it.
+//  2. PID 1 judges the suspects: one that is still invalid after a later checkpoint is damaged.
+//  3. A backup with damage is kept, but its description, the JSON object that makes it count, goes to another folder.
+
 // damagedFolder has the metadata of base backups with damaged pages. Outside backups/, no release takes them for
 // clean ones (PROTOCOL 24.7).
 const damagedFolder = "damaged"
 
 const (
-	maxSuspects  = 64
+	maxSuspects  = 64               // after so many, the remaining files are not checked
 	judgeTimeout = 30 * time.Minute // for a checkpoint on the primary, its replay, and a restartpoint
 )
 

@@ -16,8 +16,10 @@ import (
 	"github.com/pgquorum/pgquorum/backup/bucket"
 )
 
-// An unfinished segment is stored in pieces, whose keys name their offsets (PROTOCOL 19.20). Pieces may overlap: flushed WAL
-// never changes. A segment without pieces may have a padded copy, which is all that releases up to 0.2.0 know.
+// A WAL segment may take days to fill, and its commits must reach the bucket within seconds. Uploading it whole each
+// time would send the same bytes again and again. So an unfinished segment is stored in pieces, whose keys name their
+// offsets (PROTOCOL 19.20). Pieces may overlap: flushed WAL never changes. A segment without pieces may have a padded
+// copy, one object filled up with zeros, which is all that releases up to 0.2.0 know.
 
 // piece is a range of bytes in a segment.
 type piece struct{ from, to int64 }
@@ -72,7 +74,7 @@ func (all pieces) cover(from, to int64) (chain pieces, reached int64, hole piece
 		if all[0].from > reached {
 			return chain, reached, piece{reached, all[0].from}
 		}
-		var best piece
+		var best piece // of those that begin by reached, the one that goes furthest
 		for ; len(all) > 0 && all[0].from <= reached; all = all[1:] {
 			if all[0].to > best.to {
 				best = all[0]
@@ -85,7 +87,7 @@ func (all pieces) cover(from, to int64) (chain pieces, reached int64, hole piece
 	return chain, reached, piece{}
 }
 
-// errPiecesStay follows a successful upload.
+// errPiecesStay means that the bucket forbids deleting. The upload that replaced the pieces has succeeded.
 var errPiecesStay = errors.New("the replaced pieces may not be deleted")
 
 // deletePieces deletes those of a segment that another object has replaced.

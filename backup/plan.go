@@ -15,11 +15,16 @@ import (
 	"github.com/pgquorum/pgquorum/internal/progress"
 )
 
+// Planning a restore takes two choices, both made from listings before any data is downloaded. The first is the
+// repository: a bucket has one such folder for each cluster, and another after each restore or upgrade. Restoring the
+// wrong one would look like a success, so in doubt the user must name it. The second is the newest base backup that
+// ended before the target. Missing WAL is an error, since PostgreSQL would take it for the end.
+
 // RestorePlan is the base backup and the WAL that lead to a recovery target.
 type RestorePlan struct {
-	Line    *Repository
+	Line    *Repository // the folder to restore from
 	Base    BaseBackup
-	Time    time.Time
+	Time    time.Time      // the target's time, which also selects the configuration; zero: the end of the archive
 	Steps   progress.Steps // gets the progress of recovery; may be nil
 	bases   []BaseBackup   // of the repository, oldest first
 	lineage lineage
@@ -163,6 +168,7 @@ func (repo *Repository) planRestore(ctx context.Context, m RecoveryTarget) (*Res
 	return p, err
 }
 
+// settledInventory lists the repository, and does so again before it believes that WAL is missing.
 func (repo *Repository) settledInventory(ctx context.Context) (inventory, error) {
 	s, err := repo.loadInventory(ctx)
 	if err == nil && s.firstMissing() != "" { // a directory listing may miss a new file and yet show the next one

@@ -17,9 +17,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// A copy of a cluster's volumes has all its IDs, and looks to the bucket like a failover. But the original is still
-// running. So a new primary probes before it writes: it stores a nonce in question.json, and an active writer objects
-// by echoing it in objection.json (PROTOCOL 19.10).
+// Two clusters must never write to one repository, the folder with a cluster's backups. A copy of a cluster's volumes
+// has all its IDs, and looks to the bucket like a failover. But the original is still running. So a new primary probes
+// before it becomes the writer (PROTOCOL 19.10):
+//
+//  1. It stores a random nonce in question.json, and waits.
+//  2. An active writer polls that object, and objects by echoing the nonce in objection.json.
+//  3. Without an objection, the primary may write. After two, its nodes note on their volumes that they are a copy.
+//
+// An idle writer rests: it polls less often, and announces that in objection.json, so that a probe waits longer.
 
 const probePollInterval = 2 * time.Second
 
@@ -33,8 +39,8 @@ type writerProbe struct {
 	repo     *Repository
 	nonce    string // identifies the probe in an objection; empty: none is pending
 	sentAt   time.Time
-	objected bool // one objection was received
-	began    time.Time
+	objected bool      // one objection was received
+	began    time.Time // when this primary first tried to become the writer
 
 	foundRest bool // the repository announces a resting writer
 }
@@ -58,8 +64,8 @@ func (a *Archiver) acquireWriter(ctx context.Context, probe *writerProbe, state 
 	}
 	// A cluster whose ownership is in doubt does not probe: that would delay the original's probes.
 	if err := a.checkOwnership(ctx, probe.repo, state); err != nil {
-		// A node with its original volume may still report.
 		probe.nonce = ""
+		// Copied volumes are no error at first: a node with its original volume may still report.
 		if errors.Is(err, errCopiedVolumes) && now.Sub(probe.began) < probeWait {
 			return false, nil
 		}
@@ -87,7 +93,7 @@ func (a *Archiver) acquireWriter(ctx context.Context, probe *writerProbe, state 
 	case found.Nonce == probe.nonce:
 		probe.nonce, probe.objected = "", true
 		return false, nil
-	case question != probe.nonce: // another node is probing too, and goes first
+	case question != probe.nonce: // another node has replaced the question, and gets the time to finish first
 		if now.Sub(probe.sentAt) >= 2*limit {
 			probe.nonce = ""
 		}
@@ -120,7 +126,8 @@ func (probe *writerProbe) send(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// checkNoLaterTimeline fails if the repository has a timeline above own.
+// checkNoLaterTimeline fails if the repository has a timeline above own. Timelines only grow within a cluster, so a
+// later primary has written there, and this node is out of date.
 func (repo *Repository) checkNoLaterTimeline(ctx context.Context, own cluster.Timeline) error {
 	names, err := repo.listWAL(ctx)
 	if top := wal.HighestTimeline(names); err == nil && top > own {
@@ -129,7 +136,8 @@ func (repo *Repository) checkNoLaterTimeline(ctx context.Context, own cluster.Ti
 	return err
 }
 
-// activeWriter is the last shipperKey of this process that was allowed to write.
+// activeWriter is this process's last permission to write. It holds for one cluster, timeline and folder, which key
+// names, so every promotion needs a probe of its own.
 type activeWriter struct {
 	key shipperKey
 	writerProbe
@@ -175,7 +183,7 @@ func (repo *Repository) readToken(ctx context.Context, name string) (token strin
 	return token, err
 }
 
-// destination is the bucket address together with the takeover folder.
+// destination is the bucket address, with the name of any further folder that pgquorum backup --take-over has begun.
 func (a *Archiver) destination(state ClusterState) string {
 	if state.Folder == "" {
 		return a.Address

@@ -16,6 +16,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// The primary regularly audits its repository, the cluster's folder in the bucket: it lists it, to find objects that
+// have vanished. This file stores them again where that is possible: metadata from memory or from the previous audit,
+// and segments from pg_wal. None of that overwrites an object. The unfinished segment, the configuration and the
+// key-value store keep changing, so they are left to the shipper, the loop that uploads them anyway.
+
 // lostObject is an object that the writer can store again.
 type lostObject struct {
 	key string
@@ -23,7 +28,8 @@ type lostObject struct {
 }
 
 // planRepairs returns what the repository has lost and this node still has, except what the shipper alone writes. Any other
-// loss that matters makes a base backup due. before are the findings of the last audit.
+// loss that matters makes a base backup due. before are the findings of the last audit, want is what the shipper has
+// stored, and indexed says whether the bucket's list of repositories still has this one.
 func (a *Archiver) planRepairs(s inventory, state ClusterState, before findings, want shipped, indexed bool) (all []lostObject) {
 	repo := s.repo
 	if !indexed {
@@ -32,10 +38,11 @@ func (a *Archiver) planRepairs(s inventory, state ClusterState, before findings,
 	if key := repo.key(keyFile); !s.has(key) && before.keyUsed.ID != "" {
 		all = append(all, lostJSON(repo, key, before.keyUsed))
 	}
-	// Otherwise the next base backup is tested.
+	// If no base backup is left, the last test result stays lost, so that the next base backup is tested.
 	if key := repo.restoreTestKey(); !s.has(key) && !before.lastTest.At.IsZero() && len(s.bases) > 0 {
 		all = append(all, lostJSON(repo, key, before.lastTest))
 	}
+	// This and the next two objects keep a copy of the cluster from writing here (probe.go, rest.go, claim.go).
 	if key, probe := repo.key("question.json"), a.writerFor(state); !s.has(key) && probe != nil {
 		all = append(all, lostJSON(repo, key, probe.nonce))
 	}
@@ -96,6 +103,8 @@ func (a *Archiver) repair(ctx context.Context, au *auditor, state ClusterState, 
 			return nil
 		}
 		err := o.put(ctx)
+		// It is no failure if the object is back, if PostgreSQL has removed the segment, or if only a cleanup was
+		// refused.
 		if err != nil && !errors.Is(err, bucket.ErrExists) && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, errRecycled) && !errors.Is(err, errPiecesStay) {
 			return err
 		}

@@ -16,6 +16,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/restored"
 )
 
+// Replay recovers a backup in a single-user server that does not read its configuration files. But recovery depends
+// on some settings: WAL of an extension needs its library preloaded, and prepared transactions need room. These may
+// have changed during the replayed period, so the server gets all libraries and the highest limits of that period.
+
 // Replay extracts the base backup into d, recovers it to the target, and returns the output of the statements in input.
 // program is the pgquorum binary.
 func (p *RestorePlan) Replay(ctx context.Context, d *restored.Dir, program, input string) (out string, err error) {

@@ -27,11 +27,11 @@ type replayedWAL struct {
 	stop    cluster.LSN // the start of the last record to replay; zero: it replays all
 
 	mu       sync.Mutex
-	files    map[string]uint64 // those that were put into pg_wal, with their segment numbers
-	next     uint64            // the first segment that has not been read
-	last     walRange          // the last record that was read, which recovery is sure to reach
-	prepared map[uint32]walRange
-	unread   []walRange // records too long to be read, any of which may be a PREPARE
+	files    map[string]uint64   // those that were put into pg_wal, with their segment numbers
+	next     uint64              // the first segment that has not been read
+	last     walRange            // the last record that was read, which recovery is sure to reach
+	prepared map[uint32]walRange // by XID: the PREPARE records of the transactions that have not ended
+	unread   []walRange          // records too long to be read, any of which may be a PREPARE
 }
 
 type walRange struct{ start, end cluster.LSN }

@@ -21,6 +21,15 @@ import (
 	"github.com/pgquorum/pgquorum/internal/bounded"
 )
 
+// A bucket holds lines/ID.json for each repository, which is the index, and a folder ID with:
+//
+//	wal/             complete WAL segments and timeline history files
+//	part/            pieces of the segment that is still being written
+//	base/BACKUP/     the tar files and the manifest of a base backup
+//	backups/         the description of each complete base backup; monthly/ and damaged/ have further ones
+//	config/, store/  versions of the cluster's configuration and of its key-value store
+//	*.json           who may write here, the name of the encryption key, and the results of checks
+
 // Facts are the metadata of a repository. They are written once, with its first WAL.
 type Facts struct {
 	ID       string           `json:"id"`      // the key prefix of its objects
@@ -111,7 +120,7 @@ func openOrCreateRepository(ctx context.Context, b bucket.Bucket, f Facts) (*Rep
 	if err := repo.readMetadata(ctx, key); err != nil {
 		return nil, err
 	}
-	if repo.System != f.System {
+	if repo.System != f.System { // the same cluster and major version with other data, which needs its own folder
 		return openOrCreateRepository(ctx, b, f.withSystemInID())
 	}
 	return repo, nil
@@ -219,7 +228,8 @@ func walName(key string) string {
 	return name
 }
 
-// putCompressed compresses and stores an object. An existing object must have the same checksum.
+// putCompressed compresses and stores an object. With o.Once, an existing object must have the same checksum, as after
+// a retry or a failover. Other content under that name can only be another cluster's, and gives errForeignWriter.
 func (repo *Repository) putCompressed(ctx context.Context, key string, r io.Reader, o bucket.Options) error {
 	compressed := compress(r)
 	defer compressed.Close()

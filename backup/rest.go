@@ -12,8 +12,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// Before a primary writes backups, it probes: it stores a nonce in the bucket, and waits whether the present writer
+// objects by echoing it in objection.json. That keeps a copy of the cluster out, but the writer must poll all the time.
+//
 // Requests cost money, so a writer without new WAL rests: it looks for probes less often. It first announces that in
-// objection.json, so that a probe waits long enough (PROTOCOL 19.10).
+// objection.json, so that a probe waits long enough (PROTOCOL 19.10). New WAL, a probe or a planned stop ends the rest.
 
 const (
 	restAfter         = 30 * time.Second
@@ -61,11 +64,11 @@ func (a *Archiver) waitFor(found objection, state ClusterState) time.Duration {
 
 // probeWatch is a writer's watch for other primaries.
 type probeWatch struct {
-	nonce              string // of the probe that made this node the writer
-	answered           string // the nonce that it has objected to last
-	end                cluster.LSN
-	activeAt, polledAt time.Time
-	announced          bool // the repository may announce a rest
+	nonce              string      // of the probe that made this node the writer
+	answered           string      // the nonce that it has objected to last
+	end                cluster.LSN // of the WAL, at the last call
+	activeAt, polledAt time.Time   // when it last saw new WAL or a probe, and when it last looked for one
+	announced          bool        // the repository may announce a rest
 }
 
 // watchProbes answers probes, and begins and ends the writer's rest.
@@ -81,7 +84,7 @@ func (a *Archiver) watchProbes(ctx context.Context, w *probeWatch, now time.Time
 	if w.end != state.End {
 		w.end, w.activeAt = state.End, now
 	}
-	// Without claims a node may run release 0.1.0, and has to understand objection.json when it is promoted.
+	// Unless Claiming is set, a node may run release 0.1.0, and has to understand objection.json when it is promoted.
 	idle := state.Claiming && now.Sub(w.activeAt) >= restAfter
 	if idle && a.isResting() && now.Sub(w.polledAt) < restPollInterval {
 		return
@@ -100,7 +103,8 @@ func (a *Archiver) watchProbes(ctx context.Context, w *probeWatch, now time.Time
 		a.setResting(probe.repo.writeObjection(ctx, objection{w.answered, int(restPollInterval.Seconds())}) == nil)
 	case !idle:
 		a.setResting(false)
-		// Only after the poll, or a probe might find neither the announcement nor an objection.
+		// The announcement is withdrawn only after the poll, or a probe might find neither it nor an objection. If that
+		// write fails, announced stays set, and the next call repeats it.
 		w.announced = w.announced && probe.repo.writeObjection(ctx, objection{Nonce: w.answered}) != nil
 	}
 }

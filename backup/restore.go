@@ -23,6 +23,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// These are the two steps of a planned restore. Extract unpacks the base backup. StartRecovery returns the settings for
+// archive recovery, and serves the WAL to restore_command over a Unix socket while the caller runs PostgreSQL.
+// PostgreSQL takes missing or corrupt WAL for its end, so its exit status alone does not show that the data is
+// complete.
+
 // TablespaceMapper returns the directory into which to restore the tablespace that was at path.
 type TablespaceMapper = func(oid uint32, path string) (dir string, err error)
 
@@ -34,8 +39,8 @@ var notRestored = []string{"standby.signal", "recovery.signal", "tablespace_map"
 
 // Extract extracts the base backup into an empty directory, verifying the checksum of each file.
 func (p *RestorePlan) Extract(ctx context.Context, dir string, mapTablespace TablespaceMapper, progress func(bytes int64)) error {
-	roots := map[string]string{"": dir}
-	spaces := ""
+	roots := map[string]string{"": dir} // where each tar archive goes, by its original location
+	spaces := ""                        // the content of tablespace_map
 	for _, a := range p.Base.Archives {
 		if a.Path == "" {
 			continue
@@ -120,7 +125,7 @@ func (p *RestorePlan) StartRecovery(ctx context.Context, dir, program string) (s
 	ctx, cancel := context.WithCancel(ctx)
 	f := newFetcher(p.Line, p.lineage, spool)
 	f.from, f.toEnd = p.Base.Start.LSN, p.toEnd
-	maps.Copy(f.downloads, p.spooled)
+	maps.Copy(f.downloads, p.spooled) // the search for the target has downloaded these already
 	last, err := p.findLastRecord(ctx, spool)
 	if err != nil {
 		cancel()
@@ -129,6 +134,8 @@ func (p *RestorePlan) StartRecovery(ctx context.Context, dir, program string) (s
 	f.until, f.replayed = cmp.Or(last, p.end), p.Steps.Begin("replaying WAL")
 	f.delivered = newReplayedWAL(filepath.Join(dir, "pg_wal"), p.lineage, f.from, last)
 	go f.serve(ctx, ln)
+	// Every target has been resolved to an LSN. Any other in the backup's configuration is cleared, since Postgres
+	// accepts only one.
 	settings = []string{
 		"restore_command='" + program + "' wal-get " + spoolDir + `/s %f "%p"`,
 		"recovery_target_timeline=" + strconv.FormatUint(uint64(p.lineage.Timeline), 10),
@@ -146,7 +153,7 @@ func (p *RestorePlan) StartRecovery(ctx context.Context, dir, program string) (s
 		if c, unread := wal.ReadControl(dir); unread == nil && c.State == wal.StateShutDown {
 			err = errors.Join(err, f.delivered.finish())
 		}
-		_, gone := os.Stat(filepath.Join(dir, "recovery.signal")) // Postgres removes it at the end
+		_, gone := os.Stat(filepath.Join(dir, "recovery.signal")) // Postgres removes it at the end: nil is unfinished
 		switch next := f.next.Load(); {
 		case gone == nil && f.damaged.Load() != nil:
 			return errors.Join(p.damageError(*f.damaged.Load()), err)

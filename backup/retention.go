@@ -14,22 +14,30 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// Retention deletes from a repository, a cluster's folder in the bucket, what no restore within the recovery window
+// needs. It runs after a base backup, on the node that took it. The newest base backup from before the window stays,
+// with everything after it. So do the monthly backups. Whole predecessors, the folders that the cluster used before a
+// restore or an upgrade, go last (PROTOCOL 19.7, 19.22, 19.23).
+//
+// A deletion cannot be undone, so doubt means keeping: a failed restore test, unreadable metadata, a clock that may
+// have jumped, or a node that is set to keep more.
+
 // orphanMaxAge is the age at which the objects of an interrupted base backup are deleted.
 const orphanMaxAge = 48 * time.Hour
 
 // retention is what to keep.
 type retention struct {
 	window  time.Duration // for point-in-time recovery
-	months  int           // see chooseMonthly
+	months  int           // the number of monthly backups; zero: those that exist stay
 	earlier time.Duration // for how long to keep a predecessor; zero: for good
 
-	interval time.Duration // see cadence.interval
+	interval time.Duration // the longest planned time between two base backups
 }
 
 // retention returns the policy in effect. A node that lacks a setting must not delete what the others would keep.
 func (a *Archiver) retention(state ClusterState) retention {
 	r := retention{a.Keep, a.KeepMonthly, a.KeepEarlier, a.cadence().interval()}
-	forGood := r.earlier == 0 || state.MayUndo
+	forGood := r.earlier == 0 || state.MayUndo // the rollback of an upgrade or a restore continues the predecessor
 	for _, o := range state.Standbys {
 		r.window, r.months, r.earlier = max(r.window, o.Keep), max(r.months, o.KeepMonthly), max(r.earlier, o.KeepEarlier)
 		forGood = forGood || o.KeepEarlier == 0
@@ -40,7 +48,8 @@ func (a *Archiver) retention(state ClusterState) retention {
 	return r
 }
 
-// trustedTime returns now, unless the clock may have jumped: the next backup will show.
+// trustedTime returns the time from which the window is counted back. A clock that has jumped ahead would make all
+// older backups expire at once. So after an unusually long pause it is the end of the base backup before the newest.
 func (r retention) trustedTime(now time.Time, bases []BaseBackup) time.Time {
 	if n := len(bases); n > 1 && now.Sub(bases[n-2].Ended) > r.interval+baseInterval {
 		return bases[n-2].Ended
@@ -77,7 +86,8 @@ func (repo *Repository) applyRetention(ctx context.Context, lin lineage, r reten
 	for _, b := range monthly {
 		keys = s.spareMonthly(keys, b)
 	}
-	// A single base backup may be the first after weeks of failures, and tells nothing about the clock.
+	// Predecessors go only if the newest base backup is sound, and not the only one. A single one may be the first
+	// after weeks of failures, and tells nothing about the clock.
 	if err := repo.bucket.Delete(ctx, keys...); err != nil || r.earlier == 0 || len(bases) < 2 || !sound(bases[len(bases)-1]) {
 		return nil, err
 	}

@@ -12,6 +12,16 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// The primary decides when a base backup is due and which node takes it, preferably a standby. It does so once it is
+// the writer, that is, has made sure that no other cluster uses its repository (its folder in the bucket).
+//
+//  1. An audit lists the repository. The schedule goes by those findings, so a new primary needs nothing handed over.
+//  2. The primary publishes a job in its status: Order is its ID, and Maker the assigned node.
+//  3. That node takes the backup, and reports the ID as Made. A job also ends if its node falls silent.
+//  4. Another audit decides whether the job has succeeded. If not, that node is passed over for a while.
+//
+// Operators' requests are counted: Asked is how many there have been, and Answered how many have a result.
+
 const (
 	standbyWait     = 10 * time.Minute         // how long to wait for a standby before the primary takes the backup itself
 	urgentWait      = 15 * time.Second         // the same while the present cannot be restored; each failure doubles it
@@ -22,22 +32,22 @@ const (
 
 // baseScheduler is the primary's state for scheduling base backups.
 type baseScheduler struct {
-	key       shipperKey
-	began     time.Time // when this node became the primary
-	requested int
+	key       shipperKey // the cluster, timeline and folder; the state begins afresh when they change
+	began     time.Time  // when this node became the primary
+	requested int        // ClusterState.Asked when the last job was assigned
 	auditor
-	askedAtAudit int  // a request begins with an audit
+	askedAtAudit int  // the last ClusterState.Asked that caused an audit: a request begins with one
 	keyLost      bool // the newest base backup cannot be decrypted, and no rollout of a key is under way
 
 	job         int64 // ID of the running job: when it was assigned, in Unix milliseconds
 	assignee    cluster.Incarnation
-	progressAt  time.Time // when the assignee last showed progress
-	dueSince    time.Time // since when a base backup is due and no node can take it
-	neededSince time.Time // since when one is due, however many attempts have failed
-	failedAt    map[cluster.Incarnation]time.Time
-	excused     bool // the last job failed, and is not in failedAt
-	failures    int  // of jobs in a row
-	again       bool // its backup has damaged pages, and another node takes one at once
+	progressAt  time.Time                         // when the assignee last showed progress
+	dueSince    time.Time                         // since when a base backup is due and no node can take it
+	neededSince time.Time                         // since when one is due, however many attempts have failed
+	failedAt    map[cluster.Incarnation]time.Time // when a job last failed on each node
+	excused     bool                              // the last job failed, and is not in failedAt
+	failures    int                               // of jobs in a row
+	again       bool                              // the last backup has damaged pages: another node takes one at once
 
 	answered int    // the value of requested when the last requested job ended
 	failure  string // why that job's backup cannot be restored
@@ -132,7 +142,7 @@ func (a *Archiver) schedule(ctx context.Context, sched *baseScheduler, state Clu
 	if ended {
 		a.concludeJob(sched, state)
 	}
-	if sched.job == 0 && !sched.lostTail {
+	if sched.job == 0 && !sched.lostTail { // a base backup needs the unfinished segment, so that is sent again first
 		a.assignIfDue(sched, state, time.Now())
 	}
 	return nil
@@ -147,6 +157,7 @@ func (sched *baseScheduler) counted(state ClusterState) findings {
 	return sched.findings
 }
 
+// concludeJob judges a job that has ended by the audit that followed it, and answers the request that caused it.
 func (a *Archiver) concludeJob(sched *baseScheduler, state ClusterState) {
 	have := sched.counted(state)
 	n := len(have.bases)
@@ -169,6 +180,7 @@ func (a *Archiver) concludeJob(sched *baseScheduler, state ClusterState) {
 	sched.job, sched.assignee = 0, 0
 }
 
+// assignIfDue begins a job if there is a reason for one, and a node to take it. Of several reasons, the last is logged.
 func (a *Archiver) assignIfDue(sched *baseScheduler, state ClusterState, now time.Time) {
 	a.mu.Lock()
 	sent := a.status.Sent

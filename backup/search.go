@@ -19,6 +19,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// PostgreSQL finds out that a recovery target cannot be reached only after the base backup is downloaded and all WAL is
+// replayed, and for a time it may stop too late (see stopFinder). So a search reads the archived WAL beforehand,
+// without a server. It turns a time, an LSN or a restore point into the exact record at which recovery stops, finds
+// gaps and damage on the way, and measures the disk space that the restore needs (PROTOCOL 19.9).
+//
+// A repository is one cluster's folder in the bucket, and an inventory is what a listing of it offers for a restore.
+
 // Search reads the archived WAL, to find a target or the drops. It writes nothing to the bucket.
 type Search struct {
 	Bucket bucket.Bucket
@@ -99,10 +106,13 @@ func (f Found) Warning() string {
 	return fmt.Sprintf("warning: only the base backup %s leads to this target, and it has damaged pages, first %s", f.Base.ID, f.Base.Damage[0])
 }
 
+// awaitTarget repeats the search, for as long as Patience allows, while the archive ends before the target.
 func (q Search) awaitTarget(ctx context.Context, repo *Repository, m RecoveryTarget) (Found, error) {
 	if m.isEnd() && q.Cluster != "" && !q.awaitArchive(ctx, repo) {
 		q.Steps.Begin("the backups may lack the cluster's newest commits")
 	}
+	// A time is normally reached by a later commit. An idle cluster has none, so its word that the archive is complete
+	// counts instead (PROTOCOL 25.8).
 	complete := false
 	for deadline := time.Now().Add(q.Patience); ; wait(ctx, nil, time.Second) {
 		last := !time.Now().Before(deadline)
@@ -142,6 +152,7 @@ func (q Search) findIn(ctx context.Context, repo *Repository, m RecoveryTarget, 
 	return q.findAmong(ctx, s.inventory(s.lineage, all), m, complete)
 }
 
+// findAmong searches from the base backups in s. complete means that the archive has all of the cluster's commits.
 func (q Search) findAmong(ctx context.Context, s inventory, m RecoveryTarget, complete bool) (Found, error) {
 	p, err := s.plan(ctx, m)
 	if err != nil {
@@ -174,8 +185,8 @@ func (q Search) findAmong(ctx context.Context, s inventory, m RecoveryTarget, co
 
 // findPoint searches the WAL after each base backup, the newest first.
 func (q Search) findPoint(ctx context.Context, s inventory, m RecoveryTarget) (base BaseBackup, stop stopFinder, err error) {
-	q.KeepWAL = false // most of what it reads is not replayed
-	until := ^cluster.LSN(0)
+	q.KeepWAL = false        // most of what it reads is not replayed
+	until := ^cluster.LSN(0) // the WAL from here on has been searched, from a later base backup
 	for _, base = range slices.Backward(s.consistentBases()) {
 		stop = stopFinder{target: m, consistent: base.End.LSN, growth: s.repo.growthAfter(ctx, base)}
 		err = q.scan(ctx, s.wholeWAL(), base.Start.LSN, func(r wal.Record) bool { return r.Start < until && stop.read(r) })
@@ -202,8 +213,8 @@ type stopFinder struct {
 
 	reached             bool
 	start, end          cluster.LSN // of that record
-	lastCommit, pointAt time.Time
-	seenCommit          time.Time
+	lastCommit, pointAt time.Time   // of the last commit that is replayed, and of the restore point
+	seenCommit          time.Time   // of the last commit that was read
 
 	next   cluster.LSN // the first transaction that ended after a target time; zero: none
 	nextAt time.Time
@@ -213,6 +224,7 @@ type stopFinder struct {
 }
 
 func (f *stopFinder) read(r wal.Record) (more bool) {
+	// keep means that recovery replays at least up to this record. It cannot stop before the data is consistent.
 	keep := r.Start < f.consistent
 	switch m := f.target; {
 	case m.Point != "":
@@ -236,7 +248,7 @@ func (f *stopFinder) read(r wal.Record) (more bool) {
 		f.start, f.end, f.lastCommit = r.Start, r.End, f.seenCommit
 	}
 	f.measure(r, keep)
-	return !f.reached || f.target.Point != ""
+	return !f.reached || f.target.Point != "" // a later restore point of the same name wins
 }
 
 func (f *stopFinder) measure(r wal.Record, replayed bool) {
@@ -314,6 +326,7 @@ func (q Search) scan(ctx context.Context, p *RestorePlan, from cluster.LSN, visi
 			return nil
 		case err != nil && !errors.Is(err, errAbsent):
 			return err
+		// Only the archive's last segment may be unfinished, and only one after that may be absent.
 		case !whole && p.lineage.segmentStart(n+1) < p.end, err != nil && p.lineage.segmentStart(n) < p.end:
 			return p.Line.newDamageError(p.Line.walKey(p.lineage.segmentName(n)), "it is missing")
 		case !whole:

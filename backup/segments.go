@@ -14,6 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/backup/bucket"
 )
 
+// This is how the shipper, which archives a node's WAL, uploads complete segments. One at a time would not keep up with
+// a busy primary and a distant bucket, so several are sent at once. Each holds a turn, which keeps its object from
+// appearing before the previous one. A complete segment replaces the pieces in which it was stored while it grew.
+
 const (
 	// A segment takes about eight round trips, so several are uploaded at once. Each needs memory.
 	maxUploads     = 8
@@ -30,10 +34,12 @@ const (
 func (s *shipper) archiveSegments(ctx context.Context, end uint64) (archived int, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var running []chan error
+	var running []chan error // the results of the uploads under way, oldest first
 	var turn *bucket.Turn
 	limit := max(1, min(maxUploads, int(maxUploadBytes/s.lineage.segmentSize))>>s.slowdown)
 	began := time.Now()
+	// Each round starts uploads up to the limit, and waits for the oldest. After an error the others are cancelled,
+	// since their turn would never come.
 	for n := s.next; ; running = running[1:] {
 		for ; err == nil && n < end && len(running) < limit && (n == s.next || time.Since(began) < batchTime); n++ {
 			turn = turn.Next()
@@ -76,7 +82,7 @@ func (repo *Repository) archiveSegment(ctx context.Context, dir, name string, tu
 		return err
 	}
 	defer f.Close()
-	sum := crc32.New(castagnoli)
+	sum := crc32.New(castagnoli) // it goes into a header of the upload, so the file is read twice
 	if _, err := io.Copy(sum, f); err != nil {
 		return err
 	}

@@ -17,8 +17,16 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// shipper archives WAL for one shipperKey. It starts by checking what the archive lacks, so nothing has to be handed
-// over at a failover (PROTOCOL 19.3).
+// The shipper uploads the WAL in pg_wal, in place of PostgreSQL's archiver. It sends complete segments in order, and
+// the flushed part of the current one every few seconds. A slot on every node retains what the archive lacks.
+//
+// A primary that was cloned or rewound lately may lack segments that the archive lacks too. It then publishes that
+// range, and a standby's shipper sends it. If none can, the primary skips the range: a gap that a base backup ends is
+// better than no archive from then on. An audit is the primary's regular listing of the bucket, which finds lost
+// objects.
+
+// shipper archives WAL for one cluster, timeline, role and folder. It starts by checking what the archive lacks, so
+// nothing has to be handed over at a failover (PROTOCOL 19.3).
 type shipper struct {
 	repo    *Repository
 	dir     string // pg_wal
@@ -34,13 +42,13 @@ type shipper struct {
 	sent           cluster.LSN // all WAL before this is archived
 	partialAt      time.Time   // when a partial segment was last uploaded
 	resend, resent bool        // the partial segment may be lost; it was sent again, and no audit has followed
-	awaited        cluster.LSN // see ClusterState.Awaited
+	awaited        cluster.LSN // a base backup waits for the WAL before this, so that is sent at once
 
-	tail        tailWriter
-	padded      bool // see ClusterState.PaddedWAL
-	undeletable bool // the bucket forbids deleting, so pieces would pile up for good
+	tail        tailWriter // uploads the partial segment in pieces, each with the bytes added since the last
+	padded      bool       // an older release cannot read pieces, so one copy padded with zeros is overwritten instead
+	undeletable bool       // the bucket forbids deleting, so pieces would pile up for good
 
-	slowdown int // see nextSlowdown
+	slowdown int // how often the number of parallel uploads is halved, on a slow link
 	config   configProgress
 	store    storeProgress
 }
@@ -114,7 +122,7 @@ func (s *shipper) initialize(ctx context.Context, end cluster.LSN) error {
 	if err := s.repo.archiveHistory(ctx, s.lineage); err != nil {
 		return err
 	}
-	// Usually the archive is not far behind.
+	// Usually the archive is not far behind, so a few requests for the newest local segments save listing all of it.
 	oldest := s.lineage.segmentNo(end)
 	for ; oldest > 0; oldest-- {
 		if _, err := os.Stat(filepath.Join(s.dir, s.lineage.segmentName(oldest-1))); err != nil {
@@ -178,6 +186,7 @@ func (s *shipper) awaitStandbys(ctx context.Context, end cluster.LSN, others []c
 	if s.missingSince.IsZero() {
 		s.missingSince = s.now()
 	}
+	// Waiting helps only if the file is here after all, or a standby's pg_wal may begin early enough.
 	mayArrive := have == s.next || slices.ContainsFunc(others,
 		func(at cluster.LSN) bool { return s.lineage.segmentNo(at) <= s.next })
 	if mayArrive && s.now().Sub(s.missingSince) < missingTimeout {
@@ -188,7 +197,7 @@ func (s *shipper) awaitStandbys(ctx context.Context, end cluster.LSN, others []c
 			have = min(have, n)
 		}
 	}
-	s.skipped, s.next = true, max(have, s.next+1)-1
+	s.skipped, s.next = true, max(have, s.next+1)-1 // less one, because advance adds it
 	s.advance()
 	return true, nil
 }
@@ -224,6 +233,7 @@ func (s *shipper) archivePartial(ctx context.Context, end cluster.LSN) error {
 	if s.resend && s.sent == s.lineage.segmentStart(s.next) { // the complete segment has replaced it
 		s.resend, s.resent = false, true
 	}
+	// New WAL is sent once in each partialInterval, unless a base backup waits for it or the stored part is lost.
 	if end < s.sent || (!s.resend && (end == s.sent || (!completesBackup && s.now().Sub(s.partialAt) < partialInterval))) {
 		return nil
 	}

@@ -15,6 +15,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A user who stops the cluster may delete its volumes next, and expects the backups to have every commit. But WAL is
+// uploaded only every few seconds. So after PostgreSQL has ended, the node sends the rest (PROTOCOL 19.14).
+//
+// The usual guards against a copy of the cluster still hold. A node that already was the writer, the primary that may
+// write to the cluster's folder in the bucket, checks that the token there is still one of its cluster's (claim.go).
+// Any other must first probe: it posts a nonce, and waits whether an active writer objects (probe.go).
+
 // firstResponseTimeout is how long a stopping node waits for the bucket's first response.
 const firstResponseTimeout = 3 * time.Second
 
@@ -26,12 +33,12 @@ func finalWALDuty(last, lastPrimary ClusterState, wrote bool) (state ClusterStat
 	case last.Stopped && last.Elected:
 		last.Primary, last.Standbys = true, lastPrimary.Standbys
 		return last, last.Cluster != ""
-	case last.Stopped:
+	case last.Stopped: // another node was elected: a writer finishes its own timeline, unless more elections followed
 		send, lastPrimary.Claims = wrote && last.Epoch <= lastPrimary.Epoch+1, last.Claims
-	default:
+	default: // PID 1 has sent no final state
 		send = lastPrimary.Primary && (last.Cluster == "" || last.Timeline == lastPrimary.Timeline)
 	}
-	lastPrimary.End = 0
+	lastPrimary.End = 0 // it is out of date, so the caller reads the end from pg_wal
 	return lastPrimary, send
 }
 
@@ -42,7 +49,7 @@ func (a *Archiver) ArchiveFinalWAL(ctx context.Context) error {
 	last, lastPrimary, pending := a.state, a.lastPrimary, a.pendingProbe
 	a.mu.Unlock()
 	wrote := a.writerFor(lastPrimary) != nil
-	if !wrote && last.Wrote != nil {
+	if !wrote && last.Wrote != nil { // an earlier backup process of this node was the writer, and PID 1 remembers it
 		lastPrimary, wrote = *last.Wrote, true
 	}
 	state, send := finalWALDuty(last, lastPrimary, wrote)
@@ -71,7 +78,7 @@ func (a *Archiver) ArchiveFinalWAL(ctx context.Context) error {
 		_, err = repo.checkClaim(ctx, state) // its lease may have expired long ago
 	} else {
 		probe := writerProbe{repo: repo}
-		if pending.key == state.shipperKey() {
+		if pending.key == state.shipperKey() { // the time that a probe has already waited counts
 			probe.nonce, probe.sentAt = pending.nonce, pending.sentAt
 		}
 		err = a.acquireForShutdown(ctx, &probe, state)
@@ -86,6 +93,7 @@ func (a *Archiver) ArchiveFinalWAL(ctx context.Context) error {
 		return err
 	}
 	a.Log.Info("all wal is archived", "timeline", state.Timeline, "lsn", state.End.String())
+	// An idle writer announces in the bucket that it polls slowly, which makes probes wait longer.
 	if last.Elected { // otherwise the announcement may be a successor's
 		_ = repo.endRest(ctx) // the next start only takes longer
 	}
@@ -111,7 +119,7 @@ func (a *Archiver) acquireForShutdown(ctx context.Context, probe *writerProbe, s
 	if err := a.checkOwnership(ctx, probe.repo, state); err != nil {
 		return err
 	}
-	for range 2 {
+	for range 2 { // the first objection may be the last act of the previous primary
 		if err := probe.repo.checkNoLaterTimeline(ctx, state.Timeline); err != nil {
 			return err
 		}
@@ -124,6 +132,7 @@ func (a *Archiver) acquireForShutdown(ctx context.Context, probe *writerProbe, s
 		if err = errors.Join(errQuestion, err, ctx.Err()); err != nil {
 			return err
 		}
+		// An objection to another node's question, which has replaced ours, shows an active writer too.
 		if found.Nonce != probe.nonce && found.Nonce != question {
 			if a.waitFor(found, state) > max(probeWait, time.Since(probe.sentAt)) {
 				return errUnanswered

@@ -8,6 +8,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A restore should be refused beforehand rather than fill a disk. Besides the base backup, it needs room for the WAL
+// that is on disk at one time, which is bounded because replayed segments are deleted, and for what that WAL adds to
+// the tables. The latter is measured from the file sizes in the backup manifest and the blocks that the records touch.
+
 const (
 	// heldSegments are on disk during a replay: the one that recovery reads, the one before it, and those that are fetched ahead.
 	// Recovery first reads the base backup's checkpoint, which may lie further on, and has segments fetched ahead of it too.

@@ -11,6 +11,12 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 )
 
+// The backup process takes no part in raft. All that it knows of the cluster is the ClusterState that PID 1 sends it.
+//
+// The repository is the cluster's folder in the bucket, and a takeover is an operator's command to begin another. The
+// writer is the primary, once it has made sure that no other cluster uses the repository. It keeps storing random
+// tokens there, its claims, which a copy of the cluster would not know. A job is one base backup that it has ordered.
+
 // ClusterState is the part of the cluster's state that an Archiver needs. PID 1 sends it again after every change.
 type ClusterState struct {
 	Cluster  string // cluster ID; empty before bootstrap
@@ -18,13 +24,13 @@ type ClusterState struct {
 	Primary  bool // this node is the serving primary
 	Follows  bool // this node is a streaming standby
 	Timeline cluster.Timeline
-	Before   cluster.History
-	End      cluster.LSN     // this node's flush LSN
-	Told     cluster.Archive // the archive status that the primary reports
-	Standbys []StandbyInfo   // the other data nodes
-	Server   basebackup.Server
-	Asked    int         // number of base backups that operators have requested
-	Awaited  cluster.LSN // a base backup on any node needs the WAL before this in the archive
+	Before   cluster.History   // the ancestors of Timeline
+	End      cluster.LSN       // this node's flush LSN
+	Told     cluster.Archive   // the archive status that the primary reports
+	Standbys []StandbyInfo     // the other data nodes
+	Server   basebackup.Server // how to reach the local server for a base backup
+	Asked    int               // number of base backups that operators have requested
+	Awaited  cluster.LSN       // a base backup on any node needs the WAL before this in the archive
 
 	Epoch    cluster.Epoch
 	Folder   string   // suffix of the repository ID since a takeover
@@ -40,7 +46,7 @@ type ClusterState struct {
 	Config []cluster.ConfigVersion `json:",omitempty"`
 
 	Damaged bool                // this node has a damaged page
-	Judged  cluster.PageInquiry // the answer to cluster.Archive.Inquiry
+	Judged  cluster.PageInquiry // which of the invalid pages in cluster.Archive.Inquiry are damaged
 
 	StoreCopy uint64 // counts the changes of Setup.StoreFile; zero: there is none
 
@@ -58,16 +64,16 @@ type StandbyInfo struct {
 	Learner  bool
 	Streams  bool
 	Damaged  bool
-	Backlog  uint64        // bytes of WAL that it has not replayed
-	Archives bool          // it has PGQUORUM_BACKUP set
-	Oldest   cluster.LSN   // start of its pg_wal; zero: not known
-	Keep     time.Duration // its retention period
-	Made     int64         // the last job that it has finished
-	Doing    string        // its current activity
-	Failed   string        // why the job Made failed
-	Volume   cluster.Volume
+	Backlog  uint64         // bytes of WAL that it has not replayed
+	Archives bool           // it has PGQUORUM_BACKUP set
+	Oldest   cluster.LSN    // start of its pg_wal; zero: not known
+	Keep     time.Duration  // its retention period
+	Made     int64          // the last job that it has finished
+	Doing    string         // its current activity
+	Failed   string         // why the job Made failed
+	Volume   cluster.Volume // whether it runs on the original volume, or on a copy
 	Name     cluster.NodeName
-	Key      string // see cluster.Archive
+	Key      string // names its encryption key, or is "none"; empty: it does not say
 
 	KeepMonthly int // see Setup
 	KeepEarlier time.Duration
@@ -97,7 +103,7 @@ func (a *Archiver) SetState(s ClusterState) {
 	if s.Config == nil {
 		s.Config = a.state.Config
 	}
-	if s.Primary && !a.state.Primary {
+	if s.Primary && !a.state.Primary { // it repeats the last primary's report, until it has listed the bucket
 		a.caughtUpAt = cmp.Or(a.caughtUpAt, time.Now())
 		a.evidence.begin(time.Now())
 		a.auditWanted = true

@@ -15,8 +15,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// A repository holds copies of the key-value store, named like versions of the configuration (PROTOCOL 18.8). PID 1 keeps the
-// current one in Setup.StoreFile.
+// The cluster's key-value store lives in raft, so no base backup has it. PID 1 keeps its current content in
+// Setup.StoreFile, and the primary copies that to the repository, the cluster's folder in the bucket, at most once a
+// minute. Like a version of the configuration, each copy has a number and a time in its name, by which a restore picks
+// the one for its target (PROTOCOL 18.8).
 
 const (
 	storeFolder   = "store"
@@ -29,10 +31,10 @@ const (
 
 // storeProgress is how far a writer has stored the key-value store.
 type storeProgress struct {
-	stored  uint64 // ClusterState.StoreCopy
+	stored  uint64 // the last ClusterState.StoreCopy, a count of changes, that is in the bucket
 	version uint64 // its number in the repository
 	triedAt time.Time
-	failed  bool
+	failed  bool // the last attempt failed; only a second failure is reported as a problem
 }
 
 // archiveStore makes no request unless the store has changed. Its errors do not hold up the WAL.

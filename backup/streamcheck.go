@@ -16,8 +16,8 @@ import (
 // manifest comes last, so it remembers a hash of each file's entry.
 type streamCheck struct {
 	seed  maphash.Seed
-	files []uint64
-	done  bool // the manifest has matched
+	files []uint64 // of the files received, in the order in which the manifest must list them
+	done  bool     // the manifest has matched
 }
 
 func (c *streamCheck) readArchive(a Archive, r io.Reader, visit tarVisitor) error {
@@ -45,7 +45,7 @@ func (c *streamCheck) readManifest(r io.Reader) error {
 		if err != nil {
 			return err
 		}
-		want.Encoded = ""
+		want.Encoded = "" // Path has its decoded form, and the hash was made without it
 		if len(c.files) == 0 || c.files[0] != maphash.Comparable(c.seed, want) {
 			return fmt.Errorf("%s did not arrive as the manifest describes it: if this recurs, check the machine's memory", want.Path)
 		}
@@ -59,15 +59,16 @@ func (c *streamCheck) readManifest(r io.Reader) error {
 }
 
 // tap lets a reading function see all that is written to a file. That function runs as a coroutine: a pipe would wake another
-// thread for each message.
+// thread for each message. Write hands its bytes over and resumes the function, whose Read pauses when it has used them
+// up.
 type tap struct {
 	to      io.WriteCloser
-	pending []byte
-	err     error // of the function
+	pending []byte // written, and not yet read by the function
+	err     error  // of the function
 
 	resume func() (struct{}, bool)
 	pause  func(struct{}) bool
-	finish func()
+	finish func() // makes Read return io.EOF, and lets the function end
 }
 
 func newTap(to io.WriteCloser, read func(io.Reader) error) io.WriteCloser {

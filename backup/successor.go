@@ -10,6 +10,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A standby cluster may follow its source through one repository, a folder of the source's backups. After a restore or
+// an upgrade, for example, the source goes on in another folder. The old one just falls silent, which looks like an
+// idle source, so the standby would report no lag and could be promoted with outdated data. This file finds the other
+// folder: every such change keeps either the cluster's ID or the system identifier.
+
 // Successor returns the ID of a repository in which this one's data has been written to since, as after a restore, a
 // takeover, a recovery or an upgrade; or "" (PROTOCOL 23.7). One that ran side by side with it must be ahead by margin.
 func (m *Mirror) Successor(ctx context.Context, margin time.Duration) (string, error) {
@@ -48,6 +53,8 @@ func relatives(all []*Repository, own *Repository) []*Repository {
 	return found
 }
 
+// successor returns the one of others that was written last, if that was after own. Unless it began after own's last
+// write, it must be ahead by margin.
 func successor(own span, others []span, margin time.Duration) (id string) {
 	newest := own.last
 	for _, s := range others {

@@ -12,6 +12,10 @@ import (
 	"github.com/pgquorum/pgquorum/backup/bucket"
 )
 
+// Commits must reach the bucket within seconds, long before their WAL segment is full. So the unfinished segment is
+// uploaded in pieces: objects that hold the bytes flushed since the last upload, and are named by their offsets. Where
+// an older release must read it, or the bucket forbids deleting, one copy padded with zeros is overwritten instead.
+
 // mergeEvery bounds the objects of a segment, which a trickle of writes takes days to fill. Every 64th piece includes the 63
 // before it, every 4,096th the 4,095 before it, and so on. One request thus lists them all.
 const mergeEvery = 64
@@ -23,7 +27,7 @@ type tailWriter struct {
 	segment string
 	ranged  bool // pieces may exist, and would hide a padded copy
 
-	uploads int
+	uploads int     // the number of pieces since the writer began, or last forgot them
 	ends    []int64 // of the pieces that no later one includes
 
 	merged   piece // it includes pieces that are not deleted yet
@@ -33,6 +37,7 @@ type tailWriter struct {
 // nextPiece returns what to upload to reach an offset, and how many of the earlier pieces that leaves in use.
 func (w *tailWriter) nextPiece(to int64) (p piece, kept int) {
 	kept = len(w.ends)
+	// As with a carry in counting, each power of mergeEvery that divides this upload's number absorbs 63 pieces.
 	for n := w.uploads + 1; n%mergeEvery == 0; n /= mergeEvery {
 		kept -= mergeEvery - 1
 	}

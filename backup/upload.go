@@ -17,6 +17,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 )
 
+// A base backup goes from the server to the bucket as a stream, without a copy on disk. Each tar archive, and then the
+// manifest, passes through three stages: a tap checks its files and pages, zstd compresses it, and a splitWriter cuts
+// the result into objects. uploader receives the calls of basebackup.Run, and fills in the backup's metadata.
+
 var runBaseBackup = basebackup.Run // tests on a virtual clock replace it
 
 // uploadBaseBackup runs BASE_BACKUP and verifies the result while it streams to the bucket.
@@ -38,10 +42,10 @@ type uploader struct {
 	repo     *Repository
 	base     *BaseBackup
 	progress func(done, total int64)
-	estimate int64
-	pages    *pageCheck
-	files    streamCheck
-	stored   atomic.Int64
+	estimate int64        // the server's estimate of the total size
+	pages    *pageCheck   // nil: Postgres checks the pages itself
+	files    streamCheck  // compares the files with the manifest
+	stored   atomic.Int64 // compressed bytes
 }
 
 func (repo *Repository) newUploader(ctx context.Context, b *BaseBackup, pages *pageCheck, progress func(done, total int64)) *uploader {
@@ -74,6 +78,7 @@ func (t *uploader) ChecksPages() bool { return t.pages != nil }
 
 func (t *uploader) Estimate(bytes int64) { t.estimate = bytes }
 
+// newFile returns the writer for one file. check reads all that is written, and next names each further object.
 func (t *uploader) newFile(check func(io.Reader) error, next func() (key string, limit int64)) (io.WriteCloser, error) {
 	s := &splitWriter{uploader: t, next: next}
 	z, err := newParallelEncoder(s)
@@ -95,9 +100,9 @@ func (f *compressedFile) Close() error { return errors.Join(f.Encoder.Close(), f
 type splitWriter struct {
 	*uploader
 	next      func() (key string, limit int64)
-	pipe      *io.PipeWriter
-	remaining int64
-	done      chan error
+	pipe      *io.PipeWriter // to the Put of the current object; nil: the next Write begins one
+	remaining int64          // bytes until that object ends; the last Write may exceed them
+	done      chan error     // the result of that Put
 }
 
 func (s *splitWriter) Write(b []byte) (int, error) {

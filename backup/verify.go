@@ -20,6 +20,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/progress"
 )
 
+// A base backup is stored as compressed tar archives, each cut into several objects, and PostgreSQL's backup manifest.
+// A restore reads them back as streams and compares every file with the manifest, as pg_verifybackup would, so that a
+// damaged or incomplete backup is an error. requireObjects is the cheaper check before a backup counts as complete.
+
 // tarVisitor is called for each tar entry. body is the content of a regular file, and nil otherwise.
 type tarVisitor func(a Archive, h *tar.Header, body io.Reader) error
 

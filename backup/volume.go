@@ -14,6 +14,11 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// A cluster that runs on a copy of another's volumes must not write to the original's backups, but every file in it is
+// the same. Only the creation time of a directory differs. So each node records that time in a file while its cluster
+// writes backups, and a mismatch at a later start shows a copy. One original volume vouches for the whole cluster.
+// Without any, an operator must confirm that this is the real one, which is called a takeover (PROTOCOL 19.12).
+
 // birthTime returns a directory's creation time, which no copy tool can preserve, or "" if the file system does not
 // record it.
 func birthTime(dir string) string {
@@ -48,7 +53,7 @@ func (a *Archiver) adoptVolume() {
 	if !writing || a.VolumeFile == "" || a.volume() == cluster.VolumeOriginal {
 		return
 	}
-	// Otherwise retried.
+	// After a failure, the next call tries again.
 	if birth := birthTime(filepath.Dir(a.VolumeFile)); birth != "" && durable.WriteFile(a.VolumeFile, []byte(birth)) == nil {
 		a.inspectVolume()
 	}

@@ -14,6 +14,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// This is the loop around the shipper, which uploads the WAL. In each round it reads the cluster's state, and replaces
+// the shipper if the cluster, timeline, role or folder (the shipperKey) has changed. A primary must first become the
+// writer: it probes whether another cluster, such as a copy of this one, is writing to the same folder in the bucket.
+//
+// Commits never wait for the archive, so its lag and errors show only in the status that is made here. Some errors last
+// until an operator has the cluster begin another folder, which is called a takeover.
+
 const (
 	minBackoff    = time.Second
 	maxBackoff    = time.Minute
@@ -29,16 +36,18 @@ func (a *Archiver) runShipper(ctx context.Context) {
 	var key shipperKey
 	var probe writerProbe
 	progress := shipProgress{started: time.Now()}
-	defer func() {
+	defer func() { // the upload of the last WAL at shutdown continues a probe that is under way
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		a.pendingProbe = activeWriter{key: key, writerProbe: probe}
 	}()
 	for ctx.Err() == nil {
 		state, changed := a.currentState()
+		// The primary has learned that this cluster is a copy. A standby notes that too, since it may be promoted.
 		if !state.Primary && state.Told.Refused == a.destinationSum(state) {
 			_ = a.markCopy(state) // retried with the next state
 		}
+		// A standby has work only while it streams, and the primary reports WAL that it lacks.
 		if state.Cluster == "" || (!state.Primary && (!state.Follows || state.Told.LackTo == 0)) {
 			s, probe = nil, writerProbe{}
 			wait(ctx, changed, time.Minute)
@@ -77,6 +86,7 @@ func (a *Archiver) backOff(ctx context.Context, state ClusterState, limit time.D
 	})
 }
 
+// shipOne makes one step of archiving, and first creates *s if it is nil. more reports whether to call again at once.
 func (a *Archiver) shipOne(ctx context.Context, s **shipper, state ClusterState) (more bool, err error) {
 	if *s == nil {
 		repo, err := a.openRepository(ctx, state)
@@ -107,7 +117,7 @@ type shipProgress struct {
 	roundAt     time.Time   // when this round began
 	end         cluster.LSN // of WAL, in the previous round
 	endAt       time.Time   // when that began
-	succeeded   bool
+	succeeded   bool        // some round has archived without an error since started
 	backoff     time.Duration
 	loggedError string // the error that was logged last
 }
@@ -123,7 +133,9 @@ func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state ClusterStat
 	}
 	r.succeeded = r.succeeded || (err == nil && s != nil)
 	a.mu.Lock()
-	switch { // an upload may take long, and lacks what was written meanwhile
+	// The lag counts from the start of the latest round whose WAL is all archived. An upload may take long, and lacks
+	// what was written meanwhile.
+	switch {
 	case sent == 0:
 	case sent >= state.End:
 		a.caughtUpAt = r.roundAt
@@ -164,7 +176,7 @@ func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state ClusterStat
 	a.updateStatus(func(out *cluster.Archive, t *problems) {
 		t.walArchiving, t.walError, out.Doubt = problem, message, hint != ""
 		t.foreign, t.noKey, t.walAwaited = foreign, lacksKey, s.stallReason()
-		if lacksKey != "" { // no audit may come to withdraw the claims of the last primary
+		if lacksKey != "" { // the last primary's "restorable" must go, and no audit (a listing of the bucket) may come
 			*out = out.Unverified()
 		}
 		out.LackFrom, out.LackTo = 0, 0
