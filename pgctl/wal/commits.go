@@ -15,6 +15,14 @@ import (
 	"github.com/pgquorum/pgquorum/internal/committrace"
 )
 
+// When a primary dies during a COMMIT, the gateway does not know what to tell the client. The next primary's WAL has
+// the answer: the commit record is either there, or lost for good.
+//
+// The gateway describes each transaction by a trace: a timeline, an LSN that was flushed before the commit, and the XID
+// or a random token. With a token, the transaction has written a marker, a logical message with that token and its XID.
+// The XIDs of lost transactions are used again, so the search stays within one run of the server, which lasts until
+// that stops or crashes, or the history leaves its timeline.
+
 // FindCommits searches the WAL of a primary, which has flushed up to end, for transactions (PROTOCOL 17.8).
 func FindCommits(ctx context.Context, pgdata string, end cluster.Position, traces []committrace.Trace) ([]committrace.Finding, error) {
 	p, err := paramsOf(pgdata, end.Timeline)
@@ -60,6 +68,7 @@ func findCommits(ctx context.Context, p EndParams, traces []committrace.Trace) (
 			if err != nil && !errors.Is(err, errEnd) {
 				return nil, err
 			}
+			// The result holds for every search that begins in the WAL just read. The others belong to a later run.
 			for reached = max(reached, open[0].From); len(open) > 0 && open[0].From <= reached; open = open[1:] {
 				open[0].Run = run
 			}
@@ -99,6 +108,7 @@ func (r *reader) searchRun(ctx context.Context, open []commitSearch, fork, flush
 
 // matchRecord notes whose marker or commit the record is that was read last.
 func (r *reader) matchRecord(open []commitSearch, rec record) {
+	// A record's header has the XID at offset 4, the kind of record at 16, and the resource manager at 17.
 	commit := r.head[17] == rmgrTransaction && r.head[16]&infoXactOpMask == infoCommit
 	token, xid := r.marker()
 	if !commit && token == nil {
@@ -114,7 +124,8 @@ func (r *reader) matchRecord(open []commitSearch, rec record) {
 	}
 }
 
-// marker decodes the last record if it is a marker. The XID in its header may be that of a subtransaction.
+// marker decodes the last record if it is a marker, which ends with our prefix, the token and an XID of eight bytes.
+// The XID in the record's header is no use: it may be that of a subtransaction.
 func (r *reader) marker() (token []byte, xid uint32) {
 	at := len(r.body) - committrace.TokenBytes - 8
 	if at < 0 || len(r.body) >= maxBody || !bytes.HasSuffix(r.body[:at], []byte(cluster.MessagePrefix+"\x00")) {

@@ -15,6 +15,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
 )
 
+// pg_control is parsed here, rather than by pg_controldata, so that it can be read for every supported major version
+// without its programs. The file is a C struct with a CRC. Its first fields are at the same offsets in all versions,
+// and package pgmajors has the offsets of the others.
+
 // DBState is the state field of pg_control.
 type DBState uint32
 

@@ -10,6 +10,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// To recovery, a corrupt record looks like the end of the WAL, and it stops there without an error. A restore must tell
+// the two apart. An unreadable record is corruption if a valid one follows it, or if it lies in a segment that
+// PostgreSQL is known to have filled. At the true end, only zeros or the old content of a recycled segment follow.
+
 // FindCorruption returns the LSN at which recovery would stop in a segment although valid WAL follows, or zero. p.Start
 // is the start of the segment, or of a record in it. whole means that Postgres has filled the segment; its last record
 // may then continue in the next one, which must be in p.Dir if it exists.
@@ -28,10 +32,14 @@ func FindCorruption(p EndParams, whole bool) (cluster.LSN, error) {
 	if !errors.Is(err, errEnd) {
 		return 0, wrapScanError(at, err)
 	}
-	if rest := at - (end - size); rest > longHeader && rest < longHeader+recordHeader { // perhaps the tail of a switch record, after which the segment is empty
+	// No record can be read at this LSN. If less than a record header precedes it in the segment, that may be the tail
+	// of a switch record, after which the segment is rightly empty.
+	if rest := at - (end - size); rest > longHeader && rest < longHeader+recordHeader {
 		whole = false
 	}
-	if (r.lastPage == end-size && at == r.lastPage) || (whole && r.lastPage < end) { // no file is sent before its first page is written
+	// An invalid first page is corruption, because no file is archived before that is written. So is a failure within a
+	// filled segment. lastPage is the page at which the reader gave up, which may lie in the next segment.
+	if (r.lastPage == end-size && at == r.lastPage) || (whole && r.lastPage < end) {
 		return at, nil
 	}
 	if whole {
@@ -77,7 +85,7 @@ func (r *reader) validRecordFollows(from, to cluster.LSN, limit int) (bool, erro
 		if err != nil {
 			return false, err
 		}
-		if off := at%pageSize + link; off < pageSize {
+		if off := at%pageSize + link; off < pageSize { // a cheap test rules out most offsets before a record is read
 			if prev := cluster.LSN(binary.LittleEndian.Uint64(page[off:])); prev < from || prev >= at {
 				continue
 			}

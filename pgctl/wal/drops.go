@@ -12,6 +12,11 @@ import (
 	"slices"
 )
 
+// To undo a mistaken DROP TABLE or TRUNCATE, a user needs to know which commit it was. The WAL has no statements, but a
+// commit record lists the files that it removes. To name those, this file follows the changes of pg_class, pg_namespace
+// and pg_database in the WAL, and decodes their rows from full-page images, inserts and updates. It needs no server.
+// The numbers below are those of PostgreSQL's heap pages and heap records.
+
 // Drop is a commit that has dropped or truncated tables.
 type Drop struct {
 	Database uint32   // its OID
@@ -37,11 +42,11 @@ type DropFinder struct {
 	// ReadCatalog, if set, takes the place of DataDir. It returns a file by its path there, or nil.
 	ReadCatalog func(path string) []byte
 
-	rows      map[rowID][]byte // an update logs only what differs
-	tables    map[relationFile]classRow
-	names     map[objectID]string // of schemas and databases
-	encodings map[int]int         // by the OID of the database
-	refs      []blockRef
+	rows      map[rowID][]byte          // the catalog rows seen so far, because an update logs only what differs
+	tables    map[relationFile]classRow // what pg_class says about each file
+	names     map[objectID]string       // of schemas and databases
+	encodings map[int]int               // by the OID of the database
+	refs      []blockRef                // reused for each record
 }
 
 type rowID struct {
@@ -186,6 +191,8 @@ func eachRow(page fields, visit func(item int, row fields, current bool)) {
 	}
 }
 
+// readChange rebuilds the row that a heap insert or update has written. main is xl_heap_insert or xl_heap_update, with
+// the item numbers. An update may leave out a prefix and a suffix that the row shares with its old version.
 func (d *DropFinder) readChange(op byte, b blockRef, main fields) {
 	var prefix, suffix, item int
 	var old []byte
@@ -204,6 +211,7 @@ func (d *DropFinder) readChange(op byte, b blockRef, main fields) {
 	default:
 		return
 	}
+	// Skip xl_heap_header, whose last byte is t_hoff, and then the null bitmap and padding up to that offset.
 	b.data.take(4)
 	b.data.take(b.data.number(1) - tupleHeader)
 	var row []byte

@@ -11,6 +11,12 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// An election makes the node with the most WAL the primary. So a node's position, the timeline and end of its last
+// complete record, must be exact: too much could elect a node that lacks acknowledged commits, and too little could
+// pass over the one that has them. PostgreSQL reports no such value, so this file walks the records on disk, as
+// recovery would. Segments are recycled without being erased, so a record counts only if it links back to the one
+// before it.
+
 // ErrStart means that no record of this WAL is known to begin where the walk has to start. The position is unknown
 // then. To take the start itself as the position could claim less than the node holds.
 var ErrStart = errors.New("no record can be shown to start here")
@@ -109,7 +115,7 @@ func (w *walker) run() (EndResult, error) {
 // next reads the record at lsn from the newest timeline that has it and that can follow the last record.
 func (w *walker) next(lsn, prev cluster.LSN) (record, error) {
 	c := w.r.chain
-	top := w.current
+	top := w.current // WAL that has gone past the fork of its timeline cannot continue on a later one
 	if lsn <= c.end(w.current) {
 		top = len(c.timelines) - 1
 	}
@@ -140,7 +146,8 @@ func (w *walker) follows(rec record) (bool, error) {
 			return false, err
 		}
 	}
-	// The record before starts in the same segment, unless the start is the first boundary of its segment.
+	// The link is not confirmed. That disproves the record, unless its predecessor lies in an earlier segment that is
+	// gone: then nothing is known. This is possible only if the start is the first record boundary of its segment.
 	size := cluster.LSN(w.r.segmentSize)
 	segment := w.p.Start - w.p.Start%size
 	if rec.prev >= segment {
@@ -197,6 +204,7 @@ func EndOfDirectory(pgdata string) (EndResult, Control, error) {
 	if res.LSN <= c.Checkpoint {
 		return res, c, fmt.Errorf("walk wal: log ends at %s, before checkpoint %s: %w", res.LSN, c.Checkpoint, ErrStart)
 	}
+	// A clone that had no room for all WAL of its base backup has noted in pg_wal how much it needs.
 	if needed := max(c.MinRecoveryPoint, neededEnd(dir)); res.LSN < needed {
 		return res, c, fmt.Errorf("walk wal: log ends at %s, before the minimum recovery point %s: %w", res.LSN, needed, ErrInconsistent)
 	}
@@ -219,7 +227,8 @@ func (c Control) NewestTimeline(dir string) (cluster.Timeline, error) {
 }
 
 // NewestTimeline is the newest timeline with a history file in pg_wal that descends from own at or after lsn: the one
-// that recovery_target_timeline=latest would follow. Stubs and timelines of another history are skipped.
+// that recovery_target_timeline=latest would follow. It skips timelines of another history, and stubs, which are
+// history files that only make a promotion pass over their numbers.
 func NewestTimeline(dir string, own cluster.Timeline, lsn cluster.LSN) (cluster.Timeline, error) {
 	names, err := readNames(dir)
 	if err != nil {

@@ -12,6 +12,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/walmark"
 )
 
+// While a node is stopped, someone may run pg_resetwal or copy older files back. The end of its WAL then says nothing
+// true about the commits that it has. So a node keeps a mark outside the data directory, of how far its WAL has reached
+// (PROTOCOL 9.18). This file reads what that is compared with, the extent: where PostgreSQL would go on writing, and
+// whether a record has no predecessor, which shows that a new WAL was begun.
+
 // ReadExtent is EndOfDirectory, and also describes the WAL for a comparison with a node's mark. Both results are valid
 // with ErrInconsistent too.
 func ReadExtent(pgdata string) (EndResult, walmark.Extent, error) {

@@ -16,7 +16,7 @@ import (
 type walFile struct {
 	timeline cluster.Timeline
 	history  bool
-	segment  uint64 // raw: high and low half as in the name
+	segment  uint64 // the name's last 16 digits: the upper half of the LSN, and the segment's number within those 4 GB
 }
 
 // parseName recognises history files, segments, partial segments and backup labels.
@@ -61,7 +61,7 @@ func SegmentInUse(path string, start cluster.LSN) bool {
 		return false
 	}
 	defer f.Close()
-	var head [16]byte
+	var head [16]byte // of the first page, which has its own LSN at offset 8
 	_, err = f.ReadAt(head[:], 0)
 	return err == nil && cluster.LSN(binary.LittleEndian.Uint64(head[8:])) == start
 }

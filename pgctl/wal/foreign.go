@@ -15,6 +15,11 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// pg_wal may hold files of a timeline that the cluster went on without, as after an interrupted promotion. Recovery
+// prefers the newest timeline that it finds, and could replay them. So before a node follows a primary or is promoted,
+// such foreign files are moved away. What stays is the lineage, the cluster's timeline with its ancestors, and stubs:
+// history files without any WAL, which make a promotion pass over their timeline numbers.
+
 // MoveForeignAside moves history and segment files of timelines outside the lineage (own and its ancestors) from
 // pg_wal into the directory aside, and returns their names (5.5.f). Stubs stay: members may need them. A segment
 // of a timeline of the lineage that lies wholly before the timeline's begin is foreign too. Nothing is deleted.
@@ -72,6 +77,8 @@ func isForeign(dir, name string, f walFile, own cluster.Timeline, h cluster.Hist
 	if i < 0 {
 		return true, nil
 	}
+	// A segment of the lineage is foreign if it ends before its timeline begins. The one in which the timeline begins
+	// repeats the parent's WAL up to the fork, and is foreign if it lacks some of that.
 	fork := c.begin(i)
 	segment := f.number(segmentSize)
 	if (segment+1)*uint64(segmentSize) <= uint64(fork) {
@@ -136,7 +143,7 @@ func reachesFork(dir string, c chain, i int, segmentSize uint32) (bool, error) {
 	fork := c.begin(i)
 	r := reader{dir: dir, chain: c, segmentSize: uint64(segmentSize)}
 	defer r.close()
-	r.exact = true
+	r.exact = true // or the reader would fall back to the parent's segment
 	lsn := fork - fork%cluster.LSN(segmentSize)
 	first, err := r.skipContinuation(lsn, fork, i)
 	if errors.Is(err, errEnd) {

@@ -8,6 +8,10 @@ import (
 	"strings"
 )
 
+// A restore needs disk space for the base backup and for what the replayed WAL adds to it, which the size of that WAL
+// does not tell. So the sizes of all relations are followed here without a server: one grows to the highest block that
+// a record touches, and shrinks when it is truncated or dropped.
+
 // Growth follows how the replay of consecutive records changes the size of a data directory. It counts the pages of tables and
 // indexes, but no database that is created as a copy of files. The zero value is ready.
 type Growth struct {

@@ -15,6 +15,11 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// A promotion takes the first timeline number that has no history file in pg_wal. Two standbys that are promoted from
+// the same parent would thus take the same number, and pg_rewind could not tell their WAL apart. So the cluster's
+// election assigns the number, and the node fills the numbers below it with stubs: history files of timelines that have
+// no WAL (PROTOCOL 5.6.b). Recovery and the WAL receiver count through the numbers too, and so need the same stubs.
+
 // StubSwitch is the switch point in a stub history file. No real timeline begins there, so stubs can be recognised,
 // and a server that follows one refuses to start.
 const StubSwitch cluster.LSN = 1
@@ -127,7 +132,8 @@ func WriteStubs(dir string, own, next cluster.Timeline) error {
 	return durable.SyncDir(dir)
 }
 
-// WriteLineage writes the history files by which recovery finds a timeline.
+// WriteLineage writes the history files by which recovery finds a timeline: its own, those of its ancestors, and stubs
+// for the numbers between them. before are its ancestors, oldest first.
 func WriteLineage(dir string, newest cluster.Timeline, before cluster.History) error {
 	t := newest
 	for i := len(before) - 1; i >= 0; i-- {

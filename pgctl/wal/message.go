@@ -9,6 +9,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A client that may have to ask later whether its transaction committed has it write a logical message with random
+// content, and notes the LSN at which that ends. After a failover, the primary looks at that LSN. If other records are
+// there, the transaction was lost, and its XID may belong to another by now (PROTOCOL 17.2). WAL cannot be read
+// backwards from the end of a record, so the search goes back to a page on which one begins, and reads forward.
+
 // Found is the result of FindMessage.
 type Found uint8
 
@@ -62,7 +67,7 @@ func findMessage(p EndParams, end cluster.LSN, content string) (Found, error) {
 	return FoundNothing, err
 }
 
-// boundaryBefore returns a record boundary before end: the first one of its page.
+// boundaryBefore returns a record boundary before end: the first one on the nearest page that has any before end.
 func (r *reader) boundaryBefore(end cluster.LSN) (cluster.LSN, error) {
 	if end == 0 {
 		return 0, errEnd

@@ -9,6 +9,10 @@ import (
 	"github.com/pierrec/lz4/v4"
 )
 
+// The WAL has a full image of each page that changes for the first time after a checkpoint. The image leaves out the
+// hole, the unused space in the middle of the page, and may be compressed. This file restores the page, so that rows of
+// the catalogs can be read from the WAL without a server.
+
 // The flags for wal_compression in the header of a full-page image.
 const (
 	imageCompressed = 0x02 // up to PostgreSQL 14, which has only pglz
@@ -36,7 +40,7 @@ func (b blockRef) fullPage() fields {
 	default:
 		image = b.image
 	}
-	page := make(fields, pageSize)
+	page := make(fields, pageSize) // b.hole is the offset of the hole, and what follows it goes to the end of the page
 	copy(page, image.take(b.hole))
 	copy(*page.from(pageSize - len(image)), image)
 	return page

@@ -13,6 +13,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A primary may die after sending only a part of a long record. The next timeline then forks off where that record
+// begins, and a standby still has its first part in the old timeline's segment. That is harmless unless the part fills
+// the segment. Erasing it loses nothing: no commit in or after an incomplete record was ever acknowledged.
+
 // HasPartialRecord reports whether an incomplete record begins at a fork, on the old timeline, and fills the rest of
 // its segment.
 //
@@ -65,7 +69,7 @@ func openPartialRecord(dir string, fork cluster.HistoryEntry, segmentSize uint32
 	size := int64(segmentSize)
 	at := int64(uint64(fork.Switch) % uint64(size))
 	begin := fork.Switch - cluster.LSN(at)
-	switch {
+	switch { // at a page boundary, the record begins after the page's header
 	case at == 0:
 		at = longHeader
 	case at%pageSize == 0:
@@ -77,6 +81,8 @@ func openPartialRecord(dir string, fork cluster.HistoryEntry, segmentSize uint32
 	if err == nil {
 		_, err = f.ReadAt(last[:], size-pageSize)
 	}
+	// The record must be longer than the rest of the segment without its page headers, and the last page must have
+	// arrived, as the LSN in its header shows.
 	capacity := size - at - (size-at)/pageSize*shortHeader
 	le := binary.LittleEndian
 	if err == nil && int64(le.Uint32(length[:])) > capacity && cluster.LSN(le.Uint64(last[8:])) == begin+cluster.LSN(size-pageSize) {

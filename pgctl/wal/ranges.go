@@ -9,6 +9,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A major upgrade and its dry run have questions about a range of WAL, which are answered from the files, without a
+// server. The upgraded data has none of the old WAL, so the consumer of a logical slot must have nothing left to read.
+// And the replay of a CREATE TABLESPACE in a copy of the data would write to the original's directory.
+
 // search reports whether a record that begins between two positions matches.
 func search(ctx context.Context, pgdata string, from cluster.LSN, to cluster.Position, match func(Record) bool) (bool, error) {
 	p, err := paramsOf(pgdata, to.Timeline)
@@ -42,7 +46,9 @@ func Decodable(ctx context.Context, pgdata string, database uint32, from cluster
 	return search(ctx, pgdata, from, to, func(r Record) bool { return r.decodableIn(int(database)) })
 }
 
-// decodableIn leaves out PREPARE TRANSACTION: the end of that transaction counts.
+// decodableIn reports whether the record can make logical decoding emit something: it is a message outside a
+// transaction, a commit, or the rollback of a prepared transaction. PREPARE TRANSACTION is left out: the end of that
+// transaction counts.
 func (r Record) decodableIn(database int) bool {
 	data := fields(mainData(r.body))
 	switch op := r.info & infoXactOpMask; {
@@ -51,6 +57,6 @@ func (r Record) decodableIn(database int) bool {
 	case r.rmgr != rmgrTransaction, op != infoCommit && op != infoCommitPrepared && op != infoAbortPrepared:
 		return false
 	}
-	data.take(8)
+	data.take(8) // the timestamp; a record that then names no database may belong to any
 	return r.info&infoHasXinfo == 0 || data.number(4)&xinfoDatabase == 0 || data.number(4) == database
 }

@@ -16,7 +16,17 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
 )
 
-// The physical format of WAL, as far as it is the same in all versions. Package majors has the rest.
+// This file reads WAL records from segment files, with the checks of PostgreSQL's xlogreader.c. Every page begins with
+// a header, and a record may continue across pages and segments. The offsets that appear below are:
+//
+//	page header:    0 magic, 2 flags, 4 timeline, 8 the page's LSN, 16 remaining length of a continued record;
+//	                on a segment's first page also 24 system identifier, 32 segment size, 36 page size
+//	record header:  0 total length, 4 XID, 8 start of the previous record, 16 info, 17 resource manager, 20 CRC
+//
+// A chain is a timeline with its ancestors, oldest first. A limit is an index into it: the newest timeline whose
+// segments may be read.
+
+// The physical format of WAL, as far as it is the same in all versions. Package pgmajors has the rest.
 const (
 	pageSize        = 8192 // XLOG_BLCKSZ of every packaged Postgres; ReadControl reports the actual size
 	shortHeader     = 24
@@ -63,11 +73,11 @@ type reader struct {
 
 	lastPage cluster.LSN // the page that was asked for last
 	file     *os.File
-	fileIdx  int    // timeline of file
-	segment  uint64 // number of file
-	limit    int    // the limit file was opened under
-	at       int64  // offset of window in file
-	window   []byte
+	fileIdx  int                // timeline of file
+	segment  uint64             // number of file
+	limit    int                // the limit file was opened under
+	at       int64              // offset of window in file
+	window   []byte             // the part of buf that holds the pages read last
 	head     [recordHeader]byte // of the record being read
 	body     []byte             // its body, if it belongs to keepRmgr; only the start of a long one
 	buf      [windowSize]byte
@@ -168,7 +178,7 @@ func (r *reader) checkFormat(magic uint16, lsn cluster.LSN) error {
 func (r *reader) checkHeader(b []byte, lsn cluster.LSN) (int, bool) {
 	le := binary.LittleEndian
 	info := le.Uint16(b[2:])
-	if info >= r.format.WALOverwrite<<1 {
+	if info >= r.format.WALOverwrite<<1 { // that is the highest flag, so anything above it is invalid
 		return 0, false
 	}
 	first := uint64(lsn)%r.segmentSize == 0
@@ -264,7 +274,7 @@ func (r *reader) complete(rec record, crc uint32) (record, error) {
 	}
 	rec.prev = cluster.LSN(binary.LittleEndian.Uint64(head[8:]))
 	rec.next = (rec.next + alignment - 1) &^ (alignment - 1)
-	if head[17] == rmgrXLOG && head[16]&infoMask == infoSwitch {
+	if head[17] == rmgrXLOG && head[16]&infoMask == infoSwitch { // the rest of the segment stays unused
 		size := cluster.LSN(r.segmentSize)
 		rec.next = (rec.next + size - 1) / size * size
 	}

@@ -12,6 +12,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
 )
 
+// This is the view of a WAL record for code that searches the WAL without a server, such as for the target of a
+// restore. rmgr and info are the header's resource manager and kind of record. The body is laid out as in PostgreSQL's
+// xlogrecord.h: first a header for each block that the record changes and one for its main data, then the image and
+// data of each block, and last the main data.
+
 // Record is one record of the WAL. It is valid only during the visit.
 type Record struct {
 	Start, End cluster.LSN
@@ -19,11 +24,11 @@ type Record struct {
 
 	rmgr, info byte
 	body       []byte // only the start of one that exceeds maxWholeBody
-	major      int
+	major      int    // the version of PostgreSQL that wrote it, on which some layouts depend
 }
 
 const (
-	anyRmgr          = 127 // Postgres' own end far below, and those of extensions begin above
+	anyRmgr          = 127 // stands for all resource managers: Postgres' IDs are lower, extensions' higher
 	maxWholeBody     = 4 << 20
 	infoRestorePoint = 0x70
 )
@@ -116,7 +121,7 @@ func (f *fields) relationFile() relationFile {
 type blockRef struct {
 	file                    relationFile
 	fork, page              int
-	imageSize, hole, length int
+	imageSize, hole, length int // hole is the offset of the unused space that the image omits; length is that of data
 	compression             int // of the image; zero: none
 	image, data             fields
 }
@@ -134,7 +139,7 @@ const (
 func (r Record) blocks(refs []blockRef) ([]blockRef, fields) {
 	f, payload := fields(r.body), 0
 	var file relationFile
-	for len(f) > payload {
+	for len(f) > payload { // the headers end where only the bytes that they announce are left
 		switch id := f.number(1); {
 		case id == blockDataShort:
 			payload += f.number(1)

@@ -4,6 +4,9 @@ package wal
 
 import "github.com/pgquorum/pgquorum/cluster"
 
+// A standby whose WAL ends with a shutdown checkpoint has everything that its primary wrote before it stopped. The
+// promotion of a standby cluster uses that as a part of its proof that no commit is lost.
+
 const (
 	infoShutdown = 0x00
 	// maxCheckpointRecord includes a page header that the record may span.
@@ -19,7 +22,8 @@ func EndsWithShutdown(pgdata string, end cluster.Position) (bool, error) {
 	}
 	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(p.SegmentSize), system: p.SystemID}
 	defer r.close()
-	for size := cluster.LSN(recordHeader); size <= min(maxCheckpointRecord, end.LSN); size += alignment { // records link backwards only
+	// Nothing tells where the last record begins, so every possible length is tried until a valid record ends at end.
+	for size := cluster.LSN(recordHeader); size <= min(maxCheckpointRecord, end.LSN); size += alignment {
 		if rec, err := r.read(end.LSN-size, 0, len(r.chain.timelines)-1); err == nil && rec.next == end.LSN {
 			return r.head[17] == rmgrXLOG && r.head[16]&infoMask == infoShutdown, nil
 		}

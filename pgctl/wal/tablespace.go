@@ -10,6 +10,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// The WAL record of CREATE TABLESPACE has an absolute path. A standby fails in replay unless that directory exists, so
+// the path is decoded here beforehand. A restore must not use it at all, since it may belong to a running server. So a
+// restore patches the record to an empty path, with which PostgreSQL creates the tablespace inside the data directory.
+
 // Tablespace is what a CREATE TABLESPACE wrote into the log.
 type Tablespace struct {
 	OID  uint32

@@ -12,6 +12,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A clone, which is a pg_basebackup for a new standby, receives WAL while it copies the data. From a busy source that
+// may be more than its disk holds. It then deletes the newest segments, from a point called the cut, and streams them
+// again once it runs as a standby. Until it has them, its data is not consistent. This file chooses the cut.
+
 // NeedsFile is in the pg_wal of a clone that lacks the last WAL of its base backup. It holds the LSN at which that ends.
 const NeedsFile = "pgquorum_needs"
 
@@ -68,6 +72,7 @@ func ChooseCut(files []SegmentFile, cut, checkpoint string, lacking int64) strin
 	if checkpoint == "" || kept < 0 {
 		return cut
 	}
+	// Segments at or after the previous cut go in any case. The cut moves back only while they do not free enough.
 	for _, f := range slices.Backward(files) {
 		if f.Position <= files[kept].Position {
 			break

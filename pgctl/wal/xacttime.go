@@ -10,6 +10,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// The records that end or prepare a transaction carry the time by the primary's clock. This file uses them to go from a
+// time to a place in the WAL, as for point-in-time recovery, and from a place to the time of the last commit before it.
+
 // The records that end a transaction: commits and aborts, also of prepared ones. Their data begins with the timestamp.
 const (
 	rmgrTransaction    = 1
