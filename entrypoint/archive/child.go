@@ -24,8 +24,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
+// Backups run in a child process of PID 1, so that compression and uploads cannot delay the renewal of the primary's
+// lease. This is that child. On its control socket it reads its configuration, and then a line of JSON for each change
+// of the cluster's state. It writes a line for each change of its own status. When the node stops, PID 1 sends a last
+// state with Stopped set, and the child archives the remaining WAL before it exits.
+
 // finalArchiveTimeout is how long a stopping node may take to archive its last WAL, unless PGQUORUM_STOP_TIMEOUT is
-// longer. A newly promoted primary may have to probe twice for another writer.
+// longer. A newly promoted primary may first have to ask twice in the bucket whether another cluster writes there.
 const finalArchiveTimeout = 15 * time.Second
 
 // notArchived is the warning when that fails.
@@ -66,6 +71,7 @@ func Serve(ctx context.Context, env []string, logger func(level, format string) 
 		Tell: func(s cluster.Archive) {
 			writeMu.Lock()
 			defer writeMu.Unlock()
+			// Sent equals Until while the archive ends with a complete segment, as it does while it catches up.
 			cpus.use(s.Doing != "" || (s.AgeS > 0 && s.Sent == s.Until))
 			if text, err := json.Marshal(s); err == nil {
 				_, _ = control.Write(append(text, '\n')) // if PID 1 is gone, this process ends too
@@ -129,7 +135,7 @@ type postgresRunner struct {
 
 func (s postgresRunner) run(ctx context.Context, args []string, input string) (string, error) {
 	programs, major := kit.Programs{Bin: s.config.BinDir}, kit.DataMajor(s.config.DataDir)
-	if major != s.config.Major {
+	if major != s.config.Major { // the image is newer than the data, whose programs are saved on the volume as a kit
 		var err error
 		if programs, err = kit.Find(s.config.StateDir, major); err != nil {
 			return "", fmt.Errorf("find postgres %d: %w", major, err)

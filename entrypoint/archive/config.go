@@ -15,7 +15,8 @@ import (
 )
 
 // BackupSettingMissing records on the volume whether backups are expected. It reports whether they are although PGQUORUM_BACKUP
-// is neither set nor off (PROTOCOL 19.15).
+// is neither set nor off (PROTOCOL 19.15). Otherwise a variable that was lost in an edit would end the backups
+// unnoticed.
 func BackupSettingMissing(cfg *config.Config, stateDir, dataDir string) (lost bool, err error) {
 	mark := filepath.Join(stateDir, "backups-expected")
 	if cfg.BackupOff {

@@ -25,6 +25,12 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 
+// With PGQUORUM_RESTORE, the node that founds a cluster restores a backup in place of running initdb. This file is the
+// part before PostgreSQL starts. It finds the target in the archived WAL and reads the small objects first, so that a
+// mistake shows before the long download. It then extracts the base backup, and returns the settings for recovery with
+// a function to call afterwards. The cluster's configuration and key-value store are stored apart from the base backup.
+// Their versions at the target are left in files, which the node applies later.
+
 // RestoreDataDir returns the function that restores a new cluster's data directory to the target in PGQUORUM_RESTORE (PROTOCOL
 // 19.9).
 func RestoreDataDir(cfg *config.Config, log *slog.Logger, show func(string)) pgctl.FetchBackup {

@@ -11,13 +11,18 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// The backups run in a child process. If that hangs or keeps crashing, its last status would go on saying that all is
+// well. So PID 1 watches two things from outside: whether the archived WAL advances, and whether the child renews its
+// audit, the listing of the bucket on which its claims "restorable" and "encrypted" rest. If not, PID 1 adds a problem
+// to the status and withdraws those claims.
+
 // stallDetector measures how long a primary has had WAL to archive without any reaching the bucket (PROTOCOL 19.11).
 type stallDetector struct {
-	sent     cluster.LSN // the highest so far: a new child starts at zero
-	since    time.Time
-	duration time.Duration
+	sent     cluster.LSN   // the highest so far: a new child starts at zero
+	since    time.Time     // when the archive last advanced, or had all WAL
+	duration time.Duration // from then to the last observation
 
-	checked   int64     // the last cluster.Archive.Checked
+	checked   int64     // the time of the last audit, as the child reports it
 	checkedAt time.Time // when it arrived
 	unaudited bool      // the child should have renewed or withdrawn it
 }

@@ -11,6 +11,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 )
 
+// The child process that takes the backups has no part in raft. These functions give it what it needs from the
+// replicated state and from the other nodes' status reports. An epoch is the time of one primary, and has its own
+// timeline. It begins with an election, and has WAL only once the winner is promoted. The repository is the cluster's
+// folder in the bucket.
+
 // ClusterState extracts from a node's view the cluster state that the backups need.
 func ClusterState(v *view.View, server basebackup.Server) backup.ClusterState {
 	s := backup.ClusterState{Self: v.Self, Server: server, Damaged: v.Local.Damaged()}
@@ -63,6 +68,7 @@ func FinalClusterState(st *cluster.State, self cluster.Incarnation) backup.Clust
 	s.Cluster, s.Timeline, s.Before, s.Elected = st.ClusterID, e.Timeline, st.Lineage(), e.Primary == self
 	setClaims(&s, st)
 	s.Config = st.ConfigVersions
+	// Between an election and its promotion, the WAL that is left to archive is that of the previous timeline.
 	switch {
 	case e.Promoted:
 	case e.Root || len(s.Before) == 0: // upgraded data has no WAL before its promotion
@@ -73,6 +79,9 @@ func FinalClusterState(st *cluster.State, self cluster.Incarnation) backup.Clust
 	return s
 }
 
+// setClaims sets what decides where and how the backups may be written. Claims are the random tokens that the cluster
+// has committed for its repository, by which it tells itself from a copy. Level is the feature level that all nodes
+// support.
 func setClaims(s *backup.ClusterState, st *cluster.State) {
 	s.Epoch, s.Folder, s.Claiming = st.Epoch().Epoch, st.ArchiveFolder, st.Level >= cluster.LevelClaims
 	s.PaddedWAL, s.MayUndo = st.Level < cluster.LevelPieces, st.WayBack != nil
@@ -85,7 +94,7 @@ func setClaims(s *backup.ClusterState, st *cluster.State) {
 // current state. It returns nil if another node has written since.
 func lastAsWriter(before *backup.ClusterState, now backup.ClusterState) *backup.ClusterState {
 	switch {
-	case now.Follows, now.Primary && now.Told.Doubt:
+	case now.Follows, now.Primary && now.Told.Doubt: // Doubt: the repository may be another cluster's
 		return nil
 	case now.Primary && now.Told.Sent != 0:
 		now.Config = nil // the final state has it

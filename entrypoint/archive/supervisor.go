@@ -28,6 +28,14 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
+// Backups run in a child process, so that their load cannot delay the renewal of the primary's lease. This is PID 1's
+// side: it restarts the child, sends it the cluster's state, and passes its status on.
+//
+// The child may be killed at any time, in particular by a fence, with which a primary that must stop writing ends all
+// its processes. The next one finds its place from the bucket. What the bucket cannot tell it is kept here: that this
+// cluster was seen writing there, and the last state in which this node did. When the node stops, a child must still
+// get the final state, so that it archives the last WAL.
+
 // Args are the arguments that make pgquorum run as the backup child.
 var Args = []string{"archive"}
 
@@ -63,13 +71,13 @@ type Supervisor struct {
 	Changed   <-chan struct{} // has the state sent before the next stateInterval; may be nil
 
 	mu      sync.Mutex
-	control *os.File
+	control *os.File // the socket to the current child; nil: there is none that reads
 	child   *proc.Child
 	kill    func() error // kills the child
 	sent    []byte       // the last state sent, without its Config; nil: the child has just started
 	config  uint64       // the newest version of the configuration that the child has
 
-	wrote       atomic.Pointer[backup.ClusterState] // see lastAsWriter
+	wrote       atomic.Pointer[backup.ClusterState] // the last state in which this node archived; see lastAsWriter
 	credentials atomic.Pointer[bucket.Credentials]  // nil: those of Config
 
 	statusMu sync.Mutex // serialises the calls of Tell
@@ -85,6 +93,7 @@ const configWriteTimeout = 5 * time.Second
 
 // Run returns when ctx has ended, and the child has archived the last WAL or given up.
 func (k *Supervisor) Run(ctx context.Context) {
+	// The child outlives ctx until the goroutine has sent it the final state.
 	keep, end := context.WithCancel(context.WithoutCancel(ctx))
 	var last backup.ClusterState
 	var deadline time.Time
@@ -113,7 +122,7 @@ func (k *Supervisor) Run(ctx context.Context) {
 		}
 	}()
 	subprocess.Supervise(keep, k.Log, "backups", k.startChild, k.finalArchiveTimeout()+killMargin)
-	if !last.Elected && last.Wrote == nil {
+	if !last.Elected && last.Wrote == nil { // the last WAL is another node's to archive
 		return
 	}
 	if err := k.archiveFinalWAL(last, deadline); err != nil {
