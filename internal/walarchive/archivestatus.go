@@ -16,6 +16,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// PostgreSQL's archiver sends each file of pg_wal that has a .ready file in archive_status, and renames that to .done.
+// Writing and removing those status files is how pgquorum steers the user's archive_command across failovers. A file
+// with neither is pending: no checkpoint removes it, and it does not hold up the archiver.
+//
+// A stub is a history file without any WAL, which only makes a promotion pass over its timeline number. A restore
+// counts upwards through the history files, so the archive needs the stubs too.
+
 // status is a file's state in archive_status.
 type status uint8
 
@@ -100,7 +107,8 @@ func (d walDir) isStub(name string) bool {
 	return err == nil && wal.IsStub(h)
 }
 
-// fillHistories writes the history files above a timeline that this node lacks, as a clone does.
+// fillHistories writes those history files and stubs above a timeline that this node lacks, as it does after a clone.
+// The current timeline's file has the entries of all its ancestors.
 func (d walDir) fillHistories(l lineage, above cluster.Timeline) error {
 	if len(l.ancestors) == 0 {
 		return nil

@@ -17,6 +17,11 @@ import (
 	"strings"
 )
 
+// After a failover or a crash, a file may have to be archived that the archive has already, in whole or in part. Most
+// commands then fail for good, because they refuse to overwrite, and some overwrite what they should not. PostgreSQL
+// has no way to ask an archive. So this file recognizes common forms of archive_command, and derives from them where to
+// look or what to run. The guard is the "test ! -f FILE &&" with which the manual's example begins.
+
 // destination describes how to inspect an archive. It is zero for an unrecognised archive_command.
 type destination struct {
 	dir           string // the command copies files there unchanged

@@ -16,6 +16,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A primary must archive what its predecessors left unarchived, with the user's archive_command. If it lacks such
+// segments, which are called absent, it copies a few at a time from a standby into its own pg_wal. There the archiver
+// sends them, and they are removed again. If no node has them, the gap is reported.
+
 // fetchRetryDelay is how long to wait after no standby had a missing segment.
 const fetchRetryDelay = 5 * time.Second
 
@@ -53,7 +57,7 @@ func (k *Reconciler) fetchMissing(ctx context.Context, peers []Peer, have fileSt
 	}
 	lacks := fmt.Sprintf("the archive may lack the WAL from %s to %s", t.segmentName(wanted[0]),
 		t.segmentName(wanted[len(wanted)-1]))
-	if len(unreachable) > 0 {
+	if len(unreachable) > 0 { // the segments are given up only once every node has been asked
 		t.waitReason = lacks + ", which only " + strings.Join(unreachable, " or ") + " can still have: " +
 			"start that node, or make a new base backup"
 		return errors.Join(errs...)

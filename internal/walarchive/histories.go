@@ -11,6 +11,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// After a failover, a standby's WAL receiver fetches the history file of each new timeline number before it streams, at
+// a round trip each. Commits may wait for that standby meanwhile. For a distant one, the new primary therefore sends
+// the files along with its permission to attach, and the standby stores them before its receiver starts.
+
 // Limits on what goes into one message between nodes, and on the fsyncs that it causes.
 const (
 	maxHistoryFiles = 16

@@ -11,6 +11,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// The archive of the user's archive_command is complete if it has what a restore reads: the lineage, which is the
+// primary's timeline with its ancestors up to their forks, and a history file for every timeline number on the way.
+// Skipped numbers have stubs, history files without any WAL. This file names those files, and computes the progress,
+// which says up to which segment and history file all of them are archived.
+
 // lineage is a timeline with its ancestors.
 type lineage struct {
 	timeline    cluster.Timeline
@@ -69,6 +74,7 @@ func (l lineage) beginsIn(n uint64) bool {
 // furthestProgress returns the most progress that the reports prove for this lineage. Its Timeline is zero if they
 // prove none.
 func (l lineage) furthestProgress(reports ...cluster.Archived) (best cluster.Archived) {
+	// A report from an ancestor counts only up to the segment of its fork, and one from any other timeline not at all.
 	for _, r := range reports {
 		if i := slices.IndexFunc(l.ancestors, func(e cluster.HistoryEntry) bool { return e.Timeline == r.Timeline }); i >= 0 {
 			r.Until = min(r.Until, l.segmentStart(l.segmentNo(l.ancestors[i].Switch)))

@@ -12,17 +12,29 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A standby marks all WAL as archived when it receives it. So after a failover, PostgreSQL would never send what the
+// old primary had left unarchived. The new primary makes up for that (PROTOCOL 12.13.b):
+//
+//  1. It takes the furthest archive progress that any node knows, and removes the .done of each file inherited after
+//     it.
+//  2. Those files are uncertain: the old primary may have archived them after its last report. Each is looked up in the
+//     archive if that is possible, and otherwise marked .ready. If it fails, it is parked: it loses its .ready for a
+//     while.
+//  3. Inherited segments that this node lacks are fetched from standbys.
+//
+// A stub is a history file without any WAL, for a timeline number that an election has skipped.
+
 // primaryTerm is the state kept while one postmaster is the primary.
 type primaryTerm struct {
 	lineage
 	pid           int
-	queue         retryQueue
+	queue         retryQueue       // the attempts to archive uncertain files
 	historiesDone cluster.Timeline // no history file up to this timeline was pending at the start
 	interrupted   string           // the segment that the archiver may have been copying when Postgres last stopped
 	absent        map[uint64]bool  // inherited segments that are pending and missing here
 	fetched       map[string]bool  // segments fetched from standbys, until they are done
-	fetchAt       time.Time
-	waitReason    string // why the absent segments cannot be fetched now
+	fetchAt       time.Time        // no fetch is tried before this
+	waitReason    string           // why the absent segments cannot be fetched now
 }
 
 func (k *Reconciler) reconcilePrimary(ctx context.Context, pid int, s State, c Cluster) error {
@@ -48,6 +60,8 @@ func (k *Reconciler) reconcilePrimary(ctx context.Context, pid int, s State, c C
 		return err
 	}
 	k.archived = t.advance(k.archived, have, t.absent, current)
+	// A switch gives the archiver a new file. Parked files wait for such a success, and the old timeline's last WAL is
+	// archived only with the first segment of this one.
 	if next.needsSuccess || t.beginsIn(current) {
 		k.lastActivity = time.Now()
 		if err := k.server.SwitchWAL(ctx); err != nil {
@@ -78,7 +92,7 @@ func (k *Reconciler) beginTerm(pid int, s State, c Cluster) error {
 	if err != nil {
 		return err
 	}
-	if a.Timeline == 0 {
+	if a.Timeline == 0 { // no node knows the progress, so all WAL that is here is sent
 		a.Timeline, a.Until = l.timeline, l.oldestContiguous(have, current)
 	}
 	t := &primaryTerm{lineage: l, pid: pid, historiesDone: a.Histories, queue: retryQueue{},
@@ -98,6 +112,7 @@ func (k *Reconciler) beginTerm(pid int, s State, c Cluster) error {
 			}
 		}
 	}
+	// If this timeline's oldest ready segment was ready before Postgres started, the archive may have a part of it.
 	if own := inArchiverOrder(have, func(name string, s status) bool {
 		return s == statusReady &&
 			t.owns(name)
@@ -155,7 +170,7 @@ func (k *Reconciler) applyActions(ctx context.Context, next actions, s State, ha
 // would replace a real history file with a stub.
 func (k *Reconciler) submit(ctx context.Context, name string, s State, have fileStatuses) error {
 	to := destinationOf(s.Command)
-	if to.slow && !k.dir.isStub(name) {
+	if to.slow && !k.dir.isStub(name) { // a lookup would cost as much as trying it
 		return k.dir.markReady(name)
 	}
 	f, err := k.lookUp(ctx, name, to)

@@ -11,6 +11,9 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// Every node keeps the archive progress, how far the archive of the user's archive_command is complete, in a file.
+// After a restart or a promotion, it tells which WAL may still have to be sent.
+
 const stateFile = "archived.json"
 
 // LoadProgress returns the archive progress that a node last saved. The zero value, also returned for a corrupt file,

@@ -7,6 +7,14 @@ import (
 	"slices"
 )
 
+// After a failover, the primary must archive files that its predecessor may have archived already. PostgreSQL's
+// archiver takes the oldest .ready file and retries it for ever, so one that the archive refuses would block all later
+// WAL.
+//
+// This file decides, from pg_stat_archiver alone, what happens to such a file. To send it is to mark it .ready, and to
+// park it is to remove that mark. One that keeps failing although other files succeed counts as refused: the archive
+// works, and so probably has it (PROTOCOL 12.13.d).
+
 // Stats are from pg_stat_archiver. Times are in microseconds; zero: never.
 type Stats struct {
 	Archived, Failed     string
@@ -33,8 +41,8 @@ type attempt struct {
 	since    int64 // only later results belong to this attempt
 	failedAt int64 // not zero: the file is parked
 	retry    bool  // it began after a success
-	refused  int
-	lacking  bool // the archive is known to lack it, so it is never parked
+	refused  int   // how many such retries have failed, and were followed by another success
+	lacking  bool  // the archive is known to lack it, so it is never parked
 }
 
 // actions are the queue's decisions, by file name.
@@ -46,21 +54,22 @@ type actions struct {
 // plan decides on the uncertain files, given in archiver order. None of them is done. stats were read before have.
 func (q retryQueue) plan(uncertain []string, have fileStatuses, stats Stats) (s actions) {
 	maps.DeleteFunc(q, func(name string, _ *attempt) bool { return !slices.Contains(uncertain, name) })
+	// Times come from the archiver's statistics, so that they compare with its later results.
 	now, waiting := max(stats.ArchivedAt, stats.FailedAt), false
 	for _, name := range uncertain {
 		a := q[name]
 		switch {
-		case have[name] == statusReady && a == nil:
+		case have[name] == statusReady && a == nil: // Postgres marked it, so it matters only once it fails
 			if stats.Failed == name {
 				q[name], s.park = &attempt{failedAt: stats.FailedAt}, append(s.park, name)
 			}
-		case have[name] == statusReady && a.failedAt != 0: // marked by a checkpoint
+		case have[name] == statusReady && a.failedAt != 0: // it was parked, and a checkpoint has marked it again
 			q[name] = &attempt{since: now, refused: a.refused}
-		case have[name] == statusReady:
+		case have[name] == statusReady: // an attempt is under way
 			if stats.Failed == name && stats.FailedAt > a.since && !a.lacking {
 				a.failedAt, s.park = stats.FailedAt, append(s.park, name)
 			}
-		case a == nil:
+		case a == nil: // it has not been tried yet
 			if len(q) < maxInFlight {
 				q[name], s.send = &attempt{since: now}, append(s.send, name)
 			}
@@ -69,7 +78,7 @@ func (q retryQueue) plan(uncertain []string, have fileStatuses, stats Stats) (s 
 		// The archiver was still trying when it was parked.
 		case stats.Archived == name && stats.ArchivedAt > a.failedAt:
 			s.archived = append(s.archived, name)
-		case stats.ArchivedAt <= a.failedAt:
+		case stats.ArchivedAt <= a.failedAt: // nothing has succeeded since, so the archive may be down
 			waiting = true
 		case a.retryAfterSuccess(now):
 			s.send = append(s.send, name)

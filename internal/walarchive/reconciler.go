@@ -17,6 +17,14 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// With the user's own archive_command or archive_library, a failover would leave a gap: a standby marks WAL as archived
+// when it receives it, whether or not the primary has sent it. So PID 1 calls Reconcile regularly (PROTOCOL 12.13).
+//
+// The primary works out the progress, how far the archive is complete. Every node stores that, and a slot retains the
+// later WAL. A new primary has PostgreSQL's archiver send everything from there on, by changing the files in
+// pg_wal/archive_status. A lineage is a timeline with its ancestors, and a stub is a history file without any WAL, for
+// a timeline number that an election has skipped.
+
 // Server is the local Postgres instance, and access to the WAL of its peers.
 type Server interface {
 	// Pid returns the postmaster's PID, or zero if none runs.
@@ -77,11 +85,11 @@ type Reconciler struct {
 	stateDir string
 	log      *slog.Logger
 
-	archived     cluster.Archived
-	stored       cluster.Archived
-	disabledPID  int // PID of a postmaster with archive_mode=off
-	term         *primaryTerm
-	lastActivity time.Time
+	archived     cluster.Archived // the progress, as far as this node knows it
+	stored       cluster.Archived // the same, as last saved in stateDir
+	disabledPID  int              // PID of a postmaster with archive_mode=off
+	term         *primaryTerm     // nil unless the running postmaster has served as the primary
+	lastActivity time.Time        // when a pass last had work
 	damage       damage
 }
 
@@ -172,6 +180,8 @@ func (k *Reconciler) readLineage(t cluster.Timeline, s State) (lineage, error) {
 	return newLineage(t, h, s.SegmentSize), err
 }
 
+// dropSuperseded marks as archived the segments of earlier timelines that no restore reads. Their writer may have
+// archived other content under the same names, on which the archiver could fail for ever.
 func (k *Reconciler) dropSuperseded(l lineage, have fileStatuses) error {
 	for name, s := range have {
 		if s != statusDone && l.superseded(name) {
@@ -203,7 +213,8 @@ func (k *Reconciler) unblockArchiver(s State, have fileStatuses) error {
 		if err != nil {
 			k.log.Debug("cannot inspect the archive", "err", err) // Postgres reports that its command fails
 		}
-		// The guard exists for this case: another server may use the directory.
+		// A different segment must go on failing. The command's "test ! -f" exists for this case: another server may
+		// use the directory.
 		if f == notFound || (f == foundDifferent && isSegment(name)) {
 			break
 		}
