@@ -4,6 +4,13 @@ package committrace
 
 import "github.com/pgquorum/pgquorum/cluster"
 
+// When a primary dies during a COMMIT, the gateway that relays the session does not know what to tell the client. It
+// sends a Trace of the transaction to the next primary's node, which searches its WAL and answers with a Finding.
+//
+// The gateway may never have learned the XID. So just before the commit it has the transaction write a marker: a
+// logical WAL message with a random token of the gateway's, and the XID. The XIDs of lost transactions are used again,
+// so an XID counts only within one run of a server, which ends with a shutdown, a crash or the fork of its timeline.
+
 // TokenBytes is the length of a token. In a marker, the eight bytes of the XID follow it.
 const TokenBytes = 16
 

@@ -23,15 +23,19 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// This file judges pages of tables and indexes by reading their files, while PostgreSQL may be writing, truncating or
+// dropping them. So a missing file or page is no error, and a bad page is read again before it counts as invalid. Even
+// then it need not be damage, since PostgreSQL may be about to overwrite it: the callers decide that (PROTOCOL 24.2).
+
 // ErrUnsupported means that only Postgres can tell whether these pages are valid.
 var ErrUnsupported = errors.New("its pages cannot be checked")
 
 // Dir is a data directory, on which Postgres may be running.
 type Dir struct {
 	Path      string
-	Checksums bool
+	Checksums bool // data checksums are on; otherwise only the headers of pages can be checked
 
-	segmentBlocks uint32
+	segmentBlocks uint32 // the pages in each file of a relation
 	version       string // the name of its directory in a tablespace
 }
 
@@ -52,7 +56,8 @@ func Open(path string) (Dir, error) {
 }
 
 // relationFile leaves out temporary relations, and the free space and visibility maps: Postgres rebuilds their invalid
-// pages, which a crash may leave.
+// pages, which a crash may leave. Its groups are the path without the segment number, the tablespace, the database, the
+// filenode and the segment number.
 var relationFile = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^((?:global|(?:base|pg_tblspc/(\d+)/PG_\d+_\d+)/(\d+))/(\d+)(?:_init)?)(?:\.([1-9]\d{0,5}))?$`)
 })
@@ -71,7 +76,7 @@ func Locate(file string) (tablespace, database, filenode string, ok bool) {
 }
 
 // firstPage returns the page with which a file begins, if its pages are checked. Those of an unlogged relation are not: no
-// other node has them, and a repair would empty it.
+// other node has them, and a repair, which clones another node, would empty it. Such a relation has an _init fork.
 func (d Dir) firstPage(file string) (p cluster.Page, checked bool) {
 	m := relationFile().FindStringSubmatch(file)
 	if m == nil || unix.Access(filepath.Join(d.Path, m[1]+"_init"), unix.F_OK) == nil {
@@ -111,10 +116,10 @@ func (d Dir) Read(p cluster.Page) (Reading, error) {
 	for try := range reads {
 		time.Sleep(time.Duration(try) * rereadAfter)
 		switch n, err := f.readAt(b, int64(p.Block%d.segmentBlocks)*Size); {
-		case isMediaError(err):
+		case isMediaError(err): // it counts as one invalid read
 		case err != nil || n < Size:
 			return Reading{}, err
-		case valid((*page)(b), p.Block, d.Checksums):
+		case valid((*page)(b), p.Block, d.Checksums): // a page begins with its LSN, the upper half first
 			return Reading{LSN: cluster.LSN(bits.RotateLeft64(binary.LittleEndian.Uint64(b), 32))}, nil
 		}
 	}
@@ -156,7 +161,7 @@ func (d Dir) CheckCopy(file string, copied io.Reader, start cluster.LSN) (invali
 			return nil, err
 		case r.Invalid:
 			invalid = append(invalid, p)
-		case r.LSN != 0 && r.LSN < start:
+		case r.LSN != 0 && r.LSN < start: // it has not changed during the backup, so no WAL will replace the bad copy
 			return nil, fmt.Errorf("block %d is invalid in the copy, but valid on disk: if this recurs, check the machine's memory", p.Block)
 		}
 	}

@@ -4,6 +4,10 @@ package pages
 
 import "encoding/binary"
 
+// PostgreSQL notices a corrupt page only when a query reads it. To find one earlier, this file repeats its checks on
+// the bytes of a page: those of the header in bufpage.c, and the data checksum of checksum_impl.h, from which the
+// constants are taken. The results must agree with PostgreSQL's exactly.
+
 // Size is the block size of every packaged Postgres.
 const Size = 8192
 
@@ -28,7 +32,7 @@ var zeroPage page
 func valid(p *page, block uint32, checksums bool) bool {
 	field := func(at int) uint16 { return binary.LittleEndian.Uint16(p[at:]) }
 	lower, upper, special := field(atLower), field(atUpper), field(atSpecial)
-	if upper == 0 {
+	if upper == 0 { // a page that was never initialized has no checksum, and must be all zeros
 		return *p == zeroPage
 	}
 	sane := field(atFlags) <= knownFlags && lower <= upper && upper <= special && special <= Size && special%8 == 0
@@ -65,6 +69,7 @@ func checksum(p *page, block uint32) uint16 {
 			w := (*[16]byte)(p[at:])
 			a, b, c, d = mix(a^le.Uint32(w[0:])), mix(b^le.Uint32(w[4:])), mix(c^le.Uint32(w[8:])), mix(d^le.Uint32(w[12:]))
 		}
+		// Two rounds of zeros end each column. The block number is part of the sum, so that a misplaced page fails.
 		block ^= mix(mix(a)) ^ mix(mix(b)) ^ mix(mix(c)) ^ mix(mix(d))
 	}
 	return uint16(block%65535 + 1)

@@ -12,6 +12,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A scan reads every page of the tables and indexes in a data directory, to find corruption before a query does. It
+// runs beside PostgreSQL and may take hours, so files may vanish or shrink meanwhile. It goes in the order of names and
+// in small steps, so that its caller can pace it, and continue from a saved Cursor after a restart.
+
 // Cursor is where a scan goes on. The zero value is the beginning.
 type Cursor struct {
 	Dir    string `json:"dir,omitempty"`
@@ -147,6 +151,8 @@ func (d Dir) Scan(from Cursor, pagesPerRead int, step func(Step) error) error {
 	})
 }
 
+// check reads one buffer of a file, and finds at most so many invalid pages. A page that looks invalid is read again by
+// itself, since Postgres may have been writing it. first is the page with which the file begins.
 func (d Dir) check(f *uncachedFile, b []byte, at Cursor, first cluster.Page, most int) (Step, error) {
 	n, err := f.readAt(b, at.Offset)
 	unreadable := isMediaError(err)

@@ -16,7 +16,7 @@ type uncachedFile struct {
 	path   string
 	fd     int
 	size   int64
-	direct bool
+	direct bool // O_DIRECT is in force; otherwise the range is evicted from the page cache before each read
 }
 
 // openUncached returns nil if there is no such regular file.

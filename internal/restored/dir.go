@@ -19,6 +19,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A backup may be replayed beside a running server, as for a restore test or a dump of an earlier time. Its own
+// configuration must not apply there: it could take the server's port and memory, archive WAL, or name files that do
+// not exist. So PostgreSQL is run here without the backup's configuration files, and given only its Needs: the
+// preloaded libraries and the limits without which its WAL cannot be replayed.
+
 // AutoFile is read by every server, whatever its config_file.
 const AutoFile = "postgresql.auto.conf"
 
@@ -65,7 +70,9 @@ func (d *Dir) Prepare(ctx context.Context) (err error) {
 	return ctx.Err()
 }
 
-// loads starts a server that ends at one more library, which does not exist. With a malformed list, it ends for lack of a socket.
+// loads reports whether these libraries can be preloaded. It appends one that does not exist, so that the server exits
+// before it touches the data: if the error names that one, all before it have loaded. With a malformed list, the server
+// exits for lack of a socket.
 func (d *Dir) loads(ctx context.Context, libraries []string) bool {
 	const end = "pgquorum_end_of_list"
 	_, err := d.run(ctx, d.ServerArgs(Preload+"="+strings.Join(libraries, ",")+","+end, "listen_addresses=", "unix_socket_directories=", "lc_messages=C"), "")

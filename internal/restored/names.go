@@ -7,7 +7,9 @@ import (
 	"strings"
 )
 
-// SelectNames returns a statement for a single-user server, whose output ParseNames reads. Names may hold any character.
+// SelectNames returns a statement for a single-user server, whose output ParseNames reads. Names may hold any
+// character, and that server prints values in quotes without escaping them. So each name is written in hex, after a
+// fixed word.
 func SelectNames(column, from string) string {
 	return "SELECT 'name ' || encode(namesend(" + column + "), 'hex') FROM " + from + "\n"
 }

@@ -11,6 +11,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
 )
 
+// Recovery of a backup fails without some of the settings under which its WAL was written: an extension's records need
+// its library, and prepared transactions, slots and replication origins need room. Those settings may have changed
+// during the period that is replayed. Needs collects them from every configuration of that period: all libraries, and
+// the highest value of each limit.
+
 // Settings that more than one package names.
 const (
 	Preload     = "shared_preload_libraries"

@@ -14,7 +14,12 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// FindCommits searches a primary's WAL for a gateway's transactions. The findings count only if it serves afterwards.
+// A gateway whose primary died during a COMMIT asks the next primary whether that transaction's commit record is in its
+// WAL. Only flushed WAL may be searched, so this file first asks the server for its timeline and flush LSN. The
+// timeline is the first eight digits of a segment's name.
+
+// FindCommits searches a primary's WAL for a gateway's transactions. The findings count only if the node is
+// still the serving primary afterwards: otherwise another history may have replaced the one that was read.
 func FindCommits(ctx context.Context, ask upstream.QueryFunc, pgdata string, traces []committrace.Trace) ([]committrace.Finding, error) {
 	row, err := Params{Ask: ask}.queryRow(ctx, "select left(pg_walfile_name(f), 8), f from pg_current_wal_flush_lsn() f", 2)
 	if err != nil {

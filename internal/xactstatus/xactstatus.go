@@ -13,8 +13,17 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A client that has lost its connection during COMMIT may ask whether the transaction committed. pg_xact_status alone
+// cannot say: if a failover has lost the transaction's WAL, its XID is used again. So the transaction has written a
+// logical message with random text, and its ID is that text, the LSN at which the message ends, and the XID.
+//
+//  1. If the primary's WAL has something else at that LSN, the transaction is lost, and so not committed.
+//  2. If the message is there, the XID is still the transaction's own, and pg_xact_status decides.
+//  3. "Committed" is answered only once enough standbys have the commit for it to survive a failover (PROTOCOL 17.3).
+
 // Params give access to the primary.
 type Params struct {
+	// Ask runs a query on the local server.
 	Ask upstream.QueryFunc
 	// Find searches the WAL of the server's current timeline for a logical message.
 	Find func(t cluster.Timeline, end cluster.LSN, text string) (wal.Found, error)
