@@ -19,13 +19,20 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// The cluster replicates its configuration as keys and values: a key is one setting in one file, or all of pg_hba.conf
+// or pg_ident.conf. This file translates between those and a node's files. It reads them as Postgres does, with their
+// includes, and writes a change into the line that has the setting, so that the user's comments and layout survive.
+//
+// Only a shared file is replicated or changed: one in the data directory that is neither mounted nor a symbolic link.
+// Every other file is the node's own (PROTOCOL 21.1).
+
 // Files are a node's configuration files, with changes that exist only in memory.
 type Files struct {
 	Source conf.Source
 	Paths  map[cluster.ConfigFile]string // of the files in use
 	Shared func(path string) bool        // it is in the data directory, and no mount or link
 
-	OwnIncludes    bool // see Cluster
+	OwnIncludes    bool // the files that pg_hba.conf and pg_ident.conf include are not replicated yet
 	NoRuleIncludes bool // this Postgres has no include directives in pg_hba.conf and pg_ident.conf
 
 	Changed map[string]string // new content by path
@@ -62,8 +69,8 @@ type Line struct {
 	Path        string // of its file
 	Number      int    // from 1
 	Text        string
-	Shared      bool
-	Directive   bool
+	Shared      bool  // its file is shared, and so is each file that includes it
+	Directive   bool  // an include of something that is not shared, or cannot be read
 	Invalid     bool  // a syntax error
 	Missing     error // the directive names a file that cannot be read
 }
@@ -156,7 +163,8 @@ func (f *Files) included(l Line, depth int) (lines []Line) {
 	return append([]Line{l}, lines...)
 }
 
-// replicated reports whether a line belongs to the cluster's configuration.
+// replicated reports whether a line belongs to the cluster's configuration. A value of ALTER SYSTEM that would stop
+// replication does not, because the node removes it again.
 func (l *Line) replicated(file cluster.ConfigFile) bool {
 	return l.Shared && !l.Invalid && guc.IsReplicated(l.Name) && (file != cluster.FileAuto || !guc.BlocksReplication(l.Name, l.Value))
 }
@@ -220,6 +228,7 @@ func (f *Files) Undo(written, original map[string]string, edits cluster.ConfigEd
 	return nil
 }
 
+// set gives a setting a value in its last line, or in an added one. A nil value removes all its lines.
 func (f *Files) set(k cluster.ConfigKey, value *string, keep bool) error {
 	file, name := k.File(), FromText(k.Name())
 	lines, err := f.Lines(file)
@@ -308,6 +317,8 @@ func (f *Files) Repair(former cluster.ConfigValues) (invalid []Line) {
 	return invalid
 }
 
+// formerLine returns a line with the former value of the setting that an invalid line seems to name, or "" if it had
+// none or still has a valid line.
 func formerLine(file cluster.ConfigFile, invalid Line, all []Line, former cluster.ConfigValues) string {
 	name := strings.ToLower(strings.TrimSpace(invalid.Text))
 	name = name[:strings.IndexAny(name+"=", " \t=")]

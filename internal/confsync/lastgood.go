@@ -12,6 +12,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// One bad setting can keep Postgres from starting, or every client from logging in. So each node stores the last good
+// settings: those with which Postgres has run and taken a login. This file defines that snapshot, and computes the
+// steps back to it, so that as few of the user's changes as possible are given up. The caller tries them in order.
+//
+// Only files in the data directory are edited. If the mistake is elsewhere, as in a mounted file, one file with all
+// the last good values stands in for postgresql.conf (PROTOCOL 21.6.a).
+
 // The files in a data directory that hold the last good versions.
 const (
 	GoodHBAFile      = "pgquorum.hba"
@@ -56,7 +63,8 @@ func (s Settings) Same(o Settings) bool {
 	return maps.Equal(s.Shared, o.Shared) && maps.Equal(s.Conf, o.Conf)
 }
 
-// InEffect returns the settings of a server that has reloaded s. A reload proves nothing about those that need a restart.
+// InEffect returns the settings of a server that has reloaded s. A reload proves nothing about those that need a restart,
+// so they keep their values from started. What ALTER SYSTEM has set against the needs of failover is left out.
 func (s Settings) InEffect(started Settings, needsRestart func(name string) bool) Settings {
 	pending := func(k cluster.ConfigKey) bool { return needsRestart(k.Name()) }
 	shared := s.Shared.With(only(s.Shared.EditsTo(started.Shared), pending))
@@ -117,6 +125,7 @@ func (s Settings) Fallbacks(good Settings, mounted []cluster.ConfigFile, likely 
 	}
 	add(suspects, false)
 	add(all, false)
+	// Postgres reads postgresql.auto.conf after the substitute too, so the last step also takes back ALTER SYSTEM.
 	if s.Broken || !maps.Equal(s.Conf, good.Conf) {
 		add(nil, true)
 		add(only(all, func(k cluster.ConfigKey) bool { return k.File() == cluster.FileAuto }), true)

@@ -11,6 +11,20 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// Users configure a cluster as they would one server, by editing files or with ALTER SYSTEM, and expect every node to
+// follow. So raft holds numbered versions of the configuration, and each node merges three sets of keys, where a key is
+// one setting in one file, or all of pg_hba.conf or pg_ident.conf: the files as they are (Input.Found), the node's
+// record of the last merge (Record), and the cluster's current version. The steps are (PROTOCOL 21.2 to 21.4):
+//
+//  1. takeEdits: where the files differ from the record, somebody has made an edit, and Postgres checks it. A bad
+//     setting is taken back. A good edit is meant for the cluster if it was made on the primary. Otherwise the key
+//     becomes the node's own, which no version overwrites.
+//  2. follow: what the cluster has changed goes into the files. If Postgres refuses such a value on this node, the key
+//     is held: it keeps its former value here, and the status says why.
+//  3. propose: the primary's edits are proposed to raft as the next version.
+//
+// A mounted file, or any other that is not a plain file in the data directory, takes no part.
+
 // Record is what a node remembers about its files. A key in which Seen differs from Base is the node's own.
 type Record struct {
 	Node    cluster.Incarnation  `json:"node"`              // a record of another node came with a clone
@@ -78,7 +92,7 @@ type Plan struct {
 
 type merger struct {
 	in   Input
-	wins []cluster.ConfigKey // unsent edits of the present primary
+	wins []cluster.ConfigKey // unsent edits of the present primary, which no change by the cluster overwrites
 	Plan
 }
 
@@ -91,6 +105,7 @@ func Merge(old *Record, in Input) Plan {
 	m.follow(copied)
 	m.propose()
 	r := &m.Record
+	// Edits that could not be checked are found again by the next merge, and must then still count as a primary's.
 	r.Primary = in.Primary || (r.Primary && m.Again)
 	m.Reload = m.Reload || len(m.TakeBack)+len(m.Write) > 0
 	if len(r.Held) == 0 {
@@ -119,6 +134,7 @@ func (m *merger) begin(old *Record) (copied []cluster.ConfigFile) {
 	}
 	r.Mounted = m.in.Mounted
 	copied = slices.DeleteFunc(slices.Clone(copied), m.mounted)
+	// Whatever those files hold counts as seen, so that takeEdits finds no edit in them. follow then overwrites them.
 	r.Seen = r.Seen.With(only(r.Seen.EditsTo(m.in.Found), func(k cluster.ConfigKey) bool { return slices.Contains(copied, k.File()) }))
 	if r.Version == 0 && m.in.Current.Version > 0 { // where its files differ from the first version, they stay its own (21.4)
 		r.Version, r.Base, r.Proposal = m.in.First.Version, m.in.First.Values, nil
@@ -146,6 +162,7 @@ func (m *merger) takeEdits() {
 	if m.in.Primary && r.Primary {
 		m.wins = slices.Clone(r.Unsent)
 	}
+	// As on a single server, an edited file has no effect before a reload. ALTER SYSTEM is replicated at once.
 	if primary && !m.in.Reloaded {
 		edits = only(edits, func(k cluster.ConfigKey) bool { return k.File() == cluster.FileAuto })
 	}
@@ -251,6 +268,7 @@ func (m *merger) follow(copied []cluster.ConfigFile) {
 		return now.Version > 0 && !m.mounted(k.File()) && replaces(now.Values, k) && m.follows(k, copied)
 	})
 	v := m.check(edits)
+	// A key stays held until it is tried again, its file is mounted, or it has the cluster's value after all.
 	for k := range r.Held {
 		if _, tried := edits[k]; tried || m.mounted(k.File()) || cluster.SameValue(k, r.Seen.Get(k), now.Values.Get(k)) {
 			delete(r.Held, k)
@@ -287,6 +305,7 @@ func (m *merger) follows(k cluster.ConfigKey, copied []cluster.ConfigFile) bool 
 	case addsSources(k, r.Base.Get(k), r.Seen.Get(k)): // included files that differ from the primary's stay its own, as in 21.4
 		return changed && !hasSources(now)
 	}
+	// A key that differs from the recorded version is the node's own, and stays.
 	return changed && cluster.SameValue(k, r.Seen.Get(k), r.Base.Get(k))
 }
 
@@ -316,6 +335,7 @@ func Adopt(found, values cluster.ConfigValues, mounted []cluster.ConfigFile) clu
 // propose makes the next proposal. One that is out stays as it is until the version changes: raft may still apply it.
 func (m *merger) propose() {
 	r := &m.Record
+	// Older releases stored rules without the files that they include. The primary adds those files (PROTOCOL 21.9).
 	for k, value := range r.Seen {
 		if m.in.Primary && addsSources(k, r.Base.Get(k), &value) {
 			r.Unsent = append(r.Unsent, k)
@@ -356,7 +376,8 @@ func describeEdits(edits cluster.ConfigEdits) string {
 	return strings.Join(slices.Compact(parts), ", ")
 }
 
-// TakenBack is the record after the edits of a Fallback (PROTOCOL 21.6).
+// TakenBack is the record after the edits of a Fallback, which return to settings that have worked (PROTOCOL 21.6). A
+// key that had the cluster's value is held, and any other is reported as a refused edit.
 func (r *Record) TakenBack(edits cluster.ConfigEdits, why string) Record {
 	n := *r
 	n.Seen, n.Held = r.Seen.With(only(edits, isReplicatedSetting)), map[cluster.ConfigKey]string{}

@@ -16,6 +16,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// The commands pgquorum config and pgquorum hba change the configuration of all nodes. This file turns such a command
+// into edits of the current version in the replicated state, and refuses what is wrong on its face. It touches no file,
+// and Postgres checks the result later. A setting goes into postgresql.auto.conf, as with ALTER SYSTEM.
+//
+// The stored pg_hba.conf may include other files. unpack and expand (rulefiles.go) list all its rules in order, each
+// with its file and line, so that a rule is numbered as the operator sees it, and is changed where it was written.
+
 // Edits returns what an operator's request changes in the cluster's configuration, and its description for the history.
 func Edits(s *cluster.State, op cluster.Op, r cluster.ConfigRequest) (edits cluster.ConfigEdits, how string, err error) {
 	now, how := s.Config(), string(op)
@@ -112,6 +119,7 @@ func checkName(name, value string) error {
 	return nil
 }
 
+// rollbackTarget returns the version to go back to. Zero means the one before the current one.
 func rollbackTarget(s *cluster.State, version uint64) (*cluster.ConfigVersion, error) {
 	if version == 0 {
 		version = s.Config().Version - 1
@@ -168,6 +176,8 @@ func addRule(value string, r cluster.ConfigRequest) (string, error) {
 		}
 	}
 	x = x.without(func(_ int, other placedRule) bool { return other.is(rule) })
+	// The rule goes before the present rule n, or at the end. It goes into the main file, unless its two neighbors come
+	// from the same include.
 	parts, _ := splitRules(x.used[mainFile])
 	at := place{mainFile, len(parts) - 1}
 	if n <= len(x.rules) {
@@ -180,7 +190,9 @@ func addRule(value string, r cluster.ConfigRequest) (string, error) {
 	return x.used.expand().value(), nil
 }
 
-// shadows reports whether a rule is sure to match every connection of a later one.
+// shadows reports whether a rule is sure to match every connection of a later one. The fields of a rule are 0: the
+// connection type, 1: the databases, 2: the users, 3: the address. The database "all" does not match replication, which
+// an @file may name too.
 func shadows(earlier, later string) bool {
 	a, b := ruleField().FindAllString(earlier, -1), ruleField().FindAllString(later, -1)
 	if len(a) < 4 || len(b) < 4 {

@@ -19,6 +19,11 @@ import (
 
 // pg_hba.conf and pg_ident.conf may name other files. The replicated value then has the rules that result, and ends with a
 // comment that holds the files (PROTOCOL 21.9). So it is a valid file by itself, which can be checked, listed and compared.
+//
+// expand resolves include directives and @file lists, expansion.value packs the result, and unpack gets the files back,
+// so that every node can write them as the user has arranged them. Only shared files travel: those in the data
+// directory that are neither mounted nor symbolic links. Any other stays a name, which each node resolves for itself.
+// Names and contents pass through ToText, because JSON can hold only UTF-8.
 
 const (
 	sourcesMark = "# pgquorum made these rules from: "
@@ -56,7 +61,7 @@ func (r ruleFiles) list(dir string) (names []string, ok bool) {
 type nodeRules struct {
 	files      *Files
 	main       string
-	sharedOnly bool
+	sharedOnly bool // other files count as unreadable, so their names stay in the rules
 }
 
 func (n nodeRules) path(name string) string {
@@ -105,11 +110,11 @@ type placedRule struct {
 // expansion is a main file with the files that it names in their places. A name that cannot be read stays as it is.
 type expansion struct {
 	rules []placedRule
-	used  ruleFiles
+	used  ruleFiles // all that was read, with the main file
 
 	source     ruleSource
-	directives bool
-	reads      int
+	directives bool // this Postgres has include directives in these files
+	reads      int  // counted against maxIncludes
 }
 
 func expand(source ruleSource, main string, directives bool) *expansion {
@@ -118,6 +123,7 @@ func expand(source ruleSource, main string, directives bool) *expansion {
 	return x
 }
 
+// A token is one name, perhaps quoted. A field is a list of tokens with commas between them.
 const tokenSyntax = `(?:"[^"]*"?|[^ ,"])+`
 
 var (
@@ -298,6 +304,8 @@ func (f *Files) setRules(file cluster.ConfigFile, value string) {
 			node.write(name, text)
 			continue
 		}
+		// The directory of an include_dir must exist, and must yield no other rules than the cluster's. Writing a file
+		// creates it, and Postgres skips one whose name begins with a dot.
 		present, exists := node.list(dir)
 		if !exists {
 			node.write(name+".keep", "")
