@@ -8,6 +8,10 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
+// The user passes the container the arguments of a single server. Postgres ranks them above every file, so they could
+// override the managed settings: those that failover depends on, which pgquorum writes into a file of its own. They
+// could also point the server away from the configuration files that pgquorum generates. Both kinds are sorted out here.
+
 // Args is the parsed server command line: the user's arguments after "postgres".
 type Args struct {
 	Keep     []string      // the arguments to pass on

@@ -11,6 +11,11 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
+// A user's ssl or listen_addresses can keep the other nodes from replicating from this server, which may show only
+// when it becomes the primary. This file finds such values for the status. They are reported and never overridden,
+// because the operator may have closed the port on purpose. listen_addresses changes only at a start, so both the
+// configured value (user) and that of the running server (started) count.
+
 // BlockingSetting describes a user setting that keeps the other nodes from connecting, now or after the next restart,
 // with the remedy; it returns "" if there is none (PROTOCOL 12.2.d). started are the running server's settings, and
 // peers the other nodes' addresses.

@@ -8,6 +8,14 @@ import (
 	"strings"
 )
 
+// Postgres never reads the user's pg_hba.conf and pg_ident.conf, but files that are generated from them. The first rule
+// that matches decides, so pgquorum's rules come first, and no rule of the user's can lock out or expose its two roles:
+// the local superuser, and the role with which standbys replicate. A copy of the user's file follows. It lies in
+// another directory than the original, so its relative file names are made absolute.
+//
+// The same file is the gate, which keeps clients out while a node must not serve them, as during a promotion. A closed
+// gate has rules that reject everybody in place of the copy.
+
 // LocalRole is the superuser that pgquorum uses over the unix socket.
 const LocalRole = "pgquorum_local"
 
@@ -20,7 +28,7 @@ type HBAParams struct {
 	ReplTLS  bool
 	// LocalPassword: the local role uses a password instead of peer authentication, because the OS user has no name.
 	LocalPassword bool
-	// Borrowed is a superuser that stands in for the local role; empty: none.
+	// Borrowed is a superuser that stands in for the local role, in the copy of a server that lacks it; empty: none.
 	Borrowed string
 	// From are the addresses (CIDR, or a pg_hba.conf keyword) from which the replication role may connect. All others
 	// are rejected before authentication. Postgres takes a WAL sender slot before it asks for a password, so idle

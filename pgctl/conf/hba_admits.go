@@ -4,6 +4,9 @@ package conf
 
 import "slices"
 
+// A pg_hba.conf can be valid and still reject every client on the network. Replicated to all nodes, it would be an
+// outage. This file recognizes the plain cases, so that such an edit can be refused or reported (PROTOCOL 21.7).
+
 // AdmitsClients reports whether the rules let any client connect to any database over TCP. When in doubt it returns
 // true.
 func AdmitsClients(rules []HBARule) bool {
@@ -24,7 +27,7 @@ func AdmitsClients(rules []HBARule) bool {
 // rejectsAll reports whether earlier rules reject every connection of this kind that r matches.
 func rejectsAll(earlier []HBARule, kind encryption, r HBARule) bool {
 	all := hbaEntry{"all", entryAll}
-	var v4, v6 bool
+	var v4, v6 bool // all addresses of that family are rejected
 	for _, e := range earlier {
 		switch {
 		case e.method != "reject" || e.matchesAccess(access{all, all, kind}) != yes:

@@ -10,6 +10,14 @@ import (
 	"github.com/pgquorum/pgquorum/internal/clientauth"
 )
 
+// A gateway is pgquorum's proxy in front of Postgres. Postgres sees its clients at the gateway's address, so a rule of
+// pg_hba.conf that restricts addresses would not hold for them. Before a login, the gateway therefore asks the node,
+// which evaluates the file twice: for the client's address (the client's own rule) and for the gateway's (the rule
+// that Postgres will apply). The client must get no further than it would by a direct connection.
+//
+// If TLS or GSSAPI passes through the gateway, the login is hidden: its user and database are unknown. The comparison
+// must then hold for every pair of them, and these are reasoned about by how the rules spell them.
+
 // GatewayLogin is a login through a gateway, with the facts that pg_hba.conf may ask for.
 type GatewayLogin struct {
 	Client, Gateway RemoteClient
@@ -67,6 +75,8 @@ func (l GatewayLogin) firstRule(rules []HBARule, from RemoteClient, kind encrypt
 	return implicitReject, false
 }
 
+// isDatabase reports whether an entry of the database column matches the login. Physical replication matches only the
+// keyword replication. The last case is samerole or samegroup.
 func (l GatewayLogin) isDatabase(e hbaEntry) bool {
 	name := string(l.Login.Database)
 	switch {
@@ -121,7 +131,7 @@ var implicitReject = HBARule{
 }
 
 // judgeHidden admits a client if no user and database would get it further than a direct connection does. The
-// replication role does not count: PROTOCOL 12.1.d keeps it out.
+// replication role does not count: a separate check keeps it from logging in through any gateway (PROTOCOL 12.1.d).
 func (l GatewayLogin) judgeHidden(rules []HBARule, kind encryption) clientauth.Verdict {
 	rulesFor := func(rules []HBARule, from RemoteClient) (found []HBARule) {
 		for _, r := range rules {
@@ -135,6 +145,7 @@ func (l GatewayLogin) judgeHidden(rules []HBARule, kind encryption) clientauth.V
 	if slices.EqualFunc(own, applied, func(a, b HBARule) bool { return a.text == b.text }) {
 		return clientauth.Admitted
 	}
+	// Look for a pair of rules that could decide the same login, where the gateway's demands less than the client's.
 	own = append(own, implicitReject)
 	for j, a := range applied {
 		for i, o := range own {

@@ -4,6 +4,9 @@ package conf
 
 import "slices"
 
+// When pgquorum connects to the Unix socket on behalf of a client, peer authentication sees pgquorum's operating system
+// user and not the client's. This file finds out beforehand whether a login would be authenticated that way.
+
 // UsesPeerOnSocket reports whether the pg_hba.conf at path authenticates the login by the client's operating system user,
 // if it comes through the Unix socket.
 func (l GatewayLogin) UsesPeerOnSocket(src Source, path string) bool {

@@ -13,6 +13,10 @@ import (
 	"strings"
 )
 
+// pgquorum has to predict what pg_hba.conf does to a client, for example one that Postgres sees only at the address of
+// a proxy. Postgres has no function for that, and pg_hba_file_rules needs a running server and does not tell a keyword
+// from a quoted name. So this file parses the rules as hba.c of Postgres does, with includes, @file lists and quoting.
+
 // HBARule is a host record of pg_hba.conf.
 type HBARule struct {
 	text             string // as in the file, without comments

@@ -7,6 +7,11 @@ import (
 	"slices"
 )
 
+// Postgres sees all clients of a proxy at the proxy's address. A trust rule that was meant for that address alone, such
+// as one for 127.0.0.1, would then let everybody in without a password. This file finds such rules. It also has the
+// matching of addresses, databases and users that the other analyses of pg_hba.conf share. That works without a
+// catalog, so a match can be yes, no or maybe.
+
 // RemoteClient is the origin of a TCP connection to Postgres.
 type RemoteClient struct {
 	Addr  netip.Addr
@@ -31,6 +36,7 @@ func FindTrustRule(rules []HBARule, v RemoteClient) string {
 			continue
 		}
 		for _, db := range slices.Concat(r.databases, databases) {
+			// The rule is at fault if it decides some request that would not be trusted from every address.
 			for _, user := range slices.Concat(r.users, users) {
 				for _, kind := range []encryption{plain, tls, gss} {
 					a := access{db, user, kind}

@@ -13,6 +13,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
 )
 
+// Failover is safe only with certain settings: which standbys a commit waits for, fsync, no recovery target, and no
+// restart after a crash, since pgquorum decides whether a crashed primary may go on. These are the managed settings.
+// They go into a file that the generated postgresql.conf includes after the user's, so that they win (PROTOCOL 12.2).
+// The file is written again whenever the node's role or the standbys change.
+
 // PlaceholderStandby is the only standby in synchronous_standby_names of a node that is not the primary. No standby has
 // this name, so if such a node took writes, it could not acknowledge them (PROTOCOL 3.1.e).
 const PlaceholderStandby = "pgquorum_nobody"
@@ -38,20 +43,20 @@ func SyncNames(names []string, k int) (string, error) {
 
 // ManagedParams are the values in the managed file.
 type ManagedParams struct {
-	Version     int // major version of Postgres
-	SyncNames   []string
-	SyncK       int
-	SyncCommit  string // on, or local in async mode
-	Recovery    bool   // Postgres runs or starts in recovery
-	WALInitZero *bool  // nil: the user's value counts (PROTOCOL 12.2.b)
+	Version     int      // major version of Postgres
+	SyncNames   []string // the standbys in synchronous_standby_names
+	SyncK       int      // how many of them a commit waits for
+	SyncCommit  string   // on, or local in async mode
+	Recovery    bool     // Postgres runs or starts in recovery
+	WALInitZero *bool    // nil: the user's value counts (PROTOCOL 12.2.b)
 	SlotName    string
-	Awaited     []string // synchronized_standby_slots; empty: logical consumers wait for a standby (PROTOCOL 12.8)
-	CopySlots   bool     // sync_replication_slots (PROTOCOL 12.7)
-	Feedback    bool     // hot_standby_feedback, which the logical slots here need
-	User        map[string]string
-	Limits      map[string]int // from pg_control: the minimum for recovery (PROTOCOL 12.3)
-	Extra       []guc.Setting  // further managed settings, such as a large wal_keep_size during recovery
-	ReadOnly    bool           // new writes are refused (PROTOCOL 12.11)
+	Awaited     []string          // synchronized_standby_slots; empty: logical consumers wait for a standby (PROTOCOL 12.8)
+	CopySlots   bool              // sync_replication_slots (PROTOCOL 12.7)
+	Feedback    bool              // hot_standby_feedback, which the logical slots here need
+	User        map[string]string // what the user's files, command line and ALTER SYSTEM set
+	Limits      map[string]int    // from pg_control: the minimum for recovery (PROTOCOL 12.3)
+	Extra       []guc.Setting     // further managed settings, such as a large wal_keep_size during recovery
+	ReadOnly    bool              // new writes are refused (PROTOCOL 12.11)
 }
 
 // SyncCommitMirror is a custom setting that mirrors synchronous_commit. A database owner can override
@@ -99,6 +104,7 @@ func Managed(p ManagedParams) (string, error) {
 	return b.String(), nil
 }
 
+// conditionalSettings returns the managed settings that depend on the version, the node's role or the user's values.
 func conditionalSettings(p ManagedParams) (lines [][2]string) {
 	if p.Version > 0 && !pgmajors.NoTriggerFile.In(p.Version) {
 		lines = append(lines, [2]string{"promote_trigger_file", ""})
@@ -145,7 +151,8 @@ func AllowsLogicalSlots(major int, walLevel string) bool {
 	return strings.EqualFold(walLevel, "logical") || pgmajors.DecodingOnDemand.In(major)
 }
 
-// logicalSlotSettings returns the settings that make logical slots survive a failover.
+// logicalSlotSettings returns the settings that make logical slots survive a failover: standbys copy the slots, and a
+// consumer gets only changes that the awaited standbys have. While none is awaited yet, consumers have to wait.
 func logicalSlotSettings(p ManagedParams) [][2]string {
 	awaited, copies := strings.Join(p.Awaited, ","), "off"
 	// A node that is neither primary nor candidate has no consumers. Before 17.7 and 18.1, parallel queries fail if a

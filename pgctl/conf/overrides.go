@@ -15,6 +15,13 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
 )
 
+// Some values suit a single server, but would stop replication or pgquorum's own logins. Refusing to start would turn
+// them into an outage, so this file computes overrides, which leave the user's files as they are:
+//
+//   - Corrections replace values that cannot work at all.
+//   - Limits are settings such as max_connections, which a standby needs at least as high as its primary. pg_control
+//     tells the primary's values, and a start in recovery raises the standby's to them.
+
 // Correction overrides a user's setting with which a cluster cannot work (PROTOCOL 12.2.e). It goes at the end of the
 // command line, which has the highest precedence.
 type Correction struct {
@@ -104,7 +111,7 @@ const DefaultSocketDir = "/var/run/postgresql"
 
 // limits are user settings that may be too low for a cluster. They are never removed from a file; the managed file
 // overrides a value that is too low.
-var limits = map[string]struct{ preset, least int }{ // preset: Postgres' default
+var limits = map[string]struct{ preset, least int }{ // preset: Postgres' default; least: what any cluster needs
 	"max_connections":           {100, 0},
 	"max_worker_processes":      {8, 0},
 	"max_wal_senders":           {10, minWALSenders},

@@ -11,6 +11,11 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
+// Postgres is started with a postgresql.conf that pgquorum generates outside the data directory. The last value of a
+// setting wins, so the order of that file is the order of precedence: pgquorum's defaults, an include of the user's
+// file, and an include of the managed file, which has the settings that failover depends on. A default that has to beat
+// what initdb wrote into the user's file follows that file, and is left out if the user has chosen another value.
+
 const header = "# Written by pgquorum. Changes here are lost.\n"
 
 // MainParams are the parts of the generated postgresql.conf.

@@ -9,6 +9,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
 )
 
+// A standby's primary_conninfo names only a section of a libpq service file. libpq reads that file at each connection
+// attempt, so pgquorum can change or cut off the upstream, the server that the standby streams from, without a reload
+// and even while replay is stuck (PROTOCOL 1.8). Programs such as pg_basebackup get their login from such a file too.
+// This file renders the sections, which libpq calls groups, and the session options in them.
+
 // ConnInfo is the value of primary_conninfo. It is the same for every upstream, which the section Service of our
 // service file names. TemplateConnInfo replaces it while a standby synchronises logical slots and database postgres
 // does not exist.
