@@ -23,7 +23,7 @@ import (
 // or pg_ident.conf. This file translates between those and a node's files. It reads them as Postgres does, with their
 // includes, and writes a change into the line that has the setting, so that the user's comments and layout survive.
 //
-// Only a shared file is replicated or changed: one in the data directory that is neither mounted nor a symbolic link.
+// Only a shared file is replicated: one in the data directory that is neither mounted nor a symbolic link.
 // Every other file is the node's own (PROTOCOL 21.1).
 
 // Files are a node's configuration files, with changes that exist only in memory.

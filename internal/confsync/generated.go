@@ -13,9 +13,9 @@ import (
 // SHOW config_file, hba_file and ident_file name files that pgquorum generates, and people edit the file that SHOW
 // names. So these files carry checksums, by which edits are found and moved to the user's files (PROTOCOL 21.5).
 //
-// To seal a text is to add them. In postgresql.conf each line gets its own. A generated pg_hba.conf or pg_ident.conf has
-// pgquorum's lines, each with a mark, then a copy of the user's file, and one checksum at the end. While clients are
-// kept out (the gate is closed), pg_hba.conf has rules that reject them in place of that copy.
+// To seal a text is to add them. In postgresql.conf each line gets its own. A generated pg_hba.conf or pg_ident.conf
+// has pgquorum's lines, each with a mark, then a copy of the user's file, and one checksum at the end. While clients
+// are kept out (the gate is closed), pg_hba.conf has rules that reject them in place of that copy.
 
 const (
 	mark       = " # pgquorum"
@@ -102,7 +102,8 @@ func EditedRules(text, user, rendered string) (result string, edited bool) {
 		strings.Contains(text, unsealedHeader), strings.Contains(text, "\x00"), len(cluster.ConfigRules(text)) == 0:
 		return "", false
 	}
-	// The copy differs from the user's file in some lines, as by absolute file names. Unedited ones get their text back.
+	// The copy differs from the user's file in some lines, as by absolute file names. Unedited ones get their text
+	// back.
 	original := map[string]string{}
 	if from, to := strings.Split(rendered, "\n"), strings.Split(strings.TrimSuffix(user, "\n")+"\n", "\n"); len(from) == len(to) {
 		for i := range from {

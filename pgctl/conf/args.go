@@ -10,7 +10,8 @@ import (
 
 // The user passes the container the arguments of a single server. Postgres ranks them above every file, so they could
 // override the managed settings: those that failover depends on, which pgquorum writes into a file of its own. They
-// could also point the server away from the configuration files that pgquorum generates. Both kinds are sorted out here.
+// could also point the server away from the configuration files that pgquorum generates. Both kinds are sorted out
+// here.
 
 // Args is the parsed server command line: the user's arguments after "postgres".
 type Args struct {
