@@ -18,6 +18,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// To adopt data is to found a cluster on the data directory of a single server, which usually moves to another path
+// for that. A setting or an include that names a file by its old path would then find another file or none, and the
+// cluster might admit clients that the server kept out. So the steps are:
+//
+//  1. Check refuses data whose pg_hba.conf, pg_ident.conf or certificate revocation list would be lost.
+//  2. Record notes, in a file in the data directory, which paths have meant a file in that directory, and which values
+//     of ALTER SYSTEM the cluster is about to remove.
+//  3. GiveBack uses that record at a departure, when the data leaves the cluster to be a single server's again.
+
 // Adoption is the configuration of a single server whose data is about to become the node's (PROTOCOL 9.3.h).
 type Adoption struct {
 	m    *Manager
@@ -51,6 +60,8 @@ func (a Adoption) location(file cluster.ConfigFile) string {
 
 func (a Adoption) checkRules(file cluster.ConfigFile) error {
 	setting, location := locationOf[file], a.location(file)
+	// With -D naming a separate directory for the configuration, the rules are there by default. The cluster would take
+	// those in the data directory.
 	if location == "" && a.m.Args.DataDir != "" && filepath.Clean(a.m.Args.DataDir) != a.dir {
 		beside := filepath.Join(a.m.Args.DataDir, string(file)) // where Postgres looks
 		text, _ := os.ReadFile(beside)                          // no file, no rules
@@ -116,6 +127,7 @@ func (a Adoption) nameInData(location string) (name string, inData bool) {
 	if name, inside := nameIn(a.dir, location); inside || exists(location) {
 		return name, inside
 	}
+	// The file is not at that path in this container. Try the paths at which the server may have had its data.
 	formerDirs := []string{a.user["data_directory"], officialDataDir}
 	arguments, _ := os.ReadFile(filepath.Join(a.dir, "postmaster.opts")) // a base backup has none
 	if found := regexp.MustCompile(`"-D" "([^"]+)"`).FindSubmatch(arguments); found != nil {
@@ -132,6 +144,7 @@ func (a Adoption) nameInData(location string) (name string, inData bool) {
 // afterMove is the file system as it will be once a directory has moved.
 type afterMove struct{ from, to string }
 
+// present returns where the file is now that will be at path.
 func (s afterMove) present(path string) (string, error) {
 	if name, inside := nameIn(s.to, path); inside {
 		return filepath.Join(s.from, name), nil
@@ -219,6 +232,7 @@ func (m *Manager) GiveBack(home string) (notes []string, err error) {
 		notes = append(notes, "postgresql.auto.conf has "+name+" = "+conf.Quote(record.Settings[name])+" again, as before the cluster")
 	}
 	for _, file := range ruleFiles {
+		// A single server does not read the record, so the setting has to name the path that the file will really have.
 		setting, location := locationOf[file], ruleLocation(file, m.Args, func() map[string]string { return user })
 		name, inData := record.RuleFile(location)
 		path := filepath.Join(home, name)
@@ -227,7 +241,7 @@ func (m *Manager) GiveBack(home string) (notes []string, err error) {
 		}
 		_, inAuto := auto[setting]
 		switch {
-		case location != user[setting]:
+		case location != user[setting]: // it comes from the command line, which only the user can change
 			notes = append(notes, "start the server with -c "+setting+"="+path)
 		case inAuto || !files.Shared(files.Paths[cluster.FileConf]): // this overrides a mounted file
 			edits[cluster.FileAuto.Key(setting)] = new(confsync.ToText(path))

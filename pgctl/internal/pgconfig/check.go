@@ -28,11 +28,22 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// A change of the configuration goes to every node, so one mistake could keep all of them from starting. Each change
+// is therefore tried first, and wherever possible Postgres itself is the judge:
+//
+//   - Settings get a dry start: `postgres -C` on a copy of the files, in a temporary directory. check_paths.go and
+//     check_values.go look for what that misses.
+//   - Rules, that is pg_hba.conf and pg_ident.conf, are parsed by the views of the running server.
+//
+// An error that wraps confsync.ErrUnchecked is no verdict: Postgres could not be asked. Throughout, user is all of the
+// user's settings by name. The record is what the node remembers of its files: Seen has their accepted values, Base
+// the cluster's, and Started those of the last start. A round is one pass of the synchronization in sync.go.
+
 // configChecker has Postgres check a configuration before it counts (PROTOCOL 21.7). It is guarded by configSync.mu.
 type configChecker struct {
 	verdicts   map[string]checkVerdict // of this round, by the content of the files
-	calibrated bool
-	valuesOnly bool // a preloaded library works only in a real server, so the check loads none
+	calibrated bool                    // calibrateCheck has run
+	valuesOnly bool                    // a preloaded library works only in a real server, so the check loads none
 }
 
 type checkVerdict struct {
@@ -111,7 +122,8 @@ func unworkable(c conf.Correction, value string) error {
 	return fmt.Errorf("a cluster cannot work with %s = %s: %s", c.Name, value, c.Why)
 }
 
-// checkConfig is confsync.Input.Check.
+// checkConfig returns why Postgres would not accept base with these edits, which are all settings or one whole file. It
+// changes only a copy of files. It is confsync.Input.Check.
 func (m *Manager) checkConfig(ctx context.Context, files *confsync.Files, base cluster.ConfigValues, edits cluster.ConfigEdits) error {
 	ctx, cancel := context.WithTimeout(ctx, checkLimit)
 	defer cancel()
@@ -149,6 +161,7 @@ func (m *Manager) checkSettingsFiles(ctx context.Context, files *confsync.Files,
 	if v.err == nil && !pgmajors.SharedMemorySize.In(m.server.Major()) {
 		v.err = m.checkBeyondParsing(user, changed)
 	}
+	// A dry start allocates no shared memory, so it cannot fail for lack of it.
 	if limit := memoryLimit(); v.err == nil && slices.Contains(changed, "shared_buffers") && limit > 0 && v.sharedMB > limit>>20 {
 		return fmt.Errorf("that needs %d MB of shared memory, and %s has %d MB of memory", v.sharedMB, m.Node, limit>>20)
 	}
@@ -258,6 +271,8 @@ func joinLines(lines []confsync.Line) string {
 
 var tlsFileSettings = []string{"ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file", "ssl_crl_dir", "ssl_dh_params_file"}
 
+// prepareDryStart makes dir look like a data directory with these settings, and returns the arguments for postgres. The
+// files are generated as for a real start. Relative names of TLS files are resolved in the real data directory.
 func (m *Manager) prepareDryStart(dir, settings string, user map[string]string) (args []string, err error) {
 	user = maps.Clone(user)
 	var overrides []guc.Setting
@@ -352,7 +367,8 @@ func (m *Manager) judgeFiles(ctx context.Context, files *confsync.Files) {
 	}
 }
 
-// calibrateCheck checks the files with which Postgres is running. If that fails, the check is at fault.
+// calibrateCheck checks, once, the files with which Postgres is running. If that fails, the check is at fault: some
+// preloaded library fails in a dry start, and every change would be refused. Later checks then load no libraries.
 func (m *Manager) calibrateCheck(ctx context.Context, s Postmaster) {
 	c := &m.config
 	if c.checker.calibrated || (time.Since(s.Began) < calibrateAfter && c.invalid == "") {
@@ -401,6 +417,8 @@ func (m *Manager) parseRules(ctx context.Context, file cluster.ConfigFile, path,
 	if file != cluster.FileHBA && !pgmajors.IdentView.In(m.server.Major()) {
 		return "", nil // a reload ignores a pg_ident.conf with errors, and a start falls back
 	}
+	// The generated pg_hba.conf is also the gate, which keeps clients out during a promotion. The text would open a
+	// closed one, so the gate must be open, and stay so meanwhile.
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // a failover may be waiting for the gate
 	defer cancel()
 	m.gate.switchMu.Lock()

@@ -13,6 +13,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// Changed settings are tried by a dry start, which is `postgres -C` on a copy of the files. Before Postgres 15 that
+// only parses them: it loads no library or certificate, and does not compare settings with each other.
+
 // checkBeyondParsing finds the usual reasons for a failed start that dryStart misses on Postgres 14.
 func (m *Manager) checkBeyondParsing(user map[string]string, changed []string) error {
 	if missing := m.server.MissingLibraries(user); missing != "" && slices.Contains(changed, "shared_preload_libraries") {

@@ -13,6 +13,10 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
+// A reload survives a log directory or a certificate that cannot be opened, but the next start fails, perhaps months
+// later. The dry start that tries changed settings (`postgres -C` on a copy) does not open all of them either. So this
+// file checks the access to such paths (PROTOCOL 21.7.a).
+
 // neededPath is a file or directory without which Postgres does not start.
 type neededPath struct {
 	setting, path string

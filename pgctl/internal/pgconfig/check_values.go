@@ -18,6 +18,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// Changed settings are first tried by a dry start, which is `postgres -C` on a copy of the files. This file has the
+// checks that follow it. Some need a test login, because pgquorum's own sessions override many settings, and so keep
+// working with values that lock out every client. An error that wraps confsync.ErrUnchecked is no verdict.
+
 // valueCheck finds bad values with which Postgres would start all the same, and then lock out its clients or ignore the
 // setting. Each method named by... is one way to find them, and looks only at the settings that the edits change. Their
 // argument user has all of the user's settings, with the edits (PROTOCOL 21.7).
@@ -55,7 +59,7 @@ func (c valueCheck) bySlots(user map[string]string) error {
 	reserved, _ := guc.Int(user["reserved_connections"])
 	superuser, set := guc.Int(user["superuser_reserved_connections"])
 	if !set {
-		superuser = 3
+		superuser = 3  // the default of Postgres
 		if all >= 20 { // as in conf.Main
 			superuser = 5
 		}
@@ -70,6 +74,7 @@ func (c valueCheck) bySlots(user map[string]string) error {
 // byLibraries checks the settings of preloaded libraries. Postgres only warns about those, and `postgres -C` hides
 // warnings. So a real start loads the libraries, and ends at a last one that cannot be loaded.
 func (c valueCheck) byLibraries(ctx context.Context, lines []confsync.Line, user map[string]string) (refusal error) {
+	// The name of a library's setting has a dot.
 	names := slices.DeleteFunc(c.edits.Names(), func(name string) bool { return !strings.Contains(name, ".") })
 	libraries := strings.TrimSpace(user["shared_preload_libraries"])
 	cannotLoadLibraries := c.m.config.checker.valuesOnly // one of them works only in a real server

@@ -23,7 +23,17 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/internal/fswatch"
 )
 
-// configFiles are the user's configuration files.
+// There are two sets of configuration files: the user's, and those that pgquorum generates from them for Postgres to
+// read. This file has two jobs:
+//
+//   - It notices edits of either set cheaply, because the synchronization with the cluster asks several times a second
+//     (each pass is a round). It keeps a stamp of each file, its time and size, and compares the stamps only after
+//     an inotify event or every few seconds.
+//   - It imports edits of the generated files. SHOW config_file and SHOW hba_file name those, so people edit them, and
+//     the next generation would undo that. Such an edit is moved to the user's file first (PROTOCOL 21.5).
+
+// configFiles are the user's configuration files. One is shared, and so may be replicated and rewritten, if it is in
+// the data directory and no part of its path there is a mount or a symbolic link.
 func (m *Manager) configFiles() *confsync.Files {
 	user := sync.OnceValue(m.UserSettings)
 	mounted := sync.OnceValue(func() []string {
@@ -180,7 +190,7 @@ func (m *Manager) importSettingsLocked() error {
 		return nil
 	}
 	files, to := m.configFiles(), cluster.FileConf
-	if !files.Shared(files.Paths[to]) {
+	if !files.Shared(files.Paths[to]) { // a mounted file is never written
 		to = cluster.FileAuto
 	}
 	files.Append(to, edits)
@@ -194,6 +204,7 @@ func (m *Manager) importSettingsLocked() error {
 // editedRules returns the user's pg_hba.conf or pg_ident.conf as somebody has edited it within the generated one.
 func (m *Manager) editedRules(name string) (string, bool) {
 	text, _ := os.ReadFile(m.confFile(name))
+	// Usually the checksum matches, and the user's file need not be read.
 	if _, edited := confsync.EditedRules(string(text), "", ""); !edited {
 		return "", false
 	}
@@ -243,7 +254,7 @@ func (m *Manager) resetGenerated(path string) error {
 	return durable.Remove(path)
 }
 
-// regenerateTries keeps constant edits from holding up a change of the gate.
+// regenerateTries keeps constant edits from holding up a failover, which rewrites pg_hba.conf to keep clients out.
 const regenerateTries = 3
 
 // regenerate replaces a generated file with the result of render, which first takes up edits of that file. If another edit

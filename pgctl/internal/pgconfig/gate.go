@@ -12,6 +12,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
+// A promoted server must admit no client until enough standbys have its WAL, or a client could read what the next
+// failover loses. Postgres has no switch for that, so pg_hba.conf serves as a gate. Closing it installs a file that
+// rejects every role but pgquorum's, reloads, connects until such a probe is refused, and then terminates the sessions.
+// Package gate does that. This file remembers the state, so that other writers of pg_hba.conf keep it.
+//
+// A change of the gate can carry Settings, such as the standbys that commits wait for, to save a failover one reload.
+
 // gateKeeper tracks the gate: the part of the generated pg_hba.conf that keeps clients out (PROTOCOL 1.10).
 type gateKeeper struct {
 	switchMu sync.Mutex // held while the gate is being opened or closed
@@ -76,7 +83,7 @@ func (m *Manager) CloseGateFor(ctx context.Context, s Settings) error {
 	}
 	st := m.gate.snapshot()
 	switch {
-	case !st.closed || st.closing == nil:
+	case !st.closed || st.closing == nil: // only a closing that has terminated the sessions counts
 		return m.closeGate(ctx)
 	case changed:
 		return m.server.SignalReload()
@@ -84,7 +91,8 @@ func (m *Manager) CloseGateFor(ctx context.Context, s Settings) error {
 	return nil
 }
 
-// GateUnproved reports whether the gate was closed, but no probe connection got an answer.
+// GateUnproved reports whether the gate was closed, but no probe connection got an answer, as when replay holds a lock
+// that blocks all logins. The caller then closes it again after the promotion (PROTOCOL 1.10.b).
 func (m *Manager) GateUnproved() bool { return m.gate.snapshot().unproved }
 
 // CloseGateAgain closes the gate even if it is closed already.

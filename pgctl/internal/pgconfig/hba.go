@@ -24,6 +24,14 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/gate"
 )
 
+// Postgres reads a generated pg_hba.conf and pg_ident.conf: pgquorum's rules, then a copy of the user's, or of the last
+// good ones if Postgres cannot load those. This file keeps both up to date, as the user edits the originals and as
+// members come and go: the replication role is admitted from the address of each node that is linked, that is, has an
+// authenticated connection to this one (PROTOCOL 12.1.b).
+//
+// pg_hba.conf is also the gate. While that is closed, rules that reject all clients take the place of the copy, and
+// nothing here may open it.
+
 // HBAText is the content of the generated pg_hba.conf: our lines, then either a closed gate or a copy of the user's
 // file. Opening or closing the gate does not change from where standbys may connect.
 func (m *Manager) HBAText(closed bool) []byte {
@@ -35,7 +43,8 @@ func (m *Manager) hbaText(closed bool, from []string, user func() map[string]str
 	return m.renderHBA(closed, from, m.lastGood().rules(cluster.FileHBA, user))
 }
 
-// renderHBA is the generated pg_hba.conf for these rules of the user.
+// renderHBA is the generated pg_hba.conf for these rules of the user. Its probe rules match only test logins, which
+// tell from the answer whether the gate is open, and which version of the user's rules the postmaster has loaded.
 func (m *Manager) renderHBA(closed bool, from []string, r ruleVersion) []byte {
 	return []byte(confsync.SealRules(conf.HBA(conf.HBAParams{
 		ReplUser: m.ReplUser, ReplTLS: m.ReplTLS, LocalPassword: m.OSUser == "", From: from, Borrowed: m.BorrowedRole(),

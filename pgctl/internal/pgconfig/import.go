@@ -14,6 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 
+// A standby cluster is a set of nodes that replicate from an outside server, their source, and run no raft. So their
+// configuration comes from that source. This file reads and writes the user's files for such a node, up to the
+// promotion that makes it a member of a cluster of its own (PROTOCOL 23.8).
+
 // Import applies a source's changes to the files of its copy, except to those that are mounted (PROTOCOL 23.8). edits gets
 // what the files have now.
 func (m *Manager) Import(edits func(found cluster.ConfigValues) cluster.ConfigEdits) error {

@@ -18,6 +18,16 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A mistake in a configuration file often shows only at the next start, when nobody is watching. So a start goes:
+//
+//  1. Try the user's files, whatever has failed before.
+//  2. If the failure is suspect, that is, one that the configuration may have caused, blame the rules (pg_hba.conf and
+//     pg_ident.conf) where the signs point to them, and try again with the last good ones.
+//  3. Otherwise go back towards the last good settings step by step, and try again after each.
+//  4. After a start and a login, keep the files that these have proved as the last good ones.
+//
+// A verdict says which version of a file Postgres gets. It holds only for the text that it was reached on.
+
 // lastGood keeps the last version of each configuration file that Postgres has loaded and taken a login with, and falls
 // back to it when Postgres fails with a newer one (PROTOCOL 21.6). It goes by what Postgres does, so it needs no list
 // of mistakes. The copies are in PGDATA, where clones and backups get them.
@@ -44,7 +54,7 @@ type fallbackState struct {
 
 // fileVerdict is what Postgres has made of a file with its includes.
 type fileVerdict struct {
-	text string
+	text string // what was judged
 	use  fileChoice
 	why  string // empty for useFile
 
@@ -53,6 +63,7 @@ type fileVerdict struct {
 	unexplained bool // Postgres could not be asked for the cause yet
 }
 
+// fileChoice is the version of a file that Postgres gets. Each is the fallback for the one before it.
 type fileChoice int
 
 const (
@@ -181,6 +192,7 @@ func (g lastGood) blameRules(failure error, gateClosed bool) bool {
 		return g.stepBack(g.rules(cluster.FileIdent, g.m.UserSettings))
 	}
 	x, exited := errors.AsType[ExitError](failure)
+	// With a closed gate, which keeps all clients out, the generated pg_hba.conf has none of the user's rules.
 	if !exited || gateClosed || !isSuspect(failure) {
 		return false
 	}

@@ -17,6 +17,14 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/internal/fswatch"
 )
 
+// Postgres ignores an invalid pg_hba.conf at a reload, and does not start with one. pgquorum's own rules are in the
+// same generated file, so one mistake of the user's would also keep it from admitting a standby, or from opening the
+// gate, which is to let clients in after a promotion. Rules that Postgres does not load are therefore replaced by the
+// last good ones, and if those fail too, by none (PROTOCOL 21.6.b). The same goes for pg_ident.conf.
+//
+// Rules become the last good ones once they are proved: Postgres finds no error in them, and takes a login. They are
+// stored and compared in flat form, with all included files in their places.
+
 var ruleFiles = []cluster.ConfigFile{cluster.FileHBA, cluster.FileIdent}
 
 // ruleVersion is the user's pg_hba.conf or pg_ident.conf as it is now, and what Postgres gets for it.
@@ -26,13 +34,14 @@ type ruleVersion struct {
 	flat       string // with the files that it names in their places
 	unreadable error
 
-	judged bool
-	use    fileChoice
-	why    string
+	judged bool       // use and why are settled for this very text
+	use    fileChoice // the user's file, the last good one, or none
+	why    string     // for the status, unless the user's file is used
 
 	given, inForce string // the text for Postgres, and the same in flat form
 }
 
+// rules reads the user's file, and chooses the text for Postgres. A text without a verdict gets its chance.
 func (g lastGood) rules(file cluster.ConfigFile, user func() map[string]string) ruleVersion {
 	r := ruleVersion{file: file, path: g.m.userFileFrom(string(file), user)}
 	text, err := os.ReadFile(r.path)

@@ -22,6 +22,16 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 
+// A bad setting can keep Postgres from starting, from reloading, or from taking logins. This file stores the settings
+// that are proven to work, and returns to them after a suspect failure: one that a setting may have caused
+// (PROTOCOL 21.6.a). It keeps two versions, because a reload survives some values that a start does not: the loaded
+// settings have taken a login, and the started ones have also been through a start.
+//
+// The way back edits the user's files, a few settings at a time, and undoes each step that does not help. If edits
+// cannot help, as with a mounted file, a substitute with all the proven values stands in for postgresql.conf until the
+// user's files change. Edits are entered in the record, the node's memory of its files, by which the synchronization
+// with the cluster (syncRunning, whose passes are rounds) tells what a user has changed.
+
 func readJSON(path string, into any) bool {
 	text, err := os.ReadFile(path)
 	return err == nil && json.Unmarshal(text, into) == nil
@@ -113,6 +123,7 @@ func (g lastGood) afterRound(ctx context.Context, allChecked bool) error {
 		return g.m.reloadAndWait(ctx)
 	}
 	now := g.m.configFiles().Settings()
+	// A login proves nothing about files that Postgres has not loaded.
 	if c.unread || c.watched.userChanged() || (c.invalid != "" && g.unblockReload(ctx)) {
 		return nil
 	}
@@ -124,7 +135,7 @@ func (g lastGood) afterRound(ctx context.Context, allChecked bool) error {
 // configSync.mu.
 func (g lastGood) proveSettings(ctx context.Context, loaded confsync.Settings, valid bool) error {
 	var proven provenSettings
-	byStart := loaded.Same(g.started)
+	byStart := loaded.Same(g.started) // the running server has started with these very settings
 	knownLoaded := readJSON(g.path(cluster.FileConf), &proven) && loaded.Same(proven.Settings)
 	knownStarted := proven.Started != nil && loaded.Same(*proven.Started)
 	if knownLoaded && (knownStarted || !byStart) {
@@ -171,7 +182,8 @@ func suspectLogin(err error) error {
 	return err
 }
 
-// bySetting reports whether an SQLSTATE is of a class that a setting can cause.
+// bySetting reports whether an SQLSTATE is of a class that a setting can cause. The others are connection exception,
+// invalid authorization, invalid catalog name, transaction rollback, insufficient resources and operator intervention.
 func bySetting(code string) bool {
 	return len(code) == 5 && !slices.Contains([]string{"08", "28", "3D", "40", "53", "57"}, code[:2])
 }
@@ -258,6 +270,7 @@ type wayBack struct {
 func (g lastGood) waysBack(ctx context.Context, files *confsync.Files, loaded confsync.Settings, why string) (ways []wayBack) {
 	now, running := files.Settings(), g.m.running()
 	needsRestart := sync.OnceValue(func() func(string) bool { return g.m.restartOnlyNames(ctx) })
+	// If Postgres does not start, the likely settings are those that need a restart. If it runs, they are the others.
 	for _, step := range now.Fallbacks(loaded, files.Mounted(), func(name string) bool { return needsRestart()(name) != running }) {
 		ways = append(ways, wayBack{step, loaded})
 	}
@@ -341,9 +354,11 @@ func (g lastGood) repair(ctx context.Context, files *confsync.Files, record *con
 		with := files.Copy()
 		return cmp.Or(with.Apply(edits, false), g.m.checkConfig(ctx, with, record.Seen, nil))
 	}
+	// Go on only if the files fail as they are, and pass with all of those settings taken back.
 	if !ok || record == nil || len(back) == 0 || check(nil) == nil || check(back) != nil {
 		return refused
 	}
+	// A setting is at fault if taking back all the others is not enough.
 	for _, k := range slices.Sorted(maps.Keys(back)) {
 		others := maps.Clone(back)
 		delete(others, k)

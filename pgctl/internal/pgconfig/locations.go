@@ -12,7 +12,9 @@ import (
 )
 
 // hba_file and ident_file stay as the user wrote them. A file that they have named in the data directory is found there
-// wherever the directory goes: by adoption, clone, restore or upgrade (PROTOCOL 9.3.h).
+// wherever the directory goes: by adoption (a cluster takes over a single server's data), clone, restore or upgrade
+// (PROTOCOL 9.3.h). For that, a record in the data directory (package adopted) maps each such value, or location, to
+// the file's name in the directory.
 
 // locationOf is the setting that names a file of rules.
 var locationOf = map[cluster.ConfigFile]string{cluster.FileHBA: "hba_file", cluster.FileIdent: "ident_file"}

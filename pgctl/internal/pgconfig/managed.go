@@ -26,10 +26,18 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// The managed settings are those that failover depends on, above all synchronous_standby_names. Postgres reads a
+// generated postgresql.conf, which includes the user's file and then managed.conf, so that they win. This file writes
+// both, before each start and whenever the node's role or its standbys change.
+//
+// A reload is asynchronous, and Postgres ignores it altogether if the user's files have a syntax error. So settings
+// are applied once they are in the file, but verified only once a new session has shown them. A primary admits no
+// client before that (PROTOCOL 5.7.e).
+
 // Settings are the managed settings that change while the cluster runs.
 type Settings struct {
 	SyncNames []string // the standbys that commits wait for; empty only if SyncK is 0 (PROTOCOL 3.1.e)
-	SyncK     int
+	SyncK     int      // how many of them each commit waits for
 	Awaited   []string // the slots of those standbys for which logical consumers wait (PROTOCOL 12.8)
 	// SyncCommit is synchronous_commit: on (default), or local in async mode.
 	SyncCommit string
@@ -152,8 +160,8 @@ const KeepAllWAL = "2147483647"
 // StartSpec is what the generated files of a start depend on.
 type StartSpec struct {
 	Settings   Settings
-	GateClosed bool
-	KeepWAL    bool
+	GateClosed bool          // pg_hba.conf admits only pgquorum's roles
+	KeepWAL    bool          // no WAL is recycled, because a rewind may need it
 	Extra      []guc.Setting // they take the place of managed settings
 }
 
@@ -164,6 +172,7 @@ func (m *Manager) WriteFiles(spec StartSpec) error {
 		extra = append(extra, guc.Setting{Name: "wal_keep_size", Value: KeepAllWAL},
 			guc.Setting{Name: "max_slot_wal_keep_size", Value: "-1"})
 	}
+	// A standby needs max_connections and the like at least as high as its primary, whose values are in pg_control.
 	var limits map[string]int
 	if c, err := wal.ReadControl(m.DataDir); err == nil && spec.Settings.Recovery {
 		last := m.managed.snapshot()
@@ -227,6 +236,8 @@ func (m *Manager) writeMain() error {
 	return err
 }
 
+// renderMain returns the text of the generated postgresql.conf. It first moves any edit of the present one to the
+// user's file. The caller holds managed.writeMu.
 func (m *Manager) renderMain() []byte {
 	if err := m.importSettingsLocked(); err != nil {
 		m.Log.Warn("an edit of a generated file is lost", "err", err)
@@ -246,7 +257,8 @@ func (m *Manager) writeManaged(s Settings, durably bool) (changed bool, err erro
 	return m.writeManagedLocked(s, durably)
 }
 
-// writeManagedLocked generates managed.conf. The caller holds managed.writeMu.
+// writeManagedLocked generates managed.conf. The caller holds managed.writeMu. A caller in a hurry can do without
+// durably, which costs fsyncs, because every start writes the file again.
 func (m *Manager) writeManagedLocked(s Settings, durably bool) (changed bool, err error) {
 	st := m.managed.snapshot()
 	syncSlots := st.syncSlots && s.Recovery
@@ -296,8 +308,8 @@ func (m *Manager) Applied() Settings { return m.managed.snapshot().applied }
 // SyncCommit is their synchronous_commit.
 func (m *Manager) SyncCommit() string { return m.Applied().syncCommit() }
 
-// SkipWALInitZero sets whether Postgres creates WAL segments without zero-filling them (PROTOCOL 12.2.b). Turning it on
-// takes effect at the next reload, turning it off at once.
+// SkipWALInitZero sets whether Postgres creates WAL segments without zero-filling them, which shortens a promotion
+// (PROTOCOL 12.2.b). Turning it on takes effect at the next reload, turning it off at once.
 func (m *Manager) SkipWALInitZero(on bool) error {
 	m.managed.writeMu.Lock()
 	defer m.managed.writeMu.Unlock()
@@ -391,6 +403,7 @@ func (m *Manager) checkSettings(ctx context.Context) (loaded string, err error) 
 		{"primary_conninfo", m.managed.connInfo()},
 	} {
 		if got := out[0][i]; got != w.value {
+			// An error in the user's files may have blocked the reload. The last good settings then take their place.
 			if m.lastGood().unblockReload(ctx) {
 				return m.checkSettings(ctx)
 			}

@@ -17,6 +17,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/internal/fswatch"
 )
 
+// A node has two sets of configuration files. The user's are those of a single server, and are kept the same on all
+// nodes. Postgres reads generated ones, which add the managed settings, those that failover depends on, and the gate,
+// the rules of pg_hba.conf that keep clients out during a promotion. A Manager owns both sets, and falls back to the
+// last good files if Postgres fails with the user's.
+
 // Options is what a Manager knows of its node. Fields without a comment are as in pgctl.Options.
 type Options struct {
 	DataDir, RunDir string
@@ -37,11 +42,11 @@ type Options struct {
 	Ending          *logfilter.Window // open while sessions are terminated
 
 	// What changes while the node runs.
-	Linked              func() []netip.Addr
-	BorrowedRole        func() string
+	Linked              func() []netip.Addr // the addresses of the members that are connected now
+	BorrowedRole        func() string       // a superuser that stands in for our local role, or ""
 	Certificate         func() Certificate
 	Space               func() (cluster.Space, error)
-	Doubt, LoginTimeout func() time.Duration
+	Doubt, LoginTimeout func() time.Duration // Doubt is what timeouts grow by on a starved machine
 
 	Save func(path string, data []byte) error // replaces a file atomically and durably
 }

@@ -19,6 +19,7 @@ type Server interface {
 	// State returns the running postmaster, whether its start has succeeded, and whether a stop was requested.
 	State() (_ Postmaster, started, stopping bool)
 	Unopened() bool // it was elected, and accepts no connections before its promotion
+	// Gate returns what keeps clients out or lets them in, by replacing pg_hba.conf, and the PID of the postmaster.
 	Gate() (_ *gate.Gate, postmaster int, err error)
 	SignalReload() error
 
@@ -28,7 +29,7 @@ type Server interface {
 	PinnedSettings() map[string]string // what all these sessions override
 
 	Major() int
-	MissingLibraries(settings map[string]string) string
+	MissingLibraries(settings map[string]string) string // names the preloaded libraries that this image lacks, or is ""
 	// Run runs the program postgres. refused: it has failed without being killed.
 	Run(ctx context.Context, args []string, stderr func(line string)) (out string, refused bool, err error)
 }
@@ -69,8 +70,8 @@ func (e ExitError) Unwrap() error { return e.Err }
 
 // SQLSTATEs.
 const (
-	codeRejected      = "28000"
-	codeNoConnections = "55000"
+	codeRejected      = "28000" // a login is refused, as by pg_hba.conf or pg_ident.conf
+	codeNoConnections = "55000" // the database allows no connections
 )
 
 func sqlState(err error) string {

@@ -20,6 +20,14 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// This file reports how a node's configuration relates to the cluster's, for the operator and for rolling restarts:
+// where each value comes from, which values are the node's own because they differ from the cluster's, and which wait
+// for a restart. It combines the files, pg_settings, and the record, in which the node remembers the cluster's version
+// that it has last merged (Base) and the values of it that Postgres refused here (Held).
+//
+// Limits are max_connections and the other settings that a standby needs at least as high as its primary. pgquorum
+// raises them by itself, so pending_restart says nothing of them, and they are compared with pg_control instead.
+
 // runningSettings is what the running Postgres has reported of its settings. It is guarded by configSync.mu.
 type runningSettings struct {
 	major    int
@@ -107,7 +115,8 @@ func (m *Manager) readRunningSettings(ctx context.Context, s Postmaster) error {
 	return nil
 }
 
-// describeSettings lists the settings that are set anywhere or wait for a restart, each with its source.
+// describeSettings lists the settings that are set anywhere or wait for a restart, each with its source. A later source
+// overrides an earlier one, as in Postgres.
 func (m *Manager) describeSettings(files *confsync.Files) map[string]cluster.NodeSetting {
 	all, base, running := map[string]cluster.NodeSetting{}, m.config.record.Base, &m.config.running
 	set := func(name, value string, source cluster.ConfigSource) {
@@ -181,6 +190,8 @@ func (r *runningSettings) describeLimits(all map[string]cluster.NodeSetting) {
 	}
 }
 
+// wantedLimit is the value that a limit would have on a primary after a restart. The managed file raises one that is
+// too low for a cluster, but the command line and ALTER SYSTEM override that file.
 func (r *runningSettings) wantedLimit(s cluster.NodeSetting) int {
 	overridesManaged := s.Source == cluster.SourceCommandLine || s.Source == cluster.SourceClusterAuto || s.Source == cluster.SourceNodeAuto
 	if n, ok := guc.Int(s.Value); ok && overridesManaged {
@@ -222,6 +233,8 @@ func (m *Manager) updateConfigStatus() {
 		}
 	}
 	s.Limits, s.Primary = map[string]int{}, !c.running.recovery
+	// A primary reports all its limits, and a standby those that are higher than it wants. A switchover cannot lower
+	// the primary's, because the standby has needed them to follow. So the status says when it has to restart in place.
 	for name, now := range c.running.limits {
 		raised := settings[name].InEffect != "" && c.running.wantedLimit(settings[name]) < now
 		if raised || !c.running.recovery {
@@ -232,7 +245,8 @@ func (m *Manager) updateConfigStatus() {
 	c.status = s
 }
 
-// ownValues are the settings in ConfigStatus.Own.
+// ownValues are the settings in ConfigStatus.Own: those that differ from base, with "" for one that is not set here. A
+// value that may be a secret appears as a checksum.
 func ownValues(settings map[string]cluster.NodeSetting, base cluster.ConfigValues) map[string]string {
 	own := map[string]string{}
 	for k := range base {

@@ -25,6 +25,16 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/internal/fswatch"
 )
 
+// The cluster's configuration is a numbered version in raft, and each node has it in its ordinary files, which users
+// may edit at any time. The record, a file in the data directory, has the version and the values that the node has last
+// seen, so any other difference is a user's edit. A round, before each start and whenever something has changed, is:
+//
+//  1. Read the record and the files, and find out whether Postgres has reloaded since the last edit.
+//  2. Call confsync.Merge, which decides what to write, which bad edits to take back, and what the primary proposes as
+//     the next version. A value that Postgres refuses on this node is held: it is not written here.
+//  3. Store the record and the files, in an order that survives a crash (commitConfig), and reload.
+//  4. Update the status. The agent, which is the node's state machine, sends it and the proposal to the cluster.
+
 // configSync keeps the user's configuration files in step with the cluster's configuration (PROTOCOL 21).
 type configSync struct {
 	cluster atomic.Pointer[confsync.Cluster] // nil: the files are left alone
@@ -47,7 +57,7 @@ type configSync struct {
 	refusedAt time.Time // when the refusal in the record was logged
 
 	checker configChecker   // check.go
-	running runningSettings // configstatus.go
+	running runningSettings // status.go
 	status  *cluster.ConfigStatus
 }
 
@@ -141,6 +151,8 @@ func (m *Manager) logConfigFailure(err error) {
 // syncRunning is one round while Postgres runs.
 func (m *Manager) syncRunning(ctx context.Context, s Postmaster, drop func(cluster.ConfigKey) bool) error {
 	c := &m.config
+	// Setting c.last to nil makes a merge due: to report an undone ALTER SYSTEM, and to check the settings again from
+	// time to time, since the files that they name may have gone.
 	if why := c.undone.Swap(nil); why != nil {
 		m.fallback.note, c.refusedAt, c.last = *why, time.Now(), nil
 	}
@@ -321,6 +333,7 @@ func (m *Manager) commitConfig(old *confsync.Record, r confsync.Record, files *c
 			return err
 		}
 	}
+	// After a crash from here on, loadConfigRecord finds these edits and writes them again.
 	if len(edits) > 0 {
 		intent := r
 		intent.Writing = edits
@@ -431,6 +444,7 @@ func (m *Manager) ApplyRestored() error {
 	if text, err := os.ReadFile(path); err == nil && json.Unmarshal(text, &restored) != nil {
 		return fmt.Errorf("read %s: it is damaged", path)
 	}
+	// The record comes from the base backup, and may have a later version than the restore has found.
 	if record != nil && record.Version > restored.Version {
 		restored = cluster.ConfigVersion{Version: record.Version, Values: record.Base}
 	}

@@ -17,6 +17,11 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
+// Postgres presents a certificate that pgquorum derives from the cluster's secret, unless the user has configured one,
+// which is here called an own certificate. This file writes the former, and checks that standbys could log in with the
+// latter. It also keeps the fingerprints of own certificates: a gateway, pgquorum's proxy for clients, cannot verify
+// them by the cluster's authority, and so accepts those that the node names.
+
 // Certificate is the one that pgquorum gives the server, in PEM. It is empty if the user configures TLS.
 type Certificate struct{ Cert, Key, Root []byte }
 

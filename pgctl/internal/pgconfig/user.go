@@ -22,6 +22,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
+// Much of what pgquorum does depends on the user's settings, also while Postgres is down. This file finds the user's
+// files, and reads them with the precedence that Postgres gives them.
+//
+// It also defends the managed settings, those that failover depends on. Postgres reads postgresql.auto.conf last, so
+// ALTER SYSTEM would override them. Such values are removed from the file before a start, and reset while Postgres
+// runs (PROTOCOL 12.1).
+
 // UserFile is the path of one of the user's configuration files.
 func (m *Manager) UserFile(name string) string { return m.userFileFrom(name, m.UserSettings) }
 
@@ -47,6 +54,7 @@ func (m *Manager) UserSettingsAtStart() map[string]string { return m.managed.sna
 func (m *Manager) SettingsIn(dir string) map[string]string {
 	file := cmp.Or(m.Args.ConfigFile, filepath.Join(dir, "postgresql.conf"))
 	if dir == m.DataDir {
+		// After a failure with the user's file, Postgres may be reading the last good settings in its place.
 		file = cmp.Or(m.lastGood().substitute(), file)
 	}
 	out, err := m.userFiles.Load(file)
@@ -165,7 +173,7 @@ func (m *Manager) UndoOverrides(ctx context.Context) ([]guc.Setting, error) {
 	_, found := conf.StripManaged(string(text))
 	if len(found) == 0 {
 		m.managed.setAutoConfSeen(seen)
-		if m.managed.undoing.Swap(false) {
+		if m.managed.undoing.Swap(false) { // an earlier call has failed before its reload
 			return nil, m.server.SignalReload()
 		}
 		return nil, nil
