@@ -24,6 +24,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A cluster begins with one node's data, which the others clone. Init creates it as the official postgres image would
+// at its first start, with the POSTGRES_* variables and the scripts in /docker-entrypoint-initdb.d. Prepare then makes
+// that data, or a single server's that the cluster adopts, fit for pgquorum: it adds the local role, the superuser as
+// which all of pgquorum's sessions log in. That takes single-user mode, since no login of ours is possible before.
+
 // Init creates a new data directory, with the image's scripts if it has the official ones, so that a derived image does
 // everything it does at a first start. Only the initial primary calls it. On failure its processes are killed, but its
 // files stay for diagnosis until the next Init.
@@ -37,6 +42,8 @@ func (p *Postgres) Init(ctx context.Context) error {
 }
 
 func (p *Postgres) initDataDir(ctx context.Context) error {
+	// Until EndInit the directory counts as unfinished, so that no crash leaves half initialized data that gets
+	// started.
 	if err := p.dir.BeginInit(); err != nil {
 		return err
 	}
@@ -87,6 +94,7 @@ func (p *Postgres) runInit(ctx context.Context) error {
 		server = append(server, "-c", "data_directory="+p.opt.DataDir)
 	}
 	args := append([]string{"postgres"}, server...)
+	// ours means that no official entrypoint was found, whose functions could be used.
 	script, ours := initdb.FindEntrypoint(p.opt.Entrypoint, env)
 	ensure, err := proc.Lookup(p.opt.EnsureInit, env)
 	if ours && err == nil { // PGQUORUM_ENTRYPOINT may name a wrapper
@@ -226,6 +234,7 @@ var (
 	errorLine = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)\b(error|fatal)\b`) })
 )
 
+// preparedToken and a count are printed by the last statement of localRoleSQL, as proof that the role is there.
 const preparedToken = "pgquorum_prepared"
 
 // Prepare creates our local role in a new or adopted data directory, and removes what another cluster manager has left
@@ -256,7 +265,7 @@ func (p *Postgres) prepare(ctx context.Context) error {
 	if err := os.Remove(p.dataFile(postmasterOpts)); err != nil && !errors.Is(err, fs.ErrNotExist) { // from here on the data belongs to this cluster
 		return err
 	}
-	return p.returnRole()
+	return p.returnRole() // our sessions need no other superuser in place of the local role any more
 }
 
 // localRoleSQL creates our local role. It always has a password: peer authentication needs an OS user name, and on

@@ -20,6 +20,14 @@ import (
 
 // A clone keeps as much of the WAL of its duration as fits. It streams the rest from the primary's slot later, no faster
 // than replay frees disk space (PROTOCOL 8.5.c).
+//
+// A clone is a copy of another node by pg_basebackup. Under heavy writes, the WAL that arrives meanwhile could fill a
+// disk on which the data itself would fit, and every attempt would fail. So:
+//
+//  1. While pg_basebackup runs, the newest segments are deleted (trimmed) if the rest of the data would not fit. Replay
+//     cannot pass a gap, so all later ones go too.
+//  2. A trimmed clone gets a marker file with the LSN at which the backup ends. It is not consistent before that.
+//  3. While the marker is there, paceReceiver keeps streaming from filling the disk ahead of replay.
 
 // cloneWAL trims the WAL that pg_basebackup streams.
 type cloneWAL struct {

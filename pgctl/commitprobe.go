@@ -11,6 +11,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// Postgres releases every waiting commit up to the highest LSN that its synchronous standbys have reported, and never
+// lowers that LSN. After one forged report from far in the future, commits return at once until the server stops,
+// although no standby has them, and no view shows it. So the primary probes: it commits a record, and then reads what
+// the standbys have flushed. The commit was early if fewer than k, the number that it should wait for, have the record.
+
 const (
 	// forgeryProof is how far apart two early commits must be. A reload can let a single one through.
 	forgeryProof = time.Second
@@ -85,5 +90,6 @@ func (p *Postgres) probeOnce(ctx context.Context, s *session, k int) (early bool
 			have++
 		}
 	}
+	// With fewer WAL senders, one may have acknowledged the commit and exited since.
 	return len(senders) >= k && have < k, nil
 }

@@ -15,6 +15,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 
+// Nodes may run different images on copies of the same data. An image that lacks a library or an extension fails
+// queries, and one whose C library or ICU sorts differently makes indexes on text return wrong results. This file
+// compares the image with what the data records, so that such data is not taken over unnoticed, and elections can
+// prefer a node that fits (PROTOCOL 5.4.e).
+
 // CollationMismatch names the databases of a stopped data directory whose collation versions differ from this image's,
 // or returns "".
 func (p *Postgres) CollationMismatch(ctx context.Context, dir string) (string, error) {
@@ -56,6 +61,7 @@ func (p *Postgres) CompareVersions(ctx context.Context, job indexcheck.Job, prog
 	if p.config.SyncCommit() != "on" { // in async mode no commit waits
 		found.Lowered = nil
 	}
+	// Some indexes write no WAL, and so are stale on a node that has become the primary (PROTOCOL 8.6.a).
 	stale, err := indexcheck.Stale(ctx, indexcheck.Params{Ask: p.queryDatabase, File: p.stateFile("stale-indexes.json"), Tell: progress, Job: job}, p.opt.DataDir, &found)
 	if err != nil {
 		return found, indexcheck.Result{}, err

@@ -12,7 +12,12 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
 )
 
-// The methods of this file forward to package pgconfig, which has the details.
+// The methods of this file forward to package pgconfig, which has the details. They concern three things:
+//
+//   - The cluster's configuration: the user's settings and rules, which are replicated to every node's files. A value
+//     in which a node differs is its own.
+//   - The managed settings: those that failover depends on, which override the user's.
+//   - The gate: a pg_hba.conf that, while it is closed, rejects every role but pgquorum's, as during a promotion.
 
 // Settings are the managed settings that change while the cluster runs.
 type Settings = pgconfig.Settings

@@ -11,6 +11,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 )
 
+// Package pgconfig writes the configuration files, and needs the server to check and load them. It cannot import this
+// package, so this file gives it the server through an interface: its state, sessions, and the program postgres. The
+// gate is what keeps clients out or lets them in, by replacing pg_hba.conf and testing the result with a login.
+
 func (p *Postgres) newConfig(args conf.Args) *pgconfig.Manager {
 	o := p.opt
 	return pgconfig.New(configServer{p}, pgconfig.Options{

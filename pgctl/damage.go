@@ -14,6 +14,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pages"
 )
 
+// A scrub reads the data files in search of pages that are damaged, so that the node can be repaired from a sound copy.
+// This file gives it what only the running server has: hints that a scrub is due, from the server log and from the
+// count of checksum failures; checkpoints, after which a page that is still invalid was not merely being written; and
+// the names of the tables that a file belongs to.
+
 // PageServer answers the questions of a scrub (PROTOCOL 24).
 type PageServer struct{ p *Postgres }
 

@@ -16,6 +16,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// Before a node starts Postgres, it has to know what its data directory holds. A rewind, a clone or the first initdb
+// may have been killed halfway, and what they leave can look like a database, but must never be started. The plan
+// tells: it is a journal beside the data, in which each step of a rewind or a clone is recorded before it runs
+// (PROTOCOL 8.2).
+
 // DiskKind classifies a data directory.
 type DiskKind int
 
@@ -93,6 +98,7 @@ func (p *Postgres) Disk(_ context.Context) (Disk, error) {
 	if d.Outside, err = p.startedExternally(); err != nil {
 		return d, err
 	}
+	// A server that ran as a standby has written nothing of its own. The marker says that two servers ran at once.
 	d.Outside = (d.Outside && !d.Standby) || exists(p.dataFile(foreignWriteMarker))
 	d.Why, err = p.missingTablespace()
 	if d.Why != "" {
@@ -109,8 +115,9 @@ func (p *Postgres) Recover(_ context.Context) error {
 		return err
 	}
 	// An interrupted upgrade leaves hard links to the old data, whose space could otherwise never be freed.
+	// The result of an upgrade or a restore is recorded as the alternate data directory only once it is complete.
 	o, err := p.dir.Alternate()
-	isComplete := o.Path == p.upgradeDir() || o.Path == p.restoreDir() // an epoch may have begun with it
+	isComplete := o.Path == p.upgradeDir() || o.Path == p.restoreDir() // the cluster may have switched to that data
 	if err != nil || isComplete {
 		return err
 	}

@@ -17,6 +17,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/internal/health"
 )
 
+// A server can run well and still be unfit to be the primary, because no standby could follow it, or be heading for
+// trouble such as transaction ID wraparound. This file finds such conditions for the status, and changes nothing.
+
 // blockerSQL lists the slots if max_replication_slots is reached, and one error in the configuration files.
 // pg_file_settings also reports an error if a setting needs a restart, or names an object of another database; those
 // are filtered out.
@@ -36,6 +39,7 @@ func (p *Postgres) ReplicationBlocker(ctx context.Context, members []cluster.Slo
 		return fmt.Sprintf("there is an error in line %s of %s: %s. Correct it: until then, this node starts with the last good settings",
 			r[1], r[0], r[2]), nil
 	}
+	// out[0] is empty while a slot is free. The slot that retains WAL for the archive is no member's.
 	for _, m := range members {
 		if all := out[0]; len(all) > 0 && !m.Archive && !slices.ContainsFunc(all, func(r row) bool { return r[0] == m.Slot() }) {
 			return fmt.Sprintf("all %d replication slots are in use, and none is left for a node that has to follow this one: drop a slot of yours here "+

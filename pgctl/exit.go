@@ -16,6 +16,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 
+// When Postgres exits unasked, the node has to choose between a restart and a new copy of the data, and to tell the
+// operator why. All that is known is the exit status, the end of the server log and the container's count of OOM kills.
+// The text appears in the cluster's status, so it must not quote a client's statement.
+
 // Exit describes an unexpected exit of Postgres.
 type Exit struct {
 	Status proc.Exit

@@ -20,6 +20,16 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// An election picks the node with the most WAL. That is safe only if no standby acknowledges another commit to the old
+// primary after it has reported its position. To fence a standby is to ensure that:
+//
+//  1. The caller stores its promise, the durable note that this node will not follow the old primary again.
+//  2. The upstream file, a libpq service file from which every WAL receiver takes its address, is parked: it names a
+//     socket that never answers. Unlike a change of primary_conninfo, this works while replay is stuck.
+//  3. The running WAL receivers are terminated. Only their exit counts, because one that is in an fsync still
+//     acknowledges that flush.
+//  4. The end of the WAL is read. It cannot move any more.
+
 // Fenced is the result of a fence: how far this node's WAL reaches.
 type Fenced struct {
 	Position cluster.Position // valid when Known
@@ -106,9 +116,9 @@ func (p *Postgres) SetUpstream(addr string, port int, app string) error {
 // must already be durable. After an error the node is not fenced: it may still acknowledge commits.
 func (p *Postgres) Fence(ctx context.Context) (Fenced, error) {
 	begin := time.Now()
-	limited, cancel := context.WithTimeout(ctx, fenceLimit+p.doubt()/2)
+	limited, cancel := context.WithTimeout(ctx, fenceLimit+p.doubt()/2) // doubt is extra time for a starved machine
 	defer cancel()
-	defer p.ending.Open()()
+	defer p.ending.Open()() // tells the log filter that these terminations are ours
 	receivers, err := upstream.Fence(limited, p.fencer.file, p.Pid())
 	if err = p.killOverdueReceivers(begin, receivers, err); err != nil {
 		return Fenced{Why: "a wal receiver has not exited"}, err
@@ -135,6 +145,8 @@ func (p *Postgres) Position(ctx context.Context) Fenced {
 	out.Highest, _ = p.HighestTimeline()
 	var end wal.EndResult
 	var err error
+	// Without a server that takes a session, the files are read. They are synced first, because the position must not
+	// claim WAL that a power cut could still take away.
 	if pid := p.Pid(); pid != 0 && !p.isUnopened() {
 		end, out.Backlog, err = p.runningPosition(ctx, pid)
 	} else if err = p.dir.SyncWAL(); err == nil {

@@ -14,6 +14,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 
+// pg_rewind and pg_basebackup fail on one file that they cannot open, such as a dump that root has left in the data
+// directory. By then a rewind may have ruined this node's data, or a clone deleted it to make room. So the files of
+// both nodes are checked before, and each node also checks its own periodically, to warn while nothing depends on it.
+// The node's own files are those beside the database, such as its configuration.
+
 // ErrFileAccess means that a rewind or clone has not begun, because Postgres lacks access to a file (PROTOCOL 8.13).
 var ErrFileAccess = errors.New("move it out of the data directory if it is yours, or correct its owner and mode")
 

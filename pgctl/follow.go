@@ -21,6 +21,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A standby cluster is a set of nodes that each replicate from a server outside, the source, as for disaster recovery
+// or a migration. They elect nobody, and take no writes until an operator promotes them (PROTOCOL 23). This file has
+// the life of such a node's data:
+//
+//  1. It is a clone of the source or of a base backup, or the data of a member whose cluster was demoted to a standby.
+//  2. It runs as an ordinary standby, with its own primary_conninfo in place of the one that pgquorum manages. Clients
+//     are kept out while the gate, a pg_hba.conf that rejects them, is closed.
+//  3. EndRecovery makes it the data of a primary, on which a cluster can be founded.
+
 // Following is how a node of a standby cluster gets its WAL (PROTOCOL 23.3).
 type Following struct {
 	ConnInfo string // empty: WAL appears in pg_wal, if at all
@@ -192,7 +201,9 @@ func (p *Postgres) LastReplayedCommit(ctx context.Context) (time.Time, error) {
 	return time.UnixMilli(ms), err
 }
 
-// CloneFrom is Clone from a base backup, which extract writes into an empty directory.
+// CloneFrom is Clone from a base backup, which extract writes into an empty directory. The plan, a journal that
+// survives a crash, names each directory before it is filled, so that an interrupted clone can be removed. The copy is
+// swapped with the data directory only when it is complete.
 func (p *Postgres) CloneFrom(id cluster.SystemID, extract func(dir string, place func(oid uint32, source string) (string, error)) error) error {
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
@@ -252,7 +263,10 @@ func (p *Postgres) endRecovery(ctx context.Context) error {
 	if err := p.writer.save(p.dataFile("recovery.signal"), nil); err != nil {
 		return err
 	}
-	p.Position(ctx)
+	p.Position(ctx) // finds the tablespaces that replay will need
+	// With recovery.signal alone, recovery ends where the WAL does. Postgres then takes the first timeline number that
+	// has no history file, so stubs, which are placeholders for such files, make it skip numbers. Only the copy of a
+	// pgquorum cluster has our local role, and borrows no other.
 	last, err := c.NewestTimeline(p.dir.WALDir())
 	err = errors.Join(err, durable.Remove(p.dataFile("standby.signal")), p.prepareTablespaces(true), p.dir.SetStubs())
 	if err == nil && p.borrowedRole() == "" {

@@ -13,6 +13,11 @@ import (
 	"strings"
 )
 
+// Two servers that write to one data directory corrupt it. Postgres prevents that by the PID in postmaster.pid, which
+// means nothing to a server in another container, as when the old single server is started again on a node's volume.
+// This file detects such a foreign postmaster: while ours runs by the PID in that file, and before a start by the
+// command line in postmaster.opts.
+
 // foreignWriteMarker is a file in PGDATA that records that two servers wrote to it at once. Only a node with the sole
 // copy starts on such data, and it removes the file so that its clones do not inherit it.
 const foreignWriteMarker = "pgquorum.usurped"

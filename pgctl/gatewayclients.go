@@ -23,6 +23,16 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/gate"
 )
 
+// A gateway is pgquorum's proxy for clients. Postgres sees them all at its address, so before each login the gateway
+// asks the node whether pg_hba.conf admits the client's real address. The difficulty is to know which rules count:
+//
+//   - Those written in the files may not be loaded yet, or never, if they have an error.
+//   - Those that Postgres has loaded cannot be queried. So each version is parsed as it appears, and Postgres is asked
+//     whether it has reloaded since, and found no error.
+//   - A backend authenticates by the rules from when it started, so former ones are remembered for a while.
+//
+// While the gate is closed, pg_hba.conf rejects all clients and has none of the user's rules, so there is no verdict.
+
 // GatewayClients answers questions about clients that Postgres sees at a gateway's address (PROTOCOL 16.23, 16.24). A nil
 // one belongs to a node without Postgres.
 type GatewayClients struct {
@@ -158,7 +168,7 @@ func (c *GatewayClients) Check(ctx context.Context, r clientauth.Request) (clien
 	if c == nil {
 		return "", ErrNotRunning
 	}
-	connected := time.Now().Add(-r.Age - linkDelay)
+	connected := time.Now().Add(-r.Age - linkDelay) // the earliest time at which the client's backend may have started
 	written, loaded := c.versions()
 	if !written.open {
 		return "", errors.New("check a client: the server accepts none now")
@@ -169,6 +179,7 @@ func (c *GatewayClients) Check(ctx context.Context, r clientauth.Request) (clien
 	facts := &loginFacts{p: c.p, known: map[string]bool{}}
 	login := facts.login(ctx, r)
 	verdict := login.Judge(written.rules)
+	// Asking Postgres costs a session, so that is done only if the two versions disagree about this client.
 	if loaded != nil && loaded != written {
 		if old := login.Judge(loaded.rules); old != verdict {
 			switch c.confirm(ctx, written) {

@@ -12,6 +12,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/clientauth"
 )
 
+// A client of the Unix socket beside a standby can be relayed to the primary's node, which connects it to its own
+// Postgres (PROTOCOL 16.42). Peer authentication would then see pgquorum's operating system user and not the client's,
+// so the relay has to know beforehand whether a login would use it.
+
 // LocalAddress returns where Postgres takes the clients of its own container.
 func (c *GatewayClients) LocalAddress() (socket string, port int, err error) {
 	if c == nil {

@@ -18,6 +18,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// A gateway, pgquorum's proxy for clients, can move a session to another server. This file answers what it has to ask a
+// node for that:
+//
+//   - To shorten a switchover, it logs in at the next primary ahead of time, and keeps that spare connection idle. The
+//     login stamp tells it whether the same login would still have the same result.
+//   - Positions tell it whether a server has replayed all that a reader has seen on another.
+//   - It can move only sessions whose TLS and login it handles itself. Where clients depend on Postgres doing that, as
+//     with client certificates, their connections have to pass through untouched.
+
 // loginStampSQL digests what a login reads from the shared catalogs, and finds login triggers and libraries. Row versions also
 // show a change that was undone.
 const loginStampSQL = `SELECT sum(hashtextextended(v, 0)), (SELECT min(datname::text) FROM pg_database d WHERE to_jsonb(d) @> '{"dathasloginevt": true}'),
@@ -132,6 +141,7 @@ func (c *GatewayClients) findPassthroughNeed() passthroughNeed {
 	last := c.passthrough.Load()
 	written, _ := c.versions()
 	need := passthroughNeed{forCertificate: c.p.OwnCertificates() != "", at: time.Now()}
+	// While clients are kept out, pg_hba.conf has none of the user's rules, so the last answer stands.
 	need.forLogins = c.p.config.UserSettings()["ssl_ca_file"] != "" ||
 		slices.ContainsFunc(written.rules, conf.HBARule.NeedsPassthrough) || (!written.open && last != nil && last.forLogins)
 	c.passthrough.Store(&need)

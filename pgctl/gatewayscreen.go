@@ -15,6 +15,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
+// pg_hba.conf admits the replication role from the members' addresses, and a gateway, pgquorum's proxy for clients, may
+// have such an address. A client must not get to log in as that role through it. But if TLS passes through the gateway,
+// it cannot read which role the client names. So it asks the node before it passes on each response of Postgres, and
+// the node reads the backends' process titles, which show role, address and port during authentication.
+//
+// A backend is named if it is logging in as the replication role, and unnamed if it has yet to show any role. Only one
+// that had started by the connection's first question (Since) can be the client's. NeedsLogin tells the gateway to pass
+// this response on, and to ask again before the next.
+
 const screenPoll = 5 * time.Millisecond
 
 // Screen decides whether a gateway may pass on what Postgres has sent on a connection whose login it cannot read

@@ -11,6 +11,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/cgroup"
 )
 
+// A gateway, pgquorum's proxy for clients, can keep an idle second login for a session on a standby, so that a failover
+// need not wait for logins. These standing spares take connection slots and memory, and must not crowd out real
+// clients.
+
 // spareBytes is what a spare is taken to cost. A wrong guess only changes how many checks it takes to find the limit.
 const spareBytes = 4 << 20
 

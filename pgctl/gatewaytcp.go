@@ -9,6 +9,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// Behind a gateway, pgquorum's proxy for clients, the TCP settings of Postgres reach only the connection to the
+// gateway. So the node tells them to the gateway, which has the connections to the clients.
+
 // tcpReadingTTL spares each update to a gateway a look at the configuration files.
 const tcpReadingTTL = 2 * time.Second
 

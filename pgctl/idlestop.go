@@ -17,6 +17,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// In a switchover the primary stops, and a chosen standby, the target, takes over. A clean shutdown ensures that the
+// target has all WAL, but waits for every backend to exit, which with many sessions dominates the outage. If they are
+// all idle, the same can be proved without a shutdown:
+//
+//  1. Checkpoint, which also flushes all WAL.
+//  2. Suspend every process with SIGSTOP, except one session of ours and the target's WAL sender.
+//  3. Check again that no session is at work, and wait until the target has flushed all WAL that was ever inserted.
+//  4. Kill Postgres. If the proof fails, continue it instead, and the caller shuts it down as usual.
+
 const lowestPriority = 19
 
 // idleSQL counts the clients' sessions, and what only a shutdown would finish: their work, and WAL to be archived.
@@ -63,7 +72,9 @@ func stopIfIdle(ctx context.Context, p *Postgres, s *server, sender int, spec St
 	stop.kill()
 	p.supervisor.exiting = stop.children
 	p.opt.Log.Info("postgres is ended without a shutdown: its sessions are idle, and the target has all its WAL", "lsn", sent.String())
-	if found, _, err := wal.EndOfDirectory(s.dataDir); err == nil && found.LSN == sent { // a renewed lease may have continued it
+	// The watchdog, which suspends and continues Postgres by the primary's lease, may have continued it after the
+	// proof. So the position counts only if the files end there too.
+	if found, _, err := wal.EndOfDirectory(s.dataDir); err == nil && found.LSN == sent {
 		end = found.Position
 	}
 	return end, true

@@ -19,6 +19,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 )
 
+// Before a node copies an outside server, which may take hours, it checks that its image could run that data: the same
+// major version, the libraries, extensions and collation versions (PROTOCOL 23.2). Only Postgres can tell the last two,
+// and there is no data yet, so a throwaway database is created and asked in single-user mode.
+
 var surveyAnswer = regexp.MustCompile(`= "pgquorum (extension|\d+) ([^"]*)"`)
 
 // imageAnswer is what an empty database has answered.

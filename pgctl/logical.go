@@ -16,6 +16,14 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 )
 
+// A logical replication slot exists only on the primary, so a failover would cut off its consumer. From Postgres 17,
+// standbys can keep copies of failover slots, by the slot sync worker. This file runs periodically on every node:
+//
+//   - The primary makes consumers wait for standbys (synchronized_standby_slots), so that they see nothing that a
+//     failover could lose, and reports which slots would survive one.
+//   - A standby runs the worker while there is something to copy or to drop, removes slots from its own time as
+//     primary, and reports the copies that are not usable yet.
+
 // LogicalSlotSpec is the input of MaintainLogicalSlots.
 type LogicalSlotSpec struct {
 	Primary bool

@@ -15,6 +15,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// This file reads stored passwords from pg_authid, for two purposes. POSTGRES_PASSWORD counts only at the first
+// initialization, so a later difference is reported. And a gateway, pgquorum's proxy for clients, performs SCRAM with a
+// client itself, for which it needs the role's verifier.
+
 // scramVerifier is the form in which Postgres stores a password of ours.
 func scramVerifier(secret Secret) string { return password.Verifier(string(secret), scramIterations) }
 
@@ -62,6 +66,7 @@ func (p *Postgres) LoginSecret(ctx context.Context, user string) (verifier, salt
 	if err != nil {
 		return "", "", fmt.Errorf("look up the password of a user: %w", err)
 	}
+	// Without a valid verifier, Postgres makes up a salt from the name and a nonce in pg_control. This is the same one.
 	if len(out[0]) == 0 || out[0][0][2] == "t" {
 		c, err := wal.ReadControl(p.opt.DataDir)
 		if err != nil {

@@ -11,6 +11,12 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// The server certificate and the passwords of pgquorum's two roles, the replication role and the local superuser, are
+// derived from a secret of the cluster. Each rotation of that secret begins a generation. The primary changes the
+// passwords, and they reach the other nodes through WAL, so a node's data may still have those of an earlier one. Each
+// node therefore finds out the generation in its data, and a standby logs in with that of its upstream, the server that
+// it streams from.
+
 // Passwords are those of our roles in one generation of keys (PROTOCOL 9.14).
 type Passwords struct {
 	Generation         uint64

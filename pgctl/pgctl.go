@@ -87,20 +87,22 @@ type Options struct {
 
 	Children    Children
 	Node        cluster.NodeName
-	Incarnation cluster.Incarnation
-	ReplUser    string
-	ReplTLS     bool
-	ReplFrom    []string // addresses the replication role may come from, as in pg_hba.conf
+	Incarnation cluster.Incarnation // identifies this node's volume; a wiped node gets another
+	ReplUser    string              // the role with which nodes replicate from each other
+	ReplTLS     bool                // they use TLS for that
+	ReplFrom    []string            // addresses the replication role may come from, as in pg_hba.conf
 	// Linked returns the addresses of the members that are connected now; their standbys come from there. Default:
 	// none.
 	Linked func() []netip.Addr
-	// Spares are the sessions that outlast the closing of the gate. Default: none.
+	// Spares are idle sessions that a gateway has opened ahead of a promotion. They outlast the closing of the gate,
+	// which rejects all other clients and terminates their sessions. Default: none.
 	Spares gate.Spares
 	// Reached returns the addresses of this node that those members have dialled. Default: none.
 	Reached func() []netip.Addr
 	// Doubt returns how much longer than usual Postgres may take, because this machine is starved. Default: zero.
 	Doubt func() time.Duration
-	// Planned is open while the primary may end its streams on purpose. Default: never.
+	// Planned is open while the primary may end its streams on purpose, so that the errors which that causes in the
+	// server log are expected. Default: never.
 	Planned *logfilter.Window
 
 	Superuser  string // default postgres

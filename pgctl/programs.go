@@ -12,6 +12,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 )
 
+// Data can be run only by its own major version of Postgres, but a user upgrades by changing the image. So each node
+// saves a kit, a copy of its image's Postgres binaries, on its volume. A newer image runs the old data from that kit
+// until the cluster is upgraded. This file chooses between the image's programs and a kit's.
+
 // kitCache remembers the kits that have been seen to run in this image.
 type kitCache struct {
 	mu      sync.Mutex

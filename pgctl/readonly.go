@@ -11,6 +11,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// A primary refuses new writes when its disk is nearly full, or when commits have waited too long for standbys. It does
+// so with default_transaction_read_only, which leaves running transactions alone. This file ends those.
+
 // TerminateSessions terminates client sessions and returns how many. Those that wait for synchronous replication are
 // never merely cancelled: Postgres would report success (PROTOCOL 3.6.b). Of the writers, it terminates those whose
 // transaction or statement is older than since (PROTOCOL 12.11.d): a procedure that commits as it goes never becomes

@@ -14,6 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// These are the statements with which a node keeps physical replication going: on the upstream side it clears the way
+// for a member's standby, and on a standby it removes what holds up replay. Each member streams through a slot of its
+// own, under an application_name that synchronous_standby_names lists, and as the cluster's replication role.
+
 // senderPID is the PID of the WAL sender that uses a slot. It is 0 if there is none or Postgres does not respond.
 func (p *Postgres) senderPID(ctx context.Context, slot string) int {
 	out, err := p.queryPooled(ctx, forUrgent, "SELECT active_pid FROM pg_replication_slots WHERE slot_name = "+conf.QuoteLiteral(slot))
@@ -23,9 +27,9 @@ func (p *Postgres) senderPID(ctx context.Context, slot string) int {
 	return int(parseUint(out[0][0][0]))
 }
 
-// TerminateSender terminates the WAL sender that uses a slot (PROTOCOL 3.1.d). Once that is gone, it returns the flush
-// LSN, or zero in recovery. It also creates the slot if it is missing: the member is about to stream, and EnsureSlots
-// may not know a new member yet.
+// TerminateSender terminates the WAL sender that uses a slot, because one of an earlier connection would keep the
+// member from using it (PROTOCOL 3.1.d). Once that is gone, it returns the flush LSN, or zero in recovery. It also
+// creates the slot if it is missing: the member is about to stream, and EnsureSlots may not know a new member yet.
 func (p *Postgres) TerminateSender(ctx context.Context, slot string) (flush cluster.LSN, err error) {
 	defer p.ending.Open()()
 	err = poll.Until(ctx, 2*time.Millisecond, func() (bool, error) {
@@ -47,7 +51,8 @@ func (p *Postgres) TerminateSender(ctx context.Context, slot string) (flush clus
 	return flush, nil
 }
 
-// TerminateRogueSenders terminates all WAL senders that pose as a member's.
+// TerminateRogueSenders terminates all WAL senders that pose as a member's. Postgres goes by application_name alone, so
+// any role with REPLICATION could acknowledge commits that no member has.
 func (p *Postgres) TerminateRogueSenders(ctx context.Context) error {
 	_, err := p.queryPooled(ctx, forMonitoring, `SELECT pg_terminate_backend(pid) FROM pg_stat_get_wal_senders() JOIN pg_stat_get_activity(NULL) USING (pid)
 		WHERE sync_state <> 'async' AND pg_get_userbyid(usesysid) IS DISTINCT FROM '`+p.opt.ReplUser+"'")

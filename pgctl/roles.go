@@ -13,6 +13,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// The cluster has two roles in the database: the local role, a superuser for each node's own sessions on the Unix
+// socket, and the replication role, with which nodes stream, clone and rewind from each other. A superuser can alter
+// both, and open sessions survive that, so the damage would show only at the next failover. The primary therefore
+// compares them periodically with what they should be, and repairs the difference (PROTOCOL 3.1.f, 12.6).
+
 // scramIterations is 1. Our passwords are 256 random bits, so more iterations would add no security and cost time at
 // each connection. Server and libpq of all versions accept it.
 const scramIterations = 1
@@ -50,6 +55,7 @@ func (p *Postgres) EnsureRoles(ctx context.Context) (changed bool, err error) {
 // ensureConnectableDatabase allows connections to postgres or template1 again if both are closed: other nodes can log
 // in to no other database (PROTOCOL 12.6).
 func (p *Postgres) ensureConnectableDatabase(ctx context.Context, s *session) error {
+	// datconnlimit = -2 marks a database whose DROP was interrupted.
 	out, err := s.queryPrepared(ctx, "SELECT datname, datallowconn FROM pg_database WHERE datname IN ('"+mainDB+"', '"+templateDB+"') AND datconnlimit <> -2 ORDER BY 2 DESC, 1")
 	if err != nil || len(out[0]) == 0 || out[0][0][1] == "t" {
 		return err
@@ -96,6 +102,10 @@ func roleSettingsSQL(role string, found []row, defaults map[string]string) (sql 
 	return append(sql, set...)
 }
 
+// repairRoles restores the attributes and passwords of both roles, and the settings of the replication role. It also
+// revokes memberships, which would give that role more privileges, or others those of either role. The results of the
+// query are 0: the replication role, 1: the local role, 2: the former's settings, 3: the memberships, and 4: the names
+// of settings that are made for all roles.
 func (p *Postgres) repairRoles(ctx context.Context, s *session) (bool, error) {
 	name, lit, local := conf.QuoteIdent(p.opt.ReplUser), conf.QuoteLiteral(p.opt.ReplUser), conf.QuoteLiteral(conf.LocalRole)
 	const logsIn = "SELECT coalesce(rolpassword, ''), rolcanlogin AND rolreplication AND rolconnlimit = -1 AND coalesce(rolvaliduntil, 'infinity') = 'infinity'"

@@ -16,6 +16,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
+// An exit of Postgres that nobody has asked for can cause a failover, so it must be told apart from one that Stop or
+// Kill has caused, or that a failing Start reports itself. Those run in different goroutines. The supervisor is where
+// they meet: it has the present run of the postmaster, and under one lock whether that has started and is meant to
+// stop.
+
 // Limits for starting and stopping Postgres.
 const (
 	startPoll = 2 * time.Millisecond
@@ -126,7 +131,7 @@ type server struct {
 	started       bool // Start has returned without an error
 
 	mu   sync.Mutex
-	dir  string
+	dir  string // of its Unix socket; both are from postmaster.pid, once it is ready
 	port int
 
 	abandoned sync.Map // per database, how many abandoned logins are still blocked: see login

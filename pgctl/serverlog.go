@@ -17,6 +17,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
+// The stderr of Postgres passes through this process on its way to the container's log. Some facts appear nowhere else,
+// so it is read on the way: why the server has exited, commits whose wait for standbys was cancelled, and invalid
+// pages. The log may be in any language, and clients can get text of their choice into it. A filter then deals with the
+// errors that pgquorum itself causes, as by test logins and by terminating processes.
+
 // Limits of the retained end of the server log.
 const (
 	tailLines    = 20

@@ -23,6 +23,16 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
+// This file opens and uses pgquorum's own sessions, which log in over the Unix socket as the local role, a superuser.
+// Monitoring and failover depend on them, so they have to work whatever users do:
+//
+//   - A database owner can set defaults for every session, so ours override them in the startup packet.
+//   - Any database can be dropped, closed or locked, so a login tries several, and starts over (errMoved) when another
+//     has become the best. A session is evicted if it is terminated because its database is about to go.
+//   - A login that a lock blocks cannot be cancelled, so such logins are counted and limited.
+//
+// A few sessions stay open in a pool (sessionpool.go). The others are opened for one task.
+
 // ErrNotRunning is returned by methods that need a running Postgres.
 var ErrNotRunning = pgconfig.ErrNotRunning
 
@@ -75,7 +85,7 @@ func IsOutOfMemory(err error) bool { return sqlState(err) == "53200" }
 // connectTimeout bounds a connection attempt over the Unix socket, unless ctx expires earlier.
 const connectTimeout = 5 * time.Second
 
-// doubt is what timeouts grow by on a starved machine (PROTOCOL 5.10).
+// doubt is what timeouts grow by on a starved machine, where slowness is no sign of a failure (PROTOCOL 5.10).
 func (p *Postgres) doubt() time.Duration {
 	if p.opt.Doubt == nil {
 		return 0
@@ -95,7 +105,7 @@ type session struct {
 	users   int                    // reference count of a pooled session; guarded by sessionPool.mu
 	grace   func() time.Duration   // see outliveDeadline; nil: none
 
-	abandoning *logfilter.Window
+	abandoning *logfilter.Window // tells the log filter that we have given up a statement or a login
 
 	// Guarded by busy.
 	prepared        map[string]string // the names of prepared statements, by their text
@@ -264,7 +274,7 @@ func (p *Postgres) connectAnyDatabase(ctx context.Context, params map[string]str
 		noteAbandoned(&p.abandoning, err)
 		switch {
 		case databaseGone(err), errors.Is(err, errLoginsBlocked) && db == mainDB:
-			p.databases.demote(db, err)
+			p.databases.demote(db, err) // later logins try it last
 		case errors.Is(err, errLoginsBlocked):
 		case errors.Is(err, context.DeadlineExceeded) && db == mainDB && exists(p.dataFile("standby.signal")):
 			p.databases.demote(db, err) // replay may hold a catalog lock there until more WAL arrives

@@ -17,6 +17,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/internal/home"
 )
 
+// Postgres drops, renames, moves or copies a database only while no other session is in it. Such a statement locks the
+// database, which is here called a claim, waits 5 s for the sessions to leave, and then fails. pgquorum keeps a pool of
+// sessions open for good, so they have to get out of the way in that time:
+//
+//  1. A survey, about twice a second, lists the databases and the claims.
+//  2. If another database has become the best, each pooled session is opened there before the old one is closed.
+//  3. If two surveys in a row see a claim, the cluster's remaining sessions in that database are ended. One is not
+//     enough, because any role can hold a claim for an instant, before Postgres checks its privileges.
+
 // Our sessions use database postgres if they can, else template1, else a user database.
 const (
 	mainDB     = home.Main
@@ -155,6 +164,7 @@ func (p *Postgres) surveyIfDue(ctx context.Context, quiet string) {
 	if quiet != "" && quiet == h.surveyedQuiet && !lacking {
 		next = next.Add(quietSurveyDelay)
 	}
+	// While there is a claim, or our sessions are not in database postgres, every call surveys.
 	if !up || (time.Now().Before(next) && len(h.claims) == 0 && !h.isOffMain()) {
 		h.surveyMu.Unlock()
 		return
@@ -258,6 +268,7 @@ func (p *Postgres) evictClusterSessions(ctx context.Context, claims []home.Claim
 			spared = append(spared, k.pid())
 		}
 	}
+	// The counter changes before and after, so that a task which loses its session can tell that we did it, and retry.
 	p.sessions.evictions.Add(1)
 	out, err := p.queryPooled(ctx, forMonitoring, `SELECT application_name, pg_terminate_backend(pid) FROM pg_stat_get_activity(NULL), pg_get_userbyid(usesysid) role
 		WHERE datid IN (`+strings.Join(databases, ", ")+`) AND pid NOT IN (`+strings.Join(spared, ", ")+`)

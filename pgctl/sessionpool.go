@@ -13,6 +13,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 )
 
+// A node must be able to query its Postgres when that is hardest: with all connection slots taken, or on a machine so
+// slow that logins time out. So it keeps three sessions open, one for each purpose, and avoids losing them. Goroutines
+// share each one, and take turns for their statements. A session may be replaced while it is in use, as when its
+// database is about to be dropped, so users are counted, and the last one closes it.
+
 // poolSlot selects one of the pooled sessions. They are opened early and stay open, so that we can query Postgres when
 // it accepts no more connections, and so that a fence or a promotion need not connect first. There are three, so that
 // urgent queries, monitoring and password lookups never wait for each other.
@@ -241,7 +246,7 @@ func (p *Postgres) urgentQuerier() upstream.QueryFunc {
 
 // renewSessions replaces pooled sessions that have lost their privileges, as when a pg_dumpall --clean script drops and
 // recreates our role. They are discarded only once a new session is a superuser's: without any session, Postgres would
-// seem unresponsive.
+// seem unresponsive. It tries at most once a second.
 func (p *Postgres) renewSessions(ctx context.Context) {
 	if now := time.Now().Unix(); p.sessions.lastRenewal.Swap(now) == now {
 		return

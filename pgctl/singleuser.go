@@ -12,6 +12,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
 )
 
+// Some work needs Postgres while no client or standby may reach it, or before pgquorum has a role to log in with: crash
+// recovery before a rewind, the end of a restore, creating or dropping that role. It is done by `postgres --single`,
+// which opens no socket and needs no authentication, with the same generated configuration files as an ordinary start.
+
 // singlePrompt is what a single-user server prints, in any language, once it has entered its database.
 const singlePrompt = "backend> "
 
@@ -20,7 +24,7 @@ const singleUserPreamble = "SET search_path = pg_catalog, pg_temp\nSET ROLE NONE
 
 // runSingleUser runs statements, one per line, in single-user mode, in the first database that exists, starting with
 // template1 (PROTOCOL 12.6). Crash recovery runs first. All WAL is kept, because a rewind may need segments that the
-// checkpoint would recycle (E11). settings, as name=value, override all others.
+// checkpoint would recycle. settings, as name=value, override all others.
 func (p *Postgres) runSingleUser(ctx context.Context, input string, settings ...string) (string, error) {
 	choices, _ := p.databases.candidates()
 	var first error

@@ -16,6 +16,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/slots"
 )
 
+// Any node may become the primary, and must then have the WAL that each of the others still needs. Postgres does not
+// replicate physical slots, so every node keeps one for every member, and advances those that nobody streams from by
+// what their members have reported. A slot that retains too much for an absent member is dropped, so that the disk does
+// not fill up. A member's slot is named after its incarnation, the identity of its volume.
+
 // SlotName is the physical slot that the member with this incarnation uses on its upstream.
 func SlotName(i cluster.Incarnation) string { return cluster.SlotName(i) }
 

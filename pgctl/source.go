@@ -17,6 +17,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 )
 
+// A node that cannot follow the primary gets its data from a source: by a rewind (pg_rewind), or by a clone
+// (pg_basebackup). This file has how those programs and psql log in there, and what their failures mean. They report
+// only text, so they run in the C locale, and libpq's messages are matched. That tells a source that cannot be reached
+// from other failures, which say something about the data.
+
 // Source is the node from which a clone or rewind copies.
 type Source struct {
 	Host string // a name, for messages and TLS; may be an address
@@ -30,7 +35,7 @@ type Source struct {
 
 	External *ExternalSource // nil: it is a member
 
-	Fork discarded.Fork // what this node wrote after it is saved for the operator
+	Fork discarded.Fork // where this node's history left the cluster's; what follows is saved for the operator
 }
 
 // ExternalSource is a server outside the cluster.
@@ -98,7 +103,8 @@ func (p *Postgres) sourceEnv(src Source, app string) ([]string, error) {
 	return append(env, "PGSERVICEFILE="+p.confFile("source.conf"), "LC_ALL=C"), nil
 }
 
-// querySource runs a statement on the source, as a WAL sender if its login is refused (PROTOCOL 8.12).
+// querySource runs a statement on the source. If its login is refused, it tries again as a WAL sender, which needs no
+// slot of max_connections (PROTOCOL 8.12).
 func (p *Postgres) querySource(ctx context.Context, db string, env []string, sql string) (string, error) {
 	run := func(options string) (string, error) {
 		return p.runTool(ctx, toolSpec{name: "psql", env: env, args: []string{

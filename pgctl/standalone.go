@@ -25,6 +25,12 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A cluster can adopt the data of a single server, and a user can leave the cluster with data that the plain postgres
+// image runs again. This file has the work on the stopped data for both ways. On the way in, that is crash recovery,
+// checks of the configuration, and data checksums. On the way out, Release removes all that is pgquorum's: its
+// extension, its two roles, the members' slots and its files. The data may be the only copy, so a step that is not safe
+// is skipped and reported.
+
 // Standalone works on data that comes from a single server, or goes back to one.
 type Standalone struct{ p *Postgres }
 
@@ -153,6 +159,8 @@ func (s Standalone) Release(ctx context.Context) (notes []string, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the databases: %w", err)
 	}
+	// OID 10 is the bootstrap superuser, which has to stay whatever its name. A role can be dropped only after it has
+	// lost its objects and privileges in every database.
 	roles := "SELECT oid::regrole::text FROM pg_roles WHERE oid <> 10 AND rolname IN ('" + conf.LocalRole + "', " + conf.QuoteLiteral(p.opt.ReplUser) + ")"
 	for _, db := range databases {
 		kept, err := s.run(ctx, db, tryEachSQL("SELECT 'pgquorum'", "DROP EXTENSION IF EXISTS %s")+
@@ -167,6 +175,7 @@ func (s Standalone) Release(ctx context.Context) (notes []string, err error) {
 			notes = append(notes, fmt.Sprintf("the extension pgquorum stays in database %q: DROP EXTENSION pgquorum names what depends on it", db))
 		}
 	}
+	// The roles are disabled first, in case they cannot be dropped.
 	kept, err := s.run(ctx, "", tryEachSQL(roles, "ALTER ROLE %s NOLOGIN NOSUPERUSER NOREPLICATION PASSWORD NULL")+tryEachSQL(roles, "DROP ROLE %s")+
 		"SELECT "+answerSQL("name")+" FROM ("+roles+") r (name)\n")
 	if err != nil {

@@ -22,6 +22,18 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A start has these steps:
+//
+//  1. Refuse data that an interrupted rewind or clone has left, or that another postmaster may be using.
+//  2. Remove stale files, generate the configuration, and set aside WAL of timelines that the cluster did not take.
+//  3. Park the upstream file, from which WAL receivers take their address: it then names a socket that never answers. A
+//     member streams only after its history has been compared with the primary's, which happens later.
+//  4. Run the postmaster, and wait until our own login succeeds.
+//
+// If the configuration may have caused a failure, package pgconfig repeats the attempt with the last good one. A
+// standby may need more WAL before it accepts any connection. Its start then fails with ErrNeedsWAL, unless it has won
+// the election: that one counts as started but unopened, since the promotion will open it.
+
 // StartSpec holds the parameters of Start.
 type StartSpec struct {
 	Recovery   bool     // with standby.signal
@@ -61,7 +73,7 @@ func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
 	return p.config.Start(ctx, spec.GateClosed, func(reload func(context.Context) error) (err error) {
 		if s := p.supervisor.current(); s == nil {
 			err = p.start(ctx, spec, kills)
-		} else if err = reload(ctx); err == nil {
+		} else if err = reload(ctx); err == nil { // the last attempt has left it running, but refusing our login
 			err = p.finishStart(ctx, s, spec.Elected)
 		}
 		if x, exited := errors.AsType[Exit](err); exited {
@@ -157,6 +169,7 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 			return err
 		}
 	}
+	// Recovery stops looking for newer timelines at the first number without a history file. Stubs fill those gaps.
 	return errors.Join(p.prepareTablespaces(spec.Recovery), p.dir.SetStubs())
 }
 
@@ -261,11 +274,13 @@ var ErrNeedsWAL = errors.New("postgres accepts no connections until it receives 
 // starvationDetector detects a starting standby that waits for WAL that cannot arrive: it has no upstream, or the
 // upstream refuses one WAL receiver after another.
 type starvationDetector struct {
-	next, since time.Time
-	receiver    int // the last one that was seen
-	refused     int // how many before it were seen only once
+	next, since time.Time // of the next look; since when a WAL receiver has waited at the parked upstream
+	receiver    int       // the last one that was seen
+	refused     int       // how many before it were seen only once
 }
 
+// starved reports whether that has lasted 5 s. Postgres starts a WAL receiver only when replay has run out of WAL, so
+// the sign is a receiver that waits while the upstream is parked, or else a different receiver at each look.
 func (w *starvationDetector) starved(postmaster int, parked bool) bool {
 	const most, every = 5 * time.Second, 500 * time.Millisecond // scanning /proc is slow
 	now := time.Now()

@@ -13,6 +13,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
+// Several times a second, a node asks its Postgres for all that its decisions need: its role and WAL positions, its
+// standbys, and whether commits are waiting. The same query finds the processes that wait for I/O. A timeout could not
+// tell a hung disk from a busy one, and a failover would not help the latter. So those processes are looked up in
+// /proc, and hang only if they do not run at all (PROTOCOL 5.1.e).
+
 // Status is what a running Postgres reports about itself.
 type Status struct {
 	InRecovery bool
@@ -54,7 +59,8 @@ type Receiver struct {
 	Flushed  cluster.LSN
 }
 
-// Sender is a row of pg_stat_replication. Safety must never depend on it (PROTOCOL 5.7.c).
+// Sender is a row of pg_stat_replication. Safety must never depend on it, because its LSNs have no timeline: a standby
+// that has diverged looks like any other (PROTOCOL 5.7.c).
 type Sender struct {
 	Pid                   int
 	App, State, SyncState string
@@ -68,7 +74,10 @@ type Sender struct {
 func (s Sender) IsRogue(role string) bool { return s.SyncState != "async" && s.User != role }
 
 // observeSQL reads no view that joins pg_authid. A lock on that, as by VACUUM FULL, would make Postgres seem
-// unresponsive.
+// unresponsive. Its three statements return the server, its WAL receiver and its WAL senders. The columns of the first
+// are 0: in recovery, 1: timeline, 2 to 4: flush, replay and receive LSN, 5: commits that wait, 6: replay is paused,
+// 7 and 8: PIDs that wait for I/O on WAL and on tables, 9: replay waits for WAL, 10: some sessions are hidden from us,
+// 11: sessions, 12: another session is at work, 13: the next transaction ID.
 const observeSQL = `SELECT r, CASE WHEN r THEN
 		(SELECT greatest(c.timeline_id, v.min_recovery_end_timeline)
 			FROM pg_control_checkpoint() c, pg_control_recovery() v)
@@ -112,6 +121,7 @@ func (h *hangDetector) measure(postmaster int, walDir string, walEnd cluster.LSN
 	shut = h.postmaster.Poll(0, postmaster)
 	h.walDevice.locate(walDir)
 	hung = h.wal.Poll(uint64(walEnd), walWaiters...)
+	// A device that keeps completing other writes is only busy, and gets more time.
 	if hung > 0 && h.walDevice.drains(hung, h.walDevice.completed()) {
 		hung -= queuedWALGrace
 	}
@@ -119,13 +129,14 @@ func (h *hangDetector) measure(postmaster int, walDir string, walEnd cluster.LSN
 }
 
 // Observe reads the status of a running Postgres in one round trip. It uses a pooled session, so it works when Postgres
-// accepts no more connections. Call it several times a second: it also moves our sessions out of claimed databases
-// (sessiondb.go).
+// accepts no more connections. Call it several times a second: it also moves our sessions out of databases that
+// somebody wants to drop, rename, move or copy (sessiondb.go), and hastens a shutdown that somebody else has begun.
 func (p *Postgres) Observe(ctx context.Context) (Status, error) {
 	p.supervisor.escalateShutdown()
 	cancelled, pid := p.cancelledWaits() // read first, so that the cancelled commits precede the end of WAL read below
 	out, err := p.queryPeriodic(ctx, forMonitoring, splitScript(observeSQL)...)
 	p.surveyIfDue(ctx, quietAt(out))
+	// A login that waits for a locked database, or finds no free slot, must not be taken for a server that hangs.
 	if err != nil && ctx.Err() != nil && p.databases.loginsMayBlock() && p.postmasterResponds(context.WithoutCancel(ctx)) {
 		err = ErrTemplateBusy
 	}
@@ -206,8 +217,9 @@ func (p *Postgres) postmasterResponds(ctx context.Context) bool {
 	return err == nil && g.Responds(ctx)
 }
 
-// ReceiverStatus reads only the row that admission depends on (PROTOCOL 5.7.c), because it is called every 2 ms. Its
-// timeline and LSN are consistent with each other.
+// ReceiverStatus reads only the row of the WAL receiver, because it is called every 2 ms: a promoted primary admits
+// clients once enough standbys have shown by it that they have flushed its timeline (PROTOCOL 5.7.c). Its timeline and
+// LSN are consistent with each other.
 func (p *Postgres) ReceiverStatus(ctx context.Context) (Receiver, error) {
 	out, err := p.queryPeriodic(ctx, forUrgent, receiverSQL)
 	if err != nil {

@@ -21,6 +21,17 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// In a switchover, the time from the stop of the primary to the promotion is an outage. And the next primary must have
+// all WAL up to the shutdown checkpoint, or the old one could not follow it without a rewind. But a fast shutdown waits
+// for every WAL sender, including those whose client does not answer. So Stop terminates all but the ones that matter:
+//
+//   - kept: those of the standbys that must get the shutdown checkpoint. Stop waits for them.
+//   - unawaited: those of others that should get it, such as a standby cluster at another site. They get a moment more.
+//   - consumers: those of logical slots, for as long as the caller allows.
+//
+// A shutdown that takes too long is ended by killing every process, unless it still advances, that is, processes exit
+// or the checkpoint proceeds.
+
 // StopSpec holds the parameters of Stop.
 type StopSpec struct {
 	KeepSlots []string      // the slots whose WAL senders still send the shutdown record; see Stop
@@ -32,7 +43,9 @@ type StopSpec struct {
 
 	Consumers time.Duration // how long those of logical slots may take to confirm the last changes
 
-	IdleSessions uint64       // with so many, and one slot to keep, PROTOCOL 10.1.i is tried; zero: never
+	// With so many sessions, all idle, and one slot to keep, Postgres is suspended, and is killed without a shutdown
+	// once that standby has all WAL (PROTOCOL 10.1.i). Zero: never.
+	IdleSessions uint64
 	Continue     func() error // lets suspended processes run again if that fails
 }
 
@@ -46,7 +59,7 @@ type Stopped struct {
 	Clean       bool             // pg_control reports "shut down", and nothing was killed
 	ShutdownEnd cluster.LSN      // end of the shutdown record, when clean and on a primary
 	Timeline    cluster.Timeline // of that record
-	Sent        cluster.Position // after PROTOCOL 10.1.i: the end of the WAL, which the kept slot's standby has too
+	Sent        cluster.Position // after a kill for IdleSessions: the end of WAL, which the kept slot's standby has too
 }
 
 // Stop performs a fast shutdown. If that times out, every process is killed and Clean is false.
@@ -136,6 +149,7 @@ func (p *Postgres) awaitShutdown(ctx context.Context, s *server, keep, unawaited
 		if err != nil {
 			return false, fmt.Errorf("list the processes of postgres: %w", err)
 		}
+		// The time of the unawaited senders begins when the shutdown checkpoint is written.
 		if len(unawaited) > 0 && !p.shutdownRecordSent(nil) {
 			unwritten = time.Now()
 		} else if time.Since(unwritten) > followerGrace {

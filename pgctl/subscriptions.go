@@ -7,6 +7,9 @@ import (
 	"fmt"
 )
 
+// A subscription has its own synchronous_commit, which is off by default. Its apply worker then confirms changes to the
+// publisher that no standby has yet. After a failover they are missing here, and the publisher never sends them again.
+
 // Subscriptions are those of all databases of a server.
 type Subscriptions struct{ p *Postgres }
 

@@ -15,6 +15,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// An election relies on knowing which standbys have acknowledged every commit. So a change of synchronous_standby_names
+// counts only once it is settled, and a reload is not enough for that (PROTOCOL 3.3):
+//
+//  1. Wait until a new session shows the list, and end the older WAL senders, which may still release commits by the
+//     old.
+//  2. If the list was empty, checkpoint twice: commits do not wait before the checkpointer has seen the change.
+//  3. If commits were asynchronous, wait for the statements that began before, which still commit that way.
+//  4. Write a barrier, a commit that waits for the listed standbys. When it returns, they have all earlier WAL too.
+
 // SettleSpec describes a change of synchronous_standby_names.
 type SettleSpec struct {
 	FromZero  bool // commits waited for no standby before (PROTOCOL 3.3.e)
@@ -109,6 +118,8 @@ func (p *Postgres) openBarrierSession(ctx context.Context, name, commit string) 
 	if err != nil {
 		return nil, err
 	}
+	// A backend that waits for standbys does not notice that we have gone, so retries would use up the connection
+	// slots.
 	if n := out[0][0][0]; len(n) > 1 || n > fmt.Sprint(maxBarriers) {
 		return nil, fmt.Errorf("%s earlier ones still wait for standbys", n)
 	}
@@ -140,8 +151,8 @@ func (p *Postgres) writeBarrier(ctx context.Context, name, commit string) (clust
 	return cluster.ParseLSN(out[0][0][0])
 }
 
-// XactStatus reports whether a transaction was committed (PROTOCOL 17). The answer is valid only if this primary still
-// serves afterwards.
+// XactStatus reports whether a transaction was committed, for a client that has lost its connection during COMMIT
+// (PROTOCOL 17). The answer is valid only if this primary still serves afterwards.
 func (p *Postgres) XactStatus(ctx context.Context, id cluster.TransactionID) (cluster.XactStatus, error) {
 	ask := func(ctx context.Context, sql string) ([][]string, error) {
 		out, err := p.queryPooled(ctx, forMonitoring, sql)

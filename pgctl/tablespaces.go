@@ -10,6 +10,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A standby that replays CREATE TABLESPACE exits if the directory does not exist, and would corrupt another node's
+// files if both had mounted the same one. So a node looks for such records in the WAL that it has yet to replay,
+// creates their directories before a start, and watches that its tablespaces stay present and its own.
+
 // pendingTablespaces are the tablespaces that the next start creates when it replays the WAL; see Position.
 type pendingTablespaces struct {
 	mu   sync.Mutex

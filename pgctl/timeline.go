@@ -6,6 +6,12 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// After several failovers, pg_wal may have files of timelines that the cluster went on without. Recovery follows the
+// newest timeline that it finds, so this foreign WAL is moved aside before a node follows a primary (PROTOCOL 5.5.f).
+// A record that the old primary's crash has cut off at the fork can do harm too: a standby that has read its start
+// never asks for that segment on the next timeline, yet acknowledges the commits in it. So it is erased (PROTOCOL
+// 5.5.i).
+
 // HighestTimeline is the highest timeline that any file names.
 func (p *Postgres) HighestTimeline() (cluster.Timeline, error) { return p.dir.HighestTimeline() }
 

@@ -16,6 +16,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/internal/fswatch"
 )
 
+// Postgres sees all clients of a gateway, pgquorum's proxy, at the gateway's address. If pg_hba.conf trusts that
+// address, every one of them gets in without a password, so the node has to tell such a gateway to serve nobody
+// (PROTOCOL 16.9). The question is asked often and must not wait long. So verdicts are cached by address until a file's
+// stamp, its time and size, changes. When in doubt, as during its first DNS lookup, an address counts as trusted.
+
 const (
 	trustCacheTTL    = 10 * time.Second       // names and networks may change without notice
 	trustLookupLimit = 200 * time.Millisecond // for a reverse DNS lookup, and for a query
@@ -133,7 +138,7 @@ func (p *Postgres) findTrustRule(ctx context.Context, from netip.Addr) (rule str
 		return j.rule, nil
 	case late != nil:
 		return next.rule, late
-	case j.rule != "" && next.rule == "" && !p.hbaLoaded(ctx, t.files):
+	case j.rule != "" && next.rule == "" && !p.hbaLoaded(ctx, t.files): // a removed rule applies until Postgres reloads
 		return j.rule, nil
 	}
 	t.known[from] = next
@@ -160,6 +165,8 @@ const (
 	hbaInForce
 )
 
+// hbaStateOf asks a new session. The files are in force if Postgres finds no error in them, and has reloaded since each
+// was last modified.
 func (p *Postgres) hbaStateOf(ctx context.Context, files stampedFiles) hbaState {
 	out, err := p.execFresh(ctx, "rules", "SELECT extract(epoch FROM pg_conf_load_time()) WHERE NOT EXISTS (SELECT 1 FROM pg_hba_file_rules WHERE type IS NULL)")
 	if err != nil {

@@ -12,6 +12,11 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// A major upgrade normally runs pg_upgrade --link on the primary, which uses up its old data, while a standby keeps
+// that for a rollback. With one data node there is no such standby, so pg_upgrade runs on a copy. Its result is
+// recorded as the alternate data directory: a complete one beside the one in use, which the cluster can then decide to
+// switch to.
+
 // upgradeSourceDir is the copy of the data on which the only data node runs pg_upgrade.
 func (p *Postgres) upgradeSourceDir() string { return p.opt.DataDir + ".upgrade-source" }
 

@@ -18,6 +18,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/slots"
 )
 
+// A major upgrade should not cost the consumers of logical replication their slots. A slot cannot read the old
+// version's WAL afterwards, so it is created again at the start of the upgraded data. That skips nothing only if its
+// consumer has confirmed every change, and the upgrade is refused otherwise. The slots are checked twice: while the
+// server still runs, when a refusal costs no outage, and after its shutdown, when the answer is final.
+
 // preparedUpgrade is an upgrade on the primary, which takes its logical slots along (PROTOCOL 20.12).
 type preparedUpgrade struct {
 	*major.Upgrade
@@ -86,7 +91,8 @@ func (u *preparedUpgrade) checkSlots(ctx context.Context, end cluster.Position) 
 	return nil
 }
 
-// run uses up the old data.
+// run removes the logical slots from the old data, runs pg_upgrade --link, and creates them in the new data. That uses
+// up the old data.
 func (u *preparedUpgrade) run(ctx context.Context, t cluster.Timeline) (err error) {
 	for _, name := range slots.LogicalOnDisk(u.Old) {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(u.Old, "pg_replslot", name)))

@@ -12,6 +12,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// After pg_upgrade the planner lacks statistics, and queries may be very slow until ANALYZE has run. The primary does
+// that while it serves. It may be replaced meanwhile, so the unfinished work is marked in the catalog, which
+// replicates.
+
 // statisticsMarker is the comment on our role from an upgrade until its statistics are collected, so that the next
 // primary knows too. It is stored in the catalog, so it must not change.
 const statisticsMarker = "statistics are missing since an upgrade"
@@ -60,7 +64,8 @@ func (p *Postgres) vacuumdb(ctx context.Context, mode string) error {
 		if err == nil {
 			return nil
 		}
-		if ctx.Err() != nil || p.sessions.evictions.Load() == before { // otherwise it was evicted, and must be run again
+		// If the counter has changed, we may have ended its session, to let somebody drop or copy that database.
+		if ctx.Err() != nil || p.sessions.evictions.Load() == before {
 			return fmt.Errorf("collect statistics: %w", err)
 		}
 	}

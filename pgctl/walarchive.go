@@ -19,6 +19,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// With archive_command, a failover leaves a gap in the archive: a standby marks WAL as archived when it receives it, so
+// nobody sends what the old primary had yet to. Package walarchive closes such gaps. Every node retains the WAL after
+// the archive's end in a slot, and the next primary has its archiver send it, after fetching from a peer what it lacks.
+// This file gives that package the server, the shell and the peers.
+
 // ArchiveKeeper returns the Reconciler that fills gaps in the archive of the user's archive_command (PROTOCOL 12.13). A
 // node has one.
 func (p *Postgres) ArchiveKeeper() *walarchive.Reconciler {
@@ -82,6 +87,7 @@ func (s archiveServer) State(ctx context.Context) (walarchive.State, error) {
 func (s archiveServer) SwitchWAL(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, archiveQueryLimit)
 	defer cancel()
+	// pg_switch_wal does nothing if no WAL was written since the last switch.
 	_, err := s.execFresh(ctx, "archive", "SELECT pg_logical_emit_message(false, '"+cluster.MessagePrefix+"', 'archive'); SELECT pg_switch_wal()")
 	return err
 }

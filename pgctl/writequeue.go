@@ -12,6 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// A primary whose write of WAL hangs is replaced. But a write may also wait long in the queue of a disk that is merely
+// busy, and then a failover would not help. The kernel's count of completed writes tells the two apart.
+
 const (
 	// queuedWALGrace is how much longer WAL may wait behind other writes, such as a checkpoint's, than for a dead disk. It is
 	// bounded, because the writes may be those of another container.
@@ -30,7 +33,8 @@ type writeQueue struct {
 	writes      uint64        // at the first reading
 }
 
-// drains takes the length of the wait and the device's count of completed writes.
+// drains reports whether the device has completed writes at a useful rate during the present wait. It takes the length
+// of the wait and the device's count of completed writes.
 func (q *writeQueue) drains(waited time.Duration, writes uint64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
