@@ -15,6 +15,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 )
 
+// The agent, the state machine that decides what this node does, performs no I/O. The loops in this file poll the local
+// Postgres, the free disk space and the tablespaces for it, and post what they see as events. The absence of an answer
+// is reported too, because a primary that hangs has to be replaced.
+
 // observe polls Postgres and reports its status to the agent.
 func (s *localServer) observe(ctx context.Context, ticks <-chan struct{}) {
 	var k pollState
@@ -54,6 +58,7 @@ func (n *node) awaitNextPoll(ctx context.Context, ticks <-chan struct{}, every t
 	return false
 }
 
+// absentPolls is after how many consecutive polls without a running Postgres the agent is told so.
 const absentPolls = 20
 
 // A poll that times out loses its session, and the next one must log in too. With a fixed timeout, a Postgres that is
@@ -63,7 +68,8 @@ const (
 	maxPollExtra = 3 * time.Second
 )
 
-// adapt sets the timeout of the next poll by the last one.
+// adapt sets the timeout of the next poll, within the bounds above: a second more after a timeout, and otherwise four
+// times what the last one took.
 func (k *pollState) adapt(took time.Duration, timedOut bool) {
 	if timedOut {
 		k.extra = min(k.extra+pollTimeout, maxPollExtra)
@@ -94,12 +100,14 @@ func (n *node) syncStandbysNeeded() int {
 	return d.K
 }
 
+// observeOnce polls Postgres, and posts either its status or for how long it has not answered.
 func (s *localServer) observeOnce(ctx context.Context, k *pollState) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout+k.extra+s.n.currentDoubt())
 	defer cancel()
 	from := Now()
 	st, err := s.pg.Observe(ctx)
 	k.adapt(Now()-from, ctx.Err() != nil && !errors.Is(err, pgctl.ErrTemplateBusy))
+	// A server that refuses a login for lack of connections has answered, so it does not hang.
 	if errors.Is(err, pgctl.ErrFull) && k.unresponsive != 0 {
 		k.unresponsive = 0
 		s.n.loop.Post(agent.Unanswered{})

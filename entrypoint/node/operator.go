@@ -15,10 +15,15 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/operator"
 )
 
+// Package operator executes commands such as `pgquorum switchover`, and sees its node only through operator.Node, where
+// these methods are documented. A node is either a member, with raft and an agent, or a node of a standby cluster,
+// which only follows another site and has neither. n.standby is set in the second case, and then stands in for raft's
+// state.
+
 // operatorNode adapts a node to package operator.
 type operatorNode struct{ apiNode }
 
-// newOperator needs n.pg.
+// newOperator returns the service that executes commands. n.pg must be set.
 func newOperator(n *node) *operator.Service {
 	a := n.opt.Agent
 	return operator.New(operator.Options{
@@ -79,6 +84,8 @@ func (o operatorNode) Send(to cluster.NodeName, env cluster.Envelope) (sent bool
 	return o.n.tr.Load().SendName(to, env.Encode())
 }
 
+// Promote ends the following of a standby cluster, or with r.Check only previews that. On a node that was promoted
+// before it succeeds, so the command can be repeated.
 func (o operatorNode) Promote(ctx context.Context, r cluster.Request) (notes string, err error) {
 	switch s := o.n.standby.Load(); {
 	case s != nil && r.Check:

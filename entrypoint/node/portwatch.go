@@ -16,6 +16,10 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
+// A firewall can close a node's PostgreSQL port while the links between the nodes, which use the raft port, and all
+// established sessions go on working. That would show only when somebody has to connect, as after a failover. So nodes
+// open TCP connections to each other's PostgreSQL ports. The agent chooses the ports and judges the results.
+
 const (
 	portInterval     = 5 * time.Second
 	openPortInterval = 10 * time.Second // after connections that have all succeeded: each costs the server a process
@@ -42,7 +46,7 @@ func (w portWatcher) run(ctx context.Context) {
 		}
 		seen := w.try(ctx, ports)
 		seen.Gateways = gateways
-		if len(ports) > 0 || hadPorts {
+		if len(ports) > 0 || hadPorts { // one empty report withdraws the earlier results
 			w.n.loop.Post(seen)
 		}
 		hadPorts, pause = len(ports) > 0, portInterval
@@ -52,6 +56,7 @@ func (w portWatcher) run(ctx context.Context) {
 	}
 }
 
+// try connects to all ports at once. One whose address is not known counts neither as open nor as closed.
 func (w portWatcher) try(ctx context.Context, ports []agent.PostgresPort) (seen agent.PortsSeen) {
 	ctx, cancel := context.WithTimeout(ctx, portDialTimeout)
 	defer cancel()

@@ -25,6 +25,17 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 
+// This file lists what a node needs of its local Postgres, as one small interface for each job. *pgctl.Postgres
+// implements and documents them all. A witness is a node that only votes, and has no Postgres. The names use these
+// words:
+//
+//   - A task is a piece of work that the agent, the node's state machine, orders.
+//   - To fence a server is to stop it from acknowledging the old primary's WAL, before an election.
+//   - The gate is a pg_hba.conf that rejects every role but pgquorum's own.
+//   - Stubs are placeholder history files, which force a promotion onto the timeline that the election has assigned.
+//   - The ballast is a file that reserves disk space for a promotion.
+//   - The alternate data directory lies beside the one in use, with upgraded or restored data, or that for a rollback.
+
 // postgres is what any part of a node may ask of Postgres. On a witness, noPostgres answers. The methods are documented
 // in package pgctl.
 type postgres interface {
@@ -268,6 +279,7 @@ type pgBackup interface {
 	ArchiveKeeper() *walarchive.Reconciler
 }
 
+// openPostgres sets n.pg and, except on a witness, all that depends on a real server. It does not start Postgres.
 func (n *node) openPostgres() error {
 	if n.opt.Agent.Witness {
 		n.pg = noPostgres{}

@@ -16,8 +16,13 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
+// This file connects the embedded raft to its log on the volume, to the network, and to the agent: the state machine
+// that decides what the node does. A node's raft id is its incarnation, a random number that belongs to its volume.
+
 func (n *node) raftDir() string { return filepath.Join(n.opt.Postgres.StateDir, "raft") }
 
+// startRaft opens raft's log, creates the agent's loop, and starts raft. The loop comes first, because raft's callbacks
+// post to it.
 func (n *node) startRaft() error {
 	o := n.opt
 	w, err := raft.OpenWAL(raft.WALOptions{Dir: n.raftDir(), ID: uint64(o.Agent.Self), Logger: n.log})
@@ -31,7 +36,7 @@ func (n *node) startRaft() error {
 		return err
 	}
 	var ticks <-chan struct{}
-	if o.Config.Heartbeat == agent.Beat {
+	if o.Config.Heartbeat == agent.Beat { // one wake-up then serves both raft and the agent
 		ticks = n.ticker.subscribe()
 	}
 	n.loop = agent.NewLoop(agent.LoopOptions{
@@ -67,7 +72,8 @@ func (s *raftSender) Send(to uint64, m *raftpb.Message) bool {
 	return s.n.tr.Load().Send(cluster.Incarnation(to), transport.KindRaft, b)
 }
 
-// watchRaftFailure returns when raft fails. A rolled-back volume is marked, so that peers reject it at the next start.
+// watchRaftFailure returns when raft fails. A volume that lacks entries which it had acknowledged was rolled back to an
+// older copy. It is marked, so that peers reject it at the next start.
 func (n *node) watchRaftFailure(ctx context.Context) error {
 	select {
 	case err := <-n.raft.Fatal():

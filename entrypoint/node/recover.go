@@ -17,6 +17,15 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
+// When a majority of the nodes is lost for good, raft can decide nothing. `pgquorum recover` then has one survivor
+// found a cluster with another id, from its own data (PROTOCOL 9.10):
+//
+//  1. The survivor writes the genesis, the first replicated state of that cluster, to recoveryFile, and exits.
+//  2. At its next start it sets the old raft state aside and installs the genesis. The file is deleted last, so an
+//     interrupted start repeats this step.
+//  3. An old node that comes back learns of this from the survivor's greeting, and takes no further part, unless its
+//     own cluster has a leader.
+
 const recoveryFile = "recovery.json"
 
 // errRecover stops a node so that its next start begins a new cluster.
@@ -65,7 +74,9 @@ func (n *node) applyForcedRecovery() error {
 	if err == nil && raft.Exists(n.raftDir()) {
 		err = durable.Rename(n.raftDir(), n.raftDir()+".before-"+g.ClusterID)
 	}
-	if err == nil { // no peer is left to supply the WAL up to the floor
+	// The floor is the WAL position that a rewound or cloned node must regain before it counts in an election. No peer
+	// is left to supply that WAL.
+	if err == nil {
 		n.files.floor = cluster.Position{}
 		err = n.files.saveFloor(n.files.floor)
 	}

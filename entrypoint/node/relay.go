@@ -14,6 +14,11 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
+// A client in a gateway's container may use the Unix socket or localhost although the primary is on another machine. A
+// node on the client's machine then relays the session to the primary's node, over the raft port. Package sockets does
+// that. This file tells it who may take part: only members with data that have a link, an authenticated connection,
+// with this node.
+
 // relayNode gives the relay of socket clients what it needs of a node (PROTOCOL 16.42).
 type relayNode struct{ n *node }
 

@@ -13,6 +13,10 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/restoreorder"
 )
 
+// PGQUORUM_RESTORE_ONCE names a file with a recovery target: an order to create the cluster from a backup. The founder,
+// the node that creates the cluster's first data, deletes the file after the restore. So the variable can stay set, and
+// the order is still carried out only once. The order is pending as long as the file exists.
+
 func (n *node) restoreOrder() restoreorder.Order { return restoreorder.Order(n.opt.Config.RestoreOnce) }
 
 // completeRestoreOrder runs on the founder when its data is complete, and before any client can use it. Data that the volume

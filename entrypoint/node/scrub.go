@@ -17,6 +17,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
+// A scrub reads all pages of the data directory to find damaged ones. Package scrub does that. This file connects it to
+// the node, and passes on Postgres' count of checksum failures, a change of which starts a scrub early.
+
 const checksumPollInterval = 5 * time.Second
 
 // pageWatch is a data node's scrubber, with the poll that tells it of checksum failures (PROTOCOL 24.3).
@@ -65,7 +68,8 @@ func checkPageFormat(dataDir string) []status.Check {
 	return []status.Check{c}
 }
 
-// refuseUnlogged ends the switchover of a repair for a relation that is newer than the scrubber's report (PROTOCOL 24.5.a).
+// refuseUnlogged stops the automatic switchover away from a damaged primary if that has an unlogged relation, whose
+// content no standby has. The relation may be newer than the scrubber's last report (PROTOCOL 24.5.a).
 func refuseUnlogged(dataDir string) error {
 	if pages.MayHaveUnlogged(dataDir) {
 		return errors.New("it would reset unlogged tables and sequences")

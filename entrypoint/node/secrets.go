@@ -20,6 +20,11 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
+// Members authenticate each other with certificates derived from PGQUORUM_SECRET, and gateways with ones derived from
+// PGQUORUM_GATEWAY_KEY. Both can be replaced while the cluster runs, but not everywhere at the same instant. So during
+// such a rotation a node accepts the former value too. Peers report a fingerprint of their current value on their
+// links, and the former one is retired once every holder, that is everybody who needs the key, reports the replacement.
+
 // nodeSecrets brings new secrets and log levels to the parts of a running node (PROTOCOL 9.17).
 type nodeSecrets struct{ n *node }
 
@@ -67,7 +72,7 @@ func (s nodeSecrets) updateGateway() {
 	s.n.gatewayProc.Update(ring.Current, ring.Others(), loglevel.Name())
 }
 
-// rerun makes a component of a function that needs a secret.
+// rerun returns a function that calls run with one of the secrets, and restarts it whenever that changes.
 func (s nodeSecrets) rerun(of func(*config.Config) config.Secret, run func(context.Context, config.Secret) error) func(context.Context) error {
 	return func(ctx context.Context) error { return s.n.secrets.Rerun(ctx, of, run) }
 }
@@ -110,7 +115,8 @@ func (s nodeSecrets) memberNames() (names []cluster.NodeName) {
 	return names
 }
 
-// holders lists the other members, linked or not, and the linked gateways.
+// holders lists the other members, linked or not, and the linked gateways, each with the fingerprint of its key. That
+// of an absent member is empty, so the former key stays valid for its return.
 func (s nodeSecrets) holders() (ofSecret, ofGatewayKey secrets.Holders) {
 	ofSecret, ofGatewayKey = secrets.Holders{}, secrets.Holders{}
 	for _, name := range s.memberNames() {
@@ -133,6 +139,7 @@ func (s nodeSecrets) holders() (ofSecret, ofGatewayKey secrets.Holders) {
 	return ofSecret, ofGatewayKey
 }
 
+// FinishRotation retires the former keys that nobody needs any more, and says what is left to do.
 func (s nodeSecrets) FinishRotation() (unfinished []string) {
 	ofSecret, ofGatewayKey := s.holders()
 	unfinished = []string{s.n.secrets.Retire(secrets.SecretVariable, ofSecret), s.n.secrets.Retire(secrets.GatewayKeyVariable, ofGatewayKey)}

@@ -17,6 +17,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// A gateway's container can stand in for that of a single server, so that psql and pgquorum's commands work inside it.
+// It mounts each node's socket directory for that, to which the node adds three sockets: one for commands, one that
+// hands out connections to Postgres from localhost, and one that relays clients to a primary on another machine. Only
+// the node's user and root may open them.
+
 // sharedSockets opens the sockets of PGQUORUM_SHARE_SOCKETS, and returns the components that serve them.
 func sharedSockets(local http.Handler, server *localServer, relayed *sockets.Receiver, log *slog.Logger) ([]component, error) {
 	port := func() int { return 0 } // a node that waits for its data has no server, but its status says why

@@ -11,12 +11,16 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
+// The agent is the state machine that decides what a node does. It performs no I/O, and returns actions instead. The
+// shell carries them out with the real network, raft and disk. Most methods run on the agent's loop, which also renews
+// the primary's lease, so they must return quickly.
+
 // shell executes the agent's actions. Those that need Postgres start in tasks.go.
 type shell struct {
 	n *node
 
 	status  *cluster.Status // the last one that was sent
-	encoded []byte
+	encoded []byte          // the envelope of that status
 	procs   procLimiter
 }
 
@@ -90,7 +94,7 @@ func (s *shell) ForgetLeader(campaign bool) {
 	}
 }
 
-// SavePromise makes a promise durable.
+// SavePromise stores this node's promise to help no primary of an epoch before e.
 func (s *shell) SavePromise(e cluster.Epoch) error { return s.n.files.savePromise(e) }
 
 // Answer delivers the response to a waiting request.

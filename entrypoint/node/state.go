@@ -8,10 +8,18 @@ import (
 	"github.com/pgquorum/pgquorum/raft/fsm"
 )
 
+// Each change of the replicated state passes through this file on its way from raft to the agent. Some facts must be
+// known at the next start before raft runs, so they are copied to files of their own:
+//
+//   - The level is the version of the rules by which raft's entries are applied. An older program must not apply them.
+//   - A boot is one start of PID 1, which the node registers in the replicated state. The volume lists its boots since
+//     the last registered one, by which peers recognize a copied or rolled-back volume.
+//   - A demotion is the last entry of a cluster, which becomes a standby cluster or a single server.
+
 // persistedState is what the volume records about the replicated state.
 type persistedState struct {
 	registered bool // its list of boots begins with this one
-	level      int
+	level      int  // the highest that persistLevel has tried to record
 }
 
 // stateChanged acts on a new state of the cluster. It runs on raft's goroutine.

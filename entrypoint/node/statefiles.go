@@ -16,18 +16,25 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// Some facts about a node must survive a crash, and cannot be in raft's log: they concern this volume alone, or are
+// needed before raft starts. Each has a small JSON file in the state directory, which lies beside the data directory.
+//
+// Two of the files are for bootstrap. The offer is what this node has told its peers about itself and its data. The
+// genesis is the first replicated state, which all nodes compute from the same offers. Others concern a recovered
+// cluster: one that an operator has founded from a single survivor, with `pgquorum recover`.
+
 // stateFiles are the small durable files in a node's state directory.
 type stateFiles struct {
 	dir        string
-	kernelBoot string
+	kernelBoot string // the boot id of the host's kernel
 	mark       *walMark
 
 	mu         sync.Mutex
-	promise    cluster.Epoch
-	floor      cluster.Position
-	servedHere bool // a primary ran here under this boot of the host's kernel
-	needs      cluster.Program
-	coexisting []string // recovered clusters alongside which this one has worked
+	promise    cluster.Epoch    // this node never again helps a primary of an older epoch
+	floor      cluster.Position // the WAL that it must regain after a rewind or clone, before it counts in an election
+	servedHere bool             // a primary ran here under this boot of the host's kernel
+	needs      cluster.Program  // the oldest version that may use this volume
+	coexisting []string         // recovered clusters alongside which this one has worked
 }
 
 type promiseFile struct {
@@ -104,6 +111,8 @@ func (s *stateFiles) savePromise(e cluster.Epoch) error {
 
 func (s *stateFiles) saveFloor(p cluster.Position) error { return s.rewrite("floor.json", p) }
 
+// saveServed records that a primary runs here under this boot of the host. It may restart without an election only as
+// long as the host has not rebooted (PROTOCOL 5.8).
 func (s *stateFiles) saveServed() error {
 	return s.rewrite("served.json", servedFile{KernelBoot: s.kernelBoot})
 }
@@ -113,8 +122,9 @@ func (s *stateFiles) saveNeeds(p cluster.Program) error { return s.write("needs.
 
 func (s *stateFiles) saveOffer(o cluster.Offer) error { return s.write("offer.json", o) }
 
-// seed returns this node's part of the cluster's seed. If it has made an offer before, the part stays the same: a peer
-// that still holds the old offer would compute another genesis (PROTOCOL 9.2).
+// seed returns this node's part of the cluster's seed, from which passwords and certificates are derived. If it has
+// made an offer before, the part stays the same: a peer that still holds the old offer would compute another genesis
+// (PROTOCOL 9.2).
 func (s *stateFiles) seed() string {
 	var o cluster.Offer
 	if err := s.read("offer.json", &o); err == nil && o.Seed != "" {
@@ -201,7 +211,7 @@ func exists(path string) bool {
 // genesisFile makes a node part of a cluster.
 type genesisFile struct {
 	ClusterID string          `json:"cluster_id"`
-	State     json.RawMessage `json:"state,omitempty"`
+	State     json.RawMessage `json:"state,omitempty"` // empty: the node joins, and gets the state through raft
 	Store     json.RawMessage `json:"store,omitempty"` // of the cluster from which this one was recovered
 }
 

@@ -20,6 +20,10 @@ import (
 	keys "github.com/pgquorum/pgquorum/store"
 )
 
+// The cluster's key-value store lives in raft's log, so no base backup of Postgres has it. This file takes it into the
+// backups and out again. PID 1 keeps a JSON copy in a file, which the backup process uploads. A restore leaves such a
+// file on the volume, and its keys are proposed to raft once the restored cluster has formed.
+
 // storeCopyInterval bounds the CPU that PID 1 spends on a store that keeps changing.
 const storeCopyInterval = 5 * time.Second
 
@@ -31,10 +35,10 @@ type storeCopy struct {
 	log   *slog.Logger
 
 	mu      sync.Mutex
-	changed <-chan struct{} // nil: the file is to be written
-	at      time.Time
-	sum     [sha256.Size]byte
-	count   uint64
+	changed <-chan struct{}   // nil: the file is to be written
+	at      time.Time         // of the last attempt
+	sum     [sha256.Size]byte // of the file's content
+	count   uint64            // how often the file was written
 	warned  bool
 }
 
@@ -107,7 +111,7 @@ func putRestoredKeys(ctx context.Context, service *keys.Service, file string, lo
 			continue
 		}
 		_, err := service.Do(ctx, cluster.StoreCommand{Key: key, Value: value, If: new(uint64(0))})
-		if errors.Is(err, keys.ErrRefused) || errors.Is(err, keys.ErrInDoubt) {
+		if errors.Is(err, keys.ErrRefused) || errors.Is(err, keys.ErrInDoubt) { // the caller tries again
 			return false
 		}
 		if _, exists := errors.AsType[keys.VersionError](err); err != nil && !exists {

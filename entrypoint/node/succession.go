@@ -13,12 +13,19 @@ import (
 	"github.com/pgquorum/pgquorum/raft"
 )
 
+// A node whose raft state is corrupt has forgotten its votes, so it must never vote again under the same raft id, its
+// incarnation. Its Postgres data may be sound all the same. So it waits silently until its peers report a primary that
+// serves without it, which shows that the cluster does not depend on this volume. Then it takes another incarnation,
+// moves the damaged state aside, and exits. The next start joins as a different member, and keeps the data.
+
 // errSetAside stops a node so that its next start joins as a new member.
 var errSetAside = errors.New("the damaged raft state is set aside: at its next start this node joins as a new member, with its data")
 
 // succession replaces an incarnation whose raft state is corrupt (PROTOCOL 24.8).
 type succession struct{ n *node }
 
+// allowed reports whether this may happen without an operator. With fewer than three nodes, the others have no
+// majority.
 func (s succession) allowed() bool {
 	o := &s.n.opt
 	manual := o.Agent.Rejoin.NoClone && o.Agent.Rejoin.NoRewind
@@ -53,8 +60,8 @@ func (s succession) run(ctx context.Context, damage error) error {
 	}
 }
 
-// setAside is safe wherever it ends. A genesis without a state can only join, and the old incarnation is gone before
-// its log is.
+// setAside is safe wherever a crash ends it. The genesis file loses the cluster's first state, so the node can only
+// join, and never found the cluster again. And the old incarnation is gone before its log is.
 func (s succession) setAside() error {
 	n := s.n
 	if err := n.files.saveGenesis(genesisFile{ClusterID: *n.clusterID.Load()}); err != nil {

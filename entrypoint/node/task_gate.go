@@ -10,6 +10,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
+// The gate is a pg_hba.conf that rejects every role but pgquorum's own. Closing it also terminates the clients'
+// sessions. A server is promoted with the gate closed, so that no client writes before enough standbys have the start
+// of its timeline. The agent decides when that is so, and then orders the admission.
+
 // sessionExitWait is how long an admission waits for the end of sessions that were terminated (PROTOCOL 5.7.e).
 const sessionExitWait = 500 * time.Millisecond
 
@@ -21,6 +25,7 @@ func (s *localServer) admit(ctx context.Context) error {
 		return err
 	}
 	steps.done("check_settings")
+	// Running out of time is no error: a session that was told to terminate begins no further statement.
 	gone, cancel := context.WithTimeout(ctx, sessionExitWait)
 	defer cancel()
 	if err := pg.AwaitGateDrained(gone); err != nil && gone.Err() == nil {

@@ -16,6 +16,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// The tasks, ordered by the node's agent, that create a cluster's first data and that stop Postgres. Only the founder
+// creates or brings data, and the other nodes clone it. A stop reports where the WAL ends, because elections go by
+// that.
+//
+// The mark is a WAL position that the node stores outside the data directory. WAL that ends before it was reset, or
+// replaced by an older copy (PROTOCOL 9.18).
+
 // initDataDir creates the data of a new cluster: from a backup if PGQUORUM_RESTORE is set, otherwise by the image's
 // initialisation.
 func (s *localServer) initDataDir(ctx context.Context, progress func(string)) error {
@@ -29,6 +36,8 @@ func (s *localServer) initDataDir(ctx context.Context, progress func(string)) er
 	return archive.ExplainRestoreError(s.pg.Restore(ctx, archive.RestoreWithStore(cfg, s.n.log, progress, s.n.restoredStoreFile())))
 }
 
+// prepareFounder makes the founder's data fit for the cluster, and reports its position and timeline history. If the
+// node was in a standby cluster, its data is still a standby's, so recovery is ended first.
 func (s *localServer) prepareFounder(ctx context.Context) (agent.Result, error) {
 	if s.n.hasFollowed() {
 		if err := errors.Join(s.n.follower.CopyStore(s.n.restoredStoreFile()), s.pg.EndRecovery(ctx)); err != nil {
@@ -56,6 +65,7 @@ func (s *localServer) prepareFounder(ctx context.Context) (agent.Result, error) 
 	return r, nil
 }
 
+// stop shuts Postgres down outside a switchover, and reports the end of its WAL.
 func (s *localServer) stop(ctx context.Context, t agent.Task) (agent.Result, error) {
 	spec := pgctl.StopSpec{Patience: t.Patience, Timeout: max(t.Shutdown, agent.ShutdownLimit), Idle: t.Idle, Longest: t.Longest}
 	if _, err := s.pg.Stop(ctx, spec); err != nil {
@@ -75,7 +85,9 @@ func (s *localServer) stop(ctx context.Context, t agent.Task) (agent.Result, err
 // checkpointPoll is how often a switchover looks whether its checkpoint advances.
 const checkpointPoll = 500 * time.Millisecond
 
-// checkpointForSwitchover writes the two checkpoints of PROTOCOL 10.1.a, and reports while the checkpointer works.
+// checkpointForSwitchover leaves little for the shutdown checkpoint to write, during which clients wait
+// (PROTOCOL 10.1.a). The second checkpoint writes what was dirtied during the first. It reports progress while the
+// checkpointer works.
 func (s *localServer) checkpointForSwitchover(ctx context.Context, progress func(string)) error {
 	done := make(chan error, 1)
 	go func() { done <- errors.Join(s.checkpoint(ctx), s.checkpoint(ctx)) }()
@@ -100,6 +112,8 @@ const manySessions = 50
 // stopForSwitchover shuts the primary down and returns its final WAL position (PROTOCOL 10.1).
 func (s *localServer) stopForSwitchover(ctx context.Context, t agent.Task) (agent.Result, error) {
 	spec := pgctl.StopSpec{KeepSlots: t.Slots, Unawaited: t.Unawaited, Timeout: max(t.Shutdown, 2*time.Second), Idle: t.Idle, Longest: t.Longest, Consumers: t.Consumers}
+	// Many idle sessions may be suspended and killed instead (PROTOCOL 10.1.i). If that proves unsafe, only the
+	// watchdog process may continue them.
 	if dog := s.n.watchdog.Load(); dog != nil && t.KillIfIdle {
 		spec.IdleSessions, spec.Continue = manySessions, dog.Continue
 	}
@@ -110,6 +124,8 @@ func (s *localServer) stopForSwitchover(ctx context.Context, t agent.Task) (agen
 	if t.LastWAL {
 		s.n.archiveLastWAL(ctx)
 	}
+	// The end is the shutdown record, or else what the stop has proved to be sent. Failing both, the WAL files are
+	// read.
 	end := stopped.Sent
 	if stopped.Clean {
 		end = cluster.Position{Timeline: stopped.Timeline, LSN: stopped.ShutdownEnd}

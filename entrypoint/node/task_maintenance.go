@@ -13,6 +13,12 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
+// Superusers can drop slots, alter roles and override settings on which replication and failover depend. So the node's
+// agent regularly orders the tasks in this file, which restore what they can, and report the rest in an agent.Result.
+//
+// The ballast is a file that only takes up space. Deleting it lets a node with a nearly full disk create the first WAL
+// segment of a timeline.
+
 // maintain is the periodic check of slots, settings, pg_hba.conf and whatever blocks clients or replication.
 func (s *localServer) maintain(ctx context.Context, t agent.Task) (agent.Result, error) {
 	r := agent.Result{Barred: s.pg.BlockingSetting()}
@@ -56,9 +62,10 @@ func (s *localServer) maintainLogicalSlots(ctx context.Context, t agent.Task, r 
 	return err
 }
 
+// maintainSettings restores the rules, settings and roles that pgquorum manages.
 func (s *localServer) maintainSettings(ctx context.Context, t agent.Task) error {
 	pg := s.pg
-	if s.n.follower != nil {
+	if s.n.follower != nil { // in a standby cluster, our sessions may have logged in as a superuser of the source
 		if err := pg.ReturnBorrowedRole(ctx); err != nil {
 			return err
 		}

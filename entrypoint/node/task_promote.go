@@ -10,6 +10,12 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
+// The tasks that make the local Postgres read-write, by a promotion or by a start, once the node's agent has decided
+// so. Both leave the gate closed: pg_hba.conf rejects every role but pgquorum's until a later task admits clients.
+//
+// A primary may write only under a lease from the voters. The watchdog is a separate process that suspends Postgres
+// when the lease runs out, even if PID 1 hangs. So it must know the deadline before the first write.
+
 // promote closes the gate and promotes the standby to the elected timeline (PROTOCOL 5.6). Clients stay out until
 // admit.
 func (s *localServer) promote(ctx context.Context, t agent.Task) (agent.Result, error) {
@@ -18,6 +24,9 @@ func (s *localServer) promote(ctx context.Context, t agent.Task) (agent.Result, 
 	if err := s.fitToLineage(ctx, t); err != nil {
 		return agent.Result{}, err
 	}
+	// Postgres takes the first timeline number that has no history file. Stubs are placeholder files for the numbers
+	// below the one that the election has assigned (PROTOCOL 5.6.b). They are written while the gate closes, to save
+	// time.
 	saved := make(chan error, 1)
 	go func() { saved <- errors.Join(s.prepareForWrites(ctx, t), pg.AddStubs(t.Parent, t.Timeline)) }()
 	err := pg.CloseGateFor(ctx, taskSettings(t))
@@ -55,7 +64,8 @@ func (s *localServer) prepareForWrites(ctx context.Context, t agent.Task) error 
 	return errors.Join(s.n.files.saveServed(), s.waitWatchdogArmed(ctx))
 }
 
-// prepareForStandbys creates the replication role and slots, and reads R of PROTOCOL 5.7.c.
+// prepareForStandbys creates the replication role and slots. It also reads the first flush LSN after recovery, which
+// enough standbys must reach before clients are admitted (PROTOCOL 5.7.c).
 func (s *localServer) prepareForStandbys(ctx context.Context, t agent.Task, r agent.Result) (agent.Result, error) {
 	if r.Flush == 0 {
 		st, err := s.pg.Observe(ctx)

@@ -15,6 +15,14 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
 )
 
+// A node that cannot follow the primary with its own data is rewound with pg_rewind, or cloned with pg_basebackup.
+// Either replaces WAL, so two records outside the data directory are updated first:
+//
+//   - The floor is the position that the node must regain before it counts in an election. Without it, the node could
+//     report less WAL than it has acknowledged.
+//   - The mark is how far the WAL has reached, by which a reset or an older copy is noticed. It describes the old data,
+//     so it is cleared. If it is what shows that data to be unsound (KeepMark), it stays until the clone has succeeded.
+
 // rejoin rewinds or clones the data directory. The floor is durable before any WAL is replaced (PROTOCOL 8.4).
 func (s *localServer) rejoin(ctx context.Context, t agent.Task, show func(string)) (agent.Result, error) {
 	if err := s.n.files.saveFloor(t.Floor); err != nil {
@@ -59,6 +67,7 @@ func (s *localServer) rejoin(ctx context.Context, t agent.Task, show func(string
 	return s.inspect(ctx)
 }
 
+// confirmClone deletes the data directory that a clone has replaced. It was kept until the clone streamed.
 func (s *localServer) confirmClone() error { return s.pg.ConfirmStreaming() }
 
 // countDiscarded adds the transactions discarded since a given time to the metrics.

@@ -14,6 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/past"
 )
 
+// `pgquorum restore` takes a running cluster back to an earlier time. One node recovers the backup into a second data
+// directory while the cluster serves, and an election then switches to that. This file has the first half, which a
+// child process carries out. Until the operator has accepted the loss of the later commits, it only plans.
+
 // restoreBeside restores a backup beside this node's data, or only says what that would lose (PROTOCOL 25.2).
 func (s *localServer) restoreBeside(ctx context.Context, t agent.Task, show func(string)) (r agent.Result, err error) {
 	cfg, pg, v := s.n.secrets.Current().Config, &s.n.opt.Postgres, apiNode{s.n}.View()
@@ -26,12 +30,12 @@ func (s *localServer) restoreBeside(ctx context.Context, t agent.Task, show func
 		Programs: past.Programs{BinDir: pg.BinDir, Major: image, StateDir: pg.StateDir},
 		DataDir:  pg.DataDir, Timeline: t.Timeline, RoleSQL: s.restoreSite.RoleSQL(), Free: map[cluster.NodeName]int64{},
 	}
-	for _, m := range v.State.Members {
+	for _, m := range v.State.Members { // the other data nodes need room to clone the result
 		if st, _ := v.StatusOf(m.Inc); st != nil && st.DiskFree != 0 && !m.Witness && m.Inc != v.Self {
 			o.Free[m.Name] = int64(st.DiskFree)
 		}
 	}
-	kept := o.Target
+	kept := o.Target // without a target, Fill deletes the directory afterwards
 	if o.PlanOnly {
 		kept = ""
 	}

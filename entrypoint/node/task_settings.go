@@ -10,6 +10,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
+// The tasks by which the node's agent controls how a running primary commits: which standbys a commit waits for, and
+// whether writes are accepted at all.
+
+// taskSettings translates the agent's settings into those of Postgres.
 func taskSettings(t agent.Task) pgctl.Settings {
 	if t.Standby {
 		return pgctl.StandbySettings()
@@ -25,7 +29,9 @@ func taskSettings(t agent.Task) pgctl.Settings {
 	return x
 }
 
-// applySyncSettings changes synchronous replication, and returns the barrier LSN of the change (PROTOCOL 3.3).
+// applySyncSettings changes synchronous replication, and waits until that is in force. It returns the barrier: an LSN
+// that enough of the listed standbys must have flushed before the cluster may rely on them for the earlier commits
+// (PROTOCOL 3.3).
 func (s *localServer) applySyncSettings(ctx context.Context, t agent.Task, show func(string)) (agent.Result, error) {
 	if err := s.pg.Apply(ctx, taskSettings(t)); err != nil {
 		return agent.Result{}, err
@@ -47,6 +53,7 @@ func (s *localServer) setReadOnly(ctx context.Context, t agent.Task) error {
 	return err
 }
 
+// probeCommits checks that commits really wait for standbys (PROTOCOL 3.8).
 func (s *localServer) probeCommits(ctx context.Context, t agent.Task) (agent.Result, error) {
 	forged, err := s.pg.ProbeCommits(ctx, t.Settings.K)
 	if forged {

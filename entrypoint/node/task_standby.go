@@ -16,9 +16,16 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// The tasks, ordered by the node's agent, that run Postgres as a standby and connect it to its upstream, the server
+// from which it streams. Postgres would follow any timeline that it finds, so these tasks keep it on the cluster's
+// lineage: the timelines that lead to the last election. WAL of any other timeline is foreign.
+//
+// Stubs are placeholder history files. On an elected node they fill the numbers below the timeline that the election
+// has assigned, so that the promotion can only take that one (PROTOCOL 5.6.b).
+
 // startStandby starts Postgres in recovery and creates the members' slots.
 func (s *localServer) startStandby(ctx context.Context, t agent.Task) error {
-	if t.Host != "" {
+	if t.Host != "" { // the data may need the upstream's WAL before Start can return
 		upstreamSet := make(chan struct{})
 		ctx, stop := context.WithCancel(ctx)
 		go func() {
@@ -75,8 +82,8 @@ func (s *localServer) setUpstream(ctx context.Context, t agent.Task) error {
 func (s *localServer) setUpstreamEarly(ctx context.Context, t agent.Task) {
 	// The postmaster has its signal handlers once postmaster.pid exists. Before that, a SIGHUP could kill it.
 	pidFile := filepath.Join(s.n.opt.Postgres.DataDir, "postmaster.pid")
-	// A start that falls back to the last good configuration runs another postmaster, with a parked upstream.
-	served := 0
+	// A start that falls back to the last good configuration runs another postmaster, whose upstream is a dummy again.
+	served := 0 // the PID of the postmaster that was last given the upstream
 	for pace := poll.Begin(2 * time.Millisecond); pace.Next(ctx); {
 		if pid := s.pg.Pid(); pid != 0 && pid != served && exists(pidFile) && ctx.Err() == nil {
 			served = pid
@@ -127,6 +134,8 @@ func (s *localServer) checkAttach(ctx context.Context, t agent.Task) (agent.Resu
 		if err := s.pg.AddStubs(t.Parent, t.Timeline); err != nil {
 			return agent.Result{}, err
 		}
+		// A peer that streamed an incomplete record at the fork could acknowledge commits that it lacks. It has to wait
+		// for the promotion (PROTOCOL 5.5.i).
 		if half, err := s.pg.HasPartialRecord(cluster.HistoryEntry{Timeline: t.Parent, Switch: t.Fork}); half || err != nil {
 			return agent.Result{HalfRecord: half}, err
 		}
@@ -142,7 +151,9 @@ func (s *localServer) checkAttach(ctx context.Context, t agent.Task) (agent.Resu
 	return agent.Result{Flush: flush, Oldest: oldest, Histories: s.histories.Read(t.Claim.Timeline, t.HistoriesTo)}, err
 }
 
-// watchFlush reports this standby's flush LSN on a timeline to the agent whenever it advances (PROTOCOL 5.7.c).
+// watchFlush reports this standby's flush LSN on a timeline to the agent whenever it advances. A promoted primary
+// admits clients only after such reports: its own pg_stat_replication does not show a standby's timeline
+// (PROTOCOL 5.7.c).
 func (s *localServer) watchFlush(ctx context.Context, t agent.Task) error {
 	if t.Unopened {
 		p, err := s.pg.FlushedInFiles()

@@ -16,6 +16,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
+// A node's part in an upgrade to another major version, in steps that its agent orders (PROTOCOL 20). After a dry run,
+// the stopped primary runs pg_upgrade, and a standby builds the same result from what the primary sends and from its
+// own files. Both keep it as their alternate data directory, a second one beside that in use. It is installed only
+// after an election has chosen it, so until then the cluster can go on with the old data.
+
 // copyProtocol is the ALPN protocol on the raft port in which one node sends the output of pg_upgrade to another.
 const copyProtocol = "pgquorum-copy/1"
 
@@ -53,7 +58,7 @@ func (s *localServer) upgrade(ctx context.Context, t agent.Task, show func(strin
 			r.Note, err = pg.DryRunUpgrade(ctx)
 		}
 	case agent.TaskInitUpgradeTarget:
-		if t.Keep {
+		if t.Keep { // the only data node upgrades a copy, and keeps the original for a rollback
 			return r, s.copyUpgrade.Prepare(ctx)
 		}
 		err = pg.PrepareUpgrade(ctx)
@@ -64,11 +69,11 @@ func (s *localServer) upgrade(ctx context.Context, t agent.Task, show func(strin
 	case agent.TaskCheckAlternate:
 		r.Beside, err = s.restoreSite.CheckAlternate()
 	case agent.TaskInstall:
-		// The floor and the mark belong to the data that was in use.
+		// The floor and the mark are stored WAL positions of the data that was in use, and mean nothing for the other.
 		if err = errors.Join(s.n.files.saveFloor(cluster.Position{}), s.n.files.mark.forget(), pg.InstallAlternateDataDir(ctx, t.Keep)); err == nil {
 			return s.inspect(ctx)
 		}
-	default:
+	default: // agent.TaskUpgrade
 		if t.Peer != 0 {
 			r.Beside, err = s.receiveUpgrade(ctx, t)
 		} else {

@@ -14,6 +14,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
+// The agent, the state machine that decides what a node does, never touches Postgres or the disk. It orders a task, and
+// gets the result back as an event. This file leads from each kind of task, which package agent documents, to its code.
+
 // Work runs one of the agent's tasks and records it in the metrics.
 func (s *shell) Work(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
 	server := s.n.server
@@ -30,6 +33,7 @@ func (s *shell) Work(ctx context.Context, t agent.Task, progress func(string)) (
 		result = "error"
 	}
 	s.n.counters.Task(string(t.Kind), result, Now()-begun)
+	// Every result tells the agent on which port others reach Postgres, and whether its lock table was full.
 	r.Port, r.NoLocks = cmp.Or(s.n.opt.Config.AdvertisePort, server.pg.Port()), pgctl.IsOutOfMemory(err)
 	return r, err
 }

@@ -13,6 +13,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/walarchive"
 )
 
+// With the user's own archive_command, a failover would leave a gap in the archive: a standby marks WAL as archived
+// when it receives it, so nobody sends what the old primary had not sent yet. Each node therefore keeps the WAL that
+// the primary has not reported as archived, and a promoted one hands it to its archiver. Package walarchive does that.
+// This file is its loop, and passes its progress to the agent, which tells the peers.
+
 const (
 	archiveInterval     = time.Second
 	archiveBusyInterval = 100 * time.Millisecond // while there is work; also how soon a new primary starts
@@ -41,6 +46,7 @@ func (s *localServer) maintainWALArchive(ctx context.Context) {
 			quietSince = time.Now()
 			continue
 		}
+		// The short wait is only there to notice a change of primary, or to go on with unfinished work.
 		if wait < archiveInterval && v.Epoch().Epoch == epoch && time.Now().Before(due) {
 			continue
 		}
@@ -64,6 +70,8 @@ func (s *localServer) maintainWALArchive(ctx context.Context) {
 	}
 }
 
+// archiveCluster describes the other data nodes: how far they know the archive to be complete, and where missing WAL
+// can be fetched.
 func archiveCluster(v *view.View) walarchive.Cluster {
 	c := walarchive.Cluster{Serving: v.Serving()}
 	if first := v.State.Epochs[0]; first.Elected.Timeline == 0 { // otherwise the first epoch has left the list

@@ -10,6 +10,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/walmark"
 )
 
+// Somebody may run pg_resetwal on a stopped node, or put an older copy of its data directory back. Postgres would start
+// on that, without commits that the node has acknowledged. So the node regularly stores a mark: the end of a WAL record
+// that is on its disk. WAL that does not continue the mark is not trusted (PROTOCOL 9.18).
+
 const walMarkFile = "walmark.json"
 
 // walMark keeps the node's mark in the state directory, where it survives whatever happens to the data directory.
@@ -47,6 +51,7 @@ func (w *walMark) save(system cluster.SystemID, position cluster.Position) error
 	return nil
 }
 
+// forget clears the mark, for data that is replaced on purpose.
 func (w *walMark) forget() error { return w.save(0, cluster.Position{}) }
 
 func (w *walMark) check(wal walmark.Extent) walmark.Break { return w.saved.Load().Check(wal) }

@@ -10,6 +10,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// Two things that a primary has are not replicated: the content of its buffer cache, and the counts of dead rows by
+// which autovacuum chooses tables. This file makes up for both. Before a switchover, the target reads the blocks that
+// the primary has cached. After a promotion, ANALYZE rebuilds the counts. A failure of either stops nothing.
+
 // prewarmTarget copies this primary's cache to the target of a switchover, as far as the time allows (PROTOCOL 10.1.a).
 func (s *localServer) prewarmTarget(ctx context.Context, t agent.Task, progress func(string)) {
 	if t.Patience == 0 {
@@ -37,7 +41,7 @@ const (
 
 // rebuildCounters analyzes a primary's tables once after each promotion or start.
 func (s *localServer) rebuildCounters(ctx context.Context) {
-	type run struct {
+	type run struct { // changes with each promotion or start
 		served     int64
 		postmaster int
 	}
@@ -70,7 +74,7 @@ func (s *localServer) rebuildCounters(ctx context.Context) {
 		}
 		attempts++
 		switch {
-		case err == nil:
+		case err == nil: // done until the next run
 			attempts = countersAttempts
 		case attempts == countersAttempts:
 			s.n.log.Warn("autovacuum may not know the dead rows of some tables: run ANALYZE", "err", err)

@@ -13,6 +13,12 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
+// A primary may serve only until its lease from the voters runs out. If PID 1 hung, nobody would stop Postgres then. So
+// a child process, the watchdog, gets each deadline, and suspends Postgres when that passes (PROTOCOL 4.5.c).
+//
+// It also holds a copy of the socket of each link to a peer. A link then closes only when the kernel kills the whole
+// container, so peers can take its end for evidence that Postgres is dead, and fail over without waiting for the lease.
+
 // startWatchdog keeps a watchdog running, and tells the agent whenever there is none.
 func (n *node) startWatchdog(ctx context.Context) error {
 	first := make(chan error, 1)
@@ -23,6 +29,7 @@ func (n *node) startWatchdog(ctx context.Context) error {
 			reported = true
 			first <- err
 		}
+		// The copies of the sockets end with a watchdog. Peers must not rely on them until the next one has its own.
 		if tr := n.tr.Load(); tr != nil {
 			if c != nil {
 				tr.Rehold()
@@ -52,7 +59,7 @@ func (n *node) Hold(c *net.TCPConn) (func(), error) {
 	return d.Hold(ctx, c)
 }
 
-// Deadline moves the watchdog's deadline.
+// Deadline moves the watchdog's deadline. Zero removes it.
 func (s *shell) Deadline(at time.Duration) {
 	d := s.n.watchdog.Load()
 	if d == nil { // without a watchdog there is no next lease, so the agent kills Postgres at the deadline
