@@ -20,6 +20,13 @@ import (
 	"github.com/pgquorum/pgquorum/internal/confsync"
 )
 
+// A standby cluster follows a source, another server or its backups, and takes its configuration from there: the base.
+// Operators may still change settings and rules for the standby cluster alone. Such a command is stored as an
+// amendment, and all of them are applied again whenever the base changes.
+//
+// A standby cluster runs no raft. One node amends, and each node sends its whole list with its offer, the status that
+// it keeps sending to its peers. The list whose last amendment is the newest wins.
+
 const amendmentsFile = "follow-amendments.json"
 
 // amendment is a command that changes the configuration of the standby cluster alone (PROTOCOL 23.10).
@@ -78,10 +85,10 @@ type Config struct {
 	first   cluster.ConfigValues // the files when base was first set, so that nothing in them counts as the node's own
 	base    cluster.ConfigValues // nil: there is no copy yet
 	all     amendments
-	encoded string
-	state   *cluster.State
-	changes uint64
-	status  *cluster.ConfigStatus
+	encoded string                // all, as it is stored and sent
+	state   *cluster.State        // has only the versions that result from base and all
+	changes uint64                // identifies the current version, whose number stays the same when the base changes
+	status  *cluster.ConfigStatus // from the last sync
 }
 
 // openConfig ignores a damaged file, whose content the peers have too.
@@ -134,6 +141,7 @@ func (c *Config) Amend(change cluster.ChangeConfig, op cluster.Op, r cluster.Con
 	if err != nil {
 		return nil, err
 	}
+	// Without its closing bracket, the JSON is also a prefix of every list that has grown since.
 	return func(encoded string) bool { return strings.HasPrefix(encoded, strings.TrimSuffix(string(text), "]")) }, nil
 }
 
@@ -168,6 +176,7 @@ func (c *Config) setBase(base cluster.ConfigValues) {
 	}
 }
 
+// passOn computes the versions again, and hands the current one to the code that writes Postgres' files. c.mu is held.
 func (c *Config) passOn() {
 	if c.base == nil {
 		c.state = &cluster.State{}

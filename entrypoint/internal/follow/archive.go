@@ -19,6 +19,13 @@ import (
 	"github.com/pgquorum/pgquorum/internal/progress"
 )
 
+// A standby cluster can follow another cluster through its backups alone, without any connection to it. A node then
+// restores the newest base backup, and keeps downloading archived WAL into pg_wal, or into the spool that holds WAL
+// back for a delay. It never writes to the bucket. The methods are documented at the interface source.
+//
+// A bucket may have several folders, or lines, each with the backups of one history. After a restore or an upgrade the
+// source goes on in another, its successor, which a copy of the old one cannot follow.
+
 const (
 	// archiveInterval is how often a cluster archives its unfinished segment.
 	archiveInterval = 10 * time.Second
@@ -37,9 +44,9 @@ type archive struct {
 
 	repo   *backup.Repository
 	mirror *backup.Mirror
-	asked  time.Time
-	failed error
-	target string // the directory that the mirror last wrote to
+	asked  time.Time // when the bucket was last listed
+	failed error     // of that listing
+	target string    // the directory that the mirror last wrote to
 
 	successor  string    // the folder in which the source has gone on
 	searched   time.Time // for it
@@ -143,6 +150,7 @@ func (a *archive) clone(ctx context.Context, _ int, system cluster.SystemID, _ c
 		}
 	}
 	a.mirror.Rewind()
+	// The copy includes the WAL of the backup's duration, without which it cannot become consistent.
 	return a.opt.Postgres.CloneFrom(system, func(dir string, place backup.TablespaceMapper) error {
 		if err := p.Extract(ctx, dir, place, func(done int64) { report(done, p.Base.Bytes) }); err != nil {
 			return err

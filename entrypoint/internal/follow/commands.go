@@ -13,11 +13,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
+// A node of a standby cluster keeps a copy of its source in a loop of steps. This file has the operator's commands that
+// interfere with that: restart, and reinit, which replaces the copy with a fresh clone. A command takes the turn, a
+// lock that each step holds too, and leaves the long work to the next steps.
+
 // reinit is an operator's request for a new clone.
 type reinit struct {
 	from    source
 	system  cluster.SystemID
-	fork    cluster.LSN
+	fork    cluster.LSN // from where on the old copy has other WAL, which is saved; zero: unknown or nowhere
 	failure error
 	retryAt time.Time
 }
@@ -74,6 +78,8 @@ func (f *Follower) Reinit(ctx context.Context, mayLose bool) error {
 			return err
 		}
 		a, next := answers[i], &reinit{from: from, system: answers[i].System}
+		// The old copy may be the only one with some commits if the source has another history, or has less of this
+		// one.
 		unique := from != f.source || a.System != r.System
 		if disk, err := f.opt.Postgres.Disk(ctx); err == nil && disk.Kind == pgctl.Present && !unique {
 			own := f.withAbandoned(ctx, f.walEnd(ctx, disk.Control), answers)

@@ -14,6 +14,14 @@ import (
 	"github.com/pgquorum/pgquorum/internal/progress"
 )
 
+// A node of a standby cluster keeps a copy of a source at another site: one or several servers, or a bucket with their
+// backups. No quorum spans both sites, so it can only go by what the source answers. The pure functions in this file
+// decide from those answers which server to follow, whether the copy may be replaced, and whether a promotion would
+// lose commits. In doubt they keep the copy, because it may be the last one.
+//
+// A lineage is a timeline with its history, and a fork is the LSN at which two lineages part. A demoted cluster is one
+// that took writes until an operator made it a standby cluster.
+
 // answer is the result of asking one server of the source, or its bucket.
 type answer struct {
 	name string
@@ -164,7 +172,9 @@ type promotion struct {
 // errIncomplete means that WAL may still be on its way.
 var errIncomplete = errors.New("WAL may be missing")
 
-// check returns why the promotion is refused (PROTOCOL 23.5), or else what it loses.
+// check returns why the promotion is refused (PROTOCOL 23.5), or else what it loses. Nothing counts as lost only if
+// this node's WAL ends with a shutdown checkpoint, and every server of the source is down, or a standby without more
+// WAL. A source that still takes writes always prevents the promotion. The operator can overrule any other doubt.
 func (p promotion) check() (loss string, err error) {
 	doubt := ""
 	if !p.shutdown {
@@ -200,7 +210,8 @@ func (p promotion) check() (loss string, err error) {
 	return "", fmt.Errorf("%w: %s. %s --may-lose-commits gives up %s", errIncomplete, doubt, advice, loss)
 }
 
-// checkPeers returns why the nodes could not form a cluster after a promotion, which cannot be taken back. The first offer
+// checkPeers returns why the nodes could not form a cluster after a promotion, which cannot be taken back. It tries
+// that with their offers, in which they describe their data and settings, as those would be afterwards. The first offer
 // is this node's. Its WAL is checked apart, since its status lags behind a start of Postgres.
 func checkPeers(offers []cluster.Offer) error {
 	final := make([]cluster.Offer, len(offers))

@@ -17,10 +17,17 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 
+// A demotion turns a cluster that takes writes into a standby cluster of another site, so that the two can swap roles.
+// This file checks beforehand that the other site can be followed, and then turns a member's data into a standby's.
+//
+// Until a node has replayed WAL of the other site's primary, it counts as demoted: its WAL is its own, and may go
+// beyond the fork, the LSN at which the other site's timeline has left this one. If it does, the node is rewound or
+// cloned.
+
 // demoted describes data that was a member's (PROTOCOL 23.13).
 type demoted struct {
-	Primary bool `json:"primary,omitempty"`
-	MayLose bool `json:"may_lose,omitempty"`
+	Primary bool `json:"primary,omitempty"`  // this node was the last primary
+	MayLose bool `json:"may_lose,omitempty"` // the operator has given up the commits that the other site lacks
 }
 
 // RecordDemotion makes a member's volume that of a standby cluster, for the next Open.
@@ -45,7 +52,8 @@ func CheckDemotion(ctx context.Context, address string, s *cluster.State, mayLos
 	return mayDemote(other.ask(ctx, true), s.System, s.Epoch().Timeline, s.Lineage(), mayLose)
 }
 
-// mayDemote decides by what the other site answers (PROTOCOL 23.12).
+// mayDemote decides by what the other site answers (PROTOCOL 23.12). That must be a standby of this cluster or, if the
+// loss is accepted, a primary that has forked from it.
 func mayDemote(all []answer, system cluster.SystemID, t cluster.Timeline, history cluster.History, mayLose bool) error {
 	i, err := choose(all, 0, -1)
 	if err != nil {
@@ -97,6 +105,7 @@ func (f *Follower) completeDemotion(ctx context.Context, s cluster.FollowStatus,
 func (f *Follower) rejoin(ctx context.Context, s *cluster.FollowStatus, a answer, fork cluster.LSN) error {
 	why := errors.New("the source has gone on without WAL that this node has")
 	if all, ok := f.source.(*servers); ok && f.Demoted() && !a.Standby && !f.opt.NoRewind {
+		// A failed rewind must not leave this site without any copy.
 		if f.recorded().Demoted.Primary && f.opt.PeersRejoin != nil && f.opt.PeersRejoin() {
 			s.State, s.Note = cluster.FollowWaiting, "it keeps its data until another node of this site streams"
 			return nil

@@ -24,6 +24,18 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A standby cluster is a copy of a source at another site: its servers, or its backups in a bucket. None of its nodes
+// may write, so they run no raft, and each follows by itself. About once a second, a node takes a step:
+//
+//  1. It clones the source if it has no copy.
+//  2. It asks the source's servers, chooses one, and checks that its own WAL fits that one's timeline history. After a
+//     fork, where the source has gone on without some of that WAL, it clones again, or keeps the copy and reports why.
+//  3. It arranges for WAL to arrive. With a delay, that waits in the spool, a directory which Postgres does not read.
+//  4. It takes over the source's configuration, starts Postgres if necessary, and publishes its status.
+//
+// The record is what a node stores about all this. A node is demoted from the end of its own cluster until it has
+// followed a primary. It is outrun if the source has gone on where the copy cannot follow, as after a restore.
+
 const (
 	stepInterval  = time.Second
 	checkInterval = 2 * time.Second
@@ -61,9 +73,9 @@ type Follower struct {
 	source    source
 	config    importer
 	collation collationCheck
-	chosen    int // the server that is followed; -1: none yet
-	following pgctl.Following
-	limits    map[string]int // of the control file, when Postgres was started
+	chosen    int             // the server that is followed; -1: none yet
+	following pgctl.Following // where Postgres streams from; zero: it only reads pg_wal
+	limits    map[string]int  // of the control file, when Postgres was started
 	backoff   time.Duration
 	retryAt   time.Time
 	failure   error     // of the last check, clone or start
@@ -121,6 +133,7 @@ func (f *Follower) Config() *Config { return f.config.cluster }
 // Begun reports whether the data directory may hold a copy of a source.
 func (f *Follower) Begun() bool { r := f.recorded(); return r.System != 0 || r.Promoted }
 
+// publish replaces the status, and logs a change that an operator should see.
 func (f *Follower) publish(s cluster.FollowStatus) {
 	f.mu.Lock()
 	before := f.status
@@ -288,6 +301,7 @@ func (f *Follower) observe(ctx context.Context) (pgctl.Status, error) {
 	return f.opt.Postgres.Observe(ctx)
 }
 
+// errRecloned ends a step that has found the copy diverged. Follower.failure has the result of the rewind or clone.
 var errRecloned = errors.New("the data was replaced")
 
 // walEnd is the control file's position. That lags behind replay, but alone tells on which timeline that is. The WAL of a
@@ -322,7 +336,8 @@ func (f *Follower) withAbandoned(ctx context.Context, own walEnd, answers []answ
 	return own
 }
 
-// fit also protects delayed WAL. If a failover has abandoned a little of that, it is just never released.
+// fit is the function fit, with what this node knows besides. It also protects delayed WAL. If a failover has abandoned
+// a little of that, it is just never released.
 func (f *Follower) fit(own walEnd, a answer) (fork cluster.LSN, err error) {
 	if held := f.spool.Load(); held != nil {
 		if at, history := held.snapshot().position(); at.Timeline != a.End.Timeline {
@@ -380,7 +395,7 @@ func (f *Follower) attach(ctx context.Context, s *cluster.FollowStatus, c wal.Co
 	return a, given, err
 }
 
-// recordSlot comes before the slot is created.
+// recordSlot stores the slot's name before the slot is created, so that it can be dropped after any crash.
 func (f *Follower) recordSlot() error {
 	if _, isServer := f.source.(*servers); !isServer || f.recorded().Slot != "" {
 		return nil
@@ -407,7 +422,7 @@ func (f *Follower) runPostgres(ctx context.Context, s *cluster.FollowStatus, c w
 		limited, cancel := context.WithTimeout(ctx, startPatience)
 		defer cancel()
 		err := f.config.copy().Start(limited, f.following)
-		if limited.Err() == nil || !pg.Running() {
+		if limited.Err() == nil || !pg.Running() { // a start that is merely slow is no failure
 			return err
 		}
 		return nil

@@ -22,6 +22,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 
+// WAL carries neither settings, nor pg_hba.conf, nor pgquorum's key-value store. A standby cluster needs them all once
+// it is promoted, when its source may be gone. So each node regularly reads them from the source, and keeps them on its
+// volume.
+//
+// The node's files as they are after the clone become the base. Each later change at the source is applied to that. The
+// standby cluster's own changes are not part of it: Config applies them on top, and writes the files.
+
 // importedFile is in the state directory.
 const importedFile = "follow-config.json"
 
@@ -107,7 +114,8 @@ func (im *importer) prepare(wasMember bool) (err error) {
 	return nil
 }
 
-// afterClone applies that configuration, unless that is done. Postgres has not run on the clone.
+// afterClone applies the configuration that beforeClone has stored, unless that is done. Postgres has not run on the
+// clone.
 func (im *importer) afterClone() error {
 	last := im.load()
 	if !last.Cloned {
@@ -149,6 +157,7 @@ func (im *importer) refresh(ctx context.Context, from source, i int, fresh bool)
 	}
 }
 
+// apply changes the base by what has changed at the source since the last time.
 func (im *importer) apply(c sourceConfig) error {
 	last := im.load()
 	if last.Base == nil {
@@ -197,7 +206,8 @@ func PublishStore(dataDir string, text []byte) error {
 	return writeIfChanged(path, base64.StdEncoding.AppendEncode(nil, text))
 }
 
-// CopyStore hands the source's key-value store to the founder, as a restore does.
+// CopyStore writes the source's key-value store to a file. The node that founds the promoted cluster loads its keys
+// from there, as after a restore.
 func (f *Follower) CopyStore(to string) error {
 	text, err := os.ReadFile(filepath.Join(f.opt.DataDir, pgremote.StoreFile))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -14,6 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
+// A standby cluster has its source's bytes, but runs in another image and has its own configuration files. This file
+// compares the two. If the collation versions differ, indexes may give wrong answers, so the gate stays closed:
+// pg_hba.conf rejects all clients. Preview lists every known difference for an operator who considers a promotion.
+
 const (
 	compareInterval = 5 * time.Minute
 	compareTimeout  = time.Minute

@@ -17,6 +17,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A promotion turns a standby cluster, whose nodes each follow a source at another site, into a cluster that takes
+// writes. It cannot be taken back:
+//
+//  1. The node that gets the command checks that the source has stopped and that all its WAL is here, unless the
+//     operator accepts the loss. It stores the promotion before its peers hear of it, and they store it too.
+//  2. Each node stops Postgres, moves WAL that was held back for a delay into pg_wal, and stores where its WAL ends.
+//  3. Each node tells its peers that position in its offer, the message from which nodes form a cluster. The one with
+//     the most WAL becomes the founder, whose data the cluster begins with.
+
 const (
 	// lastWALWait is how long a promotion waits for WAL that a stopping source is still sending.
 	lastWALWait = 3 * time.Second
@@ -70,6 +79,7 @@ func (f *Follower) Promote(ctx context.Context, offers []cluster.Offer, mayLose 
 	return notes, f.RecordPromotion()
 }
 
+// checkSource gathers the facts for promotion.check. From a bucket it first downloads all remaining WAL.
 func (f *Follower) checkSource(ctx context.Context, from source, mayLose bool) (loss string, err error) {
 	r, held := f.recorded(), f.spool.Load()
 	p := promotion{source: from.ask(ctx, true), system: r.System, mayLose: mayLose, outrun: r.Outrun, demoted: r.Demoted != nil}

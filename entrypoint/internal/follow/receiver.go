@@ -15,6 +15,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A standby cluster with a delay must fetch WAL at once, but not let Postgres see it yet. So the node itself acts as
+// the replication client, and writes segment files into the spool, a directory that Postgres does not read. A position
+// is acknowledged to the server only after the WAL and its time of arrival are durable.
+
 // receiver streams from a server into the spool, in place of Postgres' WAL receiver.
 type receiver struct {
 	server   int
@@ -59,8 +63,8 @@ func (r *receiver) stop() {
 type segmentWriter struct {
 	spool    *spool
 	timeline cluster.Timeline
-	file     *os.File // nil between segments
-	end      cluster.LSN
+	file     *os.File    // nil between segments
+	end      cluster.LSN // of what is written, perhaps not synced
 }
 
 func (w *segmentWriter) Write(at cluster.LSN, data []byte) error {
@@ -98,7 +102,8 @@ func (w *segmentWriter) writeSegment(at cluster.LSN, data []byte) (err error) {
 	return w.close()
 }
 
-// sync forgets what may be lost, because a second fsync would succeed.
+// sync makes the open segment durable. After a failure it goes back to the last durable position: the kernel may have
+// dropped the data, and a second fsync would succeed all the same.
 func (w *segmentWriter) sync() (err error) {
 	if w.file != nil {
 		err = w.file.Sync()

@@ -14,6 +14,9 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// The record is what a node of a standby cluster must remember across restarts: which source it is a copy of, what it
+// has created there, and how far a promotion or a demotion has come.
+
 // RecordFile is in the state directory from before the first clone on. It marks the data as a standby cluster's.
 const RecordFile = "follow.json"
 
@@ -22,7 +25,7 @@ type record struct {
 	System   cluster.SystemID  `json:"system,string"`    // of the source
 	Line     string            `json:"line,omitempty"`   // its backups, if those are followed
 	Slot     string            `json:"slot,omitempty"`   // it may exist on the source
-	Outrun   string            `json:"outrun,omitempty"` // see outrun
+	Outrun   string            `json:"outrun,omitempty"` // how the source has gone on where this copy cannot follow
 	Promoted bool              `json:"promoted,omitempty"`
 	End      *cluster.Position `json:"end,omitempty"` // of the WAL after the promotion; zero: the data is unusable
 

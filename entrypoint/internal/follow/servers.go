@@ -18,6 +18,14 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A standby cluster usually follows a list of running servers, which may be managed by pgquorum, by Patroni or by hand.
+// This file asks each of them for its timeline and end of WAL over a replication connection, clones or rewinds from the
+// chosen one, and keeps this node's replication slot there. The slot is all that is created on the source.
+//
+// Postgres streams by itself. Only with a delay does a receiver of our own fill the spool, where WAL waits until it is
+// old enough. The methods that take the index of a server are mostly those of the interface source, and documented
+// there.
+
 const (
 	askTimeout    = 3 * time.Second
 	slotsInterval = 10 * time.Second
@@ -36,11 +44,11 @@ type servers struct {
 type server struct {
 	pgremote.Host
 	session *pgremote.Session // a replication connection; nil: none
-	known   pgremote.Identity
-	cleared bool // it is known to lack our slot
-	silent  bool // its last answer did not come in time
+	known   pgremote.Identity // its last successful answer
+	cleared bool              // it is known to lack our slot
+	silent  bool              // its last answer did not come in time
 
-	slotsDue time.Time
+	slotsDue time.Time     // when to list its slots again; in the future only if ours was in use
 	oldest   pgremote.Slot // of any node, because one that is down cannot report its own
 }
 
@@ -131,6 +139,7 @@ func (s *servers) check(ctx context.Context, i int) error {
 	if err != nil {
 		return err
 	}
+	// The copy has only the source's roles, so our own sessions log in as one of those.
 	return s.opt.Postgres.BorrowRole(v.Superuser)
 }
 

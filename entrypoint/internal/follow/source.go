@@ -13,6 +13,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
+// A standby cluster is a read-only copy of a source, which PGQUORUM_FOLLOW names: running servers (servers.go), or the
+// backups of a pgquorum cluster (archive.go). This interface hides the difference. A bucket counts as one server.
+//
+// A fork is the LSN from which an older copy has WAL that the source lacks. The spool holds WAL back for a delay.
+
 // source is what a standby cluster follows. Only one goroutine uses it at a time.
 type source interface {
 	String() string

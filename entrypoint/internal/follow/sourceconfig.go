@@ -15,6 +15,12 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgremote"
 )
 
+// A standby cluster should behave like its source after a promotion, so it takes over the source's settings and
+// pg_hba.conf. The pure functions in this file choose what to take, and list for operators what does not follow.
+//
+// A running server shows only the values in effect, and only as far as our role may read them. A value that is missing
+// from one reading has therefore not always been removed. Backups have the whole files.
+
 // sourceConfig is what a source has besides its WAL (PROTOCOL 23.8).
 type sourceConfig struct {
 	Values       cluster.ConfigValues `json:"values"`

@@ -21,6 +21,16 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A delayed standby cluster gives an operator time to save data from a mistake such as DROP TABLE.
+// recovery_min_apply_delay is not enough for that: it holds back only the commit, and the lock on the table would be
+// replayed at once.
+//
+// So Postgres gets no upstream. WAL arrives in the spool, a directory of segment files, and marks record when each part
+// has arrived. Once a part is as old as the delay, it is released: moved or copied into pg_wal, where recovery finds
+// it.
+//
+// A lineage is a timeline with its history, and a fork is the LSN at which the source's has left an earlier one.
+
 const (
 	// spoolDir is in pg_wal, where Postgres ignores it, so that it is on the same disk and goes with its data.
 	spoolDir  = "pgquorum_delayed"
@@ -54,7 +64,8 @@ func (s spoolState) due(by time.Time) (end cluster.LSN) {
 	return min(end, s.End)
 }
 
-// arrived adds WAL. Of the marks that are due, only the last one is kept.
+// arrived adds WAL. Marks in the same fraction of the delay merge into the later one, so no WAL is released early. Of
+// the marks that are due, only the last one is kept.
 func (s spoolState) arrived(end cluster.LSN, now time.Time, delay time.Duration) spoolState {
 	s.End, s.Marks = end, slices.Clone(s.Marks)
 	if n := len(s.Marks); n > 0 && s.Marks[n-1].At.Truncate(delay/marksPerDelay).Equal(now.Truncate(delay/marksPerDelay)) {
@@ -149,7 +160,7 @@ func (s *spool) begin(end cluster.LSN, a answer) error {
 	})
 }
 
-// follow is called while nothing is being received.
+// follow takes the source's present timeline. It is called while nothing is being received.
 func (s *spool) follow(t cluster.Timeline, history cluster.History) error {
 	if s.snapshot().Timeline == t {
 		return nil
