@@ -16,6 +16,13 @@ import (
 	"github.com/pgquorum/pgquorum/internal/adopted"
 )
 
+// After `pgquorum leave` has ended a cluster, the last primary's volume becomes that of a single server. Its data is
+// cleaned of the cluster's objects, and moved to Record.Home. The guards go, which are files that have kept a single
+// server from starting, and so does the member's state. The Record is saved after each step, and each can be repeated
+// after a crash.
+//
+// The volume of any other node has no Home. Its data is a spare copy, and stays where it is.
+
 // Cleaner removes the cluster from a stopped data directory, and says what it had to leave. It can be repeated.
 type Cleaner func(ctx context.Context, dataDir string) (notes []string, err error)
 
@@ -81,6 +88,8 @@ func (r *Record) keptCopies(stateDir string) (notes []string) {
 	return notes
 }
 
+// What clearState deletes and keeps. Directories that are not listed stay, since they may hold rows that are nowhere
+// else.
 var (
 	memberDirs = []string{"raft", "pg", "kit", "run", "trial", "upgrade", "held-wal", "compare"}
 	keptFiles  = []string{"lock", recordFile}

@@ -17,6 +17,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/mounts"
 )
 
+// A departure is the way from a cluster back to a single server, with `pgquorum leave`. It outlasts the cluster's raft
+// state, and perhaps the container, so each node keeps its progress in a file on its volume. The node resumes from that
+// file, and the command reads it to learn the result.
+
 // Files in the state directory. Each holds a Record.
 const (
 	recordFile = "departure.json"
@@ -35,7 +39,7 @@ const (
 
 // Record is the state of a departure on one volume.
 type Record struct {
-	End     cluster.Demotion `json:"end"`
+	End     cluster.Demotion `json:"end"` // the last decision of the cluster
 	Step    Step             `json:"step"`
 	DataDir string           `json:"data_dir,omitempty"` // empty on a witness
 	// Home is where the single server finds its data. It is set only on the volume that keeps the database.
@@ -105,7 +109,8 @@ func LastEnd(stateDir string) (*cluster.Demotion, error) {
 	return &r.End, nil
 }
 
-// Returns reports whether a node in this container takes the volume into a new cluster.
+// Returns reports whether a node in this container takes the volume into a new cluster. That is so once the departure
+// is complete, if the container was created since, or if a node that does not keep the database has missed the end.
 func (r *Record) Returns(container string) bool {
 	return r.Step == StepDone && (r.Container != container || (r.Missed && r.Home == nil))
 }

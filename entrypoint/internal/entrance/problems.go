@@ -12,6 +12,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/printable"
 )
 
+// Clients reach the primary through gateways, so a cluster whose nodes are all healthy may still serve nobody. This
+// file finds such problems in the Roster, the gateways that a node has known. A gateway is linked while it has a
+// connection to this node, and gone otherwise. A linked one may still fail: by its own report, on its path to Postgres,
+// or at its port for clients.
+
 // patience is how long clients may fail before that is a problem. Restarts and failovers take less.
 const patience = 30 * time.Second
 

@@ -2,6 +2,9 @@
 
 package entrance
 
+// To report that a gateway is gone, a node has to remember which ones there were. A gateway is linked while it has a
+// connection to this node.
+//
 // Nobody tells the cluster that a gateway was renamed or removed, and a recreated container usually has a new name or address.
 // So the roster counts: a new gateway takes the place of one that is gone, or that goes soon afterwards, as in an update that
 // starts the new container first. One that nothing replaces is forgotten after a while.

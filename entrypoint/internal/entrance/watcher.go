@@ -20,6 +20,10 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// Clients reach the primary through gateways, so a missing or unreachable gateway is an outage that no node would
+// notice by itself. This loop keeps the Roster, the gateways that have had a link to this node, on the volume. It
+// connects to their ports for clients, and reports the problems that follow from both.
+
 const (
 	rosterFile  = "gateways.json"
 	interval    = 5 * time.Second

@@ -15,6 +15,11 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 )
 
+// A cluster that release 950565f has formed may keep settings that are refused elsewhere. So a node has to find out
+// whether it belongs to one, before it accepts its configuration. The sign is the seed, the value in raft's state from
+// which passwords are derived: that release had none, and a migration adds one of a special form. A node with an empty
+// volume asks its peers instead.
+
 // Protocol is the application protocol (ALPN) that only the members of a migrated cluster agree to. Nothing is sent in
 // it.
 const Protocol = "pgquorum-format1"

@@ -21,6 +21,11 @@ import (
 	"github.com/pgquorum/pgquorum/raft/fsm"
 )
 
+// A cluster derives the passwords of its roles from the seed, a value in raft's state. Release 950565f had no seed, and
+// derived them from PGQUORUM_SECRET. Before raft starts on such a volume, this file adds a seed that holds those
+// passwords: to each snapshot, and to the genesis, the cluster's first state. The nodes do so without talking to each
+// other, so all must use the same secret.
+
 // ErrSecret means that a volume has run with another secret than this node has.
 var ErrSecret = errors.New("PGQUORUM_SECRET is not the secret that this volume ran with under release 950565f, and its first start with this version needs that one")
 

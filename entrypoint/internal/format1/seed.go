@@ -16,6 +16,10 @@ import (
 	"github.com/pgquorum/pgquorum/certs"
 )
 
+// The seed is the value in raft's state from which a cluster derives its passwords and server certificates. Release
+// 950565f had none, and derived them from PGQUORUM_SECRET. This file repeats that derivation, and packs the two
+// passwords into a seed, so that the roles in an existing database go on working.
+
 // seedPrefix begins the seed of a migrated cluster: format1:REPLICATION:LOCAL:RANDOM. Other seeds are hexadecimal.
 const seedPrefix = "format1"
 

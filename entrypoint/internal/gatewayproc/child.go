@@ -18,6 +18,11 @@ import (
 	"github.com/pgquorum/pgquorum/gateway"
 )
 
+// A node's gateway, the proxy for its clients, runs in a child process of PID 1. This file is the child's end. It
+// inherits a control socket and, in the descriptors after that, three listening ports. The first line on the socket is
+// its configuration, and later ones bring other keys or another log level. At EOF it stops accepting clients, and goes
+// on serving those that it has.
+
 // releaseMemoryDelay is when the child releases the memory that it needed only at startup.
 const releaseMemoryDelay = 5 * time.Second
 

@@ -23,6 +23,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
+// A node's gateway, the proxy for its clients, runs in a child process, so that its load cannot delay PID 1. This file
+// is PID 1's end. It opens the ports, never accepts on them, and passes them to each child. So while one restarts,
+// clients wait in the listen queue and are not refused. The configuration has keys, and goes over a socket, since SQL
+// could read a file or the environment.
+
 // Args make our binary run as the gateway process of a node.
 var Args = []string{"gateway", "--of-this-node"}
 

@@ -9,6 +9,10 @@ import (
 	"github.com/pgquorum/pgquorum/certs"
 )
 
+// A gateway authenticates its links to the nodes with a certificate that is derived from the gateway key. An operator
+// can replace that key, or the log level, without ending sessions: PID 1 sends its gateway process the whole
+// configuration again.
+
 // CertificateName is the name of every gateway on its links.
 const CertificateName = "gateway"
 

@@ -18,6 +18,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// To find a node whose disk is much slower than its peers', each one writes beside its WAL, as a commit would. A few
+// fsyncs are timed in every round of measurements. A trial counts how many larger writes the disk can take, which tells
+// a slow disk from a busy one.
+//
+// A write to a hanging disk cannot be cancelled. So it runs in a goroutine that may outlast the call, and no second one
+// starts.
+
 const (
 	fsyncSamples = 3
 	fsyncBytes   = 8 << 10 // a page of WAL
@@ -131,6 +138,7 @@ func startStopwatch() *stopwatch {
 	return w
 }
 
+// starvation is the total time that the thread has waited in the run queue, and that its cgroup was throttled.
 func (w *stopwatch) starvation() time.Duration {
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/self/task/%d/schedstat", w.thread))
 	return time.Duration(column(string(text), 1)) + cgroup.Throttled(cgroup.Dir)

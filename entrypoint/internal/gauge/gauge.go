@@ -15,6 +15,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/cgroup"
 )
 
+// Latency alone cannot tell a slow machine from a busy one. So a node's sample has three parts: the time of an fsync,
+// the load that its disk and network have carried since the last sample, and on request trials, which measure how much
+// they can carry. All nodes take their samples at the same time, so that they can be compared.
+
 // maxLoadAge is the longest time over which an average still says something about the present load.
 const maxLoadAge = 20 * time.Second
 
@@ -50,7 +54,7 @@ func (g *Gauge) Measure(ctx context.Context, o Order) (s cluster.SpeedSample) {
 	s.DiskOps, s.DiskBytes = g.diskLoad()
 	if o.Disk && s.Fsync != 0 {
 		s.TrialWrites = g.disk.try(ctx, o.Dir)
-		g.diskLoad()
+		g.diskLoad() // restarts the counters after the trial
 	}
 	trials.Wait()
 	if len(o.Links) > 0 {

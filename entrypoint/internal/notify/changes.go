@@ -10,6 +10,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// This file makes the messages about failovers and switchovers. Raft's state lists the recent epochs, one for each
+// election of a primary, including those whose winner never served. The ledger, the cluster's record of what it has
+// reported, has the last epoch that needs no further message. So a raft leader also reports the changes that happened
+// before it took over.
+
 // recordChanges queues a message for each new primary that has accepted clients. Failed attempts on the way to it are
 // part of the same event.
 func (l *ledger) recordChanges(m moment) {

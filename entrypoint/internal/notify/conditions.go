@@ -12,6 +12,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// Four kinds of problem have webhook events of their own: no primary, lost redundancy, failing backups, and a
+// configuration that a node holds back. The functions in this file read each from a moment, a node's view of the
+// cluster at one time, and describe it as a condition. They keep no state. Their caller times the findings, and records
+// what it has reported in the cluster's ledger.
+
 // How long a problem must last before it is reported.
 const (
 	noPrimaryDelay  = 30 * time.Second

@@ -13,6 +13,16 @@ import (
 	"github.com/pgquorum/pgquorum/store"
 )
 
+// Each event should reach the webhook once, although every node sees it, and any node may die. So only the raft leader
+// speaks. It first queues a message in the ledger, a value in the replicated key-value store, then sends it, and then
+// removes it. The next leader thus goes on where it has stopped.
+//
+// Without a majority there is no leader, and the ledger cannot be written, just when an alarm matters most. One node
+// then sends it by itself, keeps that in its memory, a file on its volume, and hands it over to the ledger later.
+//
+// A condition is one kind of problem, and a finding is an instance of it on a subject, such as a node. It is reported
+// after it has lasted for its delay, and its end after it has been absent for its calm. This file does no I/O.
+
 const (
 	// leaderDelay lets the other nodes add their memory to the ledger before a new leader acts on it.
 	leaderDelay = 5 * time.Second
@@ -135,6 +145,7 @@ func extend(d, step time.Duration, goesOn bool) time.Duration {
 }
 
 func (k *clock) advance(c condition, step time.Duration, reported []string) {
+	// A problem has not ended just because its node has fallen silent.
 	doubt := slices.ContainsFunc(c.unknown, func(s string) bool { return slices.Contains(reported, s) })
 	k.absent = extend(k.absent, step, len(c.findings) == 0 && !c.blind && !doubt)
 	if c.blind {

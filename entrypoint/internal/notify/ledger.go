@@ -12,6 +12,10 @@ import (
 	"github.com/pgquorum/pgquorum/store"
 )
 
+// What has been sent to the webhook must outlast the node that sent it, or messages would be lost or repeated at each
+// failover. So the ledger is one JSON value in the cluster's replicated key-value store. What a node cannot write there
+// yet, it keeps in its memory.
+
 const (
 	ledgerKey = "pgquorum/notify"
 	maxQueue  = 24
@@ -58,7 +62,7 @@ func (l *ledger) trim(now time.Time) (dropped []Message) {
 type memory struct {
 	Done  []string `json:"done,omitempty"`  // the IDs of the last messages that this node has finished with
 	Alarm *Message `json:"alarm,omitempty"` // raised without a majority, and not in the ledger yet
-	Own   ledger   `json:"own"`             // see decider.alone
+	Own   ledger   `json:"own"`             // of this node's own problems, while there is no cluster to keep one
 }
 
 func (m *memory) isDone(msg Message) bool { return slices.Contains(m.Done, msg.ID) }

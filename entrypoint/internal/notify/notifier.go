@@ -18,6 +18,12 @@ import (
 	"github.com/pgquorum/pgquorum/store"
 )
 
+// This is the loop that every node runs for PGQUORUM_NOTIFY. It hands the node's view of the cluster to the decider,
+// which does no I/O, and carries out the answer: it writes the ledger, the queue of messages in the replicated
+// key-value store, or posts one message. The ledger is written only if its version is unchanged, so two nodes cannot
+// overwrite each other. The node's memory has what the ledger may not know yet, such as the messages that were just
+// delivered.
+
 const (
 	interval   = 2 * time.Second
 	maxBackoff = 5 * time.Minute

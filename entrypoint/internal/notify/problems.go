@@ -15,6 +15,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
+// Most problems in the status have no webhook event of their own. The serious ones are sent as Problem and
+// ProblemResolved, with their code. This file makes a condition for each code: a description of its present instances,
+// which the caller times. A code that has vanished from the status still needs one, so that its end is reported. The
+// ledger records which have been reported, and a subject is the node that has a problem, or "" for the cluster.
+
 const (
 	problemKey  = "problem:" // and the code
 	problemCalm = 30 * time.Second

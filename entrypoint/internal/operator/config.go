@@ -20,6 +20,14 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
+// The settings and the pg_hba.conf of a cluster are a numbered series of versions in raft's state, which each node
+// writes into its own files. This file has the commands that change them. A change is checked by a running Postgres,
+// and proposed as the successor of one version, so that concurrent changes cannot overwrite each other. The command
+// then waits for the nodes, and reports where it has had no effect.
+//
+// A node's own values are those in which it differs from the cluster on purpose. A value is held if a node keeps it out
+// of its files, because a start or a login would fail with it.
+
 const (
 	configCommitWait = 15 * time.Second // for raft
 	proposeInterval  = 250 * time.Millisecond
@@ -136,7 +144,7 @@ func (s *Service) dropOwnConfig(ctx context.Context, names []string) cluster.Res
 // changeConfig makes the next version of the configuration. If another change comes first, it begins again.
 func (s *Service) changeConfig(ctx context.Context, op cluster.Op, r cluster.ConfigRequest) cluster.Response {
 	editsOf, commit := confsync.Edits, s.proposeConfig
-	if f := s.node.Follower(); f != nil {
+	if f := s.node.Follower(); f != nil { // a standby cluster has no raft, and stores its changes in another way
 		editsOf = f.Config().Edits
 		commit = func(ctx context.Context, c cluster.ChangeConfig) (*cluster.ConfigVersion, error) {
 			return s.amend(ctx, f.Config(), c, op, r)

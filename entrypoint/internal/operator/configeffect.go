@@ -14,6 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
+// That raft has committed a change of the configuration does not mean that Postgres uses it. A node may have its own
+// value, which overrides the cluster's. It may hold the value back, because a start or a login would fail with it. Or
+// it may need a restart. This file turns the nodes' reports into the outcome and the text of the command.
+
 // configEffect is what the nodes have made of the current version of the configuration. Absent nodes are left out.
 type configEffect struct {
 	nodes map[cluster.NodeName]*cluster.ConfigStatus

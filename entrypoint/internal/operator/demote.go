@@ -12,6 +12,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
+// `pgquorum demote` turns a cluster that takes writes into a standby cluster, which follows another site. That is
+// final: Demote is the last command that raft applies, so no primary can be elected after it. Every reachable data node
+// is therefore asked first whether it could follow that site. The command names the epoch, the term of the present
+// primary, and has no effect if that has changed meanwhile.
+
 // opPrepareDemotion asks a member whether it could follow the other site.
 const opPrepareDemotion cluster.Op = "prepare demotion"
 

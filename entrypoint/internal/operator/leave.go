@@ -12,6 +12,16 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
+// `pgquorum leave` ends a cluster, so that a single server can run on this node's volume. That is called a departure:
+//
+//  1. The members are asked whether one of them has the origin, the volume of the server that the cluster once
+//     replaced. If another node has it, the command must be run there.
+//  2. This node becomes the primary by a switchover, so it has every acknowledged commit.
+//  3. The members store the epoch, the term of this primary, in which the end of the cluster means a departure.
+//  4. Demote, the last command that raft applies, is proposed for that epoch. No primary can follow it.
+//
+// If no primary serves, the operator can accept the loss of commits, and this node leaves alone.
+
 // Departure is a node's part in pgquorum leave (PROTOCOL 23.15).
 type Departure interface {
 	// HasOrigin reports whether the volume is that of the single server which the cluster has replaced.

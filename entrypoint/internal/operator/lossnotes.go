@@ -14,11 +14,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A forced failover, and the recovery of a cluster from one survivor, may give up commits. The node's agent decides
+// about both, but reads no files and knows only LSNs. This file adds to its answer what an operator needs to judge the
+// loss: the time of the last commit, and the logical slots whose consumers may have seen later ones.
+
 // lossNotes returns what an operator must know about this node's data if the request may lose commits, or "".
 func (s *Service) lossNotes(ctx context.Context, r cluster.Request, res cluster.Response) string {
 	name, dir := string(s.opt.Name), s.opt.DataDir
 	switch {
-	case r.Op == cluster.OpRecover && res.OK && r.Old == "":
+	case r.Op == cluster.OpRecover && res.OK && r.Old == "": // a dry run
 		return lastCommitNote(ctx, name, dir, s.node.View().Local.Position) + slotsNote(dir)
 	case r.Op == cluster.OpRecover && res.OK, r.Op == cluster.OpFailover && ((r.MayLose && res.OK) || res.NeedsConfirmation):
 		return slotsNote(dir)

@@ -14,6 +14,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// An operator can give a command to any node, but many have to run on a certain one. This file chooses that node, and
+// has both ends of the exchange with it, over the links between the members.
+//
+// A peer's result travels as JSON in the Msg of a successful Response, even if it is the Response of a command that has
+// failed. So the sender can tell three cases apart: the peer has executed the request, it has not, or it did not answer
+// and may have.
+
 const (
 	peerWait    = 5 * time.Second // for another node
 	requestWait = time.Minute     // for all steps of a request

@@ -17,6 +17,13 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
+// Some commands concern pgquorum's own process on each node, and not Postgres or raft's state: the log level, and the
+// secrets that authenticate the links. They are sent to all members at once, and equal answers are merged into one
+// sentence.
+//
+// A secret is replaced by a rotation: each node reads the next value from its file, and accepts the old one too, until
+// all members and gateways have the next.
+
 // Process is pgquorum itself on this node, which may be a witness. Its methods name the variables that have changed.
 type Process interface {
 	ReloadSecrets() (changed, notes []string, err error)

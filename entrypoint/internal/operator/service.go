@@ -21,6 +21,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/warmup"
 )
 
+// Every command of an operator enters here, from the command line, HTTP or SQL. Those that concern who may write, such
+// as a switchover, go to the agent: the state machine that makes all such decisions for the node. The others are
+// executed by the handlers of this package. A standby cluster, which only follows another site, has neither raft nor
+// agents, so its commands take a path of their own. A witness is a node that only votes.
+
 // Node is what the service needs of the node that it runs on.
 type Node interface {
 	View() *view.View

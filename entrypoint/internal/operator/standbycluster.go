@@ -15,6 +15,11 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/follow"
 )
 
+// A standby cluster is a read-only copy of another site. Its nodes, the followers, run neither raft nor the agent that
+// executes a member's commands. This file has the commands that work there all the same: restart, reinit, and changes
+// of the configuration. Such a change is an amendment to the configuration that comes from the other site. One node
+// makes it, and it counts once most data nodes have stored it.
+
 // What a standby cluster's nodes ask of each other, where a member asks its agent.
 const (
 	opRestartFollower cluster.Op = "restart follower"

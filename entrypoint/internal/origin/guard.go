@@ -11,6 +11,11 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// When a cluster takes over a single server's data, that moves to another directory on the volume. If the old container
+// were started again, it would run initdb in the empty directory, and serve an empty database. So the directory gets a
+// guard: a few files that look like a database to an image's entrypoint, and make Postgres exit with a message that
+// says what to do.
+
 // The files of a guard. PG_VERSION keeps an image's entrypoint from running initdb. It has the image's own major version,
 // because some entrypoints upgrade or delete a directory of any other. Postgres then reads autoFile, whatever its
 // config_file, and quotes the invalid value as it exits.

@@ -11,6 +11,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// Docker kills a server whose shutdown outlasts the grace period. A node that is to take over its data must then run
+// crash recovery, but never while the server still lives, and both cases leave "stopping" in postmaster.pid. A living
+// postmaster opens that file regularly, which inotify shows across containers. So a long silence means that it is dead.
+// This assumes that it is neither frozen nor on another host (PROTOCOL 9.3.g).
+
 // SilenceLimit is longer than a living postmaster leaves postmaster.pid unopened. It checks the file if a minute has
 // passed, and sleeps for at most a minute.
 const SilenceLimit = 130 * time.Second

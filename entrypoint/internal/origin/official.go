@@ -5,6 +5,9 @@ package origin
 // The official image has its data in /var/lib/postgresql/data up to version 17, and its users mount a volume there. From
 // 18 on, the data is in /var/lib/postgresql/MAJOR/docker, and they mount /var/lib/postgresql. A swapped project follows
 // its image's tag, so the place where a single server would look may change long after the data has left it.
+//
+// A project of Compose is swapped if an override file from `pgquorum init` puts a cluster in the place of its single
+// server. The cluster has to know that place, to keep a server from starting there, and to move the data back.
 
 import (
 	"fmt"

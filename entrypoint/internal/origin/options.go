@@ -2,9 +2,10 @@
 
 package origin
 
-// A node replaces the entrypoint of the user's image, and Compose then discards the image's CMD too. Either may have given
-// the server settings on which clients depend. No compose file shows them, but the server has left its command line in
-// postmaster.opts.
+// A node replaces the entrypoint of the user's image, and Compose then discards the image's CMD too. Either may have
+// given the server settings on which clients depend. No compose file shows them, but the server has left its command
+// line in postmaster.opts. So before a cluster takes over a single server's data, that file is compared with the node's
+// arguments.
 
 import (
 	"errors"
@@ -19,7 +20,7 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
-// RepeatInit ends the advice to change a swapped project's own file.
+// RepeatInit ends the advice to change the user's own compose file, from which `pgquorum init` derives the cluster's.
 const RepeatInit = "repeat pgquorum init, and run docker compose up -d"
 
 // CheckOptions returns an error if the last server on dir had a setting on its command line that args lacks.

@@ -14,6 +14,11 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// A cluster that replaces a single server moves that server's data into a node's data directory. This file remembers
+// where it came from, so that `pgquorum leave` can move it back. Meanwhile that directory holds a guard: stand-ins for
+// PG_VERSION and the configuration files, which make a server exit. The data replaces those last, so no server starts
+// on half of it.
+
 const recordFile = "origin.json"
 
 // Origin is where the single server had its data.
@@ -77,6 +82,7 @@ func namesToMove(dataDir, dir string) (names []string, err error) {
 		}
 		names = append(names, e.Name())
 	}
+	// Other names have the index -1, and so come first.
 	slices.SortStableFunc(names, func(a, b string) int { return slices.Index(replacedLast, a) - slices.Index(replacedLast, b) })
 	return names, err
 }

@@ -16,6 +16,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
+// The restore of a backup beside a running node takes much CPU and memory, and PID 1 has to renew the primary's lease
+// in time. So it runs in a child process. This file has both ends of the socket between them: PID 1 sends the Order,
+// and the child answers with lines of JSON, first its progress and then the result. Closing the socket cancels the
+// work.
+
 // Command makes pgquorum the child that carries out an Order. Its load must not delay PID 1.
 const Command = "restore-beside"
 

@@ -15,6 +15,10 @@ import (
 	"github.com/pgquorum/pgquorum/backup"
 )
 
+// To get a dropped or truncated table back, an operator needs a recovery target just before that happened.
+// `pgquorum backups --drops` finds those in the archived WAL, and this file prints them. A bucket has a folder for each
+// history of a cluster, so the output also says which folders were searched.
+
 // ListDrops writes the drops of the last period to w, as a table or as JSON, and what was searched to notes. After an error, the
 // table has those that were found.
 func ListDrops(ctx context.Context, q backup.Search, period time.Duration, asJSON bool, w, notes io.Writer) error {

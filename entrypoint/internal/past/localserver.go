@@ -16,6 +16,9 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 )
 
+// WAL identifies a dropped table by numbers. To print names, `pgquorum backups --drops` also reads the files of the
+// running server's catalogs, and has it convert names to UTF-8. Both are optional, so a failure is never an error.
+
 const localServerTimeout = 10 * time.Second
 
 // LocalServer is the server behind this container's socket. A gateway that stands in for one has that socket, but no data directory.

@@ -15,7 +15,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// The list of drops prints names as pgquorum dump --at takes them, and this file has both sides.
+// `pgquorum backups --drops` lists dropped tables, and an operator pastes their names into `pgquorum dump --at`. A name
+// may have any bytes, in any encoding, and has to survive a terminal, a shell and pg_dump's patterns. This file has
+// both sides: it prints such names, and adapts pg_dump's arguments where that would not understand them.
 
 // isPlain reports whether a name needs no quotes, whether in a shell or in a pattern.
 func isPlain(name string) bool {

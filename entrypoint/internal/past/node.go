@@ -18,6 +18,9 @@ import (
 	"github.com/pgquorum/pgquorum/internal/progress"
 )
 
+// The backups lag some seconds behind the primary, so a very recent recovery target may not be in them yet. If a node
+// runs in this container, its status tells which cluster's backups are meant, and when they have caught up.
+
 const (
 	// patience covers the 15 s in which an idle Postgres flushes a restore point, and the 10 s in which that is archived.
 	patience = 30 * time.Second

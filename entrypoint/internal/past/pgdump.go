@@ -13,7 +13,8 @@ import (
 
 // WithPgDump gives client the pg_dump for data of version source, or of the node's version if that is zero. The node's
 // server is to load the dump, and may refuse what a newer pg_dump writes. So while its data is older than the image,
-// that of the kit is preferred. If only the image's can be used, warnings is told.
+// that of the kit is preferred: the older binaries that are saved on the volume. If only the image's can be used,
+// warnings is told.
 func (p Programs) WithPgDump(client proc.Spec, source int, warnings io.Writer) proc.Spec {
 	client.Path = filepath.Join(p.BinDir, "pg_dump")
 	runsKit := p.DataMajor != 0 && p.DataMajor < p.Major

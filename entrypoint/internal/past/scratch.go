@@ -12,6 +12,10 @@ import (
 	"syscall"
 )
 
+// A dump of the past restores a whole database into a temporary directory, often on a node's volume. If the command is
+// killed, that must not stay and fill the disk. The kernel releases a dead process' flock, which tells such a directory
+// from one in use.
+
 const scratchPrefix = "pgquorum.scratch-"
 
 // Scratch is a temporary directory. Its owner holds a lock on it, so that Sweep can tell one that a kill has left.
@@ -58,6 +62,8 @@ func Sweep(parent string) error {
 	return err
 }
 
+// lockDir locks a directory without waiting. It fails if the last holder of the lock has deleted the directory
+// meanwhile.
 func lockDir(path string) (*os.File, error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -17,6 +17,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
+// A scrub reads every page of the data directory, to find invalid ones before a query does. The reading is done by a
+// child process, in legs of limited length: each child starts at the position where the last has stopped, and sends PID
+// 1 lines of JSON with its position and the invalid pages. It paces its reads, so that they do not delay commits. This
+// file has both ends.
+
 // Command makes pgquorum run as the child.
 const Command = "scrub"
 

@@ -11,6 +11,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A page that is invalid on disk, as by its checksum, is only a suspect. This file decides whether it is damaged, which
+// leads to a repair of the node. A page in an orphan, a file that the catalogs assign to no relation, does not count:
+// no query reads it.
+
 // Server is the running Postgres. See pgctl.PageServer.
 type Server interface {
 	Checkpoint(ctx context.Context) error

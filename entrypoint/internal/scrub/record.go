@@ -15,6 +15,10 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// A scrub reads all pages of a node's data, and may take long. The record keeps its position and its findings on the
+// volume. A page that was found invalid is a suspect. It is convicted, and counts as damage, if it is still invalid
+// after a checkpoint.
+
 const (
 	maxDamage       = 16 // pages that are listed
 	firstScrubAfter = 24 * time.Hour
@@ -22,13 +26,13 @@ const (
 
 // record is what outlasts a restart. Times are Unix milliseconds.
 type record struct {
-	Since    int64         `json:"since"`
-	Ended    int64         `json:"ended,omitempty"`
-	Pass     *position     `json:"pass,omitempty"` // nil: no scrub is due
+	Since    int64         `json:"since"`           // when this record was begun
+	Ended    int64         `json:"ended,omitempty"` // when the last scrub was complete
+	Pass     *position     `json:"pass,omitempty"`  // nil: no scrub is due
 	Suspects cluster.Pages `json:"suspects,omitempty"`
 	Damage   cluster.Pages `json:"damage,omitempty"`
-	Repaired int64         `json:"repaired,omitempty"`
-	Recurred bool          `json:"recurred,omitempty"`
+	Repaired int64         `json:"repaired,omitempty"`          // when a clone replaced damaged data
+	Recurred bool          `json:"recurred,omitempty"`          // the damage came soon after that
 	Failures uint64        `json:"checksum_failures,omitempty"` // the last count of Postgres
 }
 

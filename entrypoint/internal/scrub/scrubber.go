@@ -21,6 +21,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
+// Postgres notices a damaged page only when a query reads it, by when every good copy may be gone. So a scrub reads all
+// pages: periodically, at the order of the node's agent, and after a sign, which is a checksum failure that Postgres
+// has counted or a complaint about a page in its log. One pass over the data is read in legs, each by a child process.
+//
+// An invalid page is only a suspect, since replay may be about to overwrite it. It is judged to be damage if it is
+// still invalid after a checkpoint. An inquiry asks for that judgement on pages that a base backup has found invalid.
+//
+// Run is the only goroutine that works. Other methods leave their input in next, and wake or interrupt it.
+
 const (
 	urgentFactor  = 8 // of the rate, while a repair waits
 	idleInterval  = 10 * time.Second
@@ -48,18 +57,18 @@ type Scrubber struct {
 
 	mu        sync.Mutex
 	next      input
-	interrupt context.CancelFunc
+	interrupt context.CancelFunc // ends the present step
 	answer    cluster.PageInquiry
 
 	// Only for Run.
 	input
 	record
-	sign        bool // of damage, for which no scrub has begun
-	signAt      time.Time
-	complete    bool // the scrub has read everything, and only its suspects are left
+	sign        bool      // of damage, for which no scrub has begun
+	signAt      time.Time // when a sign last began a scrub
+	complete    bool      // the scrub has read everything, and only its suspects are left
 	count       progress.Count
 	note        string
-	headersOnly bool
+	headersOnly bool // the data has no checksums
 	unlogged    bool // see agent.ScrubSeen
 	errors      int  // consecutive ones
 	failure     string
@@ -168,7 +177,7 @@ func (s *Scrubber) takeInput(interrupt context.CancelFunc) {
 	s.mu.Lock()
 	s.input, s.interrupt = s.next, interrupt
 	s.mu.Unlock()
-	if s.order.Copy != last.Copy {
+	if s.order.Copy != last.Copy { // a clone has replaced the data, so the findings are void
 		s.answerWith(s.inquired()) // nothing can clear them any more
 		s.record, s.signAt = record{Since: now.UnixMilli(), Failures: s.Failures}, time.Time{}
 		for len(s.opt.Server.Complaints()) > 0 {

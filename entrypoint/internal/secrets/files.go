@@ -16,6 +16,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/bounded"
 )
 
+// Secrets come from files that only root should read, because SQL can read whatever the postgres user can. But the
+// process gives up root at its start, and has to read them again when an operator changes them. So it keeps them open.
+// That shows a file that was overwritten in place. One that was replaced by another file may be out of reach, and is
+// then reported.
+
 // The variables whose values need a rotation.
 const (
 	SecretVariable     = "PGQUORUM_SECRET"
@@ -74,6 +79,7 @@ func (f *Files) Read(path string) ([]byte, error) {
 // refresh reads the open files again. It names those that others have replaced, which it cannot reach.
 func (f *Files) refresh() (changed bool, notes []string) {
 	for _, path := range slices.Sorted(maps.Keys(f.open)) {
+		// If our user may open the path, a replaced file is no obstacle.
 		if file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0); err == nil {
 			_ = f.open[path].Close()
 			f.open[path] = file

@@ -18,6 +18,14 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 )
 
+// Members authenticate their links with certificates that are derived from PGQUORUM_SECRET, and gateways with ones from
+// PGQUORUM_GATEWAY_KEY. A key cannot change in all processes at the same instant. So during a rotation, a process
+// accepts a Ring of keys: the current one, and the former ones until every holder, that is everybody who needs the key,
+// has the current one.
+//
+// Each change publishes another immutable Set, so a TLS handshake never waits for the slow derivation (stretching) of a
+// key.
+
 // Set is the secrets in force at one time. It is immutable.
 type Set struct {
 	Config            *config.Config
@@ -99,6 +107,7 @@ func differences(old, cfg *config.Config) (changed []string, err error) {
 	return changed, nil
 }
 
+// adopt puts a configuration into force. It derives only the keys that have changed.
 func (k *Keeper) adopt(cfg *config.Config) (err error) {
 	stretch := func(clean, verbatim config.Secret) certs.Key {
 		key, failed := certs.StretchKey(clean.Reveal(), verbatim.Reveal())
@@ -124,6 +133,7 @@ func (k *Keeper) adopt(cfg *config.Config) (err error) {
 	return k.publish(s)
 }
 
+// publish derives the certificates of s, makes it the current Set, and wakes those who wait for a change.
 func (k *Keeper) publish(s Set) (err error) {
 	if !s.Config.Secret.Empty() {
 		s.Member, err = s.Members.Current.Member(k.name, s.Members.Others()...)

@@ -10,6 +10,9 @@ import (
 	"github.com/pgquorum/pgquorum/certs"
 )
 
+// Two processes can link if they have any key in common. So a key is replaced without an outage by accepting several
+// for a while: the former one until everybody has changed, or the next one before anybody has.
+
 // Ring is the keys that are accepted for one purpose. Its methods never change it.
 type Ring struct {
 	Current certs.Key

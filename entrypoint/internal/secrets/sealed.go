@@ -16,6 +16,9 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 )
 
+// `pgquorum accept-secret` tells running nodes a key that restarted containers will come back with, so that they can
+// link.
+//
 // A database superuser can send to the local socket, and even listen there. So a new key travels encrypted and
 // authenticated with the present secret.
 

@@ -2,8 +2,9 @@
 
 package sockets
 
-// People look for the database in the gateway's container, because it has the server's name. So its errors and its log lead
-// to the nodes. Their directories have the names of their Compose services.
+// When a cluster replaces a single server, a gateway takes over that server's Compose service, and mounts the nodes'
+// socket directories. People look for the database in the gateway's container, because it has the server's name. So its
+// errors and its log lead to the nodes. Their directories have the names of their Compose services.
 
 import (
 	"cmp"

@@ -23,6 +23,17 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
+// A gateway's container may stand in for that of a single server. Scripts in it connect to the Unix socket or to
+// localhost, and expect the rules of pg_hba.conf for local clients, which a connection over the network would not get.
+// So the container mounts the socket directory of each node on its machine, and takes these clients to the primary in
+// one of three ways:
+//
+//   - The server's socket is a symbolic link to that of the primary.
+//   - A client from localhost gets a connection that the primary's node has made from its own localhost.
+//   - If the primary is on another machine, a node on this one relays the client.
+//
+// While there is no primary, clients wait.
+
 // Clients takes the clients in a gateway's container to the primary, which sees them as its own local ones.
 type Clients struct {
 	Nodes

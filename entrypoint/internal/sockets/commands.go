@@ -16,6 +16,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// pgquorum's commands talk HTTP to a Unix socket in their own container. In a gateway's container that stands in for a
+// single server, they should work as on a node. So the gateway forwards them to a node whose socket directory it has
+// mounted.
+
 const (
 	probeTimeout    = time.Second // after which a node counts as frozen
 	maxRequestBytes = 16 << 20    // the node applies the real limits
@@ -38,7 +42,7 @@ func (n Nodes) Commands(own http.Handler) http.Handler {
 		switch {
 		case r.URL.Path == status.PathHealth, request.Op == cluster.OpLogLevel && request.Target == "":
 			own.ServeHTTP(w, r)
-		case request.Op == cluster.OpRecover:
+		case request.Op == cluster.OpRecover: // it keeps the data of the node that gets it, which we must not choose
 			fail(w, http.StatusConflict, "this container is a gateway: run the command on the node whose data is to be kept")
 		default:
 			n.forward(w, r, body)

@@ -15,6 +15,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// A client that connects to localhost in a gateway's container expects the rules of pg_hba.conf for localhost. But
+// Postgres runs in another network namespace, and would see the gateway's address. So the node lends its own: it
+// connects to its Postgres over loopback, and passes that connection to the gateway, through a Unix socket in a
+// directory that both containers mount.
+
 // The sockets that a node adds to the directory of Postgres' own. Only its user and root may use them.
 const (
 	CommandSocket  = "pgquorum-commands.sock"

@@ -2,6 +2,10 @@
 
 package sockets
 
+// A client of the Unix socket or of localhost in a gateway's container has to reach Postgres as a local one. The
+// gateway can only reach the sockets of nodes on its own machine, and only members, not gateways, are trusted to bring
+// such a client from elsewhere.
+//
 // If the primary is on another machine, a client passes three processes on its way there (PROTOCOL 16.42):
 //
 //	gateway --RelaySocket--> Forwarder, in this machine's node --RelayProtocol--> Receiver, in the primary --> Postgres

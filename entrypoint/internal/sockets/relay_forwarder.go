@@ -11,6 +11,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A local client in a gateway's container is relayed to a primary on another machine by two nodes. This is the first.
+// It takes the client from a Unix socket that the gateway has mounted, and that only root and the node's user can open.
+// It connects to the primary's raft port with its member certificate, where a Receiver takes over. A link is the
+// standing connection of two members.
+
 // maxDials bounds the TLS handshakes that a node begins at once. The primary closes the oldest if it has 32, and that
 // might be the one of a link.
 const maxDials = 4

@@ -22,6 +22,14 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
+// A local client in a gateway's container may be relayed to the primary by a node on its machine. This is the primary's
+// end: it connects the client to its own Unix socket or loopback address, so that the rules of pg_hba.conf for local
+// clients apply.
+//
+// On the socket, Postgres then sees this node's operating system user, and not the client's. That is harmless for a
+// client that could act as that user anyway. Any other must not pass peer authentication by it, so its login is checked
+// here first.
+
 // loginTimeout is the default of Postgres' authentication_timeout.
 const loginTimeout = time.Minute
 

@@ -21,6 +21,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
+// A gateway that stands in for a single server ends its clients' TLS, and they may verify that server's own
+// certificate. So it fetches the certificate and its key from a node, over a Unix socket that both containers mount. If
+// it cannot use them, or logins depend on the encryption ending at Postgres, as with client certificates, it passes
+// encrypted connections through unread.
+
 const (
 	pathTLS     = "/server-tls" // only on CommandSocket, whose users can read the key's file anyway
 	tlsInterval = 2 * time.Second
