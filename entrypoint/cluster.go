@@ -29,6 +29,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
+// This file is the life of a container that is a member of a cluster: it reads the settings, has member.go prepare the
+// volume, translates the settings into the options of package node, and runs that until the container stops.
+
 // runClusterMode runs a cluster member until its container ends. As root it does only what needs root: it reads the
 // settings and secrets, makes the directories and takes the volume's lock. Everything else runs as the image's postgres
 // user.
@@ -131,6 +134,8 @@ func ignoredRestoreWarning(moment, stateDir, dataDir string) string {
 		"start again with empty volumes on all nodes. If the restore was done earlier, remove the variable"
 }
 
+// run runs the node, and returns the exit code. After `pgquorum leave` has ended the cluster, the remaining steps on
+// the volume are taken, and a node runs again: an idle one, or one that forms another cluster.
 func (m *member) run(ctx context.Context, signals <-chan os.Signal) int {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -178,6 +183,7 @@ func (m *member) options() node.Options {
 	if cfg.Durability == "async" {
 		mode = cluster.ModeAsync
 	}
+	// What the nodes compare with each other when they form the cluster.
 	formed := cluster.FormationSettings{
 		Cluster: cfg.Cluster, Peers: sortedNames(names), LeaseMS: cfg.Lease.Milliseconds(), Mode: mode,
 		FastOff: !cfg.FastFailover, MaxLag: uint64(cfg.MaxLag), Paused: cfg.Failover == "manual", Restore: cfg.Restore,
@@ -215,7 +221,7 @@ func tunedSettings(cfg config.Config, log *slog.Logger) func(user map[string]str
 	if !cfg.Tune || cfg.Witness() {
 		return nil
 	}
-	helpers := 0
+	helpers := 0 // our own child processes, which share the container's memory with Postgres
 	if cfg.GatewayPort != 0 {
 		helpers++
 	}

@@ -31,6 +31,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
+// One binary is the container's entrypoint, the operator's command line, and each of the node's child processes. This
+// file finds the subcommand for the arguments. Commands for people are described in package command. Most of them are
+// requests to the node in the same container, which package cli sends, and the others run in this process. A verbatim
+// command gets its arguments unparsed.
+
 // invocation is the arguments, environment and standard streams of a command.
 type invocation struct {
 	args           []string     // after the command's name

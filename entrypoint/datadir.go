@@ -21,6 +21,14 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
 )
 
+// Images differ in where they keep PGDATA, so a volume may hold a database in another place than the configured one.
+// Running initdb beside it would look like the loss of all data. So every start searches the volume first, with package
+// volume, and this file acts on the result.
+//
+// A standalone server uses such data where it is. A member may adopt it: it offers the data to its peers as the
+// cluster's first, and moves it into its own data directory once they agree. If the right choice is not clear, the
+// member stays inactive: it changes nothing, and its status says what the operator has to do (m.old.Waits).
+
 // locateDataDir finds this member's data and state directories, and any data that other images left on its volume
 // (PROTOCOL 9.3, 9.11).
 func (m *member) locateDataDir(ctx context.Context) error {
@@ -37,6 +45,8 @@ func (m *member) locateDataDir(ctx context.Context) error {
 	if err := (departing{m}).load(); err != nil || (departing{m}).holdsVolume() {
 		return err
 	}
+	// After pgquorum leave, only one volume keeps the database. The outdated copy on any other is set aside here. That
+	// changes what is on the volume, as does the end of an old server, so it is searched again.
 	spareCopy := m.departure != nil && m.departure.Home == nil
 	if spareCopy {
 		if err := (departing{m}).freeVolume(ctx); err != nil {
@@ -96,6 +106,8 @@ func (m *member) planAdoption(asked volume.Request, facts volume.Facts, l volume
 	}
 	offered := slices.ContainsFunc(facts.Data, func(d volume.Data) bool { return m.alreadyOffered(d.SystemID) })
 	choice := l.ChooseAdoption(asked, facts, m.cfg.Adopt || offered, member)
+	// The chown is only possible while we are root, and must not hit a running server. So the node cannot just wait for
+	// it.
 	if d := choice.Adopt; d != nil && d.PIDFile && m.ownedByOtherUser(d.Path) {
 		if err := l.CheckAdoptable(asked, d.Path); err != nil {
 			choice = volume.AdoptionChoice{
@@ -155,6 +167,7 @@ func exists(path string) bool {
 func singleDataDir(ctx context.Context, env []string) (string, error) {
 	pgdata := config.Lookup(env, "PGDATA")
 	asked, ok := volumeRequest(env, pgdata)
+	// A guarded directory has lost its data to a cluster, and has files instead that make Postgres exit with a message.
 	if !ok || origin.Guarded(pgdata) {
 		return pgdata, nil // the image's entrypoint reports what is missing, and Postgres where the data has gone
 	}

@@ -13,6 +13,14 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
+// A departure is the way from a cluster back to a single server, with `pgquorum leave`. The running nodes end the
+// cluster, and each writes a record to its volume. This file takes over from there, also after a restart:
+//
+//  1. On the last primary, whose record has a Home, the data is cleaned of the cluster's objects and moved there. The
+//     other nodes are spare: they keep their copies as they are.
+//  2. The container that has completed this stays idle, so that the single server can have the volume.
+//  3. A container that is created afterwards frees the volume, and takes it into another cluster.
+
 const departureRetry = 10 * time.Second
 
 const hasLeft = "pgquorum leave has ended this cluster: remove its containers and any override file, or recreate them all to form a new one"
@@ -90,6 +98,7 @@ func (m departing) complete(ctx context.Context, stop <-chan struct{}) (stopped 
 	return false, volume.Layout{DataDir: m.dataDir, StateDir: m.stateDir}.RecordDataDir()
 }
 
+// finish tries the remaining steps until they succeed, or until the container is told to stop.
 func (m departing) finish(ctx context.Context, stop <-chan struct{}) (stopped bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -117,6 +126,7 @@ func (m departing) finish(ctx context.Context, stop <-chan struct{}) (stopped bo
 	return ctx.Err() != nil
 }
 
+// clean removes the cluster's objects and settings from the last primary's data. It returns notes for the operator.
 func (m departing) clean(ctx context.Context, dataDir string) ([]string, error) {
 	opt := m.options().Postgres
 	opt.DataDir, opt.Incarnation = dataDir, m.departure.End.Primary

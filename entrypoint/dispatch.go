@@ -18,6 +18,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
+// "pgquorum run" replaces the entrypoint of the official image, so it gets whatever command the container was given,
+// and has to treat it as that entrypoint would. A command that begins with postgres or with an option starts a server,
+// under our supervision. Any other is passed through.
+//
+// In a member's container, a wrapper script that starts Postgres would run it outside the cluster's control. So scripts
+// are searched for such a call, and refused.
+
 // runMode is what the arguments of "pgquorum run" ask for.
 type runMode int
 
@@ -60,7 +67,7 @@ func runCommand(ctx context.Context, in invocation) int {
 	kind, args := dispatch(in.args, in.env)
 	switch kind {
 	case modePassthrough:
-		if sig := pendingStop(); sig != 0 {
+		if sig := pendingStop(); sig != 0 { // the exec would lose it
 			return exitSignal + int(sig)
 		}
 		calls := func(arg string) bool { return strings.Contains(arg+readScript(arg), "docker-entrypoint.sh") }
@@ -111,6 +118,7 @@ func scriptsOf(args, env []string) (texts []string) {
 	follow(strings.Join(args, "\n"))
 	for i := 0; i < len(names) && len(texts) < maxScripts; i++ {
 		text := readScript(names[i])
+		// PATH applies to the program and to what scripts call, but not to the program's arguments.
 		if path, err := proc.Lookup(names[i], env); err == nil && text == "" && (i == 0 || i >= len(args)) {
 			text = readScript(path)
 		}

@@ -13,6 +13,10 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
 )
 
+// The first release, 950565f, whose state has format 1, took settings that are refused today. A cluster that it has
+// formed must still start with them, but no other. So they are accepted only with proof of such a cluster: from this
+// node's volume or, if that is empty, from a peer.
+
 // format1ProbeTimeout is how long a node with an empty volume probes its peers for a migrated cluster before it rejects
 // the old settings.
 const format1ProbeTimeout = 3 * time.Second
@@ -48,6 +52,7 @@ func hasFormat1Volume(cfg config.Config, env []string) (found bool) {
 	return (detect() == nil || unprivilegedUser().runAs(detect) == nil) && found // root may lack CAP_DAC_READ_SEARCH
 }
 
+// hasFormat1Peer asks the peers in a TLS handshake, with the member certificate that is derived from the secret.
 func hasFormat1Peer(ctx context.Context, cfg config.Config) bool {
 	key, err := certs.StretchKey(cfg.Secret.Reveal(), cfg.Verbatim.Secret.Reveal())
 	var others []certs.Key

@@ -11,10 +11,14 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 
+// A standalone server may be started on a volume that was a cluster member's. This file deals with what the cluster has
+// left there: replication slots, and perhaps the plan, a journal in the member's state directory, of an unfinished
+// rewind or clone.
+
 // checkRejoinComplete returns an error if a rewind or clone of a former member's data was interrupted. Postgres would
 // start on it without noticing that it is inconsistent.
 func checkRejoinComplete(pgdata string) error {
-	for _, lock := range singleLockPaths(pgdata)[1:] {
+	for _, lock := range singleLockPaths(pgdata)[1:] { // all but the first are in a member's state directory
 		state := filepath.Dir(lock)
 		plan, err := datadir.ReadPlan(state)
 		if err != nil {

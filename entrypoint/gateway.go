@@ -31,6 +31,14 @@ import (
 	"github.com/pgquorum/pgquorum/internal/printable"
 )
 
+// A gateway is a proxy that takes clients to the current primary, or to a standby. This file starts one, in either of
+// two forms: standalone, in a container of its own, or as a child process of a node, whose PID 1 hands it the ports and
+// keys.
+//
+// With PGQUORUM_GATEWAY_SOCKETS, a standalone gateway also stands in for the container of a single server. It then has
+// the nodes' socket directories mounted, through which it serves the Unix socket, localhost and pgquorum's commands,
+// and gets the server's TLS certificate.
+
 // gatewayPorts are the consecutive ports on which a gateway listens.
 var gatewayPorts = []gateway.PortKind{gateway.ToPrimary, gateway.ToStandby, gateway.Passthrough}
 
@@ -121,7 +129,7 @@ func newGateway(o gatewayproc.ChildConfig, opt gateway.Options, log *slog.Logger
 }
 
 func runGateway(ctx context.Context, cfg config.Config, reread secrets.Source, log *slog.Logger) (err error) {
-	// First, so that the kernel holds clients while the key is stretched.
+	// First, so that the kernel holds clients during the deliberately slow derivation of the key.
 	listeners := map[gateway.PortKind]net.Listener{}
 	for i, d := range gatewayPorts {
 		if listeners[d], err = (&net.ListenConfig{}).Listen(ctx, "tcp", fmt.Sprintf(":%d", cfg.ServerPort()+i)); err != nil {

@@ -21,6 +21,14 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// Raft is only safe if a member never forgets what it has stored. Two things identify a volume and its history for
+// that:
+//
+//   - The incarnation is a random raft id, made with the state directory. A wiped volume is thus a different member.
+//   - A boot is one start of PID 1, with a number and a random id, which the node registers in the replicated state.
+//     The volume lists its boots since the last one that it knows to be registered. An older copy of the volume cannot
+//     name the boot that the cluster has, so peers refuse it. A counter alone would catch up after enough restarts.
+
 // Files of this package in the state directory.
 const (
 	identityFile = "identity.json"

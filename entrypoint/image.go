@@ -21,6 +21,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
+// pgquorum is added to many Postgres images. Where one has the official docker-entrypoint.sh, or a script derived from
+// it, that creates the database as its users expect. For other images this file has a substitute, "pgquorum
+// entrypoint". It also finds the image's binaries and their major version.
+
 // imageEntrypoint is a program that turns the arguments of a container into a process, as docker-entrypoint.sh does.
 type imageEntrypoint struct {
 	path, name string

@@ -20,6 +20,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
+// An image has one major version of Postgres, but an upgrade needs two: the old binaries run the data until pg_upgrade
+// has converted it. So they are copied to the volume beforehand, with their libraries and extensions. That copy is the
+// kit.
+
 // kitCommand saves the image's Postgres binaries to the volume for newer images (PROTOCOL 20.1). It runs at the lowest
 // priority.
 func kitCommand(ctx context.Context, in invocation) int {

@@ -26,11 +26,18 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 )
 
+// `pgquorum leave` turns a cluster back into a single server. This file is the command, which docker exec runs beside
+// the node. It asks the node to end the cluster. The node then moves the data back to its origin, the directory in
+// which the single server had it, and stores each step in a departure record on the volume. The node's socket closes on
+// the way, so the command reads that record to learn the result. Last, as root, it gives the files back to their former
+// owner.
+
 const (
 	leavePoll     = 100 * time.Millisecond
 	nodeStartWait = 15 * time.Second
 )
 
+// removeOverride is for a Compose project in which an override file has put the cluster in a single server's place.
 const removeOverride = "Remove the override file, and run: docker compose up -d --remove-orphans\n"
 
 // leaveCommand has the node in this container end its cluster, and follows the departure on the volume. The node does
@@ -104,6 +111,7 @@ func (c *leaveClient) await(ctx context.Context, wanted func(*departure.Record) 
 	})
 }
 
+// endCluster sends the request, unless the record shows that the cluster has ended already.
 func (c *leaveClient) endCluster(ctx context.Context, timeout time.Duration) error {
 	starting, cancel := context.WithTimeout(ctx, nodeStartWait)
 	defer cancel()
@@ -128,8 +136,9 @@ func (c *leaveClient) endCluster(ctx context.Context, timeout time.Duration) err
 	return errors.New(strings.TrimPrefix(strings.TrimSpace(refusal.String()), "pgquorum: "))
 }
 
-// hasAdoptedNothing follows a request that the node has accepted. A member deletes its raft state only after it has
-// written the record of its departure, so the order of these two looks matters.
+// hasAdoptedNothing reports whether no cluster had formed, so that the data has never moved. It follows a request that
+// the node has accepted. A member deletes its raft state only after it has written the record of its departure, so the
+// order of these two looks matters.
 func (c *leaveClient) hasAdoptedNothing() bool {
 	if exists(filepath.Join(c.stateDir, "raft")) {
 		return false

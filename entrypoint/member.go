@@ -26,6 +26,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
+// A container starts as root, and a node runs as the postgres user. This file has the steps in between, in their order:
+// check the image, find the data, lock the volume, create and chown the directories, give up root, and load the node's
+// identity. A witness only votes, and needs no more than a state directory.
+//
+// Two cases leave early. If the volume needs an operator's decision, the node runs inactive: it only reports why. And
+// if `pgquorum leave` has ended the cluster (a departure), the volume may be a single server's again.
+
 // errEnvironment marks a problem with the container rather than with the configuration. The exit code is 78, and
 // nothing has been changed.
 var errEnvironment = errors.New("the container cannot be a cluster member")
@@ -48,9 +55,9 @@ type member struct {
 	major         int // of the image's Postgres
 	runDir        string
 	stateDir      string
-	old           node.ExistingData
-	volumeProblem string // reported in the status
-	restoresOnce  bool   // cfg.Restore is that of PGQUORUM_RESTORE_ONCE
+	old           node.ExistingData // data to take into the cluster, or why the node stays inactive
+	volumeProblem string            // reported in the status
+	restoresOnce  bool              // cfg.Restore is that of PGQUORUM_RESTORE_ONCE
 
 	origin    string            // where a single server has had the data; empty: nowhere, or recorded by an earlier start
 	departure *departure.Record // nil: there is none to attend to
@@ -214,11 +221,13 @@ func (m *member) installExtension() {
 
 func (m *member) statePath(name string) string { return filepath.Join(m.stateDir, name) }
 
+// serverEnv returns the environment of Postgres and its tools.
 func (m *member) serverEnv() []string {
 	env := m.cfg.InitEnv(m.in.env, m.user.Home)
 	if m.dataDir != "" { // for users' commands, such as archive_command
 		env = append(slices.DeleteFunc(env, func(kv string) bool { return strings.HasPrefix(kv, "PGDATA=") }), "PGDATA="+m.dataDir)
 	}
+	// The postmaster's children then raise their own OOM score, so that the kernel prefers them to it and to PID 1.
 	if config.Lookup(env, "PG_OOM_ADJUST_FILE") == "" && config.Lookup(env, "PG_OOM_ADJUST_VALUE") == "" {
 		env = append(env, "PG_OOM_ADJUST_FILE=/proc/self/oom_score_adj", "PG_OOM_ADJUST_VALUE=200")
 	}

@@ -17,6 +17,13 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
+// When a cluster replaces a single server, one node adopts that server's data, and moves it into its own data directory
+// on the same volume. The directory that the data came from is its origin. It is recorded, so that `pgquorum leave` can
+// move the data back.
+//
+// The old container may be started again by mistake, and would run initdb in the empty origin. So that gets a guard: a
+// few files with which an image skips initdb, and Postgres exits with an explanation (PROTOCOL 9.3.f).
+
 // oldServerWait is how long a node stays root, and has no status, while a server of another user stops.
 const oldServerWait = 10 * time.Minute
 
@@ -44,6 +51,7 @@ func (m *member) planOrigin(replaced string) {
 	if replaced == "" || replaced == m.dataDir || m.old.Adopt != "" || m.old.Waits != "" {
 		return
 	}
+	// The replaced server has left no data to move. Its directory gets a guard all the same.
 	m.old.Guard = func() error { return origin.Guard(replaced, m.dataDir, m.major) }
 	switch {
 	case m.cfg.Restore != "" || !m.cfg.Follow.Empty(): // the data comes from elsewhere
@@ -108,7 +116,8 @@ func (m *member) renewGuards() {
 	}
 }
 
-// checkMount keeps a node of a swapped project from touching any volume while the override disagrees with the user's file
+// checkMount is for a swapped project: one in which a Compose override file from `pgquorum init` puts the cluster in
+// the server's place. It keeps the node from touching any volume while the override disagrees with the user's file
 // about where the data is mounted. It reports whether the node may go on.
 func (m *member) checkMount() bool {
 	moved := origin.MovedMount(m.cfg.Postgres.DataDir, volume.IsMountPoint)

@@ -31,6 +31,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
+// Three commands read the past from the backups, and leave the cluster's data alone: `dump --at` runs pg_dump on the
+// data of an earlier time, `copy` serves such data, and `backups --drops` finds when tables were dropped. They run in a
+// node's container or in one of their own. This file gathers what they need from the container: the bucket, the
+// binaries, the user and a scratch directory. Package past does the work.
+
 // pastCommand is a run of pgquorum dump --at, copy, or backups --drops.
 type pastCommand struct {
 	past.Job
@@ -108,7 +113,7 @@ func (c *pastCommand) run(ctx context.Context, in invocation, work func(context.
 	if c.scratch, err = past.NewScratch(cmp.Or(config.Lookup(in.env, "TMPDIR"), parent)); err != nil {
 		return pastFailure(in, err)
 	}
-	if c.user.Name == "" {
+	if c.user.Name == "" { // Postgres' programs need a name for their user id
 		c.Env = append(c.Env, initdb.NSSWrapperEnv(filepath.Join(c.scratch.Path, "passwd"), durable.Replace)...)
 	}
 	code := exitFailure
@@ -170,7 +175,8 @@ func dumpCommand(ctx context.Context, in invocation) int {
 	})
 }
 
-// dumpPresent returns the command that dumps the present data. Its PATH leads to a kit's pg_dump, if that is the right one.
+// dumpPresent returns the command that dumps the present data. If that is older than the image, its PATH leads to the
+// pg_dump in the kit, the older version's binaries that are saved on the volume.
 func dumpPresent(in invocation) func(context.Context, cli.Call) int {
 	dump := cli.Command("dump")
 	layout, programs, err := findPrograms(in)

@@ -9,6 +9,10 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/restoreorder"
 )
 
+// PGQUORUM_RESTORE creates a cluster's data from a backup whenever the volumes are empty. PGQUORUM_RESTORE_ONCE instead
+// names a file with the recovery target, which `pgquorum init --restore` writes. That order is pending until the
+// restore has succeeded and deleted the file.
+
 // readRestoreOrder lets a pending order of PGQUORUM_RESTORE_ONCE stand for PGQUORUM_RESTORE.
 func (m *member) readRestoreOrder() error {
 	refuse := func(rule, fix string) error {

@@ -27,7 +27,13 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
-// memberParser returns the function that accepts the settings of a member that has started with them.
+// PGQUORUM_SECRET and PGQUORUM_GATEWAY_KEY authenticate the links between nodes and gateways, and can be replaced
+// without an outage. Running processes read their secret files again. But a value in the environment, or in a file that
+// was replaced, only arrives with a restart, after which the peers would refuse the container. So
+// `pgquorum accept-secret` announces it first, sealed: encrypted and authenticated with the present secret.
+
+// memberParser returns a function that parses a member's settings again, by the rules under which it has started: the
+// usual ones, or else those of the first release.
 func memberParser(env, args []string, hostname string, files *secrets.Files) func(env []string) (config.Config, error) {
 	parse := config.Parse
 	if _, _, err := parse(env, args, hostname, files.Read); err != nil {
@@ -54,6 +60,7 @@ func acceptSecretCommand(ctx context.Context, in invocation) int {
 	})(ctx, in)
 }
 
+// sealInput reads the replacement from standard input, checks that a node would start with it, and seals it.
 func sealInput(in invocation) (string, error) {
 	hostname, err := os.Hostname()
 	if err != nil {

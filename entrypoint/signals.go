@@ -18,6 +18,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
+// Docker stops a container by a signal to PID 1, which is this program and not Postgres. A standalone server gets the
+// signals passed on, as if it were PID 1 itself (signalRelay). In a cluster they become requests to the node, which may
+// have to hand the primary's role over before it stops (clusterSignals).
+
 // pendingStop returns a stop signal that arrived before anything was started, or 0.
 func pendingStop() syscall.Signal {
 	signals, release := signals.Signals()

@@ -17,6 +17,16 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 )
 
+// To adopt a single server's data is to move it into the node's data directory. It may lie in the root of a volume,
+// which cannot be renamed, so it moves entry by entry. A crash must not leave two halves that look like databases:
+//
+//  1. A journal with all names is written to DATADIR.adopting.
+//  2. A note is left in the old directory, so that it is never empty, which initdb would accept.
+//  3. The entries are renamed into DATADIR.adopting, PG_VERSION first, and that is renamed to DATADIR.
+//  4. The old directory gets a guard, files that make a server exit with an explanation. The journal is deleted.
+//
+// The next start resumes from the journal. If the entries cannot be moved, the journal is reversed, and they go back.
+
 const (
 	// adoptingSuffix marks a data directory while existing data is moved into it.
 	adoptingSuffix = ".adopting"
@@ -31,11 +41,11 @@ const (
 type journal struct {
 	From  string   `json:"from"`
 	Names []string `json:"names"`
-	Back  bool     `json:"back,omitempty"`
+	Back  bool     `json:"back,omitempty"` // the move has failed, and is being undone
 }
 
 // Adopt moves existing data to this node's data directory. It only renames within one volume, so it needs no space and
-// little time. After an error everything is where it was, or will be after Resume.
+// little time. After an error everything is where it was, or will be after ResumeMove.
 func Adopt(a Request, l Layout, from string) error {
 	if err := adopt(a, l, from); err != nil {
 		return fmt.Errorf("adopt the data in %s: %w", from, err)

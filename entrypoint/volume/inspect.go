@@ -22,6 +22,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A volume may hold a database in another place than PGDATA, because images and their versions differ in that. To
+// overlook it would start an empty database beside it. This file looks in all likely places for data directories, and
+// for state directories, in which a node keeps its identity and raft's log. It only gathers Facts, and decides nothing.
+//
+// It usually runs as root, on files that the postgres user can change. So it trusts neither their links nor their
+// content.
+
 // identityFile is what a node writes first into its state directory.
 const identityFile = "identity.json"
 
@@ -44,7 +51,7 @@ func inspect(a Request, mounts []Mount, home string) (Facts, error) {
 	if err != nil {
 		return f, err
 	}
-	for i := 0; i < len(candidates); i++ {
+	for i := 0; i < len(candidates); i++ { // the list grows: a state directory names its last data directory
 		path := candidates[i]
 		d, found, err := inspectDataDir(path, mounts)
 		if err != nil {
@@ -157,7 +164,7 @@ func candidateDirs(a Request, mounts []Mount, home string) ([]string, error) {
 			return nil, fmt.Errorf("search for data: %w", err)
 		}
 		for _, e := range entries {
-			if _, err := strconv.ParseFloat(e.Name(), 32); err != nil {
+			if _, err := strconv.ParseFloat(e.Name(), 32); err != nil { // not named after a version, such as 17 or 9.6
 				continue
 			}
 			for _, name := range []string{"data", "docker", "main"} {
@@ -246,7 +253,7 @@ func (f *Facts) resolve(path string) {
 // inspectDataDir describes a directory. found reports whether it is a data directory.
 func inspectDataDir(path string, mounts []Mount) (d Data, found bool, err error) {
 	version, err := readNoFollow(filepath.Join(path, versionFile))
-	if isNotExist(err) || origin.Guarded(path) {
+	if isNotExist(err) || origin.Guarded(path) { // where data has moved away, PG_VERSION only keeps initdb out
 		return d, false, nil
 	}
 	if err != nil {

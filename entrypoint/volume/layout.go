@@ -14,6 +14,11 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
 )
 
+// A node has two directories: Postgres' data directory, and a state directory with its identity and raft's log. They
+// must be on one volume, so that neither is lost or copied without the other, and that volume must outlive the
+// container. This file chooses both from the settings and from what is on the volumes, and rejects a layout that breaks
+// these rules. It reads no disk itself.
+
 // volumeRoot is the mount point of the official images from Postgres 18 on, and of all of ours. Images up to 17 use
 // legacyVolumeRoot.
 const (
@@ -53,8 +58,8 @@ type Facts struct {
 	Same   map[string]string   // aliases of the directories in Data, and their paths there
 
 	// Only for Request.Replaces.
-	guarded map[string]bool
-	entries map[string][]string
+	guarded map[string]bool     // directories whose data has moved into a cluster
+	entries map[string][]string // the paths in the directory that it names
 }
 
 // Layout is where a node has its data and its state.
@@ -103,6 +108,7 @@ func FindLayout(a Request, f Facts) Layout {
 	case d == nil:
 		l.Old = slices.Clone(f.Data)
 	case a.Member && majorNumber(d.Major) < majorNumber(a.Major) && slices.Contains(f.Kits[l.StateDir], d.Major):
+		// Older data runs with the binaries that were saved on the volume, until it is upgraded.
 	case a.Major != "" && d.Major != a.Major:
 		l.Old = []Data{*d}
 	}

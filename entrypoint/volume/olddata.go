@@ -14,6 +14,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// This file decides what becomes of a database that is on the volume before pgquorum starts. A standalone server uses
+// it where it is. A node may adopt it: the cluster begins with that data, which moves into the node's data directory.
+// For that it must be a cleanly shut down primary of the image's major version, and contain nothing that a move would
+// break. In any doubt nothing is changed, and the result is a message that tells the operator what to do.
+
 // bitnamiBinDir is where Bitnami's images have their binaries. In those with repmgr, PID 1 exits without shutting
 // Postgres down.
 const bitnamiBinDir = "/opt/bitnami/postgresql/bin/"
@@ -45,7 +50,7 @@ type Setting struct{ File, Name, Value string }
 // startBlocker returns why Postgres must not start on this data, with the remedy, or "".
 func (d Data) startBlocker(f Facts) string {
 	switch {
-	case d.Backup && !d.PIDFile && !d.Standby:
+	case d.Backup && !d.PIDFile && !d.Standby: // a base backup may start, whatever its control file says
 	case d.Standby || d.State == wal.StateShutDownInRecovery || d.State == wal.StateInArchiveRecovery:
 		return "it is a standby's: take the volume of its primary"
 	case (d.State != wal.StateShutDown || d.PIDFile) && d.Bitnami:
@@ -165,6 +170,8 @@ func (l Layout) StandaloneDataDir(a Request, f Facts) (string, error) {
 	return path, nil
 }
 
+// inPlace returns the configured directory, unless that lacks data of this version and the volume has some elsewhere. A
+// PGDATA that the user has chosen may begin empty beside other data, except on a member's volume.
 func (l Layout) inPlace(a Request, f Facts) (string, error) {
 	ours, others := l.splitByMajor(a)
 	switch {

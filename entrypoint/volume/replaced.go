@@ -11,6 +11,13 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
 )
 
+// When a cluster takes the place of a single server, PGQUORUM_ADOPT_FROM (Request.Replaces) names that server's data
+// directory, or is "default" for the official image's. This file works out which directory is meant, and whether the
+// cluster begins with its data, begins empty, or waits for the operator.
+//
+// A directory is guarded if its data has moved into a cluster before, and files that keep a server out have taken its
+// place. A swapped project is a Compose project in which an override file from `pgquorum init` replaces the server.
+
 // ReplacedDir returns the data directory of the server that the node replaces, or "". An image's entrypoint may have
 // chosen another directory than the one that is named: what lies on the volume tells.
 func (a Request) ReplacedDir(f Facts) string {

@@ -20,6 +20,16 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
+// A primary may serve only until its lease runs out, since another may be elected then. This process enforces that even
+// if PID 1 hangs. PID 1 sends it each deadline, and it has three states:
+//
+//  1. Without a deadline, or before it, it only listens.
+//  2. Once the deadline has passed, it suspends all other processes but PID 1, with SIGSTOP. A later deadline continues
+//     them.
+//  3. If none comes within the limit, or the deadline is removed meanwhile, it kills them.
+//
+// It also holds copies of the sockets of PID 1's links to its peers, so that those close only with the whole container.
+
 // socketFD is where PID 1 put the child's end.
 const socketFD = 3
 
@@ -28,12 +38,12 @@ type child struct {
 	socket        int // -1 after EOF
 	timer         int
 	parent        int
-	ownsNamespace bool // it may kill every process, because our parent is PID 1 of a namespace of its own
-	deadline      time.Duration
-	killAt        time.Duration // while the others are suspended: when they are killed; zero: they are not suspended
-	lapsed        bool          // they were suspended for the present deadline
-	limit         time.Duration // of a suspension
-	held          map[uint64]int
+	ownsNamespace bool            // it may kill every process, because our parent is PID 1 of a namespace of its own
+	deadline      time.Duration   // a time of Now; zero: none
+	killAt        time.Duration   // while the others are suspended: when they are killed; zero: they are not suspended
+	lapsed        bool            // they were suspended for the present deadline
+	limit         time.Duration   // of a suspension
+	held          map[uint64]int  // the descriptors of the links' sockets, by PID 1's ids
 	log           *logqueue.Queue // its own, because it must also speak while PID 1 hangs
 }
 
@@ -129,6 +139,7 @@ func (c *child) readMessages() (quit bool, err error) {
 	return false, nil
 }
 
+// handle applies a message, and reports whether it was accepted.
 func (c *child) handle(m message, fds []int) bool {
 	if m.kind == kindHold && len(fds) == 1 && len(c.held) < maxHeld && c.held[m.arg] == 0 {
 		c.held[m.arg] = fds[0]
@@ -138,7 +149,7 @@ func (c *child) handle(m message, fds []int) bool {
 		_ = unix.Close(fd)
 	}
 	switch m.kind {
-	case kindResume:
+	case kindResume: // PID 1 has suspended the others. With killAt set, enforce treats that as its own suspension.
 		c.killAt = cmp.Or(c.killAt, Now()+c.limit)
 		fallthrough
 	case kindDeadline:
@@ -172,8 +183,8 @@ func (c *child) setTimer(at time.Duration) error {
 func (c *child) enforce() (next time.Duration) {
 	now := Now()
 	switch {
-	case c.killAt == 0 && (c.deadline == 0 || now < c.deadline):
-	case now < c.deadline:
+	case c.killAt == 0 && (c.deadline == 0 || now < c.deadline): // they run, and may go on
+	case now < c.deadline: // they are suspended, and there is a lease again
 		c.killAt, c.lapsed = 0, false
 		c.signal(proc.ContinueNamespace, proc.ContinueDescendants)
 	case c.deadline == 0 || (c.killAt != 0 && now >= c.killAt):

@@ -18,6 +18,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
+// The watchdog is a child process that suspends Postgres when the primary's lease runs out, even if PID 1 hangs. This
+// file is PID 1's end: it starts the child, and sends it deadlines, and copies of the sockets of the links to the
+// peers. The child acknowledges each message by its sequence number, in order. It is armed while it has a deadline.
+
 // ErrGone means that the watchdog process has exited.
 var ErrGone = errors.New("watchdog: not running")
 
@@ -48,17 +52,18 @@ type Client struct {
 	fired     atomic.Uint64
 	untold    atomic.Bool // we have suspended everything, and the child does not know yet
 
-	mu      sync.Mutex // also serialises the packets
-	seq     uint64
-	holdID  uint64
-	waiting map[uint64]waiter
+	mu      sync.Mutex        // also serialises the packets
+	seq     uint64            // of the last message
+	holdID  uint64            // of the last socket
+	waiting map[uint64]waiter // the unacknowledged messages, by sequence number
 	gone    bool
 }
 
+// waiter is what happens when a message is acknowledged.
 type waiter struct {
 	done     chan bool // nil: no waiter
 	deadline int64
-	arms     bool
+	arms     bool // deadline becomes the confirmed one
 }
 
 // Start starts a watchdog and waits until it runs.
