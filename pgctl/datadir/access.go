@@ -11,6 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// A single file that the postgres user may not open, such as one that root has created, makes pg_rewind or a base
+// backup fail halfway, when the old data may already be unusable. So permissions are checked beforehand.
+//
+// The node's "own files" are the entries of the data directory that are not the database, such as its configuration. A
+// source must be able to read both kinds. A target changes only the database.
+
 // A Use is a purpose for which the files of a data directory need permissions (PROTOCOL 8.13).
 type Use int
 
@@ -70,6 +76,8 @@ type accessWalk struct {
 }
 
 func (w *accessWalk) visit(name string, mode fs.FileMode) {
+	// Postgres follows the links to its WAL and tablespaces, so those count as directories. A link that is only deleted
+	// or moved needs no permission of its own.
 	link := mode&fs.ModeSymlink != 0
 	dir := mode.IsDir() || (link && w.use != DeleteData && (name == walDir || filepath.Dir(name) == "pg_tblspc"))
 	if len(w.denied) == maxDenied || (link && !dir && (w.use == RewindData || w.use == DeleteData)) {

@@ -22,6 +22,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// pg_upgrade --link leaves the old data unusable. In a larger cluster another node keeps the old data for a rollback,
+// but the only data node has to keep it itself. It therefore upgrades a copy, and never writes to the original:
+//
+//  1. CheckSpace verifies that the copy, and what pg_upgrade adds to it, fit on each file system.
+//  2. Make copies the stopped database, and leaves out what a server does not need to start.
+//  3. After pg_upgrade, MoveExtensionData hands over the directories that it has ignored.
+
 // Copy is a copy of the database for pg_upgrade to use up (PROTOCOL 20.15). It shares no file of the database with the
 // original, and none of its symbolic links leads there. Dir.Destroy deletes it.
 type Copy struct {
@@ -53,7 +60,7 @@ func (c Copy) CheckSpace() error {
 // spaceNeed is what an upgrade writes to one file system.
 type spaceNeed struct {
 	path    string // a directory there
-	copied  uint64
+	copied  uint64 // the bytes of the copy itself
 	rebuilt uint64 // pg_upgrade writes the catalogs again, while the copy still exists
 	moved   uint64 // old data on another volume, such as the WAL's, makes way for the new
 }
@@ -162,7 +169,7 @@ func (c Copy) Make(ctx context.Context, count func(done, total int64)) error {
 	if err := m.mkdir(c.path); err != nil {
 		return err
 	}
-	volumes := []string{c.path}
+	volumes := []string{c.path} // a path on each file system that is written to
 	err = c.walk(func(name string, info fs.FileInfo) error {
 		to := filepath.Join(c.path, name)
 		switch {

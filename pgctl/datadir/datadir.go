@@ -18,6 +18,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 )
 
+// A data directory holds more than the database. Its other entries, such as the configuration and whatever the user has
+// mounted or linked there, are the node's "own files", and survive when the database is replaced (entries.go). So
+// "empty" and "has no database" are different questions.
+//
+// pgquorum's records about the directory are kept outside it, in the state directory, where no rewind or clone touches
+// them.
+
 // Options describe a data directory.
 type Options struct {
 	Path    string // PGDATA

@@ -15,10 +15,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// After a failover, a node may have WAL that the cluster went on without: it has "diverged" at the fork of the
+// timelines. The rewind or clone that lets it follow again destroys that WAL, which is the only trace of the
+// transactions in it. So the segments are first copied into the state directory, where an operator can read them with
+// pg_waldump (PROTOCOL 8.8).
+
 // Limits on the diverged WAL that is saved.
 const (
 	maxSaved   = 256 << 20 // bytes of one rewind
-	maxRewinds = 5
+	maxRewinds = 5         // whose WAL is kept
 )
 
 // Diverged is the directory of the WAL that rewinds and clones have discarded.
@@ -50,8 +55,8 @@ func (d *Dir) SaveDiverged(c wal.Control, fork cluster.LSN) (left int, err error
 		}
 	}
 	// The fork may be on an earlier timeline. pg_waldump reads only one, so all segments get the names of the last.
-	from := map[string]string{}
-	for _, n := range names { // a later timeline comes later, because ReadDir sorts
+	from := map[string]string{} // the name of the copy to that of the original
+	for _, n := range names {   // a later timeline comes later, because ReadDir sorts
 		t, number, ok := wal.ParseSegment(n.Name(), c.WALSegmentSize)
 		start := cluster.LSN(number * size)
 		isAfterFork := ok && slices.Contains(lineage, t) && number >= uint64(fork)/size

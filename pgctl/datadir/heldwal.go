@@ -77,6 +77,7 @@ func (d *Dir) checkContiguous(first uint64, c wal.Control) error {
 	if err != nil {
 		return err
 	}
+	// A missing file is a gap only if a complete one follows it.
 	size, gap := cluster.LSN(c.WALSegmentSize), ""
 	for at := cluster.LSN(first) * size; at <= c.MinRecoveryPoint; at += size {
 		name := wal.SegmentName(wal.TimelineAt(c.CheckpointTimeline, history, at+size), at, c.WALSegmentSize)

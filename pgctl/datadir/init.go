@@ -17,13 +17,22 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 )
 
+// The first database of a cluster comes from initdb and the image's init scripts, or from a restored backup. If that
+// fails or is killed, it leaves a directory that looks like a database, and would be served with half of its schema or
+// data.
+//
+// So a mark in the state directory says "begun" before anything is written, and "done" once all is durable. A start
+// that finds "begun" clears the remains and begins again. It deletes them only if they cannot hold a user's data, and
+// otherwise moves them aside or refuses. Files that were there before, such as the user's mounts and links, stay.
+
 // initFile records whether the first initialisation has finished.
 const initFile = "initdone"
 
+// initMark is the content of initFile.
 type initMark struct {
 	State    string           `json:"state"`
-	Left     string           `json:"left,omitempty"` // controlChecksum after an initialisation that has failed
-	Restore  bool             `json:"restore,omitempty"`
+	Left     string           `json:"left,omitempty"`    // controlChecksum after an initialisation that has failed
+	Restore  bool             `json:"restore,omitempty"` // the data comes from a backup, and not from initdb
 	SystemID cluster.SystemID `json:"system_id,omitempty"`
 
 	Own     []string `json:"own,omitempty"`     // the node's files from before a restore

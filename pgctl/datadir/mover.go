@@ -16,6 +16,13 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// To replace a database by renaming the data directory is not possible in a container: the directory may be a mount
+// point, and may have further mounts inside. So the database moves entry by entry, and around the mounts. Of those
+// there are two kinds. A "storage mount", such as a disk for pg_wal, stays in place while its content moves. Any other
+// is the user's, and is left alone.
+//
+// isData selects the entries that make up the database, and isOwn all others, such as the configuration (entries.go).
+
 // mover moves entries into and out of the data directory. No mount ever moves: a renamed directory would take its
 // mounts along, and the next container would have them at the old path again. Whatever it does may be interrupted and
 // repeated.
@@ -23,7 +30,7 @@ import (
 // Names are relative to the data directory.
 type mover struct {
 	root    string
-	mounts  []string
+	mounts  []string // the mount points below root
 	rename  func(from, to string) error
 	changed map[string]bool // directories that are not synced yet
 }
@@ -162,6 +169,7 @@ func (m *mover) mergeOwnFiles(from string, replaces conflictFunc) error {
 	return errors.Join(err, m.sync())
 }
 
+// mergeEntry is mergeOwnFiles for one entry. What it does not move stays in from.
 func (m *mover) mergeEntry(from, name string, replaces conflictFunc) error {
 	source, target := filepath.Join(from, name), m.path(name)
 	existing, err := os.Lstat(target)
@@ -259,6 +267,8 @@ func (m *mover) mkdir(dir string) error {
 	return durable.Mkdir(dir, mode)
 }
 
+// sync makes the moves and deletions so far durable. It is deferred to the end of an operation, so that each directory
+// is fsynced only once.
 func (m *mover) sync() (err error) {
 	for dir := range m.changed {
 		err = errors.Join(err, durable.SyncDir(dir))

@@ -26,7 +26,8 @@ func Stopping(dataDir string, pid int) bool {
 	return state == "stopping"
 }
 
-// readPIDFile reads postmaster.pid. The state is empty if the file is incomplete or belongs to another server.
+// readPIDFile reads postmaster.pid, which has the PID in line 1, the port in line 4, the socket directory in line 5 and
+// the state in line 8. The state is empty if the file is incomplete or belongs to another server.
 func readPIDFile(dataDir string, pid int) (lines []string, state string) {
 	text, _ := os.ReadFile(filepath.Join(dataDir, "postmaster.pid"))
 	lines = strings.Split(string(text), "\n")

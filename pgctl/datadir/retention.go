@@ -11,6 +11,12 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// A clone moves the old database into a directory beside the data directory. That may have rows which no other node
+// has, and the clone has yet to prove that it works. So nothing is deleted until the clone streams from its upstream,
+// and even then the newest Options.KeepOld of these "replaced" directories stay (PROTOCOL 8.5).
+//
+// Until then they are listed in the plan, which is the journal of the clone (plan.go).
+
 // keptFile lists the replaced data directories that are kept for operators, newest first. Only directories in this list
 // or in the plan are ever removed, never one that an operator has moved aside.
 const keptFile = "kept.json"
@@ -22,7 +28,7 @@ func (d *Dir) ConfirmStreaming() error {
 	if err != nil || plan.Step != StepSwapped {
 		return err
 	}
-	if plan.Apart {
+	if plan.Apart { // an upgrade or a restore, whose old data is either the rollback copy or deleted at once
 		return d.swapAlternate(plan)
 	}
 	n := d.opt.KeepOld

@@ -11,8 +11,11 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// pg_rewind makes its whole target match the source, and writes files in place. So its target is a directory that
-// contains only the database.
+// pg_rewind makes its whole target match the source, and writes files in place. Run on the data directory, it would
+// overwrite or delete this node's configuration, keys and mounted files. So its target is a subdirectory that contains
+// only the database, which BeginRewind moves there and EndRewind moves back (PROTOCOL 8.10.a).
+//
+// No server may start in between. The caller ensures that across a crash, by setting Garbage in the plan, its journal.
 
 // CheckRewind returns an error if pg_rewind would still reach a mount. It changes nothing.
 func (d *Dir) CheckRewind() error {
@@ -67,6 +70,8 @@ func (d *Dir) EndRewind(done bool) error {
 		return nil
 	}
 	m, err := d.mover()
+	// The copy of PG_VERSION and the link to the WAL only stood in for originals that never moved, and must not replace
+	// them.
 	if err == nil {
 		err = durable.Remove(filepath.Join(target, versionFile))
 	}

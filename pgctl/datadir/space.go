@@ -18,6 +18,12 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// Postgres panics when it cannot write WAL, and a node on a full disk cannot even be promoted or cloned. This file
+// measures the free space, from which package cluster decides what to do, and keeps two files that only reserve space:
+//
+//   - The "ballast" is deleted before a promotion, to make room for the first segment of the next timeline.
+//   - The much smaller "spare" is deleted before a clone, to make room for its journal.
+
 // ballastFile is the reserve that a promotion on a full disk deletes (PROTOCOL 5.6.a).
 func (d *Dir) ballastFile() string { return d.stateFile("ballast") }
 
@@ -53,6 +59,7 @@ func (d *Dir) space() (s cluster.Space, err error) {
 	if err != nil {
 		return s, err
 	}
+	// The state directory is on the data's volume, so another device means that the WAL has a volume of its own.
 	s.Apart = of.Sys().(*syscall.Stat_t).Dev != ours.Sys().(*syscall.Stat_t).Dev
 	if s.Apart {
 		if vol, err = readFileSystem(d.opt.Path); err != nil {
@@ -62,6 +69,8 @@ func (d *Dir) space() (s cluster.Space, err error) {
 		s = s.WithInodes(vol.Inodes)
 	}
 	s = d.withTablespaces(s, ours)
+	// The size of the data tells whether a clone fits beside it. It is costly to measure, so only where that is in
+	// doubt.
 	if dev := s.DataDevice(); dev.Total+cluster.CloneReserve > 2*dev.Free { // otherwise a copy of the whole volume would fit
 		s.DataBytes = d.recentSize()
 	}

@@ -13,6 +13,11 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// A major upgrade runs pg_upgrade --link, which builds a second data directory from hard links to the relation files.
+// This file has what the old directory needs around that. Hard links cannot cross mounts, some extensions keep data
+// where pg_upgrade does not look, and postgresql.auto.conf is renamed for the duration, so that its settings do not
+// reach the temporary servers.
+
 // LinkExtensionData links the extensions' own directories into an upgraded data directory. pg_upgrade ignores them.
 func (d *Dir) LinkExtensionData(upgraded string) error {
 	m, err := d.mover()

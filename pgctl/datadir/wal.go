@@ -12,6 +12,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// An election assigns each new primary its timeline, and compares the nodes by their "position", the end of their WAL
+// on disk. Postgres, however, follows whatever it finds in pg_wal. These methods read that directory, and put it in
+// order before a node follows a timeline or is promoted. Package wal does the work; they add the paths and what the
+// control file says.
+//
+// WAL is "foreign" if its timeline is no part of the cluster's history, as after a promotion by hand. A "stub" is a
+// history file for a timeline number that was skipped: recovery counts upward, and would stop at the first missing
+// file.
+
 // HighestTimeline is the highest timeline that the control file or any file in pg_wal names.
 func (d *Dir) HighestTimeline() (cluster.Timeline, error) {
 	c, err := wal.ReadControl(d.opt.Path)

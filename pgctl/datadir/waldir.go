@@ -15,6 +15,13 @@ import (
 
 // A database that replaces this node's gets its WAL into Options.WALDir, as initdb's does. Each pg_wal is complete at every
 // moment: it is copied, and then exchanged with a link or for one (PROTOCOL 8.10.e).
+//
+// A clone arrives with its WAL inside, while WALDir may still hold that of the replaced database, which is in plan.Old:
+//
+//  1. Claim WALDir with a file that names this node. Only a claimed directory is ever cleared.
+//  2. Copy the old WAL into the replaced database, and exchange that copy for its link.
+//  3. Clear WALDir, copy the clone's WAL there, and exchange the clone's pg_wal for a link.
+//  4. Remove the claim, and what the exchanges have left.
 
 // walClaimFile is in WALDir while its content changes, and names the node. Nodes may wrongly share that directory.
 const walClaimFile = "pgquorum.moving"
@@ -26,6 +33,7 @@ func (d *Dir) moveWALOut(m *mover, plan Plan) error {
 		return nil
 	}
 	err := d.copyAndLinkWAL(plan)
+	// If neither database uses WALDir, it holds only what a failed copy has left.
 	if d.claimsWALDir() && !d.linksToWALDir(d.opt.Path) && !d.linksToWALDir(plan.Old) {
 		err = errors.Join(err, d.clearWALDir())
 	}
@@ -74,6 +82,8 @@ func (d *Dir) releaseWALDir(plan Plan) error {
 	return exchangeWAL(plan.Old)
 }
 
+// exchangeWAL swaps the entries pg_wal and otherWAL in one atomic step, so that no crash leaves a database without its
+// WAL.
 func exchangeWAL(dataDir string) error {
 	if err := unix.Renameat2(unix.AT_FDCWD, filepath.Join(dataDir, otherWAL), unix.AT_FDCWD, filepath.Join(dataDir, walDir), unix.RENAME_EXCHANGE); err != nil {
 		return fmt.Errorf("replace pg_wal in %s: %w", dataDir, err)
