@@ -16,6 +16,18 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
+// A promoted server accepts writes at once, but clients must wait until the cluster can keep their commits. Postgres
+// has no switch for that, so the "gate" is one: a pg_hba.conf that rejects every role but ours (PROTOCOL 1.10).
+//
+// A reload is asynchronous, and does not affect existing sessions. So the order of Close matters:
+//
+//  1. Put the closed file in place, and send SIGHUP.
+//  2. "Probe", that is begin a login, until one is rejected. Every backend that is forked later has the closed rules.
+//  3. List the postmaster's children, which must include all older sessions, and send those SIGTERM.
+//
+// A "spare" is an idle session that a gateway has opened in advance. It may stay, because the gateway does not use it
+// yet.
+
 const (
 	probeInterval = 200 * time.Microsecond
 	// A probe that times out starts over. Under CPU saturation a short timeout would never see an answer.
@@ -109,6 +121,8 @@ func (g *Gate) Close(ctx context.Context, postmaster int, closed []byte) (*procf
 		return !open, nil
 	}
 	err := g.probeUntil(probing, closes)
+	// Only a standby's short time limit needs handling. If it has answered, the reload is merely late, and probing goes
+	// on. If not, logins are blocked, and all that can be shown is that the postmaster has handled the signal.
 	switch {
 	case !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil:
 	case open:
@@ -133,6 +147,7 @@ func (g *Gate) Open(ctx context.Context, postmaster int, open []byte) error {
 	if err := g.Swap(postmaster, open); err != nil {
 		return err
 	}
+	// A postmaster that cannot parse the file keeps its former rules. So a rejection after the reload is final.
 	reloaded := false
 	if err := g.probeUntil(ctx, func(a probeResponse) (bool, error) {
 		switch {
@@ -150,7 +165,8 @@ func (g *Gate) Open(ctx context.Context, postmaster int, open []byte) error {
 }
 
 // Confirm returns nil if the postmaster has loaded the file that has the VersionLine of these rules, and ErrNotLoaded if
-// it has another even after a reload.
+// it has another even after a reload. That line alone asks the probe for a cleartext password, in a database that is
+// named after the checksum of the rules.
 func (g *Gate) Confirm(ctx context.Context, postmaster int, rules string) error {
 	for reloaded := false; ; reloaded = true {
 		switch a, err := g.probeDatabase(ctx, versionName(rules)); {

@@ -17,6 +17,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/clientauth"
 )
 
+// Postgres does not tell which pg_hba.conf its postmaster has in memory. A "probe" finds out: it begins a login, and
+// hangs up at the first answer. A rejection shows that the gate, the file that keeps clients out, is closed. A request
+// for a password shows that it is open, and the method of that request can show which version of the rules is in force
+// (PROTOCOL 1.10.b).
+
 // probeResponse is the server's first response to a startup packet.
 type probeResponse struct {
 	kind    byte                   // 'R': an authentication request; 'E': an error

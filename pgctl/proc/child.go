@@ -55,11 +55,12 @@ type Child struct {
 	pid     int
 	name    string
 	process *os.Process
-	group   bool
+	group   bool // it leads a process group
 	ended   chan struct{}
 	done    chan struct{}
 	exit    Exit // valid once done is closed
 
+	// mu is held while the process is reaped or signalled, so that no signal goes to a PID that has been reused.
 	mu     sync.Mutex
 	reaped bool
 }

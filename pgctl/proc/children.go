@@ -18,6 +18,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// PID 1 of a container inherits every orphan and must reap it, but a wait for any child would also take the exit status
+// of those that this program has started itself. So all processes are started here. Each is registered under the same
+// mutex as its fork, and has a goroutine that waits for it. The reaper (reaper.go) takes only unregistered ones.
+//
+// A node that may no longer be the primary kills or suspends all its processes (kill.go, suspend.go). That takes no
+// lock, so a fork checks afterwards whether it has overlapped with either.
+
 // ErrKilled is returned by Start when KillAll ran at the same time. The new process was killed too.
 var ErrKilled = errors.New("proc: everything was killed meanwhile")
 
@@ -88,16 +95,16 @@ type Children struct {
 
 	suspended atomic.Bool // see SuspendAll
 
-	ordinary, urgent spawner
+	ordinary, urgent spawner // the threads that fork, with and without Options.Nice
 
 	wake chan struct{} // reap orphans now
 	stop chan struct{}
 	done chan struct{}
 	once sync.Once
 
-	mu     sync.Mutex // {fork, register} and {find orphans, reap them} exclude each other
-	own    map[int]*Child
-	aside  map[int]bool // of own
+	mu     sync.Mutex     // {fork, register} and {find orphans, reap them} exclude each other
+	own    map[int]*Child // by PID: started here, and not reaped yet
+	aside  map[int]bool   // of own
 	closed bool
 }
 
@@ -222,7 +229,7 @@ func (c *Children) fork(path, name string, spec Spec, pipes *pipes) (child *Chil
 		c.suspendNew(p)
 	}
 	c.started.Add(1)
-	if c.gen.Load() != gen {
+	if c.gen.Load() != gen { // a KillAll may have come just before the fork, and missed this process
 		_ = p.Kill()
 		go c.wait(child, nil)
 		return nil, ErrKilled

@@ -16,6 +16,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
+// A primary that is being replaced must be certain that it commits nothing more; that is its "fence". To kill the
+// postmaster is not enough, because backends outlive it and go on committing. So every process is killed
+// (PROTOCOL 4.5.b).
+//
+// kill(-1, SIGKILL) does that in one step, which no fork escapes. But it is safe only in the container's own PID
+// namespace: in a shared one it would hit unrelated processes. There, our descendants are killed one by one instead.
+
 // initialPidNamespace is the fixed name of the host's PID namespace (PROC_PID_INIT_INO).
 const initialPidNamespace = "pid:[4026531836]"
 

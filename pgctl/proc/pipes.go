@@ -16,12 +16,12 @@ import (
 // goroutine copies the data.
 type pipes struct {
 	childFiles [3]*os.File
-	childEnds  []*os.File // our copies of their ends
-	inputEnd   *os.File   // our end; nil: there is no pipe
-	outputEnds []*os.File // likewise
-	keepOpen   bool       // the outputs, for as long as any process has them
-	copies     []func()
-	wg         sync.WaitGroup
+	childEnds  []*os.File     // our copies of their ends
+	inputEnd   *os.File       // our end; nil: there is no pipe
+	outputEnds []*os.File     // likewise
+	keepOpen   bool           // the outputs, for as long as any process has them
+	copies     []func()       // each starts the goroutine of a pipe, once the child runs
+	wg         sync.WaitGroup // of the goroutines for the outputs
 }
 
 func openPipes(spec Spec) (p *pipes, err error) {

@@ -15,6 +15,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
+// The reaper waits for the orphans that this process inherits, which would otherwise remain as zombies. It must not
+// take the exit status of a child that Start has registered in Children.own, for which another goroutine waits. So it
+// never reaps "any child": it first learns a zombie's PID, and reaps exactly that one. Children.mu keeps it from seeing
+// a child that is not registered yet.
+
 // wakeReaper makes the reaper scan for orphans now.
 func (c *Children) wakeReaper() {
 	select {

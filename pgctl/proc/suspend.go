@@ -12,6 +12,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
+// A primary may serve only while it has a lease, the voters' permission for a limited time. When that runs out,
+// Postgres is stopped with SIGSTOP instead of being killed, so that it can go on with all its sessions if the lease is
+// renewed (PROTOCOL 4.5).
+//
+// In the container's own PID namespace, one signal stops every process. Elsewhere that would hit unrelated ones, so our
+// descendants are stopped one by one.
+
 // SuspendAll stops every process that KillAll would kill, except the given one and those that SuspendNamespace spares.
 // Until EndSuspension, a new child is stopped too, unless it is started with Aside.
 func (c *Children) SuspendAll(except int) error {

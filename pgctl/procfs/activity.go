@@ -4,9 +4,12 @@ package procfs
 
 import "strings"
 
+// A shutdown with a large checkpoint may take minutes, so a fixed timeout cannot tell a slow one from one that is
+// stuck. The postmaster's children in /proc can: they keep exiting, or the checkpointer keeps working.
+
 // ShutdownWatch tells whether a postmaster's shutdown, or the checkpoint before it, advances. Its zero value is ready.
 type ShutdownWatch struct {
-	fewest  int    // children at any look; zero: there was no look yet
+	fewest  int    // children at any look, plus one; zero: there was no look yet
 	cpuTime uint64 // of the checkpointer
 }
 

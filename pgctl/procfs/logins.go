@@ -7,6 +7,10 @@ import (
 	"time"
 )
 
+// The replication role must not log in through a gateway, whose address pg_hba.conf may not tell from a member's. A
+// gateway that relays an encrypted connection cannot see the role, so it asks the node before it passes on the server's
+// answer. The node looks at the process titles of the backends (PROTOCOL 12.1.d).
+
 // pidReuse is less than the kernel needs to give a PID out again.
 const pidReuse = time.Second
 
@@ -15,12 +19,12 @@ const pidReuse = time.Second
 type LoginWatch struct {
 	reader *Reader
 	seen   map[int]*watched
-	listed time.Time
+	listed time.Time // when the last listing of /proc began
 }
 
 type watched struct {
 	Process
-	cleared bool
+	cleared bool // its title is final and does not name the role, or it has logged in
 }
 
 // Pending returns the children that name the role and were not cleared, and those that may yet name it.
@@ -62,6 +66,7 @@ func (w *LoginWatch) refresh() error {
 	if err := w.reader.list(); err != nil {
 		return err
 	}
+	// After a pause, a known PID may belong to another process. Their start times tell them apart.
 	stale := time.Since(w.listed) > pidReuse
 	seen := make(map[int]*watched, len(w.reader.pids))
 	for _, pid := range w.reader.pids {

@@ -11,6 +11,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// To cut off sessions or WAL receivers, a node must find all of them, even if Postgres answers no query. So it reads
+// /proc, where a child's "title", the command line that ps shows, tells what it is.
+//
+// No process may be missed, so all of /proc is scanned: the kernel's "children" file may omit one while its siblings
+// exit. That happens during a failover, with perhaps thousands of backends, hence the raw system calls and reused
+// buffers. A PID may be reused, so a process is identified by its PID and start time.
+
 // ticksPerSecond is the unit of start times in /proc: USER_HZ, 100 on every Linux that runs Postgres.
 const ticksPerSecond = 100
 
@@ -116,6 +123,7 @@ func (r *Reader) list() error {
 		if n == 0 {
 			return nil
 		}
+		// A linux_dirent64 has its length at byte 16, and its name from byte 19 on.
 		for b := r.dirs[:n]; len(b) > 19; {
 			size := int(b[16]) | int(b[17])<<8
 			if size < 20 || size > len(b) {
@@ -272,7 +280,7 @@ func (r *Reader) Signal(p Process, sig unix.Signal) error {
 		err = unix.Kill(p.PID, sig)
 	default:
 		defer func() { _ = unix.Close(fd) }()
-		if !r.Alive(p) {
+		if !r.Alive(p) { // if p still lives after the pidfd was opened, that refers to p
 			return nil
 		}
 		err = unix.PidfdSendSignal(fd, sig, nil, 0)

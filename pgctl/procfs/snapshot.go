@@ -9,6 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// During a failover, a node lists and signals the postmaster's children while clients wait, and there may be thousands.
+// A snapshot makes repeated listings cheap. It also opens a pidfd for each child, through which a signal reaches that
+// process or none, without another look at /proc. A "title" is the command line that ps shows, by which Postgres tells
+// what a child is.
+
 // maxPidfds bounds a snapshot's pidfds. Further children are signalled by PID, after checking it again.
 const maxPidfds = 2048
 

@@ -14,6 +14,12 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
+// A failover relies on having ended every session, or every WAL receiver, that was started before some moment. They are
+// found in /proc by their "title", the command line that ps shows, which works even if Postgres answers no query.
+//
+// A child that has just been forked has no title yet, or only a part of one, and may still become such a process. So it
+// stays a target until its title is "settled", that is known to be complete, and shows that it is something else.
+
 const (
 	pollInterval = 500 * time.Microsecond
 	// A backend blocked on sending its FATAL message to a full socket needs another SIGTERM.
@@ -86,6 +92,7 @@ func (e *Terminator) Add() error {
 		}
 		settled := TitleComplete(c.Title) || e.snapshot.reader.TitleSettled(&c)
 		wanted := e.wanted(c.Title)
+		// A child that started after the call began has seen whatever the caller changed before it.
 		if (settled && !wanted) || c.Dead() || c.Start > begin || e.has(c) {
 			continue
 		}
@@ -108,7 +115,7 @@ func (e *Terminator) WaitExited(ctx context.Context) error {
 	return e.waitUntil(ctx, func(target) bool { return false })
 }
 
-// waitUntil polls until every remaining target satisfies fine.
+// waitUntil polls until every remaining target satisfies done.
 func (e *Terminator) waitUntil(ctx context.Context, done func(target) bool) error {
 	for pace := poll.Begin(pollInterval); ; {
 		if err := e.step(); err != nil {

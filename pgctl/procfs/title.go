@@ -7,6 +7,15 @@ import (
 	"strings"
 )
 
+// Each child of the postmaster shows what it is in its "title", the command line that ps prints:
+//
+//	postgres: CLUSTER_NAME: walreceiver streaming 0/3000148
+//	postgres: CLUSTER_NAME: ROLE DATABASE 10.0.0.7(41234) idle
+//
+// A failover decides by the title which processes to terminate. Users choose the names of roles and databases, so a
+// session could try to pass for one of Postgres' own processes. It cannot hide the client's address, so that is looked
+// for first.
+
 // Kind is what a child of the postmaster is.
 type Kind int
 
@@ -17,7 +26,7 @@ const (
 	KindAuxiliary
 	// KindReceiver is a WAL receiver.
 	KindReceiver
-	// KindSlotSync is the slot sync worker of 17 and later; it uses the upstream file too.
+	// KindSlotSync is the slot sync worker of 17 and later; like a WAL receiver, it connects to the upstream server.
 	KindSlotSync
 	// KindParallel is a parallel worker; it exits with its leader.
 	KindParallel

@@ -21,6 +21,17 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// An election assigns the next primary its timeline, because two promotions from one parent would otherwise choose the
+// same number. It also names the position at which that timeline must begin. Postgres takes neither as a parameter, so
+// Promote:
+//
+//  1. writes "stubs", history files for all numbers below the assigned one, which is then the first that is free;
+//  2. signals the promotion, and waits for the end of recovery;
+//  3. verifies the timeline and the switch point (PROTOCOL 5.6.b, 5.6.c).
+//
+// Clients are kept out meanwhile by the "gate", a pg_hba.conf that rejects them, so a wrong result has no commits of
+// theirs.
+
 const pollInterval = time.Millisecond
 
 // ErrTimelineTaken means that pg_wal already has a history file of the wanted timeline. Nothing has been changed.
@@ -78,6 +89,7 @@ func Promote(ctx context.Context, p Params) (Result, error) {
 	if err := wal.WriteStubs(dir, p.Elected.Timeline, p.Timeline); err != nil {
 		return res, fmt.Errorf("promote to timeline %d: %w", p.Timeline, err)
 	}
+	// With archiving on, Postgres would rename the old timeline's last segment to .partial (PROTOCOL 12.13.c).
 	_ = walarchive.PreventPartialRename(p.PGDATA, p.Elected) // a failure must not block the promotion
 	// This is what pg_ctl promote does, without the start of a program and its slow polling.
 	if err := os.WriteFile(filepath.Join(p.PGDATA, "promote"), nil, 0o600); err != nil {

@@ -7,6 +7,10 @@ import (
 	"strings"
 )
 
+// A standby's WAL receiver connects through libpq, which takes defaults from the postmaster's environment. Only
+// pgquorum's service file may decide where it connects, or a node could go on streaming from a primary that it has
+// promised to leave. So the user's variables for libpq are removed (PROTOCOL 1.8).
+
 // titleSpace is how many bytes of environment a postmaster needs at least. Postgres writes process titles over its
 // arguments and environment. If a title is cut off before its host, a session could look like an auxiliary process.
 const titleSpace = 1024
@@ -34,6 +38,7 @@ func Env(env []string, serviceFile string) []string {
 	return out
 }
 
+// titlePad is a variable that only takes up space; see titleSpace.
 const titlePad = "PGQUORUM_TITLE_SPACE"
 
 // Settings are the settings that a postmaster would have read from the variables that Env removes.

@@ -14,6 +14,14 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
+// Before a standby reports the end of its WAL in an election, it must be unable to acknowledge another commit to the
+// old primary. That is its "fence" (PROTOCOL 5.2.b). The WAL receiver finds its upstream server in a libpq service
+// file, so the steps are:
+//
+//  1. "Park" that file: make it name a local socket that never answers. Any later receiver gets nowhere.
+//  2. Terminate the receivers that may have read the former file, and wait for their exit. A signal is not enough,
+//     because a receiver that is inside an fsync still acknowledges that flush.
+
 // ErrReceiverAlive means that an earlier WAL receiver, or a process that may be one, has not exited. It may still
 // acknowledge commits, and the position is unknown.
 var ErrReceiverAlive = errors.New("wal receiver has not exited")
@@ -48,8 +56,8 @@ func connectsUpstream(title string) bool {
 
 // Set points a parked node at an upstream. It renames the new file into place, closes the parked connections, and
 // reloads Postgres, unless that is crowded. It also terminates the slot sync worker, which would stay
-// connected to the old upstream. The caller has made the checks of 5.5.c, and its promise is durable. postmaster is 0
-// if Postgres is not running.
+// connected to the old upstream. The caller has checked that this node's WAL is a prefix of the upstream's (5.5.c), and
+// has durably promised never to follow an earlier primary again. postmaster is 0 if Postgres is not running.
 func Set(file *File, postmaster int, o Target) error {
 	if err := file.setTarget(o); err != nil {
 		return err

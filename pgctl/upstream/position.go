@@ -16,6 +16,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// An election compares the standbys by the end of their WAL, so a node that reports too much or too little can lose
+// commits. Postgres has no function for that end: pg_last_wal_receive_lsn() has no timeline, and received_tli advances
+// before any byte has arrived. So the records are read from the files, after the "fence", which has ended the WAL
+// receiver and lets no other connect.
+
 // QueryFunc runs a statement with the local Postgres and returns its rows; NULL is "".
 type QueryFunc func(ctx context.Context, sql string) ([][]string, error)
 

@@ -16,6 +16,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// A node must be able to change or cut off its upstream server at any moment. A change of primary_conninfo would need
+// the startup process, which may be stuck in replay. So that setting only names a service, and the "upstream file" is
+// the libpq service file that defines it, which libpq reads at each connection attempt (PROTOCOL 1.8).
+//
+// The file either names an upstream, or is "parked": it names a local socket that never answers. A "fence" parks it,
+// and then ends the WAL receivers that may have read it before (fence.go).
+
 // ErrNotParked means that the file is not parked and so cannot get an upstream. It is always parked in between (1.8),
 // because the WAL receivers of the old upstream must have exited before there is a new one.
 var ErrNotParked = errors.New("upstream file is not parked")
@@ -48,7 +55,7 @@ type File struct {
 	opt FileOptions
 
 	mu     sync.Mutex
-	parked bool
+	parked bool    // the parked form is known to be in place
 	last   *string // the user's groups, as they could last be read
 
 	target   *Target // nil: the file is parked, or should be
