@@ -22,6 +22,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 )
 
+// This is a client of the replication protocol's BASE_BACKUP command, for this node's own server. Unlike pg_basebackup,
+// it writes no files: it hands each tar archive to a Sink as it arrives, so a backup needs no disk space. A Sink gets
+// further information by implementing the optional interfaces below.
+
 // Server is how to connect to this node's Postgres.
 type Server struct {
 	Dir      string // of its unix socket
@@ -134,10 +138,10 @@ func streamBackup(ctx context.Context, conn *pgconn.PgConn, withWAL bool, to Sin
 // and a row with the end LSN.
 type responseReader struct {
 	to        Sink
-	results   int
-	estimate  int64
-	positions []cluster.Position
-	file      io.WriteCloser
+	results   int                // the result sets that have begun
+	estimate  int64              // in bytes, of the tablespaces so far
+	positions []cluster.Position // the start, and then the end
+	file      io.WriteCloser     // the archive or manifest that is being received; nil: none
 }
 
 func (r *responseReader) handleMessage(m pgproto3.BackendMessage) (done bool, err error) {
@@ -194,7 +198,8 @@ func parsePosition(row [][]byte) (p cluster.Position, err error) {
 	return p, err
 }
 
-// handleCopyData handles one CopyData message, whose first byte is its type.
+// handleCopyData handles one CopyData message, whose first byte is its type: 'n' begins an archive, 'm' the manifest,
+// 'd' has their data, and 'p' reports progress.
 func (r *responseReader) handleCopyData(b []byte) error {
 	if len(b) == 0 {
 		return errors.New("empty CopyData message")

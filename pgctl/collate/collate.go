@@ -16,6 +16,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// If this image's collation library sorts differently from the one that built a database, its indexes on text are
+// corrupt, and Postgres only warns. So before a cluster takes over existing data, it compares the recorded versions
+// with the image's.
+//
+// Only a server can do that, but the data must stay unchanged. So a single-user server runs on a copy of the shared
+// catalogs and of one template database.
+
 // Run runs the image's postgres with arguments and standard input, and returns its output.
 type Run func(args []string, input string) (string, error)
 
@@ -24,6 +31,7 @@ type Run func(args []string, input string) (string, error)
 const TwinSQL = `(SELECT min(t.oid) FROM pg_collation t WHERE t.collnamespace = 'pg_catalog'::regnamespace AND t.collprovider = 'c' ` +
 	`AND t.collversion IS NOT NULL AND t.collcollate !~* '^c[.]' AND lower(replace(t.collcollate, '-', '')) = lower(replace(d.datcollate, '-', '')))`
 
+// begin and end enclose each row of the result, among whatever else a single-user server prints.
 const begin, end = "pgquorum_begin ", " pgquorum_end"
 
 // probe is a small database that is copied and opened, and a query for name, recorded and actual version of all.
@@ -80,7 +88,7 @@ func Mismatches(data, work string, run Run) (differ string, err error) {
 			found = append(found, text)
 		}
 	}
-	if len(parts) == len(found) {
+	if len(parts) == len(found) { // the query adds an empty row, so that a failure cannot pass for "no mismatch"
 		return "", fmt.Errorf("compare collations: postgres does not answer: %q", out)
 	}
 	slices.Sort(found)

@@ -12,6 +12,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A rewind or a clone discards what a node wrote after the "fork", the LSN at which the cluster's timeline left its
+// own. Operators need to know whether that included commits, and in which tables (PROTOCOL 8.8).
+//
+// Counter finds that out from the output of pg_waldump. It collects each transaction's row changes, and adds them to
+// the totals when it sees a commit after the fork. It also keeps the XIDs and block numbers, by which script.go finds
+// the rows themselves.
+
 // Memory limits: a rewind must not starve the server.
 const (
 	maxTables = 20    // that a summary names
@@ -36,10 +43,10 @@ type Counter struct {
 
 	fork         cluster.LSN
 	open         map[uint32]map[relation]*changes // by transaction
-	tables       map[relation]*changes
-	ids          []uint32
+	tables       map[relation]*changes            // of those that have committed
+	ids          []uint32                         // their XIDs, with those of subtransactions
 	transactions int
-	first, last  string
+	first, last  string // the times of their commits, as pg_waldump prints them
 }
 
 // NewCounter begins at a fork.
@@ -165,7 +172,7 @@ func (c *Counter) addCommit(lsn cluster.LSN, desc string, ids []uint32) {
 func (c *Counter) Databases() []uint32 {
 	sums := map[uint32]int{}
 	for r, n := range c.tables {
-		if r.db != 0 {
+		if r.db != 0 { // zero is for the shared catalogs
 			sums[r.db] += n.sum()
 		}
 	}

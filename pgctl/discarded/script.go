@@ -16,6 +16,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// A rewind or a clone is about to discard commits that the cluster went on without. The WAL identifies their tables
+// only by file number, and only the old data directory still has the names and the rows. So they are exported first
+// (PROTOCOL 8.8):
+//
+//  1. A Counter has collected the changed tables, blocks and XIDs from the WAL (count.go).
+//  2. The caller runs DatabaseNamesSQL, and then Script in each changed database, in a single-user server. Both write
+//     files.
+//  3. ReadTables turns those files into a Summary, and one CSV file for each table.
+
 // The files that a single-user server writes for us. They are deleted when they are read.
 const (
 	databasesFile = "databases.json"
@@ -96,13 +105,14 @@ func (c *Counter) Script(db uint32, dir string, until time.Time) string {
 		path := filepath.Join(dir, r.file())
 		fmt.Fprintf(&b, "BEGIN\n"+viewSQL+"\n", r.space, r.node, strings.Join(blocks, ","), strings.Join(ids, ","), until.Unix())
 		fmt.Fprintf(&b, "COPY (SELECT * FROM pgquorum_discarded.t) TO %s WITH (FORMAT csv, HEADER)\n", conf.QuoteLiteral(path))
+		// The count is written last, so its file shows that the CSV file is complete.
 		fmt.Fprintf(&b, "COPY (SELECT count(*) FROM pgquorum_discarded.t) TO %s\nROLLBACK\n", conf.QuoteLiteral(path+".rows"))
 	}
 	return b.String()
 }
 
 // viewSQL creates the materialized view of a table's rows. It probes every possible ctid of the blocks that the WAL
-// names. System catalogs and TOAST tables are skipped.
+// names, of which an 8 kB page has at most 291. System catalogs and TOAST tables are skipped.
 //
 // The owner's functions could replace the view, or add an index or statistics to it, whose expressions the superuser's
 // COPY would run. The statement fails in that case.

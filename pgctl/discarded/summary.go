@@ -15,6 +15,10 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// When a node has WAL that the cluster went on without, a rewind or a clone discards the commits in it. A Summary tells
+// operators what those were. It is stored beside the saved WAL and rows, so that it outlives a restart. An epoch is the
+// reign of one primary.
+
 // Fork is where a node's history diverges from the cluster's.
 type Fork struct {
 	LSN   cluster.LSN   // 0: not known, and nothing is kept

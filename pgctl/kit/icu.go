@@ -9,7 +9,9 @@ import (
 )
 
 // Debian has ICU's collations in libicudata. On Alpine that library is empty, and they are in a file such as
-// /usr/share/icu/74.2/icudt74l.dat, which an image with a newer ICU lacks.
+// /usr/share/icu/74.2/icudt74l.dat, which an image with a newer ICU lacks. So a kit, the copy of an image's Postgres
+// that a newer image runs, includes that file. The "fallback" directory has links to the files of the kit that the
+// running image lacks.
 
 // icuDataOf returns that file, if the library is such a libicudata.
 func icuDataOf(library string) []string {

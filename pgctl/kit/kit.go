@@ -20,6 +20,12 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// When a user changes the image to a newer major version, the data needs binaries that the container no longer has. So
+// each node saves a "kit" on its volume beforehand: a copy of the image's Postgres programs, extensions and libraries.
+// The newer image runs the old data from there until it is upgraded (PROTOCOL 20.1, 20.2).
+//
+// This file finds a kit, and installs one atomically. A kit counts only if it has its manifest.
+
 // Dir is where the kits are in the state directory: Dir/17/NAME is complete, and Dir/new is being written.
 const Dir = "kit"
 

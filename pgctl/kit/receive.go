@@ -15,6 +15,10 @@ import (
 	"strings"
 )
 
+// A "kit" is a copy of an older image's Postgres binaries on a node's volume, with which a newer image runs data that
+// is not upgraded yet. A node with an empty volume has none, and could not start what it clones. So it first reads the
+// kit of its source, through an SQL session of the replication role (PROTOCOL 20.2).
+
 // Link is the path at which other nodes read our kits. The replication role can read only inside the data directory,
 // and both pg_basebackup and pg_rewind exclude pg_stat_tmp.
 const Link = "pg_stat_tmp/pgquorum_kit"
@@ -40,7 +44,7 @@ func Query(major int) string {
 func Receive(ctx context.Context, state string, major int, from io.Reader) error {
 	name := ""
 	r := bufio.NewReader(from)
-	const header = 11 + 4 + 4
+	const header = 11 + 4 + 4 // signature, flags, and the length of an extension
 	if _, err := r.Discard(header); err != nil {
 		return fmt.Errorf("receive a kit: %w", err)
 	}
@@ -57,6 +61,8 @@ func Receive(ctx context.Context, state string, major int, from io.Reader) error
 			if err != nil {
 				return err
 			}
+			// The first directory is the kit's name. The path comes from another node, and must not lead out of the
+			// kit.
 			below := strings.TrimPrefix(string(path), Link+"/"+strconv.Itoa(major)+"/")
 			of, file, _ := strings.Cut(below, "/")
 			if !filepath.IsLocal(of) || !filepath.IsLocal(file) {

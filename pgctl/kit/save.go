@@ -22,6 +22,11 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// When a user changes the image to a newer major version, the data needs binaries that the container no longer has. So
+// each node saves a "kit" on its volume beforehand: the image's Postgres programs, modules and shared files, and the
+// libraries that they need (PROTOCOL 20.1). A kit is named after a hash of its list of files, so each image is copied
+// only once.
+
 // tools are the programs that must match the data's major version. Others, such as psql, work with older servers. A newer
 // pg_dump can read such a server, but writes statements that it refuses.
 var tools = []string{"postgres", "initdb", "pg_checksums", "pg_controldata", "pg_ctl", "pg_dump", "pg_resetwal", "pg_rewind", "pg_waldump"}

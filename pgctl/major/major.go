@@ -21,6 +21,17 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// This file runs pg_upgrade --link on one node, and makes the result fit for replication (PROTOCOL 20.5):
+//
+//  1. InitNew creates an empty data directory of the target version.
+//  2. Link runs pg_upgrade, with settings under which nothing else writes. A standby can then reuse its own relation
+//     files.
+//  3. It moves the result to the timeline that the cluster has chosen, and writes "stubs": history files without a real
+//     fork.
+//  4. It starts and stops the server once, so that the control file has settings that standbys accept.
+//
+// A dry run does the same on a base backup in which large tables are empty, after Recover.
+
 // Upgrade is one upgrade. No server may run on either directory, except while InitNew runs.
 type Upgrade struct {
 	OldBin, NewBin string // directories of the programs

@@ -21,6 +21,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// pg_upgrade runs on the primary only, but commits need a second node with the upgraded data, and a clone could take
+// hours. A standby that has replayed the same shutdown checkpoint already has the users' relation files, which
+// pg_upgrade --link only links. So the primary sends just the files that pg_upgrade has written, and the standby links
+// its own in the place of the others (PROTOCOL 20.5).
+
 // checkpointFile is the first entry of the tar stream. It holds the LSN of the old directory's last checkpoint.
 const checkpointFile = "pgquorum.checkpoint"
 

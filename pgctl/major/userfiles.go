@@ -12,6 +12,9 @@ import (
 	"strings"
 )
 
+// pg_upgrade carries over only the database. Without this step, an upgraded data directory would have the configuration
+// that initdb wrote, and would lack the certificates and other files that the user keeps there.
+
 // serverEntries are the entries of a data directory that belong to Postgres. Those that begin with pgquorum_ are ours;
 // the rest are the user's.
 var serverEntries = []string{

@@ -12,6 +12,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// A logical slot exists on one server, so its consumer normally loses its place at a failover. From Postgres 17, a
+// standby can keep a synchronized "copy" of a slot that has the failover option. This file judges which slots would
+// survive, and words the remedy for the others (PROTOCOL 12.9, 12.10). The parameter wanted lists the primary's
+// failover slots, and have the local server's slots.
+
 // Logical is a logical slot as Postgres lists it.
 type Logical struct {
 	Name, Database string
@@ -91,6 +96,7 @@ func NotFailoverReady(wanted []string, have []Logical) (names, why []string) {
 	for _, name := range wanted {
 		i := slices.IndexFunc(have, func(s Logical) bool { return s.Name == name })
 		reason := "its copy here begins when the consumer has confirmed newer changes"
+		// Postgres keeps a copy temporary until it is usable, and a promotion drops a temporary one.
 		if i >= 0 && have[i].Copy && !have[i].Temporary {
 			if have[i].Lost == "" {
 				continue

@@ -4,6 +4,13 @@ package slots
 
 import "github.com/pgquorum/pgquorum/cluster"
 
+// Any node may become the primary, so each keeps a physical slot for every other member (PROTOCOL 12.4). Postgres looks
+// after a slot only while a WAL sender uses it. An inactive one would retain WAL until the disk is full, so Plan:
+//
+//   - advances it to where its member is known to be;
+//   - drops it if it retains too much, at the price that its member may need a clone;
+//   - drops it if it belongs to no member any more. The slots of users are left alone.
+
 // Slot is one physical slot as Postgres lists it.
 type Slot struct {
 	Name    string
@@ -55,7 +62,7 @@ func Plan(have []Slot, members []cluster.SlotTarget, end cluster.LSN, space clus
 			continue
 		}
 		k := cluster.RetainedWAL{Inc: m.Inc, Gone: s == nil || s.Lost}
-		if k.Gone {
+		if k.Gone { // an invalidated slot is of no use, but occupies the name
 			if s != nil {
 				steps = append(steps, Step{Act: Drop, Slot: name})
 			}

@@ -16,6 +16,13 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// A major upgrade or a restore builds a second data directory beside the one in use, and the two must not share the
+// files of a tablespace. Postgres keeps those in a "version directory", PG_<major>_<catalog version>, inside the
+// tablespace's location.
+//
+// So upgraded data can use the same location, if nothing of its version is there yet (PROTOCOL 20.11). Restored data
+// may have the same version, and gets locations of its own, as a clone does.
+
 // anyVersion begins the name of each directory that Postgres creates in a tablespace.
 const anyVersion = "PG_"
 

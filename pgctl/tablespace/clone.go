@@ -15,6 +15,13 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// A clone is built beside the old data, which stays until the clone works. So its tablespaces cannot go where the old
+// ones are, and each gets a directory of its own, BASE.tablespace-OID-N (PROTOCOL 8.7.d). That name also shows that the
+// directory may be deleted.
+//
+// A location that the user has chosen may be shared by mistake. Files there are deleted only if this node has "claimed"
+// it, that is, if its owner file names this node and its incarnation, the random id of its volume (owner.go).
+
 // cloneDirName matches the directories of CreateCloneDir: a base, the tablespace OID and a counter.
 var cloneDirName = regexp.MustCompile(`^(.+)\.tablespace-\d+-\d+$`)
 
@@ -26,7 +33,7 @@ func (k *Manager) CreateCloneDir(oid uint32, source string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	home := source
+	home := source // the location on the clone's source, unless this node has its own
 	for _, l := range links {
 		if l.OID == oid {
 			home = l.Path
@@ -37,7 +44,7 @@ func (k *Manager) CreateCloneDir(oid uint32, source string) (string, error) {
 	}
 	base := filepath.Join(home, "pgquorum")
 	if m := cloneDirName.FindStringSubmatch(home); m != nil {
-		base = m[1]
+		base = m[1] // beside an earlier clone's directory and not inside it, because that is going to be deleted
 	}
 	o, err := readOwner(filepath.Dir(base))
 	if err != nil {
@@ -105,6 +112,8 @@ func (k *Manager) Remove(pgdata string) error {
 	prefix, usedPrefix := versionPrefix(pgdata), versionPrefix(k.opt.DataDir)
 	for _, l := range links {
 		inUse := slices.ContainsFunc(used, func(u Link) bool { return u.Path == l.Path })
+		// A location that the present data uses too is touched only if the two are known to have different major
+		// versions.
 		if inUse && (prefix == usedPrefix || prefix == anyVersion || usedPrefix == anyVersion) {
 			continue
 		}
@@ -115,7 +124,8 @@ func (k *Manager) Remove(pgdata string) error {
 	return nil
 }
 
-// removeVersion ignores the system of a claim, which an upgrade changes.
+// removeVersion deletes one major version's files from a location that is this node's, and with the last of them the
+// directory or its claim. It ignores the system identifier in a claim, which an upgrade changes.
 func (k *Manager) removeVersion(l Link, prefix string) error {
 	copied := cloneDirName.MatchString(l.Path)
 	if o, err := readOwner(l.Path); !copied && (err != nil || prefix == anyVersion || o != k.owner(l, dataDirInfo{system: o.System})) {

@@ -18,6 +18,14 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// CREATE TABLESPACE gives every node the same path. If that is one shared mount, a standby replays into the primary's
+// files and corrupts them, and Postgres does not notice. So each node "claims" its directories with a file that names
+// it (PROTOCOL 8.7.b).
+//
+// A standby that finds another node's claim must stop, while the primary overwrites it. For a tablespace that has just
+// been created, a standby waits a moment before it claims, so that the primary's claim comes first. An incarnation is
+// the random id of a node's volume.
+
 // owner is the content of the small file that says which node uses a tablespace directory. It lies beside the
 // directory that Postgres creates there, so that DROP TABLESPACE and backups do not touch it.
 type owner struct {
@@ -104,7 +112,7 @@ func (k *Manager) Inspect() (Inspection, error) {
 		fresh := before != nil && !before[l]
 		err := k.inspectLink(l, d, links, standby, fresh)
 		if errors.Is(err, errClaimPending) {
-			delete(k.known, l)
+			delete(k.known, l) // so that it is still fresh next time
 			k.claimPending, err = true, nil
 		}
 		if err == nil {
@@ -129,6 +137,8 @@ var errClaimPending = errors.New("the directory is not claimed yet")
 // mustStopError is a reason why a standby must stop.
 type mustStopError struct{ error }
 
+// inspectLink checks one directory, and claims it if it may. fresh means that the link has appeared while this node was
+// watching.
 func (k *Manager) inspectLink(l Link, d dataDirInfo, links []Link, standby, fresh bool) error {
 	if _, err := os.Stat(filepath.Join(l.Path, d.version)); errors.Is(err, fs.ErrNotExist) {
 		return errors.New(missingMessage(l, d))

@@ -16,6 +16,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// When Postgres replays CREATE TABLESPACE, it uses the primary's path and checks little. So before each start, the
+// tablespaces that the WAL is going to create are checked here (PROTOCOL 8.7.a, 8.7.c). Their directories must exist on
+// a volume, and on a standby must have neither another database's files nor the owner file with which another node
+// marks a directory as its own (owner.go).
+
 // PrepareReplay creates the directories that WAL replay will need, or explains why one is unusable. Otherwise Postgres
 // would exit at that record on every start or, on a standby, write into another node's files.
 func (k *Manager) PrepareReplay(created []wal.Tablespace, standby bool) error {
@@ -47,7 +52,7 @@ func (k *Manager) PrepareReplay(created []wal.Tablespace, standby bool) error {
 	}
 	for _, t := range created {
 		l := Link{OID: t.OID, Path: t.Path}
-		if !filepath.IsAbs(l.Path) {
+		if !filepath.IsAbs(l.Path) { // an in-place tablespace, inside the data directory
 			continue
 		}
 		err := os.Chmod(l.Path, 0o700) // replay does the same, and Postgres exits if it fails

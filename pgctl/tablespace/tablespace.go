@@ -18,11 +18,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A tablespace lies outside the data directory, where a container may have no volume, or one that other nodes mount
+// too. Postgres checks neither. The Manager does, by having each node "claim" its directories with a file that names it
+// (owner.go). This file has what its parts share, and the check for files that have vanished (PROTOCOL 8.7.e).
+
 // Options describe the node and its data directory.
 type Options struct {
 	DataDir     string
 	Node        cluster.NodeName
-	Incarnation cluster.Incarnation
+	Incarnation cluster.Incarnation // the random id of the node's volume
 	// Lost explains why files at a path would be lost with the container, or returns "" if they are on a volume. Nil
 	// means that every path is on a volume.
 	Lost func(path string) string

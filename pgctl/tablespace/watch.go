@@ -10,7 +10,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/internal/fswatch"
 )
 
-// Polling intervals for what inotify does not report: another node's claim.
+// Polling intervals for what inotify does not report: another node's claim, the file with which it marks a tablespace's
+// directory as its own. The short one applies while a standby waits to see whether the primary claims the same
+// directory.
 const (
 	inspectInterval   = time.Second
 	claimPollInterval = 10 * time.Millisecond

@@ -10,6 +10,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// A failover keeps only the commits that have waited for a standby. The cluster sets the default of synchronous_commit
+// accordingly, but a role, a database, a function or a subscription can lower it. Those are found in the catalogs, and
+// reported but not undone.
+
 // SyncCommitOverrides lists where synchronous_commit is lowered, so that commits do not wait for a standby's flush
 // (PROTOCOL 3.7.b). That may be intended.
 type SyncCommitOverrides []SyncCommitOverride

@@ -17,6 +17,10 @@ import (
 	"strings"
 )
 
+// Some extensions keep their indexes outside the WAL, or write records that a standby refuses. Nothing shows that on
+// the primary, until a failover leaves the indexes unusable. Postgres cannot tell which extensions those are, so the
+// known ones are listed here, and operators are warned of those in use, and of unlogged tables (PROTOCOL 8.6).
+
 // unreplicatedIndexes are the extensions whose indexes standbys lack or cannot replay. All other indexes replicate
 // normally.
 var unreplicatedIndexes = []struct {
@@ -65,7 +69,8 @@ type extensionUse struct {
 	stopsStandbys bool   // the library of pg_search stops standbys
 }
 
-// findUnreplicated finds a database's indexes and tables that standbys lack.
+// findUnreplicated finds a database's indexes and tables that standbys lack. used has the rows of usedSQL: a kind, a
+// name, a version, count or value, and for a count the oldest of the objects.
 func (c *comparison) findUnreplicated(db string, used [][]string) {
 	uses, logs := map[string]extensionUse{}, false
 	for _, u := range used {

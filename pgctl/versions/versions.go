@@ -16,6 +16,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// Replication copies the data, but not the image. A standby whose image lacks an extension, or has another collation
+// library, streams without complaint, and fails queries or misses rows once it is the primary. So each node compares
+// the versions in its catalogs with those of its image. Elections prefer a node with fewer differences, and operators
+// are told (PROTOCOL 5.4.e).
+//
+// Compare runs one query in each database, usedSQL. The first column of each row says what kind of row it is.
+
 // QueryFunc runs a statement in a database, in a session of its own. Without a name it uses the database of our
 // sessions. If the database accepts no more connections it returns nothing.
 type QueryFunc func(ctx context.Context, db, sql string) ([][]string, error)
@@ -158,10 +165,10 @@ func (all findings) messages() []string {
 const sameImage = "use the same image on every node"
 
 type comparison struct {
-	installs            map[string]string // name of an extension to the version that this image installs
-	has                 map[[2]string]bool
-	loaded              []string // at the start of this server
-	stopsStandbys       bool     // the library of pg_search stops standbys
+	installs            map[string]string  // name of an extension to the version that this image installs
+	has                 map[[2]string]bool // each extension and version that this image can install
+	loaded              []string           // at the start of this server
+	stopsStandbys       bool               // the library of pg_search stops standbys
 	differs, notCopied  findings
 	updates, collations findings
 	unlogged            findings
@@ -187,7 +194,7 @@ func (c *comparison) compareCollation(db, name, data, here string) {
 
 // compareExtension compares an installed extension. ours: our role created it. newer: this image can update it.
 func (c *comparison) compareExtension(db, name, version string, ours, newer bool) {
-	if name == AmcheckExtension {
+	if name == AmcheckExtension { // pgquorum creates it for its own checks, so its absence is no difference
 		if ours {
 			c.found.Checkers = append(c.found.Checkers, db)
 		}

@@ -7,6 +7,12 @@ import (
 	"slices"
 )
 
+// pgquorum keeps sessions open on its server, and each must be in some database. But users may drop, rename, close or
+// lock any database, and our sessions must neither prevent that nor hang on it (PROTOCOL 12.6). So a node regularly
+// takes a Survey of the databases and their locks, and moves to the best one.
+//
+// A "claim" is the lock of a statement, such as DROP DATABASE, that waits for all other sessions to leave a database.
+
 // The databases created by initdb that allow connections. Users may drop or rename both, or disallow connections.
 const (
 	Main     = "postgres"
@@ -16,7 +22,8 @@ const (
 // SQL produces the result sets that ParseSurvey takes. Its lock_timeout is short because the session is shared.
 //
 // The oldest few user databases are enough. A name with a space would make our session unrecognisable by its process
-// title.
+// title. A datconnlimit of -2 marks an interrupted DROP DATABASE. The locks are those on a database itself (class
+// 1262), which are claims and are listed with their transaction, and exclusive ones on its catalogs (OIDs below 16384).
 const SQL = `SELECT set_config('lock_timeout', '50ms', true);
 SELECT oid, datname, datallowconn AND datconnlimit <> -2 FROM pg_database
 	WHERE datname IN ('` + Main + `', '` + Template + `') OR datallowconn AND datconnlimit <> -2 AND datname <> 'template0' AND strpos(datname, ' ') = 0

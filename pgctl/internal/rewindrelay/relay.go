@@ -18,6 +18,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgremote"
 )
 
+// pg_rewind needs an ordinary connection to its source, and clients may have taken all of max_connections. A WAL sender
+// that is connected to a database does not count against that, but refuses the extended query protocol, which pg_rewind
+// uses. So pg_rewind connects to this relay on a local socket, and translate.go turns its requests into simple queries
+// (PROTOCOL 8.12).
+
 // Relay serves one client.
 type Relay struct {
 	dir  string

@@ -17,13 +17,17 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// pg_rewind fetches files with a prepared statement, but the source here is a WAL sender, which takes only simple
+// queries. So Parse and Bind are answered locally, and put the parameters into the statement's text. Describe runs it
+// with LIMIT 0. Execute runs it as a binary COPY, which gives a simple query the binary rows that pg_rewind expects.
+
 // translator knows as much of the protocol as pg_rewind uses. Anything else ends the session, and so does any error of
 // the source: pg_rewind survives none.
 type translator struct {
 	client     *pgproto3.Backend
 	source     *pgproto3.Frontend
-	statements map[string]string
-	portal     string // the last bound statement, with its parameters
+	statements map[string]string // the text of each prepared statement, by name
+	portal     string            // the last bound statement, with its parameters
 }
 
 func serve(client io.ReadWriter, source *pgconn.HijackedConn) error {

@@ -16,6 +16,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// Upgraded data begins with a WAL of its own, so a logical slot cannot keep its position. It can be created again at
+// the start of that WAL, but its consumer would never get the changes that it had not confirmed by then. So an upgrade
+// reads the slots from their files, checks in the old WAL that no such change exists, and only then drops and recreates
+// them (PROTOCOL 20.12).
+
 // Slot is a persistent logical slot.
 type Slot struct {
 	Name, Plugin                string
