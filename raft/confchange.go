@@ -11,6 +11,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
+// Membership changes one member at a time, so that the majorities before and after a change always overlap. This file
+// converts such a change to and from the library's log entry. The "owner" is the program that uses this package: it
+// attaches its own description of the change, and its state machine may still refuse the change once that is committed.
+
 // ConfType is the type of a configuration change.
 type ConfType uint8
 

@@ -13,6 +13,14 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
+// etcd's raft library only computes. It collects what has to be done in a "Ready": entries and votes to persist,
+// messages to send, and committed entries to apply. Core carries that out, in the order on which raft's safety depends:
+// no vote or acknowledgement leaves before what it confirms is on disk. The caller supplies ticks and messages, calls
+// Ready until nothing is left, and sends the result.
+//
+// A member's id is its "incarnation", a random number stored on its volume, so a node with a wiped volume is a
+// different member.
+
 // FSM is the state that the members agree on. Its methods are called by Core.Ready, one at a time, in the order of
 // the log, and must be deterministic.
 type FSM interface {
@@ -75,15 +83,15 @@ type Core struct {
 	opts  Options
 	rn    *etcdraft.RawNode
 	log   *slog.Logger
-	conf  *raftpb.ConfState
-	err   error // fatal; every later call returns it
+	conf  *raftpb.ConfState // the members, as of the last applied entry
+	err   error             // fatal; every later call returns it
 	ticks uint64
 
-	applied     uint64
-	snapshotted uint64
-	bytes       uint64 // of the commands since the last snapshot
-	confChanged bool   // since the last snapshot
-	role        RoleChanged
+	applied     uint64            // the index of the last applied entry
+	snapshotted uint64            // that of the last snapshot
+	bytes       uint64            // of the commands since the last snapshot
+	confChanged bool              // since the last snapshot
+	role        RoleChanged       // as Ready last reported it
 	snapSince   map[uint64]uint64 // member -> tick at which its snapshot was sent; looked up, never iterated
 }
 
@@ -387,6 +395,7 @@ func (c *Core) maybeSnapshot() error {
 	if entries < c.opts.SnapshotEvery && c.bytes < snapshotBytes && !c.confChanged {
 		return nil
 	}
+	// As many entries stay as fit into keepBytes, at their recent average size.
 	keep := min(c.opts.KeepEntries, keepBytes*entries/max(c.bytes, 1))
 	if err := c.opts.Store.CreateSnapshot(c.applied, c.conf, c.opts.FSM.Snapshot(), keep); err != nil {
 		return fmt.Errorf("snapshot at %d: %w", c.applied, err)

@@ -11,6 +11,12 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
+// Raft reads its log from memory, and relies on a LogStore to have made it durable first. This file has that interface,
+// and the part in memory that MemStore and the store on disk (walstore.go) share.
+//
+// The "genesis" is a cluster's first state. The founding nodes agree on it before raft starts, and each stores it as a
+// snapshot.
+
 // LogStore keeps raft's log, hard state and snapshots. The etcdraft.Storage half is what the library reads; the rest
 // is what Core writes. An error of a writing method is final: Core stops, and the process must exit (PROTOCOL 4.9).
 type LogStore interface {

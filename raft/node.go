@@ -12,6 +12,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
+// A Core, the raft member itself, has no goroutine and no lock, and it waits for fsyncs. Its callers, such as the
+// readers of the network links, must never wait for the disk. So a Node owns the Core on one goroutine, and all
+// requests reach that through bounded queues. What does not fit is dropped, which to raft is the same as a message that
+// the network has lost.
+
 // Sender hands a message to the network. It never blocks; false means that the message was dropped.
 type Sender interface {
 	Send(to uint64, m *raftpb.Message) bool

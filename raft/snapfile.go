@@ -19,6 +19,10 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// etcd's write-ahead log records only the index and term of a snapshot. Its content is in a file of its own, which is
+// named after those two. A checksum exposes a damaged file, so that the store can fall back on the snapshot before it
+// (walstore.go).
+
 // A snapshot file is: 8 bytes of magic, CRC-32C of the rest, the marshalled raftpb.Snapshot.
 const (
 	snapMagic  = "PGQSNAP1"

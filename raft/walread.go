@@ -17,6 +17,11 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
+// A leader may overwrite a follower's uncommitted entries, but the log on disk is only appended to. So it still has the
+// overwritten entries, and a reader must notice that later records have replaced them. etcd's reader does not in every
+// case, and a restarted member would then claim entries that it had given up. This file reads the log a second time, to
+// find its true end.
+
 // dropReplaced removes entries that had been overwritten when the node stopped. Segments are append-only: a later
 // record replaces an entry. etcd's ReadAll misses that if the record is a snapshot, or an entry at or below the
 // snapshot from which it reads. Terms do not help: a replaced entry may have a later term than that snapshot.

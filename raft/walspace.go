@@ -8,6 +8,10 @@ import (
 	"syscall"
 )
 
+// A full disk must not stop raft for longer than it lasts. etcd's write-ahead log creates its next segment file in the
+// background, and keeps a failure to report it much later, as a failed write, which is fatal. So the store watches the
+// free space whenever such an allocation may be under way, and reopens the log after a shortage.
+
 // diskIsFull reports whether the log's next segment may not fit into dir. It is a variable for tests.
 var diskIsFull = func(dir string) bool {
 	var vol syscall.Statfs_t

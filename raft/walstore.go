@@ -24,6 +24,16 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// Raft is safe only if a member never forgets a vote or an entry that it has acknowledged. This store keeps both in
+// etcd's write-ahead log, which has nothing to do with that of Postgres. Its directory has:
+//
+//	wal/    segments with entries, the hard state (term, vote, commit index), and a record of each snapshot
+//	snap/   the content of the snapshots
+//
+// A snapshot's file is written first, and counts only once the log "lists" it, that is, has its record. Two are kept,
+// with the log from the older one on, so that one damaged file loses nothing. The "genesis" is the snapshot with which
+// all founding members begin.
+
 const (
 	walDir    = "wal"
 	snapDir   = "snap"
@@ -201,6 +211,7 @@ func (s *WALStore) newestSnapshot(valid []*walpb.Snapshot) (snap *raftpb.Snapsho
 	return nil, unlisted, nil
 }
 
+// open reads and checks the log that follows a snapshot, which may be nil, and loads both into memory.
 func (s *WALStore) open(snap *raftpb.Snapshot) error {
 	s.listed, s.wasFull = walSnap(snap), diskIsFull(s.opts.Dir)
 	meta, hs, entries, err := s.readLog(s.listed, true)

@@ -12,6 +12,14 @@ import (
 	"github.com/pgquorum/pgquorum/store"
 )
 
+// Every node applies the same committed entries, and must arrive at the same state. So an entry is either applied or
+// skipped by all alike, and a node that cannot be sure of that stops. The rules for applying are versioned: the state's
+// "level" says which are in force.
+//
+// A "boot" is one start of a node, with a random id that the node registers through the log. A volume that was copied
+// or rolled back lacks the latest, and its links are refused. A restarted node may have forgotten which entries were
+// committed, so until it has applied its log again, it also counts the boots that it finds there (PROTOCOL 1.13).
+
 // FSM is a node's copy of the replicated state, and of the store beside it. State, Applied, MayLink and the store may be used from any goroutine.
 // The other methods are those of raft.FSM, which run on raft's.
 type FSM struct {

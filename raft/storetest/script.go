@@ -15,6 +15,10 @@ import (
 	"github.com/pgquorum/pgquorum/raft"
 )
 
+// After a crash, a raft store must hold every write that it has synced, and may hold some of the later ones. To test
+// that, a Script of random writes is applied both to a real store and to State, a model of its content. The store is
+// crashed and reopened, and must then equal one of the states that the model allows.
+
 // Op is one write: a Save, or with Compact a CreateSnapshot.
 type Op struct {
 	Hard     *raftpb.HardState

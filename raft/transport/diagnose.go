@@ -17,6 +17,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A missing link between two nodes usually has a simple cause, such as a wrong name, a closed port or another secret,
+// which the errors of DNS and TLS do not name. This file turns them into a cause and a remedy, for the log and the
+// status. A "mismatch" is a peer that runs, but does not belong to the same cluster as this node.
+
 // failedDial is why a peer has no link, and since when.
 type failedDial struct {
 	reason   string

@@ -15,6 +15,13 @@ import (
 	"github.com/pgquorum/pgquorum/lookup"
 )
 
+// Each peer has a goroutine that dials it whenever there is no link. A failed dial proves nothing: the name may be
+// outdated, or the network down.
+//
+// A "redial" is different. It follows at once when the peer's kernel has closed a working link, and goes to that same
+// address. If it is refused, or answered by another "boot" (another start of a PID 1), the process is known to be dead.
+// That is the evidence with which a failover need not wait for the primary's lease to run out (PROTOCOL 6.2).
+
 // reconcileDialers starts and ends dial loops as the list of peers changes.
 func (t *Transport) reconcileDialers() {
 	defer t.wg.Done()

@@ -4,6 +4,12 @@ package transport
 
 import "fmt"
 
+// These are the events that the transport reports about its links, the connections to other nodes. A peer is described
+// by its Hello, the first frame that it sends, and its "boot" is one start of its PID 1.
+//
+// A failover is much faster if the old primary is known to be dead, and not merely silent. So LinkDown says in detail
+// how a link ended, and what happened when its address was dialled again at once. ProvesDeath draws the conclusion.
+
 // Handler takes the events. It is called on the goroutine of the link in question (several at a time for several
 // links) and must not block: hand the event on and return. For one link: LinkUp, then any, LinkDown last.
 type Handler interface {
@@ -17,7 +23,7 @@ type Handler interface {
 type LinkUp struct {
 	Peer           Hello
 	Dialled        bool // by us
-	AddressesAgree bool
+	AddressesAgree bool // both ends see the same addresses, so no proxy or NAT, which could die alone, is in between
 	RemoteAddress  string
 }
 
@@ -34,18 +40,19 @@ type Message struct {
 	Payload []byte
 }
 
-// Cause is why a link ended; see the package comment for which mean what.
+// Cause is why a link ended. Our code always closes TLS first, so only CauseEOF and CauseReset can come from a dead
+// process.
 type Cause uint8
 
 // The causes.
 const (
-	CauseError Cause = iota
-	CauseEOF
-	CauseReset
-	CauseLocal
-	CauseTimeout
-	CauseGoodbye
-	CauseClosed
+	CauseError   Cause = iota // none of the others
+	CauseEOF                  // the peer's kernel closed the connection, without a close of TLS
+	CauseReset                // the peer's kernel reset it
+	CauseLocal                // this node closed it
+	CauseTimeout              // the peer was silent for too long
+	CauseGoodbye              // the peer announced that it exits on purpose
+	CauseClosed               // the peer closed TLS, so its code was running
 )
 
 func (c Cause) String() string {
@@ -73,11 +80,11 @@ type Redial uint8
 
 // The outcomes.
 const (
-	RedialNotTried Redial = iota
-	RedialRefused
-	RedialOtherBoot
-	RedialSameBoot
-	RedialNoAnswer
+	RedialNotTried  Redial = iota
+	RedialRefused          // nothing listens there any more
+	RedialOtherBoot        // another process answers there
+	RedialSameBoot         // the peer is alive
+	RedialNoAnswer         // nothing was learned in time
 )
 
 func (r Redial) String() string {
@@ -106,8 +113,8 @@ type LinkDown struct {
 }
 
 // ProvesDeath reports whether the end of this link is evidence that the peer's PID 1 is gone, and with it every process
-// of its container (PROTOCOL 6.2, 6.3). It applies to Peer.Boot only. Whether the socket was held twice decides how
-// long to wait afterwards (5.7.d), not whether it is evidence.
+// of its container (PROTOCOL 6.2, 6.3). It applies to Peer.Boot only. Whether the peer's watchdog process held the
+// socket too decides how long to wait afterwards (5.7.d), not whether it is evidence.
 func (d LinkDown) ProvesDeath() bool {
 	return d.Dialled && (d.Cause == CauseEOF || d.Cause == CauseReset) &&
 		(d.Redial == RedialRefused || d.Redial == RedialOtherBoot) && d.AddressesAgree && d.Peer.PID1

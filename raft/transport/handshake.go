@@ -14,6 +14,14 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A TCP connection becomes a link between two nodes in three steps:
+//
+//  1. TLS, with a certificate on both sides, proves that the peer knows the cluster's secret, and gives its name.
+//  2. The watchdog process is asked to hold a copy of the socket, so that it stays open until the whole container is
+//     dead.
+//  3. Each side sends a Hello, which describes its node, and lets Options.Accept judge the other's. The accepting side
+//     answers even if it refuses, so that the dialler can report the reason.
+
 // refusal is the error for a peer that is authenticated but not accepted.
 type refusal struct{ err error }
 

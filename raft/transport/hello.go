@@ -11,6 +11,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A certificate proves only that a peer knows the secret. Its volume may still belong to another cluster, or be an
+// outdated copy, and its program may be too old. So each side of a link first sends a Hello, by which the other decides
+// whether to accept it.
+//
+// An "incarnation" is the random id of a node's volume. A "boot" is one start of its PID 1, with a random id too: a
+// copy of a volume lacks the boots that came after it was made (PROTOCOL 1.13).
+
 // protocolVersion changes when an old node could misread a new one. Programs that are older than levels (cluster.Level)
 // send 1: nothing keeps their replicated state the same as that of later ones.
 const protocolVersion = 2

@@ -21,6 +21,15 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A link is one TLS connection to another node. If the peer's kernel closes it, that can be evidence that the node is
+// dead, and shortens a failover. So a link must know exactly why it has ended, and an end that we cause must never look
+// like that of a dead process.
+//
+// A dying PID 1 closes its sockets before the kernel kills the rest of its container, while Postgres may still commit.
+// So a "Holder", the watchdog process, keeps a second copy of the socket, which closes only together with Postgres. Our
+// Hello, the frame in which a node describes itself, tells the peer whether the link is "held twice" in this way
+// (PROTOCOL 6.2.b).
+
 type outFrame struct {
 	kind    Kind
 	payload []byte
@@ -34,19 +43,19 @@ type link struct {
 	tls        *tls.Conn
 	dialled    bool
 	peer       Peer // as dialled; zero on an accepted link
-	addrsAgree bool
+	addrsAgree bool // both ends see the same addresses, so no proxy or NAT is in between
 
 	sentReached map[cluster.NodeName]string // of our last Hello; once the writer runs, it is the writer's
 
 	mu             sync.Mutex
-	hello          Hello // the peer's
-	held           bool
-	holdGeneration int
-	release        func()
+	hello          Hello  // the peer's
+	held           bool   // the Holder has confirmed its copy
+	holdGeneration int    // counts withdrawals, so that a late confirmation of an earlier request is ignored
+	release        func() // makes the Holder close its copy
 	ended          bool
 
 	raft, agent chan outFrame
-	queued      atomic.Int64
+	queued      atomic.Int64  // the bytes of payload in both
 	wake        chan struct{} // something is queued that should leave now
 	helloDue    chan struct{}
 	pingDue     chan struct{}
@@ -270,7 +279,7 @@ func (l *link) cause(readErr error) Cause {
 		// The kernel reports a time-out once: if the writer got it, the reader sees a plain end of file.
 		return CauseTimeout
 	case raw == nil && (errors.Is(readErr, io.EOF) || errors.Is(readErr, io.ErrUnexpectedEOF)):
-		return CauseClosed
+		return CauseClosed // the kernel has reported nothing, so the end came from TLS, and thus from the peer's code
 	case errors.Is(raw, io.EOF):
 		return CauseEOF
 	case errors.Is(raw, syscall.ECONNRESET):

@@ -14,6 +14,9 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
+// The transport keeps a "link", a TLS connection, to each other node. It knows nothing of the cluster: these callbacks
+// tell it whom to dial, what to say in its Hello, the frame that describes a node, and whose Hello to accept.
+
 // Peer is the configured address of a node. Host is an IP address, or a name that is resolved at every dial.
 type Peer struct {
 	Name cluster.NodeName
@@ -23,6 +26,7 @@ type Peer struct {
 
 // Holder keeps a second copy of a connection's socket in another process (PROTOCOL 6.2.b). Hold returns once that
 // process has confirmed it; release tells it to let go. Hold may be slow, it is called on a goroutine of its own.
+// The socket then closes only when the whole container is killed, so that a peer can trust its end as a sign of death.
 // An implementation reaches the descriptor by c.SyscallConn, never by c.File, which would make the socket blocking.
 type Holder interface {
 	Hold(c *net.TCPConn) (release func(), err error)

@@ -9,7 +9,9 @@ import (
 	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
-// errRecordingConn is the TCP connection below TLS. It records the first read error from the kernel.
+// errRecordingConn is the TCP connection below TLS. It records the first read error from the kernel. crypto/tls reports
+// io.EOF both for an orderly close and for a socket that the peer's kernel has closed, and only the latter can mean
+// that the peer is dead.
 type errRecordingConn struct {
 	*rawconn.Conn
 

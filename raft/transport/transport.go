@@ -19,6 +19,17 @@ import (
 	"github.com/pgquorum/pgquorum/connlimit"
 )
 
+// Raft and the agent, which decides what a node does, talk to the other nodes over "links": TLS connections that begin
+// with a Hello from each side. Each node dials every other, so a pair has two links, and sends on the one that it has
+// dialled.
+//
+// The end of a link matters as much as its messages. If the peer's kernel has closed it, and an immediate redial finds
+// that process gone, that is "evidence" of its death, and a failover need not wait for the primary's lease to run out
+// (PROTOCOL 6.2). A link is "held twice" if the watchdog process has a copy of its socket, which then closes only when
+// the whole container is killed.
+//
+// An incarnation is the random id of a node's volume, and a boot is one start of its PID 1.
+
 // Transport is all links of one node. Its methods are safe for concurrent use.
 type Transport struct {
 	opts     Options

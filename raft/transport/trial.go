@@ -18,6 +18,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// Nodes exchange only small messages, so their links do not show that a network is slow, or that it loses large
+// packets, as with a wrong MTU. A "trial" does: it sends zeros to a peer, which discards them. The result is taken from
+// the kernel's TCP statistics and not from a clock, so that a node that is short of CPU does not look like a bad
+// network (PROTOCOL 26.2).
+
 // TrialProtocol is the application protocol (ALPN) in which a node discards what a peer sends. ServerTLS has to offer it.
 const TrialProtocol = "pgquorum-trial/1"
 
@@ -91,7 +96,8 @@ func (t *Transport) runTrial(ctx context.Context, peer cluster.NodeName, address
 	return r
 }
 
-// busy is how long the network alone has kept data waiting. A program that gets no CPU does not add to it.
+// busy is how long the network alone has kept data waiting. A program that gets no CPU does not add to it: the time in
+// which the peer's receive window was the limit is subtracted.
 func (r *trial) busy() time.Duration {
 	network := func(s *unix.TCPInfo) time.Duration {
 		return time.Duration(s.Busy_time-s.Rwnd_limited) * time.Microsecond

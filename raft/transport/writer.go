@@ -7,6 +7,10 @@ import (
 	"runtime"
 )
 
+// A slow peer must block neither raft nor the agent, which renews the primary's lease. So each link has bounded queues,
+// and a goroutine that writes them out. The agent's frames go before raft's, which may be large. A link without traffic
+// gets pings, because the peer closes one that stays silent.
+
 // pingLoop sends pings on silent links. One timer serves all of them, so that they cost one wake-up.
 func (t *Transport) pingLoop() {
 	defer t.wg.Done()
@@ -40,6 +44,7 @@ func (t *Transport) Flush() {
 // leaves with the next one, or at the next Flush.
 func (l *link) enqueue(kind Kind, payload []byte, wait bool) bool {
 	size := int64(len(payload))
+	// A frame that is alone in the queues is never too large.
 	if l.queued.Add(size) > maxQueuedBytes && size < l.queued.Load() {
 		l.queued.Add(-size)
 		return false
