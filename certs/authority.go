@@ -17,13 +17,18 @@ import (
 	"time"
 )
 
+// A cluster needs certificate authorities, but nobody should have to create or distribute their keys. So an authority's
+// key is derived from a secret that the nodes already share, and each node signs its own certificates with it. The
+// "purpose", such as links between members or the server certificates of Postgres, goes into the derivation, so a
+// certificate for one is worthless for another.
+
 const (
 	scalarLen       = 32
 	maxCAAttempts   = 8
 	purposePostgres = "postgres"
 )
 
-// validFrom and validUntil hold for every certificate.
+// validFrom and validUntil hold for every certificate, so that none depends on a host's clock being right.
 var (
 	validFrom  = time.Date(1970, 1, 1, 0, 0, 0, 0, time.UTC)
 	validUntil = time.Date(2099, 12, 31, 23, 59, 59, 0, time.UTC)

@@ -15,6 +15,17 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// The two ends of a link authenticate each other by TLS, under an authority that each derives from a shared secret
+// (authority.go). The secret is "stretched" first, by a slow hash that makes guessing expensive.
+//
+// While a secret is being changed, an end knows several, and two ends must link if they have any in common
+// (PROTOCOL 9.17):
+//
+//   - A server shows one certificate, together with its authority's certificate as signed by each of its other
+//     authorities.
+//   - A client may send no such chain. So the server announces its authorities by "markers", made-up CA names in its
+//     certificate request, and the client picks its certificate from one of those.
+
 // Identity is the certificate that one end of a link presents, and the CAs that it trusts. It is immutable and safe for
 // concurrent use.
 type Identity struct {

@@ -9,6 +9,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// Clients verify Postgres against one CA, whichever node is the primary. Every node derives that CA from the "seed", a
+// secret in the replicated state, and issues its own server certificate. A key rotation replaces the seed, and begins
+// the next "generation".
+
 // PostgresFiles is what Postgres' ssl_cert_file and ssl_key_file hold, and the authority's certificate for clients
 // (libpq's sslrootcert).
 type PostgresFiles struct {

@@ -32,6 +32,7 @@ func (x *Expiry) Due(s *Store, now time.Duration) (due []cluster.StoreCommand, n
 			k = expiryDeadline{e.Version, now + time.Duration(e.TTLMS)*time.Millisecond}
 		}
 		if now >= k.until && len(due) < maxExpiryBatch {
+			// The condition keeps the deletion from hitting a key that has been put again meanwhile.
 			due = append(due, cluster.StoreCommand{Key: e.Key, Delete: true, If: &e.Version})
 			k.until = now + expiryRetry
 		}

@@ -15,6 +15,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A write to the key-value store is a command in the raft log, and raft does not answer a proposal. So each command
+// carries an id, and its request waits until this node applies the command with that id. If that does not happen in
+// time, the command may be lost or only late. It is not proposed again, because it might then be applied twice
+// (PROTOCOL 18.5).
+
 // Rate limits, so that a flood of requests cannot delay an election or a lease renewal.
 const (
 	maxInFlight     = 8                     // proposed requests without a result
@@ -47,10 +52,10 @@ type Service struct {
 
 	mu      sync.Mutex
 	lastID  uint64
-	pending map[uint64]chan outcome
-	waiters int
-	slots   chan struct{}
-	ended   chan struct{} // closed when Run has ended
+	pending map[uint64]chan outcome // by the id of a command
+	waiters int                     // the requests that wait for a slot
+	slots   chan struct{}           // a semaphore of maxInFlight
+	ended   chan struct{}           // closed when Run has ended
 }
 
 type outcome struct {

@@ -14,6 +14,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// Each node has a copy of the key-value store in memory, to which it applies the commands of the raft log. All copies
+// must stay equal, so nothing here reads a clock: even an expired key is removed by a command (expiry.go). A key's
+// version comes from the log index of its put, and a command may demand a version, which gives clients a
+// compare-and-swap (PROTOCOL 18.2).
+
 // Bounds of the store.
 const (
 	MaxKey       = 255
@@ -62,7 +67,7 @@ func (s *Store) Apply(index uint64, c cluster.StoreCommand) (Entry, error) {
 	e := Entry{Key: c.Key, Value: c.Value, Version: s.base + index, TTLMS: c.TTLMS}
 	size := s.size - old.size()
 	switch {
-	case c.Key == "":
+	case c.Key == "": // a read barrier, which only has to pass through the log
 		return Entry{}, nil
 	case c.If != nil && *c.If != old.Version, c.Delete && !there:
 		return old, VersionError(old.Version)
@@ -169,7 +174,8 @@ func (n snapshot) encode() []byte {
 // higher versions than this node (PROTOCOL 18.6).
 const recoveryVersionGap = 1 << 40
 
-// Recovered returns the encoded store for the cluster that is recovered from this one.
+// Recovered returns the encoded store for the cluster that one surviving node founds, after this one has lost its
+// majority.
 func (s *Store) Recovered() []byte {
 	n := s.snapshot()
 	n.Base += recoveryVersionGap
