@@ -18,15 +18,18 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// Nodes are configured by name, but a name may stop resolving while its node still runs. So the address at which each
+// node was last reached is remembered, also across a restart, and is dialled when the name fails (PROTOCOL 9.16).
+
 // Book maps names to IP addresses with ports. An entry is only a place to look, so nothing waits for the file, and its
 // loss is no error. The zero value has no file.
 type Book struct {
 	mu      sync.Mutex
 	entries map[cluster.NodeName]string
-	unsaved bool
+	unsaved bool // the last write failed, so the next Set tries again
 
 	file       string
-	configured []string
+	configured []string // the hosts for which the entries are valid; see Open
 	log        *slog.Logger
 	saveMu     sync.Mutex
 	saves      sync.WaitGroup

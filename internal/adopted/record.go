@@ -11,6 +11,11 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// A cluster can "adopt" the data directory of a single server, and a later "departure" (pgquorum leave) turns it into a
+// single server's again. The directory may move in between, and the cluster overrides some of its settings. The record
+// keeps what that would otherwise lose. It is in the data directory, so that clones and backups have it too
+// (PROTOCOL 9.3.h).
+
 // File is the name of the record in a data directory.
 const File = "pgquorum.adopted"
 

@@ -7,6 +7,14 @@ import (
 	"time"
 )
 
+// Behind a gateway, Postgres sees the gateway's address, so pg_hba.conf cannot judge the client's. These are the two
+// questions with which a gateway has the server's node make up for that:
+//
+//   - A Request, before a login, asks whether the rule for the gateway's address demands at least what the client's own
+//     would (PROTOCOL 16.23).
+//   - A Screen, during a login that the gateway only relays, asks whether the client is logging in as the replication
+//     role. That role is admitted from the members' addresses, one of which a gateway may share (12.1.d).
+
 // Encryption is how a connection is encrypted, in the words of Postgres' errors.
 type Encryption string
 

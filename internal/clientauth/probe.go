@@ -10,6 +10,10 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
+// An open port does not show that a client could log in: the server may be starting, have no connection left, or reject
+// everybody. A "probe" finds that out without credentials. It begins a login, and hangs up when it is asked for a
+// password.
+
 // ProbeRole is the role of every login that is only begun, here and at a node's own socket. It does not exist.
 const ProbeRole = "pgquorum_probe"
 

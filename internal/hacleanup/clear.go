@@ -15,6 +15,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/mounts"
 )
 
+// A cluster may be founded on data that ran under Patroni, repmgr or pg_auto_failover. Their leftovers would do harm:
+// settings that name missing files or standbys, pg_hba.conf rules that trust the former nodes, and slots that would
+// retain WAL for ever. Clear removes those before the first start. A removed line stays in its file as a comment
+// (PROTOCOL 9.3.e).
+
 const hbaFile, mainFile = "pg_hba.conf", "postgresql.conf"
 
 // defaultFiles holds the configuration files that Postgres needs in the data directory. The Bitnami and Debian layouts

@@ -15,6 +15,10 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// Data that ran under another HA manager has slots for that manager's standbys. Those never connect again, so their
+// slots would retain WAL until the disk is full. They are deleted before the first start. A slot that may be the user's
+// is kept.
+
 // standbySlot matches the slot names of repmgr and pg_auto_failover.
 var standbySlot = regexp.MustCompile(`^(repmgr_slot_[0-9]+|pgautofailover_standby_[0-9]+)$`)
 
@@ -32,6 +36,7 @@ func standbySlotFilter(data string) (func(name string) bool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read patroni.dynamic.json: %w", err)
 	}
+	// With ignore_slots, Patroni also tolerates slots that it does not list, so an unlisted one may be the user's.
 	known := json.Unmarshal(text, &patroni) == nil && len(patroni.Ignore) == 0
 	return func(name string) bool {
 		_, listed := patroni.Slots[name]

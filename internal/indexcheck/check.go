@@ -19,6 +19,18 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 
+// An index on text is corrupt if this image's collations sort differently from those that built it. Another collation
+// version rarely does, so the indexes are verified with amcheck instead of being rebuilt (PROTOCOL 5.4.g to 5.4.j). If
+// the versions differ:
+//
+//  1. A primary sets a "marker", a comment on a role. From then on the indexes may have entries in both orders, so even
+//     a node whose versions match the recorded ones has to check.
+//  2. Each node verifies its indexes, and caches a "verdict" on each. A standby cannot create amcheck, so the primary
+//     does that for it.
+//  3. Once all are in order on the primary, it records its own versions and removes the marker.
+//
+// An epoch is the reign of one primary. Job.Epoch is zero on a standby, and so also tells the two roles apart.
+
 // Params is what Check needs.
 type Params struct {
 	Ask  versions.QueryFunc
@@ -86,14 +98,14 @@ type index struct {
 type check struct {
 	Params
 	listSQL         string
-	cached, current verdicts
-	suspect         []index // out of order, or unverifiable
-	rebuildErr      string  // the last error of a rebuild
-	unverifiable    bool    // a database returned no rows, or lacks amcheck
-	amcheckFailedIn string  // a database in which CREATE EXTENSION failed on this primary
-	failed          bool    // a verification did not complete
-	invalidLeft     bool    // an invalid index left by a rebuild could not be dropped yet
-	saved           time.Time
+	cached, current verdicts  // from the file, and of this pass
+	suspect         []index   // out of order, or unverifiable
+	rebuildErr      string    // the last error of a rebuild
+	unverifiable    bool      // a database returned no rows, or lacks amcheck
+	amcheckFailedIn string    // a database in which CREATE EXTENSION failed on this primary
+	failed          bool      // a verification did not complete
+	invalidLeft     bool      // an invalid index left by a rebuild could not be dropped yet
+	saved           time.Time // when the verdicts were last written
 }
 
 // Check verifies the indexes under this image's collations. found is how those differ from the recorded versions.
@@ -111,6 +123,8 @@ func Check(ctx context.Context, p Params, found *versions.Findings) (Result, err
 	if err != nil {
 		return Result{}, err
 	}
+	// Only the first case goes on to a check. In the others, a primary provides amcheck for as long as another node
+	// needs it.
 	switch primary := p.Epoch != 0; {
 	case len(found.Collations) > 0 || mixed || unrecorded:
 	case primary && p.Needed:
@@ -235,7 +249,7 @@ func (c *check) checkDatabase(ctx context.Context, db string) error {
 	}
 	c.unverifiable = c.unverifiable || !answered
 	slices.SortFunc(list, func(a, b index) int { return cmp.Compare(a.size, b.size) })
-	if c.Rebuild {
+	if c.Rebuild { // unique ones first: while they are out of order, they accept duplicates
 		slices.SortStableFunc(list, func(a, b index) int { return cmp.Compare(b2i(b.unique), b2i(a.unique)) })
 	}
 	for _, i := range list {

@@ -12,6 +12,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 
+// This file words the outcome of a check of the indexes' sort order for operators. A "suspect" is an index that amcheck
+// has found out of order under this image's collations, or one of a kind that it cannot verify. Only a suspect B-tree
+// fails the check. Epoch is zero on a standby, which can rebuild nothing.
+
 func (i index) String() string {
 	return fmt.Sprintf("%s in database %s (%s)", i.name, i.db, cluster.ApproxSize(uint64(i.size)))
 }

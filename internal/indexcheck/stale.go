@@ -20,6 +20,14 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 
+// Some extensions do not write their indexes to the WAL. A standby then has such an index in its catalog, but not its
+// content, and after a promotion the index is "stale" until it is rebuilt (PROTOCOL 8.6.a). Postgres does not know
+// that.
+//
+// So a primary records its data's "origin", which changes whenever the data has replayed another server's WAL. When it
+// finds another origin, it lists the files of all such indexes. A rebuilt index has another file, and so drops out. An
+// epoch is the reign of one primary.
+
 // origin says when a primary's data last came from another server.
 type origin struct {
 	Cluster     string        `json:"cluster"`               // changes with a recovery, and when a standby cluster is promoted

@@ -14,6 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
+// To verify that an index is in order under this image's collations means to read all of it. So each result is cached
+// in a file, and a check that was interrupted, or is repeated, skips what is known. An epoch is the reign of one
+// primary.
+
 // Verdict is the outcome of checking one index.
 type Verdict struct {
 	Version string        `json:"version"`         // of the collations at the time of the check

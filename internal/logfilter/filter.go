@@ -11,6 +11,14 @@ import (
 	"time"
 )
 
+// pgquorum terminates sessions, probes logins and cuts off WAL streams on purpose, and Postgres logs each as an error.
+// Those would hide the real ones. So the server's standard error passes through a Filter, which "lowers" such entries
+// to pgquorum's debug level.
+//
+// Most of them could also have another cause, and are lowered only if a Window shows that pgquorum was doing just that
+// at the time. A standby may learn only afterwards that its stream was ended on purpose, so it holds those errors back
+// for newsDelay.
+
 const (
 	maxLine = 4096 // none of our errors is longer
 	// newsDelay is how long a standby may take to hear that the end of its stream was planned.

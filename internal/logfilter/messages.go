@@ -8,6 +8,12 @@ import (
 	"strings"
 )
 
+// These are the errors that pgquorum itself causes in the server log, and that the Filter keeps out of it. They are
+// recognised by their text, in any language of lc_messages. When in doubt, a line is not ours, and is logged.
+//
+// The "probe" role begins logins only to see whether pg_hba.conf rejects them. The "parking" directory has a socket
+// that never answers, to which the WAL receiver is sent while its node has no upstream.
+
 // cause is when an error is one of ours.
 type cause int
 

@@ -17,6 +17,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// A "standby cluster" follows another server, its source, and should behave like that once it is promoted. But WAL does
+// not carry configuration, and a base backup lacks the files outside the data directory. So the settings and rules are
+// read over SQL, as far as the role's privileges allow. If the source is a pgquorum node, its generated files are
+// skipped in favour of the user's.
+
 // Setting is a row of pg_settings.
 type Setting struct{ Name, Value, Source, File string }
 
@@ -25,9 +30,9 @@ type Config struct {
 	Settings     []Setting                     // nil: the role may not read them all
 	Rules        map[cluster.ConfigFile]string // with their includes; absent if the role may not read them
 	RulesOutside bool                          // a base backup lacks the pg_hba.conf in force
-	PGQuorum     bool
-	Slots        []string // of its users
-	Store        []byte   // the content of StoreFile; nil: there is none, or the role may not read it
+	PGQuorum     bool                          // the server is a node of a pgquorum cluster
+	Slots        []string                      // of its users
+	Store        []byte                        // the content of StoreFile; nil: none, or the role may not read it
 }
 
 // StoreFile, in the data directory of a pgquorum node that is followed, has its key-value store. It is in base64, which
@@ -48,6 +53,8 @@ func (u URL) Config(ctx context.Context, h Host) (c Config, err error) {
 	if err != nil {
 		return c, err
 	}
+	// The facts are: a setting that only pgquorum has; whether the role may call pg_read_file; whether it may do so
+	// outside the data directory; the users' slots; and whether it may call pg_ls_dir.
 	facts, err := s.row(ctx, `SELECT current_setting('`+conf.SyncCommitMirror+`', true), has_function_privilege('pg_read_file(text)', 'execute'),
 		pg_has_role('pg_read_server_files', 'usage'), (SELECT string_agg(slot_name, ' ' ORDER BY slot_name) FROM pg_replication_slots
 		WHERE NOT temporary AND slot_name !~ '^pgq(uorum)?_'), has_function_privilege('pg_ls_dir(text)', 'execute')`, 5)
@@ -60,7 +67,7 @@ func (u URL) Config(ctx context.Context, h Host) (c Config, err error) {
 		values[r[0]] = r[1]
 	}
 	data := values["data_directory"]
-	if data == "" {
+	if data == "" { // it is hidden from a role without pg_read_all_settings
 		return c, nil
 	}
 	for _, r := range rows {

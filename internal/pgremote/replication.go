@@ -14,6 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// A "standby cluster" is a set of nodes that each follow a server outside the cluster. These are the requests that they
+// make of that server besides streaming: where its WAL ends, the slots that retain WAL for them, and whether a node can
+// still catch up or be rewound.
+
 // Replicate opens a replication connection.
 func (u URL) Replicate(ctx context.Context, h Host) (*Session, error) { return u.connect(ctx, h, "") }
 

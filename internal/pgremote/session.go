@@ -16,6 +16,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// These sessions go to the server that a standby cluster follows, which PGQUORUM_FOLLOW names. pgquorum does not manage
+// that server, and cannot repair what is wrong there. So each failed login is turned into a message that tells the
+// operator what to change.
+
 // Session is a connection to a server of a URL.
 type Session struct{ conn *pgconn.PgConn }
 

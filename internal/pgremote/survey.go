@@ -12,6 +12,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/collate"
 )
 
+// A physical copy of a server works only under the same major version, with the same libraries, extensions and
+// collations. Otherwise it fails to start, or worse, has wrong indexes. So before a node clones a server outside the
+// cluster, it takes a Survey of that, and compares it with its own Image.
+
 // Locale is a locale of a collation provider, as pg_database has them.
 type Locale struct{ Provider, Name string }
 
@@ -31,7 +35,8 @@ type Survey struct {
 	Extensions []string // of the databases that the role may enter
 }
 
-// serverSQL prefers the role of another pgquorum cluster, which needs no borrowing.
+// serverSQL finds a superuser as whom this node can log in to its read-only copy, where it can create no role. It
+// prefers the role of another pgquorum cluster, so that none of the user's has to be borrowed.
 const serverSQL = `SELECT current_setting('server_version_num')::int / 10000, current_setting('wal_level'),
 	(SELECT rolname FROM pg_roles WHERE rolsuper AND rolcanlogin ORDER BY rolname <> 'pgquorum_local', oid LIMIT 1),
 	(SELECT setting FROM pg_settings WHERE name = 'shared_preload_libraries')`

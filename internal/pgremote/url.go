@@ -14,6 +14,10 @@ import (
 	"strings"
 )
 
+// PGQUORUM_FOLLOW names the servers that a standby cluster follows, as a connection URI. Both libpq, in the WAL
+// receiver and the tools, and pgx, in this program, connect with it. So it is parsed here once, and each gets the same
+// options for one server at a time.
+
 // Host is one server of a URL.
 type Host struct {
 	Name string

@@ -8,6 +8,10 @@ import (
 	"time"
 )
 
+// An idle node spends most of its CPU time on waking up. So its periodic tasks need not each have a timer: they wait on
+// a Pulse, whose owner calls Beat whenever it is awake anyway. A wait may thus end early, by up to one interval between
+// beats.
+
 // Pulse lets periodic work share the moments at which a process is awake anyway. Each timer of its own would wake two
 // threads. The zero value is ready.
 type Pulse struct {

@@ -4,6 +4,10 @@ package walmark
 
 import "github.com/pgquorum/pgquorum/cluster"
 
+// After pg_resetwal, deleted WAL files or an older copy of the data, Postgres starts without complaint, but lacks
+// commits that its node has acknowledged. Such a node must not win an election by the end of its WAL. So a node keeps a
+// Mark outside the data directory, and checks that the WAL still continues it (PROTOCOL 9.18).
+
 // Mark is a position up to which a node's WAL was on disk. It is the end of a record, and may be some seconds old. The
 // zero Mark claims nothing.
 type Mark struct {

@@ -14,6 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// pg_prewarm lists the content of shared_buffers in autoprewarm.blocks, with one line for each block: database,
+// tablespace, filenode, fork and block number. This file turns the primary's list into batches of ranges, which a
+// standby then reads into its own cache.
+
 // fork is a file of a relation.
 type fork struct{ tablespace, filenode, number uint32 }
 
@@ -45,7 +49,8 @@ func readBlocks(r io.Reader) (map[uint32]cachedBlocks, error) {
 	return all, lines.Err()
 }
 
-// A batch shares a link with the lease, and a slow disk has to read it within seconds.
+// A batch is small, because it travels on the connection that also renews the primary's lease, and because a slow disk
+// has to read it within seconds.
 const (
 	batchRanges = 256
 	batchBlocks = 8192

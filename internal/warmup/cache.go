@@ -17,6 +17,13 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
+// A standby's shared_buffers lack the pages that the primary's clients only read, so it would be slow at first as the
+// primary. pg_prewarm can copy the list of pages:
+//
+//  1. The primary dumps the list of its cached blocks to a file, and reads that.
+//  2. In each database it declares the function pg_prewarm, which reaches the standby through the WAL.
+//  3. It sends the blocks in batches, which the standby loads with that function. Then it drops the function.
+
 // Cache is the shared_buffers of a server.
 type Cache struct {
 	Query   Query

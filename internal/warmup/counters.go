@@ -10,6 +10,11 @@ import (
 	"time"
 )
 
+// Autovacuum chooses tables by their counts of dead rows, which are not replicated. A promoted standby starts from
+// zero, and would leave a bloated table alone until enough rows had died again. ANALYZE estimates the counts afresh,
+// so it is run on each larger table. Like autovacuum, it is throttled, and gives way to sessions that wait for its
+// lock.
+
 // Counters are autovacuum's counts of live and dead rows. A standby keeps none, and a crash resets them.
 type Counters struct{ Query Query }
 
