@@ -31,8 +31,8 @@ import (
 //	snap/   the content of the snapshots
 //
 // A snapshot's file is written first, and counts only once the log "lists" it, that is, has its record. Two are kept,
-// with the log from the older one on, so that one damaged file loses nothing. The "genesis" is the snapshot with which
-// all founding members begin.
+// with the log from the older one on, so that one damaged snapshot loses nothing. The "genesis" is the snapshot with
+// which all founding members begin.
 
 const (
 	walDir    = "wal"

@@ -40,8 +40,8 @@ type Message struct {
 	Payload []byte
 }
 
-// Cause is why a link ended. Our code always closes TLS first, so only CauseEOF and CauseReset can come from a dead
-// process.
+// Cause is why a link ended. Only CauseEOF and CauseReset can be evidence that the peer is dead: a living one closes
+// TLS first, and silence proves nothing.
 type Cause uint8
 
 // The causes.
