@@ -7,6 +7,16 @@ import (
 	"fmt"
 )
 
+// The messages that nodes send each other directly, as JSON, beside raft's own. They serve three exchanges:
+//
+//   - The lease, without which a primary may not serve: it sends Renew to the voters, and each answers Grant or Refuse.
+//   - Elections. Each primary has a numbered term of office, an epoch. In an election, the nodes are fenced: they have
+//     promised to acknowledge no more WAL of the old epoch. Each then sends the raft leader a Report of where its WAL ends.
+//   - Replication. Postgres would count the acknowledgements of a standby whose WAL has diverged. So a node sends Attach to
+//     the node that it wants to stream from, its upstream, and connects only after AttachOK.
+//
+// An Incarnation identifies a node's volume, and a Boot one start of its PID 1.
+
 // Envelope carries one message between nodes, outside of raft (PROTOCOL 2). Exactly one of the pointer fields is set. A
 // message changes no replicated state.
 type Envelope struct {
@@ -56,7 +66,7 @@ type Grant Renew
 // Refuse rejects a Renew.
 type Refuse struct {
 	Epoch   Epoch `json:"epoch"`
-	Promise Epoch `json:"promise"`
+	Promise Epoch `json:"promise"` // the highest epoch that the voter has promised; it grants no lease for an older one
 }
 
 // PgDown announces that the primary resigns its epoch: its Postgres has exited, or an operator wants another primary.
@@ -69,14 +79,16 @@ type PgDown struct {
 	ForMS  int64       `json:"for_ms,omitempty"` // since it lost its lease, or began to hold clients or shut down: the election may come much later
 }
 
-// CatchUp asks a fenced node to stream from another fenced node up to End, before the election ends.
+// CatchUp asks a fenced node to stream from another fenced node, the Donor, up to End, before the election ends. A node
+// that may be promoted can so get the WAL of one that may not.
 type CatchUp struct {
 	Election uint64      `json:"election"`
 	Donor    Incarnation `json:"donor"`
 	End      Position    `json:"end"`
 }
 
-// Proposed tells a node that the raft leader has proposed to elect it, so that it can begin to close its gate.
+// Proposed tells a node that the raft leader has proposed to elect it. It can then begin to close its gate, the
+// pg_hba.conf that keeps clients out during a promotion, while raft commits the proposal.
 type Proposed struct {
 	Elect Elect `json:"elect"`
 }
@@ -118,13 +130,16 @@ type Diverged struct {
 	Why   string `json:"why"`
 }
 
-// Detach tells the nodes that follow the sender to park their upstream file.
+// Detach tells the nodes that follow the sender to stop streaming from it, and to park their upstream file: the libpq
+// service file of their WAL receiver then names a socket that never answers.
 type Detach struct {
 	Epoch Epoch  `json:"epoch"`
 	Why   string `json:"why"`
 }
 
-// Flushed reports how much WAL a member of the Set has on disk, as measured by its own PID 1 (PROTOCOL 5.7.c).
+// Flushed reports how much WAL a synchronous standby has on disk. A new primary admits clients once enough of them have
+// the WAL of its promotion. The standby's own PID 1 measures it, because an acknowledgement of Postgres names no timeline
+// (PROTOCOL 5.7.c).
 type Flushed struct {
 	Epoch    Epoch    `json:"epoch"`
 	Timeline Timeline `json:"timeline"`
@@ -141,8 +156,9 @@ type Join struct {
 	Member Member `json:"member"`
 }
 
-// GenesisCopy answers an Offer when the cluster exists already. State is the genesis. It is empty if the sender of the
-// offer is not part of it: then that node must join instead (PROTOCOL 9.2).
+// GenesisCopy answers an Offer, with which a node asks to take part in a bootstrap, when the cluster exists already. State
+// is the genesis: the replicated state with which the cluster began. It is empty if the sender of the offer is not part
+// of it: then that node must join instead (PROTOCOL 9.2).
 type GenesisCopy struct {
 	ClusterID string `json:"cluster_id"`
 	State     []byte `json:"state,omitempty"`

@@ -7,13 +7,17 @@ import (
 	"strings"
 )
 
+// Whatever is wrong with a node or the cluster is reported in one form, a Problem, which the status, the metrics and the
+// notifications share. Anyone may read those, but a message of Postgres may contain data. So a Problem keeps what it quotes
+// of Postgres apart, in Detail.
+
 // ProblemCode names a kind of problem. Users alert on it, so it never changes. It is written where the problem is
 // found, and has a row in docs/guides/troubleshooting.md.
 type ProblemCode string
 
 // The codes that more than one package needs.
 const (
-	ProblemUnclassified   ProblemCode = "unclassified" // the Trouble of an older node
+	ProblemUnclassified   ProblemCode = "unclassified" // from an older node, which reports only a text
 	ProblemNoPrimary      ProblemCode = "no_primary"
 	ProblemBackupWindow   ProblemCode = "backup_window_shortened"
 	ProblemNotRedundant   ProblemCode = "not_redundant"

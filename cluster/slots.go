@@ -9,6 +9,11 @@ import (
 	"strings"
 )
 
+// Any data node may become the primary, and must then have the WAL that the others still need. So each one, also a standby,
+// keeps a physical replication slot for every other member, and one for WAL that is not archived yet. A member's slot is
+// named after its incarnation, the random identity of its volume. This file has the names, and the choice of the slots
+// that logical decoding waits for.
+
 // SlotName is the name of a member's physical replication slot.
 func SlotName(inc Incarnation) string { return slotPrefix + inc.String() }
 
@@ -29,7 +34,7 @@ func IsSlotName(name string) bool {
 // SlotTarget is a member, or an archive, for which a node retains WAL with a replication slot (PROTOCOL 12.4).
 type SlotTarget struct {
 	Inc  Incarnation
-	Busy bool // it follows the current epoch, or is being cloned
+	Busy bool // it follows the current primary, or is being cloned
 	End  LSN  // only on a standby: the member needs no WAL before this; zero: not known
 
 	Archive bool // the backup repository, instead of a member
@@ -61,11 +66,13 @@ type Follower struct {
 	Flush LSN
 }
 
-// SynchronizedSlots chooses synchronized_standby_slots: the physical slots of the k members of Set that logical
-// consumers wait for (PROTOCOL 12.8). What a consumer sees is then on as many disks as an acknowledged commit, so every
-// later primary has it. One more slot would only delay consumers when that standby is slow or dies. The previous choice
-// stays while it is within a segment of the best. The result is empty if fewer than k standbys stream; consumers then
-// wait.
+// SynchronizedSlots chooses synchronized_standby_slots: the physical slots that logical consumers wait for (PROTOCOL
+// 12.8). k is the number of standbys that must acknowledge a commit, and streaming are the synchronous ones that stream.
+//
+// It names exactly k. What a consumer sees is then on as many disks as an acknowledged commit, so every later primary has
+// it. Postgres waits for all that are named, so one more would only delay consumers when that standby is slow or dies. A
+// slot of last, the previous choice, stays while it is within a segment of the best. The result is empty if fewer than k
+// standbys stream; consumers then wait.
 func SynchronizedSlots(k int, streaming []Follower, last []string) []string {
 	if k == 0 || len(streaming) < k {
 		return nil

@@ -7,6 +7,10 @@ import (
 	"strings"
 )
 
+// Failover is safe only if pgquorum controls certain settings, such as the synchronous standbys and where a standby streams
+// from. It writes them into a generated file that comes after the user's postgresql.conf. Two sources would still override
+// that file: the command line, where such a setting is refused, and postgresql.auto.conf, from which it is removed.
+
 // Managed is a setting that failover depends on.
 type Managed struct {
 	Name string // a trailing * is a wildcard
@@ -73,7 +77,8 @@ func IsManaged(name string) bool {
 	return (ok && !m.InFiles) || slices.Contains(locationSettings, name)
 }
 
-// BlocksReplication reports whether no standby could follow a server with this value. Elsewhere ours corrects it, but postgresql.auto.conf is read last.
+// BlocksReplication reports whether no standby could follow a server with this value, of a setting that users may otherwise
+// choose. The generated file overrides such a value in postgresql.conf, but not in postgresql.auto.conf, which is read last.
 func BlocksReplication(name, value string) bool {
 	m, ok := findManaged(name)
 	return ok && m.InFiles && m.Allow != nil && !m.Allow(value) && name != ReadOnly
@@ -113,6 +118,7 @@ func isOff(v string) bool {
 	return (v != "" && (strings.HasPrefix("false", v) || strings.HasPrefix("no", v))) || v == "off" || v == "of" || v == "0"
 }
 
+// isZero reports whether a value is 0, with or without a unit of time.
 func isZero(v string) bool {
 	return v != "" && strings.Trim(strings.TrimRight(v, "usmhdin "), "0") == ""
 }

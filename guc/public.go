@@ -9,6 +9,9 @@ import (
 	"sync"
 )
 
+// Two questions about a setting: whether its value may appear where no password is asked for, as in the status, and whether
+// the cluster copies it to all nodes.
+
 // harmlessValue matches values that hold no secret: numbers with a unit, and booleans.
 var harmlessValue = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^(-?[0-9.]+ ?(B|kB|MB|GB|TB|us|ms|s|min|h|d)?|(?i:on|off|true|false|yes|no))$`)
@@ -27,7 +30,7 @@ var publicSettings = []string{
 // IsPublic reports whether a value cannot be a secret, and may be shown to anybody.
 func IsPublic(name, value string) bool {
 	name = strings.ToLower(name)
-	// Users choose the names with a dot themselves.
+	// Users choose the names with a dot themselves, so even a number there may be a secret.
 	return value == "" || slices.Contains(publicSettings, name) || (harmlessValue().MatchString(value) && !strings.Contains(name, "."))
 }
 

@@ -10,6 +10,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A major upgrade or a restore replaces the cluster's data. One node, the keeper, retains the old data directory as the way
+// back (State.WayBack), until an operator finishes or undoes the change. Meanwhile the other nodes clone the new data.
+//
+// If the nodes with the new data are lost then, no election can end. Each remaining node reports what it has instead
+// (Status.Holds), and this file turns that into advice. The durability set (State.D.Set) is the primary with its
+// synchronous standbys.
+
 // RollbackDefect returns why the keeper could not undo the last upgrade or restore, or "" if it reports no such thing.
 func (v *View) RollbackDefect() string {
 	b := v.State.WayBack
@@ -51,7 +58,7 @@ func (v *View) otherDataAdvice() advice {
 		case m.Witness || m.Learner || m.Quarantined:
 		case !v.Linked(m.Inc):
 			away = append(away, string(m.Name))
-		case has == nil, has.Holds == "":
+		case has == nil, has.Holds == "": // it has the present data, or may have
 			return advice{}
 		case has.Holds != cluster.HoldsNothing && (newest == nil || has.Position.Compare(newest.Position) > 0):
 			newest, holder = has, m.Name

@@ -11,6 +11,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// The short answers at the top of the status: which node is the primary, how far back the backups reach, and whether the
+// cluster is redundant, that is, can lose any one node. Where the answer is bad, each gives one reason.
+//
+// Doc.Primary is set only while a primary accepts writes. Doc.Forming says what a node waits for before it is part of a
+// cluster, and Doc.Lacking which nodes are missing for a quorum. Followers are the nodes of a standby cluster, which copy
+// a server at another site, the source.
+
 // describePrimary names the primary, or says why there is none.
 func describePrimary(d status.Doc) string {
 	chosen := slices.IndexFunc(d.Members, func(m status.Member) bool { return m.Role == status.RolePrimary })
@@ -127,6 +134,7 @@ func describeRedundancy(d status.Doc) string {
 	return whyNotRedundant(d)
 }
 
+// whyNotRedundant finds the most telling reason. Here data counts the standbys, and a witness is a voter without data.
 func whyNotRedundant(d status.Doc) string {
 	streaming, data, voters := 0, 0, 0
 	for _, m := range nodes(d) {

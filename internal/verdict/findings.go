@@ -12,6 +12,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// One failure raises several problems: a lost node is unreachable, and the cluster is not redundant, or has no primary. For
+// people, this file makes one finding of each cause, and leaves out what only follows from another finding, from planned
+// work or from a bootstrap.
+//
+// Doc.Lacking says which nodes are missing for a quorum, and Doc.WayOut what the cluster waits for an operator to do. The
+// first sentence of either is the cause, and the rest the remedy. A member's Trouble is its first serious problem.
+
 // Finding is a problem as people read it: label, text and remedy make one paragraph.
 type Finding struct {
 	Level  Level               `json:"level"`
@@ -33,6 +40,7 @@ func findings(d status.Doc) []Finding {
 	}
 	outage, causes := noPrimary(d), Causes(d.AllProblems())
 	i := slices.IndexFunc(causes, func(c Cause) bool { return c.stopsEveryCandidate(d) })
+	// If Postgres fails on every node that could be elected, and no other reason is known, that is the outage.
 	if outage != nil && i >= 0 && d.WayOut == "" && d.Lacking == "" {
 		outage = []Finding{causes[i].asOutage()}
 		causes = slices.Delete(causes, i, i+1)
@@ -90,7 +98,7 @@ func clusterFinding(d status.Doc, p cluster.Problem, others []Finding) (f Findin
 		f.Label = alarm + ": "
 	}
 	switch {
-	case p.Code == cluster.ProblemNoPrimary:
+	case p.Code == cluster.ProblemNoPrimary: // noPrimary words it
 		return f, false
 	case p.Code == cluster.ProblemNotRedundant:
 		explained := slices.ContainsFunc(others, func(o Finding) bool { return o.Code == p.Code || o.Level.rank() > Warning.rank() })
@@ -159,7 +167,7 @@ func absentNode(d status.Doc, m status.Member) Finding {
 	}
 	const start, risk = "Start its container or, if it runs, read its log and check the network", "Until then, the loss of another node may stop writes"
 	costsRedundancy := d.Primary != "" && !d.Redundant && !readReplica(m)
-	if costsRedundancy {
+	if costsRedundancy { // with this code, clusterFinding does not report the lack of redundancy again
 		f.Code = cluster.ProblemNotRedundant
 	}
 	switch {
