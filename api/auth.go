@@ -9,6 +9,9 @@ import (
 	"strings"
 )
 
+// Anyone who reaches the HTTP port may read the health checks and the public status. Commands, the key-value store and
+// whatever may hold a secret need the token PGQUORUM_API_TOKEN, over TLS. Without that variable they are off.
+
 // sentToken returns the bearer token, or the basic authentication password, which Patroni's clients send.
 func sentToken(r *http.Request) string {
 	if _, password, ok := r.BasicAuth(); ok {
@@ -18,7 +21,8 @@ func sentToken(r *http.Request) string {
 	return given
 }
 
-// hasToken reports whether a request carries the API token. It compares in constant time.
+// hasToken reports whether a request carries the API token. It compares hashes in constant time, so that not even the
+// token's length leaks.
 func (f *httpHandler) hasToken(r *http.Request) bool {
 	given := sha256.Sum256([]byte(sentToken(r)))
 	is := func(token string) bool {
@@ -29,6 +33,8 @@ func (f *httpHandler) hasToken(r *http.Request) bool {
 	return is(token) || is(verbatim)
 }
 
+// tokens returns the token without stray quotes or white space, and as the user wrote it, if that differs. Clients may
+// send either.
 func (f *httpHandler) tokens() (token, verbatim string) {
 	if f.opt.Tokens != nil {
 		return f.opt.Tokens()

@@ -17,6 +17,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
+// The JSON body of a command over HTTP. Package command describes the parameters of each command once, for the command line,
+// SQL and HTTP, so there is no struct to decode them into. Each is checked for its JSON type, and passed on as text. Clients
+// written for Patroni send further fields, which patronibody.go handles.
+
 // readBody parses a body, which may be empty. It rejects unknown fields: a misspelt candidate must not promote an
 // arbitrary node.
 func readBody(w http.ResponseWriter, r *http.Request, limit int64, into any) error {
@@ -46,7 +50,7 @@ func readAtMost(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, er
 
 // requestOf converts the body of a POST. The command's parameters are taken out of it, and the rest must be Patroni's.
 func requestOf(s command.Spec, body jsonObject, v *view.View) (cluster.Request, error) {
-	fields := jsonObject{}
+	fields := jsonObject{} // in lower case, because encoding/json ignores the case of the other keys too
 	for key, raw := range body {
 		fields[strings.ToLower(key)] = raw
 	}
@@ -83,6 +87,7 @@ func isBlank(raw json.RawMessage) bool {
 
 func addField(a command.Args, p command.Param, raw json.RawMessage) error {
 	kind, _ := p.Kind.Types()
+	// An empty string stands for "left out" only where a string is expected. Elsewhere it has the wrong type.
 	if isBlank(raw) && (string(raw) != `""` || (kind == "string" && !p.List)) {
 		return nil
 	}

@@ -17,6 +17,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
+// An operator's commands over HTTP, such as POST /switchover. The handler checks the token, turns the route and the body into
+// a cluster.Request, and waits while the node executes it. The local socket and the SQL functions share that last step,
+// executeRequest. A timeout ends only the wait, so it is reported as an unknown outcome and not as a failure.
+
 // maxConcurrentCommands limits concurrent commands over HTTP. It exceeds one, so that a pause need not wait for a
 // switchover.
 const maxConcurrentCommands = 4
@@ -99,7 +103,7 @@ func (f *httpHandler) execute(w http.ResponseWriter, r *http.Request, request cl
 	c := http.NewResponseController(w) // the default deadlines assume an immediate response
 	_ = errors.Join(c.SetReadDeadline(time.Time{}), c.SetWriteDeadline(time.Now().Add(timeoutFor(request)+writeTimeout)))
 	code, out := executeRequest(r.Context(), f.opt, request)
-	switch {
+	switch { // executeRequest has returned the codes of the local socket, and this port has Patroni's
 	case cluster.Outcome(out.Outcome) == cluster.OutcomeRefused:
 		code = http.StatusPreconditionFailed
 	case code != http.StatusOK:

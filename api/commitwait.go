@@ -14,6 +14,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
+// With synchronous replication, a primary that lacks standbys looks healthy while every COMMIT hangs. The primary reports
+// for how long that has been so (Status.StuckMS). This file adds whom the commits wait for, for the status, the readiness
+// check and the metrics. Set is the primary with the standbys in its synchronous_standby_names, and K of those must
+// acknowledge each commit.
+
 // Every commit waits briefly for a standby. Only longer waits are reported.
 const (
 	waitShown   = time.Second
@@ -64,6 +69,7 @@ func commitWait(v *view.View) *status.Wait {
 
 // longCommitWait returns the readiness failure if the primary's clients have waited too long, or "".
 func longCommitWait(v *view.View) string {
+	// ShutMS is how long the postmaster has accepted no connection. StuckWhy is set if the cause is on this node.
 	if l := &v.Local; l.StuckWhy != "" && time.Duration(max(l.StuckMS, l.ShutMS))*time.Millisecond >= waitUnready {
 		return l.StuckWhy
 	}

@@ -14,6 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
+// The cluster replicates the configuration of Postgres, and keeps its latest versions, each with all values. For
+// `pgquorum config history`, this file computes what changed from one version to the next: settings by name, and
+// pg_hba.conf and pg_ident.conf line by line, as diff does.
+
 // nodeConfigTimeout bounds the wait for a node's configuration. It is below writeTimeout, so that the client learns why.
 const nodeConfigTimeout = 8 * time.Second
 
@@ -60,6 +64,7 @@ func configChanges(from, to cluster.ConfigValues) []status.ConfigChange {
 // connection decides, so a rule that has moved is both.
 func ruleChanges(file cluster.ConfigFile, from, to []string) (out []status.ConfigChange) {
 	i, j := 0, 0
+	// Whatever lies between two kept rules has changed. The appended pair stands for the ends of both files.
 	for _, kept := range append(keptRules(from, to), [2]int{len(from), len(to)}) {
 		for ; i < kept[0]; i++ {
 			out = append(out, status.ConfigChange{File: string(file), Old: &from[i]})
@@ -83,7 +88,7 @@ func keptRules(from, to []string) (kept [][2]int) {
 		from, to int
 		before   *link
 	}
-	ends := []*link{nil} // ends[n] ends the best sequence of n rules
+	ends := []*link{nil} // ends[n] ends that sequence of n rules which ends earliest in from
 	for j, rule := range to {
 		left := positions[rule]
 		if len(left) == 0 {

@@ -19,6 +19,15 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
+// The cluster replicates the settings of Postgres, pg_hba.conf and pg_ident.conf through raft, in numbered versions. GET and
+// PATCH /config offer them in Patroni's format, so that its tools work. A PATCH has these steps:
+//
+//  1. What it would not change is dropped.
+//  2. The rest is one command, and makes one version. "pause", which turns automatic failover off, is a second command.
+//  3. The handler waits briefly until this node has applied the version, because the response is the configuration.
+//
+// The argument operator says that the request has the API token. Without it, values that could be secrets are left out.
+
 // A change may be confirmed by another node before this one has applied it. PATCH /config waits this long for that.
 const (
 	patchSettleTimeout = 2 * time.Second
@@ -241,6 +250,7 @@ func (f *httpHandler) executePatch(w http.ResponseWriter, r *http.Request, p con
 		op = cluster.OpPause
 	}
 	if code, out = f.execute(w, r, cluster.Request{Op: op}); code != http.StatusOK && p.config != nil {
+		// Half of the patch is in effect, so the answer must not be a refusal, which means that nothing was done.
 		code = http.StatusServiceUnavailable
 		out.Message = "the configuration was changed, but " + string(op) + " failed: " + cluster.Response{Msg: out.Message}.Reason()
 		if cluster.Outcome(out.Outcome) == cluster.OutcomeRefused {
@@ -256,7 +266,7 @@ func (f *httpHandler) stateAfter(ctx context.Context, before *cluster.State, c *
 	defer cancel()
 	for {
 		s := f.opt.Node.View().ConfigState()
-		if s == nil { // its loop did not answer
+		if s == nil { // the node's event loop did not answer, so the view is empty
 			s = before
 		}
 		if s.Config().Version > before.Config().Version || remainingChanges(s.Config().Values, c) == nil {

@@ -14,6 +14,14 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
+// The status document is what `pgquorum status`, GET /status and the SQL functions show. It is computed from one View: the
+// state that raft replicates (v.State, nil before the bootstrap), and the last status heard from each node. It is therefore
+// this node's opinion, and needs neither Postgres nor a majority.
+//
+// An epoch is the term of office of one primary. The durability set (State.D.Set) is the primary with its synchronous
+// standbys, of which K must acknowledge each commit; State.Pending is a change of it. The founder is the node that
+// provides the first data. A witness votes without data, and a learner is a read replica without a vote.
+
 // Status builds the document of `pgquorum status --json`.
 func Status(v *view.View) status.Doc {
 	d := describeCluster(v)
@@ -34,7 +42,7 @@ func describeCluster(v *view.View) status.Doc {
 		d.Members = slices.DeleteFunc(d.Members, func(m status.Member) bool { return m.Name != d.Node })
 		return d
 	}
-	if s == nil {
+	if s == nil { // before the bootstrap, or in a standby cluster, whose nodes follow another site without raft
 		if v.Aside {
 			d.Phase = status.PhaseWaiting
 		}
@@ -111,7 +119,8 @@ func redact(d status.Doc) status.Doc {
 	return d
 }
 
-// backupClaim says whether a claim holds, given its start and the time of its evidence.
+// backupClaim says whether the backups are restorable, or encrypted. since is the time from which they are, and checked
+// when the repository was last examined. Zero means never.
 func backupClaim(since, checked int64) string {
 	switch {
 	case since != 0:
@@ -243,7 +252,8 @@ func finishCondition(v *view.View) string {
 	return ""
 }
 
-// updateStatus lists the nodes whose older version holds back the cluster's level (PROTOCOL 2.5.b), or returns "".
+// updateStatus lists the nodes whose older version holds back the cluster's level, or returns "". The level is the version
+// of the rules for applying raft entries, and rises only once every member knows the next one (PROTOCOL 2.5.b).
 func updateStatus(s *cluster.State) string {
 	newest := s.Level
 	for _, m := range s.Members {
@@ -266,6 +276,7 @@ func history(s *cluster.State) []status.Event {
 	out := make([]status.Event, 0, len(s.History))
 	for _, h := range s.History {
 		e := status.Event{Index: h.Index, Epoch: uint64(h.Epoch), What: h.What, Rule: string(h.Rule), Detail: h.Detail, At: formatTime(h.At), Reports: h.Reports}
+		// A primary that has resigned is logged as CausePgDown. ReportedCause may know a more exact cause.
 		if reason, down := strings.CutPrefix(h.Detail, string(cluster.CausePgDown)); down && h.What == "begin_election" {
 			e.Detail = string(s.ReportedCause(h.Epoch, cluster.CausePgDown)) + reason
 		}
@@ -298,7 +309,8 @@ func primaryChanges(v *view.View) []status.Change {
 	return out
 }
 
-// allOutages lists each change of primary, followed by the interruptions of its epoch.
+// allOutages lists each change of primary, followed by the interruptions of its epoch: outages after which the same
+// primary served again.
 func allOutages(v *view.View) []status.Change {
 	changes := primaryChanges(v)
 	out := make([]status.Change, 0, len(changes))
@@ -336,7 +348,8 @@ func shortOfSpace(v *view.View, inc cluster.Incarnation) bool {
 
 func redundant(v *view.View) bool { return redundancy(v) == "yes" }
 
-// redundancy says whether any one node can be lost: yes, no or unknown.
+// redundancy says whether any one node can be lost: yes, no or unknown. It is unknown if a node's checks of its Postgres
+// have had no result for too long, because its good report may then be out of date.
 func redundancy(v *view.View) string {
 	if !reportedRedundant(v) {
 		return "no"
@@ -391,6 +404,7 @@ func reportedRedundant(v *view.View) bool {
 			return false
 		}
 	}
+	// A node that is connected but not a member waits to join.
 	return !slices.ContainsFunc(v.Peers, func(p view.Peer) bool { return p.Linked && s.Member(p.Inc) == nil })
 }
 

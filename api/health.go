@@ -14,6 +14,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
+// The health checks by which load balancers find the primary and the standbys. Their paths and parameters are Patroni's. Each
+// is a function of this node's View, and never queries Postgres.
+//
+// A primary passes only while it has a lease: the permission of a majority to serve for a short time. So one that is cut off
+// fails before another is promoted. A node is fenced while its Postgres is in recovery and streams from no primary.
+// OwnFollower is set on a node of a standby cluster, which copies another site and has no State.
+
 const (
 	// readyLag is the default of ?lag= for /readiness.
 	readyLag = cluster.SegmentBytes
@@ -65,7 +72,7 @@ func isReplica(v *view.View, q url.Values) checkResult {
 	case v.Local.Texts.MissesRows():
 		return checkFailed("readers may miss rows, because this image's collations differ from those that built the indexes")
 	}
-	for key := range q {
+	for key := range q { // Patroni passes ?tag_NAME= only on a node with that tag
 		if strings.HasPrefix(key, "tag_") {
 			return checkFailed("no node has tags")
 		}
@@ -79,7 +86,7 @@ func isReplica(v *view.View, q url.Values) checkResult {
 	return checkLag(v, q, 0, v.Local.ReplayLSN)
 }
 
-// checkLag checks a position of this node against ?lag=.
+// checkLag checks a position of this node against ?lag=, or against limit if that is absent.
 func checkLag(v *view.View, q url.Values, limit uint64, at cluster.LSN) checkResult {
 	if text := q.Get("lag"); text != "" {
 		var err error

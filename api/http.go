@@ -22,6 +22,10 @@ import (
 	"github.com/pgquorum/pgquorum/store"
 )
 
+// The routes of the HTTP port, which every node has. Load balancers and tools written for Patroni use it, so the health
+// checks and several documents are Patroni's. Requests without the API token get documents without secrets. Any method
+// other than GET, HEAD and OPTIONS is a command, except on /store.
+
 // Node is the node behind the API.
 type Node interface {
 	// View returns the current state. It is cheap.
@@ -49,7 +53,7 @@ type Options struct {
 
 	Tokens func() (token, verbatim string) // if set, it replaces these two, and is asked at every request
 
-	FirstTask func(context.Context) bool // no node has a DNS name until one passes its health check; nil: never
+	FirstTask func(context.Context) bool // in Swarm: whether no node is healthy yet, so that none has a DNS name; nil: never
 }
 
 // check is one health check on a view.
@@ -82,8 +86,8 @@ type httpHandler struct {
 	liveness     livenessTracker
 	metrics      http.Handler
 	lookupSlot   chan struct{} // semaphore: one transaction lookup at a time
-	commandSlots chan struct{}
-	restartSlots chan struct{}
+	commandSlots chan struct{} // semaphore for commands
+	restartSlots chan struct{} // a separate one for restarts, whose long wait must not block their cancellation
 }
 
 // NewHTTP returns the handler of the HTTP port: the status page, Patroni's endpoints, metrics, commands and the
@@ -109,7 +113,7 @@ func orDiscard(l *slog.Logger) *slog.Logger {
 func (f *httpHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path := "/" + strings.Trim(r.URL.Path, "/")
 	operator := f.hasToken(r)
-	if operator && r.TLS == nil {
+	if operator && r.TLS == nil { // even for a public document, so that the user learns of the leak
 		writeJSON(w, http.StatusForbidden, status.Outcome{Message: tokenLeakedMessage})
 		return
 	}

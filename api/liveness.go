@@ -9,6 +9,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
+// A node does all its deciding in one event loop. If that hangs, the HTTP server still answers, so an answer alone does not
+// show that the node is alive. The View has the time of the loop's last step, which must keep changing.
+
 // stallTimeout is how long the node's loop may stall before it counts as dead. A step takes microseconds; the rest
 // allows for swapping.
 const stallTimeout = 10 * time.Second
@@ -17,8 +20,8 @@ const stallTimeout = 10 * time.Second
 // probes repeat.
 type livenessTracker struct {
 	mu    sync.Mutex
-	now   time.Duration
-	since time.Time
+	now   time.Duration // the last View.Now that was seen; zero: the loop did not answer
+	since time.Time     // when it was first seen
 }
 
 func (p *livenessTracker) check(v *view.View, at time.Time) checkResult {

@@ -15,6 +15,12 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
+// The pgquorum command in a node's container talks to the node by HTTP over a Unix socket. Only root and the socket's owner
+// can open it, so these handlers ask for no token and hide nothing. The container's health check uses it too.
+//
+// View.State is nil until the node is part of a cluster. It stays nil in a standby cluster, whose nodes follow another site
+// without raft. A witness votes, but runs no Postgres.
+
 const (
 	maxRequestBytes = 4 << 10
 	// maxConfigRequestBytes fits the largest configuration, even if JSON needs six bytes for each of its own.
@@ -163,7 +169,7 @@ func inService(v *view.View) checkResult {
 		return checkFailed(notFormed(v))
 	case v.State == nil: // a standby cluster
 		return checkPassed
-	case role(v, v.Self) == status.RoleWitness && v.Registered:
+	case role(v, v.Self) == status.RoleWitness && v.Registered: // the raft log has this start of it
 		return checkPassed
 	case v.Local.Role == cluster.RoleFollowing && v.Local.Streaming:
 		return checkPassed
@@ -185,7 +191,7 @@ func (l *localHandler) request(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, http.StatusBadRequest, status.Outcome{Message: "unknown command " + string(o.Op)})
 		return
 	}
-	// On failure, the status shows the result.
+	// A command may outlast the server's write timeout. If the deadline cannot be moved, the status shows the result.
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(timeoutFor(o) + writeTimeout))
 	code, out := executeRequest(r.Context(), l.opt, o)
 	writeJSON(w, code, out)

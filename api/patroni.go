@@ -15,6 +15,9 @@ import (
 )
 
 // The documents in this file use Patroni's field names and values, so that tools written for Patroni can read them.
+// pgquorum's notions are mapped to the nearest of Patroni's: the primary's lease is the leader lock, the cluster's id is the
+// scope, and each epoch (one primary's term of office, with a timeline of its own) is a row of the history. A witness runs no
+// Postgres, so it is not listed as a member.
 
 // patroniNode is the body of every health check and of /patroni.
 type patroniNode struct {
@@ -69,14 +72,14 @@ func patroniStatus(v *view.View, why string) patroniNode {
 		Patroni: patroniSelf{Version: patroniVersion, Name: string(v.Name)}, Version: v.Version,
 		Epoch: v.Local.Epoch, Decision: v.Decision, Forming: v.Forming,
 	}
-	status.RemoveQuotes(&n.Why, &n.Decision, &n.Forming) // it needs no token
+	status.RemoveQuotes(&n.Why, &n.Decision, &n.Forming) // anyone may read this, and messages of Postgres may contain data
 	switch {
 	case v.PostgresUp():
 		n.State = "running"
 	case v.Local.Role != cluster.RoleDown && v.Local.Role != "":
 		n.State = "starting"
 	}
-	if f := v.OwnFollower(); f != nil && f.Reads() {
+	if f := v.OwnFollower(); f != nil && f.Reads() { // a node of a standby cluster
 		n.XLog.Received, n.XLog.Replayed = uint64(f.Received), uint64(f.Replayed)
 		if v.StandbyLeader() == v.Name {
 			n.Role = "standby_leader"

@@ -11,6 +11,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
+// The problems of single nodes, for the status and the metrics. Each node sends those that it has found itself with its
+// status. This file adds what follows from the other fields of a status, such as the age of the backups, or from comparing
+// nodes, such as a wrong clock. Status.Stale marks the checks of a node that have had no result for too long.
+
 // reportedProblems collects the problems in the statuses of all nodes that this one hears.
 func reportedProblems(v *view.View) (all cluster.Problems) {
 	add := func(name cluster.NodeName, inc cluster.Incarnation) {
@@ -39,7 +43,7 @@ func reportedProblems(v *view.View) (all cluster.Problems) {
 
 func nodeProblems(s *cluster.Status, now time.Time) cluster.Problems {
 	l := slices.Clone(s.Problems)
-	if len(l) == 0 { // it may be an older node
+	if len(l) == 0 { // it may be an older node, which reports only one text, Trouble
 		code := cluster.ProblemUnclassified
 		if s.Archive != nil && s.Archive.Trouble == s.Trouble {
 			code = cluster.ProblemBackupFailing

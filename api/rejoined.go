@@ -12,6 +12,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
+// Docker Swarm updates one node after another, and stops the next as soon as the last one is healthy. So `health --rejoined`
+// passes only once this node votes and replicates again.
+//
+// That alone would deadlock a cluster whose nodes are all down. An overlay network has DNS names only for healthy tasks
+// (containers), and no node rejoins before it finds the others. So a node also passes if it knows no primary and firstTask
+// reports that the service has no healthy task.
+
 // firstTaskChecks is how many checks in a row must find no other task. A single lookup may be slow, or come before
 // Docker has learnt the network's names.
 const firstTaskChecks = 2
@@ -20,7 +27,7 @@ const firstTaskChecks = 2
 // and later failures kill the task. So it passes for good once it has passed.
 type rejoinTracker struct {
 	passed atomic.Bool
-	first  atomic.Int32 // checks in a row
+	first  atomic.Int32 // checks in a row that have found no other task
 }
 
 func (r *rejoinTracker) check(ctx context.Context, v *view.View, firstTask func(context.Context) bool) checkResult {

@@ -10,7 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// These functions back package sql.
+// Package sql offers the status and the commands as SQL functions. These are its entry points, so that SQL gives the same
+// answers as HTTP. Roles that only monitor may call the first two, so those leave out whatever may quote data.
 
 // Public returns the status document for unauthenticated clients.
 func Public(v *view.View) status.Doc { return redact(Status(v)) }

@@ -19,6 +19,10 @@ import (
 	"github.com/pgquorum/pgquorum/store"
 )
 
+// The cluster has a small key-value store in its raft log, for locks and flags that must work while Postgres is down. This is
+// its HTTP interface, on the port and on the local socket. A read returns this node's copy, which may be stale, unless it asks
+// for ?linearizable. A write may be conditional on the key's version, where 0 means that the key does not exist.
+
 // serveStore serves the key-value store on the HTTP port. It holds application data, so reads need the token too.
 func (f *httpHandler) serveStore(w http.ResponseWriter, r *http.Request) {
 	if code, why := f.authorize(r); code != 0 {
@@ -108,7 +112,7 @@ func storeCommand(w http.ResponseWriter, r *http.Request) (cluster.StoreCommand,
 
 // ParseStoreConditions parses the optional if_version and ttl parameters into c.
 func ParseStoreConditions(c *cluster.StoreCommand, q url.Values) error {
-	if q.Has("if_version") { // a script that has lost its token sends an empty one
+	if q.Has("if_version") { // even if it is empty: a script with an unset variable must not write unconditionally
 		v := q.Get("if_version")
 		n, err := strconv.ParseUint(v, 10, 64)
 		if err != nil {
@@ -136,7 +140,7 @@ func writeStoreResult(w http.ResponseWriter, found any, err error) {
 	case err == nil:
 		writeJSON(w, http.StatusOK, found)
 		return
-	case errors.As(err, &v) && v == 0:
+	case errors.As(err, &v) && v == 0: // v is the version that the key has
 		code = http.StatusNotFound
 	case errors.As(err, &v):
 		code = http.StatusConflict

@@ -12,6 +12,10 @@ import (
 	"sync/atomic"
 )
 
+// One port serves plain HTTP, for the health checks of load balancers, and HTTPS, for requests with the token. The first byte
+// of a connection tells which it is. That byte is examined at the first Read, and not in Accept, where a silent client would
+// hold up all others. net/http then does not see a tls.Conn, so withTLSState tells the handlers.
+
 // tlsHandshake is the first byte of a TLS connection. No HTTP request starts with it.
 const tlsHandshake = 0x16
 
@@ -33,7 +37,7 @@ func (m optionalTLSListener) Accept() (net.Conn, error) {
 type optionalTLSConn struct {
 	net.Conn // as accepted
 	conf     *tls.Config
-	begun    bool
+	begun    bool                     // the first byte has been examined
 	tls      atomic.Pointer[tls.Conn] // nil: without TLS
 }
 

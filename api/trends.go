@@ -12,11 +12,14 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
+// The status page plots commits, replication lag and free disk space without a monitoring system. For that, each node samples
+// the statuses that it gets from its peers anyway. The rate of commits is that at which the primary's transaction IDs advance.
+
 const (
 	trendInterval = 10 * time.Second
 	trendGap      = 2 * trendInterval // samples that are further apart say nothing about the time between them
 	trendWindow   = time.Hour
-	maxSamples    = 512 // a wait that shares the node's beat ends a little early
+	maxSamples    = 512 // more than an hour's 360, because Run's timer may fire a little early
 )
 
 // trendDoc is the document of /trends.
@@ -125,6 +128,7 @@ func (t *Trends) document() trendDoc {
 func (r reading) sample(before reading, now time.Duration) trendSample {
 	took := r.at - before.at
 	s := trendSample{AgeMS: (now - r.at).Milliseconds(), Gap: took > trendGap, Lag: bytesByNode(r.lag), Free: bytesByNode(r.free)}
+	// The IDs are compared only within an epoch, the term of one primary: the next one may reuse some.
 	if !s.Gap && took > 0 && r.epoch == before.epoch && before.nextXID != 0 && r.nextXID >= before.nextXID {
 		s.Commits = new(float64(r.nextXID-before.nextXID) / took.Seconds())
 	}

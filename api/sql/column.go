@@ -14,6 +14,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// The SQL functions return the same structs that the API returns as JSON. This file derives a function's columns from such a
+// struct by reflection, and encodes their values in the text or binary format of the PostgreSQL protocol.
+
 // column maps a struct field to a result column. It has the field's JSON name, unless that is an SQL keyword.
 type column struct {
 	name, kind string
@@ -119,7 +122,7 @@ func (c column) value(row reflect.Value, binaryFormat bool) []byte {
 			return nil
 		}
 		if binaryFormat {
-			return append([]byte{1}, text...)
+			return append([]byte{1}, text...) // the version of jsonb's binary format comes first
 		}
 		return text
 	}

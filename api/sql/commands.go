@@ -14,6 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
+// Package command describes each of an operator's commands once. This file makes SQL functions of those descriptions, such as
+// pgquorum.switchover(), so that SQL validates its arguments as the command line does. A call starts the command, and returns
+// one row, an Operation, by whose id the caller can ask for the result later.
+
 // valueAt returns an argument of a call. One that was omitted is NULL.
 func valueAt(values []value, i int) value {
 	if i < len(values) {
@@ -31,7 +35,7 @@ func commandFunction(spec command.Spec, of command.Function) function {
 	for _, p := range of.Params {
 		f.arguments = append(f.arguments, argumentFor(p))
 	}
-	if spec.Build == nil {
+	if spec.Build == nil { // the commands of the key-value store make no cluster.Request
 		return storeFunction(spec.Op, f)
 	}
 	f.columns = columns(reflect.TypeFor[Operation]())
@@ -52,7 +56,7 @@ func commandFunction(spec command.Spec, of command.Function) function {
 func argumentFor(p command.Param) argument {
 	_, kind := p.Kind.Types()
 	switch {
-	case p.Missing != "":
+	case p.Missing != "": // it is required, so it has no default
 		return argument{p.Name, kind, ""}
 	case p.Kind == command.KindBool:
 		return argument{p.Name, kind, "false"}
@@ -77,7 +81,7 @@ func argsOf(f command.Function, values []value) (a command.Args, err error) {
 			return nil, err
 		}
 	}
-	if f.Implies != nil {
+	if f.Implies != nil { // the function stands for a flag, as switchover_cancel() does for --cancel
 		err = a.Add(*f.Implies, "true")
 	}
 	return a, errors.Join(err, a.Require(f.Params))

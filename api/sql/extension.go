@@ -11,6 +11,9 @@ import (
 	"slices"
 )
 
+// CREATE EXTENSION pgquorum gives a database the functions of this package. The extension is one SQL script, without a
+// library. It is embedded in the program, so that a Dockerfile can add it to any Postgres image.
+
 // version is the extension's version. Increase it with the first change to the script after a release, so that ALTER
 // EXTENSION pgquorum UPDATE applies it.
 const version = 4

@@ -11,6 +11,9 @@ import (
 	"sync"
 )
 
+// The socket that looks like Postgres has no SQL engine behind it. It needs to understand only the call of one function with
+// constants or parameters, and the statements that drivers send by themselves. A few regular expressions do that.
+
 // statement is SELECT [columns FROM] [pgquorum.]function(values), or a no-op.
 type statement struct {
 	noopTag  string   // command tag of a no-op such as BEGIN, which drivers send by themselves
@@ -94,6 +97,7 @@ func parseArguments(text string) ([]value, error) {
 				return nil, errStatement
 			}
 		}
+		// m[2] is a quoted string, m[3] the number of a parameter and m[4] a bare word. Only one of them has matched.
 		v := value{text: quoted + m[4], null: strings.EqualFold(m[4], "null")}
 		if m[3] != "" {
 			v.parameter, _ = strconv.Atoi(m[3]) // the pattern has two digits at most

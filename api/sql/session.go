@@ -16,6 +16,10 @@ import (
 	"github.com/pgquorum/pgquorum/store"
 )
 
+// The server's side of the PostgreSQL protocol, as far as psql and drivers need it to call a function of this package. There
+// are no transactions: BEGIN, COMMIT and SET are accepted and do nothing, except for client_encoding. The session therefore
+// always reports itself idle.
+
 const bytesMax = 40 << 10 // must fit a store value with every quote and backslash doubled
 
 // SQLSTATEs.
@@ -78,7 +82,8 @@ func discardInput(c net.Conn) {
 	}
 }
 
-// startup handles the startup phase. The user name is only logged: peer credentials decide access.
+// startup handles the startup phase. The user name is only logged: peer credentials decide access, and welcome is their
+// verdict. A client that is not welcome is told so after its startup message.
 func (n *session) startup(c net.Conn, welcome bool) bool {
 	for {
 		m, err := n.b.ReceiveStartupMessage()
@@ -87,7 +92,7 @@ func (n *session) startup(c net.Conn, welcome bool) bool {
 		}
 		switch m := m.(type) {
 		case *pgproto3.SSLRequest, *pgproto3.GSSEncRequest:
-			if _, err := c.Write([]byte{'N'}); err != nil {
+			if _, err := c.Write([]byte{'N'}); err != nil { // no encryption; the client goes on without it
 				return false
 			}
 		case *pgproto3.StartupMessage:
