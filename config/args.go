@@ -14,6 +14,9 @@ import (
 	"github.com/pgquorum/pgquorum/internal/bounded"
 )
 
+// The container's command holds options for postgres, as with the official image. They are checked before anything
+// starts, because some would break failover, and a missing configuration file would only show when Postgres fails.
+
 // validateArgs checks the arguments for the server.
 func (p *parser) validateArgs(args []string) {
 	if len(args) > 0 && args[0] == "postgres" {
@@ -28,7 +31,7 @@ func (p *parser) validateArgs(args []string) {
 		return
 	}
 	options := guc.Options(args)
-	if p.cfg.Prestart == "" {
+	if p.cfg.Prestart == "" { // otherwise that command, which runs before Postgres, may yet write the files
 		p.problems = append(p.problems, p.cfg.missingFiles(p.readFile)...)
 	}
 	for _, o := range options {

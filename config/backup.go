@@ -8,6 +8,10 @@ import (
 	"time"
 )
 
+// The variables for backups: PGQUORUM_BACKUP is the bucket or directory to which the cluster writes them, and
+// PGQUORUM_RESTORE_FROM one from which it only restores. PGQUORUM_FOLLOW, the source of a standby cluster, may be a
+// bucket too.
+
 const (
 	backupVar      = "PGQUORUM_BACKUP"
 	backupKeyVar   = "PGQUORUM_BACKUP_KEY"
@@ -36,7 +40,8 @@ func ParseBackup(environ []string, readFile func(string) ([]byte, error)) (Confi
 	return p.cfg, nil
 }
 
-// parseBackupOff distinguishes PGQUORUM_BACKUP=off from a variable that was dropped by accident.
+// parseBackupOff distinguishes PGQUORUM_BACKUP=off from a variable that was dropped by accident. Only the latter is a
+// problem for a node that has had backups.
 func (p *parser) parseBackupOff() {
 	if strings.EqualFold(p.cfg.Backup, "off") {
 		p.cfg.Backup, p.cfg.BackupOff = "", true

@@ -9,6 +9,10 @@ import (
 	"strings"
 )
 
+// The container's environment has secrets that give control of the whole cluster and its backups. A superuser of one
+// database server must not get them, so PID 1 passes a filtered environment to each program that it starts. The base
+// image is the Postgres image to which pgquorum was added, and NAME_FILE is its way to give a variable in a file.
+
 // InitEnv returns the environment for the base image's first initialisation. Values are cleaned, and _FILE variables
 // are resolved, because the files may be readable by root only.
 func (c Config) InitEnv(environ []string, home string) []string {
@@ -25,6 +29,7 @@ func (c Config) InitEnv(environ []string, home string) []string {
 		_, read := values[strings.TrimSuffix(name, fileSuffix)]
 		return isOwnVariable(name) || c.isBackupCredential(name) || name == "HOME" || read
 	})
+	// Only what the user has set is passed on, so that the base image applies its own defaults.
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		if values[name] != "" && (c.resolved[name] || Lookup(environ, name) != "") {
 			out = append(out, name+"="+values[name])
@@ -76,6 +81,7 @@ func ClientEnv(environ []string) []string {
 	})
 }
 
+// isOwnVariable reports whether a variable is pgquorum's. Kubernetes sets some with the same prefix, which are not.
 func isOwnVariable(name string) bool {
 	return strings.HasPrefix(name, envPrefix) && !serviceLink.MatchString(name)
 }

@@ -11,6 +11,11 @@ import (
 	"unicode/utf16"
 )
 
+// The same env file gives different values under Compose, `docker run --env-file` and Podman, and editors add carriage
+// returns and byte order marks. Two nodes could then have secrets or peer lists that look alike and differ. So values
+// are cleaned before they are parsed. How much may be stripped depends on the variable: a keyword can lose a trailing
+// comment and its case, but a secret or a path cannot.
+
 // clean strips what editors, shells and `docker run --env-file` leave around a value. text is the value of the
 // variable, or the contents of its file.
 func (v variable) clean(text string) string {
@@ -18,6 +23,7 @@ func (v variable) clean(text string) string {
 	if v.isKeywordValue() {
 		text = trimInvisible(commentPattern.ReplaceAllString(text, ""))
 	}
+	// Quotes around the whole value go, unless they make one argument of an option with spaces.
 	if inner, quoted := unquote(text); quoted && (v.kind != kindArguments || !isSingleOption(inner)) {
 		text = trimInvisible(inner)
 	}
@@ -60,6 +66,7 @@ func (v variable) isKeywordValue() bool {
 	if slices.Contains([]string{nodeVar, "PGQUORUM_ADVERTISE", "PGQUORUM_LISTEN", "PGQUORUM_RESTORE", "PGPORT"}, v.name) {
 		return true
 	}
+	// Apart from paths, all of pgquorum's variables that have a default are of this kind.
 	return strings.HasPrefix(v.name, envPrefix) && (v.list || (v.def != "" && v.kind != kindPath))
 }
 

@@ -4,8 +4,13 @@ package config
 
 import "slices"
 
-// composePrefix marks what the override of a swapped project passes on from the user's shell or .env. Under its own name, a
-// variable that is not set there would hide the one in the nodes' env_file.
+// `pgquorum init --from` writes a Compose override file that replaces a project's Postgres service by a cluster. Its
+// nodes read their settings from an env_file, but a restore can also be ordered from the user's shell or .env.
+//
+// The override cannot pass such a variable on under its own name: if the shell does not set it, it would still hide the
+// one in the env_file. So it arrives with a prefix, as COMPOSE_PGQUORUM_RESTORE.
+
+// composePrefix marks the variables that come from the user's shell or .env.
 const composePrefix = "COMPOSE_"
 
 // readComposeVariables lets the shell's value win, as it does in Compose.

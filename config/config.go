@@ -11,9 +11,10 @@ import (
 // Config is a node's configuration. The tags are the table of variables:
 //
 //	env, envDefault  name and default
-//	type             the format, as shown in the docs; clean and Public depend on its words
+//	type             the format, as shown in the docs; variable.clean and RedactedEnv depend on its words
 //	scope            C: the same on all nodes, seeds the cluster when it is formed; N: of this node
 //	pass             which containers the compose files pass it on to: node, gateway, or both
+//	file             no: the value cannot be given in a file, as NAME_FILE
 //	doc              one or two sentences
 type Config struct {
 	Peers      List   `env:"PGQUORUM_PEERS" type:"list of [name=]host[:port]" scope:"C" doc:"All members of the cluster, this node included; setting it turns cluster mode on. All nodes need the same list at bootstrap (later: [add a node](../guides/operate.md#add-a-node)). If an entry does not lead to its node, [learned addresses](../guides/operate.md#replace-a-machine) are tried."`
@@ -111,7 +112,7 @@ type Config struct {
 	LogFormat  string `env:"PGQUORUM_LOG_FORMAT" envDefault:"text" type:"text or json" scope:"N" pass:"node,gateway" doc:"The format of pgquorum's own log."`
 
 	Postgres Postgres
-	Verbatim Verbatim
+	Verbatim Verbatim        // the secrets before quotes and white space were stripped
 	Args     []string        // the arguments for Postgres as they were given, without the word postgres
 	Self     Peer            // this node
 	Members  []Peer          // all nodes, this one included, in the order of PGQUORUM_PEERS

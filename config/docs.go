@@ -10,6 +10,9 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
+// The reference page of the configuration is generated, so that it cannot differ from the code. Its prose is here, and
+// its tables come from the tags of Config and from guc.Table.
+
 // In these strings, ' stands for a backquote.
 const docsHead = `# Configuration
 

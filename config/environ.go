@@ -10,6 +10,12 @@ import (
 	"strings"
 )
 
+// The first step of parsing: each variable's text is taken from the environment, or from the file that NAME_FILE names.
+// It is then cleaned of stray quotes, white space and byte order marks. Cleaning must not change what is in use
+// already, so three things stay verbatim: POSTGRES_PASSWORD, all variables of a server outside a cluster
+// (parser.single), and a path or backup address that may really have such characters. The base image is the Postgres
+// image to which pgquorum was added.
+
 const passwordVar = "POSTGRES_PASSWORD"
 
 // readEnvironment reads the variables of the table from the environment. Empty means unset, as in the base image.
@@ -49,6 +55,7 @@ func (p *parser) readEnvironment(environ []string) {
 		if !p.readsVerbatim(v) && !p.isLiteralName(v, verbatim) {
 			value = v.clean(text)
 		}
+		// A strong secret of which cleaning leaves nothing is taken as it was written.
 		if value == "" && v.secret && strings.HasPrefix(v.name, envPrefix) && secretWeakness(Secret(verbatim)) == "" {
 			value = verbatim // an existing cluster may use it
 		}

@@ -7,6 +7,10 @@ import (
 	"strings"
 )
 
+// Mistakes in the configuration are collected and reported together, each with its fix. Where the official Postgres
+// image (the base image) refuses the same mistake, its text and exit code are kept, so that pgquorum can take that
+// image's place.
+
 // Exit codes of a configuration error.
 const (
 	exitOfficial = 1  // as the base image does for the same mistake

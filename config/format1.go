@@ -10,6 +10,11 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
+// The first release of pgquorum had no number, and is known by its commit, 950565f. Its replicated state has "format
+// 1". It accepted shorter secrets, a replication password of the user's choice, and some arguments that later releases
+// refuse. A cluster that it formed must still start after an update of the image, so for such a cluster these are only
+// warnings.
+
 const (
 	replicationPasswordVar = "PGQUORUM_REPLICATION_PASSWORD"
 	minSecretFormat1       = 16
@@ -28,6 +33,7 @@ func ParseFormat1(environ, args []string, hostname string, readFile func(string)
 		p.warn("argument %s is left out: %s (%s)", o.Form, why, fix)
 	}
 	p.problems = slices.DeleteFunc(p.problems, func(q Problem) bool {
+		// The texts of secretWeakness and requireStrong begin with "is too ".
 		weak := (q.Variable == secretVar || q.Variable == secretAlsoVar) && strings.HasPrefix(q.Rule, "is too ")
 		if weak = weak && utf8.RuneCountInString(p.verbatim[q.Variable]) >= minSecretFormat1; weak {
 			p.warn("%s %s (docs/guides/security.md#rotate-secrets says how to change it)", q.Variable, q.Rule)

@@ -8,6 +8,10 @@ import (
 	"time"
 )
 
+// A gateway is a proxy that leads clients to the primary. It runs inside a node, or alone in a container near the
+// application. Alone, it needs only the list of nodes and a key of its own, PGQUORUM_GATEWAY_KEY, with which it cannot
+// join the cluster.
+
 // TLSRequire is the value of PGQUORUM_GATEWAY_TLS with which a gateway refuses clients without TLS.
 const TLSRequire = "require"
 
@@ -35,7 +39,7 @@ func ParseGateway(environ []string, readFile func(string) ([]byte, error)) (Conf
 	}
 	read := gatewayVars
 	if lookupClean(environ, gatewaySocketsVar)+lookupClean(environ, gatewaySocketsVar+fileSuffix) != "" {
-		read = append(slices.Clone(read), "PGPORT") // in a server's place, it takes that server's port
+		read = append(slices.Clone(read), "PGPORT") // it replaces a single server, and listens on that server's port
 	}
 	p.vars = slices.DeleteFunc(p.vars, func(v variable) bool { return !slices.Contains(read, v.name) })
 	p.readEnvironment(environ)

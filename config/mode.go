@@ -9,6 +9,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/bounded"
 )
 
+// One image runs both as a member of a cluster and as a plain single server, like the Postgres image that it is built
+// on (the base image). PGQUORUM_PEERS decides which. This file has that decision, and what a container reads without a
+// full Config.
+
 // Names that are needed before there is a Config, or without one.
 const (
 	peersVar      = "PGQUORUM_PEERS"

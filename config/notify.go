@@ -9,6 +9,9 @@ import (
 	"unicode"
 )
 
+// The URLs to which a cluster reports failovers and problems, or that it is alive. Such a URL usually contains a key,
+// so no error message may quote it.
+
 func (p *parser) validateNotify() {
 	p.validateWebhook("PGQUORUM_NOTIFY", p.cfg.Notify.Reveal())
 	p.validateWebhook("PGQUORUM_NOTIFY_ALIVE", p.cfg.NotifyAlive.Reveal())

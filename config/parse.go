@@ -12,6 +12,10 @@ import (
 	"github.com/caarlos0/env/v10"
 )
 
+// Parsing has three steps: read the text of each variable, decode it into Config by the struct's tags, and validate the
+// values. No step stops at a mistake. Each adds it to parser.problems and goes on, so that the user can fix all with
+// one restart.
+
 // parser holds the state of one call of Parse.
 type parser struct {
 	cfg      Config
@@ -111,6 +115,7 @@ func (p *parser) rejectUnknown(environ []string) {
 
 // decodeValues parses the values and stores them in the struct.
 func (p *parser) decodeValues() {
+	// Version 0.1.0 reads the secrets without cleaning them, so that form is kept too.
 	p.cfg.Verbatim = Verbatim{p.verbatimSecret(secretVar), p.verbatimSecret(secretAlsoVar), p.verbatimSecret(gatewayKeyVar), p.verbatimSecret(apiTokenVar)}
 	err := env.ParseWithOptions(&p.cfg, env.Options{Environment: p.values, FuncMap: parsers()})
 	var all env.AggregateError

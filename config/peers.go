@@ -15,6 +15,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// PGQUORUM_PEERS lists all nodes as [name=]host[:port], and is the same on each. From it, every node and gateway must
+// derive the same names, because a member is known by its name. A node must also find out which entry is its own. It
+// does so by comparing texts, and asks no DNS.
+
 const (
 	peersName = "PGQUORUM_PEERS"
 	nodeVar   = "PGQUORUM_NODE"
@@ -169,7 +173,9 @@ func addressName(addr netip.Addr) cluster.NodeName {
 	return cluster.NodeName(name)
 }
 
-// findSelf finds this node in the list.
+// findSelf finds this node in the list, by PGQUORUM_NODE or else the hostname. It tries the entry of that name, then
+// the only entry whose host is a longer or shorter form of it, and without PGQUORUM_NODE the one whose host is
+// PGQUORUM_ADVERTISE.
 func (p *parser) findSelf() {
 	given := p.cfg.Node != ""
 	host := strings.TrimSuffix(strings.ToLower(cmp.Or(p.cfg.Node, p.hostname)), ".")

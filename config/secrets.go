@@ -8,6 +8,13 @@ import (
 	"slices"
 )
 
+// A cluster has secrets of different power, so each must be hard to guess and differ from the others. PGQUORUM_SECRET
+// lets a node join, and PGQUORUM_SECRET_ALSO is a second one that is accepted too. The gateway key only lets a proxy
+// ask the nodes what it needs to route clients, and the API token authorizes commands over HTTP.
+//
+// parser.values has a secret as it was cleaned of stray quotes and white space, and parser.verbatim as it was written.
+// What is wrong only with the cleaned form is a warning, because a cluster of version 0.1.0 may run with that secret.
+
 const (
 	minSecret     = 32
 	minDistinct   = 10

@@ -13,6 +13,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// The checks of a node's variables after they have been decoded: ranges, keywords, and combinations that cannot work. A
+// failed check is recorded, and the others still run. Most skip a variable that already has a problem, so that one
+// mistake is reported once. The doc tags of Config say what each variable means. A witness runs no Postgres, so it
+// needs no PGDATA.
+
 const (
 	// dockerGrace is how long Docker, Swarm and Compose wait between SIGTERM and SIGKILL by default.
 	dockerGrace = 10 * time.Second
@@ -37,7 +42,7 @@ func (p *parser) validate() {
 	p.requireIntRange("PGQUORUM_RAFT_PORT", p.cfg.RaftPort, 1, 65535)
 	p.requireIntRange("PGQUORUM_ADVERTISE_PORT", p.cfg.AdvertisePort, 0, 65535)
 	p.requireIntRange("PGQUORUM_API_PORT", p.cfg.APIPort, 0, 65535)
-	p.requireIntRange("PGQUORUM_GATEWAY_PORT", p.cfg.GatewayPort, 0, 65533)
+	p.requireIntRange("PGQUORUM_GATEWAY_PORT", p.cfg.GatewayPort, 0, 65533) // a gateway takes the next two ports too
 	p.requireIntRange("PGQUORUM_PRIORITY", p.cfg.Priority, 0, 100)
 	p.requireIntRange("PGQUORUM_REJOIN_KEEP", p.cfg.RejoinKeep, 0, 9)
 	p.validateTimeouts()
@@ -232,6 +237,8 @@ func (p *parser) validatePorts() {
 // AdoptFromDefault is the value of PGQUORUM_ADOPT_FROM for a server that had the default PGDATA of its image.
 const AdoptFromDefault = "default"
 
+// validateAdoptFrom checks PGQUORUM_ADOPT_FROM: the data directory of a single server whose data the cluster takes
+// over. The data is moved from there to PGDATA.
 func (p *parser) validateAdoptFrom() {
 	switch from := p.cfg.AdoptFrom; {
 	case from == "":

@@ -8,6 +8,9 @@ import (
 	"strings"
 )
 
+// The environment variables are declared once, in the struct tags of Config. This file reads those tags into a table,
+// from which parsing, the reference page, the masking for bug reports and the suggestions for typos all work.
+
 // variable is one row of the table of variables, read from a struct field's tags.
 type variable struct {
 	field, name, def, kind, scope, doc string

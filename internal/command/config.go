@@ -12,6 +12,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// The descriptions of the `pgquorum config` commands, from which their command line, HTTP routes and SQL functions are
+// made. The cluster replicates one configuration of Postgres to all nodes, and each change makes a numbered version. A
+// node's own values are those in which it departs from that, for example after ALTER SYSTEM on a standby.
+
 // Parameters of the commands for settings.
 var (
 	Settings  = Param{Name: "name", JSON: "names", Kind: KindSetting, Placeholder: "NAME", Positional: true, List: true}
@@ -100,6 +104,7 @@ func setWords(words []string, a Args) error {
 	return nil
 }
 
+// buildSet pairs the names with the values. The command line and SQL add one value for each name, in the same order.
 func buildSet(a Args) (cluster.Request, error) {
 	set, values := map[string]string{}, a.List(valuesToSet)
 	for i, name := range a.List(namesToSet) {

@@ -4,6 +4,11 @@ package command
 
 import "fmt"
 
+// The descriptions, for parsing and help, of the commands that set up or run a container, or that scripts call. None of
+// them becomes a cluster.Request, so they have no Build, HTTP route or SQL function. `init --from` swaps a service: it
+// writes a Compose override file that puts a cluster in the place of a project's Postgres. "deploy" is a script that
+// init writes for several machines.
+
 // Parameters of the commands for containers and scripts.
 var (
 	Ready    = Param{Name: "ready", Help: "succeed only while the node serves or streams"}

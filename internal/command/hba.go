@@ -10,6 +10,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// The descriptions of the `pgquorum hba` commands, which edit the pg_hba.conf that the cluster replicates to all nodes.
+// Their command line, HTTP routes and SQL functions are made from these. On the command line, a rule may be one quoted
+// argument or several words.
+
 // Parameters of the commands for pg_hba.conf.
 var (
 	Rule       = Param{Name: "rule", Kind: KindText, Positional: true, Help: "a line of pg_hba.conf"}
@@ -82,7 +86,7 @@ func buildRule(a Args) (cluster.Request, error) {
 
 func buildRemoval(a Args) (cluster.Request, error) {
 	switch byNumber := a.Given(RuleNumber); {
-	case byNumber == (a.Text(Rule) != ""):
+	case byNumber == (a.Text(Rule) != ""): // both, or neither
 		return cluster.Request{}, errors.New("give either the rule or its number: pgquorum hba list shows them")
 	case byNumber:
 		return cluster.Request{Config: &cluster.ConfigRequest{Number: int(a.Number(RuleNumber))}}, nil

@@ -8,6 +8,10 @@ import (
 	"strings"
 )
 
+// The descriptions, for parsing and help, of the commands that look at a cluster. None of them becomes a
+// cluster.Request, so they have no Build. A cluster is redundant if it can lose any one node, and an epoch is the term
+// of office of one primary.
+
 // Parameters of the commands that inspect the cluster.
 var (
 	Watch = Param{Name: "watch", Short: "w", Help: "repeat until interrupted"}

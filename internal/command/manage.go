@@ -9,6 +9,14 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// The descriptions of the commands that act on a cluster. Nothing is executed here. Each Spec gives a command's Params,
+// its Route over HTTP and its Functions in SQL, and Build turns the arguments into the cluster.Request that a node
+// executes. A command without a Route or Functions exists only on the command line.
+//
+// Slow marks a command that takes as long as the amount of data demands, and Awaited one whose SQL function waits for
+// the result. No command prompts: one that could lose data needs an argument, such as --may-lose-commits, that accepts
+// the loss.
+
 // Parameters of the commands that manage the cluster.
 var (
 	Cancel         = Param{Name: "cancel", NotInBody: true, Help: "end the one in progress; Ctrl-C only ends the wait for it"} // DELETE over HTTP
@@ -33,7 +41,8 @@ var (
 	}
 )
 
-// build makes the request of a command that has some of the parameters above.
+// build makes the request of a command that has some of the parameters above. One that it lacks reads as the zero
+// value. Parameters are looked up by name, so Node also finds candidate and oneNode.
 func build(a Args) (r cluster.Request, err error) {
 	r = cluster.Request{
 		Target: a.Node(), At: a.Number(at), Cancel: a.Bool(Cancel), Undo: a.Bool(undo), Finish: a.Bool(finish),
@@ -118,7 +127,7 @@ func manageCommands() []Spec {
 				Timeout.described("how long to wait for the result; the clone has no limit unless this is given"),
 			},
 			Build: build, Route: "POST /reinitialize",
-			Functions: []Function{ // another argument would change the signature that grants name
+			Functions: []Function{ // two, because a further argument would drop the grants of the first
 				{Params: []Param{oneNode, MayLoseCommits}},
 				{Suffix: "_stopping_writes", Help: "clone a standby even if commits have to wait for that", Params: []Param{oneNode, MayLoseCommits}, Implies: &mayStopWrites},
 			},

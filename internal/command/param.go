@@ -14,6 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/duration"
 )
 
+// A parameter is described once for the command line, HTTP and SQL. Each of these passes its values as text to
+// Args.Add, which validates them by the parameter's Kind. So a value is accepted or refused alike, from wherever it
+// comes.
+
 // Kind is the type of a parameter. It decides how a value is validated and completed, and its type in JSON and SQL.
 type Kind int
 
@@ -45,7 +49,7 @@ type Param struct {
 	Default     string // on the command line
 
 	JSON      string // its key in an HTTP body if that differs from Name
-	NotInBody bool
+	NotInBody bool   // an HTTP body cannot have it
 
 	SQLDefault string // an expression, if neither NULL nor false
 }
@@ -88,7 +92,7 @@ func (k Kind) Types() (json, sql string) {
 type value struct {
 	text      string
 	number    int64
-	isDefault bool
+	isDefault bool // the caller has not given it
 }
 
 func (k Kind) parse(text string) (v value, err error) {

@@ -10,6 +10,9 @@ import (
 	"time"
 )
 
+// The command line of one command, read by its Spec. Flags and positional arguments may come in any order, and a value
+// may be a negative number, as in `config set log_min_duration_statement -1`.
+
 // ErrHelp means that a command line asks for help.
 var ErrHelp = errors.New("help was requested")
 
@@ -26,7 +29,7 @@ func (s Spec) Parse(words []string, now time.Time) (Args, error) {
 		p, known := s.Flag(typed)
 		var err error
 		switch name := strings.TrimLeft(typed, "-"); {
-		case word == "--":
+		case word == "--": // the next word is a value, even if it is the name of a flag
 			next := min(1, len(words))
 			positional, words, literal = append(positional, words[:next]...), words[next:], true
 		case known:

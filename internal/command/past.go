@@ -9,6 +9,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// The descriptions of the commands that get data of an earlier time from the backups. restore replaces the cluster's
+// data, and keeps the old until --finish or --undo. dump and copy leave the cluster alone. They are Verbatim: their
+// arguments are those of pg_dump or postgres, apart from --at.
+
 // Parameters of the commands that read the past.
 var (
 	Target = Param{Name: "at", Kind: KindText, Placeholder: "TARGET", Help: `a time with its zone, "10m ago", an LSN, point:NAME or latest`}
@@ -48,6 +52,7 @@ func pastCommands() []Spec {
 func buildRestore(a Args) (cluster.Request, error) {
 	r, err := build(a)
 	r.RestoreTo = a.Text(Target)
+	// Either a target that is not empty, or one of the other flags.
 	if other := r.Undo || r.Finish || r.Cancel; other == a.Given(Target) || (!other && r.RestoreTo == "") {
 		err = errors.New("give one of --at TARGET, --undo, --finish and --cancel")
 	}

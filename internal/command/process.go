@@ -10,6 +10,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// The descriptions of the commands that change a running pgquorum, and not Postgres. Their effect lasts until the
+// container restarts. accept-secret prepares a change of the nodes' shared secret: they accept both the old and the new
+// one, so they can be recreated one at a time.
+
 // Parameters of the commands that change pgquorum's own processes.
 var (
 	GatewayKey = Param{Name: "gateway_key", Help: "the value is a PGQUORUM_GATEWAY_KEY, and not a PGQUORUM_SECRET"}

@@ -11,6 +11,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// An operator can give most commands in three ways: on the command line, over HTTP and in SQL. So that these cannot
+// disagree, each command is described once, as a Spec. An interface only collects the values of its Params into Args.
+// Spec.Request then validates them, and makes the cluster.Request that a node executes. Help and completion come from
+// the same Spec.
+
 // Spec describes a command.
 type Spec struct {
 	Op       cluster.Op // its name, of one or two words
@@ -26,7 +31,7 @@ type Spec struct {
 
 	Route     string     // the method and path on the HTTP port; the body of a POST has the Params
 	Functions []Function // in SQL
-	ReadOnly  bool       // its functions change nothing, so the gateway may repeat them
+	ReadOnly  bool       // its functions change nothing, so a gateway (the clients' proxy) may repeat them
 
 	// Build validates the combination of arguments, and makes the request that a node executes. It is nil if there is none.
 	Build func(Args) (cluster.Request, error)

@@ -2,6 +2,10 @@
 
 package command
 
+// The descriptions of the `pgquorum store` commands. The store is a small key-value map in the raft log, for locks and
+// flags that must work while Postgres is down. Each write gives the key a version, on which a later write can be
+// conditional.
+
 // Parameters of the key-value store's commands.
 var (
 	Key          = Param{Name: "key", Kind: KindText, Placeholder: "KEY", Positional: true, Missing: "name the key"}
@@ -10,11 +14,12 @@ var (
 	IfAbsent     = Param{Name: "if_absent", Help: "only if there is no such key"}
 	TTL          = Param{Name: "ttl", Kind: KindDuration, Placeholder: "duration", Help: "delete the key after this time; 0: never"}
 	Linearizable = Param{Name: "linearizable", Help: "read the cluster's current state, not this node's possibly stale copy"}
-	// The default is not NULL: a client that lost its token must not delete another's lock.
+	// The default in SQL is not NULL: a client that has lost the version of its lock must not delete another's.
 	IfVersion = Param{Name: "if_version", Kind: KindKeyVersion, Placeholder: "N", SQLDefault: "-1", Help: "only if the key has this version"}
 )
 
-// StoreCommands returns the commands of the key-value store. They bypass the agent (PROTOCOL 18.1).
+// StoreCommands returns the commands of the key-value store. They have no Build, because they go to raft directly, and
+// not as a cluster.Request through the node's state machine (PROTOCOL 18.1).
 func StoreCommands() []Spec {
 	return []Spec{
 		{

@@ -11,6 +11,9 @@ import (
 	"github.com/pgquorum/pgquorum/internal/duration"
 )
 
+// The time of a scheduled switchover. People may give it loosely on the command line (parseWhen). Programs, over HTTP
+// or in SQL, must give a date and a time zone (ParseSchedule).
+
 // parseWhen parses the time of --at. Without a zone it is in UTC, like all times that pgquorum prints: the container
 // does not know the operator's zone. A time of day means its next occurrence.
 func parseWhen(text string, now time.Time) (time.Time, error) {

@@ -11,12 +11,12 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// The short answers at the top of the status: which node is the primary, how far back the backups reach, and whether the
-// cluster is redundant, that is, can lose any one node. Where the answer is bad, each gives one reason.
+// The short answers at the top of the status: which node is the primary, how far back the backups reach, and whether
+// the cluster is redundant, that is, can lose any one node. Where the answer is bad, each gives one reason.
 //
 // Doc.Primary is set only while a primary accepts writes. Doc.Forming says what a node waits for before it is part of a
-// cluster, and Doc.Lacking which nodes are missing for a quorum. Followers are the nodes of a standby cluster, which copy
-// a server at another site, the source.
+// cluster, and Doc.Lacking which nodes are missing for a quorum. Followers are the nodes of a standby cluster, which
+// copy a server at another site, the source.
 
 // describePrimary names the primary, or says why there is none.
 func describePrimary(d status.Doc) string {

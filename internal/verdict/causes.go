@@ -11,8 +11,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// One mistake, such as a bad setting, often shows as several problems: Postgres exits on every node, and on each the task
-// that was to start it fails too. This file merges them, so that an operator reads the cause once.
+// One mistake, such as a bad setting, often shows as several problems: Postgres exits on every node, and on each the
+// task that was to start it fails too. This file merges them, so that an operator reads the cause once.
 
 // Cause is a problem, with all nodes that have it.
 type Cause struct {

@@ -12,12 +12,12 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// One failure raises several problems: a lost node is unreachable, and the cluster is not redundant, or has no primary. For
-// people, this file makes one finding of each cause, and leaves out what only follows from another finding, from planned
-// work or from a bootstrap.
+// One failure raises several problems: a lost node is unreachable, and the cluster is not redundant, or has no primary.
+// For people, this file makes one finding of each cause, and leaves out what only follows from another finding, from
+// planned work or from a bootstrap.
 //
-// Doc.Lacking says which nodes are missing for a quorum, and Doc.WayOut what the cluster waits for an operator to do. The
-// first sentence of either is the cause, and the rest the remedy. A member's Trouble is its first serious problem.
+// Doc.Lacking says which nodes are missing for a quorum, and Doc.WayOut what the cluster waits for an operator to do.
+// The first sentence of either is the cause, and the rest the remedy. A member's Trouble is its first serious problem.
 
 // Finding is a problem as people read it: label, text and remedy make one paragraph.
 type Finding struct {

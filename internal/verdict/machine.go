@@ -8,8 +8,8 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 )
 
-// Several containers on one machine survive the loss of a container, but not of the machine. The user may have chosen that,
-// so the status lists it as a risk and not as a problem. This file words it.
+// Several containers on one machine survive the loss of a container, but not of the machine. The user may have chosen
+// that, so the status lists it as a risk and not as a problem. This file words it.
 
 // SharedMachine says which nodes are on one machine, or returns "" if that is not known.
 func SharedMachine(d status.Doc) string {

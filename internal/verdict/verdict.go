@@ -12,12 +12,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// The status document has many fields, but a person first wants to know whether all is well. Of reduces it to a headline,
-// a few short answers, and a list of findings. The worst finding decides the headline, and a warning yields to planned work.
+// The status document has many fields, but a person first wants to know whether all is well. Of reduces it to a
+// headline, a few short answers, and a list of findings. The worst finding decides the headline, and a warning yields
+// to planned work.
 //
-// A cluster is redundant if it can lose any one node. A risk is something that the user has chosen to do without, such as
-// backups. PhaseFollowing is a standby cluster, which copies another site and has no primary. Doc.Forming says what a node
-// waits for before it is part of a cluster that serves.
+// A cluster is redundant if it can lose any one node. A risk is something that the user has chosen to do without, such
+// as backups. PhaseFollowing is a standby cluster, which copies another site and has no primary. Doc.Forming says what
+// a node waits for before it is part of a cluster that serves.
 
 // Level is how much attention something needs.
 type Level string

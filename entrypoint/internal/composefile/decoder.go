@@ -13,6 +13,13 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
+// Compose allows most values in several forms: a string or a list, a list or a mapping, with ${VARIABLES} and YAML
+// aliases. The methods here reduce a YAML node to one form. They return no error: the decoder keeps the first, with its
+// file and line, and the caller checks it once for each file.
+//
+// This runs in a container, without the user's shell. A variable that only the shell could set stays in the value as
+// ${NAME}.
+
 // decoder reads the values of one file, in each form that Compose allows. An absent node reads as empty.
 type decoder struct {
 	read      ReadFile
@@ -23,7 +30,7 @@ type decoder struct {
 	err       error  // the first
 
 	projectVariables Variables // without those that an include adds
-	uninheritable    error     // for each service of the file
+	uninheritable    error     // why no other service can extend one of this file and get the same values
 }
 
 func (d *decoder) fail(n yaml.Node, err error) {
@@ -38,6 +45,7 @@ func isRelative(name string) bool {
 	return !path.IsAbs(name) && !strings.HasPrefix(name, "~") && !strings.HasPrefix(name, "${") && !hasDrive
 }
 
+// path makes a relative path of the file relative to the project's directory.
 func (d *decoder) path(name string) string {
 	if rest, found := strings.CutPrefix(name, "${PWD}"); found { // people run Compose in the project's directory
 		return path.Clean("." + rest)
@@ -51,6 +59,7 @@ func (d *decoder) path(name string) string {
 	return path.Join(d.dir, name)
 }
 
+// resolve follows an alias. null, and Compose's tag !reset, give the zero node, which reads as absent.
 func resolve(n yaml.Node) yaml.Node {
 	if n.Kind == yaml.AliasNode {
 		n = *n.Alias

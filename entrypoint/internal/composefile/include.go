@@ -16,6 +16,11 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
+// A compose file can include others, which bring their own directory and env files. That matters to `pgquorum init
+// --from`, whose nodes inherit from the user's Postgres service by `extends`. Compose reads an extended file without
+// what its include has added, so the nodes could silently get other values or paths. Such a service is marked
+// Uninheritable, with the remedy.
+
 // isRemote reports whether the path of an included file or of a build context is a URL.
 func isRemote(name string) bool {
 	return strings.Contains(name, "://") || strings.HasPrefix(name, "git@") || strings.HasPrefix(name, "github.com/")
@@ -73,7 +78,7 @@ func (v Variables) overFiles(read ReadFile, dir string, files []string) (Variabl
 			return nil, err
 		}
 		maps.Copy(all, values)
-		maps.Copy(all, v)
+		maps.Copy(all, v) // what was set before wins over every file
 	}
 	return all, nil
 }
@@ -84,6 +89,7 @@ func (d *decoder) checkVariables(text []byte) error {
 	var names []string
 	for _, name := range slices.Sorted(maps.Keys(d.variables)) {
 		_, everywhere := d.projectVariables[name]
+		// $NAME or ${NAME, but not $$NAME; or NAME without a value, as in an environment that passes it on.
 		referenceOrBareName := fmt.Sprintf(`(?m)(^|[^$])\$\{?%[1]s\b|\b%[1]s["']?:?[ \t\r]*($|[],}#])`, regexp.QuoteMeta(name))
 		if !everywhere && regexp.MustCompile(referenceOrBareName).Match(text) {
 			names = append(names, name)

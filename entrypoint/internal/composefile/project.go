@@ -16,6 +16,11 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
+// `pgquorum init --from` puts a cluster in the place of the Postgres service of a user's Compose project. For that it
+// must see the project as Compose does: several files merged in order, with their includes and extends. Load does that
+// for the keys that init needs, and ignores the others. Compose's own loader would need the variables of the user's
+// shell, which a container lacks.
+
 // Project is the result of merging compose files.
 type Project struct {
 	Services         map[string]*Service
@@ -26,7 +31,7 @@ type Project struct {
 	SecretFiles, ConfigFiles map[string]string
 
 	profiles []string // that are enabled
-	included []string
+	included []string // the first file of each include that was read
 }
 
 // Network is an entry of the top-level networks.

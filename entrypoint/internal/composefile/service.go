@@ -15,6 +15,11 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
+// One service of a Compose project, as far as `pgquorum init --from` needs it to swap a Postgres service for a cluster.
+// A service may be spread over several files, and merge applies each by Compose's rules. The service that it extends
+// comes first. A single value or a command replaces the earlier one, lists are appended, and mappings and mounts are
+// merged by key or target. The YAML tags !reset and !override discard the earlier value.
+
 // Service is a service after all merges.
 type Service struct {
 	Name       string
@@ -38,7 +43,7 @@ type Service struct {
 
 	ContainerName, Hostname, NetworkMode, PID, Replicas, Restart, User string
 
-	environment, fromFiles map[string]Text
+	environment, fromFiles map[string]Text // from the keys environment and env_file; the first wins
 }
 
 // Build says where the Dockerfile of a service is.

@@ -13,6 +13,10 @@ import (
 	"github.com/compose-spec/compose-go/v2/template"
 )
 
+// Compose replaces ${NAME} from the user's shell and from .env. `pgquorum init` runs in a container, and may not see
+// that shell, so a variable without a value here may have one later. It therefore stays in the text as ${NAME}, instead
+// of becoming empty. The files that init writes repeat the references and not the values, so Text keeps both.
+
 // ReadFile reads a file whose path is absolute, or relative to the project's directory.
 type ReadFile func(path string) ([]byte, error)
 
@@ -59,7 +63,8 @@ func (v Variables) ReadEnvFile(read ReadFile, name string) (Variables, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	// The first pass tells which variables are the file's own. Only the others may stay in the values.
+	// The first pass only tells which variables the file defines. In the second, those are reported as not found, so
+	// that the parser takes the file's own value. Only the others may stay in the values as ${NAME}.
 	return dotenv.ParseWithLookup(bytes.NewReader(text), func(name string) (string, bool) {
 		_, set := v[name]
 		if _, own := defined[name]; own && !set {
