@@ -13,6 +13,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// `pgquorum backup` returns once the primary has taken the request. With --wait it then polls the status until that
+// backup is complete. The primary counts the requests that it was Asked and has Answered, so the wait is for Answered
+// to reach the number of this one. The counts do not survive a restart or a change of primary (another epoch), so
+// either ends the wait.
+
 const (
 	// backupGrace is how long an error may persist before the wait fails: storage may fail once, and a status may be
 	// stale.

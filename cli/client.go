@@ -24,6 +24,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/bounded"
 )
 
+// A command such as `pgquorum status` is a short process in a node's container. It asks the node, which is PID 1 there,
+// by HTTP over a Unix socket. The same image also runs as a gateway (a proxy for clients), whose socket has no status,
+// and as a standalone server, which has no socket. So when a request fails, this file works out which of these the user
+// has met.
+
 // Exit codes.
 const (
 	exitOK        = 0
@@ -66,6 +71,8 @@ func SocketPath(getenv func(string) string) string {
 	return socketPath(runtimeDir, getenv)
 }
 
+// socketPath prefers the runtime directory. A node that cannot use that has its socket on its volume or in one of the
+// other places, so those are searched.
 func socketPath(runtime string, getenv func(string) string) string {
 	if st, err := os.Stat(runtime); err == nil && st.IsDir() && reachable(runtime) {
 		return filepath.Join(runtime, status.SocketName)

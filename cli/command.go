@@ -13,6 +13,9 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
+// Package command describes the arguments of every command, and this file finds the code that runs one. Most only send
+// a request to the node, and share runRequest. A command is a function from a Call to an exit code.
+
 // handlers are the commands that do more than send a request and print the response.
 func handlers() map[cluster.Op]func(context.Context, Call) int {
 	return map[cluster.Op]func(context.Context, Call) int{

@@ -13,6 +13,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
+// Tab completion. The shell's script knows no command: at each Tab it runs `pgquorum completion words` with the words
+// typed so far, and offers the lines that this prints. So the candidates can include the names of the running cluster's
+// nodes.
+
 // shells holds the completion script for each shell. The scripts call this program for candidates.
 var shells = map[string]string{
 	"bash": `_pgquorum() { mapfile -t COMPREPLY < <(pgquorum completion words "${COMP_WORDS[@]:1:COMP_CWORD}" 2>/dev/null); }

@@ -16,6 +16,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
+// The cluster replicates one configuration of Postgres, in numbered versions, but a node can override it, for example
+// on its command line. Clients would notice that after a failover. Without a version, `pgquorum config diff` therefore
+// asks every data node for its values and their sources, and shows those that differ.
+
 // ConfigDiff compares the configurations of the nodes, or two versions of the cluster's.
 func ConfigDiff(ctx context.Context, c Call) int {
 	a, code, done := c.parse("config diff")
@@ -195,6 +199,7 @@ func groupNodes[V comparable](values map[string]V) (groups [][]string) {
 	return groups
 }
 
+// rulesInForce returns the rules that the node applies. InForce is set if those may differ from the file's.
 func rulesInForce(f cluster.NodeFile) string {
 	if f.InForce != nil {
 		return strings.Join(f.InForce, "\n")

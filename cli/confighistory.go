@@ -16,6 +16,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
+// The cluster replicates the configuration of Postgres in numbered versions, and keeps the first and the latest. The
+// node returns each with its changes from the one before. This file prints them, and adds them up to compare any two
+// versions. A change with a Name is that of a setting. One without is a line of pg_hba.conf or pg_ident.conf that was
+// added (New) or removed (Old).
+
 var errNoVersions = errors.New("the configuration is not replicated yet: that begins when all nodes run this version of pgquorum and a primary serves")
 
 func (c *client) configHistory(ctx context.Context) (all []status.ConfigVersion, err error) {
@@ -99,7 +104,7 @@ func diffVersions(all []status.ConfigVersion, from, to uint64) (versionDiff, err
 			d.Changes = combineChanges(d.Changes, v.Changes)
 		}
 	}
-	if d.From > d.To {
+	if d.From > d.To { // backwards: the same changes, undone
 		slices.Reverse(d.Changes)
 		for i, x := range d.Changes {
 			d.Changes[i].Old, d.Changes[i].New = x.New, x.Old
@@ -116,13 +121,14 @@ func diffVersions(all []status.ConfigVersion, from, to uint64) (versionDiff, err
 func combineChanges(earlier, next []status.ConfigChange) []status.ConfigChange {
 	var added []status.ConfigChange
 	for _, x := range next {
+		// An earlier change of the same setting, or the addition of the rule that x removes.
 		i := slices.IndexFunc(earlier, func(e status.ConfigChange) bool {
 			return e.File == x.File && e.Name == x.Name && (x.Name != "" || (x.Old != nil && sameValue(e.New, x.Old)))
 		})
 		switch {
 		case i < 0:
 			added = append(added, x)
-		case sameValue(earlier[i].Old, x.New):
+		case sameValue(earlier[i].Old, x.New): // the two cancel out
 			earlier = slices.Delete(earlier, i, i+1)
 		default:
 			earlier[i].New = x.New

@@ -18,6 +18,9 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
+// `pgquorum config show` and `pgquorum hba list` print the configuration of one node's Postgres. The cluster replicates
+// a common one in numbered versions, which a node may override, so each value is shown with its source.
+
 const configTimeout = 15 * time.Second
 
 // nodeConfig fetches the configuration of a node, by default of this one.

@@ -12,12 +12,16 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 )
 
+// `pgquorum demote` turns a cluster into a standby cluster: its primary stops for good, and each node then streams from
+// another site. The request returns as soon as that is final. The command goes on to wait for the nodes, one after the
+// other, because they may first have to rewind or clone.
+
 // awaitDemotion waits until the nodes that were reachable before stream from the other site. That then has all their WAL.
 func (c Call) awaitDemotion(ctx context.Context, before status.Doc) (string, error) {
 	node, printer := c.client(), c.progressPrinter()
 	left := slices.DeleteFunc(nodesOf(before), func(m status.Member) bool { return !m.Linked || m.Role == status.RoleWitness })
 	var names []string
-	anyData := cloneWait{begun: true, cloned: true} // a demotion needs no clone
+	anyData := cloneWait{begun: true, cloned: true} // as if a clone had finished, so that streaming alone ends the wait
 	for w := anyData; len(left) > 0; {
 		name := left[0].Name
 		if !sleep(ctx, progressPoll) {

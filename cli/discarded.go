@@ -14,6 +14,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
+// After a failover, the old primary may have WAL that the new one never got. It must give that up to rejoin, by
+// pg_rewind or a clone. Before it does, it saves that WAL and what it can read of the changed rows. `pgquorum
+// discarded` collects these records from all nodes, and says above all whether clients may have been told that the
+// transactions had committed (Acked). An epoch is the term of office of one primary.
+
 // discardedKept is how many sets of discarded transactions a node keeps: see pgctl/datadir.
 const discardedKept = 5
 
@@ -97,7 +102,7 @@ func (x discardedBy) describe() string {
 	var b strings.Builder
 	head := func(key, text string) { b.WriteString(wrap(fmt.Sprintf("%-9s ", key), text)) }
 	next := fmt.Sprintf("Epoch %d had started", x.Epoch)
-	if x.Epoch == 0 {
+	if x.Epoch == 0 { // a standby cluster has no epochs: it follows a server of another site
 		next = "The source had gone on"
 	}
 	head("discarded", fmt.Sprintf("%s, when it rejoined on %s UTC. %s without them",

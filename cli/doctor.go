@@ -20,6 +20,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
+// `pgquorum doctor` looks for what may break Postgres later, such as a full disk or settings that differ. This file
+// collects the material, and package doctor judges it: the status, and each node's facts, which are the results of the
+// checks of its own container and its settings. Without a status, as in a gateway or a standalone server, it checks
+// this container alone.
+
 const factsTimeout = 5 * time.Second
 
 // exitUnknown is doctor's exit code when no check failed, but some could not run.
@@ -99,7 +104,7 @@ func (c *client) fetchFacts(ctx context.Context, members []status.Member) map[st
 	var asked sync.WaitGroup
 	for _, m := range members {
 		asked.Go(func() {
-			a := doctor.NodeFacts{Asked: time.Now()}
+			a := doctor.NodeFacts{Asked: time.Now()} // a right clock on that node reads between Asked and Heard
 			_, a.Err = c.call(ctx, http.MethodGet, status.PathFacts+"?node="+url.QueryEscape(m.Name), nil, &a.Facts)
 			a.Heard = time.Now()
 			mu.Lock()

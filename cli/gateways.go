@@ -13,6 +13,11 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 )
 
+// The part of `pgquorum status` about gateways: the proxies that lead clients to the primary, and keep their sessions
+// across a failover. A session is pinned if it has state that cannot be moved. A limit is a reason why a gateway cannot
+// do all its work in one database. Missed rules are lines of pg_hba.conf that a gateway does not apply to its clients'
+// addresses.
+
 // gatewayRows limits the rows of the gateway table.
 const gatewayRows = 8
 

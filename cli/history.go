@@ -18,6 +18,14 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
+// `pgquorum history` lists the changes of primary, and `pgquorum explain` tells of one why it happened, how long the
+// outage was, and what may be lost. Both read the status: Changes has the outages, and History the recent decisions of
+// the cluster.
+//
+// An epoch is the term of office of one primary. A change has the time at which the previous primary went Down, and
+// that at which the next one Served clients. One outage may span several epochs, if an elected primary fails before it
+// serves. MayLack means that acknowledged commits may be missing.
+
 // History lists the changes of primary.
 func History(ctx context.Context, c Call) int {
 	a, code, done := c.parse("history")
@@ -150,7 +158,7 @@ func describeLoss(h status.Change) string {
 // describeOutageLoss is describeLoss for the whole outage that a change ended. An earlier primary may have lost commits
 // and never served.
 func describeOutageLoss(all []status.Change, h status.Change) string {
-	for _, e := range slices.Backward(all) {
+	for _, e := range slices.Backward(all) { // from h back to the last primary that served
 		switch {
 		case e.Epoch >= h.Epoch:
 		case h.MayLack || e.Served != "":
@@ -164,6 +172,7 @@ func describeOutageLoss(all []status.Change, h status.Change) string {
 
 // outageSteps divides an outage: the time until the election began, the steps of the new primary, and the rest.
 func outageSteps(d status.Doc, h status.Change) (steps []status.Timing) {
+	// If an earlier election belongs to the same outage, the time before this one is not that of the detection.
 	retried := slices.ContainsFunc(d.Changes, func(c status.Change) bool { return c.Epoch < h.Epoch && c.Down == h.Down })
 	down, errDown := time.Parse(time.RFC3339, h.Down)
 	for _, e := range d.History {

@@ -17,6 +17,15 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
+// Most commands that change the cluster run in the same way:
+//
+//  1. The arguments become a cluster.Request, which is posted to the node in this container.
+//  2. The node answers only when the request has ended. Meanwhile the status is polled, to show progress on stderr.
+//  3. For a backup, a clone or a demotion, the answer says only that the work has begun. The command may then wait for
+//     its end.
+//
+// Neither a timeout nor a lost connection cancels a request, so their messages say that it may still complete.
+
 // runRequest sends a command's request to the node, shows its progress, and prints the result.
 func (c Call) runRequest(ctx context.Context, s command.Spec) int {
 	a, code, done := c.parseFor(s)
@@ -38,7 +47,7 @@ func (c Call) runRequest(ctx context.Context, s command.Spec) int {
 	case r.Finish && r.Op != cluster.OpRotateKeys && !r.MayLose:
 		fmt.Fprintln(c.Stderr, "If no standby has the new data yet, this waits for one. --may-lose-commits does not wait.")
 	}
-	var before status.Doc
+	var before status.Doc // the wait in step 3 compares with it
 	if r.Op == cluster.OpDemote || (r.Op == cluster.OpReinit && !a.Bool(command.NoWait)) {
 		before, _ = c.client().status(limited) // without it, the request fails too
 	}

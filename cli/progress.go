@@ -16,6 +16,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A switchover, an upgrade or a restart may take long, and the node answers only at the end. So the command polls the
+// status meanwhile, and prints a line for each step that it sees there. If only the numbers of a step have changed, a
+// terminal gets its last line replaced, and any other output a line now and then.
+
 const (
 	progressPoll = 200 * time.Millisecond
 	// amountsEvery is how often new amounts get a line of their own, where they cannot replace the last one.

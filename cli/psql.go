@@ -20,6 +20,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
+// `pgquorum psql` and `pgquorum dump` reach the primary from any container, so that the user need not know which node
+// that is. They ask the local node for the status, set PGHOST and PGPORT accordingly, and replace this process by the
+// client program. They prefer the Unix socket, because a connection to another node needs a password. A gateway is a
+// container that only forwards clients to the primary.
+
 // Psql executes the image's psql, connected to the primary. All arguments are passed on.
 func Psql(ctx context.Context, c Call) int { return c.execClient(ctx, "psql", false) }
 

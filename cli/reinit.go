@@ -15,6 +15,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// `pgquorum reinit` has a standby clone its data again, and polls the status until it streams. That it streams proves
+// nothing by itself: it does so with its old data before it stops, and again after a clone that failed. So the wait
+// also needs Member.DataCopy to rise, which counts the node's finished clones. A node of release 0.2.0 has no such
+// counter, and there it suffices that the node was seen to stop. A member's Trouble is its first serious problem.
+
 // reinitGrace is how long a clone may be held up before the wait for it fails. The node keeps trying.
 const reinitGrace = 30 * time.Second
 
@@ -51,10 +56,10 @@ func cloningMember(d status.Doc, name string) status.Member {
 
 // cloneWait is the state of reinit between polls.
 type cloneWait struct {
-	begun        bool // until then, the node may stream with its old data
-	dataCopy     int  // the last that the node has reported; zero: none, as from release 0.2.0
-	cloned       bool // that number has risen
-	blockedSince time.Time
+	begun        bool      // until then, the node may stream with its old data
+	dataCopy     int       // the last that the node has reported; zero: none, as from release 0.2.0
+	cloned       bool      // that number has risen
+	blockedSince time.Time // since when every poll has found an obstacle; zero: the last found none
 }
 
 // observe processes the node's status from after the request. text is the progress.

@@ -14,6 +14,14 @@ import (
 	"github.com/pgquorum/pgquorum/internal/verdict"
 )
 
+// The text of `pgquorum status`. From top to bottom it has a heading, the findings (what is wrong, with the remedy), a
+// table of the nodes, and notes on single nodes. Package verdict judges and words the first two, and this file lays
+// them out.
+//
+// The durability set (Durability.Set) is the primary with its synchronous standbys, of which K must acknowledge each
+// commit. An epoch is the term of office of one primary. In PhaseFollowing the cluster is a standby of another site,
+// and has its own table.
+
 // commandLine is a heading line whose text may have a command to copy, or "" without text.
 func commandLine(label, text string) string {
 	if text == "" {
@@ -133,7 +141,7 @@ func memberNotes(d status.Doc, verbose bool) string {
 
 // notesOn returns the notes about one member.
 func notesOn(m status.Member) (all []string) {
-	if m.Said != "" {
+	if m.Said != "" { // the output of a user's script that has failed
 		all = append(all, m.Said)
 	}
 	if m.WhyNot != "" && m.State != status.StateUnreachable { // that is a finding
@@ -178,7 +186,7 @@ func describeDurability(u status.Durability, d status.Doc) string {
 		return "acknowledged by the primary alone (async)"
 	case u.K == 0:
 		return "acknowledged by the primary alone: no standby is in sync"
-	case len(others) == len(u.Set):
+	case len(others) == len(u.Set): // none of them is the primary, as during an election
 		return fmt.Sprintf("on %d of %s", u.K+1, strings.Join(others, ", "))
 	case len(others) == u.K:
 		return "on the primary and " + strings.Join(others, ", ")
@@ -308,7 +316,7 @@ func stateWord(d status.Doc, m status.Member) string {
 			return "suspended"
 		}
 	}
-	if m.State == status.StateFenced { // every restart and election passes through it
+	if m.State == status.StateFenced { // it streams from no primary, which is normal in a restart or an election
 		return "detached"
 	}
 	return m.State

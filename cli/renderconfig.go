@@ -13,6 +13,11 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 )
 
+// The lines of `pgquorum status` about the configuration of Postgres, which the cluster replicates in numbered
+// versions, and about restarts. In a rolling restart the nodes take Turns. Of a node's configuration, Held are settings
+// that it holds back because Postgres did not start with them, Invalid says why Postgres would not start with its
+// files, and Refused why an edit was undone.
+
 // describeRestart describes the rolling restart in progress. One that stopped early matters while work is left.
 func describeRestart(d status.Doc) string {
 	r := d.Restart

@@ -9,6 +9,10 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 )
 
+// The status of a standby cluster: a copy at another site, without a primary. Its data nodes, the followers, each
+// stream from a server of the first site, the source. The status lists them apart from Members, with fields of their
+// own.
+
 // followerRows is the table of a cluster that follows another server.
 func followerRows(d status.Doc) [][]string {
 	rows := [][]string{{"NODE", "STATE", "SOURCE", "REPLAYED", "LAG"}}

@@ -46,6 +46,8 @@ func Report(ctx context.Context, c Call) int {
 	} else {
 		part("status", renderStatus(d, true))
 		part("history", renderChanges(d.Changes))
+		// An epoch, the term of one primary, may have further outages after its election. Only its first entry is
+		// explained.
 		elected := slices.CompactFunc(slices.Clone(d.Changes), func(a, b status.Change) bool { return a.Epoch == b.Epoch })
 		for _, h := range elected[max(0, len(elected)-explainedChanges):] {
 			part(fmt.Sprintf("explain %d", h.Epoch), renderExplanation(d, h))

@@ -10,6 +10,10 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 )
 
+// The progress that `pgquorum status --wait` prints while a cluster starts. The obstacle is the exact reason why the
+// wait goes on. In the status, Trouble is a node's first serious problem, Forming what a bootstrap waits for, Lacking
+// the nodes that are missing for a quorum, and WayOut what an operator has to do.
+
 // stepPatience is how long a step of a start may last before its exact obstacle is shown.
 const stepPatience = 30 * time.Second
 

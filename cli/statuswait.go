@@ -17,6 +17,14 @@ import (
 	"github.com/pgquorum/pgquorum/internal/verdict"
 )
 
+// `pgquorum status --wait` lets a script wait until there is a primary, or until the cluster is redundant: it can lose
+// any one node, so the next may be stopped. Each condition is a function that returns the obstacle, or "" once there is
+// none.
+//
+// In the status, Forming is what a bootstrap waits for, Lacking the nodes that are missing for a quorum, and WayOut
+// what an operator has to do. PhaseFollowing is a standby cluster, which copies another site. A cluster of one node,
+// which is never redundant, counts as soon as it serves.
+
 // awaitStatus prints the first status that meets the condition, or the last one before the timeout. A node that does not
 // answer is waited for too, because scripts call this just after they have started its container.
 func (c Call) awaitStatus(ctx context.Context, a command.Args) int {

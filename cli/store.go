@@ -20,6 +20,10 @@ import (
 	"github.com/pgquorum/pgquorum/store"
 )
 
+// The commands of the cluster's key-value store, which is in the raft log and so works while Postgres is down. Each is
+// one HTTP request to the node in this container. A write gives the key a version, on which a later one can be
+// conditional; version 0 stands for a key that does not exist.
+
 // storePut stores a value under a key.
 func storePut(ctx context.Context, c Call) int {
 	a, code, done := c.parse("store put")

@@ -16,6 +16,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
+// `pgquorum verify` has each data node scrub its data: read all pages and verify their checksums. It then polls the
+// status until every node has a result. The cluster may meanwhile repair a damaged node by a clone, after which its
+// status shows no damage. The command must still fail, so it remembers the damage that it has seen, and watches the
+// time of the last repair.
+
 // verifyGrace is how long a node may be down before the wait for it fails. Its scrub resumes later.
 const verifyGrace = time.Minute
 
@@ -73,8 +78,8 @@ func (c Call) awaitScrubs(ctx context.Context, waits []*scrubWait) (code int) {
 				return false
 			}
 			fmt.Fprintln(c.Stdout, w.name+": "+text)
-			printer.shown = ""
-			if !clean { // the next progress must not replace that line
+			printer.shown = "" // the next progress must not replace that line
+			if !clean {
 				code = exitFailure
 			}
 			return true
@@ -87,12 +92,13 @@ func (c Call) awaitScrubs(ctx context.Context, waits []*scrubWait) (code int) {
 	return code
 }
 
+// scrubOf returns a node's scrub. One that reports none counts as running, so that silence never reads as "no damage".
 func scrubOf(m status.Member) status.Scrub { return *cmp.Or(m.Scrub, &status.Scrub{Running: true}) }
 
 // scrubWait is the state of one node between polls.
 type scrubWait struct {
 	name      string
-	repaired  string   // before the request
+	repaired  string   // the time of the node's last repair, before the request
 	damage    []string // at the last poll
 	downSince time.Time
 }
@@ -102,6 +108,7 @@ func (w *scrubWait) observe(m status.Member, now time.Time) (text string, ended,
 	s := scrubOf(m)
 	up := m.State == status.StateServing || m.State == status.StateStreaming || m.State == status.StateCatchingUp
 	repaired := s.Repaired != "" && s.Repaired != w.repaired
+	// Damage is forgotten only if a running node withdraws it, and not because the node is down or was cloned.
 	if len(s.Damage) > 0 || (up && !repaired) {
 		w.damage = s.Damage
 	}

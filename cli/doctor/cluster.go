@@ -16,11 +16,16 @@ import (
 	"github.com/pgquorum/pgquorum/internal/verdict"
 )
 
+// The checks of `pgquorum doctor` that need the whole cluster. They have two sources: the problems in the status, each
+// of which fails the check that it belongs to, and each node's facts, which are the results of the checks of its own
+// container, its settings and its time of day. A note is a risk that the user may have chosen, and fails nothing.
+// PhaseFollowing is a standby cluster, which copies another site and has no primary.
+
 // NodeFacts is a node's response to the request for its facts.
 type NodeFacts struct {
 	status.Facts
 	Err          error
-	Asked, Heard time.Time
+	Asked, Heard time.Time // when the request was sent and the response came, by this container's clock
 }
 
 // Cluster checks a cluster, given its status and the answers of its members.
@@ -92,7 +97,7 @@ func withProblems(d status.Doc, c status.Check) (all []status.Check) {
 	for _, cause := range verdict.Causes(problems) {
 		all = append(all, trouble(c.Name, "%s%s [%s]", cause.Label(), cause.Problem, cause.Problem.Code))
 	}
-	if len(all) == 0 || c.State == Trouble {
+	if len(all) == 0 || c.State == Trouble { // beside problems, the check itself is shown only if it has failed too
 		all = append(all, c)
 	}
 	return all
@@ -153,6 +158,8 @@ func mergeNodeChecks(answers map[string]NodeFacts) []status.Check {
 // maxClockSkew is the tolerated clock difference. Leases do not depend on it, but now() and log timestamps do.
 const maxClockSkew = time.Second
 
+// checkClocks compares the nodes' clocks with this one. A node has read its clock between Asked and Heard, so only a
+// time outside of that span counts, and a slow answer is never taken for skew.
 func checkClocks(self string, answers map[string]NodeFacts) status.Check {
 	var off, answered []string
 	for _, node := range slices.Sorted(maps.Keys(answers)) {
@@ -200,6 +207,8 @@ func checkVersions(d status.Doc) status.Check {
 	return ok("versions", "collation and extension versions match the data")
 }
 
+// checkSettings checks that a failover would not change the settings. Until the cluster replicates its configuration,
+// which needs a recent version on all nodes, it compares what each node has read from its own files.
 func checkSettings(d status.Doc, answers map[string]NodeFacts) status.Check {
 	if d.Config != nil && d.Config.Version > 0 {
 		return checkReplicatedSettings(d, answers)

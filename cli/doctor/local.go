@@ -19,6 +19,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// The checks of `pgquorum doctor` that only a container itself can make: its disk, its /dev/shm, its cgroup limits and
+// its machine's load. Each check function measures, and its judge function decides. Load matters because a primary must
+// keep renewing its lease, the permission of a majority to serve, and is replaced if it stalls.
+
 // DataLocation tells the checks where a node has its data. Every field may be empty.
 type DataLocation struct {
 	DataDir  string

@@ -32,6 +32,7 @@ func checkReplicatedSettings(d status.Doc, answers map[string]NodeFacts) status.
 			notes = append(notes, "An edit on "+m.Name+" was taken back: see pgquorum status")
 		}
 	}
+	// POSTGRES_USER is a variable of each container, so it is not replicated and must still be compared.
 	if c := compareSettings(users); c.State != OK {
 		return c
 	}

@@ -16,6 +16,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// If the nodes' settings differ, a failover changes how the database behaves. For `pgquorum doctor`, each node reads
+// its own settings, and the one that asked compares them. A value that could be a secret leaves its node only as a
+// hash.
+//
+// A cluster member starts Postgres with a generated postgresql.conf in its state directory. That includes the user's
+// file, and managed.conf, whose settings depend on the node's role and so are not compared.
+
 // hashPrefix marks the hash of a hidden value. Hashes still let nodes be compared.
 const hashPrefix = "sha256:"
 
