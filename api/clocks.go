@@ -11,10 +11,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// Failover does not depend on the time of day, but now() and a restore to a time do, so the status reports wrong clocks.
-// Each node's status carries the time at which it was sent. One that arrives well before that time proves the sender's clock
-// ahead, which no delay can feign. The receiver publishes that as Status.AheadMS, by the sender's incarnation (its id).
-// So a clock that is behind shows only in that node's claim that the others are ahead.
+// Failover does not depend on the time of day, but now() and a restore to a time do, so the status reports wrong
+// clocks. Each node's status carries the time at which it was sent. One that arrives well before that time proves the
+// sender's clock ahead, which no delay can feign. The receiver publishes that as Status.AheadMS, by the sender's
+// incarnation (its id). So a clock that is behind shows only in that node's claim that the others are ahead.
 
 // clockOffset is how far a node's clock is ahead of another's; negative: behind.
 type clockOffset struct {

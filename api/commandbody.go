@@ -17,9 +17,9 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
-// The JSON body of a command over HTTP. Package command describes the parameters of each command once, for the command line,
-// SQL and HTTP, so there is no struct to decode them into. Each is checked for its JSON type, and passed on as text. Clients
-// written for Patroni send further fields, which patronibody.go handles.
+// The JSON body of a command over HTTP. Package command describes the parameters of each command once, for the command
+// line, SQL and HTTP, so there is no struct to decode them into. Each is checked for its JSON type, and passed on as
+// text. Clients written for Patroni send further fields, which patronibody.go handles.
 
 // readBody parses a body, which may be empty. It rejects unknown fields: a misspelt candidate must not promote an
 // arbitrary node.

@@ -17,9 +17,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
-// An operator's commands over HTTP, such as POST /switchover. The handler checks the token, turns the route and the body into
-// a cluster.Request, and waits while the node executes it. The local socket and the SQL functions share that last step,
-// executeRequest. A timeout ends only the wait, so it is reported as an unknown outcome and not as a failure.
+// An operator's commands over HTTP, such as POST /switchover. The handler checks the token, turns the route and the
+// body into a cluster.Request, and waits while the node executes it. The local socket and the SQL functions share that
+// last step, executeRequest. A timeout ends only the wait, so it is reported as an unknown outcome and not as a
+// failure.
 
 // maxConcurrentCommands limits concurrent commands over HTTP. It exceeds one, so that a pause need not wait for a
 // switchover.

@@ -14,10 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// With synchronous replication, a primary that lacks standbys looks healthy while every COMMIT hangs. The primary reports
-// for how long that has been so (Status.StuckMS). This file adds whom the commits wait for, for the status, the readiness
-// check and the metrics. Set is the primary with the standbys in its synchronous_standby_names, and K of those must
-// acknowledge each commit.
+// With synchronous replication, a primary that lacks standbys looks healthy while every COMMIT hangs. The primary
+// reports for how long that has been so (Status.StuckMS). This file adds whom the commits wait for, for the status, the
+// readiness check and the metrics. Set is the primary with the standbys in its synchronous_standby_names, and K of
+// those must acknowledge each commit.
 
 // Every commit waits briefly for a standby. Only longer waits are reported.
 const (

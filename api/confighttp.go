@@ -19,8 +19,8 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
-// The cluster replicates the settings of Postgres, pg_hba.conf and pg_ident.conf through raft, in numbered versions. GET and
-// PATCH /config offer them in Patroni's format, so that its tools work. A PATCH has these steps:
+// The cluster replicates the settings of Postgres, pg_hba.conf and pg_ident.conf through raft, in numbered versions.
+// GET and PATCH /config offer them in Patroni's format, so that its tools work. A PATCH has these steps:
 //
 //  1. What it would not change is dropped.
 //  2. The rest is one command, and makes one version. "pause", which turns automatic failover off, is a second command.

@@ -16,9 +16,10 @@ import (
 
 // The parts of the status document about the configuration of Postgres, a rolling restart and a scheduled switchover.
 //
-// The cluster replicates one configuration, but a node may override it, for example on its command line. Each node reports
-// such values of its own (ConfigStatus.Own), and one that could be a secret as a checksum. Clients would notice a difference
-// after a failover, so the status lists them. A quarantined member, whose volume is not trusted, is left out.
+// The cluster replicates one configuration, but a node may override it, for example on its command line. Each node
+// reports such values of its own (ConfigStatus.Own), and one that could be a secret as a checksum. Clients would notice
+// a difference after a failover, so the status lists them. A quarantined member, whose volume is not trusted, is left
+// out.
 
 // configStatus describes the replicated configuration, or returns nil if there is none yet.
 func configStatus(v *view.View) *status.Config {
@@ -91,7 +92,7 @@ func memberConfig(c *cluster.ConfigStatus, primary bool) *status.MemberConfig {
 		return nil
 	}
 	out := &status.MemberConfig{Version: c.Version, PendingRestart: c.Pending, Held: c.Held, HeldWhy: c.HeldWhy, Refused: c.Refused, Invalid: c.Invalid}
-	if !primary && !c.Primary { // a standby reports only the limits that it had to raise to the primary's; a primary reports all
+	if !primary && !c.Primary { // a standby reports only the limits that it has raised, but a primary all
 		out.Raised = c.Limits
 	}
 	return out

@@ -10,9 +10,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// The Prometheus metrics that count events, which the node reports as they happen. All others are computed from its state at
-// each scrape (metrics.go). A decision is the row that matched in one of the node's tables of rules, and a task is an action
-// on Postgres that follows from it, such as a start or a clone.
+// The Prometheus metrics that count events, which the node reports as they happen. All others are computed from its
+// state at each scrape (metrics.go). A decision is the row that matched in one of the node's tables of rules, and a
+// task is an action on Postgres that follows from it, such as a start or a clone.
 
 // Names of the metrics that count events.
 const (

@@ -14,9 +14,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// The status document is what `pgquorum status`, GET /status and the SQL functions show. It is computed from one View: the
-// state that raft replicates (v.State, nil before the bootstrap), and the last status heard from each node. It is therefore
-// this node's opinion, and needs neither Postgres nor a majority.
+// The status document is what `pgquorum status`, GET /status and the SQL functions show. It is computed from one View:
+// the state that raft replicates (v.State, nil before the bootstrap), and the last status heard from each node. It is
+// therefore this node's opinion, and needs neither Postgres nor a majority.
 //
 // An epoch is the term of office of one primary. The durability set (State.D.Set) is the primary with its synchronous
 // standbys, of which K must acknowledge each commit; State.Pending is a change of it. The founder is the node that
@@ -252,8 +252,8 @@ func finishCondition(v *view.View) string {
 	return ""
 }
 
-// updateStatus lists the nodes whose older version holds back the cluster's level, or returns "". The level is the version
-// of the rules for applying raft entries, and rises only once every member knows the next one (PROTOCOL 2.5.b).
+// updateStatus lists the nodes whose older version holds back the cluster's level, or returns "". The level is the
+// version of the rules for applying raft entries, and rises only once every member knows the next one (PROTOCOL 2.5.b).
 func updateStatus(s *cluster.State) string {
 	newest := s.Level
 	for _, m := range s.Members {
@@ -276,7 +276,7 @@ func history(s *cluster.State) []status.Event {
 	out := make([]status.Event, 0, len(s.History))
 	for _, h := range s.History {
 		e := status.Event{Index: h.Index, Epoch: uint64(h.Epoch), What: h.What, Rule: string(h.Rule), Detail: h.Detail, At: formatTime(h.At), Reports: h.Reports}
-		// A primary that has resigned is logged as CausePgDown. ReportedCause may know a more exact cause.
+		// The handover of a slow or unreachable primary is stored as CausePgDown, but shown as a switchover.
 		if reason, down := strings.CutPrefix(h.Detail, string(cluster.CausePgDown)); down && h.What == "begin_election" {
 			e.Detail = string(s.ReportedCause(h.Epoch, cluster.CausePgDown)) + reason
 		}
@@ -348,8 +348,8 @@ func shortOfSpace(v *view.View, inc cluster.Incarnation) bool {
 
 func redundant(v *view.View) bool { return redundancy(v) == "yes" }
 
-// redundancy says whether any one node can be lost: yes, no or unknown. It is unknown if a node's checks of its Postgres
-// have had no result for too long, because its good report may then be out of date.
+// redundancy says whether any one node can be lost: yes, no or unknown. It is unknown if a node's checks of its
+// Postgres have had no result for too long, because its good report may then be out of date.
 func redundancy(v *view.View) string {
 	if !reportedRedundant(v) {
 		return "no"

@@ -12,9 +12,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// The health check, status and metrics of a standby cluster: a copy at another site, without a primary. Each of its data
-// nodes, a follower, streams by itself from a server of the first site, the source. Patroni's tools expect one "standby
-// leader" there, so one follower answers to that name, although it has no other duty.
+// The health check, status and metrics of a standby cluster: a copy at another site, without a primary. Each of its
+// data nodes, a follower, streams by itself from a server of the first site, the source. Patroni's tools expect one
+// "standby leader" there, so one follower answers to that name, although it has no other duty.
 
 // isStandbyLeader answers /standby-leader.
 func isStandbyLeader(v *view.View, _ url.Values) checkResult {

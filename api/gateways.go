@@ -12,12 +12,12 @@ import (
 	"github.com/pgquorum/pgquorum/internal/printable"
 )
 
-// A gateway is a proxy that leads clients to the primary, and keeps their sessions across a failover. Gateways report to the
-// nodes, and this file publishes their reports in the status and the metrics.
+// A gateway is a proxy that leads clients to the primary, and keeps their sessions across a failover. Gateways report
+// to the nodes, and this file publishes their reports in the status and the metrics.
 //
-// A session is pinned if it has state that cannot be moved, such as a temporary table. A limit is a reason why a gateway
-// cannot do all its work in one database. It may then have to answer an interrupted commit with SQLSTATE 08007: the outcome
-// is unknown. A marker is a message that it writes into the WAL to find that outcome.
+// A session is pinned if it has state that cannot be moved, such as a temporary table. A limit is a reason why a
+// gateway cannot do all its work in one database. It may then have to answer an interrupted commit with SQLSTATE 08007:
+// the outcome is unknown. A marker is a message that it writes into the WAL to find that outcome.
 
 // The label values that a gateway may report. Any other is published as otherLabel, to bound the metrics' cardinality.
 var (

@@ -14,12 +14,12 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// The health checks by which load balancers find the primary and the standbys. Their paths and parameters are Patroni's. Each
-// is a function of this node's View, and never queries Postgres.
+// The health checks by which load balancers find the primary and the standbys. Their paths and parameters are
+// Patroni's. Each is a function of this node's View, and never queries Postgres.
 //
-// A primary passes only while it has a lease: the permission of a majority to serve for a short time. So one that is cut off
-// fails before another is promoted. A node is fenced while its Postgres is in recovery and streams from no primary.
-// OwnFollower is set on a node of a standby cluster, which copies another site and has no State.
+// A primary passes only while it has a lease: the permission of a majority to serve for a short time. So one that is
+// cut off fails before another is promoted. A node is fenced while its Postgres is in recovery and streams from no
+// primary. OwnFollower is set on a node of a standby cluster, which copies another site and has no State.
 
 const (
 	// readyLag is the default of ?lag= for /readiness.

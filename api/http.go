@@ -53,7 +53,7 @@ type Options struct {
 
 	Tokens func() (token, verbatim string) // if set, it replaces these two, and is asked at every request
 
-	FirstTask func(context.Context) bool // in Swarm: whether no node is healthy yet, so that none has a DNS name; nil: never
+	FirstTask func(context.Context) bool // in Swarm: no node is healthy yet, so none has a DNS name; nil: never
 }
 
 // check is one health check on a view.

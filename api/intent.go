@@ -12,12 +12,12 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// Not all that looks wrong is a failure. The status tells two things apart from problems, so that they alarm nobody: risks,
-// which the user has chosen, such as having no backups, and planned work, such as a switchover, during which the cluster
-// briefly lacks a primary or its standbys. Planned work that overruns its time counts as a failure again.
+// Not all that looks wrong is a failure. The status tells two things apart from problems, so that they alarm nobody:
+// risks, which the user has chosen, such as having no backups, and planned work, such as a switchover, during which the
+// cluster briefly lacks a primary or its standbys. Planned work that overruns its time counts as a failure again.
 //
-// An epoch is the term of office of one primary. Its record has the Cause of its election, the time at which the previous
-// primary went Down, and the time at which this one first Served.
+// An epoch is the term of office of one primary. Its record has the Cause of its election, the time at which the
+// previous primary went Down, and the time at which this one first Served.
 
 // displayName is what the user calls the cluster, or "".
 func displayName(v *view.View) string {
@@ -106,8 +106,8 @@ func plannedChange(v *view.View) cluster.Cause {
 	if e.Served == 0 { // the outage lasts
 		ongoing = ongoing || (cause == cluster.CauseUpgrade && s.Phase == cluster.PhaseElecting) // its steps have their own limits
 	} else {
-		// The primary serves, and the work lasts until the cluster is redundant again, which needs three voters. After an
-		// upgrade or a restore the standbys clone the data, which may take any time.
+		// The primary serves, and the work lasts until the cluster is redundant again, which needs three voters. After
+		// an upgrade or a restore the standbys clone the data, which may take any time.
 		clonesNewData := cause != cluster.CauseSwitchover && slices.ContainsFunc(s.Members, func(m cluster.Member) bool {
 			has, _ := v.StatusOf(m.Inc)
 			return has != nil && has.Holds == cluster.HoldsSuperseded

@@ -9,8 +9,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// A node does all its deciding in one event loop. If that hangs, the HTTP server still answers, so an answer alone does not
-// show that the node is alive. The View has the time of the loop's last step, which must keep changing.
+// A node does all its deciding in one event loop. If that hangs, the HTTP server still answers, so an answer alone does
+// not show that the node is alive. The View has the time of the loop's last step, which must keep changing.
 
 // stallTimeout is how long the node's loop may stall before it counts as dead. A step takes microseconds; the rest
 // allows for swapping.

@@ -15,11 +15,11 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
-// The pgquorum command in a node's container talks to the node by HTTP over a Unix socket. Only root and the socket's owner
-// can open it, so these handlers ask for no token and hide nothing. The container's health check uses it too.
+// The pgquorum command in a node's container talks to the node by HTTP over a Unix socket. Only root and the socket's
+// owner can open it, so these handlers ask for no token and hide nothing. The container's health check uses it too.
 //
-// View.State is nil until the node is part of a cluster. It stays nil in a standby cluster, whose nodes follow another site
-// without raft. A witness votes, but runs no Postgres.
+// View.State is nil until the node is part of a cluster. It stays nil in a standby cluster, whose nodes follow another
+// site without raft. A witness votes, but runs no Postgres.
 
 const (
 	maxRequestBytes = 4 << 10

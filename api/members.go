@@ -14,13 +14,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// One row of the status for each node: its role, its state, and why it could not take over. The role comes from the state that
-// raft replicates, and the rest mostly from the node's own last status, which is nil if none is fresh.
+// One row of the status for each node: its role, its state, and why it could not take over. The role comes from the
+// state that raft replicates, and the rest mostly from the node's own last status, which is nil if none is fresh.
 //
-// A member is a volume, identified by its incarnation: a node that gets an empty one keeps its name, and replaces the old
-// member. Incarnation 0 is a configured peer that was never heard. A node is linked if this one has a connection to it. The
-// durability set is the primary with its synchronous standbys. A member is quarantined if its volume is not trusted, for
-// example because it was rolled back.
+// A member is a volume, identified by its incarnation: a node that gets an empty one keeps its name, and replaces the
+// old member. Incarnation 0 is a configured peer that was never heard. A node is linked if this one has a connection to
+// it. The durability set is the primary with its synchronous standbys. A member is quarantined if its volume is not
+// trusted, for example because it was rolled back.
 
 // members lists the members, this node, and all other visible nodes.
 func members(v *view.View) []status.Member {
@@ -74,7 +74,8 @@ func member(v *view.View, name cluster.NodeName, inc cluster.Incarnation) status
 			m.LagSeconds = s.LagS
 		}
 		m.Image, m.Data, m.DiskLeft, m.DiskFree = s.Image, s.Data, s.DiskLeft, s.DiskFree
-		// A node that is down and does not know the end of its WAL reports a position from before the last run of Postgres.
+		// A node that is down and does not know the end of its WAL reports a position from before the last run of
+		// Postgres.
 		if s.Position.LSN != 0 && (s.Known || s.Role != cluster.RoleDown) {
 			m.Timeline, m.LSN = uint32(s.Position.Timeline), s.Position.LSN.String()
 		}
@@ -189,8 +190,8 @@ func role(v *view.View, inc cluster.Incarnation) string {
 	return status.RoleStandby
 }
 
-// isFutureVoter reports whether a node is a learner only until it has caught up. Member.Learner marks a read replica, which
-// never votes.
+// isFutureVoter reports whether a node is a learner only until it has caught up. Member.Learner marks a read replica,
+// which never votes.
 func isFutureVoter(v *view.View, inc cluster.Incarnation) bool {
 	if role(v, inc) != status.RoleLearner {
 		return false
@@ -252,9 +253,9 @@ func stateOf(v *view.View, inc cluster.Incarnation) string {
 // reconnectPatience is how long a new node waits for a standby that reconnects, before the status asks for a repair.
 const reconnectPatience = 30 * time.Second
 
-// joinIsBlocked reports whether a joining node cannot join until an operator repairs a standby. No member is added while
-// a change of the durability set is pending, and that waits for a standby. From LevelMerge on, which needs a recent
-// version on all nodes, the cluster resolves this by itself (PROTOCOL 3.3.h).
+// joinIsBlocked reports whether a joining node cannot join until an operator repairs a standby. No member is added
+// while a change of the durability set is pending, and that waits for a standby. From LevelMerge on, which needs a
+// recent version on all nodes, the cluster resolves this by itself (PROTOCOL 3.3.h).
 func joinIsBlocked(v *view.View, inc cluster.Incarnation) bool {
 	return v.State.Level < cluster.LevelMerge && v.Stalled() && (!slices.ContainsFunc(v.State.Pending.Set, v.Reconnecting) || v.Peer(inc).LinkAge > reconnectPatience)
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// The Prometheus metrics that describe the node's present state. Nothing is stored: each scrape takes one View, and each row
-// of the tables below computes its series from that, so all values of a scrape agree. A row that emits nothing is absent,
-// as for a value that is unknown. The help texts say what each means, and are also the reference page.
+// The Prometheus metrics that describe the node's present state. Nothing is stored: each scrape takes one View, and
+// each row of the tables below computes its series from that, so all values of a scrape agree. A row that emits nothing
+// is absent, as for a value that is unknown. The help texts say what each means, and are also the reference page.
 //
 // v.Local is this node's own status, and v.State what raft replicates; it is nil before the node is part of a cluster.
 // v.Self and Member.Inc identify a node's volume, and zero means none.

@@ -15,9 +15,9 @@ import (
 )
 
 // The documents in this file use Patroni's field names and values, so that tools written for Patroni can read them.
-// pgquorum's notions are mapped to the nearest of Patroni's: the primary's lease is the leader lock, the cluster's id is the
-// scope, and each epoch (one primary's term of office, with a timeline of its own) is a row of the history. A witness runs no
-// Postgres, so it is not listed as a member.
+// pgquorum's notions are mapped to the nearest of Patroni's: the primary's lease is the leader lock, the cluster's id
+// is the scope, and each epoch (one primary's term of office, with a timeline of its own) is a row of the history. A
+// witness runs no Postgres, so it is not listed as a member.
 
 // patroniNode is the body of every health check and of /patroni.
 type patroniNode struct {
@@ -72,7 +72,7 @@ func patroniStatus(v *view.View, why string) patroniNode {
 		Patroni: patroniSelf{Version: patroniVersion, Name: string(v.Name)}, Version: v.Version,
 		Epoch: v.Local.Epoch, Decision: v.Decision, Forming: v.Forming,
 	}
-	status.RemoveQuotes(&n.Why, &n.Decision, &n.Forming) // anyone may read this, and messages of Postgres may contain data
+	status.RemoveQuotes(&n.Why, &n.Decision, &n.Forming) // anyone may read this, and Postgres may quote data
 	switch {
 	case v.PostgresUp():
 		n.State = "running"

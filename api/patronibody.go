@@ -13,9 +13,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
-// Tools written for Patroni send fields that pgquorum's commands do not have, such as "leader" or "restart_pending". Most are
-// conditions: do this only if that node is still the primary. They are checked here, against this node's view, before the
-// command is sent. A condition that does not hold is an unmetCondition (HTTP 412), and any other error a bad request (400).
+// Tools written for Patroni send fields that pgquorum's commands do not have, such as "leader" or "restart_pending".
+// Most are conditions: do this only if that node is still the primary. They are checked here, against this node's view,
+// before the command is sent. A condition that does not hold is an unmetCondition (HTTP 412), and any other error a bad
+// request (400).
 
 // patroniFields are those fields of a body that are not parameters of its command: Patroni's conditions, and its way to
 // choose a node.
@@ -80,7 +81,7 @@ func (o CommandBody) apply(s command.Spec, a command.Args, v *view.View) error {
 	switch {
 	case o.ScheduledAt != "":
 		return errNoSchedule
-	case o != CommandBody{Leader: o.Leader}: // requestOf has removed the command's own fields, so any but Leader is misplaced
+	case o != CommandBody{Leader: o.Leader}: // the command's own fields are gone, so any but Leader is misplaced
 		return errors.New("invalid combination of fields for " + string(s.Op) + ": see docs/reference/api.md")
 	case o.Leader == "":
 	case s.Op == cluster.OpSwitchover && o.Leader == string(a.Node()):

@@ -12,8 +12,8 @@ import (
 )
 
 // The problems of single nodes, for the status and the metrics. Each node sends those that it has found itself with its
-// status. This file adds what follows from the other fields of a status, such as the age of the backups, or from comparing
-// nodes, such as a wrong clock. Status.Stale marks the checks of a node that have had no result for too long.
+// status. This file adds what follows from the other fields of a status, such as the age of the backups, or from
+// comparing nodes, such as a wrong clock. Status.Stale marks the checks of a node that have had no result for too long.
 
 // reportedProblems collects the problems in the statuses of all nodes that this one hears.
 func reportedProblems(v *view.View) (all cluster.Problems) {

@@ -12,12 +12,12 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// Docker Swarm updates one node after another, and stops the next as soon as the last one is healthy. So `health --rejoined`
-// passes only once this node votes and replicates again.
+// Docker Swarm updates one node after another, and stops the next as soon as the last one is healthy. So `health
+// --rejoined` passes only once this node votes and replicates again.
 //
 // That alone would deadlock a cluster whose nodes are all down. An overlay network has DNS names only for healthy tasks
-// (containers), and no node rejoins before it finds the others. So a node also passes if it knows no primary and firstTask
-// reports that the service has no healthy task.
+// (containers), and no node rejoins before it finds the others. So a node also passes if it knows no primary and
+// firstTask reports that the service has no healthy task.
 
 // firstTaskChecks is how many checks in a row must find no other task. A single lookup may be slow, or come before
 // Docker has learnt the network's names.

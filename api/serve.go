@@ -20,8 +20,9 @@ import (
 	"github.com/pgquorum/pgquorum/connlimit"
 )
 
-// The listeners and servers of the HTTP port and the local socket. They run in PID 1, beside raft, and anyone on the network
-// can reach the port. So the number of connections, the size of headers and the time for a request are all bounded.
+// The listeners and servers of the HTTP port and the local socket. They run in PID 1, beside raft, and anyone on the
+// network can reach the port. So the number of connections, the size of headers and the time for a request are all
+// bounded.
 
 // Server limits. A client sends one small request, and reads the response at once.
 const (

@@ -10,8 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// Package sql offers the status and the commands as SQL functions. These are its entry points, so that SQL gives the same
-// answers as HTTP. Roles that only monitor may call the first two, so those leave out whatever may quote data.
+// Package sql offers the status and the commands as SQL functions. These are its entry points, so that SQL gives the
+// same answers as HTTP. pg_monitor gets the results of Public and Ready, so those leave out whatever may quote data.
 
 // Public returns the status document for unauthenticated clients.
 func Public(v *view.View) status.Doc { return redact(Status(v)) }

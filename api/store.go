@@ -19,9 +19,10 @@ import (
 	"github.com/pgquorum/pgquorum/store"
 )
 
-// The cluster has a small key-value store in its raft log, for locks and flags that must work while Postgres is down. This is
-// its HTTP interface, on the port and on the local socket. A read returns this node's copy, which may be stale, unless it asks
-// for ?linearizable. A write may be conditional on the key's version, where 0 means that the key does not exist.
+// The cluster has a small key-value store in its raft log, for locks and flags that must work while Postgres is down.
+// This is its HTTP interface, on the port and on the local socket. A read returns this node's copy, which may be stale,
+// unless it asks for ?linearizable. A write may be conditional on the key's version, where 0 means that the key does
+// not exist.
 
 // serveStore serves the key-value store on the HTTP port. It holds application data, so reads need the token too.
 func (f *httpHandler) serveStore(w http.ResponseWriter, r *http.Request) {

@@ -12,9 +12,9 @@ import (
 	"sync/atomic"
 )
 
-// One port serves plain HTTP, for the health checks of load balancers, and HTTPS, for requests with the token. The first byte
-// of a connection tells which it is. That byte is examined at the first Read, and not in Accept, where a silent client would
-// hold up all others. net/http then does not see a tls.Conn, so withTLSState tells the handlers.
+// One port serves plain HTTP, for the health checks of load balancers, and HTTPS, for requests with the token. The
+// first byte of a connection tells which it is. That byte is examined at the first Read, and not in Accept, where a
+// silent client would hold up all others. net/http then does not see a tls.Conn, so withTLSState tells the handlers.
 
 // tlsHandshake is the first byte of a TLS connection. No HTTP request starts with it.
 const tlsHandshake = 0x16

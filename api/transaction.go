@@ -10,9 +10,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// A client that has lost its connection during COMMIT can ask any node for the outcome, even after a failover. Its id names a
-// random message that the transaction wrote into the WAL, and the primary looks for that. The id cannot be guessed, so the
-// request needs no token.
+// A client that has lost its connection during COMMIT can ask any node for the outcome, even after a failover. Its id
+// names a random message that the transaction wrote into the WAL, and the primary looks for that. The id cannot be
+// guessed, so the request needs no token.
 
 // Limits on transaction lookups. Each makes the primary read its WAL, and they need no authentication.
 const (

@@ -12,8 +12,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// The status page plots commits, replication lag and free disk space without a monitoring system. For that, each node samples
-// the statuses that it gets from its peers anyway. The rate of commits is that at which the primary's transaction IDs advance.
+// The status page plots commits, replication lag and free disk space without a monitoring system. For that, each node
+// samples the statuses that it gets from its peers anyway. The rate of commits is that at which the primary's
+// transaction IDs advance.
 
 const (
 	trendInterval = 10 * time.Second

@@ -2,8 +2,8 @@
 
 package cluster
 
-// Blocks are data blocks of one database. Before a switchover, the primary sends its successor those that it has in shared
-// buffers, so that the successor does not begin with a cold cache (PROTOCOL 10.1.a). Database is an OID.
+// Blocks are data blocks of one database. Before a switchover, the primary sends its successor those that it has in
+// shared buffers, so that the successor does not begin with a cold cache (PROTOCOL 10.1.a). Database is an OID.
 type Blocks struct {
 	Database uint32       `json:"database"`
 	Ranges   []BlockRange `json:"ranges"`

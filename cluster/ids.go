@@ -22,8 +22,9 @@ func (n NodeName) Valid() bool {
 // MaxNodes is the maximum number of nodes in a cluster.
 const MaxNodes = 9
 
-// Incarnation is the random identity of one volume (PROTOCOL 1.3). It is also the node's id in raft. A node that gets an
-// empty volume keeps its name, but has lost its votes and its WAL, so it must count as another member. Zero means none.
+// Incarnation is the random identity of one volume (PROTOCOL 1.3). It is also the node's id in raft. A node that gets
+// an empty volume keeps its name, but has lost its votes and its WAL, so it must count as another member. Zero means
+// none.
 type Incarnation uint64
 
 func (i Incarnation) String() string { return fmt.Sprintf("%016x", uint64(i)) }

@@ -11,9 +11,10 @@ import (
 //
 //   - The lease, without which a primary may not serve: it sends Renew to the voters, and each answers Grant or Refuse.
 //   - Elections. Each primary has a numbered term of office, an epoch. In an election, the nodes are fenced: they have
-//     promised to acknowledge no more WAL of the old epoch. Each then sends the raft leader a Report of where its WAL ends.
-//   - Replication. Postgres would count the acknowledgements of a standby whose WAL has diverged. So a node sends Attach to
-//     the node that it wants to stream from, its upstream, and connects only after AttachOK.
+//     promised to acknowledge no more WAL of the old epoch. Each then sends the raft leader a Report of where its WAL
+//     ends.
+//   - Replication. Postgres would count the acknowledgements of a standby whose WAL has diverged. So a node sends
+//     Attach to the node that it wants to stream from, its upstream, and connects only after AttachOK.
 //
 // An Incarnation identifies a node's volume, and a Boot one start of its PID 1.
 
@@ -138,8 +139,8 @@ type Detach struct {
 }
 
 // Flushed reports how much WAL a synchronous standby has on disk. A new primary admits clients once enough of them have
-// the WAL of its promotion. The standby's own PID 1 measures it, because an acknowledgement of Postgres names no timeline
-// (PROTOCOL 5.7.c).
+// the WAL of its promotion. The standby's own PID 1 measures it, because an acknowledgement of Postgres names no
+// timeline (PROTOCOL 5.7.c).
 type Flushed struct {
 	Epoch    Epoch    `json:"epoch"`
 	Timeline Timeline `json:"timeline"`
@@ -156,9 +157,9 @@ type Join struct {
 	Member Member `json:"member"`
 }
 
-// GenesisCopy answers an Offer, with which a node asks to take part in a bootstrap, when the cluster exists already. State
-// is the genesis: the replicated state with which the cluster began. It is empty if the sender of the offer is not part
-// of it: then that node must join instead (PROTOCOL 9.2).
+// GenesisCopy answers an Offer, with which a node asks to take part in a bootstrap, when the cluster exists already.
+// State is the genesis: the replicated state with which the cluster began. It is empty if the sender of the offer is
+// not part of it: then that node must join instead (PROTOCOL 9.2).
 type GenesisCopy struct {
 	ClusterID string `json:"cluster_id"`
 	State     []byte `json:"state,omitempty"`

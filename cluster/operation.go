@@ -4,8 +4,9 @@ package cluster
 
 import "time"
 
-// Every command of an operator becomes a Request, whether it came from the command line, HTTP or SQL. One struct serves
-// all commands, and travels between nodes as JSON. The comment of a field names the operations that use it.
+// An operator's command to the cluster becomes a Request, whether it came from the command line, HTTP or SQL. One
+// struct serves all commands, and travels between nodes as JSON. The comment of a field names the operations that use
+// it.
 
 // Op names an operation that an operator can request. Package internal/command describes each.
 type Op string
@@ -44,9 +45,9 @@ const (
 	OpLogLevel       Op = "log-level"
 	OpAcceptSecret   Op = "accept-secret"
 
-	// Internal requests between nodes, not available to operators. In order, they ask a peer for: its checks for `doctor`,
-	// the result of a request that was submitted there, the dry run of an upgrade, a restore of a backup into a second
-	// directory beside its data, and its NodeConfig.
+	// Internal requests between nodes, not available to operators. In order, they ask a peer for: its checks for
+	// `doctor`, the result of a request that was submitted there, the dry run of an upgrade, a restore of a backup into
+	// a second directory beside its data, and its NodeConfig.
 	OpFacts         Op = "facts"
 	OpRequestResult Op = "order"
 	OpDryRunUpgrade Op = "rehearse"
@@ -90,7 +91,7 @@ type Request struct {
 	LogLevel string `json:"log_level,omitempty"` // OpLogLevel
 	Sealed   string `json:"sealed,omitempty"`    // OpAcceptSecret: the new key, encrypted with the present secret
 
-	Seed string `json:"seed,omitempty"` // OpRotateKeys: the next State.Seed, from which keys derive; secret, and set by the node that received the request
+	Seed string `json:"seed,omitempty"` // OpRotateKeys: the next State.Seed, a secret that the receiving node sets
 }
 
 // The range of a planned change's wait for open transactions (PROTOCOL 10.1.c).

@@ -35,8 +35,8 @@ func ParseLSN(s string) (LSN, error) {
 }
 
 // Position is the end of the last complete WAL record on disk, and the timeline of that record (PROTOCOL 1.5). The
-// timeline is compared first, because an LSN alone says nothing: a deposed primary may have written far beyond the point
-// at which a later timeline has left its own.
+// timeline is compared first, because an LSN alone says nothing: a deposed primary may have written far beyond the
+// point at which a later timeline has left its own.
 type Position struct {
 	Timeline Timeline `json:"timeline"`
 	LSN      LSN      `json:"lsn"`

@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// Whatever is wrong with a node or the cluster is reported in one form, a Problem, which the status, the metrics and the
-// notifications share. Anyone may read those, but a message of Postgres may contain data. So a Problem keeps what it quotes
-// of Postgres apart, in Detail.
+// Whatever is wrong with a node or the cluster is reported in one form, a Problem, which the status, the metrics and
+// the notifications share. Anyone may read those, but a message of Postgres may contain data. So a Problem keeps what
+// it quotes of Postgres apart, in Detail.
 
 // ProblemCode names a kind of problem. Users alert on it, so it never changes. It is written where the problem is
 // found, and has a row in docs/guides/troubleshooting.md.

@@ -4,9 +4,10 @@ package cluster
 
 import "time"
 
-// The raft leader chooses the next primary from the nodes' reports. A node reports only once it is fenced: it has promised,
-// on its disk, to acknowledge no more WAL of the old primary's epoch (term of office), and to grant that primary no more
-// lease. From the reports the leader learns who has the most WAL, and when the old primary must have stopped serving.
+// The raft leader chooses the next primary from the nodes' reports. A node reports only once it is fenced: it has
+// promised, on its disk, to acknowledge no more WAL of the old primary's epoch (term of office), and to grant that
+// primary no more lease. From the reports the leader learns who has the most WAL, and when the old primary must have
+// stopped serving.
 //
 // An Incarnation identifies a node's volume, and a Boot one start of its PID 1.
 
@@ -28,7 +29,7 @@ type Report struct {
 	GrantAgeMS   int64     `json:"grant_age_ms"`       // age of the grant that expires last, at the time of the report
 	GrantLeaseMS int64     `json:"grant_lease_ms"`     // the length of that grant; zero: the node never granted
 	Killed       bool      `json:"killed"`             // this is the old primary; its promise is durable and its Postgres has been killed
-	Evidence     *Evidence `json:"evidence,omitempty"` // of the old primary's death, which may spare the wait for its lease
+	Evidence     *Evidence `json:"evidence,omitempty"` // of the old primary's death; may spare the wait for its lease
 
 	Eligible bool   `json:"eligible"` // it may be promoted; otherwise WhyNot has the reason
 	WhyNot   string `json:"why_not,omitempty"`
@@ -41,12 +42,12 @@ type Report struct {
 	Back        bool      `json:"back,omitempty"`         // it has all data from before the last upgrade
 }
 
-// Evidence is one node's proof that another node's PID 1 has died (PROTOCOL 6.2): the connection between them has ended,
-// and a new one was refused.
+// Evidence is one node's proof that another node's PID 1 has died (PROTOCOL 6.2): the connection between them has
+// ended, and a new one was refused.
 type Evidence struct {
 	Inc       Incarnation `json:"inc"`        // the node that died
 	Boot      Boot        `json:"boot"`       // in this boot
-	HeldTwice bool        `json:"held_twice"` // a second process there, its watchdog, held the socket too, so all its processes are dead (6.2.b)
+	HeldTwice bool        `json:"held_twice"` // its watchdog process held the socket too, so all there are dead (6.2.b)
 }
 
 // About reports whether e proves that this boot of this node has ended.

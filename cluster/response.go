@@ -4,8 +4,8 @@ package cluster
 
 import "strings"
 
-// The answer to an operator's command. A script must know whether it is safe to try again, so the answer tells a refusal
-// from a failure, and both from an outcome that is not known yet.
+// The answer to an operator's command. A script must know whether it is safe to try again, so the answer tells a
+// refusal from a failure, and both from an outcome that is not known yet.
 
 // Outcome is how a request has ended.
 type Outcome string

@@ -9,10 +9,10 @@ import (
 	"strings"
 )
 
-// Any data node may become the primary, and must then have the WAL that the others still need. So each one, also a standby,
-// keeps a physical replication slot for every other member, and one for WAL that is not archived yet. A member's slot is
-// named after its incarnation, the random identity of its volume. This file has the names, and the choice of the slots
-// that logical decoding waits for.
+// Any data node may become the primary, and must then have the WAL that the others still need. So each one, also a
+// standby, keeps a physical replication slot for every other member, and one for WAL that is not archived yet. A
+// member's slot is named after its incarnation, the random identity of its volume. This file has the names, and the
+// choice of the slots that logical decoding waits for.
 
 // SlotName is the name of a member's physical replication slot.
 func SlotName(inc Incarnation) string { return slotPrefix + inc.String() }
@@ -66,13 +66,14 @@ type Follower struct {
 	Flush LSN
 }
 
-// SynchronizedSlots chooses synchronized_standby_slots: the physical slots that logical consumers wait for (PROTOCOL
-// 12.8). k is the number of standbys that must acknowledge a commit, and streaming are the synchronous ones that stream.
+// SynchronizedSlots chooses synchronized_standby_slots: the physical slots that logical consumers wait for
+// (PROTOCOL 12.8). k is the number of standbys that must acknowledge a commit, and streaming are the synchronous ones
+// that stream.
 //
-// It names exactly k. What a consumer sees is then on as many disks as an acknowledged commit, so every later primary has
-// it. Postgres waits for all that are named, so one more would only delay consumers when that standby is slow or dies. A
-// slot of last, the previous choice, stays while it is within a segment of the best. The result is empty if fewer than k
-// standbys stream; consumers then wait.
+// It names exactly k. What a consumer sees is then on as many disks as an acknowledged commit, so every later primary
+// has it. Postgres waits for all that are named, so one more would only delay consumers when that standby is slow or
+// dies. A slot of last, the previous choice, stays while it is within a segment of the best. The result is empty if
+// fewer than k standbys stream; consumers then wait.
 func SynchronizedSlots(k int, streaming []Follower, last []string) []string {
 	if k == 0 || len(streaming) < k {
 		return nil

@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// A client that loses its connection during COMMIT does not know the outcome. pg_xact_status alone cannot tell it after a
-// failover, because the new primary reuses the XIDs of transactions whose WAL it never got. So the client first has its
-// transaction write a random message into the WAL. If the primary finds that message at its place, the XID still means
-// this transaction. If other WAL is there, the transaction was lost (PROTOCOL 17.2).
+// A client that loses its connection during COMMIT does not know the outcome. pg_xact_status alone cannot tell it after
+// a failover, because the new primary reuses the XIDs of transactions whose WAL it never got. So the client first has
+// its transaction write a random message into the WAL. If the primary finds that message at its place, the XID still
+// means this transaction. If other WAL is there, the transaction was lost (PROTOCOL 17.2).
 
 // MessagePrefix is the prefix of the logical decoding messages that identify transactions in the WAL.
 const MessagePrefix = "pgquorum"

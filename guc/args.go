@@ -4,8 +4,9 @@ package guc
 
 import "strings"
 
-// Users pass options to postgres as the container's command. They override every configuration file, and so could undo a
-// setting that failover depends on. To find those, this file reads a command line in all the spellings that the server takes.
+// Users pass options to postgres as the container's command. They override every configuration file, and so could undo
+// a setting that failover depends on. To find those, this file reads a command line in all the spellings that the
+// server takes.
 
 // Setting is a setting with its value.
 type Setting struct {

@@ -7,9 +7,10 @@ import (
 	"strings"
 )
 
-// Failover is safe only if pgquorum controls certain settings, such as the synchronous standbys and where a standby streams
-// from. It writes them into a generated file that comes after the user's postgresql.conf. Two sources would still override
-// that file: the command line, where such a setting is refused, and postgresql.auto.conf, from which it is removed.
+// Failover is safe only if pgquorum controls certain settings, such as the synchronous standbys and where a standby
+// streams from. It writes them into a generated file that comes after the user's postgresql.conf. Two sources would
+// still override that file: the command line, where such a setting is refused, and postgresql.auto.conf, from which it
+// is removed.
 
 // Managed is a setting that failover depends on.
 type Managed struct {
@@ -77,8 +78,9 @@ func IsManaged(name string) bool {
 	return (ok && !m.InFiles) || slices.Contains(locationSettings, name)
 }
 
-// BlocksReplication reports whether no standby could follow a server with this value, of a setting that users may otherwise
-// choose. The generated file overrides such a value in postgresql.conf, but not in postgresql.auto.conf, which is read last.
+// BlocksReplication reports whether no standby could follow a server with this value, of a setting that users may
+// otherwise choose. The generated file overrides such a value in postgresql.conf, but not in postgresql.auto.conf,
+// which is read last.
 func BlocksReplication(name, value string) bool {
 	m, ok := findManaged(name)
 	return ok && m.InFiles && m.Allow != nil && !m.Allow(value) && name != ReadOnly

@@ -9,8 +9,8 @@ import (
 	"sync"
 )
 
-// Two questions about a setting: whether its value may appear where no password is asked for, as in the status, and whether
-// the cluster copies it to all nodes.
+// Two questions about a setting: whether its value may appear where no password is asked for, as in the status, and
+// whether the cluster copies it to all nodes.
 
 // harmlessValue matches values that hold no secret: numbers with a unit, and booleans.
 var harmlessValue = sync.OnceValue(func() *regexp.Regexp {

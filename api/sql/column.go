@@ -14,8 +14,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// The SQL functions return the same structs that the API returns as JSON. This file derives a function's columns from such a
-// struct by reflection, and encodes their values in the text or binary format of the PostgreSQL protocol.
+// The SQL functions return the same structs that the API returns as JSON. This file derives a function's columns from
+// such a struct by reflection, and encodes their values in the text or binary format of the PostgreSQL protocol.
 
 // column maps a struct field to a result column. It has the field's JSON name, unless that is an SQL keyword.
 type column struct {

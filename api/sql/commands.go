@@ -14,9 +14,9 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
-// Package command describes each of an operator's commands once. This file makes SQL functions of those descriptions, such as
-// pgquorum.switchover(), so that SQL validates its arguments as the command line does. A call starts the command, and returns
-// one row, an Operation, by whose id the caller can ask for the result later.
+// Package command describes each of an operator's commands once. This file makes SQL functions of those descriptions,
+// such as pgquorum.switchover(), so that SQL validates its arguments as the command line does. A call starts the
+// command, and returns one row, an Operation, by whose id the caller can ask for the result later.
 
 // valueAt returns an argument of a call. One that was omitted is NULL.
 func valueAt(values []value, i int) value {

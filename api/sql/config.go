@@ -13,9 +13,9 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
-// The SQL functions that show the configuration of Postgres, which the cluster replicates in numbered versions. Each row type
-// below is the result of one function, and its JSON tags name the columns. A value may be a password, so pg_monitor gets only
-// the functions that show none.
+// The SQL functions that show the configuration of Postgres, which the cluster replicates in numbered versions. Each
+// row type below is the result of one function, and its JSON tags name the columns. A value may be a password, so
+// pg_monitor gets only the functions that show none.
 
 // configFunctions show the configuration and the planned operations. Those that show values are for superusers.
 func configFunctions() []function {
@@ -46,8 +46,8 @@ type configStatusRow struct {
 	Node           string         `json:"node"`
 	Version        uint64         `json:"version"`
 	PendingRestart []string       `json:"pending_restart"`
-	Raised         map[string]int `json:"raised"`  // limits such as max_connections that a standby has raised to the primary's
-	Held           []string       `json:"held"`    // settings that the node holds back, because Postgres did not start with them
+	Raised         map[string]int `json:"raised"`  // limits that a standby has raised to the primary's
+	Held           []string       `json:"held"`    // settings held back, because Postgres did not start with them
 	Refused        bool           `json:"refused"` // the last edit on this node was taken back
 	Invalid        bool           `json:"invalid"` // Postgres would not start with the node's files
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // CREATE EXTENSION pgquorum gives a database the functions of this package. The extension is one SQL script, without a
-// library. It is embedded in the program, so that a Dockerfile can add it to any Postgres image.
+// library of its own. It is embedded in the program, so that a Dockerfile can add it to any Postgres image.
 
 // version is the extension's version. Increase it with the first change to the script after a release, so that ALTER
 // EXTENSION pgquorum UPDATE applies it.

@@ -16,9 +16,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/command"
 )
 
-// A command that is called in SQL may end the very session that called it, as a switchover does. So it runs in the background,
-// as an operation with an id, and the call returns after a short wait. The caller can reconnect, perhaps to another node, and
-// ask for the result with operation(id). The results are only in the memory of the node that received the command.
+// A command that is called in SQL may end the very session that called it, as a switchover does. So it runs in the
+// background, as an operation with an id, and the call returns after a short wait. The caller can reconnect, perhaps to
+// another node, and ask for the result with operation(id). The results are only in the memory of the node that received
+// the command.
 
 const (
 	// initialWait is how long a call waits for a command's result: enough for a refusal or an instant command, but less
@@ -62,7 +63,8 @@ func waitFor(r cluster.Request) time.Duration {
 	return initialWait
 }
 
-// startOperation starts a command, and returns when it has finished or after waitFor. who is the caller's role, for the log.
+// startOperation starts a command, and returns when it has finished or after waitFor. who is the caller's role, for the
+// log.
 func (s *Server) startOperation(who string, r cluster.Request) ([]Operation, error) {
 	o := &Operation{
 		ID: string(s.opt.Node.View().Name) + "-" + strings.ToLower(rand.Text()[:12]), What: string(r.Op), Target: string(r.Target), State: running,

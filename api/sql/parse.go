@@ -11,8 +11,8 @@ import (
 	"sync"
 )
 
-// The socket that looks like Postgres has no SQL engine behind it. It needs to understand only the call of one function with
-// constants or parameters, and the statements that drivers send by themselves. A few regular expressions do that.
+// The socket that looks like Postgres has no SQL engine behind it. It needs to understand only the call of one function
+// with constants or parameters, and the statements that drivers send by themselves. A few regular expressions do that.
 
 // statement is SELECT [columns FROM] [pgquorum.]function(values), or a no-op.
 type statement struct {

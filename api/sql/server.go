@@ -18,8 +18,8 @@ import (
 	"github.com/pgquorum/pgquorum/connlimit"
 )
 
-// A node listens on a Unix socket of its own that speaks the PostgreSQL protocol. With it, psql can show the status and run
-// commands while Postgres is down. The functions of the pgquorum extension connect to it too.
+// A node listens on a Unix socket of its own that speaks the PostgreSQL protocol. With it, psql can show the status and
+// run commands while Postgres is down. The functions of the pgquorum extension connect to it too.
 
 const (
 	socketName     = ".s.PGSQL.5432" // the name that libpq expects in the host directory

@@ -16,9 +16,9 @@ import (
 	"github.com/pgquorum/pgquorum/store"
 )
 
-// The server's side of the PostgreSQL protocol, as far as psql and drivers need it to call a function of this package. There
-// are no transactions: BEGIN, COMMIT and SET are accepted and do nothing, except for client_encoding. The session therefore
-// always reports itself idle.
+// The server's side of the PostgreSQL protocol, as far as psql and drivers need it to call a function of this package.
+// There are no transactions: BEGIN, COMMIT and SET are accepted and do nothing, except for client_encoding. The session
+// therefore always reports itself idle.
 
 const bytesMax = 40 << 10 // must fit a store value with every quote and backslash doubled
 

@@ -13,8 +13,8 @@ import (
 	"github.com/pgquorum/pgquorum/store"
 )
 
-// The SQL functions of the cluster's key-value store, which is in the raft log and not in Postgres. Their arguments come by
-// position, and optional ones may be absent:
+// The SQL functions of the cluster's key-value store, which is in the raft log and not in Postgres. Their arguments
+// come by position, and optional ones may be absent:
 //
 //	store_get(key, linearizable)    store_list(prefix, linearizable)
 //	store_delete(key, if_version)   store_put(key, value, if_version, ttl)
@@ -98,8 +98,8 @@ func storeReader(read func(d *store.Service, text string) ([]store.Entry, error)
 // writeStore executes a put or delete with the statement's conditions.
 func writeStore(s *Server, c cluster.StoreCommand, conditions []value) (any, error) {
 	q := url.Values{}
-	// Only the default, -1, means "any version". NULL is an error, so that a client that has lost the version of its lock
-	// cannot overwrite another's.
+	// Only the default, -1, means "any version". NULL is an error, so that a client that has lost the version of its
+	// lock cannot overwrite another's.
 	if len(conditions) > 0 && conditions[0].text != command.IfVersion.SQLDefault {
 		q.Set("if_version", conditions[0].text)
 	}

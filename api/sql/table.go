@@ -19,9 +19,9 @@ import (
 )
 
 // The list of all functions that a node offers in SQL. The node's own SQL socket executes them from this list, and the
-// declarations in the script of the pgquorum extension are generated from it. A function returns a slice of structs, whose
-// JSON tags name the columns. Those in this file only read the node's view of the cluster, and never query Postgres. An epoch
-// is the term of office of one primary.
+// declarations in the script of the pgquorum extension are generated from it. A function returns a slice of structs,
+// whose JSON tags name the columns. Those in this file only read the node's view of the cluster, and never query
+// Postgres. An epoch is the term of office of one primary.
 
 // function is a set-returning SQL function.
 type function struct {

@@ -12,10 +12,12 @@ import (
 )
 
 // When no primary serves, an operator must learn what is missing and what brings it back. The advice names the harmless
-// remedy first, and offers a command that may give up commits only for nodes that are lost for good. There are three cases:
+// remedy first, and offers a command that may give up commits only for nodes that are lost for good. There are three
+// cases:
 //
 //  1. This node does not belong with those that it reaches: its volume or its secret is the wrong one.
-//  2. Raft has no majority. A member is a volume, so a node that came back with an empty or an older one does not count.
+//  2. Raft has no majority. A member is a volume, so a node that came back with an empty or an older one does not
+//     count.
 //  3. Raft has a majority, but too few nodes with data are there. Each acknowledged commit is on K+1 nodes of the
 //     durability set (State.D.Set), so an election must hear from all but K of them to be sure of every commit.
 
@@ -41,13 +43,14 @@ func (v *View) quorumAdvice() advice {
 	if !v.State.IsVoter(v.Self) {
 		return advice{}
 	}
-	if me := v.State.Member(v.Self); me == nil || me.Quarantined { // its volume is not trusted, so it takes no part, whoever else is there
+	if me := v.State.Member(v.Self); me == nil || me.Quarantined { // its volume is not trusted, whoever else is there
 		return advice{}
 	}
 	voters := v.State.Voters()
 	needed := cluster.Majority(len(voters))
 	missing := needed
-	// The absent voters: those that a start may bring back, those that run with another volume, and those whose link is refused.
+	// The absent voters: those that a start may bring back, those that run with another volume, and those whose link is
+	// refused.
 	var away, emptied, refused []string
 	stale := v.mismatched(cluster.StalePeer)
 	for _, inc := range voters {

@@ -8,8 +8,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// A standby cluster is a copy at another site. It has no primary and runs no raft: each of its nodes, a follower, streams by
-// itself from a server of the first site, the source. So its View has no State, and these methods stand in.
+// A standby cluster is a copy at another site. It has no primary and runs no raft: each of its nodes, a follower,
+// streams by itself from a server of the first site, the source. So its View has no State, and these methods stand in.
 
 // Follower is a node of a standby cluster.
 type Follower struct {

@@ -4,12 +4,13 @@ package view
 
 import "github.com/pgquorum/pgquorum/cluster"
 
-// A gateway is a proxy that leads clients to the primary or a standby, and moves their sessions when that server changes.
-// It keeps a connection, a link, to each node. This file has what they tell each other: a gateway sends Gateway, for the
-// status and the metrics, and a node sends Service, by which the gateway routes.
+// A gateway is a proxy that leads clients to the primary or a standby, and moves their sessions when that server
+// changes. It keeps a connection, a link, to each node. This file has what they tell each other: a gateway sends
+// Gateway, for the status and the metrics, and a node sends Service, by which the gateway routes.
 //
-// To learn the outcome of a commit whose server is lost, a gateway adds a statement of its own to the transaction, the probe.
-// That may write a marker, a logical decoding message, into the WAL. An epoch is the term of office of one primary.
+// To learn the outcome of a commit whose server is lost, a gateway adds a statement of its own to the transaction, the
+// probe. That may write a marker, a logical decoding message, into the WAL. An epoch is the term of office of one
+// primary.
 
 // Gateway is a gateway that is linked to this node, as it describes itself. A session is failover-safe if the gateway
 // tracks its state, in order to restore that on another server.

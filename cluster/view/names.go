@@ -4,9 +4,9 @@ package view
 
 import "github.com/pgquorum/pgquorum/cluster"
 
-// NameOf returns the node name of an incarnation (the random identity of a volume), even of one that has left the cluster.
-// The replicated state lists only present members, so it asks this node's memory of its peers and the history. If neither
-// knows, it returns the first digits of the incarnation.
+// NameOf returns the node name of an incarnation (the random identity of a volume), even of one that has left the
+// cluster. The replicated state lists only present members, so it asks this node's memory of its peers and the history.
+// If neither knows, it returns the first digits of the incarnation.
 func (v *View) NameOf(inc cluster.Incarnation) cluster.NodeName {
 	s := v.State
 	if inc == 0 || s.Member(inc) != nil {

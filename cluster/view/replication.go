@@ -8,12 +8,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// What the status and the health checks say about a standby's replication. It combines the standby's own report with the
-// primary's pg_stat_replication. A standby appears there under an application_name made of its name, its incarnation (the
-// identity of its volume) and the epoch (the primary's term of office).
+// What the status and the health checks say about a standby's replication. It combines the standby's own report with
+// the primary's pg_stat_replication. A standby appears there under an application_name made of its name, its
+// incarnation (the identity of its volume) and the epoch (the primary's term of office).
 //
-// State.D is the durability in force: Set has the primary and the synchronous standbys, of which K must acknowledge each
-// commit. State.Pending is a change of it, which is complete only once the standbys of the new Set have acknowledged.
+// State.D is the durability in force: Set has the primary and the synchronous standbys, of which K must acknowledge
+// each commit. State.Pending is a change of it, which is complete only once the standbys of the new Set have
+// acknowledged.
 
 // sender is the primary's WAL sender for a node; nil: the primary lists none now.
 func (v *View) sender(inc cluster.Incarnation) *cluster.Sender {
@@ -51,7 +52,8 @@ func (v *View) Stalled() bool {
 }
 
 // Reconnecting reports whether a healthy standby does not stream during a durability change. That is expected for a
-// moment: the primary ends all WAL senders, so that none goes on with the old synchronous_standby_names (PROTOCOL 3.3.a).
+// moment: the primary ends all WAL senders, so that none goes on with the old synchronous_standby_names
+// (PROTOCOL 3.3.a).
 func (v *View) Reconnecting(inc cluster.Incarnation) bool {
 	p := v.State.Pending
 	s, _ := v.StatusOf(inc)

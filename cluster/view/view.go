@@ -10,11 +10,13 @@ import (
 )
 
 // Health checks, metrics and the status are all computed from a View, without a query or a message. It has two kinds of
-// knowledge: the State that raft replicates, and the Status that each node sends to the others, which may be old or missing.
+// knowledge: the State that raft replicates, and the Status that each node sends to the others, which may be old or
+// missing.
 //
-// A node is identified by its incarnation, the random identity of its volume: with an empty volume it keeps its name, but is
-// another member. A link is the connection between two nodes. An epoch is the term of office of one primary, which may
-// serve only while it has a lease from a majority. A witness votes without data, and a learner has data but no vote.
+// A node is identified by its incarnation, the random identity of its volume: with an empty volume it keeps its name,
+// but is another member. A link is the connection between two nodes. An epoch is the term of office of one primary,
+// which may serve only while it has a lease from a majority. A witness votes without data, and a learner has data but
+// no vote.
 
 // View is a snapshot of one node and of what it knows of the others. It is immutable, including what it points to.
 type View struct {
@@ -43,7 +45,7 @@ type View struct {
 	Leader     cluster.Incarnation // of raft; zero: none known
 	Registered bool                // the raft log has this start of the node's PID 1; until then it takes no part
 	HasData    bool                // the node's data directory is complete
-	Shut       bool                // this standby rejects connections: readers have exhausted its lock table (PROTOCOL 12.12)
+	Shut       bool                // this standby rejects connections: its lock table was full (PROTOCOL 12.12)
 	AllDamaged bool                // this standby is damaged, and so is every node that could take its readers (24.4)
 
 	Local     cluster.Status              // the node's own status
@@ -131,8 +133,8 @@ func (v *View) Initializing() bool {
 }
 
 // OneCopy reports whether an acknowledged commit may be on a single node although more nodes have data (PROTOCOL 3.4).
-// That is so while commits wait for no standby (K is 0), unless the user has chosen async mode. After `pgquorum recover`
-// (9.10), which leaves the old cluster's id in Former, it holds until a second node has data.
+// That is so while commits wait for no standby (K is 0), unless the user has chosen async mode. After `pgquorum
+// recover` (9.10), which leaves the old cluster's id in Former, it holds until a second node has data.
 func (v *View) OneCopy() bool {
 	s := v.State
 	if s == nil || s.Phase == cluster.PhaseBlank || s.NeedsCopy {
@@ -209,7 +211,7 @@ func (v *View) Serving() bool { return v.Self != 0 && v.ServingPrimary() == v.Se
 // PostgresUp reports whether the Postgres of this node answers.
 func (v *View) PostgresUp() bool {
 	switch v.Local.Role {
-	case cluster.RoleServing, cluster.RoleFollowing, cluster.RoleFenced: // fenced: a standby that streams from no primary
+	case cluster.RoleServing, cluster.RoleFollowing, cluster.RoleFenced: // fenced: it streams from no primary
 		return true
 	case cluster.RoleDown, cluster.RolePromoting:
 	}

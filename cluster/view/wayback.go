@@ -10,8 +10,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// A major upgrade or a restore replaces the cluster's data. One node, the keeper, retains the old data directory as the way
-// back (State.WayBack), until an operator finishes or undoes the change. Meanwhile the other nodes clone the new data.
+// A major upgrade or a restore replaces the cluster's data. One node, the keeper, retains the old data directory as the
+// way back (State.WayBack), until an operator finishes or undoes the change. Meanwhile the other nodes clone the new
+// data.
 //
 // If the nodes with the new data are lost then, no election can end. Each remaining node reports what it has instead
 // (Status.Holds), and this file turns that into advice. The durability set (State.D.Set) is the primary with its
