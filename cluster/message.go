@@ -7,7 +7,7 @@ import (
 	"fmt"
 )
 
-// The messages that nodes send each other directly, as JSON, beside raft's own. They serve three exchanges:
+// The messages that nodes send each other directly, as JSON, beside raft's own. The main exchanges are these:
 //
 //   - The lease, without which a primary may not serve: it sends Renew to the voters, and each answers Grant or Refuse.
 //   - Elections. Each primary has a numbered term of office, an epoch. In an election, the nodes are fenced: they have
