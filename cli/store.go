@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -100,6 +101,11 @@ func storeWatch(ctx context.Context, c Call) int {
 		return c.fail(client.describeError(err))
 	}
 	defer res.Body.Close()
+	if res.StatusCode != http.StatusOK {
+		var refusal status.Outcome
+		_ = json.NewDecoder(res.Body).Decode(&refusal) // without a message, report the code
+		return c.fail(errors.New(escapeControls(cmp.Or(refusal.Message, "ask the node: "+res.Status))))
+	}
 	for in := json.NewDecoder(res.Body); ; {
 		var e store.Entry
 		switch err := in.Decode(&e); {

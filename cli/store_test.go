@@ -60,3 +60,13 @@ func TestPutValueWithDash(t *testing.T) {
 		}
 	}
 }
+
+// TestWatchRefused: a refusal is JSON too, and must not be printed as an entry without a key.
+func TestWatchRefused(t *testing.T) {
+	refusal := map[string]string{"message": "this is a gateway"}
+	c, out := call(node(t, answer(http.StatusNotFound, refusal)))
+	code := storeWatch(t.Context(), c)
+	if code == exitOK || !strings.Contains(out.String(), "this is a gateway") || strings.Contains(out.String(), "0\t") {
+		t.Errorf("exit code %d: %s", code, out)
+	}
+}
