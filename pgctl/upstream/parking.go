@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"sync"
+	"time"
 )
 
 // parkingPort is a part of the name of the parking socket; nothing listens on a port of that number.
@@ -18,6 +19,9 @@ const parkingPort = 5432
 
 // maxParked limits the parked connections. A node has one WAL receiver and one slot sync worker at a time.
 const maxParked = 32
+
+// acceptBackoff is the pause after a connection could not be accepted.
+const acceptBackoff = 100 * time.Millisecond
 
 // Parking is a unix socket that accepts connections and never answers. A WAL receiver without an upstream waits
 // there; otherwise it would fail a hundred times a second.
@@ -61,6 +65,8 @@ func (p *Parking) accept() {
 			return
 		}
 		if err != nil {
+			// Out of file descriptors, the same error returns at once for as long as a connection is pending.
+			time.Sleep(acceptBackoff)
 			continue
 		}
 		p.mu.Lock()
