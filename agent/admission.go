@@ -79,6 +79,7 @@ func (m *Machine) flushQuorum() bool {
 // marginOver reports whether every container whose death was seen has had time to end its last process.
 func (s peerSet) marginOver(now time.Duration) bool {
 	for _, p := range s {
+		// ownEvidence is what this node itself has seen of that peer's death.
 		if p.ownEvidence == nil {
 			continue
 		}
@@ -97,6 +98,7 @@ func (s peerSet) marginOver(now time.Duration) bool {
 func (m *Machine) onAdmitted() {
 	m.node.serving = true
 	if m.node.promoteTried { // not after a mere restart
+		// Work that can wait does so for a moment, while the clients reconnect.
 		m.beginYield()
 	}
 	m.image.next = 0 // a new primary's image check is due: it reports what the standbys do not have

@@ -79,6 +79,7 @@ func (m *Machine) onAttach(p *peer, a cluster.Attach) {
 	mb := m.st.Member(p.inc)
 	forCatchUp := m.electing() && a.Election == m.st.Election.Index
 	switch {
+	// The peer's present start must be registered. A member is quarantined if its volume was copied or rolled back.
 	case mb == nil || mb.Boot != p.boot || mb.Quarantined:
 		m.refuseAttachForNow(p.inc, "not a member in good standing")
 		return
@@ -88,6 +89,7 @@ func (m *Machine) onAttach(p *peer, a cluster.Attach) {
 		}
 		m.refuseAttachForNow(p.inc, "postgres is not running")
 		return
+	// The lease has lapsed, so the processes of Postgres are frozen.
 	case m.suspended():
 		m.refuseAttachForNow(p.inc, "postgres is suspended")
 		return
@@ -97,6 +99,7 @@ func (m *Machine) onAttach(p *peer, a cluster.Attach) {
 	}
 
 	t := Task{Kind: TaskCheckAttach, Slot: cluster.SlotName(p.inc), Peer: p.inc, Claim: a.Claim}
+	// A donor's WAL must stand still: it is fenced, which means that it receives no more from the old primary.
 	mayDonate := forCatchUp && m.node.end.known() && m.fencedEpoch() >= m.st.Election.Epoch
 	switch {
 	case mayDonate:

@@ -60,6 +60,7 @@ func (m *Machine) handleBackup(from cluster.Incarnation, r cluster.Request) {
 	switch {
 	case !m.opt.Archive:
 		m.refuse(from, r, "PGQUORUM_BACKUP is not set on "+string(m.opt.Name)+", or is off")
+	// Level is the version of the protocol that all members know.
 	case r.TakeOver && m.st.Level < cluster.LevelClaims:
 		m.refuse(from, r, "some nodes run an older version, which does not support --take-over: update them first")
 	case !m.serves():
@@ -82,6 +83,7 @@ func (m *Machine) beginTakeover(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, "another takeover is in progress")
 		return
 	}
+	// Doubt means that the backup process suspects another cluster of writing to the same folder.
 	if !b.archive.Doubt {
 		m.refuse(from, r, "the primary has found no sign of another cluster in its backups, "+
 			"so there is nothing to take over: omit --take-over")

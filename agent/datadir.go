@@ -163,6 +163,7 @@ func (m *Machine) checkTimeline(r Result) {
 // election, although it lacks commits (PROTOCOL 5.6.h).
 func (m *Machine) checkPromotion(r Result) {
 	n := &m.node
+	// D.Set is the primary and its synchronous standbys.
 	isOnlyCopy := len(m.st.D.Set) < 2
 	if isOnlyCopy { // no other node has anything better
 		return

@@ -70,6 +70,8 @@ func (m *Machine) electionReport() cluster.Report {
 		Backlog:  m.pg.Backlog,
 		Running:  m.pg.Running,
 
+		// For an election that replaces the data: the upgraded or restored data that this node offers, why an upgrade
+		// has failed here, and whether it has the old data for a rollback.
 		Upgraded:    m.upgradedData(),
 		NotUpgraded: n.notUpgraded,
 		Back:        m.mayRollBack(),
@@ -84,6 +86,7 @@ func (m *Machine) electionReport() cluster.Report {
 		r.Upgraded = nil
 	}
 	if isOldPrimary {
+		// Evidence is what a node has seen of the primary's death, which the primary itself cannot testify to.
 		r.Evidence = nil
 		if r.Known && r.Position.Compare(r.PrimaryEnd) > 0 {
 			r.PrimaryEnd = r.Position
@@ -128,6 +131,7 @@ func lastReplacement(s *cluster.State) string {
 		cluster.CauseRestore: "the restore", cluster.CauseUndoRestore: "the restore was undone",
 	}
 	for _, e := range slices.Backward(s.Epochs) {
+		// Root marks an epoch that began with other data than its predecessor's.
 		if e.Root && names[e.Cause] != "" {
 			return names[e.Cause]
 		}

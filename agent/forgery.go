@@ -73,6 +73,7 @@ func (m *Machine) commitsComplete() bool {
 			standbys++
 		}
 	}
+	// K is the number of standbys for which a commit waits, and Pending a change of them that is under way.
 	commitsWait := !m.st.Async() && m.st.Pending == nil && m.st.D.K > 0 // otherwise there is nothing certain to probe
 	acceptsWrites := m.readOnly.why == ""
 	return commitsWait && acceptsWrites && standbys >= m.st.D.K

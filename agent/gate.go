@@ -127,6 +127,7 @@ func (m *Machine) attachMustWait(p *peer, a cluster.Attach) bool {
 	awaitsGate := !m.pg.ReadWrite && n.gate != gateClosed
 	// A distant standby that needs no WAL of the old timeline saves round trips if it begins with the new one. That pays
 	// if the promotion is short (PROTOCOL 5.5.j).
+	// Claim is where the standby's WAL ends, and Elected where this node's did when it won.
 	canSkipOldTimeline := p.distant() && a.Claim == m.st.Epoch().Elected
 	promotionIsNear := !n.promotedHere && m.pg.Backlog < cluster.SegmentBytes
 	return awaitsGate || (canSkipOldTimeline && promotionIsNear)

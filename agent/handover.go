@@ -60,6 +60,7 @@ func (h *handover) ends(e cluster.Epoch) bool { return h.phase != handoverNone &
 func (h *handover) begin(m *Machine, o handoverOrder) {
 	*h = handover{handoverOrder: o, phase: handoverPrepare, epoch: m.epoch(), system: m.st.System, orderedAt: m.now, began: m.now}
 	if h.kind == handoverForUpgrade {
+		// The operator's answer must not quote the failure of an earlier upgrade.
 		m.node.upgradeError = ""
 	}
 	m.logInfo(h.announcement(m))
@@ -67,7 +68,11 @@ func (h *handover) begin(m *Machine, o handoverOrder) {
 	m.cancelBackground(TaskAnalyze)
 
 	policy := h.policy()
+	// An unhurried kind, such as an operator's switchover, has time for step 1, and gives open transactions the
+	// configured time to finish (the drain). The others skip step 1, and allow a second.
 	if policy.unhurried {
+		// The gateways are told the target, so that they log in there. A restart in place has none: this node stays the
+		// primary. left counts the sessions for which they have yet to log in.
 		h.preparation = preparation{announced: h.kind != handoverInPlace, left: m.gateways.Unprepared, gainedAt: m.now}
 	} else {
 		h.drain = maxClientHold
@@ -78,6 +83,8 @@ func (h *handover) begin(m *Machine, o handoverOrder) {
 	case !h.awaitsGateways(m):
 		h.checkpoint(m)
 	}
+	// Some kinds are called off if the target lacks a logical slot. The periodic maintenance lists the slots, and a
+	// zero startedAt makes it due at once.
 	if policy.avoids.include(lossOfSlots) && m.slots.logicalDecoding { // a slot may be newer than the last list
 		m.maintenance.startedAt = 0
 		m.startMaintenance()
@@ -107,6 +114,8 @@ func (h *handover) checkpoint(m *Machine) {
 
 // step takes the next step of a switchover. An election that was opened meanwhile ends it.
 func (h *handover) step(m *Machine) {
+	// A node that takes part in an election stores a promise to help no epoch before the next one. So a promise above
+	// the present epoch means that this primary's time is over.
 	isStillPrimary := m.isPrimary() && h.epoch == m.epoch() && m.promise.durable <= m.epoch()
 	if !isStillPrimary {
 		h.phase = handoverNone
@@ -116,6 +125,7 @@ func (h *handover) step(m *Machine) {
 	if h.phase == handoverPrepare && !h.awaitsGateways(m) {
 		h.checkpoint(m)
 	}
+	// Only one task that changes Postgres, the foreground task, runs at a time.
 	if m.tasks.foreground != nil {
 		h.awaitTask(m)
 		return
@@ -140,6 +150,7 @@ func (h *handover) awaitTask(m *Machine) {
 // onTaskDone handles the successful end of a task of the switchover.
 func (h *handover) onTaskDone(m *Machine, t *runningTask, r Result) {
 	switch {
+	// TaskSwitchover is the shutdown of step 5.
 	case t.Kind == TaskSwitchover:
 		h.onStopped(m, t.Epoch, r)
 	case t.Kind == TaskCheckpoint && h.phase == handoverCheckpoint:
@@ -153,6 +164,7 @@ func (h *handover) onTaskFailed(m *Machine, err error) {
 		h.abort(m, err.Error())
 		return
 	}
+	// The shutdown has begun and cannot be taken back, so Postgres is killed and an election follows.
 	m.pg.Running, m.pg.ReadWrite = true, true // processes may be left
 	m.killPostgres()
 	h.failOver(m, err.Error())
@@ -179,6 +191,7 @@ func (h *handover) progress(m *Machine) string {
 	case handoverStopping:
 		return "stopping Postgres"
 	case handoverElection:
+		// Nothing is shown if this node only awaits an election that an operator has ordered, or the election is over.
 		if h.kind == handoverByElection || h.epoch != m.epoch() {
 			return ""
 		}

@@ -41,6 +41,7 @@ func (h *handover) awaitTarget(m *Machine) {
 		h.abort(m, "the target is gone")
 		return
 	}
+	// sender is the target's row in pg_stat_replication.
 	whyNot, sender := m.whyNotTarget(target, member)
 	if whyNot != "" {
 		h.awaitLateTarget(m, target, whyNot)
@@ -51,10 +52,12 @@ func (h *handover) awaitTarget(m *Machine) {
 	if !isClose {
 		h.recordLag(lag, m.now)
 	}
+	// If the target lacks a logical slot, slotsAllow has made the handover wait, or has refused it.
 	if !h.slotsAllow(m, target) {
 		return
 	}
 	switch {
+	// An abrupt handover kills Postgres (abandon) instead of shutting it down, and does not wait for the target.
 	case h.policy().abrupt: // on a slow link the backlog may only grow, and nobody was told that it is safe
 		h.holdClients(m, h.abandon)
 	case isClose:

@@ -9,6 +9,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A gateway can keep its clients' sessions through a switchover, by moving them to the next primary. Logging in there
+// takes time, so it prepares each session while the old primary still serves. This file decides how long the handover
+// waits for that, and for the drain: the time in which open transactions may finish.
+
 // How long a switchover waits for the gateways' preparation (PROTOCOL 10.1.h).
 const (
 	preparationIdle = 2 * time.Second // without progress
@@ -37,6 +41,7 @@ func (h *handover) awaitsGateways(m *Machine) bool {
 	drain := m.drainLimit(h.drain) // the target's readers finish their transactions too
 	limit := max(maxPreparation, drain)
 	if m.stop.begun {
+		// The container is stopping, and most of its time is needed for the later steps.
 		limit = m.opt.StopTimeout / 4
 	}
 	isAdvancing := m.now < p.gainedAt+max(preparationIdle, drain)

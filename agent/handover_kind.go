@@ -9,6 +9,7 @@ import (
 )
 
 const (
+	// How long the target may fill its cache before the primary stops.
 	prewarmLimit       = 20 * time.Second
 	prewarmLimitAtStop = 2 * time.Second // Docker kills a container after 10 s
 )

@@ -79,12 +79,15 @@ func (m *Machine) cheapestSuccessor(kind handoverKind, fits func(*peer) bool) (t
 
 // lossesWithAnySuccessor returns what a kind of handover would lose, whichever standby takes over.
 func (m *Machine) lossesWithAnySuccessor(kind handoverKind) (l losses) {
+	// The watches for damaged pages, slowness and a closed port each look for unlogged relations themselves.
 	if m.scrub.seen.Unlogged || m.node.slowPrimary.unlogged || m.ports.seen.Unlogged {
 		l |= lossOfUnlogged
 	}
 	if len(m.image.notReplicated) > 0 {
 		l |= lossOfIndexes
 	}
+	// An abrupt kind kills Postgres, so the standbys may lack commits that did not wait for them: all in async mode, or
+	// those of a role, database or function that lowers synchronous_commit.
 	if handoverPolicies[kind].abrupt && (m.st.Async() || m.image.weakCommitSettings > 0) {
 		l |= lossOfCommits
 	}
@@ -107,6 +110,7 @@ func (h *handover) slotsAllow(m *Machine, target *peer) bool {
 	awaitsList := s.listedAt < h.orderedAt && m.now < h.orderedAt+slotListWait
 	switch {
 	case awaitsList: // a slot may have been created since the last one
+	// Only failover slots are copied to standbys. The others can never be on the target, so waiting would not help.
 	case len(s.primaryOnly) > 0:
 		h.refuse(m, "these logical slots exist only on the primary, and would be lost: "+strings.Join(s.primaryOnly, ", ")+
 			". pgquorum status shows how to keep them. "+loseSlotsHint)

@@ -145,9 +145,11 @@ func (c *closedPrimary) step(m *Machine, w *portWatch) {
 	if !nobodyConnects {
 		return
 	}
+	// A primary whose port was open for a while, the probation, has not just inherited its predecessor's fault.
 	c.isProven = c.isProven || m.now >= max(c.closedAt, m.epochAt)+probation
 	c.closedAt = m.now
 
+	// If even the node itself cannot connect, the cause is not a firewall between the machines.
 	connectsToItself := slices.Contains(w.seen.Open, m.opt.Self)
 	isBusy := m.changeInProgress() || m.tasks.foreground != nil || m.handover.phase != handoverNone
 	if closedFor < closedPortLimit || !connectsToItself || !m.serves() || isBusy {

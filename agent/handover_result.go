@@ -37,6 +37,7 @@ func (h *handover) conclude(m *Machine) {
 
 // continueResignation steps down until Postgres is known to be dead, and forgets the resignation once an election has begun.
 func continueResignation(m *Machine) {
+	// down is this primary's reason to give up its epoch, or nil. Its Killed is set once it has done so.
 	down := m.node.down
 	switch {
 	case down == nil:
@@ -80,6 +81,7 @@ func (h *handover) result(m *Machine) (ok bool, msg string) {
 		return m.upgradeAnswer()
 	case h.kind == handoverForRestore:
 		return m.restoreAnswer()
+	// Undo is the rollback of an upgrade or a restore.
 	case h.request != nil && h.request.Undo:
 		return m.undoAnswer()
 	case h.target != 0 && m.st.Primary() != h.target:

@@ -21,12 +21,16 @@ func (h *handover) stopForTarget(m *Machine) {
 	awaited, unawaited := h.detachStandbys(m)
 	t := h.shutdownTask(m, awaited)
 	t.Unawaited = unawaited
+	// If the gateways were told the target, Postgres may be killed once all sessions are idle and the target has all
+	// WAL: a shutdown would wait for the exit of every session (PROTOCOL 10.1.i).
 	t.KillIfIdle = h.preparation.announced && !m.stop.begun // a stopped container leaves data that is shut down
 	if h.kind == handoverForRestore {
+		// The rest of the WAL is archived here, because the successor has other data and will not do it.
 		t.LastWAL = true
 		t.Limit += lastWALLimit
 	}
 	if h.kind == handoverForUpgrade {
+		// The consumers of logical slots get some time to fetch the last changes.
 		t.Consumers = consumerWait
 	}
 	m.runTask(t)
@@ -84,6 +88,7 @@ func (h *handover) onStopped(m *Machine, epoch cluster.Epoch, r Result) {
 		h.phase, m.node.stoppedInPlace = handoverNone, true
 		return
 	}
+	// killed says that Postgres is known to be gone. Setting down makes this node step down (stepdown.go).
 	h.phase, m.node.killed = handoverElection, true
 	m.node.down = h.resignation(epoch, m.opt.Self)
 }

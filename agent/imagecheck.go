@@ -157,6 +157,7 @@ func (m *Machine) imageCheckDelay() time.Duration {
 func (m *Machine) amcheckInUse() bool {
 	if m.node.serving {
 		return slices.ContainsFunc(m.peers, func(p *peer) bool {
+			// Texts is the state of the peer's check of its indexes on text.
 			return p.status != nil && p.status.Texts != cluster.IndexCheckNotNeeded
 		})
 	}

@@ -83,6 +83,7 @@ func (m *Machine) keysStep() {
 // refreshKeys runs a TaskKeys until Postgres has the state's keys, and the upstream file the upstream's password.
 func (m *Machine) refreshKeys() {
 	k := &m.keys
+	// KeyStep counts the steps of all rotations so far, so it changes with each of the two above.
 	want := KeysTask{Step: m.st.KeyStep(), Upstream: m.upstreamKeys(), Running: m.pg.Running}
 	if !want.Running { // its data may be replaced, so what was known of it does not count
 		k.inData = 0

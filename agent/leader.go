@@ -178,6 +178,7 @@ func (m *Machine) applyLeaderOutcome(rule cluster.RuleID, o cluster.LeaderOutcom
 			m.leader.electAt = m.now
 			m.notifyCandidate(elect)
 		}
+	// Conf is a change of raft's members.
 	case o.Conf != nil:
 		if m.tryRepeat("conf", time.Second) {
 			m.emit(ProposeConf{Change: *o.Conf})
@@ -276,6 +277,7 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 // dropVoidUndo drops an operator's request to undo an upgrade or restore that was finished first. The old data is gone,
 // so that election would be refused for ever.
 func (m *Machine) dropVoidUndo() {
+	// WayBack names the old data that is kept for a rollback.
 	if d := m.leader.down; d != nil && d.Cause.Undoes() && m.st.WayBack == nil {
 		m.leader.down = nil
 	}

@@ -355,6 +355,7 @@ func (m *Machine) newPhase() {
 	m.cancelBackground(TaskCheckAlternate) // the rollback copy is read anew for each election
 	m.upgrade.check.expire()
 	m.leader.electionProgress = electionProgress{}
+	// This node has made or received upgraded data in the election that has ended, and that data may have lost.
 	if m.node.upgraded != nil { // what counts now is decided by the next inspection of the data directory
 		m.node.requireInspection()
 	}

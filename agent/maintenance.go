@@ -37,6 +37,7 @@ func (m *Machine) startBackgroundTasks() {
 		return
 	}
 	m.openGate()
+	// yields holds while a new primary is about to serve, or has just begun.
 	if !m.yields() {
 		m.startHousekeeping()
 	} else if !m.node.serving && m.allStandbysAreDown() {
@@ -200,6 +201,7 @@ func (m *Machine) recordDiagnosis(t *runningTask, r *Result) {
 			m.log(true, "problem found", "", string(p.Code)+": "+p.String())
 		}
 	}
+	// Barred is why other nodes could not follow this one, or what is wrong with its pg_hba.conf.
 	if r.Barred != "" && r.Barred != n.replicationBlocker {
 		m.log(true, "this node is not fit to be the primary", "", r.Barred)
 	}

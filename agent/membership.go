@@ -62,6 +62,7 @@ func (m *Machine) askToJoin() {
 	}
 	j := cluster.Join{Member: m.member()}
 	for _, p := range m.peers {
+		// out, below, is whether this node's own connection to the peer is up.
 		wouldMakeItVoter := m.opt.Learner && p.level < cluster.LevelLearner // an older version knows no read replicas
 		if p.out && !wouldMakeItVoter {
 			m.send(p.inc, cluster.Envelope{Join: &j})
@@ -137,6 +138,7 @@ func (m *Machine) membershipStep() {
 func (m *Machine) advanceMemberChange(o *pendingRequest) (answered bool) {
 	wish := cluster.NameRequest{Name: o.Target, Out: o.Op == cluster.OpRemove}
 	recorded := slices.Contains(m.st.Names, wish)
+	// The removal is complete once the remaining voters have granted the primary its lease.
 	hasLeft := m.st.MemberNamed(o.Target) == nil && m.st.VotersConfirmed()
 	// A node that removes itself may never apply the last entries. It learns the result when its peers refuse it.
 	selfIsRemoved := wish.Out && o.Target == m.opt.Name && m.removalReason() != ""

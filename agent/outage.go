@@ -27,6 +27,7 @@ const minHang = time.Second
 // beginning is the best estimate.
 func (c *outageClock) observe(now time.Duration, s *cluster.Status) {
 	c.seenAt = now
+	// StuckMS is how long commits have made no progress, and ShutMS how long no connection has been accepted.
 	hang := time.Duration(max(s.StuckMS, s.ShutMS)) * time.Millisecond
 	switch {
 	case hang >= minHang:
@@ -40,6 +41,7 @@ func (c *outageClock) observe(now time.Duration, s *cluster.Status) {
 // primary and its reports were on time, the outage begins now, and not with the last of them.
 func (m *Machine) recordServiceEnd(p *peer) {
 	wasServing := p.inc == m.st.Primary() && p.status != nil && p.status.Serving
+	// ownEvidence is set if this node has already seen the peer's container die.
 	knownDead := p.ownEvidence != nil
 	wasOnTime := m.now < m.leader.seenAt+leaderLate
 	if wasServing && !knownDead && wasOnTime {

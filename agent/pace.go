@@ -262,6 +262,7 @@ func (m *Machine) unused() bool {
 
 // starving reports whether this node gets so little CPU that its own periodic work would crowd out Postgres.
 func (m *Machine) starving() bool {
+	// The fence, which disconnects a standby from the old primary, is timed as a sample of Postgres' speed.
 	fenceWasSlow := m.slow.took != 0
 	keepsStalling := m.doubts.repeats >= starvedRepeats && m.doubt() >= starvedDoubt
 	return fenceWasSlow || keepsStalling

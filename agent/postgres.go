@@ -39,6 +39,7 @@ func (m *Machine) onObserved(f Facts) {
 		return // the poll predates the exit of Postgres
 	}
 	n := &m.node
+	// A time in which PID 1 itself did not run is no proof that Postgres hangs.
 	m.discountPauses(&f)
 	f.Running = true
 	f.ReadWrite = f.ReadWrite || m.pg.ReadWrite

@@ -29,6 +29,8 @@ func (m *Machine) promote() {
 		m.closeGate(m.settings())
 		return
 	}
+	// The watchdog must know the end of the lease before Postgres can write. The ballast is a file that reserves disk
+	// space for this moment.
 	m.node.promoteTried = true
 	m.armWatchdog()
 	deleteBallast := m.releaseBallast()
@@ -110,6 +112,7 @@ func (m *Machine) onReadWrite(t *runningTask, r Result) {
 	m.pg = Facts{Running: true, ReadWrite: true}
 	n.ran = true
 	n.lastPrimaryTimeline = t.Timeline
+	// A primary streams from nobody, and its end of WAL moves.
 	n.upstream.park()
 	n.end.invalidate()
 	n.admissionLSN = r.Flush // n.flushed stays: standbys may have reported their positions already

@@ -50,12 +50,14 @@ func (m *Machine) awaitsReaders() bool {
 
 // standbyState tells the gateways whether readers may come, should leave when they can, or must leave.
 func (m *Machine) standbyState() view.StandbyState {
+	// The gate is the rules in pg_hba.conf that reject clients, as before a promotion.
 	isOpenStandby := !m.isPrimary() && !m.pg.ReadWrite && m.node.gate == gateOpen
 	othersAreSounder := m.scrub.damaged() && !m.noCleanCopy()
 	if !isOpenStandby || othersAreSounder || m.image.indexCheck.MissesRows() {
 		return view.StandbyClosed
 	}
 	isAboutToStop := m.stop.begun || m.restartDue() || m.tasks.inForeground(TaskStop)
+	// A standby with a slow disk or network sheds its readers if the primary is not slow too.
 	if isAboutToStop || m.speed.shedsReaders(m) {
 		return view.StandbyLeaving
 	}

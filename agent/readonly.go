@@ -41,6 +41,7 @@ func (m *Machine) commitsStalledFor() time.Duration {
 	if m.readOnly.lacksStandbys {
 		return m.now - m.readOnly.stuck
 	}
+	// These are the times for which commits have been stuck, Postgres has not answered, and its disk has hung.
 	return max(m.pg.Stuck, m.pg.Mute, m.pg.Hung)
 }
 
@@ -85,6 +86,7 @@ func (m *Machine) recordWritesDecision(rule cluster.RuleID, o cluster.WritesOutc
 	case !o.Refuse && w.why != "":
 		m.logInfo("new writes are accepted again")
 	}
+	// Lonely means that commits find too few synchronous standbys.
 	if o.Lonely && !w.lacksStandbys {
 		w.stuck = m.now - m.pg.Stuck
 	}

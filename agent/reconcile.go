@@ -161,6 +161,7 @@ func (m *Machine) nodeView() *cluster.NodeView {
 // onlyCloneHelps reports whether this standby needs a clone, even if its WAL is a prefix of the primary's.
 func (m *Machine) onlyCloneHelps() bool {
 	n := &m.node
+	// A clone was ordered by an operator or for damaged pages, or WAL is missing: on the primary (walGone), or here.
 	ordered := n.reinit || n.repairs
 	if ordered || n.walGone || m.walLost() {
 		return true
@@ -168,6 +169,7 @@ func (m *Machine) onlyCloneHelps() bool {
 	// Replay cannot go on, because of a record or a full disk. The clone waits until the end of the old WAL has been
 	// read, which becomes its floor: the position that it must regain before it counts in an election.
 	replayIsStuck := n.refusedRecord || m.now < n.mayDeleteUntil
+	// endClaimed is the end of data that is not consistent yet.
 	endWasRead := n.end.known() || n.end.quality == endClaimed
 	return replayIsStuck && endWasRead
 }
@@ -249,6 +251,7 @@ func (m *Machine) repeatProposals() {
 // linked to acknowledge commits. This node then delays its start, which would compete for disk and CPU. A distant
 // standby does not count, because this node may well stream sooner (PROTOCOL 5.5.b).
 func (m *Machine) promotionCanSpareSelf() bool {
+	// yields holds while a new primary is about to serve, or has just begun.
 	if m.isPrimary() || !m.yields() {
 		return false
 	}

@@ -40,6 +40,7 @@ func (m *Machine) recoverStep() {
 		return
 	}
 	self := m.Status()
+	// Known means that the end of WAL has been read. Discontinued WAL was reset or has lost its end.
 	knowsItsData := self.Known || self.Holds == cluster.HoldsDiscontinued || m.otherDataToRecover() != ""
 	switch {
 	case knowsItsData || m.now > r.began+requestTimeout:

@@ -48,6 +48,8 @@ func (m *Machine) whyNotReinit(r cluster.Request) string {
 		return "PGQUORUM_REJOIN does not allow a clone on " + name
 	case m.tasks.inForeground(TaskClone):
 		return name + " is being cloned already"
+	// decision is the last one of the node table, the rules that decide about this Postgres. Trouble means that it has
+	// found something for an operator to fix.
 	case m.decision.Trouble || !m.registered():
 		return name + " cannot be cloned now: " + m.decision.Why
 	case !m.present(m.rewindSource()):

@@ -108,6 +108,7 @@ func (m *Machine) rejoinTask(a cluster.NodeAct, source *peer) Task {
 		KeepMark: n.end.quality == endDiscontinued,
 		GivenUp:  m.mayDeleteOldData(),
 	}
+	// Data that an upgrade or a restore has superseded (outdated) has no point at which it left the present history.
 	if n.end.known() && !m.outdated() {
 		_, t.Fork = m.st.FitsState(n.end.pos, 0)
 		if t.Fork != 0 { // the WAL after the fork is saved for the operator, with a summary that names these
@@ -322,6 +323,7 @@ func (m *Machine) commitsMayBeLost() bool {
 // (PROTOCOL 8.5.a).
 func (m *Machine) mayBeAheadOfPrimary() bool {
 	primary := m.rewindSource()
+	// The position says nothing if the data was promoted outside the cluster, or its WAL was reset or cut short.
 	incomparable := m.node.end.quality == endForeign || m.node.end.quality == endDiscontinued
 	if primary == nil || incomparable || m.commitsMayBeLost() {
 		return true

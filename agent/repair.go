@@ -117,6 +117,7 @@ func (m *Machine) whyNotRepair() (why, command string) {
 
 // changeInProgress reports whether something is under way for which a remedy that is not urgent should wait.
 func (m *Machine) changeInProgress() bool {
+	// Pending is a change of the synchronous standbys.
 	rolesChange := m.electing() || m.st.Pending != nil
 	nodesStop := m.stop.begun || m.st.Restarting()
 	dataChanges := m.upgradeProgress() != "" || m.restoreInProgress()

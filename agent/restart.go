@@ -209,6 +209,8 @@ func (m *Machine) mustRestartInPlace(target cluster.Incarnation) bool {
 	// A standby cannot run with a lower limit, such as max_connections, than its primary. So only a primary can begin
 	// to lower one (PROTOCOL 12.3).
 	lowersLimit := m.restart.config != nil && m.restart.config.Lowers
+	// A switchover would lose the logical slots of which the target has no usable copy (Unready), and those that exist
+	// only on the primary (Ending).
 	targetLacksSlots := target != 0 && len(m.peers.get(target).status.Unready) > 0
 	losesSlots := len(m.Status().Ending) > 0 || targetLacksSlots
 	if lowersLimit || losesSlots {

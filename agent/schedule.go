@@ -39,6 +39,7 @@ func (m *Machine) handleSchedule(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, why)
 		return
 	}
+	// Was names the scheduled switchover that this command replaces, so that a concurrent change is noticed.
 	command := cluster.Schedule{Was: m.st.ScheduledID()}
 	if r.Cancel {
 		command.Outcome = "an operator cancelled it"

@@ -155,6 +155,7 @@ func (m *Machine) anyMemberIsDamaged() bool {
 func (m *Machine) clean() bool {
 	s := &m.scrub
 	isRecent := s.endedAt != 0 && m.now < s.endedAt+cleanFor
+	// Suspects are invalid pages that do not count as damage yet: see checkpointForSuspects.
 	return isRecent && !s.damaged() && !s.seen.Suspects
 }
 

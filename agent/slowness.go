@@ -69,6 +69,7 @@ func (m *Machine) expireSlowness() {
 // because a standby may fence before the election opens.
 func (m *Machine) lacksPrimary() bool {
 	p := m.peers.get(m.st.Primary())
+	// timeline.doing names the present step of an outage, and is empty while a primary serves.
 	return m.timeline.doing != "" || (p != nil && !p.linked())
 }
 

@@ -60,6 +60,7 @@ func (f *fullStandby) delaysStart(now time.Duration) bool {
 // known not to need this node's data. It only gives the permission; the node table then starts the clone.
 func (m *Machine) cloneFullStandby() {
 	f, n := &m.space.full, &m.node
+	// The disk is full, or the primary has removed WAL that this node needs (walGone) and a clone has not fitted.
 	lacksSpace := m.space.Exhausted() || (n.cloneLacksSpace && n.walGone)
 	replaceable := lacksSpace && m.dataIsDispensable()
 	if !replaceable || m.tasks.inForeground(TaskClone) { // the permission is for one attempt
@@ -72,6 +73,7 @@ func (m *Machine) cloneFullStandby() {
 	if !lacksSpace && m.pg.Streaming {
 		f.clones = 0
 	}
+	// GivenUp marks a clone that may delete the old data first.
 	beingReplaced := m.tasks.foreground != nil && m.tasks.foreground.GivenUp
 	stuckFor := m.timeCondition(&f.stuckSince, replaceable && !beingReplaced)
 	delay := min(minFullCloneDelay<<min(f.clones, 10), maxFullCloneDelay)
@@ -86,6 +88,7 @@ func (m *Machine) cloneFullStandby() {
 	f.clones++
 	f.stuckSince = 0
 	f.cloneUntil = m.now + time.Minute
+	// A clone that begins before this time may delete the old data, but not if that may have commits of its own.
 	n.mayDeleteUntil = f.cloneUntil
 	n.lossAccepted = false
 	n.retryAt = 0

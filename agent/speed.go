@@ -49,6 +49,7 @@ type verdict struct {
 
 // record counts the finding of one round. One that is inconclusive changes nothing.
 func (v *verdict) record(now time.Duration, f cluster.SpeedFinding) {
+	// Unproven means that the node looks slow, but that no trial, a test write or transfer, has confirmed it.
 	isStillSlow := v.slow && f.Grade == cluster.SpeedUnproven // a trial is not repeated once the verdict stands
 	switch {
 	case f.Grade == cluster.SpeedSlow, isStillSlow:

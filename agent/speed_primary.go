@@ -7,6 +7,10 @@ import (
 	"time"
 )
 
+// A primary with a slow disk or network delays every commit, but keeps its lease, so no failover replaces it. While
+// commits wait, the nodes measure themselves in rounds, and several rounds add up to a verdict on each (speed.go). This
+// file decides whether a primary that is found slow hands over to a faster standby, or else says why it stays.
+
 // How long a primary must have been slow before it hands over, and how seldom that happens (PROTOCOL 26.6, 26.8).
 const (
 	sufferingLimit     = 30 * time.Second
@@ -33,18 +37,23 @@ func (s *slowPrimary) consider(m *Machine, v *verdict) {
 	if !v.slow {
 		return
 	}
+	// If the last primary was slow too, the load may be the cause, and another handover would not help. So this one
+	// must first have served for a while, the probation, without being slow.
 	s.proven, s.slowAt = s.proven || m.now >= max(s.slowAt, m.epochAt)+probation, m.now
 
+	// A better node is a synchronous standby that streams, and that the last finding names as faster than this one.
 	better := func(p *peer) bool {
 		streams := m.present(p) && p.status.Streaming && m.st.InSets(p.inc)
 		return streams && slices.Contains(v.evidence.Better, p.inc) && !p.status.Speed.Slow()
 	}
+	// The penalty sums up what speaks against a node as the primary. The target must have less of that than this node.
 	own := m.Status()
 	target, lost := m.cheapestSuccessor(handoverForSlowness, func(p *peer) bool {
 		return better(p) && p.status.CandidatePenalty()-len(p.status.Unready) < own.CandidatePenalty() // slots count as a loss
 	})
 	fast := slices.DeleteFunc(slices.Clone(m.peers), func(p *peer) bool { return !better(p) })
 	switch {
+	// The next primary and the K standbys that its commits wait for must all be fast.
 	case target == 0 || len(fast) <= m.st.D.K:
 		s.obstacle = "It stays the primary, because no other node could commit without a slow one"
 	case m.opt.KeepSlowPrimary:
@@ -57,6 +66,8 @@ func (s *slowPrimary) consider(m *Machine, v *verdict) {
 		s.obstacle, s.command = lost.objection()
 	case m.changeInProgress() || m.tasks.foreground != nil || m.handover.phase != handoverNone:
 	default:
+		// waits is how long commits have been waiting. Slowness alone is no reason to hand over: clients must suffer
+		// from it, and the round that has just ended must confirm it.
 		waits := &m.node.rounds.waits
 		s.imminent = waits.reaches(strainToMeasure) && s.triedAt == 0
 		confirmed := v.foundAt == m.now && m.now >= v.since+evidenceSpan

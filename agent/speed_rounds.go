@@ -9,6 +9,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// To tell a slow node from a busy cluster, all data nodes measure themselves at the same time, in a round, and compare
+// the results. Several rounds add up to a verdict on each node's disk and network (speed.go). This file is the primary's
+// part: it announces rounds while commits wait or standbys lag, and orders trials, which are test writes to the disks or
+// transfers over the links, while a verdict is open.
+
 // When rounds begin, and how often they come (PROTOCOL 26.1).
 const (
 	strainToMeasure   = 3 * time.Second
@@ -64,6 +69,7 @@ func (r *speedRounds) advance(m *Machine) cluster.SpeedRound {
 	if hurried || r.first {
 		interval = roundInterval
 	}
+	// The ID of a round is the time at which it began. It lasts for the interval, and until this node has judged it.
 	running := m.now < time.Duration(r.current.ID)+interval || (m.speed.round == r.current && !m.speed.judged)
 	if r.current.ID != 0 && running {
 		return r.current
@@ -87,6 +93,7 @@ func (r *speedRounds) advance(m *Machine) cluster.SpeedRound {
 		r.current = cluster.SpeedRound{ID: int64(m.now), Disks: r.disksOpen, Links: links && (hurried || m.now >= r.linksDue)}
 	}
 	if r.current.Links {
+		// The longer the links have been in question, the less often they are tried.
 		r.linksDue = m.now + min(linksFor/2, maxLinkTrialGap)
 	}
 	return r.current
@@ -94,6 +101,7 @@ func (r *speedRounds) advance(m *Machine) cluster.SpeedRound {
 
 // review notes whether a round calls for another one soon.
 func (r *speedRounds) review(m *Machine, all cluster.SpeedSamples) {
+	// A finding contradicts a node's verdict if it calls a slow node fine, or suspects one that is not known as slow.
 	contradicts := func(f cluster.SpeedFinding, slow bool) bool {
 		return f.Grade != cluster.SpeedUnknown && slow == (f.Grade == cluster.SpeedFine)
 	}

@@ -166,6 +166,7 @@ func (m *Machine) Status() cluster.Status {
 func (m *Machine) statusPosition() (pos cluster.Position, known bool) {
 	end := &m.node.end
 	pos, known = end.pos, end.known()
+	// endForeign is WAL on a timeline that the cluster does not accept, as after a manual promotion.
 	if m.pg.Running && !end.known() && end.quality != endForeign {
 		pos = m.pg.Position
 		known = pos.Compare(m.node.floor) >= 0

@@ -66,6 +66,7 @@ func (m *Machine) onStopRequested() {
 	if m.stop.begun {
 		return
 	}
+	// stopGuardStep reports whether the wait of step 1 is over.
 	if m.stop.forced || m.stopGuardStep() {
 		m.beginStop()
 	}
@@ -159,6 +160,7 @@ func (m *Machine) staysForOthers() bool {
 	if h.active() {
 		return true
 	}
+	// killed is set once this node's Postgres was killed, or stopped by a handover.
 	hasResigned := h.phase == handoverElection || (m.electing() && m.node.killed)
 	if hasResigned { // the election may need its vote and its position
 		successorIsElected := !m.electing() && m.epoch() > h.epoch && !m.isPrimary()

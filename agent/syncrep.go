@@ -31,10 +31,13 @@ func (m *Machine) settings() Settings { return m.settingsIn(m.st, m.node.serving
 // settingsIn is like settings, for a state that may not be applied yet.
 func (m *Machine) settingsIn(st *cluster.State, serving bool) Settings {
 	d, _ := st.ListedD()
+	// While clients wait for a promotion, FastWAL turns wal_init_zero off to shorten it, unless the disk is nearly
+	// full.
 	clientsWait := !serving && st.Phase == cluster.PhasePromoting
 	s := Settings{K: d.K, Async: d.Mode == cluster.ModeAsync, FastWAL: clientsWait && !m.space.Tight()}
 	if d.K > 0 {
 		s.Names = st.SyncNames(d)
+		// These are the slots of the standbys for which the consumers of logical slots wait.
 		s.Awaited = m.awaitedSlots(st, d)
 	}
 	return s

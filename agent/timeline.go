@@ -76,6 +76,7 @@ func (m *Machine) outageStep() string {
 		return waitCandidate // if that one fails, this node may win the next election of the same outage
 	case m.tasks.foreground != nil:
 		return string(m.tasks.foreground.Kind)
+	// Before it takes part in an election, a node stores its promise to help the old primary no more.
 	case m.electing() && m.promise.durable < m.st.Election.Epoch:
 		return waitPromise
 	case m.electing():
@@ -84,6 +85,7 @@ func (m *Machine) outageStep() string {
 	// This node has been elected.
 	case !m.leaseValid():
 		return waitLease
+	// The gate is the rules in pg_hba.conf that keep clients out until standbys have flushed the new primary's WAL.
 	case m.node.gate == gateClosing:
 		return string(TaskCloseGate)
 	case m.st.Phase == cluster.PhasePromoting && m.node.promotedHere:

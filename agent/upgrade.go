@@ -74,6 +74,7 @@ const (
 // handleUpgrade dispatches `pgquorum upgrade`, `pgquorum restore` and their flags.
 func (m *Machine) handleUpgrade(from cluster.Incarnation, r cluster.Request) {
 	rollback := m.st.WayBack
+	// WayBack names the old data that one node keeps since the last upgrade or restore, or is nil.
 	needsRollbackCopy := r.Finish || r.Undo
 	switch {
 	case m.st.Level < levelNeededFor(r):
@@ -310,6 +311,7 @@ func (m *Machine) upgradeFailed(why string) {
 		m.askDryRunNode(cluster.Request{ID: r.ID, Op: attempt.order().Op, Cancel: true})
 	}
 	*attempt = upgradeAttempt{}
+	// Without --may-lose-commits, a restore only reports what it would lose.
 	wasOnlyPlan := r.Op == cluster.OpRestore && !r.MayLose
 	if why != upgradeCancelled && !wasOnlyPlan { // the operator may have stopped waiting, so the status shows it too
 		attempt.failed, attempt.failedOp = why, r.Op

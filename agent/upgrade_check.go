@@ -33,6 +33,7 @@ func (c *rollbackCheck) expire() { c.passed, c.nextAt = false, 0 }
 func (c *rollbackCheck) record(want *cluster.UpgradeRollback, e Done, began, now time.Duration) {
 	pause := max(rollbackCheckInterval, rollbackCheckRest*(now-began))
 	*c = rollbackCheck{nextAt: now + pause}
+	// Beside is what the task has read of the copy: its system identifier, and the end of its WAL.
 	found := e.Result.Beside
 	switch {
 	case e.Err != nil:

@@ -137,6 +137,7 @@ func (m *Machine) handleDryRun(from cluster.Incarnation, r cluster.Request) {
 		m.cancelBackground(kind) // nobody waits for the work of an earlier request any more
 		m.answerDryRun(from, r.ID, refused(string(m.opt.Name)+" is busy: try again"))
 	default:
+		// Data that an earlier restore has left here is no longer offered in an election.
 		m.node.restored = false
 		timeline := m.st.FreeTimeline(max(m.node.highestTL, m.node.diskTL))
 		m.runTask(Task{Kind: kind, Limit: dryRunTimeout, Peer: from, Request: r, Timeline: timeline})

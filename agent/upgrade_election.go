@@ -83,6 +83,7 @@ func (m *Machine) onUpgradeTaskFailed(e Done) {
 	n := &m.node
 	n.notUpgraded = e.Err.Error()
 	n.upgradeError = e.Err.Error()
+	// The task has failed before it changed anything, so the node goes on as it was.
 	if e.Result.Untouched {
 		return
 	}
@@ -112,6 +113,8 @@ func (m *Machine) hasOnlyUpgradedData() bool {
 	justUsedUp := n.upgraded != nil && n.usesUpData(m.st)
 	usedUp := justUsedUp || n.disk == cluster.DiskInterrupted // that is how an inspection finds it
 	system := n.alternate.System
+	// RestoredTo is set if the alternate directory comes from a restore. Replaced, below, lists the system identifiers
+	// of data that the cluster has had before.
 	hasUpgradedData := system != 0 && n.alternate.RestoredTo == ""
 	wasNeverElected := system != m.st.System && !slices.Contains(m.st.Replaced, system)
 	return usedUp && hasUpgradedData && wasNeverElected

@@ -275,6 +275,7 @@ func (m *Machine) timeSilence(primary *peer) {
 
 // silenceTimeout is how long a WAL receiver may take to stream. It doubles with each attempt that has failed.
 func (m *Machine) silenceTimeout(primary *peer) time.Duration {
+	// fenceTook is how long it last took to end the WAL receiver and read the end of WAL.
 	timeout := max(minSilenceTimeout, 2*m.node.fenceTook) // another attempt costs a TaskFence
 	if m.starving() {
 		timeout = maxSilenceTimeout // it also costs a login, which may be what takes so long without CPU
@@ -282,6 +283,7 @@ func (m *Machine) silenceTimeout(primary *peer) time.Duration {
 	timeout += m.reloadCost() // the receiver starts only after the reload
 	timeout += receiverRoundTrips * primary.roundTrip()
 	timeout = min(timeout<<min(m.node.upstream.silentAttempts, 10), maxSilenceTimeout)
+	// slow.took is how long a fence has taken lately, if it was slow. A login then takes a multiple of that.
 	return timeout + slowLogin*m.slow.took
 }
 

@@ -113,6 +113,7 @@ func (f *Former) WaitReason(unreached map[cluster.NodeName]string) string {
 
 // waitingForUnlisted reports whether this node lists nobody else, and has not waited for long enough yet.
 func (f *Former) waitingForUnlisted() bool {
+	// The list of peers includes this node.
 	return len(f.own.Settings.Peers) == 1 && f.now < f.began+SingleNodeWait
 }
 
