@@ -91,6 +91,7 @@ func memberConfig(c *cluster.ConfigStatus, primary bool) *status.MemberConfig {
 	if c == nil {
 		return nil
 	}
+	// Limits are settings such as max_connections, which must not be lower on a standby than on its primary.
 	out := &status.MemberConfig{Version: c.Version, PendingRestart: c.Pending, Held: c.Held, HeldWhy: c.HeldWhy, Refused: c.Refused, Invalid: c.Invalid}
 	if !primary && !c.Primary { // a standby reports only the limits that it has raised, but a primary all
 		out.Raised = c.Limits

@@ -160,6 +160,7 @@ func backupStatus(v *view.View) *status.Backups {
 	if len(lacking) > 0 {
 		b.Lacking = "PGQUORUM_BACKUP is missing on " + strings.Join(lacking, ", ") + ": no backups are taken while such a node is the primary"
 	}
+	// Answers is set by a version that reports which of the operators' requests a base backup has answered.
 	if a := p.Archive; a != nil && a.Answers && a.Asked > 0 {
 		b.Requests = &status.BackupRequests{Asked: a.Asked, Answered: a.Answered, Failure: a.Failure, Blocked: a.Blocked}
 	}
@@ -220,12 +221,14 @@ func upgradeStatus(v *view.View) string {
 	p, _ := v.PrimaryStatus()
 	stopped := s.Phase == cluster.PhaseElecting && s.Election.Cause == cluster.CauseUpgrade
 	switch {
+	// The only data node of a cluster upgrades a copy of its data, so a restart does no harm there.
 	case stopped && s.UpgradesCopy():
 		return "under way: the database is stopped for it. A restart of the node would end it"
 	case stopped:
 		return "under way: the database is stopped for it. Do not restart the nodes"
 	case p != nil && p.Upgrading != "":
 		return "under way: " + p.Upgrading
+	// WayBack names the old data that one node, the keeper, has since the last upgrade or restore.
 	case s.WayBack != nil && s.WayBack.Op() == cluster.OpUpgrade:
 		return cmp.Or(v.RollbackDefect(), fmt.Sprintf("%s keeps a rollback copy from before Postgres %d: `pgquorum upgrade --finish` deletes it%s, and `--undo` rolls back to it",
 			s.NameOf(s.WayBack.Keeper), s.WayBack.Major, finishCondition(v)))
@@ -297,6 +300,7 @@ func primaryChanges(v *view.View) []status.Change {
 		if i > 0 {
 			before := s.Epochs[i-1].Primary
 			c.Before, c.Why = v.Label(before), s.WhyElected(e.Epoch, e.Cause, v.NameOf(before))
+			// A Lossy epoch may lack acknowledged commits. That is intended only in a restore or a rollback.
 			wentBack := e.Cause == cluster.CauseRestore || e.Cause.Undoes()
 			c.Planned = wentBack || (planned(s.ReportedCause(e.Epoch, e.Cause)) && !e.Lossy)
 		}

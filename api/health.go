@@ -67,8 +67,10 @@ func isReplica(v *view.View, q url.Values) checkResult {
 		return checkFailed("not following the primary")
 	case v.Shut:
 		return checkFailed("readers are blocked, because they have exhausted the lock table")
+	// If every node is damaged, readers have no better place.
 	case v.Local.Damaged() && !v.AllDamaged:
 		return checkFailed("its data is damaged")
+	// Texts is the result of checking the indexes on text after a change of collations.
 	case v.Local.Texts.MissesRows():
 		return checkFailed("readers may miss rows, because this image's collations differ from those that built the indexes")
 	}

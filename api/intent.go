@@ -36,10 +36,13 @@ func risks(v *view.View) (all []string) {
 			heard = append(heard, s)
 		}
 	}
+	// Archive is the report of pgquorum's own backups, and Archived that of the user's archive_command. A node that
+	// should have backups and lacks them has a problem, which is no chosen risk.
 	archives := func(s *cluster.Status) bool { return s.Archive != nil || s.Archived != nil || s.BackupsExpected }
 	if len(heard) > 0 && !slices.ContainsFunc(heard, archives) {
 		all = append(all, status.RiskNoBackups)
 	}
+	// Without data checksums, the search for damaged pages can check only their headers.
 	if slices.ContainsFunc(heard, func(s *cluster.Status) bool { return s.Scrub.HeadersOnly }) {
 		all = append(all, status.RiskNoChecksums)
 	}

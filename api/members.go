@@ -90,6 +90,7 @@ func member(v *view.View, name cluster.NodeName, inc cluster.Incarnation) status
 	}
 	m.WhyNot = whyNot(v, name, inc, s, m)
 	if s != nil {
+		// A scrub is a search of the node's data files for damaged pages.
 		m.Said, m.Scrub, m.DataCopy = s.Said, scrubStatus(s.Scrub), s.DataCopy
 	}
 	if p := v.Peer(inc); m.State == status.StateUnreachable && p != nil && p.Status != nil {
@@ -162,6 +163,7 @@ func retainedWAL(v *view.View, inc cluster.Incarnation, m status.Member) *status
 	if p == nil {
 		return nil
 	}
+	// Kept has an entry for each absent member's slot. Gone means that its WAL is no longer retained.
 	i := slices.IndexFunc(p.Kept, func(k cluster.RetainedWAL) bool { return k.Inc == inc })
 	if m.State == status.StateCloning || i < 0 || (p.Kept[i].Gone && m.Linked && m.Trouble == "") || (!p.Kept[i].Gone && p.Kept[i].Bytes < cluster.SegmentBytes) {
 		return nil

@@ -213,6 +213,7 @@ func patroniHistory(v *view.View) [][]any {
 		if e.Elected.Timeline == 0 {
 			continue // the first epoch left no timeline
 		}
+		// Switch is where the new timeline began. If that is not recorded, the winner's end of WAL stands in.
 		at := cmp.Or(e.Switch, e.Elected.LSN)
 		rows = append(rows, []any{e.Elected.Timeline, uint64(at), fmt.Sprintf("epoch %d", e.Epoch), cmp.Or(formatTime(e.Down), formatTime(e.Served)), v.NameOf(e.Primary)})
 	}

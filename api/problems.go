@@ -90,6 +90,7 @@ func backupProblems(primary *cluster.Status, now time.Time) (l cluster.Problems)
 	if age := time.Duration(a.AgeS) * time.Second; age >= maxWALAge || (a.Trouble != "" && age >= time.Minute) {
 		l.Add(cluster.ProblemBackupBehind, cluster.SeverityError, "WAL is not being archived", remedy)
 	}
+	// A trial is a restore test.
 	if a.TrialOverdue {
 		l = append(l, cluster.Problem{
 			Code: cluster.ProblemBackupUntested, Severity: cluster.SeverityError,

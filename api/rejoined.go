@@ -59,6 +59,7 @@ func hasRejoined(v *view.View) checkResult {
 		return checkFailed("this node knows of no primary")
 	case own == status.RoleUnknown || isFutureVoter(v, v.Self):
 		return checkFailed("this node does not vote yet")
+	// D.Set is the primary with its synchronous standbys.
 	case own == status.RoleStandby && !v.State.Async() && !slices.Contains(v.State.D.Set, v.Self):
 		return checkFailed("not a synchronous standby yet")
 	}

@@ -40,6 +40,7 @@ func (f *httpHandler) serveTransaction(w http.ResponseWriter, r *http.Request, i
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), lookupTimeout)
 	defer cancel()
+	// lookupSlot admits one lookup at a time, and is freed only after the pause.
 	select {
 	case f.lookupSlot <- struct{}{}:
 		defer time.AfterFunc(lookupPause, func() { <-f.lookupSlot })

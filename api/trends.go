@@ -83,6 +83,7 @@ func (t *Trends) record(v *view.View) {
 
 func readingOf(v *view.View, at time.Duration) reading {
 	r := reading{at: at, epoch: v.Epoch().Epoch}
+	// Followers are the nodes of a standby cluster, which copies another site and has no State.
 	for _, f := range v.Followers {
 		if f.LagKnown && f.State == cluster.FollowStreaming {
 			r.lag = append(r.lag, nodeBytes{f.Name, f.LagBytes})
@@ -91,6 +92,7 @@ func readingOf(v *view.View, at time.Duration) reading {
 	if v.State == nil || v.Removed != "" {
 		return r
 	}
+	// The ID counts only if the primary's last poll of Postgres is recent, and Postgres does not hang.
 	if p, _ := v.PrimaryStatus(); v.ServingPrimary() != 0 && !p.Stale.Poll && p.StuckWhy == "" {
 		r.nextXID = p.NextXID
 	}
