@@ -51,11 +51,13 @@ type accessCheck struct {
 func (c *accessCheck) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		state, changed := c.a.currentState()
+		// Told is the primary's report on the archive.
 		told := state.Told
 		cause := accessCause{state.shipperKey(), told.Writes, told.Asked, told.Since, cmp.Or(told.Last, &cluster.BaseBackup{}).At}
 		// Nothing is checked unless the primary archives. If it does not, it reports the reason itself, and the
 		// repository may be another cluster's.
 		archiving := told.Writes != "" && told.Sent != 0 && told.Blocked == ""
+		// Only a standby that follows checks, and the writer: a primary to which no other one has objected.
 		takesPart := state.Follows || c.a.writerFor(state) != nil
 		if due := cause != c.cause || !time.Now().Before(c.dueAt); due && archiving && takesPart {
 			if cause.key != c.cause.key {
@@ -156,6 +158,7 @@ func (c *accessCheck) read(ctx context.Context, state ClusterState) (*Repository
 func describeFallback(bases []BaseBackup, standbys []StandbyInfo, failedAt map[cluster.Incarnation]time.Time) string {
 	var failures []string
 	for _, s := range standbys {
+		// failedAt has the standbys on which a base backup has failed, and Made is when their last job was ordered.
 		_, blamed := failedAt[s.ID]
 		next := slices.IndexFunc(bases, func(b BaseBackup) bool { return b.Began.UnixMilli() > s.Made })
 		replacedByNewest := next >= 0 && next == len(bases)-1

@@ -118,6 +118,7 @@ type auditor struct {
 // which means that the findings are not current.
 func (a *Archiver) auditIfDue(ctx context.Context, au *auditor, state ClusterState) error {
 	a.mu.Lock()
+	// want is what the shipper has stored, and wanted whether another loop has asked for an audit.
 	want, wanted := a.shipped, a.auditWanted
 	want.sent, a.auditWanted = a.status.Sent, false
 	a.mu.Unlock()
@@ -153,6 +154,7 @@ func (a *Archiver) audit(ctx context.Context, au *auditor, state ClusterState, w
 		au.repo = repo
 		a.forgetWindowBefore(repo.Began)
 	}
+	// Forerunners are the backups of an earlier cluster of this name, whose data this one does not have.
 	a.reportForerunners(ctx, au.repo)
 	// The repository's entry in the bucket's index lies outside its folder, so the listing does not show it.
 	indexed, err := au.repo.exists(ctx, au.repo.indexKey())
@@ -201,8 +203,10 @@ func (au *auditor) examine(ctx context.Context, state ClusterState, want shipped
 	if err != nil {
 		return inventory{}, err
 	}
+	// The lineage is the history of the cluster's timeline, which tells in which files its WAL has to be.
 	au.withDamaged = judge(l.inventory(state.lineage(au.repo), all), want, state.Config)
 	s := l.inventory(state.lineage(au.repo), bases)
+	// This finds the objects that none of this node's encryption keys can decrypt.
 	lacking, err := au.keys.run(ctx, s, key)
 	if err != nil {
 		return inventory{}, err

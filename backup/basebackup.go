@@ -179,6 +179,7 @@ func (a *Archiver) awaitWAL(ctx context.Context, consistent, flushed cluster.LSN
 	limit, reached := time.Now().Add(baseWALTimeout), cluster.LSN(0)
 	for {
 		state, changed := a.currentState()
+		// A standby knows how far the archive reaches from what the primary has told it. End is this node's end of WAL.
 		sent, end := state.Told.Sent, max(consistent, min(flushed, state.End))
 		if state.Primary {
 			a.mu.Lock()

@@ -58,6 +58,7 @@ func (s inventory) chainToTest(last restoreTest) chain {
 }
 
 func (s inventory) planChain(c chain) *RestorePlan {
+	// Line is the repository, the cluster's folder in the bucket.
 	return &RestorePlan{Line: s.repo, Base: c.base, bases: s.bases, lineage: s.lineage, end: s.end(), toEnd: c.until == 0, lastRecord: c.until}
 }
 

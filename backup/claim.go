@@ -80,6 +80,8 @@ type claimRenewal struct {
 func (a *Archiver) renewClaim(ctx context.Context, c *claimRenewal, now time.Time) {
 	state, _ := a.currentState()
 	probe := a.writerFor(state)
+	// probe is nil unless this node is the primary that writes the backups. Claiming is whether all nodes run a version
+	// that knows claims.
 	if probe == nil || !state.Claiming {
 		return
 	}

@@ -45,6 +45,7 @@ func (c *clockCheck) read(at time.Time, end cluster.LSN) {
 // checkClocks fails if the place that a search has found for a time rests on a wrong clock. It reads the WAL up to the next
 // base backup, which serves the later targets.
 func (q Search) checkClocks(ctx context.Context, s inventory, p *RestorePlan, stop stopFinder) error {
+	// stop.next is where the first transaction that ended after the target lies, and stop.nextAt its time.
 	until := ^cluster.LSN(0)
 	for _, b := range p.bases {
 		if b.Start.LSN > stop.next && b.Began.After(stop.nextAt) {

@@ -27,12 +27,14 @@ type configProgress struct {
 
 // shipAsWriter archives the next WAL, and then new versions of the configuration and the key-value store.
 func (a *Archiver) shipAsWriter(ctx context.Context, s *shipper, state ClusterState) (more bool, err error) {
+	// Asked counts the base backups that operators have requested.
 	if s.config.asked != state.Asked { // the operator may have removed the cause of an error, or a damaged object
 		s.config = configProgress{asked: state.Asked, failedSince: s.config.failedSince}
 	}
 	if s.config.conflict != nil {
 		return false, s.config.conflict
 	}
+	// The regular listing of the bucket may have found that something stored earlier is gone.
 	if err := a.reshipIfAsked(ctx, s); err != nil {
 		return false, err
 	}
@@ -40,6 +42,7 @@ func (a *Archiver) shipAsWriter(ctx context.Context, s *shipper, state ClusterSt
 	for _, o := range state.Standbys {
 		others = append(others, o.Oldest)
 	}
+	// A base backup waits for the WAL up to Awaited. PaddedWAL has the unfinished segment stored whole, not in pieces.
 	s.awaited, s.padded = state.Awaited, state.PaddedWAL
 	if more, err = s.step(ctx, state.End, others...); err != nil {
 		return more, err

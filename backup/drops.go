@@ -108,6 +108,7 @@ func pastOf(all []*Repository, clusterID string, system cluster.SystemID) []*Rep
 	if newest != nil {
 		earlier = all[:slices.Index(all, newest)+1]
 	}
+	// The first of the relatives is present itself, which stands for no real folder.
 	return relatives(earlier, present)[1:]
 }
 

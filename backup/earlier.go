@@ -81,6 +81,8 @@ func (repo *Repository) succession(ctx context.Context) (line []listing, err err
 
 // countKept returns how much of a succession to keep. Only its end may go: each repository is the link to the one before it.
 func countKept(now time.Time, r retention, line []listing) (kept int) {
+	// Of the retention, window is that of point-in-time recovery, earlier that of predecessors, and months the number
+	// of monthly backups.
 	months := map[string]bool{}
 	for i, l := range line {
 		monthly := l.folder(monthlyFolder)

@@ -57,6 +57,8 @@ func (e *evidence) tooOld(now time.Time) string {
 // expireClaims withdraws the claims whose evidence is too old. It makes no request, and so works while the bucket hangs.
 func (a *Archiver) expireClaims(now time.Time) {
 	a.updateStatus(func(out *cluster.Archive, t *problems) {
+		// The writer is the primary that no other has objected to. It stays that only while its role, timeline and
+		// folder, which make up the key, are unchanged.
 		if a.writer.key != a.state.shipperKey() { // only the writer polls
 			a.evidence.silentSince = cmp.Or(a.evidence.silentSince, now)
 		}
@@ -75,6 +77,8 @@ func (a *Archiver) pollQuestion(ctx context.Context, repo *Repository) (nonce st
 		return "", err
 	}
 	a.updateStatus(func(out *cluster.Archive, _ *problems) {
+		// The file has just vanished, or the bucket answers again after a long silence: only an audit can tell what is
+		// left.
 		if (nonce == "" && !e.emptied) || time.Since(cmp.Or(e.silentSince, time.Now())) > maxSilence {
 			*out, a.auditWanted = out.Unverified(), true
 			a.wakeLocked()

@@ -146,6 +146,7 @@ func (f *fetcher) deliver(ctx context.Context, name, to string) error {
 	t, n, isFile := f.lineage.parseSegment(name)
 	if !isFile {
 		_, err := f.fetch(ctx, name, to)
+		// If the archive has lost the history file of the last timeline, it is written from the history that is known.
 		if errors.Is(err, errAbsent) && name == wal.HistoryName(f.lineage.Timeline) && len(f.lineage.Before) > 0 { // a base backup had it
 			return os.WriteFile(to, wal.FormatHistory(f.lineage.Before, "pgquorum"), 0o600)
 		}

@@ -70,6 +70,8 @@ func (s *s3Bucket) put(ctx context.Context, key string, r io.Reader, o Options) 
 	if !last {
 		return s.putMultipart(ctx, u, in, buffer)
 	}
+	// Some servers ignore If-None-Match, so commitOnce may first store an intent: a small object by which two writers
+	// of one key notice each other (s3once.go).
 	return s.commitOnce(ctx, u, "PutObject", s.putObject(u, part))
 }
 
@@ -168,6 +170,7 @@ type commitFunc func(ctx context.Context, a *attempt, opts minio.PutObjectOption
 // commit sends the request that makes an object visible.
 func (s *s3Bucket) commit(ctx context.Context, u upload, op string, send commitFunc) error {
 	var opts minio.PutObjectOptions
+	// If-None-Match is left out if the address turns it off, or the server has rejected it before.
 	conditional := u.once && !s.loc.unconditional && !s.noConditionals.Load()
 	if conditional {
 		opts.SetMatchETagExcept("*")
