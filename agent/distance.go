@@ -45,6 +45,7 @@ func (d *distance) recordRoundTrip(took time.Duration) {
 
 // ping measures the distance again if that is due. An unused node keeps its samples, and saves the packets.
 func (p *peer) ping(m *Machine) {
+	// Unused means that the cluster has long been calm, and that nothing happens in Postgres.
 	if m.unused() {
 		return
 	}

@@ -176,6 +176,7 @@ func (l *Loop) Run(ctx context.Context) int {
 
 // reportCalm tells the shell when one CPU begins or ceases to be enough.
 func (l *Loop) reportCalm() {
+	// A starving node gets so little CPU that its own periodic work would crowd out Postgres.
 	if now := l.m.Idle() || l.m.starving(); now != l.calm {
 		l.calm = now
 		l.opt.Shell.Calm(now)

@@ -53,10 +53,12 @@ func (m *Machine) handleRequest(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, "this node has not joined a cluster yet: pgquorum status shows why")
 		return
 	}
+	// At is the time for which a switchover is scheduled.
 	if r.Op == cluster.OpSwitchover && (r.At != 0 || r.Cancel) {
 		m.handleSchedule(from, r)
 		return
 	}
+	// The repair of damaged data may just have begun the very clone or switchover that is requested.
 	if joined := m.joinRepair(from, r); joined {
 		return
 	}

@@ -88,6 +88,7 @@ func (m *Machine) startTask(t Task) {
 	t.Epoch = m.epoch() // the result may arrive in a later epoch, for which it may not count
 	t.Limit = m.taskLimit(t)
 	if t.Kind == TaskStartStandby || t.Kind == TaskStartPrimary {
+		// Any start of Postgres counts as this node's turn in a rolling restart.
 		m.restart.recordStart(m.applied)
 	}
 	r := &runningTask{Task: t, began: m.now}
@@ -136,6 +137,7 @@ func (m *Machine) onTaskDone(e Done) {
 		m.opt.Port = e.Result.Port
 	}
 	if e.Result.NoLocks {
+		// The lock table is full, so a standby turns its readers away for a while.
 		m.blockReaders()
 	}
 
@@ -144,6 +146,7 @@ func (m *Machine) onTaskDone(e Done) {
 		m.tasks.note = ""
 		m.countTimeout(t, e.Err)
 		if t.Kind == TaskFence {
+			// A fence disconnects a standby from its primary. Its duration shows whether this machine is overloaded.
 			m.measureFence(t.began, e.Err == nil)
 		}
 		m.onForegroundDone(t, e)

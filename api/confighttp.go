@@ -223,6 +223,7 @@ func (f *httpHandler) servePatch(w http.ResponseWriter, r *http.Request) {
 	}
 	// Tools send back all that they have read. That must neither turn the values of postgresql.conf into those of ALTER
 	// SYSTEM, nor strip comments. A node that knows no primary may be stale, and cannot tell what is unchanged.
+	// FollowState is set in a standby cluster, which copies another site and never has a primary.
 	if (v.ServingPrimary() != 0 || v.FollowState != nil) && before.Config().Version > 0 {
 		p.config = remainingChanges(before.Config().Values, p.config)
 	}

@@ -147,6 +147,7 @@ func (repo *Repository) readVersion(ctx context.Context, key string, limit int64
 		return nil, "", err
 	}
 	defer r.Close()
+	// readWAL decompresses and verifies any small object.
 	err = repo.readWAL(r, key, info.Sum, 0, func(r io.Reader) (err error) {
 		text, err = io.ReadAll(io.LimitReader(r, limit))
 		return err
@@ -173,6 +174,7 @@ func (repo *Repository) readConfig(ctx context.Context, c storedVersion) (v clus
 // It returns nil if the files of the base backup are the best there is. A damaged or missing version is no error, because
 // the data matters more: warnings names it.
 func (p *RestorePlan) Config(ctx context.Context) (v *cluster.ConfigVersion, warnings []string, err error) {
+	// Line is the repository that is restored from, and Base the base backup.
 	all, err := p.Line.listConfigs(ctx)
 	if err != nil {
 		return nil, nil, err

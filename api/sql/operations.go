@@ -57,6 +57,7 @@ type operationLog struct {
 
 // waitFor returns how long a call waits for the result of a request.
 func waitFor(r cluster.Request) time.Duration {
+	// Awaited marks a command that leaves the session alone. So does one that is only scheduled (At), or cancelled.
 	if command.Named(r.Op).Awaited || r.At != 0 || r.Cancel {
 		return resultWait
 	}

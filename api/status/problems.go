@@ -59,6 +59,7 @@ func (d Doc) WhyNoPrimary() string {
 	if d.Phase == PhaseForming && d.Forming == "" {
 		return "none known to this node, which is waiting to join the cluster. Try another node"
 	}
+	// WayOut is a command that would help, Lacking why there is no majority, and Forming how far the bootstrap is.
 	return cmp.Or(d.WayOut, d.Lacking, d.Forming, "none accepts clients yet. See `pgquorum status --verbose` for what the cluster waits for, and docs/guides/troubleshooting.md#writes-have-stopped for what to do")
 }
 
@@ -67,6 +68,7 @@ func (d *Doc) count(roles ...string) int {
 }
 
 func (d *Doc) clusterProblems() (l cluster.Problems) {
+	// A standby cluster follows another site, and has no primary by design.
 	if d.Primary == "" && d.Phase != PhaseFollowing {
 		l.Add(cluster.ProblemNoPrimary, cluster.SeverityCritical, "there is no primary: "+d.WhyNoPrimary(), "")
 	}
@@ -121,6 +123,7 @@ func configProblems(m Member) (l cluster.Problems) {
 	if c == nil {
 		return nil
 	}
+	// Held names the settings and files of the cluster's configuration that this node holds back.
 	if names := strings.Join(c.Held, " "); names != "" {
 		undo, command := "`pgquorum config rollback`", "" // that undoes the last change, which may be another one
 		if !slices.Contains(c.Held, string(cluster.FileHBA)) && !slices.Contains(c.Held, string(cluster.FileIdent)) {

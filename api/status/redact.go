@@ -44,6 +44,7 @@ func (d *Doc) RemoveDetails() {
 }
 
 func (m *Member) removeDetails() {
+	// Said is the error of a failed first initialisation.
 	m.Said, m.Advice, m.Differs = "", withoutQuotes(m.Advice), withoutQuotes(m.Differs)
 	RemoveQuotes(&m.Task, &m.WhyNot)
 	if m.Scrub != nil {

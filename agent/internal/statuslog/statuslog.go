@@ -11,6 +11,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// An operator who reads the container's log wants a few sentences, and not every decision. A Tracker gets a Snapshot
+// after each step of the node, compares it with what it has logged, and words what has changed: the node's role, the
+// members, which nodes have a commit, and what the node has long been waiting for. An epoch is one primary's time in
+// office, and an incarnation the identity of a node's volume.
+
 // waitLogDelay is how long a node must have waited for the same reason before the log reports that.
 const waitLogDelay = 3 * time.Second
 
@@ -64,6 +69,7 @@ func (s *Tracker) Update(v Snapshot) []string {
 	}
 	if v.Serves {
 		out = append(out, s.joinMessages(st)...)
+		// D is the durability: the nodes in Set, of which K standbys must have each commit. Pending is a change of it.
 		if st.Pending == nil && !s.durability.Equal(st.D) {
 			s.durability = st.D
 			out = append(out, durabilityMessage(st))
