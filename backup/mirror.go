@@ -27,7 +27,7 @@ import (
 // 23.3).
 type Mirror struct {
 	repo    *Repository
-	lineage lineage
+	lineage lineage       // the archive's newest timeline with its history, by which segments are named
 	pieces  []bucket.Info // at the last Refresh
 	last    uint64        // the newest segment in the archive
 	next    uint64        // the first segment that pg_wal may not have whole
@@ -52,6 +52,7 @@ func (m *Mirror) Refresh(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		// Without the history file of a later timeline, its WAL cannot be followed.
 		if s.lostHistory != "" {
 			return fmt.Errorf("%s lacks the object %s: check the bucket's lifecycle rules", m.repo.bucket, m.repo.walKey(s.lostHistory))
 		}
@@ -116,6 +117,7 @@ func (m *Mirror) copySegment(ctx context.Context, dir string) (whole bool, err e
 	if m.held > 0 && copyStart(filepath.Join(dir, name), temporary, m.held) == nil { // or all is downloaded again
 		d.held = m.held
 	}
+	// A download is cut short at a missing or damaged piece. The WAL before that is still put in place.
 	key, damage := d.run(ctx)
 	if damage != nil && !isCutShort(damage) {
 		return false, damage

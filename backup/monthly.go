@@ -17,6 +17,9 @@ import (
 // copied for that. A base backup counts through its description, a JSON object in backups/, and a monthly one has a
 // second description in monthly/, which outlives the first. Retention spares its files and the WAL that makes it
 // consistent. So it can be restored only to its own end, and is no part of the recovery window (PROTOCOL 19.22).
+//
+// A repository is one cluster's folder in the bucket, and a target's Line is the ID of one. An inventory is what a
+// listing of it offers for a restore.
 
 const (
 	monthlyFolder = "monthly"
@@ -155,6 +158,7 @@ func (q Search) findMonthly(ctx context.Context, m RecoveryTarget) (Found, error
 		return Found{}, fmt.Errorf("%s lacks the object %s, which %s needs: put it back if you have it, or name another month", repo.bucket, lost, m)
 	}
 	// The WAL after the backup may have expired, so recovery gets the backup's last record as its target.
+	// The scan finds where that record starts.
 	stop := stopFinder{target: RecoveryTarget{LSN: p.Base.End.LSN}}
 	if err := q.scan(ctx, p, p.Base.Start.LSN, stop.read); err != nil {
 		return Found{}, err

@@ -80,6 +80,7 @@ func (c *pageCheck) damage(ctx context.Context) (cluster.Pages, error) {
 // inquire has PID 1 judge invalid pages, which also tells it of the damage.
 func (a *Archiver) inquire(ctx context.Context, suspects cluster.Pages) (cluster.Pages, error) {
 	q := &cluster.PageInquiry{ID: time.Now().UnixNano(), Pages: suspects}
+	// The question goes out in this process's status. The answer comes back as Judged, in the state that PID 1 sends.
 	a.updateStatus(func(out *cluster.Archive, _ *problems) { out.Inquiry, out.Doing = q, "examining invalid pages" })
 	defer a.updateStatus(func(out *cluster.Archive, _ *problems) { out.Inquiry = nil })
 	a.waitForState(ctx, judgeTimeout, func(s ClusterState) bool { return s.Judged.ID == q.ID })

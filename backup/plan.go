@@ -27,9 +27,9 @@ type RestorePlan struct {
 	Time    time.Time      // the target's time, which also selects the configuration; zero: the end of the archive
 	Steps   progress.Steps // gets the progress of recovery; may be nil
 	bases   []BaseBackup   // of the repository, oldest first
-	lineage lineage
-	toEnd   bool        // recovery must reach the end of the archive
-	end     cluster.LSN // end of the last archived segment when the plan was made
+	lineage lineage        // the timeline to recover, with its history
+	toEnd   bool           // recovery must reach the end of the archive
+	end     cluster.LSN    // end of the last archived segment when the plan was made
 
 	lastRecord cluster.LSN          // the start of the last record to replay, if a Search has found it
 	spooled    map[string]*download // the segments that it has kept
@@ -183,6 +183,7 @@ func (s inventory) plan(ctx context.Context, m RecoveryTarget) (*RestorePlan, er
 	if err := repo.checkKeyFor(ctx, m.Time); err != nil {
 		return nil, err
 	}
+	// A base backup is consistent only with the WAL that was written during it. m.Partial accepts a gap after that.
 	at, bases := m.Time, s.consistentBases()
 	if lost := s.missingObject(); len(bases) == 0 && lost != "" {
 		return nil, fmt.Errorf("%s lacks the object %s, without which nothing can be restored: put it back if you have it", repo.bucket, lost)

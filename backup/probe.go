@@ -62,6 +62,8 @@ func (a *Archiver) acquireWriter(ctx context.Context, probe *writerProbe, state 
 	if probe.began.IsZero() {
 		probe.began = now
 	}
+	// Two signs show a copy even while the original is down: a token in the repository that this cluster has never
+	// committed, and volumes that were all copied.
 	// A cluster whose ownership is in doubt does not probe: that would delay the original's probes.
 	if err := a.checkOwnership(ctx, probe.repo, state); err != nil {
 		probe.nonce = ""
@@ -82,6 +84,7 @@ func (a *Archiver) acquireWriter(ctx context.Context, probe *writerProbe, state 
 	if err = errors.Join(errQuestion, err); err != nil {
 		return false, err
 	}
+	// If the last writer has announced a rest, its poll interval (PollS) may be added to the wait.
 	limit := a.waitFor(found, state)
 	if limit > probeWait && !probe.foundRest {
 		a.Log.Info("archiving waits for an objection from the last writer, which was idle", "wait", limit.String())

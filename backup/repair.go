@@ -35,6 +35,7 @@ func (a *Archiver) planRepairs(s inventory, state ClusterState, before findings,
 	if !indexed {
 		all = append(all, lostJSON(repo, repo.indexKey(), repo.Facts))
 	}
+	// keyFile names the encryption key that the repository uses.
 	if key := repo.key(keyFile); !s.has(key) && before.keyUsed.ID != "" {
 		all = append(all, lostJSON(repo, key, before.keyUsed))
 	}
@@ -46,6 +47,7 @@ func (a *Archiver) planRepairs(s inventory, state ClusterState, before findings,
 	if key, probe := repo.key("question.json"), a.writerFor(state); !s.has(key) && probe != nil {
 		all = append(all, lostJSON(repo, key, probe.nonce))
 	}
+	// An idle writer rests: it makes fewer requests, and so would not store these two again soon.
 	if a.isResting() && (!s.has(repo.key("objection.json")) || !s.has(repo.key(claimFile))) {
 		a.setResting(false) // an active writer renews both
 	}
@@ -87,6 +89,7 @@ func lostSegments(s inventory, dir string, sent cluster.LSN) (names []string) {
 // repair stores lost objects again, as long as this node is the writer, and then has the shipper do its part.
 func (a *Archiver) repair(ctx context.Context, au *auditor, state ClusterState, lost []lostObject) error {
 	defer func() {
+		// The audit has missed something that only the shipper stores.
 		if au.reship {
 			a.reship.Store(true)
 		}
@@ -121,6 +124,7 @@ func (a *Archiver) reshipIfAsked(ctx context.Context, s *shipper) error {
 		a.reship.Store(true)
 		return err
 	}
+	// Zero counts as not stored, and resend has the unfinished segment uploaded again.
 	s.config.stored, s.store.stored, s.store.version, s.store.triedAt, s.resend = 0, 0, 0, time.Time{}, true
 	return nil
 }

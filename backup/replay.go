@@ -63,6 +63,7 @@ func (p *RestorePlan) Needs(ctx context.Context) (n restored.Needs, err error) {
 			break
 		}
 	}
+	// Limits may have been set in the server's arguments too, which the stored configuration does not show.
 	n.AllowForArguments(p.Line.Postgres)
 	return n, nil
 }

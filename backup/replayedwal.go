@@ -22,7 +22,7 @@ import (
 // So those stay. An interrupted recovery begins again at the base backup, and fetches the others again.
 type replayedWAL struct {
 	pgWAL   string
-	lineage lineage
+	lineage lineage     // converts between LSNs and segment numbers
 	from    cluster.LSN // where recovery begins
 	stop    cluster.LSN // the start of the last record to replay; zero: it replays all
 

@@ -56,6 +56,7 @@ func (repo *Repository) writeObjection(ctx context.Context, o objection) error {
 // waitFor returns how long a probe waits, given what it has found. A node that has run ever since it saw its own cluster
 // write here is no copy, and the resting writer was its predecessor.
 func (a *Archiver) waitFor(found objection, state ClusterState) time.Duration {
+	// SawWriter is a checksum of the destination to which this node has last seen its own primary write.
 	if state.SawWriter == a.destinationSum(state) {
 		return probeWait
 	}

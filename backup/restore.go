@@ -123,6 +123,8 @@ func (p *RestorePlan) StartRecovery(ctx context.Context, dir, program string) (s
 		return nil, nil, fmt.Errorf("serve WAL for the restore: %w", err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
+	// The fetcher downloads segments ahead into the spool, and answers restore_command. It notes the segment after the
+	// last one that it has delivered (next), and the first corrupt one that Postgres has asked for (damaged).
 	f := newFetcher(p.Line, p.lineage, spool)
 	f.from, f.toEnd = p.Base.Start.LSN, p.toEnd
 	maps.Copy(f.downloads, p.spooled) // the search for the target has downloaded these already

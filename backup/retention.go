@@ -75,6 +75,8 @@ func (repo *Repository) applyRetention(ctx context.Context, lin lineage, r reten
 		return nil, errors.New("the last restore test failed")
 	}
 	s, now := l.inventory(lin, bases), r.trustedTime(time.Now(), bases)
+	// A backup is sound if it lies in the history of the current timeline (lin), has no damaged page, is not the one
+	// that restore tests have given up (Broken), has a credible date, and has all its objects.
 	sound := func(b BaseBackup) bool {
 		return lin.contains(b.End) && len(b.Damage) == 0 && b.ID != test.Broken && !b.isFutureDated(time.Now()) && s.lacks(b) == ""
 	}

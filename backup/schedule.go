@@ -35,6 +35,10 @@ type baseScheduler struct {
 	key       shipperKey // the cluster, timeline and folder; the state begins afresh when they change
 	began     time.Time  // when this node became the primary
 	requested int        // ClusterState.Asked when the last job was assigned
+	// auditor has the findings of the last audit. bases are the base backups that have all their files, oldest first.
+	// gap is the first missing segment after the last of them, and lostFile an object that the newest has lost. since
+	// is the earliest time that can be restored, or zero. listedAt is the time of that audit, dueAt that of the next
+	// (zero: at once), and lostAt when an object was last found missing.
 	auditor
 	askedAtAudit int  // the last ClusterState.Asked that caused an audit: a request begins with one
 	keyLost      bool // the newest base backup cannot be decrypted, and no rollout of a key is under way
@@ -77,6 +81,7 @@ func (a *Archiver) runScheduler(ctx context.Context) {
 
 // assignedJob returns the job that the primary has given to this node, or zero.
 func (a *Archiver) assignedJob(state ClusterState) int64 {
+	// A standby reads the job from the primary's report (Told), and the primary from its own status.
 	told, writes := state.Told, a.writerFor(state) != nil
 	if writes {
 		a.mu.Lock()
@@ -151,6 +156,7 @@ func (a *Archiver) schedule(ctx context.Context, sched *baseScheduler, state Clu
 // counted returns the findings that the schedule goes by. Damaged base backups count while no better one can be taken
 // (PROTOCOL 24.7).
 func (sched *baseScheduler) counted(state ClusterState) findings {
+	// If every node that could take one has damaged pages, the next would be no better.
 	if state.noCleanCopy() {
 		return sched.withDamaged
 	}
@@ -185,6 +191,7 @@ func (a *Archiver) assignIfDue(sched *baseScheduler, state ClusterState, now tim
 	a.mu.Lock()
 	sent := a.status.Sent
 	a.mu.Unlock()
+	// The cadence is the regular schedule: daily or, with onChange, by the amount of WAL.
 	usual, have := a.cadence(), sched.counted(state)
 	usual.onChange = usual.onChange && (sched.lastTest.Error == "" || a.NoTrial) // only a base backup repeats the test
 	why := cmp.Or(replacementDue(now, have.bases, have.gap, sched.keyUsed.Since), usual.due(now, have.bases, sent, sched.repo.Segment))

@@ -168,6 +168,7 @@ func (q Search) findAmong(ctx context.Context, s inventory, m RecoveryTarget, co
 		stop.growth = s.repo.growthAfter(ctx, p.Base)
 		err = q.scan(ctx, p, p.Base.Start.LSN, stop.read)
 	}
+	// Commit times come from the primaries' clocks, and a wrong one would put the stop in the wrong place.
 	if err == nil && stop.next != 0 {
 		err = q.checkClocks(ctx, s, p, stop)
 	}

@@ -51,6 +51,7 @@ func (s *shipper) archiveSegments(ctx context.Context, end uint64) (archived int
 			s.slowdown = nextSlowdown(s.slowdown, time.Since(began))
 			return archived, err
 		}
+		// It is no error if the bucket only forbids deleting the replaced pieces.
 		switch result := s.noteDeletion(<-running[0]); {
 		case err != nil: // cancelled
 		case result != nil:

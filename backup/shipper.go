@@ -29,8 +29,8 @@ import (
 // nothing has to be handed over at a failover (PROTOCOL 19.3).
 type shipper struct {
 	repo    *Repository
-	dir     string // pg_wal
-	lineage lineage
+	dir     string  // pg_wal
+	lineage lineage // the timeline with its history, by which segments are named
 	now     func() time.Time
 
 	initialized  bool
@@ -48,9 +48,9 @@ type shipper struct {
 	padded      bool       // an older release cannot read pieces, so one copy padded with zeros is overwritten instead
 	undeletable bool       // the bucket forbids deleting, so pieces would pile up for good
 
-	slowdown int // how often the number of parallel uploads is halved, on a slow link
-	config   configProgress
-	store    storeProgress
+	slowdown int            // how often the number of parallel uploads is halved, on a slow link
+	config   configProgress // how far the cluster's configuration is archived, which goes along with the WAL
+	store    storeProgress  // the same for its key-value store
 }
 
 // lsnRange is a range of WAL.

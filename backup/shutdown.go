@@ -21,6 +21,9 @@ import (
 // The usual guards against a copy of the cluster still hold. A node that already was the writer, the primary that may
 // write to the cluster's folder in the bucket, checks that the token there is still one of its cluster's (claim.go).
 // Any other must first probe: it posts a nonce, and waits whether an active writer objects (probe.go).
+//
+// The node's final state is marked Stopped. Elected there means that no other node was elected after this one. Each
+// election begins the next Epoch.
 
 // firstResponseTimeout is how long a stopping node waits for the bucket's first response.
 const firstResponseTimeout = 3 * time.Second
@@ -84,6 +87,7 @@ func (a *Archiver) ArchiveFinalWAL(ctx context.Context) error {
 		err = a.acquireForShutdown(ctx, &probe, state)
 	}
 	if err == nil {
+		// This node must have the encryption key that the repository names.
 		err = repo.useKey(ctx, time.Now())
 	}
 	if err != nil {
@@ -100,6 +104,7 @@ func (a *Archiver) ArchiveFinalWAL(ctx context.Context) error {
 	if err := repo.storeConfigs(ctx, last.Config); err != nil {
 		a.Log.Warn("the last changes of the configuration may not be archived until a primary runs again", "err", err)
 	}
+	// StoreCopy is zero unless PID 1 has written the cluster's key-value store to StoreFile.
 	if last.StoreCopy != 0 && last.Elected {
 		if _, err := repo.putStore(ctx, a.StoreFile, time.Now()); err != nil {
 			a.Log.Warn("the last changes of the key-value store are not archived until a primary runs again", "err", err)

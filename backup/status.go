@@ -58,6 +58,7 @@ type problems struct {
 func (a *Archiver) problemsLocked() (l cluster.Problems) {
 	const showWhy = "Run pgquorum backup --wait, which shows why"
 	t, runTest := &a.problems, "Run pgquorum backup --wait, which runs one"
+	// A trial is a restore test. It is skipped for lack of disk space, so asking for another would not help.
 	if a.status.TrialSkipped != "" {
 		runTest = "Enlarge the volumes and run pgquorum backup --wait, or test restores elsewhere and set PGQUORUM_BACKUP_TRIAL=no"
 	}

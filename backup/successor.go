@@ -26,6 +26,7 @@ func (m *Mirror) Successor(ctx context.Context, margin time.Duration) (string, e
 	if len(related) == 1 {
 		return "", nil
 	}
+	// A span is a repository with the time of its last WAL, and its latest timeline.
 	var spans []span
 	for _, repo := range related {
 		names, last, err := repo.listFolder(ctx, "part")

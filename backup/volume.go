@@ -49,6 +49,8 @@ func (a *Archiver) inspectVolume() {
 // without a takeover.
 func (a *Archiver) adoptVolume() {
 	state, _ := a.currentState()
+	// Either this node is the primary that may write, or it is a standby whose primary reports (Told) that it has
+	// archived WAL, and has no doubt that the backups are its cluster's.
 	writing := a.writerFor(state) != nil || (state.Follows && state.Told.Sent != 0 && !state.Told.Doubt)
 	if !writing || a.VolumeFile == "" || a.volume() == cluster.VolumeOriginal {
 		return

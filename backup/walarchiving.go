@@ -74,6 +74,7 @@ func (a *Archiver) runShipper(ctx context.Context) {
 			a.backOff(ctx, state, progress.backoff)
 		case !more:
 			progress.backoff = 0
+			// Awaited rises when a base backup needs its last WAL in the archive, which ends the pause.
 			a.waitForState(ctx, pollInterval, func(now ClusterState) bool { return now.Awaited > state.Awaited })
 		}
 	}
@@ -91,6 +92,7 @@ func (a *Archiver) shipOne(ctx context.Context, s **shipper, state ClusterState)
 	if *s == nil {
 		repo, err := a.openRepository(ctx, state)
 		if err == nil && state.Primary {
+			// The node must have the repository's encryption key. Only the primary may record a newer one there.
 			err = repo.useKey(ctx, time.Now())
 		} else if err == nil {
 			err = repo.checkKeyFor(ctx, time.Time{})
@@ -182,6 +184,7 @@ func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state ClusterStat
 		out.LackFrom, out.LackTo = 0, 0
 		if s != nil && s.initialized {
 			a.auditWanted = a.auditWanted || s.skipped || s.resent // together with Sent, up to which an audit searches for gaps
+			// shipped is what that audit must find in the bucket.
 			a.shipped, s.skipped, s.resent = shipped{config: s.config.stored, store: s.store.version}, false, false
 			out.Until, out.Sent = s.lineage.segmentStart(s.next), s.sent
 			out.LackFrom, out.LackTo = s.missing.From, s.missing.To
