@@ -26,6 +26,8 @@ type Event struct {
 //
 // The strings that it puts into State.History are replicated state: rewording one needs a new Level.
 func Apply(s *State, index uint64, c Command) (*State, []Event) {
+	// Level is the version of these rules that all members know. An older program would not store the time, and the
+	// states would differ.
 	if s.Level < LevelTimes {
 		c.At = 0
 	}
@@ -49,6 +51,7 @@ func (s *State) promotedIn(e Epoch) bool { return s.Phase == PhasePromoted && e 
 // apply changes s by the one command that c holds. kind names that command in events and in commandLevels.
 func (s *State) apply(index uint64, c Command) (kind string, rule RuleID, detail string, err error) {
 	switch {
+	// A demotion is the last decision of a cluster that takes writes.
 	case s.Demoted != nil:
 		return "command", "", "", fmt.Errorf("the cluster is demoted")
 	case c.Demote != nil:

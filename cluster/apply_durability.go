@@ -18,6 +18,10 @@ import (
 //  3. SettleD puts the new durability in force, and forgets the old one.
 //
 // RevertD turns a pending change around: steps 2 and 3 then lead back to the old durability.
+//
+// The durability set is the primary with its synchronous standbys, and State.D is the durability in force. A
+// quarantined member takes no part any more, as after its volume was rolled back. The voters are confirmed once the
+// primary's lease no longer rests on those from before a change.
 
 func (s *State) applyChangeD(index uint64, c ChangeD) (string, error) {
 	switch {

@@ -16,6 +16,11 @@ import (
 //
 // Elect carries the reports that it rests on, and each node checks the decision again. So neither a delayed proposal nor
 // a mistake in the leader's tally can elect a node that lacks an acknowledged commit (PROTOCOL 2.4).
+//
+// An epoch is the term of one primary. A node fences it by a durable promise to acknowledge no more of its WAL, and its
+// position is where its own WAL ends. Reports cover the durability set, the primary with its synchronous standbys, if
+// each acknowledged commit must be on a reporter. Forced means that the election may do without that. Level is the
+// version of these rules that all members know: what came later has no effect before that has reached it.
 
 func (s *State) applyBeginElection(index uint64, at int64, c BeginElection) (string, error) {
 	targetMayWin := s.Member(c.Target) != nil && s.InSets(c.Target)
@@ -113,6 +118,7 @@ func (s *State) electSuccessor(index uint64, at int64, c Elect) (string, error) 
 	if c.Forced {
 		loss += s.acceptDataLoss(c)
 	} else {
+		// An unfinished change of the durability set goes on, in a direction that keeps the winner in the set.
 		s.inheritPending(c.Candidate)
 	}
 	m := s.Member(c.Candidate)

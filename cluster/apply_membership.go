@@ -13,6 +13,10 @@ import (
 // A change of voters does not end with its entry. The primary's lease may still rest on a majority of the old voters,
 // which need not overlap with a majority of later ones. So State.Configs keeps both configurations, and an election
 // needs a majority of each, until the primary has renewed its lease and says so with ConfirmVoters (PROTOCOL 4.6).
+//
+// A member is an incarnation (Inc), the identity of one volume: with an empty volume, a node keeps its name and is
+// another member. A quarantined one takes no part any more. The durability set is the primary with its synchronous
+// standbys. Level is the version of these rules that all members know.
 
 // ApplyConf applies a membership change, as Apply does a command. If its guard fails, ok is false, and raft must be
 // given an empty change instead (PROTOCOL 2.4).
@@ -100,6 +104,7 @@ func (s *State) removeMember(index uint64, have *Member, vacates bool) error {
 		return fmt.Errorf("%s is in the durability set", have.Name)
 	}
 	inc, voter := have.Inc, have.Voter // have points into s.Members, which is about to shift
+	// The data from before the last upgrade or restore leaves with this member, so that cannot be undone any more.
 	if s.KeepsRollbackData(inc) {
 		s.WayBack = nil
 	}

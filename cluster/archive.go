@@ -10,6 +10,9 @@ import (
 // The cluster's part in backups. A cluster that was started from a snapshot of the volumes has the same identity as the
 // original, and must not write into the original's backups. Claims tell the two apart. Archive is what the nodes tell
 // each other about their backups; package backup does the work.
+//
+// The repository is the cluster's folder in the bucket. Its writer is the primary, once that has found no other cluster
+// at work there. An audit is a listing of it, which shows what can be restored.
 
 // Claim is a random token that the primary commits to the raft log and only then writes to the backup repository. The
 // token there is thus always known to the cluster, while a cluster started from a snapshot of the volumes does not know

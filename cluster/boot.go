@@ -115,6 +115,7 @@ func (s *State) applyRegister(index uint64, c Register) (string, error) {
 		return "known boot", nil
 	case slices.Contains(m.Past, c.Boot): // a late message: a newer boot is already registered
 		return "", fmt.Errorf("boot %d of %s is over, boot %d is registered", c.Boot.Number, m.Name, m.Boot.Number)
+	// The node runs a program that is too old for the rules in force.
 	case c.Meets(s.Needs()) != nil:
 		return "", fmt.Errorf("%s: %w", m.Name, c.Meets(s.Needs()))
 	case c.Boot.Number > m.Boot.Number && m.Follows(c.Boots):

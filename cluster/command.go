@@ -7,6 +7,14 @@ import (
 	"fmt"
 )
 
+// The entries of the raft log. An epoch is the term of one primary, which serves only while a majority grants it a
+// lease. An Incarnation identifies a node's volume, and a boot is one start of its PID 1. The founder is the node with
+// whose data the cluster begins. In an election, each node fences the old primary, that is, stops acknowledging its
+// WAL, and reports where its own WAL ends.
+//
+// A durability (D) says which standbys a commit waits for, and for how many. A change of it is pending until a barrier,
+// a WAL record written after the change, has been acknowledged under it.
+
 // Command is one entry of the replicated log; exactly one field beside At is set. PROTOCOL 2.4 lists who may propose
 // each command, and its guard: the condition that is checked again when the command is applied.
 type Command struct {

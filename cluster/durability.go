@@ -12,6 +12,9 @@ import (
 // A Durability is a set of n data nodes, among them the primary, and a number k. A commit is acknowledged when the
 // primary and k others of the set have flushed it: synchronous_standby_names is "ANY k (...)". A group of nodes "covers"
 // the set if each such commit must be on one of them.
+//
+// State.D is the durability in force. While State.Pending is to replace it, a commit may have been acknowledged under
+// either. An epoch is the term of one primary, and an Incarnation identifies a node's volume.
 
 // Majority is the smallest number that is more than half of n.
 func Majority(n int) int { return n/2 + 1 }

@@ -23,6 +23,10 @@ import (
 // WAL from such a node, the "donor".
 //
 // This file only proposes. Every node checks the proposal again when it applies it, in apply_election.go.
+//
+// The durability set is the primary with its synchronous standbys. A node's WAL is "discontinued" if it was reset or
+// has lost its end. Of the raft leader's times, PhaseAge is for how long it has seen the election open, EnoughFor for
+// how long the three conditions have held, and Doubt what it adds to a timeout while its own timers run late.
 
 // How long an open election waits.
 const (
@@ -111,6 +115,8 @@ func (t *Tally) isValid(r *TimedReport) bool {
 	if member == nil || member.Quarantined {
 		return false
 	}
+	// A report from before the node's last start (its Boot), or for another election, proves nothing. Promise is the
+	// epoch below which the node acknowledges no WAL.
 	isCurrent := r.Boot == member.Boot && r.Election == election.Index
 	hasFenced := r.Promise >= election.Epoch
 	return isCurrent && hasFenced && !r.claimsEmptyPosition()

@@ -15,6 +15,10 @@ import (
 // no progress is replaced only if the others could do better. election.go decides how an open election ends.
 //
 // Raft's leader and the primary are different roles: the leader decides, and the primary runs Postgres read-write.
+//
+// An epoch is the term of one primary, which serves only while a majority of voters grants it a lease. Evidence is a
+// node's proof that another's PID 1 has died. State.D.Set has the primary and its synchronous standbys, of which a
+// commit needs K. Nodes "cover" that set if each acknowledged commit must be on one of them.
 
 // Timeouts that decide when an epoch has failed.
 const (
@@ -279,6 +283,8 @@ func (v *LeaderView) leaseLapsed() bool {
 // true when storage shared by all nodes recovers, because they do not report that at the same instant.
 func (v *LeaderView) Stuck() bool {
 	status := v.primaryStatus()
+	// StuckMS is for how long its commits or its Postgres have hung, and ShutMS for how long it has accepted no
+	// connection.
 	reportsStuck := status != nil && time.Duration(max(status.StuckMS, status.ShutMS))*time.Millisecond >= StuckDeadline
 	if reportsStuck && status.Refuses != "" {
 		// The primary refuses writes, so no client is waiting. But clients can read commits there that no standby has,

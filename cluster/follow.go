@@ -9,6 +9,9 @@ import (
 
 // A standby cluster follows a server elsewhere, its source, and has neither a primary nor raft. Its nodes stay before
 // the bootstrap, and exchange their status in their offers. At a promotion they form a cluster from those offers.
+//
+// An offer is what a node sends its peers about itself and its data in order to form a cluster. The founder is the node
+// with whose data that cluster begins.
 
 // FollowSlotPrefix begins the names of a standby cluster's replication slots on its source.
 const FollowSlotPrefix = "pgquorum_follow_"

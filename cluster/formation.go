@@ -165,6 +165,7 @@ func Genesis(offers []Offer) (*State, error) {
 		return nil, fmt.Errorf("form a cluster: %s has other data than the promoted %s: empty its volume", founder.Name, promoted.Name)
 	case promoted != nil:
 		s := genesisState(offers, promoted, f)
+		// With NeedsCopy, the primary admits no client until it has a synchronous standby.
 		s.NeedsCopy = copies > 1 // a second copy attaches in a moment, but a clone would prolong the outage
 		return s, nil
 	}

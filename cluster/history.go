@@ -10,6 +10,9 @@ import (
 
 // The history is a bounded list of the cluster's decisions, for operators. Its texts are replicated state, and do not
 // change within a level. That is why some functions here can match on them.
+//
+// A level is a version of the rules by which all nodes apply the log. An epoch is the term of one primary, and an
+// incarnation identifies a node's volume.
 
 // DecisionRecord is one record of the history that `pgquorum history` shows (I10).
 type DecisionRecord struct {

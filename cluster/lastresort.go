@@ -12,6 +12,8 @@ import "slices"
 // admitLastResort changes the reports of the tally accordingly, if that is the case.
 func (t *Tally) admitLastResort() {
 	best := t.bestDiscontinued()
+	// A WAL in that condition is called discontinued. Below LevelForced, some member runs a program that knows no
+	// election with a loss.
 	if best == nil || t.State.Level < LevelForced {
 		return
 	}
@@ -70,6 +72,7 @@ func (t *Tally) noSoundCopyExists() bool {
 // had time to.
 func (t *Tally) soundCopiesGivenUp() bool {
 	voterHasPosition := slices.ContainsFunc(t.Reports, func(r TimedReport) bool { return t.hasPosition(&r) && t.State.IsVoter(r.Inc) })
+	// PrimaryAlone is the time that nodes get to report, and PhaseAge that for which the election has been open.
 	return t.Force && t.PhaseAge >= PrimaryAlone && !voterHasPosition
 }
 

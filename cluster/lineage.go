@@ -34,6 +34,7 @@ func (s *State) lineageAt(i int) History {
 		if parent != 0 {
 			newestFirst = append(newestFirst, HistoryEntry{Timeline: parent, Switch: e.Elected.LSN})
 		}
+		// A root epoch begins with upgraded or restored data, and continues no earlier epoch of the list.
 		if parent == 0 || e.Root {
 			newestFirst = append(newestFirst, reversed(s.Base)...)
 			break

@@ -19,6 +19,10 @@ import (
 // Each step goes through the raft log, and begins only when the one before is complete. The leader keeps no plan: it
 // derives the next step from the state, so that a new leader simply goes on. A change of the durability set is first
 // "pending", until the primary has put it into effect and "settled" it.
+//
+// State.D is the durability in force: a commit needs K standbys of its Set. A member is an incarnation, the identity of
+// one volume. It is "dismissed" if an operator has removed its name, and "quarantined" if it takes no part any more, as
+// after its volume was rolled back. A node is "heard" if it is linked and its status is fresh.
 
 // Bounds of the membership table.
 const (
@@ -244,6 +248,7 @@ func (v *LeaderView) primarySenders() []Sender {
 	if status == nil {
 		return nil
 	}
+	// NeedsCopy marks a new cluster, which admits no client before it has a synchronous standby.
 	aboutToServe := !status.Serving && !v.State.NeedsCopy && v.EpochAge < ServeDeadline
 	if aboutToServe {
 		return nil
@@ -335,6 +340,7 @@ func (v *LeaderView) shouldDegrade() bool {
 	if v.Degrade == 0 || v.State.Paused || v.primaryStatus() == nil {
 		return false
 	}
+	// ShortFor is for how long commits have lacked synchronous standbys.
 	return v.ShortFor >= v.Degrade && v.EpochAge >= ServeDeadline
 }
 

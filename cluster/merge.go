@@ -10,6 +10,9 @@ import (
 // A pending change of durability ends with a barrier, in either direction, and no node joins before that. If too few
 // standbys stream, only a newcomer could acknowledge one. But every commit under either durability also satisfies the
 // union of their sets with the lower k, so that one needs no barrier (PROTOCOL 3.3.h).
+//
+// A durability is a set of nodes with the number k of standbys that a commit needs. State.D is the one in force, and
+// State.Pending the next. A barrier is a WAL record that has to be acknowledged under the one that is to remain.
 
 // mergedD returns the durability that the one in force and the pending one both satisfy. ok is false if nothing is
 // pending, or if one of the two waits for no standby: the change can always go that way.
@@ -44,6 +47,8 @@ func (v *LeaderView) mustMerge() bool {
 	if !canMerge || v.State.Level < LevelMerge {
 		return false
 	}
+	// listed is what the primary has in synchronous_standby_names, and ShortFor for how long standbys have been
+	// lacking.
 	listed, _ := v.State.ListedD()
 	barrierIsStuck := v.ShortFor >= ReplacedAfter && v.liveCopies(listed) <= listed.K
 	if !barrierIsStuck {

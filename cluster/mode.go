@@ -5,6 +5,9 @@ package cluster
 // The change between quorum mode, in which a commit waits for standbys, and async mode, in which it does not. A user
 // orders it by restarting the nodes one by one with another PGQUORUM_DURABILITY. The raft leader then makes it like any
 // other change of durability.
+//
+// The durability in force (State.D) has the mode, the set of synchronous nodes, and the number K of standbys that a
+// commit needs. A change of it ends with a barrier, a WAL record that must be acknowledged under the new one.
 
 // ModeInForce is the mode that holds for every commit acknowledged now (PROTOCOL 3.5.c).
 func (s *State) ModeInForce() Mode {

@@ -13,6 +13,10 @@ import "slices"
 //
 // A row has its ID, which the log shows, the rules of the protocol that it carries out, its reason, its condition and
 // its outcome.
+//
+// An epoch is the term of one primary. To fence is to stop writing and receiving the WAL of an earlier one. A boot is
+// one start of PID 1, and the founder is the node with whose data the cluster begins. The durability set is the primary
+// with its synchronous standbys. The primary settles a change of it by putting that into effect in Postgres.
 
 // DiskKind classifies the contents of a node's PGDATA.
 type DiskKind string

@@ -11,6 +11,11 @@ import (
 
 // Disaster recovery: nodes are lost for good, and an operator continues without them. An election may then lose
 // acknowledged commits (PROTOCOL 5.9), or one survivor starts a new cluster (PROTOCOL 9.10).
+//
+// A Tally sums up the reports of an election: known are the nodes whose position, the end of their WAL, counts, best is
+// the furthest of those, and lost how much of the old primary's WAL lies beyond it. Reports cover the durability set,
+// the primary with its synchronous standbys, if each acknowledged commit must be on a reporter. A quarantined member
+// takes no part any more, and a discontinued WAL was reset or has lost its end.
 
 // wouldLose reports whether the next epoch would lack acknowledged commits, or more of them than async mode may lose.
 // A new clone outside the durability set may lack any amount.
@@ -81,6 +86,7 @@ func (v *LeaderView) Loss() string {
 	if r := t.onlyUpgraded(); r != nil && v.State.HasMajority(t.voters) && !t.upgrading() {
 		return t.describeOnlyUpgraded(r) + ". It would continue alone, and the upgrade could not be rolled back"
 	}
+	// The taker is a node that can win once it has streamed the WAL that it lacks.
 	next := cmp.Or(t.winner, t.taker)
 	if !t.forced || next == nil || !v.State.HasMajority(t.voters) {
 		return ""

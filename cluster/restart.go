@@ -164,6 +164,7 @@ func (v *LeaderView) RestartBlocker(only Incarnation) string {
 			continue
 		}
 		switch {
+		// Held are settings of the cluster that this node does not use, because Postgres would not start with them.
 		case len(c.Held) > 0:
 			return fmt.Sprintf("Postgres does not start on %s with the new %s, which was taken back there. See pgquorum status", name, strings.Join(c.Held, ", "))
 		case c.Invalid != "":
@@ -211,6 +212,7 @@ func (v *LeaderView) RestartWait() string {
 		if c == nil || q.Status.Role == RoleDown {
 			continue
 		}
+		// Unsent: an edit on that node may not be replicated yet.
 		if c.Unsent || c.Version != s.Config().Version {
 			return string(s.NameOf(q.Inc)) + " is updating its configuration"
 		}

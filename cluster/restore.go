@@ -7,6 +7,10 @@ import "fmt"
 // The restore of a running cluster (PROTOCOL 25). One node restores a backup beside its data, and gives it a new system
 // identifier. From there on it is an upgrade without a change of version: an election begins a root epoch on that data,
 // and the old primary keeps the rollback copy.
+//
+// An epoch is the term of one primary, and a root epoch continues no earlier one's WAL. The node with the rollback copy
+// is the keeper, and State.WayBack describes that copy. The restored data is reported in the fields named Upgraded.
+// best is the furthest end of WAL that the nodes have reported in the election.
 
 // Op is the command that has replaced the data, and whose --undo and --finish concern this copy.
 func (b *UpgradeRollback) Op() Op {

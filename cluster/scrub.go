@@ -8,6 +8,10 @@ import (
 	"time"
 )
 
+// A scrub reads all pages of a node and verifies their checksums. An invalid page is only a suspect at first, because
+// Postgres may be about to overwrite it, and is damage if it is still invalid after a checkpoint. A damaged node is
+// repaired by a clone. These types are what the nodes tell each other about that.
+
 // Page names a page of a table or index, as the errors of Postgres do.
 type Page struct {
 	File     string `json:"file"`                    // The relation's first file, relative to the data directory.

@@ -9,6 +9,10 @@ import (
 	"time"
 )
 
+// An epoch is the term of one primary. It begins with an election, and has a timeline of its own. The primary serves
+// only while a majority of the voters grants it a lease, whose length is called L. A level is a version of the rules by
+// which nodes apply the log. A number in brackets is a rule of docs/internals/protocol.md.
+
 // Phase is how far the current epoch has come (PROTOCOL 2.3).
 type Phase string
 
@@ -34,18 +38,18 @@ const (
 type State struct {
 	Level     int              `json:"format"` // the level in force; named format for programs that predate levels, which accept only 1
 	ClusterID string           `json:"cluster_id"`
-	Former    []string         `json:"former,omitempty"` // the clusters from which this one was recovered, oldest first (9.10)
-	Seed      string           `json:"seed,omitempty"`   // secret; the passwords inside Postgres and its certificates are derived from it
-	Recovery  uint64           `json:"recovery"`
-	System    SystemID         `json:"system,string"`
-	Founder   Incarnation      `json:"founder"`
+	Former    []string         `json:"former,omitempty"`   // the clusters from which this one was recovered, oldest first (9.10)
+	Seed      string           `json:"seed,omitempty"`     // secret; the passwords inside Postgres and its certificates are derived from it
+	Recovery  uint64           `json:"recovery"`           // counts those recoveries
+	System    SystemID         `json:"system,string"`      // the system identifier of the present data
+	Founder   Incarnation      `json:"founder"`            // the node with whose data the cluster began
 	Members   []Member         `json:"members"`            // sorted by incarnation
 	Removed   []Incarnation    `json:"removed,omitempty"`  // oldest first; none of them ever becomes a member again (1.3)
 	Names     []NameRequest    `json:"names,omitempty"`    // the latest `member add` or `remove` of each name, oldest first (9.13)
 	Configs   []VoterConfig    `json:"configs"`            // the confirmed voters, then every later configuration (4.6)
 	Base      History          `json:"base"`               // ancestry of the first kept epoch's timeline
 	Epochs    []EpochRecord    `json:"epochs"`             // oldest first; the last is the current epoch
-	Phase     Phase            `json:"phase"`              //
+	Phase     Phase            `json:"phase"`              // of the current epoch
 	Election  Election         `json:"election"`           // set in PhaseElecting only
 	D         Durability       `json:"d"`                  // the durability in force
 	Pending   *Durability      `json:"pending"`            // the durability that is to come; nil: no change is in progress (3.3)
@@ -56,10 +60,10 @@ type State struct {
 	HighestTL Timeline         `json:"highest_timeline"`   // the highest ever assigned or reported (5.5.a)
 	LeaseMS   int64            `json:"lease_ms"`
 	LongestMS int64            `json:"longest_lease_ms,omitempty"` // the largest L ever in force, once it changed (4.2)
-	Paused    bool             `json:"paused"`
-	FastOff   bool             `json:"fast_off"` // PGQUORUM_FAST_FAILOVER=off
-	MaxLag    uint64           `json:"max_lag"`  // bytes; async only
-	History   []DecisionRecord `json:"history"`  // bounded
+	Paused    bool             `json:"paused"`                     // automatic failover is off
+	FastOff   bool             `json:"fast_off"`                   // PGQUORUM_FAST_FAILOVER=off
+	MaxLag    uint64           `json:"max_lag"`                    // bytes; async only
+	History   []DecisionRecord `json:"history"`                    // bounded
 
 	Claims        []Claim `json:"claims,omitempty"`         // on the backup repository, oldest first; bounded (19.12)
 	ArchiveFolder string  `json:"archive_folder,omitempty"` // suffix of the backup folder since the last takeover (19.13)
@@ -79,14 +83,14 @@ type State struct {
 type Member struct {
 	Inc         Incarnation `json:"inc"`
 	Name        NodeName    `json:"name"`
-	Witness     bool        `json:"witness,omitempty"`
+	Witness     bool        `json:"witness,omitempty"` // it votes, and has no data
 	Voter       bool        `json:"voter"`
 	Learner     bool        `json:"learner,omitempty"` // it never votes, by its own setting
 	Priority    int         `json:"priority"`
-	Boot        Boot        `json:"boot"`
-	Past        []Boot      `json:"past,omitempty"` // earlier boots of this volume, newest last
-	Quarantined bool        `json:"quarantined,omitempty"`
-	GivenUp     Epoch       `json:"given_up,omitempty"` // the epoch that was forced without this volume's commits; quarantined since (5.9)
+	Boot        Boot        `json:"boot"`                  // the last start of its PID 1 that the log has registered
+	Past        []Boot      `json:"past,omitempty"`        // earlier boots of this volume, newest last
+	Quarantined bool        `json:"quarantined,omitempty"` // it takes no part: rolled back, copied or given up
+	GivenUp     Epoch       `json:"given_up,omitempty"`    // the epoch that was forced without this volume's commits; quarantined since (5.9)
 	Program                 // what its registered boot runs
 }
 
@@ -113,9 +117,9 @@ type EpochRecord struct {
 	Epoch    Epoch       `json:"epoch"`
 	Primary  Incarnation `json:"primary"`
 	Timeline Timeline    `json:"timeline"`
-	Elected  Position    `json:"elected"` // where it leaves the parent timeline; zero for the first epoch
-	Index    uint64      `json:"index"`   // of the Elect entry
-	Switch   LSN         `json:"switch,omitempty"`
+	Elected  Position    `json:"elected"`          // where it leaves the parent timeline; zero for the first epoch
+	Index    uint64      `json:"index"`            // of the Elect entry
+	Switch   LSN         `json:"switch,omitempty"` // where the promotion has left that timeline
 	NextXID  uint64      `json:"next_xid,omitempty"`
 	Promoted bool        `json:"promoted,omitempty"`
 	Lossy    bool        `json:"lossy,omitempty"` // commits that were acknowledged before it may be missing

@@ -5,6 +5,9 @@ package cluster
 // What each node tells the others about itself. A status is not replicated state: it may be lost, late or from another
 // version, and the raft leader trusts it only while it is fresh. The JSON keys are released, so some differ from their
 // field's name. A number in brackets is a rule of docs/internals/protocol.md.
+//
+// An epoch is the term of one primary, which serves only while the voters grant it a lease. A node is fenced while it
+// streams from no primary, as in an election. Its position is the end of its WAL.
 
 // Role is what a node's Postgres does at the moment (PROTOCOL 1.11).
 type Role string
@@ -22,17 +25,17 @@ const (
 type Status struct {
 	Role        Role          `json:"role"`
 	Epoch       Epoch         `json:"epoch"`
-	Promise     Epoch         `json:"promise"`
+	Promise     Epoch         `json:"promise"` // it acknowledges no WAL, and grants no lease, for a lower epoch
 	Position    Position      `json:"position"`
 	Known       bool          `json:"known"` // it knows its Position
 	Streaming   bool          `json:"streaming"`
-	GrantAgeMS  int64         `json:"grant_age_ms"` // since the last grant for Epoch, less its own doubt (5.10); -1: there was none
-	Evidence    *Evidence     `json:"evidence,omitempty"`
-	Backlog     uint64        `json:"backlog"` // bytes of WAL that it has not replayed yet
+	GrantAgeMS  int64         `json:"grant_age_ms"`       // since the last grant for Epoch, less its own doubt (5.10); -1: there was none
+	Evidence    *Evidence     `json:"evidence,omitempty"` // its proof that another node's PID 1 has died
+	Backlog     uint64        `json:"backlog"`            // bytes of WAL that it has not replayed yet
 	ReplayLSN   LSN           `json:"replay_lsn"`
-	LagS        *int64        `json:"lag_s,omitempty"` // the age of a standby's data (PROTOCOL 16.31); nil: unknown
-	Leaving     bool          `json:"leaving,omitempty"`
-	Eligible    bool          `json:"eligible"` // it could be the primary; otherwise WhyNot has the reason
+	LagS        *int64        `json:"lag_s,omitempty"`   // the age of a standby's data (PROTOCOL 16.31); nil: unknown
+	Leaving     bool          `json:"leaving,omitempty"` // it is shutting down
+	Eligible    bool          `json:"eligible"`          // it could be the primary; otherwise WhyNot has the reason
 	WhyNot      string        `json:"why_not,omitempty"`
 	Serving     bool          `json:"serving"`             // it accepts clients
 	Checkpoint  bool          `json:"checkpoint"`          // the checkpoint on the new timeline is done (8.3.c)
@@ -61,28 +64,28 @@ type Status struct {
 	WasPrimary  bool          `json:"was_primary,omitempty"` // it has been the primary since its PID 1 started
 	HeldTwice   bool          `json:"held_twice"`            // its watchdog holds its links too, so they close only when all its processes are dead (6.2.b)
 	DiskFree    uint64        `json:"disk_free,omitempty"`   // bytes on the device of the WAL; zero: not known, or none
-	Ballast     uint64        `json:"ballast,omitempty"`
-	Room        DiskPressure  `json:"room,omitempty"`       // disk pressure (12.11)
-	DiskLeft    string        `json:"disk_left,omitempty"`  // free space, human-readable; set only if it is low
-	Refuses     string        `json:"refuses,omitempty"`    // as primary: why it is read-only, and the remedy (3.6, 12.11)
-	Differs     []string      `json:"differs,omitempty"`    // versions that differ from those that wrote the data (5.4.e)
-	Lacks       bool          `json:"lacks,omitempty"`      // one of them is a missing library that clients call (5.4.f)
-	Barred      bool          `json:"barred,omitempty"`     // a setting or a missing slot blocks replication from it (12.2.d); see Problems
-	NoLogin     string        `json:"no_login,omitempty"`   // why its pg_hba.conf rejects every client
-	Texts       IndexCheck    `json:"texts,omitempty"`      // whether its collations match its indexes (5.4.g)
-	NotCopied   []string      `json:"not_copied,omitempty"` // as primary: what is not replicated, such as an extension's indexes
-	Checks      bool          `json:"checks,omitempty"`     // as primary: standbys can check their indexes (5.4.g)
-	Advice      []string      `json:"advice,omitempty"`     // as primary: recommended and running maintenance
-	Weak        int           `json:"weak,omitempty"`       // as primary: roles, databases and functions that lower synchronous_commit (3.7.b)
-	Copying     bool          `json:"copying,omitempty"`    // it is being cloned, or has not streamed since
-	Kept        []RetainedWAL `json:"kept,omitempty"`       // WAL retained for disconnected members
-	Slots       []string      `json:"slots,omitempty"`      // as primary: the logical slots that are to survive a failover (12.7)
-	Ending      []string      `json:"ending,omitempty"`     // as primary: the logical slots that will not
-	Unready     []string      `json:"unready,omitempty"`    // as standby: the primary's Slots that would not survive if this node won (12.9)
-	Synced      []string      `json:"synced,omitzero"`      // as standby: the primary's Slots that would survive; nil: not reported
-	Altered     []string      `json:"altered,omitzero"`     // ALTER SYSTEM settings, as name=checksum of the value; nil: unknown
-	Archive     *Archive      `json:"archive,omitempty"`    // the backups; nil: this node makes none
-	Archived    *Archived     `json:"archived,omitempty"`   // the archive of the user's archive_command; nil: this node has none
+	Ballast     uint64        `json:"ballast,omitempty"`     // the size of the file that reserves space for a promotion
+	Room        DiskPressure  `json:"room,omitempty"`        // disk pressure (12.11)
+	DiskLeft    string        `json:"disk_left,omitempty"`   // free space, human-readable; set only if it is low
+	Refuses     string        `json:"refuses,omitempty"`     // as primary: why it is read-only, and the remedy (3.6, 12.11)
+	Differs     []string      `json:"differs,omitempty"`     // versions that differ from those that wrote the data (5.4.e)
+	Lacks       bool          `json:"lacks,omitempty"`       // one of them is a missing library that clients call (5.4.f)
+	Barred      bool          `json:"barred,omitempty"`      // a setting or a missing slot blocks replication from it (12.2.d); see Problems
+	NoLogin     string        `json:"no_login,omitempty"`    // why its pg_hba.conf rejects every client
+	Texts       IndexCheck    `json:"texts,omitempty"`       // whether its collations match its indexes (5.4.g)
+	NotCopied   []string      `json:"not_copied,omitempty"`  // as primary: what is not replicated, such as an extension's indexes
+	Checks      bool          `json:"checks,omitempty"`      // as primary: standbys can check their indexes (5.4.g)
+	Advice      []string      `json:"advice,omitempty"`      // as primary: recommended and running maintenance
+	Weak        int           `json:"weak,omitempty"`        // as primary: roles, databases and functions that lower synchronous_commit (3.7.b)
+	Copying     bool          `json:"copying,omitempty"`     // it is being cloned, or has not streamed since
+	Kept        []RetainedWAL `json:"kept,omitempty"`        // WAL retained for disconnected members
+	Slots       []string      `json:"slots,omitempty"`       // as primary: the logical slots that are to survive a failover (12.7)
+	Ending      []string      `json:"ending,omitempty"`      // as primary: the logical slots that will not
+	Unready     []string      `json:"unready,omitempty"`     // as standby: the primary's Slots that would not survive if this node won (12.9)
+	Synced      []string      `json:"synced,omitzero"`       // as standby: the primary's Slots that would survive; nil: not reported
+	Altered     []string      `json:"altered,omitzero"`      // ALTER SYSTEM settings, as name=checksum of the value; nil: unknown
+	Archive     *Archive      `json:"archive,omitempty"`     // the backups; nil: this node makes none
+	Archived    *Archived     `json:"archived,omitempty"`    // the archive of the user's archive_command; nil: this node has none
 
 	Disk DiskBudget `json:"disk,omitzero"` // its verdict on all its volumes (12.14)
 

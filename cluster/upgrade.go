@@ -18,6 +18,10 @@ import (
 // data has another system identifier, and its WAL continues no earlier epoch's: it begins a "root" epoch.
 //
 // The methods of State apply the result on every node. Those of Tally are the raft leader's steps toward it.
+//
+// State.WayBack describes what the keeper has. A position is the end of a node's WAL, and best the furthest that was
+// reported. The durability set is the primary with its synchronous standbys. PhaseAge is for how long the election has
+// been open.
 
 // Upgraded is a data directory created by pg_upgrade, or by a restore. It stays beside the old one until an epoch begins with it.
 type Upgraded struct {
@@ -99,6 +103,7 @@ func (s *State) electUpgraded(index uint64, at int64, c Elect) (string, error) {
 	}
 	u := c.Upgrade
 	alone := c.Forced && s.Level >= LevelUpgradeAlone
+	// The only data node upgrades a copy, and so keeps the old data itself.
 	ownKeeper := s.UpgradesCopy() && u.Keeper == c.Candidate
 	set := s.holdersOfUpgraded(c, best, alone)
 

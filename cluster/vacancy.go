@@ -7,6 +7,10 @@ import "slices"
 // A member normally leaves the durability set before its replacement joins, which takes a barrier that a standby
 // acknowledges. If none streams, only the replacement could. So the member leaves the cluster first, and its place in the
 // set stays vacant: it counts for coverage like a node that never reports (PROTOCOL 9.15).
+//
+// The durability set (State.D.Set) is the primary with its synchronous standbys, of which a commit needs K. A barrier
+// is a WAL record that must be acknowledged under the changed set. Coverage means that an election has heard so many of
+// the set that one of them has every acknowledged commit.
 
 // vacancies are the places in the durability set whose members have left the cluster.
 func (s *State) vacancies() []Incarnation {
@@ -46,6 +50,7 @@ func (v *LeaderView) memberToVacate() *Member {
 }
 
 func (v *LeaderView) vacate() LeaderOutcome {
+	// ShortFor is for how long commits have lacked synchronous standbys.
 	if v.ShortFor < ReplacedAfter {
 		return wait("a replaced member leaves once a standby streams")
 	}

@@ -87,6 +87,8 @@ func (v *View) quorumAdvice() advice {
 	default:
 		text += fmt.Sprintf("start %d of %s, or fix the network", missing, strings.Join(away, ", "))
 	}
+	// A recovery can also begin with the result of an unfinished upgrade, or with data that an upgrade or a restore has
+	// replaced.
 	hasData := v.HasData || v.Local.Holds == cluster.HoldsUpgraded || v.Local.Holds == cluster.HoldsSuperseded
 	if me := v.State.Member(v.Self); hasData && len(stale) == 0 && (me == nil || !me.Learner) { // a learner cannot continue alone
 		return endingIn(text+". The data of "+string(v.Name)+" is here. Check the status of the others: they may be serving. Are they permanently lost? "+cluster.BackupsFirst+". Otherwise", "pgquorum recover")

@@ -73,6 +73,7 @@ func (v *View) Sync(inc cluster.Incarnation) bool {
 // Lag is how far the WAL on a node's disk is behind the primary's.
 func (v *View) Lag(inc cluster.Incarnation) (bytes uint64, known bool) {
 	p, _ := v.PrimaryStatus()
+	// Stale.Poll means that a node's query for its position has long had no result, so that its figures are old.
 	if p == nil || p.Stale.Poll || inc == v.Primary() {
 		return 0, false
 	}

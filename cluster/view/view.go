@@ -129,6 +129,7 @@ func (v *View) Reachable() []cluster.Incarnation {
 // Initializing reports whether the cluster is still being initialised or first cloned, and has never accepted clients.
 func (v *View) Initializing() bool {
 	s := v.State
+	// The founder creates the first data. NeedsCopy holds clients back until there is a synchronous standby.
 	return s != nil && v.Linked(s.Founder) && v.ServingPrimary() == 0 && (s.Phase == cluster.PhaseBlank || (s.Phase == cluster.PhasePromoted && s.NeedsCopy))
 }
 
