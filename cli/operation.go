@@ -44,6 +44,7 @@ func (c Call) runRequest(ctx context.Context, s command.Spec) int {
 		return c.printTransaction(limited, r, timeout)
 	case r.Op == cluster.OpUpgrade && !r.Undo && !r.Finish && !r.Cancel:
 		fmt.Fprintln(c.Stderr, "If an upgrade can begin, a dry run on a copy comes first. `pgquorum status` shows the progress.")
+	// --finish deletes the data that was kept to undo an upgrade or a restore.
 	case r.Finish && r.Op != cluster.OpRotateKeys && !r.MayLose:
 		fmt.Fprintln(c.Stderr, "If no standby has the new data yet, this waits for one. --may-lose-commits does not wait.")
 	}

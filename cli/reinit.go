@@ -82,6 +82,7 @@ func (w *cloneWait) observe(m status.Member, now time.Time) (text string, stream
 		w.begun, text = true, strings.TrimSuffix(text+": "+taskNote(m), ": ")
 	default:
 		w.begun, obstacle = w.begun || m.State != status.StateCatchingUp, m.Trouble
+		// Damage lists the node's corrupt pages.
 		if len(scrubOf(m).Damage) == 0 { // the remedy for damage is this very command
 			text = cmp.Or(m.Trouble, text)
 		}

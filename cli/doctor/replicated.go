@@ -23,11 +23,13 @@ func checkReplicatedSettings(d status.Doc, answers map[string]NodeFacts) status.
 		if user := answers[m.Name].Settings[userVariable]; user != "" && m.Role != status.RoleLearner {
 			users[m.Name] = map[string]string{userVariable: user}
 		}
+		// The configuration has numbered versions. Stale means that the node's own check of its files is out of date.
 		if m.Config == nil || m.Config.Stale || m.Config.Version < d.Config.Version {
 			missing = append(missing, m.Name)
 			continue
 		}
 		current, pending = append(current, m.Name), append(pending, m.Config.PendingRestart...)
+		// Refused is the last edit on that node that was undone.
 		if m.Config.Refused != "" {
 			notes = append(notes, "An edit on "+m.Name+" was taken back: see pgquorum status")
 		}
