@@ -35,6 +35,8 @@ func (p *parser) validateArgs(args []string) {
 		p.problems = append(p.problems, p.cfg.missingFiles(p.readFile)...)
 	}
 	for _, o := range options {
+		// An option is refused if it overrides a setting that the cluster must control. Form is the option as it was
+		// written.
 		if why, fix := o.Refused(); why != "" {
 			p.problems = append(p.problems, Problem{Variable: "argument " + o.Form, Rule: why, Fix: fix})
 		}

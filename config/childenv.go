@@ -31,6 +31,7 @@ func (c Config) InitEnv(environ []string, home string) []string {
 	})
 	// Only what the user has set is passed on, so that the base image applies its own defaults.
 	for _, name := range slices.Sorted(maps.Keys(values)) {
+		// resolved has the variables that were given in a file.
 		if values[name] != "" && (c.resolved[name] || Lookup(environ, name) != "") {
 			out = append(out, name+"="+values[name])
 		}
@@ -40,6 +41,7 @@ func (c Config) InitEnv(environ []string, home string) []string {
 
 // ResolveFileVariables replaces the base image's _FILE variables by what is in the files, as its entrypoint does.
 func ResolveFileVariables(environ []string, readFile func(string) ([]byte, error)) ([]string, error) {
+	// With single, values are taken byte for byte, without the cleaning of quotes and white space.
 	p := &parser{readFile: readFile, values: map[string]string{}, single: true}
 	p.cfg.resolved = map[string]bool{}
 	for _, v := range variables() {

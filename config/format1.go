@@ -35,6 +35,7 @@ func ParseFormat1(environ, args []string, hostname string, readFile func(string)
 	p.problems = slices.DeleteFunc(p.problems, func(q Problem) bool {
 		// The texts of secretWeakness and requireStrong begin with "is too ".
 		weak := (q.Variable == secretVar || q.Variable == secretAlsoVar) && strings.HasPrefix(q.Rule, "is too ")
+		// verbatim has a value before it was cleaned of quotes and white space, which is how that release read it.
 		if weak = weak && utf8.RuneCountInString(p.verbatim[q.Variable]) >= minSecretFormat1; weak {
 			p.warn("%s %s (docs/guides/security.md#rotate-secrets says how to change it)", q.Variable, q.Rule)
 		}

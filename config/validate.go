@@ -67,6 +67,7 @@ func (p *parser) validate() {
 	if p.cfg.Role != RoleData && p.cfg.Adopt {
 		p.fail("PGQUORUM_ADOPT", "remove it here, and give the data to a node without PGQUORUM_ROLE", "is set, but a cluster cannot be bootstrapped from the data of a %s", p.cfg.Role)
 	}
+	// resolved has the variables that were given as NAME_FILE.
 	if !p.cfg.Witness() && p.cfg.Postgres.Password.Empty() && p.cfg.Postgres.HostAuthMethod != "trust" && !p.cfg.resolved["POSTGRES_PASSWORD"] {
 		p.warn("POSTGRES_PASSWORD is not set: without it this node can join a cluster, but not create the database")
 	}
