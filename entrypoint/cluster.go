@@ -142,6 +142,7 @@ func (m *member) run(ctx context.Context, signals <-chan os.Signal) int {
 	stop := make(chan struct{}, 8)
 	reload := make(chan struct{}, 1)
 	go clusterSignals(ctx, signals, stop, reload, m.in.stderr)
+	// departure is the record of a `pgquorum leave` that was found on the volume at the start.
 	for left := m.departure != nil; ; {
 		if left {
 			if stopped, err := (departing{m}).complete(ctx, stop); err != nil {
@@ -168,6 +169,7 @@ func (m *member) runNode(ctx context.Context, stop, reload <-chan struct{}) (cod
 	opt.Postgres.Tune = tunedSettings(m.cfg, m.log)
 	opt.Postgres.StandbyFeedback = m.cfg.StandbyFeedback && m.cfg.Follow.Empty()
 	opt.Stop, opt.Reload = stop, reload
+	// lastEnd is the end of a cluster that this volume has left, which the node tells to members that have missed it.
 	opt.LastEnd, opt.Left = m.lastEnd, func() { left = true }
 	code = node.Run(ctx, opt)
 	return code, left
@@ -209,6 +211,7 @@ func (m *member) options() node.Options {
 			ReplUser: cfg.ReplicationUser, ReplTLS: cfg.ReplicationTLS, ReplFrom: cfg.HBAReplication, ReservedPorts: reservedPorts(cfg),
 			Superuser: cfg.Postgres.User, Entrypoint: cfg.Entrypoint, KeepOld: cfg.RejoinKeep, Lost: m.ephemeralReason,
 		},
+		// Old is data that was found on the volume, and Reread reads the settings again, for secrets that have changed.
 		Config: cfg, Formed: formed, RestoresOnce: m.restoresOnce, Old: m.old, Reread: m.reread,
 		Registered: m.id.markRegistered, KernelBoot: m.id.kernelBootID, PID1: children.Scope().Own,
 		Children: children, Log: m.log, LogQueue: m.logQueue,

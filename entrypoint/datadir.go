@@ -42,6 +42,7 @@ func (m *member) locateDataDir(ctx context.Context) error {
 	}
 	l := volume.FindLayout(asked, facts)
 	m.dataDir, m.stateDir = l.DataDir, l.StateDir
+	// A departure is the record of `pgquorum leave`. While it holds the volume, this container is no member.
 	if err := (departing{m}).load(); err != nil || (departing{m}).holdsVolume() {
 		return err
 	}
@@ -97,6 +98,7 @@ func (m *member) checkLayout(ctx context.Context, asked volume.Request, facts vo
 
 // planAdoption decides what to do with data that another image left on the volume.
 func (m *member) planAdoption(asked volume.Request, facts volume.Facts, l volume.Layout) {
+	// A volume with a raft log is a member's already. l.Old are the databases found outside its data directory.
 	member := exists(m.statePath("raft"))
 	if member && (len(l.Old) == 0 || exists(m.statePath("plan.json"))) { // an interrupted clone or rewind resumes
 		return
@@ -121,6 +123,7 @@ func (m *member) planAdoption(asked volume.Request, facts volume.Facts, l volume
 		m.old.Sound = func() error { return l.CheckAdoptable(asked, d.Path) }
 		m.old.Move = func() error { return volume.Adopt(asked, l, d.Path) }
 	}
+	// The origin is the directory in which the single server had the data.
 	m.planOrigin(asked.ReplacedDir(facts))
 }
 

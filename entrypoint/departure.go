@@ -30,6 +30,7 @@ type departing struct{ *member }
 
 // load reads the volume's departure.
 func (m departing) load() (err error) {
+	// lastEnd is the decision that has ended the volume's last cluster. It is kept for members that have missed it.
 	if m.departure, err = departure.Load(m.stateDir); err == nil {
 		m.lastEnd, err = departure.LastEnd(m.stateDir)
 	}
@@ -84,6 +85,7 @@ func (m departing) complete(ctx context.Context, stop <-chan struct{}) (stopped 
 		// An exit would only have a restart policy start it again. The spare nodes keep their links open, for a last primary
 		// that was killed before it heard of the end.
 		m.lock.Close()
+		// With Waits set, the node runs without Postgres, and shows that text in its status.
 		m.old = node.ExistingData{Waits: hasLeft, Left: true, Member: m.departure.Home != nil}
 		m.departure, m.cfg.BootstrapTimeout = nil, 0
 		return false, m.prepareInactive()

@@ -54,6 +54,8 @@ func hasFormat1Volume(cfg config.Config, env []string) (found bool) {
 
 // hasFormat1Peer asks the peers in a TLS handshake, with the member certificate that is derived from the secret.
 func hasFormat1Peer(ctx context.Context, cfg config.Config) bool {
+	// That release took a secret verbatim, with any quotes or carriage return, and later ones clean it, so both
+	// spellings are used. SecretAlso is a second secret that is accepted while the first is being changed.
 	key, err := certs.StretchKey(cfg.Secret.Reveal(), cfg.Verbatim.Secret.Reveal())
 	var others []certs.Key
 	if err == nil && !cfg.SecretAlso.Empty() {

@@ -56,6 +56,7 @@ func gatewayCommand(ctx context.Context, in invocation) int {
 		return exitConfig
 	}
 	if cfg.GatewaySockets != "" { // it is in a server's place
+		// A database that is still in that server's PGDATA is one that no node has taken over.
 		if err := origin.CheckLeftBehind(config.Lookup(in.env, "PGDATA")); err != nil {
 			fmt.Fprintf(in.stderr, "error: %v\n", err)
 			return exitConfig
@@ -147,6 +148,7 @@ func runGateway(ctx context.Context, cfg config.Config, reread secrets.Source, l
 	opt := gateway.Options{NodeEvents: make(chan struct{}, 1)}
 	nodes := sockets.Nodes{Dir: cfg.GatewaySockets}
 	var primaryTLS sockets.PrimaryTLS
+	// Without a certificate of its own, a gateway in a server's place does about TLS what the primary does.
 	followsTLS := cfg.GatewaySockets != "" && cfg.GatewayCertFile == ""
 	if followsTLS {
 		opt.PassesEncryption = primaryTLS.PassesThrough

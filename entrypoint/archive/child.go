@@ -71,6 +71,8 @@ func Serve(ctx context.Context, env []string, logger func(level, format string) 
 		Tell: func(s cluster.Archive) {
 			writeMu.Lock()
 			defer writeMu.Unlock()
+			// Doing names the work on a base backup, and AgeS is the archive's lag. Sent is the end of all archived
+			// WAL, and Until that of the complete segments.
 			// Sent equals Until while the archive ends with a complete segment, as it does while it catches up.
 			cpus.use(s.Doing != "" || (s.AgeS > 0 && s.Sent == s.Until))
 			if text, err := json.Marshal(s); err == nil {

@@ -29,6 +29,7 @@ func ClusterState(v *view.View, server basebackup.Server) backup.ClusterState {
 		s.Config = v.State.ConfigVersions
 	}
 	s.Follows = !s.Primary && v.Streaming(v.Self)
+	// Told is the primary's report on the backups: Sent is how far the WAL is archived, and AgeS the archive's lag.
 	if p, age := v.PrimaryStatus(); p != nil && p.Archive != nil {
 		s.Told = *p.Archive
 		if s.Told.Sent != 0 || s.Told.AgeS != 0 { // or it says nothing of the lag
@@ -84,6 +85,8 @@ func FinalClusterState(st *cluster.State, self cluster.Incarnation) backup.Clust
 // support.
 func setClaims(s *backup.ClusterState, st *cluster.State) {
 	s.Epoch, s.Folder, s.Claiming = st.Epoch().Epoch, st.ArchiveFolder, st.Level >= cluster.LevelClaims
+	// An older release reads an unfinished segment only as one padded object. WayBack is the data that is kept to undo
+	// an upgrade or a restore.
 	s.PaddedWAL, s.MayUndo = st.Level < cluster.LevelPieces, st.WayBack != nil
 	for _, c := range st.Claims {
 		s.Claims = append(s.Claims, c.Token)

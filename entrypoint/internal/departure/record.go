@@ -103,6 +103,7 @@ func LastEnd(stateDir string) (*cluster.Demotion, error) {
 	if r == nil && err == nil {
 		r, err = load(filepath.Join(stateDir, formerFile))
 	}
+	// MayLose marks such a node's record.
 	if r == nil || r.End.MayLose {
 		return nil, err
 	}

@@ -87,6 +87,7 @@ func (a *archive) refresh(ctx context.Context, fresh bool) error {
 	if err := a.mirror.Refresh(ctx); err != nil || (!fresh && time.Since(a.searched) < rareInterval) {
 		return err
 	}
+	// Another folder that was written side by side with this one is its successor only if it is ahead by the margin.
 	margin := rareInterval
 	if fresh {
 		margin = 0
@@ -115,6 +116,7 @@ func (a *archive) config(ctx context.Context, _ int, fresh bool) (sourceConfig, 
 	if c.Whole {
 		c.Values = v.Values
 	}
+	// A gap notes, if its condition holds, something of the source that this copy lacks.
 	c.gap(!c.Whole, "settings: the backups have no current configuration, so settings and rules may be older than the data. "+strings.Join(damaged, "; "))
 	c.gap(len(older) > 0, "store: it may be older than the data: "+strings.Join(older, "; "))
 	c.gap(true, "other: backups have neither the source's replication slots, nor the settings in its containers' arguments or mounted files")

@@ -66,6 +66,8 @@ func (f *Follower) Reinit(ctx context.Context, mayLose bool) error {
 	return f.command(ctx, func() error {
 		from, r := f.source, f.recorded()
 		answers := from.ask(ctx, true)
+		// A source may be backups in a bucket. line is the folder that is followed there, and successor the one in
+		// which they have gone on, as after a restore.
 		if old, isBucket := from.(*archive); isBucket && old.successor != "" {
 			if strings.HasPrefix(f.opt.Address, old.line+"@") {
 				return fmt.Errorf("PGQUORUM_FOLLOW names the folder %s, and the backups have gone on in %s: remove the name", old.line, old.successor)
@@ -82,6 +84,8 @@ func (f *Follower) Reinit(ctx context.Context, mayLose bool) error {
 		// one.
 		unique := from != f.source || a.System != r.System
 		if disk, err := f.opt.Postgres.Disk(ctx); err == nil && disk.Kind == pgctl.Present && !unique {
+			// own is where the copy's WAL ends. fit fails if the source has less WAL, or has abandoned too much of the
+			// copy's.
 			own := f.withAbandoned(ctx, f.walEnd(ctx, disk.Control), answers)
 			_, err = f.fit(own, a)
 			next.fork, unique = own.fork(a), err != nil

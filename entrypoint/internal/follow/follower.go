@@ -193,6 +193,7 @@ func (f *Follower) inspect(ctx context.Context) (pgctl.Disk, error) {
 		return pgctl.Disk{}, err
 	}
 	disk, err := f.opt.Postgres.Disk(ctx)
+	// Next is the system identifier of a clone that was begun. It replaces System once that data is in place.
 	if r := f.recorded(); err == nil && r.Next != 0 && r.Next == disk.Control.SystemID {
 		err = f.update(func(r *record) { r.System, r.Next = r.Next, 0 })
 	}
@@ -227,6 +228,7 @@ func (f *Follower) follow(ctx context.Context, s *cluster.FollowStatus, c wal.Co
 		return f.failure
 	}
 	if trouble != nil {
+		// The source's configuration is then read again at the next opportunity.
 		f.config.due = time.Time{} // a source that comes back may have been demoted
 	} else if f.takesConfig(a) {
 		f.config.refresh(ctx, f.source, f.chosen, false)
@@ -238,6 +240,7 @@ func (f *Follower) follow(ctx context.Context, s *cluster.FollowStatus, c wal.Co
 	if err := f.runPostgres(ctx, s, c); err != nil {
 		return errors.Join(trouble, err)
 	}
+	// Starved means that replay waits for more WAL.
 	if trouble == nil && before.Starved && a.End.Timeline != c.Timeline() { // replay may have passed the fork
 		_ = f.opt.Postgres.Checkpoint(ctx) // it updates the control file, or is tried again
 	}
@@ -284,6 +287,7 @@ func (f *Follower) checkCopy(ctx context.Context, s *cluster.FollowStatus) error
 	if !s.Reads() {
 		return nil
 	}
+	// Indexes that the source has built may be out of order under this image's collations.
 	if err := f.collation.admit(ctx, f.config.copy()); err != nil {
 		s.State = cluster.FollowStarting
 		return err
@@ -544,9 +548,11 @@ func (f *Follower) describe(ctx context.Context, s *cluster.FollowStatus, a answ
 		age = max(age, now.Sub(a.asOf))
 	}
 	s.LagKnown, s.LagBytes, s.LagMS = true, bytes, age.Milliseconds()
+	// oldest is the replication slot that holds back the most WAL on the source.
 	if from := given.oldest.From; from != 0 && from < a.End.LSN {
 		s.Retained = uint64(a.End.LSN - from)
 	}
+	// flows means that WAL arrives without Postgres' WAL receiver, as from a bucket.
 	if o.Receiver.State == "streaming" || given.flows {
 		s.State, f.streamed = cluster.FollowStreaming, now
 		err = f.opt.Postgres.ConfirmStreaming()
