@@ -47,11 +47,12 @@ type imported struct {
 // importer keeps this node's configuration files and its copy of the key-value store like the source's (PROTOCOL 23.8).
 type importer struct {
 	opt     Options
-	cluster *Config
-	due     time.Time
-	failure error // of the last refresh
+	cluster *Config   // gets the base, and writes the files
+	due     time.Time // of the next refresh
+	failure error     // of the last refresh
 }
 
+// copy is the local Postgres, as a copy of the source.
 func (im *importer) copy() pgctl.SourceCopy { return pgctl.SourceCopy{Postgres: im.opt.Postgres} }
 
 // load takes a missing or damaged file for that of a node that has imported nothing.
@@ -77,9 +78,11 @@ func writeIfChanged(path string, text []byte) error {
 	return durable.WriteFile(path, text)
 }
 
-// beforeClone stores the configuration for the clone's first start, by when the source may be gone.
+// beforeClone stores the configuration for the clone's first start, by when the source may be gone. Here and below, i
+// is the index of the source's server that is followed.
 func (im *importer) beforeClone(ctx context.Context, from source, i int) error {
 	im.due = time.Time{}
+	// A node that already manages its configuration files keeps them across the clone.
 	if _, err := os.Lstat(filepath.Join(im.opt.DataDir, datadir.ConfigRecordFile)); err == nil && im.load().Base != nil { // the files stay
 		return nil
 	}
@@ -103,6 +106,8 @@ func (im *importer) prepare(wasMember bool) (err error) {
 		if last.Base, err = im.copy().Values(); err != nil {
 			return err
 		}
+		// A demoted cluster has imported nothing yet. Its ALTER SYSTEM settings count as the source's last values, so
+		// that a reset at the source removes them here too.
 		if wasMember && last.Values == nil {
 			last.Values = handedOver(last.Base)
 		}
@@ -122,6 +127,7 @@ func (im *importer) afterClone() error {
 		return nil
 	}
 	hba := filepath.Join(im.opt.DataDir, string(cluster.FileHBA))
+	// closedRules admit only the Unix socket: any guess at the source's rules might be wider than those.
 	if _, err := os.Lstat(hba); errors.Is(err, fs.ErrNotExist) {
 		if err := durable.WriteFile(hba, []byte(closedRules)); err != nil {
 			return err
@@ -163,7 +169,7 @@ func (im *importer) apply(c sourceConfig) error {
 	if last.Base == nil {
 		return errors.New("this node has no copy yet")
 	}
-	c = c.keeping(last.Values)
+	c = c.keeping(last.Values) // a value that the source could not show this time is not removed
 	if changed := last.Values.EditsTo(c.Values); len(changed) > 0 {
 		last.Base = last.Base.With(c.edits(last.Values, last.Base))
 		im.opt.Log.Info("took over a change of the source's configuration", "of", changed.Names())

@@ -54,7 +54,7 @@ func (c *collationCheck) run(ctx context.Context, of pgctl.SourceCopy) error {
 	case err != nil && c.due.IsZero():
 		return fmt.Errorf("this node gets no readers until its collations are compared with the source's: %w", err)
 	case err != nil: // the last result stands
-	case len(found.Sorted) > 0:
+	case len(found.Sorted) > 0: // the collations whose versions differ
 		what, _, _ := strings.Cut(found.Sorted[0], "): ")
 		c.mismatch = errors.New("this node gets no readers, because its indexes may give wrong answers: " + what +
 			"). Use an image on the same release of the same system as the source, or run pgquorum reindex after the promotion")
@@ -68,12 +68,13 @@ func (c *collationCheck) run(ctx context.Context, of pgctl.SourceCopy) error {
 	return c.mismatch
 }
 
-// Preview lists what would differ from the source, or be lost, if the standby cluster were promoted.
+// Preview lists what would differ from the source, or be lost, if the standby cluster were promoted. offers are the
+// nodes' latest reports about themselves.
 func (f *Follower) Preview(ctx context.Context, offers []cluster.Offer) (string, error) {
 	if s, _ := f.Status(); s.Replayed == 0 {
 		return "", errors.New("this node has no running copy of the source yet: see pgquorum status")
 	}
-	release, err := f.takeTurn(ctx)
+	release, err := f.takeTurn(ctx) // only one goroutine uses the source at a time
 	if err != nil {
 		return "", err
 	}
@@ -86,7 +87,7 @@ func (f *Follower) Preview(ctx context.Context, offers []cluster.Offer) (string,
 	}
 	answers := f.source.ask(ctx, true)
 	i, err := choose(answers, f.recorded().System, f.chosen)
-	if err == nil && f.takesConfig(answers[i]) {
+	if err == nil && f.takesConfig(answers[i]) { // not from a site that has only an older copy of this one's
 		f.config.refresh(ctx, f.source, i, true)
 		err = f.config.failure
 	}

@@ -43,10 +43,12 @@ func (f *Follower) Promote(ctx context.Context, offers []cluster.Offer, mayLose 
 	case !f.Begun() || s.State == cluster.FollowCloning || s.State == cluster.FollowRewinding:
 		return "", errors.New("this node has no copy of the source yet: see pgquorum status")
 	}
+	// Every node must run, and the nodes must be able to form a cluster.
 	if err := checkPeers(offers); err != nil {
 		return "", err
 	}
 	from := f.source
+	// Only one goroutine may use f.source, which takeTurn ensures. Servers get separate connections instead.
 	if all, ok := from.(*servers); ok { // clients wait by now, so this must not queue behind a step that asks a dead server
 		from = newServers(f.opt, all.url)
 		defer from.close()
@@ -81,6 +83,8 @@ func (f *Follower) Promote(ctx context.Context, offers []cluster.Offer, mayLose 
 
 // checkSource gathers the facts for promotion.check. From a bucket it first downloads all remaining WAL.
 func (f *Follower) checkSource(ctx context.Context, from source, mayLose bool) (loss string, err error) {
+	// r is the node's durable record, and held the WAL that waits for a delay, or nil. Outrun is set if the source has
+	// gone on where this copy cannot follow.
 	r, held := f.recorded(), f.spool.Load()
 	p := promotion{source: from.ask(ctx, true), system: r.System, mayLose: mayLose, outrun: r.Outrun, demoted: r.Demoted != nil}
 	end := f.opt.Postgres.Position(ctx)
@@ -151,6 +155,7 @@ func (f *Follower) finishCopy(ctx context.Context) (end cluster.Position, err er
 	switch at := f.opt.Postgres.Position(ctx); {
 	case at.Known:
 		return at.Position, nil
+	// With Claim, the data has not become consistent since a clone or rewind, and counts as unusable.
 	case !at.Claim && disk.Control.MinRecoveryPoint != 0: // it may have commits that no other node has
 		return end, fmt.Errorf("read the end of this node's WAL: %s; to go on without it, give this node an empty volume", at.Why)
 	}

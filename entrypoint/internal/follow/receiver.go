@@ -21,10 +21,10 @@ import (
 
 // receiver streams from a server into the spool, in place of Postgres' WAL receiver.
 type receiver struct {
-	server   int
+	server   int              // its index among the source's servers
 	timeline cluster.Timeline // of that server
 	cancel   context.CancelFunc
-	streams  atomic.Bool
+	streams  atomic.Bool // the server has begun to send
 	done     chan struct{}
 	err      error // valid after done
 }
@@ -34,7 +34,7 @@ func startReceiver(from *servers, i int, into *spool) *receiver {
 	state, host := into.snapshot(), from.hosts[i].Host
 	r := &receiver{server: i, timeline: state.Timeline, cancel: cancel, done: make(chan struct{})}
 	w := &segmentWriter{spool: into, end: state.End}
-	w.timeline, _ = into.segmentLineage(state, state.End)
+	w.timeline, _ = into.segmentLineage(state, state.End) // the timeline in the name of that segment's file
 	go func() {
 		defer close(r.done)
 		start := cluster.Position{Timeline: w.timeline, LSN: state.End - state.End%into.size}
@@ -118,7 +118,7 @@ func (w *segmentWriter) Flush() (cluster.LSN, error) {
 	if err := w.sync(); err != nil {
 		return 0, err
 	}
-	return w.end, w.spool.advance(w.end)
+	return w.end, w.spool.advance(w.end) // records the position with its time of arrival
 }
 
 func (w *segmentWriter) close() (err error) {

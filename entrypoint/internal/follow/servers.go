@@ -49,7 +49,7 @@ type server struct {
 	silent  bool              // its last answer did not come in time
 
 	slotsDue time.Time     // when to list its slots again; in the future only if ours was in use
-	oldest   pgremote.Slot // of any node, because one that is down cannot report its own
+	oldest   pgremote.Slot // holds the most WAL there; of any node, since one that is down cannot report its own
 }
 
 func newServers(opt Options, u pgremote.URL) *servers {
@@ -156,6 +156,8 @@ func (s *servers) clone(ctx context.Context, i int, system cluster.SystemID, for
 	return err
 }
 
+// external describes server i for a clone or a rewind. fork is the LSN from which the old copy has WAL that the source
+// lacks, and whose commits may have been acknowledged.
 func (s *servers) external(i int, fork cluster.LSN) pgctl.Source {
 	h := s.hosts[i].Host
 	return pgctl.Source{
@@ -205,6 +207,7 @@ func (s *servers) supply(ctx context.Context, i int, _ cluster.LSN, into *spool)
 	if err := s.ensureSlot(ctx, h); err != nil {
 		return supply{}, fmt.Errorf("create a replication slot on %s: %w", h, err)
 	}
+	// The slots on the other standbys are dropped only when this server can be relied on to keep our WAL.
 	settled := !h.known.Standby || time.Now().Before(h.slotsDue) // a primary, or our slot is in use
 	for j := range s.hosts {
 		if other := &s.hosts[j]; other.known.Standby && other.session != nil && !other.cleared && j != i && settled {

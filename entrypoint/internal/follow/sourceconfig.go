@@ -25,7 +25,7 @@ import (
 type sourceConfig struct {
 	Values       cluster.ConfigValues `json:"values"`
 	Whole        bool                 `json:"whole,omitempty"`         // the source's files have no other settings
-	RulesOutside bool                 `json:"rules_outside,omitempty"` // see pgremote.Config
+	RulesOutside bool                 `json:"rules_outside,omitempty"` // a base backup lacks the pg_hba.conf in force
 	Gaps         []string             `json:"gaps,omitempty"`          // what does not follow, for operators
 
 	unseen func(cluster.ConfigKey) bool // whether a key that Values lacks may still be set; nil: any
@@ -67,7 +67,7 @@ func configOfServer(from pgremote.Config) sourceConfig {
 		case s.Source == "default", s.Source == "override", s.Source == "environment variable":
 		case s.Source != "configuration file" && s.Source != "command line": // such as a setting of our role
 			hidden = append(hidden, strings.ToLower(s.Name))
-		case !guc.IsReplicated(s.Name) || guc.BlocksReplication(s.Name, s.Value):
+		case !guc.IsReplicated(s.Name) || guc.BlocksReplication(s.Name, s.Value): // not a setting that the nodes may share
 		case ofMachine(s.Name):
 			left = append(left, s.Name)
 		default:
@@ -78,7 +78,7 @@ func configOfServer(from pgremote.Config) sourceConfig {
 		return !k.IsSetting() || from.Settings == nil || slices.Contains(hidden, k.Name())
 	}
 	for file, text := range from.Rules {
-		c.Values[file.Key("")] = hacleanup.Rules(text)
+		c.Values[file.Key("")] = hacleanup.Rules(text) // without what belongs to the source's HA manager
 	}
 	c.gap(from.Settings == nil, "settings: the source's cannot be read, so only its files from the time of the clone are here: "+grantAdvice)
 	c.gap(len(left) > 0, "settings: these belong to the source's machines, and do not follow: "+strings.Join(left, ", "))

@@ -45,7 +45,7 @@ func Serve(ctx context.Context, run func(context.Context, ChildConfig, map[gatew
 		}
 		ports[d] = drainingListener{ln, ctx}
 	}
-	var current atomic.Pointer[Identity]
+	var current atomic.Pointer[Identity] // the certificate for links to the nodes, derived from the latest keys
 	current.Store(o.identity())
 	o.Identity = current.Load
 	go func() {

@@ -35,14 +35,14 @@ var Args = []string{"gateway", "--of-this-node"}
 type ChildConfig struct {
 	Nodes                      []gateway.Node
 	Key                        []byte        // the gateway key, stretched
-	VerbatimKey                []byte        // see certs.Key
+	VerbatimKey                []byte        // from its spelling with quotes and white space; see certs.Key
 	OtherKeys                  []certs.Key   // during a rotation
-	TLSOnly, HBA               bool          // as in gateway.Options
-	Outcomes, DecodableMarkers bool          // likewise
-	Spares                     bool          // likewise
-	Wait, MaxLag               time.Duration // likewise
+	TLSOnly, HBA               bool          // reject clients without TLS; apply pg_hba.conf to their addresses
+	Outcomes, DecodableMarkers bool          // look up unanswered commits; even if logical decoding shows that
+	Spares                     bool          // log sessions in at likely successors of the primary in advance
+	Wait, MaxLag               time.Duration // how long a client waits for a server; the lag that readers accept
 	LogLevel, LogFormat        string
-	AddressFile                string // as in gateway.Options
+	AddressFile                string // keeps the nodes' addresses across restarts
 	Certificate                certfile.Pair
 
 	Identity func() *Identity `json:"-"` // Serve derives it from the latest keys

@@ -30,9 +30,9 @@ type Gauge struct {
 
 // Order is what to measure.
 type Order struct {
-	Dir     string // on the disk
-	Disk    bool   // with a trial
-	Links   []cluster.Incarnation
+	Dir     string                // on the disk
+	Disk    bool                  // with a trial
+	Links   []cluster.Incarnation // the peers whose network paths get a trial
 	TryLink func(context.Context, cluster.Incarnation) (cluster.LinkSample, error)
 }
 

@@ -59,6 +59,8 @@ func (h *Heartbeat) step(ctx context.Context) time.Duration {
 
 // vouches reports whether this node speaks for the cluster, and all is well.
 func vouches(v *view.View) bool {
+	// That is the raft leader. A standby cluster has no raft, so there it is the first node that streams or serves
+	// reads.
 	speaks := (v.Leader != 0 && v.Leader == v.Self) || v.StandbyLeader() == v.Name
 	return speaks && !slices.ContainsFunc(api.Status(v).Problems, cluster.Problem.Serious)
 }

@@ -16,7 +16,7 @@ import (
 // before it took over.
 
 // recordChanges queues a message for each new primary that has accepted clients. Failed attempts on the way to it are
-// part of the same event.
+// part of the same event. m is this node's present view of the cluster.
 func (l *ledger) recordChanges(m moment) {
 	epochs := m.State.Epochs
 	from := slices.IndexFunc(epochs, func(e cluster.EpochRecord) bool { return e.Epoch == l.Epoch })
@@ -32,6 +32,7 @@ func (l *ledger) recordChanges(m moment) {
 	}
 	for i := from + 1; i < len(epochs); i++ {
 		e := epochs[i]
+		// Served is when the epoch's primary first accepted clients. The last epoch may serve before that is recorded.
 		if e.Served == 0 && (i < len(epochs)-1 || m.ServingPrimary() == 0) {
 			continue
 		}
@@ -70,11 +71,11 @@ func change(m moment, old cluster.EpochRecord, attempts []cluster.EpochRecord) M
 		text += ", because " + why
 	}
 	text += "."
-	if e.Down > 0 && e.Served >= e.Down {
+	if e.Down > 0 && e.Served >= e.Down { // Down is when the previous primary was last heard
 		text += fmt.Sprintf(" Writes were interrupted for about %s.", (time.Duration(e.Served-e.Down) * time.Millisecond).Round(100*time.Millisecond))
 	}
 	switch {
-	case e.Cause == cluster.CauseRestore || e.Cause.Undoes():
+	case e.Cause == cluster.CauseRestore || e.Cause.Undoes(): // a restore, or the rollback of one or of an upgrade
 		text += " The data was replaced, as requested."
 	case slices.ContainsFunc(attempts, func(a cluster.EpochRecord) bool { return a.Lossy }):
 		text += " Acknowledged commits may be lost: see `pgquorum explain`."

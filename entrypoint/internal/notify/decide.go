@@ -64,9 +64,10 @@ type decision struct {
 	send    *Message
 }
 
-// decide takes the next view, and the ledger as this node's replica has it.
+// decide takes the next view, and the ledger as this node's replica has it. A moment is such a view, with the time of
+// day.
 func (d *decider) decide(m moment, stored store.Entry) decision {
-	if m.Now == 0 || m.Removed != "" {
+	if m.Now == 0 || m.Removed != "" { // the agent has not answered, or this node is no member any more
 		return decision{}
 	}
 	step := min(max(m.Now-d.last, 0), maxStep)
@@ -78,12 +79,14 @@ func (d *decider) decide(m moment, stored store.Entry) decision {
 	if m.keepsLedger() {
 		out = d.inCluster(m, stored, step)
 	}
+	// Where there is no ledger, as in a standby cluster, each node reports its own problems, from memory.Own.
 	own, expired := d.alone(m, step)
 	out.send, out.expired = cmp.Or(own, out.send), expired
 	return out
 }
 
-// keepsLedger reports whether the cluster has begun to serve.
+// keepsLedger reports whether the cluster has begun to serve. One that began empty (NeedsCopy) admits clients only once
+// it has a synchronous standby.
 func (m moment) keepsLedger() bool {
 	return m.State != nil && m.State.Phase != cluster.PhaseBlank && (!m.State.NeedsCopy || m.ServingPrimary() != 0)
 }
@@ -110,7 +113,7 @@ func (d *decider) inCluster(m moment, stored store.Entry, step time.Duration) de
 			l.record(m, c, d.clocks[c.key()], fmt.Sprint(stored.Version))
 		}
 	}
-	if speaks || d.memory.Alarm != nil {
+	if speaks || d.memory.Alarm != nil { // Alarm is a message raised without a majority, which handOver has added
 		out.dropped = l.trim(m.time)
 	}
 	if after := l.encode(); after != before {

@@ -84,7 +84,7 @@ func (m moment) otherProblems() (problems cluster.Problems, unknown []string) {
 // yet. Each node then reports its own problems, and the standby leader also the absent nodes. It reports their end even
 // if the cluster has formed meanwhile.
 func (d *decider) alone(m moment, step time.Duration) (send *Message, dropped []Message) {
-	l := &d.memory.Own
+	l := &d.memory.Own // a ledger of this node's own, on its volume
 	if l.Open == nil {
 		l.Open = map[Event][]string{}
 	}

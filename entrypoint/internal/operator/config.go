@@ -72,6 +72,7 @@ func (s *Service) reloadAll(ctx context.Context, v *view.View) cluster.Response 
 
 func (s *Service) reload(ctx context.Context, _ cluster.Request) cluster.Response {
 	defer s.node.ConfigChanged()
+	// Refused is the last edit of this node's files that was taken back. Only a change of it concerns this reload.
 	name, before := string(s.opt.Name), s.configStatus(ctx).Refused
 	if err := s.opt.Config.ReloadConfig(ctx); err != nil {
 		return refusal(fmt.Errorf("%s: %w", name, err))
@@ -102,6 +103,7 @@ func (s *Service) configure(ctx context.Context, r cluster.Request) cluster.Resp
 	return refusal(fmt.Errorf("%s changes the whole cluster; for one standby, use ALTER SYSTEM or edit its files", r.Op))
 }
 
+// addRule adds a line to pg_hba.conf, and names the rules that a gateway does not apply to its clients' addresses.
 func (s *Service) addRule(ctx context.Context, r cluster.Request) cluster.Response {
 	res := s.configure(ctx, r)
 	if res.OK {
@@ -190,7 +192,8 @@ func (s *Service) changeConfig(ctx context.Context, op cluster.Op, r cluster.Con
 	}
 }
 
-// settledConfig returns the state once it has the edits that were made on this node, such as an ALTER SYSTEM just before.
+// settledConfig returns the state once it has the edits that were made on this node, such as an ALTER SYSTEM just
+// before. SyncConfig returns a proposal as long as such an edit is not replicated.
 func (s *Service) settledConfig(ctx context.Context) (state *cluster.State, err error) {
 	if !waitFor(ctx, peerWait, func() bool {
 		_, proposal := s.opt.Config.SyncConfig(ctx)
@@ -226,6 +229,7 @@ func (s *Service) awaitConfig(ctx context.Context) (v *view.View) {
 		v = s.node.View()
 		return proposal == nil && v.State != nil && !slices.ContainsFunc(v.State.Members, func(m cluster.Member) bool {
 			seen, _ := v.StatusOf(m.Inc)
+			// Unsent means that the node has an edit of its own that is not replicated yet.
 			return seen != nil && seen.Role != cluster.RoleDown && (seen.Config == nil || seen.Config.Unsent || seen.Config.Version < v.State.Config().Version)
 		})
 	})

@@ -68,7 +68,7 @@ func (s leaver) leave(ctx context.Context, r cluster.Request) cluster.Response {
 	if s.following() {
 		return refusal(errors.New("this is a standby cluster: run pgquorum promote first"))
 	}
-	if s.opt.Departure.Withdraw() {
+	if s.opt.Departure.Withdraw() { // the single server's data has not moved yet, so nothing has to go back
 		return cluster.OutcomeDone.Response("no cluster has begun")
 	}
 	serves := func() bool { return s.node.Running() && s.node.View().ServingPrimary() != 0 }
@@ -87,7 +87,7 @@ func (s leaver) leave(ctx context.Context, r cluster.Request) cluster.Response {
 		}
 		return cluster.OutcomeDone.Response(final)
 	}
-	if err := s.prepareAll(ctx, s.node.View(), 0); err != nil {
+	if err := s.prepareAll(ctx, s.node.View(), 0); err != nil { // step 1: without an epoch it only asks
 		return refusal(err)
 	}
 	v, err := s.takeOver(ctx, r)
@@ -136,7 +136,7 @@ func (s leaver) takeOver(ctx context.Context, r cluster.Request) (v *view.View, 
 	}
 	switchover := cluster.Request{Op: cluster.OpSwitchover, Target: s.opt.Name, MayLoseSlots: r.MayLoseSlots}
 	for began := time.Now(); !serves(); {
-		a, err := s.pending.roundTrip(ctx, switchover, s.node.Submit)
+		a, err := s.pending.roundTrip(ctx, switchover, s.node.Submit) // submits it to this node's agent, and waits
 		switch {
 		case err != nil:
 			return nil, err

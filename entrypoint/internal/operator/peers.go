@@ -57,7 +57,7 @@ func (s *Service) route(ctx context.Context, r cluster.Request) cluster.Response
 	switch {
 	case v.State == nil:
 		return refusal(ErrNotFormed)
-	case v.State.Level < cluster.LevelConfig:
+	case v.State.Level < cluster.LevelConfig: // the level is the version of the rules that all members know
 		return refusal(errors.New("some nodes run an older version, which does not support this command: update them first"))
 	case r.Op == cluster.OpReload && r.Target == "":
 		return s.reloadAll(ctx, v)
@@ -66,7 +66,7 @@ func (s *Service) route(ctx context.Context, r cluster.Request) cluster.Response
 			return refusal(err)
 		}
 		return s.executeOn(ctx, r.Target, r)
-	case s.following():
+	case s.following(): // a standby cluster has no primary, so one of its nodes makes all changes
 		return s.routeAmendment(ctx, v, r)
 	case v.ServingPrimary() != 0:
 		return s.executeOn(ctx, v.State.NameOf(v.Primary()), r)
@@ -115,7 +115,8 @@ func askPeer[T any](ctx context.Context, s *Service, name cluster.NodeName, r cl
 	return answer, err
 }
 
-// AnswersPeer reports whether a peer's request is for AnswerPeer, and not for the agent.
+// AnswersPeer reports whether a peer's request is for AnswerPeer, and not for the agent, the state machine that decides
+// who may write.
 func AnswersPeer(op cluster.Op) bool {
 	return handlers()[op] != nil || isProcessOp(op) || slices.Contains([]cluster.Op{cluster.OpFacts, cluster.OpRequestResult, cluster.OpNodeConfig, opClient, opPrewarm}, op)
 }

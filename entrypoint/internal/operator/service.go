@@ -56,7 +56,7 @@ type Options struct {
 	Name    cluster.NodeName
 	Witness bool
 	DataDir string
-	BootID  uint64
+	BootID  uint64 // identifies this start of the node
 	Node    Node
 	Config  Config
 	Process Process
@@ -70,7 +70,7 @@ type Options struct {
 type Service struct {
 	opt     Options
 	node    Node
-	pending *pendingRequests
+	pending *pendingRequests // those that wait for an answer of the agent or of a peer
 }
 
 // New returns a service.
@@ -115,6 +115,7 @@ func (s *Service) Execute(ctx context.Context, r cluster.Request) (cluster.Respo
 
 func (s *Service) execute(ctx context.Context, r cluster.Request) (cluster.Response, error) {
 	switch {
+	// FollowWitnesses is set on the witness of a standby cluster, which has no part until the promotion.
 	case s.opt.Witness && (r.Op == cluster.OpPromote || (!s.node.Running() && s.node.View().FollowWitnesses != nil)):
 		return refusal(errOnWitness), nil
 	case r.Op == cluster.OpPromote:
@@ -159,8 +160,8 @@ func checkSchedule(r cluster.Request, now time.Time) error {
 	return nil
 }
 
-// withSeed adds the new seed to a request for a key rotation: the agent has no randomness. A client cannot
-// choose it.
+// withSeed adds the next seed, from which the cluster derives its passwords and certificates, to a request for a key
+// rotation: the agent has no randomness. A client cannot choose it.
 func withSeed(r cluster.Request) cluster.Request {
 	r.Seed = ""
 	if r.Op == cluster.OpRotateKeys && !r.Finish {

@@ -59,7 +59,8 @@ func isMajority(all []view.Follower, holds func(view.Follower) bool) bool {
 	return 2*len(slices.DeleteFunc(slices.Clone(all), holds)) < len(all)
 }
 
-// routeAmendment lets one node make all changes, once it can have heard of the earlier ones (PROTOCOL 23.10).
+// routeAmendment lets one node make all changes, once it can have heard of the earlier ones (PROTOCOL 23.10). That is
+// the StandbyLeader: the first node that streams from the source, or else the first that serves reads.
 func (s *Service) routeAmendment(ctx context.Context, v *view.View, r cluster.Request) cluster.Response {
 	if !isMajority(v.Followers, func(f view.Follower) bool { return f.State != cluster.FollowUnreachable }) {
 		return refusal(errors.New("no majority of the data nodes is reachable"))
@@ -70,9 +71,9 @@ func (s *Service) routeAmendment(ctx context.Context, v *view.View, r cluster.Re
 	return s.executeOn(ctx, cmp.Or(v.StandbyLeader(), s.opt.Name), r)
 }
 
-// amend is proposeConfig for a standby cluster.
+// amend commits a change of the configuration in a standby cluster, as proposeConfig does through raft.
 func (s *Service) amend(ctx context.Context, config *follow.Config, c cluster.ChangeConfig, op cluster.Op, r cluster.ConfigRequest) (*cluster.ConfigVersion, error) {
-	stored, err := config.Amend(c, op, r)
+	stored, err := config.Amend(c, op, r) // stored tells whether a node's amendments include this one
 	if stored == nil {
 		return nil, err
 	}
@@ -121,6 +122,7 @@ func (s *Service) restartFollower(ctx context.Context, _ cluster.Request) cluste
 	if !waitFor(ctx, requestWait, func() bool { now, _ := f.Status(); return now.Reads() }) {
 		return cluster.OutcomeUnknown.Response(name + " serves no reads yet: see pgquorum status")
 	}
+	// A node holds a setting back if Postgres would not start with it.
 	if now := s.configStatus(ctx); len(now.Held) > len(before.Held) {
 		return cluster.OutcomeFailed.Response(fmt.Sprintf("%s has started without %s: %s", name, strings.Join(now.Held, ", "), now.HeldWhy))
 	}

@@ -34,7 +34,7 @@ const (
 	urgentFactor  = 8 // of the rate, while a repair waits
 	idleInterval  = 10 * time.Second
 	signInterval  = 10 * time.Minute // between a scrub for a sign and the next: clients can forge signs
-	quietFailures = 2                // a fence kills the child
+	quietFailures = 2                // errors that are not reported: stopping Postgres for an election kills the child
 )
 
 // Options configure a Scrubber.
@@ -49,7 +49,8 @@ type Options struct {
 	Log               *slog.Logger
 }
 
-// Scrubber scrubs one node. Only Run blocks.
+// Scrubber scrubs one node. Only Run blocks. The embedded record is what outlasts a restart: Pass, the position of the
+// scrub or nil, and Suspects, Damage and the times.
 type Scrubber struct {
 	opt  Options
 	read func(context.Context, leg, func(report) error) error
@@ -69,18 +70,20 @@ type Scrubber struct {
 	count       progress.Count
 	note        string
 	headersOnly bool // the data has no checksums
-	unlogged    bool // see agent.ScrubSeen
+	unlogged    bool // the data has unlogged relations; only known while it is damaged
 	errors      int  // consecutive ones
 	failure     string
-	saved       []byte
-	told        *agent.ScrubSeen
+	saved       []byte           // the record as last written
+	told        *agent.ScrubSeen // the last report to the agent
 }
 
 // input is what others have last said.
 type input struct {
+	// In an order, Run says that the data may be read. Pass rises to ask for a scrub from the start, and Copy when a
+	// clone has replaced the data. Repair says that this clone was a repair, and Urgent that one waits.
 	order    agent.ScrubOrder
 	inquiry  cluster.PageInquiry
-	failures *uint64
+	failures *uint64 // Postgres' count of checksum failures; nil: not known yet
 }
 
 // New returns a scrubber that waits for an order.

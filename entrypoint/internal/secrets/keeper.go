@@ -26,11 +26,13 @@ import (
 // Each change publishes another immutable Set, so a TLS handshake never waits for the slow derivation (stretching) of a
 // key.
 
-// Set is the secrets in force at one time. It is immutable.
+// Set is the secrets in force at one time. It is immutable. Besides Current, a Ring has up to three kinds of accepted
+// keys: former ones, which some holder may still use; next, which `pgquorum accept-secret` has announced because
+// restarted containers will come back with it; and also, which PGQUORUM_SECRET_ALSO configures.
 type Set struct {
 	Config            *config.Config
-	Members, Gateways Ring
-	Member, Gateway   *certs.Identity // nil: there is no such key
+	Members, Gateways Ring            // the keys of PGQUORUM_SECRET, and those of PGQUORUM_GATEWAY_KEY
+	Member, Gateway   *certs.Identity // this process' certificate from each ring; nil: there is no such key
 	GatewayKeys       string          // Gateways.Fingerprints
 
 	Replaced chan struct{} // closed when there is a newer Set
@@ -51,10 +53,10 @@ func (s *Set) ring(variable string) *Ring {
 // Keeper holds the secrets of a process. It is safe for concurrent use.
 type Keeper struct {
 	name   cluster.NodeName
-	source Source
+	source Source // reads the files of the _FILE variables, and parses the configuration again
 	log    *slog.Logger
 
-	changing sync.Mutex
+	changing sync.Mutex // serializes the changes; readers take no lock
 	current  atomic.Pointer[Set]
 }
 
@@ -68,7 +70,8 @@ func New(name cluster.NodeName, cfg config.Config, source Source, log *slog.Logg
 // Current never waits.
 func (k *Keeper) Current() *Set { return k.current.Load() }
 
-// Reload reads the files again, and names the variables that have changed. After an error none has.
+// Reload reads the files again, and names the variables that have changed. After an error none has. notes are advice
+// for the operator, such as that a replaced file is out of reach.
 func (k *Keeper) Reload() (changed, notes []string, err error) {
 	if k.source == nil {
 		return nil, nil, nil
@@ -93,7 +96,8 @@ func (k *Keeper) Reload() (changed, notes []string, err error) {
 	return changed, notes, nil
 }
 
-// differences refuses to turn a feature on or off: an empty file is more likely the result of a failed command.
+// differences names the secrets that have changed. It refuses to turn a feature on or off: an empty file is more likely
+// the result of a failed command. Only PGQUORUM_SECRET_ALSO may come and go, since it merely adds a key.
 func differences(old, cfg *config.Config) (changed []string, err error) {
 	was, now := reloadable(old), reloadable(cfg)
 	for _, name := range slices.Sorted(maps.Keys(now)) {
@@ -109,13 +113,15 @@ func differences(old, cfg *config.Config) (changed []string, err error) {
 
 // adopt puts a configuration into force. It derives only the keys that have changed.
 func (k *Keeper) adopt(cfg *config.Config) (err error) {
+	// A secret has two spellings: clean, without quotes and white space, and verbatim, as version 0.1.0 reads it. The
+	// key has both, so that links with that version work. verbatim is empty if they are equal.
 	stretch := func(clean, verbatim config.Secret) certs.Key {
 		key, failed := certs.StretchKey(clean.Reveal(), verbatim.Reveal())
 		err = errors.Join(err, failed)
 		return key
 	}
 	s := *k.Current()
-	if cfg.Secret != s.Config.Secret {
+	if cfg.Secret != s.Config.Secret { // rotated keeps the replaced key as a former one
 		s.Members = s.Members.rotated(stretch(cfg.Secret, cfg.Verbatim.Secret))
 	}
 	if cfg.SecretAlso.Empty() {
@@ -148,8 +154,8 @@ func (k *Keeper) publish(s Set) (err error) {
 	return err
 }
 
-// Retire stops accepting the former values of a variable if all holders have the current one. It returns what is left to do
-// in a rotation, or "".
+// Retire stops accepting the former values of a variable if all holders have the current one. It returns what is left
+// to do in a rotation, or "". h has the fingerprint of each holder's current key.
 func (k *Keeper) Retire(variable string, h Holders) (unfinished string) {
 	k.changing.Lock()
 	defer k.changing.Unlock()
@@ -165,7 +171,7 @@ func (k *Keeper) Retire(variable string, h Holders) (unfinished string) {
 		}
 		k.log.Info("the old secret is no longer accepted", "name", variable)
 	}
-	if len(r.next) > 0 {
+	if len(r.next) > 0 { // an announced key that has not become the current one
 		return fmt.Sprintf("a second %s is accepted until the container is recreated", variable)
 	}
 	return ""
@@ -187,7 +193,7 @@ func (k *Keeper) Rerun(ctx context.Context, of func(*config.Config) config.Secre
 			}
 		}()
 		err := run(valid, value)
-		ended := valid.Err() == nil
+		ended := valid.Err() == nil // run has returned by itself, and was not cancelled
 		cancel()
 		if ended {
 			return err

@@ -36,7 +36,7 @@ func (r Ring) Fingerprints() string {
 // rotated makes k the current key. If rotations pile up, as after a typo, the first and the last former key stay: peers
 // have one of these, and each key lengthens every handshake.
 func (r Ring) rotated(k certs.Key) Ring {
-	if r.Current.Clean != nil {
+	if r.Current.Clean != nil { // Clean has the bytes of a key, so there is none to keep at the start
 		r.former = without(slices.Concat(r.former[:min(1, len(r.former))], []certs.Key{r.Current}), k)
 	}
 	r.Current, r.next = k, without(r.next, k)

@@ -28,6 +28,7 @@ type announcement struct {
 }
 
 func sealer(secret certs.Key) (cipher.AEAD, error) {
+	// Clean is derived from the secret without quotes and white space.
 	key, err := hkdf.Key(sha256.New, secret.Clean, nil, "pgquorum/accept-secret", 32)
 	if err != nil {
 		return nil, err
@@ -66,9 +67,9 @@ func (k *Keeper) Accept(sealed string) (changed []string, err error) {
 		return nil, errors.New("it runs with another PGQUORUM_SECRET than the command has read: finish that rotation first")
 	}
 	r := s.ring(a.Variable)
-	if r.Current.Clean == nil {
+	if r.Current.Clean == nil { // this process has no such key
 		return nil, nil
 	}
-	*r = r.expecting(a.Key)
+	*r = r.expecting(a.Key) // accepted besides the current key, in place of an earlier announcement
 	return []string{a.Variable}, k.publish(s)
 }

@@ -34,7 +34,8 @@ import (
 //
 // While there is no primary, clients wait.
 
-// Clients takes the clients in a gateway's container to the primary, which sees them as its own local ones.
+// Clients takes the clients in a gateway's container to the primary, which sees them as its own local ones. Nodes has
+// the mounted directories, and tells which node is the primary. isMounted means that a node is on this machine.
 type Clients struct {
 	Nodes
 	SocketDir string // where they look for a server
@@ -209,7 +210,7 @@ func (c Clients) connect(ctx context.Context, client net.Conn, dial func(cluster
 			return
 		}
 		why = fmt.Errorf("the gateway cannot reach the primary %s: %w", node, err)
-		if isLasting(err) {
+		if isLasting(err) { // waiting would not cure it
 			break
 		}
 	}

@@ -64,7 +64,7 @@ func (r *Receiver) Serve(ctx context.Context, client *tls.Conn) {
 		return
 	}
 	allowSlowReader(client.NetConn())
-	ctx, cancel := whileLinked(ctx, isLinked)
+	ctx, cancel := whileLinked(ctx, isLinked) // the session ends if the two nodes lose their link for long
 	defer cancel()
 	r.serve(ctx, client, request)
 }
@@ -102,6 +102,8 @@ func (r *Receiver) serve(ctx context.Context, client net.Conn, request relayRequ
 		answerRelay(client, errors.New("it does not serve at the moment: see pgquorum status"))
 		return
 	}
+	// The gateway sets Loopback for a client from localhost, and OwnUser for one on the socket that is root or its own
+	// user.
 	isOtherUser := !request.Loopback.IsValid() && !request.OwnUser
 	if isOtherUser {
 		answerRelay(client, nil)
@@ -123,7 +125,7 @@ func (r *Receiver) dialPostgres(ctx context.Context, request relayRequest) (net.
 	case !request.Loopback.IsValid():
 		return dialUnix(ctx, socket)
 	case !slices.Contains(loopbacks, request.Loopback):
-		return nil, lastingError{fmt.Errorf("%s is no loopback address", request.Loopback)}
+		return nil, lastingError{fmt.Errorf("%s is no loopback address", request.Loopback)} // not retried
 	}
 	return dialLoopback(ctx, request.Loopback, port)
 }

@@ -122,7 +122,8 @@ func (p *PrimaryTLS) refresh(ctx context.Context, nodes Nodes, use func(*tls.Cer
 		return
 	}
 	asked := primary
-	if !nodes.isMounted(primary) { // the nodes of one project have the same files and settings
+	// The primary is on another machine, but the nodes of one project have the same files and settings.
+	if !nodes.isMounted(primary) { // so ask one here
 		asked = cmp.Or(nodes.choose(ctx), primary)
 	}
 	next, cert, err := askServerTLS(ctx, nodes, asked)

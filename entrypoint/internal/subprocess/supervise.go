@@ -76,7 +76,7 @@ func Spec(args, env []string, theirs *os.File, more ...*os.File) (proc.Spec, err
 	return proc.Spec{
 		Path: path, Name: "pgquorum", Args: args, Env: append([]string{"GOMAXPROCS=1", "GOMEMLIMIT=off"}, env...),
 		Stdout: os.Stdout, Stderr: os.Stderr, ToLog: true, ExtraFiles: append([]*os.File{theirs}, more...), Setsid: true,
-		Aside: true, // no fence waits for it
+		Aside: true, // not among the processes whose end is awaited when Postgres is killed
 	}, err
 }
 

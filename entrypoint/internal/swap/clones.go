@@ -13,11 +13,13 @@ import (
 // outlivesDown reports whether the user's data survives `docker compose down -v`.
 func (t Target) outlivesDown() bool {
 	source := t.server.data.Source
+	// It does in a host directory, and in a volume that Compose does not delete.
 	return !slices.Contains(t.project.Volumes, source) || slices.Contains(t.project.LastingVolumes, source)
 }
 
-// ClonePrefix returns the Options.Clones for nodes that have no data yet. The newest commits may be on those nodes alone,
-// so whatever spares the original must spare them.
+// ClonePrefix returns the Options.Clones for the nodes that clone the user's data: with a node's name appended, it is
+// that node's host directory, and "" gives it a volume. The newest commits may be on those nodes alone, so whatever
+// spares the original must spare them.
 func (t Target) ClonePrefix() string {
 	if !t.outlivesDown() {
 		return ""

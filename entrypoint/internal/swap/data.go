@@ -38,7 +38,9 @@ func (s server) guessDataDir() string {
 	return legacyDataDir
 }
 
-// locateData finds the data directory and its mount.
+// locateData finds the data directory and its mount. swapped means that an earlier init has put the cluster in the
+// server's place. It sets assumed if PGDATA is only guessed from the image, and oldLayout if an image of 18 or later
+// has its data mounted as for 17.
 func (s *server) locateData(swapped bool) error {
 	s.dataDir = s.Environment()["PGDATA"]
 	if s.dataDir.Value == "" {
@@ -54,7 +56,7 @@ func (s *server) locateData(swapped bool) error {
 	if dir == origin.VersionedDirs && s.image.major != 0 {
 		dir = origin.DefaultFor(s.image.major)
 	}
-	err := known("PGDATA", dir)
+	err := known("PGDATA", dir) // fails if it depends on a variable that init cannot see
 	for _, m := range s.Mounts {
 		err = cmp.Or(err, known("the target of a mount", m.Target))
 	}
@@ -62,6 +64,7 @@ func (s *server) locateData(swapped bool) error {
 		return err
 	}
 	s.data = s.mountOf(dir)
+	// Before version 18, the image declares a volume at legacyDataDir, which covers a mount further up.
 	hiddenByImage := s.image.major < versionedLayout && config.Inside(dir, legacyDataDir) && !config.Inside(s.data.Path(), legacyDataDir)
 	if s.data.Source == "" || hiddenByImage {
 		return s.errNoMount(dir, swapped)
@@ -75,6 +78,7 @@ func (s *server) locateData(swapped bool) error {
 // adoptFrom returns the first node's PGQUORUM_ADOPT_FROM. Where the data is in the official image's directory, the value
 // holds for every version of it, so that a changed tag needs no new override.
 func (s server) adoptFrom() string {
+	// repository is set for a known image, and dataDir only if that differs from the official one.
 	hasOfficialLayout := s.image.repository != "" && s.image.dataDir == ""
 	inLegacyDir := s.assumed == legacyDataDir || s.oldLayout
 	if s.dataDir.Value == origin.VersionedDirs || (hasOfficialLayout && inLegacyDir) {

@@ -12,7 +12,8 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/composefile"
 )
 
-// IsListed reports whether COMPOSE_FILE has to name the override. Compose fails if such a file is missing.
+// IsListed reports whether COMPOSE_FILE has to name the override. Compose fails if such a file is missing. It need not
+// if Compose finds the user's files by their default names (discovered), and loads the override with them.
 func (t Target) IsListed() bool { return !t.files.discovered || !t.loaded }
 
 // composeFileValue is the COMPOSE_FILE with which Compose would load the override.
@@ -30,7 +31,7 @@ func (t Target) loadingNote() lines {
 }
 
 func (v override) leaveCommand() string {
-	if v.spreads() {
+	if v.spreads() { // the nodes are on several machines, and a script deploys them
 		return v.deployCommand() + " leave"
 	}
 	remove := "rm "
@@ -48,9 +49,9 @@ func (v override) explain() string {
 		l.addf("%s\n", optionsNote)
 	}
 	l = append(l, v.loadingNote()...)
-	if v.RestoreOrder != "" {
+	if v.RestoreOrder != "" { // `init --restore` has ordered a restore, which is still pending
 		l.addf("%s", v.restoreExplanation())
-	} else if v.Swapped {
+	} else if v.Swapped { // an earlier init has written the override
 		l.addf("The next command restarts the containers that have changed. The nodes are %s.", strings.Join(v.names, ", "))
 	} else {
 		l.addf("The next command stops the server, and starts your image with pgquorum in it. Then:")
@@ -77,7 +78,7 @@ func (v override) explain() string {
 }
 
 func (v override) cloneDestination() string {
-	if v.Clones == "" {
+	if v.Clones == "" { // they get volumes, and no host directories
 		return ""
 	}
 	var dirs []string
@@ -93,14 +94,14 @@ func (v override) notes() (l lines) {
 	if !v.Swapped {
 		l.addf("If the server may need more than 10 seconds to stop, add --timeout 600.")
 	}
-	if v.builds() {
+	if v.builds() { // the program is built into an image, and not mounted
 		l.addf("%s", v.buildNote())
 	}
 	if v.volumesAtRisk() {
 		l.addf("WARNING: docker compose down -v spares \"%s\", but deletes the volumes of %s, which may have the newest commits.\n"+
 			"To have those in host directories too, go back to a single server, and run init again.", s.data.Source, strings.Join(v.names[1:], ", "))
 	}
-	if s.oldLayout {
+	if s.oldLayout { // an image of 18 or later, with the data mounted as for 17
 		l.addf("A single server of this image would not find the data. Before you go back to one, add PGDATA=%s\nto the environment of %s, and repeat init.", legacyDataDir, s.Name)
 	}
 	if s.Build != nil && v.builds() {
@@ -110,7 +111,7 @@ func (v override) notes() (l lines) {
 		}
 		l.addf("The nodes use your image as it was last built. To build it: docker compose%s build %s", flags, v.Service)
 	}
-	if s.image.repository == "" && len(s.Command) == 0 {
+	if s.image.repository == "" && len(s.Command) == 0 { // not a known image
 		l.addf("Nodes skip an image's own ENTRYPOINT and CMD. If the server had other options, %s leaves the data alone, and says what to add.", v.names[0])
 	}
 	if v.needsWayOut() {

@@ -62,6 +62,7 @@ func (f fileSet) firstOf(names []string) []string {
 	return nil
 }
 
+// includedPrefix begins the name of an override that Compose does not find by itself.
 const includedPrefix = "compose.pgquorum-"
 
 // users returns the files that come before any of init's. Later ones may adjust the nodes.
@@ -114,7 +115,7 @@ func (f fileSet) writtenFor(name string) (service string, edited bool) {
 	return "", false
 }
 
-// emptied is the text of an included override after the departure.
+// emptied replaces the text of an override after `pgquorum leave`, if COMPOSE_FILE names it and so it has to exist.
 const emptied = "services: {}"
 
 // EmptyOverride changes nothing. It lets COMPOSE_FILE name a file that the deploy script has yet to write.

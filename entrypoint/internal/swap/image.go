@@ -131,7 +131,7 @@ func (s server) dockerfile() string {
 		`RUN case "$(PATH="$PATH:/usr/lib/postgresql/$PG_MAJOR/bin" postgres -V)" in ` + strings.Join(majors, "|") + `) ;; \`,
 		`      *) echo "pgquorum needs an image with ` + pgmajors.Supported() + `"; exit 1 ;; esac \`,
 	}
-	if s.assumed != "" {
+	if s.assumed != "" { // init has guessed the image's PGDATA, as this shell pattern
 		lines = append(lines, ` && case "${PGDATA%/}" in `+s.assumed+`) ;; \`,
 			`      *) echo "add PGDATA=$PGDATA to the environment of `+s.Name+`, and run pgquorum init again"; exit 1 ;; esac \`)
 	}

@@ -31,7 +31,7 @@ func (s spread) manifest() (string, error) {
 	if s.publishesPage() {
 		l.addf("page-port %d", s.PagePort)
 	}
-	if s.needsWayOut() {
+	if s.needsWayOut() { // the nodes need an extra network to reach the other machines
 		l.addf("network %s", s.wayOut())
 	}
 	l = slices.Concat(l, s.composeFacts(), s.imageFacts(), files, s.dataFacts())
@@ -69,10 +69,10 @@ func (s spread) composeFacts() (l lines) {
 	if !s.project.Starts(s.server.Service) {
 		l = append(l, "option --profile", "option "+s.server.Profiles[0])
 	}
-	if !s.loaded {
+	if !s.loaded { // Compose does not find the override by itself
 		l.addf("compose-file %s", s.composeFileValue())
 	}
-	if s.IsListed() {
+	if s.IsListed() { // COMPOSE_FILE names the override, so it has to go on existing
 		return append(l, "after-leave empty")
 	}
 	return append(l, "after-leave remove")

@@ -52,7 +52,8 @@ func (v override) networkNames() []string {
 	return slices.Sorted(maps.Keys(v.network.Networks))
 }
 
-// needsWayOut reports whether the nodes need another network to reach their bucket, or the other machines.
+// needsWayOut reports whether the nodes need another network to reach their bucket, or the other machines. A project
+// spreads if it has one node on each of several machines.
 func (v override) needsWayOut() bool {
 	if v.spreads() {
 		return v.spreadsByIPv6() || !v.routed()
@@ -99,6 +100,7 @@ func (v override) gatewayNetworks() (l lines) {
 	return l
 }
 
+// routed reports whether one of the service's networks leads to the outside.
 func (v override) routed() bool {
 	return slices.ContainsFunc(v.networkNames(), func(name string) bool { return !v.project.Networks[name].Internal })
 }

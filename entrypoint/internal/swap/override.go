@@ -20,13 +20,16 @@ import (
 const nodeSockets = "/run/pgquorum-nodes"
 
 // override writes the override file. It uses no anchors, because Compose ignores !reset behind one in some versions.
+// The file turns the user's Postgres service (v.server) into the gateway, and adds nodes that extend it. A project
+// spreads if it has one node on each of several machines. It builds if the program goes into an image, and is not
+// mounted.
 type override struct {
 	Target
 	Options
 	names      []string                  // of the nodes' services; the first has the user's volume
 	addresses  []map[string][]netip.Addr // of each node, by network
 	tag        string                    // of a built image
-	programSum string
+	programSum string                    // the program's checksum, in the name of its mounted file
 }
 
 // lines is a YAML block.
@@ -79,6 +82,7 @@ func (v override) text() string {
 	}
 	out.nest("secrets:", secrets)
 	if v.needsWayOut() {
+		// An extra network, by which the nodes reach their bucket or the other machines.
 		out.nest("networks:", lines{quote(v.wayOut()) + ": " + v.wayOutOptions()})
 	}
 	if v.spreads() {
@@ -98,7 +102,7 @@ func socketVolume(node string) string        { return node + "-sockets" }
 
 func (v override) volumes() []string {
 	names := []string{v.gatewayVolume()}
-	if v.Clones == "" {
+	if v.Clones == "" { // the other nodes have volumes, and no host directories
 		names = append(names, v.names[1:]...)
 	}
 	for _, node := range v.names {
@@ -230,7 +234,7 @@ func (v override) node(i int) lines {
 	l = slices.Concat(l, v.nodeProgram(i), v.common(environment, mounts))
 	l.addf("secrets: [%s, %s]", quote(v.secret(SecretFile)), quote(v.secret(GatewayKeyFile)))
 	l.nest("networks: !override", v.networks(i))
-	if v.borrowsNetwork() {
+	if v.borrowsNetwork() { // the service shares another container's network stack, which only the gateway keeps
 		l.addf("network_mode: !reset null")
 	}
 	if slices.ContainsFunc(v.server.Tmpfs, isSocketTmpfs) {

@@ -32,7 +32,8 @@ const (
 // BackupMount is where containers have a backup directory of the host. Many users have their dumps at /backup.
 const BackupMount = "/pgquorum-backup"
 
-// Target is a service that can be swapped.
+// Target is a Postgres service of a Compose project that can be swapped: an override file puts a gateway in its place,
+// and adds the nodes of a cluster.
 type Target struct {
 	Service  string
 	Dir      string // for all files but the override
@@ -171,7 +172,7 @@ func (t Target) Plan(o Options, program string) (Plan, error) {
 	dockerfile := t.server.dockerfile()
 	v := override{Target: t, Options: o, names: t.nodes(o.Nodes), tag: checksum(o.ID, t.server.Image.Value, dockerfile, program), programSum: checksum(program)}
 	if v.spreads() {
-		v.names = []string{v.nodeService()}
+		v.names = []string{v.nodeService()} // on several machines, each has one node, under the same service name
 	}
 	if err := v.checkNames(); err != nil {
 		return Plan{}, err
@@ -184,7 +185,7 @@ func (t Target) Plan(o Options, program string) (Plan, error) {
 		Override: signed(t.Service, t.withOptions(v.text())), ProgramFile: v.programFile(), NodeDirs: v.projectDirs(),
 		Settings: "# The names by which clients may verify the server's certificate.\nPGQUORUM_CERT_NAMES=" + strings.Join(hostNames(t.server.Service), ",") + "\n",
 	}
-	if v.builds() {
+	if v.builds() { // the program goes into an image, and is not mounted
 		plan.Dockerfile = signed(t.Service, dockerfile)
 	}
 	if v.spreads() {

@@ -13,7 +13,8 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/composefile"
 )
 
-// RestoreDir is in a Target's Dir. It holds the order to restore, which the nodes delete once they have carried it out.
+// RestoreDir is in a Target's Dir. It holds the order to restore, a file with the recovery target, which the nodes
+// delete once they have carried it out.
 const RestoreDir = "restore"
 
 // restoreMount is where the nodes have RestoreDir.

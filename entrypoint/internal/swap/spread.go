@@ -153,7 +153,9 @@ func (s spread) nodeOn(m Machine) lines {
 		environment.addf("PGQUORUM_ROLE: witness")
 	} else {
 		environment.addf(`PGQUORUM_ADVERTISE_PORT: "%d"`, s.postgresPort())
-		environment = append(environment, s.adoption()...) // on an empty volume, it leaves the guard
+		// Each data node takes over the data on its machine's volume. If there is none, it leaves a guard: files that
+		// keep a single server from creating an empty database there.
+		environment = append(environment, s.adoption()...) // PGQUORUM_ADOPT_FROM
 		ports = append(ports, publish(m.Address, s.postgresPort(), s.port))
 	}
 	if s.dataMachines() == 2 && s.settings[degradeVariable] == "" { // otherwise no commit would survive the loss of either
@@ -209,7 +211,7 @@ func (s spread) describe(m Machine, isFirst bool) string {
 	switch {
 	case m.Witness:
 		return "is a witness, which votes and stores no data"
-	case s.Spread:
+	case s.Spread: // an earlier init has already spread it over machines
 		return "has a copy of the data"
 	case isFirst:
 		return fmt.Sprintf(`serves the data in "%s", where it stays. Its clients lose their connections once`, s.server.data.Source)
