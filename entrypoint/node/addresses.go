@@ -68,6 +68,7 @@ func (k *links) expectedNames(s *cluster.State) (names []cluster.NodeName) {
 		names = append(names, m.Name)
 	}
 	for _, added := range s.Names {
+		// Names are those of `pgquorum member add` and `remove`. Out marks a removed one.
 		if _, hints := k.otherAddresses(added.Name); !added.Out && len(hints) > 0 {
 			names = append(names, added.Name)
 		}

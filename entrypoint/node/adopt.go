@@ -94,7 +94,8 @@ type collationCheck struct {
 }
 
 // joinBlocker returns why a node with existing data does not join the cluster it found, or "". Joining is permanent, so
-// the data must be in the data directory and must not have another system identifier than the cluster.
+// the data must be in the data directory and must not have another system identifier than the cluster. f is the outcome
+// of the exchange of offers, and has no State if the cluster exists already.
 func (n *node) joinBlocker(f *form.Formation, own cluster.Offer) string {
 	const found = "join a cluster: there is one already, and PGQUORUM_ADOPT applies only at bootstrap: "
 	switch o := n.opt.Old; {
@@ -108,7 +109,8 @@ func (n *node) joinBlocker(f *form.Formation, own cluster.Offer) string {
 }
 
 // adopt moves existing data to the data directory once the cluster is certain to begin with it. Until then its old
-// container may start on it again, so data that is already in place is checked once more.
+// container may start on it again, so data that is already in place is checked once more. forms is false if the node
+// does not begin a cluster from scratch.
 func (n *node) adopt(ctx context.Context, forms bool) (stopped bool) {
 	move := n.opt.Old.Move
 	if n.opt.Old.Adopt == n.opt.Postgres.DataDir {

@@ -36,17 +36,18 @@ func (a apiNode) View() *view.View {
 func (a apiNode) observe() *view.View {
 	n := a.n
 	v := &view.View{Name: n.opt.Agent.Name, Self: n.opt.Agent.Self, Version: n.opt.Agent.Program.Version, Now: Now()}
+	// The node is in no cluster, and f says what it waits for. Aside means that an operator has to decide.
 	if f := n.forming.Load(); f != nil {
 		v.Forming, v.Aside = f.why, f.inactive
-		if n.opt.Old.Left {
+		if n.opt.Old.Left { // `pgquorum leave` has ended its cluster
 			v.Forming, v.Aside = n.opt.Old.Waits, true
 		}
-		if f.witnessed != nil {
+		if f.witnessed != nil { // it is the witness of a standby cluster, and has these reports of its nodes
 			listFollowers(v, f.witnessed)
 		}
 	}
 	l := n.links.loop()
-	if s := n.standby.Load(); s != nil {
+	if s := n.standby.Load(); s != nil { // a data node of a standby cluster, which follows another site
 		s.describe(v)
 		v.Gateways = n.gateways.Gateways()
 		v.MissedRules = gatewayClients(a).missedRules(v.Gateways)
@@ -57,7 +58,7 @@ func (a apiNode) observe() *view.View {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	if err := l.Query(ctx, func(m *agent.Machine) { v = m.View() }); err != nil {
-		v.Now = 0
+		v.Now = 0 // marks a view for which the agent has not answered
 		return v
 	}
 	hellos, at := map[cluster.Incarnation]transport.Hello{}, map[cluster.Incarnation]string{}

@@ -44,6 +44,7 @@ func (n *node) reportBackupSettings(ctx context.Context) {
 		n.log.Warn("configuration", "reason", "PGQUORUM_BACKUP was set on this node and is missing now: set it again, or set it to off")
 	}
 	dir, isDirectory := strings.CutPrefix(n.opt.Config.Backup, "file://")
+	// The agent shows these in the status. Restore is a standing PGQUORUM_RESTORE, and not a one-time order.
 	settings := agent.BackupSettings{Lost: lost, Restore: n.opt.Config.Restore != "" && !n.opt.RestoresOnce, OnDisk: isDirectory && mounts.OnDisk(dir)}
 	n.loop.Post(settings)
 	n.watchRestoreOrder(ctx, settings)
@@ -59,6 +60,7 @@ func (n *node) archiveLastWAL(ctx context.Context) {
 // backupSupervisor configures the supervisor of this node's backup process.
 func (s *localServer) backupSupervisor() *archive.Supervisor {
 	image, _ := s.pg.Majors()
+	// The key-value store lives in raft's log, so it reaches the backups through a file.
 	store := &storeCopy{store: &s.n.fsm.Store, file: filepath.Join(s.n.opt.Postgres.RunDir, "store.json"), log: s.n.log}
 	options := s.n.opt.Postgres
 	if options.OSUser == "" { // the single-user server of a restore test needs a name
@@ -69,19 +71,19 @@ func (s *localServer) backupSupervisor() *archive.Supervisor {
 		StoreFile: store.file, Changed: s.n.backupAdvanced,
 		Look: func() backup.ClusterState {
 			state := archive.ClusterState(apiNode{s.n}.View(), s.pg.Local())
-			state.Judged = s.pages.Answer()
+			state.Judged = s.pages.Answer() // the scrubber's answer to the last Inquiry
 			if state.Primary {
 				state.StoreCopy = store.refresh(time.Now(), storeCopyInterval)
 			}
 			return state
 		},
-		Last: func() backup.ClusterState {
+		Last: func() backup.ClusterState { // for the last WAL, when Postgres has stopped
 			state := archive.FinalClusterState(s.n.fsm.State(), s.n.opt.Agent.Self)
 			state.StoreCopy = store.refresh(time.Now(), 0)
 			return state
 		},
 		Tell: func(a cluster.Archive) {
-			if a.Inquiry != nil {
+			if a.Inquiry != nil { // a base backup has found invalid pages: the scrubber judges whether they are damaged
 				s.pages.Inquire(*a.Inquiry)
 			}
 			s.n.loop.Post(agent.ArchiveSeen{Archive: a})

@@ -40,7 +40,8 @@ const (
 )
 
 // bootstrap returns when this node has raft state: at once after a restart, otherwise when every listed peer has made
-// its offer or an existing cluster has answered. stopped reports a stop request before that.
+// its offer or an existing cluster has answered. stopped reports a stop request before that. n.entry.begin fails if
+// `pgquorum leave` has come first, after which the node must enter no cluster.
 func (n *node) bootstrap(ctx context.Context) (stopped bool, err error) {
 	if raft.Exists(n.raftDir()) {
 		return false, nil
@@ -52,6 +53,7 @@ func (n *node) bootstrap(ctx context.Context) (stopped bool, err error) {
 		return n.applyGenesis(ctx, g)
 	}
 	if n.follower != nil {
+		// A node of a standby cluster stays here until the promotion, or until it finds a cluster that exists already.
 		found, stopped, err := n.followSource(ctx)
 		if stopped || err != nil {
 			return stopped, err
@@ -93,11 +95,11 @@ func (n *node) exchangeOffers(ctx context.Context, offer cluster.Offer) (stopped
 	again := time.NewTicker(adoptionRetryInterval)
 	defer again.Stop()
 	var logged waitLog
-	witnessed := false // a standby cluster, which may last for any time
+	witnessed := false // this is the witness of a standby cluster, which may last for any time
 	for {
 		r, why := f.Result(), f.WaitReason(n.missingOffers())
 		if r != nil {
-			why = n.joinBlocker(r, offer)
+			why = n.joinBlocker(r, offer) // data on this volume may keep it from joining
 		}
 		if r != nil && why == "" {
 			if n.entry.begin() {
@@ -198,7 +200,7 @@ func (n *node) createRaftState(g genesisFile) error {
 	w := raft.WALOptions{Dir: n.raftDir(), ID: uint64(n.opt.Agent.Self), Logger: n.log}
 	n.clusterID.Store(&g.ClusterID)
 	n.forming.Store(nil)
-	if len(g.State) == 0 || n.opt.Agent.Learner {
+	if len(g.State) == 0 || n.opt.Agent.Learner { // a learner never votes, so it always joins
 		n.log.Info("joining a cluster", "cluster", g.ClusterID)
 		return raft.CreateEmpty(w)
 	}
@@ -225,7 +227,7 @@ func (n *node) makeOffer(ctx context.Context) (cluster.Offer, error) {
 	if n.follower != nil {
 		return n.promotedOffer(ctx, o)
 	}
-	o.Waits = n.adoptionBlocker(ctx)
+	o.Waits = n.adoptionBlocker(ctx) // Waits is why no cluster may form with this node yet
 	if o.Waits != "" {
 		return o, nil // peers do not count such an offer, so it need not be durable
 	}
@@ -236,7 +238,7 @@ func (n *node) makeOffer(ctx context.Context) (cluster.Offer, error) {
 		o.Waits = "its data directory " + n.opt.Postgres.DataDir + " cannot be used: " + d.Why
 		return o, nil
 	case pgctl.Empty, pgctl.Interrupted:
-		o.Waits = n.opt.Old.Missing
+		o.Waits = n.opt.Old.Missing // set if the volume has had a database, which an empty one must not replace
 		if o.Waits != "" {
 			return o, nil
 		}

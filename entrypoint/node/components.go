@@ -60,7 +60,7 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 	}
 	local := api.NewLocal(o)
 	list := []component{{"local api", func(ctx context.Context) error { return api.ServeLocal(ctx, sock, local, n.log) }}}
-	if n.relayed != nil {
+	if n.relayed != nil { // PGQUORUM_SHARE_SOCKETS: a gateway's container mounts this node's sockets
 		shared, err := sharedSockets(sockets.ShareTLS(local, n.clients.ServerTLS), n.server, n.relayed, n.log)
 		if err != nil {
 			return nil, err
@@ -99,7 +99,8 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 	return append(list, component{"secrets", infallible(nodeSecrets{n}.run)}), nil
 }
 
-// watchers returns the components that feed events to the agent's loop.
+// watchers returns the components that feed events to the loop of the agent, the state machine that decides what this
+// node does. n.pulse.After is a timer that fires with the node's shared tick, so that an idle node wakes less often.
 func (n *node) watchers() []component {
 	configTicks := n.ticker.subscribe()
 	list := []component{
@@ -110,13 +111,14 @@ func (n *node) watchers() []component {
 		{"store", infallible(n.kv.Run)},
 		{"configuration", infallible(func(ctx context.Context) { n.replicateConfig(ctx, configTicks) })},
 	}
+	// A restore, or the promotion of a standby cluster, leaves keys in a file for the key-value store.
 	if _, err := os.Stat(n.restoredStoreFile()); err == nil || n.opt.Config.Restore != "" || n.hasFollowed() {
 		list = append(list, component{"restored store", infallible(n.restoreStore)})
 	}
 	if n.opt.LogQueue != nil {
 		list = append(list, component{"log", infallible(logWatcher{n.opt.LogQueue.Dropped, n.pulse.After, n.loop.Post}.run)})
 	}
-	if n.follower != nil {
+	if n.follower != nil { // it was in a standby cluster, and may still have a slot on the server that it followed
 		list = append(list, component{"former source", infallible(n.follower.DropSlot)})
 	}
 	if s := n.server; s != nil {
@@ -127,8 +129,10 @@ func (n *node) watchers() []component {
 		list = append(list, component{"autovacuum counters", infallible(s.rebuildCounters)}, component{"scratch", infallible(n.sweepScratch)})
 		list = append(list, component{"file access", infallible(fileWatcher{s.files, n.pulse.After, n.loop.Post, &n.fresh.files}.run)})
 		list = append(list, component{"store for standby clusters", infallible(n.demotion.publishStore)})
+		// These two check that clients get through the gateways, and that the nodes' Postgres ports are open.
 		list = append(list, component{"entrance", infallible(entranceWatch{n}.run)}, component{"ports", infallible(portWatcher{n}.run)})
 		list = append(list, component{"scrub", infallible(func(ctx context.Context) { s.pages.Run(ctx) })})
+		// This notices checks that hang or keep failing, which the agent would take for no change.
 		list = append(list, component{"freshness", infallible(func(ctx context.Context) { n.fresh.watch(ctx, n.pulse.After, n.loop.Post) })})
 	}
 	return list

@@ -19,8 +19,8 @@ import (
 // two slow beats.
 const configInterval = 250 * time.Millisecond
 
-// passOnConfig gives Postgres the cluster's configuration. Entries before this boot's registration are replayed
-// history, which must not reach the files.
+// passOnConfig gives Postgres the cluster's configuration. At each start, or boot, a node registers itself in raft's
+// log. Entries before that are replayed history, which must not reach the files.
 func (n *node) passOnConfig(s *cluster.State) {
 	if n.persisted.registered && n.pg.SetClusterConfig(confsync.ClusterFor(s, n.opt.Agent.Self)) {
 		n.wakeConfig()
@@ -48,6 +48,8 @@ func (n *node) replicateConfig(ctx context.Context, ticks <-chan struct{}) {
 			}
 		case <-n.configChanged:
 		}
+		// Half a beat, the time between ticks, keeps a tick from just missing it. A node that runs late looks less
+		// often.
 		due = Now() + configInterval - agent.Beat/2 + n.currentDoubt()/4
 		s := n.fsm.State()
 		if s == nil {
@@ -57,11 +59,13 @@ func (n *node) replicateConfig(ctx context.Context, ticks <-chan struct{}) {
 			n.loop.Post(agent.WallClock{UnixMS: time.Now().UnixMilli()})
 		}
 		status, proposal := n.pg.SyncConfig(ctx)
+		// A proposal is an edit of this node's files. It must build on the current version, and all members must
+		// support it.
 		if s = n.fsm.State(); proposal != nil && proposal.From == s.Config().Version && s.Level >= cluster.LevelConfig {
 			n.shell.Propose(cluster.Command{ChangeConfig: proposal})
 		}
 		if status == nil || !status.Failing {
-			n.fresh.config.reset()
+			n.fresh.config.reset() // the check has worked, so it is not reported as stale
 		}
 		if status != last {
 			n.loop.Post(agent.ConfigSeen{Status: status})

@@ -21,7 +21,7 @@ import (
 // applyCredentials gives Postgres the credentials of a new state. It runs on raft's goroutine, so it leaves
 // all I/O to refreshKeys.
 func (n *node) applyCredentials(c fsm.Change) error {
-	if c.Old != nil && c.Old.KeyStep() == c.State.KeyStep() {
+	if c.Old != nil && c.Old.KeyStep() == c.State.KeyStep() { // a rotation has two steps, and none was taken
 		return nil
 	}
 	credentials, err := n.credentials(c.State)
@@ -60,7 +60,7 @@ func (n *node) credentials(s *cluster.State) (pgctl.Credentials, error) {
 
 // passwords derives the passwords of our roles in one generation.
 func (n *node) passwords(k cluster.KeySeed) (pgctl.Passwords, error) {
-	if p, migrated := n.format1Passwords(k); migrated {
+	if p, migrated := n.format1Passwords(k); migrated { // a cluster of the first release keeps its passwords
 		return p, nil
 	}
 	replication, err := certs.Password([]byte(k.Seed), "replication")
@@ -80,7 +80,7 @@ func (n *node) httpTLS() *tls.Config {
 	return &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		mu.Lock()
 		defer mu.Unlock()
-		st := n.keyState()
+		st := n.keyState() // raft's state, or a standby cluster's stand-in with only a seed
 		switch {
 		case st == nil || st.Seed == "":
 			return nil, errors.New("the cluster is not formed yet")

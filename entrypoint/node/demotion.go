@@ -71,7 +71,7 @@ func (d *demotion) prepare(ctx context.Context, r cluster.Request) error {
 		names = append(names, m.Name)
 	}
 	slices.Sort(names)
-	if !slices.Equal(names, o.Formed.Peers) {
+	if !slices.Equal(names, o.Formed.Peers) { // the nodes with which the next cluster would be formed
 		return fmt.Errorf("a standby cluster consists of the nodes in PGQUORUM_PEERS: make that list exactly %s", cluster.JoinNames(names, ", "))
 	}
 	if err := follow.CheckDemotion(ctx, o.Config.Follow.Reveal(), s, r.MayLose); err != nil || s.Primary() != o.Agent.Self {
@@ -94,13 +94,14 @@ func (d *demotion) record(end cluster.Demotion, store []byte) error {
 		return nil
 	}
 	d.left = end.Left
-	if d.left {
+	if d.left { // `pgquorum leave`, which has announced itself in leavingFile unless this node has missed that
 		err := leaving{d.n}.record(end, !exists(filepath.Join(d.n.files.dir, leavingFile)))
 		d.recorded = err == nil
 		return err
 	}
 	d.n.log.Info("demoting the cluster")
 	if data := d.n.opt.Postgres.DataDir; d.postgres != nil && exists(filepath.Join(data, "PG_VERSION")) {
+		// The other site reads the key-value store from a file in the data directory.
 		if err := follow.PublishStore(data, store); err != nil {
 			return err
 		}
@@ -161,7 +162,7 @@ func (d *demotion) load() error {
 	}
 	err := n.files.read(demotedFile, &d.last)
 	if errors.Is(err, os.ErrNotExist) {
-		d.last = n.opt.LastEnd
+		d.last = n.opt.LastEnd // set if `pgquorum leave` has ended the previous cluster
 		return nil
 	}
 	n.opt.Formed.Restore = "" // if it is left over on some nodes, their offers must still agree
@@ -191,7 +192,8 @@ func (d *demotion) leave(end cluster.Demotion) error {
 const changeoverWait = 30 * time.Second
 
 // peersRejoin reports whether the last primary has to put off its rewind. If all nodes rewound at once, the loss of the
-// other site would leave no copy (PROTOCOL 23.13).
+// other site would leave no copy (PROTOCOL 23.13). peers are the reports of the linked nodes, of which only those with
+// data have Follow.
 func peersRejoin(peers []cluster.Offer, absent int, waited time.Duration) bool {
 	hasData := func(o cluster.Offer) bool { return o.Follow != nil }
 	streams := func(o cluster.Offer) bool { return hasData(o) && o.Follow.State == cluster.FollowStreaming }

@@ -62,6 +62,7 @@ func (l leaving) home() (*origin.Origin, error) {
 }
 
 // Withdraw keeps a node that has not adopted its data yet from ever doing so. It reports whether that has succeeded.
+// Options.Old describes the data found on the volume, and AdoptFrom is set if the node replaces a single server.
 func (l leaving) Withdraw() bool {
 	o := &l.n.opt
 	hasOldData := o.Old.Adopt != "" || o.Old.Waits != ""
@@ -82,6 +83,7 @@ func (l leaving) Check(ctx context.Context) error {
 	if err := errors.Join(errDisk, errPlan, errHome); err != nil {
 		return err
 	}
+	// The plan records an unfinished rewind or clone.
 	if disk.Kind != pgctl.Present || plan.Garbage || plan.Step == datadir.StepSwap {
 		return errors.New("this node has no complete copy of the data: see pgquorum status")
 	}

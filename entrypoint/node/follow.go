@@ -45,7 +45,7 @@ type standbyCluster struct {
 func (s *standbyCluster) state() *cluster.State {
 	state := &cluster.State{Level: cluster.Level, ConfigVersions: s.config.Versions()}
 	for _, o := range s.offers {
-		if o.Level < cluster.LevelDemote { // it would answer no request
+		if o.Level < cluster.LevelDemote { // its program is too old, and would answer no request
 			state.Level, o.Level = 0, 0
 		}
 		state.Members = append(state.Members, cluster.Member{Inc: o.Inc, Name: o.Name, Witness: o.Follow == nil, Program: o.Program})
@@ -84,6 +84,8 @@ func (n *node) openFollower(p *pgctl.Postgres) (err error) {
 	cfg := &n.opt.Config
 	// An empty address means that the node follows nothing from now on. It may still have done so before.
 	address := cfg.Follow.Reveal()
+	// Two sources of the first data conflict only on a volume that has never been a member's. demotion.last is set if
+	// its last cluster has ended.
 	if address != "" && (cfg.Restore != "" || cfg.Adopt) && !raft.Exists(n.raftDir()) && n.demotion.last == nil {
 		if cfg.Adopt || exists(filepath.Join(n.opt.Postgres.StateDir, follow.RecordFile)) {
 			return errTwoOrigins
@@ -91,6 +93,8 @@ func (n *node) openFollower(p *pgctl.Postgres) (err error) {
 		n.log.Warn("PGQUORUM_FOLLOW is ignored, because PGQUORUM_RESTORE is set: this cluster will take writes")
 		address = ""
 	}
+	// Nor does a read replica follow, unless its cluster was demoted, or a node whose volume has a single server's data
+	// or awaits an operator's decision.
 	if (n.opt.Agent.Learner && n.demotion.last == nil) || n.opt.Old.Waits != "" || n.opt.Old.Adopt != "" {
 		address = ""
 	}
@@ -176,7 +180,7 @@ func (n *node) exchangeFollowers(ctx context.Context, f *form.Former, keys *clus
 		case <-tick.C:
 		case e := <-n.links.formationEvents:
 			if o := e.env.Offer; o != nil && o.Follow != nil {
-				n.follower.Config().Adopt(o.Follow.Amendments)
+				n.follower.Config().Adopt(o.Follow.Amendments) // the standby cluster's own changes
 			}
 			e.applyTo(f)
 		}

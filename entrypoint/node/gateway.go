@@ -70,7 +70,8 @@ func (k *links) gatewayNodes() []gateway.Node {
 	return append(gatewayproc.Nodes(all), reached...)
 }
 
-// volumes returns this node's incarnation and the removed ones, for gateways.
+// volumes returns this node's incarnation, the random ID of its volume, and the removed ones, so that gateways avoid a
+// replaced machine that is switched on again.
 func (k *links) volumes() (own cluster.Incarnation, removed []cluster.Incarnation) {
 	if s := k.n.fsm.State(); s != nil {
 		removed = s.Removed
@@ -81,6 +82,8 @@ func (k *links) volumes() (own cluster.Incarnation, removed []cluster.Incarnatio
 // service reports to gateways what this node currently offers clients.
 func (n *node) service(ctx context.Context) (s view.Service, err error) {
 	defer func() { s.GatewayKeys = n.secrets.Current().GatewayKeys }()
+	// A node of a standby cluster serves only reads. The first offer is its own report, and former is the cluster that
+	// was demoted, if any.
 	if standby := n.standby.Load(); standby != nil {
 		return view.Service{Cluster: standby.former(), Reads: standby.offers[0].Follow.Reads(), Port: n.opt.Agent.Port}, nil
 	}
@@ -120,7 +123,7 @@ func (n *node) gatewayCertificate(st *cluster.State, step uint64) (gateway.Login
 		return gateway.LoginInfo{}, err
 	}
 	oldest := st.CurrentSeed().Generation
-	if step == st.KeyStep()-1 {
+	if step == st.KeyStep()-1 { // Postgres is one step behind the cluster
 		oldest = cluster.KeyGenerationAt(step)
 	}
 	cas, err := certs.PostgresCAs(st.Seeds(oldest))

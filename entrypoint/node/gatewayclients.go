@@ -56,6 +56,7 @@ func (c gatewayClients) find(ctx context.Context, pid uint32) (status.Client, er
 	return found, err
 }
 
+// LoginStamp returns a value that changes with whatever decides a login, and so outdates the spares.
 func (c gatewayClients) LoginStamp(ctx context.Context) (string, error) {
 	return c.n.clients.LoginStamp(ctx)
 }
@@ -68,10 +69,13 @@ func (c gatewayClients) Positions(ctx context.Context) (replayed, end cluster.LS
 	return c.n.clients.Positions(ctx)
 }
 
+// KeepsReaders reports whether a gateway may log clients of the read port in itself, and so move them between servers.
+// It may not in a standby cluster, or if clients may rely on a login or on TLS that ends at Postgres.
 func (c gatewayClients) KeepsReaders() bool {
 	return c.n.standby.Load() == nil && !c.n.clients.NeedPassthrough()
 }
 
+// allowsReaderLogins is KeepsReaders, apart from the server's certificate.
 func (c gatewayClients) allowsReaderLogins() bool {
 	return c.n.standby.Load() == nil && !c.n.clients.LoginsNeedPassthrough()
 }

@@ -21,6 +21,8 @@ import (
 // An "incarnation" identifies a volume, and a "boot" one start of its node. A volume that does not list a boot which the
 // cluster has registered is older than that start.
 
+// hello describes this node to a peer. Needs is the oldest program that may join its cluster, Former lists the clusters
+// from which that was recovered by `pgquorum recover`, and Demoted is the end of the volume's previous cluster.
 func (n *node) hello() transport.Hello {
 	var needs cluster.Program
 	former := n.formerClusters
@@ -41,7 +43,7 @@ func (n *node) acceptLink(h transport.Hello) error {
 	if err := n.demotion.checkPeer(h, *n.clusterID.Load()); err != nil {
 		return err
 	}
-	if slices.Contains(h.Former, *n.clusterID.Load()) {
+	if slices.Contains(h.Former, *n.clusterID.Load()) { // an operator has recovered the peer from our cluster, without us
 		return n.handleRecoveredPeer(h)
 	}
 	if ours := *n.clusterID.Load(); ours != "" && h.Cluster != "" && h.Cluster != ours {
@@ -58,7 +60,7 @@ func (n *node) acceptLink(h transport.Hello) error {
 		n.shell.Fatal(err)
 		return err
 	}
-	if h.Removed {
+	if h.Removed { // the peer says that our volume was removed from the cluster
 		n.links.post(agent.Removed{Why: h.Refused})
 	}
 	s := n.fsm.State()
@@ -70,6 +72,7 @@ func (n *node) acceptLink(h transport.Hello) error {
 	}
 	me := s.Member(n.opt.Agent.Self)
 	justStarted := me != nil && me.Boot != n.opt.Agent.Boot
+	// Only a node that is up to date refuses a removed name: any other may have missed that it was added again.
 	switch why, final := s.LinkRefusal(h.Name, h.Node, n.hasLeader.Load() && !justStarted); {
 	case final:
 		return &transport.RemovedError{Why: why}

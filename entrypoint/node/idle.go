@@ -81,7 +81,8 @@ func (b *sharedTicker) setTimer(next func(left time.Duration) time.Duration) err
 	return nil
 }
 
-// setPace follows the agent's pace.
+// setPace follows the agent's pace. Besides the beat, that says whether Postgres is unused and so rarely polled, and
+// whether the primary may end its streams on purpose (Planned), during which the log does not count that as an error.
 func (n *node) setPace(p agent.Pace) {
 	n.doubt.Store(int64(p.Doubt))
 	n.unused.Store(p.Unused)
@@ -92,7 +93,7 @@ func (n *node) setPace(p agent.Pace) {
 		n.endPlan = nil
 	}
 	err := n.ticker.setInterval(p.Beat)
-	if err == nil && p.PulseAt != n.pulseAt {
+	if err == nil && p.PulseAt != n.pulseAt { // another pulse has come
 		n.pulseAt, err = p.PulseAt, n.ticker.follow()
 	}
 	if err != nil {

@@ -35,11 +35,11 @@ type links struct {
 	mu              sync.Mutex
 	agentLoop       *agent.Loop
 	up              map[linkKey]agent.LinkUp
-	mismatches      map[cluster.NodeName]cluster.Mismatch
-	count           map[linkKey]int // a new link may come up before the old one's end is seen
+	mismatches      map[cluster.NodeName]cluster.Mismatch // peers whose volumes do not fit with ours, and how
+	count           map[linkKey]int                       // a new link may come up before the old one's end is seen
 	formationEvents chan formationEvent
-	earlyStatuses   chan cluster.Envelope // for a succession that is listening
-	open            agent.OpenTransactions
+	earlyStatuses   chan cluster.Envelope  // for a node with a corrupt raft log, which has no agent
+	open            agent.OpenTransactions // at the gateways, for which a switchover waits
 
 	warnedJoiners map[cluster.NodeName]bool           // nodes whose refused join was logged
 	advertised    map[cluster.NodeName]transport.Peer // addresses that inbound peers advertise
@@ -66,16 +66,16 @@ func (a sourceAddrs) refresh(up []transport.LinkInfo, now time.Duration) []netip
 }
 
 type linkKey struct {
-	inc  cluster.Incarnation
-	boot cluster.Boot
-	out  bool
+	inc  cluster.Incarnation // identifies the peer's volume
+	boot cluster.Boot        // and its present start
+	out  bool                // this node has dialled
 }
 
 // formationEvent is an event during bootstrap.
 type formationEvent struct {
 	env  cluster.Envelope
 	name cluster.NodeName
-	gone cluster.Incarnation
+	gone cluster.Incarnation // if set, that peer's link has ended, and there is no message
 }
 
 func newLinks(n *node) *links {
@@ -141,7 +141,7 @@ func (k *links) LinkUp(e transport.LinkUp) {
 		k.remember(e.Peer.Name, e.RemoteAddress)
 	} else {
 		k.recordAddress(e.Peer)
-		go k.n.admitMembers()
+		go k.n.admitMembers() // adds the peer's address to pg_hba.conf
 	}
 }
 
@@ -247,7 +247,8 @@ func (k *links) address(h transport.Hello) string {
 	return host
 }
 
-// deathEvidence returns the proof of a peer's death that the end of its link gives, or nil.
+// deathEvidence returns the proof of a peer's death that the end of its link gives, or nil. HeldTwice means that the
+// peer's watchdog process has held the socket too, so more than its PID 1 has ended.
 func deathEvidence(e transport.LinkDown) *cluster.Evidence {
 	if !e.ProvesDeath() {
 		return nil
@@ -297,7 +298,7 @@ func (k *links) Message(e transport.Message) {
 }
 
 func (k *links) handleEnvelope(from transport.Hello, env cluster.Envelope) {
-	if env.Offer != nil || env.Genesis != nil {
+	if env.Offer != nil || env.Genesis != nil { // the messages of a bootstrap
 		if k.loop() == nil {
 			k.postFormationEvent(formationEvent{env: env, name: from.Name})
 		} else if env.Offer != nil {

@@ -54,13 +54,13 @@ type Options struct {
 	Agent    agent.Options // the node adds the persisted state
 	Postgres pgctl.Options // without Linked and Doubt
 
-	Config       config.Config // for peers, secrets, ports and timeouts
-	Formed       cluster.FormationSettings
+	Config       config.Config                                         // for peers, secrets, ports and timeouts
+	Formed       cluster.FormationSettings                             // with which it would form a cluster
 	RestoresOnce bool                                                  // Config.Restore is that of PGQUORUM_RESTORE_ONCE
 	Reread       func() (cfg config.Config, notes []string, err error) // reads the secret files again; may be nil
 
 	Old        ExistingData // existing data on the volume
-	Registered func() error // truncates the list of boots to this one
+	Registered func() error // called once raft has this start; truncates the volume's list of starts
 	KernelBoot string       // boot id of the host's kernel
 	PID1       bool         // PID 1 of a PID namespace of its own
 
@@ -96,13 +96,13 @@ type node struct {
 	relayed *sockets.Receiver // nil: this node shares no sockets
 
 	collations collationCheck
-	adoption   *adoption // nil: this node runs no Postgres
+	adoption   *adoption // takes over a single server's data; nil: this node runs no Postgres
 
-	follower   *follow.Follower // nil: this node neither follows another server nor has done so
-	followSeed string
+	follower   *follow.Follower               // nil: this node neither follows another server nor has done so
+	followSeed string                         // stands for the cluster's secret seed in a standby cluster
 	standby    atomic.Pointer[standbyCluster] // nil: it is not following now
 	demotion   demotion
-	entry      entry
+	entry      entry // entering a cluster and an earlier pgquorum leave exclude each other
 
 	raft      *raft.Node
 	fsm       fsm.FSM
@@ -111,14 +111,14 @@ type node struct {
 	shell     *shell
 	watchdog  atomic.Pointer[watchdog.Client]
 	fatal     chan error
-	fresh     freshness
+	fresh     freshness // notices checks that hang or keep failing
 	ticker    *sharedTicker
 	pulse     poll.Pulse       // of the ticker
-	pulseAt   time.Duration    // see agent.Pace; only for the agent's loop
-	planned   logfilter.Window // follows agent.Pace.Planned
+	pulseAt   time.Duration    // when the raft leader's message last set the tick; only for the agent's loop
+	planned   logfilter.Window // open while the primary may end its streams on purpose
 	endPlan   func()           // closes it; nil: it is closed
-	doubt     atomic.Int64     // a time.Duration
-	unused    atomic.Bool      // see agent.Pace
+	doubt     atomic.Int64     // a time.Duration that is added to timeouts, since this node has run late
+	unused    atomic.Bool      // polls of Postgres are rare
 
 	configChanged chan struct{} // wakes replicateConfig
 
@@ -167,7 +167,7 @@ func Run(ctx context.Context, opt Options) int {
 		if code := n.runToExit(ctx); code != exitOK || !n.demotion.continues(ctx) {
 			return code
 		}
-		if n.demotion.left {
+		if n.demotion.left { // pgquorum leave has ended the cluster, so no standby cluster follows
 			if opt.Left != nil {
 				opt.Left()
 			}
@@ -218,7 +218,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 		n.gateways.DirectPort = n.opt.Config.ServerPort()
 	}
 	n.gateways.Check, n.gateways.RequireCheck = gatewayClients{n}.check, n.opt.Config.GatewayHBA
-	if n.opt.Config.GatewayKeep {
+	if n.opt.Config.GatewayKeep { // gateways may keep sessions connected across a change of primary
 		n.gateways.Login = n.gatewayLogin
 		n.gateways.Replicated = func(ctx context.Context) (flushed, replicated cluster.LSN, err error) {
 			return n.pg.Replication().Positions(ctx)
@@ -231,7 +231,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 	if n.opt.Config.ShareSockets && !n.opt.Config.Witness() {
 		n.relayed = newRelayReceiver(n)
 	}
-	if n.opt.Old.Member {
+	if n.opt.Old.Member { // a member's volume that cannot be used until an operator acts
 		return n.runInactive(ctx)
 	}
 	if err := n.loadStateFiles(); err != nil {
@@ -240,6 +240,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 	if err := n.demotion.load(); err != nil {
 		return exitFailure, err
 	}
+	// A volume is excluded if `pgquorum recover` has continued its cluster without it.
 	why, err := n.files.exclusionReason(exists(filepath.Join(n.opt.Postgres.DataDir, "PG_VERSION")))
 	if err != nil {
 		return exitFailure, err
@@ -269,6 +270,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 		return exitOK, err
 	}
 	if err := n.startRaft(); err != nil {
+		// With a corrupt raft log, the node may wait until it can join again as a different member.
 		if s := (succession{n}); errors.Is(err, raft.ErrCorrupt) && s.allowed() {
 			err = s.run(ctx, err)
 		}
@@ -286,7 +288,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 		n.finishBackups() // archive the last WAL; peers no longer wait for us
 		n.finishKit()
 	}
-	if errors.Is(err, errRecover) {
+	if errors.Is(err, errRecover) { // lets `pgquorum recover` exit before the container does
 		waitForExecs(procfs.List)
 	}
 	return code, err
@@ -303,7 +305,7 @@ func (n *node) loadStateFiles() (err error) {
 // prepare opens the files of the state directory, makes the certificates, and starts to listen for peers.
 func (n *node) prepare(ctx context.Context) error {
 	o := n.opt
-	if err := n.migrateFormat1(); err != nil {
+	if err := n.migrateFormat1(); err != nil { // the state of the first release
 		return err
 	}
 	if err := n.applyForcedRecovery(); err != nil {
@@ -335,6 +337,8 @@ func (n *node) prepare(ctx context.Context) error {
 	} else if !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
+	// The watchdog holds a copy of each link's socket, so that peers can take the end of a link for the container's
+	// death.
 	var holder transport.Holder
 	if !o.Agent.Witness { // only the death of a primary needs to be that certain (PROTOCOL 6.2.b)
 		holder = n
@@ -357,6 +361,8 @@ func (n *node) prepare(ctx context.Context) error {
 // machineOptions adds the persisted state to the agent's options.
 func (n *node) machineOptions() agent.Options {
 	o := n.opt.Agent
+	// The promise is the oldest epoch whose primary this node may help. The floor is the WAL that it must regain after
+	// a rewind or clone. servedHere says that a primary has run here since the host's last reboot.
 	o.Promise, o.Floor, o.LastServed = n.files.promise, n.files.floor, n.files.servedHere
 	// An error is reported by whoever needs the data.
 	if d, err := n.pg.Disk(context.Background()); err == nil {

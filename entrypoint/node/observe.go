@@ -35,6 +35,8 @@ func (s *localServer) observe(ctx context.Context, ticks <-chan struct{}) {
 		if on {
 			s.observeOnce(ctx, &k)
 		} else {
+			// The agent wants no polls. fresh reports checks that have had no result for long, and this is no such
+			// case.
 			k.unresponsive, k.absent = 0, 0
 			s.n.fresh.poll.reset()
 		}
@@ -44,7 +46,8 @@ func (s *localServer) observe(ctx context.Context, ticks <-chan struct{}) {
 	}
 }
 
-// awaitNextPoll waits for the given time. The long wait of an unused Postgres ends when anything happens.
+// awaitNextPoll waits for the given time. The long wait of an unused Postgres ends when anything happens. ticks come
+// once in each beat, which is longer (SlowBeat) on an idle node.
 func (n *node) awaitNextPoll(ctx context.Context, ticks <-chan struct{}, every time.Duration) bool {
 	due := Now() + every
 	if !n.unused.Load() {
@@ -96,12 +99,13 @@ func (n *node) syncStandbysNeeded() int {
 	if s == nil {
 		return 0
 	}
-	d, _ := s.ListedD()
+	d, _ := s.ListedD() // as synchronous_standby_names must have it
 	return d.K
 }
 
 // observeOnce polls Postgres, and posts either its status or for how long it has not answered.
 func (s *localServer) observeOnce(ctx context.Context, k *pollState) {
+	// The doubt is extra time for a node that has itself been running late.
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout+k.extra+s.n.currentDoubt())
 	defer cancel()
 	from := Now()
@@ -153,6 +157,7 @@ func (s *localServer) observeOnce(ctx context.Context, k *pollState) {
 	if st.InRecovery {
 		k.stall = commitStall{}
 	} else {
+		// Stuck is for how long commits have waited for standbys without progress.
 		f.Stuck = k.stall.update(Now(), st.SyncWaiting, s.n.syncStandbysNeeded(), senders, st.Flush)
 		f.Cancelled, f.CancelledBy = st.Cancelled, st.CancelledBy
 		if st.Cancelled > 0 {

@@ -40,6 +40,7 @@ func (n *node) startRaft() error {
 		ticks = n.ticker.subscribe()
 	}
 	n.loop = agent.NewLoop(agent.LoopOptions{
+		// The beat is the agent's tick, which Paced slows down on an idle node. The shell carries out its actions.
 		Machine: n.machineOptions(), Shell: n.shell, Clock: Now, Beat: n.ticker.subscribe(), Paced: n.setPace,
 		Log: n.log, Decided: n.counters.Decision, BackupAdvanced: n.backupAdvanced,
 		Scrub: func(o agent.ScrubOrder) { n.server.pages.Order(o) },

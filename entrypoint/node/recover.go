@@ -31,11 +31,12 @@ const recoveryFile = "recovery.json"
 // errRecover stops a node so that its next start begins a new cluster.
 var errRecover = errors.New("at its next start this container continues alone, as a new cluster")
 
-// Recover writes the genesis for the next start, answers the operator, and then makes PID 1 exit.
+// Recover writes the genesis for the next start, answers the operator, and then makes PID 1 exit. The shell carries out
+// the decisions of the node's state machine, which has computed st.
 func (s *shell) Recover(st *cluster.State, r cluster.Response) {
 	go func() {
 		g := genesisFile{ClusterID: st.ClusterID, State: st.Encode()}
-		if st.Level >= cluster.LevelStore {
+		if st.Level >= cluster.LevelStore { // the cluster has a key-value store, which is carried over
 			g.Store = s.n.fsm.Store.Recovered()
 		}
 		err := s.n.files.saveRecovery(g)
@@ -86,6 +87,7 @@ func (n *node) applyForcedRecovery() error {
 	if err != nil {
 		return fmt.Errorf("recover the cluster: %w", err)
 	}
+	// rolledBackFile would make peers reject this volume as an outdated copy.
 	return durable.Remove(filepath.Join(n.opt.Postgres.StateDir, rolledBackFile), filepath.Join(n.opt.Postgres.StateDir, recoveryFile))
 }
 

@@ -26,8 +26,8 @@ import (
 // stateFiles are the small durable files in a node's state directory.
 type stateFiles struct {
 	dir        string
-	kernelBoot string // the boot id of the host's kernel
-	mark       *walMark
+	kernelBoot string   // the boot id of the host's kernel
+	mark       *walMark // how far the WAL has reached, to notice a reset or an older copy
 
 	mu         sync.Mutex
 	promise    cluster.Epoch    // this node never again helps a primary of an older epoch
@@ -152,6 +152,7 @@ func (s *stateFiles) exclusionReason(hasData bool) (string, error) {
 	if errors.Is(err, os.ErrNotExist) {
 		return "", nil
 	}
+	// It has applied no state (no level is recorded), and has no genesis of its own.
 	if g, e := s.genesis(); err == nil && !hasData && s.needs.Level == 0 && (errors.Is(e, os.ErrNotExist) || (e == nil && len(g.State) == 0)) {
 		if err := os.RemoveAll(filepath.Join(s.dir, "raft")); err != nil {
 			return "", err
@@ -164,7 +165,8 @@ func (s *stateFiles) exclusionReason(hasData bool) (string, error) {
 
 const rolledBackFile = "rolledback.json"
 
-// saveRolledBack records that this volume was rolled back, although its list of boots does not show it.
+// saveRolledBack records that this volume was put back to an older copy, although its list of boots, the starts by
+// which peers usually notice that, does not show it.
 func (s *stateFiles) saveRolledBack() error { return s.write(rolledBackFile, true) }
 
 func (s *stateFiles) rolledBack() (yes bool, err error) {

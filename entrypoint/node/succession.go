@@ -28,7 +28,7 @@ type succession struct{ n *node }
 // majority.
 func (s succession) allowed() bool {
 	o := &s.n.opt
-	manual := o.Agent.Rejoin.NoClone && o.Agent.Rejoin.NoRewind
+	manual := o.Agent.Rejoin.NoClone && o.Agent.Rejoin.NoRewind // the operator allows neither a clone nor a rewind
 	return o.Reincarnate != nil && !manual && len(o.Config.Members) > 2 && *s.n.clusterID.Load() != ""
 }
 
@@ -48,7 +48,7 @@ func (s succession) run(ctx context.Context, damage error) error {
 			return nil
 		case err := <-n.fatal:
 			return err
-		case e := <-n.links.earlyStatuses:
+		case e := <-n.links.earlyStatuses: // the peers' statuses, which no agent reads yet
 			if !decision.Heard(Now(), e) {
 				continue
 			}

@@ -22,7 +22,7 @@ const orphanLimit = 500 * time.Millisecond
 
 // inspect reads the state of the data directory and, if Postgres is down, the end of its WAL.
 func (s *localServer) inspect(ctx context.Context) (agent.Result, error) {
-	if err := s.pg.ResumeInstall(); err != nil {
+	if err := s.pg.ResumeInstall(); err != nil { // completes an interrupted switch to upgraded or restored data
 		return agent.Result{}, err
 	}
 	r, err := s.inspectDataDir(ctx)
@@ -47,13 +47,13 @@ func (s *localServer) inspectDataDir(ctx context.Context) (agent.Result, error) 
 	switch d.Kind {
 	case pgctl.Empty:
 		return agent.Result{Disk: cluster.DiskEmpty}, nil
-	case pgctl.Interrupted:
+	case pgctl.Interrupted: // left by an interrupted init, rewind or clone
 		return agent.Result{Disk: cluster.DiskInterrupted}, nil
 	case pgctl.Incomplete: // it lacks a tablespace, so only a clone helps; but its WAL shows what the node has acknowledged
 		s.n.log.Warn("data directory is incomplete", "reason", d.Why)
 		p := s.pg.Position(ctx)
 		return agent.Result{Disk: cluster.DiskInterrupted, Position: p.Position}, nil
-	case pgctl.Foreign:
+	case pgctl.Foreign: // files, but no data directory of this version of Postgres
 		return agent.Result{}, fmt.Errorf("inspect %s: %s", s.n.opt.Postgres.DataDir, d.Why)
 	case pgctl.Present:
 	}
@@ -100,6 +100,7 @@ func (s *localServer) isSoleCopy() bool {
 	if st == nil || st.Phase == cluster.PhaseBlank {
 		return true
 	}
+	// D.Set has the nodes that hold the commits, including the primary. Pending is a change of that set in progress.
 	hasNoSynchronousStandby := len(st.D.Set) == 1 && st.Pending == nil
 	return st.Primary() == s.n.opt.Agent.Self && hasNoSynchronousStandby
 }

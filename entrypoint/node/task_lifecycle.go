@@ -27,6 +27,7 @@ import (
 // initialisation.
 func (s *localServer) initDataDir(ctx context.Context, progress func(string)) error {
 	cfg := &s.n.opt.Config
+	// The node was in a standby cluster, so it should have a copy of the server that this has followed.
 	if s.n.hasFollowed() { // an empty database must not take the followed server's place
 		return errors.New("the copy of the followed server is gone from this volume: give all nodes empty volumes, and follow it again")
 	}
@@ -44,7 +45,7 @@ func (s *localServer) prepareFounder(ctx context.Context) (agent.Result, error) 
 			return agent.Result{}, err
 		}
 	}
-	if err := s.n.completeRestoreOrder(); err != nil {
+	if err := s.n.completeRestoreOrder(); err != nil { // deletes the file of PGQUORUM_RESTORE_ONCE
 		return agent.Result{}, err
 	}
 	if err := s.n.files.mark.forget(); err != nil { // the volume may have been in an earlier cluster
@@ -67,12 +68,14 @@ func (s *localServer) prepareFounder(ctx context.Context) (agent.Result, error) 
 
 // stop shuts Postgres down outside a switchover, and reports the end of its WAL.
 func (s *localServer) stop(ctx context.Context, t agent.Task) (agent.Result, error) {
+	// Patience is for a smart shutdown, and Timeout for the fast one. Postgres is then killed, unless the shutdown has
+	// advanced within Idle, and has taken less than Longest.
 	spec := pgctl.StopSpec{Patience: t.Patience, Timeout: max(t.Shutdown, agent.ShutdownLimit), Idle: t.Idle, Longest: t.Longest}
 	if _, err := s.pg.Stop(ctx, spec); err != nil {
 		return agent.Result{}, err
 	}
-	r, err := s.inspect(context.WithoutCancel(ctx)) // cancellation only cuts a smart shutdown short: Postgres has stopped
-	if err != nil || !r.Known || r.Break != walmark.None {
+	r, err := s.inspect(context.WithoutCancel(ctx))        // cancellation only cuts a smart shutdown short: Postgres has stopped
+	if err != nil || !r.Known || r.Break != walmark.None { // an end that is unknown, or breaks the mark, must not replace it
 		return r, err
 	}
 	// With the exact end as its mark, the node notices any copy from before this stop.
@@ -111,6 +114,8 @@ const manySessions = 50
 
 // stopForSwitchover shuts the primary down and returns its final WAL position (PROTOCOL 10.1).
 func (s *localServer) stopForSwitchover(ctx context.Context, t agent.Task) (agent.Result, error) {
+	// The WAL senders of Slots must send the shutdown record. Those of Unawaited are kept, but not waited for.
+	// Consumers is how long those of logical slots get before an upgrade.
 	spec := pgctl.StopSpec{KeepSlots: t.Slots, Unawaited: t.Unawaited, Timeout: max(t.Shutdown, 2*time.Second), Idle: t.Idle, Longest: t.Longest, Consumers: t.Consumers}
 	// Many idle sessions may be suspended and killed instead (PROTOCOL 10.1.i). If that proves unsafe, only the
 	// watchdog process may continue them.
@@ -121,7 +126,7 @@ func (s *localServer) stopForSwitchover(ctx context.Context, t agent.Task) (agen
 	if err != nil {
 		return agent.Result{}, err
 	}
-	if t.LastWAL {
+	if t.LastWAL { // no successor will archive it
 		s.n.archiveLastWAL(ctx)
 	}
 	// The end is the shutdown record, or else what the stop has proved to be sent. Failing both, the WAL files are

@@ -21,16 +21,17 @@ import (
 
 // maintain is the periodic check of slots, settings, pg_hba.conf and whatever blocks clients or replication.
 func (s *localServer) maintain(ctx context.Context, t agent.Task) (agent.Result, error) {
+	// Barred is why other nodes could not follow this one. The first reason found is reported.
 	r := agent.Result{Barred: s.pg.BlockingSetting()}
 	if st := s.n.fsm.State(); st == nil || st.Config().Version == 0 { // later, ConfigStatus has the differences
 		r.Altered = s.pg.AlterSystemDigest()
 	}
 	var err, checkErr, raiseErr error
 	r.Problems, checkErr = s.pg.Problems(ctx, t.Primary) // first: they may make the next steps fail
-	if t.Primary && !t.Settings.Async {
+	if t.Primary && !t.Settings.Async {                  // or a failover could lose a subscription's rows
 		r.Raised, raiseErr = s.subscriptions.RaiseSyncCommit(ctx)
 	}
-	if r.Kept, err = s.pg.EnsureSlots(ctx, t.Members); err == nil {
+	if r.Kept, err = s.pg.EnsureSlots(ctx, t.Members); err == nil { // Kept is the WAL retained for absent members
 		err = s.maintainSettings(ctx, t)
 	}
 	if err == nil {
@@ -49,7 +50,7 @@ func (s *localServer) maintain(ctx context.Context, t agent.Task) (agent.Result,
 		err = s.maintainLogicalSlots(ctx, t, &r)
 	}
 	if err == nil {
-		err = s.pages.poll(ctx)
+		err = s.pages.poll(ctx) // passes the count of checksum failures to the scrubber
 	}
 	return r, cmp.Or(err, checkErr, raiseErr)
 }
@@ -57,6 +58,8 @@ func (s *localServer) maintain(ctx context.Context, t agent.Task) (agent.Result,
 // maintainLogicalSlots maintains users' logical replication slots (PROTOCOL 12.7).
 func (s *localServer) maintainLogicalSlots(ctx context.Context, t agent.Task, r *agent.Result) error {
 	l, err := s.pg.MaintainLogicalSlots(ctx, pgctl.LogicalSlotSpec{Primary: t.Primary, Slots: t.Slots, Names: t.Settings.Names, Awaited: t.Settings.Awaited})
+	// On the primary, Keep are the slots that are to survive a failover, and End the others. On a standby, Unready are
+	// those that would not survive its promotion. Dormant means that wal_level allows slots, but there is none.
 	r.Slots, r.Ending, r.Unready, r.Advice, r.Decoding = l.Keep, l.End, l.Unready, l.Advice, l.Decoding
 	r.Dormant = l.Dormant
 	return err
@@ -106,9 +109,9 @@ func (s *localServer) maintainSettings(ctx context.Context, t agent.Task) error 
 func (s *localServer) restoreWALInitZero(ctx context.Context, t agent.Task) error {
 	pg := s.pg
 	switch {
-	case t.Settings.FastWAL:
+	case t.Settings.FastWAL: // the agent still wants it off
 		return nil
-	case !t.Primary && !t.Tight:
+	case !t.Primary && !t.Tight: // a standby with enough disk space waits for WAL of the timeline
 		if rec, err := pg.ReceiverStatus(ctx); err != nil || rec.Timeline != t.Timeline || rec.Flushed == 0 {
 			return err
 		}
@@ -131,6 +134,8 @@ func (s *localServer) comparePassword(ctx context.Context) error {
 
 // checkVersions checks collation and extension versions, and the indexes that depend on them.
 func (s *localServer) checkVersions(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
+	// Checks: a standby has to check its indexes. Rebuild: an operator has run `pgquorum reindex`. Upgraded: this is
+	// the first primary since an upgrade.
 	job := indexcheck.Job{Needed: t.Checks, Rebuild: t.Rebuild, Upgraded: t.Upgraded}
 	if t.Primary {
 		job.Epoch, job.Cluster, job.Predecessor = t.Epoch, *s.n.clusterID.Load(), t.Predecessor
@@ -138,7 +143,7 @@ func (s *localServer) checkVersions(ctx context.Context, t agent.Task, progress 
 	found, indexes, err := s.pg.CompareVersions(ctx, job, progress)
 	var inherited []string
 	if t.Primary && err == nil {
-		inherited, err = s.n.adoption.findings(ctx, found.Unlogged)
+		inherited, err = s.n.adoption.findings(ctx, found.Unlogged) // advice about data taken over from a single server
 	}
 	return agent.Result{
 		Differs: append(found.Differs, indexes.Differs...), Lacks: found.Lacks, Texts: indexes.Texts, Rebuild: indexes.Rebuild, Stale: indexes.Stale,
@@ -159,7 +164,7 @@ func (s *localServer) makeBallast(ctx context.Context) error {
 // releaseBallast deletes the ballast on a nearly full disk, before Postgres becomes read-write or follows a new
 // timeline (PROTOCOL 12.5). A failure does not stop the task.
 func (s *localServer) releaseBallast(t agent.Task) {
-	if !t.LetGo {
+	if !t.LetGo { // the agent decides by the free space
 		return
 	}
 	if err := s.pg.DropBallast(); err != nil {

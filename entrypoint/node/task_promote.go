@@ -21,7 +21,7 @@ import (
 func (s *localServer) promote(ctx context.Context, t agent.Task) (agent.Result, error) {
 	pg := s.pg
 	steps := newStepTimer()
-	if err := s.fitToLineage(ctx, t); err != nil {
+	if err := s.fitToLineage(ctx, t); err != nil { // moves away WAL of timelines that do not lead to the elected one
 		return agent.Result{}, err
 	}
 	// Postgres takes the first timeline number that has no history file. Stubs are placeholder files for the numbers
@@ -60,7 +60,7 @@ func (s *localServer) startPrimary(ctx context.Context, t agent.Task) (agent.Res
 // prepareForWrites must precede a promotion or a read-write start. It releases the ballast if necessary, records that a
 // primary ran here, and waits for the watchdog. A promotion runs it while the gate closes, so it adds no latency.
 func (s *localServer) prepareForWrites(ctx context.Context, t agent.Task) error {
-	s.releaseBallast(t)
+	s.releaseBallast(t) // a file that reserves disk space for the timeline's first segment
 	return errors.Join(s.n.files.saveServed(), s.waitWatchdogArmed(ctx))
 }
 

@@ -33,6 +33,9 @@ func (s *localServer) rejoin(ctx context.Context, t agent.Task, show func(string
 			return agent.Result{}, err
 		}
 	}
+	// Keep saves the replaced data for a rollback, GivenUp allows deleting it first to make room, and Scrubbed skips
+	// the verification of checksums. The transactions after Fork are discarded: WentOn is the first epoch that lacks
+	// them, and Lossy says that they may have been acknowledged.
 	src := pgctl.Source{
 		Host: t.Host, Addr: t.Host, Port: t.Port, Keep: t.Keep, GivenUp: t.GivenUp, Scrubbed: t.Scrubbed,
 		Fork: discarded.Fork{LSN: t.Fork, Epoch: t.WentOn, Acked: t.Lossy},

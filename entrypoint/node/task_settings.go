@@ -13,9 +13,10 @@ import (
 // The tasks by which the node's agent controls how a running primary commits: which standbys a commit waits for, and
 // whether writes are accepted at all.
 
-// taskSettings translates the agent's settings into those of Postgres.
+// taskSettings translates the agent's settings into those of Postgres. A commit waits for K of the standbys in Names,
+// unless Async is set.
 func taskSettings(t agent.Task) pgctl.Settings {
-	if t.Standby {
+	if t.Standby { // no promotion follows
 		return pgctl.StandbySettings()
 	}
 	off := false
@@ -23,7 +24,7 @@ func taskSettings(t agent.Task) pgctl.Settings {
 	if t.Settings.Async {
 		x.SyncCommit = "local"
 	}
-	if t.Settings.FastWAL {
+	if t.Settings.FastWAL { // saves time on the first segment of a timeline
 		x.WALInitZero = &off
 	}
 	return x
@@ -36,6 +37,8 @@ func (s *localServer) applySyncSettings(ctx context.Context, t agent.Task, show 
 	if err := s.pg.Apply(ctx, taskSettings(t)); err != nil {
 		return agent.Result{}, err
 	}
+	// FromZero says that commits have waited for no standby so far, and FromAsync that sessions may still run in async
+	// mode.
 	b, err := s.pg.SettleShowing(ctx, pgctl.SettleSpec{FromZero: t.FromZero, FromAsync: t.FromAsync, NoBarrier: t.Settings.K == 0 || t.Settings.Async}, show)
 	return agent.Result{Barrier: b}, err
 }
@@ -53,7 +56,8 @@ func (s *localServer) setReadOnly(ctx context.Context, t agent.Task) error {
 	return err
 }
 
-// probeCommits checks that commits really wait for standbys (PROTOCOL 3.8).
+// probeCommits checks that commits really wait for standbys (PROTOCOL 3.8). If they do not, something has forged a
+// standby's acknowledgement.
 func (s *localServer) probeCommits(ctx context.Context, t agent.Task) (agent.Result, error) {
 	forged, err := s.pg.ProbeCommits(ctx, t.Settings.K)
 	if forged {

@@ -23,7 +23,8 @@ import (
 // Stubs are placeholder history files. On an elected node they fill the numbers below the timeline that the election
 // has assigned, so that the promotion can only take that one (PROTOCOL 5.6.b).
 
-// startStandby starts Postgres in recovery and creates the members' slots.
+// startStandby starts Postgres in recovery and creates the members' slots. On an elected node, Primary says that the
+// promotion follows, and the stubs fill the numbers between Parent and Timeline.
 func (s *localServer) startStandby(ctx context.Context, t agent.Task) error {
 	if t.Host != "" { // the data may need the upstream's WAL before Start can return
 		upstreamSet := make(chan struct{})
@@ -61,17 +62,17 @@ func (s *localServer) startStandby(ctx context.Context, t agent.Task) error {
 // (PROTOCOL 5.5.f).
 func (s *localServer) setUpstream(ctx context.Context, t agent.Task) error {
 	pg := s.pg
-	s.releaseBallast(t)
+	s.releaseBallast(t) // on a nearly full disk, deletes the file that reserves space for the next timeline
 	if err := s.fitToLineage(ctx, t); err != nil {
 		return err
 	}
-	if t.Histories != nil {
+	if t.Histories != nil { // sent by the upstream, which saves a distant WAL receiver some round trips
 		if err := s.histories.Store(ctx, *t.Histories); err != nil {
 			s.n.log.Debug("the history files are left to the wal receiver", "err", err)
 		}
 	}
 	// The reload for the new upstream applies this too. restoreWALInitZero reverts it.
-	if err := pg.SkipWALInitZero(!t.Tight); err != nil {
+	if err := pg.SkipWALInitZero(!t.Tight); err != nil { // faster, but unsafe on a nearly full (tight) disk
 		return err
 	}
 	return pg.SetUpstream(t.Host, t.Port, t.App)
@@ -105,7 +106,7 @@ func (s *localServer) fitToLineage(ctx context.Context, t agent.Task) error {
 	var moved int
 	var cut bool
 	var err error
-	if !t.CatchUp { // no lineage is elected yet
+	if !t.CatchUp { // in a catch-up, a candidate fetches WAL from a standby, and no lineage is elected yet
 		if moved, err = pg.MoveForeignWAL(t.Timeline, t.Lineage); err != nil {
 			return err
 		}
@@ -140,7 +141,7 @@ func (s *localServer) checkAttach(ctx context.Context, t agent.Task) (agent.Resu
 			return agent.Result{HalfRecord: half}, err
 		}
 	}
-	if err := s.pg.AdmitMembers(); err != nil {
+	if err := s.pg.AdmitMembers(); err != nil { // to pg_hba.conf
 		return agent.Result{}, err
 	}
 	oldest, err := s.pg.OldestWAL()
@@ -155,7 +156,7 @@ func (s *localServer) checkAttach(ctx context.Context, t agent.Task) (agent.Resu
 // admits clients only after such reports: its own pg_stat_replication does not show a standby's timeline
 // (PROTOCOL 5.7.c).
 func (s *localServer) watchFlush(ctx context.Context, t agent.Task) error {
-	if t.Unopened {
+	if t.Unopened { // Postgres accepts no connections yet, so the WAL files are read, once
 		p, err := s.pg.FlushedInFiles()
 		if err == nil && p.Timeline == t.Timeline {
 			s.n.loop.Post(agent.FlushSeen{Position: p})
@@ -166,7 +167,7 @@ func (s *localServer) watchFlush(ctx context.Context, t agent.Task) error {
 	var hint poll.Hint
 	history := filepath.Join(s.n.opt.Postgres.DataDir, "pg_wal", wal.HistoryName(t.Timeline)) // a receiver fetches it before it streams
 	for pace := poll.Begin(2 * time.Millisecond); pace.Next(ctx); {
-		if !hint.Due(t.Timeline == 1 || exists(history)) {
+		if !hint.Due(t.Timeline == 1 || exists(history)) { // Postgres is asked less often while streaming is unlikely
 			continue
 		}
 		rec, err := s.pg.ReceiverStatus(ctx)

@@ -74,7 +74,7 @@ func (s *localServer) upgrade(ctx context.Context, t agent.Task, show func(strin
 			return s.inspect(ctx)
 		}
 	default: // agent.TaskUpgrade
-		if t.Peer != 0 {
+		if t.Peer != 0 { // a standby, which gets the result from that node; Beside describes the alternate directory
 			r.Beside, err = s.receiveUpgrade(ctx, t)
 		} else {
 			upgrade := pg.Upgrade

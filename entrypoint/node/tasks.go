@@ -17,7 +17,7 @@ import (
 // The agent, the state machine that decides what a node does, never touches Postgres or the disk. It orders a task, and
 // gets the result back as an event. This file leads from each kind of task, which package agent documents, to its code.
 
-// Work runs one of the agent's tasks and records it in the metrics.
+// Work runs one of the agent's tasks and records it in the metrics. The shell is what carries out the agent's actions.
 func (s *shell) Work(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
 	server := s.n.server
 	if server == nil {
@@ -45,7 +45,7 @@ func (s *localServer) dispatchTask(ctx context.Context, t agent.Task, progress f
 		return agent.Result{}, s.kill(ctx, t)
 	case agent.TaskStop:
 		return s.stop(ctx, t)
-	case agent.TaskFence:
+	case agent.TaskFence: // stops acknowledging the old primary's WAL, before an election
 		return s.fence(ctx)
 	case agent.TaskInspect:
 		return s.inspect(ctx)
@@ -63,9 +63,9 @@ func (s *localServer) dispatchTask(ctx context.Context, t agent.Task, progress f
 		return s.startPrimary(ctx, t)
 	case agent.TaskPromote:
 		return s.promote(ctx, t)
-	case agent.TaskAdmit:
+	case agent.TaskAdmit: // lets clients in at a primary
 		return agent.Result{}, s.admit(ctx)
-	case agent.TaskSettle:
+	case agent.TaskSettle: // changes the synchronous standbys
 		return s.applySyncSettings(ctx, t, progress)
 	case agent.TaskSetUpstream:
 		return agent.Result{}, s.setUpstream(ctx, t)
@@ -77,13 +77,13 @@ func (s *localServer) dispatchTask(ctx context.Context, t agent.Task, progress f
 		return s.upgrade(ctx, t, progress)
 	case agent.TaskRestore:
 		return s.restoreBeside(ctx, t, progress)
-	case agent.TaskCheckpoint:
+	case agent.TaskCheckpoint: // before a switchover; with Repair, one away from a damaged primary
 		s.prewarmTarget(ctx, t, progress)
 		if err := s.checkpointForSwitchover(ctx, progress); err != nil || !t.Repair {
 			return agent.Result{}, err
 		}
 		return agent.Result{}, refuseUnlogged(s.n.opt.Postgres.DataDir)
-	case agent.TaskCheckAttach:
+	case agent.TaskCheckAttach: // a peer wants to stream from this node
 		return s.checkAttach(ctx, t)
 	case agent.TaskWatchFlush:
 		return agent.Result{}, s.watchFlush(ctx, t)
@@ -99,19 +99,19 @@ func (s *localServer) dispatchTask(ctx context.Context, t agent.Task, progress f
 		return agent.Result{}, s.resumeReplay(ctx)
 	case agent.TaskConfirmClone:
 		return agent.Result{}, s.confirmClone()
-	case agent.TaskCloseGate:
+	case agent.TaskCloseGate: // the gate is a pg_hba.conf that rejects all roles but pgquorum's
 		return agent.Result{}, s.closeGate(ctx, t)
 	case agent.TaskOpenGate:
 		return agent.Result{}, s.openStandbyGate(ctx)
-	case agent.TaskMakeBallast:
+	case agent.TaskMakeBallast: // a file that reserves disk space for a promotion
 		return agent.Result{}, s.makeBallast(ctx)
 	case agent.TaskCheckImage:
 		return s.checkVersions(ctx, t, progress)
-	case agent.TaskMarkWAL:
+	case agent.TaskMarkWAL: // stores how far the WAL reaches, to notice a reset or an older copy later
 		return agent.Result{}, s.n.files.mark.save(t.System, t.Mark)
 	case agent.TaskMeasure:
 		return s.measure(ctx, t.Measure), nil
-	case agent.TaskKeys:
+	case agent.TaskKeys: // a step in the rotation of passwords and certificates
 		return s.refreshKeys(ctx, t)
 	case agent.TaskXactStatus:
 		return s.xactStatus(ctx, t)

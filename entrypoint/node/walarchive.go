@@ -74,6 +74,8 @@ func (s *localServer) maintainWALArchive(ctx context.Context) {
 // can be fetched.
 func archiveCluster(v *view.View) walarchive.Cluster {
 	c := walarchive.Cluster{Serving: v.Serving()}
+	// First is the timeline on which the cluster began. Epochs lists the recent terms of primaries, and only the very
+	// first has no elected position.
 	if first := v.State.Epochs[0]; first.Elected.Timeline == 0 { // otherwise the first epoch has left the list
 		c.First = first.Timeline
 	}

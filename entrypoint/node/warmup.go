@@ -16,7 +16,7 @@ import (
 
 // prewarmTarget copies this primary's cache to the target of a switchover, as far as the time allows (PROTOCOL 10.1.a).
 func (s *localServer) prewarmTarget(ctx context.Context, t agent.Task, progress func(string)) {
-	if t.Patience == 0 {
+	if t.Patience == 0 { // the time that the agent allows for this
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, t.Patience)
@@ -87,7 +87,7 @@ func (s *localServer) rebuildCounters(ctx context.Context) {
 // WAL would rule out the quick stop of PROTOCOL 10.1.i.
 func (n *node) changesPrimary(ctx context.Context) bool {
 	s, err := n.service(ctx)
-	return err != nil || !s.Writes || s.Next != ""
+	return err != nil || !s.Writes || s.Next != "" // Next is the target of a switchover
 }
 
 // cancelWhen returns a context that ends within a beat after the condition holds.

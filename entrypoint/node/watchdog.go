@@ -32,9 +32,9 @@ func (n *node) startWatchdog(ctx context.Context) error {
 		// The copies of the sockets end with a watchdog. Peers must not rely on them until the next one has its own.
 		if tr := n.tr.Load(); tr != nil {
 			if c != nil {
-				tr.Rehold()
+				tr.Rehold() // gives it a copy of each link's socket
 			} else {
-				tr.Withdraw()
+				tr.Withdraw() // tells the peers that there are no copies
 			}
 		}
 		// In order: a late "none" would keep the node from taking a lease.
