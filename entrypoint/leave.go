@@ -74,7 +74,7 @@ func (c *leaveClient) run(ctx context.Context) error {
 	switch r := c.record; {
 	case err != nil:
 		return fmt.Errorf("leave: the cluster has ended, and this node is still at work: run pgquorum leave again to wait for it (%w)", err)
-	case r.Home == nil:
+	case r.Home == nil: // only the last primary's record has a directory to move the data to
 		return errors.New("leave: the cluster has ended, and this node has only a spare copy: repeat pgquorum leave on the node where it began")
 	case r.Failure != "":
 		return fmt.Errorf("leave: the cluster has ended, but its data is not ready: %s. This node keeps trying: remove the cause, and run pgquorum leave again", r.Failure)
@@ -99,7 +99,8 @@ func (c *leaveClient) findState() error {
 	return err
 }
 
-// await reads the record until it is as wanted. One from an earlier container is about to be cleared, and does not count.
+// await reads the record until it is as wanted. One from an earlier container (Returns) is about to be cleared, because
+// the volume becomes a member's again, and does not count.
 func (c *leaveClient) await(ctx context.Context, wanted func(*departure.Record) bool) error {
 	container := departure.ThisContainer()
 	return poll.Until(ctx, leavePoll, func() (done bool, err error) {
@@ -162,7 +163,7 @@ func (c *leaveClient) reportUntouched() error {
 // restoreOwner gives the data back to the user of another image. The node has dropped the privilege for that. Its user
 // can write the record, which therefore names neither root nor anything off the volume.
 func (c *leaveClient) restoreOwner(home *origin.Origin) error {
-	if home.UID <= 0 {
+	if home.UID <= 0 { // the data had no other owner
 		return nil
 	}
 	if os.Geteuid() != 0 {

@@ -115,6 +115,7 @@ func (m *member) lockVolume(ctx context.Context) error {
 	if len(m.lock.files) > 0 {
 		return nil
 	}
+	// Adopt is the directory of a single server's data that this node is to take over.
 	if m.old.Adopt != "" { // the volume may belong to another image's user, and root may lack CAP_DAC_OVERRIDE
 		if err := m.user.chown(filepath.Dir(m.stateDir), false); err != nil {
 			return err

@@ -45,7 +45,7 @@ type member struct {
 
 	logQueue *logqueue.Queue
 	children *proc.Children
-	reread   secrets.Source
+	reread   secrets.Source // reads the secret files again
 
 	lock          volumeLock
 	user          osUser
@@ -66,7 +66,7 @@ type member struct {
 
 // prepare does everything that needs root, then switches to the postgres user.
 func (m *member) prepare(ctx context.Context) error {
-	if err := m.readRestoreOrder(); err != nil {
+	if err := m.readRestoreOrder(); err != nil { // PGQUORUM_RESTORE_ONCE
 		return err
 	}
 	if m.cfg.Witness() {
@@ -82,22 +82,23 @@ func (m *member) prepare(ctx context.Context) error {
 	if err := m.checkMajor(ctx); err != nil {
 		return err
 	}
-	if !m.checkMount() {
+	if !m.checkMount() { // the user's compose file has moved the volume to another mount point
 		return m.prepareInactive()
 	}
 	if err := m.locateDataDir(ctx); err != nil {
 		return err
 	}
-	if d := (departing{m}); d.holdsVolume() {
+	if d := (departing{m}); d.holdsVolume() { // the volume has left its cluster, and is no member's here
 		return d.prepare(ctx)
 	}
-	if m.old.Waits != "" {
+	if m.old.Waits != "" { // why an operator has to decide about the volume
 		m.departure = nil
 		return m.prepareInactive()
 	}
 	if err := m.lockVolume(ctx); err != nil {
 		return err
 	}
+	// A volume that has left one cluster is prepared for the next.
 	if err := (departing{m}).freeVolume(ctx); err != nil {
 		return err
 	}
@@ -107,8 +108,8 @@ func (m *member) prepare(ctx context.Context) error {
 	if err := m.makeDirectories(); err != nil {
 		return err
 	}
-	m.renewGuards()
-	m.takeOverBackups()
+	m.renewGuards()     // files that keep a replaced single server from creating an empty database
+	m.takeOverBackups() // chowns the backup directory for a restore
 	m.installExtension()
 	if err := m.runPrestart(ctx); err != nil {
 		return err
@@ -197,7 +198,7 @@ func (m *member) makeDirectories() error {
 	if err := m.user.makeDatabaseDirs(m.dataDir, m.cfg.Postgres.InitdbWALDir); err != nil {
 		return err
 	}
-	if err := m.user.chown(m.old.Adopt, true); err != nil {
+	if err := m.user.chown(m.old.Adopt, true); err != nil { // a single server's data that is to be adopted
 		return err
 	}
 	if !m.tryRunDir(runtimeDir) {

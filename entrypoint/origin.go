@@ -28,6 +28,7 @@ import (
 const oldServerWait = 10 * time.Minute
 
 // awaitOldServer waits for a stopping server whose files the node has to chown. It reports whether it has waited.
+// facts.Data are the data directories found on the volume, and replaced is that of the server which the node replaces.
 func (m *member) awaitOldServer(ctx context.Context, facts volume.Facts, replaced string) (waited bool) {
 	ctx, cancel := context.WithTimeout(ctx, oldServerWait)
 	defer cancel()
@@ -42,10 +43,13 @@ func (m *member) awaitOldServer(ctx context.Context, facts volume.Facts, replace
 	return waited
 }
 
-// planOrigin decides which directory the data returns to. replaced is the data directory of PGQUORUM_ADOPT_FROM.
+// planOrigin decides which directory the data returns to. replaced is the data directory of the replaced server, by
+// PGQUORUM_ADOPT_FROM, or "". m.old is what the search of the volume has found: Adopt is the directory with data to
+// adopt, and Waits is why the node stays inactive until an operator decides. Without either, this sets Guard, which
+// runs when the node enters a cluster, and perhaps Missing, a reason to join a cluster but form no empty one.
 func (m *member) planOrigin(replaced string) {
 	m.origin = replaced
-	if replaced == "" && m.cfg.Adopt {
+	if replaced == "" && m.cfg.Adopt { // PGQUORUM_ADOPT=yes: the origin is wherever the data was found
 		m.origin = m.old.Adopt
 	}
 	if replaced == "" || replaced == m.dataDir || m.old.Adopt != "" || m.old.Waits != "" {
@@ -55,16 +59,19 @@ func (m *member) planOrigin(replaced string) {
 	m.old.Guard = func() error { return origin.Guard(replaced, m.dataDir, m.major) }
 	switch {
 	case m.cfg.Restore != "" || !m.cfg.Follow.Empty(): // the data comes from elsewhere
-	case m.lastEnd != nil: // the guard is that of a spare copy, whose cluster has left its data on another node
-	case origin.Guarded(replaced):
+	// lastEnd is set if `pgquorum leave` has ended this volume's last cluster. That gave the data back on another node,
+	// so a guard here is no sign of a lost database.
+	case m.lastEnd != nil: // nothing is missing
+	case origin.Guarded(replaced): // data has moved out of it before, and is gone
 		m.old.Missing = "its volume has had a database, but " + m.dataDir + " is empty: correct PGDATA, or restore a backup; " +
 			"if the database is to be empty, give it an empty volume"
-	case !m.cfg.Adopt:
+	case !m.cfg.Adopt: // with PGQUORUM_ADOPT=yes, the node waits for data instead
 		m.log.Warn("there is no data to adopt, so unless another node has some, the database begins empty: if you expected data here, check the names of the project and the volume", "path", replaced)
 	}
 }
 
-// recordOrigin remembers where pgquorum leave puts the data. It precedes the chown of the data.
+// recordOrigin remembers where pgquorum leave puts the data, and its owner if that is not the node's user. So it
+// precedes the chown of the data.
 func (m *member) recordOrigin() error {
 	if m.origin == "" {
 		return nil
@@ -79,7 +86,9 @@ func (m *member) recordOrigin() error {
 	return m.user.runAs(func() error {
 		known, err := origin.Load(m.stateDir)
 		moved := known.Dir != "" && exists(filepath.Join(m.dataDir, "PG_VERSION"))
-		if err != nil || moved || (known.Dir == o.Dir && o.UID == 0) { // an earlier start has seen it as it was
+		// The record stays once the data has moved. It also stays if no other owner is seen, because an earlier start
+		// may have recorded one before its chown.
+		if err != nil || moved || (known.Dir == o.Dir && o.UID == 0) { // keep the record
 			return err
 		}
 		return o.Save(m.stateDir)
@@ -97,6 +106,7 @@ func (m *member) renewGuards() {
 		if err != nil || recorded.Dir == "" {
 			return err
 		}
+		// Expected is where a server of the present image would look, which may differ from where the data came from.
 		for _, dir := range slices.Compact([]string{recorded.Dir, origin.Expected(m.cfg.AdoptFrom, recorded.Dir, m.major)}) {
 			needsGuard := origin.Guarded(dir) || m.cfg.AdoptFrom != ""
 			if !needsGuard || config.Inside(dir, m.dataDir) || !volume.OnSameMount(dir, m.dataDir) {
@@ -125,6 +135,7 @@ func (m *member) checkMount() bool {
 		return true
 	}
 	m.dataDir = m.cfg.Postgres.DataDir
+	// The node only reports this reason, and reads none of its state files.
 	m.old = node.ExistingData{Member: true, Waits: "your compose file now mounts the data at " + moved + ", and the override does not know that yet: " + origin.RepeatInit}
 	return false
 }

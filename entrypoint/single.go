@@ -54,6 +54,7 @@ func runSingle(ctx context.Context, args []string, in invocation) int {
 	if code, ok := lockSingle(ctx, &lock, pgdata, signals, warn); !ok {
 		return code
 	}
+	// On a former member's volume, a rewind or clone may have been interrupted, which Postgres would not notice.
 	if err := checkRejoinComplete(pgdata); err != nil {
 		warn("error: %v", err)
 		return exitFailure
@@ -91,6 +92,7 @@ func runSingle(ctx context.Context, args []string, in invocation) int {
 		warn("%v", err)
 		return exitNotFound
 	}
+	// An entrypoint with arguments is our own, which deletes an unfinished database when it is stopped.
 	r := signalRelay{child: child, warn: warn, ownsTerminal: ownsTerminal(in.stdin), cleansUp: len(entrypoint.args) > 0}
 	return r.loop(signals)
 }

@@ -46,6 +46,8 @@ func Inspect(a Request) (Facts, error) {
 }
 
 func inspect(a Request, mounts []Mount, home string) (Facts, error) {
+	// Real has the targets of symbolic links, and Same the aliases of a data directory. Used has each state directory's
+	// last data directory, and Kits the major versions whose binaries are saved there.
 	f := Facts{Mounts: mounts, Real: map[string]string{}, Used: map[string]string{}, Kits: map[string][]string{}, Same: map[string]string{}}
 	candidates, err := candidateDirs(a, mounts, home)
 	if err != nil {
@@ -73,7 +75,7 @@ func inspect(a Request, mounts []Mount, home string) (Facts, error) {
 			f.resolve(state)
 		}
 	}
-	err = f.inspectReplaced(a)
+	err = f.inspectReplaced(a) // the directory of PGQUORUM_ADOPT_FROM
 	return f, err
 }
 
@@ -169,7 +171,7 @@ func candidateDirs(a Request, mounts []Mount, home string) ([]string, error) {
 			}
 			for _, name := range []string{"data", "docker", "main"} {
 				add(filepath.Join(root, e.Name(), name))
-				add(filepath.Join(root, e.Name(), name+adoptingSuffix))
+				add(filepath.Join(root, e.Name(), name+adoptingSuffix)) // of an interrupted move into a cluster
 			}
 		}
 	}

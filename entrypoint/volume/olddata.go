@@ -126,9 +126,9 @@ func (l Layout) CheckAdoptable(a Request, path string) error {
 func (l Layout) ChooseAdoption(a Request, f Facts, adopt, member bool) AdoptionChoice {
 	ours, others := l.splitByMajor(a)
 	switch {
-	case a.Replaces != "" && !member:
+	case a.Replaces != "" && !member: // PGQUORUM_ADOPT_FROM names the directory
 		return l.chooseReplaced(a, f)
-	case len(l.Old) == 0:
+	case len(l.Old) == 0: // Old is the data found elsewhere or of another version, if DataDir has none of this one
 		return AdoptionChoice{Adopt: f.dataAt(l.DataDir)} // PGQUORUM_ADOPT is about data in another place only
 	case len(ours) == 0 && member && majorNumber(others[0].Major) < majorNumber(a.Major):
 		return AdoptionChoice{Waits: fmt.Sprintf("%s: this image has Postgres %s, and the binaries of %s are not on the volume: start the image of %s for some minutes, which leaves them there",

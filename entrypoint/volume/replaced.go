@@ -82,16 +82,16 @@ func (l Layout) chooseReplaced(a Request, f Facts) AdoptionChoice {
 	case d != nil:
 		l.Old = []Data{*d}
 	case f.hasData(l.DataDir):
-	case len(l.Old) > 0:
+	case len(l.Old) > 0: // data was found elsewhere on the volumes
 		return AdoptionChoice{Waits: named + ", which has no data, but " + describeData(l.Old) + ": correct the variable" + inSwap + ", or move that away"}
 	case !f.guarded[dir]:
 		for _, path := range f.entries[dir] {
-			if !l.staysBehind(f, path) {
+			if !l.staysBehind(f, path) { // neither lost+found, a mount, nor one of the node's directories
 				return AdoptionChoice{Waits: named + ", which has no database and is not empty: correct the variable" + inSwap + " or the mount, or move " + path + " away"}
 			}
 		}
 	}
-	a.Replaces = ""
+	a.Replaces = "" // the rest is as with PGQUORUM_ADOPT=yes
 	return l.ChooseAdoption(a, f, true, false)
 }
 

@@ -155,7 +155,7 @@ func (c *child) handle(m message, fds []int) bool {
 	case kindDeadline:
 		c.deadline = time.Duration(m.arg)
 		return true
-	case kindContinue:
+	case kindContinue: // likewise, but the deadline stays
 		c.killAt = cmp.Or(c.killAt, Now()+c.limit)
 		return true
 	case kindDisarm:
