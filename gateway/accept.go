@@ -126,10 +126,11 @@ func (g *Gateway) serveClient(ctx context.Context, client *net.TCPConn, d PortKi
 	defer g.unregister(s)
 	defer func() { _ = s.server.Close() }()
 	defer context.AfterFunc(ctx, s.interrupt)()
-	slot := g.beginLogin(s)
+	slot := g.beginLogin(s) // its place among the few logins that may run at once
 	defer slot.finish()
 	// If pg_hba.conf is to be applied to the client's own address, the first packets have to be read before the relay.
 	if h := g.hbaCheckOf(s); (h == nil && s.forward(first)) || (h != nil && h.negotiate(ctx, first, slot)) {
+		// screenLogin asks the node whether what the server has sent so far may reach the client.
 		s.relay(slot, func() bool { return g.screenLogin(ctx, s, slot) })
 	}
 }
@@ -151,12 +152,14 @@ func (g *Gateway) routeClient(ctx context.Context, client *net.TCPConn, d PortKi
 		g.serveSession(ctx, client, d, first)
 		return nil, nil
 	}
+	// The client joins the queue of its port for a server.
 	s = g.register(client, ClientArrived{Door: d})
 	if s == nil {
 		g.countRejection(d, reasonTooMany)
 		g.refuse(ctx, client, first, codeTooManyConnections, "the gateway has too many clients")
 		return nil, nil
 	}
+	// Some drivers disconnect at once after a CancelRequest, which must still be delivered.
 	s.outlivesClient = binary.BigEndian.Uint32(first[4:]) == pgsession.CancelRequest
 	if why := g.acquireServer(ctx, s, d, until); why != "" {
 		g.unregister(s) // before the client is told: it may be slow, and others wait for its slot
@@ -200,7 +203,7 @@ func (g *Gateway) keepsClient(ctx context.Context, client *net.TCPConn, d PortKi
 	switch {
 	case d == Passthrough || !g.keepsSessions(ctx, client, until):
 		return false
-	case d == ToStandby:
+	case d == ToStandby: // the read port
 		return g.keepsReader(first)
 	case g.opt.PassesEncryption == nil || requestedEncryption(first) == clientauth.Plain:
 		return true

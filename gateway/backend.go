@@ -32,15 +32,15 @@ type backend struct {
 func (cs *clientSession) attachBackend(ctx context.Context, b *backend) {
 	cs.mu.Lock()
 	cs.server, cs.lastTarget, cs.busy = b, b.to, false
-	cs.reader = readerMove{arrivedAt: time.Now()}
-	cs.outcomes.enabled = cs.port == ToPrimary && cs.g.tracesCommits(b.to)
+	cs.reader = readerMove{arrivedAt: time.Now()}                          // a reader has no reason to leave yet
+	cs.outcomes.enabled = cs.port == ToPrimary && cs.g.tracesCommits(b.to) // whether an unanswered commit can be looked up
 	cs.at.Store(&b.to)
 	stopped := cs.stopped
 	cs.mu.Unlock()
 	if stopped {
 		b.interrupt()
 	}
-	if b.to.reads {
+	if b.to.reads { // a standby, which then waits for its readers before it stops
 		cs.g.reportReader(b.to)
 	}
 	notify(cs.wake)
@@ -63,7 +63,7 @@ func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
 		if part && hidden {
 			continue
 		}
-		if !part && !cs.confirmCommits(ctx, b.to, msgs) {
+		if !part && !cs.confirmCommits(ctx, b.to, msgs) { // waits while they may report a commit that is not replicated
 			break
 		}
 		var next afterResponse
@@ -82,7 +82,7 @@ func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
 	_ = b.server.Close() // b.server stays set: clientSession.close may use it too
 	last, stopped := cs.detachBackend()
 	cs.inTransaction.Store(false)
-	cs.g.reportDeparture(b.to)
+	cs.g.reportDeparture(b.to) // a standby may be waiting for its readers to leave
 	if stopped {
 		return
 	}
@@ -114,7 +114,8 @@ const (
 	thenStop
 )
 
-// deliver passes backend messages, or a later part of a long one, to the client.
+// deliver passes backend messages, or a later part of a long one, to the client. cs.failing keeps a later error from
+// overtaking them.
 func (cs *clientSession) deliver(msgs []byte, part bool) (next afterResponse, hidden bool) {
 	cs.failing.Lock()
 	defer cs.failing.Unlock()
@@ -152,17 +153,19 @@ func (cs *clientSession) followVerdict(ctx context.Context, reset bool) {
 	}
 	cs.mu.Unlock()
 	outcome := cs.outcomes.resolve(ctx)
-	cs.routines.judgeLoss(ctx)
+	cs.routines.judgeLoss(ctx) // gets what is known of the database's functions, for the verdict
 	cs.mu.Lock()
 	v := cs.state.ServerLost()
 	listens := v.Over == "" && cs.state.MovesListener()
 	cs.mu.Unlock()
 	cs.g.countOutcome(outcome, v)
+	// In a verdict, Tell is for the client, Again is sent to the next server, and Over is why the session ends. With a
+	// Proof, the next server must first confirm that the lost statement only read.
 	if v.Proof == nil && !cs.tell(v) {
 		return
 	}
 	if listens {
-		defer cs.g.holdForListener()()
+		defer cs.g.holdForListener()() // other sessions wait until this one listens again
 	}
 	if v.Again != nil || v.Proof != nil || listens {
 		cs.reconnect(ctx, v)
@@ -213,6 +216,7 @@ func (cs *clientSession) trackBackend(b []byte) (msgs []byte, open bool, next af
 	// In these states the client's next message may be waiting, and has to be woken when they end.
 	held := cs.state.Full() || cs.state.Busy() || cs.state.Resetting()
 	msgs = cs.state.TrackBackend(b)
+	// A probe is a statement that the gateway has added to a transaction, to find its commit later.
 	if !cs.state.Probing() { // without a probe, the server would still be silent
 		cs.silentSince = now
 	}
@@ -223,7 +227,7 @@ func (cs *clientSession) trackBackend(b []byte) (msgs []byte, open bool, next af
 	// Only between transactions can a session of the read port move, or the gateway ask the server for the session's
 	// state.
 	if open = cs.state.InTransaction(); !open {
-		cs.publishPin()
+		cs.publishPin() // why a failover would end the session, for the statistics
 		cs.depart()
 		cs.inspectEarly()
 		cs.scheduleInspection()

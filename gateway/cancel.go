@@ -26,7 +26,7 @@ func (g *Gateway) forwardCancel(ctx context.Context, key []byte) {
 	cs := g.sessions[string(key)]
 	g.mu.Unlock()
 	if cs == nil {
-		g.relayCancel(ctx, key)
+		g.relayCancel(ctx, key) // the session may be another gateway's
 		return
 	}
 	cs.cancel(ctx)
@@ -35,6 +35,7 @@ func (g *Gateway) forwardCancel(ctx context.Context, key []byte) {
 // cancel drops the message that waits for a primary, if there is one, and has the server cancel a running statement.
 func (cs *clientSession) cancel(ctx context.Context) {
 	cs.mu.Lock()
+	// Messages that are held back for a moment go first. There may be nothing left to cancel afterwards.
 	if !cs.pause.delayCancel(cs) {
 		cs.mu.Unlock()
 		return

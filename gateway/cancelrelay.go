@@ -35,6 +35,7 @@ func (g *Gateway) relayCancel(ctx context.Context, key []byte) {
 	c, done := RelayedCancel{ID: rand.Text(), Key: key}, make(chan struct{}, 1)
 	g.mu.Lock()
 	var l *link
+	// Any linked node of the cluster to which this gateway routes will do, but the primary is preferred.
 	for name, e := range g.m.nodes {
 		if e.service.Cluster == g.m.chosen && g.links[e.link] != nil && (l == nil || name == g.loggedPrimary.Node) {
 			l = g.links[e.link]
@@ -57,7 +58,7 @@ func (g *Gateway) relayCancel(ctx context.Context, key []byte) {
 	delete(g.relayedCancels, c.ID)
 }
 
-// queueCancel sends a message with the link's next probe. The caller holds g.mu.
+// queueCancel adds a message to the link's next request to its node. The caller holds g.mu.
 func (l *link) queueCancel(c RelayedCancel) {
 	l.cancels = append(l.cancels, c)
 	notify(l.due)

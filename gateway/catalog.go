@@ -49,7 +49,7 @@ func (cc *catalogCache) of(to Target, c *pgsession.Client) *sharedCatalog {
 	cc.mu.Lock()
 	defer cc.mu.Unlock()
 	key := [3]string{to.cluster, databaseOf(c)}
-	if to.reads { // it may lack a routine that other servers have
+	if to.reads { // a standby, which may lack a routine that other servers have
 		key[2] = string(to.Node)
 	}
 	if cc.databases[key] == nil {
@@ -79,7 +79,7 @@ type sharedCatalog struct {
 	catalog *pgsession.Catalog
 	readAt  time.Time // when its reading began
 
-	refresher catalogRefresher
+	refresher catalogRefresher // decides when it is checked for changes
 }
 
 // since returns the catalog if it was read after t, or else nil.
@@ -139,8 +139,8 @@ type routineWatch struct {
 	armed     bool
 	hasTurn   bool // the timer is set to its turn for an inspection
 
-	limits sessionLimits
-	visits atomic.Bool // the session logs in only for the catalog, which decides an outcome even if the client has left
+	limits sessionLimits // what the database would deny the session at a failover, for the statistics
+	visits atomic.Bool   // the session logs in only for the catalog, which decides an outcome even if the client has left
 }
 
 // start is called after the login.
@@ -190,7 +190,7 @@ func (w *routineWatch) check() {
 	stale := w.stale()
 	w.refresh(w.shared.refresher.dueBefore())
 	w.update()
-	cs.publishPin()
+	cs.publishPin() // why a failover would end the session, for the statistics
 	w.limits.publish(cs)
 	next, hadTurn := w.delay(), w.hasTurn
 	w.hasTurn = false
@@ -322,7 +322,7 @@ func (w *routineWatch) current(ctx context.Context) (*pgsession.Catalog, error) 
 // session before the promotion, is put back: it is still good for the session's next message.
 func (w *routineWatch) endVisit(b *backend, succeeded bool) {
 	g := w.cs.g
-	b.spare.endTurn()
+	b.spare.endTurn() // lets the next session resume
 	g.unregister(b.proxyConn)
 	if b.spare == nil || !succeeded {
 		_, _ = b.Write(terminate)

@@ -28,19 +28,19 @@ type catalogKeeper struct {
 // prepare is called before a client's messages are forwarded, and reports whether they have waited for the catalog.
 func (k *catalogKeeper) prepare(next []byte) (waited bool) {
 	cs := k.cs
-	if !cs.state.Traces() {
+	if !cs.state.Traces() { // its writes on this server get no probes
 		return false
 	}
 	if k.timer == nil {
 		k.timer = time.AfterFunc(catalogKeepInterval, k.keep)
 		k.check() // short sessions end before their timer
 	}
-	if cs.routines.shared.current() != nil {
+	if cs.routines.shared.current() != nil { // the catalog that all sessions of the database share
 		return false
 	}
 	k.check()
 	if cs.state.AwaitsCatalog(next) {
-		cs.pause.during(func() { waited = k.await() })
+		cs.pause.during(func() { waited = k.await() }) // keeps a cancel from overtaking the waiting messages
 	}
 	return waited
 }
@@ -54,7 +54,7 @@ func (k *catalogKeeper) keep() {
 	if cs.stopped {
 		return
 	}
-	if cs.outcomes.enabled {
+	if cs.outcomes.enabled { // its unanswered commits can be looked up
 		k.check()
 	}
 	k.timer.Reset(catalogKeepInterval)
@@ -63,7 +63,7 @@ func (k *catalogKeeper) keep() {
 // check begins a check of the catalog if one is due.
 func (k *catalogKeeper) check() {
 	cs := k.cs
-	if cs.attached() && cs.client.CanReauthenticate() {
+	if cs.attached() && cs.client.CanReauthenticate() { // a check may have to log in as the session's role
 		cs.routines.beginRefresh(cs.routines.shared.refresher.dueOrChangedBefore())
 	}
 }

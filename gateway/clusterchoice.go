@@ -26,7 +26,8 @@ type clusterChoice struct {
 	onlyForeign bool                      // only nodes of another cluster remain, which does not descend from ours
 }
 
-// chooseCluster selects the cluster that most nodes belong to (PROTOCOL 16.15).
+// chooseCluster selects the cluster that most nodes belong to (PROTOCOL 16.15). t.nodes has the last report of each
+// linked node, and t.latestEpoch the highest epoch, or term of a primary, seen in each cluster.
 func (t *routingTable) chooseCluster() {
 	size := map[string]int{}
 	for _, e := range t.nodes {

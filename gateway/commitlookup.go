@@ -54,7 +54,7 @@ func (c *commitLookups) find(ctx context.Context, g *Gateway, lost Target, trace
 	var none committrace.Finding
 	for began := time.Now(); ctx.Err() == nil && time.Since(began) < outcomeWaits*g.opt.Wait; time.Sleep(replicationPollInterval) {
 		g.mu.Lock()
-		at, serves := g.m.primary()
+		at, serves := g.m.primary() // g.m is the routing table, from the nodes' reports
 		finds, linked := g.m.findsCommits(at), len(g.m.nodes) > 0
 		g.mu.Unlock()
 		switch {
@@ -62,7 +62,7 @@ func (c *commitLookups) find(ctx context.Context, g *Gateway, lost Target, trace
 			return none, errNoPrimary
 		case !serves || (at.cluster == lost.cluster && at.epoch < lost.epoch):
 			continue
-		case at.mayLackCommitsOf(lost):
+		case at.mayLackCommitsOf(lost): // acknowledged commits may have been given up since
 			return none, errCommitsMayBeLost
 		case !finds:
 			return none, errNoLookup

@@ -75,10 +75,10 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 			return nil, nil, cs.failQueued(codeQueryCanceled, "the client cancelled while waiting for a primary")
 		case paused != cs.server && cs.attached() && cs.awaitsAnswer(b):
 			paused = cs.server
-			cs.pause.while(cs, func() bool { return cs.awaitsAnswer(b) })
+			cs.pause.while(cs, func() bool { return cs.awaitsAnswer(b) }) // limited, and no cancel overtakes them
 			continue
-		case cs.busy, cs.state.Busy(), cs.closing():
-		case cs.state.MustIntercept():
+		case cs.busy, cs.state.Busy(), cs.closing(): // a reconnect or a query of the gateway runs, or the session is ending
+		case cs.state.MustIntercept(): // the gateway answers them, as for a lost transaction
 			var toClient []byte
 			b, toClient = cs.state.Intercept(b)
 			cs.queued = cs.queued && len(b) > 0
@@ -123,7 +123,7 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 // awaitTracing gets what a probe for the client's messages needs, and reports whether they have waited for that.
 func (cs *clientSession) awaitTracing(b []byte) bool {
 	surveyed := cs.outcomes.survey(b)
-	return cs.catalog.prepare(b) || surveyed
+	return cs.catalog.prepare(b) || surveyed // a probe may also need a current summary of the database's code
 }
 
 // awaitsAnswer reports whether messages have to follow the answer to a statement of the gateway, or to a pool's reset.
@@ -137,6 +137,7 @@ func (cs *clientSession) awaitsAnswer(b []byte) bool {
 func (cs *clientSession) mayForward(b []byte) bool {
 	return cs.server.to.reads || cs.g.withTable(func(t *routingTable) bool {
 		draining := cs.g.primaryDraining.Load()
+		// cs.finishing lets a session go on like an open transaction, so that it can release a lock or a cursor.
 		finishes := cs.state.InTransaction() || cs.finishing || (draining && pgsession.MayReadSequence(b))
 		return t.Serves(cs.server.to, finishes) && (draining || !cs.g.awaitsListeners())
 	})
@@ -145,6 +146,7 @@ func (cs *clientSession) mayForward(b []byte) bool {
 // extendWait returns the next limit of a queued message whose time is up, or nil. late means that it has had the time for a
 // login at a primary that has just appeared.
 func (cs *clientSession) extendWait(late bool) (<-chan time.Time, bool) {
+	// The time does not run while a switchover drains, nor while the logins ahead of this one advance.
 	if more := cs.g.patience(cs.port, cs.at.Load() == nil); more > 0 {
 		return time.After(more), late
 	}
@@ -160,12 +162,12 @@ func (cs *clientSession) trackFrontend(b []byte) []byte {
 	if !cs.state.Waiting() {
 		cs.silentSince = time.Now()
 	}
-	cs.noteExport(b)
+	cs.noteExport(b) // whether a client of the read port exports snapshots
 	if cs.outcomes.enabled {
 		cs.state.UseCurrentCatalog(cs.routines.shared.current())
 	}
-	b = cs.state.Forward(b)
-	cs.catalog.announce()
+	b = cs.state.Forward(b) // may add a probe
+	cs.catalog.announce()   // tells the database's other sessions of a change of the schema
 	cs.inTransaction.Store(cs.state.InTransaction())
 	return b
 }

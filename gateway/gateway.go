@@ -97,12 +97,12 @@ type Gateway struct {
 	linkLoops     sync.WaitGroup                          // the link loops
 	linkCtx       context.Context                         // lifetime of the link loops
 
-	sessions        map[string]*clientSession // kept sessions, by cancel key
-	clientTLS       *tls.Config               // presented to their clients; nil: not fetched yet
-	keyChanges      uint64                    // how often clientTLS was dropped for a key rotation
-	mockSecret      [32]byte                  // for mock authentication of unknown roles
-	orphans         map[cluster.NodeName][]orphan
-	pendingLookups  map[uint64]pendingLookup
+	sessions        map[string]*clientSession     // kept sessions, by cancel key
+	clientTLS       *tls.Config                   // presented to their clients; nil: not fetched yet
+	keyChanges      uint64                        // how often clientTLS was dropped for a key rotation
+	mockSecret      [32]byte                      // for mock authentication of unknown roles
+	orphans         map[cluster.NodeName][]orphan // abandoned backends, to be cancelled
+	pendingLookups  map[uint64]pendingLookup      // questions to nodes, by ticket
 	lastTicket      uint64
 	primaryDraining atomic.Bool // the primary waits for open transactions to finish
 
@@ -119,12 +119,12 @@ type Gateway struct {
 	heldAt          time.Time           // when a switchover was last known to wait for open transactions
 	advancedAt      [numPorts]time.Time // when a server last responded to a login
 
-	path                pathCheck
-	catalogs            catalogCache
-	commits             commitLookups
-	cancelledCommitWait atomic.Int64 // the constant, but for tests
-	surveyInterval      atomic.Int64 // likewise
-	catalogWait         atomic.Int64 // likewise
+	path                pathCheck     // whether a new client gets through to the primary
+	catalogs            catalogCache  // what each database's functions may do to a session
+	commits             commitLookups // questions about unanswered commits
+	cancelledCommitWait atomic.Int64  // the constant, but for tests
+	surveyInterval      atomic.Int64  // likewise
+	catalogWait         atomic.Int64  // likewise
 }
 
 // New returns a gateway. Run connects it to the nodes.
@@ -250,7 +250,7 @@ func (g *Gateway) handleNodeEvent(e Event) {
 	}
 	defer notify(g.opt.NodeEvents)
 	defer g.followPlans()
-	blocked, mismatch, ours := g.m.blockedReason(), g.m.clusterMismatch(), g.m.chosen
+	blocked, mismatch, ours := g.m.blockedReason(), g.m.clusterMismatch(), g.m.chosen // before the event, to notice changes
 	if ended := g.execute(g.m.Step(e)); ended > 0 {
 		g.opt.Log.Info("closing the connections to a server that lost its role", "sessions", ended)
 	}
@@ -315,7 +315,7 @@ func (g *Gateway) patience(d PortKind, inQueue bool) time.Duration {
 func (g *Gateway) execute(actions []Action) (ended int) {
 	for _, a := range actions {
 		switch a := a.(type) {
-		case Probe:
+		case Probe: // asks a node for a fresh report
 			if l := g.links[a.Link]; l != nil {
 				l.probe = a.Question
 				notify(l.due)

@@ -94,7 +94,7 @@ func (h *hbaCheck) ask(ctx context.Context, r clientauth.Request) (clientauth.Ve
 		h.g.opt.Log.Info("could not apply pg_hba.conf to a client", "peer", string(h.conn.to.Node), "reason", a.Error)
 		return "", errUnchecked
 	}
-	if a.TrustLost {
+	if a.TrustLost { // admitted, but under the gateway's stricter rule
 		h.g.trustLostWarning.Do(func() {
 			h.g.opt.Log.Warn("pg_hba.conf trusts a client but not the gateway, so Postgres asks it for a password", "address", r.Client.String(),
 				"remedy", "add the same rule for the gateway's address, which pgquorum status shows")

@@ -100,6 +100,8 @@ func (h *hbaCheck) terminateTLS(ctx context.Context, first []byte, slot *loginSl
 	g, s := h.g, h.conn
 	inTime := time.AfterFunc(authTimeout, s.interrupt).Stop
 	defer inTime()
+	// The gateway may log a client in only if the nodes allow kept sessions, which stay connected when the primary
+	// changes. Otherwise TLS is only set up to say why not, if need be with the last known certificate.
 	conf, err := g.clientTLSConfig(ctx)
 	mayLogIn := err == nil && g.withTable(func(t *routingTable) bool { yes, _ := t.keepsSessions(); return yes })
 	if err != nil {
@@ -107,7 +109,7 @@ func (h *hbaCheck) terminateTLS(ctx context.Context, first []byte, slot *loginSl
 			return
 		}
 	}
-	g.preStartup.Add(s.client)
+	g.preStartup.Add(s.client) // limits the clients that have not sent their StartupMessage
 	c, err := pgsession.ReadStartup(ctx, rawconn.New(s.client), first, g.handshakeConfig(conf))
 	g.preStartup.Remove(s.client)
 	if err != nil {

@@ -45,7 +45,8 @@ func (cs *clientSession) scheduleInspection() {
 	}
 }
 
-// inspect begins an inspection, and reports whether it could. The caller holds cs.mu.
+// inspect begins an inspection, and reports whether it could. The caller holds cs.mu. planned is for a listener's last
+// inspection in a switchover.
 func (cs *clientSession) inspect(planned bool) bool {
 	if !cs.attached() {
 		return false
@@ -85,8 +86,9 @@ func (g *Gateway) unprepared() bool {
 	return len(g.sessions) > 0 && (g.preparing > 0 || !g.primaryDraining.Load())
 }
 
-// prepareSwitchover inspects each session once its work has ended. Listeners come last: a commit after their
-// inspection would end them (PROTOCOL 16.20). Until then the gateway reports an open transaction.
+// prepareSwitchover inspects each session once its work has ended. Listeners come last: a commit after their inspection
+// would end them (PROTOCOL 16.20). Until then the gateway reports an open transaction. drain is how long the primary
+// waits for open transactions. plan is nil unless the switchover was announced before that.
 func (g *Gateway) prepareSwitchover(plan *switchoverPlan, drain time.Duration) {
 	all, checkedAfter := g.allSessions(), time.Now()
 	if plan != nil { // the catalogs were checked while the primary still served
@@ -101,6 +103,7 @@ func (g *Gateway) prepareSwitchover(plan *switchoverPlan, drain time.Duration) {
 			notify(cs.wake)
 		}
 		cs.finishing = holds && (recently || cs.finishing)
+		// Functions may leave state too. A catalog says which of the database's do, and is checked for changes here.
 		refreshing := cs.routines.refresh(checkedAfter)
 		cs.routines.update()
 		if cs.state.Uninspected() && (!cs.early.covers(plan) || cs.state.PinnedBy() != "") {

@@ -34,7 +34,7 @@ func (l *sessionLimits) load() []view.GatewayLimit {
 // publish is called about once a second while the session works. The caller holds cs.mu.
 func (l *sessionLimits) publish(cs *clientSession) {
 	all := cs.state.Limits()
-	if w := &cs.routines; w.failure != "" {
+	if w := &cs.routines; w.failure != "" { // the session's role could not read the database's functions
 		all = append(all, view.GatewayLimit{Cause: w.failure, Object: w.user})
 	}
 	for i := range all {

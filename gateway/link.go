@@ -152,14 +152,16 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 			g.deliverLoginInfo(l, *m.Login)
 			return
 		}
-		if m.Find != nil {
+		if m.Find != nil { // the node asks which client a backend serves
 			_ = writeLine(c, LinkRequest{Found: g.findClient(n.Name, m.Find.Backend)}) // the next probe notices a failure
 			return
 		}
+		// The link ends if the cluster has removed this node's volume.
 		if replaced = cmp.Or(replaced, g.directory.observe(n, &m)); replaced != nil {
 			_ = c.NetConn().Close()
 			return
 		}
+		// These say which checks of clients against pg_hba.conf the node offers or demands.
 		l.screens.Store(m.Screens)
 		l.admitsProbe.Store(m.AdmitsProbe)
 		l.checksHBA.Store(m.ChecksHBA)
@@ -175,7 +177,7 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 			nodes = m.Nodes
 			g.addNodes(nodes)
 		}
-		g.clientSockets.learn(m)
+		g.clientSockets.learn(m) // Postgres' TCP settings, for the clients' connections
 		g.handleNodeEvent(UpdateReceived{Node: n.Name, Link: id, News: m})
 		if m.Writes && nodes != nil && g.trustsNodeList(n.Name) { // only the primary is sure to know of removals
 			g.removeNodes(nodes)
@@ -193,8 +195,8 @@ type link struct {
 	conn     net.Conn
 	probe    uint64          // the latest probe
 	statsDue bool            // the node is waiting for the gateway's statistics
-	pending  pendingMoves    // as last reported
-	cancels  []RelayedCancel // for the next message
+	pending  pendingMoves    // the sessions that a switchover still waits for, as last reported
+	cancels  []RelayedCancel // CancelRequests to or from other gateways, for the next message
 	due      chan struct{}   // signalled when a message is due
 	ended    chan struct{}   // closed with the link
 
@@ -228,13 +230,15 @@ func (g *Gateway) sendProbes(c net.Conn, l *link) error {
 		g.mu.Lock()
 		q := LinkRequest{Ask: l.probe, Cancel: l.nextCancel()}
 		report := heartbeat || l.statsDue
-		l.statsDue, q.Unprepared = false, report && g.unprepared()
+		l.statsDue, q.Unprepared = false, report && g.unprepared() // Unprepared: a switchover has to wait for us
 		if report {
 			l.pending = g.pendingMoves(l.node)
 			q.Pending = l.pending
 		}
 		g.mu.Unlock()
 		if report {
+			// The two flags tell the node that this version obeys RequiresHBA, and lets no client gain by a trust rule
+			// for the gateway's address.
 			q.Self, q.KnowsClients, q.GuardsTrust = g.stats(), true, true
 		}
 		if err := writeLine(c, q); err != nil {

@@ -67,8 +67,9 @@ type LoginLookup struct {
 	Ticket uint64 `json:"ticket"`
 	User   string `json:"user"` // empty: only the certificate is wanted
 
-	Check  *clientauth.Request `json:"check,omitempty"`  // if set, only the Verdict is wanted
-	Screen *clientauth.Screen  `json:"screen,omitempty"` // if set, only the Screening is wanted
+	Check *clientauth.Request `json:"check,omitempty"` // if set, only the Verdict is wanted
+	// Screen asks whether what a server has sent so far on a relayed connection may reach the client.
+	Screen *clientauth.Screen `json:"screen,omitempty"` // if set, only the Screening is wanted
 
 	WAL      bool `json:"wal,omitempty"`      // only LoginInfo.WAL is wanted; nodes before 0.3.0 answer without it
 	Stamp    bool `json:"stamp,omitempty"`    // only LoginInfo.Stamp is wanted
@@ -97,7 +98,7 @@ type LoginInfo struct {
 
 	WAL      *WALProgress    `json:"wal,omitempty"`
 	Stamp    string          `json:"stamp,omitempty"`
-	Room     int             `json:"room,omitempty"` // see NodeServer.SpareRoom
+	Room     int             `json:"room,omitempty"` // connections for spares; see NodeServer.SpareRoom
 	Position *serverPosition `json:"position,omitempty"`
 
 	Commits *commitAnswer `json:"commits,omitempty"`
@@ -110,7 +111,7 @@ type LinkRequest struct {
 	// Unprepared comes with Self: the gateway has sessions that it has not prepared for a switchover. It says so before any
 	// is announced, because on a busy machine an answer to the announcement may come too late.
 	Unprepared bool `json:"unprepared,omitempty"`
-	// Pending comes with Self.
+	// Pending comes with Self: the sessions that have yet to log in at the next primary, or to leave this standby.
 	Pending pendingMoves `json:"pending,omitzero"`
 	// KnowsClients comes with Self: the gateway obeys RequiresHBA, and answers Find.
 	KnowsClients bool `json:"knows_clients,omitempty"`
@@ -121,7 +122,7 @@ type LinkRequest struct {
 
 	Login *LoginLookup  `json:"login,omitempty"` // if set, the other fields are unset
 	Found *clientLookup `json:"found,omitempty"` // likewise
-	Vouch *vouch        `json:"vouch,omitempty"` // likewise
+	Vouch *vouch        `json:"vouch,omitempty"` // likewise; promises to keep a spare silent until this node serves
 }
 
 const (

@@ -72,6 +72,7 @@ func (g *Gateway) verifyServers(ctx context.Context, c *pgsession.Client, conf *
 
 // acquireServer queues the session for a connection to a server of its port.
 func (cs *clientSession) acquireServer(ctx context.Context, reader readerKind, limit time.Time) (*proxyConn, error) {
+	// reader matters on the read port, where it restricts the servers that the session may get.
 	e := ClientArrived{Door: cs.port, reader: reader}
 	cs.mu.Lock()
 	if cs.state.MovesListener() {
@@ -79,12 +80,15 @@ func (cs *clientSession) acquireServer(ctx context.Context, reader readerKind, l
 	}
 	cs.mu.Unlock()
 	cs.g.mu.Lock()
+	// The choice of a server considers where the session has spares, and which snapshots a reader could import.
 	e.Spares, e.snapshots = new(cs.g.spares.serversOf(cs)), new(cs.g.snapshotsFor(cs))
 	cs.g.mu.Unlock()
 	s := cs.g.register(cs.raw, e)
 	if s == nil {
 		return nil, rejectReason(reasonTooMany)
 	}
+	// A visit is a login only to read the database's functions. It decides the outcome of a commit, so it goes on after
+	// the client has left.
 	s.kept, s.session, s.outlivesClient = true, cs, cs.routines.visits.Load()
 	cs.mu.Lock()
 	cs.conn = s
@@ -109,6 +113,7 @@ func (cs *clientSession) loginAtServer(ctx context.Context, timeout time.Duratio
 		if err != nil {
 			return nil, err
 		}
+		// Asked is called when the client is asked for its password, during which it holds a server connection.
 		cs.client.Asked = func() func() {
 			answered := cs.g.limitPreAuth(cs.raw, s)
 			return func() {
@@ -132,6 +137,7 @@ func (cs *clientSession) loginAtServer(ctx context.Context, timeout time.Duratio
 			s.spare.endTurn()
 			continue
 		}
+		// A standby's refusal may be due to its election or stop, and not to the client.
 		if _, refused := errors.AsType[*pgsession.RefusedError](err); refused && cs.g.hasClosed(ctx, s.to) {
 			err = errStandbyClosed
 		}
@@ -145,7 +151,7 @@ func (cs *clientSession) loginAtServer(ctx context.Context, timeout time.Duratio
 
 // loginOn is one attempt of loginAtServer.
 func (cs *clientSession) loginOn(ctx context.Context, s *proxyConn, timeout time.Duration, login serverLogin) (*pgsession.Server, error) {
-	slot := cs.g.beginLogin(s)
+	slot := cs.g.beginLogin(s) // its place among the few logins that may run at once
 	defer slot.finish()
 	if s.spare != nil {
 		cs.mu.Lock()
@@ -161,7 +167,7 @@ func (cs *clientSession) loginOn(ctx context.Context, s *proxyConn, timeout time
 		slot.serverResponded()
 		return cs.checkPresent()
 	}
-	if err := cs.g.hbaCheckOf(s).admit(ctx, cs.client); err != nil {
+	if err := cs.g.hbaCheckOf(s).admit(ctx, cs.client); err != nil { // pg_hba.conf, for the client's own address
 		return nil, err
 	}
 	return login(rawconn.New(s.server))
