@@ -11,6 +11,12 @@ import (
 	"time"
 )
 
+// A peer's configured name may stop resolving while the peer still runs, so callers know further addresses for it. Any
+// of those may be dead, or belong to another container by now. They come in groups, the most trusted first: for a node,
+// the configured address with the one at which the peer was last reached, and then hints, such as the addresses that
+// other nodes report. Within a group the dials overlap, so that an address which drops packets delays the next one only
+// briefly. A later group waits, so that a mere hint is not dialled while a better address may still answer.
+
 // headStart is how long an address may stay silent before the next one of its group is dialled too.
 const headStart = 100 * time.Millisecond
 
@@ -33,13 +39,15 @@ func (d *Dialer) DialAny(ctx context.Context, groups [][]string, limit time.Dura
 
 // search is one call of DialAny.
 type search struct {
-	names  *Dialer
-	first  string
-	limit  time.Duration
+	names  *Dialer       // dials first, and copes with a slow DNS server
+	first  string        // the configured address
+	limit  time.Duration // for the dial of first
 	accept func(net.Conn) error
 
-	given, resolved sync.Map // the addresses that were dialled: a peer logs each connection that is not used
-	err             error
+	// The addresses that were dialled, as the caller has spelled them and as IP addresses. None is dialled twice,
+	// because a peer logs each connection that is not used.
+	given, resolved sync.Map
+	err             error // the failure to report; see accepts
 }
 
 type attempt struct {
@@ -68,7 +76,7 @@ func (s *search) race(ctx context.Context, addresses []string) (found bool) {
 		case <-next:
 		case a := <-ended:
 			running--
-			if found && a.err == nil {
+			if found && a.err == nil { // it has connected after the winner
 				_ = a.conn.Close()
 			} else if s.accepts(a) {
 				found, addresses = true, nil
@@ -79,6 +87,9 @@ func (s *search) race(ctx context.Context, addresses []string) (found bool) {
 	return found
 }
 
+// accepts offers a successful dial to the caller, and reports whether that took it. Of the errors it keeps that of the
+// first address, which the operator has configured, or else the earliest. errRepeated says nothing about the peer, so
+// any other error replaces it.
 func (s *search) accepts(a attempt) bool {
 	if a.err == nil {
 		a.err = s.accept(a.conn)
@@ -89,6 +100,8 @@ func (s *search) accepts(a attempt) bool {
 	return a.err == nil
 }
 
+// dial makes one attempt. Control runs after the name is resolved and before the connection is made, and so can stop a
+// second dial of the same IP address and port.
 func (s *search) dial(ctx context.Context, address string) attempt {
 	a := attempt{address: address}
 	quick := net.Dialer{Timeout: s.limit, Control: func(_, resolved string, _ syscall.RawConn) error {

@@ -43,6 +43,7 @@ func (d *Dialer) dial(ctx context.Context, quick net.Dialer, address string) (ne
 			slow <- found
 		}()
 	}
+	// The background lookup is for another host, or has no result yet.
 	if d.host != host || len(d.slow) == 0 {
 		return nil, err
 	}
