@@ -67,7 +67,10 @@ func (l *loginSlot) serverResponded() {
 	l.late.Reset(rest)
 	l.g.mu.Lock()
 	defer l.g.mu.Unlock()
+	// Clients in the port's queue keep waiting while the logins ahead of them advance.
 	l.g.advancedAt[l.conn.port] = time.Now()
+	// The count shows that new connections reach the primary, which saves the gateway a check of its own
+	// (pathcheck.go). A spare is a connection that has logged in before the server's promotion.
 	if l.conn.port == ToPrimary && l.conn.spare == nil { // a spare's connection is not new
 		l.g.path.logins++
 	}

@@ -67,6 +67,8 @@ const (
 )
 
 // Event is an input of a Machine.
+//
+// A "link" is the gateway's control connection to a node, on which that sends "updates" about its role.
 type Event interface{ event() }
 
 // The events. Those about a client that the machine no longer knows are ignored.
@@ -188,6 +190,9 @@ func NewMachine() *Machine {
 // Step processes one event, and returns the resulting actions.
 func (m *Machine) Step(e Event) []Action {
 	var out []Action
+	// chosen is the cluster that clients are routed to: nodes disagree if one has a volume of another cluster. known
+	// has the nodes that the gateway dials, and is false for one that has long been silent, which that choice does not
+	// wait for.
 	ours := m.chosen
 	switch e := e.(type) {
 	case NodeKnown:
@@ -214,6 +219,8 @@ func (m *Machine) Step(e Event) []Action {
 		if m.latestEpoch[e.News.Cluster] != epoch {
 			out = m.endObsolete(out)
 		}
+		// A standby is stale if it lags more than the configured limit. A relayed reader, whose bytes are only copied,
+		// cannot be moved off it like a kept one, whose session the gateway tracks. So it is disconnected.
 		if e.News.Standby.LagS > 0 && m.isStale(m.target(e.Node, true)) { // kept readers leave between transactions
 			out = m.endIf(out, false, func(c *clientState) bool { return c.reader == relayedReader && m.isStale(c.to) })
 		}

@@ -62,6 +62,8 @@ func (h *NodeServer) requireFinal(ctx context.Context, epoch cluster.Epoch) erro
 	return err
 }
 
+// requireServing fails unless this node is the primary of the epoch. It reports Holds in place of Writes while a
+// switchover waits for open transactions, and is still the primary then.
 func (h *NodeServer) requireServing(ctx context.Context, epoch cluster.Epoch) error {
 	s, err := h.sampleService(ctx)
 	if err == nil && (s.Epoch != epoch || (!s.Writes && !s.Holds)) {

@@ -36,6 +36,9 @@ type MoveHost interface {
 }
 
 // pendingMoves is a gateway's share of MoveHost.Pending. Like Unprepared, it is reported before any change is announced.
+//
+// A "link" is one gateway's connection to this node. Unprepared is another field of its messages, which says that it
+// has yet to prepare its sessions for a switchover.
 type pendingMoves struct {
 	Sessions int `json:"sessions,omitempty"`
 	Readers  int `json:"readers,omitempty"`
@@ -80,6 +83,7 @@ type vouchedSpare struct {
 	port uint16
 }
 
+// record applies a gateway's promise, or its withdrawal. A gateway can withdraw only its own.
 func (s *vouchedSpares) record(l *linkedGateway, v *vouch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -106,6 +110,7 @@ func (h *NodeServer) SparePort(pid int) (port uint16, vouched bool) {
 	return b.port, vouched
 }
 
+// lookupStamp returns the stamp and, if asked, the room: how many more spares fit on this server.
 func (h *NodeServer) lookupStamp(ctx context.Context, withRoom bool) (a LoginInfo, err error) {
 	if a.Stamp, err = h.Moves.LoginStamp(ctx); err == nil && withRoom && h.SpareRoom != nil {
 		a.Room, err = h.SpareRoom(ctx)
@@ -134,6 +139,8 @@ func (h *NodeServer) lookupPosition(ctx context.Context) (*serverPosition, error
 		return nil, err
 	}
 	s, err := h.sampleService(ctx)
+	// Run changes with each start of Postgres, and Followed is the last epoch whose primary the standby has followed. A
+	// primary reports Writes, or Holds while a switchover waits for open transactions.
 	if err != nil || s.Epoch != before.Epoch || s.Standby.Run != before.Standby.Run || s.Standby.Followed != before.Standby.Followed {
 		return nil, cmp.Or(err, errors.New("the node has changed its role meanwhile"))
 	}

@@ -248,6 +248,8 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 }
 
 // addMembers returns the current members, and adds them to an update unless they were sent before.
+//
+// An incarnation identifies a node's volume. With the removed ones, a gateway can end its link to a former member.
 func (h *NodeServer) addMembers(n *NodeUpdate, sent nodeReport) nodeReport {
 	now := nodeReport{nodes: h.Nodes()}
 	if h.Volumes != nil {
@@ -261,6 +263,10 @@ func (h *NodeServer) addMembers(n *NodeUpdate, sent nodeReport) nodeReport {
 }
 
 // blockedReason returns why a gateway must not route clients here, or "".
+//
+// Postgres sees all of a gateway's clients at its address, so a trust rule for that would admit them all. A gateway
+// with knowsClients can apply pg_hba.conf to each client's own address, and one with guardsTrust also lets no client
+// gain by such a rule.
 func (h *NodeServer) blockedReason(ctx context.Context, l *linkedGateway, from netip.Addr) string {
 	why := ""
 	if h.Shut != nil { // for every gateway, because the node follows its rules by these calls
@@ -297,10 +303,12 @@ func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGate
 			}
 			return
 		}
+		// The gateway promises to leave a spare idle, so that the promotion need not end it, or withdraws that promise.
 		if q.Vouch != nil {
 			h.spares.record(l, q.Vouch)
 			return
 		}
+		// This answers the node's own question, in FindClient, for the client behind a backend.
 		if q.Found != nil {
 			select {
 			case l.found <- *q.Found:
@@ -313,6 +321,8 @@ func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGate
 			l.knowsClients.Store(true)
 		}
 		notify(l.introduced)
+		// Self is the gateway's statistics. A switchover waits for its open transactions, and for its pending sessions:
+		// those that have yet to log in at the target or to leave it.
 		if q.Self != nil && size <= maxStatsBytes && len(q.Self.Ports) <= maxStatsPorts {
 			q.Self.Address, q.Self.HBA = from.String(), q.Self.HBA || h.RequireCheck
 			l.stats.Store(q.Self)
@@ -325,6 +335,7 @@ func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGate
 			h.reportOpenTransactions()
 			h.reportPending()
 		}
+		// A CancelRequest may arrive at another gateway than its session's, so the node passes it on to the others.
 		h.relayCancel(l, q.Cancel)
 		if l.lastProbe.Swap(q.Ask) != q.Ask {
 			notify(l.due)
@@ -376,6 +387,7 @@ func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup, from netip.
 func (h *NodeServer) lookupVerdict(ctx context.Context, r clientauth.Request) (LoginInfo, error) {
 	verdict, err := h.Check(ctx, r)
 	switch {
+	// The client's own rule is trust, but Postgres will ask the gateway for more. It is admitted all the same.
 	case verdict == clientauth.TrustLost:
 		return LoginInfo{Verdict: clientauth.Admitted, TrustLost: true}, err
 	case verdict == clientauth.NeedsPassword && h.Login == nil: // the gateway would get no verifier

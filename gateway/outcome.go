@@ -61,6 +61,7 @@ func (r *commitResolver) survey(next []byte) bool {
 	}
 	r.surveyedAt = time.Now()
 	_, _ = cs.server.Write(b) // as in inspect
+	// The client's messages wait, for a limited time, until the survey is answered.
 	cs.pause.while(cs, cs.state.Busy)
 	return true
 }
@@ -94,6 +95,8 @@ func (r *commitResolver) resolve(ctx context.Context) commitOutcome {
 	return outcomeNotCommitted
 }
 
+// acknowledge sends the client the success of its commit, unless it has had a FATAL error. The lock cs.failing keeps
+// such an error from overtaking the answer.
 func (r *commitResolver) acknowledge(c *pgsession.Catalog) {
 	cs := r.cs
 	cs.failing.Lock()
@@ -111,6 +114,7 @@ func (r *commitResolver) committed(c *pgsession.Catalog) (answer []byte, failed 
 
 // proveNoEffect fails unless a transaction without a commit record can be retried.
 func (r *commitResolver) proveNoEffect(ctx context.Context, f committrace.Finding) error {
+	// This catalog was read after the session's last statement, on the next server if necessary.
 	c, err := r.cs.routines.current(ctx)
 	if err != nil {
 		return err

@@ -107,6 +107,8 @@ func (g *Gateway) checkPath(ctx context.Context, before uint64) (logins uint64, 
 
 	failure, unreachable := "", cluster.NodeName("")
 	switch {
+	// A client has logged in, which proves the path. Otherwise l, the link to the primary's node, tells whether its
+	// pg_hba.conf has the rule for the gateway's trial login.
 	case logins != before:
 	case !hasPrimary && isBlocked:
 		failure = g.noServerMessage(ctx, reasonBlocked)

@@ -91,6 +91,8 @@ func (g *Gateway) acquireServer(ctx context.Context, s *proxyConn, d PortKind, u
 				return why
 			}
 		case <-limit.C:
+			// The client's time does not run while a switchover waits for open transactions, or while the logins ahead
+			// of it advance. patience returns what is left by that count.
 			switch more := g.patience(d, true); {
 			case more > 0:
 				limit.Reset(more)

@@ -42,6 +42,9 @@ type readerMove struct {
 }
 
 // keepsReader reports whether a client of the read port gets a kept session, or comes to cancel a statement of one.
+//
+// A "kept" session is one for which the gateway logs in and tracks the protocol, so that it can move. The bytes of a
+// "relayed" client are only copied. first is the client's first packet, and g.sessions is keyed by cancel key.
 func (g *Gateway) keepsReader(first []byte) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -101,10 +104,13 @@ func (cs *clientSession) depart() {
 	cs.g.mu.Lock()
 	r.departure = cs.g.m.departureFrom(cs.server.to)
 	cs.g.mu.Unlock()
+	// Judge the session by the latest knowledge of its database's functions, which may have left state in it.
 	cs.routines.update()
 	// A role that may not read the system catalogs cannot show that its functions have left no state.
 	pinned := cs.state.PinnedBy() != "" || cs.routines.failure == view.LimitCatalogHidden
 	switch {
+	// mayReturn is the optional move from the primary back to a standby, and mustLeave applies even if the session then
+	// ends.
 	case r.departure == stay, r.departure == mayReturn && (pinned || time.Since(r.arrivedAt) < returnDelay):
 		r.departure = stay
 	case cs.state.Uninspected():
@@ -170,6 +176,7 @@ func (f *readerFloor) await(ctx context.Context, to Target) error {
 		case p == nil:
 		case p.Standby.State != view.StandbyOpen || p.Standby.Run != to.run: // a restart changes Run
 			return errStandbyClosed
+		// An LSN means something only in the history of an epoch, the term of one primary.
 		case f.seen != nil && p.Epoch >= f.seen.Epoch && p.Replayed >= f.seen.End:
 			return nil
 		}
@@ -187,6 +194,8 @@ func (f *readerFloor) bound(ctx context.Context) *serverPosition {
 	}
 	f.g.mu.Lock()
 	primary, _ := f.g.m.primary()
+	// A primary that waits for open transactions before a switchover takes no new clients, but still knows its
+	// position.
 	if n := f.g.m.drainingNode(); n != "" && f.g.m.nodes[n].service.Cluster == f.from.cluster {
 		primary.Node = n
 	}

@@ -24,12 +24,14 @@ import (
 // retry.
 func (cs *clientSession) reconnect(ctx context.Context, v pgsession.Verdict) {
 	defer cs.recoverPanic()
+	// Again has the messages to resend.
 	retries := v.Again != nil || v.Proof != nil
 	cs.mu.Lock()
 	cs.retrying = retries
 	cs.mu.Unlock()
 	b, onlyReads, err := cs.resume(ctx, v.Proof)
 	cs.mu.Lock()
+	// A session with LISTEN may move only once for each check that it has missed no notification.
 	cs.state.ListenerMoved()
 	cs.retrying = false
 	if cs.cancelPending && retries {
@@ -48,6 +50,7 @@ func (cs *clientSession) reconnect(ctx context.Context, v pgsession.Verdict) {
 			cs.g.unregister(b.proxyConn)
 			b.closeServer()
 		}
+		// The client gets its error, and the session stays without a server until its next message.
 		if err == nil && cs.tell(v) {
 			cs.awaitClient()
 		}
@@ -57,6 +60,7 @@ func (cs *clientSession) reconnect(ctx context.Context, v pgsession.Verdict) {
 		cs.countVerdict(v)
 	}
 	if len(v.Again) > 0 {
+		// GuardStale makes the use of a prepared statement fail if that no longer fits its tables on this server.
 		_, _ = b.Write(cs.state.GuardStale(v.Again, !checked))
 	}
 	cs.attachBackend(ctx, b)
@@ -71,6 +75,8 @@ func (cs *clientSession) resume(ctx context.Context, proof []byte) (b *backend, 
 			return nil, false, err
 		}
 		onlyReads, err = cs.restoreState(b, proof)
+		// Sessions on spares, which have logged in before the promotion, are restored a few at a time. Let the next
+		// begin.
 		b.spare.endTurn()
 		lost := first && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET))
 		if err == nil || time.Now().After(limit) || (!lost && !cs.g.hasClosed(ctx, b.to)) {
@@ -120,9 +126,12 @@ func (cs *clientSession) restoreState(b *backend, proof []byte) (onlyReads bool,
 	if cs.lastTarget.reads || (b.to.reads && b.to.epoch == cs.lastTarget.epoch) {
 		b.AllowWeakCommits()
 	}
+	// The functions that the session has called may have left state in it which this server would lack.
 	if err := cs.routines.checkResume(b); err != nil {
 		return false, err
 	}
+	// A survey reads the WAL position from which an unanswered commit would be searched. It cannot run once Replay has
+	// opened the client's transaction.
 	if cs.port == ToPrimary && cs.g.tracesCommits(b.to) {
 		if err := cs.state.SurveyResumed(b.Server); err != nil {
 			return false, err
@@ -131,6 +140,7 @@ func (cs *clientSession) restoreState(b *backend, proof []byte) (onlyReads bool,
 	if err := cs.state.Replay(b.Server); err != nil {
 		return false, err
 	}
+	// A session with LISTEN must not go on if it may have missed a notification.
 	if err := cs.state.CheckListener(b.Server); err != nil {
 		return false, err
 	}

@@ -43,6 +43,8 @@ func (g *Gateway) refuse(ctx context.Context, client net.Conn, first []byte, cod
 // which is enough for clients that do not verify it.
 func (g *Gateway) refusalTLSConfig(ctx context.Context) (*tls.Config, error) {
 	g.mu.Lock()
+	// known means that some node has reported, so there is one to ask for the certificate. refusalTLS is the last one
+	// that was fetched.
 	_, known := g.m.keepsSessions()
 	conf := g.refusalTLS
 	g.mu.Unlock()

@@ -18,6 +18,8 @@ func (s *proxyConn) forward(packet []byte) bool {
 }
 
 // relay copies bytes in both directions. admit gets the server's side first, and may end the connection.
+//
+// slot is this login's place among the limited number that may run at once.
 func (s *proxyConn) relay(slot *loginSlot, admit func() bool) {
 	client, server := rawconn.New(s.client), rawconn.New(s.server)
 	s.duplex(func() { pump(server, client, nil) }, func() {

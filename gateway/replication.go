@@ -108,6 +108,7 @@ func (g *Gateway) awaitReplication(ctx context.Context, to Target, doubt pgsessi
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit) // a gateway that stops lets commits finish
 	defer cancel()
+	// goal is the flushed LSN of the first valid answer. It stays fixed, since later WAL is not this session's concern.
 	for goal := cluster.LSN(0); ctx.Err() == nil; {
 		now, err := g.askWALProgress(ctx, to.Node)
 		switch {
@@ -129,6 +130,10 @@ func (g *Gateway) awaitReplication(ctx context.Context, to Target, doubt pgsessi
 
 // confirmCommits holds backend messages back while they may report a commit that is not replicated. If it returns false, the
 // server connection has to end: either the session has, or the next primary decides, as if the report had been lost.
+//
+// The doubt is Cancelled if a cancel may have reached the commit, or Postgres has warned of one. A lesser doubt is a
+// slow response in a session that may have warnings turned off. to.reads marks a standby, where nothing commits, and a
+// server is obsolete once a node has reported a later epoch.
 func (cs *clientSession) confirmCommits(ctx context.Context, to Target, msgs []byte) bool {
 	doubt := cs.doubtCommits(msgs)
 	if doubt == pgsession.NoDoubt || to.reads || cs.g.awaitReplication(ctx, to, doubt) {

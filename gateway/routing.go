@@ -88,6 +88,7 @@ func (t *routingTable) addLink(node cluster.NodeName, link uint64, host string) 
 func (t *routingTable) removeLink(node cluster.NodeName, link uint64) {
 	if e := t.nodes[node]; e != nil && e.link == link {
 		delete(t.nodes, node)
+		// known has the nodes that the gateway dials. The choice of a cluster reckons with those that are true there.
 		if _, known := t.known[node]; known {
 			t.known[node] = true // it may come back
 		}
@@ -115,6 +116,7 @@ func (e nodeState) after(n NodeUpdate) nodeState {
 	e.service, e.probeAnswered, e.blocked, e.reported = n.Service, n.Answer, n.Shut, true
 	e.servesLogins, e.moves, e.keepsReaders, e.findsCommits = n.Logins, n.Moves, n.KeepsReaders, n.FindsCommits
 	e.readerLogins = n.ReaderLogins
+	// A node may report a port that Docker has published. Direct is its own address, with the real port of Postgres.
 	if n.Direct.IsValid() && n.Direct.Addr().String() == e.host { // nothing translates addresses on the way to this node
 		e.service.Port = int(n.Direct.Port())
 	}
@@ -168,6 +170,9 @@ func (t *routingTable) standby(load map[cluster.NodeName]int) (Target, bool) {
 }
 
 // acceptsNewClients reports whether a new client may still be routed to a server.
+//
+// chosen is the cluster that clients are routed to, since a node may have a volume of another one. New clients wait
+// while that is outnumbered: another cluster has more nodes.
 func (t *routingTable) acceptsNewClients(to Target) bool {
 	e := t.nodes[to.Node]
 	return e != nil && e.link == to.Link && to.cluster == t.chosen && !t.outnumbered && e.blocked == "" && t.stillServes(to) && (!to.reads || t.takesReaders(to))
@@ -223,6 +228,9 @@ func (t *routingTable) drainingNode() cluster.NodeName {
 
 // keepsSessions reports whether every linked node allows kept sessions. known is false before the first
 // update.
+//
+// A "kept" session is one that the gateway can resume on the next primary. For that, the nodes must serve login
+// lookups, which give it a role's SCRAM verifier.
 func (t *routingTable) keepsSessions() (yes, known bool) {
 	yes = true
 	for _, e := range t.nodes {

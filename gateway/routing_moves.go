@@ -20,6 +20,7 @@ const maxUnattachedLag = 10 // seconds
 // nextPrimary returns the target of an announced switchover, or "".
 func (t *routingTable) nextPrimary() cluster.NodeName {
 	for _, e := range t.nodes {
+		// chosen is the cluster that clients are routed to, since a node may have a volume of another one.
 		if s := &e.service; s.Next != "" && s.Cluster == t.chosen && s.Epoch == t.latestEpoch[t.chosen] {
 			return s.Next
 		}
@@ -48,6 +49,8 @@ func (t *routingTable) keepsReaders(ownCertificate bool) (yes bool) {
 }
 
 // lagsBeyond reports whether a standby's data may be older than limit. Older nodes and standby clusters do not tell.
+//
+// LagS is the age of the data in seconds, and negative if the standby does not know it.
 func (t *routingTable) lagsBeyond(to Target, limit time.Duration) bool {
 	e := t.nodes[to.Node]
 	return to.reads && e != nil && (e.service.Standby.LagS < 0 || time.Duration(e.service.Standby.LagS)*time.Second > limit)
@@ -60,11 +63,13 @@ func (t *routingTable) takesReaders(to Target) bool {
 	if t.isStale(to) || t.nextPrimary() == to.Node {
 		return false
 	}
+	// Reads means that the standby streams, and that its indexes are in order.
 	if s := &t.nodes[to.Node].service; s.Reads && (s.Epoch == t.latestEpoch[to.cluster] || s.Epoch == 0) { // a demoted cluster has no epochs
 		return true
 	}
 	// It does not stream from the present primary. That will do only while there is none, and its data is recent.
 	_, serves := t.primary()
+	// to.run identifies the start of its Postgres, and is zero if the node does not report on its standby.
 	return !serves && to.run != 0 && !t.lagsBeyond(to, maxUnattachedLag*time.Second)
 }
 

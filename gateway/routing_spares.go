@@ -28,6 +28,8 @@ func (t *routingTable) successors() []cluster.NodeName {
 	next := t.nextPrimary()
 	for name, e := range t.nodes {
 		s := &e.service
+		// chosen is the cluster that clients are routed to. Of standbys with equal WAL, the one of the lowest Rank wins
+		// an election, and zero means that it may not win.
 		mayWin := s.Cluster == t.chosen && s.Standby.Rank > 0 && s.Standby.State == view.StandbyOpen
 		if t.standingSpares && mayWin && name != next {
 			found = append(found, name)

@@ -24,6 +24,8 @@ func (g *Gateway) screenLogin(ctx context.Context, s *proxyConn, slot *loginSlot
 	g.mu.Lock()
 	l := g.links[s.to.Link]
 	g.mu.Unlock()
+	// l is the link, the gateway's control connection to the server's node. Without one nothing can be screened, and
+	// the client is dropped. A node that does not offer screening has its responses relayed unchecked.
 	if l == nil || !l.screens.Load() {
 		return l != nil
 	}
@@ -37,6 +39,7 @@ func (g *Gateway) screenLogin(ctx context.Context, s *proxyConn, slot *loginSlot
 		}
 		slot.relayedResponse()
 		if answersSSLRequest := n == 1 && slot.responses == 1; !answersSSLRequest {
+			// Since is a time on the node's clock by which this connection's backend had started.
 			last = g.askScreen(ctx, l, s, last.Since)
 		}
 		if last.Verdict == clientauth.NeedsLogin || last.Verdict == clientauth.Admitted {

@@ -103,6 +103,8 @@ func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, d PortKind
 	cs.state.SetParameters(b.Reported)
 	cs.state.IdentifyClient(cs.client)
 	cs.outcomes.cs = cs
+	// A marker is a WAL message by which an unanswered commit is found. This option allows it even where consumers of
+	// logical decoding would get it.
 	if g.opt.DecodableMarkers {
 		cs.state.AllowDecodableMarkers()
 	}
@@ -148,6 +150,7 @@ func (cs *clientSession) stop() {
 func (cs *clientSession) close() {
 	cs.g.mu.Lock()
 	delete(cs.g.sessions, string(cs.client.CancelKey))
+	// Its spares are its idle second logins at standbys that may be promoted.
 	cs.g.spares.retire(cs)
 	cs.g.mu.Unlock()
 	cs.mu.Lock()
@@ -156,6 +159,7 @@ func (cs *clientSession) close() {
 	cs.mu.Unlock()
 	if b != nil {
 		cs.g.mu.Lock()
+		// The connection is aborted, so that data which is still unsent cannot reach the server later.
 		if runs && cs.g.m.nodes[b.to.Node] == nil { // the node is unreachable, and the client gave up first
 			cs.g.abortServerConn(b.proxyConn)
 		}

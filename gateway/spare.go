@@ -60,8 +60,10 @@ func (s *spare) adopt(ctx context.Context, epoch cluster.Epoch, waitingSince tim
 	if s.set.stampAsPrimary(ctx, epoch) != s.stamp {
 		return nil, errLoginsChanged
 	}
+	// Sessions are restored a few at a time, the longest waiting first.
 	s.turnDone = s.set.order.await(waitingSince)
 	defer time.AfterFunc(reauthTimeout, func() { _ = s.conn.Close() }).Stop()
+	// The round trip asks whether the session's commits wait for standbys there.
 	return s.Server, s.CheckCommits()
 }
 
@@ -95,6 +97,8 @@ func (s *spareSet) run(ctx context.Context) {
 	var prepared *switchoverPlan
 	for ctx.Err() == nil {
 		s.g.mu.Lock()
+		// A plan stands for an announced switchover to this standby, and is prepared once. Without one, each round of
+		// upkeep opens and closes standing spares, if those are enabled.
 		plan := s.g.spares.planAt(s.at.Node)
 		s.g.mu.Unlock()
 		if plan != nil && plan != prepared {
@@ -214,6 +218,7 @@ func (s *spareSet) open(ctx context.Context, cs *clientSession, standing bool) e
 	s.g.mu.Lock()
 	defer s.g.mu.Unlock()
 	s.keep(cs, b)
+	// Room is how many connections the standby has left. The gateway's own limit allows two sockets for each client.
 	if b.Room < spareRoom || s.g.spares.openFiles() > 2*s.g.maxClients {
 		s.drop(cs)
 		return errNoRoom
@@ -244,6 +249,7 @@ func (s *spare) login(ctx context.Context, client *pgsession.Client, c *proxyCon
 	s.conn = c.server
 	s.set.order.noteRoundTrip(c.dialTook)
 	defer closeAfter(c, reauthTimeout)()
+	// Like any login, this one must pass pg_hba.conf for the client's own address, if that check is on.
 	if err := s.set.g.hbaCheckOf(c).admit(ctx, client); err != nil {
 		return err
 	}

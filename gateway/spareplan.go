@@ -72,6 +72,7 @@ func (p *switchoverPlan) giveTurns(ctx context.Context, s *spareSet, all []*clie
 			if err != nil {
 				failure.CompareAndSwap(nil, &err)
 			}
+			// The successor or the gateway is full, so the remaining sessions are only inspected.
 			if errors.Is(err, errNoRoom) {
 				stop(err)
 			}
@@ -91,6 +92,7 @@ func (p *switchoverPlan) giveTurns(ctx context.Context, s *spareSet, all []*clie
 func (p *switchoverPlan) tooLate(g *Gateway) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	// The primary drains once it has stopped taking new transactions, and the epoch advances with the election.
 	return g.spares.plan != p || g.m.primaryDraining() || g.m.latestEpoch[p.at.cluster] > p.at.epoch
 }
 
@@ -98,6 +100,8 @@ func (p *switchoverPlan) inspect(cs *clientSession) {
 	defer cs.recoverPanic()
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
+	// The inspection stays due until the session is idle. The gateway's summary of the database's functions, which
+	// tells whether those may have left state in the session, is refreshed in the background.
 	cs.early = earlyInspection{before: p, due: true}
 	cs.routines.refresh(p.began)
 	cs.inspectEarly()

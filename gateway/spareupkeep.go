@@ -113,6 +113,7 @@ func (u *spareUpkeep) sortOut(deserving []*clientSession) (missing []*clientSess
 		s.drop(cs) // a dead one, or that of a past switchover
 	}
 	for cs := range unwanted {
+		// Unlike drop, this closes a standing spare only after a delay, and at the pace of the logins.
 		s.retire(cs)
 	}
 	return missing, len(s.idle)
@@ -131,6 +132,8 @@ func (u *spareUpkeep) mayLogIn() bool {
 func (u *spareUpkeep) check(ctx context.Context) (room int) {
 	s, g := u.set, u.set.g
 	g.mu.Lock()
+	// Readers, the clients of the read port, share the budget with the spares, and giveWay closes spares in their
+	// favour.
 	_, readers := g.m.readersAt(s.at.Node)
 	counted := len(s.idle) + readers // by the node too
 	g.mu.Unlock()

@@ -39,10 +39,13 @@ func (g *Gateway) stats() *view.Gateway {
 	// which the machine does not know.
 	v, alone := &view.Gateway{Name: g.opt.Name, Open: g.preparing, HBA: g.opt.HBA}, [numPorts]int{}
 	v.Commits = view.InterruptedCommits{Committed: g.losses.committed, NotCommitted: g.losses.notCommitted, Unknown: g.losses.inDoubt}
+	// The path is whether new connections reach the primary (pathcheck.go).
 	v.Path = g.path.report(time.Now())
 	if g.opt.Key != nil {
 		v.Key = g.opt.Key()
 	}
+	// limits collects the causes that restrict what the gateway can do for some sessions, such as a role that may not
+	// read the system catalogs.
 	pinned, limits := map[string]int{}, limitSet{}
 	for _, cs := range g.sessions {
 		limits.add(cs.routines.limits.load())
@@ -138,6 +141,8 @@ func (g *Gateway) countOutcome(o commitOutcome, v pgsession.Verdict) {
 
 // scheduleLossLog logs the losses of the next second together. The caller holds g.mu, and is about to count one.
 func (g *Gateway) scheduleLossLog() {
+	// Only the first loss since the last entry starts a timer, and only if there has been a primary for a while. Just
+	// after a change of primary, the entry for that change covers it.
 	if g.losses.all == g.loggedLosses.all && g.loggedPrimary.Node != "" && time.Since(g.primarySince) >= maxListenerWait {
 		time.AfterFunc(maxListenerWait, func() {
 			if g.Primary() != "" { // otherwise the next primary's arrival does it
@@ -149,6 +154,7 @@ func (g *Gateway) scheduleLossLog() {
 
 // countVerdict counts a session that has lost its server.
 func (cs *clientSession) countVerdict(v pgsession.Verdict) {
+	// Over is why the session ends, and Tell what its client is sent.
 	if left := v.Over != "" && v.Tell == nil; !left { // a client that had disconnected has lost nothing
 		cs.countLoss(v.Over != "", v.InDoubt())
 	}
