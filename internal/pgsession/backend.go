@@ -73,9 +73,11 @@ func endsSession(m message) bool {
 
 // trackMessage tracks one message. It returns what to send in its place, which may be empty, or nil.
 func (s *Session) trackMessage(m message) []byte {
+	// The responses to the gateway's own statements are not for the client.
 	if s.trackOwn(m) {
 		return []byte{}
 	}
+	// A query that was lost with the last server runs again, in a read-only transaction that the client must not see.
 	if s.reread == rereadRunning {
 		if instead := s.trackReread(m); instead != nil {
 			s.trackResponse(firstMessage(instead))
@@ -87,6 +89,7 @@ func (s *Session) trackMessage(m message) []byte {
 
 // trackResponse tracks a response to the client. It returns an error to send in its place, or nil.
 func (s *Session) trackResponse(m message) (instead []byte) {
+	// s.pipe matches responses to single messages. dropped counts those that turn out to get no ReadyForQuery.
 	if s.tracking != trackingNothing {
 		asked := s.pipe.next()
 		if dropped, sure := s.pipe.trackResponse(m); !sure || !s.realignBatches(m.kind, asked, dropped) {
@@ -94,6 +97,7 @@ func (s *Session) trackResponse(m message) (instead []byte) {
 		}
 	}
 	if s.tracking == trackingNothing {
+		// commitError is what the client must get if it commits a transaction that was lost with an earlier server.
 		if s.commitError != nil { // its COMMIT would go unnoticed, and look successful
 			s.phase = sessionEnded
 			return inDoubtFatal
@@ -124,6 +128,7 @@ func (s *Session) trackResponse(m message) (instead []byte) {
 	case 'E':
 		bt.failed = true
 		instead = s.endForSequence(m)
+		// The gateway has provoked this error, for a prepared statement that no longer fits its tables.
 		if s.stale.caused(m) {
 			instead = staleError
 		}
@@ -179,6 +184,7 @@ func (s *Session) skipToSync(asked byte, dropped int) bool {
 	bt, last := s.batches[0], min(dropped, len(s.batches)-1)
 	bt.failedAt = asked
 	bt.dropsUnnamed = bt.dropsUnnamed || bt.failureDropsUnnamed(asked)
+	// unmade means that the server has discarded a Parse or Close, which later batches were assumed to follow.
 	unmade := slices.ContainsFunc(s.batches[:last+1], func(bt *batch) bool { return bt.confirmed < bt.requested })
 	s.dropBatches(last)
 	bt.statements = slices.DeleteFunc(bt.statements, func(p preparedStatement) bool { return p.position > bt.confirmed })
@@ -236,6 +242,8 @@ func trailingFatal(b []byte) (last []byte) {
 func (s *Session) finishBatch(bt *batch, state byte) {
 	before := s.txStatus
 	s.txStatus, s.begin = state, nil
+	// The client has gone on from its lost transaction, so a later COMMIT is no longer that one's. refused marks a
+	// COMMIT that has got commitError.
 	if !bt.refused && (bt.ran || (len(bt.effects) > 0 && (before != txFailed || state != txFailed))) {
 		s.commitError = nil
 	}

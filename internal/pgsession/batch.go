@@ -54,6 +54,7 @@ func (bt *batch) size() int        { return len(bt.statements) + len(bt.effects)
 // server may prove that it only reads.
 func (bt *batch) saveForRetry(m message) {
 	harmless, _ := bt.isRetrySafe(bt.begun)
+	// A long message exceeds the buffer, so only its start is here.
 	if bt.noRetry || m.long || len(bt.retryBytes)+len(m.all) > maxRetryBytes || (!harmless && !bt.mayOnlyRead()) {
 		bt.forbidRetry()
 		return
@@ -72,6 +73,8 @@ func (s *Session) currentBatch() *batch {
 		return s.batches[n-1]
 	}
 	if n == 0 {
+		// s.spare is memory for reuse. s.begin is set while the open transaction has had nothing but its BEGIN
+		// answered.
 		s.batches = s.spare.firstBatch()
 		s.batches[0].begun = s.begin != nil
 		return s.batches[0]

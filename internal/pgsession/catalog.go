@@ -131,6 +131,11 @@ type routine struct {
 }
 
 // effects returns what a routine may do by itself.
+//
+// The hazards are declared in routinebody.go. leavesState is state that the gateway can find by querying the session,
+// and leavesUnlisted is state that it cannot. computesQuery is dynamic SQL, runsCommand a command of pgquorum, and
+// readsText the reading of a statement's text, to which the gateway may have added. The culprit and the outsider are
+// names for messages.
 func (r *routine) effects() routineEffects {
 	e, compiled := routineEffects{culprit: r.name, outsider: r.name}, r.compiled()
 	switch {
@@ -313,6 +318,7 @@ func ReadCatalog(b *Server, known *Catalog) (*Catalog, error) {
 
 // ReadCatalogAside is ReadCatalog on a connection of its own, with the client's privileges. Its session may be running.
 func (c *Client) ReadCatalogAside(ctx context.Context, raw net.Conn, known *Catalog, timeout time.Duration) (*Catalog, error) {
+	// The twin has the client's credentials, and shares no state with its session.
 	twin := c.twin()
 	twin.startupMessage = slices.Concat(c.startupMessage[:len(c.startupMessage)-1], []byte("application_name\x00"+ownStatement+"\x00\x00"))
 	binary.BigEndian.PutUint32(twin.startupMessage, uint32(len(twin.startupMessage)))

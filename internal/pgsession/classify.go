@@ -113,6 +113,7 @@ func classifyStatement(text, body string) effect {
 		!strings.Contains(strings.ToLower(body), "pg_temp") {
 		return effect{setting: strings.ToLower(set[1]), sql: text}
 	}
+	// Holds are what a statement may leave on its server, such as a cursor, a lock or a temporary table.
 	e := classifyHolds(body, masked, w)
 	switch w[0] {
 	case "begin", "start":
@@ -130,6 +131,7 @@ func classifyStatement(text, body string) effect {
 	case "set", "reset", "discard", "deallocate":
 		e = classifySet(words(body), body, text, e.pins)
 	default:
+		// A command, such as a switchover, is an SQL function of pgquorum that no rollback undoes.
 		if callsPgquorumCommand(w) || (w[0] == "do" && callsPgquorumCommand(words(body))) {
 			e.kind, e.command = txUnknown, true
 		}

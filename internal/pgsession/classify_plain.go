@@ -93,6 +93,8 @@ func mayHaveEffects(text string) bool {
 		}
 		var word []byte
 		switch word, text = buffer.cut(text); string(word) {
+		// These words may change the session, or act outside its transaction. pinningWords are those that leave state
+		// which no other server would have.
 		case "set_config", "pg_settings", "temp", "temporary", "pgquorum", "store_put", "store_delete", emitMessage,
 			"pg_advisory_unlock", "pg_advisory_unlock_shared", "pg_advisory_unlock_all":
 			return true

@@ -73,12 +73,15 @@ func classifySet(w []string, body, text, pin string) effect {
 	if e.setting != "" {
 		e.sql = text
 	}
+	// Any other word after synchronous_commit may be a value with which commits do not wait for standbys.
 	lower := func(word string) bool {
 		return !slices.Contains([]string{"to", "on", "remote_apply", "default", "true"}, word)
 	}
 	if i := slices.Index(w, "synchronous_commit"); w[0] == "set" && i >= 0 && slices.ContainsFunc(w[i+1:], lower) {
 		pin = pinWeakCommit // its commits may be lost with the server
 	}
+	// In search_path, pg_temp is harmless only as the last of several schemas. Elsewhere, a plain CREATE TABLE may
+	// create a temporary table.
 	if i := slices.Index(w, "pg_temp"); i > 0 && (pin == "" || pin == pinTemporary) {
 		pin = ""
 		if w[i-1] == "to" || w[i-1] == "schema" || w[i-1] == "search_path" || i < len(w)-1 { // see createsTemporary

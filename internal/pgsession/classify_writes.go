@@ -94,6 +94,7 @@ func (s *Session) trackVerbs(bt *batch, m message) {
 	switch m.kind { // Query, FunctionCall, Execute or Describe
 	case 'Q':
 		v.last = verbOf(cBytes(m.body), s.routines.catalog)
+		// There is an effect for each statement. Only the first of several was judged, and a later one may write.
 		if len(bt.effects) > 1 && hasWord(borrow(m.body), writingWords...) {
 			v.last = verbUtility
 		}
@@ -106,6 +107,7 @@ func (s *Session) trackVerbs(bt *batch, m message) {
 			v.last = verbOther
 		}
 	case 'D':
+		// other means that it describes something else than the portal of the latest Bind.
 		other := len(m.body) == 0 || m.body[0] != 'P' || string(cBytes(m.body[1:])) != s.lastPortal
 		v.results, v.notOneRow = v.results || other || v.bound != verbCommit, v.notOneRow || other || !oneRow
 		return

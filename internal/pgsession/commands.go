@@ -41,6 +41,9 @@ const msgCommandInDoubt = "the server has restarted, changed or become unreachab
 	"which no rollback undoes: check its effect before you retry it"
 
 // recordCommands notes whether the open transaction has run a command.
+//
+// A batch is the client's messages up to a Sync or a simple Query, with an effect for each statement. The hazards in
+// s.routines are what any statement of the session may do through the functions that it calls.
 func (s *Session) recordCommands(bt *batch) {
 	for _, e := range bt.effects {
 		s.ranCommand = s.ranCommand || e.command

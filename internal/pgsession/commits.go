@@ -73,6 +73,7 @@ func (s *Session) doubtBatches(d CommitDoubt) {
 // DoubtCommits is called with backend messages before TrackBackend. Unless it returns NoDoubt, the client must not get them
 // before the server's WAL is replicated. slow means that the server was silent for long before them.
 func (s *Session) DoubtCommits(b []byte, slow bool) CommitDoubt {
+	// The responses are those to a statement of the gateway's own.
 	if s.Busy() {
 		return NoDoubt
 	}
@@ -100,10 +101,14 @@ func warnsOfCancelledWait(b []byte) (warns bool) {
 
 // mayLackWarnings reports whether the session expects synchronous commits, and might not hear of a cancelled one.
 func (s *Session) mayLackWarnings() bool {
+	// pinnedBy is why the session cannot move to another server: here, a lowered synchronous_commit or a replication
+	// connection.
 	expectsNoReplication := s.pinnedBy == pinWeakCommit || s.pinnedBy == PinReplication
 	if expectsNoReplication {
 		return false
 	}
+	// The catalog is the gateway's summary of the database's functions and defaults, either of which may raise
+	// client_min_messages. judgeCalls applies it to the functions that the session has named.
 	s.judgeCalls()
 	c := s.routines.catalog
 	mayBeOffByDefault := c == nil || c.noWarnings

@@ -124,6 +124,9 @@ func decodeRow(body []byte) (columns []string) {
 func (s *Session) Busy() bool { return s.own.readies > 0 || s.reread == rereadRunning }
 
 // Idle reports whether the gateway may send a statement of its own.
+//
+// It may not in a transaction, while the client is owed an error for a lost one (MustIntercept), while the server
+// discards messages until a Sync (skipping), or while the client is in the middle of a long message (sendsRest).
 func (s *Session) Idle() bool {
 	return !s.InTransaction() && !s.Busy() && !s.MustIntercept() && !s.pipe.skipping && !s.sendsRest && s.phase == sessionOpen
 }

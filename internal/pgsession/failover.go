@@ -68,6 +68,7 @@ func (v Verdict) InDoubt() (yes bool) {
 func (s *Session) ServerLost() Verdict {
 	crashed := s.mayHaveCrashed()
 	s.lastFatal, s.delivery = nil, deliveryUnknown
+	// The gateway's own statements and its watch over commits ended with the server.
 	s.own, s.reread, s.hidesRest = exchange{}, noReread, false
 	s.trace.serverLost()
 	s.commits.serverLost()
@@ -78,6 +79,8 @@ func (s *Session) ServerLost() Verdict {
 	if s.phase == clientLeft && (!s.Waiting() || unsynced) {
 		return Verdict{Over: "the client has disconnected"}
 	}
+	// Find out what the functions that the session has called may have done. A command, such as a switchover, is an SQL
+	// function of pgquorum that no rollback undoes. judgeLostWork sets routines.lasting for other such work.
 	s.judgeCalls()
 	if s.commandInDoubt() {
 		return Verdict{Tell: encodeError("FATAL", "08007", msgCommandInDoubt), Over: ErrCommandInDoubt.Error()}
@@ -90,6 +93,7 @@ func (s *Session) ServerLost() Verdict {
 		return Verdict{Tell: serverLostError("FATAL", false, crashed), Over: "it used " + pinUncertainSetting}
 	}
 	s.pendingSettings = nil
+	// commitError is kept for a later COMMIT of the lost transaction, which must not look successful.
 	if (s.txStatus == txOpen && !s.commitHasFailed()) || (s.txStatus == txFailed && s.commitError == nil) {
 		s.commitError = s.lostWorkError("ERROR", true, false)
 	}
@@ -102,6 +106,7 @@ func (s *Session) ServerLost() Verdict {
 	// An autocommit query is in doubt unless the next server proves that it only reads, so its verdict has to wait.
 	if proof := s.readProof(); again == nil && proof != nil {
 		if crashed {
+			// The proof may still remove the doubt, but the query is not run again.
 			s.reread = rereadBarred
 		}
 		return Verdict{Proof: proof}
@@ -122,6 +127,7 @@ func (s *Session) commitHasFailed() bool {
 // retryMessages.
 func (s *Session) decideBatches(crashed bool, again []byte) Verdict {
 	// psql and pg_restore go on with the next statement after an error, so only the end of the connection stops them.
+	// s.begin is set while a transaction has had only its BEGIN answered, and so can begin again unnoticed.
 	if s.runsScript() && ((s.txStatus != txIdle && s.begin == nil) || (again == nil && len(s.batches) > 0)) {
 		return Verdict{Tell: s.lostWorkError("FATAL", !s.InDoubt(), crashed), Over: "the client would continue after an error"}
 	}
@@ -152,6 +158,10 @@ func (s *Session) endPinned(why string, crashed bool) Verdict {
 }
 
 // answerAll answers every unanswered batch with the messages that Postgres sends for a failed one.
+//
+// s.skipping means that the client has had an error in the extended protocol, after which Postgres answers nothing
+// until a Sync. asked is the type of a batch's first unanswered message. With s.txLost, the client's next statement
+// gets the error.
 func (s *Session) answerAll(crashed bool) (v Verdict) {
 	s.begin, s.skipping = nil, s.pipe.skipping
 	if crashed && bytes.Equal(s.commitError, rolledBackError) {

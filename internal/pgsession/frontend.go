@@ -21,7 +21,9 @@ func (s *Session) TrackFrontend(b []byte) { s.Forward(b) }
 
 // Forward tracks a client's messages, and returns what the server is to get for them. That is valid until the next call.
 func (s *Session) Forward(b []byte) []byte {
+	// What the gateway has last found out by querying the session's state no longer holds.
 	s.uninspected, s.listener.snapshot = true, ""
+	// fresh means that nothing is unanswered.
 	fresh, at := s.pipe.next() == 0, 0
 	var probed []byte
 	eachMessage(b, func(m message) {
@@ -35,6 +37,7 @@ func (s *Session) Forward(b []byte) []byte {
 	if probed != nil {
 		b, s.spare.request = probed, emptied(probed, maxSpareBytes)
 	}
+	// The use of a prepared statement that no longer fits its tables on this server is made to fail.
 	b = s.GuardStale(b, fresh)
 	s.countWrite(len(b), fresh)
 	return b
@@ -50,6 +53,7 @@ func (s *Session) trackFrontendMessage(m message) bool {
 	if s.phase != sessionOpen || s.tracking == trackingNothing {
 		return false
 	}
+	// Note whether the client behaves like a script, and which functions it may call.
 	s.program.observe(m)
 	s.trackCalls(m)
 	n := len(s.batches)
@@ -81,6 +85,7 @@ func (s *Session) trackRequest(m message) {
 	} else if m.kind != 'S' {
 		bt.unflushed++
 	}
+	// A limit was exceeded (see stopTracking), so any statement may do anything.
 	if s.tracking != trackingAll {
 		bt.effects = []effect{{kind: txUnknown}}
 		bt.forbidRetry()
@@ -240,6 +245,8 @@ func (s *Session) classifyMessage(m message, body []byte) []effect {
 	if all := classifyPlain(sql); all != nil {
 		return all
 	}
+	// Note DDL that outdates the gateway's knowledge of the database's code, and the hazards: effects that no rollback
+	// undoes, or that need no XID and so may leave no commit record.
 	s.noteDefinition(sql)
 	s.commits.noWarnings = s.commits.noWarnings || mayHideWarnings(sql)
 	if textActsOutside(borrow(sql)) {

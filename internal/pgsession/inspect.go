@@ -39,9 +39,12 @@ type listenerMove struct {
 }
 
 // inspectable reports whether an inspection could change what becomes of the session.
+// pinnedBy is a reason that no inspection can dismiss, and uninspectable means too many custom settings to ask for.
 func (s *Session) inspectable() bool { return s.pinnedBy == "" && !s.uninspectable }
 
 // WantsInspection reports whether the session is pinned by something that it may not hold, or that could be carried over.
+//
+// doubtsHolds means that a hold was added, or may have been released, since the last inspection.
 func (s *Session) WantsInspection() bool { return s.doubtsHolds && len(s.holds) > 0 && s.inspectable() }
 
 // Uninspected reports whether the session has run statements since its last inspection. Functions may have changed its state.
@@ -90,6 +93,7 @@ func (s *Session) finishInspection() {
 		!slices.ContainsFunc(s.own.rows, func(r []string) bool { return r[0] == "snapshot" }) {
 		return
 	}
+	// unverified means that functions may have left unknown state. The catalog is the gateway's summary of them.
 	s.routines.unverified = s.uninspected // a catalog may have named more settings meanwhile
 	known := s.prepared
 	s.holds, s.settings, s.prepared = nil, nil, nil
@@ -123,6 +127,7 @@ func (s *Session) finishInspection() {
 
 // adoptStatement keeps a prepared statement that the server has. text is the query string that had its PREPARE, if any.
 func (s *Session) adoptStatement(name, text string, known *preparedStatement) {
+	// These are the gateway's own statements.
 	if name == ownStatement || name == probeName || name == labelName {
 		return
 	}

@@ -8,6 +8,10 @@ package pgsession
 // Close, H Flush, S Sync, X Terminate, and 3 CloseComplete.
 
 // MustIntercept reports whether the gateway itself must answer the client's next messages.
+//
+// txLost means that its transaction is lost and it has not been told, and skipping that it has had an error and has yet
+// to send Sync. deferredError is the error for a client that was between two messages before a Sync, and awaited no
+// response.
 func (s *Session) MustIntercept() bool { return s.txLost || s.skipping || s.deferredError != nil }
 
 // Intercept answers the messages of a client that has yet to learn that its transaction is lost. It returns the messages

@@ -50,6 +50,9 @@ func (r *routine) harmless() bool {
 }
 
 // transactional reports whether a rollback is known to undo all that a routine does by itself.
+//
+// "unlogged", "intercepted" and "deferred" are no languages: the catalog lists kinds of tables as routines under these
+// names. The volatility is provolatile: v for volatile, i for immutable.
 func (r *routine) transactional() bool {
 	switch {
 	case r.harmless(), r.language == "unlogged", r.language == "intercepted", r.language == "deferred":
@@ -64,6 +67,8 @@ func (r *routine) transactional() bool {
 
 // mayKeepState reports whether a compiled routine may keep something in its session, as set_user does. An extension's triggers,
 // operators and views are taken not to: every session of their database would end.
+//
+// An implicit routine is one that can run without being named, as a trigger does.
 func (r *routine) mayKeepState() bool {
 	known := r.harmless() || slices.Contains(statelessExtensions, r.extension)
 	return r.volatility == "v" && !known && (r.extension == "" || !r.implicit)
@@ -95,6 +100,8 @@ func (s *Session) runsStatements() bool {
 }
 
 // hasOpenWork reports whether statements have run, or may be running, in a transaction that the client has not seen end.
+//
+// s.begin is set while a transaction has had nothing but its BEGIN answered.
 func (s *Session) hasOpenWork() bool {
 	return (s.txStatus != txIdle && s.begin == nil) || s.runsStatements()
 }
@@ -114,6 +121,8 @@ func (s *Session) judgeLostWork() {
 }
 
 // lostWorkError is serverLostError for that work.
+//
+// certain means that the transaction was rolled back, and crashed that the statement may have crashed the server.
 func (s *Session) lostWorkError(severity string, certain, crashed bool) []byte {
 	if !certain || !s.routines.lasting {
 		return serverLostError(severity, certain, crashed)

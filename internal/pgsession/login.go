@@ -68,6 +68,8 @@ func (c *Client) CanReauthenticate() bool { return c.clientKey != nil }
 
 // MayRetry reports whether a failed login may be retried: the server was stopping or starting, and the client will not be
 // prompted twice. too_many_connections is retried only when a session reconnects.
+//
+// saslFinal is the last SCRAM message for the client, and is set once that has proved its password.
 func (c *Client) MayRetry(err error, reconnecting bool) bool {
 	var refused *RefusedError
 	return (!c.authenticating || c.saslFinal != nil) && (!errors.As(err, &refused) || slices.Contains([]string{"57P01", "57P02", "57P03"}, refused.Code()) || (reconnecting && refused.Code() == "53300"))
@@ -231,6 +233,8 @@ func (s *Server) handleStartupMessage(all []byte, l *SCRAMClient, c *Client, fl 
 	switch all[0] {
 	case 'K':
 		s.Key = body
+		// fl is nil in a later login, which the client does not see. A Relayed client sends its CancelRequests straight
+		// to the server, and so needs the real key.
 		if fl != nil && !c.Relayed { // the client gets a secret of the gateway's, which stays valid on later servers
 			c.CancelKey = slices.Clone(body)
 			_, _ = rand.Read(c.CancelKey[min(4, len(body)):])
@@ -275,6 +279,7 @@ func (s *Server) handleAuthRequest(all []byte, l *SCRAMClient, c *Client, fl *fi
 			}
 			l.Verifier, l.Key = c.verifier, c.clientKey
 		}
+		// checkedKey is the ClientKey from CheckPassword.
 		if l.Key == nil && c.checkedKey != nil { // the rules are changing, and the server asks after all
 			c.clientKey = c.checkedKey
 			l.Key = c.clientKey

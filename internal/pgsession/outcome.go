@@ -25,6 +25,9 @@ type batchOutcome struct {
 
 // reportedStatus returns the transaction status to report. If a possible COMMIT stood among other statements, it is
 // txFailed: what follows must not commit without the rest.
+//
+// begun means that a transaction block was open before the batch. bt.failedAt is the type of the extended-protocol
+// message that has failed (E is Execute), and bt.ran means that some statement has completed.
 func (o batchOutcome) reportedStatus(begun bool, bt *batch) byte {
 	alone := len(bt.effects) == 1 && bt.effects[0].kind == txCommit
 	// After an error the server has discarded the rest of the batch, which may include the end of the transaction.
@@ -73,6 +76,7 @@ func (bt *batch) outcome(state byte) batchOutcome {
 		}
 	}
 	switch {
+	// onlyReads was proved by the next server. Resets are those of a connection pool, such as DISCARD ALL.
 	case !begun && (len(bt.effects) == 0 || bt.onlyReads || bt.onlyResets()): // nothing was written
 		return batchOutcome{true, txIdle}
 	case begun && ends == txNone && (state == txFailed || bt.failed):

@@ -87,6 +87,9 @@ func (s *Session) pinFor(why, name string) {
 }
 
 // recordHolds records what a batch has acquired and released. before is the transaction status before it.
+//
+// doubtsHolds asks for an inspection, because the text of statements gives only a guess. resetEverything is DISCARD
+// ALL.
 func (s *Session) recordHolds(bt *batch, before byte) {
 	for _, e := range bt.effects {
 		if e.resets == resetEverything && !bt.failed && !s.pinnedForever {
@@ -113,6 +116,7 @@ func (s *Session) recordHolds(bt *batch, before byte) {
 
 // release forgets the holds that a statement has surely released.
 func (s *Session) release(e effect) {
+	// someObject stands for a name that the text does not show, and an empty name for all holds of the kind.
 	if e.name != someObject {
 		s.holds = slices.DeleteFunc(s.holds, func(h hold) bool { return h.why == e.releases && (e.name == "" || e.name == h.name) })
 	}
@@ -171,6 +175,8 @@ func PinLabel(why string) string {
 // pinReason returns why the session cannot move to another server, counting unanswered batches too.
 func (s *Session) pinReason() string {
 	why := s.PinnedBy()
+	// Its only holds are LISTEN channels, which a switchover can carry over. That leaves the state that its functions
+	// may have left.
 	if s.MovesListener() {
 		why = s.routines.pinReason()
 	}

@@ -37,6 +37,7 @@ func (p *preparedStatement) encodeParse(name string) []byte {
 	}
 	_, rest := cutCBytes(firstMessage(p.message).body)
 	sql, types := cutCBytes(rest)
+	// The signature has the types that a Describe has told the client.
 	if p.signature.types != nil {
 		types = p.signature.types
 	}
@@ -96,6 +97,7 @@ func (s *Session) recordPrepared(bt *batch) {
 			break
 		}
 		if p.name == "" {
+			// The batch's memory is reused, so the message moves to a buffer of the session.
 			p.message = copyTo(&s.spare.unnamed, p.message)
 			s.unnamed = p
 			continue
@@ -143,6 +145,7 @@ func (s *Session) closeStatement(name string) {
 
 func (s *Session) deallocate(name string) {
 	name = name[:min(len(name), NameMax)]
+	// If the session is pinned for having too many statements, another inspection may find that they fit again.
 	s.doubtsHolds = s.doubtsHolds || slices.Contains(s.holds, hold{why: pinManyStatements})
 	s.prepared = slices.DeleteFunc(s.prepared, func(p preparedStatement) bool { return p.name == name })
 }

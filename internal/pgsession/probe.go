@@ -144,6 +144,7 @@ func (t *tracer) takeError(m message) []byte {
 	}
 	p.left, p.completion = 0, p.completion[:0]
 	if p.place == inQuery {
+		// A syntax error must read as it would without the appended probe.
 		return p.end.restoreError(m)
 	}
 	return m.all
@@ -168,6 +169,7 @@ func (t *tracer) takeOwn(m message) {
 	p.held, p.completion = append(p.held, p.completion...), p.completion[:0]
 	if p.phase == probeSent {
 		p.phase = probeAnswered
+		// t.prepared notes which kind of probe the server has as a prepared statement, to save its Parse next time.
 		if p.keeps {
 			t.prepared = t.method()
 		}
@@ -186,6 +188,7 @@ func (t *tracer) takeRow(body []byte) {
 	l, _ := strconv.ParseUint(low, 16, 32)
 	t.survey.flushed = cluster.LSN(h<<32 | l)
 	t.tx.hasXID = len(second) > 0
+	// With byXID, the second column is the XID. The other kind of probe writes the XID into a WAL message instead.
 	if t.tx.hasXID && t.method() == byXID {
 		xid, _ := strconv.ParseUint(borrow(second), 10, 64)
 		t.tx.xid = uint32(xid)

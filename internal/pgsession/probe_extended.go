@@ -42,6 +42,8 @@ func encodeClose(statement string) []byte { return encode('C', []byte("S"+statem
 // appendProbe appends a probe's messages. keep means that its statement may stay prepared.
 func (t *tracer) appendProbe(out []byte, keep bool) []byte {
 	t.probe.keeps = keep
+	// t.prepared is the kind of probe that the server surely has as a prepared statement, and unsurveyed stands for
+	// none.
 	if !keep || t.prepared != t.method() {
 		out = append(append(out, closeProbe...), closeLabel...) // a cancel may have left them
 		t.prepared, out = unsurveyed, append(out, parseProbe[t.method()]...)

@@ -62,6 +62,7 @@ func (t *tracer) appendProbedQuery(out []byte, query message, flush bool) []byte
 	} else {
 		out = append(out, xidProbeSQL...)
 	}
+	// left counts the added statements, whose responses the client must not get.
 	t.probe.left = 1
 	if flush {
 		out, t.probe.left = append(out, flushSQL...), 2

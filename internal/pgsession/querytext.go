@@ -50,6 +50,9 @@ func (c *Catalog) textHazards(code string) (h hazard) {
 }
 
 // mayReadAnything reports whether nothing shows what a routine reads. Compiled code has the query string in a global variable.
+//
+// A C function is unknown unless it is immutable or of a known extension. Dynamic SQL (computesQuery) that may also
+// leave any state (leavesUnlisted) is taken to run whatever text it is given.
 func (r *routine) mayReadAnything(e routineEffects) bool {
 	unknownCompiled := r.language == "c" && !r.transactional() && !slices.Contains(statelessExtensions, r.extension)
 	runsItsInput := e.has(computesQuery) && e.has(leavesUnlisted) && !r.harmless()
@@ -57,6 +60,8 @@ func (r *routine) mayReadAnything(e routineEffects) bool {
 }
 
 // mayReadQueryString reports whether a simple query could see a probe at the end of its string.
+//
+// knowsSchema is false while the catalog may be outdated, and the worst is assumed then.
 func (s *Session) mayReadQueryString(sql []byte) bool {
 	return !s.knowsSchema() || s.routines.has(readsQueryString) || s.routines.catalog.textHazards(borrow(sql)) != 0
 }

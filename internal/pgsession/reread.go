@@ -127,6 +127,8 @@ func ProveRead(b *Server, proof []byte) (bool, error) {
 func (s *Session) ReadChecked(onlyReads bool) Verdict {
 	bt, crashed := s.batches[0], s.reread == rereadBarred
 	s.reread = noReread
+	// s.routines has what the functions that the session has named may do: act where no rollback undoes it, or write
+	// although they are not declared volatile (hidesWrite).
 	onlyReads = onlyReads && !s.routines.has(actsOutside) // a read-only transaction does not stop that
 	// Only if no function can have written unseen is the first run certain to have had no effect.
 	bt.onlyReads = onlyReads && !s.routines.has(hidesWrite)
@@ -135,6 +137,8 @@ func (s *Session) ReadChecked(onlyReads bool) Verdict {
 	}
 	again := slices.Concat(beginReadOnly, bt.retryBytes, endReadOnly)
 	bt.forbidRetry()
+	// s.own.readies counts the ReadyForQuery messages that answer the gateway's statements: here its BEGIN, and in
+	// trackReread its ROLLBACK. The client gets none of those responses.
 	s.own.readies, s.reread = ownReadies, rereadRunning
 	s.countWrite(len(again), true)
 	return Verdict{Again: again}

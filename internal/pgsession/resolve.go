@@ -43,6 +43,8 @@ func (s *Session) UnansweredCommit() (trace committrace.Trace, ok bool) {
 		return trace, false
 	}
 	t, bt := &s.trace, s.batches[0]
+	// Only a batch that ends a transaction with a probe can be found. The survey is an earlier query for the WAL
+	// position from which to search.
 	if (bt.trace != tracedCommit && bt.trace != tracedAutocommit) || bt.failed || !bt.isComplete() {
 		return trace, false
 	}
@@ -56,6 +58,8 @@ func (s *Session) UnansweredCommit() (trace committrace.Trace, ok bool) {
 // EarlyResults returns the first of these backend messages, as far as TrackBackend keeps them from the client until a commit is reported.
 func (s *Session) EarlyResults(b []byte) []byte {
 	p, n := &s.trace.probe, 0
+	// holds is set for an autocommit statement, whose results the gateway has the server send before the commit. The
+	// letters below are the types of such results.
 	if p.phase != probeSent || !p.holds {
 		return nil
 	}
@@ -76,6 +80,9 @@ func (s *Session) Committed(c *Catalog) []byte {
 	s.UseCatalog(c)
 	bt, p := s.batches[0], s.trace.probe
 	s.trace.probe, s.stale.retried = probe{}, nil
+	// p.ahead counts the client's unanswered messages before the probe. p.held has the results that came early, and
+	// p.completion a CommandComplete that was kept back. verbs.results means that the batch has a response which the
+	// gateway could not make up. undescribed is an unanswered Describe.
 	undescribed := bytes.IndexByte(s.pipe.oldestBatch(), 'D') >= 0
 	commitLacksResults := bt.trace == tracedCommit && (undescribed || len(p.completion) > 0)
 	var rest []byte
@@ -110,6 +117,8 @@ func (s *Session) NotCommitted(f committrace.Finding, c *Catalog) bool {
 	if s.routines.has(actsOutside) || (!hasXID && (s.routines.has(actsWithoutXID) || s.pinReason() != "")) {
 		return false
 	}
+	// Marked means that the WAL has the marker, so the probe has run. A batch without doesWork is not suspected of
+	// having crashed the server.
 	if !bt.verbs.results || f.Marked || s.trace.probe.phase == probeAnswered { // its statements have ended without a crash
 		bt.doesWork = false
 	}

@@ -147,6 +147,8 @@ func (s *Session) replayState(b *Server) error {
 	for i := range s.prepared {
 		s.prepared[i].stale = notStale
 	}
+	// same compares each description with the types that the client was told. If a statement differs or fails, sortOut
+	// prepares them one by one, and gives each such "stale" one a placeholder that fails when it is used.
 	same, fit := signatureCheck(s.prepared), true
 	err := runSteps(b, s.stateSteps(), func(step int, m message) error {
 		if step < len(s.settings) || (m.kind == 'E' && isTransient(m)) {

@@ -65,6 +65,8 @@ func (s *Session) TrackFrontendPart(b []byte) {
 
 func (s *Session) trackCall(h nameHash) {
 	s.routines.addName(h)
+	// The routine may create a trigger that reads the text of statements, as for an audit. Until the transaction ends,
+	// the catalog then cannot tell whether a "probe", a statement that the gateway adds to writes, would be seen.
 	if c := s.routines.catalog; c != nil && c.installsReader(h) {
 		s.schema.changes = true
 	}
@@ -73,6 +75,7 @@ func (s *Session) trackCall(h nameHash) {
 // addName remembers a name. When there are too many, it forgets those that are no routines. Without a catalog it cannot
 // tell, and from then on the session may have called anything.
 func (u *routineUse) addName(h nameHash) {
+	// Postgres' own functions whose effect outlasts a rollback are known without a catalog.
 	if name := lastingByHash()[h]; name != "" {
 		u.merge(routineEffects{hazards: actsOutside, outsider: name})
 	}
@@ -103,6 +106,7 @@ func (s *Session) UseCatalog(c *Catalog) {
 		changed := s.routines.catalog == nil || s.routines.catalog.version != c.version
 		s.routines.catalog = c
 		if changed {
+			// A prepared query may turn out to call a volatile routine, and so to write.
 			s.reviewVerbs()
 		}
 		s.judgeCalls()
@@ -116,6 +120,7 @@ func (s *Session) judgeCalls() {
 		return
 	}
 	u.unjudged = false
+	// Implicit routines, such as triggers, can run without being named.
 	changed := u.merge(u.catalog.implicit)
 	for _, name := range u.names {
 		if e := u.catalog.byName[name]; e != nil {

@@ -43,6 +43,7 @@ func (s *Session) noteDefinition(sql []byte) {
 		return
 	}
 	c := s.routines.catalog
+	// Hazards are flags for what code may do. These say that it reads the text of running statements, and so a probe.
 	reads := c.textHazards(text)
 	s.routines.hazards |= reads // the catalog does not follow temporary objects
 	if !s.schema.current {      // it may use a routine that is too new to be judged
@@ -51,6 +52,7 @@ func (s *Session) noteDefinition(sql []byte) {
 	}
 	usesReader := reads != 0 || slices.ContainsFunc(callsIn(sql), func(h nameHash) bool { return c.byName[h] != nil && c.byName[h].has(readsText) })
 	addsCode := hasWord(text, "function", "procedure", "trigger", "extension")
+	// The database's first unlogged table matters, because a probe that writes WAL would make its commits wait.
 	addsUnlogged := hasWord(text, "unlogged") && !c.implicit.has(writesUnlogged)
 	s.schema.changes = s.schema.changes || usesReader || addsCode || addsUnlogged
 }

@@ -46,6 +46,8 @@ func (s *Session) MayResume() bool { return !s.pinnedForever }
 func (s *Session) Rehearsal() [][]byte {
 	// A backend that waits for a lock of replay keeps its own locks and its snapshot, even after its connection has ended.
 	steps := slices.Insert(s.stateSteps(), len(s.settings), encodeQuery("SET lock_timeout = 50"))
+	// From byXID on, the session's writes get a probe: the statement that makes a commit findable. The survey is the
+	// query that precedes it. The probe is only parsed and bound here.
 	if method := s.trace.survey.method; method >= byXID {
 		return append(steps, encodeQuery(surveySQL), slices.Concat(parseProbe[method], bindProbe, syncMessage))
 	}

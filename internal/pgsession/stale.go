@@ -96,6 +96,7 @@ func (s *Session) GuardStale(b []byte, first bool) []byte {
 	eachMessage(b, func(m message) {
 		if p := s.usedStatement(m); p != nil && p.stale != notStale && p != s.stale.retried {
 			out, from = append(out, b[from:at]...), at
+			// Step 3 also needs the settings by which the text was first read, its context, to be still in force.
 			leads := first && at == 0 && s.pipe.next() == m.kind
 			if leads && p.stale == unparsable && p.hasParse() && p.context == s.parseContext() {
 				out = append(out, s.stale.retry(p)...)

@@ -60,6 +60,7 @@ func parseSurvey(x exchange, decodable bool) survey {
 		return survey{method: untraceable}
 	}
 	v := survey{method: byXID, timeline: cluster.Timeline(timeline), flushed: flushed}
+	// r[0] and r[1] say whether every role may call the functions for the XID and for the marker. r[2] is wal_level.
 	if r[1] == "t" && (decodable || (r[2] == "replica" && !pgmajors.DecodingOnDemand.In(version/10000))) {
 		v.method = byMarker
 	}
@@ -86,6 +87,8 @@ func (s *Session) Survey(next []byte) []byte {
 	var wanted, runs, synced bool
 	eachMessage(next, func(m message) {
 		runs, synced = runs || m.kind == 'Q' || m.kind == 'B', m.kind == 'S'
+		// The verb is a guess of what the statement does. A BEGIN counts too, since no survey can run inside the
+		// transaction. For a repeated survey, the session must have written before (writer).
 		v := s.peekVerb(m)
 		wanted = wanted || v == verbDML || v == verbWritingQuery || (v == verbBegin && (t.writer || t.survey.method == unsurveyed))
 	})

@@ -88,6 +88,7 @@ func (s *Session) addProbe(b []byte, last message) []byte {
 	if s.routines.unjudged {
 		s.judgeCalls()
 	}
+	// No marker is written if the XID is known already, or if the transaction might otherwise write no WAL.
 	t.tx.unmarked = t.tx.xid != 0 || s.mayWriteWithoutWAL()
 	switch explicit, commits, plain := bt.shape(s.txStatus); {
 	case !plain:
@@ -125,6 +126,8 @@ func (s *Session) probeCommit(bt *batch, b []byte) []byte {
 		}
 	}
 	_, at := lastMessage(b[:commit], "E")
+	// The place decides how an error of the probe is shown to the client: as that of the statement before it, or with
+	// nothing ahead as that of the COMMIT.
 	ahead, place := s.unansweredBefore(b[at:]), afterStatement
 	switch {
 	case countMessages(b[at:], "QB") == 0: // an older portal would not survive the probe's error
@@ -186,6 +189,7 @@ func (s *Session) probeExecute(bt *batch, b []byte, explicit bool) []byte {
 		return nil
 	}
 	out := t.appendProbe(append(s.spare.request, b[:at]...), s.keepsProbe())
+	// The label makes pg_stat_activity show the client's SQL again, in place of the probe's.
 	out = appendLabel(out, bt.lastBound, s.reported["client_encoding"])
 	t.probe.left = countMessages(out[at:], extendedTypes)
 	if s.needsEarlyResults(bt) {
@@ -200,6 +204,8 @@ func (s *Session) unansweredBefore(latest []byte) int {
 }
 
 // keepsProbe reports whether no routine might deallocate the probe unseen.
+//
+// Routines are the functions that the session may have called, and the catalog says what each may do to it.
 func (s *Session) keepsProbe() bool {
 	return s.routines.catalog != nil && !s.routines.has(leavesState|leavesUnlisted)
 }
@@ -222,6 +228,9 @@ func (s *Session) reportsOneRow(bt *batch) bool {
 }
 
 // mayProbe reports whether a probe would run in a sound transaction, at a known place among the responses.
+//
+// An unusual batch runs more than queries, DML, BEGIN and COMMIT. With bindsUnconfirmed it uses a statement whose Parse
+// may yet fail. F is FunctionCall, and copyEndTypes are CopyDone and CopyFail.
 func (s *Session) mayProbe(bt *batch, m message) bool {
 	return s.tracking == trackingAll && s.txStatus != txFailed && !bt.failed && !bt.verbs.unusual && !bt.bindsUnconfirmed && !m.long && m.kind != 'F' &&
 		!bytes.ContainsAny(s.pipe.queue, copyEndTypes) && (m.kind != 'Q' || (bt.messages == 1 && len(bt.effects) == 1))
