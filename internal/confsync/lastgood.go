@@ -65,6 +65,8 @@ func (s Settings) Same(o Settings) bool {
 
 // InEffect returns the settings of a server that has reloaded s. A reload proves nothing about those that need a
 // restart, so they keep their values from started. What ALTER SYSTEM has set against the needs of failover is left out.
+//
+// Here and below, a.EditsTo(b) gives the edits that turn a into b, only() filters them by key, and With applies them.
 func (s Settings) InEffect(started Settings, needsRestart func(name string) bool) Settings {
 	pending := func(k cluster.ConfigKey) bool { return needsRestart(k.Name()) }
 	shared := s.Shared.With(only(s.Shared.EditsTo(started.Shared), pending))

@@ -53,6 +53,7 @@ type Cluster struct {
 
 // ClusterFor derives that from the state.
 func ClusterFor(s *cluster.State, self cluster.Incarnation) Cluster {
+	// Level is the feature level of the cluster, which keeps a feature off while a member may be too old for it.
 	c := Cluster{Primary: s.Level >= cluster.LevelConfig && s.Phase == cluster.PhasePromoted && s.Primary() == self, Current: s.Config()}
 	c.OwnIncludes = s.Level < cluster.LevelRuleFiles
 	if len(s.ConfigVersions) > 0 {
@@ -146,6 +147,8 @@ var allFiles = []cluster.ConfigFile{cluster.FileConf, cluster.FileAuto, cluster.
 
 func (m *merger) mounted(f cluster.ConfigFile) bool { return slices.Contains(m.in.Mounted, f) }
 
+// only returns the edits whose keys pass keep. An edit is a key's next value, or nil for its removal. a.EditsTo(b)
+// gives the edits that turn a into b, and a.With(edits) a copy of a with them applied.
 func only(edits cluster.ConfigEdits, keep func(cluster.ConfigKey) bool) cluster.ConfigEdits {
 	out := maps.Clone(edits)
 	maps.DeleteFunc(out, func(k cluster.ConfigKey, _ *string) bool { return !keep(k) })
@@ -291,6 +294,9 @@ func (m *merger) follow(copied []cluster.ConfigFile) {
 }
 
 // follows reports whether a key that differs from the cluster's current version gets the cluster's value.
+//
+// addsSources holds if the cluster has stored a rule file without the files that it includes, as older releases did,
+// and this node's value differs only by having them. hasSources tells whether a value has such files.
 func (m *merger) follows(k cluster.ConfigKey, copied []cluster.ConfigFile) bool {
 	r, now := &m.Record, m.in.Current.Values.Get(k)
 	changed := !equal(r.Base.Get(k), now)

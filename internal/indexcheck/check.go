@@ -116,6 +116,8 @@ func Check(ctx context.Context, p Params, found *versions.Findings) (Result, err
 	}
 	mixed := len(rows) > 0 && rows[0][0] == mixedMarker
 	c := check{Params: p, listSQL: listIndexesSQL, current: verdicts{}, saved: time.Now()}
+	// Postgres 14 records no version for a database's default collation. That of its "twin" stands in: the collation
+	// that initdb has imported for the same locale.
 	if found.ByTwin {
 		c.listSQL = strings.Replace(listIndexesSQL, defaultVersionSQL, "pg_collation_actual_version("+collate.TwinSQL+")", 1)
 	}
@@ -288,6 +290,8 @@ func (c *check) checkIndex(ctx context.Context, schema string, i index) error {
 			}
 		}
 	}
+	// Why is the index's fault, and empty if it is in order. A rebuild replaces an index by a copy, and may leave an
+	// invalid one behind.
 	if c.Rebuild && v.Why != "" {
 		if err := c.rebuild(ctx, &i, &v); err != nil {
 			return err

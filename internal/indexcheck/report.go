@@ -49,6 +49,9 @@ func (c *check) advice() []string {
 }
 
 // result summarises the pass, with the remedy.
+//
+// c.failed means that a verification did not complete, and c.unverifiable that a database lacks amcheck or did not
+// answer. found.Sorted has the mismatches of collation versions, as messages.
 func (c *check) result(found *versions.Findings) Result {
 	switch {
 	case len(c.suspect) > 0:

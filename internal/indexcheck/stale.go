@@ -89,6 +89,7 @@ func rebuildStale(ctx context.Context, p Params, all []index, record staleRecord
 		switch stale := slices.Contains(record.Files, i.file); {
 		case stale && p.Rebuild:
 			var v Verdict
+			// A successful rebuild updates i.file. A failed one leaves its reason in v.Why.
 			if err = c.rebuild(ctx, &i, &v); err == nil && v.Why != "" {
 				record.Failure = v.Why
 				err = record.save(p.File)
@@ -106,6 +107,8 @@ func rebuildStale(ctx context.Context, p Params, all []index, record staleRecord
 	if len(c.suspect) > 0 && record.Failure != "" {
 		return c.describeSuspects() + lastFailure + record.Failure, nil
 	}
+	// suspect has the indexes that are still stale. invalidLeft means that an invalid index from a rebuild has yet to
+	// be dropped, for which the list is kept.
 	if finished := len(c.suspect) == 0 && !c.invalidLeft; finished && len(record.Files) > 0 {
 		return "", staleRecord{Origin: record.Origin}.save(p.File)
 	}
@@ -114,6 +117,7 @@ func rebuildStale(ctx context.Context, p Params, all []index, record staleRecord
 
 // updateStaleRecord returns the record, in which all indexes become stale if the data has a new origin.
 func updateStaleRecord(p Params, dataDir string, all []index) (record staleRecord, err error) {
+	// Predecessor is the last epoch in which another volume was the primary.
 	now := origin{Cluster: p.Cluster, Predecessor: p.Predecessor}
 	if label, err := os.ReadFile(filepath.Join(dataDir, "backup_label.old")); err == nil {
 		now.Backup = fmt.Sprintf("%x", sha256.Sum256(label))

@@ -81,6 +81,8 @@ func (u URL) Config(ctx context.Context, h Host) (c Config, err error) {
 	}
 	c.RulesOutside = paths[cluster.FileHBA] != path.Join(data, "pg_hba.conf")
 	if c.PGQuorum && facts[4] == "t" {
+		// This file shows that the source has taken over a single server's data. The "good" files are its copies of the
+		// last rules that have worked.
 		record, err := s.query(ctx, "SELECT f FROM pg_ls_dir('.') f WHERE f = '"+adopted.File+"'")
 		if err != nil {
 			return c, err

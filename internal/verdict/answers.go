@@ -114,6 +114,7 @@ func nodes(d status.Doc) (all []status.Member) {
 }
 
 func describeRedundancy(d status.Doc) string {
+	// shared says which nodes are on one machine, whose loss would take them all.
 	shared := SharedMachine(d)
 	switch {
 	case d.Caveat != "" && shared != "":

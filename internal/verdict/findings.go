@@ -144,6 +144,8 @@ func nodeFindings(d status.Doc, causes []Cause) (all []Finding) {
 
 // absentNodes names the members that cannot report for themselves.
 func absentNodes(d status.Doc) (all []Finding) {
+	// A link is a connection between two nodes. LinkRefused means that one was refused, so that node is not simply
+	// down.
 	refusedByAll := !slices.ContainsFunc(nodes(d), func(m status.Member) bool { return m.Name != d.Node && !m.LinkRefused })
 	if refusedByAll && d.Lacking != "" {
 		return nil // noPrimary says why

@@ -25,6 +25,9 @@ const fetchRetryDelay = 5 * time.Second
 
 // fetchMissing fetches unarchived segments from the standbys. A primary lacks them if it was cloned or rewound while
 // the archive was behind.
+//
+// k.term is the state of this primary's time in office: absent has segment numbers, fetched the copies that await the
+// archiver, and waitReason is for the status. have lists pg_wal with each file's archive status.
 func (k *Reconciler) fetchMissing(ctx context.Context, peers []Peer, have fileStatuses) error {
 	t := k.term
 	for name := range t.fetched {

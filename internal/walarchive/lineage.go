@@ -105,6 +105,9 @@ func (l lineage) historyFiles(above cluster.Timeline) (names []string) {
 
 // advance moves the progress past everything that is done. absent are the inherited segments that this node never had;
 // any other missing segment was removed by Postgres, and so was done.
+//
+// have lists pg_wal with each file's archive status, and current is the segment that is being written. Every segment
+// before a.Until is archived, and every history file up to a.Histories.
 func (l lineage) advance(a cluster.Archived, have fileStatuses, absent map[uint64]bool, current uint64) cluster.Archived {
 	n := l.segmentNo(a.Until)
 	for ; n < current && !absent[n]; n++ {

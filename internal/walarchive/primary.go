@@ -49,6 +49,7 @@ func (k *Reconciler) reconcilePrimary(ctx context.Context, pid int, s State, c C
 	if err != nil {
 		return err
 	}
+	// Superseded segments belong to earlier timelines, and no restore reads them.
 	if err := errors.Join(k.dropSuperseded(t.lineage, have), k.unblockArchiver(s, have)); err != nil {
 		return err
 	}
@@ -84,6 +85,8 @@ func (k *Reconciler) beginTerm(pid int, s State, c Cluster) error {
 		}
 	}
 	a, current := l.furthestProgress(reports...), l.segmentNo(s.Flush.LSN)
+	// a is the progress: every segment before Until is archived, and every history file up to Histories. Timelines up
+	// to c.First, on which the cluster was bootstrapped, are not its to archive.
 	a.Histories = max(a.Histories, min(c.First, l.timeline))
 	if err := k.dir.fillHistories(l, a.Histories); err != nil {
 		return err
@@ -168,6 +171,8 @@ func (k *Reconciler) applyActions(ctx context.Context, next actions, s State, ha
 
 // submit marks an uncertain file as .ready, unless the archive is seen to have that name: a plain cp and pgBackRest
 // would replace a real history file with a stub.
+//
+// destinationOf derives from archive_command how to look into the archive. It is zero for an unknown command.
 func (k *Reconciler) submit(ctx context.Context, name string, s State, have fileStatuses) error {
 	to := destinationOf(s.Command)
 	if to.slow && !k.dir.isStub(name) { // a lookup would cost as much as trying it
@@ -176,6 +181,7 @@ func (k *Reconciler) submit(ctx context.Context, name string, s State, have file
 	f, err := k.lookUp(ctx, name, to)
 	if err != nil {
 		k.log.Debug("cannot inspect the archive", "err", err)
+		// On its first attempt the file is parked, until another one's success shows that the archive is reachable.
 		if k.term.queue.postpone(name) {
 			return nil
 		}

@@ -204,6 +204,7 @@ func (k *Reconciler) markArchived(name string, have fileStatuses) error {
 
 // unblockArchiver gets a failing cp past the files that its directory already has, in whole or in part.
 func (k *Reconciler) unblockArchiver(s State, have fileStatuses) error {
+	// to.dir is set only if archive_command is recognized as a plain copy into a directory.
 	to := destinationOf(s.Command)
 	if to.dir == "" || !s.Stats.failing() {
 		return nil
