@@ -108,6 +108,7 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	if err != nil {
 		return err
 	}
+	// The fork is where this node's WAL left the cluster's history. What follows it is saved for the operator.
 	hasDiverged := src.Fork.LSN != 0
 	isUntouched := plan.Kind == "" // by an earlier rewind or clone
 	if hasDiverged && isUntouched {
@@ -145,6 +146,7 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	if src.External != nil && src.External.Slot != "" {
 		args = append(args, "--slot="+src.External.Slot)
 	}
+	// The source has had its pages checked and any damage is known, so a wrong checksum must not end the clone.
 	if src.Scrubbed {
 		args = append(args, "--no-verify-checksums")
 	}
@@ -175,6 +177,7 @@ func (p *Postgres) saveDivergedBeforeClone(ctx context.Context, fork discarded.F
 // installClone puts the complete copy in the place of the old data. With keep, that becomes the rollback copy of an
 // upgrade or a restore.
 func (p *Postgres) installClone(plan datadir.Plan, keep bool) error {
+	// pending has the tablespaces that the next start would create during replay.
 	p.pending.set(nil) // they belonged to the WAL of the old directory
 	if keep {
 		was, err := p.describeIfKept(true)
@@ -196,6 +199,8 @@ func (p *Postgres) planClone(last datadir.Plan) datadir.Plan {
 	if last.Old != "" { // the clone before this one never streamed, so what it has replaced may be the better copy
 		older = append(older, last.Old)
 	}
+	// Garbage marks data that an interrupted step has left unusable. Intact says that the node's own files, such as its
+	// configuration, are undamaged.
 	return datadir.Plan{
 		Kind:    datadir.PlanClone,
 		Step:    datadir.StepBackup,

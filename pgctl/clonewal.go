@@ -43,6 +43,7 @@ type cloneWAL struct {
 // separateWALDir is where a clone puts its WAL: in POSTGRES_INITDB_WALDIR, unless that would be lost with the container.
 func (o *Options) separateWALDir() string {
 	dir := proc.Getenv(o.Env, "POSTGRES_INITDB_WALDIR")
+	// Lost returns a reason if a path is on no volume.
 	if !filepath.IsAbs(dir) || (o.Lost != nil && o.Lost(dir) != "") {
 		return ""
 	}
@@ -102,6 +103,7 @@ func (c *cloneWAL) trimLocked(streaming bool) (err error) {
 	if streaming && len(files) > 0 {
 		files = files[:len(files)-1] // it is being written
 	}
+	// The segment of the backup's checkpoint and the next one always stay.
 	c.cut = wal.ChooseCut(files, c.cut, wal.BackupCheckpointFile(c.dir), lacking)
 	for _, f := range files {
 		if c.cut != "" && f.Position >= c.cut {

@@ -30,6 +30,8 @@ func (p *Postgres) ProbeCommits(ctx context.Context, k int) (forged bool, err er
 	if err != nil || parseUint(out[0][0][0]) == p.probedXID.Load() {
 		return false, err
 	}
+	// This session has synchronous_commit on, and its commits may wait without limit. probedXID is the next XID as the
+	// last probe left it.
 	s, err := p.openBarrierSession(ctx, "probe", "on")
 	if err != nil {
 		return false, fmt.Errorf("probe commits: %w", err)

@@ -58,6 +58,7 @@ func (p *Postgres) CompareVersions(ctx context.Context, job indexcheck.Job, prog
 	if err != nil {
 		return found, indexcheck.Result{}, err
 	}
+	// Lowered lists the overrides of synchronous_commit.
 	if p.config.SyncCommit() != "on" { // in async mode no commit waits
 		found.Lowered = nil
 	}

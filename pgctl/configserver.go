@@ -17,6 +17,8 @@ import (
 
 func (p *Postgres) newConfig(args conf.Args) *pgconfig.Manager {
 	o := p.opt
+	// Doubt is what timeouts grow by on a starved machine. BorrowedRole is a superuser that stands in for ours in the
+	// copy of another server. Ending tells the log filter when sessions are terminated on purpose.
 	return pgconfig.New(configServer{p}, pgconfig.Options{
 		DataDir: o.DataDir, Dir: p.confDir(), RunDir: o.RunDir, Args: args, Env: o.Env, OSUser: o.OSUser, Tuned: o.Tuned, Tune: o.Tune,
 		Node: o.Node, Incarnation: o.Incarnation, ReplUser: o.ReplUser, ReplTLS: o.ReplTLS, ReplFrom: o.ReplFrom, OwnSessions: int(poolSize),
@@ -30,6 +32,9 @@ func (c Credentials) certificate() pgconfig.Certificate {
 }
 
 // configServer is a pgconfig.Server.
+//
+// A server is unopened if it was elected and accepts no connections before its promotion. The pinned settings are those
+// that our own sessions set at their login, whatever the user has configured.
 type configServer struct{ p *Postgres }
 
 func (c configServer) Major() int                        { return c.p.major() }
@@ -69,6 +74,7 @@ func (c configServer) Connect(ctx context.Context, l pgconfig.Login) (_ pgconfig
 	switch {
 	case l.Database != "":
 		s, err = c.p.login(ctx, l.Database, c.p.startupParams("check", l.Settings), nil)
+	// If no connection slot is free, it logs in as a WAL sender.
 	case l.EvenIfFull:
 		s, err = evenIfFull(c.p.connect)(ctx, "check", l.Settings)
 	default:
@@ -93,6 +99,7 @@ func (p *Postgres) runningGate() (*gate.Gate, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
+	// Spares are idle backends that gateways have opened ahead of a promotion, and that closing the gate leaves alone.
 	return gate.New(gate.Options{
 		HBAFile: p.confFile("pg_hba.conf"), Socket: upstream.SocketPath(dir, port),
 		LocalRole: conf.LocalRole, ReplicationRole: p.opt.ReplUser, ClusterName: s.clusterName, Standby: exists(p.dataFile("standby.signal")),

@@ -80,6 +80,7 @@ func (l GatewayLogin) firstRule(rules []HBARule, from RemoteClient, kind encrypt
 func (l GatewayLogin) isDatabase(e hbaEntry) bool {
 	name := string(l.Login.Database)
 	switch {
+	// A dynamic entry is one that is not compared literally: sameuser, samerole, samegroup, +role or a /pattern.
 	case l.Login.Physical || e.kind == entryReplication:
 		return l.Login.Physical && e.kind == entryReplication
 	case e.kind != entryDynamic || e.text[0] == '/':

@@ -39,6 +39,8 @@ func (d *Dir) Denied(use Use) []string {
 	if use == CopyOwnFiles || use == CopyAll {
 		names, _ = listEntries(w.root, func(name string) bool { return use == CopyAll || isOwn(name) })
 	} else if m, err := d.mover(); err == nil {
+		// movable leaves out the user's mounts. A pg_wal that is itself a mount or a link is external: a rewind reaches
+		// it through a link, so it is added below as a whole.
 		names, _ = m.movable(func(name string) bool {
 			return isData(name) && (name != walDir || use == DeleteData || !m.walIsExternal())
 		})

@@ -101,6 +101,8 @@ func (d *Dir) Replace(with string, keep *cluster.Upgraded) error {
 
 // SwapFor puts the complete copy of a plan in the place of the directory in use, as Replace does.
 func (d *Dir) SwapFor(plan Plan, keep *cluster.Upgraded) error {
+	// The plan is the journal of the swap (plan.go). Apart marks the replaced directory as healthy, and Was describes
+	// it if it is to become the alternate. Clone is the incoming directory, and Old is where the replaced one goes.
 	plan.Step, plan.Apart, plan.Was = StepSwap, true, keep
 	plan.Old = d.UnusedSiblingPath("way-back") // not "old": operators are told that they may delete those
 	// From here on, a restart resumes the swap.

@@ -187,6 +187,7 @@ func (c Copy) Make(ctx context.Context, count func(done, total int64)) error {
 	if err != nil {
 		return err
 	}
+	// The node's own files are the entries that are not the database, such as its configuration.
 	if err := m.shareOwnFiles(c.path); err != nil { // an extension may read one, but most servers need none
 		c.d.opt.Log.Warn("the copy for the upgrade lacks some of this node's files", "err", err)
 	}

@@ -98,6 +98,7 @@ func (d *Dir) HasNoDatabase() (bool, error) {
 	if err != nil {
 		return false, err
 	}
+	// movable lists the entries that could be moved away, which leaves out the user's mounts.
 	found, err := m.movable(func(name string) bool { return !d.ownLink(name) && (name != walDir || !m.mounted(name)) })
 	if err != nil {
 		return false, fmt.Errorf("inspect %s: %w", d.opt.Path, err)

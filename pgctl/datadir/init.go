@@ -81,6 +81,7 @@ func (d *Dir) beginInit(next initMark) error {
 	if err := os.MkdirAll(d.opt.Path, 0o700); err != nil {
 		return err
 	}
+	// isData selects the entries that make up a database, and isOwn all others. A restore may go beside the latter.
 	if next.Own, err = listEntries(d.opt.Path, func(name string) bool { return !next.Restore || isOwn(name) }); err != nil {
 		return err
 	}

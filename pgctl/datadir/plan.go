@@ -104,6 +104,8 @@ func (d *Dir) Recover() error {
 	if err := d.resumePlan(); err != nil {
 		return fmt.Errorf("recover plan: %w", err)
 	}
+	// The spare and the ballast are files that only reserve disk space (space.go). Held WAL is the hard links that
+	// protect segments during a rewind (heldwal.go).
 	d.MakeSpare()
 	return errors.Join(d.DropHeldWAL(), durable.Remove(durable.TempName(d.ballastFile())))
 }
@@ -138,6 +140,7 @@ func (d *Dir) resumePlan() error {
 
 // recover finishes or undoes the step of a plan.
 func (d *Dir) recover(plan Plan) error {
+	// The alternate is a second, complete data directory that an upgrade or a restore keeps for its rollback.
 	if plan.Apart {
 		return d.swapAlternate(plan)
 	}
@@ -180,6 +183,7 @@ func (d *Dir) DropClone(plan Plan) error {
 	if plan.Discard {
 		m, err := d.mover()
 		if err == nil {
+			// A separate WAL directory is marked as this node's while the old data still shows that.
 			_ = d.claimWALDir(d.opt.Path) // otherwise the clone keeps its WAL inside
 			err = m.remove(func(name string) bool { return isData(name) && name != versionFile })
 		}
