@@ -99,6 +99,7 @@ func (p *Postgres) Disk(_ context.Context) (Disk, error) {
 		return d, err
 	}
 	// A server that ran as a standby has written nothing of its own. The marker says that two servers ran at once.
+	// It is a file that a node leaves when it finds another postmaster on its data (foreign.go).
 	d.Outside = (d.Outside && !d.Standby) || exists(p.dataFile(foreignWriteMarker))
 	d.Why, err = p.missingTablespace()
 	if d.Why != "" {
@@ -116,6 +117,7 @@ func (p *Postgres) Recover(_ context.Context) error {
 	}
 	// An interrupted upgrade leaves hard links to the old data, whose space could otherwise never be freed.
 	// The result of an upgrade or a restore is recorded as the alternate data directory only once it is complete.
+	// The alternate is a second data directory beside the one in use, to which the cluster can switch.
 	o, err := p.dir.Alternate()
 	isComplete := o.Path == p.upgradeDir() || o.Path == p.restoreDir() // the cluster may have switched to that data
 	if err != nil || isComplete {

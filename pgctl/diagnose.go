@@ -51,6 +51,7 @@ func (p *Postgres) ReplicationBlocker(ctx context.Context, members []cluster.Slo
 
 // BlockingSetting names the user's setting that keeps the other nodes from connecting, or returns "".
 func (p *Postgres) BlockingSetting() string {
+	// peers are the addresses of the connected members, and reached those of this node that they have dialled.
 	var peers, reached []netip.Addr
 	if p.opt.Reached != nil {
 		reached = p.opt.Reached()

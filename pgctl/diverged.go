@@ -16,6 +16,8 @@ import (
 // A rewind or a clone discards what this node wrote after the cluster went on without it. No client that waited for the
 // standbys was told that this had committed, unless the election was allowed to lose commits. An operator may want it
 // all the same. So the node first saves that WAL, and exports the rows, as far as tight limits of time and space allow.
+//
+// The fork is the LSN at which the cluster's timeline left this node's.
 
 // Time limits for describing what is discarded. The node is unavailable meanwhile.
 const (
@@ -41,6 +43,7 @@ func (p *Postgres) saveDiverged(ctx context.Context, fork discarded.Fork) {
 	if s.Saved() { // by an earlier attempt
 		return
 	}
+	// Left counts the segments that were over the limit, and are not saved.
 	if s.Left, err = p.dir.SaveDiverged(c, fork.LSN); err != nil {
 		p.opt.Log.Warn("cannot save the discarded transactions", "err", err)
 		return
@@ -94,6 +97,7 @@ func (p *Postgres) exportDiscardedRows(ctx context.Context, c wal.Control, count
 	until := time.Now().Add(p.rowsLimit)
 	ctx, cancel := context.WithTimeout(ctx, namesLimit)
 	defer cancel()
+	// The crash recovery before a rewind leaves the names of the databases in a file. Without that they are asked for.
 	names, unknown := discarded.DatabaseNames(p.opt.StateDir)
 	if unknown != nil && c.State == wal.StateShutDown {
 		if err := durable.Remove(p.dataFile("standby.signal")); err != nil { // a demoted primary has it, and gets it again

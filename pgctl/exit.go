@@ -36,6 +36,7 @@ func (e Exit) Error() string {
 	if e.OutOfMemory {
 		return text + ": " + cluster.OutOfMemory + "; raise the container's memory limit, or lower work_mem, shared_buffers or max_connections"
 	}
+	// fatalLogLine appends redoAt and the WAL record if the error arose in replay.
 	if _, record, found := strings.Cut(reason, redoAt); found { // "0/3033A78 for Tablespace/CREATE: ..."
 		_, manager, _ := strings.Cut(record, " for ")
 		manager, _, _ = strings.Cut(manager, "/")

@@ -108,6 +108,7 @@ func (p *Postgres) SetUpstream(addr string, port int, app string) error {
 		o.Options += " -c wal_sender_timeout=5s"
 	}
 	defer p.ending.Open()() // the slot sync worker
+	// Without slot synchronization there is no worker that would have to leave the old upstream.
 	o.NoSlotSync = !p.config.SyncsSlots()
 	return upstream.Set(p.fencer.file, p.Pid(), o)
 }
@@ -151,6 +152,7 @@ func (p *Postgres) Position(ctx context.Context) Fenced {
 		end, out.Backlog, err = p.runningPosition(ctx, pid)
 	} else if err = p.dir.SyncWAL(); err == nil {
 		end, out.Extent, err = wal.ReadExtent(p.opt.DataDir)
+		// The next start creates the directories of the tablespaces that this WAL is going to create.
 		p.pending.set(end.Tablespaces)
 	}
 	if err != nil {

@@ -37,6 +37,8 @@ func FileCheckOf(p *Postgres) *FileCheck { return &FileCheck{dir: p.dir} }
 
 // Run returns the paths of a few such files.
 func (c *FileCheck) Run(now time.Time) []string {
+	// Denied lists the paths whose permissions prevent a use: a copy of the own files, which is cheap to check, a copy
+	// of everything, or a rewind of this node's database.
 	own := c.dir.Denied(datadir.CopyOwnFiles)
 	if !c.inData && now.Before(c.nextFull) {
 		return own

@@ -65,6 +65,7 @@ func (c SourceCopy) Start(ctx context.Context, f Following) error {
 // Admit opens or closes the gate of a server that accepts connections, also if Start has not waited for that.
 func (c SourceCopy) Admit(ctx context.Context, clients bool) error {
 	p := c.Postgres
+	// From here on, an exit of the server is reported as unexpected, and not as a failed start.
 	if s := p.supervisor.current(); s != nil {
 		p.supervisor.markStarted(s)
 	}
@@ -151,6 +152,7 @@ func (p *Postgres) startFollowing(ctx context.Context, f Following, gateClosed b
 	return err
 }
 
+// clearLeftovers removes from the data what another cluster manager has left there.
 func (p *Postgres) clearLeftovers() error {
 	changes, err := hacleanup.Clear(p.opt.DataDir)
 	for _, what := range changes {
@@ -269,6 +271,7 @@ func (p *Postgres) endRecovery(ctx context.Context) error {
 	// pgquorum cluster has our local role, and borrows no other.
 	last, err := c.NewestTimeline(p.dir.WALDir())
 	err = errors.Join(err, durable.Remove(p.dataFile("standby.signal")), p.prepareTablespaces(true), p.dir.SetStubs())
+	// To borrow is to log in as one of the source's superusers instead.
 	if err == nil && p.borrowedRole() == "" {
 		err = wal.WriteStubs(p.dir.WALDir(), last, last+siteTimelines)
 	}

@@ -38,9 +38,9 @@ import (
 type GatewayClients struct {
 	p            *Postgres
 	addressRules atomic.Pointer[[]string]
-	confirming   atomic.Bool // in the background
-	passthrough  atomic.Pointer[passthroughNeed]
-	tcp          atomic.Pointer[tcpReading]
+	confirming   atomic.Bool                     // in the background
+	passthrough  atomic.Pointer[passthroughNeed] // cached: must TLS and logins pass through? See gatewaymoves.go
+	tcp          atomic.Pointer[tcpReading]      // cached TCP settings; see gatewaytcp.go
 
 	replicationLogins *replicationLogins
 
@@ -71,6 +71,7 @@ type hbaVersion struct {
 // ReadFile reads a file, and notes from the same bytes whether the gate is open.
 func (v *hbaVersion) ReadFile(path string) ([]byte, error) {
 	text, err := v.files.ReadFile(path)
+	// Only the open file has ProbeLine, the rule for pgquorum's own test logins.
 	v.open = v.open || bytes.Contains(text, []byte(strings.TrimSpace(gate.ProbeLine)))
 	return text, err
 }
@@ -192,6 +193,7 @@ func (c *GatewayClients) Check(ctx context.Context, r clientauth.Request) (clien
 		}
 	}
 	for _, former := range c.replacedSince(connected) {
+		// If those rules trusted the gateway, the backend may ask for no password, so the client is judged again.
 		if conf.FindTrustRule(former, login.Gateway) != "" {
 			login.BackendRules = former
 			verdict = verdict.Stricter(login.Judge(written.rules))

@@ -42,6 +42,8 @@ func (c *GatewayClients) LoginStamp(ctx context.Context) (string, error) {
 	if c == nil {
 		return "", ErrNotRunning
 	}
+	// written are the rules in the files, and loaded the last that Postgres was seen to have read. They are not open
+	// while pg_hba.conf keeps all clients out.
 	written, loaded := c.versions()
 	if !written.open || (written != loaded && c.confirm(ctx, written) != hbaInForce) {
 		return "", errors.New("the rules of pg_hba.conf that are in force are unknown")

@@ -70,6 +70,7 @@ func stopIfIdle(ctx context.Context, p *Postgres, s *server, sender int, spec St
 		return end, false
 	}
 	stop.kill()
+	// The next start waits until these have exited.
 	p.supervisor.exiting = stop.children
 	p.opt.Log.Info("postgres is ended without a shutdown: its sessions are idle, and the target has all its WAL", "lsn", sent.String())
 	// The watchdog, which suspends and continues Postgres by the primary's lease, may have continued it after the

@@ -69,11 +69,13 @@ func (p *Postgres) maintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) 
 		}
 		out.Keep, out.End, out.Advice = slots.ClassifyOnPrimary(have, p.major())
 		out.Advice = append(out.Advice, p.databases.advice()...)
+		// Some standby still lacks a copy of a slot that is in use.
 		if slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Active && slices.Contains(c.Slots, s.Name) }) {
 			// A synchronized slot starts at a running-transactions record, and Postgres writes one only every 15 s.
 			_, err = p.queryPooled(ctx, forMonitoring, "SELECT pg_log_standby_snapshot()")
 		}
 		if err == nil {
+			// The physical slot of a member that has long been absent must not hold back VACUUM.
 			err = p.releaseSlotXmin(ctx, absentXminRetention)
 		}
 		return out, err
@@ -96,6 +98,7 @@ func (p *Postgres) maintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) 
 	return out, errors.Join(err, p.releaseSlotXmin(ctx, 0))
 }
 
+// logicalSettings sends the slot sync worker to template1 if database postgres is gone.
 func (p *Postgres) logicalSettings(c LogicalSlotSpec, copies bool) pgconfig.LogicalSettings {
 	return pgconfig.LogicalSettings{Primary: c.Primary, Names: c.Names, Awaited: c.Awaited, Copies: copies, InTemplate: p.databases.mainGone()}
 }

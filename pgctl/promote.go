@@ -60,6 +60,7 @@ func (p *Postgres) Promote(ctx context.Context, t cluster.Timeline, elected clus
 			return promote.Result{}, fmt.Errorf("promote: %w", err)
 		}
 	}
+	// An unopened server was elected while it accepted no connections yet.
 	res, err := promote.Promote(ctx, promote.Params{
 		PGDATA:        p.opt.DataDir,
 		PostmasterPID: pid,

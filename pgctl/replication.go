@@ -31,6 +31,7 @@ func (p *Postgres) senderPID(ctx context.Context, slot string) int {
 // member from using it (PROTOCOL 3.1.d). Once that is gone, it returns the flush LSN, or zero in recovery. It also
 // creates the slot if it is missing: the member is about to stream, and EnsureSlots may not know a new member yet.
 func (p *Postgres) TerminateSender(ctx context.Context, slot string) (flush cluster.LSN, err error) {
+	// Meanwhile the filter of the server log takes terminations for our doing.
 	defer p.ending.Open()()
 	err = poll.Until(ctx, 2*time.Millisecond, func() (bool, error) {
 		p.slotLock.mu.Lock()

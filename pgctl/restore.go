@@ -51,6 +51,7 @@ func (p *Postgres) fetchAndRecover(ctx context.Context, fetch FetchBackup) (c wa
 	if err != nil {
 		return c, "", err
 	}
+	// ApplyRestored replaces the backup's configuration by the cluster's at the time of the target.
 	err = errors.Join(p.moveWAL(), p.config.ApplyRestored())
 	if err == nil {
 		output, err = replayBackup(ctx, p, settings)
@@ -65,6 +66,7 @@ func (p *Postgres) fetchAndRecover(ctx context.Context, fetch FetchBackup) (c wa
 	if c.State != wal.StateShutDown {
 		return c, "", fmt.Errorf("its recovery left the server %s", c.State)
 	}
+	// Replay has created tablespaces inside the data directory, with which no standby would start.
 	return c, output, p.tablespaces.MoveOut()
 }
 
@@ -85,6 +87,8 @@ func replayBackup(ctx context.Context, p *Postgres, settings []string) (output s
 	d := restored.Dir{Path: p.opt.DataDir, Run: func(ctx context.Context, args []string, input string) (string, error) {
 		return p.runTool(ctx, toolSpec{name: "postgres", args: args, env: p.envWithUserName(), input: input})
 	}}
+	// Needs collects, of all settings that it is given, every preloaded library and the highest value of each limit.
+	// Prepare adds the backup's limits, and leaves out the libraries that do not load here.
 	own := p.config.SettingsIn(d.Path)
 	for name, value := range own {
 		d.Needs.Add(name, value)

@@ -95,6 +95,8 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want RewindTarget) er
 	if err := p.dir.SetPlan(garbagePlan()); err != nil {
 		return err
 	}
+	// pg_rewind may delete segments that replay will need, so hard links hold them until verifyRewind. BeginRewind
+	// moves the database into a directory of its own, where pg_rewind cannot touch the node's other files.
 	p.dir.HoldWAL()
 	defer func() { _ = p.dir.DropHeldWAL() }() // otherwise the next start removes the links
 	target, err := p.dir.BeginRewind()
@@ -157,6 +159,7 @@ func (p *Postgres) checkRewindable(id cluster.SystemID) error {
 	if plan.Garbage {
 		return fmt.Errorf("the directory holds an interrupted %s", plan.Kind)
 	}
+	// A clone has been swapped in, and the data that it has replaced is kept until it streams.
 	if plan.Step == datadir.StepSwapped {
 		return errors.New("the last clone has not streamed yet: clone again instead")
 	}
@@ -340,6 +343,7 @@ func (p *Postgres) verifyRewind(want RewindTarget, stderr string) error {
 	if err := p.dir.RestoreHeldWAL(c); err != nil {
 		return fmt.Errorf("verify: %w", err)
 	}
+	// pg_rewind has copied the files that name the source as the owner of each tablespace directory.
 	if err := p.tablespaces.ReclaimAfterRewind(); err != nil {
 		return err
 	}

@@ -68,6 +68,7 @@ func (t *logTail) Write(b []byte) (int, error) {
 		if !isLoginRejection(text) {
 			t.recent = append(t.recent, text)
 		}
+		// Messages about invalid pages are passed on to their repair.
 		t.pages.read(text)
 		for _, message := range t.cancelMessages {
 			if before, found := strings.CutSuffix(text, message); found && strings.Index(before, ":  ") == len(before)-3 { // and not quoted by a client
@@ -124,6 +125,9 @@ func (p *Postgres) translations(bin, message string) []string {
 // newLogFilter returns the way from a server to the container's log. Whatever terminates its processes as a matter of
 // course opens p.ending meanwhile.
 func newLogFilter(p *Postgres, bin string) *logfilter.Filter {
+	// These explain expected errors: the role of our test logins, the socket at which a WAL receiver without an
+	// upstream waits, and the times in which we terminate processes, give up on a statement, or a primary ends its
+	// streams.
 	return logfilter.New(logfilter.Options{
 		Out: p.opt.Stderr, Log: p.opt.Log, Translate: func(message string) []string { return p.translations(bin, message) },
 		ProbeRole: gate.ProbeRole, ParkingDir: p.opt.parkingDir(), Ending: &p.ending, Abandoning: &p.abandoning, Planned: p.opt.Planned,

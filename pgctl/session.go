@@ -263,6 +263,7 @@ func evenIfFull(connect connectFunc) connectFunc {
 
 // connectAnyDatabase logs in to the first candidate database that accepts the connection.
 func (p *Postgres) connectAnyDatabase(ctx context.Context, params map[string]string) (*session, error) {
+	// moved is closed when another database becomes the best.
 	choices, moved := p.databases.candidates()
 	var failed error
 	for _, db := range choices {
@@ -361,6 +362,7 @@ func (p *Postgres) dial(ctx context.Context, s *server, db string, params map[st
 		return nil, fmt.Errorf("connect to postgres: %w", err)
 	}
 	cfg.Fallbacks, cfg.TLSConfig, cfg.ValidateConnect = nil, nil, nil
+	// In the copy of an outside server, which lacks the local role, one of its superusers is borrowed.
 	cfg.Database, cfg.User = db, cmp.Or(p.borrowedRole(), conf.LocalRole)
 	cfg.ConnectTimeout = 0 // see login
 	if db == templateDB {
@@ -384,6 +386,7 @@ func (p *Postgres) dial(ctx context.Context, s *server, db string, params map[st
 // changes through WAL, and a node must log in before it can stream.
 func (p *Postgres) connectLocal(ctx context.Context, cfg *pgconn.Config) (conn *pgconn.PgConn, err error) {
 	c := p.creds()
+	// A generation is the set of passwords from one rotation of the cluster's secret.
 	candidates := []Secret{p.localPassword(), c.Local}
 	for _, g := range slices.Backward(c.Generations) {
 		candidates = append(candidates, g.Local)

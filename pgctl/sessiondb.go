@@ -150,7 +150,8 @@ func (p *Postgres) saveDatabases(s home.Survey) error {
 }
 
 // surveyIfDue starts a survey of the databases if one is due. It does not wait: a slow login must not make Postgres
-// seem unresponsive. quiet is the result of quietAt: a claim or a lock takes a session at work, or WAL.
+// seem unresponsive. quiet is the WAL position if no other session is at work, and otherwise empty. While it stays the
+// same, surveys are rarer: a claim or a lock takes a session at work, or WAL.
 func (p *Postgres) surveyIfDue(ctx context.Context, quiet string) {
 	h := &p.databases
 	if !h.surveyMu.TryLock() {

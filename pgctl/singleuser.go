@@ -58,6 +58,7 @@ func (p *Postgres) runSingleUserIn(ctx context.Context, db, input string, settin
 	if err := durable.Remove(p.dataFile("postmaster.pid")); err != nil {
 		return "", err
 	}
+	// ALTER SYSTEM must not override the settings that pgquorum manages.
 	if _, err := p.config.StripAutoConf(); err != nil {
 		return "", err
 	}

@@ -82,6 +82,7 @@ func (p *Postgres) ensureSlots(ctx context.Context, members []cluster.SlotTarget
 		if err != nil && !slices.Contains([]string{"55006", "55000", "22023", "53400"}, sqlState(err)) {
 			return nil, err
 		}
+		// Kept is set only for a slot that is dropped because it retains too much.
 		if k := x.Kept; k != nil && err == nil {
 			p.opt.Log.Warn("wal is no longer retained for a member: it used too much disk space", "slot", x.Slot,
 				"kept_mb", k.Bytes>>20, "most_mb", k.Most>>20, "free_mb", space.Free>>20)

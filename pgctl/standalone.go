@@ -85,6 +85,7 @@ func (s Standalone) EnableChecksums(ctx context.Context, progress func(string)) 
 	}
 	if obstacle != nil {
 		log.Warn("data checksums cannot safely be enabled, so the data is adopted without them", "reason", obstacle.Error())
+		// The record of the adoption, a file in the data directory, keeps the reason for checksumAdvice.
 		return adopted.Update(dir, func(r *adopted.Record) { r.NoChecksums = obstacle.Error() })
 	}
 	if _, err = s.p.runTool(ctx, toolSpec{name: "pg_checksums", args: []string{"--enable", "--progress", "-D", dir}, stderr: progress}); err == nil {
@@ -191,6 +192,8 @@ func (s Standalone) removeFiles() error {
 	if _, err := hacleanup.DropSlots(s.p.opt.DataDir, cluster.IsSlotName); err != nil {
 		return err
 	}
+	// These are the marks on tablespace directories, the last good configuration and the record of its version, the
+	// copy of the key-value store, and the command line that shows a member's server.
 	files, _ := filepath.Glob(s.p.dataFile("pg_tblspc/*/pgquorum.owner"))
 	for _, name := range []string{confsync.GoodHBAFile, confsync.GoodIdentFile, confsync.GoodSettingsFile, datadir.ConfigRecordFile, pgremote.StoreFile, postmasterOpts} {
 		files = append(files, s.p.dataFile(name), durable.TempName(s.p.dataFile(name)))

@@ -102,6 +102,7 @@ func (p *Postgres) start(ctx context.Context, spec StartSpec, kills uint64) erro
 	s.child = child
 	late := p.supervisor.register(s, kills)
 	go p.watchExit(s)
+	// A clone that had no room for all its WAL must not receive the rest faster than it replays it.
 	go p.paceReceiver(s)
 	if late { // Kill ran before this server was registered
 		return fmt.Errorf("start postgres: %w", errors.Join(proc.ErrKilled, child.Kill()))
@@ -149,6 +150,7 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 			return err
 		}
 	}
+	// A kit is a copy of an older image's binaries. This link lets other nodes read ours.
 	if err := kit.Publish(p.opt.StateDir, p.opt.DataDir); err != nil {
 		p.opt.Log.Info("a new node with a newer image cannot fetch the binaries of this one", "reason", err.Error())
 	}
@@ -165,6 +167,7 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 		if _, err := p.MoveForeignWAL(spec.Timeline, spec.History); err != nil {
 			return err
 		}
+		// An incomplete record at a fork could make a standby skip the next timeline's first segment.
 		if _, err := p.TruncatePartialRecord(spec.Timeline, spec.History); err != nil {
 			return err
 		}

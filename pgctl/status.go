@@ -118,6 +118,7 @@ type hangDetector struct {
 
 // measure returns Status.Shut and Status.Hung, given the processes that wait for I/O on WAL and on tables.
 func (h *hangDetector) measure(postmaster int, walDir string, walEnd cluster.LSN, walWaiters, tableWaiters []int) (shut, hung time.Duration) {
+	// Poll returns how long one of the processes has not run. A change of its first argument counts as progress.
 	shut = h.postmaster.Poll(0, postmaster)
 	h.walDevice.locate(walDir)
 	hung = h.wal.Poll(uint64(walEnd), walWaiters...)

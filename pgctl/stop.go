@@ -77,6 +77,7 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 	if s == nil {
 		return p.stoppedState(true)
 	}
+	// Meanwhile the filter of the server log takes terminations for our doing.
 	defer p.ending.Open()()
 	if spec.Patience > 0 {
 		if err := p.smartShutdown(ctx, s, spec.Patience); err != nil {
@@ -208,6 +209,7 @@ func terminateSendersExcept(r *procfs.Reader, children []procfs.Process, keep []
 
 // awaitPreviousExit waits for an earlier server whose stop was requested and that is still shutting down.
 func (p *Postgres) awaitPreviousExit(ctx context.Context) error {
+	// These were killed without a shutdown, for StopSpec.IdleSessions, and may still hold the shared memory.
 	if p.supervisor.exiting != nil {
 		if err := awaitExit(ctx, p.supervisor.exiting); err != nil {
 			return fmt.Errorf("the previous server's processes have not exited: %w", err)

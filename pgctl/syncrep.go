@@ -166,6 +166,7 @@ func (p *Postgres) XactStatus(ctx context.Context, id cluster.TransactionID) (cl
 	find := func(t cluster.Timeline, end cluster.LSN, text string) (wal.Found, error) {
 		return wal.FindMessage(p.opt.DataDir, t, end, cluster.MessagePrefix, text)
 	}
+	// The lookup can query Postgres, search the WAL for a logical message, and wait for the standbys by a barrier.
 	return xactstatus.Lookup(ctx, xactstatus.Params{Ask: ask, Find: find, Barrier: barrier}, id)
 }
 

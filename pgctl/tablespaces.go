@@ -53,6 +53,7 @@ func (p *Postgres) WatchTablespaces(ctx context.Context, report func(tablespace.
 			return
 		}
 		if err := p.prepareTablespaces(exists(p.dataFile("standby.signal"))); err != nil {
+			// Unfit means that a standby must not run with these directories.
 			report(tablespace.Inspection{Trouble: err.Error(), Unfit: true}, nil)
 			return
 		}

@@ -144,6 +144,7 @@ func (p *Postgres) prepareUpgrade(ctx context.Context) error {
 	if u.Upgrade, err = p.newUpgrade(p.opt.DataDir, p.upgradeDir(), user); err != nil {
 		return err
 	}
+	// Check that the logical slots can be taken along, run initdb, and have the result load their output plugins.
 	for _, step := range []func(context.Context) error{u.surveySlots, u.InitNew, u.tryPlugins} {
 		if err := step(ctx); err != nil {
 			return err
@@ -293,6 +294,8 @@ func (p *Postgres) installAlternate(keep bool) error {
 func (p *Postgres) ResumeInstall() error {
 	unfinished := func() bool {
 		plan, err := p.dir.Plan()
+		// The plan is the journal of a swap of directories. Apart marks one that installs the alternate, and not a
+		// clone.
 		return err == nil && plan.Apart && plan.Step != datadir.StepSwapped
 	}
 	if !unfinished() { // the usual case must not wait for the lock, which a clone holds for as long as it runs

@@ -72,5 +72,6 @@ func (c CopyUpgrade) upgradeCopy(ctx context.Context, u *preparedUpgrade, t clus
 	if err := u.run(ctx, t); err != nil {
 		return err
 	}
+	// pg_upgrade ignores the directories that some extensions keep in the data directory.
 	return source.MoveExtensionData(u.New)
 }

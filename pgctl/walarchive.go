@@ -46,6 +46,7 @@ func HistoriesOf(p *Postgres) walarchive.Histories {
 // withArchiveSlot adds the slot that retains WAL which is not archived yet.
 func (p *Postgres) withArchiveSlot(members []cluster.SlotTarget) []cluster.SlotTarget {
 	a := walarchive.LoadProgress(p.opt.StateDir)
+	// No end of the archive is on record. Otherwise the slot retains the WAL from that end, Until, on.
 	if a.Timeline == 0 {
 		return members
 	}

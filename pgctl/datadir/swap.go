@@ -21,6 +21,11 @@ import (
 // plan.Clone. Meanwhile the plan says that the directory is garbage, and every step can be repeated after a crash.
 //
 // The node's own files, such as its configuration, stay where they are.
+//
+// The plan is the journal on disk that names the present step. Its flag Intact says that the node's own files are in
+// place and undamaged, Fill that the clone also supplies those that are missing or empty, and Config that the clone's
+// configuration replaces the node's, which is for a newer major version. A mover does the renames around the mount
+// points, and remembers in changed which directories it has yet to sync.
 
 // Swap moves the database out of the data directory, and that of a complete clone into it. It resumes after an
 // interruption.
@@ -44,6 +49,8 @@ func (d *Dir) Swap(plan Plan) error {
 			return err
 		}
 	}
+	// The plan keeps what decides the fate of the replaced data: Older are the directories that earlier clones have
+	// replaced, and Apart and Was describe an old directory that is healthy, as after an upgrade.
 	return d.SetPlan(Plan{Kind: plan.Kind, Step: StepSwapped, Intact: true, Old: plan.Old, Older: plan.Older, Apart: plan.Apart, Was: plan.Was})
 }
 
@@ -109,6 +116,7 @@ func (d *Dir) beginSwap(m *mover, plan Plan) (Plan, error) {
 		return plan, err
 	}
 
+	// A database that was deleted to make room for the clone has left only PG_VERSION.
 	wasDiscarded := plan.Garbage && slices.Equal(data, []string{versionFile})
 	hasDatabase := len(data) > 0 && !wasDiscarded
 	plan.Step = StepMoveIn
@@ -122,6 +130,7 @@ func (d *Dir) beginSwap(m *mover, plan Plan) (Plan, error) {
 // moveOut moves the database to the old directory. PG_VERSION stays until the clone's replaces it: startup finds the
 // data directory and its binaries by it.
 func (d *Dir) moveOut(m *mover, plan Plan) error {
+	// The mark records whether the first initialisation has finished.
 	var mark initMark
 	if err := errors.Join(readJSON(d.stateFile(initFile), &mark), m.mkdir(plan.Old)); err != nil {
 		return err

@@ -22,6 +22,9 @@ import (
 //  2. Copy the old WAL into the replaced database, and exchange that copy for its link.
 //  3. Clear WALDir, copy the clone's WAL there, and exchange the clone's pg_wal for a link.
 //  4. Remove the claim, and what the exchanges have left.
+//
+// The plan is the journal of the replacement. otherWAL is the name, beside pg_wal, of the copy or link that is about to
+// be exchanged with it, and afterwards of what that has replaced.
 
 // walClaimFile is in WALDir while its content changes, and names the node. Nodes may wrongly share that directory.
 const walClaimFile = "pgquorum.moving"
@@ -69,6 +72,7 @@ func (d *Dir) copyAndLinkWAL(plan Plan) error {
 
 // releaseWALDir gives the replaced database its WAL, unless that database is about to be deleted.
 func (d *Dir) releaseWALDir(plan Plan) error {
+	// Apart without Was is the plan's way to say that the replaced database is not kept.
 	if plan.Apart && plan.Was == nil {
 		return durable.Remove(filepath.Join(plan.Old, walDir))
 	}

@@ -114,6 +114,7 @@ func waitReadWrite(ctx context.Context, p Params) error {
 	if p.Unopened { // each poll is a new connection
 		every = 20 * time.Millisecond
 	}
+	// The hint lets a query through once the file is gone, and now and then before that, to find errors.
 	var hint poll.Hint
 	for pace := poll.Begin(every); pace.Next(ctx); {
 		_, err := os.Lstat(filepath.Join(p.PGDATA, "standby.signal"))

@@ -10,6 +10,9 @@ import "github.com/pgquorum/pgquorum/cluster"
 //   - advances it to where its member is known to be;
 //   - drops it if it retains too much, at the price that its member may need a clone;
 //   - drops it if it belongs to no member any more. The slots of users are left alone.
+//
+// A member is Busy if it follows the primary or is being cloned, and its End, if known, is where the WAL that it needs
+// begins. An entry with Archive is no member: its slot retains the WAL that is not archived yet.
 
 // Slot is one physical slot as Postgres lists it.
 type Slot struct {

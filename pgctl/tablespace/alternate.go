@@ -106,6 +106,7 @@ func (k *Manager) relocate(pgdata string, oid uint32, link string) error {
 	if err != nil {
 		return err
 	}
+	// That is an empty directory with a unique name, which no other data directory uses.
 	to, err := k.CreateCloneDir(oid, "")
 	if err == nil {
 		err = os.Symlink(to, link)
@@ -133,6 +134,7 @@ func moveDir(from, to string) error {
 // checkFits keeps a copy from filling a volume that a server may be using.
 func checkFits(from, to string) error {
 	var volume syscall.Statfs_t
+	// The reserve is room for WAL that arrives during the copy.
 	needed := int64(cluster.CloneReserve)
 	err := errors.Join(syscall.Statfs(to, &volume), filepath.Walk(from, func(_ string, info fs.FileInfo, err error) error {
 		if err == nil {

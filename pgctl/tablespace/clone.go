@@ -50,6 +50,7 @@ func (k *Manager) CreateCloneDir(oid uint32, source string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	// Lost is empty for a path on a volume. The place must also be unclaimed, or this node's.
 	if k.opt.Lost(base) == "" && (o == owner{} || o.Node == k.opt.Node || o.Incarnation == k.opt.Incarnation) {
 		if dir, err := mkdirUnique(base, oid); err == nil {
 			return dir, nil
@@ -128,6 +129,7 @@ func (k *Manager) Remove(pgdata string) error {
 // directory or its claim. It ignores the system identifier in a claim, which an upgrade changes.
 func (k *Manager) removeVersion(l Link, prefix string) error {
 	copied := cloneDirName.MatchString(l.Path)
+	// The prefix is just anyVersion, "PG_", if the major version of the data is unknown.
 	if o, err := readOwner(l.Path); !copied && (err != nil || prefix == anyVersion || o != k.owner(l, dataDirInfo{system: o.System})) {
 		return err
 	}

@@ -25,6 +25,8 @@ import (
 // A standby that finds another node's claim must stop, while the primary overwrites it. For a tablespace that has just
 // been created, a standby waits a moment before it claims, so that the primary's claim comes first. An incarnation is
 // the random id of a node's volume.
+//
+// A directory that matches cloneDirName was made by this node for a clone, under a unique name, and needs no claim.
 
 // owner is the content of the small file that says which node uses a tablespace directory. It lies beside the
 // directory that Postgres creates there, so that DROP TABLESPACE and backups do not touch it.
@@ -90,6 +92,7 @@ func (k *Manager) Inspect() (Inspection, error) {
 	if err != nil {
 		return Inspection{}, err
 	}
+	// known has the links as of the last call, so that created and dropped tablespaces show.
 	before := k.known
 	k.known, k.claimPending = linkSet(links), false
 	if len(links)+len(before) == 0 {
@@ -116,6 +119,7 @@ func (k *Manager) Inspect() (Inspection, error) {
 			k.claimPending, err = true, nil
 		}
 		if err == nil {
+			// Lost says why a path is not on a volume.
 			if why := k.opt.Lost(l.Path); why != "" {
 				troubles = append(troubles, fmt.Sprintf("tablespace %d in %s %s: mount a volume there, one node at a time", l.OID, l.Path, why))
 			}

@@ -78,6 +78,7 @@ func endFromReplay(pgdata string, replay cluster.LSN, opened cluster.Timeline) (
 		e.StartIn = wal.TimelineAt(opened, own, replay)
 	}
 	res, err := wal.End(e)
+	// No record can be shown to begin at the replay position, so the walk starts over at the redo point.
 	if errors.Is(err, wal.ErrStart) {
 		res, _, err = wal.EndOfDirectory(pgdata)
 	}

@@ -66,7 +66,8 @@ const usedSQL = `SELECT 'extension', extname, extversion, (pg_get_userbyid(extow
 
 const preloadSQL = `SELECT current_setting('shared_preload_libraries'), current_setting('server_version_num')::int / 10000`
 
-// twinSQL continues usedSQL for such a Postgres: the twin of the database's default collation counts as used.
+// twinSQL continues usedSQL for Postgres 14, which records no version for a database's default collation. It does for
+// the "twin", the entry of pg_collation that initdb has imported for the same locale, so that counts as used.
 const twinSQL = `
 	UNION SELECT 'collation', oid::regcollation::text, left(collversion, 100), coalesce(pg_collation_actual_version(oid), '')
 		FROM pg_collation WHERE oid = (SELECT ` + collate.TwinSQL + ` FROM pg_database d WHERE datname = current_database())`
@@ -95,9 +96,9 @@ type Findings struct {
 
 	Databases  []string    // those that allow connections
 	Collations []Collation // those with a version mismatch
-	Sorted     []string    // the same as messages, for when the indexes are unverified
+	Sorted     []string    // Collations as messages, for when the indexes are unverified
 	Checkers   []string    // databases in which package indexcheck has created amcheck
-	ByTwin     bool        // the version of a default collation is that of its twin; see collate.TwinSQL
+	ByTwin     bool        // a default collation has the version of its twin in pg_collation; see twinSQL
 
 	Unreplicated []Extension // those with indexes that standbys lack
 }

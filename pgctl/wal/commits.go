@@ -22,6 +22,9 @@ import (
 // or a random token. With a token, the transaction has written a marker, a logical message with that token and its XID.
 // The XIDs of lost transactions are used again, so the search stays within one run of the server, which lasts until
 // that stops or crashes, or the history leaves its timeline.
+//
+// A reader's chain is the timeline with its ancestors, head and body are those of the record that it has read last, and
+// fileIdx is the place in the chain of the segment's timeline. errEnd means that no valid record is there.
 
 // FindCommits searches the WAL of a primary, which has flushed up to end, for transactions (PROTOCOL 17.8).
 func FindCommits(ctx context.Context, pgdata string, end cluster.Position, traces []committrace.Trace) ([]committrace.Finding, error) {

@@ -171,6 +171,7 @@ func AllowRecovery(pgdata string) error {
 	if err != nil || !c.wasReset {
 		return err
 	}
+	// Stubs are history files of timelines without WAL. Recovery and standbys need a file for each number.
 	if err := WriteStubs(filepath.Join(pgdata, "pg_wal"), 1, c.Timeline()+1); err != nil { // in place of deleted history files
 		return err
 	}

@@ -13,6 +13,9 @@ import (
 // To recovery, a corrupt record looks like the end of the WAL, and it stops there without an error. A restore must tell
 // the two apart. An unreadable record is corruption if a valid one follows it, or if it lies in a segment that
 // PostgreSQL is known to have filled. At the true end, only zeros or the old content of a recycled segment follow.
+//
+// A reader's chain is the timeline with its ancestors, and limit is the index of the newest one to read from. errEnd
+// means that no valid record is there. With asRecovery, a page of another version's format counts as that too.
 
 // FindCorruption returns the LSN at which recovery would stop in a segment although valid WAL follows, or zero. p.Start
 // is the start of the segment, or of a record in it. whole means that Postgres has filled the segment; its last record

@@ -16,6 +16,9 @@ import (
 // commit record lists the files that it removes. To name those, this file follows the changes of pg_class, pg_namespace
 // and pg_database in the WAL, and decodes their rows from full-page images, inserts and updates. It needs no server.
 // The numbers below are those of PostgreSQL's heap pages and heap records.
+//
+// A value of type fields is read from the front: number and take consume bytes, and from returns what follows an
+// offset.
 
 // Drop is a commit that has dropped or truncated tables.
 type Drop struct {

@@ -16,6 +16,9 @@ import (
 // pass over the one that has them. PostgreSQL reports no such value, so this file walks the records on disk, as
 // recovery would. Segments are recycled without being erased, so a record counts only if it links back to the one
 // before it.
+//
+// A chain is the newest timeline with its ancestors, oldest first, and a limit is the index of the newest one to read
+// from. errEnd means that no valid record is there.
 
 // ErrStart means that no record of this WAL is known to begin where the walk has to start. The position is unknown
 // then. To take the start itself as the position could claim less than the node holds.
@@ -215,6 +218,7 @@ func EndOfDirectory(pgdata string) (EndResult, Control, error) {
 // needs no ancestors.
 func (c Control) history(dir string, t cluster.Timeline) (cluster.History, error) {
 	h, err := ReadHistory(dir, t)
+	// wasReset means that the control file is as pg_resetwal leaves it.
 	if errors.Is(err, fs.ErrNotExist) && c.wasReset {
 		return nil, nil
 	}

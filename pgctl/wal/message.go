@@ -54,6 +54,8 @@ func findMessage(p EndParams, end cluster.LSN, content string) (Found, error) {
 			return FoundNothing, nil
 		}
 		if rec.next >= end {
+			// Byte 17 of a record's header is its resource manager. Of a body as long as maxBody, the end may be the
+			// end.
 			if rec.next == end && r.head[17] == rmgrMessage && len(r.body) < maxBody && bytes.HasSuffix(r.body, []byte(content)) {
 				return FoundMessage, nil
 			}

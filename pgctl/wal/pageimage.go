@@ -12,6 +12,9 @@ import (
 // The WAL has a full image of each page that changes for the first time after a checkpoint. The image leaves out the
 // hole, the unused space in the middle of the page, and may be compressed. This file restores the page, so that rows of
 // the catalogs can be read from the WAL without a server.
+//
+// A value of type fields is read from the front: number and take consume bytes, and from returns what follows an
+// offset.
 
 // The flags for wal_compression in the header of a full-page image.
 const (

@@ -26,6 +26,7 @@ func search(ctx context.Context, pgdata string, from cluster.LSN, to cluster.Pos
 		if rec, err = r.read(at, rec.start, len(r.chain.timelines)-1); err != nil {
 			break
 		}
+		// Bytes 17 and 16 of a record's header are its resource manager and its kind.
 		if rec.start >= from && match(Record{rec.start, rec.next, rec.prev, r.head[17], r.head[16], r.body, r.format.Number}) {
 			return true, nil
 		}
@@ -58,5 +59,6 @@ func (r Record) decodableIn(database int) bool {
 		return false
 	}
 	data.take(8) // the timestamp; a record that then names no database may belong to any
+	// Each call of number consumes a field: first the flags for the optional parts, then the database.
 	return r.info&infoHasXinfo == 0 || data.number(4)&xinfoDatabase == 0 || data.number(4) == database
 }

@@ -178,6 +178,7 @@ func (r *reader) checkFormat(magic uint16, lsn cluster.LSN) error {
 func (r *reader) checkHeader(b []byte, lsn cluster.LSN) (int, bool) {
 	le := binary.LittleEndian
 	info := le.Uint16(b[2:])
+	// WALOverwrite is this version's flag XLP_FIRST_IS_OVERWRITE_CONTRECORD.
 	if info >= r.format.WALOverwrite<<1 { // that is the highest flag, so anything above it is invalid
 		return 0, false
 	}

@@ -7,6 +7,9 @@ import "github.com/pgquorum/pgquorum/internal/pgmajors"
 // A commit or abort record has a timestamp, flags, and then optional parts in a fixed order, as PostgreSQL's
 // ParseCommitRecord reads them. Two are of use here: the files that the transaction removes, which show dropped tables,
 // and the XID of a prepared transaction that it ends. The others are skipped by their sizes.
+//
+// A value of type fields is read from the front: number and take consume bytes, and from returns what follows an
+// offset.
 
 // A commit or an abort with infoHasXinfo says which of its optional parts it has.
 const (

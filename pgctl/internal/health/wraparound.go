@@ -121,6 +121,7 @@ func (o oldestID) cause() (cause, detail, remedy string) {
 			held + fmt.Sprintf("process %s of %s from %s. To terminate it: SELECT pg_terminate_backend(%[1]s)", h.id, h.name, h.place),
 			"End it, and then " + vacuum
 	case h.kind == "feedback":
+		// A member's slot is pgq_ and its incarnation, the random id of its volume, which its application_name has too.
 		name, _, _ := strings.Cut(h.name, "."+strings.TrimPrefix(h.id, "pgq_")+".") // a member's name goes on with its incarnation
 		return ", and a standby's feedback holds VACUUM back", held + fmt.Sprintf("the standby %q at %s", name, h.place),
 			"End the oldest transaction on that standby, or drop its unused replication slots, and then " + vacuum

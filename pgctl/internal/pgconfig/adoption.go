@@ -26,6 +26,9 @@ import (
 //  2. Record notes, in a file in the data directory, which paths have meant a file in that directory, and which values
 //     of ALTER SYSTEM the cluster is about to remove.
 //  3. GiveBack uses that record at a departure, when the data leaves the cluster to be a single server's again.
+//
+// Managed settings are those that pgquorum sets itself, because failover depends on them. A location is the value of
+// hba_file or ident_file, and flat rules are a file's with all its includes in their places.
 
 // Adoption is the configuration of a single server whose data is about to become the node's (PROTOCOL 9.3.h).
 type Adoption struct {

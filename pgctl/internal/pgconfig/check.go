@@ -38,6 +38,9 @@ import (
 // An error that wraps confsync.ErrUnchecked is no verdict: Postgres could not be asked. Throughout, user is all of the
 // user's settings by name. The record is what the node remembers of its files: Seen has their accepted values, Base
 // the cluster's, and Started those of the last start. A round is one pass of the synchronization in sync.go.
+//
+// A file is shared if it is replicated between the nodes, which a mounted one is not. Managed settings are those that
+// pgquorum sets itself, and corrections are its overrides of values with which a cluster cannot work.
 
 // configChecker has Postgres check a configuration before it counts (PROTOCOL 21.7). It is guarded by configSync.mu.
 type configChecker struct {
@@ -157,6 +160,7 @@ func (m *Manager) checkSettingsFiles(ctx context.Context, files *confsync.Files,
 	if err := m.checkForCluster(user, changed); err != nil {
 		return err
 	}
+	// unshadowed repeats the edits in a form that Postgres checks even if a later line overrides them.
 	v := m.dryStart(ctx, append(unshadowed(files, edits), lines...), user)
 	if v.err == nil && !pgmajors.SharedMemorySize.In(m.server.Major()) {
 		v.err = m.checkBeyondParsing(user, changed)
@@ -354,6 +358,8 @@ func memoryLimit() uint64 {
 func (m *Manager) judgeFiles(ctx context.Context, files *confsync.Files) {
 	c := &m.config
 	lines, _, err := m.allSettings(files)
+	// own are the lines of mounted files, which no merge has checked. c.invalid is the last error found in the files,
+	// and verdicts is empty unless this round has tried something.
 	own := slices.DeleteFunc(lines, func(l confsync.Line) bool { return l.Shared })
 	if err == nil && c.invalid == "" && c.running.checked && slices.Equal(own, c.running.ownLines) && len(c.checker.verdicts) == 0 {
 		return // nothing has changed since the start, or the last check
@@ -381,6 +387,7 @@ func (m *Manager) calibrateCheck(ctx context.Context, s Postmaster) {
 	}
 	if err := m.checkConfig(ctx, files, c.record.Started, nil); err != nil && !errors.Is(err, confsync.ErrUnchecked) {
 		m.Log.Info("changed settings are checked without loading libraries", "reason", err.Error())
+		// Without c.last, the next round is due at once.
 		c.checker.valuesOnly, c.last = true, nil
 	}
 }

@@ -52,6 +52,7 @@ func (c valueCheck) bySlots(user map[string]string) error {
 		return nil
 	}
 	user = maps.Clone(user)
+	// Corrections are pgquorum's overrides of values with which a cluster cannot work.
 	for _, fix := range conf.Corrections(user, c.m.RunDir) {
 		user[fix.Name] = fix.Value
 	}

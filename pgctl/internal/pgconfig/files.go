@@ -40,6 +40,8 @@ func (m *Manager) configFiles() *confsync.Files {
 		names, _ := mounts.Below(m.DataDir) // a mount that is missed here cannot be replaced either
 		return names
 	})
+	// OwnIncludes means that the files which the rules include are not replicated in this cluster yet. NoRuleIncludes
+	// means that this Postgres has no include directives for rules.
 	state := m.config.cluster.Load()
 	return &confsync.Files{
 		Source: conf.Disk{}, OwnIncludes: state != nil && state.OwnIncludes, NoRuleIncludes: !pgmajors.RuleIncludes.In(m.server.Major()),
@@ -160,6 +162,7 @@ func (m *Manager) importGenerated(ctx context.Context) error {
 		stamps[m.confFile(name)] = fswatch.StampOf(m.confFile(name))
 	}
 	main, _ := os.ReadFile(m.confFile("postgresql.conf"))
+	// The snapshot has the text as it was last generated.
 	if string(main) != m.managed.snapshot().main {
 		if err := errors.Join(m.importSettings(), m.reloadAndWait(ctx)); err != nil {
 			return err
@@ -185,6 +188,7 @@ func (m *Manager) importSettings() error {
 func (m *Manager) importSettingsLocked() error {
 	path := m.confFile("postgresql.conf")
 	text, _ := os.ReadFile(path) // no file, no edits
+	// Each generated line carries its checksum, by which the lines that somebody has changed or added are found.
 	edits := confsync.EditedSettings(string(text))
 	if edits == "" {
 		return nil

@@ -108,6 +108,7 @@ func (m *Manager) closeGate(ctx context.Context) error {
 		return fmt.Errorf("close gate: %w", err)
 	}
 	m.gate.reset(true)
+	// Meanwhile the filter of the server log takes terminated sessions for our doing.
 	defer m.Ending.Open()()
 	c, err := g.Close(ctx, pid, m.HBAText(true))
 	if err != nil {
@@ -149,5 +150,6 @@ func (m *Manager) openGate(ctx context.Context) error {
 		return fmt.Errorf("open gate: %w", err)
 	}
 	m.gate.markOpen()
+	// If Postgres cannot load the user's rules, the gate opens with the last ones that it could.
 	return m.lastGood().openGate(ctx, g, pid)
 }

@@ -31,6 +31,10 @@ import (
 //
 // pg_hba.conf is also the gate. While that is closed, rules that reject all clients take the place of the copy, and
 // nothing here may open it.
+//
+// A ruleVersion has the text that Postgres is given, and as inForce the same with its includes in their places.
+// SealRules adds the checksum by which a later edit of the generated file is noticed. A borrowed role is a superuser
+// that stands in for pgquorum's own in the copy of an outside server.
 
 // HBAText is the content of the generated pg_hba.conf: our lines, then either a closed gate or a copy of the user's
 // file. Opening or closing the gate does not change from where standbys may connect.
@@ -153,6 +157,7 @@ const NoClientRule = "pg_hba.conf lets no client in"
 // open.
 func (m *Manager) CheckHBA(ctx context.Context) (why string, admitsNobody bool, err error) {
 	g := m.lastGood()
+	// To prove is to find out whether Postgres has loaded a changed file. explain asks it for the cause if it has not.
 	err = errors.Join(g.proveRules(ctx, cluster.FileHBA), g.proveRules(ctx, cluster.FileIdent))
 	for _, file := range ruleFiles {
 		g.explain(ctx, file)

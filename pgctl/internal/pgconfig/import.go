@@ -62,6 +62,7 @@ func (m *Manager) LeaveCluster(ctx context.Context) error {
 	c := &m.config
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	// Without a cluster the files are left alone. The record is the node's memory of the version that they have.
 	c.cluster.Store(nil)
 	c.record, c.status = confsync.Record{}, nil
 	return durable.Remove(m.dataFile(datadir.ConfigRecordFile))

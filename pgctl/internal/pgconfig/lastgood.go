@@ -27,6 +27,11 @@ import (
 //  4. After a start and a login, keep the files that these have proved as the last good ones.
 //
 // A verdict says which version of a file Postgres gets. It holds only for the text that it was reached on.
+//
+// A substitute, or stand-in, is a file of the last good settings that Postgres reads instead of postgresql.conf. It is
+// outdated once the user's files change. A round is one pass of the synchronization with the cluster's configuration,
+// and the record is what that remembers of the files (sync.go). The flat form of rules has all includes in their
+// places.
 
 // lastGood keeps the last version of each configuration file that Postgres has loaded and taken a login with, and falls
 // back to it when Postgres fails with a newer one (PROTOCOL 21.6). It goes by what Postgres does, so it needs no list
@@ -167,6 +172,7 @@ func (g lastGood) start(ctx context.Context, gateClosed bool, attempt Attempt) e
 		}
 	})
 	if g.m.running() {
+		// An unopened server takes no login before its promotion, so its start proves less.
 		g.afterStart(ctx, settings, ident, err == nil && !g.m.server.Unopened())
 	}
 	return err

@@ -50,6 +50,8 @@ func (g lastGood) rules(file cluster.ConfigFile, user func() map[string]string) 
 	}
 	disk := confsync.Files{Source: conf.Disk{}, NoRuleIncludes: !pgmajors.RuleIncludes.In(g.m.server.Major())}
 	r.flat = disk.FlatRules(r.path, string(text))
+	// A verdict is what an earlier attempt has shown about this very text. The choices of use are ordered: the user's
+	// file, the last good one, none.
 	if v, known := g.verdict(file); known && v.text == r.flat {
 		r.judged, r.use, r.why = true, v.use, v.why
 	}

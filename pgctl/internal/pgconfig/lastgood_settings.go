@@ -116,6 +116,8 @@ func (g lastGood) unblockReload(ctx context.Context) bool {
 }
 
 // afterRound follows a round of syncRunning in which something has changed.
+// Setting c.last to nil makes another round due. c.unread means that Postgres has not reloaded since the last edit, and
+// c.invalid is the error that a check has found in the files.
 func (g lastGood) afterRound(ctx context.Context, allChecked bool) error {
 	c := &g.m.config
 	if g.substituteOutdated() {
@@ -229,6 +231,7 @@ func (g lastGood) fallBack(ctx context.Context, failure error, attempt func() er
 	files := m.configFiles()
 	now := files.Settings()
 	good, ok := g.loadedSettings()
+	// hopeless is the text of the settings for which all steps have already failed.
 	if !ok || now.Text == g.hopeless {
 		return failure
 	}
@@ -310,6 +313,8 @@ func (g lastGood) take(step confsync.Fallback, good confsync.Settings, why strin
 		text, _ := os.ReadFile(path) // only postgresql.auto.conf can be missing
 		original[path] = string(text)
 	}
+	// A record with another incarnation, the id of a node's volume, has come with a clone. Without one of our own, the
+	// note keeps what was taken back for the next round. Shared settings are those in files that pgquorum may edit.
 	recorded := record != nil && record.Node == m.Incarnation
 	m.config.refusedAt = time.Now()
 	switch {
@@ -343,6 +348,7 @@ func (g lastGood) take(step confsync.Fallback, good confsync.Settings, why strin
 func (g lastGood) repair(ctx context.Context, files *confsync.Files, record *confsync.Record) (refused string) {
 	good, ok := g.loadedSettings()
 	if record != nil {
+		// Seen has the values of the files that the last round has accepted.
 		good = good.WithReplicated(record.Seen)
 	}
 	for _, l := range files.Repair(good.Shared) {

@@ -33,6 +33,9 @@ import (
 // A reload is asynchronous, and Postgres ignores it altogether if the user's files have a syntax error. So settings
 // are applied once they are in the file, but verified only once a new session has shown them. A primary admits no
 // client before that (PROTOCOL 5.7.e).
+//
+// The gate is the part of pg_hba.conf that keeps clients out during a promotion. Corrections override values of the
+// user's with which a cluster cannot work, and tuned values are defaults that fit the container's size.
 
 // Settings are the managed settings that change while the cluster runs.
 type Settings struct {
@@ -222,6 +225,7 @@ func (m *Manager) mainParams(user map[string]string, overrides []guc.Setting) co
 	space, _ := m.Space() // without it, the volume counts as a large one
 	return conf.MainParams{
 		Disk: space.Size, HostNetwork: hostNetwork(), Tuned: m.tuned(), Feedback: m.StandbyFeedback,
+		// The substitute has the last good settings, while Postgres fails with the user's.
 		UserFile: cmp.Or(m.lastGood().substitute(), m.userConf()), ManagedFile: m.confFile("managed.conf"), User: user,
 		Cert: m.certFile("server.crt"), Key: m.certFile("server.key"), CertInData: exists(m.dataFile("server.crt")),
 		CommandLine: slices.Concat(m.locationOverrides(user), m.Args.Settings, overrides), Environment: upstream.Settings(m.Env),
@@ -246,6 +250,7 @@ func (m *Manager) renderMain() []byte {
 	for _, s := range overrides {
 		user[s.Name] = s.Value
 	}
+	// The seal is a checksum on each line, by which an edit of the generated file is found.
 	main := confsync.SealSettings(conf.Main(m.mainParams(user, overrides)), m.UserFile("postgresql.conf"))
 	m.managed.update(func(s *managedState) { s.main = main })
 	return []byte(main)
@@ -265,6 +270,7 @@ func (m *Manager) writeManagedLocked(s Settings, durably bool) (changed bool, er
 	text, err := conf.Managed(conf.ManagedParams{
 		Version: m.server.Major(), SyncNames: s.SyncNames, SyncK: s.SyncK, SyncCommit: s.syncCommit(), Recovery: s.Recovery,
 		WALInitZero: s.WALInitZero, SlotName: cluster.SlotName(m.Incarnation),
+		// Logical slots on a standby need hot_standby_feedback, or the primary removes catalog rows that they use.
 		Awaited: s.Awaited, CopySlots: syncSlots, Feedback: syncSlots || (s.Recovery && hacleanup.HasLogicalSlots(m.DataDir)),
 		User: m.UserSettings(), Limits: st.limits, Extra: st.extra, ReadOnly: st.readOnly,
 	})

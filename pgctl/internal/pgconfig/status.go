@@ -137,6 +137,8 @@ func (m *Manager) describeSettings(files *confsync.Files) map[string]cluster.Nod
 	for name, s := range all {
 		user[name] = s.Value
 	}
+	// Tuned values are pgquorum's defaults for the container's size. Corrections override values with which a cluster
+	// cannot work.
 	for _, s := range conf.TunedFor(m.tuned(), user) {
 		if from := all[s.Name].Source; from != cluster.SourceCommandLine && from != cluster.SourceClusterAuto && from != cluster.SourceNodeAuto {
 			set(s.Name, s.Value, cluster.SourceTuned)
@@ -213,10 +215,13 @@ func (m *Manager) updateConfigStatus() {
 	}
 	files := m.configFiles()
 	settings := m.describeSettings(files)
+	// Proposal is an edit that is not replicated yet, and Refused the last one that was taken back.
 	s := &cluster.ConfigStatus{Version: r.Version, Unsent: r.Proposal != nil, Refused: r.Refused, Invalid: m.lastGood().describeInvalid(c.invalid), Own: ownValues(settings, r.Base)}
 	for _, file := range ruleFiles {
 		rules := m.lastGood().rules(file, m.UserSettings)
 		text := rules.inForce
+		// OwnIncludes means that included files are not replicated yet. given is the text without them, and inForce
+		// with.
 		if files.OwnIncludes { // as the older nodes report it
 			text = strings.TrimPrefix(rules.given, confsync.BOM)
 		}

@@ -34,6 +34,10 @@ import (
 //     the next version. A value that Postgres refuses on this node is held: it is not written here.
 //  3. Store the record and the files, in an order that survives a crash (commitConfig), and reload.
 //  4. Update the status. The agent, which is the node's state machine, sends it and the proposal to the cluster.
+//
+// In the record, Base is the cluster's configuration at that version, Seen the accepted values of the files, and
+// Refused the last edit that was taken back. Node is the incarnation, the id of the volume that wrote it: a record with
+// another has come with a clone. m.fallback is the state of the return to the last good files (lastgood.go).
 
 // configSync keeps the user's configuration files in step with the cluster's configuration (PROTOCOL 21).
 type configSync struct {
@@ -106,6 +110,7 @@ func (m *Manager) Sync(ctx context.Context) (*cluster.ConfigStatus, *cluster.Cha
 	// The agent takes a new status for that of the server that it started last (PROTOCOL 22.2).
 	if c.status != nil && c.status != before {
 		s, started, _ := m.server.State()
+		// So a status that describes an earlier server is marked as not final.
 		c.status.Unsent = c.status.Unsent || !started || s != c.running.server
 	}
 	return c.status, c.record.Proposal
@@ -261,6 +266,7 @@ func (m *Manager) mergeConfig(ctx context.Context, reloaded bool, drop func(clus
 	if m.running() {
 		m.judgeFiles(ctx, files)
 	}
+	// Again means that Postgres could not be asked about some edits.
 	if plan.Again || c.invalid != "" {
 		c.retryAt = time.Now().Add(configRetry)
 	}

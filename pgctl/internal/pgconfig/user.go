@@ -185,6 +185,7 @@ func (m *Manager) UndoOverrides(ctx context.Context) ([]guc.Setting, error) {
 			return found, fmt.Errorf("undo override of %s: %w", s.Name, err)
 		}
 	}
+	// The next synchronization of the files puts this into the status.
 	m.config.undone.Store(new(describeOverrides(found)))
 	return found, m.server.SignalReload()
 }
