@@ -9,6 +9,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+// A key of the replicated key-value store may have a time to live. The nodes' clocks differ, and their copies must not,
+// so no node removes an expired key by itself: the raft leader proposes a deletion, which all of them apply.
+
 const (
 	expiryRetry    = time.Second // delay before the deletion of an expired key is proposed again
 	maxExpiryBatch = 32          // deletions at a time: raft's queue is shared with the cluster's own commands

@@ -19,6 +19,8 @@ import (
 // A "boot" is one start of a node, with a random id that the node registers through the log. A volume that was copied
 // or rolled back lacks the latest, and its links are refused. A restarted node may have forgotten which entries were
 // committed, so until it has applied its log again, it also counts the boots that it finds there (PROTOCOL 1.13).
+//
+// The store is a key-value store for users, whose commands share the log.
 
 // FSM is a node's copy of the replicated state, and of the store beside it. State, Applied, MayLink and the store may be used from any goroutine.
 // The other methods are those of raft.FSM, which run on raft's.

@@ -93,6 +93,8 @@ func (t *Transport) dialLoop(ctx context.Context, p Peer) {
 // dial links to a peer at any of its addresses. A failure is never evidence of death (PROTOCOL 9.16).
 func (t *Transport) dial(ctx context.Context, names *lookup.Dialer, p Peer) (l *link, err error) {
 	configured := net.JoinHostPort(p.Host, strconv.Itoa(p.Port))
+	// The configured address and the one at which the peer was last reached are tried first, and the hints only if
+	// neither leads to it.
 	last, hints := t.opts.OtherAddresses(p.Name)
 	var answer error // says more than the failure of an outdated address
 	err = names.DialAny(ctx, [][]string{{configured, cmp.Or(last, configured)}, hints}, dialTimeout, func(raw net.Conn) (err error) {

@@ -59,6 +59,7 @@ func (t *Transport) establish(ctx context.Context, raw *net.TCPConn, peer Peer, 
 		_ = raw.SetDeadline(time.Time{})
 	}
 	if err != nil {
+		// This marks the end as ours, so that TLS is closed properly, and the peer does not take us for dead.
 		l.local.Store(true)
 		l.teardown()
 		return l, err
@@ -117,6 +118,7 @@ func (l *link) receiveHello() error {
 	if err := l.t.opts.Accept(h); err != nil {
 		return refusal{err}
 	}
+	// The peer refuses us. It describes the mismatch of the two volumes from its side, hence the reversal.
 	if h.Refused != "" {
 		return refusal{&MismatchError{h.Mismatch.Reversed(), h.Refused}}
 	}

@@ -158,6 +158,7 @@ func (l *link) ownHello(refuses error) ([]byte, error) {
 		var removed *RemovedError
 		h.Refused, h.Removed, h.Mismatch = refuses.Error(), errors.As(refuses, &removed), mismatchOf(refuses)
 	}
+	// Reached lists the addresses at which the sender has last reached other nodes, as hints for the peer's dials.
 	l.sentReached = h.Reached
 	h.Name = l.t.opts.Self
 	h.Protocol = protocolVersion
@@ -268,6 +269,7 @@ func (l *link) teardown() {
 
 // cause classifies the end of the link by the kernel's error. It is called after both reader and writer have ended.
 func (l *link) cause(readErr error) Cause {
+	// raw is the first error of the TCP socket itself, below TLS.
 	raw := l.conn.firstReadErr()
 	switch {
 	case l.local.Load():

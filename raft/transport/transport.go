@@ -28,7 +28,8 @@ import (
 // (PROTOCOL 6.2). A link is "held twice" if the watchdog process has a copy of its socket, which then closes only when
 // the whole container is killed.
 //
-// An incarnation is the random id of a node's volume, and a boot is one start of its PID 1.
+// An incarnation is the random id of a node's volume, and a boot is one start of its PID 1. Hello.Reached tells
+// where the sender has last reached other nodes.
 
 // Transport is all links of one node. Its methods are safe for concurrent use.
 type Transport struct {
@@ -268,6 +269,7 @@ func (t *Transport) handleAccepted(raw *net.TCPConn) {
 	l, err := t.establish(t.ctx, raw, Peer{}, false)
 	t.preAuth.Remove(raw)
 	if errors.Is(err, errALPN) {
+		// The connection has named an application protocol, so it is no link. A trial only measures the network.
 		if l.tls.ConnectionState().NegotiatedProtocol == TrialProtocol {
 			discardTrial(t.ctx, l.tls)
 		} else {
