@@ -54,7 +54,7 @@ func findMessage(p EndParams, end cluster.LSN, content string) (Found, error) {
 			return FoundNothing, nil
 		}
 		if rec.next >= end {
-			// Byte 17 of a record's header is its resource manager. Of a body as long as maxBody, the end may be the
+			// Byte 17 of a record's header is its resource manager. A body as long as maxBody may have lost its
 			// end.
 			if rec.next == end && r.head[17] == rmgrMessage && len(r.body) < maxBody && bytes.HasSuffix(r.body, []byte(content)) {
 				return FoundMessage, nil
