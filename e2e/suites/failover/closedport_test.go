@@ -21,11 +21,12 @@ import (
 func TestClosedPort(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root)
 	tc := harness.StartIdleCluster(t, harness.Options{}) // a commit that waits would begin a failover by itself
-	const dropAll = "-A INPUT ! -i lo -p tcp --dport 5432 -j DROP"
+	// If open connections were dropped too, replication would stop, and that begins a failover sooner.
+	const dropNew = "-A INPUT ! -i lo -p tcp --dport 5432 --syn -j DROP"
 
 	notes := tc.AddNote("before the first")
 	old := tc.PrimaryNode()
-	iptables(tc, old, dropAll+" --syn")
+	iptables(tc, old, dropNew)
 	expectHandover(tc, old)
 	tc.WaitOutput(old, "pgquorum status", "[port_closed]", 0)
 	iptables(tc, old, "-F INPUT")
@@ -35,7 +36,7 @@ func TestClosedPort(t *testing.T) {
 	gateway := tc.StartGateway()
 	notes = tc.AddNote("before the second")
 	old = tc.PrimaryNode()
-	iptables(tc, old, dropAll)
+	iptables(tc, old, dropNew)
 	tc.Eventually("the gateway to fail its health check", func(ctx context.Context) error {
 		err := harness.GatewayReady(ctx, gateway)
 		return harness.ContainsAll(fmt.Sprint(err), []string{"new clients cannot connect to " + old})
