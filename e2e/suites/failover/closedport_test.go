@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
-// TestClosedPort: a firewall closes the primary's PostgreSQL port, and the primary hands over (PROTOCOL 10.8). The first rule
-// spares the connections that are open, in a cluster without a gateway. The second ends them too, and a gateway is there.
+// TestClosedPort: a firewall closes the primary's PostgreSQL port, and the primary hands over (PROTOCOL 10.8). At first the cluster
+// has no gateway. The second time, a gateway is there, and fails its health check until the handover.
 func TestClosedPort(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root)
 	tc := harness.StartIdleCluster(t, harness.Options{}) // a commit that waits would begin a failover by itself
