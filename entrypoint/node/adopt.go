@@ -34,10 +34,12 @@ type ExistingData struct {
 	Sound   func() error // checks the data again
 	Move    func() error // moves the data to the data directory
 
-	Guard   func() error // without data to move: keeps the replaced server from making a database; may be nil
-	Missing string       // why the node may join a cluster, but forms no empty one
+	// Guard is for a node without data to move, and may be nil. It marks the PGDATA of the single server that this node
+	// replaces. If the user started that server's container again, it would otherwise run initdb there.
+	Guard   func() error
+	Missing string // why the node may join a cluster, but forms no empty one
 
-	Left bool // its cluster has ended, so Waits is all that the status has to say
+	Left bool // the user has ended its cluster with `pgquorum leave`, so Waits is all that the status has to say
 }
 
 // adoptionRetryInterval is how often data that could not be offered is checked again.
@@ -52,6 +54,8 @@ func (n *node) adoptionBlocker(ctx context.Context) string {
 	if o.Waits != "" || o.Adopt == "" || o.Offered {
 		return o.Waits
 	}
+	// If this node has replaced the old server's container, Compose may have killed that server in its shutdown.
+	// Completing the shutdown is the only write before step 2, and is what the old server's next start would do.
 	if n.opt.Config.AdoptFrom != "" {
 		if err := n.adoption.recoverKilled(ctx); err != nil {
 			return err.Error()

@@ -114,11 +114,13 @@ const manySessions = 50
 
 // stopForSwitchover shuts the primary down and returns its final WAL position (PROTOCOL 10.1).
 func (s *localServer) stopForSwitchover(ctx context.Context, t agent.Task) (agent.Result, error) {
-	// The WAL senders of Slots must send the shutdown record. Those of Unawaited are kept, but not waited for.
-	// Consumers is how long those of logical slots get before an upgrade.
+	// Slots are those of the standbys that must receive the shutdown record, such as the successor. Unawaited are other
+	// standbys, which stream on but may not delay the clients. A major upgrade stops the primary in the same way, and
+	// then gives the consumers of logical slots some time (Consumers) to fetch the last changes.
 	spec := pgctl.StopSpec{KeepSlots: t.Slots, Unawaited: t.Unawaited, Timeout: max(t.Shutdown, 2*time.Second), Idle: t.Idle, Longest: t.Longest, Consumers: t.Consumers}
-	// Many idle sessions may be suspended and killed instead (PROTOCOL 10.1.i). If that proves unsafe, only the
-	// watchdog process may continue them.
+	// A shutdown waits for each session's exit, so with many sessions Postgres is suspended, and killed if all are idle
+	// and the successor has all WAL (PROTOCOL 10.1.i). Without that proof it has to run again. The watchdog process
+	// continues it, because it does so only while the primary's lease lasts.
 	if dog := s.n.watchdog.Load(); dog != nil && t.KillIfIdle {
 		spec.IdleSessions, spec.Continue = manySessions, dog.Continue
 	}

@@ -35,7 +35,7 @@ func (m *Manager) Import(edits func(found cluster.ConfigValues) cluster.ConfigEd
 }
 
 // InFiles returns the settings of the user's files, arguments and PGQUORUM_TUNE, all under postgresql.conf, and the rules
-// with their includes.
+// with their includes. That is all that the node would use after a promotion, so it can be compared with the source.
 func (m *Manager) InFiles() cluster.ConfigValues {
 	files, values := m.configFiles(), cluster.ConfigValues{}
 	user := m.UserSettings()
@@ -52,11 +52,12 @@ func (m *Manager) InFiles() cluster.ConfigValues {
 	return values
 }
 
-// Values returns the replicated part of the files.
+// Values returns only those settings and rules of the files that a cluster keeps equal on its nodes.
 func (m *Manager) Values() (cluster.ConfigValues, error) { return m.configFiles().Values() }
 
-// LeaveCluster writes the current version into the files of a stopped server, and forgets the versions, because the next
-// cluster counts its own.
+// LeaveCluster is called at the promotion. The nodes share their configuration as a series of numbered versions. It
+// writes the current version into the files of a stopped server, and forgets the numbers, because the cluster that the
+// nodes form next counts from the beginning.
 func (m *Manager) LeaveCluster(ctx context.Context) error {
 	m.syncBeforeStart(ctx)
 	c := &m.config

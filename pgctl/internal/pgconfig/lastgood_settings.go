@@ -30,7 +30,8 @@ import (
 // The way back edits the user's files, a few settings at a time, and undoes each step that does not help. If edits
 // cannot help, as with a mounted file, a substitute with all the proven values stands in for postgresql.conf until the
 // user's files change. Edits are entered in the record, the node's memory of its files, by which the synchronization
-// with the cluster (syncRunning, whose passes are rounds) tells what a user has changed.
+// with the cluster (syncRunning, whose passes are rounds) tells what a user has changed. Each round merges those
+// changes with the cluster's version of the configuration.
 
 func readJSON(path string, into any) bool {
 	text, err := os.ReadFile(path)
@@ -151,6 +152,7 @@ func (g lastGood) proveSettings(ctx context.Context, loaded confsync.Settings, v
 		}
 		return err
 	}
+	// Nothing is proven if a line or a file cannot be read (Broken), or if Postgres runs on the substitute.
 	if err != nil || !valid || loaded.Broken || g.substitute() != "" {
 		return err
 	}
@@ -165,6 +167,7 @@ func (g lastGood) proveSettings(ctx context.Context, loaded confsync.Settings, v
 		}
 		needRestart = out
 	}
+	// Those that need a restart are not in effect yet, so they are stored with the values of the last start.
 	loaded = loaded.InEffect(g.started, func(name string) bool {
 		return slices.ContainsFunc(needRestart, func(r []string) bool { return r[0] == name })
 	})
@@ -313,10 +316,11 @@ func (g lastGood) take(step confsync.Fallback, good confsync.Settings, why strin
 		text, _ := os.ReadFile(path) // only postgresql.auto.conf can be missing
 		original[path] = string(text)
 	}
-	// A record with another incarnation, the id of a node's volume, has come with a clone. Without one of our own, the
-	// note keeps what was taken back for the next round. Shared settings are those in files that pgquorum may edit.
+	// A record with another incarnation, the id of a node's volume, has come with a clone. Without a record of our
+	// own, g.note remembers what was taken back and why, and the next round enters that in the record as a refusal.
+	// Shared settings are those in files that pgquorum may edit.
 	recorded := record != nil && record.Node == m.Incarnation
-	m.config.refusedAt = time.Now()
+	m.config.refusedAt = time.Now() // when the record's refusal was logged, which fallBack does
 	switch {
 	case err != nil:
 	case recorded:
@@ -335,7 +339,7 @@ func (g lastGood) take(step confsync.Fallback, good confsync.Settings, why strin
 		if !substituted {
 			g.forget(cluster.FileConf)
 		}
-		back := before.With(step.Edits).EditsTo(before)
+		back := before.With(step.Edits).EditsTo(before) // the inverse: from the edited settings to the earlier ones
 		if err := files.Undo(ours, original, back); err != nil || !recorded {
 			return cmp.Or(err, m.writeUserFiles(files))
 		}
