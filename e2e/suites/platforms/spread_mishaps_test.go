@@ -31,6 +31,7 @@ func TestSpreadInterrupted(t *testing.T) {
 	if p.containers(first, "db") != server {
 		t.Fatal("the server was restarted before its turn")
 	}
+	p.refusedData()
 	p.during("interrupted as the server stops", []string{first}, func() { p.interruptAt("stopping the server") })
 	p.during("the rest of the first deploy", []string{first}, func() { p.run(first, deployLine, "db3: started") })
 	p.startApplication(second, third)
@@ -56,6 +57,13 @@ func (p *project) interruptAt(text string) {
 	p.run(first, ": >~/log; PATH=~/bin:$PATH setsid "+deployLine+" >>~/log 2>&1 &\n"+
 		"until grep -q '"+text+"' ~/log; do kill -0 $! && ! grep -q 'deploy stopped' ~/log || { cat ~/log; exit 1; }; sleep 0.05; done\n"+
 		"kill -TERM -$!; wait $! || echo code $?; cat ~/log", "code 130")
+}
+
+// refusedData: the server runs with an option that the compose file lacks, so the first node does not take its data.
+func (p *project) refusedData() {
+	p.t.Helper()
+	p.sh(first, "echo 'services: {db: {command: -c work_mem=9MB}}' >~/more.yml; docker compose -f compose.yml -f ~/more.yml up -d --wait db")
+	p.during("the first node refuses the data", []string{first}, func() { p.run(first, failingDeploy, "work_mem", "the single server runs again") })
 }
 
 // badVariable first fails on another machine, and then on the one where deploy runs, whose stopped node comes first.

@@ -273,10 +273,17 @@ start() {
 	quietly start_node || roll_back "$pg"
 }
 
-# await_phase PATTERN waits until the node answers with a phase that matches, and prints it.
-await_phase() {
+phase() { ask "$pg" status --json 2>/dev/null | sed -n 's/^  "phase": "\(.*\)".*/\1/p' | grep .; }
+
+# refuses_data: the node stands aside, or the bootstrap waits for this very node, which then gives its reason.
+refuses_data() { ask "$pg" status --json 2>/dev/null | grep -q -e '^  "phase": "waiting"' -e "^  \"forming\": .*waiting for $node: "; }
+
+has_decided() { refuses_data || phase | grep -qvx forming; }
+
+# await COMMAND... repeats it until it succeeds, for as long as the node runs.
+await() {
 	end=$(($(date +%s) + limit))
-	until ask "$pg" status --json 2>/dev/null | sed -n 's/^  "phase": "\(.*\)".*/\1/p' | grep -xE "$1"; do
+	until "$@"; do
 		[ "$(date +%s)" -lt $end ] && [ -n "$(running "$pg")" ] || return 1
 		sleep 1
 	done
@@ -287,8 +294,8 @@ stand_by() {
 	rm -rf "$state/good"
 	begin_trial "$1"
 	quietly start_node --force-recreate || roll_back "$pg"
-	phase=$(await_phase '.+') || roll_back "$pg"
-	if [ "$phase" != forming ]; then
+	found=$(await phase) || roll_back "$pg"
+	if [ "$found" != forming ]; then
 		ask "$pg" status || :
 		fail "cannot join a new cluster with what its volume has. The server was left as it is."
 	fi
@@ -301,11 +308,11 @@ adopt() {
 	begin_trial "$1"
 	echo "stopping the server, and starting the first node on its data"
 	if quietly start_node; then
-		if ! phase=$(await_phase 'waiting|blank|elect.*|promot.*'); then
+		if ! await has_decided; then
 			compose logs --no-log-prefix --tail 15 "$pg" || :
 			fail "has formed no cluster yet. Deploy again to wait longer, or go back with '$own/deploy leave'."
 		fi
-		[ "$phase" = waiting ] || return 0
+		refuses_data || return 0
 	fi
 	ask "$pg" status || :
 	return_to_single_server
@@ -399,7 +406,7 @@ return_to_single_server() {
 	if is_installed; then
 		if node_has_run; then
 			[ -n "$(running "$pg")" ] || quietly docker start "$(containers "$pg" -a)"
-			await_phase '.+' >/dev/null || fail "does not answer: see 'docker compose logs $pg'."
+			await phase >/dev/null || fail "does not answer: see 'docker compose logs $pg'."
 			ask "$pg" leave --timeout "${limit}s" >"$state/said" || fail "$(cat "$state/said")" "has not left."
 			grep '^note:' "$state/said" || :
 		fi
