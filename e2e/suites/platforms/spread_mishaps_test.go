@@ -32,7 +32,10 @@ func TestSpreadInterrupted(t *testing.T) {
 		t.Fatal("the server was restarted before its turn")
 	}
 	p.refusedData()
-	p.during("interrupted as the server stops", []string{first}, func() { p.interruptAt("stopping the server") })
+	p.during("interrupted as the server stops", []string{first}, func() {
+		p.interruptAt("stopping the server")
+		p.sh(first, "flock ~/.deploy-feeds-db/lock true") // the machine finishes its step
+	})
 	p.during("the rest of the first deploy", []string{first}, func() { p.run(first, deployLine, "db3: started") })
 	p.startApplication(second, third)
 
