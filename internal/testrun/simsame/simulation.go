@@ -3,6 +3,7 @@
 package main
 
 import (
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -35,7 +36,7 @@ func build(commit, top string, seeds int, flags ...string) (simulation, error) {
 	if err := instrument(top); err != nil {
 		return s, err
 	}
-	compile := exec.Command("go", append(append([]string{"test", "-c", "-vet=off", "-trimpath", "-o", s.program()}, flags...), "./sim")...)
+	compile := exec.CommandContext(context.Background(), "go", append(append([]string{"test", "-c", "-vet=off", "-trimpath", "-o", s.program()}, flags...), "./sim")...)
 	compile.Dir = top
 	if out, err := compile.CombinedOutput(); err != nil {
 		return s, fmt.Errorf("compile the simulation: %w\n%s", err, out)
@@ -47,7 +48,7 @@ func (s simulation) program() string { return filepath.Join(s.top, "sim.test") }
 
 func (s simulation) command(flags ...string) *exec.Cmd {
 	fixed := []string{"-test.v", "-test.timeout=0", "-test.skip=" + skipped, "-brief", "-start=1", "-runs=1", "-seeds=" + strconv.Itoa(s.seeds)}
-	cmd := exec.Command(s.program(), append(fixed, flags...)...)
+	cmd := exec.CommandContext(context.Background(), s.program(), append(fixed, flags...)...)
 	cmd.Dir = filepath.Join(s.top, "sim")
 	cmd.Env = append(os.Environ(), "PGQ_SEED=1")
 	return cmd

@@ -4,6 +4,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	_ "embed"
 	"fmt"
 	"os"
@@ -72,7 +73,7 @@ func export(commit, dir string) error {
 	if commit == "" {
 		script = `{ git ls-files -co --exclude-standard; git ls-files -d; } | sort | uniq -u | tar -cT- | tar -xC "$2"`
 	}
-	out, err := exec.Command("bash", "-o", "pipefail", "-c", script, "bash", commit, dir).CombinedOutput()
+	out, err := exec.CommandContext(context.Background(), "bash", "-o", "pipefail", "-c", script, "bash", commit, dir).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("copy the source: %w: %s", err, out)
 	}
