@@ -111,6 +111,8 @@ type auditor struct {
 	listErr   error
 	repairErr error
 
+	noForerunnersAt time.Time // when a search has last found none
+
 	withDamaged findings // the same audit, if base backups with damaged pages counted
 }
 
@@ -155,7 +157,7 @@ func (a *Archiver) audit(ctx context.Context, au *auditor, state ClusterState, w
 		a.forgetWindowBefore(repo.Began)
 	}
 	// Forerunners are the backups of an earlier cluster of this name, whose data this one does not have.
-	a.reportForerunners(ctx, au.repo)
+	a.reportForerunners(ctx, au)
 	// The repository's entry in the bucket's index lies outside its folder, so the listing does not show it.
 	indexed, err := au.repo.exists(ctx, au.repo.indexKey())
 	if err != nil {

@@ -22,6 +22,8 @@ const (
 	forerunnerNotice = 7 * 24 * time.Hour
 	// forerunnerSilence is longer than a running cluster, even an idle one, goes without a write to its repository.
 	forerunnerSilence = time.Hour
+	// forerunnerPause follows a search that has found none. A search lists the whole bucket, and requests cost money.
+	forerunnerPause = 12 * time.Hour
 )
 
 // forerunner is the repository of an earlier cluster, from which its data can be restored.
@@ -90,11 +92,17 @@ func forerunnerProblem(found []forerunner) cluster.Problem {
 
 // reportForerunners is part of each audit, the primary's regular listing of its backups. Another cluster's damaged
 // repository must not fail that, so an error is only logged.
-func (a *Archiver) reportForerunners(ctx context.Context, own *Repository) {
-	found, err := findForerunners(ctx, own, time.Now())
+func (a *Archiver) reportForerunners(ctx context.Context, au *auditor) {
+	if time.Since(au.noForerunnersAt) < forerunnerPause {
+		return
+	}
+	found, err := findForerunners(ctx, au.repo, time.Now())
 	if err != nil {
 		a.Log.Warn("the backups of earlier clusters cannot be read", "err", err)
 		return
+	}
+	if len(found) == 0 {
+		au.noForerunnersAt = time.Now()
 	}
 	a.updateStatus(func(_ *cluster.Archive, t *problems) { t.forerunner = forerunnerProblem(found) })
 }
