@@ -3,6 +3,7 @@
 package main
 
 import (
+	"os"
 	"reflect"
 	"strings"
 	"testing"
@@ -40,9 +41,12 @@ func TestCompare(t *testing.T) {
 // TestTapsApply fails when a tapped function is renamed, rather than the next comparison.
 func TestTapsApply(t *testing.T) {
 	t.Chdir("../../..")
+	if _, err := os.Stat(".git"); err != nil {
+		t.Skipf("not a git checkout: %v", err)
+	}
 	top := t.TempDir()
 	if err := export("", top); err != nil {
-		t.Skipf("not a git checkout: %v", err)
+		t.Fatal(err)
 	}
 	if err := instrument(top); err != nil {
 		t.Error(err)
