@@ -28,7 +28,7 @@ type handover struct {
 	system cluster.SystemID // of the data that an upgrade, a restore or a rollback is to replace
 
 	orderedAt time.Duration
-	// began is the start of the present timeout. It is set anew by the checkpoint, by the stop, and whenever the target gains.
+	// began is the start of the present timeout. It is reset by the checkpoint, by the stop, and whenever the target gains.
 	began       time.Duration
 	lag         cluster.LSN   // the least by which the target has been behind; zero: not known
 	held        time.Duration // when gateways were told to queue new clients

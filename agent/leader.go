@@ -8,7 +8,7 @@ package agent
 // and turns their answer into a proposal or a message.
 //
 // The tables have no memory, so this file also keeps the times for which their conditions have held. None of it is
-// replicated. A new leader starts its clocks anew and collects new reports, which can only delay a decision.
+// replicated. A new leader restarts its clocks and collects new reports, which can only delay a decision.
 
 import (
 	"cmp"

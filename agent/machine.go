@@ -315,7 +315,7 @@ func (m *Machine) setState(s *cluster.State) {
 	if !isFirst && old.NeedsCopy && !s.NeedsCopy {
 		m.epochAt = m.now
 	}
-	// New voters have to grant the lease anew. That of the previous ones counts until then (PROTOCOL 4.6.a).
+	// New voters have to grant the lease again. That of the previous ones counts until then (PROTOCOL 4.6.a).
 	if !isFirst && m.isPrimary() && newestConfig(old) != newestConfig(s) {
 		m.resetLease(max(m.lease.before, m.lease.Ends(old.Voters())))
 	}
@@ -352,7 +352,7 @@ func (m *Machine) newPhase() {
 	if m.electing() && m.tasks.inForeground(TaskClone) && m.outdated() {
 		m.emit(Cancel{ID: m.tasks.foreground.ID})
 	}
-	m.cancelBackground(TaskCheckAlternate) // the rollback copy is read anew for each election
+	m.cancelBackground(TaskCheckAlternate) // the rollback copy is read again for each election
 	m.upgrade.check.expire()
 	m.leader.electionProgress = electionProgress{}
 	// This node has made or received upgraded data in the election that has ended, and that data may have lost.

@@ -8,7 +8,7 @@ package agent
 //
 // At most one task runs in the foreground. Only that one starts, stops or promotes Postgres or replaces its data, so two
 // such changes never interleave. Any number of background tasks run beside it. A failed foreground task is not simply
-// run again: after a delay, the node table (cluster.NodeTable) decides anew from what is known by then.
+// run again: after a delay, the node table (cluster.NodeTable) decides again from what is known by then.
 
 import (
 	"fmt"

@@ -102,7 +102,7 @@ func (p *Postgres) start(ctx context.Context, spec StartSpec, kills uint64) erro
 	s.child = child
 	late := p.supervisor.register(s, kills)
 	go p.watchExit(s)
-	// A clone that had no room for all its WAL must not receive the rest faster than it replays it.
+	// A clone that lacked the disk space for all its WAL must not receive the rest faster than it replays it.
 	go p.paceReceiver(s)
 	if late { // Kill ran before this server was registered
 		return fmt.Errorf("start postgres: %w", errors.Join(proc.ErrKilled, child.Kill()))

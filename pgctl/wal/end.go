@@ -207,7 +207,7 @@ func EndOfDirectory(pgdata string) (EndResult, Control, error) {
 	if res.LSN <= c.Checkpoint {
 		return res, c, fmt.Errorf("walk wal: log ends at %s, before checkpoint %s: %w", res.LSN, c.Checkpoint, ErrStart)
 	}
-	// A clone that had no room for all WAL of its base backup has noted in pg_wal how much it needs.
+	// A clone that lacked the disk space for all WAL of its base backup has noted in pg_wal how much it needs.
 	if needed := max(c.MinRecoveryPoint, neededEnd(dir)); res.LSN < needed {
 		return res, c, fmt.Errorf("walk wal: log ends at %s, before the minimum recovery point %s: %w", res.LSN, needed, ErrInconsistent)
 	}

@@ -77,7 +77,7 @@ func newRestoreRequest(s *swapper, args command.Args, shell composefile.Variable
 	return r, nil
 }
 
-// impliedAddress returns a value for --backup that need not be typed, or "". It makes the backup file anew if that is lost,
+// impliedAddress returns a value for --backup that need not be typed, or "". It writes the backup file again if that is lost,
 // or if the user has brought a key.
 func (r restoreRequest) impliedAddress() string {
 	if !r.given || !r.options.Backups {

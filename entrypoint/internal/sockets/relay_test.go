@@ -51,12 +51,12 @@ type farNode struct {
 	port     int
 
 	isOld, isDeposed, rulesChange atomic.Bool
-	stranger                      atomic.Value // the node that is no linked member with data
+	unlinked                      atomic.Value // the node that is no linked member with data
 }
 
 func newFarNode(t *testing.T, wait time.Duration) *farNode {
 	f := &farNode{lab: newLab(t, wait)}
-	f.stranger.Store(cluster.NodeName(""))
+	f.unlinked.Store(cluster.NodeName(""))
 	f.socket = filepath.Join(f.SocketDir, "far.sock")
 	go greetAndEcho(f.listen("unix", f.socket), "socket:")
 	f.chmodSocket(0o777)
@@ -104,7 +104,7 @@ func (f *farNode) serveRaftPort(ln net.Listener) {
 	}
 }
 
-func (f *farNode) IsLinkedDataNode(name cluster.NodeName) bool { return name != f.stranger.Load() }
+func (f *farNode) IsLinkedDataNode(name cluster.NodeName) bool { return name != f.unlinked.Load() }
 
 func (f *farNode) Dial(ctx context.Context, name cluster.NodeName) (*tls.Conn, error) {
 	conf := memberIdentities()["a"].ClientTLS(name)
@@ -161,8 +161,8 @@ func TestRelayToAnotherMachine(t *testing.T) {
 func TestRelayRefusals(t *testing.T) {
 	for want, fault := range map[string]func(*farNode){
 		"it does not serve at the moment": func(f *farNode) { f.isDeposed.Store(true) },
-		"it has no link to a data node a": func(f *farNode) { f.stranger.Store(cluster.NodeName("a")) },
-		"a has no link to it":             func(f *farNode) { f.stranger.Store(cluster.NodeName("far")) },
+		"it has no link to a data node a": func(f *farNode) { f.unlinked.Store(cluster.NodeName("a")) },
+		"a has no link to it":             func(f *farNode) { f.unlinked.Store(cluster.NodeName("far")) },
 		"the node a does not run":         func(f *farNode) { os.Remove(f.path("a", RelaySocket)); os.Remove(f.path("a", CommandSocket)) },
 		"this gateway's version":          func(f *farNode) { os.Remove(f.path("a", RelaySocket)) },
 	} {
