@@ -32,7 +32,7 @@ type resizingCluster struct {
 	lastHealthy time.Time // when the cluster was last verified
 }
 
-// TestGrow follows docs/guides/operate.md on one host while clients write: one node becomes three, five and three
+// TestGrow follows docs/guides/layouts.md on one host while clients write: one node becomes three, five and three
 // again. Then one is replaced under another name, and all change their addresses.
 func TestGrow(t *testing.T) {
 	needs.Declare(t, needs.Long)

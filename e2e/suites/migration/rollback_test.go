@@ -16,7 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
-// startSingleServer starts the single server of docs/guides/migrate.md, and removes it after the test.
+// startSingleServer starts the single server of docs/guides/layouts.md, and removes it after the test.
 func startSingleServer(tc *harness.Cluster, p *harness.DocShell) docker.Container {
 	tc.T.Helper()
 	single := p.Rename("single", tc.Slot)

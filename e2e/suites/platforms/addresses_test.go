@@ -35,7 +35,7 @@ func TestMachinesJoinWithReleasedFiles(t *testing.T) {
 	c.stopAndVerify()
 }
 
-// replaceAndAdd follows docs/guides/operate.md. Both new directories come from pg1, so neither knows the other's address.
+// replaceAndAdd follows docs/guides/layouts.md. Both new directories come from pg1, so neither knows the other's address.
 func (c *composeSite) replaceAndAdd() {
 	t, sh := c.t, c.shell("pg1")
 	c.waitForWrites()

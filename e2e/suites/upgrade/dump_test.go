@@ -14,7 +14,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
-// TestUpgradePage follows docs/guides/upgrade.md: from 17 to 18 by dump and restore, then a rollback.
+// TestUpgradePage follows docs/guides/layouts.md: from 17 to 18 by dump and restore, then a rollback.
 func TestUpgradePage(t *testing.T) {
 	needs.Declare(t, needs.Nightly)
 	tc := harness.StartIdleCluster(t, harness.Options{Image: harness.ImageOf(t, "17"), ShippedCaps: true})
