@@ -28,7 +28,8 @@
 // Routing is a pure state machine, which the simulator runs too:
 //
 //   - machine.go decides, from routing*.go (node states), clusterchoice.go and waitqueue.go.
-//   - gateway.go executes its actions, stats.go counts, and pathcheck.go finds out whether a new client would get through.
+//   - gateway.go executes its actions, and stats.go counts.
+//   - pathcheck.go finds out whether a new client would get through, and loginwatch.go whether the logins of real ones hang.
 //
 // link.go is the gateway's end of the links to the nodes, nodeserver.go the nodes' end, linkprotocol.go their messages.
 // linksilence.go decides when a link is dead, directory.go which addresses to dial, and keys.go which keys the nodes accept.

@@ -120,6 +120,7 @@ type Gateway struct {
 	advancedAt      [numPorts]time.Time // when a server last responded to a login
 
 	path                pathCheck     // whether a new client gets through to the primary
+	logins              loginWatch    // whether the logins of real clients complete; it has its own lock
 	catalogs            catalogCache  // what each database's functions may do to a session
 	commits             commitLookups // questions about unanswered commits
 	cancelledCommitWait atomic.Int64  // the constant, but for tests

@@ -153,6 +153,7 @@ func (h *hbaCheck) serve(ctx context.Context, c *pgsession.Client, needsPassword
 		return
 	}
 	inTime()
+	g.logins.complete(s.port)
 	slot.finish()
 	s.duplex(func() { pumpMessages(server, c.Conn) }, func() {
 		pumpMessages(c, server.Conn)

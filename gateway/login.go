@@ -116,8 +116,10 @@ func (cs *clientSession) loginAtServer(ctx context.Context, timeout time.Duratio
 		// Asked is called when the client is asked for its password, during which it holds a server connection.
 		cs.client.Asked = func() func() {
 			answered := cs.g.limitPreAuth(cs.raw, s)
+			cs.g.logins.ignore(cs)
 			return func() {
 				answered()
+				cs.g.logins.awaitCluster(cs, time.Now())
 				limit = time.Now().Add(cs.g.opt.Wait) // time spent waiting for the client does not count
 			}
 		}
@@ -126,6 +128,9 @@ func (cs *clientSession) loginAtServer(ctx context.Context, timeout time.Duratio
 			server, err = cs.loginOn(ctx, s, timeout, login)
 		}
 		if err == nil {
+			if s.spare == nil { // a spare's connection is not new
+				cs.g.logins.complete(cs.port)
+			}
 			cs.g.mu.Lock()
 			s.cancelKey, s.encrypted = server.Key, server.Encrypted()
 			cs.g.mu.Unlock()
@@ -200,6 +205,7 @@ func (cs *clientSession) rejectLogin(ctx context.Context, err error) {
 	if cs.g.sendRefusal(cs.client, err) {
 		return
 	}
+	cs.g.logins.fail(cs, time.Now())
 	cs.g.opt.Log.Debug("client login failed", "err", err)
 	if peerClosed(cs.raw) { // as with pg_isready, or psql before its password prompt
 		return

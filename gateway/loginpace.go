@@ -69,8 +69,7 @@ func (l *loginSlot) serverResponded() {
 	defer l.g.mu.Unlock()
 	// Clients in the port's queue keep waiting while the logins ahead of them advance.
 	l.g.advancedAt[l.conn.port] = time.Now()
-	// The count shows that new connections reach the primary, which saves the gateway a check of its own
-	// (pathcheck.go). A spare is a connection that has logged in before the server's promotion.
+	// The count shows the nodes that this gateway's port is open to clients (PROTOCOL 16.51).
 	if l.conn.port == ToPrimary && l.conn.spare == nil { // a spare's connection is not new
 		l.g.path.logins++
 	}
@@ -82,6 +81,7 @@ func (l *loginSlot) relayedResponse() bool {
 	if l.responses < loginResponses {
 		return true
 	}
+	l.g.logins.complete(l.conn.port)
 	l.finish()
 	return false
 }

@@ -4,8 +4,8 @@ package gateway
 
 // A link to the primary's node does not show that a client could log in: PostgreSQL has another port, which a firewall may
 // close, and the node may block this gateway. So the gateway tells the nodes whether new connections reach the primary. Its
-// clients prove that as they come. While none comes, it begins a login itself, and hangs up when it is asked for the password
-// (PROTOCOL 16.50).
+// clients prove that as they log in. While none does, it begins a login itself, and hangs up when it is asked for the password.
+// If that works, it looks whether the logins of its clients hang at a later step (loginwatch.go, PROTOCOL 16.50).
 
 import (
 	"context"
@@ -94,15 +94,16 @@ func (g *Gateway) watchPath(ctx context.Context) {
 	}
 }
 
-// checkPath checks the path once, unless clients have logged in since their count was before. It returns the present count,
+// checkPath checks the path once, unless the count of completed logins differs from before. It returns the present count,
 // and the time until the next check.
 func (g *Gateway) checkPath(ctx context.Context, before uint64) (logins uint64, pause time.Duration) {
 	began := time.Now()
+	logins = g.logins.completedCount()
 	g.mu.Lock()
-	logins = g.path.logins
 	to, hasPrimary := g.m.primary()
 	isBlocked := g.m.blockedReason() != ""
 	l := g.links[to.Link]
+	isNewPrimary := g.path.server != "" && g.path.server != to.Node
 	g.mu.Unlock()
 
 	failure, unreachable := "", cluster.NodeName("")
@@ -116,6 +117,14 @@ func (g *Gateway) checkPath(ctx context.Context, before uint64) (logins uint64, 
 		failure = g.foundNoServer(reasonNoPrimary)
 	case l != nil && l.admitsProbe.Load(): // an older node would log a failed login
 		failure, unreachable = g.beginLoginAt(ctx, to)
+	}
+	// Logins that have waited during another failure, or for another primary, say nothing about the time after it.
+	if failure != "" || isNewPrimary {
+		g.logins.forget()
+	}
+	hangsSince := g.logins.hangsSince(began)
+	if began.Sub(hangsSince) >= pathCheckTimeout {
+		failure, began = "logins begin, but the server completes none", hangsSince
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()

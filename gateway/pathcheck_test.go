@@ -81,4 +81,11 @@ func TestPathCheck(t *testing.T) {
 	if check(1, ""); probes.Load() != 2 { // a count that differs stands for a client's login
 		t.Errorf("%d probes", probes.Load())
 	}
+
+	l.g.logins.awaitCluster(&clientSession{port: ToPrimary}, time.Now().Add(-time.Minute))
+	if got := check(0, "the server completes none"); got.FailingMS < time.Minute.Milliseconds() || got.Unreachable != "" {
+		t.Errorf("a login that has hung for a minute gives %+v", got)
+	}
+	l.g.logins.complete(ToPrimary)
+	check(0, "")
 }

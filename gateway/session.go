@@ -81,6 +81,8 @@ func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, d PortKind
 	if !cs.readStartup(ctx, first) {
 		return
 	}
+	g.logins.awaitCluster(cs, time.Now())
+	defer g.logins.ignore(cs)
 	b, err := cs.loginAtServer(ctx, authTimeout, func(c net.Conn) (*pgsession.Server, error) {
 		return cs.client.Authenticate(ctx, c, g.verifierLookup(ctx))
 	})

@@ -48,7 +48,7 @@ func (l undoList) run(ctx context.Context) (errs []error) {
 
 // generators each return the faults of one kind that a container can have now.
 var generators = []func(context.Context, target) ([]fault, error){
-	portFaults, processFaults, containerFaults, outputFaults, directoryFaults, writeFaults,
+	portFaults, processFaults, containerFaults, outputFaults, directoryFaults, writeFaults, loginFaults,
 }
 
 // faults examines the gateway and one node of each role.

@@ -44,6 +44,7 @@ func TestVerdictIsTheClients(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root)
 	faults := []string{
 		"primary-writes-read-only-system", "primary-port-5432-drops-new", "gateway-port-5432-drops-new", "gateway-container-exited",
+		"primary-logins-hang",
 	}
 	site := outage.Start(t, outage.OneNode)
 	var tally outage.Tally
