@@ -33,8 +33,10 @@ func reportedProblems(v *view.View) (all cluster.Problems) {
 		}
 	}
 	add(v.Name, v.Self)
+	// A fresh status counts without a link in both directions. A primary behind a firewall that closes its raft port still
+	// sends it, and keeps its lease. Only that node knows that the gateways cannot reach it.
 	for _, p := range v.Peers {
-		if p.Inc != 0 && p.Linked && v.Removed == "" {
+		if p.Inc != 0 && v.Removed == "" {
 			add(p.Name, p.Inc)
 		}
 	}

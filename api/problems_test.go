@@ -46,6 +46,21 @@ func TestProblems(t *testing.T) {
 	}
 }
 
+// TestProblemsOverHalfALink: a node that cannot be dialled still sends its status. Its problems count while that is fresh.
+func TestProblemsOverHalfALink(t *testing.T) {
+	v := onPrimary()
+	peer := &v.Peers[0]
+	peer.Linked = false
+	peer.Status.Problems = cluster.Problems{{Code: cluster.ProblemGatewayGone, Severity: cluster.SeverityCritical, Summary: "no gateway is left"}}
+	if got := Status(v).Problems; len(got.With(cluster.ProblemGatewayGone)) != 1 {
+		t.Errorf("a fresh status gives %v", got)
+	}
+	peer.StatusAge = 2 * cluster.StatusFresh
+	if got := Status(v).Problems; len(got.With(cluster.ProblemGatewayGone)) != 0 {
+		t.Errorf("an old status gives %v", got)
+	}
+}
+
 // TestEveryTextIsRedacted: whoever adds a text to the status either redacts it, or lists it here as one that never
 // holds an error.
 func TestEveryTextIsRedacted(t *testing.T) {
