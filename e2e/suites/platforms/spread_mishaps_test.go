@@ -47,6 +47,7 @@ func TestSpreadInterrupted(t *testing.T) {
 	p.run(third, "docker compose exec -T db-node printenv TZ", "Lisbon")
 	p.badVariable()
 
+	p.refusedAddress()
 	p.during("add a machine", p.machinesWithUsers(), func() { p.run(second, initHosts("10.0.0.1,10.0.0.2,10.0.0.3,10.0.0.4")+deployLine, "db4: started") })
 	p.sh(second, nodeCommand+"switchover db4")
 	p.during("remove a machine", p.machinesWithUsers(), func() {
@@ -67,6 +68,17 @@ func (p *project) refusedData() {
 	p.t.Helper()
 	p.sh(first, "echo 'services: {db: {command: -c work_mem=9MB}}' >~/more.yml; docker compose -f compose.yml -f ~/more.yml up -d --wait db")
 	p.during("the first node refuses the data", []string{first}, func() { p.run(first, failingDeploy, "work_mem", "the single server runs again") })
+}
+
+// refusedAddress narrows the cluster's rules to the three machines and their Compose networks, so the fourth needs a rule of its own.
+func (p *project) refusedAddress() {
+	p.t.Helper()
+	const narrow = `s|^host all all all \(.*\)|host all all 10.0.0.0/30 \1\nhost all all 172.16.0.0/12 \1|`
+	p.sh(second, "[ "+p.primary(second)+" = db2 ] || "+nodeCommand+"switchover db2")
+	p.sh(second, `docker compose exec -T db-node sh -c 'sed -i "`+narrow+`" $PGDATA/pg_hba.conf'; `+nodeCommand+"reload")
+	p.await(first, `docker compose exec -T db-node psql -XAtw -U feeds -c 'SELECT address FROM pg_hba_file_rules' | grep -x 10.0.0.0`)
+	p.run(second, initHosts("10.0.0.1,10.0.0.2,10.0.0.3,10.0.0.4")+failingDeploy, "no rule for clients from 10.0.0.4,", "before it changed any node")
+	p.sh(second, nodeCommand+"hba add host all all 10.0.0.4/32 scram-sha-256")
 }
 
 // badVariable first fails on another machine, and then on the one where deploy runs, whose stopped node comes first.

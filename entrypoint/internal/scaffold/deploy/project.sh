@@ -142,8 +142,30 @@ check_one_database() {
 	for node in $(nodes_with ready); do
 		fail "$first has a database of its own, but $node serves in a cluster. Stop the one that you do not want, and move its data away."
 	done
-	on "$first" check_trust
-	on "$first" check_admission
+}
+
+# check_access_rules asks the database whenever a machine is new to it. Every node has the cluster's rules.
+check_access_rules() {
+	if [ "$(fact "$first" state)" = alone ]; then
+		on "$first" check_rules "$(entry service)"
+		return
+	fi
+	[ -n "$(new_machines)" ] || return 0
+	for node in $(nodes_with ready); do
+		if is_witness "$node"; then continue; fi
+		on "$node" check_rules "$(entry node-service)"
+		return
+	done
+	# An interrupted first run has checked the rules before it stopped the server.
+	[ ! -f "$own/deployed" ] || fail "No node with data serves, so deploy cannot check the access rules for the new machine." \
+		"Start a majority of the old machines' nodes, or recover as in docs/guides/disaster-recovery.md, and deploy again."
+}
+
+# new_machines prints the addresses that --hosts has, and the last deploy had not.
+new_machines() {
+	for each in $nodes; do
+		grep -qsF " $(address "$each") " "$own/deployed" || address "$each"
+	done
 }
 
 nodes_with() {
@@ -258,6 +280,7 @@ check_all() {
 	check_machines
 	check_project
 	check_one_database
+	check_access_rules
 	deliver_images
 	check_volumes
 	check_backup_directory

@@ -48,7 +48,7 @@ has_gateway() { ! is_witness "$node"; }
 # is_installed: the machine's files describe a node of several machines. Before that, they describe the server or a swap on one host.
 is_installed() { [ -f "$dir/$machine_file" ] && grep -qsF "$own/machine.yml" "$dir/$override"; }
 
-# is_superseded FILE: what init writes anew at each run holds nobody's edits. Nor does the override of a swap on one host, or init
+# is_superseded FILE: what init rewrites at each run holds nobody's edits. Nor does the override of a swap on one host, or init
 # would have refused.
 is_superseded() {
 	case $1 in
@@ -141,10 +141,16 @@ check_place() {
 	done
 }
 
-# query_server SQL asks the database that runs on this machine alone, as its superuser.
+# check_rules SERVICE checks pg_hba.conf of the Postgres that this service runs, or leads to.
+check_rules() {
+	server=$(running "$1")
+	[ -n "$server" ] || fail "$node: the database must run, so that deploy can check it. Run 'docker compose up -d $1', and deploy again."
+	check_trust
+	check_admission
+}
+
+# query_server SQL asks the database in the container $server, as its superuser.
 query_server() {
-	server=$(running "$db")
-	[ -n "$server" ] || fail "$node: the database must run, so that deploy can check it. Run 'docker compose up -d $db', and deploy again."
 	# shellcheck disable=SC2016 # for the container's shell
 	login='
 		export PGUSER="${1:-${POSTGRES_USER:-$(cat "${POSTGRES_USER_FILE:-/dev/null}")}}"
@@ -170,13 +176,13 @@ check_trust() {
 # address, so the application would be locked out at the first failover. A rule with a host's name may match.
 check_admission() {
 	addresses=$(entry machine | awk '$3 == "data" {print $2}' | paste -sd, -)
-	strangers=$(query_server "SELECT string_agg(host(machine), ', ') FROM unnest('{$addresses}'::inet[]) machine WHERE NOT EXISTS (
+	unlisted=$(query_server "SELECT string_agg(host(machine), ', ') FROM unnest('{$addresses}'::inet[]) machine WHERE NOT EXISTS (
 		SELECT FROM pg_hba_file_rules WHERE type <> 'local' AND auth_method <> 'reject'
 			AND database <> '{replication}' AND user_name[1] NOT LIKE 'pgquorum%'
 			AND CASE WHEN netmask IS NULL THEN address NOT IN ('samehost', 'samenet', 'localhost')
 				WHEN family(address::inet) <> family(machine) THEN false
 				ELSE machine & netmask::inet = address::inet & netmask::inet END)")
-	[ -z "$strangers" ] || fail "$node: pg_hba.conf has no rule for clients from $strangers, so your application could not follow a failover." \
+	[ -z "$unlisted" ] || fail "$node: pg_hba.conf has no rule for clients from $unlisted, so your application could not follow a failover." \
 		"Add rules with a password for those addresses, reload the server, and deploy again."
 }
 
