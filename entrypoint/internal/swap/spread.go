@@ -212,7 +212,7 @@ func (s spread) describe(m Machine, isFirst bool) string {
 	case m.Witness:
 		return "is a witness, which votes and stores no data"
 	case s.Spread: // an earlier init has already spread it over machines
-		return "has a copy of the data"
+		return "keeps its copy of the data, or clones one if it is new"
 	case isFirst:
 		return fmt.Sprintf(`serves the data in "%s", where it stays. Its clients lose their connections once`, s.server.data.Source)
 	}
