@@ -111,13 +111,20 @@ func falseHealth(e evidence) error {
 func falseAlarm(earlier, e evidence) error {
 	for _, a := range e.answers {
 		for _, p := range a.problems {
-			saidEarlier := slices.ContainsFunc(earlier.answers, func(old answer) bool { return old.node == a.node && len(old.problems.With(p.Code)) > 0 })
-			if saidEarlier && saysClientsFail(a, p, e.victim) {
+			if saysClientsFail(a, p, e.victim) && earlier.hasClaim(a.node, p.Code) {
 				return fmt.Errorf("false alarm: the client has worked for %s, but %s says: %s", e.streakLength().Round(time.Second), a.node, p)
 			}
 		}
 	}
 	return nil
+}
+
+// hasClaim reports whether a node says with this problem that clients fail. The look may be from the time of the fault before.
+func (e evidence) hasClaim(node string, code cluster.ProblemCode) bool {
+	return slices.ContainsFunc(e.answers, func(a answer) bool {
+		isClaim := func(p cluster.Problem) bool { return saysClientsFail(a, p, e.victim) }
+		return a.node == node && slices.ContainsFunc(a.problems.With(code), isClaim)
+	})
 }
 
 // saysClientsFail takes every critical problem for that claim, with two exceptions.

@@ -69,14 +69,18 @@ func TestJudge(t *testing.T) {
 
 // The cluster may notice a change before the client does.
 func TestJudgeInHindsight(t *testing.T) {
-	mended := evidence{now: now, client: failsFor(90), answers: db2Says(verdict.Warning, "disk_low", "db1")}
+	recovered := evidence{now: now, client: failsFor(90), answers: db2Says(verdict.Warning, "disk_low", "db1")}
 	stalled := evidence{now: now, client: worksFor(90), answers: db2Says(verdict.Critical, cluster.ProblemCommitsWait, "")}
 	later := now.Add(briefStall)
+	cutOff := evidence{now: now, client: worksFor(90), answers: db2Says(verdict.Critical, cluster.ProblemNoPrimary, ""), victim: "db2"}
+	nextFault := unchangedAfter(cutOff, briefStall)
+	nextFault.victim = "db1"
 	for name, looks := range map[string][]evidence{
-		"the next attempt is under way": {mended, {now: later, client: mended.client}},
-		"the next attempt commits":      {mended, {now: later, client: streak{since: later, last: later}}},
+		"the next attempt is under way": {recovered, {now: later, client: recovered.client}},
+		"the next attempt commits":      {recovered, {now: later, client: streak{since: later, last: later}}},
 		"the next attempt hangs":        {stalled, {now: later, client: stalled.client, answers: stalled.answers}},
 		"the stall is brief":            {stalled, unchangedAfter(stalled, briefStall-time.Second)},
+		"it was cut off at first":       {cutOff, nextFault},
 		"the claim is withdrawn":        {stalled, {now: later, client: streak{since: ago(90), last: later}}},
 	} {
 		err := judge(looks)
