@@ -130,6 +130,9 @@ func (g *Gateway) checkPath(ctx context.Context, before uint64) (logins uint64, 
 	defer g.mu.Unlock()
 	g.path.record(failure, began)
 	g.path.countAgainst(to.Node)
+	if hasPrimary && g.path.failures == failuresToDistrust { // once for each outage; the lack of a primary has its own line
+		g.opt.Log.Warn("new clients cannot connect to the primary", "peer", to.Node, "reason", g.path.failure)
+	}
 	g.path.unreachable = unreachable
 	if failure != "" {
 		return logins, pathRecheckInterval

@@ -25,6 +25,7 @@ func (c Cause) Label() string { return strings.Join(c.Nodes, ", ") + ": " }
 
 // Causes lists the problems of the nodes, each once. A task that failed because Postgres exited counts as that exit.
 func Causes(problems cluster.Problems) (all []Cause) {
+	problems = explainRefusals(problems)
 	exits := problems.With(cluster.ProblemPostgresExited)
 	for _, p := range problems {
 		node := string(p.Node)
@@ -42,6 +43,24 @@ func Causes(problems cluster.Problems) (all []Cause) {
 		}
 	}
 	return all
+}
+
+// explainRefusals merges a primary's closed port into its report that new clients cannot connect. That report is the more
+// serious one and quotes the clients' error, but only the other knows the remedy.
+func explainRefusals(problems cluster.Problems) (merged cluster.Problems) {
+	const portClosed = "port_closed"
+	for _, p := range problems {
+		onNode := problems.On(p.Node)
+		closed, refused := onNode.With(portClosed), onNode.With(cluster.ProblemClientsRefused)
+		if p.Code == portClosed && len(refused) > 0 {
+			continue
+		}
+		if p.Code == cluster.ProblemClientsRefused && len(closed) > 0 {
+			p.Remedy, p.Command = closed[0].Remedy, closed[0].Command
+		}
+		merged = append(merged, p)
+	}
+	return merged
 }
 
 // causeOf returns the exit with which the error of a failed task ends, or else p.

@@ -152,7 +152,7 @@ func settingNames(names []string) string {
 // plain leaves no markup or mention for a chat server in a text, whose names users have chosen.
 func plain(text string) string {
 	return strings.Map(func(r rune) rune {
-		if strings.ContainsRune("_.,;'()/- ", r) || ('0' <= r && r <= '9') || ('a' <= r && r <= 'z') || ('A' <= r && r <= 'Z') {
+		if strings.ContainsRune("_.,;='()/- ", r) || ('0' <= r && r <= '9') || ('a' <= r && r <= 'z') || ('A' <= r && r <= 'Z') {
 			return r
 		}
 		return '?'

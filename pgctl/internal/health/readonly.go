@@ -42,8 +42,8 @@ var ReadOnlyByUser = Check{
 			}
 		case database != "": // its name may be private
 			return cluster.Problem{
-				Summary: because + "their database" + isOn, Detail: "it is " + database,
-				Remedy: undo + "ALTER DATABASE name RESET " + guc.ReadOnly,
+				Summary: because + "their database" + isOn, Detail: "its name is " + database,
+				Remedy: undo + "ALTER DATABASE ... RESET " + guc.ReadOnly,
 			}
 		}
 		return cluster.Problem{Summary: because + "every role" + isOn, Remedy: undo + "ALTER ROLE ALL RESET " + guc.ReadOnly}
