@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/internal/restored"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
@@ -101,6 +102,9 @@ func replayBackup(ctx context.Context, p *Postgres, settings []string) (output s
 		return "", err
 	}
 	d.Needs.Add(restored.Preload, own[restored.Preload]) // some load only with the node's other settings
+	if pgmajors.RecoverySyncMethod.In(p.dataMajor()) { // the download has synced the volume, so a sync of each file would only take time
+		settings = append(slices.Clone(settings), "recovery_init_sync_method=syncfs")
+	}
 	if _, err := p.runSingleUser(ctx, "", slices.Concat(settings, d.Needs.Settings())...); err != nil {
 		return "", d.Explain(err)
 	}

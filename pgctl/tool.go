@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/internal/initdb"
@@ -61,7 +62,9 @@ func (p *Postgres) runTool(ctx context.Context, t toolSpec) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("run %s: %w", name, err)
 	}
+	began := time.Now()
 	exit, err := child.Finish(ctx)
+	p.opt.Log.Debug("a program has ended", "name", name, "ms", time.Since(began).Milliseconds())
 	if err != nil {
 		return out.String(), fmt.Errorf("run %s: %w", name, err)
 	}

@@ -66,11 +66,23 @@ func (n *node) bootstrap(ctx context.Context) (stopped bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	return n.exchangeOffers(ctx, offer)
+	if n.mayRestoreEarly(offer) {
+		n.earlyRestore = beginEarlyRestore(ctx, n.server.restoreSteps(), n.log)
+	}
+	stopped, err = n.exchangeOffers(ctx, offer)
+	if stopped || err != nil {
+		n.earlyRestore.abandon()
+	}
+	return stopped, err
 }
 
 // enter stores a genesis, and applies it.
 func (n *node) enter(ctx context.Context, r *form.Formation) (stopped bool, err error) {
+	isFounder := r.State != nil && r.State.Founder == n.opt.Agent.Self
+	if !isFounder && n.earlyRestore != nil {
+		n.log.Info("no backup is restored, because this node belongs to an existing cluster")
+		n.earlyRestore.abandon()
+	}
 	c := r.Genesis()
 	g := genesisFile{ClusterID: c.ClusterID, State: c.State}
 	if err := n.files.saveGenesis(g); err != nil {

@@ -98,6 +98,8 @@ type node struct {
 	collations collationCheck
 	adoption   *adoption // takes over a single server's data; nil: this node runs no Postgres
 
+	earlyRestore *earlyRestore // set before the agent starts
+
 	follower   *follow.Follower               // nil: this node neither follows another server nor has done so
 	followSeed string                         // stands for the cluster's secret seed in a standby cluster
 	standby    atomic.Pointer[standbyCluster] // nil: it is not following now

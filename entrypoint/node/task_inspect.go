@@ -64,11 +64,9 @@ func (s *localServer) inspectDataDir(ctx context.Context) (agent.Result, error) 
 	if s.pg.Running() {
 		return r, nil
 	}
-	limit, cancel := context.WithTimeout(ctx, orphanLimit)
-	defer cancel()
-	// A WAL receiver can outlive its postmaster for a moment, and acknowledge more.
-	if err := s.pg.Gone(limit); err != nil {
-		s.n.log.Debug("the end of wal is read while other processes run", "reason", err.Error())
+	wasStoppedAsPrimary := d.Control.State == wal.StateShutDown && !d.Standby
+	if !wasStoppedAsPrimary {
+		s.awaitOrphans(ctx)
 	}
 	p := s.pg.Position(ctx)
 	if !p.Known {
@@ -91,6 +89,15 @@ func (s *localServer) inspectDataDir(ctx context.Context) (agent.Result, error) 
 		r.Break = s.n.files.mark.check(p.Extent) // does the WAL still reach as far as this node last recorded?
 	}
 	return r, nil
+}
+
+// awaitOrphans waits for a WAL receiver, which can outlive its postmaster for a moment and acknowledge more.
+func (s *localServer) awaitOrphans(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, orphanLimit)
+	defer cancel()
+	if err := s.pg.Gone(ctx); err != nil {
+		s.n.log.Debug("the end of wal is read while other processes run", "reason", err.Error())
+	}
 }
 
 // isSoleCopy reports whether the cluster may accept writes made to this node's data from outside: it is new, or no

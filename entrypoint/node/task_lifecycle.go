@@ -34,7 +34,11 @@ func (s *localServer) initDataDir(ctx context.Context, progress func(string)) er
 	if cfg.Restore == "" {
 		return s.pg.Init(ctx)
 	}
-	return archive.ExplainRestoreError(s.pg.Restore(ctx, archive.RestoreWithStore(cfg, s.n.log, progress, s.n.restoredStoreFile())))
+	if s.n.earlyRestore.isRunning() {
+		return archive.ExplainRestoreError(s.n.earlyRestore.finish(ctx, progress))
+	}
+	steps := s.restoreSteps()
+	return archive.ExplainRestoreError(steps.restore(ctx, steps.fetch(progress, steps.storeFile)))
 }
 
 // prepareFounder makes the founder's data fit for the cluster, and reports its position and timeline history. If the

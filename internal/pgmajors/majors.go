@@ -31,7 +31,7 @@ var (
 // table is in ascending order. Debian has no 14, so 13 is here to test what the two have in common.
 var table = [...]Major{
 	{13, 1300, control13, 0xD106, 0x8, 64, "BufferPin", 0},
-	{14, 1300, control13, 0xD10D, 0x8, 64, "BufferPin", IdleSessionTimeout | QuietInitdb},
+	{14, 1300, control13, 0xD10D, 0x8, 64, "BufferPin", IdleSessionTimeout | QuietInitdb | RecoverySyncMethod},
 	{15, 1300, control13, 0xD110, 0x8, 64, "BufferPin", BackupTargets | DatabaseCollationVersion | IdentView | SharedMemorySize | UpgradeNoSync | WALCompressionMethods},
 	{16, 1300, control13, 0xD113, 0x8, 64, "BufferPin", InitdbSettings | GrantsByGrantor | NoTriggerFile | DecodingOnStandby | HBARegex | RuleIncludes},
 	{17, 1700, control13, 0xD116, 0x8, 64, "BufferPin", FailoverSlots | LoginTriggers | TransactionTimeout | UpgradeKeepsSubscriptions | DirectTLS},
@@ -49,6 +49,7 @@ type Feature uint32
 const (
 	IdleSessionTimeout        Feature = 1 << iota // the setting idle_session_timeout
 	QuietInitdb                                   // initdb --no-instructions
+	RecoverySyncMethod                            // the setting recovery_init_sync_method
 	BackupTargets                                 // BASE_BACKUP has options in parentheses, targets, and one COPY stream
 	DatabaseCollationVersion                      // pg_database.datcollversion, and template0 has OID 4
 	IdentView                                     // pg_ident_file_mappings
