@@ -79,7 +79,7 @@ func TestContractRepairWithoutSlots(t *testing.T) {
 	}
 
 	// c becomes synchronous while another node rewinds.
-	relay, err := rewindrelay.Open(w.ctx, filepath.Join(w.dir, "relay"), mainDB, c.sourceLogin(src, rewindApp+c.inc.String()))
+	relay, err := rewindrelay.Open(w.ctx, filepath.Join(w.dir, "relay"), mainDB, c.sourceLogin(src, rewindApp+c.inc.String()), nil)
 	w.must(err)
 	defer relay.Close()
 	rewinding, err := pgconn.Connect(w.ctx, relay.ConnInfo())

@@ -99,6 +99,7 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want RewindTarget) er
 	// moves the database into a directory of its own, where pg_rewind cannot touch the node's other files.
 	p.dir.HoldWAL()
 	defer func() { _ = p.dir.DropHeldWAL() }() // otherwise the next start removes the links
+	shared := p.dir.SharedWAL(src.Fork.LSN)
 	target, err := p.dir.BeginRewind()
 	if err != nil {
 		if moveErr := p.dir.EndRewind(false); moveErr != nil {
@@ -106,12 +107,12 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want RewindTarget) er
 		}
 		return errors.Join(err, p.dir.SetPlan(ifUnchanged))
 	}
-	stderr, err := p.runRewindInAnyDatabase(ctx, target, env, login)
+	stderr, err := p.runRewindInAnyDatabase(ctx, rewindRun{target: target, env: env, login: login, omit: shared.Omit})
 	if moveErr := p.dir.EndRewind(err == nil); moveErr != nil {
 		return errors.Join(err, moveErr)
 	}
 	if err == nil {
-		return p.verifyRewind(want, stderr)
+		return p.verifyRewind(want, shared, stderr)
 	}
 	// Most failures mean that the source cannot be reached. They must not make a clone necessary.
 	if isUnchanged(ctx, stderr) {
@@ -133,13 +134,21 @@ func isUnchanged(ctx context.Context, stderr string) bool {
 	return ctx.Err() == nil && !mayHaveModified(stderr)
 }
 
+// rewindRun is what pg_rewind works on, and how it reaches its source.
+type rewindRun struct {
+	target string
+	env    []string    // names the service file of the source
+	login  [][2]string // the same options, for the relay
+	omit   rewindrelay.Omit
+}
+
 // runRewindInAnyDatabase runs pg_rewind through the source's database postgres, or else template1: users may drop the former.
-func (p *Postgres) runRewindInAnyDatabase(ctx context.Context, target string, env []string, login [][2]string) (stderr string, err error) {
-	stderr, err = p.runRewind(ctx, target, mainDB, env, login)
+func (p *Postgres) runRewindInAnyDatabase(ctx context.Context, r rewindRun) (stderr string, err error) {
+	stderr, err = p.runRewind(ctx, r, mainDB)
 	if err == nil || !isUnchanged(ctx, stderr) || connectionLost(stderr) {
 		return stderr, err
 	}
-	secondStderr, secondErr := p.runRewind(ctx, target, templateDB, env, login)
+	secondStderr, secondErr := p.runRewind(ctx, r, templateDB)
 	couldNotConnect := !mayHaveModified(secondStderr) && strings.Contains(secondStderr, libpqConnectFailure)
 	if couldNotConnect { // the first error says more
 		return stderr, err
@@ -257,37 +266,44 @@ func (p *Postgres) awaitGrants(ctx context.Context, env []string) {
 	})
 }
 
-// runRewind runs pg_rewind. If the source refuses its login, as when max_connections is used up, it runs again through a
-// local relay that logs in as a WAL sender, which needs no such slot (PROTOCOL 8.12).
-func (p *Postgres) runRewind(ctx context.Context, target, db string, env []string, login [][2]string) (stderr string, err error) {
-	var messages strings.Builder
-	run := func(source string, env []string) error {
-		messages.Reset()
-		_, err := p.runTool(ctx, toolSpec{
-			name:   "pg_rewind",
-			env:    env,
-			args:   []string{"--target-pgdata=" + target, "--no-ensure-shutdown", "--source-server=" + source},
-			stderr: func(line string) { messages.WriteString(line + "\n") },
-		})
-		return err
-	}
-	err = run("service="+sourceService+" dbname="+db, env)
-	if loginRefused(err) && !mayHaveModified(messages.String()) {
-		relay, relayErr := rewindrelay.Open(ctx, filepath.Join(p.opt.RunDir, "rewind"), db, login)
-		if relayErr == nil {
-			p.opt.Log.Info("rewinding through a wal sender", "reason", err.Error())
-			// The user's libpq variables may demand a password or encryption, which the relay's socket lacks.
-			plainEnv := slices.DeleteFunc(slices.Clone(env), func(kv string) bool { return strings.HasPrefix(kv, "PG") })
-			err = run(relay.ConnInfo(), plainEnv)
-			relayErr = relay.Close()
-		}
-		if err != nil && relayErr != nil {
-			err = fmt.Errorf("%w; %w", err, relayErr)
-		}
+// runRewind runs pg_rewind through a local relay, which leaves out the WAL that this node has, and needs no slot of
+// max_connections (PROTOCOL 8.12). If that fails before it has changed anything, as when all WAL senders are taken,
+// pg_rewind connects by itself.
+func (p *Postgres) runRewind(ctx context.Context, r rewindRun, db string) (stderr string, err error) {
+	stderr, err = p.runRelayedRewind(ctx, r, db)
+	if err != nil && isUnchanged(ctx, stderr) {
+		p.opt.Log.Info("rewinding without a wal sender", "reason", err.Error())
+		stderr, err = p.runPgRewind(ctx, r.target, "service="+sourceService+" dbname="+db, r.env)
 	}
 	if err == nil {
-		p.forceWALRecord(ctx, db, env)
+		p.forceWALRecord(ctx, db, r.env)
 	}
+	return stderr, err
+}
+
+func (p *Postgres) runRelayedRewind(ctx context.Context, r rewindRun, db string) (stderr string, err error) {
+	relay, err := rewindrelay.Open(ctx, filepath.Join(p.opt.RunDir, "rewind"), db, r.login, r.omit)
+	if err != nil {
+		return "", err
+	}
+	// The user's libpq variables may demand a password or encryption, which the relay's socket lacks.
+	plainEnv := slices.DeleteFunc(slices.Clone(r.env), func(kv string) bool { return strings.HasPrefix(kv, "PG") })
+	stderr, err = p.runPgRewind(ctx, r.target, relay.ConnInfo(), plainEnv)
+	relayErr := relay.Close()
+	if err != nil && relayErr != nil {
+		err = fmt.Errorf("%w; %w", err, relayErr)
+	}
+	return stderr, err
+}
+
+func (p *Postgres) runPgRewind(ctx context.Context, target, source string, env []string) (stderr string, err error) {
+	var messages strings.Builder
+	_, err = p.runTool(ctx, toolSpec{
+		name:   "pg_rewind",
+		env:    env,
+		args:   []string{"--target-pgdata=" + target, "--no-ensure-shutdown", "--source-server=" + source},
+		stderr: func(line string) { messages.WriteString(line + "\n") },
+	})
 	return messages.String(), err
 }
 
@@ -327,7 +343,7 @@ func (p *Postgres) forceWALRecord(ctx context.Context, db string, env []string) 
 }
 
 // verifyRewind checks that the data is now the source's and can start as its standby, and only then clears the plan.
-func (p *Postgres) verifyRewind(want RewindTarget, stderr string) error {
+func (p *Postgres) verifyRewind(want RewindTarget, shared datadir.SharedWAL, stderr string) error {
 	c, err := wal.ReadControl(p.opt.DataDir)
 	if err != nil {
 		return err
@@ -339,6 +355,9 @@ func (p *Postgres) verifyRewind(want RewindTarget, stderr string) error {
 	}
 	if c.SystemID != want.SystemID || c.CheckpointTimeline != want.Timeline {
 		return fmt.Errorf("verify: system %d timeline %d, not %d and %d", c.SystemID, c.CheckpointTimeline, want.SystemID, want.Timeline)
+	}
+	if err := shared.Restore(); err != nil {
+		return err
 	}
 	if err := p.dir.RestoreHeldWAL(c); err != nil {
 		return fmt.Errorf("verify: %w", err)

@@ -106,6 +106,7 @@ var sessions = map[string]string{
 	"config/args.go":                   "opens none: it knows with which arguments postgres is no server",
 
 	"pgctl/internal/pgconfig/server.go":       "opens none: it reads the errors of those of session.go",
+	"pgctl/internal/rewindrelay/filelist.go":  "the rows of that session",
 	"pgctl/internal/rewindrelay/relay.go":     "the session of pg_rewind, with the same options and role",
 	"pgctl/internal/rewindrelay/translate.go": "opens none: it uses that one",
 }

@@ -4,5 +4,5 @@
 //
 // A WAL sender that is connected to a database runs SQL, and does not count against max_connections. But it refuses the
 // extended query protocol, with which pg_rewind fetches files. The relay turns those requests into simple queries.
-// Begin with relay.go.
+// It also keeps pg_rewind from copying WAL that its target has already (filelist.go). Begin with relay.go.
 package rewindrelay

@@ -31,8 +31,8 @@ type Relay struct {
 }
 
 // Open logs in to a database as a WAL sender, with libpq's options. The client gets that session without a password, so
-// its socket is in a directory that Open creates for this user alone.
-func Open(ctx context.Context, dir, db string, options [][2]string) (*Relay, error) {
+// its socket is in a directory that Open creates for this user alone. omit is not called after Close has returned.
+func Open(ctx context.Context, dir, db string, options [][2]string, omit Omit) (*Relay, error) {
 	if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o700)); err != nil {
 		return nil, err
 	}
@@ -52,7 +52,7 @@ func Open(ctx context.Context, dir, db string, options [][2]string) (*Relay, err
 		if err == nil {
 			defer client.Close()
 			context.AfterFunc(ctx, func() { _ = client.Close() })
-			err = serve(client, source)
+			err = serve(client, source, omit)
 		}
 		if ctx.Err() != nil {
 			err = nil

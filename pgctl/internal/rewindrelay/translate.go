@@ -26,12 +26,13 @@ import (
 type translator struct {
 	client     *pgproto3.Backend
 	source     *pgproto3.Frontend
+	omit       Omit
 	statements map[string]string // the text of each prepared statement, by name
 	portal     string            // the last bound statement, with its parameters
 }
 
-func serve(client io.ReadWriter, source *pgconn.HijackedConn) error {
-	t := translator{client: pgproto3.NewBackend(client, client), source: source.Frontend, statements: map[string]string{}}
+func serve(client io.ReadWriter, source *pgconn.HijackedConn, omit Omit) error {
+	t := translator{client: pgproto3.NewBackend(client, client), source: source.Frontend, omit: omit, statements: map[string]string{}}
 	if _, err := t.client.ReceiveStartupMessage(); err != nil {
 		return err
 	}
@@ -57,7 +58,11 @@ func serve(client io.ReadWriter, source *pgconn.HijackedConn) error {
 func (t *translator) handle(m pgproto3.FrontendMessage) (err error) {
 	switch m := m.(type) {
 	case *pgproto3.Query:
-		if err := t.query(m.String, t.forward); err != nil {
+		forward := t.forward
+		if listsFiles(m.String) {
+			forward = t.forwardFile
+		}
+		if err := t.query(m.String, forward); err != nil {
 			return err
 		}
 		return t.handle(&pgproto3.Sync{})
@@ -105,6 +110,13 @@ func (t *translator) query(sql string, f func(pgproto3.BackendMessage) error) er
 func (t *translator) forward(m pgproto3.BackendMessage) error {
 	t.client.Send(m)
 	return t.client.Flush()
+}
+
+func (t *translator) forwardFile(m pgproto3.BackendMessage) error {
+	if t.omit.hides(m) {
+		return nil
+	}
+	return t.forward(m)
 }
 
 func (t *translator) forwardDescription(m pgproto3.BackendMessage) error {
