@@ -69,9 +69,10 @@ func TestDeployElsewhere(t *testing.T) {
 }
 
 // twoPlatforms starts a second Docker with the containerd store, and gives it the image two:1 for amd64, arm64 and s390x.
+// It has a network of its own, because a Docker without a bridge deletes that of the first.
 const twoPlatforms = `
 echo '{"features": {"containerd-snapshotter": true}}' >/run/second.json
-dockerd --config-file /run/second.json -H unix:///run/second.sock --data-root /run/second --exec-root /run/second-exec \
+unshare --net dockerd --config-file /run/second.json -H unix:///run/second.sock --data-root /run/second --exec-root /run/second-exec \
 	--pidfile /run/second.pid --bridge none --iptables=false --ip6tables=false >/run/second.log 2>&1 &
 export DOCKER_HOST=unix:///run/second.sock
 timeout 60 sh -c 'until docker version >/dev/null 2>&1; do sleep 0.2; done'
@@ -79,7 +80,8 @@ cd "$(mktemp -dp /run)"; mkdir -p blobs/sha256
 blob() { cat >b; sum=$(sha256sum b | cut -c1-64); printf '"digest": "sha256:%s", "size": %s' $sum $(wc -c <b); mv b blobs/sha256/$sum; }
 oci=application/vnd.oci.image
 for architecture in amd64 arm64 s390x; do
-	layer=$(tar -cC /etc hosts | blob)
+	echo $architecture >/run/program
+	layer=$(tar -cC /run program | blob)
 	config=$(echo '{"os": "linux", "architecture": "'$architecture'", "rootfs": {"type": "layers", "diff_ids": ['"$(echo $layer | cut -d' ' -f2 | tr -d ,)"']}}' | blob)
 	manifest=$(echo '{"schemaVersion": 2, "mediaType": "'$oci'.manifest.v1+json", "config": {"mediaType": "'$oci'.config.v1+json", '"$config"'},
 		"layers": [{"mediaType": "'$oci'.layer.v1.tar", '"$layer"'}]}' | blob)
