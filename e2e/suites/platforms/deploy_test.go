@@ -63,7 +63,8 @@ func TestDeployElsewhere(t *testing.T) {
 	d.sh.RunScript("begin again", "rm -r pg? deploy")
 	d.sh.Run("install-init", "10.0.0.", "fd00::")
 	d.sh.RunScript("a large user ID", "chown -R 1234567890:1234567890 .")
-	d.sh.Run("install-deploy")
+	d.expect(d.sh.Run("install-deploy"), "ufw allow proto tcp from fd00::/8 ")
+	d.expect(d.on("pg1", `docker inspect -f '{{range .NetworkSettings.Networks}}{{.GlobalIPv6Address}}{{end}}' $(docker ps -qf name=-db-)`), `^fd..:`)
 	const query = `cd pg? && docker compose exec -T -e PGPASSWORD=$(cat .secrets/postgres_password) db psql -XAtU postgres -c 'SELECT inet_server_addr()'`
 	d.expect(d.onEach(query), `^(fd00::[123]\n){3}$`)
 }

@@ -102,7 +102,10 @@ send_files_of_node() { send_files "$node" ".deploy-$node"; }
 # print_firewall_rules PORTS
 print_firewall_rules() {
 	echo "The firewalls must admit these, and should close ports 5432, 7432 and 8008 to others. With ufw, on each machine:"
-	for from in $(for node in $nodes; do address "$node"; done) 172.16.0.0/12; do
+	machines=$(for node in $nodes; do address "$node"; done)
+	subnets=172.16.0.0/12 # Docker's, from which a gateway reaches its own machine's node
+	case $machines in *:*) subnets="$subnets fd00::/8" ;; esac
+	for from in $machines $subnets; do
 		echo "  ufw allow proto tcp from $from to any port $1"
 	done
 }
