@@ -25,7 +25,8 @@ import (
 type backend struct {
 	*proxyConn
 	*pgsession.Server
-	to Target
+	to   Target
+	turn *turn // in which a session is restored there; nil: this is its first server
 }
 
 // attachBackend makes b the session's backend, and starts forwarding its messages.

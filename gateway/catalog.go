@@ -75,9 +75,10 @@ type sharedCatalog struct {
 	visiting chan struct{} // held while a session logs in only to read it
 	resuming sync.Mutex    // held while it is read on a new server
 
-	mu      sync.Mutex
-	catalog *pgsession.Catalog
-	readAt  time.Time // when its reading began
+	mu       sync.Mutex
+	catalog  *pgsession.Catalog
+	readAt   time.Time // when its reading began
+	failedAt time.Time // when readSince last failed
 
 	refresher catalogRefresher // decides when it is checked for changes
 }
@@ -90,6 +91,13 @@ func (sc *sharedCatalog) since(t time.Time) *pgsession.Catalog {
 		return nil
 	}
 	return sc.catalog
+}
+
+// untriedSince reports whether there is no catalog, and no reading on a new server has failed after t.
+func (sc *sharedCatalog) untriedSince(t time.Time) bool {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	return sc.catalog == nil && sc.failedAt.Before(t)
 }
 
 // current returns the catalog unless it is overdue for a check, or a session may have outdated it.
@@ -109,19 +117,26 @@ func (sc *sharedCatalog) store(c *pgsession.Catalog, readAt time.Time) {
 	}
 }
 
-// readSince is since, but reads the catalog on an unused server if it has to.
-func (sc *sharedCatalog) readSince(t time.Time, b *pgsession.Server) (*pgsession.Catalog, error) {
+// readSince is since, but reads the catalog on a session's unused server if it has to. That needs a turn which does not
+// lapse: the query is costly, and gives up on a lock by itself.
+func (sc *sharedCatalog) readSince(t time.Time, cs *clientSession, b *backend) (*pgsession.Catalog, error) {
 	sc.resuming.Lock()
 	defer sc.resuming.Unlock()
 	if c := sc.since(t); c != nil {
 		return c, nil
 	}
+	defer cs.g.queuesAt(b.to).awaitedCatalogs.await(b.turn.since, b.turn.database).end()
+	defer closeAfter(b.proxyConn, reauthTimeout)()
 	began := time.Now()
-	c, err := pgsession.ReadCatalog(b, sc.since(time.Time{}))
+	c, err := pgsession.ReadCatalog(b.Server, sc.since(time.Time{}))
 	if err != nil {
+		sc.mu.Lock()
+		defer sc.mu.Unlock()
+		sc.failedAt = time.Now()
 		return nil, fmt.Errorf("read the functions of its database: %w", err)
 	}
 	sc.store(c, began)
+	cs.g.noteAdvance(cs.port)
 	return c, nil
 }
 
@@ -214,9 +229,10 @@ func (w *routineWatch) stale() bool {
 	return w.cs.state.NeedsCatalog() && w.shared.since(w.activeAt) == nil
 }
 
-// refresh has a stale catalog checked in the background, unless that has begun after t. It reports whether a check is under way.
-func (w *routineWatch) refresh(t time.Time) (running bool) {
-	return w.cs.attached() && w.stale() && w.beginRefresh(t)
+// refresh has a stale catalog checked in the background, unless that has begun after t. It reports whether a catalog from after t
+// is still to come. A later check does not count: with many databases, some are always in the queue.
+func (w *routineWatch) refresh(t time.Time) (awaited bool) {
+	return w.cs.attached() && w.stale() && w.beginRefresh(t) && w.shared.since(t) == nil
 }
 
 // beginRefresh is refresh for any catalog. The session has a server.
@@ -241,8 +257,16 @@ func (w *routineWatch) judgeLoss(ctx context.Context) {
 		return
 	}
 	if stale {
-		ctx, cancel := context.WithTimeout(ctx, rollbackCatalogWait)
+		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
+		shared, began := w.shared, time.Now()
+		defer time.AfterFunc(rollbackCatalogWait, func() {
+			// Without any catalog the client would get 08007, only because other databases have come first.
+			awaitsTurn := shared.untriedSince(began) && cs.g.timeBehindOthers(cs.port, began) > 0
+			if !awaitsTurn {
+				cancel()
+			}
+		}).Stop()
 		_, _ = w.current(ctx) // otherwise the latest one has to do
 	}
 	cs.mu.Lock()
@@ -267,7 +291,7 @@ func (w *routineWatch) checkResume(b *backend) error {
 	if !needed {
 		return nil
 	}
-	c, err := w.shared.readSince(activeAt, b.Server)
+	c, err := w.shared.readSince(activeAt, w.cs, b)
 	if err != nil {
 		return err
 	}
@@ -280,7 +304,7 @@ func (w *routineWatch) checkResume(b *backend) error {
 // session has read one, it logs in at the next server just for that: a "visit". The caller does not hold the session's
 // lock.
 func (w *routineWatch) current(ctx context.Context) (*pgsession.Catalog, error) {
-	cs, limit := w.cs, time.Now().Add(2*w.cs.g.opt.Wait) // there was a primary a moment ago, so this is a second failover
+	cs := w.cs
 	cs.mu.Lock()
 	shared, activeAt := w.shared, w.activeAt
 	cs.mu.Unlock()
@@ -292,7 +316,9 @@ func (w *routineWatch) current(ctx context.Context) (*pgsession.Catalog, error) 
 	}
 	w.visits.Store(true)
 	defer w.visits.Store(false)
-	for {
+	began := time.Now()
+	limit := began.Add(2 * cs.g.opt.Wait) // there was a primary a moment ago, so this is a second failover
+	for visits := 0; ; visits++ {
 		switch c := shared.since(activeAt); {
 		case c != nil:
 			return c, nil
@@ -302,15 +328,16 @@ func (w *routineWatch) current(ctx context.Context) (*pgsession.Catalog, error) 
 			return nil, errNoPrimary
 		}
 		b, err := cs.loginAgain(ctx)
+		if visits == 0 { // later ones must not extend the limit for ever
+			limit = limit.Add(cs.g.timeBehindOthers(cs.port, began))
+		}
 		if errors.Is(err, rejectReason(reasonNoPrimary)) && ctx.Err() == nil {
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
-		done := closeAfter(b.proxyConn, reauthTimeout)
-		_, err = shared.readSince(activeAt, b.Server)
-		done()
+		_, err = shared.readSince(activeAt, cs, b)
 		w.endVisit(b, err == nil)
 		if _, refused := errors.AsType[*pgsession.RefusedError](err); refused { // after other errors, this server is lost too
 			return nil, err
@@ -322,7 +349,7 @@ func (w *routineWatch) current(ctx context.Context) (*pgsession.Catalog, error) 
 // session before the promotion, is put back: it is still good for the session's next message.
 func (w *routineWatch) endVisit(b *backend, succeeded bool) {
 	g := w.cs.g
-	b.spare.endTurn() // lets the next session resume
+	b.turn.end()
 	g.unregister(b.proxyConn)
 	if b.spare == nil || !succeeded {
 		_, _ = b.Write(terminate)

@@ -173,6 +173,7 @@ func (c catalogRefresh) run(ctx context.Context) {
 	var err error
 	defer func() { r.finish(c.user, took, err) }()
 	if stamp == "" || stamp != r.stamp {
+		defer c.cs.g.queuesAt(c.at).catalogChecks.await(began, databaseOf(c.cs.client)).end()
 		r.stamp, began = "", time.Now() // after a failure, no stamp may match
 		if r.stamped, err = c.read(ctx); err != nil {
 			if c.cs.g.withTable(func(t *routingTable) bool { return t.stillServes(c.at) }) {

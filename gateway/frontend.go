@@ -146,9 +146,10 @@ func (cs *clientSession) mayForward(b []byte) bool {
 // extendWait returns the next limit of a queued message whose time is up, or nil. late means that it has had the time for a
 // login at a primary that has just appeared.
 func (cs *clientSession) extendWait(late bool) (<-chan time.Time, bool) {
-	// The time does not run while a switchover drains, nor while the logins ahead of this one advance.
-	if more := cs.g.patience(cs.port, cs.at.Load() == nil); more > 0 {
-		return time.After(more), late
+	// The time does not run while a switchover drains, nor while the sessions ahead of this one advance.
+	inQueue := cs.at.Load() == nil || cs.g.withTable(func(*routingTable) bool { return cs.g.awaitsListeners() })
+	if more := cs.g.patience(cs.port, inQueue); more > 0 {
+		return time.After(more), false
 	}
 	if !late && cs.g.Primary() != "" {
 		return time.After(reauthTimeout), true

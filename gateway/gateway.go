@@ -112,12 +112,13 @@ type Gateway struct {
 	finishTimeout   atomic.Int64             // likewise
 	preparing       int                      // runs of prepareSwitchover
 	movingListeners atomic.Int32             // see holdForListener
+	listenerMovedAt time.Time                // likewise
 	primarySince    time.Time                // when loggedPrimary appeared
 	losses          sessionLosses            // since the start
 	loggedLosses    sessionLosses
 	spares          spareKeeper
 	heldAt          time.Time           // when a switchover was last known to wait for open transactions
-	advancedAt      [numPorts]time.Time // when a server last responded to a login
+	advancedAt      [numPorts]time.Time // when a server last responded to a login, or to a session in its turn
 
 	path                pathCheck     // whether a new client gets through to the primary
 	logins              loginWatch    // whether the logins of real clients complete; it has its own lock
@@ -277,7 +278,7 @@ func (g *Gateway) handleNodeEvent(e Event) {
 	case ok && (to.Node != g.loggedPrimary.Node || to.epoch != g.loggedPrimary.epoch):
 		g.opt.Log.Info("routing clients to the primary", "peer", string(to.Node), "epoch", uint64(to.epoch))
 		g.loggedPrimary, g.primarySince = to, time.Now()
-		// Other sessions wait so long at most for those with LISTEN to be resumed.
+		// Other sessions wait so long for the first of those with LISTEN to be resumed.
 		time.AfterFunc(maxListenerWait, func() {
 			g.wakeSessions()
 			g.logLosses()
@@ -301,7 +302,7 @@ func (g *Gateway) followPlans() {
 }
 
 // patience returns how much longer a client waits whose own time is up. That time does not run while a switchover drains,
-// nor for a client in a port's queue while the logins ahead of it advance (PROTOCOL 16.3).
+// nor for a client in a queue while those ahead of it advance (PROTOCOL 16.3).
 func (g *Gateway) patience(d PortKind, inQueue bool) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -310,6 +311,21 @@ func (g *Gateway) patience(d PortKind, inQueue bool) time.Duration {
 		return max(left, time.Until(g.advancedAt[d].Add(g.opt.Wait)))
 	}
 	return left
+}
+
+// noteAdvance keeps the clients in a port's queues waiting.
+func (g *Gateway) noteAdvance(d PortKind) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.advancedAt[d] = time.Now()
+}
+
+// timeBehindOthers returns for how long a port's queues have advanced since a client has joined one. The time without a
+// primary is not part of that.
+func (g *Gateway) timeBehindOthers(d PortKind, queuedAt time.Time) time.Duration {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return max(0, min(g.advancedAt[d].Sub(queuedAt), g.advancedAt[d].Sub(g.primarySince)))
 }
 
 // execute executes actions without blocking, and returns how many connections it ended. The caller holds g.mu.

@@ -22,7 +22,7 @@ const (
 	inspectionDelay = time.Second
 	// finishTimeout is how long sessions may work on in a switchover before listeners are inspected, if the primary waits a second.
 	finishTimeout = 800 * time.Millisecond
-	// maxListenerWait is how long after a change of primary other sessions wait for the listeners.
+	// maxListenerWait is how long other sessions wait for the next listener, after a change of primary.
 	maxListenerWait = time.Second
 )
 
@@ -152,15 +152,31 @@ func (g *Gateway) awaitSessions(pending []*clientSession, limit time.Duration, d
 func (g *Gateway) holdForListener() (release func()) {
 	g.movingListeners.Add(1)
 	return func() {
+		g.mu.Lock()
+		if g.awaitsListeners() { // once others have gone on, holding them again would save no listener
+			g.listenerMovedAt = time.Now()
+		}
+		g.mu.Unlock()
 		if g.movingListeners.Add(-1) == 0 {
 			g.wakeSessions()
+		} else {
+			time.AfterFunc(maxListenerWait, g.wakeUnlessListenersAdvance)
 		}
 	}
 }
 
 // awaitsListeners reports whether clients must still wait for listeners. The caller holds g.mu.
 func (g *Gateway) awaitsListeners() bool {
-	return g.movingListeners.Load() > 0 && time.Since(g.primarySince) < maxListenerWait
+	return g.movingListeners.Load() > 0 && min(time.Since(g.primarySince), time.Since(g.listenerMovedAt)) < maxListenerWait
+}
+
+func (g *Gateway) wakeUnlessListenersAdvance() {
+	g.mu.Lock()
+	stalled := g.movingListeners.Load() > 0 && !g.awaitsListeners()
+	g.mu.Unlock()
+	if stalled {
+		g.wakeSessions()
+	}
 }
 
 func (g *Gateway) wakeSessions() {

@@ -204,6 +204,7 @@ type link struct {
 
 	screenTurns   [maxScreens]sync.Mutex // limit the concurrent calls of askScreen
 	wal, position sharedLookup           // see Gateway.poll
+	queues        serverQueues           // of the gateway's own work for the node's Postgres
 }
 
 func (g *Gateway) addLink(n cluster.NodeName, host string, l *link) uint64 {

@@ -104,15 +104,18 @@ func (cs *clientSession) acquireServer(ctx context.Context, reader readerKind, l
 // serverLogin logs in over a new connection.
 type serverLogin func(net.Conn) (*pgsession.Server, error)
 
-// loginAtServer gets a server and runs login there, with a timeout for each attempt. It retries for up to Options.Wait.
+// loginAtServer gets a server and runs login there, with a timeout for each attempt. It retries for up to Options.Wait,
+// not counting its time in queues that advance. A session that has had a server before returns with a turn, which the caller ends.
 func (cs *clientSession) loginAtServer(ctx context.Context, timeout time.Duration, login serverLogin) (*backend, error) {
 	// A session of the read port may only move to a server that has replayed all that it can have read.
 	floor := readerFloor{g: cs.g, from: cs.lastTarget, kind: keptReader}
 	for limit, attempt := time.Now().Add(cs.g.opt.Wait), 1; ; attempt++ {
+		queuedAt := time.Now()
 		s, err := cs.acquireServer(ctx, floor.kind, limit)
 		if err != nil {
 			return nil, err
 		}
+		limit = limit.Add(cs.g.timeBehindOthers(cs.port, queuedAt))
 		// Asked is called when the client is asked for its password, during which it holds a server connection.
 		cs.client.Asked = func() func() {
 			answered := cs.g.limitPreAuth(cs.raw, s)
@@ -123,23 +126,27 @@ func (cs *clientSession) loginAtServer(ctx context.Context, timeout time.Duratio
 				limit = time.Now().Add(cs.g.opt.Wait) // time spent waiting for the client does not count
 			}
 		}
-		var server *pgsession.Server
+		b, resumes := &backend{proxyConn: s, to: s.to}, cs.lastTarget != Target{}
 		if err = floor.await(ctx, s.to); err == nil {
-			server, err = cs.loginOn(ctx, s, timeout, login)
+			b.Server, err = cs.loginOn(ctx, s, timeout, login)
+		}
+		if err == nil && resumes {
+			queuedAt = time.Now()
+			err = cs.awaitTurn(b)
+			limit = limit.Add(cs.g.timeBehindOthers(cs.port, queuedAt))
 		}
 		if err == nil {
 			if s.spare == nil { // a spare's connection is not new
 				cs.g.logins.complete(cs.port)
 			}
 			cs.g.mu.Lock()
-			s.cancelKey, s.encrypted = server.Key, server.Encrypted()
+			s.cancelKey, s.encrypted = b.Key, b.Encrypted()
 			cs.g.mu.Unlock()
-			return &backend{proxyConn: s, Server: server, to: s.to}, nil
+			return b, nil
 		}
 		cs.g.unregister(s)
 		s.closeServer()
 		if s.spare != nil { // an ordinary login follows, however late it is
-			s.spare.endTurn()
 			continue
 		}
 		// A standby's refusal may be due to its election or stop, and not to the client.
@@ -147,7 +154,7 @@ func (cs *clientSession) loginAtServer(ctx context.Context, timeout time.Duratio
 			err = errStandbyClosed
 		}
 		late := time.Now().After(limit) && cs.g.patience(cs.port, false) <= 0
-		if !cs.client.MayRetry(err, cs.lastTarget != Target{}) || ctx.Err() != nil || late || s.clientLeft() {
+		if !cs.client.MayRetry(err, resumes) || ctx.Err() != nil || late || s.clientLeft() {
 			return nil, err
 		}
 		time.Sleep(retryDelayAfter(attempt))
@@ -159,14 +166,9 @@ func (cs *clientSession) loginOn(ctx context.Context, s *proxyConn, timeout time
 	slot := cs.g.beginLogin(s) // its place among the few logins that may run at once
 	defer slot.finish()
 	if s.spare != nil {
-		cs.mu.Lock()
-		since := cs.queuedAt
-		if cs.state.MovesListener() { // all others wait for it
-			since = time.Time{}
-		}
-		cs.mu.Unlock()
-		return s.spare.adopt(ctx, s.to.epoch, since)
+		return s.spare.adopt(ctx, s.to.epoch)
 	}
+	cs.g.queuesAt(s.to).noteRoundTrip(s.dialTook)
 	defer closeAfter(s, timeout)()
 	cs.client.Responded = func() error {
 		slot.serverResponded()

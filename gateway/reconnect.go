@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"syscall"
 	"time"
 
@@ -75,11 +76,9 @@ func (cs *clientSession) resume(ctx context.Context, proof []byte) (b *backend, 
 			return nil, false, err
 		}
 		onlyReads, err = cs.restoreState(b, proof)
-		// Sessions on spares, which have logged in before the promotion, are restored a few at a time. Let the next
-		// begin.
-		b.spare.endTurn()
-		lost := first && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET))
-		if err == nil || time.Now().After(limit) || (!lost && !cs.g.hasClosed(ctx, b.to)) {
+		lost := first && isServerLoss(err)
+		retries := lost || (err != nil && time.Now().Before(limit) && cs.g.hasClosed(ctx, b.to))
+		if !retries {
 			return b, onlyReads, err
 		}
 		cs.g.unregister(b.proxyConn)
@@ -87,8 +86,37 @@ func (cs *clientSession) resume(ctx context.Context, proof []byte) (b *backend, 
 	}
 }
 
+// isServerLoss reports whether a server has ended a connection, or the gateway has because that server was replaced.
+func isServerLoss(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, os.ErrDeadlineExceeded)
+}
+
 func (cs *clientSession) loginAgain(ctx context.Context) (*backend, error) {
 	return cs.loginAtServer(ctx, min(reauthTimeout, cs.g.opt.Wait), func(c net.Conn) (*pgsession.Server, error) { return cs.client.Reauthenticate(ctx, c) })
+}
+
+// awaitTurn returns when the session may be restored on a server where it has logged in. That may take long, so a round trip
+// then shows that the backend is still there. After an error, nothing of the session has been sent, and the turn has ended.
+func (cs *clientSession) awaitTurn(b *backend) error {
+	cs.mu.Lock()
+	since := cs.queuedAt
+	if cs.state.MovesListener() { // all others wait for it
+		since = time.Time{}
+	}
+	cs.mu.Unlock()
+	b.turn = cs.g.queuesAt(b.to).resumes.await(since, databaseOf(cs.client))
+	b.turn.mayLapse() // preparing a statement takes locks
+	defer closeAfter(b.proxyConn, reauthTimeout)()
+	err := cs.checkPresent()
+	if err == nil {
+		err = b.CheckCommits() // asks whether the session's commits wait for standbys there
+	}
+	if err != nil {
+		b.turn.end()
+		return err
+	}
+	cs.g.noteAdvance(cs.port)
+	return nil
 }
 
 var errCancelled = errors.New("the client has cancelled meanwhile")
@@ -114,13 +142,13 @@ func (cs *clientSession) failResume(err error, undecided bool) {
 
 var errCommitsMayBeLost = errors.New("this change of primary may have lost acknowledged commits")
 
-// restoreState replays the session state on a new backend, and compares the reported parameters. cs.busy keeps the
-// state from changing meanwhile. onlyReads is the result of a proof, if there is one.
+// restoreState replays the session state on a new backend, compares the reported parameters, and ends the session's turn.
+// cs.busy keeps the state from changing meanwhile. onlyReads is the result of a proof, if there is one.
 func (cs *clientSession) restoreState(b *backend, proof []byte) (onlyReads bool, err error) {
+	defer b.turn.end()
 	if b.to.mayLackCommitsOf(cs.lastTarget) {
 		return false, errCommitsMayBeLost
 	}
-	defer closeAfter(b.proxyConn, reauthTimeout)()
 	// A session with a lowered synchronous_commit is not resumed, since its commits may be gone. That cannot have
 	// happened if it comes from a standby, or goes to one without a change of primary.
 	if cs.lastTarget.reads || (b.to.reads && b.to.epoch == cs.lastTarget.epoch) {
@@ -130,6 +158,7 @@ func (cs *clientSession) restoreState(b *backend, proof []byte) (onlyReads bool,
 	if err := cs.routines.checkResume(b); err != nil {
 		return false, err
 	}
+	defer closeAfter(b.proxyConn, reauthTimeout)() // only now, because the catalog has a queue of its own
 	// A survey reads the WAL position from which an unanswered commit would be searched. It cannot run once Replay has
 	// opened the client's transaction.
 	if cs.port == ToPrimary && cs.g.tracesCommits(b.to) {
@@ -148,6 +177,7 @@ func (cs *clientSession) restoreState(b *backend, proof []byte) (onlyReads bool,
 	if differs != "" {
 		return false, errors.New("the new server has a different " + differs)
 	}
+	cs.g.noteAdvance(cs.port)
 	if _, err := cs.client.Write(toClient); err != nil || proof == nil {
 		return false, err
 	}

@@ -44,27 +44,14 @@ type spare struct {
 	stamp    string // of its server, from before its login
 	standing bool   // otherwise it is for one switchover
 	retired  bool   // it waits for its turn to be closed; guarded by Gateway.mu
-	turnDone func() // nil: it has had no turn in the set's order
 }
 
-// endTurn lets the next session resume. s may be nil.
-func (s *spare) endTurn() {
-	if s != nil && s.turnDone != nil {
-		s.turnDone()
-	}
-}
-
-// adopt stands in for a login at the primary. Its round trip shows that the backend has survived. The caller calls
-// endTurn once the session is restored.
-func (s *spare) adopt(ctx context.Context, epoch cluster.Epoch, waitingSince time.Time) (*pgsession.Server, error) {
+// adopt stands in for a login at the primary. Only a round trip will show that the backend has survived.
+func (s *spare) adopt(ctx context.Context, epoch cluster.Epoch) (*pgsession.Server, error) {
 	if s.set.stampAsPrimary(ctx, epoch) != s.stamp {
 		return nil, errLoginsChanged
 	}
-	// Sessions are restored a few at a time, the longest waiting first.
-	s.turnDone = s.set.order.await(waitingSince)
-	defer time.AfterFunc(reauthTimeout, func() { _ = s.conn.Close() }).Stop()
-	// The round trip asks whether the session's commits wait for standbys there.
-	return s.Server, s.CheckCommits()
+	return s.Server, nil
 }
 
 // spareSet is a gateway's logins at one run of a standby, ahead of its promotion (PROTOCOL 16.28). A session without a
@@ -75,7 +62,6 @@ type spareSet struct {
 	link   *link
 	cancel context.CancelFunc
 	wake   chan struct{} // signalled when a switchover to this standby is announced
-	order  resumeOrder
 
 	// admission caches the result of stampAsPrimary for one epoch, which is the term of one primary.
 	admission struct {
@@ -247,7 +233,7 @@ func (s *spare) login(ctx context.Context, client *pgsession.Client, c *proxyCon
 		return err
 	}
 	s.conn = c.server
-	s.set.order.noteRoundTrip(c.dialTook)
+	s.set.link.queues.noteRoundTrip(c.dialTook)
 	defer closeAfter(c, reauthTimeout)()
 	// Like any login, this one must pass pg_hba.conf for the client's own address, if that check is on.
 	if err := s.set.g.hbaCheckOf(c).admit(ctx, client); err != nil {
