@@ -23,6 +23,9 @@ import (
 var (
 	gatewayPortLabels   = []string{status.RolePrimary, status.RoleStandby, "passthrough"}
 	gatewayReasonLabels = []string{"no primary", "unreachable", "too many", "shut", otherLabel}
+	noSparesLabels      = []string{
+		view.NoSparesStandby, view.NoSparesFull, view.NoSparesOpenFiles, view.NoSparesLimit, view.NoSparesCodeAtLogin, view.NoSparesLogin, view.NoSparesCheck,
+	}
 )
 
 const (
@@ -35,6 +38,18 @@ func knownLabel(word string, words []string) string {
 		return word
 	}
 	return otherLabel
+}
+
+// knownCounts returns counts by their knownLabel, or nil if there are none.
+func knownCounts(counts map[string]int, words []string) map[string]int {
+	if len(counts) == 0 {
+		return nil
+	}
+	known := map[string]int{}
+	for word, n := range counts {
+		known[knownLabel(word, words)] += n
+	}
+	return known
 }
 
 // gateways returns the linked gateways. A holder of the gateway key can send anything, and it ends up on an operator's
@@ -53,12 +68,7 @@ func gateways(v *view.View) []status.Gateway {
 			p.Leads, p.Refused = knownLabel(p.Leads, gatewayPortLabels), refused
 			to.Ports = append(to.Ports, status.GatewayPort(p))
 		}
-		for why, n := range g.Pinned {
-			if to.Pinned == nil {
-				to.Pinned = map[string]int{}
-			}
-			to.Pinned[knownLabel(why, view.PinLabels)] += n
-		}
+		to.Pinned, to.NoSpares = knownCounts(g.Pinned, view.PinLabels), knownCounts(g.NoSpares, noSparesLabels)
 		for _, l := range g.Limits {
 			to.Limits = append(to.Limits, gatewayLimit(l))
 		}

@@ -27,10 +27,13 @@ func renderGateways(all []status.Gateway) string {
 	if len(all) == 0 {
 		return ""
 	}
-	pinned, limits := map[string]uint64{}, renderLimits(all)
+	pinned, noSpares, limits := map[string]uint64{}, map[string]uint64{}, renderLimits(all)
 	for _, g := range all {
 		for why, n := range g.Pinned {
 			pinned[why] += uint64(max(n, 0))
+		}
+		for why, n := range g.NoSpares {
+			noSpares[why] += uint64(max(n, 0))
 		}
 	}
 	if len(all) > gatewayRows {
@@ -50,7 +53,7 @@ func renderGateways(all []status.Gateway) string {
 		rows = append(rows, []string{g.Name, cmp.Or(g.Address, none), strconv.Itoa(t.Clients), strconv.Itoa(t.Waiting), strconv.FormatUint(refused, 10)})
 	}
 	return "\n" + renderTable(rows, widthMax) + renderCounts("refused so far: ", total(ports(all)).Refused) +
-		renderCounts("sessions that a failover would end: ", pinned) + limits
+		renderCounts("sessions that a failover would end: ", pinned) + renderCounts("sessions without spare logins: ", noSpares) + limits
 }
 
 // renderLimits renders each limit once, with its databases, however many gateways report it.

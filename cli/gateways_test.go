@@ -23,7 +23,7 @@ func withGateways(healthy status.Doc) map[string]status.Doc {
 		gateway("9bd0c2aa01ff", "10.0.0.8", 3, 2, map[string]uint64{"no primary": 6, "shut": 1}), gateway("app1", "10.0.0.7", 12, 0, nil),
 	}
 	for i := range few.Gateways {
-		few.Gateways[i].MoreLimits = i
+		few.Gateways[i].MoreLimits, few.Gateways[i].NoSpares = i, map[string]int{"connection limit": 2}
 		few.Gateways[i].Limits = []status.GatewayLimit{{Database: "shop", Object: "dblink_exec", Summary: "interrupted transactions would get 08007"}}
 	}
 	for i := range 50 {

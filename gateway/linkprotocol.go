@@ -101,6 +101,8 @@ type LoginInfo struct {
 	Room     int             `json:"room,omitempty"` // connections for spares; see NodeServer.SpareRoom
 	Position *serverPosition `json:"position,omitempty"`
 
+	CodeAtLogin bool `json:"code_at_login,omitempty"` // with Error: that is why there is no Stamp
+
 	Commits *commitAnswer `json:"commits,omitempty"`
 }
 

@@ -378,7 +378,7 @@ func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup, from netip.
 		a, err = h.Login(ctx, r.User)
 	}
 	if err != nil {
-		a = LoginInfo{Error: err.Error()}
+		a = LoginInfo{Error: err.Error(), CodeAtLogin: errors.Is(err, clientauth.ErrCodeAtLogin)}
 	}
 	a.Ticket = r.Ticket
 	return &a

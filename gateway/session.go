@@ -35,15 +35,16 @@ var terminate = []byte{'X', 0, 0, 0, 4}
 
 // clientSession is a kept session: the client stays connected when the primary changes (PROTOCOL 16.10).
 type clientSession struct {
-	g             *Gateway
-	port          PortKind
-	raw           *net.TCPConn
-	client        *pgsession.Client
-	inTransaction atomic.Bool            // in a transaction, or awaiting a response
-	at            atomic.Pointer[Target] // its server; nil: none until its next message
-	pinnedBy      atomic.Pointer[string] // for the statistics, which cannot take mu; nil: nothing
-	wake          chan struct{}          // signalled on any change that a queued message may wait for
-	failing       sync.Mutex             // held while a response or error is sent, so that a later failure does not overtake it
+	g              *Gateway
+	port           PortKind
+	raw            *net.TCPConn
+	client         *pgsession.Client
+	loadsLibraries bool                   // as the client says; it can have no spare then
+	inTransaction  atomic.Bool            // in a transaction, or awaiting a response
+	at             atomic.Pointer[Target] // its server; nil: none until its next message
+	pinnedBy       atomic.Pointer[string] // for the statistics, which cannot take mu; nil: nothing
+	wake           chan struct{}          // signalled on any change that a queued message may wait for
+	failing        sync.Mutex             // held while a response or error is sent, so that a later failure does not overtake it
 
 	mu            sync.Mutex
 	state         *pgsession.Session
@@ -104,6 +105,7 @@ func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, d PortKind
 	}
 	cs.state.SetParameters(b.Reported)
 	cs.state.IdentifyClient(cs.client)
+	cs.loadsLibraries = cs.client.LoadsLibraries()
 	cs.outcomes.cs = cs
 	// A marker is a WAL message by which an unanswered commit is found. This option allows it even where consumers of
 	// logical decoding would get it.

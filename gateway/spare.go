@@ -72,9 +72,10 @@ type spareSet struct {
 
 	// Guarded by Gateway.mu.
 	idle           map[*clientSession]*spare
-	stamp          string    // that all of idle have; empty: unknown
-	budget         int       // for standing spares and this gateway's readers together, as last measured
-	nextRetirement time.Time // the earliest time at which another needless spare may be closed
+	stamp          string                    // that all of idle have; empty: unknown
+	budget         int                       // for standing spares and this gateway's readers together, as last measured
+	lacks          map[*clientSession]string // why sessions could get no standing spare in the last round, for the status
+	nextRetirement time.Time                 // the earliest time at which another needless spare may be closed
 }
 
 // run opens the set's spares, for a switchover or to stand, until ctx is done.
@@ -176,7 +177,7 @@ func (s *spareSet) stampAsPrimary(ctx context.Context, epoch cluster.Epoch) stri
 
 // mayHaveSpare reports whether a spare could stand in for the session's next login. The caller holds cs.mu.
 func (cs *clientSession) mayHaveSpare() bool {
-	return cs.port == ToPrimary && !cs.stopped && cs.state.MayResume() && !cs.client.LoadsLibraries()
+	return cs.port == ToPrimary && !cs.stopped && cs.state.MayResume() && !cs.loadsLibraries
 }
 
 // open gives a session a spare, unless it has one or could not use it.

@@ -4,6 +4,9 @@ package gateway
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strings"
@@ -15,6 +18,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/clientauth"
 )
 
 func rankedStandby(e cluster.Epoch, rank int) NodeUpdate {
@@ -180,4 +184,39 @@ func answerRehearsal(b *pgproto3.Backend) {
 		b.Send(ready)
 		_ = b.Flush()
 	}
+}
+
+// TestWhySessionsLackSpares: the statistics count such sessions by the reason, and only while that lasts.
+func TestWhySessionsLackSpares(t *testing.T) {
+	t.Parallel()
+	var room atomic.Int64
+	var stampErr atomic.Pointer[error]
+	standby := func(b *pgproto3.Backend, c net.Conn) {
+		answerRehearsal(b)
+		answerQueries(b, c)
+	}
+	l := newSessionLab(t, testTimeout, answerQueries, standby, func(l *lab, opt *Options) {
+		spareHost{func() string { return "same" }}.install(l, opt)
+		l.spareTimes.round = 10 * time.Millisecond
+		l.b.server.SpareRoom = func(context.Context) (int, error) { return int(room.Load()), *stampErr.Load() }
+	})
+	stampErr.Store(new(error))
+	expect := func(want map[string]int) {
+		t.Helper()
+		l.waitUntil(fmt.Sprint("sessions lack spares as in ", want), func(*Machine) bool { return maps.Equal(l.g.spares.lacking(), want) })
+	}
+	l.tenants(2)
+	expect(map[string]int{view.NoSparesStandby: 2})
+	l.b.publish(view.Service{Epoch: 1, Reads: true, Standby: view.Standby{State: view.StandbyOpen, Run: 1, Rank: 1}})
+	expect(map[string]int{view.NoSparesFull: 2})
+	stampErr.Store(new(fmt.Errorf("%w: a trigger", clientauth.ErrCodeAtLogin)))
+	expect(map[string]int{view.NoSparesCodeAtLogin: 2})
+	stampErr.Store(new(errors.New("no answer")))
+	expect(map[string]int{view.NoSparesCheck: 2})
+	room.Store(100)
+	stampErr.Store(new(error))
+	l.standBy(l.b, 1)
+	expect(nil)
+	l.login("&options=-c%20session_preload_libraries%3Da")
+	expect(map[string]int{view.NoSparesCodeAtLogin: 1})
 }

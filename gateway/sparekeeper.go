@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
 // A "spare" is a session's second connection, which logs in at a standby ahead of its promotion (spare.go). This file
@@ -106,6 +107,43 @@ func (k *spareKeeper) giveWay(node cluster.NodeName) {
 		}
 		s.drop(cs)
 	}
+}
+
+// lacking counts the sessions that cannot get all their standing spares, by the reason. It leaves out those that only wait
+// for their turn, and returns nil if none is left.
+func (k *spareKeeper) lacking() map[string]int {
+	g := k.g
+	_, serves := g.m.primary()
+	if !g.opt.Spares || !serves || len(g.m.known) == 1 { // a single node has no failover
+		return nil
+	}
+	servers, settled := g.m.SpareServers(), time.Since(g.primarySince) >= k.times.settle
+	reason := func(cs *clientSession) string {
+		switch {
+		case cs.port != ToPrimary:
+			return ""
+		case cs.loadsLibraries:
+			return view.NoSparesCodeAtLogin
+		case len(servers) == 0 && settled:
+			return view.NoSparesStandby
+		}
+		for _, at := range servers {
+			if s := k.sets[at.Node]; s != nil && s.idle[cs] == nil && s.lacks[cs] != "" {
+				return s.lacks[cs]
+			}
+		}
+		return ""
+	}
+	var counts map[string]int
+	for _, cs := range g.sessions {
+		if why := reason(cs); why != "" {
+			if counts == nil {
+				counts = map[string]int{}
+			}
+			counts[why]++
+		}
+	}
+	return counts
 }
 
 // openFiles counts the sockets of sessions and their spares.

@@ -3,11 +3,14 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
 // A failover is not announced. So with PGQUORUM_GATEWAY_SPARES=on, sessions that are in use have "standing spares":
@@ -50,11 +53,18 @@ func (cs *clientSession) deservesSpare() bool {
 type spareRetry struct {
 	at    time.Time
 	delay time.Duration
+	why   string // it has failed, for the status
 }
 
-func (r spareRetry) next(now time.Time, first time.Duration) spareRetry {
-	delay := min(max(first, 4*r.delay), maxSpareRetry)
-	return spareRetry{now.Add(delay), delay}
+func (r spareRetry) next(now time.Time, first time.Duration, err error) spareRetry {
+	delay, why := min(max(first, 4*r.delay), maxSpareRetry), view.NoSparesLogin
+	switch {
+	case errors.Is(err, errConnectionLimit):
+		why = view.NoSparesLimit
+	case errors.Is(err, errNoRoom):
+		why = view.NoSparesFull
+	}
+	return spareRetry{now.Add(delay), delay, why}
 }
 
 // spareUpkeep keeps the standing spares of one set (PROTOCOL 16.33). Only the set's goroutine uses it.
@@ -62,6 +72,7 @@ type spareUpkeep struct {
 	set          *spareSet
 	retries      map[*clientSession]spareRetry
 	failedChecks int
+	obstacle     string // why the last check allows no further spare, for the status; empty: it does
 	loggedAt     time.Time
 }
 
@@ -69,6 +80,7 @@ type spareUpkeep struct {
 func (u *spareUpkeep) round(ctx context.Context) {
 	s := u.set
 	missing, held := u.sortOut(s.g.byLastUse((*clientSession).deservesSpare))
+	defer u.publish(missing)
 	if held == 0 && (len(missing) == 0 || !u.mayLogIn()) {
 		return
 	}
@@ -84,12 +96,23 @@ func (u *spareUpkeep) round(ctx context.Context) {
 			return
 		}
 		if err := s.open(ctx, cs, true); err != nil && u.mayLogIn() {
-			u.retries[cs] = u.retries[cs].next(time.Now(), s.g.spares.times.retry)
+			u.retries[cs] = u.retries[cs].next(time.Now(), s.g.spares.times.retry, err)
 			u.report(err)
 		}
 		room = u.check(ctx) // at once, or a role's setting could come and go around the login
 		time.Sleep(sparePause)
 	}
+}
+
+// publish tells the statistics why sessions are without a spare.
+func (u *spareUpkeep) publish(missing []*clientSession) {
+	lacks := map[*clientSession]string{}
+	for _, cs := range missing {
+		lacks[cs] = cmp.Or(u.retries[cs].why, u.obstacle)
+	}
+	u.set.g.mu.Lock()
+	defer u.set.g.mu.Unlock()
+	u.set.lacks = lacks
 }
 
 // sortOut closes all spares but the living, standing ones of these sessions. It returns the sessions without one.
@@ -151,6 +174,14 @@ func (u *spareUpkeep) check(ctx context.Context) (room int) {
 	// Spares also leave a quarter of the gateway's own sockets, of which each client takes two.
 	room = min(now.Room, 2*g.maxClients*3/4-g.spares.openFiles())
 	s.budget = counted + room
+	switch {
+	case room > spareSlack:
+		u.obstacle = ""
+	case room == now.Room:
+		u.obstacle = view.NoSparesFull
+	default:
+		u.obstacle = view.NoSparesOpenFiles
+	}
 	g.spares.giveWay(s.at.Node)
 	return room
 }
@@ -161,6 +192,10 @@ func (u *spareUpkeep) checkFailed(answer LoginInfo) {
 	}
 	u.failedChecks++
 	if u.failedChecks >= maxFailedChecks {
+		u.obstacle = view.NoSparesCheck
+		if answer.CodeAtLogin {
+			u.obstacle = view.NoSparesCodeAtLogin
+		}
 		u.set.noteStamp(answer)
 		u.report(errors.New(answer.Error))
 	}

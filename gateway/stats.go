@@ -62,6 +62,7 @@ func (g *Gateway) stats() *view.Gateway {
 		}
 	}
 	v.Limits, v.MoreLimits = limits.report()
+	v.NoSpares = g.spares.lacking()
 	if len(pinned) > 0 {
 		v.Pinned = pinned
 	}

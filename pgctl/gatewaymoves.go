@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/clientauth"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
@@ -53,11 +54,11 @@ func (c *GatewayClients) LoginStamp(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("read roles and databases: %w", err)
 	}
 	if database := out[0][0][1]; database != "" {
-		return "", fmt.Errorf("database %q has a login trigger, which has to run on the primary", database)
+		return "", fmt.Errorf("%w: database %q has a login trigger, which has to run on the primary", clientauth.ErrCodeAtLogin, database)
 	}
 	settings := c.p.config.UserSettings()
 	if name := loginLibrary(out[0][0][2], settings["session_preload_libraries"], settings["local_preload_libraries"]); name != "" {
-		return "", fmt.Errorf("library %q is loaded at login, and may set up a session", name)
+		return "", fmt.Errorf("%w: library %q is loaded at login, and may set up a session", clientauth.ErrCodeAtLogin, name)
 	}
 	sum := hmac.New(sha256.New, []byte(c.p.creds().Replication)) // the rules may hold secrets
 	fmt.Fprint(sum, out[0][0][0], conf.ClientRules(written.rules, c.p.opt.ReplUser))

@@ -200,6 +200,8 @@ type Gateway struct {
 
 	Pinned map[string]int `json:"pinned,omitempty"` // Sessions on the primary port that a failover would end, by reason.
 
+	NoSpares map[string]int `json:"no_spares,omitempty"` // With PGQUORUM_GATEWAY_SPARES=on, sessions that cannot get a spare login on some standby, by reason.
+
 	Limits     []GatewayLimit `json:"limits,omitempty"`      // Databases whose connected sessions a failover would end, or leave without an answer.
 	MoreLimits int            `json:"more_limits,omitempty"` // How many further ones the gateway has left out.
 }

@@ -24,6 +24,8 @@ type Gateway struct {
 
 	Pinned map[string]int `json:"pinned,omitempty"` // failover-safe sessions that a failover would end, by one of PinLabels
 
+	NoSpares map[string]int `json:"no_spares,omitempty"` // sessions that lack standing spares, by one of the NoSpares constants
+
 	Commits InterruptedCommits `json:"commits,omitzero"`
 	Path    GatewayPath        `json:"path,omitzero"` // zero from a gateway of 0.3.0 or before
 
@@ -72,6 +74,17 @@ type InterruptedCommits struct {
 
 // PinLabels are the reasons why a failover would end a session.
 var PinLabels = []string{"listen", "cursor", "advisory lock", "temporary table", "prepared statement", "setting", "login method", "function", "other"}
+
+// Why a session lacks a standing spare: an idle second login at a standby, which shortens its wait at a failover.
+const (
+	NoSparesStandby     = "no standby"
+	NoSparesFull        = "standby short of connections or memory"
+	NoSparesOpenFiles   = "gateway short of open files"
+	NoSparesLimit       = "connection limit"
+	NoSparesCodeAtLogin = "login trigger or library"
+	NoSparesLogin       = "failed login"
+	NoSparesCheck       = "failed check"
+)
 
 // GatewayPort is one port of a gateway. The fields after Waiting are counters since the gateway started.
 type GatewayPort struct {

@@ -3,6 +3,7 @@
 package clientauth
 
 import (
+	"errors"
 	"net/netip"
 	"time"
 )
@@ -86,3 +87,6 @@ type Screening struct {
 	Verdict Verdict `json:"verdict"` // NeedsLogin: it may, but the server's next bytes need another Screen
 	Since   uint64  `json:"since"`   // the connection's backend had started by then, on the node's clock
 }
+
+// ErrCodeAtLogin means that a trigger or a library runs at a login, so that one at a standby is not like one at the primary.
+var ErrCodeAtLogin = errors.New("no login can be made ahead of time")

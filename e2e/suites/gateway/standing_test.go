@@ -136,6 +136,7 @@ func TestSparesGiveWay(t *testing.T) {
 	p.MustSQL(p.PrimaryNode(), "create role limited login connection limit 2 password '"+p.password+"'")
 	p.used("user=limited")
 	harness.WaitLog(t, p.gateway, "has a connection limit", 2)
+	p.awaitNoSpares("1 (connection limit)")
 	const sessions = 10
 	var pool, readers []*pgx.Conn
 	for range sessions {
@@ -161,9 +162,22 @@ func TestSparesGiveWay(t *testing.T) {
 	_, err := docker.Command(p.Ctx, "update", "--memory", limit, "--memory-swap", limit, p.ContainerOf(standby).ID)
 	p.Must(err)
 	p.await(standby, fmt.Sprint("select count(*) < ", sessions, harness.FromSpares), "t")
+	p.awaitNoSpares("connections or memory)")
 	p.ExecAsPostgres(standby, "rm /dev/shm/filler")
 	p.awaitSpares("app", sessions)
 	for _, c := range pool {
 		p.ask(c, insertRow)
 	}
+
+	p.MustSQL(p.PrimaryNode(), "alter role limited set session_preload_libraries = plpgsql")
+	p.awaitNoSpares("(login trigger or library)")
+	p.MustSQL(p.PrimaryNode(), "alter role limited reset all")
+	p.awaitSpares("app", sessions)
+	p.awaitNoSpares("logins: 1 (connection limit)")
+}
+
+// awaitNoSpares waits until the status has a text among its reasons for missing spares.
+func (p pooled) awaitNoSpares(text string) {
+	p.T.Helper()
+	p.WaitOutput(p.PrimaryNode(), "pgquorum status | grep -A2 'sessions without spare logins:'", text, 0)
 }
