@@ -170,6 +170,11 @@ func TestSparesOfClosedPoolEndInTurn(t *testing.T) {
 	}
 }
 
+func answerAsSpare(b *pgproto3.Backend, c net.Conn) {
+	answerRehearsal(b)
+	answerQueries(b, c)
+}
+
 // answerRehearsal gives each query of a spare's login a port and some room.
 func answerRehearsal(b *pgproto3.Backend) {
 	for last := false; !last; {
@@ -191,11 +196,7 @@ func TestWhySessionsLackSpares(t *testing.T) {
 	t.Parallel()
 	var room atomic.Int64
 	var stampErr atomic.Pointer[error]
-	standby := func(b *pgproto3.Backend, c net.Conn) {
-		answerRehearsal(b)
-		answerQueries(b, c)
-	}
-	l := newSessionLab(t, testTimeout, answerQueries, standby, func(l *lab, opt *Options) {
+	l := newSessionLab(t, testTimeout, answerQueries, answerAsSpare, func(l *lab, opt *Options) {
 		spareHost{func() string { return "same" }}.install(l, opt)
 		l.spareTimes.round = 10 * time.Millisecond
 		l.b.server.SpareRoom = func(context.Context) (int, error) { return int(room.Load()), *stampErr.Load() }
@@ -219,4 +220,60 @@ func TestWhySessionsLackSpares(t *testing.T) {
 	expect(nil)
 	l.login("&options=-c%20session_preload_libraries%3Da")
 	expect(map[string]int{view.NoSparesCodeAtLogin: 1})
+}
+
+// TestSwitchoverInspectsFewAtOnce: sessions with standing spares have no logins that would pace their inspections.
+func TestSwitchoverInspectsFewAtOnce(t *testing.T) {
+	t.Parallel()
+	const sessions = 4 * concurrentPreparations
+	var running, inspected atomic.Int64
+	primary := answerInspections(func() {
+		if n := running.Add(1); n > concurrentPreparations {
+			t.Errorf("%d sessions are inspected at once", n)
+		}
+		time.Sleep(2 * idleWait) // this is how slow the server is
+		running.Add(-1)
+		inspected.Add(1)
+	})
+	l := newSessionLab(t, testTimeout, primary, answerAsSpare, spareHost{func() string { return "same" }}.install)
+	l.tenants(sessions)
+	l.standBy(l.b, 1)
+	l.a.publish(view.Service{Epoch: 1, Writes: true, Next: "b"})
+	l.waitUntil("the gateway is prepared", func(*Machine) bool { return l.g.spares.plan != nil && l.g.spares.plan.left == 0 })
+	if n := inspected.Load(); n != sessions {
+		t.Errorf("the primary may go on after %d of %d inspections", n, sessions)
+	}
+}
+
+// TestSwitchoverAwaitsCatalogs: the primary serves on while databases wait for the check of their functions.
+func TestSwitchoverAwaitsCatalogs(t *testing.T) {
+	t.Parallel()
+	const databases = 5
+	stamps := make(chan string)
+	l := newSessionLab(t, testTimeout, answerInspections(func() {}), answerAsSpare, spareHost{func() string { return "same" }}.install, func(l *lab, _ *Options) {
+		l.a.server.Query = func(context.Context, string, string) (string, error) { return <-stamps, nil }
+	})
+	defer close(stamps)
+	l.tenants(databases)
+	l.standBy(l.b, 1)
+	l.a.publish(view.Service{Epoch: 1, Writes: true, Next: "b"})
+	for left := databases - 1; left >= 0; left-- {
+		stamps <- "a stamp"
+		l.waitUntil(fmt.Sprint(left, " sessions are left"), func(*Machine) bool { return l.g.spares.plan != nil && l.g.spares.plan.left == left })
+	}
+}
+
+// answerInspections is a server that calls a function for each inspection, and gives no results.
+func answerInspections(inspect func()) fakeBackend {
+	return func(b *pgproto3.Backend, _ net.Conn) {
+		for m, err := b.Receive(); err == nil; m, err = b.Receive() {
+			switch m.(type) {
+			case *pgproto3.Parse:
+				inspect()
+			case *pgproto3.Query, *pgproto3.Sync:
+				b.Send(ready)
+				_ = b.Flush()
+			}
+		}
+	}
 }

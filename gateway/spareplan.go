@@ -17,14 +17,22 @@ import (
 // state, and opens a "spare" for it: an idle second login at the successor. It reports how many sessions are left, and
 // the primary waits while that number falls.
 
-// spareLogins run at once: the target replays and acknowledges commits meanwhile.
-const spareLogins = 3
+const (
+	// concurrentPreparations sessions have their turns at once: both servers handle commits meanwhile.
+	concurrentPreparations = 3
+	// idleWait is how long a turn waits for its session to end a statement or a transaction, so that it can be inspected.
+	idleWait = 25 * time.Millisecond
+	// inspectionWait is how long a turn waits for an inspection. The primary gives up after twice that without progress.
+	inspectionWait = time.Second
+	// catalogPollInterval is the time between two looks at the checks that a plan waits for.
+	catalogPollInterval = 5 * time.Millisecond
+)
 
 // switchoverPlan is a gateway's preparation for one switchover, while the old primary still serves (PROTOCOL 10.1.h).
 type switchoverPlan struct {
 	at    Target
 	began time.Time
-	left  int // sessions that have not had their turn; guarded by Gateway.mu
+	left  int // sessions that have not had their turn, or then wait for their catalog; guarded by Gateway.mu
 }
 
 // prepare inspects each session and gives it a spare, the most recently used ones first.
@@ -35,6 +43,7 @@ func (p *switchoverPlan) prepare(ctx context.Context, s *spareSet) {
 		if err := p.giveTurns(ctx, s, all); err != nil {
 			log = log.With("reason", err.Error())
 		}
+		p.awaitCatalogs(ctx, g, slices.Clone(all))
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -59,7 +68,7 @@ func (p *switchoverPlan) giveTurns(ctx context.Context, s *spareSet, all []*clie
 	}
 	var running sync.WaitGroup
 	var failure atomic.Pointer[error]
-	turns := make(chan struct{}, spareLogins)
+	turns := make(chan struct{}, concurrentPreparations)
 	for _, cs := range all {
 		turns <- struct{}{}
 		if ctx.Err() != nil || p.tooLate(g) {
@@ -76,6 +85,7 @@ func (p *switchoverPlan) giveTurns(ctx context.Context, s *spareSet, all []*clie
 			if errors.Is(err, errNoRoom) {
 				stop(err)
 			}
+			awaitEarlyInspection(cs)
 			g.mu.Lock()
 			defer g.mu.Unlock()
 			p.left = max(1, p.left-1) // sessions may have come since they were counted
@@ -105,6 +115,45 @@ func (p *switchoverPlan) inspect(cs *clientSession) {
 	cs.early = earlyInspection{before: p, due: true}
 	cs.routines.refresh(p.began)
 	cs.inspectEarly()
+}
+
+// awaitEarlyInspection keeps a session's turn until its inspection is over. A session with a standing spare has no login to
+// wait for, so all would be inspected at once, and their clients would wait for the last of those queries.
+func awaitEarlyInspection(cs *clientSession) {
+	patience := func() time.Duration {
+		cs.mu.Lock()
+		defer cs.mu.Unlock()
+		switch {
+		case !cs.attached():
+			return 0
+		case cs.state.Busy():
+			return inspectionWait
+		case cs.early.due:
+			return idleWait
+		}
+		return 0
+	}
+	for began := time.Now(); time.Since(began) < patience(); {
+		time.Sleep(minPollInterval)
+	}
+}
+
+// awaitCatalogs waits until the functions of the sessions' databases are checked. That takes one database at a time, which
+// with many of them would outlast the drain, and keep all clients waiting for the whole of it.
+func (p *switchoverPlan) awaitCatalogs(ctx context.Context, g *Gateway, pending []*clientSession) {
+	for ; ctx.Err() == nil && !p.tooLate(g); time.Sleep(catalogPollInterval) {
+		pending = slices.DeleteFunc(pending, func(cs *clientSession) bool {
+			cs.mu.Lock()
+			defer cs.mu.Unlock()
+			return !cs.routines.refresh(p.began)
+		})
+		if len(pending) == 0 {
+			return
+		}
+		g.mu.Lock()
+		p.left = len(pending)
+		g.mu.Unlock()
+	}
 }
 
 // byLastUse returns the sessions that are wanted, the most recently used first. It calls wanted under the session's lock.
