@@ -102,7 +102,7 @@ func replayBackup(ctx context.Context, p *Postgres, settings []string) (output s
 		return "", err
 	}
 	d.Needs.Add(restored.Preload, own[restored.Preload]) // some load only with the node's other settings
-	if pgmajors.RecoverySyncMethod.In(p.dataMajor()) { // the download has synced the volume, so a sync of each file would only take time
+	if pgmajors.RecoverySyncMethod.In(p.dataMajor()) {   // the download has synced the volume, so a sync of each file would only take time
 		settings = append(slices.Clone(settings), "recovery_init_sync_method=syncfs")
 	}
 	if _, err := p.runSingleUser(ctx, "", slices.Concat(settings, d.Needs.Settings())...); err != nil {
