@@ -94,6 +94,7 @@ type Children struct {
 	reaped  atomic.Uint64
 
 	suspended atomic.Bool // see SuspendAll
+	killing   atomic.Bool // from KillAll until Gone finds no process left
 
 	ordinary, urgent spawner // the threads that fork, with and without Options.Nice
 

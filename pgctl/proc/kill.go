@@ -93,6 +93,7 @@ func (c *Children) Scope() Scope { return c.scope }
 // It takes no lock and starts nothing, because a fence must not block.
 func (c *Children) KillAll() error {
 	c.gen.Add(1)
+	c.killing.Store(true)
 	defer c.EndSuspension()
 	if c.scope.Own {
 		return KillNamespace()
@@ -179,11 +180,28 @@ func (c *Children) Gone(ctx context.Context) error {
 		})
 		c.mu.Unlock()
 		if len(left) == 0 {
+			c.killing.Store(false)
 			return nil
+		}
+		if c.killing.Load() {
+			killSuspended(left)
 		}
 		if !pace.Next(ctx) {
 			return fmt.Errorf("wait for %d processes to exit, first %s (pid %d): %w",
 				len(left), left[0].Comm(), left[0].PID, ctx.Err())
+		}
+	}
+}
+
+// killSuspended kills processes for whose exit a kill would otherwise wait in vain:
+//
+//  1. KillAll kills Postgres and the watchdog, because the lease has run out.
+//  2. A short program starts, such as a check of the configuration.
+//  3. The next watchdog is told the same deadline, which stands until the kill has ended, and so that program is suspended.
+func killSuspended(processes []procfs.Process) {
+	for _, p := range processes {
+		if p.State == 'T' {
+			_ = syscall.Kill(p.PID, syscall.SIGKILL) // it may have been killed meanwhile
 		}
 	}
 }

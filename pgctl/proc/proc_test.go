@@ -203,6 +203,31 @@ func startBystander(t *testing.T) int {
 	return pid
 }
 
+// A program that starts after a kill, and is then suspended with everything else, would never exit by itself.
+func TestKillDoesNotWaitForSuspendedProcess(t *testing.T) {
+	c := newChildren(t)
+	if err := c.KillAll(); err != nil {
+		t.Fatal(err)
+	}
+	child, err := c.Start(Spec{Path: "sleep", Args: []string{"3600"}, Env: os.Environ()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = child.Kill() }()
+	if err := c.SuspendAll(0); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	if err := c.Gone(ctx); err != nil {
+		t.Fatal(err)
+	}
+	<-child.Done()
+	if child.Exit().Signal != syscall.SIGKILL {
+		t.Errorf("it has ended with %v, want SIGKILL", child.Exit())
+	}
+}
+
 func TestGoneReportsSurvivors(t *testing.T) {
 	c := newChildren(t)
 	child, err := c.Start(Spec{Path: "sleep", Args: []string{"3600"}, Env: os.Environ()})
