@@ -5,10 +5,12 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -48,11 +50,20 @@ type proxyArena struct {
 	clients docker.Container
 	observe *pgx.Conn
 	routes  map[string]proxyRoute
+	counter string // a query for what the turns count; empty: the statements of pgbench
 }
 
 type proxyRoute struct {
 	address string
 	proxy   docker.Container // zero: none
+}
+
+// connString adds the load's database to an address. A URL names its own.
+func (r proxyRoute) connString(load pgbenchLoad) string {
+	if strings.HasPrefix(r.address, "postgresql://") {
+		return r.address
+	}
+	return r.address + " dbname=" + pgbenchDatabases[load.script].name
 }
 
 // startArena starts the containers, and fills the databases of the scripts.
@@ -108,12 +119,16 @@ func (a *proxyArena) takeTurns(load pgbenchLoad, routes []string, rounds int, le
 		defer p.kill()
 		order = append(order, p)
 	}
+	alternate(order, 1, length) // to warm up
+	return alternate(order, rounds, length)
+}
+
+// alternate gives each pgbench a turn in each round, and reverses their order after it.
+func alternate(order []*suspendedPgbench, rounds int, length time.Duration) turnsByRoute {
 	all := turnsByRoute{}
-	for round := range rounds + 1 {
+	for range rounds {
 		for _, p := range order {
-			if turn := a.turn(p, length); round > 0 { // the first warms up
-				all[p.route] = append(all[p.route], turn)
-			}
+			all[p.route] = append(all[p.route], p.arena.turn(p, length))
 		}
 		slices.Reverse(order)
 	}
@@ -122,6 +137,7 @@ func (a *proxyArena) takeTurns(load pgbenchLoad, routes []string, rounds int, le
 
 // suspendedPgbench is a pgbench whose clients are connected.
 type suspendedPgbench struct {
+	arena *proxyArena
 	route string
 	pid   int
 	proxy []docker.Process
@@ -148,11 +164,11 @@ func (p *suspendedPgbench) running() error {
 func (a *proxyArena) startPgbench(load pgbenchLoad, route string) *suspendedPgbench {
 	others, err := a.clients.Processes()
 	a.must(err)
-	p, before := &suspendedPgbench{route: route, ended: make(chan struct{})}, a.queries()
+	p, before := &suspendedPgbench{arena: a, route: route, ended: make(chan struct{})}, a.queries()
 	go func() {
 		defer close(p.ended)
 		res, err := a.clients.Exec(a.ctx, "pgbench", "-n", load.script, "-M", load.protocol, "-c", strconv.Itoa(load.clients),
-			"-j", strconv.Itoa(min(load.clients, 2)), "-T", "3600", a.routes[route].address+" dbname="+pgbenchDatabases[load.script].name)
+			"-j", strconv.Itoa(min(load.clients, 2)), "-T", "3600", a.routes[route].connString(load))
 		p.err = fmt.Errorf("pgbench %s through %s has ended (%w): %s", load, route, err, res.Stderr)
 	}()
 	// It sends only a few queries until all clients are connected.
@@ -184,10 +200,13 @@ func (a *proxyArena) turn(p *suspendedPgbench, length time.Duration) pgbenchTurn
 	return pgbenchTurn{rate: queries / took.Seconds(), cpu: float64((a.cpuTime(p.proxy) - cpu).Microseconds()) / queries}
 }
 
-// queries counts those of all pgbench runs so far, without a gateway's probes. Unlike other statistics, pg_stat_statements has no delay.
+// pgbenchStatements counts those of all pgbench runs so far, without a gateway's probes. Unlike other statistics,
+// pg_stat_statements has no delay.
+const pgbenchStatements = `select coalesce(sum(calls), 0)::float8 from pg_stat_statements(true)
+	where query !~ 'pg_current_wal_flush_lsn|pg_catalog.repeat' and dbid <> (select oid from pg_database where datname = current_database())`
+
 func (a *proxyArena) queries() (n float64) {
-	a.must(a.observe.QueryRow(a.ctx, `select coalesce(sum(calls), 0)::float8 from pg_stat_statements(true)
-		where query !~ 'pg_current_wal_flush_lsn|pg_catalog.repeat' and dbid <> (select oid from pg_database where datname = current_database())`).Scan(&n))
+	a.must(a.observe.QueryRow(a.ctx, cmp.Or(a.counter, pgbenchStatements)).Scan(&n))
 	return n
 }
 

@@ -22,7 +22,7 @@ import (
 
 // growthSteps are the rows of the table. Each is ours, or the plain tool with which the one before it is compared.
 var growthSteps = []string{"clone", "pg_basebackup", "failover", "rewind", "backup", "pgBackRest backup",
-	"backup again", "pgBackRest backup again", "restore", "pgBackRest restore", "upgrade", "upgrade outage"}
+	"backup again", "pgBackRest backup again", "restore", "upgrade", "upgrade outage"}
 
 type growthCost struct {
 	took   time.Duration
@@ -115,7 +115,7 @@ func (g growthRun) fill(mb, tables int) {
 }
 
 // steadyLoad is a fixed rate, so that every step has the same load however fast it is.
-const steadyLoad = `until [ -e /tmp/stop ]; do pgbench -n -c 4 -R 100 -T 3600 "$0" >/dev/null 2>&1; sleep 1; done`
+const steadyLoad = `while :; do pgbench -n -c 4 -R 100 -T 3600 "$0" >/dev/null 2>&1; sleep 1; done`
 
 func (g growthRun) startLoad() docker.Container {
 	dsn, err := g.DSN()
@@ -251,6 +251,4 @@ func (g growthRun) measurePlainTools() {
 	for _, step := range []string{"pgBackRest backup", "pgBackRest backup again"} {
 		run(step, "pgbackrest --type=full --start-fast --repo1-retention-full=2 backup")
 	}
-	run("", "touch /tmp/stop; pg_ctl -s -m fast -t 3600 stop && rm -r $PGDATA")
-	run("pgBackRest restore", "pgbackrest restore && "+start+` && until [ "$(psql -XAtc 'SELECT pg_is_in_recovery()')" = f ]; do sleep 0.2; done`)
 }

@@ -20,7 +20,6 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/e2e/internal/stats"
 	"github.com/pgquorum/pgquorum/e2e/ledger"
 	"github.com/pgquorum/pgquorum/e2e/peers"
 )
@@ -28,7 +27,6 @@ import (
 const (
 	peerWorkers = 100 // connections of the application's pool
 	peerIdle    = 15 * time.Second
-	peerLoad    = 6 // seconds of each pgbench
 	// peerPoolAge is how long the pool has run at a fault, if a gateway opens spare logins for it. The other systems
 	// prepare nothing, so waiting for them would only prolong the run.
 	peerPoolAge = 20 * time.Second
@@ -47,7 +45,7 @@ type peersBench struct {
 
 // TestBenchPeers compares pgquorum with the systems in e2e/peers. A full run writes docs/reference/benchmarks.md.
 // PGQ_BENCH_SYSTEM and PGQ_BENCH_FAULT select parts by regular expression. A partial run is only printed, and saved if
-// PGQ_BENCH_RUN names a file.
+// PGQ_BENCH_RUN names a file. With PGQ_BENCH_PART=redundancy, its times to full redundancy replace those of the page.
 func TestBenchPeers(t *testing.T) {
 	system, fault := os.Getenv("PGQ_BENCH_SYSTEM"), os.Getenv("PGQ_BENCH_FAULT")
 	b := &peersBench{t: t, fault: regexp.MustCompile(fault), file: os.Getenv("PGQ_BENCH_RUN")}
@@ -56,7 +54,11 @@ func TestBenchPeers(t *testing.T) {
 	b.must(err)
 	full := system+fault+b.file == "" && !testing.Short()
 	if full {
-		b.file = "docs/reference/benchmarks/run.json"
+		b.file = publishedRun
+	}
+	part := os.Getenv("PGQ_BENCH_PART")
+	if part != "" && part != peers.Redundancy {
+		t.Fatalf("PART=%s: only %s can be measured again on its own", part, peers.Redundancy)
 	}
 	b.build()
 	if b.run.Began.IsZero() {
@@ -76,6 +78,20 @@ func TestBenchPeers(t *testing.T) {
 	if n := b.run.Sum(peers.Lost, peers.Ours); n != 0 {
 		t.Errorf("acknowledged rows that pgquorum lost, or -1 if they could not be read: %.0f", n)
 	}
+	if part != "" && !full && !t.Failed() {
+		b.publishRedundancy()
+	}
+}
+
+const publishedRun = "docs/reference/benchmarks/run.json"
+
+// publishRedundancy puts the times to full redundancy of a partial run into the page.
+func (b *peersBench) publishRedundancy() {
+	published, err := peers.Load(publishedRun)
+	b.must(err)
+	b.must(published.ReplaceRedundancy(b.run))
+	b.must(published.Save(publishedRun))
+	b.must(published.Write("docs/reference"))
 }
 
 // save writes the results so far, in case the run is interrupted.
@@ -101,7 +117,7 @@ func (b *peersBench) build() {
 	if _, err := docker.Run(ctx, nil, "images/build", base); err != nil {
 		base = harness.OfficialImage(b.t, "17") // without a registry it is made of the same release's packages
 	}
-	res, err := docker.Command(ctx, "build", "-q", "-t", "pgquorum-peers", "--build-arg", "BASE="+base, "--build-arg", "PROGRAM="+harness.GatewayImage(), "e2e/peers/image")
+	res, err := docker.Command(ctx, "build", "-q", "-t", "pgquorum-peers", "--build-arg", "BASE="+base, "--build-arg", "PROGRAM="+harness.Image(), "e2e/peers/image")
 	b.must(err)
 	b.image = strings.TrimSpace(res.Stdout)
 	program := b.t.TempDir()
@@ -126,17 +142,16 @@ func (b *peersBench) measureSystem(s peers.System) {
 	<-time.After(2 * time.Second) // the measured time itself
 	b.run.Busy = append(b.run.Busy, before.Busy(b.t))
 	c := b.up(s)
-	if c != nil && b.fault.String() == "" {
-		if b.run.Sum(peers.Costs, s.Name) == 0 { // once, because it takes a minute and hardly varies
-			b.measureCosts(c)
-		}
-		b.measureThroughput(c)
+	needsCosts := b.fault.String() == "" && b.run.Sum(peers.Costs, s.Name) == 0 // once, because they hardly vary
+	if c != nil && needsCosts {
+		b.measureCosts(c)
 	}
 	for _, f := range peers.Faults {
 		if !b.fault.MatchString(f.Name) {
 			continue
 		}
 		if c == nil {
+			b.must(peers.Down(b.t.Context()))
 			if c = b.up(s); c == nil {
 				break
 			}
@@ -148,17 +163,18 @@ func (b *peersBench) measureSystem(s peers.System) {
 	}
 }
 
-// up starts a system, or returns nil if it does not become redundant.
+// up starts a system beside those that run, or returns nil if it does not become redundant. It gets the tables of the pool
+// and of pgbench, which also give a rewind some data and WAL to deal with.
 func (b *peersBench) up(s peers.System) *peers.Cluster {
 	b.t.Helper()
 	ctx, began := harness.Deadline(b.t, peers.Limit), time.Now()
-	c, err := s.Up(ctx, b.image, b.flags...)
+	c, err := s.UpBeside(ctx, b.image, b.flags...)
 	b.must(err)
 	if _, err := c.WaitRedundant(ctx); err != nil {
 		b.t.Errorf("%s does not start: %v\n%s", s.Name, err, c.Logs(b.t.Context()))
 		return nil
 	}
-	_, err = c.Sh(ctx, peers.Clients, fmt.Sprintf("psql -qc '%s' '%s'", poolRows, c.Entry()))
+	_, err = c.Sh(ctx, peers.Clients, fmt.Sprintf("psql -qc '%s' '%[2]s' && pgbench -iqs 10 '%[2]s' && psql -qc checkpoint '%[2]s'", poolRows, c.Entry()))
 	b.must(err)
 	b.t.Logf("%s: started in %s", s.Name, time.Since(began).Round(time.Second))
 	return c
@@ -189,18 +205,22 @@ func (b *peersBench) measureFault(c *peers.Cluster, f peers.Fault) bool {
 		return false
 	}
 	proven := time.Now()
+	var recovered <-chan recovery
+	if f.Heal == nil { // the cluster may be redundant before the whole pool has logged in again
+		recovered = awaitRecovery(limited(), c, began)
+	}
 	resumed := false
 	writes := pool.wait(limited(), func(h ledger.History) bool {
 		resumed = workersSince(h, proven.Add(time.Second)) > 0
 		return workersSince(h, proven) == peerWorkers
 	})
-	healed := began
 	if f.Heal != nil {
-		healed = time.Now()
+		healed := time.Now()
 		b.must(f.Heal(victim, ctx))
+		recovered = awaitRecovery(limited(), c, healed)
 	}
-	now, restored := c.WaitRedundant(limited())
-	figures := map[string]float64{peers.Redundancy: min(time.Since(healed), peers.Limit).Seconds()}
+	end := <-recovered
+	figures := map[string]float64{peers.Redundancy: end.took.Seconds()}
 	pool.since(steady, func(_ string, h ledger.History) {
 		outage, _ := h.Outage()
 		figures[peers.Outage], figures[peers.Errors] = min(outage, peers.Limit).Seconds(), float64(h.Count(ledger.Unknown))
@@ -215,18 +235,31 @@ func (b *peersBench) measureFault(c *peers.Cluster, f peers.Fault) bool {
 	if writes != nil && !resumed {
 		figures[peers.Outage] = peers.Limit.Seconds()
 	}
-	if restored != nil {
-		figures[peers.Redundancy] = peers.Limit.Seconds()
-	}
 	figures[peers.Lost] = b.countLostRows(c, pool)
 	b.run.Stolen = append(b.run.Stolen, steal(before, b.t))
 	load, _ := os.ReadFile("/proc/loadavg")
-	b.t.Logf("%s, %s: %v; %s was primary, then %s; steal %.1f %%, load %.4s; %v %v", c.Name, f.Name, figures, primary, now, steal(before, b.t), load, writes, restored)
+	b.t.Logf("%s, %s: %v; %s was primary, then %s; steal %.1f %%, load %.4s; %v %v", c.Name, f.Name, figures, primary, end.primary, steal(before, b.t), load, writes, end.err)
 	for _, table := range []string{peers.Outage, peers.Wait, peers.Errors, peers.Redundancy, peers.Lost} {
 		b.run.Add(table, f.Name, c.Name, figures[table])
 	}
 	b.save()
-	return restored == nil
+	return end.err == nil
+}
+
+// recovery is the end of a wait for full redundancy.
+type recovery struct {
+	primary string
+	took    time.Duration // at most peers.Limit
+	err     error
+}
+
+func awaitRecovery(ctx context.Context, c *peers.Cluster, since time.Time) <-chan recovery {
+	done := make(chan recovery, 1)
+	go func() {
+		primary, err := c.WaitRedundant(ctx)
+		done <- recovery{primary, min(time.Since(since), peers.Limit), err}
+	}()
+	return done
 }
 
 // longestSessionWait is the longest time between two commits of one worker.
@@ -334,63 +367,6 @@ func (b *peersBench) measureCosts(c *peers.Cluster) {
 	b.run.Add(peers.Costs, "memory excluding the three database servers, MB", c.Name, b.memory(ctx, c))
 }
 
-func (b *peersBench) measureThroughput(c *peers.Cluster) {
-	b.t.Helper()
-	ctx := harness.Deadline(b.t, 3*time.Minute)
-	primary := b.initPgbench(ctx, c)
-	for _, load := range []struct{ row, address string }{
-		{"synchronous", c.Entry()},
-		{"local commit", c.Entry() + "&options=-c%20synchronous_commit%3Dlocal"},
-		{"synchronous, direct", peers.Direct(primary)},
-	} {
-		tps := b.commitRate(ctx, c, load.address)
-		b.run.Add(peers.Commits, load.row, c.Name, tps)
-		b.t.Logf("%s: %.0f commits per second, %s", c.Name, tps, load.row)
-	}
-	b.save()
-}
-
-// initPgbench fills the tables of pgbench, and returns the primary.
-func (b *peersBench) initPgbench(ctx context.Context, c *peers.Cluster) string {
-	b.t.Helper()
-	_, err := c.Sh(ctx, peers.Clients, fmt.Sprintf("pgbench -iqs 10 '%s'", c.Entry()))
-	b.must(err)
-	primary, err := c.WaitRedundant(ctx)
-	b.must(err)
-	return primary
-}
-
-func (b *peersBench) commitRate(ctx context.Context, c *peers.Cluster, address string) float64 {
-	b.t.Helper()
-	text, err := c.Sh(ctx, peers.Clients, fmt.Sprintf("pgbench -nNM prepared -c 16 -j 2 -T %d '%s'", peerLoad, address))
-	b.must(err)
-	tps, err := parseTPS("\n" + text)
-	b.must(err)
-	return tps
-}
-
-// commitGoals measures the synchronous commits of TestBenchPeers alone, for pgquorum and Patroni.
-func commitGoals(t *testing.T) []goal {
-	b := &peersBench{t: t, run: &peers.Run{}}
-	b.build()
-	rates := map[string][]float64{}
-	order := slices.DeleteFunc(slices.Clone(peers.Systems), func(s peers.System) bool { return s.Name != peers.Ours && s.Name != "Patroni" })
-	for range 3 {
-		for _, s := range order {
-			b.must(peers.Down(t.Context()))
-			c, ctx := b.up(s), harness.Deadline(t, 3*time.Minute)
-			if c == nil {
-				t.FailNow()
-			}
-			b.initPgbench(ctx, c)
-			rates[s.Name] = append(rates[s.Name], b.commitRate(ctx, c, c.Entry()), b.commitRate(ctx, c, c.Entry()))
-		}
-		slices.Reverse(order)
-	}
-	t.Logf("commits per second: %.0f, and with Patroni %.0f", rates[peers.Ours], rates["Patroni"])
-	return []goal{{"commits per second, to Patroni behind HAProxy", stats.Median(rates[peers.Ours]) / stats.Median(rates["Patroni"]), 1, true}}
-}
-
 // cpuSeconds is the CPU time used by all containers.
 func (b *peersBench) cpuSeconds(ctx context.Context, c *peers.Cluster) (total float64) {
 	b.t.Helper()
@@ -426,10 +402,9 @@ func (b *peersBench) memory(ctx context.Context, c *peers.Cluster) (total float6
 	return total
 }
 
-// sameForAll are the settings that affect commit throughput and that every system can share. Checksums are not among
-// them: only pgquorum enables them by default, as the page notes.
+// sameForAll are the settings that affect commit throughput and that every system can share.
 const sameForAll = `('shared_buffers', 'fsync', 'full_page_writes', 'synchronous_commit', 'max_connections', 'max_wal_size', 'checkpoint_timeout',
-	'wal_buffers', 'autovacuum', 'ssl', 'wal_sync_method')`
+	'wal_buffers', 'autovacuum', 'ssl', 'wal_sync_method', 'data_checksums')`
 
 // settings reads how Postgres is configured. The page shows the settings that differ between systems.
 func (b *peersBench) settings(ctx context.Context, c *peers.Cluster) {

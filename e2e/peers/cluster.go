@@ -11,10 +11,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// Cluster is a running system. Only one runs at a time.
+// Cluster is a running system.
 type Cluster struct {
 	System
 	at map[string]docker.Container // by host name
@@ -26,15 +28,20 @@ const Clients = "clients"
 const (
 	// label marks everything that belongs to a cluster, including leftovers of a killed run.
 	label    = "io.pgquorum.peers"
-	project  = "pgq-peers"
 	password = "correcthorse"
 )
 
-// Up starts the containers of a system and of its clients. The flags are those of the clients.
+// Up starts the containers of a system and of its clients, in place of all that run. The flags are those of the clients.
 func (s System) Up(ctx context.Context, image string, flags ...string) (*Cluster, error) {
 	if err := Down(ctx); err != nil {
 		return nil, err
 	}
+	return s.UpBeside(ctx, image, flags...)
+}
+
+// UpBeside is Up that leaves other systems running. Each has a network of its own.
+func (s System) UpBeside(ctx context.Context, image string, flags ...string) (*Cluster, error) {
+	project := "pgq-peers-" + strings.ToLower(rand.Text()[:6])
 	if _, err := docker.Command(ctx, "network", "create", "--label", label, project); err != nil {
 		return nil, err
 	}
@@ -54,7 +61,7 @@ func (s System) Up(ctx context.Context, image string, flags ...string) (*Cluster
 	for _, host := range slices.Sorted(maps.Keys(s.sidecars)) {
 		errs = append(errs, start(host, s.sidecars[host], "--restart", "unless-stopped"))
 	}
-	for _, host := range Nodes {
+	for _, host := range s.nodes() {
 		volume := project + "-" + host
 		_, err := docker.Command(ctx, "volume", "create", "--label", label, volume)
 		errs = append(errs, err, start(host, s.node, "--restart", "unless-stopped", "--volume", volume+":/var/lib/postgresql"))
@@ -122,30 +129,14 @@ func (c *Cluster) SQL(ctx context.Context, node, statement string) (string, erro
 	return strings.TrimSpace(res.Stdout), err
 }
 
-// Primary is the node to which both others replicate, one of them at least synchronously.
-func (c *Cluster) Primary(ctx context.Context) (string, error) {
-	const standbys = `select count(*), count(*) filter (where sync_state in ('sync', 'quorum')) from pg_stat_replication where state = 'streaming'`
-	var answers []string
-	for _, n := range Nodes {
-		answer, err := c.SQL(ctx, n, standbys)
-		if strings.HasPrefix(answer, "2|") && answer != "2|0" {
-			return n, nil
-		}
-		answers = append(answers, fmt.Sprintf("%s: %s (%v)", n, answer, err))
+// Connect opens a session on a node from this host, which needs root. It uses the node's Unix socket, where a login costs
+// next to nothing.
+func (c *Cluster) Connect(ctx context.Context, node string) (*pgx.Conn, error) {
+	pid, err := c.at[node].Init()
+	if err != nil {
+		return nil, err
 	}
-	return "", fmt.Errorf("find a primary with two standbys, one of them synchronous; there are: %s", strings.Join(answers, ", "))
-}
-
-// WaitRedundant waits until both standbys stream and the system reports that it could fail over. It returns the primary.
-func (c *Cluster) WaitRedundant(ctx context.Context) (string, error) {
-	var primary string
-	err := docker.Wait(ctx, "full redundancy", func(ctx context.Context) (err error) {
-		if primary, err = c.Primary(ctx); err == nil {
-			_, err = c.Sh(ctx, c.ready.host, c.ready.line)
-		}
-		return err
-	})
-	return primary, err
+	return pgx.Connect(ctx, fmt.Sprintf("host=/proc/%d/root/run/postgresql port=5432 user=postgres dbname=postgres", pid))
 }
 
 // Logs returns the last log lines of all containers.

@@ -8,5 +8,8 @@ import (
 	"context"
 )
 
+// Deprecated: A run has no such table. TestBenchCommits in package bench compares the commits per second.
+const Commits = "commits"
+
 // Deprecated: Use [Cluster.WaitRedundant].
 func (c *Cluster) Whole(ctx context.Context) (string, error) { return c.WaitRedundant(ctx) }

@@ -25,17 +25,14 @@ const (
 	Kinds      = "kinds"
 	Lost       = "lost"
 	Redundancy = "redundancy"
-	Commits    = "commits"
 	Costs      = "costs"
 )
 
-// table describes how a table's figures are summarized and formatted.
+// table describes how a table's figures are summarized and formatted. In each, less is better.
 type table struct {
-	name, what     string
-	higherIsBetter bool    // a larger value is better
-	total          bool    // report the sum of all rounds instead of the median
-	seconds        bool    // values are durations, capped at Limit
-	noise          float64 // a smaller relative difference between two systems is a tie
+	name, what string
+	total      bool // report the sum of all rounds instead of the median
+	seconds    bool // values are durations, capped at Limit
 }
 
 var tables = []table{
@@ -45,7 +42,6 @@ var tables = []table{
 	{name: Kinds, what: "failed transactions in all", total: true},
 	{name: Lost, what: "lost acknowledged rows", total: true},
 	{name: Redundancy, what: "time to full redundancy, s", seconds: true},
-	{name: Commits, what: "commits per second", higherIsBetter: true, noise: 0.03},
 	{name: Costs}, // each row names its own unit
 }
 
@@ -96,17 +92,16 @@ func (r *Run) Sum(table, system string) (sum float64) {
 	return sum
 }
 
-// Files returns the page and its plots, keyed by path relative to docs/reference.
+// Files returns the page and its plot, keyed by path relative to docs/reference.
 func (r *Run) Files(page string) (map[string]string, error) {
 	text, err := r.Page(page)
 	return map[string]string{
-		"benchmarks.md":          text,
-		"benchmarks/outage.svg":  r.plot(Outage, "Write outage in seconds", true),
-		"benchmarks/commits.svg": r.plot(Commits, "Commits per second", false),
+		"benchmarks.md":         text,
+		"benchmarks/outage.svg": r.plot(Outage, "Write outage in seconds"),
 	}, err
 }
 
-// Write updates the page and its plots in the directory docs.
+// Write updates the page and its plot in the directory docs.
 func (r *Run) Write(docs string) error {
 	page, err := os.ReadFile(filepath.Join(docs, "benchmarks.md"))
 	if err != nil {
@@ -145,6 +140,9 @@ func (r *Run) describe() string {
 	for _, v := range r.Versions {
 		b.WriteString("- " + v + "\n")
 	}
+	for _, sentence := range r.Repeats {
+		b.WriteString("\n" + sentence + "\n")
+	}
 	return b.String()
 }
 
@@ -166,8 +164,6 @@ func (t table) summarize(sorted []float64) (typical, worst float64) {
 			sum += v
 		}
 		return sum, sum
-	case t.higherIsBetter:
-		return stats.Median(sorted), sorted[0]
 	}
 	return stats.Median(sorted), largest(sorted)
 }
@@ -227,8 +223,8 @@ func (r *Run) worse() string {
 			for _, s := range r.systems() {
 				if list := r.values(t.name, row, s); len(list) > 0 {
 					its, _ := t.summarize(list)
-					tie := t.format(its) == t.format(mine) || math.Abs(its-mine) < t.noise*mine
-					if !tie && (its > mine) == t.higherIsBetter && its != Unknown {
+					tie := t.format(its) == t.format(mine)
+					if !tie && its < mine && its != Unknown {
 						better = append(better, s+" "+t.format(its))
 					}
 				}

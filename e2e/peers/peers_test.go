@@ -57,8 +57,8 @@ func sample() *Run {
 		{Lost, "killed", "Patroni", []float64{1, 2, 0}},
 		{Lost, "frozen", Ours, []float64{0}},
 		{Lost, "frozen", "Patroni", []float64{Unknown}},
-		{Commits, "alone", Ours, []float64{900, 1100}},
-		{Commits, "alone", "Patroni", []float64{1200, 1300, 1250}},
+		{Errors, "alone", Ours, []float64{1200, 1300, 1250}},
+		{Errors, "alone", "Patroni", []float64{900, 1100}},
 	} {
 		for _, v := range f.values {
 			r.Add(f.table, f.row, f.system, v)
@@ -76,8 +76,8 @@ func TestTables(t *testing.T) {
 	}{
 		{"as it is", "", func(*Run) {}},
 		{"a tie", "", func(r *Run) {
-			r.Add(Commits, "direct", Ours, 1255)
-			r.Add(Commits, "direct", "Patroni", 1260)
+			r.Add(Wait, "direct", Ours, 12.4)
+			r.Add(Wait, "direct", "Patroni", 12.1)
 		}},
 		{"a row was lost", "lost acknowledged rows: 1, but Patroni 0", func(r *Run) {
 			r.Add(Lost, "cut", Ours, 1)
@@ -91,8 +91,8 @@ func TestTables(t *testing.T) {
 			"Do not quote these figures", "This run has no figures for pg_auto_failover",
 			"| write outage, s | pgquorum | Patroni |\n|---|---|---|\n| killed | 0.40 (0.51) | 31 (over 120) |\n| frozen | 2.0 | over 120 |\n",
 			"| killed | 0 | 3 |\n| frozen | 0 | unknown |\n",
-			"| alone | 1000 (900) | 1250 (1200) |\n",
-			"- alone, commits per second: 1000, but Patroni 1250\n",
+			"| alone | 1250 (1300) | 1000 (1100) |\n",
+			"- alone, failed transactions: 1250, but Patroni 1000\n",
 			broken.want,
 		} {
 			if !strings.Contains(text, want) {
@@ -111,11 +111,11 @@ func TestTables(t *testing.T) {
 // TestParts: a page that lacks a table, or has one that no run fills, would keep old figures.
 func TestParts(t *testing.T) {
 	page := "by hand\n"
-	for _, name := range []string{"run", "worse", "settings", Outage, Wait, Errors, Kinds, Lost, Redundancy, Commits, Costs} {
+	for _, name := range []string{"run", "worse", "settings", Outage, Wait, Errors, Kinds, Lost, Redundancy, Costs} {
 		page += "<!-- run: " + name + " -->\nold figures\n<!-- end -->\nby hand\n"
 	}
 	got, err := sample().Page(page)
-	if err != nil || strings.Contains(got, "old figures") || strings.Count(got, "by hand\n") != 12 {
+	if err != nil || strings.Contains(got, "old figures") || strings.Count(got, "by hand\n") != 11 {
 		t.Errorf("%v\n%s", err, got)
 	}
 	for _, broken := range []string{
@@ -130,27 +130,21 @@ func TestParts(t *testing.T) {
 }
 
 func TestPlot(t *testing.T) {
-	for name, dots := range map[string]int{Outage: 8, Commits: 5} {
-		text := sample().plot(name, "title", name == Outage)
-		if got := strings.Count(text, `r="3"`); got != dots {
-			t.Errorf("%s: %d dots, want %d", name, got, dots)
-		}
-		for d := xml.NewDecoder(strings.NewReader(text)); ; {
-			if _, err := d.Token(); errors.Is(err, io.EOF) {
-				break
-			} else if err != nil {
-				t.Fatalf("%s: %v\n%s", name, err, text)
-			}
+	text := sample().plot(Outage, "title")
+	if got := strings.Count(text, `r="3"`); got != 8 {
+		t.Errorf("%d dots, want 8", got)
+	}
+	for d := xml.NewDecoder(strings.NewReader(text)); ; {
+		if _, err := d.Token(); errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
+			t.Fatalf("%v\n%s", err, text)
 		}
 	}
-	r := sample()
-	for s, v := r.scale(Outage, true), 0.01; v < 1000; v *= 3 {
-		if x := s.at(v); x < plotLeft || x > plotRight || s.at(v*3) < x {
+	for v := 0.01; v < 1000; v *= 3 {
+		if x := position(v); x < plotLeft || x > plotRight || position(v*3) < x {
 			t.Errorf("%.2f s is at %.0f", v, x)
 		}
-	}
-	if s := r.scale(Commits, false); s.at(0) != plotLeft || s.at(1300) <= s.at(1200) || len(s.ticks) < 3 {
-		t.Errorf("the axis of commits: %+v", s)
 	}
 }
 
@@ -163,5 +157,34 @@ func TestSave(t *testing.T) {
 	r, err := Load(path)
 	if err != nil || r.Summary() != sample().Summary() {
 		t.Errorf("%v\n%+v", err, r)
+	}
+}
+
+// TestReplaceRedundancy: a later run replaces only the times to full redundancy that it has, and the page says so.
+func TestReplaceRedundancy(t *testing.T) {
+	r := sample()
+	for _, fault := range []string{"killed", "frozen"} {
+		for _, system := range []string{Ours, Ours, "Patroni"} {
+			r.Add(Redundancy, fault, system, 9)
+		}
+	}
+	later := &Run{Versions: []string{"pgquorum 9.9"}, Busy: []float64{50}}
+	later.Add(Outage, "killed", Ours, 7)
+	later.Add(Redundancy, "killed", Ours, 3)
+	before := r.Summary()
+	if err := r.ReplaceRedundancy(later); err == nil || r.Summary() != before {
+		t.Errorf("the figures of a busy machine were taken: %v", err)
+	}
+	later.Busy = []float64{1}
+	if err := r.ReplaceRedundancy(later); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{
+		"| killed | 3.0 | 9.0 |\n| frozen | 9.0 | 9.0 |\n", "| killed | 0.40 (0.51) |",
+		"The time to full redundancy (killed) was measured again for pgquorum, over one round and with pgquorum 9.9.",
+	} {
+		if text := r.Summary(); !strings.Contains(text, want) {
+			t.Errorf("the summary lacks %q:\n%s", want, text)
+		}
 	}
 }

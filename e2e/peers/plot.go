@@ -23,8 +23,8 @@ const (
 // colours of the systems. They stay distinct on white and on black, and with red-green colour blindness.
 var colours = []string{"#1a85d6", "#d9601a", "#c99a00", "#a765c4"}
 
-// plot draws the figures of a table: a line for each system, a dot for each round, and a bar at the median.
-func (r *Run) plot(name, title string, logarithmic bool) string {
+// plot draws the seconds of a table: a line for each system, a dot for each round, and a bar at the median.
+func (r *Run) plot(name, title string) string {
 	systems, rows := r.systems(), r.rows(name)
 	bottom := plotTop + len(rows)*(len(systems)*plotLine+plotMargin)
 	var b strings.Builder
@@ -41,10 +41,9 @@ func (r *Run) plot(name, title string, logarithmic bool) string {
 		x := 12 + i*150
 		fmt.Fprintf(&b, "<circle cx=\"%d\" cy=\"40\" r=\"4\" fill=\"%s\"/><text x=\"%d\" y=\"44\">%s</text>\n", x+4, colours[i%len(colours)], x+13, s)
 	}
-	scale := r.scale(name, logarithmic)
-	for _, t := range scale.ticks {
+	for _, t := range ticks {
 		fmt.Fprintf(&b, "<path class=\"axis\" d=\"M%.0f %d V%d\"/><text x=\"%.0[1]f\" y=\"%[4]d\" text-anchor=\"middle\">%[5]v</text>\n",
-			scale.at(t), plotTop-8, bottom, bottom+16, t)
+			position(t), plotTop-8, bottom, bottom+16, t)
 	}
 	for i, row := range rows {
 		y := plotTop + i*(len(systems)*plotLine+plotMargin)
@@ -55,9 +54,9 @@ func (r *Run) plot(name, title string, logarithmic bool) string {
 				continue
 			}
 			middle, colour := y+j*plotLine+plotLine/2, colours[j%len(colours)]
-			fmt.Fprintf(&b, "<g fill=\"%s\"><rect x=\"%.1f\" y=\"%d\" width=\"3\" height=\"12\"/>", colour, scale.at(stats.Median(list))-1.5, middle-6)
+			fmt.Fprintf(&b, "<g fill=\"%s\"><rect x=\"%.1f\" y=\"%d\" width=\"3\" height=\"12\"/>", colour, position(stats.Median(list))-1.5, middle-6)
 			for _, v := range list {
-				fmt.Fprintf(&b, "<circle cx=\"%.1f\" cy=\"%d\" r=\"3\"/>", scale.at(v), middle)
+				fmt.Fprintf(&b, "<circle cx=\"%.1f\" cy=\"%d\" r=\"3\"/>", position(v), middle)
 			}
 			b.WriteString("</g>\n")
 		}
@@ -65,40 +64,12 @@ func (r *Run) plot(name, title string, logarithmic bool) string {
 	return b.String() + "</svg>\n"
 }
 
-// scale maps a value to a position on the axis.
-type scale struct {
-	logarithmic bool
-	from, to    float64
-	ticks       []float64
-}
+// ticks are the seconds that the axis names.
+var ticks = []float64{0.1, 0.3, 1, 3, 10, 30, 100}
 
-func (s scale) at(v float64) float64 {
-	v = min(max(v, s.from), s.to)
-	part := (v - s.from) / (s.to - s.from)
-	if s.logarithmic {
-		part = math.Log(v/s.from) / math.Log(s.to/s.from)
-	}
+// position is where a time lies on the axis, which is logarithmic.
+func position(seconds float64) float64 {
+	from, to := ticks[0], Limit.Seconds()
+	part := math.Log(min(max(seconds, from), to)/from) / math.Log(to/from)
 	return plotLeft + part*(plotRight-plotLeft)
-}
-
-// scale returns an axis that fits all figures of a table. A logarithmic one is for seconds.
-func (r *Run) scale(name string, logarithmic bool) scale {
-	if logarithmic {
-		return scale{true, 0.1, Limit.Seconds(), []float64{0.1, 0.3, 1, 3, 10, 30, 100}}
-	}
-	largest := 1.0
-	for _, f := range r.Figures {
-		if f.Table == name {
-			largest = max(largest, f.Value)
-		}
-	}
-	step := math.Pow(10, math.Floor(math.Log10(largest)))
-	if largest/step < 3 {
-		step /= 2
-	}
-	s := scale{to: largest * 1.02}
-	for t := 0.0; t <= largest; t += step {
-		s.ticks = append(s.ticks, t)
-	}
-	return s
 }

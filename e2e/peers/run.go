@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/pgquorum/pgquorum/e2e/internal/stats"
 )
 
 // Run holds the results of a benchmark run.
@@ -22,6 +24,7 @@ type Run struct {
 	Settings     map[string]map[string]string // of Postgres, where the systems differ: by setting, then by system
 	Busy         []float64                    // CPU usage by other programs in percent, before each start of a system
 	Stolen       []float64                    // CPU steal in percent, in each round
+	Repeats      []string                     // a sentence for each later run that has replaced some figures
 	Figures      []Figure
 }
 
@@ -54,6 +57,32 @@ func (r *Run) rounds() string {
 // Add adds a figure, rounded to three decimals.
 func (r *Run) Add(table, row, system string, value float64) {
 	r.Figures = append(r.Figures, Figure{table, row, system, math.Round(1000*value) / 1000})
+}
+
+// ReplaceRedundancy takes the times to full redundancy from a later run, for the faults and systems that it has measured.
+func (r *Run) ReplaceRedundancy(later *Run) error {
+	if busy := stats.Median(later.Busy); busy > maxBusyPercent {
+		return fmt.Errorf("other programs used %.0f%% of the CPUs, so the page is left as it is: repeat the run on an idle machine", busy)
+	}
+	var figures []Figure
+	replaced := map[Figure]bool{} // cells, without a value
+	for _, f := range r.Figures {
+		cell := Figure{Table: f.Table, Row: f.Row, System: f.System}
+		values := later.values(f.Table, f.Row, f.System)
+		switch {
+		case f.Table != Redundancy || len(values) == 0:
+			figures = append(figures, f)
+		case !replaced[cell]: // in its place, which keeps the order of the rows
+			replaced[cell] = true
+			for _, v := range values {
+				figures = append(figures, Figure{f.Table, f.Row, f.System, v})
+			}
+		}
+	}
+	r.Figures = figures
+	r.Repeats = append(r.Repeats, fmt.Sprintf("The time to full redundancy (%s) was measured again for %s, over %s and with %s.",
+		strings.Join(later.rows(Redundancy), "; "), strings.Join(later.systems(), "; "), later.rounds(), later.Versions[0]))
+	return nil
 }
 
 // Configured records a system's Postgres settings, given as NAME=VALUE lines.

@@ -2,9 +2,10 @@
 
 package peers
 
-// System is a way to run three Postgres nodes with automatic failover.
+// System is a way to run Postgres: usually three nodes with automatic failover.
 type System struct {
 	Name       string
+	alone      bool                // it has only the first of Nodes
 	user       string              // that the containers run as; empty: root
 	env        []string            // of all containers
 	node       []string            // what pg1, pg2 and pg3 run
@@ -20,6 +21,13 @@ type shellCommand struct{ host, line string }
 // Nodes are the host names of the containers with data.
 var Nodes = []string{"pg1", "pg2", "pg3"}
 
+func (s System) nodes() []string {
+	if s.alone {
+		return Nodes[:1]
+	}
+	return Nodes
+}
+
 // Ours is the name of the system that the page is about.
 const Ours = "pgquorum"
 
@@ -33,7 +41,7 @@ var Systems = []System{
 		},
 		node: []string{"pgquorum", "run", "postgres"}, sidecars: map[string][]string{"gateway": {"pgquorum", "gateway"}},
 		entry: "gateway/postgres?sslmode=require", switchover: "pgquorum switchover",
-		ready: shellCommand{"pg1", `pgquorum status --json | grep -Eq '"redundant": ?true'`},
+		ready: reportsRedundant,
 	},
 	patroni("Patroni", "TTL=30", "LOOP_WAIT=10", "RETRY_TIMEOUT=10", "START_TIMEOUT=300", "CHECK=inter 3s fall 3 rise 2"),
 	// The smallest values that Patroni's documentation allows, and health checks as quick as in our own file for HAProxy.
@@ -46,6 +54,45 @@ var Systems = []System{
 		ready: shellCommand{"monitor", `[ 3 = "$(psql -XAtqd pg_auto_failover -c "select count(*) from pgautofailover.node
 			where reportedstate = goalstate and reportedstate in ('primary', 'secondary') and health = 1")" ]`},
 	},
+}
+
+var reportsRedundant = shellCommand{"pg1", `pgquorum status --json | grep -Eq '"redundant": ?true'`}
+
+// GatewayVariants is our system with more gateways, each of which leaves out one kind of work. It also returns their
+// connection strings, by a name that says what is left out.
+func GatewayVariants() (System, map[string]string) {
+	s := Systems[0]
+	s.sidecars = map[string][]string{
+		"gateway":     {"pgquorum", "gateway"},
+		"no-outcomes": {"env", "PGQUORUM_GATEWAY_OUTCOMES=off", "pgquorum", "gateway"},
+		"no-spares":   {"env", "PGQUORUM_GATEWAY_SPARES=off", "pgquorum", "gateway"},
+	}
+	return s, map[string]string{
+		"without answered commits": address("no-outcomes/postgres?sslmode=require"),
+		"without spare logins":     address("no-spares/postgres?sslmode=require"),
+		"without kept sessions":    address("gateway:5434/postgres?sslmode=require"),
+	}
+}
+
+// Plain is a single server without a manager, and Swaps are what `pgquorum init --from` puts in its place.
+var (
+	Plain = System{
+		Name: "one plain server", alone: true, user: "postgres", node: []string{"peer", "plain"},
+		entry: "pg1/postgres?sslmode=require", ready: shellCommand{"pg1", "pg_isready -h pg1"},
+	}
+	Swaps = []System{
+		swap("a swap with one node", "pg1", shellCommand{"gateway", "pgquorum health --ready"}),
+		swap("a swap with three nodes", "pg1,pg2,pg3", reportsRedundant),
+	}
+)
+
+func swap(name, peers string, ready shellCommand) System {
+	return System{
+		Name: name, alone: peers == Nodes[0],
+		env:  []string{"PGQUORUM_PEERS=" + peers, "POSTGRES_INITDB_ARGS=--wal-segsize=16"}, // adopted data keeps its segments
+		node: []string{"pgquorum", "run", "postgres"}, sidecars: map[string][]string{"gateway": {"pgquorum", "gateway"}},
+		entry: "gateway/postgres?sslmode=require", ready: ready,
+	}
 }
 
 func patroni(name string, settings ...string) System {
