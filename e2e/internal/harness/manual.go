@@ -23,6 +23,7 @@ type DocShell struct {
 	Dir     string   // working directory; blocks leave files there, and variables in exportedVariables
 	Prelude string   // run before every block
 	Enter   []string // from machines.Lab.Enter, for a terminal on a simulated machine
+	Node    string   // the service for the guides' `db pgquorum`, in a layout whose db is only a gateway
 	pending string   // run before the next block
 	names   map[string]string
 }
@@ -44,23 +45,37 @@ func (s *DocShell) Rename(example string, slot Slot) string {
 	return s.names[example]
 }
 
-// Run runs the block with this id and returns its output. Replacements are pairs of an example value, which the block
-// must contain, and the value for this test.
-func (s *DocShell) Run(id string, replacements ...string) string {
-	s.T.Helper()
-	block := manual.Block(s.T, id)
+// FilledBlock returns the block with this id. Replacements are pairs of an example value, which the block must contain,
+// and the value for this test.
+func FilledBlock(t *testing.T, id string, replacements ...string) string {
+	t.Helper()
+	block := manual.Block(t, id)
 	for i := 0; i < len(replacements); i += 2 {
 		if !strings.Contains(block, replacements[i]) {
-			s.T.Fatalf("block %s does not contain %q", id, replacements[i])
+			t.Fatalf("block %s does not contain %q", id, replacements[i])
 		}
 	}
-	return s.RunScript(id, strings.NewReplacer(replacements...).Replace(block))
+	return strings.NewReplacer(replacements...).Replace(block)
+}
+
+// Run runs a FilledBlock and returns its output.
+func (s *DocShell) Run(id string, replacements ...string) string {
+	s.T.Helper()
+	return s.RunScript(id, s.onNode(FilledBlock(s.T, id, replacements...)))
 }
 
 // RunFailing is run for a block whose first docker command must fail.
 func (s *DocShell) RunFailing(id string) string {
 	s.T.Helper()
-	return s.RunScript(id, strings.Replace(manual.Block(s.T, id), "docker", "! docker", 1))
+	return s.RunScript(id, strings.Replace(s.onNode(manual.Block(s.T, id)), "docker", "! docker", 1))
+}
+
+// onNode makes the change that docs/guides/layouts.md asks of its reader.
+func (s *DocShell) onNode(block string) string {
+	if s.Node == "" {
+		return block
+	}
+	return strings.ReplaceAll(block, " db pgquorum ", " "+s.Node+" pgquorum ")
 }
 
 func (s *DocShell) RunScript(id, script string) string {

@@ -2,7 +2,7 @@
 
 //go:build e2e
 
-// Package manual follows the tutorial, the compose files and the examples.
+// Package manual follows the tutorial, the guides, the compose files and the examples.
 package manual
 
 import (
