@@ -5,44 +5,49 @@
 package manual
 
 import (
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/manual"
 	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
-// TestTutorial types the commands of docs/tutorial.md, without a pause between them.
+// TestTutorial types the commands of docs/tutorial.md, without a pause between them, and makes some of the mistakes that it names.
 func TestTutorial(t *testing.T) {
 	needs.Declare(t, needs.Long)
-	source := t.TempDir()
-	if err := os.WriteFile(filepath.Join(source, "compose.yml"), []byte(manual.Block(t, "tutorial-project")), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	p := harness.NewProject(t, source, "18")
-	run := func(script string, want ...string) string {
+	s := newShop(t, "tutorial-project")
+	fails := func(script, message string) {
 		t.Helper()
-		out := p.Sh(script)
-		t.Logf("%s\n%s", script, out)
-		if err := harness.ContainsAll(out, want); err != nil {
-			t.Fatal(err)
-		}
-		return out
+		s.run("! ("+script+") 2>&1", message)
 	}
-	target := func(drops string) string { return strings.Fields(harness.LineWith(drops, "public.orders"))[0] }
+	s.run(s.block("tutorial-start"), "SELECT 1000")
+	fails("mkdir elsewhere; cd elsewhere; "+harness.LineWith(s.block("tutorial-swap"), " init "), `there is no file "/out/compose.yml"`)
+	s.run(s.block("tutorial-swap"))
+	s.run(s.block("tutorial-status"), "primary   db1", "redundant yes")
+	fails(inDB+"psql -U postgres shop -c 'SELECT 1'", `role "postgres" does not exist`)
+	fails(inDB+"pgquorum leave", "this container is not a data node")
 
-	run(manual.Block(t, "tutorial-start"), "SELECT 1000")
-	run(manual.Block(t, "tutorial-swap"))
-	run(manual.Block(t, "tutorial-status"), "primary   db1", "redundant yes")
-	drops := run(manual.Block(t, "tutorial-drop"), "public.orders")
-	run(strings.Replace(manual.Block(t, "tutorial-restore"), target(manual.Block(t, "tutorial-drops")), target(drops), 1), "COPY 1000")
-	run(manual.Block(t, "tutorial-kill"), "INSERT 0 1", "1001")
-	run(manual.Block(t, "tutorial-history"), "db1", p.Primary("db"))
-	run(manual.Block(t, "tutorial-rejoin"), "redundant yes")
-	run(manual.Block(t, "tutorial-leave"))
-	p.Await("docker compose exec -T db psql -U app shop -c 'SELECT count(*) FROM orders'", "1001")
-	run("docker compose exec -T db test ! -e /usr/local/bin/pgquorum")
+	drops := s.run(s.block("tutorial-drop"), "public.orders")
+	fails(inDB+"pgquorum dump --at '1d ago' -d shop", "the earliest recovery target is")
+	s.run(s.block("tutorial-restore", dropTarget(s.block("tutorial-drops")), dropTarget(drops)), "COPY 1000")
+
+	s.run(s.block("tutorial-kill"), "INSERT 0 1", "1001")
+	s.run(s.block("tutorial-history"), "db1", s.Primary("db"))
+	s.run(s.block("tutorial-rejoin"), "redundant yes")
+
+	s.run(s.block("tutorial-lose"))
+	volumes := s.Sh("docker volume ls -qf label=com.docker.compose.project=" + s.Name)
+	if volumes != "" {
+		t.Fatalf("these volumes have survived: %s", volumes)
+	}
+	s.run(s.block("tutorial-recover"), "redundant yes", " 1001\n(1 row)")
+
+	s.run(s.block("tutorial-leave"))
+	s.Await(countOrders, "1001")
+	s.run(inDB + "test ! -e /usr/local/bin/pgquorum")
+}
+
+// dropTarget returns the time in a list of drops at which the orders still existed.
+func dropTarget(drops string) string {
+	return strings.Fields(harness.LineWith(drops, "public.orders"))[0]
 }
