@@ -48,7 +48,7 @@ func checkCommands(tc *harness.Cluster) {
 	tc.CheckOutput(primary, 0, `source <(pgquorum completion bash); COMP_WORDS=(pgquorum switchover ""); COMP_CWORD=2; _pgquorum; echo "${COMPREPLY[@]}"`, "pg1 pg2 pg3")
 	tc.CheckOutput(stack.Gateway, 0, "pgquorum doctor", "clients are routed to "+primary)
 
-	harness.NewDocShell(tc.T, tc.Environ()).Run("cli-report")
+	harness.NewDocShell(tc.T, tc.Environ()).Run("cli-report", " db ", " pg1 ")
 
 	ctx, cancel := tc.WithTimeout(harness.HangTimeout)
 	defer cancel()

@@ -46,7 +46,7 @@ func TestMembers(t *testing.T) {
 	restartAndVerify(tc, "pg3")
 	primary := tc.PrimaryNode()
 	killAndMeasureOutage(tc, primary)
-	if output := page.Run("operate-status", " pg ", " "+tc.OtherNode(primary)+" "); !strings.Contains(output, "ONE COPY") {
+	if output := page.Run("operate-status", " db ", " "+tc.OtherNode(primary)+" "); !strings.Contains(output, "ONE COPY") {
 		t.Errorf("the status reports\n%s", output)
 	} else {
 		t.Log("\n" + output)

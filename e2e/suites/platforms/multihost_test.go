@@ -146,7 +146,7 @@ func (c *composeSite) bootstrap(image string) {
 
 // shell is a terminal in a machine's directory.
 func (c *composeSite) shell(machine string) *harness.DocShell {
-	return &harness.DocShell{T: c.t, Dir: c.home(machine), Env: append(c.lab.Docker(machine), "PGQUORUM_IMAGE="+harness.Image())}
+	return &harness.DocShell{T: c.t, Dir: c.home(machine), Node: "pg", Env: append(c.lab.Docker(machine), "PGQUORUM_IMAGE="+harness.Image())}
 }
 
 // replaceInFile edits a file in a machine's directory.
