@@ -100,8 +100,8 @@ func changeOnPrimary(tc *harness.Cluster) {
 
 func lowerLimit(tc *harness.Cluster) {
 	page, before := harness.NewDocShell(tc.T, tc.Environ()), tc.StatusDoc().Epoch
-	tc.Must(harness.ContainsAll(page.Run("configure-set", " pg ", " pg2 "), []string{"A restart is pending for max_connections, shared_buffers", "cluster, ALTER SYSTEM"}))
-	tc.T.Log(page.Run("configure-restart", " pg ", " pg2 "))
+	tc.Must(harness.ContainsAll(page.Run("configure-set", " db ", " pg2 "), []string{"A restart is pending for max_connections, shared_buffers", "cluster, ALTER SYSTEM"}))
+	tc.T.Log(page.Run("configure-restart", " db ", " pg2 "))
 	checkNoPendingRestart(tc, before)
 	waitSettings(tc, "shared_buffers=200MB max_connections=60")
 }
