@@ -67,13 +67,14 @@ func TestTableBack(t *testing.T) {
 
 	p := harness.NewDocShell(t, append(tc.Environ(), "BACKUP="+s.Address, "AWS_ACCESS_KEY_ID="+harness.S3KeyID, "AWS_SECRET_ACCESS_KEY="+harness.S3Secret,
 		"IMAGE="+tc.Image, "PRIMARY="+primary, "NODE="+standby, "OWNER=shop", "DATABASE=postgres", "TABLE=invoices"))
+	p.Node = standby
 	drops := p.Run("restore-drops")
 	found := regexp.MustCompile(`(\S+) +postgres +public\.invoices\n`).FindStringSubmatch(drops)
 	if t.Log(drops); found == nil {
 		t.Fatal("the drop is not listed")
 	}
 	p.SetEnv("MOMENT", found[1])
-	p.Run("restore-table")
+	p.Run("restore-table", " db pgquorum psql ", " $PRIMARY pgquorum psql ")
 	if n := tc.MustSQL(primary, "SELECT count(*) FROM invoices"); n != "1000" {
 		t.Errorf("%s rows are back", n)
 	}
@@ -149,7 +150,8 @@ func TestClusterBack(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	tc := harness.StartIdleCluster(t, harness.Options{ShippedCaps: true, Env: harness.StartS3(t, "").Env()})
 	awaitRestorable(tc)
-	p := harness.NewDocShell(t, append(tc.Environ(), "NODE=pg2"))
+	p := harness.NewDocShell(t, tc.Environ())
+	p.Node = "pg2"
 	settle := func(notes string) {
 		t.Helper()
 		tc.AwaitRedundancy()
