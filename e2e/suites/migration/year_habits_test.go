@@ -7,6 +7,9 @@ package migration
 import (
 	"fmt"
 	"os"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/internal/manual"
 )
 
 const (
@@ -61,7 +64,7 @@ func commands(lines ...string) func(*year) {
 // pull gets an update under the same tag.
 func (y *year) pull() {
 	y.publish(y.tag)
-	y.run("docker compose pull", up)
+	y.run(strings.Split(manual.Block(y.t, "update-image"), "\n")...)
 }
 
 func (y *year) changeTag() {
