@@ -75,14 +75,14 @@ func checkDiscardedRows(tc *harness.Cluster, p string, cloned bool) {
 		return
 	}
 	page := harness.NewDocShell(tc.T, tc.Environ())
-	text := page.Run("discarded-list", "$NODE", "pg1")
+	text := page.Run("discarded-list", " db ", " pg1 ")
 	found := regexp.MustCompile(` on `+p+`\s+in\s+(/\S+):`).FindAllStringSubmatch(text, -1) // the last one: earlier faults may have left something too
 	if all := strings.Join(strings.Fields(text), " "); found == nil || !strings.Contains(all, "lost no acknowledged commits") ||
 		!strings.Contains(all, "public.stock in database postgres: 7 rows inserted (postgres.public.stock.csv)") {
 		tc.T.Fatalf("%s has discarded rows, and this is said:\n%s", p, text)
 	}
 	page.Env = append(page.Env, "NODE="+p, "DIR="+found[len(found)-1][1], "FILE=postgres.public.stock.csv", "PRIMARY="+tc.PrimaryNode(), "OWNER=postgres", "DATABASE=postgres", "TABLE=stock")
-	page.Run("discarded-load")
+	page.Run("discarded-load", " db ", " $PRIMARY ")
 	if rows, err := tc.SQL(tc.Ctx, tc.PrimaryNode(), "select string_agg(id || what, ' ' order by id) from discarded"); err != nil || rows != "1lost 2lost 3lost 4lost 5lost 6lost 7lost" {
 		tc.T.Errorf("the rows that came back are %q, %v", rows, err)
 	}

@@ -24,7 +24,7 @@ func TestLostNodes(t *testing.T) {
 	compose := filepath.Join(root, "compose")
 	tc := harness.NewClusterFromCopy(t, root, filepath.Join(compose, "witness.yml"))
 	page := harness.NewDocShell(t, tc.Environ())
-	page.Dir = compose
+	page.Dir, page.Node = compose, "$NODE"
 	tc.Must(tc.Up(tc.Ctx))
 	tc.AwaitRedundancy()
 	first := tc.PrimaryNode()
