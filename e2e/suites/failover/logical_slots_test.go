@@ -37,6 +37,7 @@ func runConsumers(t *testing.T, image string) {
 	tc.StartGateway()
 	first := tc.PrimaryNode()
 	shell := harness.NewDocShell(t, tc.Environ())
+	shell.Node = "pg1"
 	shell.Run("logical-create-slot")
 	for _, slot := range []string{"loose", "old"} {
 		_, err := tc.SQL(tc.Ctx, first, "select pg_create_logical_replication_slot('"+slot+"', 'test_decoding')")
