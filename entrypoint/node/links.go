@@ -168,9 +168,12 @@ func (k *links) recordAddress(h transport.Hello) {
 func (k *links) peers() []transport.Peer {
 	all := map[cluster.NodeName]transport.Peer{}
 	s := k.n.fsm.State()
+	// A node that joins does not know the members yet, and its own list may lack them, as that of a cluster's first node
+	// does. So it dials back whoever has dialled it.
+	isJoining := s == nil && *k.n.clusterID.Load() != ""
 	k.mu.Lock()
 	for name, p := range k.advertised {
-		if s != nil && s.MayJoin(name, false) {
+		if isJoining || (s != nil && s.MayJoin(name, false)) {
 			all[name] = p
 		}
 	}

@@ -179,6 +179,20 @@ func TestPeersToDial(t *testing.T) {
 	}
 }
 
+// TestJoinerDialsBack: a node that lists only itself dials the peers that have dialled it, once it joins their cluster
+// (PROTOCOL 9.5).
+func TestJoinerDialsBack(t *testing.T) {
+	n := runningMember(t)
+	n.links.recordAddress(transport.Hello{Name: "b", Address: "b.lan:7000"})
+	if got, want := n.links.peers(), []transport.Peer{{Name: "b", Host: "b.lan", Port: 7000}}; !slices.Equal(got, want) {
+		t.Errorf("while it joins, it dials %v, want %v", got, want)
+	}
+	n.clusterID.Store(new(""))
+	if got := n.links.peers(); len(got) > 0 {
+		t.Errorf("outside any cluster, it dials %v", got)
+	}
+}
+
 // TestWhoMayJoin: a node asks to join only for itself, and under a name that is free to it (PROTOCOL 9.12, 9.13).
 func TestWhoMayJoin(t *testing.T) {
 	n := runningMember(t)

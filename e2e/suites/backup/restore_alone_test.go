@@ -62,11 +62,7 @@ func TestRestoreAlone(t *testing.T) {
 	expect(restored, `await redundant; sql "UPDATE t SET a = 'new'"; pgquorum store delete colour >&2`, "")
 	remove(restored)
 
-	empty := harness.NewVolume(t)
-	again := start("pg1", "pg1", empty, "-e", "PGQUORUM_RESTORE=latest")
+	again := start("pg1", "pg1", harness.NewVolume(t), "-e", "PGQUORUM_RESTORE=latest")
 	harness.WaitLog(t, again, "no backup is restored", 1)
-	harness.WaitLog(t, again, "joining a cluster", 1)
-	remove(again)
-	again = start("pg1", "pg1,pg2,pg3", empty, "-e", "PGQUORUM_RESTORE=latest") // a newcomer dials only the nodes that it lists
 	expect(again, `await redundant; sql "TABLE t"; pgquorum store list ''; find /var/lib/postgresql -name 'restored-store*'`, "new")
 }
