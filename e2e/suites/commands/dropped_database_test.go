@@ -59,5 +59,9 @@ func TestWithoutDatabasePostgres(t *testing.T) {
 		return nil
 	})
 	tc.AwaitRedundancy()
-	run(first, "pgquorum health --ready")
+	// The primary sees its standby stream before that node's own next poll of Postgres does.
+	tc.Eventually("the old primary is ready", func(ctx context.Context) error {
+		_, err := tc.Exec(ctx, first, "pgquorum health --ready")
+		return err
+	})
 }
