@@ -68,6 +68,7 @@ func TestPgBouncer(t *testing.T) {
 	}
 	tc.StopNode(stack.Gateway)
 	tc.Must(tc.ContainerOf(stack.Gateway).Restart(tc.Ctx))
+	tc.Must(tc.WaitGateway(tc.Ctx)) // after a refused connection, PgBouncer turns its clients away for a second
 	c.during("after a restart of the gateway", func() {})
 	c.verify()
 	tc.StopNode("pgbouncer")
