@@ -119,6 +119,11 @@ func TestOldData(t *testing.T) {
 	waitOldRows(t, back)
 	stop(back)
 
+	// With the binaries that the node may have saved by now, a newer image would go on running the old version.
+	deleted := harness.RunContainer(t, []string{"-v", old + ":/v", "--entrypoint", "find"}, "/v", "-path", "*/pgquorum/kit*", "-delete")
+	if deleted.Code != 0 {
+		t.Fatalf("delete the saved binaries: %+v", deleted)
+	}
 	untouched = listVolume(t, old)
 	newer := node(harness.ImageOf(t, "18"), "pg2", old+line)
 	harness.WaitLog(t, newer, "data of Postgres 17 in /var/lib/postgresql/data/17/docker: this image has Postgres 18, "+
