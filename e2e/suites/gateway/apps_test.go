@@ -74,7 +74,8 @@ func TestApps(t *testing.T) {
 // cursor. A query may only fail if it may have caused the crash (PROTOCOL 16.17).
 func (f appResult) mayFailAtKill() bool {
 	texts := []string{"check whether your change was committed", "this transaction is not committed", "this change is committed", "it used a cursor WITH HOLD"}
-	texts = append(texts, "DBQueryDisconnectedError") // MediaWiki's API hides why a session has ended
+	// MediaWiki's API hides why a session has ended, and may report only that it then found no transaction to roll back.
+	texts = append(texts, "DBQueryDisconnectedError", "No atomic section is open")
 	if f.pure {
 		texts = []string{"A statement can cause a crash"}
 	}
