@@ -32,6 +32,7 @@ const (
 	configCommitWait = 15 * time.Second // for raft
 	proposeInterval  = 250 * time.Millisecond
 	pollInterval     = 20 * time.Millisecond
+	checkAttempts    = 10 // of a check that runs out of time
 )
 
 // Config is the configuration of this node's Postgres.
@@ -170,8 +171,10 @@ func (s *Service) changeConfig(ctx context.Context, op cluster.Op, r cluster.Con
 		case now.Values.With(edits).Size() > cluster.ConfigBytesMax:
 			return refusal(fmt.Errorf("the configuration may have at most %d kB", cluster.ConfigBytesMax>>10))
 		}
+		err = checkEdits(ctx, s.opt.Config, edits)
 		// A rollback returns to what was checked before, and must work while Postgres is down.
-		if err := s.opt.Config.CheckConfig(ctx, edits); err != nil && (op != cluster.OpConfigRollback || !errors.Is(err, confsync.ErrUnchecked)) {
+		isUncheckedRollback := op == cluster.OpConfigRollback && errors.Is(err, confsync.ErrUnchecked)
+		if err != nil && !isUncheckedRollback {
 			return refusal(err)
 		}
 		change := cluster.ChangeConfig{From: now.Version, ID: rand.Uint64(), By: s.opt.Name, How: how, Edits: edits}
@@ -240,4 +243,17 @@ func waitFor(ctx context.Context, limit time.Duration, done func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	return poll.Until(ctx, pollInterval, func() (bool, error) { return done(), nil }) == nil
+}
+
+// checkEdits has Postgres check edits. A check of access rules gives up after a second, because a failover may be waiting for
+// its lock. That is too short on a busy machine, and an operator can wait, so such a check is begun again.
+func checkEdits(ctx context.Context, config Config, edits cluster.ConfigEdits) error {
+	for range checkAttempts {
+		err := config.CheckConfig(ctx, edits)
+		timedOut := errors.Is(err, confsync.ErrUnchecked) && errors.Is(err, context.DeadlineExceeded)
+		if !timedOut || ctx.Err() != nil {
+			return err
+		}
+	}
+	return fmt.Errorf("%w, because Postgres answers too slowly: try again when its machine is less busy", confsync.ErrUnchecked)
 }
