@@ -63,6 +63,7 @@ func TestHabits(t *testing.T) {
 	p.Await(db+"pg_dumpall -U shop", "CREATE TABLE public.orders")
 	checkLogins("after a failover")
 	p.Sh("docker compose kill db; docker start $(docker compose ps -aq db)") // its sockets stay behind
+	p.Await(db+"pgquorum status", "primary")                                 // pg_isready could get through the old link to the primary before the gateway runs
 	p.Await(db+"pg_isready", "accepting connections")
 
 	p.Sh("docker compose kill " + p.Primary("db"))
