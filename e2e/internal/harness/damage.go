@@ -37,5 +37,5 @@ func (tc *Cluster) CreateColdTable(name string, nodes ...string) {
 func (tc *Cluster) Damage(node, relation string, harm Harm) {
 	tc.T.Helper()
 	file := tc.MustSQL(node, "select pg_relation_filepath('"+relation+"')")
-	tc.ExecAsPostgres(node, `f=$PGDATA/`+file+`; was=$(md5sum $f); `+string(harm)+` && [ "$was" != "$(md5sum $f)" ]`)
+	tc.ExecAsPostgres(node, FindData+`f=$PGDATA/`+file+`; was=$(md5sum $f); `+string(harm)+` && [ "$was" != "$(md5sum $f)" ]`)
 }

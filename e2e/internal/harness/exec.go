@@ -12,6 +12,10 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
+// FindData begins a shell command that uses PGDATA on a node whose data may be of an older major version than its image.
+// The image's own value then names a directory without data.
+const FindData = `[ -e "$PGDATA/PG_VERSION" ] || PGDATA=$(dirname /var/lib/postgresql/*/docker/PG_VERSION); `
+
 // Exec runs a shell command in a node's container. A non-zero exit code is an error.
 func (tc *Cluster) Exec(ctx context.Context, node, line string) (string, error) {
 	c, err := tc.Container(ctx, node)

@@ -83,7 +83,7 @@ func (w *world) leaveStrayFile(ctx context.Context, node string) error {
 			return os.Remove(path)
 		})
 	})
-	_, err := w.Exec(ctx, node, `cd "$PGDATA" && cp postgresql.conf `+strayFile+` && su postgres -c 'test ! -r `+strayFile+`'`)
+	_, err := w.Exec(ctx, node, harness.FindData+`cd "$PGDATA" && cp postgresql.conf `+strayFile+` && su postgres -c 'test ! -r `+strayFile+`'`)
 	return err
 }
 
@@ -158,8 +158,8 @@ func (w *world) editSetting(ctx context.Context, node string) error {
 func (w *world) editRule(ctx context.Context, node string) error {
 	w.dropOwnConfigLater(node)
 	const include = "include_if_exists more.conf"
-	w.ExecAsPostgres(w.PrimaryNode(), `cd "$PGDATA" && { grep -q '^`+include+`' pg_hba.conf || sed -i '1i `+include+`' pg_hba.conf; } && pgquorum reload`)
-	w.ExecAsPostgres(node, `echo 'host all guest3 all reject' >"$PGDATA/more.conf"`)
+	w.ExecAsPostgres(w.PrimaryNode(), harness.FindData+`cd "$PGDATA" && { grep -q '^`+include+`' pg_hba.conf || sed -i '1i `+include+`' pg_hba.conf; } && pgquorum reload`)
+	w.ExecAsPostgres(node, harness.FindData+`echo 'host all guest3 all reject' >"$PGDATA/more.conf"`)
 	return w.reloadUntil(ctx, node, rejected, func(ctx context.Context) (string, error) { return w.access(ctx, node, "guest3") })
 }
 

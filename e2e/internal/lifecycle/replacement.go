@@ -195,7 +195,7 @@ func (w *world) loseRollbackCopy(ctx context.Context) error {
 		return err
 	}
 	w.Ledger.GiveUp(r.target)
-	w.ExecAsPostgres(keeper, `rm -r "$PGDATA".way-back*`)
+	w.ExecAsPostgres(keeper, harness.FindData+`rm -r "$PGDATA".way-back*`)
 	if _, err := w.Exec(ctx, keeper, r.undoLine()); err == nil {
 		return FalseClaim{claimCommand, fmt.Errorf("the undo succeeds without the data of %s", keeper)}
 	}
