@@ -47,6 +47,24 @@ func TestInactiveNodeReportsNoMissingQuorum(t *testing.T) {
 	}
 }
 
+// A primary that was lost while it reduced its copies to one may have acknowledged commits alone, although the
+// durability in force still names its standby.
+func TestOnlyCopyUnderPendingDurability(t *testing.T) {
+	v := change(partitionedStandby(), func(v *view.View) {
+		v.State.Members[2].Witness = true
+		v.State.D = cluster.Durability{Set: []cluster.Incarnation{pg1, pg2}, K: 1, Mode: cluster.ModeQuorum}
+		v.State.Phase = cluster.PhaseElecting
+		v.Peers[1].Linked = true
+	})
+	if got := v.QuorumAdvice(); got != "" {
+		t.Fatalf("the standby has every commit, but the advice is %q", got)
+	}
+	v.State.Pending = &cluster.Durability{Set: []cluster.Incarnation{pg1}, Mode: cluster.ModeQuorum}
+	if got := v.QuorumCommand(); got != "pgquorum failover" {
+		t.Errorf("the command is %q, and the advice %q", got, v.QuorumAdvice())
+	}
+}
+
 // A node with a foreign volume reports that first, and never advises continuing with it.
 func TestMisplacedVolume(t *testing.T) {
 	const other, old, stale = cluster.OtherCluster, cluster.StaleSelf, cluster.StalePeer

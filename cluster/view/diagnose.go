@@ -139,7 +139,16 @@ func (v *View) MismatchAdvice() string {
 // missingCopiesAdvice names the data nodes that are missing although a majority is reachable, which can happen when
 // witnesses vote.
 func (v *View) missingCopiesAdvice() advice {
-	d := v.State.D
+	inForce := v.missingCopiesOf(v.State.D)
+	if v.State.Pending == nil || v.State.Phase != cluster.PhaseElecting {
+		return inForce
+	}
+	// The old primary may already have acknowledged commits under the pending durability, so an election waits for both.
+	return cmp.Or(inForce, v.missingCopiesOf(*v.State.Pending))
+}
+
+// missingCopiesOf is missingCopiesAdvice for one durability.
+func (v *View) missingCopiesOf(d cluster.Durability) advice {
 	if d.Mode != cluster.ModeQuorum && slices.ContainsFunc(d.Set, v.Linked) {
 		return advice{}
 	}
