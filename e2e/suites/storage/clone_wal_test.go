@@ -22,6 +22,10 @@ func TestCloneWithoutSpaceForItsWAL(t *testing.T) {
 	_, err := tc.SQL(tc.Ctx, p, "create table big as select repeat(md5(i::text), 30) as x from generate_series(1, 150000) as i")
 	tc.Must(err)
 	tc.WaitSettled("all have the table")
+	tc.Eventually("the node has replayed the table, and so takes no more disk space", func(ctx context.Context) error {
+		_, err := tc.SQL(ctx, node, "select from big limit 1")
+		return err
+	})
 	fillDisk(tc, node, 800)
 	// The copy of the data is held up once it has begun. pg_basebackup streams the WAL in a child process.
 	held := make(chan error, 1)
