@@ -117,13 +117,14 @@ func checkWitnessFootprint(tc *harness.Cluster, node string, processes int) {
 	c := tc.ContainerOf(node)
 	s, err := c.State(tc.Ctx)
 	tc.Must(err)
-	rss, _, _, err := harness.ReadProcessUsage(fmt.Sprint(s.Pid))
-	tc.Must(err)
+	tc.Eventually("the witness gives memory back once it is at rest", func(context.Context) error {
+		rss, _, _, err := harness.ReadProcessUsage(fmt.Sprint(s.Pid))
+		return errors.Join(err, harness.ErrorIf(rss > witnessLimit, fmt.Sprintf("PID 1 has %d kB, more than %d", rss, witnessLimit)))
+	})
 	top, err := docker.Command(tc.Ctx, "top", c.ID, "-eo", "pid")
 	tc.Must(err)
-	tc.T.Logf("the witness takes %.1f MB", float64(rss)/1024)
-	if n := len(strings.Fields(top.Stdout)) - 1; rss > witnessLimit || n != processes {
-		tc.T.Errorf("%d kB in PID 1, at most %d; %d processes, not %d", rss, witnessLimit, n, processes)
+	if n := len(strings.Fields(top.Stdout)) - 1; n != processes {
+		tc.T.Errorf("the witness has %d processes, not %d", n, processes)
 	}
 }
 
