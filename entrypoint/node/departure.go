@@ -73,14 +73,26 @@ func (l leaving) Withdraw() bool {
 	return l.n.entry.withdraw()
 }
 
+// checkImage returns an error if the single server could not read the data. In a swapped project, that server has the
+// nodes' image. But a node also runs the data of an older major version, with the binaries that it has saved.
+func (l leaving) checkImage() error {
+	image, data := l.n.server.pg.Majors() // a witness has refused the command earlier
+	swapped := l.n.opt.Config.AdoptFrom != ""
+	if !swapped || data == 0 || data == image {
+		return nil
+	}
+	return fmt.Errorf("the data is from Postgres %d, which a single server of this image, with %d, cannot read: "+
+		"give the service an image of %[1]d in your compose file, and run docker compose up -d; then leave", data, image)
+}
+
 // Check returns why this node could not give the data back: it has no complete copy, as in the middle of a rewind or a
-// clone, or a mount would keep the files from moving.
+// clone, the single server could not read it, or a mount would keep the files from moving.
 func (l leaving) Check(ctx context.Context) error {
 	pg := &l.n.opt.Postgres
 	disk, errDisk := l.n.pg.Disk(ctx)
 	plan, errPlan := datadir.ReadPlan(pg.StateDir)
 	home, errHome := l.home()
-	if err := errors.Join(errDisk, errPlan, errHome); err != nil {
+	if err := errors.Join(errDisk, errPlan, errHome, l.checkImage()); err != nil {
 		return err
 	}
 	// The plan records an unfinished rewind or clone.
