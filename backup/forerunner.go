@@ -81,11 +81,11 @@ func forerunnerProblem(found []forerunner) cluster.Problem {
 	if len(found) > 1 {
 		which = fmt.Sprintf("%d earlier ones, which pgquorum backups lists. The largest is", len(found))
 	}
-	text := fmt.Sprintf("this cluster began with an empty database, beside the backups of %s %s (%s, last written %s)",
+	text := fmt.Sprintf("this cluster has a new database, beside the backups of %s %s (%s, last written %s)",
 		which, largest.id, cluster.ApproxSize(uint64(largest.bytes)), largest.lastWrite.UTC().Format(time.RFC3339))
 	command := "pgquorum restore --at " + largest.id + "@latest"
 	p := cluster.NewProblem("backup_earlier_cluster", cluster.SeverityWarning, text,
-		"To get that data back in place of the present, run "+command+". Otherwise this warning ends after a week")
+		"If no data is missing, do nothing: this warning ends after a week. To get the earlier data back in place of the present, run "+command)
 	p.Command = command
 	return p
 }
