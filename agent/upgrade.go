@@ -330,7 +330,7 @@ func (m *Machine) upgradeProgress() string {
 	case attempt.restores(): // see restoreProgress
 		return ""
 	case attempt.phase == upgradeInitTarget: // before and after the dry run
-		return "a new data directory is being initialised"
+		return "a directory for the new version is being prepared, beside the data"
 	case attempt.phase == upgradeDryRun:
 		return m.dryRunProgress()
 	case m.handover.kind == handoverForUpgrade && m.handover.active():

@@ -237,7 +237,7 @@ func (u *Upgrade) failureReason() string {
 	}
 	output := strings.Join(all[:min(most, len(all))], "; ")
 	if strings.Contains(output, "unrecognized") {
-		output += ". The release of the new version may be older than that of the old one: use an image with a newer one"
+		output += ". The new image may have been published before your old one, and then cannot read its data: pull the latest image of the new version"
 	}
 	return ": " + output
 }
