@@ -210,8 +210,10 @@ apply() {
 	end_trial "$1"
 	if [ "$before" = "$(running "$pg"; running "$db")" ]; then
 		echo "up to date"
-	else
+	elif ask "$pg" status --json | grep -q '^  "redundant": true'; then
 		echo "started $(ask "$pg" version), and the cluster is redundant"
+	else # the other nodes have yet to join
+		echo "started $(ask "$pg" version)"
 	fi
 }
 
