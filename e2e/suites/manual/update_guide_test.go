@@ -5,6 +5,7 @@
 package manual
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
@@ -23,5 +24,21 @@ func TestUpdateGuide(t *testing.T) {
 	for _, service := range []string{"db", "db1", "db2", "db3"} {
 		s.run("docker compose exec -T "+service+" tail -c 5 /usr/local/bin/pgquorum", "newer")
 	}
+	s.run(countOrders, "1000")
+}
+
+// TestDumpAndRestoreGuide moves a swapped project to a new volume, as docs/guides/upgrade.md does.
+func TestDumpAndRestoreGuide(t *testing.T) {
+	needs.Declare(t, needs.Long)
+	s := swappedShop(t, "")
+	s.run("docker compose exec -T db1 pgquorum leave && rm compose.override.yml && docker compose up -d --remove-orphans --wait")
+	s.run(s.block("swap-dump-all"))
+	s.run("sed -i 's/ data:/ moved:/' compose.yml")
+	loaded := s.run("exec 2>&1\n"+s.block("swap-load-all"), `role "app" already exists`, `database "shop" already exists`)
+	if errors := strings.Count(loaded, "ERROR:"); errors != 2 {
+		t.Errorf("the dump was loaded with %d errors, and the guide names two", errors)
+	}
+	s.Swap("")
+	s.awaitRedundancy()
 	s.run(countOrders, "1000")
 }
