@@ -87,7 +87,7 @@ func (n *onlyNode) must(err error) {
 func (n *onlyNode) start(major string) {
 	n.t.Helper()
 	n.Container = harness.StartContainer(n.t, docker.Options{Image: harness.ImageOf(n.t, major), Flags: n.flags, Args: []string{"-c", "wal_level=logical"}})
-	harness.WaitServing(n.t, n.Container)
+	n.waitPrimary()
 }
 
 func (n *onlyNode) stop() {
@@ -102,7 +102,14 @@ func (n *onlyNode) restart() {
 	_, err := n.Wait(harness.Deadline(n.t, harness.HangTimeout))
 	n.must(err)
 	n.must(n.Restart(harness.Deadline(n.t, harness.HangTimeout)))
+	n.waitPrimary()
+}
+
+// waitPrimary waits for more than a login: a node may start as a standby, and rejects clients again while it is promoted.
+func (n *onlyNode) waitPrimary() {
+	n.t.Helper()
 	harness.WaitServing(n.t, n.Container)
+	n.await(`sql "SELECT pg_is_in_recovery()" | grep -x f`)
 }
 
 // try runs a script, in which sql runs a statement.
