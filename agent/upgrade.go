@@ -69,6 +69,7 @@ const (
 	upgradeNone       upgradePhase = iota
 	upgradeInitTarget              // the new, empty data directory is initialised
 	upgradeDryRun                  // the primary waits for the answer of dryRunNode
+	upgradeIndexCheck              // the dry run has succeeded, and the primary waits for the check of its own indexes
 )
 
 // handleUpgrade dispatches `pgquorum upgrade`, `pgquorum restore` and their flags.
@@ -206,7 +207,7 @@ func (m *Machine) cancelUpgrade(from cluster.Incarnation, r cluster.Request) {
 		attempt.cancelled = true
 		m.cancelBackground(TaskInitUpgradeTarget)
 		m.answer(from, r.ID, cancelled)
-	case attempt.phase == upgradeDryRun:
+	case attempt.phase == upgradeDryRun || attempt.phase == upgradeIndexCheck:
 		m.upgradeFailed(upgradeCancelled)
 		m.answer(from, r.ID, cancelled)
 	case stopsForUpgrade:
@@ -231,9 +232,10 @@ func (m *Machine) whyNotUpgrade() string {
 	case m.scrub.damaged() || m.anyMemberIsDamaged():
 		// Clones of the upgraded data would replace the good copies.
 		return "the data of a node is damaged: follow the advice of pgquorum status first"
-	case m.image.indexCheck.MissesRows():
-		// The new data would record the collations of this image, and nothing would report these indexes any more.
-		return "some indexes on collatable columns may not match the collations of this image: " +
+	case m.image.indexCheck == cluster.IndexCheckFailed:
+		// The new data would record the collations of this image, and nothing would report these indexes any more. A check
+		// that is still pending, as right after a change of image, runs beside the dry run and is awaited after it.
+		return "some indexes on collatable columns do not match the collations of this image: " +
 			"follow the advice of pgquorum status first"
 	}
 	for _, mb := range m.st.Members {
@@ -299,6 +301,14 @@ func (m *Machine) upgradeStep() {
 		m.upgradeFailed(string(m.st.NameOf(attempt.dryRunNode)) + ", which was " + work + ", is gone")
 	case m.now > attempt.request.began+cluster.UpgradeLimit+dryRunTimeout:
 		m.upgradeFailed("it takes too long")
+	case attempt.phase == upgradeIndexCheck && m.image.indexCheck != cluster.IndexCheckPending:
+		obstacle := m.whyNotUpgrade()
+		if obstacle != "" {
+			m.upgradeFailed(obstacle)
+			return
+		}
+		attempt.phase = upgradeInitTarget
+		m.runTask(initUpgradeTask(m.st))
 	}
 }
 
@@ -333,6 +343,8 @@ func (m *Machine) upgradeProgress() string {
 		return "a directory for the new version is being prepared, beside the data"
 	case attempt.phase == upgradeDryRun:
 		return m.dryRunProgress()
+	case attempt.phase == upgradeIndexCheck:
+		return "the dry run has succeeded, and the primary checks its indexes against the collations of the new image"
 	case m.handover.kind == handoverForUpgrade && m.handover.active():
 		return "the database is stopping for it"
 	}

@@ -95,9 +95,8 @@ func (m *Machine) onDryRunAnswer(a cluster.Response) {
 		m.nextDryRun()
 	default:
 		m.logInfo("the dry run succeeded: " + a.Msg)
-		attempt.phase = upgradeInitTarget
+		attempt.phase = upgradeIndexCheck // upgradeStep goes on from there
 		attempt.dryRunPassed = true
-		m.runTask(initUpgradeTask(m.st))
 	}
 }
 

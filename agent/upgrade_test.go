@@ -83,6 +83,36 @@ func TestNoUpgradeOutOfOrder(t *testing.T) {
 	}
 }
 
+// TestUpgradeAwaitsIndexCheck: the check begins seconds after a change of image, and so does an upgrade by the manual.
+func TestUpgradeAwaitsIndexCheck(t *testing.T) {
+	for _, result := range []cluster.IndexCheck{cluster.IndexCheckPassed, cluster.IndexCheckFailed} {
+		l := newPrimary(t)
+		l.observeSenders(2, 3)
+		facts := l.m.pg
+		facts.Image, facts.Data = 18, 17
+		l.step(Observed{PG: facts})
+		for _, i := range []cluster.Incarnation{2, 3} {
+			l.receive(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true, Image: 18}})
+		}
+		l.m.image.indexCheck = cluster.IndexCheckPending
+		attempt := &l.m.upgrade.attempt
+		l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpUpgrade}})
+		l.finishTask(TaskInitUpgradeTarget, Result{})
+		for range 2 {
+			l.receive(attempt.dryRunNode, cluster.Envelope{Response: &cluster.Response{ID: 1, OK: true}})
+		}
+		if progress := l.m.upgradeProgress(); !strings.Contains(progress, "checks its indexes") {
+			t.Fatalf("after the dry run, the progress is %q and the failure %q", progress, attempt.failed)
+		}
+		l.m.image.indexCheck = result
+		l.step(Tick{})
+		goesOn := attempt.phase == upgradeInitTarget
+		if goesOn != (result == cluster.IndexCheckPassed) || goesOn == strings.Contains(attempt.failed, "indexes") {
+			t.Errorf("the indexes are %s: the upgrade goes on: %t; its failure is %q", result, goesOn, attempt.failed)
+		}
+	}
+}
+
 // TestUpgradeAnswers: the answer depends on the data that is in use when a primary serves again, however many epochs
 // that took.
 func TestUpgradeAnswers(t *testing.T) {
