@@ -65,6 +65,10 @@ const mountPoint = "/var/lib/postgresql"
 // the first, which may write gigabytes.
 func fillDisk(tc *harness.Cluster, node string, mb int) {
 	tc.T.Helper()
+	// A node saves its Postgres binaries at the lowest priority, so on a busy machine it would take the space afterwards.
+	// The command fails if they do not fit, and then the node does not save them either.
+	_, err := tc.Exec(tc.Ctx, node, `pgquorum kit; while pgrep -f 'pgquorum kit$'; do sleep 0.1; done`)
+	tc.Must(err)
 	free, err := tc.Exec(tc.Ctx, node, fmt.Sprintf(`cd %s && free() { df -B1M --output=avail . | tail -1; } &&
 		for pass in 1 2; do n=$(($(free) - %d)); head -c $((n > 0 ? n : 0))M /dev/zero >>filler.$RANDOM; done; free`, mountPoint, mb)) // errors are ignored: Postgres may take the last free space
 	tc.Must(err)
