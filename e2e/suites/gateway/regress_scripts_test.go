@@ -42,8 +42,9 @@ var unjudged = map[string]string{
 	"event_trigger_login": "it counts logins",
 }
 
-// serverState matches statements about what Postgres does not replicate.
-var serverState = regexp.MustCompile(`(?i)unlogged|pg_stat_|log_cnt|generic_plans`)
+// serverState matches statements about what Postgres does not replicate. That includes the empty pages at the end of a
+// table, which count in the planner's estimates.
+var serverState = regexp.MustCompile(`(?i)unlogged|pg_stat_|log_cnt|generic_plans|check_estimated_rows`)
 
 // TestRegressAcrossSwitchovers runs Postgres' regression tests while the primary changes again and again. Each script must
 // print what it should, up to a documented ending. Later scripts miss the rest of its work, so they may instead print what
