@@ -13,7 +13,7 @@ import (
 )
 
 // TestQuietLog: an adoption, switchovers and rolling restarts under a writer log no error, while those of users and of a
-// crash remain. TestFreshStack checks a bootstrap.
+// broken WAL stream remain. TestFreshStack checks a bootstrap.
 func TestQuietLog(t *testing.T) {
 	needs.Declare(t, needs.Nightly)
 	const (
@@ -43,7 +43,9 @@ func TestQuietLog(t *testing.T) {
 	p.Sh(psql + "-c 'select 1/0' -c 'select pg_terminate_backend(pg_backend_pid())' || true")
 	p.Await(logs, "ERROR:  division by zero")
 	p.Await(logs, "FATAL:  terminating connection due to administrator command")
-	p.Sh("docker compose exec -T db1 pgquorum log-level debug; docker compose kill " + p.Primary("db"))
-	p.Await(logs+" | grep -v DBG", "FATAL:  could not receive data from WAL stream")
+	// A kill would not do: the standbys may stop their WAL receivers for the election before those notice it.
+	p.Sh(psql + "-c 'select pg_terminate_backend(pid) from pg_stat_replication'")
+	p.Await(logs, "FATAL:  could not receive data from WAL stream")
+	p.Sh(pgquorum + "status --wait; " + pgquorum + "log-level debug; docker compose kill " + p.Primary("db"))
 	p.Await(logs+" | grep DBG", "pgquorum_probe")
 }
