@@ -320,7 +320,8 @@ leave() {
 	on "$first" forget_hosts
 	on "$here" forget_hosts
 	echo
-	echo "Only $(address "$first") has a database now. Once you have checked your newest rows, run 'docker compose down -v' on the other machines."
+	echo "Only $(address "$first") has a database now, so send your users there, and run 'docker compose down' on the other machines."
+	echo "Once you have checked your newest rows, delete the database's volumes on those. 'down -v' would delete your application's too."
 }
 
 main "$@"
