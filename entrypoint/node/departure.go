@@ -82,7 +82,7 @@ func (l leaving) checkImage() error {
 		return nil
 	}
 	return fmt.Errorf("the data is from Postgres %d, which a single server of this image, with %d, cannot read: "+
-		"give the service an image of %[1]d in your compose file, and run docker compose up -d; then leave", data, image)
+		"give the service an image of %[1]d in your compose file, and start the nodes with it; then leave", data, image)
 }
 
 // Check returns why this node could not give the data back: it has no complete copy, as in the middle of a rewind or a

@@ -21,7 +21,8 @@ import (
 )
 
 // RepeatInit ends the advice to change the user's own compose file, from which `pgquorum init` derives the cluster's.
-const RepeatInit = "repeat pgquorum init, and run docker compose up -d"
+// The command after it is `docker compose up -d` on one machine, and `deploy` on several.
+const RepeatInit = "repeat pgquorum init, and run the command that it prints"
 
 // CheckOptions returns an error if the last server on dir had a setting on its command line that args lacks.
 func CheckOptions(dir string, args []string) error {
