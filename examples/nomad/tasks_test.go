@@ -42,7 +42,7 @@ func TestTasks(t *testing.T) {
 	s.waitOutput("db-"+first, other.id, "pgquorum", "status")
 
 	s.docker("exec", other.id, "pgquorum", "backup", "--wait")
-	s.waitOutput("encrypted", other.id, "pgquorum", "status")
+	s.waitOutput(`"encrypted": "yes"`, other.id, "pgquorum", "status", "--json")
 
 	address := s.docker(append([]string{"exec"}, psql("SELECT host(inet_server_addr())")...)...)
 	var primary string
