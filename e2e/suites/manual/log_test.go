@@ -46,6 +46,6 @@ func TestQuietLog(t *testing.T) {
 	// A kill would not do: the standbys may stop their WAL receivers for the election before those notice it.
 	p.Sh(psql + "-c 'select pg_terminate_backend(pid) from pg_stat_replication'")
 	p.Await(logs, "FATAL:  could not receive data from WAL stream")
-	p.Sh(pgquorum + "status --wait; " + pgquorum + "log-level debug; docker compose kill " + p.Primary("db"))
+	p.Sh(pgquorum + "status --wait; docker compose exec -T db1 pgquorum log-level debug; docker compose kill " + p.Primary("db"))
 	p.Await(logs+" | grep DBG", "pgquorum_probe")
 }

@@ -35,6 +35,7 @@ func TestNoRoomForACopy(t *testing.T) {
 	_, err := tc.SQL(tc.Ctx, p, "create table big as select repeat(md5(i::text), 30) as x from generate_series(1, 200000) as i")
 	tc.Must(err)
 	tc.WaitSettled("all have the table")
+	tc.WaitReplayed(p, tc.MustSQL(p, "select pg_current_wal_lsn()")) // or replay would take the space that is left
 	tc.Must(tc.ContainerOf(other).Pause(tc.Ctx))
 	fillDisk(tc, node, 300)
 	_, err = tc.Exec(tc.Ctx, node, `pkill -STOP -x postgres; mv "$PGDATA"/pg_wal/0* `+mountPoint+`; pkill -KILL -x postgres`) // this frees no disk space
