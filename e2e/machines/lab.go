@@ -230,6 +230,12 @@ func (l *Lab) ensureDisk(ctx context.Context, machine string) error {
 // cgroup is the cgroup of a machine's containers.
 func (l *Lab) cgroup(machine string) string { return "/" + l.opt.Name + "-" + machine }
 
+// removeCgroup removes a cgroup from the unified hierarchy, or from that of each controller. A search of all cgroups
+// would fail whenever another container ends meanwhile.
+const removeCgroup = `for root in /sys/fs/cgroup"$1" /sys/fs/cgroup/*"$1"; do
+	[ ! -d "$root" ] || find "$root" -depth -type d -exec rmdir {} + || exit
+done`
+
 // Close ends everything and deletes the disks.
 func (l *Lab) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -241,7 +247,7 @@ func (l *Lab) Close() error {
 	_ = l.hub.Process.Kill()
 	_ = l.hub.Wait()
 	for _, m := range l.opt.Names { // the cgroups are empty, and stay
-		_, err := docker.Run(ctx, nil, "find", "/sys/fs/cgroup", "-depth", "-type", "d", "-path", "*"+l.cgroup(m)+"*", "-exec", "rmdir", "{}", "+")
+		_, err := docker.Run(ctx, nil, "sh", "-c", removeCgroup, "sh", l.cgroup(m))
 		errs = append(errs, err)
 	}
 	return errors.Join(append(errs, os.RemoveAll(l.opt.Dir))...)
