@@ -14,7 +14,7 @@
 //     cluster's, under a single server). restore.go is for data that comes from a backup.
 //   - Other subcommands: gateway*.go, leave.go with departure.go, past.go (an earlier state of the data), kit.go (saves
 //     the image's binaries for an upgrade), help.go and version.go.
-//   - For all of them: logger.go and signals.go.
+//   - For all of them: logger.go, signals.go and mainthread.go.
 package main
 
 import (
@@ -47,6 +47,7 @@ func main() {
 		}
 	}
 	env := os.Environ()
+	releaseMainThread(os.Args[1:], env)
 	libpq.Unset(env)
 	setMemoryLimits(env)
 	maySwitchUser = true

@@ -17,6 +17,7 @@ const asProgram = "ENTRYPOINT_TEST_PROGRAM=1"
 func TestMain(m *testing.M) {
 	if slices.Contains(os.Environ(), asProgram) {
 		mountVarLib()
+		releaseMainThread(os.Args[1:], os.Environ())
 		os.Exit(run(context.Background(), os.Args[1:], os.Environ(), os.Stdin, os.Stdout, os.Stderr))
 	}
 	os.Exit(m.Run())
