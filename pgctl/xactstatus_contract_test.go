@@ -123,6 +123,7 @@ func TestContractXactStatus(t *testing.T) {
 func cancelledWait(w *testCluster, b *node) {
 	w.must(b.Apply(w.ctx, Settings{SyncNames: []string{"nobody"}, SyncK: 1}))
 	w.must(b.AwaitSettings(w.ctx))
+	w.sql(b, "CHECKPOINT; CHECKPOINT") // commits wait only once the checkpointer has seen the setting (PROTOCOL 3.3.e)
 	x := w.beginXact(b)
 	ended := make(chan error, 1)
 	go func() { _, err := x.Exec(w.ctx, "COMMIT").ReadAll(); ended <- err }()
