@@ -49,7 +49,7 @@ func TestSpreadInterrupted(t *testing.T) {
 
 	p.refusedAddress()
 	p.during("add a machine", p.machinesWithUsers(), func() { p.run(second, initHosts("10.0.0.1,10.0.0.2,10.0.0.3,10.0.0.4")+deployLine, "db4: started") })
-	p.sh(second, nodeCommand+"switchover db4")
+	p.sh(second, nodeCommand+"status | grep '^primary *db4' || "+nodeCommand+"switchover db4") // the update may have chosen it already
 	p.during("remove a machine", p.machinesWithUsers(), func() {
 		p.run(second, initHosts("10.0.0.1,10.0.0.2,10.0.0.3")+deployLine, "removed db4", "stopped the node on 10.0.0.4")
 	})
