@@ -25,7 +25,8 @@ func TestQuietLog(t *testing.T) {
 	p.Sh("docker compose up -d; " + psql + "-c 'create table orders (at timestamptz)'")
 	p.Swap("")
 	p.Sh(pgquorum + "status --wait")
-	p.Sh(`docker compose exec -d app sh -c "echo 'insert into orders values (now()) \\\\watch 0.1' | psql"`)
+	// On a busy machine, a handover can outlast the gateway's wait, and end the writer's session.
+	p.Sh(`docker compose exec -d app sh -c "while :; do echo 'insert into orders values (now()) \\\\watch 0.1' | psql; sleep 1; done"`)
 	for _, step := range []string{pgquorum + "switchover", pgquorum + "restart", pgquorum + "switchover"} {
 		p.Sh(step + "; " + pgquorum + "status --wait")
 	}
