@@ -14,7 +14,8 @@ type Note struct{ Says, Seen string }
 
 // volatilePatterns match output that differs between runs, and give its replacement. The progress dots of pg_ctl
 // interleave with the server's log. The order of two shutdown messages is arbitrary: the launcher's exit, and "database
-// system is shut down", which comes after pg_ctl may have returned.
+// system is shut down", which comes after pg_ctl may have returned. On a busy machine, the stop after the init files
+// may also meet the backend of a psql that has just exited.
 var volatilePatterns = []struct {
 	word *regexp.Regexp
 	by   string
@@ -29,6 +30,8 @@ var volatilePatterns = []struct {
 	{regexp.MustCompile(`(?m)^.*untracked child process \(PID N\) exited with exit code 0\n`), ""},
 	{regexp.MustCompile(`(?m)^.*background worker "logical replication launcher" \(PID N\) exited with exit code 1\n`), ""},
 	{regexp.MustCompile(`(?m)^.*LOG:  database system is shut down\n`), ""},
+	{regexp.MustCompile(`(?m)^TIME \[PID\] FATAL:  terminating connection due to administrator command\n`), ""},
+	{regexp.MustCompile(`(?m)^TIME \[PID\] LOG:  could not send data to client: Broken pipe\n`), ""},
 	{regexp.MustCompile(`\b[0-9A-F]{1,8}/[0-9A-F]{2,8}\b`), "LSN"},
 	{regexp.MustCompile(`(checkpoint complete|redo done at).*`), "$1"},
 	{regexp.MustCompile(`\b\d{1,3}\.\d{1,3}\.\d{1,3}\.\d{1,3}\b`), "ADDRESS"},
