@@ -219,13 +219,14 @@ func TestFiles(t *testing.T) {
 }
 
 func TestFunctions(t *testing.T) {
+	const locksMainThread = "entrypoint/mainthread.go" // Go lets only an init function keep main on the first thread
 	for _, s := range sources(t) {
 		for _, decl := range s.file.Decls {
 			f, ok := decl.(*ast.FuncDecl)
 			if !ok || f.Body == nil {
 				continue
 			}
-			if f.Name.Name == "init" && f.Recv == nil {
+			if f.Name.Name == "init" && f.Recv == nil && s.path != locksMainThread {
 				t.Errorf("%s:%d: init function: nothing happens behind a reader's back", s.path, s.set.Position(f.Pos()).Line)
 			}
 		}
