@@ -56,17 +56,23 @@ func TestLongUpgradeDryRun(t *testing.T) {
 	}
 }
 
+// newPrimaryWithNewImage has data of Postgres 17, and like its standbys b and c an image of 18. b streams in any case.
+func newPrimaryWithNewImage(t *testing.T, cStreams bool) *harness {
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
+	facts := l.m.pg
+	facts.Image, facts.Data = 18, 17
+	l.step(Observed{PG: facts})
+	for _, i := range []cluster.Incarnation{2, 3} {
+		l.receive(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: cStreams || i == 2, Known: true, Image: 18}})
+	}
+	return l
+}
+
 // TestUpgradeNeedsAllStandbys: a standby that does not follow could neither take over nor keep the old data.
 func TestUpgradeNeedsAllStandbys(t *testing.T) {
 	for _, streams := range []bool{true, false} {
-		l := newPrimary(t)
-		l.observeSenders(2, 3)
-		facts := l.m.pg
-		facts.Image, facts.Data = 18, 17
-		l.step(Observed{PG: facts})
-		for _, i := range []cluster.Incarnation{2, 3} {
-			l.receive(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: streams || i == 2, Known: true, Image: 18}})
-		}
+		l := newPrimaryWithNewImage(t, streams)
 		if why := l.m.whyNotUpgrade(); strings.Contains(why, "c does not follow") == streams {
 			t.Errorf("c streams: %t; the upgrade is refused with %q", streams, why)
 		}
@@ -86,14 +92,7 @@ func TestNoUpgradeOutOfOrder(t *testing.T) {
 // TestUpgradeAwaitsIndexCheck: the check begins seconds after a change of image, and so does an upgrade by the manual.
 func TestUpgradeAwaitsIndexCheck(t *testing.T) {
 	for _, result := range []cluster.IndexCheck{cluster.IndexCheckPassed, cluster.IndexCheckFailed} {
-		l := newPrimary(t)
-		l.observeSenders(2, 3)
-		facts := l.m.pg
-		facts.Image, facts.Data = 18, 17
-		l.step(Observed{PG: facts})
-		for _, i := range []cluster.Incarnation{2, 3} {
-			l.receive(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true, Image: 18}})
-		}
+		l := newPrimaryWithNewImage(t, true)
 		l.m.image.indexCheck = cluster.IndexCheckPending
 		attempt := &l.m.upgrade.attempt
 		l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpUpgrade}})
