@@ -24,8 +24,7 @@ import (
 
 // pendingStop returns a stop signal that arrived before anything was started, or 0.
 func pendingStop() syscall.Signal {
-	signals, release := signals.Signals()
-	release()
+	signals := signals.Release()
 	for {
 		select {
 		case sig := <-signals:

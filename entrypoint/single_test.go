@@ -9,7 +9,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -125,7 +127,7 @@ func TestSingleRelaysSignalsToTheServer(t *testing.T) {
 
 func TestSingleDropsWhatKillsInitialisation(t *testing.T) {
 	dir := fakeImage(t, `echo up; read line; exit 4`)
-	cmd, _ := runProgram(t, dir)
+	cmd, stderr := runProgram(t, dir)
 	in, err := cmd.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -138,7 +140,32 @@ func TestSingleDropsWhatKillsInitialisation(t *testing.T) {
 	}
 	_, _ = in.Write([]byte("go\n"))
 	if got := exitCode(cmd); got != 4 {
-		t.Errorf("got %d", got)
+		t.Errorf("got %d: %s", got, stderr)
+	}
+}
+
+// TestSignalsDuringExitKeepTheExitCode: Go's runtime exits with 2 on a SIGABRT that is no longer caught.
+func TestSignalsDuringExitKeepTheExitCode(t *testing.T) {
+	dir := fakeImage(t, `echo up; read line; exit 4`)
+	for range 10 {
+		cmd, stderr := runProgram(t, dir)
+		in, err := cmd.StdinPipe()
+		if err != nil {
+			t.Fatal(err)
+		}
+		startAndRead(t, cmd)
+		var sender sync.WaitGroup
+		sender.Go(func() {
+			for cmd.Process.Signal(syscall.SIGABRT) == nil {
+				runtime.Gosched()
+			}
+		})
+		_, _ = in.Write([]byte("go\n"))
+		got := exitCode(cmd)
+		sender.Wait()
+		if got != 4 {
+			t.Fatalf("got %d: %.200s", got, stderr)
+		}
 	}
 }
 

@@ -17,14 +17,21 @@ var handled = []os.Signal{
 	syscall.SIGTRAP, syscall.SIGSYS, syscall.SIGSTKFLT, syscall.SIGILL, syscall.SIGFPE, syscall.SIGBUS, syscall.SIGSEGV,
 }
 
-// caught holds the signals since the program began; nil: this process does not run Postgres.
-var caught = catchIfRun(os.Args)
+// caught holds the signals since the program began; nil: this process is not a service.
+var caught = catchIfService(os.Args)
 
-func catchIfRun(args []string) chan os.Signal {
-	if len(args) < 2 || args[1] != "run" {
-		return nil // operator commands keep the default handling
+// catchIfService catches the signals of the commands that run until they are stopped. Operator commands keep the default
+// handling.
+func catchIfService(args []string) chan os.Signal {
+	if len(args) < 2 {
+		return nil
 	}
-	return catchAll()
+	switch args[1] {
+	case "run", "gateway", "archive":
+		return catchAll()
+	default:
+		return nil
+	}
 }
 
 func catchAll() chan os.Signal {
@@ -33,11 +40,20 @@ func catchAll() chan os.Signal {
 	return signals
 }
 
-// Signals returns a channel with this process's signals, including those caught during initialisation, until stop is
-// called.
+// Signals returns a channel with this process's signals, including those caught during initialisation. A service
+// catches them until it has exited, even after stop: a signal in its last moments would replace its exit code.
 func Signals() (signals chan os.Signal, stop func()) {
-	if signals = caught; signals == nil {
-		signals = catchAll()
+	if caught != nil {
+		return caught, func() {}
 	}
+	signals = catchAll()
 	return signals, func() { signal.Stop(signals) }
+}
+
+// Release restores the default handling before an exec, and returns a channel with the signals that came until then.
+func Release() <-chan os.Signal {
+	if caught != nil {
+		signal.Stop(caught)
+	}
+	return caught
 }

@@ -8,21 +8,23 @@ import (
 	"time"
 )
 
-// TestOnlyRunTakesSignals: Ctrl-C has to end an operator's command.
-func TestOnlyRunTakesSignals(t *testing.T) {
+// TestOnlyServicesTakeSignals: Ctrl-C has to end an operator's command.
+func TestOnlyServicesTakeSignals(t *testing.T) {
 	for _, args := range [][]string{{"pgquorum"}, {"pgquorum", "status", "--watch"}, {"pgquorum", "status", "run"}} {
-		if catchIfRun(args) != nil {
+		if catchIfService(args) != nil {
 			t.Errorf("%v takes signals", args)
 		}
 	}
-	if catchIfRun([]string{"pgquorum", "run", "postgres"}) == nil {
-		t.Error("run takes none")
+	for _, command := range []string{"run", "gateway", "archive"} {
+		if catchIfService([]string{"pgquorum", command}) == nil {
+			t.Errorf("%s takes none", command)
+		}
 	}
 }
 
 // TestEarlySignalsAreKept: signals that arrived before the call are delivered.
 func TestEarlySignalsAreKept(t *testing.T) {
-	caught = catchIfRun([]string{"pgquorum", "run"})
+	caught = catchIfService([]string{"pgquorum", "run"})
 	defer func() { caught = nil }()
 	if err := syscall.Kill(syscall.Getpid(), syscall.SIGTERM); err != nil {
 		t.Fatal(err)
