@@ -23,6 +23,10 @@ import (
 const officialFunctions = "docker_init_database_dir() { :; }\ndocker_process_init_files() { :; }\ndocker_temp_server_start() { :; }\n" +
 	"_is_sourced() { false; }\nif ! _is_sourced; then :; fi\n"
 
+// awaitSignals is the idle loop of a stand-in server. It starts no sleep: on a busy machine, bash loses a SIGINT that
+// arrives just as a child ends.
+const awaitSignals = `exec 9<> <(:); while :; do read -t 0.01 -u 9; done`
+
 // fakeImage makes an entrypoint of an image in a directory of its own: a script, with a program called postgres.
 func fakeImage(t *testing.T, script string) (dir string) {
 	t.Helper()
@@ -114,7 +118,7 @@ func TestForeignCommandReplacesUs(t *testing.T) {
 
 func TestSingleRelaysSignalsToTheServer(t *testing.T) {
 	dir := fakeImage(t, `exec postgres -c 'trap "exit 10" INT; trap "exit 11" TERM; trap "exit 12" QUIT; trap "exit 13" HUP
-	echo up; while :; do sleep 0.01; done'`)
+	echo up; `+awaitSignals+`'`)
 	for sig, want := range map[syscall.Signal]int{syscall.SIGINT: 10, syscall.SIGTERM: 11, syscall.SIGQUIT: 12, syscall.SIGHUP: 13} {
 		cmd, stderr := runProgram(t, dir)
 		startAndRead(t, cmd)
@@ -172,7 +176,7 @@ func TestSignalsDuringExitKeepTheExitCode(t *testing.T) {
 // TestStopDuringInitialisation: bash as PID 1 would ignore the signal until the grace period is over. The server that
 // the script has started for itself lives in a session of its own, as pg_ctl's does, and is stopped cleanly.
 func TestStopDuringInitialisation(t *testing.T) {
-	dir := fakeImage(t, `setsid -f postgres -c 'trap "echo clean > $DIR/stopped; exit 0" INT; touch $DIR/up; while :; do sleep 0.01; done'
+	dir := fakeImage(t, `setsid -f postgres -c 'trap "echo clean > $DIR/stopped; exit 0" INT; touch $DIR/up; `+awaitSignals+`'
 	until [ -e $DIR/up ]; do sleep 0.01; done; echo up; sleep 3600`)
 	for sig, want := range map[syscall.Signal]int{syscall.SIGINT: 130, syscall.SIGTERM: 143} {
 		_ = os.Remove(filepath.Join(dir, "stopped"))
@@ -189,7 +193,7 @@ func TestStopDuringInitialisation(t *testing.T) {
 }
 
 func TestSecondContainerWaitsForTheFirst(t *testing.T) {
-	dir := fakeImage(t, `exec postgres -c 'trap "exit 0" INT; echo up; while :; do sleep 0.01; done'`)
+	dir := fakeImage(t, `exec postgres -c 'trap "exit 0" INT; echo up; `+awaitSignals+`'`)
 	first, _ := runProgram(t, dir)
 	startAndRead(t, first)
 	second, _ := runProgram(t, dir)
