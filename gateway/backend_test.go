@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
@@ -36,12 +35,11 @@ func TestClientAndServerCloseTogether(t *testing.T) {
 	for range 8 {
 		clients.Go(func() {
 			for range 200 {
-				c, err := pgconn.Connect(t.Context(), "postgres://app:secret@"+l.address+"/app?sslmode=disable")
+				h, err := hijack(t.Context(), "postgres://app:secret@"+l.address+"/app?sslmode=disable")
 				if err != nil {
 					t.Error(err)
 					return
 				}
-				h, _ := c.Hijack()
 				query(h, "select 1") // the server ends then
 				_ = h.Conn.Close()
 			}

@@ -166,11 +166,7 @@ func (l *lab) addRole(pg *pgtest.Server, name string) {
 
 func (b *bench) connect(address, side, name string) *pgconn.HijackedConn {
 	b.t.Helper()
-	c, err := pgconn.Connect(b.t.Context(), "postgres://"+b.user+":secret@"+address+"/postgres?sslmode=disable&test.value=v&test.side="+side+"&application_name="+name)
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	h, err := c.Hijack()
+	h, err := hijack(b.t.Context(), "postgres://"+b.user+":secret@"+address+"/postgres?sslmode=disable&test.value=v&test.side="+side+"&application_name="+name)
 	if err != nil {
 		b.t.Fatal(err)
 	}

@@ -317,11 +317,7 @@ var ready = &pgproto3.ReadyForQuery{TxStatus: 'I'}
 // login returns a logged-in client, with extra connection options.
 func (l *lab) login(options ...string) *pgconn.HijackedConn {
 	l.t.Helper()
-	c, err := pgconn.Connect(l.t.Context(), "postgres://app:secret@"+l.address+"/app?sslmode=disable"+strings.Join(options, ""))
-	if err != nil {
-		l.t.Fatal(err)
-	}
-	h, err := c.Hijack()
+	h, err := hijack(l.t.Context(), "postgres://app:secret@"+l.address+"/app?sslmode=disable"+strings.Join(options, ""))
 	if err != nil {
 		l.t.Fatal(err)
 	}
@@ -329,6 +325,37 @@ func (l *lab) login(options ...string) *pgconn.HijackedConn {
 	_ = h.Conn.SetDeadline(time.Now().Add(testTimeout))
 	return h
 }
+
+// hijack logs in, and takes the connection over from pgconn. After a slow write, pgconn leaves a read running in the
+// background, which gets the next answer. So the result's Conn reads through the same reader as its Frontend.
+func hijack(ctx context.Context, url string) (*pgconn.HijackedConn, error) {
+	cfg, err := pgconn.ParseConfig(url)
+	if err != nil {
+		return nil, err
+	}
+	var reader io.Reader
+	cfg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
+		reader = r
+		return pgproto3.NewFrontend(r, w)
+	}
+	c, err := pgconn.ConnectConfig(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	h, err := c.Hijack()
+	if err != nil {
+		return nil, err
+	}
+	h.Conn = connWithReader{h.Conn, reader}
+	return h, nil
+}
+
+type connWithReader struct {
+	net.Conn
+	reader io.Reader
+}
+
+func (c connWithReader) Read(b []byte) (int, error) { return c.reader.Read(b) }
 
 // waitPrimary waits until the gateway routes to a node.
 func (l *lab) waitPrimary(name cluster.NodeName) {

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -44,12 +43,11 @@ func TestNoGoroutineLeak(t *testing.T) {
 		clients.Go(func() {
 			rng := rand.New(rand.NewPCG(seed, 0))
 			for range 5 {
-				c, err := pgconn.Connect(t.Context(), "postgres://app:secret@"+l.address+"/app?sslmode="+[]string{"disable", "prefer"}[seed%2])
+				h, err := hijack(t.Context(), "postgres://app:secret@"+l.address+"/app?sslmode="+[]string{"disable", "prefer"}[seed%2])
 				if err != nil {
 					t.Error(err)
 					return
 				}
-				h, _ := c.Hijack()
 				for range rng.IntN(20) {
 					query(h, "select 1")
 					if rng.IntN(5) > 0 {
