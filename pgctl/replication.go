@@ -56,7 +56,7 @@ func (p *Postgres) TerminateSender(ctx context.Context, slot string) (flush clus
 // any role with REPLICATION could acknowledge commits that no member has.
 func (p *Postgres) TerminateRogueSenders(ctx context.Context) error {
 	_, err := p.queryPooled(ctx, forMonitoring, `SELECT pg_terminate_backend(pid) FROM pg_stat_get_wal_senders() JOIN pg_stat_get_activity(NULL) USING (pid)
-		WHERE sync_state <> 'async' AND pg_get_userbyid(usesysid) IS DISTINCT FROM '`+p.opt.ReplUser+"'")
+		WHERE sync_state <> 'async' AND `+hasLoggedIn+` AND pg_get_userbyid(usesysid) <> '`+p.opt.ReplUser+"'")
 	if err != nil {
 		return fmt.Errorf("terminate rogue wal senders: %w", err)
 	}

@@ -97,7 +97,11 @@ const observeSQL = `SELECT r, CASE WHEN r THEN
 			FROM pg_stat_get_activity(NULL)) y;
 ` + receiverSQL + `;
 SELECT pid, application_name, s.state, sync_state, client_addr, pg_get_userbyid(usesysid), flush_lsn, replay_lsn, write_lsn
-	FROM pg_stat_get_wal_senders() s JOIN pg_stat_get_activity(NULL) USING (pid)`
+	FROM pg_stat_get_wal_senders() s JOIN pg_stat_get_activity(NULL) USING (pid) WHERE ` + hasLoggedIn
+
+// hasLoggedIn leaves out a process whose role is not known yet. A transaction reads pg_stat_get_activity only once, and
+// from Postgres 18 that has processes in their login too. Such a one may be a synchronous WAL sender a moment later.
+const hasLoggedIn = "usesysid IS NOT NULL"
 
 // tableWait matches processes that wait for I/O on tables. The checkpointer and the background writer block nobody. The
 // case of the event names differs between versions. Creating a file reports no wait event, so the query also finds the
