@@ -74,7 +74,8 @@ func TestApps(t *testing.T) {
 // cursor. A query may only fail if it may have caused the crash (PROTOCOL 16.17).
 func (f appResult) mayFailAtKill() bool {
 	texts := []string{"check whether your change was committed", "this transaction is not committed", "this change is committed", "it used a cursor WITH HOLD"}
-	// MediaWiki's API hides why a session has ended, and may report only what its clean-up has then met.
+	// MediaWiki's API hides why a session has ended, and may report only what its clean-up has then met. That clean-up can
+	// also spin for ever, in LBFactory::executePostTransactionCallbacks. Its timeout is not excused: a hung gateway gives the same.
 	texts = append(texts, "DBQueryDisconnectedError", "No atomic section is open", "session state is out of sync")
 	if f.pure {
 		texts = []string{"A statement can cause a crash"}
