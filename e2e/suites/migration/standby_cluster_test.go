@@ -125,7 +125,9 @@ func (c *standbyCluster) moveIn(sources ...docker.Container) {
 		_, err := s.Stop(c.Ctx, time.Minute)
 		c.Must(err)
 	}
-	c.T.Log(harness.NewDocShell(c.T, c.Environ()).Run("follow-promote"))
+	shell := harness.NewDocShell(c.T, c.Environ())
+	shell.Node = "pg1"
+	c.T.Log(shell.Run("follow-promote"))
 	c.WaitForWrite()
 	outage, _ := c.Ledger.Snapshot().Since(began.Add(-time.Second)).Outage()
 	c.T.Logf("no writes for %s", outage.Round(10*time.Millisecond))
