@@ -71,10 +71,10 @@ func (l calmLab) exchange(c *strictClient, batch []request) {
 func (l calmLab) cancel(c *strictClient, batch []request) (shown string) {
 	l.t.Helper()
 	c.read = sync.OnceFunc(func() {
-		pgtest.Wait(l.t, "the backend sleeps", testTimeout, func() bool {
-			shown = strings.Join(pgtest.Query(l.t, l.admin, fmt.Sprint("select query from pg_stat_activity where wait_event = 'PgSleep' and pid = ", c.PID)), "")
-			return shown != ""
-		})
+		sleeper := fmt.Sprint("select query from pg_stat_activity where wait_event = 'PgSleep' and pid = ", c.PID)
+		pgtest.Wait(l.t, "the backend sleeps", testTimeout, func() bool { return len(pgtest.Query(l.t, l.admin, sleeper)) > 0 })
+		// Postgres reads the query before the wait event, so that row may have had the previous statement.
+		shown = strings.Join(pgtest.Query(l.t, l.admin, sleeper), "")
 		to, key := c.Conn.RemoteAddr().(*net.TCPAddr), append(binary.BigEndian.AppendUint32(nil, c.PID), c.SecretKey...)
 		if err := sendCancel(l.t.Context(), Target{Host: to.IP.String(), Port: to.Port}, key, false, testTimeout); err != nil {
 			l.t.Fatal(err)
