@@ -49,6 +49,8 @@ func TestFilter(t *testing.T) {
 		"long":                {entry: at + "LOG:  " + strings.Repeat("x", 3*maxLine) + parked},
 		"ended by us":         {entry: terminated, before: end, lowered: true},
 		"ended by a user":     {entry: terminated, before: longAgo, after: plan},
+		"already gone":        {entry: at + "WARNING:  PID 93 is not a PostgreSQL backend process\n", before: end, lowered: true},
+		"a user's wrong PID":  {entry: at + "WARNING:  PID 93 is not a PostgreSQL backend process\n", before: longAgo},
 		"cancelled by us":     {entry: cancelled, before: func(o Options) { o.Abandoning.Open()() }, lowered: true},
 		"cancelled by a user": {entry: cancelled, before: end},
 		"planned":             {entry: lost, before: plan, lowered: true},

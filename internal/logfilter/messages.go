@@ -52,6 +52,8 @@ func ownMessages(o Options) []message {
 		{whileEnding, `terminating background worker "%s" due to administrator command`, ""},
 		{whileEnding, "terminating logical replication worker due to administrator command", ""},
 		{whileEnding, "the database system is shutting down", ""},
+		{whileEnding, "PID %d is not a PostgreSQL backend process", ""}, // it has exited just before pg_terminate_backend
+		{whileEnding, "PID %d is not a PostgreSQL server process", ""},  // the same in older versions
 
 		{whileAbandoning, "canceling statement due to user request", ""},
 		{whileAbandoning, "connection to client lost", ""},
@@ -82,14 +84,14 @@ type pattern struct {
 }
 
 func newClassifier(o Options) (c classifier) {
-	c.severities = slices.Concat(o.Translate("FATAL"), o.Translate("ERROR"))
+	c.severities = slices.Concat(o.Translate("FATAL"), o.Translate("ERROR"), o.Translate("WARNING"))
 	for _, label := range []string{"DETAIL:  ", "HINT:  ", "CONTEXT:  ", "STATEMENT:  ", "LOCATION:  %s, %s:%d\n"} {
 		for _, text := range o.Translate(label) {
 			word, _, _ := strings.Cut(text, ":")
 			c.details = append(c.details, word+":")
 		}
 	}
-	argument := regexp.MustCompile(`%(\d\\\$)?s`)
+	argument := regexp.MustCompile(`%(\d\\\$)?[sd]`)
 	for _, m := range ownMessages(o) {
 		for _, format := range o.Translate(m.format) {
 			const sqlState = `(\w{5}: )?` // with log_error_verbosity=verbose
