@@ -33,6 +33,9 @@ func (p planner) buildImage(base, image, target string) []job {
 	}
 	j := build(image, "images/product", base, image, p.version, target)
 	j.after = []job{docker}
+	if p.compileOnHost {
+		j.env = []string{"PGQ_COMPILE=host"}
+	}
 	return []job{j}
 }
 

@@ -24,11 +24,14 @@ type planner struct {
 	passes     passes
 	concurrent []string // the packages for the race detector
 	sample     bool     // a matrix plays only the rows that the seed chooses
+	// compileOnHost builds the images without the Dockerfile's first stage, which needs minutes to fill a build cache of its own.
+	compileOnHost bool
 }
 
 func (p planner) plan(target string) ([]job, error) {
 	switch target {
 	case "test":
+		p.compileOnHost = true // the other targets test the whole Dockerfile
 		smoke := filter(p.ofKind(containerTest), func(t test) bool { return t.has(needs.Smoke) })
 		return slices.Concat(p.unit("-count=1"), p.fewSeeds(), p.size(), p.containers(smoke, "", longLimit)), nil
 	case "test-slow":

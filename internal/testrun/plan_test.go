@@ -88,6 +88,28 @@ func TestReleaseCheckHasTheStagesOfCI(t *testing.T) {
 	}
 }
 
+// TestWhoCompilesTheImage: only `make test` takes the shortcut, so CI and a release still build the whole Dockerfile.
+func TestWhoCompilesTheImage(t *testing.T) {
+	p := samplePlanner(t)
+	quick, _ := p.plan("test")
+	slow, _ := p.plan("test-slow")
+	for _, c := range []struct {
+		target string
+		jobs   []job
+		onHost bool
+	}{{"test", quick, true}, {"test-slow", slow, false}, {"release-check", p.releaseCheck().jobs, false}} {
+		builds := filter(withBuilds(c.jobs), func(j job) bool { return j.command[0] == "images/product" })
+		if len(builds) == 0 {
+			t.Errorf("make %s builds no image", c.target)
+		}
+		for _, b := range builds {
+			if slices.Contains(b.env, "PGQ_COMPILE=host") != c.onHost {
+				t.Errorf("in make %s, %s has the variables %v", c.target, b.name, b.env)
+			}
+		}
+	}
+}
+
 func TestSampleIsNotTheWholeMatrix(t *testing.T) {
 	p := samplePlanner(t)
 	sample, _ := selectJobs(p.releaseCheck().jobs, nil, "TestRestoreAll")
