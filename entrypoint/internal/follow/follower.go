@@ -559,6 +559,9 @@ func (f *Follower) describe(ctx context.Context, s *cluster.FollowStatus, a answ
 	}
 	switch {
 	case now.Sub(f.streamed) > streamPatience && (o.Starved || held != nil):
+		if all, ok := f.source.(*servers); ok {
+			all.renewSession(f.chosen)
+		}
 		return f.whyNoStream(ctx, a, s.Received, given.failure)
 	case s.Retained > maxRetained:
 		return fmt.Errorf("the replication slot %s holds %s of WAL on %s, whose disk may fill: "+

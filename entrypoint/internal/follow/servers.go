@@ -77,6 +77,13 @@ func (h *server) disconnect() {
 	}
 }
 
+// renewSession makes the next question to server i use a new connection. Its address may be that of a gateway or a load balancer:
+//
+//  1. Our session opens while the address leads to one server, and creates our slot there.
+//  2. The address begins to lead to another server, but the open session stays where it is.
+//  3. Each new WAL receiver arrives at that other server, and fails because it has no such slot.
+func (s *servers) renewSession(i int) { s.hosts[i].disconnect() }
+
 func (s *servers) ask(ctx context.Context, _ bool) []answer {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
