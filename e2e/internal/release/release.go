@@ -28,7 +28,7 @@ var (
 	V020     = Release{Commit: "9d837dcc", Level: 11, GoAPI: true}
 	Format14 = Release{Commit: "17b52847", Level: 14, GoAPI: true}
 	V030     = Release{Commit: "e4241b80", Level: 14, GoAPI: true}
-	V040     = Release{Commit: "ee76eb8f", Level: 15, GoAPI: true}
+	V040     = Release{Commit: "cb6ee51a", Level: 15, GoAPI: true}
 )
 
 // All are the releases, oldest first.
