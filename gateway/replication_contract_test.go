@@ -124,8 +124,10 @@ func TestContractHeldCommitAtFailover(t *testing.T) {
 		}()
 		pgtest.Wait(t, "the gateway holds the answer", testTimeout, asked.Load)
 		b.failover()
-		if r := <-answer; fmt.Sprintf("%s %v", r.Rows, r.Err) != "[[7]] <nil>" || b.g.stats().Commits.Committed != 1 {
+		if r := <-answer; fmt.Sprintf("%s %v", r.Rows, r.Err) != "[[7]] <nil>" {
 			t.Errorf("the client gets %+v", r)
 		}
+		// The client may have its answer before the gateway has counted the outcome.
+		pgtest.Wait(t, "the gateway counts the commit", testTimeout, func() bool { return b.g.stats().Commits.Committed == 1 })
 	})
 }
