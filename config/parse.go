@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/caarlos0/env/v10"
+	"github.com/caarlos0/env/v11"
 )
 
 // Parsing has three steps: read the text of each variable, decode it into Config by the struct's tags, and validate the

@@ -14,7 +14,7 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/caarlos0/env/v10"
+	"github.com/caarlos0/env/v11"
 
 	"github.com/pgquorum/pgquorum/internal/duration"
 )

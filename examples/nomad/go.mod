@@ -1,12 +1,14 @@
 module github.com/pgquorum/pgquorum/examples/nomad
 
-go 1.26
+go 1.27
+
+toolchain go1.27.5
 
 require (
-	filippo.io/age v1.3.2
+	filippo.io/age v1.4.0
 	github.com/hashicorp/hcl/v2 v2.25.0
 	github.com/hashicorp/nomad/api v0.0.0-20261016150620-df630b26e78a
-	github.com/zclconf/go-cty v1.19.0
+	github.com/zclconf/go-cty v1.20.1
 )
 
 require (

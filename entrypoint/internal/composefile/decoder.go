@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/mattn/go-shellwords"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // Compose allows most values in several forms: a string or a list, a list or a mapping, with ${VARIABLES} and YAML

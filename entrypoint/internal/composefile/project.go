@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // `pgquorum init --from` puts a cluster in the place of the Postgres service of a user's Compose project. For that it

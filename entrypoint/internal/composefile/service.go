@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // One service of a Compose project, as far as `pgquorum init --from` needs it to swap a Postgres service for a cluster.
