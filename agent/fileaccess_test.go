@@ -39,7 +39,7 @@ func TestBlockedRewind(t *testing.T) {
 		{TaskRewind, ErrFileAccess, true}, {TaskClone, other, false}, {TaskRewind, ErrFileAccess, false},
 		{TaskRewind, other, true}, {TaskClone, other, true},
 	} {
-		l.m.onForegroundFailed(&runningTask{Task: Task{Kind: c.kind, Epoch: l.m.epoch(), Limit: time.Hour}}, Done{Err: c.err})
+		l.m.onForegroundFailed(&runningTask{Kind: c.kind, Epoch: l.m.epoch(), Limit: time.Hour}, Done{Err: c.err})
 		if l.m.node.noRewind != c.clones {
 			t.Fatalf("after failure %d, a clone is next: %t", i+1, l.m.node.noRewind)
 		}

@@ -80,7 +80,7 @@ func TestStandbyNamesSyncedSlots(t *testing.T) {
 	if got := l.m.Status().Synced; got == nil || len(got) > 0 {
 		t.Errorf("before its first check: %#v", got)
 	}
-	l.m.onMaintenanceDone(&runningTask{Task: Task{Slots: []string{"good", "new"}}}, Done{Result: Result{Unready: []string{"new"}}})
+	l.m.onMaintenanceDone(&runningTask{Slots: []string{"good", "new"}}, Done{Result: Result{Unready: []string{"new"}}})
 	if got := l.m.Status().Synced; !slices.Equal(got, []string{"good"}) {
 		t.Errorf("it reports %v", got)
 	}

@@ -92,8 +92,8 @@ func (l *harness) receive(i cluster.Incarnation, env cluster.Envelope) []Action 
 
 // latestTask is the latest task of a kind; nil: none was started.
 func (l *harness) latestTask(k TaskKind) *Task {
-	for i := len(l.all) - 1; i >= 0; i-- {
-		if r, ok := l.all[i].(Run); ok && r.Task.Kind == k {
+	for _, v := range slices.Backward(l.all) {
+		if r, ok := v.(Run); ok && r.Task.Kind == k {
 			return &r.Task
 		}
 	}
@@ -203,8 +203,8 @@ func (l *harness) answers() (list []cluster.Response) {
 
 // proposed is the latest matching proposal.
 func (l *harness) proposed(fits func(cluster.Command) bool) *cluster.Command {
-	for i := len(l.all) - 1; i >= 0; i-- {
-		if p, ok := l.all[i].(Propose); ok && fits(p.Command) {
+	for _, v := range slices.Backward(l.all) {
+		if p, ok := v.(Propose); ok && fits(p.Command) {
 			return &p.Command
 		}
 	}

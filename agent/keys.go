@@ -66,8 +66,8 @@ func (m *Machine) handleRotateKeys(from cluster.Incarnation, r cluster.Request) 
 		m.refuse(from, r, msgNoPrimary)
 	default:
 		m.keys.requests = append(m.keys.requests, &keysRequest{
-			pendingRequest: pendingRequest{Request: r, from: from, began: m.now},
-			step:           cluster.RotateKeys{After: m.st.KeyStep(), Next: r.Seed},
+			Request: r, from: from, began: m.now,
+			step: cluster.RotateKeys{After: m.st.KeyStep(), Next: r.Seed},
 		})
 	}
 }

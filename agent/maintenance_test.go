@@ -11,7 +11,7 @@ import (
 // TestMaintenanceFindings: the problems of a round count even if it has failed, and each is logged once.
 func TestMaintenanceFindings(t *testing.T) {
 	l := newPrimary(t)
-	round := &runningTask{Task: Task{Kind: TaskMaintenance, Primary: true}}
+	round := &runningTask{Kind: TaskMaintenance, Primary: true}
 	end := Done{Err: errors.New("out of shared memory"), Result: Result{NoLocks: true, Barred: "ssl is off"}}
 	for _, wantLines := range []int{2, 0} {
 		l.m.out = nil
@@ -30,7 +30,7 @@ func TestRaisedSubscriptionIsCheckedAgain(t *testing.T) {
 	for reported, wantDue := range []bool{false, true} {
 		l := newPrimary(t)
 		l.m.image.weakCommitSettings, l.m.image.next = reported, l.now+time.Hour
-		l.m.onMaintenanceDone(&runningTask{Task: Task{Kind: TaskMaintenance, Primary: true}}, Done{Result: Result{Raised: true}})
+		l.m.onMaintenanceDone(&runningTask{Kind: TaskMaintenance, Primary: true}, Done{Result: Result{Raised: true}})
 		if due := l.m.image.next <= l.now; due != wantDue {
 			t.Errorf("with %d settings reported, the image check is due: %t", reported, due)
 		}

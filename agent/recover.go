@@ -186,10 +186,11 @@ func (m *Machine) describeRecoveryLoss(end cluster.Position, otherData cluster.C
 
 // describeLostCommits describes the loss of a survivor that has the cluster's present data, with WAL up to end.
 func (m *Machine) describeLostCommits(end cluster.Position) string {
-	text := fmt.Sprintf("%s would continue alone, as a new cluster, with the commits that it has, up to %s",
+	var text strings.Builder
+	fmt.Fprintf(&text, "%s would continue alone, as a new cluster, with the commits that it has, up to %s",
 		m.opt.Name, end.LSN)
 	if n := cluster.LostBytes([]cluster.Report{{PrimaryEnd: m.node.primaryEnd}}, end); n > 0 {
-		text += fmt.Sprintf(", which is at least %s of WAL less than the last primary had", cluster.ApproxSize(n))
+		fmt.Fprintf(&text, ", which is at least %s of WAL less than the last primary had", cluster.ApproxSize(n))
 	}
 	for _, p := range m.peers {
 		mb := m.st.Member(p.inc)
@@ -197,8 +198,8 @@ func (m *Machine) describeLostCommits(end cluster.Position) string {
 			continue
 		}
 		if !p.status.Known || p.status.Position.Compare(end) > 0 {
-			text += ". The read replica " + string(mb.Name) +
-				" may have newer commits, and cannot continue alone: save its data first"
+			text.WriteString(". The read replica " + string(mb.Name) +
+				" may have newer commits, and cannot continue alone: save its data first")
 		}
 	}
 	var others []string
@@ -207,6 +208,6 @@ func (m *Machine) describeLostCommits(end cluster.Position) string {
 			others = append(others, string(mb.Name))
 		}
 	}
-	return text + ". Commits that only " + strings.Join(others, " or ") +
+	return text.String() + ". Commits that only " + strings.Join(others, " or ") +
 		" had are lost, and their volumes can never be used with it again"
 }

@@ -34,7 +34,7 @@ func TestRepairCostsNothing(t *testing.T) {
 			c.slots.Decoding = true
 			l.advance(maintenanceInterval+maintenanceInterval/2, standby, c.slots)
 			l.m.opt.Rejoin, l.m.image.notReplicated = cluster.Rejoin{NoClone: c.manual, NoRewind: c.manual}, c.notReplicated
-			l.step(ScrubSeen{Unlogged: c.unlogged, Scrub: cluster.Scrub{Damage: cluster.Pages{{File: "base/5/9", Index: c.index}}}})
+			l.step(ScrubSeen{Unlogged: c.unlogged, Damage: cluster.Pages{{File: "base/5/9", Index: c.index}}})
 			if c.newSlot {
 				c.slots.Ending = []string{"cdc"}
 			}

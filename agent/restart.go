@@ -64,7 +64,7 @@ func (m *Machine) handleRestart(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, why)
 		return
 	}
-	request := &restartRequest{pendingRequest: pendingRequest{Request: r, from: from, began: m.now}}
+	request := &restartRequest{Request: r, from: from, began: m.now}
 	if m.st.Restarting() {
 		request.index = m.st.Restart.Index
 	} else {

@@ -36,7 +36,7 @@ func TestCheckpointsForSuspects(t *testing.T) {
 func TestDamagedStandbyAdvice(t *testing.T) {
 	l := newStandby(t)
 	withoutClones(l)
-	l.step(ScrubSeen{Scrub: cluster.Scrub{Damage: cluster.Pages{{File: "base/5/9", Index: "public.i", Database: "shop"}}}})
+	l.step(ScrubSeen{Damage: cluster.Pages{{File: "base/5/9", Index: "public.i", Database: "shop"}}})
 	text := l.m.Status().Problems.With("data_damaged")[0].String()
 	for _, want := range []string{"PGQUORUM_REJOIN does not allow a clone", "`REINDEX INDEX public.i` in database \"shop\""} {
 		if !strings.Contains(text, want) {

@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -25,8 +26,8 @@ func newReportingStandby(t *testing.T, seen SpaceSeen) (*harness, cluster.Report
 	})
 	l.finishTask(TaskStartStandby, Result{})
 	l.beginElection(cluster.CauseLeaseLapsed)
-	for i := len(l.all) - 1; i >= 0; i-- {
-		if s, ok := l.all[i].(Send); ok && s.Env.Report != nil {
+	for _, v := range slices.Backward(l.all) {
+		if s, ok := v.(Send); ok && s.Env.Report != nil {
 			return l, *s.Env.Report
 		}
 	}

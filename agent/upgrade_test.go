@@ -209,7 +209,7 @@ func TestUpgradeShowsBytes(t *testing.T) {
 	if got := standby.m.Status().Upgrading; got != "" {
 		t.Errorf("after the dry run: %q", got)
 	}
-	standby.m.tasks.foreground = &runningTask{Task: Task{ID: 99, Kind: TaskUpgrade}}
+	standby.m.tasks.foreground = &runningTask{ID: 99, Kind: TaskUpgrade}
 	standby.step(Progress{ID: 99, Note: "receiving"})
 	if got := standby.m.Status().Advice; !slices.Contains(got, "receiving") {
 		t.Errorf("while it receives the data: %q", got)

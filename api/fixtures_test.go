@@ -148,11 +148,10 @@ func following(self cluster.NodeName) *view.View {
 		Name: self, Self: pg1, Version: "0.1", Now: time.Second, Forming: "it belongs to a standby cluster",
 		Local: cluster.Status{Role: cluster.RoleFollowing, Streaming: self == "pg2", Position: cluster.Position{LSN: end}, ReplayLSN: end},
 		Followers: []view.Follower{
-			{Name: "pg1", FollowStatus: cluster.FollowStatus{State: cluster.FollowDetached, Source: "old:5432", Replayed: end, Trouble: "old:5432 does not answer"}},
-			{Name: "pg2", FollowStatus: cluster.FollowStatus{
-				State: cluster.FollowStreaming, Source: "old:5432", Replayed: end, LagKnown: true, LagBytes: 2 << 20, LagMS: 1500, Retained: 3 << 20,
-			}},
-			{Name: "pg3", FollowStatus: cluster.FollowStatus{State: cluster.FollowCloning, Source: "old:5432", Note: "copying: 12 of 23 MB"}},
+			{Name: "pg1", State: cluster.FollowDetached, Source: "old:5432", Replayed: end, Trouble: "old:5432 does not answer"},
+			{Name: "pg2",
+				State: cluster.FollowStreaming, Source: "old:5432", Replayed: end, LagKnown: true, LagBytes: 2 << 20, LagMS: 1500, Retained: 3 << 20},
+			{Name: "pg3", State: cluster.FollowCloning, Source: "old:5432", Note: "copying: 12 of 23 MB"},
 		},
 	}
 }

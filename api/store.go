@@ -104,8 +104,7 @@ func storeCommand(w http.ResponseWriter, r *http.Request) (cluster.StoreCommand,
 	if c.Key == "" { // in the raft log, an empty key marks a read
 		return c, store.InvalidError("a key has at least one character")
 	}
-	var large *http.MaxBytesError
-	if errors.As(err, &large) { // the store reports the limit
+	if _, ok := errors.AsType[*http.MaxBytesError](err); ok { // the store reports the limit
 		err = nil
 	}
 	return c, errors.Join(err, ParseStoreConditions(&c, q))

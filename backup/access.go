@@ -129,7 +129,7 @@ func (c *accessCheck) read(ctx context.Context, state ClusterState) (*Repository
 		return nil, err
 	}
 	bases, errBases := l.baseBackups(ctx)
-	key, _, errKey := readListed[keyRecord](ctx, l, repo.key(keyFile))
+	key, _, errKey := l.readListed[keyRecord](ctx, repo.key(keyFile))
 	// The primary keeps replacing a random token in the repository, and the cluster remembers the last few. An unknown
 	// one means that this node sees another repository. The state is read again, since the listing may have taken long.
 	now, _ := c.a.currentState()

@@ -193,8 +193,8 @@ func (au *auditor) examine(ctx context.Context, state ClusterState, want shipped
 		return inventory{}, err
 	}
 	bases, errBases := l.baseBackups(ctx)
-	test, _, errTest := readListed[restoreTest](ctx, l, au.repo.restoreTestKey())
-	key, _, errKey := readListed[keyRecord](ctx, l, au.repo.key(keyFile))
+	test, _, errTest := l.readListed[restoreTest](ctx, au.repo.restoreTestKey())
+	key, _, errKey := l.readListed[keyRecord](ctx, au.repo.key(keyFile))
 	if err := cmp.Or(errBases, errTest, errKey); err != nil {
 		return inventory{}, err
 	}

@@ -92,7 +92,7 @@ func (l *auditLab) start(i int, keys string) {
 	if l.nodes[i].kill != nil {
 		l.nodes[i].kill()
 	}
-	a := &Archiver{Setup: Setup{Cluster: "shop", Node: fmt.Sprint("pg", i+1), DataDir: l.data, StoreFile: l.data + "/store", Keep: 48 * time.Hour, NoTrial: true},
+	a := &Archiver{Cluster: "shop", Node: fmt.Sprint("pg", i+1), DataDir: l.data, StoreFile: l.data + "/store", Keep: 48 * time.Hour, NoTrial: true,
 		Bucket: l.open(keys), Log: slog.New(slog.NewTextHandler(l.t.Output(), nil)), Tell: func(cluster.Archive) {}}
 	if l.wrap != nil {
 		a.Bucket = l.wrap(a.Bucket)
@@ -198,8 +198,7 @@ func (l *auditLab) tick() {
 			n.SetState(s)
 		}
 	}
-	time.Sleep(time.Second)
-	synctest.Wait()
+	synctest.Sleep(time.Second)
 }
 
 func (l *auditLab) run(d time.Duration) {

@@ -29,7 +29,7 @@ func TestCadence(t *testing.T) {
 		{"a time of day stays daily", []int{1}, 4000, 0, three, true},
 		{"a time of day is kept", []int{0}, 4000, 9000, three, false},
 	} {
-		a, bases := &Archiver{Setup: Setup{OnChange: true}, Daily: c.at}, basesFromDaysAgo(c.daysAgo...)
+		a, bases := &Archiver{OnChange: true, Daily: c.at}, basesFromDaysAgo(c.daysAgo...)
 		last := &bases[len(bases)-1]
 		last.Bytes = c.bytes
 		if why := a.cadence().due(noon, bases, last.End.LSN+cluster.LSN(c.wal), tinySegment); (why != "") != c.due {

@@ -14,7 +14,7 @@ import (
 func TestTimeDecides(t *testing.T) {
 	hour := func(n int) time.Time { return noon.Add(time.Duration(n) * time.Hour) }
 	line := func(id string, system cluster.SystemID, timeline cluster.Timeline, from, to int) span {
-		return span{&Repository{Facts: Facts{ID: strings.Repeat(id[:1], 8) + "-" + id, System: system, Began: hour(from)}}, hour(to), timeline, true}
+		return span{&Repository{ID: strings.Repeat(id[:1], 8) + "-" + id, System: system, Began: hour(from)}, hour(to), timeline, true}
 	}
 	withoutBase := line("a2", 2, 5, 10, 11)
 	withoutBase.restorable = false

@@ -19,7 +19,7 @@ import (
 func siblingOf(t *testing.T, a *Archiver) *Archiver {
 	dir := t.TempDir()
 	return &Archiver{
-		Setup:  Setup{DataDir: a.DataDir, CopyFile: filepath.Join(dir, "copy"), VolumeFile: filepath.Join(dir, "volume")},
+		DataDir: a.DataDir, CopyFile: filepath.Join(dir, "copy"), VolumeFile: filepath.Join(dir, "volume"),
 		Bucket: a.Bucket, Log: a.Log, Tell: a.Tell,
 	}
 }

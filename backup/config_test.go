@@ -106,8 +106,7 @@ func (l *configLab) run(a *Archiver, versions []cluster.ConfigVersion, want stri
 	state := l.state
 	state.Config = versions
 	a.SetState(state)
-	time.Sleep(5 * time.Minute)
-	synctest.Wait()
+	synctest.Sleep(5 * time.Minute)
 	if got := storedVersions(l.t, l.repo); got != want {
 		l.t.Fatalf("stored: %s, want %s", got, want)
 	}

@@ -96,7 +96,7 @@ func (q Search) ListDrops(ctx context.Context, since time.Time) (DropList, error
 // pastOf returns the repositories of a cluster, and those that its data may have passed through. Each change of the folder keeps
 // either the cluster's ID or the system identifier. system is that of the cluster's data, which may have no folder yet.
 func pastOf(all []*Repository, clusterID string, system cluster.SystemID) []*Repository {
-	present := &Repository{Facts: Facts{ID: clusterID, System: system}}
+	present := &Repository{ID: clusterID, System: system}
 	var newest *Repository
 	for _, repo := range all {
 		if repo.writtenBy(clusterID) {

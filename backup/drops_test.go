@@ -27,7 +27,7 @@ func TestPastOfCluster(t *testing.T) {
 	} {
 		var all []*Repository
 		for folder := range strings.FieldsSeq(c.folders) {
-			all = append(all, &Repository{Facts: Facts{ID: strings.Repeat(folder[:1], 8) + "-" + folder, System: cluster.SystemID(folder[1] - '0')}})
+			all = append(all, &Repository{ID: strings.Repeat(folder[:1], 8) + "-" + folder, System: cluster.SystemID(folder[1] - '0')})
 		}
 		got := strings.Fields(shortIDs(pastOf(all[1:], all[0].ID[:8]+"1234", all[0].System)))
 		if slices.Sort(got); strings.Join(got, " ") != c.want {

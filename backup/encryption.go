@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
@@ -116,11 +117,12 @@ func keyDifference(self, own string, others []StandbyInfo) string {
 	if own == "" || !slices.ContainsFunc(others, func(o StandbyInfo) bool { return o.Key != "" && o.Key != own }) {
 		return ""
 	}
-	text := "the nodes have different encryption keys: " + own + " on " + self
+	var text strings.Builder
+	text.WriteString("the nodes have different encryption keys: " + own + " on " + self)
 	for _, o := range others {
 		if o.Key != "" {
-			text += ", " + o.Key + " on " + string(o.Name)
+			text.WriteString(", " + o.Key + " on " + string(o.Name))
 		}
 	}
-	return text
+	return text.String()
 }

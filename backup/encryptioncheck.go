@@ -46,7 +46,7 @@ func (c *encryptionCheck) update(ctx context.Context, l listing, key keyRecord, 
 		*c = encryptionCheck{}
 		return nil
 	}
-	if c.stored, _, err = readListed[checkedRange](ctx, l, l.repo.key(checkedFile)); err != nil {
+	if c.stored, _, err = l.readListed[checkedRange](ctx, l.repo.key(checkedFile)); err != nil {
 		return err
 	}
 	c.found = c.stored

@@ -91,7 +91,7 @@ func newIdleArchiver(t *testing.T) *Archiver {
 			t.Fatal(err)
 		}
 	}
-	return &Archiver{Setup: Setup{Cluster: "shop", Node: "pg2", DataDir: dir}, Bucket: newMemBucket(), Log: slog.New(slog.DiscardHandler), Tell: func(cluster.Archive) {}}
+	return &Archiver{Cluster: "shop", Node: "pg2", DataDir: dir, Bucket: newMemBucket(), Log: slog.New(slog.DiscardHandler), Tell: func(cluster.Archive) {}}
 }
 
 // writeFirstSegment gives the data of newIdleArchiver one byte of WAL.

@@ -111,7 +111,7 @@ func startIdleCluster(t *testing.T, s *pgtest.Server, address string) *idleClust
 			t.Fatal(err)
 		}
 		a := &Archiver{
-			Setup:  Setup{Keep: time.Hour, Cluster: "lab", Node: name, DataDir: s.Data, TrialDir: s.Data + "." + name, Program: self},
+			Keep: time.Hour, Cluster: "lab", Node: name, DataDir: s.Data, TrialDir: s.Data + "." + name, Program: self,
 			Bucket: b, Log: slog.New(slog.NewTextHandler(t.Output(), nil)), Run: postgresRunner(s.Lab), Tell: func(cluster.Archive) {},
 		}
 		all.Go(func() { a.Serve(ctx) })

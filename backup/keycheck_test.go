@@ -4,6 +4,7 @@ package backup
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -14,7 +15,7 @@ import (
 
 // setKeys restarts the nodes in turn, the primary last.
 func (l *auditLab) setKeys(keys string) {
-	for i := len(l.nodes) - 1; i >= 0; i-- {
+	for i := range slices.Backward(l.nodes) {
 		l.start(i, keys)
 		l.run(3 * time.Minute)
 	}

@@ -59,7 +59,7 @@ func (l listing) folder(name string) []bucket.Info {
 }
 
 // readListed returns a metadata object, or the zero value if there is none. An unchanged one costs no request.
-func readListed[T any](ctx context.Context, l listing, key string) (v T, found bool, err error) {
+func (l listing) readListed[T any](ctx context.Context, key string) (v T, found bool, err error) {
 	i, found := l.search(key)
 	if !found {
 		return v, false, nil
@@ -89,7 +89,7 @@ func (l listing) baseBackups(ctx context.Context) ([]BaseBackup, error) {
 
 func (l listing) describedIn(ctx context.Context, folder string) (all []BaseBackup, err error) {
 	for _, o := range l.folder(folder) {
-		b, found, err := readListed[BaseBackup](ctx, l, o.Key)
+		b, found, err := l.readListed[BaseBackup](ctx, o.Key)
 		if err != nil {
 			return nil, err
 		}

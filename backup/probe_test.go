@@ -19,7 +19,7 @@ func TestCopy(t *testing.T) {
 	first, last := newIdleArchiver(t), ""
 	state := ClusterState{Cluster: "0123456789abcdef", Primary: true, Timeline: 1}
 	node := func() *Archiver {
-		return &Archiver{Setup: Setup{DataDir: first.DataDir, CopyFile: filepath.Join(t.TempDir(), "copy")}, Bucket: first.Bucket, Log: first.Log, Tell: first.Tell}
+		return &Archiver{DataDir: first.DataDir, CopyFile: filepath.Join(t.TempDir(), "copy"), Bucket: first.Bucket, Log: first.Log, Tell: first.Tell}
 	}
 	ask := func(a *Archiver, timeline cluster.Timeline, objections int) (yes bool, err error) {
 		var q writerProbe
@@ -64,7 +64,7 @@ func TestUnwritableBucketIsNamed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	probe := writerProbe{repo: &Repository{Facts: Facts{Cluster: "c"}, bucket: b}}
+	probe := writerProbe{repo: &Repository{Cluster: "c", bucket: b}}
 	if err := probe.send(t.Context(), time.Now()); err == nil || !strings.Contains(err.Error(), dir) || strings.Contains(err.Error(), "question") {
 		t.Error(err)
 	}

@@ -40,7 +40,7 @@ var notRestored = []string{"standby.signal", "recovery.signal", "tablespace_map"
 // Extract extracts the base backup into an empty directory, verifying the checksum of each file.
 func (p *RestorePlan) Extract(ctx context.Context, dir string, mapTablespace TablespaceMapper, progress func(bytes int64)) error {
 	roots := map[string]string{"": dir} // where each tar archive goes, by its original location
-	spaces := ""                        // the content of tablespace_map
+	var spaces strings.Builder          // the content of tablespace_map
 	for _, a := range p.Base.Archives {
 		if a.Path == "" {
 			continue
@@ -54,7 +54,7 @@ func (p *RestorePlan) Extract(ctx context.Context, dir string, mapTablespace Tab
 			return err
 		}
 		roots[a.Path] = at
-		spaces += fmt.Sprintf("%d %s\n", oid, strings.NewReplacer(`\`, `\\`, "\n", "\\\n", "\r", "\\\r").Replace(at))
+		fmt.Fprintf(&spaces, "%d %s\n", oid, strings.NewReplacer(`\`, `\\`, "\n", "\\\n", "\r", "\\\r").Replace(at))
 	}
 	buffer := make([]byte, 256<<10)
 	err := p.Line.walkBaseBackup(ctx, p.Base, progress, func(a Archive, h *tar.Header, body io.Reader) error {
@@ -63,8 +63,8 @@ func (p *RestorePlan) Extract(ctx context.Context, dir string, mapTablespace Tab
 		}
 		return extractEntry(roots[a.Path], h, body, buffer)
 	})
-	if err == nil && spaces != "" {
-		err = os.WriteFile(filepath.Join(dir, "tablespace_map"), []byte(spaces), 0o600)
+	if err == nil && spaces.Len() > 0 {
+		err = os.WriteFile(filepath.Join(dir, "tablespace_map"), []byte(spaces.String()), 0o600)
 	}
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, "recovery.signal"), nil, 0o600)

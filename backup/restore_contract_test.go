@@ -70,7 +70,7 @@ func startArchiver(t *testing.T, s *pgtest.Server, b bucket.Bucket, timeline clu
 		Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: timeline, Before: before, Server: basebackup.Server{Dir: s.Lab.Dir, Port: s.Port},
 	}}
 	a.Archiver = &Archiver{
-		Setup:  Setup{Keep: 24 * time.Hour, Cluster: "lab", Node: s.Name, DataDir: s.Data, TrialDir: s.Data + ".trial", Program: self},
+		Keep: 24 * time.Hour, Cluster: "lab", Node: s.Name, DataDir: s.Data, TrialDir: s.Data + ".trial", Program: self,
 		Bucket: b, Log: slog.New(slog.NewTextHandler(t.Output(), nil)), Run: postgresRunner(s.Lab),
 		Tell: func(c cluster.Archive) { a.mu.Lock(); a.last, a.doings = c, a.doings+c.Doing+"\n"; a.mu.Unlock() },
 	}

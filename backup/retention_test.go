@@ -14,7 +14,7 @@ import (
 
 // TestExpiredKeys: a four-day recovery window needs the base backup from before it, and all WAL since.
 func TestExpiredKeys(t *testing.T) {
-	repo := &Repository{Facts: Facts{ID: "l", Segment: tinySegment}}
+	repo := &Repository{ID: "l", Segment: tinySegment}
 	lin := lineage{Timeline: 3, Before: cluster.History{{Timeline: 1, Switch: 95*tinySegment + 5}}, segmentSize: tinySegment}
 	var objects []bucket.Info
 	for n := uint64(90); n < 100; n++ {
@@ -61,7 +61,7 @@ func TestLongestRetention(t *testing.T) {
 	a.SetState(ClusterState{Follows: true})
 	told := a.published
 	other := StandbyInfo{Keep: time.Duration(told.KeepS) * time.Second, KeepMonthly: told.KeepMonthly, KeepEarlier: time.Duration(told.KeepEarlierS) * time.Second}
-	own := &Archiver{Setup: Setup{Keep: baseInterval, KeepEarlier: baseInterval}}
+	own := &Archiver{Keep: baseInterval, KeepEarlier: baseInterval}
 	if got := own.retention(ClusterState{Standbys: []StandbyInfo{other}}); got != (retention{a.Keep, 12, a.KeepEarlier, baseInterval}) {
 		t.Errorf("%+v", got)
 	}

@@ -92,8 +92,8 @@ func TestContractSearch(t *testing.T) {
 		if err != nil || len(list.Drops) != len(drops) || len(list.Folders) != 1 || !list.Folders[0].Shortened {
 			t.Errorf("a successor finds %+v (%v)", list, err)
 		}
-		methods := strings.Fields(p.One("select coalesce(array_to_string(enumvals, ' '), 'on') from pg_settings where name = 'wal_compression'"))
-		for _, method := range methods {
+		methods := strings.FieldsSeq(p.One("select coalesce(array_to_string(enumvals, ' '), 'on') from pg_settings where name = 'wal_compression'"))
+		for method := range methods {
 			since := serverTime(p)
 			// Under a new name, which only a page image shows.
 			run("set wal_compression = "+method, "create schema gone create table t ()", "checkpoint", "alter table sales.packed rename to by_"+method,

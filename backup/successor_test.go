@@ -12,7 +12,7 @@ import (
 func TestSuccessor(t *testing.T) {
 	minute := func(n int) time.Time { return noon.Add(time.Duration(n) * time.Minute) }
 	line := func(id string, timeline cluster.Timeline, from, to int) span {
-		return span{Repository: &Repository{Facts: Facts{ID: id, Began: minute(from)}}, last: minute(to), timeline: timeline}
+		return span{Repository: &Repository{ID: id, Began: minute(from)}, last: minute(to), timeline: timeline}
 	}
 	for name, c := range map[string]struct {
 		others []span
@@ -31,7 +31,7 @@ func TestSuccessor(t *testing.T) {
 		}
 	}
 	repo := func(id string, system cluster.SystemID) *Repository {
-		return &Repository{Facts: Facts{ID: id, System: system}}
+		return &Repository{ID: id, System: system}
 	}
 	all := []*Repository{repo("aaaaaaaa-17", 1), repo("bbbbbbbb-18", 2), repo("bbbbbbbb-17", 1), repo("cccccccc-17", 3)}
 	if got := relatives(all, all[0]); len(got) != 3 || got[2] != all[1] {

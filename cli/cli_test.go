@@ -60,8 +60,6 @@ func answer(code int, doc any) http.HandlerFunc {
 	}
 }
 
-func bytesBehind(n uint64) *uint64 { return &n }
-
 func members(ms ...status.Member) []status.Member { return ms }
 
 // oneCopy is a cluster of two and a witness after the loss of a node with data.
@@ -80,7 +78,7 @@ func docs() map[string]status.Doc {
 	standby := func(name string) status.Member {
 		return status.Member{
 			Name: name, Role: status.RoleStandby, State: status.StateStreaming, Timeline: 3, LSN: "0/5000148",
-			LagBytes: bytesBehind(0), Streaming: true, Sync: true, Epoch: 3, Linked: true, Version: "0.2.0",
+			LagBytes: new(uint64(0)), Streaming: true, Sync: true, Epoch: 3, Linked: true, Version: "0.2.0",
 		}
 	}
 	healthy := status.Doc{
@@ -93,7 +91,7 @@ func docs() map[string]status.Doc {
 	pending := status.Durability{Mode: "quorum", Set: []string{"pg1", "pg2"}, K: 1}
 	degraded.Redundant, degraded.Paused, degraded.Durability.Pending = false, true, &pending
 	behind := standby("pg2")
-	behind.State, behind.Streaming, behind.Sync, behind.LagBytes = status.StateCatchingUp, false, false, bytesBehind(123456789)
+	behind.State, behind.Streaming, behind.Sync, behind.LagBytes = status.StateCatchingUp, false, false, new(uint64(123456789))
 	behind.WhyNot = "following the primary"
 	degraded.Members = members(primary, behind, status.Member{
 		Name: "pg3", Role: status.RoleStandby, State: status.StateDown, Epoch: 2, Linked: true,
@@ -138,7 +136,7 @@ func docs() map[string]status.Doc {
 	p := primary
 	p.Name, p.State, p.LSN, p.Timeline, p.Epoch, p.LeaseMS = long+"1", status.StateAdmitting, "FFFFFFFF/FFFFFFFF", 4294967295, 123456, 99999
 	q := standby(long + "2")
-	q.LSN, q.Timeline, q.LagBytes, q.State = "FFFFFFFF/FFFFFFFF", 4294967295, bytesBehind(1<<64-1), status.StateUnreachable
+	q.LSN, q.Timeline, q.LagBytes, q.State = "FFFFFFFF/FFFFFFFF", 4294967295, new(uint64(1<<64-1)), status.StateUnreachable
 	q.WhyNot, q.Said = "no link", strings.Repeat("x", 200)
 	widest.Primary, widest.Members, widest.Durability.Set = p.Name, members(p, q), []string{p.Name, q.Name}
 	waiting := healthy
@@ -150,7 +148,7 @@ func docs() map[string]status.Doc {
 func following() status.Doc {
 	return status.Doc{Node: "pg1", Version: "0.2.0", Phase: status.PhaseFollowing, Followers: []status.Follower{
 		{Name: "pg1", State: "detached", Source: "old:5432", LSN: "0/5000000", Trouble: "old:5432 does not answer (connection refused)"},
-		{Name: "pg2", State: "streaming", Source: "old:5432", LSN: "0/5000100", LagBytes: bytesBehind(2 << 20), LagMS: new(int64(1500))},
+		{Name: "pg2", State: "streaming", Source: "old:5432", LSN: "0/5000100", LagBytes: new(uint64(2 << 20)), LagMS: new(int64(1500))},
 		{Name: "pg3", State: "cloning", Source: "old:5432", Task: "copying: 12 of 23 MB"},
 	}}
 }
@@ -229,7 +227,7 @@ func TestStatusTable(t *testing.T) {
 	for name, d := range all {
 		t.Run(name, func(t *testing.T) {
 			got := renderStatus(d, slices.Contains([]string{"verbose", "widest", "async", "degraded", "updating"}, name))
-			for _, line := range strings.Split(got, "\n") {
+			for line := range strings.SplitSeq(got, "\n") {
 				if n := utf8.RuneCountInString(line); n > widthMax {
 					t.Errorf("%d columns: %s", n, line)
 				}

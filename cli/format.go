@@ -34,14 +34,14 @@ func renderTable(rows [][]string, most int) string {
 	}
 	var b strings.Builder
 	for _, r := range rows {
-		line := ""
+		var line strings.Builder
 		for i, cell := range r {
 			if i == 0 {
 				cell = truncate(cell, widths[0])
 			}
-			line += cell + strings.Repeat(" ", max(0, widths[i]-utf8.RuneCountInString(cell))) + gap
+			line.WriteString(cell + strings.Repeat(" ", max(0, widths[i]-utf8.RuneCountInString(cell))) + gap)
 		}
-		b.WriteString(strings.TrimRight(line, " ") + "\n")
+		b.WriteString(strings.TrimRight(line.String(), " ") + "\n")
 	}
 	return b.String()
 }
@@ -81,7 +81,7 @@ func wrap(label, text string) string {
 	width := widthMax - indent
 	var lines []string
 	line := ""
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		for utf8.RuneCountInString(word) > width {
 			if line != "" {
 				lines, line = append(lines, line), ""

@@ -246,17 +246,18 @@ func describeMajorVersions(d status.Doc) string {
 	if d.Upgrade != "" || (len(images) == 1 && images[data] != nil) {
 		return strconv.Itoa(data)
 	}
-	text := fmt.Sprintf("data %d", data)
+	var text strings.Builder
+	fmt.Fprintf(&text, "data %d", data)
 	for _, image := range slices.Backward(slices.Sorted(maps.Keys(images))) {
-		text += fmt.Sprintf(", image %d", image)
+		fmt.Fprintf(&text, ", image %d", image)
 		if len(images) > 1 {
-			text += " on " + strings.Join(images[image], " and ")
+			text.WriteString(" on " + strings.Join(images[image], " and "))
 		}
 	}
 	if len(images) > 1 {
-		return text
+		return text.String()
 	}
-	return text + ": `pgquorum upgrade` does a dry run on a copy first"
+	return text.String() + ": `pgquorum upgrade` does a dry run on a copy first"
 }
 
 func memberRows(d status.Doc, verbose bool) [][]string {

@@ -113,7 +113,7 @@ func configNotes(d status.Doc, m status.Member) (all []string) {
 // wrapWhole wraps text without breaking a word or a `command`, so that names can be searched for and commands copied.
 func wrapWhole(label, indent, text string) string {
 	var words []string
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		if n := len(words); n > 0 && strings.HasPrefix(words[n-1], "`pgquorum") && strings.Count(words[n-1], "`") == 1 {
 			words[n-1] += " " + word
 		} else {

@@ -12,7 +12,7 @@ import (
 func TestClaims(t *testing.T) {
 	s := baseState()
 	claim := func(target, token, stored string) Command {
-		return Command{ClaimArchive: &ClaimArchive{Epoch: 2, Claim: Claim{Target: target, Token: token}, Stored: stored}}
+		return Command{ClaimArchive: &ClaimArchive{Epoch: 2, Target: target, Token: token, Stored: stored}}
 	}
 	s, _ = Apply(s, 100, claim("old prefix", "left", ""))
 	s, _ = Apply(s, 100, claim("t", "stored", ""))

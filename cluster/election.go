@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -612,7 +613,8 @@ func (t *Tally) whyNotCovered() LeaderOutcome {
 
 // whyNoCandidate tells the operator, for each node that has reported, what keeps it from winning.
 func (t *Tally) whyNoCandidate() LeaderOutcome {
-	text := "no node can be promoted:"
+	var text strings.Builder
+	text.WriteString("no node can be promoted:")
 	for _, r := range t.Reports {
 		why := r.WhyNot
 		switch {
@@ -628,7 +630,7 @@ func (t *Tally) whyNoCandidate() LeaderOutcome {
 		default:
 			why = "must catch up, but the node with the latest WAL is unreachable"
 		}
-		text += fmt.Sprintf(" %s at %s (%s)", t.State.NameOf(r.Inc), r.Position, why)
+		fmt.Fprintf(&text, " %s at %s (%s)", t.State.NameOf(r.Inc), r.Position, why)
 	}
-	return wait(text)
+	return wait(text.String())
 }

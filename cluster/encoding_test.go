@@ -134,7 +134,7 @@ func samples() map[string]interface{ Encode() []byte } {
 		"elect": Command{Elect: &Elect{Epoch: 3, Election: 50, Candidate: 2, Reports: []Report{report}, Wait: WaitLease, Rule: "F250", Reason: "why", Forced: true,
 			Upgrade: &UpgradedData{Upgraded: *report.Upgraded, Keeper: 3}, Back: true}},
 		"finish_upgrade": Command{FinishUpgrade: &FinishUpgrade{System: 9}},
-		"claim_archive":  Command{ClaimArchive: &ClaimArchive{Epoch: 3, Claim: Claim{Target: "9f2c", Token: "B"}, Stored: "A"}},
+		"claim_archive":  Command{ClaimArchive: &ClaimArchive{Epoch: 3, Target: "9f2c", Token: "B", Stored: "A"}},
 		"move_archive":   Command{MoveArchive: &MoveArchive{Epoch: 3, From: "00c0ffee", To: "0badcafe"}},
 		"change_config":  Command{ChangeConfig: &ChangeConfig{From: 1, ID: 7, By: "a", How: "ALTER SYSTEM", Edits: ConfigEdits{FileAuto.Key("work_mem"): new("37MB"), FileAuto.Key("jit"): nil}}},
 		"restart":        Command{Restart: &RestartStep{After: 40, Begin: true, Node: 2, Failure: "why", Rule: "M410"}},

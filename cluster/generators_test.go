@@ -67,9 +67,9 @@ func fillRandom(t *rapid.T, v reflect.Value) {
 			v.SetMapIndex(key, value)
 		}
 	case reflect.Struct:
-		for i := range v.NumField() {
-			if v.Field(i).CanSet() {
-				fillRandom(t, v.Field(i))
+		for _, field := range v.Fields() {
+			if field.CanSet() {
+				fillRandom(t, field)
 			}
 		}
 	default:

@@ -121,16 +121,17 @@ func (t *Tally) unreportedNames() string {
 // acceptDataLoss begins an epoch without the commits that its reports do not cover. A member that may hold some and did
 // not report is quarantined: its volume is their last copy. The winner is the only member of the new durability set.
 func (s *State) acceptDataLoss(c Elect) string {
-	text := "; an operator gives up what only others hold"
+	var text strings.Builder
+	text.WriteString("; an operator gives up what only others hold")
 	for i := range s.Members {
 		m := &s.Members[i]
 		if s.InSets(m.Inc) && c.reportOf(m.Inc) == nil {
 			m.Quarantined, m.GivenUp = true, c.Epoch
-			text += ": " + string(m.Name) + " stands aside"
+			text.WriteString(": " + string(m.Name) + " stands aside")
 		}
 	}
 	s.putInForce(Durability{Set: []Incarnation{c.Candidate}, Mode: s.D.Mode})
-	return text
+	return text.String()
 }
 
 // RecoveryGap is how far the epochs and timelines of a recovered cluster are above those that its survivor knows. The

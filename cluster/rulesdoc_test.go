@@ -169,7 +169,7 @@ func ruleRows(t *testing.T, table []row, acts map[RuleID][]string) []string {
 		if r.doc == "" {
 			t.Errorf("rule %s does not say why it exists", r.id)
 		}
-		for _, c := range strings.Split(r.cites, ", ") {
+		for c := range strings.SplitSeq(r.cites, ", ") {
 			if c != "" && !cited(protocol, c) {
 				t.Errorf("rule %s cites %s, which docs/internals/protocol.md does not have", r.id, c)
 			}

@@ -104,10 +104,9 @@ func (l *transcript) evidence(a datadriven.CmdArg) *Evidence {
 
 func (l *transcript) report(d *datadriven.TestData) string {
 	i := inc(d.CmdArgs[0].Key)
-	r := TimedReport{Report: Report{
+	r := TimedReport{
 		Inc: i, Boot: boot(i), Election: l.s.Election.Index, Promise: l.s.Election.Epoch, Known: true,
-		Position: Position{2, 0x3000}, HighestTL: 2, GrantAgeMS: 500, GrantLeaseMS: l.s.LeaseMS, Eligible: true, Priority: 100, Running: true,
-	}}
+		Position: Position{2, 0x3000}, HighestTL: 2, GrantAgeMS: 500, GrantLeaseMS: l.s.LeaseMS, Eligible: true, Priority: 100, Running: true}
 	for _, a := range d.CmdArgs[1:] {
 		switch a.Key {
 		case "pos":

@@ -97,7 +97,7 @@ func (c Config) missingFiles(readFile func(string) ([]byte, error)) []Problem {
 
 // withoutPath strips the file name from a *fs.PathError.
 func withoutPath(err error) error {
-	if e := (*fs.PathError)(nil); errors.As(err, &e) {
+	if e, ok := errors.AsType[*fs.PathError](err); ok {
 		return e.Err
 	}
 	return err

@@ -41,9 +41,8 @@ func TestArguments(t *testing.T) {
 		{"-C|port", 1},
 	} {
 		_, _, err := Parse(baseEnv, append([]string{"postgres"}, strings.Split(c.args, "|")...), "pg2", noFiles)
-		var e *Error
 		got := 0
-		if errors.As(err, &e) {
+		if e, ok := errors.AsType[*Error](err); ok {
 			got = len(e.Problems)
 		}
 		if got != c.bad {

@@ -118,16 +118,16 @@ func (p *parser) decodeValues() {
 	// Version 0.1.0 reads the secrets without cleaning them, so that form is kept too.
 	p.cfg.Verbatim = Verbatim{p.verbatimSecret(secretVar), p.verbatimSecret(secretAlsoVar), p.verbatimSecret(gatewayKeyVar), p.verbatimSecret(apiTokenVar)}
 	err := env.ParseWithOptions(&p.cfg, env.Options{Environment: p.values, FuncMap: parsers()})
-	var all env.AggregateError
-	if err == nil || !errors.As(err, &all) {
-		if err != nil {
-			panic(fmt.Sprintf("config: the struct does not fit its parser: %v", err))
-		}
+	if err == nil {
 		return
 	}
+	all, ok := errors.AsType[env.AggregateError](err)
+	if !ok {
+		panic(fmt.Sprintf("config: the struct does not fit its parser: %v", err))
+	}
 	for _, err := range all.Errors {
-		var one env.ParseError
-		if !errors.As(err, &one) {
+		one, ok := errors.AsType[env.ParseError](err)
+		if !ok {
 			panic(fmt.Sprintf("config: the struct does not fit its parser: %v", err))
 		}
 		i := slices.IndexFunc(p.vars, func(v variable) bool { return v.field == one.Name })

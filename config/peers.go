@@ -94,13 +94,13 @@ func (p *parser) parsePeer(entry string) (Peer, bool) {
 	host, port := strings.ToLower(entry), p.cfg.RaftPort
 	if addr, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil && addr.Is6() {
 		host = strings.Trim(host, "[]")
-	} else if i := strings.LastIndexByte(host, ':'); i >= 0 {
-		n, err := strconv.Atoi(host[i+1:])
+	} else if bare, digits, found := strings.CutLast(host, ":"); found {
+		n, err := strconv.Atoi(digits)
 		if err != nil || n < 1 || n > 65535 {
 			p.fail(peersName, "", "%q has no port between 1 and 65535 after the colon", entry)
 			return Peer{}, false
 		}
-		host, port = strings.Trim(host[:i], "[]"), n
+		host, port = strings.Trim(bare, "[]"), n
 	}
 	addr, err := netip.ParseAddr(host)
 	isAddr := err == nil

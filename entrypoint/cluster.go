@@ -50,8 +50,7 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 	}
 	if err != nil {
 		fmt.Fprintln(in.stderr, err)
-		var bad *config.Error
-		if errors.As(err, &bad) {
+		if bad, ok := errors.AsType[*config.Error](err); ok {
 			return bad.ExitCode()
 		}
 		return exitConfig

@@ -45,8 +45,8 @@ func TestReplacedMachineReturns(t *testing.T) {
 func TestRecoveredNodeReplacesNobody(t *testing.T) {
 	d, nodes := newDirectory(Options{}), []Node{{"a", "10.0.0.1:7432"}, {"b", "10.0.0.2:7432"}}
 	for i, m := range []NodeUpdate{
-		{Service: view.Service{Cluster: "recovered"}, Nodes: nodes, Volumes: volumes{1, []cluster.Incarnation{2}}},
-		{Service: view.Service{Cluster: "original"}, Nodes: nodes, Volumes: volumes{Own: 2}},
+		{Cluster: "recovered", Nodes: nodes, Volumes: volumes{1, []cluster.Incarnation{2}}},
+		{Cluster: "original", Nodes: nodes, Volumes: volumes{Own: 2}},
 	} {
 		if err := d.observe(nodes[i], &m); err != nil {
 			t.Error(err)

@@ -44,7 +44,7 @@ func ask(ctx context.Context, conn *pgconn.PgConn, sql string) string {
 }
 
 func codeOf(err error) string {
-	if e := new(pgconn.PgError); errors.As(err, &e) {
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return e.Code
 	}
 	if err != nil {

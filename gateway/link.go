@@ -116,8 +116,7 @@ func (g *Gateway) authenticateNode(ctx context.Context, raw net.Conn, n Node) (*
 
 // describeDialError describes a failed dial, with the fix if the cause is a setting.
 func describeDialError(n Node, err error) string {
-	var unknownCA x509.UnknownAuthorityError
-	if errors.As(err, &unknownCA) {
+	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		return fmt.Sprintf("%s has another PGQUORUM_GATEWAY_KEY than this gateway, or none: give both the same", n.Name)
 	}
 	return err.Error()

@@ -57,7 +57,7 @@ func TestExpiredPassword(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	_, err := pgconn.Connect(ctx, "postgres://app:secret@"+l.address+"/app?sslmode=disable")
-	if e := (*pgconn.PgError)(nil); !errors.As(err, &e) || e.Code != "28P01" {
+	if e, ok := errors.AsType[*pgconn.PgError](err); !ok || e.Code != "28P01" {
 		t.Errorf("the client gets %v", err)
 	}
 }

@@ -211,7 +211,7 @@ func TestPublishedPort(t *testing.T) {
 		table := newRoutingTable()
 		table.addLink("a", 1, c.dialled)
 		server := NodeServer{DirectPort: c.directPort}
-		table.applyUpdate("a", 1, NodeUpdate{Service: view.Service{Port: published}, Direct: server.directAddress(link)})
+		table.applyUpdate("a", 1, NodeUpdate{Port: published, Direct: server.directAddress(link)})
 		if got := table.target("a", false).Port; got != c.want {
 			t.Errorf("%+v: port %d", c, got)
 		}

@@ -22,7 +22,7 @@ func TestNoPrimary(t *testing.T) {
 	l := newLab(t, 50*time.Millisecond)
 	for _, mode := range []string{"disable", "prefer", "require", "require&sslnegotiation=direct"} {
 		_, err := pgconn.Connect(t.Context(), "postgres://app@"+l.address+"/app?sslmode="+mode)
-		if pg := (*pgconn.PgError)(nil); !errors.As(err, &pg) || pg.Code != codeCannotConnectNow {
+		if pg, ok := errors.AsType[*pgconn.PgError](err); !ok || pg.Code != codeCannotConnectNow {
 			t.Errorf("sslmode=%s: %v", mode, err)
 		}
 	}

@@ -75,7 +75,7 @@ type nodeState struct {
 }
 
 func newRoutingTable() routingTable {
-	return routingTable{nodes: map[cluster.NodeName]*nodeState{}, latestEpoch: map[string]cluster.Epoch{}, clusterChoice: clusterChoice{known: map[cluster.NodeName]bool{}}}
+	return routingTable{nodes: map[cluster.NodeName]*nodeState{}, latestEpoch: map[string]cluster.Epoch{}, known: map[cluster.NodeName]bool{}}
 }
 
 // addLink records a new link.

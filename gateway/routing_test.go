@@ -71,10 +71,10 @@ func TestRoutingTable(t *testing.T) {
 		{"c has come with the volume of another cluster", func(t *routingTable) {
 			t.removeLink("c", 3)
 			t.addLink("c", 9, "c")
-			t.applyUpdate("c", 9, NodeUpdate{Service: view.Service{Cluster: "old", Epoch: 12}})
+			t.applyUpdate("c", 9, NodeUpdate{Cluster: "old", Epoch: 12})
 		}, "a", "b", false},
 		{"c is the primary of another cluster", func(t *routingTable) {
-			t.applyUpdate("c", 3, NodeUpdate{Service: view.Service{Cluster: "old", Epoch: 12, Writes: true}})
+			t.applyUpdate("c", 3, NodeUpdate{Cluster: "old", Epoch: 12, Writes: true})
 		}, "a", "b", false},
 		{"a new cluster, which counts from 1", func(t *routingTable) {
 			t.removeLink("a", 1)

@@ -83,7 +83,7 @@ func TestContractState(t *testing.T) {
 		}
 		for _, did := range pinnedSessions {
 			got, err := c.play(did, "select 'it goes on'")
-			if e := (*pgconn.PgError)(nil); !errors.As(err, &e) || e.Code != "57P01" {
+			if e, ok := errors.AsType[*pgconn.PgError](err); !ok || e.Code != "57P01" {
 				t.Errorf("%s: %s (%v)", did, got, err)
 			}
 		}

@@ -58,7 +58,7 @@ func Options(args []string) (out []Option) {
 }
 
 func option(form string, letter byte, value string) Option {
-	o := Option{Form: form, letter: letter, value: value, Setting: Setting{Name: optionSettings[letter], Value: value}}
+	o := Option{Form: form, letter: letter, value: value, Name: optionSettings[letter], Value: value}
 	switch letter {
 	case 'F':
 		o.Setting = Setting{Name: "fsync", Value: "off"}

@@ -57,7 +57,7 @@ func TestBaseImage(t *testing.T) {
 // TestProductWithoutGNUTools gives the scripts only programs that macOS has, and Go.
 func TestProductWithoutGNUTools(t *testing.T) {
 	dir := t.TempDir()
-	for _, name := range strings.Fields("awk bash cat cut dirname go grep mktemp rm shasum") {
+	for name := range strings.FieldsSeq("awk bash cat cut dirname go grep mktemp rm shasum") {
 		path, err := exec.LookPath(name)
 		if err != nil {
 			needs.Missing(t, "%v", err)

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/bits"
+	"slices"
 	"time"
 	"unsafe"
 )
@@ -177,15 +178,15 @@ func (x *explorer) buildTrace(n uint32) {
 		return
 	}
 	x.result.Story = append(x.result.Story, m.describeInitial(at))
-	for i := len(way) - 1; i >= 0; i-- {
+	for _, w := range slices.Backward(way) {
 		var after state
 		m.next = func(a action, s *state) {
-			if a == way[i] {
+			if a == w {
 				after = *s
 			}
 		}
 		m.successors(at)
-		x.result.Story = append(x.result.Story, m.describeStep(at, &after, way[i]))
+		x.result.Story = append(x.result.Story, m.describeStep(at, &after, w))
 		*at = after
 	}
 	m.next = x.visit

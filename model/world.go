@@ -5,6 +5,7 @@ package model
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
 )
@@ -36,7 +37,8 @@ type World struct {
 func (w World) String() string { return w.Name + ": " + w.bounds() }
 
 func (w World) bounds() string {
-	s := fmt.Sprintf("%d nodes, set of %d, epochs to %d, lag %d", w.Nodes, set(w.Set).count(), w.Epochs, w.Lag)
+	var s strings.Builder
+	fmt.Fprintf(&s, "%d nodes, set of %d, epochs to %d, lag %d", w.Nodes, set(w.Set).count(), w.Epochs, w.Lag)
 	for _, o := range []struct {
 		n    int
 		what string
@@ -45,19 +47,19 @@ func (w World) bounds() string {
 		{w.Conf, "removal"}, {w.Rollbacks, "rollback"},
 	} {
 		if o.n > 0 {
-			s += fmt.Sprintf(", %d %s", o.n, o.what)
+			fmt.Fprintf(&s, ", %d %s", o.n, o.what)
 		}
 	}
 	if w.Evidence {
-		s += ", evidence"
+		s.WriteString(", evidence")
 	}
 	if w.Spares {
-		s += ", spares"
+		s.WriteString(", spares")
 	}
 	if w.Suspend {
-		s += ", suspension"
+		s.WriteString(", suspension")
 	}
-	return s
+	return s.String()
 }
 
 // New makes the model of a world for one mutant. Sound is the model with all its guards.

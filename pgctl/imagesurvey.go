@@ -41,18 +41,19 @@ func (p *Postgres) SurveyImage(ctx context.Context, of pgremote.Survey) (pgremot
 		preload := cmp.Or(p.config.UserSettings()["shared_preload_libraries"], of.Libraries)
 		here.MissingLibraries = hacleanup.MissingLibraries(preload, func(name string) bool { return exists(filepath.Join(lib, name+".so")) })
 	}
-	script := "SELECT 'pgquorum extension ' || name FROM pg_available_extensions\n"
+	var script strings.Builder
+	script.WriteString("SELECT 'pgquorum extension ' || name FROM pg_available_extensions\n")
 	for i, c := range of.Collations {
 		provider := map[string]string{"c": "libc", "i": "icu", "b": "builtin"}[c.Provider]
-		script += fmt.Sprintf("CREATE COLLATION c%d (provider = %s, locale = %s)\n", i, provider, conf.QuoteLiteral(strings.ReplaceAll(c.Name, "\n", " "))) +
-			fmt.Sprintf("SELECT concat('pgquorum %d ', collversion) FROM pg_collation WHERE collname = 'c%[1]d'\n", i)
+		fmt.Fprintf(&script, "CREATE COLLATION c%d (provider = %s, locale = %s)\n", i, provider, conf.QuoteLiteral(strings.ReplaceAll(c.Name, "\n", " ")))
+		fmt.Fprintf(&script, "SELECT concat('pgquorum %d ', collversion) FROM pg_collation WHERE collname = 'c%[1]d'\n", i)
 	}
-	if p.surveyed.script != script { // a node asks again and again while its source is being corrected
-		out, err := p.askEmptyDatabase(ctx, script)
+	if p.surveyed.script != script.String() { // a node asks again and again while its source is being corrected
+		out, err := p.askEmptyDatabase(ctx, script.String())
 		if err != nil {
 			return here, fmt.Errorf("examine this image: %w", err)
 		}
-		p.surveyed = imageAnswer{script, out}
+		p.surveyed = imageAnswer{script.String(), out}
 	}
 	for _, m := range surveyAnswer.FindAllStringSubmatch(p.surveyed.output, -1) {
 		if i, err := strconv.Atoi(m[1]); err == nil && i < len(of.Collations) {

@@ -66,8 +66,7 @@ const (
 
 // sqlState is the SQLSTATE of an error that Postgres sent, or "".
 func sqlState(err error) string {
-	var e *pgconn.PgError
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return e.Code
 	}
 	return ""
@@ -451,7 +450,7 @@ func (p *Postgres) queryDatabase(ctx context.Context, db, sql string) ([][]strin
 	}
 	defer s.close()
 	out, err := s.query(ctx, sql)
-	if e := (*pgconn.PgError)(nil); errors.As(err, &e) && e.Detail != "" {
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Detail != "" {
 		err = fmt.Errorf("%w: %s", err, e.Detail) // for example which values are duplicates
 	}
 	return lastResult(out), err

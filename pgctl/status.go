@@ -207,7 +207,7 @@ func readReceiver(r row) Receiver {
 
 // parsePIDs parses the first PIDs of a list. A sample is enough: on a hung disk, all waiters hang.
 func parsePIDs(list string) (out []int) {
-	for _, f := range strings.Fields(list) {
+	for f := range strings.FieldsSeq(list) {
 		if out = append(out, int(parseUint(f))); len(out) == 16 {
 			break
 		}

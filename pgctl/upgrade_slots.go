@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
@@ -61,18 +62,18 @@ func (u *preparedUpgrade) surveySlots(ctx context.Context) (err error) {
 
 // tryPlugins has the new version load the output plugins, on the empty data directory. The dry run's copy has no slots.
 func (u *preparedUpgrade) tryPlugins(ctx context.Context) error {
-	var script string
+	var script strings.Builder
 	for _, s := range u.slots {
-		script += s.CreateSQL() + s.DropSQL()
+		script.WriteString(s.CreateSQL() + s.DropSQL())
 	}
-	if script == "" {
+	if script.Len() == 0 {
 		return nil
 	}
 	var settings []string
 	for _, s := range u.Settings {
 		settings = append(settings, s.Name+"="+s.Value)
 	}
-	return u.runOnNew(ctx, "template1", script, settings...)
+	return u.runOnNew(ctx, "template1", script.String(), settings...)
 }
 
 // checkSlots reads the slots of the stopped server, whose WAL ends at end.

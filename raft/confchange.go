@@ -61,7 +61,7 @@ func (c ConfChange) encode() (*raftpb.ConfChange, error) {
 	default:
 		return nil, fmt.Errorf("%s: %w", c.Type, errBadConfChange)
 	}
-	return &raftpb.ConfChange{Type: t.Enum(), NodeId: proto.Uint64(c.ID), Context: c.Context}, nil
+	return &raftpb.ConfChange{Type: t.Enum(), NodeId: new(c.ID), Context: c.Context}, nil
 }
 
 // decodeConf reads a committed change. Only the simple one-member form is ever proposed, so anything else is

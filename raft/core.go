@@ -10,7 +10,6 @@ import (
 	etcdraft "go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
-	"google.golang.org/protobuf/proto"
 )
 
 // etcd's raft library only computes. It collects what has to be done in a "Ready": entries and votes to persist,
@@ -385,7 +384,7 @@ func (c *Core) apply(e *raftpb.Entry) error {
 
 // emptyChange replaces a rejected change: raft requires ApplyConfChange for every one in the log.
 func emptyChange() *raftpb.ConfChange {
-	return &raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: proto.Uint64(0)}
+	return &raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: new(uint64(0))}
 }
 
 // maybeSnapshot also takes a snapshot after each configuration change: raft ignores a snapshot whose configuration

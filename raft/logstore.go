@@ -8,7 +8,6 @@ import (
 
 	etcdraft "go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 )
 
 // Raft reads its log from memory, and relies on a LogStore to have made it durable first. This file has that interface,
@@ -138,8 +137,8 @@ func genesisSnapshot(voters []uint64, data []byte) *raftpb.Snapshot {
 	return &raftpb.Snapshot{
 		Data: data,
 		Metadata: &raftpb.SnapshotMetadata{
-			Index:     proto.Uint64(genesisIndex),
-			Term:      proto.Uint64(genesisTerm),
+			Index:     new(uint64(genesisIndex)),
+			Term:      new(uint64(genesisTerm)),
 			ConfState: raftpb.EnsureConfState(&raftpb.ConfState{Voters: voters}),
 		},
 	}
@@ -147,8 +146,8 @@ func genesisSnapshot(voters []uint64, data []byte) *raftpb.Snapshot {
 
 func genesisHardState() *raftpb.HardState {
 	return &raftpb.HardState{
-		Term:   proto.Uint64(genesisTerm),
-		Vote:   proto.Uint64(0),
-		Commit: proto.Uint64(genesisIndex),
+		Term:   new(uint64(genesisTerm)),
+		Vote:   new(uint64(0)),
+		Commit: new(uint64(genesisIndex)),
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 )
 
 func must(t *testing.T, errs ...error) {
@@ -33,7 +32,7 @@ func uncommitted(t *testing.T) (*WALStore, string) {
 
 func snapshotOf(index, term uint64) *raftpb.Snapshot {
 	s := snapshotAt(index, "new")
-	s.Metadata.Term = proto.Uint64(term)
+	s.Metadata.Term = new(term)
 	return s
 }
 

@@ -19,7 +19,6 @@ import (
 	etcdraft "go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/pgquorum/pgquorum/durable"
 )
@@ -435,7 +434,7 @@ func walSnap(s *raftpb.Snapshot) *walpb.Snapshot {
 	}
 	m := s.GetMetadata()
 	return &walpb.Snapshot{
-		Index: proto.Uint64(m.GetIndex()), Term: proto.Uint64(m.GetTerm()), ConfState: m.GetConfState(),
+		Index: new(m.GetIndex()), Term: new(m.GetTerm()), ConfState: m.GetConfState(),
 	}
 }
 

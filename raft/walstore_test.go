@@ -13,7 +13,6 @@ import (
 
 	etcdraft "go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 )
 
 func walOptions(dir string) WALOptions { return WALOptions{Dir: dir, ID: 7, Logger: discardLogger()} }
@@ -39,13 +38,13 @@ func genesisDir(t *testing.T) string {
 
 func entry(index, term uint64, data string) *raftpb.Entry {
 	return &raftpb.Entry{
-		Index: proto.Uint64(index), Term: proto.Uint64(term), Data: []byte(data),
+		Index: new(index), Term: new(term), Data: []byte(data),
 		Type: raftpb.EntryNormal.Enum(),
 	}
 }
 
 func hardState(term, vote, commit uint64) *raftpb.HardState {
-	return &raftpb.HardState{Term: proto.Uint64(term), Vote: proto.Uint64(vote), Commit: proto.Uint64(commit)}
+	return &raftpb.HardState{Term: new(term), Vote: new(vote), Commit: new(commit)}
 }
 
 // fill appends entries lo..hi at term 2, all committed but the last.
@@ -205,8 +204,8 @@ func usedBytes(t *testing.T, path string) int64 {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i := len(b) - 1; i >= 0; i-- {
-		if b[i] != 0 {
+	for i, v := range slices.Backward(b) {
+		if v != 0 {
 			return int64(i + 1)
 		}
 	}
@@ -255,7 +254,7 @@ func TestFlippedBitIsRefused(t *testing.T) {
 
 func snapshotAt(index uint64, data string) *raftpb.Snapshot {
 	s := genesisSnapshot([]uint64{7, 8, 9}, []byte(data))
-	s.Metadata.Index, s.Metadata.Term = proto.Uint64(index), proto.Uint64(2)
+	s.Metadata.Index, s.Metadata.Term = new(index), new(uint64(2))
 	return s
 }
 

@@ -54,8 +54,7 @@ type reported struct {
 
 // ViolatedRule returns the invariant that is broken according to an error; empty: none.
 func ViolatedRule(err error) string {
-	var v *Violation
-	if errors.As(err, &v) {
+	if v, ok := errors.AsType[*Violation](err); ok {
 		return v.Rule
 	}
 	if err != nil {

@@ -50,7 +50,7 @@ func (l *container) scrub() {
 			r.found = l.vol.pg.rotten
 		}
 	}
-	seen := agent.ScrubSeen{Pass: o.Pass, Copy: o.Copy, Scrub: cluster.Scrub{Running: r.left > 0}}
+	seen := agent.ScrubSeen{Pass: o.Pass, Copy: o.Copy, Running: r.left > 0}
 	if r.found != 0 {
 		seen.Damage, seen.Recurred = cluster.Pages{{File: "base/5/16384", Block: uint32(r.found)}}, r.repaired
 	}

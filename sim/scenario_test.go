@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -175,12 +176,7 @@ func TestScenariosCatch(t *testing.T) {
 }
 
 func knownMutant(m Mutant) bool {
-	for _, x := range Mutants() {
-		if x == m {
-			return true
-		}
-	}
-	return m == MutantLSN || m == MutantReceipt
+	return slices.Contains(Mutants(), m) || m == MutantLSN || m == MutantReceipt
 }
 
 // draft writes a plan as a scenario. A seed draws other faults at another commit; a scenario keeps them.

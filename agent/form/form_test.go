@@ -13,7 +13,7 @@ import (
 
 func offer(name cluster.NodeName, inc cluster.Incarnation, peers ...cluster.NodeName) cluster.Envelope {
 	f := cluster.FormationSettings{Cluster: "t", Peers: peers, LeaseMS: 2000, Mode: cluster.ModeQuorum}
-	return cluster.Envelope{From: inc, Offer: &cluster.Offer{Name: name, Inc: inc, Settings: f, Program: cluster.Program{Level: cluster.Level, Version: "test"}}}
+	return cluster.Envelope{From: inc, Offer: &cluster.Offer{Name: name, Inc: inc, Settings: f, Level: cluster.Level, Version: "test"}}
 }
 
 // holding is a message whose sender holds these offers.

@@ -113,8 +113,8 @@ func (s *Server) Operation(id string) (Operation, error) {
 
 // findOperation returns the state of a command on any node. The id starts with the name of the node that received it.
 func (s *Server) findOperation(id string) ([]Operation, error) {
-	node := id[:max(0, strings.LastIndex(id, "-"))]
-	if node == "" {
+	node, _, found := strings.CutLast(id, "-")
+	if !found || node == "" {
 		return nil, fmt.Errorf("%q is not an operation id", id)
 	}
 	if node == string(s.opt.Node.View().Name) {

@@ -97,8 +97,8 @@ func (d *dirBucket) open(key string) (*os.File, Info, error) {
 func (d *dirBucket) List(ctx context.Context, prefix string) ([]Info, error) {
 	var out []Info
 	from := d.root
-	if i := strings.LastIndexByte(prefix, '/'); i > 0 {
-		from = d.path(prefix[:i])
+	if folder, _, found := strings.CutLast(prefix, "/"); found && folder != "" {
+		from = d.path(folder)
 	}
 	err := cmp.Or(checkPrefix(prefix), d.checkMounted())
 	if err == nil {

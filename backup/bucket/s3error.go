@@ -120,8 +120,7 @@ func (s *s3Bucket) advise(f *responseError, date string) string {
 
 // explainNetworkError adds the remedy to a connection error, and drops the URL of the request.
 func (s *s3Bucket) explainNetworkError(err error) error {
-	var u *url.Error
-	if errors.As(err, &u) {
+	if u, ok := errors.AsType[*url.Error](err); ok {
 		err = u.Err
 	}
 	record, _ := errors.AsType[tls.RecordHeaderError](err)

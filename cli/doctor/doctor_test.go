@@ -87,9 +87,8 @@ func threeNodes() (status.Doc, map[string]NodeFacts) {
 			m.Role, m.State = status.RolePrimary, status.StateServing
 		}
 		d.Members = append(d.Members, m)
-		answers[name] = NodeFacts{Asked: now, Heard: now.Add(10 * time.Millisecond), Facts: status.Facts{
-			At: now.Add(5 * time.Millisecond).UnixMilli(), Settings: map[string]string{"work_mem": "4MB"}, Checks: []status.Check{ok("disk", "50 GB of 100 GB are free")},
-		}}
+		answers[name] = NodeFacts{Asked: now, Heard: now.Add(10 * time.Millisecond),
+			At: now.Add(5 * time.Millisecond).UnixMilli(), Settings: map[string]string{"work_mem": "4MB"}, Checks: []status.Check{ok("disk", "50 GB of 100 GB are free")}}
 	}
 	return d, answers
 }

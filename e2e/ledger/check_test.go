@@ -16,7 +16,7 @@ func history(outcomes ...Outcome) History {
 	var h History
 	at := time.Unix(1000, 0)
 	for i, o := range outcomes {
-		h = append(h, Attempt{Key: Key{Writer: 1, Seq: int64(i)}, Outcome: o, Done: at.Add(time.Duration(i) * time.Second)})
+		h = append(h, Attempt{Writer: 1, Seq: int64(i), Outcome: o, Done: at.Add(time.Duration(i) * time.Second)})
 	}
 	return h
 }

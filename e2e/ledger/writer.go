@@ -39,7 +39,7 @@ func (w *writer) loop(ctx context.Context) {
 
 // attempt writes one row, or fails to.
 func (w *writer) attempt(ctx context.Context) {
-	a := Attempt{Key: Key{Writer: w.id, Seq: w.seq}, Start: time.Now()}
+	a := Attempt{Writer: w.id, Seq: w.seq, Start: time.Now()}
 	w.seq++
 	err := w.connect(ctx)
 	if err != nil {

@@ -75,11 +75,12 @@ func (r *Run) Page(text string) (string, error) {
 
 // Summary formats all results of a run for a terminal.
 func (r *Run) Summary() string {
-	text := r.describe()
+	var text strings.Builder
+	text.WriteString(r.describe())
 	for _, t := range tables {
-		text += "\n" + r.markdownTable(t)
+		text.WriteString("\n" + r.markdownTable(t))
 	}
-	return text + "\n" + r.worse()
+	return text.String() + "\n" + r.worse()
 }
 
 // Sum is the sum of all figures of a system in a table.

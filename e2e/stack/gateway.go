@@ -45,7 +45,7 @@ func (s *Stack) CheckPassword(ctx context.Context) error {
 		return c.Close(ctx)
 	}
 	const wrong = "28P01" // invalid_password
-	if pg := (*pgconn.PgError)(nil); errors.As(err, &pg) && pg.Code == wrong {
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Code == wrong {
 		return fmt.Errorf("log in to project %s: the password in %s is not that of its volumes: another checkout made them, or the file was recreated. "+
 			"Nothing was changed. Put the old file back, or delete the data with make destroy", s.opt.Project, filepath.Join(s.opt.Secrets, "postgres_password"))
 	}

@@ -57,7 +57,7 @@ func (b *bank) runTransfers(ctx context.Context, c *client, writer int) {
 	rng := rand.New(rand.NewPCG(b.opt.Seed, uint64(writer)))
 	seq := int64(0)
 	loop(ctx, 60*time.Millisecond, func(ctx context.Context) {
-		t := transferRow{Key: ledger.Key{Writer: writer, Seq: seq}, Source: rng.IntN(accounts), Amount: 1 + rng.Int64N(20)}
+		t := transferRow{Writer: writer, Seq: seq, Source: rng.IntN(accounts), Amount: 1 + rng.Int64N(20)}
 		t.Target = (t.Source + 1 + rng.IntN(accounts-1)) % accounts
 		seq++
 		b.transfer(ctx, c, t, levels[rng.IntN(len(levels))])

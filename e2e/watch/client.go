@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"time"
@@ -49,9 +50,7 @@ func (o Options) newClient(dsn string, set map[string]string) (*client, error) {
 		return dial(ctx, network, address)
 	}
 	cfg.ConnectTimeout = 2 * time.Second
-	for k, v := range set {
-		cfg.RuntimeParams[k] = v
-	}
+	maps.Copy(cfg.RuntimeParams, set)
 	c := &client{cfg: cfg, pause: 50 * time.Millisecond}
 	if dsn == o.DSN { // back off as pools do, or refused logins take most of the CPU
 		c.pause = 500 * time.Millisecond

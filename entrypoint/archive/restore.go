@@ -143,7 +143,7 @@ const targetNotReached = "recovery ended before configured recovery target was r
 
 // ExplainRestoreError adds the remedy to the error of a failed restore.
 func ExplainRestoreError(err error) error {
-	if damage := (*backup.DamageError)(nil); errors.As(err, &damage) { // Postgres' own message would mislead
+	if damage, ok := errors.AsType[*backup.DamageError](err); ok { // Postgres' own message would mislead
 		return fmt.Errorf("restore a backup: %w", damage)
 	}
 	if errors.Is(err, fs.ErrPermission) {

@@ -197,14 +197,12 @@ func (k *Supervisor) spawn() (*proc.Child, *os.File, error) {
 	}
 	cfg, pg := k.Config, k.Postgres
 	ours, theirs, err := subprocess.ControlPair(childConfig{
-		Setup: backup.Setup{
-			Address: cfg.Backup, Credentials: k.currentCredentials(), Keep: cfg.BackupKeep, Cluster: cfg.Cluster,
-			Node:    string(pg.Node),
-			DataDir: pg.DataDir, TrialDir: filepath.Join(pg.StateDir, "trial"),
-			CopyFile: filepath.Join(pg.StateDir, "backups-refused"), Program: program,
-			VolumeFile: filepath.Join(pg.StateDir, "backups-volume"), NoTrial: !cfg.BackupTrial, StoreFile: k.StoreFile,
-			KeepMonthly: cfg.BackupKeepMonthly, KeepEarlier: cfg.BackupKeepEarlier, OnChange: cfg.BackupSchedule == "change",
-		},
+		Address: cfg.Backup, Credentials: k.currentCredentials(), Keep: cfg.BackupKeep, Cluster: cfg.Cluster,
+		Node:    string(pg.Node),
+		DataDir: pg.DataDir, TrialDir: filepath.Join(pg.StateDir, "trial"),
+		CopyFile: filepath.Join(pg.StateDir, "backups-refused"), Program: program,
+		VolumeFile: filepath.Join(pg.StateDir, "backups-volume"), NoTrial: !cfg.BackupTrial, StoreFile: k.StoreFile,
+		KeepMonthly: cfg.BackupKeepMonthly, KeepEarlier: cfg.BackupKeepEarlier, OnChange: cfg.BackupSchedule == "change",
 		StateDir: pg.StateDir, BinDir: pg.BinDir, Major: k.Major, LogLevel: loglevel.Name(), LogFormat: cfg.LogFormat,
 		EndLimit: k.finalArchiveTimeout(), DailyTime: cfg.BackupTime,
 	})

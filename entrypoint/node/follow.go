@@ -237,7 +237,7 @@ func listFollowers(v *view.View, offers []cluster.Offer) {
 		}
 	}
 	for _, name := range offers[0].Settings.Missing(offers) {
-		v.Followers = append(v.Followers, view.Follower{Name: name, FollowStatus: cluster.FollowStatus{State: cluster.FollowUnreachable}})
+		v.Followers = append(v.Followers, view.Follower{Name: name, State: cluster.FollowUnreachable})
 	}
 	slices.SortFunc(v.Followers, func(a, b view.Follower) int { return cmp.Compare(a.Name, b.Name) })
 	slices.Sort(v.FollowWitnesses)

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
@@ -65,7 +64,7 @@ func TestRolledBackVolume(t *testing.T) {
 		t.Fatal(err)
 	}
 	register := cluster.Command{Register: &cluster.Register{Inc: 2, Boot: cluster.Boot{Number: 2, ID: 20}}}
-	entry := &raftpb.Entry{Index: proto.Uint64(2), Term: proto.Uint64(1), Data: register.Encode()}
+	entry := &raftpb.Entry{Index: new(uint64(2)), Term: new(uint64(1)), Data: register.Encode()}
 	if err := store.Save(nil, []*raftpb.Entry{entry}, nil, true); err != nil {
 		t.Fatal(err)
 	}

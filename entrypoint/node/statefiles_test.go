@@ -134,7 +134,7 @@ func TestOutdatedProgram(t *testing.T) {
 	}
 	outdated("peer", n.acceptLink(transport.Hello{Name: "b", Node: 2, Program: newer, Needs: newer}))
 	outdated("peer, to the node", <-n.fatal)
-	if err := n.acceptLink(transport.Hello{Name: "c", Node: 3, Program: cluster.Program{Level: cluster.Level - 1}}); err == nil || len(n.fatal) != 0 {
+	if err := n.acceptLink(transport.Hello{Name: "c", Node: 3, Level: cluster.Level - 1}); err == nil || len(n.fatal) != 0 {
 		t.Errorf("an older peer: %v", err)
 	}
 

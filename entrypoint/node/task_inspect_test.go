@@ -54,7 +54,7 @@ func (p *orphanedReceiverPG) Position(context.Context) pgctl.Fenced {
 // counts too. A process that stays may be somebody's shell, and is not waited for (PROTOCOL 5.2.f).
 func TestPositionAfterTheOrphans(t *testing.T) {
 	for lives, want := range map[time.Duration]cluster.LSN{200 * time.Millisecond: 0x2000, time.Minute: 0x1000} {
-		p := &orphanedReceiverPG{fakePG: fakePG{disk: pgctl.Disk{Kind: pgctl.Present}}}
+		p := &orphanedReceiverPG{disk: pgctl.Disk{Kind: pgctl.Present}}
 		s := newTestShell(t, &p.fakePG)
 		s.n.server.pg = p
 		synctest.Test(t, func(t *testing.T) {

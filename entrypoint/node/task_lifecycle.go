@@ -150,8 +150,7 @@ func (s *localServer) stopForSwitchover(ctx context.Context, t agent.Task) (agen
 
 // exitCause returns why Postgres exited, if the task failed for that reason.
 func exitCause(err error) agent.Exited {
-	var x pgctl.Exit
-	if errors.As(err, &x) {
+	if x, ok := errors.AsType[pgctl.Exit](err); ok {
 		return exitEvent(x)
 	}
 	return agent.Exited{}

@@ -17,7 +17,7 @@ const (
 // mountsOf builds a container's mount table from words of the form MOUNTPOINT=VOLUME.
 func mountsOf(words string) []Mount {
 	text := "22 1 0:20 / / rw - overlay overlay rw\n23 22 0:21 / /dev/shm rw - tmpfs shm rw\n"
-	for _, word := range strings.Fields(words) {
+	for word := range strings.FieldsSeq(words) {
 		point, what, _ := strings.Cut(word, "=")
 		switch what {
 		case "tmpfs":
@@ -34,7 +34,7 @@ func mountsOf(words string) []Mount {
 // factsOf builds Facts. data has words of the form PATH=MAJOR, and states lists state directories.
 func factsOf(mounts, data, states string) Facts {
 	f := Facts{Mounts: mountsOf(mounts), States: strings.Fields(states)}
-	for _, word := range strings.Fields(data) {
+	for word := range strings.FieldsSeq(data) {
 		path, major, _ := strings.Cut(word, "=")
 		f.Data = append(f.Data, Data{Path: path, Major: major, State: wal.StateShutDown})
 	}

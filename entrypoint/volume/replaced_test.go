@@ -28,7 +28,7 @@ func TestChooseReplaced(t *testing.T) {
 	} {
 		a := Request{DataDir: c.mount + "/c/data", Major: c.major, Replaces: c.from, Member: true}
 		f := Facts{Mounts: []Mount{{Point: root, Root: "/a"}, {Point: legacy, Root: "/b"}}, entries: map[string][]string{c.from: strings.Fields(c.entry)}}
-		for _, path := range strings.Fields(c.data) {
+		for path := range strings.FieldsSeq(c.data) {
 			f.Data = append(f.Data, Data{Path: path, Major: c.major})
 		}
 		got, adopts := FindLayout(a, f).ChooseAdoption(a, f, false, false), ""

@@ -52,12 +52,9 @@ func EditedSettings(text string) string {
 	}
 	var b strings.Builder
 	for line := range strings.Lines(strings.TrimPrefix(text, BOM)) {
-		line = strings.TrimSpace(line)
-		if i := strings.LastIndex(line, mark+" "); i >= 0 {
-			if line[i:] == mark+" "+checksum(line[:i]) {
-				continue
-			}
-			line = line[:i]
+		line, sum, marked := strings.CutLast(strings.TrimSpace(line), mark+" ")
+		if marked && sum == checksum(line) {
+			continue
 		}
 		if line != "" && line[0] != '#' {
 			b.WriteString(line + "\n")

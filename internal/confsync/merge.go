@@ -100,7 +100,7 @@ type merger struct {
 // Merge decides what becomes of edits in the files, and what to write for a new version of the cluster's configuration.
 // old is nil if the node has no record.
 func Merge(old *Record, in Input) Plan {
-	m := &merger{in: in, Plan: Plan{TakeBack: cluster.ConfigEdits{}, Write: cluster.ConfigEdits{}}}
+	m := &merger{in: in, TakeBack: cluster.ConfigEdits{}, Write: cluster.ConfigEdits{}}
 	copied := m.begin(old)
 	m.takeEdits()
 	m.follow(copied)

@@ -15,7 +15,7 @@ var managerLibraries = []string{"repmgr", "pgautofailover"}
 // "". Postgres would not start without them.
 func MissingLibraries(setting string, has func(name string) bool) string {
 	var missing, rest []string
-	for _, l := range strings.Split(setting, ",") {
+	for l := range strings.SplitSeq(setting, ",") {
 		l = strings.TrimSpace(l)
 		switch name := libraryName(l); {
 		case l == "" || slices.Contains(managerLibraries, name):

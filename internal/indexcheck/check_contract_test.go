@@ -34,7 +34,7 @@ func queryFunc(s *pgtest.Server) versions.QueryFunc {
 		}
 		defer c.Close(ctx)
 		rows, err := pgtest.Ask(c)(ctx, sql)
-		if e := (*pgconn.PgError)(nil); errors.As(err, &e) && e.Detail != "" {
+		if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Detail != "" {
 			err = fmt.Errorf("%w: %s", err, e.Detail)
 		}
 		return rows, err

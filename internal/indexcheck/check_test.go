@@ -215,7 +215,7 @@ func TestInterruptedRebuildDuringVacuum(t *testing.T) {
 func TestWithoutVersions(t *testing.T) {
 	s := server{indexes: map[string]bool{"btree_a": true}}
 	found := versions.Findings{Databases: []string{"shop"}, Collations: []versions.Collation{{DB: "shop", None: true}}, Sorted: []string{"version none"}}
-	p := Params{Ask: s.ask, File: filepath.Join(t.TempDir(), "v"), Role: `"repl"`, Job: Job{Epoch: 2, Needed: true}}
+	p := Params{Ask: s.ask, File: filepath.Join(t.TempDir(), "v"), Role: `"repl"`, Epoch: 2, Needed: true}
 	if r, err := Check(t.Context(), p, &found); err != nil || r.Texts != cluster.IndexCheckUnavailable || len(r.Differs) != 1 {
 		t.Errorf("%+v, %v", r, err)
 	}

@@ -30,7 +30,7 @@ func TestContractStaleIndexes(t *testing.T) {
 			t.Fatal(err)
 		}
 		data := t.TempDir()
-		p := indexcheck.Params{Ask: queryFunc(s), File: filepath.Join(data, "record"), Tell: func(string) {}, Job: indexcheck.Job{Cluster: "a", Epoch: 1}}
+		p := indexcheck.Params{Ask: queryFunc(s), File: filepath.Join(data, "record"), Tell: func(string) {}, Cluster: "a", Epoch: 1}
 		expect := func(when string, rebuild bool, pattern string) {
 			t.Helper()
 			p.Rebuild = rebuild

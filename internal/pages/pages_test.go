@@ -41,7 +41,7 @@ func scanAll(t *testing.T, d Dir) (invalid cluster.Pages) {
 
 func TestScan(t *testing.T) {
 	d := newDir(t)
-	for _, file := range strings.Fields(`base/5/10.2 base/5/11_init global/12 pg_tblspc/7/PG_18_0/5/13
+	for file := range strings.FieldsSeq(`base/5/10.2 base/5/11_init global/12 pg_tblspc/7/PG_18_0/5/13
 		base/5/11 base/5/11.1 base/5/10_fsm base/5/10_vm base/5/t3_14 base/5/10.bak base/5/pg_internal.init base/pgsql_tmp/15 pg_tblspc/7/PG_17_0/5/13`) {
 		pgtest.Overwrite(t, filepath.Join(d.Path, file), 2, slices.Concat(pgtest.EmptyPage(1), pgtest.GarbagePage()))
 	}

@@ -49,11 +49,11 @@ func Parse(text string) (URL, error) {
 	_, rest, _ := strings.Cut(text, "://")
 	rest, query, _ := strings.Cut(rest, "?")
 	rest, database, _ := strings.Cut(rest, "/")
-	at := strings.LastIndexByte(rest, '@')
-	if at < 1 {
+	login, servers, found := strings.CutLast(rest, "@")
+	if !found || login == "" {
 		return URL{}, errors.New("has no USER@ before the server" + encode)
 	}
-	user, password, _ := strings.Cut(rest[:at], ":")
+	user, password, _ := strings.Cut(login, ":")
 	u := URL{tls: map[string]string{}}
 	for into, from := range map[*string]string{&u.User: user, &u.password: password, &u.Database: cmp.Or(database, "postgres")} {
 		var err error
@@ -61,7 +61,7 @@ func Parse(text string) (URL, error) {
 			return URL{}, errors.New("has a name or password that cannot be read" + encode)
 		}
 	}
-	for entry := range strings.SplitSeq(rest[at+1:], ",") {
+	for entry := range strings.SplitSeq(servers, ",") {
 		h, ok := parseHost(strings.TrimSpace(entry))
 		if !ok {
 			return URL{}, errors.New("has a server that is not HOST or HOST:PORT" + encode)

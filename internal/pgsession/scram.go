@@ -232,7 +232,7 @@ func newNonce() string { return rand.Text() }
 
 // attribute returns a value from a SCRAM message such as r=...,s=...
 func attribute(list, name string) string {
-	for _, a := range strings.Split(list, ",") {
+	for a := range strings.SplitSeq(list, ",") {
 		if value, found := strings.CutPrefix(a, name+"="); found {
 			return value
 		}

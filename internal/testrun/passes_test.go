@@ -15,7 +15,7 @@ func TestPassesAreUpdated(t *testing.T) {
 	const passed, failed = 0, 1
 	attempt := func(day int, commit, job, test string, failures int) result {
 		at := time.Date(2027, 1, day, 0, 0, 0, 0, time.UTC)
-		return result{Job: job, Tests: []string{test}, counts: counts{Failed: failures}, Began: at, Ended: at, commit: commit}
+		return result{Job: job, Tests: []string{test}, Failed: failures, Began: at, Ended: at, commit: commit}
 	}
 	before := passes{
 		"suites/image.TestOdd":  {"2027-01-02", "aaaa"},

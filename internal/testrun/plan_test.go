@@ -32,7 +32,7 @@ func samplePlanner(t *testing.T) planner {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return planner{tests: tests, options: options{majors: []string{"18", "13"}}}
+	return planner{tests: tests, majors: []string{"18", "13"}}
 }
 
 func TestSelection(t *testing.T) {
@@ -155,7 +155,7 @@ func TestDiscoverRefusesWhatItWouldMisread(t *testing.T) {
 
 func TestImageOf(t *testing.T) {
 	for image, want := range map[string]string{"pgquorum:18": "pgquorum:15", "mine": "mine:15", "host:5000/pg": "host:5000/pg:15"} {
-		p := planner{options: options{base: defaultBase, image: image}}
+		p := planner{base: defaultBase, image: image}
 		if own, other := p.imageOf(defaultMajor), p.imageOf("15"); own != image || other != want {
 			t.Errorf("got %s and %s, want %s and %s", own, other, image, want)
 		}

@@ -76,7 +76,7 @@ func (p pool) run(ctx context.Context, queue []job) []result {
 		}
 		running[j.name] = j.load
 		if slices.ContainsFunc(j.after, func(b job) bool { return failed[b.name] }) {
-			go func() { ended <- result{Job: j.name, counts: counts{Failed: 1}, blocked: true} }()
+			go func() { ended <- result{Job: j.name, Failed: 1, blocked: true} }()
 		} else {
 			go func() { ended <- p.execute(j) }()
 		}

@@ -18,7 +18,7 @@ func secondPool() pool {
 		size:     map[load]int{alone: 1, oneCPU: 2, waiting: 3},
 		finished: func(result) {},
 		execute: func(j job) result {
-			r := result{Job: j.name, counts: counts{Passed: 1}}
+			r := result{Job: j.name, Passed: 1}
 			if strings.HasSuffix(j.name, "broken") {
 				r = failure(j.name, "broken")
 			}

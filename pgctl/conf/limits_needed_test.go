@@ -21,10 +21,12 @@ func TestNeededLimits(t *testing.T) {
 			t.Fatalf("it still exits with %v", running)
 		}
 		running = NeededLimits(18, nil, running, control)
-		for replayed = 0; replayed < len(changes); replayed++ {
-			if control = changes[replayed]; control["max_connections"] > running["max_connections"] || control["max_prepared_transactions"] > running["max_prepared_transactions"] {
+		replayed = 0
+		for _, control = range changes {
+			if control["max_connections"] > running["max_connections"] || control["max_prepared_transactions"] > running["max_prepared_transactions"] {
 				break
 			}
+			replayed++
 		}
 	}
 	if got := NeededLimits(18, nil, running, control); !maps.Equal(got, control) {

@@ -61,8 +61,7 @@ func TestContractParse(t *testing.T) {
 			rows := pgtest.Query(t, c, "select substring(sourcefile from 'odd([0-9]+)'), lower(name), encode(convert_to(setting, 'UTF8'), 'hex') "+
 				"from pg_file_settings where sourcefile ~ '/odd' and name is not null")
 			for _, row := range rows {
-				i := strings.LastIndexByte(row, '|')
-				key, value := row[:i], row[i+1:]
+				key, value, _ := strings.CutLast(row, "|")
 				read++
 				if got, ok := ours[key]; !ok || got != value {
 					n := 0

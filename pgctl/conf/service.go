@@ -50,7 +50,8 @@ const maxLine = 1000
 // ServiceGroup renders a section of a libpq service file. It also pins the options that would otherwise come from the
 // environment or the home directory; none is the path of a file that does not exist.
 func ServiceGroup(name, none string, options [][2]string) (string, error) {
-	text := "[" + name + "]\n"
+	var text strings.Builder
+	text.WriteString("[" + name + "]\n")
 	for _, o := range append(options, [][2]string{
 		{"passfile", none}, {"gssencmode", "disable"}, {"target_session_attrs", "any"},
 		{"sslrootcert", none}, {"sslcert", none}, {"sslkey", none}, {"sslcrl", none},
@@ -58,9 +59,9 @@ func ServiceGroup(name, none string, options [][2]string) (string, error) {
 		if err := checkValue(o[0], o[1]); err != nil {
 			return "", err
 		}
-		text += o[0] + "=" + o[1] + "\n"
+		text.WriteString(o[0] + "=" + o[1] + "\n")
 	}
-	return text, nil
+	return text.String(), nil
 }
 
 // checkValue refuses values that a service file cannot hold, because it has no quotes.

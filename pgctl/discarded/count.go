@@ -195,7 +195,7 @@ func parseUint32(text string) (uint32, bool) {
 }
 
 func parseUint32s(text string) (all []uint32) {
-	for _, f := range strings.Fields(text) {
+	for f := range strings.FieldsSeq(text) {
 		if n, ok := parseUint32(f); ok {
 			all = append(all, n)
 		}

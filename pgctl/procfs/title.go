@@ -91,8 +91,8 @@ func Classify(title string) Kind {
 
 // tail is the title without "postgres: " and cluster name.
 func tail(rest string) string {
-	if i := strings.LastIndex(rest, ": "); i >= 0 {
-		return rest[i+2:]
+	if _, after, found := strings.CutLast(rest, ": "); found {
+		return after
 	}
 	return rest
 }

@@ -121,9 +121,7 @@ func (a *trio) load(p *node, n int) *sync.WaitGroup {
 	var wg sync.WaitGroup
 	for range n {
 		c := p.Conn()
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			for {
 				a.mu.Lock()
 				a.next++
@@ -136,7 +134,7 @@ func (a *trio) load(p *node, n int) *sync.WaitGroup {
 				a.acked = append(a.acked, id)
 				a.mu.Unlock()
 			}
-		}()
+		})
 	}
 	return &wg
 }

@@ -76,18 +76,18 @@ func (s Logical) remedy(version int) string {
 // replicationConnString returns a replication connection string that is safe to paste into a shell. Any role with
 // CREATEDB can choose the name, so it is percent-encoded.
 func replicationConnString(db string) string {
-	name := ""
+	var name strings.Builder
 	for _, c := range []byte(db) {
 		if c == '_' || ('0' <= c && c <= '9') || ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z') {
-			name += string(rune(c))
+			name.WriteByte(c)
 		} else {
-			name += fmt.Sprintf("%%%02X", c)
+			fmt.Fprintf(&name, "%%%02X", c)
 		}
 	}
-	if name == db {
+	if name.String() == db {
 		return "dbname=" + db + " replication=database"
 	}
-	return "postgresql:///" + name + "?replication=database"
+	return "postgresql:///" + name.String() + "?replication=database"
 }
 
 // NotFailoverReady returns the primary's slots that would not survive this standby's promotion, and why (PROTOCOL

@@ -96,7 +96,7 @@ func TestSilentUpstream(t *testing.T) {
 		t.Fatal(err)
 	}
 	set := map[string]int{"keepalives": 1, "keepalives_idle": 7200, "keepalives_interval": 75, "keepalives_count": 9} // by libpq and Linux
-	for _, line := range strings.Split(string(text), "\n") {
+	for line := range strings.SplitSeq(string(text), "\n") {
 		name, value, _ := strings.Cut(line, "=")
 		if n, err := strconv.Atoi(value); err == nil && (n > 0 || name == "keepalives") {
 			set[name] = n

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"slices"
 
 	"github.com/pgquorum/pgquorum/cluster"
 )
@@ -79,7 +80,7 @@ type walker struct {
 }
 
 func (w *walker) run() (EndResult, error) {
-	res := EndResult{Position: cluster.Position{Timeline: w.r.chain.timelines[w.current], LSN: w.p.Start}}
+	res := EndResult{Timeline: w.r.chain.timelines[w.current], LSN: w.p.Start}
 	var prev cluster.LSN
 	for {
 		rec, err := w.next(res.LSN, prev)
@@ -137,7 +138,7 @@ func (w *walker) next(lsn, prev cluster.LSN) (record, error) {
 // follows reports whether the first record after an arbitrary start really continues the WAL: the record that it
 // links to must end at the start. Otherwise it is left over in a recycled segment, and the WAL ends at the start.
 func (w *walker) follows(rec record) (bool, error) {
-	for limit := len(w.r.chain.timelines) - 1; limit >= 0; limit-- {
+	for limit := range slices.Backward(w.r.chain.timelines) {
 		before, err := w.r.read(rec.prev, 0, limit)
 		if err == nil {
 			if w.normalize(before.next) == w.normalize(w.p.Start) {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -136,13 +137,13 @@ func WriteStubs(dir string, own, next cluster.Timeline) error {
 // for the numbers between them. before are its ancestors, oldest first.
 func WriteLineage(dir string, newest cluster.Timeline, before cluster.History) error {
 	t := newest
-	for i := len(before) - 1; i >= 0; i-- {
+	for i, b := range slices.Backward(before) {
 		if h, err := ReadHistory(dir, t); err != nil || IsStub(h) {
 			if err := durable.WriteFile(filepath.Join(dir, HistoryName(t)), FormatHistory(before[:i+1], "no recovery target specified")); err != nil {
 				return err
 			}
 		}
-		t = before[i].Timeline
+		t = b.Timeline
 	}
 	return WriteStubs(dir, t, newest)
 }

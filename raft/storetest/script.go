@@ -10,7 +10,6 @@ import (
 
 	etcdraft "go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/pgquorum/pgquorum/raft"
 )
@@ -187,9 +186,9 @@ func NewScript(rng *rand.Rand, n int) Script {
 }
 
 func randomOp(rng *rand.Rand, s State) Op {
-	hard := &raftpb.HardState{Term: proto.Uint64(s.Term), Vote: proto.Uint64(s.Vote), Commit: proto.Uint64(s.Commit)}
+	hard := &raftpb.HardState{Term: new(s.Term), Vote: new(s.Vote), Commit: new(s.Commit)}
 	if s.Term < 2 {
-		hard.Term, hard.Vote = proto.Uint64(2), proto.Uint64(8)
+		hard.Term, hard.Vote = new(uint64(2)), new(uint64(8))
 	}
 	switch what := rng.IntN(12); {
 	case what == 0 && s.Commit > s.SnapIndex+2:
@@ -202,21 +201,21 @@ func randomOp(rng *rand.Rand, s State) Op {
 		return Op{Hard: hard, Entries: entries(rng, s.Commit+1+rng.Uint64N(s.last()-s.Commit), hard.GetTerm()), Sync: true}
 	case what == 3:
 		at := s.last() + 20 + rng.Uint64N(30)
-		hard.Commit = proto.Uint64(at)
+		hard.Commit = new(at)
 		o := Op{Hard: hard, Snapshot: snapshot(at, hard.GetTerm())}
 		if rng.IntN(3) == 0 { // and what comes behind it, in one write
 			o.Entries, o.Sync = entries(rng, at+1, hard.GetTerm()), true
 		}
 		return o
 	case what < 7 && s.Commit < s.last() && hard.GetTerm() == s.Term:
-		hard.Commit = proto.Uint64(s.Commit + 1 + rng.Uint64N(s.last()-s.Commit))
+		hard.Commit = new(s.Commit + 1 + rng.Uint64N(s.last()-s.Commit))
 		return Op{Hard: hard}
 	}
 	return Op{Hard: hard, Entries: entries(rng, s.last()+1, hard.GetTerm()), Sync: true}
 }
 
 func newTerm(hard *raftpb.HardState, rng *rand.Rand) *raftpb.HardState {
-	hard.Term, hard.Vote = proto.Uint64(hard.GetTerm()+1), proto.Uint64(Voters()[rng.IntN(3)])
+	hard.Term, hard.Vote = new(hard.GetTerm()+1), new(Voters()[rng.IntN(3)])
 	return hard
 }
 
@@ -224,7 +223,7 @@ func entries(rng *rand.Rand, from, term uint64) []*raftpb.Entry {
 	var out []*raftpb.Entry
 	for i := range 1 + rng.Uint64N(4) {
 		data := bytes.Repeat([]byte{byte('a' + rng.IntN(26))}, 1+rng.IntN(1500))
-		out = append(out, &raftpb.Entry{Index: proto.Uint64(from + i), Term: proto.Uint64(term), Type: raftpb.EntryNormal.Enum(), Data: data})
+		out = append(out, &raftpb.Entry{Index: new(from + i), Term: new(term), Type: raftpb.EntryNormal.Enum(), Data: data})
 	}
 	return out
 }
@@ -233,7 +232,7 @@ func snapshot(at, term uint64) *raftpb.Snapshot {
 	return &raftpb.Snapshot{
 		Data: fmt.Appendf(nil, "received snapshot at %d", at),
 		Metadata: &raftpb.SnapshotMetadata{
-			Index: proto.Uint64(at), Term: proto.Uint64(term), ConfState: raftpb.EnsureConfState(&raftpb.ConfState{Voters: Voters()}),
+			Index: new(at), Term: new(term), ConfState: raftpb.EnsureConfState(&raftpb.ConfState{Voters: Voters()}),
 		},
 	}
 }
@@ -302,7 +301,7 @@ func CheckWritable(s raft.LogStore) error {
 	}
 	rng := rand.New(rand.NewPCG(was.last(), was.Term))
 	o := Op{
-		Hard:    &raftpb.HardState{Term: proto.Uint64(was.Term + 1), Vote: proto.Uint64(9), Commit: proto.Uint64(was.Commit)},
+		Hard:    &raftpb.HardState{Term: new(was.Term + 1), Vote: new(uint64(9)), Commit: new(was.Commit)},
 		Entries: entries(rng, was.last()+1, was.Term+1), Sync: true,
 	}
 	if err := o.Do(s); err != nil {

@@ -113,8 +113,7 @@ func (t *Transport) clearDialError(name cluster.NodeName) {
 }
 
 func mismatchOf(err error) cluster.Mismatch {
-	var m *MismatchError
-	if errors.As(err, &m) {
+	if m, ok := errors.AsType[*MismatchError](err); ok {
 		return m.Mismatch
 	}
 	return ""

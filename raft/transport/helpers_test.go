@@ -175,7 +175,7 @@ func newNode(a *authority, name string, change func(*Options)) (*testNode, error
 	n := &testNode{inbox: &inbox{}}
 	n.hello = Hello{
 		Cluster: "c", Node: cluster.Incarnation(len(name)*1000 + int(name[len(name)-1])), PID1: true,
-		Boot: cluster.Boot{Number: 1, ID: uint64(time.Now().UnixNano())}, Program: cluster.Program{Version: "test"},
+		Boot: cluster.Boot{Number: 1, ID: uint64(time.Now().UnixNano())}, Version: "test",
 	}
 	server, client := a.configs(name)
 	o := Options{

@@ -485,8 +485,7 @@ func TestRedialComesFast(t *testing.T) {
 		tr.wg.Add(1)
 		go tr.dialLoop(t.Context(), Peer{Name: "pg2", Host: "127.0.0.1", Port: -1}) // fails without a socket
 		for began := time.Now(); time.Since(began) < time.Minute; {
-			time.Sleep(500 * time.Millisecond)
-			synctest.Wait()
+			synctest.Sleep(500 * time.Millisecond)
 			tr.mu.Lock()
 			dialled := len(tr.unreached) > 0
 			clear(tr.unreached)

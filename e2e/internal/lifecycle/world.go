@@ -87,16 +87,17 @@ func Play(t *testing.T, s *scenario.Scenario, image string, tried Trials, logs s
 }
 
 func (w *world) saveLogs(ctx context.Context, file string) error {
-	text := w.Logs(ctx)
+	var text strings.Builder
+	text.WriteString(w.Logs(ctx))
 	for node, c := range w.second {
 		log, _ := c.Logs(ctx)
-		text += "==== " + node + "\n" + log
+		text.WriteString("==== " + node + "\n" + log)
 	}
 	for _, node := range slices.AppendSeq(w.Nodes(), maps.Keys(w.second)) {
 		res, _ := w.pgquorum(ctx, node, "status")
-		text += "==== status on " + node + "\n" + res.Stdout
+		text.WriteString("==== status on " + node + "\n" + res.Stdout)
 	}
-	return os.WriteFile(file, []byte(text), 0o644)
+	return os.WriteFile(file, []byte(text.String()), 0o644)
 }
 
 func (w *world) say(text string) {

@@ -89,11 +89,12 @@ func (s signatures) methods(t types.Type) (lines []string) {
 func (s signatures) typeName(t types.Type) string {
 	switch t := types.Unalias(t).(type) {
 	case *types.Named:
-		name := s.nameToday(t.Obj())
+		var name strings.Builder
+		name.WriteString(s.nameToday(t.Obj()))
 		for argument := range t.TypeArgs().Types() {
-			name += "[" + s.typeName(argument) + "]"
+			name.WriteString("[" + s.typeName(argument) + "]")
 		}
-		return name
+		return name.String()
 	case *types.Pointer:
 		return "*" + s.typeName(t.Elem())
 	case *types.Slice:

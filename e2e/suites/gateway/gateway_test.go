@@ -120,7 +120,7 @@ func checkCancelRequest(tc *harness.Cluster, conn *pgx.Conn) {
 			return cmp.Or(conn.PgConn().CancelRequest(ctx), errors.New("it goes on"))
 		}
 	}))
-	if pg := (*pgconn.PgError)(nil); !errors.As(failed, &pg) || pg.Code != "57014" {
+	if pg, ok := errors.AsType[*pgconn.PgError](failed); !ok || pg.Code != "57014" {
 		tc.T.Errorf("the statement ends with %v", failed)
 	}
 }

@@ -151,7 +151,7 @@ func (c *crowd) write() {
 	conn, ctx := <-c.idle, c.tc.Ctx
 	defer func() { c.idle <- conn }()
 	seq := c.seq.Add(1)
-	a := ledger.Attempt{Key: ledger.Key{Writer: int(seq % crowdStatements), Seq: seq}, Start: time.Now(), Outcome: ledger.Acknowledged}
+	a := ledger.Attempt{Writer: int(seq % crowdStatements), Seq: seq, Start: time.Now(), Outcome: ledger.Acknowledged}
 	insert := func(pgx.Tx) error { // the constant shows it if a name gets another statement
 		_, err := conn.Exec(ctx, fmt.Sprintf("insert into crowd values (%d, %*s)", a.Writer, statementBytes, "$1"), seq)
 		return err

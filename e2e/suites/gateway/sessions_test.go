@@ -74,7 +74,7 @@ func TestKeptSessions(t *testing.T) {
 		}
 		do(plain, "insert into kept values ('"+f.Name+"')")
 		_, err := busy.Exec(tc.Ctx, "commit")
-		if state := new(pgconn.PgError); !errors.As(err, &state) || state.Code != "40001" {
+		if state, ok := errors.AsType[*pgconn.PgError](err); !ok || state.Code != "40001" {
 			t.Errorf("%s: the COMMIT of a lost transaction reports %v", f.Name, err)
 		}
 		if bad := <-watched; bad != "" {

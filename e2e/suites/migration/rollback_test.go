@@ -85,7 +85,7 @@ func checkNoLeftovers(tc *harness.Cluster, c docker.Container) {
 	harness.WaitLog(tc.T, fresh, "PostgreSQL init process complete", 1) // the server that the scripts start for themselves is gone
 	harness.WaitLocalLogin(tc.T, fresh)
 	known := strings.Fields(harness.ExecIn(tc, fresh, names) + " backup_label.old backup_manifest tablespace_map.old") // Postgres' own, of a copy
-	for _, name := range strings.Fields(harness.ExecIn(tc, c, names)) {
+	for name := range strings.FieldsSeq(harness.ExecIn(tc, c, names)) {
 		if !slices.Contains(known, name) {
 			tc.T.Errorf("%s is left in the data directory", name)
 		}

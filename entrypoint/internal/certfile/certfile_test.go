@@ -12,7 +12,6 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/cluster"
@@ -70,8 +69,7 @@ func TestInterruptedRenewal(t *testing.T) {
 		}
 		for _, key := range []string{oldKey, nextKey} {
 			write(t, dir, next, key)
-			time.Sleep(3 * pollInterval)
-			synctest.Wait()
+			synctest.Sleep(3 * pollInterval)
 		}
 		if !slices.Equal(used, []string{"old", "next"}) || strings.Count(log.String(), "WARN") != 1 {
 			t.Errorf("used %v, and logged:\n%s", used, &log)

@@ -70,7 +70,7 @@ func resolve(n yaml.Node) yaml.Node {
 	return n
 }
 
-func decode[T any](d *decoder, n yaml.Node) (value T) {
+func (d *decoder) decode[T any](n yaml.Node) (value T) {
 	n = resolve(n)
 	d.fail(n, n.Decode(&value))
 	return value
@@ -82,7 +82,7 @@ func (d *decoder) expand(n yaml.Node, raw string) Text {
 	return text
 }
 
-func (d *decoder) text(n yaml.Node) Text    { return d.expand(n, decode[string](d, n)) }
+func (d *decoder) text(n yaml.Node) Text    { return d.expand(n, d.decode[string](n)) }
 func (d *decoder) value(n yaml.Node) string { return d.text(n).Value }
 
 func (d *decoder) boolean(n yaml.Node) bool {
@@ -94,7 +94,7 @@ func (d *decoder) list(n yaml.Node) []yaml.Node {
 	if resolve(n).Kind == yaml.ScalarNode {
 		return []yaml.Node{n}
 	}
-	return decode[[]yaml.Node](d, n)
+	return d.decode[[]yaml.Node](n)
 }
 
 func (d *decoder) values(n yaml.Node) (values []string) {
@@ -109,17 +109,17 @@ func (d *decoder) longForm(n yaml.Node, key string) mapping {
 	if resolve(n).Kind == yaml.ScalarNode {
 		return mapping{key: n}
 	}
-	return decode[mapping](d, n)
+	return d.decode[mapping](n)
 }
 
 // pairs reads a mapping, or a sequence of NAME and NAME=VALUE.
 func (d *decoder) pairs(n yaml.Node) mapping {
 	if resolve(n).Kind != yaml.SequenceNode {
-		return decode[mapping](d, n)
+		return d.decode[mapping](n)
 	}
 	pairs := mapping{}
 	for _, item := range d.list(n) {
-		name, raw, hasValue := strings.Cut(decode[string](d, item), "=")
+		name, raw, hasValue := strings.Cut(d.decode[string](item), "=")
 		var value yaml.Node
 		if hasValue {
 			value = yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: raw, Line: item.Line}

@@ -30,7 +30,7 @@ func (d *decoder) published(n yaml.Node) (all []Ports) {
 		if resolve(item).Kind == yaml.ScalarNode {
 			address, numbers, protocol = splitPorts(d.value(item))
 		} else {
-			fields := decode[mapping](d, item)
+			fields := d.decode[mapping](item)
 			address, numbers, protocol = d.value(fields["host_ip"]), d.value(fields["published"]), d.value(fields["protocol"])
 		}
 		first, last, _ := strings.Cut(numbers, "-")

@@ -144,7 +144,7 @@ func (p *Project) merge(d *decoder, doc document) {
 // addFiles reads the top-level secrets or configs.
 func (d *decoder) addFiles(files map[string]string, entries mapping) {
 	for name, entry := range entries {
-		file := d.value(decode[mapping](d, entry)["file"])
+		file := d.value(d.decode[mapping](entry)["file"])
 		if file != "" {
 			files[name] = d.path(file)
 		}
@@ -153,10 +153,10 @@ func (d *decoder) addFiles(files map[string]string, entries mapping) {
 
 // volumeLasts reports whether a volume is external, or only gives a name to a directory or device.
 func volumeLasts(d *decoder, entry yaml.Node) bool {
-	fields := decode[mapping](d, entry)
+	fields := d.decode[mapping](entry)
 	external := fields["external"]
 	hasOldForm := resolve(external).Kind == yaml.MappingNode // external: {name: ...}
-	_, hasDevice := decode[mapping](d, fields["driver_opts"])["device"]
+	_, hasDevice := d.decode[mapping](fields["driver_opts"])["device"]
 	return hasDevice || hasOldForm || d.boolean(external)
 }
 

@@ -126,12 +126,12 @@ func (s *Service) merge(d *decoder, fields mapping) {
 		case "networks":
 			s.Networks = d.attachments(kept(s.Networks, n), n)
 		case "healthcheck":
-			check := decode[mapping](d, n)
+			check := d.decode[mapping](n)
 			s.HealthCheck = len(check) > 0 && !d.boolean(check["disable"])
 		case "read_only":
 			s.ReadOnly = d.boolean(n)
 		case "deploy":
-			s.Replicas = cmp.Or(d.value(decode[mapping](d, n)["replicas"]), s.Replicas)
+			s.Replicas = cmp.Or(d.value(d.decode[mapping](n)["replicas"]), s.Replicas)
 		default:
 			if field := plain[key]; field != nil {
 				*field = d.value(n)
@@ -215,7 +215,7 @@ func (s *Service) mergeMounts(d *decoder, n yaml.Node) {
 		if resolve(item).Kind == yaml.ScalarNode {
 			m = parseMount(d.value(item))
 		} else {
-			fields := decode[mapping](d, item)
+			fields := d.decode[mapping](item)
 			m = Mount{Source: d.value(fields["source"]), Target: d.value(fields["target"]), LongForm: true, ReadOnly: d.boolean(fields["read_only"])}
 		}
 		if strings.HasPrefix(m.Source, ".") {
@@ -258,7 +258,7 @@ func (d *decoder) attachments(earlier map[string]Attachment, n yaml.Node) map[st
 	all := map[string]Attachment{}
 	maps.Copy(all, earlier)
 	for name, value := range d.pairs(n) {
-		a, fields := kept(all[name], value), decode[mapping](d, value)
+		a, fields := kept(all[name], value), d.decode[mapping](value)
 		a.Aliases = append(a.Aliases, d.values(fields["aliases"])...)
 		a.Addresses = append(a.Addresses, d.addresses(fields["ipv4_address"], fields["ipv6_address"])...)
 		all[name] = a

@@ -23,7 +23,7 @@ type story struct {
 
 func newStory(t *testing.T) *story {
 	start := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
-	return &story{t: t, Situation: Situation{Now: start, ServingSince: start.Add(-time.Hour)}}
+	return &story{t: t, Now: start, ServingSince: start.Add(-time.Hour)}
 }
 
 func named(names ...string) (all []view.Gateway) {

@@ -20,7 +20,7 @@ func at(t cluster.Timeline, lsn cluster.LSN) cluster.Position {
 }
 
 func primary(end cluster.Position, history ...cluster.HistoryEntry) answer {
-	return answer{name: "old", Identity: pgremote.Identity{System: 7, End: end, History: history}}
+	return answer{name: "old", System: 7, End: end, History: history}
 }
 
 func standby(end cluster.Position) answer {
@@ -31,7 +31,7 @@ func standby(end cluster.Position) answer {
 
 var (
 	down     = answer{err: pgremote.ErrDown}
-	stranger = answer{name: "other", Identity: pgremote.Identity{System: 8, End: at(9, 900)}}
+	stranger = answer{name: "other", System: 8, End: at(9, 900)}
 )
 
 // outcome is an error's text, or else a value's.

@@ -58,7 +58,7 @@ func (im *importer) copy() pgctl.SourceCopy { return pgctl.SourceCopy{Postgres: 
 // load takes a missing or damaged file for that of a node that has imported nothing.
 func (im *importer) load() (last imported) {
 	if text, err := os.ReadFile(filepath.Join(im.opt.StateDir, importedFile)); err != nil || json.Unmarshal(text, &last) != nil {
-		return imported{sourceConfig: sourceConfig{Gaps: []string{"settings: this node has not read the source's settings and rules yet"}}}
+		return imported{Gaps: []string{"settings: this node has not read the source's settings and rules yet"}}
 	}
 	return last
 }

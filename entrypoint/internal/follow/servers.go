@@ -227,7 +227,7 @@ func (s *servers) supply(ctx context.Context, i int, _ cluster.LSN, into *spool)
 	s.receiver.stop()
 	s.receiver = nil
 	options := append(s.url.Options(h.Host), [2]string{"application_name", s.opt.Slot}, [2]string{"connect_timeout", "5"})
-	return supply{Following: pgctl.Following{ConnInfo: pgremote.ConnInfo(options), Password: pgctl.Secret(s.url.Password()), Slot: s.opt.Slot}, oldest: h.oldest}, nil
+	return supply{ConnInfo: pgremote.ConnInfo(options), Password: pgctl.Secret(s.url.Password()), Slot: s.opt.Slot, oldest: h.oldest}, nil
 }
 
 // receive keeps a receiver running on server i.

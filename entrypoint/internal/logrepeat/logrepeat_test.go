@@ -42,8 +42,7 @@ func TestRepeatsAreCounted(t *testing.T) {
 			log.Warn("task failed", "reason", "check_attach")
 			time.Sleep(time.Second / 32)
 		}
-		time.Sleep(window)
-		synctest.Wait()
+		synctest.Sleep(window)
 		expect(t, out, burst+3, 800)
 		log.Warn("task failed", "reason", "check_attach")
 		expect(t, out, burst+4, 801)

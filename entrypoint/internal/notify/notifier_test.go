@@ -407,9 +407,9 @@ func TestEvents(t *testing.T) {
 		"a standby cluster": func(w *world) {
 			w.kill(3)
 			w.followers = []view.Follower{
-				{Name: "pg1", FollowStatus: cluster.FollowStatus{State: cluster.FollowStreaming}},
-				{Name: "pg2", FollowStatus: cluster.FollowStatus{State: cluster.FollowDetached, Trouble: "the source does not answer: T0ken"}},
-				{Name: "pg3", FollowStatus: cluster.FollowStatus{State: cluster.FollowUnreachable}},
+				{Name: "pg1", State: cluster.FollowStreaming},
+				{Name: "pg2", State: cluster.FollowDetached, Trouble: "the source does not answer: T0ken"},
+				{Name: "pg3", State: cluster.FollowUnreachable},
 			}
 			got := w.pass(2*minute, Problem, Problem)
 			w.says(got[0].Text+got[1].Text, "`follower_unreachable` on pg3", "`follow_failing` on pg2")

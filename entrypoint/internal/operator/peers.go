@@ -35,7 +35,7 @@ const opPrewarm cluster.Op = "prewarm"
 
 // Prewarm has a peer read blocks into its cache, and returns how many it has read.
 func (s *Service) Prewarm(ctx context.Context, name cluster.NodeName, b cluster.Blocks) (int, error) {
-	return askPeer[int](ctx, s, name, cluster.Request{Op: opPrewarm, Blocks: &b})
+	return s.askPeer[int](ctx, name, cluster.Request{Op: opPrewarm, Blocks: &b})
 }
 
 func checkDataNode(s *cluster.State, name cluster.NodeName) error {
@@ -80,7 +80,7 @@ func (s *Service) executeOn(ctx context.Context, name cluster.NodeName, r cluste
 	if name == s.opt.Name {
 		return handlers()[r.Op](s, ctx, r)
 	}
-	answer, err := askPeer[cluster.Response](ctx, s, name, r)
+	answer, err := s.askPeer[cluster.Response](ctx, name, r)
 	if _, untouched := errors.AsType[peerRefusal](err); untouched {
 		return refusal(fmt.Errorf("%s: %w", name, err))
 	}
@@ -96,7 +96,7 @@ type peerRefusal string
 func (e peerRefusal) Error() string { return string(e) }
 
 // askPeer sends a request to a peer, and decodes the JSON in its response.
-func askPeer[T any](ctx context.Context, s *Service, name cluster.NodeName, r cluster.Request) (answer T, err error) {
+func (s *Service) askPeer[T any](ctx context.Context, name cluster.NodeName, r cluster.Request) (answer T, err error) {
 	if !s.node.Running() && !s.following() {
 		return answer, ErrNotFormed
 	}

@@ -16,12 +16,12 @@ func (s *Service) Facts(ctx context.Context, name string) (status.Facts, error) 
 	if name == "" || name == string(s.opt.Name) {
 		return s.node.Facts(ctx), nil
 	}
-	return askPeer[status.Facts](ctx, s, cluster.NodeName(name), cluster.Request{Op: cluster.OpFacts})
+	return s.askPeer[status.Facts](ctx, cluster.NodeName(name), cluster.Request{Op: cluster.OpFacts})
 }
 
 // Operation asks a peer for the state of a command that it received in SQL.
 func (s *Service) Operation(ctx context.Context, name, id string) (sql.Operation, error) {
-	return askPeer[sql.Operation](ctx, s, cluster.NodeName(name), cluster.Request{Op: cluster.OpRequestResult, Transaction: id})
+	return s.askPeer[sql.Operation](ctx, cluster.NodeName(name), cluster.Request{Op: cluster.OpRequestResult, Transaction: id})
 }
 
 // NodeConfig returns the configuration of this node, or of a linked peer. A witness answers with the primary's.
@@ -41,7 +41,7 @@ func (s *Service) NodeConfig(ctx context.Context, name string) (c cluster.NodeCo
 	}
 	ctx, cancel := context.WithTimeout(ctx, peerWait)
 	defer cancel()
-	return askPeer[cluster.NodeConfig](ctx, s, cluster.NodeName(name), cluster.Request{Op: cluster.OpNodeConfig})
+	return s.askPeer[cluster.NodeConfig](ctx, cluster.NodeName(name), cluster.Request{Op: cluster.OpNodeConfig})
 }
 
 // Client returns the client of a backend on a node. The default is the primary, or else this node.
@@ -62,7 +62,7 @@ func (s *Service) Client(ctx context.Context, name string, pid uint32) (found st
 		if err := checkDataNode(v.State, cluster.NodeName(name)); err != nil {
 			return found, err
 		}
-		found, err = askPeer[status.Client](ctx, s, cluster.NodeName(name), cluster.Request{Op: opClient, PID: pid})
+		found, err = s.askPeer[status.Client](ctx, cluster.NodeName(name), cluster.Request{Op: opClient, PID: pid})
 	}
 	if err != nil {
 		err = fmt.Errorf("%s: %w", name, err)

@@ -31,7 +31,7 @@ type standby struct {
 func newStandby() *standby {
 	n := &standby{agent: agent.New(agent.Options{Self: 2, Name: "b", State: &cluster.State{
 		Level: cluster.Level, Phase: cluster.PhasePromoted,
-		Members: []cluster.Member{{Inc: 1, Name: "a", Voter: true, Program: cluster.Program{Level: cluster.Level}}, {Inc: 2, Name: "b", Voter: true, Program: cluster.Program{Level: cluster.Level}}},
+		Members: []cluster.Member{{Inc: 1, Name: "a", Voter: true, Level: cluster.Level}, {Inc: 2, Name: "b", Voter: true, Level: cluster.Level}},
 		Configs: []cluster.VoterConfig{{Index: 1, Voters: []cluster.Incarnation{1, 2}}}, Epochs: []cluster.EpochRecord{{Epoch: 1, Primary: 1, Timeline: 1}},
 	}})}
 	n.service = New(Options{Name: "b", Node: n, Process: &fakeProcess{}})

@@ -91,10 +91,10 @@ func (s *Service) restartFollowers(ctx context.Context, v *view.View, only clust
 		return s.route(ctx, cluster.Request{Op: opRestartFollower, Target: only})
 	}
 	var done []string
-	absent := ""
+	var absent strings.Builder
 	for _, f := range v.Followers {
 		if f.State == cluster.FollowUnreachable {
-			absent += ". " + string(f.Name) + " is not reachable"
+			absent.WriteString(". " + string(f.Name) + " is not reachable")
 			continue
 		}
 		if a := s.route(ctx, cluster.Request{Op: opRestartFollower, Target: f.Name}); !a.OK && len(done) == 0 {
@@ -104,7 +104,7 @@ func (s *Service) restartFollowers(ctx context.Context, v *view.View, only clust
 		}
 		done = append(done, string(f.Name))
 	}
-	return cluster.OutcomeDone.Response("Postgres was restarted on " + strings.Join(done, ", ") + absent)
+	return cluster.OutcomeDone.Response("Postgres was restarted on " + strings.Join(done, ", ") + absent.String())
 }
 
 func (s *Service) restartFollower(ctx context.Context, _ cluster.Request) cluster.Response {

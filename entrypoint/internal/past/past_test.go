@@ -124,7 +124,7 @@ func TestOrderRefusesBeforehand(t *testing.T) {
 		"from Postgres 17":    func(f *backup.Found) { f.Line.Postgres = 17 },
 		"pg2 has 2.0 GB free": func(f *backup.Found) { f.DataBytes = 2 << 30 },
 	} {
-		f := backup.Found{RestorePlan: &backup.RestorePlan{Line: &backup.Repository{Facts: backup.Facts{Postgres: 18}}, Base: backup.BaseBackup{Bytes: 1 << 30}}, DataBytes: 1 << 30}
+		f := backup.Found{RestorePlan: &backup.RestorePlan{Line: &backup.Repository{Postgres: 18}, Base: backup.BaseBackup{Bytes: 1 << 30}}, DataBytes: 1 << 30}
 		if change(&f); !strings.Contains(fmt.Sprint(o.check(f)), want) {
 			t.Errorf("%v, want %s", o.check(f), want)
 		}

@@ -18,12 +18,12 @@ const gitIgnore = "# pgquorum init rewrites this file.\n*\n!/.gitignore\n!/" + s
 
 // readme is in a fresh clone, in the directory whose files Compose reports as missing.
 func (s *swapper) readme(image string) string {
-	var arguments string
+	var arguments strings.Builder
 	for _, name := range s.view.files {
-		arguments += " --from " + swap.ShellWord(name)
+		arguments.WriteString(" --from " + swap.ShellWord(name))
 	}
 	for _, name := range s.options.EnvFiles {
-		arguments += " --env-file " + swap.ShellWord(name)
+		arguments.WriteString(" --env-file " + swap.ShellWord(name))
 	}
 	text := fmt.Sprintf(`# The files of pgquorum for the service %s
 
@@ -33,7 +33,7 @@ directory above. Use the same version of pgquorum as before, or a newer one.
     docker run --rm -v "$PWD:/out" %s init%s --service %[1]s
 
 It writes what is missing, with the options in %[5]s. Then put your own variables back into %[2]s.
-`, s.target.Service, swap.SettingsFile, image, arguments, optionsFile)
+`, s.target.Service, swap.SettingsFile, image, arguments.String(), optionsFile)
 	if len(s.options.Machines) > 0 {
 		text += fmt.Sprintf(`
 The database runs on several machines, and %[1]s says which one this is. Only %[2]s/%[3]s writes that file: run it in

@@ -208,10 +208,9 @@ func (s *Scrubber) begin() {
 }
 
 func (s *Scrubber) publish() {
-	seen := agent.ScrubSeen{Pass: s.order.Pass, Copy: s.order.Copy, Unlogged: s.unlogged, Scrub: cluster.Scrub{
+	seen := agent.ScrubSeen{Pass: s.order.Pass, Copy: s.order.Copy, Unlogged: s.unlogged,
 		Damage: slices.Clone(s.Damage), Suspects: s.order.Run && len(s.Suspects)+len(s.inquired()) > 0, Running: s.Pass != nil,
-		Progress: s.note, Failure: s.failure, HeadersOnly: s.headersOnly, Ended: s.Ended, Repaired: s.Repaired, Recurred: s.Recurred,
-	}}
+		Progress: s.note, Failure: s.failure, HeadersOnly: s.headersOnly, Ended: s.Ended, Repaired: s.Repaired, Recurred: s.Recurred}
 	if !reflect.DeepEqual(&seen, s.told) {
 		s.told = &seen
 		s.opt.Tell(seen)

@@ -92,8 +92,7 @@ func (l *lab) write(page []byte) {
 
 func (l *lab) after(d time.Duration, running bool, damaged int) agent.ScrubSeen {
 	l.t.Helper()
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 	s := *l.seen.Load()
 	if s.Running != running || len(s.Damage) != damaged {
 		l.t.Fatalf("%+v", s)

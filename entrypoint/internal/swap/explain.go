@@ -105,11 +105,11 @@ func (v override) notes() (l lines) {
 		l.addf("A single server of this image would not find the data. Before you go back to one, add PGDATA=%s\nto the environment of %s, and repeat init.", legacyDataDir, s.Name)
 	}
 	if s.Build != nil && v.builds() {
-		var flags string
+		var flags strings.Builder
 		for _, file := range v.files.users() {
-			flags += " -f " + shellWord(file)
+			flags.WriteString(" -f " + shellWord(file))
 		}
-		l.addf("The nodes use your image as it was last built. To build it: docker compose%s build %s", flags, v.Service)
+		l.addf("The nodes use your image as it was last built. To build it: docker compose%s build %s", flags.String(), v.Service)
 	}
 	if s.image.repository == "" && len(s.Command) == 0 { // not a known image
 		l.addf("Nodes skip an image's own ENTRYPOINT and CMD. If the server had other options, %s leaves the data alone, and says what to add.", v.names[0])

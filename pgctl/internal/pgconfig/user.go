@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -62,9 +63,7 @@ func (m *Manager) SettingsIn(dir string) map[string]string {
 		out = m.lastGoodLocations(dir)
 	}
 	if auto, err := m.userFiles.Load(filepath.Join(dir, "postgresql.auto.conf")); err == nil {
-		for k, v := range auto {
-			out[k] = v
-		}
+		maps.Copy(out, auto)
 	}
 	for _, s := range m.Args.Settings {
 		out[s.Name] = s.Value

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -189,12 +190,7 @@ func (s *server) Kill() {
 		_ = syscall.Kill(pid, syscall.SIGKILL)
 	}
 	s.wait("all processes are gone", func() bool {
-		for _, pid := range s.orphans {
-			if isAlive(pid) {
-				return false
-			}
-		}
-		return true
+		return !slices.ContainsFunc(s.orphans, isAlive)
 	})
 }
 
