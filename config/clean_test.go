@@ -40,6 +40,7 @@ var samples = map[string]string{
 	"PGQUORUM_SWARM_SERVICE": "Shop_pg",
 	backupVar:                "s3://bucket/Shop?endpoint=store", restoreFromVar: "file:///Backup", "PGQUORUM_RESTORE": "3f9a-18@2026-12-17T05:59:00Z",
 	"AWS_ACCESS_KEY_ID": "Id", "AWS_SECRET_ACCESS_KEY": "Key", "AWS_SESSION_TOKEN": "Token", "PGQUORUM_HBA_REPLICATION": "samenet,my_host",
+	"PGQUORUM_ADMIT":       "192.0.2.7,10.0.0.0/8",
 	"PGQUORUM_BACKUP_TIME": "03:30", "PGQUORUM_BACKUP_KEY": "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX",
 	"PGQUORUM_NOTIFY_ALIVE": "https://ping.example/Key", "PGQUORUM_NOTIFY": "https://chat.example/Hook", "PGQUORUM_FOLLOW": "postgresql://Mover:Secret@old",
 	gatewaySocketsVar: "/run/Nodes", prestartVar: "Setup.sh --now", "POSTGRES_DB": "Shop", "POSTGRES_USER": "Bob", "POSTGRES_INITDB_ARGS": "--locale=C -k",

@@ -144,6 +144,7 @@ func TestErrors(t *testing.T) {
 		{"PGQUORUM_REPLICATION_USER=postgres", "must not be the superuser"},
 		{"PGQUORUM_REPLICATION_USER=bob-2", "must be a lower-case name"},
 		{"PGQUORUM_HBA_REPLICATION=10.0.0.0/8,10.0.0.0/33", "has 10.0.0.0/33, which is not an address"},
+		{"PGQUORUM_ADMIT=10.0.0.0/8,samenet", "has samenet, which is neither an IP address nor a network"},
 		{"PGQUORUM_CERT_NAMES=db,192.0.2.7,db:5432", "has db:5432, which is neither a host name nor an address\n  for example db,db.example.com"},
 		{"PGDATA=", "PGDATA: is not set"},
 	} {

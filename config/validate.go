@@ -37,6 +37,7 @@ func (p *parser) validate() {
 	p.requireOneOf("PGQUORUM_FAILOVER", p.cfg.Failover, "auto", "manual")
 	p.requireOneOf("PGQUORUM_STOP_MODE", p.cfg.StopMode, "fast", "smart")
 	p.validateGatewayOptions()
+	p.validateAdmit()
 	p.requireOneOf("PGQUORUM_LOG_LEVEL", p.cfg.LogLevel, "debug", "info", "warn", "error")
 	p.requireOneOf("PGQUORUM_LOG_FORMAT", p.cfg.LogFormat, "text", "json")
 	p.requireIntRange("PGQUORUM_RAFT_PORT", p.cfg.RaftPort, 1, 65535)
