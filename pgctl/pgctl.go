@@ -19,6 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/internal/logfilter"
+	"github.com/pgquorum/pgquorum/internal/perimeter"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
@@ -94,6 +95,8 @@ type Options struct {
 	// Linked returns the addresses of the members that are connected now; their standbys come from there. Default:
 	// none.
 	Linked func() []netip.Addr
+	// Perimeter keeps the clients of other machines out (PROTOCOL 12.1.e). Default: none.
+	Perimeter *perimeter.Perimeter
 	// Spares are idle sessions that a gateway has opened ahead of a promotion. They outlast the closing of the gate,
 	// which rejects all other clients and terminates their sessions. Default: none.
 	Spares gate.Spares

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/confsync"
@@ -187,14 +188,19 @@ func (g lastGood) ruleError(ctx context.Context, r ruleVersion) (string, error) 
 	if r.file == cluster.FileIdent {
 		from = "pg_ident_file_mappings r WHERE map_name IS NULL"
 	}
-	out, err := g.m.server.Query(ctx, "SELECT error, to_jsonb(r)->>'file_name', line_number FROM "+from+" LIMIT 1")
+	out, err := g.m.server.Query(ctx, "SELECT error, to_jsonb(r)->>'file_name', line_number FROM "+from)
 	if err != nil || len(out) == 0 {
 		return "", err
 	}
-	found := out[0]
+	// The rules for the aliases of gateways come first, and repeat the errors of the user's.
+	generated := string(g.m.renderRules(r))
+	found := out[max(0, slices.IndexFunc(out, func(row []string) bool {
+		isIncluded := row[1] != "" && row[1] != g.m.confFile(string(r.file))
+		return isIncluded || confsync.UserLine(generated, int(parseUint(row[2]))) > 0
+	}))]
 	message := cmp.Or(found[0], "an option has an invalid value (clientcert, for one, takes verify-ca or verify-full)")
 	if path := found[1]; path != "" && path != g.m.confFile(string(r.file)) {
 		return fmt.Sprintf("%s, in line %s of %s", message, found[2], path), nil
 	}
-	return fmt.Sprintf("%s, in line %d", message, confsync.UserLine(string(g.m.renderRules(r)), int(parseUint(found[2])))), nil
+	return fmt.Sprintf("%s, in line %d", message, confsync.UserLine(generated, int(parseUint(found[2])))), nil
 }

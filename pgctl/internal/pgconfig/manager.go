@@ -13,6 +13,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/internal/logfilter"
+	"github.com/pgquorum/pgquorum/internal/perimeter"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/internal/fswatch"
 )
@@ -40,6 +41,8 @@ type Options struct {
 	OwnSessions     int // how many sessions pgquorum keeps open
 	Log             *slog.Logger
 	Ending          *logfilter.Window // open while sessions are terminated
+
+	Perimeter *perimeter.Perimeter // nil: the user's rules alone decide about other machines
 
 	// What changes while the node runs.
 	Linked              func() []netip.Addr // the addresses of the members that are connected now
