@@ -236,8 +236,8 @@ type loginFacts struct {
 func (f *loginFacts) login(ctx context.Context, r clientauth.Request) conf.GatewayLogin {
 	own := ownAddresses()
 	at := func(a netip.Addr) conf.RemoteClient {
-		name := sync.OnceValue(func() string { return verifiedName(ctx, a) })
-		return conf.RemoteClient{Addr: a, Own: own, Named: func(host string) bool { return hostMatches(name(), host) }}
+		name := sync.OnceValue(func() string { return VerifiedName(ctx, a) })
+		return conf.RemoteClient{Addr: a, Own: own, Named: func(host string) bool { return conf.HostMatches(name(), host) }}
 	}
 	l := conf.GatewayLogin{Client: at(r.Client), Gateway: at(r.Gateway), Encryption: r.Encryption, Login: r.Login, ReplUser: f.p.opt.ReplUser}
 	l.MemberOf = func(role string) bool { // not pg_has_role, for which a superuser is a member of every role
@@ -271,9 +271,9 @@ func bytewise(s string) string {
 	return conf.QuoteLiteral(s)
 }
 
-// verifiedName returns the name of an address if that resolves to the address again. As in Postgres, a failed lookup
+// VerifiedName returns the name of an address if that resolves to the address again. As in Postgres, a failed lookup
 // means no name.
-func verifiedName(ctx context.Context, a netip.Addr) string {
+func VerifiedName(ctx context.Context, a netip.Addr) string {
 	if names, _ := net.DefaultResolver.LookupAddr(ctx, a.String()); len(names) > 0 {
 		found, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", names[0])
 		if slices.ContainsFunc(found, func(b netip.Addr) bool { return b.Unmap() == a }) {

@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -130,7 +129,7 @@ func (p *Postgres) findTrustRule(ctx context.Context, from netip.Addr) (rule str
 				late = l
 				return true // it may match: Postgres waits longer than we do
 			}
-			return slices.ContainsFunc(l.found, func(name string) bool { return hostMatches(name, host) })
+			return slices.ContainsFunc(l.found, func(name string) bool { return conf.HostMatches(name, host) })
 		},
 	}), time.Now()}
 	switch {
@@ -182,12 +181,6 @@ func (p *Postgres) hbaStateOf(ctx context.Context, files stampedFiles) hbaState 
 		}
 	}
 	return hbaInForce
-}
-
-// hostMatches reports whether the host field of a rule matches a name. A leading dot matches a whole domain.
-func hostMatches(name, host string) bool {
-	name, host = strings.ToLower(strings.TrimSuffix(name, ".")), strings.ToLower(host)
-	return name == host || (strings.HasPrefix(host, ".") && strings.HasSuffix(name, host))
 }
 
 // ownAddresses are those of this machine, with their networks.

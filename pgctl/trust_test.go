@@ -13,6 +13,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
 // TestTrustRuleFollowsFileChanges: a rule counts as soon as it is in its file, also in an included one.
@@ -94,7 +96,7 @@ func TestHostMatches(t *testing.T) {
 	}{
 		{"Web.Example.", "web.example", true}, {"web.example.", ".Example", true}, {"webexample.", ".example", false}, {"web.example", "example", false},
 	} {
-		if got := hostMatches(c.name, c.host); got != c.want {
+		if got := conf.HostMatches(c.name, c.host); got != c.want {
 			t.Errorf("%s for %s: %v", c.name, c.host, got)
 		}
 	}

@@ -29,6 +29,8 @@ type HBARule struct {
 	mask             netip.Addr   // replaces the length of net if its bits are not contiguous
 	method           string
 	options          string // they may be secret
+
+	beforeAddress, afterAddress fields // all other fields, for a copy with another address
 }
 
 // String is the rule as written in the file.
@@ -55,7 +57,7 @@ type token struct {
 }
 
 // ReadHBA parses the host records of a pg_hba.conf and its includes, in order. It skips invalid lines: Postgres rejects
-// such a file and reports them itself.
+// such a file and reports them itself. It also skips the lines of PerimeterRules.
 func ReadHBA(src Source, path string) []HBARule {
 	var out []HBARule
 	for _, line := range readLines(&limitedSource{src, maxFiles}, path, 0) {
@@ -101,6 +103,9 @@ func readLines(src Source, path string, depth int) []fields {
 	}
 	joined := strings.ReplaceAll(strings.ReplaceAll(string(text), "\r\n", "\n"), "\\\n", "")
 	for line := range strings.SplitSeq(joined, "\n") {
+		if strings.Contains(line, perimeterMark) {
+			continue
+		}
 		f := tokenize(line, func(file string) []fields { return readLines(src, beside(file), depth+1) })
 		switch {
 		case len(f) == 0:
@@ -212,6 +217,7 @@ func parseRule(f fields) (r HBARule, ok bool) {
 		r.host, r.quoted = at.text, at.quoted
 	}
 	r.method, r.options, r.text = method.text, formatFields(options), formatFields(f)
+	r.beforeAddress, r.afterAddress = f[:3], f[len(f)-len(options)-1:]
 	return r, true
 }
 

@@ -50,10 +50,22 @@ func (m *Manager) hbaText(closed bool, from []string, user func() map[string]str
 // renderHBA is the generated pg_hba.conf for these rules of the user. Its probe rules match only test logins, which
 // tell from the answer whether the gate is open, and which version of the user's rules the postmaster has loaded.
 func (m *Manager) renderHBA(closed bool, from []string, r ruleVersion) []byte {
-	return []byte(confsync.SealRules(conf.HBA(conf.HBAParams{
+	params := conf.HBAParams{
 		ReplUser: m.ReplUser, ReplTLS: m.ReplTLS, LocalPassword: m.OSUser == "", From: from, Borrowed: m.BorrowedRole(),
 		Closed: closed, Probe: gate.VersionLine(r.inForce) + gate.ProbeLine + clientauth.ProbeRule, User: strings.TrimPrefix(r.given, confsync.BOM), UserFile: r.path, HostNetwork: hostNetwork(),
-	}), r.path))
+	}
+	params.Probe += m.perimeterRules(params)
+	return []byte(confsync.SealRules(conf.HBA(params), r.path))
+}
+
+// perimeterRules returns the lines that keep other machines out of this file, or "" if the node has no perimeter.
+func (m *Manager) perimeterRules(file conf.HBAParams) string {
+	if m.Perimeter == nil || file.Closed {
+		return ""
+	}
+	path := m.confFile(string(cluster.FileHBA))
+	rules := conf.ReadHBA(hbaOverlay{path, []byte(conf.HBA(file))}, path)
+	return conf.PerimeterRules(m.Perimeter.Plan(), rules, m.ReplUser)
 }
 
 // renderRules is the generated pg_ident.conf, or pg_hba.conf with an open gate. Both have a checksum of the included
