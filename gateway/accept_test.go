@@ -64,7 +64,7 @@ func TestDeadPeers(t *testing.T) {
 		t.Fatalf("%d sessions", len(l.g.conns))
 	}
 	for _, s := range l.g.conns {
-		for who, end := range map[string]*net.TCPConn{"client": s.client, "server": s.server} {
+		for who, end := range map[string]*net.TCPConn{"client": s.client, "server": s.server.(*net.TCPConn)} {
 			raw, err := end.SyscallConn()
 			if err != nil {
 				t.Fatal(err)

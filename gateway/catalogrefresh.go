@@ -11,7 +11,6 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/internal/pgsession"
-	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
 // Keeps a "catalog" up to date: the gateway's summary of what the functions of one database may do to a session.
@@ -222,7 +221,7 @@ func (c catalogRefresh) read(ctx context.Context) (*pgsession.Catalog, error) {
 	if err := c.cs.g.hbaCheckOf(conn).admit(ctx, c.cs.client); err != nil {
 		return nil, err
 	}
-	return c.cs.client.ReadCatalogAside(ctx, rawconn.New(conn.server), c.shared.since(time.Time{}), catalogTimeout)
+	return c.cs.client.ReadCatalogAside(ctx, streamOf(conn.server), c.shared.since(time.Time{}), catalogTimeout)
 }
 
 // cancelWithServer keeps a frozen server from holding up the checks on its successor.

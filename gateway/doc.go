@@ -23,6 +23,7 @@
 //
 // On both paths hba.go applies pg_hba.conf to the client's address; hbarelay.go reads as much of a relayed connection as
 // that needs. screen.go asks a node about a login that the gateway cannot read. locate.go finds the client of a backend.
+// tunnel.go reaches a Postgres whose port is closed to the gateway's machine, and tunnelserver.go is the node's end of that.
 // clientsockets.go applies Postgres' keepalives and timeout to the clients' connections.
 //
 // Routing is a pure state machine, which the simulator runs too:

@@ -147,7 +147,7 @@ func (h *hbaCheck) serve(ctx context.Context, c *pgsession.Client, needsPassword
 			return
 		}
 	}
-	server, err := c.Authenticate(ctx, rawconn.New(s.server), g.verifierLookup(ctx))
+	server, err := c.Authenticate(ctx, streamOf(s.server), g.verifierLookup(ctx))
 	if err != nil {
 		h.reject(c, err)
 		return

@@ -145,6 +145,7 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 	since := time.Now()
 	defer g.directory.unlinked(n.Name)
 	n.Address = c.RemoteAddr().String()
+	tunnels := &tunnelRoute{n.Address, func() *tls.Config { return g.opt.TLS(n.Name) }}
 	var replaced error
 	err = readLines(&idleTimeoutReader{conn: c}, func(m NodeUpdate, _ int) {
 		if m.Login != nil {
@@ -175,6 +176,9 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 		if len(m.Nodes) > 0 {
 			nodes = m.Nodes
 			g.addNodes(nodes)
+		}
+		if m.Tunnel {
+			m.tunnels = tunnels
 		}
 		g.clientSockets.learn(m) // Postgres' TCP settings, for the clients' connections
 		g.handleNodeEvent(UpdateReceived{Node: n.Name, Link: id, News: m})
@@ -237,9 +241,9 @@ func (g *Gateway) sendProbes(c net.Conn, l *link) error {
 		}
 		g.mu.Unlock()
 		if report {
-			// The two flags tell the node that this version obeys RequiresHBA, and lets no client gain by a trust rule
-			// for the gateway's address.
-			q.Self, q.KnowsClients, q.GuardsTrust = g.stats(), true, true
+			// The flags tell the node that this version obeys RequiresHBA, lets no client gain by a trust rule for the
+			// gateway's address, and can use tunnels.
+			q.Self, q.KnowsClients, q.GuardsTrust, q.KnowsTunnels = g.stats(), true, true, true
 		}
 		if err := writeLine(c, q); err != nil {
 			return err

@@ -44,6 +44,10 @@ type NodeUpdate struct {
 	// port, which exists only on the address of the node's machine.
 	Direct netip.AddrPort `json:"direct,omitzero"`
 
+	// Tunnel tells the gateway to reach Postgres through tunnels to the address of this link. runLink sets tunnels then.
+	Tunnel  bool `json:"tunnel,omitempty"`
+	tunnels *tunnelRoute
+
 	ChecksHBA   bool `json:"checks_hba,omitempty"`   // LoginLookup.Check is served
 	RequiresHBA bool `json:"requires_hba,omitempty"` // and has to precede every login here
 	Screens     bool `json:"screens,omitempty"`      // LoginLookup.Screen is served
@@ -119,6 +123,8 @@ type LinkRequest struct {
 	KnowsClients bool `json:"knows_clients,omitempty"`
 	// GuardsTrust comes with KnowsClients: the gateway lets no client gain by a trust rule for its own address.
 	GuardsTrust bool `json:"guards_trust,omitempty"`
+	// KnowsTunnels comes with Self: the gateway obeys NodeUpdate.Tunnel.
+	KnowsTunnels bool `json:"knows_tunnels,omitempty"`
 
 	Cancel *RelayedCancel `json:"cancel,omitempty"` // for other gateways
 

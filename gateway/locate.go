@@ -3,6 +3,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -15,8 +16,8 @@ import (
 )
 
 // For a client of a gateway, pg_stat_activity shows the gateway's address. To find the real one, a node asks the
-// gateways that are linked to it from that address. A gateway knows the backend's process ID if it has parsed the
-// login, as in a "kept" session. For a connection that it only relays, it goes by the source port.
+// gateways that are linked to it from that address, or whose tunnels have it. A gateway knows the backend's process ID if
+// it has parsed the login, as in a "kept" session. For a connection that it only relays, it goes by the source port.
 
 // clientLookup is a node's question for the client of a backend, and a gateway's answer (PROTOCOL 16.24).
 type clientLookup struct {
@@ -56,7 +57,7 @@ func (h *NodeServer) FindClient(ctx context.Context, b clientauth.Backend) (neti
 	var asked []*linkedGateway
 	h.mu.Lock()
 	for l := range h.links {
-		if remoteAddress(l.conn).Addr() == b.From.Addr().Unmap() {
+		if cmp.Or(l.alias, remoteAddress(l.conn).Addr()) == b.From.Addr().Unmap() {
 			asked = append(asked, l)
 		}
 	}

@@ -177,7 +177,7 @@ func (cs *clientSession) loginOn(ctx context.Context, s *proxyConn, timeout time
 	if err := cs.g.hbaCheckOf(s).admit(ctx, cs.client); err != nil { // pg_hba.conf, for the client's own address
 		return nil, err
 	}
-	return login(rawconn.New(s.server))
+	return login(streamOf(s.server))
 }
 
 var errClientLeft = errors.New("the client has left")

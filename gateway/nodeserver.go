@@ -64,6 +64,9 @@ type NodeServer struct {
 	AdmitsProbe bool
 	// DirectPort, if set, is the real port of a Postgres whose service names a published one.
 	DirectPort int
+	// Enter, if set, lets a gateway's address into Postgres until leave is called, when its link has ended. With a valid alias,
+	// that gateway has to use tunnels, which Postgres sees there.
+	Enter func(ctx context.Context, from netip.Addr, knowsTunnels bool) (alias netip.Addr, leave func())
 	// Screen, if set, keeps the replication role from logging in on a relayed connection.
 	Screen func(context.Context, clientauth.Screen) (clientauth.Screening, error)
 
@@ -129,7 +132,9 @@ type linkedGateway struct {
 	introduced   chan struct{} // signalled once knowsClients is set
 	knowsClients atomic.Bool   // see LinkRequest
 	guardsTrust  atomic.Bool   // likewise
+	knowsTunnels atomic.Bool   // likewise
 	found        chan clientLookup
+	alias        netip.Addr // see NodeServer.Enter; guarded by NodeServer.mu
 }
 
 // NewNodeServer returns the node's end of the links. service must return the current state, never a cached one.
@@ -204,12 +209,15 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 	}
 	from := at.Addr().Unmap().WithZone("")
 	go func() { cancel(h.readMessages(ctx, c, l, from)) }()
-	if h.RequireCheck { // the first update says whether the gateway is too old
+	if h.RequireCheck || h.Enter != nil { // the first update depends on whether the gateway is too old
 		select {
 		case <-l.introduced:
 		case <-ctx.Done():
+			return context.Cause(ctx)
 		}
 	}
+	tunnel, leave := h.enter(ctx, l, from)
+	defer leave()
 	direct := h.directAddress(c)
 	var sent nodeReport
 	heartbeat := h.Pulse.After(heartbeatInterval)
@@ -217,7 +225,7 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 		// Read the probe first, so that the sample is newer than it.
 		n := NodeUpdate{Answer: l.lastProbe.Load(), Logins: h.Login != nil, Cancels: h.takeCancels(l), ChecksHBA: h.Check != nil, RequiresHBA: h.RequireCheck}
 		n.Screens, n.AdmitsProbe = h.Screen != nil, h.AdmitsProbe
-		n.Direct = direct
+		n.Direct, n.Tunnel = direct, tunnel
 		n.Moves, n.KeepsReaders = h.Moves != nil, h.Moves != nil && h.Moves.KeepsReaders()
 		n.ReaderLogins = h.ReaderLogins != nil && h.ReaderLogins()
 		n.FindsCommits = h.Commits != nil && h.Commits.FindsCommits()
@@ -245,6 +253,18 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 			heartbeatDue, heartbeat = true, h.Pulse.After(heartbeatInterval)
 		}
 	}
+}
+
+// enter lets a gateway into Postgres, and reports whether that has to be through tunnels.
+func (h *NodeServer) enter(ctx context.Context, l *linkedGateway, from netip.Addr) (tunnel bool, leave func()) {
+	if h.Enter == nil {
+		return false, func() {}
+	}
+	alias, leave := h.Enter(ctx, from, l.knowsTunnels.Load())
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	l.alias = alias
+	return alias.IsValid(), leave
 }
 
 // addMembers returns the current members, and adds them to an update unless they were sent before.
@@ -318,6 +338,7 @@ func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGate
 		}
 		if q.KnowsClients {
 			l.guardsTrust.Store(q.GuardsTrust)
+			l.knowsTunnels.Store(q.KnowsTunnels)
 			l.knowsClients.Store(true)
 		}
 		notify(l.introduced)

@@ -11,7 +11,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"strconv"
 	"strings"
 	"time"
 
@@ -145,7 +144,7 @@ func (g *Gateway) checkPath(ctx context.Context, before uint64) (logins uint64, 
 func (g *Gateway) beginLoginAt(ctx context.Context, to Target) (failure string, unreachable cluster.NodeName) {
 	ctx, cancel := context.WithTimeout(ctx, pathCheckTimeout)
 	defer cancel()
-	c, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(to.Host, strconv.Itoa(to.Port)))
+	c, _, err := to.dial(ctx)
 	if err != nil {
 		return fmt.Sprintf("%s (%v)", g.foundNoServer(reasonUnreachable), err), to.Node
 	}

@@ -5,8 +5,8 @@ package gateway
 import (
 	"context"
 	"net"
-	"strconv"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -23,7 +23,8 @@ type proxyConn struct {
 	port           PortKind
 	session        *clientSession // whose spares it may use
 	spare          *spare         // that server is; nil: none
-	client, server *net.TCPConn
+	client         *net.TCPConn
+	server         serverConn
 	to             Target
 	commands       chan connCommand // the machine's latest command
 	cancelDial     context.CancelFunc
@@ -50,8 +51,8 @@ func (s *proxyConn) sendCommand(a Action) {
 		s.cancelDial()
 	}
 	o := connCommand{Action: a}
-	if _, ok := a.(Dial); ok {
-		o.ctx, s.cancelDial = context.WithTimeout(context.Background(), serverDialTimeout)
+	if dial, ok := a.(Dial); ok {
+		o.ctx, s.cancelDial = context.WithTimeout(context.Background(), dial.To.dialTimeout())
 	}
 	select {
 	case <-s.commands:
@@ -171,8 +172,8 @@ func (s *proxyConn) closeServer() {
 // dial connects to a server. The machine's next command aborts it, because a dead container's address drops packets.
 // After a failure it pauses, so that retries do not spin.
 func (s *proxyConn) dial(ctx context.Context, a Dial) error {
-	dialer, began := net.Dialer{KeepAliveConfig: keepAlive}, time.Now()
-	c, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(a.To.Host, strconv.Itoa(a.To.Port)))
+	began := time.Now()
+	c, roundTrip, err := a.To.dial(ctx)
 	if err != nil {
 		s.dialFailures++
 		select {
@@ -181,18 +182,18 @@ func (s *proxyConn) dial(ctx context.Context, a Dial) error {
 		}
 		return err
 	}
-	s.dialedAt, s.dialTook = began, time.Since(began)
-	s.setServer(c.(*net.TCPConn), a.To)
+	s.dialedAt, s.dialTook = began, roundTrip
+	s.setServer(c, a.To)
 	return nil
 }
 
-func (s *proxyConn) setServer(c *net.TCPConn, to Target) {
+func (s *proxyConn) setServer(c serverConn, to Target) {
 	s.server, s.to = c, to
-	s.end.Store(&serverEnd{to.Node, c.LocalAddr().(*net.TCPAddr).AddrPort().Port()})
+	s.end.Store(&serverEnd{to.Node, sourcePort(c)})
 }
 
 // peerClosed reports whether the client has closed its connection, even with unread data such as a TLS close_notify.
-func peerClosed(client *net.TCPConn) bool {
+func peerClosed(client syscall.Conn) bool {
 	raw, err := client.SyscallConn()
 	if err != nil {
 		return true

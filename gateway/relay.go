@@ -3,6 +3,7 @@
 package gateway
 
 import (
+	"io"
 	"time"
 
 	"github.com/pgquorum/pgquorum/internal/rawconn"
@@ -21,10 +22,10 @@ func (s *proxyConn) forward(packet []byte) bool {
 //
 // slot is this login's place among the limited number that may run at once.
 func (s *proxyConn) relay(slot *loginSlot, admit func() bool) {
-	client, server := rawconn.New(s.client), rawconn.New(s.server)
-	s.duplex(func() { pump(server, client, nil) }, func() {
+	client, server := rawconn.New(s.client), streamOf(s.server)
+	s.duplex(func() { _ = pump(server, client, nil) }, func() {
 		if admit() {
-			pump(client, server, slot.relayedResponse)
+			_ = pump(client, server, slot.relayedResponse)
 		}
 	})
 }
@@ -51,13 +52,13 @@ func (s *proxyConn) duplex(toServer, toClient func()) {
 	<-done
 }
 
-// pump copies until EOF or an error, and holds no buffer while it waits. It calls more, if set, after each chunk until
-// more returns false.
-func pump(to, from *rawconn.Conn, more func() bool) {
+// pump copies until EOF or an error, which it returns, and holds no buffer while it waits. It calls more, if set, after
+// each chunk until more returns false.
+func pump(to io.Writer, from stream, more func() bool) error {
 	for {
 		b, n, err := from.ReadBuffer()
 		if err != nil {
-			return
+			return err
 		}
 		_, err = to.Write(b[:n])
 		b.Release()
@@ -65,7 +66,7 @@ func pump(to, from *rawconn.Conn, more func() bool) {
 			more = nil
 		}
 		if err != nil {
-			return
+			return err
 		}
 	}
 }

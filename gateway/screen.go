@@ -7,7 +7,6 @@ import (
 	"context"
 
 	"github.com/pgquorum/pgquorum/internal/clientauth"
-	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
 // The cluster's replication role must not log in through a gateway. pg_hba.conf cannot ensure that, because a gateway
@@ -29,7 +28,7 @@ func (g *Gateway) screenLogin(ctx context.Context, s *proxyConn, slot *loginSlot
 	if l == nil || !l.screens.Load() {
 		return l != nil
 	}
-	server := rawconn.New(s.server)
+	server := streamOf(s.server)
 	// NeedsLogin lets one response pass, and Admitted all further ones.
 	last := clientauth.Screening{Verdict: clientauth.NeedsLogin}
 	for last.Verdict == clientauth.NeedsLogin {

@@ -6,13 +6,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net"
 	"sync"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/pgsession"
-	"github.com/pgquorum/pgquorum/internal/rawconn"
 )
 
 // After a promotion, all sessions would log in at once while their clients wait. A "spare" is a session's second
@@ -40,7 +38,7 @@ var (
 type spare struct {
 	pgsession.Spare
 	set      *spareSet
-	conn     *net.TCPConn
+	conn     serverConn
 	stamp    string // of its server, from before its login
 	standing bool   // otherwise it is for one switchover
 	retired  bool   // it waits for its turn to be closed; guarded by Gateway.mu
@@ -240,7 +238,7 @@ func (s *spare) login(ctx context.Context, client *pgsession.Client, c *proxyCon
 	if err := s.set.g.hbaCheckOf(c).admit(ctx, client); err != nil {
 		return err
 	}
-	if s.Spare, err = client.OpenSpare(ctx, rawconn.New(c.server), rehearsal); err != nil {
+	if s.Spare, err = client.OpenSpare(ctx, streamOf(c.server), rehearsal); err != nil {
 		return err
 	}
 	if s.standing && s.Limited {
