@@ -6,8 +6,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"net"
-	"strconv"
 	"syscall"
 	"time"
 
@@ -111,7 +109,7 @@ const maxCancelAttempts = 3
 // sendCancel sends a CancelRequest, and waits until the server has processed it. The key of an encrypted session is
 // sent encrypted.
 func sendCancel(ctx context.Context, to Target, key []byte, encrypted bool, wait time.Duration) error {
-	c, err := (&net.Dialer{Timeout: serverDialTimeout}).DialContext(ctx, "tcp", net.JoinHostPort(to.Host, strconv.Itoa(to.Port)))
+	c, err := to.dialOnce(ctx)
 	if err != nil {
 		return err
 	}

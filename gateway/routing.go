@@ -37,6 +37,8 @@ type Target struct {
 	Host string
 	Port int
 
+	tunnels *tunnelRoute // nil: connections go to Host and Port
+
 	cluster  string
 	epoch    cluster.Epoch
 	reads    bool          // it is a standby
@@ -72,6 +74,8 @@ type nodeState struct {
 	moves, keepsReaders bool   // as in NodeUpdate
 	readerLogins        bool   // likewise
 	findsCommits        bool   // likewise
+
+	tunnels *tunnelRoute // likewise
 }
 
 func newRoutingTable() routingTable {
@@ -115,7 +119,7 @@ func (t *routingTable) applyUpdate(node cluster.NodeName, link uint64, n NodeUpd
 func (e nodeState) after(n NodeUpdate) nodeState {
 	e.service, e.probeAnswered, e.blocked, e.reported = n.Service, n.Answer, n.Shut, true
 	e.servesLogins, e.moves, e.keepsReaders, e.findsCommits = n.Logins, n.Moves, n.KeepsReaders, n.FindsCommits
-	e.readerLogins = n.ReaderLogins
+	e.readerLogins, e.tunnels = n.ReaderLogins, n.tunnels
 	// A node may report a port that Docker has published. Direct is its own address, with the real port of Postgres.
 	if n.Direct.IsValid() && n.Direct.Addr().String() == e.host { // nothing translates addresses on the way to this node
 		e.service.Port = int(n.Direct.Port())
@@ -137,7 +141,7 @@ func (t *routingTable) onlyAnswers(u UpdateReceived) bool {
 func (t *routingTable) target(node cluster.NodeName, reads bool) Target {
 	e := t.nodes[node]
 	return Target{
-		Node: node, Link: e.link, Host: e.host, Port: e.service.Port,
+		Node: node, Link: e.link, Host: e.host, Port: e.service.Port, tunnels: e.tunnels,
 		cluster: e.service.Cluster, epoch: e.service.Epoch, reads: reads, run: e.service.Standby.Run, keptFrom: e.service.KeptFrom,
 	}
 }
