@@ -26,6 +26,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/scaffold"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/scrub"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/signals"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/tunnelproc"
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
 	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/internal/command"
@@ -69,7 +70,7 @@ func hiddenCommands() map[string]handler {
 	return map[string]handler{
 		strings.Join(gatewayproc.Args, " "): nodeGatewayCommand, "watchdog": watchdogCommand, "archive": archiveCommand,
 		"wal-get": walGetCommand, "entrypoint": entrypointCommand, "docs": docsCommand, scrub.Command: scrubCommand,
-		past.Command: restoreBesideCommand, "ports": portsCommand,
+		past.Command: restoreBesideCommand, "ports": portsCommand, tunnelproc.Command: tunnelsCommand,
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -27,6 +28,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/internal/secrets"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/signals"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/sockets"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/tunnelproc"
 	"github.com/pgquorum/pgquorum/gateway"
 	"github.com/pgquorum/pgquorum/internal/printable"
 )
@@ -110,6 +112,14 @@ func nodeGatewayCommand(ctx context.Context, in invocation) int {
 		return exitFailure
 	}
 	return exitOK
+}
+
+// tunnelsCommand is the process of a node that serves the gateways' tunnels. Only PID 1 starts it.
+func tunnelsCommand(ctx context.Context, in invocation) int {
+	runtime.SetDefaultGOMAXPROCS() // children get one CPU, but all clients of other machines pass through this one
+	tuneGateway(nil)
+	fmt.Fprintf(in.stderr, "pgquorum %s: %v\n", tunnelproc.Command, tunnelproc.Serve(ctx))
+	return exitFailure
 }
 
 // newGateway takes from opt what only a standalone gateway sets.

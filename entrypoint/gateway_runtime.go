@@ -14,7 +14,8 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 )
 
-// tuneGateway sets up the runtime of a standalone gateway. Go's variables in the environment have priority.
+// tuneGateway sets up the runtime of a standalone gateway, or of the node's end of its tunnels.
+// Go's variables in the environment have priority.
 func tuneGateway(env []string) {
 	if config.Lookup(env, "GOMAXPROCS") == "" { // waking another CPU for a few bytes costs more than it gains
 		runtime.GOMAXPROCS((runtime.GOMAXPROCS(0) + 1) / 2)

@@ -96,6 +96,9 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 		}
 		list = append(list, component{"gateway", n.gatewayProc.Run})
 	}
+	if n.tunnels != nil {
+		list = append(list, component{"tunnels", n.tunnels.child.Run})
+	}
 	return append(list, component{"secrets", infallible(nodeSecrets{n}.run)}), nil
 }
 

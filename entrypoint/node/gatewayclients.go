@@ -51,7 +51,7 @@ func (c gatewayClients) find(ctx context.Context, pid uint32) (status.Client, er
 	found := status.Client{Node: string(c.n.opt.Agent.Name), PID: pid, Address: b.From.Addr().String(), Port: b.From.Port()}
 	behind, err := c.n.gateways.FindClient(ctx, b)
 	if behind.IsValid() {
-		found.Gateway, found.Address, found.Port = found.Address, behind.Addr().String(), behind.Port()
+		found.Gateway, found.Address, found.Port = c.n.perimeter.Behind(b.From.Addr()).String(), behind.Addr().String(), behind.Port()
 	}
 	return found, err
 }

@@ -33,6 +33,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
 	"github.com/pgquorum/pgquorum/gateway"
 	"github.com/pgquorum/pgquorum/internal/logfilter"
+	"github.com/pgquorum/pgquorum/internal/perimeter"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
@@ -92,6 +93,9 @@ type node struct {
 	gateways    *gateway.NodeServer
 	secrets     *secrets.Keeper
 	gatewayProc *gatewayproc.Supervisor // nil: this node has no gateway
+
+	perimeter *perimeter.Perimeter // nil: this node lacks PGQUORUM_TUNNEL, or Postgres
+	tunnels   *gatewayTunnels      // likewise
 
 	relayed *sockets.Receiver // nil: this node shares no sockets
 
@@ -350,7 +354,7 @@ func (n *node) prepare(ctx context.Context) error {
 		Self: o.Agent.Name, Listen: net.JoinHostPort(o.Config.Listen, strconv.Itoa(o.Config.Self.Port)), Peers: n.links.peers,
 		ServerTLS: server, CurrentClientTLS: own.clientTLS, Hello: n.hello, Accept: n.acceptLink,
 		Handler: n.links, Mismatch: n.links.mismatch, Holder: holder, Guest: n.announceFormat1(server), Logger: n.log,
-		Doubt: n.currentDoubt, Pulse: &n.pulse, OtherAddresses: n.links.otherAddresses,
+		Doubt: n.currentDoubt, Pulse: &n.pulse, OtherAddresses: n.links.otherAddresses, Divert: n.tunnels.diversions(),
 	})
 	if err != nil {
 		return fmt.Errorf("listen for peers: %w", err)

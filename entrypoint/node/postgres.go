@@ -286,7 +286,8 @@ func (n *node) openPostgres() error {
 		return nil
 	}
 	o := n.opt.Postgres
-	o.Reached, o.Spares = n.links.reachedAddrs, n.gateways
+	n.perimeter = n.newPerimeter()
+	o.Reached, o.Spares, o.Perimeter = n.links.reachedAddrs, n.gateways, n.perimeter
 	o.Linked, o.Doubt, o.Pulse, o.Planned = n.links.memberSourceAddrs, n.currentDoubt, &n.pulse, &n.planned
 	p, err := pgctl.New(o)
 	if err != nil {
@@ -300,5 +301,8 @@ func (n *node) openPostgres() error {
 	n.server.restoreSite = pgctl.RestoreSiteOf(p)
 	n.server.copyUpgrade = pgctl.CopyUpgradeOf(p)
 	n.idAges = pgctl.IDAgesOf(p)
+	if err := n.openTunnels(p); err != nil {
+		return err
+	}
 	return n.openFollower(p)
 }

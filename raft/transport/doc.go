@@ -27,4 +27,5 @@
 //
 // Start with transport.go and events.go. link.go is one connection, with handshake.go, hello.go, frame.go, writer.go
 // and rawconn.go (the socket below TLS). dial.go keeps links up and redials. diagnose.go explains a missing link.
+// divert.go passes on the connections to this port that another process serves.
 package transport

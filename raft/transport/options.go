@@ -61,6 +61,10 @@ type Options struct {
 	// the connection is closed then. It may be nil if ServerTLS offers no such protocol.
 	Guest func(ctx context.Context, c *tls.Conn)
 
+	// Divert has the functions that take an accepted connection by its first byte, which TLS must not begin with. That byte
+	// has been read, and nothing is authenticated. The connection is closed when the function returns.
+	Divert map[byte]func(*net.TCPConn)
+
 	// Doubt returns how much is added to Silence and to the time for a handshake, because this machine is starved. It may
 	// be nil.
 	Doubt func() time.Duration

@@ -266,6 +266,9 @@ func (t *Transport) acceptLoop() {
 
 func (t *Transport) handleAccepted(raw *net.TCPConn) {
 	defer t.wg.Done()
+	if t.divert(raw) {
+		return
+	}
 	l, err := t.establish(t.ctx, raw, Peer{}, false)
 	t.preAuth.Remove(raw)
 	if errors.Is(err, errALPN) {

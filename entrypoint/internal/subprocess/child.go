@@ -20,7 +20,7 @@ const oomScore = "900"
 
 // OpenControl opens the control socket in the child and decodes its first line into first.
 func OpenControl(first any) (*os.File, *bufio.Reader, error) {
-	if err := protectProcess(); err != nil {
+	if err := Protect(); err != nil {
 		return nil, nil, err
 	}
 	if err := unix.SetNonblock(ControlFD, true); err != nil { // waiting for it takes no thread
@@ -38,9 +38,9 @@ func OpenControl(first any) (*os.File, *bufio.Reader, error) {
 	return control, r, nil
 }
 
-// protectProcess raises the OOM score and makes the process non-dumpable. oom_score_adj is writable only while it is
+// Protect raises the OOM score and makes the process non-dumpable. oom_score_adj is writable only while it is
 // dumpable, and it holds no secret yet.
-func protectProcess() error {
+func Protect() error {
 	if err := unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0); err != nil {
 		return fmt.Errorf("make this process dumpable: %w", err)
 	}
