@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"slices"
 	"strconv"
@@ -17,6 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/cli/doctor"
 	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/internal/libpq"
+	"github.com/pgquorum/pgquorum/internal/perimeter"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
@@ -52,6 +54,11 @@ func (c Call) execClient(ctx context.Context, program string, standbyWillDo bool
 	case standbyWillDo && memberNamed(d, d.Node).Streaming:
 		fmt.Fprintf(c.Stderr, "pgquorum: reading the standby %s, which may lag, and has no rows of unlogged tables; the primary is %s\n", d.Node, d.Primary)
 		to = c.socketEnv()
+	case c.hasTunnels(): // the primary rejects this machine's address
+		port, _ := c.listenAddress()
+		if to = gatewayEnv(d, perimeter.ReadNetworks(), port); to == nil {
+			return c.fail(fmt.Errorf("only gateways reach %s from here, and this node's network has none: start one, or run this on %[1]s", d.Primary))
+		}
 	default:
 		if to = primaryEnv(d); to == nil {
 			return c.fail(fmt.Errorf("the address of %s is not known yet: try again", d.Primary))
@@ -78,6 +85,20 @@ func primaryEnv(d status.Doc) []string {
 	for _, m := range d.Members {
 		if m.Role == status.RolePrimary && m.Host != "" && m.Port != 0 {
 			return []string{"PGHOST=" + m.Host, "PGPORT=" + strconv.Itoa(m.Port)}
+		}
+	}
+	return nil
+}
+
+func (c Call) hasTunnels() bool {
+	return !slices.Contains([]string{"", "off", "no", "false", "0"}, strings.ToLower(c.envOrFile("PGQUORUM_TUNNEL")))
+}
+
+// gatewayEnv returns the libpq variables for a gateway on the node's own networks, or nil. In place of a server, it has that one's port.
+func gatewayEnv(d status.Doc, own perimeter.Networks, port string) []string {
+	for _, g := range d.Gateways {
+		if address, err := netip.ParseAddr(g.Address); err == nil && own.IsInside(address) {
+			return []string{"PGHOST=" + g.Address, "PGPORT=" + port}
 		}
 	}
 	return nil
