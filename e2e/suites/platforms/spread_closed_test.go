@@ -135,7 +135,7 @@ func (p *project) checkClosed(machine string) {
 	// The rules trust 127.0.0.1, which is not the machine's.
 	p.run(machine, psql("SELECT auth_method FROM pg_hba_file_rules WHERE address = '127.0.0.1' AND database = '{all}' AND user_name = '{all}'"), "trust")
 	const onHost = "docker run --rm --network host --entrypoint psql postgres:18 -XAtw -U feeds -c 'SELECT 1' "
-	p.run(machine, onHost+"-h "+own+" -p 7433 || true", "no password supplied")
+	p.run(machine, onHost+"-h "+own+" -p 7433 || true", "pg_hba.conf rejects connection")
 	p.run(machine, onHost+"-h 127.0.0.1 -p 7433 || true", "Connection refused")
 	p.run(machine, onHost+"-h "+own+" -p 5544 || true", "Connection refused")
 }

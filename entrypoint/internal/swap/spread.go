@@ -153,6 +153,7 @@ func (s spread) nodeOn(m Machine) lines {
 		environment.addf("PGQUORUM_ROLE: witness")
 	} else {
 		environment.addf(`PGQUORUM_ADVERTISE_PORT: "%d"`, s.postgresPort())
+		environment.addf(`PGQUORUM_TUNNEL: "on"`) // or the published port would open a database that had none
 		// Each data node takes over the data on its machine's volume. If there is none, it leaves a guard: files that
 		// keep a single server from creating an empty database there.
 		environment = append(environment, s.adoption()...) // PGQUORUM_ADOPT_FROM
