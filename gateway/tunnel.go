@@ -168,5 +168,5 @@ func (c *tunnelConn) ReadBuffer() (b *rawconn.Buffer, n int, err error) {
 	return b, n, nil
 }
 
-// Socket returns the connection below TLS.
+// Socket returns the connection below TLS, with which pgsession reads several records at once.
 func (c *tunnelConn) Socket() *rawconn.Conn { return c.socket }

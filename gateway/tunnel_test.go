@@ -151,6 +151,14 @@ func TestTunnelEndsLikeItsBackend(t *testing.T) {
 	}
 }
 
+func TestAbandonedTunnelResetsItsBackend(t *testing.T) {
+	c, backend := openLabTunnel(t, directly)
+	_, _ = c.SetLinger(0), c.Close()
+	if _, err := backend.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("the backend gets %v", err)
+	}
+}
+
 func TestTunnelRefusals(t *testing.T) {
 	postgres := listen(t)
 	n := enclose(t, "a", portOf(postgres), nil)

@@ -7,8 +7,10 @@ import (
 	"crypto/tls"
 	"encoding/binary"
 	"errors"
+	"io"
 	"net"
 	"net/netip"
+	"os"
 	"syscall"
 	"time"
 
@@ -70,13 +72,17 @@ func (s *TunnelServer) Serve(ctx context.Context, tcp *net.TCPConn, conf *tls.Co
 	}
 	server := rawconn.New(postgres)
 	ends := proxyConn{client: tcp, server: postgres}
-	ends.duplex(func() { _ = pump(server, gateway, nil) }, func() {
-		err := pump(gateway, server, nil)
-		if errors.Is(err, syscall.ECONNRESET) { // the backend has left a statement unread, which the gateway may send again
-			_ = tcp.SetLinger(0)
-			_ = tcp.Close()
-		}
-	})
+	ends.duplex(func() { carry(server, gateway, postgres) }, func() { carry(gateway, server, tcp) })
+}
+
+// carry copies one direction, and resets its destination if the source is reset or has vanished. Such a backend has left a
+// statement unread, which the gateway may send again. Such a gateway has abandoned its session.
+func carry(to io.Writer, from stream, destination *net.TCPConn) {
+	failure, isFailure := errors.AsType[*os.SyscallError](pump(to, from, nil))
+	if isFailure && failure.Syscall == "read" {
+		_ = destination.SetLinger(0)
+		_ = destination.Close()
+	}
 }
 
 func (s *TunnelServer) authenticate(ctx context.Context, tcp *net.TCPConn, conf *tls.Config) (*tunnelConn, error) {

@@ -35,6 +35,14 @@ type Conn struct {
 	head   [headerSize - 1]byte // too short for a message, which would be returned without those that came with it
 }
 
+// socketBelow returns that of a connection which is encrypted already, as a tunnel is. Otherwise it returns nil.
+func socketBelow(c net.Conn) *rawconn.Conn {
+	if layered, isLayered := c.(interface{ Socket() *rawconn.Conn }); isLayered {
+		return layered.Socket()
+	}
+	return nil
+}
+
 // Next waits for data, and returns all complete messages, or the first chunk of one that is longer than the buffer.
 // part is true for its later chunks. The bytes are valid until the next call.
 func (c *Conn) Next() (b []byte, part bool, err error) {
