@@ -111,7 +111,7 @@ type firstLogin struct {
 }
 
 func (c *Client) login(ctx context.Context, raw net.Conn, fl *firstLogin) (*Server, error) {
-	s := &Server{Conn: &Conn{Conn: raw}, Reported: map[string]string{}}
+	s := &Server{Conn: &Conn{Conn: raw, socket: socketBelow(raw)}, Reported: map[string]string{}}
 	l := &SCRAMClient{Verifier: c.verifier, Key: c.clientKey}
 	if c.usesTLS {
 		var err error
@@ -181,7 +181,9 @@ func (s *Server) startTLS(ctx context.Context, raw net.Conn, c *Client) (binding
 		return nil, err
 	}
 	s.Conn.Conn, s.cert = t, t.ConnectionState().PeerCertificates[0]
-	s.socket, _ = raw.(*rawconn.Conn)
+	if direct, isDirect := raw.(*rawconn.Conn); isDirect {
+		s.socket = direct
+	}
 	// A man in the middle would pick such a certificate, and relay the login.
 	if binding = ChannelBinding(s.cert); binding == nil {
 		return nil, authError("", errors.New("channel binding is impossible: the signature of the server's certificate has no hash algorithm"))
