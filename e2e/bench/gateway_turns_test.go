@@ -34,7 +34,7 @@ func (l pgbenchLoad) String() string {
 // pgbenchDatabases has one database for each script. Reads fit into shared_buffers. Writes have so many rows that they
 // rarely wait for the lock of a suspended client.
 var pgbenchDatabases = map[string]struct{ name, scale string }{
-	"-S": {"reads", "1"}, "-N": {"writes", "10"}, insertScript: {"writes", "10"}, returningScript: {"writes", "10"},
+	"-S": {"reads", "1"}, bulkScript: {"reads", "1"}, "-N": {"writes", "10"}, insertScript: {"writes", "10"}, returningScript: {"writes", "10"},
 }
 
 // pgbenchTurn is what one pgbench did between SIGCONT and SIGSTOP.
