@@ -66,7 +66,7 @@ func TestSpreadPerimeter(t *testing.T) {
 	p.makePrimary("db1")
 	const throughOld = "docker exec -e PGPASSWORD=weak old psql -XAtw -U feeds -h $(docker exec old hostname -i) -c \"" + howSeen + `"`
 	p.run(third, throughOld, `^10.0.0.3\|t\n$`)
-	p.run(first, "docker compose logs db-node", "a gateway is too old for tunnels")
+	p.sh(first, "docker compose logs db-node | grep 'a gateway is too old for tunnels.*10.0.0.3'")
 	p.run(second, asStranger("bridge", "10.0.0.1", "7433"), rejected)
 	p.sh(third, "docker rm -f old")
 	p.await(third, "{ "+asStranger("bridge", "10.0.0.1", "7433")+"; } 2>&1 | grep '"+rejected+"'")
@@ -134,7 +134,7 @@ func (p *project) checkRulesOfMachines() {
 	p.t.Helper()
 	const rules = `host all all samehost trust\nhostssl all all 10.0.0.2/32 scram-sha-256\nhost all all 10.0.0.2/32 reject`
 	p.sh(first, `docker compose exec -T db-node sh -c 'sed -i "1i `+rules+`" $PGDATA/pg_hba.conf; pgquorum reload'`)
-	p.await(second, "{ "+asAppWith("port=5432", howSeen)+"; } 2>&1 | grep '"+rejected+".*no encryption'")
+	p.await(second, "{ "+asAppWith("port=5432", howSeen)+"; } 2>&1 | grep 'no encryption, but not the gateway'")
 	p.run(second, asAppWith("sslmode=require", howSeen), `^127.74.0.2\|t\n$`)
 	p.run(second, asAppWith("sslmode=require password=wrong", howSeen), "password authentication failed")
 	p.sh(first, `docker compose exec -T db-node sh -c 'sed -i 1,3d $PGDATA/pg_hba.conf; pgquorum reload'`)
