@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"testing"
@@ -15,6 +16,9 @@ import (
 const asProgram = "ENTRYPOINT_TEST_PROGRAM=1"
 
 func TestMain(m *testing.M) {
+	if filepath.Base(os.Args[0]) == "postgres" {
+		os.Exit(runStandInServer())
+	}
 	if slices.Contains(os.Environ(), asProgram) {
 		mountVarLib()
 		releaseMainThread(os.Args[1:], os.Environ())

@@ -10,11 +10,14 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/internal/needs"
 )
@@ -22,10 +25,6 @@ import (
 // officialFunctions are the functions by which the official entrypoint is known.
 const officialFunctions = "docker_init_database_dir() { :; }\ndocker_process_init_files() { :; }\ndocker_temp_server_start() { :; }\n" +
 	"_is_sourced() { false; }\nif ! _is_sourced; then :; fi\n"
-
-// awaitSignals is the idle loop of a stand-in server. It starts no sleep: on a busy machine, bash loses a SIGINT that
-// arrives just as a child ends.
-const awaitSignals = `exec 9<> <(:); while :; do read -t 0.01 -u 9; done`
 
 // fakeImage makes an entrypoint of an image in a directory of its own: a script, with a program called postgres.
 func fakeImage(t *testing.T, script string) (dir string) {
@@ -44,6 +43,7 @@ func fakeImage(t *testing.T, script string) (dir string) {
 			t.Fatal(err)
 		}
 	}
+	linkStandInServer(t, dir)
 	return dir
 }
 
@@ -61,6 +61,13 @@ func runProgram(t *testing.T, dir string, args ...string) (cmd *exec.Cmd, stderr
 // startAndRead starts a program and reads its first line of output.
 func startAndRead(t *testing.T, cmd *exec.Cmd) (line string) {
 	t.Helper()
+	line, _ = startAndFollow(t, cmd)
+	return line
+}
+
+// startAndFollow is startAndRead for a program whose later lines matter too.
+func startAndFollow(t *testing.T, cmd *exec.Cmd) (first string, nextLine func() string) {
+	t.Helper()
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -68,11 +75,19 @@ func startAndRead(t *testing.T, cmd *exec.Cmd) (line string) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	line, err = bufio.NewReader(out).ReadString('\n')
-	if err != nil {
-		t.Fatal(err)
+	lines := bufio.NewReader(out)
+	nextLine = func() string {
+		t.Helper()
+		if err := out.(*os.File).SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
+			t.Fatal(err)
+		}
+		line, err := lines.ReadString('\n')
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.TrimSpace(line)
 	}
-	return strings.TrimSpace(line)
+	return nextLine(), nextLine
 }
 
 func exitCode(cmd *exec.Cmd) int {
@@ -116,15 +131,23 @@ func TestForeignCommandReplacesUs(t *testing.T) {
 	}
 }
 
+// TestSingleRelaysSignalsToTheServer awaits each signal before it sends the next, because the kernel merges pending ones.
 func TestSingleRelaysSignalsToTheServer(t *testing.T) {
-	dir := fakeImage(t, `exec postgres -c 'trap "exit 10" INT; trap "exit 11" TERM; trap "exit 12" QUIT; trap "exit 13" HUP
-	echo up; `+awaitSignals+`'`)
-	for sig, want := range map[syscall.Signal]int{syscall.SIGINT: 10, syscall.SIGTERM: 11, syscall.SIGQUIT: 12, syscall.SIGHUP: 13} {
+	dir := fakeImage(t, "exec "+standInServer)
+	others := slices.Repeat([]syscall.Signal{syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2}, 10)
+	for _, stop := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT} {
 		cmd, stderr := runProgram(t, dir)
-		startAndRead(t, cmd)
-		_ = cmd.Process.Signal(sig)
-		if got := exitCode(cmd); got != want || stderr.Len() > 0 {
-			t.Errorf("%v: got %d, want %d; %q", sig, got, want, stderr)
+		_, nextLine := startAndFollow(t, cmd)
+		for _, sig := range append(others, stop) {
+			if err := cmd.Process.Signal(sig); err != nil {
+				t.Fatal(err)
+			}
+			if got := nextLine(); got != unix.SignalName(sig) {
+				t.Fatalf("sent %s, and the server got %s", unix.SignalName(sig), got)
+			}
+		}
+		if got, want := exitCode(cmd), standInExitCode(stop); got != want || stderr.Len() > 0 {
+			t.Errorf("%v: got %d, want %d; %q", stop, got, want, stderr)
 		}
 	}
 }
@@ -176,24 +199,22 @@ func TestSignalsDuringExitKeepTheExitCode(t *testing.T) {
 // TestStopDuringInitialisation: bash as PID 1 would ignore the signal until the grace period is over. The server that
 // the script has started for itself lives in a session of its own, as pg_ctl's does, and is stopped cleanly.
 func TestStopDuringInitialisation(t *testing.T) {
-	dir := fakeImage(t, `setsid -f postgres -c 'trap "echo clean > $DIR/stopped; exit 0" INT; touch $DIR/up; `+awaitSignals+`'
-	until [ -e $DIR/up ]; do sleep 0.01; done; echo up; sleep 3600`)
+	dir := fakeImage(t, `setsid -f `+standInServer+` >$DIR/log
+	until [ -s $DIR/log ]; do sleep 0.01; done; echo up; sleep 3600`)
 	for sig, want := range map[syscall.Signal]int{syscall.SIGINT: 130, syscall.SIGTERM: 143} {
-		_ = os.Remove(filepath.Join(dir, "stopped"))
-		_ = os.Remove(filepath.Join(dir, "up"))
 		cmd, stderr := runProgram(t, dir)
 		startAndRead(t, cmd)
 		_ = cmd.Process.Signal(sig)
 		got := exitCode(cmd)
-		text, err := os.ReadFile(filepath.Join(dir, "stopped"))
-		if got != want || err != nil || string(text) != "clean\n" || !strings.Contains(stderr.String(), "may be incomplete") {
+		text, err := os.ReadFile(filepath.Join(dir, "log"))
+		if got != want || err != nil || string(text) != "up\nSIGINT\n" || !strings.Contains(stderr.String(), "may be incomplete") {
 			t.Errorf("%v: got %d, want %d; %q %v %q", sig, got, want, text, err, stderr)
 		}
 	}
 }
 
 func TestSecondContainerWaitsForTheFirst(t *testing.T) {
-	dir := fakeImage(t, `exec postgres -c 'trap "exit 0" INT; echo up; `+awaitSignals+`'`)
+	dir := fakeImage(t, "exec "+standInServer)
 	first, _ := runProgram(t, dir)
 	startAndRead(t, first)
 	second, _ := runProgram(t, dir)
@@ -214,14 +235,14 @@ func TestSecondContainerWaitsForTheFirst(t *testing.T) {
 		return strings.Contains(string(text), "is in use by another container; waiting")
 	})
 	_ = first.Process.Signal(syscall.SIGINT)
-	if got := exitCode(first); got != 0 {
+	if got := exitCode(first); got != standInExitCode(syscall.SIGINT) {
 		t.Errorf("first: %d", got)
 	}
 	if line, err := bufio.NewReader(out).ReadString('\n'); err != nil || line != "up\n" {
 		t.Errorf("second: %q, %v", line, err)
 	}
 	_ = second.Process.Signal(syscall.SIGINT)
-	if got := exitCode(second); got != 0 {
+	if got := exitCode(second); got != standInExitCode(syscall.SIGINT) {
 		t.Errorf("second: %d", got)
 	}
 }
