@@ -6,7 +6,7 @@ import (
 	"context"
 	"io"
 	"os"
-	"runtime"
+	"runtime/pprof"
 	"strings"
 	"syscall"
 	"time"
@@ -208,8 +208,8 @@ func clusterSignals(ctx context.Context, signals <-chan os.Signal, stop, reload 
 			case syscall.SIGHUP:
 				ask(reload)
 			case syscall.SIGUSR1:
-				buf := make([]byte, 1<<20)
-				_, _ = stderr.Write(buf[:runtime.Stack(buf, true)])
+				const allStacks = 2 // with a mark on each goroutine that nothing can wake
+				_ = pprof.Lookup("goroutineleak").WriteTo(stderr, allStacks)
 			}
 		}
 	}

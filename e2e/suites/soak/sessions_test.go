@@ -31,6 +31,7 @@ func TestSoakSessions(t *testing.T) {
 	if n["committed"] == 0 || n["not committed"] == 0 || n["unknown"]*100 >= n["committed"]+n["not committed"]+n["unknown"] {
 		t.Errorf("interrupted commits: %v, want both outcomes, and under 1 %% unknown", n)
 	}
+	tc.CheckNoGoroutineLeaks()
 }
 
 // TestSoakOldGateway is TestSoakSessions with the last release's gateway, as in the middle of an update.
