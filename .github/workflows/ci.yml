@@ -36,11 +36,11 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the compatibility tests build earlier releases
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version-file: go.mod
           cache: false
@@ -57,10 +57,10 @@ jobs:
     outputs:
       parts: ${{ steps.list.outputs.parts }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version-file: go.mod
           cache: false
@@ -77,11 +77,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 355
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the compatibility tests build earlier releases
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version-file: go.mod
           cache: false
@@ -89,7 +89,7 @@ jobs:
         timeout-minutes: 340 # leaves time to save the results
         env:
           SUITE: ${{ matrix.part }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: test-all-${{ matrix.part }}-${{ github.run_attempt }}
@@ -103,28 +103,28 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 355
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the compatibility tests build earlier releases
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version-file: go.mod
           cache: false
       # A further attempt runs only what has not passed. Artifacts would not do for that: re-running all jobs deletes them.
-      - uses: actions/cache/restore@v4
+      - uses: actions/cache/restore@v6
         with:
           path: .cache/results
           key: results-${{ github.sha }}-${{ github.run_id }}-${{ github.run_attempt }}
           restore-keys: results-${{ github.sha }}-
       - run: sudo env "PATH=$PATH" CI=true make release-check SEED="$GITHUB_RUN_ID"
         timeout-minutes: 340 # leaves time to save the results
-      - uses: actions/cache/save@v4
+      - uses: actions/cache/save@v6
         if: always()
         with:
           path: .cache/results
           key: results-${{ github.sha }}-${{ github.run_id }}-${{ github.run_attempt }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: release-check-${{ github.run_attempt }}
@@ -153,10 +153,10 @@ jobs:
     env:
       TESTED: ${{ matrix.base }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version-file: go.mod
           cache: false
@@ -178,15 +178,15 @@ jobs:
       id-token: write # the identity that cosign signs with
       packages: write # the forge's registry
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # all tags: the short image tags follow the newest
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version-file: go.mod
           cache: false
-      - uses: actions/cache/restore@v4 # the results that `make release` asks for
+      - uses: actions/cache/restore@v6 # the results that `make release` asks for
         with:
           path: .cache/results
           key: results-${{ github.sha }}-${{ github.run_id }}-${{ github.run_attempt }}
