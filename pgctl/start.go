@@ -70,7 +70,7 @@ func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
 	if err := p.checkNoForeignPostmaster(); err != nil {
 		return fmt.Errorf("start postgres: %w", err)
 	}
-	return p.config.Start(ctx, spec.GateClosed, func(reload func(context.Context) error) (err error) {
+	err := p.config.Start(ctx, spec.GateClosed, func(reload func(context.Context) error) (err error) {
 		if s := p.supervisor.current(); s == nil {
 			err = p.start(ctx, spec, kills)
 		} else if err = reload(ctx); err == nil { // the last attempt has left it running, but refusing our login
@@ -81,6 +81,14 @@ func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
 		}
 		return err
 	})
+	if err != nil || !spec.Recovery {
+		return err
+	}
+	// Without titles, the fence of a standby would terminate its startup process.
+	if err := procfs.CheckTitles(p.Pid()); err != nil {
+		return fmt.Errorf("start postgres as a standby: %w", err)
+	}
+	return nil
 }
 
 // start is one attempt. kills is the counter of the supervisor when Start was called.
@@ -198,10 +206,16 @@ func (p *Postgres) spawnPostmaster(s *server) (*proc.Child, error) {
 	filter := newLogFilter(p, of.Bin)
 	s.tail.out = filter
 	child, err := p.opt.Children.Start(spec)
-	if err == nil {
-		go func() { <-child.Done(); filter.Flush() }()
+	if err != nil {
+		return nil, err
 	}
-	return child, err
+	unregister := procfs.RegisterPostmaster(child.Pid(), spec.Args)
+	go func() {
+		<-child.Done()
+		unregister()
+		filter.Flush()
+	}()
+	return child, nil
 }
 
 // fileArgs are the locations of our files. They are the only settings of ours on the command line, because they never

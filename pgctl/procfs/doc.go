@@ -9,7 +9,7 @@
 //
 // A session's title contains its role, database and client host, and users choose the first two. Classify ensures that
 // no such name makes a session look like an auxiliary process. A child that has not set its title is KindUntitled, and
-// may become anything.
+// may become anything. Under an emulator /proc shows no titles, and emulated.go reads them from memory.
 //
 // Start with terminate.go and title.go.
 package procfs

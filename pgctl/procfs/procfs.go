@@ -4,9 +4,11 @@ package procfs
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -253,11 +255,22 @@ func (r *Reader) readTitle(p *Process) {
 
 // Title returns the process title, argv[0]. It is empty once the process has released its memory.
 func (r *Reader) Title(pid int) string {
-	b, _ := r.read(pid, "cmdline")
-	if i := bytes.IndexByte(b, 0); i >= 0 {
-		b = b[:i]
+	shown := r.commandName(pid)
+	if strings.HasPrefix(shown, titlePrefix) {
+		return shown
 	}
-	return string(bytes.TrimRight(b, " "))
+	return cmp.Or(r.hiddenTitle(pid), shown)
+}
+
+// commandName returns argv[0] as the kernel has it.
+func (r *Reader) commandName(pid int) string {
+	b, _ := r.read(pid, "cmdline")
+	return firstArgument(b)
+}
+
+func firstArgument(arguments []byte) string {
+	first, _, _ := bytes.Cut(arguments, []byte{0})
+	return string(bytes.TrimRight(first, " "))
 }
 
 // Alive reports whether p is still alive, and its PID has not been reused.

@@ -27,6 +27,8 @@ const (
 	// A new child sets its title within microseconds. One that has none after this is terminated too; an immediate
 	// SIGTERM might hit an essential auxiliary process.
 	untitledGrace = 2 * time.Millisecond
+	// An emulator first has to translate the child's code.
+	emulatedGrace = time.Second
 )
 
 // ErrNoPostmaster means that the postmaster has died, so its children were reparented and cannot be identified. Only
@@ -150,7 +152,7 @@ func (e *Terminator) step() error {
 			}
 		}
 		// A child with a partial title is only waited for: it may be an essential auxiliary process.
-		untitled := !t.wanted && Classify(t.Title) == KindUntitled && now.Sub(t.added) >= untitledGrace
+		untitled := !t.wanted && Classify(t.Title) == KindUntitled && now.Sub(t.added) >= e.grace()
 		if (t.wanted || untitled) && now.Sub(t.signal) >= resignalInterval {
 			if first {
 				e.Ended++
@@ -165,6 +167,14 @@ func (e *Terminator) step() error {
 	}
 	e.targets = left
 	return e.snapshot.signal(due, unix.SIGTERM)
+}
+
+// grace is how long a child may stay untitled.
+func (e *Terminator) grace() time.Duration {
+	if e.snapshot.reader.emulatedPostmaster(e.snapshot.parent) != nil {
+		return emulatedGrace
+	}
+	return untitledGrace
 }
 
 // Kill sends SIGKILL to the remaining targets, which crashes Postgres. An untitled process is most likely a client that

@@ -16,6 +16,9 @@ import (
 // session could try to pass for one of Postgres' own processes. It cannot hide the client's address, so that is looked
 // for first.
 
+// titlePrefix begins every title.
+const titlePrefix = "postgres: "
+
 // Kind is what a child of the postmaster is.
 type Kind int
 
@@ -62,7 +65,7 @@ var auxiliary = []struct {
 // Classify returns the kind of a child with this title. It needs no cluster_name: in the title of an auxiliary process,
 // everything before the last ": " is a prefix.
 func Classify(title string) Kind {
-	rest, ok := strings.CutPrefix(title, "postgres: ")
+	rest, ok := strings.CutPrefix(title, titlePrefix)
 	if !ok {
 		return KindUntitled
 	}
@@ -183,7 +186,7 @@ func SanitizeClusterName(name string) string {
 }
 
 func cutCluster(title, clusterName string) (string, bool) {
-	s, ok := strings.CutPrefix(title, "postgres: ")
+	s, ok := strings.CutPrefix(title, titlePrefix)
 	if ok && clusterName != "" {
 		s, ok = strings.CutPrefix(s, clusterName+": ")
 	}
@@ -193,7 +196,7 @@ func cutCluster(title, clusterName string) (string, bool) {
 // RecoveringSegment reads the WAL file that the startup process has open from its title, such as
 // 000000010000000000000003.
 func RecoveringSegment(title string) (string, bool) {
-	rest, ok := strings.CutPrefix(title, "postgres: ")
+	rest, ok := strings.CutPrefix(title, titlePrefix)
 	if !ok || hasHost(rest) {
 		return "", false
 	}
