@@ -192,9 +192,6 @@ jobs:
           key: results-${{ github.sha }}-${{ github.run_id }}-${{ github.run_attempt }}
           restore-keys: results-${{ github.sha }}-
           fail-on-cache-miss: true
-      - uses: sigstore/cosign-installer@v3
-        with:
-          cosign-release: v2.5.0 # the version that TestPublish uses
       - name: Log in
         run: |
           registry="$OTHER_REGISTRY"

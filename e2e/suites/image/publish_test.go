@@ -91,7 +91,8 @@ func newTrialRelease(t *testing.T, majors []string) trialRelease {
 		"GIT_CONFIG_GLOBAL=/dev/null", "GIT_AUTHOR_NAME=test", "GIT_AUTHOR_EMAIL=test@localhost", "GIT_COMMITTER_NAME=test", "GIT_COMMITTER_EMAIL=test@localhost",
 	}}
 	harness.BashIn(t, ".", append([]string{"COPY=" + r.dir, "OUTSIDE=" + outside.URL}, r.env...), `
-		printf '#!/bin/sh\nHTTPS_PROXY=%s HTTP_PROXY=%s NO_PROXY= no_proxy= exec "%s/usr/bin/cosign" "$@"\n' "$OUTSIDE" "$OUTSIDE" "$(images/unpack cosign)" >"$KEYS/cosign"
+		GOBIN="$KEYS/real" go install "$(grep -oP '^cosign=\K\S+' images/release)"
+		printf '#!/bin/sh\nHTTPS_PROXY=%s HTTP_PROXY=%s NO_PROXY= no_proxy= exec "%s/real/cosign" "$@"\n' "$OUTSIDE" "$OUTSIDE" "$KEYS" >"$KEYS/cosign"
 		chmod +x "$KEYS/cosign"
 		{ git ls-files -co --exclude-standard; git ls-files -d; } | sort | uniq -u | tar -c -T - | tar -x -C "$COPY"
 		mkdir "$COPY/.cache"; ln -s "$PWD/.cache/debian" "$COPY/.cache/"`)
@@ -230,7 +231,7 @@ func (r trialRelease) checkFiles(t *testing.T) {
 
 func (r trialRelease) checkSignatures(t *testing.T) {
 	r.sh(t, `cd bin/release
-		verify() { cosign "$1" --insecure-ignore-tlog --key "$KEYS/$2.pub" "${@:3}"; }
+		verify() { cosign "$1" --rekor-threshold=0 --key "$KEYS/$2.pub" "${@:3}"; }
 		verify verify cosign $(cat images.txt) "$GATEWAY-arm64"
 		verify verify-blob cosign --bundle SHA256SUMS.bundle SHA256SUMS
 		! verify verify other "$GATEWAY" || exit
