@@ -62,6 +62,10 @@ func option(form string, letter byte, value string) Option {
 	switch letter {
 	case 'F':
 		o.Setting = Setting{Name: "fsync", Value: "off"}
+	case 'i':
+		o.Setting = Setting{Name: "listen_addresses", Value: "*"}
+	case 'l':
+		o.Setting = Setting{Name: "ssl", Value: "on"}
 	case 'c', '-':
 		o.letter = 'c'
 		o.Name, o.Value, _ = strings.Cut(value, "=")

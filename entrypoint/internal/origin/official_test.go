@@ -33,7 +33,7 @@ func TestExpected(t *testing.T) {
 
 // TestGuardHasTheImagesVersion: an entrypoint that empties a directory of another version would delete the node's data.
 func TestGuardHasTheImagesVersion(t *testing.T) {
-	dir, data := adopted(t)
+	dir, data := adoptedVolume(t)
 	must(t, os.WriteFile(filepath.Join(dir, versionFile), []byte("moved\n"), 0o600), Guard(dir, data, 19))
 	if got := read(dir, versionFile); got != "19\n" {
 		t.Errorf("%s holds %q", versionFile, got)
@@ -67,7 +67,7 @@ func TestCheckOptions(t *testing.T) {
 }
 
 func TestCheckLeftBehind(t *testing.T) {
-	guarded, data := adopted(t)
+	guarded, data := adoptedVolume(t)
 	must(t, CheckLeftBehind(""), CheckLeftBehind(guarded))
 	if CheckLeftBehind(data) == nil {
 		t.Error("a gateway would lead past the server's own data")

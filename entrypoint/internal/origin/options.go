@@ -8,16 +8,14 @@ package origin
 // arguments.
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/adopted"
 )
 
 // RepeatInit ends the advice to change the user's own compose file, from which `pgquorum init` derives the cluster's.
@@ -26,14 +24,11 @@ const RepeatInit = "repeat pgquorum init, and run the command that it prints"
 
 // CheckOptions returns an error if the last server on dir had a setting on its command line that args lacks.
 func CheckOptions(dir string, args []string) error {
-	line, err := os.ReadFile(filepath.Join(dir, "postmaster.opts"))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
+	had, err := adopted.CommandLine(dir)
 	if err != nil {
 		return err
 	}
-	missing := missingOptions(dir, serverArguments(string(line)), args)
+	missing := missingOptions(dir, had, guc.Options(args))
 	if len(missing) == 0 {
 		return nil
 	}
@@ -45,23 +40,9 @@ func CheckOptions(dir string, args []string) error {
 		"add the line command: [%s] to the service in your compose file, %s", dir, strings.Join(words, ", "), RepeatInit)
 }
 
-// serverArguments parses postmaster.opts, in which each argument follows the program in double quotes, without escapes.
-func serverArguments(line string) []string {
-	_, quoted, found := strings.Cut(strings.TrimSuffix(line, "\"\n"), ` "`)
-	if !found {
-		return nil
-	}
-	return strings.Split(quoted, `" "`)
-}
-
-// missingOptions returns the settings among old of which present has none by that name, as arguments. A value may differ,
-// because its owner has changed it.
-func missingOptions(dir string, old, present []string) (missing []string) {
-	had, has := guc.Options(old), guc.Options(present)
-	wasTemporary := slices.ContainsFunc(had, func(o guc.Option) bool { return o.Name == "listen_addresses" && o.Value == "" })
-	if wasTemporary { // as for init scripts or an upgrade
-		return nil
-	}
+// missingOptions returns the settings that the server had and the node has not, as arguments. A value may differ, because its
+// owner has changed it.
+func missingOptions(dir string, had, has []guc.Option) (missing []string) {
 	for _, o := range had {
 		isKept := slices.ContainsFunc(has, func(p guc.Option) bool { return p.Name == o.Name })
 		if !isKept && matters(dir, o) {
@@ -79,7 +60,9 @@ func matters(dir string, o guc.Option) bool {
 	refusal, _ := o.Refused()
 	file, namesFile := defaultFiles[o.Name]
 	switch {
-	case o.Name == "", o.Name == "listen_addresses", refusal != "":
+	case o.Name == "", refusal != "":
+		return false
+	case o.Name == "listen_addresses": // a node needs the network, and the check of access rules looks at this one
 		return false
 	case namesFile:
 		return filepath.Clean(o.Value) != filepath.Join(dir, file)

@@ -24,8 +24,8 @@ func read(dir, name string) string {
 
 var entries = []string{versionFile, "base", "global", "pg_wal", autoFile, configFile, "server.key"}
 
-// adopted returns a guarded directory, and a data directory below it whose files hold their names.
-func adopted(t *testing.T) (dir, data string) {
+// adoptedVolume returns a guarded directory, and a data directory below it whose files hold their names.
+func adoptedVolume(t *testing.T) (dir, data string) {
 	dir = t.TempDir()
 	data = filepath.Join(dir, "cluster", "data")
 	must(t, os.MkdirAll(data, 0o700), Guard(dir, data, 18))
@@ -37,7 +37,7 @@ func adopted(t *testing.T) (dir, data string) {
 
 func TestMoveBackInterrupted(t *testing.T) {
 	for last := 1; last <= len(entries); last++ {
-		dir, data := adopted(t)
+		dir, data := adoptedVolume(t)
 		moved, killed := 0, errors.New("killed")
 		err := moveBack(data, dir, func(from, to string) error {
 			if read(dir, versionFile) == "" || !strings.Contains(read(dir, autoFile), "pgquorum leave") {
@@ -65,7 +65,7 @@ func TestMoveBackInterrupted(t *testing.T) {
 }
 
 func TestMoveBackWithoutSettings(t *testing.T) {
-	dir, data := adopted(t)
+	dir, data := adoptedVolume(t)
 	must(t, os.Remove(filepath.Join(data, autoFile)), MoveBack(data, dir))
 	if got := read(dir, autoFile); got != "" {
 		t.Errorf("the guard stays: %s", got)
@@ -73,7 +73,7 @@ func TestMoveBackWithoutSettings(t *testing.T) {
 }
 
 func TestMoveBackReplacesNoDatabase(t *testing.T) {
-	dir, data := adopted(t)
+	dir, data := adoptedVolume(t)
 	must(t, os.Mkdir(filepath.Join(dir, "global"), 0o700))
 	if CheckMoveBack(data, dir) == nil || MoveBack(data, dir) == nil || read(data, "base") == "" {
 		t.Error("two databases are mixed")
