@@ -20,6 +20,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/mounts"
 	"github.com/pgquorum/pgquorum/internal/poll"
 )
 
@@ -55,6 +56,7 @@ func (c Clients) Start(ctx context.Context, events <-chan struct{}) error {
 	if _, err := os.ReadDir(c.Dir); err != nil {
 		return fmt.Errorf("find the nodes' sockets: %w: %s", err, sharingAdvice)
 	}
+	c.offerMounts(ctx, mounts.OpenPoint, c.Log) // first, so that no client gets in by rules that were replaced
 	waiting, err := api.ListenUnix(c.waitingSocket(), 0o777, -1, -1)
 	if err != nil {
 		return fmt.Errorf("%w: mount a tmpfs with mode=777 at %s", err, c.SocketDir)

@@ -9,7 +9,6 @@ import (
 	"io"
 	"net"
 	"net/netip"
-	"os"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -99,14 +98,10 @@ func borrowLoopback(ctx context.Context, socket string, address int) (net.Conn, 
 	if err != nil {
 		return nil, err
 	}
-	var fds []int
-	if messages, _ := unix.ParseSocketControlMessage(control[:controlLen]); len(messages) == 1 {
-		fds, _ = unix.ParseUnixRights(&messages[0])
-	}
-	if len(fds) == 0 {
+	f := passedFile(control[:controlLen], socket)
+	if f == nil {
 		return nil, fmt.Errorf("the node passed no connection: %q", text[:n])
 	}
-	f := os.NewFile(uintptr(fds[0]), socket)
 	defer f.Close()
 	return net.FileConn(f)
 }
