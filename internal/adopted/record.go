@@ -5,6 +5,9 @@ package adopted
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -28,16 +31,35 @@ type Record struct {
 	Settings map[string]string `json:"settings,omitempty"`
 	// NoChecksums says why data checksums were asked for and not enabled.
 	NoChecksums string `json:"no_checksums,omitempty"`
+	Lacks       Lacks  `json:"lacks,omitzero"`
+}
+
+// Lacks is what the single server has not offered its clients, and a cluster turns on for itself (PROTOCOL 9.3.j).
+type Lacks struct {
+	Network bool `json:"network,omitempty"` // it listened on loopback addresses at most
+	TLS     bool `json:"tls,omitempty"`     // and it had hostssl or hostnossl rules
 }
 
 // Load returns the record of a data directory. It is empty if there is none that can be read.
 func Load(dataDir string) Record {
-	var r Record
-	text, err := os.ReadFile(filepath.Join(dataDir, File))
-	if err != nil || json.Unmarshal(text, &r) != nil {
-		return Record{}
-	}
+	r, _ := Read(dataDir) // it is empty then
 	return r
+}
+
+// Read is Load, with an error if there is a record that cannot be read.
+func Read(dataDir string) (Record, error) {
+	text, err := os.ReadFile(filepath.Join(dataDir, File))
+	if errors.Is(err, fs.ErrNotExist) {
+		return Record{}, nil
+	}
+	var r Record
+	if err == nil {
+		err = json.Unmarshal(text, &r)
+	}
+	if err != nil {
+		return Record{}, fmt.Errorf("read %s: %w", File, err)
+	}
+	return r, nil
 }
 
 // Update changes the record durably. It writes nothing if nothing changes. The maps that change gets are not nil.

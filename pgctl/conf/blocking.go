@@ -27,17 +27,17 @@ func BlockingSetting(user, started map[string]string, replTLS bool, peers []neti
 	if !slices.ContainsFunc(peers, func(a netip.Addr) bool { return !a.IsLoopback() }) {
 		return ""
 	}
-	if onlyLoopback(user) {
+	if OnlyLoopback(user) {
 		return fmt.Sprintf("the setting listen_addresses = '%.60s' %s. %s", user["listen_addresses"], effect, remedy)
 	}
-	if onlyLoopback(started) {
+	if OnlyLoopback(started) {
 		return fmt.Sprintf("the former setting listen_addresses = '%.60s' still %s. Restart this container", started["listen_addresses"], effect)
 	}
 	return ""
 }
 
-// onlyLoopback reports whether a server with these settings cannot be reached from another machine or container.
-func onlyLoopback(settings map[string]string) bool {
+// OnlyLoopback reports whether a server with these settings cannot be reached from another machine or container.
+func OnlyLoopback(settings map[string]string) bool {
 	list, set := settings["listen_addresses"]
 	for host := range strings.SplitSeq(list, ",") {
 		host = strings.Trim(host, "\t \"")

@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/internal/adopted"
 	"github.com/pgquorum/pgquorum/internal/confsync"
 	"github.com/pgquorum/pgquorum/internal/hacleanup"
@@ -23,8 +24,8 @@ import (
 // cluster might admit clients that the server kept out. So the steps are:
 //
 //  1. Check refuses data whose pg_hba.conf, pg_ident.conf or certificate revocation list would be lost.
-//  2. Record notes, in a file in the data directory, which paths have meant a file in that directory, and which values
-//     of ALTER SYSTEM the cluster is about to remove.
+//  2. Record notes, in a file in the data directory, which paths have meant a file in that directory, which values of
+//     ALTER SYSTEM the cluster is about to remove, and whether the server lacked the network or TLS (access.go).
 //  3. GiveBack uses that record at a departure, when the data leaves the cluster to be a single server's again.
 //
 // Managed settings are those that pgquorum sets itself, because failover depends on them. A location is the value of
@@ -43,8 +44,8 @@ func (m *Manager) AdoptionOf(dir string) Adoption { return Adoption{m, dir, m.Se
 // Check returns an error, with the way out, if the cluster might admit other clients than that server did. It changes
 // nothing.
 func (a Adoption) Check() error {
-	if exists(filepath.Join(a.dir, confsync.GoodHBAFile)) {
-		return nil // a member's data: its last good rules stand in for a missing file, and the status says so
+	if a.wasMember() {
+		return nil // its last good rules stand in for a missing file, and the status says so
 	}
 	for _, file := range ruleFiles {
 		if err := a.checkRules(file); err != nil {
@@ -54,8 +55,12 @@ func (a Adoption) Check() error {
 	if name := hacleanup.LostRevocations(a.dir, a.user); name != "" {
 		return fmt.Errorf("its %s is %q, which is not here, so revoked certificates would be accepted: mount that on every node, or remove the setting", name, a.user[name])
 	}
-	return nil
+	_, err := a.access()
+	return err
 }
+
+// wasMember reports whether the data comes from a node of a cluster, as a base backup may.
+func (a Adoption) wasMember() bool { return exists(filepath.Join(a.dir, confsync.GoodHBAFile)) }
 
 func (a Adoption) location(file cluster.ConfigFile) string {
 	return ruleLocation(file, a.m.Args, func() map[string]string { return a.user })
@@ -185,7 +190,15 @@ var givenBack = []string{"fsync", "full_page_writes", "hot_standby", "restart_af
 func (a Adoption) Record() error {
 	auto, _ := os.ReadFile(filepath.Join(a.dir, string(cluster.FileAuto))) // no file, no settings
 	_, overridden := conf.StripManaged(string(auto))
-	err := adopted.Update(a.dir, func(r *adopted.Record) {
+	lacks, err := a.access()
+	if a.wasMember() { // its settings say nothing of the single server
+		lacks, err = adopted.Load(a.dir).Lacks, nil
+	}
+	if err != nil {
+		return err
+	}
+	err = adopted.Update(a.dir, func(r *adopted.Record) {
+		r.Lacks = lacks
 		for _, file := range ruleFiles {
 			location := a.location(file)
 			if name, inData := a.nameInData(location); inData && location != "" {
@@ -204,21 +217,7 @@ func (a Adoption) Record() error {
 	for _, s := range overridden { // without the value: primary_conninfo may hold a password
 		a.m.Log.Warn("a setting of the adopted data is removed from postgresql.auto.conf", "name", s.Name, "back_after_leave", slices.Contains(givenBack, s.Name))
 	}
-	if a.tlsChangesRules() {
-		a.m.Log.Warn("the adopted server had no tls, and the cluster has: review the hostssl and hostnossl rules", "path", a.rulePath(cluster.FileHBA))
-	}
 	return nil
-}
-
-// tlsChangesRules reports whether the cluster turns TLS on, with rules that depend on it.
-func (a Adoption) tlsChangesRules() bool {
-	if _, decided := a.user["ssl"]; decided {
-		return false
-	}
-	path := a.rulePath(cluster.FileHBA)
-	text, _ := os.ReadFile(path) // no file, no rules
-	rules := cluster.ConfigRules((&confsync.Files{Source: conf.Disk{}}).FlatRules(path, string(text)))
-	return slices.ContainsFunc(rules, regexp.MustCompile(`^host(no)?ssl\s`).MatchString)
 }
 
 // GiveBack makes the settings of stopped data those of a single server that has it in home. The notes say what the user
@@ -251,6 +250,15 @@ func (m *Manager) GiveBack(home string) (notes []string, err error) {
 		default:
 			edits[cluster.FileConf.Key(setting)] = new(confsync.ToText(path))
 		}
+	}
+	// The cluster's certificate ends with it, and a single server with ssl = on does not start without one.
+	cert, _ := m.OwnCertificateFiles()
+	if guc.On(user["ssl"]) && cert == "" {
+		edits[cluster.FileAuto.Key("ssl")] = nil
+		if files.Shared(files.Paths[cluster.FileConf]) {
+			edits[cluster.FileConf.Key("ssl")] = nil
+		}
+		notes = append(notes, "the server has no certificate, so ssl is taken out of its files: remove it from its command or a mounted file yourself")
 	}
 	if err := files.Apply(edits, false); err != nil {
 		return nil, err

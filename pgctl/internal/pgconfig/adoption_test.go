@@ -141,10 +141,10 @@ func TestAdoptionRefusesOtherAccess(t *testing.T) {
 
 func TestOverriddenSettingsComeBack(t *testing.T) {
 	l := newAdoptionLab(t, map[string]string{
-		"old/postgresql.auto.conf": "synchronous_commit = 'off'\nprimary_conninfo = 'password=secret'\n", "old/pg_hba.conf": "hostssl all all all md5\n",
+		"old/postgresql.auto.conf": "synchronous_commit = 'off'\nprimary_conninfo = 'password=secret'\n",
 	}, "")
 	l.adopt()
-	if log := l.log.String(); !strings.Contains(log, "primary_conninfo") || strings.Contains(log, "secret") || !strings.Contains(log, "hostssl") {
+	if log := l.log.String(); !strings.Contains(log, "primary_conninfo") || strings.Contains(log, "secret") {
 		t.Errorf("the log is\n%s", log)
 	}
 	if user := l.UserSettings(); len(user) > 0 {

@@ -5,7 +5,7 @@
 //
 //   - manager.go: the state and its locks. Start here, and with server.go, which is all that it asks of Postgres.
 //   - user.go, locations.go, files.go: find, read and watch the user's files.
-//   - adoption.go: take over a single server's configuration, and give it back.
+//   - adoption.go: take over a single server's configuration, and give it back. access.go keeps out whom it refused.
 //   - managed.go, hba.go, gate.go, tls.go: generate the files that Postgres reads.
 //   - sync.go, status.go: keep the user's files in step with the cluster, and report on that (PROTOCOL 21).
 //   - check*.go: validate a change before it counts.

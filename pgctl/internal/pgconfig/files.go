@@ -213,12 +213,15 @@ func (m *Manager) editedRules(name string) (string, bool) {
 		return "", false
 	}
 	path := m.UserFile(name)
-	user, _ := os.ReadFile(path)
-	rendered := conf.Ident("", string(user), path)
+	file, _ := m.ruleSource.ReadFile(path)
+	user := string(file)
+	rendered := conf.Ident("", user, path)
 	if name == "pg_hba.conf" {
-		rendered = conf.HBA(conf.HBAParams{User: string(user), UserFile: path, HostNetwork: hostNetwork()})
+		var rules string
+		rules, user = m.oldAccess().userRules(user, m.flatRules(m.ruleSource, path, user))
+		rendered = conf.HBA(conf.HBAParams{User: rules, UserFile: path, HostNetwork: hostNetwork()})
 	}
-	return confsync.EditedRules(string(text), string(user), confsync.CopiedRules(rendered))
+	return confsync.EditedRules(string(text), user, confsync.CopiedRules(rendered))
 }
 
 func (m *Manager) rulesEdited() bool {

@@ -44,12 +44,11 @@ type ruleVersion struct {
 // rules reads the user's file, and chooses the text for Postgres. A text without a verdict gets its chance.
 func (g lastGood) rules(file cluster.ConfigFile, user func() map[string]string) ruleVersion {
 	r := ruleVersion{file: file, path: g.m.userFileFrom(string(file), user)}
-	text, err := os.ReadFile(r.path)
+	text, err := g.m.ruleSource.ReadFile(r.path)
 	if file == cluster.FileHBA || !os.IsNotExist(err) { // a server needs no pg_ident.conf
 		r.unreadable = err
 	}
-	disk := confsync.Files{Source: conf.Disk{}, NoRuleIncludes: !pgmajors.RuleIncludes.In(g.m.server.Major())}
-	r.flat = disk.FlatRules(r.path, string(text))
+	r.flat = g.m.flatRules(g.m.ruleSource, r.path, string(text))
 	// A verdict is what an earlier attempt has shown about this very text. The choices of use are ordered: the user's
 	// file, the last good one, none.
 	if v, known := g.verdict(file); known && v.text == r.flat {
@@ -63,12 +62,21 @@ func (g lastGood) rules(file cluster.ConfigFile, user func() map[string]string) 
 	switch r.use {
 	case useFile:
 		r.given, r.inForce = string(text), r.flat
+		// Postgres reads the included files itself, and so not through a renewed mount.
+		if r.flat != r.given && r.flat != g.m.flatRules(conf.Disk{}, r.path, r.given) {
+			r.given = r.flat
+		}
 	case useLastGood:
 		r.given = g.goodRules(file)
 		r.inForce = r.given
 	case useNothing:
 	}
 	return r
+}
+
+func (m *Manager) flatRules(source conf.Source, path, text string) string {
+	files := confsync.Files{Source: source, NoRuleIncludes: !pgmajors.RuleIncludes.In(m.server.Major())}
+	return files.FlatRules(path, text)
 }
 
 const lastGoodRulesApply = ". The last valid rules apply, if there were any"
@@ -104,7 +112,7 @@ func (g lastGood) explain(ctx context.Context, file cluster.ConfigFile) {
 		return
 	}
 	r := g.rules(file, g.m.UserSettings)
-	text, err := os.ReadFile(r.path)
+	text, err := g.m.ruleSource.ReadFile(r.path)
 	if err != nil || r.flat != v.text {
 		return
 	}

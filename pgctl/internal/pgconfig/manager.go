@@ -13,6 +13,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/internal/logfilter"
+	"github.com/pgquorum/pgquorum/internal/mounts"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/internal/fswatch"
 )
@@ -67,11 +68,14 @@ type Manager struct {
 	ownCerts  ownCertificates // tls.go
 	config    configSync      // sync.go
 	fallback  fallbackState   // lastgood.go
+	lacks     recordedLacks   // access.go
+
+	ruleSource conf.Source // of pg_hba.conf, pg_ident.conf and their includes, with the mounts that a gateway has renewed
 }
 
 // New returns a Manager, which has written nothing yet.
 func New(server Server, opt Options) *Manager {
-	return &Manager{Options: opt, server: server, config: configSync{watched: watchedFiles{events: fswatch.New()}}}
+	return &Manager{Options: opt, server: server, ruleSource: mounts.OfProcess, config: configSync{watched: watchedFiles{events: fswatch.New()}}}
 }
 
 // Close stops watching the files.

@@ -281,8 +281,10 @@ func (m *Manager) Describe() cluster.NodeConfig {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	files := m.configFiles()
+	ruleTexts := files.Copy()
+	ruleTexts.Source = m.ruleSource
 	describe := func(file cluster.ConfigFile) cluster.NodeFile {
-		text, _ := files.Text(file) // no file, no rules
+		text, _ := ruleTexts.Text(file) // no file, no rules
 		f := cluster.NodeFile{Path: files.Paths[file], Source: cluster.SourceNodeFile, Rules: append([]string{}, cluster.ConfigRules(text)...)}
 		if rules := cluster.ConfigRules(confsync.ToText(m.lastGood().rules(file, m.UserSettings).inForce)); !slices.Equal(rules, f.Rules) {
 			f.InForce = append([]string{}, rules...)
