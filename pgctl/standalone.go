@@ -128,6 +128,7 @@ const habitsSQL = `SELECT 'trust', count(*), min(address) FROM pg_hba_file_rules
 // Advice says what the running database does that matters more in a cluster. All of it may be intended.
 func (s Standalone) Advice(ctx context.Context) (advice []string, err error) {
 	rows, err := s.p.queryDatabase(ctx, "", habitsSQL)
+	advice = s.p.config.AccessNotes()
 	for _, r := range rows {
 		example := strings.ToValidUTF8(r[2], "?")
 		if r[1] != "1" {

@@ -50,9 +50,11 @@ func (m *Manager) hbaText(closed bool, from []string, user func() map[string]str
 // renderHBA is the generated pg_hba.conf for these rules of the user. Its probe rules match only test logins, which
 // tell from the answer whether the gate is open, and which version of the user's rules the postmaster has loaded.
 func (m *Manager) renderHBA(closed bool, from []string, r ruleVersion) []byte {
+	old := m.oldAccess()
+	user, _ := old.userRules(strings.TrimPrefix(r.given, confsync.BOM), r.inForce)
 	return []byte(confsync.SealRules(conf.HBA(conf.HBAParams{
 		ReplUser: m.ReplUser, ReplTLS: m.ReplTLS, LocalPassword: m.OSUser == "", From: from, Borrowed: m.BorrowedRole(),
-		Closed: closed, Probe: gate.VersionLine(r.inForce) + gate.ProbeLine + clientauth.ProbeRule, User: strings.TrimPrefix(r.given, confsync.BOM), UserFile: r.path, HostNetwork: hostNetwork(),
+		Closed: closed, Probe: gate.VersionLine(r.inForce) + gate.ProbeLine + clientauth.ProbeRule + old.rejections(), User: user, UserFile: r.path, HostNetwork: hostNetwork(),
 	}), r.path))
 }
 
