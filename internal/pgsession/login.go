@@ -369,7 +369,7 @@ func (fl *firstLogin) authenticateSCRAM() error {
 	}
 	last, key, err := check.End(answer[headerSize:])
 	if err != nil {
-		return authError(user, err)
+		return errors.Join(authError(user, err), err) // ErrPassword tells this refusal from a server's
 	}
 	c.verifier, c.clientKey = v, key
 	c.saslFinal, err = (&pgproto3.AuthenticationSASLFinal{Data: last}).Encode(nil)
