@@ -22,7 +22,8 @@
 //     nodemoves.go is the nodes' part in spares and moves.
 //
 // On both paths hba.go applies pg_hba.conf to the client's address; hbarelay.go reads as much of a relayed connection as
-// that needs. screen.go asks a node about a login that the gateway cannot read. locate.go finds the client of a backend.
+// that needs. authdelay.go slows wrong passwords down.
+// screen.go asks a node about a login that the gateway cannot read. locate.go finds the client of a backend.
 // clientsockets.go applies Postgres' keepalives and timeout to the clients' connections.
 //
 // Routing is a pure state machine, which the simulator runs too:

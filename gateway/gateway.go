@@ -82,6 +82,8 @@ type Gateway struct {
 
 	trustLostWarning sync.Once
 
+	authDelay authDelay
+
 	mu            sync.Mutex
 	m             *Machine
 	links         map[uint64]*link

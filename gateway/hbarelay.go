@@ -143,12 +143,14 @@ func (h *hbaCheck) serve(ctx context.Context, c *pgsession.Client, needsPassword
 		slot.awaitClient()
 		err := h.checkPassword(ctx, c)
 		if err != nil {
+			h.delayRefusal(ctx, err)
 			h.reject(c, err)
 			return
 		}
 	}
 	server, err := c.Authenticate(ctx, rawconn.New(s.server), g.verifierLookup(ctx))
 	if err != nil {
+		h.delayRefusal(ctx, err)
 		h.reject(c, err)
 		return
 	}

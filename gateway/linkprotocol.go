@@ -90,6 +90,8 @@ type LoginInfo struct {
 	CA       string `json:"ca,omitempty"` // signs Cert and the certificates of the nodes' Postgres
 	Error    string `json:"error,omitempty"`
 
+	AuthDelay clientauth.AuthDelay `json:"auth_delay,omitzero"` // comes with Verifier and Salt
+
 	OwnCerts string `json:"own_certs,omitempty"` // SHA-256, in hex, of each certificate of the user's that this node's Postgres may present
 
 	Verdict   clientauth.Verdict   `json:"verdict,omitempty"`

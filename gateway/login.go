@@ -204,6 +204,7 @@ func (u rejectReason) Error() string { return string(u) }
 
 // rejectLogin reports a failed login to the client.
 func (cs *clientSession) rejectLogin(ctx context.Context, err error) {
+	cs.delayRefusal(ctx, err)
 	if cs.g.sendRefusal(cs.client, err) {
 		return
 	}
@@ -268,6 +269,9 @@ func (g *Gateway) verifierLookup(ctx context.Context) func(string) (pgsession.Ve
 }
 
 func (g *Gateway) verifierIn(a LoginInfo, user string) (pgsession.Verifier, error) {
+	if err := g.authDelay.beginCheck(a.AuthDelay); err != nil {
+		return pgsession.Verifier{}, err
+	}
 	if a.Verifier == "" {
 		return pgsession.MockVerifier(user, g.mockSecret[:]).WithSalt(a.Salt), nil
 	}

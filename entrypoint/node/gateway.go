@@ -104,7 +104,11 @@ func (n *node) gatewayLogin(ctx context.Context, user string) (gateway.LoginInfo
 	}
 	if user != "" {
 		v, salt, err := n.pg.LoginSecret(ctx, user)
-		return gateway.LoginInfo{Verifier: v, Salt: salt}, err
+		if err != nil {
+			return gateway.LoginInfo{}, err
+		}
+		delay, err := n.clients.AuthDelay(ctx)
+		return gateway.LoginInfo{Verifier: v, Salt: salt, AuthDelay: delay}, err
 	}
 	service, err := n.service(ctx)
 	if err != nil {
