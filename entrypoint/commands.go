@@ -21,6 +21,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/archive"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/carry"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/gatewayproc"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/past"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/scaffold"
@@ -69,7 +70,7 @@ func hiddenCommands() map[string]handler {
 	return map[string]handler{
 		strings.Join(gatewayproc.Args, " "): nodeGatewayCommand, "watchdog": watchdogCommand, "archive": archiveCommand,
 		"wal-get": walGetCommand, "entrypoint": entrypointCommand, "docs": docsCommand, scrub.Command: scrubCommand,
-		past.Command: restoreBesideCommand, "ports": portsCommand,
+		past.Command: restoreBesideCommand, "ports": portsCommand, "carry": carryCommand,
 	}
 }
 
@@ -252,6 +253,14 @@ func initCommand(_ context.Context, in invocation) int {
 
 func portsCommand(ctx context.Context, in invocation) int {
 	if err := scaffold.Ports(ctx, in.args, in.stdout); err != nil {
+		fmt.Fprintln(in.stderr, err)
+		return exitFailure
+	}
+	return exitOK
+}
+
+func carryCommand(_ context.Context, in invocation) int {
+	if err := carry.Run(in.args, in.stdin, in.stdout); err != nil {
 		fmt.Fprintln(in.stderr, err)
 		return exitFailure
 	}
