@@ -29,6 +29,7 @@ type decoder struct {
 	depth     int    // of extends
 	err       error  // the first
 
+	readCompose      ReadFile  // read, for a compose file
 	projectVariables Variables // without those that an include adds
 	uninheritable    error     // why no other service can extend one of this file and get the same values
 }

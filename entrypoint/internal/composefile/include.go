@@ -53,7 +53,7 @@ func (p *Project) include(d *decoder, entry yaml.Node) {
 		envFiles = append(envFiles, d.path(name))
 	}
 	var err error
-	inner.variables, err = d.variables.overFiles(d.read, inner.dir, envFiles)
+	inner.variables, err = d.variables.overFiles(Recording(d.read, &p.VariableFiles), inner.dir, envFiles)
 	if err == nil {
 		err = p.load(inner, files)
 	}

@@ -29,6 +29,8 @@ type Project struct {
 	LastingVolumes   []string // those whose files `docker compose down -v` spares
 	// SecretFiles and ConfigFiles have the path of each secret and config that is a file, by its name.
 	SecretFiles, ConfigFiles map[string]string
+	// ComposeFiles are all that were read, also for an include or extends. VariableFiles are the env files of includes.
+	ComposeFiles, VariableFiles []string
 
 	profiles []string // that are enabled
 	included []string // the first file of each include that was read
@@ -71,7 +73,7 @@ func Load(read ReadFile, variables Variables, files []string) (Project, error) {
 	for profile := range strings.SplitSeq(variables["COMPOSE_PROFILES"], ",") {
 		p.profiles = append(p.profiles, strings.TrimSpace(profile))
 	}
-	err := p.load(decoder{read: read, variables: variables, projectVariables: variables}, files)
+	err := p.load(decoder{read: read, readCompose: Recording(read, &p.ComposeFiles), variables: variables, projectVariables: variables}, files)
 	return p, err
 }
 
@@ -98,7 +100,7 @@ func (p *Project) load(d decoder, files []string) error {
 }
 
 func (d *decoder) readDocuments() (documents []document, err error) {
-	text, err := d.read(d.file)
+	text, err := d.readCompose(d.file)
 	if err != nil {
 		return nil, err
 	}

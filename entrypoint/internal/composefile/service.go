@@ -35,6 +35,7 @@ type Service struct {
 	Tmpfs, VolumesFrom  []string
 	DroppedCapabilities []string
 	Profiles            []string
+	EnvFiles            []string // of the key env_file
 	Secrets, Configs    []string // their names in the project
 	Published           []Ports
 	Networks            map[string]Attachment // empty: the default network
@@ -193,9 +194,10 @@ func (d *decoder) environment(earlier map[string]Text, n yaml.Node) map[string]T
 func (s *Service) mergeEnvFiles(d *decoder, n yaml.Node) {
 	all := map[string]Text{}
 	maps.Copy(all, kept(s.fromFiles, n))
+	s.EnvFiles = kept(s.EnvFiles, n)
 	for _, item := range d.list(n) {
 		fields := d.longForm(item, "path")
-		values, err := d.variables.ReadEnvFile(d.read, s.inheritedPath(d, d.value(fields["path"])))
+		values, err := d.variables.ReadEnvFile(Recording(d.read, &s.EnvFiles), s.inheritedPath(d, d.value(fields["path"])))
 		required, stated := fields["required"]
 		mayBeAbsent := stated && !d.boolean(required) && errors.Is(err, fs.ErrNotExist)
 		if err != nil && !mayBeAbsent {

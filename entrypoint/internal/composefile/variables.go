@@ -20,6 +20,17 @@ import (
 // ReadFile reads a file whose path is absolute, or relative to the project's directory.
 type ReadFile func(path string) ([]byte, error)
 
+// Recording returns a ReadFile that adds each file that it has read to a list.
+func Recording(read ReadFile, names *[]string) ReadFile {
+	return func(name string) ([]byte, error) {
+		text, err := read(name)
+		if err == nil {
+			*names = append(*names, name)
+		}
+		return text, err
+	}
+}
+
 // Variables are the values for ${NAME}.
 type Variables map[string]string
 

@@ -34,7 +34,7 @@ func (s spread) manifest() (string, error) {
 	if s.needsWayOut() { // the nodes need an extra network to reach the other machines
 		l.addf("network %s", s.wayOut())
 	}
-	l = slices.Concat(l, s.composeFacts(), s.imageFacts(), files, s.dataFacts())
+	l = slices.Concat(l, s.composeFacts(), s.imageFacts(), files, s.partFacts(), s.dataFacts())
 	for _, word := range s.initArguments() {
 		l.addf("refresh %s", word)
 	}
