@@ -17,6 +17,8 @@ var (
 	deployDirectories string
 	//go:embed deploy/project_machine.sh
 	deployProjectMachine string
+	//go:embed deploy/project_files.sh
+	deployProjectFiles string
 	//go:embed deploy/project.sh
 	deployProject string
 )
@@ -27,5 +29,5 @@ var (
 	// deployScript lies beside the machines' directories of init --hosts.
 	deployScript = deployCommon + deployDirectories
 	// projectDeployScript lies in a project that init --from --hosts has spread.
-	projectDeployScript = deployCommon + deployProjectMachine + "\n" + deployProject
+	projectDeployScript = deployCommon + deployProjectMachine + "\n" + deployProjectFiles + "\n" + deployProject
 )

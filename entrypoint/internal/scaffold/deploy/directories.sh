@@ -15,6 +15,7 @@ compose() { (cd "$dir" && docker compose "$@"); }
 read_config() { config=$(cd "$1" && docker compose config); }
 is_secret() { case $1 in .secrets/*) true ;; *) false ;; esac; }
 is_superseded() { false; }
+replaced_files() { files "$state/new"; files "$state/good"; }
 has_gateway() { true; }
 node_network() { echo --network host; }
 
@@ -46,7 +47,10 @@ check_files() {
 	print_facts
 }
 
-install_files() {
+install_files() { switch_files "$state/new"; }
+
+# switch_files DIRECTORY
+switch_files() {
 	files "$1" | copy "$1" "$dir"
 	obsolete_files "$1" | while IFS= read -r file; do rm -f "$dir/$file"; done
 	locate # a new machine has had no project so far
@@ -60,7 +64,7 @@ start_node() { compose up -d --no-deps pg; }
 start_gateway() { compose up -d; }
 
 go_back() {
-	switch_to "$state/good" "$images:good" && rm -r "$state/trial" && compose up -d
+	switch_files "$state/good" && name_image "$images:good" && rm -r "$state/trial" && compose up -d
 }
 
 print_addresses() {

@@ -58,7 +58,7 @@ check_docker() {
 
 # check_edits refuses to lose a secret, or a change that was made on the machine.
 check_edits() {
-	{ files "$state/new"; files "$state/good"; } | while IFS= read -r file; do
+	replaced_files | while IFS= read -r file; do
 		if [ ! -f "$dir/$file" ] || cmp -s "$dir/$file" "$state/new/$file" || is_superseded "$file"; then continue; fi
 		if is_secret "$file"; then
 			fail "$node: $dir/$file differs on the machine, and deploy never replaces a secret." \
@@ -141,11 +141,10 @@ obsolete_files() {
 	done
 }
 
-# switch_to DIRECTORY IMAGE puts files and an image in place, and restarts nothing.
-switch_to() {
-	install_files "$1"
-	read_config "$dir"
-	is_digest "$(setting image)" || docker tag "$2" "$(setting image)"
+# name_image IMAGE gives it the name that the machine's files have, and restarts nothing.
+name_image() {
+	read_config "$dir" || return
+	is_digest "$(setting image)" || docker tag "$1" "$(setting image)"
 }
 
 # begin_trial IMAGE keeps what runs now as the way back, unless that is itself the trial of an earlier run.
@@ -156,7 +155,8 @@ begin_trial() {
 		keep_present_files
 	fi
 	mkdir -p "$state/trial"
-	switch_to "$state/new" "$1"
+	install_files
+	name_image "$1"
 	files "$state/new" | copy "$state/new" "$state/trial"
 }
 
@@ -167,6 +167,52 @@ end_trial() {
 	cp -pR "$state/new" "$state/good"
 	keep_present_config
 	docker images --format '{{.Repository}}:{{.Tag}}' "$images" | grep -vx -e "$1" -e '.*:good' | xargs docker rmi >/dev/null 2>&1 || :
+}
+
+# own_facts prints the phase and state of this machine's node, and the code of each of its problems.
+own_facts() {
+	ask "$pg" status --json 2>/dev/null | awk -F'"' '
+		/^  "/ { list = $2 }
+		/^  "node":/ { own = $4 }
+		/^  "phase":/ { print "phase", $4 }
+		list == "members" && /^      "name":/ { name = $4 }
+		list == "members" && /^      "state":/ { fact[++count] = "state " $4; of[count] = name }
+		list == "problems" && /^      "code":/ { code = $4 }
+		list == "problems" && /^      "node":/ { fact[++count] = "problem " code; of[count] = $4 }
+		END { for (i = 1; i <= count; i++) if (of[i] == own) print fact[i] }'
+}
+
+# refuses_to_start: the container has ended, the node waits for an operator, or Postgres has exited and nothing repairs its data.
+refuses_to_start() {
+	[ -n "$(running "$pg")" ] || return 0
+	facts=$(own_facts)
+	has_fact 'phase waiting' || has_fact 'phase removed' || { has_fact 'state down' && has_fact 'problem postgres_exited'; }
+}
+
+has_fact() { printf '%s\n' "$facts" | grep -qxF "$1"; }
+
+# rejects_files: Postgres runs only because the node has fallen back to its last good files.
+rejects_files() { own_facts | grep -qx 'problem config_invalid'; }
+
+# await_node is await_redundancy for a node that has just started. It gives up early on one that refuses three times in a row. Once is
+# no proof, because a standby also exits to take over its primary's higher limits.
+await_node() {
+	shown=$(date +%s) refusals=0
+	end=$((shown + limit))
+	until said=$(ask "$pg" status --wait --timeout 1s 2>&1 >/dev/null); do
+		obstacle=$(printf '%s\n' "$said" | tail -n 1 | sed 's/.*(--timeout): //')
+		if refuses_to_start; then refusals=$((refusals + 1)); else refusals=0; fi
+		now=$(date +%s)
+		if [ $refusals -ge 3 ] || [ "$now" -ge $end ]; then
+			printf 'gave up waiting: %s\n' "$obstacle"
+			return 1
+		fi
+		if [ $((now - shown)) -ge 15 ]; then # an ordinary start passes through states that sound alarming
+			printf 'waiting: %s\n' "$obstacle"
+			shown=$now
+		fi
+		sleep 1
+	done
 }
 
 await_gateway() {
@@ -182,12 +228,17 @@ await_gateway() {
 	done
 }
 
+# await_service SERVICE succeeds for a node that is at work, even if another has failed.
+await_service() {
+	if [ "$1" = "$db" ]; then await_gateway; else await_node || is_ready; fi
+}
+
 # roll_back SERVICE ends the step, whether or not the old image and files help.
 roll_back() {
 	compose logs --no-log-prefix --tail 15 "$1" || :
 	[ -d "$state/good" ] || fail "$1 is not ready. Correct the cause, or allow a longer --timeout, and deploy again."
 	echo "$1 did not come back: putting the old image and files back"
-	if ! quietly go_back "$1" || ! await_redundancy; then
+	if ! quietly go_back "$1" || ! await_node; then
 		fail "the old ones do not help: see docs/guides/troubleshooting.md"
 	fi
 	fail "runs as before, and the cluster is redundant"
@@ -197,13 +248,15 @@ roll_back() {
 apply() {
 	before=$(running "$pg"; running "$db")
 	if [ -d "$state/trial" ]; then before=unfinished; fi
+	if rejects_files; then has_rejected=yes; else has_rejected=''; fi
 	begin_trial "$1"
 	quietly start_node || roll_back "$pg"
-	if ! await_redundancy; then
+	if ! await_node; then
 		is_ready || roll_back "$pg"
 		# Another node has failed meanwhile, so a restart of this one would stop the writes.
 		fail "is back, but the cluster is not redundant. See pgquorum status, and deploy again."
 	fi
+	if [ -z "$has_rejected" ] && rejects_files; then roll_back "$pg"; fi
 	if has_gateway; then
 		{ quietly start_gateway && await_gateway; } || roll_back "$db"
 	fi

@@ -86,7 +86,15 @@ collect_files() {
 		fi
 	done >"$work/uncopied"
 	cp "$own/override.yml" "$work/files/$place/$(entry override)"
-	manifest=$(printf '%s\n' "$manifest" | cat - "$work/uncopied")
+	manifest=$(printf '%s\n' "$manifest" | cat - "$work/uncopied"; print_file_roles)
+}
+
+# print_file_roles names those of the collected files from root that have a role.
+print_file_roles() {
+	entry role | while read -r role path; do
+		[ -e "$work/files/$place/$path" ] && name=$(from_root "$path") || continue
+		printf 'file-role %s %s\n' "$role" "$name"
+	done
 }
 
 send_files_of_node() {

@@ -97,6 +97,7 @@ on_host() {
 check_files() {
 	check_place
 	check_edits
+	check_shared_files
 	read_config "$state/new" || fail "$node: Compose rejects the files. Correct them. It needs version 2.26 or later."
 	former=$(one_host_nodes)
 	if ! is_installed && [ -n "$former$(containers "$db" -a)" ]; then
@@ -215,35 +216,6 @@ in_shared_directory() {
 }
 
 # -- Steps.
-
-# install_files DIRECTORY puts the override last, because it refers to all others. Where deploy runs, the others are the originals.
-install_files() {
-	if [ "$node" != "$here" ]; then
-		files "$1" | grep -vxF -e "$override" | copy "$1" "$dir"
-		chmod 700 "$dir/$place/$own" # git has no modes
-		obsolete_files "$1" | while IFS= read -r file; do
-			case $file in "$place/$own"/*) rm -f "$dir/$file" ;; esac # the application may still need any other
-		done
-	fi
-	printf '%s\n' "$machine_file" "$override" | copy "$1" "$dir"
-}
-
-# keep_present_files keeps nothing, because the user's files may have changed long after the node has started.
-keep_present_files() { :; }
-
-# keep_present_config is the way back where deploy runs. It needs none of the user's files, nor the image's name.
-keep_present_config() {
-	compose config "$db" "$pg" | sed "s|^    image: .*|    image: $images:good|" >"$state/good.yml"
-}
-
-go_back() {
-	if [ "$node" != "$here" ]; then
-		switch_to "$state/good" "$images:good" && rm -r "$state/trial" && bring_up "$pg" "$1"
-		return
-	fi
-	install_files "$state/good" && rm -r "$state/trial" &&
-		docker compose -p "$project" --project-directory "$dir/$place" --env-file /dev/null -f "$state/good.yml" up -d --no-deps --no-build --pull never "$pg" "$1"
-}
 
 make_data_directory() {
 	[ "$(entry unprivileged)" = yes ] && [ -n "$(entry data-directory)" ] || return 0 # otherwise Docker and the node see to it
@@ -421,7 +393,7 @@ return_to_single_server() {
 	remove_containers "$pg"
 	quietly compose_in "$dir" own up -d --no-deps "$db"
 	rm -f "$dir/$machine_file" "$dir/$place/$own/deployed"
-	rm -rf "$state/good" "$state/good.yml" "$state/trial"
+	rm -rf "$state/good" "$state/good.yml" "$state/trial" "$state/undo"
 }
 
 # leave_here is the first machine's part of deploy leave.
