@@ -59,6 +59,9 @@ func runUnder(podman bool, args command.Args, c Container, stdout io.Writer) err
 		return err
 	}
 	defer root.Close() //nolint:errcheck // each file was synced
+	if err := checkUnmanagedMount(dir, c.MountTable); err != nil {
+		return fmt.Errorf("%w; nothing was written", err)
+	}
 	if args.Given(command.Join) {
 		return p.join(root, stdout)
 	}

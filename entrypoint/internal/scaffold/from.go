@@ -140,6 +140,9 @@ func (s *swapper) lacks(name string) bool {
 }
 
 func (s *swapper) plan(args command.Args, c Container) (planned changes, err error) {
+	if err := checkUnmanagedProject(s.view); err != nil {
+		return planned, err
+	}
 	shell := swap.Shell(c.Env)
 	if err := s.find(args, shell); err != nil {
 		return planned, err
