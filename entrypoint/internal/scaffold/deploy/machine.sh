@@ -169,30 +169,34 @@ end_trial() {
 	docker images --format '{{.Repository}}:{{.Tag}}' "$images" | grep -vx -e "$1" -e '.*:good' | xargs docker rmi >/dev/null 2>&1 || :
 }
 
-# own_facts prints the phase and state of this machine's node, and the code of each of its problems.
-own_facts() {
+# node_facts prints the phase, state and trouble of this machine's node, and the code of each of its problems. The lines about other
+# nodes begin with "other".
+node_facts() {
 	ask "$pg" status --json 2>/dev/null | awk -F'"' '
 		/^  "/ { list = $2 }
 		/^  "node":/ { own = $4 }
 		/^  "phase":/ { print "phase", $4 }
 		list == "members" && /^      "name":/ { name = $4 }
 		list == "members" && /^      "state":/ { fact[++count] = "state " $4; of[count] = name }
+		list == "members" && sub(/^      "trouble": "/, "") { sub(/",?$/, ""); gsub(/\\"/, "\""); fact[++count] = "trouble " $0; of[count] = name }
 		list == "problems" && /^      "code":/ { code = $4 }
 		list == "problems" && /^      "node":/ { fact[++count] = "problem " code; of[count] = $4 }
-		END { for (i = 1; i <= count; i++) if (of[i] == own) print fact[i] }'
+		END { for (i = 1; i <= count; i++) print (of[i] == own ? "" : "other ") fact[i] }'
 }
 
-# refuses_to_start: the container has ended, the node waits for an operator, or Postgres has exited and nothing repairs its data.
-refuses_to_start() {
-	[ -n "$(running "$pg")" ] || return 0
-	facts=$(own_facts)
-	has_fact 'phase waiting' || has_fact 'phase removed' || { has_fact 'state down' && has_fact 'problem postgres_exited'; }
-}
-
-has_fact() { printf '%s\n' "$facts" | grep -qxF "$1"; }
+has_fact() { printf '%s\n' "$facts" | grep -qxE "$1"; }
 
 # rejects_files: Postgres runs only because the node has fallen back to its last good files.
-rejects_files() { own_facts | grep -qx 'problem config_invalid'; }
+rejects_files() { node_facts | grep -qx 'problem config_invalid'; }
+
+others_are_at_work() { ! node_facts | grep '^other state ' | grep -qvE ' (serving|streaming|voting)$'; }
+
+# has_refused: the container has ended, the node needs an operator, or Postgres has exited and nothing repairs its data.
+has_refused() {
+	facts=$(node_facts)
+	[ -n "$(running "$pg")" ] || return 0
+	has_fact 'phase (waiting|removed)|problem config_invalid' || { has_fact 'state down' && has_fact 'problem postgres_exited'; }
+}
 
 # await_node is await_redundancy for a node that has just started. It gives up early on one that refuses three times in a row. Once is
 # no proof, because a standby also exits to take over its primary's higher limits.
@@ -200,8 +204,9 @@ await_node() {
 	shown=$(date +%s) refusals=0
 	end=$((shown + limit))
 	until said=$(ask "$pg" status --wait --timeout 1s 2>&1 >/dev/null); do
-		obstacle=$(printf '%s\n' "$said" | tail -n 1 | sed 's/.*(--timeout): //')
-		if refuses_to_start; then refusals=$((refusals + 1)); else refusals=0; fi
+		if has_refused; then refusals=$((refusals + 1)); else refusals=0; fi
+		obstacle=$(printf '%s\n' "$facts" | sed -n 's/^trouble //p')
+		[ -n "$obstacle" ] || obstacle=$(printf '%s\n' "$said" | tail -n 1 | sed 's/.*(--timeout): //')
 		now=$(date +%s)
 		if [ $refusals -ge 3 ] || [ "$now" -ge $end ]; then
 			printf 'gave up waiting: %s\n' "$obstacle"
@@ -248,15 +253,15 @@ roll_back() {
 apply() {
 	before=$(running "$pg"; running "$db")
 	if [ -d "$state/trial" ]; then before=unfinished; fi
-	if rejects_files; then has_rejected=yes; else has_rejected=''; fi
 	begin_trial "$1"
 	quietly start_node || roll_back "$pg"
-	if ! await_node; then
+	if await_node; then is_back=yes; else is_back=''; fi
+	if rejects_files && others_are_at_work; then roll_back "$pg"; fi
+	if [ -z "$is_back" ]; then
 		is_ready || roll_back "$pg"
 		# Another node has failed meanwhile, so a restart of this one would stop the writes.
 		fail "is back, but the cluster is not redundant. See pgquorum status, and deploy again."
 	fi
-	if [ -z "$has_rejected" ] && rejects_files; then roll_back "$pg"; fi
 	if has_gateway; then
 		{ quietly start_gateway && await_gateway; } || roll_back "$db"
 	fi
