@@ -111,6 +111,8 @@ type Status struct {
 
 	Holds Holding `json:"holds,omitempty"`
 
+	NoGrantYet bool `json:"no_grant_yet,omitempty"` // it has granted no lease since its PID 1 started (10.4)
+
 	// These find clocks that are wrong. That is only reported: no decision depends on the time of day (4.11).
 	SentMS  int64                 `json:"sent_ms,omitempty"`  // Unix time by its clock; zero: an older version
 	AheadMS map[Incarnation]int64 `json:"ahead_ms,omitempty"` // the peers whose clocks are far ahead of its own, and by how much at least
