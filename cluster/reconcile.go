@@ -484,9 +484,11 @@ func restartRules() []Rule[NodeView, NodeOutcome] {
 			act(ActNone, "waiting for a majority to grant the lease"),
 		},
 		{
-			"R375", "5.8", "after a reboot of the host flushed WAL may be gone: if others may have it, they elect",
+			"R375", "5.8", "after a reboot of the host without a shutdown, flushed WAL may be gone: if others may have it, they elect",
 			func(v *NodeView) bool {
-				return v.primaryIsDown() && !v.SameKernel && v.isReplicated()
+				// A shutdown has synced everything. Only a restart in the epoch keeps the rows of unlogged tables.
+				mayLackWAL := !v.SameKernel && (v.Crashed || v.Unreadable)
+				return v.primaryIsDown() && mayLackWAL && v.isReplicated()
 			},
 			act(ActResign, "the host was rebooted"),
 		},

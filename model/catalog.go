@@ -78,6 +78,8 @@ func suspends(w *World) { w.Name, w.Suspend, w.Epochs = "suspension", true, 2 }
 
 func withSpares(w *World) { w.Name, w.Spares, w.Crashes = "spares", true, 0 }
 
+func withReboots(w *World) { w.Name, w.Reboots, w.Crashes, w.Epochs = "reboots", true, 2, 2 }
+
 func withRollback(w *World) { w.Name, w.Rollbacks, w.Crashes, w.Epochs = "volume set back", 1, 2, 2 }
 
 // Mutants are those that must yield a counterexample.
@@ -131,6 +133,7 @@ func Mutants() []Row {
 		{FloorForgotten, "floor forgotten", "8.4", world(twoWritesTwoCrashes), i1},
 		{SpareUsedAtPromotion, "spare used before admission", "5.7.e, 16.28", world(withSpares), i5},
 		{SpareUsedUnconfirmed, "spare used on an earlier report", "16.4, 16.28", world(withSpares), violationSet(brokenGate)},
+		{RestartAfterPowerCut, "restart in place after a power cut", "5.8", world(withReboots), i1},
 	}
 }
 
@@ -165,6 +168,7 @@ func Worlds() []World {
 		{Name: "two and a witness", Nodes: 3, Set: 3, Witness: 4, Epochs: 2, Lag: 3, Crashes: 1, Writes: 1, Changes: 1, Reverts: 1},
 		{Name: "third node replaced", Nodes: 3, Set: 3, Epochs: 2, Lag: 3, Crashes: 0, Writes: 1, Wipes: 1, Conf: 1, Suspend: true},
 		{Name: "volume set back", Nodes: 3, Set: 7, Epochs: 2, Lag: 3, Crashes: 2, Writes: 1, Rollbacks: 1},
+		{Name: "reboots", Nodes: 3, Set: 7, Epochs: 2, Lag: 4, Crashes: 2, Writes: 2, Reboots: true},
 		{Name: "five", Nodes: 5, Set: 31, Epochs: 2, Lag: 3, Crashes: 0, Writes: 1},
 		{Name: "five, set of three", Nodes: 5, Set: 7, Epochs: 2, Lag: 2, Crashes: 0, Writes: 1},
 	}

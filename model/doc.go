@@ -24,7 +24,7 @@
 // a violation.
 //
 // Start with state.go, a cluster at one moment. step.go has the actions, with lease.go, postgres.go, election.go,
-// spare.go and membership.go. invariants.go has the invariants of PROTOCOL 13 that are about states. I7, I8 and I10 are about files
+// reboot.go, spare.go and membership.go. invariants.go has the invariants of PROTOCOL 13 that are about states. I7, I8 and I10 are about files
 // and records, which the model does not have; I9 is about progress, which the simulation checks. explore.go is the
 // search. It is breadth first, so that a counterexample is as short as possible; trace.go prints it. normalise.go and
 // symmetry.go merge equivalent states. catalog.go lists the guards that can be removed, here and never in the product;
@@ -60,6 +60,8 @@
 //     and quarantining a node that registers with less. Within one boot, only a write outside the volume could help.
 //   - While a change of the durability set is pending, the primary must list the target set (3.3.b, ListedD). With the
 //     old set, it loses a commit if it restarts in place before it has applied its own SettleD.
+//   - After a reboot of its host, a primary may restart in its epoch if Postgres was shut down. It may not otherwise,
+//     although R378 seems to cover that: that row lets it restart while failover is paused (5.8, RestartAfterPowerCut).
 //   - Two guards are not needed for safety within these bounds. In MayGrant, the open election in the voter's state
 //     implies the check of its promise. Without the target in ListedD, SettleD is refused, so the change never ends.
 package model

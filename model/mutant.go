@@ -69,6 +69,7 @@ const (
 	FloorForgotten
 	SpareUsedAtPromotion
 	SpareUsedUnconfirmed
+	RestartAfterPowerCut
 	mutants
 )
 

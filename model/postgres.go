@@ -130,6 +130,12 @@ func (m *Model) start(s *state, i int) bool {
 	if !m.leased(s, i) && m.mut != RestartWithoutLease {
 		return false
 	}
+	if m.Reboots {
+		if !m.mayRestart(s, i) {
+			return false
+		}
+		m.checkRestart(s, i)
+	}
 	m.readWrite(s, i)
 	if m.mut == RestartUnadmitted {
 		return m.openGate(s, i)
@@ -142,6 +148,7 @@ func (m *Model) readWrite(s *state, i int) {
 	n, v := &s.nodes[i], m.view(s, i)
 	n.stop()
 	n.pg, n.upstream, n.upstreamEpoch = pgReadWrite, 0, 0
+	n.shutDown, n.rebooted = 0, 0
 	n.list, n.k = v.list, v.listK
 	if m.mut == EmptyListAtStart {
 		n.list, n.k = 0, 0

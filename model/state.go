@@ -53,7 +53,7 @@ func setOf(incs []cluster.Incarnation) set {
 }
 
 // record is one record of WAL: its timeline, and the epoch whose primary wrote it. An epoch has only one primary, which never
-// loses what it has flushed. So two records with the same value at the same place have the same content.
+// writes on after it has lost what it had flushed. So two records with the same value at the same place have the same content.
 type record uint8
 
 func newRecord(t cluster.Timeline, e cluster.Epoch) record { return record(t)<<4 | record(e) }
@@ -101,6 +101,8 @@ type node struct {
 	suspended     uint8           // its Postgres is stopped for lack of a lease (4.5.a)
 	spare         uint8           // a gateway's session that the gate does not end (16.28)
 	confirmed     uint8           // its report that it serves may reach that gateway, however late; outlasts a crash
+	shutDown      uint8           // durable: the control file shows a clean shutdown of a primary
+	rebooted      uint8           // durable: its host has rebooted since it last ran read-write
 }
 
 const (

@@ -22,7 +22,7 @@ const (
 	doStart                // a restarts read-write in its epoch
 	doAdmit                // a lets clients in
 	doWrite                // a client writes on a
-	doCrash                // a's PID 1 dies
+	doCrash                // a's PID 1 dies, in the way b of reboot.go
 	doRestart              // a's PID 1 starts again, and its boot is registered
 	doSawDeath             // a has evidence that the primary has died
 	doRewind               // a rejoins by a rewind or a clone
@@ -111,6 +111,10 @@ func (m *Model) nodeSuccessors(s *state, i int) {
 	one(doApply, m.applyNext)
 	if s.left.crashes > 0 {
 		one(doCrash, m.crash)
+	}
+	if s.left.crashes > 0 && m.Reboots {
+		m.try(s, act(doCrash, i, byCleanReboot), func(t *state) bool { return m.rebootCleanly(t, i) })
+		m.try(s, act(doCrash, i, byPowerCut), func(t *state) bool { return m.cutPower(t, i) })
 	}
 	if m.mut == ReportBeforeFence || m.mut == OwnFenceBeforeKill {
 		one(doFence, m.fenceLate)

@@ -82,6 +82,10 @@ func (m *Model) describeStep(was, s *state, a action) string {
 		} else if was.nodes[i].pg == pgReadWrite && s.nodes[i].pg == pgDown {
 			text += fmt.Sprintf("; without a majority %s kills its Postgres", who)
 		}
+	case k == doCrash && b == byCleanReboot:
+		text = fmt.Sprintf("%s shuts its Postgres down, and its host reboots", who)
+	case k == doCrash && b == byPowerCut:
+		text = fmt.Sprintf("the host of %s loses power, and its disk record %d", who, was.nodes[i].n)
 	case k == doGiveUp:
 		text = fmt.Sprintf("%s kills its suspended Postgres", who)
 	default:

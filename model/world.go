@@ -31,6 +31,7 @@ type World struct {
 	Evidence  bool   // nodes can have evidence of a death
 	Suspend   bool   // a lapsed lease suspends Postgres, which doubles the states; otherwise it is killed at once
 	Spares    bool   // gateways log in at standbys ahead of their promotion
+	Reboots   bool   // one of the Crashes may also be a reboot of the primary's host, or a power cut
 	Skip      uint32 // kinds of actions that never happen, which makes the search for a known counterexample shorter
 }
 
@@ -55,6 +56,9 @@ func (w World) bounds() string {
 	}
 	if w.Spares {
 		s.WriteString(", spares")
+	}
+	if w.Reboots {
+		s.WriteString(", reboots")
 	}
 	if w.Suspend {
 		s.WriteString(", suspension")

@@ -434,9 +434,9 @@ func (l *container) pgEpoch() cluster.Epoch {
 }
 
 // restarted checks a primary that starts read-write again in its own epoch (5.8).
-func (c *checker) restarted(l *container, served bool) {
-	if !served && l.fsm.State() != nil && len(l.fsm.State().D.Set) > 1 {
-		c.fail("5.8", "%s starts read-write after a reboot of its host", l.n.name)
+func (c *checker) restarted(l *container, mayLackWAL bool) {
+	if mayLackWAL && l.fsm.State() != nil && len(l.fsm.State().D.Set) > 1 {
+		c.fail("5.8", "%s starts read-write after a reboot of its host without a shutdown", l.n.name)
 	}
 }
 

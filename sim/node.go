@@ -34,6 +34,8 @@ type node struct {
 	program      cluster.Program    // of the image from which its next container starts
 	peers        []cluster.NodeName // PGQUORUM_PEERS
 	nonMember    bool               // it is not to be a member now
+
+	shutdownTakes time.Duration // how much longer than usual a shutdown outside a switchover takes
 }
 
 // volume is what survives a container.

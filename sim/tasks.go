@@ -190,6 +190,14 @@ func (d *dataDir) initdb(w *World) {
 
 // stop is a clean shutdown; a primary writes its last record and sends it to whoever still streams.
 func (j *job) stop() {
+	if takes := j.l.n.shutdownTakes; takes > 0 {
+		j.l.after(byPostgres, takes, j.shutDown)
+		return
+	}
+	j.shutDown()
+}
+
+func (j *job) shutDown() {
 	l := j.l
 	j.later(5000, 60000, func() {
 		p := l.pg
@@ -236,6 +244,7 @@ func (j *job) start(rw bool) {
 		}
 	}
 	l.syncConfig()
+	mayLackWAL := d.crashed && !l.vol.served
 	p := l.pgStart(rw)
 	if !rw {
 		j.addStubs()
@@ -245,7 +254,7 @@ func (j *job) start(rw bool) {
 		j.finish(agent.Result{}, nil)
 		return
 	}
-	l.w.check.restarted(l, l.vol.served)
+	l.w.check.restarted(l, mayLackWAL)
 	l.vol.served = true
 	p.epoch, p.syncRepActive = j.t.Epoch, j.t.Settings.K > 0
 	p.applySettings(j.t.Settings)
