@@ -25,7 +25,8 @@ type voterState struct {
 	grants cluster.GrantMemory
 	// joined is set once this boot has been registered. Until then, grants holds a guess at what the last boot may have
 	// granted, which grows with the leases that raft's log shows.
-	joined bool
+	joined     bool
+	hasGranted bool // since PID 1 started
 }
 
 // watchdogState is what is known about the process that suspends Postgres when the lease expires (PROTOCOL 4.5).
@@ -214,5 +215,6 @@ func (m *Machine) grantLease(from cluster.Incarnation, r cluster.Renew) (granted
 		return false
 	}
 	m.voter.grants.Granted(m.now, r.Epoch, time.Duration(r.LeaseMS)*time.Millisecond)
+	m.voter.hasGranted = true
 	return true
 }

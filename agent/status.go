@@ -184,6 +184,7 @@ func (m *Machine) addMemberStatus(s *cluster.Status) {
 	s.Holds = m.holding()
 	s.Guarded = m.stop.guard.on
 	s.GrantAgeMS = m.primarySilence().Milliseconds()
+	s.NoGrantYet = !m.voter.hasGranted
 	s.Evidence = m.evidence()
 	s.SlowMS = m.slow.took.Milliseconds()
 	s.Restoring = m.restoreProgress()

@@ -9,7 +9,7 @@ package agent
 //  2. It tells its peers that it is leaving, and passes the raft leadership on. A primary begins a switchover.
 //  3. It stays for as long as others need it: a former primary until the election has ended, and a standby for a
 //     moment, because the primary may be stopping too.
-//  4. It shuts Postgres down, and PID 1 exits.
+//  4. It shuts Postgres down, and PID 1 exits. If the primary is still stopping, PID 1 first outlasts that.
 //
 // After PGQUORUM_STOP_TIMEOUT or a second signal the stop is late, and goes straight to the last step.
 
@@ -130,7 +130,7 @@ func (m *Machine) stopStep() (exclusive bool) {
 	case m.tasks.foreground != nil && !late: // that task may end first
 	case m.postgresMayRun():
 		m.endPostgres(late)
-	case m.owesResignation():
+	case m.owesResignation(), m.primaryStillStops():
 	default:
 		m.exit(0)
 	}
@@ -178,6 +178,14 @@ func (m *Machine) owesResignation() bool {
 	isSteppingDown := m.node.down != nil && !m.node.down.Killed
 	hasTime := !m.stop.forced && m.now < m.stop.at+m.opt.StopTimeout+time.Second
 	return isSteppingDown && hasTime && m.voterRemains()
+}
+
+// primaryStillStops reports whether another node is the primary, and has yet to finish its own stop. Without this node's
+// grants its lease could end first, and its shutdown would become a crash (PROTOCOL 10.3.b).
+func (m *Machine) primaryStillStops() bool {
+	p := m.peers.get(m.st.Primary())
+	needsGrants := m.present(p) && p.leaving && !m.electing()
+	return needsGrants && m.st.IsVoter(m.opt.Self) && !m.stop.forced
 }
 
 // awaitsDemotedPrimary reports whether the cluster has ended, and its last primary is still there. Its shutdown needs

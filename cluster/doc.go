@@ -13,6 +13,7 @@
 //     (who wins), membership.go, reconcile.go (a node's own Postgres), readonly.go (when a primary refuses writes).
 //   - Protocol arithmetic: durability.go (quorums), lease.go, lineage.go (timelines), boot.go (rolled-back volumes),
 //     slots.go, space*.go (disk space), speed.go (slow nodes).
+//   - fullrestart.go: why a restart of all nodes needs no election.
 //   - Rare changes of durability: mode.go, merge.go, vacancy.go.
 //   - Procedures: formation.go (bootstrap), upgrade*.go, restore.go, recover.go and lastresort.go (elections that lose
 //     commits), follow.go and demote.go (standby clusters), archive.go (backups), config.go (Postgres' configuration),

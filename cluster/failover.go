@@ -141,6 +141,18 @@ var inhibitRules = []Rule[LeaderView, LeaderOutcome]{
 			return LeaderOutcome{Why: "paused: " + v.electionReason() + ". " + PauseRemedy, Trouble: true}
 		},
 	},
+	{
+		"F312", "10.3.b", "a majority of voters is stopping: the primary is to resume when they return",
+		func(v *LeaderView) bool { return v.majorityStops() && v.suspectsPrimary() },
+		func(*LeaderView) LeaderOutcome { return wait("most nodes are stopping") },
+	},
+	{
+		"F314", "10.4", "a majority of voters has just started: the primary gets some seconds to do so too",
+		func(v *LeaderView) bool { return v.awaitsReturn() && v.suspectsPrimary() },
+		func(v *LeaderView) LeaderOutcome {
+			return wait(fmt.Sprintf("waiting up to %s for %s, the primary, to start", ReturnWait, v.primaryName()))
+		},
+	},
 }
 
 // PauseRemedy is the remedy for a paused cluster without a primary.

@@ -43,6 +43,8 @@ func (l *transcript) peer(d *datadriven.TestData) string {
 			if boolValue(a) {
 				st.GrantAgeMS = l.dur(a).Milliseconds()
 			}
+		case "no_grant_yet":
+			st.NoGrantYet = true
 		case "epoch":
 			st.Epoch = Epoch(l.num(a))
 		case "serving", "streaming":
