@@ -206,7 +206,8 @@ type Task struct {
 	App  string // with an upstream: this standby's application_name
 	Slot string // TaskCheckAttach: the peer's replication slot, whose WAL sender is terminated
 	// Slots are, for TaskSwitchover, those whose WAL senders must send the shutdown record. For TaskMaintenance they
-	// are the logical slots whose copies on the standbys have to be checked or made ready.
+	// are the logical slots whose copies on the standbys have to be checked or made ready. For TaskAdmit they are
+	// the last primary's logical slots that this one lacks, as far as it has heard.
 	Slots     []string
 	Unawaited []string // TaskSwitchover: further slots whose WAL senders are kept, but not waited for
 	// Peer is the node that has asked, for TaskCheckAttach, TaskXactStatus, TaskDryRunUpgrade and TaskRestore. For
@@ -269,6 +270,8 @@ type Task struct {
 	// has all WAL (PROTOCOL 10.1.i).
 	KillIfIdle bool
 	LastWAL    bool // TaskSwitchover: archive the rest of the WAL, because no successor will
+
+	GiveUpSlots bool // TaskSwitchover, TaskStop: an operator has accepted the loss of logical slots (PROTOCOL 12.10.b)
 
 	Refuse bool             // TaskSetReadOnly: make new transactions read-only
 	End    cluster.Sessions // TaskSetReadOnly: the sessions to terminate

@@ -25,6 +25,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/gate"
 	"github.com/pgquorum/pgquorum/pgctl/internal/health"
 	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
+	"github.com/pgquorum/pgquorum/pgctl/internal/slotguard"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
@@ -152,6 +153,8 @@ type Postgres struct {
 	promoter   promoter           // promote.go
 	idleSlots  idleSlots          // slots.go
 	slotLock   slotLock           // slots.go
+	slotGuard  slotguard.Guard    // logical_lost.go
+	converter  slotConverter      // logical_convert.go
 	checker    health.Checker     // diagnose.go
 	ending     logfilter.Window   // serverlog.go
 	abandoning logfilter.Window   // session.go

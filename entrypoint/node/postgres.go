@@ -172,6 +172,8 @@ type pgGate interface {
 	AwaitGateDrained(ctx context.Context) error
 	OpenGate(ctx context.Context) error
 	CheckSettings(ctx context.Context) error
+	GuardLostSlots(ctx context.Context, heard []string) error
+	GiveUpSlots(ctx context.Context) error
 }
 
 // pgSettings changes synchronous replication and read-only mode (task_settings.go).

@@ -62,6 +62,7 @@ func (s *localServer) maintainLogicalSlots(ctx context.Context, t agent.Task, r 
 	// those that would not survive its promotion. Dormant means that wal_level allows slots, but there is none.
 	r.Slots, r.Ending, r.Unready, r.Advice, r.Decoding = l.Keep, l.End, l.Unready, l.Advice, l.Decoding
 	r.Dormant = l.Dormant
+	r.Problems = append(r.Problems, l.Problems...)
 	return err
 }
 
