@@ -113,7 +113,7 @@ func (h *handover) slotsAllow(m *Machine, target *peer) bool {
 	// Only failover slots are copied to standbys. The others can never be on the target, so waiting would not help.
 	case len(s.primaryOnly) > 0:
 		h.refuse(m, "these logical slots exist only on the primary, and would be lost: "+strings.Join(s.primaryOnly, ", ")+
-			". pgquorum status shows how to keep them. "+loseSlotsHint)
+			". pgquorum status shows why. "+loseSlotsHint)
 		return false
 	case len(missing) == 0:
 		return true

@@ -64,6 +64,9 @@ func TestSwitchoverKeepsSlots(t *testing.T) {
 				t.Fatalf("Postgres is stopped: %t; answers: %+v", stopped, l.answers())
 			}
 			if c.refusal == "" {
+				if givesUp := l.latestTask(TaskSwitchover).GiveUpSlots; givesUp != c.mayLose {
+					t.Errorf("the next primary is to have no placeholders: %t", givesUp)
+				}
 				return
 			}
 			got := l.answers()[0]

@@ -204,7 +204,7 @@ func (m *Machine) applyNodeAction(a cluster.NodeAct) {
 	case cluster.ActStartRecovery:
 		m.startStandbyUnlessDelayed()
 	case cluster.ActAdmit:
-		m.runTask(Task{Kind: TaskAdmit, Limit: 5 * time.Second, Settings: m.settings()})
+		m.runTask(Task{Kind: TaskAdmit, Limit: 5 * time.Second, Settings: m.settings(), Slots: slices.Clone(m.slots.lost)})
 	case cluster.ActSettle:
 		m.startSettle()
 	case cluster.ActResign:

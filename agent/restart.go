@@ -209,9 +209,9 @@ func (m *Machine) mustRestartInPlace(target cluster.Incarnation) bool {
 	// A standby cannot run with a lower limit, such as max_connections, than its primary. So only a primary can begin
 	// to lower one (PROTOCOL 12.3).
 	lowersLimit := m.restart.config != nil && m.restart.config.Lowers
-	// A switchover would lose the logical slots of which the target has no usable copy (Unready), and those that exist
-	// only on the primary (Ending).
-	targetLacksSlots := target != 0 && len(m.peers.get(target).status.Unready) > 0
+	// A switchover would lose the logical slots of which the target has no usable copy, and those that exist only on the
+	// primary (Ending). The target may not even have heard of one that has just become a failover slot.
+	targetLacksSlots := target != 0 && !m.slots.surviveOn(m.peers.get(target).status)
 	losesSlots := len(m.Status().Ending) > 0 || targetLacksSlots
 	if lowersLimit || losesSlots {
 		return true

@@ -100,6 +100,21 @@ func TestPrimaryRestart(t *testing.T) {
 	}
 }
 
+// TestRestartKeepsNewFailoverSlot: a standby that has not heard of a slot yet does not call it unready, but lacks it all
+// the same (PROTOCOL 22.3).
+func TestRestartKeepsNewFailoverSlot(t *testing.T) {
+	l := newPrimary(t)
+	l.m.recordSlots(true, Result{Slots: []string{"cdc"}})
+	for _, synced := range [][]string{{}, {"cdc"}} {
+		l.receive(2, cluster.Envelope{Status: &cluster.Status{Epoch: 2, Eligible: true, Synced: synced}})
+		l.m.restart.stepAt = l.now
+		l.m.st.Restart = &cluster.RollingRestart{}
+		if inPlace := l.m.mustRestartInPlace(2); inPlace != (len(synced) == 0) {
+			t.Errorf("the target has %v, and the primary restarts in place: %t", synced, inPlace)
+		}
+	}
+}
+
 func TestScheduledSwitchover(t *testing.T) {
 	const at = 1766511120000
 	l := newPrimary(t)

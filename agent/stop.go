@@ -233,6 +233,7 @@ func (m *Machine) extendStop() {
 // themselves. But if clients wait for another node to take over, a fast shutdown gets no more than ShutdownLimit.
 func (m *Machine) shutdownTask(late bool) Task {
 	t := Task{Kind: TaskStop, Limit: ShutdownLimit + 2*time.Second}
+	t.GiveUpSlots = m.st.Demoted != nil && m.isPrimary() // with logical slots, a demotion takes --may-lose-slots
 	failoverWaits := m.isPrimary() && !m.st.Paused && m.voterRemains()
 	left := m.stop.at + m.opt.StopTimeout - m.now - time.Second
 	switch {

@@ -9,9 +9,11 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
+	"github.com/pgquorum/pgquorum/pgctl/internal/slotguard"
 	"github.com/pgquorum/pgquorum/pgctl/slots"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 )
@@ -20,7 +22,8 @@ import (
 // standbys can keep copies of failover slots, by the slot sync worker. This file runs periodically on every node:
 //
 //   - The primary makes consumers wait for standbys (synchronized_standby_slots), so that they see nothing that a
-//     failover could lose, and reports which slots would survive one.
+//     failover could lose. It makes failover slots of the others (logical_convert.go), records all their names
+//     (logical_lost.go), and reports which slots would survive a failover.
 //   - A standby runs the worker while there is something to copy or to drop, removes slots from its own time as
 //     primary, and reports the copies that are not usable yet.
 
@@ -37,8 +40,9 @@ type LogicalSlotStatus struct {
 	Keep, End []string // on a primary: the slots that are to survive, and the others
 	Unready   []string // on a standby: those that would not survive if it won
 	Advice    []string
-	Decoding  bool // wal_level allows logical slots
-	Dormant   bool // but there is none, and the first one will write WAL to turn logical decoding on
+	Problems  cluster.Problems // on a primary: slots that were lost
+	Decoding  bool             // wal_level allows logical slots
+	Dormant   bool             // but there is none, and the first one will write WAL to turn logical decoding on
 }
 
 // MaintainLogicalSlots maintains the users' logical slots, so that their consumers continue after a failover (PROTOCOL
@@ -64,20 +68,10 @@ func (p *Postgres) maintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) 
 	}
 	out.Dormant = out.Decoding && level != "logical" && !slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Lost == "" })
 	if c.Primary {
-		if err := p.config.ApplyLogicalSettings(p.logicalSettings(c, false)); err != nil {
-			return out, err
-		}
-		out.Keep, out.End, out.Advice = slots.ClassifyOnPrimary(have, p.major())
-		out.Advice = append(out.Advice, p.databases.advice()...)
-		// Some standby still lacks a copy of a slot that is in use.
-		if slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Active && slices.Contains(c.Slots, s.Name) }) {
-			// A synchronized slot starts at a running-transactions record, and Postgres writes one only every 15 s.
-			_, err = p.queryPooled(ctx, forMonitoring, "SELECT pg_log_standby_snapshot()")
-		}
-		if err == nil {
-			// The physical slot of a member that has long been absent must not hold back VACUUM.
-			err = p.releaseSlotXmin(ctx, absentXminRetention)
-		}
+		err = p.maintainPrimarySlots(ctx, c, have, &out)
+		return out, err
+	}
+	if err := slotguard.Release(ctx, slotServer{p, forMonitoring}); err != nil {
 		return out, err
 	}
 	for _, name := range slots.StaleOnStandby(c.Slots, have, p.major()) {
@@ -96,6 +90,30 @@ func (p *Postgres) maintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) 
 		err = p.wakeSlotSync(ctx)
 	}
 	return out, errors.Join(err, p.releaseSlotXmin(ctx, 0))
+}
+
+// maintainPrimarySlots is the primary's part. It adds what it finds to out.
+func (p *Postgres) maintainPrimarySlots(ctx context.Context, c LogicalSlotSpec, have []slots.Logical, out *LogicalSlotStatus) error {
+	if err := p.config.ApplyLogicalSettings(p.logicalSettings(c, false)); err != nil {
+		return err
+	}
+	lost, err := p.slotGuard.Maintain(ctx, slotServer{p, forMonitoring})
+	if err != nil {
+		return err
+	}
+	out.Problems = lost.Problems()
+	p.converter.convert(ctx, p, have)
+	out.Keep, out.End, out.Advice = slots.ClassifyOnPrimary(have, p.major())
+	out.Advice = append(out.Advice, p.databases.advice()...)
+	// Some standby still lacks a copy of a slot that is in use.
+	if slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Active && slices.Contains(c.Slots, s.Name) }) {
+		// A synchronized slot starts at a running-transactions record, and Postgres writes one only every 15 s.
+		if _, err := p.queryPooled(ctx, forMonitoring, "SELECT pg_log_standby_snapshot()"); err != nil {
+			return err
+		}
+	}
+	// The physical slot of a member that has long been absent must not hold back VACUUM.
+	return p.releaseSlotXmin(ctx, absentXminRetention)
 }
 
 // logicalSettings sends the slot sync worker to template1 if database postgres is gone.

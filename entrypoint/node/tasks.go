@@ -44,6 +44,7 @@ func (s *localServer) dispatchTask(ctx context.Context, t agent.Task, progress f
 	case agent.TaskKill:
 		return agent.Result{}, s.kill(ctx, t)
 	case agent.TaskStop:
+		s.giveUpSlots(ctx, t)
 		return s.stop(ctx, t)
 	case agent.TaskFence: // stops acknowledging the old primary's WAL, before an election
 		return s.fence(ctx)
@@ -64,6 +65,9 @@ func (s *localServer) dispatchTask(ctx context.Context, t agent.Task, progress f
 	case agent.TaskPromote:
 		return s.promote(ctx, t)
 	case agent.TaskAdmit: // lets clients in at a primary
+		if err := s.pg.GuardLostSlots(ctx, t.Slots); err != nil {
+			return agent.Result{}, err
+		}
 		return agent.Result{}, s.admit(ctx)
 	case agent.TaskSettle: // changes the synchronous standbys
 		return s.applySyncSettings(ctx, t, progress)
@@ -72,6 +76,7 @@ func (s *localServer) dispatchTask(ctx context.Context, t agent.Task, progress f
 	case agent.TaskClone, agent.TaskRewind:
 		return s.rejoin(ctx, t, progress)
 	case agent.TaskSwitchover:
+		s.giveUpSlots(ctx, t)
 		return s.stopForSwitchover(ctx, t)
 	case agent.TaskDryRunUpgrade, agent.TaskInitUpgradeTarget, agent.TaskUpgrade, agent.TaskInstall, agent.TaskCheckAlternate, agent.TaskDropAlternate, agent.TaskAnalyze:
 		return s.upgrade(ctx, t, progress)

@@ -9,19 +9,18 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/internal/pgmajors"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
 // A logical slot exists on one server, so its consumer normally loses its place at a failover. From Postgres 17, a
 // standby can keep a synchronized "copy" of a slot that has the failover option. This file judges which slots would
-// survive, and words the remedy for the others (PROTOCOL 12.9, 12.10). The parameter wanted lists the primary's
+// survive, and which of the others can become failover slots (PROTOCOL 12.9, 12.10). The parameter wanted lists the primary's
 // failover slots, and have the local server's slots.
 
 // Logical is a logical slot as Postgres lists it.
 type Logical struct {
 	Name, Database string
 	Active         bool // a consumer is connected
-	Subscription   bool // and it is a Postgres subscription
+	InSnapshot     bool // its consumer may still be reading the tables as of the slot's creation
 	Temporary      bool
 	Failover       bool   // a failover slot
 	Copy           bool   // synced from a primary: the present one on a standby, the previous one on a primary
@@ -29,65 +28,61 @@ type Logical struct {
 }
 
 // LogicalSQL lists the logical slots on any version of Postgres, for ParseLogical.
-const LogicalSQL = `SELECT s.slot_name, s.database, s.active, coalesce(s.plugin = 'pgoutput' AND r.application_name = s.slot_name, false), s.temporary,
+//
+// A slot has no confirmed position while it is being created. Afterwards its first snapshot is held by a replication
+// connection that does not stream. Postgres does not tell for which slot, so that counts for all in its database.
+const LogicalSQL = `SELECT s.slot_name, s.database, s.active, s.confirmed_flush_lsn IS NULL OR s.datoid IN (
+		SELECT a.datid FROM pg_stat_activity a JOIN pg_stat_replication r USING (pid)
+		WHERE r.state = 'startup' AND a.backend_xmin IS NOT NULL AND a.datid IS NOT NULL), s.temporary,
 	coalesce(j->>'failover', 'f'), coalesce(j->>'synced', 'f'), coalesce(j->>'invalidation_reason', CASE WHEN s.wal_status = 'lost' THEN 'wal_removed' END)
-	FROM pg_replication_slots s CROSS JOIN to_jsonb(s) j LEFT JOIN pg_stat_replication r ON r.pid = s.active_pid
+	FROM pg_replication_slots s CROSS JOIN to_jsonb(s) j
 	WHERE s.slot_type = 'logical' ORDER BY s.slot_name`
 
 // ParseLogical reads a row of LogicalSQL.
 func ParseLogical(r []string) Logical {
 	yes := func(i int) bool { return strings.HasPrefix(r[i], "t") }
-	return Logical{Name: r[0], Database: r[1], Active: yes(2), Subscription: yes(3), Temporary: yes(4), Failover: yes(5), Copy: yes(6), Lost: r[7]}
+	return Logical{Name: r[0], Database: r[1], Active: yes(2), InSnapshot: yes(3), Temporary: yes(4), Failover: yes(5), Copy: yes(6), Lost: r[7]}
 }
 
-// tableSyncSlot matches a subscription's table synchronisation slots, which last only for the initial copy.
 var tableSyncSlot = regexp.MustCompile(`^pg_[0-9]+_sync_[0-9]+_[0-9]+$`)
 
+// CopiesTable reports whether a name is that of a subscription's table synchronisation slot, which lasts only for the
+// initial copy.
+func CopiesTable(name string) bool { return tableSyncSlot.MatchString(name) }
+
 // ClassifyOnPrimary divides a primary's logical slots into failover slots (keep) and those that the next change of
-// primary loses (end). advice gives the remedy for the latter, and for invalidated slots (PROTOCOL 12.10).
+// primary loses (end). advice explains the latter, and invalidated slots (PROTOCOL 12.10).
 func ClassifyOnPrimary(have []Logical, version int) (keep, end, advice []string) {
 	for _, s := range have {
 		switch {
-		case s.Temporary || tableSyncSlot.MatchString(s.Name):
+		case s.Temporary || CopiesTable(s.Name):
 		case s.Lost != "":
 			advice = append(advice, fmt.Sprintf("the logical slot %s is lost (%s): drop it, and resynchronise its consumer", s.Name, s.Lost))
 		case s.Failover:
 			keep = append(keep, s.Name)
 		default:
 			end = append(end, s.Name)
-			advice = append(advice, fmt.Sprintf("the logical slot %s will be lost at the next failover or switchover, and its consumer must then resynchronise: %s", s.Name, s.remedy(version)))
+			advice = append(advice, fmt.Sprintf("the logical slot %s will be lost at the next failover or switchover, and its consumer must then resynchronise: %s", s.Name, s.outlook(version)))
 		}
 	}
 	return keep, end, advice
 }
 
-// remedy explains how to turn a slot into a failover slot.
-func (s Logical) remedy(version int) string {
+// outlook explains why a slot is no failover slot.
+func (s Logical) outlook(version int) string {
 	switch {
 	case !pgmajors.FailoverSlots.In(version):
 		return fmt.Sprintf("Postgres %d has no failover slots, %d has (docs/guides/logical-replication.md)", version, pgmajors.FailoverSlots.Since())
-	case s.Subscription:
-		name := conf.QuoteIdent(s.Name)
-		return fmt.Sprintf("run ALTER SUBSCRIPTION %s DISABLE; ALTER SUBSCRIPTION %s SET (failover = true); ALTER SUBSCRIPTION %s ENABLE where the subscription is", name, name, name)
+	case s.InSnapshot:
+		return "it becomes a failover slot when the first snapshot has been read"
 	}
-	return fmt.Sprintf(`stop the consumer, run pgquorum psql "%s" -c 'ALTER_REPLICATION_SLOT %s (FAILOVER true)', and start it again`, replicationConnString(s.Database), s.Name)
+	return "it could not be made a failover slot yet, as this node's log explains"
 }
 
-// replicationConnString returns a replication connection string that is safe to paste into a shell. Any role with
-// CREATEDB can choose the name, so it is percent-encoded.
-func replicationConnString(db string) string {
-	var name strings.Builder
-	for _, c := range []byte(db) {
-		if c == '_' || ('0' <= c && c <= '9') || ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z') {
-			name.WriteByte(c)
-		} else {
-			fmt.Fprintf(&name, "%%%02X", c)
-		}
-	}
-	if name.String() == db {
-		return "dbname=" + db + " replication=database"
-	}
-	return "postgresql:///" + name.String() + "?replication=database"
+// Convertible reports whether the primary is to make a failover slot of s now (PROTOCOL 12.7.a).
+func (s Logical) Convertible(version int) bool {
+	lasts := !s.Temporary && !CopiesTable(s.Name) && s.Lost == ""
+	return pgmajors.FailoverSlots.In(version) && lasts && !s.Failover && !s.InSnapshot
 }
 
 // NotFailoverReady returns the primary's slots that would not survive this standby's promotion, and why (PROTOCOL

@@ -18,9 +18,8 @@ func TestClassifyOnPrimary(t *testing.T) {
 		advice    string
 	}{
 		{"failover slot", Logical{Failover: true}, 18, true, false, ""},
-		{"ordinary slot", Logical{Database: "shop"}, 17, false, true, `stop the consumer, run pgquorum psql "dbname=shop replication=database" -c 'ALTER_REPLICATION_SLOT x (FAILOVER true)'`},
-		{"a shell would run its name", Logical{Database: `a"$(b) c`}, 17, false, true, `psql "postgresql:///a%22%24%28b%29%20c?replication=database" -c`},
-		{"subscription", Logical{Active: true, Subscription: true}, 18, false, true, `ALTER SUBSCRIPTION "x" SET (failover = true)`},
+		{"ordinary slot", Logical{}, 17, false, true, "could not be made a failover slot yet"},
+		{"in its first snapshot", Logical{InSnapshot: true}, 18, false, true, "when the first snapshot has been read"},
 		{"version without failover slots", Logical{}, 15, false, true, "Postgres 15 has no failover slots, 17 has"},
 		{"invalidated", Logical{Failover: true, Lost: "wal_removed"}, 18, false, false, "is lost (wal_removed)"},
 		{"temporary", Logical{Temporary: true}, 18, false, false, ""},
@@ -32,6 +31,28 @@ func TestClassifyOnPrimary(t *testing.T) {
 		keep, end, advice := ClassifyOnPrimary([]Logical{c.slot}, c.version)
 		if len(keep) == 1 != c.keep || len(end) == 1 != c.end || (len(advice) == 1) != (c.advice != "") || !strings.Contains(strings.Join(advice, ""), c.advice) {
 			t.Errorf("%s: keep %v, end %v, %q", c.what, keep, end, advice)
+		}
+	}
+}
+
+// TestConvertible: only a slot that lasts becomes a failover slot, and only after its first snapshot (PROTOCOL 12.7.a).
+func TestConvertible(t *testing.T) {
+	for what, c := range map[string]struct {
+		slot    Logical
+		version int
+		want    bool
+	}{
+		"ordinary":                {Logical{Name: "cdc"}, 17, true},
+		"being read":              {Logical{Name: "cdc", Active: true}, 18, true},
+		"no failover slots yet":   {Logical{Name: "cdc"}, 16, false},
+		"a failover slot":         {Logical{Name: "cdc", Failover: true}, 18, false},
+		"in its first snapshot":   {Logical{Name: "cdc", InSnapshot: true}, 18, false},
+		"a table is being copied": {Logical{Name: "pg_16394_sync_16385_7412345678901234567"}, 18, false},
+		"temporary":               {Logical{Name: "cdc", Temporary: true}, 18, false},
+		"invalidated":             {Logical{Name: "cdc", Lost: "wal_removed"}, 18, false},
+	} {
+		if got := c.slot.Convertible(c.version); got != c.want {
+			t.Errorf("%s: %t", what, got)
 		}
 	}
 }

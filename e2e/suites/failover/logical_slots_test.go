@@ -30,32 +30,23 @@ func TestConsumersOn17(t *testing.T) {
 	runConsumers(t, harness.ImageOf(t, "17"))
 }
 
-// runConsumers follows docs/guides/logical-replication.md. A consumer goes through the loss of a primary with unreplicated commits, its
-// return, and a switchover to it. A second consumer, on an ordinary slot, is the negative control.
+// runConsumers takes a consumer, which has not asked for a failover slot, through the loss of a primary with unreplicated commits, its
+// return, and a switchover to it. A second consumer, whose slot is not converted, is the negative control.
 func runConsumers(t *testing.T, image string) {
 	tc := harness.StartIdleCluster(t, harness.Options{Image: image, Args: []string{"-c", "wal_level=logical"}})
 	tc.StartGateway()
 	first := tc.PrimaryNode()
-	shell := harness.NewDocShell(t, tc.Environ())
-	shell.Node = "pg1"
-	shell.Run("logical-create-slot")
-	for _, slot := range []string{"loose", "old"} {
+	const looseSlot = "pg_1_sync_1_1" // with the name of a table synchronisation slot, it stays an ordinary one
+	for _, slot := range []string{looseSlot, "cdc"} {
 		_, err := tc.SQL(tc.Ctx, first, "select pg_create_logical_replication_slot('"+slot+"', 'test_decoding')")
 		tc.Must(err)
 	}
-	waitAdvice(tc, "the logical slot old will be lost at the next failover or switchover", true)
-	shell.Run("logical-convert-slot")
-	waitAdvice(tc, "the logical slot old will be lost at the next failover or switchover", false)
-	shell.Run("logical-drop-slot")
 	dsn, err := tc.DSN()
 	tc.Must(err)
 	tc.Ledger, err = ledger.Start(tc.Ctx, ledger.Options{DSN: dsn, Writers: 2}) // no row is older than the slots
 	tc.Must(err)
-	kept, loose := startConsumer(tc, "cdc", "host=db port=5434"), startConsumer(tc, "loose", "host=pg1,pg2,pg3 target_session_attrs=read-write")
+	kept, loose := startConsumer(tc, "cdc", "host=db port=5434"), startConsumer(tc, looseSlot, "host=pg1,pg2,pg3 target_session_attrs=read-write")
 	waitSlotSynced(tc, "cdc")
-	if _, err := tc.Exec(tc.Ctx, first, "pgquorum switchover"); err == nil || !strings.Contains(err.Error(), "would be lost: loose.") {
-		t.Fatalf("a switchover that destroys a slot: %v", err)
-	}
 
 	// An unreplicated row: a consumer of an ordinary slot sees it, and then it is lost.
 	var changes []time.Time

@@ -67,10 +67,11 @@ func TestForgottenSlot(t *testing.T) {
 	if tc.MustSQL(old, "select (current_setting('server_version_num')::int < 160000)::text") == "true" {
 		t.Skip("a standby of this version cannot use such a slot, and drops it")
 	}
-	tc.MustSQL(old, "select pg_create_logical_replication_slot('debezium', 'pgoutput')::text")
+	const slot = "pg_1_sync_1_1" // of a table synchronisation, which does not become a failover slot
+	tc.MustSQL(old, "select pg_create_logical_replication_slot('"+slot+"', 'pgoutput')::text")
 	next := tc.OtherNode(old)
 	tc.CheckOutput(next, 0, "pgquorum switchover --may-lose-slots "+next, "")
-	tc.WaitOutput(next, "pgquorum status", old+": the logical slot debezium has no consumer", 0)
-	tc.MustSQL(old, "select pg_drop_replication_slot('debezium')::text")
+	tc.WaitOutput(next, "pgquorum status", old+": the logical slot "+slot+" has no consumer", 0)
+	tc.MustSQL(old, "select pg_drop_replication_slot('"+slot+"')::text")
 	tc.WaitOutput(next, "pgquorum status --json", `"problems": []`, 0)
 }

@@ -107,11 +107,15 @@ func TestUpgradeLogicalSlots(t *testing.T) {
 	inSecond("CREATE TABLE later AS SELECT 7 n")
 	tc.Must(harness.ContainsAll(inSecond(poll), []string{"n[integer]:7"}))
 	const list = "SELECT string_agg(concat_ws(' ', slot_name, database, plugin, two_phase, failover), ', ' ORDER BY slot_name) FROM pg_replication_slots WHERE slot_type = 'logical'"
-	if got := inSecond(list); got != "polled second test_decoding t f, sub postgres pgoutput f t" {
+	if got := inSecond(list); got != "polled second test_decoding t t, sub postgres pgoutput f t" {
 		t.Errorf("the slots are %s", got)
 	}
 	for _, node := range tc.Standbys(tc.PrimaryNode()) {
-		tc.WaitOutput(node, `psql -U postgres -Atc "SELECT array_agg(synced AND NOT temporary) FROM pg_replication_slots WHERE slot_type = 'logical'"`, "{t}", 0)
+		tc.Eventually(node+" to have copies of both slots", func(context.Context) error {
+			inSecond(poll) // a copy begins when the consumer has confirmed newer changes
+			got := tc.MustSQL(node, "SELECT count(*)::text FROM pg_replication_slots WHERE synced AND NOT temporary")
+			return harness.ErrorIf(got != "2", "it has "+got)
+		})
 	}
 	tc.RunFault(harness.KillPrimary)
 	tc.StopAndVerify()

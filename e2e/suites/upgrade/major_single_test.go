@@ -42,6 +42,7 @@ func TestUpgradeOfOneNode(t *testing.T) {
 	n.run(`sql "CREATE TABLESPACE small LOCATION '/small'"`)
 	n.expect("pgquorum upgrade 2>&1 || echo refused", "in /small, which has", "enlarge that volume", "refused")
 	n.run(`sql "DROP TABLESPACE small"; sql "SELECT pg_create_logical_replication_slot('feed', 'test_decoding')"`)
+	n.await(`sql "SELECT failover FROM pg_replication_slots WHERE slot_name = 'feed'" | grep t`) // which would disconnect its consumer
 
 	t.Log("the node is killed while pg_upgrade writes")
 	n.consume()
