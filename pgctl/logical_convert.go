@@ -53,7 +53,7 @@ func (c *slotConverter) convert(ctx context.Context, p *Postgres, have []slots.L
 }
 
 func convertSlot(ctx context.Context, p *Postgres, name string) error {
-	s, err := p.connect(ctx, "slots", map[string]string{"replication": "database"})
+	s, err := p.connectForReplication(ctx, "slots")
 	if err != nil {
 		return err
 	}

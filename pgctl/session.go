@@ -243,6 +243,11 @@ func (p *Postgres) connect(ctx context.Context, name string, other map[string]st
 	}
 }
 
+// connectForReplication opens a session that also takes the commands of logical replication, and only simple queries.
+func (p *Postgres) connectForReplication(ctx context.Context, name string) (*session, error) {
+	return p.connect(ctx, name, map[string]string{"replication": "database"})
+}
+
 // connectFunc is Postgres.connect.
 type connectFunc func(ctx context.Context, name string, other map[string]string) (*session, error)
 

@@ -19,7 +19,7 @@ func TestLogicalGuide(t *testing.T) {
 	s.awaitRedundancy()
 	s.run(s.block("logical-create-slot"), "(cdc,")
 	s.run(s.block("logical-create-slot", "'cdc'", "'old'", "failover => true", "failover => false"), "(old,")
-	s.run("for try in $(seq 120); do "+slots+" | grep old=true && break; sleep 0.5; done", "cdc=true old=true.")
+	s.Await(slots, "cdc=true old=true.")
 	s.run(s.block("logical-drop-slot"))
 	s.run(slots, "cdc=true.")
 }
