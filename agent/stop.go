@@ -9,7 +9,7 @@ package agent
 //  2. It tells its peers that it is leaving, and passes the raft leadership on. A primary begins a switchover.
 //  3. It stays for as long as others need it: a former primary until the election has ended, and a standby for a
 //     moment, because the primary may be stopping too.
-//  4. It shuts Postgres down, and PID 1 exits.
+//  4. It shuts Postgres down, and PID 1 exits. If the primary is still stopping, PID 1 first outlasts that.
 //
 // After PGQUORUM_STOP_TIMEOUT or a second signal the stop is late, and goes straight to the last step.
 
@@ -130,7 +130,7 @@ func (m *Machine) stopStep() (exclusive bool) {
 	case m.tasks.foreground != nil && !late: // that task may end first
 	case m.postgresMayRun():
 		m.endPostgres(late)
-	case m.owesResignation():
+	case m.owesResignation(), m.primaryStillStops():
 	default:
 		m.exit(0)
 	}
@@ -180,6 +180,14 @@ func (m *Machine) owesResignation() bool {
 	return isSteppingDown && hasTime && m.voterRemains()
 }
 
+// primaryStillStops reports whether another node is the primary, and has yet to finish its own stop. Without this node's
+// grants its lease could end first, and its shutdown would become a crash (PROTOCOL 10.3.b).
+func (m *Machine) primaryStillStops() bool {
+	p := m.peers.get(m.st.Primary())
+	needsGrants := m.present(p) && p.leaving && !m.electing()
+	return needsGrants && m.st.IsVoter(m.opt.Self) && !m.stop.forced
+}
+
 // awaitsDemotedPrimary reports whether the cluster has ended, and its last primary is still there. Its shutdown needs
 // the lease, so the other nodes stay and grant that (PROTOCOL 23.12).
 func (m *Machine) awaitsDemotedPrimary() bool {
@@ -225,6 +233,7 @@ func (m *Machine) extendStop() {
 // themselves. But if clients wait for another node to take over, a fast shutdown gets no more than ShutdownLimit.
 func (m *Machine) shutdownTask(late bool) Task {
 	t := Task{Kind: TaskStop, Limit: ShutdownLimit + 2*time.Second}
+	t.GiveUpSlots = m.st.Demoted != nil && m.isPrimary() // with logical slots, a demotion takes --may-lose-slots
 	failoverWaits := m.isPrimary() && !m.st.Paused && m.voterRemains()
 	left := m.stop.at + m.opt.StopTimeout - m.now - time.Second
 	switch {
