@@ -133,7 +133,7 @@ type routine struct {
 // effects returns what a routine may do by itself.
 //
 // The hazards are declared in routinebody.go. leavesState is state that the gateway can find by querying the session,
-// and leavesUnlisted is state that it cannot. computesQuery is dynamic SQL, runsCommand a command of pgquorum, and
+// and leavesUnlisted is state that it cannot. runsUnseen is computed SQL, runsCommand a command of pgquorum, and
 // readsText the reading of a statement's text, to which the gateway may have added. The culprit and the outsider are
 // names for messages.
 func (r *routine) effects() routineEffects {
@@ -162,8 +162,8 @@ func (r *routine) effects() routineEffects {
 	default:
 		e.readOpaque(string(r.body))
 	}
-	if e.has(computesQuery) && r.extension == "" { // extensions such as PostGIS compute only the names of tables
-		e.hazards |= leavesState
+	if e.has(runsUnseen) && !r.harmless() { // known extensions such as PostGIS compute only the names of tables
+		e.hazards |= leavesUnlisted
 	}
 	// A stable or immutable routine can still write, through a volatile one. Of an extension's, only those that are
 	// stable and not compiled are suspected of that.

@@ -29,7 +29,7 @@ var (
 		"setseed": "setseed", "pg_temp": pinTemporary,
 		"pg_advisory_lock": pinLock, "pg_advisory_lock_shared": pinLock, "pg_try_advisory_lock": pinLock, "pg_try_advisory_lock_shared": pinLock,
 		"dblink_connect": "dblink_connect", "dblink_connect_u": "dblink_connect", "pg_replication_origin_session_setup": "a replication origin",
-		"query_to_xml": pinQueryString, "query_to_xml_and_xmlschema": pinQueryString, "ts_stat": pinQueryString,
+		"query_to_xml": pinQueryString, "query_to_xml_and_xmlschema": pinQueryString, "ts_stat": pinQueryString, "ts_rewrite": pinQueryString,
 	}
 	// These count only at the start of a statement.
 	pinningCommands = map[string]string{"listen": pinListen, "load": "LOAD", "do": "DO", "call": "CALL"}
@@ -39,7 +39,7 @@ var (
 	afterExecute = []string{"on", "function", "procedure"}
 	unlockWords  = []string{"pg_advisory_unlock", "pg_advisory_unlock_shared", "pg_advisory_unlock_all"}
 	// Not even DISCARD ALL undoes them.
-	permanentPins = []string{"LOAD", "setseed", "dblink_connect", "a replication origin", pinWeakCommit}
+	permanentPins = []string{pinUnseenCode, "LOAD", "setseed", "dblink_connect", "a replication origin", pinWeakCommit}
 )
 
 var (
@@ -181,11 +181,13 @@ func classifyHolds(body string, m maskedText, w []string) (e effect) {
 	inner := strongerPin(e.pins, pinningWordOf(w))
 	if w[0] == "do" || executesString(w) { // its literals are code
 		inner = strongerPin(cmp.Or(pinningCommands[w[0]], inner), pinningWordOf(words(body)))
-		if hiddenSettingPattern().MatchString(body) {
-			inner = strongerPin(inner, pinHiddenSetting)
-		}
+		inner = strongerPin(inner, pinOfCode(body))
 	}
 	switch w[0] {
+	case "drop": // the session may have called it, and no later catalog will have it
+		if len(w) > 1 && slices.Contains([]string{"function", "procedure", "routine"}, w[1]) {
+			inner = strongerPin(inner, pinDroppedRoutine)
+		}
 	case "prepare": // EXECUTE would do what the words say, after any inspection
 		if inner != "" {
 			inner = strongerPin(inner, "PREPARE of a statement that changes the session")
@@ -201,6 +203,19 @@ func classifyHolds(body string, m maskedText, w []string) (e effect) {
 		e = withObject(e, body, w)
 	}
 	return e
+}
+
+// pinOfCode returns why no inspection would find what the code in a statement's literals may leave, or "".
+func pinOfCode(body string) string {
+	var code routineEffects
+	code.readBody(body, 0)
+	switch {
+	case code.has(runsUnseen):
+		return pinUnseenCode
+	case code.has(leavesUnlisted), len(code.settings) > 0, hiddenSettingPattern().MatchString(body):
+		return pinHiddenSetting
+	}
+	return ""
 }
 
 // withObject adds the object that a statement acquires, releases or executes. It has no other reason to pin.

@@ -13,6 +13,7 @@
 //   - sequence.go and snapshot.go are two special cases: the values of currval, and exported snapshots.
 //   - inspect.go asks the server for both kinds of state, in an exchange (exchange.go) that the client does not see.
 //   - catalog.go and routinebody.go find out what a database's routines may do; calls.go and routines.go, which of them ran.
+//   - computed.go tells the commands that such code spells out from those that it computes.
 //   - knowncode.go lists the code that a rollback is known to undo; limits.go, what the status says of the rest.
 //   - commits.go finds the responses that may report an unreplicated commit; commands.go, work that no rollback undoes.
 //   - survey.go, classify_writes.go, trace.go, probe*.go and reset.go make commits findable in the WAL; resolve.go answers them.

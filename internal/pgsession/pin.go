@@ -46,6 +46,8 @@ const (
 	pinWeakCommit      = "synchronous_commit"
 	pinManySettings    = "too many settings"
 	pinExecute         = "EXECUTE"
+	pinUnseenCode      = "computed SQL, or code in another language"
+	pinDroppedRoutine  = "DROP of a function that it may have called"
 )
 
 // PinLogin is the reason for pinning a session that cannot log in again.
@@ -163,6 +165,8 @@ func PinLabel(why string) string {
 		return "prepared statement"
 	case pinSetConfig, pinUncertainSetting, pinEncoding, pinHiddenSetting, pinWeakCommit, pinManySettings:
 		return "setting"
+	case pinUnseenCode, pinDroppedRoutine:
+		return "function"
 	case PinLogin:
 		return "login method"
 	}

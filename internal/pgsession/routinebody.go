@@ -36,6 +36,7 @@ const (
 	readsActivity                       // it could see a probe's label in pg_stat_activity
 	defersTriggers                      // its database has triggers that may run at the commit
 	createsTrigger                      // as the setup function of an audit schema does
+	runsUnseen                          // it runs code that is not in its text, such as a computed command
 )
 
 // routineEffects is what some routines may do to a session.
@@ -102,20 +103,23 @@ var (
 	bodyExecutePattern = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`\bexecute\b[\s(]*(?:(?:pg_catalog\.)?format\s*\(\s*)?e?('\d+')?`)
 	})
+	// definitionPattern matches the definition of a routine, and blockPattern a DO. Their literals are code.
+	definitionPattern = lazyPattern(`(?i)\bcreate\s+(?:or\s+replace\s+)?(?:function|procedure)\b`)
+	blockPattern      = lazyPattern(statementStart + `do\b\s*(?:e?'|u&|\$|language\b)`)
+	languagePattern   = lazyPattern(`\blanguage\s*('\d+'|"?\w+)`)
+	// interpreterSQLPattern matches the ways in which PL/Python, PL/Perl, PL/Tcl, PL/v8 and others run SQL.
+	interpreterSQLPattern = lazyPattern(`(?i)execute|prepare|cursor|\bspi[_.]`)
 	// interpreterStatePattern matches the session variables of PL/Python and PL/Perl.
 	interpreterStatePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\bGD\b|_SHARED\b`) })
 )
 
-var (
-	// dataCommands leave no state unless their words show it. A query is not among them: it may call a computed name.
-	dataCommands  = []string{"insert", "update", "delete", "merge", "create", "alter", "drop", "truncate", "refresh", "notify", "grant", "revoke", "comment", "analyze", "lock", "copy"}
-	otherCommands = []string{"begin", "select", "with", "values", "table", "explain", "call", "show", "set", "reset", "listen", "unlisten", "prepare", "deallocate", "declare", "fetch", "close"}
-)
+// dataCommands are those in which a computed part is taken for a name or a condition, and not for a query.
+var dataCommands = []string{"insert", "update", "delete", "merge", "create", "alter", "drop", "truncate", "refresh", "notify", "grant", "revoke", "comment", "analyze", "lock", "copy"}
 
 // maxBodyDepth limits the nesting of literals that are read as SQL.
 const maxBodyDepth = 4
 
-// readBody adds the effects of code in SQL or PL/pgSQL. If it has dynamic SQL, its literals are code too.
+// readBody adds the effects of code in SQL or PL/pgSQL.
 func (e *routineEffects) readBody(code string, depth int) {
 	parts, ok := splitStatements(code)
 	if !ok || depth > maxBodyDepth {
@@ -123,28 +127,62 @@ func (e *routineEffects) readBody(code string, depth int) {
 		return
 	}
 	var literals []string
-	dynamic := false
+	computed := false
 	for _, p := range parts {
 		m := maskLiterals(withoutEscapedQuotes(strings.ToLower(p.bare)))
 		if !m.sure {
 			e.readOpaque(p.bare)
 			continue
 		}
-		dynamic = e.readStatement(m) || dynamic
+		e.readStatement(m)
+		e.readEnclosedCode(m, depth)
+		computed = e.readCommands(m, depth) || computed
 		if !slices.Contains(words(m.text), "raise") { // the text of a message is no code
 			literals = append(literals, unquoteAll(m)...)
 		}
 	}
-	if dynamic {
-		e.readDynamic(literals, depth)
+	if computed {
+		e.hazards |= runsUnseen
+		e.readPieces(literals, depth)
 	}
 }
 
-// readDynamic reads the literals from which dynamic SQL may be put together.
-func (e *routineEffects) readDynamic(literals []string, depth int) {
-	// ownCommand: some literal begins a statement. awaitsSet: an UPDATE or ALTER has begun, and its SET has yet to
-	// come.
-	ownCommand, awaitsSet := false, false
+// readCommands adds the effects of the known commands that a statement runs as strings. It reports whether there is
+// also a computed one.
+func (e *routineEffects) readCommands(m maskedText, depth int) (computed bool) {
+	if w := words(m.text); !runsPrepared(w) && !executesString(w) {
+		return false
+	}
+	known, computed := commandsRunBy(m)
+	for _, command := range known {
+		e.readBody(command, depth+1)
+	}
+	return computed
+}
+
+// readEnclosedCode adds the effects of the code in a DO, or in a routine that a statement defines: that may be gone
+// again before any catalog has it.
+func (e *routineEffects) readEnclosedCode(m maskedText, depth int) {
+	if !blockPattern().MatchString(m.text) && !definitionPattern().MatchString(m.text) {
+		return
+	}
+	readable := !strings.Contains(m.text, someValue)
+	for _, found := range languagePattern().FindAllStringSubmatch(m.text, -1) {
+		language, _ := m.constant(strings.TrimPrefix(found[1], `"`))
+		readable = readable && (&routine{language: language}).readable()
+	}
+	if !readable {
+		e.hazards |= runsUnseen
+	}
+	for _, code := range unquoteAll(m) {
+		e.readBody(code, depth+1)
+	}
+}
+
+// readPieces reads the literals from which a computed command may be put together. They show a part of what it does,
+// such as a command of pgquorum, or a setting that a known extension changes.
+func (e *routineEffects) readPieces(literals []string, depth int) {
+	awaitsSet := false // an UPDATE or ALTER has begun, and its SET has yet to come
 	for _, text := range literals {
 		w := words(text)
 		if len(w) == 0 {
@@ -154,16 +192,12 @@ func (e *routineEffects) readDynamic(literals []string, depth int) {
 			text = "update " + text
 		}
 		awaitsSet = (awaitsSet || slices.Contains(w, "update") || w[0] == "alter") && !slices.Contains(w, "set")
-		ownCommand = ownCommand || slices.Contains(dataCommands, w[0]) || slices.Contains(otherCommands, w[0])
 		e.readBody(text, depth+1)
-	}
-	if !ownCommand && depth == 0 { // it runs whatever it is given
-		e.hazards |= leavesUnlisted
 	}
 }
 
-// readStatement adds the effects of one statement in lower case, and reports whether it executes a string.
-func (e *routineEffects) readStatement(m maskedText) (dynamic bool) {
+// readStatement adds the effects of one statement in lower case, without those of the code in its literals.
+func (e *routineEffects) readStatement(m maskedText) {
 	w := words(m.text)
 	if slices.Contains(w, "set_config") {
 		e.readSetConfig(m)
@@ -181,18 +215,17 @@ func (e *routineEffects) readStatement(m maskedText) (dynamic bool) {
 		e.addSetting(strings.ReplaceAll(found[1], `"`, ""))
 	}
 	if found := bodyCommandPattern().FindStringSubmatch(m.text); found != nil {
-		e.hazards, dynamic = e.hazards|leavesState, found[1] == "do"
+		e.hazards |= leavesState
 		e.addPin(pinningCommands[found[1]])
 	}
 	if !runsPrepared(w) {
-		return dynamic || executesString(w)
+		return
 	}
 	for _, found := range bodyExecutePattern().FindAllStringSubmatch(m.text, -1) {
 		if first := words(unquote(m.literal(found[1]))); len(first) == 0 || !slices.Contains(dataCommands, first[0]) {
 			e.hazards |= computesQuery
 		}
 	}
-	return true
 }
 
 func (e *routineEffects) readSetConfig(m maskedText) {
@@ -220,6 +253,9 @@ func (e *routineEffects) readOpaque(code string) {
 	e.addPin(pinningWordOf(w))
 	if hiddenSettingPattern().MatchString(code) || interpreterStatePattern().MatchString(code) {
 		e.hazards |= leavesUnlisted
+	}
+	if interpreterSQLPattern().MatchString(code) || executesString(w) {
+		e.hazards |= runsUnseen
 	}
 	if callsPgquorumCommand(w) {
 		e.hazards |= runsCommand

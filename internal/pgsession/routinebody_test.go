@@ -11,30 +11,52 @@ import (
 
 // routineBodies maps code to what it may leave in a session: nothing, state, or state that no inspection lists.
 var routineBodies = map[string]string{
-	"begin new.updated := now(); return new; end":                                     "",
-	"update t\r\nSET a = 1; insert into t values (1) on conflict do update set a = 2": "",
-	"merge into t using u on true when matched then update set a = 1":                 "",
-	"begin set local role a; set constraints all deferred; end":                       "",
-	"select set_config('app.' || $1, 'x', true), pg_advisory_xact_lock(1)":            "",
-	"begin -- it's not set role a;\n raise 'set role a'; load := 1; end":              "",
-	"begin create temp table t () on commit drop; end":                                "",
-	"begin execute format('insert into %I values (''a'')', t); end":                   "",
-	"begin execute 'update ' || t || ' set ' || c || ' = 1'; end":                     "",
-	"begin reset_count := 1; select case when a then set_id end; end":                 "",
-	"select set_config('role', $1, false)":                                            "state",
-	"BEGIN IF a THEN SET /* c */ ROLE b; END IF; END":                                 "state",
+	"begin new.updated := now(); return new; end":                                              "",
+	"update t\r\nSET a = 1; insert into t values (1) on conflict do update set a = 2":          "",
+	"merge into t using u on true when matched then update set a = 1":                          "",
+	"begin set local role a; set constraints all deferred; end":                                "",
+	"select set_config('app.' || $1, 'x', true), pg_advisory_xact_lock(1)":                     "",
+	"begin -- it's not set role a;\n raise 'set role a'; load := 1; end":                       "",
+	"begin create temp table t () on commit drop; end":                                         "",
+	"begin execute format('insert into %I values (''a'')', t); end":                            "",
+	"begin execute 'update ' || quote_ident(t) || ' set ' || quote_ident(c) || ' = 1'; end":    "",
+	"begin execute format('insert into %1$I.%s (a) values (%3$L)', s, t::regclass, v); end":    "",
+	`begin execute E'select 1\nfrom ' || TG_TABLE_NAME into a using b; end`:                    "",
+	"begin for r in execute ('table ' || 't')::text loop null; end loop; end":                  "",
+	"begin execute format('create index on %I (a)', t); grant execute on function f to a; end": "",
+	"insert into t values (1) on conflict do nothing":                                          "",
+	"begin execute 'se' || 't app.a = ' || quote_literal(v); end":                              "state app.a",
+	"select query_to_xml('select set_config(''app.a'', ''1'', false)', true, true, '')":        "state app.a",
+	"begin create function g() returns void language sql as 'set app.a = 1'; end":              "state app.a",
+	"begin execute 'update ' || t || ' set ' || c || ' = 1'; end":                              "unlisted",
+	"begin insert into t values (length('insert')); execute c; end":                            "unlisted",
+	"begin execute format('select c from %I', t) into c; execute c; end":                       "unlisted",
+	"begin execute format('select %s', c); end":                                                "unlisted",
+	"begin execute format('select %I()', f); end":                                              "unlisted",
+	"begin execute 'select f' || '()'; end":                                                    "unlisted",
+	"begin execute format('do %L', c); end":                                                    "unlisted",
+	"begin execute format('set %I = 1', n); end":                                               "unlisted",
+	"begin execute 'select 1' || case when a then c end; end":                                  "unlisted",
+	`begin execute E'\x73et app.a = 1'; end`:                                                   "unlisted",
+	"begin return query execute c; end":                                                        "unlisted",
+	"begin perform 'select'; perform query_to_xml(c, true, true, ''); end":                     "unlisted",
+	"select ts_rewrite(q, c), 'select'":                                                        "unlisted",
+	"begin do language plperl 'f()'; end":                                                      "unlisted",
+	"begin reset_count := 1; select case when a then set_id end; end":                          "",
+	"select set_config('role', $1, false)":                                                     "state",
+	"BEGIN IF a THEN SET /* c */ ROLE b; END IF; END":                                          "state",
 	"begin reset all; end":                                                              "state",
 	"begin execute format('set role %I', r); end":                                       "state",
-	"begin q := 'select ' || f || '()'; execute q; end":                                 "state",
+	"begin q := 'select ' || f || '()'; execute q; end":                                 "unlisted",
 	"select pg_try_advisory_lock(1)":                                                    "state",
 	"begin listen a; end":                                                               "state",
 	"begin create temporary table t (); end":                                            "state",
 	"create table pg_temp.t ()":                                                         "state",
 	"update pg_settings set setting = 1":                                                "state",
-	`begin execute 'set role ' || replace(r, '\', ''); end`:                             "state",
+	`begin execute 'set role ' || quote_ident(replace(r, '\', '')); end`:                "state",
 	`begin set session "App".Tenant=1; perform set_config('app.b', 'x', is_local); end`: "state app.tenant app.b",
 	"begin execute 'select set_config(''app.a'', $1, false)'; end":                      "state app.a",
-	"begin execute $q$set app.a = $q$ || v; end":                                        "state app.a",
+	"begin execute $q$set app.a = $q$ || quote_literal(v); end":                         "state app.a",
 	"begin do $x$ begin set app.a = 1; end $x$; end":                                    "state app.a",
 	"select set_config($1, $2, false)":                                                  "unlisted",
 	"begin execute 'set app.' || n || ' = 1'; end":                                      "unlisted",
@@ -55,6 +77,54 @@ func TestRoutineBodies(t *testing.T) {
 		}
 		if got != want {
 			t.Errorf("%s: %q, want %q", body, got, want)
+		}
+	}
+}
+
+// TestComputedSQL: only a known extension is trusted with the commands that it computes, in whatever language.
+func TestComputedSQL(t *testing.T) {
+	for _, c := range []struct {
+		routine
+		unlisted bool
+	}{
+		{routine{language: "plpgsql", extension: "postgis", body: []byte("begin execute 'drop table ' || t; end")}, false},
+		{routine{language: "plpgsql", extension: "other", body: []byte("begin execute 'drop table ' || t; end")}, true},
+		{routine{language: "plpython3u", body: []byte("return a + b")}, false},
+		{routine{language: "plpython3u", body: []byte("plpy.execute(command)")}, true},
+		{routine{language: "plperl", body: []byte("spi_exec_query($_[0])")}, true},
+	} {
+		if e := c.effects(); e.has(leavesUnlisted) != c.unlisted {
+			t.Errorf("%s in extension %q may leave unknown state: %t", c.body, c.extension, !c.unlisted)
+		}
+	}
+}
+
+// TestUnseenCode: a session ends if it may have run code that no catalog has, and an inspection cannot find the result.
+func TestUnseenCode(t *testing.T) {
+	const setsTenant = "create function f() returns text language sql as $$select set_config('app.a', '1', false)$$"
+	for sql, want := range map[string]string{
+		"create function f() returns int language sql as 'select 1'": "",
+		"create trigger t after insert on t execute function f()":    "",
+		setsTenant: "inspection app.a",
+		"create view v as select set_config('app.a', '1', false)":               "inspection app.a",
+		"do $$ begin execute format('drop table %I', t); end $$":                "inspection",
+		"select query_to_xml('table t', true, true, '')":                        "inspection",
+		"create procedure p(c text) language plpgsql as 'begin execute c; end'": "end",
+		"create function f() returns int language c as 'library'":               "end",
+		"drop function f": "end",
+		"do $$ begin execute (select command from commands where name = 'set'); end $$": "end",
+		"select query_to_xml((select command from commands limit 1), false, false, '')": "end",
+	} {
+		s, got := NewSession(), ""
+		play(s, "Q "+sql+" | > C | > Z I")
+		switch {
+		case !s.inspectable() || s.routines.has(leavesUnlisted):
+			got = "end"
+		case s.PinnedBy() != "":
+			got = strings.Join(append([]string{"inspection"}, s.customSettings...), " ")
+		}
+		if got != want {
+			t.Errorf("%s: %q, want %q", sql, got, want)
 		}
 	}
 }

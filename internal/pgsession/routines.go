@@ -134,9 +134,34 @@ func (s *Session) judgeCalls() {
 			}
 		}
 	}
-	if !changed {
+	if changed {
+		s.followEffects()
+	}
+}
+
+// noteDefinedCode takes a session to run the code that its query string defines, in a routine, a view or a default. That
+// code may be dropped, replaced or rolled back before any catalog has it.
+func (s *Session) noteDefinedCode(sql string) {
+	w := words(sql)
+	leavesMoreThanTables := func(word string) bool { return word == "set_config" || (pinningWords[word] != "" && word != "pg_temp") }
+	mayLeaveState := slices.Contains(w, "function") || slices.Contains(w, "procedure") || slices.ContainsFunc(w, leavesMoreThanTables)
+	if !mayLeaveState || !slices.Contains(w, "create") && !slices.Contains(w, "alter") {
 		return
 	}
+	code := routineEffects{culprit: "one that it has defined"}
+	code.readBody(sql, 0)
+	if code.has(runsUnseen) {
+		code.hazards |= leavesUnlisted
+	}
+	code.hazards &= leavesState | leavesUnlisted
+	if s.routines.merge(code) {
+		s.followEffects()
+	}
+}
+
+// followEffects is called when routines may have done more to the session than was known.
+func (s *Session) followEffects() {
+	u := &s.routines
 	u.pin = pinRoutine + u.culprit
 	for _, name := range u.settings {
 		if !slices.Contains(s.customSettings, name) { // no inspection has asked for it
@@ -158,6 +183,9 @@ func (u *routineUse) pinReason() string {
 func (s *Session) MayHideState() bool {
 	return s.routines.has(leavesState) && !s.routines.has(leavesUnlisted) && s.Uninspected()
 }
+
+// MayUseUnlogged reports whether any catalog of the session's database has had an unlogged table or sequence.
+func (s *Session) MayUseUnlogged() bool { return s.routines.has(writesUnlogged) }
 
 // ErrCommandInDoubt is the result of CheckRoutines if the lost work may have had a lasting effect.
 var ErrCommandInDoubt = errors.New("it may have run a pgquorum command")

@@ -42,6 +42,7 @@ func (s *Session) noteDefinition(sql []byte) {
 	if !definesObjects(text) {
 		return
 	}
+	s.noteDefinedCode(text)
 	c := s.routines.catalog
 	// Hazards are flags for what code may do. These say that it reads the text of running statements, and so a probe.
 	reads := c.textHazards(text)
