@@ -62,7 +62,7 @@ const (
 	LimitNoProbe       LimitCause = "no_probe"        // the functions of the probe are revoked
 	LimitNoMarkers     LimitCause = "no_markers"      // logical decoding could show them, or their functions are revoked
 	LimitReadsQuery    LimitCause = "reads_query"     // a routine would see the probe in a simple query
-	LimitUnlogged      LimitCause = "unlogged_tables" // there are no markers beside them
+	LimitUnlogged      LimitCause = "unlogged_tables" // a change of primary ends the sessions, and there are no markers
 )
 
 // InterruptedCommits counts the commits that have lost their server since a gateway started, by what their clients were told.
@@ -107,6 +107,9 @@ type Service struct {
 	KeptFrom cluster.Epoch `json:"kept_from,omitempty"` // no acknowledged commit was lost since this epoch, so its sessions may resume here
 	Port     int           `json:"port,omitempty"`      // of its Postgres
 	Keys     uint64        `json:"keys,omitempty"`      // the step of key rotation that its Postgres has reached
+
+	// UnloggedID stays the same for as long as the node's unlogged relations keep their contents. Zero: it is not known.
+	UnloggedID uint64 `json:"unlogged_id,omitempty"`
 
 	GatewayKeys string `json:"gateway_keys,omitempty"` // the fingerprints of those that it accepts
 

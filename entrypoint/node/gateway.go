@@ -90,6 +90,7 @@ func (n *node) service(ctx context.Context) (s view.Service, err error) {
 	if l := n.links.loop(); l != nil { // else it is not part of a cluster yet
 		err = l.Query(ctx, func(m *agent.Machine) { s = m.Service() })
 	}
+	s.UnloggedID = n.pg.UnloggedID()
 	return s, err
 }
 

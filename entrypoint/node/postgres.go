@@ -87,6 +87,7 @@ type pgProcess interface {
 	Recover(ctx context.Context) error
 	Disk(ctx context.Context) (pgctl.Disk, error)
 	Running() bool
+	UnloggedID() uint64
 	Exits() <-chan pgctl.Exit
 	Reload() error
 	Kill() error
