@@ -150,6 +150,7 @@ type routineWatch struct {
 	oldest    time.Time       // an earlier catalog may have routines that the session cannot have run
 	activeAt  time.Time       // when the client last had work on a server
 	usedSince time.Time       // when it first had
+	unlogged  unloggedData    // of the last primary that it has used
 	timer     *time.Timer
 	armed     bool
 	hasTurn   bool // the timer is set to its turn for an inspection
@@ -161,7 +162,7 @@ type routineWatch struct {
 // start is called after the login.
 func (w *routineWatch) start(cs *clientSession, to Target) {
 	shared := cs.g.catalogs.of(to, cs.client)
-	*w = routineWatch{cs: cs, shared: shared, user: cs.client.Parameter("user"), oldest: shared.refresher.overdueBefore()}
+	*w = routineWatch{cs: cs, shared: shared, user: cs.client.Parameter("user"), oldest: shared.refresher.overdueBefore(), unlogged: cs.g.unloggedDataAt(to)}
 	w.update()
 }
 

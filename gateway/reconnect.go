@@ -15,7 +15,7 @@ import (
 )
 
 // Resumes a session on the next server, without involving its client. It ends instead if the client could come to harm
-// by not noticing: if commits may have been lost, if it may have state that the server lacks, or if settings differ.
+// by not noticing: if commits or unlogged rows may be lost, if it may have state that the server lacks, or if settings differ.
 //
 // The "verdict" on the loss of the old server may have messages to send again. For an unanswered autocommit query it
 // has a "proof" instead: an EXPLAIN by which the next server shows whether the query can have written. The verdict is
@@ -156,6 +156,9 @@ func (cs *clientSession) restoreState(b *backend, proof []byte) (onlyReads bool,
 	}
 	// The functions that the session has called may have left state in it which this server would lack.
 	if err := cs.routines.checkResume(b); err != nil {
+		return false, err
+	}
+	if err := cs.routines.checkUnlogged(b.to); err != nil {
 		return false, err
 	}
 	defer closeAfter(b.proxyConn, reauthTimeout)() // only now, because the catalog has a queue of its own

@@ -16,7 +16,7 @@
 //   - Data directory: datastate.go, bootstrap.go, restore*.go, tablespaces.go, upgrade*.go, and standalone.go for the
 //     data of a single server.
 //   - Rejoin: rewind*.go, clone*.go, source.go, diverged.go, fileaccess.go.
-//   - Answers for the gateways: gateway*.go.
+//   - Answers for the gateways: gateway*.go, unlogged.go.
 //   - SQL: session*.go, prepared.go, row.go.
 //   - Other programs: programs.go, tool.go, singleuser.go.
 //

@@ -141,6 +141,7 @@ type Postgres struct {
 	credentials atomic.Pointer[Credentials] // nil: not set yet
 	borrowed    atomic.Pointer[string]      // borrowedrole.go
 	probedXID   atomic.Uint64               // commitprobe.go
+	unloggedID  atomic.Uint64               // unlogged.go
 	lifecycleMu sync.Mutex                  // serializes changes of the data directory and of the process
 
 	keys       keyState           // passwords_rotation.go

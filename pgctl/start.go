@@ -94,6 +94,7 @@ func (p *Postgres) start(ctx context.Context, spec StartSpec, kills uint64) erro
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("start postgres: %w", err)
 	}
+	p.renewUnloggedID(spec.Recovery)
 	s := &server{unregistered: make(chan struct{}), dataDir: p.opt.DataDir, major: p.dataMajor(), began: time.Now(), tail: &logTail{}, oomKills: oomKills()}
 	child, err := p.spawnPostmaster(s)
 	if err != nil {

@@ -41,6 +41,7 @@ func (noPostgres) PackUpgraded(io.Writer) error                 { return errWitn
 func (noPostgres) Discarded() []discarded.Summary               { return nil }
 func (noPostgres) Args() []string                               { return nil }
 func (noPostgres) Running() bool                                { return false }
+func (noPostgres) UnloggedID() uint64                           { return 0 }
 func (noPostgres) Exits() <-chan pgctl.Exit                     { return nil }
 func (noPostgres) Reload() error                                { return errWitness }
 func (noPostgres) AdmitMembers() error                          { return nil }

@@ -23,12 +23,13 @@ func (s *Session) Limits() (all []view.GatewayLimit) {
 	if u.has(readsQueryString) && s.Traces() {
 		all = append(all, view.GatewayLimit{Cause: view.LimitReadsQuery})
 	}
+	if s.MayUseUnlogged() {
+		all = append(all, view.GatewayLimit{Cause: view.LimitUnlogged})
+	}
 	switch method := s.trace.survey.method; {
 	case method == untraceable:
 		all = append(all, view.GatewayLimit{Cause: view.LimitNoProbe})
-	case method != unsurveyed && u.has(writesUnlogged):
-		all = append(all, view.GatewayLimit{Cause: view.LimitUnlogged})
-	case method == byXID && !slices.Contains(s.holds, hold{why: pinTemporary}):
+	case method == byXID && !s.MayUseUnlogged() && !slices.Contains(s.holds, hold{why: pinTemporary}):
 		all = append(all, view.GatewayLimit{Cause: view.LimitNoMarkers})
 	}
 	return all
