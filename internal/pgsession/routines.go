@@ -145,7 +145,8 @@ func (s *Session) noteDefinedCode(sql string) {
 	w := words(sql)
 	leavesMoreThanTables := func(word string) bool { return word == "set_config" || (pinningWords[word] != "" && word != "pg_temp") }
 	mayLeaveState := slices.Contains(w, "function") || slices.Contains(w, "procedure") || slices.ContainsFunc(w, leavesMoreThanTables)
-	if !mayLeaveState || !slices.Contains(w, "create") && !slices.Contains(w, "alter") {
+	defines := slices.Contains(w, "create") || slices.Contains(w, "alter") // a DO need not
+	if !defines || !mayLeaveState {
 		return
 	}
 	code := routineEffects{culprit: "one that it has defined"}
