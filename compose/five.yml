@@ -17,6 +17,7 @@ x-node: &node # as in docker-compose.yml: make your changes in both
     POSTGRES_PASSWORD_FILE: /run/secrets/postgres_password
     PGQUORUM_SECRET_FILE: /run/secrets/pgquorum_secret
     PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
+    PGQUORUM_REINDEX: ${PGQUORUM_REINDEX:-}
     PGQUORUM_RAFT_PORT: ${PGQUORUM_RAFT_PORT:-}
     PGQUORUM_LOG_LEVEL: ${PGQUORUM_LOG_LEVEL:-}
     PGQUORUM_LOG_FORMAT: ${PGQUORUM_LOG_FORMAT:-}
