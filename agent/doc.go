@@ -76,6 +76,7 @@
 //	readonly.go            refuses writes: full disk, missing standbys  readOnlyState
 //	speed*.go              finds slow nodes, replaces a slow primary    speedWatch, speedRounds, slowPrimary
 //	imagecheck.go          collation and extension versions             imageState
+//	staleindexes.go        indexes that standbys lack                   staleIndexes
 //	backups.go             backups and the WAL archive                  backupState
 //
 // Operators' requests and planned changes:

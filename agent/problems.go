@@ -93,8 +93,8 @@ func (m *Machine) listProblems() (l cluster.Problems) {
 	m.speed.addProblem(&l, &n.slowPrimary)
 	m.addBackupProblems(&l)
 	m.addModeProblem(&l)
-	if n.serving && n.imageChecked {
-		m.image.addStaleProblem(&l)
+	if n.serving {
+		m.image.stale.addProblems(&l)
 	}
 	m.upgrade.check.addProblem(&l, m.st)
 	l.Add("rotation_unfinished", cluster.SeverityWarning, m.rotation, "")

@@ -256,7 +256,7 @@ type Task struct {
 	Rebuild  bool // TaskCheckImage: an operator has run `pgquorum reindex`
 	Upgraded bool // TaskCheckImage, TaskAnalyze: this is the first primary since an upgrade
 
-	Predecessor cluster.Epoch // TaskCheckImage: the last epoch in which another volume was the primary
+	Withdrawn bool // TaskCheckImage: stale indexes are out of use, and are to be rebuilt (PROTOCOL 8.6.b)
 
 	// A distant standby gets the timeline history files with the primary's consent, which saves its WAL receiver some
 	// round trips (PROTOCOL 5.5.j).
@@ -356,7 +356,9 @@ type Result struct {
 	Lacks     bool               // TaskCheckImage: the image lacks something that clients use
 	Texts     cluster.IndexCheck // TaskCheckImage: the result of checking the indexes on text after a collation change
 	Rebuild   string             // TaskCheckImage: which indexes pgquorum reindex would rebuild; empty: none
-	Stale     string             // TaskCheckImage: the indexes that this primary lacks, because they are not replicated
+	Stale     string             // TaskCheckImage: the indexes in use that this primary lacks, because they are not replicated
+	Withdrawn string             // TaskAdmit, TaskCheckImage: such indexes that are out of use until they are rebuilt
+	Obstacle  string             // TaskCheckImage: why those need an operator
 	Altered   []string           // TaskMaintenance: the settings of ALTER SYSTEM, as in cluster.Status
 	Advice    []string           // TaskCheckImage, TaskMaintenance: what could be done for the data
 	Weak      int                // TaskCheckImage: how many roles, databases and functions lower synchronous_commit

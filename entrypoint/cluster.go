@@ -167,6 +167,7 @@ func (m *member) runNode(ctx context.Context, stop, reload <-chan struct{}) (cod
 	}
 	opt.Postgres.Tune = tunedSettings(m.cfg, m.log)
 	opt.Postgres.StandbyFeedback = m.cfg.StandbyFeedback && m.cfg.Follow.Empty()
+	opt.Postgres.ManualReindex = !m.cfg.Reindex
 	opt.Stop, opt.Reload = stop, reload
 	// lastEnd is the end of a cluster that this volume has left, which the node tells to members that have missed it.
 	opt.LastEnd, opt.Left = m.lastEnd, func() { left = true }

@@ -206,6 +206,8 @@ type pgMaintenance interface {
 	BlockingSetting() (why string)
 	UndoOverrides(ctx context.Context) ([]guc.Setting, error)
 	CompareVersions(ctx context.Context, job indexcheck.Job, progress func(string)) (versions.Findings, indexcheck.Result, error)
+	WithdrawStaleIndexes(ctx context.Context) (withdrawn string, err error)
+	StaleIndexes(ctx context.Context) (indexcheck.StaleReport, error)
 	ReplicationBlocker(ctx context.Context, members []cluster.SlotTarget) (why string, err error)
 	Problems(ctx context.Context, primary bool) (cluster.Problems, error)
 	EnsureRoles(ctx context.Context) (changed bool, err error)

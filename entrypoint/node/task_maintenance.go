@@ -136,9 +136,9 @@ func (s *localServer) comparePassword(ctx context.Context) error {
 func (s *localServer) checkVersions(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
 	// Checks: a standby has to check its indexes. Rebuild: an operator has run `pgquorum reindex`. Upgraded: this is
 	// the first primary since an upgrade.
-	job := indexcheck.Job{Needed: t.Checks, Rebuild: t.Rebuild, Upgraded: t.Upgraded}
+	job := indexcheck.Job{Needed: t.Checks, Rebuild: t.Rebuild, Upgraded: t.Upgraded, Withdrawn: t.Withdrawn}
 	if t.Primary {
-		job.Epoch, job.Cluster, job.Predecessor = t.Epoch, *s.n.clusterID.Load(), t.Predecessor
+		job.Epoch = t.Epoch
 	}
 	found, indexes, err := s.pg.CompareVersions(ctx, job, progress)
 	var inherited []string
@@ -146,7 +146,8 @@ func (s *localServer) checkVersions(ctx context.Context, t agent.Task, progress 
 		inherited, err = s.n.adoption.findings(ctx, found.Unlogged) // advice about data taken over from a single server
 	}
 	return agent.Result{
-		Differs: append(found.Differs, indexes.Differs...), Lacks: found.Lacks, Texts: indexes.Texts, Rebuild: indexes.Rebuild, Stale: indexes.Stale,
+		Differs: append(found.Differs, indexes.Differs...), Lacks: found.Lacks, Texts: indexes.Texts, Rebuild: indexes.Rebuild,
+		Stale: indexes.Stale, Withdrawn: indexes.Withdrawn, Obstacle: indexes.Obstacle,
 		Advice: slices.Concat(found.Lowered.Advice(), indexes.Advice, inherited, found.Updates), Weak: len(found.Lowered), NotCopied: found.NotCopied,
 	}, err
 }

@@ -64,7 +64,7 @@ func (s *localServer) dispatchTask(ctx context.Context, t agent.Task, progress f
 	case agent.TaskPromote:
 		return s.promote(ctx, t)
 	case agent.TaskAdmit: // lets clients in at a primary
-		return agent.Result{}, s.admit(ctx)
+		return s.admitWithoutStaleIndexes(ctx)
 	case agent.TaskSettle: // changes the synchronous standbys
 		return s.applySyncSettings(ctx, t, progress)
 	case agent.TaskSetUpstream:
