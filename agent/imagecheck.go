@@ -8,8 +8,8 @@ package agent
 //
 // If the collations differ, the same task goes on to check the indexes, which can take hours. A standby needs the
 // extension amcheck for that, which only the primary can create: the standby's status shows that it needs it, and the
-// primary's that it is there. On the primary, the task also lists what is not replicated, and carries out
-// `pgquorum reindex`.
+// primary's that it is there. On the primary, the task also lists what is not replicated, rebuilds stale indexes
+// (staleindexes.go), and carries out `pgquorum reindex`.
 //
 // The findings never stop a node. They count against it in an election, and can keep readers away (PROTOCOL 5.4.e to
 // 5.4.j).
@@ -31,7 +31,7 @@ type imageState struct {
 	lacks              bool               // the image lacks something that clients use
 	indexCheck         cluster.IndexCheck // also set to pending as soon as a running check reaches the indexes
 	rebuild            string             // the indexes that these collations misorder; empty: none
-	stale              string             // the indexes that were not replicated to this primary; empty: none
+	stale              staleIndexes       // the indexes that were not replicated to this primary
 	updates            []string           // advice for updating the data
 	weakCommitSettings int                // how many roles, databases and functions lower synchronous_commit
 	notReplicated      []string           // what the standbys of this primary do not have; nil on a standby
@@ -90,30 +90,6 @@ func (d *imageState) advice(primary bool) (lines []string) {
 	return lines
 }
 
-// addStaleProblem reports indexes that missed the writes of an earlier primary (PROTOCOL 8.6.a).
-func (d *imageState) addStaleProblem(l *cluster.Problems) {
-	if d.stale == "" {
-		return
-	}
-	*l = append(*l, cluster.Problem{
-		Code: "indexes_stale", Severity: cluster.SeverityError,
-		Summary: "searches may fail or miss rows, because some indexes were not replicated to this primary",
-		Detail:  d.stale,
-		Remedy:  "Run pgquorum reindex",
-		Command: "pgquorum reindex",
-	})
-}
-
-// predecessor returns the last epoch whose primary was not self, or zero.
-func predecessor(s *cluster.State, self cluster.Incarnation) cluster.Epoch {
-	for _, e := range slices.Backward(s.Epochs) {
-		if e.Primary != self {
-			return e.Epoch
-		}
-	}
-	return 0
-}
-
 // startImageCheck starts a check if one is due, and this node has time for it.
 func (m *Machine) startImageCheck() {
 	d := &m.image
@@ -124,13 +100,13 @@ func (m *Machine) startImageCheck() {
 	}
 	primary := m.node.serving
 	m.runTask(Task{
-		Kind:        TaskCheckImage,
-		Limit:       imageCheckTimeout,
-		Primary:     primary,
-		Checks:      withAmcheck,
-		Rebuild:     primary && d.reindexRequested,
-		Upgraded:    primary && !m.node.imageChecked && m.firstSinceUpgrade(),
-		Predecessor: predecessor(m.st, m.opt.Self),
+		Kind:      TaskCheckImage,
+		Limit:     imageCheckTimeout,
+		Primary:   primary,
+		Checks:    withAmcheck,
+		Rebuild:   primary && d.reindexRequested,
+		Upgraded:  primary && !m.node.imageChecked && m.firstSinceUpgrade(),
+		Withdrawn: primary && d.stale.withdrawn != "",
 	})
 	d.withAmcheck = withAmcheck
 	d.reindexRequested = false
@@ -146,7 +122,8 @@ func (m *Machine) mayCheckImage() bool {
 
 // imageCheckDelay is how long after the start of an epoch the check waits. On a starving node the clients log in first.
 func (m *Machine) imageCheckDelay() time.Duration {
-	if m.starving() && !m.image.reindexRequested {
+	isAwaited := m.image.reindexRequested || m.image.stale.withdrawn != "" || m.upgrade.attempt.phase == upgradeIndexCheck
+	if m.starving() && !isAwaited {
 		return starvedImageCheckDelay
 	}
 	return imageCheckDelay
@@ -173,7 +150,7 @@ func (d *imageState) recordProgress(t *runningTask, note string, now time.Durati
 		d.beforeIndexes = now - t.began
 	}
 	d.progress = note
-	if t.Rebuild { // which says nothing about collations
+	if t.Rebuild || t.Withdrawn { // which says nothing about collations
 		return
 	}
 	if d.indexCheck == cluster.IndexCheckNotNeeded || d.indexCheck == cluster.IndexCheckUnavailable {
@@ -196,6 +173,9 @@ func (m *Machine) onImageChecked(t *runningTask, e Done) {
 		m.recordImageFindings(t, &e.Result)
 	}
 	d.next = m.now + d.pauseAfter(repeatedWork, e.Err != nil)
+	if d.stale.withdrawn != "" && (e.Err == nil || t.Withdrawn) {
+		d.next = m.now + pauseBeforeRebuild(t.Withdrawn, m.now-t.began)
+	}
 }
 
 // recordImageCheckError records whether an image check completed. A single quick failure is not reported: Postgres may
@@ -230,7 +210,7 @@ func (m *Machine) recordImageFindings(t *runningTask, r *Result) {
 	d.lacks = r.Lacks
 	d.indexCheck = r.Texts
 	d.rebuild = r.Rebuild
-	d.stale = r.Stale
+	d.stale = staleIndexes{inUse: r.Stale, withdrawn: r.Withdrawn, obstacle: r.Obstacle}
 	d.updates = r.Advice
 	d.weakCommitSettings = r.Weak
 	d.amcheckCreated = t.Primary && t.Checks
@@ -300,8 +280,8 @@ func (m *Machine) handleReindex(from cluster.Incarnation, r cluster.Request) {
 	case d.rebuild != "":
 		accept("the primary rebuilds " + d.rebuild + ". Clients are not interrupted. Unique indexes come first: if " +
 			"duplicates were inserted meanwhile, pgquorum status lists them. It also shows the progress")
-	case d.stale != "" && m.node.imageChecked:
-		accept("the primary rebuilds " + d.stale + ". pgquorum status shows the progress")
+	case d.stale.all() != "" && m.node.imageChecked:
+		accept("the primary rebuilds " + d.stale.all() + ". pgquorum status shows the progress")
 	case d.indexCheck != cluster.IndexCheckNotNeeded:
 		m.refuse(from, r, "the index check has not finished yet: see pgquorum status")
 	case misorderedOn >= 0:

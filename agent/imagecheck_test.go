@@ -287,8 +287,4 @@ func TestStaleIndexes(t *testing.T) {
 			t.Errorf("stale %q: %+v", c.stale, p)
 		}
 	}
-	s := &cluster.State{Epochs: []cluster.EpochRecord{{Epoch: 1, Primary: 1}, {Epoch: 2, Primary: 2}, {Epoch: 3, Primary: 1}, {Epoch: 4, Primary: 1}}}
-	if got := predecessor(s, 1); got != 2 {
-		t.Errorf("the predecessor's epoch is %d", got)
-	}
 }

@@ -235,6 +235,7 @@ func (m *Machine) onForegroundDone(t *runningTask, e Done) {
 		m.onReadWrite(t, r)
 	case TaskAdmit:
 		m.onAdmitted()
+		m.image.stale.onAdmitted(&r)
 	case TaskSettle:
 		m.onSettled(t, r)
 	case TaskSetUpstream:

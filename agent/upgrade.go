@@ -237,6 +237,10 @@ func (m *Machine) whyNotUpgrade() string {
 		// that is still pending, as right after a change of image, runs beside the dry run and is awaited after it.
 		return "some indexes on collatable columns do not match the collations of this image: " +
 			"follow the advice of pgquorum status first"
+	case !m.node.imageChecked && m.image.failure != "":
+		return "this primary could not check its indexes: " + m.image.failure
+	case m.image.stale.obstacle != "":
+		return "the upgrade would drop the indexes that are out of use until they are rebuilt: follow the advice of pgquorum status first"
 	}
 	for _, mb := range m.st.Members {
 		p := m.peers.get(mb.Inc)
@@ -301,7 +305,7 @@ func (m *Machine) upgradeStep() {
 		m.upgradeFailed(string(m.st.NameOf(attempt.dryRunNode)) + ", which was " + work + ", is gone")
 	case m.now > attempt.request.began+cluster.UpgradeLimit+dryRunTimeout:
 		m.upgradeFailed("it takes too long")
-	case attempt.phase == upgradeIndexCheck && m.image.indexCheck != cluster.IndexCheckPending:
+	case attempt.phase == upgradeIndexCheck && !m.upgradeAwaitsIndexes():
 		obstacle := m.whyNotUpgrade()
 		if obstacle != "" {
 			m.upgradeFailed(obstacle)
@@ -310,6 +314,13 @@ func (m *Machine) upgradeStep() {
 		attempt.phase = upgradeInitTarget
 		m.runTask(initUpgradeTask(m.st))
 	}
+}
+
+// upgradeAwaitsIndexes reports whether this primary has yet to check or to rebuild indexes. pg_upgrade would leave out
+// one that is withdrawn, and only an image check finds those of an earlier run (PROTOCOL 8.6.b).
+func (m *Machine) upgradeAwaitsIndexes() bool {
+	awaitsFirstCheck := !m.node.imageChecked && m.image.failure == ""
+	return awaitsFirstCheck || m.image.indexCheck == cluster.IndexCheckPending || m.image.stale.rebuilding()
 }
 
 // upgradeFailed ends an upgrade or a restore before anything has changed, and answers the operator.
@@ -343,6 +354,8 @@ func (m *Machine) upgradeProgress() string {
 		return "a directory for the new version is being prepared, beside the data"
 	case attempt.phase == upgradeDryRun:
 		return m.dryRunProgress()
+	case attempt.phase == upgradeIndexCheck && m.image.stale.rebuilding():
+		return "the dry run has succeeded, and the primary first rebuilds the indexes that were not replicated to it"
 	case attempt.phase == upgradeIndexCheck:
 		return "the dry run has succeeded, and the primary checks its indexes against the collations of the new image"
 	case m.handover.kind == handoverForUpgrade && m.handover.active():

@@ -62,14 +62,13 @@ func (p *Postgres) CompareVersions(ctx context.Context, job indexcheck.Job, prog
 	if p.config.SyncCommit() != "on" { // in async mode no commit waits
 		found.Lowered = nil
 	}
-	// Some indexes write no WAL, and so are stale on a node that has become the primary (PROTOCOL 8.6.a).
-	stale, err := indexcheck.Stale(ctx, indexcheck.Params{Ask: p.queryDatabase, File: p.stateFile("stale-indexes.json"), Tell: progress, Job: job}, p.opt.DataDir, &found)
+	stale, err := p.reviewStaleIndexes(ctx, job, &found, progress)
 	if err != nil {
 		return found, indexcheck.Result{}, err
 	}
 	indexes, err := indexcheck.Check(ctx, indexcheck.Params{
 		Ask: p.queryDatabase, File: filepath.Join(p.opt.StateDir, "sorted.json"), Role: conf.QuoteIdent(p.opt.ReplUser), Tell: progress, Job: job,
 	}, &found)
-	indexes.Stale = stale
+	indexes.Stale, indexes.Withdrawn, indexes.Obstacle = stale.InUse, stale.Withdrawn, stale.Obstacle
 	return found, indexes, err
 }

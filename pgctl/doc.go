@@ -11,7 +11,7 @@
 //   - Logins: trust.go, roles.go, borrowedrole.go, passwords*.go.
 //   - Replication: replication.go, slots.go, logical.go, subscriptions.go, walarchive.go, follow.go (a standby cluster).
 //   - Monitoring: status.go, diagnose.go, damage.go, writequeue.go (is the disk busy or hung?), and compat.go with
-//     imagesurvey.go (does the data fit this image?).
+//     imagesurvey.go (does the data fit this image?). staleindexes.go has the indexes that standbys lack.
 //   - Full disk: space.go, readonly.go.
 //   - Data directory: datastate.go, bootstrap.go, restore*.go, tablespaces.go, upgrade*.go, and standalone.go for the
 //     data of a single server.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/indexcheck"
 	"github.com/pgquorum/pgquorum/internal/logfilter"
 	"github.com/pgquorum/pgquorum/internal/poll"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
@@ -77,6 +78,8 @@ type Options struct {
 
 	// StandbyFeedback makes hot_standby_feedback default to on.
 	StandbyFeedback bool
+	// ManualReindex leaves the indexes that standbys lack in use on a new primary, until an operator has them rebuilt.
+	ManualReindex bool
 	// Tuned are defaults that fit the container (PGQUORUM_TUNE). They also replace the values that initdb wrote.
 	Tuned []guc.Setting
 	// Tune, if set, replaces Tuned before each start. It gets the settings that the server starts with.
@@ -133,6 +136,7 @@ type Postgres struct {
 	dir         *datadir.Dir
 	tablespaces *tablespace.Manager
 	config      *pgconfig.Manager
+	stale       *indexcheck.Stale
 	env         []string          // of the postmaster
 	imageMajor  int               // major version of the image's postgres
 	rowsLimit   time.Duration     // time limit for exporting discarded rows; tests raise it
@@ -199,6 +203,7 @@ func New(opt Options) (*Postgres, error) {
 	p.databases.load(p.databasesFile())
 	p.loadBorrowedRole()
 	p.config = p.newConfig(args)
+	p.stale = &indexcheck.Stale{Ask: p.queryDatabase, Dir: opt.StateDir, Manual: opt.ManualReindex, Unusable: isUnusableDatabase}
 	p.env = serverEnv(opt.Env, p.serviceFile())
 	for _, dir := range []string{opt.StateDir, p.confDir(), opt.RunDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -36,6 +36,9 @@ func (p *Postgres) Restore(ctx context.Context, fetch FetchBackup) error {
 		return fmt.Errorf("restore a backup: %w", err)
 	}
 	c, output, err := p.fetchAndRecover(ctx, fetch)
+	if err == nil {
+		err = p.stale.MarkReplayed()
+	}
 	if err != nil {
 		return fmt.Errorf("restore a backup: %w", errors.Join(err, p.dir.DropRestore()))
 	}

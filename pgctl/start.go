@@ -146,6 +146,11 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 			return err
 		}
 	}
+	if spec.Recovery {
+		if err := p.stale.MarkReplayed(); err != nil {
+			return err
+		}
+	}
 	if spec.Elected { // if no node has sound data, one whose WAL was reset is elected
 		if err := wal.AllowRecovery(p.opt.DataDir); err != nil {
 			return err

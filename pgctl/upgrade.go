@@ -286,6 +286,9 @@ func (p *Postgres) installAlternate(keep bool) error {
 	if err != nil {
 		return err
 	}
+	if err := p.stale.MarkReplayed(); err != nil { // it comes from a backup, or may have been upgraded on a standby
+		return err
+	}
 	return p.dir.Replace(o.Path, was)
 }
 

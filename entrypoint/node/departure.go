@@ -113,6 +113,16 @@ func (l leaving) Check(ctx context.Context) error {
 	return origin.CheckMoveBack(pg.DataDir, home.Dir)
 }
 
+// WithdrawnIndexes names the indexes that this primary has yet to rebuild, and which a single server would never use again.
+// It fails if they need an operator.
+func (l leaving) WithdrawnIndexes(ctx context.Context) (string, error) {
+	r, err := l.n.server.pg.StaleIndexes(ctx)
+	if err == nil && r.Obstacle != "" {
+		err = fmt.Errorf("%s must be rebuilt first, but %s: see pgquorum status", r.Withdrawn, r.Obstacle)
+	}
+	return r.Withdrawn, err
+}
+
 // Expect notes that the end of the cluster in this epoch will be a departure.
 func (l leaving) Expect(epoch cluster.Epoch) error { return l.n.files.write(leavingFile, epoch) }
 

@@ -49,6 +49,10 @@ func (p *fakePG) record(what string) error {
 	return nil
 }
 
+func (p *fakePG) WithdrawStaleIndexes(context.Context) (string, error) {
+	return "", p.record("withdraw indexes")
+}
+
 func (p *fakePG) Kill() error                            { return p.record("kill") }
 func (p *fakePG) Gone(context.Context) error             { return p.record("gone") }
 func (p *fakePG) Running() bool                          { return p.running }

@@ -17,6 +17,18 @@ import (
 // sessionExitWait is how long an admission waits for the end of sessions that were terminated (PROTOCOL 5.7.e).
 const sessionExitWait = 500 * time.Millisecond
 
+// admitWithoutStaleIndexes first takes the indexes out of use that have missed the writes of another primary (PROTOCOL 8.6.b).
+func (s *localServer) admitWithoutStaleIndexes(ctx context.Context) (agent.Result, error) {
+	withdrawn, err := s.pg.WithdrawStaleIndexes(ctx)
+	if err != nil {
+		return agent.Result{}, err
+	}
+	if withdrawn != "" {
+		s.n.log.Info("indexes that standbys lack are out of use until they are rebuilt", "name", withdrawn)
+	}
+	return agent.Result{Withdrawn: withdrawn}, s.admit(ctx)
+}
+
 // admit opens the gate, once the settings are in force and terminated sessions have exited (PROTOCOL 5.7.e).
 func (s *localServer) admit(ctx context.Context) error {
 	pg := s.pg

@@ -26,9 +26,10 @@ func checkOrderOfSteps(t *testing.T) {
 	}{
 		{"4.5.b: done when no process is left", agent.Task{Kind: agent.TaskKill}, "", []string{"kill", "gone"}},
 		{"4.5.b: and only then", agent.Task{Kind: agent.TaskKill}, "gone", []string{"kill", "gone"}},
-		{"5.7.e: admission", agent.Task{Kind: agent.TaskAdmit}, "", []string{"check settings", "sessions gone", "open gate"}},
-		{"5.7.e: settings not in force", agent.Task{Kind: agent.TaskAdmit}, "check settings", []string{"check settings"}},
-		{"5.7.e: old sessions are there", agent.Task{Kind: agent.TaskAdmit}, "sessions gone", []string{"check settings", "sessions gone"}},
+		{"5.7.e: admission", agent.Task{Kind: agent.TaskAdmit}, "", []string{"withdraw indexes", "check settings", "sessions gone", "open gate"}},
+		{"8.6.b: stale indexes are in use", agent.Task{Kind: agent.TaskAdmit}, "withdraw indexes", []string{"withdraw indexes"}},
+		{"5.7.e: settings not in force", agent.Task{Kind: agent.TaskAdmit}, "check settings", []string{"withdraw indexes", "check settings"}},
+		{"5.7.e: old sessions are there", agent.Task{Kind: agent.TaskAdmit}, "sessions gone", []string{"withdraw indexes", "check settings", "sessions gone"}},
 		{"4.5.c: no watchdog", agent.Task{Kind: agent.TaskPromote, Timeline: 2, Parent: 1}, "watchdog", []string{"close gate", "move foreign", "stubs"}},
 		{"5.5.f: nothing foreign is promoted", agent.Task{Kind: agent.TaskPromote, Timeline: 3, Parent: 1}, "watchdog", []string{"close gate", "move foreign", "start", "stop", "stubs"}},
 		{"4.5.c: no watchdog", agent.Task{Kind: agent.TaskStartPrimary, Timeline: 2}, "watchdog", nil},

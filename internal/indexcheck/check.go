@@ -48,8 +48,7 @@ type Job struct {
 
 	Upgraded bool // this is the first check since a major upgrade
 
-	Cluster     string        // its id
-	Predecessor cluster.Epoch // the last in which another volume was the primary; zero: none
+	Withdrawn bool // the primary is known to have withdrawn indexes, and is to rebuild them now
 }
 
 // Result is the state of the indexes. Its strings are messages for operators.
@@ -58,7 +57,8 @@ type Result struct {
 	Differs []string
 	Advice  []string
 	Rebuild string // what pgquorum reindex would rebuild; empty: nothing
-	Stale   string // the result of Stale, which it would rebuild too
+
+	Stale, Withdrawn, Obstacle string // see StaleReport; it would rebuild these indexes too
 }
 
 // mixedMarker is the role comment that a primary sets before it writes under collation versions other than the recorded

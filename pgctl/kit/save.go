@@ -95,7 +95,7 @@ var versionPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCo
 // files lists the installation's files, and derives a name for the kit from their paths, sizes and times.
 func (i Image) files() (out []file, name string, err error) {
 	lib := LibDir(i.Bin)
-	share := findDir(i.Bin, "postgres.bki", "../share", "../share/postgresql", "../share/pgsql", "../../../../share/postgresql/"+strconv.Itoa(i.major))
+	share := ShareDir(i.Bin, i.major)
 	if lib == "" || share == "" {
 		return nil, "", fmt.Errorf("the libraries or the shared files that belong to %s are not where images have them", i.Bin)
 	}
@@ -138,6 +138,11 @@ func findDir(bin, name string, dirs ...string) string {
 		}
 	}
 	return ""
+}
+
+// ShareDir returns sharedir, or "" if it is in none of the usual locations.
+func ShareDir(bin string, major int) string {
+	return findDir(bin, "postgres.bki", "../share", "../share/postgresql", "../share/pgsql", "../../../../share/postgresql/"+strconv.Itoa(major))
 }
 
 // LibDir returns pkglibdir, or "" if it is in none of the usual locations.

@@ -39,7 +39,7 @@ var unreplicatedIndexes = []struct {
 			return (!u.stopsStandbys && before24.MatchString(u.version)) || from27.MatchString(u.version)
 		},
 		"no standby has the bm25 indexes, unless this is ParadeDB Enterprise",
-		"run pgquorum reindex after each change of primary",
+		rebuiltByNewPrimary,
 	},
 	{
 		"pgroonga", false, func(u extensionUse) bool { return !u.walLogged },
@@ -50,8 +50,44 @@ var unreplicatedIndexes = []struct {
 	{
 		"vectors", false, func(extensionUse) bool { return true },
 		"no standby has the indexes of pgvecto.rs",
-		"run pgquorum reindex after each change of primary, or replace them by indexes of VectorChord or pgvector, which are copied",
+		rebuiltByNewPrimary + "; indexes of VectorChord or pgvector are copied",
 	},
+}
+
+const rebuiltByNewPrimary = "each new primary has to rebuild them, and searches are slow or fail meanwhile"
+
+// UnreplicatedExtensions names the extensions whose indexes standbys may lack.
+func UnreplicatedExtensions() (names []string) {
+	for _, n := range unreplicatedIndexes {
+		names = append(names, n.extension)
+	}
+	return slices.Compact(names)
+}
+
+// extensionUseSQL has the rows of usedSQL that decide whether standbys lack an extension's indexes, as if each had one.
+const extensionUseSQL = `SELECT 'extension', extname, extversion, '' FROM pg_extension
+	UNION ALL SELECT 'indexes', extname, '1', '' FROM pg_extension
+	UNION ALL SELECT 'setting', name, current_setting(name, true), ''
+		FROM unnest(ARRAY['pgroonga.enable_wal', 'pgroonga.enable_wal_resource_manager']) name`
+
+// Unreplicated names the extensions of one database whose indexes standbys lack. It is much quicker than Compare.
+func Unreplicated(ctx context.Context, ask QueryFunc, db string) (names []string, err error) {
+	used, err := ask(ctx, db, extensionUseSQL)
+	if err != nil {
+		return nil, fmt.Errorf("list extensions: %w", err)
+	}
+	var c comparison
+	libraryDecides := func(u []string) bool { return u[0] == "extension" && u[1] == pgSearch && before24.MatchString(u[2]) }
+	if slices.ContainsFunc(used, libraryDecides) {
+		if c.stopsStandbys, err = pgSearchStopsStandbys(ctx, ask); err != nil {
+			return nil, fmt.Errorf("search the library of %s: %w", pgSearch, err)
+		}
+	}
+	c.findUnreplicated(db, used)
+	for _, e := range c.found.Unreplicated {
+		names = append(names, e.Name)
+	}
+	return names, nil
 }
 
 // The versions of pg_search that do not stop a standby, although their indexes are unusable there.

@@ -133,7 +133,7 @@ func TestUnreplicatedIndexes(t *testing.T) {
 		want string // the beginning
 	}{
 		{"none", map[string][][]string{"shop": has("vectors", "0.2.0", 0)}, ""},
-		{"one", map[string][][]string{"shop": has("vectors", "0.2.0", 1)}, rs + " (index public.first in database shop): run pgquorum reindex"},
+		{"one", map[string][][]string{"shop": has("vectors", "0.2.0", 1)}, rs + " (index public.first in database shop): each new primary has to rebuild them"},
 		{"in two databases", map[string][][]string{"a": has("vectors", "0.2.0", 2), "b": has("vectors", "0.3.0", 3)}, rs + " (index public.first in database a and 4 more): "},
 		{"an extension whose indexes are copied", map[string][][]string{"shop": has("vchord", "0.4.3", 9)}, ""},
 		{"pgroonga without WAL", map[string][][]string{"shop": append(has("pgroonga", "4.0.1", 1), []string{"setting", "pgroonga.enable_wal", "off", ""})}, groonga},

@@ -66,7 +66,7 @@ var families = []family{
 		setupSQL: `create extension vectors; create table faces (b box); insert into faces select box(point(i, i), point(i, i)) from generate_series(1, 100) i;
 			create index faces_index on faces using vectors (b)`,
 		checkSQL: `select count(*)::text from faces`, want: "100",
-		wantStatus: "no standby has the indexes of pgvecto.rs (index public.faces_index in database postgres): run pgquorum reindex",
+		wantStatus: "no standby has the indexes of pgvecto.rs (index public.faces_index in database postgres): each new primary has to rebuild them",
 	},
 	{name: "supabase", row: "supabase/postgres", user: "supabase_admin", setting: "max_slot_wal_keep_size", value: "1GB", setupSQL: vectorTableSQL + cronJobSQL, checkSQL: nearestSQL, want: "5", hasCronJob: true},
 	{name: "hardened", row: "dhi.io/postgres", hooks: true, setupSQL: "create extension vector; " + vectorTableSQL, checkSQL: nearestSQL, want: "5"},

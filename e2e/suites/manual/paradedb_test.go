@@ -35,11 +35,12 @@ func paradeSQL(statement string) string {
 	return `docker compose exec -T db psql -Atq -U myuser -d mydatabase -c "` + statement + `"`
 }
 
-// TestParadeDB: settings, jobs and vector indexes survive a failover, and the status asks for the rebuild of the search index.
+// TestParadeDB: settings, jobs and vector indexes survive a failover, and the search index is never in use while it is
+// stale: not after that, a power cut or pgquorum leave (PROTOCOL 8.6.b).
 func TestParadeDB(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	p := swapParadeDB(t, paradeDBVersion)
-	const noneStale = `status=$(` + paradeDBStatus + ` --json); [[ $status != *indexes_stale* ]]`
+	const noneStale = `status=$(` + paradeDBStatus + ` --json); [[ $status != *indexes_stale* && $status != *indexes_withdrawn* ]]`
 	p.Await(paradeDBStatus, "no standby has the bm25 indexes")
 	p.Sh(noneStale)
 	p.Sh(paradeSQL(`create table ticks (at timestamptz); create table items as select i id, array[i, i % 7, 1]::vector(3) v from generate_series(1, 5000) i;
@@ -48,11 +49,19 @@ func TestParadeDB(t *testing.T) {
 	files := paradeSQL("select pg_relation_filenode('words') || ' ' || pg_relation_filenode('nearest')")
 	before := strings.Fields(p.Sh(files))
 
-	p.Sh("docker compose kill db1")
-	p.Await(paradeDBStatus+" --json", `"pgquorum reindex"`)
-	t.Log(p.Sh(paradeDBStatus))
+	// isRebuiltAfter checks what the first client finds after an event, and waits for the rebuild.
+	isRebuiltAfter := func(event string) {
+		t.Helper()
+		isOld := "pg_relation_filenode('words') = " + strings.Fields(p.Sh(files))[0]
+		state := paradeSQL("select case when not indisvalid then 'index withdrawn' when " + isOld + " then 'index stale' else 'index rebuilt' end" +
+			" from pg_index where indexrelid = 'words'::regclass and not pg_is_in_recovery()")
+		p.Sh(event)
+		p.Await("{ "+state+"; } | tee -a states", "index rebuilt")
+		p.Sh("[[ $(<states) != *stale* ]]")
+		p.Await(noneStale, "")
+	}
+	isRebuiltAfter("docker compose kill db1")
 	t.Log(p.Sh(manual.Block(t, "paradedb-reindex")))
-	p.Await(noneStale, "")
 	if after := strings.Fields(p.Sh(files)); after[0] == before[0] || after[1] != before[1] {
 		t.Errorf("the files of the search index and the vector index were %s, and are %s", before, after)
 	}
@@ -64,9 +73,15 @@ func TestParadeDB(t *testing.T) {
 		t.Error(err)
 	}
 
-	// The node that built the first index has missed the second.
-	p.Sh("docker compose start db1; " + paradeDBStatus + " --wait; docker compose exec -T db pgquorum switchover db1")
-	p.Await(paradeDBStatus+" --json", "indexes_stale")
+	// Whichever node wins, it has started as a standby.
+	const all = "docker compose kill db1 db2 db3; docker compose start db1 db2 db3"
+	p.Sh("docker compose start db1; " + paradeDBStatus + " --wait")
+	isRebuiltAfter(all)
+
+	// The node that built the first index has missed the later ones.
+	p.Sh(paradeDBStatus + " --wait; docker compose exec -T db pgquorum switchover db2; " + paradeDBStatus + " --wait")
+	p.Await(paradeSQL("select indisvalid from pg_index where indexrelid = 'words'::regclass"), "t")
+	isRebuiltAfter("docker compose exec -T db1 pgquorum leave && rm compose.override.yml && docker compose up -d --remove-orphans")
 }
 
 // TestParadeDBStopsStandbys: the standbys are cloned after a WAL record that crashes them all, and can then take over.

@@ -16,7 +16,8 @@ import (
 //
 //  1. The members are asked whether one of them has the origin, the volume of the server that the cluster once
 //     replaced. If another node has it, the command must be run there.
-//  2. This node becomes the primary by a switchover, so it has every acknowledged commit.
+//  2. This node becomes the primary by a switchover, so it has every acknowledged commit. It rebuilds the indexes that
+//     standbys lack.
 //  3. The members store the epoch, the term of this primary, in which the end of the cluster means a departure.
 //  4. Demote, the last command that raft applies, is proposed for that epoch. No primary can follow it.
 //
@@ -28,6 +29,8 @@ type Departure interface {
 	HasOrigin() bool
 	// Check returns why the data on this volume could not become a single server's.
 	Check(context.Context) error
+	// WithdrawnIndexes names the indexes that this primary has yet to rebuild. It fails if that needs an operator.
+	WithdrawnIndexes(context.Context) (string, error)
 	// Expect makes a Demote of this epoch a departure.
 	Expect(cluster.Epoch) error
 	// Withdraw keeps a node that has not adopted its data yet from ever doing so, and reports whether it has.
@@ -43,6 +46,9 @@ const hasOrigin = "origin"
 
 // takeOverInterval is the pause between requests for a switchover to a node that is still catching up.
 const takeOverInterval = time.Second
+
+// rebuildInterval is the pause between two looks at the indexes, each of which logs in to every database.
+const rebuildInterval = time.Second
 
 func (s *Service) prepareDeparture(_ context.Context, r cluster.Request) cluster.Response {
 	if r.Epoch != 0 {
@@ -95,12 +101,30 @@ func (s leaver) leave(ctx context.Context, r cluster.Request) cluster.Response {
 		err = s.opt.Departure.Check(ctx)
 	}
 	if err == nil {
+		err = s.awaitIndexes(ctx)
+	}
+	if err == nil {
 		err = s.prepareAll(ctx, v, v.Epoch().Epoch)
 	}
 	if err != nil {
 		return cluster.OutcomeFailed.Response(err.Error() + "; the cluster goes on")
 	}
 	return s.proposeEnd(ctx, v.State, cluster.Demote{Epoch: v.Epoch().Epoch}, final)
+}
+
+// awaitIndexes returns once no index is out of use (PROTOCOL 8.6.b).
+func (s leaver) awaitIndexes(ctx context.Context) error {
+	for {
+		withdrawn, err := s.opt.Departure.WithdrawnIndexes(ctx)
+		if err != nil || withdrawn == "" {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("%s still rebuilds %s: leave when pgquorum status no longer shows that", s.opt.Name, withdrawn)
+		case <-time.After(rebuildInterval):
+		}
+	}
 }
 
 // prepareAll sends opPrepareDeparture to the members, and returns an error if the data may belong on another volume.

@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// TestWithdrawnIndexesAreRebuilt: a primary rebuilds them unasked, and tries again until that succeeds (PROTOCOL 8.6.b).
+func TestWithdrawnIndexesAreRebuilt(t *testing.T) {
+	l := newPrimary(t)
+	l.m.image.stale.onAdmitted(&Result{Withdrawn: "a"})
+	for _, c := range []struct {
+		after    time.Duration
+		severity cluster.Severity
+		result   Result
+	}{
+		{imageCheckDelay, cluster.SeverityWarning, Result{Withdrawn: "a", Obstacle: "it has failed"}},
+		{imageRecheckInterval, cluster.SeverityError, Result{}},
+	} {
+		for end := l.now + c.after + time.Second; l.now < end && !l.m.tasks.inBackground(TaskCheckImage); l.now += 100 * time.Millisecond {
+			l.observeSenders(2, 3)
+			l.grantLeases()
+		}
+		if !l.m.tasks.inBackground(TaskCheckImage) || !l.latestTask(TaskCheckImage).Withdrawn {
+			t.Fatalf("no rebuild begins within %s", c.after)
+		}
+		l.step(Progress{ID: l.latestTask(TaskCheckImage).ID, Note: "rebuilds a"})
+		if p := l.m.listProblems().With("indexes_withdrawn"); len(p) != 1 || p[0].Severity != c.severity || len(l.m.image.differences()) > 0 {
+			t.Errorf("during the rebuild: %+v, %q", p, l.m.image.differences())
+		}
+		l.finishTask(TaskCheckImage, c.result)
+	}
+	if p := l.m.listProblems().With("indexes_withdrawn"); len(p) > 0 {
+		t.Errorf("afterwards: %+v", p)
+	}
+}
+
+// TestUpgradeAwaitsRebuild: pg_upgrade would leave out an index that is withdrawn.
+func TestUpgradeAwaitsRebuild(t *testing.T) {
+	for _, obstacle := range []string{"", "it has failed"} {
+		l := newPrimaryWithNewImage(t, true)
+		l.m.node.imageChecked, l.m.image.stale.withdrawn = true, "a"
+		attempt := &l.m.upgrade.attempt
+		l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpUpgrade}})
+		l.finishTask(TaskInitUpgradeTarget, Result{})
+		for range 2 {
+			l.receive(attempt.dryRunNode, cluster.Envelope{Response: &cluster.Response{ID: 1, OK: true}})
+		}
+		if progress := l.m.upgradeProgress(); !strings.Contains(progress, "first rebuilds") {
+			t.Fatalf("after the dry run, the progress is %q and the failure %q", progress, attempt.failed)
+		}
+		if l.m.image.stale.obstacle = obstacle; obstacle == "" {
+			l.m.image.stale.withdrawn = ""
+		}
+		l.step(Tick{})
+		if goesOn := attempt.phase == upgradeInitTarget; goesOn != (obstacle == "") || goesOn == strings.Contains(attempt.failed, "indexes") {
+			t.Errorf("with the obstacle %q the upgrade goes on: %t; its failure is %q", obstacle, goesOn, attempt.failed)
+		}
+	}
+}
