@@ -106,7 +106,7 @@ func (m *Machine) startImageCheck() {
 		Checks:    withAmcheck,
 		Rebuild:   primary && d.reindexRequested,
 		Upgraded:  primary && !m.node.imageChecked && m.firstSinceUpgrade(),
-		Withdrawn: primary && d.stale.withdrawn != "",
+		Withdrawn: primary && m.wantsRebuild(),
 	})
 	d.withAmcheck = withAmcheck
 	d.reindexRequested = false
@@ -173,7 +173,7 @@ func (m *Machine) onImageChecked(t *runningTask, e Done) {
 		m.recordImageFindings(t, &e.Result)
 	}
 	d.next = m.now + d.pauseAfter(repeatedWork, e.Err != nil)
-	if d.stale.withdrawn != "" && (e.Err == nil || t.Withdrawn) {
+	if m.wantsRebuild() && (e.Err == nil || t.Withdrawn) {
 		d.next = m.now + pauseBeforeRebuild(t.Withdrawn, m.now-t.began)
 	}
 }

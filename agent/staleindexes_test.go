@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -37,6 +38,23 @@ func TestWithdrawnIndexesAreRebuilt(t *testing.T) {
 	}
 	if p := l.m.listProblems().With("indexes_withdrawn"); len(p) > 0 {
 		t.Errorf("afterwards: %+v", p)
+	}
+}
+
+// TestNoRebuildOnFullDisk: a primary that refuses writes begins no rebuild, and does not check all the time instead.
+func TestNoRebuildOnFullDisk(t *testing.T) {
+	l := newPrimary(t)
+	m := l.m
+	m.image.stale.withdrawn, m.readOnly.why = "a", "the disk is nearly full"
+	m.now += imageCheckDelay
+	m.startImageCheck()
+	i := slices.IndexFunc(m.tasks.background, func(t *runningTask) bool { return t.Kind == TaskCheckImage })
+	if i < 0 || m.tasks.background[i].Withdrawn {
+		t.Fatalf("the tasks are %+v", m.tasks.background)
+	}
+	m.onImageChecked(m.tasks.background[i], Done{Result: Result{Withdrawn: "a", NotCopied: []string{"a"}}})
+	if pause := m.image.next - m.now; pause != imageRecheckInterval {
+		t.Errorf("the next check follows after %s", pause)
 	}
 }
 
