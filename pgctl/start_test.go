@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/pgquorum/pgquorum/internal/indexcheck"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
@@ -42,7 +43,7 @@ func TestSourceSettingsAreNotUsed(t *testing.T) {
 		OSUser: "postgres", Incarnation: 2, ReplUser: "pgquorum", Log: slog.New(slog.DiscardHandler),
 	}}
 	p.dir = datadir.New(datadir.Options{Path: p.opt.DataDir, State: p.opt.StateDir, Log: p.opt.Log})
-	p.config = p.newConfig(conf.Args{})
+	p.config, p.stale = p.newConfig(conf.Args{}), &indexcheck.Stale{Dir: p.opt.StateDir}
 	for _, d := range []string{p.opt.DataDir, p.confDir(), p.opt.RunDir} {
 		if err := os.MkdirAll(d, 0o700); err != nil {
 			t.Fatal(err)
@@ -62,6 +63,9 @@ func TestSourceSettingsAreNotUsed(t *testing.T) {
 	// Its last step looks for stubs, and there is no control file here.
 	if err := p.prepareStart(StartSpec{Recovery: true, Settings: StandbySettings()}); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "pg_control") {
 		t.Fatal(err)
+	}
+	if !exists(p.stateFile("replayed")) {
+		t.Error("nothing records that the volume has been a standby (PROTOCOL 8.6.a)")
 	}
 	text, err := os.ReadFile(p.dataFile("postgresql.auto.conf"))
 	if err != nil || strings.Contains(string(text), "primary") || strings.Contains(string(text), "standby_names") || !strings.Contains(string(text), "work_mem") {

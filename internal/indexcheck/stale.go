@@ -111,7 +111,7 @@ func (s *Stale) Review(ctx context.Context, anyUnreplicated bool, rebuild Rebuil
 	if err != nil || len(pass.record.Files) == 0 {
 		return StaleReport{}, err
 	}
-	c := check{Params: Params{Ask: s.Ask, Tell: tell}}
+	c := check{Ask: s.Ask, Tell: tell}
 	for _, i := range pass.sound { // a rebuild may have been interrupted after its swap
 		if err := c.dropInvalidIndexes(ctx, i); err != nil {
 			return StaleReport{}, err
