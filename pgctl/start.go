@@ -102,6 +102,7 @@ func (p *Postgres) start(ctx context.Context, spec StartSpec, kills uint64) erro
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("start postgres: %w", err)
 	}
+	p.renewUnloggedID(spec.Recovery)
 	s := &server{unregistered: make(chan struct{}), dataDir: p.opt.DataDir, major: p.dataMajor(), began: time.Now(), tail: &logTail{}, oomKills: oomKills()}
 	child, err := p.spawnPostmaster(s)
 	if err != nil {
@@ -150,6 +151,11 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 	}
 	if spec.Recovery && !exists(p.dataFile("standby.signal")) {
 		if err := p.writer.save(p.dataFile("standby.signal"), nil); err != nil {
+			return err
+		}
+	}
+	if spec.Recovery {
+		if err := p.stale.MarkReplayed(); err != nil {
 			return err
 		}
 	}

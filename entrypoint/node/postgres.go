@@ -87,6 +87,7 @@ type pgProcess interface {
 	Recover(ctx context.Context) error
 	Disk(ctx context.Context) (pgctl.Disk, error)
 	Running() bool
+	UnloggedID() uint64
 	Exits() <-chan pgctl.Exit
 	Reload() error
 	Kill() error
@@ -207,6 +208,8 @@ type pgMaintenance interface {
 	BlockingSetting() (why string)
 	UndoOverrides(ctx context.Context) ([]guc.Setting, error)
 	CompareVersions(ctx context.Context, job indexcheck.Job, progress func(string)) (versions.Findings, indexcheck.Result, error)
+	WithdrawStaleIndexes(ctx context.Context) (withdrawn string, err error)
+	StaleIndexes(ctx context.Context) (indexcheck.StaleReport, error)
 	ReplicationBlocker(ctx context.Context, members []cluster.SlotTarget) (why string, err error)
 	Problems(ctx context.Context, primary bool) (cluster.Problems, error)
 	EnsureRoles(ctx context.Context) (changed bool, err error)

@@ -68,7 +68,7 @@ func (s *localServer) dispatchTask(ctx context.Context, t agent.Task, progress f
 		if err := s.pg.GuardLostSlots(ctx, t.Slots); err != nil {
 			return agent.Result{}, err
 		}
-		return agent.Result{}, s.admit(ctx)
+		return s.admitWithoutStaleIndexes(ctx)
 	case agent.TaskSettle: // changes the synchronous standbys
 		return s.applySyncSettings(ctx, t, progress)
 	case agent.TaskSetUpstream:
