@@ -176,6 +176,11 @@ func (s Standalone) Release(ctx context.Context) (notes []string, err error) {
 			notes = append(notes, fmt.Sprintf("the extension pgquorum stays in database %q: DROP EXTENSION pgquorum names what depends on it", db))
 		}
 	}
+	if _, err := s.run(ctx, "", changeDefaultsSQL(raisedDefaultsSQL)+"\n"); exitedByItself(err) {
+		notes = append(notes, fmt.Sprintf("roles and databases whose synchronous_commit was local or remote_write keep on: %q", err))
+	} else if err != nil {
+		return nil, err
+	}
 	// The roles are disabled first, in case they cannot be dropped.
 	kept, err := s.run(ctx, "", tryEachSQL(roles, "ALTER ROLE %s NOLOGIN NOSUPERUSER NOREPLICATION PASSWORD NULL")+tryEachSQL(roles, "DROP ROLE %s")+
 		"SELECT "+answerSQL("name")+" FROM ("+roles+") r (name)\n")

@@ -29,6 +29,10 @@ func TestContractRelease(t *testing.T) {
 	w.exec(c, `CREATE DATABASE "-o'dd ü" OWNER pgquorum_local`)
 	w.exec(c, "SELECT pg_create_physical_replication_slot('mine')")
 	w.exec(c, "CREATE TABLE t AS SELECT 'kept' x; ALTER TABLE t OWNER TO pgquorum_local")
+	w.exec(c, "ALTER ROLE u SET synchronous_commit = local")
+	if raised, err := CommitDefaultsOf(a.Postgres).Raise(w.ctx); err != nil || !raised {
+		t.Fatal(raised, err)
+	}
 	w.must(a.Kill())
 	w.must(a.Gone(w.ctx))
 	w.waitFor("the exit", func() bool { return !a.Running() })
@@ -45,8 +49,9 @@ func TestContractRelease(t *testing.T) {
 		}
 	}
 	got, err := s.run(w.ctx, "postgres", "SELECT "+answerSQL("x")+" FROM (TABLE public.t UNION SELECT slot_name::text FROM pg_replication_slots "+
+		"UNION SELECT unnest(rolconfig) FROM pg_roles WHERE rolname = 'u' "+
 		"UNION SELECT rolname::text FROM pg_roles WHERE rolname !~ '^pg_') a ORDER BY 1\n")
-	if err != nil || !slices.Equal(got, []string{"kept", "mine", "postgres", "u"}) {
+	if err != nil || !slices.Equal(got, []string{"kept", "mine", "postgres", "synchronous_commit=local", "u"}) {
 		t.Error(got, err)
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 // A failover keeps only the commits that have waited for a standby. The cluster sets the default of synchronous_commit
 // accordingly, but a role, a database, a function or a subscription can lower it. Those are found in the catalogs, and
-// reported but not undone.
+// reported. The primary raises some of them (PROTOCOL 3.7.c, 3.7.d), and these then no longer show here.
 
 // SyncCommitOverrides lists where synchronous_commit is lowered, so that commits do not wait for a standby's flush
 // (PROTOCOL 3.7.b). That may be intended.
