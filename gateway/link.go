@@ -176,6 +176,7 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 			nodes = m.Nodes
 			g.addNodes(nodes)
 		}
+		g.exposure.learn(m)
 		g.clientSockets.learn(m) // Postgres' TCP settings, for the clients' connections
 		g.handleNodeEvent(UpdateReceived{Node: n.Name, Link: id, News: m})
 		if m.Writes && nodes != nil && g.trustsNodeList(n.Name) { // only the primary is sure to know of removals
@@ -203,6 +204,7 @@ type link struct {
 
 	screenTurns   [maxScreens]sync.Mutex // limit the concurrent calls of askScreen
 	wal, position sharedLookup           // see Gateway.poll
+	waiters       sharedLookup           // likewise
 	queues        serverQueues           // of the gateway's own work for the node's Postgres
 }
 

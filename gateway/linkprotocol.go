@@ -53,6 +53,7 @@ type NodeUpdate struct {
 	KeepsReaders bool `json:"keeps_readers,omitempty"` // no client of the read port needs passthrough here
 	ReaderLogins bool `json:"reader_logins,omitempty"` // or only to see the user's certificate
 	FindsCommits bool `json:"finds_commits,omitempty"` // LoginLookup.Commits is served
+	Exposed      bool `json:"exposed,omitempty"`       // its sessions may see a commit that is not replicated
 
 	ClientTCP *clientauth.TCPSettings `json:"client_tcp,omitempty"` // of its Postgres; nil: it has none, or is too old
 
@@ -76,6 +77,7 @@ type LoginLookup struct {
 	Room     bool `json:"room,omitempty"`     // with Stamp: and LoginInfo.Room
 	Position bool `json:"position,omitempty"` // only LoginInfo.Position is wanted
 
+	Guard   *guardRequest    `json:"guard,omitempty"`   // with WAL: what the node does first; 0.4.0 ignores it
 	Commits *commitQuestion  `json:"commits,omitempty"` // if set, only LoginInfo.Commits is wanted
 	Catalog *catalogQuestion `json:"catalog,omitempty"` // if set, only LoginInfo.Stamp is wanted, of that catalog
 }

@@ -72,6 +72,8 @@ type NodeServer struct {
 	Open func(int)
 	// Replicated returns the positions of WALProgress. If nil, gateways cannot confirm a cancelled commit.
 	Replicated func(context.Context) (flushed, replicated cluster.LSN, err error)
+	// Guard, if set, helps gateways to keep commits from being seen or reported before they are replicated.
+	Guard commitGuard
 	// Moves, if set, lets gateways open spares and move readers.
 	Moves MoveHost
 	// SpareRoom returns how many more standing spares fit, or below zero how many should go. If nil, none fits.
@@ -103,7 +105,9 @@ type NodeServer struct {
 	open    int
 	pending pendingMoves // likewise
 
-	spares vouchedSpares
+	spares  vouchedSpares
+	exposed exposedWAL
+	raiseMu sync.Mutex // held during Guard.RaiseSyncCommit
 
 	sampleMu  sync.Mutex // held during a sample and the pause before it
 	sampledAt time.Time
@@ -221,6 +225,7 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 		n.Moves, n.KeepsReaders = h.Moves != nil, h.Moves != nil && h.Moves.KeepsReaders()
 		n.ReaderLogins = h.ReaderLogins != nil && h.ReaderLogins()
 		n.FindsCommits = h.Commits != nil && h.Commits.FindsCommits()
+		n.Exposed = h.exposed.isSet()
 		if h.ClientTCP != nil {
 			n.ClientTCP = h.ClientTCP()
 		}
@@ -373,7 +378,7 @@ func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup, from netip.
 	case r.Commits != nil:
 		a.Commits, err = h.lookupCommits(ctx, r.Commits)
 	case r.WAL:
-		a, err = h.lookupWALProgress(ctx)
+		a, err = h.lookupWALProgress(ctx, r.Guard)
 	case h.Login != nil:
 		a, err = h.Login(ctx, r.User)
 	}

@@ -225,6 +225,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 		n.gateways.Replicated = func(ctx context.Context) (flushed, replicated cluster.LSN, err error) {
 			return n.pg.Replication().Positions(ctx)
 		}
+		n.gateways.Guard = gatewayCommits{n}
 		n.gateways.Open = n.links.setOpenTransactions
 		n.gateways.Moves, n.gateways.Commits = gatewayClients{n}, gatewayCommits{n}
 		n.gateways.Query, n.gateways.SpareRoom = gatewayClients{n}.query, gatewayClients{n}.spareRoom

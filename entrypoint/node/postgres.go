@@ -53,13 +53,15 @@ type localServer struct {
 	pg            pgInstance
 	files         *pgctl.FileCheck
 	subscriptions pgSubscriptions
-	cache         warmup.Cache
-	counters      warmup.Counters
-	histories     walarchive.Histories
-	pages         *pageWatch
-	restoreSite   pgctl.RestoreSite
-	copyUpgrade   pgctl.CopyUpgrade
-	gauge         gauge.Gauge
+
+	commitDefaults pgCommitDefaults
+	cache          warmup.Cache
+	counters       warmup.Counters
+	histories      walarchive.Histories
+	pages          *pageWatch
+	restoreSite    pgctl.RestoreSite
+	copyUpgrade    pgctl.CopyUpgrade
+	gauge          gauge.Gauge
 
 	comparePasswordDue atomic.Bool // clients were admitted since the last comparison
 }
@@ -221,6 +223,12 @@ type pgSubscriptions interface {
 	RaiseSyncCommit(ctx context.Context) (changed bool, err error)
 }
 
+// pgCommitDefaults keeps roles and databases from losing commits (task_maintenance.go).
+type pgCommitDefaults interface {
+	Raise(ctx context.Context) (changed bool, err error)
+	Restore(ctx context.Context) error
+}
+
 // pgRejoin rewinds or clones a diverged node (task_rejoin.go).
 type pgRejoin interface {
 	Rewind(ctx context.Context, src pgctl.Source, want pgctl.RewindTarget) error
@@ -295,6 +303,7 @@ func (n *node) openPostgres() error {
 	n.demotion.postgres, n.adoption = p, &adoption{n: n, pg: pgctl.StandaloneOf(p)}
 	n.pg, n.clients = p, pgctl.NewGatewayClients(p)
 	n.server = &localServer{n: n, pg: p, files: pgctl.FileCheckOf(p), subscriptions: pgctl.SubscriptionsOf(p), pages: newPageWatch(n, pgctl.PageServerOf(p))}
+	n.server.commitDefaults = pgctl.CommitDefaultsOf(p)
 	n.server.cache, n.server.counters = pgctl.WarmupOf(p)
 	n.server.histories = pgctl.HistoriesOf(p)
 	n.server.restoreSite = pgctl.RestoreSiteOf(p)

@@ -176,7 +176,8 @@ func (r *routine) effects() routineEffects {
 	if r.mayReadAnything(e) {
 		e.hazards |= readsText
 	}
-	e.hazards |= r.commitHazards()
+	level, _ := levelHazards(r.body)
+	e.hazards |= r.commitHazards() | level
 	return e
 }
 
@@ -265,7 +266,7 @@ func (cr *catalogReader) endRoutine() {
 	e := r.effects()
 	e.hazards |= cr.catalog.textHazards(borrow(r.body))
 	cr.catalog.byName[name].merge(e)
-	cr.catalog.byName[anyRoutine].merge(routineEffects{hazards: e.hazards & (actsOutside | readsText), outsider: r.name})
+	cr.catalog.byName[anyRoutine].merge(routineEffects{hazards: e.hazards & (actsOutside | readsText | lowersCommit | storesCommit), outsider: r.name})
 	if e.has(computesQuery) && !r.harmless() {
 		cr.callers[anyRoutine] = append(cr.callers[anyRoutine], name)
 	}

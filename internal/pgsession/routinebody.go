@@ -19,7 +19,7 @@ import (
 // pg_stat_activity.
 
 // hazard is a set of things that a routine may do, and that the text of its call does not show.
-type hazard uint16
+type hazard uint32
 
 const (
 	leavesState      hazard = 1 << iota // that an inspection finds
@@ -27,6 +27,8 @@ const (
 	runsCommand                         // see callsPgquorumCommand
 	hidesWrite                          // it is not declared volatile, but Postgres lets it call a routine that writes
 	hidesWarnings                       // it sets client_min_messages
+	lowersCommit                        // it may set synchronous_commit to local or remote_write
+	storesCommit                        // it may store a value of that, as for a role or in a subscription
 	computesQuery                       // which could call anything
 	actsWithoutXID                      // as NOTIFY does
 	actsOutside                         // it is not known that a rollback undoes it
