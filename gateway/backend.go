@@ -5,6 +5,7 @@ package gateway
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"syscall"
 	"time"
@@ -29,12 +30,21 @@ type backend struct {
 	turn *turn // in which a session is restored there; nil: this is its first server
 }
 
+// pid returns the backend's process ID, or zero if the server has sent none.
+func (b *backend) pid() uint32 {
+	if len(b.Key) < 4 {
+		return 0
+	}
+	return binary.BigEndian.Uint32(b.Key)
+}
+
 // attachBackend makes b the session's backend, and starts forwarding its messages.
 func (cs *clientSession) attachBackend(ctx context.Context, b *backend) {
 	cs.mu.Lock()
 	cs.server, cs.lastTarget, cs.busy = b, b.to, false
 	cs.reader = readerMove{arrivedAt: time.Now()}                          // a reader has no reason to leave yet
 	cs.outcomes.enabled = cs.port == ToPrimary && cs.g.tracesCommits(b.to) // whether an unanswered commit can be looked up
+	cs.guarded = cs.g.hasQuorumMode(b.to)
 	cs.at.Store(&b.to)
 	stopped := cs.stopped
 	cs.mu.Unlock()
@@ -64,7 +74,7 @@ func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
 		if part && hidden {
 			continue
 		}
-		if !part && !cs.confirmCommits(ctx, b.to, msgs) { // waits while they may report a commit that is not replicated
+		if !part && !cs.confirmCommits(ctx, b, msgs) { // waits while they may report a commit that is not replicated
 			break
 		}
 		var next afterResponse

@@ -3,11 +3,13 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
 	"net"
 	"strconv"
+	"sync"
 	"syscall"
 	"time"
 
@@ -48,20 +50,95 @@ func (cs *clientSession) cancel(ctx context.Context) {
 		cs.mu.Unlock()
 		return
 	}
-	// A cancel can end a commit's wait for the standbys, so commits are doubted until the request has been delivered.
-	delivered, done := cs.state.CancelSent(), make(chan struct{})
+	done := make(chan struct{})
+	c := pendingCancel{cs: cs, server: b, mayHitCommit: cs.guarded && cs.state.InDoubt(), release: sync.OnceFunc(func() { close(done) })}
 	cs.mu.Unlock()
 	go func() { // a starved server may act on it long after the client has stopped waiting
-		defer close(done)
-		_ = sendCancel(ctx, b.to, b.Key, b.Encrypted(), authTimeout) // a CancelRequest has no response
-		cs.mu.Lock()
-		defer cs.mu.Unlock()
-		delivered()
+		defer c.release()
+		defer cs.recoverPanic()
+		c.deliver(ctx)
 	}()
 	select {
 	case <-done:
 	case <-time.After(2 * serverDialTimeout):
 	}
+}
+
+const (
+	// withheldCancelPause is the time between two looks at a backend whose client has gone.
+	withheldCancelPause = 100 * time.Millisecond
+
+	msgStillCommitting = "the statement cannot be cancelled, because its commit waits for a standby. The change is not visible yet, " +
+		"and will either take effect or be undone by a failover: retry it only if it does no harm twice"
+)
+
+// pendingCancel is a client's CancelRequest on its way to a backend. If that waits for its standbys, the request would
+// undo nothing, and only show everybody a commit that a failover could lose. So it is withheld for as long as that wait
+// lasts (PROTOCOL 16.26.b).
+type pendingCancel struct {
+	cs           *clientSession
+	server       *backend
+	mayHitCommit bool
+	release      func() // ends the request's connection, after which the client may send its next statement
+}
+
+func (c pendingCancel) deliver(ctx context.Context) {
+	cs, b := c.cs, c.server
+	if c.mayHitCommit && !c.awaitCommit(ctx) {
+		return
+	}
+	cs.mu.Lock()
+	if c.isAnswered() { // the request would hit a later statement
+		cs.mu.Unlock()
+		return
+	}
+	// The wait may begin at any moment, so commits are doubted until the request has been delivered.
+	delivered := func() {}
+	if cs.server == b {
+		delivered = cs.state.CancelSent()
+	}
+	cs.mu.Unlock()
+	_ = sendCancel(ctx, b.to, b.Key, b.Encrypted(), authTimeout) // a CancelRequest has no response
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	delivered()
+}
+
+// isAnswered reports whether the cancelled statement has ended. One whose client has left may still run. The caller holds
+// the session's lock.
+func (c pendingCancel) isAnswered() bool {
+	return c.cs.server == c.server && !c.cs.state.AwaitsCancel()
+}
+
+// awaitCommit waits while the backend's commit is not replicated, and reports whether the request is still due. It is so even
+// after the client was told that this takes too long, since a procedure or a pipeline goes on after a commit.
+func (c pendingCancel) awaitCommit(ctx context.Context) (due bool) {
+	cs, to := c.cs, c.server.to
+	limit, told := time.Now().Add(time.Duration(cs.g.cancelledCommitWait.Load())), false
+	var end cluster.LSN // covers the commit; with remote_apply, its wait outlasts its replication
+	for waits := false; ctx.Err() == nil; {
+		// Without any answer the request is sent: a node that is slow must not keep a statement running.
+		if now, err := cs.g.askWALProgress(ctx, to.Node, guardRequest{Waiters: true}); err == nil {
+			end = cmp.Or(end, now.Flushed)
+			waits = now.waits(c.server.pid()) && now.Replicated < end
+		}
+		cs.mu.Lock()
+		answered, attached := c.isAnswered(), cs.server == c.server
+		cs.mu.Unlock()
+		switch {
+		case !waits:
+			return true
+		case answered || cs.g.isObsolete(to):
+			return false
+		case told || !attached:
+			time.Sleep(withheldCancelPause)
+		case time.Now().After(limit):
+			told = true
+			cs.failUnreplicated(msgStillCommitting)
+			c.release()
+		}
+	}
+	return false
 }
 
 // orphan is a backend whose session the gateway ended while its node was unreachable. It may still run a statement.
@@ -88,6 +165,8 @@ func (g *Gateway) cancelOrphans(ctx context.Context, n cluster.NodeName) {
 	delete(g.orphans, n)
 	g.mu.Unlock()
 	for missed := 0; len(all) > 0; {
+		// The node cannot be asked yet whether this one waits for its standbys.
+		g.exposure.report(termOf(all[0].to))
 		err := sendCancel(ctx, all[0].to, all[0].key, all[0].encrypted, serverDialTimeout)
 		switch {
 		case err == nil:

@@ -353,14 +353,14 @@ func (r *sequenceRun) cutOff(batch []byte) {
 }
 
 // settle waits for the gateway's own statements before a batch, whose answers the tap must not count: the end of a
-// retried read, and a survey.
+// retried read, a survey, and the question for synchronous_commit.
 func (b *bench) settle(batch []byte) {
 	pgtest.Wait(b.t, "the gateway has its own answers", testTimeout, func() bool {
 		return !slices.ContainsFunc(b.g.allSessions(), func(cs *clientSession) bool {
 			cs.mu.Lock()
 			defer cs.mu.Unlock()
 			b.supplyCatalog(cs)
-			return cs.attached() && (cs.state.Busy() || cs.outcomes.survey(batch))
+			return cs.attached() && (cs.state.Busy() || cs.outcomes.survey(batch) || cs.checkCommitLevel(batch))
 		})
 	})
 }

@@ -32,6 +32,7 @@ func (cs *clientSession) forwardFrontend(ctx context.Context) {
 		if part {
 			cs.mu.Lock()
 			cs.state.TrackFrontendPart(b)
+			cs.state.WatchCommitLevelPart(b)
 			cs.mu.Unlock()
 			to.send(b)
 			continue
@@ -120,10 +121,11 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 	}
 }
 
-// awaitTracing gets what a probe for the client's messages needs, and reports whether they have waited for that.
+// awaitTracing gets what a commit of the client's messages needs, and reports whether they have waited for that.
 func (cs *clientSession) awaitTracing(b []byte) bool {
 	surveyed := cs.outcomes.survey(b)
-	return cs.catalog.prepare(b) || surveyed // a probe may also need a current summary of the database's code
+	checked := cs.checkCommitLevel(b)
+	return cs.catalog.prepare(b) || surveyed || checked // a probe may also need a current summary of the database's code
 }
 
 // awaitsAnswer reports whether messages have to follow the answer to a statement of the gateway, or to a pool's reset.
@@ -164,8 +166,13 @@ func (cs *clientSession) trackFrontend(b []byte) []byte {
 		cs.silentSince = time.Now()
 	}
 	cs.noteExport(b) // whether a client of the read port exports snapshots
-	if cs.outcomes.enabled {
+	guarded := cs.guardsCommits()
+	if guarded || cs.outcomes.enabled {
 		cs.state.UseCurrentCatalog(cs.routines.shared.current())
+	}
+	cs.state.WatchCommitLevel(b) // in async mode too, which may end before the session does
+	if guarded {
+		b = cs.state.WithDurableSubscriptions(b)
 	}
 	b = cs.state.Forward(b) // may add a probe
 	cs.catalog.announce()   // tells the database's other sessions of a change of the schema

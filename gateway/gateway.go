@@ -124,6 +124,8 @@ type Gateway struct {
 	logins              loginWatch    // whether the logins of real clients complete; it has its own lock
 	catalogs            catalogCache  // what each database's functions may do to a session
 	commits             commitLookups // questions about unanswered commits
+	exposure            exposure      // whether sessions may see a commit that is not replicated
+	levelStoredAt       atomic.Int64  // Unix nanoseconds at which a session may last have made a routine that lowers synchronous_commit
 	cancelledCommitWait atomic.Int64  // the constant, but for tests
 	surveyInterval      atomic.Int64  // likewise
 	catalogWait         atomic.Int64  // likewise

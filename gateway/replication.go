@@ -5,16 +5,16 @@ package gateway
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/pgsession"
 )
 
-// A backend commits locally, and then waits for its standbys. If a cancel ends that wait, Postgres reports success all
-// the same, and a failover could lose a commit that the client believes in. So a response that may be such a report is
-// held back (PROTOCOL 16.26):
+// A backend commits locally, and then waits for its standbys. If a cancel ends that wait, or synchronous_commit skips
+// it, Postgres reports success all the same, and a failover could lose a commit that the client believes in. So a
+// response that may be such a report is held back (PROTOCOL 16.26), as is any while other sessions can see such a
+// commit (exposure.go):
 //
 //  1. The gateway asks the primary's node how far its WAL is flushed. That covers the commit.
 //  2. It asks again until the synchronous standbys have that much, and then passes the response on.
@@ -27,148 +27,187 @@ const (
 	slowResponse = 100 * time.Millisecond
 	// cancelledCommitWait is how long a client that has cancelled still waits for replication.
 	cancelledCommitWait = time.Second
-	// replicationPollInterval is the least time between two questions to a node, for all sessions together.
-	replicationPollInterval = 10 * time.Millisecond
 
 	msgUnreplicated = "the statement has ended on the primary, but its replication is not confirmed, so a failover may undo it: " +
 		"check whether your change was committed before you retry it"
+	msgExposed = "the statement has ended on the primary, but may have seen a commit whose replication is not confirmed, and which a failover may undo: " +
+		"check whether your change was committed before you retry it"
 )
 
-// WALProgress is how far a primary's WAL is safe.
-type WALProgress struct {
-	Epoch      cluster.Epoch `json:"epoch"`      // the node's, after it has read the positions
-	Flushed    cluster.LSN   `json:"flushed"`    // on the primary
-	Replicated cluster.LSN   `json:"replicated"` // on as many standbys as a commit waits for
+// heldResponse is backend messages that wait until their server's WAL is replicated.
+type heldResponse struct {
+	cs   *clientSession
+	to   Target
+	pid  uint32 // of its backend
+	msgs []byte
+
+	// Why they wait. The wait ends early if neither holds any more.
+	doubt   pgsession.CommitDoubt
+	exposed *primaryTerm // the report of an exposed commit; nil: none
+
+	since    time.Time
+	deadline time.Time
+	request  guardRequest // what the node has yet to do
+	reported bool         // its own commit was reported as exposed
+	goal     cluster.LSN  // the flushed LSN of the first valid answer; later WAL is not this session's concern
 }
 
-var errNoWALProgress = errors.New("the node's version does not report its replication")
-
-// lookupWALProgress is the node's side of askWALProgress.
-func (h *NodeServer) lookupWALProgress(ctx context.Context) (LoginInfo, error) {
-	if h.Replicated == nil {
-		return LoginInfo{}, nil
-	}
-	flushed, replicated, err := h.Replicated(ctx)
-	if err != nil {
-		return LoginInfo{}, err
-	}
-	s, err := h.sampleService(ctx)
-	return LoginInfo{WAL: &WALProgress{Epoch: s.Epoch, Flushed: flushed, Replicated: replicated}}, err
-}
-
-// sharedLookup repeats one lookup on a link. Sessions that wait at the same time share the answers.
-type sharedLookup struct {
-	mu      sync.Mutex // held during a question
-	askedAt time.Time
-	answer  LoginInfo
-}
-
-// poll returns a node's answer to a question for its WAL or Position that was asked after the call.
-func (g *Gateway) poll(ctx context.Context, node cluster.NodeName, q LoginLookup) LoginInfo {
-	var l *link
-	g.mu.Lock()
-	if e := g.m.nodes[node]; e != nil {
-		l = g.links[e.link]
-	}
-	g.mu.Unlock()
-	if l == nil {
-		time.Sleep(replicationPollInterval)
-		return LoginInfo{Error: "the node is not linked"}
-	}
-	p, called := &l.wal, time.Now()
-	if q.Position {
-		p = &l.position
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if !p.askedAt.After(called) {
-		time.Sleep(replicationPollInterval - time.Since(p.askedAt))
-		p.askedAt = time.Now()
-		p.answer = g.lookupOn(ctx, l, q, 2*lookupTimeout)
-	}
-	return p.answer
-}
-
-func (g *Gateway) askWALProgress(ctx context.Context, node cluster.NodeName) (WALProgress, error) {
-	switch a := g.poll(ctx, node, LoginLookup{WAL: true}); {
-	case a.Error != "":
-		return WALProgress{}, errors.New(a.Error)
-	case a.WAL == nil:
-		return WALProgress{}, errNoWALProgress
-	default:
-		return *a.WAL, nil
-	}
-}
-
-// awaitReplication reports whether all that a server has committed so far is replicated in time (PROTOCOL 16.26).
-func (g *Gateway) awaitReplication(ctx context.Context, to Target, doubt pgsession.CommitDoubt) bool {
-	limit := g.opt.Wait
-	if doubt == pgsession.Cancelled {
-		limit = time.Duration(g.cancelledCommitWait.Load())
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit) // a gateway that stops lets commits finish
-	defer cancel()
-	// goal is the flushed LSN of the first valid answer. It stays fixed, since later WAL is not this session's concern.
-	for goal := cluster.LSN(0); ctx.Err() == nil; {
-		now, err := g.askWALProgress(ctx, to.Node)
-		switch {
-		case errors.Is(err, errNoWALProgress): // with an older node, a response that was merely slow passes
-			return doubt != pgsession.Cancelled
-		case g.withTable(func(t *routingTable) bool { return t.isObsolete(to) }):
-			return false
-		case err != nil || now.Epoch != to.epoch:
-			continue
-		case goal == 0:
-			goal = now.Flushed
-		}
-		if now.Replicated >= goal {
-			return true
-		}
-	}
-	return false
-}
-
-// confirmCommits holds backend messages back while they may report a commit that is not replicated. If it returns false, the
-// server connection has to end: either the session has, or the next primary decides, as if the report had been lost.
-//
-// The doubt is Cancelled if a cancel may have reached the commit, or Postgres has warned of one. A lesser doubt is a
-// slow response in a session that may have warnings turned off. to.reads marks a standby, where nothing commits, and a
-// server is obsolete once a node has reported a later epoch.
-func (cs *clientSession) confirmCommits(ctx context.Context, to Target, msgs []byte) bool {
-	doubt := cs.doubtCommits(msgs)
-	if doubt == pgsession.NoDoubt || to.reads || cs.g.awaitReplication(ctx, to, doubt) {
+// confirmCommits holds backend messages back while they may report or show a commit that is not replicated. If it returns
+// false, the server connection has to end: either the session has, or the next primary decides, as if the messages had
+// been lost.
+func (cs *clientSession) confirmCommits(ctx context.Context, b *backend, msgs []byte) bool {
+	if b.to.reads { // nothing commits on a standby
 		return true
 	}
-	replaced := cs.g.withTable(func(t *routingTable) bool { return t.isObsolete(to) })
-	// The report of the commit is dropped. The results before it are tracked, for the case that the next primary has
-	// it.
-	if replaced && doubt != pgsession.Cancelled {
-		cs.mu.Lock()
-		results := cs.state.EarlyResults(msgs)
-		cs.mu.Unlock()
-		if len(results) > 0 {
-			cs.deliver(results, false) // forwardFrontend handles a broken connection
-		}
-		return false
+	doubt, exposed := cs.doubtCommits(ctx, b.to, msgs)
+	if doubt == pgsession.NoDoubt && exposed == nil {
+		return true
 	}
-	if replaced {
-		cs.g.countEnded(true)
+	h := heldResponse{cs: cs, to: b.to, pid: b.pid(), msgs: msgs, doubt: doubt, exposed: exposed, since: time.Now()}
+	h.deadline = h.since.Add(cs.g.opt.Wait)
+	if h.await(context.WithoutCancel(ctx)) { // a gateway that stops lets commits finish
+		return true
 	}
-	cs.g.opt.Log.Warn("a commit may not be replicated: its client is told that the outcome is unknown", "address", cs.raw.RemoteAddr().String())
-	cs.fail("08007", msgUnreplicated)
-	cs.stop()
+	h.giveUp(ctx)
 	return false
 }
 
-func (cs *clientSession) doubtCommits(msgs []byte) pgsession.CommitDoubt {
+// doubtCommits returns why backend messages have to wait. The doubt is Cancelled if a cancel may have reached the commit,
+// or Postgres has warned of one.
+func (cs *clientSession) doubtCommits(ctx context.Context, to Target, msgs []byte) (doubt pgsession.CommitDoubt, exposed *primaryTerm) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	slow := time.Since(cs.silentSince) >= slowResponse
 	// Without the catalog of the database's functions, a slow query that calls one would be held back like a write.
-	if slow && !cs.lastTarget.reads && cs.state.QueryNeedsCatalog() {
+	if slow && cs.state.QueryNeedsCatalog() {
 		cs.catalog.check()
 		cs.catalog.await()
 		cs.routines.update()
 	}
-	return cs.state.DoubtCommits(msgs, slow)
+	doubt = max(cs.state.DoubtCommits(msgs, slow), cs.doubtLevel(msgs))
+	if cs.state.WasWarned() {
+		cs.g.expose(ctx, to)
+	}
+	if cs.state.AnswersGateway() {
+		return doubt, nil
+	}
+	return doubt, cs.g.exposure.at(to)
+}
+
+// expose reports that a commit on a server may be visible and not replicated. It does not block.
+func (g *Gateway) expose(ctx context.Context, to Target) {
+	g.exposure.report(termOf(to))
+	// The other gateways hear of it through the node. If this fails, they still do from the server's log.
+	go func() { _, _ = g.askWALProgress(ctx, to.Node, guardRequest{Expose: true}) }()
+}
+
+// await reports whether the messages may pass.
+func (h *heldResponse) await(ctx context.Context) bool {
+	g := h.cs.g
+	h.review()
+	ctx, cancel := context.WithDeadline(ctx, h.deadline)
+	defer cancel()
+	for time.Now().Before(h.deadline) {
+		now, err := g.askWALProgress(ctx, h.to.Node, h.request)
+		switch {
+		case errors.Is(err, errNoWALProgress): // an older node can confirm nothing, so only a cancelled commit fails
+			g.exposure.withdraw(h.exposed)
+			return h.doubt != pgsession.Cancelled
+		case g.isObsolete(h.to):
+			return false
+		case err == nil && now.Epoch == h.to.epoch && h.reaches(now):
+			g.exposure.withdraw(h.exposed)
+			return true
+		}
+		h.review()
+		if h.doubt == pgsession.NoDoubt && h.exposed == nil {
+			return true
+		}
+		if time.Since(h.since) >= slowResponse {
+			h.reportExposed(ctx)
+		}
+	}
+	return false
+}
+
+// reaches takes an answer of the node, and reports whether the WAL is replicated far enough.
+func (h *heldResponse) reaches(now WALProgress) bool {
+	if h.goal == 0 {
+		h.goal, h.request = now.Flushed, guardRequest{}
+	}
+	return now.Replicated >= h.goal
+}
+
+// review brings the wait up to date with the session: its client may have cancelled, or a catalog may have come.
+func (h *heldResponse) review() {
+	cs := h.cs
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	level := cs.doubtLevel(h.msgs)
+	if h.doubt <= pgsession.Stored {
+		h.doubt = level
+	}
+	if level == pgsession.Stored && h.goal == 0 {
+		h.request.Raise = true
+		cs.g.levelStoredAt.Store(time.Now().UnixNano())
+	}
+	cancelled := h.doubt == pgsession.Cancelled || cs.state.Cancelled()
+	if soon := time.Now().Add(time.Duration(cs.g.cancelledCommitWait.Load())); cancelled && soon.Before(h.deadline) {
+		h.deadline = soon
+	}
+}
+
+// reportExposed holds back the responses of all sessions, which may see this commit. That is done only once replication
+// is late, because most such commits are replicated within a round trip. Unjudged messages are rarely those of one.
+func (h *heldResponse) reportExposed(ctx context.Context) {
+	if h.reported || h.doubt <= pgsession.Unjudged {
+		return
+	}
+	// A statement's results can precede its commit, which Postgres may then be hiding by itself.
+	if now, err := h.cs.g.askWALProgress(ctx, h.to.Node, guardRequest{Waiters: true}); err != nil || !now.waits(h.pid) {
+		h.reported = true
+		h.cs.g.expose(ctx, h.to)
+	}
+}
+
+// giveUp drops the messages. It ends the session, unless the next primary can decide.
+func (h *heldResponse) giveUp(ctx context.Context) {
+	cs := h.cs
+	replaced := cs.g.isObsolete(h.to)
+	// The report of the commit is dropped. The results before it are tracked, for the case that the next primary has
+	// it.
+	if replaced && h.doubt != pgsession.Cancelled {
+		cs.mu.Lock()
+		results := cs.state.EarlyResults(h.msgs)
+		cs.mu.Unlock()
+		if len(results) > 0 {
+			cs.deliver(results, false) // forwardFrontend handles a broken connection
+		}
+		cs.mu.Lock()
+		defer cs.mu.Unlock()
+		cs.state.MarkDropped(h.msgs)
+		return
+	}
+	if replaced {
+		cs.g.countEnded(true)
+	} else {
+		h.reportExposed(ctx) // before the client can look for its change
+	}
+	if h.doubt == pgsession.NoDoubt {
+		cs.failUnreplicated(msgExposed)
+	} else {
+		cs.failUnreplicated(msgUnreplicated)
+	}
+}
+
+// failUnreplicated ends the session with 08007.
+func (cs *clientSession) failUnreplicated(message string) {
+	cs.g.opt.Log.Warn("a commit may not be replicated: its client is told that the outcome is unknown", "address", cs.raw.RemoteAddr().String())
+	cs.fail("08007", message)
+	cs.stop()
+}
+
+// isObsolete reports whether a node has reported a later epoch than a server's.
+func (g *Gateway) isObsolete(to Target) bool {
+	return g.withTable(func(t *routingTable) bool { return t.isObsolete(to) })
 }

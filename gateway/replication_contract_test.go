@@ -9,14 +9,12 @@ import (
 	"fmt"
 	"strconv"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/xactstatus"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
@@ -24,15 +22,8 @@ import (
 func TestContractCancelledCommit(t *testing.T) {
 	const quiet, insert = "set client_min_messages = error", "insert into t select"
 	pgtest.Each(t, func(t *testing.T, lab *pgtest.Lab) {
-		f, ctx := newTracing(t, lab), t.Context()
-		admin, sender := f.pg.Conn(), f.addSynchronousStandby()
-		var polls atomic.Int64
-		replication := xactstatus.Replication{Ask: pgtest.Ask(f.pg.Conn())}
-		f.a.server.Replicated = func(ctx context.Context) (cluster.LSN, cluster.LSN, error) {
-			defer polls.Add(1)
-			return replication.Positions(ctx)
-		}
-		f.b.server.Replicated = f.a.server.Replicated
+		f, ctx := newStalling(t, lab), t.Context()
+		admin := f.admin
 		pgtest.Query(t, admin, "create table t ()")
 		for _, c := range []struct {
 			before, commit  string
@@ -51,8 +42,7 @@ func TestContractCancelledCommit(t *testing.T) {
 				f.g.cancelledCommitWait.Store(int64(100 * time.Millisecond))
 			}
 			conn, answer := f.execAll(f.login(ctx), c.before), make(chan error, 1)
-			f.signal(sender, syscall.SIGSTOP)
-			pgtest.Wait(t, "replication is stalled", testTimeout, func() bool { return isStopped(sender) })
+			f.stall()
 			go func() {
 				if c.simple {
 					answer <- conn.Exec(ctx, c.commit).Close()
@@ -60,25 +50,25 @@ func TestContractCancelledCommit(t *testing.T) {
 					answer <- conn.ExecParams(ctx, c.commit, nil, nil, nil, nil).Read().Err
 				}
 			}()
-			pid, before := f.backend("wait_event = 'SyncRep' and query_start < now() - interval '"+slowResponse.String()+"'"), polls.Load()
+			pid, before := f.backend("wait_event = 'SyncRep' and query_start < now() - interval '"+slowResponse.String()+"'"), f.polls.Load()
 			if c.byOther {
 				pgtest.Query(t, admin, fmt.Sprintf("select pg_cancel_backend(%d)", pid))
 			} else if err := conn.CancelRequest(ctx); err != nil {
 				t.Fatal(err)
 			}
-			pgtest.Wait(t, "the gateway waits or answers", testTimeout, func() bool { return polls.Load() > before+1 || len(answer) > 0 })
+			pgtest.Wait(t, "the gateway waits or answers", testTimeout, func() bool { return f.polls.Load() > before+1 || len(answer) > 0 })
 			switch {
 			case c.then != "nothing" && len(answer) > 0:
 				t.Errorf("%+v: the answer has not waited", c)
 			case c.then == "failover":
 				f.failover()
 			case c.then == "replication":
-				f.signal(sender, syscall.SIGCONT)
+				f.resume()
 			}
 			if got := codeOf(<-answer); got != c.want {
 				t.Errorf("%+v: the client gets %q", c, got)
 			}
-			f.signal(sender, syscall.SIGCONT)
+			f.resume()
 			_ = conn.Close(ctx)
 		}
 	})

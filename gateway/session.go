@@ -58,6 +58,7 @@ type clientSession struct {
 	retrying      bool // an unanswered message awaits its retry
 	cancelPending bool // the client has cancelled the queued or retried message
 	failed        bool // the client was sent a FATAL error
+	guarded       bool // see guardsCommits
 	finishing     bool // a switchover lets it go on like an open transaction, so that it can release what it holds
 
 	inspectionScheduled, inspectionDue bool // see scheduleInspection

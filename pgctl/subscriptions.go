@@ -4,6 +4,7 @@ package pgctl
 
 import (
 	"context"
+	"errors"
 	"fmt"
 )
 
@@ -25,6 +26,10 @@ const raiseSubscriptionsSQL = `LOCK pg_subscription IN SHARE ROW EXCLUSIVE MODE 
 	UPDATE pg_subscription SET subsynccommit = 'on' WHERE oid IN (` + asyncSubscriptionsSQL + ` FOR UPDATE SKIP LOCKED)
 	RETURNING subname, (SELECT datname FROM pg_database d WHERE d.oid = subdbid)`
 
+// ErrSubscriptionBusy means that a subscription keeps synchronous_commit = off for now, because an open transaction is
+// changing subscriptions.
+var ErrSubscriptionBusy = errors.New("a transaction has locked the subscriptions")
+
 // RaiseSyncCommit changes their synchronous_commit from off to on, so that they confirm nothing to a publisher that a
 // failover could lose (PROTOCOL 3.7.c). Call it on a primary only.
 func (s Subscriptions) RaiseSyncCommit(ctx context.Context) (changed bool, err error) {
@@ -32,8 +37,8 @@ func (s Subscriptions) RaiseSyncCommit(ctx context.Context) (changed bool, err e
 	if err == nil && len(out[0]) > 0 {
 		out, err = s.p.queryPooled(ctx, forMonitoring, raiseSubscriptionsSQL)
 	}
-	if sqlState(err) == codeLockNotAvailable { // the next round tries again
-		return false, nil
+	if sqlState(err) == codeLockNotAvailable {
+		err = ErrSubscriptionBusy
 	}
 	if err != nil {
 		return false, fmt.Errorf("raise synchronous_commit of subscriptions: %w", err)

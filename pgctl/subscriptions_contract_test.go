@@ -5,6 +5,7 @@
 package pgctl
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 )
@@ -65,7 +66,9 @@ func TestContractSubscriptionBeingAltered(t *testing.T) {
 	w.waitFor("the command waits", func() bool { return len(w.sql(a, "SELECT FROM pg_locks WHERE NOT granted")) == 1 })
 
 	_, err := SubscriptionsOf(a.Postgres).RaiseSyncCommit(w.ctx)
-	w.must(err)
+	if !errors.Is(err, ErrSubscriptionBusy) {
+		t.Errorf("a subscription that is being altered: %v", err)
+	}
 	w.exec(blocker, "ROLLBACK")
 	w.must(altering.Close())
 

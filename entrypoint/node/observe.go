@@ -161,6 +161,7 @@ func (s *localServer) observeOnce(ctx context.Context, k *pollState) {
 		f.Stuck = k.stall.update(Now(), st.SyncWaiting, s.n.syncStandbysNeeded(), senders, st.Flush)
 		f.Cancelled, f.CancelledBy = st.Cancelled, st.CancelledBy
 		if st.Cancelled > 0 {
+			s.n.gateways.Expose() // the client may have passed the gateways by
 			level := slog.LevelDebug
 			// While commits wait, many clients may give up.
 			if now := Now(); k.lastCancelLog == 0 || now-k.lastCancelLog > time.Minute {

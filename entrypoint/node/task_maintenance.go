@@ -5,6 +5,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 
@@ -28,8 +29,8 @@ func (s *localServer) maintain(ctx context.Context, t agent.Task) (agent.Result,
 	}
 	var err, checkErr, raiseErr error
 	r.Problems, checkErr = s.pg.Problems(ctx, t.Primary) // first: they may make the next steps fail
-	if t.Primary && !t.Settings.Async {                  // or a failover could lose a subscription's rows
-		r.Raised, raiseErr = s.subscriptions.RaiseSyncCommit(ctx)
+	if t.Primary {
+		r.Raised, raiseErr = s.maintainSyncCommit(ctx, t.Settings.Async)
 	}
 	if r.Kept, err = s.pg.EnsureSlots(ctx, t.Members); err == nil { // Kept is the WAL retained for absent members
 		err = s.maintainSettings(ctx, t)
@@ -53,6 +54,20 @@ func (s *localServer) maintain(ctx context.Context, t agent.Task) (agent.Result,
 		err = s.pages.poll(ctx) // passes the count of checksum failures to the scrubber
 	}
 	return r, cmp.Or(err, checkErr, raiseErr)
+}
+
+// maintainSyncCommit fits the values of synchronous_commit that subscriptions, roles and databases have to the durability
+// mode (PROTOCOL 3.7.c, 3.7.d).
+func (s *localServer) maintainSyncCommit(ctx context.Context, async bool) (raised bool, err error) {
+	if async {
+		return false, s.commitDefaults.Restore(ctx)
+	}
+	subscriptions, err := s.subscriptions.RaiseSyncCommit(ctx)
+	if errors.Is(err, pgctl.ErrSubscriptionBusy) { // the next round tries again
+		err = nil
+	}
+	defaults, defaultsErr := s.commitDefaults.Raise(ctx)
+	return subscriptions || defaults, cmp.Or(err, defaultsErr)
 }
 
 // maintainLogicalSlots maintains users' logical replication slots (PROTOCOL 12.7).
@@ -82,15 +97,8 @@ func (s *localServer) maintainSettings(ctx context.Context, t agent.Task) error 
 		return err
 	}
 	// On standbys too: with fsync=off they would acknowledge what is not on their disks.
-	if over, err := pg.UndoOverrides(ctx); err != nil {
+	if err := s.undoOverrides(ctx); err != nil {
 		return err
-	} else if len(over) > 0 {
-		var names []string
-		for _, o := range over {
-			names = append(names, o.Name)
-		}
-		s.n.log.Warn("managed settings were changed and have been restored", "count", len(over), "name", strings.Join(names, ", "))
-		s.n.counters.OverrideRepairs(len(over))
 	}
 	if !t.Primary {
 		return nil
@@ -101,6 +109,21 @@ func (s *localServer) maintainSettings(ctx context.Context, t agent.Task) error 
 		s.n.log.Warn("a managed role was changed and has been restored")
 	}
 	return s.comparePassword(ctx)
+}
+
+// undoOverrides resets the managed settings that ALTER SYSTEM has changed.
+func (s *localServer) undoOverrides(ctx context.Context) error {
+	over, err := s.pg.UndoOverrides(ctx)
+	if err != nil || len(over) == 0 {
+		return err
+	}
+	var names []string
+	for _, o := range over {
+		names = append(names, o.Name)
+	}
+	s.n.log.Warn("managed settings were changed and have been restored", "count", len(over), "name", strings.Join(names, ", "))
+	s.n.counters.OverrideRepairs(len(over))
+	return nil
 }
 
 // restoreWALInitZero turns wal_init_zero back on. A change of upstream or a promotion turns it off for speed, until the

@@ -60,14 +60,25 @@ func (*subscriberPG) EnsureSlots(context.Context, []cluster.SlotTarget) ([]clust
 	return nil, errFake
 }
 
-// TestWhoRaisesSubscriptions: only a primary in quorum mode does (PROTOCOL 3.7.c).
+// fakeDefaults records what was last done to the synchronous_commit of roles and databases.
+type fakeDefaults struct{ did string }
+
+func (d *fakeDefaults) Raise(context.Context) (bool, error) { d.did = "raise"; return false, nil }
+func (d *fakeDefaults) Restore(context.Context) error       { d.did = "restore"; return nil }
+
+// TestWhoRaisesSubscriptions: only a primary in quorum mode does, and so for roles and databases (PROTOCOL 3.7.c, 3.7.d).
 func TestWhoRaisesSubscriptions(t *testing.T) {
 	s := newTestShell(t, &fakePG{})
 	s.n.server.pg = &subscriberPG{}
 	s.n.server.subscriptions = &subscriberPG{}
-	for _, c := range []struct{ primary, async, want bool }{{true, false, true}, {true, true, false}, {false, false, false}} {
-		if r, _ := s.n.server.maintain(t.Context(), agent.Task{Primary: c.primary, Settings: agent.Settings{Async: c.async}}); r.Raised != c.want {
-			t.Errorf("%+v: raised: %t", c, r.Raised)
+	for _, c := range []struct {
+		primary, async, want bool
+		defaults             string
+	}{{true, false, true, "raise"}, {true, true, false, "restore"}, {false, false, false, ""}} {
+		defaults := &fakeDefaults{}
+		s.n.server.commitDefaults = defaults
+		if r, _ := s.n.server.maintain(t.Context(), agent.Task{Primary: c.primary, Settings: agent.Settings{Async: c.async}}); r.Raised != c.want || defaults.did != c.defaults {
+			t.Errorf("%+v: raised: %t, defaults: %q", c, r.Raised, defaults.did)
 		}
 	}
 }

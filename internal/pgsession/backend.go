@@ -260,6 +260,7 @@ func (s *Session) finishBatch(bt *batch, state byte) {
 	s.trace.finishBatch(bt, state)
 	if len(s.batches) == 0 {
 		s.schema.finishBatch(bt, state)
+		s.level.finishBatch(state)
 	}
 	if bt.preparesNamed() && slices.ContainsFunc(bt.effects, func(e effect) bool {
 		return e.resets > resetStatement || (e.resets == resetStatement && findStatement(bt.statements, []byte(e.name)) != nil)

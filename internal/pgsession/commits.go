@@ -17,13 +17,16 @@ import (
 //
 // A "batch" is the client's messages up to a Sync or a simple Query, which the server answers with one ReadyForQuery.
 
-// CommitDoubt is why a commit that Postgres reports as successful may not be replicated. A cancel ends the wait for
-// synchronous replication with no more than a warning (PROTOCOL 16.26).
+// CommitDoubt is why a commit that Postgres reports as successful may not be replicated (PROTOCOL 16.26). A cancel
+// ends the wait for synchronous replication with no more than a warning. For the first three, see commitlevel.go.
 type CommitDoubt uint8
 
 // The doubts, in ascending order.
 const (
 	NoDoubt         CommitDoubt = iota
+	Unjudged                    // a routine may have lowered synchronous_commit, and no catalog tells yet
+	Lowered                     // its synchronous_commit may have been local or remote_write
+	Stored                      // it may also have stored a value of that setting, which the node has to raise first
 	SlowAndUnwarned             // another session or a timeout had the time to cancel it, and no warning would tell
 	Cancelled                   // a CancelRequest may have reached it, or Postgres has warned
 )
@@ -33,6 +36,7 @@ type commitWatch struct {
 	server     int  // how many servers the session has lost; a cancel for an earlier one no longer matters
 	cancels    int  // on their way to the server
 	cancelled  bool // there was one on this server
+	warned     bool // Postgres has warned of a cancelled wait since the last call of WasWarned
 	noWarnings bool // the client may have turned warnings off
 }
 
@@ -77,7 +81,10 @@ func (s *Session) DoubtCommits(b []byte, slow bool) CommitDoubt {
 	if s.Busy() {
 		return NoDoubt
 	}
-	if s.commits.cancels > 0 || warnsOfCancelledWait(b) {
+	warns := warnsOfCancelledWait(b)
+	// A backend that is terminated warns too, as after PGQUORUM_COMMIT_TIMEOUT, whose purpose is that reads go on.
+	s.commits.warned = s.commits.warned || (warns && !bytes.Contains(b, []byte("\x00C57P01\x00")))
+	if s.commits.cancels > 0 || warns {
 		s.doubtBatches(Cancelled)
 	} else if slow && s.mayLackWarnings() && !s.onlyQueries() {
 		s.doubtBatches(SlowAndUnwarned)
@@ -91,6 +98,20 @@ func (s *Session) DoubtCommits(b []byte, slow bool) CommitDoubt {
 	return s.batches[0].commitDoubt // later batches have no higher one
 }
 
+// WasWarned reports whether DoubtCommits has seen the warning of a cancelled wait since the last call. Postgres sends
+// that just before it shows the commit to other sessions.
+func (s *Session) WasWarned() bool {
+	warned := s.commits.warned
+	s.commits.warned = false
+	return warned
+}
+
+// AwaitsCancel reports whether a statement that the client has cancelled may still be unanswered.
+func (s *Session) AwaitsCancel() bool { return s.Cancelled() || s.tracking == trackingNothing }
+
+// AnswersGateway reports whether the server's next responses are not for the client.
+func (s *Session) AnswersGateway() bool { return s.own.readies > 0 }
+
 func warnsOfCancelledWait(b []byte) (warns bool) {
 	const routine = "SyncRepWaitForLSN"
 	if bytes.Contains(b, []byte(routine)) { // much faster than a walk over short rows
@@ -101,10 +122,10 @@ func warnsOfCancelledWait(b []byte) (warns bool) {
 
 // mayLackWarnings reports whether the session expects synchronous commits, and might not hear of a cancelled one.
 func (s *Session) mayLackWarnings() bool {
-	// pinnedBy is why the session cannot move to another server: here, a lowered synchronous_commit or a replication
-	// connection.
-	expectsNoReplication := s.pinnedBy == pinWeakCommit || s.pinnedBy == PinReplication
-	if expectsNoReplication {
+	// pinnedBy is why the session cannot move to another server: here, a synchronous_commit of its own or a replication
+	// connection. Of the former's values, only off expects no replication.
+	turnedOff := s.pinnedBy == pinWeakCommit && !s.level.wasLowered
+	if turnedOff || s.pinnedBy == PinReplication {
 		return false
 	}
 	// The catalog is the gateway's summary of the database's functions and defaults, either of which may raise

@@ -18,17 +18,25 @@ const (
 	deliveryUnknown  delivery = iota
 	deliveryReset             // the connection was reset without a response
 	deliveryAnswered          // at least in part
+	deliveryDropped           // in full, but the gateway has dropped the end of that
 )
 
 // MarkConnReset records that the server connection ended with a TCP reset. Call it before the loss is judged.
 func (s *Session) MarkConnReset() { s.delivery = max(s.delivery, deliveryReset) }
+
+// MarkDropped records backend messages that the client will never get. Call it before the loss is judged.
+func (s *Session) MarkDropped(b []byte) {
+	if countMessages(b, "Z") == len(s.batches) && !s.trace.probe.awaitsOwnReady() {
+		s.delivery = deliveryDropped
+	}
+}
 
 // mayHaveCrashed reports whether an unanswered statement may have crashed the server (PROTOCOL 16.17). A killed
 // backend, container or machine sends nothing. A notice that another process crashed does not clear it: that may be the
 // statement's parallel worker, or a victim of its memory use.
 func (s *Session) mayHaveCrashed() bool {
 	switch {
-	case s.pipe.next() == 0: // nothing is unanswered
+	case s.pipe.next() == 0, s.delivery == deliveryDropped: // nothing is unanswered
 		return false
 	case s.lastFatal != nil && s.lastFatal[0] == 'E' && errorField(s.lastFatal[headerSize:], 'C') == "57P01": // an orderly shutdown
 		return false

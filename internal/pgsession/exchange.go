@@ -51,6 +51,8 @@ const (
 	toUnpin                          // an inspection
 	beforeSwitchover                 // likewise
 	toSurvey
+	toShowLevel  // of synchronous_commit
+	toRaiseLevel // likewise
 )
 
 // exchange is the gateway's own statements on a client's connection. The client gets none of their responses.
@@ -148,6 +150,11 @@ func (s *Session) trackOwn(m message) bool {
 			s.finishInspection()
 		case toSurvey:
 			s.trace.survey = parseSurvey(s.own, s.trace.decodable)
+			if value := s.trace.survey.syncCommit; value != "" {
+				s.level.learn(value)
+			}
+		case toShowLevel, toRaiseLevel:
+			s.level.finishExchange(s.own)
 		case toDiscard:
 		}
 		s.own = exchange{}

@@ -72,6 +72,7 @@ func (s *Session) ServerLost() Verdict {
 	s.own, s.reread, s.hidesRest = exchange{}, noReread, false
 	s.trace.serverLost()
 	s.commits.serverLost()
+	s.level.serverLost()
 	if s.Ended() {
 		return Verdict{Tell: []byte{}, Over: "the client has had its last error"}
 	}

@@ -33,6 +33,7 @@ func (s *Session) IdentifyClient(c *Client) {
 	name := c.Parameter("application_name")
 	s.program = clientProgram{tool: slices.Contains(scriptTools, name), maybe: true, named: name != ""}
 	s.commits.noWarnings = mayHideWarnings(c.startupMessage)
+	s.level.start(c.startupMessage)
 	words := strings.Split(string(c.startupMessage[8:]), "\x00")
 	for i := 0; i+1 < len(words) && words[i] != ""; i += 2 {
 		if !slices.Contains(libpqKeys, words[i]) && !strings.HasPrefix(words[i], "_pq_.") {

@@ -110,6 +110,7 @@ type Session struct {
 	routines routineUse      // which functions it may have run, and what those may have done
 	schema   schemaWatch     // whether its knowledge of the database's code is current
 	commits  commitWatch     // whether a cancel may have ended a commit's wait for the standbys
+	level    commitLevel     // whether its synchronous_commit lets commits skip that wait
 	trace    tracer          // what makes its commits findable in the WAL
 	stale    staleStatements // its prepared statements that no longer fit their tables
 	program  clientProgram   // whether the client may be a script that would go on after an error

@@ -17,7 +17,8 @@ import (
 //   - whether the probe's functions may be called;
 //   - whether logical decoding is possible, whose consumers would get the markers;
 //   - the timeline and the flushed LSN, from which the search would begin. A session that writes repeats the survey, to
-//     keep that search short.
+//     keep that search short;
+//   - the session's synchronous_commit, which saves commitlevel.go a question of its own.
 
 // surveySQL finds out whether every role may run a probe, and from where its WAL would be searched (PROTOCOL 17.6). The OIDs
 // are those of the probes' functions, of which one has changed its signature. A spare rehearses it on a standby.
@@ -26,7 +27,8 @@ const surveySQL = `SELECT pg_catalog.has_function_privilege('public', 3330, 'exe
 	pg_catalog.has_function_privilege('public', 3578, 'execute') AND pg_catalog.has_function_privilege('public', 2011, 'execute')
 		AND pg_catalog.has_function_privilege('public', 5083, 'execute'),
 	pg_catalog.current_setting('wal_level'), pg_catalog.current_setting('server_version_num'),
-	pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_flush_lsn()), pg_catalog.pg_current_wal_flush_lsn()
+	pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_flush_lsn()), pg_catalog.pg_current_wal_flush_lsn(),
+	pg_catalog.current_setting('synchronous_commit')
 WHERE NOT pg_catalog.pg_is_in_recovery()`
 
 // traceMethod is how a session's transactions can be found in the WAL of its server.
@@ -45,11 +47,13 @@ type survey struct {
 	timeline cluster.Timeline
 	flushed  cluster.LSN
 	expired  bool
+
+	syncCommit string // empty: the survey has failed
 }
 
 // parseSurvey reads the result of surveySQL. decodable allows markers that logical decoding can show.
 func parseSurvey(x exchange, decodable bool) survey {
-	if x.failed || len(x.rows) != 1 || len(x.rows[0]) != 6 {
+	if x.failed || len(x.rows) != 1 || len(x.rows[0]) != 7 {
 		return survey{method: untraceable}
 	}
 	r := x.rows[0]
@@ -57,9 +61,9 @@ func parseSurvey(x exchange, decodable bool) survey {
 	timeline, err2 := strconv.ParseUint(r[4][:min(8, len(r[4]))], 16, 32) // a WAL file's name begins with it
 	flushed, err3 := cluster.ParseLSN(r[5])
 	if r[0] != "t" || err1 != nil || err2 != nil || err3 != nil {
-		return survey{method: untraceable}
+		return survey{method: untraceable, syncCommit: r[6]}
 	}
-	v := survey{method: byXID, timeline: cluster.Timeline(timeline), flushed: flushed}
+	v := survey{method: byXID, timeline: cluster.Timeline(timeline), flushed: flushed, syncCommit: r[6]}
 	// r[0] and r[1] say whether every role may call the functions for the XID and for the marker. r[2] is wal_level.
 	if r[1] == "t" && (decodable || (r[2] == "replica" && !pgmajors.DecodingOnDemand.In(version/10000))) {
 		v.method = byMarker

@@ -248,7 +248,7 @@ func TestSurvey(t *testing.T) {
 		"t f replica 180001": {byXID, byXID},
 		"f t replica 180001": {untraceable, untraceable},
 	} {
-		x := exchange{rows: [][]string{slices.Concat(strings.Fields(row), []string{"0000000B0000000000000001", "0/1000028"})}}
+		x := exchange{rows: [][]string{slices.Concat(strings.Fields(row), []string{"0000000B0000000000000001", "0/1000028", "on"})}}
 		if got := [2]traceMethod{parseSurvey(x, false).method, parseSurvey(x, true).method}; got != want {
 			t.Errorf("%s: %v, want %v", row, got, want)
 		}

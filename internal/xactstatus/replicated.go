@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
@@ -29,10 +30,12 @@ type Replication struct {
 	Async bool               // commits wait for no standby
 }
 
+var errNoServer = errors.New("this node runs no Postgres")
+
 // Positions returns how far the primary has flushed its WAL, and how far commits need not wait any more.
 func (r Replication) Positions(ctx context.Context) (flushed, replicated cluster.LSN, err error) {
 	if r.Ask == nil {
-		return 0, 0, errors.New("this node runs no Postgres")
+		return 0, 0, errNoServer
 	}
 	row, err := Params{Ask: r.Ask}.queryRow(ctx, replicatedSQL, 2)
 	if err != nil {
@@ -43,4 +46,23 @@ func (r Replication) Positions(ctx context.Context) (flushed, replicated cluster
 	}
 	replicated, err = cluster.ParseLSN(row[1])
 	return flushed, replicated, err
+}
+
+// Waiters returns the PIDs of the backends that have committed locally, and wait for their standbys.
+func (r Replication) Waiters(ctx context.Context) (pids []uint32, err error) {
+	if r.Ask == nil {
+		return nil, errNoServer
+	}
+	rows, err := r.Ask(ctx, "SELECT pid FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep'")
+	if err != nil {
+		return nil, fmt.Errorf("query the commits that wait: %w", err)
+	}
+	for _, row := range rows {
+		pid, err := strconv.ParseUint(row[0], 10, 32)
+		if err != nil {
+			return nil, fmt.Errorf("query the commits that wait: %w", err)
+		}
+		pids = append(pids, uint32(pid))
+	}
+	return pids, nil
 }
