@@ -12,7 +12,9 @@
 //   - session.go is its lifecycle, login.go authenticates it, preauth.go limits unauthenticated clients, and
 //     loginpace.go concurrent logins. certificate.go is what clients see in TLS. shutdown.go ends sessions at a stop.
 //   - frontend.go forwards the client's messages, backend.go the server's, and cancel*.go a CancelRequest. pause.go
-//     holds the client's messages for a moment. replication.go holds back WAL that is not yet safe.
+//     holds the client's messages for a moment.
+//   - replication.go holds back commits that are not yet safe, and exposure.go what may show them. walprogress.go asks
+//     the node about them, and commitlevel.go raises a synchronous_commit that would not wait.
 //   - inspect.go asks the server for the session's state, and catalog*.go for what a database's code may do. limits.go
 //     reports what would end sessions at a failover.
 //   - reconnect.go resumes it on the new primary, when its turn has come (turns.go).

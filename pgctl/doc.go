@@ -9,7 +9,7 @@
 //   - Failover: fence.go, promote.go, timeline.go, syncrep.go, commitprobe.go, warmup.go.
 //   - Configuration: config.go and configserver.go connect internal/pgconfig, which also has the gate. files.go writes files.
 //   - Logins: trust.go, roles.go, borrowedrole.go, passwords*.go.
-//   - Replication: replication.go, slots.go, logical.go, subscriptions.go, walarchive.go, follow.go (a standby cluster).
+//   - Replication: replication.go, slots.go, logical.go, subscriptions.go, commitdefaults.go, walarchive.go, follow.go (a standby cluster).
 //   - Monitoring: status.go, diagnose.go, damage.go, writequeue.go (is the disk busy or hung?), and compat.go with
 //     imagesurvey.go (does the data fit this image?).
 //   - Full disk: space.go, readonly.go.

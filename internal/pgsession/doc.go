@@ -15,6 +15,7 @@
 //   - catalog.go and routinebody.go find out what a database's routines may do; calls.go and routines.go, which of them ran.
 //   - knowncode.go lists the code that a rollback is known to undo; limits.go, what the status says of the rest.
 //   - commits.go finds the responses that may report an unreplicated commit; commands.go, work that no rollback undoes.
+//   - commitlevel*.go follow synchronous_commit, and subscription.go gives a new subscription its own.
 //   - survey.go, classify_writes.go, trace.go, probe*.go and reset.go make commits findable in the WAL; resolve.go answers them.
 //   - querytext.go finds the code that could store a probe; schema.go, whether the catalog is current enough to tell.
 //   - reread.go proves that an unanswered query has only read, and runs it again.
