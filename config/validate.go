@@ -59,6 +59,7 @@ func (p *parser) validate() {
 		p.fail("PGQUORUM_REPLICATION_USER", "leave it unset", "must not be the superuser")
 	}
 	p.resolvePeers()
+	p.validateOriginalNode()
 	p.validateHBAAddresses()
 	p.validateCertNames()
 	if p.cfg.Durability == "async" {
@@ -232,6 +233,14 @@ func (p *parser) validatePorts() {
 		take(gatewayPort, p.cfg.GatewayPort, "is ")
 		take(gatewayPort, p.cfg.GatewayPort+1, "needs the next two ports too, and one is ")
 		take(gatewayPort, p.cfg.GatewayPort+2, "needs the next two ports too, and one is ")
+	}
+}
+
+// validateOriginalNode rejects a name for which the other nodes would wait in vain at every start.
+func (p *parser) validateOriginalNode() {
+	isOriginal := func(m Peer) bool { return string(m.Name) == p.cfg.OriginalNode }
+	if p.cfg.OriginalNode != "" && len(p.cfg.Members) > 0 && !slices.ContainsFunc(p.cfg.Members, isOriginal) {
+		p.fail("PGQUORUM_ORIGINAL_NODE", "repeat init, which sets it", "is not among PGQUORUM_PEERS")
 	}
 }
 

@@ -90,6 +90,9 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 	if !cfg.NotifyAlive.Empty() {
 		list = append(list, component{"heartbeat", nodeSecrets{n}.rerun(func(c *config.Config) config.Secret { return c.NotifyAlive }, n.heartbeat)})
 	}
+	if n.mount != nil {
+		list = append(list, component{"data mount", n.mount.run})
+	}
 	if cfg.GatewayPort != 0 {
 		if err := n.openGatewayPorts(ctx); err != nil {
 			return nil, err

@@ -104,7 +104,8 @@ type node struct {
 	followSeed string                         // stands for the cluster's secret seed in a standby cluster
 	standby    atomic.Pointer[standbyCluster] // nil: it is not following now
 	demotion   demotion
-	entry      entry // entering a cluster and an earlier pgquorum leave exclude each other
+	mount      *dataMount // nil: no node has the data mount of a swapped project on this host
+	entry      entry      // entering a cluster and an earlier pgquorum leave exclude each other
 
 	raft      *raft.Node
 	fsm       fsm.FSM
@@ -339,6 +340,10 @@ func (n *node) prepare(ctx context.Context) error {
 	} else if !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
+	var err error
+	if n.mount, err = openDataMount(n); err != nil {
+		return err
+	}
 	// The watchdog holds a copy of each link's socket, so that peers can take the end of a link for the container's
 	// death.
 	var holder transport.Holder
@@ -406,6 +411,7 @@ func (n *node) forwardEvents(ctx context.Context) {
 			return
 		case <-n.opt.Stop:
 			n.demotion.stopRequested.Store(true)
+			n.mount.stopping()
 			n.loop.Post(agent.StopRequested{})
 		case <-n.opt.Reload:
 			n.reload()
