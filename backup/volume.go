@@ -3,12 +3,9 @@
 package backup
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
@@ -19,21 +16,10 @@ import (
 // writes backups, and a mismatch at a later start shows a copy. One original volume vouches for the whole cluster.
 // Without any, an operator must confirm that this is the real one, which is called a takeover (PROTOCOL 19.12).
 
-// birthTime returns a directory's creation time, which no copy tool can preserve, or "" if the file system does not
-// record it.
-func birthTime(dir string) string {
-	var st unix.Statx_t
-	if err := unix.Statx(unix.AT_FDCWD, dir, 0, unix.STATX_BTIME, &st); err != nil ||
-		st.Mask&unix.STATX_BTIME == 0 || st.Btime.Sec == 0 {
-		return ""
-	}
-	return fmt.Sprintf("%d.%09d", st.Btime.Sec, st.Btime.Nsec)
-}
-
 // inspectVolume compares the birth time of VolumeFile's directory with the one recorded in the file.
 func (a *Archiver) inspectVolume() {
 	recorded, err := os.ReadFile(a.VolumeFile)
-	birth := birthTime(filepath.Dir(a.VolumeFile))
+	birth := durable.BirthTime(filepath.Dir(a.VolumeFile))
 	if err != nil || birth == "" {
 		return
 	}
@@ -56,7 +42,7 @@ func (a *Archiver) adoptVolume() {
 		return
 	}
 	// After a failure, the next call tries again.
-	if birth := birthTime(filepath.Dir(a.VolumeFile)); birth != "" && durable.WriteFile(a.VolumeFile, []byte(birth)) == nil {
+	if birth := durable.BirthTime(filepath.Dir(a.VolumeFile)); birth != "" && durable.WriteFile(a.VolumeFile, []byte(birth)) == nil {
 		a.inspectVolume()
 	}
 }

@@ -67,12 +67,12 @@ func truncate(s string, width int) string {
 	return string([]rune(s)[:width-1]) + "~"
 }
 
-// wrap wraps text with a hanging indent of the label's width, and breaks overlong words. A docker command on the last
-// line stays whole, so that it can be copied.
+// wrap wraps text with a hanging indent of the label's width, and breaks overlong words. A docker command on a line
+// of its own stays whole, so that it can be copied.
 func wrap(label, text string) string {
 	text, command, found := strings.Cut(text, "\ndocker ")
 	if found {
-		command = "  docker " + command + "\n"
+		command = commandAndRest(utf8.RuneCountInString(label), "docker "+command)
 	}
 	indent := utf8.RuneCountInString(label)
 	if indent > widthMax-reasonMin {
@@ -98,6 +98,18 @@ func wrap(label, text string) string {
 		lines = append(lines, line)
 	}
 	return label + strings.Join(lines, "\n"+strings.Repeat(" ", indent)) + "\n" + command
+}
+
+// commandAndRest keeps the first line of text whole, and wraps the others like the text before it.
+func commandAndRest(indent int, text string) string {
+	command, rest, _ := strings.Cut(text, "\n")
+	switch {
+	case rest == "":
+		return "  " + command + "\n"
+	case strings.HasPrefix(rest, "docker "):
+		return "  " + command + "\n" + commandAndRest(indent, rest)
+	}
+	return "  " + command + "\n" + wrap(strings.Repeat(" ", indent), rest)
 }
 
 func pluralize(n int, what string) string {

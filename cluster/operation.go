@@ -33,6 +33,9 @@ const (
 	OpAdd      Op = "member add"
 	OpRemove   Op = "member remove"
 
+	OpUseMount  Op = "use mount"
+	OpUseClones Op = "use clones"
+
 	OpRestart        Op = "restart"
 	OpReload         Op = "reload"
 	OpReinit         Op = "reinit"

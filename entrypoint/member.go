@@ -85,6 +85,9 @@ func (m *member) prepare(ctx context.Context) error {
 	if !m.checkMount() { // the user's compose file has moved the volume to another mount point
 		return m.prepareInactive()
 	}
+	if err := m.completeAside(); err != nil {
+		return err
+	}
 	if err := m.locateDataDir(ctx); err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/entrypoint/internal/datamount"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
 	"github.com/pgquorum/pgquorum/entrypoint/node"
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
@@ -124,6 +125,23 @@ func (m *member) renewGuards() {
 	if err != nil {
 		m.log.Warn("configuration", "reason", "a single server could start an empty database on this volume: "+err.Error())
 	}
+}
+
+// completeAside empties the node's directory if the user has decided against its data (PROTOCOL 9.19.c).
+func (m *member) completeAside() error {
+	if m.cfg.OriginalNode == "" {
+		return nil
+	}
+	data := m.cfg.Postgres.DataDir
+	layout := volume.FindLayout(volume.Request{DataDir: data, StateDir: m.cfg.StateDir}, volume.Facts{}) // as configured
+	v := datamount.Volume{DataDir: data, StateDir: layout.StateDir}
+	return m.user.runAs(func() error {
+		aside, err := v.CompleteAside(time.Now())
+		if aside != "" {
+			m.log.Warn("the earlier data is set aside: delete it if you do not need it", "path", aside)
+		}
+		return err
+	})
 }
 
 // checkMount is for a swapped project: one in which a Compose override file from `pgquorum init` puts the cluster in

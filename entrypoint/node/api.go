@@ -36,6 +36,10 @@ func (a apiNode) View() *view.View {
 func (a apiNode) observe() *view.View {
 	n := a.n
 	v := &view.View{Name: n.opt.Agent.Name, Self: n.opt.Agent.Self, Version: n.opt.Agent.Program.Version, Now: Now()}
+	if question := n.mount.question(); question != "" { // the agent would only see that nodes are missing
+		v.Forming, v.Aside = question, true
+		return v
+	}
 	// The node is in no cluster, and f says what it waits for. Aside means that an operator has to decide.
 	if f := n.forming.Load(); f != nil {
 		v.Forming, v.Aside = f.why, f.inactive
@@ -113,5 +117,8 @@ func (r *cachedAPINode) Request(ctx context.Context, o cluster.Request) (cluster
 
 // Request executes an operator's request.
 func (a apiNode) Request(ctx context.Context, r cluster.Request) (cluster.Response, error) {
+	if r.Op == cluster.OpUseMount || r.Op == cluster.OpUseClones { // these come before there is a cluster to command
+		return a.n.mount.choose(ctx, r.Op), nil
+	}
 	return a.n.operator.Execute(ctx, r)
 }

@@ -43,6 +43,9 @@ const (
 // its offer or an existing cluster has answered. stopped reports a stop request before that. n.entry.begin fails if
 // `pgquorum leave` has come first, after which the node must enter no cluster.
 func (n *node) bootstrap(ctx context.Context) (stopped bool, err error) {
+	if stopped, err := n.mount.await(ctx); stopped || err != nil {
+		return stopped, err
+	}
 	if raft.Exists(n.raftDir()) {
 		return false, nil
 	}
@@ -210,6 +213,7 @@ func (n *node) applyGenesis(ctx context.Context, g genesisFile) (stopped bool, e
 // createRaftState creates the raft state for a genesis, or an empty one for a node that joins.
 func (n *node) createRaftState(g genesisFile) error {
 	w := raft.WALOptions{Dir: n.raftDir(), ID: uint64(n.opt.Agent.Self), Logger: n.log}
+	n.mount.entering()
 	n.clusterID.Store(&g.ClusterID)
 	n.forming.Store(nil)
 	if len(g.State) == 0 || n.opt.Agent.Learner { // a learner never votes, so it always joins
@@ -284,7 +288,7 @@ func (n *node) missingOffers() map[cluster.NodeName]string {
 // answerOffer tells a bootstrapping node that the cluster exists already.
 func (n *node) answerOffer(to cluster.NodeName, o cluster.Offer) {
 	g, err := n.files.genesis()
-	if err != nil {
+	if err != nil || n.mount.endsCluster() {
 		return
 	}
 	c := cluster.GenesisCopy{ClusterID: g.ClusterID, State: g.State}.For(o.Inc)

@@ -10,6 +10,7 @@
 //   - bootstrap.go forms or joins a cluster, adopt*.go takes over a single server's data, and recover.go forces a quorum.
 //   - restoreorder.go carries out an order to restore a backup only once, and earlyrestore.go downloads one during bootstrap.
 //   - follow.go, demotion.go and succession.go are for standby clusters, and departure.go for the way back to one server.
+//   - datamount*.go holds the nodes of a swapped project back if the user has exchanged its data mount.
 //   - format1.go opens a volume of the first release. statefiles.go and walmark.go are the node's other durable files.
 //
 // Between the agent and the world:

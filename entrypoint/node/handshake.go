@@ -35,11 +35,15 @@ func (n *node) hello() transport.Hello {
 		Name: n.opt.Agent.Name, Cluster: *n.clusterID.Load(), Node: n.opt.Agent.Self, Boot: n.opt.Agent.Boot, Boots: n.opt.Agent.Boots,
 		HostBootID: n.opt.KernelBoot, PID1: n.opt.PID1, Program: n.opt.Agent.Program, Needs: needs, Former: former, Demoted: n.demotion.last,
 		Address: net.JoinHostPort(n.opt.Config.Advertise, strconv.Itoa(n.opt.Config.Self.Port)), Reached: n.links.book.All(),
+		DataMount: n.mount.report(),
 	}
 }
 
 // acceptLink rejects links from other clusters and from superseded boots (PROTOCOL 1.13).
 func (n *node) acceptLink(h transport.Hello) error {
+	if err := n.mount.checkPeer(h); err != nil {
+		return err
+	}
 	if err := n.demotion.checkPeer(h, *n.clusterID.Load()); err != nil {
 		return err
 	}

@@ -54,6 +54,7 @@ func (n *node) startRaft() error {
 		OnRole: func(r raft.RoleChanged) {
 			n.hasLeader.Store(r.Leader != 0)
 			n.isLeader.Store(r.Self == raft.Leader)
+			n.mount.leaderChanged()
 			n.loop.Post(agent.RaftChanged{Term: r.Term, Leader: cluster.Incarnation(r.Leader)})
 		},
 	})

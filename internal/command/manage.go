@@ -200,6 +200,16 @@ func manageCommands() []Spec {
 			Examples: []Example{{"", "a dry run: shows what may be lost, and the command that does it"}},
 		},
 		{
+			Op: cluster.OpUseMount, Help: "after the data mount was exchanged: make its contents the database",
+			Params: []Param{Timeout}, Build: build, Slow: true,
+			Examples: []Example{{"", "on the first node, after you have restored an archive of its volume"}},
+		},
+		{
+			Op: cluster.OpUseClones, Help: "after the data mount was exchanged: fill it from the other nodes",
+			Params: []Param{Timeout}, Build: build, Slow: true,
+			Examples: []Example{{"", "on the first node, after you have replaced its disk"}},
+		},
+		{
 			Op: cluster.OpPromote, Help: "stop following the server in PGQUORUM_FOLLOW, and take writes",
 			Params:   []Param{MayLoseCommits.described("the source is lost: give up the commits that have not arrived here"), checkOnly, Timeout},
 			Build:    build,

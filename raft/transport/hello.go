@@ -41,6 +41,8 @@ type Hello struct {
 
 	Demoted *cluster.Demotion `json:"demoted,omitempty"` // the end of the sender's last cluster (23.13)
 
+	DataMount json.RawMessage `json:"data_mount,omitempty"` // what the sender knows of a swapped project's data mount (9.19)
+
 	Secret     string `json:"secret,omitempty"`      // the fingerprint of the sender's current one (9.17)
 	GatewayKey string `json:"gateway_key,omitempty"` // likewise
 

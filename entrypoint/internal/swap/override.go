@@ -222,6 +222,9 @@ func (v override) node(i int) lines {
 		`COMPOSE_PROJECT_NAME: "${COMPOSE_PROJECT_NAME}"`, // the status shows it
 	}
 	environment = slices.Concat(environment, v.imageEnvironment(), v.restoreEnvironment())
+	if !v.spreads() && v.Nodes > 1 { // the clones are a majority, and must not overrule what the user does to the mount
+		environment.addf("PGQUORUM_ORIGINAL_NODE: %s", quote(v.names[0]))
+	}
 	sockets, _ := v.socketMount()
 	mounts := append(lines{replace(sockets, socketVolume(name))}, v.restoreMounts()...)
 	switch {
