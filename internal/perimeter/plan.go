@@ -33,9 +33,15 @@ func rejected(n Networks, admitted []netip.Prefix) []netip.Prefix {
 			found = append(found, only(router))
 		}
 	}
-	open := slices.Concat(n.subnets(), admitted)
+	return append(found, allBut(slices.Concat(n.subnets(), admitted))...)
+}
+
+// AllButLoopback returns the networks that a server rejects if it is to admit no client of the network at all.
+func AllButLoopback() []netip.Prefix { return allBut(loopback) }
+
+func allBut(open []netip.Prefix) []netip.Prefix {
 	all4, all6 := netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)
-	return slices.Concat(found, subtract(all4, open), subtract(all6, open))
+	return slices.Concat(subtract(all4, open), subtract(all6, open))
 }
 
 // subtract returns the fewest networks that cover what is left of whole without the parts.

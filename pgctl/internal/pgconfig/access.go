@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,6 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/internal/adopted"
 	"github.com/pgquorum/pgquorum/internal/confsync"
+	"github.com/pgquorum/pgquorum/internal/perimeter"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
@@ -124,23 +124,11 @@ func (o oldAccess) rejections() string {
 	if !o.Network {
 		return ""
 	}
-	// pg_hba.conf cannot say "all but". Besides ::1, no client has an address in ::/16.
 	var b strings.Builder
-	for _, network := range slices.Concat(outside(netip.MustParsePrefix("127.0.0.0/8")), outside(netip.MustParsePrefix("::/16"))) {
+	for _, network := range perimeter.AllButLoopback() {
 		b.WriteString("host all,replication all " + network.String() + " reject\n")
 	}
 	return b.String()
-}
-
-// outside returns the networks that together have all other addresses of a network's family.
-func outside(network netip.Prefix) (others []netip.Prefix) {
-	for bit := range network.Bits() {
-		bytes := network.Addr().AsSlice()
-		bytes[bit/8] ^= 0x80 >> (bit % 8)
-		sibling, _ := netip.AddrFromSlice(bytes) // it has the length of an address
-		others = append(others, netip.PrefixFrom(sibling, bit+1).Masked())
-	}
-	return others
 }
 
 // userRules returns the user's rules as Postgres is to get them, and the text of which they are a copy line by line. That is the
