@@ -206,7 +206,8 @@ type Task struct {
 	App  string // with an upstream: this standby's application_name
 	Slot string // TaskCheckAttach: the peer's replication slot, whose WAL sender is terminated
 	// Slots are, for TaskSwitchover, those whose WAL senders must send the shutdown record. For TaskMaintenance they
-	// are the logical slots whose copies on the standbys have to be checked or made ready.
+	// are the logical slots whose copies on the standbys have to be checked or made ready. For TaskAdmit they are
+	// the last primary's logical slots that this one lacks, as far as it has heard.
 	Slots     []string
 	Unawaited []string // TaskSwitchover: further slots whose WAL senders are kept, but not waited for
 	// Peer is the node that has asked, for TaskCheckAttach, TaskXactStatus, TaskDryRunUpgrade and TaskRestore. For
@@ -256,7 +257,9 @@ type Task struct {
 	Rebuild  bool // TaskCheckImage: an operator has run `pgquorum reindex`
 	Upgraded bool // TaskCheckImage, TaskAnalyze: this is the first primary since an upgrade
 
-	Predecessor cluster.Epoch // TaskCheckImage: the last epoch in which another volume was the primary
+	Withdrawn bool // TaskCheckImage: stale indexes are out of use, and are to be rebuilt (PROTOCOL 8.6.b)
+
+	Predecessor cluster.Epoch // released, and no longer used
 
 	// A distant standby gets the timeline history files with the primary's consent, which saves its WAL receiver some
 	// round trips (PROTOCOL 5.5.j).
@@ -269,6 +272,8 @@ type Task struct {
 	// has all WAL (PROTOCOL 10.1.i).
 	KillIfIdle bool
 	LastWAL    bool // TaskSwitchover: archive the rest of the WAL, because no successor will
+
+	GiveUpSlots bool // TaskSwitchover, TaskStop: an operator has accepted the loss of logical slots (PROTOCOL 12.10.b)
 
 	Refuse bool             // TaskSetReadOnly: make new transactions read-only
 	End    cluster.Sessions // TaskSetReadOnly: the sessions to terminate
@@ -356,7 +361,9 @@ type Result struct {
 	Lacks     bool               // TaskCheckImage: the image lacks something that clients use
 	Texts     cluster.IndexCheck // TaskCheckImage: the result of checking the indexes on text after a collation change
 	Rebuild   string             // TaskCheckImage: which indexes pgquorum reindex would rebuild; empty: none
-	Stale     string             // TaskCheckImage: the indexes that this primary lacks, because they are not replicated
+	Stale     string             // TaskCheckImage: the indexes in use that this primary lacks, because they are not replicated
+	Withdrawn string             // TaskAdmit, TaskCheckImage: such indexes that are out of use until they are rebuilt
+	Obstacle  string             // TaskCheckImage: why those need an operator
 	Altered   []string           // TaskMaintenance: the settings of ALTER SYSTEM, as in cluster.Status
 	Advice    []string           // TaskCheckImage, TaskMaintenance: what could be done for the data
 	Weak      int                // TaskCheckImage: how many roles, databases and functions lower synchronous_commit

@@ -124,7 +124,7 @@ var inhibitRules = []Rule[LeaderView, LeaderOutcome]{
 		(*LeaderView).founderLost,
 		func(v *LeaderView) LeaderOutcome {
 			return wait(fmt.Sprintf("the volume of %s was emptied before it had initialised the cluster's data, so the bootstrap cannot complete; "+
-				"stop all nodes, save any data that you were migrating, and start them on empty volumes", v.State.NameOf(v.State.Founder)))
+				"stop all nodes, move their volumes aside, and start them again with any data that you were migrating", v.State.NameOf(v.State.Founder)))
 		},
 	},
 	{
@@ -139,6 +139,18 @@ var inhibitRules = []Rule[LeaderView, LeaderOutcome]{
 		func(v *LeaderView) bool { return v.State.Paused && !v.operatorRequested() && v.electionReason() != "" },
 		func(v *LeaderView) LeaderOutcome {
 			return LeaderOutcome{Why: "paused: " + v.electionReason() + ". " + PauseRemedy, Trouble: true}
+		},
+	},
+	{
+		"F312", "10.3.b", "a majority of voters is stopping: the primary is to resume when they return",
+		func(v *LeaderView) bool { return v.majorityStops() && v.suspectsPrimary() },
+		func(*LeaderView) LeaderOutcome { return wait("most nodes are stopping") },
+	},
+	{
+		"F314", "10.4", "a majority of voters has just started: the primary gets some seconds to do so too",
+		func(v *LeaderView) bool { return v.awaitsReturn() && v.suspectsPrimary() },
+		func(v *LeaderView) LeaderOutcome {
+			return wait(fmt.Sprintf("waiting up to %s for %s, the primary, to start", ReturnWait, v.primaryName()))
 		},
 	},
 }

@@ -130,7 +130,7 @@ func ignoredRestoreWarning(moment, stateDir, dataDir string) string {
 		return ""
 	}
 	return "PGQUORUM_RESTORE has no effect, because this node had data when it started. If you expected a restore now, this is the old data: " +
-		"start again with empty volumes on all nodes. If the restore was done earlier, remove the variable"
+		"move the volumes of all nodes aside, and start again. If the restore was done earlier, remove the variable"
 }
 
 // run runs the node, and returns the exit code. After `pgquorum leave` has ended the cluster, the remaining steps on
@@ -167,6 +167,7 @@ func (m *member) runNode(ctx context.Context, stop, reload <-chan struct{}) (cod
 	}
 	opt.Postgres.Tune = tunedSettings(m.cfg, m.log)
 	opt.Postgres.StandbyFeedback = m.cfg.StandbyFeedback && m.cfg.Follow.Empty()
+	opt.Postgres.ManualReindex = !m.cfg.Reindex
 	opt.Stop, opt.Reload = stop, reload
 	// lastEnd is the end of a cluster that this volume has left, which the node tells to members that have missed it.
 	opt.LastEnd, opt.Left = m.lastEnd, func() { left = true }

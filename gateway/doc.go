@@ -12,17 +12,20 @@
 //   - session.go is its lifecycle, login.go authenticates it, preauth.go limits unauthenticated clients, and
 //     loginpace.go concurrent logins. certificate.go is what clients see in TLS. shutdown.go ends sessions at a stop.
 //   - frontend.go forwards the client's messages, backend.go the server's, and cancel*.go a CancelRequest. pause.go
-//     holds the client's messages for a moment. replication.go holds back WAL that is not yet safe.
+//     holds the client's messages for a moment.
+//   - replication.go holds back commits that are not yet safe, and exposure.go what may show them. walprogress.go asks
+//     the node about them, and commitlevel.go raises a synchronous_commit that would not wait.
 //   - inspect.go asks the server for the session's state, and catalog*.go for what a database's code may do. limits.go
 //     reports what would end sessions at a failover.
-//   - reconnect.go resumes it on the new primary, when its turn has come (turns.go).
+//   - reconnect.go resumes it on the new primary, when its turn has come (turns.go), unless it may miss rows (unlogged.go).
 //   - outcome.go and commitlookup.go answer a commit in doubt. nodecommits.go is the nodes' part.
 //   - spare.go logs in there beforehand: spareplan.go for a switchover, spareupkeep.go all the time. sparekeeper.go has the servers.
 //   - reader.go moves a session of the read port between servers, unless it holds a snapshot (snapshot.go).
 //     nodemoves.go is the nodes' part in spares and moves.
 //
 // On both paths hba.go applies pg_hba.conf to the client's address; hbarelay.go reads as much of a relayed connection as
-// that needs. screen.go asks a node about a login that the gateway cannot read. locate.go finds the client of a backend.
+// that needs. authdelay.go slows wrong passwords down.
+// screen.go asks a node about a login that the gateway cannot read. locate.go finds the client of a backend.
 // tunnel.go reaches a Postgres whose port is closed to the gateway's machine, and tunnelserver.go is the node's end of that.
 // clientsockets.go applies Postgres' keepalives and timeout to the clients' connections.
 //

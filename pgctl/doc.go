@@ -9,14 +9,14 @@
 //   - Failover: fence.go, promote.go, timeline.go, syncrep.go, commitprobe.go, warmup.go.
 //   - Configuration: config.go and configserver.go connect internal/pgconfig, which also has the gate. files.go writes files.
 //   - Logins: trust.go, roles.go, borrowedrole.go, passwords*.go.
-//   - Replication: replication.go, slots.go, logical.go, subscriptions.go, walarchive.go, follow.go (a standby cluster).
+//   - Replication: replication.go, slots.go, logical*.go, subscriptions.go, commitdefaults.go, walarchive.go, follow.go (a standby cluster).
 //   - Monitoring: status.go, diagnose.go, damage.go, writequeue.go (is the disk busy or hung?), and compat.go with
-//     imagesurvey.go (does the data fit this image?).
+//     imagesurvey.go (does the data fit this image?). staleindexes.go has the indexes that standbys lack.
 //   - Full disk: space.go, readonly.go.
 //   - Data directory: datastate.go, bootstrap.go, restore*.go, tablespaces.go, upgrade*.go, and standalone.go for the
 //     data of a single server.
 //   - Rejoin: rewind*.go, clone*.go, source.go, diverged.go, fileaccess.go.
-//   - Answers for the gateways: gateway*.go.
+//   - Answers for the gateways: gateway*.go, unlogged.go.
 //   - SQL: session*.go, prepared.go, row.go.
 //   - Other programs: programs.go, tool.go, singleuser.go.
 //

@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/indexcheck"
 	"github.com/pgquorum/pgquorum/internal/logfilter"
 	"github.com/pgquorum/pgquorum/internal/perimeter"
 	"github.com/pgquorum/pgquorum/internal/poll"
@@ -26,6 +27,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/gate"
 	"github.com/pgquorum/pgquorum/pgctl/internal/health"
 	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
+	"github.com/pgquorum/pgquorum/pgctl/internal/slotguard"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
@@ -78,6 +80,8 @@ type Options struct {
 
 	// StandbyFeedback makes hot_standby_feedback default to on.
 	StandbyFeedback bool
+	// ManualReindex leaves the indexes that standbys lack in use on a new primary, until an operator has them rebuilt.
+	ManualReindex bool
 	// Tuned are defaults that fit the container (PGQUORUM_TUNE). They also replace the values that initdb wrote.
 	Tuned []guc.Setting
 	// Tune, if set, replaces Tuned before each start. It gets the settings that the server starts with.
@@ -136,6 +140,7 @@ type Postgres struct {
 	dir         *datadir.Dir
 	tablespaces *tablespace.Manager
 	config      *pgconfig.Manager
+	stale       *indexcheck.Stale
 	env         []string          // of the postmaster
 	imageMajor  int               // major version of the image's postgres
 	rowsLimit   time.Duration     // time limit for exporting discarded rows; tests raise it
@@ -144,6 +149,7 @@ type Postgres struct {
 	credentials atomic.Pointer[Credentials] // nil: not set yet
 	borrowed    atomic.Pointer[string]      // borrowedrole.go
 	probedXID   atomic.Uint64               // commitprobe.go
+	unloggedID  atomic.Uint64               // unlogged.go
 	lifecycleMu sync.Mutex                  // serializes changes of the data directory and of the process
 
 	keys       keyState           // passwords_rotation.go
@@ -155,6 +161,8 @@ type Postgres struct {
 	promoter   promoter           // promote.go
 	idleSlots  idleSlots          // slots.go
 	slotLock   slotLock           // slots.go
+	slotGuard  slotguard.Guard    // logical_lost.go
+	converter  slotConverter      // logical_convert.go
 	checker    health.Checker     // diagnose.go
 	ending     logfilter.Window   // serverlog.go
 	abandoning logfilter.Window   // session.go
@@ -201,6 +209,7 @@ func New(opt Options) (*Postgres, error) {
 	p.databases.load(p.databasesFile())
 	p.loadBorrowedRole()
 	p.config = p.newConfig(args)
+	p.stale = &indexcheck.Stale{Ask: p.queryDatabase, Dir: opt.StateDir, Manual: opt.ManualReindex, Unusable: isUnusableDatabase}
 	p.env = serverEnv(opt.Env, p.serviceFile())
 	for _, dir := range []string{opt.StateDir, p.confDir(), opt.RunDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {

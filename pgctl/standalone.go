@@ -128,6 +128,7 @@ const habitsSQL = `SELECT 'trust', count(*), min(address) FROM pg_hba_file_rules
 // Advice says what the running database does that matters more in a cluster. All of it may be intended.
 func (s Standalone) Advice(ctx context.Context) (advice []string, err error) {
 	rows, err := s.p.queryDatabase(ctx, "", habitsSQL)
+	advice = s.p.config.AccessNotes()
 	for _, r := range rows {
 		example := strings.ToValidUTF8(r[2], "?")
 		if r[1] != "1" {
@@ -175,6 +176,11 @@ func (s Standalone) Release(ctx context.Context) (notes []string, err error) {
 		case len(kept) > 0:
 			notes = append(notes, fmt.Sprintf("the extension pgquorum stays in database %q: DROP EXTENSION pgquorum names what depends on it", db))
 		}
+	}
+	if _, err := s.run(ctx, "", changeDefaultsSQL(raisedDefaultsSQL)+"\n"); exitedByItself(err) {
+		notes = append(notes, fmt.Sprintf("roles and databases whose synchronous_commit was local or remote_write keep on: %q", err))
+	} else if err != nil {
+		return nil, err
 	}
 	// The roles are disabled first, in case they cannot be dropped.
 	kept, err := s.run(ctx, "", tryEachSQL(roles, "ALTER ROLE %s NOLOGIN NOSUPERUSER NOREPLICATION PASSWORD NULL")+tryEachSQL(roles, "DROP ROLE %s")+

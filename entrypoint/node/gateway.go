@@ -90,6 +90,7 @@ func (n *node) service(ctx context.Context) (s view.Service, err error) {
 	if l := n.links.loop(); l != nil { // else it is not part of a cluster yet
 		err = l.Query(ctx, func(m *agent.Machine) { s = m.Service() })
 	}
+	s.UnloggedID = n.pg.UnloggedID()
 	return s, err
 }
 
@@ -104,7 +105,11 @@ func (n *node) gatewayLogin(ctx context.Context, user string) (gateway.LoginInfo
 	}
 	if user != "" {
 		v, salt, err := n.pg.LoginSecret(ctx, user)
-		return gateway.LoginInfo{Verifier: v, Salt: salt}, err
+		if err != nil {
+			return gateway.LoginInfo{}, err
+		}
+		delay, err := n.clients.AuthDelay(ctx)
+		return gateway.LoginInfo{Verifier: v, Salt: salt, AuthDelay: delay}, err
 	}
 	service, err := n.service(ctx)
 	if err != nil {

@@ -134,7 +134,7 @@ func (s *localServer) observeOnce(ctx context.Context, k *pollState) {
 	if now := Now(); now > k.lastPIDCheck+time.Second {
 		k.lastPIDCheck = now
 		if s.pg.KillIfForeignPostmaster() {
-			s.n.log.Error("another server was started on this node's volume: postgres is stopped here immediately. Stop that container. What it wrote is only on this volume: save that, and then give this node an empty one")
+			s.n.log.Error("another server was started on this node's volume: postgres is stopped here immediately. Stop that container. What it wrote is only on this volume: save that, and then move the volume aside")
 			return
 		}
 	}
@@ -161,6 +161,7 @@ func (s *localServer) observeOnce(ctx context.Context, k *pollState) {
 		f.Stuck = k.stall.update(Now(), st.SyncWaiting, s.n.syncStandbysNeeded(), senders, st.Flush)
 		f.Cancelled, f.CancelledBy = st.Cancelled, st.CancelledBy
 		if st.Cancelled > 0 {
+			s.n.gateways.Expose() // the client may have passed the gateways by
 			level := slog.LevelDebug
 			// While commits wait, many clients may give up.
 			if now := Now(); k.lastCancelLog == 0 || now-k.lastCancelLog > time.Minute {

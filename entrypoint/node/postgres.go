@@ -53,13 +53,15 @@ type localServer struct {
 	pg            pgInstance
 	files         *pgctl.FileCheck
 	subscriptions pgSubscriptions
-	cache         warmup.Cache
-	counters      warmup.Counters
-	histories     walarchive.Histories
-	pages         *pageWatch
-	restoreSite   pgctl.RestoreSite
-	copyUpgrade   pgctl.CopyUpgrade
-	gauge         gauge.Gauge
+
+	commitDefaults pgCommitDefaults
+	cache          warmup.Cache
+	counters       warmup.Counters
+	histories      walarchive.Histories
+	pages          *pageWatch
+	restoreSite    pgctl.RestoreSite
+	copyUpgrade    pgctl.CopyUpgrade
+	gauge          gauge.Gauge
 
 	comparePasswordDue atomic.Bool // clients were admitted since the last comparison
 }
@@ -87,6 +89,7 @@ type pgProcess interface {
 	Recover(ctx context.Context) error
 	Disk(ctx context.Context) (pgctl.Disk, error)
 	Running() bool
+	UnloggedID() uint64
 	Exits() <-chan pgctl.Exit
 	Reload() error
 	Kill() error
@@ -172,6 +175,8 @@ type pgGate interface {
 	AwaitGateDrained(ctx context.Context) error
 	OpenGate(ctx context.Context) error
 	CheckSettings(ctx context.Context) error
+	GuardLostSlots(ctx context.Context, heard []string) error
+	GiveUpSlots(ctx context.Context) error
 }
 
 // pgSettings changes synchronous replication and read-only mode (task_settings.go).
@@ -205,6 +210,8 @@ type pgMaintenance interface {
 	BlockingSetting() (why string)
 	UndoOverrides(ctx context.Context) ([]guc.Setting, error)
 	CompareVersions(ctx context.Context, job indexcheck.Job, progress func(string)) (versions.Findings, indexcheck.Result, error)
+	WithdrawStaleIndexes(ctx context.Context) (withdrawn string, err error)
+	StaleIndexes(ctx context.Context) (indexcheck.StaleReport, error)
 	ReplicationBlocker(ctx context.Context, members []cluster.SlotTarget) (why string, err error)
 	Problems(ctx context.Context, primary bool) (cluster.Problems, error)
 	EnsureRoles(ctx context.Context) (changed bool, err error)
@@ -219,6 +226,12 @@ type pgMaintenance interface {
 // pgSubscriptions keeps subscriptions from losing rows (task_maintenance.go).
 type pgSubscriptions interface {
 	RaiseSyncCommit(ctx context.Context) (changed bool, err error)
+}
+
+// pgCommitDefaults keeps roles and databases from losing commits (task_maintenance.go).
+type pgCommitDefaults interface {
+	Raise(ctx context.Context) (changed bool, err error)
+	Restore(ctx context.Context) error
 }
 
 // pgRejoin rewinds or clones a diverged node (task_rejoin.go).
@@ -296,6 +309,7 @@ func (n *node) openPostgres() error {
 	n.demotion.postgres, n.adoption = p, &adoption{n: n, pg: pgctl.StandaloneOf(p)}
 	n.pg, n.clients = p, pgctl.NewGatewayClients(p)
 	n.server = &localServer{n: n, pg: p, files: pgctl.FileCheckOf(p), subscriptions: pgctl.SubscriptionsOf(p), pages: newPageWatch(n, pgctl.PageServerOf(p))}
+	n.server.commitDefaults = pgctl.CommitDefaultsOf(p)
 	n.server.cache, n.server.counters = pgctl.WarmupOf(p)
 	n.server.histories = pgctl.HistoriesOf(p)
 	n.server.restoreSite = pgctl.RestoreSiteOf(p)

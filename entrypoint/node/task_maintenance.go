@@ -5,6 +5,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 
@@ -28,8 +29,8 @@ func (s *localServer) maintain(ctx context.Context, t agent.Task) (agent.Result,
 	}
 	var err, checkErr, raiseErr error
 	r.Problems, checkErr = s.pg.Problems(ctx, t.Primary) // first: they may make the next steps fail
-	if t.Primary && !t.Settings.Async {                  // or a failover could lose a subscription's rows
-		r.Raised, raiseErr = s.subscriptions.RaiseSyncCommit(ctx)
+	if t.Primary {
+		r.Raised, raiseErr = s.maintainSyncCommit(ctx, t.Settings.Async)
 	}
 	if r.Kept, err = s.pg.EnsureSlots(ctx, t.Members); err == nil { // Kept is the WAL retained for absent members
 		err = s.maintainSettings(ctx, t)
@@ -55,6 +56,20 @@ func (s *localServer) maintain(ctx context.Context, t agent.Task) (agent.Result,
 	return r, cmp.Or(err, checkErr, raiseErr)
 }
 
+// maintainSyncCommit fits the values of synchronous_commit that subscriptions, roles and databases have to the durability
+// mode (PROTOCOL 3.7.c, 3.7.d).
+func (s *localServer) maintainSyncCommit(ctx context.Context, async bool) (raised bool, err error) {
+	if async {
+		return false, s.commitDefaults.Restore(ctx)
+	}
+	subscriptions, err := s.subscriptions.RaiseSyncCommit(ctx)
+	if errors.Is(err, pgctl.ErrSubscriptionBusy) { // the next round tries again
+		err = nil
+	}
+	defaults, defaultsErr := s.commitDefaults.Raise(ctx)
+	return subscriptions || defaults, cmp.Or(err, defaultsErr)
+}
+
 // maintainLogicalSlots maintains users' logical replication slots (PROTOCOL 12.7).
 func (s *localServer) maintainLogicalSlots(ctx context.Context, t agent.Task, r *agent.Result) error {
 	l, err := s.pg.MaintainLogicalSlots(ctx, pgctl.LogicalSlotSpec{Primary: t.Primary, Slots: t.Slots, Names: t.Settings.Names, Awaited: t.Settings.Awaited})
@@ -62,6 +77,7 @@ func (s *localServer) maintainLogicalSlots(ctx context.Context, t agent.Task, r 
 	// those that would not survive its promotion. Dormant means that wal_level allows slots, but there is none.
 	r.Slots, r.Ending, r.Unready, r.Advice, r.Decoding = l.Keep, l.End, l.Unready, l.Advice, l.Decoding
 	r.Dormant = l.Dormant
+	r.Problems = append(r.Problems, l.Problems...)
 	return err
 }
 
@@ -82,15 +98,8 @@ func (s *localServer) maintainSettings(ctx context.Context, t agent.Task) error 
 		return err
 	}
 	// On standbys too: with fsync=off they would acknowledge what is not on their disks.
-	if over, err := pg.UndoOverrides(ctx); err != nil {
+	if err := s.undoOverrides(ctx); err != nil {
 		return err
-	} else if len(over) > 0 {
-		var names []string
-		for _, o := range over {
-			names = append(names, o.Name)
-		}
-		s.n.log.Warn("managed settings were changed and have been restored", "count", len(over), "name", strings.Join(names, ", "))
-		s.n.counters.OverrideRepairs(len(over))
 	}
 	if !t.Primary {
 		return nil
@@ -101,6 +110,21 @@ func (s *localServer) maintainSettings(ctx context.Context, t agent.Task) error 
 		s.n.log.Warn("a managed role was changed and has been restored")
 	}
 	return s.comparePassword(ctx)
+}
+
+// undoOverrides resets the managed settings that ALTER SYSTEM has changed.
+func (s *localServer) undoOverrides(ctx context.Context) error {
+	over, err := s.pg.UndoOverrides(ctx)
+	if err != nil || len(over) == 0 {
+		return err
+	}
+	var names []string
+	for _, o := range over {
+		names = append(names, o.Name)
+	}
+	s.n.log.Warn("managed settings were changed and have been restored", "count", len(over), "name", strings.Join(names, ", "))
+	s.n.counters.OverrideRepairs(len(over))
+	return nil
 }
 
 // restoreWALInitZero turns wal_init_zero back on. A change of upstream or a promotion turns it off for speed, until the
@@ -136,9 +160,9 @@ func (s *localServer) comparePassword(ctx context.Context) error {
 func (s *localServer) checkVersions(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
 	// Checks: a standby has to check its indexes. Rebuild: an operator has run `pgquorum reindex`. Upgraded: this is
 	// the first primary since an upgrade.
-	job := indexcheck.Job{Needed: t.Checks, Rebuild: t.Rebuild, Upgraded: t.Upgraded}
+	job := indexcheck.Job{Needed: t.Checks, Rebuild: t.Rebuild, Upgraded: t.Upgraded, Withdrawn: t.Withdrawn}
 	if t.Primary {
-		job.Epoch, job.Cluster, job.Predecessor = t.Epoch, *s.n.clusterID.Load(), t.Predecessor
+		job.Epoch = t.Epoch
 	}
 	found, indexes, err := s.pg.CompareVersions(ctx, job, progress)
 	var inherited []string
@@ -146,7 +170,8 @@ func (s *localServer) checkVersions(ctx context.Context, t agent.Task, progress 
 		inherited, err = s.n.adoption.findings(ctx, found.Unlogged) // advice about data taken over from a single server
 	}
 	return agent.Result{
-		Differs: append(found.Differs, indexes.Differs...), Lacks: found.Lacks, Texts: indexes.Texts, Rebuild: indexes.Rebuild, Stale: indexes.Stale,
+		Differs: append(found.Differs, indexes.Differs...), Lacks: found.Lacks, Texts: indexes.Texts, Rebuild: indexes.Rebuild,
+		Stale: indexes.Stale, Withdrawn: indexes.Withdrawn, Obstacle: indexes.Obstacle,
 		Advice: slices.Concat(found.Lowered.Advice(), indexes.Advice, inherited, found.Updates), Weak: len(found.Lowered), NotCopied: found.NotCopied,
 	}, err
 }
