@@ -58,9 +58,9 @@ func TestParadeDB(t *testing.T) {
 		p.Sh(event)
 		p.Await("{ "+state+"; } | tee -a states", "index rebuilt")
 		p.Sh("[[ $(<states) != *stale* ]]")
-		p.Await(noneStale, "")
 	}
 	isRebuiltAfter("docker compose kill db1")
+	p.Await(noneStale, "")
 	t.Log(p.Sh(manual.Block(t, "paradedb-reindex")))
 	if after := strings.Fields(p.Sh(files)); after[0] == before[0] || after[1] != before[1] {
 		t.Errorf("the files of the search index and the vector index were %s, and are %s", before, after)
