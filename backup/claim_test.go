@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/mounts"
 	"github.com/pgquorum/pgquorum/internal/needs"
 )
 
@@ -90,7 +90,7 @@ func TestSnapshotWhileOriginalIsDown(t *testing.T) {
 // volume among original ones does, and so does a copy with its own destination (PROTOCOL 19.12).
 func TestCopiedFiles(t *testing.T) {
 	original, state := siblingOf(t, newIdleArchiver(t)), ClusterState{Cluster: "0123456789abcdef", Primary: true, Timeline: 1, Claiming: true}
-	if durable.BirthTime(t.TempDir()) == "" {
+	if mounts.BirthTime(t.TempDir()) == "" {
 		needs.Missing(t, "this file system does not keep the time of creation")
 	}
 	if err := probeUntilDecided(t, original, state); err != nil {
@@ -104,7 +104,7 @@ func TestCopiedFiles(t *testing.T) {
 	}
 	start := func(copied bool) *Archiver {
 		a := siblingOf(t, original)
-		for copied && durable.BirthTime(filepath.Dir(a.VolumeFile)) == string(recorded) { // the clock of the file system is coarse
+		for copied && mounts.BirthTime(filepath.Dir(a.VolumeFile)) == string(recorded) { // the clock of the file system is coarse
 			a = siblingOf(t, original)
 		}
 		if !copied {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/mounts"
 )
 
 // A cluster that runs on a copy of another's volumes must not write to the original's backups, but every file in it is
@@ -19,7 +20,7 @@ import (
 // inspectVolume compares the birth time of VolumeFile's directory with the one recorded in the file.
 func (a *Archiver) inspectVolume() {
 	recorded, err := os.ReadFile(a.VolumeFile)
-	birth := durable.BirthTime(filepath.Dir(a.VolumeFile))
+	birth := mounts.BirthTime(filepath.Dir(a.VolumeFile))
 	if err != nil || birth == "" {
 		return
 	}
@@ -42,7 +43,7 @@ func (a *Archiver) adoptVolume() {
 		return
 	}
 	// After a failure, the next call tries again.
-	if birth := durable.BirthTime(filepath.Dir(a.VolumeFile)); birth != "" && durable.WriteFile(a.VolumeFile, []byte(birth)) == nil {
+	if birth := mounts.BirthTime(filepath.Dir(a.VolumeFile)); birth != "" && durable.WriteFile(a.VolumeFile, []byte(birth)) == nil {
 		a.inspectVolume()
 	}
 }

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/entrypoint/internal/datamount"
+	"github.com/pgquorum/pgquorum/internal/mounts"
 	"github.com/pgquorum/pgquorum/internal/walmark"
 	"github.com/pgquorum/pgquorum/raft"
 	"github.com/pgquorum/pgquorum/raft/transport"
@@ -64,7 +64,7 @@ func openDataMount(n *node) (*dataMount, error) {
 	d := &dataMount{
 		n: n, nodes: datamount.Nodes{Original: cluster.NodeName(o.Config.OriginalNode)},
 		volume:  datamount.Volume{DataDir: o.Postgres.DataDir, StateDir: o.Postgres.StateDir},
-		created: durable.BirthTime(o.Postgres.StateDir),
+		created: mounts.BirthTime(o.Postgres.StateDir),
 		news:    make(chan struct{}, 1), stops: make(chan struct{}, 1), begun: make(chan struct{}),
 	}
 	d.nodes.Clones = slices.DeleteFunc(slices.Clone(o.Formed.Peers), func(name cluster.NodeName) bool { return name == d.nodes.Original })

@@ -70,8 +70,11 @@ func (d *dataMount) useMount(ctx context.Context) cluster.Response {
 	if err := d.persuade(ctx, datamount.UseMount, func(o datamount.Opinion) bool { return !o.Member }); err != nil {
 		return cluster.OutcomeFailed.Response(err.Error())
 	}
+	text := fmt.Sprintf("The data mount of %s is the database now. %s keep their earlier data in %s on their volumes, until you delete it",
+		d.nodes.Original, cluster.JoinNames(d.nodes.Clones, " and "), datamount.AsidePattern)
 	switch {
 	case recovers:
+		text += ". An archive that was made while this node ran may be damaged: check it with pgquorum verify"
 		if r := d.recover(ctx, mount.Cluster); !r.OK {
 			return cluster.OutcomeFailed.Response("the clones have set their data aside, but pgquorum recover has failed here: " + r.Reason())
 		}
@@ -80,8 +83,7 @@ func (d *dataMount) useMount(ctx context.Context) cluster.Response {
 			return cluster.OutcomeFailed.Response(err.Error())
 		}
 	}
-	return chosen(fmt.Sprintf("The data mount of %s is the database now. %s keep their earlier data in %s on their volumes, until you delete it",
-		d.nodes.Original, cluster.JoinNames(d.nodes.Clones, " and "), datamount.AsidePattern))
+	return chosen(text)
 }
 
 func (d *dataMount) useClones(ctx context.Context) cluster.Response {

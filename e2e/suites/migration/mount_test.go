@@ -21,7 +21,7 @@ type mountShop struct{ *shop }
 func newMountShop(t *testing.T, major string) mountShop {
 	s := mountShop{newShop(t, "workflow", major, "db", "owner")}
 	s.Sh(`sed -i -E 's/^( +)postgres:( \{|$)/\1db:\2/; s/"postgres:store/"db:store/; s/- storage:/- ${DATA}:/' compose.yml
-		[ ` + major + ` != 18 ] || sed -i '/PGDATA/d; s,/var/lib/postgresql/data,/var/lib/postgresql,' compose.yml
+		[ ` + major + ` != 18 ] || sed -i '/PGDATA=/d; s,/var/lib/postgresql/data,/var/lib/postgresql,' compose.yml
 		mkdir disk; echo "DATA=$PWD/disk/data" >>.env`)
 	return s
 }
