@@ -37,8 +37,8 @@ func filesOf(files map[string]string) func(string) ([]byte, error) {
 var samples = map[string]string{
 	peersVar: "pg1,pg2,pg3", secretVar: goodSecret, secretAlsoVar: "Also-" + goodSecret, gatewayKeyVar: "Key-" + goodSecret, apiTokenVar: "Token-" + goodSecret,
 	nodeVar: "pg2", "PGQUORUM_STATE_DIR": "/Vol/state", "PGQUORUM_ADVERTISE": "pg2.example", "PGQUORUM_LISTEN": "fd00::a",
-	"PGQUORUM_SWARM_SERVICE": "Shop_pg",
-	backupVar:                "s3://bucket/Shop?endpoint=store", restoreFromVar: "file:///Backup", "PGQUORUM_RESTORE": "3f9a-18@2026-12-17T05:59:00Z",
+	"PGQUORUM_SWARM_SERVICE": "Shop_pg", "PGQUORUM_ORIGINAL_NODE": "pg1",
+	backupVar: "s3://bucket/Shop?endpoint=store", restoreFromVar: "file:///Backup", "PGQUORUM_RESTORE": "3f9a-18@2026-12-17T05:59:00Z",
 	"AWS_ACCESS_KEY_ID": "Id", "AWS_SECRET_ACCESS_KEY": "Key", "AWS_SESSION_TOKEN": "Token", "PGQUORUM_HBA_REPLICATION": "samenet,my_host",
 	"PGQUORUM_BACKUP_TIME": "03:30", "PGQUORUM_BACKUP_KEY": "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX",
 	"PGQUORUM_NOTIFY_ALIVE": "https://ping.example/Key", "PGQUORUM_NOTIFY": "https://chat.example/Hook", "PGQUORUM_FOLLOW": "postgresql://Mover:Secret@old",

@@ -116,6 +116,7 @@ func TestErrors(t *testing.T) {
 		{"PGQUORUM_PEERS=pg2:x", "no port between 1 and 65535"},
 		{"PGQUORUM_PEERS=pg2,a,b,c,d,e,f,g,h,i", "lists 10 nodes"},
 		{"PGQUORUM_PEERS= , ", "lists no nodes"},
+		{"PGQUORUM_ORIGINAL_NODE=pg9", "is not among PGQUORUM_PEERS"},
 		{"PGQUORUM_NODE=pg9", "is not in PGQUORUM_PEERS (pg1, pg2, pg3)"},
 		{"PGQUORUM_PEER=pg1", "PGQUORUM_PEER: there is no such variable\n  did you mean PGQUORUM_PEERS?"},
 		{"PGQUORUM_LEASE=soon", "PGQUORUM_LEASE=\"soon\": must be a duration"},
