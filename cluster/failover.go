@@ -124,7 +124,7 @@ var inhibitRules = []Rule[LeaderView, LeaderOutcome]{
 		(*LeaderView).founderLost,
 		func(v *LeaderView) LeaderOutcome {
 			return wait(fmt.Sprintf("the volume of %s was emptied before it had initialised the cluster's data, so the bootstrap cannot complete; "+
-				"stop all nodes, save any data that you were migrating, and start them on empty volumes", v.State.NameOf(v.State.Founder)))
+				"stop all nodes, move their volumes aside, and start them again with any data that you were migrating", v.State.NameOf(v.State.Founder)))
 		},
 	},
 	{

@@ -246,7 +246,7 @@ func participationRules() []Rule[NodeView, NodeOutcome] {
 		{
 			"R020", "9.9", "a volume that was rolled back or copied takes no part",
 			func(v *NodeView) bool { return v.me() != nil && v.me().Quarantined },
-			trouble(ActStop, "volume_rolled_back", "this volume was rolled back or copied: a later boot of the same incarnation is registered", "give the node an empty volume"),
+			trouble(ActStop, "volume_rolled_back", "this volume was rolled back or copied: a later boot of the same incarnation is registered", "move this volume aside"),
 		},
 		{
 			"R025", "1.3, 9.7, 9.13", "an incarnation that was removed never comes back",
@@ -323,13 +323,13 @@ func foreignDataRules() []Rule[NodeView, NodeOutcome] {
 		{
 			"R150", "9.11", "data of another cluster is never touched",
 			func(v *NodeView) bool { return v.State.OtherSystem(v.Disk, v.DiskSystem) && !v.outdated() },
-			trouble(ActStop, "foreign_data", "PGDATA belongs to another Postgres cluster (system identifier differs); it is left as it is", "give this node an empty volume, or take this one to its own cluster"),
+			trouble(ActStop, "foreign_data", "PGDATA belongs to another Postgres cluster (system identifier differs); it is left as it is", "move this volume aside, or take it to its own cluster"),
 		},
 		{
 			"R155", "9.11", "what was written outside the cluster exists only here",
 			func(v *NodeView) bool { return v.Disk == DiskOutside && !v.primary() },
 			trouble(ActStop, "written_outside", "Postgres has run on this volume outside the cluster, and what it wrote exists only here: it is left as it is", "If that server still runs, stop it now: "+
-				"your application may be writing to it. Save what you need, then give this node an empty volume; or begin a new cluster from it (docs/guides/migrate.md#roll-back-to-a-single-server)"),
+				"your application may be writing to it. Save what you need, then move this volume aside; or begin a new cluster from it (docs/guides/migrate.md#roll-back-to-a-single-server)"),
 		},
 	}
 }
@@ -574,7 +574,7 @@ func standbyRules() []Rule[NodeView, NodeOutcome] {
 			"R515", "8.1, 8.5", "only a clone could make the data usable, and the user does not allow one: an operator decides",
 			(*NodeView).cloneForbidden,
 			trouble(ActNone, "clone_forbidden", "this node's data directory has diverged from the primary's history or was left incomplete, and PGQUORUM_REJOIN does not allow "+
-				"to replace it", "allow clone there and start the node again, or give it an empty volume"),
+				"to replace it", "allow clone there and start the node again, or move its volume aside"),
 		},
 		{
 			"R516", "9.18", "WAL that was reset or has lost its end can neither be continued nor rewound: clone",

@@ -130,7 +130,7 @@ func ignoredRestoreWarning(moment, stateDir, dataDir string) string {
 		return ""
 	}
 	return "PGQUORUM_RESTORE has no effect, because this node had data when it started. If you expected a restore now, this is the old data: " +
-		"start again with empty volumes on all nodes. If the restore was done earlier, remove the variable"
+		"move the volumes of all nodes aside, and start again. If the restore was done earlier, remove the variable"
 }
 
 // run runs the node, and returns the exit code. After `pgquorum leave` has ended the cluster, the remaining steps on

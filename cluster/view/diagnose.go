@@ -120,7 +120,7 @@ func (v *View) MismatchAdvice() string {
 			verb += "s"
 		}
 		return "this volume was rolled back or copied: " + strings.Join(know, " and ") + verb + " of a later start of " + self +
-			". Give " + self + " an empty volume: it will be cloned"
+			". Move the volume of " + self + " aside: the node will be cloned"
 	}
 	if others := v.mismatched(cluster.OtherSecret); len(others) > 0 {
 		return self + " has another PGQUORUM_SECRET than " + strings.Join(others, " and ") + ": give every node the same"
@@ -130,9 +130,9 @@ func (v *View) MismatchAdvice() string {
 		return ""
 	case len(others) < cluster.Majority(voters): // nobody can tell which one is wrong
 		return "the volumes of " + self + " and " + strings.Join(others, " and ") + " are from different clusters. Give the node with the wrong one its own " +
-			"volume back, or an empty one"
+			"volume back, or move that one aside"
 	default:
-		return "this volume is from another cluster than those of " + strings.Join(others, " and ") + ". Give " + self + " its own volume back, or an empty one"
+		return "this volume is from another cluster than those of " + strings.Join(others, " and ") + ". Give " + self + " its own volume back, or move that one aside"
 	}
 }
 

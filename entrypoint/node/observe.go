@@ -134,7 +134,7 @@ func (s *localServer) observeOnce(ctx context.Context, k *pollState) {
 	if now := Now(); now > k.lastPIDCheck+time.Second {
 		k.lastPIDCheck = now
 		if s.pg.KillIfForeignPostmaster() {
-			s.n.log.Error("another server was started on this node's volume: postgres is stopped here immediately. Stop that container. What it wrote is only on this volume: save that, and then give this node an empty one")
+			s.n.log.Error("another server was started on this node's volume: postgres is stopped here immediately. Stop that container. What it wrote is only on this volume: save that, and then move the volume aside")
 			return
 		}
 	}

@@ -29,7 +29,7 @@ func (s *localServer) initDataDir(ctx context.Context, progress func(string)) er
 	cfg := &s.n.opt.Config
 	// The node was in a standby cluster, so it should have a copy of the server that this has followed.
 	if s.n.hasFollowed() { // an empty database must not take the followed server's place
-		return errors.New("the copy of the followed server is gone from this volume: give all nodes empty volumes, and follow it again")
+		return errors.New("the copy of the followed server is gone from this volume: move the volumes of all nodes aside, and follow it again")
 	}
 	if cfg.Restore == "" {
 		return s.pg.Init(ctx)
