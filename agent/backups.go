@@ -155,7 +155,7 @@ func (m *Machine) addBackupStatus(s *cluster.Status) {
 	m.addUpgradeCopyStatus(s)
 	if m.restoreIgnored() {
 		s.Advice = append(s.Advice, "PGQUORUM_RESTORE has no effect on this node, because the cluster already had data. "+
-			"If you expected a restore now, this is the old data: start over with new volumes for all nodes. "+
+			"If you expected a restore now, this is the old data: move the volumes of all nodes aside, and start again. "+
 			"If it was done earlier, remove the setting")
 	}
 	if !m.opt.Archive {
@@ -184,7 +184,7 @@ func (m *Machine) addBackupProblems(l *cluster.Problems) {
 	if m.backups.OrderRefused && m.st != nil && m.isPrimary() {
 		l.Add("restore_refused", cluster.SeverityError,
 			"init --restore has restored nothing, because the volumes already had data, which is unchanged",
-			"To restore, give all nodes empty volumes. To keep the data, repeat init with --restore off")
+			"To restore, move the volumes of all nodes aside. To keep the data, repeat init with --restore off")
 	}
 	l.Add("archive_incomplete", cluster.SeverityError, m.backups.walArchive.Trouble, "")
 	if !m.opt.Archive {

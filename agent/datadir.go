@@ -247,7 +247,7 @@ func (m *Machine) countWALRead() {
 	n.taskFailure = "its WAL cannot be read. When there is a primary, this node is cloned again"
 	if m.commitsMayBeLost() {
 		n.taskFailure = "its WAL cannot be read, and its tables may have commits that the cluster has discarded: " +
-			"keep this volume, and give the node an empty one"
+			"move this volume aside, and keep it"
 	}
 	m.node.backoff(m.now)
 }

@@ -105,7 +105,7 @@ func (m *Machine) handleMemberChange(from cluster.Incarnation, r cluster.Request
 func (m *Machine) whyNotAdd(n cluster.NodeName) string {
 	switch {
 	case m.st.MemberNamed(n) != nil && !m.st.Dismissed(n):
-		return string(n) + " is a member already; to replace it, start a container with its name and an empty volume"
+		return string(n) + " is a member already; to replace it, move its volume aside, and start a container with its name"
 	case len(m.namesWith(n)) > cluster.MaxNodes:
 		return fmt.Sprintf("the cluster has %d nodes, with those that were added and have not joined yet, "+
 			"and no more are possible", cluster.MaxNodes)

@@ -72,8 +72,8 @@ func TestRecoverBesideAReadReplica(t *testing.T) {
 // the others answer. Once they are gone, it may (PROTOCOL 9.10).
 func TestRecoverBesideAnotherCluster(t *testing.T) {
 	for m, want := range map[cluster.Mismatch]string{
-		cluster.OtherCluster: "this volume is from another cluster than those of a and c. Give b its own volume back, or an empty one; nothing was done",
-		cluster.StaleSelf:    "this volume was rolled back or copied: a and c know of a later start of b. Give b an empty volume: it will be cloned; nothing was done",
+		cluster.OtherCluster: "this volume is from another cluster than those of a and c. Give b its own volume back, or move that one aside; nothing was done",
+		cluster.StaleSelf:    "this volume was rolled back or copied: a and c know of a later start of b. Move the volume of b aside: the node will be cloned; nothing was done",
 	} {
 		l := newHarness(t, 2, healthyState(), nil)
 		for _, inc := range []cluster.Incarnation{1, 3} {

@@ -256,7 +256,7 @@ func TestLostWAL(t *testing.T) {
 	for range 2 * walReadAttempts {
 		inspect(1)
 	}
-	if s := l.m.Status(); l.latestTask(TaskClone) != nil || !strings.Contains(s.Trouble, "keep this volume") {
+	if s := l.m.Status(); l.latestTask(TaskClone) != nil || !strings.Contains(s.Trouble, "move this volume aside, and keep it") {
 		t.Errorf("the cluster has discarded commits since: %+v, %q", l.latestTask(TaskClone), s.Trouble)
 	}
 }

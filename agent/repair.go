@@ -105,7 +105,7 @@ func (m *Machine) whyNotRepair() (why, command string) {
 		return "It was repaired less than a week ago, so nothing is changed. Check its disk and memory, then run `" +
 			reinit + "`. " + m.lastCleanBackup(), reinit
 	case m.opt.Rejoin.NoClone:
-		return "PGQUORUM_REJOIN does not allow a clone: allow it, or give the node an empty volume", ""
+		return "PGQUORUM_REJOIN does not allow a clone: allow it, or move the node's volume aside", ""
 	case !primaryIsSound || !streamsOrRepairs:
 		return "It will be repaired when it streams from an undamaged primary", ""
 	case !m.commitsCanSpareSelf():
@@ -271,8 +271,7 @@ func (m *Machine) addDamageProblems(l *cluster.Problems) {
 	waitsForCloneSource := m.decision.rule == "R530" // the node table's row for that
 	if waitsForCloneSource && m.rewindSource() != nil && m.cloneSource() == nil {
 		l.Add("clone_source_damaged", cluster.SeverityError, "it needs a clone, but the primary's data is damaged",
-			"If no other node takes over, keep this volume, which may have the last good copy of those pages, "+
-				"and give the node an empty one")
+			"If no other node takes over, move this volume aside and keep it, because it may have the last good copy of those pages")
 	}
 	if !m.scrub.damaged() {
 		return

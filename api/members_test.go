@@ -72,9 +72,9 @@ func TestMisplacedVolume(t *testing.T) {
 		pg1, pg3 cluster.Mismatch
 		want     string
 	}{
-		{other, other, "this volume is from another cluster than those of pg1 and pg3. Give pg2 its own volume back, or an empty one"},
-		{other, "", "the volumes of pg2 and pg1 are from different clusters. Give the node with the wrong one its own volume back, or an empty one"},
-		{"", old, "this volume was rolled back or copied: pg3 knows of a later start of pg2. Give pg2 an empty volume: it will be cloned"},
+		{other, other, "this volume is from another cluster than those of pg1 and pg3. Give pg2 its own volume back, or move that one aside"},
+		{other, "", "the volumes of pg2 and pg1 are from different clusters. Give the node with the wrong one its own volume back, or move that one aside"},
+		{"", old, "this volume was rolled back or copied: pg3 knows of a later start of pg2. Move the volume of pg2 aside: the node will be cloned"},
 		{cluster.OtherSecret, "", "pg2 has another PGQUORUM_SECRET than pg1: give every node the same"},
 		{stale, "", "2 of 3 nodes are needed; pg1 cannot help with a volume that was rolled back or copied; start pg3, or fix the network"},
 		{stale, stale, "2 of 3 nodes are needed; pg1 and pg3 cannot help with a volume that was rolled back or copied; bring the last volumes of pg1 and pg3 back"},

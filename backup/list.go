@@ -193,7 +193,7 @@ func PrintCatalog(ctx context.Context, w io.Writer, b bucket.Bucket) error {
 		which = "<id>@"
 	}
 	_, err = fmt.Fprintf(w, "\nTo go back, use pgquorum restore --at or pgquorum dump --at.\n"+
-		"For a lost cluster, start the nodes with empty volumes and PGQUORUM_RESTORE=%slatest, "+
+		"For a lost cluster, move any volumes aside, and start the nodes with PGQUORUM_RESTORE=%slatest, "+
 		"or a time in place of latest.\nIn a swapped project, init --restore takes that value.\n", which)
 	return err
 }

@@ -96,7 +96,7 @@ func docs() map[string]status.Doc {
 	degraded.Members = members(primary, behind, status.Member{
 		Name: "pg3", Role: status.RoleStandby, State: status.StateDown, Epoch: 2, Linked: true,
 		WhyNot:  "no data",
-		Trouble: "PGDATA belongs to another Postgres cluster (system identifier differs); it is left as it is: give this node an empty volume, or take this one to its own cluster",
+		Trouble: "PGDATA belongs to another Postgres cluster (system identifier differs); it is left as it is: move this volume aside, or take it to its own cluster",
 	})
 
 	updating := healthy
@@ -214,7 +214,7 @@ func newerImages(d status.Doc, nodes int) status.Doc {
 func removed() status.Doc {
 	return status.Doc{
 		Node: "pg3", Version: "0.2.0", Phase: status.PhaseRemoved,
-		Forming: "an operator removed pg3 from the cluster; its data are left as they are. To have it back: `pgquorum member add pg3` on another node, and an empty volume here",
+		Forming: "an operator removed pg3 from the cluster; its data are left as they are. To have it back: `pgquorum member add pg3` on another node, and move this volume aside",
 		Members: []status.Member{{Name: "pg3", Role: status.RoleUnknown, State: status.StateDown, Linked: true, Version: "0.2.0"}},
 	}
 }

@@ -178,14 +178,14 @@ func (s *State) ExclusionReason(n NodeName, inc Incarnation) string {
 	switch m := s.Member(inc); {
 	case m != nil && m.GivenUp != 0:
 		return fmt.Sprintf("an operator forced the cluster to continue without %s, whose volume may have commits that are nowhere else: it is left "+
-			"unchanged. To bring the node back, give it an empty volume", n)
+			"unchanged. To bring the node back, move its volume aside", n)
 	case m != nil:
 		return ""
 	case s.Dismissed(n):
 		return fmt.Sprintf("an operator removed %s from the cluster; its data is left unchanged. To add it again: `pgquorum member add %s` on "+
-			"another node, and an empty volume here", n, n)
+			"another node, and move this volume aside", n, n)
 	case s.WasRemoved(inc):
-		return fmt.Sprintf("the member %s with this volume was removed from the cluster, or another took its place: give the node an empty volume", n)
+		return fmt.Sprintf("the member %s with this volume was removed from the cluster, or another took its place: move this volume aside", n)
 	}
 	return ""
 }

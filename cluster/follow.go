@@ -68,7 +68,7 @@ func promotedFounder(offers []Offer) (founder *Offer, copies int, err error) {
 			continue
 		}
 		if founder != nil && founder.System != o.System {
-			return nil, 0, fmt.Errorf("form a cluster: %s and %s have followed different servers: empty the volume of one", founder.Name, o.Name)
+			return nil, 0, fmt.Errorf("form a cluster: %s and %s have followed different servers: move the volume of one aside", founder.Name, o.Name)
 		}
 		copies++
 		if founder == nil || o.Follow.End.Compare(founder.Follow.End) > 0 {

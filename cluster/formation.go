@@ -162,7 +162,7 @@ func Genesis(offers []Offer) (*State, error) {
 	case err != nil:
 		return nil, err
 	case promoted != nil && founder != nil:
-		return nil, fmt.Errorf("form a cluster: %s has other data than the promoted %s: empty its volume", founder.Name, promoted.Name)
+		return nil, fmt.Errorf("form a cluster: %s has other data than the promoted %s: move its volume aside", founder.Name, promoted.Name)
 	case promoted != nil:
 		s := genesisState(offers, promoted, f)
 		// With NeedsCopy, the primary admits no client until it has a synchronous standby.
@@ -192,11 +192,11 @@ func onlyOfferWithData(offers []Offer) (founder *Offer, err error) {
 			continue
 		}
 		if o.Witness || o.Learner {
-			return nil, fmt.Errorf("form a cluster: %s is a %s and has data (system identifier %d); run it as a data node or empty its volume",
+			return nil, fmt.Errorf("form a cluster: %s is a %s and has data (system identifier %d); run it as a data node or move its volume aside",
 				o.Name, ifElse(o.Witness, "witness", "learner"), o.System)
 		}
 		if founder != nil {
-			return nil, fmt.Errorf("form a cluster: %s (system identifier %d) and %s (%d) both have data; keep the volume of one and empty the others",
+			return nil, fmt.Errorf("form a cluster: %s (system identifier %d) and %s (%d) both have data; keep the volume of one and move the others aside",
 				founder.Name, founder.System, o.Name, o.System)
 		}
 		founder = o
@@ -207,7 +207,7 @@ func onlyOfferWithData(offers []Offer) (founder *Offer, err error) {
 // checkCompatible returns an error if an offer conflicts with those before it, which are sorted by name.
 func (o *Offer) checkCompatible(before []Offer) error {
 	if o.Inc == 0 || slices.ContainsFunc(before, func(p Offer) bool { return p.Inc == o.Inc }) {
-		return fmt.Errorf("form a cluster: %s has incarnation %s, which is not unique; its volume was copied: empty it", o.Name, o.Inc)
+		return fmt.Errorf("form a cluster: %s has incarnation %s, which is not unique; its volume was copied: move it aside", o.Name, o.Inc)
 	}
 	if len(before) == 0 {
 		return nil

@@ -115,7 +115,7 @@ func newIncarnation(state, role string) (cluster.Incarnation, error) {
 
 const identityFix = "\n  move the state directory away: this node then rejoins as a new member"
 
-const roleFix = "\n  set it back, or give this node an empty volume: it then joins as a new member"
+const roleFix = "\n  set it back, or move this volume aside: the node then joins as a new member"
 
 func parseIdentity(raw []byte) (inc cluster.Incarnation, role string, err error) {
 	var file identityJSON

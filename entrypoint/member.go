@@ -158,7 +158,7 @@ func (m *member) prepareWitness(ctx context.Context) error {
 	}
 	data, err := volume.WitnessDataDir(m.stateDir)
 	if err == nil && data != "" {
-		err = fmt.Errorf("there is Postgres data in %s, but a witness must have none\n  give it an empty volume, or run it without PGQUORUM_ROLE=witness", data)
+		err = fmt.Errorf("there is Postgres data in %s, but a witness must have none\n  move this volume aside, or run it without PGQUORUM_ROLE=witness", data)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", errEnvironment, err)

@@ -65,7 +65,7 @@ func (m *member) planOrigin(replaced string) {
 	case m.lastEnd != nil: // nothing is missing
 	case origin.Guarded(replaced): // data has moved out of it before, and is gone
 		m.old.Missing = "its volume has had a database, but " + m.dataDir + " is empty: correct PGDATA, or restore a backup; " +
-			"if the database is to be empty, give it an empty volume"
+			"if the database is to be empty, move its volume aside"
 	case !m.cfg.Adopt: // with PGQUORUM_ADOPT=yes, the node waits for data instead
 		m.log.Warn("there is no data to adopt, so unless another node has some, the database begins empty: if you expected data here, check the names of the project and the volume", "path", replaced)
 	}

@@ -94,7 +94,7 @@ func (t *routingTable) clusterMismatch() string {
 		return ""
 	case 2*len(here) > len(t.known):
 		return "not routing to " + foreign + ", whose volume is from another cluster than " + strings.Join(here, " and ") +
-			": restart " + foreign + " with its own volume or an empty one"
+			": restart " + foreign + " with its own volume, or move that one aside"
 	}
 	return "the volumes of " + strings.Join(slices.Sorted(slices.Values(append(here, others...))), " and ") + " are from different clusters: compare pgquorum status there"
 }

@@ -32,7 +32,7 @@ func TestClusterChoice(t *testing.T) {
 		{"the foreign node reports first", up("c", 3, foreign), "", ""},
 		{"then one of the others", slices.Concat(up("c", 3, foreign), up("a", 1, here)), "", "the volumes of a and c are from different clusters: compare pgquorum status there"},
 		{"then both", slices.Concat(up("c", 3, foreign), healthy), "a",
-			"not routing to c, whose volume is from another cluster than a and b: restart c with its own volume or an empty one"},
+			"not routing to c, whose volume is from another cluster than a and b: restart c with its own volume, or move that one aside"},
 		{"both start again", slices.Concat(healthy, up("c", 3, alone), lost[4:]), "", ""},
 		{"both are away for long, and the foreign node is not from their cluster", slices.Concat(lost, up("c", 3, foreign), gone("a"), gone("b")), "",
 			"not routing to c, whose volume is from another cluster than before: restart this gateway if the previous cluster is gone for good"},

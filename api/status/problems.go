@@ -81,7 +81,7 @@ func (d *Doc) clusterProblems() (l cluster.Problems) {
 	}
 	l.Add(cluster.ProblemReadOnly, cluster.SeverityCritical, d.Refuses, "")
 	if d.OneCopy && d.count(RoleStandby, RoleLearner) == 0 {
-		l.Add(cluster.ProblemOneCopy, cluster.SeverityError, "only one node has the data, which is lost if its disk fails", "Start the lost nodes with empty volumes")
+		l.Add(cluster.ProblemOneCopy, cluster.SeverityError, "only one node has the data, which is lost if its disk fails", "Start the lost nodes, and move aside any volume that they still have")
 	} else if d.OneCopy {
 		l.Add(cluster.ProblemOneCopy, cluster.SeverityError, "the last commits may be on one node only, and are lost if its disk fails", "This ends when another node is in sync")
 	}

@@ -119,7 +119,7 @@ func TestCluster(t *testing.T) {
 			d.OneCopy, d.Members = true, d.Members[:1]
 			delete(answers, "pg2")
 			delete(answers, "pg3")
-		}, []string{"TROUBLE cluster ONE COPY: only one node has the data, which is lost if its disk fails. Start the lost nodes with empty volumes"}},
+		}, []string{"TROUBLE cluster ONE COPY: only one node has the data, which is lost if its disk fails. Start the lost nodes, and move aside any volume that they still have"}},
 		"little room": {func(d *status.Doc, _ map[string]NodeFacts) { d.Members[0].DiskLeft = "89 MB of 1440 MB" }, []string{"TROUBLE nodes pg1: 89 MB of 1440 MB of disk space left: free some"}},
 		"a lost node": {func(d *status.Doc, answers map[string]NodeFacts) {
 			d.Redundant, d.Members[2].State, d.Members[2].WhyNot = false, status.StateUnreachable, "the network does not know the name pg3"

@@ -106,7 +106,7 @@ func (n *node) joinBlocker(f *form.Formation, own cluster.Offer) string {
 	case o.Waits != "":
 		return found + o.Waits
 	case f.State == nil && ((o.Adopt != "" && o.Adopt != n.opt.Postgres.DataDir) || (own.System != 0 && f.System != 0 && own.System != f.System)):
-		return found + "the data in " + cmp.Or(o.Adopt, n.opt.Postgres.DataDir) + " is left untouched: move it away, or give this node an empty volume" +
+		return found + "the data in " + cmp.Or(o.Adopt, n.opt.Postgres.DataDir) + " is left untouched: move it aside, or the whole volume" +
 			" (to migrate it, bootstrap the cluster again: docs/guides/migrate.md#resolve-a-waiting-node)"
 	}
 	return ""

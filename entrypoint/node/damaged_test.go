@@ -31,7 +31,7 @@ func TestDamagedFile(t *testing.T) {
 		"raft state is corrupt":                  logAfterGarbage(t, "raft/wal/0000000000000000-0000000000000000.wal"),
 		"pg_control does not match its checksum": inspectDamagedControl(t),
 	} {
-		if !strings.Contains(said, words) || !strings.Contains(said, "give this one an empty volume (docs/guides/troubleshooting.md#a-file-is-damaged)") {
+		if !strings.Contains(said, words) || !strings.Contains(said, "move the volume of this one aside (docs/guides/troubleshooting.md#a-file-is-damaged)") {
 			t.Errorf("%s: the node says %s", words, said)
 		}
 		if !slices.Contains(listed, words) {
@@ -43,7 +43,7 @@ func TestDamagedFile(t *testing.T) {
 // TestMissingSnapshotDirectory: raft state without its snapshot directory is corrupt too, with the same remedy.
 func TestMissingSnapshotDirectory(t *testing.T) {
 	said := logAfterDamage(t, "raft/snap", os.Remove)
-	if !strings.Contains(said, "raft state is corrupt") || !strings.Contains(said, "give this one an empty volume (docs/guides/troubleshooting.md#a-file-is-damaged)") {
+	if !strings.Contains(said, "raft state is corrupt") || !strings.Contains(said, "move the volume of this one aside (docs/guides/troubleshooting.md#a-file-is-damaged)") {
 		t.Errorf("the node says %s", said)
 	}
 }

@@ -52,7 +52,7 @@ func (n *node) acceptLink(h transport.Hello) error {
 	}
 	if ours := *n.clusterID.Load(); ours != "" && h.Cluster != "" && h.Cluster != ours {
 		if s := n.fsm.State(); s != nil && slices.Contains(s.Former, h.Cluster) {
-			return fmt.Errorf("%s belongs to the cluster from before the recovery: to bring it back, give it an empty volume", h.Name)
+			return fmt.Errorf("%s belongs to the cluster from before the recovery: to bring it back, move its volume aside", h.Name)
 		}
 		return &transport.MismatchError{Mismatch: cluster.OtherCluster, Why: fmt.Sprintf(
 			"%s belongs to cluster %s, and %s to %s: one of them has a volume from elsewhere", h.Name, h.Cluster, n.opt.Agent.Name, ours)}
@@ -85,7 +85,7 @@ func (n *node) acceptLink(h transport.Hello) error {
 	}
 	if !n.fsm.MayLink(h.Node, h.Boots) {
 		return &transport.MismatchError{Mismatch: cluster.StalePeer, Why: fmt.Sprintf(
-			"the volume of %s was rolled back or copied, and does not know of a start that came later: give %s an empty volume", h.Name, h.Name)}
+			"the volume of %s was rolled back or copied, and does not know of a start that came later: move it aside", h.Name)}
 	}
 	return nil
 }
@@ -93,7 +93,7 @@ func (n *node) acceptLink(h transport.Hello) error {
 // rejectCopiedVolume rejects a peer with this node's incarnation. The original is the one whose name the cluster knows.
 func (n *node) rejectCopiedVolume(h transport.Hello) error {
 	e := &transport.MismatchError{Mismatch: cluster.StalePeer, Why: fmt.Sprintf(
-		"%s and %s run on copies of one volume: give the one that has the copy an empty volume", h.Name, n.opt.Agent.Name)}
+		"%s and %s run on copies of one volume: move the copy aside", h.Name, n.opt.Agent.Name)}
 	if s := n.fsm.State(); s != nil && s.NameOf(h.Node) == h.Name {
 		e.Mismatch = cluster.StaleSelf
 	}

@@ -91,7 +91,7 @@ func (n *node) watchRaftFailure(ctx context.Context) error {
 	select {
 	case err := <-n.raft.Fatal():
 		if errors.Is(err, raft.ErrRolledBack) {
-			err = errors.Join(fmt.Errorf("%w. Give this node an empty volume: it copies the data", err), n.files.saveRolledBack())
+			err = errors.Join(fmt.Errorf("%w. Move this volume aside: the node then copies the data", err), n.files.saveRolledBack())
 		}
 		return err
 	case <-ctx.Done():

@@ -102,7 +102,7 @@ func (n *node) handleRecoveredPeer(h transport.Hello) error {
 	}
 	if n.files.coexistsWith(append(h.Former, h.Cluster)...) {
 		return &transport.MismatchError{Mismatch: cluster.OtherCluster, Why: fmt.Sprintf(
-			"an operator recovered %s without this node, which is part of a working cluster: give one side empty volumes", h.Name)}
+			"an operator recovered %s without this node, which is part of a working cluster: move the volumes of one side aside", h.Name)}
 	}
 	err := n.files.saveExclusion(exclusionFile{Node: h.Name, Cluster: h.Cluster})
 	if err == nil {

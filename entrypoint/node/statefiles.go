@@ -69,7 +69,7 @@ func openStateFiles(dir, kernelBoot string) (*stateFiles, error) {
 }
 
 // damagedFix is the remedy when a file on the volume cannot be read.
-const damagedFix = "; if the other nodes serve, give this one an empty volume (docs/guides/troubleshooting.md#a-file-is-damaged)"
+const damagedFix = "; if the other nodes serve, move the volume of this one aside (docs/guides/troubleshooting.md#a-file-is-damaged)"
 
 func (s *stateFiles) read(name string, into any) error {
 	b, err := os.ReadFile(filepath.Join(s.dir, name))
@@ -160,7 +160,7 @@ func (s *stateFiles) exclusionReason(hasData bool) (string, error) {
 		return "", durable.Remove(filepath.Join(s.dir, "genesis.json"), filepath.Join(s.dir, "left.json"))
 	}
 	return fmt.Sprintf("an operator recovered %s as a new cluster, without this node. This volume is left untouched, and may have commits "+
-		"that are nowhere else. To bring this node back, give it an empty volume", l.Node), err
+		"that are nowhere else. To bring this node back, move its volume aside", l.Node), err
 }
 
 const rolledBackFile = "rolledback.json"

@@ -219,7 +219,7 @@ func WitnessDataDir(state string) (string, error) {
 func readNoFollow(path string) ([]byte, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW, 0)
 	if errors.Is(err, syscall.ELOOP) {
-		return nil, fmt.Errorf("%s is a symbolic link, and has to be a file: put the file back, or give this node an empty volume", path)
+		return nil, fmt.Errorf("%s is a symbolic link, and has to be a file: put the file back, or move this volume aside", path)
 	} else if err != nil {
 		return nil, err
 	}

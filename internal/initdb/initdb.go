@@ -56,7 +56,7 @@ func CheckFinished(dataDir string) error {
 		return nil
 	}
 	return fmt.Errorf("the database in %s is incomplete: its initialisation was interrupted, perhaps during a script of %s\n"+
-		"  empty this directory to start over; or delete %s to use the database as it is", dataDir, initScriptDir, path)
+		"  move its contents aside to start over; or delete %s to use the database as it is", dataDir, initScriptDir, path)
 }
 
 // Clear empties a data directory after a failed initialisation, as initdb does, so that the next start can retry.

@@ -64,7 +64,7 @@ func (d *Dir) beginInit(next initMark) error {
 	}
 	if mark.State == initBegun && mark.Restore && !next.Restore { // an empty database would pass for the restored one
 		return errors.New("a restore was started here and has not finished, but PGQUORUM_RESTORE is no longer set: set it again. " +
-			"If you want an empty database, give all nodes empty volumes")
+			"If you want an empty database, move the volumes of all nodes aside")
 	}
 	vacant, err := d.HasNoDatabase()
 	if err != nil {

@@ -121,7 +121,7 @@ func TestForeignData(t *testing.T) {
 		t.Fatal(err)
 	}
 	const want = "PGDATA belongs to another Postgres cluster (system identifier differs); it is left as it is: " +
-		"give this node an empty volume, or take this one to its own cluster"
+		"move this volume aside, or take it to its own cluster"
 	harness.WaitLog(t, c, `reason="`+want+`"`, 1)
 	if err := docker.Wait(ctx, "the status to report it", func(ctx context.Context) error {
 		res, err := c.Exec(ctx, "pgquorum", "status")

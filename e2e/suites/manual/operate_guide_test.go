@@ -30,7 +30,8 @@ func TestOperateGuide(t *testing.T) {
 		s.run("docker compose exec -T "+service+" printenv PGQUORUM_DRAIN", "2s")
 	}
 
-	s.run(s.block("operate-empty-volume", "shop_", s.Name+"_"))
+	s.run(s.block("operate-empty-volume"))
+	s.run(`docker compose exec -T db2 sh -c 'ls "${PGDATA%/*/*}"/.aside-*/pgquorum-cluster/data'`, "PG_VERSION")
 	s.run(s.block("operate-wait"), "redundant yes")
 	s.Await(strings.Replace(countOrders, " db ", " db2 ", 1), "1000")
 	s.run(inDB+"pgquorum verify 2>&1", "db1: no damage", "db2: no damage", "db3: no damage")

@@ -62,7 +62,7 @@ func mayDemote(all []answer, system cluster.SystemID, t cluster.Timeline, histor
 	a := all[i]
 	switch fork := (walEnd{cluster.Position{Timeline: t, LSN: math.MaxUint64}, history}).fork(a); {
 	case a.System != system:
-		return fmt.Errorf("%s has another database, as after a restore or an upgrade: to follow it, give this site's nodes empty volumes", a.name)
+		return fmt.Errorf("%s has another database, as after a restore or an upgrade: to follow it, move the volumes of this site's nodes aside", a.name)
 	case fork == 0 && !a.Standby:
 		return fmt.Errorf("%s takes writes on this cluster's own timeline: PGQUORUM_FOLLOW must list only the other site", a.name)
 	case fork != 0 && a.Standby:

@@ -210,7 +210,7 @@ func (f *Follower) step(ctx context.Context, s *cluster.FollowStatus) error {
 	case disk.Kind == pgctl.Empty || (disk.Kind == pgctl.Interrupted && f.Begun()):
 		return f.withBackoff(func() error { return f.clone(ctx, s, f.source, r.System, 0) })
 	case disk.Kind != pgctl.Present || !f.Begun() || disk.Control.SystemID != r.System || !disk.Standby:
-		return fmt.Errorf("%s holds something else than a standby of the source, and is left as it is: PGQUORUM_FOLLOW needs an empty volume", f.opt.DataDir)
+		return fmt.Errorf("%s holds something else than a standby of the source, and is left as it is: for PGQUORUM_FOLLOW, move this volume aside", f.opt.DataDir)
 	}
 	s.State = cluster.FollowStarting
 	if err := f.config.prepare(r.Demoted != nil); err != nil {

@@ -157,7 +157,7 @@ func (f *Follower) finishCopy(ctx context.Context) (end cluster.Position, err er
 		return at.Position, nil
 	// With Claim, the data has not become consistent since a clone or rewind, and counts as unusable.
 	case !at.Claim && disk.Control.MinRecoveryPoint != 0: // it may have commits that no other node has
-		return end, fmt.Errorf("read the end of this node's WAL: %s; to go on without it, give this node an empty volume", at.Why)
+		return end, fmt.Errorf("read the end of this node's WAL: %s; to go on without it, move its volume aside", at.Why)
 	}
 	return end, nil
 }

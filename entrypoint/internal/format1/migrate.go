@@ -77,7 +77,7 @@ func oldSecret(stateDir string, secrets []string) (string, error) {
 			return secret, nil
 		}
 	}
-	return "", fmt.Errorf("%w: give it as PGQUORUM_SECRET_ALSO. If it is lost: give this node an empty volume if the others serve; "+
+	return "", fmt.Errorf("%w: give it as PGQUORUM_SECRET_ALSO. If it is lost: move this volume aside if the others serve; "+
 		"if none does, delete %s on all of them", ErrSecret, path)
 }
 
