@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
 )
 
 // Nodes are the names of a project's nodes, which are also those of their Compose services.
@@ -32,9 +31,9 @@ func (n Nodes) Finding(d Difference) string {
 // Question is what a waiting node reports. Each command is on a line of its own.
 func (n Nodes) Question(d Difference) string {
 	clones := cluster.JoinNames(n.Clones, " and ")
-	useMount := "To make what is in this mount the database, and set their data aside:"
+	useMount := "Otherwise, to make what is in this mount the database, and set their data aside:"
 	if d == Empty {
-		useMount = "To begin a new, empty database, and set their data aside:"
+		useMount = "Otherwise, to begin a new, empty database, and set their data aside:"
 	}
 	useClones := "To go on with their data, and set aside what is in this mount:"
 	if d == Empty {
@@ -43,8 +42,8 @@ func (n Nodes) Question(d Difference) string {
 	run := "docker compose exec " + string(n.Original) + " pgquorum "
 	return strings.Join([]string{
 		n.Finding(d) + ". " + clones + " still have the database, and nothing has been overwritten.",
-		"If this project is a copy, they may still mount the original's directories. To give it clones of its own, " +
-			"run this, delete the override file, and " + origin.RepeatInit + ":",
+		"If this project is a copy of another, they may still mount that one's directories. To give it clones of its own, " +
+			"delete the override file and repeat pgquorum init, after:",
 		"docker compose down",
 		useMount, run + string(cluster.OpUseMount),
 		useClones, run + string(cluster.OpUseClones),
