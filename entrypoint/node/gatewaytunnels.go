@@ -100,8 +100,8 @@ func (t *gatewayTunnels) accept(c *net.TCPConn) {
 	}
 	ring := t.secrets.Current().Gateways
 	err := t.child.Pass(c, tunnelproc.Order{
-		Tunnel: gateway.Tunnel{Postgres: netip.AddrPortFrom(server, uint16(t.port)), Source: alias, TCP: t.clients.TCPSettings()},
-		Keys:   tunnelproc.Keys{Node: t.self, Current: ring.Current, Others: ring.Others()},
+		Postgres: netip.AddrPortFrom(server, uint16(t.port)), Source: alias, TCP: t.clients.TCPSettings(),
+		Keys: tunnelproc.Keys{Node: t.self, Current: ring.Current, Others: ring.Others()},
 	})
 	if err != nil {
 		t.log.Debug("could not serve a gateway's tunnel", "err", err) // the gateway tries again, and reports a lasting failure

@@ -57,7 +57,7 @@ func (p *Perimeter) AddTunnels(address netip.Addr, name string) (alias netip.Add
 	defer p.mu.Unlock()
 	g := p.aliased[address]
 	if g == nil {
-		g = &aliased{Gateway: Gateway{Address: address, Alias: p.freeAlias(address)}}
+		g = &aliased{Address: address, Alias: p.freeAlias(address)}
 		p.aliased[address] = g
 	}
 	g.Name = cmp.Or(name, g.Name) // the search for it may have failed this time
