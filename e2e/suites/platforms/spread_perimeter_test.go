@@ -48,20 +48,12 @@ func asAppWith(options, statement string) string {
 // TestSpreadPerimeter updates a spread of release 0.4.0, which is open to the whole network (PROTOCOL 12.1.e, 16.43).
 func TestSpreadPerimeter(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
-	official, released := harness.OfficialImage(t, "18"), harness.ReleasedImage(t, release.V040)
-	p := &project{site: startSiteWith(t, debianTesting(t), "com.docker.compose.service=", []string{official, released}, nil)}
-	for _, machine := range []string{first, second, third, fourth} {
-		p.sh(machine, "docker tag "+harness.Image()+" pgquorum:18; docker tag "+official+" postgres:18")
-	}
-	p.sh(first, "mkdir feeds; cd feeds; cat >compose.yml <<'END'\n"+weakProject+"END\ndocker compose up -d")
-	p.await(first, asApp("CREATE TABLE notes AS SELECT 'private' note"))
+	p, released := startWeakProject(t)
 	p.run(first, strings.Replace(p.block("spread"), "pgquorum:18", released, 1))
 	p.run(fourth, asStranger("host", "10.0.0.1", "7433"), `^private\n$`)
 	p.sh(second, "docker compose up -d")
 
-	// A gateway of that release, which deploy does not know.
-	p.sh(third, `docker run -d --name old -v "$PWD/pgquorum-db/pgquorum_gateway_key:/key:ro" -e PGQUORUM_GATEWAY_KEY_FILE=/key -e PGQUORUM_PEERS=db1,db2,db3 `+
-		"--add-host db1:10.0.0.1 --add-host db2:10.0.0.2 --add-host db3:10.0.0.3 --tmpfs /var/lib/postgresql "+released+" pgquorum gateway")
+	p.startOldGateway(third, "bridge", released)
 	p.run(first, p.block("spread-update"))
 	p.makePrimary("db1")
 	const throughOld = "docker exec -e PGPASSWORD=weak old psql -XAtw -U feeds -h $(docker exec old hostname -i) -c \"" + howSeen + `"`
@@ -86,6 +78,25 @@ func TestSpreadPerimeter(t *testing.T) {
 	for _, machine := range []string{first, second} {
 		p.await(machine, asApp("UPDATE notes SET note = note RETURNING note")+" | grep before")
 	}
+}
+
+// startWeakProject starts the single server on the first machine, with one row. All machines also get the image of 0.4.0.
+func startWeakProject(t *testing.T) (p *project, released string) {
+	official, released := harness.OfficialImage(t, "18"), harness.ReleasedImage(t, release.V040)
+	p = &project{site: startSiteWith(t, debianTesting(t), "com.docker.compose.service=", []string{official, released}, nil)}
+	for _, machine := range []string{first, second, third, fourth} {
+		p.sh(machine, "docker tag "+harness.Image()+" pgquorum:18; docker tag "+official+" postgres:18")
+	}
+	p.sh(first, "mkdir feeds; cd feeds; cat >compose.yml <<'END'\n"+weakProject+"END\ndocker compose up -d")
+	p.await(first, asApp("CREATE TABLE notes AS SELECT 'private' note"))
+	return p, released
+}
+
+// startOldGateway starts the container old, which deploy does not know.
+func (p *project) startOldGateway(machine, network, image string) {
+	p.t.Helper()
+	p.sh(machine, `docker run -d --name old -v "$PWD/pgquorum-db/pgquorum_gateway_key:/key:ro" -e PGQUORUM_GATEWAY_KEY_FILE=/key -e PGQUORUM_PEERS=db1,db2,db3 `+
+		"--add-host db1:10.0.0.1 --add-host db2:10.0.0.2 --add-host db3:10.0.0.3 --tmpfs /var/lib/postgresql --network "+network+" "+image+" pgquorum gateway")
 }
 
 func (p *project) makePrimary(node string) {
