@@ -117,8 +117,5 @@ func (r *cachedAPINode) Request(ctx context.Context, o cluster.Request) (cluster
 
 // Request executes an operator's request.
 func (a apiNode) Request(ctx context.Context, r cluster.Request) (cluster.Response, error) {
-	if r.Op == cluster.OpUseMount || r.Op == cluster.OpUseClones { // these come before there is a cluster to command
-		return a.n.mount.choose(ctx, r.Op), nil
-	}
 	return a.n.operator.Execute(ctx, r)
 }

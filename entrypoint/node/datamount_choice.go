@@ -27,8 +27,6 @@ var errStepsAside = errors.New("at its next start this node sets its data aside,
 func (d *dataMount) choose(ctx context.Context, op cluster.Op) cluster.Response {
 	refuse := cluster.OutcomeRefused.Response
 	switch {
-	case d == nil:
-		return refuse("this node is not one of several on the host of a swapped project, or is not in service: see pgquorum status")
 	case d.original == nil:
 		return refuse("run this command on " + string(d.nodes.Original) + ", which has your data mount")
 	case d.differs() == datamount.None:

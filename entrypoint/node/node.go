@@ -333,7 +333,7 @@ func (n *node) prepare(ctx context.Context) error {
 	if err := n.openPostgres(); err != nil {
 		return err
 	}
-	n.shell, n.operator = newShell(n), newOperator(n)
+	n.shell = newShell(n)
 	n.persisted.level = n.files.needs.Level
 	empty := ""
 	n.clusterID.Store(&empty)
@@ -349,6 +349,7 @@ func (n *node) prepare(ctx context.Context) error {
 	if n.mount, err = openDataMount(n); err != nil {
 		return err
 	}
+	n.operator = newOperator(n)
 	// The watchdog holds a copy of each link's socket, so that peers can take the end of a link for the container's
 	// death.
 	var holder transport.Holder

@@ -23,14 +23,18 @@ import (
 // operatorNode adapts a node to package operator.
 type operatorNode struct{ apiNode }
 
-// newOperator returns the service that executes commands. n.pg must be set.
+// newOperator returns the service that executes commands. n.pg and n.mount must be set.
 func newOperator(n *node) *operator.Service {
 	a := n.opt.Agent
-	return operator.New(operator.Options{
+	o := operator.Options{
 		Name: a.Name, Witness: a.Witness, DataDir: n.opt.Postgres.DataDir, BootID: a.Boot.ID, Node: operatorNode{apiNode{n}}, Config: n.pg,
 		Process: nodeSecrets{n}, Departure: leaving{n},
 		LoadBlocks: func(ctx context.Context, b cluster.Blocks) (int, error) { return n.server.cache.Load(ctx, b) },
-	})
+	}
+	if n.mount != nil {
+		o.ChooseData = n.mount.choose
+	}
+	return operator.New(o)
 }
 
 func (o operatorNode) State() *cluster.State {

@@ -62,6 +62,9 @@ type Options struct {
 	Process Process
 
 	Departure Departure
+	// ChooseData carries out use mount and use clones, which need no cluster. It is nil unless this node is one of several on the
+	// host of a swapped project.
+	ChooseData func(context.Context, cluster.Op) cluster.Response
 
 	LoadBlocks warmup.Loader // not called on a witness
 }
@@ -108,9 +111,18 @@ func (s *Service) Execute(ctx context.Context, r cluster.Request) (cluster.Respo
 		return processes{s}.reload(ctx, r)
 	case cluster.OpLeave:
 		return leaver{s}.leave(ctx, r), nil
+	case cluster.OpUseMount, cluster.OpUseClones:
+		return s.chooseData(ctx, r.Op), nil
 	default:
 		return s.execute(ctx, r)
 	}
+}
+
+func (s *Service) chooseData(ctx context.Context, op cluster.Op) cluster.Response {
+	if s.opt.ChooseData == nil {
+		return refusal(errors.New("this node is not one of several on the host of a swapped project, or is not in service: see pgquorum status"))
+	}
+	return s.opt.ChooseData(ctx, op)
 }
 
 func (s *Service) execute(ctx context.Context, r cluster.Request) (cluster.Response, error) {
