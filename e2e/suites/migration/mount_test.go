@@ -38,7 +38,7 @@ func (s mountShop) archive(name string) int {
 	return s.rows
 }
 
-func (s mountShop) down() { s.Sh("docker compose down -t 60") }
+func (s mountShop) down() { s.Sh("docker compose down") }
 
 func (s mountShop) putBack(name string) {
 	s.onDisk("find data -mindepth 1 -delete; tar -C data -xpf " + name + ".tar")
