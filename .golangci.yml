@@ -36,6 +36,8 @@ linters:
       - {path: '_test\.go', linters: [errcheck, gocognit, noctx]}
       # Tests of whole containers, the programs of the Makefile and the laboratory of the contract tests.
       - {path: '^(e2e|pgctl/pgtest|images)/', linters: [errcheck, noctx]}
+      # The manual restores a backup with the age of Debian, which reads no post-quantum key. Users may bring such a key themselves.
+      - {text: 'SA1019: filippo\.io/age\.GenerateX25519Identity', linters: [staticcheck]}
 issues: {max-issues-per-linter: 0, max-same-issues: 0}
 formatters:
   enable: [gofmt, goimports]

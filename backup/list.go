@@ -108,7 +108,7 @@ func ReadCatalog(ctx context.Context, b bucket.Bucket) (Catalog, error) {
 		if err := cmp.Or(errDamaged, errMonthly); err != nil {
 			return c, err
 		}
-		test, _, _ := s.listing.readListed[restoreTest](ctx, repo.restoreTestKey()) // no restore needs it, and the audit reports its damage
+		test, _, _ := s.readListed[restoreTest](ctx, repo.restoreTestKey()) // no restore needs it, and the audit reports its damage
 		line := repo.catalogLine(s, test)
 		for _, b := range damaged {
 			line.Damaged = append(line.Damaged, b.catalogEntry())

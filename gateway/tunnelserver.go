@@ -52,7 +52,7 @@ func NewTunnelServer(ctx context.Context) *TunnelServer {
 // Serve serves a connection whose preamble has been read, and closes it. conf must accept only gateways, and is changed.
 // The gateway logs what goes wrong.
 func (s *TunnelServer) Serve(ctx context.Context, tcp *net.TCPConn, conf *tls.Config, t Tunnel) {
-	defer tcp.Close()
+	defer func() { _ = tcp.Close() }()
 	gateway, err := s.authenticate(ctx, tcp, conf)
 	if err != nil {
 		return
@@ -66,7 +66,7 @@ func (s *TunnelServer) Serve(ctx context.Context, tcp *net.TCPConn, conf *tls.Co
 	if err != nil {
 		return
 	}
-	defer postgres.Close()
+	defer func() { _ = postgres.Close() }()
 	if binary.Write(gateway, binary.BigEndian, sourcePort(postgres)) != nil {
 		return
 	}

@@ -113,7 +113,7 @@ func (p processes) ask(ctx context.Context, nodes []cluster.NodeName, r cluster.
 			if name == p.opt.Name {
 				reports[i] = p.here(r)
 			} else {
-				reports[i], errs[i] = p.Service.askPeer[processReport](ctx, name, r)
+				reports[i], errs[i] = p.askPeer[processReport](ctx, name, r)
 			}
 		})
 	}
