@@ -259,8 +259,6 @@ type Task struct {
 
 	Withdrawn bool // TaskCheckImage: stale indexes are out of use, and are to be rebuilt (PROTOCOL 8.6.b)
 
-	Predecessor cluster.Epoch // released, and no longer used
-
 	// A distant standby gets the timeline history files with the primary's consent, which saves its WAL receiver some
 	// round trips (PROTOCOL 5.5.j).
 	HistoriesTo cluster.Timeline      // TaskCheckAttach: read those after Claim's, up to this one; zero: none

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/command"
 	"github.com/pgquorum/pgquorum/internal/verdict"
 )
 
@@ -239,9 +240,11 @@ func TestConfigJSON(t *testing.T) {
 
 func TestCompleteConfig(t *testing.T) {
 	env := configuredCluster(t)
-	complete := Completion(map[string]func(context.Context, Call) int{
-		"config show": ConfigShow, "config diff": ConfigDiff, "hba list": HBAList, "switchover": Command("switchover"), "completion": nil,
-	})
+	var specs []command.Spec
+	for _, name := range []cluster.Op{"config show", "config diff", "hba list", "switchover", "completion"} {
+		specs = append(specs, command.Named(name))
+	}
+	complete := func(ctx context.Context, c Call) int { return c.complete(ctx, specs) }
 	for typed, want := range map[string]string{
 		"config ": "diff show", "config show s": "shared_buffers", "config show --node ": "pg1 pg2 pg3", "config diff ": "1 4 5 6 7",
 		"hba list ": "", "switchover --at ": "", "switchover --cancel --a": "--at", "help config ": "diff show", "help switchover ": "", "completion ": "bash zsh",

@@ -63,9 +63,6 @@ type LeaderView struct {
 
 	LeaderAge   time.Duration // since this node became leader
 	TransferAge time.Duration // since it last tried to transfer raft leadership; zero: never
-
-	// Deprecated: No rule reads it. See [PeerView.StarvedFor].
-	CutFor time.Duration
 }
 
 // PeerView is what the raft leader knows of one node.

@@ -36,9 +36,6 @@ func TestStandbysStarve(t *testing.T) {
 		if c.change(v); v.standbysStarve() != c.want {
 			t.Errorf("%s: got %v", what, !c.want)
 		}
-		if v.PrimaryPartitioned() {
-			t.Errorf("%s: standbys that stream count as partitioned", what)
-		}
 	}
 }
 

@@ -107,7 +107,7 @@ func TestContractConfigCheck(t *testing.T) {
 		if err := l.n.CheckConfig(l.ctx, cluster.ConfigEdits{cluster.FileHBA.Key(""): &text}); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", text, err, want)
 		}
-		if now, _ := os.ReadFile(l.n.confFile("pg_hba.conf")); string(now) != string(l.n.HBAText(false)) {
+		if now, _ := os.ReadFile(l.n.confFile("pg_hba.conf")); string(now) != string(l.n.config.HBAText(false)) {
 			t.Errorf("the check has left its file:\n%s", now)
 		}
 	}

@@ -82,7 +82,7 @@ func TestContractGatewayClients(t *testing.T) {
 	if got, err := check(NewGatewayClients(n.Postgres), "127.0.0.1", "postgres", "postgres"); err == nil {
 		t.Errorf("the rules in force are unknown, and the verdict is %q", got)
 	}
-	w.must(os.WriteFile(file, n.HBAText(true), 0o600))
+	w.must(os.WriteFile(file, n.config.HBAText(true), 0o600))
 	if got, err := clients.Check(w.ctx, clientauth.Request{Encryption: clientauth.TLS}); err == nil {
 		t.Errorf("the closed gate, which may open at once, yields the verdict %q", got)
 	}

@@ -128,7 +128,7 @@ func TestContractCloneOfInvalidHBA(t *testing.T) {
 	if why, err := b.CheckHBA(w.ctx); !strings.Contains(why, `: ERROR: invalid authentication method "trusty", in line 3`) {
 		t.Fatalf("the invalid file is reported as %q, %v", why, err)
 	}
-	if text := string(b.HBAText(false)); !strings.Contains(text, "127.0.0.2/32") || strings.Contains(text, "trusty") {
+	if text := string(b.config.HBAText(false)); !strings.Contains(text, "127.0.0.2/32") || strings.Contains(text, "trusty") {
 		t.Errorf("its rules are\n%s", text)
 	}
 }
@@ -138,10 +138,10 @@ func TestContractUnreadableRules(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
 	_, err := n.CheckHBA(w.ctx)
-	before := string(n.HBAText(false))
+	before := string(n.config.HBAText(false))
 	w.must(errors.Join(err, os.Chmod(n.config.UserFile("pg_hba.conf"), 0)))
-	if why, err := n.CheckHBA(w.ctx); err != nil || !strings.Contains(why, "permission denied") || string(n.HBAText(false)) != before {
-		t.Errorf("got %q, %v, and has the rules\n%s", why, err, n.HBAText(false))
+	if why, err := n.CheckHBA(w.ctx); err != nil || !strings.Contains(why, "permission denied") || string(n.config.HBAText(false)) != before {
+		t.Errorf("got %q, %v, and has the rules\n%s", why, err, n.config.HBAText(false))
 	}
 }
 

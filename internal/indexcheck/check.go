@@ -49,10 +49,6 @@ type Job struct {
 	Upgraded bool // this is the first check since a major upgrade
 
 	Withdrawn bool // the primary is known to have withdrawn indexes, and is to rebuild them now
-
-	// These were released through pgctl/sorted, and are no longer used.
-	Cluster     string
-	Predecessor cluster.Epoch
 }
 
 // Result is the state of the indexes. Its strings are messages for operators.

@@ -25,9 +25,6 @@ type Logical struct {
 	Failover       bool   // a failover slot
 	Copy           bool   // synced from a primary: the present one on a standby, the previous one on a primary
 	Lost           string // the invalidation reason; empty if the slot is valid
-
-	// Deprecated: Nothing sets or reads it.
-	Subscription bool
 }
 
 // LogicalSQL lists the logical slots on any version of Postgres, for ParseLogical.
