@@ -28,13 +28,14 @@ func TestSpreadThroughput(t *testing.T) {
 	p.run(second, asApp(howSeen), `^127.74.0.2\|f\n$`)
 	p.sh(second, `docker compose exec -T app sh -ec 'pgbench -iq -I dtGvp -s 4; echo "SELECT * FROM pgbench_accounts WHERE aid <= 5000" >/tmp/bulk.sql'`)
 
-	loads := []string{"-S -c1", "-S -c32 -j2", "-N -c1", "-N -c16 -j2", "-f/tmp/bulk.sql -c1"}
+	// Each has a number of transactions, because a limit on the time would include the logins.
+	loads := []string{"-S -c1 -t4000", "-S -c32 -j2 -t300", "-N -c1 -t400", "-N -c16 -j2 -t100", "-f/tmp/bulk.sql -c1 -t150"}
 	for _, sslmode := range []string{"disable", "require"} {
 		var table strings.Builder
 		product := 1.0
 		for _, load := range loads {
 			without, ratio := p.compareGateways(load, sslmode, harness.Rounds(t, 6))
-			fmt.Fprintf(&table, "%-22s %8.0f %6.2f\n", load, without, ratio)
+			fmt.Fprintf(&table, "%-26s %8.0f %6.2f\n", load, without, ratio)
 			product *= ratio
 		}
 		t.Logf("sslmode=%s: pgbench's transactions/s without a tunnel, and the ratio with one\n%sgeometric mean %.2f, which should be at least 0.85",
@@ -42,7 +43,7 @@ func TestSpreadThroughput(t *testing.T) {
 	}
 }
 
-// compareGateways returns medians. In each round both gateways get a second, in alternating order, so that other load affects both.
+// compareGateways returns medians. In each round both gateways get a short run, in alternating order, so that other load affects both.
 func (p *project) compareGateways(load, sslmode string, rounds int) (withoutTunnel, ratio float64) {
 	p.t.Helper()
 	var hosts []string
@@ -50,7 +51,7 @@ func (p *project) compareGateways(load, sslmode string, rounds int) (withoutTunn
 		hosts = append(hosts, []string{"old db", "db old"}[round%2])
 	}
 	output := p.sh(second, "docker compose exec -T -e PGSSLMODE="+sslmode+" app sh -ec 'for host in "+strings.Join(hosts, " ")+
-		"; do echo $host $(pgbench -n -M prepared -T 1 -h $host "+load+" | grep ^tps); done'")
+		"; do echo $host $(pgbench -n -M prepared -h $host "+load+" | grep ^tps); done'")
 	rates := map[string][]float64{}
 	for line := range strings.Lines(output) {
 		var host string
