@@ -19,6 +19,9 @@ func (v *LeaderView) majorityStops() bool {
 // awaitsReturn reports whether a majority of voters have started a moment ago, and the primary has yet to ask them for
 // its lease.
 func (v *LeaderView) awaitsReturn() bool {
+	if status := v.primaryStatus(); status != nil && status.Promise > v.epoch() {
+		return false // it gave its epoch up before it stopped
+	}
 	mayStillReturn := v.State.Phase == PhasePromoted && v.EpochAge < ReturnWait+v.Doubt
 	return mayStillReturn && v.majorityReports(func(s *Status) bool { return s.NoGrantYet })
 }

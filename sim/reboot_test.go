@@ -82,3 +82,18 @@ func TestPrimaryStaysAwayAfterReboot(t *testing.T) {
 		t.Fatalf("no other node serves: %v\n%s", err, w.Tail())
 	}
 }
+
+// TestNoWaitForResignedPrimary: a primary that has given its epoch up before the stop will ask for no lease, so the others
+// do not wait for that (PROTOCOL 10.4).
+func TestNoWaitForResignedPrimary(t *testing.T) {
+	w := newWorld(t, Options{Seed: 1})
+	w.startAll()
+	healthy(t, w, time.Minute)
+	primary := w.serving()
+	stopHost(t, w)
+	primary.vol.promise = w.check.newest.Epoch().Epoch + 1
+	w.startAll()
+	if ok, err := w.Until(cluster.ReturnWait/2, func() bool { return w.serving() != nil }); err != nil || !ok {
+		t.Fatalf("no node serves: %v\n%s", err, w.Tail())
+	}
+}
