@@ -28,12 +28,17 @@ func (n Nodes) Finding(d Difference) string {
 	return fmt.Sprintf("the data mount of %s %s", n.Original, what)
 }
 
-// Question is what a waiting node reports. Each command is on a line of its own.
+// Question is what a waiting node reports. Each command is on a line of its own. The copy of a project comes first, because
+// either choice would reach the original's clones there.
 func (n Nodes) Question(d Difference) string {
 	clones := cluster.JoinNames(n.Clones, " and ")
 	useMount := "Otherwise, to make what is in this mount the database, and set their data aside:"
-	if d == Empty {
+	switch d {
+	case Empty:
 		useMount = "Otherwise, to begin a new, empty database, and set their data aside:"
+	case Single:
+	default: // a member's data is elected, and so starts as a standby
+		useMount = "Otherwise, to make what is in this mount the database, with its unlogged tables emptied, and set their data aside:"
 	}
 	useClones := "To go on with their data, and set aside what is in this mount:"
 	if d == Empty {
@@ -43,7 +48,7 @@ func (n Nodes) Question(d Difference) string {
 	return strings.Join([]string{
 		n.Finding(d) + ". " + clones + " still have the database, and nothing has been overwritten.",
 		"If this project is a copy of another, they may still mount that one's directories. To give it clones of its own, " +
-			"delete the override file and repeat pgquorum init, after:",
+			"run this, and then delete the override file and repeat pgquorum init:",
 		"docker compose down",
 		useMount, run + string(cluster.OpUseMount),
 		useClones, run + string(cluster.OpUseClones),
