@@ -46,6 +46,7 @@ type Terminator struct {
 	wanted   func(title string) bool
 	snapshot *snapshot
 	targets  []target
+	grace    time.Duration // how long a child may stay untitled; set by Add
 }
 
 // target is a living child that is selected, or not yet known to be exempt.
@@ -87,6 +88,10 @@ func (e *Terminator) Add() error {
 	// A dead postmaster's children are reparented, so the listing is complete only if it is still alive afterwards.
 	if pm, ok := e.snapshot.reader.Stat(e.snapshot.parent); !ok || pm.Dead() {
 		return ErrNoPostmaster
+	}
+	e.grace = untitledGrace
+	if e.snapshot.reader.emulatedPostmaster(e.snapshot.parent) != nil {
+		e.grace = emulatedGrace
 	}
 	for _, c := range children {
 		if e.Exempt != nil && e.Exempt(c) {
@@ -152,7 +157,7 @@ func (e *Terminator) step() error {
 			}
 		}
 		// A child with a partial title is only waited for: it may be an essential auxiliary process.
-		untitled := !t.wanted && Classify(t.Title) == KindUntitled && now.Sub(t.added) >= e.grace()
+		untitled := !t.wanted && Classify(t.Title) == KindUntitled && now.Sub(t.added) >= e.grace
 		if (t.wanted || untitled) && now.Sub(t.signal) >= resignalInterval {
 			if first {
 				e.Ended++
@@ -167,14 +172,6 @@ func (e *Terminator) step() error {
 	}
 	e.targets = left
 	return e.snapshot.signal(due, unix.SIGTERM)
-}
-
-// grace is how long a child may stay untitled.
-func (e *Terminator) grace() time.Duration {
-	if e.snapshot.reader.emulatedPostmaster(e.snapshot.parent) != nil {
-		return emulatedGrace
-	}
-	return untitledGrace
 }
 
 // Kill sends SIGKILL to the remaining targets, which crashes Postgres. An untitled process is most likely a client that
