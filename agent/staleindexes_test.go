@@ -64,11 +64,7 @@ func TestUpgradeAwaitsRebuild(t *testing.T) {
 		l := newPrimaryWithNewImage(t, true)
 		l.m.node.imageChecked, l.m.image.stale.withdrawn = true, "a"
 		attempt := &l.m.upgrade.attempt
-		l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpUpgrade}})
-		l.finishTask(TaskInitUpgradeTarget, Result{})
-		for range 2 {
-			l.receive(attempt.dryRunNode, cluster.Envelope{Response: &cluster.Response{ID: 1, OK: true}})
-		}
+		l.passDryRun()
 		if progress := l.m.upgradeProgress(); !strings.Contains(progress, "first rebuilds") {
 			t.Fatalf("after the dry run, the progress is %q and the failure %q", progress, attempt.failed)
 		}

@@ -96,11 +96,7 @@ func TestUpgradeAwaitsIndexCheck(t *testing.T) {
 		l := newPrimaryWithNewImage(t, true)
 		l.m.image.indexCheck = cluster.IndexCheckPending
 		attempt := &l.m.upgrade.attempt
-		l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpUpgrade}})
-		l.finishTask(TaskInitUpgradeTarget, Result{})
-		for range 2 {
-			l.receive(attempt.dryRunNode, cluster.Envelope{Response: &cluster.Response{ID: 1, OK: true}})
-		}
+		l.passDryRun()
 		if progress := l.m.upgradeProgress(); !strings.Contains(progress, "checks its indexes") {
 			t.Fatalf("after the dry run, the progress is %q and the failure %q", progress, attempt.failed)
 		}
@@ -214,5 +210,14 @@ func TestUpgradeShowsBytes(t *testing.T) {
 	standby.step(Progress{ID: 99, Note: "receiving"})
 	if got := standby.m.Status().Advice; !slices.Contains(got, "receiving") {
 		t.Errorf("while it receives the data: %q", got)
+	}
+}
+
+// passDryRun asks for an upgrade, and lets its dry run succeed.
+func (l *harness) passDryRun() {
+	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpUpgrade}})
+	l.finishTask(TaskInitUpgradeTarget, Result{})
+	for range 2 {
+		l.receive(l.m.upgrade.attempt.dryRunNode, cluster.Envelope{Response: &cluster.Response{ID: 1, OK: true}})
 	}
 }
