@@ -206,7 +206,7 @@ var (
 	}
 )
 
-// levelRoutines are made anew in each round that names one, a moment before their use.
+// levelRoutines are created again in each round that names one, a moment before their use.
 const levelRoutines = `simple: create schema r; set search_path = r, public;
 	create function for_session() returns void language plpgsql as 'begin set synchronous_commit = VALUE; end';
 	create function in_body() returns void language plpgsql as 'begin set local synchronous_commit to VALUE; ROW; end';

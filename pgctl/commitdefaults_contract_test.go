@@ -10,7 +10,7 @@ import (
 )
 
 // TestContractCommitDefaults: local and remote_write of roles and databases become on, and come back unless the user has
-// chosen anew (PROTOCOL 3.7.d).
+// chosen since (PROTOCOL 3.7.d).
 func TestContractCommitDefaults(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)

@@ -88,7 +88,7 @@ func (t *gatewayTunnels) refreshRules() {
 	}
 }
 
-// accept passes a tunnel to the process that serves it. A stranger does not get that far.
+// accept passes a tunnel to the process that serves it. One from an address without an alias does not get that far.
 func (t *gatewayTunnels) accept(c *net.TCPConn) {
 	alias := t.perimeter.AliasOf(c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap().WithZone(""))
 	if !alias.IsValid() {

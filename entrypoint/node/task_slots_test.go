@@ -25,7 +25,7 @@ func (p *unguardedPG) GuardLostSlots(_ context.Context, heard []string) error {
 	return errors.New("no placeholder")
 }
 
-// TestNoAdmissionWithoutPlaceholders: a consumer that got in first would create its lost slot anew (PROTOCOL 12.10.a).
+// TestNoAdmissionWithoutPlaceholders: a consumer that got in first would create its lost slot again (PROTOCOL 12.10.a).
 func TestNoAdmissionWithoutPlaceholders(t *testing.T) {
 	p := &unguardedPG{}
 	s := newTestShell(t, &p.fakePG)

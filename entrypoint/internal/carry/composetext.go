@@ -3,7 +3,7 @@
 package carry
 
 // A compose file is the user's, and often in git. So an entry is carried as its lines, and all other lines stay byte for byte. Only
-// where entries share a line, in YAML's flow style, is the enclosing one written anew.
+// where entries share a line, in YAML's flow style, is the enclosing one rewritten.
 
 import (
 	"errors"

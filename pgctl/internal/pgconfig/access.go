@@ -36,7 +36,7 @@ func (a Adoption) access() (adopted.Lacks, error) {
 	for _, o := range options {
 		old[o.Name] = o.Value
 	}
-	for _, s := range a.m.Args.Settings { // the user has decided anew
+	for _, s := range a.m.Args.Settings { // the user has decided since
 		old[s.Name] = s.Value
 	}
 	// Some images keep the configuration elsewhere, and their data comes without it.

@@ -50,7 +50,7 @@ type Guard struct {
 	// admitted is the run in which all placeholders have been seen to. Only in that run does a missing slot mean that
 	// somebody has dropped it, so only then may the record change. Zero: there is none.
 	admitted int
-	unplaced []string // lost slots for whose placeholders that run has had no room
+	unplaced []string // lost slots for whose placeholders that run has had no free slot
 }
 
 // Admit creates the placeholders on a primary that is about to admit clients. heard are the slots of the last primary that
@@ -143,7 +143,7 @@ func drop(ctx context.Context, s Server, names []string) (err error) {
 	return err
 }
 
-// place creates the placeholders that are missing, and returns the names for which there is no room.
+// place creates the placeholders that are missing, and returns the names for which no slot is free.
 func place(ctx context.Context, s Server, l Listing, names []string) (unplaced []string, err error) {
 	for _, name := range names {
 		if l.Slots[name] == Placeholder {
@@ -182,7 +182,7 @@ func filter(names []string, keep func(string) bool) []string {
 // Lost are the lost slots of a primary.
 type Lost struct {
 	Placed   []string // they have a placeholder
-	Unplaced []string // there is no room for one, nor for a new slot of the consumer's
+	Unplaced []string // no slot is free for one, nor for a new slot of the consumer's
 }
 
 const guide = " (docs/guides/logical-replication.md#resynchronize-after-losing-a-slot)"
