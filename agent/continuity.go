@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/walmark"
+	"github.com/pgquorum/pgquorum/cluster/walmark"
 )
 
 const (

@@ -9,7 +9,7 @@ package agent
 import (
 	"log/slog"
 
-	"github.com/pgquorum/pgquorum/agent/internal/statuslog"
+	"github.com/pgquorum/pgquorum/agent/statuslog"
 	"github.com/pgquorum/pgquorum/cluster"
 )
 

@@ -15,7 +15,7 @@ package agent
 import (
 	"time"
 
-	"github.com/pgquorum/pgquorum/agent/internal/statuslog"
+	"github.com/pgquorum/pgquorum/agent/statuslog"
 	"github.com/pgquorum/pgquorum/cluster"
 )
 

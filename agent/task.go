@@ -3,7 +3,7 @@
 package agent
 
 // The machine only decides. Whatever touches Postgres or the disk is a task: the machine emits a Task, the shell runs
-// it (entrypoint/node/task_*.go, or the simulator), and a Done event brings back its Result. This file is the contract
+// it (node/task_*.go, or the simulator), and a Done event brings back its Result. This file is the contract
 // between the two sides.
 //
 // All kinds of task share one Task and one Result, and leave the fields that they do not use zero. So the comment on
@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/walmark"
+	"github.com/pgquorum/pgquorum/cluster/walmark"
 )
 
 // TaskKind is what a task does. Its value is the task's name in the log, the metrics and the history's timings. Twelve

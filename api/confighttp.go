@@ -16,7 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/pgformat/guc"
 )
 
 // The cluster replicates the settings of Postgres, pg_hba.conf and pg_ident.conf through raft, in numbered versions.

@@ -11,7 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/pgformat/guc"
 )
 
 // The parts of the status document about the configuration of Postgres, a rolling restart and a scheduled switchover.

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pgquorum/pgquorum/internal/command"
-	"github.com/pgquorum/pgquorum/internal/manual"
+	"github.com/pgquorum/pgquorum/cluster/command"
+	"github.com/pgquorum/pgquorum/tools/manual"
 )
 
 // TestMetricsDoc writes the tables of docs/reference/metrics.md.

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/api/verdict"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/verdict"
 )
 
 func TestVerdicts(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/command"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 // The pgquorum command in a node's container talks to the node by HTTP over a Unix socket. Only root and the socket's

@@ -9,8 +9,8 @@ import (
 	"slices"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/command"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 // Tools written for Patroni send fields that pgquorum's commands do not have, such as "leader" or "restart_pending".

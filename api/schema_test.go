@@ -20,9 +20,9 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/api/verdict"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/command"
-	"github.com/pgquorum/pgquorum/internal/verdict"
+	"github.com/pgquorum/pgquorum/cluster/command"
 )
 
 const schemaFile = "../docs/reference/openapi.json"
@@ -129,7 +129,7 @@ func (m schemaBuilder) bodySchema(s command.Spec) object {
 
 // TestSchema writes docs/reference/openapi.json from the Go types and their comments, and validates real responses against it.
 func TestSchema(t *testing.T) {
-	m := schemaBuilder{notes: comments(t, ".", "status", "../store", "../internal/verdict"), defs: object{}}
+	m := schemaBuilder{notes: comments(t, ".", "status", "../cluster/store", "verdict"), defs: object{}}
 	for name, note := range comments(t, "../cluster") {
 		if strings.HasPrefix(name, "Problem.") {
 			m.notes[name] = note

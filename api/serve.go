@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
-	"github.com/pgquorum/pgquorum/connlimit"
+	"github.com/pgquorum/pgquorum/internal/connlimit"
 )
 
 // The listeners and servers of the HTTP port and the local socket. They run in PID 1, beside raft, and anyone on the

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/pgquorum/pgquorum/certs"
+	"github.com/pgquorum/pgquorum/config/certs"
 )
 
 // flakyListener is a listener whose first Accept fails.

@@ -16,7 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/store"
+	"github.com/pgquorum/pgquorum/cluster/store"
 )
 
 // The cluster has a small key-value store in its raft log, for locks and flags that must work while Postgres is down.

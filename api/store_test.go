@@ -16,9 +16,9 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/command"
-	"github.com/pgquorum/pgquorum/store"
-	"github.com/pgquorum/pgquorum/store/storetest"
+	"github.com/pgquorum/pgquorum/cluster/command"
+	"github.com/pgquorum/pgquorum/cluster/store"
+	"github.com/pgquorum/pgquorum/cluster/store/storetest"
 )
 
 // storePaths describes the store for docs/reference/openapi.json. The form of an answer depends on what was asked for.

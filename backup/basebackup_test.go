@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/basebackup"
+	"github.com/pgquorum/pgquorum/pgctl/replication/basebackup"
 )
 
 // TestCommitBaseBackup: a base backup counts only if the bucket has its files and all its WAL. Nothing is downloaded for that

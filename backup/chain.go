@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/restored"
+	"github.com/pgquorum/pgquorum/pgctl/data/restored"
 )
 
 // A restore test of the newest base backup would replay almost no WAL, because it runs right after that backup. So the

@@ -19,7 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // TestContractWrongClock: a time that a wrong clock has made ambiguous is refused, and the LSNs on offer have the rows

@@ -24,8 +24,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
+	"github.com/pgquorum/pgquorum/pgctl/replication/basebackup"
 )
 
 var noon = time.Date(2026, 12, 24, 12, 0, 0, 0, time.UTC)

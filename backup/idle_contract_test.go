@@ -22,9 +22,9 @@ import (
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/e2e/s3"
-	"github.com/pgquorum/pgquorum/pgctl/basebackup"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
+	"github.com/pgquorum/pgquorum/pgctl/replication/basebackup"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // TestContractIdleDay counts the HTTP requests of three idle nodes on a simulated clock, for a day with a real base

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // What a repository, a cluster's folder in the bucket, can restore is derived from one listing of it: any object may

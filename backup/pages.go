@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pages"
+	"github.com/pgquorum/pgquorum/pgformat/pages"
 )
 
 // A base backup with a corrupt page must not replace the last sound one, but it is better than none. So its pages are

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
+	"github.com/pgquorum/pgquorum/pgctl/replication/basebackup"
 )
 
 // TestDamagedBaseBackup: it is kept, does not count, and another node takes the next (PROTOCOL 24.7).

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/restored"
+	"github.com/pgquorum/pgquorum/pgctl/data/restored"
 )
 
 // Replay recovers a backup in a single-user server that does not read its configuration files. But recovery depends

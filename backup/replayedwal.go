@@ -11,7 +11,7 @@ import (
 	"sync"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // replayedWAL deletes the segments in pg_wal that recovery has passed (PROTOCOL 19.9). Postgres does that at restartpoints, and a

@@ -16,7 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/internal/progress"
-	"github.com/pgquorum/pgquorum/internal/restored"
+	"github.com/pgquorum/pgquorum/pgctl/data/restored"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // TestUnreadRecordStays: a record that was too long to be read may be a PREPARE, which Postgres reads at the end of recovery.

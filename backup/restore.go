@@ -19,8 +19,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // These are the two steps of a planned restore. Extract unpacks the base backup. StartRecovery returns the settings for

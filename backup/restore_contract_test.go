@@ -24,12 +24,12 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/needs"
-	"github.com/pgquorum/pgquorum/internal/restored"
-	"github.com/pgquorum/pgquorum/pgctl/basebackup"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/data/restored"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgctl/replication/basebackup"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 var shippedPartialInterval, shippedProbeWait = partialInterval, probeWait

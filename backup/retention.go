@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // Retention deletes from a repository, a cluster's folder in the bucket, what no restore within the recovery window

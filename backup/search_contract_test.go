@@ -15,8 +15,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestContractSearch: each kind of target yields exactly its rows, and drops are listed with their names.

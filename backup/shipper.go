@@ -14,7 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // The shipper uploads the WAL in pg_wal, in place of PostgreSQL's archiver. It sends complete segments in order, and

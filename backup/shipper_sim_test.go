@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // walSim simulates a cluster whose nodes have only WAL, in tiny segments. Each byte holds its timeline ID.

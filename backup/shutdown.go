@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // A user who stops the cluster may delete its volumes next, and expects the backups to have every commit. But WAL is

@@ -5,7 +5,7 @@ package backup
 import (
 	"context"
 
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // A restore should be refused beforehand rather than fill a disk. Besides the base backup, it needs room for the WAL

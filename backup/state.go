@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/basebackup"
+	"github.com/pgquorum/pgquorum/pgctl/replication/basebackup"
 )
 
 // The backup process takes no part in raft. All that it knows of the cluster is the ClusterState that PID 1 sends it.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // A standby cluster may follow its source through one repository, a folder of the source's backups. After a restore or

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
-	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
+	"github.com/pgquorum/pgquorum/pgctl/replication/basebackup"
 )
 
 // TestContractLateTablespace: the WAL after a base backup creates a tablespace. Replay would write to the directory

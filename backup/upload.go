@@ -14,7 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/basebackup"
+	"github.com/pgquorum/pgquorum/pgctl/replication/basebackup"
 )
 
 // A base backup goes from the server to the bucket as a stream, without a copy on disk. Each tar archive, and then the

@@ -11,7 +11,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // This is the loop around the shipper, which uploads the WAL. In each round it reads the cluster's state, and replaces

@@ -15,9 +15,9 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/needs"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // calendar backs a real server up on a simulated clock. An Archiver has no state of its own, so it runs only once a day.

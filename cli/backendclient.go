@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/api/status"
-	"github.com/pgquorum/pgquorum/internal/command"
+	"github.com/pgquorum/pgquorum/cluster/command"
 )
 
 // BackendClient prints the address of a backend's client, even behind a gateway.

@@ -9,7 +9,7 @@ import (
 	"net/http"
 
 	"github.com/pgquorum/pgquorum/api/status"
-	"github.com/pgquorum/pgquorum/internal/command"
+	"github.com/pgquorum/pgquorum/cluster/command"
 )
 
 // CA prints the CA certificate that signs every node's Postgres certificate. Clients use it as sslrootcert.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pgquorum/pgquorum/internal/command"
+	"github.com/pgquorum/pgquorum/cluster/command"
 )
 
 // TestCompletion has real shells complete what is typed. The words come from the commands themselves.

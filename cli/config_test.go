@@ -12,9 +12,9 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/api/verdict"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/command"
-	"github.com/pgquorum/pgquorum/internal/verdict"
+	"github.com/pgquorum/pgquorum/cluster/command"
 )
 
 // recorder is a node that accepts every request. take returns the last one, or nil.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/guc"
-	"github.com/pgquorum/pgquorum/internal/command"
+	"github.com/pgquorum/pgquorum/cluster/command"
+	"github.com/pgquorum/pgquorum/pgformat/guc"
 )
 
 // The cluster replicates one configuration of Postgres, in numbered versions, but a node can override it, for example

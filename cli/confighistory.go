@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/api/status"
-	"github.com/pgquorum/pgquorum/internal/command"
+	"github.com/pgquorum/pgquorum/cluster/command"
 )
 
 // The cluster replicates the configuration of Postgres in numbered versions, and keeps the first and the latest. The

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
-	"github.com/pgquorum/pgquorum/internal/command"
+	"github.com/pgquorum/pgquorum/cluster/command"
 )
 
 // After a failover, the old primary may have WAL that the new one never got. It must give that up to rejoin, by
@@ -19,7 +19,7 @@ import (
 // discarded` collects these records from all nodes, and says above all whether clients may have been told that the
 // transactions had committed (Acked). An epoch is the term of office of one primary.
 
-// discardedKept is how many sets of discarded transactions a node keeps: see pgctl/datadir.
+// discardedKept is how many sets of discarded transactions a node keeps: see pgctl/data/datadir.
 const discardedKept = 5
 
 // Discarded lists the transactions that nodes discarded when they rejoined.

@@ -15,9 +15,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pgquorum/pgquorum/api/doctor"
 	"github.com/pgquorum/pgquorum/api/status"
-	"github.com/pgquorum/pgquorum/cli/doctor"
-	"github.com/pgquorum/pgquorum/internal/command"
+	"github.com/pgquorum/pgquorum/cluster/command"
 )
 
 // `pgquorum doctor` looks for what may break Postgres later, such as a full disk or settings that differ. This file

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/pgquorum/pgquorum/api/doctor"
 	"github.com/pgquorum/pgquorum/api/status"
-	"github.com/pgquorum/pgquorum/cli/doctor"
 )
 
 // TestDoctor: every kind of container gets a useful result, and a check that could not run never counts as ok.

@@ -14,12 +14,12 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/pgquorum/pgquorum/api/doctor"
 	"github.com/pgquorum/pgquorum/api/status"
-	"github.com/pgquorum/pgquorum/cli/doctor"
 	"github.com/pgquorum/pgquorum/internal/bounded"
 	"github.com/pgquorum/pgquorum/internal/libpq"
-	"github.com/pgquorum/pgquorum/internal/perimeter"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/pgformat/perimeter"
 )
 
 // `pgquorum psql` and `pgquorum dump` reach the primary from any container, so that the user need not know which node

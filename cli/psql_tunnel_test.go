@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/api/status"
-	"github.com/pgquorum/pgquorum/internal/perimeter"
+	"github.com/pgquorum/pgquorum/pgformat/perimeter"
 )
 
 func TestPsqlTakesTheGatewayOfItsMachine(t *testing.T) {

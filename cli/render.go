@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/api/status"
-	"github.com/pgquorum/pgquorum/internal/verdict"
+	"github.com/pgquorum/pgquorum/api/verdict"
 )
 
 // The text of `pgquorum status`. From top to bottom it has a heading, the findings (what is wrong, with the remedy), a

@@ -11,11 +11,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgquorum/pgquorum/api/doctor"
 	"github.com/pgquorum/pgquorum/api/status"
-	"github.com/pgquorum/pgquorum/cli/doctor"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/guc"
-	"github.com/pgquorum/pgquorum/internal/command"
+	"github.com/pgquorum/pgquorum/cluster/command"
+	"github.com/pgquorum/pgquorum/pgformat/guc"
 )
 
 // explainedChanges is how many changes of primary a report explains in detail.

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/api/status"
-	"github.com/pgquorum/pgquorum/internal/command"
+	"github.com/pgquorum/pgquorum/cluster/command"
 )
 
 // Status prints the cluster as this node sees it, as text or JSON. It exits with 2 if there is no primary.

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/api/verdict"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/command"
-	"github.com/pgquorum/pgquorum/internal/verdict"
+	"github.com/pgquorum/pgquorum/cluster/command"
 )
 
 // `pgquorum status --wait` lets a script wait until there is a primary, or until the cluster is redundant: it can lose

@@ -8,7 +8,7 @@ import "time"
 // struct serves all commands, and travels between nodes as JSON. The comment of a field names the operations that use
 // it.
 
-// Op names an operation that an operator can request. Package internal/command describes each.
+// Op names an operation that an operator can request. Package cluster/command describes each.
 type Op string
 
 // The operations.

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/internal/bounded"
+	"github.com/pgquorum/pgquorum/pgformat/guc"
 )
 
 // The container's command holds options for postgres, as with the official image. They are checked before anything

@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"strings"
 
-	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/pgformat/guc"
 )
 
 // The reference page of the configuration is generated, so that it cannot differ from the code. Its prose is here, and

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/pgformat/guc"
 )
 
 // The first release of pgquorum had no number, and is known by its commit, 950565f. Its replicated state has "format

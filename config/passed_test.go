@@ -14,8 +14,8 @@ import (
 
 // composeFiles pass variables on from the shell or .env. Package scaffold copies the first two to compose/.
 var composeFiles = []string{
-	"../entrypoint/internal/scaffold/docker-compose.yml",
-	"../entrypoint/internal/scaffold/machines.yml",
+	"../setup/scaffold/docker-compose.yml",
+	"../setup/scaffold/machines.yml",
 	"../compose/swarm.yml",
 	"../compose/five.yml",
 }
@@ -50,7 +50,7 @@ func TestComposeFilesPassVariables(t *testing.T) {
 				t.Fatal(err)
 			}
 		default:
-			t.Errorf("%s lacks a variable: run go test ./config -rewrite, and then go test ./entrypoint/internal/scaffold -rewrite", path)
+			t.Errorf("%s lacks a variable: run go test ./config -rewrite, and then go test ./setup/scaffold -rewrite", path)
 		}
 	}
 }

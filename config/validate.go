@@ -195,7 +195,7 @@ func (p *parser) validatePaths() {
 	state := p.cfg.StateDir
 	switch {
 	case state == "":
-		// The default depends on the mounts and on existing data: see entrypoint/volume.
+		// The default depends on the mounts and on existing data: see volume.
 	case !filepath.IsAbs(state):
 		p.fail("PGQUORUM_STATE_DIR", "", "must be an absolute path")
 	default:

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/pgctl/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 )
 
 func TestConfigurationErrorsExit78(t *testing.T) {

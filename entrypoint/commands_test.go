@@ -17,8 +17,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/api/status"
-	"github.com/pgquorum/pgquorum/internal/command"
-	"github.com/pgquorum/pgquorum/internal/manual"
+	"github.com/pgquorum/pgquorum/cluster/command"
+	"github.com/pgquorum/pgquorum/tools/manual"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the output of the commands into docs/reference/cli.md")

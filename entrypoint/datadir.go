@@ -14,11 +14,11 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/follow"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
-	"github.com/pgquorum/pgquorum/entrypoint/node"
-	"github.com/pgquorum/pgquorum/entrypoint/volume"
+	"github.com/pgquorum/pgquorum/follow"
+	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/node"
+	"github.com/pgquorum/pgquorum/volume"
+	"github.com/pgquorum/pgquorum/volume/origin"
 )
 
 // Images differ in where they keep PGDATA, so a volume may hold a database in another place than the configured one.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pgquorum/pgquorum/entrypoint/volume"
+	"github.com/pgquorum/pgquorum/volume"
 )
 
 // Files of a running server with another UID, as in the Alpine images, are not chowned: it would crash.

@@ -7,10 +7,10 @@ import (
 	"errors"
 	"time"
 
-	"github.com/pgquorum/pgquorum/entrypoint/internal/departure"
-	"github.com/pgquorum/pgquorum/entrypoint/node"
-	"github.com/pgquorum/pgquorum/entrypoint/volume"
+	"github.com/pgquorum/pgquorum/node"
 	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/volume"
+	"github.com/pgquorum/pgquorum/volume/departure"
 )
 
 // A departure is the way from a cluster back to a single server, with `pgquorum leave`. The running nodes end the

@@ -15,7 +15,7 @@ import (
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/internal/proc"
 )
 
 // "pgquorum run" replaces the entrypoint of the official image, so it gets whatever command the container was given,

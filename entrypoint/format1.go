@@ -7,10 +7,10 @@ import (
 	"context"
 	"time"
 
-	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/format1"
-	"github.com/pgquorum/pgquorum/entrypoint/volume"
+	"github.com/pgquorum/pgquorum/config/certs"
+	"github.com/pgquorum/pgquorum/volume"
+	"github.com/pgquorum/pgquorum/volume/format1"
 )
 
 // The first release, 950565f, whose state has format 1, took settings that are refused today. A cluster that it has

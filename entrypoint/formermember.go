@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/hacleanup"
-	"github.com/pgquorum/pgquorum/pgctl/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/data/hacleanup"
 )
 
 // A standalone server may be started on a volume that was a cluster member's. This file deals with what the cluster has

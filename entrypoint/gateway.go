@@ -22,15 +22,15 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/certfile"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/gatewayproc"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/secrets"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/signals"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/sockets"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/tunnelproc"
+	"github.com/pgquorum/pgquorum/config/certfile"
+	"github.com/pgquorum/pgquorum/config/secrets"
+	"github.com/pgquorum/pgquorum/entrypoint/signals"
 	"github.com/pgquorum/pgquorum/gateway"
 	"github.com/pgquorum/pgquorum/internal/printable"
+	"github.com/pgquorum/pgquorum/node/gatewayproc"
+	"github.com/pgquorum/pgquorum/node/sockets"
+	"github.com/pgquorum/pgquorum/node/tunnelproc"
+	"github.com/pgquorum/pgquorum/volume/origin"
 )
 
 // A gateway is a proxy that takes clients to the current primary, or to a standby. This file starts one, in either of

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgquorum/pgquorum/internal/command"
+	"github.com/pgquorum/pgquorum/cluster/command"
 )
 
 func asksForUsage(arg string) bool { return arg == "help" || arg == "-h" || arg == "--help" }

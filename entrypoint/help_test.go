@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/api"
-	"github.com/pgquorum/pgquorum/internal/command"
-	"github.com/pgquorum/pgquorum/store/storetest"
+	"github.com/pgquorum/pgquorum/cluster/command"
+	"github.com/pgquorum/pgquorum/cluster/store/storetest"
 )
 
 // TestHelpVerb: every command has examples, which help and --help show alike.

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/pgquorum/pgquorum/entrypoint/volume"
+	"github.com/pgquorum/pgquorum/volume"
 )
 
 // A bind-mounted host directory may have any owner and mode, and root may lack CAP_DAC_OVERRIDE. This file changes as

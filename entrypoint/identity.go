@@ -18,7 +18,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/durable"
 )
 
 // Raft is only safe if a member never forgets what it has stored. Two things identify a volume and its history for

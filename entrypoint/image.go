@@ -16,9 +16,9 @@ import (
 
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/internal/bounded"
-	"github.com/pgquorum/pgquorum/internal/initdb"
-	"github.com/pgquorum/pgquorum/pgctl/datadir"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/data/initdb"
 )
 
 // pgquorum is added to many Postgres images. Where one has the official docker-entrypoint.sh, or a script derived from

@@ -22,8 +22,8 @@ import (
 	"github.com/pgquorum/pgquorum/api/sql"
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/command"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 const someTransaction = "0/1517210-725-ab5d9044-1bdf-4202-896f-75e68e777938"

@@ -14,10 +14,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/entrypoint/volume"
 	"github.com/pgquorum/pgquorum/internal/bounded"
-	"github.com/pgquorum/pgquorum/pgctl/kit"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/pgctl/data/kit"
+	"github.com/pgquorum/pgquorum/volume"
 )
 
 // An image has one major version of Postgres, but an upgrade needs two: the old binaries run the data until pg_upgrade

@@ -17,13 +17,13 @@ import (
 
 	"github.com/pgquorum/pgquorum/cli"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/command"
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/departure"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
-	"github.com/pgquorum/pgquorum/entrypoint/volume"
-	"github.com/pgquorum/pgquorum/internal/command"
 	"github.com/pgquorum/pgquorum/internal/poll"
-	"github.com/pgquorum/pgquorum/pgctl/kit"
+	"github.com/pgquorum/pgquorum/pgctl/data/kit"
+	"github.com/pgquorum/pgquorum/volume"
+	"github.com/pgquorum/pgquorum/volume/departure"
+	"github.com/pgquorum/pgquorum/volume/origin"
 )
 
 // `pgquorum leave` turns a cluster back into a single server. This file is the command, which docker exec runs beside

@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/loglevel"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/logqueue"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/logrepeat"
+	"github.com/pgquorum/pgquorum/internal/loglevel"
+	"github.com/pgquorum/pgquorum/internal/logqueue"
+	"github.com/pgquorum/pgquorum/internal/logrepeat"
 )
 
 // newLogger returns the logger of a cluster member: coloured on a terminal, plain text or JSON otherwise. Postgres' own

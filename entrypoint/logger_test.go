@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/subprocess"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/internal/subprocess"
 )
 
 // TestLoggerCountsRepeats: in both formats, a flood of one line ends with its count.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestExecNeverLooksStopped watches the process as runc does. From an arbitrary thread, one exec in five has shown a zombie.

@@ -16,14 +16,14 @@ import (
 	"github.com/pgquorum/pgquorum/api/sql"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/departure"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/logqueue"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/secrets"
-	"github.com/pgquorum/pgquorum/entrypoint/node"
-	"github.com/pgquorum/pgquorum/entrypoint/volume"
-	"github.com/pgquorum/pgquorum/internal/pgmajors"
-	"github.com/pgquorum/pgquorum/pgctl/kit"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/config/secrets"
+	"github.com/pgquorum/pgquorum/internal/logqueue"
+	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/node"
+	"github.com/pgquorum/pgquorum/pgctl/data/kit"
+	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
+	"github.com/pgquorum/pgquorum/volume"
+	"github.com/pgquorum/pgquorum/volume/departure"
 )
 
 // A container starts as root, and a node runs as the postgres user. This file has the steps in between, in their order:

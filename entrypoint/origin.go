@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/datamount"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/origin"
-	"github.com/pgquorum/pgquorum/entrypoint/node"
-	"github.com/pgquorum/pgquorum/entrypoint/volume"
+	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/internal/poll"
+	"github.com/pgquorum/pgquorum/node"
+	"github.com/pgquorum/pgquorum/volume"
+	"github.com/pgquorum/pgquorum/volume/datamount"
+	"github.com/pgquorum/pgquorum/volume/origin"
 )
 
 // When a cluster replaces a single server, one node adopts that server's data, and moves it into its own data directory

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/internal/manual"
+	"github.com/pgquorum/pgquorum/tools/manual"
 )
 
 // TestComingFrom: the commands, functions in SQL and variables that examples/migration/README.md names exist.

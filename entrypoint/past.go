@@ -17,18 +17,18 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/backup/past"
 	"github.com/pgquorum/pgquorum/cli"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/command"
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/entrypoint/archive"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/past"
-	"github.com/pgquorum/pgquorum/entrypoint/volume"
 	"github.com/pgquorum/pgquorum/internal/bounded"
-	"github.com/pgquorum/pgquorum/internal/command"
-	"github.com/pgquorum/pgquorum/internal/initdb"
-	"github.com/pgquorum/pgquorum/pgctl/kit"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/node/archive"
+	"github.com/pgquorum/pgquorum/pgctl/data/initdb"
+	"github.com/pgquorum/pgquorum/pgctl/data/kit"
+	"github.com/pgquorum/pgquorum/volume"
 )
 
 // Three commands read the past from the backups, and leave the cluster's data alone: `dump --at` runs pg_dump on the

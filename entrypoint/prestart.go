@@ -9,7 +9,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/internal/bounded"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/internal/proc"
 )
 
 // runPrestart runs PGQUORUM_PRESTART, if set, as the user that the container started with. The command gets none of our

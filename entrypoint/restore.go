@@ -5,8 +5,8 @@ package main
 import (
 	"strings"
 
+	"github.com/pgquorum/pgquorum/backup/restoreorder"
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/restoreorder"
 )
 
 // PGQUORUM_RESTORE creates a cluster's data from a backup whenever the volumes are empty. PGQUORUM_RESTORE_ONCE instead

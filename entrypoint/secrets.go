@@ -18,13 +18,13 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cli"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/command"
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/entrypoint/archive"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/loglevel"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/secrets"
+	"github.com/pgquorum/pgquorum/config/secrets"
 	"github.com/pgquorum/pgquorum/gateway"
 	"github.com/pgquorum/pgquorum/internal/bounded"
-	"github.com/pgquorum/pgquorum/internal/command"
+	"github.com/pgquorum/pgquorum/internal/loglevel"
+	"github.com/pgquorum/pgquorum/node/archive"
 )
 
 // PGQUORUM_SECRET and PGQUORUM_GATEWAY_KEY authenticate the links between nodes and gateways, and can be replaced

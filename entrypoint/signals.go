@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/pgquorum/pgquorum/entrypoint/internal/signals"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
-	"github.com/pgquorum/pgquorum/pgctl/procfs"
+	"github.com/pgquorum/pgquorum/entrypoint/signals"
+	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/internal/procfs"
 )
 
 // Docker stops a container by a signal to PID 1, which is this program and not Postgres. A standalone server gets the

@@ -17,7 +17,7 @@ func TestSignalsFirst(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	before, after, found := strings.Cut(string(out), "init github.com/pgquorum/pgquorum/entrypoint/internal/signals ")
+	before, after, found := strings.Cut(string(out), "init github.com/pgquorum/pgquorum/entrypoint/signals ")
 	if !found || !strings.Contains(after, "init github.com/") {
 		t.Fatalf("no trace of the initialisation:\n%s", out)
 	}

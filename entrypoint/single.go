@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/entrypoint/internal/signals"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/entrypoint/signals"
+	"github.com/pgquorum/pgquorum/internal/proc"
 )
 
 // runSingle runs an ordinary Postgres container: the image's own entrypoint is our child, and we do only the duties of

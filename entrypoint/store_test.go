@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/api"
-	"github.com/pgquorum/pgquorum/internal/command"
-	"github.com/pgquorum/pgquorum/store"
-	"github.com/pgquorum/pgquorum/store/storetest"
+	"github.com/pgquorum/pgquorum/cluster/command"
+	"github.com/pgquorum/pgquorum/cluster/store"
+	"github.com/pgquorum/pgquorum/cluster/store/storetest"
 )
 
 // TestStore uses the store by its commands, through the real socket.

@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/clientauth"
-	"github.com/pgquorum/pgquorum/internal/pgsession"
+	"github.com/pgquorum/pgquorum/gateway/pgsession"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 // Takes a client from its first byte to one of two paths:

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/clientauth"
-	"github.com/pgquorum/pgquorum/internal/pgsession"
+	"github.com/pgquorum/pgquorum/gateway/pgsession"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 // The gateway checks SCRAM passwords itself, so the module auth_delay never sees a wrong one. The node sends its delay with each

@@ -11,8 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgquorum/pgquorum/internal/clientauth"
 	"github.com/pgquorum/pgquorum/internal/poll"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 // newDelayLab has a primary with auth_delay, whose rules give every client this verdict.

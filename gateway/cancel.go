@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgsession"
+	"github.com/pgquorum/pgquorum/gateway/pgsession"
 )
 
 // Cancels statements of kept sessions, which outlive their backends. Such a client has a cancel key of the gateway's,

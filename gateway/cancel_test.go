@@ -14,9 +14,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/pgsession"
+	"github.com/pgquorum/pgquorum/config/certs"
+	"github.com/pgquorum/pgquorum/gateway/pgsession"
 )
 
 // TestCancel: a CancelRequest arrives even if its client disconnects at once, as tokio-postgres does.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/pgsession"
+	"github.com/pgquorum/pgquorum/gateway/pgsession"
 )
 
 // A function can leave state in a session, such as a setting or a temporary table, although the statement that calls it

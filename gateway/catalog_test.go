@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/pgsession"
+	"github.com/pgquorum/pgquorum/gateway/pgsession"
 )
 
 // TestInspectionTurns: the sessions of a pool, which become idle together, each get a turn.

@@ -5,7 +5,7 @@ package gateway
 import (
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/pgsession"
+	"github.com/pgquorum/pgquorum/gateway/pgsession"
 )
 
 // In quorum mode, synchronous_commit = local and remote_write keep the promise that they had on a single server: the

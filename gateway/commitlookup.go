@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/committrace"
+	"github.com/pgquorum/pgquorum/cluster/committrace"
 )
 
 // A server was lost before it had answered a commit. The gateway waits for a primary, and has its node search the WAL

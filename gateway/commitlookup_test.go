@@ -9,8 +9,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/pgquorum/pgquorum/cluster/committrace"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/committrace"
 )
 
 type finderFunc func(committrace.Trace) committrace.Finding

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/addressbook"
+	"github.com/pgquorum/pgquorum/gateway/addressbook"
 )
 
 // Finds the nodes, whose addresses may change. The gateway tries a node's configured address, then the one at which it

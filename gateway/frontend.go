@@ -7,7 +7,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/pgsession"
+	"github.com/pgquorum/pgquorum/gateway/pgsession"
 )
 
 // The client's side of a kept session, which is one that stays connected when the primary changes. A message that was

@@ -19,7 +19,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/connlimit"
+	"github.com/pgquorum/pgquorum/internal/connlimit"
 )
 
 // Gateway has the sockets, goroutines and clocks around Machine, which decides where clients go. It has a link to each

@@ -10,8 +10,8 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/clientauth"
-	"github.com/pgquorum/pgquorum/internal/pgsession"
+	"github.com/pgquorum/pgquorum/gateway/pgsession"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 // Postgres sees every client of a gateway at the gateway's address, so its pg_hba.conf cannot tell them apart. With

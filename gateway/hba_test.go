@@ -17,8 +17,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/clientauth"
-	"github.com/pgquorum/pgquorum/lookup"
+	"github.com/pgquorum/pgquorum/internal/lookup"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 // admitOnly makes a node admit one user, and answer so for hidden logins.

@@ -9,9 +9,9 @@ import (
 	"io"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/clientauth"
-	"github.com/pgquorum/pgquorum/internal/pgsession"
+	"github.com/pgquorum/pgquorum/gateway/pgsession"
 	"github.com/pgquorum/pgquorum/internal/rawconn"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 // Applies pg_hba.conf to the address of a client whose connection is relayed, that is, copied without parsing. The

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/lookup"
+	"github.com/pgquorum/pgquorum/internal/lookup"
 )
 
 // The gateway's end of its "links": one TLS connection to the PID 1 of each node, authenticated by the gateway key. A

@@ -13,7 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/lookup"
+	"github.com/pgquorum/pgquorum/internal/lookup"
 )
 
 // TestSmallerCluster: a gateway may list nodes that the cluster does not have yet. It does not wait for them.

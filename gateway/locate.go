@@ -12,7 +12,7 @@ import (
 	"slices"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/clientauth"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 // For a client of a gateway, pg_stat_activity shows the gateway's address. To find the real one, a node asks the

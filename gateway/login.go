@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/clientauth"
-	"github.com/pgquorum/pgquorum/internal/pgsession"
+	"github.com/pgquorum/pgquorum/gateway/pgsession"
 	"github.com/pgquorum/pgquorum/internal/rawconn"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 // The logins of a kept session, which is one that stays connected when the primary changes. The gateway terminates TLS,

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/pgctl/password"
+	"github.com/pgquorum/pgquorum/pgformat/password"
 )
 
 // TestPreservationDisabled: if one node serves no login lookups, bytes are relayed as on the passthrough port.

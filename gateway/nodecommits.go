@@ -7,7 +7,7 @@ import (
 	"errors"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/committrace"
+	"github.com/pgquorum/pgquorum/cluster/committrace"
 )
 
 // Runs in a node. A gateway whose server was lost before it had answered a commit asks the primary to search its WAL. A

@@ -7,8 +7,8 @@ import (
 	"log/slog"
 	"testing"
 
+	"github.com/pgquorum/pgquorum/cluster/committrace"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/committrace"
 )
 
 // changingFinder is a node whose mode may change during the search.

@@ -16,11 +16,11 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/config/certs"
+	"github.com/pgquorum/pgquorum/internal/lookup"
 	"github.com/pgquorum/pgquorum/internal/poll"
-	"github.com/pgquorum/pgquorum/lookup"
 )
 
 // TestSlowLogins: a node still answers probes while login lookups hang.

@@ -6,8 +6,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/committrace"
-	"github.com/pgquorum/pgquorum/internal/pgsession"
+	"github.com/pgquorum/pgquorum/cluster/committrace"
+	"github.com/pgquorum/pgquorum/gateway/pgsession"
 )
 
 // Tells a client what became of a commit that its server did not answer, instead of leaving it in doubt:

@@ -15,10 +15,10 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/pgquorum/pgquorum/cluster/committrace"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/committrace"
-	"github.com/pgquorum/pgquorum/internal/xactstatus"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
+	"github.com/pgquorum/pgquorum/pgctl/replication/xactstatus"
 )
 
 // labFinder searches the WAL of a lab's Postgres.

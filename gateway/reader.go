@@ -10,7 +10,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/clientauth"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 // Moves "readers", the sessions of the read port, between servers: off a standby that stops, is promoted or lags, and

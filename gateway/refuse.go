@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/pgsession"
+	"github.com/pgquorum/pgquorum/gateway/pgsession"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/connlimit"
+	"github.com/pgquorum/pgquorum/internal/connlimit"
 )
 
 // TestNoPrimary: after the timeout a real driver gets an explanatory error, also within TLS.

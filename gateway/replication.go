@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgsession"
+	"github.com/pgquorum/pgquorum/gateway/pgsession"
 )
 
 // A backend commits locally, and then waits for its standbys. If a cancel ends that wait, or synchronous_commit skips

@@ -6,7 +6,7 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/pgquorum/pgquorum/internal/clientauth"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 // The cluster's replication role must not log in through a gateway. pg_hba.conf cannot ensure that, because a gateway

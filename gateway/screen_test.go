@@ -7,7 +7,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/pgquorum/pgquorum/internal/clientauth"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 // TestScreen: a relayed login goes on only as long as the node agrees (PROTOCOL 12.1.d).

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/pgsession"
+	"github.com/pgquorum/pgquorum/gateway/pgsession"
 )
 
 // A snapshot from pg_export_snapshot can be imported only on the same server, as the workers of pg_dump --jobs do. The

@@ -18,7 +18,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/clientauth"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 func rankedStandby(e cluster.Epoch, rank int) NodeUpdate {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/pgsession"
+	"github.com/pgquorum/pgquorum/gateway/pgsession"
 )
 
 // The statistics that a gateway sends to the nodes, and logs after a change of primary. They are not only for the

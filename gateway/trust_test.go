@@ -18,11 +18,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/clientauth"
-	"github.com/pgquorum/pgquorum/lookup"
-	"github.com/pgquorum/pgquorum/pgctl/password"
+	"github.com/pgquorum/pgquorum/config/certs"
+	"github.com/pgquorum/pgquorum/internal/lookup"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
+	"github.com/pgquorum/pgquorum/pgformat/password"
 )
 
 // trustGateway makes a node block the gateways that do not guard its trust, and gives every visible login this verdict.

@@ -20,10 +20,10 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/clientauth"
+	"github.com/pgquorum/pgquorum/config/certs"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 var labAlias = netip.MustParseAddr("127.74.0.2")

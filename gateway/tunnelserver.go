@@ -16,9 +16,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/pgquorum/pgquorum/connlimit"
-	"github.com/pgquorum/pgquorum/internal/clientauth"
+	"github.com/pgquorum/pgquorum/internal/connlimit"
 	"github.com/pgquorum/pgquorum/internal/rawconn"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 // The node's end of the tunnels that tunnel.go describes. It runs in a process of its own, so that no client's data and no

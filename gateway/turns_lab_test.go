@@ -16,7 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/pgquorum/pgquorum/internal/clientauth"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 // The tests of PROTOCOL 16.35 that need a whole gateway.

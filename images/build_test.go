@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // fakeDocker has the image HERE. A registry answers if there is a DIGEST. Every image that it makes or pulls is in the

@@ -16,12 +16,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/initdb"
 	"github.com/pgquorum/pgquorum/internal/libpq"
-	"github.com/pgquorum/pgquorum/internal/pgmajors"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/pgctl/data/initdb"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
+	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // A cluster begins with one node's data, which the others clone. Init creates it as the official postgres image would

@@ -6,8 +6,8 @@ import (
 	"context"
 	"os"
 
-	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // A standby cannot create our local role in the copy of another server. Until that role arrives through WAL, our sessions

@@ -13,7 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgquorum/pgquorum/internal/clientauth"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 // TestContractClientPath: a gateway's probe is asked for a password although the user's rules admit nobody

@@ -16,14 +16,14 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/internal/pgmajors"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/datadir"
-	"github.com/pgquorum/pgquorum/pgctl/discarded"
-	"github.com/pgquorum/pgquorum/pgctl/kit"
-	"github.com/pgquorum/pgquorum/pgctl/tablespace"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/data/kit"
+	"github.com/pgquorum/pgquorum/pgctl/data/tablespace"
+	"github.com/pgquorum/pgquorum/pgctl/replication/discarded"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
+	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // A clone replaces this node's data with a base backup of another node, the source.

@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/pgctl/datadir"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 )
 
 // TestCloneOutOfSpace: WAL arrives beside a clone, so what fitted at first may not fit later. The clone is then aborted

@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/confsync"
-	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/internal/poll"
-	"github.com/pgquorum/pgquorum/pgctl/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
+	"github.com/pgquorum/pgquorum/pgformat/confsync"
+	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
 )
 
 // configLab is one primary, and a replicated state that commits its proposals.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // Postgres releases every waiting commit up to the highest LSN that its synchronous standbys have reported, and never

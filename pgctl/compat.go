@@ -7,12 +7,12 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/hacleanup"
-	"github.com/pgquorum/pgquorum/internal/indexcheck"
-	"github.com/pgquorum/pgquorum/pgctl/collate"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/kit"
-	"github.com/pgquorum/pgquorum/pgctl/versions"
+	"github.com/pgquorum/pgquorum/pgctl/data/collate"
+	"github.com/pgquorum/pgquorum/pgctl/data/hacleanup"
+	"github.com/pgquorum/pgquorum/pgctl/data/kit"
+	"github.com/pgquorum/pgquorum/pgctl/upgrade/indexcheck"
+	"github.com/pgquorum/pgquorum/pgctl/upgrade/versions"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // Nodes may run different images on copies of the same data. An image that lacks a library or an extension fails

@@ -7,7 +7,7 @@ package pgctl
 import (
 	"testing"
 
-	"github.com/pgquorum/pgquorum/internal/indexcheck"
+	"github.com/pgquorum/pgquorum/pgctl/upgrade/indexcheck"
 )
 
 // TestContractTemporaryObjects: a session's temporary objects produce no findings.

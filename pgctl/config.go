@@ -6,10 +6,10 @@ import (
 	"context"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/guc"
-	"github.com/pgquorum/pgquorum/internal/confsync"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
+	"github.com/pgquorum/pgquorum/pgctl/server/pgconfig"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
+	"github.com/pgquorum/pgquorum/pgformat/confsync"
+	"github.com/pgquorum/pgquorum/pgformat/guc"
 )
 
 // The methods of this file forward to package pgconfig, which has the details. They concern three things:

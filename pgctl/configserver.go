@@ -5,10 +5,10 @@ package pgctl
 import (
 	"context"
 
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/gate"
-	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
-	"github.com/pgquorum/pgquorum/pgctl/upstream"
+	"github.com/pgquorum/pgquorum/pgctl/replication/upstream"
+	"github.com/pgquorum/pgquorum/pgctl/server/gate"
+	"github.com/pgquorum/pgquorum/pgctl/server/pgconfig"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // Package pgconfig writes the configuration files, and needs the server to check and load them. It cannot import this

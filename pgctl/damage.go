@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pages"
+	"github.com/pgquorum/pgquorum/pgformat/pages"
 )
 
 // A scrub reads the data files in search of pages that are damaged, so that the node can be repaired from a sound copy.

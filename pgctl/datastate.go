@@ -12,8 +12,8 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/datadir"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // Before a node starts Postgres, it has to know what its data directory holds. A rewind, a clone or the first initdb

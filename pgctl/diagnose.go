@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/internal/health"
+	"github.com/pgquorum/pgquorum/pgctl/server/health"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // A server can run well and still be unfit to be the primary, because no standby could follow it, or be heading for

@@ -8,9 +8,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/pgctl/discarded"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/pgctl/replication/discarded"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // A rewind or a clone discards what this node wrote after the cluster went on without it. No client that waited for the

@@ -12,8 +12,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/cgroup"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
-	"github.com/pgquorum/pgquorum/pgctl/versions"
+	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/pgctl/upgrade/versions"
 )
 
 // When Postgres exits unasked, the node has to choose between a restart and a new copy of the data, and to tell the

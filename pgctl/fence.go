@@ -11,13 +11,13 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgmajors"
-	"github.com/pgquorum/pgquorum/internal/walmark"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
-	"github.com/pgquorum/pgquorum/pgctl/procfs"
-	"github.com/pgquorum/pgquorum/pgctl/upstream"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/cluster/walmark"
+	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/internal/procfs"
+	"github.com/pgquorum/pgquorum/pgctl/replication/upstream"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
+	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // An election picks the node with the most WAL. That is safe only if no standby acknowledges another commit to the old

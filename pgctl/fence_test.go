@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest/proctest"
-	"github.com/pgquorum/pgquorum/pgctl/upstream"
+	"github.com/pgquorum/pgquorum/pgctl/replication/upstream"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestSilentClientIsNotKilled: killing a child of the postmaster crashes Postgres. One without a title is most likely a

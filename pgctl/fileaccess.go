@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgquorum/pgquorum/pgctl/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 )
 
 // pg_rewind and pg_basebackup fail on one file that they cannot open, such as a dump that root has left in the data

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"sync"
 
-	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/durable"
 )
 
 func (p *Postgres) confDir() string              { return filepath.Join(p.opt.StateDir, "pg") }

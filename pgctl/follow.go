@@ -12,13 +12,13 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/guc"
-	"github.com/pgquorum/pgquorum/internal/hacleanup"
-	"github.com/pgquorum/pgquorum/internal/pgremote"
-	"github.com/pgquorum/pgquorum/pgctl/datadir"
-	"github.com/pgquorum/pgquorum/pgctl/versions"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/data/hacleanup"
+	"github.com/pgquorum/pgquorum/pgctl/replication/pgremote"
+	"github.com/pgquorum/pgquorum/pgctl/upgrade/versions"
+	"github.com/pgquorum/pgquorum/pgformat/guc"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // A standby cluster is a set of nodes that each replicate from a server outside, the source, as for disaster recovery

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/clientauth"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 // AuthDelay returns what a wrong password costs here. A gateway that checks passwords itself has to charge the same, because

@@ -17,10 +17,10 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/pgquorum/pgquorum/internal/clientauth"
-	"github.com/pgquorum/pgquorum/internal/pgmajors"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/gate"
+	"github.com/pgquorum/pgquorum/pgctl/server/gate"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
+	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
 )
 
 // A gateway is pgquorum's proxy for clients. Postgres sees them all at its address, so before each login the gateway

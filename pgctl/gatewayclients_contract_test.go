@@ -15,8 +15,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/pgquorum/pgquorum/internal/clientauth"
-	"github.com/pgquorum/pgquorum/pgctl/gate"
+	"github.com/pgquorum/pgquorum/pgctl/server/gate"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 // TestContractGatewayClients: Check admits exactly the clients that Postgres asks for a password (PROTOCOL 16.23).

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/clientauth"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // A gateway, pgquorum's proxy for clients, can move a session to another server. This file answers what it has to ask a

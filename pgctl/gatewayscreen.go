@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/clientauth"
 	"github.com/pgquorum/pgquorum/internal/poll"
-	"github.com/pgquorum/pgquorum/pgctl/procfs"
+	"github.com/pgquorum/pgquorum/internal/procfs"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 // pg_hba.conf admits the replication role from the members' addresses, and a gateway, pgquorum's proxy for clients, may

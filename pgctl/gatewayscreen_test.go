@@ -5,8 +5,8 @@ package pgctl
 import (
 	"testing"
 
-	"github.com/pgquorum/pgquorum/internal/clientauth"
-	"github.com/pgquorum/pgquorum/pgctl/procfs"
+	"github.com/pgquorum/pgquorum/internal/procfs"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
 )
 
 func TestJudgeScreen(t *testing.T) {

@@ -5,8 +5,8 @@ package pgctl
 import (
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/clientauth"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // Behind a gateway, pgquorum's proxy for clients, the TCP settings of Postgres reach only the connection to the

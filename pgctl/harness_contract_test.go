@@ -32,9 +32,9 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/poll"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
-	"github.com/pgquorum/pgquorum/pgctl/procfs"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/internal/procfs"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // These tests run a real Postgres: the first found in PG_BIN, PATH or Debian's place, as a user that is not

@@ -13,10 +13,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgquorum/pgquorum/internal/hacleanup"
-	"github.com/pgquorum/pgquorum/internal/pgremote"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/kit"
+	"github.com/pgquorum/pgquorum/pgctl/data/hacleanup"
+	"github.com/pgquorum/pgquorum/pgctl/data/kit"
+	"github.com/pgquorum/pgquorum/pgctl/replication/pgremote"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // Before a node copies an outside server, which may take hours, it checks that its image could run that data: the same

@@ -10,12 +10,12 @@ import (
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgmajors"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
-	"github.com/pgquorum/pgquorum/pgctl/internal/slotguard"
-	"github.com/pgquorum/pgquorum/pgctl/slots"
-	"github.com/pgquorum/pgquorum/pgctl/upstream"
+	"github.com/pgquorum/pgquorum/pgctl/replication/slotguard"
+	"github.com/pgquorum/pgquorum/pgctl/replication/slots"
+	"github.com/pgquorum/pgquorum/pgctl/replication/upstream"
+	"github.com/pgquorum/pgquorum/pgctl/server/pgconfig"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
+	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
 )
 
 // A logical replication slot exists only on the primary, so a failover would cut off its consumer. From Postgres 17,

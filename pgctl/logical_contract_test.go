@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/pgmajors"
+	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
 )
 
 // TestContractLogicalSlots takes a logical slot from one primary to the next and back. Versions before 17 report that

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/slots"
+	"github.com/pgquorum/pgquorum/pgctl/replication/slots"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // A single server keeps its logical slots through every crash, so consumers rarely ask for a failover slot. The primary

@@ -13,10 +13,10 @@ import (
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/internal/slotguard"
-	"github.com/pgquorum/pgquorum/pgctl/slots"
+	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/pgctl/replication/slotguard"
+	"github.com/pgquorum/pgquorum/pgctl/replication/slots"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // The SQL behind package slotguard, which makes the consumer of a lost logical slot fail (PROTOCOL 12.10.a). Its record of

@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgmajors"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
+	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
 )
 
 // allowDecoding restarts a primary with wal_level=logical.

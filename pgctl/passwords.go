@@ -9,10 +9,10 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/password"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
+	"github.com/pgquorum/pgquorum/pgformat/password"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // This file reads stored passwords from pg_authid, for two purposes. POSTGRES_PASSWORD counts only at the first

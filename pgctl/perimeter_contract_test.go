@@ -15,8 +15,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/clientauth"
-	"github.com/pgquorum/pgquorum/internal/perimeter"
+	"github.com/pgquorum/pgquorum/pgformat/clientauth"
+	"github.com/pgquorum/pgquorum/pgformat/perimeter"
 )
 
 // TestContractPerimeter: Postgres treats an alias as it has treated its gateway's address, and rejects that address itself

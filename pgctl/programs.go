@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"sync"
 
-	"github.com/pgquorum/pgquorum/pgctl/kit"
+	"github.com/pgquorum/pgquorum/pgctl/data/kit"
 )
 
 // Data can be run only by its own major version of Postgres, but a user upgrades by changing the image. So each node

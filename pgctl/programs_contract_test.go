@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgmajors"
-	"github.com/pgquorum/pgquorum/pgctl/kit"
+	"github.com/pgquorum/pgquorum/pgctl/data/kit"
+	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
 )
 
 // newerImage makes what looks like an image of a later Postgres: its server only prints its version, and the tools are

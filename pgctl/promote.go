@@ -9,9 +9,9 @@ import (
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/promote"
-	"github.com/pgquorum/pgquorum/pgctl/upstream"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgctl/replication/promote"
+	"github.com/pgquorum/pgquorum/pgctl/replication/upstream"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // The election assigns the new primary's timeline, but Postgres takes no such argument. It looks for history files, from

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // A primary refuses new writes when its disk is nearly full, or when commits have waited too long for standbys. It does

@@ -18,9 +18,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgquorum/pgquorum/internal/needs"
-	"github.com/pgquorum/pgquorum/pgctl/basebackup"
-	"github.com/pgquorum/pgquorum/pgctl/internal/rewindrelay"
+	"github.com/pgquorum/pgquorum/pgctl/replication/basebackup"
+	"github.com/pgquorum/pgquorum/pgctl/replication/rewindrelay"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // takeAllSlots connects as a superuser until every connection slot is taken, and none by a session that is ending.

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/procfs"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
-	"github.com/pgquorum/pgquorum/pgctl/procfs"
+	"github.com/pgquorum/pgquorum/pgformat/guc"
 )
 
 // TestContractSlowReader: a client may take its time with a large result, as pg_dump does when its pipe is full. Only

@@ -12,11 +12,11 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/internal/pgmajors"
-	"github.com/pgquorum/pgquorum/internal/restored"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/pgctl/data/restored"
+	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // The first data of a new cluster, from a backup. Package backup supplies the files and the WAL. Recovery runs here in

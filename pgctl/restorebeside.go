@@ -7,9 +7,9 @@ import (
 	"errors"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/pgctl/datadir"
-	"github.com/pgquorum/pgquorum/pgctl/major"
+	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/upgrade/major"
 )
 
 // The restore of a running cluster. One node restores the backup beside its data while the cluster goes on serving, and

@@ -12,13 +12,13 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/internal/poll"
-	"github.com/pgquorum/pgquorum/pgctl/datadir"
-	"github.com/pgquorum/pgquorum/pgctl/discarded"
-	"github.com/pgquorum/pgquorum/pgctl/internal/rewindrelay"
-	"github.com/pgquorum/pgquorum/pgctl/tablespace"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/data/tablespace"
+	"github.com/pgquorum/pgquorum/pgctl/replication/discarded"
+	"github.com/pgquorum/pgquorum/pgctl/replication/rewindrelay"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // A rewind lets a node follow the new primary although it has WAL that the cluster went on without. pg_rewind copies

@@ -15,8 +15,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgquorum/pgquorum/internal/needs"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestContractRewindOmitsSharedWAL: the segments before the fork stay as they are, and the fork's own is copied (PROTOCOL 8.3.c).

@@ -10,10 +10,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgquorum/pgquorum/pgctl/basebackup"
-	"github.com/pgquorum/pgquorum/pgctl/datadir"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
-	"github.com/pgquorum/pgquorum/pgctl/procfs"
+	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/internal/procfs"
+	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/replication/basebackup"
 )
 
 // An exit of Postgres that nobody has asked for can cause a failover, so it must be told apart from one that Stop or

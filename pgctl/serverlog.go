@@ -11,10 +11,10 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/pgquorum/pgquorum/internal/logfilter"
-	"github.com/pgquorum/pgquorum/pgctl/gate"
-	"github.com/pgquorum/pgquorum/pgctl/internal/logmsg"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/pgctl/server/gate"
+	"github.com/pgquorum/pgquorum/pgctl/server/logfilter"
+	"github.com/pgquorum/pgquorum/pgctl/server/logmsg"
 )
 
 // The stderr of Postgres passes through this process on its way to the container's log. Some facts appear nowhere else,

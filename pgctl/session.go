@@ -16,11 +16,11 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgquorum/pgquorum/internal/logfilter"
-	"github.com/pgquorum/pgquorum/internal/pgmajors"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/pgctl/server/logfilter"
+	"github.com/pgquorum/pgquorum/pgctl/server/pgconfig"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
+	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
 )
 
 // This file opens and uses pgquorum's own sessions, which log in over the Unix socket as the local role, a superuser.

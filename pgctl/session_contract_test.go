@@ -21,7 +21,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/indexcheck"
+	"github.com/pgquorum/pgquorum/pgctl/upgrade/indexcheck"
 )
 
 // connectAs opens a session of that role in that database.

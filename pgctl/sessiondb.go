@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/internal/home"
+	"github.com/pgquorum/pgquorum/pgctl/server/home"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // Postgres drops, renames, moves or copies a database only while no other session is in it. Such a statement locks the

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/pgquorum/pgquorum/pgctl/upstream"
+	"github.com/pgquorum/pgquorum/pgctl/replication/upstream"
 )
 
 // A node must be able to query its Postgres when that is hardest: with all connection slots taken, or on a machine so

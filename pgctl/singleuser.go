@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
+	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/pgctl/server/pgconfig"
 )
 
 // Some work needs Postgres while no client or standby may reach it, or before pgquorum has a role to log in with: crash

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/basebackup"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/slots"
+	"github.com/pgquorum/pgquorum/pgctl/replication/basebackup"
+	"github.com/pgquorum/pgquorum/pgctl/replication/slots"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // Any node may become the primary, and must then have the WAL that each of the others still needs. Postgres does not

@@ -12,9 +12,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/discarded"
-	"github.com/pgquorum/pgquorum/pgctl/tablespace"
+	"github.com/pgquorum/pgquorum/pgctl/data/tablespace"
+	"github.com/pgquorum/pgquorum/pgctl/replication/discarded"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // A node that cannot follow the primary gets its data from a source: by a rewind (pg_rewind), or by a clone

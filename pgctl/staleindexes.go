@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgquorum/pgquorum/internal/indexcheck"
-	"github.com/pgquorum/pgquorum/pgctl/kit"
-	"github.com/pgquorum/pgquorum/pgctl/versions"
+	"github.com/pgquorum/pgquorum/pgctl/data/kit"
+	"github.com/pgquorum/pgquorum/pgctl/upgrade/indexcheck"
+	"github.com/pgquorum/pgquorum/pgctl/upgrade/versions"
 )
 
 // Some extensions write no WAL for their indexes, so those are stale on a primary that has been a standby (PROTOCOL 8.6.a).

@@ -14,15 +14,15 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/internal/adopted"
-	"github.com/pgquorum/pgquorum/internal/confsync"
-	"github.com/pgquorum/pgquorum/internal/hacleanup"
-	"github.com/pgquorum/pgquorum/internal/pages"
-	"github.com/pgquorum/pgquorum/internal/pgremote"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/datadir"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/pgctl/data/adopted"
+	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/data/hacleanup"
+	"github.com/pgquorum/pgquorum/pgctl/replication/pgremote"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
+	"github.com/pgquorum/pgquorum/pgformat/confsync"
+	"github.com/pgquorum/pgquorum/pgformat/pages"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // A cluster can adopt the data of a single server, and a user can leave the cluster with data that the plain postgres

@@ -14,9 +14,9 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgremote"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgctl/replication/pgremote"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // TestContractRelease: killed data keeps every row and loses what the cluster has added, also at a second attempt.

@@ -11,15 +11,15 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/durable"
 	"github.com/pgquorum/pgquorum/internal/poll"
-	"github.com/pgquorum/pgquorum/pgctl/internal/pgconfig"
-	"github.com/pgquorum/pgquorum/pgctl/kit"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
-	"github.com/pgquorum/pgquorum/pgctl/procfs"
-	"github.com/pgquorum/pgquorum/pgctl/upstream"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/internal/procfs"
+	"github.com/pgquorum/pgquorum/pgctl/data/kit"
+	"github.com/pgquorum/pgquorum/pgctl/replication/upstream"
+	"github.com/pgquorum/pgquorum/pgctl/server/pgconfig"
+	"github.com/pgquorum/pgquorum/pgformat/guc"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // A start has these steps:

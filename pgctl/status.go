@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/procfs"
+	"github.com/pgquorum/pgquorum/internal/procfs"
 )
 
 // Several times a second, a node asks its Postgres for all that its decisions need: its role and WAL positions, its

@@ -15,10 +15,10 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/internal/poll"
-	"github.com/pgquorum/pgquorum/pgctl/datadir"
-	"github.com/pgquorum/pgquorum/pgctl/procfs"
-	"github.com/pgquorum/pgquorum/pgctl/slots"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/internal/procfs"
+	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/replication/slots"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // In a switchover, the time from the stop of the primary to the promotion is an outage. And the next primary must have

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/internal/procfs"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest/proctest"
-	"github.com/pgquorum/pgquorum/pgctl/procfs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestOnlyTheTargetsSenderStays: during the shutdown of a switchover, a WAL sender that comes back is terminated again,

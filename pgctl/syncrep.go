@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/logfilter"
 	"github.com/pgquorum/pgquorum/internal/poll"
-	"github.com/pgquorum/pgquorum/internal/xactstatus"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgctl/replication/xactstatus"
+	"github.com/pgquorum/pgquorum/pgctl/server/logfilter"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // An election relies on knowing which standbys have acknowledged every commit. So a change of synchronous_standby_names

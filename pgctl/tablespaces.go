@@ -6,8 +6,8 @@ import (
 	"context"
 	"sync"
 
-	"github.com/pgquorum/pgquorum/pgctl/tablespace"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgctl/data/tablespace"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // A standby that replays CREATE TABLESPACE exits if the directory does not exist, and would corrupt another node's

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgquorum/pgquorum/pgctl/tablespace"
+	"github.com/pgquorum/pgquorum/pgctl/data/tablespace"
 )
 
 // TestContractTablespaces: both nodes see the same paths here, which is the worst case: the standby can reach every

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/guc"
-	"github.com/pgquorum/pgquorum/internal/needs"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgformat/guc"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // writePartialRecord has a primary write a record whose last page is not flushed. The WAL writer flushes whole pages

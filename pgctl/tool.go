@@ -15,9 +15,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/internal/initdb"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/internal/proc"
+	"github.com/pgquorum/pgquorum/pgctl/data/initdb"
 )
 
 // toolSpec describes a run of a short-lived program.

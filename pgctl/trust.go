@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/internal/fswatch"
+	"github.com/pgquorum/pgquorum/internal/fswatch"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // Postgres sees all clients of a gateway, pgquorum's proxy, at the gateway's address. If pg_hba.conf trusts that

@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // TestTrustRuleFollowsFileChanges: a rule counts as soon as it is in its file, also in an included one.

@@ -5,7 +5,7 @@ package pgctl
 import (
 	"math/rand/v2"
 
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // UnloggedID identifies the contents of the unlogged relations. It changes before each start that may reset them, and

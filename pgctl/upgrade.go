@@ -13,12 +13,12 @@ import (
 	"sync"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/guc"
-	"github.com/pgquorum/pgquorum/internal/pgmajors"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/datadir"
-	"github.com/pgquorum/pgquorum/pgctl/major"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/upgrade/major"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
+	"github.com/pgquorum/pgquorum/pgformat/guc"
+	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // A node's steps in a major upgrade. The new data directory is always built beside the one in use, and recorded as the

@@ -9,7 +9,7 @@ import (
 	"os"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/durable"
 )
 
 // A major upgrade normally runs pg_upgrade --link on the primary, which uses up its old data, while a standby keeps

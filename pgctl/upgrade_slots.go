@@ -13,10 +13,10 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/pgctl/internal/slotupgrade"
-	"github.com/pgquorum/pgquorum/pgctl/major"
-	"github.com/pgquorum/pgquorum/pgctl/slots"
+	"github.com/pgquorum/pgquorum/internal/durable"
+	"github.com/pgquorum/pgquorum/pgctl/replication/slots"
+	"github.com/pgquorum/pgquorum/pgctl/upgrade/major"
+	"github.com/pgquorum/pgquorum/pgctl/upgrade/slotupgrade"
 )
 
 // A major upgrade should not cost the consumers of logical replication their slots. A slot cannot read the old

@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/needs"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestContractCorrections: with each of these settings, no standby could be made or pgquorum could not log in

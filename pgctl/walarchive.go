@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/walarchive"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/replication/walarchive"
+	"github.com/pgquorum/pgquorum/pgformat/conf"
 )
 
 // With archive_command, a failover leaves a gap in the archive: a standby marks WAL as archived when it receives it, so

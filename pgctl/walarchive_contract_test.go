@@ -16,11 +16,11 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/internal/poll"
-	"github.com/pgquorum/pgquorum/internal/walarchive"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgctl/replication/walarchive"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // archiveCluster is a cluster whose WAL goes to a directory, with a base backup from its beginning. The test does what

@@ -2,7 +2,7 @@
 
 package pgctl
 
-import "github.com/pgquorum/pgquorum/internal/warmup"
+import "github.com/pgquorum/pgquorum/pgctl/server/warmup"
 
 // WarmupOf returns access to two things that Postgres does not replicate, and that a promoted standby would lack: the
 // contents of shared_buffers, and the counts of dead rows by which autovacuum chooses tables.

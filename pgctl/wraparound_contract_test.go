@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/internal/health"
+	"github.com/pgquorum/pgquorum/pgctl/server/health"
 )
 
 // backdated is an SQL expression for the ID that lies so far before that of another expression.

@@ -17,9 +17,9 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/wal"
 
 	first "github.com/pgquorum/pgquorum/e2e/seed"
-	"github.com/pgquorum/pgquorum/internal/needs"
 	"github.com/pgquorum/pgquorum/raft"
 	"github.com/pgquorum/pgquorum/raft/storetest"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 const (

@@ -16,7 +16,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/durable"
 )
 
 // etcd's write-ahead log records only the index and term of a snapshot. Its content is in a file of its own, which is

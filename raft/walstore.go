@@ -20,7 +20,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 
-	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/durable"
 )
 
 // Raft is safe only if a member never forgets a vote or an entry that it has acknowledged. This store keeps both in

@@ -12,7 +12,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/confsync"
+	"github.com/pgquorum/pgquorum/pgformat/confsync"
 )
 
 // operatorKinds are what an operator does on ordinary days. They are drawn only if Options.With names them, and

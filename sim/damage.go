@@ -8,7 +8,7 @@ import (
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/agent/form"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/walmark"
+	"github.com/pgquorum/pgquorum/cluster/walmark"
 )
 
 // pageSet has a bit for each page.

@@ -24,6 +24,6 @@
 // scenario_test.go plays the written faults of e2e/scenarios. facts_test.go checks the simulated Postgres against
 // pgctl/pgtest/facts, and logstore_test.go the simulated log against raft/storetest.
 //
-// Not simulated: libpq, the files of a data directory, the sessions behind the gate. internal/repocheck/testdata/contracts.md lists
+// Not simulated: libpq, the files of a data directory, the sessions behind the gate. tools/repocheck/testdata/contracts.md lists
 // where the model knowingly differs from Postgres.
 package sim

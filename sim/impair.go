@@ -5,7 +5,7 @@ package sim
 import (
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/impair"
+	"github.com/pgquorum/pgquorum/tools/impair"
 )
 
 func (m *nemesis) delayPackets(n *node) {

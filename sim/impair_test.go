@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgquorum/pgquorum/internal/impair"
+	"github.com/pgquorum/pgquorum/tools/impair"
 )
 
 // TestImpairmentsSlowCommits proves each fault by what clients get done, before the cluster can react and after its end.

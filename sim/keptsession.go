@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/agent"
-	"github.com/pgquorum/pgquorum/internal/pgsession"
+	"github.com/pgquorum/pgquorum/gateway/pgsession"
 )
 
 // keptClient is a gateway client whose session survives a change of primary: the real pgsession.Session, against

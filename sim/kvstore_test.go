@@ -12,8 +12,8 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/store"
 	"github.com/pgquorum/pgquorum/raft"
-	"github.com/pgquorum/pgquorum/store"
 )
 
 // storeClients are clients of the store, each on any node at a time. What they do and are told is a history, which is

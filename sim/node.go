@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/walmark"
-	"github.com/pgquorum/pgquorum/store"
+	"github.com/pgquorum/pgquorum/cluster/store"
+	"github.com/pgquorum/pgquorum/cluster/walmark"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/walmark"
+	"github.com/pgquorum/pgquorum/cluster/walmark"
 )
 
 // rejoin is a clone or a rewind.

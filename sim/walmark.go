@@ -4,7 +4,7 @@ package sim
 
 import (
 	"github.com/pgquorum/pgquorum/agent"
-	"github.com/pgquorum/pgquorum/internal/walmark"
+	"github.com/pgquorum/pgquorum/cluster/walmark"
 )
 
 // markWAL stores the mark that the machine has chosen.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/store"
+	"github.com/pgquorum/pgquorum/cluster/store"
 )
 
 // Options of a World.

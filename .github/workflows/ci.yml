@@ -66,7 +66,7 @@ jobs:
           cache: false
       - id: list
         shell: bash
-        run: go run ./internal/testrun parts | jq -Rnr '"parts=\([inputs])"' >>"$GITHUB_OUTPUT"
+        run: go run ./tools/testrun parts | jq -Rnr '"parts=\([inputs])"' >>"$GITHUB_OUTPUT"
 
   test-all:
     needs: parts

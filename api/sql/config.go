@@ -9,8 +9,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/command"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/internal/command"
 )
 
 // The SQL functions that show the configuration of Postgres, which the cluster replicates in numbered versions. Each

@@ -13,8 +13,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/store/storetest"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/store/storetest"
 )
 
 // node is the standby pg2 of a cluster of two, which has had one failover.

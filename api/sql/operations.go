@@ -13,7 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/command"
+	"github.com/pgquorum/pgquorum/cluster/command"
 )
 
 // A command that is called in SQL may end the very session that called it, as a switchover does. So it runs in the

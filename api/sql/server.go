@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/api"
-	"github.com/pgquorum/pgquorum/connlimit"
+	"github.com/pgquorum/pgquorum/internal/connlimit"
 )
 
 // A node listens on a Unix socket of its own that speaks the PostgreSQL protocol. With it, psql can show the status and

@@ -13,7 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/pgquorum/pgquorum/store"
+	"github.com/pgquorum/pgquorum/cluster/store"
 )
 
 // The server's side of the PostgreSQL protocol, as far as psql and drivers need it to call a function of this package.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/command"
-	"github.com/pgquorum/pgquorum/store"
+	"github.com/pgquorum/pgquorum/cluster/command"
+	"github.com/pgquorum/pgquorum/cluster/store"
 )
 
 // The SQL functions of the cluster's key-value store, which is in the raft log and not in Postgres. Their arguments

@@ -14,7 +14,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
-	"github.com/pgquorum/pgquorum/internal/ceph"
+	"github.com/pgquorum/pgquorum/e2e/ceph"
 )
 
 // gateway is nil unless TestCephBucket, in e2e/suites/backup, runs the tests.

@@ -2,7 +2,7 @@
 
 // Package view is what a node publishes about itself and its cluster.
 //
-// The agent builds a View on each request (agent.Machine.View), and package entrypoint/node adds what only the network
+// The agent builds a View on each request (agent.Machine.View), and package node adds what only the network
 // knows. Health checks, metrics and the status document all read this one value. Start with view.go; diagnose.go has
 // the advice for a cluster without a quorum.
 //

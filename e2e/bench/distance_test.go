@@ -13,8 +13,8 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/e2e/internal/stats"
 	"github.com/pgquorum/pgquorum/e2e/stack"
-	"github.com/pgquorum/pgquorum/internal/impair"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/impair"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestBenchDistance prints how many round trips between the nodes a commit and a change of primary take. The gateway and its

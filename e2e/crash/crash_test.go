@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/loop"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestProofSurvivesOtherSyncs: Postgres may fsync between the marker's creation and the cut. That saves its name.

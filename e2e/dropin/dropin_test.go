@@ -6,7 +6,7 @@ import (
 	"flag"
 	"testing"
 
-	"github.com/pgquorum/pgquorum/internal/manual"
+	"github.com/pgquorum/pgquorum/tools/manual"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the table of differences into docs/reference/single-server.md")

@@ -6,7 +6,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/pgquorum/pgquorum/internal/impair"
+	"github.com/pgquorum/pgquorum/tools/impair"
 )
 
 // imperfectWorld is a World whose links and disks can work badly, until Heal.

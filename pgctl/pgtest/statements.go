@@ -5,7 +5,7 @@ package pgtest
 import (
 	"fmt"
 
-	"github.com/pgquorum/pgquorum/internal/pgmajors"
+	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
 )
 
 // PauseStateSQL is an expression that is 'paused' once replay is. Postgres 13 has no function for that.

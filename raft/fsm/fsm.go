@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/store"
 	"github.com/pgquorum/pgquorum/raft"
-	"github.com/pgquorum/pgquorum/store"
 )
 
 // Every node applies the same committed entries, and must arrive at the same state. So an entry is either applied or

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgquorum/pgquorum/lookup"
+	"github.com/pgquorum/pgquorum/internal/lookup"
 )
 
 // Each peer has a goroutine that dials it whenever there is no link. A failed dial proves nothing: the name may be

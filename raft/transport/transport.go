@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/connlimit"
+	"github.com/pgquorum/pgquorum/internal/connlimit"
 )
 
 // Raft and the agent, which decides what a node does, talk to the other nodes over "links": TLS connections that begin

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
-	"github.com/pgquorum/pgquorum/internal/manual"
+	"github.com/pgquorum/pgquorum/tools/manual"
 )
 
 // DocShell runs shell blocks of the documentation as if a reader typed them into one terminal.

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/seed"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // EnvInt reads a positive number from the environment.

@@ -10,7 +10,7 @@ import (
 	"fmt"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/shaper"
-	"github.com/pgquorum/pgquorum/internal/impair"
+	"github.com/pgquorum/pgquorum/tools/impair"
 )
 
 // Impair worsens the links between some nodes, or all, and the others that run. Clients are not affected.

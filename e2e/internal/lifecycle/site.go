@@ -18,7 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/e2e/ledger"
-	"github.com/pgquorum/pgquorum/internal/manual"
+	"github.com/pgquorum/pgquorum/tools/manual"
 )
 
 var secondSite = []string{"b1", "b2", "b3"}

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgquorum/pgquorum/api/verdict"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/verdict"
 )
 
 const (

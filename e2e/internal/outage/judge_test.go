@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/api/verdict"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/verdict"
 )
 
 var now = time.Unix(1e9, 0)

@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/api/verdict"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/verdict"
 )
 
 const (

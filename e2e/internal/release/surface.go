@@ -54,7 +54,7 @@ func (s *surface) matches(glob, pattern string) ([][]string, error) {
 
 // exitConstants has the codes with which only a running node ends, too.
 func (s *surface) exitConstants() error {
-	for _, dir := range []string{"cli", "config", "entrypoint", "entrypoint/node"} {
+	for _, dir := range []string{"cli", "config", "entrypoint", "node"} {
 		found, err := s.matches(dir+"/*.go", `\b(exit[A-Z]\w*) += (\d+)`)
 		if err != nil {
 			return err

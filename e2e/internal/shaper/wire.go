@@ -16,7 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/netns"
-	"github.com/pgquorum/pgquorum/internal/impair"
+	"github.com/pgquorum/pgquorum/tools/impair"
 )
 
 // Host is the network of a running container.

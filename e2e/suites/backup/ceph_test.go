@@ -12,9 +12,9 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/e2e/ceph"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/ceph"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestCeph backs a cluster up to Ceph's S3 gateway, through a switchover, and restores it to the last commit.

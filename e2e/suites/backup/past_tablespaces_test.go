@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestRestoreWithTablespaces takes a running cluster back and forth. One tablespace is in the base backup. The other is created

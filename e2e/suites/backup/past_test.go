@@ -19,11 +19,11 @@ import (
 
 	"filippo.io/age"
 
+	"github.com/pgquorum/pgquorum/e2e/ceph"
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/e2e/stack"
-	"github.com/pgquorum/pgquorum/internal/ceph"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 func awaitRestorable(tc *harness.Cluster) {

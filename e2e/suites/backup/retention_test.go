@@ -16,7 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestScheduleAndRetention: a bulk load causes a base backup. The one before it outlives the window as a monthly backup, and is

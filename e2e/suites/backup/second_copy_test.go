@@ -13,7 +13,7 @@ import (
 	"filippo.io/age"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestSecondCopy copies a bucket with rclone as docs/guides/backup.md does, and restores from the copy. One run misses the

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // libpqEnv is what nodes may inherit from an env_file shared with an application. Each variable alone breaks a libpq

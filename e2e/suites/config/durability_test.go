@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestDurabilityMode changes to quorum mode while a statement from async mode runs, and has a gateway's session from that

@@ -18,7 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/e2e/internal/release"
 	"github.com/pgquorum/pgquorum/e2e/stack"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 const savedKey = "b7e40c19d5a2f8637c0e9b41a6d3f52e8810c47d92fa6b35"

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/impair"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/impair"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 const hangingAnalyze = `CREATE TABLE slow WITH (autovacuum_analyze_threshold = 1000000) AS SELECT generate_series(1, 40000) i;

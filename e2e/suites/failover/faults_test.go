@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestPrimaryFaults ends or freezes the primary in each way. Afterwards the cluster is redundant again, and every acknowledged

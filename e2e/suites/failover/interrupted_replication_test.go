@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestBrokenOff interrupts streaming replication or a clone at a bad moment. No node may wait forever or give up too

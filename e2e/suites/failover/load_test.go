@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/impair"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/impair"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestLoadIsNoFault keeps each load up for PGQ_BENCH_LENGTH beside the writers. Commits suffer, but no other node would do better.

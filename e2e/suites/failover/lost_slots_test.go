@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestLostSlot: a consumer that creates its slot if it is missing fails after the slot's loss, on each later primary, until an

@@ -13,7 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestManualFailover runs a cluster with PGQUORUM_FAILOVER=manual: the primary changes only on an operator's command, and

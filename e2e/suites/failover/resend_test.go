@@ -10,8 +10,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/impair"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/impair"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestResentSegmentIsNoFault: both standbys connect again over a narrow link, and are sent 3 MB that they have. Commits wait for

@@ -14,7 +14,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/e2e/scenario"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestScenarios plays the files of e2e/scenarios that are marked quick. The simulation plays the same files on virtual time.

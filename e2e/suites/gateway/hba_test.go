@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestGatewayHBA: a rule for a client's address holds on every port of a standalone gateway and of a node's, and the

@@ -17,8 +17,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/manual"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/manual"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // family is a popular third-party image, represented by a stand-in from images/families.

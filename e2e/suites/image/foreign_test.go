@@ -13,7 +13,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // foreignEntrypoint resembles that of Docker's hardened images: no init scripts, no "postgres" argument, and sourcing

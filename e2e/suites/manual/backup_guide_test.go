@@ -10,7 +10,7 @@ import (
 	"filippo.io/age"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestBackupGuide follows docs/guides/backup.md: a swapped project that had no backups gets a bucket, and then another key.

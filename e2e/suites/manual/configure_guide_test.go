@@ -7,7 +7,7 @@ package manual
 import (
 	"testing"
 
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestConfigureGuide follows docs/guides/configure.md in a swapped project.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestDisasterGuide types the commands of docs/guides/disaster-recovery.md in a swapped project, which loses two nodes for

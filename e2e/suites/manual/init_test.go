@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestInitOptions: without an edit of the compose file, a cluster has a witness, encrypted backups, bounded logs, the

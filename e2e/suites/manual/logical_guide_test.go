@@ -7,7 +7,7 @@ package manual
 import (
 	"testing"
 
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestLogicalGuide follows docs/guides/logical-replication.md in a swapped project.

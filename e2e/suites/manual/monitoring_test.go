@@ -22,8 +22,8 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/browser"
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/manual"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/manual"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestMonitoring observes a failover from outside: with a browser, with Prometheus configured by compose/monitoring,

@@ -13,10 +13,10 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/api/verdict"
 	"github.com/pgquorum/pgquorum/e2e/browser"
 	"github.com/pgquorum/pgquorum/e2e/docker"
-	"github.com/pgquorum/pgquorum/internal/needs"
-	"github.com/pgquorum/pgquorum/internal/verdict"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // countFindings is a script that counts the boxes below the verdict.

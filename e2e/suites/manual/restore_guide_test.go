@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestRestoreGuide follows docs/guides/restore.md in a swapped project: a table comes back, and the cluster goes back and forth.

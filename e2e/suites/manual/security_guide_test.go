@@ -7,7 +7,7 @@ package manual
 import (
 	"testing"
 
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestSecurityGuide rotates the secret and the certificate keys of a swapped project, as docs/guides/security.md does.

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestTutorial types the commands of docs/tutorial.md, without a pause between them, and makes some of the mistakes that it names.

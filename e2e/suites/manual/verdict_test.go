@@ -18,7 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/browser"
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestVerdict takes a project of init through good and bad days. The status, and the page at the address that init prints,

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // closedServer listens only on localhost, has no TLS, and delays wrong passwords. Its files are mounted.

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestBases swaps pgquorum into a project on each image of PGQ_BASES, kills the primary, and restores a dropped table.

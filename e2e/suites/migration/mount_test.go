@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/manual"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/manual"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // mountShop is a shop whose owner handles the data mount as that of a single server. The mount is a directory that .env names.

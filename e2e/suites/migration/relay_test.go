@@ -16,10 +16,10 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/pgquorum/pgquorum/certs"
+	"github.com/pgquorum/pgquorum/config/certs"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/gateway"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // otherUserScript prints which logins a user other than root and postgres gets on the socket.

@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/manual"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/manual"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // These tests are about what only the user's image knows, and about its next major version.

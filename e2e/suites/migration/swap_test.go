@@ -13,11 +13,11 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/manual"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/manual"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
-// shop is one of the projects in entrypoint/internal/swap/testdata. Its service app is a client of the database.
+// shop is one of the projects in setup/swap/testdata. Its service app is a client of the database.
 type shop struct {
 	*harness.Project
 	major, service, superuser string
@@ -27,7 +27,7 @@ type shop struct {
 }
 
 func newShop(t *testing.T, name, major, service, superuser string) *shop {
-	p := harness.NewProject(t, "entrypoint/internal/swap/testdata/projects/"+name, major)
+	p := harness.NewProject(t, "setup/swap/testdata/projects/"+name, major)
 	if major == "18" { // its image wants the volume one level up
 		p.Sh("grep -qw PGDATA *compose.y*ml || sed -i s,/var/lib/postgresql/data,/var/lib/postgresql, *compose.y*ml")
 	}

@@ -9,7 +9,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/pgquorum/pgquorum/internal/manual"
+	"github.com/pgquorum/pgquorum/tools/manual"
 )
 
 const (

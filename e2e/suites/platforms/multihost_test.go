@@ -19,7 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/e2e/stack"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestMachines runs the files of init --hosts on simulated hosts, and injects faults while clients write.

@@ -15,8 +15,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/manual"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/manual"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestPodman follows the section Podman of docs/guides/install.md and the guide for one host, on a machine with systemd. The cluster

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestSpreadAllLost cuts the power of all three machines for good. A fourth brings the project back by docs/guides/lost-host.md,

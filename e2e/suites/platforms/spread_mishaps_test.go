@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 const initLine = `docker run --rm -v "$PWD:/out" pgquorum:18 init --from compose.yml`

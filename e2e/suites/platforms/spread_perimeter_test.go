@@ -10,7 +10,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/e2e/internal/release"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // weakProject publishes its database only on 5544, and has a password that suits one that publishes none.

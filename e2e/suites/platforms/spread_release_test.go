@@ -7,7 +7,7 @@ package platforms
 import (
 	"testing"
 
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // patientDeploy would outlast the test, if it waited for a node that has refused its configuration.

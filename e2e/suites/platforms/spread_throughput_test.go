@@ -12,7 +12,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/e2e/internal/stats"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestSpreadThroughput prints what a tunnel leaves of the throughput to a primary on another machine. The other way is through a

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestSwarmUpdates: a good image reaches every node, a broken one only the first, and a removed stack starts again.

@@ -26,7 +26,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/seed"
 	"github.com/pgquorum/pgquorum/e2e/stack"
 	"github.com/pgquorum/pgquorum/e2e/watch"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 const (

@@ -19,7 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/loop"
 	"github.com/pgquorum/pgquorum/e2e/scenario"
 	"github.com/pgquorum/pgquorum/e2e/seed"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/e2e/internal/outage"
 	"github.com/pgquorum/pgquorum/e2e/seed"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestLifecycleOutages plays generated faults on each layout for PGQ_CHAOS_HOURS, or until it has played them all. The

@@ -27,7 +27,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/e2e/loop"
 	"github.com/pgquorum/pgquorum/e2e/seed"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestPowerCuts repeatedly cuts the power of all nodes at once while clients write. Every disk loses what was not

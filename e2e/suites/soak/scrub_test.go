@@ -10,7 +10,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // fileChurn writes, replaces and shortens files all the time, and goes on after the errors of a failover.

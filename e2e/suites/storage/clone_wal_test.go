@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestCloneWithoutSpaceForItsWAL: twice as much WAL is written during a clone as its volume has space for (PROTOCOL 8.5.c).

@@ -16,7 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/ledger"
 	"github.com/pgquorum/pgquorum/e2e/loop"
 	"github.com/pgquorum/pgquorum/e2e/stack"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestStuck: a hung primary is replaced, and the status, the log and the history give the reason (PROTOCOL 5.1.e).

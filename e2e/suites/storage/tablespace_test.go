@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestTablespaces creates tablespaces in directories that only the primary has. Neither standbys nor commits may stop

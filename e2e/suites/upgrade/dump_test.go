@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestUpgradePage follows docs/guides/layouts.md: from 17 to 18 by dump and restore, then a rollback.

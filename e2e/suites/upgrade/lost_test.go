@@ -11,7 +11,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // TestOnlyUpgradedDataLeft loses both standbys while pg_upgrade runs. The primary recovers with every commit (PROTOCOL 20.10).

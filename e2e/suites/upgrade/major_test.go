@@ -12,7 +12,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 // clearAttverSQL removes column options that some minor versions of 17 set, and that make pg_upgrade to 18.6 fail.

@@ -17,7 +17,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/internal/harness"
 	"github.com/pgquorum/pgquorum/e2e/internal/release"
 	"github.com/pgquorum/pgquorum/e2e/ledger"
-	"github.com/pgquorum/pgquorum/internal/needs"
+	"github.com/pgquorum/pgquorum/tools/needs"
 )
 
 const migratedLine = "the state of format 1 is migrated"

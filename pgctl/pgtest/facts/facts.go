@@ -2,7 +2,7 @@
 
 package facts
 
-// All are the facts, in the order of internal/repocheck/testdata/contracts.md.
+// All are the facts, in the order of tools/repocheck/testdata/contracts.md.
 func All() []Fact {
 	return []Fact{
 		{"diverged receiver counts", "S0.1, E27", divergedCounts},

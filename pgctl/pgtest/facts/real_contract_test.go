@@ -20,15 +20,15 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/internal/pgmajors"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest/facts"
-	"github.com/pgquorum/pgquorum/pgctl/upstream"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/pgctl/replication/upstream"
+	"github.com/pgquorum/pgquorum/pgformat/pgmajors"
+	"github.com/pgquorum/pgquorum/pgformat/wal"
 )
 
 // TestContractFacts: what real Postgres does. A fact that fails on a new version means that a rule of
-// docs/internals/protocol.md is no longer sound, or no longer needed. internal/repocheck/testdata/contracts.md lists
+// docs/internals/protocol.md is no longer sound, or no longer needed. tools/repocheck/testdata/contracts.md lists
 // them.
 func TestContractFacts(t *testing.T) {
 	for _, f := range facts.All() {

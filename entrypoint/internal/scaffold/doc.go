@@ -1,8 +1,0 @@
-// SPDX-License-Identifier: Apache-2.0
-
-// Package scaffold is `pgquorum init`: it writes the compose file, the secrets and the .env of a new cluster, or of a
-// machine that joins one. With --from, it writes what package swap plans. The script deploy, whose parts deploy.go joins,
-// takes the files to the machines.
-//
-// The compose files here are the source of those in compose/: go test ./entrypoint/internal/scaffold -rewrite
-package scaffold
