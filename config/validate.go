@@ -171,10 +171,15 @@ func (p *parser) validateHBAAddresses() {
 	}
 }
 
-// validateCertNames rejects entries that are neither host names nor IP addresses.
+// IsCertName reports whether a name is a host name or an IP address.
+func IsCertName(name string) bool {
+	_, err := netip.ParseAddr(name)
+	return err == nil || hostRule.MatchString(strings.ToLower(name))
+}
+
 func (p *parser) validateCertNames() {
 	for _, name := range p.cfg.CertNames {
-		if _, err := netip.ParseAddr(name); err != nil && !hostRule.MatchString(strings.ToLower(name)) {
+		if !IsCertName(name) {
 			p.fail("PGQUORUM_CERT_NAMES", "for example db,db.example.com", "has %s, which is neither a host name nor an address", name)
 		}
 	}

@@ -6,7 +6,7 @@ import "fmt"
 
 // The descriptions, for parsing and help, of the commands that set up or run a container, or that scripts call. None of
 // them becomes a cluster.Request, so they have no Build, HTTP route or SQL function. `init --from` swaps a service: it
-// writes a Compose override file that puts a cluster in the place of a project's Postgres. "deploy" is a script that
+// writes a Compose override file that adds pgquorum to a project's Postgres. "deploy" is a script that
 // init writes for several machines.
 
 // Parameters of the commands for containers and scripts.
@@ -21,9 +21,9 @@ var (
 	Witness  = Param{Name: "witness", Help: "make the last node, or the one of --join, a witness, which votes and stores no data"}
 	BackupTo = Param{Name: "backup", Kind: KindText, Placeholder: "ADDRESS", Help: "enable encrypted backups to s3://BUCKET/PREFIX or to a directory of the host"}
 
-	From      = Param{Name: "from", Kind: KindText, Placeholder: "FILE", List: true, Help: "swap the Postgres service of this compose file for a cluster with its data"}
+	From      = Param{Name: "from", Kind: KindText, Placeholder: "FILE", List: true, Help: "add pgquorum to the Postgres service of this compose file"}
 	Service   = Param{Name: "service", Kind: KindText, Placeholder: "NAME", Help: "with --from: that service, if there are several"}
-	NodeCount = Param{Name: "nodes", Kind: KindText, Placeholder: "1|3|5", Help: "with --from: the number of nodes (default: 3, or as before)"}
+	NodeCount = Param{Name: "nodes", Kind: KindText, Placeholder: "1|3|5", Help: "with --from: 1 keeps the service as the server, more add failover (default: 1, or as before)"}
 	Checksums = Param{Name: "checksums", Help: "with --from: enable data checksums while the server is stopped"}
 	EnvFile   = Param{Name: "env_file", Kind: KindText, Placeholder: "FILE", List: true, Help: "with --from: the --env-file with which you run docker compose (default: as before)"}
 	Build     = Param{Name: "build", Help: "with --from: build the program into an image, if the host cannot run a mounted one"}
@@ -38,7 +38,7 @@ func containerCommands() []Spec {
 			Op: "init", Help: "write Compose files for an existing database, a new cluster or a machine",
 			Params: []Param{From, EnvFile, Service, NodeCount, Checksums, Build, RestoreTarget, Dir, Image, Project, Hosts, Join, Witness, BackupTo, Refresh}, Words: initWords,
 			Examples: []Example{
-				{"--from compose.yml", "make the database of that project highly available"},
+				{"--from compose.yml --backup ./backups", "give the database of that project point-in-time recovery"},
 				{"--from compose.yml --hosts 10.0.0.1,10.0.0.2,10.0.0.3", "and let it survive the loss of a machine"},
 				{"--from compose.yml --restore latest", "on a new host, bring its database back from the backups"},
 				{"--dir /out --name shop", `three nodes on one machine; from the host: docker run --rm -v "$PWD:/out" IMAGE init`},

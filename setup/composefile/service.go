@@ -34,6 +34,7 @@ type Service struct {
 	Mounts              []Mount
 	Tmpfs, VolumesFrom  []string
 	DroppedCapabilities []string
+	SecurityOptions     []string
 	Profiles            []string
 	EnvFiles            []string // of the key env_file
 	Secrets, Configs    []string // their names in the project
@@ -42,7 +43,7 @@ type Service struct {
 	HealthCheck         bool                  // the files have one, and do not disable it
 	ReadOnly            bool
 
-	ContainerName, Hostname, NetworkMode, PID, Replicas, Restart, User string
+	ContainerName, Hostname, NetworkMode, PID, Replicas, Restart, StopGracePeriod, User string
 
 	environment, fromFiles map[string]Text // from the keys environment and env_file; the first wins
 }
@@ -65,6 +66,7 @@ type Mount struct {
 	Target   string // as written: only the same text, in the same form, replaces it in every version of Compose
 	LongForm bool
 	ReadOnly bool
+	Labeled  bool // for SELinux
 }
 
 // Path is where it is mounted.
@@ -91,7 +93,7 @@ func (s *Service) merge(d *decoder, fields mapping) {
 	}
 	plain := map[string]*string{
 		"container_name": &s.ContainerName, "hostname": &s.Hostname, "network_mode": &s.NetworkMode, "pid": &s.PID,
-		"restart": &s.Restart, "scale": &s.Replicas, "user": &s.User,
+		"restart": &s.Restart, "scale": &s.Replicas, "stop_grace_period": &s.StopGracePeriod, "user": &s.User,
 	}
 	for _, key := range slices.Sorted(maps.Keys(fields)) {
 		n := fields[key]
@@ -116,6 +118,8 @@ func (s *Service) merge(d *decoder, fields mapping) {
 			s.VolumesFrom = append(kept(s.VolumesFrom, n), d.values(n)...)
 		case "cap_drop":
 			s.DroppedCapabilities = append(kept(s.DroppedCapabilities, n), d.values(n)...)
+		case "security_opt":
+			s.SecurityOptions = append(kept(s.SecurityOptions, n), d.values(n)...)
 		case "profiles":
 			s.Profiles = append(kept(s.Profiles, n), d.values(n)...)
 		case "secrets":
@@ -219,6 +223,7 @@ func (s *Service) mergeMounts(d *decoder, n yaml.Node) {
 		} else {
 			fields := d.decode[mapping](item)
 			m = Mount{Source: d.value(fields["source"]), Target: d.value(fields["target"]), LongForm: true, ReadOnly: d.boolean(fields["read_only"])}
+			m.Labeled = d.value(d.decode[mapping](fields["bind"])["selinux"]) != ""
 		}
 		if strings.HasPrefix(m.Source, ".") {
 			m.Source = dotted(s.inheritedPath(d, m.Source))
@@ -253,7 +258,8 @@ func parseMount(text string) Mount {
 	if len(parts) == 1 {
 		return Mount{Target: text}
 	}
-	return Mount{Source: parts[0], Target: parts[1], ReadOnly: len(parts) > 2 && slices.Contains(strings.Split(parts[2], ","), "ro")}
+	options := strings.Split(strings.ToLower(strings.Join(parts[2:], ",")), ",")
+	return Mount{Source: parts[0], Target: parts[1], ReadOnly: slices.Contains(options, "ro"), Labeled: slices.Contains(options, "z")}
 }
 
 func (d *decoder) attachments(earlier map[string]Attachment, n yaml.Node) map[string]Attachment {

@@ -34,8 +34,11 @@ const (
 )
 
 // recommended are the variables whose defaults differ only to keep older clusters as they were.
-const recommended = "# Gateways apply pg_hba.conf to each client's own address.\nPGQUORUM_GATEWAY_HBA=on\n" +
-	"# Once PGQUORUM_BACKUP is set, base backups follow the amount of change.\nPGQUORUM_BACKUP_SCHEDULE=change\n" +
+const recommended = recommendedForBackups + recommendedForSeveral
+
+const recommendedForBackups = "# Once PGQUORUM_BACKUP is set, base backups follow the amount of change.\nPGQUORUM_BACKUP_SCHEDULE=change\n"
+
+const recommendedForSeveral = "# Gateways apply pg_hba.conf to each client's own address.\nPGQUORUM_GATEWAY_HBA=on\n" +
 	"# VACUUM keeps the rows that a dump or a report on a standby still reads.\nPGQUORUM_STANDBY_FEEDBACK=on\n" +
 	"# Readers leave a standby whose data is older.\nPGQUORUM_GATEWAY_MAX_LAG=30s\n"
 

@@ -55,7 +55,9 @@ type swapper struct {
 	mounted *os.Root // that one, or one above
 	target  swap.Target
 	options swap.Options
-	backups backups // zero without --backup, even if an earlier run had it
+	// wasInPlace is the Options.InPlace of the last run.
+	wasInPlace bool
+	backups    backups // zero without --backup, even if an earlier run had it
 	// refreshes: the deploy script runs init on the host itself, perhaps on one that has only the database's part of the project.
 	refreshes bool
 }
@@ -187,7 +189,11 @@ func (s *swapper) plan(args command.Args, c Container) (planned changes, err err
 	if lostKey && shell[backupKey] == "" && !restore.given {
 		note += "WARNING: " + s.path(swap.BackupFile) + " was missing. Its new key cannot read the earlier backups.\n"
 	}
-	planned = changes{ignoreFiles: ignoreFiles, files: s.files(plan, string(program), c.Image), programFile: plan.ProgramFile}
+	settings, err := s.settingsFiles(plan)
+	if err != nil {
+		return planned, err
+	}
+	planned = changes{ignoreFiles: ignoreFiles, files: s.files(plan, settings, string(program), c.Image), programFile: plan.ProgramFile}
 	planned.needless = s.needlessStaged(plan)
 	if plan.Dockerfile == "" && !s.buildsUntilDeployed(plan) {
 		planned.needless = append(planned.needless, s.path(swap.Dockerfile), s.path(dockerIgnoreFile), s.path(swap.ProgramFile))
@@ -240,6 +246,9 @@ func (s *swapper) lossNote() (note string) {
 	if s.lacks(s.path(swap.SettingsFile)) {
 		note += s.path(swap.SettingsFile) + " was missing. Put your own variables back into the new one.\n"
 	}
+	if s.target.RunsInPlace || s.options.PlansInPlace() { // it has no secrets
+		return note
+	}
 	lacksSecret := s.lacks(s.path(swap.SecretFile)) || s.lacks(s.path(swap.GatewayKeyFile))
 	if lacksSecret && len(s.options.Machines) > 0 {
 		note += "A secret was missing, and is new. If the cluster runs, copy " + s.target.Dir + "/pgquorum_* from one of its machines.\n"
@@ -252,8 +261,8 @@ func (s *swapper) lossNote() (note string) {
 // chooseOptions applies the arguments to the options of the last run.
 func (s *swapper) chooseOptions(args command.Args) error {
 	o := &s.options
-	nodes, _ := strconv.Atoi(unquote(args.Text(command.NodeCount))) // zero if not given
-	nodes = cmp.Or(nodes, max(o.Nodes, 0), 3)
+	asked, _ := strconv.Atoi(unquote(args.Text(command.NodeCount))) // zero if not given
+	nodes := cmp.Or(asked, max(o.Nodes, 0), 1)
 	if s.target.Swapped && !s.target.Spread && nodes < o.Nodes {
 		return fmt.Errorf("the cluster has %d nodes, and the newest data may be on any: go back to a single server as %s says, "+
 			"or delete that file if you have never started it", o.Nodes, s.target.Override)
@@ -262,14 +271,22 @@ func (s *swapper) chooseOptions(args command.Args) error {
 	if !hasClones {
 		o.Clones = s.target.ClonePrefix()
 	}
-	o.Nodes = nodes
+	// Without an override, the last run's options still count: git may have ignored that file, and the cluster may exist.
+	isNew := o.Nodes <= 0 || (!s.target.Swapped && asked != 0)
+	s.wasInPlace = o.InPlace
+	o.Nodes, o.InPlace = nodes, nodes == 1 && (isNew || o.InPlace)
+	if o.InPlace {
+		o.DataDir = s.target.PinnedDataDir(o.DataDir)
+	}
 	if args.Given(command.Checksums) {
 		o.Checksums = args.Bool(command.Checksums)
 	}
 	if args.Given(command.Build) {
 		o.Build = args.Bool(command.Build)
 	}
-	o.PagePort = cmp.Or(o.PagePort, randomPagePort())
+	if !o.PlansInPlace() {
+		o.PagePort = cmp.Or(o.PagePort, randomPagePort())
+	}
 	if !s.target.Swapped && !s.isStaged() {
 		o.ID = randomHex(8)
 	}
@@ -317,10 +334,8 @@ func (s *swapper) backupAdvice() (text string) {
 //
 // The UID of Postgres in the user's image is unknown. So what it must access is open to all, inside directories that only
 // their owner can enter on the host.
-func (s *swapper) files(plan swap.Plan, program, image string) []file {
-	once := []file{
-		{path: s.path(swap.SettingsFile), text: "# Variables for the nodes and the gateway. Add your own: init keeps this file.\n" + recommended + plan.Settings, mode: 0o600},
-	}
+func (s *swapper) files(plan swap.Plan, settings []file, program, image string) []file {
+	var once []file
 	if dir := s.options.BackupDir; dir != "" && !path.IsAbs(dir) {
 		once = append(once, file{path: path.Clean(dir), mode: fs.ModeDir | fs.ModeSticky | 0o777})
 	}
@@ -332,13 +347,7 @@ func (s *swapper) files(plan swap.Plan, program, image string) []file {
 		{path: s.path(gitIgnoreFile), text: gitIgnore, mode: 0o644}, // before anything that it has to cover
 		{path: s.path(swap.ReadmeFile), text: s.readme(image), mode: 0o644, keepText: s.refreshes},
 	}
-	for _, name := range []string{swap.SecretFile, swap.GatewayKeyFile} {
-		secret := file{path: s.path(name), text: randomHex(24) + "\n", mode: 0o600, keepText: true} // PID 1 reads it, and SQL cannot
-		if s.target.Unprivileged() || name == swap.GatewayKeyFile {                                 // the gateway starts as the image's user
-			secret.mode = 0o644
-		}
-		files = append(files, secret)
-	}
+	files = slices.Concat(files, s.shapeFiles(), settings)
 	for _, f := range once {
 		if s.lacks(f.path) {
 			files = append(files, f)
@@ -349,7 +358,7 @@ func (s *swapper) files(plan swap.Plan, program, image string) []file {
 	}
 	if plan.Dockerfile != "" {
 		files = append(files,
-			file{path: s.path(dockerIgnoreFile), text: "*\n!" + plan.ProgramFile + "\n", mode: 0o644},
+			file{path: s.path(dockerIgnoreFile), text: "*\n!" + plan.ProgramFile + "\n!" + swap.ScriptFile + "\n", mode: 0o644},
 			file{path: s.path(swap.Dockerfile), text: plan.Dockerfile, mode: 0o644})
 	}
 	options, _ := json.Marshal(s.options) // plain values
@@ -360,4 +369,19 @@ func (s *swapper) files(plan swap.Plan, program, image string) []file {
 		return append(files, s.stagedFiles(plan)...)
 	}
 	return append(files, file{path: s.target.Override, text: plan.Override, mode: 0o644})
+}
+
+// shapeFiles returns the script of a node in place, or else the secrets of a cluster.
+func (s *swapper) shapeFiles() (files []file) {
+	if s.options.PlansInPlace() {
+		return []file{{path: s.path(swap.ScriptFile), text: swap.EntrypointScript, mode: 0o755}}
+	}
+	for _, name := range []string{swap.SecretFile, swap.GatewayKeyFile} {
+		secret := file{path: s.path(name), text: randomHex(24) + "\n", mode: 0o600, keepText: true} // PID 1 reads it, and SQL cannot
+		if s.target.Unprivileged() || name == swap.GatewayKeyFile {                                 // the gateway starts as the image's user
+			secret.mode = 0o644
+		}
+		files = append(files, secret)
+	}
+	return files
 }

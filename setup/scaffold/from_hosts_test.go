@@ -86,7 +86,7 @@ func TestHostsRepeated(t *testing.T) {
 	for _, name := range []string{override, manifest, "pgquorum-db/machine.yml", "pgquorum-db/deployed"} { // as leave does
 		must(t, os.Remove(filepath.Join(p.dir, name)))
 	}
-	expectCounts(t, p.swap("")[override], map[string]int{"machine.yml": 0, "hostname: db3": 1})
+	expectCounts(t, p.swap("")[override], map[string]int{"machine.yml": 0, "IN_PLACE": 1})
 }
 
 // TestHostsRefresh: on the host, init finds the files outside the project without mounts, and writes nothing outside its directory.

@@ -72,10 +72,11 @@ func (p userProject) refuses(line, want string) {
 
 func TestFromRepeated(t *testing.T) {
 	p := newUserProject(t)
-	p.swap("--nodes 1 --backup ./backups")
+	p.write("pgquorum-db/init.json", `{"nodes":1}`) // of release 0.4.0
+	expectCounts(t, p.swap("--backup ./backups")[override], map[string]int{"  db1:\n": 1, "IN_PLACE": 0})
 	p.write("pgquorum-db/settings.env", "PGQUORUM_TUNE=on\n")
 	first := contents(t, p.dir)
-	if !maps.Equal(first, p.swap("")) || !maps.Equal(first, p.swap("--backup ./backups")) {
+	if !maps.Equal(first, p.swap("")) || !maps.Equal(first, p.swap("--nodes 1 --backup ./backups")) {
 		t.Error("a repeat has changed files")
 	}
 	program := regexp.MustCompile(`pgquorum-[0-9a-f]{8}`).FindString(first[override])
@@ -97,6 +98,46 @@ func TestFromRepeated(t *testing.T) {
 	}
 }
 
+func TestFromGrows(t *testing.T) {
+	const settings, secret = "pgquorum-db/settings.env", "pgquorum-db/pgquorum_secret"
+	for _, growth := range []string{"--nodes 3", hostsFlag} {
+		p := newUserProject(t)
+		first := p.swap("")
+		expectCounts(t, first[override]+first[settings]+first[secret], map[string]int{"IN_PLACE": 1, "GATEWAY": 0, "CERT_NAMES": 0, "SCHEDULE=change": 1})
+		if first[secret] != "" || !maps.Equal(first, p.swap("--nodes 1")) {
+			t.Error("it has a secret, or a repeat has changed files")
+		}
+
+		compose := first["compose.yml"]
+		p.write("compose.yml", strings.Replace(compose, "volumes: [", "volumes: ['./sockets:/run/postgresql', ", 1))
+		p.swap("")
+		p.refuses("--from compose.yml "+growth, "shares its socket")
+		p.write("compose.yml", compose)
+
+		p.write(settings, "export PGQUORUM_GATEWAY_HBA=off")
+		said, err := p.told("--from compose.yml " + growth)
+		must(t, err)
+		expectCounts(t, said, map[string]int{"These habits change": 1, "was missing": 0})
+		grown := contents(t, p.dir)[settings]
+		expectCounts(t, grown, map[string]int{"GATEWAY_HBA": 1, "HBA=off\n": 1, "MAX_LAG=30s": 1, "CERT_NAMES=db\n": 1})
+		p.write(settings, strings.Replace(grown, "PGQUORUM_GATEWAY_MAX_LAG=30s", "", 1))
+		expectCounts(t, p.swap("")[settings], map[string]int{"MAX_LAG": 0})
+	}
+}
+
+// TestFromAfterLeave: a missing override may also be one that git has ignored.
+func TestFromAfterLeave(t *testing.T) {
+	p := newUserProject(t)
+	p.swap("--nodes 3")
+	for _, c := range []struct {
+		flags   string
+		inPlace int
+	}{{"", 0}, {"--nodes 1", 1}, {"", 1}} {
+		must(t, os.Remove(filepath.Join(p.dir, override)))
+		expectCounts(t, p.swap(c.flags)[override], map[string]int{"IN_PLACE": c.inPlace})
+	}
+}
+
 func TestFromRefusals(t *testing.T) {
 	p := newUserProject(t)
 	p.refuses("--nodes 1", "needs --from")
@@ -106,7 +147,7 @@ func TestFromRefusals(t *testing.T) {
 	p.refuses("--from compose.yml --service pg", "only db")
 	p.refuses("--from compose.yml --backup backups", "./backups")
 	p.refuses("--from program", "not a compose file")
-	written := p.swap("")
+	written := p.swap("--nodes 3")
 	p.refuses("--from compose.yml --nodes 1", "has 3 nodes")
 	p.write("pgquorum-db/init.json", "")
 	p.refuses("--from compose.yml", "restore it")

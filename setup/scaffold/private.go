@@ -27,7 +27,7 @@ func (s *swapper) readme(image string) string {
 	}
 	text := fmt.Sprintf(`# The files of pgquorum for the service %s
 
-Git has neither the program, nor the secrets, nor %s. If Compose misses one of them, as in a fresh clone, run this in the
+Git has neither the program, nor any secret, nor %s. If Compose misses a file here, as in a fresh clone, run this in the
 directory above. Use the same version of pgquorum as before, or a newer one.
 
     docker run --rm -v "$PWD:/out" %s init%s --service %[1]s

@@ -141,7 +141,7 @@ func TestAbsolutePathsIntoProject(t *testing.T) {
 		p := newUserProject(t)
 		p.mountTable = "1 0 8:1 /me/shop " + p.dir + " rw - ext4 /dev/sda1 rw\n"
 		p.write("compose.yml", "services: {"+strings.Replace(database, "./", prefix+"/", 1)+"}")
-		p.swap("--backup /home/me/shop/b")
+		p.swap("--nodes 3 --backup /home/me/shop/b")
 		expectFiles(t, p.dir, map[string]string{".gitignore": want, ".dockerignore": strings.Replace(want, "\n", "\n/pgquorum-db\n", 1)})
 	}
 }

@@ -99,7 +99,7 @@ func TestRestoreOfSpreadProject(t *testing.T) {
 	p.refuses(restoreLatest+hosts, "on this host alone")
 	files := p.swap("--restore latest")
 	p.expectOrder("aaaaaaaa-17@latest")
-	expectCounts(t, files[override]+files["pgquorum-db/init.json"], map[string]int{"machine.yml": 0, "10.0.0.": 0, "hostname: db1": 1})
+	expectCounts(t, files[override]+files["pgquorum-db/init.json"], map[string]int{"machine.yml": 0, "10.0.0.": 0, "IN_PLACE": 1})
 	p.refuses("--from compose.yml"+hosts, "has not been carried out")
 }
 
@@ -126,7 +126,7 @@ func TestRestoreNeedsTheKey(t *testing.T) {
 	p.refuses(restoreLatest, "Put your copy of "+backupEnv)
 	files := p.swap("--restore latest", "PGQUORUM_BACKUP_KEY="+key.String())
 	expectCounts(t, files[backupEnv], map[string]int{"KEY=" + key.String() + "\n": 1})
-	expectCounts(t, files[override], map[string]int{"./backups/db:": 4})
+	expectCounts(t, files[override], map[string]int{"./backups/db:": 1})
 }
 
 func TestRestoreBesideTheVariable(t *testing.T) {

@@ -51,7 +51,11 @@ func newView(mounted string, typed []string, mountTable string) (v *view, err er
 	}
 	for _, name := range typed {
 		full := under(v.mounted, typedPath(name))
-		if info, err := os.Stat(full); err != nil || info.IsDir() {
+		info, err := os.Stat(full)
+		if errors.Is(err, fs.ErrPermission) {
+			return nil, fmt.Errorf("%w: if the host has SELinux, add --security-opt label=disable to docker run", err)
+		}
+		if err != nil || info.IsDir() {
 			return nil, fmt.Errorf(`there is no file %q: run init in your project's directory with -v "$PWD:%s", and give --from a path from there`, full, v.mounted)
 		}
 		v.project = cmp.Or(v.project, path.Dir(full))

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/pgquorum/pgquorum/config"
@@ -30,8 +31,10 @@ func (s server) mountOf(dir string) (found composefile.Mount) {
 func (s server) guessDataDir() string {
 	unknownMajor := s.image.major == 0
 	switch {
-	case s.image.dataDir != "":
+	case s.image.dataDir != "" && unknownMajor:
 		return s.image.dataDir
+	case s.image.dataDir != "":
+		return strings.Replace(s.image.dataDir, "*", strconv.Itoa(s.image.major), 1)
 	case s.image.major >= versionedLayout, unknownMajor && s.mountOf(legacyDataDir).Path() == volumeRoot:
 		return origin.VersionedDirs
 	}

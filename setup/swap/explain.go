@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/setup/composefile"
+	"github.com/pgquorum/pgquorum/volume/origin"
 )
 
 // IsListed reports whether COMPOSE_FILE has to name the override. Compose fails if such a file is missing. It need not
@@ -34,24 +35,53 @@ func (v override) leaveCommand() string {
 	if v.spreads() { // the nodes are on several machines, and a script deploys them
 		return v.deployCommand() + " leave"
 	}
-	remove := "rm "
-	if v.IsListed() {
-		remove = "echo '" + emptied + "' >"
+	return fmt.Sprintf("docker compose exec %s pgquorum leave && %s && docker compose up -d --remove-orphans", v.names[0], v.removeCommand())
+}
+
+// removeCommand takes the override out of force.
+func (t Target) removeCommand() string {
+	if t.IsListed() {
+		return "echo '" + emptied + "' >" + shellWord(t.Override)
 	}
-	return fmt.Sprintf("docker compose exec %s pgquorum leave && %s%s && docker compose up -d --remove-orphans", v.names[0], remove, shellWord(v.Override))
+	return "rm " + shellWord(t.Override)
+}
+
+// opening begins the explanation on one host.
+func (t Target) opening() (l lines) {
+	l.addf("Wrote %s and %s/. Your compose file is unchanged.\n", t.Override, t.Dir)
+	if !t.Swapped {
+		l.addf("%s\n", optionsNote)
+	}
+	return append(l, t.loadingNote()...)
+}
+
+// hasGateway reports whether the override in force has made the service a gateway.
+func (t Target) hasGateway() bool { return t.Swapped && !t.RunsInPlace }
+
+// changedHabits lists what a user may do to a server, and what misses once its service is a gateway.
+func (v override) changedHabits() (l lines) {
+	if v.hasGateway() {
+		return nil
+	}
+	l.addf("These habits change, because %s becomes a gateway:", v.Service)
+	l.addf("- Stopping or restarting %s no longer reaches Postgres, and its log is that of %s.", v.Service, strings.Join(v.names, ", "))
+	l.addf("- The data moves to %s/data in \"%s\". An archive of that is no backup, and putting one back restores nothing.", origin.NodeDir, v.server.data.Source)
+	l.addf("- Scripts in %s reach the primary, but see none of its files. Edit pg_hba.conf and postgresql.conf on the primary.", v.Service)
+	l.addf("- A failover empties unlogged tables. Postgres offers TLS, and sees the gateway's address in place of the client's.")
+	l.addf("- The nodes skip the image's ENTRYPOINT and CMD. Repeat init when the image gets another name, or the service another command.")
+	l.addf("- Removing %s is no longer the whole way back.", v.Override)
+	if !v.Swapped {
+		l.addf("To keep them all, without failover, repeat init with --nodes 1 before you go on.")
+	}
+	return append(l, "")
 }
 
 // explain says what will happen, and how to go back.
 func (v override) explain() string {
-	var l lines
-	l.addf("Wrote %s and %s/. Your compose file is unchanged.\n", v.Override, v.Dir)
-	if !v.Swapped {
-		l.addf("%s\n", optionsNote)
-	}
-	l = append(l, v.loadingNote()...)
+	l := v.opening()
 	if v.RestoreOrder != "" { // `init --restore` has ordered a restore, which is still pending
 		l.addf("%s", v.restoreExplanation())
-	} else if v.Swapped { // an earlier init has written the override
+	} else if v.hasGateway() {
 		l.addf("The next command restarts the containers that have changed. The nodes are %s.", strings.Join(v.names, ", "))
 	} else {
 		l.addf("The next command stops the server, and starts your image with pgquorum in it. Then:")
@@ -62,6 +92,7 @@ func (v override) explain() string {
 		l.addf("- %s keeps its names and ports, and leads to the primary.", v.Service)
 	}
 	l.addf("\n  docker compose up -d\n")
+	l = append(l, v.changedHabits()...)
 	for _, note := range v.notes() {
 		l.addf("%s\n", note)
 	}
@@ -88,28 +119,36 @@ func (v override) cloneDestination() string {
 	return ", into " + strings.Join(dirs, ", ")
 }
 
-// notes are about what init cannot check.
-func (v override) notes() (l lines) {
-	s := v.server
+// commonNotes are those of both shapes.
+func (v override) commonNotes() (l lines) {
 	if !v.Swapped {
 		l.addf("If the server may need more than 10 seconds to stop, add --timeout 600.")
 	}
 	if v.builds() { // the program is built into an image, and not mounted
 		l.addf("%s", v.buildNote())
 	}
+	if v.server.Build != nil && v.builds() {
+		var flags strings.Builder
+		for _, file := range v.files.users() {
+			flags.WriteString(" -f " + shellWord(file))
+		}
+		l.addf("That copy has your image as it was last built. To build it: docker compose%s build %s", flags.String(), v.Service)
+	}
+	if v.disablesLabels() {
+		l.addf(labelsNote)
+	}
+	return l
+}
+
+// notes are about what init cannot check.
+func (v override) notes() lines {
+	s, l := v.server, v.commonNotes()
 	if v.volumesAtRisk() {
 		l.addf("WARNING: docker compose down -v spares \"%s\", but deletes the volumes of %s, which may have the newest commits.\n"+
 			"To have those in host directories too, go back to a single server, and run init again.", s.data.Source, strings.Join(v.names[1:], ", "))
 	}
 	if s.oldLayout { // an image of 18 or later, with the data mounted as for 17
 		l.addf("A single server of this image would not find the data. Before you go back to one, add PGDATA=%s\nto the environment of %s, and repeat init.", legacyDataDir, s.Name)
-	}
-	if s.Build != nil && v.builds() {
-		var flags strings.Builder
-		for _, file := range v.files.users() {
-			flags.WriteString(" -f " + shellWord(file))
-		}
-		l.addf("The nodes use your image as it was last built. To build it: docker compose%s build %s", flags.String(), v.Service)
 	}
 	if s.image.repository == "" && len(s.Command) == 0 { // not a known image
 		l.addf("Nodes skip an image's own ENTRYPOINT and CMD. If the server had other options, %s leaves the data alone, and says what to add.", v.names[0])

@@ -19,10 +19,20 @@ import (
 type family struct {
 	repository string
 	lines      []string // as in a Dockerfile; they make up for the image's entrypoint and CMD, which ours discards
-	dataDir    string   // empty: as in the official image
-	majorFirst bool     // its tags begin with the version of Postgres; others have it behind "pg"
+	start      start
+	dataDir    string // empty: as in the official image; a * stands for the major version
+	majorFirst bool   // its tags begin with the version of Postgres; others have it behind "pg"
 	refusal    string
 }
+
+// start is the way from an image's ENTRYPOINT to Postgres.
+type start int
+
+const (
+	byName   start = iota // it calls docker-entrypoint.sh on PATH, as far as is known
+	wrapped               // it calls that script by its path, which calls postgres on PATH
+	passesBy              // it finds neither name in /usr/local/sbin
+)
 
 const otherTool = "see docs/guides/migrate.md#migrate-from-another-cluster"
 
@@ -34,11 +44,11 @@ var families = []family{
 	{repository: "paradedb/paradedb"},
 	{repository: "citusdata/citus"},
 	{repository: "timescale/timescaledb"},
-	{repository: "timescale/timescaledb-ha", dataDir: "/home/postgres/pgdata/data"},
-	{repository: "dhi.io/postgres", majorFirst: true},
-	{repository: "cloudnative-pg/postgresql", majorFirst: true},
-	{repository: "chainguard/postgres"},
-	{repository: "immich-app/postgres", majorFirst: true, lines: []string{
+	{repository: "timescale/timescaledb-ha", start: passesBy, dataDir: "/home/postgres/pgdata/data"},
+	{repository: "dhi.io/postgres", start: passesBy, dataDir: volumeRoot + "/*/data", majorFirst: true},
+	{repository: "cloudnative-pg/postgresql", start: passesBy, majorFirst: true},
+	{repository: "chainguard/postgres", start: passesBy},
+	{repository: "immich-app/postgres", start: wrapped, majorFirst: true, lines: []string{
 		`CMD ["postgres", "-c", "config_file=/etc/postgresql/postgresql.conf"]`, `ENV PGQUORUM_PRESTART="immich-docker-entrypoint.sh true"`,
 	}},
 	{repository: "supabase/postgres", majorFirst: true, dataDir: legacyDataDir, lines: []string{

@@ -58,7 +58,8 @@ func (v override) needsWayOut() bool {
 	if v.spreads() {
 		return v.spreadsByIPv6() || !v.routed()
 	}
-	return v.Backups && v.BackupDir == "" && !v.routed()
+	canJoin := v.network.NetworkMode == "" // a node in place keeps its network_mode
+	return v.Backups && v.BackupDir == "" && !v.routed() && canJoin
 }
 
 // wayOut names that network.
@@ -80,12 +81,17 @@ func (v override) wayOutOptions() string {
 }
 
 // gatewayNetworks has the keys with which the gateway, and no other service of the user's, reaches the other machines.
-func (v override) gatewayNetworks() (l lines) {
+func (v override) gatewayNetworks() lines {
 	// The gateway has another hostname on each machine, but clients may know it by the user's.
 	attachment := "{}"
 	if v.server.Hostname != "" {
 		attachment = "{aliases: [" + quote(v.server.Hostname) + "]}"
 	}
+	return v.serviceNetworks(attachment)
+}
+
+// serviceNetworks adds the way out to the networks of the user's service.
+func (v override) serviceNetworks(attachment string) (l lines) {
 	var networks lines
 	for _, name := range v.networkNames() {
 		networks.addf("%s: %s", quote(name), attachment)

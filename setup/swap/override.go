@@ -134,28 +134,40 @@ func (v override) checkNames() error {
 
 // common returns what the gateway and the nodes have alike, with their own variables and mounts.
 func (v override) common(environment, mounts lines) (l lines) {
-	files := v.file(SettingsFile)
-	if v.Backups {
-		files += ", " + v.file(BackupFile)
-	}
-	l.addf("env_file: [%s]", files)
+	l = append(l, v.envFileKey())
 	var peers lines
 	if !v.spreads() {
 		peers.addf("PGQUORUM_PEERS: %s", quote(strings.Join(v.names, ",")))
 	}
 	l.nest("environment:", slices.Concat(peers, lines{"PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/" + v.secret(GatewayKeyFile)}, environment))
-	if v.BackupDir != "" {
-		mounts.addf("- %s", literal(v.BackupDir+":"+BackupMount))
-	}
+	mounts = append(mounts, v.backupMounts()...)
 	if !v.builds() {
-		mounts = append(mounts, v.programMount())
+		mounts = append(mounts, v.fileMount(v.programFile(), programPath))
 	}
 	l.nest("volumes:", mounts)
 	if cmp.Or(v.server.Restart, "no") == "no" {
 		l.addf("restart: unless-stopped")
 	}
-	return l
+	return append(l, v.labelKeys()...)
 }
+
+func (v override) envFileKey() string {
+	files := v.file(SettingsFile)
+	if v.Backups {
+		files += ", " + v.file(BackupFile)
+	}
+	return "env_file: [" + files + "]"
+}
+
+func (v override) backupMounts() lines {
+	if v.BackupDir == "" {
+		return nil
+	}
+	return lines{"- " + literal(v.BackupDir+":"+BackupMount)}
+}
+
+// projectVariable passes on the project's name, which the status shows.
+const projectVariable = `COMPOSE_PROJECT_NAME: "${COMPOSE_PROJECT_NAME}"`
 
 // replace puts a volume in the place of one of the user's mounts.
 func replace(m composefile.Mount, volume string) string {
@@ -219,9 +231,12 @@ func (v override) node(i int) lines {
 	}
 	environment := lines{
 		"PGQUORUM_SECRET_FILE: /run/secrets/" + v.secret(SecretFile), `PGQUORUM_SHARE_SOCKETS: "on"`, "PGDATA: " + literal(v.server.nodeDataDir()),
-		`COMPOSE_PROJECT_NAME: "${COMPOSE_PROJECT_NAME}"`, // the status shows it
+		projectVariable,
 	}
-	environment = slices.Concat(environment, v.imageEnvironment(), v.restoreEnvironment())
+	if !v.builds() { // a built image has them
+		environment = append(environment, v.imageEnvironment()...)
+	}
+	environment = append(environment, v.restoreEnvironment()...)
 	if !v.spreads() && v.Nodes > 1 { // the clones are a majority, and must not overrule what the user does to the mount
 		environment.addf("PGQUORUM_ORIGINAL_NODE: %s", quote(v.names[0]))
 	}
@@ -252,12 +267,15 @@ func (v override) node(i int) lines {
 }
 
 // adoption has the variables of a node that takes the place of the server on the user's volume.
-func (v override) adoption() (l lines) {
-	l.addf("PGQUORUM_ADOPT_FROM: %s", quote(v.server.adoptFrom()))
-	if v.Checksums {
-		l.addf(`PGQUORUM_ADOPT_CHECKSUMS: "yes"`)
+func (v override) adoption() lines {
+	return append(lines{"PGQUORUM_ADOPT_FROM: " + quote(v.server.adoptFrom())}, v.checksumsEnvironment()...)
+}
+
+func (v override) checksumsEnvironment() lines {
+	if !v.Checksums {
+		return nil
 	}
-	return l
+	return lines{`PGQUORUM_ADOPT_CHECKSUMS: "yes"`}
 }
 
 // publishesPage is false on internal networks, from which Docker publishes no port.

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/setup/composefile"
 )
 
@@ -19,6 +20,7 @@ import (
 const (
 	Dockerfile       = "Dockerfile"
 	ProgramFile      = "pgquorum"
+	ScriptFile       = "docker-entrypoint.sh" // only for a node in place
 	SecretFile       = "pgquorum_secret"
 	GatewayKeyFile   = "pgquorum_gateway_key"
 	SettingsFile     = "settings.env"
@@ -32,14 +34,14 @@ const (
 // BackupMount is where containers have a backup directory of the host. Many users have their dumps at /backup.
 const BackupMount = "/pgquorum-backup"
 
-// Target is a Postgres service of a Compose project that can be swapped: an override file puts a gateway in its place,
-// and adds the nodes of a cluster.
+// Target is a Postgres service of a Compose project that can be swapped.
 type Target struct {
-	Service  string
-	Dir      string // for all files but the override
-	Override string
-	Swapped  bool // an earlier init has written the override
-	Spread   bool // and that is one for several machines
+	Service     string
+	Dir         string // for all files but the override
+	Override    string
+	Swapped     bool // an earlier init has written the override
+	RunsInPlace bool // and that is one of a node in place
+	Spread      bool // or one for several machines
 
 	project   composefile.Project
 	variables composefile.Variables // with which Compose expands the files
@@ -48,14 +50,20 @@ type Target struct {
 	sources   []string // the files that Compose reads to load the user's project
 	loaded    bool     // Compose loads the override without being told
 	server    server
-	network   *composefile.Service // whose networks the nodes join
-	port      int
-	apiPort   int // zero: off
+
+	// Only for nodes behind a gateway.
+	network *composefile.Service // whose networks the nodes join
+	port    int
+	apiPort int // zero: off
 }
 
 // Options are the user's choices. They are stored, so that a later init need not repeat them.
 type Options struct {
-	Nodes     int    `json:"nodes"`
+	Nodes int `json:"nodes"`
+	// InPlace is the shape on one host, which Machines suspend. A swap of release 0.4.0 lacks it, also with one node.
+	InPlace bool `json:"in_place,omitempty"`
+	// DataDir is the PGDATA of a node in place. Empty: the container has its own.
+	DataDir   string `json:"data_dir,omitempty"`
 	Checksums bool   `json:"checksums,omitempty"`
 	Backups   bool   `json:"backups,omitempty"`
 	BackupDir string `json:"backup_dir,omitempty"` // on the host; empty with a bucket
@@ -74,9 +82,13 @@ type Options struct {
 	ID string `json:"id"`
 }
 
+// PlansInPlace reports whether the plan is one of a node in place.
+func (o Options) PlansInPlace() bool { return o.InPlace && !o.spreads() }
+
 // Plan is the text of the files that depend on the project, and what to tell the user.
 type Plan struct {
-	Override, Settings, Explanation string
+	Override, Explanation string
+	Settings              string // the variables that nodes behind a gateway need
 
 	Dockerfile  string   // empty: the program is mounted
 	ProgramFile string   // in the Target's Dir
@@ -110,24 +122,35 @@ func Find(read composefile.ReadFile, shell composefile.Variables, from []string,
 	t.Service, t.Dir = t.server.Name, "pgquorum-"+t.server.Name
 	t.Override, t.loaded = t.files.override(t.Service)
 	t.Swapped = t.files.inForce(t.Override)
+	t.RunsInPlace = t.files.mentions(t.Override, inPlaceVariable)
 	t.Spread = t.files.mentions(t.Override, path.Join(t.Dir, MachineFile))
 	if err := t.check(); err != nil {
-		return t, fmt.Errorf("service %q: %w", t.Service, refusal{err, t.withOptions(err.Error())})
+		return t, t.refuse(err)
 	}
 	return t, cmp.Or(t.files.checkReplaceable(t.Override, t.Service), t.files.checkReplaceable(path.Join(t.Dir, Dockerfile), t.Service))
 }
 
-func (t *Target) check() (err error) {
+func (t Target) refuse(err error) error {
+	return fmt.Errorf("service %q: %w", t.Service, refusal{err, t.withOptions(err.Error())})
+}
+
+// check refuses what fits no shape.
+func (t *Target) check() error {
 	if name := cluster.NodeName(t.nodes(1)[0]); !name.Valid() {
 		return fmt.Errorf("%q cannot be the name of its node: give it a name of up to 60 letters, digits and dashes", name)
 	}
 	if err := t.server.checkContainer(); err != nil {
 		return err
 	}
-	if t.network, err = networkOwner(t.project, t.server.Service); err != nil {
+	return t.server.locateData(t.Swapped)
+}
+
+// checkBehindGateway refuses what only a node in place can keep.
+func (t *Target) checkBehindGateway() (err error) {
+	if err := t.server.checkCopyable(); err != nil {
 		return err
 	}
-	if err := t.server.locateData(t.Swapped); err != nil {
+	if t.network, err = networkOwner(t.project, t.server.Service); err != nil {
 		return err
 	}
 	if err := t.server.checkPaths(); err != nil {
@@ -169,6 +192,14 @@ func (t Target) nodes(count int) (names []string) {
 
 // Plan decides the files. The program is part of a built image's tag, because `up` builds only an image that is missing.
 func (t Target) Plan(o Options, program string) (Plan, error) {
+	if o.PlansInPlace() {
+		t.network = t.server.Service
+		tag := checksum(o.ID, t.server.Image.Value, inPlaceDockerfile, EntrypointScript, program)
+		return inPlace{Target: t, Options: o, names: []string{t.Service}, tag: tag, programSum: checksum(program)}.plan()
+	}
+	if err := t.checkBehindGateway(); err != nil {
+		return Plan{}, t.refuse(err)
+	}
 	dockerfile := t.server.dockerfile()
 	v := override{Target: t, Options: o, names: t.nodes(o.Nodes), tag: checksum(o.ID, t.server.Image.Value, dockerfile, program), programSum: checksum(program)}
 	if v.spreads() {
@@ -183,7 +214,7 @@ func (t Target) Plan(o Options, program string) (Plan, error) {
 	}
 	plan := Plan{
 		Override: signed(t.Service, t.withOptions(v.text())), ProgramFile: v.programFile(), NodeDirs: v.projectDirs(),
-		Settings: "# The names by which clients may verify the server's certificate.\nPGQUORUM_CERT_NAMES=" + strings.Join(hostNames(t.server.Service), ",") + "\n",
+		Settings: "# The names by which clients may verify the server's certificate.\nPGQUORUM_CERT_NAMES=" + strings.Join(certNames(t.server.Service), ",") + "\n",
 	}
 	if v.builds() { // the program goes into an image, and is not mounted
 		plan.Dockerfile = signed(t.Service, dockerfile)
@@ -193,6 +224,11 @@ func (t Target) Plan(o Options, program string) (Plan, error) {
 	}
 	plan.Explanation = t.withOptions(v.explain())
 	return plan, nil
+}
+
+// certNames leaves out the names that Docker takes, and a certificate does not.
+func certNames(s *composefile.Service) []string {
+	return slices.DeleteFunc(hostNames(s), func(name string) bool { return !config.IsCertName(name) })
 }
 
 // hostNames returns the names by which other containers find a service.

@@ -28,6 +28,8 @@ func (v override) whyBuild() string {
 	switch {
 	case v.Build:
 		return "you have asked for that with --build"
+	case v.PlansInPlace(): // it does without the SQL extension
+		return ""
 	case v.server.ReadOnly:
 		return "with read_only, a node could not add the files of the SQL extension"
 	case v.server.User != "":
@@ -47,9 +49,9 @@ func (v override) programFile() string {
 	return ProgramFile + "-" + v.programSum
 }
 
-// programMount has the long form, in which Docker fails for a missing file. Otherwise it would create a directory there.
-func (v override) programMount() string {
-	return fmt.Sprintf("- {type: bind, source: %s, target: %s, read_only: true, bind: {create_host_path: false}}", v.file(v.programFile()), programPath)
+// fileMount has the long form, in which Docker fails for a missing file. Otherwise it would create a directory there.
+func (v override) fileMount(name, target string) string {
+	return fmt.Sprintf("- {type: bind, source: %s, target: %s, read_only: true, bind: {create_host_path: false}}", v.file(name), target)
 }
 
 // baseImage is the image that the service has run so far.
@@ -64,6 +66,19 @@ func (v override) builtImage() lines {
 
 const entrypointKey = "entrypoint: [" + programPath + ", run]"
 
+// entrypointKeys start a node with the program, and make up for the CMD that Compose then drops.
+func (v override) entrypointKeys() lines {
+	l := lines{entrypointKey}
+	if command := v.server.image.command(); len(v.server.Command) == 0 && len(command) > 0 {
+		l.addf("command: %s", literalList(command))
+	}
+	return l
+}
+
+func (v override) buildKey() string {
+	return fmt.Sprintf("build: !override {context: %s, args: {BASE: %s}}", v.file(""), quote(v.baseImage()))
+}
+
 // gatewayProgram has the keys with which the gateway gets the program.
 func (v override) gatewayProgram() lines {
 	if v.builds() {
@@ -76,17 +91,13 @@ func (v override) gatewayProgram() lines {
 func (v override) nodeProgram(node int) (l lines) {
 	switch {
 	case v.builds() && node == 0: // only one service builds, because parallel builds of one tag can fail
-		l.addf("build: !override {context: %s, args: {BASE: %s}}", v.file(""), quote(v.baseImage()))
-		return append(l, v.builtImage()...)
+		return append(lines{v.buildKey()}, v.builtImage()...)
 	case v.builds():
 		return append(v.builtImage(), "build: !reset null")
 	case v.server.Build != nil: // the gateway builds it, so that `docker compose build SERVICE` reaches the nodes too
 		l = lines{"image: " + quote(v.baseImage()), "pull_policy: never", "build: !reset null"}
 	}
-	l = append(l, entrypointKey)
-	if command := v.server.image.command(); len(v.server.Command) == 0 && len(command) > 0 {
-		l.addf("command: %s", literalList(command))
-	}
+	l = append(l, v.entrypointKeys()...)
 	// The image may have another USER, which stays with the gateway. Root alone reads the cluster's secret, and Postgres
 	// never runs as root. But without its capabilities, root could not switch users.
 	if len(v.server.DroppedCapabilities) == 0 {
@@ -95,11 +106,8 @@ func (v override) nodeProgram(node int) (l lines) {
 	return l
 }
 
-// imageEnvironment has the variables that a built image would get from the table of families.
+// imageEnvironment has the variables from the table of families.
 func (v override) imageEnvironment() (l lines) {
-	if v.builds() {
-		return nil
-	}
 	variables, own := v.server.image.variables(), v.server.Environment()
 	for _, name := range slices.Sorted(maps.Keys(variables)) {
 		if _, set := own[name]; !set && name != "PGDATA" {
@@ -155,7 +163,7 @@ func (i image) variables() composefile.Variables {
 
 // buildNote says why there is a build, and what that means for updates.
 func (v override) buildNote() string {
-	return fmt.Sprintf("The nodes run a copy of your image, built from %s, because %s.\n"+
+	return fmt.Sprintf("Postgres runs in a copy of your image, built from %s, because %s.\n"+
 		"Updates do not reach that copy. After a change of the image's name, repeat init. For the same name, run:\n\n"+
 		"  docker compose build --pull %s && docker compose up -d", path.Join(v.Dir, Dockerfile), v.whyBuild(), v.names[0])
 }

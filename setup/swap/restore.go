@@ -17,6 +17,12 @@ import (
 // delete once they have carried it out.
 const RestoreDir = "restore"
 
+// The variables with which a user orders data for empty volumes.
+const (
+	restoreVariable = "PGQUORUM_RESTORE"
+	followVariable  = "PGQUORUM_FOLLOW"
+)
+
 // restoreMount is where the nodes have RestoreDir.
 const restoreMount = "/run/pgquorum-restore"
 

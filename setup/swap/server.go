@@ -80,7 +80,7 @@ func (s server) likeness(p composefile.Project) (rank int) {
 		return 0
 	}
 	// Each sign outweighs all later ones together.
-	for _, sign := range []bool{hasData, s.startsPostgres() && len(s.Entrypoint) == 0, s.mentionsPostgres(), p.Starts(s.Service)} {
+	for _, sign := range []bool{hasData, s.startsPostgres() && (len(s.Entrypoint) == 0 || s.startsProgram()), s.mentionsPostgres(), p.Starts(s.Service)} {
 		rank *= 2
 		if sign {
 			rank++
@@ -99,8 +99,23 @@ func (s server) mentionsPostgres() bool {
 	return s.image.repository != "" || s.Build != nil || strings.Contains(s.image.name, "postgres")
 }
 
-func (s server) startsPostgres() bool {
-	return len(s.Command) == 0 || s.Command[0] == "postgres" || strings.HasPrefix(s.Command[0], "-")
+func (s server) startsPostgres() bool { return isPostgresCommand(s.Command) }
+
+func isPostgresCommand(words []string) bool {
+	return len(words) == 0 || words[0] == "postgres" || strings.HasPrefix(words[0], "-")
+}
+
+// startsProgram reports whether the user's own file has the entrypointKey, as for an unknown image that passes the program by.
+func (s server) startsProgram() bool { return slices.Equal(s.Entrypoint, []string{programPath, "run"}) }
+
+// startsItself reports whether the service or its Dockerfile has an entrypoint or a shell command of its own.
+func (s server) startsItself() bool {
+	command := s.Command
+	if len(command) == 0 {
+		command = s.image.command()
+	}
+	hasEntrypoint := len(s.Entrypoint) > 0 || s.image.entrypoint
+	return !isPostgresCommand(command) || (hasEntrypoint && !s.startsProgram())
 }
 
 // known fails if a value depends on the user's shell.
@@ -130,14 +145,11 @@ Only errors that say "already exists" are harmless. Check your data, and run ini
 	return fmt.Errorf(steps, s.image.major, pgmajors.Supported(), s.Name, versionedLayout-1) // the newest that has its data at the same path
 }
 
-// checkContainer refuses a service that cannot run as several containers with pgquorum as PID 1.
+// checkContainer refuses a service that cannot run with pgquorum as PID 1.
 func (s server) checkContainer() error {
-	const prestart = "put what has to run before Postgres into PGQUORUM_PRESTART (docs/guides/images.md)"
 	switch {
 	case s.Unreadable != nil:
 		return fmt.Errorf("it needs a file that init cannot read; if that is outside this directory, mount it too: %w", s.Unreadable)
-	case s.Uninheritable != nil:
-		return fmt.Errorf("the nodes cannot inherit from it, because %w", s.Uninheritable)
 	case s.Environment()["PGQUORUM_PEERS"].Value != "":
 		return errors.New("it has PGQUORUM_PEERS, so it belongs to a cluster already")
 	case s.Image.Value == "" && s.Build == nil:
@@ -148,10 +160,6 @@ func (s server) checkContainer() error {
 		return s.errTooOld()
 	case s.image.major > pgmajors.Newest():
 		return fmt.Errorf("it runs Postgres %d, but this pgquorum knows only %s: use a newer image of pgquorum", s.image.major, pgmajors.Supported())
-	case len(s.Entrypoint) > 0 || s.image.entrypoint:
-		return errors.New("it has an entrypoint of its own, which pgquorum must replace: remove it, and " + prestart)
-	case !s.startsPostgres():
-		return cmp.Or(known("its command", s.Command[0]), fmt.Errorf("its command begins with %q: begin it with postgres, and %s", s.Command[0], prestart))
 	case s.PID != "":
 		return errors.New("it has pid, but pgquorum must be PID 1: remove that line")
 	case cmp.Or(s.Replicas, "1") != "1":
@@ -160,6 +168,24 @@ func (s server) checkContainer() error {
 		return errors.New("it has volumes_from, which may hide where its data is: list the mounts under volumes")
 	case s.Build == nil:
 		return known("its image", s.image.name)
+	}
+	return nil
+}
+
+const prestartVariable = "PGQUORUM_PRESTART"
+
+// checkCopyable refuses a service that nodes cannot extend, with the program as their entrypoint.
+func (s server) checkCopyable() error {
+	const prestart = "put what has to run before Postgres into " + prestartVariable + " (docs/guides/images.md)"
+	switch {
+	case s.Uninheritable != nil:
+		return fmt.Errorf("the nodes cannot inherit from it, because %w", s.Uninheritable)
+	case s.startsProgram():
+		return errors.New("it has pgquorum as its entrypoint, which the override of several nodes sets itself: remove that line")
+	case len(s.Entrypoint) > 0 || s.image.entrypoint:
+		return errors.New("it has an entrypoint of its own, which several nodes must replace: remove it, and " + prestart)
+	case !s.startsPostgres():
+		return cmp.Or(known("its command", s.Command[0]), fmt.Errorf("its command begins with %q: for several nodes, begin it with postgres, and %s", s.Command[0], prestart))
 	}
 	return nil
 }

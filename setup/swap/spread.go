@@ -12,7 +12,6 @@ package swap
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"math"
 	"net/netip"
 	"path"
@@ -80,7 +79,7 @@ func (s spread) complete(plan Plan) (Plan, error) {
 		return Plan{}, err
 	}
 	if err := s.check(); err != nil {
-		return Plan{}, fmt.Errorf("service %q: %w", s.Service, refusal{err, s.withOptions(err.Error())})
+		return Plan{}, s.refuse(err)
 	}
 	plan.MachineFiles = map[string]string{}
 	for _, m := range s.Machines {
@@ -92,21 +91,9 @@ func (s spread) complete(plan Plan) (Plan, error) {
 	return plan, err
 }
 
-func (s *spread) readSettings() error {
-	s.settings = composefile.Variables{}
-	for _, name := range []string{SettingsFile, BackupFile} {
-		file := path.Join(s.Dir, name)
-		if !s.files.exists(file) {
-			continue
-		}
-		values, err := s.variables.ReadEnvFile(s.files.read, file)
-		if err != nil {
-			return err
-		}
-		maps.Copy(s.settings, values)
-	}
-	for name, text := range s.server.Environment() {
-		s.settings[name] = cmp.Or(s.settings[name], text.Value)
+func (s *spread) readSettings() (err error) {
+	if s.settings, err = s.nodeSettings(); err != nil {
+		return err
 	}
 	text := cmp.Or(s.settings[raftPortVariable], strconv.Itoa(defaultRaftPort))
 	port, err := strconv.ParseUint(strings.TrimSpace(text), 10, 16)
@@ -197,6 +184,7 @@ func (s spread) explain() string {
 	l.addf("- %s keeps its names and ports on each machine with data, and leads to the primary.", s.Service)
 	l.addf("\n  %s\n", s.deployCommand())
 	l.addf("The machines must reach each other on the ports %d and %d.\n", s.raftPort, s.postgresPort())
+	l = append(l, s.changedHabits()...)
 	for _, note := range s.notes() {
 		l.addf("%s\n", note)
 	}
@@ -222,6 +210,9 @@ func (s spread) describe(m Machine, isFirst bool) string {
 
 // notes are about what neither init nor the script can check.
 func (s spread) notes() (l lines) {
+	if s.disablesLabels() {
+		l.addf(labelsNote)
+	}
 	isPublic := func(m Machine) bool {
 		return !m.Address.IsPrivate() && !netip.MustParsePrefix("100.64.0.0/10").Contains(m.Address) // which many VPNs use
 	}

@@ -78,18 +78,22 @@ func TestGolden(t *testing.T) {
 	for name, p := range projects {
 		_, plan, err := load(t, name).plan(p.Options, p.file)
 		must(t, err)
-		golden := "testdata/" + name + ".txt"
-		if *rewrite {
-			must(t, os.WriteFile(golden, []byte(plan.String()), 0o644))
-		}
-		want, err := os.ReadFile(golden)
-		must(t, err)
-		if diff := cmp.Diff(string(want), plan.String()); diff != "" {
-			t.Errorf("%s:\n%s", golden, diff)
-		}
-		if strings.Contains(plan.String(), "hunter2") {
-			t.Errorf("%s: the password is copied", name)
-		}
+		expectGolden(t, name, plan)
+	}
+}
+
+func expectGolden(t *testing.T, name string, plan Plan) {
+	golden := "testdata/" + name + ".txt"
+	if *rewrite {
+		must(t, os.WriteFile(golden, []byte(plan.String()), 0o644))
+	}
+	want, err := os.ReadFile(golden)
+	must(t, err)
+	if diff := cmp.Diff(string(want), plan.String()); diff != "" {
+		t.Errorf("%s:\n%s", golden, diff)
+	}
+	if strings.Contains(plan.String(), "hunter2") {
+		t.Errorf("%s: the password is copied", name)
 	}
 }
 
@@ -175,6 +179,11 @@ func (d directory) compose(t *testing.T, files []string) types.Services {
 		must(t, os.MkdirAll(filepath.Dir(name), 0o755))
 		must(t, os.WriteFile(name, []byte(text), 0o644))
 	}
+	return loadProject(t, files)
+}
+
+// loadProject reads the working directory.
+func loadProject(t *testing.T, files []string) types.Services {
 	options, err := cli.NewProjectOptions(files, cli.WithName("shop"), cli.WithEnvFiles(), cli.WithDotEnv)
 	must(t, err)
 	project, err := options.LoadProject(t.Context())
@@ -246,6 +255,9 @@ func TestVariants(t *testing.T) {
 		"network_mode: service:vpn\n  vpn: {image: vpn, networks: [tunnel]}": "tunnel: {}",
 		"volumes: ['./db:/var/lib/postgresql/data']\n    user: me":           "WARNING: docker compose down -v",
 		"image: mirror:5000/apache/age:PG16@sha256:1":                        "shared_preload_libraries=age",
+
+		"container_name: shop-db-":                        "PGQUORUM_CERT_NAMES=db\n",
+		"volumes: ['./db:/var/lib/postgresql/data:rw,Z']": `security_opt: ["label=disable"]`,
 
 		"image: mine": "skip an image's own ENTRYPOINT",
 

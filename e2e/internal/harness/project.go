@@ -90,9 +90,23 @@ func (p *Project) Await(script, want string) {
 	}
 }
 
-// Swap runs the manual's two commands with further flags, and returns what init prints. If that has a line for .env, it
-// goes there.
+// OneNodeBehindGateway is a script that gives a project the options of release 0.4.0's `--nodes 1`, whose shape init keeps.
+func OneNodeBehindGateway(service string) string {
+	return fmt.Sprintf(`mkdir -p pgquorum-%s; echo '{"nodes":1}' >pgquorum-%[1]s/init.json; `, service)
+}
+
+// Swap is SwapAsTyped with three nodes, unless the flags or an earlier init give another number.
 func (p *Project) Swap(flags string) string {
+	p.T.Helper()
+	if !strings.Contains(flags, "--nodes") && p.Sh("find . -maxdepth 2 -path './pgquorum-*/init.json' 2>/dev/null || :") == "" {
+		flags += " --nodes 3"
+	}
+	return p.SwapAsTyped(flags)
+}
+
+// SwapAsTyped runs the manual's two commands with further flags, and returns what init prints. If that has a line for .env,
+// it goes there.
+func (p *Project) SwapAsTyped(flags string) string {
 	p.T.Helper()
 	first, second, _ := strings.Cut(manual.Block(p.T, "swap"), "\n")
 	printed := p.Sh(strings.Replace(first, "compose.yml", "*compose.y*ml "+flags, 1))

@@ -26,8 +26,8 @@ type Layout struct {
 
 // The layouts.
 var (
-	Swapped = Layout{Name: "swapped", Swapped: true, Nodes: []string{"db1", "db2", "db3"}}
-	OneNode = Layout{Name: "one-node", Swapped: true, Flags: "--nodes 1", Nodes: []string{"db1"}}
+	Swapped = Layout{Name: "swapped", Swapped: true, Flags: "--nodes 3", Nodes: []string{"db1", "db2", "db3"}}
+	OneNode = Layout{Name: "one-node", Swapped: true, Nodes: []string{"db1"}}
 	Plain   = Layout{Name: "plain", Nodes: []string{"pg1", "pg2", "pg3"}}
 	Witness = Layout{Name: "witness", Flags: "--witness", Nodes: []string{"pg1", "pg2", "pg3"}}
 )
@@ -99,6 +99,9 @@ END
 printf 'DB1_STATUS_PORT=%d\nDB2_STATUS_PORT=%d\nDB3_STATUS_PORT=%d\n' >>.env
 docker compose up -d
 until docker compose exec -T db pg_isready -h localhost; do sleep 2; done`, s.Port, ports[0], ports[1], ports[2]))
+	if len(s.layout.Nodes) == 1 {
+		s.Sh(harness.OneNodeBehindGateway(gatewayService))
+	}
 	s.Sh(fmt.Sprintf(`docker run --rm -v "$PWD:/out" %s init --from compose.yml --backup ./backups %s
 		printf '\n%s' >>pgquorum-db/settings.env
 		docker compose up -d`, harness.Image(), s.layout.Flags, s.notifyVariables()))

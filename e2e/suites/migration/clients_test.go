@@ -46,7 +46,8 @@ func TestClientsNoticeNothing(t *testing.T) {
 	}
 	p.Sh("docker compose up -d")
 	checkLogins("on the single server", "5432")
-	p.Swap("--nodes 1")
+	p.Sh(harness.OneNodeBehindGateway("db"))
+	p.Swap("")
 	checkLogins("after the swap", "5432 5433 5434")
 
 	// A holder of the gateway key runs a gateway of its own, outside the subnet. Its client has an address that the rules trust.
@@ -72,7 +73,7 @@ func TestServiceLeadsToTheNodes(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	s := newShop(t, "workflow", "18", "postgres", "owner")
 	s.start()
-	s.swap("--nodes 1")
+	s.swapOneNode("")
 	const log = "docker compose logs postgres"
 	s.Sh("! " + asApp("table no_such_table"))
 	s.Await("$("+log+" | grep -o 'docker compose logs [a-z0-9 ]*' | tail -1)", "no_such_table")

@@ -86,7 +86,7 @@ func TestInitRemedyWithoutVolume(t *testing.T) {
 	mount := regexp.MustCompile(`Add (\S+) to its volumes`).FindStringSubmatch(said)[1]
 	s.Sh(fmt.Sprintf(`sed -i '/^  db:/a\    volumes: ["%s"]' compose.yml; docker compose up -d`, mount))
 	s.work("on the copy")
-	s.swap("--nodes 1")
+	s.swapOneNode("")
 }
 
 // TestInitRemedyForOldVersion: a server of 15 plays one of 13, by its tag and by the form of its passwords.
@@ -106,5 +106,5 @@ func TestInitRemedyForOldVersion(t *testing.T) {
 	step("pg_isready")
 	step("psql")
 	s.work("on the new version")
-	s.swap("--nodes 1")
+	s.swapOneNode("")
 }

@@ -98,7 +98,7 @@ func (h mortalHost) settle() {
 func TestLostHost(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root)
 	h := newMortalHost(t, "18")
-	h.swap("--nodes 1 --backup ./backups")
+	h.swapOneNode("--backup ./backups")
 	h.fill()
 	h.lose()
 
@@ -130,7 +130,7 @@ func TestLostHost(t *testing.T) {
 func TestLostHostChoice(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root)
 	h := newMortalHost(t, "15")
-	h.swap("--nodes 1 --backup ./backups")
+	h.swapOneNode("--backup ./backups")
 	h.fill()
 	h.lose()
 	h.Sh("cp -a " + h.safe + "/backups .; chown -R 999 backups/postgres; cp " + h.safe + "/backup.env pgquorum-postgres")
@@ -162,7 +162,8 @@ func TestLostHostChoice(t *testing.T) {
 func TestLostHostBucket(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root)
 	h, store := newMortalHost(t, "18"), harness.StartS3(t, "")
-	h.Sh(fmt.Sprintf(`docker run --rm -v "$PWD:/out" -e AWS_ACCESS_KEY_ID=%s -e AWS_SECRET_ACCESS_KEY=%s pgquorum:18 init --from compose.yml --nodes 1 --backup '%s'
+	h.Sh(harness.OneNodeBehindGateway(h.service))
+	h.Sh(fmt.Sprintf(`docker run --rm -v "$PWD:/out" -e AWS_ACCESS_KEY_ID=%s -e AWS_SECRET_ACCESS_KEY=%s pgquorum:18 init --from compose.yml --backup '%s'
 		sed -i /^PGQUORUM_BACKUP_KEY/d pgquorum-postgres/backup.env; docker compose up -d`, harness.S3KeyID, harness.S3Secret, store.Address))
 	h.work("after the swap")
 	moment, rowsThen := h.fill()

@@ -28,6 +28,6 @@ func TestInitUnderAManager(t *testing.T) {
 
 	s.Sh(compose + "stop")
 	s.Sh("cp -a " + managed + "/. .; echo COMPOSE_PROJECT_NAME=" + s.Name + " >>.env; rm -r etc")
-	s.swap("--nodes 1")
+	s.swapOneNode("")
 	s.expect(asApp("table notes"), "42")
 }

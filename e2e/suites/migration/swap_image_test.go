@@ -60,13 +60,14 @@ printf '%s\n' 'FROM localhost/library/postgres:18' 'ENV PGDATA=/var/lib/postgres
 	s.use = func() { s.expect(asApp("show work_mem"), "7MB") }
 	s.work("on another port")
 
-	s.printed = s.Swap("--nodes 1")
+	s.Sh(harness.OneNodeBehindGateway("db"))
+	s.printed = s.Swap("")
 	s.Await(firstNodeSays, "had options that this node lacks")
 	line := regexp.MustCompile(`command: \[.*?]`).FindString(strings.ReplaceAll(s.Sh(firstNodeSays), `\"`, `"`))
 	s.leave()
 
 	s.Sh("sed -i '/^  db:/a\\    " + line + "' compose.yml")
-	s.Swap("--nodes 1")
+	s.Swap("")
 	s.Await(firstNodeSays, "add PGPORT=6000 to the service's environment")
 	s.Sh(`sed -i '/POSTGRES_PASSWORD/a\      - PGPORT=6000' compose.yml`)
 	s.swap("")

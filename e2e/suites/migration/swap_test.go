@@ -77,6 +77,12 @@ func (s *shop) swap(flags string) {
 	}
 }
 
+// swapOneNode puts one node behind a gateway.
+func (s *shop) swapOneNode(flags string) {
+	s.Sh(harness.OneNodeBehindGateway(s.service))
+	s.swap(flags)
+}
+
 // failOver kills the node with the original volume, which then lacks the newest rows.
 func (s *shop) failOver() {
 	first := s.Primary(s.service)
@@ -154,7 +160,7 @@ func TestSwapSlowStop(t *testing.T) {
 	s.Sh(s.exec(`bash -c 'kill -STOP $(psql -XAtU owner flows -c "$0")' "select pid from pg_stat_activity where backend_type = 'checkpointer'"`))
 	old := s.Sh("docker compose ps -q postgres")
 	s.Sh("docker wait " + old + " >code 2>&1 &")
-	s.swap("--nodes 1")
+	s.swapOneNode("")
 	s.expect("cat code", "137")
 }
 
@@ -208,7 +214,7 @@ func TestSwapOneNode(t *testing.T) {
 		s.Sh(`install -d -o 1234 -g 1234 schemas; sed -i 's/$/\r/; 1s/^/\xef\xbb\xbf/' docker-compose.yaml`)
 		s.use = func() { s.expect(asApp("show work_mem"), "9MB") }
 		s.start()
-		s.swap(flagsOf(s.T, "swap-one-node"))
+		s.swapOneNode("--backup ./backups")
 		s.Sh(s.exec("pgquorum backup --wait"))
 		then, rows := s.Sh(asApp("select now()")), s.rows
 		s.work("after the backup")
@@ -244,7 +250,7 @@ func TestSwapRealApplication(t *testing.T) {
 func TestSwapBeforeFirstStart(t *testing.T) {
 	needs.Declare(t, needs.Long)
 	s := newShop(t, "workflow", "18", "postgres", "owner")
-	s.swap("--nodes 1")
+	s.swapOneNode("")
 	s.leave()
 }
 
@@ -255,7 +261,7 @@ func TestSwapAnonymousData(t *testing.T) {
 	s := newShop(t, "cloud", "15", "db", "cloud")
 	s.Sh("rm compose.override.yaml; sed -i s,/var/lib/postgresql/data,/var/lib/postgresql, compose.yaml")
 	s.start()
-	said := s.refusal(strings.Replace(manual.Block(t, "swap"), "compose.yml", "compose.yaml --build", 1))
+	said := s.refusal(strings.Replace(manual.Block(t, "swap"), "compose.yml", "compose.yaml --nodes 3 --build", 1))
 	if !strings.Contains(said, "add PGDATA=/var/lib/postgresql/data to") {
 		t.Fatal(said)
 	}

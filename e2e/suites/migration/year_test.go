@@ -104,6 +104,10 @@ func (y *year) live(names []string) {
 // swap runs the two commands with an image of pgquorum.
 func (y *year) swap(image string) {
 	flags := fmt.Sprint("--nodes ", y.nodes)
+	if y.nodes == 1 && image == harness.Image() {
+		y.swapped.Sh(harness.OneNodeBehindGateway("db"))
+		flags = ""
+	}
 	if y.backups {
 		flags += " --backup ./backups"
 	}

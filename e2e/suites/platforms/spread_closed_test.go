@@ -22,7 +22,7 @@ const sharedBackups = "/run/backups"
 func TestSpreadClosed(t *testing.T) {
 	needs.Declare(t, needs.Long, needs.Root, needs.Alone)
 	p := startHardenedProject(t)
-	p.run(first, initLine+" --nodes 1 --backup ./backups >/dev/null; docker compose --progress quiet up -d")
+	p.run(first, harness.OneNodeBehindGateway("db")+initLine+" --backup ./backups >/dev/null; docker compose --progress quiet up -d")
 	p.await(first, asApp("INSERT INTO notes VALUES ('swapped') ON CONFLICT DO NOTHING"))
 	p.run(first, "docker compose exec -T db pgquorum backup --wait")
 	earlierBackup := p.oldestBaseBackup(first)
