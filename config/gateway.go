@@ -26,7 +26,7 @@ var gatewayVars = []string{
 	gatewayCertVar, gatewayCertKeyVar,
 	peersVar, gatewayKeyVar, "PGQUORUM_GATEWAY_HBA", "PGQUORUM_GATEWAY_LOGICAL_MARKERS", "PGQUORUM_GATEWAY_MAX_LAG", "PGQUORUM_GATEWAY_OUTCOMES",
 	"PGQUORUM_GATEWAY_SPARES", "PGQUORUM_GATEWAY_TLS", "PGQUORUM_GATEWAY_WAIT", "PGQUORUM_RAFT_PORT", "PGQUORUM_LOG_LEVEL", "PGQUORUM_LOG_FORMAT",
-	gatewaySocketsVar,
+	gatewaySocketsVar, "PGQUORUM_GATEWAY_NAME",
 }
 
 // ParseGateway is Parse for a gateway. Only the fields that a gateway needs are set.

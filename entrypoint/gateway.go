@@ -134,7 +134,7 @@ func newGateway(o gatewayproc.ChildConfig, opt gateway.Options, log *slog.Logger
 	return gateway.New(gateway.Options{
 		NodeEvents: opt.NodeEvents, PassesEncryption: opt.PassesEncryption, Advice: opt.Advice,
 		Spares: o.Spares, Outcomes: o.Outcomes, DecodableMarkers: o.DecodableMarkers, AddressFile: o.AddressFile,
-		Name: name, Nodes: o.Nodes, Wait: o.Wait, MaxLag: o.MaxLag, Log: log, TLSOnly: o.TLSOnly, HBA: o.HBA,
+		Name: cmp.Or(opt.Name, name), Nodes: o.Nodes, Wait: o.Wait, MaxLag: o.MaxLag, Log: log, TLSOnly: o.TLSOnly, HBA: o.HBA,
 		TLS: func(n cluster.NodeName) *tls.Config { return o.Identity().ClientTLS(n) }, Key: func() string { return o.Identity().Fingerprint },
 	}), nil
 }
@@ -155,7 +155,7 @@ func runGateway(ctx context.Context, cfg config.Config, reread secrets.Source, l
 		s := keys.Current()
 		return &gatewayproc.Identity{Identity: s.Gateway, Fingerprint: s.Gateways.Current.Fingerprint()}
 	}
-	opt := gateway.Options{NodeEvents: make(chan struct{}, 1)}
+	opt := gateway.Options{Name: cfg.GatewayName, NodeEvents: make(chan struct{}, 1)}
 	nodes := sockets.Nodes{Dir: cfg.GatewaySockets}
 	var primaryTLS sockets.PrimaryTLS
 	// Without a certificate of its own, a gateway in a server's place does about TLS what the primary does.

@@ -284,9 +284,6 @@ func (s *swapper) chooseOptions(args command.Args) error {
 	if args.Given(command.Build) {
 		o.Build = args.Bool(command.Build)
 	}
-	if !o.PlansInPlace() {
-		o.PagePort = cmp.Or(o.PagePort, randomPagePort())
-	}
 	if !s.target.Swapped && !s.isStaged() {
 		o.ID = randomHex(8)
 	}

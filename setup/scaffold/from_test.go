@@ -82,7 +82,7 @@ func TestFromRepeated(t *testing.T) {
 	program := regexp.MustCompile(`pgquorum-[0-9a-f]{8}`).FindString(first[override])
 	expectCounts(t, p.swap("--nodes 3")[override], map[string]int{program: 4, "./backups/db:": 4})
 	p.write("program", "version 2")
-	expectCounts(t, p.swap("")[override], map[string]int{program: 0, "hostname: db3": 1})
+	expectCounts(t, p.swap("")[override], map[string]int{program: 0, "PGQUORUM_NODE: db3": 1, "hostname": 0, "STATUS_PORT:-0}": 3})
 	must(t, os.Remove(filepath.Join(p.dir, override)))
 	expectCounts(t, p.swap("")[override], map[string]int{"./backups/db:": 4})
 

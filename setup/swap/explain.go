@@ -97,15 +97,17 @@ func (v override) explain() string {
 		l.addf("%s\n", note)
 	}
 	l.addf("To check it:\n\n  docker compose exec %s pgquorum status --wait\n", v.Service)
-	if v.publishesPage() {
-		l.addf("The status page is at http://127.0.0.1:%d. If that port is taken, set %s in .env.", v.PagePort, pageVariable(v.names[0]))
-		if v.Nodes > 1 {
-			l.addf("The other nodes show it on the next ports.")
-		}
-		l.addf("")
-	}
+	l = append(l, v.pageNote()...)
 	l.addf("To go back, with the newest data:\n\n  %s\n", v.leaveCommand())
 	return strings.Join(l, "\n")
+}
+
+func (v override) pageNote() (l lines) {
+	if v.publishesPage() {
+		l.addf("This prints the address of the status page. For a fixed port, set %s in .env.\n\n  docker compose port %s %d\n",
+			pageVariable(v.nodeName(1)), v.names[0], v.apiPort)
+	}
+	return l
 }
 
 func (v override) cloneDestination() string {

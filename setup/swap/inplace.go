@@ -119,7 +119,7 @@ func (n inPlace) service() (l lines) {
 		l.nest("volumes:", mounts)
 	}
 	if n.needsWayOut() {
-		l = append(l, n.serviceNetworks("{}")...)
+		l = append(l, n.serviceNetworks()...)
 	}
 	l = append(l, n.labelKeys()...)
 	l.addf("init: false")

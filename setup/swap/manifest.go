@@ -28,9 +28,6 @@ func (s spread) manifest() (string, error) {
 	}
 	l.addf("raft-port %d", s.raftPort)
 	l.addf("postgres-port %d", s.postgresPort())
-	if s.publishesPage() {
-		l.addf("page-port %d", s.PagePort)
-	}
 	if s.needsWayOut() { // the nodes need an extra network to reach the other machines
 		l.addf("network %s", s.wayOut())
 	}

@@ -80,21 +80,11 @@ func (v override) wayOutOptions() string {
 	return fmt.Sprintf(`{enable_ipv6: true, ipam: {config: [{subnet: "fd71:%s:%s::/64"}]}}`, random[:4], random[4:])
 }
 
-// gatewayNetworks has the keys with which the gateway, and no other service of the user's, reaches the other machines.
-func (v override) gatewayNetworks() lines {
-	// The gateway has another hostname on each machine, but clients may know it by the user's.
-	attachment := "{}"
-	if v.server.Hostname != "" {
-		attachment = "{aliases: [" + quote(v.server.Hostname) + "]}"
-	}
-	return v.serviceNetworks(attachment)
-}
-
-// serviceNetworks adds the way out to the networks of the user's service.
-func (v override) serviceNetworks(attachment string) (l lines) {
+// serviceNetworks has the keys with which the user's service, and no other, joins the way out.
+func (v override) serviceNetworks() (l lines) {
 	var networks lines
 	for _, name := range v.networkNames() {
-		networks.addf("%s: %s", quote(name), attachment)
+		networks.addf("%s: {}", quote(name))
 	}
 	if v.needsWayOut() {
 		networks.addf("%s: {}", quote(v.wayOut()))

@@ -190,8 +190,14 @@ func (v override) socketMount() (m composefile.Mount, found bool) {
 	return composefile.Mount{Target: socketDir}, false
 }
 
+// gatewayNameVariable is the gateway's name in the status. A hostname would lead a container of `docker compose run` to itself.
+const gatewayNameVariable = "PGQUORUM_GATEWAY_NAME"
+
 func (v override) gateway() lines {
 	environment := lines{"PGQUORUM_GATEWAY_SOCKETS: " + nodeSockets}
+	if !v.spreads() {
+		environment.addf("%s: %s", gatewayNameVariable, quote(cmp.Or(v.server.Hostname, v.stem())))
+	}
 	if slices.ContainsFunc(guc.Options(v.server.Command), func(o guc.Option) bool { return o.Name == "port" }) {
 		environment.addf(`PGPORT: "%d"`, v.port)
 	}
@@ -206,9 +212,7 @@ func (v override) gateway() lines {
 	l.addf("secrets: [%s]", quote(v.secret(GatewayKeyFile)))
 	l.nest("depends_on:", dependencies)
 	if v.spreads() {
-		l = append(l, v.gatewayNetworks()...)
-	} else if v.server.Hostname == "" && !v.borrowsNetwork() {
-		l.addf("hostname: %s", quote(v.stem()))
+		l = append(l, v.serviceNetworks()...)
 	}
 	if _, mounted := v.socketMount(); v.server.ReadOnly && !mounted && !slices.ContainsFunc(v.server.Tmpfs, isSocketTmpfs) {
 		l.addf("tmpfs: [%s]", quote(socketDir+":mode=777"))
@@ -226,12 +230,15 @@ func (v override) gateway() lines {
 func (v override) node(i int) lines {
 	name := v.names[i]
 	l := lines{v.extends(v.server.Files[len(v.server.Files)-1])}
-	if !v.spreads() {
-		l.addf("hostname: %s", quote(name))
+	if v.server.Hostname != "" { // clients may know the gateway by it
+		l.addf("hostname: !reset null")
 	}
 	environment := lines{
 		"PGQUORUM_SECRET_FILE: /run/secrets/" + v.secret(SecretFile), `PGQUORUM_SHARE_SOCKETS: "on"`, "PGDATA: " + literal(v.server.nodeDataDir()),
 		projectVariable,
+	}
+	if !v.spreads() {
+		environment.addf("PGQUORUM_NODE: %s", quote(name))
 	}
 	if !v.builds() { // a built image has them
 		environment = append(environment, v.imageEnvironment()...)
@@ -280,7 +287,7 @@ func (v override) checksumsEnvironment() lines {
 
 // publishesPage is false on internal networks, from which Docker publishes no port.
 func (v override) publishesPage() bool {
-	return v.PagePort != 0 && v.apiPort != 0 && (v.routed() || v.needsWayOut())
+	return v.apiPort != 0 && (v.routed() || v.needsWayOut())
 }
 
 // pageVariable moves a node's status page. A variable's name cannot begin with a digit.
@@ -293,5 +300,9 @@ func (v override) ports(node int) string {
 	if !v.publishesPage() {
 		return "ports: !reset []"
 	}
-	return fmt.Sprintf(`ports: !override ["127.0.0.1:${%s:-%d}:%d"]`, pageVariable(v.nodeName(node+1)), v.PagePort+node, v.apiPort)
+	port := 0 // Docker chooses, so that a copy of the project starts beside it
+	if v.PagePort != 0 {
+		port = v.PagePort + node
+	}
+	return fmt.Sprintf(`ports: !override ["127.0.0.1:${%s:-%d}:%d"]`, pageVariable(v.nodeName(node+1)), port, v.apiPort)
 }

@@ -69,7 +69,7 @@ type Options struct {
 	BackupDir string `json:"backup_dir,omitempty"` // on the host; empty with a bucket
 	// BackupAddress is that of this run's --backup. Earlier ones are in the BackupFile.
 	BackupAddress string `json:"-"`
-	PagePort      int    `json:"page_port,omitempty"` // on the host, of the first node's status page
+	PagePort      int    `json:"page_port,omitempty"` // of the first node's status page, if release 0.4.0 has chosen one
 	Build         bool   `json:"build,omitempty"`     // the host cannot run a mounted program
 	// Clones and a node's name are its directory on the host. Empty: it has a volume.
 	Clones   string   `json:"clones,omitempty"`

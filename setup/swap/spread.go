@@ -129,8 +129,7 @@ func (s spread) peers(own Machine, environment lines) (l lines) {
 }
 
 func (s spread) gatewayOn(m Machine) lines {
-	l := lines{"hostname: " + quote("gateway-"+m.Name)} // its name in the status
-	return append(l, s.peers(m, nil)...)
+	return s.peers(m, lines{gatewayNameVariable + ": " + quote("gateway-"+m.Name)})
 }
 
 func (s spread) nodeOn(m Machine) lines {
@@ -153,7 +152,7 @@ func (s spread) nodeOn(m Machine) lines {
 	for _, name := range s.networkNames() {
 		networks.addf("%s: {aliases: [%s]}", quote(name), quote(m.Name))
 	}
-	l := append(lines{"hostname: " + quote(m.Name)}, s.peers(m, environment)...)
+	l := s.peers(m, environment)
 	l.nest("networks:", networks)
 	l.nest("ports:", ports)
 	return l
@@ -189,9 +188,7 @@ func (s spread) explain() string {
 		l.addf("%s\n", note)
 	}
 	l.addf("To check it:\n\n  docker compose exec %s pgquorum status\n", s.Service)
-	if s.publishesPage() {
-		l.addf("On each machine, the status page is at http://127.0.0.1:%d.\n", s.PagePort)
-	}
+	l = append(l, s.pageNote()...)
 	l.addf("To go back to a single server on %s, with the newest data:\n\n  %s\n", s.Machines[0].Address, s.leaveCommand())
 	return strings.Join(l, "\n")
 }

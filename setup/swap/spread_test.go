@@ -150,7 +150,7 @@ func checkNodeOn(t *testing.T, m Machine, node, server types.ServiceConfig) {
 	if guards := node.Environment["PGQUORUM_ADOPT_FROM"] != nil; guards == m.Witness {
 		t.Errorf("the node guards its volume: %t", guards)
 	}
-	if node.Hostname != m.Name || path.Base(node.Volumes[0].Source) != path.Base(server.Volumes[0].Source) {
+	if node.Hostname != "" || *node.Environment["PGQUORUM_NODE"] != m.Name || path.Base(node.Volumes[0].Source) != path.Base(server.Volumes[0].Source) {
 		t.Errorf("the node is %s, with %v", node.Hostname, node.Volumes)
 	}
 	for name, network := range node.Networks {
@@ -216,7 +216,7 @@ func TestPortsStayClosed(t *testing.T) {
 	must(t, err)
 	gateway := d.deployed(target, plan, Machine{Name: "db2"}).compose(t, []string{"compose.yml", target.Override})["db"]
 	_, hasWayOut := gateway.Networks["db-machines"]
-	if len(gateway.Ports) > 0 || !hasWayOut || !slices.Contains(gateway.Networks["back"].Aliases, "store") {
+	if len(gateway.Ports) > 0 || !hasWayOut || gateway.Hostname != "store" {
 		t.Errorf("the gateway publishes %v, and is on %v", gateway.Ports, gateway.Networks)
 	}
 }

@@ -7,7 +7,6 @@ package migration
 import (
 	"fmt"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -72,8 +71,8 @@ func (s *shop) swap(flags string) {
 	s.printed = s.Swap(flags)
 	s.work("after the swap")
 	name, _, _ := strings.Cut(s.Sh(harness.LineWith(s.printed, "pgquorum status")+" 2>/dev/null"), " ")
-	if page := regexp.MustCompile(`http://127.0.0.1:\d+`).FindString(s.printed); page != "" {
-		s.Sh(fmt.Sprintf(`curl -sS --noproxy '*' %s/verdict | grep '"headline": "%s '`, page, name))
+	if page := harness.LineWith(s.printed, "docker compose port"); page != "" {
+		s.Sh(fmt.Sprintf(`curl -sS --noproxy '*' "http://$(%s)/verdict" | grep '"headline": "%s '`, page, name))
 	}
 }
 

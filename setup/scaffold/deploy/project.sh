@@ -311,8 +311,6 @@ deploy() {
 	for node in $nodes; do on "$node" note_deployed; done
 	echo
 	echo "The database runs on all machines. To start the application on another, put its files there, and run 'docker compose up -d'."
-	page=$(entry page-port)
-	[ -z "$page" ] || echo "Each machine has the status page at http://127.0.0.1:$page/."
 }
 
 leave() {

@@ -48,6 +48,9 @@ has_gateway() { ! is_witness "$node"; }
 # is_installed: the machine's files describe a node of several machines. Before that, they describe the server or a swap on one host.
 is_installed() { [ -f "$dir/$machine_file" ] && grep -qsF "$own/machine.yml" "$dir/$override"; }
 
+# is_in_place DIRECTORY: its override lets the user's service itself run a node. deploy replaces that like a single server.
+is_in_place() { grep -qs PGQUORUM_IN_PLACE "$1/$override"; }
+
 # is_superseded FILE: what init rewrites at each run holds nobody's edits. Nor does the override of a swap on one host, or init
 # would have refused.
 is_superseded() {
@@ -293,7 +296,7 @@ adopt() {
 		refuses_data || return 0
 	fi
 	ask "$pg" status || :
-	return_to_single_server
+	return_to_single_server as-found
 	fail "did not take the data, so the single server runs again. Correct the cause, and deploy again."
 }
 
@@ -379,7 +382,8 @@ node_has_run() {
 	[ -n "$container" ] && [ "$(docker inspect -f '{{.State.StartedAt}}' "$container" | cut -c1-4)" != 0001 ]
 }
 
-# return_to_single_server can be repeated. The override goes only after the node has returned every commit to the server's directory.
+# return_to_single_server [as-found] can be repeated. The override goes only after the node has returned every commit to the server's
+# directory. With as-found, a server that was a node in place is one again.
 return_to_single_server() {
 	if is_installed; then
 		if node_has_run; then
@@ -388,10 +392,17 @@ return_to_single_server() {
 			ask "$pg" leave --timeout "${limit}s" >"$state/said" || fail "$(cat "$state/said")" "has not left."
 			grep '^note:' "$state/said" || :
 		fi
-		if [ "$(entry after-leave)" = empty ]; then echo 'services: {}' >"$dir/$override"; else rm "$dir/$override"; fi
+		if [ "${1:-}" = as-found ] && is_in_place "$state/undo/found"; then
+			cp "$state/undo/found/$override" "$dir/$override"
+		elif [ "$(entry after-leave)" = empty ]; then
+			echo 'services: {}' >"$dir/$override"
+		else
+			rm "$dir/$override"
+		fi
 	fi
 	remove_containers "$pg"
-	quietly compose_in "$dir" own up -d --no-deps "$db"
+	if is_in_place "$dir"; then loaded=all; else loaded=own; fi
+	quietly compose_in "$dir" $loaded up -d --no-deps "$db"
 	rm -f "$dir/$machine_file" "$dir/$place/$own/deployed"
 	rm -rf "$state/good" "$state/good.yml" "$state/trial" "$state/undo"
 }
