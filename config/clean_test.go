@@ -44,7 +44,7 @@ var samples = map[string]string{
 	"PGQUORUM_BACKUP_TIME": "03:30", "PGQUORUM_BACKUP_KEY": "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX",
 	"PGQUORUM_NOTIFY_ALIVE": "https://ping.example/Key", "PGQUORUM_NOTIFY": "https://chat.example/Hook", "PGQUORUM_FOLLOW": "postgresql://Mover:Secret@old",
 	gatewaySocketsVar: "/run/Nodes", prestartVar: "Setup.sh --now", "POSTGRES_DB": "Shop", "POSTGRES_USER": "Bob", "POSTGRES_INITDB_ARGS": "--locale=C -k",
-	"PGQUORUM_ADOPT_FROM": "/Vol/old", "PGQUORUM_RESTORE_ONCE": "/run/Order", gatewayCertVar: "/Tls/cert.pem", gatewayCertKeyVar: "/Tls/key.pem",
+	"PGQUORUM_GATEWAY_NAME": "Shop", "PGQUORUM_ADOPT_FROM": "/Vol/old", "PGQUORUM_RESTORE_ONCE": "/run/Order", gatewayCertVar: "/Tls/cert.pem", gatewayCertKeyVar: "/Tls/key.pem",
 	"POSTGRES_INITDB_WALDIR": "/Wal", "POSTGRES_HOST_AUTH_METHOD": "trust", "PGDATA": "/Vol/data", "PGPORT": "5433", passwordVar: "pw",
 }
 

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -33,7 +34,7 @@ import (
 // (PROTOCOL 9.3, 9.11).
 func (m *member) locateDataDir(ctx context.Context) error {
 	asked := volume.Request{
-		DataDir: m.cfg.Postgres.DataDir, StateDir: m.cfg.StateDir, Major: imageMajor(m.in.env, m.binDir), Node: string(m.cfg.Self.Name),
+		DataDir: m.cfg.Postgres.DataDir, StateDir: m.cfg.StateDir, Major: strconv.Itoa(m.major), Node: string(m.cfg.Self.Name),
 		Ephemeral: m.cfg.AllowEphemeral, Member: true, Replaces: m.cfg.AdoptFrom,
 	}
 	facts, err := volume.Inspect(asked)

@@ -9,8 +9,8 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 
@@ -19,6 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/proc"
 	"github.com/pgquorum/pgquorum/pgctl/data/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/data/initdb"
+	"github.com/pgquorum/pgquorum/pgctl/data/kit"
 )
 
 // pgquorum is added to many Postgres images. Where one has the official docker-entrypoint.sh, or a script derived from
@@ -194,17 +195,20 @@ func binDir(env []string) (string, error) {
 	return "", fmt.Errorf("%w: there is no postgres on the PATH of this image", errEnvironment)
 }
 
-// versionedBinDir matches a binary directory that is named after its major version.
-var versionedBinDir = regexp.MustCompile(`([0-9]+)/bin$`)
-
-// imageMajor returns the major version of the image's Postgres: from PG_MAJOR, which the base images set, else from the
-// path of its programs.
+// imageMajor asks the image's postgres for its major version, and returns "" if that does not run. It is for a process
+// that has no proc.Children yet.
 func imageMajor(env []string, binDir string) string {
-	if v := config.Lookup(env, "PG_MAJOR"); v != "" {
-		return v
+	children, err := proc.New(proc.Options{NoOrphans: true})
+	if err != nil {
+		return ""
 	}
-	if found := versionedBinDir.FindStringSubmatch(binDir); found != nil {
-		return found[1]
+	defer children.Close()
+	var out strings.Builder
+	// Only the output counts.
+	_ = children.Run(context.Background(), proc.Spec{Path: filepath.Join(binDir, "postgres"), Args: []string{"--version"}, Env: config.ClientEnv(env), Dir: "/", Stdout: &out})
+	major, err := kit.ParseMajor(out.String())
+	if err != nil {
+		return ""
 	}
-	return ""
+	return strconv.Itoa(major)
 }

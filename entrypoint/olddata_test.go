@@ -57,9 +57,13 @@ func onOldData(t *testing.T, mode os.FileMode, args ...string) (pgdata, output s
 	if err := errors.Join(os.MkdirAll(old, 0o700), os.WriteFile(filepath.Join(old, "PG_VERSION"), []byte("17\n"), 0o600), os.Chmod(old, mode)); err != nil {
 		t.Fatal(err)
 	}
+	server := filepath.Join(dir, "postgres")
+	if err := errors.Join(os.Remove(server), os.WriteFile(server, []byte("#!/bin/sh\necho 'postgres (PostgreSQL) 17.1'\n"), 0o755)); err != nil {
+		t.Fatal(err)
+	}
 	defer os.Chmod(old, 0o700) // or it could not be removed
 	cmd, stderr := runProgram(t, dir, args...)
-	cmd.Env, cmd.SysProcAttr = append(cmd.Env, ownVarLib+"="+lib, "PG_MAJOR=17", "PGDATA="+newDataDir), isolatedNamespace()
+	cmd.Env, cmd.SysProcAttr = append(cmd.Env, ownVarLib+"="+lib, "PGDATA="+newDataDir), isolatedNamespace()
 	out, err := cmd.Output()
 	return strings.TrimSpace(string(out)), stderr.String(), err
 }

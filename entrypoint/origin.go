@@ -108,7 +108,7 @@ func (m *member) renewGuards() {
 			return err
 		}
 		// Expected is where a server of the present image would look, which may differ from where the data came from.
-		for _, dir := range slices.Compact([]string{recorded.Dir, origin.Expected(m.cfg.AdoptFrom, recorded.Dir, m.major)}) {
+		for _, dir := range slices.Compact([]string{recorded.Dir, origin.Expected(m.cfg.AdoptFrom, recorded.Dir, m.dataDir, m.major)}) {
 			needsGuard := origin.Guarded(dir) || m.cfg.AdoptFrom != ""
 			if !needsGuard || config.Inside(dir, m.dataDir) || !volume.OnSameMount(dir, m.dataDir) {
 				continue

@@ -51,7 +51,7 @@ func (l leaving) home() (*origin.Origin, error) {
 		return &o, err
 	}
 	recorded := o.Dir
-	o.Dir = origin.Expected(l.n.opt.Config.AdoptFrom, recorded, kit.DataMajor(pg.DataDir))
+	o.Dir = origin.Expected(l.n.opt.Config.AdoptFrom, recorded, pg.DataDir, kit.DataMajor(pg.DataDir))
 	if volume.OnSameMount(o.Dir, pg.DataDir) {
 		return &o, nil
 	}

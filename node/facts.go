@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/doctor"
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/pgctl/data/kit"
 	"github.com/pgquorum/pgquorum/pgctl/replication/discarded"
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
@@ -19,7 +20,7 @@ func (n *node) facts(ctx context.Context) (f status.Facts) {
 	packets := make(chan []status.Check, 1)
 	go func() { packets <- checkPackets(ctx, n.tr.Load()) }()
 	pg := n.opt.Postgres
-	f = doctor.Inspect(doctor.DataLocation{DataDir: pg.DataDir, StateDir: pg.StateDir, Args: n.pg.Args(), User: pg.Superuser})
+	f = doctor.Inspect(doctor.DataLocation{DataDir: pg.DataDir, StateDir: pg.StateDir, Args: n.pg.Args(), User: pg.Superuser, IsScript: kit.IsScript(pg.BinDir)})
 	if v.OwnFollower() == nil { // the nodes of a standby cluster do not connect to each other's Postgres
 		f.Checks = append(f.Checks, portProbe{view: apiNode{n}.View, dial: dialPort}.check(ctx))
 	}

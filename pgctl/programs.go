@@ -5,6 +5,7 @@ package pgctl
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"sync"
@@ -69,6 +70,9 @@ func (p *Postgres) programsFor(major int) (kit.Programs, error) {
 	found, err := kit.Find(p.opt.StateDir, major)
 	if err == nil {
 		_, err = p.probeMajor(found) // it may need another C library or CPU
+	}
+	if err != nil && !errors.Is(err, kit.ErrNone) {
+		return found, fmt.Errorf("the data is from Postgres %d, this image has %d, and cannot run the saved binaries: go back to the image of %[1]d (%[3]w)", major, p.imageMajor, err)
 	}
 	if err != nil {
 		return found, fmt.Errorf("the data is from Postgres %d, this image has %d, and cannot run %d: start the image of %d until the node serves, which saves its binaries on the volume (%w)",

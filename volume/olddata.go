@@ -204,7 +204,7 @@ func majorMismatch(a Request, others []Data) string {
 		}
 	}
 	if a.Major == "" {
-		return describeData(others) + ": the version of this image's Postgres is not known: set PG_MAJOR to it"
+		return describeData(others) + ": the version of this image's Postgres is not known, because postgres --version fails: use an image in which it runs"
 	}
 	last := others[len(others)-1]
 	return fmt.Sprintf("%s: this image has Postgres %s: go back to the image of %s, or upgrade it (docs/guides/upgrade.md); if it is not needed, move it away",

@@ -56,7 +56,7 @@ func (a Request) namedDir(f Facts) string {
 		}
 		return official
 	}
-	return a.Replaces
+	return origin.ForMajor(a.Replaces, majorNumber(a.Major))
 }
 
 // replacedCandidates returns where the replaced server may have had its data, apart from the default directories.
@@ -64,7 +64,8 @@ func (a Request) replacedCandidates() []string {
 	if !filepath.IsAbs(a.Replaces) {
 		return nil
 	}
-	return append([]string{a.Replaces}, findCustomDataDirs(a.Replaces)...)
+	dir := origin.ForMajor(a.Replaces, majorNumber(a.Major))
+	return append([]string{dir}, findCustomDataDirs(dir)...)
 }
 
 // chooseReplaced is ChooseAdoption for a new node that replaces a server. It makes a new database only where that server

@@ -22,6 +22,7 @@ func TestChooseReplaced(t *testing.T) {
 		"the default of 17":       {major: "17", mount: legacy, from: "default", data: legacy, adopts: legacy},
 		"the default of 18":       {major: "18", mount: root, from: "default", data: root + "/18/docker " + root + "/old", adopts: root + "/18/docker"},
 		"another image's default": {major: "18", mount: root, from: "default", data: root + "/18/data", adopts: root + "/18/data"},
+		"named by its version":    {major: "18", mount: root, from: root + "/*/data", data: root + "/17/data " + root + "/18/data", adopts: root + "/18/data"},
 		"18, mounted as 17":       {major: "18", mount: legacy, from: "default"},
 		"data in both places":     {major: "15", mount: legacy, from: legacy, data: legacy + " " + legacy + "/c/data", waits: "move one"},
 		"an anonymous volume":     {major: "15", mount: root, from: root, waits: "is not on the volume"},

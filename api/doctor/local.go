@@ -29,6 +29,8 @@ type DataLocation struct {
 	StateDir string   // of a cluster member
 	Args     []string // of the server
 	User     string   // POSTGRES_USER, of a cluster member
+	// IsScript: the image's postgres only starts the real one, so no copy of it is saved for an upgrade.
+	IsScript bool
 }
 
 // The state of a check.
@@ -70,6 +72,10 @@ func Inspect(p DataLocation) status.Facts {
 	f.Checks = append(f.Checks, checkLimits(cgroup.Dir, f.Settings["max_connections"]))
 	if p.DataDir != "" || p.StateDir != "" { // skipped for a gateway, which holds no lease
 		f.Checks = append(f.Checks, checkLoad("/proc"))
+	}
+	if p.IsScript {
+		f.Checks = append(f.Checks, status.Check{Name: "upgrade", State: Note,
+			Text: "postgres is a script in this image, so a new major version needs a dump and restore (docs/guides/upgrade.md)"})
 	}
 	f.At = time.Now().UnixMilli()
 	return f

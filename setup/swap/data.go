@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/pgquorum/pgquorum/config"
@@ -31,10 +30,8 @@ func (s server) mountOf(dir string) (found composefile.Mount) {
 func (s server) guessDataDir() string {
 	unknownMajor := s.image.major == 0
 	switch {
-	case s.image.dataDir != "" && unknownMajor:
-		return s.image.dataDir
 	case s.image.dataDir != "":
-		return strings.Replace(s.image.dataDir, "*", strconv.Itoa(s.image.major), 1)
+		return s.image.dataDir
 	case s.image.major >= versionedLayout, unknownMajor && s.mountOf(legacyDataDir).Path() == volumeRoot:
 		return origin.VersionedDirs
 	}
@@ -56,8 +53,8 @@ func (s *server) locateData(swapped bool) error {
 		s.dataDir, s.assumed, s.oldLayout = composefile.Literal(legacyDataDir), "", true
 	}
 	dir := path.Clean(s.dataDir.Value)
-	if dir == origin.VersionedDirs && s.image.major != 0 {
-		dir = origin.DefaultFor(s.image.major)
+	if s.image.major != 0 {
+		dir = origin.ForMajor(dir, s.image.major)
 	}
 	err := known("PGDATA", dir) // fails if it depends on a variable that init cannot see
 	for _, m := range s.Mounts {
@@ -68,11 +65,12 @@ func (s *server) locateData(swapped bool) error {
 	}
 	s.data = s.mountOf(dir)
 	// Before version 18, the image declares a volume at legacyDataDir, which covers a mount further up.
-	hiddenByImage := s.image.major < versionedLayout && config.Inside(dir, legacyDataDir) && !config.Inside(s.data.Path(), legacyDataDir)
+	mayBeOlder := s.image.major < versionedLayout && (s.image.major != 0 || s.image.dataDir == "")
+	hiddenByImage := mayBeOlder && config.Inside(dir, legacyDataDir) && !config.Inside(s.data.Path(), legacyDataDir)
 	if s.data.Source == "" || hiddenByImage {
 		return s.errNoMount(dir, swapped)
 	}
-	if s.data.Path() != volumeRoot && s.dataDir.Value == origin.VersionedDirs { // the mount names one version
+	if s.data.Path() != volumeRoot && strings.Contains(s.dataDir.Value, "/*/") { // the mount names one version
 		s.dataDir = composefile.Literal(dir)
 	}
 	return nil
@@ -121,9 +119,9 @@ func (s server) errNoMount(dir string, swapped bool) error {
 // movesWithData reports whether a path is in the data directory, which the first node moves within its volume.
 func (s server) movesWithData(name string) bool {
 	dir := path.Clean(s.dataDir.Value)
-	if dir == origin.VersionedDirs {
-		parts := strings.Split(strings.TrimPrefix(name, volumeRoot+"/"), "/")
-		return config.Inside(name, volumeRoot) && len(parts) > 1 && parts[1] == "docker"
+	if above, _, isPattern := strings.Cut(dir, "*"); isPattern {
+		version, _, _ := strings.Cut(strings.TrimPrefix(name, above), "/")
+		dir = strings.Replace(dir, "*", version, 1)
 	}
 	return config.Inside(name, dir)
 }

@@ -47,7 +47,7 @@ var families = []family{
 	{repository: "timescale/timescaledb-ha", start: passesBy, dataDir: "/home/postgres/pgdata/data"},
 	{repository: "dhi.io/postgres", start: passesBy, dataDir: volumeRoot + "/*/data", majorFirst: true},
 	{repository: "cloudnative-pg/postgresql", start: passesBy, majorFirst: true},
-	{repository: "chainguard/postgres", start: passesBy},
+	{repository: "chainguard/postgres", start: passesBy, dataDir: legacyDataDir},
 	{repository: "immich-app/postgres", start: wrapped, majorFirst: true, lines: []string{
 		`CMD ["postgres", "-c", "config_file=/etc/postgresql/postgresql.conf"]`, `ENV PGQUORUM_PRESTART="immich-docker-entrypoint.sh true"`,
 	}},
@@ -121,6 +121,10 @@ func parseDockerfile(text, target string) image {
 			stage = words[len(words)-1]
 		case "CMD":
 			i.lines = append(slices.Clone(i.lines), strings.TrimSpace(line))
+		case "ENV":
+			if found := regexp.MustCompile(`(?:^\s*\S+\s+PGDATA\s+|\sPGDATA=)["']?(/[\w./-]*)["']?(?:\s|$)`).FindStringSubmatch(line); found != nil {
+				i.dataDir = path.Clean(found[1])
+			}
 		case "ENTRYPOINT":
 			i.entrypoint = !regexp.MustCompile(`^\S+\s+\[\s*"(/usr/local/bin/)?docker-entrypoint.sh"\s*]$`).MatchString(strings.TrimSpace(line))
 		}

@@ -78,10 +78,8 @@ func (t Target) PinnedDataDir(earlier string) string {
 		return ""
 	case t.RunsInPlace && earlier != "" && s.mountOf(earlier) == s.data && earlier != legacyDataDir: // the tag may have changed since
 		return earlier
-	case s.dataDir.Value == origin.VersionedDirs:
-		return origin.DefaultFor(s.image.major)
 	}
-	return s.dataDir.Value
+	return origin.ForMajor(s.dataDir.Value, s.image.major)
 }
 
 func (n inPlace) text() string {

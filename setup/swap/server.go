@@ -29,7 +29,7 @@ type server struct {
 	*composefile.Service
 	image   image
 	data    composefile.Mount // holds dataDir
-	dataDir composefile.Text  // may be the pattern origin.VersionedDirs
+	dataDir composefile.Text  // may be a pattern such as origin.VersionedDirs
 	assumed string            // a shell pattern for the image's PGDATA; empty if that is not where the data is expected
 	// oldLayout: the image expects the layout of 18, and the data is still mounted where the earlier ones had it.
 	oldLayout bool

@@ -256,6 +256,10 @@ func TestVariants(t *testing.T) {
 		"volumes: ['./db:/var/lib/postgresql/data']\n    user: me":           "WARNING: docker compose down -v",
 		"image: mirror:5000/apache/age:PG16@sha256:1":                        "shared_preload_libraries=age",
 
+		"image: dhi.io/postgres:17\n    volumes: ['data:/var/lib/postgresql']":                          `ADOPT_FROM: "/var/lib/postgresql/*/data"`,
+		"image: cgr.dev/chainguard/postgres\n    volumes: ['data:/var/lib/postgresql']":                 "ADOPT_FROM: /var/lib/postgresql/data\n",
+		`build: {dockerfile_inline: "FROM postgres:18\nENV TZ=UTC PGDATA=/var/lib/postgresql/data/pg"}`: "ADOPT_FROM: /var/lib/postgresql/data/pg\n",
+
 		"container_name: shop-db-":                        "PGQUORUM_CERT_NAMES=db\n",
 		"volumes: ['./db:/var/lib/postgresql/data:rw,Z']": `security_opt: ["label=disable"]`,
 

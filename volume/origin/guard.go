@@ -65,7 +65,7 @@ func Guard(dir, dataDir string, major int) error {
 // RemoveOtherGuards follows MoveBack. It removes the guards that the data has not replaced: the one where it came from,
 // and those for other major versions. It can be repeated.
 func RemoveOtherGuards(recorded string) error {
-	dirs, _ := filepath.Glob(VersionedDirs) // the pattern is valid
+	dirs, _ := filepath.Glob(VolumeRoot + "/[0-9]*/*") // the pattern is valid
 	for _, dir := range append(dirs, recorded) {
 		if dir == "" || !Guarded(dir) {
 			continue

@@ -10,8 +10,9 @@ package origin
 // server. The cluster has to know that place, to keep a server from starting there, and to move the data back.
 
 import (
-	"fmt"
 	"path/filepath"
+	"strconv"
+	"strings"
 
 	"github.com/pgquorum/pgquorum/config"
 )
@@ -34,18 +35,24 @@ func DefaultFor(major int) string {
 	if major < FirstVersionedMajor {
 		return LegacyVolumeRoot
 	}
-	return fmt.Sprintf("%s/%d/docker", VolumeRoot, major)
+	return ForMajor(VersionedDirs, major)
+}
+
+// ForMajor returns the directory that a pattern such as VersionedDirs stands for in one major version.
+func ForMajor(pattern string, major int) string {
+	return strings.Replace(pattern, "/*/", "/"+strconv.Itoa(major)+"/", 1)
 }
 
 // Expected returns where the user's own compose file has a server of this major version look for its data. named is
-// PGQUORUM_ADOPT_FROM, and recorded the directory from which the data came.
-func Expected(named, recorded string, major int) string {
+// PGQUORUM_ADOPT_FROM, recorded the directory from which the data came, and dataDir that of the node.
+func Expected(named, recorded, dataDir string, major int) string {
 	if named == config.AdoptFromDefault {
-		if major >= FirstVersionedMajor && isOfficial(recorded) {
+		if major >= FirstVersionedMajor && isOfficial(recorded, dataDir) {
 			return DefaultFor(major)
 		}
 		return recorded
 	}
+	named = ForMajor(named, major)
 	foundThere := config.Inside(recorded, named) // an image's entrypoint may choose a directory below PGDATA
 	if named == "" || foundThere {
 		return recorded
@@ -54,10 +61,12 @@ func Expected(named, recorded string, major int) string {
 }
 
 // isOfficial reports whether some version of the official image has had its data in dir. The root of the volume counts,
-// because the data of 17 appears there once the mount is moved for 18.
-func isOfficial(dir string) bool {
+// because the data of 17 appears there once the mount is moved for 18. LegacyVolumeRoot counts only as that root: below it,
+// it is another image's choice.
+func isOfficial(dir, dataDir string) bool {
 	isVersioned, _ := filepath.Match(VersionedDirs, dir) // the pattern is valid
-	return isVersioned || dir == LegacyVolumeRoot || dir == VolumeRoot
+	isLegacyRoot := dir == LegacyVolumeRoot && config.Inside(dataDir, dir)
+	return isVersioned || isLegacyRoot || dir == VolumeRoot
 }
 
 // MovedMount returns where the user's file now mounts the volume of a swapped project, if the override still expects it

@@ -20,14 +20,19 @@ func TestExpected(t *testing.T) {
 		"not upgraded, but moved":  {"default", VolumeRoot, 17, VolumeRoot},
 		"upgraded from 18":         {"default", VolumeRoot + "/18/docker", 19, VolumeRoot + "/19/docker"},
 		"another image's default":  {"default", VolumeRoot + "/18/data", 18, VolumeRoot + "/18/data"},
+		"below the mount of 18":    {"default", LegacyVolumeRoot, 18, LegacyVolumeRoot},
+		"named by its version":     {VolumeRoot + "/*/data", VolumeRoot + "/17/data", 18, VolumeRoot + "/18/data"},
 		"the entrypoint's choice":  {"/data", "/data/pg15", 15, "/data/pg15"},
 		"a changed PGDATA":         {"/data/new", "/data/old", 18, "/data/new"},
 		"no server was replaced":   {"", LegacyVolumeRoot, 18, LegacyVolumeRoot},
 		"what init of 0.3.0 wrote": {VolumeRoot, VolumeRoot + "/18/docker", 18, VolumeRoot + "/18/docker"},
 	} {
-		if got := Expected(c.named, c.recorded, c.major); got != c.want {
+		if got := Expected(c.named, c.recorded, VolumeRoot+"/"+NodeDir+"/data", c.major); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
+	}
+	if got := Expected("default", LegacyVolumeRoot, LegacyVolumeRoot+"/"+NodeDir+"/data", 18); got != DefaultFor(18) {
+		t.Errorf("upgraded on the mount of 17: %s", got)
 	}
 }
 

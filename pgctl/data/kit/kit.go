@@ -101,6 +101,9 @@ func Find(state string, major int) (Programs, error) {
 		return Programs{}, fmt.Errorf("read the kit: %w", err)
 	}
 	root := filepath.Dir(all[0])
+	if IsScript(filepath.Join(root, c.Bin)) { // release 0.4.0 has saved those too
+		return Programs{}, ErrScript
+	}
 	if err := linkMissingLibraries(root, c.Libraries); err != nil {
 		return Programs{}, fmt.Errorf("link libraries of the kit: %w", err)
 	}

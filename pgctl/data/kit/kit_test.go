@@ -105,6 +105,26 @@ func TestSave(t *testing.T) {
 	}
 }
 
+// TestScript: a copy of it would start nothing in another image, or the wrong version.
+func TestScript(t *testing.T) {
+	i, _ := image(t)
+	state := t.TempDir()
+	save(t, state, i)
+	saved, err := Find(state, 17)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, bin := range []string{i.Bin, saved.Bin} {
+		if err := os.WriteFile(filepath.Join(bin, "postgres"), []byte("#!/bin/sh\n"), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, errSave := Save(t.Context(), t.TempDir(), i)
+	if _, errFind := Find(state, 17); !errors.Is(errSave, ErrScript) || !errors.Is(errFind, ErrScript) {
+		t.Errorf("Save: %v; Find: %v", errSave, errFind)
+	}
+}
+
 // alpineImage makes the files of a Postgres in the layout of the official Alpine image. Its ldd answers as that of musl
 // does: about the first argument only, and with a failure for a module.
 func alpineImage(t *testing.T) (i Image, root string) {

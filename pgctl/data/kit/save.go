@@ -55,8 +55,27 @@ type file struct {
 	size int64
 }
 
+// ErrScript is the error for an image whose postgres IsScript.
+var ErrScript = errors.New("postgres is a script in the data's image, and no other image can run a copy of that: " +
+	"keep that major version, or upgrade by dump and restore (docs/guides/upgrade.md)")
+
+// IsScript reports whether the postgres in a directory only starts the real one, as in images that Nix has built.
+func IsScript(bin string) bool {
+	f, err := os.Open(filepath.Join(bin, "postgres"))
+	if err != nil {
+		return false // whoever runs it reports that
+	}
+	defer f.Close()
+	var magic [2]byte
+	_, err = io.ReadFull(f, magic[:])
+	return err == nil && string(magic[:]) == "#!"
+}
+
 // Save writes the image's Postgres into the state directory, unless it is there already.
 func Save(ctx context.Context, state string, i Image) (saved bool, err error) {
+	if IsScript(i.Bin) {
+		return false, ErrScript
+	}
 	out, err := i.Run(ctx, filepath.Join(i.Bin, "postgres"), "--version")
 	if err == nil {
 		i.major, err = ParseMajor(out)
